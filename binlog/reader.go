@@ -15,6 +15,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/loss"
 )
 
 // TableName names a table as MySQL does, without quotes.
@@ -66,6 +67,8 @@ type Options struct {
 	SpoolDir   string // a directory on a disk, not tmpfs
 	SpoolLimit int64  // bytes of open transactions on disk
 
+	// Lost, if not nil, reports that unread rows may be passed, before Next returns anything later. It must not block.
+	Lost func(loss.Loss)
 	// BeforeWait, if not nil, is called before every wait for the server: what the caller has gathered should go out now.
 	BeforeWait func()
 	// Linger is for how long the connection is left alone after a read that brought little: the next read takes at once what several transactions
@@ -173,6 +176,9 @@ func newReader(o Options) (*Reader, error) {
 	}
 	if o.BeforeWait == nil {
 		o.BeforeWait = func() {}
+	}
+	if o.Lost == nil {
+		o.Lost = func(loss.Loss) {}
 	}
 	if o.Allowed == nil {
 		o.Allowed = func() bool { return true }

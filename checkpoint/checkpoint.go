@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/loss"
 )
 
 // Begun is a transaction of which some rows are done with.
@@ -78,6 +79,8 @@ type Checkpoint struct {
 	Servers json.RawMessage
 	// Marking says which published rows are still to be marked or deleted, as the marker's own JSON; may be empty.
 	Marking json.RawMessage
+	// Losses record that rows may be missing from Kafka, until an operator dismisses them.
+	Losses loss.List
 	// Polling marks the checkpoint of a relay in poll mode, whose progress is in its tables. GTIDSet is empty.
 	Polling bool
 	// Paused is since when publishing is paused on a person's word, stored in

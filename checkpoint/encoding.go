@@ -11,11 +11,12 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/loss"
 )
 
 // Version is the newest version of the encoding. A new field or meaning needs a new version, because an older relay
 // must refuse what it would drop. Marshal writes the oldest version that can hold the checkpoint.
-const Version = 7
+const Version = 8
 
 // format tells a checkpoint from any other JSON.
 const format = "outbox-relay checkpoint"
@@ -44,6 +45,7 @@ type content struct {
 	Columns        json.RawMessage `json:"columns,omitempty"`
 	Servers        json.RawMessage `json:"servers,omitempty"`
 	Marking        json.RawMessage `json:"marking,omitempty"`
+	Losses         loss.List       `json:"possible_losses,omitempty"`
 	Polling        bool            `json:"polling,omitempty"`
 	Paused         time.Time       `json:"paused,omitzero"`
 	FencingToken   uint64          `json:"fencing_token"`
@@ -79,6 +81,8 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 // version returns the oldest format version that can hold c.
 func (c *Checkpoint) version() int {
 	switch {
+	case len(c.Losses) > 0:
+		return 8
 	case c.GTIDSet.Kind() != gtid.KindMySQL, c.Polling, len(c.Marking) > 0:
 		return 7
 	case len(c.Skips) > 0, len(c.Servers) > 0, hasSharedLayouts(c.Columns):

@@ -20,6 +20,8 @@ type history struct {
 	first *gtid.Set                             // result of FirstPosition; used by Run's goroutine only
 	last  atomic.Pointer[checkpoint.Checkpoint] // last loaded or saved; immutable
 
+	losses lossState
+
 	stoodBy atomic.Bool // another instance was the leader and may have published
 	peeked  atomic.Bool // the store had a checkpoint while this instance stood by
 }
@@ -143,6 +145,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	if err := l.planSnapshot(ctx, c); err != nil {
 		return nil, err
 	}
+	r.history.losses.loaded(c.Losses)
 	l.token = c.FencingToken + 1
 	s, err := newSession(r, l.store, c, term)
 	if err != nil {
@@ -151,6 +154,9 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	s.known, s.gap = l.known, l.gap
 	if err := s.saver.save(ctx); err != nil {
 		return nil, err
+	}
+	for _, found := range c.Losses {
+		r.logLoss(found)
 	}
 	l.purged, l.fencedTerm = nil, 0
 	r.halts.clear()

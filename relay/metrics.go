@@ -57,7 +57,7 @@ func newMetrics(r *Relay, reg prometheus.Registerer) *metrics {
 	lastCommit := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "outbox_relay_last_commit_timestamp_seconds", Help: "Commit time of the newest transaction read.",
 	}, func() float64 { return float64(m.lastCommit.Load()) / 1e6 })
-	reg.MustRegister(m.publishSeconds, lastCommit, &haltedCollector{&r.halts})
+	reg.MustRegister(m.publishSeconds, lastCommit, &haltedCollector{&r.halts}, &lossCollector{&r.history.losses})
 	registerStatusGauges(reg, r.Status)
 	return m
 }

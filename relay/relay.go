@@ -175,6 +175,7 @@ func (s *restart) Unwrap() error { return s.cause }
 func (r *Relay) lead(ctx context.Context, store checkpoint.Store) (err error) {
 	defer func() {
 		r.pausing.inactive()
+		r.history.losses.loaded(nil)
 		r.halts.finishSkip(errors.New("the relay stopped being active before it stored the skip; run it again"))
 		if !isHalt(err) {
 			r.halts.clear()
@@ -218,13 +219,17 @@ func (r *Relay) runSession(ctx context.Context, s *session) error {
 	}
 	r.setSession(s)
 	defer r.setSession(nil)
-	if err := s.run(ctx); err != nil {
+	err := s.run(ctx)
+	if !s.allowed() {
 		return err
 	}
-	if s.allowed() && s.tracker.InFlight() == 0 {
+	if err == nil && s.tracker.InFlight() == 0 {
 		s.saver.settle()
 	}
-	return nil
+	if !errors.As(err, new(*restart)) && !errors.Is(err, errTakenOver) {
+		s.saver.saveLosses()
+	}
+	return err
 }
 
 // stopped turns the end of ctx into a clean stop.

@@ -100,17 +100,20 @@ func (s *saver) build(
 			return nil, err
 		}
 	}
-	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused)
+	losses, storedLosses := s.history.losses.lists() // after p, so that it has every loss before that position
+	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
+		losses.Equal(storedLosses)
 	force = force || s.failures > 0 // a failed save may have been stored
 	if same && !force && p.Generation == s.generation && !s.markingChanged() {
 		s.saved.update(func() { s.saved.at, s.saved.err = time.Now(), nil })
 		s.pausing.saved(paused) // a resume may have undone a pause before its save
+		s.history.losses.saved(losses)
 		return nil, nil
 	}
 	c := &checkpoint.Checkpoint{
 		Name: s.o.Name, Tables: s.o.Tables, FencingToken: s.token, Instance: s.o.Instance, Time: time.Now(),
 		GTIDSet: p.Set, Begun: s.partial.after(p.Set), Skips: s.skips.after(p),
-		Columns: columns, Servers: servers, Paused: paused,
+		Columns: columns, Servers: servers, Paused: paused, Losses: losses,
 		BinlogFile: s.saved.file, BinlogPosition: s.saved.pos, SourceUUID: s.saved.server, Last: s.saved.last,
 	}
 	if p.Done {
@@ -163,6 +166,7 @@ func (s *saver) stored(p checkpoint.Position, c *checkpoint.Checkpoint, err erro
 		s.marker.Stored(p.Set)
 	}
 	s.history.last.Store(c)
+	s.history.losses.saved(c.Losses)
 	s.pausing.saved(c.Paused)
 	s.metrics.saves.Inc()
 	return nil
@@ -210,6 +214,30 @@ func (s *saver) settle() {
 		s.log.Warn("cannot verify the stored checkpoint before stopping",
 			"position", s.saved.set.String(), "err", Sentence(err))
 	}
+}
+
+// saveLosses adds the possible losses to the stored checkpoint, if the session has ended without saving them. That
+// happens under exactly-once when the last Kafka transaction is aborted.
+func (s *saver) saveLosses() {
+	open, stored := s.history.losses.lists()
+	if open.Equal(stored) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), s.o.DrainTimeout)
+	defer cancel()
+	c, err := s.store.Load(ctx)
+	if err == nil && savedByOther(c, s.token, s.o.Instance) {
+		err = errTakenOver
+	}
+	if err == nil {
+		c.Losses = open
+		err = s.store.Save(ctx, c)
+	}
+	if err != nil {
+		s.log.Warn("cannot store the possible losses before stopping; only this log has them", "err", Sentence(err))
+		return
+	}
+	s.history.losses.saved(open)
 }
 
 func (s *savedState) update(f func()) {

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/loss"
 	"outbox-relay/internal/mark"
 )
 
@@ -24,6 +25,7 @@ type session struct {
 	metrics *metrics
 	pausing *pausing
 	halts   *haltState
+	lost    func(loss.Loss)
 
 	tracker  *checkpoint.Tracker
 	progress *progress
@@ -64,7 +66,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	}
 	tracker := checkpoint.NewTracker(c.GTIDSet)
 	s := &session{
-		o: &r.o, log: r.log, metrics: r.metrics, pausing: &r.pausing, halts: &r.halts,
+		o: &r.o, log: r.log, metrics: r.metrics, pausing: &r.pausing, halts: &r.halts, lost: r.lost,
 		tracker: tracker, progress: newProgress(tracker), partial: partial,
 		poison: &poisonHandler{o: &r.o, metrics: r.metrics, skips: newRowSkips(c.Skips)},
 		saved:  &savedState{file: c.BinlogFile, pos: c.BinlogPosition, server: c.SourceUUID, last: c.Last},
@@ -87,7 +89,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 // open creates the sink and the sources.
 func (s *session) open(reg prometheus.Registerer) (err error) {
 	s.reg = reg
-	hooks := SinkHooks{Acked: s.acked, Judge: s.poison.apply, Poisoned: s.poisoned, Allowed: s.allowed}
+	hooks := SinkHooks{Acked: s.acked, Judge: s.poison.apply, Poisoned: s.poisoned, Allowed: s.allowed, Lost: s.lost}
 	if s.sink, err = s.o.OpenSink(hooks, reg); err != nil {
 		return err
 	}
@@ -108,7 +110,7 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 	p := s.tracker.Position()
 	source, err := s.o.OpenSource(p.Set, SourceHooks{
 		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,
-		BeforeWait: s.sink.Flush, Allowed: s.allowed,
+		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.lost,
 	}, reg)
 	if err != nil {
 		return err

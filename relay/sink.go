@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/loss"
 	"outbox-relay/router"
 )
 
@@ -77,4 +78,6 @@ type SinkHooks struct {
 	Judge    func(p *Poison, rec *router.Record) (instead *router.Record, drop bool)
 	Poisoned func(*Poison) // a partition has halted at a poison record
 	Allowed  func() bool   // reports whether a request may be sent now
+	// Lost records a possible loss. Call it before anything after the loss is acknowledged.
+	Lost func(loss.Loss)
 }

@@ -7,6 +7,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/loss"
 )
 
 // Source returns committed transactions in order. *binlog.Reader implements it.
@@ -28,6 +29,8 @@ type SourceHooks struct {
 	Allowed    func() bool     // reports whether the source may start a binlog dump under the relay's name
 	Gap        uint64          // number of purged transactions that a snapshot replaced
 	Servers    json.RawMessage // what the previous source's Servers method returned, or nil
+	// Lost records a possible loss. Call it before anything after the loss is returned.
+	Lost func(loss.Loss)
 }
 
 // serverMemory is implemented by a Source that keeps facts about individual servers in the checkpoint.

@@ -38,6 +38,8 @@ type Status struct {
 	Halt *HaltStatus `json:"halt,omitempty"`
 	// Warnings of the source and the sink need attention but do not affect readiness.
 	Warnings []string `json:"warnings,omitempty"`
+	// PossibleLosses are among the Warnings too.
+	PossibleLosses []PossibleLoss `json:"possible_losses,omitempty"`
 }
 
 // Overview is what a process with several relays says: the body of its /status.
@@ -126,6 +128,7 @@ func (r *Relay) Status() Status {
 	if r.o.OpenPoller != nil {
 		st.Source.Mode = "poll"
 	}
+	r.describeLosses(&st)
 	st.Ready, st.Sink.Type = st.Reason == "", r.o.SinkType
 	return st
 }

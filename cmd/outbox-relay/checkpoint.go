@@ -114,6 +114,8 @@ type shownCheckpoint struct {
 	Skips []checkpoint.Skip `json:"skips,omitempty"`
 	// Snapshot is the progress of the snapshot.
 	Snapshot *checkpoint.Snapshot `json:"snapshot,omitempty"`
+	// PossibleLosses record that rows may be missing from Kafka.
+	PossibleLosses []relay.PossibleLoss `json:"possible_losses,omitempty"`
 }
 
 func (a *cli) showCheckpoints(cfg *config.Config, source string, sink sinkChoice, asJSON bool) error {
@@ -142,6 +144,9 @@ func (a *cli) showCheckpoints(cfg *config.Config, source string, sink sinkChoice
 		}
 		if kind := c.GTIDSet.Kind(); kind != gtid.KindMySQL {
 			shown.Kind, shown.Transactions = kind, 0
+		}
+		for _, l := range c.Losses {
+			shown.PossibleLosses = append(shown.PossibleLosses, relay.DescribeLoss(l, a.adviceFor(cfg, one).CompleteAdvice))
 		}
 		all = append(all, shown)
 	}
@@ -193,6 +198,9 @@ func printStored(w io.Writer, s *shownCheckpoint, now time.Time) error {
 	line("tables", "%s", strings.Join(s.Tables, ", "))
 	if !s.Paused.IsZero() {
 		line("paused", "since %s; continue with outbox-relay resume", s.Paused.Format(time.RFC3339))
+	}
+	for _, p := range s.PossibleLosses {
+		line("warning", "%s", p.Warning())
 	}
 	line("saved", "%s, %s ago, by %s (fencing token %d)", s.Time.Format(time.RFC3339), now.Sub(s.Time).Round(time.Second), s.Instance, s.FencingToken)
 	return t.Flush()

@@ -72,7 +72,7 @@ then:        outbox-relay check && outbox-relay run`,
 		a.runCommand(), a.checkCommand(), a.statusCommand(), a.pauseCommand(), a.resumeCommand(), a.skipCommand(),
 		a.initCommand(), a.verifyCommand(), a.traceCommand(), a.replayCommand(),
 		a.checkpointCommand(), a.deadLetterCommand(), a.configCommand(), a.versionCommand(), a.manCommand(),
-		a.tableSchemaCommand(), a.switchModeCommand(),
+		a.tableSchemaCommand(), a.switchModeCommand(), a.dismissCommand(),
 	)
 	teach(root)
 	a.complete(root)

@@ -11,7 +11,8 @@ import (
 const shellWord = `(?:\$'(?:[^'\\]|\\.)*'|'[^']*'|\\'|[\w.,:/@%+=-])+`
 
 var advisedCommand = regexp.MustCompile(
-	`outbox-relay (?:checkpoint reset|(?:checkpoint set|run --assume-columns) ` + shellWord + `)`)
+	`outbox-relay (?:checkpoint reset|(?:checkpoint set|run --assume-columns|verify --since|dismiss) ` + shellWord +
+		`|verify\b)`)
 
 // CompleteAdvice adds the flags that select this run to the commands in advice. The packages that write advice do not
 // know the command line. A command that already has f.Flags stays as it is.
@@ -28,6 +29,9 @@ func (f RunOptions) CompleteAdvice(advice string) string {
 			if f.DryRun {
 				run.Flags += " --dry-run"
 			}
+		}
+		if verb := strings.Fields(advice[at[0]:at[1]])[1]; verb == "verify" || verb == "dismiss" {
+			run.Sink = SinkKafka // they have no --sink
 		}
 		b.WriteString(advice[:at[1]])
 		if advice = advice[at[1]:]; !strings.HasPrefix(advice, run.selectors()) {

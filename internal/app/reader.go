@@ -46,6 +46,7 @@ func openSource(
 		Gap:                   hooks.Gap,
 		Servers:               hooks.Servers,
 		BeforeWait:            hooks.BeforeWait,
+		Lost:                  hooks.Lost,
 		Linger:                cfg.Kafka.Linger,
 		Allowed:               hooks.Allowed,
 		Logger:                log,

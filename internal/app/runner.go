@@ -127,3 +127,8 @@ func (r *Runner) Resume(ctx context.Context) (string, error) { return r.current(
 func (r *Runner) Skip(ctx context.Context, position string, deadLetter bool) (string, error) {
 	return r.current().Skip(ctx, position, deadLetter)
 }
+
+// Dismiss is relay.Relay.Dismiss.
+func (r *Runner) Dismiss(ctx context.Context, id string) (string, error) {
+	return r.current().Dismiss(ctx, id)
+}

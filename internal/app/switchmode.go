@@ -203,7 +203,7 @@ func (s ModeSwitch) save(ctx context.Context, position *gtid.Set, polling bool) 
 		return err
 	}
 	return editor.Save(ctx, &checkpoint.Checkpoint{
-		Name: old.Name, Tables: old.Tables, GTIDSet: position, Polling: polling,
+		Name: old.Name, Tables: old.Tables, GTIDSet: position, Polling: polling, Losses: old.Losses,
 		FencingToken: old.FencingToken + 1, Instance: "switch-mode", Time: time.Now(),
 	})
 }

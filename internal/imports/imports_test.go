@@ -113,6 +113,7 @@ var rules = []rule{
 	{name: "internal/tlsfault"},
 	{name: "internal/redact", pure: true},
 	{name: "internal/labels", pure: true},
+	{name: "internal/loss", pure: true},
 	{name: "internal/imports"},
 	{name: "internal/demo", imports: []string{"*"}},
 	{name: "internal/testkit/sandbox"},
@@ -123,7 +124,7 @@ var rules = []rule{
 // utilities are leaf packages that any package of the daemon may import.
 var utilities = []string{
 	"internal/backoff", "internal/quote", "internal/sqlname", "internal/tlsfault", "internal/redact", "internal/labels",
-	"internal/textfile", "internal/timearg",
+	"internal/textfile", "internal/timearg", "internal/loss",
 }
 
 // notForProduction are packages that only tests, the demo and other programs of this repository use.

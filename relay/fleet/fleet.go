@@ -178,6 +178,17 @@ func (m *Member) Skip(ctx context.Context, position string, deadLetter bool) (st
 	})
 }
 
+// Dismiss removes a possible loss of the running relay; see relay.Relay.Dismiss.
+func (m *Member) Dismiss(ctx context.Context, id string) (string, error) {
+	return m.control(func(r Runner) (string, error) {
+		d, ok := r.(relay.Dismisser)
+		if !ok {
+			return "", errors.ErrUnsupported
+		}
+		return d.Dismiss(ctx, id)
+	})
+}
+
 func (m *Member) control(do func(Runner) (string, error)) (string, error) {
 	m.mu.Lock()
 	r, failed := m.relay, m.failed

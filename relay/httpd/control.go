@@ -55,9 +55,29 @@ func serveSkip(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		plain(w, http.StatusNotImplemented, "this relay cannot skip")
 		return
 	}
+	serveStored(w, r, func(ctx context.Context) (string, error) { return skipper.Skip(ctx, position, deadLetter) })
+}
+
+// serveDismiss removes a possible loss of one relay.
+func serveDismiss(w http.ResponseWriter, r *http.Request, chosen []Relay) {
+	id := r.URL.Query().Get("id")
+	if id == "" || len(chosen) != 1 {
+		plain(w, http.StatusBadRequest, "/dismiss needs id, and source if there are several")
+		return
+	}
+	dismisser, ok := chosen[0].(relay.Dismisser)
+	if !ok {
+		plain(w, http.StatusNotImplemented, "this relay cannot dismiss")
+		return
+	}
+	serveStored(w, r, func(ctx context.Context) (string, error) { return dismisser.Dismiss(ctx, id) })
+}
+
+// serveStored responds with the outcome of a change to the checkpoint.
+func serveStored(w http.ResponseWriter, r *http.Request, change func(context.Context) (string, error)) {
 	ctx, cancel := context.WithTimeout(r.Context(), skipTimeout)
 	defer cancel()
-	if text, err := skipper.Skip(ctx, position, deadLetter); err != nil {
+	if text, err := change(ctx); err != nil {
 		plain(w, http.StatusServiceUnavailable, quote.Terminal(err.Error()))
 	} else {
 		plain(w, http.StatusOK, text)

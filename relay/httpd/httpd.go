@@ -1,5 +1,5 @@
 // Package httpd serves /metrics, /healthz, /readyz, /status and a status page for one relay or several. Programs on the
-// same machine may also POST to /pause, /resume and /skip.
+// same machine may also POST to /pause, /resume, /skip and /dismiss.
 package httpd
 
 import (
@@ -96,6 +96,7 @@ func handler(o Options, h *history) http.Handler {
 	mux.Handle("POST /pause", control(o, Relay.Pause))
 	mux.Handle("POST /resume", control(o, Relay.Resume))
 	mux.Handle("POST /skip", guarded(o, serveSkip))
+	mux.Handle("POST /dismiss", guarded(o, serveDismiss))
 	return mux
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/txn"
+	"outbox-relay/internal/loss"
 	"outbox-relay/router"
 )
 
@@ -71,6 +72,9 @@ type Options struct {
 	// Poisoned is told a record that is refused for ever. Everything before it in its partition is in the log by then, nothing behind
 	// it will be sent. It is called without locks and must not block.
 	Poisoned func(*PoisonError)
+	// Lost, if not nil, reports that Kafka may have lost acknowledged records, before any later record is
+	// acknowledged. It is called without locks and must not block.
+	Lost func(loss.Loss)
 	// Coordinator, if not nil, makes the publisher write in transactions, see [Publisher.Cut]: records become visible to read_committed consumers when
 	// their window is committed. Its id must have been fenced by the caller, and be this publisher's alone while Run runs. Acked is not called then.
 	Coordinator *txn.Coordinator

@@ -30,6 +30,7 @@ func New(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
 
 func newSink(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
 	o.Acked, o.Allowed, o.Poisoned, o.Judge = hooks.Acked, hooks.Allowed, nil, nil
+	o.Lost = hooks.Lost
 	if hooks.Poisoned != nil {
 		o.Poisoned = func(e *kafka.PoisonError) { hooks.Poisoned(relayPoison(e)) }
 	}

@@ -1,0 +1,154 @@
+// Package loss describes possible losses: records that rows may be missing from Kafka.
+package loss
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Reason is the kind of a possible loss. It is stored, and is a metric label.
+type Reason string
+
+const (
+	Purged         Reason = "purged"          // unread binlogs were purged, and the relay went on without them
+	Skipped        Reason = "skipped"         // transactions were passed unread, by the skip command or a policy
+	BinlogReset    Reason = "binlog_reset"    // the server's history was reset or restored, or diverged in a failover
+	OtherServer    Reason = "other_server"    // the relay continued on an unrelated server
+	StartLatest    Reason = "start_latest"    // a start without a checkpoint left out existing rows
+	UnwatchedTable Reason = "unwatched_table" // the checkpoint has a table that this instance's rules lack
+	KafkaTruncated Reason = "kafka_truncated" // a partition lost acknowledged records, or its topic was re-created
+	KafkaCluster   Reason = "kafka_cluster"   // the configured brokers lead to another cluster
+	KafkaMarker    Reason = "kafka_marker"    // a broker may have dropped the commit marker of a Kafka transaction
+)
+
+// Reasons lists every Reason.
+var Reasons = []Reason{
+	Purged, Skipped, BinlogReset, OtherServer, StartLatest, UnwatchedTable, KafkaTruncated, KafkaCluster, KafkaMarker,
+}
+
+// Loss says which rows may be missing, and why.
+type Loss struct {
+	// ID is set by List.Add. It changes when the loss grows, so that nobody dismisses more than they have seen.
+	ID     string `json:"id"`
+	Reason Reason `json:"reason"`
+	// Detail says what happened, in one clause without advice. It holds no payload.
+	Detail string `json:"detail"`
+	// From and To bound the commit times of the rows. From is zero if it is unknown. List.Add takes a zero To for now.
+	From time.Time `json:"from,omitzero"`
+	To   time.Time `json:"to"`
+	// Tables and Topics narrow the loss. Empty means any.
+	Tables []string `json:"tables,omitempty"`
+	Topics []string `json:"topics,omitempty"`
+}
+
+// List is a bounded set of possible losses, oldest first. It is immutable: its methods return another one.
+type List []Loss
+
+const (
+	maxLosses = 16  // more than there are reasons, so that two can always be merged
+	maxNames  = 20  // of tables or topics; a loss with more applies to any
+	maxDetail = 400 // bytes
+	// mergeGap is how close in time two losses of one reason must be to become one.
+	mergeGap = time.Minute
+)
+
+// Add returns the list with l, merged into a similar loss if there is one.
+func (s List) Add(l Loss, now time.Time) List {
+	l.To = cmp.Or(l.To, now).UTC().Add(time.Second - 1).Truncate(time.Second)
+	if l.From = l.From.UTC().Truncate(time.Second); l.From.After(l.To) { // the server's clock is ahead
+		l.To = l.From
+	}
+	if len(l.Detail) > maxDetail {
+		l.Detail = l.Detail[:maxDetail] + "..."
+	}
+	l.Detail = strings.ToValidUTF8(l.Detail, "?")
+	out := append(slices.Clone(s), merge(l, l))
+	for {
+		i, j, gap := out.closest()
+		if i == j || gap > mergeGap && len(out) <= maxLosses {
+			return out
+		}
+		out[i] = merge(out[i], out[j])
+		out = slices.Delete(out, j, j+1)
+	}
+}
+
+// Without returns the list without the loss of that id.
+func (s List) Without(id string) List {
+	return slices.DeleteFunc(slices.Clone(s), func(l Loss) bool { return l.ID == id })
+}
+
+// Has reports whether a loss has that id.
+func (s List) Has(id string) bool {
+	return slices.ContainsFunc(s, func(l Loss) bool { return l.ID == id })
+}
+
+// Equal reports whether both lists hold the same losses.
+func (s List) Equal(other List) bool {
+	return slices.EqualFunc(s, other, func(a, b Loss) bool { return a.ID == b.ID })
+}
+
+// closest returns the two losses of one reason with the least time between them, or i == j if there are none.
+func (s List) closest() (i, j int, gap time.Duration) {
+	for b := range s {
+		for a := range b {
+			between := max(s[a].From.Sub(s[b].To), s[b].From.Sub(s[a].To))
+			if s[a].Reason == s[b].Reason && (i == j || between < gap) {
+				i, j, gap = a, b, between
+			}
+		}
+	}
+	return i, j, gap
+}
+
+// merge returns a loss that covers a and b.
+func merge(a, b Loss) Loss {
+	const more = " (and similar events)"
+	if first := strings.TrimSuffix(a.Detail, more); first != b.Detail && a.Detail != b.Detail {
+		a.Detail = first + more
+	}
+	if b.From.Before(a.From) {
+		a.From = b.From
+	}
+	if b.To.After(a.To) {
+		a.To = b.To
+	}
+	a.Tables, a.Topics = union(a.Tables, b.Tables), union(a.Topics, b.Topics)
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %d %q %q", a.Reason, a.From.Unix(), a.To.Unix(), a.Tables, a.Topics))
+	a.ID = fmt.Sprintf("%x", sum[:4])
+	return a
+}
+
+func union(a, b []string) []string {
+	names := slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
+	if len(a) == 0 || len(b) == 0 || len(names) > maxNames {
+		return nil
+	}
+	return names
+}
+
+// String says what happened and which rows may be missing.
+func (l Loss) String() string {
+	rows := "rows"
+	if len(l.Tables) > 0 {
+		rows += " of " + strings.Join(l.Tables, ", ")
+	}
+	if l.From.IsZero() {
+		rows += " committed before " + l.To.Format(time.RFC3339)
+	} else {
+		rows += " committed from " + l.From.Format(time.RFC3339) + " to " + l.To.Format(time.RFC3339)
+	}
+	return l.Detail + "; " + rows + " may be missing from " + cmp.Or(strings.Join(l.Topics, ", "), "Kafka")
+}
+
+// VerifyCommand returns the command that looks for the missing rows, without the flags that select a relay.
+func (l Loss) VerifyCommand() string {
+	if l.From.IsZero() {
+		return "outbox-relay verify"
+	}
+	return "outbox-relay verify --since " + l.From.Format(time.RFC3339)
+}

@@ -1,0 +1,167 @@
+package relay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/loss"
+	"outbox-relay/internal/quote"
+)
+
+// PossibleLoss is a record in /status that rows may be missing from Kafka. It stays until it is dismissed.
+type PossibleLoss struct {
+	loss.Loss
+
+	Message string `json:"message"`         // what happened, and which rows may be missing
+	Verify  string `json:"verify_command"`  // looks for the rows
+	Dismiss string `json:"dismiss_command"` // removes this record
+}
+
+// Warning returns the line for Status.Warnings.
+func (p PossibleLoss) Warning() string {
+	return fmt.Sprintf("possible loss %s: %s; to find them, run: %s; when that is settled, run: %s",
+		p.ID, p.Message, p.Verify, p.Dismiss)
+}
+
+// DescribeLoss returns l with its commands. complete, if not nil, adds flags to them.
+func DescribeLoss(l loss.Loss, complete func(string) string) PossibleLoss {
+	p := PossibleLoss{l, quote.Terminal(l.String()), l.VerifyCommand(), "outbox-relay dismiss " + quote.Shell(l.ID)}
+	if complete != nil {
+		p.Verify, p.Dismiss = complete(p.Verify), complete(p.Dismiss)
+	}
+	return p
+}
+
+// lossState is a process's view of the possible losses. Safe for concurrent use.
+type lossState struct {
+	mu      sync.Mutex
+	open    loss.List // what the next checkpoint holds
+	stored  loss.List // what the store holds; nil unless this instance is the leader
+	unsaved loss.List // the part of open that must outlive the session, because no checkpoint has it yet
+}
+
+// add records l and returns the loss that now covers it, if that is new or has grown.
+func (s *lossState) add(l loss.Loss) (changed loss.Loss, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, before := time.Now(), s.open
+	s.open, s.unsaved = s.open.Add(l, now), s.unsaved.Add(l, now)
+	for _, l := range s.open {
+		if !before.Has(l.ID) {
+			changed, ok = l, true
+		}
+	}
+	return changed, ok
+}
+
+// loaded takes over the losses of a checkpoint, or none when the instance stops being the leader.
+func (s *lossState) loaded(stored loss.List) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open, s.stored = stored, stored
+	for _, l := range s.unsaved {
+		s.open = s.open.Add(l, l.To)
+	}
+}
+
+func (s *lossState) saved(stored loss.List) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stored = stored; stored.Equal(s.open) {
+		s.unsaved = nil
+	}
+}
+
+// dismiss removes a loss from the next checkpoint, and reports whether there was one.
+func (s *lossState) dismiss(id string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	found := s.open.Has(id) || s.stored.Has(id) && s.unsaved == nil // the latter: a dismissal is being stored
+	s.open = s.open.Without(id)
+	return found
+}
+
+func (s *lossState) lists() (open, stored loss.List) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.open, s.stored
+}
+
+// lost records a possible loss. Every checkpoint that is built afterwards holds it. Safe for concurrent use.
+func (r *Relay) lost(l loss.Loss) {
+	if changed, ok := r.history.losses.add(l); ok {
+		r.logLoss(changed)
+		r.saveSoon()
+	}
+}
+
+func (r *Relay) logLoss(l loss.Loss) {
+	warning := DescribeLoss(l, r.o.CompleteAdvice).Warning()
+	r.log.Warn("rows may be missing from Kafka", "reason", string(l.Reason), "id", l.ID, "detail", warning)
+}
+
+// describeLosses adds the possible losses to st.
+func (r *Relay) describeLosses(st *Status) {
+	open, _ := r.history.losses.lists()
+	for _, l := range open {
+		p := DescribeLoss(l, r.o.CompleteAdvice)
+		st.PossibleLosses, st.Warnings = append(st.PossibleLosses, p), append(st.Warnings, p.Warning())
+	}
+}
+
+// Dismisser is a relay whose possible losses can be dismissed. *Relay implements it.
+type Dismisser interface {
+	Dismiss(ctx context.Context, id string) (string, error)
+}
+
+// Dismiss removes the possible loss with that id. It blocks until the checkpoint no longer holds it, or until ctx ends.
+// Safe for concurrent use.
+func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
+	losses := &r.history.losses
+	if !r.active() {
+		return "", errors.New("nothing was dismissed: this instance is not active; run the command on the one that is")
+	}
+	if !losses.dismiss(id) {
+		return "", fmt.Errorf("nothing was dismissed: no possible loss has the id %q; an id changes when its loss "+
+			"grows, so see outbox-relay status", id)
+	}
+	r.saveSoon()
+	for {
+		if open, stored := losses.lists(); r.active() && open.Equal(stored) && !stored.Has(id) {
+			return "dismissed " + quote.Terminal(id), nil
+		}
+		if backoff.Sleep(ctx, 10*time.Millisecond) != nil {
+			return "", errors.New("the dismissal is not stored yet, so a restart would forget it: " +
+				cmp.Or(r.Status().Checkpoint.Error, "the save has not finished"))
+		}
+	}
+}
+
+// lossCollector exports the number of possible losses for each reason.
+type lossCollector struct{ losses *lossState }
+
+var lossesDesc = prometheus.NewDesc("outbox_relay_possible_losses",
+	"Records that rows may be missing from Kafka, until they are dismissed.", []string{"reason"}, nil)
+
+func (c *lossCollector) Describe(ch chan<- *prometheus.Desc) { ch <- lossesDesc }
+
+func (c *lossCollector) Collect(ch chan<- prometheus.Metric) {
+	counts := map[loss.Reason]float64{}
+	for _, reason := range loss.Reasons {
+		counts[reason] = 0
+	}
+	open, _ := c.losses.lists()
+	for _, l := range open {
+		counts[l.Reason]++
+	}
+	for reason, n := range counts {
+		ch <- prometheus.MustNewConstMetric(lossesDesc, prometheus.GaugeValue, n, string(reason))
+	}
+}
