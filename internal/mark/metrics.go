@@ -12,6 +12,7 @@ type Metrics struct {
 	Published, Failed prometheus.Counter // rows marked so
 	Deleted           prometheus.Counter
 	Failures          prometheus.Counter // attempts to write that ended in an error
+	Refused           prometheus.Counter // published rows that stay because the server refuses to write them
 
 	abandoned *prometheus.CounterVec
 	marker    atomic.Pointer[Marker] // the one that runs, or nil
@@ -22,6 +23,7 @@ const (
 	reasonChanged  = "changed"
 	reasonPurged   = "purged"
 	reasonOverflow = "overflow"
+	reasonRefused  = "refused"
 )
 
 // NewMetrics registers the metrics, unless reg is nil.
@@ -46,8 +48,9 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		Name: "outbox_relay_mark_lag_seconds",
 		Help: "Age of the oldest published transaction whose rows wait to be marked or deleted; always 0 in poll mode.",
 	}, func() float64 { return m.marker.Load().lag().Seconds() })
-	for _, reason := range []string{reasonChanged, reasonPurged, reasonOverflow} {
+	for _, reason := range []string{reasonChanged, reasonPurged, reasonOverflow, reasonRefused} {
 		m.abandoned.WithLabelValues(reason)
 	}
+	m.Refused = m.abandoned.WithLabelValues(reasonRefused)
 	return m
 }

@@ -31,6 +31,12 @@ type Policy struct {
 	Columns         Columns          // an empty name means the usual one, if the table has it
 	Values          Values           // an empty value means the usual one
 	MinimalRowImage bool
+
+	RetentionRate    int           // most rows that retention deletes per second; 0 for no limit
+	ArchiveRetention time.Duration // 0 keeps archived rows for ever
+
+	CreatedAt string         // poll.created_at
+	Zone      *time.Location // of DATETIME values; nil for the server's
 }
 
 // Columns name the columns that record a row's outcome.
