@@ -22,6 +22,10 @@ type AfterPublish struct {
 	Retention time.Duration `yaml:"retention,omitempty"`
 	// Archive receives each row that is deleted. {schema} and {table} stand for the parts of the outbox table's name.
 	Archive TableName `yaml:"archive,omitempty"`
+	// ArchiveRetention is the age, counted from publishing, at which a row leaves the archive; 0 means never.
+	ArchiveRetention time.Duration `yaml:"archive_retention,omitempty"`
+	// RetentionRate is the most rows per second that retention deletes from the table or its archive; 0 means no limit.
+	RetentionRate int `yaml:"retention_rate,omitempty"`
 	// Columns name the columns that record the outcome.
 	Columns MarkColumns `yaml:"columns,omitempty"`
 	// Values are those of the status column.
@@ -74,12 +78,21 @@ func (c *collector) afterPublish(tables []Table, implied string) {
 		if given {
 			c.notOverridden(tables, i, path, func(t *Table) bool { return t.AfterPublish == *a })
 		}
-		if c.faulty(path+".action") || c.faulty(path+".retention") {
+		if c.faulty(path+".action") || c.faulty(path+".retention") || c.faulty(path+".archive_retention") {
 			continue
 		}
 		c.check(a.Retention == 0 || a.Action == ActionMark, path+".retention", "set action to mark",
 			"applies only to rows that are marked")
 		c.check(a.Retention == 0 || a.Retention >= time.Second, path+".retention", "", "is less than 1s")
+		c.check(a.RetentionRate >= 0, path+".retention_rate", "write rows per second, or 0 for no limit", "is negative")
+		c.check(a.RetentionRate <= 0 || a.Retention != 0 || a.ArchiveRetention != 0, path+".retention_rate",
+			"set retention or archive_retention", "has no effect without a retention")
+		if a.ArchiveRetention != 0 {
+			c.check(a.Archive != TableName{}, path+".archive_retention", "set archive", "has no effect without an archive")
+			c.check(a.ArchiveRetention >= time.Second, path+".archive_retention", "", "is less than 1s")
+			c.check(a.ArchiveRetention < time.Second || a.ArchiveRetention > a.Retention, path+".archive_retention",
+				"both count from the time of publishing", "must be longer than retention")
+		}
 		if a.Archive != (TableName{}) {
 			c.check(a.Retention > 0 || a.Action == ActionDelete, path+".archive",
 				"set retention, or set action to delete", "has no effect while no rows are deleted")
