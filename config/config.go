@@ -120,6 +120,8 @@ type Source struct {
 	Mode string `yaml:"mode,omitempty" oneof:"binlog poll"`
 	// Poll is the timing of poll mode.
 	Poll Polling `yaml:"poll,omitempty"`
+
+	impliedPrimary bool // ReadFrom is primary only because of Mode
 }
 
 // Table is one rule for the rows of one table. Several rules may name the same

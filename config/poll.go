@@ -15,6 +15,17 @@ const (
 // Polls reports whether rows are read with SELECT instead of from the binlog.
 func (s *Source) Polls() bool { return s.Mode == ModePoll }
 
+// DeclaredPrimary reports whether the user has set read_from to primary, which says that the application writes to a
+// writable server even if it has a replication source. Poll mode alone does not say so.
+func (s *Source) DeclaredPrimary() bool { return s.ReadFrom == ReadFromPrimary && !s.impliedPrimary }
+
+// implyPrimary keeps the leader lease of a polling relay off read-only servers.
+func (s *Source) implyPrimary() {
+	if s.Polls() && s.ReadFrom != ReadFromPrimary {
+		s.ReadFrom, s.impliedPrimary = ReadFromPrimary, true
+	}
+}
+
 // Polling is the timing of poll mode.
 type Polling struct {
 	// Interval is the time between two polls of an idle table; 0 means 250ms.
@@ -37,7 +48,7 @@ type TablePolling struct {
 	Processing string `yaml:"processing"`
 	// OrderBy names the column in whose order rows are published; empty means the primary key.
 	OrderBy string `yaml:"order_by"`
-	// TimeZone is the IANA zone of DATETIME values in these columns; empty means the server's.
+	// TimeZone is the IANA zone of the table's DATETIME values; empty means the server's.
 	TimeZone string `yaml:"time_zone"`
 }
 
@@ -58,13 +69,9 @@ func (c *Config) polls() bool {
 func (c *collector) polling(cfg *Config) {
 	c.pollTiming(cfg.Source.Poll, "source.poll")
 	polls := cfg.polls()
-	if cfg.Source.Polls() { // claims are writes, and the leader lease must be where they are
-		cfg.Source.ReadFrom = ReadFromPrimary
-	}
+	cfg.Source.implyPrimary()
 	for i, s := range cfg.Sources {
-		if s.Polls() {
-			cfg.Sources[i].ReadFrom = ReadFromPrimary
-		}
+		cfg.Sources[i].implyPrimary()
 		if s.Poll != cfg.Source.Poll {
 			c.pollTiming(s.Poll, fmt.Sprintf("sources[%d].poll", i))
 		}

@@ -18,20 +18,12 @@ type server struct {
 	*conn
 	login binlog.Login
 
-	version  string
-	readOnly bool
-	role     role
-	row      *row // nil if the relay has none
+	version string
+	role    mysqlsession.Role
+	row     *row // nil if the relay has none
 }
 
-// role says whether a server replicates from another one.
-type role int
-
-const (
-	roleUnknown role = iota // the account may not ask
-	rolePrimary
-	roleReplica
-)
+func (v *server) readOnly() bool { return v.role == mysqlsession.ReadOnly }
 
 // row is the relay's row of the checkpoint table.
 type row struct {
@@ -42,11 +34,8 @@ type row struct {
 
 // betterThan orders servers by how likely they are to hold the current checkpoint.
 func (v *server) betterThan(other *server) bool {
-	switch {
-	case v.readOnly != other.readOnly:
-		return other.readOnly
-	case !v.readOnly && (v.role == roleReplica) != (other.role == roleReplica):
-		return other.role == roleReplica
+	if a, b := min(v.role, mysqlsession.Writable), min(other.role, mysqlsession.Writable); a != b {
+		return a > b
 	}
 	return v.row != nil && (other.row == nil || v.row.token > other.row.token)
 }
@@ -69,10 +58,10 @@ func (s *Store) dial(ctx context.Context, login binlog.Login) (*server, error) {
 }
 
 // inspect adds the settings that only a writer needs, and finds out the server's role.
-func (v *server) inspect(ctx context.Context) error {
-	const question = "SELECT @@global.read_only OR @@global.innodb_read_only, @@session.sql_log_bin, @@version"
+func (v *server) inspect(ctx context.Context) (err error) {
+	const question = "SELECT @@session.sql_log_bin, @@version"
 	var logged bool
-	if err := v.QueryRowContext(ctx, question).Scan(&v.readOnly, &logged, &v.version); err != nil {
+	if err := v.QueryRowContext(ctx, question).Scan(&logged, &v.version); err != nil {
 		return err
 	}
 	// Another instance holds the row lock for one statement at most.
@@ -83,17 +72,22 @@ func (v *server) inspect(ctx context.Context) error {
 	if _, err := v.ExecContext(ctx, settings); err != nil {
 		return err
 	}
-	v.role = rolePrimary
-	status := "SHOW REPLICA STATUS"
-	if mysqlsession.IsMariaDB(v.version) { // where that shows only the unnamed connection
-		status = "SHOW ALL SLAVES STATUS"
-	}
-	err := v.show(ctx, status, "SHOW SLAVE STATUS", func([]sql.RawBytes) { v.role = roleReplica })
-	if isDenied(err) {
-		v.role = roleUnknown
-		return nil
-	}
+	v.role, err = v.askRole(ctx)
 	return err
+}
+
+func (v *server) askRole(ctx context.Context) (mysqlsession.Role, error) {
+	return mysqlsession.AskRole(v.version, func(statement string) (rows int, _ uint16, err error) {
+		err = v.each(ctx, statement, func([]sql.RawBytes) { rows++ })
+		return rows, code(err), err
+	})
+}
+
+// demoted reports whether the server has a lesser role than it had, or cannot say. read_only does not stop the writes
+// of a privileged account.
+func (v *server) demoted(ctx context.Context) bool {
+	role, err := v.askRole(ctx)
+	return err != nil || role < v.role
 }
 
 // survey is the outcome of one round through the servers.
@@ -123,7 +117,7 @@ func (s *Store) connect(ctx context.Context) (*survey, error) {
 		} else {
 			v.close()
 		}
-		if v.readOnly || v.role != rolePrimary || v.row == nil {
+		if v.role != mysqlsession.Primary || v.row == nil {
 			return errKeepLooking
 		}
 		return nil
@@ -144,7 +138,7 @@ func (s *Store) disconnect() {
 // explainMissing returns the error for a best server without a row. It is ErrNotFound only if that proves a first
 // start.
 func (f *survey) explainMissing(best *server) error {
-	if best.readOnly {
+	if best.readOnly() {
 		return fmt.Errorf("cannot confirm a first start: %w", f.noWritable(best))
 	}
 	for _, v := range f.reached {
@@ -160,7 +154,7 @@ func (f *survey) explainMissing(best *server) error {
 	for i, login := range f.failed {
 		// A name such as localhost often has a second IP address at which nothing listens.
 		sameName := slices.ContainsFunc(f.reached, func(v *server) bool { return v.login.Address == login.Address })
-		if best.role == roleReplica || best.role == roleUnknown && !sameName {
+		if best.role == mysqlsession.Replica || best.role == mysqlsession.Writable && !sameName {
 			return fmt.Errorf("cannot confirm a first start, since %s may be a stale replica: %w",
 				best.login.At(), f.errs[i])
 		}
@@ -180,7 +174,7 @@ func (f *survey) noWritable(best *server) error {
 // onWritable calls do with s.server connected to a writable server. do must be idempotent: it is called again if the
 // server had closed the idle connection.
 func (s *Store) onWritable(ctx context.Context, do func() error) error {
-	if s.server != nil && !s.server.readOnly {
+	if s.server != nil && !s.server.readOnly() && !s.server.demoted(ctx) {
 		if err := do(); !isDisconnect(err) || ctx.Err() != nil {
 			return err
 		}
@@ -189,7 +183,7 @@ func (s *Store) onWritable(ctx context.Context, do func() error) error {
 	if err != nil {
 		return err
 	}
-	if s.server.readOnly {
+	if s.server.readOnly() {
 		return found.noWritable(s.server)
 	}
 	return do()

@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"slices"
+	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
@@ -24,10 +25,21 @@ func MarkRules(cfg *config.Config) mark.Rules {
 				Action: actions[a.Action], Retention: a.Retention, MinimalRowImage: a.MinimalRowImage,
 				Archive: binlog.TableName{Schema: a.Archive.Schema, Name: a.Archive.Table},
 				Columns: mark.Columns(a.Columns), Values: mark.Values(a.Values),
+				Zone: zoneOf(&t), CreatedAt: t.Poll.CreatedAt,
+				RetentionRate: a.RetentionRate, ArchiveRetention: a.ArchiveRetention,
 			},
 		}
 	}
 	return rules
+}
+
+// zoneOf returns the time zone of a table's DATETIME values, or nil for the server's.
+func zoneOf(t *config.Table) *time.Location {
+	if t.Poll.TimeZone == "" {
+		return nil
+	}
+	zone, _ := time.LoadLocation(t.Poll.TimeZone) // checked by config
+	return zone
 }
 
 // writesRows reports whether any table has an action.
@@ -37,7 +49,7 @@ func writesRows(rules mark.Rules) bool {
 
 func primaryOf(cfg *config.Config) mark.Primary {
 	return mark.Primary{
-		Login: Login(cfg), Addresses: cfg.Source.Addresses, MayReplicate: cfg.Source.ReadFrom == config.ReadFromPrimary,
+		Login: Login(cfg), Addresses: cfg.Source.Addresses, MayReplicate: cfg.Source.DeclaredPrimary(),
 	}
 }
 

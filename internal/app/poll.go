@@ -49,9 +49,6 @@ func pollSettings(rules []config.Table) poll.Settings {
 		Processing: p.Processing, OrderBy: p.OrderBy, Ignores: true,
 	}
 	s.Rules = Rules(&config.Config{Tables: rules})
-	if p.TimeZone != "" {
-		s.Zone, _ = time.LoadLocation(p.TimeZone) // checked by config
-	}
 	for _, t := range rules {
 		s.Ignores = s.Ignores && t.Otherwise == config.PolicyIgnore && len(t.When)+len(t.WhenNot) > 0
 		s.PassesOver = s.PassesOver || t.Poison.Policy != config.PolicyHalt

@@ -62,20 +62,19 @@ func (s ModeSwitch) Run(ctx context.Context, mode string) (string, error) {
 	return s.toBinlog(ctx)
 }
 
-// refuseWritableReplica fails if polling, which takes the first writable server, would not mark rows on the primary.
+// refuseWritableReplica fails unless the first writable server, whose binlog the switch reads, is the primary.
 func (s ModeSwitch) refuseWritableReplica(ctx context.Context) error {
-	conn, login, err := primaryOf(s.in(config.ModePoll)).Find(ctx)
+	primary := primaryOf(s.Config)
+	session, err := primary.Open(ctx)
 	if err != nil {
 		return err
 	}
-	conn.Close()
-	polled := primaryOf(s.Config)
-	polled.Login, polled.Addresses = login, []string{login.Address}
-	if conn, err = polled.Dial(ctx); err != nil {
-		return fmt.Errorf("polling uses the first writable server, but %w; the mode is unchanged, "+
-			"so list the primary first or set read_only on the replicas", errors.Unwrap(err))
+	session.Close()
+	if writable := primary.Writable(ctx); len(writable) > 0 && writable[0].At() != session.Login.At() {
+		return fmt.Errorf("the switch uses the first writable server, but %s is a replica; the mode is unchanged, "+
+			"so list the primary first or set read_only on the replicas", writable[0].At())
 	}
-	return conn.Close()
+	return nil
 }
 
 // in returns the configuration for a mode. Both read the primary, so that one sees whatever the other has seen. Both

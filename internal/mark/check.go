@@ -31,7 +31,7 @@ func (rules Rules) Check(ctx context.Context, primary Primary) (findings []Findi
 		}
 		f := Finding{Table: name, Err: err}
 		if err == nil {
-			if f.Warnings, f.Err = t.Check(ctx, w.conn); f.Err == nil {
+			if f.Warnings, f.Err = t.Check(ctx, w.session); f.Err == nil {
 				f.Effect = t.effect()
 			}
 		}
@@ -60,8 +60,8 @@ func (t *Table) effect() string {
 	return "published rows are " + fate + "; failed rows are marked and kept"
 }
 
-// Check is Rules.Check for one table. c must reach the primary.
-func (t *Table) Check(ctx context.Context, c *binlog.Conn) (warnings []string, err error) {
+// Check is Rules.Check for one table.
+func (t *Table) Check(ctx context.Context, s *Session) (warnings []string, err error) {
 	var statements []string
 	if t.Policy.Action == Mark {
 		statements = append(statements, t.update(t.SetPublished(), never))
@@ -73,12 +73,12 @@ func (t *Table) Check(ctx context.Context, c *binlog.Conn) (warnings []string, e
 		statements = append(statements, t.DeleteStatements(never)...)
 	}
 	for _, statement := range statements {
-		if _, err := c.Rows(ctx, statementTimeout, "EXPLAIN "+statement); err != nil {
+		if _, err := s.Rows(ctx, statementTimeout, "EXPLAIN "+statement); err != nil {
 			return nil, t.advise(err)
 		}
 	}
 	if t.Policy.MinimalRowImage {
-		if err := SetRowImage(ctx, c, true); err != nil {
+		if err := s.UseImage(ctx, true); err != nil {
 			return nil, err
 		}
 		warnings = append(warnings, "with minimal_row_image, other binlog readers see only the key and the changed "+
@@ -103,16 +103,4 @@ func (t *Table) advise(err error) error {
 		return fmt.Errorf("%w; the archive %s needs every column of the table", err, archive)
 	}
 	return err
-}
-
-// SetRowImage makes the session log minimal row images, or those of the server's setting.
-func SetRowImage(ctx context.Context, c *binlog.Conn, minimal bool) error {
-	image := "DEFAULT"
-	if minimal {
-		image = "'MINIMAL'"
-	}
-	if _, err := c.Rows(ctx, statementTimeout, "SET SESSION binlog_row_image = "+image); err != nil {
-		return fmt.Errorf("applying after_publish.minimal_row_image: %w", err)
-	}
-	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/sqlname"
@@ -22,7 +23,9 @@ type Layout struct {
 	// Values has the defaults filled in. Failed is empty if the status cannot record a failure.
 	Values Values
 
-	touched []*event.Column // have ON UPDATE CURRENT_TIMESTAMP
+	touched    []*event.Column // have ON UPDATE CURRENT_TIMESTAMP
+	zone       *time.Location  // of DATETIME values; nil for the server's
+	serverZone string          // SQL
 }
 
 // NewLayout finds the policy's columns. It does no I/O.
@@ -49,6 +52,8 @@ func NewLayout(p Policy, columns []event.Column) (*Layout, error) {
 		PublishedAt: find("published_at", p.Columns.PublishedAt, "a DATETIME or TIMESTAMP", isInstant),
 		Attempts:    find("attempts", p.Columns.Attempts, "an integer", isInteger),
 		LastError:   find("last_error", p.Columns.LastError, "a text", isString),
+
+		zone: p.Zone, serverZone: "@@global.time_zone",
 	}
 	switch {
 	case len(problems) > 0:
@@ -178,7 +183,7 @@ func (l *Layout) SetPublished() string {
 		set = append(set, l.StatusIs(l.Values.Published))
 	}
 	if l.PublishedAt != nil {
-		set = append(set, quoted(l.PublishedAt)+" = "+Now(l.PublishedAt))
+		set = append(set, quoted(l.PublishedAt)+" = "+l.Now(l.PublishedAt))
 	}
 	return l.assignments(set)
 }
@@ -201,7 +206,7 @@ func (l *Layout) SetFailed(message string) string {
 // assignments adds the columns that the server would otherwise set to the session's time, which is UTC.
 func (l *Layout) assignments(set []string) string {
 	for _, c := range l.touched {
-		set = append(set, quoted(c)+" = "+Now(c))
+		set = append(set, quoted(c)+" = "+l.Now(c))
 	}
 	return strings.Join(set, ", ")
 }
@@ -217,13 +222,20 @@ func errorText(message string, limit int) string {
 	return strings.Clone(message[:min(len(message), limit, maxErrorLength)])
 }
 
-// Now returns the current time for a column. A DATETIME gets the server's default time zone, as from an application.
-func Now(c *event.Column) string {
-	if c.Type == event.ColumnTimestamp {
+// Now returns the current time for a column. A DATETIME gets the table's time zone, as from the application.
+func (l *Layout) Now(c *event.Column) string {
+	switch {
+	case c.Type == event.ColumnTimestamp:
 		return "NOW(6)"
+	case l.zone != nil: // the server may have no time zone tables
+		_, offset := time.Now().In(l.zone).Zone()
+		return fmt.Sprintf("(NOW(6) + INTERVAL %d SECOND)", offset)
 	}
-	return "CONVERT_TZ(NOW(6), '+00:00', @@global.time_zone)"
+	return "CONVERT_TZ(NOW(6), '+00:00', " + l.serverZone + ")"
 }
+
+// Now is Layout.Now in the server's time zone.
+func Now(c *event.Column) string { return (&Layout{serverZone: "@@global.time_zone"}).Now(c) }
 
 // textLiteral is a string that adopts the collation of the column it meets, in any sql_mode.
 func textLiteral(s string) string { return fmt.Sprintf("_utf8mb4 x'%x'", s) }

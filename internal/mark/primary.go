@@ -4,67 +4,110 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysqlsession"
 )
 
 // Primary finds the server that the application writes to.
 type Primary struct {
 	Login     binlog.Login
 	Addresses []string
-	// MayReplicate accepts a writable server that also replicates from another one. Otherwise it counts as a replica,
-	// on which a write would be an errant transaction.
+	// MayReplicate accepts a writable server that also replicates from another one, if there is no better one. Otherwise
+	// it counts as a replica, on which a write would be an errant transaction.
 	MayReplicate bool
 
 	first []binlog.Login // tried before the addresses
 }
 
-// Dial connects to the first server that takes writes. The connection ends with ctx.
-func (p Primary) Dial(ctx context.Context) (*binlog.Conn, error) {
-	c, _, err := p.Find(ctx)
-	return c, err
+// Preferring returns a Primary that tries one server before the addresses.
+func (p Primary) Preferring(server binlog.Login) Primary {
+	p.first = []binlog.Login{server}
+	return p
 }
 
-// Find is like Dial, and also returns the login that reaches this very server.
-func (p Primary) Find(ctx context.Context) (*binlog.Conn, binlog.Login, error) {
+// Dial connects to the primary, for reading. The connection ends with ctx.
+func (p Primary) Dial(ctx context.Context) (*binlog.Conn, error) {
+	s, err := p.find(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return s.Conn, nil
+}
+
+// find returns a session that is not set up yet.
+func (p Primary) find(ctx context.Context) (*Session, error) {
 	var reasons error
-	for _, login := range append(p.first, binlog.NewTour(p.Login, p.Addresses).Servers(ctx)...) {
-		c, err := binlog.Dial(ctx, login)
-		if err == nil {
-			if err = p.takesWrites(ctx, c, login.At()); err == nil {
-				return c, login, nil
-			}
-			c.Close()
+	var fallback *Session
+	servers := slices.DeleteFunc(binlog.NewTour(p.Login, p.Addresses).Servers(ctx), func(l binlog.Login) bool {
+		return len(p.first) > 0 && l.At() == p.first[0].At()
+	})
+	for _, login := range slices.Concat(p.first, servers) {
+		s, err := dialRole(ctx, login)
+		switch {
+		case err != nil:
+		case s.Role >= mysqlsession.Writable:
+			fallback.Close()
+			return s, nil
+		case s.Role == mysqlsession.Replica && p.MayReplicate && fallback == nil:
+			fallback = s
+			continue
+		default:
+			s.Close()
+			err = notPrimary(login, s.Role)
 		}
 		if reasons != nil && reasons.Error() != err.Error() {
 			err = fmt.Errorf("%w; %w", reasons, err)
 		}
 		reasons = err
 	}
-	return nil, binlog.Login{}, fmt.Errorf("source.address must include a reachable primary: %w", reasons)
+	if fallback == nil {
+		return nil, fmt.Errorf("source.address must include a reachable primary: %w", reasons)
+	}
+	return fallback, nil
 }
 
-func (p Primary) takesWrites(ctx context.Context, c *binlog.Conn, address string) error {
-	writable, err := c.Query(ctx, statementTimeout, "SELECT @@global.read_only = 0 AND @@global.innodb_read_only = 0")
-	switch {
-	case err != nil:
-		return err
-	case writable != "1":
-		return fmt.Errorf("%s is read-only", address)
-	case p.MayReplicate:
-		return nil
+// Writable returns the reachable servers that are not read-only, in the order of the addresses.
+func (p Primary) Writable(ctx context.Context) (servers []binlog.Login) {
+	for _, login := range binlog.NewTour(p.Login, p.Addresses).Servers(ctx) {
+		if s, err := dialRole(ctx, login); err == nil {
+			if s.Close(); s.Role != mysqlsession.ReadOnly {
+				servers = append(servers, login)
+			}
+		}
 	}
-	channels, err := servercheck.On(c.Conn).Either("SHOW REPLICA STATUS", "SHOW SLAVE STATUS")
-	switch {
-	case errorCode(err) == mysql.ER_SPECIFIC_ACCESS_DENIED_ERROR:
-		return nil
-	case len(channels) > 0:
-		return fmt.Errorf("%s is a replica (if the application writes to it, set source.read_from to primary)", address)
+	return servers
+}
+
+func dialRole(ctx context.Context, login binlog.Login) (*Session, error) {
+	c, err := binlog.Dial(ctx, login)
+	if err != nil {
+		return nil, err
 	}
-	return err
+	role, err := RoleOf(ctx, c)
+	if err != nil {
+		c.Close()
+		return nil, fmt.Errorf("asking %s for its role: %w", login.At(), err)
+	}
+	return &Session{Conn: c, Login: login, Role: role}, nil
+}
+
+// RoleOf returns the present role of a connection's server.
+func RoleOf(ctx context.Context, c *binlog.Conn) (mysqlsession.Role, error) {
+	return mysqlsession.AskRole(c.GetServerVersion(), func(statement string) (int, uint16, error) {
+		rows, err := c.Rows(ctx, statementTimeout, statement)
+		return len(rows), errorCode(err), err
+	})
+}
+
+func notPrimary(server binlog.Login, role mysqlsession.Role) error {
+	if role == mysqlsession.ReadOnly {
+		return fmt.Errorf("%s is read-only", server.At())
+	}
+	return fmt.Errorf("%s is a replica (if the application writes to it, set source.read_from to primary)", server.At())
 }
 
 // errorCode returns the code of a server's error, or 0.

@@ -73,6 +73,14 @@ func (rules Rules) Describe(ctx context.Context, c *binlog.Conn, name binlog.Tab
 	if t.Layout, err = NewLayout(t.Policy, t.columns); err != nil {
 		return nil, err
 	}
+	// A statement that names the variable is unsafe to log: a replica would use its own.
+	zone, err := c.Query(ctx, statementTimeout, "SELECT @@global.time_zone FROM DUAL WHERE "+logsStatements)
+	if err != nil {
+		return nil, err
+	}
+	if zone != "" {
+		t.serverZone = textLiteral(zone)
+	}
 	if err := t.findKey(ctx, c); err != nil {
 		return nil, err
 	}
@@ -153,7 +161,7 @@ func (t *Table) archived(c *event.Column) string {
 	switch {
 	case t.Policy.Action != Delete:
 	case c == t.PublishedAt:
-		return Now(c)
+		return t.Now(c)
 	case c == t.Status && t.Holds(t.Values.Published):
 		return t.statusLiteral(t.Values.Published)
 	}

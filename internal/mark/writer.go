@@ -2,7 +2,6 @@ package mark
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -11,7 +10,6 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/mysqlsession"
 )
 
 const (
@@ -33,9 +31,9 @@ type writer struct {
 	o       *Options
 	primary Primary
 
-	conn     *binlog.Conn
+	session  *Session
+	conn     *binlog.Conn // the session's
 	foldCase bool
-	minimal  bool // the session logs minimal row images
 	tables   map[binlog.TableName]*Table
 
 	busy    bool
@@ -47,32 +45,15 @@ func newWriter(o *Options) *writer {
 }
 
 func (w *writer) close() {
-	if w.conn != nil {
-		w.conn.Close()
-	}
-	w.conn, w.minimal = nil, false
+	w.session.Close()
+	w.session, w.conn = nil, nil
 	clear(w.tables)
 }
 
 func (w *writer) connect(ctx context.Context) (err error) {
-	if w.conn, err = w.primary.Dial(ctx); err != nil {
-		return err
+	if w.session, err = w.primary.Open(ctx); err == nil {
+		w.conn, w.foldCase = w.session.Conn, w.session.FoldCase
 	}
-	facts, err := w.query(ctx, "SELECT @@lower_case_table_names, @@session.binlog_format")
-	if err != nil {
-		return err
-	}
-	w.foldCase = facts[0][0] != "0"
-	if facts[0][1] != "STATEMENT" {
-		// No gap locks, which would block the application's INSERTs. It also makes a MIXED binlog log rows.
-		if _, err := w.query(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"); err != nil {
-			return err
-		}
-	}
-	if _, err := w.query(ctx, mysqlsession.LimitQueries(statementTimeout-time.Second)); err != nil {
-		return err
-	}
-	_, err = w.query(ctx, "SET innodb_lock_wait_timeout = 1, lock_wait_timeout = 1")
 	return err
 }
 
@@ -117,11 +98,8 @@ func (w *writer) withTable(ctx context.Context, name binlog.TableName, work func
 			}
 			w.tables[name] = t
 		}
-		if w.minimal != t.Policy.MinimalRowImage {
-			w.minimal = !w.minimal
-			if err := SetRowImage(ctx, w.conn, w.minimal); err != nil {
-				return err
-			}
+		if err := w.session.UseImage(ctx, t.Policy.MinimalRowImage); err != nil {
+			return err
 		}
 		return t.advise(work(t))
 	})
@@ -135,39 +113,22 @@ func (w *writer) query(ctx context.Context, statement string) ([][]string, error
 	return w.conn.Rows(ctx, statementTimeout, statement)
 }
 
-// exec runs statements in one transaction and returns the number of rows that each of them changed.
 func (w *writer) exec(ctx context.Context, statements ...string) (int, error) {
-	if len(statements) > 1 {
-		if _, err := w.query(ctx, "BEGIN"); err != nil {
-			return 0, err
-		}
-	}
-	if err := w.conn.SetDeadline(time.Now().Add(statementTimeout)); err != nil {
-		return 0, err
-	}
-	rows := 0
-	for i, statement := range statements {
-		result, err := w.conn.Execute(statement)
-		if err != nil {
-			return 0, err
-		}
-		if i > 0 && int(result.AffectedRows) != rows {
-			return 0, errors.New("rows changed while they were being archived")
-		}
-		rows = int(result.AffectedRows)
-	}
-	if len(statements) > 1 {
-		if _, err := w.query(ctx, "COMMIT"); err != nil {
-			return 0, err
-		}
-	}
-	return rows, nil
+	return w.session.Write(ctx, statements...)
 }
 
 // rest waits factor times as long as the work since began took, so a slow server gets fewer statements. It waits
 // longer if the server is busy.
 func (w *writer) rest(ctx context.Context, began time.Time, factor int) error {
 	took := time.Since(began)
+	if w.isBusy(ctx) {
+		factor += busyRest
+	}
+	return backoff.Sleep(ctx, min(took*time.Duration(factor), maxRest))
+}
+
+// isBusy reports whether the server runs many threads. It asks at most once a second.
+func (w *writer) isBusy(ctx context.Context) bool {
 	if time.Since(w.sampled) > time.Second {
 		w.sampled = time.Now()
 		// A broken connection shows at the next statement.
@@ -176,8 +137,5 @@ func (w *writer) rest(ctx context.Context, began time.Time, factor int) error {
 			w.busy = running >= busyThreads
 		}
 	}
-	if w.busy {
-		factor += busyRest
-	}
-	return backoff.Sleep(ctx, min(took*time.Duration(factor), maxRest))
+	return w.busy
 }

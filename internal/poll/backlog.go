@@ -101,11 +101,11 @@ func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err e
 		if b.conn, err = b.o.connect(ctx); err != nil {
 			return err
 		}
-		if err := b.conn.exec(ctx, mysqlsession.LimitQueries(5*time.Second)); err != nil {
+		if err := b.conn.Exec(ctx, mysqlsession.LimitQueries(5*time.Second)); err != nil {
 			return err
 		}
 	}
-	if err := b.conn.checkWritable(ctx); err != nil {
+	if err := b.conn.Confirm(ctx); err != nil {
 		return err
 	}
 	names, err := b.o.tables(ctx, b.conn)

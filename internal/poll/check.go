@@ -44,7 +44,7 @@ func Check(ctx context.Context, o Options) (server string, findings []Finding, e
 		return "", nil, err
 	}
 	for _, rule := range o.Marking {
-		matches := func(t binlog.TableName) bool { return rule.Table.Matches([]byte(t.Schema), []byte(t.Name), c.foldCase) }
+		matches := func(t binlog.TableName) bool { return rule.Table.Matches([]byte(t.Schema), []byte(t.Name), c.FoldCase) }
 		if !slices.ContainsFunc(names, matches) {
 			findings = append(findings, Finding{
 				Table: rule.Table, Topic: "tables", Severity: Warning,
@@ -64,7 +64,7 @@ func Check(ctx context.Context, o Options) (server string, findings []Finding, e
 		}
 		findings = append(findings, found...)
 	}
-	return c.login.At() + " (" + c.GetServerVersion() + ")", findings, nil
+	return c.Login.At() + " (" + c.GetServerVersion() + ")", findings, nil
 }
 
 // review describes how a table that can be polled will be.

@@ -48,8 +48,8 @@ func (p *Poller) claim(ctx context.Context, t *table) (rows []Row, err error) {
 	c, l, ids := p.conn, t.layout, t.queue[:min(t.batchSize, len(t.queue))]
 	if p.o.ReadOnly {
 		rows, err = p.load(ctx, t, ids, nil)
-	} else if err = c.useImage(ctx, l.Policy.MinimalRowImage); err == nil {
-		err = c.transaction(ctx, func() (err error) {
+	} else if err = c.UseImage(ctx, l.Policy.MinimalRowImage); err == nil {
+		err = c.Transaction(ctx, func() (err error) {
 			rows, err = p.take(ctx, t, ids)
 			return err
 		})
@@ -80,7 +80,7 @@ func (p *Poller) take(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row
 		locked += " SKIP LOCKED"
 	case l.leases():
 		order := fmt.Sprintf(" ORDER BY %s LIMIT %d", strings.Join(l.byID.KeyExpressions(), ", "), len(ids))
-		if err := c.exec(ctx, l.update(free, l.setClaimed(p.token, p.o.Lease))+order); err != nil {
+		if err := c.Exec(ctx, l.update(free, l.setClaimed(p.token, p.o.Lease))+order); err != nil {
 			return nil, err
 		}
 		locked = free + " AND " + l.hasToken(p.token)
@@ -94,7 +94,7 @@ func (p *Poller) take(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row
 	}
 	rows, err := p.load(ctx, t, ids, checksums)
 	if err == nil && c.skipLocked && l.leases() {
-		err = c.exec(ctx, l.update(among, l.setClaimed(p.token, p.o.Lease)))
+		err = c.Exec(ctx, l.update(among, l.setClaimed(p.token, p.o.Lease)))
 	}
 	if err == nil && !p.hooks.Allowed() { // after a freeze, these may be the rows of the next leader
 		err = errAgain

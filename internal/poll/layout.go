@@ -38,11 +38,11 @@ type layout struct {
 var errAltered = errors.New("the table was altered")
 
 func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) (_ *layout, err error) {
-	l := &layout{settings: o.Settings(name, c.foldCase)}
+	l := &layout{settings: o.Settings(name, c.FoldCase)}
 	if l.definition, err = definition(ctx, c, name); err != nil {
 		return nil, err
 	}
-	if l.Table, err = o.Marking.Describe(ctx, c.Conn, name, c.foldCase); err != nil {
+	if l.Table, err = o.Marking.Describe(ctx, c.Conn, name, c.FoldCase); err != nil {
 		return nil, err
 	}
 	if l.byID, err = rowscan.NewPlan(ctx, c.Conn, name, ""); err != nil || l.byID == nil {
@@ -57,7 +57,7 @@ func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) 
 			return nil, cmp.Or(err, errAltered)
 		}
 	}
-	l.byID.Layout().FoldCase = c.foldCase
+	l.byID.Layout().FoldCase = c.FoldCase
 	l.findColumns()
 	l.filter = newFilter(l.settings, l.byID.Layout().Columns)
 	l.index, err = l.findIndex(ctx, c)

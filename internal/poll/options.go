@@ -36,9 +36,8 @@ type Options struct {
 type Settings struct {
 	AvailableAt, CreatedAt, LockedBy, LockedUntil string
 
-	Processing string         // the status of a claimed row; empty means PROCESSING
-	OrderBy    string         // empty for the primary key
-	Zone       *time.Location // of DATETIME values; nil for the server's
+	Processing string // the status of a claimed row; empty means PROCESSING
+	OrderBy    string // empty for the primary key
 
 	Rules       []router.Rule // those that cover the table
 	Ignores     bool          // rows that match no rule are left alone
@@ -49,7 +48,7 @@ type Settings struct {
 // tables returns each table that has an action, spelled as in the binlog.
 func (o *Options) tables(ctx context.Context, c *conn) ([]binlog.TableName, error) {
 	rules := slices.Clone(o.Marking)
-	if c.foldCase {
+	if c.FoldCase {
 		for i, r := range rules {
 			rules[i].Table = binlog.TableName{Schema: strings.ToLower(r.Table.Schema), Name: strings.ToLower(r.Table.Name)}
 		}
@@ -58,9 +57,9 @@ func (o *Options) tables(ctx context.Context, c *conn) ([]binlog.TableName, erro
 	if err != nil {
 		return nil, err
 	}
-	names, err := rules.Tables(ctx, c.Conn, c.foldCase)
+	names, err := rules.Tables(ctx, c.Conn, c.FoldCase)
 	return slices.DeleteFunc(names, func(name binlog.TableName) bool {
-		return ignoredByName(routes, &event.Table{Schema: name.Schema, Name: name.Name, FoldCase: c.foldCase, HasNames: true})
+		return ignoredByName(routes, &event.Table{Schema: name.Schema, Name: name.Name, FoldCase: c.FoldCase, HasNames: true})
 	}), err
 }
 

@@ -126,7 +126,7 @@ func (p *Poller) prepare(ctx context.Context) (err error) {
 	if time.Since(p.refreshed) < refreshInterval {
 		return nil
 	}
-	if err := p.conn.checkWritable(ctx); err != nil {
+	if err := p.conn.Confirm(ctx); err != nil {
 		return err
 	}
 	names, err := p.o.tables(ctx, p.conn)
@@ -151,9 +151,9 @@ func (p *Poller) reconnect(ctx context.Context) (err error) {
 	if p.conn, err = p.o.connectReader(ctx); err != nil {
 		return err
 	}
-	p.health.connected(p.conn.login)
+	p.health.connected(p.conn.Login)
 	if p.failures == 0 {
-		p.o.Logger.Info("polling connected", "address", p.conn.login.At(), "version", p.conn.GetServerVersion())
+		p.o.Logger.Info("polling connected", "address", p.conn.Login.At(), "version", p.conn.GetServerVersion())
 	}
 	// After a failover or a restart, the IDs that are queued or in flight may belong to other rows.
 	p.refreshed = time.Time{}

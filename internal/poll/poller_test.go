@@ -110,7 +110,7 @@ func TestDelayIsReadInTheColumnsTerms(t *testing.T) {
 		"INT UNSIGNED":   {"UNIX_TIMESTAMP() + 3600", "UNIX_TIMESTAMP()"},
 	} {
 		f := newFixture(t, sandbox.SharedMySQL(t), leased+", available_at "+column)
-		f.settings.Zone = time.FixedZone("", 9*3600)
+		f.o.Marking[0].Policy.Zone = time.FixedZone("", 9*3600)
 		f.exec("INSERT INTO outbox (available_at) VALUES (" + times[0] + "), (" + times[1] + "), (NULL)")
 		p, _ := f.start()
 		f.publishes(p, "2 3") // a row without a key holds nothing back

@@ -57,7 +57,7 @@ func (s *scanner) run(ctx context.Context) (scanResult, error) {
 		return s.scanResult, err
 	}
 	s.reset()
-	err := s.conn.transaction(ctx, func() (err error) {
+	err := s.conn.Transaction(ctx, func() (err error) {
 		for err == nil && s.more && !s.overflow && len(s.queue) < s.want/2 {
 			err = s.page(ctx)
 		}

@@ -37,15 +37,10 @@ const (
 
 // now returns the server's time plus an offset, in the terms of a column.
 func (l *layout) now(c *event.Column, plus time.Duration) string {
-	now, seconds := mark.Now(c), int(plus.Seconds())
-	switch {
-	case c.Type == event.ColumnLong:
-		return fmt.Sprintf("(UNIX_TIMESTAMP() + %d)", seconds)
-	case c.Type == event.ColumnDatetime && l.settings.Zone != nil: // the server may have no time zone tables
-		_, offset := time.Now().In(l.settings.Zone).Zone()
-		now, seconds = "NOW(6)", seconds+offset
+	if c.Type == event.ColumnLong {
+		return fmt.Sprintf("(UNIX_TIMESTAMP() + %d)", int(plus.Seconds()))
 	}
-	return fmt.Sprintf("(%s + INTERVAL %d SECOND)", now, seconds)
+	return fmt.Sprintf("(%s + INTERVAL %d SECOND)", l.Now(c), int(plus.Seconds()))
 }
 
 // availability returns the expression for a row's availability.

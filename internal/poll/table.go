@@ -70,10 +70,10 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 		return err
 	}
 	if !o.ReadOnly {
-		if err := c.useImage(ctx, l.Policy.MinimalRowImage); err != nil {
+		if err := c.UseImage(ctx, l.Policy.MinimalRowImage); err != nil {
 			return err
 		}
-		if _, err := l.Check(ctx, c.Conn); err != nil {
+		if _, err := l.Check(ctx, c.Session); err != nil {
 			return err
 		}
 	}

@@ -1,0 +1,45 @@
+package mysqlsession
+
+// ReadOnlySQL is true on a server that refuses the writes of ordinary accounts. super_read_only implies read_only.
+const ReadOnlySQL = "(@@global.read_only OR @@global.innodb_read_only)"
+
+// Role says whether a server is the one that the application writes to. A greater one is more likely to be.
+type Role uint8
+
+// The roles.
+const (
+	ReadOnly Role = iota // even if this account could write to it
+	Replica              // writable, but it has a replication source, running or not
+	Writable             // the account may not ask for a replication source
+	Primary              // writable, without a replication source
+)
+
+// Counter runs a statement and returns the number of its rows. With an error of the server it returns the code.
+type Counter func(statement string) (rows int, code uint16, err error)
+
+// AskRole returns the present role of a server of the given version.
+func AskRole(version string, count Counter) (Role, error) {
+	if n, _, err := count("SELECT 1 FROM DUAL WHERE " + ReadOnlySQL); err != nil || n > 0 {
+		return ReadOnly, err
+	}
+	const codeSyntax, codeDenied = 1064, 1227
+	statement := "SHOW REPLICA STATUS"
+	if IsMariaDB(version) { // where that shows only the unnamed connection
+		statement = "SHOW ALL SLAVES STATUS"
+	} else if IsMySQL57(version) {
+		statement = "SHOW SLAVE STATUS"
+	}
+	n, code, err := count(statement)
+	if code == codeSyntax { // before MySQL 8.0.22
+		n, code, err = count("SHOW SLAVE STATUS")
+	}
+	switch {
+	case code == codeDenied:
+		return Writable, nil
+	case err != nil:
+		return ReadOnly, err
+	case n > 0:
+		return Replica, nil
+	}
+	return Primary, nil
+}
