@@ -191,6 +191,10 @@ chaos: ## Inject random faults everywhere, on three brokers [MINUTES=30 SEED=1 D
 handover: ## Fail over between two relays [ROUNDS=100 SEED=1 DELIVERY=exactly-once STORE=kafka]
 	$(GO) run ./internal/testkit/e2e/cmd/campaign handover -rounds $(if $(filter file,$(origin ROUNDS)),100,$(ROUNDS)) -seed $(SEED) -delivery $(DELIVERY) -store $(STORE)
 
+.PHONY: watchdog
+watchdog: ## Check that outages, a pause and a halt never trip the watchdog [OUTAGE=600]
+	$(E2E) -run '^TestWaitingNeverTripsTheWatchdog$$' -watchdog-outage $(or $(OUTAGE),600)s
+
 .PHONY: shards
 shards: ## Read many servers while one freezes and dies [SOURCES=20 SECONDS=60]
 	$(GO) run ./internal/testkit/e2e/cmd/campaign shards -sources $(or $(SOURCES),20) -seconds $(or $(SECONDS),60) $(if $(MYSQL),-mysql $(MYSQL))

@@ -194,7 +194,10 @@ func newReader(o Options) (*Reader, error) {
 	if o.Start.Kind() == gtid.KindMySQL { // it may have changed over from file offsets
 		r.gtids.seen = partOf(o.Start, gtid.KindMySQL)
 	}
-	r.metrics.gap.Set(float64(o.Gap))
+	if o.Gap > 0 {
+		r.metrics.gap.Set(float64(o.Gap))
+		r.metrics.givenUp.WithLabelValues("on_gap").Add(float64(o.Gap))
+	}
 	if r.serverID == 0 {
 		r.serverID = serverID(o.Name)
 	}

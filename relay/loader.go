@@ -12,18 +12,22 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/loss"
 	"outbox-relay/router"
 )
 
 // history is what a process remembers of its checkpoint, so that source.start applies at most once.
 type history struct {
-	first *gtid.Set                             // result of FirstPosition; used by Run's goroutine only
-	last  atomic.Pointer[checkpoint.Checkpoint] // last loaded or saved; immutable
+	first   *gtid.Set                             // result of FirstPosition; used by Run's goroutine only
+	omitted *loss.Loss                            // result of Omitted; likewise
+	last    atomic.Pointer[checkpoint.Checkpoint] // last loaded or saved; immutable
 
 	losses lossState
 
 	stoodBy atomic.Bool // another instance was the leader and may have published
 	peeked  atomic.Bool // the store had a checkpoint while this instance stood by
+	// followed is set while the stored checkpoint may have been written by an instance with other rules.
+	followed atomic.Bool
 }
 
 // editable returns a copy of c whose position and lists may be changed.
@@ -43,7 +47,8 @@ type loader struct {
 	fencedTerm uint64              // lease term in which this instance was fenced; 0 if it was not
 	known      *knownPoison        // where the next session halts
 	purged     *binlog.SourceError // if set, the next session begins with a snapshot
-	gap        uint64              // number of transactions that such a snapshot replaced
+	gap        uint64              // number of purged transactions that the next session gives up
+	covered    *gtid.Set           // what the source had executed when the last such snapshot was stored; nil without one
 }
 
 // maxFencedClaims is how often a claim may be fenced before that counts as a takeover even without a newer token.
@@ -137,12 +142,18 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		}
 		r.halts.finishSkip(errors.New("another instance changed the checkpoint, so nothing was skipped"))
 		skip, l.known = nil, nil
+		r.history.followed.Store(true)
 	}
 	if skip != nil {
 		skip.apply(c)
 		l.known = nil
 	}
+	l.noteRemovedTables(c)
 	if err := l.planSnapshot(ctx, c); err != nil {
+		return nil, err
+	}
+	covered, err := l.replaceGap(ctx, c)
+	if err != nil {
 		return nil, err
 	}
 	r.history.losses.loaded(c.Losses)
@@ -158,7 +169,8 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	for _, found := range c.Losses {
 		r.logLoss(found)
 	}
-	l.purged, l.fencedTerm = nil, 0
+	l.purged, l.gap, l.covered, l.fencedTerm = nil, 0, covered, 0
+	r.history.followed.Store(false)
 	r.halts.clear()
 	if skip != nil {
 		skip.record(r.log, r.metrics)
@@ -197,22 +209,47 @@ func (l *loader) firstCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, e
 		if err != nil {
 			return nil, err
 		}
-		r.history.first = set
+		if r.history.first = set; r.o.Omitted != nil {
+			r.history.omitted = r.o.Omitted(ctx)
+		}
 	}
 	c := &checkpoint.Checkpoint{Name: r.o.Name, GTIDSet: r.history.first.Clone(), Tables: r.o.Tables}
+	if omitted := r.history.omitted; omitted != nil {
+		c.Losses = c.Losses.Add(*omitted, time.Now())
+	}
 	if r.o.StartSnapshot {
 		return c, l.addToSnapshot(ctx, c, r.o.Tables)
 	}
 	return c, nil
 }
 
-// planSnapshot updates c's snapshot for added tables, purged binlogs and removed tables.
+// noteRemovedTables reports the tables of c that no rule watches. After a takeover their removal may not be meant.
+func (l *loader) noteRemovedTables(c *checkpoint.Checkpoint) {
+	r := l.relay
+	switch removed := r.o.unwatched(c.Tables); {
+	case len(removed) == 0:
+	case r.history.followed.Load() && !c.Polling: // polled rows stay pending
+		c.Losses = c.Losses.Add(loss.Loss{
+			Reason: loss.UnwatchedTable, From: lastCommitTime(c), Tables: removed,
+			Detail: "this instance took over without a rule for a table that the previous one watched, and passes " +
+				"its rows until the table is added again with from: snapshot",
+		}, time.Now())
+	case l.token == 0:
+		r.log.Warn("the checkpoint has tables that no rule watches", "tables", strings.Join(removed, ", "))
+	}
+}
+
+// lastCommitTime returns when the last transaction of c committed, or zero if that is unknown.
+func lastCommitTime(c *checkpoint.Checkpoint) time.Time {
+	if c.Last == nil {
+		return time.Time{}
+	}
+	return time.UnixMicro(c.Last.CommitMicros)
+}
+
+// planSnapshot updates c's snapshot for added and removed tables.
 func (l *loader) planSnapshot(ctx context.Context, c *checkpoint.Checkpoint) error {
 	o, log := &l.relay.o, l.relay.log
-	removed := slices.DeleteFunc(slices.Clone(c.Tables), func(t string) bool { return router.Watches(o.Tables, t) })
-	if len(removed) > 0 && l.token == 0 {
-		log.Warn("the checkpoint has tables that no rule watches", "tables", strings.Join(removed, ", "))
-	}
 	added := slices.DeleteFunc(slices.Clone(o.Tables), func(t string) bool { return router.Watches(c.Tables, t) })
 	if len(added) > 0 && o.AddedTables != nil {
 		read, err := o.AddedTables(ctx, added)
@@ -226,11 +263,6 @@ func (l *loader) planSnapshot(ctx context.Context, c *checkpoint.Checkpoint) err
 			}
 		}
 	}
-	if l.purged != nil {
-		if err := l.replaceGap(ctx, c); err != nil {
-			return err
-		}
-	}
 	var dropped []string
 	c.Snapshot, dropped = c.Snapshot.Only(func(table string) bool { return router.Watches(o.Tables, table) })
 	if len(dropped) > 0 {
@@ -239,20 +271,34 @@ func (l *loader) planSnapshot(ctx context.Context, c *checkpoint.Checkpoint) err
 	return nil
 }
 
-// replaceGap moves c to the server's current position, with a snapshot of all tables.
-func (l *loader) replaceGap(ctx context.Context, c *checkpoint.Checkpoint) error {
-	r := l.relay
-	now, err := r.o.Latest(ctx)
-	if err != nil {
-		return err
+// replaceGap gives up the purged transactions, if the last session ended with any, and plans a snapshot of all tables.
+// The binlogs that remain are read afterwards, since they also hold rows that were deleted since. It returns the
+// transactions that such a snapshot covers.
+func (l *loader) replaceGap(ctx context.Context, c *checkpoint.Checkpoint) (covered *gtid.Set, err error) {
+	if l.purged == nil {
+		return l.covered, nil
 	}
-	if l.purged.Missing != nil {
-		l.gap = l.purged.Missing.Count()
+	r, missing := l.relay, l.purged.Missing
+	l.gap = missing.Count()
+	c.Losses = c.Losses.Add(loss.Loss{
+		Reason: loss.Purged, From: lastCommitTime(c),
+		Detail: "unread binlogs were purged, and the snapshot that replaced them (source.on_gap: snapshot) " +
+			"misses rows that were deleted or that snapshot.where excludes",
+	}, time.Now())
+	c.GTIDSet.AddSet(missing)
+	c.Columns, c.BinlogFile, c.BinlogPosition = nil, "", 0
+	// More can be purged while a snapshot runs. Without this, one that outlasts a binlog file would never be the last.
+	if l.covered != nil && l.covered.ContainsSet(missing) {
+		r.log.Warn("more binlogs were purged during the snapshot, which covers them", "count", l.gap)
+		return l.covered, nil
+	}
+	if covered, err = r.o.Latest(ctx); err != nil {
+		return nil, err
 	}
 	r.log.Warn("unread binlogs were purged; taking a snapshot of all tables, which misses rows deleted since "+
-		"(source.on_gap: snapshot)", "reason", l.purged.Detail, "count", l.gap, "position", now.String())
-	c.GTIDSet, c.Begun, c.Skips, c.Columns, c.Snapshot = now, nil, nil, nil, nil
-	return l.addToSnapshot(ctx, c, r.o.Tables)
+		"(source.on_gap: snapshot)", "reason", l.purged.Detail, "count", l.gap, "position", c.GTIDSet.String())
+	c.Snapshot = nil
+	return covered, l.addToSnapshot(ctx, c, r.o.Tables)
 }
 
 // addToSnapshot adds the tables that match names to c's snapshot, starting one if needed.

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/loss"
 	"outbox-relay/internal/mark"
 	"outbox-relay/internal/poll"
 	"outbox-relay/router"
@@ -32,7 +33,7 @@ type Options struct {
 	// again once it has succeeded or a checkpoint was loaded.
 	FirstPosition func(ctx context.Context) (*gtid.Set, error)
 	// StartSnapshot publishes the existing rows at the first start. SnapshotGap does so when the checkpoint's binlogs
-	// are purged, and continues from the position that Latest returns.
+	// are purged, and then reads the remaining ones. Latest returns the source's current position.
 	StartSnapshot, SnapshotGap bool
 	Latest                     func(ctx context.Context) (*gtid.Set, error)
 	// TablesOf expands the patterns among names. It blocks until the source responds. If nil, names stay as they are.
@@ -89,6 +90,13 @@ type Options struct {
 	Previous *Relay
 	// Encoder frames the value of each routed record. It may be nil unless a rule has a subject.
 	Encoder Encoder
+	// WatchSink makes the watchdog count the time spent inside the sink. Set it for the sinks of package kafkasink.
+	WatchSink bool
+	// Omitted returns the possible loss that starting at FirstPosition means, or nil. It may be nil.
+	Omitted func(ctx context.Context) *loss.Loss
+	// PeekTables returns the stored checkpoint's tables, without locking or fencing. If it is set, a standby warns of
+	// those that its rules lack.
+	PeekTables func(ctx context.Context) ([]string, error)
 }
 
 // complete validates the options and fills in the defaults.

@@ -157,18 +157,12 @@ func (r *Relay) Resume(ctx context.Context) (string, error) {
 }
 
 // active reports whether a session is running.
-func (r *Relay) active() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.session != nil
-}
+func (r *Relay) active() bool { return r.currentSession() != nil }
 
 // saveSoon asks the session, if there is one, for a save before the interval is over.
 func (r *Relay) saveSoon() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.session != nil {
-		notify(r.session.saver.wanted)
+	if s := r.currentSession(); s != nil {
+		notify(s.saver.wanted)
 	}
 }
 

@@ -25,6 +25,7 @@ type pump struct {
 	metrics *metrics
 	pausing *pausing
 	halts   *haltState
+	pulse   *pulse
 
 	source    Source
 	rows      RowSource
@@ -76,6 +77,7 @@ func newPump(s *session) *pump {
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, halts: s.halts, polling: s.polling,
 		source: s.source, rows: s.rows, sink: s.sink, committer: s.committer, encoder: s.encoder,
 		tracker: s.tracker, progress: s.progress, poison: s.poison, partial: s.partial, known: s.known,
+		pulse:  &s.pulses.pump,
 		marker: s.marker, saver: s.saver, bindings: map[*event.Table]*router.Binding{},
 	}
 	start := s.tracker.Position()
@@ -131,7 +133,7 @@ func (p *pump) runUntilPause(read, enqueue context.Context) (err error) {
 func (p *pump) classify(err error) error {
 	var s *binlog.SourceError
 	switch {
-	case errors.As(err, &s) && s.Reason == binlog.ReasonPurged && p.o.SnapshotGap:
+	case errors.As(err, &s) && s.Reason == binlog.ReasonPurged && p.o.SnapshotGap && s.Missing != nil:
 		return &restart{cause: err, purged: s}
 	case s != nil:
 		return &HaltError{Source: err}
@@ -178,7 +180,7 @@ func (p *pump) step(read, enqueue context.Context, tx *binlog.Transaction) error
 		}
 	}
 	if len(tx.Ranges) > 0 {
-		if err := p.progress.waitRoom(read, p.o.MaxInFlight, p.sink); err != nil {
+		if err := p.waitRoom(read); err != nil {
 			return err
 		}
 		if err := p.transaction(enqueue, tx); err != nil {
@@ -206,6 +208,13 @@ func (p *pump) step(read, enqueue context.Context, tx *binlog.Transaction) error
 		}
 	}
 	return nil
+}
+
+// waitRoom blocks while the tracker is full.
+func (p *pump) waitRoom(ctx context.Context) error {
+	p.pulse.enter(phaseInSink)
+	defer p.pulse.enter(phaseWaiting)
+	return p.progress.waitRoom(ctx, p.o.MaxInFlight, p.sink)
 }
 
 // transaction enqueues the rows of tx. After an error tx stays open in the tracker, so no checkpoint passes it.
@@ -281,7 +290,7 @@ func (p *pump) nextBatch(read, enqueue context.Context) error {
 	if p.retries > 0 {
 		p.recovered()
 	}
-	if err := p.progress.waitRoom(read, p.o.MaxInFlight, p.sink); err != nil {
+	if err := p.waitRoom(read); err != nil {
 		return err
 	}
 	halt := p.batchRows(enqueue, batch)
@@ -327,6 +336,8 @@ func (p *pump) batchRows(ctx context.Context, batch RowBatch) error {
 // closeOrigin tells the tracker that no more records follow. end is the progress after a batch, nil for a transaction.
 func (p *pump) closeOrigin(end *checkpoint.Snapshot) {
 	if c := p.committer; c != nil {
+		p.pulse.enter(phaseInSink)
+		defer p.pulse.enter(phaseWaiting)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.open.Rows, c.batch = 0, nil
@@ -340,6 +351,8 @@ func (p *pump) closeOrigin(end *checkpoint.Snapshot) {
 
 // publish routes the current row and enqueues its record.
 func (p *pump) publish(ctx context.Context, micros int64) error {
+	p.pulse.enter(phaseWorking)
+	defer p.pulse.enter(phaseWaiting)
 	if p.known.reached(p.from.name, p.row.Number) {
 		return &HaltError{Poison: p.known.poison, commitMicros: p.from.commitMicros}
 	}
@@ -355,6 +368,7 @@ func (p *pump) publish(ctx context.Context, micros int64) error {
 	}
 	outcome, err := p.o.Router.Route(p.table.binding, p.row.Cells, meta, p.row.Number, &p.rec)
 	if p.encoder != nil && outcome == router.Routed {
+		p.pulse.enter(phaseWaiting)
 		err = p.encoder.encode(ctx, &p.rec)
 	}
 	var refused *Poison
@@ -364,6 +378,7 @@ func (p *pump) publish(ctx context.Context, micros int64) error {
 		}
 	}
 	p.o.Points.hit(PointBeforePublish)
+	p.pulse.enter(phaseInSink)
 	c := p.committer
 	if c == nil {
 		return p.enqueue(ctx, refused)

@@ -25,12 +25,15 @@ type Relay struct {
 	history *history
 	health  *healthMonitor
 
+	watchdog watchdog
+
 	inherited *tenure // passes from one relay to the next during a reload
 
-	mu       sync.Mutex
-	session  *session // nil unless active
-	storeErr error    // why the checkpoint cannot be loaded or claimed
-	waiting  waitReason
+	mu        sync.Mutex
+	session   *session // nil unless active
+	unwatched []string // tables of the active instance's checkpoint that this standby has no rule for
+	storeErr  error    // why the checkpoint cannot be loaded or claimed
+	waiting   waitReason
 }
 
 // waitReason is why an instance is not asking for the lease.
@@ -87,9 +90,13 @@ func New(o Options) (*Relay, error) {
 }
 
 // Run relays until ctx ends; then it drains, saves the checkpoint and returns nil. It returns a *HaltError under
-// ExitOnHalt or UntilCaughtUp, ErrActive under NoStandby, and other errors when it cannot work at all.
-func (r *Relay) Run(ctx context.Context) error {
+// ExitOnHalt or UntilCaughtUp, ErrActive under NoStandby, ErrFrozen from its watchdog, and other errors when it cannot
+// work at all.
+func (r *Relay) Run(ctx context.Context) error { return r.supervise(ctx, r.run) }
+
+func (r *Relay) run(ctx context.Context) error {
 	defer background(ctx, r.watch)()
+	defer background(ctx, r.watchTables)()
 	for {
 		err := r.runOrYield(ctx)
 		switch {
@@ -97,6 +104,7 @@ func (r *Relay) Run(ctx context.Context) error {
 		case !errors.Is(err, errTakenOver):
 			return err
 		default:
+			r.history.followed.Store(true)
 			r.log.Warn("standing by: another instance has taken over")
 			if r.o.NoStandby {
 				return ErrActive
@@ -148,6 +156,7 @@ func (r *Relay) acquireAndLead(ctx context.Context) (err error) {
 	if err != nil {
 		return stopped(ctx, err)
 	}
+	r.watchdog.tenure.Store(t)
 	defer func() { err = r.endTenure(ctx, t, err) }()
 	if err := r.waitLease(ctx, t.leaseEnded); err != nil {
 		return stopped(ctx, err)
@@ -253,6 +262,7 @@ func (r *Relay) waitStore(ctx context.Context) (checkpoint.Store, error) {
 		}
 		if attempt == 1 {
 			r.setWaiting(waitingForStore)
+			r.history.followed.Store(true)
 			r.log.Info("standing by", "err", Sentence(err))
 		}
 		if err := backoff.Sleep(ctx, backoff.Delay(attempt, minRetry, maxStoreWait)); err != nil {
@@ -274,6 +284,7 @@ func (r *Relay) waitLease(ctx context.Context, ended <-chan error) error {
 			return ErrActive
 		case s.Other && !logged:
 			r.log.Info("standing by: another relay of this name holds the leader lease")
+			r.history.followed.Store(true)
 			stopWatching = background(ctx, r.watchLeader)
 			logged = true
 		}
@@ -325,6 +336,13 @@ func (r *Relay) setSession(s *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.session = s
+}
+
+// currentSession returns nil unless the relay is active.
+func (r *Relay) currentSession() *session {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.session
 }
 
 func (r *Relay) setStoreError(err error) {

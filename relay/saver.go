@@ -22,6 +22,7 @@ type saver struct {
 	metrics *metrics
 	pausing *pausing
 	history *history
+	pulse   *pulse
 
 	store    checkpoint.Store
 	source   Source // nil during the session's first save
@@ -89,6 +90,8 @@ func (s *saver) save(ctx context.Context) error {
 func (s *saver) build(
 	p checkpoint.Position, force bool, acked func(seq uint64) bool,
 ) (_ *checkpoint.Checkpoint, err error) {
+	s.pulse.enter(phaseWorking)
+	defer s.pulse.enter(phaseWaiting)
 	columns, servers, paused := s.columns, s.servers, s.pausing.paused()
 	if s.source != nil {
 		if columns, err = s.source.Columns(p.Set); err != nil {

@@ -48,6 +48,8 @@ type session struct {
 	committer *committer    // nil unless the sink is Transactional
 	encoder   *encodingSink // nil without Options.Encoder
 
+	pulses pulses
+
 	confirmed atomic.Uint64 // lease term in which no other instance can have been active
 
 	endOnce     sync.Once
@@ -74,6 +76,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	}
 	s.saver = &saver{
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, history: r.history,
+		pulse: &s.pulses.saver,
 		store: store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
 		token: c.FencingToken + 1, columns: c.Columns, servers: c.Servers, dirty: true, wanted: make(chan struct{}, 1),
 	}
@@ -192,6 +195,7 @@ func (s *session) run(ctx context.Context) error {
 	close(pumpEnded)
 	if again := (*restart)(nil); errors.As(err, &again) && again.purged != nil {
 		s.drain(enqueue) // the next session starts after these records
+		_ = s.lastSave() // if that fails, it finds a larger gap
 	}
 	if err != nil && read.Err() == nil {
 		s.end(err)
@@ -262,6 +266,8 @@ func (s *session) allowed() bool {
 }
 
 func (s *session) acked(seqs []uint64) {
+	s.pulses.acks.enter(phaseWorking)
+	defer s.pulses.acks.enter(phaseWaiting)
 	s.o.Points.hit(PointAcked)
 	s.polling.acked(seqs)
 	s.progress.acked(seqs)

@@ -3,10 +3,14 @@ package relay
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"time"
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/quote"
+	"outbox-relay/router"
 )
 
 // firstSaveWait is how long a shared store may stay empty under another leader, as when a pair starts together.
@@ -46,4 +50,47 @@ func (r *Relay) takeoverReason() (Cause, string) {
 			"takeover; give both the same checkpoint.path on one host, or the same checkpoint.store, mysql or kafka"
 	}
 	return CauseStarting, "starting: looking for the active instance's checkpoint"
+}
+
+// watchTables compares the checkpoint's tables with the rules while another instance is active, until ctx ends.
+func (r *Relay) watchTables(ctx context.Context) {
+	if r.o.PeekTables == nil {
+		return
+	}
+	for wait := min(time.Second, r.o.Heartbeat); backoff.Sleep(ctx, wait) == nil; {
+		var unwatched []string
+		if r.history.followed.Load() && !r.active() {
+			began := time.Now()
+			tables, err := r.o.PeekTables(ctx)
+			if wait = max(r.o.Heartbeat, 20*time.Since(began)); err != nil { // a checkpoint topic can be long
+				wait = min(wait, time.Minute)
+				continue
+			}
+			unwatched = r.o.unwatched(tables)
+		}
+		r.mu.Lock()
+		changed := !slices.Equal(unwatched, r.unwatched)
+		r.unwatched = unwatched
+		r.mu.Unlock()
+		if changed && len(unwatched) > 0 {
+			r.log.Warn("the active instance watches tables that this standby's rules lack",
+				"tables", strings.Join(unwatched, ", "))
+		}
+	}
+}
+
+// standbyWarnings says what a takeover would miss.
+func (r *Relay) standbyWarnings() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.unwatched) == 0 {
+		return nil
+	}
+	return []string{"the active instance watches " + quote.Terminal(strings.Join(r.unwatched, ", ")) + ", and this " +
+		"standby has no such rule, so a takeover would pass those rows; unless that is meant, add the rule and reload"}
+}
+
+// unwatched returns those of a checkpoint's tables that no rule covers.
+func (o *Options) unwatched(tables []string) []string {
+	return slices.DeleteFunc(slices.Clone(tables), func(t string) bool { return router.Watches(o.Tables, t) })
 }

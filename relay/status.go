@@ -97,6 +97,9 @@ type CheckpointStatus struct {
 
 // Status returns the current state. Safe for concurrent use; it takes only short locks.
 func (r *Relay) Status() Status {
+	if frozen := r.watchdog.frozen.Load(); frozen != nil {
+		return *frozen
+	}
 	r.mu.Lock()
 	s, storeErr, waiting := r.session, r.storeErr, r.waiting
 	r.mu.Unlock()
@@ -113,12 +116,13 @@ func (r *Relay) Status() Status {
 	if s == nil {
 		st.Checkpoint.Error = r.o.advice(Sentence(storeErr))
 		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, Sentence(r.health.failure()))
+		st.Warnings = r.standbyWarnings()
 		st.Cause, st.Reason = idleReason(&st, lease, waiting != notWaiting, r.health.result())
 		if st.Reason == "" && lease.Other {
 			st.Cause, st.Reason = r.takeoverReason()
 		}
 	} else {
-		src, sink := s.sourceStatus(), s.sink.Stats()
+		src, sink := s.sourceStatus(), r.sinkStats(s)
 		if !src.Connected && !lease.Held && lease.Err != nil {
 			src.LastError = lease.Err // nothing is read without the lease
 		}

@@ -20,7 +20,7 @@ func (r *Relay) watch(ctx context.Context) {
 			return
 		case <-t.C:
 		}
-		s := r.Status()
+		s := r.observedStatus()
 		switch {
 		case s.PurgeNear != "" && !near:
 			r.log.Warn("binlogs that a restart needs may soon be purged", "reason", s.PurgeNear)

@@ -12,6 +12,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -20,6 +21,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/systemd"
+	"outbox-relay/relay"
 	"outbox-relay/relay/fleet"
 	"outbox-relay/relay/httpd"
 )
@@ -31,8 +33,8 @@ func (a *cli) runCommand() *cobra.Command {
 		Use:   "run",
 		Short: "Publish outbox rows until stopped",
 		Long: `Publish outbox rows until stopped. On SIGTERM or SIGINT the relay waits for acknowledgements, saves the
-checkpoint and exits 0. A second signal exits at once. SIGHUP reloads tables, poison and log.level; a bad file changes
-nothing.
+checkpoint and exits 0. After 20 s, or at a second signal, it exits 1. SIGHUP reloads tables, poison and log.level; a
+bad file changes nothing.
 
 To try your rules, use --dry-run. It prints the records that come after the checkpoint, or after source.start if there
 is none. It stores nothing, takes no leader lease, opens no HTTP port and exits at a halt.
@@ -41,8 +43,8 @@ is none. It stores nothing, takes no leader lease, opens no HTTP port and exits 
 first run starts from a copy of the Kafka run's checkpoint. Neither option keeps a row from reaching Kafka.
 A stdout run listens on http.address if that is free, and a Kafka run then cannot start: give it another port.
 
-Exit codes: 0 stopped cleanly, 1 other failure, 3 the source cannot continue, 4 poison row, 5 another relay of this
-name is active (--no-standby), 64 usage, 78 configuration. A halt exits with 3 or 4 only under on_halt: exit,
+Exit codes: 0 stopped cleanly, 1 frozen or other failure, 3 the source cannot continue, 4 poison row, 5 another relay
+of this name is active (--no-standby), 64 usage, 78 configuration. A halt exits with 3 or 4 only under on_halt: exit,
 --until-caught-up or --dry-run.`,
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
@@ -132,7 +134,9 @@ func (a *cli) run(f app.RunOptions, load func() (*config.Config, error)) error {
 	go systemd.Notify(ctx, members, log)
 	log.Info("outbox-relay starts", "name", cfg.Name, "version", v, "commit", c, "http", address, "sources", len(each))
 	defer onSignal(ctx, hangups, func(ctx context.Context) { reloader.Reload(ctx, load) })()
-	err = fleet.Run(ctx, members)
+	if err = fleet.Run(ctx, members); errors.Is(err, relay.ErrFrozen) {
+		exitAfter(time.Second, log) // what follows may be frozen too
+	}
 	log.Info("outbox-relay ends")
 	return completeHint(err, f)
 }

@@ -5,23 +5,40 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"runtime/pprof"
+	"strings"
 	"sync"
 	"syscall"
+	"time"
 )
 
-// signalContext ends at the first SIGTERM or SIGINT; the second one exits the process.
+// stopDeadline bounds a stop. Each of its steps has a shorter timeout, so only a frozen process reaches it.
+const stopDeadline = 20 * time.Second
+
+// signalContext ends at the first SIGTERM or SIGINT. The second one, or stopDeadline, exits the process.
 func signalContext(log *slog.Logger) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.Background())
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	go func() { // lives as long as the process
 		s := <-signals
+		exitAfter(stopDeadline, log)
 		log.Info("stopping: waiting for acknowledgements", "signal", s.String())
 		cancel()
 		<-signals
 		os.Exit(exitFailure)
 	}()
 	return ctx, cancel
+}
+
+// exitAfter exits with 1 after d, even if the log blocks.
+func exitAfter(d time.Duration, log *slog.Logger) {
+	time.AfterFunc(d, func() {
+		time.AfterFunc(time.Second, func() { os.Exit(exitFailure) })
+		var stacks strings.Builder
+		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a Builder does not fail
+		log.Error("the stop did not finish in time; exiting", "after", d.String(), "stacks", stacks.String())
+	})
 }
 
 // onSignal calls handle for each signal, one at a time, until ctx ends or stop is called. stop waits for handle.

@@ -18,7 +18,7 @@ import (
 //
 // OUTBOX_RELAY_FAILPOINT=acked:1,before-save:2 waits for the first hit of "acked" and then for the second one of "before-save" behind it, and sends
 // itself SIGKILL there. Points are those of package relay, those of transactions (the Step constants of package relay/kafka), and of the checkpoint file: save-created, save-written, save-synced, save-renamed,
-// save-durable, each right after that step.
+// save-durable, each right after that step. With ",freeze" at the end it deadlocks there instead.
 const failpointVariable = "OUTBOX_RELAY_FAILPOINT"
 
 func init() {
@@ -27,6 +27,7 @@ func init() {
 		return
 	}
 	f := &failpoint{}
+	text, f.freeze = strings.CutSuffix(text, ",freeze")
 	for _, part := range strings.Split(text, ",") {
 		name, count, _ := strings.Cut(part, ":")
 		n, err := strconv.Atoi(count)
@@ -41,8 +42,9 @@ func init() {
 
 // failpoint is the chain of moments that lead to the kill.
 type failpoint struct {
-	mu    sync.Mutex
-	steps []failpointStep
+	mu     sync.Mutex
+	steps  []failpointStep
+	freeze bool
 }
 
 type failpointStep struct {
@@ -63,7 +65,9 @@ func (f *failpoint) hit(at relay.Point) {
 	if f.steps = f.steps[1:]; len(f.steps) > 0 {
 		return
 	}
-	_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
+	if !f.freeze {
+		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
+	}
 	select {} // nothing more happens, other goroutines that come here included
 }
 

@@ -54,7 +54,7 @@ func absoluteStart(start string) string {
 
 // checkOtherStores refuses a start at latest if the relay has a checkpoint where earlier settings would have put it.
 func (f RunOptions) checkOtherStores(ctx context.Context, cfg *config.Config, timeout time.Duration) error {
-	if cfg.Source.Start != config.StartLatest && !movesWithClock(cfg.Source.Start) || f.DryRun {
+	if !startSkips(cfg) || f.DryRun {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)

@@ -19,6 +19,7 @@ import (
 	"outbox-relay/checkpoint/filestore"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
+	"outbox-relay/internal/loss"
 	"outbox-relay/relay"
 	"outbox-relay/relay/stdout"
 	"outbox-relay/router"
@@ -158,7 +159,17 @@ func wireSource(o *relay.Options, cfg *config.Config) {
 // wireKafka sets the store and the sink of a run that publishes. It keeps the open store in store.
 func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store) {
 	log := o.Logger
-	o.Probe = standbyProbe(cfg, o.Router)
+	o.Probe, o.WatchSink = standbyProbe(cfg, o.Router), true
+	o.Omitted = func(ctx context.Context) *loss.Loss { return omittedAtStart(ctx, cfg) }
+	if !cfg.Source.Polls() {
+		o.PeekTables = func(ctx context.Context) ([]string, error) {
+			c, err := ReadCheckpoint(ctx, cfg)
+			if err != nil {
+				return nil, err
+			}
+			return c.Tables, nil
+		}
+	}
 	wireMarking(o, cfg)
 	o.OpenStore = func() (_ checkpoint.Store, err error) {
 		*store, err = OpenStore(cfg, log)

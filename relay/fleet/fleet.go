@@ -105,7 +105,8 @@ func (m *Member) run(ctx context.Context) error {
 	for failures := 0; ; {
 		began := time.Now()
 		err := m.runOnce(ctx)
-		if err == nil || m.o.Exit || errors.Is(err, relay.ErrActive) || ctx.Err() != nil {
+		if err == nil || m.o.Exit || errors.Is(err, relay.ErrActive) || errors.Is(err, relay.ErrFrozen) ||
+			ctx.Err() != nil {
 			return err
 		}
 		if time.Since(began) > calm {

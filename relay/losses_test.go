@@ -1,0 +1,85 @@
+package relay_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/loss"
+	"outbox-relay/relay"
+)
+
+func (g *rig) wantLosses(want ...loss.Reason) []relay.PossibleLoss {
+	g.t.Helper()
+	st, stored := g.relay.Status(), g.place.checkpoint().Losses
+	if len(st.PossibleLosses) != len(want) || len(st.Warnings) != len(want) || len(stored) != len(want) {
+		g.t.Fatalf("the status has %v and %q, the store %v; want %v", st.PossibleLosses, st.Warnings, stored, want)
+	}
+	for i, reason := range want {
+		if st.PossibleLosses[i].Reason != reason || !strings.Contains(st.Warnings[i], "dismiss "+stored[i].ID) {
+			g.t.Errorf("the warning %q is not of the reason %s", st.Warnings[i], reason)
+		}
+	}
+	return st.PossibleLosses
+}
+
+func TestAPossibleLossLastsUntilItIsDismissed(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		g.start()
+		g.source.foreign(t, 11, true)
+		g.sink.hooks.Lost(loss.Loss{Reason: loss.KafkaTruncated, Detail: "gone"})
+		after(0)
+		seen := g.wantLosses(loss.KafkaTruncated)[0].ID
+		if st := g.relay.Status(); !st.Ready {
+			t.Errorf("not ready: %s", st.Reason)
+		}
+		g.mustStop()
+		g.start()
+		after(2 * time.Second)
+		g.wantLosses(loss.KafkaTruncated)
+
+		g.sink.hooks.Lost(loss.Loss{Reason: loss.KafkaTruncated, Detail: "gone"})
+		if _, err := g.relay.Dismiss(t.Context(), seen); err == nil {
+			t.Error("a loss that has grown was dismissed by its old id")
+		}
+		after(0)
+		id := g.wantLosses(loss.KafkaTruncated)[0].ID
+
+		g.place.with(func() { g.place.fail = errors.New("disk full") })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := g.relay.Dismiss(ctx, id); err == nil || !strings.Contains(err.Error(), "disk full") {
+			t.Errorf("a dismissal that cannot be stored returns %v", err)
+		}
+		g.place.with(func() { g.place.fail = nil })
+		if _, err := g.relay.Dismiss(t.Context(), id); err != nil {
+			t.Fatal(err)
+		}
+		g.mustStop()
+		g.start()
+		g.wantLosses()
+		g.mustStop()
+	})
+}
+
+func TestAPurgeDuringItsSnapshotStartsAnotherOnlyForNewerTransactions(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		_, b := withRows(g, false, "a")
+		g.options.StartSnapshot, g.options.SnapshotGap = false, true
+		g.options.Latest = func(context.Context) (*gtid.Set, error) { return set(t, uuid+":1-30"), nil }
+		g.start()
+		for _, step := range []struct{ purged, stored, published string }{
+			{":11-15", ":1-15", "a"}, {":16-30", ":1-30", "a"}, {":31", ":1-31", "a a"},
+		} {
+			g.source.fails(&binlog.SourceError{Reason: binlog.ReasonPurged, Missing: set(t, uuid+step.purged)})
+			wantPublished(t, b, step.published)
+			g.wantStored(uuid + step.stored)
+			g.wantLosses(loss.Purged)
+		}
+		g.mustStop()
+	})
+}

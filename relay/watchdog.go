@@ -1,0 +1,169 @@
+package relay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/pprof"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// ErrFrozen is returned by Run when a part of the relay has stopped making progress although it is not waiting on a
+// server. The relay has given up the leader lease. Its goroutines may never end, so the process should exit.
+var ErrFrozen = errors.New("the relay is frozen")
+
+// CauseFrozen is the cause of a relay whose Run has returned ErrFrozen.
+const CauseFrozen Cause = "frozen"
+
+const (
+	// frozenAfter is how many checks in a row, one per second, must see no progress. Counting checks instead of time
+	// leaves out any period in which the process was suspended.
+	frozenAfter = 30
+	// frozenGrace bounds each step of giving up, since any of them may be frozen too.
+	frozenGrace = 2 * time.Second
+)
+
+// phase is what a goroutine is doing, as far as the watchdog is concerned.
+type phase uint64
+
+const (
+	phaseWaiting phase = iota // for a server, an operator or a caller's code; this may take for ever
+	phaseWorking              // on memory or the spool
+	phaseInSink               // for room in the sink, which is a wait only while something is in flight
+	phases
+)
+
+// pulse shows the watchdog whether a goroutine has moved on. The zero value is waiting.
+type pulse struct{ beats atomic.Uint64 }
+
+func (p *pulse) enter(next phase) {
+	p.beats.Store((p.beats.Load()/uint64(phases)+1)*uint64(phases) + uint64(next))
+}
+
+// since returns the phase if the goroutine has not left it since the previous call with last, and otherwise
+// phaseWaiting.
+func (p *pulse) since(last *uint64) phase {
+	if now := p.beats.Load(); now != *last {
+		*last = now
+		return phaseWaiting
+	}
+	return phase(*last % uint64(phases))
+}
+
+// pulses are those of a session's goroutines.
+type pulses struct{ pump, acks, saver pulse }
+
+// watchdog decides whether a relay is frozen. Relay.watch feeds it, so a Status call that hangs starves it too.
+type watchdog struct {
+	starved  atomic.Int32           // checks since it was fed
+	suspect  atomic.Pointer[string] // the part that made no progress; nil while a Status call is under way
+	inSink   atomic.Int32           // calls to the Stats method of a sink that is not watched
+	frozen   atomic.Pointer[Status] // replaces the status once the relay has given up
+	tenure   atomic.Pointer[tenure] // whose lease is to be given up
+	lastBeat [3]uint64              // used by Relay.watch only
+}
+
+// observedStatus returns the status, and feeds the watchdog if everything is moving.
+func (r *Relay) observedStatus() Status {
+	w := &r.watchdog
+	w.suspect.Store(nil)
+	st := r.Status()
+	if part := r.motionless(&st); part != "" {
+		w.suspect.Store(&part)
+	} else {
+		w.starved.Store(0)
+	}
+	return st
+}
+
+// motionless names a part that has had work and has not moved since the previous call, or returns "".
+func (r *Relay) motionless(st *Status) string {
+	s := r.currentSession()
+	if s == nil {
+		return ""
+	}
+	last := &r.watchdog.lastBeat
+	pump, acks, saver := s.pulses.pump.since(&last[0]), s.pulses.acks.since(&last[1]), s.pulses.saver.since(&last[2])
+	// The sink has no reason to hold the pump back.
+	idle := st.Ready && st.Sink.InFlightRecords == 0 && s.allowed() && (s.committer == nil || len(s.committer.busy) == 0)
+	switch {
+	case pump == phaseWorking:
+		return "the pump"
+	case acks == phaseWorking:
+		return "the handling of acknowledgements"
+	case saver == phaseWorking:
+		return "the checkpoint"
+	case pump == phaseInSink && idle && r.o.WatchSink:
+		return "the publisher"
+	}
+	return ""
+}
+
+// sinkStats returns the sink's state. Time spent in a sink that is not watched does not count.
+func (r *Relay) sinkStats(s *session) SinkStats {
+	if !r.o.WatchSink {
+		r.watchdog.inSink.Add(1)
+		defer r.watchdog.inSink.Add(-1)
+	}
+	return s.sink.Stats()
+}
+
+// supervise returns the result of run, or ErrFrozen without waiting for it.
+func (r *Relay) supervise(ctx context.Context, run func(context.Context) error) error {
+	ctx, abandon := context.WithCancel(ctx)
+	defer abandon()
+	ended := make(chan error, 1)
+	go func() { ended <- run(ctx) }()
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for w := &r.watchdog; ; {
+		select {
+		case err := <-ended:
+			return err
+		case <-tick.C:
+		}
+		if w.inSink.Load() > 0 {
+			w.starved.Store(0)
+		} else if w.starved.Add(1) > frozenAfter {
+			return r.giveUp()
+		}
+	}
+}
+
+// giveUp logs all stacks and releases the lease. It takes no lock that a frozen part could hold.
+func (r *Relay) giveUp() error {
+	w, part := &r.watchdog, "the status call"
+	if suspect := w.suspect.Load(); suspect != nil {
+		part = *suspect
+	}
+	err := fmt.Errorf("%w: %s has made no progress for %d s; restart it, and report the stacks in its log as a bug",
+		ErrFrozen, part, frozenAfter)
+	w.frozen.Store(&Status{
+		Name: r.o.Name, Instance: r.o.Instance, Role: RoleStandby, StartedAt: r.started,
+		Cause: CauseFrozen, Reason: err.Error(), LastError: err.Error(),
+	})
+	briefly(func() {
+		var stacks strings.Builder
+		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a Builder does not fail
+		r.log.Error("frozen; giving up the leader lease", "part", part, "stacks", stacks.String())
+	})
+	if t := w.tenure.Load(); t != nil {
+		briefly(t.stopLease)
+	}
+	return err
+}
+
+// briefly runs f, and waits for it for at most frozenGrace.
+func briefly(f func()) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		f()
+	}()
+	select {
+	case <-done:
+	case <-time.After(frozenGrace):
+	}
+}
