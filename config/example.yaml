@@ -39,9 +39,9 @@ source:
   # server_id: 0
   # How progress is recorded: gtid, or file (binlog file and offset) for MySQL without GTIDs. See docs/positions.md.
   # position: gtid
-  # Where to start when there is no checkpoint: latest, earliest, snapshot (existing rows first), a position or a time.
-  # See docs/first-start.md.
-  start: latest
+  # Where to start when there is no checkpoint: snapshot (existing rows first), earliest, a position, a time, or latest
+  # (which leaves out existing rows, also after a lost checkpoint). See docs/first-start.md.
+  start: snapshot
   # Which servers to read: any, or primary (only a writable server).
   # read_from: any
   # If binlogs after the checkpoint were purged: halt, snapshot (publish the existing rows), or skip (lose those rows).

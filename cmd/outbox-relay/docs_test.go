@@ -86,8 +86,13 @@ func TestQuickStart(t *testing.T) {
 		return out.String()
 	}
 	shell(repository, install)
-	out := shell(t.TempDir(), quickStart+"wait $!\n")
-	holds(t, out, []string{" 0 failed", "\n{\"total\": 99}\n", "outbox-relay ends"})
+	out := shell(t.TempDir(), quickStart+`wait $!
+mysql -u root -e "INSERT INTO app.outbox_events VALUES (NULL, 'order', '43', 'OrderPlaced', JSON_OBJECT('total', 7))"
+rm orders.checkpoint*
+outbox-relay run --until-caught-up
+kafka-console-consumer.sh --bootstrap-server "$KAFKA" --topic outbox.event.order --from-beginning --max-messages 3
+`)
+	holds(t, out, []string{" 0 failed", "\n{\"total\": 99}\n", "outbox-relay ends", "\n{\"total\": 7}\n"})
 }
 
 // A sample may leave out the required keys.

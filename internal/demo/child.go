@@ -53,7 +53,7 @@ func (d *daemon) log() string    { return filepath.Join(d.dir, "outbox-relay.log
 
 func configuration(c *cluster, http, checkpoint string) string {
 	return fmt.Sprintf(`name: demo
-source: {address: %q, user: relay, password: relay, start: latest}
+source: {address: %q, user: relay, password: relay, start: snapshot}
 tables:
   - {table: shop.outbox_events, preset: outbox}
 kafka: {brokers: [%q]}
