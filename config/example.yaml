@@ -175,7 +175,7 @@ tables:
     #   locked_until: locked_until              # the end of a claim
     #   processing: PROCESSING                  # the status of a claimed row
     #   order_by: created_at                    # the order of publishing; defaults to the primary key
-    #   time_zone: UTC                          # of DATETIME values in these columns; defaults to the server's
+    #   time_zone: UTC                          # of DATETIME columns, in both modes; defaults to the server's
     # Overrides the top-level poison section.
     # poison: {policy: halt}
 

@@ -13,6 +13,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/mysqlsession"
 	"outbox-relay/internal/quote"
 )
 
@@ -284,5 +285,5 @@ func (l *mysqlLease) unless(expression string) string {
 	if !l.o.Primary {
 		return "SELECT " + expression
 	}
-	return "SELECT IF(@@global.read_only OR @@global.innodb_read_only, '" + readOnly + "', " + expression + ")"
+	return "SELECT IF(" + mysqlsession.ReadOnlySQL + ", '" + readOnly + "', " + expression + ")"
 }

@@ -39,7 +39,7 @@ var rules = []rule{
 	{name: "checkpoint/*", imports: []string{"binlog/gtid", "checkpoint"}},
 	{name: "snapshot", imports: []string{"binlog", "binlog/*", "checkpoint", "internal/rowscan"}},
 	{name: "relay", imports: []string{
-		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/mark", "internal/poll",
+		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/mark", "internal/poll", "internal/mysqlsession",
 	}},
 	{name: "relay/kafka", imports: []string{"router", "relay/kafka/produce", "internal/kafka/*", "internal/kafkaread"}},
 	{name: "relay/kafka/produce"},
@@ -71,7 +71,9 @@ var rules = []rule{
 		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*",
 		"config", "internal/*",
 	}},
-	{name: "internal/redrive", imports: []string{"router", "relay", "relay/kafka", "relay/kafkasink"}},
+	{name: "internal/redrive", imports: []string{
+		"binlog", "binlog/*", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/mark",
+	}},
 	{name: "internal/mark", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "internal/rowscan", "internal/servercheck", "internal/mysqlsession",
 	}},
