@@ -154,9 +154,14 @@ func (w *writer) missing(field string, column int) {
 
 // tooLarge notes that the row is larger than limits.row.
 func (w *writer) tooLarge(field string, column int, consequence string) {
-	if w.poison == nil {
-		w.fail(field, column, ReasonRowTooLarge, fmt.Sprintf("the row has %d bytes, limits.row allows %d%s", w.size, w.limit, consequence), nil)
+	if w.poison != nil {
+		return
 	}
+	detail := fmt.Sprintf("the row has %d bytes, limits.row allows %d", w.size, w.limit)
+	if w.limit > 0 && w.size <= w.limit { // see rowscan.Rows.Next
+		detail = "the text of a JSON value exceeds the server's max_allowed_packet, so SELECT cannot return it"
+	}
+	w.fail(field, column, ReasonRowTooLarge, detail+consequence, nil)
 }
 
 // fill makes all parts of the record. It goes on after a fault, so that a dead letter holds what there is.
