@@ -19,6 +19,7 @@ type Binding struct {
 	id     int // index of the column for Record.ID, or -1
 	ignore bool
 	policy string
+	doubts []Doubt
 }
 
 // boundRule is a rule with column indexes in place of names.
@@ -81,6 +82,7 @@ func (r *Router) Bind(t *event.Table) (*Binding, error) {
 	if len(x.errs) > 0 {
 		return nil, errors.Join(x.errs...)
 	}
+	b.doubts = x.doubts
 	return b, nil
 }
 
@@ -117,17 +119,18 @@ type binder struct {
 	name   string
 	rule   int
 	errs   []error
+	doubts []Doubt
 	values *value.Printer
 }
 
 func (x *binder) bind(in *rule) boundRule {
 	x.rule = in.index
 	out := boundRule{rule: in, timestamp: -1, partition: -1}
-	errs := x.errs
+	errs, doubts := x.errs, x.doubts
 	for _, c := range in.when {
 		bound := x.condition(c)
 		if bound.excludesTable() { // so the table need not have the rule's columns
-			x.errs, out.when, out.recent.column = errs, []boundCondition{bound}, -1
+			x.errs, x.doubts, out.when, out.recent.column = errs, doubts, []boundCondition{bound}, -1
 			return out
 		}
 		out.when = append(out.when, bound)
@@ -135,6 +138,8 @@ func (x *binder) bind(in *rule) boundRule {
 	if in.fixed == "" {
 		out.topic = x.template("topic", in.topic)
 		out.recent = recentOf(&out.topic)
+	} else {
+		x.checkConstant("topic", in.topic)
 	}
 	out.key = x.template("key", in.key)
 	out.value = x.template("value", in.value)
@@ -173,6 +178,7 @@ func (x *binder) bind(in *rule) boundRule {
 }
 
 func (x *binder) template(field string, in template) boundTemplate {
+	x.checkConstant(field, in)
 	out := boundTemplate{single: in.single()}
 	for _, p := range in.parts {
 		out.parts = append(out.parts, x.part(field, p))

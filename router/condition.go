@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"outbox-relay/binlog/event"
 )
 
 // condition holds if a reference has one of the values or, if negated, none of them.
@@ -59,10 +61,20 @@ func (x *binder) condition(c condition) boundCondition {
 	if findColumn(x.table, c.key) >= 0 {
 		c.ref = part{operand: operand{column: c.key}}
 	}
-	out := boundCondition{ref: x.part(c.field, c.ref), values: c.values, negated: c.negated}
-	if _, out.null = c.values[Null]; out.null {
-		out.values = maps.Clone(c.values)
-		delete(out.values, Null)
+	out := boundCondition{ref: x.part(c.field, c.ref), values: maps.Clone(c.values), negated: c.negated}
+	_, out.null = c.values[Null]
+	delete(out.values, Null)
+	if out.ref.column < 0 {
+		return out
+	}
+	col := &x.table.Columns[out.ref.column]
+	x.checkValues(c, col)
+	if isInteger(col) || col.Type == event.ColumnBit {
+		for v := range c.values {
+			if number := asNumber(v); number != v {
+				out.values[number] = struct{}{}
+			}
+		}
 	}
 	return out
 }

@@ -36,7 +36,7 @@ type Rule struct {
 	// Partition names an integer column that holds the partition. Empty leaves it to the partitioner.
 	Partition string
 	// When selects rows: the text of each column must equal one of the listed ones, byte for byte. A column may have
-	// a path and filters. NULL equals only [Null].
+	// a path and filters. NULL equals only [Null]. On an integer or BIT column, true and false mean 1 and 0.
 	When map[string][]string
 	// Otherwise says what happens to rows that no rule of the table matches: poison (also when empty) or ignore.
 	Otherwise string

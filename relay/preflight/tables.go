@@ -75,11 +75,19 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 		q.add(Unknown, label, "its columns cannot be read: %v", err)
 		return
 	}
-	if _, err := rules.Bind(t); err != nil {
+	binding, err := rules.Bind(t)
+	if err != nil {
 		for _, one := range separate(err) {
 			q.add(Failed, label, "%v", one).do("correct the rule or the table")
 		}
 		return
+	}
+	for _, d := range binding.Doubts() {
+		state := Warning
+		if d.Certain {
+			state = Failed
+		}
+		q.add(state, "rules of "+name.String(), "%s", d)
 	}
 	q.plain(ctx, label, name)
 	q.delay(name, t)
