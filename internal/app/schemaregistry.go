@@ -89,12 +89,21 @@ func checkRegistry(ctx context.Context, cfg *config.Config) (items []preflight.I
 			continue
 		}
 		name := fmt.Sprintf("tables[%d].schema", use.Rule)
+		settings := cfg.Tables[use.Rule].Schema
+		if settings.Format == string(schemaregistry.AvroBinary) && cmp.Or(settings.Version, "latest") == "latest" {
+			add(preflight.Warning, name, "bytes that an older version wrote would get the latest version's id, and be "+
+				"misread; set schema.version to the version that the application writes")
+		}
 		if use.Subject == "" {
 			add(preflight.Warning, name, "its subject depends on the row; a row whose subject is missing stalls the relay")
 		} else if s, err := encoder.Load(ctx, use.Rule, use.Subject); err != nil {
 			add(preflight.Failed, name, "%v", err)
 		} else {
 			add(preflight.OK, name, "subject %q, version %d, id %d", use.Subject, s.Version, s.ID)
+			if settings.Message == "" && len(s.Messages) > 1 {
+				add(preflight.Warning, name, "values are labeled as %s, the first of %d messages; set schema.message",
+					s.Messages[0], len(s.Messages))
+			}
 		}
 	}
 	return items

@@ -10,15 +10,18 @@ import (
 	"github.com/twmb/avro/atype"
 )
 
+// parseAvro accepts what Confluent's registry does: any names, and defaults that do not fit their fields.
 func parseAvro(text string, dependencies []dependency) (*avro.Schema, error) {
 	var names avro.SchemaCache
 	for _, d := range dependencies {
-		if _, err := names.Parse(d.schema); err != nil {
+		if _, err := names.Parse(withoutDefaults(d.schema), anyNames); err != nil {
 			return nil, fmt.Errorf("reference %q: %w", d.name, err)
 		}
 	}
-	return names.Parse(text)
+	return names.Parse(withoutDefaults(text), anyNames)
 }
+
+var anyNames = avro.WithLaxNames(nil)
 
 var errNotAvro = errors.New("it is not one Avro datum of this schema, without a frame or file header")
 
@@ -32,11 +35,7 @@ func avroBinaryCodec(schema *avro.Schema) codec {
 	}
 }
 
-func avroCodec(schema *avro.Schema) (codec, error) {
-	root, err := namedTypes{}.compile(schema.Root(), "")
-	if err != nil {
-		return nil, err
-	}
+func avroCodec(root *avroType) codec {
 	return func(dst, value []byte) ([]byte, error) {
 		v, err := decodeJSON(value)
 		if err != nil {
@@ -47,7 +46,7 @@ func avroCodec(schema *avro.Schema) (codec, error) {
 			return nil, m
 		}
 		return w.out, nil
-	}, nil
+	}
 }
 
 // avroType is a schema with its references resolved.
@@ -58,13 +57,16 @@ type avroType struct {
 	element  *avroType    // of an array or a map
 	fields   []avroField
 	branches []avroBranch // in the order in which they are tried
+	size     int          // the number of fields in a record and in those that it always contains
 }
+
+// maxFields bounds avroType.size. Records that contain another one twice double it at each level.
+const maxFields = 100_000
 
 type avroField struct {
 	*avroType
-	key        string
-	hasDefault bool
-	encoded    []byte // the default
+	key      string
+	fallback *avroDefault // nil without one
 }
 
 type avroBranch struct {
@@ -96,6 +98,13 @@ func (named namedTypes) compile(n *avro.SchemaNode, namespace string) (t *avroTy
 	switch n.Type {
 	case atype.Record, atype.Error:
 		t.fields, err = named.fields(n, t.name[:max(strings.LastIndexByte(t.name, '.'), 0)])
+		size := 0
+		for _, f := range t.fields {
+			size += 1 + f.size
+		}
+		if t.size = size; size > maxFields {
+			return nil, fmt.Errorf("a record expands to more than %d fields", maxFields)
+		}
 	case atype.Array:
 		t.element, err = named.compile(n.Items, namespace)
 	case atype.Map:
@@ -103,7 +112,7 @@ func (named namedTypes) compile(n *avro.SchemaNode, namespace string) (t *avroTy
 	case atype.Union:
 		t.branches, err = named.branches(n, namespace)
 	default:
-		t.scalar, err = n.Schema()
+		t.scalar, err = n.Schema(anyNames)
 	}
 	return t, err
 }
@@ -113,25 +122,15 @@ func (named namedTypes) fields(record *avro.SchemaNode, namespace string) ([]avr
 	for i := range record.Fields {
 		f := &record.Fields[i]
 		t, err := named.compile(&f.Type, namespace)
-		fields[i] = avroField{avroType: t, key: f.Name, hasDefault: f.HasDefault}
-		if err == nil && f.HasDefault {
-			fields[i].encoded, err = encodeDefault(f)
+		fields[i] = avroField{avroType: t, key: f.Name}
+		if text, ok := f.Props[defaultProperty].(string); ok {
+			fields[i].fallback = &avroDefault{text: text}
 		}
 		if err != nil {
 			return nil, fmt.Errorf("field %s: %w", f.Name, err)
 		}
 	}
 	return fields, nil
-}
-
-// encodeDefault lets the library fill in a record that has only this field.
-func encodeDefault(f *avro.SchemaField) ([]byte, error) {
-	alone := avro.SchemaNode{Type: atype.Record, Name: "outbox_relay_default", Fields: []avro.SchemaField{*f}}
-	schema, err := alone.Schema()
-	if err != nil {
-		return nil, err
-	}
-	return schema.Encode(map[string]any{})
 }
 
 func (named namedTypes) branches(union *avro.SchemaNode, namespace string) ([]avroBranch, error) {

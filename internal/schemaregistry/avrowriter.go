@@ -24,6 +24,8 @@ const stepsPerByte = 200
 type avroWriter struct {
 	out    []byte
 	budget int
+	// literal is set for a default: its bytes are code points, and a union takes the first branch that fits.
+	literal bool
 }
 
 func (w *avroWriter) value(t *avroType, v any) *misfit {
@@ -33,6 +35,11 @@ func (w *avroWriter) value(t *avroType, v any) *misfit {
 	object, isObject := v.(map[string]any)
 	array, isArray := v.([]any)
 	switch kind := t.node.Type; {
+	case t.scalar != nil && w.literal:
+		if encoded, err := encodeScalarDefault(t.scalar, v); err == nil {
+			w.out = append(w.out, encoded...)
+			return nil
+		}
 	case t.scalar != nil:
 		if native, ok := t.native(v); ok {
 			if out, err := t.scalar.AppendEncode(w.out, native); err == nil {
@@ -91,13 +98,17 @@ func (w *avroWriter) record(fields []avroField, object map[string]any) *misfit {
 			if m := w.value(f.avroType, v); m != nil {
 				return m.inside(f.key)
 			}
-		case f.hasDefault:
-			w.out = append(w.out, f.encoded...)
+		case f.fallback != nil:
+			encoded, ok := f.fallback.encode(f.avroType)
+			if !ok || w.literal && len(w.out) > maxDefault {
+				return (&misfit{problem: "is missing, and its default is invalid or larger than 1 MiB"}).inside(f.key)
+			}
+			w.out = append(w.out, encoded...)
 		case w.value(f.avroType, nil) != nil:
 			return (&misfit{problem: "is missing"}).inside(f.key)
 		}
 	}
-	if used == len(object) {
+	if used == len(object) || w.literal {
 		return nil
 	}
 	unknown := maps.Clone(object)
@@ -119,7 +130,17 @@ func (w *avroWriter) union(t *avroType, v any) *misfit {
 		}
 		return m == nil
 	}
-	for _, b := range t.branches {
+	branches := t.branches
+	if w.literal {
+		branches = slices.SortedFunc(slices.Values(branches), func(a, b avroBranch) int { return a.index - b.index })
+	} else if _, isText := v.(string); isText { // text stays text if it can, though it may look like base64 or a number
+		for _, b := range branches {
+			if (b.node.Type == atype.String || b.node.Type == atype.Enum) && fits(b, v) {
+				return nil
+			}
+		}
+	}
+	for _, b := range branches {
 		if (v == nil) == (b.name == atype.Null) && fits(b, v) {
 			return nil
 		}
@@ -163,6 +184,8 @@ func (t *avroType) native(v any) (any, bool) {
 		return parseFloat(string(number), 64)
 	case kind == atype.Long && isText && strings.Contains(logical, "timestamp"):
 		return parseTime(text, strings.HasPrefix(logical, "local-"))
+	case isNumber && logical != "" && strings.Contains(string(number), "."): // probably seconds, whatever the unit
+		return nil, false
 	case kind == atype.Int, kind == atype.Long:
 		return v, isNumber || isText && logical != ""
 	}

@@ -13,29 +13,62 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"outbox-relay/internal/redact"
 )
 
 const (
 	requestTimeout = 10 * time.Second
 	maxResponse    = 4 << 20
 	maxReferences  = 200
+	maxRetryAfter  = 5 * time.Minute
 )
 
 // Client reads from a registry. Requests are rare, so each reads the credentials again and has its own connection.
+// One goroutine at a time uses it.
 type Client struct {
 	URL      string
 	User     string // empty without authentication
 	Password func(context.Context) (string, error)
 	TLS      func(host string) (*tls.Config, error) // needed for https
+
+	busy      error // returned without a request until busyUntil, as the registry asked
+	busyUntil time.Time
 }
 
 // version is one version of a subject, as the API returns it.
 type version struct {
+	Subject    string      `json:"subject"`
 	ID         uint32      `json:"id"`
 	Version    int         `json:"version"`
 	Type       string      `json:"schemaType"` // Confluent leaves it out for Avro, and Apicurio 2 always
 	Schema     string      `json:"schema"`
 	References []reference `json:"references"`
+	RuleSet    struct {
+		Domain   []dataRule `json:"domainRules"`
+		Encoding []dataRule `json:"encodingRules"`
+	} `json:"ruleSet"`
+}
+
+// dataRule is a step that Confluent's clients apply to a value, such as encrypting a field.
+type dataRule struct {
+	Name     string `json:"name"`
+	Type     string `json:"type"`
+	Mode     string `json:"mode"`
+	Disabled bool   `json:"disabled"`
+}
+
+var errWriteRule = errors.New("the relay cannot apply a schema's rules; " +
+	"serialize the value in the application, and remove schema from the relay's rule")
+
+// checkRules refuses a version whose rules a producer must apply.
+func (v *version) checkRules() error {
+	for _, r := range slices.Concat(v.RuleSet.Domain, v.RuleSet.Encoding) {
+		if !r.Disabled && r.Mode != "READ" {
+			return fmt.Errorf("it has the write rule %.100q of type %.100q: %w", r.Name, r.Type, errWriteRule)
+		}
+	}
+	return nil
 }
 
 type reference struct {
@@ -77,34 +110,48 @@ func (c *Client) version(ctx context.Context, subject string, number int) (*vers
 	return nil, fmt.Errorf("subject %q, version %s: %w", subject, which, err)
 }
 
-// dependencies fetches everything that root references, each schema after those that it needs.
-func (c *Client) dependencies(ctx context.Context, root *version) (all []dependency, err error) {
-	var seen []reference
-	var visit func(*version) error
-	visit = func(v *version) error {
+// inContextOf qualifies a subject that names no context with that of its parent, such as :.live:.
+func inContextOf(parent, subject string) string {
+	name, _, qualified := strings.Cut(strings.TrimPrefix(parent, ":."), ":")
+	if !qualified || !strings.HasPrefix(parent, ":.") || strings.HasPrefix(subject, ":.") || name == "" {
+		return subject
+	}
+	return ":." + name + ":" + subject
+}
+
+// dependencies fetches everything that a subject's version references, each schema after those that it needs. Like
+// Confluent's Java client, it keeps the first reference of each name.
+func (c *Client) dependencies(ctx context.Context, subject string, root *version) (all []dependency, err error) {
+	var seen []string
+	var visit func(string, *version) error
+	visit = func(parent string, v *version) error {
 		for _, r := range v.References {
-			if slices.Contains(seen, r) {
+			if slices.Contains(seen, r.Name) {
 				continue
 			}
-			if seen = append(seen, r); len(seen) > maxReferences {
+			if seen = append(seen, r.Name); len(seen) > maxReferences {
 				return fmt.Errorf("the schema has more than %d references", maxReferences)
 			}
+			r.Subject = inContextOf(parent, inContextOf(v.Subject, r.Subject)) // the parent may be an alias
 			referenced, err := c.version(ctx, r.Subject, r.Version)
 			if err != nil {
 				return err
 			}
-			if err := visit(referenced); err != nil {
+			if err := visit(r.Subject, referenced); err != nil {
 				return err
 			}
 			all = append(all, dependency{r.Name, referenced.Schema})
 		}
 		return nil
 	}
-	err = visit(root)
+	err = visit(subject, root)
 	return all, err
 }
 
 func (c *Client) get(ctx context.Context, path string, into any) error {
+	if time.Now().Before(c.busyUntil) {
+		return c.busy
+	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	resp, err := c.send(ctx, path)
@@ -112,14 +159,8 @@ func (c *Client) get(ctx context.Context, path string, into any) error {
 		return fmt.Errorf("the registry at %s cannot be reached: %w", c.URL, err)
 	}
 	defer resp.Body.Close()
-	switch code := resp.StatusCode; code {
-	case http.StatusOK:
-	case http.StatusNotFound:
-		return errNotFound
-	case http.StatusUnauthorized, http.StatusForbidden:
-		return fmt.Errorf("the registry refuses access (HTTP %d); check schema_registry.user and its password", code)
-	default:
-		return fmt.Errorf("the registry at %s responds with HTTP %d %s", c.URL, code, http.StatusText(code))
+	if resp.StatusCode != http.StatusOK {
+		return c.refusal(resp)
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse+1))
 	switch {
@@ -131,6 +172,37 @@ func (c *Client) get(ctx context.Context, path string, into any) error {
 		return errors.New("the response is not that of a Schema Registry; check schema_registry.url")
 	}
 	return nil
+}
+
+// refusal returns the error for a response that is not 200, and honors its Retry-After.
+func (c *Client) refusal(resp *http.Response) error {
+	var body struct {
+		Message string `json:"message"`
+	}
+	_ = json.NewDecoder(io.LimitReader(resp.Body, maxResponse)).Decode(&body) // a proxy's page has no message
+	reason := fmt.Sprintf("HTTP %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
+	if body.Message != "" {
+		_, password, _ := resp.Request.BasicAuth()
+		encoded := strings.TrimPrefix(resp.Request.Header.Get("Authorization"), "Basic ")
+		reason += fmt.Sprintf(" %.200q", redact.Text(redact.Text(body.Message, password, c.User), encoded, ""))
+	}
+	switch resp.StatusCode {
+	case http.StatusNotFound:
+		return errNotFound
+	case http.StatusUnauthorized:
+		return fmt.Errorf("the registry refuses access (%s); check schema_registry.user and its password", reason)
+	case http.StatusForbidden:
+		return fmt.Errorf("the registry refuses access (%s); check the privileges of schema_registry.user", reason)
+	}
+	c.busy = fmt.Errorf("the registry at %s responds with %s", c.URL, reason)
+	after := resp.Header.Get("Retry-After")
+	seconds, _ := strconv.ParseUint(after, 10, 31)
+	wait := time.Duration(seconds) * time.Second
+	if at, err := http.ParseTime(after); err == nil {
+		wait = time.Until(at)
+	}
+	c.busyUntil = time.Now().Add(min(wait, maxRetryAfter))
+	return c.busy
 }
 
 // send makes one request. It follows no redirect, so only the configured server is ever contacted.

@@ -6,9 +6,11 @@ package schemaregistry
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"time"
 
+	"outbox-relay/internal/backoff"
 	"outbox-relay/router"
 )
 
@@ -33,7 +35,8 @@ type Rule struct {
 }
 
 const (
-	refreshInterval = time.Minute // of a latest version
+	refreshInterval = time.Minute            // of a latest version
+	recheckPause    = 100 * time.Millisecond // between lookups for values that do not fit
 	maxCached       = 4096
 	maxKeptBuffer   = 1 << 20
 )
@@ -59,10 +62,13 @@ type cacheKey struct {
 type Schema struct {
 	ID      uint32
 	Version int
+	// Messages are those at the top level of a Protobuf schema.
+	Messages []string
 
-	text    string
-	codec   codec
-	fetched time.Time
+	text      string
+	codec     codec
+	fetched   time.Time // or last tried
+	confirmed time.Time // when a request that returned it began
 }
 
 // codec appends what follows the schema's id. An error means that the value does not fit.
@@ -83,7 +89,10 @@ func (e *Encoder) Encode(ctx context.Context, rec *router.Record) error {
 	key := cacheKey{e.rules[rec.Rule], rec.Subject}
 	if s := e.cached(ctx, key); s != nil {
 		// A value may not fit only because it is newer than the cached schema.
-		if err := e.frame(s, rec); err == nil || key.Version > 0 {
+		if err := e.frame(s, rec); err == nil || key.Version > 0 || e.justConfirmed(s, rec) {
+			return err
+		}
+		if err := backoff.Sleep(ctx, max(0, recheckPause-e.now().Sub(s.confirmed))); err != nil {
 			return err
 		}
 	}
@@ -92,6 +101,12 @@ func (e *Encoder) Encode(ctx context.Context, rec *router.Record) error {
 		return err
 	}
 	return e.frame(s, rec)
+}
+
+// justConfirmed reports whether s was the latest version a moment ago, when the row already existed. The margin is
+// for servers that log whole seconds.
+func (e *Encoder) justConfirmed(s *Schema, rec *router.Record) bool {
+	return e.now().Sub(s.confirmed) < time.Second && s.confirmed.Sub(time.UnixMilli(rec.TimestampMillis)) > time.Second
 }
 
 // Load fetches and compiles the schema that a rule uses for a subject.
@@ -108,7 +123,7 @@ func (e *Encoder) cached(ctx context.Context, key cacheKey) *Schema {
 	ctx, cancel := context.WithTimeout(ctx, e.refreshTimeout)
 	defer cancel()
 	fresh, err := e.load(ctx, key)
-	if err != nil {
+	if err != nil && !errors.Is(err, errWriteRule) {
 		// Other subjects get their turn first, in case only this one fails.
 		s.fetched, e.noRefreshUntil = now, now.Add(refreshInterval/2)
 		return s
@@ -117,14 +132,23 @@ func (e *Encoder) cached(ctx context.Context, key cacheKey) *Schema {
 }
 
 func (e *Encoder) load(ctx context.Context, key cacheKey) (*Schema, error) {
+	began := e.now()
 	v, err := e.client.version(ctx, key.subject, key.Version)
 	if err != nil {
 		return nil, err
 	}
-	s := &Schema{ID: v.ID, Version: v.Version, text: v.Schema, fetched: e.now()}
-	if old := e.cache[key]; old != nil && old.ID == s.ID && old.text == s.text {
+	s := &Schema{ID: v.ID, Version: v.Version, text: v.Schema, fetched: e.now(), confirmed: began}
+	if key.Format == Protobuf {
+		s.Messages = topLevelMessages(v.Schema)
+	}
+	if err = v.checkRules(); err != nil {
+		delete(e.cache, key) // an older version must not publish what is now to be encrypted
+	} else if old := e.cache[key]; old != nil && old.ID == s.ID && old.text == s.text {
 		s.codec = old.codec
-	} else if s.codec, err = e.compile(ctx, key.Rule, v); err != nil {
+	} else {
+		s.codec, err = e.compile(ctx, key, v)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("subject %q, version %d cannot be used with format %s: %w",
 			key.subject, v.Version, key.Format, err)
 	}
@@ -135,14 +159,14 @@ func (e *Encoder) load(ctx context.Context, key cacheKey) (*Schema, error) {
 	return s, nil
 }
 
-func (e *Encoder) compile(ctx context.Context, rule Rule, v *version) (codec, error) {
+func (e *Encoder) compile(ctx context.Context, rule cacheKey, v *version) (codec, error) {
 	if v.Type != "" && v.Type != schemaTypes[rule.Format] {
 		return nil, fmt.Errorf("its type is %.20q", v.Type)
 	}
 	if rule.Format == Protobuf {
 		return protobufCodec(v.Schema, rule.Message)
 	}
-	dependencies, err := e.client.dependencies(ctx, v)
+	dependencies, err := e.client.dependencies(ctx, rule.subject, v)
 	if err != nil {
 		return nil, err
 	}
@@ -153,10 +177,14 @@ func (e *Encoder) compile(ctx context.Context, rule Rule, v *version) (codec, er
 	if err != nil {
 		return nil, err
 	}
-	if rule.Format == AvroBinary {
+	root, err := namedTypes{}.compile(schema.Root(), "")
+	switch {
+	case err != nil:
+		return nil, err
+	case rule.Format == AvroBinary:
 		return avroBinaryCodec(schema), nil
 	}
-	return avroCodec(schema)
+	return avroCodec(root), nil
 }
 
 func (e *Encoder) frame(s *Schema, rec *router.Record) error {

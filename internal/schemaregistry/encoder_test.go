@@ -186,7 +186,8 @@ func TestLatestVersionIsCachedAndFollowed(t *testing.T) {
 		{"not repeated", 503, 0, "1", "000000000202", 0},
 		{"no poison during an outage", 503, 0, "true", "stall", 1},
 		{"a newer value", version{ID: 3, Schema: `"boolean"`}, 0, "true", "000000000301", 1},
-		{"a wrong value", version{ID: 3, Schema: `"boolean"`}, 0, "[]", "poison", 1},
+		{"a wrong value", version{ID: 3, Schema: `"boolean"`}, time.Second, "[]", "poison", 1},
+		{"another that was waiting", version{ID: 3, Schema: `"boolean"`}, 0, "[]", "poison", 0},
 	} {
 		now = now.Add(step.wait)
 		m.responses.Store(subject+"/latest", step.latest)

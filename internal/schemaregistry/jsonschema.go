@@ -1,8 +1,11 @@
 package schemaregistry
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -16,15 +19,22 @@ const rootURL = "registry:///subject"
 func jsonSchemaCodec(text string, dependencies []dependency) (codec, error) {
 	c := jsonschema.NewCompiler()
 	c.DefaultDraft(jsonschema.Draft7) // as Confluent's
+	c.UseRegexpEngine(compilePattern)
 	c.UseLoader(append(referenceLoader{{rootURL, text}}, dependencies...))
 	schema, err := c.Compile(rootURL)
 	if err != nil {
 		return nil, fmt.Errorf("%.400s", strings.Join(strings.Fields(err.Error()), " "))
 	}
+	budget := limitSteps(schema)
+	for _, least := range []any{nil, false, json.Number("0"), "", []any{}, map[string]any{}} {
+		if errors.Is(budget.validate(least, 0), errTooManySteps) {
+			return nil, fmt.Errorf("it needs more than %d steps to validate even an empty value", baseSteps)
+		}
+	}
 	return func(dst, value []byte) ([]byte, error) {
 		v, err := decodeJSON(value)
 		if err == nil {
-			err = schema.Validate(v)
+			err = budget.validate(v, len(value))
 		}
 		if invalid, ok := errors.AsType[*jsonschema.ValidationError](err); ok {
 			return nil, describeViolation(invalid)
@@ -36,25 +46,77 @@ func jsonSchemaCodec(text string, dependencies []dependency) (codec, error) {
 // referenceLoader resolves $ref among the registry's references. It reads no file and contacts no server.
 type referenceLoader []dependency
 
-// Load returns the reference with the longest name that url ends with.
-func (l referenceLoader) Load(url string) (any, error) {
+// Load returns the reference with the longest name that location ends with.
+func (l referenceLoader) Load(location string) (any, error) {
+	unescaped, _ := url.PathUnescape(location)
 	var best dependency
 	for _, d := range l {
-		if strings.HasSuffix("/"+url, "/"+strings.TrimLeft(d.name, "./")) && len(d.name) > len(best.name) {
+		name := "/" + strings.TrimLeft(d.name, "./")
+		named := strings.HasSuffix("/"+location, name) || strings.HasSuffix("/"+unescaped, name)
+		if named && len(d.name) > len(best.name) {
 			best = d
 		}
 	}
 	if best.name == "" {
 		return nil, errors.New("it is not among the schema's references in the registry")
 	}
-	return decodeJSON([]byte(best.schema))
+	document, err := decodeJSON([]byte(best.schema))
+	anchorReferences(document, false)
+	return document, err
 }
 
-// describeViolation describes one of the innermost violations. The library's own messages quote the payload.
-func describeViolation(e *jsonschema.ValidationError) *misfit {
-	for len(e.Causes) > 0 {
-		e = e.Causes[0]
+// anchorReferences makes each relative $ref under an id such as urn:shop:order absolute. Such an id has no path to
+// resolve it against.
+func anchorReferences(v any, opaque bool) {
+	switch v := v.(type) {
+	case []any:
+		for _, element := range v {
+			anchorReferences(element, opaque)
+		}
+	case map[string]any:
+		parsed := func(key string) *url.URL {
+			text, _ := v[key].(string)
+			u, _ := url.Parse(text)
+			return cmp.Or(u, &url.URL{})
+		}
+		for _, id := range []*url.URL{parsed("id"), parsed("$id")} {
+			opaque = id.Opaque != "" || opaque && !id.IsAbs()
+		}
+		if ref := parsed("$ref"); opaque && !ref.IsAbs() && ref.Path != "" {
+			v["$ref"] = "registry:///" + strings.TrimLeft(ref.String(), "./")
+		}
+		for _, member := range v {
+			anchorReferences(member, opaque)
+		}
 	}
+}
+
+// closestViolation returns the innermost violation of the alternative that the value came closest to.
+func closestViolation(e *jsonschema.ValidationError) *jsonschema.ValidationError {
+	closeness := func(e *jsonschema.ValidationError) int {
+		if _, wrongType := e.ErrorKind.(*kind.Type); wrongType {
+			return 2 * len(e.InstanceLocation)
+		}
+		return 2*len(e.InstanceLocation) + 1
+	}
+	best := e
+	for i, cause := range e.Causes {
+		cause = closestViolation(cause)
+		known, _ := best.ErrorKind.(*kind.Type)
+		other, _ := cause.ErrorKind.(*kind.Type)
+		switch {
+		case i == 0 || closeness(cause) > closeness(best):
+			best = cause
+		case known != nil && other != nil && slices.Equal(best.InstanceLocation, cause.InstanceLocation):
+			known.Want = slices.Compact(slices.Sorted(slices.Values(slices.Concat(known.Want, other.Want))))
+		}
+	}
+	return best
+}
+
+// describeViolation describes one violation. The library's own messages quote the payload.
+func describeViolation(e *jsonschema.ValidationError) *misfit {
+	e = closestViolation(e)
 	m := &misfit{problem: "is not allowed"}
 	switch k := e.ErrorKind.(type) {
 	case *kind.Type:

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 	"regexp"
 	"slices"
 	"strings"
@@ -44,6 +45,36 @@ var protoToken = regexp.MustCompile(`(?s)//[^\n]*|/\*.*?\*/|"(?:\\.|[^"\\])*"|'(
 // messageIndexes returns the position of a message among its siblings, after those of the messages around it. The
 // name may lack its package, and an empty one means the first message. The result is nil if there is no such message.
 func messageIndexes(schema, name string) []int {
+	for m := range messagesOf(schema) {
+		if name == "" || name == m.name || name == m.pkg+m.name {
+			return m.indexes
+		}
+	}
+	return nil
+}
+
+func topLevelMessages(schema string) (names []string) {
+	for m := range messagesOf(schema) {
+		if len(m.indexes) == 1 {
+			names = append(names, m.name)
+		}
+	}
+	return names
+}
+
+type protoMessage struct {
+	pkg, name string // pkg is empty or ends with a dot
+	indexes   []int
+}
+
+func messagesOf(schema string) iter.Seq[protoMessage] {
+	return func(yield func(protoMessage) bool) { scanMessages(schema, yield) }
+}
+
+// maxNesting is more than protoc allows.
+const maxNesting = 100
+
+func scanMessages(schema string, yield func(protoMessage) bool) {
 	type block struct {
 		prefix   string // of the names inside
 		indexes  []int
@@ -59,8 +90,8 @@ func messageIndexes(schema, name string) []int {
 			pkg = previous + "."
 		case token == "{" && keyword == "message":
 			found, indexes := outer.prefix+previous, append(slices.Clip(outer.indexes), outer.messages)
-			if name == "" || name == found || name == pkg+found {
-				return indexes
+			if len(open) > maxNesting || !yield(protoMessage{pkg, found, indexes}) {
+				return
 			}
 			outer.messages++
 			open = append(open, block{prefix: found + ".", indexes: indexes})
@@ -71,5 +102,4 @@ func messageIndexes(schema, name string) []int {
 		}
 		keyword, previous = previous, token
 	}
-	return nil
 }
