@@ -60,7 +60,9 @@ func (a *cli) fromDebezium(in fromdebezium.Input, file, workerFile, offsetFile s
 		}
 	}
 	result, err := in.Translate()
-	if err != nil {
+	if err != nil && offsetFile != "" {
+		return fmt.Errorf("translating %s with the offset in %s: %w", file, offsetFile, err)
+	} else if err != nil {
 		return fmt.Errorf("translating %s: %w", file, err)
 	}
 	if _, err := a.out.Write(result.YAML); err != nil {

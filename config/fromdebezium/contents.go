@@ -1,6 +1,7 @@
 package fromdebezium
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -15,14 +16,40 @@ type contents struct {
 	err                 error
 }
 
-func read(text []byte) (*contents, error) {
-	tree, err := parse(text)
+func read(file []byte) (*contents, error) {
+	text, err := plainText(file)
 	if err != nil {
 		return nil, err
 	}
+	tree, _, err := parse(text)
 	var c contents
 	c.search(tree)
-	return &c, c.err
+	return &c, cmp.Or(err, c.err)
+}
+
+// readConnector is read for a file that may also be a script or a note with the connector inside.
+func readConnector(file []byte) (*contents, error) {
+	text, err := plainText(file)
+	if err != nil {
+		return nil, err
+	}
+	var whole, inside contents
+	tree, structured, err := parse(text)
+	if whole.search(tree); structured {
+		if len(whole.connectors) > 0 {
+			return &whole, whole.err
+		}
+		inside.workers = whole.workers // as in a Compose file that also registers the connector
+	}
+	trees, insideErr := embedded(text)
+	if inside.search(trees); len(inside.connectors) > 0 || insideErr != nil {
+		return &inside, cmp.Or(insideErr, inside.err)
+	}
+	if err == nil && len(whole.connectors) == 0 && bytes.Contains(text, []byte(classKey)) {
+		err = errors.New("the file mentions connector.class, but its format is not recognized; " +
+			"pass the JSON from GET /connectors/NAME/config")
+	}
+	return &whole, cmp.Or(err, whole.err)
 }
 
 // at follows a path through nested objects. It returns the zero value if there is no T.

@@ -61,45 +61,43 @@ const (
 )
 
 var (
-	// jsonStart finds JSON at the start of a file, or as the body of a saved curl command or HTTP request.
-	jsonStart = regexp.MustCompile(`\A\s*([\[{/])|(?s)\A(?:\s*#[^\n]*\n)*\s*(?:curl|POST|PUT) .*?(\{)\s*"`)
+	jsonStart = regexp.MustCompile(`\A\s*[\[{/]`)
 	yamlStart = regexp.MustCompile(`(?m)^(---|(apiVersion|kind):|(config|spec|services):\s*$|[\w.]+: +["'])`)
 	variable  = regexp.MustCompile(`^[A-Z][A-Z0-9]*_[A-Z0-9_]+$`)
 	exported  = regexp.MustCompile(`(?m)^export +`)
 	codeFence = regexp.MustCompile("(?m)^```\\w*$")
 	lineEnds  = strings.NewReplacer("\r\n", "\n", "\r", "\n")
-	// hereDocument finds one whose delimiter is not quoted, so that the shell resolves its escapes.
-	hereDocument = regexp.MustCompile(`<<-? *\w`)
-	shellEscapes = strings.NewReplacer(`\$`, "$", `\\`, `\`)
+	// assigned finds the value of a variable, without its quotes and its comment.
+	assigned = regexp.MustCompile(`(?s)^(?:"(.*?)"|'(.*?)'|(.*?))(?:\s+#.*|\s*)$`)
 	// position is the only part of a parser's error that is shown. The rest may quote a password.
 	position = regexp.MustCompile(`(?i)line \d+(, column \d+)?`)
 )
 
-// parse reads JSON with comments, YAML documents or Java properties into maps, lists and strings.
-func parse(text []byte) (any, error) {
-	if len(text) > textfile.Limit {
+// plainText returns a file as UTF-8 with Unix line ends.
+func plainText(file []byte) ([]byte, error) {
+	if len(file) > textfile.Limit {
 		return nil, fmt.Errorf("the file is larger than the limit of %d MiB", textfile.Limit>>20)
 	}
-	text = []byte(lineEnds.Replace(string(textfile.Decode(text))))
-	text = codeFence.ReplaceAll(text, nil)
-	switch at := jsonStart.FindSubmatchIndex(text); {
+	return []byte(lineEnds.Replace(string(textfile.Decode(file)))), nil
+}
+
+// parse reads JSON with comments, YAML documents or Java properties into maps, lists and strings. Almost any text is
+// valid as properties, so structured reports whether it was one of the others.
+func parse(text []byte) (tree any, structured bool, err error) {
+	switch text = codeFence.ReplaceAll(text, nil); {
 	case len(bytes.TrimSpace(text)) == 0:
-		return nil, errors.New("the file is empty")
-	case at != nil && at[2] >= 0:
-		return parseJSON(text)
-	case at != nil:
-		lines := bytes.Repeat([]byte("\n"), bytes.Count(text[:at[4]], []byte("\n")))
-		body := string(text[at[4]:max(bytes.LastIndexByte(text, '}')+1, at[5])])
-		if hereDocument.Match(text[:at[4]]) {
-			body = shellEscapes.Replace(body)
-		}
-		return parseJSON(append(lines, body...))
+		err = errors.New("the file is empty")
+	case jsonStart.Match(text):
+		tree, err = parseJSON(text)
 	case yamlStart.Match(text):
-		return parseYAML(text)
+		tree, err = parseYAML(text)
 	case !bytes.ContainsAny(text, "=:"):
-		return nil, errors.New("line 1 is neither JSON nor key=value")
+		err = errors.New("line 1 is neither JSON nor key=value")
+	default:
+		tree, err = parseProperties(text)
+		return tree, false, err
 	}
-	return parseProperties(text)
+	return tree, err == nil, err
 }
 
 func syntaxError(format string, err error) error {
@@ -175,7 +173,7 @@ func parseProperties(text []byte) (any, error) {
 	tree := map[string]any{}
 	for key, value := range p.Map() {
 		if variable.MatchString(key) {
-			value = strings.Trim(value, `"' `)
+			value = assigned.ReplaceAllString(value, "$1$2$3")
 		}
 		tree[key] = value
 	}

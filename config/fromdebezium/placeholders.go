@@ -12,12 +12,20 @@ var (
 	fromEnvironment = regexp.MustCompile(`^\$(?:\{(?:env|strimzienv)::?(\w+)|[{(]?([A-Z][A-Z0-9_]*))(:-[^{}]*)?[})]?$`)
 	fromDirectory   = regexp.MustCompile(`^\$\{(?:dir|directory|strimzidir):(/[^:}]*):([^:}]+)\}$`)
 	notInVariable   = regexp.MustCompile(`\W+`)
+	groupReference  = regexp.MustCompile(`^\$\{[A-Za-z][A-Za-z0-9]*\}$`)
+	trailingComment = regexp.MustCompile(`\s#[^"']*$`)
 )
+
+// use marks a setting as translated. Properties have no trailing comments, so Connect would take one for the value.
+func (t *translator) use(key string) {
+	if t.used[key] = true; trailingComment.MatchString(t.in[key]) {
+		t.lose(key, "the # and what follows are part of its value: move the comment to a line of its own")
+	}
+}
 
 // get returns a setting whose value the translation depends on, so a placeholder in it is a loss.
 func (t *translator) get(key string) string {
-	t.used[key] = true
-	if placeholder.MatchString(t.in[key]) {
+	if t.use(key); placeholder.MatchString(t.in[key]) {
 		t.lose(key, "the translation depends on this placeholder: replace it with its value and translate again")
 	}
 	return t.in[key]
@@ -32,7 +40,7 @@ func (t *translator) text(key string) string { return t.references(key, t.in[key
 // references rewrites the placeholders in a value of key, except those that name a group of regex. One that the relay
 // cannot resolve is a loss, and becomes a variable, so that the relay refuses to start without a value.
 func (t *translator) references(key, value, regex string) string {
-	t.used[key] = true
+	t.use(key)
 	resolved := true
 	value = placeholder.ReplaceAllStringFunc(value, func(p string) string {
 		if strings.Contains(regex, "(?<"+strings.Trim(p, "${}")+">") {
@@ -40,6 +48,10 @@ func (t *translator) references(key, value, regex string) string {
 		}
 		if m := fromEnvironment.FindStringSubmatch(p); m != nil {
 			return "${env:" + m[1] + m[2] + m[3] + "}"
+		}
+		if regex != "" && groupReference.MatchString(p) {
+			t.lose(key, "route.topic.regex has no group named %s; the default group is routedByValue", p[2:len(p)-1])
+			return p
 		}
 		resolved = false
 		return p

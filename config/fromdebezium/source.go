@@ -23,8 +23,8 @@ func (t *translator) source(start *offset) {
 	t.snapshots()
 	if start == nil {
 		t.line("  # Where to begin: Debezium's stored offset (run this command with --offset), or for a connector that")
-		t.line("  # never ran, snapshot or latest. Without it the relay refuses to run.")
-		t.line("  # start:")
+		t.line("  # never ran, snapshot. Without it the relay refuses to run.")
+		t.line("  # start: snapshot")
 		return
 	}
 	if start.GTIDs == "" { // Debezium's pos may be inside a transaction, so only the file's start is safe

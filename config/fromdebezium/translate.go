@@ -54,7 +54,7 @@ func (in Input) Translate() (Result, error) {
 	}
 	var start *offset
 	if in.Offset != nil {
-		o, err := readOffset(in.Offset)
+		o, err := t.readOffset(in.Offset)
 		if err != nil {
 			return Result{}, err
 		}
@@ -92,7 +92,7 @@ type translator struct {
 const classKey = "connector.class"
 
 func newTranslator(in Input) (*translator, error) {
-	file, err := read(in.Connector)
+	file, err := readConnector(in.Connector)
 	if err != nil {
 		return nil, err
 	}
