@@ -99,6 +99,10 @@ func (e *ConnectError) refusal(my *mysql.MyError) string {
 	message, refuses := redact.Text(my.Message, e.password, e.User), fmt.Sprintf("refuses user %q: ", e.User)
 	switch my.Code {
 	case mysql.ER_ACCESS_DENIED_ERROR:
+		if strings.Contains(e.password, "X-Amz-Signature=") { // an IAM token
+			return refuses + message + "; check that the IAM policy allows rds-db:connect for this user and region, " +
+				"and that the account is IDENTIFIED WITH AWSAuthenticationPlugin"
+		}
 		return refuses + message + "; check source.user and source.password, and " + e.requirements()
 	case codeAccountLocked:
 		return refuses + "the account is locked; unlock it with ALTER USER ... ACCOUNT UNLOCK"

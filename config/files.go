@@ -2,6 +2,7 @@ package config
 
 import (
 	"errors"
+	"io/fs"
 	"os/exec"
 )
 
@@ -20,6 +21,9 @@ func (c *Config) FileFaults(kafka bool) []Fault {
 		}
 		if _, err := t.Config("localhost"); err != nil {
 			advice := &valueError{err.Error(), "make the file readable by the relay's user"}
+			if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist) {
+				advice.hint = "check that this is the right file"
+			}
 			errors.As(err, &advice)
 			faults = append(faults, c.Fault(path, advice.message, advice.hint))
 		}

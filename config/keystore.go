@@ -3,6 +3,7 @@ package config
 import (
 	"bytes"
 	"context"
+	"crypto"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -36,6 +37,9 @@ func (t TLS) readTruststore() (*x509.CertPool, error) {
 		return nil, err
 	}
 	certificates, err := pkcs12.DecodeTrustStore(data, password)
+	if err != nil && strings.Contains(err.Error(), "no MAC") { // Java ignores the password of such a store
+		certificates, err = pkcs12.DecodeTrustStore(data, "")
+	}
 	if err != nil {
 		_, leaf, chain, chainErr := pkcs12.DecodeChain(data, password)
 		if chainErr != nil {
@@ -55,10 +59,19 @@ func (t TLS) readKeystore() (tls.Certificate, error) {
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	key, leaf, chain, err := pkcs12.DecodeChain(data, password)
+	key, first, chain, err := pkcs12.DecodeChain(data, password)
 	if err != nil {
 		return tls.Certificate{}, storeError("keystore", t.Keystore, err, "-nodes -out client.pem, and set cert and key")
 	}
+	chain = append([]*x509.Certificate{first}, chain...) // in the file's order, which may begin with a CA
+	own := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return certifies(c, key) })
+	if own < 0 {
+		return tls.Certificate{}, &valueError{
+			t.Keystore + " has no certificate for its key", "import the signed certificate under the key's alias",
+		}
+	}
+	leaf := chain[own]
+	chain = slices.Delete(chain, own, own+1)
 	pair := tls.Certificate{PrivateKey: key, Leaf: leaf, Certificate: [][]byte{leaf.Raw}}
 	// The file may also hold trusted certificates. Java refuses a chain with those, or one that is out of order.
 	for last := leaf; !bytes.Equal(last.RawIssuer, last.RawSubject); {
@@ -70,6 +83,12 @@ func (t TLS) readKeystore() (tls.Certificate, error) {
 		pair.Certificate, chain = append(pair.Certificate, last.Raw), slices.Delete(chain, i, i+1)
 	}
 	return pair, nil
+}
+
+func certifies(c *x509.Certificate, key crypto.PrivateKey) bool {
+	signer, signs := key.(crypto.Signer)
+	public, known := c.PublicKey.(interface{ Equal(crypto.PublicKey) bool })
+	return signs && known && public.Equal(signer.Public())
 }
 
 func readStore(path string, passphrase Passphrase, passphraseFile string) (data []byte, password string, err error) {

@@ -10,6 +10,8 @@ import (
 	"os"
 	"os/exec"
 	"time"
+
+	"outbox-relay/internal/textfile"
 )
 
 // maxSecret bounds what a password file or command may give; it leaves room
@@ -69,7 +71,7 @@ func readSecretFile(path string) ([]byte, error) {
 	if len(out) > maxSecret {
 		return nil, fmt.Errorf("password file %s is larger than %d bytes", path, maxSecret)
 	}
-	return out, nil
+	return textfile.Decode(out), nil
 }
 
 func runSecretCommand(ctx context.Context, command []string) ([]byte, error) {

@@ -5,7 +5,8 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
+
+	"outbox-relay/internal/textfile"
 )
 
 // Values of TLS.Mode.
@@ -46,17 +47,17 @@ func (t TLS) Config(host string) (*tls.Config, error) {
 	}
 	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: host}
 	if t.CA != "" {
-		pem, err := os.ReadFile(t.CA)
+		pem, err := textfile.Read(t.CA)
 		if err != nil {
 			return nil, fmt.Errorf("reading the CA file: %w", err)
 		}
 		c.RootCAs = x509.NewCertPool()
-		if !c.RootCAs.AppendCertsFromPEM(pem) {
+		if !c.RootCAs.AppendCertsFromPEM(textfile.Decode(pem)) {
 			return nil, explainNotPEM(t.CA, "truststore", fmt.Errorf("CA file %s holds no PEM certificate", t.CA))
 		}
 	}
 	if t.Cert != "" {
-		pair, err := tls.LoadX509KeyPair(t.Cert, t.Key)
+		pair, err := t.readPair()
 		if err != nil {
 			return nil, explainNotPEM(t.Cert, "keystore", fmt.Errorf("reading the client certificate: %w", err))
 		}
@@ -87,6 +88,18 @@ func (t TLS) Config(host string) (*tls.Config, error) {
 		c.InsecureSkipVerify = true
 	}
 	return c, nil
+}
+
+func (t TLS) readPair() (tls.Certificate, error) {
+	cert, err := textfile.Read(t.Cert)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := textfile.Read(t.Key)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(textfile.Decode(cert), textfile.Decode(key))
 }
 
 func verifyChain(s tls.ConnectionState, roots *x509.CertPool) error {

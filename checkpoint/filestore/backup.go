@@ -40,7 +40,7 @@ func (s *Store) explainMissing() error {
 
 // restoreHint returns the command that restores the backup, or fallback if this relay has no intact backup.
 func (s *Store) restoreHint(fallback string) string {
-	data, err := os.ReadFile(s.backupPath())
+	data, err := OS{}.ReadFile(s.backupPath())
 	if err != nil {
 		return fallback
 	}

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/textfile"
 )
 
 // Layer is what the store needs of a file system. Errors are those of package
@@ -40,8 +41,11 @@ type File interface {
 // OS is the Layer of the operating system.
 type OS struct{}
 
-// ReadFile implements Layer.
-func (OS) ReadFile(path string) ([]byte, error) { return os.ReadFile(path) }
+// maxFile is far more than the checkpoint of thousands of tables needs.
+const maxFile = 256 << 20
+
+// ReadFile implements Layer. It refuses a file of more than 256 MiB.
+func (OS) ReadFile(path string) ([]byte, error) { return textfile.ReadUpTo(path, maxFile) }
 
 // Create implements Layer. O_EXCL also keeps it from following a link.
 func (OS) Create(path string) (File, error) {

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"regexp"
 	"sync"
 	"time"
@@ -17,6 +19,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/mysqlsession"
+	"outbox-relay/internal/textfile"
 )
 
 // AWS signs IAM tokens. Each token is new; only the credentials are cached. It is safe for concurrent use.
@@ -86,10 +89,28 @@ type identity struct {
 	credentials aws.CredentialsProvider
 }
 
+// checkFileSizes applies our limit to the files that the SDK reads whole.
+func checkFileSizes() error {
+	for _, path := range []string{
+		cmp.Or(os.Getenv("AWS_CONFIG_FILE"), awsconfig.DefaultSharedConfigFilename()),
+		cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), awsconfig.DefaultSharedCredentialsFilename()),
+		os.Getenv("AWS_CA_BUNDLE"), os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE"),
+		os.Getenv("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),
+	} {
+		if info, err := os.Stat(path); err == nil && info.Size() > textfile.Limit {
+			return fmt.Errorf("%s is larger than the limit of %d MiB", path, textfile.Limit>>20)
+		}
+	}
+	return nil
+}
+
 // load keeps credentials that expire, which the SDK renews. Others are read each time, so their file can be rotated.
 func (a *AWS) load(ctx context.Context, region string) (identity, error) {
 	if kept, found := a.renewing.Load(region); found {
 		return kept.(identity), nil
+	}
+	if err := checkFileSizes(); err != nil {
+		return identity{}, err
 	}
 	sdk, err := awsconfig.LoadDefaultConfig(ctx,
 		awsconfig.WithRegion(region), awsconfig.WithSharedConfigProfile(a.settings.Profile),

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -138,13 +139,20 @@ func (o *OAuth) request(ctx context.Context) (*oauth2.Token, error) {
 	for name, value := range o.sasl.OAuth.TokenParameters {
 		grant.EndpointParams.Set(name, value)
 	}
-	token, err := grant.Token(context.WithValue(ctx, oauth2.HTTPClient, client))
-	var refused *oauth2.RetrieveError
-	if errors.As(err, &refused) { // its own text has the whole response, which may echo the request
+	// Endpoints take the secret in the header or in the form. The library would try both, but report only the second.
+	var refusals []string
+	for _, grant.AuthStyle = range []oauth2.AuthStyle{oauth2.AuthStyleInHeader, oauth2.AuthStyleInParams} {
+		token, err := grant.Token(context.WithValue(ctx, oauth2.HTTPClient, client))
+		refused, ok := errors.AsType[*oauth2.RetrieveError](err)
+		if !ok {
+			return token, err
+		}
+		// The error's own text has the whole response, which may echo the request.
 		reason := strings.TrimSpace(refused.ErrorCode + " " + refused.ErrorDescription)
 		reason = redact.Text(redact.Text(reason, secret, ""), url.QueryEscape(secret), "")
-		return nil, fmt.Errorf("the token endpoint responds with HTTP %d %.200q", refused.Response.StatusCode,
-			cmp.Or(reason, http.StatusText(refused.Response.StatusCode)))
+		code := refused.Response.StatusCode
+		refusals = append(refusals, fmt.Sprintf("HTTP %d %.200q", code, cmp.Or(reason, http.StatusText(code))))
 	}
-	return token, err
+	return nil, errors.New("the token endpoint responds with " +
+		strings.Join(slices.Compact(refusals), " to basic authentication, and to the secret in the form with "))
 }

@@ -58,3 +58,21 @@ func TestOAuthTokensAreSharedRenewedAndOutliveAnOutage(t *testing.T) {
 		connections.Wait()
 	}
 }
+
+func TestWrongScopeIsNotReportedAsWrongClient(t *testing.T) {
+	t.Parallel()
+	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		reason := "invalid_client"
+		if _, _, basic := r.BasicAuth(); basic {
+			reason = "invalid_scope"
+		}
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(http.StatusBadRequest)
+		fmt.Fprintf(w, `{"error": %q}`, reason)
+	}))
+	defer endpoint.Close()
+	_, err := NewOAuth(config.SASL{User: "id", OAuth: config.OAuth{TokenURL: endpoint.URL}}).Token(t.Context())
+	if got := fmt.Sprint(err); !strings.Contains(got, "invalid_scope") || !strings.Contains(got, "invalid_client") {
+		t.Error(got)
+	}
+}

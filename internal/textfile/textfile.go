@@ -15,15 +15,22 @@ import (
 const Limit = 4 << 20
 
 // Read returns the bytes of a file or pipe. It stops with an error after Limit bytes.
-func Read(path string) ([]byte, error) {
+func Read(path string) ([]byte, error) { return ReadUpTo(path, Limit) }
+
+// ReadUpTo is Read with another limit, a whole number of MiB.
+func ReadUpTo(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, Limit+1))
-	if len(text) > Limit {
-		return nil, fmt.Errorf("%s is larger than the limit of %d MiB", path, Limit>>20)
+	tooLarge := fmt.Errorf("%s is larger than the limit of %d MiB", path, limit>>20)
+	if info, err := f.Stat(); err == nil && info.Size() > limit {
+		return nil, tooLarge
+	}
+	text, err := io.ReadAll(io.LimitReader(f, limit+1))
+	if int64(len(text)) > limit {
+		return nil, tooLarge
 	}
 	return text, err
 }
