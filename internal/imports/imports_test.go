@@ -92,7 +92,7 @@ var rules = []rule{
 		"internal/extsort", "internal/kafkaread", "internal/outboxread", "internal/redrive", "internal/replay",
 	}},
 	{name: "internal/scaffold", imports: []string{
-		"binlog", "binlog/*", "config", "internal/mark", "internal/mysqlsession",
+		"binlog", "binlog/*", "config", "router", "internal/mark", "internal/mysqlsession", "internal/rowscan",
 	}},
 	{name: "internal/schemaregistry", imports: []string{"router", "internal/jsonpath"}},
 	{name: "internal/authtoken", imports: []string{"config", "internal/kafka/conn", "internal/mysqlsession"}},

@@ -85,11 +85,7 @@ func TestASnapshotAfterAPurgeKeepsTheRowsOfRetainedBinlogs(t *testing.T) {
 		t.Run(string(flavor), func(t *testing.T) {
 			t.Parallel()
 			m := sandbox.RunMySQL(t, flavor.Options())
-			o := e2e.SiteOptions{MySQL: m, SourceConfig: ", on_gap: snapshot"}
-			if strings.HasSuffix(string(flavor), "nogtid") {
-				o.SourceConfig += ", position: file"
-			}
-			s := site(t, o)
+			s := site(t, e2e.SiteOptions{MySQL: m, SourceConfig: ", on_gap: snapshot"})
 			r := start(t, s, e2e.RelayOptions{})
 			waitMarked(t, s, r)
 			stop(t, r)

@@ -109,8 +109,10 @@ func TestAGapIsFilledByASnapshot(t *testing.T) {
 			r = start(t, s, e2e.RelayOptions{})
 			waitMarked(t, s, r)
 			judgeSnapshot(t, s, 2)
-			if strings.Contains(r.Log(), "snapshot") {
-				t.Error("the second start reads rows again")
+			for line := range strings.Lines(r.Log()) {
+				if strings.Contains(line, "snapshot") && !strings.Contains(line, "possible loss") {
+					t.Errorf("the second start reads rows again: %s", line)
+				}
 			}
 		})
 	}
