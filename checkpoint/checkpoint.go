@@ -28,6 +28,14 @@ type Last struct {
 	CommitMicros int64  `json:"commit_micros"` // microseconds since 1970
 }
 
+// CommitTime returns when l committed, or zero if l is nil.
+func (l *Last) CommitTime() time.Time {
+	if l == nil {
+		return time.Time{}
+	}
+	return time.UnixMicro(l.CommitMicros)
+}
+
 // Skip is an operator's decision to pass one row that cannot be published. It is removed once the checkpoint is past
 // the row.
 type Skip struct {

@@ -230,21 +230,13 @@ func (l *loader) noteRemovedTables(c *checkpoint.Checkpoint) {
 	case len(removed) == 0:
 	case r.history.followed.Load() && !c.Polling: // polled rows stay pending
 		c.Losses = c.Losses.Add(loss.Loss{
-			Reason: loss.UnwatchedTable, From: lastCommitTime(c), Tables: removed,
+			Reason: loss.UnwatchedTable, From: c.Last.CommitTime(), Tables: removed,
 			Detail: "this instance took over without a rule for a table that the previous one watched, and passes " +
 				"its rows until the table is added again with from: snapshot",
 		}, time.Now())
 	case l.token == 0:
 		r.log.Warn("the checkpoint has tables that no rule watches", "tables", strings.Join(removed, ", "))
 	}
-}
-
-// lastCommitTime returns when the last transaction of c committed, or zero if that is unknown.
-func lastCommitTime(c *checkpoint.Checkpoint) time.Time {
-	if c.Last == nil {
-		return time.Time{}
-	}
-	return time.UnixMicro(c.Last.CommitMicros)
 }
 
 // planSnapshot updates c's snapshot for added and removed tables.
@@ -281,7 +273,7 @@ func (l *loader) replaceGap(ctx context.Context, c *checkpoint.Checkpoint) (cove
 	r, missing := l.relay, l.purged.Missing
 	l.gap = missing.Count()
 	c.Losses = c.Losses.Add(loss.Loss{
-		Reason: loss.Purged, From: lastCommitTime(c),
+		Reason: loss.Purged, From: c.Last.CommitTime(),
 		Detail: "unread binlogs were purged, and the snapshot that replaced them (source.on_gap: snapshot) " +
 			"misses rows that were deleted or that snapshot.where excludes",
 	}, time.Now())

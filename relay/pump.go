@@ -27,6 +27,7 @@ type pump struct {
 	halts   *haltState
 	pulse   *pulse
 
+	doubts    *doubts
 	source    Source
 	rows      RowSource
 	polling   *polling
@@ -77,7 +78,7 @@ func newPump(s *session) *pump {
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, halts: s.halts, polling: s.polling,
 		source: s.source, rows: s.rows, sink: s.sink, committer: s.committer, encoder: s.encoder,
 		tracker: s.tracker, progress: s.progress, poison: s.poison, partial: s.partial, known: s.known,
-		pulse:  &s.pulses.pump,
+		pulse: &s.pulses.pump, doubts: &s.doubts,
 		marker: s.marker, saver: s.saver, bindings: map[*event.Table]*router.Binding{},
 	}
 	start := s.tracker.Position()
@@ -473,6 +474,7 @@ func (p *pump) bind(t *event.Table) (err error) {
 			clear(p.bindings)
 		}
 		p.bindings[t] = b
+		p.doubts.note(p.log, tableName(t), b.Doubts())
 	}
 	p.table = boundTable{t, b, p.metrics.rows.WithLabelValues(p.metrics.tables.Of(tableName(t)))}
 	if p.from.batch != nil {

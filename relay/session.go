@@ -49,6 +49,7 @@ type session struct {
 	encoder   *encodingSink // nil without Options.Encoder
 
 	pulses pulses
+	doubts doubts
 
 	confirmed atomic.Uint64 // lease term in which no other instance can have been active
 

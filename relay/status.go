@@ -142,6 +142,7 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats) {
 	caughtUp := s.progress.caughtUp.Load() // first, so that p has everything that was read by then
 	p := s.tracker.Position()
 	st.Role, st.Checkpoint, st.Warnings = RoleActive, s.saved.status(), slices.Concat(src.Warnings, sink.Warnings)
+	st.Warnings = append(st.Warnings, s.doubts.certain()...)
 	st.Source = SourceStatus{
 		Connected: src.Connected, Searching: src.Searching, Address: src.Address, Since: src.Since,
 		LastError: Sentence(src.LastError), ReplicaDelaySeconds: src.ReplicaDelay.Seconds(),

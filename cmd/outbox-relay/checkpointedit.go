@@ -225,6 +225,11 @@ func (e *checkpointEdit) effects() []string {
 		if inSnapshot {
 			lines = append(lines, "warning: the unfinished snapshot is dropped, and an undo does not restore it")
 		}
+		if e.old != nil {
+			for _, l := range e.old.Losses {
+				lines = append(lines, "warning: the record of a possible loss is dropped: "+l.String())
+			}
+		}
 		return lines
 	}
 	lines = append(lines, "new position: "+cmp.Or(e.to.String(), "empty"))

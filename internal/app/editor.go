@@ -12,6 +12,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
+	"outbox-relay/internal/loss"
 	"outbox-relay/relay"
 )
 
@@ -167,16 +168,23 @@ func (e *Editor) awaitVisible(ctx context.Context) {
 const SetByOperator = "checkpoint set"
 
 // MovedCheckpoint returns old, which may be nil, at another position. It drops what holds only at the old position:
-// remembered columns, partially published transactions, skips and binlog coordinates.
+// remembered columns, partially published transactions, skips and binlog coordinates. A move past unread
+// transactions is a possible loss.
 func MovedCheckpoint(cfg *config.Config, old *checkpoint.Checkpoint, to *gtid.Set) *checkpoint.Checkpoint {
 	if old == nil {
-		old = &checkpoint.Checkpoint{Tables: namesOf(cfg)}
+		old = &checkpoint.Checkpoint{Tables: namesOf(cfg), GTIDSet: to}
 	}
 	c := &checkpoint.Checkpoint{
 		Name: cfg.Name, GTIDSet: to, Instance: SetByOperator, Time: time.Now(),
 		Tables: old.Tables, SourceUUID: old.SourceUUID, Paused: old.Paused, Servers: old.Servers, Marking: old.Marking,
 		Losses:       old.Losses,
 		FencingToken: old.FencingToken + 1, // an instance that was frozen during a save must not undo this
+	}
+	if !old.Polling && !old.GTIDSet.ContainsSet(to) {
+		c.Losses = c.Losses.Add(loss.Loss{
+			Reason: loss.Skipped, From: old.Last.CommitTime(),
+			Detail: "checkpoint set moved the position past unread transactions",
+		}, c.Time)
 	}
 	if old.Snapshot.Reading() { // its remaining rows are in no binlog
 		c.Snapshot = old.Snapshot

@@ -79,6 +79,23 @@ func TestLatestOnATableWithRowsIsAPossibleLoss(t *testing.T) {
 	}
 }
 
+func TestSettingTheCheckpointPastUnreadRowsIsAPossibleLoss(t *testing.T) {
+	t.Parallel()
+	s := site(t, e2e.SiteOptions{})
+	r := start(t, s, e2e.RelayOptions{})
+	waitMarked(t, s, r)
+	stop(t, r)
+	commandSays(t, r, 0, "", "checkpoint", "set", s.First)
+	if c := checkpointOf(t, r); len(c.Losses) > 0 {
+		t.Errorf("a rewind made %v", c.Losses)
+	}
+	insert(t, s, e2e.Row{Kind: "order", Key: "passed"})
+	executed, err := s.Executed(t.Context())
+	sandbox.Require(t, err)
+	commandSays(t, r, 0, "", "checkpoint", "set", executed.String())
+	onlyLoss(t, start(t, s, e2e.RelayOptions{}), loss.Skipped)
+}
+
 func TestASnapshotAfterAPurgeKeepsTheRowsOfRetainedBinlogs(t *testing.T) {
 	t.Parallel()
 	for _, flavor := range []sandbox.Flavor{"", "8.4-nogtid", "mariadb-11.8"} {
