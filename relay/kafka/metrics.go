@@ -34,6 +34,27 @@ type topicMetrics struct {
 	bytes   prometheus.Counter
 }
 
+// buffered is a metric vector that gains labels under the publisher's lock. A vector holds its own lock while it sends
+// metrics to the registry, and the registry may be waiting for a gauge that needs the publisher's lock. So this reads
+// the vector first and sends afterwards.
+type buffered struct{ prometheus.Collector }
+
+// Collect implements prometheus.Collector.
+func (b buffered) Collect(out chan<- prometheus.Metric) {
+	in := make(chan prometheus.Metric, 64)
+	go func() {
+		defer close(in)
+		b.Collector.Collect(in)
+	}()
+	var all []prometheus.Metric
+	for m := range in {
+		all = append(all, m)
+	}
+	for _, m := range all {
+		out <- m
+	}
+}
+
 func newMetrics(p *Publisher) (*metrics, error) {
 	counter := func(name, help string) prometheus.CounterOpts {
 		return prometheus.CounterOpts{Name: "outbox_relay_" + name, Help: help}
@@ -57,7 +78,7 @@ func newMetrics(p *Publisher) (*metrics, error) {
 	m.epochs = prometheus.NewCounter(counter("producer_epochs_total",
 		"Producer epoch bumps after a broker rejected a partition's sequence numbers."))
 	m.all = []prometheus.Collector{
-		m.records, m.bytes, errs, m.attempts, m.duplicates, m.epochs,
+		buffered{m.records}, buffered{m.bytes}, errs, m.attempts, m.duplicates, m.epochs,
 		gauge("in_flight_records", "Records accepted and not acknowledged.", func() float64 {
 			p.mu.Lock()
 			defer p.mu.Unlock()
