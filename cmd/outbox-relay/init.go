@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strings"
@@ -28,9 +29,10 @@ look like an outbox. Polling or file positions are chosen if the server needs th
 Settings from --set, the environment and an explicit --config are kept, except for rules. Passwords are not printed:
 the result refers to environment variables such as MYSQL_PASSWORD, which init reads too.
 
-It reads the server's settings and up to 100 rows of each table, and changes nothing. Safe at any time.
+It reads the server's settings and a sample of each table, and changes nothing. Safe at any time. On a terminal it also
+shows the record that the newest row would become.
 
-Exit codes: 0 printed, 1 failed or a table needs a change first (it is named, and the result is still printed),
+Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is named, and the result is still printed),
 64 usage, 78 configuration.`,
 		Example: `  outbox-relay init shop.outbox --mysql mysql://relay@db1 --brokers k1:9092 > outbox-relay.yaml
   outbox-relay init 'shop.%' --mysql mysql://relay@db1 --set source.mode=poll`,
@@ -43,7 +45,7 @@ Exit codes: 0 printed, 1 failed or a table needs a change first (it is named, an
 			if err != nil {
 				return err
 			}
-			text, todo, err := app.Propose(c.Context(), base, tables)
+			text, todo, err := app.Propose(c.Context(), base, tables, firstTerminal(a.out, a.err))
 			if err != nil {
 				return err
 			}
@@ -60,6 +62,18 @@ Exit codes: 0 printed, 1 failed or a table needs a change first (it is named, an
 	c.Flags().StringVar(&brokers, "brokers", "", "the Kafka brokers, with commas (default localhost:9092); not contacted")
 	sourceFlag(c, &source, "needed if --config has several")
 	return c
+}
+
+// firstTerminal returns nil if all outputs go to files or pipes, where users' data must not end up.
+func firstTerminal(outputs ...io.Writer) io.Writer {
+	for _, w := range outputs {
+		if f, ok := w.(*os.File); ok {
+			if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
+				return w
+			}
+		}
+	}
+	return nil
 }
 
 func parseTableNames(args []string) (tables []binlog.TableName, _ error) {

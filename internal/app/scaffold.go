@@ -4,26 +4,47 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
 	"outbox-relay/internal/scaffold"
 )
 
-// Propose inspects the tables on the first address of base that accepts a connection. It returns a configuration
-// file, and what the user must do before that works.
-func Propose(ctx context.Context, base *config.Config, tables []binlog.TableName) (_ []byte, todo []string, _ error) {
+// Propose inspects the tables on the first address of base that accepts a connection. Unless preview is nil, it
+// receives comments that show a row of each table as a record.
+func Propose(
+	ctx context.Context, base *config.Config, tables []binlog.TableName, preview io.Writer,
+) (file []byte, todo []string, _ error) {
 	conn, err := dialFirst(ctx, base)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer conn.Close()
-	p, err := scaffold.Propose(ctx, conn, *base, tables)
+	p, err := scaffold.Propose(ctx, conn, *base, tables, Rules)
 	if err != nil {
 		return nil, nil, err
 	}
-	text, err := p.YAML()
-	return text, p.Steps, err
+	if s := p.Config.Source; !s.Polls() && s.Start == "" {
+		p.StartAt(presentPosition(ctx, &p.Config))
+	}
+	if preview != nil {
+		fmt.Fprint(preview, p.Preview(ctx, conn))
+	}
+	file, err = p.YAML()
+	return file, p.Steps, err
+}
+
+// presentPosition has its own connection, because the kind of position is a setting of the login.
+func presentPosition(ctx context.Context, cfg *config.Config) (*gtid.Set, error) {
+	conn, err := dialFirst(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	return conn.Executed(ctx, 30*time.Second)
 }
 
 func dialFirst(ctx context.Context, cfg *config.Config) (_ *binlog.Conn, failures error) {

@@ -18,6 +18,9 @@ type framework struct {
 var frameworks = []framework{
 	{"Debezium's outbox", "id aggregatetype aggregateid type payload", func(t *table) {
 		t.rule.Preset = config.PresetDebezium
+		if t.find("payload").Collation == event.CollationBinary && !t.find("payload").IsJSON() {
+			t.rule.Debezium.ValueConverter = "binary"
+		}
 		t.note(`To replace a running connector, use "outbox-relay config from-debezium": its converters matter.`)
 	}},
 	{"Eventuate Tram", "id destination headers payload published", func(t *table) {

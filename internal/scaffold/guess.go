@@ -15,32 +15,32 @@ import (
 
 // What applications call the columns of an outbox, the most telling name first.
 const (
-	payloadNames = "payload event_payload message_payload serialized_event event_data event_properties message_body " +
-		"body content data kafka_value message value event"
 	topicNames = "topic kafka_topic topic_name destination destination_address channel queue_name queue exchange"
 	keyNames   = "message_key kafka_key event_key record_key key aggregate_id aggregate_uuid aggregate_root_id " +
 		"aggregate_identifier entity_id stream_id partition_key ordering_key"
 	aggregateNames = "aggregate_type aggregate_name entity_type aggregate"
 	typeNames      = "event_type event_name event_class message_type payload_type type kind name"
 	headerNames    = "headers message_headers kafka_headers metadata"
+	eventIDNames   = "event_id message_id msg_id uuid guid event_uuid message_uuid event_guid idempotency_key dedup_key " +
+		"deduplication_key deduplication_id"
 )
 
 func (t *table) id() *event.Column {
-	return cmp.Or(t.find("id event_id message_id uuid"), t.only(func(c *event.Column) bool { return c.PrimaryKey }))
+	return cmp.Or(t.find("id event_id message_id uuid"), t.only(isKey))
 }
 
-func (t *table) payload() *event.Column {
-	for name := range strings.FieldsSeq(payloadNames) {
-		if c := t.find(name); isDocument(c) {
-			return c
+// headers returns the column that holds a record's headers, or nil.
+func (t *table) headers() *event.Column {
+	return cmp.Or(t.findPrefixed(headerNames), t.only(func(c *event.Column) bool { return hasWord(c, "headers") }))
+}
+
+// addEventIDs makes headers of the ids that consumers can deduplicate by.
+func (t *table) addEventIDs() {
+	for _, c := range t.unused() {
+		if isNamed(c, eventIDNames) {
+			t.header(c.Name, c)
 		}
 	}
-	other := func(c *event.Column) bool {
-		return c != t.find(headerNames) && !strings.Contains(fold(c.Name), "error")
-	}
-	return cmp.Or(
-		t.only(func(c *event.Column) bool { return other(c) && c.IsJSON() }),
-		t.only(func(c *event.Column) bool { return other(c) && c.Type == event.ColumnBlob }))
 }
 
 func (t *table) looksLikeOutbox() bool {
@@ -49,17 +49,18 @@ func (t *table) looksLikeOutbox() bool {
 		return false
 	}
 	return t.framework() != nil || t.payload() != nil &&
-		(strings.Contains(name, "outbox") || t.find("topic aggregate_type") != nil && t.find(keyNames) != nil)
+		(strings.Contains(name, "outbox") || t.find("topic aggregate_type") != nil && t.findPrefixed(keyNames) != nil)
 }
 
 // guess builds a rule from the names of the columns.
 func (t *table) guess() error {
-	payload, topic, kind := t.payload(), t.find(topicNames), t.find(typeNames)
+	payload, topic, kind := t.payload(), t.findPrefixed(topicNames), t.findPrefixed(typeNames)
 	if payload == nil {
 		return errors.New(`no column looks like a payload; start from "outbox-relay config example" and docs/rules.md`)
 	}
+	t.doubtPayload()
+	t.note("Guessed from the columns and sampled rows, with %s as the value. Check the topic and the key.", payload.Name)
 	if topic != nil || !t.usePreset() {
-		t.note("Guessed from the column names. Check the topic and the key.")
 		t.rule.Preset, t.rule.Topic, t.rule.Value = config.PresetNone, "{@table|topic}", "{"+operand(payload)+"}"
 		if c := cmp.Or(topic, t.find(aggregateNames), kind); c != nil {
 			t.rule.Topic = t.topicOf(c)
@@ -68,12 +69,13 @@ func (t *table) guess() error {
 		t.header("id", t.id())
 		t.header("event_type", kind)
 	}
-	if c := t.find("partition_key"); c != nil && c != t.find(keyNames) {
+	if c := t.find("partition_key"); c != nil && c != t.findPrefixed(keyNames) {
 		t.rule.PartitionKey = "{" + readable(c) + "}"
 	}
 	if payload.Nullable {
 		t.note("A NULL in %s halts the relay. To publish it as a null value, add tombstone: true.", payload.Name)
 	}
+	t.addEventIDs()
 	t.spreadHeaders()
 	return nil
 }
@@ -88,8 +90,8 @@ func (t *table) topicOf(c *event.Column) string {
 // usePreset chooses the outbox preset if the table has all its columns under some name.
 func (t *table) usePreset() bool {
 	columns := map[string]*event.Column{
-		"id": t.id(), "aggregate_type": t.find(aggregateNames), "aggregate_id": t.find(keyNames),
-		"event_type": t.find(typeNames), "payload": t.payload(),
+		"id": t.id(), "aggregate_type": t.find(aggregateNames), "aggregate_id": t.findPrefixed(keyNames),
+		"event_type": t.findPrefixed(typeNames), "payload": t.payload(),
 	}
 	if c := t.find("idempotency_key"); c != nil {
 		columns["idempotency_key"] = c
@@ -112,7 +114,7 @@ func (t *table) usePreset() bool {
 }
 
 func (t *table) guessKey() {
-	key, id, member := t.find(keyNames), t.id(), t.commonIDMember()
+	key, id, member := t.findPrefixed(keyNames), t.id(), t.commonIDMember()
 	switch {
 	case key != nil:
 		if t.rule.Key = "{" + readable(key) + "}"; key.Nullable {

@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
 	"outbox-relay/internal/mysqlsession"
+	"outbox-relay/router"
 )
 
 const (
@@ -29,6 +31,26 @@ type Proposal struct {
 	Steps []string
 
 	notes map[string][]string // by key path, such as source or tables.0
+
+	routes Routes
+	tables []*table
+}
+
+// Routes converts the tables of a configuration to rules, as the relay does.
+type Routes func(*config.Config) []router.Rule
+
+// StartAt sets source.start to the server's present position. Without one, it chooses a snapshot, which loses nothing.
+func (p *Proposal) StartAt(position *gtid.Set, err error) {
+	p.Config.Source.Start = config.StartSnapshot
+	switch {
+	case err != nil:
+		p.note("source.start", "The existing rows are published first. The server's position cannot be read: %v", err)
+	case position.IsEmpty():
+		p.note("source.start", "The existing rows are published first, because the server has no position yet.")
+	default:
+		p.Config.Source.Start = position.String()
+		p.note("source.start", "The server's position when init ran. To publish the older rows too, write snapshot.")
+	}
 }
 
 func (p *Proposal) note(path, format string, args ...any) {
@@ -37,8 +59,10 @@ func (p *Proposal) note(path, format string, args ...any) {
 
 // Propose completes base with a rule for each table and with the settings that the server needs. Of the tables that
 // match a pattern, it takes those that look like an outbox.
-func Propose(ctx context.Context, c *binlog.Conn, base config.Config, names []binlog.TableName) (*Proposal, error) {
-	p := &Proposal{Config: base, notes: map[string][]string{}}
+func Propose(
+	ctx context.Context, c *binlog.Conn, base config.Config, names []binlog.TableName, routes Routes,
+) (*Proposal, error) {
+	p := &Proposal{Config: base, notes: map[string][]string{}, routes: routes}
 	p.Config.Tables = nil
 	rows, err := c.Rows(ctx, statementTimeout, "SHOW GLOBAL VARIABLES WHERE Variable_name IN "+
 		"('version', 'log_bin', 'binlog_format', 'gtid_mode', 'lower_case_table_names')")
@@ -81,10 +105,6 @@ func (p *Proposal) chooseSource(server map[string]string) {
 			s.Position = config.PositionFile
 			p.note("source.position", "The server has no GTIDs, so the relay cannot follow a failover.")
 		}
-		if s.Start == "" {
-			s.Start = config.StartLatest
-			p.note("source.start", "latest publishes new rows only. snapshot publishes the existing rows first.")
-		}
 	}
 }
 
@@ -118,7 +138,7 @@ func (p *Proposal) addMatching(ctx context.Context, c *binlog.Conn, pattern binl
 
 // add appends the rule of a table. An optional table gives errNoOutbox unless it looks like one.
 func (p *Proposal) add(ctx context.Context, c *binlog.Conn, name binlog.TableName, optional bool) error {
-	t := &table{rule: config.Table{Table: config.TableName{Schema: name.Schema, Table: name.Name}}}
+	t := &table{rule: config.Table{Table: config.TableName{Schema: name.Schema, Table: name.Name}}, routes: p.routes}
 	if slices.ContainsFunc(p.Config.Tables, func(r config.Table) bool { return r.Table == t.rule.Table }) {
 		return nil
 	}
@@ -135,19 +155,42 @@ func (p *Proposal) add(ctx context.Context, c *binlog.Conn, name binlog.TableNam
 	if err := t.sample(ctx, c); err != nil {
 		return err
 	}
-	if f := t.framework(); f != nil {
-		t.note("Recognized as %s; see docs/frameworks.md.", f.name)
-		t.rule.Preset = config.PresetNone
-		f.fill(t)
-	} else if err := t.guess(); err != nil {
+	if err := t.chooseRule(); err != nil {
 		return err
 	}
 	if p.Config.Source.Polls() {
-		p.Steps = append(p.Steps, t.choosePolling()...)
+		t.choosePolling()
 	} else if delay := t.find(delayNames); delay != nil {
 		t.note("Rows are published at once. To wait for %s, run init with --set source.mode=poll.", delay.Name)
 	}
 	p.notes[fmt.Sprintf("tables.%d", len(p.Config.Tables))] = t.notes
 	p.Config.Tables = append(p.Config.Tables, t.rule)
+	p.Steps, p.tables = append(p.Steps, t.steps...), append(p.tables, t)
+	return nil
+}
+
+// chooseRule takes the rule of the table's framework if that fits the columns' types, and otherwise guesses one.
+func (t *table) chooseRule() error {
+	blank, f := *t, t.framework()
+	if f != nil {
+		t.note("Recognized as %s; see docs/frameworks.md.", f.name)
+		t.rule.Preset = config.PresetNone
+		f.fill(t)
+		if err := t.bindError(); err != nil {
+			*t = blank
+			t.note("The rule for %s does not fit: %v", f.name, err)
+			f = nil
+		}
+	}
+	if f == nil {
+		if err := t.guess(); err != nil {
+			return err
+		}
+	}
+	if err := t.bindError(); err != nil {
+		t.ask("correct the rule: %v", err)
+	} else if unused := t.unused(); len(unused) > 0 {
+		t.note("Not in the records: %s", names(unused))
+	}
 	return nil
 }

@@ -1,14 +1,13 @@
 package scaffold
 
 import (
-	"context"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
 	"outbox-relay/internal/sqlname"
@@ -18,13 +17,23 @@ import (
 type table struct {
 	columns  []event.Column
 	defaults map[string]string          // by column name
-	samples  map[*event.Column][]string // some values that are not empty
+	samples  map[*event.Column][]string // some values that are not empty; of a status, distinct ones
+	starts   map[*event.Column]string   // the first characters of sampled values, if the table has rows
 
-	autoIncrement string // the name of that column, if there is one
+	autoIncrement string          // the name of that column, if there is one
+	indexed       map[string]bool // the columns that begin an index
+	changing      map[string]bool // the columns with ON UPDATE
 
 	rule    config.Table
+	routes  Routes
 	notes   []string
-	isQueue bool // its framework deletes the rows that it has sent
+	steps   []string // what the user must still do
+	isQueue bool     // its framework deletes the rows that it has sent
+}
+
+// ask adds a step for the user, so that init exits with 1.
+func (t *table) ask(format string, args ...any) {
+	t.steps = append(t.steps, fmt.Sprintf("table %s: ", t.rule.Table)+fmt.Sprintf(format, args...))
 }
 
 func (t *table) note(format string, args ...any) {
@@ -33,37 +42,6 @@ func (t *table) note(format string, args ...any) {
 
 func (t *table) quotedName() string {
 	return sqlname.Quote(t.rule.Table.Schema) + "." + sqlname.Quote(t.rule.Table.Table)
-}
-
-// sample reads the defaults, and up to 100 values of the columns whose content decides something.
-func (t *table) sample(ctx context.Context, c *binlog.Conn) error {
-	t.defaults, t.samples = map[string]string{}, map[*event.Column][]string{}
-	described, err := c.Rows(ctx, statementTimeout, "SHOW COLUMNS FROM "+t.quotedName())
-	if err != nil {
-		return err
-	}
-	for _, row := range described {
-		t.defaults[row[0]] = row[4]
-		if strings.Contains(row[5], "auto_increment") {
-			t.autoIncrement = row[0]
-		}
-	}
-	for _, column := range []*event.Column{t.payload(), t.find(headerNames), t.find(statusNames), t.find("queue_name")} {
-		if column == nil {
-			continue
-		}
-		rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf(
-			"SELECT IF(LENGTH(%s) <= 65536, CONCAT(%[1]s), '') FROM %s LIMIT 100", sqlname.Quote(column.Name), t.quotedName()))
-		if err != nil {
-			return err
-		}
-		for _, row := range rows {
-			if row[0] != "" {
-				t.samples[column] = append(t.samples[column], row[0])
-			}
-		}
-	}
-	return nil
 }
 
 var separators = strings.NewReplacer("_", "", "-", "", " ", "")
@@ -80,16 +58,55 @@ func (t *table) find(names string) *event.Column {
 	return nil
 }
 
-// only returns the one column that fits, or nil.
-func (t *table) only(fits func(*event.Column) bool) (found *event.Column) {
+// findPrefixed is find that also accepts names such as msg_key for key.
+func (t *table) findPrefixed(names string) *event.Column {
+	found := t.find(names)
+	for _, prefix := range []string{"msg", "message", "event", "kafka", "record", "outbox"} {
+		found = cmp.Or(found, t.find(prefix+strings.ReplaceAll(names, " ", " "+prefix)))
+	}
+	return found
+}
+
+// all returns the columns that fit.
+func (t *table) all(fits func(*event.Column) bool) (found []*event.Column) {
 	for i := range t.columns {
-		if c := &t.columns[i]; fits(c) && found != nil {
-			return nil
-		} else if fits(c) {
-			found = c
+		if c := &t.columns[i]; fits(c) {
+			found = append(found, c)
 		}
 	}
 	return found
+}
+
+// only returns the one column that fits, or nil.
+func (t *table) only(fits func(*event.Column) bool) *event.Column {
+	if found := t.all(fits); len(found) == 1 {
+		return found[0]
+	}
+	return nil
+}
+
+// among reports whether a space-separated list has text, in any case and spelling.
+func among(text, list string) bool {
+	return slices.ContainsFunc(strings.Fields(list), func(word string) bool { return fold(word) == fold(text) })
+}
+
+func isNamed(c *event.Column, names string) bool { return among(c.Name, names) }
+
+var wordPattern = regexp.MustCompile(`[A-Z]?[a-z]+|[A-Z]+`)
+
+// words splits a name in snake case or camel case.
+func words(name string) []string { return wordPattern.FindAllString(name, -1) }
+
+func hasWord(c *event.Column, list string) bool {
+	return slices.ContainsFunc(words(c.Name), func(word string) bool { return among(word, list) })
+}
+
+func names(columns []*event.Column) string {
+	var list []string
+	for _, c := range columns {
+		list = append(list, c.Name)
+	}
+	return strings.Join(list, ", ")
 }
 
 func isDocument(c *event.Column) bool { return c != nil && (c.IsJSON() || c.Type.IsCharacter()) }
@@ -120,7 +137,7 @@ func (t *table) header(name string, c *event.Column) {
 
 // spreadHeaders spreads the table's header column, if it has one and the samples allow it.
 func (t *table) spreadHeaders() {
-	c := t.find(headerNames)
+	c := t.headers()
 	if !isDocument(c) {
 		return
 	}

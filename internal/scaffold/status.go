@@ -1,0 +1,120 @@
+package scaffold
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/config"
+)
+
+const (
+	sentWords = "published processed sent dispatched delivered completed completion relayed produced handled " +
+		"forwarded emitted"
+	// These stand beside status or a sentWord in the name of a column that records publishing.
+	statusFillers = "is was has been flag name code outbox event message msg kafka to publish publishing publication " +
+		"delivery process processing send sending dispatch relay sync"
+
+	pendingValues = "pending new created ready scheduled unpublished unsent unprocessed notsent init initial " +
+		"waiting queued"
+	publishedValues = sentWords + " done succeeded success"
+	failedValues    = "failed error"
+	finalValues     = "cancelled canceled skipped ignored expired dead discarded rejected archived processing"
+
+	// null stands for NULL among sampled statuses.
+	null = "NULL"
+)
+
+// undecided is printed for the user to replace. The relay refuses it, because the values must differ.
+var undecided = config.StatusValues{Pending: "CHOOSE", Published: "CHOOSE"}
+
+func isNumber(c *event.Column) bool { return c.Type.IsNumeric() || c.Type == event.ColumnBit }
+
+func consistsOf(c *event.Column, list string) bool {
+	return !slices.ContainsFunc(words(c.Name), func(word string) bool { return !among(word, list) })
+}
+
+func isFlag(c *event.Column) bool {
+	return !isTime(c) && hasWord(c, sentWords) && consistsOf(c, sentWords+" "+statusFillers)
+}
+
+// statusColumns returns those that are named for publishing. Without one it returns other statuses, such as
+// order_status, and false.
+func (t *table) statusColumns() (_ []*event.Column, certain bool) {
+	isStatus := func(c *event.Column) bool { return hasWord(c, "status state") && !isTime(c) && !c.IsJSON() }
+	own := t.all(func(c *event.Column) bool {
+		return isFlag(c) || isStatus(c) && consistsOf(c, "status state "+statusFillers)
+	})
+	if len(own) > 0 {
+		return own, true
+	}
+	return t.all(isStatus), false
+}
+
+// chooseStatus sets the status column and its values, if the table has one. It returns false if the user must choose.
+func (t *table) chooseStatus() bool {
+	columns, certain := t.statusColumns()
+	if len(columns) == 0 {
+		return true
+	}
+	a, c := &t.rule.AfterPublish, columns[0]
+	values, sure := t.statusValues(c)
+	if a.Columns.Status, a.Values = c.Name, values; certain && sure && len(columns) == 1 && t.markError() == nil {
+		return true
+	}
+	var choices []string
+	for _, c := range columns {
+		choice := fmt.Sprintf("%s (sampled values %.300s", c.Name, fmt.Sprintf("%.40q", t.samples[c]))
+		if len(c.Members) > 0 {
+			choice += fmt.Sprintf(", members %.300s", fmt.Sprintf("%q", c.Members))
+		}
+		if d := t.defaults[c.Name]; d != "" {
+			choice += fmt.Sprintf(", default %.40q", d)
+		}
+		choices = append(choices, choice+")")
+	}
+	a.Values = undecided
+	t.ask("the status is unclear in %s; set after_publish.values to the statuses of new and of published rows, "+
+		"and after_publish.columns.status to their column", strings.Join(choices, " and "))
+	return false
+}
+
+// statusValues returns false unless it can account for the column's default and every sampled value.
+func (t *table) statusValues(c *event.Column) (v config.StatusValues, sure bool) {
+	sampled, initial := t.samples[c], t.defaults[c.Name]
+	if isNumber(c) {
+		initial = strings.Trim(initial, "b'") // BIT
+		startsAtZero := initial == "0" || initial == "" && (!c.Nullable || slices.Contains(sampled, "0"))
+		other := func(s string) bool { return s != "0" && s != "1" }
+		v = config.StatusValues{Pending: "0", Published: "1"}
+		return v, isFlag(c) && startsAtZero && !slices.ContainsFunc(sampled, other)
+	}
+	known := slices.Concat(sampled, c.Members)
+	matching := func(list string) []string {
+		found := slices.DeleteFunc(slices.Clone(known), func(s string) bool { return !among(s, list) })
+		return append(found, "")
+	}
+	pending := matching(pendingValues)
+	v = config.StatusValues{
+		Pending: cmp.Or(initial, pending[0]), Published: matching(publishedValues)[0], Failed: matching(failedValues)[0],
+	}
+	if v.Published == "" && v.Pending == strings.ToLower(v.Pending) {
+		v.Published = "published"
+	}
+	const finished = publishedValues + " " + failedValues + " " + finalValues
+	rival := slices.ContainsFunc(pending, func(s string) bool { return s != "" && s != v.Pending })
+	unknown := func(s string) bool { return s != v.Pending && !among(s, finished) }
+	if v.Pending == "" || among(v.Pending, finished) || rival && !among(initial, pendingValues) ||
+		slices.ContainsFunc(sampled, unknown) {
+		return v, false
+	}
+	others := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(known))), func(s string) bool {
+		return s == v.Pending || s == v.Published || s == v.Failed || among(s, "processing")
+	})
+	if len(others) > 0 {
+		t.note("Rows whose %s is %.300s are not published.", c.Name, fmt.Sprintf("%q", others))
+	}
+	return v, true
+}
