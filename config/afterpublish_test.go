@@ -25,7 +25,7 @@ func TestAfterPublishErrors(t *testing.T) {
 		{"{action: mark, retention: -1h}", "after_publish.retention"},
 		{"{action: mark, archive: a.old}", "no rows are deleted"},
 		{"{action: delete, archive_retention: 1d}", "without an archive"},
-		{"{action: delete, archive: a.old, archive_retention: -1d}", "less than 1s"},
+		{"{action: delete, archive: a.old, archive_retention: -1h}", "less than 1s"},
 		{"{action: mark, retention: 7d, archive: a.old, archive_retention: 7d}", "longer than retention"},
 		{"{action: mark, retention: 7d, retention_rate: -1}", "retention_rate"},
 		{"{action: mark, retention_rate: 100}", "without a retention"},

@@ -42,6 +42,10 @@ func SourceGrants(cfg *config.Config) (grants []preflight.Grant) {
 		}
 		if archive, ok := r.Policy.ArchiveOf(r.Table); ok {
 			add("INSERT", servercheck.Table(archive).GrantTarget(), "to archive published rows (after_publish.archive)")
+			if r.Policy.ArchiveRetention > 0 {
+				add("SELECT, DELETE", servercheck.Table(archive).GrantTarget(),
+					"to delete archived rows (after_publish.archive_retention)")
+			}
 		}
 		if r.Policy.MinimalRowImage {
 			add("SESSION_VARIABLES_ADMIN", "*.*", "for after_publish.minimal_row_image; MySQL 5.7 needs SUPER instead")

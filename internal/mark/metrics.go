@@ -15,6 +15,7 @@ type Metrics struct {
 	Refused           prometheus.Counter // published rows that stay because the server refuses to write them
 
 	abandoned *prometheus.CounterVec
+	retention *retentionGauges
 	marker    atomic.Pointer[Marker] // the one that runs, or nil
 }
 
@@ -43,6 +44,10 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		abandoned: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "outbox_relay_mark_abandoned_total", Help: "Times that rows were left unmarked for good.",
 		}, []string{"reason"}),
+		retention: newRetentionGauges(),
+	}
+	if reg != nil {
+		reg.MustRegister(m.retention)
 	}
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "outbox_relay_mark_lag_seconds",

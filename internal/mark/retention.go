@@ -3,214 +3,165 @@ package mark
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog"
-	"outbox-relay/binlog/event"
 	"outbox-relay/internal/backoff"
 )
 
 const (
-	// scanRows are read in one statement, and the expired ones deleted in another. After each, the cleaner rests
-	// cleanRest times as long as the statement took.
-	scanRows  = 500
-	cleanRest = 9
-	// quickScanRows is how many published rows in a row, none of them expired, end a quick pass.
-	quickScanRows = 10_000
 	// maxPassInterval is the longest wait between passes.
 	maxPassInterval = time.Minute
+	// turnLength is how long one table is cleaned while the others wait.
+	turnLength = 10 * time.Second
 )
 
 // Cleaner deletes or archives the published rows whose retention has passed. It keeps no durable state.
 type Cleaner struct {
 	task     task
 	o        *Options
+	interval time.Duration // between passes
+	turn     time.Duration
+	undated  atomic.Pointer[string] // the warning about rows without a valid time
+
 	complete map[binlog.TableName]time.Time // when each table was last scanned to its end
-	// resume is where a quick pass begins: after the leading expired rows that stay because no rule matches them.
-	resume map[binlog.TableName]string
+	walks    map[binlog.TableName]*walk
+	replicas replicaWatch
 }
 
 // NewCleaner starts nothing.
 func NewCleaner(o *Options) *Cleaner {
-	return &Cleaner{
-		task: task{o: o}, o: o, complete: map[binlog.TableName]time.Time{}, resume: map[binlog.TableName]string{},
+	c := &Cleaner{
+		task: task{o: o}, o: o, interval: maxPassInterval, turn: turnLength,
+		complete: map[binlog.TableName]time.Time{}, walks: map[binlog.TableName]*walk{},
+		replicas: replicaWatch{primary: o.Primary},
 	}
+	for _, r := range o.Rules {
+		if age := cmp.Or(r.Policy.Retention, r.Policy.ArchiveRetention); age > 0 {
+			c.interval = min(c.interval, age/2)
+		}
+	}
+	return c
 }
 
 // Run cleans, whenever allowed returns true, until ctx ends. It returns at once if no table has a retention.
 func (c *Cleaner) Run(ctx context.Context, allowed func() bool) {
-	rules := slices.DeleteFunc(slices.Clone(c.o.Rules), func(r Rule) bool { return r.Policy.Retention == 0 })
-	if len(rules) == 0 {
+	if !slices.ContainsFunc(c.o.Rules, func(r Rule) bool { return r.Policy.Retention+r.Policy.ArchiveRetention > 0 }) {
 		return
 	}
-	interval := maxPassInterval
-	for _, r := range rules {
-		interval = min(interval, r.Policy.Retention/2)
-	}
+	defer c.forget(nil)
 	c.task.run(ctx, allowed, func(ctx context.Context) error {
-		if err := c.pass(ctx, rules); err == nil {
-			c.task.succeeded()
-		} else if ctx.Err() == nil {
-			c.task.failed(err)
-		}
-		return backoff.Sleep(ctx, interval)
+		_ = c.pass(ctx, c.o.Rules) // it has recorded the error
+		return backoff.Sleep(ctx, c.interval)
 	})
 }
 
-// Err returns why the last pass failed, or nil. Any goroutine may call it.
-func (c *Cleaner) Err() error { return c.task.err(1) }
+// Err returns why the last pass failed or had to keep rows, or nil. Any goroutine may call it.
+func (c *Cleaner) Err() error {
+	err, undated := c.task.err(1), c.undated.Load()
+	switch {
+	case undated == nil:
+		return err
+	case err == nil:
+		return errors.New(*undated)
+	}
+	return fmt.Errorf("%w; %s", err, *undated)
+}
 
-// pass cleans the tables of rules. One that fails does not hold up the others.
+// pass cleans the tables of rules, and their archives, until none has expired rows left.
 func (c *Cleaner) pass(ctx context.Context, rules Rules) error {
+	defer c.replicas.stop()
+	for first := true; ; first = false {
+		unfinished, err := c.round(ctx, rules, first)
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err != nil:
+			c.task.failed(err)
+		default:
+			c.task.succeeded()
+		}
+		if !unfinished {
+			return err
+		}
+	}
+}
+
+// round gives each table a turn, so that one that fails or has a backlog does not hold up the others. After the first
+// round, a table that has finished waits for the interval.
+func (c *Cleaner) round(ctx context.Context, rules Rules, first bool) (unfinished bool, err error) {
 	w := newWriter(c.o)
 	defer w.close()
-	var tables []binlog.TableName
-	err := w.do(ctx, func() (err error) {
-		tables, err = rules.Tables(ctx, w.conn, w.foldCase)
+	var targets []target
+	if err := w.do(ctx, func() error {
+		tables, err := rules.Tables(ctx, w.conn, w.foldCase)
+		targets = rules.targets(tables, w.foldCase)
 		return err
-	})
-	for _, name := range tables {
-		if policy, _ := c.o.Rules.PolicyOf(name, w.foldCase); policy.Retention > 0 && ctx.Err() == nil {
-			_, failed := w.withTable(ctx, name, func(t *Table) error { return c.clean(ctx, w, t) })
-			if err = cmp.Or(err, failed); failed != nil {
-				delete(c.resume, name) // the key may have changed
+	}); err != nil {
+		return false, err
+	}
+	c.forget(targets)
+	var undated string
+	for _, to := range targets {
+		k := c.walks[to.name]
+		if k == nil {
+			k = &walk{}
+			c.walks[to.name] = k
+		}
+		if first || k.after != "" || time.Since(k.ended) >= c.interval {
+			c.takeTurn(ctx, w, to, k)
+		}
+		if ctx.Err() != nil {
+			return false, ctx.Err()
+		}
+		kept := k.kept()
+		c.o.Metrics.retention.setKept(to.name, kept)
+		unfinished = unfinished || k.after != ""
+		err, undated = cmp.Or(err, k.err, kept.refusal(to.name)), cmp.Or(undated, kept.undatedWarning(to.name))
+	}
+	if undated == "" {
+		c.undated.Store(nil)
+	} else if c.undated.Swap(&undated) == nil {
+		c.o.Logger.Warn("retention keeps rows without a valid time of publishing", "detail", undated)
+	}
+	return unfinished, err
+}
+
+func (c *Cleaner) takeTurn(ctx context.Context, w *writer, to target, k *walk) {
+	exists, err := w.withTable(ctx, to.outbox, func(t *Table) (err error) {
+		s := sweep{c: c, w: w, t: t, walk: k}
+		if to.name != to.outbox {
+			if s.t, err = t.describeArchive(ctx, w.conn, to.retention); err != nil {
+				return err
 			}
+		} else {
+			s.filter = newRuleFilter(w, t)
+			defer s.filter.close()
 		}
-	}
-	return err
-}
-
-// clean walks the published rows in key order, so it needs no index on published_at.
-func (c *Cleaner) clean(ctx context.Context, w *writer, t *Table) error {
-	filter := ruleFilter{w: w, t: t}
-	defer filter.close()
-	if len(c.complete) > maxTables {
-		clear(c.complete)
-		clear(c.resume)
-	}
-	if t.autoIncrement && c.complete[t.Name].IsZero() { // its old rows come first, so a restart need not scan it all
-		c.complete[t.Name] = time.Now()
-	}
-	quick := time.Since(c.complete[t.Name]) < t.Policy.Retention/10
-	if !quick {
-		delete(c.resume, t.Name)
-	}
-	var duplicate error
-	leading := true // every row so far has expired
-	for after, young := cmp.Or(c.resume[t.Name], "TRUE"), 0; !quick || young < quickScanRows; young += scanRows {
-		began := time.Now()
-		found, err := w.query(ctx, t.scan(after))
-		if err != nil {
-			return err
-		}
-		expired := t.expiredAmong(found)
-		if len(expired) > 0 {
-			young = -scanRows
-		}
-		matched, err := filter.matching(ctx, expired)
-		if err != nil {
-			return err
-		}
-		if err := w.rest(ctx, began, cleanRest); err != nil {
-			return err
-		}
-		if err := w.deleteExpired(ctx, t, matched); isDuplicate(err) {
-			duplicate, leading = cmp.Or(duplicate, err), false
-		} else if err != nil {
-			return err
-		}
-		if len(found) < scanRows {
-			c.complete[t.Name] = time.Now()
-			break
-		}
-		after = keyAfter(t.key, t.scanned(found[len(found)-1]).Key)
-		if leading = leading && len(expired) == len(found); leading && len(matched) < len(expired) {
-			c.resume[t.Name] = after
-		}
-	}
-	return duplicate
-}
-
-// deleteExpired deletes rows. Those that the archive refuses as duplicates stay, and it returns the first such error.
-func (w *writer) deleteExpired(ctx context.Context, t *Table, rows []*row) error {
-	if len(rows) == 0 {
-		return nil
-	}
-	began := time.Now()
-	n, refused := w.exec(ctx, t.DeleteStatements(keyIn(t.keyNames(), rows)+" AND "+t.Published()+" AND "+t.expired())...)
-	if refused == nil {
-		w.o.Metrics.Deleted.Add(float64(n))
-		return w.rest(ctx, began, cleanRest)
-	}
-	if !isDuplicate(refused) {
-		return refused
-	}
-	if _, err := w.query(ctx, "ROLLBACK"); err != nil {
-		return err
-	}
-	if err := w.rest(ctx, began, cleanRest); err != nil || len(rows) == 1 {
-		return cmp.Or(err, refused)
-	}
-	for half := range slices.Chunk(rows, (len(rows)+1)/2) {
-		if err := w.deleteExpired(ctx, t, half); err != nil && !isDuplicate(err) {
-			return err
-		}
-	}
-	return refused
-}
-
-func isDuplicate(err error) bool { return errorCode(err) == mysql.ER_DUP_ENTRY }
-
-// expiredAmong returns the expired rows among the results of scan.
-func (t *Table) expiredAmong(found [][]string) (expired []*row) {
-	for _, values := range found {
-		if values[len(t.key)] == "1" {
-			expired = append(expired, t.scanned(values))
-		}
-	}
-	return expired
-}
-
-func (t *Table) expired() string {
-	return fmt.Sprintf("%s < %s - INTERVAL %d SECOND",
-		quoted(t.PublishedAt), Now(t.PublishedAt), t.Policy.Retention/time.Second)
-}
-
-// scan selects the next published rows: the key, and whether the row has expired.
-func (t *Table) scan(after string) string {
-	key := list(t.key, func(c *event.Column) string {
-		if sortsByNumber(c) {
-			return quoted(c) + " + 0"
-		}
-		return printed(c)
+		return s.run(ctx)
 	})
-	return fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s AND %s ORDER BY %s LIMIT %d",
-		key, t.expired(), quotedTable(t.Name), t.Published(), after, list(t.key, quoted), scanRows)
-}
-
-func sortsByNumber(c *event.Column) bool {
-	return c.Type == event.ColumnEnum || c.Type == event.ColumnSet
-}
-
-// scanned returns the row for one result of scan.
-func (t *Table) scanned(values []string) *row {
-	r := &row{Key: slices.Clone(values[:len(t.key)])}
-	for i, c := range t.key {
-		if !sortsByNumber(c) {
-			r.Key[i] = literal(c, values[i])
-		}
+	if k.err = err; ctx.Err() == nil && (err != nil || !exists) {
+		*k = walk{err: err, ended: time.Now(), pace: k.pace} // the key may have changed
 	}
-	return r
+	if err == nil && k.after == "" {
+		c.o.Metrics.retention.setLag(to.name, 0)
+	}
 }
 
-// keyAfter returns the condition that a row's key is greater than the literals.
-func keyAfter(key []*event.Column, literals []string) string {
-	if len(key) == 1 {
-		return quoted(key[0]) + " > " + literals[0]
+// forget drops the state and the metrics of all tables but targets.
+func (c *Cleaner) forget(targets []target) {
+	gone := maps.Clone(c.walks)
+	for _, to := range targets {
+		delete(gone, to.name)
 	}
-	return fmt.Sprintf("(%s > %s OR %[1]s = %[2]s AND %s)", quoted(key[0]), literals[0], keyAfter(key[1:], literals[1:]))
+	for name := range gone {
+		delete(c.walks, name)
+		delete(c.complete, name)
+		c.o.Metrics.retention.forget(name)
+	}
 }

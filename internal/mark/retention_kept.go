@@ -1,0 +1,45 @@
+package mark
+
+import (
+	"fmt"
+
+	"outbox-relay/binlog"
+)
+
+// keptRows are the published rows of a table that retention has stepped over.
+type keptRows struct {
+	refused   tally // the server does not let them be read, deleted or archived
+	undated   tally // without a valid published_at
+	unmatched int   // by any rule
+}
+
+// tally counts rows, and describes the first of them.
+type tally struct {
+	rows  int
+	first string
+}
+
+func (t *tally) add(rows int, describe func() string) {
+	if t.rows == 0 {
+		t.first = describe()
+	}
+	t.rows += rows
+}
+
+func (k *keptRows) total() int { return k.refused.rows + k.undated.rows + k.unmatched }
+
+func (k *keptRows) refusal(table binlog.TableName) error {
+	if k.refused.rows == 0 {
+		return nil
+	}
+	return fmt.Errorf("table %s: stepped over %d expired rows, the first with %s", table, k.refused.rows, k.refused.first)
+}
+
+func (k *keptRows) undatedWarning(table binlog.TableName) string {
+	if k.undated.rows == 0 {
+		return ""
+	}
+	return fmt.Sprintf("table %s: keeping %d rows whose time of publishing is NULL, zero, in the future or before "+
+		"their creation, the first with %s; check poll.time_zone, and run outbox-relay verify before you correct them",
+		table, k.undated.rows, k.undated.first)
+}
