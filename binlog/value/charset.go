@@ -68,8 +68,7 @@ func Charset(collation uint16) string {
 // unmapped is what the server prints for a character that is well-formed in its charset and has no counterpart in Unicode.
 const unmapped = '?'
 
-// appendUTF8 appends s as UTF-8, false when s is not well-formed or c has no table. utf8mb4 and utf8mb3 go
-// through as they are: the server has checked them.
+// appendUTF8 appends s as UTF-8, false when s is not well-formed or c has no table.
 func (c charset) appendUTF8(dst, s []byte) ([]byte, bool) { return appendUTF8(c, dst, s) }
 
 func appendUTF8String(c charset, dst []byte, s string) ([]byte, bool) { return appendUTF8(c, dst, s) }
@@ -77,6 +76,9 @@ func appendUTF8String(c charset, dst []byte, s string) ([]byte, bool) { return a
 func appendUTF8[T []byte | string](c charset, dst []byte, s T) ([]byte, bool) {
 	switch c {
 	case charsetUTF8MB4, charsetUTF8MB3:
+		if !validWithSurrogates(s) {
+			return dst, false
+		}
 		return append(dst, s...), true
 	case charsetUTF16:
 		return appendUTF16(dst, s, 0, true)
@@ -99,6 +101,24 @@ func appendUTF8[T []byte | string](c charset, dst []byte, s T) ([]byte, bool) {
 		return dst, false
 	}
 	return appendByTable(tables[c-firstTable](), dst, s)
+}
+
+// validWithSurrogates reports whether s is UTF-8 as MySQL 5.7 and MariaDB define it. Unlike Unicode, they store
+// surrogates as characters of three bytes.
+func validWithSurrogates[T []byte | string](s T) bool {
+	for i := 0; i < len(s); {
+		var b [utf8.UTFMax]byte
+		r, n := utf8.DecodeRune(b[:copy(b[:], s[i:])])
+		switch {
+		case r != utf8.RuneError || n > 1:
+			i += n
+		case b[0] == 0xed && b[1]&0xe0 == 0xa0 && b[2]&0xc0 == 0x80:
+			i += 3
+		default:
+			return false
+		}
+	}
+	return true
 }
 
 // appendUTF16 reads units of two bytes; low is the index of the low byte in each. Without pairs, surrogates are refused.

@@ -21,6 +21,7 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"unicode/utf8"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/jsonb"
@@ -224,6 +225,9 @@ func appendCharacters(dst []byte, col *event.Column, raw []byte) ([]byte, error)
 			}
 		}
 		return dst, nil
+	}
+	if (cs == charsetUTF8MB4 || cs == charsetUTF8MB3) && utf8.Valid(raw) { // the usual case, faster
+		return append(dst, raw...), nil
 	}
 	out, ok := cs.appendUTF8(dst, raw)
 	if !ok {

@@ -151,6 +151,9 @@ func TestAppendRefusesDamagedBytes(t *testing.T) {
 		"ENUM member ill-formed":     {event.Column{Type: event.ColumnEnum, Meta: 1, Collation: 28, Members: two}, "02"},
 		"SET with a bit too many":    {event.Column{Type: event.ColumnSet, Meta: 1, Collation: 8, Members: two}, "04"},
 		"SET member ill-formed":      {event.Column{Type: event.ColumnSet, Meta: 1, Collation: 28, Members: two}, "03"},
+		"utf8mb4, latin1 text":       {event.Column{Type: event.ColumnBlob, Meta: 2, Collation: 45}, "636166e9"},
+		"utf8mb3, cut surrogate":     {event.Column{Type: event.ColumnVarchar, Meta: 9, Collation: 33}, "eda0"},
+		"utf8mb4, overlong":          {event.Column{Type: event.ColumnString, Meta: 9, Collation: 255}, "c080"},
 		"gbk, second byte missing":   {event.Column{Type: event.ColumnVarchar, Meta: 9, Collation: 28}, "61d6"},
 		"gbk, second byte wrong":     {event.Column{Type: event.ColumnVarchar, Meta: 9, Collation: 28}, "d620"},
 		"ujis, three bytes cut":      {event.Column{Type: event.ColumnVarchar, Meta: 9, Collation: 12}, "8fa2"},
@@ -170,6 +173,16 @@ func TestAppendRefusesDamagedBytes(t *testing.T) {
 		if !errors.Is(err, value.ErrMalformed) || string(got) != "kept" {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}
+	}
+}
+
+// MySQL 5.7 and MariaDB accept surrogates in UTF-8, and SELECT returns them.
+func TestSurrogatesInUTF8AreKept(t *testing.T) {
+	t.Parallel()
+	const text = "é\xed\xa0\xbd\xed\xb8\x80\ufffd"
+	got, err := value.Append(nil, &event.Column{Type: event.ColumnBlob, Collation: 33}, []byte(text))
+	if err != nil || string(got) != text {
+		t.Errorf("got %q, %v", got, err)
 	}
 }
 
