@@ -18,6 +18,7 @@ type group struct {
 	ddl          bool // MariaDB flags it as DDL; with begun it is a CREATE TABLE ... SELECT
 	wide         bool // it adds more than its GTID to the position; see flavor.rest
 	own, others  bool // tables were written: that of the relay's own checkpoint, any other, or it is not known which
+	triggers     bool // MariaDB says that a table of the latest statement has triggers
 	maps         []tableMap
 	variants     []caseVariant // among maps
 	rows         *rowLog

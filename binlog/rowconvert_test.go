@@ -145,7 +145,7 @@ func TestRollbackCutsPagesAndSpool(t *testing.T) {
 	for range 30 {
 		var want [][]byte
 		for step := range 40 {
-			l.setSavepoint(uint64(len(want) + 1))
+			l.setSavepoint(uint64(len(want)+1), false)
 			want = append(want, bytes.Repeat([]byte{byte(step)}, random.IntN(pageSize+9000)>>random.IntN(3)))
 			err := l.add(table, 0, want[len(want)-1])
 			if err == nil && random.IntN(8) == 0 {

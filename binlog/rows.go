@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"outbox-relay/binlog/event"
 )
@@ -28,6 +29,7 @@ func (r *Reader) tableMap(ev *raw) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errCorrupt, err)
 	}
+	r.group.triggers = body[7]&tableHasTriggers != 0 || r.group.triggers && len(r.group.maps) > 0
 	m := tableMap{id: id}
 	var w *watchedTable
 	if !r.own.empty() && r.own.find(schema, table) != nil {
@@ -54,6 +56,8 @@ func (r *Reader) tableMap(ev *raw) error {
 }
 
 const (
+	// tableHasTriggers is MariaDB's TM_BIT_HAS_TRIGGERS_F in the high byte of a TABLE_MAP's flags.
+	tableHasTriggers = 0x40
 	// tableNameEnd is where the names of a TABLE_MAP end at the latest: id, flags, two names with length and end.
 	tableNameEnd = 8 + 2*(1+255+1)
 	// maxTableMap is the largest TABLE_MAP of a watched table: thousands of columns, or long lists of ENUM members.
@@ -107,6 +111,22 @@ func (r *Reader) rows(ev *raw) error {
 		r.group.endStatement()
 	}
 	return err
+}
+
+// fragment handles a piece of a row event that MariaDB 12.3 has split. The pieces are not joined, so they can be passed
+// only if their statement writes no watched table.
+func (r *Reader) fragment(ev *raw) error {
+	if err := ev.skip(); err != nil {
+		return err
+	}
+	g := &r.group
+	watched := func(m tableMap) bool { return m.table != nil }
+	if len(g.maps) > 0 && len(g.variants) == 0 && !slices.ContainsFunc(g.maps, watched) {
+		return nil
+	}
+	return r.stop(ReasonUnknownEvent, "a statement on an outbox table at "+r.coordinates()+
+		" has a row event in fragments (PARTIAL_ROW_DATA), which the relay cannot read",
+		"raise binlog_row_event_fragment_threshold above the size of the largest row; then "+hintInsertAgain, nil)
 }
 
 // keepRows puts an insert into a watched table into the log and forgets everything else. bigHead is what was read

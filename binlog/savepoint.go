@@ -11,7 +11,7 @@ import (
 )
 
 // The server normally removes from the binlog what ROLLBACK TO undoes. Once the transaction has written a table
-// without transactions, MariaDB keeps those rows and logs the statement.
+// without transactions or created a temporary one, MariaDB keeps those rows and logs the statement.
 
 // maxSavepoints bounds the savepoints that one transaction remembers. The older half goes first.
 const maxSavepoints = 1 << 14
@@ -21,6 +21,9 @@ type savepoint struct {
 	name    uint64 // see savepointName
 	offset  int64
 	entries int
+	// nested means that a trigger may have set it. Such a savepoint is logged like any other, but ends with its trigger
+	// and does not replace an outer one of its name.
+	nested bool
 }
 
 var savepointSeed = maphash.MakeSeed()
@@ -46,20 +49,18 @@ func savepointName(statement []byte) uint64 {
 	return h.Sum64()
 }
 
-func (l *rowLog) setSavepoint(name uint64) {
+func (l *rowLog) setSavepoint(name uint64, nested bool) {
 	if len(l.savepoints) == maxSavepoints {
 		l.savepoints = slices.Delete(l.savepoints, 0, maxSavepoints/2)
 	}
-	l.savepoints = append(l.savepoints, savepoint{name, l.written + int64(l.size()), l.entries})
+	l.savepoints = append(l.savepoints, savepoint{name, l.written + int64(l.size()), l.entries, nested})
 }
 
 // rollBackTo drops the entries after a savepoint. It reports false if it is not certain which those are.
 func (l *rowLog) rollBackTo(name uint64) (bool, error) {
 	for i := len(l.savepoints) - 1; i >= 0 && name != 0 && l.savepoints[i].name != 0; i-- {
 		if s := l.savepoints[i]; s.name == name {
-			// A trigger's savepoint is logged like any other, but does not replace an outer one of its name.
-			other := func(outer savepoint) bool { return outer.name == name && outer.entries != s.entries }
-			if slices.ContainsFunc(l.savepoints[:i], other) {
+			if !isCertain(s, l.savepoints[:i]) {
 				return false, nil
 			}
 			l.savepoints, l.entries = l.savepoints[:i+1], s.entries
@@ -67,6 +68,19 @@ func (l *rowLog) rollBackTo(name uint64) (bool, error) {
 		}
 	}
 	return l.entries == 0, nil
+}
+
+// isCertain reports whether a rollback to the name of s keeps the same entries, whichever savepoint it means.
+func isCertain(s savepoint, earlier []savepoint) bool {
+	for i := len(earlier) - 1; i >= 0 && s.nested; i-- {
+		if outer := earlier[i]; outer.name == s.name || outer.name == 0 {
+			if outer.entries != s.entries {
+				return false
+			}
+			s.nested = outer.nested || outer.name == 0
+		}
+	}
+	return true
 }
 
 // truncate cuts the log to a size in bytes.

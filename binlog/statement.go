@@ -48,7 +48,7 @@ func (r *Reader) query(ev *raw) (*Transaction, error) {
 		r.columns.statement(ev, q)
 		return nil, nil
 	case event.StatementSavepoint:
-		g.rows.setSavepoint(savepointName(q.Text))
+		g.rows.setSavepoint(savepointName(q.Text), g.triggers)
 		return nil, nil
 	case event.StatementRollbackTo:
 		if certain, err := g.rows.rollBackTo(savepointName(q.Text)); certain || err != nil {

@@ -55,6 +55,8 @@ func (r *Reader) handle(ev *raw) (*Transaction, error) {
 		event.TypeMariaDBGTID, event.TypeQueryCompressed,
 		event.TypeWriteRowsCompressed, event.TypeUpdateRowsCompressed, event.TypeDeleteRowsCompressed:
 		return r.mariaDBEvent(ev)
+	case event.TypePartialRowData:
+		return nil, r.fragment(ev)
 	case event.TypePreviousGTIDs:
 		return nil, r.flavor.otherEvent(ev)
 	case event.TypeQuery, event.TypeExecuteLoadQuery:

@@ -57,6 +57,7 @@ const (
 	TypeWriteRowsCompressed  Type = 166
 	TypeUpdateRowsCompressed Type = 167
 	TypeDeleteRowsCompressed Type = 168
+	TypePartialRowData       Type = 172
 )
 
 var typeNames = [...]string{
@@ -74,7 +75,7 @@ var typeNames = [...]string{
 	TypeAnnotateRows: "ANNOTATE_ROWS", TypeBinlogCheckpoint: "BINLOG_CHECKPOINT", TypeMariaDBGTID: "MARIADB_GTID",
 	TypeMariaDBGTIDList: "GTID_LIST", TypeStartEncryption: "START_ENCRYPTION", TypeQueryCompressed: "QUERY_COMPRESSED",
 	TypeWriteRowsCompressed: "WRITE_ROWS_COMPRESSED", TypeUpdateRowsCompressed: "UPDATE_ROWS_COMPRESSED",
-	TypeDeleteRowsCompressed: "DELETE_ROWS_COMPRESSED",
+	TypeDeleteRowsCompressed: "DELETE_ROWS_COMPRESSED", TypePartialRowData: "PARTIAL_ROW_DATA",
 }
 
 // Known tells whether this package has a name for the type. A reader must stop at an event of an unknown type
