@@ -22,6 +22,7 @@ type columnTracker struct {
 	r       *Reader
 	assumed map[gtid.GTID][]ddl.Assumption // from Options.AssumeColumns
 	shadows []TableName                    // unwatched tables that are tracked, least recently changed first
+	absent  tableSet                       // tables that were dropped or renamed while the Reader ran
 	warned  bool                           // that the binlog has no column names
 	ahead   *ahead                         // set in a Reader that only scans the binlog for another
 
@@ -69,6 +70,9 @@ func (c *columnTracker) connected() {
 
 // giveUp is called when the reader continues without transactions that the server lost or purged. Either may be nil.
 func (c *columnTracker) giveUp(lost, gap *gtid.Set) {
+	if lost != nil || gap != nil {
+		c.absent = nil
+	}
 	if lost != nil {
 		for _, name := range c.names() {
 			c.invalidate(name)
@@ -161,7 +165,7 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	}
 	layout, mismatch := known.Verify(t)
 	if mismatch == nil {
-		if !known.IsExact() {
+		if !known.IsExact() || known.Hashes() != layout.Hashes() {
 			c.refine(key, layout, false)
 		}
 		return layout, nil
@@ -174,6 +178,12 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 		return nil, err
 	}
 	found := results[key]
+	if found.err == nil && len(found.layout) == len(known) { // the table may have gained a long unique key
+		if layout, err := known.WithHashes(found.layout.Hashes()).Verify(t); err == nil {
+			c.refine(key, layout, true)
+			return layout, nil
+		}
+	}
 	layout, err = found.layout.Verify(t)
 	switch {
 	case known.IsExact():
@@ -207,8 +217,12 @@ func (c *columnTracker) assume(key TableName, t *event.Table, a ddl.Assumption) 
 }
 
 func (c *columnTracker) assumeHint(t *event.Table, similar ddl.Layout) string {
-	return "to publish the rows, check this guess at the columns they were written with, and restart with: " +
-		"outbox-relay run --assume-columns " + quote.Shell(c.r.openGTID()+" "+ddl.Suggest(t, similar).String())
+	guess, complete := ddl.Suggest(t, similar), ""
+	if guess.LacksCharsets() {
+		complete = "replace each CHARSET unknown with the character set that the column had then, "
+	}
+	return "to publish the rows, check this guess at the columns they were written with, " + complete +
+		"and restart with: outbox-relay run --assume-columns " + quote.Shell(c.r.openGTID()+" "+guess.String())
 }
 
 func (c *columnTracker) halt(t *event.Table, cause error, hint string) error {

@@ -97,6 +97,14 @@ func (c *Conn) describeAlone(ctx context.Context, timeout time.Duration, name Ta
 		}
 		layout = append(layout, column)
 	}
+	if c.mariaDB() {
+		keys, err := c.Rows(ctx, timeout, "SELECT DISTINCT INDEX_NAME FROM information_schema.STATISTICS "+
+			"WHERE NON_UNIQUE = 0 AND INDEX_TYPE = 'HASH' AND "+isTable(name))
+		if err != nil {
+			return nil, err
+		}
+		layout = layout.WithHashes(len(keys))
+	}
 	if table[0][0] == "SYSTEM VERSIONED" {
 		return layout.WithPeriod(), nil
 	}

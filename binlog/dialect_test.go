@@ -196,7 +196,14 @@ func TestDialects(t *testing.T) {
 			run("charsets follow DDL", charsetsFollowDDL)
 			run("collations", everyCollationHasItsCharset)
 			run("savepoints", undoneRowsAreDropped)
+			run("IF NOT EXISTS", rotationWithIfNotExistsDoesNotHalt)
+			run("procedure", alterAfterConnectionIDKeepsTheLayout)
+			run("Shift JIS", statementsOfAShiftJISClientDoNotHalt)
+			run("converted text", guessDoesNotOfferALaterCharset)
+			run("unlogged BIGINT", unloggedBigintIsNotTakenForAHash)
 			if m.MariaDB() {
+				run("harmless DDL", harmlessDDLKeepsTheLayout)
+				run("long unique keys", hashesOfLongKeysDoNotHalt)
 				run("DDL", mariaDBSyntaxIsFollowed)
 				run("types", mariaDBTypesAreAsSelected)
 				run("versioning", historyRowsAreDropped)
@@ -279,6 +286,9 @@ func undoneRowsAreDropped(t *testing.T, m *sandbox.MySQL) {
 		dialectRow, "SAVEPOINT c", dialectRow, "ROLLBACK TO c", dialectRow, "ROLLBACK TO c", "COMMIT")
 	b.write("BEGIN", "SAVEPOINT s", dialectRow, taint, "ROLLBACK TO s", dialectRow, "COMMIT")
 	b.write("BEGIN", dialectRow, taint, "ROLLBACK", dialectRow)
+	b.write("BEGIN", "CREATE TEMPORARY TABLE t (n INT)", dialectRow, "SAVEPOINT level1", dialectRow,
+		"RELEASE SAVEPOINT level1", "SAVEPOINT level1", dialectRow, "ROLLBACK TO level1", "COMMIT",
+		"DROP TEMPORARY TABLE t")
 	b.verify()
 	if !m.MariaDB() { // MySQL has removed the undone rows itself
 		return

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/ddl"
@@ -17,7 +19,16 @@ type ahead struct {
 	owner         *columnTracker
 	results       lookupResults
 	before, after *gtid.Set // gtid_executed around the lookup
-	open          int       // results without an error
+	absent        tableSet  // as in columnTracker, at the position of the scan
+	// heirs are the tables whose columns derive from those that a table of results had at the start: that table itself,
+	// and its copies under their present names.
+	heirs map[TableName]heir
+	lost  map[TableName]error // why a table of results stopped being its own heir
+}
+
+type heir struct {
+	origin TableName
+	alters []laterAlter
 }
 
 type laterAlter struct {
@@ -28,12 +39,14 @@ type laterAlter struct {
 // scan reads the binlog from a position up to the lookup, on its own connection. It ends early once no layout can be
 // proved.
 func (a *ahead) scan(from *gtid.Set) error {
-	for _, result := range a.results {
+	a.absent, a.heirs, a.lost = maps.Clone(a.owner.absent), map[TableName]heir{}, map[TableName]error{}
+	for name, result := range a.results {
 		if result.err == nil {
-			a.open++
+			a.heirs[name] = heir{origin: name}
 		}
 	}
-	if a.open == 0 || from.ContainsSet(a.after) {
+	defer a.conclude()
+	if len(a.heirs) == 0 || from.ContainsSet(a.after) {
 		return nil
 	}
 	r := a.owner.r
@@ -51,7 +64,7 @@ func (a *ahead) scan(from *gtid.Set) error {
 	}
 	defer s.Close()
 	s.watched, s.columns.ahead = watched{}, a
-	for a.open > 0 && !s.gtids.seen.ContainsSet(a.after) {
+	for len(a.heirs) > 0 && !s.gtids.seen.ContainsSet(a.after) {
 		if tx, err := s.Next(ctx); err != nil || tx.CaughtUp {
 			return err
 		}
@@ -59,42 +72,65 @@ func (a *ahead) scan(from *gtid.Set) error {
 	return nil
 }
 
-// note records the effects of transaction g.
-func (a *ahead) note(g gtid.GTID, effects []ddl.Effect) {
-	if a.open == 0 || !a.after.Contains(g) {
-		return
-	}
-	for _, e := range effects {
-		switch e.Kind {
-		case ddl.DropSchema, ddl.AllUnknown:
-			for name := range a.results {
-				if e.Kind == ddl.AllUnknown || a.owner.sameSchema(name.Schema, e.Table.Schema) {
-					a.noteTable(g, name, e)
-				}
-			}
-		case ddl.Rename:
-			a.noteTable(g, TableName(e.From), e)
-			fallthrough
+// conclude gives each result the changes that lead to today's table, or the reason why there are none.
+func (a *ahead) conclude() {
+	for name, result := range a.results {
+		switch h := a.heirs[name]; {
+		case result.err != nil:
+		case h.origin == name:
+			result.alters = h.alters
 		default:
-			a.noteTable(g, TableName(e.Table), e)
+			result.err = a.lost[name]
 		}
 	}
 }
 
-func (a *ahead) noteTable(g gtid.GTID, name TableName, e ddl.Effect) {
-	result := a.results[a.owner.key(name)]
-	switch {
-	case result == nil || result.err != nil:
-		return
-	case e.Kind == ddl.Unknown || e.Kind == ddl.AllUnknown:
-		result.err = fmt.Errorf("a later statement in transaction %s may have changed them", g)
-	case e.Kind != ddl.Alter:
-		result.err = fmt.Errorf("the table was dropped or replaced later, in transaction %s", g)
-	case !a.before.Contains(g):
-		result.err = errLookupRacing // the layout may be from before or after it
-	default:
-		result.alters = append(result.alters, laterAlter{g, e.Changes})
+// note records the effects of transaction g.
+func (a *ahead) note(g gtid.GTID, effects []ddl.Effect) {
+	if len(a.heirs) == 0 || !a.after.Contains(g) {
 		return
 	}
-	a.open--
+	for _, e := range effects {
+		name, from := a.owner.key(TableName(e.Table)), a.owner.key(TableName(e.From))
+		h, exists := a.heirs[name]
+		if !a.owner.happened(e, exists, &a.absent) {
+			continue
+		}
+		switch {
+		case e.Kind == ddl.DropSchema, e.Kind == ddl.AllUnknown:
+			for other := range a.heirs {
+				if e.Kind == ddl.AllUnknown || a.owner.sameSchema(other.Schema, name.Schema) {
+					a.replace(g, e, other, heir{})
+				}
+			}
+		case e.Kind == ddl.Alter && e.Condition == ddl.Always && exists:
+			h.alters = append(h.alters, laterAlter{g, e.Changes})
+			a.replace(g, e, name, h)
+		case e.Kind == ddl.Copy, e.Kind == ddl.Rename:
+			h = a.heirs[from]
+			if h.alters = slices.Clip(h.alters); e.Kind == ddl.Rename {
+				a.replace(g, e, from, heir{})
+			}
+			a.replace(g, e, name, h)
+		default:
+			a.replace(g, e, name, heir{})
+		}
+	}
+}
+
+// replace records what a table is after an effect. The zero heir derives from no table of the lookup.
+func (a *ahead) replace(g gtid.GTID, e ddl.Effect, name TableName, h heir) {
+	switch result := a.results[name]; {
+	case result == nil || result.err != nil:
+	case !a.before.Contains(g):
+		result.err = errLookupRacing // the layout may be from before or after it
+	case h.origin == name || a.heirs[name].origin != name:
+	case e.Kind == ddl.Unknown, e.Kind == ddl.AllUnknown, e.Kind == ddl.Alter:
+		a.lost[name] = fmt.Errorf("a later statement in transaction %s may have changed them", g)
+	default:
+		a.lost[name] = fmt.Errorf("the table was dropped or replaced later, in transaction %s", g)
+	}
+	if a.heirs[name] = h; h.origin == (TableName{}) {
+		delete(a.heirs, name)
+	}
 }

@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// flagThreadSpecific marks a statement that used a temporary table (LOG_EVENT_THREAD_SPECIFIC_F).
+	// flagThreadSpecific (LOG_EVENT_THREAD_SPECIFIC_F) marks a statement that used a temporary table or
+	// CONNECTION_ID(), and the statements after it in a stored program.
 	flagThreadSpecific = 0x4
 	// spareShadows is how many more unwatched tables than watched ones are tracked at most.
 	spareShadows = 8
@@ -17,25 +18,18 @@ const (
 // statement applies a statement of the open transaction to the remembered layouts. It also does so under
 // binlog_row_metadata=FULL, because the setting can change at any time.
 func (c *columnTracker) statement(ev *raw, q event.Query) {
-	d := &c.r.watched.dialect
-	s := ddl.Statement{
-		Text: q.Text, Schema: string(q.Schema), Mode: d.modeOf(q), Collation: q.ClientCollation(),
-		Atomic: q.IsAtomicDDL(), InTransaction: c.r.group.begun, Truncated: ev.Big != nil, Unlogged: d.mariaDB || d.mysql57,
-		Doubtful: q.ErrorCode != 0,
-	}
+	s := c.r.loggedStatement(q)
+	s.Truncated, s.Temporary = ev.Big != nil, ev.Flags&flagThreadSpecific != 0
 	effects := ddl.Effects(s)
-	// MariaDB sets the flag on every CREATE OR REPLACE. A list of columns cannot refer to a temporary table.
-	defines := len(effects) == 1 && effects[0].Kind == ddl.Create
-	if ev.Flags&flagThreadSpecific != 0 && !s.InTransaction && !defines {
-		s.Doubtful = true
-		effects = ddl.Effects(s)
-	}
 	if c.ahead != nil {
 		c.ahead.note(c.r.group.gtid, effects)
 		return
 	}
 	var changed []TableName
 	for _, e := range effects {
+		if !c.happened(e, c.current(c.key(TableName(e.Table))) != nil, &c.absent) {
+			continue
+		}
 		if key := c.apply(e); key.Name != "" && c.watches(key) {
 			changed = append(changed, key)
 		}
@@ -46,6 +40,25 @@ func (c *columnTracker) statement(ev *raw, q event.Query) {
 		}
 	}
 	c.trimShadows()
+}
+
+// happened decides an effect's condition, and updates the tables that are known not to exist. exists means that the
+// effect's table is known to exist.
+func (c *columnTracker) happened(e ddl.Effect, exists bool, absent *tableSet) bool {
+	key := c.key(TableName(e.Table))
+	if e.Condition == ddl.UnlessExists && exists || e.Condition == ddl.IfAbsent && !(*absent)[key] {
+		return false
+	}
+	delete(*absent, key)
+	switch {
+	case e.Kind == ddl.AllUnknown:
+		*absent = nil
+	case e.Kind == ddl.Rename && c.key(TableName(e.From)) != key:
+		absent.add(c.key(TableName(e.From)))
+	case e.Kind == ddl.Drop && e.Condition == ddl.Always:
+		absent.add(key)
+	}
+	return true
 }
 
 // apply records one effect. It returns the table that exists with a new layout afterwards, if there is one.
@@ -62,7 +75,11 @@ func (c *columnTracker) apply(e ddl.Effect) TableName {
 			c.template, c.due, c.lookupDue = from, []TableName{key}, true
 		}
 	case ddl.Alter:
-		layout = e.Changes.Apply(c.current(key))
+		if e.Condition == ddl.Perhaps {
+			layout = e.Changes.ApplyPerhaps(c.current(key))
+		} else {
+			layout = e.Changes.Apply(c.current(key))
+		}
 	case ddl.Rename:
 		layout = c.current(from)
 		c.set(from, nil)
@@ -73,6 +90,9 @@ func (c *columnTracker) apply(e ddl.Effect) TableName {
 		for _, name := range c.names() {
 			if e.Kind == ddl.AllUnknown || c.sameSchema(name.Schema, key.Schema) {
 				c.set(name, nil)
+				if e.Kind == ddl.DropSchema && e.Condition == ddl.Always {
+					c.absent.add(name)
+				}
 			}
 		}
 		if e.Kind == ddl.AllUnknown {

@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/ddl"
 	"outbox-relay/internal/dml"
 )
 
@@ -78,6 +79,15 @@ func (r *Reader) query(ev *raw) (*Transaction, error) {
 		return nil, nil
 	}
 	return nil, r.checkStatement(q, ev.Big == nil)
+}
+
+// loggedStatement returns a statement of the open transaction with the state that decides its meaning.
+func (r *Reader) loggedStatement(q event.Query) ddl.Statement {
+	d := &r.watched.dialect
+	return ddl.Statement{
+		Text: q.Text, Schema: string(q.Schema), Mode: d.modeOf(q), Collation: q.ClientCollation(),
+		Atomic: q.IsAtomicDDL(), InTransaction: r.group.begun, Unlogged: d.mariaDB || d.mysql57, Doubtful: q.ErrorCode != 0,
+	}
 }
 
 // parseQuery parses a QUERY of any size, or the EXECUTE_LOAD_QUERY that is one with more in its head.

@@ -13,8 +13,10 @@ import (
 // checksumTable is where pt-table-checksum writes by default.
 var checksumTable = TableName{Schema: "percona", Name: "checksums"}
 
+// statementOf returns a statement of the open transaction with its text in UTF-8.
 func (r *Reader) statementOf(q event.Query) dml.Statement {
-	return dml.Statement{Text: q.Text, Schema: string(q.Schema), Mode: r.watched.dialect.modeOf(q)}
+	s := r.loggedStatement(q).Decoded()
+	return dml.Statement{Text: s.Text, Schema: s.Schema, Mode: s.Mode}
 }
 
 // checkStatement handles a change in statement format, whose rows are not in the binlog. Unless the statement cannot
@@ -99,7 +101,7 @@ func (r *Reader) isPlainTable(t TableName) (bool, error) {
 		return true, nil
 	}
 	plain, err := r.askAbout(t, func(c *Conn) (bool, error) {
-		// A client in another character set logs names that are not UTF-8, and the server would reject the query.
+		// The server would reject a name that is not UTF-8.
 		literal := func(name string) string { return quote.SQL(strings.ToValidUTF8(name, "?")) }
 		rows, err := c.Rows(r.ctx, lookupTimeout, fmt.Sprintf(`
 			SELECT 1 FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA = %[1]s AND EVENT_OBJECT_TABLE = %[2]s

@@ -17,6 +17,13 @@ type Changes struct {
 	key     []string // the columns of a new primary key
 	convert string   // the charset of CONVERT TO, in lower case
 
+	// These are set only on MariaDB.
+	mariaDB     bool
+	optionalKey bool // key has IF NOT EXISTS
+	keepKey     bool // so the table's primary key stays
+	dropsIndex  bool
+	uniques     []uniqueKey
+
 	derive    bool        // Statement.Unlogged, without which the rest is zero
 	charset   charsetSpec // the table's new default
 	converted uint16      // the collation of CONVERT TO
@@ -46,9 +53,11 @@ func (c *clause) defines() bool { return c.action == addColumn || c.action == re
 
 func (c *clause) moves() bool { return c.first || c.after != "" }
 
-func (a *Changes) isEmpty() bool {
-	return len(a.clauses) == 0 && !a.dropKey && len(a.key) == 0 && a.convert == "" && !a.charset.given
+func (a *Changes) touchesColumns() bool {
+	return len(a.clauses) > 0 || a.dropKey || len(a.key) > 0 || a.convert != "" || a.charset != charsetSpec{}
 }
+
+func (a *Changes) isEmpty() bool { return !a.touchesColumns() && !a.dropsIndex && len(a.uniques) == 0 }
 
 // Apply returns the layout after the statement, or nil if it cannot be derived.
 //
@@ -68,7 +77,26 @@ func (a *Changes) Apply(before Layout) Layout {
 	if i := l.index(generatedKey); i > 0 && before.index(generatedKey) == 0 && l[i].PrimaryKey {
 		l[i].Unplaced = true
 	}
-	return l
+	return a.countHashes(l, before.Hashes())
+}
+
+// ApplyPerhaps is Apply for a statement that may have changed a temporary table instead. It returns nil unless the
+// result either names a row correctly in both cases, or fails Verify in the wrong one.
+func (a *Changes) ApplyPerhaps(before Layout) Layout {
+	after := a.Apply(before)
+	if len(after) > len(before) && !slices.ContainsFunc(a.clauses, func(c clause) bool { return c.action != addColumn }) {
+		return after
+	}
+	same := func(b, c Column) bool {
+		return b.Name == c.Name && b.Known != NameOnly && b.Unsigned == c.Unsigned && b.Role == c.Role &&
+			b.PrimaryKey == c.PrimaryKey && slices.Equal(b.Members, c.Members) &&
+			(!a.derive || sameCharset(b.TableCollation, c.TableCollation) &&
+				(!c.Type.IsCharacter() || sameCharset(b.Collation, c.Collation)))
+	}
+	if !slices.EqualFunc(before, after, same) {
+		return nil
+	}
+	return after
 }
 
 func (a *Changes) changeInPlace(before Layout) Layout {
@@ -132,14 +160,14 @@ func (a *Changes) addAndMove(l Layout) Layout {
 
 // markKey clears a replaced primary key, and sets the flag of the new key's columns to isKey.
 func (a *Changes) markKey(l Layout, isKey bool) {
-	if a.dropKey || len(a.key) > 0 {
+	if a.dropKey || len(a.key) > 0 && !a.keepKey {
 		for i := range l {
 			l[i].PrimaryKey = false
 		}
 	}
 	for _, name := range a.key {
 		if i := l.index(name); i >= 0 {
-			l[i].PrimaryKey = isKey
+			l[i].PrimaryKey = isKey && !a.keepKey || l[i].PrimaryKey
 			l[i].loosen() // a primary key implies NOT NULL
 		}
 	}
@@ -184,7 +212,7 @@ func (a *Changes) Undo(after Layout) Layout {
 	for i := 0; i < len(l) && a.charset.given; i++ {
 		l[i].TableCollation = 0
 	}
-	a.markKey(l, false)
+	a.effective(after).markKey(l, false)
 	for _, c := range a.clauses {
 		if c.action == dropColumn {
 			l = append(l, Column{Name: c.old, Known: NameOnly, Unplaced: true})
@@ -199,11 +227,17 @@ func (a *Changes) Undo(after Layout) Layout {
 			l[i].Name = c.old
 		case redefineColumn:
 			l[i].Name, l[i].Known, l[i].Unplaced = c.old, NameOnly, l[i].Unplaced || c.moves()
+			if c.charset.given {
+				l[i].Collation = 0
+			}
 		case setVisibility:
 			l[i].Invisible = !c.column.Invisible
 		}
 	}
-	return slices.DeleteFunc(l, unnamed)
+	if l = slices.DeleteFunc(l, unnamed); a.mariaDB && a.mayDropHashes() {
+		return l.WithHashes(anyHashes)
+	}
+	return l.WithHashes(after.Hashes())
 }
 
 func isASCII[T string | []byte](s T) bool {

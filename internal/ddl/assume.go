@@ -23,16 +23,22 @@ type Assumption struct {
 	columns Layout
 }
 
+// unknownCharset stands in a suggestion for a character set that the operator must supply.
+const unknownCharset = "unknown"
+
 // ParseAssumption reads the text form.
 func ParseAssumption(text string) (Assumption, error) {
 	p := newParser(Statement{Text: []byte(text)})
-	a := Assumption{Table: p.table()}
+	a, placeholder := Assumption{Table: p.table()}, ""
 	p.list(func() {
 		c := Column{Name: p.name()}
 		if p.Peek().Is("ENUM", "SET") {
-			p.dataType(&c)
+			p.dataType(&c, 0)
 		}
 		if c.Unsigned = p.Accept("UNSIGNED"); p.acceptCharset() {
+			if p.Peek().Is(unknownCharset) {
+				placeholder = c.Name
+			}
 			c.Collation, c.CharsetOnly = collationOf(p.charsetName()), true
 			p.require(c.Collation != 0)
 		}
@@ -43,6 +49,10 @@ func ParseAssumption(text string) (Assumption, error) {
 		p.require(p.atClauseEnd() && c.Known != NameOnly && a.columns.index(c.Name) < 0)
 		a.columns = append(a.columns, c)
 	})
+	if placeholder != "" {
+		return Assumption{}, fmt.Errorf("replace CHARSET %s with the character set that column %q had", unknownCharset,
+			placeholder)
+	}
 	if p.failed || p.badTable || p.Peek().Kind != sqltoken.End {
 		return Assumption{}, errors.New("expected schema.table(column, ...) with each column named once")
 	}
@@ -51,7 +61,8 @@ func ParseAssumption(text string) (Assumption, error) {
 
 // Layout returns the assumed columns with the types of a table map.
 func (a Assumption) Layout(t *event.Table) (Layout, error) {
-	if t = withoutHashes(t, len(a.columns)); len(a.columns) != len(t.Columns) {
+	logged := len(t.Columns)
+	if t = a.columns.WithHashes(anyHashes).withoutHashes(t); len(a.columns) != len(t.Columns) {
 		return nil, fmt.Errorf("the binlog has %d columns where %d are assumed", len(t.Columns), len(a.columns))
 	}
 	for i, c := range a.columns {
@@ -66,7 +77,7 @@ func (a Assumption) Layout(t *event.Table) (Layout, error) {
 			return nil, fmt.Errorf("the binlog has no character sets, so %q needs a CHARSET", c.Name)
 		}
 	}
-	return a.columns.withTypes(t), nil
+	return a.columns.withTypes(t).WithHashes(logged - len(a.columns)), nil
 }
 
 // Members are written in double quotes, which need no escaping inside a shell's single quotes.
@@ -98,7 +109,7 @@ func (c *Column) attributes() (text string) {
 	case c.CharsetOnly && c.Collation == collationUTF8MB4Bin:
 		text = " CHARSET utf8mb4_bin"
 	case c.CharsetOnly:
-		text = " CHARSET " + value.Charset(c.Collation)
+		text = " CHARSET " + cmp.Or(value.Charset(c.Collation), unknownCharset)
 	}
 	if c.Hidden {
 		text += " HIDDEN"
@@ -116,6 +127,9 @@ func identifier(name string) string {
 // Suggest proposes names for a table map from a similar layout, which may be nil. The result is a guess for an
 // operator to check. A column without a candidate is called unknown_N.
 func Suggest(t *event.Table, similar Layout) Assumption {
+	if similar.Hashes() != anyHashes {
+		t = similar.withoutHashes(t)
+	}
 	placed, spare := similar.split()
 	l := align(t, placed)
 	for _, c := range placed {
@@ -136,17 +150,31 @@ func Suggest(t *event.Table, similar Layout) Assumption {
 		if l[i].Name == "" {
 			l[i].Name = fmt.Sprintf("unknown_%d", i+1)
 		}
+		l[i].Collation = l[i].likelyCollation()
 	}
 	l = l.withTypes(t)
 	for i := range l { // state only what the table map lacks
 		c := &l[i]
 		c.Unsigned = c.Unsigned && !t.HasSigns && c.Type.IsNumeric()
-		if c.CharsetOnly = c.Type.IsCharacter() && t.Columns[i].Collation == 0; c.CharsetOnly {
-			c.Collation = cmp.Or(c.Collation, c.TableCollation, collationUTF8MB4)
-		}
+		c.CharsetOnly = c.Type.IsCharacter() && t.Columns[i].Collation == 0
 	}
 	return Assumption{Table{t.Schema, t.Name}, l}
 }
+
+// likelyCollation returns the collation to suggest for a column, or 0 if later DDL may have converted its text. Only
+// UTF-8 is suggested without evidence, since text in another character set is rarely valid in it.
+func (c *Column) likelyCollation() uint16 {
+	switch {
+	case !c.Type.IsCharacter():
+		return collationUTF8MB4
+	case c.Known == NameOnly && !strings.HasPrefix(value.Charset(c.Collation), "utf8"):
+		return 0
+	}
+	return c.Collation
+}
+
+// LacksCharsets reports whether the operator must supply a character set.
+func (a Assumption) LacksCharsets() bool { return a.columns.LacksCharsets() }
 
 // align assigns as many columns of l as possible, in order, to matching columns of the table map.
 func align(t *event.Table, l Layout) Layout {

@@ -40,11 +40,14 @@ func collationOf(name string) uint16 {
 	return 0
 }
 
+func sameCharset(a, b uint16) bool { return value.Charset(a) == value.Charset(b) }
+
 // charsetSpec is what a statement says about the character set of a column or table.
 type charsetSpec struct {
 	given     bool
 	collation uint16 // 0 if it is given but unknown, such as DEFAULT
 	binary    bool   // the attribute BINARY, which selects the _bin collation
+	relative  bool   // a collation that names no character set, such as MariaDB's uca1400_ai_ci
 }
 
 func (s *charsetSpec) set(collation uint16) {
@@ -55,6 +58,9 @@ func (s *charsetSpec) set(collation uint16) {
 func (s charsetSpec) or(inherited uint16) uint16 {
 	if s.given {
 		inherited = s.collation
+	}
+	if s.relative {
+		return collationOf(value.Charset(inherited))
 	}
 	if s.binary && value.Charset(inherited) == "utf8mb4" {
 		return collationUTF8MB4Bin
@@ -68,7 +74,7 @@ func (p *parser) impliedCharset() (s charsetSpec) {
 	ahead.Accept("LONG")
 	switch t := ahead.Next(); {
 	case t.Is("VARBINARY"), p.Peek().Is("BINARY", "TINYBLOB", "BLOB", "MEDIUMBLOB", "LONGBLOB", "VECTOR", "UUID",
-		"INET4", "INET6"):
+		"INET4", "INET6", "RAW"):
 		s.set(event.CollationBinary)
 	case t.Is("NATIONAL", "NCHAR", "NVARCHAR"):
 		s.set(collationUTF8MB3)
@@ -84,8 +90,7 @@ func (p *parser) charsetAttribute(s *charsetSpec) bool {
 		return false
 	}
 	switch {
-	case p.acceptCharset(), p.Accept("COLLATE"):
-		s.set(collationOf(p.charsetName()))
+	case p.charsetClause(s):
 	case p.Accept("BYTE"):
 		s.set(event.CollationBinary)
 	case p.Accept("ASCII"):
@@ -103,13 +108,25 @@ func (p *parser) charsetAttribute(s *charsetSpec) bool {
 // tableOptions reads to the end of a clause and notes a default character set.
 func (p *parser) tableOptions() {
 	for p.s.Unlogged && !p.atClauseEnd() && !p.Peek().Is("PARTITION") {
-		if p.acceptCharset() || p.Accept("COLLATE") {
-			p.Accept("=")
-			p.changes.charset.set(collationOf(p.charsetName()))
-		} else {
+		if !p.charsetClause(&p.changes.charset) {
 			p.skip()
 		}
 	}
+}
+
+// charsetClause reads a CHARACTER SET or COLLATE clause, if one comes next.
+func (p *parser) charsetClause(s *charsetSpec) bool {
+	collate := p.Accept("COLLATE")
+	if !collate && !p.acceptCharset() {
+		return false
+	}
+	p.Accept("=")
+	if name := p.charsetName(); collate && p.mariaDB() && (name == "default" || strings.HasPrefix(name, "uca")) {
+		s.relative = true
+	} else {
+		s.set(collationOf(name))
+	}
+	return true
 }
 
 // deriveCharsets completes l, the layout after the statement. inherited is the table's default before it.

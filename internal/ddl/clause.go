@@ -14,7 +14,8 @@ var optionWords = strings.Fields(`ALGORITHM AUTOEXTEND_SIZE AUTO_INCREMENT AVG_R
 	CHECKSUM COLLATE COMMENT COMPRESSION CONNECTION DATA DEFAULT DELAY_KEY_WRITE DISABLE DISCARD ENABLE ENCRYPTION ENGINE
 	ENGINE_ATTRIBUTE FORCE IMPORT INDEX INSERT_METHOD KEY_BLOCK_SIZE LOCK MAX_ROWS MIN_ROWS PACK_KEYS PARTITION PASSWORD
 	REMOVE ROW_FORMAT SECONDARY_ENGINE SECONDARY_ENGINE_ATTRIBUTE SECONDARY_LOAD SECONDARY_UNLOAD STATS_AUTO_RECALC
-	STATS_PERSISTENT STATS_SAMPLE_PAGES STORAGE TABLESPACE TABLE_CHECKSUM UNION UPGRADE WITH WITHOUT`)
+	STATS_PERSISTENT STATS_SAMPLE_PAGES STORAGE TABLESPACE TABLE_CHECKSUM UNION UPGRADE WITH WITHOUT
+	PAGE_CHECKSUM TRANSACTIONAL`)
 
 // atFinalClause reports whether ORDER BY or partition maintenance comes next. No column change can follow those.
 func (p *parser) atFinalClause() bool {
@@ -41,14 +42,14 @@ func (p *parser) alterClause(target *Table) {
 	case p.Accept("DROP"):
 		if !p.Peek().Is(constraintWords...) {
 			p.columnPrefix()
-			p.add(clause{action: dropColumn, old: p.name()})
+			p.add(clause{action: dropColumn, old: p.columnName()})
 		}
 	case p.Accept("MODIFY"):
 		p.columnPrefix()
-		p.definition(redefineColumn, p.Peek().Name())
+		p.definition(redefineColumn, "")
 	case p.Accept("CHANGE"):
 		p.columnPrefix()
-		p.definition(redefineColumn, p.name())
+		p.definition(redefineColumn, p.columnName())
 	case p.Accept("RENAME", "COLUMN"):
 		p.columnPrefix()
 		old := p.name()
@@ -72,7 +73,7 @@ func (p *parser) alterClause(target *Table) {
 		}
 	default:
 		ahead := p.Scanner
-		engineOption := p.mariaDB() && ahead.Next().IsName() && ahead.Accept("=")
+		engineOption := ahead.Next().IsName() && ahead.Accept("=")
 		p.require(p.atClauseEnd() || p.Peek().Is(optionWords...) || engineOption)
 		p.tableOptions()
 	}
@@ -94,6 +95,7 @@ func (p *parser) dropIndex() {
 	if strings.EqualFold(p.Next().Name(), "PRIMARY") {
 		p.changes.dropKey = true
 	}
+	p.changes.dropsIndex = p.mariaDB()
 }
 
 func (p *parser) alterColumn() {
@@ -101,7 +103,7 @@ func (p *parser) alterColumn() {
 		return
 	}
 	p.columnPrefix()
-	name := p.name()
+	name := p.columnName()
 	if invisible := p.Accept("SET", "INVISIBLE"); invisible || p.Accept("SET", "VISIBLE") {
 		p.add(clause{action: setVisibility, old: name, column: Column{Name: name, Invisible: invisible}})
 	}
@@ -121,19 +123,41 @@ func (p *parser) elements() { p.list(p.element) }
 
 // element reads a new column, index or constraint.
 func (p *parser) element() {
-	if p.Accept("PERIOD", "FOR") || p.Accept("PERIOD", "IF") || p.Accept("VECTOR", "INDEX") || p.Accept("VECTOR", "KEY") {
+	if p.Accept("PERIOD", "FOR") || p.Accept("PERIOD", "IF") || p.atVectorIndex() {
 		return
 	}
 	if !p.Peek().Is(constraintWords...) {
 		p.definition(addColumn, "")
 		return
 	}
-	primary := false
 	for !p.atClauseEnd() && !p.Peek().Is("(") {
-		p.require(!primary || !p.Peek().Is("IF")) // the table may have another key
-		primary = p.Next().Is("PRIMARY") || primary
+		switch {
+		case p.Accept("PRIMARY", "KEY"):
+			p.changes.optionalKey = p.Accept("IF", "NOT", "EXISTS")
+			p.skipToList()
+			p.list(func() { p.changes.key = append(p.changes.key, p.name()) })
+			return
+		case p.mariaDB() && p.Accept("UNIQUE"):
+			p.uniqueKey()
+			return
+		}
+		p.Next()
 	}
-	if primary {
-		p.list(func() { p.changes.key = append(p.changes.key, p.name()) })
+}
+
+func (p *parser) skipToList() {
+	for !p.atClauseEnd() && !p.Peek().Is("(") {
+		p.Next()
 	}
+}
+
+// atVectorIndex reports whether a vector index comes next. Before MariaDB 11.7 a column may be called vector.
+func (p *parser) atVectorIndex() bool {
+	ahead := p.Scanner
+	if !p.mariaDB() || !ahead.Accept("VECTOR") {
+		return false
+	}
+	next := ahead.Next()
+	_, _, isType := MariaDBTypeOf(strings.ToLower(next.Name()))
+	return next.Is("INDEX", "KEY", "IF", "(") || !isType && ahead.Accept("(")
 }

@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/ddl"
+	"outbox-relay/internal/sqltoken"
 )
 
 // What the statements do to columns is compared with real servers in package binlog.
@@ -36,7 +37,10 @@ var targets = []struct{ text, want string }{
 	{"/*!40000 ALTER TABLE `o` DISABLE KEYS */", ""},
 	{"ALTER TABLE o DROP PARTITION p, modify", ""},
 	{"ALTER TABLE o EXCHANGE PARTITION p WITH TABLE x", ""},
-	{"CREATE TABLE IF NOT EXISTS o (id INT)", ""},
+	{"CREATE TABLE IF NOT EXISTS o (id INT)", "create d.o if-absent"},
+	{"CREATE TABLE d.table (id INT REFERENCES d.select (id))", "create d.table"},
+	{"CREATE TABLE o (id INT) AUTO_INCREMENT=1. SELECT 1", "unknown d.o"},
+	{"ALTER TABLE o ENCRYPTION_KEY_ID=1", ""},
 	{"CREATE TEMPORARY TABLE o (id INT)", ""},
 	{"DROP /*!40005 TEMPORARY */ TABLE IF EXISTS o", ""},
 	{"CREATE PROCEDURE p() ALTER TABLE o DROP a", ""},
@@ -47,9 +51,10 @@ var targets = []struct{ text, want string }{
 
 func summary(s ddl.Statement) string {
 	kinds := strings.Fields("create copy alter rename drop drop-schema unknown all-unknown")
+	conditions := []string{"", " unless-exists", " if-absent", " perhaps"}
 	var out []string
 	for _, e := range ddl.Effects(s) {
-		out = append(out, fmt.Sprintf("%s %s.%s", kinds[e.Kind], e.Table.Schema, e.Table.Name))
+		out = append(out, fmt.Sprintf("%s %s.%s%s", kinds[e.Kind], e.Table.Schema, e.Table.Name, conditions[e.Condition]))
 	}
 	return strings.Join(out, ", ")
 }
@@ -60,6 +65,46 @@ func TestAStatementAffectsOnlyItsTargets(t *testing.T) {
 		if got := summary(ddl.Statement{Text: []byte(c.text), Schema: "d"}); got != c.want {
 			t.Errorf("%q: got %q, want %q", c.text, got, c.want)
 		}
+	}
+}
+
+func TestMariaDBClausesThatChangeNoColumnHaveNoEffect(t *testing.T) {
+	t.Parallel()
+	for _, clause := range []string{
+		"ADD VECTOR (v)", "ADD VECTOR i (v) M=8", "ADD VECTOR INDEX IF NOT EXISTS i (v)", "ALTER KEY IF EXISTS i IGNORED",
+		"ADD CONSTRAINT IF NOT EXISTS c CHECK (a > 0)", "DROP FOREIGN KEY IF EXISTS f", "RENAME KEY IF EXISTS i TO j",
+		"ADD PERIOD IF NOT EXISTS FOR p (s, e)", "DROP PERIOD IF EXISTS FOR p", "ALTER IF EXISTS a DROP DEFAULT",
+		"ADD PARTITION IF NOT EXISTS PARTITIONS 2", "DROP PARTITION IF EXISTS p, q", "`ENCRYPTED`=YES", "NOWAIT FORCE",
+	} {
+		s := ddl.Statement{Text: []byte("ALTER TABLE o " + clause), Schema: "d", Mode: sqltoken.MariaDB}
+		if got := summary(s); got != "" {
+			t.Errorf("%q: got %q", clause, got)
+		}
+	}
+}
+
+// If the statement changed a temporary table, the next row has the columns from before it.
+func TestAnAlterThatMayMeanATemporaryTableNeverMisnamesARow(t *testing.T) {
+	t.Parallel()
+	columns := []event.Column{{Type: event.ColumnLong}, {Type: event.ColumnLong}}
+	before := ddl.Layout{{Name: "a", Type: event.ColumnLong}, {Name: "b", Type: event.ColumnLong}}
+	for _, clause := range []string{
+		"ADD c INT FIRST", "DROP a, ADD c INT", "MODIFY b INT FIRST", "MODIFY b INT UNSIGNED", "MODIFY b TEXT",
+		"RENAME COLUMN a TO c", "ADD PRIMARY KEY (a)",
+	} {
+		e := ddl.Effects(ddl.Statement{Text: []byte("ALTER TABLE o " + clause), Schema: "d", Temporary: true})[0]
+		after, err := e.Changes.ApplyPerhaps(before).Verify(&event.Table{Columns: columns})
+		if e.Condition != ddl.Perhaps || err == nil {
+			t.Errorf("%q: condition %d, layout %v", clause, e.Condition, after)
+		}
+	}
+}
+
+func TestThePlaceholderOfACharsetIsRefused(t *testing.T) {
+	t.Parallel()
+	_, err := ddl.ParseAssumption("d.o(a CHARSET unknown)")
+	if err == nil || !strings.Contains(err.Error(), `column "a"`) {
+		t.Errorf("got %v", err)
 	}
 }
 
@@ -122,6 +167,7 @@ func FuzzEffects(f *testing.F) {
 			for _, e := range ddl.Effects(ddl.Statement{Text: []byte(text[:end]), Schema: "d"}) {
 				if e.Kind == ddl.Alter {
 					e.Changes.Apply(shared)
+					e.Changes.ApplyPerhaps(shared)
 					e.Changes.Undo(shared)
 				}
 			}

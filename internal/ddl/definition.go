@@ -1,6 +1,7 @@
 package ddl
 
 import (
+	"math"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -9,8 +10,12 @@ import (
 	"outbox-relay/internal/sqltoken"
 )
 
-// realAsFloat is the sql_mode REAL_AS_FLOAT.
-const realAsFloat sqltoken.Mode = 1
+// The bits of sql_mode that change what a type name means.
+const (
+	realAsFloat sqltoken.Mode = 1
+	oracleMode  sqltoken.Mode = 1 << 9
+	maxDBMode   sqltoken.Mode = 1 << 12
+)
 
 // maxFloatPrecision is the largest p for which FLOAT(p) is not a DOUBLE.
 const maxFloatPrecision = 24
@@ -55,11 +60,15 @@ func TypeOf(name string) (event.ColumnType, bool) {
 	return t, ok
 }
 
-// definition reads a column's name, type, attributes and position.
+// definition reads a column's name, type, attributes and position. old is empty unless the clause names it first.
 func (p *parser) definition(a action, old string) {
-	c := clause{action: a, old: old, column: Column{Name: p.name(), Known: TypeOnly}}
+	c := clause{action: a, old: old, column: Column{Name: p.columnName(), Known: TypeOnly}}
+	if a == redefineColumn && old == "" {
+		c.old = c.column.Name
+	}
+	mode := p.typeMode()
 	c.charset = p.impliedCharset()
-	p.dataType(&c.column)
+	p.dataType(&c.column, mode)
 	for !p.atClauseEnd() && !p.Peek().Is("PARTITION") {
 		switch {
 		case p.Accept("FIRST"):
@@ -70,10 +79,12 @@ func (p *parser) definition(a action, old string) {
 			c.column.Unsigned = true
 		case p.Peek().Is("VISIBLE", "INVISIBLE"):
 			c.column.Invisible = p.Next().Is("INVISIBLE")
-		case p.Accept("UNIQUE", "KEY"):
+		case p.Accept("UNIQUE"):
+			if p.Accept("KEY"); p.mariaDB() {
+				p.changes.uniques = append(p.changes.uniques, uniqueKey{columns: []string{c.column.Name}})
+			}
 		case p.Accept("KEY"): // PRIMARY is optional
-			p.require(!p.optional)
-			p.changes.key = append(p.changes.key, c.column.Name)
+			p.changes.key, p.changes.optionalKey = append(p.changes.key, c.column.Name), p.optional
 		case p.Accept("REFERENCES"), p.Accept("CONSTRAINT"), p.Accept("POLICY"), p.Accept("COMPRESSION_DICTIONARY"):
 			p.Table("") // this name may be "first" or "after"
 		case p.charsetAttribute(&c.charset):
@@ -101,7 +112,18 @@ func (p *parser) charsetName() string {
 	return strings.ToLower(t.Name() + t.Value(p.s.Mode))
 }
 
-func (p *parser) dataType(c *Column) {
+// typeMode returns the sql_mode that applies to the type name that comes next. On MariaDB a qualifier may select it.
+func (p *parser) typeMode() sqltoken.Mode {
+	ahead, plain := p.Scanner, p.s.Mode&^(oracleMode|maxDBMode)
+	qualifier := strings.ToLower(ahead.Next().Name())
+	if !ahead.Accept(".") {
+		return p.s.Mode
+	}
+	p.Scanner = ahead
+	return plain | map[string]sqltoken.Mode{"oracle_schema": oracleMode, "maxdb_schema": maxDBMode}[qualifier]
+}
+
+func (p *parser) dataType(c *Column, mode sqltoken.Mode) {
 	p.Accept("NATIONAL")
 	name := strings.ToLower(p.name())
 	t, ok := TypeOf(name)
@@ -113,8 +135,14 @@ func (p *parser) dataType(c *Column) {
 	switch {
 	case t == event.ColumnString && p.Peek().Is("VARYING", "VARCHAR"):
 		c.Type = event.ColumnVarchar
-	case name == "real" && p.s.Mode&realAsFloat != 0:
+	case name == "real" && mode&realAsFloat != 0:
 		c.Type = event.ColumnFloat
+	case name == "number" && !p.Peek().Is("("):
+		c.Type = event.ColumnDouble
+	case name == "date" && mode&oracleMode != 0 && p.mariaDB(), name == "timestamp" && mode&maxDBMode != 0:
+		c.Type = event.ColumnDatetime
+	case t == event.ColumnVarchar && p.mariaDB():
+		c.Meta = uint16(min(p.peekLength(), math.MaxUint16))
 	case t == event.ColumnFloat:
 		if ahead := p.Scanner; ahead.Accept("(") {
 			if precision, _ := strconv.Atoi(ahead.Next().Name()); precision > maxFloatPrecision && ahead.Accept(")") {

@@ -45,6 +45,7 @@ type Column struct {
 	Hidden         bool   `json:"hidden,omitempty"`          // in rows, but not in information_schema
 	CharsetOnly    bool   `json:"charset_only,omitempty"`    // Collation stands for any of its character set
 	TableCollation uint16 `json:"table_collation,omitempty"` // the default for new columns; 0 if unknown
+	Hashes         uint8  `json:"hashes,omitempty"`          // of the table, in its first column; see Layout.Hashes
 }
 
 // Layout is the columns of a table in row order; nil means unknown. Layouts are shared and never modified.
@@ -87,7 +88,8 @@ func (l Layout) index(name string) int {
 
 // Verify checks l against a table map without names, and returns it with the exact types of that map.
 func (l Layout) Verify(t *event.Table) (Layout, error) {
-	if t = withoutHashes(t, len(l)); len(l) != len(t.Columns) {
+	logged := len(t.Columns)
+	if t = l.withoutHashes(t); len(l) != len(t.Columns) {
 		return nil, fmt.Errorf("the binlog has %d columns where %d are known", len(t.Columns), len(l))
 	}
 	l, err := l.place(t)
@@ -106,7 +108,7 @@ func (l Layout) Verify(t *event.Table) (Layout, error) {
 			return nil, fmt.Errorf("the definition that %s column %q had is unknown", m.Type, c.Name)
 		}
 	}
-	return l.withTypes(t), nil
+	return l.withTypes(t).WithHashes(logged - len(l)), nil
 }
 
 // place moves an unplaced column to the only position that the table map allows.

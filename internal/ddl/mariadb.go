@@ -35,10 +35,12 @@ func MariaDBTypeOf(name string) (event.ColumnType, Role, bool) {
 	switch {
 	case Role(name).Size() > 0:
 		return event.ColumnString, Role(name), true
-	case name == "json":
+	case name == "json", name == "clob":
 		return event.ColumnBlob, "", true
-	case name == "vector":
+	case name == "vector", name == "varchar2", name == "raw":
 		return event.ColumnVarchar, "", true
+	case name == "number":
+		return event.ColumnDecimal, "", true
 	}
 	t, ok := TypeOf(name)
 	return t, "", ok
@@ -92,22 +94,6 @@ func mayBeAddress(c *event.Column) bool {
 	return c.Type == event.ColumnString && (c.Meta == 4 || c.Meta == 16) && c.Collation == event.CollationBinary
 }
 
-const hashPrefix = "DB_ROW_HASH_"
-
-// withoutHashes cuts a MariaDB table map to n columns if the rest look like the hashes of long unique keys. The server
-// appends one BIGINT per such key, and lists them nowhere.
-func withoutHashes(t *event.Table, n int) *event.Table {
-	other := func(c event.Column) bool {
-		return c.Type != event.ColumnLongLong || t.HasNames && !strings.HasPrefix(c.Name, hashPrefix)
-	}
-	if !t.MariaDB || n == 0 || n >= len(t.Columns) || slices.ContainsFunc(t.Columns[n:], other) {
-		return t
-	}
-	cut := *t
-	cut.Columns = t.Columns[:n]
-	return &cut
-}
-
 // fitsRole checks an assumed role against the table map.
 func (c *Column) fitsRole(m *event.Column) error {
 	if size := c.Role.Size(); size > 0 && (m.Type != event.ColumnString || int(m.Meta) != size) ||
@@ -117,18 +103,22 @@ func (c *Column) fitsRole(m *event.Column) error {
 	return nil
 }
 
-func (p *parser) mariaDB() bool { return p.s.Mode&sqltoken.MariaDB != 0 }
+func (p *parser) mariaDB() bool { return p.changes.mariaDB }
 
 // skipWait consumes a lock timeout after a table's name.
 func (p *parser) skipWait() {
 	if p.Accept("NOWAIT"); p.Accept("WAIT") {
-		p.Next()
+		p.Accept("+")
+		if p.Next(); p.Accept(".") {
+			p.Next()
+		}
 	}
 }
 
 // mentionsVersioning reports whether the rest of the statement may add or drop system versioning.
 func (p *parser) mentionsVersioning() bool {
 	for s := p.Scanner; p.mariaDB() && s.Next().Kind != sqltoken.End; {
+		s.Accept("WITHOUT", "SYSTEM") // exempts one column
 		if s.Accept("SYSTEM", "VERSIONING") || s.Accept("ROW", "END") {
 			return true
 		}
@@ -145,5 +135,8 @@ func (a *Changes) effective(before Layout) *Changes {
 		}
 		return c.optional && before.index(c.old) < 0
 	})
+	if a.optionalKey && slices.ContainsFunc(before, func(c Column) bool { return c.PrimaryKey }) {
+		out.keepKey = true
+	}
 	return &out
 }

@@ -155,6 +155,10 @@ func (st Statement) DefinesTable() bool {
 
 func hasQuery(s sqltoken.Scanner) bool {
 	for t := s.Next(); t.Kind != sqltoken.End; t = s.Next() {
+		if t.IsName() && (t.Text[0] < '0' || t.Text[0] > '9') && s.Accept(".") {
+			s.Next() // a qualified name may be a reserved word
+			continue
+		}
 		// Partition definitions have VALUES too, but neither ROW nor a list follows.
 		if t.Is("SELECT", "TABLE") || t.Is("VALUES") && s.Peek().Is("ROW", "(") {
 			return true

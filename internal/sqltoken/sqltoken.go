@@ -12,6 +12,7 @@ type Mode uint64
 // The bits of Mode that change how text is split.
 const (
 	ANSIQuotes         Mode = 1 << 2
+	MSSQL              Mode = 1 << 10 // on MariaDB, a name may be in brackets
 	NoBackslashEscapes Mode = 1 << 20
 	// MariaDB is not a bit of sql_mode. It marks a statement of that server, which executes /*M! ... */.
 	MariaDB Mode = 1 << 63
@@ -57,7 +58,7 @@ func (t Token) Name() string {
 	case Word:
 		return string(t.Text)
 	case QuotedName:
-		quote := string(t.Text[:1])
+		quote := string(t.Text[len(t.Text)-1:])
 		return strings.ReplaceAll(string(t.Text[1:len(t.Text)-1]), quote+quote, quote)
 	}
 	return ""
@@ -111,9 +112,11 @@ func (s *Scanner) Next() Token {
 			}
 			return s.take(Word, n)
 		case b[0] == '`', b[0] == '"' && s.mode&ANSIQuotes != 0:
-			return s.quoted(QuotedName, false)
+			return s.quoted(QuotedName, b[0], false)
+		case b[0] == '[' && s.mode&(MariaDB|MSSQL) == MariaDB|MSSQL:
+			return s.quoted(QuotedName, ']', false)
 		case b[0] == '\'', b[0] == '"':
-			return s.quoted(String, s.mode&NoBackslashEscapes == 0)
+			return s.quoted(String, b[0], s.mode&NoBackslashEscapes == 0)
 		case bytes.HasPrefix(b, []byte("/*!")):
 			s.rest, s.versioned = bytes.TrimLeft(b[3:], "0123456789"), true
 		case s.mode&MariaDB != 0 && bytes.HasPrefix(b, []byte("/*M!")):
@@ -166,6 +169,7 @@ func (s *Scanner) SkipSettings() (setsMode bool) {
 
 // Table consumes a table name, which is in defaultSchema unless it is qualified. table is empty if no name comes next.
 func (s *Scanner) Table(defaultSchema string) (schema, table string) {
+	s.Accept(".") // MySQL 5.7 and MariaDB take .name for the default database
 	name := s.Next().Name()
 	if s.Accept(".") {
 		return name, s.Next().Name()
@@ -179,13 +183,13 @@ func (s *Scanner) take(kind Kind, n int) Token {
 	return t
 }
 
-func (s *Scanner) quoted(kind Kind, backslashEscapes bool) Token {
+func (s *Scanner) quoted(kind Kind, closing byte, backslashEscapes bool) Token {
 	b := s.rest
 	for i := 1; i < len(b); i++ {
 		switch {
-		case b[i] == '\\' && backslashEscapes, b[i] == b[0] && i+1 < len(b) && b[i+1] == b[0]:
+		case b[i] == '\\' && backslashEscapes, b[i] == closing && i+1 < len(b) && b[i+1] == closing:
 			i++
-		case b[i] == b[0]:
+		case b[i] == closing:
 			return s.take(kind, i+1)
 		}
 	}
