@@ -48,7 +48,7 @@ func TestCommentsDoNotBecomeValues(t *testing.T) {
 	t.Parallel()
 	in := with("producer.override.bootstrap.servers=")
 	in.Connector = []byte(strings.ReplaceAll(string(in.Connector), "producer.override.bootstrap.servers", "unknown"))
-	for _, value := range []string{"k:1  # local", `"k:1" # "local"`, "'k:1'"} {
+	for _, value := range []string{"k:1  # local", "k:1\u00a0# local", `"k:1" # "local"`, "'k:1'"} {
 		in.Worker = []byte("OFFSET_STORAGE_TOPIC=o\nBOOTSTRAP_SERVERS=" + value)
 		if r, err := in.Translate(); !strings.Contains(string(r.YAML), `brokers: ["k:1"]`) {
 			t.Errorf("%s: %v\n%s", value, err, r.YAML)

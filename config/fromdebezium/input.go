@@ -68,7 +68,7 @@ var (
 	codeFence = regexp.MustCompile("(?m)^```\\w*$")
 	lineEnds  = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 	// assigned finds the value of a variable, without its quotes and its comment.
-	assigned = regexp.MustCompile(`(?s)^(?:"(.*?)"|'(.*?)'|(.*?))(?:\s+#.*|\s*)$`)
+	assigned = regexp.MustCompile(`(?s)^(?:"(.*?)"|'(.*?)'|(.*?))(?:[\s\pZ]+#.*|[\s\pZ]*)$`)
 	// position is the only part of a parser's error that is shown. The rest may quote a password.
 	position = regexp.MustCompile(`(?i)line \d+(, column \d+)?`)
 )

@@ -13,7 +13,7 @@ var (
 	fromDirectory   = regexp.MustCompile(`^\$\{(?:dir|directory|strimzidir):(/[^:}]*):([^:}]+)\}$`)
 	notInVariable   = regexp.MustCompile(`\W+`)
 	groupReference  = regexp.MustCompile(`^\$\{[A-Za-z][A-Za-z0-9]*\}$`)
-	trailingComment = regexp.MustCompile(`\s#[^"']*$`)
+	trailingComment = regexp.MustCompile(`[\s\pZ]#[^"']*$`)
 )
 
 // use marks a setting as translated. Properties have no trailing comments, so Connect would take one for the value.
