@@ -131,7 +131,7 @@ func (w *writer) extract(field string, column int, e *expression) (known, ok boo
 	var err error
 	if isJSON(col) && cell.State == event.CellValue {
 		rec.buf, known, err = w.router.paths.Binary(rec.buf, cell.Raw, e.path)
-	} else if e.inPlace && cell.State == event.CellValue {
+	} else if e.inPlace && cell.State == event.CellValue && utf8.Valid(cell.Raw) {
 		rec.buf, known, err = w.router.paths.Text(rec.buf, cell.Raw, e.path)
 	} else if rec.scratch, known, ok = w.text(rec.scratch[:0], field, column); !known {
 		return false, ok

@@ -69,6 +69,16 @@ func TestPathsAndFilters(t *testing.T) {
 	}
 }
 
+func TestTextThatIsNotValidInItsCharsetIsPoison(t *testing.T) {
+	t.Parallel()
+	cells := []event.Cell{text("{\"a\":\"caf\xe9\"}")}
+	for _, template := range []string{"{txt}", "{txt->>$.a}"} {
+		if p, _ := poisoned(t, table(varchar("txt")), cells, valueRule(template)); p.Reason != router.ReasonUndecodable {
+			t.Errorf("%s: %v", template, p)
+		}
+	}
+}
+
 func TestPathConvertsTheCharset(t *testing.T) {
 	t.Parallel()
 	latin1 := varchar("txt")

@@ -21,7 +21,9 @@ func TestTemplatesRenderAsTheyAreWritten(t *testing.T) {
 	tbl := plainTable()
 	outcomes := map[string]int{}
 	for range 5000 {
-		cells := []event.Cell{text("k"), randomCell(random), randomCell(random), randomCell(random), null, bigint(1), null, null}
+		cells := []event.Cell{
+			text("k"), randomCell(random, '~'), randomCell(random, '~'), randomCell(random, 0xff), null, bigint(1), null, null,
+		}
 		template, want := randomTemplate(random, map[string]event.Cell{"v": cells[1], "e": cells[2], "b": cells[3]})
 		if template == "" {
 			continue
@@ -47,7 +49,8 @@ func TestTemplatesRenderAsTheyAreWritten(t *testing.T) {
 	}
 }
 
-func randomCell(random *rand.Rand) event.Cell {
+// randomCell returns NULL, an absent cell, or random ASCII mixed with the extra byte.
+func randomCell(random *rand.Rand, extra byte) event.Cell {
 	switch random.IntN(8) {
 	case 0:
 		return null
@@ -56,7 +59,7 @@ func randomCell(random *rand.Rand) event.Cell {
 	}
 	b := make([]byte, random.IntN(40))
 	for i := range b {
-		b[i] = "{}|`ab 0\x00\xff"[random.IntN(10)]
+		b[i] = append([]byte("{}|`ab 0\x00"), extra)[random.IntN(10)]
 	}
 	return raw(b)
 }
