@@ -26,6 +26,9 @@ type Parking struct {
 	Group string
 	// Of gives the topic that refused the record of a letter, false if the letter is none of this relay.
 	Of func(letter *router.Record) (topic string, ok bool)
+	// Retryable returns the position of a dead letter if its row can be read again under that position, and whether the
+	// dead letter itself can be published. Such a row is not parked behind its own dead letter. It may be nil.
+	Retryable func(letter *router.Record) (position string, publishable bool)
 	// Limit is how many keys are parked at most. A letter of one more halts its partition with [ErrParkedKeys].
 	Limit int
 }
@@ -50,6 +53,7 @@ type parked struct {
 	letters string // their topic
 	flying  int    // of them that are not acknowledged
 	last    []spot // of the acknowledged ones; one in each partition where there are any
+	retries retries
 }
 
 // spot is a place in a topic of letters.
@@ -138,7 +142,7 @@ func (p *Publisher) sift(part *partition) bool {
 			return true
 		}
 		one := k.keys[k.keyOf(p.origins[e.origin()].letters, part.topic.name, e.orderingKey())]
-		if one == nil {
+		if one == nil || one.retries.admit(e) {
 			continue
 		}
 		if k.isClosing(one) {
@@ -242,6 +246,7 @@ func (k *parking) acked(letter *router.Record, s spot) {
 	}
 	k.keys[id].flying--
 	k.keys[id].at(s)
+	k.keys[id].retries.add(k.o, letter)
 }
 
 func (one *parked) at(s spot) {
@@ -364,6 +369,7 @@ func (k *parking) load(ctx context.Context) error {
 				keys[id] = &parked{letters: topic}
 			}
 			keys[id].at(spot{x.Partition, x.Offset})
+			keys[id].retries.add(k.o, x.Record)
 			return nil
 		})
 		switch {
@@ -386,6 +392,7 @@ func (k *parking) load(ctx context.Context) error {
 			for _, s := range one.last {
 				have.at(s)
 			}
+			have.retries = one.retries
 		} else {
 			k.keys[id] = one
 		}
