@@ -32,6 +32,7 @@ type deadLetters struct {
 type deadLetterQueue struct {
 	*redrive.Queue
 
+	cfg     *config.Config
 	topic   string
 	discard string // the command that discards from it, without arguments
 }
@@ -68,7 +69,9 @@ func (d *deadLetters) redriveCommand() *cobra.Command {
 		Long: `Publish pending dead letters to their original topics, with their keys, headers and order. Fix the cause first:
 redrive stops at a dead letter that Kafka rejects again. One without a complete record cannot be published; it is
 reported and stays pending until you discard it. An interrupted redrive resumes, and may repeat up to 500 records.
-With park_keys, redrive continues until it has caught up with the relay, which then releases the keys.`,
+With park_keys, redrive continues until it has caught up with the relay, which then releases the keys.
+
+With after_publish, it then marks or deletes the rows. If MySQL cannot be reached it only warns; the next run does it.`,
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error { return d.each(d.redrive) },
 	}
@@ -139,7 +142,7 @@ func (d *deadLetters) each(do func(context.Context, deadLetterQueue) error) erro
 			}
 			q, err := app.OpenDeadLetters(ctx, one, topic)
 			if err == nil {
-				err = do(ctx, deadLetterQueue{q, topic, d.discardLine(one.Name, topic)})
+				err = do(ctx, deadLetterQueue{q, one, topic, d.discardLine(one.Name, topic)})
 				q.Close()
 			}
 			errs = append(errs, err)
@@ -252,6 +255,9 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 	for _, warning := range result.Warnings {
 		fmt.Fprintln(d.err, "warning:", warning)
 	}
+	if !d.dryRun && ctx.Err() == nil && (err == nil || result.Published > 0) {
+		d.markRedriven(ctx, q)
+	}
 	if rejected, ok := errors.AsType[*redrive.RejectedError](err); ok {
 		return fmt.Errorf("%w; fix the cause and run redrive again, or give up this row with: %s %s",
 			err, q.discard, rejected.Location)
@@ -261,6 +267,21 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 			"%s --unpublishable", result.Unpublishable, q.discard)
 	}
 	return err
+}
+
+// markRedriven only warns of errors, because the records are published.
+func (d *deadLetters) markRedriven(ctx context.Context, q deadLetterQueue) {
+	marked, err := app.MarkRedriven(ctx, q.cfg, q.Queue)
+	if marked.Rows > 0 {
+		fmt.Fprintf(d.out, "%d rows marked as published or deleted\n", marked.Rows)
+	}
+	if err != nil {
+		fmt.Fprintf(d.err, "warning: cannot mark the rows of published dead letters: %s; run redrive again to mark them\n",
+			quote.Terminal(err.Error()))
+	} else if marked.Unmatched > 0 {
+		fmt.Fprintf(d.err, "warning: %d published dead letters match no failed row; their rows were changed or deleted, "+
+			"or the relay has yet to mark them as failed; in that case run redrive again later\n", marked.Unmatched)
+	}
 }
 
 func (d *deadLetters) discard(ctx context.Context, q deadLetterQueue) error {

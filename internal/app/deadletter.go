@@ -2,10 +2,16 @@ package app
 
 import (
 	"context"
+	"log/slog"
 	"slices"
+	"strings"
+	"time"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/mark"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/redrive"
+	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
@@ -27,6 +33,13 @@ func parkingOf(cfg *config.Config) *kafka.Parking {
 		Of: func(message *router.Record) (topic string, ok bool) {
 			info, ok := redrive.Parse(cfg.Name, message)
 			return info.Topic, ok
+		},
+		Retryable: func(message *router.Record) (position string, publishable bool) {
+			if info, _ := relay.ReadDeadLetter(message); strings.HasPrefix(info.Position, poll.PositionPrefix) {
+				position = info.Position
+			}
+			_, err := relay.Redrive(message)
+			return position, err == nil
 		},
 	}
 }
@@ -81,4 +94,26 @@ func OpenDeadLetters(ctx context.Context, cfg *config.Config, topic string) (*re
 		Kafka: KafkaOptions(cfg), Relay: cfg.Name, Topic: topic, ParksKeys: slices.Contains(parkingTopics(cfg), topic),
 		Encoder: newRedriveEncoder(cfg),
 	})
+}
+
+// maxFailureDelay bounds the wait of redrive for the relay to mark the rows of its latest dead letters as failed.
+const maxFailureDelay = 10 * time.Second
+
+// MarkRedriven applies after_publish to the rows of the published dead letters. Without that setting it does nothing.
+func MarkRedriven(ctx context.Context, cfg *config.Config, q *redrive.Queue) (redrive.Marked, error) {
+	rules := MarkRules(cfg)
+	if !writesRows(rules) {
+		return redrive.Marked{}, nil
+	}
+	rows := mark.NewFailedRows(&mark.Options{
+		Rules: rules, Primary: primaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
+		Metrics: mark.NewMetrics(nil), Logger: slog.New(slog.DiscardHandler),
+	}, cfg.Source.Polls())
+	defer rows.Close()
+	o := redrive.Outbox{
+		Rows: rows, Routes: routes(cfg), Encoder: Encoder(cfg),
+		Delay: min(cfg.Checkpoint.Interval+2*time.Second, maxFailureDelay),
+	}
+	o.Routes.FoldCase = cfg.Source.IgnoreTableCase
+	return q.MarkRows(ctx, o)
 }

@@ -95,13 +95,15 @@ type Queue struct {
 	topic      *kafka.Letters
 	discards   map[int32]discards // by partition
 	disconnect func()
+
+	firstRedriven map[int32]int64 // by partition: the offset of the first dead letter that Redrive has sent
 }
 
 // Open connects and reads the stored state. Connections outlive ctx by a few seconds, so that progress can be saved.
 func Open(ctx context.Context, o Options) (*Queue, error) {
 	connected, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(2*stopTimeout, cancel) })
-	q := &Queue{o: o, disconnect: func() { stop(); cancel() }}
+	q := &Queue{o: o, firstRedriven: map[int32]int64{}, disconnect: func() { stop(); cancel() }}
 	var err error
 	if q.topic, err = kafka.OpenLetters(connected, o.Kafka, o.Topic, Group(o.Relay)); err != nil {
 		q.disconnect()

@@ -186,6 +186,9 @@ func (r *redriver) publish(ctx context.Context, message kafka.Letter) error {
 	if err := r.q.frame(ctx, e, rec); err != nil {
 		return err
 	}
+	if _, ok := r.q.firstRedriven[message.Partition]; !ok {
+		r.q.firstRedriven[message.Partition] = message.Offset
+	}
 	defer r.limitWait().Stop()
 	err := r.sink.Publish(ctx, rec, uint64(message.Offset))
 	if p, ok := errors.AsType[*relay.Poison](err); ok {

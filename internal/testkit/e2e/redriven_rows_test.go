@@ -1,0 +1,150 @@
+package e2e_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"outbox-relay/internal/testkit/e2e"
+	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/relay"
+	"outbox-relay/relay/relaytest"
+)
+
+// redrivenSite has a table o whose topic rejects large values, and a relay that parks keys.
+type redrivenSite struct {
+	markSite
+
+	relay *e2e.Relay
+	topic string
+}
+
+const redrivenStatuses = "SELECT GROUP_CONCAT(status ORDER BY id SEPARATOR ' ') FROM o"
+
+// newRedrivenSite completes the rule of o with more keys.
+func newRedrivenSite(t *testing.T, polls bool, columns, rule string) redrivenSite {
+	t.Helper()
+	k := sandbox.SharedKafka(t)
+	s := redrivenSite{topic: k.NewTopic(t, 1, map[string]string{"max.message.bytes": "2000"})}
+	o := e2e.SiteOptions{Kafka: k, Rules: fmt.Sprintf(
+		"  - {table: <database>.o, topic: %s, key: \"{k}\", %s,\n"+
+			"     poison: {policy: dead_letter, park_keys: true, topic: %s}}\n", s.topic, rule, k.NewTopic(t, 1, nil))}
+	if polls {
+		s.markSite = newPollSite(t, o)
+	} else {
+		s.markSite = newMarkSite(t, o)
+	}
+	s.exec("CREATE TABLE o (id INT AUTO_INCREMENT PRIMARY KEY, k CHAR(1), v TEXT, " + columns + ");" +
+		"GRANT SELECT, UPDATE, DELETE ON o TO <user>")
+	s.relay = s.start("action: mark", "--set", "kafka.compression=none")
+	waitActive(t, s.relay)
+	return s
+}
+
+// redrive compresses the records, so that the topic accepts them.
+func (s redrivenSite) redrive(code int, want string, args ...string) {
+	s.t.Helper()
+	expectCommand(s.t, s.relay, code, want, append([]string{"dead-letter", "redrive", "--set=kafka.compression=lz4"},
+		args...)...)
+}
+
+// values returns the first character of each value in the topic.
+func (s redrivenSite) values() string {
+	s.t.Helper()
+	var got strings.Builder
+	o := relaytest.ConsumeOptions{Brokers: sandbox.SharedKafka(s.t).Addrs(), Topics: []string{s.topic}}
+	sandbox.Require(s.t, relaytest.Consume(testContext(s.t), o,
+		func(m relaytest.Message) error { return got.WriteByte(m.Value[0]) }))
+	return got.String()
+}
+
+const (
+	redrivenColumns = "status CHAR(10) DEFAULT 'PENDING', attempts INT DEFAULT 0, published_at DATETIME"
+	redrivenMark    = `preset: none, value: "{v}", after_publish: {action: mark}`
+	redrivenID      = `, headers: [{name: id, value: "{id}"}]`
+)
+
+func TestRedrivenRowBecomesPublished(t *testing.T) {
+	t.Parallel()
+	const rewrittenStays = "PUBLISHED PUBLISHED FAILED FAILED"
+	for name, c := range map[string]struct {
+		polls      bool
+		rule, want string
+	}{
+		"binlog":        {false, redrivenMark + redrivenID, rewrittenStays},
+		"without an id": {false, redrivenMark, rewrittenStays},
+		"poll":          {true, redrivenMark, rewrittenStays},
+		"delete":        {true, `preset: none, value: "{v}", after_publish: {action: delete}`, "FAILED FAILED"},
+		// Here only the id and the key can be compared.
+		"value with a marked column": {
+			false, `preset: none, value: "{v} {attempts}", after_publish: {action: mark}` + redrivenID,
+			"PUBLISHED PUBLISHED PUBLISHED FAILED",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newRedrivenSite(t, c.polls, redrivenColumns, c.rule)
+			s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('a', '2'), ('a', '3'), ('a', '4')")
+			s.await(redrivenStatuses, "FAILED FAILED FAILED FAILED")
+			s.exec("UPDATE o SET v = 'rewritten' WHERE id = 3")
+			expectCommand(t, s.relay, 0, "1 dead letters discarded", "dead-letter", "discard", "0:3")
+			s.redrive(0, "3 dead letters would be published", "--dry-run")
+			s.redrive(0, "run redrive again to mark them", "--set=source.password=wrong")
+			s.expect(redrivenStatuses, "FAILED FAILED FAILED FAILED")
+			s.redrive(0, fmt.Sprint(4-strings.Count(c.want, "FAILED"), " rows marked"))
+			s.expect(redrivenStatuses, c.want)
+			s.expect("SELECT COUNT(*) FROM o WHERE (status = 'PUBLISHED') = (published_at IS NULL)", "0")
+			if got := s.values(); got != "123" {
+				t.Errorf("the topic has %s", got)
+			}
+		})
+	}
+}
+
+func TestRedriveMarksRowsWhoseValueHoldsTheCommitTime(t *testing.T) {
+	t.Parallel()
+	s := newRedrivenSite(t, false, redrivenColumns, `preset: cloudevents, value: "{v}", after_publish: {action: mark},
+     cloudevents: {mode: structured, type: e, subject: "{k}", data_content_type: text/plain}`)
+	s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('a', '2')")
+	s.await(redrivenStatuses, "FAILED FAILED")
+	s.exec("UPDATE o SET v = 'rewritten' WHERE id = 2")
+	s.redrive(0, "1 rows marked")
+	s.expect(redrivenStatuses, "PUBLISHED FAILED")
+}
+
+func TestRedriveLeavesRowsThatItCannotTellApart(t *testing.T) {
+	t.Parallel()
+	s := newRedrivenSite(t, false, redrivenColumns, redrivenMark)
+	s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('a', '2'), ('a', '2'), ('a', '3'), ('a', '3')")
+	s.await(redrivenStatuses, "FAILED FAILED FAILED FAILED FAILED")
+	expectCommand(t, s.relay, 0, "1 dead letters discarded", "dead-letter", "discard", "0:2")
+	s.redrive(0, "1 published dead letters match no failed row")
+	s.expect(redrivenStatuses, "PUBLISHED FAILED FAILED PUBLISHED PUBLISHED")
+}
+
+func TestRedriveMarksRowsOfATableWithoutAFailedStatus(t *testing.T) {
+	t.Parallel()
+	s := newRedrivenSite(t, false, "published_at DATETIME", redrivenMark+redrivenID)
+	s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('b', NULL), ('c', '3')")
+	const published = "SELECT GROUP_CONCAT(id ORDER BY id) FROM o WHERE published_at IS NOT NULL"
+	s.await(published, "3")
+	s.redrive(1, "1 rows marked")
+	s.expect(published, "1,3")
+}
+
+func TestRowSetBackToPendingIsNotParkedBehindItself(t *testing.T) {
+	t.Parallel()
+	s := newRedrivenSite(t, true, redrivenColumns, redrivenMark)
+	s.exec("INSERT INTO o (k, v) VALUES ('a', NULL), ('a', '2'), ('a', '3')")
+	s.await(redrivenStatuses, "FAILED FAILED FAILED")
+	const waiting = "SELECT COUNT(*) FROM o WHERE status IN ('PENDING', 'PROCESSING')"
+	s.exec("UPDATE o SET v = IFNULL(v, '1'), status = 'PENDING' WHERE id <> 2") // the third must not overtake the second
+	s.await(waiting, "0")
+	s.expect(redrivenStatuses, "PUBLISHED FAILED FAILED")
+	s.redrive(1, "2 rows marked")
+	waitStatus(t, s.relay, "the key is released", func(st relay.Status) bool { return st.Sink.ParkedKeys == 0 })
+	s.expect(redrivenStatuses, "PUBLISHED PUBLISHED PUBLISHED")
+	if got := s.values(); got != "1233" {
+		t.Errorf("the topic has %s", got)
+	}
+}
