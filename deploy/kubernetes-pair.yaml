@@ -11,7 +11,7 @@ data:
       address: mysql.shop.svc:3306
       user: relay
       password_file: /run/secrets/outbox-relay/mysql
-      start: latest
+      start: snapshot
     tables:
       - {table: shop.outbox_events, preset: outbox}
     kafka:
@@ -38,7 +38,7 @@ spec:
       labels: {app.kubernetes.io/name: outbox-relay, app.kubernetes.io/instance: orders}
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9733"}
     spec:
-      terminationGracePeriodSeconds: 15
+      terminationGracePeriodSeconds: 25
       enableServiceLinks: false
       securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
       affinity:

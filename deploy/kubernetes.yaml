@@ -11,7 +11,7 @@ data:
       address: mysql.shop.svc:3306
       user: relay
       password_file: /run/secrets/outbox-relay/mysql
-      start: latest
+      start: snapshot
     tables:
       - {table: shop.outbox_events, preset: outbox}
     kafka:
@@ -37,8 +37,8 @@ spec:
       labels: {app.kubernetes.io/name: outbox-relay, app.kubernetes.io/instance: orders}
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9733"}
     spec:
-      # SIGTERM waits up to 4 s for acknowledgements and saves the checkpoint.
-      terminationGracePeriodSeconds: 15
+      # SIGTERM waits up to 4 s for acknowledgements and saves the checkpoint. A stop that hangs ends after 20 s.
+      terminationGracePeriodSeconds: 25
       # The relay needs none of the variables that are named after services.
       enableServiceLinks: false
       securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}

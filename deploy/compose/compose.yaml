@@ -34,6 +34,7 @@ services:
   relay:
     build: ../..
     restart: on-failure
+    stop_grace_period: 25s
     depends_on:
       mysql: {condition: service_healthy}
       kafka: {condition: service_started}

@@ -7,7 +7,7 @@ config:
     address: mysql.shop.svc:3306
     user: relay
     password_file: /run/secrets/outbox-relay/orders-mysql/password
-    start: latest
+    start: snapshot
   tables:
     - table: shop.outbox_events
   kafka:

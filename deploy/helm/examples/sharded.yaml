@@ -6,7 +6,7 @@ config:
   source:
     user: relay
     password_file: /run/secrets/outbox-relay/orders-mysql/password
-    start: latest
+    start: snapshot
   sources:
     - {name: shard1, address: "shard1.shop.svc:3306"}
     - {name: shard2, address: "shard2.shop.svc:3306"}

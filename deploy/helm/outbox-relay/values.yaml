@@ -10,7 +10,7 @@ imagePullSecrets: []
 config:
   log: {format: json}
 
-# 2 adds a standby, which needs config.checkpoint.store: mysql or kafka.
+# 2 adds a standby, which needs config.checkpoint.store: mysql or kafka unless the relay polls.
 replicas: 1
 # Overrides the default: Recreate for one replica, and a rolling update without a gap for more.
 strategy: {}
@@ -18,8 +18,8 @@ strategy: {}
 # Secrets in the release's namespace. Each key becomes the file /run/secrets/outbox-relay/SECRET/KEY.
 existingSecrets: []
 
-# Holds spooled transactions (config.limits.spool is 10GiB). With the file store it also holds the checkpoint, and is a
-# PersistentVolumeClaim that "helm uninstall" keeps. Otherwise it is an emptyDir.
+# Holds spooled transactions (config.limits.spool is 10GiB). With the file store and one replica it is a
+# PersistentVolumeClaim that holds the checkpoint, and "helm uninstall" keeps it. Otherwise it is an emptyDir.
 storage:
   size: 12Gi
   className: ""
@@ -41,6 +41,8 @@ podDisruptionBudget:
 podMonitor:
   enabled: false
   interval: 15s
+  # Needed with config.http.tls, such as {serverName: orders-relay, ca: {secret: {name: orders-tls, key: ca.crt}}}.
+  tlsConfig: {}
   labels: {}
 prometheusRule:
   enabled: false

@@ -41,12 +41,72 @@ func TestTheChartRefusesUnsafeValues(t *testing.T) {
 		"config.kafka.sasl.password=secret": "use existingSecrets",
 		"config.http.address=:80":           "set port",
 		"prometheusRule.enabled=true":       "set podMonitor.enabled",
-		"replicaCount=2":                    "replicaCount",
+
+		"config.checkpoint.store=File,replicas=2":     "cannot share a checkpoint file",
+		"config.checkpoint.store=${env:STORE}":        "write file, mysql or kafka",
+		"env[0].name=OUTBOX_RELAY__CHECKPOINT__STORE": "from env to config",
+
+		"config.source.mode=poll,config.sources[0].mode=binlog,replicas=2": "cannot share a checkpoint file",
+
+		"replicaCount=2": "replicaCount",
 	} {
 		if out, err := render(t, "--set", set).CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
 			t.Errorf("%s: want an error with %q, got %v:\n%s", set, want, err, out)
 		}
 	}
+}
+
+func TestTheChartKeepsSecretsOutOfTheConfigMap(t *testing.T) {
+	t.Parallel()
+	for set, secret := range map[string]bool{
+		`source.address="mysql://relay:hunter2@db1"`:                           true,
+		`source.address=["db1:3306", "jdbc:mysql://relay:a\"b@db2:3306/shop"]`: true,
+		`source.address="relay:a?b@tcp(db1:3306)/shop"`:                        true,
+		`source.address="jdbc:mysql://db1/shop?user=relay&Password=hunter2"`:   true,
+		`sources=[{"name": "a", "address": "mysql://relay:hunter2@db1"}]`:      true,
+		`checkpoint.address="mysql://relay:${env:P:-hunter2}@db1"`:             true,
+		`schema_registry.url="https://relay:hunter2@registry"`:                 true,
+		`source.password="${env:P}x"`:                                          true,
+		`source.password="$${env:P}"`:                                          true,
+		`source.password=1234`:                                                 true,
+		`source.password="${env:P}"`:                                           false,
+		`kafka.tls.keystore_password="${env:P}"`:                               false,
+		`source.address="mysql://relay:${env:P}@db1:3306"`:                     false,
+		`source.address=["relay@tcp(db1:3306)/shop", "[::1]:3306"]`:            false,
+		`source.address="mysql://db1:3306/shop?user=relay@db1"`:                false,
+		`tables=[{"table": "shop.o", "when": {"reset_password": "1"}}]`:        false,
+	} {
+		out, err := render(t, "--set-json=config."+set).CombinedOutput()
+		if (err != nil) != secret || strings.Contains(string(out), "a secret in a ConfigMap") != secret {
+			t.Errorf("%s: want a refusal: %t, got %v:\n%.300s", set, secret, err, out)
+		}
+	}
+}
+
+func TestTheChartPutsAPositionFileOnAPersistentVolume(t *testing.T) {
+	t.Parallel()
+	for set, want := range map[string]bool{
+		"config.checkpoint.store=File":             true,
+		"config.checkpoint.store= FILE":            true,
+		"config.source.mode=poll":                  true,
+		"config.checkpoint.store=MySQL,replicas=2": false,
+		"config.source.mode=Poll,replicas=2":       false,
+	} {
+		out := output(t, render(t, "--set", set))
+		if strings.Contains(out, "kind: PersistentVolumeClaim") != want || strings.Contains(out, "claimName") != want {
+			t.Errorf("%s: want a persistent volume: %t, got:\n%s", set, want, out)
+		}
+	}
+}
+
+func TestTheChartsProbesAndScrapesFollowTLS(t *testing.T) {
+	t.Parallel()
+	const tls = "--set=config.http.tls.cert=/c.pem,config.http.tls.key=/k.pem"
+	contains(t, output(t, render(t, tls, monitoring, "--set=podMonitor.tlsConfig.serverName=orders")),
+		"/healthz, port: http, scheme: HTTPS}", "/readyz, port: http, scheme: HTTPS}",
+		"scheme: https", `tlsConfig: {"serverName":"orders"}`)
+	refusal, _ := render(t, tls, monitoring).CombinedOutput()
+	contains(t, string(refusal), "set podMonitor.tlsConfig")
 }
 
 func TestARenamedRelayKeepsItsCheckpointPath(t *testing.T) {

@@ -1,6 +1,48 @@
-{{/* Not empty if the checkpoint is a file. */}}
+{{/* Spells a choice as the relay reads it: case and separators do not matter. */}}
+{{- define "outbox-relay.choice" -}}
+{{ regexReplaceAll `[-_\s]` (toString . | lower) "" }}
+{{- end }}
+
+{{/* Takes a configuration. Not empty if the checkpoint is a file. */}}
 {{- define "outbox-relay.fileStore" -}}
-{{ if eq ((.Values.config.checkpoint).store | default "file") "file" }}true{{ end }}
+{{ if eq (include "outbox-relay.choice" ((.checkpoint).store | default "file")) "file" }}true{{ end }}
+{{- end }}
+
+{{/* Takes a configuration. Not empty if a lost volume would lose a binlog position. */}}
+{{- define "outbox-relay.positionFile" -}}
+{{- if include "outbox-relay.fileStore" . }}
+  {{- range .sources | default (list dict) }}
+    {{- if ne (include "outbox-relay.choice" (.mode | default ($.source).mode)) "poll" }}true{{ end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Not empty if the state volume is persistent: the checkpoint is a file, and only one pod runs at a time. */}}
+{{- define "outbox-relay.persistent" -}}
+{{- if and (le (int .Values.replicas) 1) (eq (.Values.strategy.type | default "Recreate") "Recreate") }}
+  {{- include "outbox-relay.fileStore" .Values.config }}
+{{- else if include "outbox-relay.positionFile" .Values.config }}
+  {{- fail "two pods cannot share a checkpoint file; set config.checkpoint.store to mysql or kafka" }}
+{{- end }}
+{{- end }}
+
+{{/* http or https. */}}
+{{- define "outbox-relay.scheme" -}}
+{{ if ((.Values.config.http).tls).cert }}https{{ else }}http{{ end }}
+{{- end }}
+
+{{/* Takes a configuration, and fails if a key or a connection string holds a secret. ${env:NAME} holds none. */}}
+{{- define "outbox-relay.refuseSecrets" -}}
+{{- $json := omit . "tables" | toRawJson | replace `\\` "_" | replace `\"` "_" }}
+{{- $json = regexReplaceAll `\$\{env:[\w.-]+(:-)?\}` $json "" }}
+{{- $secret := regexMatch `"(\w*password|client_secret)":("[^"]|[^"n])` $json }}
+{{- range regexFindAll `"(address|brokers|\w*url)":\[?("[^"]*",?)+` $json -1 }}
+  {{- $inURL := regexMatch `:([^/"\[]|/[^/"])([^"?]*@|[^"]*@(tcp|unix)\()` . }}
+  {{- $secret = or $secret $inURL (regexMatch `(?i)[?&](\w*password|client_secret)=[^&"]` .) }}
+{{- end }}
+{{- if $secret }}
+  {{- fail "config would put a secret in a ConfigMap; use existingSecrets and password_file, or ${env:NAME}" }}
+{{- end }}
 {{- end }}
 
 {{/* The configuration file. It refuses values that would lose the checkpoint or expose a password. */}}
@@ -12,13 +54,17 @@
 {{- if ne $config.http.address $address }}
   {{- fail "set port instead of config.http.address, so that the probes reach the relay" }}
 {{- end }}
-{{- if regexMatch `"(\w*password|client_secret)":` (toJson $config) }}
-  {{- fail "config would put a secret in a ConfigMap; use existingSecrets and a key such as password_file" }}
+{{- $store := include "outbox-relay.choice" (($config.checkpoint).store | default "file") }}
+{{- if not (has $store (list "file" "mysql" "kafka")) }}
+  {{- fail "write file, mysql or kafka as config.checkpoint.store; the chart chooses the volume by it" }}
 {{- end }}
-{{- if include "outbox-relay.fileStore" . }}
-  {{- if or (gt (int .Values.replicas) 1) (ne (.Values.strategy.type | default "Recreate") "Recreate") }}
-    {{- fail "two pods cannot share a checkpoint file; set config.checkpoint.store to mysql or kafka" }}
+{{- range .Values.env }}
+  {{- if regexMatch `(?i)^OUTBOX_RELAY__(CHECKPOINT__(STORE|PATH)|SOURCE__MODE|HTTP__TLS__CERT)$` .name }}
+    {{- fail (printf "move %s from env to config; the chart chooses the volume and the probes by it" .name) }}
   {{- end }}
+{{- end }}
+{{- include "outbox-relay.refuseSecrets" $config }}
+{{- if include "outbox-relay.fileStore" $config }}
   {{- /* The path is fixed, so that a renamed relay finds the old checkpoint and refuses to start afresh. */}}
   {{- $config = merge $config (dict "checkpoint" (dict "path" (print $dir "/outbox-relay.checkpoint"))) }}
   {{- if ne (dir $config.checkpoint.path) $dir }}

@@ -2,7 +2,7 @@
 {{- define "outbox-relay.pod" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
-terminationGracePeriodSeconds: 15
+terminationGracePeriodSeconds: 25
 securityContext: {{ toJson .Values.podSecurityContext }}
 {{- range $key := list "imagePullSecrets" "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" }}
 {{- with get $.Values $key }}
@@ -25,7 +25,7 @@ volumes:
     configMap:
       name: {{ include "outbox-relay.name" . }}
   - name: state
-    {{- if include "outbox-relay.fileStore" . }}
+    {{- if include "outbox-relay.persistent" . }}
     persistentVolumeClaim:
       claimName: {{ .Values.storage.existingClaim | default (include "outbox-relay.name" .) | quote }}
     {{- else }}

@@ -1,8 +1,8 @@
 {{- /* Another store unmounts the volume, so the relay could not notice that it leaves a checkpoint behind. */}}
 {{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (include "outbox-relay.name" .) }}
-{{- if and $installed (not (include "outbox-relay.fileStore" .)) (not (has "set" .Values.job.args)) }}
+{{- if and $installed (not (include "outbox-relay.persistent" .)) (not (has "set" .Values.job.args)) }}
   {{- $old := dig "data" "outbox-relay.yaml" "" $installed | fromYaml }}
-  {{- if and (eq (dig "checkpoint" "store" "file" $old) "file") (ne (dig "source" "mode" "" $old) "poll") }}
+  {{- if include "outbox-relay.positionFile" $old }}
     {{- fail "the new store lacks the checkpoint; move it with a Job that runs checkpoint set (see docs/deploy.md)" }}
   {{- end }}
 {{- end }}

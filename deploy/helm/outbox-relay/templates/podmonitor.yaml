@@ -9,6 +9,13 @@ spec:
   podMetricsEndpoints:
     - port: http
       interval: {{ .Values.podMonitor.interval | quote }}
+      {{- if eq (include "outbox-relay.scheme" .) "https" }}
+      {{- if not .Values.podMonitor.tlsConfig }}
+        {{- fail "set podMonitor.tlsConfig, so that Prometheus accepts the certificate in config.http.tls" }}
+      {{- end }}
+      scheme: https
+      tlsConfig: {{ toJson .Values.podMonitor.tlsConfig }}
+      {{- end }}
       relabelings:
         - action: replace
           targetLabel: job

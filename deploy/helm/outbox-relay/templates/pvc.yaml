@@ -1,9 +1,9 @@
-{{- if and (include "outbox-relay.fileStore" .) (not .Values.storage.existingClaim) }}
+{{- if and (include "outbox-relay.persistent" .) (not .Values.storage.existingClaim) }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {{- include "outbox-relay.metadata" . | nindent 2 }}
   annotations:
-    # Without its checkpoint, a reinstalled relay could skip rows.
+    # Without its checkpoint, a reinstalled relay would start over.
     helm.sh/resource-policy: keep
 spec:
   accessModes: [ReadWriteOnce]

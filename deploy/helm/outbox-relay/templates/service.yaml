@@ -8,7 +8,7 @@ spec:
   sessionAffinity: ClientIP
   selector: {{- include "outbox-relay.selector" . | nindent 4 }}
   ports:
-    - name: http
+    - name: {{ include "outbox-relay.scheme" . }}
       port: {{ .Values.port }}
       targetPort: http
 {{- end }}
