@@ -65,13 +65,14 @@ groups:
             and ignoring (role) outbox_relay_role{role="active"} == 1)
           unless group by (namespace, source) (outbox_relay_halted == 1)
           unless group by (namespace, source) (outbox_relay_paused == 1)
+          unless group by (namespace, source) (outbox_relay_stalled_topics > 0)
         for: 5m
         labels: {severity: page}
         annotations:
           summary: "the relay {{ $labels.source }} cannot use MySQL, Kafka or its checkpoint store"
           runbook: docs/runbook.md#outboxrelaynotpublishing
       - alert: OutboxRelayNotReady
-        expr: min by (namespace, source, instance) (outbox_relay_ready) == 0
+        expr: min by (namespace, source, instance) (outbox_relay_ready unless outbox_relay_paused == 1) == 0
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -80,7 +81,7 @@ groups:
       - alert: OutboxRelayPaused
         expr: max by (namespace, source) (outbox_relay_paused) == 1
         for: 1h
-        labels: {severity: ticket}
+        labels: {severity: page}
         annotations:
           summary: "the relay {{ $labels.source }} has been paused for an hour"
           runbook: docs/runbook.md#outboxrelaypaused
@@ -100,6 +101,7 @@ groups:
         expr: |
           min by (namespace, source) (
             outbox_relay_lag_seconds and ignoring (role) outbox_relay_role{role="active"} == 1
+            unless outbox_relay_paused == 1
           ) > 60
         for: 5m
         labels: {severity: ticket}
@@ -109,7 +111,7 @@ groups:
       - alert: OutboxRelayTopicStalled
         expr: max by (namespace, source) (outbox_relay_stalled_topics > 0 or outbox_relay_schema_registry_stalled > 0)
         for: 5m
-        labels: {severity: ticket}
+        labels: {severity: page}
         annotations:
           summary: "the relay {{ $labels.source }} cannot publish to a topic"
           runbook: docs/runbook.md#outboxrelaytopicstalled
@@ -149,18 +151,47 @@ groups:
         annotations:
           summary: "a row of {{ $labels.table }} has been pending for {{ $value | humanizeDuration }}"
           runbook: docs/runbook.md#outboxrelayrowspending
+      - alert: OutboxRelayUnknownRows
+        expr: max by (namespace, source, table) (outbox_relay_unknown_rows) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} rows of {{ $labels.table }} are in a state that the relay does not know"
+          runbook: docs/runbook.md#outboxrelayunknownrows
+      - alert: OutboxRelayRetentionBehind
+        expr: max by (namespace, source, table) (outbox_relay_retention_lag_seconds) > 3600
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "retention of {{ $labels.table }} is {{ $value | humanizeDuration }} behind"
+          runbook: docs/runbook.md#outboxrelayretentionbehind
+      - alert: OutboxRelayRetentionKeepsRows
+        expr: sum by (namespace, source, table) (outbox_relay_retention_kept_rows{reason!="unmatched"}) > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "retention cannot delete {{ $value }} rows of {{ $labels.table }}"
+          runbook: docs/runbook.md#outboxrelayretentionkeepsrows
 
       # Dropping rows
+      - alert: OutboxRelayPossibleLoss
+        expr: max by (namespace, source, reason) (outbox_relay_possible_losses) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "rows of the relay {{ $labels.source }} may be missing from Kafka ({{ $labels.reason }})"
+          runbook: docs/runbook.md#outboxrelaypossibleloss
       - alert: OutboxRelayPoisonRows
         expr: |
           group by (namespace, source, reason) (
             increase(outbox_relay_poison_total[10m]) > 0
             or (outbox_relay_poison_total > 0 unless outbox_relay_poison_total offset 10m)
           )
+          unless group by (namespace, source, reason) (outbox_relay_dead_letters_total >= outbox_relay_poison_total)
+          unless on (namespace, source) outbox_relay_halted{reason="poison"}
         for: 1m
-        labels: {severity: ticket}
+        labels: {severity: page}
         annotations:
-          summary: "the relay {{ $labels.source }} found rows that it can never publish ({{ $labels.reason }})"
+          summary: "the relay {{ $labels.source }} dropped rows that it can never publish ({{ $labels.reason }})"
           runbook: docs/runbook.md#outboxrelaypoisonrows
       - alert: OutboxRelayDeadLetters
         expr: |
@@ -228,7 +259,7 @@ groups:
       - alert: OutboxRelaySourceWarning
         expr: max by (namespace, source, check) (outbox_relay_source_warnings) > 0
         for: 5m
-        labels: {severity: ticket}
+        labels: {severity: page}
         annotations:
           summary: "the relay {{ $labels.source }} may miss or reorder rows ({{ $labels.check }})"
           runbook: docs/runbook.md#outboxrelaysourcewarning

@@ -48,7 +48,13 @@ func incidents() []incident {
 		change("NotPublishing NotReady", "ready", zero, "1x66 0x3"),
 		{"NotReady", series{`ready pod="b"`: zero, active + `,pod="b"`: zero}, series{`ready pod="b"`: one}},
 		{"Halted NotReady", series{"halted": one, "ready": zero}, series{"halted": gone}},
-		{"Paused NotReady", series{"paused": one, "ready": zero}, series{"paused": "0x20 1x49"}},
+		{"Paused", series{"paused": one, "ready": zero}, series{"paused": "0x20 1x49", "ready": "1x20 0x49"}},
+		{"Behind", series{"lag_seconds": "61x70"}, series{"lag_seconds": "0x20 0+60x49", "paused": "0x20 1x49"}},
+		{"TopicStalled NotReady", series{"stalled_topics": one, "ready": zero}, series{"stalled_topics": zero}},
+		change("PossibleLoss", `possible_losses reason="purged"`, "_x69 1", gone),
+		{"Halted", series{"poison_total": "_x65 1x5", `halted reason="poison"`: "_x65 1x5"}, nil},
+		{"DeadLetters", series{"poison_total": "_x65 1x5", "dead_letters_total": "_x65 1x5"}, nil},
+		{"DeadLetters PoisonRows", series{"poison_total": "_x65 2x5", "dead_letters_total": "_x65 1x5"}, nil},
 		change("ReloadFailed", reloaded, zero, "0x60 1x9"),
 		change("Behind", "lag_seconds", "61x70", "60x66 900x3"),
 		change("TopicStalled", "stalled_topics", one, "0x66 1x3"),
@@ -59,6 +65,12 @@ func incidents() []incident {
 		change("MarkingBehind", "mark_lag_seconds", "301x70", "300x70"),
 		change("MarkingBehind", "mark_failures_total", "0+1x70", "0x66 1x3"),
 		change("RowsPending", "oldest_pending_seconds", "0+60x70", "3600x70"),
+		change("UnknownRows", "unknown_rows", one, "0x60 1x9"),
+		change("RetentionBehind", "retention_lag_seconds", "3601x70", "3600x70"),
+		{
+			"RetentionKeepsRows", series{`retention_kept_rows reason="refused"`: one},
+			series{`retention_kept_rows reason="unmatched"`: one},
+		},
 		change("KeysParked", "parked_keys", one, "0x60 1x9"),
 		change("RowsFailed", "failed_rows", one, zero),
 		change("SourceWarning", "source_warnings", one, "0x66 1x3"),
@@ -127,15 +139,20 @@ func TestEachAlertFiresAndStaysQuiet(t *testing.T) {
 		Groups []struct {
 			Rules []struct {
 				Alert       string
+				Labels      struct{ Severity string }
 				Annotations struct{ Runbook string }
 			}
 		}
 	}
 	must(t, yaml.Unmarshal([]byte(read(t, deploy+"prometheus-rules.yaml")), &file))
 	runbook := read(t, repository+"/docs/runbook.md")
+	pages := strings.Fields("Down Halted Paused TopicStalled PossibleLoss PoisonRows SourceWarning")
 	for _, r := range file.Groups[0].Rules {
 		if !slices.Contains(tested, strings.TrimPrefix(r.Alert, "OutboxRelay")) {
 			t.Errorf("%s has no incident", r.Alert)
+		}
+		if slices.Contains(pages, strings.TrimPrefix(r.Alert, "OutboxRelay")) && r.Labels.Severity != "page" {
+			t.Errorf("%s means that delivery has stopped or rows are lost, but does not page", r.Alert)
 		}
 		link := "docs/runbook.md#" + strings.ToLower(r.Alert)
 		if r.Annotations.Runbook != link || !strings.Contains(runbook, "\n### "+r.Alert+"\n") {

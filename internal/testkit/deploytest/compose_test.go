@@ -85,6 +85,11 @@ func TestPrometheusFillsTheDashboardAndNoticesADeadRelay(t *testing.T) {
 	expectData(`ALERTS{alertname="OutboxRelayDeadLetters", source="shop", reason="invalid_topic"}`)
 	must(t, shop.Process.Kill())
 	expectData(`ALERTS{alertname="OutboxRelayDown", source="shop"} and on () outbox_relay_ready == 1`)
+	for _, query := range queries {
+		if strings.Contains(query, "last_over_time") { // the panels "Down" and "Not ready"
+			expectData("(" + variables.Replace(query) + ") == 1")
+		}
+	}
 }
 
 // dashboardQueries returns the PromQL of all panels and variables.
