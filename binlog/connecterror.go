@@ -1,6 +1,7 @@
 package binlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -22,6 +23,7 @@ type ConnectError struct {
 	Err     error
 
 	password               string // that was sent
+	passwordKey            string // Login.PasswordKey
 	encrypted, certificate bool   // TLS was asked for, with a certificate of the client
 }
 
@@ -103,7 +105,8 @@ func (e *ConnectError) refusal(my *mysql.MyError) string {
 			return refuses + message + "; check that the IAM policy allows rds-db:connect for this user and region, " +
 				"and that the account is IDENTIFIED WITH AWSAuthenticationPlugin"
 		}
-		return refuses + message + "; check source.user and source.password, and " + e.requirements()
+		return refuses + message + "; check source.user and " + cmp.Or(e.passwordKey, "source.password") +
+			", and " + e.requirements()
 	case codeAccountLocked:
 		return refuses + "the account is locked; unlock it with ALTER USER ... ACCOUNT UNLOCK"
 	case codePasswordExpired:

@@ -26,6 +26,8 @@ type Login struct {
 	Address  string // host:port, or the path of a socket
 	User     string
 	Password func(context.Context) (string, error) // asked at each connect; nil means no password
+	// PasswordKey is the setting that errors name for the password; empty means source.password.
+	PasswordKey string
 	// TLS gives the settings for a host at each connect, so that renewed certificates are picked up; nil, or a nil result, means plain text.
 	TLS func(host string) (*tls.Config, error)
 	// TLSOptional goes on in plain text with a server that has no TLS.
@@ -98,7 +100,7 @@ func (c *Conn) Idle(ctx context.Context, d time.Duration) error {
 // Dial connects, authenticates and pins the session settings. It blocks for at most l.Timeout (10 s by default), also
 // on a frozen server, and returns early when ctx ends. The connection is closed when ctx ends.
 func Dial(ctx context.Context, l Login) (*Conn, error) {
-	fault := &ConnectError{Address: l.At(), User: l.User}
+	fault := &ConnectError{Address: l.At(), User: l.User, passwordKey: l.PasswordKey}
 	c, err := l.dial(ctx, true, fault)
 	if err != nil && l.TLSOptional && isNoTLS(err) {
 		c, err = l.dial(ctx, false, fault)

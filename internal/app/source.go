@@ -19,8 +19,19 @@ func Login(cfg *config.Config) binlog.Login {
 	return binlog.Login{
 		User: cfg.Source.User, Password: sourcePassword(&cfg.Source), TLS: cfg.Source.TLS.Config,
 		TLSOptional: cfg.Source.TLS.Mode == config.TLSPreferred, Program: "outbox-relay " + cfg.Name,
-		FilePositions: cfg.Source.Position == config.PositionFile,
+		FilePositions: cfg.Source.Position == config.PositionFile, PasswordKey: passwordKey(&cfg.Source),
 	}
+}
+
+// passwordKey returns the key that the source's password comes from.
+func passwordKey(s *config.Source) string {
+	switch {
+	case s.Password.File != "":
+		return "source.password_file"
+	case len(s.Password.Command) > 0:
+		return "source.password_command"
+	}
+	return "source.password"
 }
 
 // LeaseOptions say where the leader lease is.
