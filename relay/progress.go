@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 )
 
@@ -14,7 +15,10 @@ type progress struct {
 	room    chan struct{} // signalled when fewer transactions are in flight
 
 	inSnapshot atomic.Bool  // the RowSource is being read, not yet the binlog
-	caughtUp   atomic.Bool  // at least once
+	caughtUp   atomic.Bool  // at least once; see atEnd for the present
+	enqueuing  atomic.Bool  // the pump is passing a transaction to the sink
+	unread     atomic.Bool  // a transaction has come since caughtUpAt, or may have
+	lastAge    atomic.Int64 // age in µs of the transaction that was read at caughtUpAt; 0 for a heartbeat
 	caughtUpAt atomic.Int64 // Unix µs when the source last had nothing more to send; 0 if never
 	lastAck    atomic.Int64 // Unix µs of the last acknowledgement
 	rotated    atomic.Bool  // the source has moved to another binlog file since the last save
@@ -22,6 +26,50 @@ type progress struct {
 
 func newProgress(tracker *checkpoint.Tracker) *progress {
 	return &progress{tracker: tracker, room: make(chan struct{}, 1)}
+}
+
+const (
+	// settleTime is how long the pump may be busy before it counts as behind.
+	settleTime = time.Second
+	// blockedAfter is how long a busy pump may see no acknowledgement before it counts as blocked.
+	blockedAfter = 2 * time.Second
+)
+
+// beginTransaction notes that the pump has a transaction to enqueue. endTransaction follows unless the pump ends.
+func (p *progress) beginTransaction() {
+	p.unread.Store(true)
+	p.enqueuing.Store(true)
+}
+
+func (p *progress) endTransaction() { p.enqueuing.Store(false) }
+
+// reachedEnd notes that the source had nothing more to send after tx.
+func (p *progress) reachedEnd(tx *binlog.Transaction) {
+	now, age := time.Now().UnixMicro(), int64(0)
+	if len(tx.Ranges) > 0 && tx.CommitMicros > 0 {
+		age = now - tx.CommitMicros
+	}
+	p.lastAge.Store(age)
+	p.caughtUpAt.Store(now)
+	p.unread.Store(false)
+}
+
+// atEnd reports whether everything that the source has was read a moment ago. An idle source confirms that within
+// patience.
+func (p *progress) atEnd(patience time.Duration) bool {
+	unread, quiet := p.unread.Load(), time.Since(time.UnixMicro(p.caughtUpAt.Load()))
+	switch {
+	case !p.caughtUp.Load(), quiet >= patience:
+		return false
+	case quiet < settleTime: // on a slow link, nothing is buffered after each transaction of a backlog
+		return p.lastAge.Load() < patience.Microseconds()
+	}
+	return !unread
+}
+
+// blocked reports whether the pump waits for room that no acknowledgement makes. oldest is SinkStats.OldestAge.
+func (p *progress) blocked(oldest time.Duration) bool {
+	return p.enqueuing.Load() && oldest > blockedAfter && time.Since(time.UnixMicro(p.lastAck.Load())) > blockedAfter
 }
 
 // acked records acknowledgements.

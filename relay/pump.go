@@ -98,6 +98,7 @@ func (p *pump) run(read, enqueue context.Context) error {
 			return err
 		}
 		p.sink.Flush()
+		p.progress.unread.Store(p.polling == nil)
 		p.log.Info("paused: disconnected from the source until outbox-relay resume", "since", p.pausing.paused())
 		if err := p.pausing.wait(read); err != nil {
 			return err
@@ -181,12 +182,14 @@ func (p *pump) step(read, enqueue context.Context, tx *binlog.Transaction) error
 		}
 	}
 	if len(tx.Ranges) > 0 {
+		p.progress.beginTransaction()
 		if err := p.waitRoom(read); err != nil {
 			return err
 		}
 		if err := p.transaction(enqueue, tx); err != nil {
 			return err
 		}
+		p.progress.endTransaction()
 		p.overlap = p.overlap.passed(tx.Ranges)
 		p.metrics.lastCommit.Store(tx.CommitMicros)
 	}
@@ -201,7 +204,7 @@ func (p *pump) step(read, enqueue context.Context, tx *binlog.Transaction) error
 	if s := p.source.Status(); s.Stale != "" && !(s.Idle && p.o.UntilCaughtUp) {
 		return nil
 	}
-	p.progress.caughtUpAt.Store(time.Now().UnixMicro())
+	p.progress.reachedEnd(tx)
 	if !p.progress.caughtUp.Swap(true) {
 		p.log.Info("caught up with the source")
 		if p.o.UntilCaughtUp {

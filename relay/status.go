@@ -40,6 +40,8 @@ type Status struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// PossibleLosses are among the Warnings too.
 	PossibleLosses []PossibleLoss `json:"possible_losses,omitempty"`
+	// ReloadError is why the last reload failed. The program that reloads the relay sets it.
+	ReloadError string `json:"reload_error,omitempty"`
 }
 
 // Overview is what a process with several relays says: the body of its /status.
@@ -139,7 +141,7 @@ func (r *Relay) Status() Status {
 
 // describe fills in the fields that only an active instance has.
 func (s *session) describe(st *Status, src binlog.Status, sink SinkStats) {
-	caughtUp := s.progress.caughtUp.Load() // first, so that p has everything that was read by then
+	caughtUp := s.progress.atEnd(3 * s.o.Heartbeat) // first, so that p has everything that was read by then
 	p := s.tracker.Position()
 	st.Role, st.Checkpoint, st.Warnings = RoleActive, s.saved.status(), slices.Concat(src.Warnings, sink.Warnings)
 	st.Warnings = append(st.Warnings, s.doubts.certain()...)
@@ -157,6 +159,10 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats) {
 	}
 	following := src.Connected && src.Stale == "" && st.Halt == nil
 	st.CaughtUp = following && caughtUp && src.ReplicaDelay <= 3*s.o.Heartbeat
+	if following && !caughtUp && s.progress.blocked(sink.OldestAge) {
+		st.Warnings = append(st.Warnings, "reading has stopped for all topics, because the in-flight buffer is full; "+
+			"it continues once the waiting records are acknowledged")
+	}
 	lag := s.lag(st, following, p)
 	if s.progress.inSnapshot.Load() {
 		st.Snapshot = snapshotStatus(s.rows, p.Snapshot)
@@ -185,6 +191,8 @@ func (s *session) sourceStatus() binlog.Status {
 // have nothing more. Otherwise it counts from the last acknowledged commit, or from when the relay was last caught up.
 func (s *session) lag(st *Status, following bool, p checkpoint.Position) time.Duration {
 	since := func(micros int64) time.Duration { return time.Since(time.UnixMicro(micros)) }
+	var storedCommit int64
+	s.saved.update(func() { storedCommit = s.saved.place().Micros })
 	switch caughtUpAt := s.progress.caughtUpAt.Load(); {
 	case p.InFlight > 0:
 		return since(p.OldestCommitMicros)
@@ -192,6 +200,8 @@ func (s *session) lag(st *Status, following bool, p checkpoint.Position) time.Du
 		return 0
 	case max(caughtUpAt, p.LastCommitMicros) > 0:
 		return since(max(caughtUpAt, p.LastCommitMicros))
+	case st.Halt != nil && storedCommit > 0: // restarted into a halt
+		return since(storedCommit)
 	case !st.PausedSince.IsZero() && st.PausedSince.Before(st.StartedAt): // restarted during a pause
 		return time.Since(st.PausedSince)
 	}

@@ -1,0 +1,55 @@
+package relay_test
+
+import (
+	"testing"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
+)
+
+func TestCaughtUpEndsWhenReadingFallsBehind(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		want := func(caughtUp bool, when string) {
+			t.Helper()
+			if got := g.relay.Status().CaughtUp; got != caughtUp {
+				t.Errorf("%s: caught_up is %t", when, got)
+			}
+		}
+		g.start()
+		g.source.foreign(t, 11, true)
+		g.source.foreign(t, 12, false)
+		want(true, "in the middle of a burst")
+		after(2 * time.Second)
+		want(false, "with a backlog")
+		g.source.foreign(t, 13, true)
+		after(5 * time.Second)
+		want(true, "between heartbeats")
+
+		told(t, g.relay.Pause)
+		told(t, g.relay.Resume)
+		want(false, "after a pause")
+		g.source.send(t, 14, &binlog.Transaction{CaughtUp: true, CommitMicros: time.Now().Add(-time.Minute).UnixMicro()})
+		want(false, "while old transactions trickle in")
+		after(2 * time.Second)
+		want(true, "after the last of them")
+		after(time.Minute)
+		want(false, "without heartbeats")
+		g.mustStop()
+	})
+}
+
+func TestLagDoesNotRestartWithAHaltedRelay(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		g.place.stored = &checkpoint.Checkpoint{
+			Name: "orders", Tables: g.options.Tables, GTIDSet: set(t, uuid+":1-10"), SourceUUID: uuid,
+			Last: &checkpoint.Last{GTID: uuid + ":10", CommitMicros: time.Now().Add(-time.Hour).UnixMicro()},
+		}
+		g.start()
+		g.source.fails(&binlog.SourceError{Reason: binlog.ReasonPurged, Detail: "purged"})
+		if s := g.relay.Status(); s.Halt == nil || s.LagSeconds < 3600 {
+			t.Errorf("halt %v, lag %v s; want the age of the position", s.Halt, s.LagSeconds)
+		}
+		_, _ = g.stop()
+	})
+}
