@@ -19,11 +19,11 @@ COPY --from=build /out/tmp /tmp
 COPY --from=build --chown=65532:65532 /out/lib /var/lib/outbox-relay
 USER 65532:65532
 WORKDIR /var/lib/outbox-relay
-# The checkpoint has to outlive the container, and a transaction larger than the buffer is spooled here.
+# Holds the checkpoint and spooled transactions. Mount a named volume: a new container gets a new anonymous one.
 VOLUME /var/lib/outbox-relay
 EXPOSE 9733
-# Asks the running relay over its own HTTP address, which it reads from the configuration: mount that at /etc/outbox-relay/outbox-relay.yaml,
-# or name another place in OUTBOX_RELAY__CONFIG_FILE. It needs no shell.
-HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/usr/local/bin/outbox-relay", "status"]
+# Liveness, not readiness: an orchestrator must not replace a halted or paused relay. The command finds the relay by its
+# configuration, so mount that at /etc/outbox-relay/outbox-relay.yaml or name it in OUTBOX_RELAY__CONFIG_FILE.
+HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/usr/local/bin/outbox-relay", "status", "--live"]
 ENTRYPOINT ["/usr/local/bin/outbox-relay"]
 CMD ["run"]

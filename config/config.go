@@ -292,12 +292,6 @@ type Limits struct {
 	ParkedKeys int `yaml:"parked_keys"`
 }
 
-// HTTP is the server for metrics, health and status.
-type HTTP struct {
-	// Address is host:port; an empty host listens on all addresses.
-	Address string `yaml:"address"`
-}
-
 // Log says what is logged and how.
 type Log struct {
 	// Level is debug, info, warn or error.

@@ -274,6 +274,12 @@ limits:
 http:
   # Serves metrics, health, readiness and status.
   address: ":9733"
+  # With a token, the status, the page and commands such as pause need it. Probes and metrics do not.
+  # token_file: /run/secrets/outbox-relay-token
+  # The server's certificate. The port then speaks only HTTPS.
+  # tls:
+  #   cert: /etc/outbox-relay/http.pem
+  #   key: /etc/outbox-relay/http.key
 
 log:
   # debug, info, warn or error

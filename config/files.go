@@ -10,7 +10,7 @@ import (
 // passwords and certificates, now. It is meant for a start: later they may come
 // and go. Without kafka the section of that name is left out.
 func (c *Config) FileFaults(kafka bool) []Fault {
-	var faults []Fault
+	faults := c.httpFileFaults()
 	unused := func(path string) bool {
 		return below(path, "source") && len(c.Sources) > 0 || below(path, "kafka") && !kafka ||
 			below(path, "checkpoint") && len(c.Checkpoint.Addresses) == 0

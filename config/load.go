@@ -1,12 +1,14 @@
 package config
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -43,13 +45,19 @@ type Options struct {
 // Load reads the layers in the order file, environment, flags and returns the
 // checked result. Its error is always a *Faults with everything that is wrong.
 // It reads one file of at most 4 MiB and does no other I/O. If the other layers name a table, no file is needed.
-func Load(o Options) (*Config, error) {
+func Load(o Options) (*Config, error) { return load(o, nil) }
+
+// load is Load. If only is not nil, it uses just the parts of the file that match.
+func load(o Options, only *regexp.Regexp) (*Config, error) {
 	c := &collector{origins: map[string]string{}, aliased: map[*yaml.Node]bool{}, env: map[string]string{}}
 	for _, one := range o.Env {
 		name, value, _ := strings.Cut(one, "=")
 		c.env[name] = value
 	}
 	path, text := c.readFile(o)
+	if only != nil {
+		text = bytes.Join(only.FindAll(text, -1), []byte("\n"))
+	}
 	file := map[string]any{}
 	maps.Copy(file, c.parseFile(text))
 	// Each layer notes its origins over those of the layer before.

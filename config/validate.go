@@ -36,7 +36,7 @@ func (c *collector) validate(cfg *Config) {
 	c.checkpoint(&cfg.Checkpoint, cfg.Kafka.Delivery)
 	c.poison(&cfg.Poison, "poison")
 	c.limits(&cfg.Limits)
-	c.addresses("http.address", []string{cfg.HTTP.Address}, listenAddress, "")
+	c.http(&cfg.HTTP)
 }
 
 func (c *collector) missing(path, hint string) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"strings"
 	"syscall"
 	"time"
@@ -26,12 +28,37 @@ var (
 	errRandomPort = errors.New("the system chooses the port, so the relay cannot be found; set a fixed port")
 )
 
+// withRelay calls do with the configuration. If that is invalid, as after a failed reload, but still leads to its
+// running relay, do gets just the name and the http section. The relay is then left to check source.
+func (a *cli) withRelay(source string, do func(*config.Config) error) error {
+	cfg, invalid := a.load()
+	if invalid == nil {
+		if _, err := chosen(cfg, source); err != nil {
+			return err
+		}
+		return do(cfg)
+	}
+	cfg = config.LoadEndpoint(config.Options{File: a.file, Env: os.Environ(), Sets: a.sets})
+	if cfg == nil {
+		return invalid
+	}
+	if _, _, err := fetchStatus(cfg); err != nil {
+		return invalid
+	}
+	a.warnOfConfig(config.Fault{Message: "the relay is running, but could not restart: " + message(invalid)})
+	return do(cfg)
+}
+
 // fetchStatus returns the parsed and the raw /status of the process that runs with this configuration.
 func fetchStatus(cfg *config.Config) (*relay.Overview, []byte, error) {
 	address := cfg.HTTP.Address
-	r, err := callRelay(address, http.MethodGet, "/status", statusTimeout)
+	r, err := callRelay(cfg.HTTP, http.MethodGet, "/status", statusTimeout)
 	if err != nil {
 		return nil, nil, err
+	}
+	if r.code == http.StatusUnauthorized {
+		return nil, nil, fmt.Errorf("the relay at http.address %s refuses the request: %.300s; "+
+			"give this command the relay's http.token_file", address, bytes.TrimSpace(r.body))
 	}
 	var v relay.Overview
 	err = json.Unmarshal(r.body, &v)
@@ -51,8 +78,8 @@ func fetchStatus(cfg *config.Config) (*relay.Overview, []byte, error) {
 }
 
 // control posts a command to the relay and prints its response.
-func (a *cli) control(address, verb string, query url.Values, timeout time.Duration) error {
-	r, err := callRelay(address, http.MethodPost, "/"+verb+"?"+query.Encode(), timeout)
+func (a *cli) control(h config.HTTP, verb string, query url.Values, timeout time.Duration) error {
+	r, err := callRelay(h, http.MethodPost, "/"+verb+"?"+query.Encode(), timeout)
 	if err != nil {
 		return err
 	}
@@ -64,7 +91,7 @@ func (a *cli) control(address, verb string, query url.Values, timeout time.Durat
 	case http.StatusServiceUnavailable:
 		return errors.New(text)
 	}
-	return fmt.Errorf("the relay at http.address %s refuses to %s: %s", address, verb, text)
+	return fmt.Errorf("the relay at http.address %s refuses to %s: %s", h.Address, verb, text)
 }
 
 type relayResponse struct {
@@ -73,21 +100,36 @@ type relayResponse struct {
 	body   []byte
 }
 
-// callRelay sends a request to the relay that listens on address.
-func callRelay(address, method, path string, timeout time.Duration) (*relayResponse, error) {
+// callRelay sends a request to the relay that runs with this http section.
+func callRelay(h config.HTTP, method, path string, timeout time.Duration) (*relayResponse, error) {
+	address, scheme := h.Address, "http://"
+	transport := &http.Transport{DisableKeepAlives: true} // no proxy: the relay is local
 	at, err := reachable(address)
 	if err != nil {
 		return nil, err
 	}
+	if h.TLS.Cert != "" {
+		scheme = "https://"
+		if transport.TLSClientConfig, err = pinnedTLS(h.TLS.Cert); err != nil {
+			return nil, err
+		}
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, method, "http://"+at+path, nil)
+	request, err := http.NewRequestWithContext(ctx, method, scheme+at+path, nil)
 	if err != nil {
 		return nil, err
 	}
 	request.Header.Set(httpd.ControlHeader, "1")
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // no proxy: the relay is local
-	response, err := client.Do(request)
+	request.Header.Set("User-Agent", fmt.Sprintf("outbox-relay (uid %d, pid %d)", os.Getuid(), os.Getpid()))
+	if h.TokenFile != "" {
+		token, err := h.Token()
+		if err != nil {
+			return nil, fmt.Errorf("http.token_file: %w", err)
+		}
+		request.Header.Set("Authorization", "Bearer "+token)
+	}
+	response, err := transport.RoundTrip(request) // follows no redirect
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return nil, fmt.Errorf("%w at http.address %s: nothing listens there; start it with outbox-relay run",
@@ -96,12 +138,16 @@ func callRelay(address, method, path string, timeout time.Duration) (*relayRespo
 		return nil, fmt.Errorf("the relay at http.address %s did not respond within %s; "+
 			"see its log, and restart it if it hangs", address, timeout)
 	case err != nil:
-		return nil, fmt.Errorf("cannot reach the relay at http.address %s: %w; check http.address", address, err)
+		return nil, fmt.Errorf("cannot reach the relay at http.address %s: %w; check http.address and http.tls",
+			address, err)
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, 64<<20))
 	if err != nil {
 		return nil, fmt.Errorf("incomplete response from the relay at http.address %s: %w; try again", address, err)
+	}
+	if response.StatusCode == http.StatusBadRequest && bytes.Contains(body, []byte("to an HTTPS server")) {
+		return nil, fmt.Errorf("the relay at http.address %s speaks HTTPS; give this command its http.tls", address)
 	}
 	return &relayResponse{response.StatusCode, response.Status, body}, nil
 }

@@ -62,7 +62,7 @@ func (a *cli) dismiss(ctx context.Context, id, source string) error {
 		}
 		source = owners[0].Name
 	}
-	return a.control(cfg.HTTP.Address, "dismiss", url.Values{"id": {id}, "source": {source}}, skipTimeout)
+	return a.control(cfg.HTTP, "dismiss", url.Values{"id": {id}, "source": {source}}, skipTimeout)
 }
 
 func (a *cli) dismissStopped(ctx context.Context, id, source string) error {

@@ -1,9 +1,13 @@
 package main
 
 import (
+	"fmt"
 	"net/url"
 
 	"github.com/spf13/cobra"
+
+	"outbox-relay/config"
+	"outbox-relay/relay"
 )
 
 func (a *cli) pauseCommand() *cobra.Command {
@@ -28,22 +32,33 @@ func (a *cli) controlCommand(verb, short, long string) *cobra.Command {
 		Use: verb, Short: short, Example: "  outbox-relay " + verb + " --config outbox-relay.yaml",
 		Long: long + `
 
-Exit codes: 0 done and stored, 1 not done yet or no relay is running, 64 usage, 78 configuration. Safe to repeat.`,
+Exit codes: 0 done and stored, 1 not done yet, a standby, or no relay is running, 64 usage, 78 configuration.
+Safe to repeat.`,
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
-			cfg, err := a.load()
-			if err != nil {
-				return err
-			}
-			if _, err := chosen(cfg, source); err != nil {
-				return err
-			}
-			if _, _, err := fetchStatus(cfg); err != nil {
-				return err // never send a command to another relay
-			}
-			return a.control(cfg.HTTP.Address, verb, url.Values{"source": {source}}, statusTimeout)
+			return a.withRelay(source, func(cfg *config.Config) error { return a.pauseOrResume(cfg, verb, source) })
 		},
 	}
 	sourceFlag(c, &source, "all if not given")
 	return c
+}
+
+// pauseOrResume fails if this instance stands by for a selected source, since publishing then goes on as before.
+func (a *cli) pauseOrResume(cfg *config.Config, verb, source string) error {
+	running, _, err := fetchStatus(cfg) // never send a command to another relay
+	if err != nil {
+		return err
+	}
+	if err := only(running, source); err != nil {
+		return err
+	}
+	if err := a.control(cfg.HTTP, verb, url.Values{"source": {source}}, statusTimeout); err != nil {
+		return err
+	}
+	for _, s := range running.Sources {
+		if s.Role != relay.RoleActive && !s.LeaseHeld {
+			return fmt.Errorf("this instance is not the active one of %s; run %s there too", s.Name, verb)
+		}
+	}
+	return nil
 }

@@ -102,7 +102,8 @@ func (a *cli) run(f app.RunOptions, load func() (*config.Config, error)) error {
 	ctx, cancel := signalContext(log)
 	defer cancel()
 	v, c := buildVersion()
-	h := httpd.Options{Address: cfg.HTTP.Address, Gatherer: reg, Version: v}
+	h := httpOptions(cfg.HTTP, log)
+	h.Gatherer, h.Version = reg, v
 	if len(cfg.Sources) > 0 {
 		h.Name = cfg.Name
 	}

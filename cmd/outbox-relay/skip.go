@@ -90,7 +90,7 @@ func (a *cli) skip(position string, f skipFlags) error {
 	query := url.Values{
 		"position": {position}, "dead_letter": {strconv.FormatBool(f.deadLetter)}, "source": {f.source},
 	}
-	return a.control(cfg.HTTP.Address, "skip", query, skipTimeout)
+	return a.control(cfg.HTTP, "skip", query, skipTimeout)
 }
 
 func (a *cli) skipStopped(position string, f skipFlags, configFlags string) error {

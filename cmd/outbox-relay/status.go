@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,42 +18,54 @@ import (
 )
 
 func (a *cli) statusCommand() *cobra.Command {
-	var asJSON bool
+	var asJSON, live bool
 	var source string
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show the state of the running relay",
 		Long: `Show the role, readiness, lag, warnings, checkpoint and last error of the relay that runs on this machine
-(http.address). For a halt it prints the command that ends it. It also works as a container's health check.
+(http.address). For a halt or a possible loss it prints the commands that deal with it. It also works while the
+configuration file is invalid. With --live it serves as a container's health check.
 
 Exit codes: 0 every source is ready (publishing, or a healthy standby), 1 not ready or not running, 64 usage,
 78 configuration.`,
 		Args: noArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			cfg, err := a.load()
-			if err != nil {
-				return err
-			}
-			return a.status(cfg, source, asJSON)
+			return a.withRelay(source, func(cfg *config.Config) error {
+				if live {
+					return a.liveness(cfg)
+				}
+				return a.status(cfg, source, asJSON)
+			})
 		},
 	}
 	c.Flags().BoolVar(&asJSON, "json", false, "print the JSON of /status")
+	c.Flags().BoolVar(&live, "live", false, "only check that the process is alive (/healthz), even if halted or paused")
 	sourceFlag(c, &source, "all if not given")
 	return c
 }
 
-func (a *cli) status(cfg *config.Config, source string, asJSON bool) error {
-	asked, err := chosen(cfg, source)
+func (a *cli) liveness(cfg *config.Config) error {
+	cfg.HTTP.TokenFile = "" // /healthz needs none
+	r, err := callRelay(cfg.HTTP, http.MethodGet, "/healthz", statusTimeout)
 	if err != nil {
 		return err
 	}
+	if r.code != http.StatusOK {
+		return fmt.Errorf("/healthz at http.address %s returns %s: %.300s", cfg.HTTP.Address, r.status, r.body)
+	}
+	_, err = fmt.Fprintln(a.out, "alive")
+	return err
+}
+
+func (a *cli) status(cfg *config.Config, source string, asJSON bool) error {
 	v, body, err := fetchStatus(cfg)
 	if err != nil {
 		return err
 	}
 	ready := v.Ready
-	if len(asked) == 1 && len(v.Sources) > 1 {
-		if err := only(v, asked[0].Name); err != nil {
+	if source != "" {
+		if err := only(v, source); err != nil {
 			return err
 		}
 		var b bytes.Buffer
@@ -77,10 +91,13 @@ func (a *cli) status(cfg *config.Config, source string, asJSON bool) error {
 	return err
 }
 
-// only leaves one relay.
+// only leaves the relay that --source names, or all if name is empty.
 func only(v *relay.Overview, name string) error {
+	if name == "" {
+		return nil
+	}
 	for _, s := range v.Sources {
-		if s.Name == name {
+		if s.Name == name || s.Name == v.Name+"-"+name {
 			v.Sources = []relay.Status{s}
 			return nil
 		}
@@ -111,9 +128,7 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 	if app.Sink(s.Sink.Type) == app.SinkStdout {
 		line("warning", "this run only prints records: nothing reaches Kafka, and a Kafka run cannot use its http.address")
 	}
-	for _, warning := range s.Warnings {
-		line("warning", "%s", warning)
-	}
+	printWarnings(line, s)
 	if s.Role == relay.RoleActive {
 		polling := s.Source.Mode == "poll"
 		line("lag", "%.1f s, %s", s.LagSeconds, progressText(s))
@@ -155,12 +170,31 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 	}
 	if s.LastError == "" {
 		line("last error", "none")
-	} else if s.LastError != s.Halted {
+	} else if s.LastError != s.Halted && (s.ReloadError == "" || !strings.HasSuffix(s.LastError, s.ReloadError)) {
 		line("last error", "%s", s.LastError)
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
 }
+
+func printWarnings(line func(string, string, ...any), s *relay.Status) {
+	for _, l := range s.PossibleLosses {
+		line("warning", "possible loss %s (%s): %s", l.ID, l.Reason, l.Message)
+		line("  find rows", "%s", l.Verify)
+		line("  afterwards", "%s", l.Dismiss)
+	}
+	for _, warning := range s.Warnings {
+		if !slices.ContainsFunc(s.PossibleLosses, func(l relay.PossibleLoss) bool { return l.Warning() == warning }) {
+			line("warning", "%s", warning)
+		}
+	}
+	if s.ReloadError != "" {
+		line("reload", "failed, so the previous configuration is still running: %s", s.ReloadError)
+	}
+}
+
+// behindSeconds is the lag from which a relay is catching up, here and on the status page.
+const behindSeconds = 5
 
 func progressText(s *relay.Status) string {
 	switch {
@@ -170,7 +204,9 @@ func progressText(s *relay.Status) string {
 		return "taking a snapshot"
 	case s.CaughtUp && s.Sink.InFlightRecords > 0:
 		return "all read, not all acknowledged"
-	case s.CaughtUp:
+	case !s.Ready:
+		return "rows may be waiting"
+	case s.CaughtUp && s.LagSeconds < behindSeconds:
 		return "caught up"
 	}
 	return "still catching up"
@@ -196,8 +232,12 @@ func printCheckpoint(line func(string, string, ...any), s *relay.Status, now tim
 	if c.BinlogFile != "" {
 		line("", "%s:%d on the source", c.BinlogFile, c.Position)
 	}
-	if !c.SavedAt.IsZero() {
+	switch {
+	case c.SavedAt.IsZero():
+	case s.Ready && s.CaughtUp && s.LagSeconds < behindSeconds:
 		line("", "up to date %s ago", ago(now, c.SavedAt))
+	default:
+		line("", "a restart continues here; later rows may be waiting")
 	}
 }
 

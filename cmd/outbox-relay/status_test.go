@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/loss"
 	"outbox-relay/relay"
 )
 
@@ -37,4 +38,19 @@ func TestStatusPrintsWarningsReplicaDelayAndTheCommandOfAHalt(t *testing.T) {
 	holds(t, out.String(), []string{
 		"command      outbox-relay skip x#1\n", "warning      table app.o does not exist\n", "90 s behind",
 	})
+}
+
+func TestStatusPrintsAPossibleLossOnceWithEachCommandOnItsOwnLine(t *testing.T) {
+	t.Parallel()
+	l := relay.DescribeLoss(loss.Loss{ID: "9f2c41d7", Reason: loss.Purged, Detail: "binlogs are gone"}, nil)
+	s := &relay.Status{PossibleLosses: []relay.PossibleLoss{l}, Warnings: []string{l.Warning()}}
+	var out strings.Builder
+	if err := printStatus(&out, s, time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"binlogs are gone", "  " + l.Verify + "\n", " outbox-relay dismiss 9f2c41d7\n"} {
+		if strings.Count(out.String(), want) != 1 {
+			t.Errorf("want %q once in:\n%s", want, &out)
+		}
+	}
 }

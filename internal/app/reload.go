@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -37,8 +38,8 @@ type Reloader struct {
 	level   *slog.LevelVar
 	runners []*Runner
 
-	reloads    *prometheus.CounterVec
-	successful prometheus.Gauge
+	reloads *prometheus.CounterVec
+	failure atomic.Pointer[string] // why the last reload failed; nil if it did not
 }
 
 // NewReloader returns the reloader of a process that starts with cfg. level is the level of log.
@@ -48,21 +49,27 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 		reloads: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "outbox_relay_config_reloads_total", Help: "Reloads of the configuration, by result: success or failure.",
 		}, []string{"result"}),
-		successful: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "outbox_relay_config_last_reload_successful",
-			Help: "0 if the last reload failed, so that the previous configuration is still running; otherwise 1.",
-		}),
 	}
+	successful := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "outbox_relay_config_last_reload_successful",
+		Help: "0 if the last reload failed, so that the previous configuration is still running; otherwise 1.",
+	}, func() float64 {
+		if r.failure.Load() != nil {
+			return 0
+		}
+		return 1
+	})
 	r.reloads.WithLabelValues("success")
 	r.reloads.WithLabelValues("failure")
-	r.successful.Set(1)
-	reg.MustRegister(r.reloads, r.successful)
+	reg.MustRegister(r.reloads, successful)
 	return r
 }
 
 // Add returns the runner of one source. Call it for each of Config.Each in order, before the first Reload.
 func (r *Reloader) Add(one *config.Config, f RunOptions, log *slog.Logger) *Runner {
-	runner := &Runner{cfg: one, flags: f, log: log, reverted: func(err error) { r.failed(log, err) }}
+	runner := &Runner{
+		cfg: one, flags: f, log: log, reloadError: &r.failure, reverted: func(err error) { r.failed(log, err) },
+	}
 	r.runners = append(r.runners, runner)
 	return runner
 }
@@ -82,7 +89,7 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 		r.failed(r.log, err)
 		return
 	}
-	r.successful.Set(1) // first, because a runner may still revert
+	r.failure.Store(nil) // first, because a runner may still revert
 	var wg sync.WaitGroup
 	for runner, one := range changed {
 		wg.Go(func() { runner.replace(one) })
@@ -98,7 +105,7 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 
 func (r *Reloader) failed(log *slog.Logger, err error) {
 	log.Error("reload failed; the previous configuration keeps running", "err", relay.Sentence(err))
-	r.successful.Set(0)
+	r.failure.Store(new(strings.Join(strings.Fields(relay.Sentence(err)), " ")))
 	r.reloads.WithLabelValues("failure").Inc()
 }
 

@@ -1,10 +1,12 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -16,10 +18,11 @@ import (
 // Runner runs the relay of one source, and replaces it when the rules change. Open and Run belong to one goroutine.
 // The other methods are safe for concurrent use after the first Open.
 type Runner struct {
-	flags    RunOptions
-	log      *slog.Logger
-	metrics  *relay.Registrations
-	reverted func(error) // reports that reloaded rules could not start
+	flags       RunOptions
+	log         *slog.Logger
+	metrics     *relay.Registrations
+	reverted    func(error)             // reports that reloaded rules could not start
+	reloadError *atomic.Pointer[string] // why the process's last reload failed; holds nil if it did not
 
 	mu       sync.Mutex
 	cfg      *config.Config
@@ -114,8 +117,14 @@ func (r *Runner) current() *relay.Relay {
 	return r.relay
 }
 
-// Status is relay.Relay.Status.
-func (r *Runner) Status() relay.Status { return r.current().Status() }
+// Status is relay.Relay.Status, with the outcome of the last reload.
+func (r *Runner) Status() relay.Status {
+	s := r.current().Status()
+	if reason := r.reloadError.Load(); reason != nil {
+		s.ReloadError, s.LastError = *reason, cmp.Or(s.LastError, "the last reload failed: "+*reason)
+	}
+	return s
+}
 
 // Pause is relay.Relay.Pause.
 func (r *Runner) Pause(ctx context.Context) (string, error) { return r.current().Pause(ctx) }

@@ -51,11 +51,16 @@ func Notify[R Relay](ctx context.Context, relays []R, log *slog.Logger) {
 
 // summary returns the line that "systemctl status" shows.
 func summary[R Relay](relays []R) string {
-	active, lag, problem := 0, 0.0, ""
+	active, lag, problem, warning := 0, 0.0, "", ""
 	for _, r := range relays {
 		s := r.Status()
 		if !s.Ready && problem == "" {
 			problem = s.Name + " is not ready: " + s.Reason
+		}
+		if len(s.PossibleLosses) > 0 {
+			warning = s.Name + " may have lost rows; see outbox-relay status"
+		} else if s.ReloadError != "" && warning == "" {
+			warning = "the last reload failed: " + s.ReloadError
 		}
 		if s.Role == relay.RoleActive {
 			active, lag = active+1, max(lag, s.LagSeconds)
@@ -64,6 +69,8 @@ func summary[R Relay](relays []R) string {
 	switch {
 	case problem != "":
 		return problem
+	case warning != "":
+		return warning
 	case active == 0:
 		return "standby"
 	case len(relays) == 1:

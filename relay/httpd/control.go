@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"strconv"
 	"strings"
@@ -16,22 +15,29 @@ import (
 	"outbox-relay/relay"
 )
 
-// ControlHeader has to be in a request that changes something. A page of another site cannot send it without asking first, which is never answered.
-const ControlHeader = "Outbox-Relay-Control"
-
 // How long a request waits for its effect to be stored. A skip also reloads the checkpoint.
 const (
 	controlTimeout = 3 * time.Second
 	skipTimeout    = 30 * time.Second
 )
 
-// guarded passes requests from local programs to serve, with the relays that ?source= selects.
+// guarded passes authenticated requests from local programs to serve, with the relays that ?source= selects. It logs
+// every caller.
 func guarded(o Options, serve func(http.ResponseWriter, *http.Request, []Relay)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := local(r); err != nil {
+		log := o.Logger.With("request", fmt.Sprintf("%.500s", r.URL.RequestURI()), "caller", r.RemoteAddr,
+			"user_agent", fmt.Sprintf("%.200s", r.UserAgent()))
+		if err := local(r, o.Address); err != nil {
+			log.Warn("control request refused", "err", err)
 			plain(w, http.StatusForbidden, err.Error())
 			return
 		}
+		if err := authenticate(o, r); err != nil {
+			log.Warn("control request refused", "err", err)
+			unauthorized(w, err)
+			return
+		}
+		log.Info("control request")
 		chosen, err := choose(o, r)
 		if err != nil {
 			plain(w, http.StatusNotFound, err.Error())
@@ -108,28 +114,4 @@ func control(o Options, do func(Relay, context.Context) (string, error)) http.Ha
 		}
 		plain(w, code, strings.Join(lines, "\n"))
 	})
-}
-
-// local refuses a request that does not come from a program on this machine: from elsewhere, through a proxy, or from a browser, in which any site may
-// speak to it.
-func local(r *http.Request) error {
-	host, _, err := net.SplitHostPort(r.RemoteAddr)
-	if ip := net.ParseIP(host); err != nil || ip == nil || !ip.IsLoopback() {
-		return fmt.Errorf("only local connections may do this, and this one comes from %s; "+
-			"run the command on the relay's host, with an http.address that includes 127.0.0.1", r.RemoteAddr)
-	}
-	for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Real-Ip", "Via"} {
-		if r.Header.Get(name) != "" {
-			return fmt.Errorf("only local connections may do this, and this one comes through a proxy (%s)", name)
-		}
-	}
-	for _, name := range []string{"Origin", "Sec-Fetch-Site"} {
-		if r.Header.Get(name) != "" {
-			return fmt.Errorf("a browser may not do this (%s); use outbox-relay pause, resume or skip", name)
-		}
-	}
-	if r.Header.Get(ControlHeader) == "" {
-		return errors.New("the header " + ControlHeader + ": 1 is missing; outbox-relay pause, resume and skip send it")
-	}
-	return nil
 }

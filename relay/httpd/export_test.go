@@ -1,4 +1,6 @@
 package httpd
 
-// Local is local.
-var Local = local
+import "net/http"
+
+// Local is local for a server at the default address.
+func Local(r *http.Request) error { return local(r, ":9733") }

@@ -2,6 +2,7 @@ package httpd
 
 import (
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
@@ -9,9 +10,9 @@ import (
 
 // figures are what the page takes from the metrics of one relay.
 type figures struct {
-	totals         map[string]float64 // by metric name without its prefix, summed over all labels
-	records, bytes map[string]float64 // published, by topic
-	reloadFailed   bool               // the last reload of the process
+	totals         map[string]float64   // by metric name without its prefix, summed over all labels
+	records, bytes map[string]float64   // published, by topic
+	created        map[string]time.Time // of the counters in records
 }
 
 // gather returns the figures by their source label.
@@ -30,7 +31,7 @@ func gather(g prometheus.Gatherer) map[string]figures {
 			source := label(m, "source")
 			f, ok := all[source]
 			if !ok {
-				f = figures{totals: map[string]float64{}, records: map[string]float64{}, bytes: map[string]float64{}}
+				f = figures{map[string]float64{}, map[string]float64{}, map[string]float64{}, map[string]time.Time{}}
 				all[source] = f
 			}
 			value := m.GetCounter().GetValue() + m.GetGauge().GetValue()
@@ -38,15 +39,10 @@ func gather(g prometheus.Gatherer) map[string]figures {
 			switch name {
 			case "published_total":
 				f.records[label(m, "topic")] = value
+				f.created[label(m, "topic")] = m.GetCounter().GetCreatedTimestamp().AsTime()
 			case "published_bytes_total":
 				f.bytes[label(m, "topic")] = value
 			}
-		}
-	}
-	if success, ok := all[""].totals["config_last_reload_successful"]; ok && success == 0 {
-		for source, f := range all {
-			f.reloadFailed = true
-			all[source] = f
 		}
 	}
 	return all

@@ -3,6 +3,7 @@ package httpd
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -18,13 +19,16 @@ const (
 	watchedInterval = 1500 * time.Millisecond
 )
 
+// mostRemembered bounds the topics of earlier sessions that the page keeps.
+const mostRemembered = 10_000
+
 type sample struct {
 	at   time.Time
 	lag  float64 // seconds
 	rate float64 // records per second since the previous sample
 }
 
-// topic is what a relay has published to one topic in its current session.
+// topic is what a relay has published to one topic since the process started.
 type topic struct {
 	Name                 string
 	Records, Bytes, Rate float64
@@ -48,17 +52,26 @@ type trend struct {
 func (t trend) next(now time.Time, s relay.Status, f figures) trend {
 	n, latest := trend{figures: f, peak: t.peak}, sample{at: now, lag: s.LagSeconds}
 	previous := cmp.Or(t.latest().at, s.StartedAt)
+	totals := map[string]topic{} // the counters restart with each session, and these do not
+	for _, one := range t.topics {
+		if _, current := f.records[one.Name]; current || one.Records > 0 && len(t.topics) <= mostRemembered {
+			totals[one.Name] = topic{Name: one.Name, Records: one.Records, Bytes: one.Bytes}
+		}
+	}
 	for name, records := range f.records {
-		one := topic{Name: name, Records: records, Bytes: f.bytes[name]}
-		if before := t.figures.records[name]; before <= records { // a new session counts from 0
-			records -= before
+		added := topic{Name: name, Records: records, Bytes: f.bytes[name]}
+		if before := t.figures; before.records[name] <= records && before.created[name].Equal(f.created[name]) {
+			added.Records -= before.records[name]
+			added.Bytes -= before.bytes[name]
 		}
 		if !previous.IsZero() && now.After(previous) {
-			one.Rate = records / now.Sub(previous).Seconds()
+			added.Rate = added.Records / now.Sub(previous).Seconds()
 		}
-		latest.rate += one.Rate
-		n.topics = append(n.topics, one)
+		latest.rate += added.Rate
+		added.add(totals[name])
+		totals[name] = added
 	}
+	n.topics = slices.Collect(maps.Values(totals))
 	if !behind(s) || latest.lag >= n.peak.lag {
 		n.peak = latest
 	}

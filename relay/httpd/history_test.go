@@ -33,6 +33,21 @@ func TestRatesSurviveACounterReset(t *testing.T) {
 	}
 }
 
+func TestPublishedCountsSurviveANewSession(t *testing.T) {
+	between := sampled(500, 700).next(time.Unix(20, 0), lagging(0), figures{})
+	later := between
+	for i := range int64(2) { // the second session overtakes the first between two samples
+		later = later.next(time.Unix(30+i, 0), lagging(0), figures{
+			records: map[string]float64{"orders": 30}, created: map[string]time.Time{"orders": time.Unix(25+i, 0)},
+		})
+	}
+	for want, trend := range map[string]trend{"700 published": between, "760 published": later} {
+		if got := (source{Trend: trend}).Throughput().Note; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 func TestTheFirstRateCountsFromTheStart(t *testing.T) {
 	f := figures{records: map[string]float64{"orders": 80}}
 	if got := (trend{}).next(time.Unix(102, 0), relay.Status{StartedAt: time.Unix(100, 0)}, f).latest().rate; got != 40 {

@@ -3,10 +3,13 @@
 package httpd
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"strings"
@@ -28,6 +31,12 @@ type Options struct {
 	Relays   []Relay
 	Gatherer prometheus.Gatherer
 	Version  string
+	// Token, if set, returns the token that /status, the page and the POST routes need. It is called for each request.
+	Token func() (string, error)
+	// TLS, if set, makes the server speak HTTPS.
+	TLS *tls.Config
+	// Logger receives the callers of the POST routes; may be nil.
+	Logger *slog.Logger
 }
 
 // Relay is what a Server shows. *relay.Relay is one.
@@ -53,8 +62,13 @@ func Listen(o Options) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen on http.address %s: %w", o.Address, err)
 	}
+	if o.TLS != nil {
+		l = tls.NewListener(l, o.TLS)
+	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{listener: l, history: newHistory(o)}
 	s.http.Handler = handler(o, s.history)
+	s.http.ErrorLog = slog.NewLogLogger(o.Logger.Handler(), slog.LevelWarn)
 	s.http.ReadHeaderTimeout = 10 * time.Second
 	return s, nil
 }
@@ -78,8 +92,8 @@ func handler(o Options, h *history) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { plain(w, http.StatusOK, "ok") })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { serveReady(w, o) })
-	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) { serveReady(w, r, o) })
+	mux.HandleFunc("GET /status", private(o, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("Cache-Control", "no-store")
 		e := json.NewEncoder(w)
@@ -90,8 +104,8 @@ func handler(o Options, h *history) http.Handler {
 		} else {
 			_ = e.Encode(overview(o))
 		}
-	})
-	mux.HandleFunc("GET /{$}", h.servePage)
+	}))
+	mux.HandleFunc("GET /{$}", private(o, h.servePage))
 	mux.Handle("GET /assets/{file}", http.FileServerFS(files))
 	mux.Handle("POST /pause", control(o, Relay.Pause))
 	mux.Handle("POST /resume", control(o, Relay.Resume))
@@ -112,11 +126,15 @@ func overview(o Options) relay.Overview {
 }
 
 // serveReady gives the role or the reason; of several relays one line each, and 200 only when all are ready.
-func serveReady(w http.ResponseWriter, o Options) {
-	v := overview(o)
+// A reason can name a row, so a caller without the token gets only the cause.
+func serveReady(w http.ResponseWriter, r *http.Request, o Options) {
+	v, trusted := overview(o), authenticate(o, r) == nil
 	var lines []string
 	for _, s := range v.Sources {
 		line := quote.Terminal(s.Reason)
+		if !trusted {
+			line = string(s.Cause)
+		}
 		if s.Ready {
 			line = string(s.Role)
 		} else if o.Name != "" {

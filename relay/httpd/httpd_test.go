@@ -14,6 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/loss"
 	"outbox-relay/relay"
 	"outbox-relay/relay/httpd"
 )
@@ -179,12 +180,74 @@ func TestAReadyRelayShowsFailedRowsAndAFailedReload(t *testing.T) {
 	}
 	source := prometheus.Labels{"source": active.Name}
 	for failures := range 2 {
-		_, body := ask(t, http.MethodGet, start(t, active, gauge("config_last_reload_successful", nil, 1-failures),
+		s := active
+		s.ReloadError = strings.Repeat("limitz: unknown key", failures)
+		_, body := ask(t, http.MethodGet, start(t, s,
 			gauge("pending_rows", source, 0), gauge("failed_rows", source, failures), gauge("poison_total", source, failures)))
-		for _, text := range []string{"The last reload failed", `warn"><h2>Pending rows`, `warn"><h2>Dead letters`} {
+		for _, text := range []string{
+			"The last reload failed", "limitz", `warn"><h2>Pending rows`, `warn"><h2>Poison rows</h2><strong>1<`,
+		} {
 			if got := strings.Count(body, text); got != failures {
 				t.Errorf("with %d failures, the page has %q %d times", failures, text, got)
 			}
+		}
+	}
+}
+
+func TestThePageShowsEachPossibleLossOnceWithItsCommands(t *testing.T) {
+	t.Parallel()
+	l := relay.DescribeLoss(loss.Loss{ID: "9f2c41d7", Reason: loss.Purged, Detail: "<b>purged</b>"}, nil)
+	s := active
+	s.PossibleLosses, s.Warnings = []relay.PossibleLoss{l}, []string{l.Warning()}
+	_, body := ask(t, http.MethodGet, start(t, s)+"/")
+	for _, want := range []string{
+		">Ready, but rows may be missing<", "&lt;b&gt;purged", l.Verify + "</pre>", "dismiss 9f2c41d7</pre>",
+	} {
+		if strings.Count(body, want) != 1 {
+			t.Errorf("want %q once in %s", want, body)
+		}
+	}
+}
+
+func TestThePageOfAPurgeHaltClaimsNoHeadroomAndNoCurrentCheckpoint(t *testing.T) {
+	t.Parallel()
+	s := active
+	s.Ready, s.Halted, s.HaltReason = false, "halted", "purged"
+	_, body := ask(t, http.MethodGet, start(t, s)+"/")
+	if !strings.Contains(body, "Binlog headroom</h2><strong>none") || strings.Contains(body, "up to date") {
+		t.Errorf("got %s", body)
+	}
+}
+
+func TestOnlyTheTokenRevealsTheReasonOrPauses(t *testing.T) {
+	t.Parallel()
+	server, err := httpd.Listen(httpd.Options{
+		Address: "127.0.0.1:0", Relays: []httpd.Relay{fixed(notReady())}, Gatherer: prometheus.NewRegistry(),
+		Token: func() (string, error) { return "secret", nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() { _ = server.Serve() }() // ends with Close
+	defer server.Close()
+	for _, c := range []struct{ method, path, authorization, want string }{
+		{"GET", "/readyz", "", "503 topic\n"},
+		{"GET", "/readyz", "bearer secret", "503 topic <orders> does not exist"},
+		{"POST", "/pause", "", "401 this needs the token"},
+		{"POST", "/skip?position=x", "Bearer secre", "401 "},
+		{"POST", "/dismiss?id=x", "Bearer", "401 "},
+		{"POST", "/pause", "Bearer secret", "200 paused"},
+	} {
+		request, _ := http.NewRequest(c.method, "http://"+server.Addr()+c.path, nil)
+		request.Header = http.Header{httpd.ControlHeader: {"1"}, "Authorization": {c.authorization}}
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, _ := io.ReadAll(response.Body)
+		response.Body.Close()
+		if got := response.Status[:4] + string(body); !strings.HasPrefix(got, c.want) {
+			t.Errorf("%v: got %q", c, got)
 		}
 	}
 }

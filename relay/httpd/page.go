@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"embed"
 	"html/template"
+	"maps"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,7 +18,7 @@ var files embed.FS
 
 var templates = sync.OnceValue(func() *template.Template {
 	return template.Must(template.New("").Funcs(template.FuncMap{
-		"number": number, "duration": duration, "size": size, "visible": quote.Terminal,
+		"number": number, "duration": duration, "size": size, "visible": quote.Terminal, "advice": newAdvice,
 		"since": func(t time.Time) string { return duration(time.Since(t).Seconds()) },
 	}).ParseFS(files, "templates/*.html"))
 })
@@ -30,8 +32,38 @@ type page struct {
 	Sources        []source
 }
 
-func (p page) ReloadFailed() bool {
-	return len(p.Sources) > 0 && p.Sources[0].Trend.figures.reloadFailed
+// ReloadError is that of the process, so every source has the same.
+func (p page) ReloadError() string { return p.Sources[0].ReloadError }
+
+// Topics returns the rows of the topics table: first the stalled topics, then those with the most records.
+func (p page) Topics() []topicRow {
+	var rows []topicRow
+	stalled := map[string]bool{}
+	for _, s := range p.Sources {
+		for _, text := range s.Sink.Stalled {
+			if m := stalledTopic.FindStringSubmatch(text); m != nil {
+				stalled[m[1]] = true
+			}
+		}
+	}
+	others := p.Trend
+	others.topics = slices.DeleteFunc(slices.Clone(others.topics), func(t topic) bool { return stalled[t.Name] })
+	for _, name := range slices.Sorted(maps.Keys(stalled))[:min(len(stalled), mostTopics)] {
+		row := topicRow{topic{Name: name}, true}
+		if i := slices.IndexFunc(p.Trend.topics, func(t topic) bool { return t.Name == name }); i >= 0 {
+			row.topic = p.Trend.topics[i]
+		}
+		rows = append(rows, row)
+	}
+	for _, t := range others.Topics() {
+		rows = append(rows, topicRow{topic: t})
+	}
+	return rows
+}
+
+type topicRow struct {
+	topic
+	Stalled bool
 }
 
 // servePage shows one source, or an overview of several.

@@ -3,6 +3,7 @@ package httpd
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -40,6 +41,23 @@ type tile struct {
 	Tone               tone
 }
 
+var (
+	// stalledTopic finds the topic in an entry of SinkStatus.Stalled.
+	stalledTopic = regexp.MustCompile(`^since \S+ topic (\S+) `)
+	// endsInCommand splits a message whose last clause is a command.
+	endsInCommand = regexp.MustCompile(`^(.* (?:with|run):) ((?:kafka-\w+\.sh|outbox-relay) [^;]*)$`)
+)
+
+// advice is a message, and the command that it ends in, if any.
+type advice struct{ Text, Command string }
+
+func newAdvice(message string) advice {
+	if m := endsInCommand.FindStringSubmatch(message); m != nil {
+		return advice{m[1], m[2]}
+	}
+	return advice{Text: message}
+}
+
 // source is one relay as the templates see it.
 type source struct {
 	relay.Status
@@ -64,6 +82,8 @@ func (s source) State() state {
 		return state{bad, "Not ready"}
 	case !s.Active():
 		return state{idle, "Standing by"}
+	case len(s.PossibleLosses) > 0:
+		return state{warn, "Ready, but rows may be missing"}
 	case behind(s.Status):
 		return state{warn, "Catching up"}
 	}
@@ -71,11 +91,13 @@ func (s source) State() state {
 }
 
 func overallState(sources []source) state {
-	notReady, catchingUp, active := 0, 0, 0
+	notReady, lossy, catchingUp, active := 0, 0, 0, 0
 	for _, s := range sources {
 		switch {
 		case !s.Ready:
 			notReady++
+		case len(s.PossibleLosses) > 0:
+			lossy++
 		case behind(s.Status):
 			catchingUp++
 		case s.Active():
@@ -85,6 +107,8 @@ func overallState(sources []source) state {
 	switch {
 	case notReady > 0:
 		return state{bad, fmt.Sprintf("%d of %d sources are not ready", notReady, len(sources))}
+	case lossy > 0:
+		return state{warn, "Ready, but rows may be missing"}
 	case catchingUp > 0:
 		return state{warn, fmt.Sprintf("%d of %d sources are catching up", catchingUp, len(sources))}
 	case active == 0:
@@ -93,13 +117,16 @@ func overallState(sources []source) state {
 	return state{good, "Ready"}
 }
 
-// Notices returns what needs attention, apart from the reason for not being ready.
+// Notices returns what needs attention, apart from the reason for not being ready and the possible losses.
 func (s source) Notices() []string {
 	all := slices.Concat([]string{s.PurgeNear}, s.Warnings, s.Sink.Stalled)
 	if s.Sink.Type == "stdout" {
 		all = append(all, "this run only prints records: nothing reaches Kafka")
 	}
 	all = slices.DeleteFunc(all, func(text string) bool { return strings.Contains(s.Reason, text) })
+	for _, l := range s.PossibleLosses {
+		all = slices.DeleteFunc(all, func(text string) bool { return text == l.Warning() })
+	}
 	if more := len(all) - mostNotices; more > 0 {
 		return append(all[:mostNotices], fmt.Sprintf("and %d more; see /status", more))
 	}
@@ -108,11 +135,18 @@ func (s source) Notices() []string {
 
 // OtherError returns the last error unless the page shows it already.
 func (s source) OtherError() string {
-	if strings.Contains(s.Reason, s.LastError) || slices.Contains(s.Sink.Stalled, s.LastError) {
+	if strings.Contains(s.Reason, s.LastError) || slices.Contains(s.Sink.Stalled, s.LastError) ||
+		s.ReloadError != "" && strings.HasSuffix(s.LastError, s.ReloadError) {
 		return ""
 	}
 	return s.LastError
 }
+
+// OffersDeadLetter reports whether the halt's own message offers to dead-letter the row.
+func (s source) OffersDeadLetter() bool { return strings.Contains(s.Halted, "with --dead-letter") }
+
+// UpToDate reports whether the checkpoint covers everything but the last moments.
+func (s source) UpToDate() bool { return s.Ready && !behind(s.Status) }
 
 func (s source) Lag() tile {
 	t := tile{Label: "Lag", Value: duration(s.LagSeconds), Note: "caught up"}
@@ -128,17 +162,20 @@ func (s source) Lag() tile {
 }
 
 func (s source) Throughput() tile {
-	return tile{
-		Label: "Throughput", Value: number(s.Trend.latest().rate) + "/s",
-		Note: number(s.Trend.figures.totals["published_total"]) + " published",
+	var all topic
+	for _, one := range s.Trend.topics {
+		all.add(one)
 	}
+	return tile{Label: "Throughput", Value: number(all.Rate) + "/s", Note: number(all.Records) + " published"}
 }
 
 // Headroom is the time until the source may purge a binlog that a restart needs.
 func (s source) Headroom() tile {
 	totals := s.Trend.figures.totals
 	t := tile{Label: "Binlog headroom", Value: "unknown", Note: "not measured yet"}
-	if retention := totals["binlog_retention_seconds"]; retention > 0 {
+	if s.HaltReason == "purged" {
+		t.Value, t.Note, t.Tone = "none", "unread binlogs were purged", bad
+	} else if retention := totals["binlog_retention_seconds"]; retention > 0 {
 		used := max(s.LagSeconds, totals["xa_oldest_age_seconds"], totals["checkpoint_age_seconds"])
 		t.Value, t.Note = duration(retention-used), "of "+duration(retention)+" retention"
 	} else if bytes, ok := totals["binlog_distance_bytes"]; ok {
@@ -167,13 +204,17 @@ func (s source) Pending() *tile {
 	return t
 }
 
-func (s source) DeadLetters() tile {
+func (s source) Poison() tile {
 	totals := s.Trend.figures.totals
 	t := tile{
-		Label: "Dead letters", Value: number(totals["dead_letters_total"]),
-		Note: quantity(int(totals["poison_total"]), "poison row") + ", " + quantity(s.Sink.ParkedKeys, "parked key"),
+		Label: "Poison rows", Value: number(totals["poison_total"]),
+		Note: quantity(int(totals["dead_letters_total"]), "dead letter") + ", " +
+			quantity(s.Sink.ParkedKeys, "parked key"),
 	}
-	if totals["dead_letters_total"] > 0 || totals["poison_total"] > 0 || s.Sink.ParkedKeys > 0 {
+	if totals["poison_total"] == 0 && s.Sink.ParkedKeys > 0 { // parked before a restart
+		t.Label, t.Value = "Parked keys", number(float64(s.Sink.ParkedKeys))
+	}
+	if t.Value != "0" {
 		t.Tone = warn
 	}
 	return t

@@ -84,6 +84,13 @@ kafka: {brokers: [%q]}
 	output(t, skip)
 	b.WaitText("header .state, .halt", "^Ready$")
 
+	b.WaitText("#topics td:nth-child(3)", "^3,601$") // the skip began a new session
+
+	must(t, eu.Exec(t.Context(), "INSERT INTO "+o.table+" VALUES ('b', '"+o.name+"-missing', 1, 'Placed', '1')"))
+	b.WaitText("#topics .state", "^stalled$")
+	b.WaitText(".notice pre", "^kafka-topics.sh .*-missing ")
+	b.Screenshot("stalled")
+
 	must(t, relay.Process.Kill())
 	b.WaitText("#offline:not([hidden])", "does not respond")
 	b.Screenshot("offline")

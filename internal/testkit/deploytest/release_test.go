@@ -98,7 +98,7 @@ func expectUnitRuns(t *testing.T, root string) {
 	unit := map[string]string{}
 	for line := range strings.Lines(read(t, root+"/usr/lib/systemd/system/outbox-relay.service")) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
-		unit[key] = value
+		unit[key] = strings.TrimPrefix(unit[key]+" && "+value, " && ") // systemd stops at a command that fails
 	}
 	o := newOutbox(t)
 	socket, err := net.ListenPacket("unixgram", "@outbox-relay-"+o.name)
@@ -125,17 +125,30 @@ func expectUnitRuns(t *testing.T, root string) {
 		t.Fatalf("no notification %q", prefix)
 	}
 
-	argv := strings.Fields(replace(t, unit["ExecStart"], "/etc/outbox-relay/outbox-relay.yaml", o.config(t)))
+	const installed = "/etc/outbox-relay/outbox-relay.yaml"
+	config := o.config(t)
+	argv := strings.Fields(replace(t, unit["ExecStart"], installed, config))
 	cmd := exec.Command(root+"/usr/bin/"+argv[0], argv[1:]...)
 	cmd.Env = []string{"NOTIFY_SOCKET=" + socket.LocalAddr().String(), "WATCHDOG_USEC=" + unit["WatchdogSec"] + "000000"}
 	addr := runRelay(t, cmd)
 	expect("READY=1")
 	expect("WATCHDOG=1\nSTATUS=active")
-	output(t, exec.Command("sh", "-c", replace(t, unit["ExecReload"], "${MAINPID}", strconv.Itoa(cmd.Process.Pid))))
+	reload := func() *exec.Cmd {
+		script := replace(t, unit["ExecReload"], "${MAINPID}", strconv.Itoa(cmd.Process.Pid), installed, config)
+		sh := exec.Command("/bin/sh", "-c", script)
+		sh.Env = []string{"PATH=" + root + "/usr/bin"}
+		return sh
+	}
+	output(t, reload())
 	reloaded := regexp.MustCompile(`config_reloads_total\{result="success".*\} 1`)
 	eventually(t, "the reload", func() bool {
 		metrics, _ := body(http.Get("http://" + addr + "/metrics"))
 		return reloaded.Match(metrics)
 	})
+	write(t, config, "tables: [")
+	if reload().Run() == nil {
+		t.Error("the reload of an invalid file succeeds")
+	}
+	expect("WATCHDOG=1\nSTATUS=the last reload failed")
 	o.expectRelayed(t)
 }

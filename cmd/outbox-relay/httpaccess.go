@@ -1,0 +1,82 @@
+package main
+
+import (
+	"bytes"
+	"crypto/tls"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/textfile"
+	"outbox-relay/relay/httpd"
+)
+
+// httpOptions returns the server's options for an http section. The files are read at each use, so they can be renewed.
+func httpOptions(h config.HTTP, log *slog.Logger) httpd.Options {
+	o := httpd.Options{Address: h.Address, Logger: log}
+	if h.TokenFile != "" {
+		o.Token = h.Token
+	}
+	if h.TLS.Cert != "" {
+		c := &serverCertificate{files: h.TLS, log: log}
+		_, _ = c.get(nil) // the configuration's check has reported any error
+		o.TLS = &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: c.get}
+	}
+	return o
+}
+
+// serverCertificate keeps the last usable certificate, so that probes pass while a renewal has replaced only one file.
+type serverCertificate struct {
+	files config.HTTPTLS
+	log   *slog.Logger
+
+	mu      sync.Mutex
+	last    *tls.Certificate
+	failing bool
+}
+
+func (c *serverCertificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	pair, err := tls.LoadX509KeyPair(c.files.Cert, c.files.Key)
+	switch {
+	case err == nil:
+		c.last = &pair
+	case c.last == nil:
+		return nil, err
+	case !c.failing:
+		c.log.Warn("cannot read http.tls; using the previous certificate", "err", err)
+	}
+	c.failing = err != nil
+	return c.last, nil
+}
+
+var errOtherCertificate = errors.New("its certificate is not the one in http.tls.cert")
+
+// pinnedTLS returns client settings that accept only the first certificate in file. That needs no CA, and the
+// certificate need not name a loopback address.
+func pinnedTLS(file string) (*tls.Config, error) {
+	rest, err := textfile.Read(file)
+	if err != nil {
+		return nil, fmt.Errorf("http.tls.cert: %w", err)
+	}
+	var block *pem.Block
+	for block == nil || block.Type != "CERTIFICATE" {
+		if block, rest = pem.Decode(rest); block == nil {
+			return nil, fmt.Errorf("http.tls.cert: %s holds no PEM certificate", file)
+		}
+	}
+	return &tls.Config{
+		MinVersion:         tls.VersionTLS12,
+		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection compares the certificate itself
+		VerifyConnection: func(s tls.ConnectionState) error {
+			if !bytes.Equal(s.PeerCertificates[0].Raw, block.Bytes) {
+				return errOtherCertificate
+			}
+			return nil
+		},
+	}, nil
+}
