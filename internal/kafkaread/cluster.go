@@ -55,7 +55,11 @@ func (c *Cluster) Topics() ([]string, error) { return c.client.Topics() }
 func (c *Cluster) retry(ctx context.Context, topic string, request func() error) error {
 	deadline := time.Now().Add(patience)
 	for failures := 1; ctx.Err() == nil; failures++ {
-		switch err := request(); {
+		err := request()
+		if code, ok := errors.AsType[sarama.KError](err); ok && err.Error() == topic+": "+code.Error() {
+			err = code // a metadata refresh has named the topic already
+		}
+		switch {
 		case err == nil:
 			return nil
 		case errors.Is(err, sarama.ErrTopicAuthorizationFailed):
