@@ -39,6 +39,8 @@ type MySQLOptions struct {
 	FoldNames bool
 	// Progress gets a line about each slow step (fetching, initializing). May be nil.
 	Progress func(string)
+
+	path string // a folder to put first in the server's PATH
 }
 
 // MySQL is a MySQL server at its default settings, apart from GTIDs and sizing. It has the accounts root (no
@@ -70,6 +72,9 @@ func StartMySQL(ctx context.Context, o MySQLOptions) (*MySQL, error) {
 	program, empty, err := findMySQL(ctx, o.Version, say)
 	if err != nil {
 		return nil, err
+	}
+	if o.path != "" {
+		program.env = append(program.env, "PATH="+o.path+string(os.PathListSeparator)+os.Getenv("PATH"))
 	}
 	m := &MySQL{program: program, args: o.Args, fixed: program.flavorArgs(o), noGTIDs: o.NoGTIDs, noBinlog: o.NoBinlog}
 	if o.FoldNames {
