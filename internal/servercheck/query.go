@@ -79,7 +79,10 @@ func readVariables(query Query) (variables, error) {
  'replica_parallel_workers', 'slave_parallel_workers', 'replica_parallel_type', 'slave_parallel_type',
  'replica_preserve_commit_order', 'slave_preserve_commit_order', 'group_replication_group_name',
  'group_replication_single_primary_mode', 'wsrep_on', 'binlog_expire_logs_seconds', 'expire_logs_days',
- 'binlog_expire_logs_auto_purge', 'binlog_space_limit', 'aurora_version', 'aad_auth_only', 'sync_binlog')`)
+ 'binlog_expire_logs_auto_purge', 'binlog_space_limit', 'aurora_version', 'aad_auth_only', 'sync_binlog', 'port',
+ 'gtid_domain_id', 'wsrep_gtid_mode', 'wsrep_gtid_domain_id', 'wsrep_node_name', 'wsrep_forced_binlog_format',
+ 'binlog_storage_engine', 'replicate_events_marked_for_skip', 'replicate_do_db', 'replicate_ignore_db',
+ 'replicate_do_table', 'replicate_ignore_table', 'replicate_wild_do_table', 'replicate_wild_ignore_table')`)
 	if err != nil {
 		return nil, fmt.Errorf("reading the global variables: %w", err)
 	}

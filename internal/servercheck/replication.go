@@ -70,7 +70,7 @@ func (r *Report) checkChannels(query Query) (err error) {
 	for _, c := range r.channels {
 		if r.carriesWatched(c) {
 			r.checkRunning(c)
-			r.checkDomainFilter(c)
+			r.checkMariaDBFilters(c)
 		}
 	}
 	return nil
@@ -98,14 +98,6 @@ func (r *Report) checkRunning(c channel) {
 		return
 	}
 	r.noteDelay(c["Seconds_Behind_Source"])
-}
-
-// checkDomainFilter reports a MariaDB replica that drops whole GTID domains: any of them may have outbox rows.
-func (r *Report) checkDomainFilter(c channel) {
-	if c["Replicate_Do_Domain_Ids"]+c["Replicate_Ignore_Domain_Ids"] != "" {
-		r.add(r.unlessPrimary(Stale), "replication", "the replica filters GTID domains (DO_DOMAIN_IDS or "+
-			"IGNORE_DOMAIN_IDS), so it may lack outbox rows", usePrimary+r.ifPrimary())
-	}
 }
 
 func (r *Report) noteDelay(seconds string) {
@@ -187,5 +179,5 @@ func (r *Report) MayCatchUp(executed *gtid.Set) (may, stopped bool) {
 			may, stopped = true, stopped || !c.applies()
 		}
 	}
-	return may || r.followsGroup() || r.readOnly() && (r.Replica() || !r.visible), stopped
+	return may || r.applying || r.followsGroup() || r.readOnly() && (r.Replica() || !r.visible), stopped
 }

@@ -95,6 +95,7 @@ type Report struct {
 	channels []channel
 	visible  bool // the account may list the channels
 	logsPart bool // the server has a binlog filter
+	applying bool // a Galera node may have transactions of its cluster to come
 }
 
 // Inspect checks a server's settings, filters and replication. An error means that the server did not answer.
@@ -110,7 +111,7 @@ func Inspect(query Query, o Options) (*Report, error) {
 	r.Group = strings.ToLower(r.vars["group_replication_group_name"])
 	r.options.Primary = o.Primary && !r.readOnly()
 	r.checkSettings()
-	for _, check := range []func(Query) error{r.checkBinlogFilter, r.checkChannels, r.checkGroup} {
+	for _, check := range []func(Query) error{r.checkBinlogFilter, r.checkChannels, r.checkGroup, r.checkGalera} {
 		if err := check(query); err != nil {
 			return nil, err
 		}
