@@ -9,13 +9,14 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/loss"
 	"outbox-relay/internal/servercheck"
 )
 
 const (
 	// lackLimit is how long a server may lack transactions before it is judged: as long as a replica takes to stop.
 	lackLimit = time.Second
-	// groupLackLimit replaces it for the primary of a group, which may accept writes before it has applied its backlog.
+	// groupLackLimit replaces it in a group or a Galera cluster, whose writable members may have a backlog to apply.
 	groupLackLimit = 10 * time.Second
 	comparePause   = 100 * time.Millisecond
 )
@@ -23,9 +24,12 @@ const (
 // positionChange is what the position must lose and gain before a server can continue from it. Unused sets are nil.
 type positionChange struct {
 	errant   *gtid.Set // read from a replica that generated them, without outbox rows
+	deleted  *gtid.Set // read in MariaDB domains that the server has deleted
 	regained *gtid.Set // removed as errant earlier, and purged by this server
 	lost     *gtid.Set // read, but lost by the server; needs Options.ContinueDiverged
 	gap      *gtid.Set // purged before they were read; needs Options.SkipGap
+
+	lostRows, gapRows *loss.Loss // the unread rows that lost and gap may pass
 }
 
 // CanResume returns nil if a Reader could continue on this server without a policy, or else the error that it would
@@ -49,10 +53,21 @@ func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 func (r *Reader) compare(
 	ctx context.Context, c *Conn, s *Server, report *servercheck.Report,
 ) (change positionChange, err error) {
+	defer func() {
+		if e, ok := errors.AsType[*SourceError](err); ok {
+			e.writable = !s.ReadOnly
+		}
+	}()
 	if err := r.chooseFlavor(ctx, c, s); err != nil {
 		return change, err
 	}
 	read := r.gtids.seen
+	if f, ok := r.flavor.(*mariaDBFlavor); ok {
+		if change.deleted, err = f.deletedPart(ctx, c, s); err != nil {
+			return change, err
+		}
+		read = gtid.Minus(read, change.deleted)
+	}
 	if suspect := r.servers.filteredEarlier(s, read); !suspect.IsEmpty() {
 		return change, &SourceError{
 			Reason: ReasonFiltered, Missing: suspect, Retry: true,
@@ -73,7 +88,7 @@ func (r *Reader) compare(
 	case !r.retry.rotation.All():
 		return change, tryOthersFirst(diverged.Detail)
 	default:
-		change.lost = diverged.Lost
+		change.lost, change.lostRows = diverged.Lost, diverged.Unread
 	}
 	if regained := r.servers.forgottenIn(gtid.Minus(s.Purged, read)); !regained.IsEmpty() {
 		change.regained, read = regained, read.Clone()
@@ -85,6 +100,7 @@ func (r *Reader) compare(
 		return change, nil
 	}
 	r.metrics.gap.Set(float64(purged.Missing.Count()))
+	purged.Unread.From, purged.Unread.To = r.earliestCommit(purged.Missing), c.latestCommit(ctx, s, purged.Missing)
 	switch {
 	case !r.o.SkipGap:
 		if r.o.Own != (TableName{}) {
@@ -94,7 +110,7 @@ func (r *Reader) compare(
 	case !r.retry.rotation.All() || len(r.retry.fallbacks) > 0:
 		return change, tryOthersFirst(purged.Detail)
 	}
-	change.gap = purged.Missing
+	change.gap, change.gapRows = purged.Missing, purged.Unread
 	return change, nil
 }
 
@@ -110,15 +126,25 @@ func (r *Reader) divergence(
 		return nil, err
 	}
 	reused, err := r.flavor.replaced(ctx, c, s, report)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case !reused.IsEmpty():
+	}
+	switch lacked := intersection(read, r.retry.lacked[serverAt{s.UUID, s.Address}]); {
+	case !reused.IsEmpty(), !missing.ContainsSet(lacked):
 		reused.AddSet(missing)
+		reused.AddSet(lacked)
 		r.metrics.diverged.Set(float64(reused.Count()))
-		return reusedError(s, r.gtids.place, reused), nil
-	case diverged != nil && r.gtids.hasSample() && missing.Contains(r.gtids.place.Last):
+		diverged = reusedError(s, report, r.gtids.place, read, reused)
+	case diverged == nil:
+		return nil, nil
+	case r.gtids.hasSample() && missing.Contains(r.gtids.place.Last):
 		diverged.Retry = true // if these GTIDs come back for other transactions, the sample shows it
+	}
+	if !diverged.Retry && diverged.Lost != nil {
+		r.retry.lacked[serverAt{s.UUID, s.Address}] = diverged.Lost
+	}
+	if diverged.Unread != nil {
+		diverged.Unread.From = r.lastCommit()
 	}
 	return diverged, nil
 }
@@ -131,6 +157,9 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 	}
 	if set.Kind() == gtid.KindFile {
 		return c.hasOffsets(ctx, s, set)
+	}
+	if s.deleted != nil {
+		set = gtid.Minus(set, s.deleted)
 	}
 	if s.Executed.ContainsSet(set) {
 		return nil
@@ -150,7 +179,8 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 		if err != nil {
 			return fmt.Errorf("the server at %s: %w", s.Address, err)
 		}
-		s.Executed = withPredecessors(executed, set)
+		s.Executed = executed
+		s.Executed = s.withPredecessors(set)
 		missing := gtid.Minus(set, s.Executed)
 		switch behind, stopped := report.MayCatchUp(executed); {
 		case missing.IsEmpty():
@@ -165,11 +195,10 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 		case committing.ContainsSet(missing):
 			return fmt.Errorf("the server at %s is still committing %s, which the relay has read; "+
 				"check whether it is waiting for a semi-synchronous replica", s.Address, missing)
-		case report.Group == "" || waited > groupLackLimit:
-			return &SourceError{
-				Reason: ReasonDiverged, Hint: hintDiverged, Lost: missing, Retry: !mayReassign(s, report, missing),
-				Detail: fmt.Sprintf("the server at %s lacks transactions that the relay has read: %s", s.Address, missing),
-			}
+		case report.Group == "" && !report.Galera() || waited > groupLackLimit:
+			e := divergedError(s, report, set, missing)
+			e.Retry = !mayReassign(s, report, missing)
+			return e
 		}
 		if err := backoff.Sleep(ctx, comparePause); err != nil {
 			return err
@@ -209,13 +238,20 @@ func (r *Reader) giveUp(s *Server, change positionChange) {
 			"address", s.Address, "transactions", errant.String())
 		r.forget(errant)
 	}
+	if deleted := change.deleted; deleted != nil && !deleted.IsEmpty() {
+		r.log.Info("the source has deleted a GTID domain; removing it from the position",
+			"address", s.Address, "transactions", deleted.String())
+		r.forget(deleted)
+	}
 	if lost := change.lost; lost != nil {
+		r.lose(change.lostRows)
 		r.log.Warn("the source lacks transactions that were read and published; continuing without them "+
 			"(source.on_divergence: continue)", "address", s.Address, "transactions", lost.String(), "count", lost.Count())
 		r.metrics.givenUp.WithLabelValues("on_divergence").Add(float64(lost.Count()))
 		r.forget(lost)
 	}
 	if gap := change.gap; gap != nil {
+		r.lose(change.gapRows)
 		r.log.Warn("the source has purged transactions that were not read; skipping their outbox rows "+
 			"(source.on_gap: skip)", "address", s.Address, "transactions", gap.String(), "count", gap.Count())
 		r.metrics.givenUp.WithLabelValues("on_gap").Add(float64(gap.Count()))
@@ -285,6 +321,7 @@ func purgedError(s *Server, read, gap *gtid.Set) *SourceError {
 	e := &SourceError{
 		Reason: ReasonPurged, Hint: hintPurged, Missing: gap, Retry: true,
 		Detail: fmt.Sprintf("the server at %s has purged binlogs that the relay has not read; missing are %s", s.Address, gap),
+		Unread: &loss.Loss{Reason: loss.Purged, Detail: fmt.Sprintf("the server at %s purged %s unread", s.Address, gap)},
 	}
 	if gap.Kind() == gtid.KindFile { // no other server has these offsets
 		e.Hint = hintGapSnapshot
@@ -297,19 +334,26 @@ func purgedError(s *Server, read, gap *gtid.Set) *SourceError {
 	return e
 }
 
-// holesIn gives the transactions of gap that have later ones of the same source in read.
+// gtidSource names one sequence of transaction numbers.
+type gtidSource struct {
+	uuid gtid.UUID
+	tag  gtid.Tag
+}
+
+// newestBySource returns the highest number of each sequence of a set.
+func newestBySource(set *gtid.Set) map[gtidSource]int64 {
+	newest := map[gtidSource]int64{}
+	for g := range set.Ranges() {
+		newest[gtidSource{g.UUID, g.Tag}] = g.Last // ranges ascend
+	}
+	return newest
+}
+
+// holesIn returns the transactions of gap that have later ones of the same source in read.
 func holesIn(read, gap *gtid.Set) *gtid.Set {
-	type source struct {
-		uuid gtid.UUID
-		tag  gtid.Tag
-	}
-	last := map[source]int64{}
-	for g := range read.Ranges() {
-		last[source{g.UUID, g.Tag}] = max(last[source{g.UUID, g.Tag}], g.Last)
-	}
-	holes := new(gtid.Set)
+	holes, newest := new(gtid.Set), newestBySource(read)
 	for g := range gap.Ranges() {
-		if g.Last < last[source{g.UUID, g.Tag}] {
+		if g.Last < newest[gtidSource{g.UUID, g.Tag}] {
 			holes.AddRange(g)
 		}
 	}

@@ -48,6 +48,7 @@ func (r *Reader) connect(ctx context.Context) error {
 		err := r.attempt(ctx, l)
 		if err == nil {
 			r.retry.rotation.Worked()
+			clear(r.retry.lacked)
 			return nil
 		}
 		if ctx.Err() != nil {
@@ -59,6 +60,7 @@ func (r *Reader) connect(ctx context.Context) error {
 			continue
 		}
 		err = classify(err, l.At(), l.User)
+		r.describeUnread(err)
 		r.setStatus(func(s *Status) { s.failed(err) })
 		if errors.Is(err, ErrFenced) {
 			return err
@@ -66,7 +68,9 @@ func (r *Reader) connect(ctx context.Context) error {
 		var c *ConnectError
 		permanent := lasting(err) || !r.retry.everConnected && errors.As(err, &c) && c.Lasting()
 		if err := r.retry.rotation.Failed(err, permanent); err != nil {
-			r.retry.startOver()
+			if e, ok := errors.AsType[*SourceError](err); !ok || !e.Unconfirmed {
+				r.retry.startOver()
+			}
 			return err
 		}
 		if r.retry.failures == 1 || r.retry.failures%10 == 0 {
@@ -102,12 +106,21 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 	r.dump.lingered = 0
 	r.dump.pk.limit = min(firstLimit<<min(r.retry.failures-1, 10), maxLimit)
 	r.metrics.connects.Inc()
+	// A relay counts as ready once it is connected. If it then stopped without the columns, later DDL could hide them.
+	if r.columns.connected(); r.columns.lookupDue {
+		r.setStatus(func(s *Status) { s.LookingUpColumns = true })
+		r.columns.lookUpDue()
+		r.setStatus(func(s *Status) { s.LookingUpColumns = false })
+	}
+	if ctx.Err() != nil {
+		r.disconnect(nil)
+		return ctx.Err()
+	}
 	r.metrics.connected.Set(1)
 	r.setStatus(func(s *Status) {
 		s.Connected, s.Searching, s.Since = true, true, time.Now()
 		s.Address, s.Login, s.ServerUUID = l.At(), l, r.dump.server.UUID
 	})
-	r.columns.connected()
 	r.log.Info("source connected", "address", l.At(), "version", s.Version, "server_uuid", s.UUID.String())
 	return nil
 }
@@ -152,7 +165,11 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 		return nil, nil, err
 	}
 	r.giveUp(s, change)
-	if report.Replica() {
+	if f, ok := r.flavor.(*mariaDBFlavor); ok {
+		r.servers.tieTo(s)
+		r.servers.setDeletedDomains(f.deleted)
+	}
+	if report.Replica() && !s.numbersAlone() || s.mariaDB.SharesGTIDs { // s.UUID then has only the node's local writes
 		mayHaveRows := r.gtids.seen
 		if r.gtids.place == (Place{}) { // nothing has been read yet
 			mayHaveRows = new(gtid.Set)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/loss"
 	"outbox-relay/internal/quote"
 )
 
@@ -57,6 +58,14 @@ type SourceError struct {
 	At string
 	// Retry is set if a server's state caused the error, so that repeating the call is safe and may succeed later.
 	Retry bool
+	// Unread describes the rows that a skip of this error may leave out. It is nil if the error cannot be skipped, or
+	// if a skip of Lost passes nothing unread.
+	Unread *loss.Loss
+	// Unconfirmed is set if another address is unavailable and may yet be the better one. Show the error and keep
+	// retrying, but apply no policy to it.
+	Unconfirmed bool
+
+	writable bool // the server takes writes, so waiting for another one may be in vain
 }
 
 func (e *SourceError) Unwrap() error { return e.Err }
@@ -92,8 +101,10 @@ const (
 	hintNewer       = "use a relay that knows this server version"
 	hintAnonymous   = "keep the server at gtid_mode=ON, and publish the outbox rows written without a GTID by hand"
 	hintPurged      = "add a server that still has them to source.address, or " + hintGapSnapshot
-	hintGapSnapshot = "set source.on_gap to snapshot to publish the rows that are still in the outbox tables"
-	hintDiverged    = "the server lost them in a failover or is the wrong one: point source.address at the right one"
+	hintGapSnapshot = "set source.on_gap to snapshot to publish the rows that are still in the outbox tables " +
+		"(first remove any snapshot.where that would leave them out); rows of the purged range that have been deleted " +
+		"cannot be recovered"
+	hintDiverged = "the server lost them in a failover or is the wrong one: point source.address at the right one"
 )
 
 const (

@@ -24,6 +24,8 @@ type mariaDBFlavor struct {
 	torn     Place  // the file inside whose last transaction the last dump ended
 	filtered bool   // the server has filters, which leave numbers out of its binlog
 
+	deleted *gtid.Set // the entries of deleted domains in the server's older GTID lists
+
 	logged []gtid.GTID // for each domain and server, the last transaction before the dump's offset
 	jumped gtid.Range  // the numbers that the open group's server left out before it
 	// atStartup is what logged held at the last start of the server that the dump has passed; nil before one.
@@ -32,10 +34,17 @@ type mariaDBFlavor struct {
 
 var errPositionNotLogged = errors.New("the binlog does not continue from the position")
 
-func (f *mariaDBFlavor) align(_ context.Context, _ *Conn, s *Server) error {
-	s.Executed = withPredecessors(s.Executed, f.r.gtids.seen)
+func (f *mariaDBFlavor) align(ctx context.Context, c *Conn, s *Server) error {
+	if err := f.alignDomains(s); err != nil {
+		return err
+	}
+	if f.r.columns.ahead == nil {
+		if err := f.checkNode(ctx, c, s); err != nil {
+			return err
+		}
+	}
+	s.Executed = s.withPredecessors(f.r.gtids.seen)
 	if gap := f.flaws[s.UUID].gap; gap != nil {
-		s.Purged = s.Purged.Clone()
 		s.Purged.AddSet(gap)
 	}
 	return nil
@@ -76,9 +85,10 @@ func (f *mariaDBFlavor) startDump(ctx context.Context, c *Conn, s *Server) error
 	return c.requestDumpAt(r.serverID, file, offset)
 }
 
-// beforePlace returns the transactions before the Reader's last coordinates, or nil if the dump cannot start there.
-func (f *mariaDBFlavor) beforePlace(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
-	place, seen := f.r.gtids.place, f.r.gtids.seen
+// stateAtPlace returns the last GTID of each domain before the Reader's last coordinates, or nil if the server has no
+// event there.
+func (f *mariaDBFlavor) stateAtPlace(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
+	place := f.r.gtids.place
 	if place.Server != s.UUID || place.File == "" || place.Position > math.MaxUint32 {
 		return nil, nil
 	}
@@ -87,8 +97,24 @@ func (f *mariaDBFlavor) beforePlace(ctx context.Context, c *Conn, s *Server) (*g
 	if err != nil || text == "" {
 		return nil, err
 	}
-	before, err := parseMariaDBState(text)
-	if err != nil || !seen.ContainsSet(before) {
+	state, err := parseMariaDBState(text)
+	if err != nil {
+		return nil, err
+	}
+	return f.withoutDeleted(state), nil
+}
+
+// endsAtPlace reports whether the server's binlog reaches exactly the position at the Reader's last coordinates.
+func (f *mariaDBFlavor) endsAtPlace(ctx context.Context, c *Conn, s *Server, position *gtid.Set) (bool, error) {
+	state, err := f.stateAtPlace(ctx, c, s)
+	return state != nil && maps.Equal(newestByDomain(state), newestByDomain(position)), err
+}
+
+// beforePlace returns the transactions before the Reader's last coordinates, or nil if the dump cannot start there.
+func (f *mariaDBFlavor) beforePlace(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
+	place, seen := f.r.gtids.place, f.r.gtids.seen
+	before, err := f.stateAtPlace(ctx, c, s)
+	if before == nil || !seen.ContainsSet(before) {
 		return nil, err
 	}
 	newest := newestByDomain(before)
@@ -113,13 +139,13 @@ func (f *mariaDBFlavor) firstFile(ctx context.Context, c *Conn, s *Server) (stri
 		if place.Server == s.UUID && place.File != "" && binlogNumber(file) > binlogNumber(place.File) {
 			return false, nil // the lists do not show a GTID that was used twice
 		}
-		before, err := c.previousGTIDs(ctx, file)
+		before, err := f.listBefore(ctx, c, file)
 		return err == nil && seen.ContainsSet(before), err
 	})
 	if err != nil {
 		return "", nil, err
 	}
-	before, err := c.previousGTIDs(ctx, file)
+	before, err := f.listBefore(ctx, c, file)
 	if err == nil && !seen.ContainsSet(before) {
 		err = errGTIDsPurged // since the comparison
 	}
@@ -271,6 +297,6 @@ func (f *mariaDBFlavor) beforePosition() bool {
 
 func (f *mariaDBFlavor) review(s *Server) error {
 	r := f.r
-	now := &Server{Executed: withPredecessors(s.Executed, r.gtids.seen), Purged: s.Purged}
+	now := &Server{Executed: s.withPredecessors(r.gtids.seen), Purged: f.withoutDeleted(s.Purged)}
 	return r.dump.review.review(now, r.gtids.seen, r.dump.file, r.dump.pos)
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"time"
 
 	"outbox-relay/binlog/event"
@@ -45,26 +47,21 @@ func (r *Reader) compareSample() error {
 	return nil
 }
 
-// reusedGTIDs returns the GTIDs of the position that the server has assigned to other transactions.
+// reusedGTIDs returns the GTIDs of the position that the server has assigned to other transactions. While it has the
+// sample, it has all that came before. Otherwise every domain or tag of the sample's server is searched.
 func (r *Reader) reusedGTIDs(ctx context.Context, l Login, s *Server, report *servercheck.Report) (*gtid.Set, error) {
 	reused, place := new(gtid.Set), r.gtids.place
-	last, present := place.Last, s.Executed.Contains(place.Last)
+	last, purged := place.Last, s.Purged.Contains(place.Last)
 	switch {
-	case !r.gtids.hasSample(), s.Purged.Contains(last),
+	case !r.gtids.hasSample(), purged && last.UUID.Kind() != gtid.KindMariaDB,
 		r.sampleOn(s).Micros != 0 && !r.gtids.probe,
 		report.Galera() && place.Server != s.UUID: // commit times are not known to be equal on all nodes
 		return reused, nil
 	}
-	var span gtid.Range // the newest transactions up to last that were read and that the server can still send
-	sendable := gtid.Minus(s.Executed, s.Purged)
-	for g := range sendable.Ranges() {
-		if g.UUID == last.UUID && g.Tag == last.Tag && g.First <= last.Number {
-			span, span.Last = g, min(g.Last, last.Number)
-		}
-	}
-	probe := commitProbe{ctx: ctx, login: l, server: s, span: span}
+	own, others := suspectSpans(s, r.gtids.seen, last)
+	probe := commitProbe{ctx: ctx, login: l, server: s, span: own}
 	differs := false
-	if present {
+	if s.Executed.Contains(last) && !purged {
 		micros, err := probe.commitTime(last.Number)
 		if err != nil || micros == place.Micros {
 			return reused, err
@@ -74,29 +71,55 @@ func (r *Reader) reusedGTIDs(ctx context.Context, l Login, s *Server, report *se
 	if differs && place.Micros%1e6 == 0 {
 		place.Micros-- // the server logs whole seconds, so all of the sample's second is suspect
 	}
-	first, err := probe.firstAfter(place.Micros)
-	if err != nil || first == 0 && !differs {
-		return reused, err
-	}
-	span.First = max(span.First, first) // if the times do not show where the histories part, all of it is suspect
-	reused.AddRange(span)
-	return gtid.Minus(reused, gtid.Minus(reused, r.gtids.seen)), nil
-}
-
-func reusedError(s *Server, place Place, lost *gtid.Set) *SourceError {
-	if place.Micros == 0 {
-		return &SourceError{
-			Reason: ReasonDiverged, Lost: lost, Hint: hintDiverged,
-			Detail: fmt.Sprintf("the server at %s lacks transactions that the relay has read: %s", s.Address, lost),
+	for i, span := range append([]gtid.Range{own}, others...) {
+		probe.span = span
+		first, err := probe.firstAfter(place.Micros)
+		switch {
+		case err != nil:
+			return reused, err
+		case i == 0 && first == 0 && differs: // the times do not show where the histories part
+			return intersection(setOf(append(others, own)...), r.gtids.seen), nil
+		case first != 0:
+			span.First = first
+			reused.AddRange(span)
 		}
 	}
-	committed := time.UnixMicro(place.Micros).UTC().Format(time.RFC3339Nano)
-	return &SourceError{
-		Reason: ReasonDiverged, Lost: lost,
-		Detail: fmt.Sprintf("the server at %s has lost transactions that the relay has read and reused their GTIDs: %s "+
-			"(and earlier ones, if it took new writes before %s)", s.Address, lost, committed),
-		Hint: "point source.address at a server that has the original transactions, if there is one",
+	return intersection(reused, r.gtids.seen), nil
+}
+
+// suspectSpans returns the newest transactions that were read and that the server can still send: up to last in its
+// own sequence, which is zero if there are none, and in each other sequence of the same origin.
+func suspectSpans(s *Server, read *gtid.Set, last gtid.GTID) (own gtid.Range, others []gtid.Range) {
+	newest, spans := newestBySource(read), map[gtidSource]gtid.Range{}
+	sample := gtidSource{last.UUID, last.Tag}
+	newest[sample] = last.Number
+	for g := range gtid.Minus(s.Executed, s.Purged).Ranges() {
+		if source := (gtidSource{g.UUID, g.Tag}); sameOrigin(g.UUID, last.UUID) && g.First <= newest[source] {
+			g.Last = min(g.Last, newest[source])
+			spans[source] = g
+		}
 	}
+	own = spans[sample]
+	delete(spans, sample)
+	return own, slices.Collect(maps.Values(spans))
+}
+
+// sameOrigin reports whether one server generates the GTIDs of both UUIDs. MariaDB has one for each domain.
+func sameOrigin(a, b gtid.UUID) bool {
+	_, first := a.Domain()
+	_, second := b.Domain()
+	return a == b || a.Kind() == gtid.KindMariaDB && b.Kind() == gtid.KindMariaDB && first == second
+}
+
+func reusedError(s *Server, report *servercheck.Report, place Place, read, lost *gtid.Set) *SourceError {
+	e := divergedError(s, report, read, lost)
+	if place.Micros != 0 {
+		e.Hint, e.Unread = hintRewritten, rewrittenLoss(s)
+		e.Detail = fmt.Sprintf("the server at %s has lost transactions that the relay has read and reused their GTIDs: "+
+			"%s (and earlier ones, if it took new writes before %s)", s.Address, lost,
+			time.UnixMicro(place.Micros).UTC().Format(time.RFC3339Nano))
+	}
+	return e
 }
 
 // commitProbe reads the commit times of single transactions from a server's binlog.

@@ -98,7 +98,7 @@ func (h *health) inspect(c *Conn) (*Server, *servercheck.Report, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return s, report, h.reject(s, report.Findings, report.Replica())
+	return s, report, h.reject(s, report.Findings, report.Replica() || report.Galera())
 }
 
 // reject is unusable, but it also remembers a replica that filters rows.
@@ -145,7 +145,7 @@ func (h *health) noteLogged(w *watched) {
 
 // publish shows the findings about the server being read in the status and the metrics, and logs the changes.
 func (h *health) publish(s *Server, report *servercheck.Report, more ...servercheck.Finding) {
-	var warnings, before []string
+	var warnings, before, labels []string
 	stale, counts := "", map[string]float64{}
 	for _, f := range slices.Concat(report.Findings, more) {
 		if f.Severity < servercheck.Warning {
@@ -166,11 +166,12 @@ func (h *health) publish(s *Server, report *servercheck.Report, more ...serverch
 				h.labels = append(h.labels, label)
 			}
 		}
-		for _, label := range h.labels {
-			h.r.metrics.warnings.WithLabelValues(label).Set(counts[label])
-		}
-		h.r.metrics.replicaDelay.Set(report.Delay.Seconds())
+		labels = slices.Clone(h.labels)
 	})
+	for _, label := range labels { // outside the lock: a new label waits for a scrape, which may wait for the status
+		h.r.metrics.warnings.WithLabelValues(label).Set(counts[label])
+	}
+	h.r.metrics.replicaDelay.Set(report.Delay.Seconds())
 	for _, text := range warnings {
 		if !slices.Contains(before, text) {
 			h.r.log.Warn("source check found a problem", "problem", text)

@@ -36,7 +36,7 @@ func (f *mariaDBFlavor) afterTornFile(ctx context.Context, c *Conn, s *Server) (
 	if file == "" {
 		return "", nil, nil
 	}
-	before, err := c.previousGTIDs(ctx, file)
+	before, err := f.listBefore(ctx, c, file)
 	if err == nil && !f.r.gtids.seen.ContainsSet(before) {
 		missing := gtid.Minus(before, f.r.gtids.seen)
 		err = &SourceError{

@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/servercheck"
 )
 
 // mariaDBIdentity stands in for server_uuid: the prefix of the GTIDs that the server generates.
@@ -17,18 +18,38 @@ const mariaDBIdentity = "CONCAT(@@global.gtid_domain_id, '-', @@global.server_id
 // readMariaDBState completes s.
 func (c *Conn) readMariaDBState(ctx context.Context, s *Server) (err error) {
 	_, s.id = s.UUID.Domain()
+	if s.mariaDB, err = servercheck.InspectMariaDB(servercheck.On(c.Conn)); err != nil {
+		return err
+	}
 	if s.Executed, s.Purged, err = c.mariaDBExecuted(ctx, askTimeout); err != nil {
 		return err
+	}
+	if engine := s.mariaDB.BinlogEngine; engine != "" {
+		return &SourceError{
+			Reason: ReasonUnsupportedServer, Retry: true,
+			Detail: fmt.Sprintf("the server at %s keeps its binlog in %s (binlog_storage_engine)", s.Address, engine),
+			Hint:   "read a server that writes plain binlog files, or set source.mode to poll",
+		}
 	}
 	files, err := c.listedBinlogs(ctx)
 	if err != nil {
 		return err
 	}
-	purged, err := c.previousGTIDs(ctx, files[0].name)
-	if err == nil {
-		s.Purged.AddSet(purged)
+	s.oldestFile = files[0].name
+	listed, err := c.previousGTIDs(ctx, s.oldestFile)
+	if err != nil {
+		return err
 	}
-	return err
+	if !s.Executed.ContainsSet(listed) { // a purge or a reset may have come in between, so look again
+		deleted := absentDomains(listed, s.Executed)
+		if s.Executed, s.Purged, err = c.mariaDBExecuted(ctx, askTimeout); err != nil {
+			return err
+		}
+		s.deleted = absentDomains(deleted, s.Executed)
+		listed.Subtract(s.deleted)
+	}
+	s.Purged.AddSet(listed)
+	return nil
 }
 
 // mariaDBExecuted returns the server's transactions, and those of them that it has replicated but not logged: from a
@@ -88,8 +109,9 @@ func newestByDomain(set *gtid.Set) map[uint32]gtid.GTID {
 
 // withPredecessors returns what a MariaDB server has executed, plus the former primaries of a position that it has
 // never heard of although it has later transactions of the position. A backup carries only each domain's last GTID.
-func withPredecessors(executed, position *gtid.Set) *gtid.Set {
-	if position.Kind() != gtid.KindMariaDB {
+func (s *Server) withPredecessors(position *gtid.Set) *gtid.Set {
+	executed := s.Executed
+	if position.Kind() != gtid.KindMariaDB || s.numbersAlone() { // there they are another node's local transactions
 		return executed
 	}
 	shared, all := newestByDomain(intersection(position, executed)), executed.Clone()

@@ -138,7 +138,7 @@ func (m *monitor) check(c *Conn) error {
 	if err != nil {
 		return err
 	}
-	if s.UUID != m.server.UUID {
+	if !s.sameAs(m.server) {
 		return errOtherServer
 	}
 	m.report = report
@@ -165,12 +165,12 @@ func (m *monitor) seekBetter() {
 	needed := gtid.Minus(read, m.health.r.servers.errantIn(read))
 	for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
 		s, report, err := m.health.inspectAt(m.ctx, l) // also the dump's address, which may have moved
-		if err != nil || s.UUID == m.server.UUID {
+		if err != nil || s.sameAs(m.server) || m.health.r.servers.tiedElsewhere(s, read) != nil {
 			continue
 		}
 		gap := gtid.Minus(s.Purged, read)
 		if rank(report) < rank(m.report) && m.health.r.servers.forgottenIn(gap).Equal(gap) &&
-			(o.ContinueDiverged || withPredecessors(s.Executed, needed).ContainsSet(needed)) {
+			(o.ContinueDiverged || s.withPredecessors(needed).ContainsSet(needed)) {
 			m.endDump(fmt.Errorf("%w at %s", errBetterServer, l.At()))
 			return
 		}

@@ -196,9 +196,10 @@ func (c *Conn) sameFile(ctx context.Context, s *Server, position *gtid.Set, file
 				lost.AddSet(gtid.Minus(gtid.Minus(partOf(position, gtid.KindMySQL), kept), s.purgedGTIDs))
 			}
 			return &SourceError{
-				Reason: ReasonDiverged, Lost: lost,
+				Reason: ReasonDiverged, Lost: lost, Unread: rewrittenLoss(s),
 				Detail: fmt.Sprintf("the server at %s lacks transactions that the relay has read: %s", s.Address, lost),
-				Hint:   "it lost them in a crash or a restore; sync_binlog=1 prevents the former",
+				Hint: "it lost them in a crash (sync_binlog=1 prevents that) or a restore, and rows that the relay had not " +
+					"read may be gone from its binlog too: " + hintFindUnread,
 			}
 		}
 	}

@@ -125,6 +125,9 @@ type Status struct {
 	// link that comes and goes without getting anywhere is Connected most of the time.
 	FailingSince time.Time
 	Searching    bool // connected, but the server has not sent anything new yet
+	// LookingUpColumns is set while a new connection waits for the watched tables' columns, and so is not Connected
+	// yet. The lookup reads all unread binlog for schema changes.
+	LookingUpColumns bool
 
 	// Warnings are the problems that the latest server checks found, each with its remedy. Do not modify the slice.
 	Warnings []string
@@ -295,6 +298,7 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 			return nil, ctx.Err()
 		}
 		err = r.judge(err)
+		r.describeUnread(err)
 		r.disconnect(err)
 		if lasting(err) && (r.columns.ahead != nil || !r.retry.noteRefusal(r.dump.server.Address, err)) {
 			return nil, err

@@ -16,7 +16,7 @@ const (
 	switchInterval = 30 * time.Second
 )
 
-// retryState decides which server the Reader tries next, and when it gives up. Its maps are keyed by Login.At.
+// retryState decides which server the Reader tries next, and when it gives up. Addresses are those of Login.At.
 type retryState struct {
 	rotation      *Tour
 	failures      int // attempts since the last complete transaction or heartbeat
@@ -26,6 +26,14 @@ type retryState struct {
 	refusals  map[string]refusal
 	fallbacks map[string]servercheck.Severity // readable servers that were passed over in the hope of a better one
 	left      gtid.UUID                       // the server whose dump has just ended with errBetterServer
+	// lacked are GTIDs that a server was seen to lack and may assign again, with no other trace. They are kept while
+	// the Reader waits for another server.
+	lacked map[serverAt]*gtid.Set
+}
+
+type serverAt struct {
+	server  gtid.UUID
+	address string
 }
 
 // refusal is a permanent error with which a server ended a dump. Another server may still be able to serve it.
@@ -37,7 +45,7 @@ type refusal struct {
 func newRetryState(o *Options) retryState {
 	return retryState{
 		rotation: NewTour(o.Login, o.Addresses), refusals: map[string]refusal{},
-		fallbacks: map[string]servercheck.Severity{},
+		fallbacks: map[string]servercheck.Severity{}, lacked: map[serverAt]*gtid.Set{},
 	}
 }
 

@@ -3,6 +3,7 @@ package binlog
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"syscall"
 	"time"
@@ -22,7 +23,14 @@ type Tour struct {
 
 	open, absent bool  // of the present round: a failure that time may heal, a server of several that is not there
 	lasting      error // of the present round: the first failure that time cannot heal
+
+	transient error        // of the present round: the last error that keeps it open
+	refusal   *SourceError // of the present round: the first permanent error of a writable server
+	refusedAt time.Time    // since when each round has ended with one
 }
+
+// refusalPatience is how long other servers are awaited in silence while a writable one cannot be used.
+const refusalPatience = 5 * time.Second
 
 // firstTimeout bounds a connect of the first round where there are several servers, and doubles with each round: one that is gone must not keep the
 // next one waiting, and one that is only slow gets more time the next time.
@@ -40,7 +48,7 @@ func (t *Tour) Next(ctx context.Context) Login {
 			t.rounds++
 		}
 		t.round, t.at = t.Servers(ctx), 0
-		t.open, t.absent, t.lasting = false, false, nil
+		t.open, t.absent, t.lasting, t.refusal = false, false, nil, nil
 	}
 	l := t.round[t.at]
 	t.at++
@@ -81,34 +89,56 @@ func (t *Tour) Fresh() (fresh bool, rounds int) {
 
 // Restart begins again with the first address.
 func (t *Tour) Restart() {
-	t.round, t.at, t.tried, t.rounds = nil, 0, 0, 0
+	t.round, t.at, t.tried, t.rounds, t.refusedAt = nil, 0, 0, 0, time.Time{}
 }
 
 // All reports whether every server was given out by now.
 func (t *Tour) All() bool { return t.tried >= len(t.round) }
 
 // Worked notes that the server that was given out last can be used.
-func (t *Tour) Worked() { t.open = true }
+func (t *Tour) Worked() { t.open, t.refusal, t.refusedAt = true, nil, time.Time{} }
 
-// Failed notes why the server that was given out last cannot be used, and whether time can heal that. At the end of a round in which time can heal
-// nothing it returns the first of the reasons, else nil.
+// Failed notes why the server that was given out last cannot be used, and whether that is permanent. At the end of a
+// round with only permanent errors it returns the first of them. If a writable server keeps failing permanently while
+// others may yet recover, it returns that error as a *SourceError with Unconfirmed. Otherwise it returns nil.
 func (t *Tour) Failed(err error, lasting bool) error {
-	var c *ConnectError
+	if e, ok := errors.AsType[*SourceError](err); ok && e.writable && t.refusal == nil {
+		t.refusal = e
+	}
 	switch {
 	case lasting && t.lasting == nil:
 		t.lasting = err
 	case lasting:
 	case t.round[t.at-1].dialTo != "" && isAbsent(err):
-		t.absent = true
+		t.absent, t.transient = true, err
 	default:
-		t.open = true
+		t.open, t.transient = true, err
 	}
-	// A name often has an address that nothing listens at. It is no reason to try a wrong password for ever, but a server that is down may
-	// have what another one has purged or lost.
-	if t.at < len(t.round) || t.open || t.lasting == nil || t.absent && !errors.As(t.lasting, &c) {
+	// A name often has an address that nothing listens at. It is no reason to try a wrong password for ever, but a
+	// server that is down may have what another one has purged or lost.
+	switch {
+	case t.at < len(t.round):
 		return nil
+	case t.open || t.lasting == nil || t.absent && !errors.As(t.lasting, new(*ConnectError)):
+		return t.unconfirmed()
 	}
 	return t.lasting
+}
+
+// unconfirmed ends a round that had a transient error. A primary that is gone for good would keep every round open.
+func (t *Tour) unconfirmed() error {
+	switch {
+	case t.refusal == nil || t.transient == nil:
+		t.refusedAt = time.Time{}
+	case t.refusedAt.IsZero():
+		t.refusedAt = time.Now()
+	case time.Since(t.refusedAt) >= refusalPatience:
+		e := *t.refusal
+		e.Retry, e.Unconfirmed = true, true
+		e.Hint = fmt.Sprintf("wait if another address will recover (%v); otherwise %s", t.transient, e.Hint)
+		return &e
+	}
+	return nil
 }
 
 // isAbsent reports whether nothing answers at an address.

@@ -11,6 +11,8 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysqlsession"
+	"outbox-relay/internal/servercheck"
 )
 
 // Server is what a MySQL server says of itself: the facts that decide whether and from where it can be read.
@@ -34,6 +36,10 @@ type Server struct {
 	binlog      *binlogState // read only for file positions
 	purgedGTIDs *gtid.Set    // gtid_purged, also where Purged holds offsets
 	denied      *SourceError // why Executed and Purged are incomplete, which matters only to readers of the binlog
+
+	mariaDB    servercheck.MariaDB
+	oldestFile string    // read only for MariaDB
+	deleted    *gtid.Set // purged transactions of MariaDB domains that were deleted, and so are in neither set; or nil
 }
 
 // Inspect connects to a server and asks for its state. It blocks as Dial does.
@@ -45,8 +51,6 @@ func Inspect(ctx context.Context, l Login) (*Server, error) {
 	defer c.Close()
 	return c.Server(l.Address)
 }
-
-const readOnlySQL = "@@global.read_only OR @@global.innodb_read_only"
 
 func unsupportedServer(address, what string) error {
 	return &SourceError{
@@ -113,7 +117,7 @@ func (c *Conn) readSettings(address string) (*Server, error) {
 	}
 	r, err := c.Execute("SELECT @@version, @@version_comment, " + c.identitySQL() + ", @@global.log_bin, " +
 		"@@global.binlog_format, @@global.binlog_row_image, " + mode + ", @@global.lower_case_table_names, " +
-		sets + ", " + readOnlySQL)
+		sets + ", " + mysqlsession.ReadOnlySQL)
 	if err != nil {
 		return nil, fmt.Errorf("reading the state of %s: %w", address, err)
 	}

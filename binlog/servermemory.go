@@ -31,6 +31,18 @@ type serverFacts struct {
 	Rules map[string][]servercheck.Rules `json:"rules,omitempty"`
 	// Forgotten are errant GTIDs that were read and then removed from the position. Purging them leaves no gap.
 	Forgotten *gtid.Set `json:"forgotten,omitempty"`
+	// Deleted are the purged transactions of deleted MariaDB domains, while the server's oldest file lists them.
+	Deleted *gtid.Set `json:"deleted,omitempty"`
+	// Node is the Galera node on which alone the position is valid.
+	Node *galeraNode `json:"node,omitempty"`
+}
+
+// encode returns nil if there are no facts.
+func (f *serverFacts) encode() (json.RawMessage, error) {
+	if f.Errant == nil && f.Forgotten == nil && len(f.Filtered) == 0 && f.Deleted == nil && f.Node == nil {
+		return nil, nil
+	}
+	return json.Marshal(f)
 }
 
 // load restores the facts, apart from filters that drop nothing under the present configuration.
@@ -50,8 +62,8 @@ func (m *serverMemory) load(stored json.RawMessage, o servercheck.Options) error
 	return nil
 }
 
-// Servers returns the Options.Servers for a Reader that starts at position p. It is nil unless a replica has filtered
-// a watched table or written transactions of its own. Any goroutine may call it, also after Close.
+// Servers returns the Options.Servers for a Reader that starts at position p. It is usually nil.
+// Any goroutine may call it, also after Close.
 func (r *Reader) Servers(p *gtid.Set) (json.RawMessage, error) {
 	m := &r.servers
 	facts := serverFacts{Filtered: map[string]*gtid.Set{}, Rules: map[string][]servercheck.Rules{}}
@@ -71,10 +83,11 @@ func (r *Reader) Servers(p *gtid.Set) (json.RawMessage, error) {
 	if m.Forgotten != nil && !p.ContainsSet(m.Forgotten) {
 		facts.Forgotten = gtid.Minus(m.Forgotten, p)
 	}
-	if facts.Errant == nil && facts.Forgotten == nil && len(facts.Filtered) == 0 {
-		return nil, nil
+	if m.Node.binds(p) {
+		facts.Node = m.Node
 	}
-	return json.Marshal(facts)
+	facts.Deleted = m.Deleted
+	return facts.encode()
 }
 
 // errantIn returns the errant transactions of a set.

@@ -27,6 +27,9 @@ type StartOptions struct {
 	Logger *slog.Logger // nil: nothing is logged
 	// Tables are those of Options.Tables. With them the position comes from the server that a Reader would prefer.
 	Tables []TableName
+	// Early takes the latest position even if binlog_format or a missing privilege on MariaDB will halt the Reader, so
+	// that the rows from during that halt are read. A snapshot must not start from such a position.
+	Early bool
 }
 
 // FirstPosition gives the position of a reader without a checkpoint: what was executed (latest), what was purged (earliest), or the
@@ -112,7 +115,13 @@ func (f *latest) first(ctx context.Context, choice *startChoice) (*gtid.Set, err
 	if err != nil {
 		return nil, err
 	}
-	if err := c.Delivers(s, nil, f.o.Primary); err != nil {
+	early := f.o.Early && f.o.Start == "latest"
+	unlisted := early && c.mariaDB() && s.denied != nil && s.denied.Reason == ReasonPrivilege
+	if unlisted { // its state needs no privilege
+		s.denied = nil
+	}
+	err = c.Delivers(s, nil, f.o.Primary)
+	if e, ok := errors.AsType[*SourceError](err); err != nil && (!early || !ok || e.Reason != ReasonFormat) {
 		return nil, err
 	}
 	report, err := c.checkServer(s, f.o.Tables, f.o.Primary)
@@ -122,6 +131,13 @@ func (f *latest) first(ctx context.Context, choice *startChoice) (*gtid.Set, err
 	if own := rank(report); own > choice.accepted {
 		choice.passedOver = append(choice.passedOver, own)
 		return nil, tryOthersFirst(findingAt(s, servercheck.Worst(report.Findings)))
+	}
+	if s.Format != "ROW" {
+		f.o.Logger.Warn("taking the start position although binlog_format is not ROW; each write that is logged as a "+
+			"statement from now on may halt the relay", "hint", "if there are many, fix the format and then "+hintNewPosition)
+	}
+	if unlisted {
+		return s.Executed, nil
 	}
 	set, err := f.find(ctx, c, s)
 	if err == nil && set.Origin().File == 0 {

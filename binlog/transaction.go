@@ -166,6 +166,7 @@ func (t *Transaction) corrupt(err error) error {
 	}
 	return &SourceError{
 		Reason: ReasonCorrupt, GTID: set.String(), Err: err,
+		Unread: lossAt(t.CommitMicros, "transaction "+set.String()+" was passed with a row that cannot be decoded"),
 		Detail: fmt.Sprintf("a row of %s.%s cannot be decoded", t.rows.entry.table.Schema, t.rows.entry.table.Name),
 		Hint:   "check the row with mysqlbinlog -vv, and report a bug if it can be read there",
 	}

@@ -5,6 +5,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/loss"
 )
 
 // xaState holds the prepared XA branches until they commit or roll back.
@@ -165,6 +166,9 @@ func (r *Reader) unknownBranch(g gtid.GTID, name event.XABranch, what string) er
 	}
 	r.metrics.unknownXA.Inc()
 	if !r.watched.empty() {
+		r.lose(&loss.Loss{
+			Reason: loss.Skipped, Detail: fmt.Sprintf("transaction %s has an unknown XA branch (source.on_unknown_xa: skip)", g),
+		})
 		r.log.Warn("skipping an XA branch; any outbox rows that it committed are not published (source.on_unknown_xa: skip)",
 			"branch", name.String(), "gtid", g.String())
 	}

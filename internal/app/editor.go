@@ -176,7 +176,8 @@ func MovedCheckpoint(cfg *config.Config, old *checkpoint.Checkpoint, to *gtid.Se
 	}
 	c := &checkpoint.Checkpoint{
 		Name: cfg.Name, GTIDSet: to, Instance: SetByOperator, Time: time.Now(),
-		Tables: old.Tables, SourceUUID: old.SourceUUID, Paused: old.Paused, Servers: old.Servers, Marking: old.Marking,
+		Tables: old.Tables, SourceUUID: old.SourceUUID, Paused: old.Paused, Marking: old.Marking,
+		Servers:      binlog.ServersAfterMove(old.Servers),
 		Losses:       old.Losses,
 		FencingToken: old.FencingToken + 1, // an instance that was frozen during a save must not undo this
 	}

@@ -52,21 +52,27 @@ func firstPosition(ctx context.Context, cfg *config.Config, login binlog.Login, 
 		}
 		return positionAt(ctx, cfg, config.StartLatest, login, log)
 	}
-	return positionAt(ctx, cfg, absoluteStart(cfg.Source.Start), login, log)
+	o := startOptions(cfg, absoluteStart(cfg.Source.Start), login, log)
+	o.Early = true
+	return binlog.FirstPosition(ctx, o)
 }
 
 func positionAt(
 	ctx context.Context, cfg *config.Config, start string, login binlog.Login, log *slog.Logger,
 ) (*gtid.Set, error) {
+	return binlog.FirstPosition(ctx, startOptions(cfg, start, login, log))
+}
+
+func startOptions(cfg *config.Config, start string, login binlog.Login, log *slog.Logger) binlog.StartOptions {
 	var tables []binlog.TableName
 	for _, t := range cfg.Tables {
 		tables = append(tables, binlog.TableName{Schema: t.Table.Schema, Name: t.Table.Table})
 	}
-	return binlog.FirstPosition(ctx, binlog.StartOptions{
+	return binlog.StartOptions{
 		Name: cfg.Name, Login: login, Addresses: cfg.Source.Addresses,
 		Primary: cfg.Source.ReadFrom == config.ReadFromPrimary, Start: start, Tables: tables,
 		SkipUnknownXA: cfg.Source.OnUnknownXA == config.PolicySkip, Logger: log,
-	})
+	}
 }
 
 // CheckStart reports what needs no server: an unusable checkpoint file, or neither a file nor source.start.

@@ -1,0 +1,96 @@
+package binlog
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/servercheck"
+)
+
+// By default each node of a MariaDB Galera cluster numbers the transactions in its binlog on its own, so one GTID can
+// name different transactions on two nodes. Nothing in the binlog shows that. A position that was read on such a node
+// is therefore tied to it.
+
+// galeraNode identifies the node to which a position is tied.
+type galeraNode struct {
+	ServerID uint32 `json:"server_id"`
+	Name     string `json:"name"`
+
+	// until is set once the node shares its GTIDs. A position that contains it is valid on the other nodes too.
+	until *gtid.Set
+}
+
+func (n *galeraNode) binds(position *gtid.Set) bool {
+	return n != nil && (n.until == nil || !position.ContainsSet(n.until))
+}
+
+// numbersAlone reports whether s is a Galera node whose GTIDs mean nothing on another.
+func (s *Server) numbersAlone() bool { return s.mariaDB.Node != "" && !s.mariaDB.SharesGTIDs }
+
+// sameAs reports whether two states are of one server.
+func (s *Server) sameAs(other *Server) bool {
+	return s.UUID == other.UUID && s.mariaDB.Node == other.mariaDB.Node
+}
+
+// tiedElsewhere returns the node to which the position is tied, unless there is none or s is that node.
+func (m *serverMemory) tiedElsewhere(s *Server, position *gtid.Set) *galeraNode {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n := m.Node
+	if !n.binds(position) || n.ServerID == s.id && (n.Name == s.mariaDB.Node || s.mariaDB.Node == "") {
+		return nil
+	}
+	return n
+}
+
+// tieTo notes that s is about to be read.
+func (m *serverMemory) tieTo(s *Server) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch {
+	case s.numbersAlone():
+		m.Node = &galeraNode{ServerID: s.id, Name: s.mariaDB.Node}
+	case m.Node != nil && m.Node.until == nil:
+		m.Node = &galeraNode{ServerID: m.Node.ServerID, Name: m.Node.Name, until: s.Executed.Clone()}
+	}
+}
+
+// ServersAfterMove returns what still holds of Reader.Servers after an operator has set another position.
+func ServersAfterMove(stored json.RawMessage) json.RawMessage {
+	var facts serverFacts
+	if json.Unmarshal(stored, &facts) != nil || facts.Node == nil {
+		return stored
+	}
+	facts.Node = nil
+	moved, _ := facts.encode() // it has just been decoded
+	return moved
+}
+
+// checkNode refuses a position whose numbers may name other transactions on s.
+func (f *mariaDBFlavor) checkNode(ctx context.Context, c *Conn, s *Server) error {
+	seen, place := f.r.gtids.seen, f.r.gtids.place
+	var origin string
+	switch node := f.r.servers.tiedElsewhere(s, seen); {
+	case seen.IsEmpty():
+		return nil
+	case node != nil:
+		if renamed, err := f.endsAtPlace(ctx, c, s, seen); renamed || err != nil {
+			return err
+		}
+		origin = fmt.Sprintf("Galera node %s (server_id %d)", node.Name, node.ServerID)
+	case s.numbersAlone() && place.File != "" && !s.generates(place.Server):
+		origin = "server " + place.Server.String()
+	default:
+		return nil
+	}
+	return &SourceError{
+		Reason: ReasonOtherServer, Retry: true,
+		Detail: fmt.Sprintf("the position %s was read on %s, and its numbers may name other transactions at %s, "+
+			"because Galera nodes share their GTIDs only under wsrep_gtid_mode=ON", seen, origin, s.Address),
+		Hint: "bring the first server back; if it is gone, stop the relay, run outbox-relay checkpoint reset, and set " +
+			"source.start to a time before the relay stopped publishing, or to snapshot; to allow such moves, " +
+			servercheck.ShareGTIDs,
+	}
+}

@@ -1,0 +1,132 @@
+package binlog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/loss"
+	"outbox-relay/internal/servercheck"
+)
+
+// This file says which unread rows an error or a policy may pass, and bounds their commit times.
+
+// lose reports that the Reader passes rows unread. A Reader that only scans passes none.
+func (r *Reader) lose(l *loss.Loss) {
+	if l != nil && r.columns.ahead == nil {
+		r.o.Lost(*l)
+	}
+}
+
+// lossAt returns the loss of one transaction. Some servers log whole seconds.
+func lossAt(commitMicros int64, detail string) *loss.Loss {
+	l := &loss.Loss{Reason: loss.Skipped, Detail: detail}
+	if commitMicros != 0 {
+		l.From = time.UnixMicro(commitMicros)
+		l.To = l.From.Truncate(time.Second).Add(time.Second)
+	}
+	return l
+}
+
+// loseStatement reports that the open transaction has a statement-format write, which the policy ignores.
+func (r *Reader) loseStatement() {
+	r.lose(lossAt(r.group.commitMicros, "transaction "+r.openGTID()+
+		" has a statement-format write, whose rows are not in the binlog (source.on_statement_write: ignore)"))
+}
+
+// lastCommit returns when the last transaction that was read committed; zero if that is unknown.
+func (r *Reader) lastCommit() time.Time {
+	if !r.gtids.hasSample() {
+		return time.Time{}
+	}
+	return time.UnixMicro(r.gtids.place.Micros)
+}
+
+// earliestCommit returns lastCommit if the unread transactions are known to follow it, and otherwise zero.
+func (r *Reader) earliestCommit(unread *gtid.Set) time.Time {
+	for g := range unread.Ranges() {
+		if !sameOrigin(g.UUID, r.gtids.place.Last.UUID) {
+			return time.Time{}
+		}
+	}
+	if !holesIn(r.gtids.seen, unread).IsEmpty() {
+		return time.Time{}
+	}
+	return r.lastCommit()
+}
+
+// latestCommit returns when the oldest binlog was begun if the purged transactions precede it, and otherwise zero.
+func (c *Conn) latestCommit(ctx context.Context, s *Server, purged *gtid.Set) time.Time {
+	files, err := c.listedBinlogs(ctx)
+	if err != nil {
+		return time.Time{}
+	}
+	before, err := c.positionBefore(ctx, purged.Kind(), files[0].name)
+	if err != nil || !before.ContainsSet(purged) {
+		return time.Time{}
+	}
+	created, err := c.fileCreated(ctx, s, files[0].name)
+	if err != nil || created == 0 {
+		return time.Time{}
+	}
+	return time.Unix(int64(created)+1, 0)
+}
+
+// describeUnread sets Unread for a *SourceError that can be skipped, unless its cause has done so.
+func (r *Reader) describeUnread(err error) {
+	e, ok := errors.AsType[*SourceError](err)
+	if !ok || e.Unread != nil || e.Lost != nil {
+		return
+	}
+	what := func(name string) string { return fmt.Sprintf("%s was passed unread (%s)", name, e.Reason) }
+	switch {
+	case e.Missing != nil:
+		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what(e.Missing.String()), From: r.earliestCommit(e.Missing)}
+	case e.At != "":
+		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what("the binlog at " + e.At), From: r.lastCommit()}
+	case e.GTID == "":
+	case e.Reason == ReasonIncident: // it follows the events that it stands for
+		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what(e.GTID), From: r.lastCommit()}
+	case e.GTID == r.openGTID() && e.Reason != ReasonUnknownXA:
+		e.Unread = lossAt(r.group.commitMicros, what("transaction "+e.GTID))
+	default: // the rows of an XA branch are written at one time and committed at another
+		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what("transaction " + e.GTID)}
+	}
+}
+
+const (
+	hintFindUnread = "skip, and then find those rows with outbox-relay verify; or " + hintNewPosition
+	hintRewritten  = "if its binlog was reset or restored, rows that the relay had not read may be gone from it: " +
+		"point source.address at a server that has the original transactions, if there is one; otherwise " + hintFindUnread
+	hintUnrelated = "it shares no transaction with the checkpoint, so it is another server, or its binlog was reset: " +
+		"point source.address at the right one; if the database has moved here, stop the relay and run " +
+		"outbox-relay checkpoint set POSITION with this server's position at the move; that leaves out the rows that " +
+		"were unread at the move, as a skip does, so find them with outbox-relay verify, or " + hintNewPosition
+)
+
+// divergedError describes a server that lacks the lost part of what was read, or has other transactions in its place.
+// A replica that was promoted too early still has all its own rows in its binlog. Any other server may not.
+func divergedError(s *Server, report *servercheck.Report, read, lost *gtid.Set) *SourceError {
+	e := &SourceError{
+		Reason: ReasonDiverged, Lost: lost, Hint: hintDiverged, writable: !s.ReadOnly,
+		Detail: fmt.Sprintf("the server at %s lacks transactions that the relay has read: %s", s.Address, lost),
+	}
+	switch {
+	case mayReassign(s, report, lost):
+		e.Hint, e.Unread = hintRewritten, rewrittenLoss(s)
+	case lost.ContainsSet(read):
+		e.Hint, e.Unread = hintUnrelated, &loss.Loss{
+			Reason: loss.OtherServer,
+			Detail: "the relay continued on the server at " + s.Address + ", which shares no transaction with its position",
+		}
+	}
+	return e
+}
+
+func rewrittenLoss(s *Server) *loss.Loss {
+	return &loss.Loss{
+		Reason: loss.BinlogReset, Detail: "the binlog of the server at " + s.Address + " was reset, restored or cut off",
+	}
+}
