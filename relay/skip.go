@@ -8,10 +8,12 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/loss"
 	"outbox-relay/internal/quote"
 )
 
@@ -55,6 +57,7 @@ type skipPlan struct {
 
 	row         *checkpoint.Skip
 	add, remove *gtid.Set
+	unread      *loss.Loss // the rows that the skip may pass without naming them
 	// forgetColumns is set if the transactions may include DDL, which would invalidate the stored column layouts.
 	forgetColumns bool
 	// forgetFile is set if the source would otherwise find the same gap again, from the stored binlog coordinates.
@@ -81,7 +84,7 @@ func planSkip(h *HaltError) skipPlan {
 	case errors.As(h.Source, &lost) && lost.stoodBy:
 		return skipPlan{effect: "publish everything in the binlogs again, once this instance is stopped"}
 	case errors.As(h.Source, &source) && !h.atStart:
-		return planSourceSkip(source)
+		return planSourceSkip(source).withUnread(source)
 	}
 	return skipPlan{}
 }
@@ -112,6 +115,20 @@ func planSourceSkip(e *binlog.SourceError) skipPlan {
 		}
 	}
 	return plan
+}
+
+// withUnread adds the possible loss. Only GTIDs that were lost in a failover can be skipped without one.
+func (p skipPlan) withUnread(e *binlog.SourceError) skipPlan {
+	switch p.unread = e.Unread; {
+	case p.position == "", p.unread == nil && p.remove != nil:
+		return p
+	case p.unread == nil:
+		p.unread = &loss.Loss{Reason: loss.Skipped, Detail: fmt.Sprintf("%s was passed unread (%s)", p.position, e.Reason)}
+	case p.remove != nil:
+		p.effect += ", without any unread rows that its binlog lacks"
+	}
+	p.effect += " (recorded as a possible loss)"
+	return p
 }
 
 // dmlReasons occur only in transactions that change rows.
@@ -147,6 +164,7 @@ type skipRequest struct {
 	halt       *HaltError
 	plan       skipPlan
 	deadLetter bool
+	at         time.Time // when it was accepted
 	// published counts the acknowledged rows of the halted transaction, if known. Used by Run's goroutine only.
 	published checkpoint.Begun
 
@@ -170,6 +188,9 @@ func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 	if p.remove != nil {
 		c.GTIDSet.Subtract(p.remove)
 		c.Last = nil
+	}
+	if p.unread != nil {
+		c.Losses = c.Losses.Add(*p.unread, r.at)
 	}
 	if p.forgetColumns {
 		c.Columns = nil
@@ -217,7 +238,7 @@ func (s *haltState) requestSkip(position string, deadLetter bool) (*skipRequest,
 				"keep the row in MySQL, since redrive cannot restore the value"
 		}
 	}
-	s.skip = &skipRequest{halt: h, plan: plan, deadLetter: deadLetter, done: make(chan struct{})}
+	s.skip = &skipRequest{halt: h, plan: plan, deadLetter: deadLetter, at: time.Now(), done: make(chan struct{})}
 	close(s.requested)
 	return s.skip, nil
 }

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/loss"
 	"outbox-relay/relay"
 )
 
@@ -71,6 +72,9 @@ func TestSkipPassesOnlyTheHaltedRow(t *testing.T) {
 			g.wantRefused(row4, false, "not halted")
 			if skips := g.place.checkpoint().Skips; len(skips) != 0 {
 				t.Errorf("skips have not expired: %+v", skips)
+			}
+			if losses := g.place.checkpoint().Losses; len(losses) != 0 {
+				t.Errorf("a named row is a possible loss: %+v", losses)
 			}
 			g.mustStop()
 		})
@@ -163,6 +167,44 @@ func TestSkipOfASourceHaltChangesOnlyWhatItNames(t *testing.T) {
 			}
 			if kept := g.place.checkpoint().Columns != nil; kept != c.keepsColumns {
 				t.Errorf("column layouts kept: %t", kept)
+			}
+			g.mustStop()
+		})
+	}
+}
+
+func TestSkipThatMayPassUnreadRowsIsAPossibleLoss(t *testing.T) {
+	reset := &loss.Loss{Reason: loss.BinlogReset, From: time.Unix(900, 0)}
+	for name, c := range map[string]struct {
+		halt binlog.SourceError
+		want loss.Reason
+	}{
+		"a transaction": {binlog.SourceError{Reason: binlog.ReasonStatementWrite, GTID: uuid + ":11"}, loss.Skipped},
+		"a reset": {
+			binlog.SourceError{Reason: binlog.ReasonDiverged, Lost: set(t, uuid+":10"), Unread: reset}, loss.BinlogReset,
+		},
+		"a failover": {binlog.SourceError{Reason: binlog.ReasonDiverged, Lost: set(t, uuid+":10")}, ""},
+	} {
+		bothDeliveries(t, name, func(t *testing.T, g *rig, exactlyOnce bool) {
+			if exactlyOnce {
+				transactional(g)
+			}
+			g.start()
+			g.source.fails(&c.halt)
+			after(2 * interval)
+			halt := g.relay.Status().Halt
+			if strings.Contains(halt.Effect, "possible loss") != (c.want != "") {
+				t.Errorf("the effect is %q", halt.Effect)
+			}
+			g.skip(halt.Position, false)
+			var got loss.Reason
+			for _, l := range g.place.checkpoint().Losses {
+				if got += l.Reason; c.halt.Unread != nil && !l.From.Equal(reset.From) {
+					t.Errorf("the loss begins at %v", l.From)
+				}
+			}
+			if got != c.want {
+				t.Errorf("the stored losses are %q, want %q", got, c.want)
 			}
 			g.mustStop()
 		})

@@ -33,6 +33,7 @@ Any other POSITION is refused.
 
 A row position (GTID#N, or snapshot:TABLE:KEY#0) drops that row alone; the rest of its transaction is published. With
 --dead-letter the row goes to poison.topic instead. Where the rows cannot be known, the halt names a GTID or a GTID set.
+A skip that may pass unread rows says so, and is recorded as a possible loss: see outbox-relay status.
 A dead letter has no value if the row exceeds limits.row or the size limit of poison.topic.
 
 It changes the relay that runs on this machine (http.address) and its checkpoint. If none is running, and on_halt is
