@@ -42,6 +42,7 @@ var Cells = []Cell{
 	{"mariadb-10.11", Replica, "4.3"},
 	{"mariadb-11.8", Single, "4.3"},
 	{"mariadb-11.8", Replica, "3.9"},
+	{"mariadb-10.11", Galera, "4.3"},
 }
 
 // modes are the valid combinations of delivery and checkpoint store.
@@ -139,7 +140,7 @@ func (r *cellRun) scenarios(ctx context.Context) error {
 		r.each(ctx, "MySQL restart", delivers)
 	}
 	r.each(ctx, "relay kills", r.killAtRandom)
-	r.each(ctx, "migration and XA while the relay is down", migrate)
+	r.each(ctx, "migration and XA while the relay is down", r.migrate)
 	r.kafka.Broker(1).Proxy().Cut()
 	r.each(ctx, "cut Kafka connections", delivers)
 	if err := r.mysql.restart(ctx); err != nil {
@@ -236,11 +237,15 @@ func (r *cellRun) killAtRandom(ctx context.Context, l *lane) error {
 }
 
 // migrate shifts the outbox's columns between rows that the relay has yet to read, then starts it.
-func migrate(ctx context.Context, l *lane) error {
+func (r *cellRun) migrate(ctx context.Context, l *lane) error {
 	insert, xid := InsertStatement(Row{Kind: "order", Key: "migration"}), "'"+l.site.Name+"'"
-	err := l.site.o.MySQL.Exec(ctx, "USE "+l.site.Database(), insert,
-		"ALTER TABLE orders_outbox ADD COLUMN tenant VARCHAR(64) AFTER id",
-		"XA START "+xid, insert, "XA END "+xid, "XA PREPARE "+xid, "XA COMMIT "+xid)
+	after := []string{"XA START " + xid, insert, "XA END " + xid, "XA PREPARE " + xid, "XA COMMIT " + xid}
+	if r.mysql.kind == Galera { // it has no XA
+		after = []string{insert}
+	}
+	err := l.site.o.MySQL.Exec(ctx, append([]string{
+		"USE " + l.site.Database(), insert, "ALTER TABLE orders_outbox ADD COLUMN tenant VARCHAR(64) AFTER id",
+	}, after...)...)
 	if err := errors.Join(err, l.start(ctx)); err != nil {
 		return err
 	}

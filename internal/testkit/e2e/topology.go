@@ -18,6 +18,8 @@ const (
 	Replica Topology = "replica"
 	// Group is three Group Replication members, all known to the relay.
 	Group Topology = "group"
+	// Galera is three Galera nodes under wsrep_gtid_mode=ON, all known to the relay.
+	Galera Topology = "galera"
 )
 
 // topology is a running Topology. servers[0] is the primary.
@@ -25,6 +27,7 @@ type topology struct {
 	kind    Topology
 	servers []*sandbox.MySQL
 	group   *sandbox.Group
+	galera  *sandbox.Galera
 }
 
 // start starts the servers. The caller calls close, also after an error.
@@ -32,6 +35,13 @@ func (t *topology) start(ctx context.Context, o sandbox.MySQLOptions) (err error
 	if t.kind == Group {
 		if t.group, err = sandbox.StartGroup(ctx, 3, o); err == nil {
 			t.servers = t.group.Members
+		}
+		return err
+	}
+	if t.kind == Galera {
+		t.galera, err = sandbox.StartGalera(ctx, sandbox.GaleraOptions{Server: o, Nodes: 3, SharedGTIDs: true})
+		if err == nil {
+			t.servers = t.galera.Nodes
 		}
 		return err
 	}
@@ -55,6 +65,9 @@ func (t *topology) close() {
 	if t.group != nil {
 		t.group.Close()
 	}
+	if t.galera != nil {
+		t.galera.Close()
+	}
 	for _, m := range t.servers {
 		m.Close()
 	}
@@ -63,7 +76,13 @@ func (t *topology) close() {
 // catchUp waits until every server has what the primary has executed by now.
 func (t *topology) catchUp(ctx context.Context) error {
 	for _, m := range t.servers[1:] {
-		if err := m.CatchUp(ctx, t.servers[0]); err != nil {
+		var err error
+		if t.kind == Galera {
+			err = m.WaitSynced(ctx)
+		} else {
+			err = m.CatchUp(ctx, t.servers[0])
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -83,9 +102,20 @@ func (t *topology) addresses(mysqlStore bool) []string {
 }
 
 // restart kills and starts the primary, then restarts the replica. In a group it moves the primary role to another
-// member, restarts the old primary, and moves the role back.
+// member, restarts the old primary, and moves the role back. Galera nodes restart in turn, so every relay has to move.
 func (t *topology) restart(ctx context.Context) error {
 	primary := t.servers[0]
+	if t.kind == Galera {
+		for _, node := range t.servers {
+			if err := node.Restart(ctx); err != nil {
+				return err
+			}
+			if err := node.WaitSynced(ctx); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
 	if t.kind == Group {
 		if err := t.group.SetPrimary(ctx, t.servers[1]); err != nil {
 			return err

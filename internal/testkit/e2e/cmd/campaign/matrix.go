@@ -61,10 +61,11 @@ func parseCells(names []string) ([]e2e.Cell, error) {
 		return e2e.Cells, nil
 	}
 	var cells []e2e.Cell
+	topologies := []e2e.Topology{e2e.Single, e2e.Replica, e2e.Group, e2e.Galera}
 	for _, name := range names {
 		parts := strings.Split(name, "/")
-		if len(parts) != 3 || !slices.Contains([]e2e.Topology{e2e.Single, e2e.Replica, e2e.Group}, e2e.Topology(parts[1])) {
-			return nil, fmt.Errorf("invalid cell %q: use MYSQL/single|replica|group/KAFKA, such as 8.4/single/3.9", name)
+		if len(parts) != 3 || !slices.Contains(topologies, e2e.Topology(parts[1])) {
+			return nil, fmt.Errorf("invalid cell %q: use MYSQL/single|replica|group|galera/KAFKA, as in 8.4/single/3.9", name)
 		}
 		cells = append(cells, e2e.Cell{MySQL: parts[0], Topology: e2e.Topology(parts[1]), Kafka: parts[2]})
 	}
