@@ -157,6 +157,8 @@ tables:
     #   action: mark                            # none, mark or delete; defaults to none, and to mark in poll mode
     #   retention: 30d                          # with mark: delete published rows at this age; defaults to never
     #   archive: app.outbox_archive             # receives the deleted rows; may use {schema} and {table}
+    #   archive_retention: 365d                 # delete archived rows at this age; defaults to never
+    #   retention_rate: 5000                    # most rows that retention deletes per second; defaults to no limit
     #   columns:                                # each is used if the table has it; none turns one off
     #     status: status                        # holds one of the values below
     #     published_at: published_at            # the time of marking
