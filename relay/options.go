@@ -92,6 +92,9 @@ type Options struct {
 	Encoder Encoder
 	// WatchSink makes the watchdog count the time spent inside the sink. Set it for the sinks of package kafkasink.
 	WatchSink bool
+	// MissingPoisonTopic returns a rule's dead-letter topic if it is known not to exist and would not be created, and
+	// otherwise "". rule is negative if it is unknown. It may block until ctx ends, and may be nil.
+	MissingPoisonTopic func(ctx context.Context, rule int) string
 	// Omitted returns the possible loss that starting at FirstPosition means, or nil. It may be nil.
 	Omitted func(ctx context.Context) *loss.Loss
 	// PeekTables returns the stored checkpoint's tables, without locking or fencing. If it is set, a standby warns of

@@ -160,6 +160,7 @@ func wireSource(o *relay.Options, cfg *config.Config) {
 func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store) {
 	log := o.Logger
 	o.Probe, o.WatchSink = standbyProbe(cfg, o.Router), true
+	o.MissingPoisonTopic = func(ctx context.Context, rule int) string { return missingPoisonTopic(ctx, cfg, rule) }
 	o.Omitted = func(ctx context.Context) *loss.Loss { return omittedAtStart(ctx, cfg) }
 	if !cfg.Source.Polls() {
 		o.PeekTables = func(ctx context.Context) ([]string, error) {
