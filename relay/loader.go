@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -272,11 +273,10 @@ func (l *loader) replaceGap(ctx context.Context, c *checkpoint.Checkpoint) (cove
 	}
 	r, missing := l.relay, l.purged.Missing
 	l.gap = missing.Count()
-	c.Losses = c.Losses.Add(loss.Loss{
-		Reason: loss.Purged, From: c.Last.CommitTime(),
-		Detail: "unread binlogs were purged, and the snapshot that replaced them (source.on_gap: snapshot) " +
-			"misses rows that were deleted or that snapshot.where excludes",
-	}, time.Now())
+	unread := *cmp.Or(l.purged.Unread, &loss.Loss{Reason: loss.Purged})
+	unread.Detail = "unread binlogs were purged, and the snapshot that replaced them (source.on_gap: snapshot) " +
+		"misses rows that were deleted or that snapshot.where excludes"
+	c.Losses = c.Losses.Add(unread, time.Now())
 	c.GTIDSet.AddSet(missing)
 	c.Columns, c.BinlogFile, c.BinlogPosition = nil, "", 0
 	// More can be purged while a snapshot runs. Without this, one that outlasts a binlog file would never be the last.

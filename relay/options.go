@@ -125,6 +125,10 @@ func (o *Options) exitsOn(h *HaltError) bool {
 	// Only this process knows that it is not a first start. A restart would apply source.start and skip rows.
 	lost, ok := errors.AsType[*lostCheckpoint](h.Source)
 	mustStay := ok && (lost.last != nil || lost.stoodBy)
+	// The address that is down may still have what this server lacks.
+	if source, ok := errors.AsType[*binlog.SourceError](h.Source); ok && source.Unconfirmed {
+		mustStay = true
+	}
 	return o.UntilCaughtUp || o.ExitOnHalt && !mustStay
 }
 

@@ -135,7 +135,7 @@ func (p *pump) runUntilPause(read, enqueue context.Context) (err error) {
 func (p *pump) classify(err error) error {
 	var s *binlog.SourceError
 	switch {
-	case errors.As(err, &s) && s.Reason == binlog.ReasonPurged && p.o.SnapshotGap && s.Missing != nil:
+	case errors.As(err, &s) && s.Reason == binlog.ReasonPurged && p.o.SnapshotGap && s.Missing != nil && !s.Unconfirmed:
 		return &restart{cause: err, purged: s}
 	case s != nil:
 		return &HaltError{Source: err}
