@@ -20,25 +20,31 @@ var (
 
 func TestExportedGoNames(t *testing.T) {
 	t.Parallel()
-	compare := func(mode, before, now string) string {
-		export := filepath.Join(t.TempDir(), "released.api")
-		run(t, released.dir, "go", "run", apidiff, mode, "-w", export, before)
-		return run(t, current.dir, "go", "run", apidiff, mode, "-incompatible", export, now)
-	}
-	changes := compare("-m", "outbox-relay", "outbox-relay")
-	// apidiff takes an alias of a moved type for another type. Compare those types at their new paths instead.
-	for _, moved := range []string{"conn", "txn"} {
-		changes += compare("-allow-internal", "./relay/kafka/"+moved, "./internal/kafka/"+moved)
-	}
-	for change := range strings.Lines(movedQualifier.ReplaceAllString(changes, "")) {
-		if m := typeChange.FindStringSubmatch(change); m != nil && m[1] == m[2] {
-			continue
+	eachRelease(t, func(t *testing.T, released *build) {
+		compare := func(mode, before, now string) string {
+			export := filepath.Join(t.TempDir(), "released.api")
+			run(t, released.dir, "go", "run", apidiff, mode, "-w", export, before)
+			return run(t, current.dir, "go", "run", apidiff, mode, "-incompatible", export, now)
 		}
-		// This constant names the newest checkpoint format, so it grows with each one.
-		if !strings.HasPrefix(change, "- ./checkpoint.Version: value changed") {
-			t.Error(change)
+		changes := compare("-m", "outbox-relay", "outbox-relay")
+		// The public paths of these types are aliases, which apidiff does not look into. Compare the types themselves.
+		for _, moved := range []string{"conn", "txn"} {
+			before := "./internal/kafka/" + moved
+			if released == first {
+				before = "./relay/kafka/" + moved
+			}
+			changes += compare("-allow-internal", before, "./internal/kafka/"+moved)
 		}
-	}
+		for change := range strings.Lines(movedQualifier.ReplaceAllString(changes, "")) {
+			if m := typeChange.FindStringSubmatch(change); m != nil && m[1] == m[2] {
+				continue
+			}
+			// This constant names the newest checkpoint format, so it grows with each one.
+			if !strings.HasPrefix(change, "- ./checkpoint.Version: value changed") {
+				t.Error(change)
+			}
+		}
+	})
 }
 
 var (
@@ -48,7 +54,7 @@ var (
 
 func TestCommandsAndFlags(t *testing.T) {
 	t.Parallel()
-	wantKept(t, 90, func(b build, s surface) {
+	wantKept(t, releases, 90, func(b *build, s surface) {
 		var visit func(command string)
 		visit = func(command string) {
 			_, help, _ := strings.Cut(run(t, "", b.binary, strings.Fields(command+" --help")...), "\nUsage:")
@@ -74,18 +80,23 @@ sources: [{name: a, address: "db:3306"}]
 kafka: {brokers: ["k:9092"]}
 tables: [{table: a.a}, {table: a.b, preset: debezium}, {table: a.c, preset: cloudevents}]
 `
-	effective := func(b build, text string) string {
+	effective := func(t *testing.T, b *build, text string) string {
 		dir := t.TempDir()
 		must(t, os.WriteFile(filepath.Join(dir, "outbox-relay.yaml"), []byte(text), 0o600))
 		return run(t, dir, b.binary, "config", "print")
 	}
-	files := []string{least, effective(released, least), run(t, "", released.binary, "config", "example")}
-	wantKept(t, 300, func(b build, s surface) {
-		for i, text := range files {
-			var tree any
-			must(t, yaml.Unmarshal([]byte(effective(b, text)), &tree))
-			leaves("", tree, func(path string, value any) { s.add("configuration", i, path, value) })
+	eachRelease(t, func(t *testing.T, released *build) {
+		files := []string{least, effective(t, released, least), run(t, "", released.binary, "config", "example")}
+		if released != first {
+			files = append(files, strings.Replace(least, "{user: relay}", "{user: relay, mode: poll}", 1))
 		}
+		wantKept(t, []*build{released}, 300, func(b *build, s surface) {
+			for i, text := range files {
+				var tree any
+				must(t, yaml.Unmarshal([]byte(effective(t, b, text)), &tree))
+				leaves("", tree, func(path string, value any) { s.add("configuration", i, path, value) })
+			}
+		})
 	})
 }
 
@@ -93,7 +104,7 @@ tables: [{table: a.a}, {table: a.b, preset: debezium}, {table: a.c, preset: clou
 func TestJSONFieldNamesAndChoices(t *testing.T) {
 	t.Parallel()
 	tag := regexp.MustCompile(`(json|yaml):"(\w+)[^"]*"(?: oneof:"([^"]*)")?`)
-	wantKept(t, 200, func(b build, s surface) {
+	wantKept(t, releases, 200, func(b *build, s surface) {
 		count := map[string]int{}
 		for _, m := range tag.FindAllStringSubmatch(productionSource(t, b), -1) {
 			count[m[1]+m[2]]++
@@ -105,12 +116,16 @@ func TestJSONFieldNamesAndChoices(t *testing.T) {
 	})
 }
 
-// productionSource returns the text of the project's Go files that are in the binary.
-func productionSource(t *testing.T, b build) string {
+// productionSource returns the text of the project's Go files that are in the binary or the kit.
+func productionSource(t *testing.T, b *build) string {
 	t.Helper()
 	const format = `{{if and .Module .Module.Main}}{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}`
 	var all strings.Builder
-	for path := range strings.Lines(run(t, b.dir, "go", "list", "-pgo=off", "-deps", "-f", format, "./cmd/...")) {
+	list := []string{"list", "-pgo=off", "-deps", "-f", format, "./cmd/..."}
+	if b != first {
+		list = append(list, "./kit/...")
+	}
+	for path := range strings.Lines(run(t, b.dir, "go", list...)) {
 		text, err := os.ReadFile(strings.TrimSpace(path))
 		must(t, err)
 		all.Write(text)

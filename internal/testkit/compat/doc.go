@@ -1,6 +1,7 @@
-// Package compat tests that programs, configurations and stored state of the last release still work. Run it with
-// `make compat`. It builds that release from git history, so it needs a full clone.
+// Package compat tests that programs, configurations and stored state of each release still work, and that the newest
+// release opens what this version stores. Run it with `make compat`. It builds the releases from git history, so it
+// needs a full clone.
 //
-// Each testdata/checkpoint-vN.json was encoded by the commit that introduced version N, and
-// testdata/dead-letters.json was published by the release. Do not regenerate them.
+// Each testdata/checkpoint-vN*.json was encoded by the commit that introduced version N, but v6-servers by cc894eb.
+// testdata/dead-letters.json was published by ad8ce14. Do not regenerate them.
 package compat

@@ -2,21 +2,28 @@ package compat
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
+	"time"
 )
 
-const releaseCommit = "ad8ce14"
-
 // build is a source tree and its binary.
-type build struct{ dir, binary string }
+type build struct{ name, dir, binary string }
 
-var released, current build
+var (
+	// first has no kit, polling, marking or verify.
+	first    = &build{name: "ad8ce14"}
+	latest   = &build{name: "cc894eb"}
+	releases = []*build{first, latest}
+	current  = &build{name: "current", dir: "../../.."}
+)
 
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "outbox-relay-compat-")
@@ -31,15 +38,18 @@ func TestMain(m *testing.M) {
 }
 
 func prepare(dir string) error {
-	released = build{filepath.Join(dir, "source"), filepath.Join(dir, "released")}
-	current = build{"../../..", filepath.Join(dir, "current")}
-	archive := filepath.Join(dir, "source.tar")
-	for _, step := range [][]string{
-		{current.dir, "git", "archive", "--prefix=source/", "-o", archive, releaseCommit},
-		{dir, "tar", "-xf", archive},
-		{released.dir, "go", "build", "-pgo=off", "-o", released.binary, "./cmd/outbox-relay"},
-		{current.dir, "go", "build", "-pgo=off", "-o", current.binary, "./cmd/outbox-relay"},
-	} {
+	var steps [][]string
+	for _, b := range releases {
+		b.dir = filepath.Join(dir, b.name+"-source")
+		steps = append(steps,
+			[]string{current.dir, "git", "archive", "--prefix=" + b.name + "-source/", "-o", b.dir + ".tar", b.name},
+			[]string{dir, "tar", "-xf", b.dir + ".tar"})
+	}
+	for _, b := range append([]*build{current}, releases...) {
+		b.binary = filepath.Join(dir, b.name)
+		steps = append(steps, []string{b.dir, "go", "build", "-trimpath", "-pgo=off", "-o", b.binary, "./cmd/outbox-relay"})
+	}
+	for _, step := range steps {
 		if _, err := output(step[0], step[1], step[2:]...); err != nil {
 			return err
 		}
@@ -47,10 +57,27 @@ func prepare(dir string) error {
 	return nil
 }
 
+// eachRelease runs a parallel subtest for each release.
+func eachRelease(t *testing.T, test func(t *testing.T, released *build)) {
+	for _, released := range releases {
+		t.Run(released.name, func(t *testing.T) {
+			t.Parallel()
+			test(t, released)
+		})
+	}
+}
+
 // output runs a program in dir and returns its standard output, also if it fails.
 func output(dir, program string, args ...string) (string, error) {
 	var stderr bytes.Buffer
-	cmd := exec.Command(program, args...)
+	limit := 3 * time.Minute
+	if program == "go" {
+		limit = 20 * time.Minute
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // prints where it hangs
 	cmd.Dir, cmd.Stderr = dir, &stderr
 	out, err := cmd.Output()
 	if err != nil {
@@ -78,19 +105,24 @@ type surface map[string]bool
 
 func (s surface) add(parts ...any) { s[fmt.Sprintln(parts...)] = true }
 
-// wantKept fails for each fact of the release that no longer holds. It also fails with fewer than least facts.
-func wantKept(t *testing.T, least int, collect func(build, surface)) {
+// wantKept fails for each fact of a release that no longer holds. It also fails with fewer than least facts.
+func wantKept(t *testing.T, of []*build, least int, collect func(*build, surface)) {
 	t.Helper()
-	before, now := surface{}, surface{}
-	collect(released, before)
-	collect(current, now)
-	if len(before) < least {
-		t.Fatalf("found %d facts about the release, want at least %d", len(before), least)
+	facts := map[*build]surface{}
+	for _, b := range slices.Concat(of, []*build{current}) {
+		facts[b] = surface{}
+		collect(b, facts[b])
 	}
-	t.Logf("compared %d facts", len(before))
-	for _, fact := range slices.Sorted(maps.Keys(before)) {
-		if !now[fact] {
-			t.Errorf("removed or changed since the release: %s", fact)
+	for _, released := range of {
+		before := facts[released]
+		if len(before) < least {
+			t.Fatalf("found %d facts about %s, want at least %d", len(before), released.name, least)
+		}
+		t.Logf("compared %d facts about %s", len(before), released.name)
+		for _, fact := range slices.Sorted(maps.Keys(before)) {
+			if !facts[current][fact] {
+				t.Errorf("removed or changed since %s: %s", released.name, fact)
+			}
 		}
 	}
 }

@@ -16,15 +16,18 @@ import (
 )
 
 var (
-	metricName = regexp.MustCompile(`(?:"|# TYPE )(outbox_relay_\w+)`)
-	labelValue = regexp.MustCompile(`((?:source|table|topic|version|commit|go)=)"[^"]*"`)
-	listensAt  = regexp.MustCompile(`http=(127\S+) `)
+	metricName   = regexp.MustCompile(`(?:"|# TYPE )(outbox_relay_\w+)`)
+	labelValue   = regexp.MustCompile(`((?:source|table|topic|version|commit|go)=)"[^"]*"`)
+	metricSeries = regexp.MustCompile(`^(outbox_relay_\w+)(\{.*\})? `)
+	anyValue     = regexp.MustCompile(`="[^"]*"`)
+	listensAt    = regexp.MustCompile(`http=(127\S+) `)
 )
 
-// Both builds take a snapshot, publish, dead-letter, pause and halt. Routes, metrics, JSON and exit codes are compared.
+// Each build takes a snapshot, publishes, dead-letters, pauses and halts.
+// Routes, metrics, JSON and exit codes are compared.
 func TestRunningRelay(t *testing.T) {
 	t.Parallel()
-	wantKept(t, 200, func(b build, facts surface) {
+	wantKept(t, releases, 200, func(b *build, facts surface) {
 		s := newSite(t)
 		s.insert(`('existing', 'Placed', '{}')`)
 		address, stop := s.start(b)
@@ -38,10 +41,12 @@ func TestRunningRelay(t *testing.T) {
 		await(t, "the retention check", func() bool { return strings.Contains(metrics(), "binlog_retention_seconds{") })
 		for _, route := range []string{
 			"GET /", "GET /healthz", "GET /metrics", "GET /status", "POST /pause", "GET /readyz", "POST /resume",
+			"POST /skip",
 		} {
 			method, path, _ := strings.Cut(route, " ")
-			code, _ := request(t, method, address, path)
-			facts.add("route", route, code)
+			if code, _ := request(t, method, address, path); b != first || path != "/skip" {
+				facts.add("route", route, code)
+			}
 		}
 		s.insert(`(NULL, 'Strict', '{}')`)
 		await(t, "the halt", func() bool { return strings.Contains(status(), "halted at") })
@@ -71,17 +76,57 @@ func TestRunningRelay(t *testing.T) {
 	})
 }
 
+// Each build marks a row and is asked about it, in both modes.
+func TestMarkingPollingAndVerify(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []string{"binlog", "poll"} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			wantKept(t, []*build{latest}, 120, func(b *build, facts surface) {
+				s := newMarkingSite(t, mode)
+				address, stop := s.start(b)
+				defer stop()
+				metrics := func() string { _, body := request(t, "GET", address, "/metrics"); return body }
+				await(t, "readiness", func() bool { code, _ := request(t, "GET", address, "/readyz"); return code == 200 })
+				s.insert(`('a', 'Placed', '{}')`)
+				s.awaitMarked()
+				for _, series := range []string{"outbox_relay_marked_rows_total{", "outbox_relay_pending_rows{"} {
+					await(t, series, func() bool { return strings.Contains(metrics(), series) })
+				}
+				for line := range strings.Lines(metrics()) {
+					if strings.HasPrefix(line, "# TYPE outbox_relay_") {
+						facts.add("metric", line)
+					} else if m := metricSeries.FindStringSubmatch(line); m != nil {
+						facts.add("labels of", m[1], anyValue.ReplaceAllString(m[2], ""))
+					}
+				}
+				for _, command := range []string{"verify", "trace 1", "replay --where TRUE --dry-run", "check"} {
+					out := run(t, s.dir, b.binary, strings.Fields(command+" --json")...)
+					addJSON(t, facts, command, strings.ReplaceAll(out, s.topic, "TOPIC"))
+				}
+				s.sql("UPDATE outbox SET payload = '2'")
+				report, err := output(s.dir, b.binary, "verify", "--json")
+				addJSON(t, facts, "verify", report)
+				if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+					facts.add("exit code of verify", exit.ExitCode())
+				}
+			})
+		})
+	}
+}
+
 func TestRecordBytes(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	catchUp := func(b build) {
-		run(t, s.dir, b.binary, "run", "--until-caught-up", "--set", "checkpoint.path="+filepath.Base(b.binary))
+	catchUp := func(b *build) {
+		run(t, s.dir, b.binary, "run", "--until-caught-up", "--set", "checkpoint.path="+b.name)
 	}
-	catchUp(released)
-	catchUp(current)
+	for _, b := range append([]*build{current}, releases...) {
+		catchUp(b)
+	}
 	s.insert(`('größe', 'Placed', '{"a": [1, 2.5, null], "注文": "x"}'), ('2', 'Placed', '"text"')`)
 	seen := 0
-	wantKept(t, 2, func(b build, facts surface) {
+	wantKept(t, releases, 2, func(b *build, facts surface) {
 		catchUp(b)
 		for _, m := range consume(t, s.topic)[seen:] {
 			facts.add(fmt.Sprintf("record %q %q %q %d", m.Key, m.Value, m.Headers, m.Millis))
@@ -91,12 +136,12 @@ func TestRecordBytes(t *testing.T) {
 }
 
 // start runs the relay and returns its HTTP address.
-func (s *site) start(b build) (address string, stop func()) {
+func (s *site) start(b *build, args ...string) (address string, stop func()) {
 	s.t.Helper()
 	log, err := os.Create(filepath.Join(s.dir, "log"))
 	must(s.t, err)
 	defer log.Close()
-	cmd := exec.CommandContext(s.t.Context(), b.binary, "run")
+	cmd := exec.CommandContext(s.t.Context(), b.binary, append([]string{"run"}, args...)...)
 	cmd.Dir, cmd.Stderr = s.dir, log
 	must(s.t, cmd.Start())
 	await(s.t, "the HTTP server", func() bool {

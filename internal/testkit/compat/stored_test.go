@@ -10,21 +10,28 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/loss"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
 )
 
 var stores = []string{config.StoreFile, config.StoreMySQL, config.StoreKafka}
 
-// The release creates each store. A checkpoint opens whole if it encodes to the same bytes again.
+// A release creates each store. A checkpoint opens whole if it encodes to the same bytes again.
 func TestCheckpointVersions(t *testing.T) {
 	t.Parallel()
+	files, err := filepath.Glob("testdata/checkpoint-v*.json")
+	if err != nil || len(files) < 11 {
+		t.Fatalf("found %d checkpoints: %v", len(files), err)
+	}
 	s := newSite(t)
 	for _, kind := range stores {
 		cfg, err := config.Load(config.Options{
@@ -32,9 +39,11 @@ func TestCheckpointVersions(t *testing.T) {
 			Sets: []string{"name=orders", "checkpoint.store=" + kind, "checkpoint.path=" + s.dir + "/outbox-relay.checkpoint"},
 		})
 		must(t, err)
-		run(t, s.dir, released.binary, "run", "--until-caught-up", "--set=name=orders", "--set=checkpoint.store="+kind)
-		for version := 1; version <= 5; version++ {
-			stored, err := os.ReadFile(fmt.Sprintf("testdata/checkpoint-v%d.json", version))
+		for _, released := range releases {
+			run(t, s.dir, released.binary, "run", "--until-caught-up", "--set=name=orders", "--set=checkpoint.store="+kind)
+		}
+		for _, file := range files {
+			stored, err := os.ReadFile(file)
 			must(t, err)
 			switch kind {
 			case config.StoreFile:
@@ -50,37 +59,82 @@ func TestCheckpointVersions(t *testing.T) {
 			must(t, err)
 			must(t, store.Close())
 			if again, err := checkpoint.Marshal(c); err != nil || !bytes.Equal(again, stored) {
-				t.Errorf("version %d in store %s: %v, opened as\n%s", version, kind, err, again)
+				t.Errorf("%s in store %s: %v, opened as\n%s", file, kind, err, again)
 			}
 		}
 	}
 }
 
-// The table changes during the upgrade, so the first row can be decoded only with the columns that the release stored.
 func TestUpgrade(t *testing.T) {
-	t.Parallel()
-	for _, kind := range stores {
-		s := newSite(t)
-		catchUp := []string{"run", "--until-caught-up", "--set=checkpoint.store=" + kind}
-		run(t, s.dir, released.binary, catchUp...)
-		s.insert(`('a', 'Placed', '1')`)
-		run(t, s.dir, released.binary, catchUp...)
-		s.insert(`('b', 'Placed', '2')`)
-		s.sql("ALTER TABLE outbox MODIFY event_type VARCHAR(64) AFTER id")
-		s.insert(`('c', 'Placed', '3')`)
-		s.sql("ALTER TABLE outbox ADD note TEXT FIRST")
-		run(t, s.dir, current.binary, catchUp...)
-		var got []byte
-		for _, m := range consume(t, s.topic) {
-			got = fmt.Appendf(got, "%s=%s ", m.Key, m.Value)
-		}
-		if want := "a=1 b=2 c=3 "; string(got) != want {
-			t.Errorf("store %s: Kafka has %s, want %s", kind, got, want)
-		}
+	for _, released := range releases {
+		t.Run(released.name, func(t *testing.T) { testTakeOver(t, released, current) })
 	}
 }
 
-// The release redrives the first dead letter. The current build continues after it.
+// A relay that uses no new feature and has no possible loss must store nothing that the newest release refuses.
+func TestRollback(t *testing.T) {
+	testTakeOver(t, current, latest)
+}
+
+// The release must refuse a checkpoint with a possible loss, which it would forget.
+func TestRollbackKeepsAPossibleLoss(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	c := &checkpoint.Checkpoint{Name: "orders", GTIDSet: new(gtid.Set)}
+	c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Purged}, time.Now())
+	stored, err := checkpoint.Marshal(c)
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(s.dir, "outbox-relay.checkpoint"), stored, 0o600))
+	_, err = output(s.dir, latest.binary, "run", "--until-caught-up", "--set=name=orders", "--set=on_halt=exit")
+	if err == nil || !strings.Contains(err.Error(), "it has version 8") {
+		t.Errorf("%s did not refuse the checkpoint for its version: %v", latest.name, err)
+	}
+}
+
+// testTakeOver lets one build continue from the checkpoint of another, without losing or repeating a row. It runs
+// alone, because ad8ce14 can halt when another test alters a table.
+func testTakeOver(t *testing.T, from, to *build) {
+	settings := map[string][]string{
+		"exactly-once": {"--set=checkpoint.store=kafka", "--set=kafka.delivery=exactly-once"},
+	}
+	for _, kind := range stores {
+		settings[kind] = []string{"--set=checkpoint.store=" + kind}
+	}
+	for name, sets := range settings {
+		// The table changes meanwhile, so the second row can be decoded only with the columns that were stored.
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t)
+			catchUp := append([]string{"run", "--until-caught-up"}, sets...)
+			run(t, s.dir, from.binary, catchUp...)
+			s.insert(`('a', 'Placed', '1')`)
+			run(t, s.dir, from.binary, catchUp...)
+			s.insert(`('b', 'Placed', '2')`)
+			s.sql("ALTER TABLE outbox MODIFY event_type VARCHAR(64) AFTER id")
+			s.insert(`('c', 'Placed', '3')`)
+			s.sql("ALTER TABLE outbox ADD note TEXT FIRST")
+			run(t, s.dir, to.binary, catchUp...)
+			s.wantRecords("a=1 b=2 c=3")
+		})
+	}
+	if from == first {
+		return
+	}
+	for _, mode := range []string{"binlog", "poll"} {
+		t.Run("marking in "+mode+" mode", func(t *testing.T) {
+			s := newMarkingSite(t, mode)
+			run(t, s.dir, from.binary, "run", "--until-caught-up")
+			for i, b := range []*build{from, to} {
+				s.insert(fmt.Sprintf(`('a', 'Placed', '%d')`, i+1))
+				_, stop := s.start(b)
+				s.awaitMarked()
+				stop()
+			}
+			s.wantRecords("a=1 a=2")
+		})
+	}
+}
+
+// Each release redrives one dead letter. The current build continues after them.
 func TestDeadLetters(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("testdata/dead-letters.json")
@@ -89,28 +143,29 @@ func TestDeadLetters(t *testing.T) {
 	must(t, json.Unmarshal(text, &letters))
 	must(t, sandbox.SharedKafka(t).CreateTopic(t.Context(), "invoices", 1, 0, nil))
 	s := newSite(t)
-	command := func(b build, args string) string {
+	command := func(b *build, args string) string {
 		return run(t, s.dir, b.binary, strings.Fields("dead-letter --set=name=billing "+args)...)
 	}
-	produce(t, s.dead, letters[0])
-	command(released, "redrive")
-	produce(t, s.dead, letters[1])
-	command(current, "redrive")
+	sent := []relaytest.Message{letters[0], letters[1], letters[0]}
+	for i, b := range []*build{first, latest, current} {
+		produce(t, s.dead, sent[i])
+		command(b, "redrive")
+	}
 	got := consume(t, "invoices")
-	if len(got) != 2 {
-		t.Fatalf("%d records were redriven, want 2", len(got))
+	if len(got) != len(sent) {
+		t.Fatalf("%d records were redriven, want %d", len(got), len(sent))
 	}
 	for i, m := range got {
-		own := slices.DeleteFunc(letters[i].Headers, func(h relaytest.Header) bool {
+		own := slices.DeleteFunc(slices.Clone(sent[i].Headers), func(h relaytest.Header) bool {
 			return strings.HasPrefix(h.Key, "dead-letter-")
 		})
-		want := fmt.Sprintf("%q %q %q", letters[i].Key, letters[i].Value, own)
+		want := fmt.Sprintf("%q %q %q", sent[i].Key, sent[i].Value, own)
 		if got := fmt.Sprintf("%q %q %q", m.Key, m.Value, m.Headers); got != want {
 			t.Errorf("redriven as %s, want %s", got, want)
 		}
 	}
 	produce(t, s.dead, letters[2])
-	wantKept(t, 40, func(b build, facts surface) {
+	wantKept(t, releases, 40, func(b *build, facts surface) {
 		for i, line := range strings.Split(strings.TrimSpace(command(b, "list --all --json")), "\n") {
 			var tree any
 			must(t, json.Unmarshal([]byte(line), &tree))

@@ -1,0 +1,133 @@
+package compat
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/testkit/kittest"
+	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/kit/idempotency"
+	"outbox-relay/kit/inbox"
+	"outbox-relay/kit/outbox"
+	"outbox-relay/kit/saga"
+	"outbox-relay/relay/relaytest"
+)
+
+// The release's kit creates and fills the tables. This kit continues with them, without a migration.
+func TestKitTables(t *testing.T) {
+	t.Parallel()
+	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
+	name, topic := m.NewDatabase(t), k.NewTopic(t, 1, nil)
+	for _, key := range []string{"good", "bad"} {
+		produce(t, topic, relaytest.Message{Key: []byte(key), Value: []byte("99"), Headers: []relaytest.Header{
+			{Key: outbox.HeaderID, Value: []byte(key + "-1")}, {Key: outbox.HeaderType, Value: []byte("Placed")},
+		}})
+	}
+	source, err := os.ReadFile("testdata/kitwriter/main.go")
+	must(t, err)
+	// In testdata, the program is no package of the release for the other tests.
+	must(t, os.MkdirAll(filepath.Join(latest.dir, "testdata"), 0o700))
+	must(t, os.WriteFile(filepath.Join(latest.dir, "testdata", "kitwriter.go"), source, 0o600))
+	run(t, latest.dir, "go", "run", "-trimpath", "testdata/kitwriter.go", m.RootDSN(name), k.Addrs()[0], topic)
+
+	db := m.DB(t, name)
+	t.Run("outbox", func(t *testing.T) { continueOutbox(t, db) })
+	t.Run("inbox", func(t *testing.T) { continueInbox(t, db, topic) })
+	t.Run("idempotency", func(t *testing.T) { continueRequests(t, db) })
+	t.Run("saga", func(t *testing.T) { continueSaga(t, db) })
+	ctx := t.Context()
+	must(t, errors.Join(
+		outbox.CreateTables(ctx, db), inbox.CreateTables(ctx, db),
+		idempotency.CreateTables(ctx, db), saga.CreateTables(ctx, db)))
+}
+
+func continueOutbox(t *testing.T, db *sql.DB) {
+	insert := func(key string) error {
+		return outbox.Runner{}.Run(t.Context(), db, func(tx *sql.Tx) error {
+			return outbox.Writer{Source: "shop"}.Insert(t.Context(), tx,
+				outbox.Event{AggregateType: "order", AggregateID: "1", Type: "Placed", Payload: 1, IdempotencyKey: key})
+		})
+	}
+	if err := insert("placed-1"); !errors.Is(err, outbox.ErrDuplicate) {
+		t.Errorf("repeating the release's event: %v, want ErrDuplicate", err)
+	}
+	must(t, insert("placed-2"))
+}
+
+func continueInbox(t *testing.T, db *sql.DB, topic string) {
+	var handled string
+	c, err := inbox.New(inbox.Config{
+		Name: "billing", DB: db, Brokers: sandbox.SharedKafka(t).Addrs(), Topics: []string{topic},
+		Handler: func(_ context.Context, _ *sql.Tx, m *inbox.Message) error {
+			handled += fmt.Sprintf("%s %s %s %s %s %d;", m.Source, m.ID, m.Type, m.Key, m.Value, m.Offset)
+			return nil
+		},
+	})
+	must(t, err)
+	outcome, err := c.Process(t.Context(), &sarama.ConsumerMessage{
+		Topic: topic, Headers: []*sarama.RecordHeader{{Key: []byte(outbox.HeaderID), Value: []byte("good-1")}},
+	})
+	must(t, err)
+	kittest.Equal(t, outcome, inbox.Duplicate)
+	result, err := c.Redrive(t.Context())
+	must(t, err)
+	kittest.Equal(t, result.Resolved, 1)
+	kittest.Equal(t, handled, topic+" bad-1 Placed bad 99 1;")
+}
+
+func continueRequests(t *testing.T, db *sql.DB) {
+	keys, err := idempotency.New(idempotency.Config{DB: db, Scope: func(*http.Request) string { return "ann" }})
+	must(t, err)
+	serve := func(key string) string {
+		w := httptest.NewRecorder()
+		r := httptest.NewRequest(http.MethodPost, "/orders?gift=1", strings.NewReader("two books"))
+		r.Header.Set("Idempotency-Key", key)
+		keys.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "new") })).ServeHTTP(w, r)
+		return fmt.Sprintf("%d %s %s", w.Code, w.Header().Get("Location"), w.Body)
+	}
+	kittest.Equal(t, serve("request-1"), "201 /orders/1 order 1")
+	kittest.Equal(t, serve("request-2"), "200  new")
+}
+
+// The first step is done. Its command comes again, then the second step is rejected and the first one undone.
+func continueSaga(t *testing.T, db *sql.DB) {
+	checkout, err := saga.New(saga.Config{Name: "checkout", DB: db, ReplyTo: "checkout", Steps: []saga.Step{
+		{Participant: "other", Action: "Other"}, // a saga keeps the steps that it was started with
+	}})
+	must(t, err)
+	var undone string
+	participant := saga.Participant{Operations: map[string]saga.Operation{
+		"Reserve": {
+			Do: func(context.Context, *sql.Tx, saga.Command) (any, error) { return nil, errors.New("reserved twice") },
+			Undo: func(_ context.Context, _ *sql.Tx, c saga.Command) error {
+				undone += fmt.Sprintf("%s %s", c.Data, c.Results["Reserve"])
+				return nil
+			},
+		},
+		"Charge": {Do: func(context.Context, *sql.Tx, saga.Command) (any, error) { return nil, saga.Reject("declined") }},
+	}}
+	deliver := func(eventType string, handle inbox.Handler) {
+		m := &inbox.Message{ConsumerMessage: &sarama.ConsumerMessage{}, Type: eventType}
+		const newest = "SELECT payload FROM outbox_events WHERE event_type = ? ORDER BY id DESC"
+		must(t, db.QueryRow(newest, eventType).Scan(&m.Value))
+		must(t, outbox.Runner{}.Run(t.Context(), db, func(tx *sql.Tx) error { return handle(t.Context(), tx, m) }))
+	}
+	for _, command := range []string{"Reserve", "Charge", "Release"} {
+		deliver(command, participant.Handle)
+		deliver(saga.ReplyType, checkout.HandleReply)
+	}
+	s, err := checkout.Get(t.Context(), "42")
+	must(t, err)
+	kittest.Equal(t, s.State, saga.Compensated)
+	kittest.Equal(t, undone, `"two books" "shelf 7"`)
+}
