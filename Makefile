@@ -109,7 +109,7 @@ test-deploy: need-servers ## Test the status page, alerts, dashboard, Helm chart
 	$(GOTEST) -count=1 ./internal/testkit/deploytest
 
 .PHONY: compat
-compat: ## Check that the last release's API, flags, keys, metrics and stored formats still work
+compat: ## Check that each release's API, flags, keys, metrics and stored formats still work
 	$(GO) test -count=1 -timeout 30m ./internal/testkit/compat
 
 .PHONY: matrix

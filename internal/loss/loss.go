@@ -147,8 +147,5 @@ func (l Loss) String() string {
 
 // VerifyCommand returns the command that looks for the missing rows, without the flags that select a relay.
 func (l Loss) VerifyCommand() string {
-	if l.From.IsZero() {
-		return "outbox-relay verify"
-	}
-	return "outbox-relay verify --since " + l.From.Format(time.RFC3339)
+	return "outbox-relay verify --since " + cmp.Or(l.From, time.Unix(0, 0).UTC()).Format(time.RFC3339)
 }
