@@ -56,7 +56,7 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 	if len(schemas) > 0 {
 		where = fmt.Sprintf("in database %q, %s,", schemas[0], where)
 	}
-	hint := "make the writer use binlog_format=ROW, and insert this transaction's outbox rows again if it had any"
+	hint := "make the writer use binlog_format=ROW"
 	if risk == riskNotAllowed {
 		hint = "if no trigger on that table writes to an outbox, add it to source.allow_statement_writes and restart"
 	}
