@@ -79,6 +79,8 @@ type Config struct {
 	File string `yaml:"-"`
 
 	origins map[string]string
+	// impliedPrimary has the sources whose ReadFrom is primary only because they poll, by name; "" is Source.
+	impliedPrimary map[string]bool
 }
 
 // Source is the MySQL server to read from.
@@ -120,8 +122,6 @@ type Source struct {
 	Mode string `yaml:"mode,omitempty" oneof:"binlog poll"`
 	// Poll is the timing of poll mode.
 	Poll Polling `yaml:"poll,omitempty"`
-
-	impliedPrimary bool // ReadFrom is primary only because of Mode
 }
 
 // Table is one rule for the rows of one table. Several rules may name the same

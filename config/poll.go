@@ -15,15 +15,21 @@ const (
 // Polls reports whether rows are read with SELECT instead of from the binlog.
 func (s *Source) Polls() bool { return s.Mode == ModePoll }
 
-// DeclaredPrimary reports whether the user has set read_from to primary, which says that the application writes to a
-// writable server even if it has a replication source. Poll mode alone does not say so.
-func (s *Source) DeclaredPrimary() bool { return s.ReadFrom == ReadFromPrimary && !s.impliedPrimary }
+// DeclaredPrimary reports whether the user has set source.read_from to primary, which says that the application writes
+// to a writable server even if it has a replication source. Poll mode alone does not say so.
+func (c *Config) DeclaredPrimary() bool {
+	return c.Source.ReadFrom == ReadFromPrimary && !c.impliedPrimary[""]
+}
 
 // implyPrimary keeps the leader lease of a polling relay off read-only servers.
-func (s *Source) implyPrimary() {
-	if s.Polls() && s.ReadFrom != ReadFromPrimary {
-		s.ReadFrom, s.impliedPrimary = ReadFromPrimary, true
+func (c *Config) implyPrimary(name string, s *Source) {
+	if !s.Polls() || s.ReadFrom == ReadFromPrimary {
+		return
 	}
+	if c.impliedPrimary == nil {
+		c.impliedPrimary = map[string]bool{}
+	}
+	s.ReadFrom, c.impliedPrimary[name] = ReadFromPrimary, true
 }
 
 // Polling is the timing of poll mode.
@@ -69,9 +75,9 @@ func (c *Config) polls() bool {
 func (c *collector) polling(cfg *Config) {
 	c.pollTiming(cfg.Source.Poll, "source.poll")
 	polls := cfg.polls()
-	cfg.Source.implyPrimary()
+	cfg.implyPrimary("", &cfg.Source)
 	for i, s := range cfg.Sources {
-		cfg.Sources[i].implyPrimary()
+		cfg.implyPrimary(s.Name, &cfg.Sources[i].Source)
 		if s.Poll != cfg.Source.Poll {
 			c.pollTiming(s.Poll, fmt.Sprintf("sources[%d].poll", i))
 		}

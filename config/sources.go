@@ -38,6 +38,7 @@ func (c *Config) Each() []*Config {
 	for _, s := range c.Sources {
 		one := *c
 		one.Name, one.Source, one.Sources = c.nameOf(s), s.Source, nil
+		one.impliedPrimary = map[string]bool{"": c.impliedPrimary[s.Name]}
 		one.Limits.Buffer /= Size(len(c.Sources))
 		one.Tables = slices.Clone(c.Tables)
 		if !strings.Contains(one.Checkpoint.Path, namePlace) {
