@@ -19,9 +19,6 @@ type Counter func(statement string) (rows int, code uint16, err error)
 
 // AskRole returns the present role of a server of the given version.
 func AskRole(version string, count Counter) (Role, error) {
-	if n, _, err := count("SELECT 1 FROM DUAL WHERE " + ReadOnlySQL); err != nil || n > 0 {
-		return ReadOnly, err
-	}
 	const codeSyntax, codeDenied = 1064, 1227
 	statement := "SHOW REPLICA STATUS"
 	if IsMariaDB(version) { // where that shows only the unnamed connection
@@ -33,13 +30,18 @@ func AskRole(version string, count Counter) (Role, error) {
 	if code == codeSyntax { // before MySQL 8.0.22
 		n, code, err = count("SHOW SLAVE STATUS")
 	}
+	role := Primary
 	switch {
 	case code == codeDenied:
-		return Writable, nil
+		role = Writable
 	case err != nil:
 		return ReadOnly, err
 	case n > 0:
-		return Replica, nil
+		role = Replica
 	}
-	return Primary, nil
+	// Last, because a switchover begins with it and the caller is about to commit.
+	if n, _, err := count("SELECT 1 FROM DUAL WHERE " + ReadOnlySQL); err != nil || n > 0 {
+		return ReadOnly, err
+	}
+	return role, nil
 }

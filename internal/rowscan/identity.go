@@ -44,7 +44,12 @@ func (p *Plan) rowID(text func(i int) []byte) (RowID, error) {
 	for i := range p.key {
 		var buf [64]byte
 		k := &p.key[i]
-		literal, err := k.literal(strings.Trim(string(k.appendStored(buf[:0], text(i))), `"`))
+		stored := strings.Trim(string(k.appendStored(buf[:0], text(i))), `"`)
+		// A ZEROFILL column has its padding in some results and not in others.
+		for k.Type.IsNumeric() && len(stored) > 1 && stored[0] == '0' && stored[1] >= '0' && stored[1] <= '9' {
+			stored = stored[1:]
+		}
+		literal, err := k.literal(stored)
 		if err != nil {
 			return "", fmt.Errorf("key column %s: %w", k.Name, err)
 		}

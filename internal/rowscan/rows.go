@@ -61,6 +61,9 @@ func (p *Plan) Select(ctx context.Context, c *binlog.Conn, q Query) (*Rows, erro
 
 // Next reads a row, which is valid until the next call, and returns false after the last one. A value that cannot be
 // converted is an error of package value. After any error the connection can only be closed.
+//
+// The server returns no text for a JSON value that prints larger than max_allowed_packet. Its cell is dropped, and the
+// row has a Limit even if its Size is within it.
 func (r *Rows) Next(row *binlog.Row) (bool, error) {
 	if ok, err := r.result.Next(r.texts); err != nil || !ok {
 		return false, err
@@ -78,10 +81,13 @@ func (r *Rows) convert(row *binlog.Row) error {
 	}
 	// Cells point into image, which may move while it grows: they are cut when it is complete.
 	r.image, r.ends = r.image[:0], r.ends[:0]
+	unprintable := false
 	for i := range t.Columns {
 		col := &t.Columns[i]
 		r.cells[i] = event.Cell{State: event.CellNull}
-		if r.texts[i] != nil {
+		if col.Type == event.ColumnJSON && r.texts[i] != nil && len(r.texts[i]) == 0 {
+			r.cells[i].State, unprintable = event.CellDropped, true
+		} else if r.texts[i] != nil {
 			from := len(r.image)
 			image, err := r.appendImage(r.image, i)
 			if err != nil {
@@ -106,6 +112,9 @@ func (r *Rows) convert(row *binlog.Row) error {
 	limit, size, err := r.applyRowLimit(size)
 	if err != nil {
 		return err
+	}
+	if unprintable {
+		limit = r.query.RowLimit
 	}
 	*row = binlog.Row{Table: t, Cells: r.cells, Size: size, Limit: limit}
 	return nil
