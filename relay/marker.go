@@ -3,6 +3,7 @@ package relay
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -86,6 +87,9 @@ func (s markingSink) Stats() SinkStats {
 	}
 	ofBinlog, ofSnapshot := s.marker.Errors()
 	warn("cannot mark or delete published rows", cmp.Or(ofBinlog, ofSnapshot))
+	if errors.Is(ofBinlog, mark.ErrNoEffect) {
+		stats.Stalled = append(stats.Stalled, "published rows cannot be marked: "+Sentence(ofBinlog))
+	}
 	if ofSnapshot != nil && s.reading.inSnapshot.Load() && s.marker.SnapshotFull() {
 		stats.Stalled = append(stats.Stalled, "the snapshot is waiting for its rows to be marked: "+Sentence(ofSnapshot))
 	}

@@ -4,9 +4,30 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"outbox-relay/binlog"
 )
+
+// ErrNoEffect is a write that succeeds and leaves its row as unfinished as it was.
+var ErrNoEffect = errors.New("the write has no effect; check the table's triggers")
+
+// Refusals logs published rows that the server refuses to delete, at most once a minute. One goroutine uses it.
+type Refusals struct{ warned time.Time }
+
+// Warn reports one such row.
+func (r *Refusals) Warn(log *slog.Logger, table binlog.TableName, key string, cause error) {
+	if time.Since(r.warned) > time.Minute {
+		r.warned = time.Now()
+		log.Warn("keeping a published row that cannot be deleted", "table", table.String(), "key", key,
+			"err", cause.Error())
+	}
+}
 
 // apply writes the outcomes of a batch. It is idempotent. It reports whether it left rows alone because they, or their
 // table, are no longer what was published.
@@ -18,7 +39,7 @@ func (w *writer) apply(ctx context.Context, b *batch) (changed bool, err error) 
 			return nil
 		}
 		for _, group := range b.groups() {
-			left, err := w.applyGroup(ctx, t, b, group)
+			left, err := w.applyStepwise(ctx, t, b, group)
 			if err != nil {
 				return err
 			}
@@ -37,17 +58,67 @@ func (w *writer) apply(ctx context.Context, b *batch) (changed bool, err error) 
 	return changed || !exists, w.rest(ctx, began, 0)
 }
 
-func (w *writer) applyGroup(ctx context.Context, t *Table, b *batch, group []*row) (changed bool, err error) {
+// applyStepwise is applyGroup, except that one row does not stop the others if the server cannot print its values or
+// refuses to delete it. The latter is marked instead, if the table can record that.
+func (w *writer) applyStepwise(ctx context.Context, t *Table, b *batch, group []*row) (changed bool, _ error) {
+	write := func(action Action, rows ...*row) error {
+		left, err := w.applyGroup(ctx, t, b, rows, action)
+		changed = changed || left
+		return err
+	}
+	action := t.Policy.Action
+	err := StepOver(group, func(rows []*row) error { return write(action, rows...) }, func(r *row, err error) error {
+		if errorCode(err) == mysql.ER_WARN_ALLOWED_PACKET_OVERFLOWED {
+			if r, err = w.withoutUnprintable(ctx, t, b, r); err == nil {
+				err = write(action, r)
+			}
+		}
+		if !RowRefused(err) || action != Delete || r.Failure != "" {
+			return err
+		}
+		if t.RecordsSuccess() {
+			if err := write(Mark, r); err != nil {
+				return err
+			}
+		}
+		w.o.Metrics.Refused.Inc()
+		w.refusals.Warn(w.o.Logger, t.Name, strings.Join(r.Key, ", "), err)
+		return nil
+	})
+	return changed, err
+}
+
+// withoutUnprintable returns a copy of r without the checksums of values whose text exceeds max_allowed_packet.
+func (w *writer) withoutUnprintable(ctx context.Context, t *Table, b *batch, r *row) (*row, error) {
+	out := &row{Key: r.Key, Sums: slices.Clone(r.Sums), Failure: r.Failure}
+	for _, c := range t.stable {
+		i := slices.Index(b.Columns, summedColumn{c.Name, textForm(c)})
+		if i < 0 || r.Sums[i] <= 0 { // the checksum of an empty text is 0
+			continue
+		}
+		found, err := w.query(ctx, fmt.Sprintf("SELECT 1 FROM %s WHERE %s AND %s IS NOT NULL AND IFNULL(LENGTH(%s), 0) = 0",
+			t.byKey(), keyIn(b.Key, []*row{r}), quoted(c), printed(c)))
+		if err != nil {
+			return r, err
+		}
+		if len(found) > 0 {
+			out.Sums[i] = sumUnknown
+		}
+	}
+	return out, nil
+}
+
+func (w *writer) applyGroup(ctx context.Context, t *Table, b *batch, group []*row, action Action) (bool, error) {
 	due, unchanged := keyIn(b.Key, group), b.unchanged(t, group)
 	var statements []string
 	counter := w.o.Metrics.Published
 	switch failure := group[0].Failure; {
-	case t.Policy.Action == None, failure != "" && !t.RecordsFailure():
+	case action == None, failure != "" && !t.RecordsFailure():
 		return false, nil
 	case failure != "":
 		due += fmt.Sprintf(" AND (%s OR %s) IS NOT TRUE", t.Published(), t.Failed())
 		statements, counter = []string{t.update(t.SetFailed(failure), due+" AND "+unchanged)}, w.o.Metrics.Failed
-	case t.Policy.Action == Delete:
+	case action == Delete:
 		statements, counter = t.DeleteStatements(due+" AND "+unchanged), w.o.Metrics.Deleted
 	default:
 		due += fmt.Sprintf(" AND (%s) IS NOT TRUE", t.Published())
@@ -56,14 +127,17 @@ func (w *writer) applyGroup(ctx context.Context, t *Table, b *batch, group []*ro
 	for range 2 {
 		n, err := w.exec(ctx, statements...)
 		counter.Add(float64(n))
-		if err != nil || n == len(group) {
+		// The count can mislead: a trigger may keep the status and let another column change.
+		if err != nil || n == len(group) && time.Since(w.verified) < time.Second {
 			return false, err
 		}
 		// A transaction reaches the binlog before InnoDB commits it, and an UPDATE can pass its rows. This read waits.
 		left, err := w.query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE %s LOCK IN SHARE MODE", unchanged, t.byKey(), due))
 		if err != nil || !slices.ContainsFunc(left, func(r []string) bool { return r[0] == "1" }) {
+			w.verified = time.Now()
 			return len(left) > 0, err
 		}
+		w.verified = time.Time{}
 	}
-	return false, errors.New("the write has no effect; check the table's triggers")
+	return false, ErrNoEffect
 }

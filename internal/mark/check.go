@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysqlsession"
 )
 
 // Finding is the result of checking one table.
@@ -44,15 +45,16 @@ func (t *Table) effect() string {
 	fate := "deleted"
 	if archive, ok := t.Policy.ArchiveOf(t.Name); ok {
 		fate = "moved to " + archive.String()
+		if t.Policy.ArchiveRetention > 0 {
+			fate += " (until they are " + ageText(t.Policy.ArchiveRetention) + " old)"
+		}
 	}
 	switch age := t.Policy.Retention; {
 	case t.Policy.Action == Delete:
 	case age == 0:
 		fate = "marked and kept"
-	case age%(24*time.Hour) == 0:
-		fate = fmt.Sprintf("marked, and %s after %dd", fate, age/(24*time.Hour))
 	default:
-		fate = fmt.Sprintf("marked, and %s after %s", fate, age)
+		fate = fmt.Sprintf("marked, and %s after %s", fate, ageText(age))
 	}
 	if !t.RecordsFailure() {
 		return "published rows are " + fate + "; failed rows stay as they are, since no column can record a failure"
@@ -60,14 +62,21 @@ func (t *Table) effect() string {
 	return "published rows are " + fate + "; failed rows are marked and kept"
 }
 
+func ageText(age time.Duration) string {
+	if age%(24*time.Hour) == 0 {
+		return fmt.Sprintf("%dd", age/(24*time.Hour))
+	}
+	return age.String()
+}
+
 // Check is Rules.Check for one table.
 func (t *Table) Check(ctx context.Context, s *Session) (warnings []string, err error) {
 	var statements []string
 	if t.Policy.Action == Mark {
-		statements = append(statements, t.update(t.SetPublished(), never))
+		statements = append(statements, t.update(t.SetPublished(), t.Published()+" AND "+never))
 	}
 	if t.RecordsFailure() {
-		statements = append(statements, t.update(t.SetFailed("check"), never))
+		statements = append(statements, t.update(t.SetFailed("check"), t.Failed()+" AND "+never))
 	}
 	if t.Policy.Deletes() {
 		statements = append(statements, t.DeleteStatements(never)...)
@@ -76,6 +85,14 @@ func (t *Table) Check(ctx context.Context, s *Session) (warnings []string, err e
 		if _, err := s.Rows(ctx, statementTimeout, "EXPLAIN "+statement); err != nil {
 			return nil, t.advise(err)
 		}
+	}
+	if err := t.checkArchiveRetention(ctx, s.Conn); err != nil {
+		return nil, err
+	}
+	if t.Policy.Deletes() && t.autoIncrement && mysqlsession.IsMySQL57(s.GetServerVersion()) {
+		warnings = append(warnings, "after a restart MySQL 5.7 reuses the ids of the latest deleted rows, so consumers "+
+			"and an archive can see an id twice; identify events by another column and drop the archive's primary key, "+
+			"or mark rows with a retention that never empties the table")
 	}
 	if t.Policy.MinimalRowImage {
 		if err := s.UseImage(ctx, true); err != nil {

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -82,6 +80,7 @@ func (l *Layout) setValues(p Policy) error {
 	if p.Values.Pending == "" && isInteger(l.Status) {
 		v.Pending = "0"
 	}
+	v = Values{l.spell(v.Pending), l.spell(v.Published), l.spell(v.Failed)}
 	l.Values = v
 	const misfit = "column %q cannot hold %q; set after_publish.values.%s"
 	switch {
@@ -104,10 +103,9 @@ func (l *Layout) Holds(status string) bool {
 	case c == nil || status == "":
 		return false
 	case isInteger(c):
-		_, err := strconv.ParseInt(status, 10, 64)
-		return err == nil
+		return holdsInteger(c, status)
 	case c.Type == event.ColumnEnum:
-		return c.Members == nil || slices.ContainsFunc(c.Members, func(m string) bool { return strings.EqualFold(m, status) })
+		return c.Members == nil || nameIndex(c.Members, status) >= 0
 	default:
 		return len([]rune(status)) <= capacity(c)
 	}
@@ -125,7 +123,7 @@ func (l *Layout) statusLiteral(status string) string {
 	if isInteger(l.Status) {
 		return status
 	}
-	return textLiteral(status)
+	return textLiteral(l.spell(status))
 }
 
 // never is the condition that no row meets.
@@ -134,7 +132,7 @@ const never = "FALSE"
 // Published returns the condition of rows that are marked as published.
 func (l *Layout) Published() string {
 	if l.Status == nil && l.PublishedAt != nil {
-		return quoted(l.PublishedAt) + " IS NOT NULL"
+		return l.plausible()
 	}
 	return l.StatusIs(l.Values.Published)
 }
@@ -206,7 +204,9 @@ func (l *Layout) SetFailed(message string) string {
 // assignments adds the columns that the server would otherwise set to the session's time, which is UTC.
 func (l *Layout) assignments(set []string) string {
 	for _, c := range l.touched {
-		set = append(set, quoted(c)+" = "+l.Now(c))
+		if c != l.PublishedAt {
+			set = append(set, quoted(c)+" = "+l.Now(c))
+		}
 	}
 	return strings.Join(set, ", ")
 }
@@ -233,9 +233,6 @@ func (l *Layout) Now(c *event.Column) string {
 	}
 	return "CONVERT_TZ(NOW(6), '+00:00', " + l.serverZone + ")"
 }
-
-// Now is Layout.Now in the server's time zone.
-func Now(c *event.Column) string { return (&Layout{serverZone: "@@global.time_zone"}).Now(c) }
 
 // textLiteral is a string that adopts the collation of the column it meets, in any sql_mode.
 func textLiteral(s string) string { return fmt.Sprintf("_utf8mb4 x'%x'", s) }

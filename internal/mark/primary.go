@@ -82,6 +82,19 @@ func (p Primary) Writable(ctx context.Context) (servers []binlog.Login) {
 	return servers
 }
 
+// Doubt returns why the server of a session may be a replica after all, with the remedy; "" if there is no reason.
+func (p Primary) Doubt(ctx context.Context, s *Session) string {
+	switch {
+	case s.Role == mysqlsession.Replica:
+		return s.Login.At() + " has a replication source, and counts as the primary only because of source.read_from; " +
+			"remove that setting unless the application writes to this server"
+	case s.Role == mysqlsession.Writable && len(p.Addresses) > 1 && len(p.Writable(ctx)) > 1:
+		return "several servers are writable, and the user may not ask which is a replica; " +
+			"set read_only on the replicas, or grant REPLICATION CLIENT (on MariaDB, SLAVE MONITOR)"
+	}
+	return ""
+}
+
 func dialRole(ctx context.Context, login binlog.Login) (*Session, error) {
 	c, err := binlog.Dial(ctx, login)
 	if err != nil {

@@ -28,6 +28,7 @@ type Table struct {
 	autoIncrement bool            // of the key's first column
 	stored        []*event.Column // all but the generated columns
 	stable        []*event.Column // those that tell a row from a later one with the same key
+	defaults      map[*event.Column]string
 }
 
 // Tables returns the tables of the rules that have an action, each once. It expands patterns.
@@ -51,7 +52,7 @@ func (rules Rules) Tables(ctx context.Context, c *binlog.Conn, foldCase bool) (t
 
 // Describe looks up a table and applies its policy. binlog.TableMissing recognizes the error for a dropped table.
 func (rules Rules) Describe(ctx context.Context, c *binlog.Conn, name binlog.TableName, foldCase bool) (*Table, error) {
-	t := &Table{Name: name}
+	t := &Table{Name: name, defaults: map[*event.Column]string{}}
 	t.Policy, _ = rules.PolicyOf(name, foldCase)
 	if archive, ok := t.Policy.ArchiveOf(name); ok {
 		if _, watched := rules.PolicyOf(archive, foldCase); watched {
@@ -85,12 +86,11 @@ func (rules Rules) Describe(ctx context.Context, c *binlog.Conn, name binlog.Tab
 		return nil, err
 	}
 	for i, row := range shown {
-		column, extra := &t.columns[i], strings.ToLower(row[5])
-		if t.Policy.Action == Mark && t.marksItself(column, row[4], extra) {
-			return nil, fmt.Errorf("the DEFAULT or ON UPDATE of column %q makes unpublished rows look published; "+
-				"remove it, or correct after_publish.columns or after_publish.values", column.Name)
-		}
-		t.classify(column, strings.ToLower(row[1]), extra)
+		t.defaults[&t.columns[i]] = plainDefault(row[4])
+		t.classify(&t.columns[i], strings.ToLower(row[1]), strings.ToLower(row[5]))
+	}
+	if err := t.CheckNewRows(); err != nil && t.Policy.Action == Mark {
+		return nil, err
 	}
 	return t, nil
 }
@@ -113,14 +113,6 @@ func (t *Table) findKey(ctx context.Context, c *binlog.Conn) error {
 	return nil
 }
 
-// marksItself reports whether the server, by the Default and Extra of a column, can mark a row as published.
-func (t *Table) marksItself(c *event.Column, byDefault, extra string) bool {
-	if t.Status == nil {
-		return c == t.PublishedAt && (byDefault != "" || strings.Contains(extra, "on update"))
-	}
-	return c == t.Status && (strings.EqualFold(byDefault, t.Values.Published) || byDefault == "b'"+t.Values.Published+"'")
-}
-
 // classify adds a column to the lists that it belongs in, by the Type and Extra of SHOW COLUMNS.
 func (t *Table) classify(c *event.Column, sqlType, extra string) {
 	if strings.Contains(extra, " generated") {
@@ -128,9 +120,9 @@ func (t *Table) classify(c *event.Column, sqlType, extra string) {
 	}
 	t.stored = append(t.stored, c)
 	switch {
-	case c == t.Status, c == t.PublishedAt, c == t.Attempts, c == t.LastError:
 	case strings.Contains(extra, "on update"):
 		t.touched = append(t.touched, c)
+	case c == t.Status, c == t.PublishedAt, c == t.Attempts, c == t.LastError:
 	case strings.EqualFold(c.Name, "locked_by"), strings.EqualFold(c.Name, "locked_until"):
 	case strings.Contains(sqlType, "zerofill"): // the binlog does not say so
 	default:
@@ -144,6 +136,10 @@ func (t *Table) classify(c *event.Column, sqlType, extra string) {
 // DeleteStatements returns the statements that delete the published rows which meet a condition on the primary key.
 // With an archive there are two, which must run in one transaction. The last is the DELETE.
 func (t *Table) DeleteStatements(where string) []string {
+	// If the statement needs only the key, the optimizer may scan the whole index, and wait for open inserts.
+	if i := slices.IndexFunc(t.stored, func(c *event.Column) bool { return !c.PrimaryKey }); i >= 0 {
+		where += " AND ISNULL(" + quoted(t.stored[i]) + ") IN (0, 1)"
+	}
 	remove := fmt.Sprintf("DELETE %s FROM %s WHERE %s", quotedTable(t.Name), t.byKey(), where)
 	archive, ok := t.Policy.ArchiveOf(t.Name)
 	if !ok {
