@@ -158,7 +158,9 @@ func (p *pump) poll(read, enqueue context.Context) error {
 			p.log.Info("caught up with the source")
 		}
 		if caughtUp && p.o.UntilCaughtUp {
-			return cmp.Or(p.polling.Drain(read), errCaughtUp)
+			if done, err := p.polling.Finish(read); done || err != nil {
+				return cmp.Or(err, errCaughtUp)
+			}
 		}
 	}
 }

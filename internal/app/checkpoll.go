@@ -25,7 +25,7 @@ func delayColumn(cfg *config.Config, table router.TableName) string {
 	return cmp.Or(pollSettings(rulesCovering(cfg, table, true)).AvailableAt, "available_at")
 }
 
-// checkBacklog returns the warnings about the backlog metrics in binlog mode.
+// checkBacklog returns the warnings about the backlog metrics, statuses and time zone in binlog mode.
 func checkBacklog(ctx context.Context, cfg *config.Config) []preflight.Item {
 	if cfg.Source.Polls() || !writesRows(MarkRules(cfg)) {
 		return nil
@@ -38,6 +38,9 @@ func pollItems(area string, findings []poll.Finding) (items []preflight.Item) {
 		item := preflight.Item{
 			Area: area, Name: f.Topic + " " + f.Table.String(), State: preflight.State(f.Severity),
 			Detail: f.Detail, Remedy: f.Remedy,
+		}
+		if f.Table.Name == "" {
+			item.Name = f.Topic
 		}
 		if f.Command != "" {
 			item.Commands = []string{f.Command}

@@ -28,7 +28,7 @@ const (
 func pollOptions(cfg *config.Config, log *slog.Logger) poll.Options {
 	return poll.Options{
 		Name: cfg.Name, Routes: routes(cfg), Marking: MarkRules(cfg), Logger: log,
-		Primary: primaryOf(cfg),
+		Primary: primaryOf(cfg), Cluster: fmt.Sprint(slices.Sorted(slices.Values(cfg.Kafka.Brokers))),
 		Settings: func(table binlog.TableName, foldCase bool) poll.Settings {
 			return pollSettings(rulesCovering(cfg, router.TableName(table), foldCase))
 		},

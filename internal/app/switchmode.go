@@ -56,6 +56,9 @@ func (s ModeSwitch) Run(ctx context.Context, mode string) (string, error) {
 	if err := s.refuseWritableReplica(ctx); err != nil {
 		return "", err
 	}
+	if err := s.checkTables(ctx, s.Log); err != nil {
+		return "", err
+	}
 	if toPoll {
 		return s.toPoll(ctx)
 	}
@@ -73,6 +76,14 @@ func (s ModeSwitch) refuseWritableReplica(ctx context.Context) error {
 	if writable := primary.Writable(ctx); len(writable) > 0 && writable[0].At() != session.Login.At() {
 		return fmt.Errorf("the switch uses the first writable server, but %s is a replica; the mode is unchanged, "+
 			"so list the primary first or set read_only on the replicas", writable[0].At())
+	}
+	return nil
+}
+
+// checkTables refuses rows in an unknown state, and logs doubts about time zone and order.
+func (s ModeSwitch) checkTables(ctx context.Context, log *slog.Logger) error {
+	if err := poll.CheckSwitch(ctx, pollOptions(s.in(config.ModePoll), log)); err != nil {
+		return fmt.Errorf("the mode is unchanged: %w", err)
 	}
 	return nil
 }
@@ -158,6 +169,9 @@ func (s ModeSwitch) toBinlog(ctx context.Context) (string, error) {
 			return "", fmt.Errorf("%d rows are delayed, and binlog mode would never publish them, so the mode is "+
 				"unchanged; wait until they are due, or set poll.available_at to none to publish them now", n)
 		}
+	}
+	if err := s.checkTables(ctx, slog.New(slog.DiscardHandler)); err != nil { // for rows written meanwhile
+		return "", err
 	}
 	return "switched to binlog mode at " + position.String() + "; run with source.mode: binlog",
 		s.save(ctx, position, false)

@@ -31,6 +31,7 @@ const (
 var (
 	pendingDesc = tableDesc("outbox_relay_pending_rows", "Rows not yet marked or deleted; counted up to 100,000.")
 	failedDesc  = tableDesc("outbox_relay_failed_rows", "Rows marked as failed; counted up to 100,000.")
+	unknownDesc = tableDesc("outbox_relay_unknown_rows", "Rows in no state that the relay knows; counted up to 100,000.")
 	oldestDesc  = tableDesc("outbox_relay_oldest_pending_seconds", "Age of the first due pending row; 0 without one.")
 )
 
@@ -60,6 +61,7 @@ func NewBacklog(o Options) *Backlog { return &Backlog{o: o, labels: labels.Bound
 func (*Backlog) Describe(ch chan<- *prometheus.Desc) {
 	ch <- pendingDesc
 	ch <- failedDesc
+	ch <- unknownDesc
 	ch <- oldestDesc
 }
 
@@ -136,6 +138,7 @@ func (b *Backlog) measureTable(
 	label := b.labels.Of(name.Schema + "." + name.Name)
 	for desc, rows := range map[*prometheus.Desc]struct{ condition, among string }{
 		pendingDesc: {"TRUE", l.isUnpublished()}, failedDesc: {l.Failed(), l.MayHaveFailed()},
+		unknownDesc: {"TRUE", l.Unknown(l.processing)},
 	} {
 		n, err := l.count(ctx, b.conn, rows.condition, rows.among)
 		if err != nil {
@@ -164,12 +167,8 @@ func (l *layout) count(ctx context.Context, c *conn, condition, among string) (i
 func (l *layout) oldestAge(ctx context.Context, c *conn) (time.Duration, error) {
 	var ages, conditions []string
 	for _, column := range []*event.Column{l.availableAt, l.createdAt} {
-		switch {
-		case column == nil:
-		case column.Type == event.ColumnLong:
-			ages = append(ages, "UNIX_TIMESTAMP() - CAST("+quoted(column)+" AS SIGNED)")
-		default:
-			ages = append(ages, fmt.Sprintf("TIMESTAMPDIFF(MICROSECOND, %s, %s) / 1e6", quoted(column), l.now(column, 0)))
+		if column != nil {
+			ages = append(ages, l.age(column))
 		}
 	}
 	if len(ages) == 0 {

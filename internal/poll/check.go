@@ -2,6 +2,7 @@ package poll
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -28,6 +29,10 @@ type Finding struct {
 	Detail, Remedy, Command string
 }
 
+func (f *Finding) String() string {
+	return fmt.Sprintf("table %s: %s; %s", f.Table, f.Detail, f.Remedy)
+}
+
 // Check reports, without changing a row, whether and how each table can be polled, and on which server.
 func Check(ctx context.Context, o Options) (server string, findings []Finding, err error) {
 	rules, err := router.New(o.Routes)
@@ -43,6 +48,9 @@ func Check(ctx context.Context, o Options) (server string, findings []Finding, e
 	if err != nil {
 		return "", nil, err
 	}
+	if doubt := o.Primary.Doubt(ctx, c.Session); doubt != "" {
+		findings = append(findings, Finding{Topic: "primary", Severity: Warning, Detail: doubt})
+	}
 	for _, rule := range o.Marking {
 		matches := func(t binlog.TableName) bool { return rule.Table.Matches([]byte(t.Schema), []byte(t.Name), c.FoldCase) }
 		if !slices.ContainsFunc(names, matches) {
@@ -57,18 +65,28 @@ func Check(ctx context.Context, o Options) (server string, findings []Finding, e
 		var found []Finding
 		err := t.open(ctx, &o, c, rules)
 		if err == nil {
-			found, err = t.layout.review(ctx, c)
+			found, err = t.layout.review(ctx, &o, c)
 		}
 		if err != nil {
 			found = []Finding{{Table: name, Topic: "table", Severity: Failed, Detail: err.Error()}}
 		}
 		findings = append(findings, found...)
+		if err != nil {
+			continue
+		}
+		for _, doubt := range t.binding.Doubts() {
+			f := Finding{Table: name, Topic: "rules of", Severity: Warning, Detail: doubt.String()}
+			if doubt.Certain {
+				f.Severity = Failed
+			}
+			findings = append(findings, f)
+		}
 	}
 	return c.Login.At() + " (" + c.GetServerVersion() + ")", findings, nil
 }
 
 // review describes how a table that can be polled will be.
-func (l *layout) review(ctx context.Context, c *conn) (findings []Finding, err error) {
+func (l *layout) review(ctx context.Context, o *Options, c *conn) (findings []Finding, err error) {
 	add := func(severity Severity, topic, detail, remedy string) {
 		findings = append(findings, Finding{Table: l.Name, Topic: topic, Severity: severity, Detail: detail, Remedy: remedy})
 	}
@@ -95,28 +113,91 @@ func (l *layout) review(ctx context.Context, c *conn) (findings []Finding, err e
 		now, _, _ = strings.Cut(now, ".")
 		add(OK, "delay", fmt.Sprintf("rows wait until %s; the time in that column is now %s", column.Name, now), "")
 	}
-	ordered, err := l.byID.AutoIncrement(ctx, c.Conn)
-	if !ordered && l.settings.OrderBy == "" {
-		add(Warning, "order", order+" is not AUTO_INCREMENT, so its order may not be the one in which rows were written",
-			"set poll.order_by to a column that follows the inserts")
+	r, err := l.findRival(ctx, o, c)
+	if err != nil {
+		return nil, err
 	}
-	return findings, err
+	if detail, remedy := r.describe(); r.splits() {
+		add(Failed, "pollers", detail, remedy)
+	} else if detail != "" {
+		add(Warning, "pollers", detail, remedy)
+	}
+	if f := l.defaultFinding(ctx, c); f != nil {
+		findings = append(findings, *f)
+	}
+	more, err := collect(ctx, c, l.unknownFinding, l.zoneFinding, l.orderFinding)
+	return append(findings, more...), err
 }
 
-// CheckBacklog returns the indexes that the backlog metrics lack. It leaves errors to the check of marking.
-func CheckBacklog(ctx context.Context, o Options) (findings []Finding) {
-	c, err := o.connect(ctx)
-	if err != nil {
-		return nil
+// collect returns the findings of several reviews.
+func collect(
+	ctx context.Context, c *conn, reviews ...func(context.Context, *conn) (*Finding, error),
+) (findings []Finding, _ error) {
+	for _, review := range reviews {
+		f, err := review(ctx, c)
+		if err != nil {
+			return findings, err
+		}
+		if f != nil {
+			findings = append(findings, *f)
+		}
 	}
-	defer c.close()
-	names, _ := o.tables(ctx, c)
-	for _, name := range names {
-		if l, err := o.describe(ctx, c, name); err == nil && l.index.name == "" {
+	return findings, nil
+}
+
+// CheckBacklog returns the warnings that matter in binlog mode too: missing indexes, unknown rows and the time zone.
+// It leaves errors to the check of marking.
+func CheckBacklog(ctx context.Context, o Options) (findings []Finding) {
+	_ = o.eachLayout(ctx, func(c *conn, l *layout) error {
+		reviews := []func(context.Context, *conn) (*Finding, error){l.zoneFinding}
+		if l.index.name != "" {
+			reviews = append(reviews, l.unknownFinding)
+		} else {
 			f := l.indexWarning()
 			f.Detail = "no index leads to its pending rows in order, so there are no backlog metrics"
 			findings = append(findings, *f)
 		}
-	}
+		more, _ := collect(ctx, c, reviews...)
+		findings = append(findings, slices.DeleteFunc(more, func(f Finding) bool { return f.Severity == OK })...)
+		return nil
+	})
 	return findings
+}
+
+// CheckSwitch returns an error if a table has rows in an unknown state, which neither mode would publish after a
+// switch. It logs doubts about the time zone and the order. It leaves tables that cannot be polled to the switch.
+func CheckSwitch(ctx context.Context, o Options) error {
+	return o.eachLayout(ctx, func(c *conn, l *layout) error {
+		if l.checkPollable(ctx, c) != nil {
+			return nil
+		}
+		findings, err := collect(ctx, c, l.unknownFinding, l.zoneFinding, l.orderFinding)
+		for _, f := range findings {
+			switch {
+			case f.Topic == topicStatuses:
+				return errors.New(f.String())
+			case f.Severity != OK:
+				o.Logger.Warn("a table may not be polled as intended", "reason", f.String())
+			}
+		}
+		return err
+	})
+}
+
+// eachLayout visits the tables that can be described, until visit returns an error.
+func (o *Options) eachLayout(ctx context.Context, visit func(*conn, *layout) error) error {
+	c, err := o.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	names, err := o.tables(ctx, c)
+	for _, name := range names {
+		if l, failed := o.describe(ctx, c, name); failed == nil {
+			if err := visit(c, l); err != nil {
+				return err
+			}
+		}
+	}
+	return err
 }

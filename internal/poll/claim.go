@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -34,7 +33,9 @@ type Claim struct {
 	id       rowscan.RowID
 	table    *table
 	layout   *layout
-	checksum string // in a table without lease columns
+	server   *binlog.Login // where it was claimed
+	key      recordKey
+	checksum string // the version that was published
 	taken    time.Time
 	failure  string
 	done     atomic.Bool // scans that start from now on see what became of the row
@@ -47,7 +48,7 @@ var errAgain = errors.New("the claim must be repeated")
 func (p *Poller) claim(ctx context.Context, t *table) (rows []Row, err error) {
 	c, l, ids := p.conn, t.layout, t.queue[:min(t.batchSize, len(t.queue))]
 	if p.o.ReadOnly {
-		rows, err = p.load(ctx, t, ids, nil)
+		rows, err = p.load(ctx, t, ids)
 	} else if err = c.UseImage(ctx, l.Policy.MinimalRowImage); err == nil {
 		err = c.Transaction(ctx, func() (err error) {
 			rows, err = p.take(ctx, t, ids)
@@ -72,29 +73,28 @@ func (p *Poller) claim(ctx context.Context, t *table) (rows []Row, err error) {
 // take locks, reads and leases all the rows, or returns errAgain.
 func (p *Poller) take(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row, error) {
 	c, l := p.conn, t.layout
-	among := l.byID.Among(ids)
-	free := fmt.Sprintf("%s AND %s AND %s = %c", among, l.isUnpublished(), l.availability(p.token), due)
-	locked := free + " FOR UPDATE"
-	switch {
-	case c.skipLocked:
-		locked += " SKIP LOCKED"
-	case l.leases():
-		order := fmt.Sprintf(" ORDER BY %s LIMIT %d", strings.Join(l.byID.KeyExpressions(), ", "), len(ids))
-		if err := c.Exec(ctx, l.update(free, l.setClaimed(p.token, p.o.Lease))+order); err != nil {
-			return nil, err
-		}
-		locked = free + " AND " + l.hasToken(p.token)
+	free := fmt.Sprintf("%s AND %s = %c FOR UPDATE", l.unpublishedAmong(ids), l.availability(p.token), due)
+	if c.skipLocked {
+		free += " SKIP LOCKED"
 	}
-	checksums, err := l.checksums(ctx, c, locked)
+	checksum := "''" // writing the lease changes it
+	if !l.leases() {
+		checksum = l.checksum()
+	}
+	locked, err := l.selectVersions(ctx, c, checksum, free)
 	if err != nil {
 		return nil, err
 	}
-	if t.contend(ids, checksums) {
+	if t.contend(ids, locked) {
 		return nil, errAgain
 	}
-	rows, err := p.load(ctx, t, ids, checksums)
-	if err == nil && c.skipLocked && l.leases() {
-		err = c.Exec(ctx, l.update(among, l.setClaimed(p.token, p.o.Lease)))
+	rows, err := p.load(ctx, t, ids)
+	if err == nil && l.leases() {
+		locked, err = l.writeLease(ctx, c, ids, l.setClaimed(p.token, p.o.Lease))
+	}
+	for i := range rows {
+		claim := rows[i].Claim
+		claim.checksum, claim.key = locked[claim.id], p.keys.keyOf(t.binding, &rows[i].Row)
 	}
 	if err == nil && !p.hooks.Allowed() { // after a freeze, these may be the rows of the next leader
 		err = errAgain
@@ -102,26 +102,9 @@ func (p *Poller) take(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row
 	return rows, err
 }
 
-// checksums returns the rows that a WHERE clause selects, with their checksums if marking needs them.
-func (l *layout) checksums(ctx context.Context, c *conn, where string) (map[rowscan.RowID]string, error) {
-	checksum := "''"
-	if !l.leases() {
-		checksum = l.checksum()
-	}
-	found := map[rowscan.RowID]string{}
-	list := strings.Join(l.byID.KeyExpressions(), ", ")
-	return found, c.each(ctx, "SELECT "+checksum+", "+list+" FROM "+l.byKey()+" WHERE "+where, func(v [][]byte) error {
-		id, err := l.byID.IDOf(v[1:])
-		found[id] = string(v[0])
-		return err
-	})
-}
-
 // load copies rows into memory, in the order of ids, and fits the table's batch size to theirs. It returns errAgain if
 // they are too large for one batch.
-func (p *Poller) load(
-	ctx context.Context, t *table, ids []rowscan.RowID, checksums map[rowscan.RowID]string,
-) ([]Row, error) {
+func (p *Poller) load(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row, error) {
 	const cellBytes = 32
 	size, now := 1, time.Now()
 	fits := func() bool { return size <= 2*batchBytes || len(ids) == 1 }
@@ -136,7 +119,7 @@ func (p *Poller) load(
 		}
 		found[id] = Row{kept, &Claim{
 			Position: from.AppendPosition([]byte(PositionPrefix)), Since: t.caughtUpAt,
-			id: id, table: t, layout: t.layout, checksum: checksums[id], taken: now,
+			id: id, table: t, layout: t.layout, server: &p.conn.Login, taken: now,
 		}}
 	})
 	if err != nil {

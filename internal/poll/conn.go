@@ -32,7 +32,9 @@ func connectTo(ctx context.Context, primary mark.Primary) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.Exec(ctx, "SET lock_wait_timeout = 5, net_write_timeout = 10"); err != nil {
+	// Keys arrive in their columns' character sets, as rowscan expects.
+	err = s.Exec(ctx, "SET lock_wait_timeout = 5, net_write_timeout = 10, character_set_results = NULL")
+	if err != nil {
 		s.Close()
 		return nil, err
 	}
@@ -60,14 +62,6 @@ func (c *conn) close() {
 	if c.Close(); c.types != nil {
 		c.types.Close()
 	}
-}
-
-// write is Session.Write with a table's row image.
-func (c *conn) write(ctx context.Context, minimalImage bool, statements ...string) (changed int, err error) {
-	if err := c.UseImage(ctx, minimalImage); err != nil {
-		return 0, err
-	}
-	return c.Write(ctx, statements...)
 }
 
 // each visits the rows of a query. The values are valid during the call.
@@ -111,6 +105,9 @@ func (c *conn) transient(ctx context.Context, err error) bool {
 	return lockConflict(err) || hasCode(err, mysql.ER_QUERY_INTERRUPTED, mysql.ER_TABLE_DEF_CHANGED) ||
 		errors.Is(err, mysql.ErrBadConn) || c.Confirm(ctx) != nil
 }
+
+// timedOut reports whether the server ended a query because of mysqlsession.LimitQueries.
+func timedOut(err error) bool { return hasCode(err, 3024, 1969) } // of MySQL and of MariaDB
 
 func lockConflict(err error) bool {
 	return hasCode(err, mysql.ER_LOCK_WAIT_TIMEOUT, mysql.ER_LOCK_DEADLOCK)

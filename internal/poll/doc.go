@@ -13,6 +13,7 @@
 // Every statement that locks finds its rows by primary key under READ COMMITTED, so there are no gap locks and no waits
 // for the application's open inserts. No statement or transaction is open while the caller waits for Kafka.
 //
-// A mark applies only if the row still has the claim's token or, without lease columns, the same checksum. So a late or
-// repeated mark cannot hit a newer row that reuses an ID.
+// A row is marked on the server where it was claimed, and only if it still has the checksum that it had then. So a mark
+// cannot hit a version that Kafka never got, or a newer row that reuses an ID. A row that fails this test is polled
+// again, followed by the later rows of its key.
 package poll

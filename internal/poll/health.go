@@ -71,8 +71,10 @@ func (h *health) polled(tables []*table) {
 	s.LastError, s.FailingSince, s.Stale, s.Warnings = nil, time.Time{}, "", nil
 	for _, t := range tables {
 		s.Stale, held = cmp.Or(s.Stale, t.stall()), held+t.held
-		if t.warning != "" && len(s.Warnings) < maxWarnings {
-			s.Warnings = append(s.Warnings, t.warning)
+		for _, warning := range [...]string{t.unknown, t.warning} {
+			if warning != "" && len(s.Warnings) < maxWarnings {
+				s.Warnings = append(s.Warnings, warning)
+			}
 		}
 	}
 	if len(tables) == 0 {

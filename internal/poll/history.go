@@ -4,12 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"outbox-relay/internal/backoff"
 	"outbox-relay/internal/mark"
+	"outbox-relay/internal/rowscan"
 )
 
 // historyRows is how many rows one round of History.Mark covers.
@@ -146,7 +147,7 @@ func (h History) checkAllowed(ctx context.Context, c *conn, lists []listing) err
 type listing struct {
 	*layout
 
-	batches []string // conditions for the rows that are still pending, and not for newer ones that reuse their IDs
+	batches []versions // so that a newer row that reuses an ID is left alone
 	more    bool
 }
 
@@ -157,46 +158,57 @@ func newListing(ctx context.Context, c *conn, s scanner) (listing, error) {
 	}
 	l := listing{layout: s.table.layout, more: found.more}
 	for ids := range slices.Chunk(found.queue, batchRows) {
-		where := l.byID.Among(ids) + " AND " + l.isUnpublished()
-		sums, err := c.Rows(ctx, statementTimeout, "SELECT "+l.checksum()+" FROM "+l.byKey()+" WHERE "+where)
+		batch, err := l.selectVersions(ctx, c, l.checksum(), l.unpublishedAmong(ids))
 		if err != nil {
 			return listing{}, err
 		}
-		if len(sums) > 0 {
-			l.batches = append(l.batches, where+" AND "+l.checksum()+" IN ("+strings.Join(slices.Concat(sums...), ",")+")")
+		if len(batch) > 0 {
+			l.batches = append(l.batches, batch)
 		}
 	}
 	return l, nil
 }
 
+// unchanged returns the rows of a batch that are still pending in the same version. suffix ends its SELECT.
+func (l listing) unchanged(ctx context.Context, c *conn, batch versions, suffix string) ([]rowscan.RowID, error) {
+	ids := slices.Collect(maps.Keys(batch))
+	now, err := l.selectVersions(ctx, c, l.checksum(), l.unpublishedAmong(ids)+suffix)
+	return slices.DeleteFunc(ids, func(id rowscan.RowID) bool { return now[id] != batch[id] }), err
+}
+
 func (l listing) count(ctx context.Context, c *conn) (total int, _ error) {
-	for _, where := range l.batches {
-		text, err := c.Query(ctx, statementTimeout, "SELECT COUNT(*) FROM "+l.byKey()+" WHERE "+where)
+	for _, batch := range l.batches {
+		ids, err := l.unchanged(ctx, c, batch, "")
 		if err != nil {
 			return 0, err
 		}
-		n, err := strconv.Atoi(text)
-		if err != nil {
-			return 0, err
-		}
-		total += n
+		total += len(ids)
 	}
 	return total, nil
 }
 
-func (l listing) apply(ctx context.Context, c *conn) (marked int, err error) {
+func (l listing) apply(ctx context.Context, c *conn) (marked int, _ error) {
 	const attempts = 20
-	for _, where := range l.batches {
-		statements := l.markPublished(where)
-		n, err := c.write(ctx, l.Policy.MinimalRowImage, statements...)
+	if err := c.UseImage(ctx, l.Policy.MinimalRowImage); err != nil {
+		return 0, err
+	}
+	for _, batch := range l.batches {
+		var ids []rowscan.RowID
+		write := func() (err error) {
+			if ids, err = l.unchanged(ctx, c, batch, " FOR UPDATE"); err != nil {
+				return err
+			}
+			return l.finish(ctx, c, ids, l.outcomeOf(""))
+		}
+		err := c.Transaction(ctx, write)
 		for failures := 1; lockConflict(err) && failures < attempts; failures++ {
 			_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, maxRetry))
-			n, err = c.write(ctx, l.Policy.MinimalRowImage, statements...)
+			err = c.Transaction(ctx, write)
 		}
 		if err != nil {
 			return marked, err
 		}
-		marked += n
+		marked += len(ids)
 	}
 	return marked, nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysqlsession"
 	"outbox-relay/internal/sqlname"
 )
@@ -17,9 +18,11 @@ type index struct {
 	filtered bool   // it also leaves out the rows that the rules ignore
 }
 
-// stateColumns returns the column that tells pending rows from published ones, if there is one.
+// stateColumn returns the column that tells pending rows from published ones, or nil.
+func (l *layout) stateColumn() *event.Column { return cmp.Or(l.Status, l.PublishedAt) }
+
 func (l *layout) stateColumns() []string {
-	if c := cmp.Or(l.Status, l.PublishedAt); c != nil {
+	if c := l.stateColumn(); c != nil {
 		return []string{c.Name}
 	}
 	return nil

@@ -142,24 +142,36 @@ func (l *layout) checkPollable(ctx context.Context, c *conn) error {
 			}
 		}
 	}
-	if l.Status == nil || l.Policy.Values.Pending != "" {
-		return nil
+	return l.checkDefaults(ctx, c)
+}
+
+// checkDefaults returns why new rows would not be pending.
+func (l *layout) checkDefaults(ctx context.Context, c *conn) error {
+	if err := l.CheckNewRows(); err != nil {
+		return err
 	}
-	rows, err := c.Rows(ctx, statementTimeout,
-		"SHOW COLUMNS FROM "+quotedTable(l.Name)+" WHERE Field = "+binlog.Literal(l.Status.Name))
-	if err != nil || len(rows) == 0 {
-		return cmp.Or(err, errAltered)
+	failed, initial := l.Status, l.Default(l.Status)
+	looksFailed := initial != "" && strings.EqualFold(initial, l.Values.Failed)
+	if l.Values.Failed == "" {
+		failed, looksFailed = l.LastError, l.Default(l.LastError) != ""
 	}
-	initial := strings.TrimSuffix(strings.TrimPrefix(rows[0][4], "b'"), "'") // a BIT shows as b'0'
-	if !l.Holds(l.Values.Pending) || initial != "" && initial != l.Values.Pending && !l.sameStatus(ctx, c, initial) {
+	switch {
+	case looksFailed:
+		return fmt.Errorf("the DEFAULT of column %q makes new rows look failed, so they would never be polled; "+
+			"remove it, or correct after_publish.columns or after_publish.values", failed.Name)
+	case l.Status == nil, l.Policy.Values.Pending != "":
+	case !l.Holds(l.Values.Pending), initial != "" && !l.isPending(ctx, c, initial):
 		return fmt.Errorf("new rows do not get %q in column %q, so they would never be polled; "+
 			"set after_publish.values.pending", l.Values.Pending, l.Status.Name)
 	}
 	return nil
 }
 
-// sameStatus reports whether the status column's collation takes a value for the pending one.
-func (l *layout) sameStatus(ctx context.Context, c *conn, status string) bool {
+// isPending reports whether the status column's collation takes a value for the pending one.
+func (l *layout) isPending(ctx context.Context, c *conn, status string) bool {
+	if status == l.Values.Pending {
+		return true
+	}
 	collation, _ := c.Query(ctx, statementTimeout,
 		fmt.Sprintf("SELECT COLLATION(MAX(%s)) FROM %s WHERE FALSE", quoted(l.Status), quotedTable(l.Name)))
 	return strings.HasSuffix(collation, "_ci") && strings.EqualFold(status, l.Values.Pending)

@@ -17,6 +17,7 @@ import (
 type Options struct {
 	// Name is the relay's. Its leader takes over the claims of its predecessors without waiting for them to expire.
 	Name     string
+	Cluster  string // names the Kafka cluster, to tell pollers with different destinations apart
 	Primary  mark.Primary
 	Routes   router.Options
 	Marking  mark.Rules

@@ -16,8 +16,10 @@ import (
 const (
 	// refreshInterval is how often patterns are expanded and the server's role is checked.
 	refreshInterval = 5 * time.Second
-	minRetry        = 50 * time.Millisecond
-	maxRetry        = 2 * time.Second
+	// reportInterval is how often a table is searched for rows in an unknown state.
+	reportInterval = 15 * time.Second
+	minRetry       = 50 * time.Millisecond
+	maxRetry       = 2 * time.Second
 )
 
 // Hooks connect a Poller to its session. They must be safe for concurrent use.
@@ -118,6 +120,9 @@ func (p *Poller) prepare(ctx context.Context) (err error) {
 	if !p.hooks.Allowed() {
 		return errNotLeader
 	}
+	if p.moved.Swap(false) && p.conn != nil {
+		p.Close()
+	}
 	if p.conn == nil {
 		if err := p.reconnect(ctx); err != nil {
 			return err
@@ -158,7 +163,7 @@ func (p *Poller) reconnect(ctx context.Context) (err error) {
 	// After a failover or a restart, the IDs that are queued or in flight may belong to other rows.
 	p.refreshed = time.Time{}
 	for _, t := range p.tables {
-		t.queue = nil
+		t.queue, t.surveyed = nil, time.Time{}
 	}
 	return p.awaitInFlight(ctx, 0)
 }
@@ -185,6 +190,9 @@ func (p *Poller) poll(ctx context.Context, t *table) (rows []Row, err error) {
 		}
 	}
 	if len(t.queue) == 0 {
+		if err := p.survey(ctx, t); err != nil {
+			return nil, err
+		}
 		if err := p.scan(ctx, t); err != nil {
 			return nil, err
 		}
@@ -219,7 +227,48 @@ func (p *Poller) open(ctx context.Context, t *table) error {
 	return err
 }
 
+// survey looks, from time to time, for rows that this Poller would not see: those that another one takes, and those in
+// an unknown state.
+func (p *Poller) survey(ctx context.Context, t *table) error {
+	if !p.o.ReadOnly && t.announced != p.conn && time.Since(t.surveyed) > refreshInterval {
+		alone, err := t.layout.announce(ctx, p.o, p.conn)
+		if err != nil {
+			return err
+		}
+		r, err := t.layout.findRival(ctx, p.o, p.conn)
+		if err != nil {
+			return err
+		}
+		detail, remedy := r.describe()
+		if r.splits() {
+			return errors.New(detail + "; " + remedy)
+		}
+		if detail != "" && detail != t.rival {
+			p.o.Logger.Warn("a table has two pollers", "table", t.name.String(), "reason", detail+"; "+remedy)
+		}
+		if t.rival, t.surveyed = detail, time.Now(); alone {
+			t.announced = p.conn
+		}
+	}
+	began := time.Now()
+	if began.Before(t.nextReport) {
+		return nil
+	}
+	f, err := t.layout.unknownFinding(ctx, p.conn)
+	if err != nil && !timedOut(err) {
+		return err
+	}
+	warned := t.unknown != ""
+	if t.unknown, t.nextReport = "", began.Add(max(reportInterval, backlogRest*time.Since(began))); f != nil {
+		if t.unknown = f.String(); !warned {
+			p.o.Logger.Warn("a polled table has rows in an unknown state", "reason", t.unknown)
+		}
+	}
+	return nil
+}
+
 func (p *Poller) scan(ctx context.Context, t *table) error {
+	repeating := p.endRepeats(t)
 	if t.forgetMarked(); p.o.ReadOnly && len(t.claimed) >= scanRows {
 		t.floor = t.end
 		clear(t.claimed)
@@ -228,6 +277,7 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 		conn: p.conn, table: t, keys: p.keys,
 		availability: t.layout.availability(p.token), want: max(scanRows/len(p.tables), 100),
 	}
+	s.repeating = repeating
 	result, err := s.run(ctx)
 	if err != nil {
 		return err
@@ -264,6 +314,12 @@ func (p *Poller) CaughtUp() (at time.Time, once bool) {
 		}
 	}
 	return at, !slices.ContainsFunc(p.tables, func(t *table) bool { return !t.caughtUp })
+}
+
+// Finish waits until every claimed row is marked. It returns false if some rows must be published again.
+func (p *Poller) Finish(ctx context.Context) (bool, error) {
+	err := p.Drain(ctx)
+	return !slices.ContainsFunc(p.tables, func(t *table) bool { return len(p.repeatingKeys(t)) > 0 }), err
 }
 
 // Held returns the number of rows that the last scans held back. Rows that have become due count until their table

@@ -32,8 +32,10 @@ type scanResult struct {
 	end      json.RawMessage // the sort key of the last row seen
 	more     bool            // there may be rows after end
 	held     int             // rows that are not due, or follow such a row of their key
-	blocker  rowscan.RowID   // the first row that another worker has
+	blocker  rowscan.RowID   // the first row that another worker has, or that could not be read
 	overflow bool            // the scan ended because too many keys are blocked
+
+	repeating map[recordKey]bool // keys that wait for their rows in flight
 }
 
 // scanner makes one scanResult.
@@ -67,8 +69,11 @@ func (s *scanner) run(ctx context.Context) (scanResult, error) {
 }
 
 func (s *scanner) reset() {
-	s.scanResult = scanResult{started: time.Now(), end: slices.Clone(s.table.floor), more: true}
+	s.scanResult = scanResult{started: time.Now(), end: slices.Clone(s.table.floor), more: true, repeating: s.repeating}
 	s.blocked = map[recordKey]struct{}{}
+	for key := range s.repeating {
+		s.blocked[key] = struct{}{}
+	}
 }
 
 // page queues or holds back the next rows.
@@ -101,7 +106,8 @@ func (s *scanner) page(ctx context.Context) error {
 
 func (s *scanner) place(row *listed) {
 	switch _, blocked := s.blocked[row.key]; {
-	case row.key == unknownKey:
+	case row.key == unknownKey: // if it was deleted, the next scan does not list it
+		s.blocker = cmp.Or(s.blocker, row.id)
 		return
 	case row.key == ignoredRow:
 	case row.availability == due && !blocked:

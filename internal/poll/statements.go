@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/mark"
 	"outbox-relay/internal/sqlname"
 )
 
@@ -41,6 +40,17 @@ func (l *layout) now(c *event.Column, plus time.Duration) string {
 		return fmt.Sprintf("(UNIX_TIMESTAMP() + %d)", int(plus.Seconds()))
 	}
 	return fmt.Sprintf("(%s + INTERVAL %d SECOND)", l.Now(c), int(plus.Seconds()))
+}
+
+// age returns the SQL for the seconds since the time in a column. c may be nil.
+func (l *layout) age(c *event.Column) string {
+	switch {
+	case c == nil:
+		return "NULL"
+	case c.Type == event.ColumnLong:
+		return "UNIX_TIMESTAMP() - CAST(" + quoted(c) + " AS SIGNED)"
+	}
+	return fmt.Sprintf("TIMESTAMPDIFF(MICROSECOND, %s, %s) / 1e6", quoted(c), l.Now(c))
 }
 
 // availability returns the expression for a row's availability.
@@ -138,23 +148,6 @@ func (l *layout) setReleased() []string {
 		return l.setUnleased()
 	}
 	return append(l.setUnleased(), l.StatusIs(l.Values.Pending))
-}
-
-// checksum returns an expression that tells a row from a later one with its ID.
-func (l *layout) checksum() string {
-	var parts []string
-	for _, c := range l.byID.Layout().Columns {
-		parts = append(parts, "CRC32("+quoted(&c)+")")
-	}
-	return "CRC32(CONCAT_WS(',', " + strings.Join(parts, ", ") + "))"
-}
-
-// markPublished returns the statements that apply the table's action. They belong in one transaction.
-func (l *layout) markPublished(where string) []string {
-	if l.Policy.Action == mark.Delete {
-		return l.DeleteStatements(where)
-	}
-	return []string{l.update(where, append(l.setUnleased(), l.SetPublished())...)}
 }
 
 func (l *layout) markFailed(where, message string) string {

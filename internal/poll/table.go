@@ -22,7 +22,7 @@ const (
 	blockedLimit = time.Minute
 )
 
-// table is the polling state of one table. All but outdated belongs to the goroutine that calls Next.
+// table is the polling state of one table. All but outdated and repeats belongs to the goroutine that calls Next.
 type table struct {
 	scanResult // of the last scan, less the rows that were claimed since
 
@@ -30,7 +30,14 @@ type table struct {
 	layout   *layout // nil until it is described
 	binding  *router.Binding
 	warning  string
-	outdated atomic.Bool // the writer's statements no longer fit
+	outdated atomic.Bool        // the writer's statements no longer fit
+	repeats  map[recordKey]bool // see writer.repeat; guarded by writer.mu
+
+	announced  *conn     // holds all the table's locks
+	surveyed   time.Time // when they were last requested
+	rival      string    // what was last logged of another poller
+	unknown    string    // describes the rows in an unknown state
+	nextReport time.Time // of them
 
 	claimed   map[rowscan.RowID]*Claim
 	contended map[rowscan.RowID]bool // could not be claimed since a queue was last finished
@@ -50,7 +57,7 @@ type table struct {
 func newTable(name binlog.TableName) *table {
 	return &table{
 		name: name, claimed: map[rowscan.RowID]*Claim{}, contended: map[rowscan.RowID]bool{},
-		batchSize: 16, caughtUpAt: time.Now(),
+		repeats: map[recordKey]bool{}, batchSize: 16, caughtUpAt: time.Now(),
 	}
 }
 
@@ -103,7 +110,7 @@ func (t *table) scanned(r scanResult, interval time.Duration) {
 }
 
 // contend ends the queue before the first of its leading ids that was not obtained, and reports whether there is one.
-func (t *table) contend(ids []rowscan.RowID, obtained map[rowscan.RowID]string) (cut bool) {
+func (t *table) contend(ids []rowscan.RowID, obtained versions) (cut bool) {
 	for i, id := range ids {
 		if _, ok := obtained[id]; !ok {
 			t.queue, t.contended[id], t.cut, cut = t.queue[:min(i, len(t.queue))], true, true, true
@@ -122,7 +129,7 @@ func (t *table) finishQueue() {
 	if t.blocker != t.blockedBy {
 		t.blockedBy, t.blockedSince = t.blocker, t.started
 	}
-	if !t.more && !t.cut && t.blocker == "" {
+	if !t.more && !t.cut && t.blocker == "" && len(t.repeating) == 0 {
 		t.caughtUp, t.caughtUpAt, t.heldThen = true, t.started, t.held
 	}
 	t.nextScan = time.Now().Add(t.rest)
@@ -134,8 +141,8 @@ func (t *table) stall() string {
 	case t.overflow:
 		return fmt.Sprintf("table %s has too many delayed keys to see the rows after them; increase limits.buffer", t.name)
 	case t.blockedBy != "" && time.Since(t.blockedSince) > blockedLimit:
-		return fmt.Sprintf("row %s of %s has been locked or leased elsewhere since %s, and holds back its key; "+
-			"stop the other worker or transaction, and check poll.time_zone",
+		return fmt.Sprintf("row %s of %s has been locked or leased elsewhere, or unreadable, since %s, "+
+			"and holds back its key; stop the other worker or transaction, and check poll.time_zone",
 			t.blockedBy, t.name, t.blockedSince.UTC().Format(time.RFC3339))
 	}
 	return ""

@@ -1,18 +1,19 @@
 package poll
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/backoff"
 	"outbox-relay/internal/mark"
-	"outbox-relay/internal/rowscan"
 )
 
 const (
@@ -30,7 +31,12 @@ type writer struct {
 	token  token
 	failed func(position []byte)
 	health *health
-	conn   *conn // belongs to Run
+	moved  atomic.Bool // Next may be connected to a former primary
+
+	// These belong to Run.
+	conn       *conn
+	refusals   mark.Refusals
+	remembered int // published rows that could be neither deleted nor marked
 
 	mu       sync.Mutex
 	inFlight map[*Claim]struct{}
@@ -152,115 +158,108 @@ func (w *writer) markSettled(ctx context.Context) error {
 		if err := w.mark(ctx, batch); err != nil {
 			return err
 		}
-		w.Forget(batch...)
 	}
 	return nil
 }
 
-func (w *writer) mark(ctx context.Context, batch []*Claim) error {
-	l, failure, where := batch[0].layout, batch[0].failure, w.stillClaimed(batch)
-	statements, counter := l.markPublished(where), w.o.Marked.Published
-	if failure != "" {
-		statements, counter = []string{l.markFailed(where, failure)}, w.o.Marked.Failed
-	} else if l.Policy.Action == mark.Delete {
-		counter = w.o.Marked.Deleted
-	}
-	n, err := w.write(ctx, l, statements...)
-	if (binlog.TableMissing(err) || binlog.StatementWrong(err)) && w.altered(ctx, l) {
-		batch[0].table.outdated.Store(true)
-	} else if err != nil {
-		return err
-	}
-	counter.Add(float64(n))
-	if n < len(batch) {
-		w.o.Logger.Warn("rows changed while they were being published; those still pending are published again",
-			"table", l.Name.String(), "rows", len(batch)-n)
-	} else if failure != "" {
+// renew keeps other workers off rows that wait for Kafka. It leaves out rows that have changed.
+func (w *writer) renew(ctx context.Context) error {
+	for _, batch := range w.leased(w.o.Lease / 4) {
+		l := batch[0].layout
+		var renewed versions
+		err := w.transaction(ctx, batch[0], func(c *conn) error {
+			now, err := l.lock(ctx, c, idsOf(batch))
+			same := slices.DeleteFunc(slices.Clone(batch), func(c *Claim) bool { return now[c.id] != c.checksum })
+			if err == nil && len(same) > 0 {
+				renewed, err = l.writeLease(ctx, c, idsOf(same), l.Assign(l.setExpiry(w.o.Lease)))
+			}
+			return err
+		})
+		if err != nil {
+			return ignoreMoved(err)
+		}
 		for _, c := range batch {
-			w.failed(c.Position)
+			c.checksum = cmp.Or(renewed[c.id], c.checksum)
 		}
 	}
 	return nil
 }
 
-// altered reports whether the table itself has changed or is gone. A broken trigger or archive causes the same errors,
-// but polling again would then publish the same rows without end.
-func (w *writer) altered(ctx context.Context, l *layout) bool {
-	c, err := w.o.connect(ctx)
-	if err != nil {
-		return false
-	}
-	defer c.close()
-	err = l.verify(ctx, c)
-	return errors.Is(err, errAltered) || binlog.TableMissing(err)
-}
-
-// renew keeps other workers off rows that wait for Kafka.
-func (w *writer) renew(ctx context.Context) error {
-	return w.updateLeases(ctx, w.o.Lease/4, func(l *layout) string { return l.Assign(l.setExpiry(w.o.Lease)) })
-}
-
+// release undoes the claims that nobody has taken over or finished.
 func (w *writer) release(ctx context.Context) error {
-	return w.updateLeases(ctx, 0, func(l *layout) string { return l.Assign(l.setReleased()...) })
+	for _, batch := range w.leased(0) {
+		l := batch[0].layout
+		where := l.unpublishedAmong(idsOf(batch)) + " AND " + l.hasToken(w.token)
+		err := w.transaction(ctx, batch[0], func(c *conn) error {
+			return c.Exec(ctx, l.update(where, l.Assign(l.setReleased()...)))
+		})
+		if err != nil {
+			return ignoreMoved(err)
+		}
+	}
+	return nil
 }
 
-// updateLeases applies assignments to the leased rows that have been in flight for at least age.
-func (w *writer) updateLeases(ctx context.Context, age time.Duration, set func(*layout) string) error {
-	var claims []*Claim
+// leased returns the leased rows that have been in flight for at least age.
+func (w *writer) leased(age time.Duration) [][]*Claim {
 	w.mu.Lock()
+	defer w.mu.Unlock()
+	var claims []*Claim
 	for c := range w.inFlight {
 		if c.layout.leases() && time.Since(c.taken) >= age {
 			claims = append(claims, c)
 		}
 	}
-	w.mu.Unlock()
-	for _, batch := range batches(claims, func(*Claim) string { return "" }) {
-		l := batch[0].layout
-		if _, err := w.write(ctx, l, l.update(w.stillClaimed(batch), set(l))); err != nil {
-			return err
+	return batches(claims, func(*Claim) string { return "" })
+}
+
+// errMoved ends the claims of a former primary. Its successor may have other rows with their IDs.
+var errMoved = errors.New("the server on which they were claimed is no longer the primary")
+
+func ignoreMoved(err error) error {
+	if errors.Is(err, errMoved) {
+		return nil
+	}
+	return err
+}
+
+// transaction runs f on the server where a row was claimed. It returns errMoved if another one is the primary now.
+func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) error) (err error) {
+	elsewhere := func() bool { return w.conn.Login.At() != claim.server.At() }
+	if w.conn == nil || elsewhere() {
+		w.conn.close()
+		if w.conn, err = connectTo(ctx, w.o.Primary.Preferring(*claim.server)); err == nil && elsewhere() {
+			w.moved.Store(true)
+			return errMoved
 		}
 	}
-	return nil
-}
-
-// stillClaimed returns the condition for those rows of a batch that nobody has taken over or replaced.
-func (w *writer) stillClaimed(batch []*Claim) string {
-	l := batch[0].layout
-	ids, checksums := make([]rowscan.RowID, len(batch)), make([]string, len(batch))
-	for i, c := range batch {
-		ids[i], checksums[i] = c.id, c.checksum
-	}
-	if l.leases() {
-		return l.byID.Among(ids) + " AND " + l.hasToken(w.token)
-	}
-	return l.byID.Among(ids) + " AND " + l.checksum() + " IN (" + strings.Join(checksums, ",") + ")"
-}
-
-func (w *writer) write(ctx context.Context, l *layout, statements ...string) (changed int, err error) {
-	if w.conn == nil {
-		w.conn, err = w.o.connect(ctx)
+	if err == nil {
+		err = w.conn.UseImage(ctx, claim.layout.Policy.MinimalRowImage)
 	}
 	if err == nil {
-		changed, err = w.conn.write(ctx, l.Policy.MinimalRowImage, statements...)
+		err = w.conn.Transaction(ctx, func() error { return f(w.conn) })
 	}
-	if err != nil {
+	if err == nil {
+		return nil
+	}
+	if !mark.RowRefused(err) {
 		w.conn.close()
 		w.conn = nil
-		w.o.Marked.Failures.Inc()
-		return 0, fmt.Errorf("table %s: %w", l.Name, err)
 	}
-	return changed, nil
+	w.o.Marked.Failures.Inc()
+	return fmt.Errorf("table %s: %w", claim.layout.Name, err)
 }
 
-// batches groups claims by layout and kind, keeping their order within a group.
+// batches groups claims by layout, server and kind, keeping their order within a group.
 func batches(claims []*Claim, kind func(*Claim) string) (out [][]*Claim) {
 	type group struct {
 		layout *layout
+		server *binlog.Login
 		kind   string
 	}
 	open := map[group]int{}
 	for _, c := range claims {
-		g := group{c.layout, kind(c)}
+		g := group{c.layout, c.server, kind(c)}
 		i, ok := open[g]
 		if !ok || len(out[i]) == batchRows {
 			i, out = len(out), append(out, nil)

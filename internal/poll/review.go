@@ -1,0 +1,170 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog/event"
+)
+
+// The topics of findings that say whether the relay reads a table as its application means it.
+const (
+	topicStatuses = "statuses"
+	topicZone     = "time zone"
+	topicOrder    = "order"
+)
+
+const (
+	// sampleRows is how many of a table's last rows a review reads.
+	sampleRows = 100
+	// zoneSlack is less than the smallest difference between two time zones, and zoneSpan more than the largest.
+	zoneSlack = 10 * time.Minute
+	zoneSpan  = 27 * time.Hour
+)
+
+// sample returns a derived table of expressions over the last rows, by primary key.
+func (l *layout) sample(expressions ...string) string {
+	return fmt.Sprintf("(SELECT %s FROM %s ORDER BY %s DESC LIMIT %d) sample", strings.Join(expressions, ", "), l.byKey(),
+		strings.Join(l.byID.KeyExpressions(), " DESC, "), sampleRows)
+}
+
+// defaultFinding warns of a status that a row gets if its INSERT names none. It is nil if that is the pending one.
+func (l *layout) defaultFinding(ctx context.Context, c *conn) *Finding {
+	if l.Status == nil {
+		return nil
+	}
+	initial := l.Default(l.Status)
+	if members := l.Status.Members; initial == "" && !l.Status.Nullable && len(members) > 0 &&
+		strings.EqualFold(members[0], l.Values.Published) { // the implicit default of an ENUM
+		initial = members[0]
+	}
+	if initial == "" || l.isPending(ctx, c, initial) {
+		return nil
+	}
+	return &Finding{
+		Table: l.Name, Topic: topicStatuses, Severity: Warning,
+		Detail: fmt.Sprintf("a row that is inserted without %q gets %q, and is not polled", l.Status.Name, initial),
+		Remedy: fmt.Sprintf("make %q the column's DEFAULT", l.Values.Pending),
+	}
+}
+
+// orderFinding says why rows may not be polled in the order in which they were written. It is nil without a reason.
+func (l *layout) orderFinding(ctx context.Context, c *conn) (*Finding, error) {
+	keys := l.ordered.KeyNames()
+	column := findColumn(l.byID.Layout().Columns, keys[0])
+	is := func(other *event.Column) bool { return other != nil && other.Name == column.Name }
+	f := &Finding{
+		Table: l.Name, Topic: topicOrder, Severity: Warning,
+		Remedy: "set poll.order_by to an AUTO_INCREMENT column, or to a time with six fractional digits that never changes",
+	}
+	sequential, err := l.byID.AutoIncrement(ctx, c.Conn) // then the key breaks ties rightly
+	switch {
+	case err != nil:
+		return nil, err
+	case l.Touches(column.Name):
+		f.Detail = column.Name + " has ON UPDATE, so any UPDATE moves a row after the later rows of its key"
+	case slices.ContainsFunc([]*event.Column{
+		l.Status, l.PublishedAt, l.Attempts, l.LastError, l.lockedBy, l.lockedUntil,
+	}, is):
+		f.Detail = "the relay writes " + column.Name + ", so it does not show the order in which rows were written"
+	case sequential:
+		return nil, nil
+	case l.settings.OrderBy == "":
+		f.Detail = strings.Join(keys, ", ") +
+			" is not AUTO_INCREMENT, so its order may not be the one in which rows were written"
+	default:
+		coarse, err := l.isCoarseTime(ctx, c, column, is(l.createdAt) || is(l.availableAt))
+		if !coarse {
+			return nil, err
+		}
+		f.Detail = fmt.Sprintf("%s is too coarse: rows with the same time are polled in the order of %s, "+
+			"which may not be the one in which they were written", column.Name, strings.Join(l.byID.KeyNames(), ", "))
+	}
+	return f, nil
+}
+
+// isCoarseTime reports whether a column holds times in a larger unit than microseconds. An integer does if it is known
+// to be a time, or if its values are those of Unix seconds or milliseconds.
+func (l *layout) isCoarseTime(ctx context.Context, c *conn, column *event.Column, knownTime bool) (bool, error) {
+	switch column.Type {
+	case event.ColumnDatetime, event.ColumnTimestamp, event.ColumnTime:
+		return column.Meta < 6, nil
+	case event.ColumnDate, event.ColumnYear:
+		return true, nil
+	case event.ColumnLong, event.ColumnLongLong:
+		if counts, err := l.ordered.AutoIncrement(ctx, c.Conn); counts || err != nil {
+			return false, err
+		}
+		recent, err := c.Query(ctx, statementTimeout, "SELECT MAX(v) / UNIX_TIMESTAMP() BETWEEN 0.8 AND 1.1 OR "+
+			"MAX(v) / UNIX_TIMESTAMP() BETWEEN 800 AND 1100 FROM "+l.sample(quoted(column)+" AS v"))
+		return knownTime || recent == "1", err
+	}
+	return false, nil
+}
+
+// zoneFinding compares the times of the last rows with the table's time zone. It is nil if no DATETIME matters.
+func (l *layout) zoneFinding(ctx context.Context, c *conn) (*Finding, error) {
+	columns := []*event.Column{l.createdAt, l.PublishedAt, l.availableAt, l.lockedUntil}
+	at := slices.IndexFunc(columns, func(c *event.Column) bool { return c != nil && c.Type == event.ColumnDatetime })
+	if at < 0 {
+		return nil, nil
+	}
+	rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf(
+		"SELECT TIMESTAMPDIFF(SECOND, NOW(6), %s), MIN(created), MIN(published), MAX(published - created) FROM %s",
+		l.Now(columns[at]), l.sample(l.age(l.createdAt)+" AS created", l.age(l.PublishedAt)+" AS published")))
+	if err != nil {
+		return nil, err
+	}
+	var times [4]time.Duration
+	for i, text := range rows[0] {
+		seconds, _ := strconv.ParseFloat(text, 64) // NULL is 0
+		times[i] = time.Duration(max(min(seconds, 1e9), -1e9)) * time.Second
+	}
+	offset, created, published, early := times[0], times[1], times[2], times[3]
+	sampled, newest := rows[0][1]+rows[0][2] != "", created
+	if rows[0][1] == "" || rows[0][2] != "" && published < created {
+		newest = published
+	}
+	zone := "the server's time zone"
+	if l.Policy.Zone != nil {
+		zone = l.Policy.Zone.String()
+	}
+	f := &Finding{
+		Table: l.Name, Topic: topicZone, Severity: Warning,
+		Detail: fmt.Sprintf("DATETIME values are read and written in %s (UTC%s)",
+			zone, time.Now().In(time.FixedZone("", int(offset.Seconds()))).Format("-07:00")),
+		Remedy: "set poll.time_zone to the zone in which the application writes them",
+	}
+	switch stamped := l.stampedInUTC(); {
+	case newest < -zoneSlack && newest > -zoneSpan:
+		f.Detail += fmt.Sprintf(", but the last rows are dated %s in the future", -newest.Round(time.Minute))
+	case early > zoneSlack && early < zoneSpan:
+		f.Detail += fmt.Sprintf(", but a row was published %s before it was created", early.Round(time.Minute))
+	case offset != 0 && l.Policy.Zone == nil && sampled && newest > zoneSlack:
+		f.Detail += ", and no recent row shows that the application uses it too"
+	case offset != 0 && l.Policy.Zone != nil && stamped != "":
+		f.Detail += ", but the records' timestamps take " + stamped + " for UTC"
+		f.Remedy = "set the rule's time_zone too"
+	default:
+		if f.Severity, f.Remedy = OK, ""; sampled {
+			f.Detail += fmt.Sprintf("; by that, the last row is %s old", max(newest, 0))
+		}
+	}
+	return f, nil
+}
+
+// stampedInUTC returns a DATETIME column that a rule without a time_zone takes its timestamp from, or "".
+func (l *layout) stampedInUTC() (name string) {
+	for _, rule := range l.settings.Rules {
+		c := findColumn(l.byID.Layout().Columns, strings.Trim(rule.Timestamp, "{}"))
+		if c != nil && c.Type == event.ColumnDatetime && rule.TimeZone == "" {
+			name = cmp.Or(name, c.Name)
+		}
+	}
+	return name
+}

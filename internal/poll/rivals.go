@@ -1,0 +1,111 @@
+package poll
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"outbox-relay/router"
+)
+
+// Pollers of one table notice each other by user-level locks. A scope stands for a part of the table's rows. Whoever
+// polls it asks for three locks: that of the scope, and those of the scope with its name and with its destination.
+const (
+	allRows  = "all"
+	someRows = "some" // held besides the scope of the conditions themselves
+)
+
+// rival is another session that polls the table.
+type rival struct {
+	connection                string // its ID on the server; empty if there is no rival
+	sameName, sameDestination bool
+	overlaps                  bool // otherwise both have conditions, and they differ
+}
+
+// splits reports whether polling beside the rival would leave each destination with a part of the rows. A rival of the
+// same name is a former leader, or the one that a standby waits for.
+func (r rival) splits() bool { return r.overlaps && !r.sameName && !r.sameDestination }
+
+// describe returns what the operator should know of the rival, or two empty strings.
+func (r rival) describe() (detail, remedy string) {
+	who := "another relay (MySQL connection " + r.connection + ")"
+	switch {
+	case r.connection == "", r.sameName && r.sameDestination:
+		return "", ""
+	case r.splits():
+		return who + " polls these rows for a different destination, so each would get only a part of them",
+			"stop one of the two, or use binlog mode, in which every relay gets every row"
+	case r.sameName:
+		return who + " of the same name polls it for a different destination, and they would take turns",
+			"unless this configuration replaces that one, give it a table of its own or use binlog mode"
+	case r.overlaps:
+		return who + " of another name polls these rows for the same destination, which can repeat or reorder them",
+			"give both the same name, so that one is a standby"
+	}
+	return who + " polls it with other conditions", "make sure that no row matches both, since only one would get it"
+}
+
+// scope names the rows that the rules take.
+func (s *Settings) scope() string {
+	if !s.Ignores {
+		return allRows
+	}
+	return s.describeRules(func(r router.Rule) any { return []any{r.When, r.WhenNot} })
+}
+
+func (s *Settings) describeRules(part func(router.Rule) any) string {
+	var parts []string
+	for _, r := range s.Rules {
+		text, _ := json.Marshal(part(r)) // plain data
+		parts = append(parts, string(text))
+	}
+	slices.Sort(parts)
+	return strings.Join(slices.Compact(parts), "")
+}
+
+// locks returns the SQL names of a scope's locks: with the relay's name, with its destination, and alone.
+func (l *layout) locks(o *Options, scope string) []string {
+	topics := l.settings.describeRules(func(r router.Rule) any { return []any{r.Preset, r.Topic, r.Debezium} })
+	var names []string
+	for _, with := range []string{"name " + o.Name, "to " + o.Cluster + topics, ""} {
+		sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", l.Name, scope, with))
+		names = append(names, fmt.Sprintf("'outbox-poll/%x'", sum[:20]))
+	}
+	return names
+}
+
+// announce takes the table's locks that are free, for as long as c lives. It reports whether it has them all.
+func (l *layout) announce(ctx context.Context, o *Options, c *conn) (bool, error) {
+	locks := l.locks(o, l.settings.scope())
+	if l.settings.Ignores {
+		locks = append(locks, l.locks(o, someRows)...)
+	}
+	for i, lock := range locks {
+		locks[i] = fmt.Sprintf("IF(IS_USED_LOCK(%s) = CONNECTION_ID(), 1, GET_LOCK(%[1]s, 0))", lock)
+	}
+	rows, err := c.Rows(ctx, statementTimeout, "SELECT "+strings.Join(locks, ", "))
+	return err == nil && !slices.Contains(rows[0], "0"), err
+}
+
+// findRival returns the other poller of the table that matters most. It takes no lock.
+func (l *layout) findRival(ctx context.Context, o *Options, c *conn) (found rival, _ error) {
+	for _, scope := range slices.Compact([]string{l.settings.scope(), allRows, someRows}) {
+		holders := l.locks(o, scope)
+		for i, lock := range holders {
+			holders[i] = "NULLIF(IS_USED_LOCK(" + lock + "), CONNECTION_ID())"
+		}
+		rows, err := c.Rows(ctx, statementTimeout, "SELECT "+strings.Join(holders, ", "))
+		if err != nil {
+			return rival{}, err
+		}
+		r := rival{connection: rows[0][2], sameName: rows[0][0] != "", sameDestination: rows[0][1] != ""}
+		r.overlaps = scope != someRows || !l.settings.Ignores
+		if r.connection != "" && (found.connection == "" || r.splits()) {
+			found = r
+		}
+	}
+	return found, nil
+}
