@@ -23,10 +23,11 @@ func TestPage(t *testing.T) {
 	must(t, eu.Exec(t.Context(), "ALTER TABLE "+o.table+" MODIFY id VARCHAR(64)", "INSERT INTO "+o.table+`
 		WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 60)
 		SELECT UUID(), '`+o.name+`', a.i, 'Placed', '"private"' FROM n a, n b`, "ANALYZE TABLE "+o.table))
+	must(t, o.servers[1].Exec(t.Context(), "INSERT INTO "+o.table+" (id) VALUES (1)")) // which latest leaves out
 	link.Delay(100 * time.Millisecond) // the snapshot would take minutes
 	config := write(t, t.TempDir()+"/relay.yaml", fmt.Sprintf(`name: orders
 source: {user: relay, password: relay, start: snapshot}
-sources: [{name: eu, address: %q}, {name: us, address: %q}]
+sources: [{name: eu, address: %q}, {name: us, address: %q, start: latest}]
 tables: [{table: %s, snapshot: {chunk: 20}}]
 kafka: {brokers: [%q]}
 `, link.Addr(), o.servers[1].Addr(), o.table, o.kafka.Addrs()[0]))
@@ -72,17 +73,28 @@ kafka: {brokers: [%q]}
 
 	b.Emulate(1400, 1000, "dark")
 	b.Open(b.Eval(`document.querySelector("nav a").href`))
-	b.WaitText("#sources :is(a, .state)", `^orders-eu\|Halted\|orders-us\|Ready$`)
+	b.WaitText("#sources :is(a, .state)", `^orders-eu\|Halted\|orders-us\|Ready, but rows may be missing$`)
 	expectHalt()
 	b.Screenshot("sources")
 
 	// The command stays selected through an update, and works when it is pasted.
 	b.Eval(`getSelection().selectAllChildren(document.querySelector("pre")); document.title = "stale"`)
 	b.WaitText("title", "orders")
-	skip := exec.Command("/bin/sh", "-c", b.Eval("getSelection().toString()"))
-	skip.Env = append([]string{"PATH=" + filepath.Dir(relay.Path)}, relay.Env...)
-	output(t, skip)
-	b.WaitText("header .state, .halt", "^Ready$")
+	paste := func(command string) {
+		sh := exec.Command("/bin/sh", "-c", command)
+		sh.Env = append([]string{"PATH=" + filepath.Dir(relay.Path)}, relay.Env...)
+		output(t, sh)
+	}
+	paste(b.Eval("getSelection().toString()"))
+	b.WaitText("header .state, .halt", "^Ready, but rows may be missing$")
+	b.Emulate(390, 1400, "light")
+	if b.Eval("document.documentElement.scrollWidth > innerWidth") == "true" {
+		t.Error("a possible loss is too wide for a phone")
+	}
+	b.Screenshot("loss")
+	b.Emulate(1400, 1000, "light")
+	paste(b.Text(".loss pre.minor"))
+	b.WaitText("header .state, .loss", "^Ready$")
 
 	b.WaitText("#topics td:nth-child(3)", "^3,601$") // the skip began a new session
 
