@@ -201,7 +201,7 @@ func TestThePageShowsEachPossibleLossOnceWithItsCommands(t *testing.T) {
 	s.PossibleLosses, s.Warnings = []relay.PossibleLoss{l}, []string{l.Warning()}
 	_, body := ask(t, http.MethodGet, start(t, s)+"/")
 	for _, want := range []string{
-		">Ready, but rows may be missing<", "&lt;b&gt;purged", l.Verify + "</pre>", "dismiss 9f2c41d7</pre>",
+		">Possible loss<", "&lt;b&gt;purged", l.Verify + "</pre>", "dismiss 9f2c41d7</pre>",
 	} {
 		if strings.Count(body, want) != 1 {
 			t.Errorf("want %q once in %s", want, body)

@@ -83,7 +83,7 @@ func (s source) State() state {
 	case !s.Active():
 		return state{idle, "Standing by"}
 	case len(s.PossibleLosses) > 0:
-		return state{warn, "Ready, but rows may be missing"}
+		return state{warn, "Possible loss"}
 	case behind(s.Status):
 		return state{warn, "Catching up"}
 	}
@@ -108,7 +108,7 @@ func overallState(sources []source) state {
 	case notReady > 0:
 		return state{bad, fmt.Sprintf("%d of %d sources are not ready", notReady, len(sources))}
 	case lossy > 0:
-		return state{warn, "Ready, but rows may be missing"}
+		return state{warn, "Possible loss"}
 	case catchingUp > 0:
 		return state{warn, fmt.Sprintf("%d of %d sources are catching up", catchingUp, len(sources))}
 	case active == 0:

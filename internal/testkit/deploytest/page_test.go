@@ -73,7 +73,7 @@ kafka: {brokers: [%q]}
 
 	b.Emulate(1400, 1000, "dark")
 	b.Open(b.Eval(`document.querySelector("nav a").href`))
-	b.WaitText("#sources :is(a, .state)", `^orders-eu\|Halted\|orders-us\|Ready, but rows may be missing$`)
+	b.WaitText("#sources :is(a, .state)", `^orders-eu\|Halted\|orders-us\|Possible loss$`)
 	expectHalt()
 	b.Screenshot("sources")
 
@@ -86,7 +86,7 @@ kafka: {brokers: [%q]}
 		output(t, sh)
 	}
 	paste(b.Eval("getSelection().toString()"))
-	b.WaitText("header .state, .halt", "^Ready, but rows may be missing$")
+	b.WaitText("header .state, .halt", "^Possible loss$")
 	b.Emulate(390, 1400, "light")
 	if b.Eval("document.documentElement.scrollWidth > innerWidth") == "true" {
 		t.Error("a possible loss is too wide for a phone")
