@@ -71,6 +71,9 @@ func activeReason(o *Options, st *Status, src binlog.Status, sink SinkStats, pro
 		return CauseHalted, st.Halted
 	case !st.PausedSince.IsZero():
 		return CausePaused, fmt.Sprintf("paused since %s; to continue, run: outbox-relay resume", clock(st.PausedSince))
+	case src.LookingUpColumns:
+		return CauseStarting, "starting: looking up the outbox tables' columns, " +
+			"and reading ahead in the binlog for schema changes"
 	case !src.Connected && time.Since(src.Since) > patience:
 		return CauseSource, fmt.Sprintf("not connected to the source since %s: %s",
 			clock(src.Since), cmp.Or(st.Source.LastError, "still connecting"))

@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/relay"
 )
 
 func TestCaughtUpEndsWhenReadingFallsBehind(t *testing.T) {
@@ -51,5 +52,15 @@ func TestLagDoesNotRestartWithAHaltedRelay(t *testing.T) {
 			t.Errorf("halt %v, lag %v s; want the age of the position", s.Halt, s.LagSeconds)
 		}
 		_, _ = g.stop()
+	})
+}
+
+func TestALongColumnLookupIsNotReportedAsAnOutage(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		g.source.status.Store(&binlog.Status{LookingUpColumns: true, Address: "db1:3306", Since: time.Now()})
+		g.start()
+		after(time.Minute)
+		g.wantCause(relay.CauseStarting, "looking up")
+		g.mustStop()
 	})
 }
