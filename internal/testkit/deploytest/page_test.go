@@ -24,7 +24,7 @@ func TestPage(t *testing.T) {
 		WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 60)
 		SELECT UUID(), '`+o.name+`', a.i, 'Placed', '"private"' FROM n a, n b`, "ANALYZE TABLE "+o.table))
 	must(t, o.servers[1].Exec(t.Context(), "INSERT INTO "+o.table+" (id) VALUES (1)")) // which latest leaves out
-	link.Delay(100 * time.Millisecond) // the snapshot would take minutes
+	link.Delay(100 * time.Millisecond)                                                 // the snapshot would take minutes
 	config := write(t, t.TempDir()+"/relay.yaml", fmt.Sprintf(`name: orders
 source: {user: relay, password: relay, start: snapshot}
 sources: [{name: eu, address: %q}, {name: us, address: %q, start: latest}]
