@@ -52,7 +52,7 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 	}
 	successful := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "outbox_relay_config_last_reload_successful",
-		Help: "0 if the last reload failed, so that the previous configuration is still running; otherwise 1.",
+		Help: "Whether the last reload succeeded (1), or failed and left the previous configuration running (0).",
 	}, func() float64 {
 		if r.failure.Load() != nil {
 			return 0
