@@ -88,7 +88,11 @@ func explain(o *Options, l *Link, addr string, err error) (cause, text string) {
 	var setting *settingError
 	var dns *net.DNSError
 	var foreign *notKafkaError
+	var other *OtherClusterError
 	switch {
+	case errors.As(err, &other):
+		return "other_cluster", fmt.Sprintf("%s %s; start that cluster's brokers, or correct kafka.brokers and the "+
+			"brokers' advertised.listeners", at, other)
 	case errors.As(err, &setting):
 		return "setting", fmt.Sprintf("connecting to %s: %s; check %s", at, setting, setting.key)
 	case errors.As(err, &dns):

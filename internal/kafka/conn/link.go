@@ -28,6 +28,8 @@ type Options struct {
 	SASL SASL
 	// Dialer opens connections to brokers; nil is TCP. It must end when ctx does.
 	Dialer func(ctx context.Context, network, address string) (net.Conn, error)
+	// Cluster, if not nil, makes Dial refuse brokers of other clusters.
+	Cluster *Identity
 }
 
 // Link is one connection to a broker: a sarama.Broker of our own and the net.Conn below it. Closing that net.Conn ends
@@ -99,10 +101,33 @@ func Dial(ctx context.Context, o *Options, addr string, read time.Duration, open
 		}
 		return nil, o.Explain(l, addr, err)
 	}
-	limits.connected(time.Since(began))
+	limit.Stop()
 	l.answered, l.socket.onWrite = true, nil
 	l.until = l.sessionEnd(time.Now())
+	if err := l.identify(o, limits.scale(read)); err != nil {
+		if isTimeout(err) {
+			limits.grow()
+		}
+		if l.Dead() {
+			err = errors.Join(err, ErrCut)
+		}
+		l.Close()
+		return nil, o.Explain(l, addr, err)
+	}
+	limits.connected(time.Since(began))
 	return l, nil
+}
+
+// identify checks that the broker belongs to o.Cluster.
+func (l *Link) identify(o *Options, timeout time.Duration) error {
+	if o.Cluster == nil {
+		return nil
+	}
+	id, err := clusterID(l.socket, o.ClientID, timeout)
+	if err != nil {
+		return err
+	}
+	return o.Cluster.admit(id)
 }
 
 // DialWithin is Dial for a link that outlives the call: ctx bounds connecting, and the link is cut when life ends.

@@ -1,0 +1,157 @@
+package conn
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Identity is the cluster that a set of connections must belong to. It takes the id of the first broker that reports
+// one, and [Dial] then refuses brokers of other clusters: a retired broker's address can be given to any of them.
+// The zero value is ready, and safe for concurrent use.
+type Identity struct {
+	mu     sync.Mutex
+	id     string
+	before string // the id before the moves that TakeMove has not returned yet
+	held   bool
+}
+
+// OtherClusterError is the cause of an [Error] for a broker of another cluster.
+type OtherClusterError struct{ Want, Got string }
+
+// Error names both clusters.
+func (e *OtherClusterError) Error() string {
+	return fmt.Sprintf("belongs to cluster %q, not to cluster %q that the relay uses", e.Got, e.Want)
+}
+
+func (i *Identity) admit(id string) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.id = cmp.Or(i.id, id); id != "" && id != i.id {
+		return &OtherClusterError{Want: i.id, Got: id}
+	}
+	return nil
+}
+
+// Hold marks the cluster as the one that has the checkpoint. Only its store may then call Move.
+func (i *Identity) Hold() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.held = true
+}
+
+// Held reports whether Hold was called.
+func (i *Identity) Held() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.held
+}
+
+// Move accepts another cluster in place of the current one. The caller must drop its connections, and all that it knows
+// of the old cluster.
+func (i *Identity) Move(id string) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.before, i.id = cmp.Or(i.before, i.id), id
+}
+
+// TakeMove reports, once, that the cluster has changed since the last call.
+func (i *Identity) TakeMove() (from, to string, moved bool) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	from, i.before = i.before, ""
+	return from, i.id, from != "" && from != i.id
+}
+
+// Replaced reports whether another cluster has replaced o.Cluster: every bootstrap address leads to the same other
+// cluster, and none of the known addresses leads to the old one. It returns nil otherwise. It blocks for the network.
+func Replaced(ctx context.Context, o *Options, bootstrap, known []string, read time.Duration) *OtherClusterError {
+	var found *OtherClusterError
+	for _, addr := range slices.Concat(bootstrap, known) {
+		l, err := Dial(ctx, o, addr, read, nil)
+		if err == nil {
+			l.Close()
+			return nil
+		}
+		if !slices.Contains(bootstrap, addr) {
+			continue
+		}
+		other, ok := errors.AsType[*OtherClusterError](err)
+		if !ok || found != nil && found.Got != other.Got {
+			return nil
+		}
+		found = other
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	return found
+}
+
+const (
+	metadataCall    = 3
+	metadataVersion = 4 // Kafka 0.11 to 4.x
+	maxMetadata     = 16 << 20
+)
+
+var errBadMetadata = errors.New("malformed metadata response")
+
+// clusterID asks a broker for its cluster's id, which is empty if it has none. It writes the request itself, because
+// sarama cannot ask for the metadata of no topic.
+func clusterID(c net.Conn, clientID string, timeout time.Duration) (string, error) {
+	be := binary.BigEndian
+	req := be.AppendUint16(make([]byte, 4), metadataCall)
+	req = be.AppendUint16(req, metadataVersion)
+	req = be.AppendUint32(req, 0) // correlation id
+	req = append(be.AppendUint16(req, uint16(len(clientID))), clientID...)
+	req = append(be.AppendUint32(req, 0), 0) // no topics, no auto-creation
+	be.PutUint32(req, uint32(len(req)-4))
+	if err := c.SetDeadline(time.Now().Add(timeout)); err != nil {
+		return "", err
+	}
+	if _, err := c.Write(req); err != nil {
+		return "", err
+	}
+	var size uint32
+	if err := binary.Read(c, be, &size); err != nil {
+		return "", err
+	}
+	if size > maxMetadata {
+		return "", errBadMetadata
+	}
+	resp := make([]byte, size)
+	if _, err := io.ReadFull(c, resp); err != nil {
+		return "", err
+	}
+	id, err := parseClusterID(resp)
+	return id, errors.Join(err, c.SetDeadline(time.Time{}))
+}
+
+func parseClusterID(resp []byte) (id string, err error) {
+	take := func(n int) []byte {
+		if n > len(resp) {
+			err = errBadMetadata
+			return make([]byte, n)
+		}
+		b := resp[:n]
+		resp = resp[n:]
+		return b
+	}
+	text := func() []byte { return take(max(int(int16(binary.BigEndian.Uint16(take(2)))), 0)) }
+	take(8) // correlation id, throttle time
+	for brokers := int32(binary.BigEndian.Uint32(take(4))); brokers > 0 && err == nil; brokers-- {
+		take(4) // id
+		text()  // host
+		take(4) // port
+		text()  // rack
+	}
+	id = string(text())
+	return id, err
+}
