@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -53,6 +54,12 @@ type Coordinator struct {
 	link     *conn.Link
 	addr     string        // of the coordinator, empty when it has to be found
 	rotation conn.Rotation // of the brokers to ask for it
+	// describes is set if the broker of link supports DescribeTransactions.
+	describes bool
+
+	finishing    chan struct{} // holds one token, which guards unconfirmed
+	unconfirmed  *commit
+	dropsMarkers atomic.Bool // a coordinator was seen whose version can drop markers
 
 	mu         sync.Mutex
 	producer   Producer
@@ -61,6 +68,7 @@ type Coordinator struct {
 	fault      error
 	// afterCommit is the epoch that TakeOver gets if the last transaction committed and none begins meanwhile.
 	afterCommit Producer
+	lost        []string // for TakeLost
 }
 
 const (
@@ -91,7 +99,13 @@ func New(o Options) (*Coordinator, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	c := &Coordinator{o: o, busy: make(chan struct{}, 1), producer: noProducer, afterCommit: noProducer}
+	if o.Conn.Cluster == nil {
+		o.Conn.Cluster = new(conn.Identity)
+	}
+	c := &Coordinator{
+		o: o, busy: make(chan struct{}, 1), finishing: make(chan struct{}, 1),
+		producer: noProducer, afterCommit: noProducer,
+	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c, nil
 }
@@ -119,6 +133,9 @@ func (c *Coordinator) setFault(err error) {
 	c.fault = err
 }
 
+// Cluster returns the identity of c's cluster, which whoever writes in its transactions must share.
+func Cluster(c *Coordinator) *conn.Identity { return c.o.Conn.Cluster }
+
 // ID is the transactional.id.
 func (c *Coordinator) ID() string { return c.o.ID }
 
@@ -130,13 +147,21 @@ func (c *Coordinator) Timeout() time.Duration { return c.o.Timeout }
 func (c *Coordinator) Fence(ctx context.Context) (Producer, error) { return c.fence(ctx, nil) }
 
 func (c *Coordinator) fence(ctx context.Context, before request) (Producer, error) {
+	if err := c.startOver(ctx); err != nil {
+		return noProducer, err
+	}
+	return c.init(ctx, "fencing", noProducer, before)
+}
+
+// startOver looks the coordinator up again, since the cluster may have been replaced, and finishes the last commit.
+func (c *Coordinator) startOver(ctx context.Context) error {
 	if err := c.lock(ctx); err != nil {
-		return noProducer, c.ended(ctx, "fencing", err)
+		return c.ended(ctx, "fencing", err)
 	}
 	c.drop()
-	c.addr = "" // the bootstrap addresses may have led to another cluster for a while
+	c.addr = ""
 	<-c.busy
-	return c.init(ctx, "fencing", noProducer, before)
+	return c.finishInterrupted(ctx)
 }
 
 // Abort ends the transaction that may be open and takes a new epoch, which keeps its late batches out of the next one.
@@ -146,13 +171,16 @@ func (c *Coordinator) Abort(ctx context.Context) (Producer, error) {
 	if p == noProducer {
 		return p, errors.New("txn: there is no producer id to abort for; fence first")
 	}
+	if err := c.finishInterrupted(ctx); err != nil {
+		return noProducer, err
+	}
 	c.mu.Lock()
 	open := c.open
 	c.mu.Unlock()
 	if open {
 		// Without transactions v2 (KIP-890), InitProducerId on an open transaction fences the caller itself.
 		// If the transaction has already ended or the epoch is stale, InitProducerId reports what that means.
-		if err := c.end(ctx, "aborting", p, false); err != nil && !errors.Is(err, errLost) && !errors.Is(err, ErrFenced) {
+		if err := c.end(ctx, "aborting", p, false); err != nil && !producerLost(err) {
 			return noProducer, err
 		}
 	}
@@ -219,11 +247,18 @@ func (c *Coordinator) init(ctx context.Context, op string, as Producer, before r
 // Add adds partitions, by topic, to the transaction and begins one if none is open. It must precede sending to them.
 // Adding a partition twice is harmless. After ErrAborted the producer has a new epoch.
 func (c *Coordinator) Add(ctx context.Context, partitions map[string][]int32) error {
+	if err := c.finishInterrupted(ctx); err != nil {
+		return err
+	}
+	return c.settle(ctx, c.add(ctx, partitions))
+}
+
+func (c *Coordinator) add(ctx context.Context, partitions map[string][]int32) error {
 	c.mu.Lock()
 	p := c.producer
 	c.open = true
 	c.mu.Unlock()
-	err := c.do(ctx, "adding partitions", func(b *sarama.Broker) (sarama.KError, error) {
+	return c.do(ctx, "adding partitions", func(b *sarama.Broker) (sarama.KError, error) {
 		resp, err := b.AddPartitionsToTxn(&sarama.AddPartitionsToTxnRequest{
 			Version: c.txnVersion(), TransactionalID: c.o.ID, ProducerID: p.ID, ProducerEpoch: p.Epoch,
 			TopicPartitions: partitions,
@@ -233,7 +268,6 @@ func (c *Coordinator) Add(ctx context.Context, partitions map[string][]int32) er
 		}
 		return worst(partitions, resp.Errors)
 	})
-	return c.settle(ctx, err)
 }
 
 // worst gives the code that counts of an answer to Add: the one that says why the others were not attempted.
@@ -265,13 +299,16 @@ func worst(asked map[string][]int32, answer map[string][]*sarama.PartitionError)
 // If an attempt got no response, Commit takes a new epoch: the request could still arrive and commit the next
 // transaction early.
 func (c *Coordinator) Commit(ctx context.Context) error {
-	p := c.Producer()
-	err := c.end(ctx, "committing", p, true)
-	if err != nil {
+	if err := c.end(ctx, "committing", c.Producer(), true); err != nil {
 		return c.settle(ctx, err)
 	}
+	return c.outdateUnanswered(ctx)
+}
+
+// outdateUnanswered takes a new epoch if an EndTxn request of this one got no response.
+func (c *Coordinator) outdateUnanswered(ctx context.Context) (err error) {
 	c.mu.Lock()
-	unanswered := c.unanswered
+	p, unanswered := c.producer, c.unanswered
 	c.mu.Unlock()
 	if unanswered {
 		_, err = c.init(ctx, "taking a new epoch", p, nil)
@@ -405,6 +442,10 @@ func (c *Coordinator) connect(ctx context.Context) error {
 		return fmt.Errorf("broker %s: %w", addr, err)
 	}
 	c.link = l
+	defer context.AfterFunc(ctx, l.Cut)()
+	if err := c.learnVersions(l); err != nil {
+		return fmt.Errorf("broker %s: %w", addr, err)
+	}
 	return nil
 }
 
