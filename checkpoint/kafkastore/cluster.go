@@ -10,7 +10,6 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"outbox-relay/checkpoint"
 	"outbox-relay/internal/backoff"
 	"outbox-relay/internal/kafka/conn"
 )
@@ -31,11 +30,8 @@ type cluster struct {
 	rotation conn.Rotation // for atAny
 
 	// From the last metadata response.
-	id         string
 	controller string
 	brokers    atomic.Pointer[[]string]
-
-	requiredID string // if set, metadata of any other cluster is an error
 }
 
 func newCluster(life context.Context, o *Options) *cluster {
@@ -47,12 +43,6 @@ func (c *cluster) learn(meta *sarama.MetadataResponse) error {
 	if len(meta.Brokers) == 0 { // as in ZooKeeper mode, until the controller has sent the broker its metadata
 		return errors.New("the broker is starting and has no metadata yet")
 	}
-	if meta.ClusterID != nil && *meta.ClusterID != "" {
-		if c.requiredID != "" && *meta.ClusterID != c.requiredID {
-			return otherCluster(c.requiredID, *meta.ClusterID)
-		}
-		c.id = *meta.ClusterID
-	}
 	c.controller = meta.Brokers[0].Addr() // if none is named, this one forwards or responds NOT_CONTROLLER
 	var addrs []string
 	for _, b := range meta.Brokers {
@@ -63,6 +53,15 @@ func (c *cluster) learn(meta *sarama.MetadataResponse) error {
 	}
 	c.brokers.Store(&addrs)
 	return nil
+}
+
+// replaced reports whether the bootstrap addresses all lead to another cluster now.
+func (c *cluster) replaced(ctx context.Context) *conn.OtherClusterError {
+	err := c.at(ctx, c.o.Brokers[0], func(*sarama.Broker) error { return nil })
+	if !errors.As(err, new(*conn.OtherClusterError)) {
+		return nil
+	}
+	return conn.Replaced(ctx, &c.o.Conn, c.o.Brokers, nil, readTimeout)
 }
 
 // members returns the addresses of the known brokers. Any goroutine may call it.
@@ -98,7 +97,7 @@ func (c *cluster) atAny(ctx context.Context, request func(*sarama.Broker) error)
 			return nil
 		}
 		c.rotation.Advance()
-		if ctx.Err() != nil || errors.Is(err, checkpoint.ErrLost) {
+		if ctx.Err() != nil {
 			return err
 		}
 		if !slices.ContainsFunc(errs, func(e error) bool { return e.Error() == err.Error() }) {

@@ -102,6 +102,8 @@ func failed(ctx context.Context, op string, o *Options, err error) error {
 		}
 	case sarama.ErrNotEnoughReplicas, sarama.ErrNotEnoughReplicasAfterAppend:
 		e.Hint = "start the brokers that hold its replicas, or lower its min.insync.replicas"
+	case sarama.ErrLeaderNotAvailable:
+		e.Hint = "start the brokers that hold the partition's replicas"
 	case sarama.ErrInvalidTransactionTimeout:
 		e.Hint = "lower kafka.transaction_timeout, or raise the brokers' transaction.max.timeout.ms"
 	}

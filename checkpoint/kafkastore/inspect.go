@@ -8,6 +8,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/kafka/txn"
 )
 
 // Inspection is the result of [Inspect].
@@ -21,6 +22,9 @@ type Inspection struct {
 	ID error
 	// Policy is why the topic's cleanup.policy cannot be read. The store works, but the checkpoint might expire.
 	Policy error
+	// DropsMarkers is set if Options.RowTopics is, and the coordinator is Kafka 4.3.0 or later, which can drop commit
+	// markers. Unconfirmed is set if the relay cannot always tell when that happens.
+	DropsMarkers, Unconfirmed bool
 }
 
 // Inspect checks whether a store could work. It creates nothing and fences nobody. It blocks for the network.
@@ -50,8 +54,25 @@ func Inspect(ctx context.Context, o Options) (*Inspection, error) {
 	}
 	if err := c.retry(ctx, func() error { return c.findCoordinator(ctx) }); err != nil {
 		in.ID = failed(ctx, op, &o, fmt.Errorf("finding the transaction coordinator: %w", err))
+	} else if o.RowTopics != nil {
+		last, err := describe(ctx, &o)
+		if err != nil {
+			in.ID = failed(ctx, op, &o, err)
+		}
+		in.DropsMarkers, in.Unconfirmed = last.DropsMarkers, last.DropsMarkers && last.Silent
 	}
 	return in, ctx.Err()
+}
+
+func describe(ctx context.Context, o *Options) (txn.Last, error) {
+	id, err := txn.New(txn.Options{Conn: o.Conn, Brokers: o.Brokers, ID: o.Name})
+	if err != nil {
+		return txn.Last{}, err
+	}
+	defer id.Close()
+	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
+	defer cancel()
+	return txn.Describe(ctx, id)
 }
 
 func (c *cluster) findCoordinator(ctx context.Context) error {

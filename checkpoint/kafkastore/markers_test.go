@@ -1,6 +1,7 @@
 package kafkastore_test
 
 import (
+	"context"
 	"log/slog"
 	"strings"
 	"testing"
@@ -20,6 +21,8 @@ func TestLoadAfterLostMarkers(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Version: "4.3", Properties: map[string]string{
 		"transaction.partition.verification.enable": "false",
+	}, Authorizer: true, Listeners: map[string]sandbox.KafkaListener{
+		"LOGIN": {Mechanisms: []string{"PLAIN"}, Users: map[string]string{"relay": "secret"}},
 	}})
 	conf := sarama.NewConfig()
 	conf.Version = sarama.V3_6_0_0
@@ -76,6 +79,44 @@ func TestLoadAfterLostMarkers(t *testing.T) {
 			c, err = second.Load(ctx)
 			wantNumber(t, c, err, 3)
 		})
+	}
+	for _, how := range []string{"at the next start", "after a start that failed", "without the Read ACL"} {
+		t.Run("only rows lack the marker, "+how, func(t *testing.T) { loadWithHiddenRow(t, k, broker, how) })
+	}
+}
+
+func loadWithHiddenRow(t *testing.T, k *sandbox.Kafka, broker *sarama.Broker, how string) {
+	ctx, rows, o := t.Context(), k.NewTopic(t, 1, nil), options(k, unique())
+	o.Timeout, o.RowTopics = 2*time.Minute, func(topic string) bool { return topic == rows }
+	first := open(t, o)
+	noError(t, first.Save(ctx, numbered(o.Name, 1)))
+	id := first.Coordinator()
+	p, err := id.Abort(ctx)
+	noError(t, err)
+	noError(t, id.Add(ctx, map[string][]int32{o.Topic: {0}}))
+	appendRecord(t, broker, o.Name, p, rows, 0, []byte("without a marker"))
+	appendRecord(t, broker, o.Name, p, o.Topic, 0, value(t, o.Name, 2))
+	noError(t, id.Commit(ctx))
+
+	switch how {
+	case "after a start that failed":
+		_, err := open(t, o).Coordinator().Fence(ctx)
+		noError(t, err)
+	case "without the Read ACL":
+		noError(t, k.Grant(
+			sandbox.ACL{User: "relay", Resource: "topic", Name: rows, Operation: sarama.AclOperationWrite},
+			sandbox.ACL{User: "relay", Resource: "topic", Name: o.Topic, Operation: sarama.AclOperationAll},
+			sandbox.ACL{User: "relay", Resource: "transactional-id", Name: o.Name, Operation: sarama.AclOperationWrite},
+		))
+		o.Brokers = k.ListenerAddrs("LOGIN")
+		o.Conn.SASL.Mechanism, o.Conn.SASL.User = "plain", "relay"
+		o.Conn.SASL.Secret = func(context.Context) (string, error) { return "secret", nil }
+	}
+	c, err := open(t, o).Load(ctx)
+	wantNumber(t, c, err, 2)
+	r := kafkaread.Reader{Topic: rows, LeaderEpoch: -1}
+	if got, _, err := r.Committed(broker.Fetch); err != nil || len(got) != 1 {
+		t.Errorf("consumers see %d rows (%v), want 1", len(got), err)
 	}
 }
 

@@ -35,6 +35,9 @@ type Options struct {
 	Logger *slog.Logger
 	// Compression is none, gzip, snappy, lz4 or zstd. Empty means lz4.
 	Compression string
+	// RowTopics reports whether the transactions of [Store.Coordinator] can have records in a topic. Set it under
+	// exactly-once: Load then writes the commit markers that Kafka 4.3 has dropped there. It must not block.
+	RowTopics func(topic string) bool
 
 	codec sarama.CompressionCodec
 }
@@ -49,6 +52,9 @@ func (o *Options) complete() error {
 	}
 	if o.Conn.Version == (sarama.KafkaVersion{}) {
 		o.Conn.Version = sarama.V3_7_0_0
+	}
+	if o.Conn.Cluster == nil {
+		o.Conn.Cluster = new(conn.Identity)
 	}
 	if o.TransactionTimeout == 0 {
 		o.TransactionTimeout = time.Minute
@@ -82,7 +88,8 @@ type Store struct {
 	unread bool
 	// firstStart is set while the caller relies on Load's report that there is no checkpoint.
 	firstStart bool
-	clusterID  string        // where the checkpoint was last loaded or saved
+	used       bool          // a checkpoint was loaded or saved
+	elsewhere  string        // the cluster that the last Load found in place of the store's own
 	timeout    time.Duration // Options.Timeout, or more on a slow link
 	writer
 }
@@ -97,6 +104,7 @@ func Open(o Options) (*Store, error) {
 	life, end := context.WithCancel(context.Background())
 	s := &Store{o: o, end: end, timeout: o.Timeout}
 	s.cluster = newCluster(life, &s.o)
+	o.Conn.Cluster.Hold()
 	var err error
 	s.id, err = txn.New(txn.Options{
 		Conn: o.Conn, Brokers: o.Brokers, Addresses: s.cluster.members, ID: o.Name,
@@ -124,16 +132,31 @@ func (s *Store) Load(ctx context.Context) (*checkpoint.Checkpoint, error) {
 		return nil, err
 	}
 	s.cluster.disconnect() // to reach the cluster that a new publisher would reach
-	s.cluster.requiredID = s.clusterID
+	s.elsewhere = ""
+	if other := s.cluster.replaced(ctx); other != nil {
+		if s.elsewhere, s.known = other.Got, false; s.used {
+			return nil, failed(ctx, op, &s.o, otherCluster(other.Want, other.Got))
+		}
+		s.move()
+	}
 	c, err := s.load(ctx, op)
-	s.cluster.requiredID = ""
 	if s.known {
 		s.firstStart = c == nil
 	}
-	if err == nil {
-		s.clusterID = s.cluster.id
-	}
+	s.used = s.used || err == nil
 	return c, err
+}
+
+// move continues in the cluster that the last Load found, if it found another.
+func (s *Store) move() {
+	if s.elsewhere == "" {
+		return
+	}
+	s.o.Logger.Warn("the checkpoint is now saved in another Kafka cluster", "to", s.elsewhere)
+	s.o.Conn.Cluster.Move(s.elsewhere)
+	s.cluster.disconnect()
+	s.cluster.brokers.Store(nil)
+	s.elsewhere = ""
 }
 
 // load fences and reads. It sets known if a save may follow.
@@ -151,6 +174,12 @@ func (s *Store) load(ctx context.Context, op string) (*checkpoint.Checkpoint, er
 		return nil, failed(ctx, op, &s.o, err)
 	}
 	checked := err == nil
+	var last txn.Last
+	if checked {
+		if last, err = s.lastTransaction(ctx); err != nil {
+			return nil, failed(ctx, op, &s.o, err)
+		}
+	}
 	if err := s.fence(ctx); err != nil {
 		return nil, failed(ctx, op, &s.o, err)
 	}
@@ -159,7 +188,7 @@ func (s *Store) load(ctx context.Context, op string) (*checkpoint.Checkpoint, er
 		s.known = s.unread
 		return nil, failed(ctx, op, &s.o, err)
 	}
-	c, err := s.lastAfterFence(ctx, &l)
+	c, err := s.lastAfterFence(ctx, &l, last)
 	if s.known = err == nil || isEmpty(err); checked {
 		s.leader = l
 	}
@@ -212,6 +241,7 @@ func (s *Store) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
 	if err != nil {
 		return failed(ctx, op, &s.o, err)
 	}
+	s.move()
 	err = s.save(ctx, op, c.FencingToken, value)
 	if errors.Is(err, txn.ErrForgotten) {
 		s.known = false // the ID expired, and only the topic shows whether another instance has used it since
@@ -220,10 +250,7 @@ func (s *Store) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
 	if err != nil {
 		return failed(ctx, op, &s.o, err)
 	}
-	if s.clusterID != "" && s.clusterID != s.cluster.id {
-		s.o.Logger.Warn("the checkpoint is now saved in another Kafka cluster", "from", s.clusterID, "to", s.cluster.id)
-	}
-	s.token, s.clusterID, s.firstStart = c.FencingToken, s.cluster.id, false
+	s.token, s.used, s.firstStart = c.FencingToken, true, false
 	return nil
 }
 

@@ -140,7 +140,8 @@ func (c *cluster) checkPolicy(ctx context.Context, l leader) error {
 				return nil
 			default:
 				return unfit("the topic has cleanup.policy="+quote.Terminal(e.Value)+", so the checkpoint can expire",
-					"run "+CompactCommand(c.o.brokers(), c.o.Topic))
+					"run "+CompactCommand(c.o.brokers(), c.o.Topic)+"; if the cluster cannot change that setting, "+
+						"set checkpoint.topic to a new topic and, if this relay has run before, "+restoreHint)
 			}
 		}
 	}

@@ -20,6 +20,8 @@ type writer struct {
 	doubt bool
 	// lastCommitted is true if the last transaction before the fence is known to have committed.
 	lastCommitted bool
+	// confirmed is true once a load has repaired the last commit, until another producer uses the id.
+	confirmed bool
 }
 
 // fence takes over the transactional.id.
