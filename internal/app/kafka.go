@@ -5,10 +5,13 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strings"
+	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/txn"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
@@ -16,12 +19,22 @@ import (
 	"outbox-relay/router"
 )
 
+// clusters holds a *conn.Identity for each relay of the process. They outlive sessions, stores and reloads.
+var clusters sync.Map
+
+// clusterOf returns the Kafka cluster that a relay's publishers and its checkpoint store write to.
+func clusterOf(cfg *config.Config) *conn.Identity {
+	id, _ := clusters.LoadOrStore(cfg.Name+" "+strings.Join(cfg.Kafka.Brokers, ","), new(conn.Identity))
+	return id.(*conn.Identity)
+}
+
 // newKafkaSink builds the sink of a session. With the coordinator of the session's store it publishes in transactions.
 func newKafkaSink(
 	cfg *config.Config, hooks relay.SinkHooks, c *txn.Coordinator, log *slog.Logger, reg prometheus.Registerer,
 ) (relay.Sink, error) {
 	o := KafkaOptions(cfg)
 	o.Coordinator, o.Parking, o.Logger, o.Registerer = c, parkingOf(cfg), log, reg
+	o.Cluster = clusterOf(cfg)
 	if points != nil {
 		o.Step = func(step string) { points(relay.Point(step)) }
 	}

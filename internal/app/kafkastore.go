@@ -2,10 +2,12 @@ package app
 
 import (
 	"log/slog"
+	"slices"
 
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/router"
 )
 
 // kafkaStoreOptions are for the topic of the checkpoint; the log may be nil.
@@ -15,6 +17,30 @@ func kafkaStoreOptions(cfg *config.Config, log *slog.Logger) kafkastore.Options 
 		Name: cfg.Name, Topic: cfg.Checkpoint.Topic, Brokers: k.Brokers,
 		Conn:               conn.Options{ClientID: k.ClientID, TLS: k.TLS, SASL: k.SASL},
 		TransactionTimeout: cfg.Kafka.TransactionTimeout, Compression: k.Compression, Logger: log,
+		RowTopics: rowTopics(cfg),
+	}
+}
+
+// openKafkaStore opens the store in the cluster that the relay's publishers use.
+func openKafkaStore(cfg *config.Config, log *slog.Logger) (*kafkastore.Store, error) {
+	o := kafkaStoreOptions(cfg, log)
+	o.Conn.Cluster = clusterOf(cfg)
+	return kafkastore.Open(o)
+}
+
+// rowTopics matches the topics of rows and dead letters. It is nil unless they share the checkpoint's transactions.
+func rowTopics(cfg *config.Config) func(string) bool {
+	if cfg.Kafka.Delivery != config.DeliveryExactlyOnce {
+		return nil
+	}
+	rules, err := router.New(routes(cfg))
+	if err != nil { // whoever runs the rules reports it
+		return func(string) bool { return true }
+	}
+	uses, letters := rules.Topics(), poisonTopics(cfg, func(config.Poison) bool { return true })
+	return func(topic string) bool {
+		matches := func(u router.TopicUse) bool { return u.Topic == topic || u.Topic == "" && u.Matches(topic) }
+		return slices.Contains(letters, topic) || slices.ContainsFunc(uses, matches)
 	}
 }
 

@@ -18,7 +18,7 @@ func OpenStore(cfg *config.Config, log *slog.Logger) (checkpoint.Store, error) {
 	case config.StoreMySQL:
 		return mysqlstore.Open(mysqlOptions(cfg))
 	case config.StoreKafka:
-		return kafkastore.Open(kafkaStoreOptions(cfg, log))
+		return openKafkaStore(cfg, log)
 	}
 	return filestore.Open(filestore.Options{Path: cfg.Checkpoint.Path, Name: cfg.Name, Layer: layer, Backup: true})
 }

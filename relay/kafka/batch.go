@@ -47,6 +47,9 @@ type batch struct {
 	closes   int   // connections that closed while it was in their oldest request
 	offset   int64 // of the first record, once acknowledged; negative if the broker did not say
 
+	// topicID is the id by which the last request named the topic; empty if it used the name.
+	topicID string
+
 	// Noted while the batch is encoded, for the answer to that request.
 	seqs    []uint64 // of its records, within those of the request
 	instead int      // those of them that are published instead of others

@@ -134,7 +134,7 @@ func (p *Publisher) watch(now time.Time) bool {
 
 // overdue tells of the oldest request of a connection whether it has waited too long. A large one may be written for long, as long as it gets on.
 func (r *request) overdue(now time.Time) bool {
-	patience := answerTimeout << r.sender.late
+	patience := answerTimeout<<r.sender.late + r.sender.extraTimeout
 	if now.Sub(r.sender.rest) <= patience { // a throttling broker does not read the connection until then
 		return false
 	}

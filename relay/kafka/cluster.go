@@ -3,6 +3,7 @@ package kafka
 import (
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
@@ -37,6 +38,27 @@ func (n *node) cut() {
 	}
 }
 
+// forget drops a broker that metadata no longer names. Its address may be given to anything.
+func (p *Publisher) forget(n *node) {
+	delete(p.nodes, n.id)
+	n.cut()
+	for _, s := range n.lanes {
+		if s != nil {
+			s.retired = true
+			s.notify()
+		}
+	}
+	for _, t := range p.topics {
+		for _, part := range t.parts {
+			if part.leader == n.id {
+				part.leader = unknownLeader
+				p.house(part)
+				p.want(t, 0)
+			}
+		}
+	}
+}
+
 // house gives a partition the sender of its leader. A head that is in a request to another one stays there until it is answered or cut.
 func (p *Publisher) house(part *partition) {
 	var s *sender
@@ -62,7 +84,7 @@ func (p *Publisher) learn(resp *sarama.MetadataResponse, now time.Time) {
 	}
 	for id, n := range p.nodes {
 		if !named[id] {
-			n.cut() // it stays known: a partition may still point to it, and it may come back
+			p.forget(n)
 		}
 	}
 	for _, m := range resp.Topics {
@@ -99,21 +121,28 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 		p.wantAgain(t)
 		return
 	}
-	none, id := [16]byte{}, [16]byte(m.Uuid)
-	recreated := t.uuid != none && id != none && t.uuid != id
-	if recreated && t.own {
-		p.loseCheckpointTopic(t)
+	id := ""
+	if m.Uuid != (sarama.Uuid{}) {
+		id = string(m.Uuid[:])
 	}
-	t.limitsOld = t.limitsOld || recreated
-	if id != none && id == t.uuid && len(m.Partitions) < len(t.parts) {
-		p.want(t, retryMax) // no topic loses partitions: a broker that lags behind
+	if id != "" && (id == t.formerID || id == t.id && len(m.Partitions) < len(t.parts)) {
+		p.want(t, retryMax) // no topic loses partitions or gets its old id back: a broker that lags behind
 		return
 	}
-	t.metaAt = now
-	p.resize(t, int32(len(m.Partitions)))
-	if len(m.Partitions) >= len(t.parts) { // else its records have to come back first
-		t.uuid = id
+	recreated := t.id != "" && id != "" && t.id != id
+	if recreated {
+		p.recreated(t)
 	}
+	t.metaAt = now
+	if !p.resize(t, int32(len(m.Partitions)), recreated) {
+		t.outdatedAt = now
+		p.want(t, 0)
+		return
+	}
+	if recreated {
+		t.formerID = t.id
+	}
+	t.id = id
 	leaderless := false
 	for _, pm := range m.Partitions {
 		if pm.ID < 0 || int(pm.ID) >= len(t.parts) {
@@ -138,6 +167,12 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 	}
 	if t.stall != "" {
 		p.usable(t)
+	}
+	if !t.outdatedAt.IsZero() && t.askedAt.After(t.outdatedAt) {
+		t.outdatedAt = time.Time{}
+		for _, part := range t.parts {
+			p.kick(part)
+		}
 	}
 	if leaderless {
 		p.wantAgain(t)
@@ -167,23 +202,25 @@ func (p *Publisher) loseCheckpointTopic(t *topic) {
 }
 
 // resize notes how many partitions a topic has. The first answer is adopted at once, more of them when nothing of the topic is in a
-// partition. Fewer mean that the topic was deleted and created again: the records of partitions that are no more go back and are
-// distributed again when their requests are answered.
-func (p *Publisher) resize(t *topic, n int32) {
+// partition. Fewer mean that the topic was re-created. The waiting records of a re-created topic are distributed again,
+// unless a partition has halted. It returns false if that has to wait for requests in flight.
+func (p *Publisher) resize(t *topic, n int32, recreated bool) bool {
+	halted := slices.ContainsFunc(t.parts, func(part *partition) bool { return part.halted != nil })
 	switch have := int32(len(t.parts)); {
 	case have == 0:
 		p.adopt(t, n)
+	case !halted && (n < have || n > have && recreated):
+		return p.redistribute(t, n)
 	case n > have:
 		if t.grown != n {
 			p.o.Logger.Info("topic has more partitions", "topic", t.name, "from", have, "to", n)
 		}
 		t.grown = n
 		p.route(t)
-	case n < have:
-		p.shrink(t, n)
 	default:
 		t.grown = 0
 	}
+	return true
 }
 
 // adopt makes the partitions up to n.
@@ -204,20 +241,17 @@ func (p *Publisher) evict(t *topic) {
 	}
 }
 
-// shrink distributes the records of a topic again that came back with fewer partitions. The topic that had them is gone with all it
-// held. Records go back to the order in which they were published.
-func (p *Publisher) shrink(t *topic, n int32) {
-	for _, part := range t.parts {
-		if part.flying != nil || part.halted != nil {
-			p.want(t, retryMax) // again when it is answered
-			return
-		}
+// redistribute assigns the waiting records of a re-created topic to its n partitions, in the order in which they were
+// published. It returns false while a request is in flight, and in a transaction, which is aborted instead.
+func (p *Publisher) redistribute(t *topic, n int32) bool {
+	if slices.ContainsFunc(t.parts, func(part *partition) bool { return part.flying != nil }) {
+		return false
 	}
-	if p.txn != nil { // what the transaction had in it is gone
-		p.lose(fmt.Errorf("topic %s was re-created with fewer partitions", t.name))
-		return
+	if p.recreated(t); p.txn != nil {
+		return false
 	}
-	p.o.Logger.Warn("topic was re-created with fewer partitions", "topic", t.name, "from", len(t.parts), "to", n)
+	p.o.Logger.Warn("topic was re-created with another number of partitions",
+		"topic", t.name, "from", len(t.parts), "to", n)
 	for _, part := range t.parts {
 		for _, b := range part.queue {
 			t.routed -= b.count // what was acknowledged a moment ago is still to be subtracted by acknowledge
@@ -226,14 +260,16 @@ func (p *Publisher) shrink(t *topic, n int32) {
 	}
 	t.unrouted = append(p.takeBack(t), t.unrouted...)
 	t.grown = 0
-	t.parts = t.parts[:n]
+	t.parts = t.parts[:min(int(n), len(t.parts))]
 	for _, part := range t.parts {
 		// What was sent with these numbers may have met the new topic.
 		p.newEpoch(part, false)
 	}
 	p.producer = noProducer // nor may partitions that come later begin with numbers that were in use
 	p.control.notify()
+	p.adopt(t, n)
 	p.route(t)
+	return true
 }
 
 // takeBack empties the partitions of a topic and gives their records in the order of their sequence numbers.

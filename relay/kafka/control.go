@@ -376,6 +376,7 @@ func (c *control) dial(ctx context.Context) error {
 	l, err := conn.Dial(ctx, &c.p.o.conn, c.addr, controlRead<<doublings, nil)
 	if err != nil {
 		c.rotation.Advance()
+		c.checkCluster(ctx, err)
 		return err
 	}
 	c.link, c.used, c.limit = l, false, controlLimit<<doublings

@@ -56,7 +56,7 @@ type verdict struct {
 	aside bool
 	// newID: a bump of the epoch does not help, a new producer id does.
 	newID bool
-	// stall is the reason under which the topic counts as stalled, "" for the class's own name after a while.
+	// stall is the reason under which the topic counts as stalled, "" for StallFailing after a while.
 	stall string
 	// reason is the reason of a poison record.
 	reason string
@@ -75,6 +75,7 @@ const (
 	StallPoison         = "poison"
 	StallUnreachable    = "unreachable"
 	StallPartitionsGone = "partitions_gone"
+	StallFailing        = "failing" // for any other cause
 )
 
 // verdicts is the one table of broker codes. Codes 6 and 3 can also come while a batch that was appended waits for its replicas, hence

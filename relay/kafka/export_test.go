@@ -32,7 +32,7 @@ func (p *Publisher) LearnStale(topic string, n int) {
 	p.mu.Lock()
 	defer p.unlock()
 	t := p.topics[topic]
-	m := &sarama.TopicMetadata{Name: topic, Uuid: sarama.Uuid(t.uuid)}
+	m := &sarama.TopicMetadata{Name: topic, Uuid: sarama.Uuid([]byte(t.id))}
 	for _, part := range t.parts[:n] {
 		m.Partitions = append(m.Partitions, &sarama.PartitionMetadata{ID: part.index, Leader: part.leader, LeaderEpoch: part.leaderEpoch})
 	}

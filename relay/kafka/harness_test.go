@@ -15,6 +15,7 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/twmb/franz-go/pkg/kfake"
 
+	"outbox-relay/internal/loss"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
@@ -34,6 +35,7 @@ type harness struct {
 	poison chan *kafka.PoisonError
 	halted bool // a poison record was awaited
 	change chan struct{}
+	losses []loss.Loss
 }
 
 type sent struct {
@@ -61,6 +63,11 @@ func start(t testing.TB, brokers []string, change func(*kafka.Options)) *harness
 		}
 	}
 	o.Poisoned = func(e *kafka.PoisonError) { h.poison <- e }
+	o.Lost = func(l loss.Loss) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.losses = append(h.losses, l)
+	}
 	if change != nil {
 		change(&o)
 	}
@@ -379,4 +386,5 @@ func (h *harness) noEpochs() {
 	if n := h.p.Duplicates(); n != 0 {
 		h.t.Errorf("%v possible duplicates", n)
 	}
+	h.wantLoss("")
 }

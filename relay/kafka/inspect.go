@@ -52,6 +52,8 @@ type TopicInspection struct {
 	CleanupPolicy   string
 	// TimestampType is CreateTime or LogAppendTime.
 	TimestampType string
+	// UncleanElection is set if a replica that lacks acknowledged records may become the leader.
+	UncleanElection bool
 }
 
 // Permission is what a broker says about a right.
@@ -200,7 +202,8 @@ func (in *Inspection) configs(l *conn.Link) {
 		if t.Exists {
 			index[t.Name] = i
 			req.Resources = append(req.Resources, &sarama.ConfigResource{
-				Type: sarama.TopicResource, Name: t.Name, ConfigNames: append([]string{"min.insync.replicas"}, limitNames...),
+				Type: sarama.TopicResource, Name: t.Name,
+				ConfigNames: append([]string{"min.insync.replicas", "unclean.leader.election.enable"}, limitNames...),
 			})
 		}
 	}
@@ -231,6 +234,8 @@ func (in *Inspection) configs(l *conn.Link) {
 				t.MinInSync, _ = strconv.Atoi(e.Value)
 			case "max.message.bytes":
 				t.MaxMessageBytes, _ = strconv.Atoi(e.Value)
+			case "unclean.leader.election.enable":
+				t.UncleanElection = e.Value == "true"
 			case "cleanup.policy":
 				t.CleanupPolicy = e.Value
 			case "message.timestamp.type":

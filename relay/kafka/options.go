@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -36,6 +38,7 @@ type Options struct {
 	// ClientID is the name that brokers log. Default "outbox-relay".
 	ClientID string
 	// Version is the newest protocol that is spoken, as "3.7.0"; each connection goes down to what its broker knows. At least 2.1.0.
+	// The default is 3.7.0, and Kafka 4.1's Produce by topic id.
 	Version string
 	// TLS gives the settings for a host at each connect, so that renewed certificates are picked up; nil, or a nil result, means plain text. An empty
 	// ServerName is filled with the host.
@@ -78,6 +81,9 @@ type Options struct {
 	// Coordinator, if not nil, makes the publisher write in transactions, see [Publisher.Cut]: records become visible to read_committed consumers when
 	// their window is committed. Its id must have been fenced by the caller, and be this publisher's alone while Run runs. Acked is not called then.
 	Coordinator *txn.Coordinator
+	// Cluster, if not nil, is the cluster of earlier publishers; otherwise the first broker decides. With a Coordinator
+	// it is the Coordinator's. Run ends with a [*FatalError] if Brokers come to lead to another cluster.
+	Cluster *conn.Identity
 	// Step, if not nil, is told where a transaction is, by the names of the Step constants: for tests that stop there.
 	Step func(string)
 	// Parking, if not nil, keeps the order of keys that have dead letters. It needs Judge.
@@ -116,7 +122,9 @@ type settings struct {
 	codec       sarama.CompressionCodec
 	partitioner func(key []byte, n int32) int32
 
-	sharedRequest int // bytes of a request with several batches
+	sharedRequest int           // bytes of a request with several batches
+	byTopicID     bool          // produce requests may name topics by id
+	extraTimeout  time.Duration // added to produceTimeout and answerTimeout
 }
 
 // clientSettings validates the options for a caller that connects but does not publish.
@@ -151,6 +159,11 @@ func (o Options) settings() (*settings, error) {
 	} else if !s.version.IsAtLeast(sarama.V2_1_0_0) {
 		fault("version %s is below 2.1.0, the oldest supported protocol", s.Version)
 	}
+	// In a transaction, Produce from version 12 on implies transactions v2, which package txn does not use.
+	s.byTopicID = o.Coordinator == nil && (o.Version == "" || s.version.IsAtLeast(sarama.V4_1_0_0))
+	if slices.ContainsFunc(o.Brokers, isEventHubs) {
+		s.extraTimeout = eventHubsTimeout - produceTimeout
+	}
 	var ok bool
 	if s.codec, ok = codecs[s.Compression]; !ok {
 		fault("compression %q is not one of none, gzip, snappy, lz4, zstd", s.Compression)
@@ -178,11 +191,25 @@ func (o Options) settings() (*settings, error) {
 	if err := s.SASL.Validate(); err != nil {
 		faults = append(faults, err)
 	}
-	s.conn = conn.Options{ClientID: s.ClientID, Version: s.version, TLS: s.TLS, SASL: s.SASL, Dialer: s.Dialer}
+	s.conn = conn.Options{
+		ClientID: s.ClientID, Version: s.version, TLS: s.TLS, SASL: s.SASL, Dialer: s.Dialer, Cluster: s.Cluster,
+	}
 	return s, errors.Join(faults...)
 }
 
+// isEventHubs reports whether an address is an Azure Event Hubs namespace, in any of Azure's clouds.
+func isEventHubs(addr string) bool { return strings.Contains(strings.ToLower(addr), ".servicebus.") }
+
 func (s *settings) defaults() {
+	if s.Coordinator != nil {
+		s.Cluster = txn.Cluster(s.Coordinator)
+	}
+	if s.Cluster == nil {
+		s.Cluster = new(conn.Identity)
+	}
+	if s.Lost == nil {
+		s.Lost = func(loss.Loss) {}
+	}
 	if s.ClientID == "" {
 		s.ClientID = defaultClientID
 	}

@@ -58,6 +58,13 @@ type partition struct {
 	notBefore time.Time
 	failures  int // since the last acknowledgement
 
+	failingSince time.Time // of the first of them
+	ackedAt      time.Time
+	written      bool  // a broker has reported an offset
+	nextOffset   int64 // after the last acknowledged record; 0 if unknown
+	// markerWait is set while a commit waits for the partition to have a leader.
+	markerWait bool
+
 	gathering bool // is in Publisher.dirty
 
 	pid      int64
@@ -76,8 +83,13 @@ type partition struct {
 
 // wants tells whether the head should be sent now, delays aside.
 func (t *partition) wants() bool {
-	return len(t.queue) > 0 && t.flying == nil && t.halted == nil &&
+	return len(t.queue) > 0 && t.flying == nil && t.halted == nil && t.topic.outdatedAt.IsZero() &&
 		(t.due || t.pending >= wakePending || len(t.queue) > 1 || t.queue[0].sealed)
+}
+
+// delivers reports whether records for the partition can be expected to get through.
+func (t *partition) delivers() bool {
+	return t.leader != unknownLeader && (t.stall == "" || len(t.queue) == 0)
 }
 
 // tail gives the batch that may grow, nil if there is none.

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"outbox-relay/internal/loss"
 	"outbox-relay/router"
 )
 
@@ -51,6 +52,7 @@ type Publisher struct {
 
 	clock   *clock
 	poisons []poisoned   // to be judged when the lock is released
+	losses  []loss.Loss  // to be reported then
 	instead int          // records that are published instead of others and are not acknowledged
 	crowded []*partition // whose heads are judged once some of them are
 	fatal   error
@@ -62,6 +64,8 @@ type Publisher struct {
 	ended   chan struct{}
 
 	answeredAt time.Time // when a broker was heard of last
+
+	sweptAt, flowingSince time.Time // see sweep
 
 	lastErr   error
 	lastErrAt time.Time
@@ -119,7 +123,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 		return ErrClosed
 	}
 	p.running, p.ctx, p.stop = true, ctx, cancel
-	p.mu.Unlock()
+	p.collectLosses()
+	p.unlock()
 
 	p.start(p.control.run)  // stopped by ctx
 	p.start(p.clock.run(p)) // stopped by ctx
@@ -137,6 +142,9 @@ func (p *Publisher) Run(ctx context.Context) error {
 	p.mu.Unlock()
 	close(p.ended)
 	p.await(900 * time.Millisecond)
+	p.mu.Lock()
+	p.collectLosses()
+	p.unlock()
 	p.metrics.unregister()
 	return err
 }
@@ -279,6 +287,9 @@ func (p *Publisher) unlock() { p.judge(p.release()) }
 
 // release releases the lock and gives the records that were found to be poison while it was held.
 func (p *Publisher) release() []poisoned {
+	if p.losses != nil {
+		return p.releaseWithLosses()
+	}
 	poisons := p.poisons
 	p.poisons = nil
 	p.mu.Unlock()

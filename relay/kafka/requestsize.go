@@ -34,7 +34,9 @@ func (s *settings) framing() int {
 }
 
 // headSize returns an upper bound of what the partition's first batch adds to a request.
-func (t *partition) headSize() int { return t.queue[0].size + batchFraming + len(t.topic.name) }
+func (t *partition) headSize() int {
+	return t.queue[0].size + batchFraming + max(len(t.topic.name), len(t.topic.id))
+}
 
 // withdrawOversized takes back an encoded request that cannot be accepted, and reports whether it did. A
 // broker closes the connection on a request above its limit without saying why, so this cannot be left to it. Smaller

@@ -51,7 +51,7 @@ func (p *Publisher) complete(r *request, resp *sarama.ProduceResponse, err error
 		part.flying = nil
 		var answer *sarama.ProduceResponseBlock
 		if resp != nil {
-			answer = resp.Blocks[part.topic.name][part.index]
+			answer = resp.Blocks[r.topicKey(i)][part.index]
 		}
 		switch {
 		case answer == nil:
@@ -106,8 +106,9 @@ func (p *Publisher) again(part *partition, c class) {
 	low, high := retryPace(c)
 	b.attempts++
 	part.pending += b.size
-	part.notBefore = time.Now().Add(backoff.Delay(part.failures+1, low, high))
-	part.failures++
+	now := time.Now()
+	part.notBefore = now.Add(backoff.Delay(part.failures+1, low, high))
+	p.failedAgain(part, now)
 }
 
 // giveBack takes the numbers of the head back, which is not in the log by its last attempt. With unknown it may be there by an earlier one, so its
@@ -129,7 +130,12 @@ func (p *Publisher) answered(part *partition, a *sarama.ProduceResponseBlock, en
 	v, known := judge(a.Err)
 	b := part.queue[0]
 	if v.class == classOK {
-		b.offset = a.Offset
+		if !p.acceptOffset(part, b, a.Offset) {
+			b.unknown = true
+			p.again(part, classTransient)
+			return false
+		}
+		b.offset, part.ackedAt = a.Offset, p.answeredAt
 		p.noteAge(part.topic, b, p.answeredAt)
 		part.pop()
 		part.failures = 0
@@ -167,6 +173,11 @@ func (p *Publisher) answered(part *partition, a *sarama.ProduceResponseBlock, en
 		}
 		p.again(part, v.class)
 	case classProducerState:
+		// Only one batch is in flight, so the broker has lost the one before, which it acknowledged.
+		if a.Err == sarama.ErrOutOfOrderSequenceNumber && b.sequence > 0 && part.nextOffset > 0 {
+			p.truncated(part, "its leader lacks the last acknowledged batch")
+			p.want(part.topic, 0)
+		}
 		if p.txn != nil {
 			part.pending += b.size
 			p.lose(err)
@@ -339,6 +350,7 @@ func (p *Publisher) acknowledge(acked []*batch, r *request) {
 			p.route(t)
 		}
 	}
+	p.sweep(p.answeredAt)
 	p.lessCrowded()
 	p.wakePublish()
 	p.progress()

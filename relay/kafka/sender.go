@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"runtime"
@@ -29,6 +30,9 @@ const (
 	// answerTimeout is how long the oldest request of a connection may be without an answer.
 	answerTimeout = produceTimeout + 3*time.Second
 
+	// eventHubsTimeout replaces produceTimeout for Azure Event Hubs, which asks for more than 20 s.
+	eventHubsTimeout = 30 * time.Second
+
 	// openTimeout bounds the question for the versions on a new connection.
 	openTimeout = 2500 * time.Millisecond
 
@@ -55,7 +59,10 @@ type sender struct {
 	lane int
 	wake chan struct{}
 
+	extraTimeout time.Duration // of the settings
+
 	p         *Publisher
+	retired   bool         // its node is forgotten, so no partition uses it again
 	ready     []*partition // to be sent, in this order
 	requests  []*request   // in flight
 	seqs      [][]uint64   // of requests that were acknowledged, to be used again
@@ -83,6 +90,7 @@ type request struct {
 	size    int // upper bound of its bytes, by the batches before compression
 	encoded int // its bytes as a broker counts them
 	pipe    *produce.Pipe
+	version int16
 	seqs    []uint64 // of the records
 	sentAt  time.Time
 	late    bool // its connection was ended since there was no answer in time
@@ -95,7 +103,7 @@ func (p *Publisher) senderOf(n *node, aside bool) *sender {
 		lane = laneAside
 	}
 	if n.lanes[lane] == nil {
-		s := &sender{node: n, lane: lane, wake: make(chan struct{}, 1), p: p}
+		s := &sender{node: n, lane: lane, wake: make(chan struct{}, 1), extraTimeout: p.o.extraTimeout, p: p}
 		n.lanes[lane] = s
 		if !p.closed {
 			p.start(s.run) // stopped by ctx
@@ -112,10 +120,10 @@ func (s *sender) notify() {
 	}
 }
 
-// run sends what is ready until ctx ends.
+// run sends what is ready until ctx ends or the sender is retired.
 func (s *sender) run(ctx context.Context) {
 	defer s.disconnect()
-	for {
+	for retired := false; !retired; {
 		select {
 		case <-ctx.Done():
 			return
@@ -123,6 +131,9 @@ func (s *sender) run(ctx context.Context) {
 		}
 		for s.step(ctx) {
 		}
+		s.p.mu.Lock()
+		retired = s.retired
+		s.p.mu.Unlock()
 	}
 }
 
@@ -241,6 +252,9 @@ func (s *sender) open(l *conn.Link, timeout time.Duration) error {
 	defer limit.Stop()
 	newest, err := l.Newest(produceCall)
 	version, ok := produce.VersionFor(min(newest, s.p.o.produceVersion()))
+	if s.p.o.byTopicID && newest >= produce.VersionByID {
+		version = produce.VersionByID
+	}
 	if err == nil && !ok {
 		err = fmt.Errorf("it supports Produce only up to version %d (Kafka before 0.11)", newest)
 	}
@@ -330,12 +344,31 @@ func (s *sender) collect(l *conn.Link) *request {
 	if len(r.batches) == 0 {
 		return nil
 	}
+	r.nameTopics()
 	if n := len(s.seqs); n > 0 {
 		r.seqs, s.seqs = s.seqs[n-1], s.seqs[:n-1]
 	}
 	s.requests = append(s.requests, r)
 	return r
 }
+
+// nameTopics decides how the request names its topics. By id, a re-created topic rejects the records, which may have
+// been assigned to partitions that it does not have.
+func (r *request) nameTopics() {
+	r.version = r.pipe.Version()
+	noID := func(part *partition) bool { return part.topic.id == "" }
+	if r.version >= produce.VersionByID && slices.ContainsFunc(r.parts, noID) {
+		r.version, _ = produce.VersionFor(r.version)
+	}
+	for i, b := range r.batches {
+		if b.topicID = ""; r.version >= produce.VersionByID {
+			b.topicID = r.parts[i].topic.id
+		}
+	}
+}
+
+// topicKey returns the id or name by which the request and its response refer to the topic of batch i.
+func (r *request) topicKey(i int) string { return cmp.Or(r.batches[i].topicID, r.parts[i].topic.name) }
 
 // fits reports whether the first batch of a partition may join the request.
 func (r *request) fits(part *partition) bool {
@@ -364,7 +397,10 @@ func (p *Publisher) take(part *partition, r *request) {
 // encode makes the bytes of the request, which are valid until the next one.
 func (s *sender) encode(r *request) []byte {
 	order, topics := r.byTopic()
-	head := produce.Head{Version: s.pipe.Version(), ClientID: s.p.o.ClientID, TimeoutMillis: int32(produceTimeout / time.Millisecond), Topics: topics}
+	head := produce.Head{
+		Version: r.version, ClientID: s.p.o.ClientID, Topics: topics,
+		TimeoutMillis: int32((produceTimeout + s.extraTimeout).Milliseconds()),
+	}
 	if t := s.p.txn; t != nil {
 		head.TransactionalID = &t.id
 	}
@@ -375,7 +411,7 @@ func (s *sender) encode(r *request) []byte {
 		for i+n < len(order) && r.parts[order[i+n]].topic == t {
 			n++
 		}
-		e.Topic(t.name, n, i == 0)
+		e.Topic(r.topicKey(order[i]), n, i == 0)
 		for _, k := range order[i : i+n] {
 			s.encodeBatch(r, r.parts[k].index, r.batches[k])
 		}

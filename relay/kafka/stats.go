@@ -87,11 +87,12 @@ func (p *Publisher) Stats() Stats {
 			if part.halted != nil {
 				s.Halted = append(s.Halted, part.halted)
 			}
-			if len(part.queue) == 0 {
+			if len(part.queue) > 0 {
+				s.OldestAge = max(s.OldestAge, now.Sub(part.queue[0].openedAt))
+			} else if !part.markerWait {
 				continue
 			}
 			waiting = true
-			s.OldestAge = max(s.OldestAge, now.Sub(part.queue[0].openedAt))
 			if part.stall != "" {
 				stall.Partitions = append(stall.Partitions, part.index)
 				if stall.Reason == "" || part.since.Before(stall.Since) {

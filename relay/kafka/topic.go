@@ -32,12 +32,16 @@ const (
 //	ready     records go to partitions
 //	settling  it has more partitions than are in use (grown): records wait in unrouted until none is in a partition
 //	doubtful  a record did not pass the checks of new knowledge: what follows waits in unrouted until it was judged
+//	outdated  it may have been re-created: nothing is sent until new metadata is applied
 //	checking  a record did not pass the checks of old knowledge: it and what follows wait in unrouted for new knowledge
 type topic struct {
 	name  string
-	uuid  [16]byte
+	id    string // 16 bytes; empty if the brokers report none
 	parts []*partition
 	grown int32 // partition count to adopt, 0 = none
+
+	formerID   string    // before it was re-created
+	outdatedAt time.Time // zero unless it is outdated
 
 	limits   limits
 	limitsAt time.Time // when limits were read, zero = not yet
@@ -175,27 +179,28 @@ func (t *topic) choose(partitioner func([]byte, int32) int32, key []byte, want i
 	if key != nil {
 		return t.parts[partitioner(key, int32(len(t.parts)))]
 	}
-	if t.stickyBytes > stickyBytes {
-		t.stickyBytes = 0
-		t.nextSticky()
-	}
 	if int(t.sticky) >= len(t.parts) {
 		t.sticky = 0
+	}
+	if t.stickyBytes > stickyBytes || !t.parts[t.sticky].delivers() {
+		t.nextSticky()
 	}
 	t.stickyBytes += size
 	return t.parts[t.sticky]
 }
 
-// nextSticky moves to the next partition that has a leader and is not halted; where there is none, to the next.
+// nextSticky moves to the next partition that delivers. If none does, it moves on only from a full one.
 func (t *topic) nextSticky() {
 	n := int32(len(t.parts))
 	for i := int32(1); i <= n; i++ {
-		if p := t.parts[(t.sticky+i)%n]; p.leader != unknownLeader && p.halted == nil {
-			t.sticky = (t.sticky + i) % n
+		if t.parts[(t.sticky+i)%n].delivers() {
+			t.sticky, t.stickyBytes = (t.sticky+i)%n, 0
 			return
 		}
 	}
-	t.sticky = (t.sticky + 1) % n
+	if t.stickyBytes > stickyBytes {
+		t.sticky, t.stickyBytes = (t.sticky+1)%n, 0
+	}
 }
 
 // stalledParts counts the partitions that stand still for a reason, "" = any.

@@ -101,26 +101,34 @@ func (p *Publisher) Cut(rec *router.Record) error {
 	return nil
 }
 
-// Commit waits until all of the window that was cut is in the log and makes it visible. An error of ctx leaves its fate open; any other says that the publisher
-// has ended, with the [*FatalError] that ended it.
+// Commit waits until all of the window that was cut is in the log and makes it visible, on Kafka 4.3 and later by
+// waiting for its markers. An error of ctx leaves its fate open; any other says that the publisher has ended, with the
+// [*FatalError] that ended it.
 func (p *Publisher) Commit(ctx context.Context) error {
 	if err := p.awaitWindow(ctx); err != nil {
 		return err
 	}
 	p.o.Step(StepComplete)
-	if err := p.txn.insist(ctx, p.txn.coordinator.Commit); err != nil {
+	epochs := p.txn.epochs()
+	commit := func(ctx context.Context) error {
+		return txn.CommitAndConfirm(ctx, p.txn.coordinator, epochs, p.txn.unsettled)
+	}
+	if err := p.txn.insist(ctx, commit); err != nil {
 		if ctx.Err() != nil {
 			return err
 		}
 		p.mu.Lock()
 		defer p.unlock()
+		p.collectLosses()
 		p.die(&FatalError{Err: err})
 		return p.endError()
 	}
 	p.o.Step(StepCommitted)
 	p.mu.Lock()
 	defer p.unlock()
-	p.sending = p.window
+	if p.txn.lost == nil {
+		p.sending = p.window
+	}
 	if now := p.txn.coordinator.Producer(); now.ID != p.producer || now.Epoch != p.epoch {
 		p.renumber(now)
 	}
@@ -131,11 +139,47 @@ func (p *Publisher) Commit(ctx context.Context) error {
 			t.records, t.bytes = 0, 0
 		}
 		for _, part := range t.parts {
+			if part.markerWait {
+				part.markerWait = false
+				p.recovered(part)
+			}
 			p.kick(part)
 		}
 	}
 	p.txn.ask()
 	return nil
+}
+
+// epochs returns the leader epochs of the partitions in the transaction that was cut.
+func (t *transaction) epochs() txn.Epochs {
+	p := t.p
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	epochs := txn.Epochs{}
+	for name, topic := range p.topics {
+		for _, part := range topic.parts {
+			if part.added == p.window-1 {
+				epochs[txn.Partition{Topic: name, Index: part.index}] = part.leaderEpoch
+			}
+		}
+	}
+	return epochs
+}
+
+// unsettled refreshes the partitions whose leader changed around a commit, and stalls those that the commit waits for.
+func (t *transaction) unsettled(changed, leaderless []txn.Partition) {
+	p := t.p
+	p.mu.Lock()
+	defer p.unlock()
+	for _, x := range changed {
+		p.want(p.topics[x.Topic], 0)
+	}
+	for _, x := range leaderless {
+		part := p.topics[x.Topic].parts[x.Index]
+		part.markerWait = true
+		p.failed(fmt.Errorf("%s partition %d has no leader to take a commit marker", x.Topic, x.Index))
+		p.stallPart(part, StallNoLeader, time.Now())
+	}
 }
 
 // renumber goes on with a new epoch, in which all sequences begin at 0. Nothing that was sent is outstanding.

@@ -44,6 +44,8 @@ func (s *Sink) stallCause(stall kafka.Stall) string {
 		return fmt.Sprintf("is waiting for a producer id: %v", stall.Err)
 	case kafka.StallPoison:
 		return `is blocked by a poison record; see "outbox-relay status"`
+	case kafka.StallFailing:
+		return fmt.Sprintf("cannot be written: %v; see the log of its leader", stall.Err)
 	case kafka.StallUnreachable:
 		return fmt.Sprintf("cannot be written on its leader: %v", stall.Err)
 	}

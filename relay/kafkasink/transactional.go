@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
+	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/txn"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
@@ -54,14 +55,14 @@ func (t *Transactional) Cut(c *checkpoint.Checkpoint) error {
 // Commit implements [relay.Transactional].
 func (t *Transactional) Commit(ctx context.Context) error { return sinkError(t.publisher.Commit(ctx)) }
 
-// sinkError translates the end of a transaction. Other errors are unchanged.
+// sinkError translates the errors after which the session starts over. Others are unchanged.
 func sinkError(err error) error {
 	switch {
 	case errors.Is(err, txn.ErrForgotten): // the lease holder takes the id again and then learns of any takeover
 		return fmt.Errorf("%w: %w", relay.ErrSinkAborted, err)
 	case errors.Is(err, txn.ErrFenced):
 		return fmt.Errorf("%w: %w", relay.ErrSinkFenced, err)
-	case errors.Is(err, txn.ErrAborted):
+	case errors.As(err, new(*conn.OtherClusterError)), errors.Is(err, txn.ErrAborted):
 		return fmt.Errorf("%w: %w", relay.ErrSinkAborted, err)
 	}
 	return err

@@ -22,6 +22,10 @@ const (
 	keep = 2 << 20
 )
 
+// VersionByID is the version that names topics by id (KIP-516). It is not for transactions: from version 12 on, brokers
+// assume transactions v2 (KIP-890). A [Pipe] of this version also carries requests of earlier ones.
+const VersionByID = 13
+
 // BatchHeader is the size of an empty batch of format 2: base offset to number of records.
 const BatchHeader = 61
 
@@ -52,7 +56,7 @@ func bodySize(fields int, millisDelta, offsetDelta int64) int {
 
 // Head is what a request says besides its batches.
 type Head struct {
-	Version         int16 // by VersionFor
+	Version         int16 // by VersionFor, or VersionByID
 	ClientID        string
 	TransactionalID *string // nil without a transaction
 	TimeoutMillis   int32   // for the replicas
@@ -81,6 +85,7 @@ type Encoder struct {
 	out      []byte // the request
 	raw      []byte // records of a batch before their compression
 	flexible bool
+	byID     bool
 	batch    Batch
 	at       int   // of the batch in out
 	offset   int64 // of the next record in its batch
@@ -89,7 +94,7 @@ type Encoder struct {
 
 // Begin begins a request. The one before may not be used any more.
 func (e *Encoder) Begin(h Head) {
-	e.flexible = h.Version >= versionFlexible
+	e.flexible, e.byID = h.Version >= versionFlexible, h.Version >= VersionByID
 	b := e.out[:0]
 	b = append(b, 0, 0, 0, 0) // length, by End
 	b = binary.BigEndian.AppendUint16(b, apiKey)
@@ -112,12 +117,17 @@ func (e *Encoder) Begin(h Head) {
 	e.count(h.Topics)
 }
 
-// Topic begins the next topic, with so many batches. Topics differ within a request.
+// Topic begins the next topic, with so many batches. Topics differ within a request. Under [VersionByID], name is the
+// 16 bytes of the topic's id, and so is the key of the response's Blocks.
 func (e *Encoder) Topic(name string, batches int, first bool) {
 	if !first {
 		e.tags() // of the one before
 	}
-	e.string(name)
+	if e.byID {
+		e.out = append(e.out, name...)
+	} else {
+		e.string(name)
+	}
 	e.count(batches)
 }
 

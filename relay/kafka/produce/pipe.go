@@ -56,8 +56,9 @@ type Pipe struct {
 
 // request is one that waits for its answer.
 type request struct {
-	number int32
-	done   Done
+	number  int32
+	version int16
+	done    Done
 }
 
 // NewPipe takes a connection over that stands and on which nothing is under way. Requests have the given version. lost is told the end of the connection.
@@ -109,13 +110,17 @@ func (p *Pipe) LastWrite() time.Time {
 func (p *Pipe) Send(frame []byte, done Done) {
 	p.number++
 	binary.BigEndian.PutUint32(frame[8:], uint32(p.number))
+	version := p.version
+	if version >= VersionByID {
+		version = int16(binary.BigEndian.Uint16(frame[6:]))
+	}
 	p.mu.Lock()
 	if err := p.err; err != nil {
 		p.mu.Unlock()
 		done(nil, err)
 		return
 	}
-	p.waiting = append(p.waiting, request{p.number, done})
+	p.waiting = append(p.waiting, request{p.number, version, done})
 	p.mu.Unlock()
 	for len(frame) > 0 {
 		begun := time.Now()
@@ -203,9 +208,9 @@ func (p *Pipe) answered(frame []byte) error {
 		p.mu.Unlock()
 		return fmt.Errorf("%w: unexpected correlation id %d", ErrMalformed, number)
 	}
-	done := p.waiting[0].done
+	done, version := p.waiting[0].done, p.waiting[0].version
 	p.mu.Unlock()
-	resp, err := parse(frame[4:], p.version)
+	resp, err := parse(frame[4:], version)
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ func parse(b []byte, version int16) (*sarama.ProduceResponse, error) {
 		if a.bad {
 			break
 		}
-		name := a.string()
+		name := a.topic(version)
 		parts := make(map[int32]*sarama.ProduceResponseBlock)
 		for range a.count() {
 			if a.bad {
@@ -54,6 +54,14 @@ type answer struct {
 	b        []byte
 	flexible bool
 	bad      bool
+}
+
+// topic reads the name or the id of a topic.
+func (a *answer) topic(version int16) *string {
+	if version >= VersionByID {
+		return stringOf(a.take(len(sarama.Uuid{})))
+	}
+	return a.string()
 }
 
 // block reads the answer for one batch. Of the errors of single records the first in the batch is kept: there may be thousands, and the batch is split there.

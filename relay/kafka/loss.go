@@ -1,0 +1,127 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/kafka/txn"
+	"outbox-relay/internal/loss"
+)
+
+// This file notices that Kafka no longer has records that it acknowledged.
+
+// recentMetadata is how old a topic's metadata may be when the first record of a partition turns out to be at offset 0.
+const recentMetadata = time.Second
+
+// possibleLoss has Options.Lost called when the lock is released.
+func (p *Publisher) possibleLoss(reason loss.Reason, detail string, topics ...string) {
+	p.losses = append(p.losses, loss.Loss{Reason: reason, Detail: detail, Topics: topics})
+}
+
+// releaseWithLosses is release for the rare case that there are losses to report.
+func (p *Publisher) releaseWithLosses() []poisoned {
+	losses := p.losses
+	p.losses = nil
+	poisons := p.release()
+	for _, l := range losses {
+		p.o.Lost(l)
+	}
+	return poisons
+}
+
+// collectLosses notes the possible losses that the checkpoint store or an earlier publisher has found.
+func (p *Publisher) collectLosses() {
+	if from, to, moved := p.o.Cluster.TakeMove(); moved {
+		p.possibleLoss(loss.KafkaCluster, fmt.Sprintf("kafka.brokers led to cluster %q and now leads to %q", from, to))
+	}
+	if p.txn == nil {
+		return
+	}
+	if topics := txn.TakeLost(p.txn.coordinator); len(topics) > 0 {
+		p.possibleLoss(loss.KafkaMarker,
+			"a partition lost its leader during a commit, and the commit could not be repeated", topics...)
+	}
+}
+
+// checkCluster ends the publisher if a failed connection shows that its cluster was replaced. Nothing that it knows
+// applies there, so its caller starts over. The checkpoint store decides about a cluster that has the checkpoint.
+func (c *control) checkCluster(ctx context.Context, err error) {
+	p := c.p
+	if !errors.As(err, new(*conn.OtherClusterError)) || !slices.Contains(p.o.Brokers, c.addr) {
+		return
+	}
+	other := conn.Replaced(ctx, &p.o.conn, p.o.Brokers, p.addresses()[len(p.o.Brokers):], controlRead)
+	if other == nil {
+		return
+	}
+	p.mu.Lock()
+	if p.txn == nil && !p.o.Cluster.Held() {
+		p.o.Cluster.Move(other.Got)
+		p.collectLosses()
+	}
+	p.unlock() // reports the loss while the caller still listens
+	p.mu.Lock()
+	defer p.unlock()
+	p.die(&FatalError{Err: fmt.Errorf("every address in kafka.brokers %w", other)})
+}
+
+// truncated notes that a partition has lost acknowledged records.
+func (p *Publisher) truncated(part *partition, evidence string) {
+	t := part.topic
+	part.nextOffset = 0
+	if t.own { // an older checkpoint only repeats rows
+		return
+	}
+	detail := fmt.Sprintf("partition %d of topic %s lost acknowledged records (%s)", part.index, t.name, evidence)
+	p.possibleLoss(loss.KafkaTruncated, detail, t.name)
+}
+
+// recreated notes that a topic was deleted, with all that it had, and created again.
+func (p *Publisher) recreated(t *topic) {
+	written := false
+	for _, part := range t.parts {
+		written = written || part.nextOffset > 0
+		part.nextOffset = 0
+	}
+	if written && !t.own {
+		p.possibleLoss(loss.KafkaTruncated, fmt.Sprintf("topic %s was deleted and created again", t.name), t.name)
+	}
+	t.limitsOld = true
+	switch {
+	case t.own:
+		p.loseCheckpointTopic(t)
+	case p.txn != nil: // the open transaction may have records in the old topic, or in the wrong partitions
+		p.lose(fmt.Errorf("topic %s was re-created", t.name))
+	}
+}
+
+// acceptOffset compares the offset of an acknowledged batch with the one before. It returns false if the batch must
+// wait for metadata: it was sent by name and may have reached a new topic with another number of partitions. If not,
+// the broker recognises the resend as a duplicate.
+func (p *Publisher) acceptOffset(part *partition, b *batch, offset int64) bool {
+	if offset < 0 {
+		return true
+	}
+	t := part.topic
+	back := offset < part.nextOffset
+	first := offset == 0 && !part.written && p.answeredAt.Sub(t.metaAt) > recentMetadata
+	part.written = true
+	if back {
+		p.truncated(part, fmt.Sprintf("its end went back from offset %d to %d", part.nextOffset, offset))
+	}
+	if back && p.txn != nil {
+		p.lose(fmt.Errorf("partition %d of topic %s lost records", part.index, t.name))
+		return false
+	}
+	if (back || first) && b.topicID == "" {
+		t.outdatedAt = time.Now()
+		p.want(t, 0)
+		return false
+	}
+	part.nextOffset = offset + int64(b.count)
+	return true
+}

@@ -1,0 +1,62 @@
+package kafka
+
+import (
+	"errors"
+	"time"
+)
+
+// This file finds partitions that make no progress, whatever the cause and however well the others do.
+
+const (
+	// failuresBeforeStall is how often a partition's first batch may fail, for at least stallAfter, before it stalls.
+	failuresBeforeStall = 3
+	// leftBehindAfter is how long a partition may wait without any error while others are acknowledged.
+	leftBehindAfter = 30 * time.Second
+	sweepEvery      = 5 * time.Second
+)
+
+var errLeftBehind = errors.New("it makes no progress while other partitions do")
+
+// failedAgain counts a failure of a partition's first batch. A stall with a more specific reason stays.
+func (p *Publisher) failedAgain(part *partition, now time.Time) {
+	if part.failures++; part.failures == 1 {
+		part.failingSince = now
+	}
+	lasting := part.failures >= failuresBeforeStall && now.Sub(part.failingSince) > stallAfter
+	if lasting && (part.stall == "" || part.stall == StallFailing) {
+		p.stallPart(part, StallFailing, now)
+	}
+}
+
+// sweep stalls what is left behind. It is called at acknowledgements: without any, the whole relay counts as stuck.
+func (p *Publisher) sweep(now time.Time) {
+	if now.Sub(p.sweptAt) < sweepEvery {
+		return
+	}
+	if now.Sub(p.sweptAt) > 2*sweepEvery {
+		p.flowingSince = now // after an outage or a pause, everything has waited
+	}
+	p.sweptAt = now
+	old := func(at time.Time) bool { return now.Sub(at) > leftBehindAfter }
+	if !old(p.flowingSince) {
+		return
+	}
+	waits := func(queue []*batch) bool {
+		return len(queue) > 0 && queue[0].window == p.sending && old(queue[0].openedAt)
+	}
+	for _, t := range p.topics {
+		if t.stall != "" {
+			continue
+		}
+		if t.routed == 0 && waits(t.unrouted) {
+			p.stallTopic(t, StallFailing, errLeftBehind, now)
+		}
+		for _, part := range t.parts {
+			inTurn := (part.scheduled || part.flying != nil) && part.sender != nil && !old(part.sender.answered)
+			if part.stall == "" && !inTurn && old(part.ackedAt) && waits(part.queue) {
+				p.failed(errLeftBehind)
+				p.stallPart(part, StallFailing, now)
+			}
+		}
+	}
+}

@@ -1,0 +1,58 @@
+package kafka
+
+import (
+	"testing"
+	"time"
+
+	"outbox-relay/router"
+)
+
+// knownTopic returns a publisher that is not running, with a topic whose partitions have these leaders.
+func knownTopic(t *testing.T, leaders ...int32) (*Publisher, *topic) {
+	t.Helper()
+	p, err := New(Options{Brokers: []string{"unused:9092"}, Acked: func([]uint64) {}, Poisoned: func(*PoisonError) {}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	known := p.topic("t")
+	known.limits, known.limitsAt = defaultLimits, time.Now()
+	p.adopt(known, int32(len(leaders)))
+	for i, leader := range leaders {
+		known.parts[i].leader = leader
+	}
+	return p, known
+}
+
+func TestKeylessRecordAvoidsAPartitionWithoutALeader(t *testing.T) {
+	t.Parallel()
+	p, known := knownTopic(t, unknownLeader, 1, 1)
+	for want := 1; want <= 2; want++ {
+		if err := p.Publish(t.Context(), &router.Record{Topic: "t", Partition: router.AnyPartition}, 0); err != nil {
+			t.Fatal(err)
+		}
+		if len(known.parts[want].queue) != 1 {
+			t.Fatalf("partition %d has a leader and no record", want)
+		}
+		known.parts[want].leader = unknownLeader
+	}
+}
+
+func TestPartitionLeftBehindWithoutAnErrorStalls(t *testing.T) {
+	t.Parallel()
+	p, _ := knownTopic(t, 1)
+	for _, name := range []string{"t", "without-metadata"} {
+		if err := p.Publish(t.Context(), &router.Record{Topic: name}, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	resumed := time.Now().Add(time.Hour) // time without any acknowledgement does not count
+	for flowing := time.Duration(0); flowing <= leftBehindAfter+sweepEvery; flowing += sweepEvery {
+		if stalled := p.Stats().Stalled; len(stalled) > 0 {
+			t.Fatalf("stalled before %v: %+v", flowing, stalled)
+		}
+		p.sweep(resumed.Add(flowing))
+	}
+	if stalled := p.Stats().Stalled; len(stalled) != 2 {
+		t.Errorf("stalled: %+v", stalled)
+	}
+}
