@@ -92,6 +92,14 @@ func (k *cluster) checkpointTopic(ctx context.Context, t *kafka.TopicInspection)
 		return
 	}
 	k.add(OK, label, "Describe is allowed; Write is checked when the relay starts")
+	const defect = "Kafka 4.3.0 and later can drop the commit markers of a partition that has no leader (KAFKA-20734)"
+	switch {
+	case in.Unconfirmed:
+		k.add(Warning, "exactly-once", "%s, and without DescribeTransactions the relay cannot always tell", defect).
+			do("keep every partition led, and look for missing rows after an outage", "outbox-relay verify")
+	case in.DropsMarkers:
+		k.add(OK, "exactly-once", "%s: the relay confirms each commit, and repeats it if needed", defect)
+	}
 }
 
 // topics are those of the rules, which have no faults.
@@ -203,7 +211,8 @@ func (k *cluster) topic(t *kafka.TopicInspection) {
 	if strings.Contains(t.CleanupPolicy, "compact") {
 		k.add(Warning, label, "it is compacted (cleanup.policy=%s): only the latest event of each key is kept",
 			t.CleanupPolicy).
-			do("turn compaction off if consumers need every event", k.alter(t.Name, "cleanup.policy", "delete"))
+			do("if consumers need every event, turn compaction off, or use a new topic where the cluster cannot",
+				k.alter(t.Name, "cleanup.policy", "delete"))
 	}
 }
 
@@ -227,6 +236,10 @@ func (k *cluster) durability(label string, t *kafka.TopicInspection) {
 			do("lower min.insync.replicas", k.alter(t.Name, "min.insync.replicas", rf-1))
 	default:
 		k.add(OK, label, "%s", found)
+	}
+	if t.UncleanElection {
+		k.add(Warning, label, "it allows unclean leader elections, which lose acknowledged records").
+			do("turn them off", k.alter(t.Name, "unclean.leader.election.enable", false))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/IBM/sarama"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -57,6 +58,25 @@ func TestTopicsOfTheRules(t *testing.T) {
 	expect(t, run(t, o), "kafka", "topic missing-topic", preflight.OK, "the broker's default")
 	o.Kafka.CreateTopics = kafka.CreateTopics{ByBroker: true}
 	expect(t, run(t, o), "kafka", "topic missing-topic", preflight.Warning, "auto.create.topics.enable")
+}
+
+func TestCheckNamesWaysInWhichKafkaLosesRecords(t *testing.T) {
+	t.Parallel()
+	k := sandbox.SharedKafka(t)
+	topic := k.NewTopic(t, 1, map[string]string{"unclean.leader.election.enable": "true"})
+	o := options(t, router.Rule{Table: "app.a", Topic: topic})
+	o.Kafka = kafka.Options{Brokers: k.Addrs()}
+	o.CheckpointTopic = &kafkastore.Options{
+		Name: "test", Topic: "missing.checkpoint", Brokers: k.Addrs(), RowTopics: func(string) bool { return true },
+	}
+	r := run(t, o)
+	expect(t, r, "kafka", "topic "+topic, preflight.Warning, "unclean.leader.election.enable=false")
+	if k.Version() < "4.3" {
+		return
+	}
+	expect(t, r, "kafka", "exactly-once", preflight.OK, "KAFKA-20734")
+	o.CheckpointTopic.Conn.Version = sarama.V2_8_0_0 // which has no DescribeTransactions
+	expect(t, run(t, o), "kafka", "exactly-once", preflight.Warning, "KAFKA-20734", "outbox-relay verify")
 }
 
 func TestTheTopicOfTheCheckpoint(t *testing.T) {
