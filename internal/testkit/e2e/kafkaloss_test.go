@@ -96,6 +96,7 @@ func TestRowsCommittedDuringALeaderOutageAreNotLost(t *testing.T) {
 		if s.outage(i) {
 			repaired++
 		}
+		t.Logf("outage %d is over; %d repaired so far", i+1, repaired)
 	}
 	s.awaitDeleted()
 	status, err := s.relay.Status(testContext(t))
