@@ -99,9 +99,9 @@ type Reading struct {
 // Read gives the letters that are there now, partition by partition and in their order within each, to receive, until it returns an error. It blocks for the
 // network.
 func (l *Letters) Read(ctx context.Context, what Reading, receive func(Letter) error) error {
-	partitions, err := l.client.Partitions(l.topic)
+	partitions, err := l.partitions()
 	if err != nil {
-		return fmt.Errorf("dead-letter topic %s: %w", l.topic, err)
+		return err
 	}
 	if err := l.load(ctx); err != nil {
 		return err
@@ -112,6 +112,17 @@ func (l *Letters) Read(ctx context.Context, what Reading, receive func(Letter) e
 		}
 	}
 	return nil
+}
+
+func (l *Letters) partitions() ([]int32, error) {
+	partitions, err := l.client.Partitions(l.topic)
+	if code, ok := errors.AsType[sarama.KError](err); ok {
+		err = code // sarama's wrapper names the topic too
+	}
+	if err != nil {
+		return nil, fmt.Errorf("dead-letter topic %s: %w", l.topic, err)
+	}
+	return partitions, nil
 }
 
 func (l *Letters) readPartition(ctx context.Context, partition int32, reading Reading, receive func(Letter) error) error {
@@ -257,9 +268,9 @@ func (l *Letters) commit(partition int32, offset int64) error {
 
 // Places tells how far the letters of each partition were published again, by whomever. It blocks for the network.
 func (l *Letters) Places(ctx context.Context) (map[int32]Place, error) {
-	partitions, err := l.client.Partitions(l.topic)
+	partitions, err := l.partitions()
 	if err != nil {
-		return nil, fmt.Errorf("dead-letter topic %s: %w", l.topic, err)
+		return nil, err
 	}
 	places := map[int32]Place{}
 	err = l.ask(ctx, func(b *sarama.Broker) error {
