@@ -67,7 +67,7 @@ func TestExactOrderWhileLoginsAreRenewed(t *testing.T) {
 					return c, err
 				}
 			})
-			for began := time.Now(); time.Since(began) < 6*time.Second; {
+			for began := time.Now(); logins.Load() < 100 && time.Since(began) < patience; {
 				h.publish("t", 40, 100)
 				h.p.Flush()
 				time.Sleep(time.Millisecond)
