@@ -195,6 +195,10 @@ handover: ## Fail over between two relays [ROUNDS=100 SEED=1 DELIVERY=exactly-on
 watchdog: ## Check that outages, a pause and a halt never trip the watchdog [OUTAGE=600]
 	$(E2E) -run '^TestWaitingNeverTripsTheWatchdog$$' -watchdog-outage $(or $(OUTAGE),600)s
 
+.PHONY: leader-outages
+leader-outages: ## Commit 30 times under exactly-once while a partition has no leader, with relay stops between
+	$(E2E) -run '^TestRowsCommittedDuringALeaderOutageAreNotLost$$' -leader-outages 30
+
 .PHONY: shards
 shards: ## Read many servers while one freezes and dies [SOURCES=20 SECONDS=60]
 	$(GO) run ./internal/testkit/e2e/cmd/campaign shards -sources $(or $(SOURCES),20) -seconds $(or $(SECONDS),60) $(if $(MYSQL),-mysql $(MYSQL))
@@ -244,9 +248,9 @@ bench-poll: ## Compare poll mode with a textbook worker and with binlog mode
 	$(E2E) -run '^TestPollingBenchmark$$' -poll-rows 1000000
 
 .PHONY: bench-retention
-bench-retention: ROWS = 1000000
-bench-retention: ## Measure the application's commit latency while rows are deleted [ROWS=1000000 MYSQLD=--option]
-	$(E2E) -run '^TestRetentionUnderLoad$$' -retention-rows $(ROWS) -retention-mysqld='$(MYSQLD)'
+bench-retention: ## Compare retention and marking with bare SQL, and run them under load [ROWS=200000 DURATION=180 MYSQLD=--option]
+	$(E2E) -run '^TestRetentionUnderLoad$$' -retention-rows $(ROWS) -retention-seconds $(or $(DURATION),180) \
+	  -retention-mysqld='$(MYSQLD)'
 
 .PHONY: verify-million
 verify-million: ## Find 20 damaged rows among a million, under load
