@@ -42,6 +42,13 @@ func TestGaleraFailoverSkipsNoRows(t *testing.T) {
 			insertKeys(t, a, "a")
 			f.awaitKeys("a")
 			f.park()
+			unstarted := newFollower(t, b) // as during a snapshot
+			var err error
+			if unstarted.options.Start, err = binlog.FirstPosition(t.Context(), binlog.StartOptions{
+				Addresses: []string{b.Addr()}, Login: f.options.Login, Start: "latest", Servers: &unstarted.options.Servers,
+			}); err != nil {
+				t.Fatal(err)
+			}
 			failed := startNextSecond()
 			sandbox.Require(t, b.Stop(t.Context()))
 			later := []string{"n1", "n2", "n3", "n4", "n5"}
@@ -51,6 +58,8 @@ func TestGaleraFailoverSkipsNoRows(t *testing.T) {
 			if f.stop(); len(f.keys) > 1 {
 				t.Fatalf("read %q by the numbers of another node", f.keys)
 			}
+			unstarted.start(a).awaitHalt(binlog.ReasonOtherServer, "Galera node")
+			unstarted.stop()
 			f.start(a).awaitHalt(binlog.ReasonOtherServer, "wsrep_gtid_mode=ON")
 			f.park()
 

@@ -2,6 +2,7 @@ package binlog
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -30,6 +31,8 @@ type StartOptions struct {
 	// Early takes the latest position even if binlog_format or a missing privilege on MariaDB will halt the Reader, so
 	// that the rows from during that halt are read. A snapshot must not start from such a position.
 	Early bool
+	// Servers, if not nil, receives the Options.Servers that belong with the position, which are usually nil.
+	Servers *json.RawMessage
 }
 
 // FirstPosition gives the position of a reader without a checkpoint: what was executed (latest), what was purged (earliest), or the
@@ -135,6 +138,13 @@ func (f *latest) first(ctx context.Context, choice *startChoice) (*gtid.Set, err
 	if s.Format != "ROW" {
 		f.o.Logger.Warn("taking the start position although binlog_format is not ROW; each write that is logged as a "+
 			"statement from now on may halt the relay", "hint", "if there are many, fix the format and then "+hintNewPosition)
+	}
+	if f.o.Servers != nil {
+		var memory serverMemory
+		memory.tieTo(s)
+		if *f.o.Servers, err = memory.encode(); err != nil {
+			return nil, err
+		}
 	}
 	if unlisted {
 		return s.Executed, nil

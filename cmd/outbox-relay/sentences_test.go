@@ -285,7 +285,7 @@ func positions(t *testing.T, m *sandbox.MySQL) {
 	own := "33333333-3333-3333-3333-333333333333"
 	fault{code: 3, sets: []string{"source.start=" + own + ":1-5", "checkpoint.path=" + s.dir + "/other"}, args: []string{"--sink", "stdout"},
 		want: []string{"halted: the server at " + m.Addr() + " lacks transactions that the relay has read: " + own +
-			":1-5; the server lost them in a failover or is the wrong one: point source.address at the right one; ",
+			":1-5; it shares no transaction with the checkpoint, so it is another server", "(recorded as a possible loss)",
 			"run: outbox-relay skip " + own + ":1-5"}}.expect(t, s)
 
 	fault{code: 78, sets: []string{}, want: []string{
