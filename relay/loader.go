@@ -215,6 +215,9 @@ func (l *loader) firstCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, e
 		}
 	}
 	c := &checkpoint.Checkpoint{Name: r.o.Name, GTIDSet: r.history.first.Clone(), Tables: r.o.Tables}
+	if r.o.FirstServers != nil {
+		c.Servers = r.o.FirstServers()
+	}
 	if omitted := r.history.omitted; omitted != nil {
 		c.Losses = c.Losses.Add(*omitted, time.Now())
 	}

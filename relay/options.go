@@ -2,6 +2,7 @@ package relay
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"log/slog"
 	"time"
@@ -95,6 +96,8 @@ type Options struct {
 	// MissingPoisonTopic returns a rule's dead-letter topic if it is known not to exist and would not be created, and
 	// otherwise "". rule is negative if it is unknown. It may block until ctx ends, and may be nil.
 	MissingPoisonTopic func(ctx context.Context, rule int) string
+	// FirstServers returns the SourceHooks.Servers that belong with the result of FirstPosition. It may be nil.
+	FirstServers func() json.RawMessage
 	// Omitted returns the possible loss that starting at FirstPosition means, or nil. It may be nil.
 	Omitted func(ctx context.Context) *loss.Loss
 	// PeekTables returns the stored checkpoint's tables, without locking or fencing. If it is set, a standby warns of

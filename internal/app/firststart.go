@@ -2,6 +2,7 @@ package app
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -20,8 +21,10 @@ import (
 const otherStoresTimeout = 2 * time.Second
 
 // firstStart returns the position of a run without a checkpoint. cfg is the run's identity.
-func (f RunOptions) firstStart(ctx context.Context, cfg *config.Config, log *slog.Logger) (*gtid.Set, error) {
-	position, err := firstPosition(ctx, cfg, Login(cfg), log) // first, so that the search does not move "latest"
+func (f RunOptions) firstStart(
+	ctx context.Context, cfg *config.Config, servers *json.RawMessage, log *slog.Logger,
+) (*gtid.Set, error) {
+	position, err := firstPosition(ctx, cfg, servers, log) // first, so that the search does not move "latest"
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ package app
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
@@ -112,7 +113,9 @@ func RelayOptions(
 	o.SkipCommand = f.skipCommand(o.ExitOnHalt || o.UntilCaughtUp)
 	o.CompleteAdvice, o.SinkType = f.CompleteAdvice, string(f.Sink)
 	o.PeekCheckpoint, o.SharedStore = f.peekCheckpoint(cfg), cfg.Checkpoint.Store != config.StoreFile
-	o.FirstPosition = func(ctx context.Context) (*gtid.Set, error) { return f.firstStart(ctx, own, log) }
+	var servers json.RawMessage
+	o.FirstPosition = func(ctx context.Context) (*gtid.Set, error) { return f.firstStart(ctx, own, &servers, log) }
+	o.FirstServers = func() json.RawMessage { return servers }
 	wireSource(&o, own)
 	if f.Sink == SinkStdout {
 		wireStdout(&o, cfg, own, f)

@@ -2,6 +2,7 @@ package app
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -42,18 +43,21 @@ func LeaseOptions(cfg *config.Config, login binlog.Login, log *slog.Logger) rela
 	}
 }
 
-func firstPosition(ctx context.Context, cfg *config.Config, login binlog.Login, log *slog.Logger) (*gtid.Set, error) {
+// firstPosition resolves source.start. servers receives what the first checkpoint must remember about its server.
+func firstPosition(
+	ctx context.Context, cfg *config.Config, servers *json.RawMessage, log *slog.Logger,
+) (*gtid.Set, error) {
+	o := startOptions(cfg, absoluteStart(cfg.Source.Start), Login(cfg), log)
+	o.Early, o.Servers = true, servers
 	switch cfg.Source.Start {
 	case "":
 		return nil, errNoStart(cfg)
 	case config.StartSnapshot:
-		if err := snapshotFaults(ctx, cfg, login, namesOf(cfg)); err != nil {
+		if err := snapshotFaults(ctx, cfg, o.Login, namesOf(cfg)); err != nil {
 			return nil, err
 		}
-		return positionAt(ctx, cfg, config.StartLatest, login, log)
+		o.Start, o.Early = config.StartLatest, false
 	}
-	o := startOptions(cfg, absoluteStart(cfg.Source.Start), login, log)
-	o.Early = true
 	return binlog.FirstPosition(ctx, o)
 }
 
