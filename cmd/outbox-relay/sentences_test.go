@@ -85,6 +85,7 @@ func TestSentencesWithoutAServer(t *testing.T) {
 			want: []string{`MySQL host "no-such-host.invalid" cannot be found`, "; check source.address"}},
 		{name: "no start position", sets: []string{"source.start="}, code: 78,
 			want: []string{"there is no checkpoint at ", "relay.checkpoint and source.start is not set; " +
+				"if this relay has run before, restore its checkpoint or store its position with " +
 				"outbox-relay checkpoint set; otherwise set source.start to snapshot (all rows), earliest, a position"}},
 		{name: "port in use", sets: []string{"http.address=" + taken.Addr().String()}, code: 1,
 			want: []string{"http.address " + taken.Addr().String() + " is in use by another program; stop it or set http.address to a free port"}},
