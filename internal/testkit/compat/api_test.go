@@ -126,6 +126,9 @@ func productionSource(t *testing.T, b *build) string {
 		list = append(list, "./kit/...")
 	}
 	for path := range strings.Lines(run(t, b.dir, "go", list...)) {
+		if strings.Contains(path, "/config/fromdebezium/") { // its fields are Debezium's, which the relay only reads
+			continue
+		}
 		text, err := os.ReadFile(strings.TrimSpace(path))
 		must(t, err)
 		all.Write(text)

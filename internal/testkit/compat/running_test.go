@@ -84,6 +84,7 @@ func TestMarkingPollingAndVerify(t *testing.T) {
 			t.Parallel()
 			wantKept(t, []*build{latest}, 120, func(b *build, facts surface) {
 				s := newMarkingSite(t, mode)
+				run(t, s.dir, b.binary, "run", "--until-caught-up") // so that no row goes through the snapshot
 				address, stop := s.start(b)
 				defer stop()
 				metrics := func() string { _, body := request(t, "GET", address, "/metrics"); return body }
