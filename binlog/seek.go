@@ -91,6 +91,16 @@ func (c *Conn) PositionAt(ctx context.Context, s *Server, t time.Time) (*gtid.Se
 	})
 }
 
+// OldestBinlogTime returns when the server's oldest binlog file was begun, rounded down to a second.
+func (c *Conn) OldestBinlogTime(ctx context.Context, s *Server) (time.Time, error) {
+	files, err := c.listedBinlogs(ctx)
+	if err != nil {
+		return time.Time{}, err
+	}
+	created, err := c.fileCreated(ctx, s, files[0].name)
+	return time.Unix(int64(created), 0), err
+}
+
 // lastFile returns the newest binlog file that is early enough. If none is, it returns the oldest, which it has then
 // examined last.
 func (c *Conn) lastFile(ctx context.Context, early func(string) (bool, error)) (file string, found bool, err error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"outbox-relay/config"
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/backoff"
 	"outbox-relay/internal/outboxread"
@@ -34,7 +35,7 @@ type history struct {
 	source, since, until, table string
 	asJSON, yes                 bool
 	selection                   outboxread.Selection
-	sharded                     bool
+	sources                     []*config.Config // all of the configuration, whatever --source says
 	progress                    outboxread.Progress
 }
 
@@ -104,7 +105,7 @@ func (h *history) each(c *cobra.Command, do func(context.Context, *app.History) 
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
-	h.sharded = len(cfg.Sources) > 1
+	h.sources = cfg.Each()
 	var errs []error
 	covered := false
 	for _, one := range relays {
@@ -113,15 +114,16 @@ func (h *history) each(c *cobra.Command, do func(context.Context, *app.History) 
 		}
 		source, err := app.OpenHistory(ctx, one, &h.progress)
 		if err == nil {
-			if source.Covers(h.selection) {
-				covered, err = true, do(ctx, source)
+			// The tables of a source may all be dropped, or hidden from the account, while its binlog has their rows.
+			if found := source.Covers(h.selection); found || h.table == "" && len(relays) > 1 {
+				covered, err = covered || found, do(ctx, source)
 			}
 			source.Close()
 		}
 		if ctx.Err() != nil {
 			return errors.Join(context.Cause(ctx), err)
 		}
-		if err != nil && h.sharded {
+		if err != nil && len(h.sources) > 1 {
 			err = fmt.Errorf("source %s: %w", one.Name, err)
 		}
 		errs = append(errs, err)

@@ -35,7 +35,7 @@ A time range reads the binlog, so it covers deleted rows. With --where, and in p
 It counts the rows, asks, and then writes to Kafka. It changes neither the checkpoint nor any row, and is safe while a
 relay runs. Consumers get duplicates, mixed with new records.
 
-Exit codes: 0 published, 1 failed or poison rows were left out, 64 usage, 78 configuration.`,
+Exit codes: 0 published, 1 failed or rows were left out, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay replay --since 2h --dry-run
   outbox-relay replay --where "aggregate_id = '17'" --topic orders.rebuild --rate 500 --yes`,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -99,6 +99,9 @@ func (r *replaying) replay(ctx context.Context, source *app.History) error {
 	fmt.Fprintln(text, "records published:", shown.Published)
 	if err == nil && shown.Poison > 0 && !r.dryRun {
 		err = fmt.Errorf("poison rows were left out (%d); all other rows are published", shown.Poison)
+	}
+	if err == nil && shown.Incomplete && !r.dryRun {
+		err = errors.New("rows that may be in the range were left out, as the warnings say; all other rows are published")
 	}
 	if r.asJSON {
 		return cmp.Or(err, writeLine(r.out, shown))

@@ -53,7 +53,7 @@ Exit codes: 0 the row is in Kafka, 1 it is not or the command failed, 64 usage, 
 
 func (t *tracing) trace(ctx context.Context, source *app.History) error {
 	trace, err := withProgress(&t.history, func() (*verify.Trace, error) {
-		return source.Verifier(t.sharded).Trace(ctx, t.selection)
+		return source.Verifier(t.sources).Trace(ctx, t.selection)
 	})
 	if err != nil {
 		return err

@@ -23,7 +23,8 @@ var errUnproved = errors.New("nothing was found missing or different, but some r
 type verification struct {
 	history
 
-	from            string
+	from, partition string
+	tally           verify.Tally
 	repair, all     bool
 	wrong, unproved bool
 }
@@ -35,33 +36,34 @@ func (a *cli) verifyCommand() *cobra.Command {
 		Long: `Compare outbox rows with the records in Kafka, and list by id those that are missing, different or unknown.
 Duplicates are counted, as are rows that are in flight, ignored, dead-lettered, skipped, expired or compacted.
 
+It covers the tables and, for deleted rows, the binlog, and says how far back that goes. With --partition, exit code 0
+means that the partition is safe to drop: Kafka has its rows, and no more can arrive.
+
 It reads the tables, the checkpoint, the binlog and the topics, and is safe while a relay runs. Only --repair writes:
 it publishes the missing and different rows, out of order, and then compares again.
 
 Exit codes: 0 nothing is missing or different, 1 something is or the command failed, 6 some rows could not be checked,
 64 usage, 78 configuration.`,
 		Example: `  outbox-relay verify --since 2h
-  outbox-relay verify --where 'id BETWEEN 4700 AND 4800' --repair`,
+  outbox-relay verify --where 'id BETWEEN 4700 AND 4800' --repair
+  outbox-relay verify --table app.outbox_events --partition p1`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if err := v.checkFlags(); err != nil {
 				return usageError{err}
 			}
-			switch err := v.each(c, v.verify); {
-			case err != nil:
+			defer v.tally.Close()
+			if err := v.each(c, v.verify); err != nil {
 				return err
-			case v.wrong:
-				return errReported
-			case v.unproved:
-				return errUnproved
 			}
-			return nil
+			return v.conclude()
 		},
 	}
 	v.commonFlags(c)
 	v.rangeFlags(c)
 	c.Flags().StringVar(&v.from, "from", string(verify.FromAuto), "where to read rows: auto, table, binlog or both")
+	c.Flags().StringVar(&v.partition, "partition", "", "only this partition of the table; exit 0 if it is safe to drop")
 	c.Flags().BoolVar(&v.all, "all", false, "list every row that is not delivered")
-	c.Flags().BoolVar(&v.repair, "repair", false, "publish missing and different rows; needs --since or --where")
+	c.Flags().BoolVar(&v.repair, "repair", false, "publish missing and different rows; needs a selection of rows")
 	return c
 }
 
@@ -72,8 +74,36 @@ func (v *verification) checkFlags() error {
 		return fmt.Errorf("--from is auto, table, binlog or both, not %q", from)
 	case from.NeedsBinlog() && v.selection.Where != "":
 		return errors.New("--where cannot select rows of the binlog; leave out --from")
-	case v.repair && v.since == "" && v.selection.Where == "":
+	case v.partition != "" && (from.NeedsBinlog() || v.since+v.until+v.selection.Where != ""):
+		return errors.New("--partition checks the whole partition; leave out --since, --until, --where and --from")
+	case v.repair && v.since+v.selection.Where+v.partition == "":
 		return errors.New("--repair needs a range: add --since or --where")
+	}
+	return nil
+}
+
+// conclude returns the result of all sources.
+func (v *verification) conclude() error {
+	shortfall, err := v.tally.Shortfall(context.Background())
+	if err != nil {
+		return err
+	}
+	if shortfall != "" {
+		v.unproved = true
+		printEscaped(v.err, "note: "+shortfall)
+	}
+	if v.partition != "" && !v.asJSON {
+		verdict := " is safe to drop"
+		if v.wrong || v.unproved {
+			verdict = " is NOT safe to drop"
+		}
+		printEscaped(v.out, "partition "+v.partition+verdict)
+	}
+	switch {
+	case v.wrong:
+		return errReported
+	case v.unproved:
+		return errUnproved
 	}
 	return nil
 }
@@ -89,14 +119,17 @@ type shownReport struct {
 
 func (v *verification) verify(ctx context.Context, source *app.History) error {
 	q := verify.Request{
-		Selection: v.selection, From: verify.From(v.from),
+		Selection: v.selection, From: verify.From(v.from), Partition: v.partition,
 		List: []verify.Status{verify.Missing, verify.Different, verify.Unknown},
+	}
+	if v.partition != "" {
+		q.List = append(q.List, verify.Skipped, verify.DeadLettered)
 	}
 	if v.all {
 		q.List = slices.DeleteFunc(verify.Statuses(), func(s verify.Status) bool { return s == verify.Delivered })
 	}
 	shown := shownReport{shownRange: v.shownRange(source)}
-	compare := func() (*verify.Report, error) { return source.Verifier(v.sharded).Verify(ctx, q) }
+	compare := func() (*verify.Report, error) { return source.Verifier(v.sources).Verify(ctx, q) }
 	var err error
 	if shown.Report, err = withProgress(&v.history, compare); err != nil {
 		return err
@@ -115,6 +148,7 @@ func (v *verification) verify(ctx context.Context, source *app.History) error {
 	last := cmp.Or(shown.AfterRepair, shown.Report)
 	v.wrong = v.wrong || last.Counts[verify.Missing]+last.Counts[verify.Different] > 0
 	v.unproved = v.unproved || last.Counts[verify.Unknown] > 0 || last.Incomplete
+	err = cmp.Or(err, v.tally.Add(ctx, last))
 	if v.asJSON {
 		return cmp.Or(err, v.printJSON(ctx, shown))
 	}
@@ -160,6 +194,9 @@ func (v *verification) printReport(ctx context.Context, r *verify.Report, scope 
 		}
 	}
 	fmt.Fprintln(out, "duplicate records:", r.Duplicates)
+	for _, line := range r.Covered {
+		printEscaped(out, "covered: "+line)
+	}
 	for _, note := range r.Notes {
 		printEscaped(out, "note: "+note)
 	}

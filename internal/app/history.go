@@ -20,6 +20,8 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafkaread"
+	"outbox-relay/internal/mark"
+	"outbox-relay/internal/mysqlsession"
 	"outbox-relay/internal/outboxread"
 	"outbox-relay/internal/replay"
 	"outbox-relay/internal/verify"
@@ -81,20 +83,46 @@ func (h *History) Replayer(topic string) (*replay.Replayer, error) {
 	}, nil
 }
 
-// Verifier returns the verifier. sharded says that the configuration has other sources too.
-func (h *History) Verifier(sharded bool) *verify.Verifier {
+// Verifier returns the verifier. sources are all those of the configuration.
+func (h *History) Verifier(sources []*config.Config) *verify.Verifier {
 	cfg, own := h.cfg, *h.own
 	own.Source.OnStatementWrite = config.PolicyIgnore // such rows are never published, and the table shows them
 	visible, _ := h.cluster.Topics()                  // fails only after Close
-	return &verify.Verifier{
+	v := &verify.Verifier{
 		Relay: cfg.Name, Rows: h.withBinlog(own), Cluster: h.cluster, Kafka: KafkaOptions(cfg), Progress: h.progress,
 		Checkpoint: func(ctx context.Context) (*checkpoint.Checkpoint, error) { return ReadCheckpoint(ctx, cfg) },
 		DeadLetterTopics: poisonTopics(cfg, func(p config.Poison) bool {
 			return p.Policy == config.PolicyDeadLetter || slices.Contains(visible, p.Topic)
 		}),
-		SkipsPoison: func(rule int) bool { return poisonOfRule(cfg, rule).Policy == config.PolicySkip },
-		IDHeaders:   idHeaders(cfg), SharedIDs: sharded || len(h.rows.Tables) > 1, TempDir: spoolDir(h.own),
+		SkipsPoison:   func(rule int) bool { return poisonOfRule(cfg, rule).Policy == config.PolicySkip },
+		HaltsOnPoison: func(rule int) bool { return poisonOfRule(cfg, rule).Policy == config.PolicyHalt },
+		IDHeaders:     idHeaders(cfg), SharedIDs: len(sources) > 1 || len(h.rows.Tables) > 1, TempDir: spoolDir(h.own),
 	}
+	if len(sources) > 1 {
+		others := slices.DeleteFunc(slices.Clone(sources), func(c *config.Config) bool { return c.Name == cfg.Name })
+		v.OtherSources = func(ctx context.Context) *gtid.Set { return executedOn(ctx, others) }
+	}
+	return v
+}
+
+// executedOn returns the transactions of some sources, or nil if one of them does not respond.
+func executedOn(ctx context.Context, sources []*config.Config) *gtid.Set {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	all := new(gtid.Set)
+	for _, cfg := range sources {
+		err := binlog.NewTour(Login(cfg), cfg.Source.Addresses).Try(ctx, func(l binlog.Login) error {
+			s, err := binlog.Inspect(ctx, l)
+			if err == nil && s.Executed != nil && s.Executed.Kind() != gtid.KindFile {
+				all.AddSet(s.Executed)
+			}
+			return err
+		})
+		if err != nil {
+			return nil
+		}
+	}
+	return all
 }
 
 // idTemplate matches a template that contains the id column.
@@ -143,21 +171,27 @@ func (h *History) withBinlog(cfg config.Config) *outboxread.Reader {
 	return &rows
 }
 
-// outboxReader reads the first writable server or, unless source.read_from forbids it, a read-only one.
+// outboxReader reads the primary or, if there is none and source.read_from allows it, the first replica.
 func outboxReader(ctx context.Context, cfg *config.Config) (found *outboxread.Reader, err error) {
+	primaryOnly := cfg.Source.ReadFrom == config.ReadFromPrimary
 	err = binlog.NewTour(Login(cfg), cfg.Source.Addresses).Try(ctx, func(l binlog.Login) error {
 		c, err := binlog.Dial(ctx, l)
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		readOnly, err := c.Query(ctx, readTimeout, "SELECT @@global.read_only <> 0")
+		role, err := mark.RoleOf(ctx, c)
 		if err != nil {
 			return err
 		}
-		if readOnly == "0" || found == nil && cfg.Source.ReadFrom != config.ReadFromPrimary {
-			if found, err = outboxReaderOn(ctx, cfg, c, l); err != nil || readOnly == "0" {
+		primary := role >= mysqlsession.Writable
+		if primary || found == nil && (!primaryOnly || role == mysqlsession.Replica) {
+			r, err := outboxReaderOn(ctx, cfg, c, l)
+			if err != nil {
 				return err
+			}
+			if found, r.Replica = r, !primary && !primaryOnly; primary {
+				return nil
 			}
 		}
 		return fmt.Errorf("the server at %s is read-only and source.read_from is primary", l.At())
@@ -209,10 +243,7 @@ func outboxTable(cfg *config.Config, name binlog.TableName, foldCase bool) outbo
 	}
 	t.Timestamp = strings.Trim(t.Timestamp, "{}")
 	t.Policy, _ = MarkRules(cfg).PolicyOf(name, foldCase)
-	t.TimestampZone, _ = time.LoadLocation(rule.TimeZone) // both zones were validated
-	if rule.Poll.TimeZone != "" {
-		t.Zone, _ = time.LoadLocation(rule.Poll.TimeZone)
-	}
+	t.TimestampZone, _ = time.LoadLocation(rule.TimeZone) // it was validated
 	if cfg.Source.Polls() {
 		t.Claimed = cmp.Or(rule.Poll.Processing, "PROCESSING")
 		t.ClaimColumns = []string{cmp.Or(rule.Poll.LockedBy, "locked_by"), cmp.Or(rule.Poll.LockedUntil, "locked_until")}

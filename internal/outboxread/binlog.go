@@ -26,11 +26,11 @@ func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) e
 
 // ReadAfter is like ReadBinlog for the transactions that a checkpoint has not passed.
 func (r *Reader) ReadAfter(ctx context.Context, c *checkpoint.Checkpoint, s Selection, visit func(*Row) error) error {
-	end, err := r.executed(ctx)
+	end, err := r.Executed(ctx)
 	if err != nil {
 		return err
 	}
-	source, err := r.Binlog.Open(c.GTIDSet, relay.SourceHooks{Columns: c.Columns, Servers: c.Servers})
+	source, err := r.Binlog.Open(c.GTIDSet, relay.SourceHooks{Columns: c.Columns, Servers: c.Servers, Lost: r.Unread})
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,8 @@ func visitRows(tx *binlog.Transaction, s *Selection, row *Row, visit func(*Row) 
 	}
 }
 
-func (r *Reader) executed(ctx context.Context) (*gtid.Set, error) {
+// Executed returns the transactions that the server has committed.
+func (r *Reader) Executed(ctx context.Context) (*gtid.Set, error) {
 	s, err := binlog.Inspect(ctx, r.Login)
 	if err != nil {
 		return nil, err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
@@ -67,8 +68,16 @@ func (m *marks) state(row *Row) State {
 	}
 	is := func(status []byte) bool { return len(status) > 0 && bytes.EqualFold(m.text, status) }
 	switch {
-	case is(m.published), m.status < 0 && set(m.publishedAt):
+	case is(m.published):
 		return Published
+	case m.status < 0 && set(m.publishedAt):
+		at := timeColumn{Column: &row.Table.Columns[m.publishedAt], index: m.publishedAt, zone: time.UTC}
+		if at.micros(row.Cells) > 0 {
+			return Published
+		}
+		if len(m.claimed) > 0 { // a zero time is neither pending nor published
+			return Foreign
+		}
 	case is(m.failed), len(m.failed) == 0 && set(m.lastError):
 		return Failed
 	case len(m.claimed) > 0 && m.status >= 0 && !is(m.pending) && !is(m.claimed):

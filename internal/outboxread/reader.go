@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/loss"
 	"outbox-relay/internal/mark"
 	"outbox-relay/relay"
 	"outbox-relay/router"
@@ -21,11 +22,15 @@ const askTimeout = 30 * time.Second
 // Reader reads one source. One goroutine uses it.
 type Reader struct {
 	Login    binlog.Login // of one server
+	Replica  bool         // it is not the primary
 	Tables   []Table      // that exist now
 	Router   *router.Router
 	Encoder  relay.Encoder // may be nil
 	RowLimit int64
 	Binlog   *Binlog // nil in poll mode
+
+	// Unread, if set, is called for transactions whose rows the binlog does not show, such as statement-format writes.
+	Unread func(loss.Loss)
 
 	bindings map[*event.Table]*router.Binding
 }
@@ -48,11 +53,15 @@ type Table struct {
 	JSONTypes bool   // see snapshot.Table
 	// CreatedAt and Timestamp, the rule's timestamp column, are the candidates for a row's time.
 	CreatedAt, Timestamp string
-	// TimestampZone is the zone of Timestamp, and Zone that of other DATETIME columns or nil for the server's.
-	TimestampZone, Zone *time.Location
-	Policy              mark.Policy
-	ClaimColumns        []string // that polling changes
-	Claimed             string   // the status of a row that is being polled; empty in binlog mode
+	TimestampZone        *time.Location // of Timestamp; other DATETIME columns are in that of Policy
+	Policy               mark.Policy
+	ClaimColumns         []string // that polling changes
+	Claimed              string   // the status of a row that is being polled; empty in binlog mode
+}
+
+// MayHaveDeleted reports whether the relay may have deleted rows that were written since a time.
+func (t *Table) MayHaveDeleted(since time.Time) bool {
+	return t.Policy.Action == mark.Delete || t.Policy.Retention > 0 && time.Since(since) > t.Policy.Retention
 }
 
 // Selection narrows the rows. The zero value selects all.
@@ -79,9 +88,11 @@ type Row struct {
 
 	Position []byte
 	ID       []byte // human-readable; empty for a binlog row without an id column
+	KeyAsID  bool   // the table has no id column, and ID is the row's key
 	// Micros is the commit time of a binlog row, and otherwise the row's time column; 0 without one.
 	Micros      int64
-	AssumedZone bool // Micros rests on the application writing the server's time zone
+	AssumedZone bool  // Micros rests on the application writing the server's time zone
+	Doubt       Doubt // whether it is in the time range
 	FromBinlog  bool
 	Ordered     bool // the table's rows come in the order in which they were written
 	State       State

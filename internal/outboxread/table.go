@@ -13,7 +13,6 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mark"
 	"outbox-relay/internal/rowscan"
-	"outbox-relay/internal/sqlname"
 	"outbox-relay/snapshot"
 )
 
@@ -29,26 +28,34 @@ type Scan struct {
 	InOrder bool
 	// Chunk lowers the number of rows that one transaction reads, for a slow caller.
 	Chunk int
+	// NoTimeColumn accepts a time range for a table without a time column. All its rows are then Undated.
+	NoTimeColumn bool
+	// Bounds are SQL conditions on the key, outside of which the table is not read.
+	Bounds []string
 }
 
-// ReadTable visits the selected rows of a table, up to its current last key, in short read-only transactions.
-func (r *Reader) ReadTable(ctx context.Context, t *Table, s Selection, how Scan, visit func(*Row) error) error {
-	scan := tableScan{reader: r, table: t, selection: s, visit: visit}
+// ReadTable visits the selected rows of a table, up to its current last key, in short read-only transactions. With a
+// time range it also visits the rows that may be in it; see Row.Doubt.
+func (r *Reader) ReadTable(
+	ctx context.Context, t *Table, s Selection, how Scan, visit func(*Row) error,
+) (Dating, error) {
+	scan := tableScan{reader: r, table: t, selection: s, how: how, visit: visit}
 	defer scan.close()
-	err := scan.prepare(ctx, how)
+	err := scan.prepare(ctx)
 	if err == nil {
 		err = scan.run(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("table %s: %w", t.Name, err)
+		err = fmt.Errorf("table %s: %w", t.Name, err)
 	}
-	return nil
+	return scan.time.dating(), err
 }
 
 type tableScan struct {
 	reader    *Reader
 	table     *Table
 	selection Selection
+	how       Scan
 	visit     func(*Row) error
 
 	conn, typeConn *binlog.Conn
@@ -86,7 +93,7 @@ func (s *tableScan) connect(ctx context.Context, c **binlog.Conn) (_ *binlog.Con
 
 // begin starts the next transaction, during which the table cannot be altered.
 func (s *tableScan) begin(ctx context.Context) error {
-	name := sqlname.Quote(s.table.Name.Schema) + "." + sqlname.Quote(s.table.Name.Name)
+	name := quoted(s.table.Name)
 	for _, statement := range []string{"START TRANSACTION READ ONLY", "SELECT 1 FROM " + name + " LIMIT 0"} {
 		if _, err := s.conn.Rows(ctx, askTimeout, statement); err != nil {
 			return err
@@ -100,7 +107,8 @@ func (s *tableScan) begin(ctx context.Context) error {
 	return err
 }
 
-func (s *tableScan) prepare(ctx context.Context, how Scan) error {
+func (s *tableScan) prepare(ctx context.Context) error {
+	how := s.how
 	c, err := s.connect(ctx, &s.conn)
 	if err != nil {
 		return err
@@ -113,7 +121,7 @@ func (s *tableScan) prepare(ctx context.Context, how Scan) error {
 	if err != nil {
 		return err
 	}
-	if s.time, err = findTimeColumn(ctx, c, s.table, columns, s.selection.TimeColumn); err != nil {
+	if s.time, err = findTimeColumn(ctx, c, s.table, columns, &s.selection); err != nil {
 		return err
 	}
 	counts, err := s.plan.AutoIncrement(ctx, c)
@@ -127,7 +135,7 @@ func (s *tableScan) prepare(ctx context.Context, how Scan) error {
 		}
 	}
 	s.row.Ordered, s.id = counts || s.orderBy != "", idColumn(columns, "")
-	s.row.AssumedZone = s.time != nil && s.time.local
+	s.row.AssumedZone, s.row.KeyAsID = s.time != nil && s.time.local, s.id < 0
 	s.query = rowscan.Query{Limit: snapshot.DefaultChunk, RowLimit: s.reader.RowLimit, Timeout: searchTimeout}
 	if how.Chunk > 0 {
 		s.query.Limit = min(s.query.Limit, how.Chunk)
@@ -151,10 +159,10 @@ func (s *tableScan) conditions(columns []event.Column) (out []string, err error)
 			return nil, fmt.Errorf("it has no column %q; use --column or --table", cmp.Or(want.IDColumn, "id"))
 		}
 		return []string{idCondition(&columns[i], want.ID)}, nil
-	case want.Timed() && s.time == nil:
+	case want.Timed() && s.time != nil:
+		out = []string{s.time.condition(want)}
+	case want.Timed() && !s.how.NoTimeColumn:
 		return nil, ErrNoTimeColumn
-	case want.Timed():
-		out = s.time.conditions(want.Since, want.Until)
 	}
 	if want.Where == "" {
 		return out, nil
@@ -168,11 +176,12 @@ func (s *tableScan) run(ctx context.Context) error {
 		return err
 	}
 	// A condition that matches little must not hold one transaction open for the whole table.
-	for len(s.query.Conditions) > 0 && s.selection.ID == "" {
+	for len(s.query.Conditions)+len(s.how.Bounds) > 0 && s.selection.ID == "" {
 		rest, err := s.plan.Between(s.after, last)
 		if err != nil {
 			return err
 		}
+		rest = append(rest, s.how.Bounds...)
 		end, err := s.plan.EndKey(ctx, s.conn, rowscan.Query{Conditions: rest, Limit: searchRows, Timeout: searchTimeout})
 		if err != nil {
 			return err
@@ -198,7 +207,7 @@ func (s *tableScan) readUpTo(ctx context.Context, end json.RawMessage) error {
 			return err
 		}
 		q := s.query
-		q.Conditions = slices.Concat(keys, q.Conditions)
+		q.Conditions = slices.Concat(keys, s.how.Bounds, q.Conditions)
 		rows, err := s.plan.Select(ctx, s.conn, q)
 		if err != nil {
 			return err
@@ -226,7 +235,9 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
 		if row.ID = row.AppendText(row.ID[:0], s.id); s.id < 0 {
 			row.ID = append(row.ID, row.Position[keyAt:]...)
 		}
-		row.Micros = s.time.micros(row.Cells)
+		if row.Micros = s.time.micros(row.Cells); s.selection.Timed() && s.selection.ID == "" {
+			row.Doubt = s.time.doubt(row.Micros)
+		}
 		if s.marks != nil {
 			row.State, row.Mutable = s.marks.state(row), s.marks.mutable
 		}

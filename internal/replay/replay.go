@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"golang.org/x/time/rate"
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/kafkaread"
+	"outbox-relay/internal/loss"
 	"outbox-relay/internal/outboxread"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
@@ -49,6 +51,10 @@ type Result struct {
 	Ignored   int64            `json:"ignored"`
 	Poison    int64            `json:"poison"`
 	Warnings  []string         `json:"warnings,omitempty"`
+	// Undated counts the rows of tables that have no time, and so were left out of the range.
+	Undated int64 `json:"undated"`
+	// Incomplete is set if rows that may be in the selection were left out; Warnings say why.
+	Incomplete bool `json:"incomplete"`
 }
 
 func (r *Result) warn(text string) {
@@ -57,11 +63,19 @@ func (r *Result) warn(text string) {
 	}
 }
 
+func (r *Result) leaveOut(warning string) {
+	r.warn(warning)
+	r.Incomplete = true
+}
+
 // Plan reads the rows and publishes nothing. It fails if a topic is absent and would not be created.
 func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 	r.Progress.Begin("counting rows")
 	q.Rate = 0
 	plan, err := r.each(ctx, q, func(*router.Record) error { return nil })
+	if err == nil && plan.From == "binlog" {
+		err = explainBinlog(r.checkReach(ctx, q, &plan))
+	}
 	if err != nil {
 		return plan, err
 	}
@@ -150,27 +164,85 @@ func (r *Replayer) each(ctx context.Context, q Request, publish func(*router.Rec
 	return result, err
 }
 
+// checkReach fails if the tables have a history that the binlog lacks, although nothing was purged.
+func (r *Replayer) checkReach(ctx context.Context, q Request, plan *Result) error {
+	begin, err := r.Rows.BinlogBegin(ctx)
+	if err != nil || !q.Since.Before(begin) {
+		return err
+	}
+	r.Progress.Begin("looking for rows that are older than the binlog")
+	text := "it begins at " + begin.UTC().Format(time.RFC3339)
+	switch older, err := r.Rows.OlderThanBinlog(ctx, q.Selection, begin); {
+	case err != nil:
+		return err
+	case older:
+		return fmt.Errorf("%w: %s, and the tables have older rows", outboxread.ErrPurged, text)
+	}
+	plan.warn("the binlog is younger than --since: " + text)
+	return nil
+}
+
+// explainBinlog adds advice to an error of reading the binlog.
+func explainBinlog(err error) error {
+	if halt, ok := errors.AsType[*binlog.SourceError](err); ok { // its hint is for the relay
+		err = errors.New("cannot read the binlog: " + halt.Detail)
+	} else if !errors.Is(err, outboxread.ErrPurged) {
+		return err
+	}
+	return fmt.Errorf("%w; choose a later time, or add --where TRUE to replay the rows that are still in the table", err)
+}
+
 func (r *Replayer) read(ctx context.Context, q Request, result *Result, visit func(*outboxread.Row) error) error {
 	if result.From == "binlog" {
-		err := r.Rows.ReadBinlog(ctx, q.Selection, visit)
-		if halt, ok := errors.AsType[*binlog.SourceError](err); ok { // its hint is for the relay
-			err = errors.New("cannot read the binlog: " + halt.Detail)
-		} else if !errors.Is(err, outboxread.ErrPurged) {
-			return err
+		r.Rows.Unread = func(l loss.Loss) {
+			if !result.Incomplete {
+				result.leaveOut("rows that the binlog does not show are left out: " + l.Detail)
+			}
 		}
-		return fmt.Errorf("%w; choose a later time, or add --where TRUE to replay the rows that are still in the table", err)
+		defer func() { r.Rows.Unread = nil }()
+		return explainBinlog(r.Rows.ReadBinlog(ctx, q.Selection, visit))
 	}
 	for i := range r.Rows.Tables {
-		t := &r.Rows.Tables[i]
-		if !q.Covers(t.Name) {
-			continue
-		}
-		if t.Policy.Deletes() {
-			result.warn("rows that after_publish has deleted are not replayed from the table")
-		}
-		if err := r.Rows.ReadTable(ctx, t, q.Selection, outboxread.Scan{InOrder: true, Chunk: q.Rate}, visit); err != nil {
-			return err
+		if t := &r.Rows.Tables[i]; q.Covers(t.Name) {
+			if err := r.readTable(ctx, t, q, result, visit); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
+}
+
+func (r *Replayer) readTable(
+	ctx context.Context, t *outboxread.Table, q Request, result *Result, visit func(*outboxread.Row) error,
+) error {
+	const deleted = "rows that after_publish has deleted are not replayed from the table"
+	switch {
+	case !t.MayHaveDeleted(q.Since):
+	case q.Where == "":
+		result.leaveOut(deleted + "; add --where TRUE to accept that")
+	default:
+		result.warn(deleted)
+	}
+	rows := map[outboxread.Doubt]int64{}
+	how := outboxread.Scan{InOrder: true, Chunk: q.Rate}
+	dating, err := r.Rows.ReadTable(ctx, t, q.Selection, how, func(row *outboxread.Row) error {
+		if rows[row.Doubt]++; row.Doubt != outboxread.Certain {
+			return nil
+		}
+		return visit(row)
+	})
+	if n := rows[outboxread.Undated]; n > 0 {
+		result.Undated += n
+		result.leaveOut(fmt.Sprintf("%d rows of table %s have no %s and are left out; select them with --where alone",
+			n, t.Name, dating.Column))
+	}
+	if rows[outboxread.OtherZone] > 0 {
+		zone := fmt.Sprintf("%s is read in the server's time zone (%s), and other rows are in the range in another zone; "+
+			"set poll.time_zone", dating.Column, dating.AssumedZone)
+		if rows[outboxread.Certain] == 0 {
+			result.leaveOut(zone)
+		}
+		result.warn(zone)
+	}
+	return err
 }

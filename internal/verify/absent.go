@@ -3,7 +3,6 @@ package verify
 import (
 	"cmp"
 	"slices"
-	"time"
 )
 
 // settleAbsent classifies a row of which there is no trace.
@@ -26,7 +25,7 @@ func (j *joiner) settleAbsent(e *entry) error {
 func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	switch {
 	case e.has(waiting):
-		return InFlight, cmp.Or(e.detail, "the relay has not marked it as published")
+		return InFlight, cmp.Or(e.detail, notMarked)
 	case j.tables.list[e.table].inSnapshot:
 		return InFlight, "the snapshot of its table has not ended"
 	case e.has(dropped):
@@ -37,13 +36,16 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 		return Unknown, "its rule, topic or key depends on a column that marking changes; try --from binlog"
 	case t.hides(e), j.deadLettersHidden:
 		return Unknown, "an open Kafka transaction may hide its record"
+	case j.noProgress != "":
+		return Unknown, "it is not in Kafka, and " + j.noProgress
 	}
-	if status, detail := t.retentionLoss(e, time.Now()); status != Missing {
+	switch status, detail := j.retentionLoss(e, t); {
+	case status == Expired && slices.ContainsFunc(j.losses, j.concerns(e)):
+		return Unknown, detail + `, and part of a possible loss; "outbox-relay replay" publishes it again`
+	case status == Expired && e.has(poison) && j.request.Partition != "":
+		return Skipped, e.detail
+	case status != Missing:
 		return status, detail
-	}
-	switch {
-	case j.noProgress:
-		return Unknown, "it is not in Kafka, and the relay's progress is not known"
 	case e.has(poison):
 		return Missing, e.detail
 	case t.Partitions == 0:
@@ -55,20 +57,30 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 }
 
 // retentionLoss returns Missing unless Kafka may have deleted the row's record.
-func (t *topic) retentionLoss(e *entry, now time.Time) (Status, string) {
-	// Any partition counts here, because there may have been fewer when the row was published.
-	truncated := slices.ContainsFunc(t.partitions, func(p partition) bool { return p.start > 0 })
-	if truncated && t.Retention > 0 && e.millis > 0 && now.Sub(time.UnixMilli(e.millis)) > t.Retention {
-		return Expired, "it is older than the topic's retention.ms"
-	}
+func (j *joiner) retentionLoss(e *entry, t *topic) (Status, string) {
+	limit := j.began.Add(-t.Retention)
+	old := t.Retention > 0 && (e.millis > 0 && e.millis < limit.UnixMilli() || e.millis == 0 && j.writtenBefore(e, limit))
 	// A column without fractions rounds a time up by half a second at most.
 	const rounding = 500
-	before := func(p partition) bool { return p.start > 0 && (p.records == 0 || e.millis <= p.firstMillis+rounding) }
-	switch {
-	case !slices.ContainsFunc(t.candidates(e), before):
+	hasOlder := func(p partition) bool { return p.records > 0 && p.firstMillis+rounding < e.millis }
+	cutAfter := func(p partition) bool { return p.start > 0 && !hasOlder(p) }
+	own := t.candidates(e)
+	if !slices.ContainsFunc(own, cutAfter) {
+		nearCut := func(p partition) bool { return p.start > 0 && e.millis-p.firstMillis <= zoneSpan.Milliseconds() }
+		switch {
+		case !old:
+		case e.has(assumedZone) && slices.ContainsFunc(own, nearCut):
+			return Unknown, "it has expired if its DATETIME is in another time zone than the server's; set poll.time_zone"
+		case !slices.ContainsFunc(own, hasOlder) && slices.ContainsFunc(t.partitions, cutAfter):
+			return Unknown, "its partition has lost no record, but it has expired if the topic had fewer partitions then"
+		}
 		return Missing, ""
+	}
+	switch {
+	case old:
+		return Expired, "it is older than the topic's retention.ms"
 	case e.millis == 0:
-		return Unknown, "its partition has lost old records, and the row has no time; use --time-column or --from both"
+		return Unknown, "its partition has lost old records, and the row has no time; use --time-column or --since"
 	case t.SizeLimit:
 		return Expired, "it is older than the records that fit the topic's retention.bytes"
 	}

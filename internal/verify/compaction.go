@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// zoneSpan is the greatest difference between two time zones.
+const zoneSpan = 26 * time.Hour
+
 func (j *joiner) addByKey(e *entry) error {
 	return j.byKey.add(j.ctx, e.key, uint64(e.kind)<<56|uint64(e.seq), e)
 }
@@ -131,7 +134,6 @@ func (j *joiner) matchKey(g *keyGroup, e *entry) error {
 
 // dependsOnZone reports whether a row that seems newer than a record would be older in another time zone.
 func (j *joiner) dependsOnZone(row, record *entry) bool {
-	const zoneSpan = 26 * time.Hour
 	sameClock := record.has(ofTableRow) && record.table == row.table
 	byID := row.has(ordered) && !j.SharedIDs && row.serial != 0 && record.serial != 0
 	return row.has(assumedZone) && !sameClock && !byID && row.millis-record.millis <= zoneSpan.Milliseconds()

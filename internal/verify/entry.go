@@ -13,9 +13,9 @@ type kind uint8
 const (
 	kindRecord kind = iota
 	kindDeadLetter
-	kindFailure   // the mark in a table, which the row in the binlog lacks
-	kindInFlight  // an INSERT after the checkpoint
-	kindTombstone // a row with a null value that has no record
+	kindOtherSource // a record that another source has published
+	kindInFlight    // an INSERT after the checkpoint
+	kindTombstone   // a row with a null value that has no record
 	kindBinlogRow
 	kindTableRow
 )
@@ -39,6 +39,12 @@ const (
 	assumedZone                     // the row's time is a DATETIME whose zone is not configured
 	foreignStatus                   // polling passes the row by
 	noRepair
+	uniqueID  // the id does not repeat in other tables or sources
+	logged    // a row of a table whose INSERT was read from the binlog
+	undated   // the row has no time, so it may be outside the range
+	otherZone // the row is in the range only if its time is in another zone
+
+	doubtful = undated | otherZone
 )
 
 // entry is a row, or evidence about one.
@@ -101,7 +107,7 @@ func (e *entry) decode(b []byte) {
 	e.id, e.detail = b[:size], string(b[size:])
 }
 
-// sortMemory is the buffer of each of the four sorters.
+// sortMemory is the buffer of each sorter.
 const sortMemory = 8 << 20
 
 // sorter sorts entries into groups.

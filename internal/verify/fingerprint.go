@@ -72,7 +72,7 @@ func (h *hasher) entryOf(rec *router.Record) entry {
 	}
 	e.content, e.identity = combine(combine(e.key, e.value), headers), combine(e.key, id)
 	if id != 0 {
-		e.flags |= hasID
+		e.flags |= hasID | uniqueID.when(unique)
 		if unique || !h.sharedIDs {
 			e.identity = combine(topic, id)
 		}

@@ -30,7 +30,12 @@ type joiner struct {
 
 func (r *run) join(ctx context.Context) (*Report, error) {
 	r.Progress.Begin("comparing rows")
-	report := &Report{run: r, findings: newSorter(r.TempDir), Counts: map[Status]int64{}, Incomplete: r.incomplete}
+	report := &Report{
+		run: r, findings: newSorter(r.TempDir), claims: newSorter(r.TempDir), Counts: map[Status]int64{},
+		Covered: r.covered(), BinlogSince: r.binlogFrom.UTC(),
+	}
+	notes, incomplete := r.notes, r.incomplete
+	defer func() { r.notes, r.incomplete = notes, incomplete }() // a second join starts from the same state
 	j := joiner{run: r, ctx: ctx, byID: newSorter(r.TempDir), byKey: newSorter(r.TempDir), report: report}
 	defer j.byID.Close()
 	defer j.byKey.Close()
@@ -44,7 +49,11 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 		report.Counts[Status(status)] = n
 		report.Rows += n
 	}
-	report.Notes = slices.Clone(r.notes)
+	r.checkPartition(report.Counts)
+	if report.Counts[InFlight] > 0 && r.request.ID == "" {
+		r.note(`rows in flight are not in Kafka yet; "outbox-relay status" says whether the relay is delivering`)
+	}
+	report.Notes, report.Incomplete = slices.Clone(r.notes), r.incomplete
 	if j.partly > 0 {
 		report.Notes = append(report.Notes, fmt.Sprintf("%d delivered rows were %s", j.partly, comparedInPart))
 	}
@@ -53,12 +62,22 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 
 const (
 	comparedInPart  = "compared in part: the rule reads columns that marking changes, or the schema has changed"
+	notMarked       = "the relay has not marked it as published"
 	afterCheckpoint = `the relay has not reached it; if that lasts, see "outbox-relay status"`
 )
 
 // settle records a row's final status.
 func (j *joiner) settle(e *entry, status Status, detail string) error {
 	j.Progress.Count()
+	if status != Delivered && status != InFlight && status != Ignored && status != DeadLettered {
+		j.report.absent++
+	}
+	if e.has(doubtful) {
+		var counted bool
+		if status, detail, counted = j.withDoubt(e, status, detail); !counted {
+			return nil
+		}
+	}
 	j.counts[status]++
 	if e.status, e.detail = status, detail; e.repairable() {
 		j.report.Repairable++
@@ -118,21 +137,25 @@ func (j *joiner) explain(g *evidence, e *entry, next func(*entry) error) error {
 type contentGroup struct {
 	evidence
 
-	origin     uint64 // of the previous entry
-	fromBinlog int    // rows of that origin, which the table may hold too
-	delivered  int64
+	origin    uint64 // of the previous entry
+	foreign   int64  // records of other sources
+	delivered int64
+	counted   bool   // one of the delivered rows is in the range
+	example   string // one of them, for a Tally
 }
 
 func (j *joiner) joinContents() error {
 	var g contentGroup
 	return j.entries.each(j.ctx, func(e *entry) error {
-		repeated := e.origin == g.origin && e.origin != 0
-		if g.origin = e.origin; !repeated {
-			g.fromBinlog = 0
-		}
 		if e.isRow() {
 			return j.matchContent(&g, e)
 		}
+		if e.kind == kindOtherSource {
+			g.foreign++
+			return nil
+		}
+		repeated := e.origin == g.origin && e.origin != 0
+		g.origin = e.origin
 		if g.keep(e); !repeated {
 			g.unused[e.kind]++
 		}
@@ -148,26 +171,40 @@ func (j *joiner) joinContents() error {
 }
 
 func (j *joiner) matchContent(g *contentGroup, e *entry) error {
-	if e.kind == kindBinlogRow {
-		g.fromBinlog++
-	} else if g.fromBinlog--; g.fromBinlog >= 0 {
-		return nil
-	}
 	switch {
 	case e.has(ignored):
 		return j.settle(e, Ignored, "no rule matches, and otherwise is ignore")
-	case g.use(kindRecord):
-		if g.delivered++; e.seq > g.last.seq {
-			g.last.table, g.last.seq, g.last.origin = e.table, e.seq, e.origin
-			g.last.millis = cmp.Or(e.millis, g.last.millis)
-			g.last.flags = e.flags&(ordered|hasID) | e.stream()
-		}
-		e.foundAt(&g.first)
-		e.copies = g.records
-		return j.settle(e, Delivered, "")
+	case !g.use(kindRecord):
+		return j.explain(&g.evidence, e, j.addByID)
 	}
-	e.flags |= dropped.when(g.use(kindFailure))
-	return j.explain(&g.evidence, e, j.addByID)
+	if g.delivered++; e.seq > g.last.seq {
+		g.last.table, g.last.seq, g.last.origin = e.table, e.seq, e.origin
+		g.last.millis = cmp.Or(e.millis, g.last.millis)
+		g.last.flags = e.flags&(ordered|hasID) | e.stream()
+	}
+	if j.OtherSources != nil && !e.has(uniqueID) && g.example == "" {
+		g.example = fmt.Sprintf("%s id %s", j.tables.list[e.table].name, e.id)
+	}
+	e.copies = g.records
+	counted, err := j.deliver(e, &g.first, "")
+	g.counted = g.counted || counted
+	return err
+}
+
+// deliver settles a row that has a record, unless the record shows that the row is outside the range.
+func (j *joiner) deliver(e, record *entry, detail string) (counted bool, err error) {
+	if e.has(hasID) {
+		j.tables.list[e.table].writtenBy(e, record.millis)
+		j.checkHistory(e, record.millis)
+	}
+	if e.has(doubtful) && !j.inRange(record.millis) {
+		return false, nil
+	}
+	e.foundAt(record)
+	if j.request.Partition != "" && e.has(waiting) {
+		return true, j.settle(e, InFlight, notMarked)
+	}
+	return true, j.settle(e, Delivered, detail)
 }
 
 // passRecord passes the last record of a group on to the joins that need it.
@@ -175,19 +212,21 @@ func (j *joiner) passRecord(g *contentGroup) error {
 	if g.records == 0 {
 		return nil
 	}
-	if g.last.copies = g.records; g.delivered > 0 {
+	if g.last.copies = g.records; g.counted {
 		j.report.Duplicates += g.records - g.delivered
 	}
-	// The table may hold an altered version of a row that the binlog has matched.
-	if g.delivered == 0 || g.last.has(ofBinlogRow) && j.request.From != FromBinlog {
-		if err := j.addByID(&g.last); err != nil {
-			return err
-		}
+	var err error
+	if g.delivered == 0 {
+		err = j.addByID(&g.last)
+	} else if g.example != "" {
+		claim := entry{seq: g.delivered, copies: g.records + g.foreign, detail: g.example}
+		claim.content = g.last.content
+		err = j.report.claims.add(j.ctx, 0, 0, &claim)
 	}
-	if j.topics.list[g.last.topic].Compacted {
+	if err == nil && j.topics.list[g.last.topic].Compacted {
 		return j.addByKey(&g.last)
 	}
-	return nil
+	return err
 }
 
 func (j *joiner) addByID(e *entry) error { return j.byID.add(j.ctx, e.identity, uint64(e.kind), e) }
@@ -209,30 +248,30 @@ func (j *joiner) joinIDs() error {
 }
 
 func (j *joiner) matchID(g *evidence, e *entry) error {
+	if e.has(doubtful) && j.writtenBefore(e, j.tableRange().Since) {
+		return nil
+	}
 	record := &g.last
-	// counted is set if the row's INSERT has been counted as delivered.
-	counted := record.has(ofBinlogRow) && e.kind == kindTableRow && record.origin == e.origin
 	otherSchema := e.schema != 0 && (record.schema != e.schema || g.first.schema != e.schema) && record.schema != 0
 	if g.records > 0 && !e.has(hasID|waiting|poison) && (otherSchema || e.has(looseHeaders)) {
 		return j.settle(e, Unknown, "its record has no id header and can only be "+comparedInPart)
 	}
 	// A pending row may reuse the id of a deleted one.
-	if g.records == 0 || !e.has(hasID) || e.has(waiting) || record.has(ofBinlogRow) && !counted {
+	if g.records == 0 || !e.has(hasID) || e.has(waiting) {
 		return j.explain(g, e, j.settleAbsent)
 	}
-	if counted {
-		j.counts[Delivered]--
-	} else {
-		j.report.Duplicates += record.copies - 1
-	}
+	j.report.Duplicates += record.copies - 1
 	e.foundAt(record)
 	e.copies = record.copies
 	switch {
 	case record.key != e.key && !e.has(looseRoute):
 		e.detail = "the key differs"
 	case otherSchema, e.has(looseValue), e.has(looseHeaders) && record.value == e.value:
-		j.partly++
-		return j.settle(e, Delivered, comparedInPart)
+		counted, err := j.deliver(e, record, comparedInPart)
+		if counted {
+			j.partly++
+		}
+		return err
 	case record.value != e.value:
 		e.detail = "the value differs"
 	default:

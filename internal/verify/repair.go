@@ -43,12 +43,13 @@ func (r *Report) Repair(ctx context.Context) (repaired int64, err error) {
 	if err := r.CheckRepair(); err != nil || r.Repairable == 0 {
 		return 0, err
 	}
-	wanted := map[rowVersion]int{}
+	wanted, kinds := map[rowVersion]int{}, map[kind]bool{}
 	guard := keyGuard{run: r.run, written: map[uint64]bool{}}
 	how := outboxread.Scan{InOrder: true}
 	err = r.findings.each(ctx, func(e *entry) error {
 		if e.repairable() {
 			wanted[rowVersion{e.content, e.origin, e.kind}]++
+			kinds[e.kind] = true
 			if r.run.topics.list[e.topic].Compacted {
 				guard.written[e.key], how.Chunk = false, guardedChunk
 			}
@@ -67,7 +68,8 @@ func (r *Report) Repair(ctx context.Context) (repaired int64, err error) {
 	defer p.Close()
 	guard.publisher = p
 	var d description
-	err = r.run.eachRow(ctx, how, func(row *outboxread.Row) error {
+	publish := func(row *outboxread.Row) error {
+		r.run.Progress.Count()
 		err := cmp.Or(ctx.Err(), r.run.describe(ctx, row, &d))
 		version := rowVersion{d.content, d.origin, d.kind}
 		if err != nil || wanted[version] == 0 {
@@ -81,7 +83,13 @@ func (r *Report) Repair(ctx context.Context) (repaired int64, err error) {
 			return guard.publish(uninterrupted, &d.rec, d.key)
 		}
 		return p.Publish(&d.rec)
-	})
+	}
+	if kinds[kindBinlogRow] { // first, because deleted rows are usually the older ones
+		err = r.run.eachBinlogRow(ctx, publish)
+	}
+	if err == nil && kinds[kindTableRow] {
+		err = r.run.eachTableRow(ctx, how, publish)
+	}
 	err = cmp.Or(err, p.Drain())
 	return p.Acked() - guard.restored, err
 }

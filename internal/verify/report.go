@@ -73,20 +73,24 @@ type Report struct {
 	Duplicates int64 `json:"duplicates"`
 	// Repairable counts the missing and different rows that Repair would publish.
 	Repairable int64 `json:"repairable"`
-	// Incomplete is set if some of the selected rows could not be read; Notes say why.
+	// Incomplete is set if some of the selected rows could not be examined; Notes say why.
 	Incomplete bool     `json:"incomplete"`
 	Notes      []string `json:"notes,omitempty"`
+	// Covered says which rows were read, and from when.
+	Covered []string `json:"covered"`
+	// BinlogSince is the time from which the binlog was read; zero if it was not.
+	BinlogSince time.Time `json:"binlog_since,omitzero"`
 
 	run      *run
+	absent   int64   // rows whose status rests on not finding a record
+	claims   *sorter // for a Tally: seq rows were counted as delivered, and Kafka has copies records with their content
 	findings *sorter // in the order in which the rows were read
 }
 
-// Close releases the report's temporary file.
-func (r *Report) Close() { r.findings.Close() }
-
-// absent counts the rows whose status rests on not finding a record.
-func (r *Report) absent() int64 {
-	return r.Rows - r.Counts[Delivered] - r.Counts[InFlight] - r.Counts[Ignored] - r.Counts[DeadLettered]
+// Close releases the report's temporary files.
+func (r *Report) Close() {
+	r.findings.Close()
+	r.claims.Close()
 }
 
 // Each visits the rows that have a status of Request.List, in the order in which they were read.

@@ -14,86 +14,105 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/loss"
 	"outbox-relay/internal/outboxread"
 	"outbox-relay/router"
 )
 
-// commitDelay is the least time from reading a row to asking for the end of the binlog. MySQL shows a committed row
-// a moment before it lists the transaction as executed.
-const commitDelay = time.Second
-
 type table struct {
 	name       string
+	parsed     router.TableName
+	read       bool // with SELECT
 	inSnapshot bool // the relay has not finished reading it
+	// commitOrder is set if rows take their place and time from the binlog, where deleted rows have theirs.
+	commitOrder  bool
+	ruleSetsTime bool // the timestamps of its records are not the relay's
+	undated      bool // it has a row whose time is unknown or in doubt
+	// lastBefore is the seq of the last row known to be older than a time in milliseconds; see setLandmarks.
+	lastBefore map[int64]int64
 }
 
-// eachRow visits the selected rows of the tables, and then those of the binlog. A row may come from both.
-func (r *run) eachRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
+// tableOf returns the number of a table.
+func (r *run) tableOf(name binlog.TableName) int32 {
+	text := router.TableName(name).String()
+	if i, known := r.tables.index[text]; known {
+		return i
+	}
+	return r.tables.add(text, &table{name: text, parsed: router.TableName(name)})
+}
+
+// eachTableRow visits the selected rows of the tables.
+func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) (err error) {
 	q := &r.request
-	mayReadBinlog := r.Rows.Binlog != nil && q.Where == "" && q.From != FromTable
-	deleted, found := false, false
+	how.NoTimeColumn = q.From != FromTable
 	for i := range r.Rows.Tables {
 		t := &r.Rows.Tables[i]
 		if !q.Covers(t.Name) || q.From == FromBinlog {
 			continue
 		}
-		r.Progress.Begin("reading table " + t.Name.String())
-		empty := true
-		err := r.Rows.ReadTable(ctx, t, q.Selection, how, func(row *outboxread.Row) error {
-			empty, found = false, true
-			r.Progress.Count()
-			return visit(row)
-		})
-		switch {
-		case errors.Is(err, outboxread.ErrNoTimeColumn) && mayReadBinlog:
-			r.note("only rows in the binlog are checked for %v, leave out the range, or add --from binlog", err)
-			r.incomplete = true
-		case err != nil:
+		if how.Bounds, err = r.inspectPartition(ctx, t); err != nil {
 			return err
-		case t.Policy.Deletes() && !mayReadBinlog:
-			r.note("rows that after_publish has deleted are not checked, because the binlog is not read")
-			r.incomplete = r.incomplete || q.From == FromAuto && q.Where == ""
 		}
-		deleted = deleted || q.ID == "" && (t.Policy.Deletes() || empty)
+		r.Progress.Begin("reading table " + t.Name.String())
+		dating, err := r.Rows.ReadTable(ctx, t, r.tableRange(), how, visit)
+		if err != nil {
+			return err
+		}
+		known := r.tables.list[r.tableOf(t.Name)]
+		known.read, known.ruleSetsTime = true, t.Timestamp != ""
+		known.commitOrder = t.Policy.Deletes() || q.From == FromBoth
+		r.addTable(known.name, dating)
+		r.checkDeletes(t)
 	}
-	if !mayReadBinlog || q.From == FromAuto && found && !deleted {
-		return nil
-	}
-	return r.eachBinlogRow(ctx, visit)
+	return nil
 }
 
-func (r *run) eachBinlogRow(ctx context.Context, visit func(*outboxread.Row) error) error {
+// eachBinlogRow visits the selected INSERTs, as far as the binlog has them.
+func (r *run) eachBinlogRow(ctx context.Context, visit func(*outboxread.Row) error) (err error) {
 	r.Progress.Begin("reading rows from the binlog")
-	count := func(row *outboxread.Row) error {
-		r.Progress.Count()
-		return visit(row)
+	r.Rows.Unread = func(l loss.Loss) {
+		if !r.unreadable {
+			r.note("deleted rows are checked only in part: %s", l.Detail)
+		}
+		r.unreadable = true
 	}
+	defer func() { r.Rows.Unread = nil }()
 	s := r.request.Selection
-	err := r.Rows.ReadBinlog(ctx, s, count)
+	if r.binlogBegin, err = r.Rows.BinlogBegin(ctx); err == nil {
+		if r.binlogFrom = r.binlogBegin; s.Since.After(r.binlogFrom) {
+			r.binlogFrom = s.Since
+		}
+		err = r.Rows.ReadBinlog(ctx, s, visit)
+	}
 	if errors.Is(err, outboxread.ErrPurged) {
-		r.note("%v; older rows that were deleted are not checked", err)
-		r.incomplete, s.Since = true, time.Time{}
-		err = r.Rows.ReadBinlog(ctx, s, count)
+		r.binlogTooShort()
+		s.Since = time.Time{}
+		err = r.Rows.ReadBinlog(ctx, s, visit)
 	}
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
-		r.note("deleted rows are checked only in part: %s; try a later --since, or --from table", halt.Detail)
-		r.incomplete, err = true, nil
+		r.unproved("deleted rows are checked only in part: %s; try a later --since, or --from table", halt.Detail)
+		return nil
 	}
 	return err
 }
 
 func (r *run) addRows(ctx context.Context) error {
 	var d description
-	return r.eachRow(ctx, outboxread.Scan{}, func(row *outboxread.Row) (err error) {
+	var of *event.Table
+	var number int32
+	add := func(row *outboxread.Row) (err error) {
+		r.Progress.Count()
 		if err := r.describe(ctx, row, &d); err != nil {
 			return err
 		}
+		if row.Table != of {
+			of, number = row.Table, r.tableOf(binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name})
+		}
 		e := &d.entry
 		r.rows++
-		e.seq = r.rows
-		var known bool
-		if e.table, known = r.tables.index[d.rec.Table]; !known {
-			e.table = r.tables.add(d.rec.Table, &table{name: d.rec.Table})
+		e.seq, e.table = r.rows, number
+		if e.has(doubtful) || e.millis == 0 {
+			r.tables.list[number].undated = true
 		}
 		if e.topic, err = r.topicOf(ctx, d.rec.Topic); err != nil {
 			return err
@@ -102,12 +121,10 @@ func (r *run) addRows(ctx context.Context) error {
 			e.partition = r.Kafka.PartitionOf(&d.rec, r.topics.list[e.topic].Partitions)
 			r.oldest = min(r.oldest, e.millis)
 		}
-		if e.has(waiting) && !e.has(ignored) && row.Micros > 0 && time.Since(time.UnixMicro(row.Micros)) > time.Minute {
-			r.note(`rows have been pending for more than a minute; unless they are delayed, see "outbox-relay status"`)
-		}
-		if row.State == outboxread.Failed {
-			if err := r.add(ctx, &entry{kind: kindFailure, fingerprint: fingerprint{content: e.content}}); err != nil {
-				return err
+		if e.has(waiting) && !e.has(ignored) {
+			r.checkHalt(&d)
+			if row.Micros > 0 && time.Since(time.UnixMicro(row.Micros)) > time.Minute {
+				r.note(`rows have been pending for more than a minute; unless they are delayed, see "outbox-relay status"`)
 			}
 		}
 		if r.onRow != nil {
@@ -115,8 +132,26 @@ func (r *run) addRows(ctx context.Context) error {
 				return err
 			}
 		}
-		return r.add(ctx, e)
-	})
+		identity := e.content
+		if len(row.ID) > 0 && !row.KeyAsID {
+			identity = maphash.Bytes(seed, row.ID)
+		}
+		return r.addRow(ctx, e, combine(uint64(number), identity))
+	}
+	err := r.eachTableRow(ctx, outboxread.Scan{}, add)
+	if err != nil || !r.readsBinlog() || r.request.ID != "" && r.rows > 0 {
+		return err
+	}
+	return r.eachBinlogRow(ctx, add)
+}
+
+// checkHalt notes the first row in flight that the relay cannot pass.
+func (r *run) checkHalt(d *description) {
+	if !r.halts && d.has(poison) && r.HaltsOnPoison(int(d.rec.Rule)) {
+		r.halts = true
+		r.unproved(`the relay halts at %s id %s, a %s; it and the rows after it wait for you, see "outbox-relay status"`,
+			d.rec.Table, d.id, d.detail)
+	}
 }
 
 // description is a row's record and entry, with buffers for the next row.
@@ -165,7 +200,8 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 	d.flags |= extra | poison.when(isPoison) | ignored.when(outcome == router.Ignored) | ordered.when(row.Ordered) |
 		dropped.when(row.State == outboxread.Failed || isPoison && r.SkipsPoison(int(d.rec.Rule))) |
 		waiting.when(r.Rows.Binlog == nil && row.State == outboxread.Unmarked) |
-		foreignStatus.when(row.State == outboxread.Foreign) | assumedZone.when(row.AssumedZone)
+		foreignStatus.when(row.State == outboxread.Foreign) | assumedZone.when(row.AssumedZone) |
+		undated.when(row.Doubt == outboxread.Undated) | otherZone.when(row.Doubt == outboxread.OtherZone)
 	return nil
 }
 
@@ -198,12 +234,12 @@ func (r *run) looseParts(row *outboxread.Row, d *description) flags {
 
 // loadCheckpoint returns nil if there is none to read, or no need for it.
 func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
-	if r.Rows.Binlog == nil || r.rows == 0 {
+	if r.Rows.Binlog == nil || r.rows == 0 && (!r.readsBinlog() || r.request.ID != "") {
 		return nil
 	}
 	c, err := r.Checkpoint(ctx)
 	if err != nil {
-		r.noProgress = true
+		r.noProgress = "the relay's checkpoint cannot be read"
 		r.note("cannot read the relay's checkpoint, which tells rows in flight from missing ones: %v", err)
 		return nil
 	}
@@ -223,9 +259,16 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 		return nil
 	}
 	r.Progress.Begin("reading the binlog after the relay's checkpoint")
-	if err := backoff.Sleep(ctx, commitDelay-time.Since(scanned)); err != nil {
+	if err := backoff.Sleep(ctx, outboxread.CommitDelay-time.Since(scanned)); err != nil {
 		return err
 	}
+	r.Rows.Unread = func(l loss.Loss) {
+		if !r.halts {
+			r.halts = true
+			r.unproved(`the relay has yet to reach rows that it cannot read: %s; see "outbox-relay status"`, l.Detail)
+		}
+	}
+	defer func() { r.Rows.Unread = nil }()
 	var d description
 	oldest := scanned.UnixMicro()
 	s := outboxread.Selection{Table: r.request.Table, ID: r.request.ID, IDColumn: r.request.IDColumn}
@@ -235,6 +278,12 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 			return err
 		}
 		oldest = min(oldest, row.Micros)
+		skipped := func(s checkpoint.Skip) bool {
+			return s.Position == string(row.Position) || s.Position == fmt.Sprintf("%s#%d", row.Position, row.Number)
+		}
+		if d.has(poison) && !slices.ContainsFunc(c.Skips, skipped) {
+			r.checkHalt(&d)
+		}
 		d.kind, d.origin, d.id = kindInFlight, d.position, nil
 		return r.add(ctx, &d.entry)
 	})
@@ -242,8 +291,9 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 		r.note(`the relay's checkpoint is at least %v behind; see "outbox-relay status"`, lag.Round(time.Second))
 	}
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
-		r.noProgress, err = true, nil
-		r.note(`cannot read the binlog after the relay's checkpoint: %s; see "outbox-relay status"`, halt.Detail)
+		r.noProgress, err = "the relay halts before it gets further ("+string(halt.Reason)+")", nil
+		r.unproved(`the relay cannot read the binlog after its checkpoint: %s; "outbox-relay status" shows the way out`,
+			halt.Detail)
 	}
 	return err
 }

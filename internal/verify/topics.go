@@ -152,6 +152,9 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 			}
 		}
 		e := r.hasher.entryOf(&rec)
+		if !e.has(uniqueID) && r.origins.ofOtherSource(&rec) {
+			what = kindOtherSource
+		}
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}
 		return r.add(ctx, &e)
 	})

@@ -331,7 +331,7 @@ func TestATableWithBinaryIDsAndNoTimeColumn(t *testing.T) {
 	s.sql("INSERT INTO outbox (id, aggregate_id, payload) VALUES (UUID_TO_BIN('" + id + "'), 'a\x1b[2J', '1')")
 	s.relay()
 	s.verify(0, "1 delivered", "--since", "1h", "--from", "binlog")
-	s.prints(6, "only rows in the binlog are checked", "verify", "--since", "1h")
+	s.verify(0, "1 delivered", "--since", "1h")
 	s.prints(1, "--time-column", "verify", "--since", "1h", "--from", "table")
 	s.prints(0, "rule    tables[0]: topic "+s.topic+`, key a\x1b[2J`+"\nstatus  delivered\n"+
 		"record  topic "+s.topic+", partition 0, offset 0\n", "trace", id)

@@ -1,0 +1,97 @@
+package verify
+
+import "context"
+
+// A row that is still in its table comes from the table and from the binlog. Pairing makes one entry of the two, so
+// that the row is counted and repaired once. The table's version stands for it, since the row may have been updated.
+
+// addRow passes a row on to pairing, or straight to the join if only one kind of row is read.
+func (r *run) addRow(ctx context.Context, e *entry, identity uint64) error {
+	if r.unpaired == nil {
+		return r.add(ctx, e)
+	}
+	rank := e.content &^ 1
+	if e.kind == kindBinlogRow {
+		rank++
+	}
+	return r.unpaired.add(ctx, identity, rank, e)
+}
+
+// pairing is the rows of one table with one id. An id can be used again after its row was deleted.
+type pairing struct {
+	*run
+
+	ctx         context.Context
+	row, insert entry // the last row of the table, and the newest INSERT that equals no row; seq is 0 for none
+	paired      bool  // row has its INSERT
+	equal       int   // rows with the content of row that have no INSERT yet
+}
+
+func (r *run) pairRows(ctx context.Context) error {
+	if r.unpaired == nil {
+		return nil
+	}
+	r.Progress.Begin("pairing the rows of the tables and of the binlog")
+	p := pairing{run: r, ctx: ctx}
+	return r.unpaired.each(ctx, p.visit, p.end)
+}
+
+func (p *pairing) visit(e *entry) error {
+	p.Progress.Count()
+	sameContent := p.row.seq != 0 && e.content == p.row.content
+	switch {
+	case e.kind == kindTableRow:
+		if !sameContent {
+			p.equal = 0
+		}
+		p.equal++
+		p.paired = false
+		return p.replace(&p.row, e)
+	case sameContent && p.equal > 0:
+		if p.equal--; !p.paired {
+			p.merge(e)
+		}
+		return nil
+	case e.seq > p.insert.seq:
+		return p.replace(&p.insert, e)
+	}
+	return p.add(p.ctx, e)
+}
+
+func (p *pairing) end() error {
+	// A row that may be after --until need not be the one that was inserted in the range.
+	if p.row.seq != 0 && !p.paired && p.insert.seq != 0 && (p.request.Until.IsZero() || !p.row.has(doubtful)) {
+		p.merge(&p.insert)
+		p.insert.seq = 0
+	}
+	if err := p.replace(&p.row, &entry{}); err != nil {
+		return err
+	}
+	return p.replace(&p.insert, &entry{})
+}
+
+// replace passes on the entry that is held, and holds a copy of next.
+func (p *pairing) replace(held, next *entry) (err error) {
+	if held.seq != 0 {
+		err = p.add(p.ctx, held)
+	}
+	id := append(held.id[:0], next.id...)
+	*held = *next
+	held.id = id
+	return err
+}
+
+// merge gives the row what its INSERT knows better.
+func (p *pairing) merge(insert *entry) {
+	row, t := &p.row, p.tables.list[p.row.table]
+	p.paired = true
+	t.writtenBy(row, insert.millis)
+	if t.commitOrder && row.content == insert.content {
+		row.kind, row.seq, row.millis = kindBinlogRow, insert.seq, insert.millis
+		row.flags = insert.flags | row.flags&dropped
+	} else if row.has(doubtful) || row.millis == 0 {
+		row.millis = insert.millis
+		row.flags &^= doubtful | assumedZone
+	}
+	row.flags |= logged
+}
