@@ -1,6 +1,7 @@
 package mark
 
 import (
+	"encoding/hex"
 	"fmt"
 	"regexp"
 	"slices"
@@ -81,8 +82,15 @@ func holdsInteger(c *event.Column, text string) bool {
 // quotedDefault matches the DEFAULT of a TEXT, and an expression that is one string, as SHOW COLUMNS prints them.
 var quotedDefault = regexp.MustCompile(`^(?:_\w+\\)?'(.*?)\\?'$`)
 
-// plainDefault returns the value of a Default of SHOW COLUMNS.
-func plainDefault(shown string) string {
+// hexDefault matches the DEFAULT of a binary column, as MySQL 8 and MariaDB print it.
+var hexDefault = regexp.MustCompile(`^(?:0x|x')((?:[[:xdigit:]]{2})*)'?$`)
+
+// PlainDefault returns the value of a Default of SHOW COLUMNS.
+func PlainDefault(c *event.Column, shown string) string {
+	if m := hexDefault.FindStringSubmatch(shown); m != nil && isBinary(c) {
+		value, _ := hex.DecodeString(m[1]) // the pattern has checked it
+		return string(value)
+	}
 	if m := quotedDefault.FindStringSubmatch(shown); m != nil {
 		return m[1]
 	}

@@ -86,7 +86,7 @@ func (rules Rules) Describe(ctx context.Context, c *binlog.Conn, name binlog.Tab
 		return nil, err
 	}
 	for i, row := range shown {
-		t.defaults[&t.columns[i]] = plainDefault(row[4])
+		t.defaults[&t.columns[i]] = PlainDefault(&t.columns[i], row[4])
 		t.classify(&t.columns[i], strings.ToLower(row[1]), strings.ToLower(row[5]))
 	}
 	if err := t.CheckNewRows(); err != nil && t.Policy.Action == Mark {

@@ -158,7 +158,7 @@ func TestTableWhoseNewRowsLookFinishedIsRefused(t *testing.T) {
 	for _, columns := range []string{
 		"published_at DATETIME NULL DEFAULT NOW()", "status VARCHAR(20) DEFAULT 'PUBLISHED'",
 		"status VARCHAR(20) DEFAULT ('PUBLISHED')", "status VARCHAR(20) DEFAULT 'FAILED'",
-		"published_at DATETIME, last_error VARCHAR(20) DEFAULT 'none'",
+		"published_at DATETIME, last_error VARCHAR(20) DEFAULT 'none'", "status VARBINARY(20) DEFAULT 'PUBLISHED'",
 	} {
 		f := newFixture(t, sandbox.SharedMySQL(t), plain+", "+columns)
 		f.o.Marking[0].Policy = mark.Policy{Action: mark.Delete, Values: mark.Values{Pending: "NEW"}}
