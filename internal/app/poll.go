@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -66,6 +67,16 @@ func wirePolling(o *relay.Options, cfg *config.Config) {
 	}
 	o.OpenPoller = func(hooks poll.Hooks, reg prometheus.Registerer) (*poll.Poller, error) {
 		return poll.New(options, hooks, reg)
+	}
+	if probe := o.Probe; probe != nil {
+		var compared atomic.Bool
+		o.Probe = func(ctx context.Context) error {
+			err := probe(ctx)
+			if err == nil && !compared.Load() {
+				compared.Store(poll.WarnOfOtherLeader(ctx, options))
+			}
+			return err
+		}
 	}
 	o.StartSnapshot, o.SnapshotGap, o.Distance, o.PeekCheckpoint = false, false, nil, nil
 	o.SharedStore = true // the progress is in the tables

@@ -239,14 +239,13 @@ func (p *Poller) survey(ctx context.Context, t *table) error {
 		if err != nil {
 			return err
 		}
-		detail, remedy := r.describe()
-		if r.splits() {
+		if detail, remedy := r.describe(); r.splits() {
 			return errors.New(detail + "; " + remedy)
 		}
-		if detail != "" && detail != t.rival {
-			p.o.Logger.Warn("a table has two pollers", "table", t.name.String(), "reason", detail+"; "+remedy)
+		if r != t.rival {
+			r.warn(p.o, t.name)
 		}
-		if t.rival, t.surveyed = detail, time.Now(); alone {
+		if t.rival, t.surveyed = r, time.Now(); alone {
 			t.announced = p.conn
 		}
 	}

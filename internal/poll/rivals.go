@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"outbox-relay/binlog"
 	"outbox-relay/router"
 )
 
@@ -46,6 +47,25 @@ func (r rival) describe() (detail, remedy string) {
 			"give both the same name, so that one is a standby"
 	}
 	return who + " polls it with other conditions", "make sure that no row matches both, since only one would get it"
+}
+
+// WarnOfOtherLeader logs the tables that the relay's leader polls for another destination than o has. It is for a
+// standby, which would divert the rows when it takes over. It reports whether it has seen the leader.
+func WarnOfOtherLeader(ctx context.Context, o Options) (seen bool) {
+	_ = o.eachLayout(ctx, func(c *conn, l *layout) error { // the standby's lease reports an unreachable source
+		r, err := l.findRival(ctx, &o, c)
+		if seen = seen || r.sameName; r.sameName {
+			r.warn(&o, l.Name)
+		}
+		return err
+	})
+	return seen
+}
+
+func (r rival) warn(o *Options, table binlog.TableName) {
+	if detail, remedy := r.describe(); detail != "" {
+		o.Logger.Warn("a table has two pollers", "table", table.String(), "reason", detail+"; "+remedy)
+	}
 }
 
 // scope names the rows that the rules take.

@@ -35,7 +35,7 @@ type table struct {
 
 	announced  *conn     // holds all the table's locks
 	surveyed   time.Time // when they were last requested
-	rival      string    // what was last logged of another poller
+	rival      rival     // as last seen
 	unknown    string    // describes the rows in an unknown state
 	nextReport time.Time // of them
 
