@@ -36,7 +36,7 @@ func (r *Reader) conversionOf(t *event.Table) (*conversion, error) {
 			return nil, r.stop(ReasonColumnsUnknown,
 				fmt.Sprintf("column %d of %s has the time format of MariaDB 5.3, whose length is not in the binlog",
 					i+1, quote.Terminal(t.Schema+"."+t.Name)),
-				"with mysql56_temporal_format=ON, run ALTER TABLE ... FORCE; then "+hintInsertAgain, nil)
+				"with mysql56_temporal_format=ON, run ALTER TABLE ... FORCE; "+hintInsertAgain, nil)
 		case col.Compressed && col.Type == event.ColumnVarchar:
 			selected.Columns[i].Meta-- // the header byte
 		}

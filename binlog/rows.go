@@ -126,7 +126,7 @@ func (r *Reader) fragment(ev *raw) error {
 	}
 	return r.stop(ReasonUnknownEvent, "a statement on an outbox table at "+r.coordinates()+
 		" has a row event in fragments (PARTIAL_ROW_DATA), which the relay cannot read",
-		"raise binlog_row_event_fragment_threshold above the size of the largest row; then "+hintInsertAgain, nil)
+		"raise binlog_row_event_fragment_threshold above the size of the largest row; "+hintInsertAgain, nil)
 }
 
 // keepRows puts an insert into a watched table into the log and forgets everything else. bigHead is what was read

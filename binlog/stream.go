@@ -120,7 +120,7 @@ func (ev *raw) skip() error {
 
 const (
 	hintReport      = "report this as a bug, with the output of mysqlbinlog for that position"
-	hintInsertAgain = "compare the outbox table with the topics and insert the missing rows again"
+	hintInsertAgain = "the binlog cannot supply these rows, so keep them in the outbox table"
 )
 
 // coordinates returns the binlog file and offset of the last event, for messages.

@@ -2,6 +2,7 @@ package relay
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -26,6 +27,7 @@ type HaltError struct {
 	retrying     bool   // the relay checks periodically whether the cause is gone
 	command      string // ends the halt
 	remedy       string // with the flags of the run in its commands
+	noDeadLetter bool   // the dead-letter topic does not exist
 }
 
 // HaltStatus describes a halt in /status.
@@ -79,7 +81,7 @@ func (h *HaltError) Error() string {
 		text += "; the relay keeps retrying"
 	}
 	if s.Command != "" {
-		if h.Poison != nil {
+		if h.Poison != nil && !h.noDeadLetter {
 			s.Effect += " (or, with --dead-letter, send it to poison.topic)"
 		}
 		text += "; to " + s.Effect + ", run: " + s.Command
@@ -116,9 +118,12 @@ func (h *HaltError) status() HaltStatus {
 	switch p := h.Poison; {
 	case p != nil:
 		s.PoisonReason, s.GTID, s.Table, s.ID, s.Topic = p.Reason, p.GTID, p.Table, p.ID, p.Topic
-		s.Remedy = cmp.Or(p.Hint, "change the rule or the topic so that the row fits and restart")
+		s.Remedy = p.remedy()
 	case errors.As(h.Source, &source):
 		s.Message, s.GTID, s.Remedy = strings.TrimSuffix(s.Message, "; "+source.Hint), source.GTID, source.Hint
+		if s.Remedy == "" && source.Reason == binlog.ReasonPoll {
+			s.Remedy = "to see what to correct, run: outbox-relay check"
+		}
 	case errors.As(h.Source, &columns):
 		s.GTID, _ = cutPosition(columns.position)
 		s.Table, s.Remedy = columns.table, "correct the rules and restart; if the table was altered since, "+
@@ -226,9 +231,11 @@ type haltState struct {
 	requested chan struct{} // closed while skip is set
 }
 
-// set completes h and makes it the current halt. A retry that fails in the same way is not logged again.
+// set completes h and makes it the current halt. A retry that fails in the same way is not logged again. For a poison
+// row it may block for topicTimeout.
 func (s *haltState) set(h *HaltError) {
-	h.command, h.remedy = s.o.commandFor(h), s.o.advice(h.status().Remedy)
+	h.command = s.o.commandFor(h)
+	h.remedy, h.noDeadLetter = s.o.remedyFor(h), s.o.missingTopic(context.Background(), h.Poison) != ""
 	now := h.status()
 	s.mu.Lock()
 	before := s.current

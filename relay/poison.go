@@ -21,7 +21,7 @@ type Poison struct {
 	Topic    string
 	Size     int64 // of the whole row in bytes if its value was too large to keep; otherwise 0
 	Err      error
-	Hint     string // a remedy that loses nothing; if empty, changing the rule or the topic
+	Hint     string // a remedy that loses nothing; if empty, one is derived from Reason and Err
 }
 
 // reasonParked marks a good record that follows a dead letter of its key.

@@ -12,7 +12,7 @@ const shellWord = `(?:\$'(?:[^'\\]|\\.)*'|'[^']*'|\\'|[\w.,:/@%+=-])+`
 
 var advisedCommand = regexp.MustCompile(
 	`outbox-relay (?:checkpoint reset|(?:checkpoint set|run --assume-columns|verify --since|dismiss) ` + shellWord +
-		`|verify\b)`)
+		`|verify\b|check\b)`)
 
 // CompleteAdvice adds the flags that select this run to the commands in advice. The packages that write advice do not
 // know the command line. A command that already has f.Flags stays as it is.
@@ -30,7 +30,7 @@ func (f RunOptions) CompleteAdvice(advice string) string {
 				run.Flags += " --dry-run"
 			}
 		}
-		if verb := strings.Fields(advice[at[0]:at[1]])[1]; verb == "verify" || verb == "dismiss" {
+		if verb := strings.Fields(advice[at[0]:at[1]])[1]; verb == "verify" || verb == "dismiss" || verb == "check" {
 			run.Sink = SinkKafka // they have no --sink
 		}
 		b.WriteString(advice[:at[1]])

@@ -499,6 +499,16 @@ func TestEveryKindOfPoisonUnderEachPolicy(t *testing.T) {
 	}
 }
 
+// poisonRemedies are parts of the remedy that a halt names for each reason.
+var poisonRemedies = map[string]string{
+	"too_large": "raise max.message.bytes", "row_too_large": "raise limits.row and restart",
+	"invalid_timestamp": "and restart", "invalid_partition": "partition, and restart",
+	"invalid_topic": "|topic or |replace", "null_topic": "|or:", "null_in_template": "|or:",
+	"null_key": "null_key to allow", "null_value": "tombstone to true",
+	"missing_column": "--repair", "invalid_headers": "selects this row with when",
+	"invalid_filter": "selects this row with when", "unmatched": "that matches the row",
+}
+
 // Under halt each kind of poison stops the relay with a sentence that names the row and a remedy. With the remedy, which is another policy or the cause gone,
 // it goes on, and nothing is lost or out of order.
 func TestEveryKindOfPoisonHaltsAndGoesOn(t *testing.T) {
@@ -521,8 +531,8 @@ func TestEveryKindOfPoisonHaltsAndGoesOn(t *testing.T) {
 		waitStatus(t, r, bad.name+" halts", func(s relay.Status) bool { st = s; return s.Halted != "" })
 		for _, part := range []string{
 			"halted at transaction ", l.site.Database() + ".letters_outbox", fmt.Sprintf("row %d of", row.id), "(" + bad.reason + ")", bad.sentence,
-			map[bool]string{false: "so that the row fits", true: "raise limits.row"}[bad.reason == "row_too_large"],
-			" and restart; to drop only this row (or, with --dead-letter, send it to poison.topic), run: outbox-relay skip ",
+			poisonRemedies[bad.reason],
+			"; to drop only this row (or, with --dead-letter, send it to poison.topic), run: outbox-relay skip ",
 		} {
 			if !strings.Contains(st.Halted, part) {
 				t.Errorf("%s: the halt says %q and lacks %q", bad.name, st.Halted, part)

@@ -1,0 +1,122 @@
+package relay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/router"
+)
+
+// repairCommand publishes the rows that are in the outbox tables and not in Kafka, after listing them and asking.
+const repairCommand = "outbox-relay verify --where TRUE --repair"
+
+// topicTimeout bounds the question whether the dead-letter topic exists.
+const topicTimeout = 3 * time.Second
+
+// remedy returns the change that publishes the row.
+func (p *Poison) remedy() string {
+	if p.Hint != "" {
+		return p.Hint
+	}
+	if routed, ok := errors.AsType[*router.Poison](p.Err); ok {
+		return ruleRemedy(routed)
+	}
+	return topicRemedy(p)
+}
+
+// ruleRemedy returns the remedy for a row that its rule cannot turn into a record.
+func ruleRemedy(p *router.Poison) string {
+	const fromTable = "to publish this row from its table, skip it and then run: " + repairCommand
+	rule := fmt.Sprintf("tables[%d]", p.Rule)
+	field := rule + "." + p.Field
+	fallback := "give the column a fallback such as |or:'none' in " + field
+	switch template := !strings.HasPrefix(p.Field, "debezium."); {
+	case p.Reason == router.ReasonUnmatched:
+		return "add a rule for " + p.Table + " that matches the row, such as a last one without conditions, and restart"
+	case p.Reason == router.ReasonMissingColumn:
+		return "make the writer use binlog_row_image=FULL; " + fromTable
+	case p.Reason == router.ReasonUndecodable:
+		return "if --assume-columns gave the column a wrong CHARSET, correct that and restart; otherwise, " + fromTable
+	case p.Reason == router.ReasonNullKey:
+		return "set " + rule + ".null_key to allow (such rows are not ordered), or " + fallback + ", and restart"
+	case p.Reason == router.ReasonNullValue:
+		return fallback + ", or set " + rule + ".tombstone to true if NULL is to delete the key, and restart"
+	case template && (p.Reason == router.ReasonNullTopic || p.Reason == router.ReasonNullInTemplate):
+		return fallback + " and restart"
+	case template && p.Reason == router.ReasonInvalidTopic:
+		return "make the name valid with the filter |topic or |replace in " + field + " and restart"
+	}
+	return "add a rule before " + rule + " that selects this row with when and has another " + p.Field + ", and restart"
+}
+
+// topicRemedy returns the remedy for a record that the sink rejected.
+func topicRemedy(p *Poison) string {
+	switch router.Reason(p.Reason) {
+	case "too_large":
+		return "raise max.message.bytes of topic " + p.Topic + ", unless this message names another limit, and restart"
+	case router.ReasonNullKey:
+		return "give the rule's key a fallback such as |or:id and restart"
+	case router.ReasonInvalidTimestamp:
+		return "widen the timestamp bounds of topic " + p.Topic + ", or remove the rule's timestamp and set " +
+			"kafka.timestamp to publish, and restart"
+	case router.ReasonInvalidPartition:
+		return "add partitions to topic " + p.Topic + ", or remove the rule's partition, and restart"
+	}
+	return "change the settings of topic " + p.Topic + " so that it accepts the record, or give the rule another topic, " +
+		"and restart"
+}
+
+// remedyFor returns the remedy of h with this run's flags. Where rows cannot come from the binlog, it adds the way to
+// publish them from their tables.
+func (o *Options) remedyFor(h *HaltError) string {
+	const repair = ", to publish the missing rows that are still in the outbox tables, run: " + repairCommand
+	remedy := h.status().Remedy
+	source, ok := errors.AsType[*binlog.SourceError](h.Source)
+	switch {
+	case !ok, o.SinkType == "stdout", strings.Contains(remedy, "outbox-relay verify"):
+	case source.Unread != nil && h.command != "" && !slices.Contains(mendableReasons, source.Reason):
+		remedy += "; after a skip" + repair
+	case h.command == "" && !h.atStart && slices.Contains(unloggedReasons, source.Reason):
+		remedy += "; once the relay is ready" + repair
+	}
+	return o.advice(remedy)
+}
+
+var (
+	// mendableReasons have a remedy that publishes the rows, which is better than any repair.
+	mendableReasons = []binlog.Reason{
+		binlog.ReasonColumnsUnknown, binlog.ReasonTableNames, binlog.ReasonSpoolFull, binlog.ReasonPurged,
+	}
+	// unloggedReasons keep rows out of the binlog for as long as they last.
+	unloggedReasons = []binlog.Reason{binlog.ReasonBinlogOff, binlog.ReasonFiltered}
+)
+
+// missingTopic returns the topic that a dead letter of the row would wait for, or "". It may block for the network.
+func (o *Options) missingTopic(ctx context.Context, p *Poison) string {
+	if p == nil || o.MissingPoisonTopic == nil {
+		return ""
+	}
+	rule := int(router.NoRule)
+	if routed, ok := errors.AsType[*router.Poison](p.Err); ok {
+		rule = routed.Rule
+	}
+	ctx, cancel := context.WithTimeout(ctx, topicTimeout)
+	defer cancel()
+	return o.MissingPoisonTopic(ctx, rule)
+}
+
+// checkDeadLetter refuses to send the halted row to a topic that does not exist, which would stall the relay.
+func (s *haltState) checkDeadLetter(ctx context.Context) error {
+	if h, _ := s.get(); h != nil {
+		if topic := s.o.missingTopic(ctx, h.Poison); topic != "" {
+			return fmt.Errorf("nothing was skipped: the dead-letter topic %s (poison.topic) does not exist; "+
+				"create it, and run this command again", topic)
+		}
+	}
+	return nil
+}
