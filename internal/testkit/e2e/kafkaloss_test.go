@@ -91,6 +91,9 @@ func TestRowsCommittedDuringALeaderOutageAreNotLost(t *testing.T) {
 	})}
 	s.createTopic("payment", 3)
 	s.start()
+	if _, err := s.DB.Exec("GRANT UPDATE, DELETE ON orders_outbox TO " + s.Database()); err != nil {
+		t.Fatal(err)
+	}
 	repaired := 0
 	for i := range *leaderOutages {
 		if s.outage(i) {
