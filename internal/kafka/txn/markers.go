@@ -130,8 +130,7 @@ func (c *Coordinator) finish(ctx context.Context, next *commit) error {
 		if done || producerLost(err) {
 			c.unconfirmed = nil
 		}
-		// After a takeover at another step, nothing was aborted and the new owner confirms the commit.
-		if x.again && (x.step == ending && producerLost(err) || errors.Is(err, ErrForgotten)) {
+		if x.again && producerLost(err) { // even at Add, since an attempt without a response may have begun it
 			c.o.Logger.Error("cannot repeat a commit that may lack markers; run outbox-relay verify",
 				"topics", x.epochs.topics(), "err", err)
 			c.mu.Lock()
