@@ -99,7 +99,7 @@ func (e *serverError) Error() string { return fmt.Sprintf("server error %d: %s",
 
 const (
 	hintNewer       = "use a relay that knows this server version"
-	hintAnonymous   = "keep the server at gtid_mode=ON, and publish the outbox rows written without a GTID by hand"
+	hintAnonymous   = "keep the server at gtid_mode=ON; " + hintInsertAgain
 	hintPurged      = "add a server that still has them to source.address, or " + hintGapSnapshot
 	hintGapSnapshot = "set source.on_gap to snapshot to publish the rows that are still in the outbox tables " +
 		"(first remove any snapshot.where that would leave them out); rows of the purged range that have been deleted " +

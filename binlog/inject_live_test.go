@@ -110,12 +110,13 @@ func TestGTIDModeChangedOnTheServerWhileReading(t *testing.T) {
 		b.open(start, nil)
 		rows, err = rowsUntilError(b, start.Clone())
 		equal(t, rows, "2 b NULL")
-		wantReason(t, err, binlog.ReasonGTIDMode, "transaction without GTID", "gtid_mode=ON", "by hand")
+		wantReason(t, err, binlog.ReasonGTIDMode, "transaction without GTID", "gtid_mode=ON", "outbox table")
 		b.reader.Close()
 		// But it does not know of one in a file that holds nothing else for the reader, who has to look behind where it was.
 		b.open(position, func(o *binlog.Options) { o.Place = place })
 		_, err = rowsUntilError(b, position.Clone())
-		wantReason(t, err, binlog.ReasonGTIDMode, "holds a transaction without GTID at binlog.0", "leaves out", "by hand")
+		wantReason(t, err, binlog.ReasonGTIDMode, "holds a transaction without GTID at binlog.0", "leaves out",
+			"outbox table")
 		b.reader.Close()
 		// Whoever sets the position behind it says by that that it was dealt with.
 		b.open(position, nil)

@@ -336,7 +336,8 @@ func (r *Reader) judge(err error) error {
 // unreadable is the error for bytes that were the same at each attempt. Only then is it sure that they are not damaged on their way.
 func (r *Reader) unreadable(err error) *SourceError {
 	e := &SourceError{
-		Reason: ReasonCorrupt, GTID: r.openGTID(), Err: err, Hint: "check the file with mysqlbinlog --verify-binlog-checksum",
+		Reason: ReasonCorrupt, GTID: r.openGTID(), Err: err,
+		Hint: "check the file with mysqlbinlog --verify-binlog-checksum, and read from a server with intact binlogs",
 		Detail: fmt.Sprintf("the binlog of %s cannot be read at %s:%d, %d times in a row",
 			r.dump.conn.login.At(), r.dump.file, r.dump.pos, r.retry.corrupt),
 	}
@@ -344,8 +345,7 @@ func (r *Reader) unreadable(err error) *SourceError {
 	switch {
 	case errors.As(err, &window):
 		e.Reason = ReasonCompression
-		e.Hint = "set binlog_transaction_compression_level_zstd to 20 or lower on the server, " +
-			"and publish this transaction's outbox rows by hand"
+		e.Hint = "set binlog_transaction_compression_level_zstd to 20 or lower on the server; " + hintInsertAgain
 	case errors.Is(err, event.ErrNewer):
 		e.Reason, e.Hint = ReasonUnknownEvent, hintNewer
 	}

@@ -26,6 +26,11 @@ type Skipper interface {
 // poison row goes to its dead-letter topic instead of being dropped. Skip blocks until the decision is in the
 // checkpoint; if ctx ends first, the request stays pending. Safe for concurrent use.
 func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (string, error) {
+	if deadLetter {
+		if err := r.halts.checkDeadLetter(ctx); err != nil {
+			return "", err
+		}
+	}
 	req, err := r.halts.requestSkip(position, deadLetter)
 	if err != nil {
 		return "", err
@@ -60,7 +65,8 @@ type skipPlan struct {
 	unread      *loss.Loss // the rows that the skip may pass without naming them
 	// forgetColumns is set if the transactions may include DDL, which would invalidate the stored column layouts.
 	forgetColumns bool
-	// forgetFile is set if the source would otherwise find the same gap again, from the stored binlog coordinates.
+	// forgetFile is set if the source would otherwise find the same gap again, from the stored binlog coordinates or
+	// by asking for the last transaction once more.
 	forgetFile bool
 }
 
@@ -196,7 +202,7 @@ func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 		c.Columns = nil
 	}
 	if p.forgetFile {
-		c.BinlogFile, c.BinlogPosition = "", 0
+		c.BinlogFile, c.BinlogPosition, c.Last = "", 0, nil
 	}
 }
 

@@ -352,8 +352,8 @@ func TestSentencesAboutRowsAndTopics(t *testing.T) {
 		}
 		holds(t, c.last(), []string{"outbox-relay: halted at transaction ", ": row ", " of " + db +
 			".o can never be published (null_key): tables[0].key: column aggregate_id: the key column is NULL",
-			"; change the rule or the topic so that the row fits and restart; to drop only this row " +
-				"(or, with --dead-letter, send it to poison.topic), run: outbox-relay skip "})
+			"; set tables[0].null_key to allow (such rows are not ordered), or give the column a fallback ",
+			", and restart; to drop only this row", ", run: outbox-relay skip "})
 	})
 
 	t.Run("unknown topic", func(t *testing.T) {
