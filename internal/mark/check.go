@@ -90,7 +90,7 @@ func (t *Table) Check(ctx context.Context, s *Session) (warnings []string, err e
 		return nil, err
 	}
 	if t.Policy.Deletes() && t.autoIncrement && mysqlsession.IsMySQL57(s.GetServerVersion()) {
-		warnings = append(warnings, "after a restart MySQL 5.7 reuses the ids of the latest deleted rows, so consumers "+
+		warnings = append(warnings, "after a restart MySQL 5.7 reuses the ids of the newest deleted rows, so consumers "+
 			"and an archive can see an id twice; identify events by another column and drop the archive's primary key, "+
 			"or mark rows with a retention that never empties the table")
 	}
