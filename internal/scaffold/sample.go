@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mark"
 	"outbox-relay/internal/sqlname"
 )
 
@@ -26,7 +27,10 @@ func (t *table) sample(ctx context.Context, c *binlog.Conn) error {
 	}
 	for _, row := range described {
 		name, extra := row[0], strings.ToLower(row[5])
-		t.indexed[name], t.defaults[name], t.changing[name] = row[3] != "", row[4], strings.Contains(extra, "on update")
+		t.indexed[name], t.changing[name] = row[3] != "", strings.Contains(extra, "on update")
+		if column := t.only(func(c *event.Column) bool { return c.Name == name }); column != nil {
+			t.defaults[name] = mark.PlainDefault(column, row[4])
+		}
 		if strings.Contains(extra, "auto_increment") {
 			t.autoIncrement = name
 		}

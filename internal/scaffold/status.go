@@ -85,7 +85,6 @@ func (t *table) chooseStatus() bool {
 func (t *table) statusValues(c *event.Column) (v config.StatusValues, sure bool) {
 	sampled, initial := t.samples[c], t.defaults[c.Name]
 	if isNumber(c) {
-		initial = strings.Trim(initial, "b'") // BIT
 		startsAtZero := initial == "0" || initial == "" && (!c.Nullable || slices.Contains(sampled, "0"))
 		other := func(s string) bool { return s != "0" && s != "1" }
 		v = config.StatusValues{Pending: "0", Published: "1"}

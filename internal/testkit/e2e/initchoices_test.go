@@ -83,6 +83,8 @@ func TestInitDoesNotIgnoreAStatusColumn(t *testing.T) {
 			t.Errorf("want %s, and either a choice or an ALTER in\n%s", c[2], out)
 		}
 	}
+	binary := s.initTable(t, "bytes", columns+"status VARBINARY(9) DEFAULT 'new'", "id=1", "status='sent'")
+	s.wantRecords(t, s.run(t, 0, append(binary, pollMode)...), "t 7 x id=1")
 	args := s.initTable(t, "utc",
 		"id CHAR(1) PRIMARY KEY, payload TEXT, occurred_at_utc DATETIME, processed_at_utc DATETIME",
 		"id='a', payload='2', occurred_at_utc='2020-01-02'", "id='b', payload='1', occurred_at_utc='2020-01-01'",
