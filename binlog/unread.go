@@ -99,7 +99,7 @@ func (r *Reader) describeUnread(err error) {
 const (
 	hintFindUnread = "skip, and then find those rows with outbox-relay verify; or " + hintNewPosition
 	hintRewritten  = "if its binlog was reset or restored, rows that the relay had not read may be gone from it: " +
-		"point source.address at a server that has the original transactions, if there is one; otherwise " + hintFindUnread
+		"point source.address at the right one, if a server has the original transactions; otherwise " + hintFindUnread
 	hintUnrelated = "it shares no transaction with the checkpoint, so it is another server, or its binlog was reset: " +
 		"point source.address at the right one; if the database has moved here, stop the relay and run " +
 		"outbox-relay checkpoint set POSITION with this server's position at the move; that leaves out the rows that " +
