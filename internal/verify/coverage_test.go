@@ -99,6 +99,33 @@ func TestARowThatChangedBeforeTheSnapshotCountsOnce(t *testing.T) {
 	s.equal("rows", s.verify(0, "1 delivered").Rows, 1)
 }
 
+func TestALostRowThatNoLongerMatchesItsRuleIsMissing(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{rule: defaultRule + ", when: {event_type: [Created]}, otherwise: ignore"})
+	s.insert(1, "a")
+	s.sql("UPDATE outbox SET event_type = 'Done'")
+	s.passUnread()
+	s.verify(1, "0 delivered, 1:missing")
+}
+
+// limitedAccount creates an account that may read one table, and returns the flag that selects it.
+func (s *system) limitedAccount(table string) string {
+	user := "u" + s.database[len(s.database)-8:]
+	s.sql("CREATE USER "+user, "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO "+user,
+		"GRANT SELECT ON "+table+" TO "+user)
+	return "--set=source.user=" + user
+}
+
+func TestATableThatTheAccountCannotSeeIsNamed(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{table: "outbox%"})
+	s.sql("CREATE TABLE outbox2 " + outboxColumns)
+	s.relay()
+	s.sql("INSERT INTO outbox2 (aggregate_id, payload) VALUES ('b', '1')")
+	s.relay()
+	s.prints(6, "only the binlog is checked for table "+s.database+".outbox2", "verify", s.limitedAccount("outbox"))
+}
+
 func TestARangeDoesNotOverlookRowsWithADoubtfulTime(t *testing.T) {
 	t.Parallel()
 	const now = "UNIX_TIMESTAMP()"
@@ -222,6 +249,13 @@ func TestTheCommandOfAPossibleLossRepairsWhatTheTableHas(t *testing.T) {
 	s.prints(6, "possible loss "+losses[0].ID, "verify")
 	s.editCheckpoint(func(c *checkpoint.Checkpoint) { c.Losses = nil })
 	s.prints(0, "covered: the binlog since 2", "verify")
+
+	s.sql("SET GLOBAL read_only = ON")
+	s.prints(0, "on the replica at", "verify")
+	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
+		s.must(c.GTIDSet.UnmarshalText([]byte(s.executed() + ",3e11fa47-71ca-11e1-9e33-c80aa9429562:1")))
+	})
+	s.prints(6, "lacks transactions that the relay has passed", "verify", "--from", "table")
 }
 
 func TestOneRecordDoesNotCountForEqualRowsOfTwoSources(t *testing.T) {

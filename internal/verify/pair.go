@@ -86,7 +86,11 @@ func (p *pairing) merge(insert *entry) {
 	row, t := &p.row, p.tables.list[p.row.table]
 	p.paired = true
 	t.writtenBy(row, insert.millis)
-	if t.commitOrder && row.content == insert.content {
+	if row.has(ignored) && !insert.has(ignored) { // an update does not excuse the relay
+		id := append(row.id[:0], insert.id...)
+		*row = *insert
+		row.id = id
+	} else if t.commitOrder && row.content == insert.content {
 		row.kind, row.seq, row.millis = kindBinlogRow, insert.seq, insert.millis
 		row.flags = insert.flags | row.flags&dropped
 	} else if row.has(doubtful) || row.millis == 0 {

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -93,6 +94,32 @@ func TestPartitionRecipe(t *testing.T) {
 			s.run(0, "verify")
 		})
 	}
+}
+
+// A blocked INSERT has drawn its id, but not even an uncommitted read shows its row.
+func TestAPartitionIsNotSafeWhileAnInsertWaits(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{mysql: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), source: ", mode: poll"})
+	s.sql("ALTER TABLE outbox PARTITION BY RANGE (id) " +
+		"(PARTITION p10 VALUES LESS THAN (10), PARTITION pmax VALUES LESS THAN MAXVALUE)")
+	s.sql("BEGIN", "SELECT id FROM outbox PARTITION (p10) FOR UPDATE")
+	db, inserted := s.mysql.DB(t, s.database), make(chan error, 1)
+	go func() {
+		inserted <- s.mysql.Exec(t.Context(), "SET innodb_lock_wait_timeout = 3600",
+			"INSERT INTO "+s.database+".outbox (aggregate_id, payload) VALUES ('a', '1')")
+	}()
+	for waits := 0; waits == 0; time.Sleep(200 * time.Millisecond) { // InnoDB does not refresh the list more often
+		s.must(db.QueryRowContext(t.Context(),
+			"SELECT COUNT(*) FROM information_schema.INNODB_TRX WHERE trx_state = 'LOCK WAIT'").Scan(&waits))
+	}
+	_, err := db.Exec("INSERT INTO outbox (id, aggregate_id, payload) VALUES (10, 'b', '10')")
+	s.must(err)
+	s.prints(6, "runs a long statement", "verify", "--partition", "p10")
+	s.sql("COMMIT")
+	s.must(<-inserted)
+	s.relay()
+	s.verify(0, "1 delivered", "--partition", "p10")
+	s.prints(6, "grant it PROCESS", "verify", "--partition", "p10", s.limitedAccount("outbox"))
 }
 
 func TestPartitionsByTime(t *testing.T) {
