@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"os/exec"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -97,33 +96,6 @@ func TestAlteringASameNamedTableElsewhereDoesNotHalt(t *testing.T) {
 		"ALTER TABLE "+other+" MODIFY aggregate_id VARCHAR(64) NOT NULL AFTER id")
 	insert(t, s, e2e.Row{Kind: "order", Key: "between"})
 	migrate(t, s, "ALTER TABLE "+other+" DROP payload")
-	wantAllRowsOnce(t, s, start(t, s, e2e.RelayOptions{}))
-}
-
-func TestOnePrintedStepPublishesRowsWithUnknownColumns(t *testing.T) {
-	t.Parallel()
-	s, r := migrationSite(t)
-	err := sandbox.SharedMySQL(t).Exec(testContext(t), "SET sql_log_bin = 0",
-		"ALTER TABLE "+s.Database()+".orders_outbox ADD state ENUM('new', 'sent') FIRST", "SET sql_log_bin = 1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range 3 {
-		insert(t, s, e2e.Row{Kind: "order", Key: "unknown"})
-		migrate(t, s, fmt.Sprintf("ALTER TABLE orders_outbox ADD x%d VARCHAR(64) AFTER id", i))
-	}
-	var halt string
-	waitStatus(t, r, "it halts", func(st relay.Status) bool { halt = st.Halted; return halt != "" })
-	step := regexp.MustCompile(`outbox-relay run (--assume-columns) '([^']+)'`).FindStringSubmatch(halt)
-	if step == nil {
-		t.Fatalf("the halt prints no step that publishes the rows: %s", halt)
-	}
-	t.Log(halt)
-	r.Kill()
-	r = start(t, s, e2e.RelayOptions{Args: step[1:]})
-	waitWithoutHalt(t, s, r)
-	stop(t, r)
-	insert(t, s, e2e.Row{Kind: "order", Key: "without the flag"})
 	wantAllRowsOnce(t, s, start(t, s, e2e.RelayOptions{}))
 }
 

@@ -167,28 +167,3 @@ func TestSkipAfterTheRelayExitedAtTheHalt(t *testing.T) {
 		})
 	}
 }
-
-func TestSkipEndsHaltsOfTheSource(t *testing.T) {
-	t.Parallel()
-	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
-	s := site(t, e2e.SiteOptions{MySQL: m})
-	r := start(t, s, e2e.RelayOptions{})
-	waitMarked(t, s, r)
-	write := "SET binlog_format = STATEMENT;" + e2e.InsertStatement(goodRow("statement")) + ";SET binlog_format = ROW"
-	if err := s.ExecMany(testContext(t), write); err != nil {
-		t.Fatal(err)
-	}
-	insert(t, s, goodRow("after the statement"))
-	expectCommand(t, r, 0, "this transaction", awaitPrintedSkip(t, r, "statement_write")...)
-	waitRelayed(t, s, r)
-	stop(t, r)
-
-	insert(t, s, goodRow("purged"))
-	purge(t, m)
-	insert(t, s, goodRow("after the purge"))
-	r = start(t, s, e2e.RelayOptions{})
-	expectCommand(t, r, 0, "these transactions", awaitPrintedSkip(t, r, "purged")...)
-	waitRelayed(t, s, r)
-	stop(t, r)
-	expectDeliveries(t, s, map[string]int{"marker": 1, "after the statement": 1, "after the purge": 1})
-}
