@@ -126,6 +126,7 @@ func (r *Reader) ignoreStatement(target TableName) {
 		return
 	}
 	r.guard.lastIgnored = this
+	r.loseStatement()
 	table := "unknown"
 	if target.Name != "" {
 		table = target.String()
