@@ -199,6 +199,10 @@ watchdog: ## Check that outages, a pause and a halt never trip the watchdog [OUT
 leader-outages: ## Commit 30 times under exactly-once while a partition has no leader, with relay stops between
 	$(E2E) -run '^TestRowsCommittedDuringALeaderOutageAreNotLost$$' -leader-outages 30
 
+.PHONY: random-tables
+random-tables: ## Run init, check and the relay on 500 random tables on each of three servers [SEED=1]
+	$(E2E) -run '^TestRandomTables$$' -random-tables 500 -random-table-seed $(SEED)
+
 .PHONY: shards
 shards: ## Read many servers while one freezes and dies [SOURCES=20 SECONDS=60]
 	$(GO) run ./internal/testkit/e2e/cmd/campaign shards -sources $(or $(SOURCES),20) -seconds $(or $(SECONDS),60) $(if $(MYSQL),-mysql $(MYSQL))
