@@ -203,6 +203,10 @@ leader-outages: ## Commit 30 times under exactly-once while a partition has no l
 random-tables: ## Run init, check and the relay on 500 random tables on each of three servers [SEED=1]
 	$(E2E) -run '^TestRandomTables$$' -random-tables 500 -random-table-seed $(SEED)
 
+.PHONY: write-failover
+write-failover: ## Switch over and kill the primary while one relay polls and one marks [ROUNDS=20]
+	WRITE_FAILOVERS=$(ROUNDS) $(E2E) -run '^TestWritesFollowThePrimary$$'
+
 .PHONY: shards
 shards: ## Read many servers while one freezes and dies [SOURCES=20 SECONDS=60]
 	$(GO) run ./internal/testkit/e2e/cmd/campaign shards -sources $(or $(SOURCES),20) -seconds $(or $(SECONDS),60) $(if $(MYSQL),-mysql $(MYSQL))

@@ -17,8 +17,8 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// writePair is a primary and a replica without read_only. A polling and a marking relay know both, the replica first,
-// and have all privileges. So nothing but the relays themselves keeps their writes on the primary.
+// writePair is a primary and a replica without read_only. A polling and a marking relay know both, the replica first.
+// With all privileges, nothing but the relays themselves keeps their writes on the primary.
 type writePair struct {
 	t                *testing.T
 	primary, replica *sandbox.MySQL
@@ -28,7 +28,7 @@ type writePair struct {
 	rows             int
 }
 
-func newWritePair(t *testing.T) *writePair {
+func newWritePair(t *testing.T, privileges string) *writePair {
 	p := &writePair{
 		t: t, primary: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), replica: sandbox.RunMySQL(t, sandbox.MySQLOptions{}),
 		relays: map[string]*e2e.Relay{},
@@ -39,7 +39,7 @@ func newWritePair(t *testing.T) *writePair {
 	}
 	p.sites = map[string]markSite{"poll": newPollSite(t, o), "binlog": newMarkSite(t, o)}
 	for _, s := range p.sites {
-		s.exec("GRANT ALL ON *.* TO <user>")
+		s.exec("GRANT " + privileges + " ON *.* TO <user>")
 	}
 	sandbox.Require(t, p.replica.CatchUp(testContext(t), p.primary))
 	for mode, s := range p.sites {
@@ -201,12 +201,18 @@ func (p *writePair) reconcile(mode string) {
 func TestWritesFollowThePrimary(t *testing.T) {
 	t.Parallel()
 	rounds, _ := strconv.Atoi(os.Getenv("WRITE_FAILOVERS"))
-	rounds = max(rounds, 1)
-	p, late := newWritePair(t), 0
+	// These override read_only. MySQL has no conditional COMMIT, so each of the three write sessions may finish one.
+	t.Run("all privileges", func(t *testing.T) { moveThePrimary(t, "ALL", max(rounds, 1), 3) })
+	if rounds > 0 {
+		t.Run("ordinary account", func(t *testing.T) { moveThePrimary(t, "REPLICATION CLIENT", rounds, 0) })
+	}
+}
+
+func moveThePrimary(t *testing.T, privileges string, rounds, mayFinish int) {
+	p, late := newWritePair(t, privileges), 0
 	for range rounds {
-		// MySQL has no conditional COMMIT, so each of the three write sessions may finish one that it had begun.
 		n := p.switchOver()
-		if late += n; n > 3 {
+		if late += n; n > mayFinish {
 			t.Fatalf("%d writes to the demoted primary", n)
 		}
 		p.kill()
