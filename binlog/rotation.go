@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"syscall"
 	"time"
 )
@@ -105,14 +106,14 @@ func (t *Tour) Failed(err error, lasting bool) error {
 	if e, ok := errors.AsType[*SourceError](err); ok && e.writable && t.refusal == nil {
 		t.refusal = e
 	}
-	switch {
+	switch l := t.round[t.at-1]; {
 	case lasting && t.lasting == nil:
 		t.lasting = err
 	case lasting:
-	case t.round[t.at-1].dialTo != "" && isAbsent(err):
-		t.absent, t.transient = true, err
-	default:
+	case l.dialTo == "" || !isAbsent(err):
 		t.open, t.transient = true, err
+	case !strings.HasPrefix(l.Address, "localhost:"): // its IPv4 and IPv6 addresses are one server
+		t.absent, t.transient = true, err
 	}
 	// A name often has an address that nothing listens at. It is no reason to try a wrong password for ever, but a
 	// server that is down may have what another one has purged or lost.
@@ -135,7 +136,12 @@ func (t *Tour) unconfirmed() error {
 	case time.Since(t.refusedAt) >= refusalPatience:
 		e := *t.refusal
 		e.Retry, e.Unconfirmed = true, true
-		e.Hint = fmt.Sprintf("wait if another address will recover (%v); otherwise %s", t.transient, e.Hint)
+		otherwise := e.Hint
+		if e.Reason == ReasonPurged {
+			otherwise = "remove that address from source.address and restart, because no snapshot is taken while " +
+				"it is listed; if the relay halts again, " + e.Hint
+		}
+		e.Hint = fmt.Sprintf("wait if another address will recover (%v); otherwise %s", t.transient, otherwise)
 		return &e
 	}
 	return nil

@@ -1,0 +1,45 @@
+package binlog
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// purgedBesideADeadAddress returns the end of a round in which the first address refuses connections, and has done so
+// for long, and the second is a writable server with a gap.
+func purgedBesideADeadAddress(t *testing.T, addresses ...string) *SourceError {
+	t.Helper()
+	lookup := func(context.Context, string) ([]string, error) { return []string{"::1", "127.0.0.1"}, nil }
+	tour := NewTour(Login{Lookup: lookup}, addresses)
+	tour.refusedAt = time.Now().Add(-refusalPatience)
+	tour.Next(t.Context())
+	if err := tour.Failed(syscall.ECONNREFUSED, false); err != nil {
+		t.Fatal(err)
+	}
+	tour.Next(t.Context())
+	err := tour.Failed(&SourceError{Reason: ReasonPurged, Hint: hintPurged, writable: true}, true)
+	halt, ok := errors.AsType[*SourceError](err)
+	if !ok {
+		t.Fatalf("the round ended with %v", err)
+	}
+	return halt
+}
+
+func TestAGapBesideADeadAddressSaysHowToGetTheSnapshot(t *testing.T) {
+	for _, addresses := range [][]string{{"127.0.0.1:1", "127.0.0.1:2"}, {"db:3306"}} {
+		halt := purgedBesideADeadAddress(t, addresses...)
+		if !halt.Unconfirmed || !strings.Contains(halt.Hint, "remove that address from source.address") {
+			t.Errorf("%v: %+v", addresses, *halt)
+		}
+	}
+}
+
+func TestLocalhostIsOneServer(t *testing.T) {
+	if halt := purgedBesideADeadAddress(t, "localhost:3306"); halt.Unconfirmed || halt.Hint != hintPurged {
+		t.Errorf("%+v", *halt)
+	}
+}
