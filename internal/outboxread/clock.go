@@ -27,6 +27,7 @@ const (
 	Certain   Doubt = iota
 	Undated         // it has no time
 	OtherZone       // it is outside the range in the assumed time zone, and inside it in another
+	Backdated       // its time is before the range, but is that of an event; see Scan.Backdated
 )
 
 // Dating says how the rows of a table get their times.
@@ -52,6 +53,8 @@ type timeColumn struct {
 	zone  *time.Location
 	// local is set for a DATETIME in the server's time zone, of which zone has only today's offset.
 	local bool
+	// backdated is set if rows before the range are read too.
+	backdated bool
 	// from and to are the selected range, in the microseconds that micros returns.
 	from, to int64
 }
@@ -144,7 +147,9 @@ func (c *timeColumn) condition(s *Selection) string {
 		literal = func(t time.Time, _ time.Duration) string { return strconv.FormatInt(t.UnixMicro(), 10) }
 	}
 	var bounds []string
-	if !s.Since.IsZero() {
+	if c.backdated {
+		bounds = append(bounds, "TRUE")
+	} else if !s.Since.IsZero() {
 		bounds = append(bounds, column+" >= "+literal(s.Since, westmost))
 	}
 	if !s.Until.IsZero() {
@@ -159,6 +164,8 @@ func (c *timeColumn) doubt(micros int64) Doubt {
 	switch {
 	case micros == 0:
 		return Undated
+	case c.backdated && micros < c.from:
+		return Backdated
 	case c.local && (micros < c.from || micros >= c.to):
 		return OtherZone
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"outbox-relay/binlog"
@@ -30,6 +31,9 @@ type Scan struct {
 	Chunk int
 	// NoTimeColumn accepts a time range for a table without a time column. All its rows are then Undated.
 	NoTimeColumn bool
+	// Backdated also visits the rows before the range if their time is the rule's timestamp. That is the time of an
+	// event, which may be long before its row was written.
+	Backdated bool
 	// Bounds are SQL conditions on the key, outside of which the table is not read.
 	Bounds []string
 }
@@ -123,6 +127,9 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	}
 	if s.time, err = findTimeColumn(ctx, c, s.table, columns, &s.selection); err != nil {
 		return err
+	}
+	if how.Backdated && s.time != nil && s.selection.TimeColumn == "" {
+		s.time.backdated = !strings.EqualFold(s.time.Name, s.table.CreatedAt)
 	}
 	counts, err := s.plan.AutoIncrement(ctx, c)
 	if err != nil {

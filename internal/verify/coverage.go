@@ -68,7 +68,8 @@ func (r *run) loadLosses(ctx context.Context) error {
 	q := &r.request
 	for _, l := range c.Losses {
 		selected := q.Table == router.TableName{} || q.Table.IsPattern() || namesTable(l, q.Table)
-		if selected && !l.To.Before(q.Since) && (q.Until.IsZero() || l.From.Before(q.Until)) {
+		endedBefore := l.To.Before(q.Since) && len(r.withoutRule(l)) == 0
+		if selected && !endedBefore && (q.Until.IsZero() || l.From.Before(q.Until)) {
 			r.losses = append(r.losses, l)
 		}
 	}
@@ -93,6 +94,16 @@ func namesTable(l loss.Loss, table router.TableName) bool {
 	return len(l.Tables) == 0 || slices.ContainsFunc(l.Tables, func(text string) bool {
 		name, err := router.ParseTableName(text)
 		return err != nil || name.Covers(table, true)
+	})
+}
+
+// withoutRule returns the selected tables of a possible loss that no rule covers. The relay still passes their rows.
+func (r *run) withoutRule(l loss.Loss) []string {
+	rules, selected := r.Rows.Router.Tables(), r.request.Table
+	return slices.DeleteFunc(slices.Clone(l.Tables), func(text string) bool {
+		name, _ := router.ParseTableName(text) // the relay wrote it
+		covers := func(rule router.TableName) bool { return rule.Covers(name, l.Reason != loss.UnwatchedTable) }
+		return slices.ContainsFunc(rules, covers) || selected != router.TableName{} && !selected.Covers(name, true)
 	})
 }
 
@@ -136,10 +147,14 @@ func (r *run) checkReach(ctx context.Context) error {
 		const ending = `; once that is settled, run "outbox-relay dismiss %[1]s"`
 		unread := l.Reason == loss.Purged || r.unreadable || r.binlogBegin.IsZero() ||
 			l.From.Before(r.binlogBegin) && q.Since.Before(r.binlogBegin)
-		if unread && !tablesOnly {
+		switch tables := r.withoutRule(l); {
+		case len(tables) > 0:
+			r.unproved("possible loss %s (%s) is not checked, because no rule covers %s; unless that is meant, add the "+
+				"rule with from: snapshot and run this again"+ending, l.ID, l.Reason, strings.Join(tables, ", "))
+		case unread && !tablesOnly:
 			r.unproved("possible loss %s (%s) is not all in the binlog that was read, so its deleted rows are not checked"+
 				ending, l.ID, l.Reason)
-		} else {
+		default:
 			r.note("possible loss %s (%s) is open"+ending, l.ID, l.Reason)
 		}
 	}

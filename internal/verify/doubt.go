@@ -61,6 +61,9 @@ func (r *run) withDoubt(e *entry, status Status, detail string) (Status, string,
 	case e.has(otherZone):
 		return Unknown, "it is " + status.String() + ", and in the range if its DATETIME is in another time zone than " +
 			"the server's; set poll.time_zone", true
+	case e.has(backdated):
+		return Unknown, "it is " + status.String() + ", and may have been written in the range although the rule's " +
+			"timestamp is earlier; select it with an earlier --since", true
 	case slices.ContainsFunc(r.losses, r.concerns(e)):
 		return status, detail + "; it has no time, so it may be older than the range", true
 	}

@@ -43,8 +43,9 @@ const (
 	logged    // a row of a table whose INSERT was read from the binlog
 	undated   // the row has no time, so it may be outside the range
 	otherZone // the row is in the range only if its time is in another zone
+	backdated // the row's time is before the range, but it may have been written later
 
-	doubtful = undated | otherZone
+	doubtful = undated | otherZone | backdated
 )
 
 // entry is a row, or evidence about one.

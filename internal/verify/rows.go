@@ -44,7 +44,7 @@ func (r *run) tableOf(name binlog.TableName) int32 {
 // eachTableRow visits the selected rows of the tables.
 func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) (err error) {
 	q := &r.request
-	how.NoTimeColumn = q.From != FromTable
+	how.NoTimeColumn, how.Backdated = q.From != FromTable, len(r.losses) > 0
 	for i := range r.Rows.Tables {
 		t := &r.Rows.Tables[i]
 		if !q.Covers(t.Name) || q.From == FromBinlog {
@@ -201,7 +201,8 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 		dropped.when(row.State == outboxread.Failed || isPoison && r.SkipsPoison(int(d.rec.Rule))) |
 		waiting.when(r.Rows.Binlog == nil && row.State == outboxread.Unmarked) |
 		foreignStatus.when(row.State == outboxread.Foreign) | assumedZone.when(row.AssumedZone) |
-		undated.when(row.Doubt == outboxread.Undated) | otherZone.when(row.Doubt == outboxread.OtherZone)
+		undated.when(row.Doubt == outboxread.Undated) | otherZone.when(row.Doubt == outboxread.OtherZone) |
+		backdated.when(row.Doubt == outboxread.Backdated)
 	return nil
 }
 
