@@ -40,7 +40,10 @@ func (c *Conn) positionKind(s *Server) gtid.Kind {
 }
 
 const hintNewPosition = "start over with source.start: snapshot after outbox-relay checkpoint reset, " +
-	"which publishes the rows that are still in the outbox tables"
+	"which publishes the rows that are still in the outbox tables, and " + hintFindDeleted
+
+// hintFindDeleted follows the advice to start with a snapshot, which does not read the binlogs before it.
+const hintFindDeleted = "then run outbox-relay verify to find deleted rows that a binlog still has"
 
 // checkKind refuses a position that means nothing on s. File offsets stay valid when the server is switched to GTIDs.
 func (c *Conn) checkKind(s *Server, position *gtid.Set) error {

@@ -1,0 +1,24 @@
+package verify_test
+
+import (
+	"testing"
+
+	"outbox-relay/internal/testkit/sandbox"
+)
+
+func TestTheAdviceToStartOverFindsDeletedRows(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{mysql: sandbox.RunMySQL(t, sandbox.MySQLOptions{})})
+	s.insert(3, "a")
+	s.relay()
+	if s.mysql.Exec(t.Context(), "RESET BINARY LOGS AND GTIDS") != nil {
+		s.sql("RESET MASTER")
+	}
+	s.insert(1, "a")
+	s.insert(2, "a")
+	s.sql("DELETE FROM outbox WHERE id = 1")
+	s.prints(3, "then run outbox-relay verify --config", "run", "--until-caught-up")
+	s.run(0, "checkpoint", "reset")
+	s.run(0, "run", "--until-caught-up", "--set", "source.start=snapshot")
+	s.verify(1, "2 delivered, 1:missing")
+}
