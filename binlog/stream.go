@@ -188,8 +188,13 @@ func (r *Reader) heartbeat(ev *raw) (*Transaction, error) {
 	if r.group.open {
 		return nil, nil
 	}
+	before := r.dump.idle
 	if err := r.unsent(); err != nil {
 		return nil, err
+	}
+	// The server also sends a heartbeat for the transactions that it skips. The sample follows that one.
+	if r.gtids.sample.Micros != 0 && !r.gtids.again && r.dump.idle != before {
+		return nil, nil
 	}
 	return r.emitStep(), nil
 }

@@ -6,7 +6,8 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-func TestTheAdviceToStartOverFindsDeletedRows(t *testing.T) {
+// The new transactions reuse exactly the GTIDs of the checkpoint, so the position alone looks caught up.
+func TestAResetHaltsARunToTheEndAndItsAdviceFindsDeletedRows(t *testing.T) {
 	t.Parallel()
 	s := started(t, setup{mysql: sandbox.RunMySQL(t, sandbox.MySQLOptions{})})
 	s.insert(3, "a")
