@@ -75,10 +75,16 @@ func (p *pairing) replace(held, next *entry) (err error) {
 	if held.seq != 0 {
 		err = p.add(p.ctx, held)
 	}
-	id := append(held.id[:0], next.id...)
-	*held = *next
-	held.id = id
+	held.copyFrom(next)
 	return err
+}
+
+// copyFrom makes e a copy of other that keeps e's memory for the id.
+func (e *entry) copyFrom(other *entry) {
+	id := e.id[:0]
+	*e = *other
+	e.id = id
+	e.id = append(e.id, other.id...)
 }
 
 // merge gives the row what its INSERT knows better.
@@ -86,14 +92,13 @@ func (p *pairing) merge(insert *entry) {
 	row, t := &p.row, p.tables.list[p.row.table]
 	p.paired = true
 	t.writtenBy(row, insert.millis)
-	if row.has(ignored) && !insert.has(ignored) { // an update does not excuse the relay
-		id := append(row.id[:0], insert.id...)
-		*row = *insert
-		row.id = id
-	} else if t.commitOrder && row.content == insert.content {
+	switch {
+	case row.has(ignored) && !insert.has(ignored): // an update does not excuse the relay
+		row.copyFrom(insert)
+	case t.commitOrder && row.content == insert.content:
 		row.kind, row.seq, row.millis = kindBinlogRow, insert.seq, insert.millis
 		row.flags = insert.flags | row.flags&dropped
-	} else if row.has(doubtful) || row.millis == 0 {
+	case row.has(doubtful) || row.millis == 0:
 		row.millis = insert.millis
 		row.flags &^= doubtful | assumedZone
 	}
