@@ -129,7 +129,7 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 		p.want(t, retryMax) // no topic loses partitions or gets its old id back: a broker that lags behind
 		return
 	}
-	recreated := t.id != "" && id != "" && t.id != id
+	first, recreated := len(t.parts) == 0, t.id != "" && id != "" && t.id != id
 	if recreated {
 		p.recreated(t)
 	}
@@ -142,7 +142,9 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 	if recreated {
 		t.formerID = t.id
 	}
-	t.id = id
+	if t.id = id; first {
+		p.takeEnds(t)
+	}
 	leaderless := false
 	for _, pm := range m.Partitions {
 		if pm.ID < 0 || int(pm.ID) >= len(t.parts) {

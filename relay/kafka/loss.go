@@ -62,11 +62,49 @@ func (c *control) checkCluster(ctx context.Context, err error) {
 	if p.txn == nil && !p.o.Cluster.Held() {
 		p.o.Cluster.Move(other.Got)
 		p.collectLosses()
+		p.moved = true
 	}
 	p.unlock() // reports the loss while the caller still listens
 	p.mu.Lock()
 	defer p.unlock()
 	p.die(&FatalError{Err: fmt.Errorf("every address in kafka.brokers %w", other)})
+}
+
+// keepEnds leaves the acknowledged offsets to the next publisher. An outage that loses records often ends this one too,
+// because its transaction times out.
+func (p *Publisher) keepEnds() {
+	for name, t := range p.topics {
+		if p.moved || t.own || !t.acknowledged() {
+			continue
+		}
+		ends := conn.Ends{TopicID: t.id}
+		for _, part := range t.parts {
+			ends.Offsets = append(ends.Offsets, part.nextOffset)
+		}
+		p.o.Cluster.KeepEnds(name, ends)
+	}
+}
+
+// takeEnds continues from the offsets of an earlier publisher, at a topic's first metadata.
+func (p *Publisher) takeEnds(t *topic) {
+	ends := p.o.Cluster.TakeEnds(t.name)
+	if ends.TopicID != "" && t.id != "" && ends.TopicID != t.id {
+		p.deleted(t)
+		return
+	}
+	for i := range min(len(ends.Offsets), len(t.parts)) {
+		t.parts[i].nextOffset = ends.Offsets[i]
+	}
+}
+
+// acknowledged reports whether the topic is known to have acknowledged records.
+func (t *topic) acknowledged() bool {
+	return slices.ContainsFunc(t.parts, func(part *partition) bool { return part.nextOffset > 0 })
+}
+
+// deleted notes that a topic's acknowledged records are gone with it.
+func (p *Publisher) deleted(t *topic) {
+	p.possibleLoss(loss.KafkaTruncated, fmt.Sprintf("topic %s was deleted and created again", t.name), t.name)
 }
 
 // truncated notes that a partition has lost acknowledged records.
@@ -82,13 +120,11 @@ func (p *Publisher) truncated(part *partition, evidence string) {
 
 // recreated notes that a topic was deleted, with all that it had, and created again.
 func (p *Publisher) recreated(t *topic) {
-	written := false
-	for _, part := range t.parts {
-		written = written || part.nextOffset > 0
-		part.nextOffset = 0
+	if t.acknowledged() && !t.own {
+		p.deleted(t)
 	}
-	if written && !t.own {
-		p.possibleLoss(loss.KafkaTruncated, fmt.Sprintf("topic %s was deleted and created again", t.name), t.name)
+	for _, part := range t.parts {
+		part.nextOffset = 0
 	}
 	t.limitsOld = true
 	switch {

@@ -58,6 +58,7 @@ type Publisher struct {
 	fatal   error
 	running bool
 	closed  bool
+	moved   bool // Options.Cluster has become another one
 	stop    context.CancelFunc
 	ctx     context.Context
 	tasks   sync.WaitGroup // all goroutines besides Run's own
@@ -144,6 +145,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	p.await(900 * time.Millisecond)
 	p.mu.Lock()
 	p.collectLosses()
+	p.keepEnds()
 	p.unlock()
 	p.metrics.unregister()
 	return err

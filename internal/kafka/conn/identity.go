@@ -21,6 +21,13 @@ type Identity struct {
 	id     string
 	before string // the id before the moves that TakeMove has not returned yet
 	held   bool
+	ends   map[string]Ends // by topic
+}
+
+// Ends says how far a publisher has written a topic.
+type Ends struct {
+	TopicID string  // empty if the brokers report none
+	Offsets []int64 // by partition: after the last acknowledged record, or 0 if unknown
 }
 
 // OtherClusterError is the cause of an [Error] for a broker of another cluster.
@@ -59,7 +66,26 @@ func (i *Identity) Held() bool {
 func (i *Identity) Move(id string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.before, i.id = cmp.Or(i.before, i.id), id
+	i.before, i.id, i.ends = cmp.Or(i.before, i.id), id, nil
+}
+
+// KeepEnds stores a topic's ends for the next publisher in this cluster.
+func (i *Identity) KeepEnds(topic string, e Ends) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.ends == nil {
+		i.ends = map[string]Ends{}
+	}
+	i.ends[topic] = e
+}
+
+// TakeEnds returns, once, what KeepEnds has stored for a topic. The result is zero if there is nothing.
+func (i *Identity) TakeEnds(topic string) Ends {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	e := i.ends[topic]
+	delete(i.ends, topic)
+	return e
 }
 
 // TakeMove reports, once, that the cluster has changed since the last call.
