@@ -55,9 +55,12 @@ func (c *cluster) learn(meta *sarama.MetadataResponse) error {
 	return nil
 }
 
-// replaced reports whether the bootstrap addresses all lead to another cluster now.
+// replaced reports whether the bootstrap addresses all lead to another cluster now. It must follow disconnect.
 func (c *cluster) replaced(ctx context.Context) *conn.OtherClusterError {
 	err := c.at(ctx, c.o.Brokers[0], func(*sarama.Broker) error { return nil })
+	if err != nil {
+		c.rotation.Advance() // or the next request would wait for this address again
+	}
 	if !errors.As(err, new(*conn.OtherClusterError)) {
 		return nil
 	}

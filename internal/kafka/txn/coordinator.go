@@ -153,13 +153,12 @@ func (c *Coordinator) fence(ctx context.Context, before request) (Producer, erro
 	return c.init(ctx, "fencing", noProducer, before)
 }
 
-// startOver looks the coordinator up again, since the cluster may have been replaced, and finishes the last commit.
+// startOver reconnects, since the cluster may have been replaced, and finishes the last commit.
 func (c *Coordinator) startOver(ctx context.Context) error {
 	if err := c.lock(ctx); err != nil {
 		return c.ended(ctx, "fencing", err)
 	}
 	c.drop()
-	c.addr = ""
 	<-c.busy
 	return c.finishInterrupted(ctx)
 }
