@@ -37,7 +37,7 @@ var drills = []drill{
 	},
 	{
 		name: "restored from an older backup", do: []string{"<FORGET 1>"},
-		reason: "diverged", want: []string{"lacks transactions that the relay has read", "failover or is the wrong one"},
+		reason: "diverged", want: []string{"lacks transactions that the relay has read", "reset or restored"},
 		policy: "source.on_divergence=continue", late: true, published: []string{"after"}, // which has the number of the one that was forgotten
 	},
 	{
