@@ -1,7 +1,8 @@
 package mysqlsession
 
 // ReadOnlySQL is true on a server that refuses the writes of ordinary accounts. super_read_only implies read_only.
-const ReadOnlySQL = "(@@global.read_only OR @@global.innodb_read_only)"
+// From MariaDB 12 on, read_only is a word such as ON or NO_LOCK, and every word is 0 as a number.
+const ReadOnlySQL = "(CONCAT(@@global.read_only) NOT IN ('0', 'OFF') OR @@global.innodb_read_only)"
 
 // Role says whether a server is the one that the application writes to. A greater one is more likely to be.
 type Role uint8

@@ -134,7 +134,8 @@ func (r *Report) Replica() bool { return len(r.channels) > 0 || r.Group != "" }
 func (r *Report) Galera() bool { return r.vars["wsrep_on"] == on }
 
 func (r *Report) readOnly() bool {
-	return r.vars["read_only"] == on || r.vars["innodb_read_only"] == on
+	return r.vars["read_only"] == on || strings.HasPrefix(r.vars["read_only"], "NO_LOCK") || // MariaDB 12
+		r.vars["innodb_read_only"] == on
 }
 
 func (r *Report) foldsCase() bool { return r.vars.number("lower_case_table_names") != 0 }
