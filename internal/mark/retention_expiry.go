@@ -12,14 +12,15 @@ import (
 )
 
 const (
-	// clockSkew is how far published_at may precede created_at, which the application's clock can have set.
-	clockSkew = time.Minute
+	// maxEarly is how far published_at may precede created_at, which the application may write in another time zone. No
+	// zone is more than 14 hours from UTC, and the rest is for its clock. A time that means "not yet" is far earlier.
+	maxEarly = 15 * time.Hour
 	// maxAhead is how far published_at may lie in the future. It covers any mistake of time zones.
 	maxAhead = 48 * time.Hour
 )
 
 // dated returns the condition that published_at can be the time at which the row was published. Applications write zero
-// times for "not yet". Without a status that time is the only proof of publishing, so it must also follow created_at.
+// times for "not yet". Without a status that time is the only proof of publishing, so it must also fit created_at.
 func (t *Table) dated() string {
 	at := quoted(t.PublishedAt)
 	condition := at + " > '1970-01-02'"
@@ -30,16 +31,11 @@ func (t *Table) dated() string {
 	c := &t.columns[i]
 	created := quoted(c)
 	if c.Type == event.ColumnLong { // Unix seconds
-		created, c = "FROM_UNIXTIME("+created+")", &event.Column{Type: event.ColumnTimestamp}
-	}
-	if !isInstant(c) {
+		created = "FROM_UNIXTIME(" + created + ")"
+	} else if !isInstant(c) {
 		return condition
 	}
-	margin := strconv.Itoa(int(clockSkew.Seconds()))
-	if c.Type != t.PublishedAt.Type { // one is in UTC, and daylight saving time may have changed the other's offset since
-		margin += fmt.Sprintf(" + 3600 + TIMESTAMPDIFF(SECOND, %s, %s)", t.Now(t.PublishedAt), t.Now(c))
-	}
-	return fmt.Sprintf("%s AND (%s > %s + INTERVAL (%s) SECOND) IS NOT TRUE", condition, created, at, margin)
+	return fmt.Sprintf("%s AND (%s > %s + INTERVAL %d SECOND) IS NOT TRUE", condition, created, at, maxEarly/time.Second)
 }
 
 // expired returns the condition of rows that retention may delete.

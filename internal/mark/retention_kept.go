@@ -39,7 +39,7 @@ func (k *keptRows) undatedWarning(table binlog.TableName) string {
 	if k.undated.rows == 0 {
 		return ""
 	}
-	return fmt.Sprintf("table %s: keeping %d rows whose time of publishing is NULL, zero, in the future or before "+
-		"their creation, the first with %s; check poll.time_zone, and run outbox-relay verify before you correct them",
+	return fmt.Sprintf("table %s: keeping %d rows whose time of publishing is NULL, zero, in the future or long "+
+		"before their creation, the first with %s; run outbox-relay verify before you correct them",
 		table, k.undated.rows, k.undated.first)
 }

@@ -38,8 +38,12 @@ func TestRetentionKeepsRowsWithoutAValidTime(t *testing.T) {
 		},
 		"before its creation": {
 			"published_at DATETIME, created_at DATETIME(6)",
-			"('2000-01-01', NOW()), ('2020-01-01 10:00', '2020-01-01 10:10'), ('2020-01-01', '2020-01-01 00:00:00.4'), " +
+			"('2000-01-01', NOW()), ('2020-01-01 10:00', '2020-01-02 10:00'), ('2020-01-01', '2020-01-01 00:00:00.4'), " +
 				"('2020-01-01', NULL), ('2020-01-01', '0000-00-00')", "1,2",
+		},
+		"not because the application writes its local time": {
+			"published_at DATETIME, created_at DATETIME",
+			"('2000-01-01', NOW()), ('2020-01-01', '2020-01-01 01:00'), ('2020-01-01', '2020-01-01 14:00')", "1",
 		},
 		"before a TIMESTAMP": {
 			"published_at DATETIME, created_at TIMESTAMP NULL", "('2000-01-01', NOW()), ('2020-01-01', '2020-01-01')", "1",
