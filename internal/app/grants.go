@@ -10,6 +10,8 @@ import (
 	"outbox-relay/router"
 )
 
+const tellsReplica = "to tell the primary from a replica that lacks read_only"
+
 // SourceGrants returns the privileges that reading, marking and deleting need on the source.
 func SourceGrants(cfg *config.Config) (grants []preflight.Grant) {
 	add := func(privileges, on, why string) {
@@ -26,6 +28,8 @@ func SourceGrants(cfg *config.Config) (grants []preflight.Grant) {
 			}
 		}
 		grants = preflight.SourceGrants(tables)
+	} else if len(cfg.Source.Addresses) > 1 {
+		add("REPLICATION CLIENT", "*.*", tellsReplica)
 	}
 	for _, r := range rules {
 		table := servercheck.Table(r.Table).GrantTarget()
@@ -61,6 +65,8 @@ func MariaDBGrants(cfg *config.Config) (grants []preflight.Grant) {
 	}
 	if !cfg.Source.Polls() {
 		add("SLAVE MONITOR", "to see replication filters, stopped replication and replica delay")
+	} else if len(cfg.Source.Addresses) > 1 {
+		add("SLAVE MONITOR", tellsReplica)
 	}
 	if slices.ContainsFunc(MarkRules(cfg), func(r mark.Rule) bool { return r.Policy.MinimalRowImage }) {
 		add("BINLOG ADMIN", "for after_publish.minimal_row_image")

@@ -50,6 +50,7 @@ func writesRows(rules mark.Rules) bool {
 func primaryOf(cfg *config.Config) mark.Primary {
 	return mark.Primary{
 		Login: Login(cfg), Addresses: cfg.Source.Addresses, MayReplicate: cfg.DeclaredPrimary(),
+		MayBePromoted: cfg.Source.Polls(),
 	}
 }
 

@@ -19,6 +19,9 @@ type Primary struct {
 	// MayReplicate accepts a writable server that also replicates from another one, if there is no better one. Otherwise
 	// it counts as a replica, on which a write would be an errant transaction.
 	MayReplicate bool
+	// MayBePromoted accepts a writable server whose replication channels are all stopped, if the addresses name no other
+	// server. A promotion often leaves such a channel behind.
+	MayBePromoted bool
 
 	first []binlog.Login // tried before the addresses
 }
@@ -42,7 +45,9 @@ func (p Primary) Dial(ctx context.Context) (*binlog.Conn, error) {
 func (p Primary) find(ctx context.Context) (*Session, error) {
 	var reasons error
 	var fallback *Session
-	servers := slices.DeleteFunc(binlog.NewTour(p.Login, p.Addresses).Servers(ctx), func(l binlog.Login) bool {
+	tour := binlog.NewTour(p.Login, p.Addresses).Servers(ctx)
+	sole := func(l binlog.Login) bool { return len(tour) == 1 && tour[0].At() == l.At() }
+	servers := slices.DeleteFunc(slices.Clone(tour), func(l binlog.Login) bool {
 		return len(p.first) > 0 && l.At() == p.first[0].At()
 	})
 	for _, login := range slices.Concat(p.first, servers) {
@@ -55,6 +60,9 @@ func (p Primary) find(ctx context.Context) (*Session, error) {
 		case s.Role == mysqlsession.Replica && p.MayReplicate && fallback == nil:
 			fallback = s
 			continue
+		case s.Role == mysqlsession.Replica && p.MayBePromoted && sole(login) && s.channelsStopped():
+			s.promoted = true
+			return s, nil
 		default:
 			s.Close()
 			err = notPrimary(login, s.Role)
@@ -85,6 +93,8 @@ func (p Primary) Writable(ctx context.Context) (servers []binlog.Login) {
 // Doubt returns why the server of a session may be a replica after all, with the remedy; "" if there is no reason.
 func (p Primary) Doubt(ctx context.Context, s *Session) string {
 	switch {
+	case s.promoted:
+		return s.Warning()
 	case s.Role == mysqlsession.Replica:
 		return s.Login.At() + " has a replication source, and counts as the primary only because of source.read_from; " +
 			"remove that setting unless the application writes to this server"

@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysqlsession"
+	"outbox-relay/internal/servercheck"
 )
 
 // Session is the connection through which marking, polling and retention write. It asks for the server's role before
@@ -22,6 +23,7 @@ type Session struct {
 	Role     mysqlsession.Role
 	FoldCase bool
 
+	promoted     bool // see Primary.MayBePromoted
 	minimalImage bool
 }
 
@@ -67,11 +69,45 @@ func (s *Session) Close() {
 
 // Confirm returns an error if the server was demoted since the session began.
 func (s *Session) Confirm(ctx context.Context) error {
-	role, err := RoleOf(ctx, s.Conn)
-	if err == nil && role < min(s.Role, mysqlsession.Writable) {
+	role, err := s.presentRole(ctx)
+	if err == nil && (role < min(s.Role, mysqlsession.Writable) || s.promoted && !s.channelsStopped()) {
 		return fmt.Errorf("the primary has changed: %w", notPrimary(s.Login, role))
 	}
 	return err
+}
+
+// presentRole does not repeat a question that the account may not ask. A session keeps its global privileges, and the
+// server counts and audits each refusal.
+func (s *Session) presentRole(ctx context.Context) (mysqlsession.Role, error) {
+	if s.Role != mysqlsession.Writable {
+		return RoleOf(ctx, s.Conn)
+	}
+	readOnly, err := s.Query(ctx, statementTimeout, "SELECT "+mysqlsession.ReadOnlySQL)
+	if err != nil || readOnly != "0" {
+		return mysqlsession.ReadOnly, err
+	}
+	return s.Role, nil
+}
+
+// channelsStopped reports whether the server is known to run no replication thread.
+func (s *Session) channelsStopped() bool {
+	statement := "SHOW REPLICA STATUS"
+	if mysqlsession.IsMariaDB(s.GetServerVersion()) {
+		statement = "SHOW ALL SLAVES STATUS"
+	}
+	channels, err := servercheck.On(s.Conn.Conn).Either(statement, "SHOW SLAVE STATUS")
+	return err == nil && !slices.ContainsFunc(channels, func(c servercheck.Row) bool {
+		return c["Replica_IO_Running"] != "No" || c["Replica_SQL_Running"] != "No"
+	})
+}
+
+// Warning returns what the operator must confirm about the session's server, or "".
+func (s *Session) Warning() string {
+	if !s.promoted {
+		return ""
+	}
+	return s.Login.At() + " has a stopped replication channel, and is taken for a promoted primary; if the application " +
+		"writes to it, remove the channel or set source.read_from to primary, and otherwise correct source.address"
 }
 
 // Exec runs statements that set up the session, or that are part of a Transaction.

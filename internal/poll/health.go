@@ -63,8 +63,8 @@ func (h *health) readFailed(err error) {
 	h.reader.LastError, h.reader.FailingSince = err, cmp.Or(h.reader.FailingSince, time.Now())
 }
 
-// polled records a successful poll and the state of the tables.
-func (h *health) polled(tables []*table) {
+// polled records a successful poll and the state of the tables. serverWarning may be empty.
+func (h *health) polled(tables []*table, serverWarning string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s, held := &h.reader, 0
@@ -79,6 +79,9 @@ func (h *health) polled(tables []*table) {
 	}
 	if len(tables) == 0 {
 		s.Warnings = []string{"no table matches the rules; check their patterns and the user's privileges"}
+	}
+	if serverWarning != "" {
+		s.Warnings = append(s.Warnings, serverWarning)
 	}
 	h.held.Set(float64(held))
 }

@@ -62,7 +62,7 @@ func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 		rows, err := p.next(ctx)
 		if err == nil {
 			p.failures = 0
-			p.health.polled(p.tables)
+			p.health.polled(p.tables, p.conn.Warning())
 			return rows, nil
 		}
 		if p.Close(); ctx.Err() != nil {
@@ -159,6 +159,9 @@ func (p *Poller) reconnect(ctx context.Context) (err error) {
 	p.health.connected(p.conn.Login)
 	if p.failures == 0 {
 		p.o.Logger.Info("polling connected", "address", p.conn.Login.At(), "version", p.conn.GetServerVersion())
+	}
+	if warning := p.conn.Warning(); warning != "" && p.failures%30 == 0 {
+		p.o.Logger.Warn("polling a server that may be a replica", "reason", warning)
 	}
 	// After a failover or a restart, the IDs that are queued or in flight may belong to other rows.
 	p.refreshed = time.Time{}
