@@ -44,6 +44,9 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 		return Unknown, detail + `, and part of a possible loss; "outbox-relay replay" publishes it again`
 	case status == Expired && e.has(poison) && j.request.Partition != "":
 		return Skipped, e.detail
+	case status == Expired && e.has(unmarked) && j.request.Partition != "":
+		return Unknown, detail + `, and was never marked as published; "outbox-relay replay" publishes it, ` +
+			"or mark it if you know that it was sent"
 	case status != Missing:
 		return status, detail
 	case e.has(poison):

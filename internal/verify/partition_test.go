@@ -146,3 +146,20 @@ func TestPartitionsByTime(t *testing.T) {
 		})
 	}
 }
+
+func TestAnOldRowThatWasNeverMarkedKeepsItsPartition(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{rule: defaultRule + ", after_publish: {action: mark}"})
+	s.sql("ALTER TABLE outbox PARTITION BY RANGE (id) " +
+		"(PARTITION p10 VALUES LESS THAN (10), PARTITION pmax VALUES LESS THAN MAXVALUE)")
+	s.relay()
+	s.insert(1, "a")
+	s.insertUnlogged(2, "a")
+	s.insert(10, "a")
+	s.relay()
+	s.unlogged("UPDATE outbox SET created_at = created_at - INTERVAL 30 DAY WHERE id < 10")
+	s.deleteRecordsBefore(1)
+	s.verify(6, "0 delivered, 1:expired, 2:unknown", "--partition", "p10")
+	s.unlogged("DELETE FROM outbox WHERE id = 2")
+	s.verify(0, "0 delivered, 1:expired", "--partition", "p10")
+}
