@@ -45,7 +45,7 @@ var rules = []rule{
 	{name: "relay/kafka/produce"},
 	{name: "relay/kafka/*", imports: []string{"internal/kafka/*"}},
 	{name: "relay/kafkasink", imports: []string{
-		"router", "relay", "relay/kafka", "relay/preflight", "checkpoint", "checkpoint/kafkastore", "internal/kafka/txn",
+		"router", "relay", "relay/kafka", "relay/preflight", "checkpoint", "checkpoint/kafkastore", "internal/kafka/*",
 	}},
 	{name: "relay/stdout", imports: []string{"router"}},
 	{name: "relay/fleet", imports: []string{"relay"}},
