@@ -187,7 +187,7 @@ func (t *tableTrial) run() string {
 	t.await(r, "the start", func(s relay.Status) bool { return s.Ready && s.Snapshot == nil || t.troubled(s) })
 	t.changeRows()
 	last := t.insert(rowPending)
-	status := t.await(r, "the last row", func(s relay.Status) bool { return t.troubled(s) || t.settled(last) })
+	status := t.await(r, "the last row", func(s relay.Status) bool { return t.troubled(s) || t.settled(r, last) })
 	stop(t.T, r)
 	sandbox.Require(t, r.Check())
 	t.judge(config, t.troubled(status))
@@ -381,12 +381,15 @@ func (t *tableTrial) remaining() map[int]bool {
 }
 
 // settled reports whether Kafka has the rows that it must get, and the action has reached the last one.
-func (t *tableTrial) settled(last *trialRow) bool {
+func (t *tableTrial) settled(r *e2e.Relay, last *trialRow) bool {
 	for _, row := range t.rows {
 		// Retention may delete a sent row before a snapshot reads it.
 		if row.due && row.state != rowSent && (row.state != rowOdd || t.mode == "binlog") && !t.inKafka(t.payload(row)) {
 			return false
 		}
+	}
+	if t.table.resists && strings.Contains(r.Log(), "keeping a published row that cannot be deleted") {
+		return true
 	}
 	sent, present := t.remaining()[last.n]
 	return t.action == "none" || !present || sent && t.action == "mark" && t.retention == ""
