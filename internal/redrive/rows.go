@@ -64,6 +64,26 @@ func idOf(rec *router.Record) string {
 type letter struct {
 	position, table  string
 	published, fresh bool // fresh: by this Queue
+	headers          headerSet
+}
+
+// headerSet has the hashes of some headers.
+type headerSet []fingerprint
+
+func headersOf(rec *router.Record) (set headerSet) {
+	for _, h := range rec.Headers {
+		sum := sha256.Sum256(fmt.Appendf(nil, "%q %q", h.Key, h.Value))
+		set = append(set, fingerprint(sum[:]))
+	}
+	return set
+}
+
+func (s headerSet) lacks(header fingerprint) bool { return !slices.Contains(s, header) }
+
+// candidate is a failed row with the headers that its dead letter must have.
+type candidate struct {
+	version mark.RowVersion
+	headers headerSet
 }
 
 // letters are the dead letters that have a complete record, in order.
@@ -79,6 +99,7 @@ func (q *Queue) letters(ctx context.Context) (letters, error) {
 		first, redriven := q.firstRedriven[message.Partition]
 		l := letter{position: e.Position, table: strings.ToLower(e.Table), published: e.State == Published}
 		l.fresh = l.published && redriven && message.Offset >= first
+		l.headers = headersOf(message.Record)
 		identity := idOf(message.Record)
 		for _, prefix := range []string{"poll:", "snapshot:"} {
 			if name, ok := strings.CutPrefix(e.Position, prefix); ok {
@@ -111,6 +132,33 @@ func prove(equal []letter, rows int) bool {
 	return len(published) >= rows
 }
 
+// pair returns those of the rows with one fingerprint whose headers were published too, and their dead letters.
+func pair(equal []letter, rows []candidate) (proven []mark.RowVersion, used []letter) {
+	if !prove(equal, len(rows)) {
+		return nil, nil
+	}
+	groups := map[string][]candidate{}
+	for _, row := range rows {
+		key := fmt.Sprint(row.headers)
+		groups[key] = append(groups[key], row)
+	}
+	for _, group := range groups {
+		var own []letter
+		for _, l := range equal {
+			if l.published && !slices.ContainsFunc(group[0].headers, l.headers.lacks) {
+				own = append(own, l)
+			}
+		}
+		if prove(own, len(group)) {
+			for _, row := range group {
+				proven = append(proven, row.version)
+			}
+			used = append(used, own...)
+		}
+	}
+	return proven, used
+}
+
 // MarkRows finishes the failed rows of all published dead letters, including those of earlier runs. It connects to
 // MySQL only if there are such dead letters. The result is valid with an error too.
 func (q *Queue) MarkRows(ctx context.Context, o Outbox) (Marked, error) {
@@ -141,11 +189,10 @@ func (q *Queue) markRows(ctx context.Context, o Outbox, matched map[string]bool)
 	}
 	var proven []mark.RowVersion
 	for f, equal := range rows {
-		if prove(all[f], len(equal)) {
-			proven = append(proven, equal...)
-			for _, l := range all[f] {
-				matched[l.position] = true
-			}
+		versions, used := pair(all[f], equal)
+		proven = append(proven, versions...)
+		for _, l := range used {
+			matched[l.position] = true
 		}
 	}
 	unmatched := map[string]bool{}
@@ -164,7 +211,7 @@ func (q *Queue) markRows(ctx context.Context, o Outbox, matched map[string]bool)
 // candidates returns the failed rows that have the fingerprint of a dead letter, and the tables that it has searched.
 func (o *Outbox) candidates(
 	ctx context.Context, all letters,
-) (rows map[fingerprint][]mark.RowVersion, searched map[string]bool, err error) {
+) (rows map[fingerprint][]candidate, searched map[string]bool, err error) {
 	wanted := map[string]bool{}
 	for _, equal := range all {
 		if slices.ContainsFunc(equal, func(l letter) bool { return l.published }) {
@@ -178,7 +225,7 @@ func (o *Outbox) candidates(
 	if err != nil {
 		return nil, nil, err
 	}
-	rows, searched = map[fingerprint][]mark.RowVersion{}, map[string]bool{}
+	rows, searched = map[fingerprint][]candidate{}, map[string]bool{}
 	for _, table := range tables {
 		name := strings.ToLower(router.TableName(table).String())
 		if !wanted[name] {
@@ -189,7 +236,7 @@ func (o *Outbox) candidates(
 		if err := o.Rows.Each(ctx, table, func(row *mark.FailedRow) error {
 			prints, err := r.fingerprints(ctx, row)
 			if i := slices.IndexFunc(prints, func(f fingerprint) bool { return all[f] != nil }); i >= 0 {
-				rows[prints[i]] = append(rows[prints[i]], row.Version())
+				rows[prints[i]] = append(rows[prints[i]], candidate{row.Version(), r.headers(row)})
 			}
 			return err
 		}); err != nil {
@@ -235,7 +282,9 @@ func (r *rerouter) fingerprints(ctx context.Context, row *mark.FailedRow) (print
 	switch {
 	case bad != nil && r.rec.Value == nil,
 		outcome == router.Routed && r.other.Rule == r.rec.Rule && hashOf(r.other.Value) != hashes[0]:
-		hashes = append(hashes, anyValue)
+		if !row.Deletes { // a rewritten value would be gone for good
+			hashes = append(hashes, anyValue)
+		}
 	case r.rec.Subject != "" && r.Encoder != nil: // a dead letter is framed unless its schema was the cause
 		err := r.Encoder.Encode(ctx, &r.rec)
 		if _, mismatch := errors.AsType[*router.Poison](err); err != nil && !mismatch {
@@ -251,6 +300,13 @@ func (r *rerouter) fingerprints(ctx context.Context, row *mark.FailedRow) (print
 		}
 	}
 	return prints, nil
+}
+
+// headers returns those of the row's headers that depend neither on marking nor on its transaction. It must follow
+// fingerprints.
+func (r *rerouter) headers(row *mark.FailedRow) headerSet {
+	_, _ = r.router.Route(r.binding, row.Cells, router.Meta{Position: []byte("other"), CommitMicros: 2e9}, 1, &r.other)
+	return slices.DeleteFunc(headersOf(&r.rec), headersOf(&r.other).lacks)
 }
 
 // hashOf is like the header dead-letter-sha256. It leaves out the time of a structured CloudEvent, which can be that of

@@ -148,3 +148,27 @@ func TestRowSetBackToPendingIsNotParkedBehindItself(t *testing.T) {
 		t.Errorf("the topic has %s", got)
 	}
 }
+
+func TestRedriveDeletesNoRowThatKafkaHasInAnotherVersion(t *testing.T) {
+	t.Parallel()
+	const deletes = `preset: none, after_publish: {action: delete}, headers: [{name: type, value: "{kind}"}], `
+	for name, c := range map[string]struct {
+		polls               bool
+		value, change, left string
+	}{
+		"rewritten header":           {true, `"{v}"`, "UPDATE o SET kind = 'fixed' WHERE id = 1", "1"},
+		"value with a marked column": {true, `"{v} {attempts}"`, "UPDATE o SET v = 'fixed' WHERE id = 1", "1,2"},
+		"another row with equal key and value": {false, `"{v}"`, "DELETE FROM o WHERE id = 2; SET sql_log_bin = 0;" +
+			"INSERT INTO o (k, v, kind, status) VALUES ('a', '2', 'skipped', 'FAILED'); SET sql_log_bin = 1", "3"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newRedrivenSite(t, c.polls, redrivenColumns+", kind CHAR(9) DEFAULT 'made'", deletes+"value: "+c.value)
+			s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('a', '2')")
+			s.await(redrivenStatuses, "FAILED FAILED")
+			s.exec(c.change)
+			s.redrive(0, "published dead letters match no failed row")
+			s.expect("SELECT GROUP_CONCAT(id ORDER BY id) FROM o", c.left)
+		})
+	}
+}
