@@ -45,8 +45,8 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	case status == Expired && e.has(poison) && j.request.Partition != "":
 		return Skipped, e.detail
 	case status == Expired && e.has(unmarked) && j.request.Partition != "":
-		return Unknown, detail + `, and was never marked as published; "outbox-relay replay" publishes it, ` +
-			"or mark it if you know that it was sent"
+		return Unknown, detail + `, and no mark shows that it was published; "outbox-relay replay" publishes it, ` +
+			"or drop the partition yourself if you know that it was sent"
 	case status != Missing:
 		return status, detail
 	case e.has(poison):

@@ -43,7 +43,7 @@ const (
 	logged    // a row of a table whose INSERT was read from the binlog
 	undated   // the row has no time, so it may be outside the range
 	otherZone // the row is in the range only if its time is in another zone
-	unmarked  // the relay marks the rows of its table, and has not marked this one
+	unmarked  // nothing in the row shows that it was published
 	backdated // the row's time is before the range, but it may have been written later
 
 	doubtful = undated | otherZone | backdated

@@ -163,3 +163,18 @@ func TestAnOldRowThatWasNeverMarkedKeepsItsPartition(t *testing.T) {
 	s.unlogged("DELETE FROM outbox WHERE id = 2")
 	s.verify(0, "0 delivered, 1:expired", "--partition", "p10")
 }
+
+func TestAnOldRowKeepsItsPartitionIfTheRelayDoesNotMark(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{})
+	s.sql("ALTER TABLE outbox PARTITION BY RANGE (id) " +
+		"(PARTITION p10 VALUES LESS THAN (10), PARTITION pmax VALUES LESS THAN MAXVALUE)")
+	s.relay()
+	s.insert(10, "a")
+	s.insert(11, "a")
+	s.relay()
+	s.insertUnlogged(1, "a")
+	s.unlogged("UPDATE outbox SET created_at = created_at - INTERVAL 30 DAY WHERE id = 1")
+	s.deleteRecordsBefore(1)
+	s.verify(6, "0 delivered, 1:unknown", "--partition", "p10")
+}

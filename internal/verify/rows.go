@@ -200,7 +200,7 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 	d.flags |= extra | poison.when(isPoison) | ignored.when(outcome == router.Ignored) | ordered.when(row.Ordered) |
 		dropped.when(row.State == outboxread.Failed || isPoison && r.SkipsPoison(int(d.rec.Rule))) |
 		waiting.when(r.Rows.Binlog == nil && row.State == outboxread.Unmarked) |
-		unmarked.when(!row.FromBinlog && len(row.Mutable) > 0 && row.State == outboxread.Unmarked) |
+		unmarked.when(!row.FromBinlog && row.State == outboxread.Unmarked) |
 		foreignStatus.when(row.State == outboxread.Foreign) | assumedZone.when(row.AssumedZone) |
 		undated.when(row.Doubt == outboxread.Undated) | otherZone.when(row.Doubt == outboxread.OtherZone) |
 		backdated.when(row.Doubt == outboxread.Backdated)
