@@ -17,16 +17,16 @@ func (l *Layout) plausible() string {
 	return fmt.Sprintf("%s BETWEEN '1970-01-02' AND NOW() + INTERVAL 2 DAY", quoted(l.PublishedAt))
 }
 
-// Unknown returns the condition of rows that are neither pending, published, failed, nor in the given status of a
-// claimed row. An index on the status, or else on published_at, serves it.
-func (l *Layout) Unknown(claimed string) string {
+// Unknown returns the condition of rows that are neither pending, published, failed, nor in one of the other
+// statuses. An index on the status, or else on published_at, serves it.
+func (l *Layout) Unknown(others ...string) string {
 	if l.Status == nil {
 		if l.PublishedAt == nil {
 			return never
 		}
 		return "(NOT (" + l.plausible() + "))"
 	}
-	known := slices.DeleteFunc([]string{l.Values.Pending, l.Values.Published, l.Values.Failed, claimed},
+	known := slices.DeleteFunc(append([]string{l.Values.Pending, l.Values.Published, l.Values.Failed}, others...),
 		func(status string) bool { return !l.Holds(status) })
 	values, test := known, "NOT IN"
 	if members := l.Status.Members; l.Status.Type == event.ColumnEnum && members != nil {

@@ -29,6 +29,7 @@ type marks struct {
 	status, publishedAt, lastError int
 	published, failed              []byte
 	pending, claimed               []byte
+	statusName                     string
 	mutable                        []int
 	text                           []byte
 }
@@ -48,6 +49,9 @@ func findMarks(ctx context.Context, c *binlog.Conn, t *Table, columns []event.Co
 		status: index(l.Status), publishedAt: index(l.PublishedAt), lastError: index(l.LastError),
 		published: []byte(l.Values.Published), failed: []byte(l.Values.Failed),
 		pending: []byte(l.Values.Pending), claimed: []byte(t.Claimed),
+	}
+	if l.Status != nil {
+		m.statusName = l.Status.Name
 	}
 	m.mutable = []int{m.status, m.publishedAt, m.lastError, index(l.Attempts)}
 	automatic, err := c.Rows(ctx, askTimeout, fmt.Sprintf("SELECT COLUMN_NAME FROM information_schema.COLUMNS "+

@@ -90,13 +90,14 @@ type Row struct {
 	ID       []byte // human-readable; empty for a binlog row without an id column
 	KeyAsID  bool   // the table has no id column, and ID is the row's key
 	// Micros is the commit time of a binlog row, and otherwise the row's time column; 0 without one.
-	Micros      int64
-	AssumedZone bool  // Micros rests on the application writing the server's time zone
-	Doubt       Doubt // whether it is in the time range
-	FromBinlog  bool
-	Ordered     bool // the table's rows come in the order in which they were written
-	State       State
-	Mutable     []int // columns that the relay may have changed since the INSERT
+	Micros       int64
+	AssumedZone  bool  // Micros rests on the application writing the server's time zone
+	Doubt        Doubt // whether it is in the time range
+	FromBinlog   bool
+	Ordered      bool // the table's rows come in the order in which they were written
+	State        State
+	Mutable      []int  // columns that the relay may have changed since the INSERT
+	StatusColumn string // the name of one of them; empty if there is none
 }
 
 // Route fills rec as [router.Router.Route] does, taking micros for the commit time.

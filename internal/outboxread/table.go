@@ -247,6 +247,7 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
 		}
 		if s.marks != nil {
 			row.State, row.Mutable = s.marks.state(row), s.marks.mutable
+			row.StatusColumn = s.marks.statusName
 		}
 		if err := s.visit(row); err != nil {
 			return n, err

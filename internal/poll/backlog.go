@@ -138,7 +138,7 @@ func (b *Backlog) measureTable(
 	label := b.labels.Of(name.Schema + "." + name.Name)
 	for desc, rows := range map[*prometheus.Desc]struct{ condition, among string }{
 		pendingDesc: {"TRUE", l.isUnpublished()}, failedDesc: {l.Failed(), l.MayHaveFailed()},
-		unknownDesc: {"TRUE", l.Unknown(l.processing)},
+		unknownDesc: {"TRUE", l.isUnknown()},
 	} {
 		n, err := l.count(ctx, b.conn, rows.condition, rows.among)
 		if err != nil {

@@ -135,7 +135,13 @@ func (l *layout) checkPollable(ctx context.Context, c *conn) error {
 		return errors.New("polling needs transactions and row locks; use an InnoDB table")
 	}
 	for _, rule := range l.settings.Rules {
-		for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(rule.When)), maps.Keys(rule.WhenNot)) {
+		tested := slices.Collect(maps.Keys(rule.When))
+		for name, values := range rule.WhenNot {
+			if !l.namesOtherStatuses(name, values) {
+				tested = append(tested, name)
+			}
+		}
+		for _, name := range tested {
 			written := func(c *event.Column) bool { return c != nil && strings.EqualFold(c.Name, name) }
 			if slices.ContainsFunc([]*event.Column{l.Status, l.lockedBy, l.lockedUntil}, written) {
 				return fmt.Errorf("a rule tests column %q, which polling changes; remove that condition", name)

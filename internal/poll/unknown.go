@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"outbox-relay/router"
 )
 
 const (
@@ -13,7 +15,42 @@ const (
 	unknownValues = 5
 )
 
-// unknownFinding describes the rows that are neither pending, claimed, published nor failed. It is nil without any.
+// namesOtherStatuses reports whether a condition tests the status, and only for values that the relay never uses.
+func (l *layout) namesOtherStatuses(column string, values []string) bool {
+	used := []string{l.Values.Pending, l.Values.Published, l.Values.Failed, l.processing}
+	if l.Status == nil || !strings.EqualFold(column, l.Status.Name) {
+		return false
+	}
+	return !slices.ContainsFunc(values, func(v string) bool {
+		return v == router.Null || !l.Holds(v) ||
+			slices.ContainsFunc(used, func(status string) bool { return strings.EqualFold(status, v) })
+	})
+}
+
+// ignoredStatuses returns the statuses that every rule leaves out with when_not.
+func (l *layout) ignoredStatuses() (common []string) {
+	if !l.settings.Ignores {
+		return nil
+	}
+	for i, rule := range l.settings.Rules {
+		var own []string
+		for column, values := range rule.WhenNot {
+			if l.namesOtherStatuses(column, values) {
+				own = append(own, values...)
+			}
+		}
+		if i > 0 {
+			own = slices.DeleteFunc(own, func(status string) bool { return !slices.Contains(common, status) })
+		}
+		common = own
+	}
+	return common
+}
+
+// isUnknown returns the condition of rows that are not pending, claimed, published, failed or in an ignored status.
+func (l *layout) isUnknown() string { return l.Unknown(append(l.ignoredStatuses(), l.processing)...) }
+
+// unknownFinding describes the rows in an unknown state. It is nil without any.
 func (l *layout) unknownFinding(ctx context.Context, c *conn) (*Finding, error) {
 	column := l.stateColumn()
 	if column == nil {
@@ -21,7 +58,7 @@ func (l *layout) unknownFinding(ctx context.Context, c *conn) (*Finding, error) 
 	}
 	rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf(
 		"SELECT v, v IS NULL, COUNT(*) FROM (SELECT LEFT(%s, 40) AS v%s LIMIT %d) found GROUP BY v ORDER BY 3 DESC, v",
-		l.StateText(), l.search(l.Unknown(l.processing)), unknownLimit))
+		l.StateText(), l.search(l.isUnknown()), unknownLimit))
 	if err != nil || len(rows) == 0 {
 		return nil, err
 	}
@@ -45,7 +82,9 @@ func (l *layout) unknownFinding(ctx context.Context, c *conn) (*Finding, error) 
 	}
 	if l.Status != nil {
 		f.Remedy = fmt.Sprintf("name the application's statuses in after_publish.values and poll.processing, "+
-			"or set the rows that must be sent to %q and the others to the failed or the published status", l.Values.Pending)
+			"or set the rows that must be sent to %q; if a status means that a row must never be sent, "+
+			`add "when_not: {%s: [THAT_STATUS]}" and "otherwise: ignore" to each rule of the table`,
+			l.Values.Pending, column.Name)
 	}
 	return f, nil
 }

@@ -166,7 +166,8 @@ type description struct {
 func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description) error {
 	outcome, err := r.Rows.Route(row, row.Micros, &d.rec)
 	var extra flags
-	if len(row.Mutable) > 0 && outcome != 0 {
+	leftOut := outcome == router.Ignored && row.State == outboxread.Foreign // marking did not give it that status
+	if len(row.Mutable) > 0 && outcome != 0 && !leftOut {
 		if extra = r.looseParts(row, d); extra&looseRoute != 0 && outcome != router.Routed {
 			// The rule may have matched before the row was marked: look for the record that it would have made.
 			d.rec, d.stable, outcome, err = d.stable, d.rec, router.Routed, nil
@@ -228,7 +229,9 @@ func (r *run) looseParts(row *outboxread.Row, d *description) flags {
 	if !ok || bad.Reason != router.ReasonMissingColumn {
 		return 0
 	}
-	routing := strings.HasPrefix(bad.Field, "when") || d.stable.Topic != d.rec.Topic ||
+	// Polling accepts a condition on the status only if marking cannot change its result.
+	lasting := r.Rows.Binlog == nil && row.StatusColumn != "" && bad.Column == row.StatusColumn
+	routing := strings.HasPrefix(bad.Field, "when") && !lasting || d.stable.Topic != d.rec.Topic ||
 		!bytes.Equal(d.stable.Key, d.rec.Key)
 	value := d.stable.Value == nil || d.rec.Value != nil && !bytes.Equal(d.stable.Value, d.rec.Value)
 	return looseHeaders | looseRoute.when(routing) | looseValue.when(value)

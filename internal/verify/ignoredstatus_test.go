@@ -1,0 +1,29 @@
+package verify_test
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestARuleSettlesAStatusThatMustNeverBeSent(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{
+		source: ", mode: poll", rule: defaultRule + ", when_not: {status: [CANCELLED]}, otherwise: ignore",
+	})
+	s.sql("ALTER TABLE outbox MODIFY status VARCHAR(12) NOT NULL DEFAULT 'PENDING'",
+		"INSERT INTO outbox (id, aggregate_id, payload, status) VALUES "+
+			"(1, 'a', '1', 'CANCELLED'), (2, 'a', '2', 'PENDING'), (3, 'a', '3', 'RETRY')")
+	s.relay()
+	s.equal("records", s.contents(s.topic), "a=2")
+	s.prints(1, `publishes them: 1 with "RETRY"`, "switch-mode", "binlog")
+	s.prints(0, "when_not: {status: [THAT_STATUS]}", "check")
+
+	s.sql("UPDATE outbox SET status = 'PUBLISHED' WHERE id = 3")
+	s.verify(1, "1 delivered, 1:ignored, 3:missing")
+	if stdout, _ := s.run(0, "check"); strings.Contains(stdout, "neither pending nor finished") {
+		t.Errorf("check still warns:\n%s", stdout)
+	}
+	s.run(0, "switch-mode", "binlog")
+	s.rule = strings.Replace(s.rule, "CANCELLED", "CANCELLED, PROCESSING", 1)
+	s.prints(1, "which polling changes", "check")
+}
