@@ -147,7 +147,8 @@ func (q *source) start(ctx context.Context) {
 			what = fmt.Sprintf("%d transactions", gap.Count())
 		}
 		q.add(Failed, name, "the server has purged %s that it lacks: %s", what, shortened(gap)).
-			do("set source.start to snapshot to publish the rows that are still in the outbox tables")
+			do("set source.start to snapshot to publish the rows that are still in the outbox tables, and " +
+				"then run outbox-relay verify to find deleted rows that a binlog still has")
 		return
 	}
 	if err := q.conn.HasExecuted(ctx, q.server, set); err != nil {
