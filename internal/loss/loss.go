@@ -18,6 +18,7 @@ const (
 	Skipped        Reason = "skipped"         // transactions were passed unread, by the skip command or a policy
 	BinlogReset    Reason = "binlog_reset"    // the server's history was reset or restored, or diverged in a failover
 	OtherServer    Reason = "other_server"    // the relay continued on an unrelated server
+	Unlogged       Reason = "unlogged"        // a server's binlog was off, or left out a watched table
 	StartLatest    Reason = "start_latest"    // a start without a checkpoint left out existing rows
 	UnwatchedTable Reason = "unwatched_table" // the checkpoint has a table that this instance's rules lack
 	KafkaTruncated Reason = "kafka_truncated" // a partition lost acknowledged records, or its topic was re-created
@@ -27,7 +28,8 @@ const (
 
 // Reasons lists every Reason.
 var Reasons = []Reason{
-	Purged, Skipped, BinlogReset, OtherServer, StartLatest, UnwatchedTable, KafkaTruncated, KafkaCluster, KafkaMarker,
+	Purged, Skipped, BinlogReset, OtherServer, Unlogged, StartLatest, UnwatchedTable,
+	KafkaTruncated, KafkaCluster, KafkaMarker,
 }
 
 // Loss says which rows may be missing, and why.
@@ -40,6 +42,8 @@ type Loss struct {
 	// From and To bound the commit times of the rows. From is zero if it is unknown. List.Add takes a zero To for now.
 	From time.Time `json:"from,omitzero"`
 	To   time.Time `json:"to"`
+	// Open is set if the cause still held at To, so that later rows may be missing too.
+	Open bool `json:"open,omitempty"`
 	// Tables and Topics narrow the loss. Empty means any.
 	Tables []string `json:"tables,omitempty"`
 	Topics []string `json:"topics,omitempty"`
@@ -118,7 +122,11 @@ func merge(a, b Loss) Loss {
 		a.To = b.To
 	}
 	a.Tables, a.Topics = union(a.Tables, b.Tables), union(a.Topics, b.Topics)
-	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %d %q %q", a.Reason, a.From.Unix(), a.To.Unix(), a.Tables, a.Topics))
+	end := a.To.Unix()
+	if a.Open = a.Open || b.Open; a.Open { // a later To adds no rows
+		end = 0
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %d %q %q", a.Reason, a.From.Unix(), end, a.Tables, a.Topics))
 	a.ID = fmt.Sprintf("%x", sum[:4])
 	return a
 }
@@ -131,15 +139,22 @@ func union(a, b []string) []string {
 	return names
 }
 
+// EndedBefore reports whether all rows of the loss were committed before t.
+func (l Loss) EndedBefore(t time.Time) bool { return !l.Open && l.To.Before(t) }
+
 // String says what happened and which rows may be missing.
 func (l Loss) String() string {
 	rows := "rows"
 	if len(l.Tables) > 0 {
 		rows += " of " + strings.Join(l.Tables, ", ")
 	}
-	if l.From.IsZero() {
+	switch {
+	case l.Open && l.From.IsZero():
+	case l.Open:
+		rows += " committed since " + l.From.Format(time.RFC3339)
+	case l.From.IsZero():
 		rows += " committed before " + l.To.Format(time.RFC3339)
-	} else {
+	default:
 		rows += " committed from " + l.From.Format(time.RFC3339) + " to " + l.To.Format(time.RFC3339)
 	}
 	return l.Detail + "; " + rows + " may be missing from " + cmp.Or(strings.Join(l.Topics, ", "), "Kafka")

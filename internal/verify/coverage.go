@@ -68,7 +68,7 @@ func (r *run) loadLosses(ctx context.Context) error {
 	q := &r.request
 	for _, l := range c.Losses {
 		selected := q.Table == router.TableName{} || q.Table.IsPattern() || namesTable(l, q.Table)
-		endedBefore := l.To.Before(q.Since) && len(r.withoutRule(l)) == 0
+		endedBefore := l.EndedBefore(q.Since) && len(r.withoutRule(l)) == 0
 		if selected && !endedBefore && (q.Until.IsZero() || l.From.Before(q.Until)) {
 			r.losses = append(r.losses, l)
 		}

@@ -79,6 +79,6 @@ func (r *run) concerns(e *entry) func(loss.Loss) bool {
 			slack += zoneSpan
 		}
 		return namesTable(l, r.tables.list[e.table].parsed) &&
-			(e.millis == 0 || !at.Before(l.From.Add(-slack)) && !at.After(l.To.Add(slack)))
+			(e.millis == 0 || !at.Before(l.From.Add(-slack)) && !l.EndedBefore(at.Add(-slack)))
 	}
 }
