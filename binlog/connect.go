@@ -140,6 +140,7 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 	}
 	s, report, err := r.health.inspect(c)
 	if err != nil {
+		r.noteUnlogged(err)
 		return nil, nil, err
 	}
 	if a, b, found := r.watched.twins(); found && s.FoldCase {
@@ -164,7 +165,9 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 	if err := r.retry.passOver(s, report); err != nil {
 		return nil, nil, err
 	}
+	r.passUnlogged(s)
 	r.giveUp(s, change)
+	r.timePosition(ctx, c, s)
 	if f, ok := r.flavor.(*mariaDBFlavor); ok {
 		r.servers.tieTo(s)
 		r.servers.setDeletedDomains(f.deleted)

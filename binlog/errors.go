@@ -65,7 +65,8 @@ type SourceError struct {
 	// retrying, but apply no policy to it.
 	Unconfirmed bool
 
-	writable bool // the server takes writes, so waiting for another one may be in vain
+	writable bool          // the server takes writes, so waiting for another one may be in vain
+	unlogged *unloggedRows // what the server leaves out of its binlog, or nil
 }
 
 func (e *SourceError) Unwrap() error { return e.Err }

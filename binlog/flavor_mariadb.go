@@ -54,7 +54,7 @@ func (f *mariaDBFlavor) replaced(
 	ctx context.Context, c *Conn, s *Server, report *servercheck.Report,
 ) (*gtid.Set, error) {
 	f.filtered = report.Filtered()
-	lost, err := f.r.reusedGTIDs(ctx, c.login, s, report)
+	lost, err := f.r.reusedGTIDs(ctx, c, s, report)
 	lost.AddSet(intersection(f.r.gtids.seen, f.flaws[s.UUID].lost))
 	return lost, err
 }

@@ -21,7 +21,7 @@ func (mysqlFlavor) align(context.Context, *Conn, *Server) error { return nil }
 func (mysqlFlavor) rest() gtid.Range { return gtid.Range{} }
 
 func (f mysqlFlavor) replaced(ctx context.Context, c *Conn, s *Server, report *servercheck.Report) (*gtid.Set, error) {
-	return f.r.reusedGTIDs(ctx, c.login, s, report)
+	return f.r.reusedGTIDs(ctx, c, s, report)
 }
 
 func (f mysqlFlavor) otherEvent(ev *raw) error {

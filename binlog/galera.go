@@ -58,12 +58,16 @@ func (m *serverMemory) tieTo(s *Server) {
 }
 
 // ServersAfterMove returns what still holds of Reader.Servers after an operator has set another position.
-func ServersAfterMove(stored json.RawMessage) json.RawMessage {
+// s is the server that the position was checked on, or nil.
+func ServersAfterMove(stored json.RawMessage, s *Server, position *gtid.Set) json.RawMessage {
 	var facts serverFacts
-	if json.Unmarshal(stored, &facts) != nil || facts.Node == nil {
+	if len(stored) > 0 && json.Unmarshal(stored, &facts) != nil {
 		return stored
 	}
-	facts.Node = nil
+	facts.Node, facts.Timed = nil, nil
+	if s != nil && s.Executed.ContainsSet(position) {
+		facts.Timed = s.timeOf(position)
+	}
 	moved, _ := facts.encode() // it has just been decoded
 	return moved
 }

@@ -65,7 +65,7 @@ func TestGaleraFailoverSkipsNoRows(t *testing.T) {
 
 			// Each way out: a start at a time, a position that the operator sets, and the return of the node.
 			timed := followFrom(t, a, failed.Format(time.RFC3339))
-			timed.options.Servers = binlog.ServersAfterMove(f.options.Servers)
+			timed.options.Servers = binlog.ServersAfterMove(f.options.Servers, nil, timed.options.Start)
 			timed.start(a).awaitKeys(later...)
 			timed.stop()
 			sandbox.Require(t, b.Start(t.Context()))

@@ -49,17 +49,19 @@ func (r *Reader) compareSample() error {
 
 // reusedGTIDs returns the GTIDs of the position that the server has assigned to other transactions. While it has the
 // sample, it has all that came before. Otherwise every domain or tag of the sample's server is searched.
-func (r *Reader) reusedGTIDs(ctx context.Context, l Login, s *Server, report *servercheck.Report) (*gtid.Set, error) {
+func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *servercheck.Report) (*gtid.Set, error) {
 	reused, place := new(gtid.Set), r.gtids.place
 	last, purged := place.Last, s.Purged.Contains(place.Last)
 	switch {
-	case !r.gtids.hasSample(), purged && last.UUID.Kind() != gtid.KindMariaDB,
+	case !r.gtids.hasSample():
+		return r.reusedSinceTimed(ctx, c, s, report)
+	case purged && last.UUID.Kind() != gtid.KindMariaDB,
 		r.sampleOn(s).Micros != 0 && !r.gtids.probe,
 		report.Galera() && place.Server != s.UUID: // commit times are not known to be equal on all nodes
 		return reused, nil
 	}
 	own, others := suspectSpans(s, r.gtids.seen, last)
-	probe := commitProbe{ctx: ctx, login: l, server: s, span: own}
+	probe := commitProbe{ctx: ctx, login: c.login, server: s, span: own}
 	differs := false
 	if s.Executed.Contains(last) && !purged {
 		micros, err := probe.commitTime(last.Number)
@@ -128,6 +130,7 @@ type commitProbe struct {
 	login  Login
 	server *Server
 	span   gtid.Range // the transactions that may be probed; zero for none
+	inSpan bool       // MariaDB must not answer for a missing number with a transaction after the span
 }
 
 // firstAfter returns the number of the first transaction of the span that committed after micros, or 0.
@@ -160,7 +163,11 @@ func (p *commitProbe) commitTimeNear(n int64) (micros int64, err error) {
 func (p *commitProbe) commitTime(n int64) (int64, error) {
 	id := gtid.GTID{UUID: p.span.UUID, Tag: p.span.Tag, Number: n}
 	if id.UUID.Kind() == gtid.KindMariaDB {
-		return mariaDBCommitTime(p.ctx, p.login, p.server, id)
+		number, micros, err := mariaDBCommitTime(p.ctx, p.login, p.server, id)
+		if p.inSpan && number > p.span.Last {
+			micros = 0
+		}
+		return micros, err
 	}
 	c, err := redial(p.ctx, p.login, p.server)
 	if err != nil {

@@ -2,6 +2,7 @@ package binlog
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -98,7 +99,11 @@ func (h *health) inspect(c *Conn) (*Server, *servercheck.Report, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return s, report, h.reject(s, report.Findings, report.Replica() || report.Galera())
+	err = h.reject(s, report.Findings, report.Replica() || report.Galera())
+	if e, ok := errors.AsType[*SourceError](err); ok {
+		e.unlogged = unloggedOn(s, report, c.positionKind(s))
+	}
+	return s, report, err
 }
 
 // reject is unusable, but it also remembers a replica that filters rows.

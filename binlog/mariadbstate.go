@@ -123,11 +123,11 @@ func (s *Server) withPredecessors(position *gtid.Set) *gtid.Set {
 	return all
 }
 
-// mariaDBCommitTime returns the time of the first transaction that id's server generated from id on. It is 0 unless s
-// is that server, because a replica logs its own times.
-func mariaDBCommitTime(ctx context.Context, l Login, s *Server, id gtid.GTID) (micros int64, err error) {
+// mariaDBCommitTime returns the number and time of the first transaction that id's server generated from id on. They
+// are 0 unless s is that server, because a replica logs its own times.
+func mariaDBCommitTime(ctx context.Context, l Login, s *Server, id gtid.GTID) (number, micros int64, err error) {
 	if !s.generates(id.UUID) {
-		return 0, nil
+		return 0, 0, nil
 	}
 	request := func(c *Conn) error {
 		end, err := c.Query(ctx, askTimeout, "SELECT @@global.gtid_binlog_pos")
@@ -149,14 +149,14 @@ func mariaDBCommitTime(ctx context.Context, l Login, s *Server, id gtid.GTID) (m
 		if ev.Type == event.TypeMariaDBGTID {
 			head, err := event.ParseMariaDBGTID(ev.ServerID, ev.Body)
 			if err == nil && head.GTID.UUID == id.UUID && head.GTID.Number >= id.Number {
-				micros = int64(ev.Timestamp) * 1e6
+				number, micros = head.GTID.Number, int64(ev.Timestamp)*1e6
 			}
 		}
 		return micros == 0
 	})
 	var refused *serverError
 	if errors.As(err, &refused) && refused.Code == codeSourceFatal { // what precedes id is purged
-		return 0, nil
+		return 0, 0, nil
 	}
-	return micros, err
+	return number, micros, err
 }

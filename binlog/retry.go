@@ -29,6 +29,8 @@ type retryState struct {
 	// lacked are GTIDs that a server was seen to lack and may assign again, with no other trace. They are kept while
 	// the Reader waits for another server.
 	lacked map[serverAt]*gtid.Set
+	// unlogged has the servers that were seen leaving rows out of their binlogs since the last dump.
+	unlogged map[gtid.UUID]*unloggedRows
 }
 
 type serverAt struct {
@@ -46,6 +48,7 @@ func newRetryState(o *Options) retryState {
 	return retryState{
 		rotation: NewTour(o.Login, o.Addresses), refusals: map[string]refusal{},
 		fallbacks: map[string]servercheck.Severity{}, lacked: map[serverAt]*gtid.Set{},
+		unlogged: map[gtid.UUID]*unloggedRows{},
 	}
 }
 

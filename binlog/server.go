@@ -32,6 +32,7 @@ type Server struct {
 	Executed       *gtid.Set
 	Purged         *gtid.Set
 
+	clock       int64        // its time in microseconds; 0 before Conn.ReadClock
 	id          uint32       // server_id; read only for MariaDB and file positions
 	binlog      *binlogState // read only for file positions
 	purgedGTIDs *gtid.Set    // gtid_purged, also where Purged holds offsets

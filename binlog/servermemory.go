@@ -13,7 +13,7 @@ import (
 )
 
 // serverMemory holds the facts about servers that must survive a restart and that no server can report later.
-// Only the goroutine that calls Next changes Errant, so that goroutine may read it without the lock.
+// Only the goroutine that calls Next changes Errant and Timed, so that goroutine may read them without the lock.
 type serverMemory struct {
 	mu sync.Mutex
 	serverFacts
@@ -35,11 +35,14 @@ type serverFacts struct {
 	Deleted *gtid.Set `json:"deleted,omitempty"`
 	// Node is the Galera node on which alone the position is valid.
 	Node *galeraNode `json:"node,omitempty"`
+	// Timed reveals reused GTIDs until the position moves.
+	Timed *positionTime `json:"timed,omitempty"`
 }
 
 // encode returns nil if there are no facts.
 func (f *serverFacts) encode() (json.RawMessage, error) {
-	if f.Errant == nil && f.Forgotten == nil && len(f.Filtered) == 0 && f.Deleted == nil && f.Node == nil {
+	if f.Errant == nil && f.Forgotten == nil && len(f.Filtered) == 0 && f.Deleted == nil && f.Node == nil &&
+		f.Timed == nil {
 		return nil, nil
 	}
 	return json.Marshal(f)
@@ -85,6 +88,9 @@ func (r *Reader) Servers(p *gtid.Set) (json.RawMessage, error) {
 	}
 	if m.Node.binds(p) {
 		facts.Node = m.Node
+	}
+	if m.Timed.holds(p) {
+		facts.Timed = m.Timed
 	}
 	facts.Deleted = m.Deleted
 	return facts.encode()

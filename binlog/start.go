@@ -31,7 +31,7 @@ type StartOptions struct {
 	// Early takes the latest position even if binlog_format or a missing privilege on MariaDB will halt the Reader, so
 	// that the rows from during that halt are read. A snapshot must not start from such a position.
 	Early bool
-	// Servers, if not nil, receives the Options.Servers that belong with the position, which are usually nil.
+	// Servers, if not nil, receives the Options.Servers that belong with the position.
 	Servers *json.RawMessage
 }
 
@@ -139,21 +139,27 @@ func (f *latest) first(ctx context.Context, choice *startChoice) (*gtid.Set, err
 		f.o.Logger.Warn("taking the start position although binlog_format is not ROW; each write that is logged as a "+
 			"statement from now on may halt the relay", "hint", "if there are many, fix the format and then "+hintNewPosition)
 	}
-	if f.o.Servers != nil {
-		var memory serverMemory
-		memory.tieTo(s)
-		if *f.o.Servers, err = memory.encode(); err != nil {
-			return nil, err
+	set := s.Executed
+	if !unlisted {
+		if set, err = f.find(ctx, c, s); err == nil && set.Origin().File == 0 {
+			err = c.bind(ctx, s, set)
 		}
 	}
-	if unlisted {
-		return s.Executed, nil
-	}
-	set, err := f.find(ctx, c, s)
-	if err == nil && set.Origin().File == 0 {
-		err = c.bind(ctx, s, set)
+	if err == nil && f.o.Servers != nil {
+		*f.o.Servers, err = f.servers(ctx, c, s, set)
 	}
 	return set, err
+}
+
+// servers returns the Options.Servers of a first position on s.
+func (f *latest) servers(ctx context.Context, c *Conn, s *Server, position *gtid.Set) (json.RawMessage, error) {
+	var memory serverMemory
+	memory.tieTo(s)
+	if f.o.Start == "latest" || s.Executed.ContainsSet(position) { // a typed position may lie ahead
+		c.ReadClock(ctx, s)
+		memory.Timed = s.timeOf(position)
+	}
+	return memory.encode()
 }
 
 // find returns the position that StartOptions.Start means on s.

@@ -177,7 +177,7 @@ func (e *checkpointEdit) apply(ctx context.Context, editor, stdoutEditor *app.Ed
 	if e.to == nil {
 		err = editor.Remove(ctx)
 	} else {
-		err = editor.Save(ctx, app.MovedCheckpoint(e.cfg, e.old, e.to))
+		err = editor.Save(ctx, app.MovedCheckpoint(e.cfg, e.old, e.to, e.server))
 	}
 	if err != nil {
 		return err

@@ -169,15 +169,17 @@ const SetByOperator = "checkpoint set"
 
 // MovedCheckpoint returns old, which may be nil, at another position. It drops what holds only at the old position:
 // remembered columns, partially published transactions, skips and binlog coordinates. A move past unread
-// transactions is a possible loss.
-func MovedCheckpoint(cfg *config.Config, old *checkpoint.Checkpoint, to *gtid.Set) *checkpoint.Checkpoint {
+// transactions is a possible loss. server is the one that ResolvePosition found, or nil.
+func MovedCheckpoint(
+	cfg *config.Config, old *checkpoint.Checkpoint, to *gtid.Set, server *binlog.Server,
+) *checkpoint.Checkpoint {
 	if old == nil {
 		old = &checkpoint.Checkpoint{Tables: namesOf(cfg), GTIDSet: to}
 	}
 	c := &checkpoint.Checkpoint{
 		Name: cfg.Name, GTIDSet: to, Instance: SetByOperator, Time: time.Now(),
 		Tables: old.Tables, SourceUUID: old.SourceUUID, Paused: old.Paused, Marking: old.Marking,
-		Servers:      binlog.ServersAfterMove(old.Servers),
+		Servers:      binlog.ServersAfterMove(old.Servers, server, to),
 		Losses:       old.Losses,
 		FencingToken: old.FencingToken + 1, // an instance that was frozen during a save must not undo this
 	}
@@ -212,6 +214,7 @@ func ResolvePosition(
 		if err != nil {
 			return err
 		}
+		c.ReadClock(ctx, s)
 		if position, found = resolved, s; s.ReadOnly {
 			return errors.New("read-only")
 		}

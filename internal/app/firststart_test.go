@@ -37,7 +37,7 @@ func TestACheckpointLeftOnAServerIsNotAFirstStart(t *testing.T) {
 		editor, err := OpenEditor(t.Context(), &old, true)
 		must(err)
 		_, _ = editor.Load(t.Context()) // there is none yet
-		must(editor.Save(t.Context(), MovedCheckpoint(&old, nil, new(gtid.Set))))
+		must(editor.Save(t.Context(), MovedCheckpoint(&old, nil, new(gtid.Set), nil)))
 		must(editor.Close())
 		// Kafka makes a transaction visible shortly after it confirms the commit.
 		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {

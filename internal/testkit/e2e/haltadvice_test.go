@@ -464,7 +464,6 @@ var settingHalts = []haltCase{
 func restartsWithout(advice string) func(*haltDrill) {
 	return func(d *haltDrill) {
 		d.told(advice + ".* rows that no server has logged")
-		d.unlogged = true
 		d.restartServer()
 	}
 }

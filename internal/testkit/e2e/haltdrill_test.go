@@ -36,8 +36,6 @@ type haltDrill struct {
 	gtids string
 	// repeats is set once the advice has made the relay publish earlier rows again.
 	repeats bool
-	// unlogged is set once the halt has said that the rows written during it are in no binlog.
-	unlogged bool
 }
 
 // sql runs statements in one session. A statement without a space is the key of a new outbox row.
@@ -221,8 +219,10 @@ func (d *haltDrill) missingRows(losses []relay.PossibleLoss, committed time.Time
 			continue
 		}
 		missing = append(missing, key)
-		covers := func(l relay.PossibleLoss) bool { return !l.From.After(committed) && l.To.Unix() >= created }
-		named := d.unlogged || id == d.halt.ID || d.halt.ID == "" && strings.Contains(d.halt.Position, "#")
+		covers := func(l relay.PossibleLoss) bool {
+			return !l.From.After(committed) && !l.EndedBefore(time.Unix(created, 0))
+		}
+		named := id == d.halt.ID || d.halt.ID == "" && strings.Contains(d.halt.Position, "#")
 		if !named && !slices.ContainsFunc(losses, covers) {
 			d.t.Errorf("neither the halt nor a possible loss names the missing row %q: %+v", key, losses)
 		}

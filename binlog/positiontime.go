@@ -1,0 +1,102 @@
+package binlog
+
+import (
+	"context"
+	"strconv"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/servercheck"
+)
+
+// positionTime stands in for the sample of a position that no transaction was read up to, as after a first start, a
+// skip or checkpoint set. The server had executed the whole position at that time. If one of those GTIDs committed
+// later, it has been reused. Only the server's own GTIDs are compared, because the others have another clock's times.
+type positionTime struct {
+	Position *gtid.Set `json:"position"`
+	Server   string    `json:"server"`
+	Micros   int64     `json:"micros"`
+}
+
+// ReadClock notes the server's time in s, for ServersAfterMove. Call it after the position is known. A failure only
+// leaves the time unknown.
+func (c *Conn) ReadClock(ctx context.Context, s *Server) {
+	now, _ := c.Query(ctx, askTimeout, "SELECT CAST(@@timestamp * 1000000 AS SIGNED)")
+	s.clock, _ = strconv.ParseInt(now, 10, 64)
+}
+
+// timeOf returns the time of a position that s has executed, or nil if it could prove nothing. File offsets need none,
+// because they name the file's creation time.
+func (s *Server) timeOf(position *gtid.Set) *positionTime {
+	if s == nil || s.clock == 0 || position.Kind() == gtid.KindFile || len(s.ownSpans(position, position)) == 0 {
+		return nil
+	}
+	return &positionTime{Position: position.Clone(), Server: s.UUID.String(), Micros: s.clock}
+}
+
+// ownSpans returns the newest range of each sequence that s generates, among the GTIDs that are in both sets.
+func (s *Server) ownSpans(a, b *gtid.Set) map[gtidSource]gtid.Range {
+	spans := map[gtidSource]gtid.Range{}
+	for g := range intersection(a, b).Ranges() {
+		if s.generates(g.UUID) {
+			spans[gtidSource{g.UUID, g.Tag}] = g
+		}
+	}
+	return spans
+}
+
+// holds reports whether t is the time of the position. t may be nil.
+func (t *positionTime) holds(position *gtid.Set) bool {
+	return t != nil && t.Position != nil && t.Position.Equal(position)
+}
+
+// takenOn reports whether t is by the clock of s.
+func (t *positionTime) takenOn(s *Server) bool {
+	server, err := gtid.ParseUUID(t.Server)
+	return err == nil && s.generates(server)
+}
+
+// timePosition gives a position without a sample its time, once s has been accepted for it.
+func (r *Reader) timePosition(ctx context.Context, c *Conn, s *Server) {
+	m, seen := &r.servers, r.gtids.seen
+	if r.gtids.hasSample() || m.Timed.holds(seen) && m.Timed.takenOn(s) {
+		return
+	}
+	c.ReadClock(ctx, s)
+	if t := s.timeOf(seen); t != nil {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.Timed = t
+	}
+}
+
+// reusedSinceTimed returns the GTIDs of a position without a sample that committed after the position's time.
+func (r *Reader) reusedSinceTimed(
+	ctx context.Context, c *Conn, s *Server, report *servercheck.Report,
+) (*gtid.Set, error) {
+	reused, t := new(gtid.Set), r.servers.Timed
+	if !t.holds(r.gtids.seen) || !t.takenOn(s) || report.Galera() || c.sameFileSince(ctx, s, t.Micros) {
+		return reused, nil
+	}
+	for _, span := range s.ownSpans(t.Position, gtid.Minus(s.Executed, s.Purged)) {
+		probe := commitProbe{ctx: ctx, login: c.login, server: s, span: span, inSpan: true}
+		first, err := probe.firstAfter(t.Micros)
+		if err != nil {
+			return reused, err
+		}
+		if span.First = first; first != 0 {
+			reused.AddRange(span)
+		}
+	}
+	return reused, nil
+}
+
+// sameFileSince reports whether the server is known to write the binlog file that it wrote at that time. A reset and a
+// restore both begin a new one. This reads one event, whereas the server scans a file to find a transaction.
+func (c *Conn) sameFileSince(ctx context.Context, s *Server, micros int64) bool {
+	files, err := c.listedBinlogs(ctx)
+	if err != nil {
+		return false
+	}
+	created, err := c.fileCreated(ctx, s, files[len(files)-1].name)
+	return err == nil && created != 0 && int64(created) < micros/1e6
+}
