@@ -39,8 +39,9 @@ type monitor struct {
 	cancel context.CancelCauseFunc
 	done   sync.WaitGroup
 
-	latest   atomic.Pointer[Server]   // the newest state that the Reader has not yet taken
-	position atomic.Pointer[gtid.Set] // what the Reader had read at its last review
+	latest   atomic.Pointer[Server]              // the newest state that the Reader has not yet taken
+	position atomic.Pointer[gtid.Set]            // what the Reader had read at its last review
+	rival    atomic.Pointer[servercheck.Finding] // from watchRivals, or nil
 
 	mu   sync.Mutex
 	conn *Conn // nil until needed
@@ -55,6 +56,9 @@ type monitor struct {
 func (m *monitor) start(ctx context.Context) {
 	m.ctx, m.cancel = context.WithCancelCause(ctx)
 	m.done.Go(m.run)
+	if len(m.health.r.o.Addresses) > 1 {
+		m.done.Go(m.watchRivals)
+	}
 }
 
 // stop waits for the monitor to end. It returns the reason for which the monitor ended the dump, or nil.
@@ -88,7 +92,7 @@ func (m *monitor) run() {
 		}
 		if err == nil {
 			failures = 0
-			m.health.publish(m.server, m.report, m.tables...)
+			m.health.publish(m.server, m.report, m.findings()...)
 			m.seekBetter()
 		} else if failures++; failures == failedChecksToWarn {
 			m.health.publish(m.server, m.report, append(slices.Clone(m.tables), servercheck.Finding{
