@@ -234,7 +234,7 @@ func (l *loader) noteRemovedTables(c *checkpoint.Checkpoint) {
 	case len(removed) == 0:
 	case r.history.followed.Load() && !c.Polling: // polled rows stay pending
 		c.Losses = c.Losses.Add(loss.Loss{
-			Reason: loss.UnwatchedTable, From: c.Last.CommitTime(), Tables: removed,
+			Reason: loss.UnwatchedTable, From: c.Last.CommitTime(), Open: true, Tables: removed,
 			Detail: "this instance took over without a rule for a table that the previous one watched, and passes " +
 				"its rows until the table is added again with from: snapshot",
 		}, time.Now())
