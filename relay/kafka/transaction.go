@@ -239,13 +239,14 @@ func (p *Publisher) lose(err error) {
 	}
 }
 
-// leave aborts the transaction that a stop leaves open, if that is soon done: until its time-out, consumers of committed records would wait behind it.
+// leave takes a new epoch at a stop, if that is soon done. That aborts an open transaction, which would hold consumers
+// up until its time-out. Where markers can be dropped, it also tells the next start that the last commit is confirmed.
 func (t *transaction) leave() {
 	p := t.p
 	p.mu.Lock()
-	open := p.fatal == nil && t.lost == nil && t.added > 0 && t.added == p.sending
+	used, open := p.fatal == nil && t.lost == nil && t.added > 0, t.added == p.sending
 	p.unlock()
-	if !open {
+	if !used || !open && !txn.DropsMarkers(t.coordinator) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)

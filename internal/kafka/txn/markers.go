@@ -87,6 +87,9 @@ func Recommit(ctx context.Context, c *Coordinator, partitions map[string][]int32
 	return c.finishWith(ctx, &commit{step: confirming, epochs: epochs, again: true})
 }
 
+// DropsMarkers reports whether c has met a coordinator with the defect, and so confirms its commits.
+func DropsMarkers(c *Coordinator) bool { return c.dropsMarkers.Load() }
+
 // TakeLost returns, once, the topics in which a commit could not be repeated. Committed records may be gone there.
 func TakeLost(c *Coordinator) []string {
 	c.mu.Lock()
