@@ -72,21 +72,21 @@ func (v *server) inspect(ctx context.Context) (err error) {
 	if _, err := v.ExecContext(ctx, settings); err != nil {
 		return err
 	}
-	v.role, err = v.askRole(ctx)
+	v.role, err = mysqlsession.AskRole(v.version, v.counter(ctx))
 	return err
 }
 
-func (v *server) askRole(ctx context.Context) (mysqlsession.Role, error) {
-	return mysqlsession.AskRole(v.version, func(statement string) (rows int, _ uint16, err error) {
+func (v *server) counter(ctx context.Context) mysqlsession.Counter {
+	return func(statement string) (rows int, _ uint16, err error) {
 		err = v.each(ctx, statement, func([]sql.RawBytes) { rows++ })
 		return rows, code(err), err
-	})
+	}
 }
 
 // demoted reports whether the server has a lesser role than it had, or cannot say. read_only does not stop the writes
 // of a privileged account.
 func (v *server) demoted(ctx context.Context) bool {
-	role, err := v.askRole(ctx)
+	role, err := v.role.AskAgain(v.version, v.counter(ctx))
 	return err != nil || role < v.role
 }
 

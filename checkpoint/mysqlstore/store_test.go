@@ -193,9 +193,6 @@ func TestServersThatComeAndGo(t *testing.T) {
 	if err := first.Exec(t.Context(), "SET GLOBAL super_read_only = ON"); err != nil {
 		t.Fatal(err)
 	}
-	err := save(2)
-	wantHint(t, err, "read-only")
-	wantPassing(t, err, true)
 	if err := save(3); err != nil {
 		t.Error(err)
 	}
@@ -209,6 +206,9 @@ func TestServersThatComeAndGo(t *testing.T) {
 	if c, err := s.Load(t.Context()); err != nil || c.BinlogPosition != 4+1 {
 		t.Errorf("the first server has %+v, %v", c, err)
 	}
+	err := save(2)
+	wantHint(t, err, "read-only")
+	wantPassing(t, err, true)
 	if err := first.Restart(t.Context()); err != nil { // it is writable again
 		t.Fatal(err)
 	}

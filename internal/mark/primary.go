@@ -120,10 +120,14 @@ func dialRole(ctx context.Context, login binlog.Login) (*Session, error) {
 
 // RoleOf returns the present role of a connection's server.
 func RoleOf(ctx context.Context, c *binlog.Conn) (mysqlsession.Role, error) {
-	return mysqlsession.AskRole(c.GetServerVersion(), func(statement string) (int, uint16, error) {
+	return mysqlsession.AskRole(c.GetServerVersion(), counter(ctx, c))
+}
+
+func counter(ctx context.Context, c *binlog.Conn) mysqlsession.Counter {
+	return func(statement string) (int, uint16, error) {
 		rows, err := c.Rows(ctx, statementTimeout, statement)
 		return len(rows), errorCode(err), err
-	})
+	}
 }
 
 func notPrimary(server binlog.Login, role mysqlsession.Role) error {

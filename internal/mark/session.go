@@ -69,24 +69,11 @@ func (s *Session) Close() {
 
 // Confirm returns an error if the server was demoted since the session began.
 func (s *Session) Confirm(ctx context.Context) error {
-	role, err := s.presentRole(ctx)
+	role, err := s.Role.AskAgain(s.GetServerVersion(), counter(ctx, s.Conn))
 	if err == nil && (role < min(s.Role, mysqlsession.Writable) || s.promoted && !s.channelsStopped()) {
 		return fmt.Errorf("the primary has changed: %w", notPrimary(s.Login, role))
 	}
 	return err
-}
-
-// presentRole does not repeat a question that the account may not ask. A session keeps its global privileges, and the
-// server counts and audits each refusal.
-func (s *Session) presentRole(ctx context.Context) (mysqlsession.Role, error) {
-	if s.Role != mysqlsession.Writable {
-		return RoleOf(ctx, s.Conn)
-	}
-	readOnly, err := s.Query(ctx, statementTimeout, "SELECT "+mysqlsession.ReadOnlySQL)
-	if err != nil || readOnly != "0" {
-		return mysqlsession.ReadOnly, err
-	}
-	return s.Role, nil
 }
 
 // channelsStopped reports whether the server is known to run no replication thread.

@@ -40,9 +40,21 @@ func AskRole(version string, count Counter) (Role, error) {
 	case n > 0:
 		role = Replica
 	}
-	// Last, because a switchover begins with it and the caller is about to commit.
+	return role.unlessReadOnly(count) // last, because a switchover begins with it and the caller is about to commit
+}
+
+// AskAgain returns the present role in a session that found r. It does not repeat a question that the account may not
+// ask: a session keeps its global privileges, and the server counts and audits each refusal.
+func (r Role) AskAgain(version string, count Counter) (Role, error) {
+	if r == Writable {
+		return r.unlessReadOnly(count)
+	}
+	return AskRole(version, count)
+}
+
+func (r Role) unlessReadOnly(count Counter) (Role, error) {
 	if n, _, err := count("SELECT 1 FROM DUAL WHERE " + ReadOnlySQL); err != nil || n > 0 {
 		return ReadOnly, err
 	}
-	return role, nil
+	return r, nil
 }
