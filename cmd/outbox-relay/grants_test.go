@@ -98,6 +98,10 @@ func insertO(t *testing.T, m *sandbox.MySQL, id int) {
 
 func leastRightsAreEnough(t *testing.T, m *sandbox.MySQL, s *site, inTable []string) {
 	states, commands := s.items(inTable...)
+	if states["source.start"] != "warning" {
+		t.Errorf("check: source.start: latest is %s", states["source.start"])
+	}
+	delete(states, "source.start")
 	for name, state := range states {
 		if state != "ok" && !strings.HasPrefix(name, "broker") && name != "topics" && name != "binlog_row_metadata" {
 			t.Errorf("check: %s is %s", name, state)

@@ -52,7 +52,7 @@ func Check(ctx context.Context, cfg *config.Config, f RunOptions) (*preflight.Re
 	if err != nil {
 		return nil, err
 	}
-	report.Items = slices.Concat(checkStartSetting(cfg), report.Items,
+	report.Items = slices.Concat(withStartWarning(report.Items, cfg),
 		checkMarking(ctx, cfg), checkBacklog(ctx, cfg), checkRegistry(ctx, cfg))
 	return report, nil
 }

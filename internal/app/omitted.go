@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"outbox-relay/binlog"
@@ -69,14 +70,16 @@ func tablesWithRows(ctx context.Context, l binlog.Login, names []string) (filled
 	return filled, nil
 }
 
-// checkStartSetting warns for as long as a lost checkpoint would skip rows.
-func checkStartSetting(cfg *config.Config) []preflight.Item {
-	if !startSkips(cfg) {
-		return nil
+// withStartWarning adds a warning for as long as a lost checkpoint would skip rows.
+func withStartWarning(items []preflight.Item, cfg *config.Config) []preflight.Item {
+	const area = "checkpoint"
+	at := slices.IndexFunc(items, func(item preflight.Item) bool { return item.Area == area })
+	if !startSkips(cfg) || at < 0 {
+		return items
 	}
-	return []preflight.Item{{
-		Area: "checkpoint", Name: "source.start", State: preflight.Warning,
+	return slices.Insert(items, at, preflight.Item{
+		Area: area, Name: "source.start", State: preflight.Warning,
 		Detail: cfg.Source.Start + " leaves out existing rows whenever there is no checkpoint, also after one is lost",
 		Remedy: "after the first start, set source.start to snapshot, or remove it",
-	}}
+	})
 }
