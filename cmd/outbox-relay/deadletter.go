@@ -280,7 +280,12 @@ func (d *deadLetters) markRedriven(ctx context.Context, q deadLetterQueue) {
 			quote.Terminal(err.Error()))
 	} else if marked.Unmatched > 0 {
 		fmt.Fprintf(d.err, "warning: %d published dead letters match no failed row; their rows were changed or deleted, "+
+			"their records hold the commit time or a column that marking changes, "+
 			"or the relay has yet to mark them as failed; in that case run redrive again later\n", marked.Unmatched)
+	}
+	if marked.Ambiguous > 0 {
+		fmt.Fprintf(d.err, "warning: %d rows stay failed: an equal record was published, "+
+			"but it has no id header and may be that of another row\n", marked.Ambiguous)
 	}
 }
 

@@ -24,7 +24,6 @@ type FailedRow struct {
 	Name    []byte // schema.table:key, as in the position of a polled row
 	Marked  []int  // the columns that marking has changed since the row was read
 	Pending bool   // its table cannot record a failure, so it may not have failed
-	Deletes bool   // Finish would delete it
 
 	empty *batch
 	id    *identifier
@@ -65,7 +64,7 @@ func (f *FailedRows) Each(ctx context.Context, table binlog.TableName, visit fun
 	_, err := f.w.withTable(ctx, table, func(t *Table) error {
 		reader := rowReader{w: f.w, t: t}
 		defer reader.close()
-		failed := FailedRow{Marked: t.changedByMarking(), Deletes: t.Policy.Action == Delete, id: &identifier{}}
+		failed := FailedRow{Marked: t.changedByMarking(), id: &identifier{}}
 		where := t.Failed()
 		if f.orPending && !t.RecordsFailure() {
 			failed.Pending, where = true, t.Pending()

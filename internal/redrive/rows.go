@@ -37,13 +37,12 @@ type Marked struct {
 	Rows int // marked as published, or deleted
 	// Unmatched dead letters were published through this Queue, and no failed row is known to be theirs.
 	Unmatched int
+	// Ambiguous rows have no id and stay failed: an equal record was published, but perhaps for another row.
+	Ambiguous int
 }
 
 // fingerprint is a hash of what a row and its dead letter have in common.
 type fingerprint [16]byte
-
-// anyValue replaces the hash of a value that cannot be made again, since it holds a column that marking changes.
-const anyValue = "any"
 
 func fingerprintOf(table, topic string, key []byte, identity, valueHash string) fingerprint {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q", strings.ToLower(table), topic, key, identity, valueHash))
@@ -57,6 +56,9 @@ func idOf(rec *router.Record) string {
 			return "id " + string(h.Value)
 		}
 	}
+	if isCloudEvent(rec.Value) {
+		return "in the value"
+	}
 	return ""
 }
 
@@ -64,14 +66,22 @@ func idOf(rec *router.Record) string {
 type letter struct {
 	position, table  string
 	published, fresh bool // fresh: by this Queue
+	anonymous        bool // nothing in it identifies its row
 	headers          headerSet
+	names            []string // of the headers that it is published with
 }
 
 // headerSet has the hashes of some headers.
 type headerSet []fingerprint
 
+// runIDHeader of the debezium preset has another value in every process.
+const runIDHeader = "__debezium.context.runId"
+
 func headersOf(rec *router.Record) (set headerSet) {
 	for _, h := range rec.Headers {
+		if h.Key == runIDHeader {
+			continue
+		}
 		sum := sha256.Sum256(fmt.Appendf(nil, "%q %q", h.Key, h.Value))
 		set = append(set, fingerprint(sum[:]))
 	}
@@ -80,10 +90,25 @@ func headersOf(rec *router.Record) (set headerSet) {
 
 func (s headerSet) lacks(header fingerprint) bool { return !slices.Contains(s, header) }
 
+func headerNames(rec *router.Record) (names []string) {
+	for _, h := range rec.Headers {
+		if h.Key != router.PositionHeader {
+			names = append(names, h.Key)
+		}
+	}
+	return names
+}
+
 // candidate is a failed row with the headers that its dead letter must have.
 type candidate struct {
 	version mark.RowVersion
 	headers headerSet
+	names   []string // of the headers that its dead letter may have
+}
+
+func (c candidate) fits(l letter) bool {
+	return !slices.ContainsFunc(c.headers, l.headers.lacks) &&
+		!slices.ContainsFunc(l.names, func(name string) bool { return !slices.Contains(c.names, name) })
 }
 
 // letters are the dead letters that have a complete record, in order.
@@ -92,7 +117,7 @@ type letters map[fingerprint][]letter
 func (q *Queue) letters(ctx context.Context) (letters, error) {
 	all := letters{}
 	err := q.topic.Read(ctx, kafka.Reading{All: true}, func(message kafka.Letter) error {
-		e, _ := q.classify(message)
+		e, rec := q.classify(message)
 		if e == nil {
 			return nil
 		}
@@ -100,17 +125,23 @@ func (q *Queue) letters(ctx context.Context) (letters, error) {
 		l := letter{position: e.Position, table: strings.ToLower(e.Table), published: e.State == Published}
 		l.fresh = l.published && redriven && message.Offset >= first
 		l.headers = headersOf(message.Record)
+		if rec != nil {
+			l.names = headerNames(rec)
+		}
 		identity := idOf(message.Record)
 		for _, prefix := range []string{"poll:", "snapshot:"} {
 			if name, ok := strings.CutPrefix(e.Position, prefix); ok {
 				identity = "row " + strings.TrimSuffix(name, "#0")
 			}
 		}
-		for _, hash := range []string{cmp.Or(hashOf(message.Record.Value), e.Hash), anyValue} {
-			if hash != anyValue || identity != "" {
-				f := fingerprintOf(e.Table, e.Topic, message.Record.Key, identity, hash)
-				all[f] = append(all[f], l)
-			}
+		l.anonymous = identity == ""
+		hashes := []string{cmp.Or(hashOf(message.Record.Value), e.Hash)}
+		if isCloudEvent(message.Record.Value) {
+			hashes = append(hashes, timelessHash(message.Record.Value))
+		}
+		for _, hash := range hashes {
+			f := fingerprintOf(e.Table, e.Topic, message.Record.Key, identity, hash)
+			all[f] = append(all[f], l)
 		}
 		return nil
 	})
@@ -133,19 +164,23 @@ func prove(equal []letter, rows int) bool {
 }
 
 // pair returns those of the rows with one fingerprint whose headers were published too, and their dead letters.
-func pair(equal []letter, rows []candidate) (proven []mark.RowVersion, used []letter) {
+//
+// An anonymous dead letter would fit every later row with the same record too. So it counts only once: in the run that
+// has published it, and until its position is matched.
+func pair(equal []letter, rows []candidate, matched map[string]bool) (proven []mark.RowVersion, used []letter) {
 	if !prove(equal, len(rows)) {
 		return nil, nil
 	}
 	groups := map[string][]candidate{}
 	for _, row := range rows {
-		key := fmt.Sprint(row.headers)
+		key := fmt.Sprintf("%x %q", row.headers, row.names)
 		groups[key] = append(groups[key], row)
 	}
 	for _, group := range groups {
 		var own []letter
 		for _, l := range equal {
-			if l.published && !slices.ContainsFunc(group[0].headers, l.headers.lacks) {
+			spent := l.anonymous && (!l.fresh || matched[l.position])
+			if l.published && !spent && group[0].fits(l) {
 				own = append(own, l)
 			}
 		}
@@ -189,7 +224,10 @@ func (q *Queue) markRows(ctx context.Context, o Outbox, matched map[string]bool)
 	}
 	var proven []mark.RowVersion
 	for f, equal := range rows {
-		versions, used := pair(all[f], equal)
+		versions, used := pair(all[f], equal, matched)
+		if slices.ContainsFunc(all[f], func(l letter) bool { return l.anonymous && l.published }) {
+			result.Ambiguous += len(equal) - len(versions)
+		}
 		proven = append(proven, versions...)
 		for _, l := range used {
 			matched[l.position] = true
@@ -236,7 +274,7 @@ func (o *Outbox) candidates(
 		if err := o.Rows.Each(ctx, table, func(row *mark.FailedRow) error {
 			prints, err := r.fingerprints(ctx, row)
 			if i := slices.IndexFunc(prints, func(f fingerprint) bool { return all[f] != nil }); i >= 0 {
-				rows[prints[i]] = append(rows[prints[i]], candidate{row.Version(), r.headers(row)})
+				rows[prints[i]] = append(rows[prints[i]], r.candidate(row))
 			}
 			return err
 		}); err != nil {
@@ -252,6 +290,7 @@ type rerouter struct {
 
 	router     *router.Router
 	binding    *router.Binding
+	cells      []event.Cell // of the row, without those that marking changes
 	rec, other router.Record
 }
 
@@ -267,32 +306,36 @@ func (r *rerouter) fingerprints(ctx context.Context, row *mark.FailedRow) (print
 			return nil, err
 		}
 	}
-	// A value that differs between these two records depends on marking or on the commit time.
-	cells := slices.Clone(row.Cells)
+	// The values that these columns had before marking are unknown.
+	r.cells = slices.Clone(row.Cells)
 	for _, i := range row.Marked {
-		cells[i] = event.Cell{State: event.CellAbsent}
+		r.cells[i] = event.Cell{State: event.CellAbsent}
 	}
-	outcome, problem := r.router.Route(r.binding, cells, router.Meta{CommitMicros: 1e9}, 0, &r.rec)
+	outcome, problem := r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 1e9}, 0, &r.rec)
 	bad, _ := errors.AsType[*router.Poison](problem)
 	if outcome != router.Routed && (bad == nil || bad.Reason != router.ReasonMissingColumn) {
 		return nil, nil
 	}
-	outcome, _ = r.router.Route(r.binding, row.Cells, router.Meta{CommitMicros: 2e9}, 0, &r.other)
-	hashes := []string{hashOf(r.rec.Value)}
+	if bad != nil && r.rec.Value == nil { // not a tombstone: the value needs such a column
+		return nil, nil
+	}
+	_, _ = r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 2e9}, 0, &r.other)
+	hashes, identities := []string{hashOf(r.rec.Value)}, []string{"row " + string(row.Name), idOf(&r.rec)}
 	switch {
-	case bad != nil && r.rec.Value == nil,
-		outcome == router.Routed && r.other.Rule == r.rec.Rule && hashOf(r.other.Value) != hashes[0]:
-		if !row.Deletes { // a rewritten value would be gone for good
-			hashes = append(hashes, anyValue)
+	case !bytes.Equal(r.rec.Value, r.other.Value): // it holds the commit time, which is unknown too
+		if !isCloudEvent(r.rec.Value) || timelessHash(r.rec.Value) != timelessHash(r.other.Value) {
+			return nil, nil
 		}
+		hashes = []string{timelessHash(r.rec.Value)}
 	case r.rec.Subject != "" && r.Encoder != nil: // a dead letter is framed unless its schema was the cause
 		err := r.Encoder.Encode(ctx, &r.rec)
 		if _, mismatch := errors.AsType[*router.Poison](err); err != nil && !mismatch {
 			return nil, err
 		}
 		hashes = append(hashes, hashOf(r.rec.Value))
+		identities = append(identities, idOf(&r.rec))
 	}
-	for _, identity := range []string{"row " + string(row.Name), idOf(&r.rec)} {
+	for _, identity := range identities {
 		for _, hash := range hashes {
 			if identity != "" || !row.Pending {
 				prints = append(prints, fingerprintOf(r.rec.Table, r.rec.Topic, r.rec.Key, identity, hash))
@@ -302,23 +345,30 @@ func (r *rerouter) fingerprints(ctx context.Context, row *mark.FailedRow) (print
 	return prints, nil
 }
 
-// headers returns those of the row's headers that depend neither on marking nor on its transaction. It must follow
-// fingerprints.
-func (r *rerouter) headers(row *mark.FailedRow) headerSet {
-	_, _ = r.router.Route(r.binding, row.Cells, router.Meta{Position: []byte("other"), CommitMicros: 2e9}, 1, &r.other)
-	return slices.DeleteFunc(headersOf(&r.rec), headersOf(&r.other).lacks)
+// candidate requires those of the row's headers that do not depend on its transaction. One that needs a marked
+// column is left out of the record, so no dead letter with it fits. It must follow fingerprints.
+func (r *rerouter) candidate(row *mark.FailedRow) candidate {
+	_, _ = r.router.Route(r.binding, r.cells, router.Meta{Position: []byte("other"), CommitMicros: 2e9}, 1, &r.other)
+	return candidate{
+		version: row.Version(),
+		headers: slices.DeleteFunc(headersOf(&r.rec), headersOf(&r.other).lacks),
+		names:   append(headerNames(&r.rec), headerNames(&r.other)...),
+	}
 }
 
-// hashOf is like the header dead-letter-sha256. It leaves out the time of a structured CloudEvent, which can be that of
-// the commit.
+func isCloudEvent(value []byte) bool { return bytes.HasPrefix(value, []byte(`{"specversion":`)) }
+
+// timelessHash leaves out the time of a structured CloudEvent.
+func timelessHash(value []byte) string {
+	before, rest, _ := bytes.Cut(value, []byte(`,"time":"`))
+	_, after, _ := bytes.Cut(rest, []byte(`"`))
+	return "timeless " + hashOf(slices.Concat(before, after))
+}
+
+// hashOf is like the header dead-letter-sha256.
 func hashOf(value []byte) string {
 	if value == nil {
 		return ""
-	}
-	if bytes.HasPrefix(value, []byte(`{"specversion":`)) {
-		before, rest, _ := bytes.Cut(value, []byte(`,"time":"`))
-		_, after, _ := bytes.Cut(rest, []byte(`"`))
-		value = slices.Concat(before, after)
 	}
 	sum := sha256.Sum256(value)
 	return hex.EncodeToString(sum[:])

@@ -26,9 +26,12 @@ func newRedrivenSite(t *testing.T, polls bool, columns, rule string) redrivenSit
 	t.Helper()
 	k := sandbox.SharedKafka(t)
 	s := redrivenSite{topic: k.NewTopic(t, 1, map[string]string{"max.message.bytes": "2000"})}
-	o := e2e.SiteOptions{Kafka: k, Rules: fmt.Sprintf(
-		"  - {table: <database>.o, topic: %s, key: \"{k}\", %s,\n"+
-			"     poison: {policy: dead_letter, park_keys: true, topic: %s}}\n", s.topic, rule, k.NewTopic(t, 1, nil))}
+	destination := `topic: ` + s.topic + `, key: "{k}"`
+	if strings.Contains(rule, "preset: debezium") {
+		destination = "debezium: {topic_replacement: " + s.topic + "}"
+	}
+	o := e2e.SiteOptions{Kafka: k, Rules: fmt.Sprintf("  - {table: <database>.o, %s, %s,\n"+
+		"     poison: {policy: dead_letter, park_keys: true, topic: %s}}\n", destination, rule, k.NewTopic(t, 1, nil))}
 	if polls {
 		s.markSite = newPollSite(t, o)
 	} else {
@@ -66,19 +69,17 @@ const (
 
 func TestRedrivenRowBecomesPublished(t *testing.T) {
 	t.Parallel()
-	const rewrittenStays = "PUBLISHED PUBLISHED FAILED FAILED"
+	const rewrittenStays, allStay = "PUBLISHED PUBLISHED FAILED FAILED", "FAILED FAILED FAILED FAILED"
 	for name, c := range map[string]struct {
 		polls      bool
 		rule, want string
 	}{
 		"binlog":        {false, redrivenMark + redrivenID, rewrittenStays},
-		"without an id": {false, redrivenMark, rewrittenStays},
+		"without an id": {false, redrivenMark, allStay}, // an earlier run has published the dead letters
 		"poll":          {true, redrivenMark, rewrittenStays},
 		"delete":        {true, `preset: none, value: "{v}", after_publish: {action: delete}`, "FAILED FAILED"},
-		// Here only the id and the key can be compared.
 		"value with a marked column": {
-			false, `preset: none, value: "{v} {attempts}", after_publish: {action: mark}` + redrivenID,
-			"PUBLISHED PUBLISHED PUBLISHED FAILED",
+			false, `preset: none, value: "{v} {attempts}", after_publish: {action: mark}` + redrivenID, allStay,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -91,7 +92,11 @@ func TestRedrivenRowBecomesPublished(t *testing.T) {
 			s.redrive(0, "3 dead letters would be published", "--dry-run")
 			s.redrive(0, "run redrive again to mark them", "--set=source.password=wrong")
 			s.expect(redrivenStatuses, "FAILED FAILED FAILED FAILED")
-			s.redrive(0, fmt.Sprint(4-strings.Count(c.want, "FAILED"), " rows marked"))
+			says := "2 rows marked"
+			if c.want == allStay {
+				says = "0 dead letters published"
+			}
+			s.redrive(0, says)
 			s.expect(redrivenStatuses, c.want)
 			s.expect("SELECT COUNT(*) FROM o WHERE (status = 'PUBLISHED') = (published_at IS NULL)", "0")
 			if got := s.values(); got != "123" {
@@ -120,6 +125,48 @@ func TestRedriveLeavesRowsThatItCannotTellApart(t *testing.T) {
 	expectCommand(t, s.relay, 0, "1 dead letters discarded", "dead-letter", "discard", "0:2")
 	s.redrive(0, "1 published dead letters match no failed row")
 	s.expect(redrivenStatuses, "PUBLISHED FAILED FAILED PUBLISHED PUBLISHED")
+}
+
+func TestRedriveLeavesASkippedRowThatEqualsAnEarlierDeadLetter(t *testing.T) {
+	t.Parallel()
+	s := newRedrivenSite(t, false, redrivenColumns, redrivenMark)
+	s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000))")
+	s.await(redrivenStatuses, "FAILED")
+	s.redrive(0, "1 rows marked")
+	s.exec("SET sql_log_bin = 0; INSERT INTO o (k, v, status) VALUES ('a', REPEAT('1', 5000), 'FAILED');" +
+		"SET sql_log_bin = 1")
+	s.redrive(0, "1 rows stay failed")
+	s.expect(redrivenStatuses, "PUBLISHED FAILED")
+}
+
+func TestRedriveComparesATimeThatTheRowHolds(t *testing.T) {
+	t.Parallel()
+	s := newRedrivenSite(t, false, redrivenColumns, redrivenMark+redrivenID)
+	const row = `('a', CONCAT('{"specversion":"1.0","time":"2020","data":', REPEAT('1', 5000), '}'))`
+	s.exec("INSERT INTO o (k, v) VALUES " + row + ", " + row)
+	s.await(redrivenStatuses, "FAILED FAILED")
+	s.exec("UPDATE o SET v = REPLACE(v, '2020', '2021') WHERE id = 2")
+	s.redrive(0, "1 rows marked")
+	s.expect(redrivenStatuses, "PUBLISHED FAILED")
+}
+
+func TestLaterRedriveMarksRowsOfThePresets(t *testing.T) {
+	t.Parallel()
+	const columns = redrivenColumns + `, aggregate_type CHAR(1) DEFAULT 't', aggregate_id CHAR(1) DEFAULT 'a',
+		event_type CHAR(1) DEFAULT 'e', idempotency_key CHAR(9) DEFAULT 'i', payload JSON,
+		created_at DATETIME(6) DEFAULT CURRENT_TIMESTAMP(6),
+		aggregatetype CHAR(1) DEFAULT 't', aggregateid CHAR(1) DEFAULT 'a', type CHAR(1) DEFAULT 'e'`
+	for _, preset := range []string{"outbox", "debezium", "cloudevents"} {
+		t.Run(preset, func(t *testing.T) {
+			t.Parallel()
+			s := newRedrivenSite(t, false, columns, "preset: "+preset+", after_publish: {action: mark}")
+			s.exec("INSERT INTO o (k, payload) VALUES ('a', JSON_OBJECT('v', REPEAT('1', 5000))), ('a', '{}')")
+			s.await(redrivenStatuses, "FAILED FAILED")
+			s.redrive(0, "run redrive again to mark them", "--set=source.password=wrong")
+			s.redrive(0, "2 rows marked")
+			s.expect(redrivenStatuses, "PUBLISHED PUBLISHED")
+		})
+	}
 }
 
 func TestRedriveMarksRowsOfATableWithoutAFailedStatus(t *testing.T) {
@@ -151,19 +198,26 @@ func TestRowSetBackToPendingIsNotParkedBehindItself(t *testing.T) {
 
 func TestRedriveDeletesNoRowThatKafkaHasInAnotherVersion(t *testing.T) {
 	t.Parallel()
-	const deletes = `preset: none, after_publish: {action: delete}, headers: [{name: type, value: "{kind}"}], `
+	const deletes = `preset: none, after_publish: {action: delete},
+     headers: [{name: type, value: "{kind}"}, {name: "*", value: "{extra}"}], `
+	const columns = redrivenColumns + `, kind CHAR(9) DEFAULT 'made', extra CHAR(20) DEFAULT '{"a": "b"}'`
 	for name, c := range map[string]struct {
 		polls               bool
 		value, change, left string
 	}{
-		"rewritten header":           {true, `"{v}"`, "UPDATE o SET kind = 'fixed' WHERE id = 1", "1"},
+		"rewritten header": {true, `"{v}"`, "UPDATE o SET kind = 'fixed' WHERE id = 1", "1"},
+		"removed header":   {true, `"{v}"`, "UPDATE o SET extra = NULL WHERE id = 1", "1"},
+		"rule for pending rows": {
+			false, `"{v}", when: {status: [PENDING]}, otherwise: ignore`,
+			"UPDATE o SET kind = 'fixed' WHERE id = 1", "1",
+		},
 		"value with a marked column": {true, `"{v} {attempts}"`, "UPDATE o SET v = 'fixed' WHERE id = 1", "1,2"},
 		"another row with equal key and value": {false, `"{v}"`, "DELETE FROM o WHERE id = 2; SET sql_log_bin = 0;" +
 			"INSERT INTO o (k, v, kind, status) VALUES ('a', '2', 'skipped', 'FAILED'); SET sql_log_bin = 1", "3"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newRedrivenSite(t, c.polls, redrivenColumns+", kind CHAR(9) DEFAULT 'made'", deletes+"value: "+c.value)
+			s := newRedrivenSite(t, c.polls, columns, deletes+"value: "+c.value)
 			s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('a', '2')")
 			s.await(redrivenStatuses, "FAILED FAILED")
 			s.exec(c.change)
