@@ -128,16 +128,18 @@ func (w *writer) applyGroup(ctx context.Context, t *Table, b *batch, group []*ro
 		n, err := w.exec(ctx, statements...)
 		counter.Add(float64(n))
 		// The count can mislead: a trigger may keep the status and let another column change.
-		if err != nil || n == len(group) && time.Since(w.verified) < time.Second {
+		if err != nil || n == len(group) && time.Since(t.verified) < time.Second {
 			return false, err
 		}
 		// A transaction reaches the binlog before InnoDB commits it, and an UPDATE can pass its rows. This read waits.
 		left, err := w.query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE %s LOCK IN SHARE MODE", unchanged, t.byKey(), due))
 		if err != nil || !slices.ContainsFunc(left, func(r []string) bool { return r[0] == "1" }) {
-			w.verified = time.Now()
+			if n > 0 { // otherwise nothing was shown
+				t.verified = time.Now()
+			}
 			return len(left) > 0, err
 		}
-		w.verified = time.Time{}
+		t.verified = time.Time{}
 	}
 	return false, ErrNoEffect
 }

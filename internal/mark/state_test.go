@@ -99,3 +99,35 @@ func TestMarkThatATriggerPartlyUndoesIsAnError(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestARowThatChangedDoesNotVouchForTheNextMark(t *testing.T) {
+	t.Parallel()
+	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY, n INT, status TEXT, published_at DATETIME(6)",
+		Policy{Action: Mark})
+	x.exec("CREATE TRIGGER frozen BEFORE UPDATE ON o FOR EACH ROW SET NEW.status = OLD.status")
+	m := must(New(x.o, x.start))
+	m.Connected(x.o.Primary.Login, &gtid.Set{})
+	always := func() bool { return true }
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan struct{})
+	defer func() {
+		cancel()
+		<-ended
+	}()
+	go func() {
+		defer close(ended)
+		m.Run(ctx, always)
+	}()
+	mark := func(statements ...string) error {
+		x.exec(statements...)
+		m.Read(time.Now().Add(time.Hour).UnixMicro())
+		save(m, must(binlog.Inspect(ctx, x.o.Primary.Login)).Executed)
+		return m.Drain(ctx, always)
+	}
+	if err := mark("INSERT INTO o (id, n) VALUES (1, 1)", "UPDATE o SET n = 2"); err != nil {
+		t.Fatal(err)
+	}
+	if err := mark("INSERT INTO o (id, n) VALUES (2, 1)"); !strings.Contains(fmt.Sprint(err), "has no effect") {
+		t.Errorf("got %v", err)
+	}
+}

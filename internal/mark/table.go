@@ -29,6 +29,8 @@ type Table struct {
 	stored        []*event.Column // all but the generated columns
 	stable        []*event.Column // those that tell a row from a later one with the same key
 	defaults      map[*event.Column]string
+
+	verified time.Time // when the marker last saw a write to this table have its effect
 }
 
 // Tables returns the tables of the rules that have an action, each once. It expands patterns.

@@ -36,7 +36,6 @@ type writer struct {
 	foldCase bool
 	tables   map[binlog.TableName]*Table
 
-	verified time.Time // when a write was last seen to have its effect
 	refusals Refusals
 
 	busy    bool
