@@ -23,7 +23,8 @@ func TestSolePrimaryWithALeftoverChannelIsPolled(t *testing.T) {
 	}
 	// The account does not exist, so the channel keeps connecting and applies nothing.
 	_, port, _ := strings.Cut(source.Addr(), ":")
-	start, change := "START REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_USER='no', SOURCE_PORT="
+	start := "START REPLICA"
+	change := "CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_USER='no', SOURCE_PORT="
 	if v := promoted.Version(); promoted.MariaDB() || mysqlsession.IsMySQL57(v) || strings.HasPrefix(v, "8.0.") {
 		start, change = "START SLAVE", "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_USER='no', MASTER_PORT="
 	}
