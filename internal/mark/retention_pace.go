@@ -15,7 +15,7 @@ import (
 const (
 	// After each statement the cleaner rests a multiple of the time that it took.
 	gentleRest   = 9.0
-	shortestRest = 0.2
+	shortestRest = 0.1
 	strainedRest = gentleRest + busyRest
 
 	// A DELETE is slow if it takes slowFactor times as long as usual. Below minSlow it never is, and from maxSlow always.
