@@ -243,12 +243,19 @@ func deadLetterState(e *redrive.Entry) string {
 	return "unpublishable"
 }
 
+// maxAdvisedDiscards bounds the length of the discard command that redrive prints.
+const maxAdvisedDiscards = 500
+
 func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 	run, verb := q.Redrive, "published"
 	if d.dryRun {
 		run, verb = q.DryRun, "would be published"
 	}
+	var reported []string
 	result, err := run(ctx, func(e *redrive.Entry) {
+		if len(reported) < maxAdvisedDiscards {
+			reported = append(reported, e.Location.String())
+		}
 		fmt.Fprintf(d.out, "cannot publish %s: %s\n", e, quote.Terminal(e.Unpublishable.Error()))
 	})
 	fmt.Fprintf(d.out, "%d dead letters %s, %d cannot be published\n", result.Published, verb, result.Unpublishable)
@@ -263,8 +270,13 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 			err, q.discard, rejected.Location)
 	}
 	if err == nil && result.Unpublishable > 0 && !d.dryRun {
-		return fmt.Errorf("%d dead letters cannot be published and stay pending; insert their rows again, then run: "+
-			"%s --unpublishable", result.Unpublishable, q.discard)
+		which := "their rows"
+		if len(reported) < result.Unpublishable {
+			which = fmt.Sprintf("the rows of the first %d", len(reported))
+		}
+		// Not --unpublishable, which would also give up those that arrive in the meantime.
+		return fmt.Errorf("%d dead letters cannot be published and stay pending; insert %s again, then run: %s %s",
+			result.Unpublishable, which, q.discard, strings.Join(reported, " "))
 	}
 	return err
 }
@@ -286,6 +298,11 @@ func (d *deadLetters) markRedriven(ctx context.Context, q deadLetterQueue) {
 	if marked.Ambiguous > 0 {
 		fmt.Fprintf(d.err, "warning: %d rows stay failed: an equal record was published, "+
 			"but it has no id header and may be that of another row\n", marked.Ambiguous)
+	}
+	if marked.Unproven > 0 {
+		fmt.Fprintf(d.err, "warning: %d rows stay failed: another tool or an older release moved the offset "+
+			"of group %s past their dead letters, so Kafka may not have them; "+
+			"insert them again, then delete the failed rows\n", marked.Unproven, quote.Terminal(app.RedriveGroup(q.cfg)))
 	}
 }
 

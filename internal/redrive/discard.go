@@ -1,6 +1,7 @@
 package redrive
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -19,6 +20,9 @@ type discards struct {
 	UnpublishableBefore int64 `json:"unpublishable_before,omitempty"`
 	// Offsets are the others.
 	Offsets []int64 `json:"discarded,omitempty"`
+	// CompleteFrom is the offset from which every publishable dead letter that the group has passed was published or is
+	// listed here. Kafka's tools erase the note when they move the offset, so nothing is known of those before it.
+	CompleteFrom int64 `json:"complete_from"`
 }
 
 func (d discards) contains(e *Entry) bool {
@@ -33,17 +37,26 @@ func (q *Queue) loadDiscards(ctx context.Context) error {
 	}
 	q.discards = map[int32]discards{}
 	for partition, place := range places {
-		if place.Note == "" {
-			continue
-		}
-		var d discards
-		if err := json.Unmarshal([]byte(place.Note), &d); err != nil {
+		d := discards{CompleteFrom: max(place.Offset, 0)}
+		if err := json.Unmarshal([]byte(cmp.Or(place.Note, "{}")), &d); err != nil {
 			return fmt.Errorf("consumer group %s has unreadable metadata for topic %s, partition %d: %w; "+
 				"only outbox-relay may use this group", Group(q.o.Relay), q.o.Topic, partition, err)
 		}
 		q.discards[partition] = d
 	}
 	return nil
+}
+
+// advance commits an offset that Redrive has reached.
+func (q *Queue) advance(partition int32, offset int64) error {
+	note, err := json.Marshal(q.discards[partition])
+	if err != nil {
+		return err
+	}
+	if len(note) > maxNote { // an older release has filled it
+		return q.topic.Done(partition, offset)
+	}
+	return q.topic.Annotate(partition, offset, string(note))
 }
 
 // Selection says which dead letters to discard.
@@ -135,6 +148,7 @@ func (q *Queue) plan(ctx context.Context, s Selection) (map[int32]*partitionPlan
 		}
 	}
 	for partition, p := range plans {
+		p.discards.CompleteFrom = min(q.discards[partition].CompleteFrom, p.offset)
 		note, err := json.Marshal(p.discards)
 		if err != nil {
 			return nil, err

@@ -248,7 +248,7 @@ func (r *redriver) save() error {
 	}
 	next := r.unsaved[n-1] + 1
 	r.unsaved = r.unsaved[n:]
-	return r.q.topic.Done(r.partition, next)
+	return r.q.advance(r.partition, next)
 }
 
 // catchUp publishes dead letters until no more arrive. The relay sees the closing mark and holds back records of parked

@@ -39,6 +39,8 @@ type Marked struct {
 	Unmatched int
 	// Ambiguous rows have no id and stay failed: an equal record was published, but perhaps for another row.
 	Ambiguous int
+	// Unproven rows stay failed: the group's offset is after their dead letters, but redrive may not have put it there.
+	Unproven int
 }
 
 // fingerprint is a hash of what a row and its dead letter have in common.
@@ -65,13 +67,15 @@ func idOf(rec *router.Record) string {
 // letter is what matching needs of a dead letter.
 type letter struct {
 	position, table  string
-	published, fresh bool // fresh: by this Queue
-	anonymous        bool // nothing in it identifies its row
+	published, fresh bool  // fresh: by this Queue
+	passed           bool  // by the group's offset, which alone does not prove that it was published
+	anonymous        bool  // nothing in it identifies its row
+	timestamp        int64 // the rejected one, else -1: the topic may have replaced that of the dead letter itself
 	headers          headerSet
 	names            []string // of the headers that it is published with
 }
 
-// headerSet has the hashes of some headers.
+// headerSet has the hashes of some headers, and of what chooses the partition.
 type headerSet []fingerprint
 
 // runIDHeader of the debezium preset has another value in every process.
@@ -85,7 +89,8 @@ func headersOf(rec *router.Record) (set headerSet) {
 		sum := sha256.Sum256(fmt.Appendf(nil, "%q %q", h.Key, h.Value))
 		set = append(set, fingerprint(sum[:]))
 	}
-	return set
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %q", rec.Partition, rec.PartitionKey))
+	return append(set, fingerprint(sum[:]))
 }
 
 func (s headerSet) lacks(header fingerprint) bool { return !slices.Contains(s, header) }
@@ -101,13 +106,15 @@ func headerNames(rec *router.Record) (names []string) {
 
 // candidate is a failed row with the headers that its dead letter must have.
 type candidate struct {
-	version mark.RowVersion
-	headers headerSet
-	names   []string // of the headers that its dead letter may have
+	version   mark.RowVersion
+	headers   headerSet
+	names     []string // of the headers that its dead letter may have
+	timestamp int64    // -1 if it depends on the transaction
 }
 
 func (c candidate) fits(l letter) bool {
-	return !slices.ContainsFunc(c.headers, l.headers.lacks) &&
+	return (c.timestamp == l.timestamp || c.timestamp < 0 || l.timestamp < 0) &&
+		!slices.ContainsFunc(c.headers, l.headers.lacks) &&
 		!slices.ContainsFunc(l.names, func(name string) bool { return !slices.Contains(c.names, name) })
 }
 
@@ -122,11 +129,12 @@ func (q *Queue) letters(ctx context.Context) (letters, error) {
 			return nil
 		}
 		first, redriven := q.firstRedriven[message.Partition]
-		l := letter{position: e.Position, table: strings.ToLower(e.Table), published: e.State == Published}
+		l := letter{position: e.Position, table: strings.ToLower(e.Table), timestamp: e.Timestamp}
+		l.passed = e.State == Published
+		l.published = l.passed && message.Offset >= q.discards[message.Partition].CompleteFrom
 		l.fresh = l.published && redriven && message.Offset >= first
-		l.headers = headersOf(message.Record)
 		if rec != nil {
-			l.names = headerNames(rec)
+			l.headers, l.names = headersOf(rec), headerNames(rec)
 		}
 		identity := idOf(message.Record)
 		for _, prefix := range []string{"poll:", "snapshot:"} {
@@ -173,7 +181,7 @@ func pair(equal []letter, rows []candidate, matched map[string]bool) (proven []m
 	}
 	groups := map[string][]candidate{}
 	for _, row := range rows {
-		key := fmt.Sprintf("%x %q", row.headers, row.names)
+		key := fmt.Sprintf("%x %q %d", row.headers, row.names, row.timestamp)
 		groups[key] = append(groups[key], row)
 	}
 	for _, group := range groups {
@@ -227,6 +235,8 @@ func (q *Queue) markRows(ctx context.Context, o Outbox, matched map[string]bool)
 		versions, used := pair(all[f], equal, matched)
 		if slices.ContainsFunc(all[f], func(l letter) bool { return l.anonymous && l.published }) {
 			result.Ambiguous += len(equal) - len(versions)
+		} else if slices.ContainsFunc(all[f], func(l letter) bool { return l.passed && !l.published }) {
+			result.Unproven += len(equal) - len(versions)
 		}
 		proven = append(proven, versions...)
 		for _, l := range used {
@@ -252,7 +262,7 @@ func (o *Outbox) candidates(
 ) (rows map[fingerprint][]candidate, searched map[string]bool, err error) {
 	wanted := map[string]bool{}
 	for _, equal := range all {
-		if slices.ContainsFunc(equal, func(l letter) bool { return l.published }) {
+		if slices.ContainsFunc(equal, func(l letter) bool { return l.passed }) {
 			wanted[equal[0].table] = true
 		}
 	}
@@ -349,10 +359,15 @@ func (r *rerouter) fingerprints(ctx context.Context, row *mark.FailedRow) (print
 // column is left out of the record, so no dead letter with it fits. It must follow fingerprints.
 func (r *rerouter) candidate(row *mark.FailedRow) candidate {
 	_, _ = r.router.Route(r.binding, r.cells, router.Meta{Position: []byte("other"), CommitMicros: 2e9}, 1, &r.other)
+	timestamp := r.rec.TimestampMillis
+	if timestamp != r.other.TimestampMillis {
+		timestamp = -1
+	}
 	return candidate{
-		version: row.Version(),
-		headers: slices.DeleteFunc(headersOf(&r.rec), headersOf(&r.other).lacks),
-		names:   append(headerNames(&r.rec), headerNames(&r.other)...),
+		timestamp: timestamp,
+		version:   row.Version(),
+		headers:   slices.DeleteFunc(headersOf(&r.rec), headersOf(&r.other).lacks),
+		names:     append(headerNames(&r.rec), headerNames(&r.other)...),
 	}
 }
 
