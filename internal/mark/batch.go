@@ -15,7 +15,7 @@ import (
 
 // A batch has at most so many rows, and ends with the row that exceeds so many bytes.
 const (
-	batchRows  = 200
+	batchRows  = 500
 	batchBytes = 1 << 20
 )
 
@@ -150,24 +150,49 @@ func (b *batch) groups() (groups [][]*row) {
 	return groups
 }
 
-// unchanged returns the condition that a row of t still has the values of one of the group's rows.
+// unchanged returns the condition that a row of t still has the values of one of the group's rows. It compares a
+// weighted sum of the columns' checksums, because the server handles integers much faster than text.
 func (b *batch) unchanged(t *Table, group []*row) string {
-	var compared []int
-	var sums []string
+	var terms []string
+	totals := make([]int64, len(group))
 	for _, c := range t.stable {
 		i := slices.Index(b.Columns, summedColumn{c.Name, textForm(c)})
 		if i < 0 || b.Columns[i].Form == "" || group[0].Sums[i] == sumUnknown {
 			continue
 		}
-		compared, sums = append(compared, i), append(sums, fmt.Sprintf("IFNULL(CRC32(%s), %d)", printed(c), sumNull))
+		// Weights differ, so that swapped values show. They stay below 2^19, so that 4,096 terms fit into a BIGINT.
+		weight := int64(i+1) * 324_031 % (1 << 19)
+		// The shift is unsigned, like CRC32. With a literal, the server would compute in DECIMAL.
+		terms = append(terms, fmt.Sprintf("IFNULL(CRC32(%s), 1 << 32) * %d", summed(c), weight))
+		for n, r := range group {
+			if r.Sums[i] == sumNull {
+				totals[n] += weight << 32 // no CRC-32 has this value
+			} else {
+				totals[n] += weight * r.Sums[i]
+			}
+		}
 	}
-	if len(compared) == 0 {
+	if len(terms) == 0 {
 		return "TRUE"
 	}
-	return fmt.Sprintf("CAST(CONCAT_WS(' ', %s) AS BINARY) IN (%s)", strings.Join(sums, ", "),
-		list(group, func(r *row) string {
-			return "'" + join(compared, " ", func(i int) string { return strconv.FormatInt(r.Sums[i], 10) }) + "'"
-		}))
+	return total(terms) + " IN (" + list(totals, func(n int64) string { return strconv.FormatInt(n, 10) }) + ")"
+}
+
+// total returns the SQL that adds terms. A chain of additions could overrun the server's stack.
+func total(terms []string) string {
+	if len(terms) == 1 {
+		return terms[0]
+	}
+	return "(" + total(terms[:len(terms)/2]) + " + " + total(terms[len(terms)/2:]) + ")"
+}
+
+// summed is printed without a conversion that would change nothing.
+func summed(c *event.Column) string {
+	charset := value.Charset(c.Collation)
+	if textForm(c) != "text" || charset == "ascii" || strings.HasPrefix(charset, "utf8") {
+		return quoted(c)
+	}
+	return printed(c)
 }
 
 // printed returns the SQL for a column's text, as package value has it.

@@ -45,6 +45,9 @@ type follower struct {
 	batches []*batch
 	rows    int       // in batches
 	began   time.Time // when the first of them was added
+	// writing receives the result of the batches that are being written while the next ones are read. Until then they
+	// own the writer.
+	writing chan error
 
 	id  identifier
 	row binlog.Row
@@ -179,6 +182,7 @@ func selectingRouter(selectors []selector) (*router.Router, error) {
 
 // run returns nil at the end of a closed span.
 func (f *follower) run(ctx context.Context) error {
+	defer func() { _ = f.written() }() // only after another error
 	for {
 		tx, err := f.reader.Next(ctx)
 		if err != nil {
@@ -196,7 +200,7 @@ func (f *follower) run(ctx context.Context) error {
 		reached := f.span.doneAt(f.read)
 		f.m.mu.Unlock()
 		// tx.CaughtUp is no reason to write: under TLS it is set while more transactions wait in the socket.
-		if reached || f.rows == 0 || time.Since(f.began) > maxBatchAge {
+		if reached || f.rows == 0 && f.writing == nil || time.Since(f.began) > maxBatchAge {
 			if err := f.flush(ctx); err != nil {
 				return err
 			}
@@ -313,7 +317,7 @@ func (f *follower) add(ctx context.Context, failure string) error {
 	r.Failure = failure
 	b.Rows, b.bytes = append(b.Rows, r), b.bytes+f.row.Size
 	if f.rows++; b.full() || f.rows >= 5*batchRows {
-		return f.flush(ctx)
+		return f.startWriting(ctx)
 	}
 	return nil
 }
@@ -334,6 +338,9 @@ func (f *follower) table(ctx context.Context, source *event.Table) (*followedTab
 	}
 	name := nameOf(source)
 	if policy, _ := f.m.o.Rules.PolicyOf(name, source.FoldCase); policy.Action != None {
+		if err := f.written(); err != nil {
+			return nil, err
+		}
 		t = &followedTable{}
 		t.binding, _ = f.router.Bind(source) // the relay has halted at such rows, and they were skipped
 		delete(f.writer.tables, name)        // its columns have changed
@@ -354,19 +361,50 @@ func (f *follower) table(ctx context.Context, source *event.Table) (*followedTab
 
 // flush writes the batches. All that was read is then done.
 func (f *follower) flush(ctx context.Context) error {
-	for _, b := range f.batches {
-		if err := f.m.write(ctx, f.writer, b); err != nil {
-			return err
-		}
+	if err := f.written(); err != nil {
+		return err
 	}
-	if f.rows > 0 && !f.done.ContainsSet(f.read) { // part of a transaction would be written again after an error
-		f.m.following.succeeded()
+	return f.take()(ctx)
+}
+
+// startWriting is like flush, but does not wait for these batches.
+func (f *follower) startWriting(ctx context.Context) error {
+	if err := f.written(); err != nil {
+		return err
 	}
-	f.batches, f.rows = nil, 0
-	f.m.mu.Lock()
-	defer f.m.mu.Unlock()
-	if f.done = f.read.Clone(); !f.closed && f.micros >= f.span.Latest && f.span.doneAt(f.done) {
-		f.m.oldest = time.Time{}
-	}
+	write, result := f.take(), make(chan error, 1)
+	go func() { result <- write(ctx) }()
+	f.writing = result
 	return nil
+}
+
+// written waits for the batches of startWriting.
+func (f *follower) written() error {
+	if f.writing == nil {
+		return nil
+	}
+	defer func() { f.writing = nil }()
+	return <-f.writing
+}
+
+// take empties the batches. It returns the function that writes them and then records what was read as done.
+func (f *follower) take() func(context.Context) error {
+	batches, read, micros := f.batches, f.read.Clone(), f.micros
+	f.batches, f.rows = nil, 0
+	return func(ctx context.Context) error {
+		for _, b := range batches {
+			if err := f.m.write(ctx, f.writer, b); err != nil {
+				return err
+			}
+		}
+		if len(batches) > 0 && !f.done.ContainsSet(read) { // part of a transaction would be written again after an error
+			f.m.following.succeeded()
+		}
+		f.m.mu.Lock()
+		defer f.m.mu.Unlock()
+		if f.done = read; !f.closed && micros >= f.span.Latest && f.span.doneAt(read) {
+			f.m.oldest = time.Time{}
+		}
+		return nil
+	}
 }

@@ -104,7 +104,7 @@ func (s retentionBench) markingTime(rows int) time.Duration {
 
 func (s retentionBench) bareMarks(rows int) time.Duration {
 	s.refill(rows, false, "PENDING", "NULL")
-	s.inBatches("UPDATE orders_outbox SET status = 'PUBLISHED', published_at = NOW(6)", rows, 200)
+	s.inBatches("UPDATE orders_outbox SET status = 'PUBLISHED', published_at = NOW(6)", rows, 500)
 	return s.markingTime(rows)
 }
 
