@@ -300,9 +300,10 @@ func (d *deadLetters) markRedriven(ctx context.Context, q deadLetterQueue) {
 			"but it has no id header and may be that of another row\n", marked.Ambiguous)
 	}
 	if marked.Unproven > 0 {
-		fmt.Fprintf(d.err, "warning: %d rows stay failed: another tool or an older release moved the offset "+
-			"of group %s past their dead letters, so Kafka may not have them; "+
-			"insert them again, then delete the failed rows\n", marked.Unproven, quote.Terminal(app.RedriveGroup(q.cfg)))
+		fmt.Fprintf(d.err, "warning: %d rows stay failed: their dead letters are before the offset of group %s, "+
+			"but an older release or another tool moved it, or Kafka truncated the topic; look for each row's record "+
+			"in its topic, insert the missing rows again, then delete the failed rows\n",
+			marked.Unproven, quote.Terminal(app.RedriveGroup(q.cfg)))
 	}
 }
 

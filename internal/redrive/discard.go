@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"slices"
 
@@ -23,6 +24,18 @@ type discards struct {
 	// CompleteFrom is the offset from which every publishable dead letter that the group has passed was published or is
 	// listed here. Kafka's tools erase the note when they move the offset, so nothing is known of those before it.
 	CompleteFrom int64 `json:"complete_from"`
+	// Last is the checksum of the last message that redrive or discard has passed. CompleteFrom holds only while that
+	// is the last one before the offset. Otherwise the offset was moved, or Kafka has truncated the partition.
+	Last uint32 `json:"last,omitempty"`
+}
+
+// checksum tells a message from another at the same offset. The headers of a dead letter include its value's hash.
+func checksum(message kafka.Letter) uint32 {
+	text := fmt.Appendf(nil, "%d %d %q", message.Offset, message.Time.UnixMilli(), message.Record.Key)
+	for _, h := range message.Record.Headers {
+		text = fmt.Appendf(text, " %q %q", h.Key, h.Value)
+	}
+	return max(crc32.ChecksumIEEE(text), 1) // 0 means none
 }
 
 func (d discards) contains(e *Entry) bool {
@@ -36,20 +49,41 @@ func (q *Queue) loadDiscards(ctx context.Context) error {
 		return err
 	}
 	q.discards = map[int32]discards{}
+	last, err := q.lastPassed(ctx)
+	if err != nil {
+		return err
+	}
 	for partition, place := range places {
-		d := discards{CompleteFrom: max(place.Offset, 0)}
+		var d discards
 		if err := json.Unmarshal([]byte(cmp.Or(place.Note, "{}")), &d); err != nil {
 			return fmt.Errorf("consumer group %s has unreadable metadata for topic %s, partition %d: %w; "+
 				"only outbox-relay may use this group", Group(q.o.Relay), q.o.Topic, partition, err)
+		}
+		if d.Last == 0 || d.Last != last[partition] {
+			d.CompleteFrom = max(place.Offset, 0)
 		}
 		q.discards[partition] = d
 	}
 	return nil
 }
 
-// advance commits an offset that Redrive has reached.
-func (q *Queue) advance(partition int32, offset int64) error {
-	note, err := json.Marshal(q.discards[partition])
+// lastPassed returns, by partition, the checksum of the last message before the group's offset.
+func (q *Queue) lastPassed(ctx context.Context) (map[int32]uint32, error) {
+	last := map[int32]uint32{}
+	err := q.topic.Read(ctx, kafka.Reading{All: true}, func(message kafka.Letter) error {
+		if message.Done {
+			last[message.Partition] = checksum(message)
+		}
+		return nil
+	})
+	return last, err
+}
+
+// advance commits the offset after a message that Redrive has passed.
+func (q *Queue) advance(partition int32, last seenMessage) error {
+	d, offset := q.discards[partition], last.offset+1
+	d.Last = last.checksum
+	note, err := json.Marshal(d)
 	if err != nil {
 		return err
 	}
@@ -82,7 +116,7 @@ func (p *partitionPlan) add(message kafka.Letter, e *Entry) {
 	pending := e != nil && e.State == Pending
 	p.pendingAhead = p.pendingAhead || pending && !message.Done
 	if !p.pendingAhead { // passing a discarded dead letter releases its parked key
-		p.offset = message.Offset + 1
+		p.offset, p.discards.Last = message.Offset+1, checksum(message)
 	}
 	switch {
 	case e == nil, e.State == Published:

@@ -50,6 +50,12 @@ func (e *RejectedError) Error() string {
 
 func (e *RejectedError) Unwrap() error { return e.Err }
 
+// seenMessage is what advance needs of a message.
+type seenMessage struct {
+	offset   int64
+	checksum uint32
+}
+
 // redriver is one run of Redrive. It has messages of one partition in flight, so offsets serve as sequence numbers.
 type redriver struct {
 	q      *Queue
@@ -57,8 +63,8 @@ type redriver struct {
 	report func(*Entry)
 	cancel context.CancelCauseFunc
 
-	seen    int     // pending dead letters
-	unsaved []int64 // offsets read since the last save
+	seen    int           // pending dead letters
+	unsaved []seenMessage // read since the last save
 
 	mu        sync.Mutex // guards the rest against the sink's callbacks
 	partition int32
@@ -173,7 +179,7 @@ func (r *redriver) publish(ctx context.Context, message kafka.Letter) error {
 	}
 	r.mu.Unlock()
 	if !message.Done {
-		r.unsaved = append(r.unsaved, message.Offset)
+		r.unsaved = append(r.unsaved, seenMessage{message.Offset, checksum(message)})
 	}
 	if !pending {
 		return nil
@@ -238,7 +244,7 @@ func (r *redriver) flush(ctx context.Context) error {
 // save commits the offset of the first message that is not acknowledged.
 func (r *redriver) save() error {
 	r.mu.Lock()
-	n := slices.IndexFunc(r.unsaved, func(offset int64) bool { return r.inFlight[offset] })
+	n := slices.IndexFunc(r.unsaved, func(m seenMessage) bool { return r.inFlight[m.offset] })
 	r.mu.Unlock()
 	if n < 0 {
 		n = len(r.unsaved)
@@ -246,9 +252,9 @@ func (r *redriver) save() error {
 	if n == 0 {
 		return nil
 	}
-	next := r.unsaved[n-1] + 1
+	last := r.unsaved[n-1]
 	r.unsaved = r.unsaved[n:]
-	return r.q.advance(r.partition, next)
+	return r.q.advance(r.partition, last)
 }
 
 // catchUp publishes dead letters until no more arrive. The relay sees the closing mark and holds back records of parked

@@ -15,8 +15,8 @@ const (
 	redrivenIDs    = "SELECT IFNULL(GROUP_CONCAT(id ORDER BY id), 'none') FROM o"
 )
 
-// resetOffset commits what "kafka-consumer-groups --reset-offsets" does: an offset without metadata.
-func (s redrivenSite) resetOffset(offset int64) {
+// coordinator returns the broker that has the redrive group, the group, and the dead-letter topic.
+func (s redrivenSite) coordinator() (broker *sarama.Broker, group, topic string) {
 	s.t.Helper()
 	out, err := s.relay.Command(testContext(s.t), "dead-letter", "list", "--all", "--json")
 	sandbox.Require(s.t, err)
@@ -27,18 +27,72 @@ func (s redrivenSite) resetOffset(offset int64) {
 	sandbox.Require(s.t, json.NewDecoder(strings.NewReader(out.Stdout)).Decode(&letter))
 	client, err := sarama.NewClient(sandbox.SharedKafka(s.t).Addrs(), nil)
 	sandbox.Require(s.t, err)
-	defer client.Close()
-	req := &sarama.OffsetCommitRequest{
-		Version: 6, ConsumerGroup: "outbox-relay." + letter.Relay + ".redrive", ConsumerGroupGeneration: -1,
-	}
-	req.AddBlockWithLeaderEpoch(letter.Topic, 0, offset, -1, 0, "")
-	coordinator, err := client.Coordinator(req.ConsumerGroup)
+	s.t.Cleanup(func() { _ = client.Close() })
+	group = "outbox-relay." + letter.Relay + ".redrive"
+	broker, err = client.Coordinator(group)
 	sandbox.Require(s.t, err)
-	resp, err := coordinator.CommitOffset(req)
+	return broker, group, letter.Topic
+}
+
+// resetOffset commits what "kafka-consumer-groups --reset-offsets" does: an offset without metadata.
+func (s redrivenSite) resetOffset(offset int64) {
+	s.t.Helper()
+	s.commitOffset(offset, "")
+}
+
+func (s redrivenSite) commitOffset(offset int64, metadata string) {
+	s.t.Helper()
+	broker, group, topic := s.coordinator()
+	req := &sarama.OffsetCommitRequest{Version: 6, ConsumerGroup: group, ConsumerGroupGeneration: -1}
+	req.AddBlockWithLeaderEpoch(topic, 0, offset, -1, 0, metadata)
+	resp, err := broker.CommitOffset(req)
 	sandbox.Require(s.t, err)
-	if code := resp.Errors[letter.Topic][0]; code != sarama.ErrNoError {
+	if code := resp.Errors[topic][0]; code != sarama.ErrNoError {
 		s.t.Fatal(code)
 	}
+}
+
+func (s redrivenSite) offsetMetadata() string {
+	s.t.Helper()
+	broker, group, topic := s.coordinator()
+	resp, err := broker.FetchOffset(sarama.NewOffsetFetchRequest(sarama.V2_5_0_0, group, map[string][]int32{topic: {0}}))
+	sandbox.Require(s.t, err)
+	return resp.GetBlock(topic, 0).Metadata
+}
+
+func TestRedriveDeletesNoRowWhenTheMetadataOutlivesItsOffset(t *testing.T) {
+	t.Parallel()
+	s := newRedrivenSite(t, false, redrivenColumns, redrivenDelete)
+	s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000))")
+	s.await(redrivenStatuses, "FAILED")
+	s.redrive(0, "run redrive again to mark them", "--set=source.password=wrong")
+	metadata := s.offsetMetadata()
+	s.commitOffset(1, metadata) // the control: nothing has changed
+	s.redrive(0, "1 rows marked")
+
+	// A truncation leaves the same state: the offset and its metadata, with another message before the offset.
+	t.Run("truncated", func(t *testing.T) {
+		t.Parallel()
+		s := newRedrivenSite(t, false, redrivenColumns, redrivenDelete)
+		s.exec("INSERT INTO o (k, v) VALUES ('b', REPEAT('2', 5000))")
+		s.await(redrivenStatuses, "FAILED")
+		s.commitOffset(1, metadata)
+		s.redrive(0, "1 rows stay failed")
+		s.expect(redrivenIDs, "1")
+	})
+	t.Run("moved", func(t *testing.T) {
+		t.Parallel()
+		s := newRedrivenSite(t, false, redrivenColumns, redrivenDelete)
+		s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('b', REPEAT('2', 5000))")
+		s.await(redrivenStatuses, "FAILED FAILED")
+		expectCommand(t, s.relay, 0, "1 dead letters discarded", "dead-letter", "discard", "0:0")
+		s.commitOffset(2, s.offsetMetadata())
+		s.exec("INSERT INTO o (k, v) VALUES ('c', REPEAT('3', 5000))")
+		s.await(redrivenStatuses, "FAILED FAILED FAILED")
+		s.redrive(0, "1 rows marked")
+		s.redrive(0, "1 rows stay failed") // the new metadata does not cover the gap
+		s.expect(redrivenIDs, "1,2")
+	})
 }
 
 func TestRedriveDeletesNoRowThatAnOffsetResetPassed(t *testing.T) {
