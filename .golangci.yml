@@ -41,7 +41,7 @@ linters:
     # Rules that are wrong for this program.
     - containedctx       # a running part keeps its lifetime where callbacks without a context need it
     - contextcheck       # work that has to outlive a request's context (a last save, a drain) does so on purpose
-    - depguard           # a test keeps the table of imports (internal/imports)
+    - depguard           # a test keeps the table of imports (internal/testkit/imports)
     - dupl               # finds tables and tests; twins of logic are found by reading
     - dupword            # finds data in tests
     - err113             # sentinels exist only where a caller branches

@@ -43,8 +43,8 @@ LINT      := v2.15.0
 LINTER    := $(CACHE)/tools/golangci-lint-$(LINT)
 
 # Packages that start goroutines or are called by several.
-RACE      ?= ./binlog ./checkpoint/... ./relay/... ./internal/kafka/... ./internal/testkit/sandbox/... ./internal/demo \
-  ./internal/mark ./internal/poll ./kit/...
+RACE      ?= ./binlog ./checkpoint/... ./relay/... ./internal/kafka/... ./internal/testkit/sandbox/... \
+  ./internal/testkit/demo ./internal/table/... ./kit/...
 
 .PHONY: help
 help: ## List the targets
@@ -63,7 +63,7 @@ need-servers: need-mysql
 
 .PHONY: demo
 demo: need-mysql ## Run the relay between real MySQL and Kafka, kill it under load, and verify every row
-	@$(GO) run ./internal/demo
+	@$(GO) run ./internal/testkit/demo
 
 .PHONY: build
 build: ## Build bin/outbox-relay, a static binary
@@ -151,7 +151,7 @@ lint: $(LINTER) ## Check formatting, line length, go vet, golangci-lint and the 
 	.ci/select-tests check
 	$(GO) vet ./...
 	$(LINTER) run ./...
-	$(GO) test -count=1 ./internal/imports
+	$(GO) test -count=1 ./internal/testkit/imports
 
 $(LINTER):
 	@echo "building golangci-lint $(LINT) into $(@D) (once, takes minutes)"
@@ -262,11 +262,11 @@ bench-retention: ## Compare retention and marking with bare SQL, and run them un
 
 .PHONY: verify-million
 verify-million: ## Find 20 damaged rows among a million, under load
-	VERIFY_ROWS=1000000 $(GO) test ./internal/verify -count=1 -timeout 1h -v -run UnderLoad
+	VERIFY_ROWS=1000000 $(GO) test ./internal/command/verify -count=1 -timeout 1h -v -run UnderLoad
 
 .PHONY: bench-verify
 bench-verify: ## Compare verify with a snapshot, and measure its memory at ten million rows
-	VERIFY_ROWS=1000000 $(GO) test ./internal/verify -count=1 -timeout 1h -v -run SpeedAndMemory
+	VERIFY_ROWS=1000000 $(GO) test ./internal/command/verify -count=1 -timeout 1h -v -run SpeedAndMemory
 
 .PHONY: bench-tables
 bench-tables: ## Measure connections, checkpoint size and memory with 2,000 tables

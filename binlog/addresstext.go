@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"strconv"
 
-	"outbox-relay/internal/ddl"
+	"outbox-relay/internal/mysql/ddl"
 )
 
 // appendAddress prints a UUID, INET4 or INET6 as MariaDB does. The binlog omits trailing zero bytes.

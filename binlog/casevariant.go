@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"outbox-relay/binlog/wildcard"
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // caseVariant is an unwatched table of the current statement whose name differs from a rule's only in case.

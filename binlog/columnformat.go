@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/ddl"
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/ddl"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // maxListed is the largest number of tables stored as an array of storedTable, which every release reads. More are

@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/ddl"
+	"outbox-relay/internal/mysql/ddl"
 )
 
 // columnMemory holds the layouts of tables from the last saved position up to the reader's. It is safe for concurrent

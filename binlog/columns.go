@@ -9,9 +9,9 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/ddl"
-	"outbox-relay/internal/mysqlsession"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/mysql/ddl"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/quote"
 )
 
 // columnTracker names the columns of rows where the binlog does not (binlog_row_metadata=MINIMAL). It asks the server

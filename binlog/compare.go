@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/loss"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/loss"
 )
 
 const (

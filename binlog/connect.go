@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // ReplicaUUID derives the replica UUID of a relay from its name (a name-based UUID, version 5). The server ends an older dump with the

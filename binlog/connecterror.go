@@ -12,8 +12,8 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
-	"outbox-relay/internal/redact"
-	"outbox-relay/internal/tlsfault"
+	"outbox-relay/internal/support/redact"
+	"outbox-relay/internal/support/tlsfault"
 )
 
 // ConnectError is a failed connection or login. Its text says what happened, where, and what to do.

@@ -13,8 +13,8 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/ddl"
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/ddl"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // Columns returns a table's current columns as a TABLE_MAP with full metadata would have them. There are none if the

@@ -16,9 +16,9 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/client"
 
-	"outbox-relay/internal/mysqlsession"
-	"outbox-relay/internal/redact"
-	"outbox-relay/internal/tlsfault"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/redact"
+	"outbox-relay/internal/support/tlsfault"
 )
 
 // Login says how to reach a MySQL server. Every connection of the relay uses one.

@@ -2,9 +2,9 @@ package binlog
 
 import (
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/ddl"
-	"outbox-relay/internal/mysqlsession"
-	"outbox-relay/internal/sqltoken"
+	"outbox-relay/internal/mysql/ddl"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/sqltoken"
 )
 
 func (c *Conn) mariaDB() bool { return mysqlsession.IsMariaDB(c.GetServerVersion()) }

@@ -22,7 +22,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/value"
-	"outbox-relay/internal/rowscan"
+	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/internal/testkit/sandbox"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/loss"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/quote"
 )
 
 // Reason names why a source cannot continue. It is a metric label, so the set is fixed.

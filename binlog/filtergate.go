@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/support/backoff"
 )
 
 // gateInterval is the least time between two checks of the gate. It bounds both the load on a replica and the delay

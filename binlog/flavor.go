@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // flavor is how a kind of server names its transactions and resumes a dump. No method is called per row.

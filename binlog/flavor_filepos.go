@@ -9,7 +9,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // fileFlavor reads one dump of a MySQL server by file and offset. The position holds the bytes that were read, and any

@@ -10,7 +10,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // mariaDBFlavor reads MariaDB. The server's own search takes one GTID per domain and silently skips whatever is logged

@@ -8,8 +8,8 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/mysqlsession"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // mysqlFlavor reads a MySQL server by GTID. Its state is Reader.gtids.

@@ -14,7 +14,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/testkit/sandbox"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // By default each node of a MariaDB Galera cluster numbers the transactions in its binlog on its own, so one GTID can

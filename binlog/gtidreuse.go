@@ -12,7 +12,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // A server that was restored or reset, and a replication group that was bootstrapped from a lagging member, assign

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"sync"
 
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // notPrimaryError is a read-only server where only the primary may be read. It is transient.

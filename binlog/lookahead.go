@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/ddl"
+	"outbox-relay/internal/mysql/ddl"
 )
 
 // aheadAttempts is how many failures in a row end a scan. It uses one server, and the relay may have others.

@@ -10,7 +10,7 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/ddl"
+	"outbox-relay/internal/mysql/ddl"
 )
 
 const (

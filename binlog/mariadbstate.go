@@ -9,7 +9,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // mariaDBIdentity stands in for server_uuid: the prefix of the GTIDs that the server generates.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // MatchingTables returns the tables that match a pattern now, sorted by name. It finds only tables on which the user

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"outbox-relay/internal/labels"
+	"outbox-relay/internal/support/labels"
 )
 
 // metrics of one Reader. The registerer adds the label source.

@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // fileStart is the offset of the first event of a binlog file.

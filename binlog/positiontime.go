@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // positionTime stands in for the sample of a position that no transaction was read up to, as after a first start, a

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/loss"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/testkit/sandbox"
 )
 

@@ -14,8 +14,8 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/loss"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/loss"
 )
 
 // TableName names a table as MySQL does, without quotes.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"outbox-relay/internal/mysqlsession"
+	"outbox-relay/internal/mysql/mysqlsession"
 )
 
 // maxRedials bounds the connections that are opened to reach one server behind a load balancer.

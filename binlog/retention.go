@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // Kept is what a server keeps of its binlog, seen from a position.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 const (

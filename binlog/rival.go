@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/support/backoff"
 )
 
 // rivalRest is the pause between two looks at the other addresses, in heartbeat periods.

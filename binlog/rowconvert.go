@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/ddl"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/mysql/ddl"
+	"outbox-relay/internal/support/quote"
 )
 
 // conversion turns the rows of a MariaDB table into what SELECT shows. It drops hidden columns and history rows,

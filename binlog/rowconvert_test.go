@@ -12,8 +12,8 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/ddl"
-	"outbox-relay/internal/sqltoken"
+	"outbox-relay/internal/mysql/ddl"
+	"outbox-relay/internal/mysql/sqltoken"
 )
 
 func mariaDBCompress(data []byte) []byte {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"unicode"
 
-	"outbox-relay/internal/sqltoken"
+	"outbox-relay/internal/mysql/sqltoken"
 )
 
 // The server normally removes from the binlog what ROLLBACK TO undoes. Once the transaction has written a table

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/ddl"
+	"outbox-relay/internal/mysql/ddl"
 )
 
 const (

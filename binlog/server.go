@@ -11,8 +11,8 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/mysqlsession"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // Server is what a MySQL server says of itself: the facts that decide whether and from where it can be read.

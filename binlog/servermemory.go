@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // serverMemory holds the facts about servers that must survive a restart and that no server can report later.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/support/backoff"
 )
 
 // StartOptions say where a reader without a checkpoint begins.

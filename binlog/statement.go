@@ -5,8 +5,8 @@ import (
 	"io"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/ddl"
-	"outbox-relay/internal/dml"
+	"outbox-relay/internal/mysql/ddl"
+	"outbox-relay/internal/mysql/dml"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/dml"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/mysql/dml"
+	"outbox-relay/internal/support/quote"
 )
 
 // checksumTable is where pt-table-checksum writes by default.

@@ -6,7 +6,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 )
 
 // read takes events until there is a step to hand on.

@@ -4,8 +4,8 @@ import (
 	"errors"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/loss"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/support/loss"
 )
 
 // unloggedRows are rows that a server leaves out of its binlog, so that no gap shows when it is repaired.

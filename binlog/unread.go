@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/loss"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/support/loss"
 )
 
 // This file says which unread rows an error or a policy may pass, and bounds their commit times.

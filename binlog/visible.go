@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/support/backoff"
 )
 
 const (

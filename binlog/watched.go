@@ -7,7 +7,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/wildcard"
-	"outbox-relay/internal/mysqlsession"
+	"outbox-relay/internal/mysql/mysqlsession"
 )
 
 // watched is the set of tables whose rows are wanted, with the columns that each had last.

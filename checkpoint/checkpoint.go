@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/loss"
+	"outbox-relay/internal/support/loss"
 )
 
 // Begun is a transaction of which some rows are done with.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/loss"
+	"outbox-relay/internal/support/loss"
 )
 
 // Version is the newest version of the encoding. A new field or meaning needs a new version, because an older relay

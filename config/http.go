@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strings"
 
-	"outbox-relay/internal/textfile"
+	"outbox-relay/internal/support/textfile"
 )
 
 // HTTP is the server for metrics, health and status.

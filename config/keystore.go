@@ -14,8 +14,8 @@ import (
 
 	"software.sslmate.com/src/go-pkcs12"
 
-	"outbox-relay/internal/quote"
-	"outbox-relay/internal/textfile"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/support/textfile"
 )
 
 // Passphrase is the password of a PKCS#12 file. It renders masked wherever it is printed.

@@ -16,7 +16,7 @@ import (
 	"github.com/knadh/koanf/v2"
 	"go.yaml.in/yaml/v3"
 
-	"outbox-relay/internal/textfile"
+	"outbox-relay/internal/support/textfile"
 )
 
 // DefaultFiles are the paths tried, in order, where no file is named.

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/timearg"
+	"outbox-relay/internal/support/timearg"
 )
 
 // Values of Source.Position.

@@ -11,7 +11,7 @@ import (
 	"os/exec"
 	"time"
 
-	"outbox-relay/internal/textfile"
+	"outbox-relay/internal/support/textfile"
 )
 
 // maxSecret bounds what a password file or command may give; it leaves room

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"strings"
 
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // TableName is a table with its schema, as MySQL spells them, unquoted. With a %

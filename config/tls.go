@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"outbox-relay/internal/textfile"
+	"outbox-relay/internal/support/textfile"
 )
 
 // Values of TLS.Mode.

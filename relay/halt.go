@@ -11,8 +11,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
 )

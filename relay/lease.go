@@ -12,9 +12,9 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/mysqlsession"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
 )
 
 // Lease says whether this instance may act for the relay's name.

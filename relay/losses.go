@@ -10,9 +10,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/loss"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/quote"
 )
 
 // PossibleLoss is a record in /status that rows may be missing from Kafka. It stays until it is dismissed.

@@ -9,7 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/loss"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay"
 )
 

@@ -12,8 +12,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/mark"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/mark"
 )
 
 const (

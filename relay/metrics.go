@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/internal/labels"
+	"outbox-relay/internal/support/labels"
 )
 
 // metrics of a Relay. They live as long as the process; those of sources and sinks live as long as a session.

@@ -12,9 +12,9 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/loss"
-	"outbox-relay/internal/mark"
-	"outbox-relay/internal/poll"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/poll"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
 )

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/internal/mark"
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poll"
+	"outbox-relay/internal/table/poll"
 	"outbox-relay/router"
 )
 

@@ -13,8 +13,8 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/mark"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/support/backoff"
 )
 
 // Relay is one instance of a relay. Run may be called once.

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/support/backoff"
 )
 
 // distanceInterval is how often the distance to the oldest binlog is asked for.

@@ -7,7 +7,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poll"
+	"outbox-relay/internal/table/poll"
 )
 
 // rowSkips are the skipped rows of the checkpoint that a session loaded. A skip is consulted only for a row that would

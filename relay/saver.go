@@ -12,7 +12,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/mark"
+	"outbox-relay/internal/table/mark"
 )
 
 // saver builds a session's checkpoints and stores them.

@@ -13,9 +13,9 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/loss"
-	"outbox-relay/internal/mark"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/mark"
 )
 
 // session runs a source, a sink and a saver from one loaded checkpoint until a stop, a restart or a takeover.

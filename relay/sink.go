@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/loss"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/router"
 )
 

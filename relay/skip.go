@@ -13,8 +13,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/loss"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/quote"
 )
 
 // Skipper is a relay whose halts can be skipped. *Relay implements it.

@@ -11,7 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/loss"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay"
 )
 

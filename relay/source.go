@@ -7,7 +7,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/loss"
+	"outbox-relay/internal/support/loss"
 )
 
 // Source returns committed transactions in order. *binlog.Reader implements it.

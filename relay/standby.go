@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 

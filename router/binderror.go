@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // ColumnError says that a rule needs a column that this version of the table lacks.

@@ -11,8 +11,8 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
-	"outbox-relay/internal/jsonpath"
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/jsonpath"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // Doubt is a part of a rule that works on a table, but probably not as it was meant.

@@ -6,7 +6,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
-	"outbox-relay/internal/jsonpath"
+	"outbox-relay/internal/mysql/jsonpath"
 )
 
 // boundPart is a part of a template with its column found. Without an expression it is the text of the column, or

@@ -11,7 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"outbox-relay/internal/jsonpath"
+	"outbox-relay/internal/mysql/jsonpath"
 )
 
 const maxFilters = 16

@@ -3,7 +3,7 @@ package router
 import (
 	"fmt"
 
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // Reason says in one word why a row cannot become a record. The set is fixed, so a metric may be labelled by it.

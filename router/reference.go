@@ -6,8 +6,8 @@ import (
 	"regexp"
 	"strings"
 
-	"outbox-relay/internal/jsonpath"
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/jsonpath"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // Names that a template can use like columns.

@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"outbox-relay/binlog/value"
-	"outbox-relay/internal/jsonpath"
+	"outbox-relay/internal/mysql/jsonpath"
 )
 
 // Options configure a [Router].

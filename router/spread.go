@@ -3,7 +3,7 @@ package router
 import (
 	"errors"
 
-	"outbox-relay/internal/jsonpath"
+	"outbox-relay/internal/mysql/jsonpath"
 )
 
 var (

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/wildcard"
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // TableName names a table of the source server, or as a pattern all those that match it: % in it, also in backquotes, is any run of characters, and _ is

@@ -5,8 +5,8 @@ import (
 	"errors"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/quote"
-	"outbox-relay/internal/rowscan"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/rowscan"
 )
 
 // Found is what Check says of a table.

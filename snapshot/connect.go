@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/rowscan"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/rowscan"
 )
 
 // retry leaves the server after an error, and backs off once all servers were tried. It returns nil to try again.

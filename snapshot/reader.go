@@ -16,7 +16,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/rowscan"
+	"outbox-relay/internal/table/rowscan"
 )
 
 // Options configure a Reader. All but BeforeWait and Logger are required.

@@ -10,7 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/value"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/rowscan"
+	"outbox-relay/internal/table/rowscan"
 )
 
 // PositionPrefix begins the position of a row that was selected.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/rowscan"
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/rowscan"
 )
 
 // Table says how a table is read.

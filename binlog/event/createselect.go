@@ -1,6 +1,6 @@
 package event
 
-import "outbox-relay/internal/dml"
+import "outbox-relay/internal/mysql/dml"
 
 // CreatesWithRows reports whether text is a CREATE TABLE that takes rows from a query: CREATE TABLE … SELECT,
 // … TABLE t or … VALUES ROW(…). In row format the server logs the rows as row events instead. In statement format it

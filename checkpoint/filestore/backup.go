@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 )
 
 const hintReplay = "restore it from a backup, or publish everything in the binlogs again with: " +

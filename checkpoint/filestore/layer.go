@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/textfile"
+	"outbox-relay/internal/support/textfile"
 )
 
 // Layer is what the store needs of a file system. Errors are those of package

@@ -10,8 +10,8 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"outbox-relay/internal/backoff"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/support/backoff"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 )
 
 // CreateCommand returns the shell command that creates the topic with the cluster's default replication factor.

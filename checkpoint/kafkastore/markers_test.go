@@ -10,8 +10,8 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/checkpoint/kafkastore"
+	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/kafka/txn"
-	"outbox-relay/internal/kafkaread"
 	"outbox-relay/internal/testkit/sandbox"
 )
 

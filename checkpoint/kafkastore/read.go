@@ -9,7 +9,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafkaread"
+	"outbox-relay/internal/kafka/kafkaread"
 )
 
 // Read returns the last committed checkpoint without fencing, so it may run beside the relay and may miss a save that

@@ -11,7 +11,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 )
 
 // Partitions is the number of partitions that the topic must have. With one, its last record is the last checkpoint.

@@ -11,8 +11,8 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/mysqlsession"
-	"outbox-relay/internal/redact"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/redact"
 )
 
 // conn is one session. Unlike a pool it never reconnects, which could reach another server.

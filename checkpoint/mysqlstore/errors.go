@@ -9,9 +9,9 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/quote"
-	"outbox-relay/internal/sqlname"
-	"outbox-relay/internal/tlsfault"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/support/tlsfault"
 )
 
 // Codes of the server.

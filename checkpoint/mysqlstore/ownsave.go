@@ -8,8 +8,8 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/mysqlsession"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/quote"
 )
 
 // includePurgedSave adds the transaction that saved c to c.GTIDSet if the source has purged it. A save cannot contain

@@ -9,8 +9,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/mysqlsession"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/quote"
 )
 
 // server is a connection to one server, and what the server reported when it was made.

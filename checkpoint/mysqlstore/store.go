@@ -20,7 +20,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // Options name the table and its servers. Name, Schema, Table, Addresses and User are required.

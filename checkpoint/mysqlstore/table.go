@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // CreateTable returns the statement that creates the checkpoint table.

@@ -10,7 +10,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 )
 
 var secretSetting = regexp.MustCompile(`(?i)password|secret|token`)

@@ -17,7 +17,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
 

@@ -20,7 +20,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 )
 
 // checkpointEdit is one run of "checkpoint set" or "checkpoint reset".

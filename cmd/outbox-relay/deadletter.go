@@ -15,8 +15,8 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/quote"
-	"outbox-relay/internal/redrive"
+	"outbox-relay/internal/command/redrive"
+	"outbox-relay/internal/support/quote"
 )
 
 // deadLetters holds the flags of the dead-letter commands.

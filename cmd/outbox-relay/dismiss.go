@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
 

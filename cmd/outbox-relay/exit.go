@@ -6,7 +6,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )

@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config/fromdebezium"
-	"outbox-relay/internal/quote"
-	"outbox-relay/internal/textfile"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/support/textfile"
 )
 
 func (a *cli) fromDebeziumCommand() *cobra.Command {

@@ -16,9 +16,9 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/backoff"
-	"outbox-relay/internal/outboxread"
-	"outbox-relay/internal/timearg"
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/timearg"
 	"outbox-relay/router"
 )
 

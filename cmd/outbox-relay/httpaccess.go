@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/textfile"
+	"outbox-relay/internal/support/textfile"
 	"outbox-relay/relay/httpd"
 )
 

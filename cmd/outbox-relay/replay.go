@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/replay"
+	"outbox-relay/internal/command/replay"
 	"outbox-relay/router"
 )
 

@@ -20,7 +20,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/systemd"
+	"outbox-relay/internal/support/systemd"
 	"outbox-relay/relay"
 	"outbox-relay/relay/fleet"
 	"outbox-relay/relay/httpd"

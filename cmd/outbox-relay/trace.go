@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/timearg"
-	"outbox-relay/internal/verify"
+	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/support/timearg"
 )
 
 // maxIDBytes is the size of InnoDB's longest key.

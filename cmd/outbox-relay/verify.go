@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/verify"
+	"outbox-relay/internal/command/verify"
 )
 
 // errUnproved ends a verify that found nothing wrong but could not check everything.

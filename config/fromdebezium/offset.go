@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/internal/textfile"
+	"outbox-relay/internal/support/textfile"
 )
 
 // offset is the part of a stored offset that counts.

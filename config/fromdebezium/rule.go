@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/router/debezium"
 )
 

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	shell "outbox-relay/internal/quote"
+	shell "outbox-relay/internal/support/quote"
 )
 
 // jaasOption matches name="value" in a JAAS configuration.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/internal/textfile"
+	"outbox-relay/internal/support/textfile"
 )
 
 // Loss is a setting without a counterpart, without which records or the connection differ.

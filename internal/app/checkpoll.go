@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/poll"
+	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )

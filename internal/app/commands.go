@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"strings"
 
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 )
 
 // shellWord matches a result of quote.Shell.

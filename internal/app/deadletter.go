@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/mark"
-	"outbox-relay/internal/poll"
-	"outbox-relay/internal/redrive"
+	"outbox-relay/internal/command/redrive"
+	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"

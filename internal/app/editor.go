@@ -12,7 +12,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
-	"outbox-relay/internal/loss"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay"
 )
 

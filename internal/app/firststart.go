@@ -13,8 +13,8 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/quote"
-	"outbox-relay/internal/timearg"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/support/timearg"
 )
 
 // otherStoresTimeout bounds the search of stores that are not configured. A first start must not depend on them.

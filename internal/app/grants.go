@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/mark"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )

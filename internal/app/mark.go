@@ -7,7 +7,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
-	"outbox-relay/internal/mark"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 )

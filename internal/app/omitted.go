@@ -8,9 +8,9 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
-	"outbox-relay/internal/loss"
-	"outbox-relay/internal/sqlname"
-	"outbox-relay/internal/timearg"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/timearg"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )

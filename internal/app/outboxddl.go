@@ -1,6 +1,6 @@
 package app
 
-import "outbox-relay/internal/sqlname"
+import "outbox-relay/internal/mysql/sqlname"
 
 const eventColumns = `
   id              BIGINT UNSIGNED NOT NULL AUTO_INCREMENT PRIMARY KEY,

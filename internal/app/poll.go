@@ -15,7 +15,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/poll"
+	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )

@@ -20,7 +20,7 @@ import (
 	"outbox-relay/checkpoint/filestore"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
-	"outbox-relay/internal/loss"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay"
 	"outbox-relay/relay/stdout"
 	"outbox-relay/router"

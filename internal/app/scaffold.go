@@ -10,7 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/scaffold"
+	"outbox-relay/internal/command/scaffold"
 )
 
 // Propose inspects the tables on the first address of base that accepts a connection. Unless preview is nil, it

@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/schemaregistry"
+	"outbox-relay/internal/kafka/schemaregistry"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"

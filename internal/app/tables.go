@@ -12,7 +12,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/support/backoff"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
 )

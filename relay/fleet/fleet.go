@@ -13,7 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
 )
 

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
 

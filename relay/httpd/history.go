@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
 )
 

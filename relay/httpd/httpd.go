@@ -19,7 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
 

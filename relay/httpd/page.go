@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 )
 
 //go:embed assets templates

@@ -10,9 +10,9 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"outbox-relay/internal/backoff"
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
 )
 
 const (

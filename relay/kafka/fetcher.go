@@ -3,7 +3,7 @@ package kafka
 import (
 	"github.com/IBM/sarama"
 
-	"outbox-relay/internal/kafkaread"
+	"outbox-relay/internal/kafka/kafkaread"
 )
 
 // fetcher reads the committed records of a partition through a sarama client.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"outbox-relay/internal/backoff"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/support/backoff"
 )
 
 // Inspection is what [Inspect] found.

@@ -16,7 +16,7 @@ import (
 
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/txn"
-	"outbox-relay/internal/loss"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/router"
 )
 

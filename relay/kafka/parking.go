@@ -10,7 +10,7 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/support/backoff"
 	"outbox-relay/router"
 )
 

@@ -3,7 +3,7 @@ package kafka
 import (
 	"fmt"
 
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 )
 
 // The reasons of a [PoisonError]. The set is fixed, so a metric may be labelled by it.

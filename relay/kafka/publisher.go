@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"outbox-relay/internal/loss"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/router"
 )
 

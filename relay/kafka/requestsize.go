@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 )
 
 const (

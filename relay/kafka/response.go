@@ -8,9 +8,9 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"outbox-relay/internal/backoff"
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
 )
 
 // errLate is the error of a connection that was ended since there was no answer in time.

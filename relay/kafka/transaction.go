@@ -7,8 +7,8 @@ import (
 	"math"
 	"time"
 
-	"outbox-relay/internal/backoff"
 	"outbox-relay/internal/kafka/txn"
+	"outbox-relay/internal/support/backoff"
 	"outbox-relay/router"
 )
 

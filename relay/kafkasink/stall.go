@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/relay/preflight"
 )

@@ -3,7 +3,7 @@ package preflight
 import (
 	"fmt"
 
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 )
 
 // CreateTopicCommand returns the shell command that creates a topic. A count below 1 means the broker's default.

@@ -11,7 +11,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )

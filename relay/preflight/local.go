@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 

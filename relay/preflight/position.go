@@ -8,9 +8,9 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/mysqlsession"
-	"outbox-relay/internal/servercheck"
-	"outbox-relay/internal/timearg"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/support/timearg"
 )
 
 // recommendedRetention lets a relay be down over a weekend without losing rows.

@@ -11,7 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/quote"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 

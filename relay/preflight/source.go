@@ -11,8 +11,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/mysqlsession"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // source checks one server.

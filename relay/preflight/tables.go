@@ -9,7 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/servercheck"
+	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
 )

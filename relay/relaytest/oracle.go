@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/internal/sqlname"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // OutboxQuery says how [ReadOutbox] reads a table that is relayed by the preset outbox.

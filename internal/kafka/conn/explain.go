@@ -14,8 +14,8 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"outbox-relay/internal/redact"
-	"outbox-relay/internal/tlsfault"
+	"outbox-relay/internal/support/redact"
+	"outbox-relay/internal/support/tlsfault"
 )
 
 // Error explains why a broker cannot be used at all. Its text is one message with what, where and what to do, and holds

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"outbox-relay/internal/tlsfault"
+	"outbox-relay/internal/support/tlsfault"
 )
 
 // settingError is a part of a connection's settings that cannot be had: a secret or a certificate file.

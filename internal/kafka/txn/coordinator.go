@@ -12,8 +12,8 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"outbox-relay/internal/backoff"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/support/backoff"
 )
 
 // Options configure a [Coordinator]. Conn, Brokers and ID are required.

@@ -12,9 +12,10 @@ import (
 
 const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f"
 
-// movedQualifier matches the packages whose types now live in internal/kafka and have aliases at their public paths.
+// movedQualifier matches the packages whose types now live in internal/kafka and have aliases at their public paths,
+// and the moved internal packages whose types relay.Options names.
 var (
-	movedQualifier = regexp.MustCompile(`outbox-relay/(relay|internal)/kafka/(conn|txn)\.`)
+	movedQualifier = regexp.MustCompile(`outbox-relay/((relay|internal)/kafka/(conn|txn)\.|internal/(table/)?)`)
 	typeChange     = regexp.MustCompile(`: changed from (.*) to (.*)`)
 )
 

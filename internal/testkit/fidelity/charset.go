@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode/utf16"
 
-	"outbox-relay/internal/mysqlsession"
+	"outbox-relay/internal/mysql/mysqlsession"
 )
 
 // charset is a character set of the server with a sample of its characters.

@@ -11,7 +11,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/mysqlsession"
+	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/testkit/sandbox"
 )
 

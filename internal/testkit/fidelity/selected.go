@@ -16,7 +16,7 @@ import (
 	"outbox-relay/binlog/jsonb"
 	"outbox-relay/binlog/value"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/mysqlsession"
+	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/snapshot"
 )

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/internal/quote"
+	"outbox-relay/internal/support/quote"
 )
 
 // Tool returns the path of a script that runs the real mysql, mysqldump or pt-table-checksum as root on this server.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/examples/orders/internal/shop"
-	"outbox-relay/internal/backoff"
+	"outbox-relay/internal/support/backoff"
 )
 
 // patience is how long a wait may go without progress.

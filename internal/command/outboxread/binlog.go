@@ -1,0 +1,101 @@
+package outboxread
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/relay"
+)
+
+// clockSlack is how far the binlog is read after a range, because commit times are not strictly ordered.
+const clockSlack = time.Minute
+
+// ReadBinlog visits the selected rows in commit order, up to the transactions that are committed now.
+func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) error) error {
+	start, err := r.Binlog.PositionAt(ctx, s.Since)
+	if err != nil {
+		return err
+	}
+	return r.ReadAfter(ctx, &checkpoint.Checkpoint{GTIDSet: start}, s, visit)
+}
+
+// ReadAfter is like ReadBinlog for the transactions that a checkpoint has not passed.
+func (r *Reader) ReadAfter(ctx context.Context, c *checkpoint.Checkpoint, s Selection, visit func(*Row) error) error {
+	end, err := r.Executed(ctx)
+	if err != nil {
+		return err
+	}
+	source, err := r.Binlog.Open(c.GTIDSet, relay.SourceHooks{Columns: c.Columns, Servers: c.Servers, Lost: r.Unread})
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() { cancel(awaitOutage(ctx, source)) }()
+
+	row := Row{FromBinlog: true, Ordered: true}
+	for read := c.GTIDSet.Clone(); !read.ContainsSet(end); {
+		tx, err := source.Next(ctx)
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err != nil {
+			return err
+		}
+		at := time.UnixMicro(tx.CommitMicros)
+		if tx.HasRows && !at.Before(s.Since) && (s.Until.IsZero() || at.Before(s.Until)) {
+			if err := visitRows(tx, &s, &row, visit); err != nil {
+				return err
+			}
+		}
+		// A prepared XA transaction stays out of the ranges, so they alone may never reach the end.
+		if tx.CaughtUp || !s.Until.IsZero() && at.Sub(s.Until) > clockSlack {
+			break
+		}
+		for _, passed := range tx.Ranges {
+			read.AddRange(passed)
+		}
+	}
+	return nil
+}
+
+func visitRows(tx *binlog.Transaction, s *Selection, row *Row, visit func(*Row) error) error {
+	row.Position, row.Micros = tx.GTIDText, tx.CommitMicros
+	for {
+		if ok, err := tx.NextRow(&row.Row); !ok {
+			return err
+		}
+		if !s.Covers(binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}) || !s.matchesID(row) {
+			continue
+		}
+		row.ID = row.AppendText(row.ID[:0], idColumn(row.Table.Columns, ""))
+		if err := visit(row); err != nil {
+			return err
+		}
+	}
+}
+
+// Executed returns the transactions that the server has committed.
+func (r *Reader) Executed(ctx context.Context) (*gtid.Set, error) {
+	s, err := binlog.Inspect(ctx, r.Login)
+	if err != nil {
+		return nil, err
+	}
+	return s.Executed, nil
+}
+
+// awaitOutage returns when ctx ends or the source, which would retry for ever, has failed for askTimeout.
+func awaitOutage(ctx context.Context, source relay.Source) error {
+	for backoff.Sleep(ctx, time.Second) == nil {
+		if s := source.Status(); s.LastError != nil && !s.Searching && time.Since(s.FailingSince) > askTimeout {
+			return fmt.Errorf("cannot read the binlog: %w", s.LastError)
+		}
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,191 @@
+package outboxread
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/support/backoff"
+)
+
+const (
+	// closingDelay is how long after its end a partition by time may still get rows, from a clock that is behind or
+	// was set back.
+	closingDelay = time.Hour
+	// statementWait is how long the statements that were running may take to end.
+	statementWait = 10 * time.Second
+)
+
+var (
+	partitionExpression = regexp.MustCompile(
+		"(?i)^\\s*(?:(to_days|to_seconds|unix_timestamp|year)\\s*\\(\\s*)?(?:`([^`]+)`|(\\w+))\\s*\\)?\\s*$")
+	partitionBound = regexp.MustCompile(`^(-?\d+|'[\d :.-]+'|MAXVALUE)$`)
+)
+
+// Partition is one range of a partitioned table.
+type Partition struct {
+	// Bounds are the SQL conditions that select its rows.
+	Bounds []string
+	// Open says why it may get more rows than a SELECT shows now. It is empty if it cannot.
+	Open string
+
+	table            *Table
+	name             string
+	function, column string // of the partitioning expression; function may be empty
+	end              string // SQL literal, or MAXVALUE
+}
+
+// Partition looks up a partition by range of an AUTO_INCREMENT or time column, and finds out whether it is closed.
+func (r *Reader) Partition(ctx context.Context, t *Table, name string) (*Partition, error) {
+	c, err := binlog.Dial(ctx, r.Login)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	p := &Partition{table: t, name: name}
+	err = p.find(ctx, c)
+	// In this order, each step covers the rows that were on their way during the one before.
+	if err == nil {
+		p.Open, err = p.checkEnd(ctx, c)
+	}
+	if err == nil && p.Open == "" && r.Binlog == nil { // in binlog mode, such a row is published even if it is dropped
+		p.Open, err = awaitStatements(ctx, c)
+	}
+	if err == nil && p.Open == "" {
+		p.Open, err = p.checkCommitted(ctx, c)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("table %s: %w", t.Name, err)
+	}
+	return p, nil
+}
+
+func (p *Partition) ofTable() string {
+	return "TABLE_SCHEMA = " + binlog.Literal(p.table.Name.Schema) + " AND TABLE_NAME = " +
+		binlog.Literal(p.table.Name.Name)
+}
+
+func (p *Partition) find(ctx context.Context, c *binlog.Conn) error {
+	rows, err := c.Rows(ctx, askTimeout, "SELECT DISTINCT PARTITION_ORDINAL_POSITION, PARTITION_NAME, PARTITION_METHOD, "+
+		"PARTITION_EXPRESSION, PARTITION_DESCRIPTION FROM information_schema.PARTITIONS WHERE "+p.ofTable()+
+		" AND PARTITION_NAME IS NOT NULL ORDER BY 1")
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(rows, func(row []string) bool { return strings.EqualFold(row[1], p.name) })
+	if i < 0 {
+		return fmt.Errorf("it has no partition %.64q; correct --partition or --table", p.name)
+	}
+	m := partitionExpression.FindStringSubmatch(rows[i][3])
+	unusual := func(row []string) bool { return !partitionBound.MatchString(row[4]) }
+	if m == nil || !strings.HasPrefix(rows[i][2], "RANGE") || slices.ContainsFunc(rows, unusual) {
+		return errPartitioning
+	}
+	p.function, p.column, p.end = m[1], m[2]+m[3], rows[i][4]
+	expression := p.function + "(" + sqlname.Quote(p.column) + ")"
+	if i > 0 {
+		p.Bounds = append(p.Bounds, expression+" >= "+rows[i-1][4])
+	}
+	if below := expression + " < " + p.end; p.end != "MAXVALUE" {
+		if i == 0 { // NULL belongs to the first partition
+			below = "(" + below + " OR " + expression + " IS NULL)"
+		}
+		p.Bounds = append(p.Bounds, below)
+	}
+	return nil
+}
+
+var errPartitioning = errors.New("--partition needs RANGE partitions by an AUTO_INCREMENT column or by a time column")
+
+// checkEnd says why new rows can still fall into the partition.
+func (p *Partition) checkEnd(ctx context.Context, c *binlog.Conn) (open string, err error) {
+	kind, err := c.Query(ctx, askTimeout, "SELECT IF(EXTRA LIKE '%auto_increment%', 'serial', DATA_TYPE) "+
+		"FROM information_schema.COLUMNS WHERE "+p.ofTable()+" AND COLUMN_NAME = "+binlog.Literal(p.column))
+	if err != nil {
+		return "", err
+	}
+	offset := time.Duration(0)
+	switch kind {
+	case "serial", "timestamp":
+	case "datetime", "date":
+		if offset = westmost; p.table.Policy.Zone != nil {
+			offset = offsetAt(time.Now(), p.table.Policy.Zone)
+		}
+	default:
+		return "", errPartitioning
+	}
+	if p.end == "MAXVALUE" {
+		return "it has no end, so new rows can always fall into it", nil
+	}
+	passed := fmt.Sprintf("SELECT 1 FROM DUAL WHERE %s(UTC_TIMESTAMP() + INTERVAL %d SECOND) >= %s",
+		p.function, (offset-closingDelay)/time.Second, p.end)
+	switch open = "new rows can fall into it until an hour after its end"; {
+	case kind == "serial":
+		passed = fmt.Sprintf("SELECT 1 FROM %s WHERE %s >= %s LIMIT 1", quoted(p.table.Name), sqlname.Quote(p.column), p.end)
+		open = "new rows can fall into it, because no later partition has a row yet"
+	case kind != "timestamp" && p.table.Policy.Zone == nil:
+		open += " in every time zone, or in that of poll.time_zone if you set it"
+	}
+	if rows, err := c.Rows(ctx, askTimeout, passed); err != nil || len(rows) > 0 {
+		return "", err
+	}
+	return open, nil
+}
+
+// awaitStatements waits for the writing statements that are running now. One of them may have drawn an id or a time
+// without having inserted its row.
+func awaitStatements(ctx context.Context, c *binlog.Conn) (open string, err error) {
+	const refresh = 250 * time.Millisecond // InnoDB keeps this list while it is read every 100 ms
+	var running [][]string
+	for i := range statementWait / refresh {
+		if err := backoff.Sleep(ctx, refresh); err != nil {
+			return "", err
+		}
+		now, err := c.Rows(ctx, askTimeout, "SELECT trx_mysql_thread_id, trx_id FROM information_schema.INNODB_TRX "+
+			"WHERE trx_query IS NOT NULL AND trx_tables_locked > 0")
+		if e, ok := errors.AsType[*mysql.MyError](err); ok && e.Code == mysql.ER_SPECIFIC_ACCESS_DENIED_ERROR {
+			return "a running INSERT may still add a row, and the account cannot see those; grant it PROCESS", nil
+		} else if err != nil {
+			return "", err
+		}
+		if i > 0 {
+			now = slices.DeleteFunc(now, func(a []string) bool {
+				return !slices.ContainsFunc(running, func(b []string) bool { return slices.Equal(a, b) })
+			})
+		}
+		if running = now; len(running) == 0 {
+			return "", nil
+		}
+	}
+	return "connection " + running[0][0] + " runs a long statement that may still add a row", nil
+}
+
+// checkCommitted compares an uncommitted read of the partition with a later committed one.
+func (p *Partition) checkCommitted(ctx context.Context, c *binlog.Conn) (open string, err error) {
+	var sums [2]string
+	for i, level := range []string{"READ UNCOMMITTED", "READ COMMITTED"} {
+		for _, statement := range []string{"COMMIT", "SET SESSION TRANSACTION ISOLATION LEVEL " + level} {
+			if _, err := c.Rows(ctx, askTimeout, statement); err != nil {
+				return "", err
+			}
+		}
+		sums[i], err = c.Query(ctx, searchTimeout, fmt.Sprintf(
+			"SELECT CONCAT(COUNT(*), ' ', BIT_XOR(CRC32(%s))) FROM %s PARTITION (%s)",
+			sqlname.Quote(p.column), quoted(p.table.Name), sqlname.Quote(p.name)))
+		if err != nil {
+			return "", err
+		}
+	}
+	if sums[0] != sums[1] {
+		return "an open transaction has written rows to it, or rows are being deleted", nil
+	}
+	return "", nil
+}

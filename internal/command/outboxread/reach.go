@@ -1,0 +1,103 @@
+package outboxread
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/support/backoff"
+)
+
+// CommitDelay is the least time from reading a row to asking for the end of the binlog. MySQL shows a committed row a
+// moment before it lists the transaction as executed.
+const CommitDelay = time.Second
+
+// BinlogBegin returns the time at which the server's oldest binlog file was begun.
+func (r *Reader) BinlogBegin(ctx context.Context) (time.Time, error) {
+	c, err := binlog.Dial(ctx, r.Login)
+	if err != nil {
+		return time.Time{}, err
+	}
+	defer c.Close()
+	s, err := c.Server(r.Login.At())
+	if err != nil {
+		return time.Time{}, err
+	}
+	return c.OldestBinlogTime(ctx, s)
+}
+
+// OlderThanBinlog reports whether a selected table has a row from before the binlog began, as it has after a restore.
+// A server that has purged nothing does not say so itself. It examines the first candidates of each table.
+func (r *Reader) OlderThanBinlog(ctx context.Context, s Selection, begin time.Time) (bool, error) {
+	const candidates = 1000
+	errEnough := errors.New("enough rows")
+	key := func(row *Row) string {
+		if row.KeyAsID {
+			return row.Table.Schema + "." + row.Table.Name + ":"
+		}
+		return row.Table.Schema + "." + row.Table.Name + ":" + string(row.ID)
+	}
+	unlogged := map[string]int{}
+	older := Selection{Until: begin, TimeColumn: s.TimeColumn}
+	for i := range r.Tables {
+		if !s.Covers(r.Tables[i].Name) {
+			continue
+		}
+		n := 0
+		_, err := r.ReadTable(ctx, &r.Tables[i], older, Scan{NoTimeColumn: true}, func(row *Row) error {
+			// It is dated after the binlog's beginning. Only a date in the future shows that the zone is wrong.
+			if row.Doubt == OtherZone && row.Micros <= time.Now().Add(time.Minute).UnixMicro() {
+				return nil
+			}
+			unlogged[key(row)]++
+			if n++; n == candidates {
+				return errEnough
+			}
+			return nil
+		})
+		if err != nil && !errors.Is(err, errEnough) {
+			return false, err
+		}
+	}
+	if len(unlogged) == 0 {
+		return false, nil
+	}
+	if err := backoff.Sleep(ctx, CommitDelay); err != nil {
+		return false, err
+	}
+	err := r.ReadBinlog(ctx, Selection{Table: s.Table}, func(row *Row) error {
+		if k := key(row); unlogged[k] > 1 {
+			unlogged[k]--
+		} else if delete(unlogged, k); len(unlogged) == 0 {
+			return errEnough
+		}
+		return nil
+	})
+	if errors.Is(err, errEnough) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// Denied reports whether the account lacks SELECT on a table, which hides it from the patterns of the rules.
+func (r *Reader) Denied(ctx context.Context, table binlog.TableName) (bool, error) {
+	c, err := binlog.Dial(ctx, r.Login)
+	if err != nil {
+		return false, err
+	}
+	defer c.Close()
+	_, err = c.Rows(ctx, askTimeout, fmt.Sprintf("SELECT 1 FROM %s LIMIT 0", quoted(table)))
+	if refusal, ok := errors.AsType[*mysql.MyError](err); ok {
+		return refusal.Code == mysql.ER_TABLEACCESS_DENIED_ERROR || refusal.Code == mysql.ER_DBACCESS_DENIED_ERROR, nil
+	}
+	return false, err
+}
+
+func quoted(table binlog.TableName) string {
+	return sqlname.Quote(table.Schema) + "." + sqlname.Quote(table.Name)
+}

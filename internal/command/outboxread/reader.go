@@ -1,0 +1,140 @@
+// Package outboxread reads past outbox rows, from their tables or from the binlog, and builds their records. It only
+// reads, so it is safe beside a running relay. Unlike the relay it gives up when a server stays unreachable.
+package outboxread
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/mark"
+	"outbox-relay/relay"
+	"outbox-relay/router"
+)
+
+// askTimeout bounds a small statement, and the attempts to reconnect to the binlog.
+const askTimeout = 30 * time.Second
+
+// Reader reads one source. One goroutine uses it.
+type Reader struct {
+	Login    binlog.Login // of one server
+	Replica  bool         // it is not the primary
+	Tables   []Table      // that exist now
+	Router   *router.Router
+	Encoder  relay.Encoder // may be nil
+	RowLimit int64
+	Binlog   *Binlog // nil in poll mode
+
+	// Unread, if set, is called for transactions whose rows the binlog does not show, such as statement-format writes.
+	Unread func(loss.Loss)
+
+	bindings map[*event.Table]*router.Binding
+}
+
+// Binlog opens the server's binlog under a replica identity that no relay has.
+type Binlog struct {
+	// PositionAt returns a position before the transactions since t, or the oldest position for the zero time. It
+	// returns ErrPurged if the binlog does not go back to t.
+	PositionAt func(ctx context.Context, t time.Time) (*gtid.Set, error)
+	Open       func(start *gtid.Set, hooks relay.SourceHooks) (relay.Source, error)
+}
+
+// ErrPurged means that the binlog begins after the requested time.
+var ErrPurged = errors.New("the binlog does not go back to --since")
+
+// Table says how a table is read.
+type Table struct {
+	Name      binlog.TableName
+	OrderBy   string // snapshot.order_by
+	JSONTypes bool   // see snapshot.Table
+	// CreatedAt and Timestamp, the rule's timestamp column, are the candidates for a row's time.
+	CreatedAt, Timestamp string
+	TimestampZone        *time.Location // of Timestamp; other DATETIME columns are in that of Policy
+	Policy               mark.Policy
+	ClaimColumns         []string // that polling changes
+	Claimed              string   // the status of a row that is being polled; empty in binlog mode
+}
+
+// MayHaveDeleted reports whether the relay may have deleted rows that were written since a time.
+func (t *Table) MayHaveDeleted(since time.Time) bool {
+	return t.Policy.Action == mark.Delete || t.Policy.Retention > 0 && time.Since(since) > t.Policy.Retention
+}
+
+// Selection narrows the rows. The zero value selects all.
+type Selection struct {
+	Since, Until time.Time        // Since <= time < Until
+	TimeColumn   string           // empty for created_at, or else the rule's timestamp column
+	Where        string           // SQL; not for the binlog
+	Table        router.TableName // or a pattern
+	// ID selects rows by the text of IDColumn, which is by default id, or else the primary key.
+	ID, IDColumn string
+}
+
+// Timed reports whether s has a time range.
+func (s *Selection) Timed() bool { return !s.Since.IsZero() || !s.Until.IsZero() }
+
+// Covers reports whether s includes rows of a table.
+func (s *Selection) Covers(table binlog.TableName) bool {
+	return s.Table == router.TableName{} || s.Table.Covers(router.TableName(table), false)
+}
+
+// Row is an outbox row. It is valid while it is visited.
+type Row struct {
+	binlog.Row
+
+	Position []byte
+	ID       []byte // human-readable; empty for a binlog row without an id column
+	KeyAsID  bool   // the table has no id column, and ID is the row's key
+	// Micros is the commit time of a binlog row, and otherwise the row's time column; 0 without one.
+	Micros       int64
+	AssumedZone  bool  // Micros rests on the application writing the server's time zone
+	Doubt        Doubt // whether it is in the time range
+	FromBinlog   bool
+	Ordered      bool // the table's rows come in the order in which they were written
+	State        State
+	Mutable      []int  // columns that the relay may have changed since the INSERT
+	StatusColumn string // the name of one of them; empty if there is none
+}
+
+// Route fills rec as [router.Router.Route] does, taking micros for the commit time.
+func (r *Reader) Route(row *Row, micros int64, rec *router.Record) (router.Outcome, error) {
+	b, ok := r.bindings[row.Table]
+	if !ok {
+		var err error
+		if b, err = r.Router.Bind(row.Table); err != nil {
+			return 0, err
+		}
+		if r.bindings == nil || len(r.bindings) > 1000 {
+			r.bindings = map[*event.Table]*router.Binding{}
+		}
+		r.bindings[row.Table] = b
+	}
+	meta := router.Meta{Position: row.Position, CommitMicros: micros, Size: int64(row.Size), Limit: row.Limit}
+	return r.Router.Route(b, row.Cells, meta, row.Number, rec)
+}
+
+// Encode frames a routed record for Schema Registry, if its rule asks for that. The error may be a *router.Poison.
+func (r *Reader) Encode(ctx context.Context, rec *router.Record) error {
+	if r.Encoder == nil {
+		return nil
+	}
+	return r.Encoder.Encode(ctx, rec)
+}
+
+// Record builds the record with which a row is published again. A row from a table has the current time, as in a
+// snapshot. It returns false for an ignored row, and a *router.Poison for one that has no record.
+func (r *Reader) Record(ctx context.Context, row *Row, rec *router.Record) (bool, error) {
+	micros := row.Micros
+	if !row.FromBinlog {
+		micros = time.Now().UnixMicro()
+	}
+	if outcome, err := r.Route(row, micros, rec); outcome != router.Routed {
+		return false, err
+	}
+	err := r.Encode(ctx, rec)
+	return err == nil, err
+}

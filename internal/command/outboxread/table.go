@@ -1,0 +1,256 @@
+package outboxread
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/rowscan"
+	"outbox-relay/snapshot"
+)
+
+const (
+	// searchRows is how many rows a statement with a condition examines at most.
+	searchRows    = 100_000
+	searchTimeout = 10 * time.Minute
+)
+
+// Scan says how ReadTable proceeds.
+type Scan struct {
+	// InOrder sorts by the time column if neither the key nor snapshot.order_by follows the inserts.
+	InOrder bool
+	// Chunk lowers the number of rows that one transaction reads, for a slow caller.
+	Chunk int
+	// NoTimeColumn accepts a time range for a table without a time column. All its rows are then Undated.
+	NoTimeColumn bool
+	// Backdated also visits the rows before the range if their time is the rule's timestamp. That is the time of an
+	// event, which may be long before its row was written.
+	Backdated bool
+	// Bounds are SQL conditions on the key, outside of which the table is not read.
+	Bounds []string
+}
+
+// ReadTable visits the selected rows of a table, up to its current last key, in short read-only transactions. With a
+// time range it also visits the rows that may be in it; see Row.Doubt.
+func (r *Reader) ReadTable(
+	ctx context.Context, t *Table, s Selection, how Scan, visit func(*Row) error,
+) (Dating, error) {
+	scan := tableScan{reader: r, table: t, selection: s, how: how, visit: visit}
+	defer scan.close()
+	err := scan.prepare(ctx)
+	if err == nil {
+		err = scan.run(ctx)
+	}
+	if err != nil {
+		err = fmt.Errorf("table %s: %w", t.Name, err)
+	}
+	return scan.time.dating(), err
+}
+
+type tableScan struct {
+	reader    *Reader
+	table     *Table
+	selection Selection
+	how       Scan
+	visit     func(*Row) error
+
+	conn, typeConn *binlog.Conn
+	plan           *rowscan.Plan
+	orderBy        string
+	query          rowscan.Query // with the conditions of the selection
+	time           *timeColumn
+	id             int
+	marks          *marks          // nil if the relay leaves rows alone
+	after          json.RawMessage // key of the last row that was read
+	row            Row
+}
+
+func (s *tableScan) close() {
+	for _, c := range []*binlog.Conn{s.conn, s.typeConn} {
+		if c != nil {
+			c.Close()
+		}
+	}
+}
+
+// connect opens *c unless it is open.
+func (s *tableScan) connect(ctx context.Context, c **binlog.Conn) (_ *binlog.Conn, err error) {
+	if *c != nil {
+		return *c, nil
+	}
+	if *c, err = binlog.Dial(ctx, s.reader.Login); err != nil {
+		return nil, err
+	}
+	if _, err := (*c).Rows(ctx, askTimeout, "SET SESSION TRANSACTION READ ONLY"); err != nil {
+		return nil, err
+	}
+	return *c, rowscan.Prepare(ctx, *c)
+}
+
+// begin starts the next transaction, during which the table cannot be altered.
+func (s *tableScan) begin(ctx context.Context) error {
+	name := quoted(s.table.Name)
+	for _, statement := range []string{"START TRANSACTION READ ONLY", "SELECT 1 FROM " + name + " LIMIT 0"} {
+		if _, err := s.conn.Rows(ctx, askTimeout, statement); err != nil {
+			return err
+		}
+	}
+	plan, err := rowscan.NewPlan(ctx, s.conn, s.table.Name, s.orderBy)
+	if err == nil && (plan == nil || s.plan != nil && !s.plan.SameLayout(plan)) {
+		return errors.New("it was altered while it was read; run the command again")
+	}
+	s.plan = cmp.Or(s.plan, plan)
+	return err
+}
+
+func (s *tableScan) prepare(ctx context.Context) error {
+	how := s.how
+	c, err := s.connect(ctx, &s.conn)
+	if err != nil {
+		return err
+	}
+	s.orderBy = s.table.OrderBy
+	if err := s.begin(ctx); err != nil {
+		return err
+	}
+	columns, err := c.Columns(ctx, askTimeout, s.table.Name)
+	if err != nil {
+		return err
+	}
+	if s.time, err = findTimeColumn(ctx, c, s.table, columns, &s.selection); err != nil {
+		return err
+	}
+	if how.Backdated && s.time != nil && s.selection.TimeColumn == "" {
+		s.time.backdated = !strings.EqualFold(s.time.Name, s.table.CreatedAt)
+	}
+	counts, err := s.plan.AutoIncrement(ctx, c)
+	if err != nil {
+		return err
+	}
+	if how.InOrder && !counts && s.orderBy == "" && s.time != nil {
+		s.orderBy = s.time.Name
+		if s.plan, err = rowscan.NewPlan(ctx, c, s.table.Name, s.orderBy); err != nil {
+			return err
+		}
+	}
+	s.row.Ordered, s.id = counts || s.orderBy != "", idColumn(columns, "")
+	s.row.AssumedZone, s.row.KeyAsID = s.time != nil && s.time.local, s.id < 0
+	s.query = rowscan.Query{Limit: snapshot.DefaultChunk, RowLimit: s.reader.RowLimit, Timeout: searchTimeout}
+	if how.Chunk > 0 {
+		s.query.Limit = min(s.query.Limit, how.Chunk)
+	}
+	if s.table.JSONTypes {
+		s.query.TypeConn = func(ctx context.Context) (*binlog.Conn, error) { return s.connect(ctx, &s.typeConn) }
+	}
+	if s.query.Conditions, err = s.conditions(columns); err != nil || s.table.Policy.Action == mark.None {
+		return err
+	}
+	s.marks, err = findMarks(ctx, c, s.table, columns)
+	return err
+}
+
+func (s *tableScan) conditions(columns []event.Column) (out []string, err error) {
+	want := &s.selection
+	switch {
+	case want.ID != "":
+		i := idColumn(columns, want.IDColumn)
+		if i < 0 {
+			return nil, fmt.Errorf("it has no column %q; use --column or --table", cmp.Or(want.IDColumn, "id"))
+		}
+		return []string{idCondition(&columns[i], want.ID)}, nil
+	case want.Timed() && s.time != nil:
+		out = []string{s.time.condition(want)}
+	case want.Timed() && !s.how.NoTimeColumn:
+		return nil, ErrNoTimeColumn
+	}
+	if want.Where == "" {
+		return out, nil
+	}
+	return append(out, "("+want.Where+"\n)"), CheckWhere(want.Where) // the line break ends a comment
+}
+
+func (s *tableScan) run(ctx context.Context) error {
+	last, err := s.plan.LastKey(ctx, s.conn, searchTimeout)
+	if err != nil || last == nil {
+		return err
+	}
+	// A condition that matches little must not hold one transaction open for the whole table.
+	for len(s.query.Conditions)+len(s.how.Bounds) > 0 && s.selection.ID == "" {
+		rest, err := s.plan.Between(s.after, last)
+		if err != nil {
+			return err
+		}
+		rest = append(rest, s.how.Bounds...)
+		end, err := s.plan.EndKey(ctx, s.conn, rowscan.Query{Conditions: rest, Limit: searchRows, Timeout: searchTimeout})
+		if err != nil {
+			return err
+		}
+		if end == nil {
+			break
+		}
+		if err := s.readUpTo(ctx, end); err != nil {
+			return err
+		}
+		s.after = end
+	}
+	return s.readUpTo(ctx, last)
+}
+
+func (s *tableScan) readUpTo(ctx context.Context, end json.RawMessage) error {
+	for {
+		if err := s.begin(ctx); err != nil {
+			return err
+		}
+		keys, err := s.plan.Between(s.after, end)
+		if err != nil {
+			return err
+		}
+		q := s.query
+		q.Conditions = slices.Concat(keys, s.how.Bounds, q.Conditions)
+		rows, err := s.plan.Select(ctx, s.conn, q)
+		if err != nil {
+			return err
+		}
+		if n, err := s.visitChunk(rows); err != nil || n < q.Limit {
+			return err
+		}
+	}
+}
+
+func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
+	row := &s.row
+	keyAt := len(snapshot.PositionPrefix + s.table.Name.String() + ":")
+	for {
+		if ok, err := rows.Next(&row.Row); !ok {
+			return n, err
+		}
+		if n++; n == s.query.Limit {
+			s.after = rows.AppendKey(nil)
+		}
+		if !s.selection.matchesID(row) {
+			continue
+		}
+		row.Position = rows.AppendPosition(append(row.Position[:0], snapshot.PositionPrefix...))
+		if row.ID = row.AppendText(row.ID[:0], s.id); s.id < 0 {
+			row.ID = append(row.ID, row.Position[keyAt:]...)
+		}
+		if row.Micros = s.time.micros(row.Cells); s.selection.Timed() && s.selection.ID == "" {
+			row.Doubt = s.time.doubt(row.Micros)
+		}
+		if s.marks != nil {
+			row.State, row.Mutable = s.marks.state(row), s.marks.mutable
+			row.StatusColumn = s.marks.statusName
+		}
+		if err := s.visit(row); err != nil {
+			return n, err
+		}
+	}
+}

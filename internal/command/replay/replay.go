@@ -1,0 +1,248 @@
+// Package replay publishes past outbox rows again.
+package replay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/relay/kafka"
+	"outbox-relay/router"
+)
+
+const (
+	maxTopics       = 10_000
+	maxPoisonListed = 20
+)
+
+// Request says what to replay.
+type Request struct {
+	outboxread.Selection
+
+	OnlyTopic string // leaves out rows whose rule names another topic
+	Topic     string // receives all records, instead of the rules' topics
+	Rate      int    // records per second; 0 for no limit
+}
+
+// Replayer replays rows of one source.
+type Replayer struct {
+	Rows     *outboxread.Reader
+	Cluster  *kafkaread.Cluster
+	Kafka    kafka.Options
+	Progress *outboxread.Progress
+}
+
+// Result counts the rows of a replay.
+type Result struct {
+	From      string           `json:"from"` // binlog or table
+	Records   int64            `json:"records"`
+	Topics    map[string]int64 `json:"topics"`
+	Published int64            `json:"published"`
+	Ignored   int64            `json:"ignored"`
+	Poison    int64            `json:"poison"`
+	Warnings  []string         `json:"warnings,omitempty"`
+	// Undated counts the rows of tables that have no time, and so were left out of the range.
+	Undated int64 `json:"undated"`
+	// Incomplete is set if rows that may be in the selection were left out; Warnings say why.
+	Incomplete bool `json:"incomplete"`
+}
+
+func (r *Result) warn(text string) {
+	if !slices.Contains(r.Warnings, text) {
+		r.Warnings = append(r.Warnings, text)
+	}
+}
+
+func (r *Result) leaveOut(warning string) {
+	r.warn(warning)
+	r.Incomplete = true
+}
+
+// Plan reads the rows and publishes nothing. It fails if a topic is absent and would not be created.
+func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
+	r.Progress.Begin("counting rows")
+	q.Rate = 0
+	plan, err := r.each(ctx, q, func(*router.Record) error { return nil })
+	if err == nil && plan.From == "binlog" {
+		err = explainBinlog(r.checkReach(ctx, q, &plan))
+	}
+	if err != nil {
+		return plan, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(plan.Topics)) {
+		switch t, err := r.Cluster.Describe(ctx, name); {
+		case err != nil && t.Partitions == 0:
+			return plan, err
+		case err != nil:
+			plan.warn("cannot tell whether the topic is compacted: " + err.Error())
+		case t.Partitions == 0 && !r.Kafka.CreateTopics.Enabled && !r.Kafka.CreateTopics.ByBroker:
+			return plan, fmt.Errorf("topic %s does not exist; create it, or set kafka.create_topics.enabled", name)
+		case t.Compacted:
+			plan.warn("topic " + name + " is compacted: replayed rows replace newer values of their keys; " +
+				`"outbox-relay verify --repair" does not`)
+		}
+	}
+	return plan, nil
+}
+
+// Run publishes the rows. The result is valid with an error too.
+func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
+	r.Progress.Begin("publishing rows")
+	p, err := StartPublisher(ctx, r.Kafka)
+	if err != nil {
+		return Result{}, err
+	}
+	// The burst makes up for timers that fire late.
+	limit := rate.NewLimiter(cmp.Or(rate.Limit(q.Rate), rate.Inf), max(q.Rate/100, 1))
+	result, err := r.each(ctx, q, func(rec *router.Record) error {
+		if !limit.Allow() {
+			p.sink.Flush()
+			if err := limit.Wait(ctx); err != nil {
+				return err
+			}
+		}
+		return p.Publish(rec)
+	})
+	err = cmp.Or(err, p.Drain())
+	p.Close()
+	result.Published = p.Acked()
+	return result, err
+}
+
+func (r *Replayer) each(ctx context.Context, q Request, publish func(*router.Record) error) (Result, error) {
+	result := Result{From: "binlog", Topics: map[string]int64{}}
+	if q.Where != "" || r.Rows.Binlog == nil {
+		result.From = "table"
+	}
+	var rec router.Record
+	var ownsTopic, redirected bool
+	err := r.read(ctx, q, &result, func(row *outboxread.Row) error {
+		r.Progress.Count()
+		routed, err := r.Rows.Record(ctx, row, &rec)
+		_, poison := errors.AsType[*router.Poison](err)
+		switch {
+		case err != nil && !poison:
+			return err
+		case q.OnlyTopic != "" && rec.Topic != q.OnlyTopic:
+			return nil
+		case poison:
+			if result.Poison++; result.Poison <= maxPoisonListed {
+				result.warn("left out: " + err.Error())
+			}
+			return nil
+		case !routed:
+			result.Ignored++
+			return nil
+		case r.Rows.Binlog == nil && (row.State == outboxread.Unmarked || row.State == outboxread.Foreign):
+			result.warn("rows that the relay has not marked are left out, since they may be delayed or withdrawn")
+			return nil
+		case !row.Ordered:
+			result.warn("table " + rec.Table + " is read in key order, which is not commit order; set snapshot.order_by")
+		}
+		if ownsTopic = ownsTopic || rec.Topic == q.Topic; rec.Topic != q.Topic {
+			rec.Topic, redirected = cmp.Or(q.Topic, rec.Topic), true
+		}
+		result.Records++
+		if result.Topics[rec.Topic]++; len(result.Topics) > maxTopics {
+			return fmt.Errorf("the rows have more than %d topics; select fewer rows", maxTopics)
+		}
+		return publish(&rec)
+	})
+	if ownsTopic && redirected && err == nil { // the operator has probably taken --topic for a filter
+		err = fmt.Errorf("--topic would mix rows of other topics into %s; to replay only its own, use --only-topic", q.Topic)
+	}
+	return result, err
+}
+
+// checkReach fails if the tables have a history that the binlog lacks, although nothing was purged.
+func (r *Replayer) checkReach(ctx context.Context, q Request, plan *Result) error {
+	begin, err := r.Rows.BinlogBegin(ctx)
+	if err != nil || !q.Since.Before(begin) {
+		return err
+	}
+	r.Progress.Begin("looking for rows that are older than the binlog")
+	text := "it begins at " + begin.UTC().Format(time.RFC3339)
+	switch older, err := r.Rows.OlderThanBinlog(ctx, q.Selection, begin); {
+	case err != nil:
+		return err
+	case older:
+		return fmt.Errorf("%w: %s, and the tables have older rows", outboxread.ErrPurged, text)
+	}
+	plan.warn("the binlog is younger than --since: " + text)
+	return nil
+}
+
+// explainBinlog adds advice to an error of reading the binlog.
+func explainBinlog(err error) error {
+	if halt, ok := errors.AsType[*binlog.SourceError](err); ok { // its hint is for the relay
+		err = errors.New("cannot read the binlog: " + halt.Detail)
+	} else if !errors.Is(err, outboxread.ErrPurged) {
+		return err
+	}
+	return fmt.Errorf("%w; choose a later time, or add --where TRUE to replay the rows that are still in the table", err)
+}
+
+func (r *Replayer) read(ctx context.Context, q Request, result *Result, visit func(*outboxread.Row) error) error {
+	if result.From == "binlog" {
+		r.Rows.Unread = func(l loss.Loss) {
+			if !result.Incomplete {
+				result.leaveOut("rows that the binlog does not show are left out: " + l.Detail)
+			}
+		}
+		defer func() { r.Rows.Unread = nil }()
+		return explainBinlog(r.Rows.ReadBinlog(ctx, q.Selection, visit))
+	}
+	for i := range r.Rows.Tables {
+		if t := &r.Rows.Tables[i]; q.Covers(t.Name) {
+			if err := r.readTable(ctx, t, q, result, visit); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *Replayer) readTable(
+	ctx context.Context, t *outboxread.Table, q Request, result *Result, visit func(*outboxread.Row) error,
+) error {
+	const deleted = "rows that after_publish has deleted are not replayed from the table"
+	switch {
+	case !t.MayHaveDeleted(q.Since):
+	case q.Where == "":
+		result.leaveOut(deleted + "; add --where TRUE to accept that")
+	default:
+		result.warn(deleted)
+	}
+	rows := map[outboxread.Doubt]int64{}
+	how := outboxread.Scan{InOrder: true, Chunk: q.Rate}
+	dating, err := r.Rows.ReadTable(ctx, t, q.Selection, how, func(row *outboxread.Row) error {
+		if rows[row.Doubt]++; row.Doubt != outboxread.Certain {
+			return nil
+		}
+		return visit(row)
+	})
+	if n := rows[outboxread.Undated]; n > 0 {
+		result.Undated += n
+		result.leaveOut(fmt.Sprintf("%d rows of table %s have no %s and are left out; select them with --where alone",
+			n, t.Name, dating.Column))
+	}
+	if rows[outboxread.OtherZone] > 0 {
+		zone := fmt.Sprintf("%s is read in the server's time zone (%s), and other rows are in the range in another zone; "+
+			"set poll.time_zone", dating.Column, dating.AssumedZone)
+		if rows[outboxread.Certain] == 0 {
+			result.leaveOut(zone)
+		}
+		result.warn(zone)
+	}
+	return err
+}

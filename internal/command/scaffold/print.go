@@ -1,0 +1,96 @@
+package scaffold
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/support/quote"
+)
+
+const heading = `Written by "outbox-relay init". "outbox-relay config example" explains every key.
+Next: "outbox-relay check", then "outbox-relay run --dry-run" to see the records.`
+
+// YAML returns the settings that differ from the defaults, with comments. A password becomes a reference to an
+// environment variable.
+func (p *Proposal) YAML() ([]byte, error) {
+	defaults := config.Default()
+	defaults.Checkpoint.Topic = strings.ReplaceAll(defaults.Checkpoint.Topic, "{name}", p.Config.Name)
+	defaults.Name = "" // always shown
+	defaults.Tables = make([]config.Table, len(p.Config.Tables))
+	var doc, usual yaml.Node
+	if err := errors.Join(doc.Encode(&p.Config), usual.Encode(defaults)); err != nil {
+		return nil, err
+	}
+	p.reduce(&doc, &usual, "")
+	doc.HeadComment = heading
+	for _, todo := range p.Steps {
+		doc.HeadComment += "\nNot ready: " + quote.Terminal(todo)
+	}
+	var b bytes.Buffer
+	encoder := yaml.NewEncoder(&b)
+	encoder.SetIndent(2)
+	err := encoder.Encode(&doc)
+	return b.Bytes(), err
+}
+
+// reduce removes from n what equals usual, adds the comments, and reports whether anything is left.
+func (p *Proposal) reduce(n, usual *yaml.Node, path string) bool {
+	below := func(name string) string { return strings.TrimPrefix(path+"."+name, ".") }
+	switch n.Kind {
+	case yaml.MappingNode:
+		var kept []*yaml.Node
+		for pair := range slices.Chunk(n.Content, 2) {
+			if key := pair[0]; p.reduce(pair[1], member(usual, key.Value), below(key.Value)) {
+				key.HeadComment, kept = p.comment(below(key.Value)), append(kept, pair...)
+			}
+		}
+		n.Content = kept
+	case yaml.SequenceNode:
+		for i, element := range n.Content {
+			same := new(yaml.Node)
+			if i < len(usual.Content) {
+				same = usual.Content[i]
+			}
+			p.reduce(element, same, below(strconv.Itoa(i)))
+			element.HeadComment = p.comment(below(strconv.Itoa(i)))
+		}
+		if path != "tables" {
+			n.Style = yaml.FlowStyle
+		}
+	default:
+		differs := n.Value != usual.Value
+		if n.Value = strings.ReplaceAll(n.Value, "${env:", "$${env:"); differs && strings.HasSuffix(path, "password") {
+			variable := strings.ToUpper(strings.NewReplacer("source.", "mysql_", ".", "_").Replace(path))
+			*n = yaml.Node{Kind: yaml.ScalarNode, Value: "${env:" + variable + "}", LineComment: "export this variable"}
+		}
+		if strings.Contains(n.Value, "{") && !strings.Contains(n.Value, `"`) {
+			n.Style = yaml.DoubleQuotedStyle
+		}
+		return differs
+	}
+	return len(n.Content) > 0
+}
+
+// member returns the value of a key, or an empty node.
+func member(mapping *yaml.Node, key string) *yaml.Node {
+	for pair := range slices.Chunk(mapping.Content, 2) {
+		if pair[0].Value == key {
+			return pair[1]
+		}
+	}
+	return new(yaml.Node)
+}
+
+func (p *Proposal) comment(path string) string {
+	var lines []string
+	for _, note := range p.notes[path] {
+		lines = append(lines, quote.Terminal(note))
+	}
+	return strings.Join(lines, "\n")
+}

@@ -1,0 +1,196 @@
+// Package scaffold proposes a configuration for tables that exist: the init command. It only reads from MySQL.
+package scaffold
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/config"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/router"
+)
+
+const (
+	statementTimeout = 30 * time.Second
+	maxTables        = 1000
+	maxListed        = 10 // of the tables that a pattern leaves out
+)
+
+var errNoOutbox = errors.New("it does not look like an outbox")
+
+// Proposal is a configuration with explanations.
+type Proposal struct {
+	Config config.Config
+	// Steps lists what the user must do before the configuration works.
+	Steps []string
+
+	notes map[string][]string // by key path, such as source or tables.0
+
+	routes Routes
+	tables []*table
+}
+
+// Routes converts the tables of a configuration to rules, as the relay does.
+type Routes func(*config.Config) []router.Rule
+
+// StartAt sets source.start to the server's present position. Without one, it chooses a snapshot, which loses nothing.
+func (p *Proposal) StartAt(position *gtid.Set, err error) {
+	p.Config.Source.Start = config.StartSnapshot
+	switch {
+	case err != nil:
+		p.note("source.start", "The existing rows are published first. The server's position cannot be read: %v", err)
+	case position.IsEmpty():
+		p.note("source.start", "The existing rows are published first, because the server has no position yet.")
+	default:
+		p.Config.Source.Start = position.String()
+		p.note("source.start", "The server's position when init ran. To publish the older rows too, write snapshot.")
+	}
+}
+
+func (p *Proposal) note(path, format string, args ...any) {
+	p.notes[path] = append(p.notes[path], fmt.Sprintf(format, args...))
+}
+
+// Propose completes base with a rule for each table and with the settings that the server needs. Of the tables that
+// match a pattern, it takes those that look like an outbox.
+func Propose(
+	ctx context.Context, c *binlog.Conn, base config.Config, names []binlog.TableName, routes Routes,
+) (*Proposal, error) {
+	p := &Proposal{Config: base, notes: map[string][]string{}, routes: routes}
+	p.Config.Tables = nil
+	rows, err := c.Rows(ctx, statementTimeout, "SHOW GLOBAL VARIABLES WHERE Variable_name IN "+
+		"('version', 'log_bin', 'binlog_format', 'gtid_mode', 'lower_case_table_names')")
+	if err != nil {
+		return nil, fmt.Errorf("reading the server's settings: %w", err)
+	}
+	server := map[string]string{}
+	for _, row := range rows {
+		server[row[0]] = row[1]
+	}
+	p.chooseSource(server)
+	if topics := &p.Config.Kafka.CreateTopics; !topics.Enabled && !topics.ByBroker {
+		topics.Enabled, topics.ReplicationFactor = true, -1
+		p.note("kafka.create_topics", "Remove this if you create the topics yourself. -1 is the broker's default.")
+	}
+	for _, name := range names {
+		if name.IsPattern() {
+			err = p.addMatching(ctx, c, name, server["lower_case_table_names"] != "0")
+		} else {
+			err = p.add(ctx, c, name, false)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("table %s: %w", name, err)
+		}
+	}
+	return p, nil
+}
+
+func (p *Proposal) chooseSource(server map[string]string) {
+	switch s := &p.Config.Source; {
+	case s.Polls():
+	case s.Mode == "" && server["log_bin"] != "ON":
+		s.Mode = config.ModePoll
+		p.note("source.mode", "The server writes no binlog.")
+	case s.Mode == "" && server["binlog_format"] != "ROW":
+		s.Mode = config.ModePoll
+		p.note("source.mode", "Reading the binlog needs binlog_format=ROW; the server has %s.", server["binlog_format"])
+	default:
+		if s.Position == "" && server["gtid_mode"] != "ON" && !mysqlsession.IsMariaDB(server["version"]) {
+			s.Position = config.PositionFile
+			p.note("source.position", "The server has no GTIDs, so the relay cannot follow a failover.")
+		}
+	}
+}
+
+func (p *Proposal) addMatching(ctx context.Context, c *binlog.Conn, pattern binlog.TableName, foldCase bool) error {
+	names, err := c.MatchingTables(ctx, statementTimeout, pattern, foldCase)
+	if err != nil {
+		return err
+	}
+	if len(names) > maxTables {
+		return fmt.Errorf("more than %d tables match; name one, and put the pattern into its rule", maxTables)
+	}
+	var others []string
+	for _, name := range names {
+		if err := p.add(ctx, c, name, true); errors.Is(err, errNoOutbox) {
+			others = append(others, name.String())
+		} else if err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+	}
+	if len(others) == len(names) {
+		return fmt.Errorf("none of the %d matching tables looks like an outbox; name the table itself", len(names))
+	}
+	if len(others) > maxListed {
+		others = append(others[:maxListed], fmt.Sprintf("and %d more", len(others)-maxListed))
+	}
+	if len(others) > 0 {
+		p.note("tables", "Left out, but init takes a table that you name: %s", strings.Join(others, ", "))
+	}
+	return nil
+}
+
+// add appends the rule of a table. An optional table gives errNoOutbox unless it looks like one.
+func (p *Proposal) add(ctx context.Context, c *binlog.Conn, name binlog.TableName, optional bool) error {
+	t := &table{rule: config.Table{Table: config.TableName{Schema: name.Schema, Table: name.Name}}, routes: p.routes}
+	if slices.ContainsFunc(p.Config.Tables, func(r config.Table) bool { return r.Table == t.rule.Table }) {
+		return nil
+	}
+	var err error
+	if t.columns, err = c.Columns(ctx, statementTimeout, name); err != nil {
+		return err
+	}
+	switch {
+	case optional && !t.looksLikeOutbox():
+		return errNoOutbox
+	case len(t.columns) == 0:
+		return errors.New("it does not exist, or this user has no SELECT privilege on it")
+	}
+	if err := t.sample(ctx, c); err != nil {
+		return err
+	}
+	if err := t.chooseRule(); err != nil {
+		return err
+	}
+	if p.Config.Source.Polls() {
+		t.choosePolling()
+	} else if delay := t.find(delayNames); delay != nil {
+		t.note("Rows are published at once. To wait for %s, run init with --set source.mode=poll.", delay.Name)
+	}
+	p.notes[fmt.Sprintf("tables.%d", len(p.Config.Tables))] = t.notes
+	p.Config.Tables = append(p.Config.Tables, t.rule)
+	p.Steps, p.tables = append(p.Steps, t.steps...), append(p.tables, t)
+	return nil
+}
+
+// chooseRule takes the rule of the table's framework if that fits the columns' types, and otherwise guesses one.
+func (t *table) chooseRule() error {
+	blank, f := *t, t.framework()
+	if f != nil {
+		t.note("Recognized as %s; see docs/frameworks.md.", f.name)
+		t.rule.Preset = config.PresetNone
+		f.fill(t)
+		if err := t.bindError(); err != nil {
+			*t = blank
+			t.note("The rule for %s does not fit: %v", f.name, err)
+			f = nil
+		}
+	}
+	if f == nil {
+		if err := t.guess(); err != nil {
+			return err
+		}
+	}
+	if err := t.bindError(); err != nil {
+		t.ask("correct the rule: %v", err)
+	} else if unused := t.unused(); len(unused) > 0 {
+		t.note("Not in the records: %s", names(unused))
+	}
+	return nil
+}

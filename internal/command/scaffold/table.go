@@ -1,0 +1,152 @@
+package scaffold
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/config"
+	"outbox-relay/internal/mysql/sqlname"
+)
+
+// table is what is known of one table, and the rule that is being built for it.
+type table struct {
+	columns  []event.Column
+	defaults map[string]string          // by column name
+	samples  map[*event.Column][]string // some values that are not empty; of a status, distinct ones
+	starts   map[*event.Column]string   // the first characters of sampled values, if the table has rows
+
+	autoIncrement string          // the name of that column, if there is one
+	indexed       map[string]bool // the columns that begin an index
+	changing      map[string]bool // the columns with ON UPDATE
+
+	rule    config.Table
+	routes  Routes
+	notes   []string
+	steps   []string // what the user must still do
+	isQueue bool     // its framework deletes the rows that it has sent
+}
+
+// ask adds a step for the user, so that init exits with 1.
+func (t *table) ask(format string, args ...any) {
+	t.steps = append(t.steps, fmt.Sprintf("table %s: ", t.rule.Table)+fmt.Sprintf(format, args...))
+}
+
+func (t *table) note(format string, args ...any) {
+	t.notes = append(t.notes, fmt.Sprintf(format, args...))
+}
+
+func (t *table) quotedName() string {
+	return sqlname.Quote(t.rule.Table.Schema) + "." + sqlname.Quote(t.rule.Table.Table)
+}
+
+var separators = strings.NewReplacer("_", "", "-", "", " ", "")
+
+func fold(name string) string { return separators.Replace(strings.ToLower(name)) }
+
+// find returns the column with the first of the space-separated names, in any case and spelling, or nil.
+func (t *table) find(names string) *event.Column {
+	for name := range strings.FieldsSeq(names) {
+		if i := slices.IndexFunc(t.columns, func(c event.Column) bool { return fold(c.Name) == fold(name) }); i >= 0 {
+			return &t.columns[i]
+		}
+	}
+	return nil
+}
+
+// findPrefixed is find that also accepts names such as msg_key for key.
+func (t *table) findPrefixed(names string) *event.Column {
+	found := t.find(names)
+	for _, prefix := range []string{"msg", "message", "event", "kafka", "record", "outbox"} {
+		found = cmp.Or(found, t.find(prefix+strings.ReplaceAll(names, " ", " "+prefix)))
+	}
+	return found
+}
+
+// all returns the columns that fit.
+func (t *table) all(fits func(*event.Column) bool) (found []*event.Column) {
+	for i := range t.columns {
+		if c := &t.columns[i]; fits(c) {
+			found = append(found, c)
+		}
+	}
+	return found
+}
+
+// only returns the one column that fits, or nil.
+func (t *table) only(fits func(*event.Column) bool) *event.Column {
+	if found := t.all(fits); len(found) == 1 {
+		return found[0]
+	}
+	return nil
+}
+
+// among reports whether a space-separated list has text, in any case and spelling.
+func among(text, list string) bool {
+	return slices.ContainsFunc(strings.Fields(list), func(word string) bool { return fold(word) == fold(text) })
+}
+
+func isNamed(c *event.Column, names string) bool { return among(c.Name, names) }
+
+var wordPattern = regexp.MustCompile(`[A-Z]?[a-z]+|[A-Z]+`)
+
+// words splits a name in snake case or camel case.
+func words(name string) []string { return wordPattern.FindAllString(name, -1) }
+
+func hasWord(c *event.Column, list string) bool {
+	return slices.ContainsFunc(words(c.Name), func(word string) bool { return among(word, list) })
+}
+
+func names(columns []*event.Column) string {
+	var list []string
+	for _, c := range columns {
+		list = append(list, c.Name)
+	}
+	return strings.Join(list, ", ")
+}
+
+func isDocument(c *event.Column) bool { return c != nil && (c.IsJSON() || c.Type.IsCharacter()) }
+
+var plainName = regexp.MustCompile(`^[A-Za-z_]\w*$`)
+
+// operand returns the name of a column as a template needs it.
+func operand(c *event.Column) string {
+	if plainName.MatchString(c.Name) {
+		return c.Name
+	}
+	return sqlname.Quote(c.Name)
+}
+
+// readable is operand with a filter for a binary UUID.
+func readable(c *event.Column) string {
+	if c.Type == event.ColumnString && c.Meta == 16 && c.Collation == event.CollationBinary {
+		return operand(c) + "|uuid"
+	}
+	return operand(c)
+}
+
+func (t *table) header(name string, c *event.Column) {
+	if c != nil {
+		t.rule.Headers = append(t.rule.Headers, config.Header{Name: name, Value: "{" + readable(c) + "}"})
+	}
+}
+
+// spreadHeaders spreads the table's header column, if it has one and the samples allow it.
+func (t *table) spreadHeaders() {
+	c := t.headers()
+	if !isDocument(c) {
+		return
+	}
+	for _, text := range t.samples[c] {
+		if text != "[]" && json.Unmarshal([]byte(text), new(map[string]json.RawMessage)) != nil {
+			t.note("Column %s does not hold JSON objects, so it becomes one header.", c.Name)
+			t.header(c.Name, c)
+			return
+		}
+	}
+	t.header("*", c)
+}

@@ -1,0 +1,84 @@
+package verify
+
+import (
+	"slices"
+	"time"
+
+	"outbox-relay/internal/support/loss"
+)
+
+// A row without a usable time is compared like any other. If its record is there, the time does not matter. If not, the
+// rows around it may show that it is too old to matter, and otherwise it is reported.
+
+// setLandmarks names the times that an undated row may have to be compared with.
+func (r *run) setLandmarks() {
+	for _, t := range r.tables.list {
+		if !t.undated || t.ruleSetsTime {
+			continue
+		}
+		t.lastBefore = map[int64]int64{}
+		if since := r.tableRange().Since; !since.IsZero() {
+			t.lastBefore[since.UnixMilli()] = 0
+		}
+		for _, topic := range r.topics.list {
+			if topic.Retention > 0 {
+				t.lastBefore[r.began.Add(-topic.Retention).UnixMilli()] = 0
+			}
+		}
+	}
+}
+
+// writtenBy notes that a row of the table existed at a time, and so did those before it.
+func (t *table) writtenBy(e *entry, millis int64) {
+	if e.kind != kindTableRow || !e.has(ordered) || millis == 0 {
+		return
+	}
+	for landmark, seq := range t.lastBefore {
+		if millis < landmark {
+			t.lastBefore[landmark] = max(seq, e.seq)
+		}
+	}
+}
+
+// writtenBefore reports whether a later row shows that a row is older than a landmark.
+func (r *run) writtenBefore(e *entry, landmark time.Time) bool {
+	return e.kind == kindTableRow && e.seq < r.tables.list[e.table].lastBefore[landmark.UnixMilli()]
+}
+
+// inRange reports whether a record's timestamp is in the selected range.
+func (r *run) inRange(millis int64) bool {
+	q := &r.request
+	return (q.Since.IsZero() || millis >= q.Since.UnixMilli()) && (q.Until.IsZero() || millis < q.Until.UnixMilli())
+}
+
+// withDoubt returns the status of a row that may be outside the range, and whether to count the row.
+func (r *run) withDoubt(e *entry, status Status, detail string) (Status, string, bool) {
+	switch {
+	case status == Delivered || status == Unknown:
+		return status, detail, true
+	case status != Missing && status != Different:
+		return status, detail, e.has(undated)
+	case e.has(otherZone):
+		return Unknown, "it is " + status.String() + ", and in the range if its DATETIME is in another time zone than " +
+			"the server's; set poll.time_zone", true
+	case e.has(backdated):
+		return Unknown, "it is " + status.String() + ", and may have been written in the range although the rule's " +
+			"timestamp is earlier; select it with an earlier --since", true
+	case slices.ContainsFunc(r.losses, r.concerns(e)):
+		return status, detail + "; it has no time, so it may be older than the range", true
+	}
+	return Unknown, "it is " + status.String() + ", but has no time and may be outside the range; " +
+		"select it with --where instead", true
+}
+
+// concerns returns a test for the possible losses that may include a row.
+func (r *run) concerns(e *entry) func(loss.Loss) bool {
+	return func(l loss.Loss) bool {
+		slack, at := lookBack, time.UnixMilli(e.millis)
+		if e.has(assumedZone) {
+			slack += zoneSpan
+		}
+		return namesTable(l, r.tables.list[e.table].parsed) &&
+			(e.millis == 0 || !at.Before(l.From.Add(-slack)) && !l.EndedBefore(at.Add(-slack)))
+	}
+}

@@ -1,0 +1,148 @@
+package verify
+
+import (
+	"context"
+	"encoding/binary"
+
+	"outbox-relay/internal/command/extsort"
+)
+
+// kind is what an entry stands for. Each join sees the evidence about a row before the row.
+type kind uint8
+
+const (
+	kindRecord kind = iota
+	kindDeadLetter
+	kindOtherSource // a record that another source has published
+	kindInFlight    // an INSERT after the checkpoint
+	kindTombstone   // a row with a null value that has no record
+	kindBinlogRow
+	kindTableRow
+)
+
+type flags uint32
+
+const (
+	hasID         flags = 1 << iota // identity includes an id
+	nullValue                       // the record has no value
+	ignored                         // by the rules
+	poison                          // the row yields no record
+	dropped                         // by the skip policy, or marked as failed
+	waiting                         // for a polling relay
+	ordered                         // seq follows the inserts
+	looseHeaders                    // the headers may have been different at the INSERT
+	looseValue                      // so may the value
+	looseRoute                      // so may the rule, the topic or the key
+	located                         // at is set
+	ofBinlogRow                     // a record that matches a row of the binlog
+	ofTableRow                      // a record that matches a row of a table
+	assumedZone                     // the row's time is a DATETIME whose zone is not configured
+	foreignStatus                   // polling passes the row by
+	noRepair
+	uniqueID  // the id does not repeat in other tables or sources
+	logged    // a row of a table whose INSERT was read from the binlog
+	undated   // the row has no time, so it may be outside the range
+	otherZone // the row is in the range only if its time is in another zone
+	unmarked  // nothing in the row shows that it was published
+	backdated // the row's time is before the range, but it may have been written later
+
+	doubtful = undated | otherZone | backdated
+)
+
+// entry is a row, or evidence about one.
+type entry struct {
+	fingerprint
+
+	kind      kind
+	status    Status
+	flags     flags
+	table     int32
+	topic     int32
+	partition int32 // that a row's record goes to, or router.AnyPartition
+	seq       int64 // numbers the rows as they were read, from 1
+	millis    int64 // time of the row or record; 0 if unknown
+	copies    int64
+	at        location
+	id        []byte // valid while the entry is visited
+	detail    string
+}
+
+type location struct {
+	topic, partition int32
+	offset           int64
+}
+
+func (e *entry) has(f flags) bool { return e.flags&f != 0 }
+func (e *entry) isRow() bool      { return e.kind >= kindBinlogRow }
+
+// foundAt notes the record that explains a row's status.
+func (e *entry) foundAt(record *entry) { e.at, e.flags = record.at, e.flags|located }
+
+func (e *entry) encode(b []byte) []byte {
+	for _, hash := range [...]uint64{e.content, e.identity, e.key, e.value, e.origin} {
+		b = binary.LittleEndian.AppendUint64(b, hash)
+	}
+	for _, n := range [...]int64{
+		int64(e.kind), int64(e.status), int64(e.flags), int64(e.table), int64(e.topic), int64(e.partition),
+		e.seq, e.millis, e.copies, e.schema, e.serial,
+		int64(e.at.topic), int64(e.at.partition), e.at.offset, int64(len(e.id)),
+	} {
+		b = binary.AppendVarint(b, n)
+	}
+	return append(append(b, e.id...), e.detail...)
+}
+
+func (e *entry) decode(b []byte) {
+	for _, hash := range [...]*uint64{&e.content, &e.identity, &e.key, &e.value, &e.origin} {
+		*hash, b = binary.LittleEndian.Uint64(b), b[8:]
+	}
+	next := func() int64 {
+		n, size := binary.Varint(b)
+		b = b[size:]
+		return n
+	}
+	e.kind, e.status, e.flags = kind(next()), Status(next()), flags(next())
+	e.table, e.topic, e.partition = int32(next()), int32(next()), int32(next())
+	e.seq, e.millis, e.copies, e.schema, e.serial = next(), next(), next(), next(), next()
+	e.at = location{int32(next()), int32(next()), next()}
+	size := next()
+	e.id, e.detail = b[:size], string(b[size:])
+}
+
+// sortMemory is the buffer of each sorter.
+const sortMemory = 8 << 20
+
+// sorter sorts entries into groups.
+type sorter struct {
+	*extsort.Sorter
+
+	buf []byte
+}
+
+func newSorter(dir string) *sorter { return &sorter{Sorter: extsort.New(dir, sortMemory)} }
+
+func (s *sorter) add(ctx context.Context, group, rank uint64, e *entry) error {
+	s.buf = e.encode(s.buf[:0])
+	return s.Add(ctx, extsort.Key{Group: group, Rank: rank}, s.buf)
+}
+
+// each visits the entries and, unless it is nil, calls endGroup after each group.
+func (s *sorter) each(ctx context.Context, visit func(*entry) error, endGroup func() error) error {
+	var e entry
+	var group uint64
+	open := false
+	err := s.Each(ctx, func(key extsort.Key, data []byte) error {
+		if open && key.Group != group {
+			if err := endGroup(); err != nil {
+				return err
+			}
+		}
+		group, open = key.Group, endGroup != nil
+		e.decode(data)
+		return visit(&e)
+	})
+	if err != nil || !open {
+		return err
+	}
+	return endGroup()
+}

@@ -1,0 +1,42 @@
+package verify_test
+
+import (
+	"testing"
+	"time"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/loss"
+)
+
+func TestAPossibleLossOfATableWithoutARuleIsNotProved(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{})
+	s.sql("CREATE TABLE outbox2 LIKE outbox", "INSERT INTO outbox2 (aggregate_id, payload) VALUES ('a', '1')")
+	s.relay()
+	takeover := time.Now().Add(-time.Hour)
+	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
+		c.Losses = c.Losses.Add(loss.Loss{
+			Reason: loss.UnwatchedTable, From: takeover, Tables: []string{s.database + ".outbox2"},
+		}, takeover)
+	})
+	s.prints(6, "no rule covers "+s.database+".outbox2", "verify", "--since", "1m", "--from", "table")
+	s.verify(0, "0 delivered", "--table", s.database+".outbox")
+	s.table = "outbox%"
+	s.verify(1, "0 delivered, 1:missing", "--since", "2h", "--from", "table")
+}
+
+func TestAPossibleLossNamesRowsWhoseEventIsOlder(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{rule: idRule + ", timestamp: occurred_at"})
+	s.sql("ALTER TABLE outbox DROP created_at, ADD occurred_at DATETIME DEFAULT (UTC_TIMESTAMP() - INTERVAL 2 DAY)")
+	s.relay()
+	s.insert(1, "a")
+	s.relay()
+	s.insertUnlogged(2, "a")
+	s.verify(0, "0 delivered", "--since", "2h", "--from", "table")
+	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
+		c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Purged, From: time.Now()}, time.Now())
+	})
+	s.verify(6, "0 delivered, 2:unknown", "--since", "2h", "--from", "table")
+	s.verify(1, "1 delivered, 2:missing", "--since", "3d", "--from", "table")
+}

@@ -1,0 +1,164 @@
+package verify
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/command/replay"
+	"outbox-relay/router"
+)
+
+const (
+	// maxRepair bounds the memory of a repair.
+	maxRepair = 100_000
+	// guardedChunk keeps MySQL transactions short while each row waits for Kafka.
+	guardedChunk = 1000
+)
+
+// CheckRepair reports whether the repair is within its size limit.
+func (r *Report) CheckRepair() error {
+	if r.Repairable > maxRepair {
+		return fmt.Errorf(`%d rows need a repair and the limit is %d; select fewer, or use "outbox-relay replay"`,
+			r.Repairable, maxRepair)
+	}
+	return nil
+}
+
+// rowVersion identifies a row with the content that it had in the comparison.
+type rowVersion struct {
+	content, origin uint64
+	kind            kind
+}
+
+// Repair reads the repairable rows again, publishes them, and returns how many Kafka acknowledged. It leaves out rows
+// that have changed since, and rows whose key has got a record in a compacted topic. Request.List must include Missing
+// and Different. The Cluster must stay connected after ctx ends.
+func (r *Report) Repair(ctx context.Context) (repaired int64, err error) {
+	if err := r.CheckRepair(); err != nil || r.Repairable == 0 {
+		return 0, err
+	}
+	wanted, kinds := map[rowVersion]int{}, map[kind]bool{}
+	guard := keyGuard{run: r.run, written: map[uint64]bool{}}
+	how := outboxread.Scan{InOrder: true}
+	err = r.findings.each(ctx, func(e *entry) error {
+		if e.repairable() {
+			wanted[rowVersion{e.content, e.origin, e.kind}]++
+			kinds[e.kind] = true
+			if r.run.topics.list[e.topic].Compacted {
+				guard.written[e.key], how.Chunk = false, guardedChunk
+			}
+		}
+		return nil
+	}, nil)
+	if err != nil {
+		return 0, err
+	}
+	// A signal must not come between overwriting a value and restoring it.
+	uninterrupted := context.WithoutCancel(ctx)
+	p, err := replay.StartPublisher(uninterrupted, r.run.Kafka)
+	if err != nil {
+		return 0, err
+	}
+	defer p.Close()
+	guard.publisher = p
+	var d description
+	publish := func(row *outboxread.Row) error {
+		r.run.Progress.Count()
+		err := cmp.Or(ctx.Err(), r.run.describe(ctx, row, &d))
+		version := rowVersion{d.content, d.origin, d.kind}
+		if err != nil || wanted[version] == 0 {
+			return err
+		}
+		wanted[version]--
+		if ok, err := r.run.Rows.Record(ctx, row, &d.rec); !ok {
+			return err
+		}
+		if _, compacted := guard.written[d.key]; compacted {
+			return guard.publish(uninterrupted, &d.rec, d.key)
+		}
+		return p.Publish(&d.rec)
+	}
+	if kinds[kindBinlogRow] { // first, because deleted rows are usually the older ones
+		err = r.run.eachBinlogRow(ctx, publish)
+	}
+	if err == nil && kinds[kindTableRow] {
+		err = r.run.eachTableRow(ctx, how, publish)
+	}
+	err = cmp.Or(err, p.Drain())
+	return p.Acked() - guard.restored, err
+}
+
+// keyGuard publishes to compacted topics while the relay does. Kafka has no conditional write, so the guard reads the
+// end of the partition before and after each record.
+type keyGuard struct {
+	*run
+
+	publisher interface {
+		Publish(*router.Record) error
+		Drain() error
+		Mark() []byte
+	}
+	written  map[uint64]bool // by key to repair: whether it has got a record since the comparison
+	restored int64
+}
+
+// publish sends rec unless its key has a new record. If one arrives just ahead of rec, it is sent again after rec.
+func (g *keyGuard) publish(ctx context.Context, rec *router.Record, key uint64) error {
+	t := g.topics.list[g.topics.index[rec.Topic]]
+	if rec.Partition = g.Kafka.PartitionOf(rec, t.Partitions); rec.Partition < 0 || rec.Partition >= t.Partitions {
+		return nil // Kafka would reject it
+	}
+	if _, err := g.readTail(ctx, t, rec.Partition, key); err != nil || g.written[key] {
+		return err
+	}
+	for next, restoring := rec, false; next != nil; restoring = true {
+		err := cmp.Or(g.publisher.Publish(next), g.publisher.Drain())
+		if err == nil {
+			if restoring {
+				g.restored++
+			}
+			next, err = g.readTail(ctx, t, rec.Partition, key)
+		}
+		if err != nil {
+			return fmt.Errorf("%w; check the latest value of key %q in topic %s", err, rec.Key, t.name)
+		}
+	}
+	return nil
+}
+
+// readTail reads the new records of a partition. It returns the last one of key that someone else wrote, if one of
+// this repair follows it.
+func (g *keyGuard) readTail(
+	ctx context.Context, t *topic, n int32, key uint64,
+) (overwritten *router.Record, err error) {
+	end, err := g.Cluster.Offset(ctx, t.name, n, sarama.OffsetNewest)
+	if err != nil {
+		return nil, err
+	}
+	own := func(h router.Header) bool { return h.Key == replay.Header && bytes.Equal(h.Value, g.publisher.Mark()) }
+	var latest *router.Record
+	err = g.Cluster.Read(ctx, t.name, n, t.partitions[n].end, end, func(m *sarama.ConsumerMessage) error {
+		rec := new(router.Record)
+		fillRecord(rec, m)
+		found := g.hasher.entryOf(rec).key
+		if _, watched := g.written[found]; watched {
+			g.written[found] = true
+		}
+		switch {
+		case found != key:
+		case slices.ContainsFunc(rec.Headers, own):
+			overwritten = latest
+		default:
+			latest, overwritten = rec, nil
+		}
+		return nil
+	})
+	t.partitions[n].end = end
+	return overwritten, err
+}

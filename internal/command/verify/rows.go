@@ -1,0 +1,304 @@
+package verify
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/router"
+)
+
+type table struct {
+	name       string
+	parsed     router.TableName
+	read       bool // with SELECT
+	inSnapshot bool // the relay has not finished reading it
+	// commitOrder is set if rows take their place and time from the binlog, where deleted rows have theirs.
+	commitOrder  bool
+	ruleSetsTime bool // the timestamps of its records are not the relay's
+	undated      bool // it has a row whose time is unknown or in doubt
+	// lastBefore is the seq of the last row known to be older than a time in milliseconds; see setLandmarks.
+	lastBefore map[int64]int64
+}
+
+// tableOf returns the number of a table.
+func (r *run) tableOf(name binlog.TableName) int32 {
+	text := router.TableName(name).String()
+	if i, known := r.tables.index[text]; known {
+		return i
+	}
+	return r.tables.add(text, &table{name: text, parsed: router.TableName(name)})
+}
+
+// eachTableRow visits the selected rows of the tables.
+func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) (err error) {
+	q := &r.request
+	how.NoTimeColumn, how.Backdated = q.From != FromTable, len(r.losses) > 0
+	for i := range r.Rows.Tables {
+		t := &r.Rows.Tables[i]
+		if !q.Covers(t.Name) || q.From == FromBinlog {
+			continue
+		}
+		if how.Bounds, err = r.inspectPartition(ctx, t); err != nil {
+			return err
+		}
+		r.Progress.Begin("reading table " + t.Name.String())
+		dating, err := r.Rows.ReadTable(ctx, t, r.tableRange(), how, visit)
+		if err != nil {
+			return err
+		}
+		known := r.tables.list[r.tableOf(t.Name)]
+		known.read, known.ruleSetsTime = true, t.Timestamp != ""
+		known.commitOrder = t.Policy.Deletes() || q.From == FromBoth
+		r.addTable(known.name, dating)
+		r.checkDeletes(t)
+	}
+	return nil
+}
+
+// eachBinlogRow visits the selected INSERTs, as far as the binlog has them.
+func (r *run) eachBinlogRow(ctx context.Context, visit func(*outboxread.Row) error) (err error) {
+	r.Progress.Begin("reading rows from the binlog")
+	r.Rows.Unread = func(l loss.Loss) {
+		if !r.unreadable {
+			r.note("deleted rows are checked only in part: %s", l.Detail)
+		}
+		r.unreadable = true
+	}
+	defer func() { r.Rows.Unread = nil }()
+	s := r.request.Selection
+	if r.binlogBegin, err = r.Rows.BinlogBegin(ctx); err == nil {
+		if r.binlogFrom = r.binlogBegin; s.Since.After(r.binlogFrom) {
+			r.binlogFrom = s.Since
+		}
+		err = r.Rows.ReadBinlog(ctx, s, visit)
+	}
+	if errors.Is(err, outboxread.ErrPurged) {
+		r.binlogTooShort()
+		s.Since = time.Time{}
+		err = r.Rows.ReadBinlog(ctx, s, visit)
+	}
+	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
+		r.unproved("deleted rows are checked only in part: %s; try a later --since, or --from table", halt.Detail)
+		return nil
+	}
+	return err
+}
+
+func (r *run) addRows(ctx context.Context) error {
+	var d description
+	var of *event.Table
+	var number int32
+	add := func(row *outboxread.Row) (err error) {
+		r.Progress.Count()
+		if err := r.describe(ctx, row, &d); err != nil {
+			return err
+		}
+		if row.Table != of {
+			of, number = row.Table, r.tableOf(binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name})
+		}
+		e := &d.entry
+		r.rows++
+		e.seq, e.table = r.rows, number
+		if e.has(doubtful) || e.millis == 0 {
+			r.tables.list[number].undated = true
+		}
+		if e.topic, err = r.topicOf(ctx, d.rec.Topic); err != nil {
+			return err
+		}
+		if !e.has(ignored) {
+			e.partition = r.Kafka.PartitionOf(&d.rec, r.topics.list[e.topic].Partitions)
+			r.oldest = min(r.oldest, e.millis)
+		}
+		if e.has(waiting) && !e.has(ignored) {
+			r.checkHalt(&d)
+			if row.Micros > 0 && time.Since(time.UnixMicro(row.Micros)) > time.Minute {
+				r.note(`rows have been pending for more than a minute; unless they are delayed, see "outbox-relay status"`)
+			}
+		}
+		if r.onRow != nil {
+			if err := r.onRow(row, &d); err != nil {
+				return err
+			}
+		}
+		identity := e.content
+		if len(row.ID) > 0 && !row.KeyAsID {
+			identity = maphash.Bytes(seed, row.ID)
+		}
+		return r.addRow(ctx, e, combine(uint64(number), identity))
+	}
+	err := r.eachTableRow(ctx, outboxread.Scan{}, add)
+	if err != nil || !r.readsBinlog() || r.request.ID != "" && r.rows > 0 {
+		return err
+	}
+	return r.eachBinlogRow(ctx, add)
+}
+
+// checkHalt notes the first row in flight that the relay cannot pass.
+func (r *run) checkHalt(d *description) {
+	if !r.halts && d.has(poison) && r.HaltsOnPoison(int(d.rec.Rule)) {
+		r.halts = true
+		r.unproved(`the relay halts at %s id %s, a %s; it and the rows after it wait for you, see "outbox-relay status"`,
+			d.rec.Table, d.id, d.detail)
+	}
+}
+
+// description is a row's record and entry, with buffers for the next row.
+type description struct {
+	entry
+	rec, stable router.Record
+	position    uint64 // hash of the position header
+	matched     bool   // by a rule
+	masked      outboxread.Row
+}
+
+func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description) error {
+	outcome, err := r.Rows.Route(row, row.Micros, &d.rec)
+	var extra flags
+	leftOut := outcome == router.Ignored && row.State == outboxread.Foreign // marking did not give it that status
+	if len(row.Mutable) > 0 && outcome != 0 && !leftOut {
+		if extra = r.looseParts(row, d); extra&looseRoute != 0 && outcome != router.Routed {
+			// The rule may have matched before the row was marked: look for the record that it would have made.
+			d.rec, d.stable, outcome, err = d.stable, d.rec, router.Routed, nil
+		}
+	}
+	framed := outcome == router.Routed && d.rec.Subject != ""
+	if framed {
+		if err = r.Rows.Encode(ctx, &d.rec); err != nil {
+			extra |= looseValue // it may have fitted an earlier schema
+		}
+	}
+	bad, isPoison := errors.AsType[*router.Poison](err)
+	if err != nil && !isPoison {
+		return err
+	}
+	d.entry = r.hasher.entryOf(&d.rec)
+	d.position, d.origin = d.origin, combine(maphash.String(seed, d.rec.Table), maphash.Bytes(seed, d.rec.ID))
+	d.kind, d.id, d.millis = kindTableRow, row.ID, d.rec.TimestampMillis
+	if row.FromBinlog {
+		if d.kind = kindBinlogRow; len(d.id) == 0 {
+			d.id = fmt.Appendf(nil, "%s#%d", row.Position, row.Number)
+		}
+	}
+	d.matched = outcome == router.Routed || outcome == router.Rejected
+	if !framed {
+		d.schema = 0
+	}
+	if isPoison {
+		d.detail = fmt.Sprintf("poison row (%s): %s", bad.Reason, bad.Detail)
+	}
+	d.flags |= extra | poison.when(isPoison) | ignored.when(outcome == router.Ignored) | ordered.when(row.Ordered) |
+		dropped.when(row.State == outboxread.Failed || isPoison && r.SkipsPoison(int(d.rec.Rule))) |
+		waiting.when(r.Rows.Binlog == nil && row.State == outboxread.Unmarked) |
+		unmarked.when(!row.FromBinlog && row.State == outboxread.Unmarked) |
+		foreignStatus.when(row.State == outboxread.Foreign) | assumedZone.when(row.AssumedZone) |
+		undated.when(row.Doubt == outboxread.Undated) | otherZone.when(row.Doubt == outboxread.OtherZone) |
+		backdated.when(row.Doubt == outboxread.Backdated)
+	return nil
+}
+
+func (f flags) when(set bool) flags {
+	if set {
+		return f
+	}
+	return 0
+}
+
+// looseParts finds the parts of d.rec that depend on columns which marking changes, by routing the row without them.
+func (r *run) looseParts(row *outboxread.Row, d *description) flags {
+	d.masked.Cells = append(d.masked.Cells[:0], row.Cells...)
+	cells := d.masked.Cells
+	for _, i := range row.Mutable {
+		cells[i] = event.Cell{State: event.CellAbsent}
+	}
+	d.masked = *row
+	d.masked.Cells = cells
+	_, err := r.Rows.Route(&d.masked, row.Micros, &d.stable)
+	bad, ok := errors.AsType[*router.Poison](err)
+	if !ok || bad.Reason != router.ReasonMissingColumn {
+		return 0
+	}
+	// Polling accepts a condition on the status only if marking cannot change its result.
+	lasting := r.Rows.Binlog == nil && row.StatusColumn != "" && bad.Column == row.StatusColumn
+	routing := strings.HasPrefix(bad.Field, "when") && !lasting || d.stable.Topic != d.rec.Topic ||
+		!bytes.Equal(d.stable.Key, d.rec.Key)
+	value := d.stable.Value == nil || d.rec.Value != nil && !bytes.Equal(d.stable.Value, d.rec.Value)
+	return looseHeaders | looseRoute.when(routing) | looseValue.when(value)
+}
+
+// loadCheckpoint returns nil if there is none to read, or no need for it.
+func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
+	if r.Rows.Binlog == nil || r.rows == 0 && (!r.readsBinlog() || r.request.ID != "") {
+		return nil
+	}
+	c, err := r.Checkpoint(ctx)
+	if err != nil {
+		r.noProgress = "the relay's checkpoint cannot be read"
+		r.note("cannot read the relay's checkpoint, which tells rows in flight from missing ones: %v", err)
+		return nil
+	}
+	for _, t := range r.tables.list {
+		same := func(s checkpoint.SnapshotTable) bool { return strings.EqualFold(s.Table, t.name) }
+		t.inSnapshot = c.Snapshot.Reading() && slices.ContainsFunc(c.Snapshot.Tables, same)
+	}
+	if !c.Paused.IsZero() {
+		r.note(`the relay is paused; rows stay in flight until "outbox-relay resume"`)
+	}
+	return c
+}
+
+// addInFlight adds the rows that the relay has yet to pass. scanned is when the last row was read.
+func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned time.Time) error {
+	if c == nil {
+		return nil
+	}
+	r.Progress.Begin("reading the binlog after the relay's checkpoint")
+	if err := backoff.Sleep(ctx, outboxread.CommitDelay-time.Since(scanned)); err != nil {
+		return err
+	}
+	r.Rows.Unread = func(l loss.Loss) {
+		if !r.halts {
+			r.halts = true
+			r.unproved(`the relay has yet to reach rows that it cannot read: %s; see "outbox-relay status"`, l.Detail)
+		}
+	}
+	defer func() { r.Rows.Unread = nil }()
+	var d description
+	oldest := scanned.UnixMicro()
+	s := outboxread.Selection{Table: r.request.Table, ID: r.request.ID, IDColumn: r.request.IDColumn}
+	err := r.Rows.ReadAfter(ctx, c, s, func(row *outboxread.Row) error {
+		r.Progress.Count()
+		if err := r.describe(ctx, row, &d); err != nil || d.has(ignored) {
+			return err
+		}
+		oldest = min(oldest, row.Micros)
+		skipped := func(s checkpoint.Skip) bool {
+			return s.Position == string(row.Position) || s.Position == fmt.Sprintf("%s#%d", row.Position, row.Number)
+		}
+		if d.has(poison) && !slices.ContainsFunc(c.Skips, skipped) {
+			r.checkHalt(&d)
+		}
+		d.kind, d.origin, d.id = kindInFlight, d.position, nil
+		return r.add(ctx, &d.entry)
+	})
+	if lag := scanned.Sub(time.UnixMicro(oldest)); lag > time.Minute {
+		r.note(`the relay's checkpoint is at least %v behind; see "outbox-relay status"`, lag.Round(time.Second))
+	}
+	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
+		r.noProgress, err = "the relay halts before it gets further ("+string(halt.Reason)+")", nil
+		r.unproved(`the relay cannot read the binlog after its checkpoint: %s; "outbox-relay status" shows the way out`,
+			halt.Detail)
+	}
+	return err
+}

@@ -1,0 +1,183 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/command/redrive"
+	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/router"
+)
+
+const (
+	maxTopics = 10_000
+	// lookBack is how long before the oldest row the first pass over a topic begins.
+	lookBack = time.Hour
+)
+
+type topic struct {
+	kafkaread.Topic
+
+	name        string // empty for rows without a topic
+	deadLetters bool
+	partitions  []partition
+}
+
+type partition struct {
+	start, end  int64 // offsets that Kafka retains
+	from        int64 // offset at which reading began
+	records     int64 // that were read
+	firstMillis int64 // timestamp of the first of them
+	hidden      bool  // by an open transaction, in part
+}
+
+func (t *topic) partlyRead() bool {
+	return slices.ContainsFunc(t.partitions, func(p partition) bool { return p.from > p.start })
+}
+
+// candidates returns the partitions that a row's record would be in.
+func (t *topic) candidates(e *entry) []partition {
+	if e.partition < 0 || int(e.partition) >= len(t.partitions) {
+		return t.partitions
+	}
+	return t.partitions[e.partition : e.partition+1]
+}
+
+// hides reports whether an open transaction may hide records of a row's key.
+func (t *topic) hides(e *entry) bool {
+	return slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.hidden })
+}
+
+// topicOf returns the number of a topic, which is then read.
+func (r *run) topicOf(ctx context.Context, name string) (_ int32, err error) {
+	if i, ok := r.topics.index[name]; ok {
+		return i, nil
+	}
+	if len(r.topics.list) >= maxTopics {
+		return 0, fmt.Errorf("the rows have more than %d topics; select fewer rows", maxTopics)
+	}
+	t := &topic{name: name}
+	if name != "" {
+		t.Topic, err = r.Cluster.Describe(ctx, name)
+	}
+	return r.topics.add(name, t), err
+}
+
+// addRecentRecords reads the topics from shortly before the oldest row to their current ends.
+func (r *run) addRecentRecords(ctx context.Context) (err error) {
+	if r.rows == 0 {
+		return nil
+	}
+	for _, name := range r.DeadLetterTopics {
+		if _, used := r.topics.index[name]; !used {
+			r.topics.add(name, &topic{name: name, deadLetters: true})
+		}
+	}
+	for i, t := range r.topics.list {
+		if t.deadLetters {
+			t.Partitions, err = r.Cluster.Partitions(ctx, t.name)
+		} else if t.name != "" {
+			t.Topic, err = r.Cluster.Describe(ctx, t.name) // the relay may have created it since
+		}
+		if err != nil {
+			return err
+		}
+		r.Progress.Begin("reading topic " + t.name)
+		for n := range t.Partitions {
+			p, err := r.offsetsSince(ctx, t.name, n, r.oldest-lookBack.Milliseconds())
+			if err != nil {
+				return err
+			}
+			t.partitions = append(t.partitions, p)
+			if err := r.addRecords(ctx, int32(i), n, p.from, p.end); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// offsetsSince returns the offsets from a time in milliseconds, if it is positive, to the end of a partition.
+func (v *Verifier) offsetsSince(ctx context.Context, topic string, n int32, since int64) (p partition, err error) {
+	if p.end, err = v.Cluster.Offset(ctx, topic, n, sarama.OffsetNewest); err != nil {
+		return p, err
+	}
+	if since <= 0 {
+		since = sarama.OffsetOldest
+	}
+	if p.from, err = v.Cluster.Offset(ctx, topic, n, since); p.from < 0 || p.from > p.end {
+		p.from = p.end
+	}
+	return p, err
+}
+
+// addOlderRecords reads what addRecentRecords left out.
+func (r *run) addOlderRecords(ctx context.Context) error {
+	for i, t := range r.topics.list {
+		r.Progress.Begin("reading older records of topic " + t.name)
+		for n, p := range t.partitions {
+			if err := r.addRecords(ctx, int32(i), int32(n), p.start, p.from); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) error {
+	t := r.topics.list[topic]
+	p := &t.partitions[n]
+	before := p.records
+	var rec router.Record
+	err := r.Cluster.Read(ctx, t.name, n, from, end, func(m *sarama.ConsumerMessage) error {
+		r.Progress.Count()
+		fillRecord(&rec, m)
+		if p.records++; p.records == before+1 {
+			p.firstMillis = rec.TimestampMillis
+		}
+		what, detail := kindRecord, ""
+		if t.deadLetters {
+			info, ok := redrive.Parse(r.Relay, &rec)
+			if !ok {
+				return nil
+			}
+			what, detail, rec.Topic = kindDeadLetter, info.Reason, info.Topic
+			if _, valid := r.topics.index[info.Topic]; !valid || info.Reason == string(router.ReasonInvalidTopic) {
+				rec.Topic = ""
+			}
+		}
+		e := r.hasher.entryOf(&rec)
+		if !e.has(uniqueID) && r.origins.ofOtherSource(&rec) {
+			what = kindOtherSource
+		}
+		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}
+		return r.add(ctx, &e)
+	})
+	if errors.Is(err, kafkaread.ErrOpenTransaction) {
+		r.note("%v", err)
+		p.hidden, r.deadLettersHidden = true, r.deadLettersHidden || t.deadLetters
+	} else if err != nil {
+		return err
+	}
+	p.start, err = r.Cluster.Offset(ctx, t.name, n, sarama.OffsetOldest) // records may have expired during the read
+	return err
+}
+
+// fillRecord makes rec a view of m. It reuses the header names of the previous record.
+func fillRecord(rec *router.Record, m *sarama.ConsumerMessage) {
+	rec.Topic, rec.Key, rec.Value, rec.Partition, rec.Rule = m.Topic, m.Key, m.Value, m.Partition, router.NoRule
+	rec.TimestampMillis = max(m.Timestamp.UnixMilli(), 0)
+	rec.Headers = slices.Grow(rec.Headers[:0], len(m.Headers))[:len(m.Headers)]
+	for i, from := range m.Headers {
+		h := &rec.Headers[i]
+		if h.Key != string(from.Key) {
+			h.Key = string(from.Key)
+		}
+		h.Value, h.Null = from.Value, from.Value == nil
+	}
+}

@@ -1,0 +1,133 @@
+package verify
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/router"
+)
+
+const (
+	maxTraced = 2000    // rows or records with one id
+	maxShown  = 4 << 10 // bytes of a value
+)
+
+// Trace is what is known about an id.
+type Trace struct {
+	Rows []TracedRow `json:"rows"`
+	// Records carry the id in a header. They are searched only if no row has it.
+	Records []Location `json:"records,omitempty"`
+	Notes   []string   `json:"notes,omitempty"`
+}
+
+// TracedRow is a row and what has become of it.
+type TracedRow struct {
+	Finding
+
+	From    From     `json:"from"`
+	Columns []Column `json:"columns"`
+	Rule    string   `json:"rule,omitempty"` // such as tables[0]
+	Key     *string  `json:"key"`
+}
+
+// Column is one value of a row.
+type Column struct {
+	Name      string  `json:"name"`
+	Value     *string `json:"value"`
+	Truncated bool    `json:"truncated,omitempty"`
+}
+
+// Trace follows the rows with s.ID. It searches the tables, then the binlog, then the rules' topics.
+func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection) (*Trace, error) {
+	r := v.newRun(Request{Selection: s, From: FromAuto, List: Statuses()})
+	trace := &Trace{Rows: []TracedRow{}}
+	r.onRow = func(row *outboxread.Row, d *description) error {
+		if trace.Rows = append(trace.Rows, traced(row, d)); len(trace.Rows) > maxTraced {
+			return fmt.Errorf(`more than %d rows match; use "outbox-relay verify --where"`, maxTraced)
+		}
+		return nil
+	}
+	report, err := r.compare(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer report.Close()
+	trace.Notes = report.Notes
+	if len(trace.Rows) == 0 {
+		trace.Records, err = v.searchTopics(ctx, s)
+		return trace, err
+	}
+	return trace, report.findings.each(ctx, func(e *entry) error {
+		trace.Rows[e.seq-1].Finding = r.finding(e)
+		return nil
+	}, nil)
+}
+
+func traced(row *outboxread.Row, d *description) TracedRow {
+	shown := func(text []byte) *string { return new(string(text[:min(len(text), maxShown)])) }
+	t := TracedRow{From: FromTable}
+	if row.FromBinlog {
+		t.From = FromBinlog
+	}
+	if d.matched {
+		t.Rule = fmt.Sprintf("tables[%d]", d.rec.Rule)
+	}
+	if d.rec.Key != nil {
+		t.Key = shown(d.rec.Key)
+	}
+	for i, cell := range row.Cells {
+		c := Column{Name: row.Table.Columns[i].Name}
+		if text := row.AppendText(nil, i); cell.State != event.CellNull {
+			c.Value, c.Truncated = shown(text), len(text) > maxShown || cell.State != event.CellValue
+		}
+		t.Columns = append(t.Columns, c)
+	}
+	return t
+}
+
+func (v *Verifier) searchTopics(ctx context.Context, s outboxread.Selection) (found []Location, err error) {
+	topics, err := v.Cluster.Topics()
+	if err != nil {
+		return nil, err
+	}
+	headers, uses := v.IDHeaders, v.Rows.Router.Topics()
+	if s.IDColumn != "" {
+		headers = []string{s.IDColumn}
+	}
+	hasID := func(h *sarama.RecordHeader) bool {
+		return string(h.Value) == s.ID && slices.Contains(headers, string(h.Key))
+	}
+	for _, name := range slices.Sorted(slices.Values(topics)) {
+		if strings.HasPrefix(name, "__") ||
+			!slices.ContainsFunc(uses, func(u router.TopicUse) bool { return u.Matches(name) }) {
+			continue
+		}
+		v.Progress.Begin("searching topic " + name)
+		partitions, err := v.Cluster.Partitions(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		for n := range partitions {
+			p, err := v.offsetsSince(ctx, name, n, s.Since.UnixMilli())
+			if err != nil {
+				return nil, err
+			}
+			err = v.Cluster.Read(ctx, name, n, p.from, p.end, func(m *sarama.ConsumerMessage) error {
+				if v.Progress.Count(); len(found) < maxTraced && slices.ContainsFunc(m.Headers, hasID) {
+					found = append(found, Location{name, n, m.Offset})
+				}
+				return nil
+			})
+			if err != nil {
+				return nil, err
+			}
+		}
+	}
+	return found, nil
+}

@@ -1,0 +1,177 @@
+// Package verify compares outbox rows with the records in Kafka.
+//
+// It reads the rows, then the checkpoint, then Kafka, and last the binlog after that checkpoint. In this order every
+// row that the relay has not lost is in Kafka or in that part of the binlog, however far the relay is behind.
+//
+// Rows and records are reduced to entries of hashes, and joined by sorting on disk: first a table's rows with their
+// INSERTs, then rows with records by content, what is left by id, and for compacted topics by key. No join keeps a
+// group in memory.
+//
+// A report proves something only about the rows that were examined. It is Incomplete if the selection may have others.
+package verify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/relay/kafka"
+)
+
+// Verifier checks one source. One goroutine uses it.
+type Verifier struct {
+	Relay      string // its name
+	Rows       *outboxread.Reader
+	Cluster    *kafkaread.Cluster
+	Kafka      kafka.Options
+	Checkpoint func(context.Context) (*checkpoint.Checkpoint, error)
+	// DeadLetterTopics need not exist.
+	DeadLetterTopics []string
+	// SkipsPoison reports whether a rule drops poison rows, and HaltsOnPoison whether it halts the relay for them.
+	SkipsPoison, HaltsOnPoison func(rule int) bool
+	// IDHeaders are the headers that may carry a row's id.
+	IDHeaders []string
+	// SharedIDs is set if other tables or sources may publish the same id to a topic.
+	SharedIDs bool
+	// OtherSources returns the transactions of the configuration's other sources, or nil if one does not respond. It is
+	// nil if there are none.
+	OtherSources func(context.Context) *gtid.Set
+	TempDir      string
+	Progress     *outboxread.Progress
+}
+
+// From says where rows are read.
+type From string
+
+// The values of --from.
+const (
+	FromAuto   From = "auto" // the tables, and the binlog if it can be used
+	FromTable  From = "table"
+	FromBinlog From = "binlog"
+	FromBoth   From = "both"
+)
+
+// NeedsBinlog reports whether the operator has asked for the binlog.
+func (f From) NeedsBinlog() bool { return f == FromBinlog || f == FromBoth }
+
+// Request says what to compare.
+type Request struct {
+	outboxread.Selection
+
+	From From
+	// Partition selects one partition of each table. The report is Incomplete if dropping it could lose a row.
+	Partition string
+	// List are the statuses whose rows Report.Each lists.
+	List []Status
+}
+
+// Verify compares the selected rows with Kafka. The caller closes the report.
+func (v *Verifier) Verify(ctx context.Context, q Request) (*Report, error) {
+	if q.From.NeedsBinlog() && v.Rows.Binlog == nil {
+		return nil, errors.New("poll mode does not read the binlog; leave out --from")
+	}
+	if q.Partition != "" {
+		q.From = FromTable
+	}
+	return v.newRun(q).compare(ctx)
+}
+
+// run is one comparison.
+type run struct {
+	*Verifier
+	coverage
+
+	request  Request
+	began    time.Time
+	hasher   hasher
+	unpaired *sorter // rows by table and id; nil unless both the tables and the binlog are read
+	entries  *sorter // by content
+	topics   names[topic]
+	tables   names[table]
+	losses   loss.List // that overlap the selection
+	origins  *origins
+	bounds   map[*outboxread.Table][]string            // of the partition
+	rows     int64                                     // read so far
+	oldest   int64                                     // time of the oldest row, in milliseconds; 0 if one has no time
+	onRow    func(*outboxread.Row, *description) error // for Trace
+
+	deadLettersHidden bool   // by an open transaction
+	noProgress        string // why it is not known whether the relay will publish a row
+	halts             bool   // the relay cannot pass a row in flight
+	unreadable        bool   // the binlog has transactions whose rows it does not show
+	incomplete        bool   // some selected rows could not be examined
+	notes             []string
+}
+
+func (v *Verifier) newRun(q Request) *run {
+	return &run{
+		Verifier: v, request: q, began: time.Now(), hasher: hasher{idHeaders: v.IDHeaders, sharedIDs: v.SharedIDs},
+		entries: newSorter(v.TempDir), oldest: math.MaxInt64, bounds: map[*outboxread.Table][]string{},
+	}
+}
+
+func (r *run) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(r.notes, text) {
+		r.notes = append(r.notes, text)
+	}
+}
+
+func (r *run) compare(ctx context.Context) (*Report, error) {
+	defer r.entries.Close()
+	if q := &r.request; r.readsBinlog() && q.From != FromBinlog && q.ID == "" {
+		r.unpaired = newSorter(r.TempDir)
+		defer r.unpaired.Close()
+	}
+	if err := r.loadLosses(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.addRows(ctx); err != nil {
+		return nil, err
+	}
+	scanned := time.Now()
+	position := r.loadCheckpoint(ctx)
+	r.setLandmarks()
+	if err := cmp.Or(r.pairRows(ctx), r.checkReach(ctx), r.loadOrigins(ctx, scanned)); err != nil {
+		return nil, err
+	}
+	if err := r.addRecentRecords(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.addInFlight(ctx, position, scanned); err != nil {
+		return nil, err
+	}
+	report, err := r.join(ctx)
+	if err != nil || report.absent == 0 || !slices.ContainsFunc(r.topics.list, (*topic).partlyRead) {
+		return report, err
+	}
+	// Record timestamps need not follow the rows' times, so only the whole topic proves that a record is absent.
+	report.Close()
+	if err := r.addOlderRecords(ctx); err != nil {
+		return nil, err
+	}
+	return r.join(ctx)
+}
+
+// names numbers tables or topics, so that entries need not hold their names.
+type names[T any] struct {
+	index map[string]int32
+	list  []*T
+}
+
+func (n *names[T]) add(name string, item *T) int32 {
+	if n.index == nil {
+		n.index = map[string]int32{}
+	}
+	n.index[name] = int32(len(n.list))
+	n.list = append(n.list, item)
+	return n.index[name]
+}

@@ -1,0 +1,222 @@
+package kafkaread
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/IBM/sarama"
+	"golang.org/x/sync/errgroup"
+
+	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/support/backoff"
+)
+
+const (
+	// patience is how long a request is retried, and how long an open transaction is waited for.
+	patience = 20 * time.Second
+	// scanBytes is small because decoded records take up to a hundred times their compressed size.
+	scanBytes = 128 << 10
+)
+
+// ErrOpenTransaction means that the rest of a partition cannot be read yet.
+var ErrOpenTransaction = errors.New("an open Kafka transaction hides the records after it")
+
+// Cluster reads topics without a consumer group, and creates none. Its methods block for the network.
+type Cluster struct{ client sarama.Client }
+
+// Connect opens a Cluster, whose connections end with ctx.
+func Connect(ctx context.Context, brokers []string, o conn.Options) (*Cluster, error) {
+	o.Version = sarama.V3_7_0_0 // each connection goes down to what its broker knows
+	conf, err := o.Sarama(ctx, patience)
+	if err != nil {
+		return nil, err
+	}
+	conf.Metadata.AllowAutoTopicCreation = false
+	conf.Metadata.Retry.Max = 0 // sarama would wait for each topic that does not exist
+	conf.Net.Proxy.Dialer = conn.Dialer(ctx, &o)
+	client, err := sarama.NewClient(brokers, conf)
+	if err != nil {
+		return nil, o.ExplainClient(conf, strings.Join(brokers, ","), err)
+	}
+	return &Cluster{client}, nil
+}
+
+// Close closes the connections.
+func (c *Cluster) Close() error { return c.client.Close() }
+
+// Topics lists the topics that the user may see.
+func (c *Cluster) Topics() ([]string, error) { return c.client.Topics() }
+
+// retry repeats a request about a topic, for example while its leader moves.
+func (c *Cluster) retry(ctx context.Context, topic string, request func() error) error {
+	deadline := time.Now().Add(patience)
+	for failures := 1; ctx.Err() == nil; failures++ {
+		err := request()
+		if code, ok := errors.AsType[sarama.KError](err); ok && err.Error() == topic+": "+code.Error() {
+			err = code // a metadata refresh has named the topic already
+		}
+		switch {
+		case err == nil:
+			return nil
+		case errors.Is(err, sarama.ErrTopicAuthorizationFailed):
+			return fmt.Errorf("topic %s: %w; allow Describe, DescribeConfigs and Read on it", topic, err)
+		case errors.Is(err, sarama.ErrOffsetOutOfRange), time.Now().After(deadline):
+			return fmt.Errorf("topic %s: %w", topic, err)
+		}
+		_ = backoff.Sleep(ctx, backoff.Delay(failures, 50*time.Millisecond, time.Second))
+		_ = c.client.RefreshMetadata(topic) // the next attempt reports a failure
+	}
+	return ctx.Err()
+}
+
+// onLeader is retry for a request to the leader of a partition.
+func (c *Cluster) onLeader(ctx context.Context, topic string, partition int32, ask func(*sarama.Broker) error) error {
+	return c.retry(ctx, topic, func() error {
+		broker, err := c.client.Leader(topic, partition)
+		if err != nil {
+			return err
+		}
+		if err = ask(broker); err != nil {
+			broker.Close() // a late response would be matched to the next request
+		}
+		return err
+	})
+}
+
+// Topic is the size of a topic and the ways in which it loses records.
+type Topic struct {
+	Partitions int32         // 0 if it does not exist
+	Retention  time.Duration // 0 if records do not expire with age
+	SizeLimit  bool          // records expire when a partition is full
+	Compacted  bool
+	// TombstoneRetention is how long compaction keeps a null value.
+	TombstoneRetention time.Duration
+}
+
+// Partitions returns the current number of partitions, 0 if the topic does not exist.
+func (c *Cluster) Partitions(ctx context.Context, topic string) (int32, error) {
+	var partitions []int32
+	err := c.retry(ctx, topic, func() error {
+		err := c.client.RefreshMetadata(topic)
+		if err == nil {
+			partitions, err = c.client.Partitions(topic)
+		}
+		if errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
+			return nil
+		}
+		return err
+	})
+	return int32(len(partitions)), err
+}
+
+// Describe looks up a topic.
+func (c *Cluster) Describe(ctx context.Context, name string) (t Topic, err error) {
+	if t.Partitions, err = c.Partitions(ctx, name); t.Partitions == 0 {
+		return t, err
+	}
+	settings := map[string]string{}
+	err = c.onLeader(ctx, name, 0, func(b *sarama.Broker) error {
+		resp, err := b.DescribeConfigs(&sarama.DescribeConfigsRequest{
+			Version: 2, Resources: []*sarama.ConfigResource{{Type: sarama.TopicResource, Name: name}},
+		})
+		switch {
+		case err != nil:
+			return err
+		case len(resp.Resources) != 1:
+			return sarama.ErrIncompleteResponse
+		case resp.Resources[0].ErrorCode != 0:
+			return sarama.KError(resp.Resources[0].ErrorCode)
+		}
+		for _, setting := range resp.Resources[0].Configs {
+			settings[setting.Name] = setting.Value
+		}
+		return nil
+	})
+	number := func(name string) int64 {
+		n, _ := strconv.ParseInt(settings[name], 10, 43) // saturates within a Duration
+		return max(n, 0)
+	}
+	t.Compacted = strings.Contains(settings["cleanup.policy"], "compact")
+	t.TombstoneRetention = time.Duration(number("delete.retention.ms")) * time.Millisecond
+	if strings.Contains(settings["cleanup.policy"], "delete") {
+		t.Retention, t.SizeLimit = time.Duration(number("retention.ms"))*time.Millisecond, number("retention.bytes") > 0
+	}
+	return t, err
+}
+
+// Offset returns the first offset whose timestamp is at least millis, or -1. It also takes sarama.OffsetOldest and
+// sarama.OffsetNewest.
+func (c *Cluster) Offset(ctx context.Context, topic string, partition int32, millis int64) (offset int64, err error) {
+	err = c.retry(ctx, topic, func() (err error) {
+		offset, err = c.client.GetOffset(topic, partition, millis)
+		return err
+	})
+	return offset, err
+}
+
+// Read visits the committed records with from <= offset < end. It continues after records that expire meanwhile.
+func (c *Cluster) Read(
+	ctx context.Context, topic string, partition int32, from, end int64, visit func(*sarama.ConsumerMessage) error,
+) error {
+	group, ctx := errgroup.WithContext(ctx)
+	fetched := make(chan []*sarama.ConsumerMessage) // the next fetch runs while these are visited
+	group.Go(func() error {
+		defer close(fetched)
+		r := &Reader{Topic: topic, Partition: partition, LeaderEpoch: -1, Next: from, limit: scanBytes}
+		return c.fetchUntil(ctx, r, end, fetched)
+	})
+	group.Go(func() error {
+		for messages := range fetched {
+			for _, m := range messages {
+				if m.Offset >= end {
+					break
+				}
+				if err := visit(m); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+	return group.Wait()
+}
+
+func (c *Cluster) fetchUntil(ctx context.Context, r *Reader, end int64, out chan<- []*sarama.ConsumerMessage) error {
+	topic, partition := r.Topic, r.Partition
+	for moved := time.Now(); r.Next < end; {
+		var messages []*sarama.ConsumerMessage
+		var stable int64
+		before := r.Next
+		err := c.onLeader(ctx, topic, partition, func(b *sarama.Broker) (err error) {
+			r.Next = before
+			messages, stable, err = r.Committed(b.Fetch)
+			return err
+		})
+		if errors.Is(err, sarama.ErrOffsetOutOfRange) {
+			if oldest, _ := c.Offset(ctx, topic, partition, sarama.OffsetOldest); oldest > r.Next {
+				r.Next, err = oldest, nil
+			}
+		}
+		select {
+		case out <- messages:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		switch {
+		case err != nil:
+			return err
+		case r.Next > before:
+			moved = time.Now()
+		case time.Since(moved) < patience:
+		case r.Next >= stable:
+			return fmt.Errorf("topic %s, partition %d, offset %d: %w", topic, partition, stable, ErrOpenTransaction)
+		default:
+			return fmt.Errorf("topic %s, partition %d: the broker returns no records at offset %d", topic, partition, r.Next)
+		}
+	}
+	return nil
+}

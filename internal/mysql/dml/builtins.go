@@ -1,0 +1,47 @@
+package dml
+
+import (
+	"strings"
+
+	"outbox-relay/internal/mysql/sqltoken"
+)
+
+// builtins are the words that may precede a parenthesis without calling a stored function, which could write to any
+// table. Unqualified, such a name means the built-in even if a stored function shares it. A function that is missing
+// here causes a needless halt, never a lost row.
+var builtins = strings.Fields(keywords + types + functions + perconaFunctions)
+
+const (
+	keywords = `
+		ALL AND ANY AS BETWEEN BY CASE DISTINCT DIV ELSE EXISTS FROM HAVING IN INDEX INTERVAL JOIN KEY LIKE LINES NOT ON
+		OR OVER PARTITION ROW SELECT THEN UNION UNIQUE USING VALUE VALUES WHEN WHERE XOR`
+	types = `
+		BIGINT BINARY CHAR DATETIME DECIMAL DOUBLE FLOAT INT SMALLINT TIME TIMESTAMP TINYINT VARBINARY VARCHAR`
+	functions = `
+		ABS ADDDATE ADDTIME ASCII AVG BIN BIN_TO_UUID BIT_AND BIT_COUNT BIT_OR BIT_XOR CAST CEIL CEILING CHAR_LENGTH
+		COALESCE CONCAT CONCAT_WS CONNECTION_ID CONV CONVERT CONVERT_TZ COUNT CRC32 CURDATE CURRENT_DATE CURRENT_TIME
+		CURRENT_TIMESTAMP CURRENT_USER CURTIME DATABASE DATE DATEDIFF DATE_ADD DATE_FORMAT DATE_SUB DAY DAYOFMONTH
+		DAYOFWEEK DEFAULT DENSE_RANK ELT EXP EXTRACT FIELD FIND_IN_SET FLOOR FORMAT FROM_BASE64 FROM_UNIXTIME GREATEST
+		GROUP_CONCAT HEX HOUR IF IFNULL INET_ATON INET_NTOA INSTR ISNULL JSON_ARRAY JSON_ARRAYAGG JSON_CONTAINS
+		JSON_EXTRACT JSON_INSERT JSON_LENGTH JSON_OBJECT JSON_OBJECTAGG JSON_QUOTE JSON_REMOVE JSON_REPLACE JSON_SET
+		JSON_UNQUOTE LAG LAST_DAY LAST_INSERT_ID LEAD LEAST LEFT LENGTH LN LOCATE LOG LOWER LPAD LTRIM MAX MD5 MIN
+		MINUTE MOD MONTH NAME_CONST NOW NULLIF POW POWER QUARTER QUOTE RAND RANK REGEXP_LIKE REGEXP_REPLACE REPEAT
+		REPLACE REVERSE RIGHT ROUND ROW_NUMBER RPAD RTRIM SECOND SHA SHA1 SHA2 SIGN SQRT STDDEV STR_TO_DATE SUBDATE
+		SUBSTR SUBSTRING SUBSTRING_INDEX SUM SYSDATE TIMEDIFF TIMESTAMPADD TIMESTAMPDIFF TO_BASE64 TO_DAYS TRIM TRUNCATE
+		UNHEX UNIX_TIMESTAMP UPPER USER UTC_DATE UTC_TIME UTC_TIMESTAMP UUID UUID_SHORT UUID_TO_BIN VERSION WEEK YEAR`
+	// perconaFunctions are the loadable hash functions that pt-table-checksum can use.
+	perconaFunctions = `
+		FNV1A_64 FNV_64 MURMUR_HASH`
+)
+
+func callsOnlyBuiltins(s sqltoken.Scanner) bool {
+	var previous sqltoken.Token
+	qualified := false // a dot came before previous
+	for t := s.Next(); t.Kind != sqltoken.End; t = s.Next() {
+		if t.Kind == sqltoken.Unterminated || t.Is("(") && previous.IsName() && (qualified || !previous.Is(builtins...)) {
+			return false
+		}
+		previous, qualified = t, previous.Is(".")
+	}
+	return true
+}

@@ -1,0 +1,87 @@
+package servercheck
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"outbox-relay/internal/mysql/mysqlsession"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+)
+
+// Retention is how long a server keeps a binlog file after closing it.
+type Retention struct {
+	// Known is false if the server's settings do not say. Age is then 0.
+	Known bool
+	// Age is 0 for a server that purges as soon as it can.
+	Age time.Duration
+	// Source is the setting that decides, or the reason why it is unknown.
+	Source string
+	// SizeLimit is the total size in bytes beyond which binlogs are purged whatever their age; 0 for none.
+	SizeLimit int64
+
+	rds, inDays, noPersist bool
+}
+
+// ReadRetention reads the settings that make a server purge binlogs.
+func ReadRetention(query Query) (Retention, error) {
+	vars, err := readVariables(query)
+	if err != nil {
+		return Retention{}, err
+	}
+	if strings.HasPrefix(vars["basedir"], "/rdsdbbin/") || vars["aurora_version"] != "" {
+		return rdsRetention(query)
+	}
+	r := Retention{SizeLimit: vars.number("binlog_space_limit"), noPersist: !vars.persists()}
+	r.inDays = mysqlsession.IsMySQL57(vars["version"])
+	seconds, days := vars.number("binlog_expire_logs_seconds"), vars.number("expire_logs_days")
+	azure := strings.Contains(vars["version"], "azure") || vars["aad_auth_only"] != ""
+	const external = ": MySQL purges nothing by age, but a managed service or a scheduled job may"
+	switch {
+	case azure && seconds == 0:
+		r.Known, r.Source = true, "binlog_expire_logs_seconds=0 on Azure"
+	case !azure && vars["binlog_expire_logs_auto_purge"] == off:
+		r.Source = "binlog_expire_logs_auto_purge=OFF" + external
+	case seconds > 0:
+		r.Known, r.Age, r.Source = true, time.Duration(seconds)*time.Second, "binlog_expire_logs_seconds"
+	case days > 0:
+		r.Known, r.Age, r.Source, r.inDays = true, time.Duration(days)*day, "expire_logs_days", true
+	case r.inDays:
+		r.Source = "expire_logs_days=0" + external
+	default:
+		r.Source = "binlog_expire_logs_seconds=0" + external
+	}
+	return r, nil
+}
+
+const day = 24 * time.Hour
+
+func rdsRetention(query Query) (Retention, error) {
+	rows, err := query("SELECT value FROM mysql.rds_configuration WHERE name = 'binlog retention hours'")
+	if err != nil && !denied(err) && !hasCode(err, mysql.ER_NO_SUCH_TABLE) {
+		return Retention{}, fmt.Errorf("reading the RDS binlog retention: %w", err)
+	}
+	if len(rows) == 0 {
+		return Retention{rds: true, Source: "RDS keeps no binlogs by default, and the user cannot read " +
+			"mysql.rds_configuration; CALL mysql.rds_show_configuration shows the setting"}, nil
+	}
+	hours, _ := strconv.Atoi(rows[0]["value"]) // NULL means none
+	return Retention{rds: true, Known: true, Age: time.Duration(hours) * time.Hour, Source: "binlog retention hours"}, nil
+}
+
+// Extend returns the remedy and the statement that make the server keep binlogs for the given time.
+func (r Retention) Extend(age time.Duration) (remedy, statement string) {
+	if r.rds {
+		const maxHours = 168
+		hours := max(min(int(age.Hours()), maxHours), int(r.Age.Hours()))
+		return "raise the RDS binlog retention",
+			fmt.Sprintf("CALL mysql.rds_set_configuration('binlog retention hours', %d);", hours)
+	}
+	name, value := "binlog_expire_logs_seconds", strconv.Itoa(int(age.Seconds()))
+	if r.inDays { // the server refuses to have both set
+		name, value = "expire_logs_days", strconv.Itoa(int(age/day))
+	}
+	return SetVariable(name, value), persist(fmt.Sprintf("SET PERSIST %s = %s;", name, value), !r.noPersist)
+}

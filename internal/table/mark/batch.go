@@ -1,0 +1,222 @@
+package mark
+
+import (
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strconv"
+	"strings"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/sqlname"
+)
+
+// A batch has at most so many rows, and ends with the row that exceeds so many bytes.
+const (
+	batchRows  = 500
+	batchBytes = 1 << 20
+)
+
+// batch is rows of one table whose outcome is to be written. The batches of a snapshot are stored in the checkpoint.
+type batch struct {
+	Table   binlog.TableName `json:"table"`
+	Key     []string         `json:"key"`
+	Columns []summedColumn   `json:"columns"`
+	Rows    []*row           `json:"rows"`
+
+	source *event.Table
+	bytes  int
+}
+
+// summedColumn is a column as it was when the rows were read.
+type summedColumn struct {
+	Name string `json:"name"`
+	Form string `json:"form"` // see textForm
+}
+
+// row identifies an outbox row. The checksums tell it from a later row that reuses the key.
+type row struct {
+	Key     []string `json:"key"`  // SQL literals; NULL, which matches nothing, for an unknown value
+	Sums    []int64  `json:"sums"` // the CRC-32 of each column's text
+	Failure string   `json:"failure,omitempty"`
+}
+
+// In place of a checksum.
+const (
+	sumNull    = -1
+	sumUnknown = -2
+)
+
+// newBatch returns an empty batch. Without key it uses the primary key that t has.
+func newBatch(t *event.Table, key []string) *batch {
+	b := &batch{Table: nameOf(t), Key: key, source: t}
+	for i := range t.Columns {
+		c := &t.Columns[i]
+		b.Columns = append(b.Columns, summedColumn{c.Name, textForm(c)})
+		if key == nil && c.PrimaryKey {
+			b.Key = append(b.Key, c.Name)
+		}
+	}
+	return b
+}
+
+func nameOf(t *event.Table) binlog.TableName { return binlog.TableName{Schema: t.Schema, Name: t.Name} }
+
+func (b *batch) full() bool { return len(b.Rows) >= batchRows || b.bytes >= batchBytes }
+
+// textForm names the way in which a column's values are printed. A checksum survives an ALTER TABLE that keeps the
+// form. It is empty for types that are not compared.
+func textForm(c *event.Column) string {
+	switch {
+	case c.Type == event.ColumnBit:
+		return ""
+	case isInteger(c):
+		return "integer"
+	case c.Type == event.ColumnJSON:
+		return "json"
+	case isBinary(c) && c.Type == event.ColumnString:
+		return fmt.Sprintf("binary(%d)", c.Meta)
+	case isBinary(c):
+		return "bytes"
+	case isString(c), c.Type == event.ColumnEnum:
+		return "text"
+	case isInstant(c), c.Type == event.ColumnDate, c.Type == event.ColumnTime, c.Type == event.ColumnDecimal:
+		return fmt.Sprintf("%d(%d)", c.Type, c.Meta)
+	}
+	return ""
+}
+
+// identifier reduces rows to their keys and checksums. One goroutine uses it.
+type identifier struct {
+	printer value.Printer
+	text    []byte
+}
+
+func (id *identifier) identify(r *binlog.Row, key []string) *row {
+	out := &row{Key: slices.Repeat([]string{"NULL"}, len(key)), Sums: make([]int64, len(r.Cells))}
+	for i, cell := range r.Cells {
+		c := &r.Table.Columns[i]
+		out.Sums[i] = sumUnknown
+		if cell.State == event.CellNull {
+			out.Sums[i] = sumNull
+		}
+		if cell.State != event.CellValue {
+			continue
+		}
+		text, err := id.printer.Append(id.text[:0], c, cell.Raw)
+		if err != nil {
+			continue
+		}
+		out.Sums[i] = int64(crc32.ChecksumIEEE(text))
+		if k := nameIndex(key, c.Name); k >= 0 {
+			out.Key[k] = literal(c, string(text))
+		}
+		if cap(text) <= batchBytes {
+			id.text = text
+		}
+	}
+	return out
+}
+
+func nameIndex(names []string, name string) int {
+	return slices.IndexFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
+}
+
+// literal returns the SQL for a column's value, given as SELECT prints it.
+func literal(c *event.Column, text string) string {
+	switch {
+	case isInteger(c), c.Type.IsNumeric():
+		return text
+	case isBinary(c):
+		return fmt.Sprintf("x'%x'", text)
+	}
+	return textLiteral(text)
+}
+
+// groups splits the rows into those that can share a statement: they have the same outcome and known columns.
+func (b *batch) groups() (groups [][]*row) {
+	for _, r := range b.Rows {
+		i := slices.IndexFunc(groups, func(g []*row) bool {
+			return g[0].Failure == r.Failure &&
+				slices.EqualFunc(g[0].Sums, r.Sums, func(x, y int64) bool { return (x == sumUnknown) == (y == sumUnknown) })
+		})
+		if i < 0 {
+			i, groups = len(groups), append(groups, nil)
+		}
+		groups[i] = append(groups[i], r)
+	}
+	return groups
+}
+
+// unchanged returns the condition that a row of t still has the values of one of the group's rows. It compares a
+// weighted sum of the columns' checksums, because the server handles integers much faster than text.
+func (b *batch) unchanged(t *Table, group []*row) string {
+	var terms []string
+	totals := make([]int64, len(group))
+	for _, c := range t.stable {
+		i := slices.Index(b.Columns, summedColumn{c.Name, textForm(c)})
+		if i < 0 || b.Columns[i].Form == "" || group[0].Sums[i] == sumUnknown {
+			continue
+		}
+		// Weights differ, so that swapped values show. They stay below 2^19, so that 4,096 terms fit into a BIGINT.
+		weight := int64(i+1) * 324_031 % (1 << 19)
+		// The shift is unsigned, like CRC32. With a literal, the server would compute in DECIMAL.
+		terms = append(terms, fmt.Sprintf("IFNULL(CRC32(%s), 1 << 32) * %d", summed(c), weight))
+		for n, r := range group {
+			if r.Sums[i] == sumNull {
+				totals[n] += weight << 32 // no CRC-32 has this value
+			} else {
+				totals[n] += weight * r.Sums[i]
+			}
+		}
+	}
+	if len(terms) == 0 {
+		return "TRUE"
+	}
+	return total(terms) + " IN (" + list(totals, func(n int64) string { return strconv.FormatInt(n, 10) }) + ")"
+}
+
+// total returns the SQL that adds terms. A chain of additions could overrun the server's stack.
+func total(terms []string) string {
+	if len(terms) == 1 {
+		return terms[0]
+	}
+	return "(" + total(terms[:len(terms)/2]) + " + " + total(terms[len(terms)/2:]) + ")"
+}
+
+// summed is printed without a conversion that would change nothing.
+func summed(c *event.Column) string {
+	charset := value.Charset(c.Collation)
+	if textForm(c) != "text" || charset == "ascii" || strings.HasPrefix(charset, "utf8") {
+		return quoted(c)
+	}
+	return printed(c)
+}
+
+// printed returns the SQL for a column's text, as package value has it.
+func printed(c *event.Column) string {
+	switch {
+	case c.Type == event.ColumnBit:
+		return quoted(c) + " + 0"
+	case isBinary(c):
+		return quoted(c)
+	}
+	return "CONVERT(" + quoted(c) + " USING utf8mb4)"
+}
+
+// keyIn returns the condition that a row has the key of one of rows.
+func keyIn(key []string, rows []*row) string {
+	if len(key) == 1 {
+		return sqlname.Quote(key[0]) + " IN (" + list(rows, func(r *row) string { return r.Key[0] }) + ")"
+	}
+	// Not a list of tuples, for which some servers scan the table.
+	return "(" + join(rows, " OR ", func(r *row) string {
+		parts := make([]string, len(key))
+		for i, name := range key {
+			parts[i] = sqlname.Quote(name) + " = " + r.Key[i]
+		}
+		return strings.Join(parts, " AND ")
+	}) + ")"
+}

@@ -1,0 +1,240 @@
+package mark
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/sqlname"
+)
+
+// maxErrorLength bounds the text in a row's last_error, in bytes.
+const maxErrorLength = 255
+
+// Layout is a Policy applied to the columns of one table. Its SQL is for a session in UTC.
+type Layout struct {
+	// The columns that record the outcome; nil for those that the table lacks.
+	Status, PublishedAt, Attempts, LastError *event.Column
+	// Values has the defaults filled in. Failed is empty if the status cannot record a failure.
+	Values Values
+
+	touched    []*event.Column // have ON UPDATE CURRENT_TIMESTAMP
+	zone       *time.Location  // of DATETIME values; nil for the server's
+	serverZone string          // SQL
+}
+
+// NewLayout finds the policy's columns. It does no I/O.
+func NewLayout(p Policy, columns []event.Column) (*Layout, error) {
+	var problems []error
+	find := func(key, name, kind string, fits func(*event.Column) bool) *event.Column {
+		i := columnIndex(columns, cmp.Or(name, key))
+		switch {
+		case name == unused, name == "" && i < 0:
+		case i < 0:
+			problems = append(problems, fmt.Errorf("there is no column %q; correct after_publish.columns.%s", name, key))
+		case !fits(&columns[i]) || columns[i].PrimaryKey:
+			problems = append(problems, fmt.Errorf("column %q must be %s outside the primary key; "+
+				"set after_publish.columns.%s to another column or to none", columns[i].Name, kind, key))
+		default:
+			return &columns[i]
+		}
+		return nil
+	}
+	l := &Layout{
+		Status: find("status", p.Columns.Status, "an ENUM, a text or an integer", func(c *event.Column) bool {
+			return c.Type == event.ColumnEnum || isString(c) || isInteger(c)
+		}),
+		PublishedAt: find("published_at", p.Columns.PublishedAt, "a DATETIME or TIMESTAMP", isInstant),
+		Attempts:    find("attempts", p.Columns.Attempts, "an integer", isInteger),
+		LastError:   find("last_error", p.Columns.LastError, "a text", isString),
+
+		zone: p.Zone, serverZone: "@@global.time_zone",
+	}
+	switch {
+	case len(problems) > 0:
+		return nil, problems[0]
+	case p.Retention > 0 && l.PublishedAt == nil:
+		return nil, errors.New("retention needs a published_at column; add one or set after_publish.columns.published_at")
+	case l.Status != nil:
+		return l, l.setValues(p)
+	case l.PublishedAt != nil && l.PublishedAt.Nullable:
+	case p.Action == Mark:
+		return nil, errors.New("marking needs a status column or a nullable published_at column; " +
+			"add one, name it in after_publish.columns, or use the action delete")
+	default:
+		l.PublishedAt = nil
+	}
+	return l, nil
+}
+
+func (l *Layout) setValues(p Policy) error {
+	v := Values{
+		cmp.Or(p.Values.Pending, "PENDING"), cmp.Or(p.Values.Published, "PUBLISHED"), cmp.Or(p.Values.Failed, "FAILED"),
+	}
+	if v.Failed == unused || p.Values.Failed == "" && !l.Holds(v.Failed) {
+		v.Failed = ""
+	}
+	if p.Values.Pending == "" && isInteger(l.Status) {
+		v.Pending = "0"
+	}
+	v = Values{l.spell(v.Pending), l.spell(v.Published), l.spell(v.Failed)}
+	l.Values = v
+	const misfit = "column %q cannot hold %q; set after_publish.values.%s"
+	switch {
+	case p.Values.Pending != "" && !l.Holds(v.Pending):
+		return fmt.Errorf(misfit, l.Status.Name, v.Pending, "pending")
+	case p.Action == Mark && !l.Holds(v.Published):
+		return fmt.Errorf(misfit, l.Status.Name, v.Published, "published")
+	case v.Failed != "" && !l.Holds(v.Failed):
+		return fmt.Errorf(misfit, l.Status.Name, v.Failed, "failed")
+	case strings.EqualFold(v.Published, v.Pending), strings.EqualFold(v.Published, v.Failed),
+		strings.EqualFold(v.Pending, v.Failed):
+		return errors.New("after_publish.values must differ from each other")
+	}
+	return nil
+}
+
+// Holds reports whether the status column can have a value.
+func (l *Layout) Holds(status string) bool {
+	switch c := l.Status; {
+	case c == nil || status == "":
+		return false
+	case isInteger(c):
+		return holdsInteger(c, status)
+	case c.Type == event.ColumnEnum:
+		return c.Members == nil || nameIndex(c.Members, status) >= 0
+	default:
+		return len([]rune(status)) <= capacity(c)
+	}
+}
+
+// StatusIs returns status = value, as a condition or an assignment. It returns FALSE unless Holds.
+func (l *Layout) StatusIs(status string) string {
+	if !l.Holds(status) {
+		return never
+	}
+	return quoted(l.Status) + " = " + l.statusLiteral(status)
+}
+
+func (l *Layout) statusLiteral(status string) string {
+	if isInteger(l.Status) {
+		return status
+	}
+	return textLiteral(l.spell(status))
+}
+
+// never is the condition that no row meets.
+const never = "FALSE"
+
+// Published returns the condition of rows that are marked as published.
+func (l *Layout) Published() string {
+	if l.Status == nil && l.PublishedAt != nil {
+		return l.plausible()
+	}
+	return l.StatusIs(l.Values.Published)
+}
+
+// RecordsFailure reports whether a failed row can be told from a pending one.
+func (l *Layout) RecordsFailure() bool { return l.Values.Failed != "" || l.LastError != nil }
+
+// Failed returns the condition of rows that are marked as failed.
+func (l *Layout) Failed() string {
+	if l.Values.Failed == "" && l.LastError != nil {
+		return l.unpublished() + " AND " + quoted(l.LastError) + " <> ''"
+	}
+	return l.StatusIs(l.Values.Failed)
+}
+
+// MayHaveFailed returns the part of Failed that an index on the status serves.
+func (l *Layout) MayHaveFailed() string {
+	if l.Values.Failed == "" && l.LastError != nil {
+		return l.unpublished()
+	}
+	return l.Failed()
+}
+
+// Pending returns the condition of rows that wait to be published.
+func (l *Layout) Pending() string {
+	if l.Values.Failed == "" && l.LastError != nil {
+		return l.unpublished() + " AND COALESCE(" + quoted(l.LastError) + ", '') = ''"
+	}
+	return l.unpublished()
+}
+
+func (l *Layout) unpublished() string {
+	switch {
+	case l.Status != nil:
+		return l.StatusIs(l.Values.Pending)
+	case l.PublishedAt != nil:
+		return quoted(l.PublishedAt) + " IS NULL"
+	}
+	return "TRUE"
+}
+
+// SetPublished returns the assignments that mark a row as published.
+func (l *Layout) SetPublished() string {
+	var set []string
+	if l.Status != nil {
+		set = append(set, l.StatusIs(l.Values.Published))
+	}
+	if l.PublishedAt != nil {
+		set = append(set, quoted(l.PublishedAt)+" = "+l.Now(l.PublishedAt))
+	}
+	return l.assignments(set)
+}
+
+// SetFailed returns the assignments that mark a row as failed and count the attempt. It needs RecordsFailure.
+func (l *Layout) SetFailed(message string) string {
+	var set []string
+	if l.Values.Failed != "" {
+		set = append(set, l.StatusIs(l.Values.Failed))
+	}
+	if l.Attempts != nil {
+		set = append(set, fmt.Sprintf("%s = COALESCE(%[1]s, 0) + 1", quoted(l.Attempts)))
+	}
+	if l.LastError != nil {
+		set = append(set, quoted(l.LastError)+" = "+textLiteral(errorText(message, capacity(l.LastError))))
+	}
+	return l.assignments(set)
+}
+
+// assignments adds the columns that the server would otherwise set to the session's time, which is UTC.
+func (l *Layout) assignments(set []string) string {
+	for _, c := range l.touched {
+		if c != l.PublishedAt {
+			set = append(set, quoted(c)+" = "+l.Now(c))
+		}
+	}
+	return strings.Join(set, ", ")
+}
+
+// errorText shortens a message and makes it ASCII, so that a column of any character set accepts it.
+func errorText(message string, limit int) string {
+	message = strings.Map(func(r rune) rune {
+		if r < ' ' || r > '~' {
+			return '?'
+		}
+		return r
+	}, message)
+	return strings.Clone(message[:min(len(message), limit, maxErrorLength)])
+}
+
+// Now returns the current time for a column. A DATETIME gets the table's time zone, as from the application.
+func (l *Layout) Now(c *event.Column) string {
+	switch {
+	case c.Type == event.ColumnTimestamp:
+		return "NOW(6)"
+	case l.zone != nil: // the server may have no time zone tables
+		_, offset := time.Now().In(l.zone).Zone()
+		return fmt.Sprintf("(NOW(6) + INTERVAL %d SECOND)", offset)
+	}
+	return "CONVERT_TZ(NOW(6), '+00:00', " + l.serverZone + ")"
+}
+
+// textLiteral is a string that adopts the collation of the column it meets, in any sql_mode.
+func textLiteral(s string) string { return fmt.Sprintf("_utf8mb4 x'%x'", s) }
+
+func quoted(c *event.Column) string { return sqlname.Quote(c.Name) }

@@ -1,0 +1,227 @@
+package mark
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/backoff"
+)
+
+// Options configure marking and retention.
+type Options struct {
+	Rules    Rules
+	Primary  Primary
+	RowLimit int64 // largest row that is read whole, in bytes
+	// OpenReader opens a second binlog reader. It completes options that have only the server, the tables, the start
+	// and the policies. It is nil when polling, which marks its rows itself.
+	OpenReader func(binlog.Options) (*binlog.Reader, error)
+	Metrics    *Metrics
+	Logger     *slog.Logger
+}
+
+// Marker marks or deletes the rows that one session of a relay publishes, and those that earlier ones left. Its
+// methods are safe for concurrent use, and only Run and Drain block.
+type Marker struct {
+	o       *Options
+	servers json.RawMessage // for binlog.Options
+
+	following, selecting task
+	wakeFollower         chan struct{}
+	wakeSelected         chan struct{}
+
+	mu       sync.Mutex
+	ledger   *ledger
+	selected selection
+	login    *binlog.Login // of the server that the relay reads; nil before it has connected
+	cursor   *cursor       // nil while the binlog is not followed
+	dirty    bool          // the ledger has changed since State
+	oldest   time.Time     // commit time of the oldest transaction that may have unmarked rows; zero if unknown
+	warned   time.Time     // of abandoned rows
+}
+
+// New continues from a loaded checkpoint. It does no I/O.
+func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
+	l, err := loadLedger(c, o.Rules.selectors())
+	if err != nil {
+		return nil, err
+	}
+	m := &Marker{
+		o: o, servers: c.Servers, ledger: l, selected: selection{ready: l.Selected.value},
+		following: task{o: o}, selecting: task{o: o},
+		wakeFollower: make(chan struct{}, 1), wakeSelected: make(chan struct{}, 1),
+	}
+	if len(l.Spans) > maxSpans {
+		m.abandon(reasonOverflow, "through", l.Spans[0].Published.String())
+		l.Spans = l.Spans[1:]
+	}
+	if first := l.Spans[0]; !first.doneAt(first.Marked) {
+		m.oldest = c.Time
+	}
+	return m, nil
+}
+
+// Run works, whenever allowed returns true, until ctx ends. It retries every error.
+func (m *Marker) Run(ctx context.Context, allowed func() bool) {
+	m.o.Metrics.marker.Store(m)
+	defer m.o.Metrics.marker.Store(nil)
+	var wg sync.WaitGroup
+	wg.Go(func() { m.following.run(ctx, allowed, m.follow) })
+	m.selecting.run(ctx, allowed, m.markSelected)
+	wg.Wait()
+}
+
+// Connected reports each new connection of the relay's reader, before its first row. gap is what the server has purged
+// and the relay has not published.
+func (m *Marker) Connected(login binlog.Login, gap *gtid.Set) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.ledger.open()
+	m.login, s.Excluded = &login, union(s.Excluded, gap)
+	m.restartFollower()
+}
+
+// Forget reports transactions that have left the position. Nothing may be in flight or being saved.
+func (m *Marker) Forget(lost *gtid.Set) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.restartFollower()
+	m.ledger.forget(lost)
+}
+
+// Read reports a transaction with outbox rows, before they are published.
+func (m *Marker) Read(commitMicros int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.ledger.open()
+	s.Latest = max(s.Latest, commitMicros)
+	if m.oldest.IsZero() {
+		m.oldest = time.UnixMicro(commitMicros)
+	}
+}
+
+// Fail reports a skipped or dead-lettered row, before it counts as acknowledged.
+func (m *Marker) Fail(position, reason, message string) {
+	message = errorText(message, maxErrorLength)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.dirty = true
+	if strings.HasPrefix(position, snapshotPrefix) {
+		m.selected.fail(position, message)
+	} else if !m.ledger.fail(position, reason, message) {
+		m.abandon(reasonOverflow, "position", position)
+	}
+}
+
+// Changed reports whether a checkpoint should be saved even if the position is the same.
+func (m *Marker) Changed() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.advance(m.ledger.open().Published)
+	return m.dirty
+}
+
+// State returns Checkpoint.Marking for a checkpoint at position. Fail must have been called for every row that the
+// checkpoint passes. acked reports whether a snapshot batch is acknowledged.
+func (m *Marker) State(position *gtid.Set, acked func(seq uint64) bool) (json.RawMessage, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.advance(position)
+	s := m.ledger.open()
+	defer func(stored *gtid.Set) { s.Published = stored }(s.Published)
+	s.Published, m.ledger.Selected, m.dirty = position, packed[[]*batch]{value: m.selected.seal(acked)}, false
+	return json.Marshal(m.ledger)
+}
+
+// Stored reports that the checkpoint of the last State is durable. Its rows may now be marked.
+func (m *Marker) Stored(position *gtid.Set) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.ledger.open().Published = position
+	m.selected.release()
+	wake(m.wakeFollower)
+	wake(m.wakeSelected)
+}
+
+// Crowded reports whether publishing should wait for marking to catch up, because failed rows are piling up. It never
+// has to while marking fails.
+func (m *Marker) Crowded() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.ledger.failures() >= maxFailures/2 && m.following.err(1) == nil && m.behind()
+}
+
+// behind reports whether the stored checkpoint has binlog rows that may be unmarked. mu must be held.
+func (m *Marker) behind() bool {
+	s := m.ledger.open()
+	return len(m.ledger.Spans) > 1 || !s.doneAt(s.Marked) && (m.cursor == nil || !s.doneAt(m.cursor.done))
+}
+
+// Drain waits until all rows of the stored checkpoint are marked. It gives up if marking fails repeatedly, or is not
+// allowed for a while.
+func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
+	const attempts, patience = 3, 10 * time.Second
+	for lastAllowed := time.Now(); ; {
+		m.mu.Lock()
+		done := len(m.selected.ready) == 0 && (m.login == nil || !m.behind())
+		m.mu.Unlock()
+		if done {
+			return nil
+		}
+		if err := cmp.Or(m.following.err(attempts), m.selecting.err(attempts)); err != nil {
+			return err
+		}
+		if allowed() {
+			lastAllowed = time.Now()
+		} else if time.Since(lastAllowed) > patience {
+			return errors.New("the relay is paused or has lost the leader lease")
+		}
+		if err := backoff.Sleep(ctx, 10*time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+// Errors returns why the rows of the binlog, and those of a snapshot, cannot be marked at present.
+func (m *Marker) Errors() (ofBinlog, ofSnapshot error) { return m.following.err(1), m.selecting.err(1) }
+
+// lag returns the age of the oldest transaction that waits. m may be nil.
+func (m *Marker) lag() time.Duration {
+	if m == nil {
+		return 0
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.oldest.IsZero() || !m.behind() {
+		return 0
+	}
+	return max(time.Since(m.oldest), 0)
+}
+
+// write applies a batch.
+func (m *Marker) write(ctx context.Context, w *writer, b *batch) error {
+	changed, err := w.apply(ctx, b)
+	if changed {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.abandon(reasonChanged, "table", b.Table.String())
+	}
+	return err
+}
+
+// abandon counts rows that will not be marked, and logs it at most once a minute. mu must be held.
+func (m *Marker) abandon(reason string, attrs ...any) {
+	m.o.Metrics.abandoned.WithLabelValues(reason).Inc()
+	if time.Since(m.warned) > time.Minute {
+		m.warned = time.Now()
+		m.o.Logger.Warn("leaving rows unmarked; see docs/cleanup.md", append([]any{"reason", reason}, attrs...)...)
+	}
+}

@@ -1,0 +1,146 @@
+package mark
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlsession"
+)
+
+// Primary finds the server that the application writes to.
+type Primary struct {
+	Login     binlog.Login
+	Addresses []string
+	// MayReplicate accepts a writable server that also replicates from another one, if there is no better one. Otherwise
+	// it counts as a replica, on which a write would be an errant transaction.
+	MayReplicate bool
+	// MayBePromoted accepts a writable server whose replication channels are all stopped, if the addresses name no other
+	// server. A promotion often leaves such a channel behind.
+	MayBePromoted bool
+
+	first []binlog.Login // tried before the addresses
+}
+
+// Preferring returns a Primary that tries one server before the addresses.
+func (p Primary) Preferring(server binlog.Login) Primary {
+	p.first = []binlog.Login{server}
+	return p
+}
+
+// Dial connects to the primary, for reading. The connection ends with ctx.
+func (p Primary) Dial(ctx context.Context) (*binlog.Conn, error) {
+	s, err := p.find(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return s.Conn, nil
+}
+
+// find returns a session that is not set up yet.
+func (p Primary) find(ctx context.Context) (*Session, error) {
+	var reasons error
+	var fallback *Session
+	tour := binlog.NewTour(p.Login, p.Addresses).Servers(ctx)
+	sole := func(l binlog.Login) bool { return len(tour) == 1 && tour[0].At() == l.At() }
+	servers := slices.DeleteFunc(slices.Clone(tour), func(l binlog.Login) bool {
+		return len(p.first) > 0 && l.At() == p.first[0].At()
+	})
+	for _, login := range slices.Concat(p.first, servers) {
+		s, err := dialRole(ctx, login)
+		switch {
+		case err != nil:
+		case s.Role >= mysqlsession.Writable:
+			fallback.Close()
+			return s, nil
+		case s.Role == mysqlsession.Replica && p.MayReplicate && fallback == nil:
+			fallback = s
+			continue
+		case s.Role == mysqlsession.Replica && p.MayBePromoted && sole(login) && s.channelsStopped():
+			s.promoted = true
+			return s, nil
+		default:
+			s.Close()
+			err = notPrimary(login, s.Role)
+		}
+		if reasons != nil && reasons.Error() != err.Error() {
+			err = fmt.Errorf("%w; %w", reasons, err)
+		}
+		reasons = err
+	}
+	if fallback == nil {
+		return nil, fmt.Errorf("source.address must include a reachable primary: %w", reasons)
+	}
+	return fallback, nil
+}
+
+// Writable returns the reachable servers that are not read-only, in the order of the addresses.
+func (p Primary) Writable(ctx context.Context) (servers []binlog.Login) {
+	for _, login := range binlog.NewTour(p.Login, p.Addresses).Servers(ctx) {
+		if s, err := dialRole(ctx, login); err == nil {
+			if s.Close(); s.Role != mysqlsession.ReadOnly {
+				servers = append(servers, login)
+			}
+		}
+	}
+	return servers
+}
+
+// Doubt returns why the server of a session may be a replica after all, with the remedy; "" if there is no reason.
+func (p Primary) Doubt(ctx context.Context, s *Session) string {
+	switch {
+	case s.promoted:
+		return s.Warning()
+	case s.Role == mysqlsession.Replica:
+		return s.Login.At() + " has a replication source, and counts as the primary only because of source.read_from; " +
+			"remove that setting unless the application writes to this server"
+	case s.Role == mysqlsession.Writable && len(p.Addresses) > 1 && len(p.Writable(ctx)) > 1:
+		return "several servers are writable, and the user may not ask which is a replica; " +
+			"set read_only on the replicas, or grant REPLICATION CLIENT (on MariaDB, SLAVE MONITOR)"
+	}
+	return ""
+}
+
+func dialRole(ctx context.Context, login binlog.Login) (*Session, error) {
+	c, err := binlog.Dial(ctx, login)
+	if err != nil {
+		return nil, err
+	}
+	role, err := RoleOf(ctx, c)
+	if err != nil {
+		c.Close()
+		return nil, fmt.Errorf("asking %s for its role: %w", login.At(), err)
+	}
+	return &Session{Conn: c, Login: login, Role: role}, nil
+}
+
+// RoleOf returns the present role of a connection's server.
+func RoleOf(ctx context.Context, c *binlog.Conn) (mysqlsession.Role, error) {
+	return mysqlsession.AskRole(c.GetServerVersion(), counter(ctx, c))
+}
+
+func counter(ctx context.Context, c *binlog.Conn) mysqlsession.Counter {
+	return func(statement string) (int, uint16, error) {
+		rows, err := c.Rows(ctx, statementTimeout, statement)
+		return len(rows), errorCode(err), err
+	}
+}
+
+func notPrimary(server binlog.Login, role mysqlsession.Role) error {
+	if role == mysqlsession.ReadOnly {
+		return fmt.Errorf("%s is read-only", server.At())
+	}
+	return fmt.Errorf("%s is a replica (if the application writes to it, set source.read_from to primary)", server.At())
+}
+
+// errorCode returns the code of a server's error, or 0.
+func errorCode(err error) uint16 {
+	if e, ok := errors.AsType[*mysql.MyError](err); ok {
+		return e.Code
+	}
+	return 0
+}

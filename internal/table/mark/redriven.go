@@ -1,0 +1,128 @@
+package mark
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/table/rowscan"
+)
+
+// FailedRows finds the rows that did not reach their topic, and finishes those that have since been published in
+// another way. One goroutine uses it, with one context.
+type FailedRows struct {
+	w *writer
+	// orPending also visits the pending rows of tables that cannot record a failure.
+	orPending bool
+}
+
+// FailedRow is valid while it is visited.
+type FailedRow struct {
+	*binlog.Row
+
+	Name    []byte // schema.table:key, as in the position of a polled row
+	Marked  []int  // the columns that marking has changed since the row was read
+	Pending bool   // its table cannot record a failure, so it may not have failed
+
+	empty *batch
+	id    *identifier
+}
+
+// RowVersion identifies a row with the values that it had.
+type RowVersion struct {
+	row   *row
+	empty *batch // describes its table
+	size  int
+}
+
+// Version returns what Finish needs.
+func (r *FailedRow) Version() RowVersion {
+	return RowVersion{r.id.identify(r.Row, r.empty.Key), r.empty, r.Size}
+}
+
+// NewFailedRows connects on demand. polling must be set if a pending row is one that has yet to be read.
+func NewFailedRows(o *Options, polling bool) *FailedRows {
+	return &FailedRows{w: newWriter(o), orPending: !polling}
+}
+
+// Close closes the connection.
+func (f *FailedRows) Close() { f.w.close() }
+
+// Tables returns the tables that have an action.
+func (f *FailedRows) Tables(ctx context.Context) (tables []binlog.TableName, err error) {
+	err = f.w.do(ctx, func() (err error) {
+		tables, err = f.w.o.Rules.Tables(ctx, f.w.conn, f.w.foldCase)
+		return err
+	})
+	return tables, err
+}
+
+// Each visits the failed rows of a table in key order.
+func (f *FailedRows) Each(ctx context.Context, table binlog.TableName, visit func(*FailedRow) error) error {
+	after := "TRUE" // outlives a reconnect
+	_, err := f.w.withTable(ctx, table, func(t *Table) error {
+		reader := rowReader{w: f.w, t: t}
+		defer reader.close()
+		failed := FailedRow{Marked: t.changedByMarking(), id: &identifier{}}
+		where := t.Failed()
+		if f.orPending && !t.RecordsFailure() {
+			failed.Pending, where = true, t.Pending()
+		}
+		for {
+			found, err := f.w.query(ctx, t.scan("1", where, after))
+			if err != nil || len(found) == 0 {
+				return err
+			}
+			var rows []*row
+			for _, values := range found {
+				rows = append(rows, t.scanned(values))
+			}
+			if err := reader.read(ctx, rows, func(r *binlog.Row, from *rowscan.Rows) error {
+				if failed.empty == nil || failed.empty.source != r.Table {
+					failed.empty = newBatch(r.Table, t.keyNames())
+				}
+				failed.Row, failed.Name = r, from.AppendPosition(failed.Name[:0])
+				return visit(&failed)
+			}, func(*row, error) error { return nil }); err != nil {
+				return err
+			}
+			after = keyAfter(t.key, rows[len(rows)-1].Key)
+		}
+	})
+	return err
+}
+
+// Finish marks rows as published, or deletes them, as their table's action says. It leaves those that have changed. It
+// returns how many it finished, also with an error.
+func (f *FailedRows) Finish(ctx context.Context, rows []RowVersion) (finished int, err error) {
+	batches := map[*batch][]*batch{}
+	var all []*batch
+	for _, r := range rows {
+		own := batches[r.empty]
+		if len(own) == 0 || own[len(own)-1].full() {
+			own = append(own, new(*r.empty))
+			batches[r.empty], all = own, append(all, own[len(own)-1])
+		}
+		b := own[len(own)-1]
+		b.Rows, b.bytes = append(b.Rows, r.row), b.bytes+r.size
+	}
+	for _, b := range all {
+		if _, err := f.w.apply(ctx, b); err != nil {
+			return finished, err
+		}
+		left := len(b.Rows)
+		if _, err := f.w.withTable(ctx, b.Table, func(t *Table) error {
+			count, err := f.w.conn.Query(ctx, statementTimeout, fmt.Sprintf(
+				"SELECT COUNT(*) FROM %s WHERE %s AND (%s) IS NOT TRUE", t.byKey(), keyIn(b.Key, b.Rows), t.Published()))
+			if err == nil {
+				left, err = strconv.Atoi(count)
+			}
+			return err
+		}); err != nil {
+			return finished, err
+		}
+		finished += len(b.Rows) - left
+	}
+	return finished, nil
+}

@@ -1,0 +1,167 @@
+package mark
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/support/backoff"
+)
+
+const (
+	// maxPassInterval is the longest wait between passes.
+	maxPassInterval = time.Minute
+	// turnLength is how long one table is cleaned while the others wait.
+	turnLength = 10 * time.Second
+)
+
+// Cleaner deletes or archives the published rows whose retention has passed. It keeps no durable state.
+type Cleaner struct {
+	task     task
+	o        *Options
+	interval time.Duration // between passes
+	turn     time.Duration
+	undated  atomic.Pointer[string] // the warning about rows without a valid time
+
+	complete map[binlog.TableName]time.Time // when each table was last scanned to its end
+	walks    map[binlog.TableName]*walk
+	replicas replicaWatch
+}
+
+// NewCleaner starts nothing.
+func NewCleaner(o *Options) *Cleaner {
+	c := &Cleaner{
+		task: task{o: o}, o: o, interval: maxPassInterval, turn: turnLength,
+		complete: map[binlog.TableName]time.Time{}, walks: map[binlog.TableName]*walk{},
+		replicas: replicaWatch{primary: o.Primary},
+	}
+	for _, r := range o.Rules {
+		if age := cmp.Or(r.Policy.Retention, r.Policy.ArchiveRetention); age > 0 {
+			c.interval = min(c.interval, age/2)
+		}
+	}
+	return c
+}
+
+// Run cleans, whenever allowed returns true, until ctx ends. It returns at once if no table has a retention.
+func (c *Cleaner) Run(ctx context.Context, allowed func() bool) {
+	if !slices.ContainsFunc(c.o.Rules, func(r Rule) bool { return r.Policy.Retention+r.Policy.ArchiveRetention > 0 }) {
+		return
+	}
+	defer c.forget(nil)
+	c.task.run(ctx, allowed, func(ctx context.Context) error {
+		_ = c.pass(ctx, c.o.Rules) // it has recorded the error
+		return backoff.Sleep(ctx, c.interval)
+	})
+}
+
+// Err returns why the last pass failed or had to keep rows, or nil. Any goroutine may call it.
+func (c *Cleaner) Err() error {
+	err, undated := c.task.err(1), c.undated.Load()
+	switch {
+	case undated == nil:
+		return err
+	case err == nil:
+		return errors.New(*undated)
+	}
+	return fmt.Errorf("%w; %s", err, *undated)
+}
+
+// pass cleans the tables of rules, and their archives, until none has expired rows left.
+func (c *Cleaner) pass(ctx context.Context, rules Rules) error {
+	defer c.replicas.stop()
+	for first := true; ; first = false {
+		unfinished, err := c.round(ctx, rules, first)
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err != nil:
+			c.task.failed(err)
+		default:
+			c.task.succeeded()
+		}
+		if !unfinished {
+			return err
+		}
+	}
+}
+
+// round gives each table a turn, so that one that fails or has a backlog does not hold up the others. After the first
+// round, a table that has finished waits for the interval.
+func (c *Cleaner) round(ctx context.Context, rules Rules, first bool) (unfinished bool, err error) {
+	w := newWriter(c.o)
+	defer w.close()
+	var targets []target
+	if err := w.do(ctx, func() error {
+		tables, err := rules.Tables(ctx, w.conn, w.foldCase)
+		targets = rules.targets(tables, w.foldCase)
+		return err
+	}); err != nil {
+		return false, err
+	}
+	c.forget(targets)
+	var undated string
+	for _, to := range targets {
+		k := c.walks[to.name]
+		if k == nil {
+			k = &walk{}
+			c.walks[to.name] = k
+		}
+		if first || k.after != "" || time.Since(k.ended) >= c.interval {
+			c.takeTurn(ctx, w, to, k)
+		}
+		if ctx.Err() != nil {
+			return false, ctx.Err()
+		}
+		kept := k.kept()
+		c.o.Metrics.retention.setKept(to.name, kept)
+		unfinished = unfinished || k.after != ""
+		err, undated = cmp.Or(err, k.err, kept.refusal(to.name)), cmp.Or(undated, kept.undatedWarning(to.name))
+	}
+	if undated == "" {
+		c.undated.Store(nil)
+	} else if c.undated.Swap(&undated) == nil {
+		c.o.Logger.Warn("retention keeps rows without a valid time of publishing", "detail", undated)
+	}
+	return unfinished, err
+}
+
+func (c *Cleaner) takeTurn(ctx context.Context, w *writer, to target, k *walk) {
+	exists, err := w.withTable(ctx, to.outbox, func(t *Table) (err error) {
+		s := sweep{c: c, w: w, t: t, walk: k}
+		if to.name != to.outbox {
+			if s.t, err = t.describeArchive(ctx, w.conn, to.retention); err != nil {
+				return err
+			}
+		} else {
+			s.filter = newRuleFilter(w, t)
+			defer s.filter.close()
+		}
+		return s.run(ctx)
+	})
+	if k.err = err; ctx.Err() == nil && (err != nil || !exists) {
+		*k = walk{err: err, ended: time.Now(), pace: k.pace} // the key may have changed
+	}
+	if err == nil && k.after == "" {
+		c.o.Metrics.retention.setLag(to.name, 0)
+	}
+}
+
+// forget drops the state and the metrics of all tables but targets.
+func (c *Cleaner) forget(targets []target) {
+	gone := maps.Clone(c.walks)
+	for _, to := range targets {
+		delete(gone, to.name)
+	}
+	for name := range gone {
+		delete(c.walks, name)
+		delete(c.complete, name)
+		c.o.Metrics.retention.forget(name)
+	}
+}

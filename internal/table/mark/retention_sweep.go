@@ -1,0 +1,218 @@
+package mark
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"outbox-relay/internal/support/backoff"
+)
+
+const (
+	// scanRows are read in one statement, and the expired ones deleted in another.
+	scanRows = 500
+	// quickScanRows is how many rows that have yet to expire end a quick walk, if no expired one is among them.
+	quickScanRows = 10_000
+	// revisitInterval is how long quick walks skip the rows that stay at the head of a table. It is also the longest
+	// time from a start to the first full walk.
+	revisitInterval = time.Hour
+	// maxLockWaits lets a batch find one locked row. After that many waits, its remaining rows stay.
+	maxLockWaits = 12
+)
+
+// walk is the way through one table's published rows. It goes in key order, so it needs no index on published_at, and
+// can take many turns.
+type walk struct {
+	after   string // the condition of the rows that remain; empty between walks
+	quick   bool
+	young   int  // rows since the last expired one
+	leading bool // hardly any row so far was young
+	found   keptRows
+
+	// start is where a quick walk begins: after the leading rows that stay, which are skipped.
+	start      string
+	skipped    keptRows
+	startSince time.Time
+
+	pace  pace
+	ended time.Time // of the last walk
+	last  keptRows  // what that one found
+	err   error     // of the last turn
+}
+
+// kept returns the rows that stay, as far as they are known.
+func (k *walk) kept() *keptRows {
+	if k.found.total() > k.last.total() {
+		return &k.found
+	}
+	return &k.last
+}
+
+// sweep is one turn of a walk.
+type sweep struct {
+	*walk
+
+	c      *Cleaner
+	w      *writer
+	t      *Table
+	filter *ruleFilter // nil for an archive
+}
+
+func (s *sweep) run(ctx context.Context) error {
+	if s.after == "" {
+		s.begin()
+	}
+	for began := time.Now(); ; {
+		more, err := s.batch(ctx)
+		if err != nil {
+			return err
+		}
+		if !more {
+			s.c.complete[s.t.Name] = time.Now()
+		}
+		if !more || s.quick && s.young >= quickScanRows {
+			s.after, s.ended, s.last = "", time.Now(), s.found
+			return nil
+		}
+		if time.Since(began) >= s.c.turn {
+			return nil
+		}
+	}
+}
+
+func (s *sweep) begin() {
+	name, between := s.t.Name, s.t.Policy.Retention/10
+	if s.t.autoIncrement && s.c.complete[name].IsZero() { // its old rows come first, so a restart need not scan it all
+		s.c.complete[name] = time.Now().Add(min(revisitInterval-between, 0))
+	}
+	s.quick = time.Since(s.c.complete[name]) < between
+	if !s.quick || time.Since(s.startSince) >= revisitInterval {
+		s.start, s.skipped, s.startSince = "", keptRows{}, time.Now()
+	}
+	s.after, s.found, s.young, s.leading = cmp.Or(s.start, "TRUE"), s.skipped, 0, true
+}
+
+// scannedBatch is the result of one scan.
+type scannedBatch struct {
+	expired []*row
+	lag     time.Duration // their median, which one old row that stays cannot distort
+	young   int
+	last    *row // nil at the end of the table
+}
+
+// batch deletes the expired ones among the next rows, and reports whether more rows follow.
+func (s *sweep) batch(ctx context.Context) (more bool, err error) {
+	began, before := time.Now(), s.found
+	defer func() {
+		if err != nil { // the batch may be repeated
+			s.found = before
+		}
+	}()
+	b, err := s.scan(ctx)
+	if err != nil {
+		return false, err
+	}
+	due := b.expired
+	if s.filter != nil {
+		if due, err = s.filter.matching(ctx, b.expired, s.refuse); err != nil {
+			return false, err
+		}
+		unreadable := s.found.refused.rows - before.refused.rows
+		s.found.unmatched += max(len(b.expired)-len(due)-unreadable, 0)
+	}
+	if len(due) == 0 {
+		b.lag = 0
+	}
+	s.c.o.Metrics.retention.setLag(s.t.Name, b.lag)
+	if err := s.rest(ctx, began, 0); err != nil {
+		return false, err
+	}
+	deleted, took, err := s.delete(ctx, due)
+	if err != nil {
+		return false, err
+	}
+	// Rows wait for up to one interval anyway, and a few old ones are no backlog.
+	behind := b.lag > s.c.interval+s.c.interval/10 && deleted >= scanRows/20
+	if behind && b.last != nil {
+		s.c.replicas.start(ctx)
+	}
+	s.pace.adjust(batchLoad{behind: behind, took: took, strained: s.w.isBusy(ctx) || s.c.replicas.lagging.Load() > 0})
+	if b.last == nil {
+		return false, nil
+	}
+	if s.after, s.young = keyAfter(s.t.key, b.last.Key), s.young+b.young; len(b.expired) > 0 {
+		s.young = 0
+	}
+	const few = scanRows / 10
+	if s.leading = s.leading && b.young <= few; s.leading && s.found.total()-before.total() > few {
+		s.start, s.skipped = s.after, s.found
+	}
+	return true, nil
+}
+
+func (s *sweep) scan(ctx context.Context) (b scannedBatch, err error) {
+	found, err := s.w.query(ctx, s.t.scanAges(s.after))
+	if err != nil {
+		return b, err
+	}
+	var lags []int64
+	for i, values := range found {
+		switch overdue, dated := s.t.overdue(values); {
+		case !dated:
+			s.found.undated.add(1, func() string { return s.t.describeKey(s.t.scanned(values)) })
+		case overdue < 0:
+			b.young++
+		default:
+			b.expired, lags = append(b.expired, s.t.scanned(values)), append(lags, overdue)
+		}
+		if rate := s.t.Policy.RetentionRate; i == scanRows-1 || rate > 0 && len(b.expired) == rate {
+			b.last = s.t.scanned(values)
+			break
+		}
+	}
+	if slices.Sort(lags); len(lags) > 0 {
+		b.lag = time.Duration(lags[len(lags)/2]) * time.Second
+	}
+	return b, nil
+}
+
+// delete steps over the rows that the server refuses to delete, or that are locked. took is its longest statement.
+func (s *sweep) delete(ctx context.Context, rows []*row) (deleted int, took time.Duration, err error) {
+	locked := func(err error) bool { return errorCode(err) == mysql.ER_LOCK_WAIT_TIMEOUT }
+	var waits []error
+	write := func(rows []*row) error {
+		if len(waits) >= maxLockWaits {
+			return waits[0]
+		}
+		began := time.Now()
+		n, err := s.w.exec(ctx, s.t.DeleteStatements(keyIn(s.t.keyNames(), rows)+" AND "+s.t.expired())...)
+		switch {
+		case locked(err):
+			waits = append(waits, err)
+			return err
+		case err != nil && !RowRefused(err):
+			return err
+		}
+		deleted, took = deleted+n, max(took, time.Since(began))
+		if s.filter != nil {
+			s.c.o.Metrics.Deleted.Add(float64(n))
+		}
+		return cmp.Or(s.rest(ctx, began, n), err)
+	}
+	err = bisect(rows, func(err error) bool { return RowRefused(err) || locked(err) }, write, s.refuse)
+	return deleted, took, err
+}
+
+// refuse counts a row that has to stay. It returns nil.
+func (s *sweep) refuse(r *row, cause error) error {
+	s.found.refused.add(1, func() string { return fmt.Sprintf("%s: %v", s.t.describeKey(r), cause) })
+	return nil
+}
+
+func (s *sweep) rest(ctx context.Context, began time.Time, deleted int) error {
+	return backoff.Sleep(ctx, s.pace.rest(time.Since(began), deleted, s.t.Policy.RetentionRate))
+}

@@ -1,0 +1,179 @@
+package mark
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/value"
+	"outbox-relay/internal/table/rowscan"
+	"outbox-relay/router"
+)
+
+// ruleFilter keeps retention away from rows that no rule matches, which another program may have marked as published.
+// Conditions cannot all be written in SQL, so it reads the rows and asks a router.
+type ruleFilter struct {
+	rowReader
+
+	selectors []selector
+	takesAll  bool
+}
+
+// newRuleFilter leaves out the conditions on columns that marking changes. They held when the row was published.
+func newRuleFilter(w *writer, t *Table) *ruleFilter {
+	f := &ruleFilter{rowReader: rowReader{w: w, t: t}}
+	for i, s := range w.o.Rules.selectors() {
+		if r := &w.o.Rules[i]; r.covers(t.Name, w.foldCase) && !r.excludes(t.Name) {
+			s.Table = router.TableName(t.Name).String()
+			s.When, s.WhenNot = t.lasting(s.When), t.lasting(s.WhenNot)
+			f.selectors, f.takesAll = append(f.selectors, s), f.takesAll || len(s.When)+len(s.WhenNot) == 0
+		}
+	}
+	return f
+}
+
+// changedByMarking returns the indexes of the columns that marking writes.
+func (t *Table) changedByMarking() (indexes []int) {
+	written := append([]*event.Column{t.Status, t.PublishedAt, t.Attempts, t.LastError}, t.touched...)
+	for i := range t.columns {
+		if slices.Contains(written, &t.columns[i]) {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
+
+// lasting returns the conditions that marking cannot change. A condition can be an expression, so the router says
+// which columns it needs.
+func (t *Table) lasting(conditions map[string][]string) map[string][]string {
+	others := slices.Clone(t.columns)
+	for _, i := range slices.Backward(t.changedByMarking()) {
+		others = slices.Delete(others, i, i+1)
+	}
+	out := maps.Clone(conditions)
+	maps.DeleteFunc(out, func(key string, values []string) bool {
+		s := selector{Table: router.TableName(t.Name).String(), WhenNot: map[string][]string{key: values}}
+		binds := func(columns []event.Column) bool {
+			_, err := s.bind(&event.Table{
+				Schema: t.Name.Schema, Name: t.Name.Name, Columns: columns, HasNames: true, HasSigns: true,
+			})
+			return err == nil
+		}
+		return !binds(others) && binds(t.columns)
+	})
+	return out
+}
+
+// bind returns the test whether a row of a table matches.
+func (s selector) bind(t *event.Table) (func(*binlog.Row) bool, error) {
+	rules, err := selectingRouter([]selector{s})
+	if err != nil {
+		return nil, err
+	}
+	binding, err := rules.Bind(t)
+	var rec router.Record
+	return func(r *binlog.Row) bool {
+		outcome, _ := rules.Route(binding, r.Cells, router.Meta{}, 0, &rec)
+		return outcome == router.Routed
+	}, err
+}
+
+// matching returns those of rows that a rule matches.
+func (f *ruleFilter) matching(ctx context.Context, rows []*row, unreadable func(*row, error) error) ([]*row, error) {
+	if f.takesAll {
+		return rows, nil
+	}
+	var (
+		matched []*row
+		tests   []func(*binlog.Row) bool // one router for all would refuse rules that have become equal
+		id      identifier
+	)
+	key := f.t.keyNames()
+	err := f.read(ctx, rows, func(r *binlog.Row, _ *rowscan.Rows) error {
+		for _, s := range f.selectors[len(tests):] {
+			test, err := s.bind(r.Table)
+			if err != nil {
+				return err
+			}
+			tests = append(tests, test)
+		}
+		if slices.ContainsFunc(tests, func(test func(*binlog.Row) bool) bool { return test(r) }) {
+			matched = append(matched, id.identify(r, key))
+		}
+		return nil
+	}, unreadable)
+	return matched, err
+}
+
+// rowReader reads whole rows of a table by their keys, on a connection that it opens on demand.
+type rowReader struct {
+	w *writer
+	t *Table
+
+	conn *binlog.Conn // set up for rowscan
+	plan *rowscan.Plan
+}
+
+func (f *rowReader) close() {
+	if f.conn != nil {
+		f.conn.Close()
+	}
+	f.conn, f.plan = nil, nil
+}
+
+func (f *rowReader) open(ctx context.Context) (err error) {
+	if f.conn, err = binlog.Dial(ctx, f.w.session.Login); err != nil {
+		return err
+	}
+	if err := rowscan.Prepare(ctx, f.conn); err != nil {
+		return err
+	}
+	if f.plan, err = rowscan.NewPlan(ctx, f.conn, f.t.Name, ""); err != nil {
+		return err
+	}
+	if f.plan == nil || len(f.plan.Layout().Columns) != len(f.t.columns) {
+		return errors.New("the table is being altered")
+	}
+	f.plan.Layout().FoldCase = f.w.foldCase
+	return nil
+}
+
+// read visits rows, which must be in key order. It steps over one that has an unreadable value.
+func (f *rowReader) read(
+	ctx context.Context, rows []*row, visit func(*binlog.Row, *rowscan.Rows) error, unreadable func(*row, error) error,
+) error {
+	for len(rows) > 0 {
+		if f.conn == nil {
+			if err := f.open(ctx); err != nil {
+				return err
+			}
+		}
+		result, err := f.plan.Select(ctx, f.conn, rowscan.Query{
+			Conditions: []string{keyIn(f.t.keyNames(), rows)},
+			Limit:      len(rows), RowLimit: f.w.o.RowLimit, Timeout: statementTimeout,
+		})
+		if err != nil {
+			return err
+		}
+		var r binlog.Row
+		ok, err := result.Next(&r)
+		for ; ok; ok, err = result.Next(&r) {
+			if err := visit(&r, result); err != nil {
+				return err
+			}
+			rows = rows[1:]
+		}
+		if !errors.Is(err, value.ErrMalformed) {
+			return err
+		}
+		f.close()
+		if err := unreadable(rows[0], err); err != nil {
+			return err
+		}
+		rows = rows[1:]
+	}
+	return nil
+}

@@ -1,0 +1,181 @@
+package mark
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/servercheck"
+)
+
+// Session is the connection through which marking, polling and retention write. It asks for the server's role before
+// each commit, because read_only does not stop a privileged account. One goroutine uses it.
+type Session struct {
+	*binlog.Conn
+
+	Login    binlog.Login // reaches this very server
+	Role     mysqlsession.Role
+	FoldCase bool
+
+	promoted     bool // see Primary.MayBePromoted
+	minimalImage bool
+}
+
+// Open starts a session on the primary. It ends with ctx.
+func (p Primary) Open(ctx context.Context) (*Session, error) {
+	s, err := p.find(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.setUp(ctx); err != nil {
+		s.Close()
+		return nil, fmt.Errorf("setting up the session on %s: %w", s.Login.At(), err)
+	}
+	return s, nil
+}
+
+// logsStatements is true in a session whose writes reach the binlog as text.
+const logsStatements = "@@log_bin AND @@session.binlog_format = 'STATEMENT'"
+
+func (s *Session) setUp(ctx context.Context) error {
+	facts, err := s.Rows(ctx, statementTimeout, "SELECT @@lower_case_table_names <> 0, "+logsStatements)
+	if err != nil {
+		return err
+	}
+	s.FoldCase = facts[0][0] == "1"
+	statements := []string{
+		"SET innodb_lock_wait_timeout = 1, lock_wait_timeout = 1",
+		mysqlsession.LimitQueries(statementTimeout - time.Second), // or abandoned scans would pile up
+	}
+	if facts[0][1] == "0" { // statement logging refuses writes under READ COMMITTED
+		// No gap locks, which would block the application's INSERTs. It also makes a MIXED binlog log rows.
+		statements = append(statements, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
+	}
+	return s.Exec(ctx, statements...)
+}
+
+// Close may be called on nil, and more than once.
+func (s *Session) Close() {
+	if s != nil {
+		s.Conn.Close()
+	}
+}
+
+// Confirm returns an error if the server was demoted since the session began.
+func (s *Session) Confirm(ctx context.Context) error {
+	role, err := s.Role.AskAgain(s.GetServerVersion(), counter(ctx, s.Conn))
+	if err == nil && (role < min(s.Role, mysqlsession.Writable) || s.promoted && !s.channelsStopped()) {
+		return fmt.Errorf("the primary has changed: %w", notPrimary(s.Login, role))
+	}
+	return err
+}
+
+// channelsStopped reports whether the server is known to run no replication thread.
+func (s *Session) channelsStopped() bool {
+	statement := "SHOW REPLICA STATUS"
+	if mysqlsession.IsMariaDB(s.GetServerVersion()) {
+		statement = "SHOW ALL SLAVES STATUS"
+	}
+	channels, err := servercheck.On(s.Conn.Conn).Either(statement, "SHOW SLAVE STATUS")
+	return err == nil && !slices.ContainsFunc(channels, func(c servercheck.Row) bool {
+		return c["Replica_IO_Running"] != "No" || c["Replica_SQL_Running"] != "No"
+	})
+}
+
+// Warning returns what the operator must confirm about the session's server, or "".
+func (s *Session) Warning() string {
+	if !s.promoted {
+		return ""
+	}
+	return s.Login.At() + " has a stopped replication channel, and is taken for a promoted primary; if the application " +
+		"writes to it, remove the channel or set source.read_from to primary, and otherwise correct source.address"
+}
+
+// Exec runs statements that set up the session, or that are part of a Transaction.
+func (s *Session) Exec(ctx context.Context, statements ...string) error {
+	for _, statement := range statements {
+		if _, err := s.Rows(ctx, statementTimeout, statement); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Write runs statements atomically and returns the number of rows that they changed, which must be the same for each.
+// Within a Transaction it is a part of it. The session stays open after an error of the server.
+func (s *Session) Write(ctx context.Context, statements ...string) (changed int, err error) {
+	run := func() error {
+		if err := s.SetDeadline(time.Now().Add(statementTimeout)); err != nil {
+			return err
+		}
+		for i, statement := range statements {
+			result, err := s.Execute(statement)
+			if err != nil {
+				return err
+			}
+			if i > 0 && int(result.AffectedRows) != changed {
+				return errors.New("rows changed while they were being archived")
+			}
+			changed = int(result.AffectedRows)
+		}
+		return nil
+	}
+	switch {
+	case s.IsInTransaction():
+		err = run()
+	case len(statements) > 1:
+		err = s.Transaction(ctx, run)
+	default: // SET GLOBAL read_only waits for a statement that is running
+		if err = s.Confirm(ctx); err == nil {
+			err = run()
+		}
+	}
+	if err != nil {
+		return 0, err
+	}
+	return changed, nil
+}
+
+// Transaction commits if f returns nil and the server is still the primary. Should this process freeze meanwhile, the
+// server ends the session and frees its locks about when the leader lease expires. before precedes the BEGIN.
+func (s *Session) Transaction(ctx context.Context, f func() error, before ...string) error {
+	if err := s.Exec(ctx, slices.Concat([]string{"SET wait_timeout = 10"}, before, []string{"BEGIN"})...); err != nil {
+		return err
+	}
+	const restore = "SET wait_timeout = 28800"
+	err := f()
+	if err == nil {
+		err = s.Confirm(ctx)
+	}
+	if err == nil {
+		if err = s.Exec(ctx, "COMMIT", restore); err == nil {
+			return nil
+		}
+	}
+	if errors.Is(err, mysql.ErrBadConn) || s.Exec(ctx, "ROLLBACK", restore) != nil {
+		s.Close()
+	}
+	return err
+}
+
+// UseImage applies a table's minimal_row_image to the writes that follow.
+func (s *Session) UseImage(ctx context.Context, minimal bool) error {
+	if minimal == s.minimalImage {
+		return nil
+	}
+	image := "DEFAULT"
+	if minimal {
+		image = "'MINIMAL'"
+	}
+	if err := s.Exec(ctx, "SET SESSION binlog_row_image = "+image); err != nil {
+		return fmt.Errorf("applying after_publish.minimal_row_image: %w", err)
+	}
+	s.minimalImage = minimal
+	return nil
+}

@@ -1,0 +1,143 @@
+package mark
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/support/backoff"
+)
+
+const (
+	// lockAttempts is how often a batch may meet a deadlock or a lock wait timeout before that counts as a failure.
+	lockAttempts = 5
+	// From busyThreads running threads on, the writer rests busyRest times as long as its last batch took.
+	busyThreads = 32
+	busyRest    = 9
+	maxRest     = 5 * time.Second
+	// maxTables bounds what is remembered per table.
+	maxTables = 4096
+
+	minRetry = 100 * time.Millisecond
+	maxRetry = 5 * time.Second
+)
+
+// writer is a connection to the primary that is opened on demand. One goroutine uses it, with one context.
+type writer struct {
+	o       *Options
+	primary Primary
+
+	session  *Session
+	conn     *binlog.Conn // the session's
+	foldCase bool
+	tables   map[binlog.TableName]*Table
+
+	refusals Refusals
+
+	busy    bool
+	sampled time.Time // when busy was
+}
+
+func newWriter(o *Options) *writer {
+	return &writer{o: o, primary: o.Primary, tables: map[binlog.TableName]*Table{}}
+}
+
+func (w *writer) close() {
+	w.session.Close()
+	w.session, w.conn = nil, nil
+	clear(w.tables)
+}
+
+func (w *writer) connect(ctx context.Context) (err error) {
+	if w.session, err = w.primary.Open(ctx); err == nil {
+		w.conn, w.foldCase = w.session.Conn, w.session.FoldCase
+	}
+	return err
+}
+
+// do runs work, which must be idempotent, with a connection. It repeats it after a lock conflict, and once if the
+// connection or a table's description may have been out of date.
+func (w *writer) do(ctx context.Context, work func() error) error {
+	for attempt := 1; ; attempt++ {
+		var err error
+		fresh := w.conn == nil
+		if fresh {
+			err = w.connect(ctx)
+		}
+		if err == nil {
+			if err = work(); err == nil {
+				return nil
+			}
+		}
+		w.close() // which rolls back
+		code := errorCode(err)
+		conflict := code == mysql.ER_LOCK_DEADLOCK || code == mysql.ER_LOCK_WAIT_TIMEOUT
+		if fresh && !conflict || attempt == lockAttempts {
+			return err
+		}
+		if err := backoff.Sleep(ctx, backoff.Delay(attempt, minRetry, maxRetry)); err != nil {
+			return err
+		}
+	}
+}
+
+// withTable is like do for work on one table. It reports false, without calling work, if the table was dropped.
+func (w *writer) withTable(ctx context.Context, name binlog.TableName, work func(*Table) error) (bool, error) {
+	var t *Table
+	err := w.do(ctx, func() (err error) {
+		if t = w.tables[name]; t == nil {
+			if t, err = w.o.Rules.Describe(ctx, w.conn, name, w.foldCase); binlog.TableMissing(err) {
+				return nil
+			} else if err != nil {
+				return err
+			}
+			if len(w.tables) == maxTables {
+				clear(w.tables)
+			}
+			w.tables[name] = t
+		}
+		if err := w.session.UseImage(ctx, t.Policy.MinimalRowImage); err != nil {
+			return err
+		}
+		return t.advise(work(t))
+	})
+	if err != nil {
+		return false, fmt.Errorf("table %s: %w", name, err)
+	}
+	return t != nil, nil
+}
+
+func (w *writer) query(ctx context.Context, statement string) ([][]string, error) {
+	return w.conn.Rows(ctx, statementTimeout, statement)
+}
+
+func (w *writer) exec(ctx context.Context, statements ...string) (int, error) {
+	return w.session.Write(ctx, statements...)
+}
+
+// rest waits factor times as long as the work since began took, so a slow server gets fewer statements. It waits
+// longer if the server is busy.
+func (w *writer) rest(ctx context.Context, began time.Time, factor int) error {
+	took := time.Since(began)
+	if w.isBusy(ctx) {
+		factor += busyRest
+	}
+	return backoff.Sleep(ctx, min(took*time.Duration(factor), maxRest))
+}
+
+// isBusy reports whether the server runs many threads. It asks at most once a second.
+func (w *writer) isBusy(ctx context.Context) bool {
+	if time.Since(w.sampled) > time.Second {
+		w.sampled = time.Now()
+		// A broken connection shows at the next statement.
+		if rows, _ := w.query(ctx, "SHOW GLOBAL STATUS LIKE 'Threads_running'"); len(rows) == 1 {
+			running, _ := strconv.Atoi(rows[0][1])
+			w.busy = running >= busyThreads
+		}
+	}
+	return w.busy
+}

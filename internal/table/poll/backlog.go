@@ -1,0 +1,193 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/labels"
+)
+
+const (
+	// countLimit is where counting stops, so that its cost does not grow with the table.
+	countLimit = 100_000
+	// backlogRest is how many times as long as a measurement took the next one waits.
+	backlogRest = 20
+)
+
+var (
+	pendingDesc = tableDesc("outbox_relay_pending_rows", "Rows not yet marked or deleted; counted up to 100,000.")
+	failedDesc  = tableDesc("outbox_relay_failed_rows", "Rows marked as failed; counted up to 100,000.")
+	unknownDesc = tableDesc("outbox_relay_unknown_rows", "Rows in no state that the relay knows; counted up to 100,000.")
+	oldestDesc  = tableDesc("outbox_relay_oldest_pending_seconds", "Age of the first due pending row; 0 without one.")
+)
+
+func tableDesc(name, help string) *prometheus.Desc {
+	return prometheus.NewDesc(name, help, []string{"table"}, nil)
+}
+
+type series struct {
+	desc  *prometheus.Desc
+	table string
+}
+
+// Backlog exports the backlog of the tables whose rows are marked or deleted. What it cannot measure is absent.
+type Backlog struct {
+	o      Options
+	labels labels.Bounded
+	values atomic.Pointer[map[series]float64]
+
+	conn    *conn
+	layouts map[binlog.TableName]*layout
+}
+
+// NewBacklog returns a collector that is empty until Run.
+func NewBacklog(o Options) *Backlog { return &Backlog{o: o, labels: labels.Bounded{Limit: 1000}} }
+
+// Describe implements prometheus.Collector.
+func (*Backlog) Describe(ch chan<- *prometheus.Desc) {
+	ch <- pendingDesc
+	ch <- failedDesc
+	ch <- unknownDesc
+	ch <- oldestDesc
+}
+
+// Collect implements prometheus.Collector. It does no I/O.
+func (b *Backlog) Collect(ch chan<- prometheus.Metric) {
+	if values := b.values.Load(); values != nil {
+		for s, v := range *values {
+			ch <- prometheus.MustNewConstMetric(s.desc, prometheus.GaugeValue, v, s.table)
+		}
+	}
+}
+
+// Run measures at most once per interval until ctx ends. It may then be called again.
+func (b *Backlog) Run(ctx context.Context, interval time.Duration) {
+	defer b.values.Store(nil)
+	defer b.disconnect()
+	for failing := false; ctx.Err() == nil; {
+		started, values := time.Now(), map[series]float64{}
+		err := b.measure(ctx, values)
+		b.values.Store(&values)
+		rest := max(interval, min(backlogRest*time.Since(started), 12*interval))
+		if err != nil {
+			if b.disconnect(); !failing && ctx.Err() == nil {
+				b.o.Logger.Warn("cannot measure the backlog; retrying", "err", err.Error())
+			}
+		}
+		failing = err != nil
+		_ = backoff.Sleep(ctx, rest)
+	}
+}
+
+func (b *Backlog) disconnect() {
+	b.conn.close()
+	b.conn = nil
+}
+
+func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err error) {
+	if b.conn == nil {
+		if b.conn, err = b.o.connect(ctx); err != nil {
+			return err
+		}
+		if err := b.conn.Exec(ctx, mysqlsession.LimitQueries(5*time.Second)); err != nil {
+			return err
+		}
+	}
+	if err := b.conn.Confirm(ctx); err != nil {
+		return err
+	}
+	names, err := b.o.tables(ctx, b.conn)
+	known := b.layouts
+	b.layouts = map[binlog.TableName]*layout{}
+	for _, name := range names {
+		if failed := b.measureTable(ctx, name, known[name], values); failed != nil {
+			if err = cmp.Or(err, fmt.Errorf("table %s: %w", name, failed)); errors.Is(failed, mysql.ErrBadConn) {
+				break
+			}
+		}
+	}
+	return err
+}
+
+// measureTable adds a table to values. l is its last layout, or nil.
+func (b *Backlog) measureTable(
+	ctx context.Context, name binlog.TableName, l *layout, values map[series]float64,
+) (err error) {
+	if l == nil || l.verify(ctx, b.conn) != nil {
+		if l, err = b.o.describe(ctx, b.conn, name); err != nil {
+			return err
+		}
+	}
+	if b.layouts[name] = l; l.index.name == "" {
+		return nil
+	}
+	label := b.labels.Of(name.Schema + "." + name.Name)
+	for desc, rows := range map[*prometheus.Desc]struct{ condition, among string }{
+		pendingDesc: {"TRUE", l.isUnpublished()}, failedDesc: {l.Failed(), l.MayHaveFailed()},
+		unknownDesc: {"TRUE", l.isUnknown()},
+	} {
+		n, err := l.count(ctx, b.conn, rows.condition, rows.among)
+		if err != nil {
+			return err
+		}
+		values[series{desc, label}] += float64(n)
+	}
+	age, err := l.oldestAge(ctx, b.conn)
+	if s := (series{oldestDesc, label}); err == nil && cmp.Or(l.availableAt, l.createdAt) != nil {
+		values[s] = max(values[s], age.Seconds())
+	}
+	return err
+}
+
+// count returns the number of rows that meet a condition, among the first countLimit rows with a status.
+func (l *layout) count(ctx context.Context, c *conn, condition, among string) (int, error) {
+	text, err := c.Query(ctx, statementTimeout, fmt.Sprintf(
+		"SELECT COALESCE(SUM(met), 0) FROM (SELECT (%s) AS met%s LIMIT %d) counted", condition, l.search(among), countLimit))
+	if err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(text)
+}
+
+// oldestAge returns for how long the first unpublished row that is not delayed has been due; 0 if that is unknown.
+func (l *layout) oldestAge(ctx context.Context, c *conn) (time.Duration, error) {
+	var ages, conditions []string
+	for _, column := range []*event.Column{l.availableAt, l.createdAt} {
+		if column != nil {
+			ages = append(ages, l.age(column))
+		}
+	}
+	if len(ages) == 0 {
+		return 0, nil
+	}
+	if column := l.availableAt; column != nil {
+		conditions = []string{"(" + quoted(column) + " > " + l.now(column, 0) + ") IS NOT TRUE"}
+	}
+	var known []float64
+	err := c.each(ctx, l.firstUnpublished(ages, conditions, 1), func(values [][]byte) error {
+		for _, text := range values[len(values)-len(ages):] {
+			if seconds, err := strconv.ParseFloat(string(text), 64); err == nil {
+				known = append(known, min(max(seconds, 0), math.MaxInt32))
+			}
+		}
+		return nil
+	})
+	if len(known) == 0 {
+		return 0, err
+	}
+	return time.Duration(slices.Min(known) * float64(time.Second)), err
+}

@@ -1,0 +1,119 @@
+package poll
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/rowscan"
+)
+
+const statementTimeout = 30 * time.Second
+
+// conn is a session on the primary. It is closed when the context of connect ends.
+type conn struct {
+	*mark.Session
+
+	skipLocked bool
+	types      *binlog.Conn // see rowscan.Query; nil until it is needed
+}
+
+// connect opens a session for writing.
+func (o *Options) connect(ctx context.Context) (*conn, error) { return connectTo(ctx, o.Primary) }
+
+func connectTo(ctx context.Context, primary mark.Primary) (*conn, error) {
+	s, err := primary.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// Keys arrive in their columns' character sets, as rowscan expects.
+	err = s.Exec(ctx, "SET lock_wait_timeout = 5, net_write_timeout = 10, character_set_results = NULL")
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	return &conn{Session: s, skipLocked: !mysqlsession.IsMySQL57(s.GetServerVersion())}, nil
+}
+
+// connectReader opens a session that can also read whole rows.
+func (o *Options) connectReader(ctx context.Context) (*conn, error) {
+	c, err := o.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := rowscan.Prepare(ctx, c.Conn); err != nil {
+		c.close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// close may be called on nil.
+func (c *conn) close() {
+	if c == nil {
+		return
+	}
+	if c.Close(); c.types != nil {
+		c.types.Close()
+	}
+}
+
+// each visits the rows of a query. The values are valid during the call.
+func (c *conn) each(ctx context.Context, query string, visit func(values [][]byte) error) error {
+	result, err := c.Select(ctx, statementTimeout, statementTimeout, query)
+	if err != nil {
+		return c.abandon(err)
+	}
+	values := make([][]byte, result.Columns())
+	for {
+		ok, err := result.Next(values)
+		if ok {
+			err = visit(values)
+		}
+		if !ok || err != nil {
+			return c.abandon(err)
+		}
+	}
+}
+
+// abandon closes the connection if err may have left a result half read. It returns err.
+func (c *conn) abandon(err error) error {
+	if err != nil && !errors.As(err, new(*mysql.MyError)) {
+		c.close()
+	}
+	return err
+}
+
+func (c *conn) typeConn(ctx context.Context) (_ *binlog.Conn, err error) {
+	if c.types != nil {
+		return c.types, nil
+	}
+	if c.types, err = binlog.Dial(ctx, c.Login); err != nil {
+		return nil, err
+	}
+	return c.types, rowscan.Prepare(ctx, c.types)
+}
+
+// transient reports whether the connection or the server's state caused err, rather than the table.
+func (c *conn) transient(ctx context.Context, err error) bool {
+	return lockConflict(err) || hasCode(err, mysql.ER_QUERY_INTERRUPTED, mysql.ER_TABLE_DEF_CHANGED) ||
+		errors.Is(err, mysql.ErrBadConn) || c.Confirm(ctx) != nil
+}
+
+// timedOut reports whether the server ended a query because of mysqlsession.LimitQueries.
+func timedOut(err error) bool { return hasCode(err, 3024, 1969) } // of MySQL and of MariaDB
+
+func lockConflict(err error) bool {
+	return hasCode(err, mysql.ER_LOCK_WAIT_TIMEOUT, mysql.ER_LOCK_DEADLOCK)
+}
+
+func hasCode(err error, codes ...uint16) bool {
+	refusal, ok := errors.AsType[*mysql.MyError](err)
+	return ok && slices.Contains(codes, refusal.Code)
+}

@@ -1,0 +1,72 @@
+package poll
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/table/mark"
+)
+
+// filter lets the server leave out rows that the rules ignore. It may pass more rows than the rules match, for example
+// in another letter case, so the router still decides.
+type filter struct {
+	condition string   // empty if every row passes
+	columns   []string // those that every rule tests, so that an index on them helps
+}
+
+func newFilter(s Settings, columns []event.Column) (f filter) {
+	if !s.Ignores {
+		return filter{}
+	}
+	var rules []string
+	for i, rule := range s.Rules {
+		var tests, tested []string
+		for _, name := range slices.Sorted(maps.Keys(rule.When)) {
+			c := findColumn(columns, name)
+			if values, ok := literals(c, rule.When[name]); ok {
+				tests, tested = append(tests, quoted(c)+" IN ("+values+")"), append(tested, c.Name)
+			}
+		}
+		if len(tests) == 0 {
+			return filter{}
+		}
+		if rules = append(rules, strings.Join(tests, " AND ")); i == 0 {
+			f.columns = tested
+		}
+		f.columns = slices.DeleteFunc(f.columns, func(name string) bool { return !slices.Contains(tested, name) })
+	}
+	f.condition = "(" + strings.Join(rules, " OR ") + ")"
+	return f
+}
+
+var (
+	plainText    = regexp.MustCompile(`^[ -~]*$`) // any character set can take it
+	plainInteger = regexp.MustCompile(`^-?\d+$`)
+	integerTypes = []event.ColumnType{
+		event.ColumnTiny, event.ColumnShort, event.ColumnInt24, event.ColumnLong, event.ColumnLongLong,
+	}
+)
+
+// literals returns the values as SQL, if the server finds equal whatever the router does. c may be nil.
+func literals(c *event.Column, values []string) (string, bool) {
+	if c == nil {
+		return "", false
+	}
+	text := c.Type == event.ColumnEnum || mark.TextCapacity(c) > 0 && c.Collation != event.CollationBinary
+	var list []string
+	for _, v := range values {
+		switch {
+		case text && plainText.MatchString(v):
+			list = append(list, fmt.Sprintf("_utf8mb4 x'%x'", v))
+		case slices.Contains(integerTypes, c.Type) && plainInteger.MatchString(v):
+			list = append(list, v)
+		default:
+			return "", false
+		}
+	}
+	return strings.Join(list, ", "), true
+}

@@ -1,0 +1,84 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/sqlname"
+)
+
+// index is the one that leads to a table's pending rows in order.
+type index struct {
+	name     string // empty if there is none
+	filtered bool   // it also leaves out the rows that the rules ignore
+}
+
+// stateColumn returns the column that tells pending rows from published ones, or nil.
+func (l *layout) stateColumn() *event.Column { return cmp.Or(l.Status, l.PublishedAt) }
+
+func (l *layout) stateColumns() []string {
+	if c := l.stateColumn(); c != nil {
+		return []string{c.Name}
+	}
+	return nil
+}
+
+func (l *layout) findIndex(ctx context.Context, c *conn) (index, error) {
+	usable := " /*!80000 WHERE Visible = 'YES' */"
+	if mysqlsession.IsMariaDB(c.GetServerVersion()) {
+		usable = " WHERE `Ignored` = 'NO'"
+	}
+	parts, err := c.Rows(ctx, statementTimeout, "SHOW INDEX FROM "+quotedTable(l.Name)+usable)
+	if err != nil {
+		return index{}, err
+	}
+	indexes := map[string][]string{}
+	for _, part := range parts {
+		if name, column, kind := part[2], part[4], part[10]; kind == "BTREE" {
+			indexes[name] = append(indexes[name], column)
+		}
+	}
+	state := l.stateColumns()
+	tested := slices.Concat(state, l.filter.columns)
+	best, most := index{}, -1
+	for _, name := range slices.Sorted(maps.Keys(indexes)) {
+		columns := slices.Concat(indexes[name], l.byID.KeyNames()) // InnoDB appends the primary key
+		n := slices.Index(columns, l.ordered.KeyNames()[0])
+		if n > most && containsAll(tested, columns[:n]) && containsAll(columns[:n], state) {
+			best, most = index{name: name, filtered: n > len(state)}, n
+		}
+	}
+	return best, nil
+}
+
+func containsAll(set, items []string) bool {
+	return !slices.ContainsFunc(items, func(item string) bool { return !slices.Contains(set, item) })
+}
+
+// indexWarning returns what a missing index costs, or nil.
+func (l *layout) indexWarning() *Finding {
+	f := &Finding{Table: l.Name, Topic: "index", Severity: Warning}
+	switch {
+	case l.index.name == "":
+		f.Detail = "no index leads to its pending rows in order, so a poll may read the whole table " +
+			"and there are no backlog metrics"
+	case len(l.filter.columns) > 0 && !l.index.filtered:
+		f.Detail = "no index leaves out the rows that the rules ignore, so each search for pending rows reads them"
+	default:
+		return nil
+	}
+	var columns []string
+	for _, name := range slices.Concat(l.stateColumns(), l.filter.columns, l.ordered.KeyNames()) {
+		if name = sqlname.Quote(name); !slices.Contains(columns, name) {
+			columns = append(columns, name)
+		}
+	}
+	f.Remedy = "add one"
+	f.Command = "ALTER TABLE " + quotedTable(l.Name) + " ADD INDEX (" + strings.Join(columns, ", ") + ");"
+	return f
+}

@@ -1,0 +1,204 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/rowscan"
+)
+
+// layout is a table as it is defined now. It is immutable once describe has returned it.
+type layout struct {
+	*mark.Table
+
+	settings   Settings
+	definition string
+	byID       *rowscan.Plan
+	ordered    *rowscan.Plan
+
+	availableAt, createdAt, lockedBy, lockedUntil *event.Column // nil if absent
+	misfit                                        error         // the first of them that is missing or unusable
+
+	processing string // the status of a claimed row; empty if the table has none
+	filter     filter
+	index      index
+}
+
+// errAltered means that a layout is out of date.
+var errAltered = errors.New("the table was altered")
+
+func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) (_ *layout, err error) {
+	l := &layout{settings: o.Settings(name, c.FoldCase)}
+	if l.definition, err = definition(ctx, c, name); err != nil {
+		return nil, err
+	}
+	if l.Table, err = o.Marking.Describe(ctx, c.Conn, name, c.FoldCase); err != nil {
+		return nil, err
+	}
+	if l.byID, err = rowscan.NewPlan(ctx, c.Conn, name, ""); err != nil || l.byID == nil {
+		return nil, cmp.Or(err, errAltered)
+	}
+	if l.ordered = l.byID; l.settings.OrderBy != "" {
+		l.ordered, err = rowscan.NewPlan(ctx, c.Conn, name, l.settings.OrderBy)
+		if errors.As(err, new(rowscan.OrderError)) {
+			return nil, fmt.Errorf("it %w; correct poll.order_by", err)
+		}
+		if err != nil || l.ordered == nil {
+			return nil, cmp.Or(err, errAltered)
+		}
+	}
+	l.byID.Layout().FoldCase = c.FoldCase
+	l.findColumns()
+	l.filter = newFilter(l.settings, l.byID.Layout().Columns)
+	l.index, err = l.findIndex(ctx, c)
+	return l, err
+}
+
+var nextID = regexp.MustCompile(` AUTO_INCREMENT=\d+`)
+
+// definition returns a text that changes when the table is altered.
+func definition(ctx context.Context, c *conn, name binlog.TableName) (string, error) {
+	rows, err := c.Rows(ctx, statementTimeout, "SHOW CREATE TABLE "+quotedTable(name))
+	if err != nil {
+		return "", err
+	}
+	return nextID.ReplaceAllString(rows[0][1], ""), nil
+}
+
+// verify returns errAltered if the layout is out of date.
+func (l *layout) verify(ctx context.Context, c *conn) error {
+	now, err := definition(ctx, c, l.Name)
+	if err == nil && now != l.definition {
+		return errAltered
+	}
+	return err
+}
+
+// unused, as the name of a column or as a status, says that there is none.
+const unused = "none"
+
+func (l *layout) findColumns() {
+	s, columns := &l.settings, l.byID.Layout().Columns
+	find := func(key, name, kind string, fits func(*event.Column) bool) *event.Column {
+		switch c := findColumn(columns, cmp.Or(name, key)); {
+		case name == unused, name == "" && c == nil:
+		case c == nil:
+			l.misfit = cmp.Or(l.misfit, fmt.Errorf("there is no column %q; correct poll.%s", name, key))
+		case fits(c):
+			return c
+		case name != "" || key != "created_at": // that one only serves metrics
+			l.misfit = cmp.Or(l.misfit,
+				fmt.Errorf("column %q must be %s; set poll.%s to another column or to none", c.Name, kind, key))
+		}
+		return nil
+	}
+	const instant = "DATETIME, TIMESTAMP or INT of Unix seconds"
+	l.availableAt = find("available_at", s.AvailableAt, "a "+instant, isInstant)
+	l.createdAt = find("created_at", s.CreatedAt, "a "+instant, isInstant)
+	l.lockedUntil = find("locked_until", s.LockedUntil, "a nullable "+instant,
+		func(c *event.Column) bool { return c.Nullable && isInstant(c) })
+	l.lockedBy = find("locked_by", s.LockedBy, fmt.Sprintf("a nullable text of %d or more characters", tokenLength),
+		func(c *event.Column) bool { return c.Nullable && mark.TextCapacity(c) >= tokenLength })
+
+	status := cmp.Or(s.Processing, "PROCESSING")
+	taken := slices.ContainsFunc([]string{l.Values.Pending, l.Values.Published, l.Values.Failed},
+		func(other string) bool { return strings.EqualFold(other, status) })
+	switch {
+	case status == unused:
+	case l.Holds(status) && !taken:
+		l.processing = status
+	case s.Processing != "":
+		l.misfit = cmp.Or(l.misfit, fmt.Errorf("%q is not a free value of a status column; correct poll.processing", status))
+	}
+}
+
+// checkPollable returns why polling would miss rows, or could not mark them.
+func (l *layout) checkPollable(ctx context.Context, c *conn) error {
+	if l.misfit != nil {
+		return l.misfit
+	}
+	if l.settings.PassesOver && !l.RecordsFailure() {
+		return errors.New("no column can record a failure, so a poison row would be polled for ever; " +
+			"set poison.policy to halt, or add a last_error column or a FAILED status")
+	}
+	if !strings.Contains(l.definition, "ENGINE=InnoDB") {
+		return errors.New("polling needs transactions and row locks; use an InnoDB table")
+	}
+	for _, rule := range l.settings.Rules {
+		tested := slices.Collect(maps.Keys(rule.When))
+		for name, values := range rule.WhenNot {
+			if !l.namesOtherStatuses(name, values) {
+				tested = append(tested, name)
+			}
+		}
+		for _, name := range tested {
+			written := func(c *event.Column) bool { return c != nil && strings.EqualFold(c.Name, name) }
+			if slices.ContainsFunc([]*event.Column{l.Status, l.lockedBy, l.lockedUntil}, written) {
+				return fmt.Errorf("a rule tests column %q, which polling changes; remove that condition", name)
+			}
+		}
+	}
+	return l.checkDefaults(ctx, c)
+}
+
+// checkDefaults returns why new rows would not be pending.
+func (l *layout) checkDefaults(ctx context.Context, c *conn) error {
+	if err := l.CheckNewRows(); err != nil {
+		return err
+	}
+	failed, initial := l.Status, l.Default(l.Status)
+	looksFailed := initial != "" && strings.EqualFold(initial, l.Values.Failed)
+	if l.Values.Failed == "" {
+		failed, looksFailed = l.LastError, l.Default(l.LastError) != ""
+	}
+	switch {
+	case looksFailed:
+		return fmt.Errorf("the DEFAULT of column %q makes new rows look failed, so they would never be polled; "+
+			"remove it, or correct after_publish.columns or after_publish.values", failed.Name)
+	case l.Status == nil, l.Policy.Values.Pending != "":
+	case !l.Holds(l.Values.Pending), initial != "" && !l.isPending(ctx, c, initial):
+		return fmt.Errorf("new rows do not get %q in column %q, so they would never be polled; "+
+			"set after_publish.values.pending", l.Values.Pending, l.Status.Name)
+	}
+	return nil
+}
+
+// isPending reports whether the status column's collation takes a value for the pending one.
+func (l *layout) isPending(ctx context.Context, c *conn, status string) bool {
+	if status == l.Values.Pending {
+		return true
+	}
+	collation, _ := c.Query(ctx, statementTimeout,
+		fmt.Sprintf("SELECT COLLATION(MAX(%s)) FROM %s WHERE FALSE", quoted(l.Status), quotedTable(l.Name)))
+	return strings.HasSuffix(collation, "_ci") && strings.EqualFold(status, l.Values.Pending)
+}
+
+func findColumn(columns []event.Column, name string) *event.Column {
+	for i := range columns {
+		if strings.EqualFold(columns[i].Name, name) {
+			return &columns[i]
+		}
+	}
+	return nil
+}
+
+// isInstant leaves out BIGINT, whose unit is unknown.
+func isInstant(c *event.Column) bool {
+	return c.Type == event.ColumnDatetime || c.Type == event.ColumnTimestamp || c.Type == event.ColumnLong
+}
+
+func quoted(c *event.Column) string { return sqlname.Quote(c.Name) }
+
+func quotedTable(t binlog.TableName) string {
+	return sqlname.Quote(t.Schema) + "." + sqlname.Quote(t.Name)
+}

@@ -1,0 +1,315 @@
+package poll
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/testkit/sandbox"
+)
+
+func (f *fixture) contains(got any, want string) {
+	f.Helper()
+	if !strings.Contains(fmt.Sprint(got), want) {
+		f.Errorf("got %v, want %s", got, want)
+	}
+}
+
+// refusal returns the error with which a Poller halts, or nil if it polls.
+func (f *fixture) refusal(p *Poller) error {
+	for {
+		if _, err := p.Next(f.ctx); err != nil || !p.tables[0].started.IsZero() {
+			return err
+		}
+	}
+}
+
+func TestRowRewrittenInFlightIsPublishedAgain(t *testing.T) {
+	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
+		for _, c := range []struct{ columns, change string }{
+			{leased, "body = 'y', status = 'PENDING'"},
+			{leased, "body = 'y'"},
+			{leased, "status = 'PENDING'"},
+			{plain + status + ", a INT DEFAULT 1, b INT", "a = NULL, b = 1"},
+			{plain + status + ", a FLOAT DEFAULT 1", "a = 1.000001"},
+		} {
+			f := newFixture(t, m, c.columns)
+			f.o.Marking[0].Policy.Action = mark.Delete
+			f.exec(insertion("a", "b"))
+			p, _ := f.start()
+			rows := f.claim(p)
+			f.exec("UPDATE outbox SET " + c.change + " WHERE id = 1")
+			f.settle(p, rows)
+			f.publishes(p, "1")
+			f.equal(f.value("COUNT(*)"), "0")
+		}
+	})
+}
+
+func TestRowFinishedByTheApplicationKeepsItsStatus(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, sandbox.SharedMySQL(t), leased)
+	f.exec(insertion("marked", "released"))
+	p, stop := f.start()
+	rows := f.claim(p)
+	f.exec("UPDATE outbox SET status = 'FAILED'")
+	p.Settle(rows[0].Claim, "")
+	stop()
+	f.equal(f.value("GROUP_CONCAT(status)"), "FAILED,FAILED")
+}
+
+func TestTriggerThatCountsUpdatesCausesNoRepeat(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, sandbox.SharedMySQL(t), leased+", version INT DEFAULT 0")
+	f.exec("CREATE TRIGGER counts BEFORE UPDATE ON outbox FOR EACH ROW SET NEW.version = OLD.version + 1")
+	f.o.Lease = time.Second
+	f.exec(insertion("a"))
+	p, _ := f.start()
+	rows := f.claim(p)
+	for f.value("version > 1") != "1" { // renewed
+		f.must(backoff.Sleep(f.ctx, 20*time.Millisecond))
+	}
+	f.settle(p, rows)
+	f.equal(f.value("status"), "PUBLISHED")
+}
+
+func TestKeyDoesNotEndOnARepeatedRow(t *testing.T) {
+	t.Parallel()
+	for _, change := range []string{"UPDATE outbox SET note = 1 WHERE id = 1", "ALTER TABLE outbox DROP note"} {
+		f := newFixture(t, sandbox.SharedMySQL(t), plain+status+", note INT")
+		f.exec(insertion("a", "a"))
+		p, _ := f.start()
+		rows := f.claim(p)
+		f.exec(change)
+		p.Settle(rows[0].Claim, "")
+		f.must(p.awaitInFlight(f.ctx, 1))
+		f.exec(insertion("a", "other"))
+		f.equal(len(f.claim(p)), "1") // the key waits for its row in flight
+		p.Settle(rows[1].Claim, "")
+		f.must(p.awaitInFlight(f.ctx, 1))
+		var again []string
+		for _, row := range f.claim(p) {
+			again = append(again, string(row.Claim.id))
+		}
+		f.equal(again, "[1 2 3]")
+	}
+}
+
+func TestMarkWithoutEffectDoesNotRepeatTheRow(t *testing.T) {
+	t.Parallel()
+	for _, columns := range []string{plain + status, leased + ", published_at DATETIME"} {
+		f := newFixture(t, sandbox.SharedMySQL(t), columns)
+		f.exec("CREATE TRIGGER frozen BEFORE UPDATE ON outbox FOR EACH ROW SET NEW.status = OLD.status")
+		f.exec(insertion("a"))
+		p, _ := f.start()
+		for p.Settle(f.claim(p)[0].Claim, ""); p.Status().LastError == nil && p.inFlightCount() > 0; {
+			f.must(backoff.Sleep(f.ctx, 10*time.Millisecond))
+		}
+		f.equal(len(f.claim(p)), "0")
+		p.health.mu.Lock()
+		p.health.writeSince = time.Now().Add(-2 * writePatience)
+		p.health.mu.Unlock()
+		f.contains(p.Status().Stale, "row 1 stays unpublished: the write has no effect")
+		f.exec("DROP TRIGGER frozen")
+		f.must(p.Drain(f.ctx))
+		f.equal(f.value("status"), "PUBLISHED")
+	}
+}
+
+func TestRowsInAnUnknownStateAreReported(t *testing.T) {
+	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
+		for _, c := range []struct{ column, finished, odd, want string }{
+			{"status VARCHAR(16)", "'PUBLISHED'", "('NEW'), ('NEW'), (NULL)", `2 with "NEW", 1 with NULL`},
+			{
+				"status ENUM('PENDING', 'RETRY', 'PUBLISHED')", "'PUBLISHED'",
+				"('RETRY'), ('RETRY'), (NULL)", `2 with "RETRY", 1 with NULL`,
+			},
+			{
+				"published_at DATETIME", "NOW()", "('0001-01-01'), ('0001-01-01'), ('9999-12-31')",
+				`2 with "0001-01-01 00:00:00", 1 with "9999-12-31 00:00:00"`,
+			},
+		} {
+			name, _, _ := strings.Cut(c.column, " ")
+			f := newFixture(t, m, plain+", "+c.column+", KEY ("+name+")")
+			into := "INSERT INTO outbox (" + name + ") VALUES "
+			f.exec(into + strings.Repeat("("+c.finished+"), ", 999) + "(" + c.finished + ")")
+			f.equal(f.finding("statuses").Detail, "")
+			f.exec(into + c.odd)
+			f.contains(f.finding("statuses").Detail, c.want)
+			p, _ := f.start()
+			f.publishes(p, "")
+			f.contains(p.Status().Warnings, c.want)
+
+			b, values := NewBacklog(f.o), map[series]float64{}
+			f.must(b.measure(f.ctx, map[series]float64{}))
+			f.readsAtMost(b.conn, 100, func() { f.must(b.measure(f.ctx, values)) })
+			f.equal(values[series{unknownDesc, f.o.Marking[0].Table.String()}], "3")
+		}
+	})
+}
+
+func TestTableWhoseNewRowsLookFinishedIsRefused(t *testing.T) {
+	t.Parallel()
+	for _, columns := range []string{
+		"published_at DATETIME NULL DEFAULT NOW()", "status VARCHAR(20) DEFAULT 'PUBLISHED'",
+		"status VARCHAR(20) DEFAULT ('PUBLISHED')", "status VARCHAR(20) DEFAULT 'FAILED'",
+		"published_at DATETIME, last_error VARCHAR(20) DEFAULT 'none'", "status VARBINARY(20) DEFAULT 'PUBLISHED'",
+	} {
+		f := newFixture(t, sandbox.SharedMySQL(t), plain+", "+columns)
+		f.o.Marking[0].Policy = mark.Policy{Action: mark.Delete, Values: mark.Values{Pending: "NEW"}}
+		p, _ := f.start()
+		f.contains(f.refusal(p), "rows look")
+	}
+}
+
+func TestPaddedAndOddKeysArePolled(t *testing.T) {
+	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
+		for key, values := range map[string]string{
+			"INT ZEROFILL": "(0), (10)", "DECIMAL(6, 2) ZEROFILL": "(0.5), (10)", "DOUBLE ZEROFILL": "(0.5), (10)",
+			"BIT(12)": "(1), (300)", "YEAR": "(0), (2020)", "TIME(2)": "('-1:00'), ('0:00:00.5')",
+			"ENUM('b', 'a')": "('b'), ('a')", "CHAR(3) CHARSET latin1": "('é'), ('ü')",
+		} {
+			f := newFixture(t, m, "id "+key+" PRIMARY KEY, k TEXT, body TEXT"+status)
+			f.exec("INSERT INTO outbox (id) VALUES " + values)
+			p, _ := f.start()
+			f.settle(p, f.claim(p))
+			f.equal(key+" "+f.value("SUM(status = 'PUBLISHED')"), key+" 2")
+		}
+	})
+}
+
+func TestUnreadableRowIsNotCaughtUp(t *testing.T) {
+	t.Parallel()
+	s := scanner{table: newTable(binlog.TableName{})}
+	s.place(&listed{id: "7", availability: due, key: unknownKey})
+	s.table.scanned(s.scanResult, time.Second)
+	if s.table.finishQueue(); s.table.caughtUp {
+		t.Error("a listed row was not read, and the table counts as caught up")
+	}
+}
+
+func TestSecondPollerDoesNotSplitATable(t *testing.T) {
+	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
+		for _, c := range []struct {
+			name, topic, firstTakes, secondTakes string
+			want                                 Severity
+		}{
+			{"test", "t", "", "", ""},
+			{"test", "staging", "", "", Warning},
+			{"other", "t", "", "", Warning},
+			{"other", "staging", "", "", Failed},
+			{"other", "staging", "a", "", Failed},
+			{"other", "staging", "", "a", Failed},
+			{"other", "staging", "a", "a", Failed},
+			{"other", "staging", "a", "b", Warning},
+		} {
+			f := newFixture(t, m, leased)
+			rule := f.settings.Rules[0]
+			takes := func(topic, key string) {
+				s := Settings{Rules: append(f.settings.Rules[:0:0], rule), Ignores: key != ""}
+				if s.Rules[0].Topic = topic; s.Ignores {
+					s.Rules[0].When = map[string][]string{"k": {key}}
+				}
+				f.o.Settings = func(binlog.TableName, bool) Settings { return s }
+			}
+			takes("t", c.firstTakes)
+			first, _ := f.start()
+			f.publishes(first, "")
+			f.o.Name = c.name
+			takes(c.topic, c.secondTakes)
+			second, _ := f.start()
+			severity, err := f.finding("pollers").Severity, f.refusal(second)
+			if severity != c.want || errors.As(err, new(*binlog.SourceError)) != (c.want == Failed) {
+				t.Fatalf("%+v: check says %q, and the poller %v", c, severity, err)
+			}
+			for first.Close(); f.refusal(second) != nil; { // until the server has ended that session
+				f.must(backoff.Sleep(f.ctx, 10*time.Millisecond))
+			}
+			second.Close()
+		}
+	})
+}
+
+func TestCheckNamesAnOrderColumnThatCannotGiveTheOrder(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ column, value, want string }{
+		{"at TIMESTAMP", "NOW()", "too coarse"},
+		{"at DATETIME(3)", "NOW()", "too coarse"},
+		{"at BIGINT", "UNIX_TIMESTAMP() * 1000", "too coarse"},
+		{"at DATETIME(6) ON UPDATE NOW(6)", "NOW()", "ON UPDATE"},
+		{"attempts INT", "0", "the relay writes"},
+		{"at DATETIME(6)", "NOW()", ""},
+		{"at BIGINT", "7", ""},
+		{"at INT AUTO_INCREMENT UNIQUE", "UNIX_TIMESTAMP()", ""},
+	} {
+		f := newFixture(t, sandbox.SharedMySQL(t), "id CHAR(36) PRIMARY KEY, k TEXT, body TEXT, "+c.column+status)
+		f.settings.OrderBy, _, _ = strings.Cut(c.column, " ")
+		f.exec("INSERT INTO outbox SET id = UUID(), " + f.settings.OrderBy + " = " + c.value)
+		if got := f.finding("order").Detail; !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("%s: got %q, want %q", c.column, got, c.want)
+		}
+	}
+}
+
+func TestCheckNoticesAnotherTimeZone(t *testing.T) {
+	t.Parallel()
+	for times, want := range map[string]string{
+		"UTC_TIMESTAMP() + INTERVAL 9 HOUR, NULL":               "in the future",
+		"UTC_TIMESTAMP(), UTC_TIMESTAMP() - INTERVAL 5 HOUR":    "published 5h0m0s before it was created",
+		"UTC_TIMESTAMP() - INTERVAL 1 HOUR, UTC_TIMESTAMP()":    "ok",
+		"UTC_TIMESTAMP() - INTERVAL 100 DAY, '0001-01-01 0:00'": "ok",
+	} {
+		f := newFixture(t, sandbox.SharedMySQL(t), leased+", created_at DATETIME, published_at DATETIME")
+		f.o.Marking[0].Policy.Zone = time.UTC
+		f.exec("INSERT INTO outbox (created_at, published_at) VALUES (" + times + ")")
+		found := f.finding("time zone")
+		f.contains(string(found.Severity)+" "+found.Detail, want)
+	}
+}
+
+func TestClaimKeepsColumnsWithOnUpdate(t *testing.T) {
+	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
+		f := newFixture(t, m, leased+", created_at DATETIME ON UPDATE NOW()")
+		f.exec("INSERT INTO outbox (created_at) VALUES ('2020-03-01')")
+		f.o.ReadOnly = true
+		reader, _ := f.start()
+		want := f.claim(reader)[0].Cells[7].Raw
+		f.o.ReadOnly = false
+		p, stop := f.start()
+		f.equal(f.claim(p)[0].Cells[7].Raw, fmt.Sprint(want))
+		stop()
+		f.equal(f.value("CONCAT(status, ' ', DATE(created_at))"), "PENDING 2020-03-01")
+	})
+}
+
+func TestJSONThatPrintsLargerThanAPacketIsPoison(t *testing.T) {
+	t.Parallel()
+	for _, flavor := range []sandbox.Flavor{sandbox.MySQLNoBinlog, sandbox.MySQL57} {
+		f := newFixture(t, flavor.Shared(t), leased+", doc JSON")
+		// A control character is printed as six.
+		f.exec("INSERT INTO outbox (doc) VALUES " +
+			"(JSON_ARRAY(REPEAT(CHAR(1 USING utf8mb4), @@max_allowed_packet DIV 5), 1)), ('1')")
+		p, _ := f.start()
+		rows := f.claim(p)
+		f.equal([]any{flavor, len(rows), rows[0].Limit > 0, rows[1].Limit}, fmt.Sprintf("[%s 2 true 0]", flavor))
+		p.Settle(rows[0].Claim, "row_too_large")
+		f.settle(p, rows[1:])
+		f.equal(f.value("GROUP_CONCAT(status ORDER BY id)"), "FAILED,PUBLISHED")
+	}
+}
+
+func TestWritesAreSafeForStatementLogging(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "5.7", Args: []string{"--binlog-format=STATEMENT"}})
+	f := newFixture(t, m, leased+", published_at DATETIME, touched DATETIME ON UPDATE NOW()")
+	f.exec(insertion("a"))
+	p, _ := f.start()
+	f.publishes(p, "1")
+	f.equal(f.value("(SELECT SUM(SUM_WARNINGS) FROM performance_schema.events_statements_summary_by_digest "+
+		"WHERE DIGEST_TEXT LIKE 'UPDATE%outbox%')"), "0")
+}

@@ -1,0 +1,75 @@
+package poll
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/table/mark"
+	"outbox-relay/router"
+)
+
+// Options describe the tables of a relay and how to reach them.
+type Options struct {
+	// Name is the relay's. Its leader takes over the claims of its predecessors without waiting for them to expire.
+	Name     string
+	Cluster  string // names the Kafka cluster, to tell pollers with different destinations apart
+	Primary  mark.Primary
+	Routes   router.Options
+	Marking  mark.Rules
+	Settings func(table binlog.TableName, foldCase bool) Settings
+
+	Interval time.Duration // between polls of an idle table
+	Lease    time.Duration
+	RowLimit int64 // bytes
+	Memory   int64 // bytes for remembering rows that are held back
+	ReadOnly bool  // neither claim nor mark: for runs that only print
+
+	Marked *mark.Metrics
+	Logger *slog.Logger
+}
+
+// Settings are those of one table. An empty column name means the usual one if the table has it, and "none" no column.
+type Settings struct {
+	AvailableAt, CreatedAt, LockedBy, LockedUntil string
+
+	Processing string // the status of a claimed row; empty means PROCESSING
+	OrderBy    string // empty for the primary key
+
+	Rules       []router.Rule // those that cover the table
+	Ignores     bool          // rows that match no rule are left alone
+	PassesOver  bool          // a poison policy other than halt applies
+	LookUpTypes bool          // of JSON values; see rowscan.Query
+}
+
+// tables returns each table that has an action, spelled as in the binlog.
+func (o *Options) tables(ctx context.Context, c *conn) ([]binlog.TableName, error) {
+	rules := slices.Clone(o.Marking)
+	if c.FoldCase {
+		for i, r := range rules {
+			rules[i].Table = binlog.TableName{Schema: strings.ToLower(r.Table.Schema), Name: strings.ToLower(r.Table.Name)}
+		}
+	}
+	routes, err := router.New(o.Routes)
+	if err != nil {
+		return nil, err
+	}
+	names, err := rules.Tables(ctx, c.Conn, c.FoldCase)
+	return slices.DeleteFunc(names, func(name binlog.TableName) bool {
+		return ignoredByName(routes, &event.Table{Schema: name.Schema, Name: name.Name, FoldCase: c.FoldCase, HasNames: true})
+	}), err
+}
+
+// ignoredByName reports whether the rules ignore the rows of a table without looking at a column. t has none.
+func ignoredByName(routes *router.Router, t *event.Table) bool {
+	b, err := routes.Bind(t)
+	if err != nil {
+		return false
+	}
+	outcome, _ := routes.Route(b, nil, router.Meta{}, 0, &router.Record{})
+	return outcome == router.Ignored
+}

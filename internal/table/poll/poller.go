@@ -1,0 +1,344 @@
+package poll
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/support/backoff"
+)
+
+const (
+	// refreshInterval is how often patterns are expanded and the server's role is checked.
+	refreshInterval = 5 * time.Second
+	// reportInterval is how often a table is searched for rows in an unknown state.
+	reportInterval = 15 * time.Second
+	minRetry       = 50 * time.Millisecond
+	maxRetry       = 2 * time.Second
+)
+
+// Hooks connect a Poller to its session. They must be safe for concurrent use.
+type Hooks struct {
+	Allowed func() bool           // reports whether this instance is the leader
+	Failed  func(position []byte) // a row has been marked as failed
+}
+
+// Poller claims the pending rows of a relay's tables. One goroutine calls Next, CaughtUp, Held and Close.
+type Poller struct {
+	*writer
+
+	hooks  Hooks
+	keys   *keyFinder
+	health *health
+
+	conn      *conn
+	refreshed time.Time
+	tables    []*table
+	turn      int  // the table to try first
+	idle      bool // the caller knows that there is nothing to do
+	failures  int  // in a row
+}
+
+// New registers the metrics and starts nothing. Rows are marked only while Run is running.
+func New(o Options, hooks Hooks, reg prometheus.Registerer) (*Poller, error) {
+	keys, err := newKeyFinder(&o)
+	if err != nil {
+		return nil, err
+	}
+	h := newHealth(reg)
+	return &Poller{writer: newWriter(&o, hooks.Failed, h), hooks: hooks, keys: keys, health: h}, nil
+}
+
+// Next blocks until it has claimed rows, which the caller must publish in order and then Settle. It returns no rows
+// each time that it runs out of work. A table that cannot be polled is a retryable *binlog.SourceError; other errors
+// are retried until ctx ends. The end of ctx also closes the connection.
+func (p *Poller) Next(ctx context.Context) ([]Row, error) {
+	for {
+		rows, err := p.next(ctx)
+		if err == nil {
+			p.failures = 0
+			p.health.polled(p.tables, p.conn.Warning())
+			return rows, nil
+		}
+		if p.Close(); ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		p.health.readFailed(err)
+		if p.failures++; errors.As(err, new(*binlog.SourceError)) {
+			return nil, err
+		}
+		if p.failures%30 == 1 {
+			p.o.Logger.Warn("cannot poll; retrying", "err", err.Error(), "attempts", p.failures)
+		}
+		_ = backoff.Sleep(ctx, backoff.Delay(p.failures, minRetry, maxRetry)) // the next attempt sees ctx end
+	}
+}
+
+var errNotLeader = errors.New("the leader lease is not held")
+
+func (p *Poller) next(ctx context.Context) ([]Row, error) {
+	for started := time.Now(); ; {
+		if err := p.prepare(ctx); err != nil {
+			return nil, err
+		}
+		t, wait := p.nextTable()
+		if !p.idle && (t == nil || time.Since(started) > time.Second) {
+			p.idle = true
+			return nil, nil
+		}
+		if p.idle = false; t == nil {
+			if err := backoff.Sleep(ctx, wait); err != nil {
+				return nil, err
+			}
+			started = time.Now()
+			continue
+		}
+		fresh := t.layout == nil
+		rows, err := p.poll(ctx, t)
+		if err != nil {
+			if err := p.classify(ctx, t, err, fresh); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		if p.turn++; len(rows) > 0 {
+			return rows, nil
+		}
+	}
+}
+
+// prepare waits for room in flight, and brings the connection and the list of tables up to date.
+func (p *Poller) prepare(ctx context.Context) (err error) {
+	if err := p.awaitInFlight(ctx, maxInFlight-batchRows); err != nil {
+		return err
+	}
+	if !p.hooks.Allowed() {
+		return errNotLeader
+	}
+	if p.moved.Swap(false) && p.conn != nil {
+		p.Close()
+	}
+	if p.conn == nil {
+		if err := p.reconnect(ctx); err != nil {
+			return err
+		}
+	}
+	if time.Since(p.refreshed) < refreshInterval {
+		return nil
+	}
+	if err := p.conn.Confirm(ctx); err != nil {
+		return err
+	}
+	names, err := p.o.tables(ctx, p.conn)
+	if err != nil {
+		return err
+	}
+	known := map[binlog.TableName]*table{}
+	for _, t := range p.tables {
+		known[t.name] = t
+	}
+	p.tables, p.refreshed = nil, time.Now()
+	for _, name := range names {
+		if known[name] == nil {
+			known[name] = newTable(name)
+		}
+		p.tables = append(p.tables, known[name])
+	}
+	return nil
+}
+
+func (p *Poller) reconnect(ctx context.Context) (err error) {
+	if p.conn, err = p.o.connectReader(ctx); err != nil {
+		return err
+	}
+	p.health.connected(p.conn.Login)
+	if p.failures == 0 {
+		p.o.Logger.Info("polling connected", "address", p.conn.Login.At(), "version", p.conn.GetServerVersion())
+	}
+	if warning := p.conn.Warning(); warning != "" && p.failures%30 == 0 {
+		p.o.Logger.Warn("polling a server that may be a replica", "reason", warning)
+	}
+	// After a failover or a restart, the IDs that are queued or in flight may belong to other rows.
+	p.refreshed = time.Time{}
+	for _, t := range p.tables {
+		t.queue, t.surveyed = nil, time.Time{}
+	}
+	return p.awaitInFlight(ctx, 0)
+}
+
+// nextTable returns the next table in turn that has work, or else how long to wait.
+func (p *Poller) nextTable() (*table, time.Duration) {
+	now, wait := time.Now(), refreshInterval
+	for range p.tables {
+		p.turn %= len(p.tables)
+		t := p.tables[p.turn]
+		if wait = min(wait, t.nextScan.Sub(now)); wait <= 0 {
+			return t, 0
+		}
+		p.turn++
+	}
+	return nil, wait
+}
+
+// poll claims at most one batch, after a scan if the table's queue is empty.
+func (p *Poller) poll(ctx context.Context, t *table) (rows []Row, err error) {
+	if t.outdated.Swap(false) || t.layout == nil {
+		if err := p.open(ctx, t); err != nil {
+			return nil, err
+		}
+	}
+	if len(t.queue) == 0 {
+		if err := p.survey(ctx, t); err != nil {
+			return nil, err
+		}
+		if err := p.scan(ctx, t); err != nil {
+			return nil, err
+		}
+	}
+	if len(t.queue) > 0 {
+		if rows, err = p.claim(ctx, t); err != nil {
+			return nil, err
+		}
+	}
+	for _, row := range rows {
+		t.claimed[row.Claim.id] = row.Claim
+	}
+	if p.track(rows); len(t.queue) == 0 {
+		t.finishQueue()
+	}
+	return rows, nil
+}
+
+func (p *Poller) open(ctx context.Context, t *table) error {
+	warned := t.warning
+	if err := t.open(ctx, p.o, p.conn, p.keys.router); err != nil {
+		return err
+	}
+	if t.warning != "" && t.warning != warned {
+		p.o.Logger.Warn("a polled table lacks an index", "reason", t.warning)
+	}
+	if !t.started.IsZero() {
+		return nil
+	}
+	age, err := t.layout.oldestAge(ctx, p.conn) // so that a restart does not reset the lag
+	t.caughtUpAt = time.Now().Add(-age)
+	return err
+}
+
+// survey looks, from time to time, for rows that this Poller would not see: those that another one takes, and those in
+// an unknown state.
+func (p *Poller) survey(ctx context.Context, t *table) error {
+	if !p.o.ReadOnly && t.announced != p.conn && time.Since(t.surveyed) > refreshInterval {
+		alone, err := t.layout.announce(ctx, p.o, p.conn)
+		if err != nil {
+			return err
+		}
+		r, err := t.layout.findRival(ctx, p.o, p.conn)
+		if err != nil {
+			return err
+		}
+		if detail, remedy := r.describe(); r.splits() {
+			return errors.New(detail + "; " + remedy)
+		}
+		if r != t.rival {
+			r.warn(p.o, t.name)
+		}
+		if t.rival, t.surveyed = r, time.Now(); alone {
+			t.announced = p.conn
+		}
+	}
+	began := time.Now()
+	if began.Before(t.nextReport) {
+		return nil
+	}
+	f, err := t.layout.unknownFinding(ctx, p.conn)
+	if err != nil && !timedOut(err) {
+		return err
+	}
+	warned := t.unknown != ""
+	if t.unknown, t.nextReport = "", began.Add(max(reportInterval, backlogRest*time.Since(began))); f != nil {
+		if t.unknown = f.String(); !warned {
+			p.o.Logger.Warn("a polled table has rows in an unknown state", "reason", t.unknown)
+		}
+	}
+	return nil
+}
+
+func (p *Poller) scan(ctx context.Context, t *table) error {
+	repeating := p.endRepeats(t)
+	if t.forgetMarked(); p.o.ReadOnly && len(t.claimed) >= scanRows {
+		t.floor = t.end
+		clear(t.claimed)
+	}
+	s := scanner{
+		conn: p.conn, table: t, keys: p.keys,
+		availability: t.layout.availability(p.token), want: max(scanRows/len(p.tables), 100),
+	}
+	s.repeating = repeating
+	result, err := s.run(ctx)
+	if err != nil {
+		return err
+	}
+	t.scanned(result, p.o.Interval)
+	p.health.polls.Inc()
+	return nil
+}
+
+// classify returns nil if the table deserves another attempt at once, a *binlog.SourceError if it cannot be polled,
+// and otherwise err. fresh says that the attempt began by describing the table.
+func (p *Poller) classify(ctx context.Context, t *table, err error, fresh bool) error {
+	t.layout = nil
+	switch {
+	case fresh && undecodable(err):
+	case p.conn.transient(ctx, err):
+		return fmt.Errorf("polling %s: %w", t.name, err)
+	case !fresh, errors.Is(err, errAltered):
+		p.refreshed = time.Time{} // it may have matched a pattern and been dropped
+		return nil
+	}
+	return &binlog.SourceError{
+		Reason: binlog.ReasonPoll, Detail: "cannot poll table " + t.name.String(), Err: err, Retry: true,
+	}
+}
+
+// CaughtUp returns a time by which every row that was due has been claimed, and whether each table has been polled to
+// its end at least once.
+func (p *Poller) CaughtUp() (at time.Time, once bool) {
+	at = time.Now()
+	for _, t := range p.tables {
+		if t.caughtUpAt.Before(at) {
+			at = t.caughtUpAt
+		}
+	}
+	return at, !slices.ContainsFunc(p.tables, func(t *table) bool { return !t.caughtUp })
+}
+
+// Finish waits until every claimed row is marked. It returns false if some rows must be published again.
+func (p *Poller) Finish(ctx context.Context) (bool, error) {
+	err := p.Drain(ctx)
+	return !slices.ContainsFunc(p.tables, func(t *table) bool { return len(p.repeatingKeys(t)) > 0 }), err
+}
+
+// Held returns the number of rows that the last scans held back. Rows that have become due count until their table
+// has caught up again.
+func (p *Poller) Held() (n int) {
+	for _, t := range p.tables {
+		n += max(t.held, t.heldThen)
+	}
+	return n
+}
+
+// Status returns the state of polling and marking. Safe for concurrent use.
+func (p *Poller) Status() binlog.Status { return p.health.status() }
+
+// Close closes the connection of Next.
+func (p *Poller) Close() {
+	p.conn.close()
+	p.conn = nil
+	p.health.disconnected()
+}

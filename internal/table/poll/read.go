@@ -1,0 +1,51 @@
+package poll
+
+import (
+	"context"
+	"errors"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/value"
+	"outbox-relay/internal/table/rowscan"
+)
+
+// batchRows bounds the rows of one statement. From 1,000 values on, MariaDB turns an IN list into a join.
+const batchRows = 500
+
+// read visits those of the rows that exist, one at a time. It then returns errAltered if what it decoded may be wrong.
+func (l *layout) read(
+	ctx context.Context, c *conn, ids []rowscan.RowID, rowLimit int64,
+	visit func(rowscan.RowID, *binlog.Row, *rowscan.Rows),
+) error {
+	q := rowscan.Query{
+		Conditions: []string{l.byID.Among(ids)}, Limit: len(ids), RowLimit: rowLimit, Timeout: statementTimeout,
+	}
+	if l.settings.LookUpTypes {
+		q.TypeConn = c.typeConn
+	}
+	rows, err := l.byID.Select(ctx, c.Conn, q)
+	if err != nil {
+		return c.abandon(err)
+	}
+	var row binlog.Row
+	for {
+		var id rowscan.RowID
+		ok, err := rows.Next(&row)
+		if ok {
+			id, err = rows.RowID()
+		}
+		if err != nil {
+			c.close()
+			return err
+		}
+		if !ok {
+			return l.verify(ctx, c)
+		}
+		visit(id, &row, rows)
+	}
+}
+
+// undecodable reports whether read failed at a value.
+func undecodable(err error) bool {
+	return errors.Is(err, value.ErrMalformed) || errors.As(err, new(*value.UnsupportedError))
+}

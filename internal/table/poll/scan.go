@@ -1,0 +1,157 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"outbox-relay/internal/table/rowscan"
+)
+
+const (
+	// scanRows is how many IDs the queues of all tables hold together. A scan starts at the head of the index, where
+	// InnoDB has yet to purge the entries of marked rows, so one scan must serve many claims.
+	scanRows = 20_000
+	// idBytes is the size per ID at which a page ends early.
+	idBytes = 200
+)
+
+// listed is an unpublished row that is not in flight.
+type listed struct {
+	id           rowscan.RowID
+	availability availability
+	key          recordKey
+}
+
+// scanResult is what a table held at one moment.
+type scanResult struct {
+	started  time.Time
+	queue    []rowscan.RowID // may be published in this order
+	end      json.RawMessage // the sort key of the last row seen
+	more     bool            // there may be rows after end
+	held     int             // rows that are not due, or follow such a row of their key
+	blocker  rowscan.RowID   // the first row that another worker has, or that could not be read
+	overflow bool            // the scan ended because too many keys are blocked
+
+	repeating map[recordKey]bool // keys that wait for their rows in flight
+}
+
+// scanner makes one scanResult.
+type scanner struct {
+	scanResult
+
+	conn         *conn
+	table        *table
+	keys         *keyFinder
+	availability string // SQL
+	want         int    // rows
+	blocked      map[recordKey]struct{}
+}
+
+// run scans with one statement if it can. Otherwise the pages must share a read view: a transaction that commits
+// between two of them could have rows of one key in both.
+func (s *scanner) run(ctx context.Context) (scanResult, error) {
+	s.keys.expire()
+	s.reset()
+	if err := s.page(ctx); err != nil || !s.more || len(s.queue) >= s.want/2 {
+		return s.scanResult, err
+	}
+	s.reset()
+	err := s.conn.Transaction(ctx, func() (err error) {
+		for err == nil && s.more && !s.overflow && len(s.queue) < s.want/2 {
+			err = s.page(ctx)
+		}
+		return err
+	}, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+	return s.scanResult, err
+}
+
+func (s *scanner) reset() {
+	s.scanResult = scanResult{started: time.Now(), end: slices.Clone(s.table.floor), more: true, repeating: s.repeating}
+	s.blocked = map[recordKey]struct{}{}
+	for key := range s.repeating {
+		s.blocked[key] = struct{}{}
+	}
+}
+
+// page queues or holds back the next rows.
+func (s *scanner) page(ctx context.Context) error {
+	all, err := s.list(ctx)
+	if err != nil {
+		return err
+	}
+	for rows := range slices.Chunk(all, batchRows) {
+		waits := func(row listed) bool { return row.availability != due }
+		if len(s.blocked) == 0 && !s.table.layout.settings.Ignores && !slices.ContainsFunc(rows, waits) {
+			for _, row := range rows {
+				s.queue = append(s.queue, row.id)
+			}
+			continue
+		}
+		if len(s.blocked) >= s.keys.capacity {
+			s.overflow, s.more = true, true
+			break
+		}
+		if err := s.keys.fill(ctx, s.conn, s.table, rows); err != nil {
+			return err
+		}
+		for i := range rows {
+			s.place(&rows[i])
+		}
+	}
+	return nil
+}
+
+func (s *scanner) place(row *listed) {
+	switch _, blocked := s.blocked[row.key]; {
+	case row.key == unknownKey: // if it was deleted, the next scan does not list it
+		s.blocker = cmp.Or(s.blocker, row.id)
+		return
+	case row.key == ignoredRow:
+	case row.availability == due && !blocked:
+		s.queue = append(s.queue, row.id)
+		return
+	default:
+		if s.held++; row.key != nullKey {
+			s.blocked[row.key] = struct{}{}
+		}
+		if row.availability == elsewhere {
+			s.blocker = cmp.Or(s.blocker, row.id)
+		}
+	}
+	s.keys.remember(s.table, row)
+}
+
+// list selects the rows after s.end, and moves it.
+func (s *scanner) list(ctx context.Context) (rows []listed, err error) {
+	t, l := s.table, s.table.layout
+	after, err := l.ordered.Between(s.end, nil)
+	if err != nil {
+		return nil, err
+	}
+	values, idAt := []string{s.availability}, 0
+	if l.ordered != l.byID {
+		values, idAt = append(l.byID.KeyExpressions(), values...), len(l.ordered.KeyNames())
+	}
+	limit, room := s.want+len(t.claimed), s.want*idBytes
+	err = s.conn.each(ctx, l.firstUnpublished(values, after, limit), func(values [][]byte) error {
+		if limit--; room <= 0 {
+			return nil
+		}
+		s.end = l.ordered.KeyOf(s.end[:0], values)
+		id, err := l.byID.IDOf(values[idAt:])
+		if err != nil || t.claimed[id] != nil {
+			return err
+		}
+		row := listed{id: id, availability: availability(values[len(values)-1][0])}
+		if t.contended[id] {
+			row.availability = elsewhere
+		}
+		rows, room = append(rows, row), room-len(id)
+		return nil
+	})
+	s.more = limit == 0 || room <= 0
+	return rows, err
+}

@@ -1,0 +1,149 @@
+package poll
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"sync/atomic"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/table/rowscan"
+	"outbox-relay/router"
+)
+
+const (
+	// busyInterval is the pause between two polls of a table that has new rows each time.
+	busyInterval = 5 * time.Millisecond
+	// maxRest bounds the pause that a slow scan earns.
+	maxRest = 5 * time.Second
+	// blockedLimit is how long another worker may hold one row before the relay is not ready.
+	blockedLimit = time.Minute
+)
+
+// table is the polling state of one table. All but outdated and repeats belongs to the goroutine that calls Next.
+type table struct {
+	scanResult // of the last scan, less the rows that were claimed since
+
+	name     binlog.TableName
+	layout   *layout // nil until it is described
+	binding  *router.Binding
+	warning  string
+	outdated atomic.Bool        // the writer's statements no longer fit
+	repeats  map[recordKey]bool // see writer.repeat; guarded by writer.mu
+
+	announced  *conn     // holds all the table's locks
+	surveyed   time.Time // when they were last requested
+	rival      rival     // as last seen
+	unknown    string    // describes the rows in an unknown state
+	nextReport time.Time // of them
+
+	claimed   map[rowscan.RowID]*Claim
+	contended map[rowscan.RowID]bool // could not be claimed since a queue was last finished
+	cut       bool                   // contention has shortened the queue
+	floor     json.RawMessage        // read-only runs: rows up to here count as printed
+	batchSize int
+
+	rest         time.Duration // after the queue is finished
+	nextScan     time.Time
+	caughtUp     bool          // at least once
+	caughtUpAt   time.Time     // every row that was due by then has been claimed
+	heldThen     int           // the rows that were held back at caughtUpAt
+	blockedBy    rowscan.RowID // the blocker of the last finished queue
+	blockedSince time.Time
+}
+
+func newTable(name binlog.TableName) *table {
+	return &table{
+		name: name, claimed: map[rowscan.RowID]*Claim{}, contended: map[rowscan.RowID]bool{},
+		repeats: map[recordKey]bool{}, batchSize: 16, caughtUpAt: time.Now(),
+	}
+}
+
+// open describes the table and verifies that it can be polled.
+func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Router) error {
+	l, err := o.describe(ctx, c, t.name)
+	if binlog.TableDenied(err) {
+		return fmt.Errorf(`%w; check the table's name, and the privileges that "outbox-relay config grants" prints`, err)
+	}
+	if err != nil {
+		return err
+	}
+	if err := l.checkPollable(ctx, c); err != nil {
+		return err
+	}
+	if t.binding, err = rules.Bind(l.byID.Layout()); err != nil {
+		return err
+	}
+	if !o.ReadOnly {
+		if err := c.UseImage(ctx, l.Policy.MinimalRowImage); err != nil {
+			return err
+		}
+		if _, err := l.Check(ctx, c.Session); err != nil {
+			return err
+		}
+	}
+	t.layout, t.queue, t.warning = l, nil, ""
+	if f := l.indexWarning(); f != nil {
+		t.warning = fmt.Sprintf("table %s: %s; run %s", t.name, f.Detail, f.Command)
+	}
+	return nil
+}
+
+// forgetMarked must precede the read view of a scan, which could otherwise show a forgotten row as unpublished.
+func (t *table) forgetMarked() {
+	maps.DeleteFunc(t.claimed, func(_ rowscan.RowID, c *Claim) bool { return c.done.Load() })
+}
+
+// scanned starts a new queue.
+func (t *table) scanned(r scanResult, interval time.Duration) {
+	t.scanResult, t.cut = r, false
+	switch took := time.Since(r.started); {
+	case len(r.queue) == 0:
+		t.rest = max(min(2*t.rest+busyInterval, interval), min(4*took, maxRest))
+	case r.more:
+		t.rest = 0
+	default:
+		t.rest = max(busyInterval, min(took, maxRest))
+	}
+}
+
+// contend ends the queue before the first of its leading ids that was not obtained, and reports whether there is one.
+func (t *table) contend(ids []rowscan.RowID, obtained versions) (cut bool) {
+	for i, id := range ids {
+		if _, ok := obtained[id]; !ok {
+			t.queue, t.contended[id], t.cut, cut = t.queue[:min(i, len(t.queue))], true, true, true
+		}
+	}
+	return cut
+}
+
+// finishQueue schedules the next scan.
+func (t *table) finishQueue() {
+	t.queue = nil
+	if t.cut && len(t.contended) < scanRows {
+		return // scan again at once, around the contended rows
+	}
+	clear(t.contended)
+	if t.blocker != t.blockedBy {
+		t.blockedBy, t.blockedSince = t.blocker, t.started
+	}
+	if !t.more && !t.cut && t.blocker == "" && len(t.repeating) == 0 {
+		t.caughtUp, t.caughtUpAt, t.heldThen = true, t.started, t.held
+	}
+	t.nextScan = time.Now().Add(t.rest)
+}
+
+// stall returns why due rows of the table are not being published, or "".
+func (t *table) stall() string {
+	switch {
+	case t.overflow:
+		return fmt.Sprintf("table %s has too many delayed keys to see the rows after them; increase limits.buffer", t.name)
+	case t.blockedBy != "" && time.Since(t.blockedSince) > blockedLimit:
+		return fmt.Sprintf("row %s of %s has been locked or leased elsewhere, or unreadable, since %s, "+
+			"and holds back its key; stop the other worker or transaction, and check poll.time_zone",
+			t.blockedBy, t.name, t.blockedSince.UTC().Format(time.RFC3339))
+	}
+	return ""
+}

@@ -1,0 +1,278 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/mark"
+)
+
+const (
+	// maxInFlight bounds the rows that are claimed and not marked, and so the duplicates after a crash.
+	maxInFlight = 5000
+	// markDelay lets acknowledgements gather into one statement.
+	markDelay = 20 * time.Millisecond
+	// stopTimeout bounds the last marks and the release of claims.
+	stopTimeout = 4 * time.Second
+)
+
+// writer owns claims from when they are taken: it renews, marks and releases them.
+type writer struct {
+	o      *Options
+	token  token
+	failed func(position []byte)
+	health *health
+	moved  atomic.Bool // Next may be connected to a former primary
+
+	// These belong to Run.
+	conn       *conn
+	refusals   mark.Refusals
+	remembered int // published rows that could be neither deleted nor marked
+
+	mu       sync.Mutex
+	inFlight map[*Claim]struct{}
+	settled  []*Claim // in the order of their acknowledgements
+	work     chan struct{}
+	room     chan struct{}
+}
+
+func newWriter(o *Options, failed func([]byte), h *health) *writer {
+	return &writer{
+		o: o, token: newToken(o.Name), failed: failed, health: h,
+		inFlight: map[*Claim]struct{}{}, work: make(chan struct{}, 1), room: make(chan struct{}, 1),
+	}
+}
+
+func (w *writer) track(rows []Row) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, row := range rows {
+		w.inFlight[row.Claim] = struct{}{}
+	}
+}
+
+// Settle queues a row to be marked: as published, or as failed if failure is not empty. It does not block and is safe
+// for concurrent use. A row that cannot be marked so stays as it is, and this Poller does not return it again.
+func (w *writer) Settle(c *Claim, failure string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.o.ReadOnly || failure != "" && !c.layout.RecordsFailure() {
+		delete(w.inFlight, c)
+		notify(w.room)
+		return
+	}
+	c.failure, w.settled = failure, append(w.settled, c)
+	notify(w.work)
+}
+
+// Forget ends claims without a write. A row that is still unpublished is polled again.
+func (w *writer) Forget(claims ...*Claim) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, c := range claims {
+		c.done.Store(true)
+		delete(w.inFlight, c)
+	}
+	w.settled = slices.DeleteFunc(w.settled, func(c *Claim) bool { return c.done.Load() })
+	notify(w.room)
+}
+
+func (w *writer) inFlightCount() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.inFlight)
+}
+
+// awaitInFlight blocks until at most limit rows are in flight. One goroutine may call it.
+func (w *writer) awaitInFlight(ctx context.Context, limit int) error {
+	for ctx.Err() == nil && w.inFlightCount() > limit {
+		select {
+		case <-w.room:
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err()
+}
+
+// Drain blocks until every claimed row is marked. It must not overlap with Next.
+func (w *writer) Drain(ctx context.Context) error { return w.awaitInFlight(ctx, 0) }
+
+// Run marks rows and renews leases until ctx ends. Then it marks what is settled and releases the other claims.
+func (w *writer) Run(ctx context.Context) {
+	if w.o.ReadOnly {
+		return
+	}
+	writing, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(stopTimeout, cancel) })()
+	renewal := time.NewTicker(w.o.Lease / 4)
+	defer renewal.Stop()
+	for failures := 0; ctx.Err() == nil; {
+		select {
+		case <-ctx.Done():
+		case <-renewal.C:
+			if err := w.renew(writing); err != nil {
+				w.o.Logger.Warn("cannot renew the leases of claimed rows; retrying", "err", err.Error())
+			}
+		case <-w.work:
+			if w.inFlightCount() < 2*batchRows {
+				_ = backoff.Sleep(ctx, markDelay)
+			}
+			err := w.markSettled(writing)
+			if w.health.wrote(err); err == nil {
+				failures = 0
+				continue
+			}
+			if failures++; failures%30 == 1 {
+				w.o.Logger.Warn("cannot mark polled rows; retrying", "err", err.Error(), "attempts", failures)
+			}
+			notify(w.work)
+			_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, maxRetry))
+		}
+	}
+	err := w.markSettled(writing)
+	if err == nil {
+		err = w.release(writing)
+	}
+	if err != nil {
+		w.o.Logger.Warn("stopping with claimed rows; the next run publishes them again", "err", err.Error())
+	}
+}
+
+// markSettled marks failed rows first and the others in order. So a crash repeats the latest rows of each key.
+func (w *writer) markSettled(ctx context.Context) error {
+	w.mu.Lock()
+	claims := slices.Clone(w.settled)
+	w.mu.Unlock()
+	slices.SortStableFunc(claims, func(a, b *Claim) int { return strings.Compare(b.failure, a.failure) })
+	for _, batch := range batches(claims, func(c *Claim) string { return c.failure }) {
+		if err := w.mark(ctx, batch); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// renew keeps other workers off rows that wait for Kafka. It leaves out rows that have changed.
+func (w *writer) renew(ctx context.Context) error {
+	for _, batch := range w.leased(w.o.Lease / 4) {
+		l := batch[0].layout
+		var renewed versions
+		err := w.transaction(ctx, batch[0], func(c *conn) error {
+			now, err := l.lock(ctx, c, idsOf(batch))
+			same := slices.DeleteFunc(slices.Clone(batch), func(c *Claim) bool { return now[c.id] != c.checksum })
+			if err == nil && len(same) > 0 {
+				renewed, err = l.writeLease(ctx, c, idsOf(same), l.Assign(l.setExpiry(w.o.Lease)))
+			}
+			return err
+		})
+		if err != nil {
+			return ignoreMoved(err)
+		}
+		for _, c := range batch {
+			c.checksum = cmp.Or(renewed[c.id], c.checksum)
+		}
+	}
+	return nil
+}
+
+// release undoes the claims that nobody has taken over or finished.
+func (w *writer) release(ctx context.Context) error {
+	for _, batch := range w.leased(0) {
+		l := batch[0].layout
+		where := l.unpublishedAmong(idsOf(batch)) + " AND " + l.hasToken(w.token)
+		err := w.transaction(ctx, batch[0], func(c *conn) error {
+			return c.Exec(ctx, l.update(where, l.Assign(l.setReleased()...)))
+		})
+		if err != nil {
+			return ignoreMoved(err)
+		}
+	}
+	return nil
+}
+
+// leased returns the leased rows that have been in flight for at least age.
+func (w *writer) leased(age time.Duration) [][]*Claim {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	var claims []*Claim
+	for c := range w.inFlight {
+		if c.layout.leases() && time.Since(c.taken) >= age {
+			claims = append(claims, c)
+		}
+	}
+	return batches(claims, func(*Claim) string { return "" })
+}
+
+// errMoved ends the claims of a former primary. Its successor may have other rows with their IDs.
+var errMoved = errors.New("the server on which they were claimed is no longer the primary")
+
+func ignoreMoved(err error) error {
+	if errors.Is(err, errMoved) {
+		return nil
+	}
+	return err
+}
+
+// transaction runs f on the server where a row was claimed. It returns errMoved if another one is the primary now.
+func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) error) (err error) {
+	elsewhere := func() bool { return w.conn.Login.At() != claim.server.At() }
+	if w.conn == nil || elsewhere() {
+		w.conn.close()
+		if w.conn, err = connectTo(ctx, w.o.Primary.Preferring(*claim.server)); err == nil && elsewhere() {
+			w.moved.Store(true)
+			return errMoved
+		}
+	}
+	if err == nil {
+		err = w.conn.UseImage(ctx, claim.layout.Policy.MinimalRowImage)
+	}
+	if err == nil {
+		err = w.conn.Transaction(ctx, func() error { return f(w.conn) })
+	}
+	if err == nil {
+		return nil
+	}
+	if !mark.RowRefused(err) {
+		w.conn.close()
+		w.conn = nil
+	}
+	w.o.Marked.Failures.Inc()
+	return fmt.Errorf("table %s: %w", claim.layout.Name, err)
+}
+
+// batches groups claims by layout, server and kind, keeping their order within a group.
+func batches(claims []*Claim, kind func(*Claim) string) (out [][]*Claim) {
+	type group struct {
+		layout *layout
+		server *binlog.Login
+		kind   string
+	}
+	open := map[group]int{}
+	for _, c := range claims {
+		g := group{c.layout, c.server, kind(c)}
+		i, ok := open[g]
+		if !ok || len(out[i]) == batchRows {
+			i, out = len(out), append(out, nil)
+			open[g] = i
+		}
+		out[i] = append(out[i], c)
+	}
+	return out
+}
+
+func notify(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

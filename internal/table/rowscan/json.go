@@ -1,0 +1,78 @@
+package rowscan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/jsonb"
+	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/sqlname"
+)
+
+// pathsAtOnce is how many types one statement asks for.
+const pathsAtOnce = 200
+
+const codeInvalidPath = 3143 // ER_INVALID_JSON_PATH
+
+// appendImage appends column i of the current row in the form of a binlog row image.
+func (r *Rows) appendImage(dst []byte, i int) ([]byte, error) {
+	col, text := &r.plan.table.Columns[i], r.texts[i]
+	if col.Type != event.ColumnJSON || r.query.TypeConn == nil {
+		return value.AppendImage(dst, col, text)
+	}
+	paths, err := jsonb.Unsure(text)
+	if err != nil || len(paths) == 0 {
+		return value.AppendImage(dst, col, text)
+	}
+	types, err := r.jsonTypes(r.ctx, col, text, paths)
+	if err != nil {
+		return dst, err
+	}
+	return jsonb.EncodeAs(dst, text, types)
+}
+
+// jsonTypes looks up the types of values in a JSON column of the current row. It returns none if the document has
+// changed since the row was selected.
+func (r *Rows) jsonTypes(ctx context.Context, col *event.Column, text []byte, paths []string) ([]string, error) {
+	conn, err := r.query.TypeConn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	at, err := bounds(r.plan.key, r.AppendKey(nil))
+	if err != nil {
+		return nil, err
+	}
+	name := sqlname.Quote(col.Name)
+	var conditions []string
+	for _, b := range at[r.plan.own:] {
+		conditions = append(conditions, b.expression+" = "+b.literal)
+	}
+	conditions = append(conditions, fmt.Sprintf("CAST(CAST(%s AS CHAR) AS BINARY) = x'%x'", name, text))
+	var types []string
+	for len(paths) > 0 {
+		n := min(len(paths), pathsAtOnce)
+		var list []string
+		for _, p := range paths[:n] {
+			list = append(list, "JSON_TYPE(JSON_EXTRACT("+name+", "+binlog.Literal(p)+"))")
+		}
+		paths = paths[n:]
+		rows, err := conn.Rows(ctx, responseTimeout, "SELECT "+strings.Join(list, ", ")+r.plan.from()+where(conditions))
+		if my, ok := errors.AsType[*mysql.MyError](err); ok && my.Code == codeInvalidPath {
+			return nil, nil // MySQL 5.7 has no path to an empty key; the text must do
+		}
+		if err != nil {
+			return nil, fmt.Errorf("looking up the types of values in column %s: %w", col.Name, err)
+		}
+		if len(rows) != 1 {
+			return nil, nil
+		}
+		types = append(types, rows[0]...)
+	}
+	return types, nil
+}

@@ -1,0 +1,122 @@
+package rowscan
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/sqlname"
+)
+
+// from is the FROM of all statements.
+func (p *Plan) from() string {
+	out := " FROM " + sqlname.Quote(p.table.Schema) + "." + sqlname.Quote(p.table.Name)
+	if p.index != "" {
+		out += " FORCE INDEX (" + sqlname.Quote(p.index) + ")"
+	}
+	return out
+}
+
+// selected is what is selected of a column so that value.AppendImage takes it.
+func selected(c *event.Column) string {
+	name := sqlname.Quote(c.Name)
+	switch c.Type {
+	case event.ColumnFloat, event.ColumnDouble:
+		return name + "*1e0"
+	case event.ColumnEnum, event.ColumnSet:
+		return "CAST(" + name + " AS UNSIGNED)"
+	}
+	return name
+}
+
+// keyList selects the columns of the key, and order sorts by them.
+func (p *Plan) keyList() string {
+	var out []string
+	for i := range p.key {
+		out = append(out, selected(p.key[i].Column))
+	}
+	return strings.Join(out, ", ")
+}
+
+func (p *Plan) order(direction string) string {
+	var out []string
+	for i := range p.key {
+		out = append(out, p.key[i].expression()+direction)
+	}
+	return " ORDER BY " + strings.Join(out, ", ")
+}
+
+// LastKey returns the key of the table's last row, or nil if it is empty.
+func (p *Plan) LastKey(ctx context.Context, c *binlog.Conn, timeout time.Duration) (json.RawMessage, error) {
+	return p.selectKey(ctx, c, timeout, p.order(" DESC")+" LIMIT 1")
+}
+
+// EndKey returns the key of row number q.Limit among those that meet q.Conditions, or nil if there are fewer.
+func (p *Plan) EndKey(ctx context.Context, c *binlog.Conn, q Query) (json.RawMessage, error) {
+	return p.selectKey(ctx, c, q.Timeout, where(q.Conditions)+p.order("")+" LIMIT 1 OFFSET "+strconv.Itoa(q.Limit-1))
+}
+
+func (p *Plan) selectKey(ctx context.Context, c *binlog.Conn, timeout time.Duration, clauses string) ([]byte, error) {
+	result, err := c.Select(ctx, timeout, responseTimeout, "SELECT "+p.keyList()+p.from()+clauses)
+	if err != nil {
+		return nil, err
+	}
+	cells := make([][]byte, result.Columns())
+	var key json.RawMessage
+	for {
+		ok, err := result.Next(cells)
+		if err != nil || !ok {
+			return key, err
+		}
+		key = appendKey(nil, p.key, func(i int) []byte { return cells[i] })
+	}
+}
+
+// statement selects all columns. If values may be large, two more follow: their total size and, for a row over the
+// limit, the size of each (-1 for NULL). The server leaves out the values of such a row that exceed event.KeptValue.
+func (p *Plan) statement(conditions []string, limit int, rowLimit int64) string {
+	var sum, each []string
+	for _, i := range p.large {
+		c := &p.table.Columns[i]
+		sum = append(sum, "IFNULL("+p.sizeOf(c)+", 0)")
+		each = append(each, "IFNULL("+p.sizeOf(c)+", -1)")
+	}
+	all := strings.Join(sum, "+")
+	var list []string
+	for i := range p.table.Columns {
+		c := &p.table.Columns[i]
+		one := selected(c)
+		if slices.Contains(p.large, i) {
+			one = fmt.Sprintf("IF(%s > %d AND %s > %d, NULL, %s)", all, rowLimit, p.sizeOf(c), event.KeptValue, one)
+		}
+		list = append(list, one)
+	}
+	if len(p.large) > 0 {
+		list = append(list, all,
+			fmt.Sprintf("IF(%s > %d, CONCAT_WS(',', %s), NULL)", all, rowLimit, strings.Join(each, ", ")))
+	}
+	return "SELECT " + strings.Join(list, ", ") + p.from() + where(conditions) + p.order("") +
+		" LIMIT " + strconv.Itoa(limit)
+}
+
+// sizeOf is the size of a value in a row image, without its length. For JSON on MySQL 5.7, which may lack
+// JSON_STORAGE_SIZE, it is the size of the text.
+func (p *Plan) sizeOf(c *event.Column) string {
+	if c.Type == event.ColumnJSON && !p.mysql57 {
+		return "JSON_STORAGE_SIZE(" + sqlname.Quote(c.Name) + ")"
+	}
+	return "OCTET_LENGTH(" + sqlname.Quote(c.Name) + ")"
+}
+
+func where(conditions []string) string {
+	if len(conditions) == 0 {
+		return ""
+	}
+	return " WHERE " + strings.Join(conditions, " AND ")
+}

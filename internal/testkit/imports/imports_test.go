@@ -1,0 +1,267 @@
+// Package imports_test keeps the table of which package may import which.
+package imports_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const module = "outbox-relay"
+
+// rule says what a package may import from the project. Names are relative to the module; a name that ends in /*
+// stands for all packages below it.
+type rule struct {
+	name    string
+	imports []string
+	pure    bool // no I/O, no log, no metrics
+}
+
+// rules holds every package of the project. The first rule that fits counts.
+var rules = []rule{
+	{name: "binlog", imports: []string{
+		"binlog/*", "internal/mysql/ddl", "internal/mysql/dml", "internal/mysql/sqltoken", "internal/mysql/mysqlsession",
+		"internal/mysql/servercheck",
+	}},
+	{name: "binlog/gtid", pure: true},
+	{name: "binlog/*", imports: []string{"binlog/*", "internal/mysql/dml"}, pure: true},
+	{name: "router", imports: []string{"binlog", "binlog/*", "router/debezium", "internal/mysql/jsonpath"}, pure: true},
+	{name: "router/debezium", imports: []string{"binlog/*"}, pure: true},
+	{name: "checkpoint", imports: []string{"binlog/gtid"}},
+	{name: "checkpoint/kafkastore", imports: []string{
+		"checkpoint", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
+	}},
+	{name: "checkpoint/mysqlstore", imports: []string{
+		"binlog", "binlog/gtid", "checkpoint", "internal/mysql/mysqlsession",
+	}},
+	{name: "checkpoint/*", imports: []string{"binlog/gtid", "checkpoint"}},
+	{name: "snapshot", imports: []string{"binlog", "binlog/*", "checkpoint", "internal/table/rowscan"}},
+	{name: "relay", imports: []string{
+		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/table/mark", "internal/table/poll",
+		"internal/mysql/mysqlsession",
+	}},
+	{name: "relay/kafka", imports: []string{
+		"router", "relay/kafka/produce", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
+	}},
+	{name: "relay/kafka/produce"},
+	{name: "relay/kafka/*", imports: []string{"internal/kafka/conn", "internal/kafka/txn"}},
+	{name: "relay/kafkasink", imports: []string{
+		"router", "relay", "relay/kafka", "relay/preflight", "checkpoint", "checkpoint/kafkastore", "internal/kafka/conn",
+		"internal/kafka/txn",
+	}},
+	{name: "relay/stdout", imports: []string{"router"}},
+	{name: "relay/fleet", imports: []string{"relay"}},
+	{name: "relay/httpd", imports: []string{"relay"}},
+	{name: "relay/preflight", imports: []string{
+		"snapshot", "binlog", "binlog/*", "router", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
+		"internal/mysql/servercheck", "internal/mysql/mysqlsession",
+	}},
+	{name: "relay/relaytest"},
+	{name: "examples/orders/internal/shop", imports: []string{"kit/*", "examples/*"}},
+	{name: "examples/*", imports: []string{"kit/*", "examples/*", "internal/testkit/sandbox"}},
+	{name: "kit"},
+	{name: "kit/*", imports: []string{"kit/*"}},
+	{name: "config", imports: []string{"binlog/gtid", "binlog/wildcard"}},
+	{name: "config/fromdebezium", imports: []string{"binlog/wildcard", "router/debezium"}, pure: true},
+	// cmd may import no publisher or sink, so no record passes through it.
+	{name: "cmd/*", imports: []string{
+		"binlog", "binlog/gtid", "router", "checkpoint", "checkpoint/*", "config", "config/*", "relay", "relay/fleet",
+		"relay/httpd", "relay/preflight", "internal/app", "internal/command/redrive", "internal/command/outboxread",
+		"internal/command/replay", "internal/command/verify", "internal/support/systemd",
+	}},
+	{name: "internal/app", imports: []string{
+		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*", "config",
+		"internal/*",
+	}},
+	{name: "internal/command/redrive", imports: []string{
+		"binlog", "binlog/*", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/table/mark",
+	}},
+	{name: "internal/table/mark", imports: []string{
+		"binlog", "binlog/*", "router", "checkpoint", "internal/table/rowscan", "internal/mysql/servercheck",
+		"internal/mysql/mysqlsession",
+	}},
+	{name: "internal/table/poll", imports: []string{
+		"binlog", "binlog/*", "router", "internal/table/mark", "internal/mysql/mysqlsession", "internal/table/rowscan",
+	}},
+	{name: "internal/command/outboxread", imports: []string{
+		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "relay", "internal/table/mark", "internal/table/rowscan",
+		"internal/mysql/sqltoken",
+	}},
+	{name: "internal/command/replay", imports: []string{
+		"binlog", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/kafka/kafkaread",
+		"internal/command/outboxread",
+	}},
+	{name: "internal/command/verify", imports: []string{
+		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/command/extsort", "internal/kafka/kafkaread",
+		"internal/command/outboxread", "internal/command/redrive", "internal/command/replay",
+	}},
+	{name: "internal/command/scaffold", imports: []string{
+		"binlog", "binlog/*", "config", "router", "internal/table/mark", "internal/mysql/mysqlsession",
+		"internal/table/rowscan",
+	}},
+	{name: "internal/kafka/schemaregistry", imports: []string{"router", "internal/mysql/jsonpath"}},
+	{name: "internal/support/authtoken", imports: []string{
+		"config", "internal/kafka/conn", "internal/mysql/mysqlsession",
+	}},
+	{name: "internal/support/systemd", imports: []string{"relay"}},
+	{name: "internal/mysql/jsonpath", imports: []string{"binlog/*"}, pure: true},
+	{name: "internal/command/extsort"},
+	{name: "internal/support/textfile"},
+	{name: "internal/support/timearg", pure: true},
+	{name: "internal/kafka/conn"},
+	{name: "internal/kafka/txn", imports: []string{"internal/kafka/conn"}},
+	{name: "internal/kafka/kafkaread", imports: []string{"internal/kafka/conn"}},
+	{name: "internal/table/rowscan", imports: []string{"binlog", "binlog/*", "internal/mysql/mysqlsession"}},
+	{name: "internal/mysql/servercheck", imports: []string{"binlog/*", "internal/mysql/mysqlsession"}},
+	{name: "internal/mysql/mysqlsession"},
+	{name: "internal/mysql/ddl", imports: []string{
+		"binlog/*", "internal/mysql/dml", "internal/mysql/sqltoken",
+	}, pure: true},
+	{name: "internal/mysql/dml", imports: []string{"internal/mysql/sqltoken"}, pure: true},
+	{name: "internal/mysql/sqltoken", pure: true},
+	{name: "internal/mysql/sqlname", pure: true},
+	{name: "internal/support/quote", pure: true},
+	{name: "internal/support/backoff"},
+	{name: "internal/support/tlsfault"},
+	{name: "internal/support/redact", pure: true},
+	{name: "internal/support/labels", pure: true},
+	{name: "internal/support/loss", pure: true},
+	{name: "internal/testkit/imports"},
+	{name: "internal/testkit/sandbox"},
+	{name: "internal/testkit/fakemysql", imports: []string{"binlog/*"}},
+	{name: "internal/testkit/*", imports: []string{"*"}},
+}
+
+// utilities are leaf packages that any package of the daemon may import.
+var utilities = []string{
+	"internal/support/backoff", "internal/support/quote", "internal/mysql/sqlname", "internal/support/tlsfault",
+	"internal/support/redact", "internal/support/labels", "internal/support/textfile", "internal/support/timearg",
+	"internal/support/loss",
+}
+
+// notForProduction are packages that only tests, the demo and other programs of this repository use.
+var notForProduction = []string{"relay/relaytest", "checkpoint/storetest", "internal/testkit/*", "examples/*"}
+
+// impure are packages of the standard library and others that a pure package does without.
+var impure = []string{
+	"os", "os/*", "net", "net/*", "database/sql", "database/sql/*", "log", "log/*", "math/rand", "math/rand/*",
+	"github.com/prometheus/*", "github.com/IBM/*",
+}
+
+// onlyIn are libraries that production packages use in one place.
+var onlyIn = map[string][]string{
+	"github.com/IBM/sarama":             {"relay/kafka", "relay/kafka/*", "checkpoint/kafkastore", "kit/inbox"},
+	"github.com/go-mysql-org/go-mysql/": {"binlog", "relay", "relay/preflight"}, // the handshake; never its reader
+	"github.com/spf13/cobra":            {"cmd/*"},
+	"github.com/knadh/koanf/":           {"config"},
+}
+
+type listed struct {
+	ImportPath string
+	Imports    []string
+}
+
+func TestImports(t *testing.T) {
+	t.Parallel()
+	packages := list(t)
+	if len(packages) < 10 {
+		t.Fatalf("only %d packages were found", len(packages))
+	}
+	for _, p := range packages {
+		for _, fault := range faultsOf(p) {
+			t.Error(fault)
+		}
+	}
+}
+
+// TestFaultsAreFound sees that the check is able to fail.
+func TestFaultsAreFound(t *testing.T) {
+	t.Parallel()
+	for name, p := range map[string]listed{
+		"upwards":             {"outbox-relay/router", []string{"outbox-relay/relay"}},
+		"across":              {"outbox-relay/relay/kafka", []string{"outbox-relay/binlog"}},
+		"a leaf":              {"outbox-relay/config", []string{"outbox-relay/router"}},
+		"I/O in a pure one":   {"outbox-relay/binlog/jsonb", []string{"net/http"}},
+		"a log in a pure one": {"outbox-relay/router", []string{"log/slog"}},
+		"tests in production": {"outbox-relay/cmd/outbox-relay", []string{"outbox-relay/relay/relaytest"}},
+		"tests in the wiring": {"outbox-relay/internal/app", []string{"outbox-relay/internal/testkit/e2e"}},
+		"records in cmd":      {"outbox-relay/cmd/outbox-relay", []string{"outbox-relay/relay/kafkasink"}},
+		"a second publisher":  {"outbox-relay/relay", []string{"github.com/IBM/sarama"}},
+		"a stranger":          {"outbox-relay/helpers", nil},
+	} {
+		if len(faultsOf(p)) == 0 {
+			t.Errorf("%s: %s may not import %v, and nothing was found", name, p.ImportPath, p.Imports)
+		}
+	}
+}
+
+func list(t *testing.T) []listed {
+	t.Helper()
+	out, err := exec.Command("go", "list", "-pgo=off", "-json=ImportPath,Imports", module+"/...").Output()
+	if err != nil {
+		var exit *exec.ExitError
+		if errors.As(err, &exit) {
+			err = fmt.Errorf("%w: %s", err, exit.Stderr)
+		}
+		t.Fatalf("go list: %v", err)
+	}
+	var packages []listed
+	for decoder := json.NewDecoder(bytes.NewReader(out)); ; {
+		var p listed
+		if err := decoder.Decode(&p); errors.Is(err, io.EOF) {
+			return packages
+		} else if err != nil {
+			t.Fatalf("go list: %v", err)
+		}
+		packages = append(packages, p)
+	}
+}
+
+func faultsOf(p listed) (faults []string) {
+	name := strings.TrimPrefix(p.ImportPath, module+"/")
+	at := slices.IndexFunc(rules, func(r rule) bool { return fits(r.name, name) })
+	if at < 0 {
+		return []string{name + " is not in the table of packages: say what it may import"}
+	}
+	for _, imported := range p.Imports {
+		if own, ok := strings.CutPrefix(imported, module+"/"); ok {
+			if !anyFits(rules[at].imports, own) && (!anyFits(utilities, own) || fits("kit/*", name)) {
+				faults = append(faults,
+					fmt.Sprintf("%s imports %s, and may import of the project only %v", name, own, rules[at].imports))
+			}
+			if !anyFits(notForProduction, name) && anyFits(notForProduction, own) {
+				faults = append(faults, fmt.Sprintf("%s imports %s, which is not for production", name, own))
+			}
+			continue
+		}
+		if rules[at].pure && anyFits(impure, imported) {
+			faults = append(faults, fmt.Sprintf("%s imports %s, and has to do without I/O, log and metrics", name, imported))
+		}
+		for library, places := range onlyIn {
+			if strings.HasPrefix(imported, library) && !anyFits(append(places, "internal/*", "relay/relaytest"), name) &&
+				!fits("examples/*", name) {
+				faults = append(faults, fmt.Sprintf("%s imports %s, which only %v may", name, imported, places))
+			}
+		}
+	}
+	return faults
+}
+
+func anyFits(patterns []string, name string) bool {
+	return slices.ContainsFunc(patterns, func(p string) bool { return fits(p, name) })
+}
+
+// fits tells whether name is the pattern or, for one that ends in *, below it.
+func fits(pattern, name string) bool {
+	if dir, ok := strings.CutSuffix(pattern, "*"); ok {
+		return strings.HasPrefix(name, dir) && name != path.Clean(dir)
+	}
+	return pattern == name
+}
