@@ -9,7 +9,7 @@ import (
 )
 
 // DebeziumVersion is the version of the connector that ConnectCommand runs.
-const DebeziumVersion = "3.6.1.Final"
+const DebeziumVersion = "3.7.1.Final"
 
 // connectFlags are those of Kafka's own script connect-standalone.sh.
 var connectFlags = []string{
