@@ -13,7 +13,7 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-var tableCount = flag.Int("tables", 120, "number of tables in TestFootprintOfManyTables; its limits are for 2000")
+var tableCount = flag.Int("tables", 120, "number of tables in TestFootprintOfManyTables")
 
 // A first start on a pattern of equal tables with 14 columns and one row each, under binlog_row_metadata=MINIMAL.
 func TestFootprintOfManyTables(t *testing.T) {
@@ -54,7 +54,9 @@ func TestFootprintOfManyTables(t *testing.T) {
 	}
 	rss, records := peakMemory(t, r), len(distinctValues(t, k, topic))
 	t.Logf("%d records, %d connections, checkpoint %d KiB, RSS %d MiB", records, connections, file.Size()>>10, rss>>20)
-	if records != *tableCount || connections > 10 || file.Size() >= 256<<10 || rss > 64<<20 {
-		t.Errorf("want %d records and at most 10 connections, 256 KiB and 64 MiB", *tableCount)
+	// The checkpoint has room for one layout and each table's name: 256 KiB for 2,000 tables.
+	limit := int64(2<<10 + 130**tableCount)
+	if records != *tableCount || connections > 10 || file.Size() > limit || rss > 64<<20 {
+		t.Errorf("want %d records and at most 10 connections, %d KiB and 64 MiB", *tableCount, limit>>10)
 	}
 }
