@@ -25,14 +25,18 @@ COMMIT    ?= $(shell git rev-parse HEAD 2>/dev/null || echo unknown)
 LDFLAGS   := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 
 # One way of compiling for all targets but race, so that what one of them has compiled serves the others.
+# With -trimpath it also serves other clones, and the copies of the source that some tests build.
 export CGO_ENABLED := 0
+export GOFLAGS     := -trimpath $(shell $(GO) env GOFLAGS)
 
 # Profile-guided optimization compiles every dependency a second time, so only the shipped binary, the benchmarks and
 # the fault-injection runs use it.
-demo test test-long test-full test-deploy compat race lint fuzz letters orders scenarios order-kills bench-orders: \
-  export GOFLAGS := -pgo=off $(shell $(GO) env GOFLAGS)
+demo test test-long test-full test-deploy test-relays compat race lint fuzz letters orders scenarios order-kills \
+  bench-orders: export GOFLAGS := -pgo=off $(GOFLAGS)
 
-GOTEST    = $(GO) test -p 2 -timeout 60m $(TESTFLAGS)
+# Most tests wait for servers and timeouts, so two processors can serve four of each package. "make lint" runs go vet.
+PARALLEL  ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n > 4 ? n : 4)))
+GOTEST    = $(GO) test -p 2 -parallel $(PARALLEL) -vet=off -timeout 60m $(TESTFLAGS)
 PACKAGES  = $$($(GO) list -e ./... | grep -vE '/(testkit/compat|testkit/deploytest|examples/orders)$$')
 E2E       = $(GO) test ./internal/testkit/e2e -count=1 -timeout 1h -v
 SELECT    = "$(CURDIR)/.ci/select-tests"
@@ -95,6 +99,11 @@ dist: share ## Build tarballs, deb and rpm packages and checksums in dist/; publ
 test: need-servers ## Run the unit tests and the core scenarios on real servers [TESTFLAGS=-v]
 	@$(GOTEST) -exec '$(SELECT) core' $(PACKAGES)
 
+.PHONY: test-relays
+test-relays: ## Build the relays that tests run, for E2E_RELAY and E2E_RELAY_FAILPOINTS, in bin/test
+	$(GO) build -ldflags -w -o bin/test/outbox-relay ./cmd/outbox-relay
+	$(GO) build -ldflags -w -tags failpoints -o bin/test/outbox-relay-failpoints ./cmd/outbox-relay
+
 .PHONY: test-long
 test-long: need-servers ## Run only the tests that "make test" leaves out [EXCEPT="./binlog"]
 	$(GOTEST) -exec '$(SELECT) long' \
@@ -110,7 +119,7 @@ test-deploy: need-servers ## Test the status page, alerts, dashboard, Helm chart
 
 .PHONY: compat
 compat: ## Check that each release's API, flags, keys, metrics and stored formats still work
-	$(GO) test -count=1 -timeout 30m ./internal/testkit/compat
+	$(GO) test -count=1 -vet=off -timeout 30m ./internal/testkit/compat
 
 .PHONY: matrix
 matrix: need-servers ## Run the core scenarios across server versions and topologies [CELLS=8.4/single/3.9 SEED=1]
@@ -123,7 +132,7 @@ orders: need-servers ## Run the reference order system and its interactive page 
 
 .PHONY: scenarios
 scenarios: need-servers ## Run the order system's scenarios, mutations and page test [BACKLOG=100000]
-	$(GO) test ./examples/orders -count=1 -timeout 1h -v -backlog $(or $(BACKLOG),100000)
+	$(GO) test ./examples/orders -count=1 -vet=off -timeout 1h -v -backlog $(or $(BACKLOG),100000)
 
 .PHONY: order-kills
 order-kills: KILLS = 100
@@ -150,8 +159,8 @@ lint: $(LINTER) ## Check formatting, line length, go vet, golangci-lint and the 
 	.ci/long-lines
 	.ci/select-tests check
 	$(GO) vet ./...
-	$(LINTER) run ./...
-	$(GO) test -count=1 ./internal/testkit/imports
+	$(LINTER) run --timeout 1h ./...
+	$(GO) test -count=1 -vet=off ./internal/testkit/imports
 
 $(LINTER):
 	@echo "building golangci-lint $(LINT) into $(@D) (once, takes minutes)"
