@@ -8,19 +8,20 @@ import (
 	"outbox-relay/config"
 )
 
-// guide is what the help of a command teaches besides its own text.
+// guide is added to the help of a command.
 type guide struct {
 	example string // lines to copy
 	touches string // what it reads and changes, and whether it may be used while a relay runs
 }
 
-// guides by the words behind outbox-relay.
+// guides are keyed by command name.
 var guides = map[string]guide{
 	"run": {
 		`  outbox-relay run --config /etc/outbox-relay/outbox-relay.yaml
   outbox-relay run --dry-run --until-caught-up
   outbox-relay run --set log.level=debug --no-standby`,
-		"reads the binlog and writes records and checkpoints. It stands by while another relay of this name is active.",
+		"reads the binlog or the tables, and writes records and checkpoints. With after_publish, and in poll mode, it\n" +
+			"also updates, deletes or archives outbox rows. It stands by while another relay of this name is active.",
 	},
 	"check": {
 		`  outbox-relay check
@@ -68,7 +69,7 @@ var guides = map[string]guide{
 	"dead-letter redrive": {
 		`  outbox-relay dead-letter redrive --dry-run
   outbox-relay dead-letter redrive --topic outbox.dead-letter`,
-		"writes records and consumer group offsets. Safe while a relay runs; run one at a time.\n\n" +
+		"writes records, consumer group offsets and those rows. Safe while a relay runs; run one at a time.\n\n" +
 			"Exit codes: 0 all published, 1 some were not, 64 usage, 78 configuration.",
 	},
 	"config print": {
@@ -94,7 +95,7 @@ var guides = map[string]guide{
 	},
 }
 
-// teach gives each command its examples and says what it touches.
+// teach adds the guides to the commands' help.
 func teach(root *cobra.Command) {
 	for name, g := range guides {
 		c, _, err := root.Find(strings.Fields(name))
@@ -136,7 +137,7 @@ func each(c *cobra.Command, f func(*cobra.Command)) {
 	}
 }
 
-// setCompletions gives keys, and behind the sign the choices of the key.
+// setCompletions returns keys, or a key's choices after the equals sign.
 func setCompletions(typed string) (offers []string) {
 	path, _, valued := strings.Cut(typed, "=")
 	for _, k := range config.Keys() {
@@ -152,7 +153,7 @@ func setCompletions(typed string) (offers []string) {
 	return offers
 }
 
-// sourceCompletions gives the entries of sources, where the configuration can be read.
+// sourceCompletions returns the entries of sources, if the configuration can be read.
 func (a *cli) sourceCompletions(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	cfg, err := a.load()
 	if err != nil {

@@ -50,19 +50,27 @@ func TestConfigurationReference(t *testing.T) {
 	wantGenerated(t, "docs/configuration.md", "\n```yaml\n"+string(config.Example())+"```\n")
 }
 
+// The page states the shared flags and exit codes once, and leaves the examples to --help.
 func TestCommandReference(t *testing.T) {
 	t.Parallel()
+	sharedCodes := regexp.MustCompile(`,\s(64 usage|78 configuration)`)
+	sharedFlags := regexp.MustCompile(`(?m)^ +--(source|since|until|where|table|time-column) .*\n(?: {20,}.*\n)*`)
 	var b strings.Builder
 	each((&cli{out: io.Discard, err: io.Discard}).rootCommand(), func(c *cobra.Command) {
 		if c.HasSubCommands() {
 			return
 		}
-		name := strings.TrimPrefix(c.CommandPath(), "outbox-relay ")
-		text := fmt.Sprintf("%s\n\n%s\n\nExamples:\n%s\n", c.UseLine(), c.Long, c.Example)
-		if flags := c.LocalFlags().FlagUsagesWrapped(120); flags != "" {
-			text += "\nFlags:\n" + flags
-		}
-		fmt.Fprintf(&b, "\n## %s\n\n```text\n%s```\n", name, text)
+		name, usage := strings.TrimPrefix(c.CommandPath(), "outbox-relay "), strings.TrimSuffix(c.UseLine(), " [flags]")
+		flags := sharedFlags.ReplaceAllStringFunc(c.LocalFlags().FlagUsagesWrapped(120), func(lines string) string {
+			flagName := strings.Fields(lines)[0]
+			if flagName != "--source" && c.Flags().Lookup("since") == nil {
+				return lines // the --table of schema selects no rows
+			}
+			usage += " [" + flagName + "]"
+			return ""
+		})
+		text := strings.TrimSpace(usage + "\n\n" + sharedCodes.ReplaceAllString(c.Long, "") + "\n\n" + flags)
+		fmt.Fprintf(&b, "\n## %s\n\n```text\n%s\n```\n", name, text)
 	})
 	wantGenerated(t, "docs/commands.md", b.String())
 }

@@ -31,7 +31,7 @@ func (a *cli) skipCommand() *cobra.Command {
 		Long: `End a halt by skipping what it names. The halt prints the exact command, in the log and in outbox-relay status.
 Any other POSITION is refused.
 
-A row position (GTID#N, or snapshot:TABLE:KEY#0) drops that row alone; the rest of its transaction is published. With
+A row position (GTID#N, snapshot:TABLE:KEY#0 or poll:TABLE:KEY#0) drops that row alone, not its transaction. With
 --dead-letter the row goes to poison.topic instead. Where the rows cannot be known, the halt names a GTID or a GTID set.
 A skip that may pass unread rows says so, and is recorded as a possible loss: see outbox-relay status.
 A dead letter has no value if the row exceeds limits.row or the size limit of poison.topic.

@@ -142,10 +142,10 @@ func (v *values) run(s *site) {
 	}
 }
 
-// TestThePageListsTheTable sees that docs/cases.md and the table name the same cases.
+// TestThePageListsTheTable sees that README.md and the table name the same cases.
 func TestThePageListsTheTable(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../docs/cases.md")
+	page, err := os.ReadFile("README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
