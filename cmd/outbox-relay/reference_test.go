@@ -66,7 +66,7 @@ func TestCommandReference(t *testing.T) {
 			if flagName != "--source" && c.Flags().Lookup("since") == nil {
 				return lines // the --table of schema selects no rows
 			}
-			usage += " [" + flagName + "]"
+			usage += " [" + flagName + "=…]"
 			return ""
 		})
 		text := strings.TrimSpace(usage + "\n\n" + sharedCodes.ReplaceAllString(c.Long, "") + "\n\n" + flags)
