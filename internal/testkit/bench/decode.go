@@ -29,7 +29,7 @@ type decodeRun struct{ nanoseconds, allocations, bytes float64 } // of one row
 func decodeCommand(ctx context.Context, g global, args []string) (tables []*table, err error) {
 	flags := flag.NewFlagSet("decode", flag.ContinueOnError)
 	rounds := flags.Int("rounds", g.rounds(3), "measurements of each decoder, of about a second")
-	profile := flags.String("cpuprofile", "", "folder for CPU profiles of the reader that passes by foreign events")
+	profile := flags.String("cpuprofile", "", "folder for CPU profiles of the reader as it skips unwatched tables")
 	only := flags.String("only", "", "measure only the outbox or only the foreign rows")
 	if err := flags.Parse(args); err != nil {
 		return nil, err
@@ -68,7 +68,8 @@ func decodeCommand(ctx context.Context, g global, args []string) (tables []*tabl
 				runs[name] = append(runs[name], r)
 			}
 		}
-		t := &table{Name: "decode-" + w.Name, About: fmt.Sprintf("decoding rows with about %d bytes of JSON; processor time; the relay's includes routing to key, value and headers", w.JSON)}
+		t := &table{Name: "decode-" + w.Name}
+		t.About = fmt.Sprintf("CPU time to decode rows with about %d bytes of JSON; the relay also routes them", w.JSON)
 		decodeFigures(t, "row", runs, wantDecode, wantAllocs)
 		tables = append(tables, t)
 	}

@@ -1,19 +1,21 @@
-// Command bench measures the relay beside others in the same run on the same rows, with a real MySQL and a real Kafka
-// from internal/testkit/sandbox. Only
-// ratios are judged: absolute figures depend on the host and on who else uses it.
+// Command bench compares the relay with other programs on the same rows, with real MySQL and Kafka servers from
+// internal/testkit/sandbox. Its targets are ratios, because absolute figures depend on the host and its load.
 //
-//	drain         empties a backlog, in turn by the real binary, by a simple relay built of go-mysql and sarama at their defaults, and by Debezium at its
-//	              defaults and tuned; the limits are a reader that only counts packets and a producer that sends prepared records
-//	latency       a steady load: the time from a commit to a consumer, and what that costs; the limit is a program that publishes right after the commit
-//	idle          what it costs to follow a server that does nothing
-//	memory        drains a huge transaction of a foreign table and one of outbox rows, and reports the peak memory
-//	skip          reads a stream of foreign rows with the relay's reader, with one that only counts packets and with one that checks sums as well
-//	decode        decodes the same outbox row events with the relay's decoder and with go-mysql's parser, and passes by the same foreign events with
-//	              the relay's reader and with that parser
-//	exactly-once  drains and follows with both deliveries
-//	all           all of that
-//	serve         keeps the servers and the rows of drain for many runs of drain -state
+//	drain         drains a backlog with the relay, with a simple relay built on go-mysql and sarama, and with Debezium,
+//	              default and tuned; the upper limits are a packet counter and a producer of prepared records
+//	latency       measures commit-to-consumer time and CPU under a steady load; the lower limit is a writer that
+//	              publishes right after its commit
+//	idle          measures the cost of following an idle server
+//	memory        reports peak memory for a huge transaction on an unwatched table and one on an outbox table
+//	skip          compares the reader on unwatched rows with a packet counter, with and without checksums
+//	decode        compares the relay's decoder and reader with go-mysql's parser
+//	exactly-once  compares the two delivery modes
+//	scale         varies one property of the backlog at a time, and fits a cost model
+//	json-path     compares a key from a JSON path with a key column
+//	all           runs all of the above
+//	serve         keeps the servers and rows of drain for repeated runs of drain -state
+//	docs          rewrites the figures in README.md and docs/performance.md
 //
-// The program measures all from outside (rusage, /proc, what is visible in Kafka) and deliberately adds nothing to the relay. For -cpuprofile the
-// relay's main file is replaced while it is built (go build -overlay), so the product has no switch for it.
+// Everything is measured from outside (rusage, /proc and Kafka), so the relay has no code for it. For -cpuprofile the
+// relay's main file is replaced at build time (go build -overlay).
 package main

@@ -2,11 +2,9 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,7 +18,7 @@ const figuresFile = "docs/performance/figures.json"
 // docPages are the pages with figures in them.
 var docPages = []string{"README.md", "docs/performance.md"}
 
-// docsCommand writes the charts and the figures of the documentation anew from the file of a run.
+// docsCommand rewrites the figures in the documentation from figuresFile.
 func docsCommand(_ context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("docs", flag.ContinueOnError)
 	root := flags.String("root", ".", "root of the repository")
@@ -40,16 +38,13 @@ func docsCommand(_ context.Context, args []string, out io.Writer) error {
 	return nil
 }
 
-// documentation gives the pages and charts as the file of figures has them, by path below the root. Without that file the pages say how to measure.
+// documentation returns the pages with their figures filled in, by path below the root.
 func documentation(root string) (map[string]string, error) {
 	r, err := readReport(filepath.Join(root, figuresFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		r, err = new(report), nil
-	}
 	if err != nil {
 		return nil, err
 	}
-	files := r.charts()
+	files := map[string]string{}
 	for _, page := range docPages {
 		text, err := os.ReadFile(filepath.Join(root, page))
 		if err != nil {
@@ -91,14 +86,8 @@ func (r *report) fill(page string) (string, error) {
 	}
 }
 
-// block gives the Markdown of a name: a table of the run, or one that is made of several.
+// block returns the Markdown of a named block.
 func (r *report) block(name string) (string, error) {
-	switch {
-	case name == "summary" && len(r.Tables) == 0:
-		return "", nil
-	case len(r.Tables) == 0:
-		return "To be measured on quiet cores.\n", nil
-	}
 	switch name {
 	case "run":
 		quick := ""
@@ -108,84 +97,10 @@ func (r *report) block(name string) (string, error) {
 		return wrap(fmt.Sprintf("Measured on %s at commit `%s`%s: %d cores of %s, %s GiB, Linux %s; %s.",
 			r.Date, r.Commit, quick, r.Host.Cores, r.Host.Processor, digits(r.Host.MemoryGiB), r.Host.Kernel,
 			strings.Join(r.Versions, ", "))), nil
-	case "rates":
-		return r.across(figureRate) + picture("rates", "rows per second"), nil
-	case "processor":
-		return r.across(figureCPU) + picture("processor", "processor time per row"), nil
-	case "peaks":
-		return r.across(figurePeak) + picture("peaks", "peak memory"), nil
-	case "latencies":
-		return picture("latency", "latency"), nil
 	case "summary":
-		return r.summary(), nil
-	case "shares":
-		return r.shares(), nil
-	case "ratios":
-		return r.ratios(), nil
+		return r.summary()
 	}
-	for _, t := range r.Tables {
-		if t.Name == name {
-			return t.markdown(), nil
-		}
-	}
-	if slices.ContainsFunc(suiteOf("all", nil, false), func(b planned) bool { return strings.HasPrefix(name, b.name) }) {
-		return "Not measured in this run.\n", nil
-	}
-	return "", fmt.Errorf("no benchmark gives figures of the name %s", name)
-}
-
-func picture(name, title string) string {
-	return fmt.Sprintf("\n![%s](performance/%s.svg)\n", title, name)
-}
-
-// drains are the tables of the drains.
-func (r *report) drains() []*table {
-	return slices.DeleteFunc(slices.Clone(r.Tables), func(t *table) bool { return !strings.HasPrefix(t.Name, "drain-") })
-}
-
-// across is one figure of all drains.
-func (r *report) across(name string) string {
-	var contestants []string
-	for _, t := range r.drains() {
-		for _, c := range t.Contestants {
-			if _, ok := t.median(name, c); ok && !slices.Contains(contestants, c) {
-				contestants = append(contestants, c)
-			}
-		}
-	}
-	var b strings.Builder
-	heading(&b, name, contestants)
-	for _, t := range r.drains() {
-		for _, f := range t.Figures {
-			if f.Name == name {
-				f.Name = strings.TrimPrefix(t.Name, "drain-")
-				f.line(&b, contestants)
-			}
-		}
-	}
-	return b.String()
-}
-
-func (t *table) markdown() string {
-	var b strings.Builder
-	b.WriteString(wrap(strings.ToUpper(t.About[:1])+t.About[1:]+".") + "\n")
-	heading(&b, "", t.Contestants)
-	for _, f := range t.Figures {
-		f.line(&b, t.Contestants)
-	}
-	return b.String()
-}
-
-func heading(b *strings.Builder, first string, columns []string) {
-	fmt.Fprintf(b, "| %s | %s |\n|---|%s\n", first, strings.Join(columns, " | "), strings.Repeat("--:|", len(columns)))
-}
-
-func (f figure) line(b *strings.Builder, contestants []string) {
-	b.WriteString("| " + f.Name + " |")
-	for _, c := range contestants {
-		b.WriteString(" " + f.cell(c) + " |")
-	}
-	b.WriteByte('\n')
+	return "", fmt.Errorf("unknown block of figures: %s", name)
 }
 
 // againstDebezium returns the relay's figure and that of Debezium's better configuration. Only for the rate is more
@@ -207,71 +122,45 @@ func (t *table) againstDebezium(figure string) (ours, theirs float64, ok bool) {
 	return ours, slices.Min(both), true
 }
 
-func ratioText(ours, theirs float64) string {
-	if ours < theirs {
-		return fmt.Sprintf("1/%.1f", theirs/ours)
+// summary returns the table that compares the relay with Debezium on the long mixed backlog.
+func (r *report) summary() (string, error) {
+	const headline = "drain-mixed-long"
+	i := slices.IndexFunc(r.Tables, func(t *table) bool { return t.Name == headline })
+	if i < 0 {
+		return "", fmt.Errorf("the run lacks %s", headline)
 	}
-	return fmt.Sprintf("%.1f×", ours/theirs)
-}
-
-// summary returns the README's table.
-func (r *report) summary() string {
 	var b strings.Builder
-	heading(&b, "", []string{"Relay", "Debezium", "Ratio"})
-	add := func(what, name, figure string, decimals int) {
-		for _, t := range r.Tables {
-			if ours, theirs, ok := t.againstDebezium(figure); ok && t.Name == name {
-				fmt.Fprintf(&b, "| %s | %.*f | %.*f | %s |\n", what, decimals, ours, decimals, theirs, ratioText(ours, theirs))
-			}
-		}
-	}
-	add("Rows/s, backlog of 2,000,000 rows", "drain-mixed-long", figureRate, 0)
-	add("CPU per row in that backlog, µs", "drain-mixed-long", figureCPU, 1)
-	add("Peak memory in that backlog, MiB", "drain-mixed-long", figurePeak, 0)
-	add("Rows/s, short backlog of single-row transactions", "drain-single", figureRate, 0)
-	add("Commit to consumer at 500 transactions/s, p99, ms", "latency-500", figureP99, 1)
-	add("Start to first record, s", "drain-mixed-long", figureFirst, 2)
-	return b.String()
-}
-
-// ratios compares every drain with Debezium, the long backlogs first.
-func (r *report) ratios() string {
-	figures := []string{figureRate, figureCPU, figurePeak}
-	var long, short strings.Builder
-	heading(&long, "relay ÷ Debezium", figures)
-	for _, t := range r.drains() {
-		b := &short
-		if strings.HasSuffix(t.Name, "-long") {
-			b = &long
-		}
-		b.WriteString("| " + strings.TrimPrefix(t.Name, "drain-") + " |")
-		for _, figure := range figures {
-			cell := "–"
-			if ours, theirs, ok := t.againstDebezium(figure); ok {
-				cell = ratioText(ours, theirs)
-			}
-			b.WriteString(" " + cell + " |")
-		}
-		b.WriteByte('\n')
-	}
-	return long.String() + short.String()
-}
-
-// shares tells who had the processor during the relay's drains, and so what rate there could be.
-func (r *report) shares() string {
-	var b strings.Builder
-	heading(&b, "", []string{"relay, µs per row", "MySQL and Kafka, µs per row", "cores busy", "rows/s", "rows/s with all cores busy", "the same if the relay cost nothing"})
-	for _, t := range r.drains() {
-		rate, ok1 := t.median(figureRate, "relay")
-		ours, ok2 := t.median(figureAll, "relay")
-		servers, ok3 := t.median(figureServers, "relay")
-		if !ok1 || !ok2 || !ok3 {
+	b.WriteString("| Backlog of 2,000,000 rows | Relay | Debezium | Difference |\n|---|--:|--:|---|\n")
+	for _, line := range []struct {
+		what, figure string
+		decimals     int
+		more, less   string
+	}{
+		{"Rows per second", figureRate, 0, "faster", "slower"},
+		{"CPU per row, µs", figureCPU, 1, "more CPU", "less CPU"},
+		{"Peak memory, MiB", figurePeak, 0, "more memory", "less memory"},
+		{"Start to first record, s", figureFirst, 2, "later", "sooner"},
+	} {
+		ours, theirs, ok := r.Tables[i].againstDebezium(line.figure)
+		if !ok {
 			continue
 		}
-		cores := float64(r.Host.Cores) * 1e6
-		fmt.Fprintf(&b, "| %s | %.2f | %.2f | %.2f | %.0f | %.0f | %.0f |\n", strings.TrimPrefix(t.Name, "drain-"), ours, servers, rate*(ours+servers)/1e6, rate, cores/(ours+servers), cores/servers)
+		ratio, word := ours/theirs, line.more
+		if ratio < 1 {
+			ratio, word = 1/ratio, line.less
+		}
+		fmt.Fprintf(&b, "| %s | %.*f | %.*f | %s× %s |\n",
+			line.what, line.decimals, ours, line.decimals, theirs, roundRatio(ratio), word)
 	}
-	return b.String()
+	return b.String(), nil
+}
+
+// roundRatio keeps a decimal only below 10.
+func roundRatio(ratio float64) string {
+	if ratio < 10 {
+		return fmt.Sprintf("%.1f", ratio)
+	}
+	return fmt.Sprintf("%.0f", ratio)
 }
 
 // wrap breaks a paragraph into lines of at most 120 columns.

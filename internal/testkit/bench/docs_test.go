@@ -1,44 +1,41 @@
 package main
 
 import (
-	"encoding/xml"
-	"errors"
-	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 )
 
 func smallReport() *report {
-	t := &table{Name: "drain-mixed", Contestants: []string{"relay", "debezium-tuned", "packets"}}
-	values := map[string][]float64{"relay": {150_000, 160_000, 155_000}, "debezium-tuned": {10_000}, "packets": {900_000}}
-	t.add(figureRate, 0, func(c string) []float64 { return values[c] })
-	t.judge(figureRate, t.ratio(figureRate, "debezium-tuned", 15, false))
-	l := &table{Name: "latency-500", Contestants: []string{"relay", "direct"}}
-	l.add(figureP50, 2, func(string) []float64 { return []float64{1.5} })
-	l.add(figureP99, 2, func(string) []float64 { return []float64{9} })
-	return &report{Date: "2026-01-02", Commit: "abc", Tables: []*table{t, l}}
+	t := &table{Name: "drain-mixed-long", Contestants: []string{"relay", "debezium-tuned"}}
+	rates := map[string][]float64{"relay": {150_000, 160_000, 155_000}, "debezium-tuned": {20_000}}
+	costs := map[string][]float64{"relay": {3}, "debezium-tuned": {56}}
+	t.add(figureRate, 0, func(c string) []float64 { return rates[c] })
+	t.add(figureCPU, 2, func(c string) []float64 { return costs[c] })
+	return &report{Tables: []*table{t}}
 }
 
 func TestBlocksOfAPageAreFilled(t *testing.T) {
 	t.Parallel()
-	page := "# Title\n" + blockBegin + "rates -->\nold\n" + blockEnd + "text\n" +
-		blockBegin + "ratios -->\n" + blockEnd
+	page := "# Title\n" + blockBegin + "summary -->\nold\n" + blockEnd + "text\n"
 	got, err := smallReport().fill(page)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "# Title\n" + blockBegin + "rates -->\n| rows/s | relay | debezium-tuned | packets |\n|---|--:|--:|--:|\n| mixed | 155000 ±3% | 10000 | 900000 |\n\n![rows per second](performance/rates.svg)\n" + blockEnd + "text\n" +
-		blockBegin + "ratios -->\n| relay ÷ Debezium | rows/s | µs CPU per row | MiB peak RSS |\n|---|--:|--:|--:|\n" +
-		"| mixed | 15.5× | – | – |\n" + blockEnd
+	want := "# Title\n" + blockBegin + "summary -->\n" +
+		"| Backlog of 2,000,000 rows | Relay | Debezium | Difference |\n|---|--:|--:|---|\n" +
+		"| Rows per second | 155000 | 20000 | 7.8× faster |\n| CPU per row, µs | 3.0 | 56.0 | 19× less CPU |\n" +
+		blockEnd + "text\n"
+	if _, err := new(report).fill(page); err == nil {
+		t.Error("a run without the headline workload filled the summary")
+	}
 	if got != want {
 		t.Errorf("the page is\n%s\nwant\n%s", got, want)
 	}
 	if again, err := smallReport().fill(got); err != nil || again != got {
 		t.Errorf("filled again it is\n%s, %v", again, err)
 	}
-	for _, bad := range []string{blockBegin + "nothing -->\n" + blockEnd, blockBegin + "rates -->\n"} {
+	for _, bad := range []string{blockBegin + "nothing -->\n" + blockEnd, blockBegin + "summary -->\n"} {
 		if _, err := smallReport().fill(bad); err == nil {
 			t.Errorf("%q was filled", bad)
 		}
@@ -53,28 +50,6 @@ func TestRatiosUseDebeziumsBetterConfiguration(t *testing.T) {
 		drain.add(figure, 0, func(c string) []float64 { return values[c] })
 		if _, got, _ := drain.againstDebezium(figure); got != want {
 			t.Errorf("%s: compared with %v, want %v", figure, got, want)
-		}
-	}
-}
-
-func TestChartsAreWellFormed(t *testing.T) {
-	t.Parallel()
-	charts := smallReport().charts()
-	if len(charts) != 2 {
-		t.Errorf("%d charts of figures of two kinds", len(charts))
-	}
-	for _, name := range []string{"rates", "latency"} {
-		text := charts["docs/performance/"+name+".svg"]
-		d := xml.NewDecoder(strings.NewReader(text))
-		var err error
-		for err == nil {
-			_, err = d.Token()
-		}
-		if !errors.Is(err, io.EOF) {
-			t.Errorf("%s: %v", name, err)
-		}
-		if !strings.Contains(text, ">relay</text>") || strings.Contains(text, "NaN") || strings.Contains(text, "Inf") {
-			t.Errorf("%s is\n%s", name, text)
 		}
 	}
 }

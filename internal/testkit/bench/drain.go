@@ -403,9 +403,9 @@ func (f *drainFlags) drainOnce(ctx context.Context, s *servers, c contestant, pr
 
 // drainTable compares the contestants.
 func drainTable(w workload, contestants []string, results map[string][]drainRun, verified bool) *table {
-	checked := "each run's topic was consumed: every row once"
+	checked := "every row arrived once"
 	if !verified {
-		checked = "what was published was NOT checked"
+		checked = "the records were NOT checked"
 	}
 	var others []float64
 	for _, rs := range results {
@@ -414,7 +414,8 @@ func drainTable(w workload, contestants []string, results map[string][]drainRun,
 		}
 	}
 	t := &table{Name: "drain-" + w.Name, Contestants: contestants}
-	t.About = fmt.Sprintf("drain of %s; %s; others kept %.2f cores busy", strings.TrimPrefix(w.String(), w.Name+": "), checked, median(others))
+	t.About = fmt.Sprintf("drain of %s; %s; other processes used %.2f cores",
+		strings.TrimPrefix(w.String(), w.Name+": "), checked, median(others))
 	of := func(figure func(drainRun) float64) func(string) []float64 {
 		return func(c string) []float64 { return figures(results[c], figure) }
 	}

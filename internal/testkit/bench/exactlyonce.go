@@ -89,7 +89,8 @@ func deliverySets(delivery, topic string) []string {
 // exactlyOnceTable compares both deliveries.
 func exactlyOnceTable(w workload, drains map[string][]drainRun, latencies map[string][]latencyRun) *table {
 	t := &table{Name: "exactly-once", Contestants: []string{exactlyOnce, atLeastOnce}}
-	t.About = "both deliveries of the relay; drain of " + strings.TrimPrefix(w.String(), w.Name+": ") + "; each run's topic was consumed: every row once; then the latency to a consumer of committed records"
+	t.About = "both delivery modes; drain of " + strings.TrimPrefix(w.String(), w.Name+": ") +
+		"; every row arrived once; then the latency to a read-committed consumer"
 	of := func(figure func(drainRun) float64) func(string) []float64 {
 		return func(c string) []float64 { return figures(drains[c], figure) }
 	}

@@ -78,7 +78,8 @@ func foreignDecode(ctx context.Context, s *servers, rounds int, profile string) 
 			runs["relay"] = append(runs["relay"], r)
 		}
 		t := &table{Name: "decode-" + stream.short}
-		t.About = fmt.Sprintf("passing by %d %s, %s; processor time of replicas that read them from memory; the relay's compares checksums, go-mysql's does not", len(c.ends), stream.name, c.sizes())
+		t.About = fmt.Sprintf("CPU time to skip %d %s, %s, read from memory; only the relay verifies checksums",
+			len(c.ends), stream.name, c.sizes())
 		decodeFigures(t, "event", runs, wantForeign, wantForeignAllocs)
 		tables = append(tables, t)
 	}

@@ -37,7 +37,8 @@ func idleCommand(ctx context.Context, o global, args []string) ([]*table, error)
 	}
 	all = slices.DeleteFunc(all, func(w follower) bool { return w.start == nil || w.name == "relay-linger" })
 	runs := map[string][]latencyRun{}
-	t := &table{Name: "idle", About: fmt.Sprintf("nothing is written for %v, after %v of load; the relay at its defaults has heartbeats of 5 s on", length, f.warm+f.length)}
+	t := &table{Name: "idle"}
+	t.About = fmt.Sprintf("no writes for %v after %v of load; the relay has 5 s heartbeats", length, f.warm+f.length)
 	for _, w := range all {
 		w.idle = length
 		r, err := w.follow(ctx, s, f.phases)

@@ -83,7 +83,7 @@ func dispatch(ctx context.Context, args []string, out io.Writer) error {
 	g := global{broker: &broker{}}
 	defer g.broker.Close()
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
-	flags.BoolVar(&g.quick, "quick", false, "fewer rounds and rows: a look, not a measurement")
+	flags.BoolVar(&g.quick, "quick", false, "fewer rounds and rows, for a rough result")
 	flags.StringVar(&g.out, "out", "", "file for the figures as JSON")
 	if err := flags.Parse(args); err != nil {
 		return err

@@ -26,7 +26,7 @@ type memoryRun struct {
 
 func memoryCommand(ctx context.Context, g global, args []string) ([]*table, error) {
 	flags := flag.NewFlagSet("memory", flag.ContinueOnError)
-	foreign := flags.Int("foreign", 1000/g.parts(), "MB of the transaction on a foreign table")
+	foreign := flags.Int("foreign", 1000/g.parts(), "MB of the transaction on an unwatched table")
 	outbox := flags.Int("outbox", 1000/g.parts(), "MB of the transaction of outbox rows")
 	program := flags.String("relay", "", "the relay's program (default: built from the working tree)")
 	var sets list
@@ -228,7 +228,8 @@ func folderBytes(dir string) (int64, error) {
 
 // memoryTable has a column for each transaction: all of them are the relay's.
 func memoryTable(runs []memoryRun, disk int64) *table {
-	t := &table{Name: "memory", About: fmt.Sprintf("one huge transaction each, drained by the relay; MySQL's data folder grew to %.0f MiB; every topic was consumed: each row once", mib(disk))}
+	t := &table{Name: "memory"}
+	t.About = fmt.Sprintf("one huge transaction each; every row arrived once; MySQL used %.0f MiB of disk", mib(disk))
 	of := func(figure func(memoryRun) float64) func(string) []float64 {
 		return func(c string) []float64 {
 			return figures(slices.DeleteFunc(slices.Clone(runs), func(r memoryRun) bool { return r.name != c }), figure)

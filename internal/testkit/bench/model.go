@@ -72,11 +72,11 @@ func (p parts) times(row parts) (sum float64) {
 // table shows the prices.
 func (m *model) table() *table {
 	t := &table{Name: "scale-model", Contestants: []string{"relay"}}
-	t.About = "processor time of the relay for a row as a sum of its parts, fitted to the backlogs that differ in payload, transaction and foreign rows"
+	t.About = "the relay's CPU time per row, fitted to backlogs that vary payload, transaction size and unwatched rows"
 	price, worst := m.fit()
-	for i, name := range []string{"µs for a row", "µs more for each 1000 bytes of JSON", "µs more for a transaction, which its rows share", "µs more for each foreign row"} {
+	for i, name := range []string{"µs per row", "µs per kB of JSON", "µs per transaction", "µs per unwatched row"} {
 		t.add(name, 2, func(string) []float64 { return []float64{price[i]} })
 	}
-	t.add("% that a measured backlog is off at most", 0, func(string) []float64 { return []float64{worst * 100} })
+	t.add("Largest model error, %", 0, func(string) []float64 { return []float64{worst * 100} })
 	return t
 }

@@ -50,9 +50,11 @@ func dimensions() []dimension {
 			payload("100", 200_000, 100), payload("300", 200_000, 300), payload("1000", 100_000, 1000), payload("3000", 50_000, 3000), payload("10000", 20_000, 10_000), payload("100000", 2_000, 100_000),
 		}, true},
 		{"transaction", "outbox rows in a transaction", numbers(func(w *workload, n int) { w.PerTx = n }, 1, 10, 100, 1000), true},
-		{"foreign", "foreign rows for each outbox row", []point{foreign(200_000, 0), foreign(200_000, 1), foreign(50_000, 10), foreign(10_000, 100)}, true},
+		{"foreign", "unwatched rows per outbox row", []point{
+			foreign(200_000, 0), foreign(200_000, 1), foreign(50_000, 10), foreign(10_000, 100),
+		}, true},
 		{"partitions", "partitions of the topic", numbers(func(w *workload, n int) { w.Partitions = n }, 1, 4, 16, 256), false},
-		{"keys", "different keys", numbers(func(w *workload, n int) { w.Keys = n }, 1, 100, 100_000), false},
+		{"keys", "distinct keys", numbers(func(w *workload, n int) { w.Keys = n }, 1, 100, 100_000), false},
 		{"tables", "outbox tables under one pattern", numbers(func(w *workload, n int) { w.Tables = n }, 1, 100), false},
 		{"sources", "MySQL servers that share the rows, read by one process", []point{spread(1), spread(2), spread(4)}, false},
 	}

@@ -180,7 +180,8 @@ func (b skipBench) readOnce(ctx context.Context, stream skipStream, how string, 
 // Runs are short, and all that disturbs one makes it longer: so the best of them counts, not the median.
 func skipTable(stream skipStream, results map[string][]readRun) *table {
 	t := &table{Name: "skip-" + stream.short, Contestants: []string{"reader", "count", "crc"}}
-	t.About = fmt.Sprintf("skipping %d %s of a foreign table by the relay's reader, by counting packets, and by counting with checksums; best of %d runs", stream.transactions, stream.name, len(results["count"]))
+	t.About = fmt.Sprintf("skipping %d %s of an unwatched table: the relay's reader, a packet counter, "+
+		"and a counter that verifies checksums; best of %d runs", stream.transactions, stream.name, len(results["count"]))
 	best := func(figure func(readRun) float64) func(string) []float64 {
 		return func(c string) []float64 { return []float64{slices.Min(figures(results[c], figure))} }
 	}

@@ -83,7 +83,8 @@ func (w workload) String() string {
 	if w.Keys == 1 {
 		keys = " of one key"
 	}
-	return fmt.Sprintf("%s: %d outbox rows%s of about %d bytes of JSON in %d%s transactions of %d outbox and %d foreign rows, %d partitions",
+	return fmt.Sprintf("%s: %d outbox rows%s of about %d bytes of JSON in %d%s transactions "+
+		"of %d outbox and %d unwatched rows, %d partitions",
 		w.Name, w.Rows, keys, w.JSON, w.transactions(), compressed, w.PerTx, w.Foreign, w.Partitions)
 }
 
