@@ -28,7 +28,7 @@ func (r *Reader) checkCase(id uint64) error {
 					"if the relay cannot see the table, also copy the rule with the table's exact name", nil)
 		}
 		exact := v.exact()
-		exists, err := r.askAbout(exact, func(c *Conn) (bool, error) { return r.watchedExists(c, exact) })
+		exists, err := r.lookUpTable(exact, func(c *Conn) (bool, error) { return r.watchedExists(c, exact) })
 		if err != nil {
 			return err
 		}

@@ -63,7 +63,7 @@ func TestManyWritesAreReadTogether(t *testing.T) {
 	t.Parallel()
 	r, w := pairOf(t)
 	c := newCoalescer(r)
-	c.brought = muchBytes
+	c.lastRead = largeRead
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)
@@ -73,7 +73,7 @@ func TestManyWritesAreReadTogether(t *testing.T) {
 	}()
 	together := 0
 	for deadline := time.Now().Add(10 * time.Second); together == 0 && time.Now().Before(deadline); {
-		c.brought = muchBytes
+		c.lastRead = largeRead
 		c.await()
 		if n := c.waiting(t); n >= coalescedBytes/4 { // as much as fits into its buffer, if that is small
 			together = n
@@ -91,17 +91,17 @@ func TestAReadTellsWhatItHasBrought(t *testing.T) {
 	t.Parallel()
 	r, w := pairOf(t)
 	p := newPackets(r, 1<<20, func() {})
-	for _, n := range []int{muchBytes, 100, muchBytes + 1} {
+	for _, n := range []int{largeRead, 100, largeRead + 1} {
 		send(t, w, n)
-		for p.more.waiting(t) < n {
+		for p.batch.waiting(t) < n {
 			time.Sleep(time.Millisecond)
 		}
 		p.r = p.w
 		if err := p.receive(1); err != nil {
 			t.Fatal(err)
 		}
-		if p.more.brought != n {
-			t.Errorf("%d bytes and not %d", p.more.brought, n)
+		if p.batch.lastRead != n {
+			t.Errorf("%d bytes and not %d", p.batch.lastRead, n)
 		}
 	}
 }
@@ -112,17 +112,17 @@ func TestTheLastBytesAreNotHeldBack(t *testing.T) {
 	for _, more := range []int{0, 1, 5000} {
 		r, w := pairOf(t)
 		p := newPackets(r, 1<<20, func() {})
-		p.more.brought = muchBytes
+		p.batch.lastRead = largeRead
 		send(t, w, 4000)
 		if err := p.receive(4000); err != nil { // waits in vain for more
 			t.Fatal(err)
 		}
-		if n := p.more.wakesFor(t); n != 1 {
+		if n := p.batch.wakesFor(t); n != 1 {
 			t.Errorf("a reader is woken for no less than %d bytes", n)
 		}
 		for range 3 {
 			p.r = p.w
-			p.more.brought = muchBytes
+			p.batch.lastRead = largeRead
 			time.AfterFunc(20*time.Millisecond, func() { send(t, w, 100+more) })
 			begun := time.Now()
 			if err := p.receive(100 + more); err != nil {
@@ -140,19 +140,19 @@ func TestLittleIsReadAtOnce(t *testing.T) {
 	r, w := pairOf(t)
 	c := newCoalescer(r)
 	send(t, w, 10)
-	c.brought = muchBytes - 1
-	if n := testing.AllocsPerRun(100, c.await); n != 0 || c.lowest != 1 {
-		t.Errorf("%v allocations, woken for %d bytes", n, c.lowest)
+	c.lastRead = largeRead - 1
+	if n := testing.AllocsPerRun(100, c.await); n != 0 || c.lowWater != 1 {
+		t.Errorf("%v allocations, woken for %d bytes", n, c.lowWater)
 	}
 	send(t, w, coalescedBytes+1000)
-	c.brought = muchBytes
-	for deadline := time.Now().Add(10 * time.Second); c.lowest == 1 && time.Now().Before(deadline); {
+	c.lastRead = largeRead
+	for deadline := time.Now().Add(10 * time.Second); c.lowWater == 1 && time.Now().Before(deadline); {
 		c.await() // until enough has come
 	}
-	if n := testing.AllocsPerRun(100, c.await); n != 0 || c.lowest == 1 {
-		t.Errorf("%v allocations, woken for %d bytes", n, c.lowest)
+	if n := testing.AllocsPerRun(100, c.await); n != 0 || c.lowWater == 1 {
+		t.Errorf("%v allocations, woken for %d bytes", n, c.lowWater)
 	}
-	c.brought = 0
+	c.lastRead = 0
 	c.await()
 	if n := c.wakesFor(t); n != 1 {
 		t.Errorf("a reader is woken for no less than %d bytes", n)
@@ -164,20 +164,20 @@ func TestAConnectionEndsWhileMoreIsWaitedFor(t *testing.T) {
 	t.Parallel()
 	r, w := pairOf(t)
 	p := newPackets(r, 1<<20, func() {})
-	p.more.brought = muchBytes
+	p.batch.lastRead = largeRead
 	send(t, w, 10)
 	w.Close()
 	if err := p.receive(10); err != nil {
 		t.Fatal(err)
 	}
 	p.r = p.w
-	p.more.brought = muchBytes
+	p.batch.lastRead = largeRead
 	if err := p.receive(1); !errors.Is(err, io.EOF) || !p.failed {
 		t.Errorf("%v", err)
 	}
 	r, _ = pairOf(t)
 	p = newPackets(r, 1<<20, func() {})
-	p.more.brought = muchBytes
+	p.batch.lastRead = largeRead
 	time.AfterFunc(100*time.Millisecond, func() { r.Close() })
 	if err := p.receive(1); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("%v", err)
@@ -193,7 +193,7 @@ func TestOnlyTCPIsWaitedFor(t *testing.T) {
 		t.Error("a pipe is waited for")
 	}
 	r, _ := pairOf(t)
-	if c := newCoalescer(&clearGuard{Conn: r}); c.conn == nil {
+	if c := newCoalescer(&clearTextGuard{Conn: r}); c.conn == nil {
 		t.Error("a connection whose login was watched is not waited for")
 	}
 }

@@ -5,7 +5,7 @@ package binlog
 import "net"
 
 // coalescer lets nothing wait: see coalesce_linux.go.
-type coalescer struct{ brought int }
+type coalescer struct{ lastRead int }
 
 func newCoalescer(net.Conn) *coalescer { return new(coalescer) }
 

@@ -69,7 +69,7 @@ func (c *columnTracker) connected() {
 }
 
 // giveUp is called when the reader continues without transactions that the server lost or purged. Either may be nil.
-func (c *columnTracker) giveUp(lost, gap *gtid.Set) {
+func (c *columnTracker) dropLayouts(lost, gap *gtid.Set) {
 	if lost != nil || gap != nil {
 		c.absent = nil
 	}

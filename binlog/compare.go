@@ -175,7 +175,7 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 		if err != nil {
 			return fmt.Errorf("reading gtid_owned at %s: %w", s.Address, err)
 		}
-		executed, err := c.Executed(ctx, askTimeout)
+		executed, err := c.Executed(ctx, queryTimeout)
 		if err != nil {
 			return fmt.Errorf("the server at %s: %w", s.Address, err)
 		}
@@ -213,7 +213,7 @@ func (c *Conn) committing(ctx context.Context) (*gtid.Set, error) {
 	if c.mariaDB() { // its state includes them
 		return new(gtid.Set), nil
 	}
-	owned, err := c.Query(ctx, askTimeout, "SELECT @@global.gtid_owned")
+	owned, err := c.Query(ctx, queryTimeout, "SELECT @@global.gtid_owned")
 	if err != nil {
 		return nil, err
 	}
@@ -231,7 +231,7 @@ func mayReassign(s *Server, report *servercheck.Report, set *gtid.Set) bool {
 }
 
 // giveUp applies a change to the position.
-func (r *Reader) giveUp(s *Server, change positionChange) {
+func (r *Reader) applyChange(s *Server, change positionChange) {
 	r.servers.moveTo(s, r.gtids.seen, change)
 	if errant := change.errant; errant != nil {
 		r.log.Info("the source lacks a replica's own transactions, which had no outbox rows; continuing",
@@ -265,7 +265,7 @@ func (r *Reader) giveUp(s *Server, change positionChange) {
 
 // skipPurged adds transactions to the position that the server cannot send.
 func (r *Reader) skipPurged(purged *gtid.Set) {
-	r.columns.giveUp(nil, purged)
+	r.columns.dropLayouts(nil, purged)
 	r.gtids.seen.AddSet(purged)
 	for g := range purged.Ranges() {
 		r.pending.add(g)
@@ -275,7 +275,7 @@ func (r *Reader) skipPurged(purged *gtid.Set) {
 
 // forget removes transactions from the position, because their GTIDs may be assigned again.
 func (r *Reader) forget(lost *gtid.Set) {
-	r.columns.giveUp(lost, nil)
+	r.columns.dropLayouts(lost, nil)
 	r.gtids.seen.Subtract(lost)
 	if lost.Contains(r.gtids.place.Last) {
 		r.gtids.place.Micros = 0

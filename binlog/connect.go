@@ -66,7 +66,7 @@ func (r *Reader) connect(ctx context.Context) error {
 			return err
 		}
 		var c *ConnectError
-		permanent := lasting(err) || !r.retry.everConnected && errors.As(err, &c) && c.Lasting()
+		permanent := isPermanent(err) || !r.retry.everConnected && errors.As(err, &c) && c.Lasting()
 		if err := r.retry.rotation.Failed(err, permanent); err != nil {
 			if e, ok := errors.AsType[*SourceError](err); !ok || !e.Unconfirmed {
 				r.retry.startOver()
@@ -95,16 +95,16 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 		c.Close()
 		return err
 	}
-	r.dump.conn, r.retry.everConnected, r.dump.settled, r.dump.idle = c, true, false, Place{}
+	r.dump.conn, r.retry.everConnected, r.dump.streaming, r.dump.idle = c, true, false, Place{}
 	// A dump that is still in doubt must not claim to have caught up before the server has answered.
 	_, refusedBefore := r.retry.refusals[s.Address]
-	r.dump.told = refusedBefore || r.gtids.sample.Micros != 0
+	r.dump.announced = refusedBefore || r.gtids.sample.Micros != 0
 	if m != nil {
 		r.startMonitor(ctx, m)
 	}
 	r.dump.pk = newPackets(c.Conn.Conn.Conn, r.buf.size, r.beforeRead)
 	r.dump.lingered = 0
-	r.dump.pk.limit = min(firstLimit<<min(r.retry.failures-1, 10), maxLimit)
+	r.dump.pk.limit = min(firstReadTimeout<<min(r.retry.failures-1, 10), maxReadTimeout)
 	r.metrics.connects.Inc()
 	// A relay counts as ready once it is connected. If it then stopped without the columns, later DDL could hide them.
 	if r.columns.connected(); r.columns.lookupDue {
@@ -143,7 +143,7 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 		r.noteUnlogged(err)
 		return nil, nil, err
 	}
-	if a, b, found := r.watched.twins(); found && s.FoldCase {
+	if a, b, found := r.watched.caseDuplicates(); found && s.FoldCase {
 		return nil, nil, &SourceError{
 			Reason: ReasonTableNames, Hint: "spell the table's name the same way in all rules",
 			Detail: fmt.Sprintf("%s and %s are one table on the server at %s, which ignores case in table names",
@@ -166,7 +166,7 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 		return nil, nil, err
 	}
 	r.passUnlogged(s)
-	r.giveUp(s, change)
+	r.applyChange(s, change)
 	r.timePosition(ctx, c, s)
 	if f, ok := r.flavor.(*mariaDBFlavor); ok {
 		r.servers.tieTo(s)

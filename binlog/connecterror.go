@@ -65,10 +65,10 @@ func (e *ConnectError) Error() string {
 		return fmt.Sprintf("connecting to %s: %s; check %s", server, setting, setting.key)
 	case errors.As(e.Err, &my):
 		return server + " " + e.refusal(my)
-	case errors.Is(e.Err, errAnswer):
+	case errors.Is(e.Err, errLoginResponse):
 		return fmt.Sprintf("%s takes no password for user %q without encryption; set %s to required or stricter",
 			server, e.User, tlsMode)
-	case isClear(e.Err):
+	case isClearText(e.Err):
 		return fmt.Sprintf("%s asks for the password of user %q in clear text, on a connection without TLS; "+
 			"set %s to verify-identity, or create the account with caching_sha2_password", server, e.User, tlsMode)
 	case named:
@@ -155,11 +155,11 @@ func (e *ConnectError) Lasting() bool {
 	}
 	_, secured := tlsfault.Find(e.Err, "", "", false)
 	_, named := pluginOf(e.Err)
-	return secured || named || isNoTLS(e.Err) || isClear(e.Err) || errors.Is(e.Err, errAnswer)
+	return secured || named || isNoTLS(e.Err) || isClearText(e.Err) || errors.Is(e.Err, errLoginResponse)
 }
 
-// isClear looks into the text: the library keeps no more of an error of reading.
-func isClear(err error) bool { return strings.Contains(err.Error(), errClear.Error()) }
+// isClearText looks into the text: the library keeps no more of an error of reading.
+func isClearText(err error) bool { return strings.Contains(err.Error(), errClearText.Error()) }
 
 func isTimeout(err error) bool {
 	var timeout net.Error

@@ -100,14 +100,14 @@ func (c *Conn) Idle(ctx context.Context, d time.Duration) error {
 // Dial connects, authenticates and pins the session settings. It blocks for at most l.Timeout (10 s by default), also
 // on a frozen server, and returns early when ctx ends. The connection is closed when ctx ends.
 func Dial(ctx context.Context, l Login) (*Conn, error) {
-	fault := &ConnectError{Address: l.At(), User: l.User, passwordKey: l.PasswordKey}
-	c, err := l.dial(ctx, true, fault)
+	connErr := &ConnectError{Address: l.At(), User: l.User, passwordKey: l.PasswordKey}
+	c, err := l.dial(ctx, true, connErr)
 	if err != nil && l.TLSOptional && isNoTLS(err) {
-		c, err = l.dial(ctx, false, fault)
+		c, err = l.dial(ctx, false, connErr)
 	}
 	if err != nil {
-		fault.Err = redact.Error(err, fault.password, l.User)
-		return nil, fault
+		connErr.Err = redact.Error(err, connErr.password, l.User)
+		return nil, connErr
 	}
 	return c, nil
 }
@@ -115,7 +115,7 @@ func Dial(ctx context.Context, l Login) (*Conn, error) {
 func isNoTLS(err error) bool { return strings.Contains(err.Error(), "does not support TLS") }
 
 // dial makes one attempt and notes in fault how it is made.
-func (l Login) dial(ctx context.Context, secure bool, fault *ConnectError) (*Conn, error) {
+func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*Conn, error) {
 	timeout := l.Timeout
 	if timeout == 0 {
 		timeout = defaultConnectTimeout
@@ -139,8 +139,8 @@ func (l Login) dial(ctx context.Context, secure bool, fault *ConnectError) (*Con
 			return nil, &settingError{what: "the password", key: key, err: err}
 		}
 	}
-	fault.password = password
-	fault.encrypted, fault.certificate = cfg != nil, cfg != nil && len(cfg.Certificates) > 0
+	connErr.password = password
+	connErr.encrypted, connErr.certificate = cfg != nil, cfg != nil && len(cfg.Certificates) > 0
 	c := &Conn{login: l, stop: func() bool { return true }}
 	deadline := time.Now().Add(timeout)
 	dial := l.Dial
@@ -166,7 +166,7 @@ func (l Login) dial(ctx context.Context, secure bool, fault *ConnectError) (*Con
 				return below, below.SetDeadline(deadline)
 			}
 			if network != "unix" {
-				watch := &clearGuard{Conn: nc}
+				watch := &clearTextGuard{Conn: nc}
 				loggedIn = watch.done
 				return watch, watch.SetDeadline(deadline)
 			}
@@ -215,34 +215,34 @@ func (c *Conn) setUpSession() error {
 // clearSwitch is how a server asks for the password as it is (protocol packet AuthSwitchRequest).
 var clearSwitch = []byte("\xfemysql_clear_password\x00")
 
-// errClear is the refusal to send a password that everybody on the way could read. The library would send it.
-var errClear = errors.New("the server asks for the password in clear text")
+// errClearText is the refusal to send a password that everybody on the way could read. The library would send it.
+var errClearText = errors.New("the server asks for the password in clear text")
 
-// clearGuard looks at what the server says during a login without TLS.
-type clearGuard struct {
+// clearTextGuard looks at what the server says during a login without TLS.
+type clearTextGuard struct {
 	net.Conn
-	passed bool // the login is over
-	said   []byte
+	loggedIn bool // the login is over
+	received []byte
 }
 
 // Read implements net.Conn.
-func (g *clearGuard) Read(b []byte) (int, error) {
+func (g *clearTextGuard) Read(b []byte) (int, error) {
 	n, err := g.Conn.Read(b)
-	if g.passed {
+	if g.loggedIn {
 		return n, err
 	}
-	g.said = append(g.said, b[:n]...)
-	if bytes.Contains(g.said, clearSwitch) {
-		return 0, errClear
+	g.received = append(g.received, b[:n]...)
+	if bytes.Contains(g.received, clearSwitch) {
+		return 0, errClearText
 	}
-	if len(g.said) > 1<<16 { // a login is short
-		g.said = g.said[len(g.said)-len(clearSwitch):]
+	if len(g.received) > 1<<16 { // a login is short
+		g.received = g.received[len(g.received)-len(clearSwitch):]
 	}
 	return n, err
 }
 
 // done ends the look at the stream.
-func (g *clearGuard) done() { g.passed, g.said = true, nil }
+func (g *clearTextGuard) done() { g.loggedIn, g.received = true, nil }
 
 // pluginOf is the plugin for passwords that an error of the library names as one that it does not speak.
 func pluginOf(err error) (string, bool) {
@@ -252,15 +252,15 @@ func pluginOf(err error) (string, bool) {
 	return name, found && quoted && closed
 }
 
-// errAnswer is a panic of the library at an answer that it does not understand. It happens where a server refuses to give the key that encrypts
+// errLoginResponse is a panic of the library at an answer that it does not understand. It happens where a server refuses to give the key that encrypts
 // a password on a connection without TLS.
-var errAnswer = errors.New("unexpected response to the login")
+var errLoginResponse = errors.New("unexpected response to the login")
 
 // login calls the library and survives it.
 func login(connect func() (*client.Conn, error)) (c *client.Conn, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			c, err = nil, fmt.Errorf("%w: %v", errAnswer, p)
+			c, err = nil, fmt.Errorf("%w: %v", errLoginResponse, p)
 		}
 	}()
 	return connect()

@@ -6,19 +6,19 @@ import (
 
 // dumpState is the replication connection. The server and the coordinates stay set after it ends.
 type dumpState struct {
-	conn     *Conn
-	pk       *packets    // nil while not connected
-	monitor  *monitor    // nil in a Reader that looks ahead
-	gate     *filterGate // nil if the server does not show its filters
-	review   dumpReview
-	server   *Server
-	file     string
-	pos      uint64
-	idle     Place  // coordinates of the last heartbeat; zero before the first
-	rotated  bool   // the last file ended with a ROTATE event
-	told     bool   // the caller knows that this connection has caught up
-	settled  bool   // something new has arrived, so the short read timeout applies
-	lingered uint64 // bytes read when Options.Linger was last applied
+	conn      *Conn
+	pk        *packets    // nil while not connected
+	monitor   *monitor    // nil in a Reader that looks ahead
+	gate      *filterGate // nil if the server does not show its filters
+	review    dumpReview
+	server    *Server
+	file      string
+	pos       uint64
+	idle      Place  // coordinates of the last heartbeat; zero before the first
+	rotated   bool   // the last file ended with a ROTATE event
+	announced bool   // the caller knows that this connection has caught up
+	streaming bool   // something new has arrived, so the short read timeout applies
+	lingered  uint64 // bytes read when Options.Linger was last applied
 }
 
 // advance tracks the offset in the file. Offsets in event headers have 32 bits and wrap at 4 GiB; artificial events

@@ -127,7 +127,7 @@ func grantHint(privileges, user string) string {
 // they are. Error 1236 has many causes, which only its text tells apart.
 func classify(err error, address, user string) error {
 	var s *serverError
-	if lasting(err) || !errors.As(err, &s) {
+	if isPermanent(err) || !errors.As(err, &s) {
 		return err
 	}
 	refused := func(reason Reason, what, hint string) *SourceError {

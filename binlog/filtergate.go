@@ -55,7 +55,7 @@ func (g *filterGate) admit(id gtid.GTID) error {
 
 func (g *filterGate) check(c *Conn) error {
 	m := g.monitor
-	executed, err := c.Executed(m.ctx, askTimeout)
+	executed, err := c.Executed(m.ctx, queryTimeout)
 	if err != nil {
 		return err
 	}

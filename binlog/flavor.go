@@ -67,7 +67,7 @@ func (r *Reader) chooseFlavor(ctx context.Context, c *Conn, s *Server) error {
 	switch kind := c.positionKind(s); {
 	case kind == gtid.KindMariaDB:
 		if _, same := r.flavor.(*mariaDBFlavor); !same {
-			r.flavor = &mariaDBFlavor{r: r, flaws: map[gtid.UUID]positionChange{}}
+			r.flavor = &mariaDBFlavor{r: r, mismatches: map[gtid.UUID]positionChange{}}
 		}
 	case kind == gtid.KindFile, r.gtids.seen.Kind() == gtid.KindFile:
 		r.flavor = &fileFlavor{r: r}

@@ -73,7 +73,7 @@ func (f *fileFlavor) startDump(ctx context.Context, c *Conn, s *Server) error {
 		at = s.binlog.first
 		r.pass(bytesBefore(at))
 	}
-	executed, err := c.executedGTIDs(ctx, askTimeout)
+	executed, err := c.executedGTIDs(ctx, queryTimeout)
 	if err != nil {
 		return err
 	}

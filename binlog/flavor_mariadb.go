@@ -19,10 +19,10 @@ import (
 type mariaDBFlavor struct {
 	r *Reader
 	// flaws are the lost and gap sets that only a dump of each server could reveal. The next connect applies them.
-	flaws    map[gtid.UUID]positionChange
-	incident string // coordinates of the incident at which the last dump ended
-	torn     Place  // the file inside whose last transaction the last dump ended
-	filtered bool   // the server has filters, which leave numbers out of its binlog
+	mismatches map[gtid.UUID]positionChange
+	incident   string // coordinates of the incident at which the last dump ended
+	torn       Place  // the file inside whose last transaction the last dump ended
+	filtered   bool   // the server has filters, which leave numbers out of its binlog
 
 	deleted *gtid.Set // the entries of deleted domains in the server's older GTID lists
 
@@ -44,7 +44,7 @@ func (f *mariaDBFlavor) align(ctx context.Context, c *Conn, s *Server) error {
 		}
 	}
 	s.Executed = s.withPredecessors(f.r.gtids.seen)
-	if gap := f.flaws[s.UUID].gap; gap != nil {
+	if gap := f.mismatches[s.UUID].gap; gap != nil {
 		s.Purged.AddSet(gap)
 	}
 	return nil
@@ -55,13 +55,13 @@ func (f *mariaDBFlavor) replaced(
 ) (*gtid.Set, error) {
 	f.filtered = report.Filtered()
 	lost, err := f.r.reusedGTIDs(ctx, c, s, report)
-	lost.AddSet(intersection(f.r.gtids.seen, f.flaws[s.UUID].lost))
+	lost.AddSet(intersection(f.r.gtids.seen, f.mismatches[s.UUID].lost))
 	return lost, err
 }
 
 func (f *mariaDBFlavor) startDump(ctx context.Context, c *Conn, s *Server) error {
 	r := f.r
-	delete(f.flaws, s.UUID)
+	delete(f.mismatches, s.UUID)
 	offset := uint64(fileStart)
 	file, before, err := f.afterTornFile(ctx, c, s)
 	if err == nil && before == nil {
@@ -93,7 +93,7 @@ func (f *mariaDBFlavor) stateAtPlace(ctx context.Context, c *Conn, s *Server) (*
 		return nil, nil
 	}
 	query := fmt.Sprintf("SELECT BINLOG_GTID_POS(%s, %d)", quoted(place.File), place.Position)
-	text, err := c.Query(ctx, firstLimit, query)
+	text, err := c.Query(ctx, firstReadTimeout, query)
 	if err != nil || text == "" {
 		return nil, err
 	}
@@ -230,27 +230,27 @@ func (f *mariaDBFlavor) checkJump(last int64) error {
 	if r.group.known {
 		return nil
 	}
-	if flaw := f.flawBefore(id, last, below); flaw != (positionChange{}) {
-		f.flaws[r.dump.server.UUID] = flaw
+	if mismatch := f.mismatchBefore(id, last, below); mismatch != (positionChange{}) {
+		f.mismatches[r.dump.server.UUID] = mismatch
 		return errPositionNotLogged
 	}
 	return nil
 }
 
-// flawBefore compares the number that precedes id in the binlog with the one in the position.
-func (f *mariaDBFlavor) flawBefore(id gtid.GTID, logged, read int64) (flaw positionChange) {
+// mismatchBefore compares the number that precedes id in the binlog with the one in the position.
+func (f *mariaDBFlavor) mismatchBefore(id gtid.GTID, logged, read int64) (mismatch positionChange) {
 	switch {
 	case f.followsUnlogged(id, logged):
 		if newest := newestByDomain(f.r.gtids.seen)[domainOf(id.UUID)].Number; newest > 0 && newest+1 < id.Number {
-			flaw.gap = setOf(gtid.Range{UUID: id.UUID, First: newest + 1, Last: id.Number - 1})
+			mismatch.gap = setOf(gtid.Range{UUID: id.UUID, First: newest + 1, Last: id.Number - 1})
 		}
 	case logged > 0 && read > logged: // the server lost them, and is the primary again
 		lost := gtid.Minus(setOf(gtid.Range{UUID: id.UUID, First: logged + 1, Last: read}), f.r.dump.server.Purged)
 		if !lost.IsEmpty() {
-			flaw.lost = lost
+			mismatch.lost = lost
 		}
 	}
-	return flaw
+	return mismatch
 }
 
 func (f *mariaDBFlavor) rest() gtid.Range { return f.jumped }

@@ -38,24 +38,24 @@ func (f mysqlFlavor) review(s *Server) error {
 
 func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err error) {
 	r := f.r
-	if r.gtids.lacking, err = r.lookBehind(ctx, c, s); err != nil {
+	if r.gtids.unreadFile, err = r.firstUnreadFile(ctx, c, s); err != nil {
 		return err
 	}
-	behind := r.gtids.seen
-	if r.gtids.again = r.gtids.from != ""; r.gtids.again {
-		if behind, err = r.behindFile(ctx, c, s, r.gtids.from); err != nil {
+	exclude := r.gtids.seen
+	if r.gtids.resending = r.gtids.startFile != ""; r.gtids.resending {
+		if exclude, err = r.positionForFile(ctx, c, s, r.gtids.startFile); err != nil {
 			return err
 		}
-		r.gtids.from, r.gtids.lacking = "", ""
+		r.gtids.startFile, r.gtids.unreadFile = "", ""
 	}
-	if r.gtids.sample = r.sampleOn(s); r.gtids.sample.Micros != 0 && !r.gtids.again {
-		behind = r.gtids.seen.Clone()
-		behind.Remove(r.gtids.sample.Last)
+	if r.gtids.sample = r.sampleOn(s); r.gtids.sample.Micros != 0 && !r.gtids.resending {
+		exclude = r.gtids.seen.Clone()
+		exclude.Remove(r.gtids.sample.Last)
 	}
 	if err := r.prepareDump(c); err != nil {
 		return err
 	}
-	return c.requestDump(r.serverID, behind)
+	return c.requestDump(r.serverID, exclude)
 }
 
 func (f mysqlFlavor) beginGroup(ev *raw) error {
@@ -84,7 +84,7 @@ func (f mysqlFlavor) beginGroup(ev *raw) error {
 		r.group.known = true
 		return r.compareSample()
 	}
-	r.group.known = r.gtids.again && r.gtids.seen.Contains(g.GTID)
+	r.group.known = r.gtids.resending && r.gtids.seen.Contains(g.GTID)
 	return nil
 }
 

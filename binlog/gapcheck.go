@@ -24,23 +24,23 @@ type Place struct {
 	Micros int64
 }
 
-// skippedPage is how many events are asked for at once; each may hold a statement.
-const skippedPage = 20
+// eventsPerQuery is how many events are asked for at once; each may hold a statement.
+const eventsPerQuery = 20
 
-// lookBehind looks into the binlog behind the place where this server was read last, as far as to the first transaction that the reader lacks, and
+// firstUnreadFile looks into the binlog behind the place where this server was read last, as far as to the first transaction that the reader lacks, and
 // gives the file of that one, empty where there is none. It finds what the server would leave out in silence:
 //
 //   - transactions without GTID, in a file that has nothing else for the reader. They are an error;
 //   - transactions that the PREVIOUS_GTIDS of the next file lack, as those of a binlog that begins amid XA PREPAREs and XA COMMITs may (8.0.33 and
 //     9.7.4): the server begins with the last file of which the reader has all PREVIOUS_GTIDS, which then is one behind them. See Reader.rotate.
-func (r *Reader) lookBehind(ctx context.Context, c *Conn, s *Server) (lacking string, err error) {
+func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (unread string, err error) {
 	place := r.gtids.place
 	if place.File == "" || place.Server != s.UUID {
 		return "", nil
 	}
 	file, pos := place.File, place.Position
 	for {
-		rows, err := c.Rows(ctx, lookupTimeout, fmt.Sprintf("SHOW BINLOG EVENTS IN %s FROM %d LIMIT %d", quoted(file), max(pos, 4), skippedPage))
+		rows, err := c.Rows(ctx, lookupTimeout, fmt.Sprintf("SHOW BINLOG EVENTS IN %s FROM %d LIMIT %d", quoted(file), max(pos, 4), eventsPerQuery))
 		var my *mysql.MyError
 		if errors.As(err, &my) {
 			return "", nil // the file is gone, or the place is none of it: then there is nothing behind it that can be told
@@ -65,7 +65,7 @@ func (r *Reader) lookBehind(ctx context.Context, c *Conn, s *Server) (lacking st
 				return "", nil
 			}
 		}
-		if len(rows) == skippedPage {
+		if len(rows) == eventsPerQuery {
 			continue
 		}
 		if len(rows) == 0 && pos <= 4 {
@@ -163,18 +163,18 @@ func gtidOf(info string) (gtid.GTID, bool) {
 // quoted makes a string literal of the name of a file, which has no quotes.
 func quoted(file string) string { return "'" + strings.ReplaceAll(file, "'", "''") + "'" }
 
-// errLeftOut ends a connection whose dump begins behind transactions that the reader lacks. The next one asks for the file that has them.
-var errLeftOut = errors.New("the dump skipped unread transactions; requesting it again from an earlier file")
+// errDumpSkipped ends a connection whose dump begins behind transactions that the reader lacks. The next one asks for the file that has them.
+var errDumpSkipped = errors.New("the dump skipped unread transactions; requesting it again from an earlier file")
 
-// beginsAt is told the file with which the dump of a new connection begins.
-func (r *Reader) beginsAt(file string) error {
-	lacking := r.gtids.lacking
-	r.gtids.lacking = ""
-	if lacking == "" || binlogNumber(file) <= binlogNumber(lacking) {
+// checkFirstFile is told the file with which the dump of a new connection begins.
+func (r *Reader) checkFirstFile(file string) error {
+	unread := r.gtids.unreadFile
+	r.gtids.unreadFile = ""
+	if unread == "" || binlogNumber(file) <= binlogNumber(unread) {
 		return nil
 	}
-	r.gtids.from = lacking
-	return errLeftOut
+	r.gtids.startFile = unread
+	return errDumpSkipped
 }
 
 // binlogNumber gives the number of a binlog file, by which they are ordered.
@@ -183,9 +183,9 @@ func binlogNumber(file string) uint64 {
 	return n
 }
 
-// behindFile gives a set behind which the dump begins with a file or an earlier one: nothing but what its PREVIOUS_GTIDS hold, of what was read, and
+// positionForFile gives a set behind which the dump begins with a file or an earlier one: nothing but what its PREVIOUS_GTIDS hold, of what was read, and
 // what the server has purged.
-func (r *Reader) behindFile(ctx context.Context, c *Conn, s *Server, file string) (*gtid.Set, error) {
+func (r *Reader) positionForFile(ctx context.Context, c *Conn, s *Server, file string) (*gtid.Set, error) {
 	set, err := c.previousGTIDs(ctx, file)
 	if err != nil {
 		return nil, err
@@ -213,7 +213,7 @@ func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error
 }
 
 // known handles an event of a transaction that was read before and came again, since the dump began earlier than it had to.
-func (r *Reader) known(ev *raw) error {
+func (r *Reader) skipKnown(ev *raw) error {
 	g := &r.group
 	switch ev.Type {
 	case event.TypeXID, event.TypeXAPrepare, event.TypeTransactionPayload:

@@ -43,7 +43,7 @@ func (r *Reader) compareSample() error {
 	if r.gtids.probe {
 		return errSampleDiffers
 	}
-	r.dump.told = false
+	r.dump.announced = false
 	return nil
 }
 
@@ -184,7 +184,7 @@ func (p *commitProbe) commitTime(n int64) (int64, error) {
 		return 0, err
 	}
 	stream := newPackets(c.Conn.Conn.Conn, probeBuffer, func() {})
-	stream.limit = firstLimit
+	stream.limit = firstReadTimeout
 	micros, err := readCommitTime(stream, id, id.UUID == p.server.UUID)
 	var refused *serverError
 	if err == nil || errors.Is(err, io.EOF) && !stream.failed || errors.As(err, &refused) && refused.says(textAnonymous) {

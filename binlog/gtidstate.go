@@ -13,9 +13,9 @@ type gtidState struct {
 	head   event.GTID // of the last group
 	tags   event.Tags
 
-	lacking string // the file of the first transaction that a new dump must send
-	from    string // the file at which the next dump must start
-	again   bool   // the dump started early, so transactions in seen arrive again
-	sample  Place  // its Last is read again to detect GTID reuse; Micros is 0 when there is none
-	probe   bool   // the sample differed, so the next connect must find out which GTIDs were reused
+	unreadFile string // the file of the first transaction that a new dump must send
+	startFile  string // the file at which the next dump must start
+	resending  bool   // the dump started early, so transactions in seen arrive again
+	sample     Place  // its Last is read again to detect GTID reuse; Micros is 0 when there is none
+	probe      bool   // the sample differed, so the next connect must find out which GTIDs were reused
 }

@@ -64,8 +64,8 @@ func (r *Reader) warnOfUpdate(t *event.Table) {
 	}
 }
 
-// askAbout runs ask on a new connection to the server being read.
-func (r *Reader) askAbout(table TableName, ask func(*Conn) (bool, error)) (yes bool, err error) {
+// lookUpTable runs ask on a new connection to the server being read.
+func (r *Reader) lookUpTable(table TableName, ask func(*Conn) (bool, error)) (yes bool, err error) {
 	r.o.BeforeWait()
 	c, err := Dial(r.ctx, r.dump.conn.login)
 	if err == nil {

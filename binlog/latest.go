@@ -20,14 +20,14 @@ import (
 const (
 	// xaWait is how long a start at latest waits for branches that are prepared already.
 	xaWait = 10 * time.Second
-	// quietLooks is how often a start looks for a moment without writes and branches before it reads the binlog to tell.
-	quietLooks = 20
+	// quietPolls is how often a start looks for a moment without writes and branches before it reads the binlog to tell.
+	quietPolls = 20
 	// xaPause is between two looks at branches that are waited for.
 	xaPause = 50 * time.Millisecond
 	// namedBranches is how many branches a warning names.
 	namedBranches = 20
-	// askTimeout is for one small statement.
-	askTimeout = defaultConnectTimeout
+	// queryTimeout is for one small statement.
+	queryTimeout = defaultConnectTimeout
 )
 
 // latest finds the first position of a start at latest.
@@ -57,7 +57,7 @@ func (f *latest) position(ctx context.Context, c *Conn, s *Server) (*gtid.Set, e
 	if f.deadline.IsZero() {
 		f.deadline = time.Now().Add(f.o.XAWait)
 	}
-	return f.behind(ctx, c, s, set)
+	return f.readAfter(ctx, c, s, set)
 }
 
 // quietMoment gives gtid_executed of a moment at which no branch was prepared. Without one it gives what was executed when it began to look.
@@ -66,12 +66,12 @@ func (f *latest) position(ctx context.Context, c *Conn, s *Server) (*gtid.Set, e
 // nothing executed in between it is in the set as well.
 func quietMoment(ctx context.Context, c *Conn) (set *gtid.Set, quiet bool, err error) {
 	var first, before *gtid.Set
-	for look := range quietLooks {
-		now, err := c.Executed(ctx, askTimeout)
+	for poll := range quietPolls {
+		now, err := c.Executed(ctx, queryTimeout)
 		if err != nil {
 			return nil, false, err
 		}
-		if look == 0 {
+		if poll == 0 {
 			first = now
 		}
 		branches, err := prepared(ctx, c)
@@ -82,7 +82,7 @@ func quietMoment(ctx context.Context, c *Conn) (set *gtid.Set, quiet bool, err e
 			break
 		}
 		// Two looks: the server lists a branch a moment after it has executed its PREPARE.
-		if look > 0 && now.Equal(before) {
+		if poll > 0 && now.Equal(before) {
 			return now, true, nil
 		}
 		before = now
@@ -92,14 +92,14 @@ func quietMoment(ctx context.Context, c *Conn) (set *gtid.Set, quiet bool, err e
 
 // behind reads the binlog behind set until all branches that are prepared in set have ended or were waited for long enough, and gives set with
 // all that was read but for the PREPAREs that are pending then.
-func (f *latest) behind(ctx context.Context, c *Conn, s *Server, set *gtid.Set) (*gtid.Set, error) {
+func (f *latest) readAfter(ctx context.Context, c *Conn, s *Server, set *gtid.Set) (*gtid.Set, error) {
 	r, err := newScanner(f.o.Name+" first position", f.login, set, f.o.Logger)
 	if err != nil {
 		return nil, err
 	}
 	defer r.Close()
 	r.xa.touched = map[event.XABranch]struct{}{}
-	for look := 0; ; look++ {
+	for poll := 0; ; poll++ {
 		listed, err := prepared(ctx, c)
 		if err != nil {
 			return nil, err
@@ -113,7 +113,7 @@ func (f *latest) behind(ctx context.Context, c *Conn, s *Server, set *gtid.Set) 
 			return touched
 		})
 		switch {
-		case len(old) == 0 && look > 0: // the first look may miss a branch that is being prepared, see quietMoment
+		case len(old) == 0 && poll > 0: // the first look may miss a branch that is being prepared, see quietMoment
 			return set, nil
 		case len(old) > 0 && time.Now().After(f.deadline):
 			f.warn(c, old)
@@ -121,7 +121,7 @@ func (f *latest) behind(ctx context.Context, c *Conn, s *Server, set *gtid.Set) 
 		case len(old) == 0:
 			continue
 		}
-		if look == 0 {
+		if poll == 0 {
 			f.o.Logger.Info("waiting for XA branches that are prepared", "branches", len(old), "limit", time.Until(f.deadline).Round(time.Millisecond))
 		}
 		if err := r.sleep(ctx, xaPause); err != nil {
@@ -145,7 +145,7 @@ func newScanner(name string, l Login, from *gtid.Set, log *slog.Logger) (*Reader
 
 // readTo reads all that was executed by now and adds what the reader hands on to set.
 func (f *latest) readTo(ctx context.Context, c *Conn, r *Reader, s *Server, set *gtid.Set) error {
-	executed, err := c.Executed(ctx, askTimeout)
+	executed, err := c.Executed(ctx, queryTimeout)
 	if err != nil {
 		return err
 	}
@@ -189,7 +189,7 @@ func recoverSQL(mariaDB bool) string {
 
 // prepared lists the XA branches that are prepared on the server.
 func prepared(ctx context.Context, c *Conn) ([]event.XABranch, error) {
-	rows, err := c.Rows(ctx, askTimeout, recoverSQL(c.mariaDB()))
+	rows, err := c.Rows(ctx, queryTimeout, recoverSQL(c.mariaDB()))
 	var my *mysql.MyError
 	if errors.As(err, &my) && (my.Code == codeXARecover || my.Code == codeNoPrivilege) {
 		return nil, errNoXARecover

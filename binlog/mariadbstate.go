@@ -21,7 +21,7 @@ func (c *Conn) readMariaDBState(ctx context.Context, s *Server) (err error) {
 	if s.mariaDB, err = servercheck.InspectMariaDB(servercheck.On(c.Conn)); err != nil {
 		return err
 	}
-	if s.Executed, s.Purged, err = c.mariaDBExecuted(ctx, askTimeout); err != nil {
+	if s.Executed, s.Purged, err = c.mariaDBExecuted(ctx, queryTimeout); err != nil {
 		return err
 	}
 	if engine := s.mariaDB.BinlogEngine; engine != "" {
@@ -42,7 +42,7 @@ func (c *Conn) readMariaDBState(ctx context.Context, s *Server) (err error) {
 	}
 	if !s.Executed.ContainsSet(listed) { // a purge or a reset may have come in between, so look again
 		deleted := absentDomains(listed, s.Executed)
-		if s.Executed, s.Purged, err = c.mariaDBExecuted(ctx, askTimeout); err != nil {
+		if s.Executed, s.Purged, err = c.mariaDBExecuted(ctx, queryTimeout); err != nil {
 			return err
 		}
 		s.deleted = absentDomains(deleted, s.Executed)
@@ -130,7 +130,7 @@ func mariaDBCommitTime(ctx context.Context, l Login, s *Server, id gtid.GTID) (n
 		return 0, 0, nil
 	}
 	request := func(c *Conn) error {
-		end, err := c.Query(ctx, askTimeout, "SELECT @@global.gtid_binlog_pos")
+		end, err := c.Query(ctx, queryTimeout, "SELECT @@global.gtid_binlog_pos")
 		if err != nil {
 			return err
 		}
@@ -140,7 +140,7 @@ func mariaDBCommitTime(ctx context.Context, l Login, s *Server, id gtid.GTID) (n
 				state = append(state, g.String())
 			}
 		}
-		if _, err := c.Query(ctx, askTimeout, "SET @slave_connect_state='"+strings.Join(state, ",")+"'"); err != nil {
+		if _, err := c.Query(ctx, queryTimeout, "SET @slave_connect_state='"+strings.Join(state, ",")+"'"); err != nil {
 			return err
 		}
 		return c.requestDumpAt(0, "", fileStart)

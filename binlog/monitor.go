@@ -21,8 +21,8 @@ const (
 	roleInterval = time.Second
 	// maxCheckInterval bounds the interval of the server checks, which otherwise is the heartbeat period.
 	maxCheckInterval = 5 * time.Second
-	// tableCheckRest limits the table checks, which grow with the server, to about one part in this many of the time.
-	tableCheckRest = 20
+	// tableCheckRatio limits the table checks, which grow with the server, to about one part in this many of the time.
+	tableCheckRatio = 20
 	// failedChecksToWarn is how many checks in a row must fail before that becomes a warning.
 	failedChecksToWarn = 3
 )
@@ -109,7 +109,7 @@ func (m *monitor) endDumpFor(err error) {
 	var readOnly *notPrimaryError
 	primary := m.health.r.o.Primary
 	switch {
-	case lasting(err), errors.As(err, &readOnly), errors.Is(err, errOtherServer):
+	case isPermanent(err), errors.As(err, &readOnly), errors.Is(err, errOtherServer):
 		m.endDump(err)
 	case primary && (hasCode(err, mysql.ER_SERVER_SHUTDOWN) || isAbsent(err)):
 		m.endDump(fmt.Errorf("the server at %s is shutting down: %w", m.server.Address, err))
@@ -152,7 +152,7 @@ func (m *monitor) check(c *Conn) error {
 		if err != nil {
 			return err
 		}
-		m.tables, m.tablesDue = tables, began.Add(min(tableCheckRest*time.Since(began), time.Minute))
+		m.tables, m.tablesDue = tables, began.Add(min(tableCheckRatio*time.Since(began), time.Minute))
 	}
 	return nil
 }

@@ -87,7 +87,7 @@ func (c *Conn) readBinlogState(ctx context.Context, s *Server) (err error) {
 	if b.first, err = offsetOf(b.files[0].name, fileStart); err != nil {
 		return err
 	}
-	text, err := c.Query(ctx, askTimeout, "SELECT @@global.server_id")
+	text, err := c.Query(ctx, queryTimeout, "SELECT @@global.server_id")
 	if err != nil {
 		return fmt.Errorf("reading server_id: %w", err)
 	}

@@ -48,7 +48,7 @@ func probe(ctx context.Context, l Login, s *Server, request func(*Conn) error, v
 		return err
 	}
 	stream := newPackets(c.Conn.Conn.Conn, probeBuffer, func() {})
-	stream.limit = firstLimit
+	stream.limit = firstReadTimeout
 	for ev := new(raw); err == nil; {
 		if err = stream.next(ev); err == nil && !visit(ev) || errors.Is(err, io.EOF) && !stream.failed {
 			return nil

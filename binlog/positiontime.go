@@ -20,7 +20,7 @@ type positionTime struct {
 // ReadClock notes the server's time in s, for ServersAfterMove. Call it after the position is known. A failure only
 // leaves the time unknown.
 func (c *Conn) ReadClock(ctx context.Context, s *Server) {
-	now, _ := c.Query(ctx, askTimeout, "SELECT CAST(@@timestamp * 1000000 AS SIGNED)")
+	now, _ := c.Query(ctx, queryTimeout, "SELECT CAST(@@timestamp * 1000000 AS SIGNED)")
 	s.clock, _ = strconv.ParseInt(now, 10, 64)
 }
 

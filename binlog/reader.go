@@ -148,15 +148,15 @@ const (
 	netWriteTimeout = 3600
 	// silentPeriods is after how many heartbeat periods without a packet a link counts as dead.
 	silentPeriods = 3
-	// firstLimit is the first silence limit before anything new has come: no heartbeat is sent while the server searches its files.
-	firstLimit = 2 * time.Minute
-	maxLimit   = time.Hour
-	minBackoff = 50 * time.Millisecond
+	// firstReadTimeout is the first silence limit before anything new has come: no heartbeat is sent while the server searches its files.
+	firstReadTimeout = 2 * time.Minute
+	maxReadTimeout   = time.Hour
+	minBackoff       = 50 * time.Millisecond
 	// maxBackoff is small against a failover, whose end is noticed by the next attempt only.
 	maxBackoff = 2 * time.Second
 	maxCorrupt = 3
 	// little is what a read brings at most, in bytes, for Options.Linger to follow it.
-	little = bufferSize / 8
+	lingerBytes = bufferSize / 8
 	// allowedPause is between two questions whether a dump is allowed.
 	allowedPause = 50 * time.Millisecond
 )
@@ -297,23 +297,23 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 			r.disconnect(nil)
 			return nil, ctx.Err()
 		}
-		err = r.judge(err)
+		err = r.classifyRead(err)
 		r.describeUnread(err)
 		r.disconnect(err)
-		if lasting(err) && (r.columns.ahead != nil || !r.retry.noteRefusal(r.dump.server.Address, err)) {
+		if isPermanent(err) && (r.columns.ahead != nil || !r.retry.noteRefusal(r.dump.server.Address, err)) {
 			return nil, err
 		}
 	}
 }
 
 // lasting reports whether connecting again cannot help.
-func lasting(err error) bool {
+func isPermanent(err error) bool {
 	var s *SourceError
 	return errors.As(err, &s) || errors.Is(err, ErrFenced)
 }
 
 // judge decides what an error of the stream means.
-func (r *Reader) judge(err error) error {
+func (r *Reader) classifyRead(err error) error {
 	switch {
 	case errors.Is(err, errSpoolFull):
 		return &SourceError{Reason: ReasonSpoolFull, GTID: r.openGTID(), Err: err, Detail: "a transaction does not fit into the spool", Hint: "raise limits.spool or free space in limits.spool_dir"}
@@ -363,16 +363,16 @@ func (r *Reader) openGTID() string {
 // progress notes that the stream has begun to give something new. It forgives no failure: what a connection fails at again and again may lie
 // within the first transaction that it gives.
 func (r *Reader) progress() {
-	if r.dump.settled {
+	if r.dump.streaming {
 		return
 	}
-	r.dump.settled = true
+	r.dump.streaming = true
 	r.dump.pk.limit = silentPeriods * r.o.Heartbeat
 	r.setStatus(func(s *Status) { s.Searching = false })
 }
 
 // forgive ends a row of failures: a transaction was read to its end, or the server has nothing to send.
-func (r *Reader) forgive() {
+func (r *Reader) clearFailures() {
 	if r.retry.failures == 0 {
 		return
 	}
@@ -439,7 +439,7 @@ func (r *Reader) beforeRead() {
 	r.o.BeforeWait()
 	brought := r.dump.pk.bytes - r.dump.lingered
 	r.dump.lingered = r.dump.pk.bytes
-	if r.o.Linger > 0 && brought > 0 && brought <= little {
+	if r.o.Linger > 0 && brought > 0 && brought <= lingerBytes {
 		_ = backoff.Sleep(r.ctx, r.o.Linger) // the read sees the end of ctx
 	}
 }

@@ -41,7 +41,7 @@ func redial(ctx context.Context, l Login, s *Server) (*Conn, error) {
 
 // checkRole verifies that the connection reaches s, and with primary that s is writable.
 func (c *Conn) checkRole(ctx context.Context, s *Server, primary bool) error {
-	rows, err := c.Rows(ctx, askTimeout, "SELECT "+c.identitySQL()+", "+mysqlsession.ReadOnlySQL)
+	rows, err := c.Rows(ctx, queryTimeout, "SELECT "+c.identitySQL()+", "+mysqlsession.ReadOnlySQL)
 	switch {
 	case err != nil:
 		return err

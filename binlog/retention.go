@@ -36,7 +36,7 @@ func Distance(ctx context.Context, l Login, file string, pos uint64) (Kept, erro
 func (c *Conn) Kept(ctx context.Context, l Login, file string, pos uint64) (Kept, error) {
 	var k Kept
 	logs, err := c.binlogs(ctx)
-	if err = c.explainDenial(err); lasting(err) {
+	if err = c.explainDenial(err); isPermanent(err) {
 		return k, err
 	}
 	if err != nil {
@@ -53,7 +53,7 @@ func (c *Conn) Kept(ctx context.Context, l Login, file string, pos uint64) (Kept
 	k.Oldest = at == 0 && len(logs) > 1
 	k.Purged = binlogNumber(logs[0].name) > 1
 	if !c.mariaDB() && !l.FilePositions {
-		purged, err := c.Query(ctx, askTimeout, "SELECT @@global.gtid_purged <> ''")
+		purged, err := c.Query(ctx, queryTimeout, "SELECT @@global.gtid_purged <> ''")
 		if err != nil {
 			return k, fmt.Errorf("reading gtid_purged at %s: %w", l.At(), err)
 		}

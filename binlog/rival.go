@@ -9,8 +9,8 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// rivalRest is the pause between two looks at the other addresses, in heartbeat periods.
-const rivalRest = 3
+// rivalPeriods is the pause between two looks at the other addresses, in heartbeat periods.
+const rivalPeriods = 3
 
 // watchRivals looks for another listed server that takes writes which the dump's server does not get. A former primary
 // that returns writable after a failover passes every check of its own. The relay only warns, because it cannot tell
@@ -18,7 +18,7 @@ const rivalRest = 3
 func (m *monitor) watchRivals() {
 	o := &m.health.r.o
 	first := map[gtid.UUID]*gtid.Set{}
-	for backoff.Sleep(m.ctx, rivalRest*max(o.Heartbeat, time.Second)) == nil {
+	for backoff.Sleep(m.ctx, rivalPeriods*max(o.Heartbeat, time.Second)) == nil {
 		var found *servercheck.Finding
 		for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
 			if l.At() != m.dump.login.At() && m.isRival(l, first) {

@@ -23,7 +23,7 @@ type Tour struct {
 	rounds int     // that are over
 
 	open, absent bool  // of the present round: a failure that time may heal, a server of several that is not there
-	lasting      error // of the present round: the first failure that time cannot heal
+	permanent    error // of the present round: the first failure that time cannot heal
 
 	transient error        // of the present round: the last error that keeps it open
 	refusal   *SourceError // of the present round: the first permanent error of a writable server
@@ -49,7 +49,7 @@ func (t *Tour) Next(ctx context.Context) Login {
 			t.rounds++
 		}
 		t.round, t.at = t.Servers(ctx), 0
-		t.open, t.absent, t.lasting, t.refusal = false, false, nil, nil
+		t.open, t.absent, t.permanent, t.refusal = false, false, nil, nil
 	}
 	l := t.round[t.at]
 	t.at++
@@ -102,14 +102,14 @@ func (t *Tour) Worked() { t.open, t.refusal, t.refusedAt = true, nil, time.Time{
 // Failed notes why the server that was given out last cannot be used, and whether that is permanent. At the end of a
 // round with only permanent errors it returns the first of them. If a writable server keeps failing permanently while
 // others may yet recover, it returns that error as a *SourceError with Unconfirmed. Otherwise it returns nil.
-func (t *Tour) Failed(err error, lasting bool) error {
+func (t *Tour) Failed(err error, permanent bool) error {
 	if e, ok := errors.AsType[*SourceError](err); ok && e.writable && t.refusal == nil {
 		t.refusal = e
 	}
 	switch l := t.round[t.at-1]; {
-	case lasting && t.lasting == nil:
-		t.lasting = err
-	case lasting:
+	case permanent && t.permanent == nil:
+		t.permanent = err
+	case permanent:
 	case l.dialTo == "" || !isAbsent(err):
 		t.open, t.transient = true, err
 	case !strings.HasPrefix(l.Address, "localhost:"): // its IPv4 and IPv6 addresses are one server
@@ -120,10 +120,10 @@ func (t *Tour) Failed(err error, lasting bool) error {
 	switch {
 	case t.at < len(t.round):
 		return nil
-	case t.open || t.lasting == nil || t.absent && !errors.As(t.lasting, new(*ConnectError)):
+	case t.open || t.permanent == nil || t.absent && !errors.As(t.permanent, new(*ConnectError)):
 		return t.unconfirmed()
 	}
-	return t.lasting
+	return t.permanent
 }
 
 // unconfirmed ends a round that had a transient error. A primary that is gone for good would keep every round open.

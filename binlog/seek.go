@@ -162,7 +162,7 @@ func (c *Conn) scanFrom(ctx context.Context, s *Server, file string, done func(*
 		if err == nil {
 			continue
 		}
-		if err = r.judge(err); errors.Is(err, errTornFile) {
+		if err = r.classifyRead(err); errors.Is(err, errTornFile) {
 			r.disconnect(err)
 			err = connect()
 		}

@@ -113,7 +113,7 @@ func (c *Conn) readSettings(address string) (*Server, error) {
 	} else if c.mysql57() {
 		logging = "'NO_LOG', @@global.expire_logs_days * 86400"
 	}
-	if err := c.net.SetDeadline(time.Now().Add(askTimeout)); err != nil {
+	if err := c.net.SetDeadline(time.Now().Add(queryTimeout)); err != nil {
 		return nil, err
 	}
 	r, err := c.Execute("SELECT @@version, @@version_comment, " + c.identitySQL() + ", @@global.log_bin, " +

@@ -46,14 +46,14 @@ func FirstPosition(ctx context.Context, o StartOptions) (*gtid.Set, error) {
 	if o.XAWait == 0 {
 		o.XAWait = xaWait
 	}
-	tour := NewTour(o.Login, o.Addresses)
+	rotation := NewTour(o.Login, o.Addresses)
 	f := latest{o: o}
 	choice := startChoice{accepted: servercheck.Warning}
 	for attempt := 0; ; attempt++ {
-		if fresh, _ := tour.Fresh(); fresh {
+		if fresh, _ := rotation.Fresh(); fresh {
 			choice.nextRound(o.Start)
 		}
-		f.login = tour.Next(ctx)
+		f.login = rotation.Next(ctx)
 		set, err := f.first(ctx, &choice)
 		if err == nil {
 			return set, nil
@@ -66,11 +66,11 @@ func FirstPosition(ctx context.Context, o StartOptions) (*gtid.Set, error) {
 			return nil, err
 		}
 		var c *ConnectError
-		permanent := lasting(err) || errors.As(err, &c) && c.Lasting()
+		permanent := isPermanent(err) || errors.As(err, &c) && c.Lasting()
 		if !permanent {
 			choice.undecided++
 		}
-		if err := tour.Failed(err, permanent); err != nil {
+		if err := rotation.Failed(err, permanent); err != nil {
 			return nil, err
 		}
 		if attempt == 0 {

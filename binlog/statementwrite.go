@@ -100,7 +100,7 @@ func (r *Reader) isPlainTable(t TableName) (bool, error) {
 	if r.guard.plain[t] {
 		return true, nil
 	}
-	plain, err := r.askAbout(t, func(c *Conn) (bool, error) {
+	plain, err := r.lookUpTable(t, func(c *Conn) (bool, error) {
 		// The server would reject a name that is not UTF-8.
 		literal := func(name string) string { return quote.SQL(strings.ToValidUTF8(name, "?")) }
 		rows, err := c.Rows(r.ctx, lookupTimeout, fmt.Sprintf(`

@@ -15,8 +15,8 @@ func (r *Reader) read() (*Transaction, error) {
 		if r.columns.lookupDue && !r.group.open {
 			r.columns.lookUpDue()
 		}
-		if !r.group.open && !r.dump.told && r.caughtUp() {
-			r.dump.told = true // without waiting for a heartbeat of an idle server
+		if !r.group.open && !r.dump.announced && r.caughtUp() {
+			r.dump.announced = true // without waiting for a heartbeat of an idle server
 			return r.emitStep(), nil
 		}
 		if !r.group.open && r.pending.due() && (r.pending.count >= maxPending || !r.dump.pk.ready()) {
@@ -37,7 +37,7 @@ func (r *Reader) read() (*Transaction, error) {
 // handle processes one event of the stream or of a payload. It returns a step when the event ends a transaction with rows.
 func (r *Reader) handle(ev *raw) (*Transaction, error) {
 	if r.group.known && ev.Type != event.TypeRotate && ev.Type != event.TypeFormatDescription {
-		return nil, r.known(ev)
+		return nil, r.skipKnown(ev)
 	}
 	switch ev.Type {
 	case event.TypeTableMap:
@@ -153,7 +153,7 @@ func (r *Reader) rotate(ev *raw) error {
 			return errTornFile
 		}
 		r.group.drop() // a group that was cut off in the file before is sent again from its start
-		if err := r.beginsAt(string(rot.File)); err != nil {
+		if err := r.checkFirstFile(string(rot.File)); err != nil {
 			return err
 		}
 	} else {
@@ -184,7 +184,7 @@ func (r *Reader) heartbeat(ev *raw) (*Transaction, error) {
 		r.dump.pos = hb.Position
 	}
 	r.progress()
-	r.forgive()
+	r.clearFailures()
 	if r.group.open {
 		return nil, nil
 	}
@@ -193,7 +193,7 @@ func (r *Reader) heartbeat(ev *raw) (*Transaction, error) {
 		return nil, err
 	}
 	// The server also sends a heartbeat for the transactions that it skips. The sample follows that one.
-	if r.gtids.sample.Micros != 0 && !r.gtids.again && r.dump.idle != before {
+	if r.gtids.sample.Micros != 0 && !r.gtids.resending && r.dump.idle != before {
 		return nil, nil
 	}
 	return r.emitStep(), nil
@@ -253,7 +253,7 @@ func (r *Reader) closeGroup() {
 	r.gtids.place.Server, r.gtids.place.File, r.gtids.place.Position = r.dump.server.UUID, r.dump.file, r.dump.pos
 	r.group.maps = r.group.maps[:0]
 	r.retry.corrupt = 0
-	r.forgive()
+	r.clearFailures()
 	r.pending.uncounted++
 }
 

@@ -29,7 +29,7 @@ func (f *latest) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
 		return err
 	}
 	var owned *gtid.Set
-	for look, rounds, before := 1, 0, uint64(0); ; look++ {
+	for poll, rounds, before := 1, 0, uint64(0); ; poll++ {
 		status, err := c.commitStatus(ctx)
 		if err != nil {
 			return err
@@ -53,7 +53,7 @@ func (f *latest) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
 		if visible {
 			return nil
 		}
-		if look%1000 == 0 {
+		if poll%1000 == 0 {
 			f.o.Logger.Warn("waiting for logged transactions to commit; check for a missing semi-synchronous replica",
 				"file", file, "offset", offset)
 		}
@@ -65,7 +65,7 @@ func (f *latest) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
 
 // commitStatus returns the status variables about commits, by lower-case name. A file is given by its number.
 func (c *Conn) commitStatus(ctx context.Context) (map[string]uint64, error) {
-	rows, err := c.Rows(ctx, askTimeout, "SHOW GLOBAL STATUS WHERE Variable_name IN "+
+	rows, err := c.Rows(ctx, queryTimeout, "SHOW GLOBAL STATUS WHERE Variable_name IN "+
 		"('Ongoing_anonymous_transaction_count', 'Binlog_snapshot_file', 'Binlog_snapshot_position')")
 	if err != nil {
 		return nil, fmt.Errorf("reading the commit status: %w", err)

@@ -56,7 +56,7 @@ func newWatched(tables []TableName) watched {
 }
 
 // twins gives two watched tables that are one where case does not matter: the rows would all go by the name of the first.
-func (w *watched) twins() (a, b TableName, found bool) {
+func (w *watched) caseDuplicates() (a, b TableName, found bool) {
 	for i := range w.tables {
 		for j := range i {
 			if bytes.EqualFold(w.tables[i].schema, w.tables[j].schema) && bytes.EqualFold(w.tables[i].table, w.tables[j].table) {
