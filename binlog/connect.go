@@ -12,8 +12,8 @@ import (
 	"outbox-relay/internal/mysql/servercheck"
 )
 
-// ReplicaUUID derives the replica UUID of a relay from its name (a name-based UUID, version 5). The server ends an older dump with the
-// same UUID when a new one starts, so the newest connection of a name always wins, also against a dead one of its own.
+// ReplicaUUID derives a relay's replica UUID (version 5) from its name. When a dump starts, the server ends any older
+// one with the same UUID. So the newest connection of a name always wins, even over the relay's own dead one.
 func ReplicaUUID(name string) gtid.UUID {
 	sum := sha1.Sum([]byte("outbox-relay replica " + name))
 	var u gtid.UUID
@@ -23,7 +23,7 @@ func ReplicaUUID(name string) gtid.UUID {
 	return u
 }
 
-// serverID derives a server id from the relay's name, away from the small numbers that people choose.
+// serverID derives a server id from the relay's name. The top bit keeps it clear of the small ids that users choose.
 func serverID(name string) uint32 {
 	h := fnv.New32a()
 	h.Write([]byte(name))
@@ -79,7 +79,7 @@ func (r *Reader) connect(ctx context.Context) error {
 	}
 }
 
-// errNotAllowed ends an attempt to connect while Options.Allowed gives false.
+// errNotAllowed ends a connection attempt while Options.Allowed returns false.
 var errNotAllowed = errors.New("a dump is not allowed now")
 
 func (r *Reader) attempt(ctx context.Context, l Login) error {
@@ -96,7 +96,7 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 		return err
 	}
 	r.dump.conn, r.retry.everConnected, r.dump.streaming, r.dump.idle = c, true, false, Place{}
-	// A dump that is still in doubt must not claim to have caught up before the server has answered.
+	// A dump that may yet be refused or fail verification must not report CaughtUp before the server has responded.
 	_, refusedBefore := r.retry.refusals[s.Address]
 	r.dump.announced = refusedBefore || r.gtids.sample.Micros != 0
 	if m != nil {
@@ -128,7 +128,7 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 // accept decides whether the server can be read from the Reader's position, and adjusts the position as far as the
 // policies allow. It returns the monitor for the dump, not yet started; a Reader that looks ahead has none.
 func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error) {
-	if r.columns.ahead != nil { // the Reader that it works for checks the server
+	if r.columns.ahead != nil { // the Reader that started the scan checks the server
 		s, err := c.Server(c.login.At())
 		if err == nil {
 			err = r.chooseFlavor(ctx, c, s)
@@ -194,7 +194,7 @@ func (r *Reader) startMonitor(ctx context.Context, m *monitor) {
 	m.start(ctx)
 }
 
-// startDump sets the session up and requests the stream.
+// startDump sets up the session and requests the stream.
 func (r *Reader) startDump(ctx context.Context, c *Conn, s *Server) error {
 	if err := r.flavor.startDump(ctx, c, s); err != nil {
 		return err
@@ -216,7 +216,7 @@ func (r *Reader) prepareDump(c *Conn) error {
 	if err := c.prepareDump(r.o.Heartbeat, r.replica.String()); err != nil {
 		return err
 	}
-	if !r.o.Allowed() { // asked again, because this process or the server may have been frozen while connecting
+	if !r.o.Allowed() { // checked again: this process or the server may have been frozen while connecting
 		return errNotAllowed
 	}
 	return nil

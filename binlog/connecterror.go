@@ -24,7 +24,7 @@ type ConnectError struct {
 
 	password               string // that was sent
 	passwordKey            string // Login.PasswordKey
-	encrypted, certificate bool   // TLS was asked for, with a certificate of the client
+	encrypted, certificate bool   // TLS was requested; a client certificate was configured
 }
 
 func (e *ConnectError) Unwrap() error { return e.Err }
@@ -38,7 +38,7 @@ type settingError struct {
 func (e *settingError) Unwrap() error { return e.err }
 func (e *settingError) Error() string { return e.what + " cannot be read: " + e.err.Error() }
 
-// Codes of a refused login that the library has no names for.
+// Login error codes that go-mysql has no names for.
 const (
 	codeHostBlocked     = 1129 // ER_HOST_IS_BLOCKED
 	codeHostNotAllowed  = 1130 // ER_HOST_NOT_PRIVILEGED
@@ -86,7 +86,7 @@ func (e *ConnectError) Error() string {
 			"enable TLS on the server or set %[2]s to preferred or disabled", server, tlsMode)
 	case isTimeout(e.Err):
 		return fmt.Sprintf("%s does not answer in time; check the server, any firewall, and %s", server, address)
-	case e.encrypted && strings.Contains(e.Err.Error(), "writeAuthHandshake"): // the library's step that starts TLS
+	case e.encrypted && strings.Contains(e.Err.Error(), "writeAuthHandshake"): // go-mysql's step that starts TLS
 		return fmt.Sprintf("%s fails the TLS handshake: %v; if it lacks TLS 1.2, as old builds of MySQL 5.7 do, "+
 			"upgrade it or set %s to disabled", server, e.Err, tlsMode)
 	case errors.Is(e.Err, mysql.ErrBadConn):
@@ -158,7 +158,7 @@ func (e *ConnectError) Lasting() bool {
 	return secured || named || isNoTLS(e.Err) || isClearText(e.Err) || errors.Is(e.Err, errLoginResponse)
 }
 
-// isClearText looks into the text: the library keeps no more of an error of reading.
+// isClearText matches the error's text, because go-mysql does not wrap read errors.
 func isClearText(err error) bool { return strings.Contains(err.Error(), errClearText.Error()) }
 
 func isTimeout(err error) bool {

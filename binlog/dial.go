@@ -21,30 +21,31 @@ import (
 	"outbox-relay/internal/support/tlsfault"
 )
 
-// Login says how to reach a MySQL server. Every connection of the relay uses one.
+// Login describes how to reach a MySQL server. Every MySQL connection of the relay uses one.
 type Login struct {
 	Address  string // host:port, or the path of a socket
 	User     string
-	Password func(context.Context) (string, error) // asked at each connect; nil means no password
+	Password func(context.Context) (string, error) // called for each connection; nil means no password
 	// PasswordKey is the setting that errors name for the password; empty means source.password.
 	PasswordKey string
-	// TLS gives the settings for a host at each connect, so that renewed certificates are picked up; nil, or a nil result, means plain text.
+	// TLS returns the configuration for a host. It is called for each connection, to pick up renewed certificates. A nil
+	// function or result means plain text.
 	TLS func(host string) (*tls.Config, error)
-	// TLSOptional goes on in plain text with a server that has no TLS.
+	// TLSOptional falls back to plain text if the server has no TLS.
 	TLSOptional bool
 	Program     string // shown to operators in performance_schema.session_connect_attrs
 	Timeout     time.Duration
-	// FilePositions makes positions binlog files and offsets on a MySQL server whose gtid_mode is not ON.
+	// FilePositions selects files and offsets as positions on a MySQL server whose gtid_mode is not ON.
 	FilePositions bool
 	// Dial replaces the network in tests; nil means TCP or a unix socket.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// Lookup replaces the resolver of names in tests; nil means the system's, or none with Dial.
+	// Lookup replaces the DNS resolver in tests; nil means the system's, or none if Dial is set.
 	Lookup func(ctx context.Context, host string) (ips []string, err error)
 
-	dialTo string // one of the IP addresses, with port, that Address stands for; empty where it is one server
+	dialTo string // IP address and port, if Address resolves to several; otherwise empty
 }
 
-// At is what errors and logs call the server: its address, and which one of several that a name stands for.
+// At returns the server's name for errors and logs: Address, plus the IP address if it resolves to several.
 func (l Login) At() string {
 	if l.dialTo == "" {
 		return l.Address
@@ -59,33 +60,31 @@ func (l Login) Endpoint() (networkName, address string) {
 
 const defaultConnectTimeout = 10 * time.Second
 
-// Conn is an authenticated MySQL connection for a few small statements. Not for concurrent use.
-// Closing is always immediate: it closes the socket.
+// Conn is an authenticated MySQL connection. It is not safe for concurrent use.
 type Conn struct {
 	*client.Conn
 	net   net.Conn // the TCP connection, below TLS
 	login Login
 	stop  func() bool
-	rows  *bufio.Reader // of results that are read row by row; nil before the first one
+	rows  *bufio.Reader // for Select; nil until its first call
 }
 
-// Close closes the socket. Calls that wait on it return at once.
+// Close closes the socket immediately, which unblocks any call that waits on it.
 func (c *Conn) Close() error {
 	c.stop()
 	return c.net.Close()
 }
 
-// errEnded says that the server ended an idle session: because of its wait_timeout, a KILL, or a shutdown.
+// errEnded means that the server ended an idle session: by wait_timeout, KILL or shutdown.
 var errEnded = errors.New("the server ended the session")
 
-// Idle blocks for d while no statement is under way. It returns early, with an error, when the connection ends: at once, and not with the next
-// statement.
+// Idle blocks for d, or returns an error as soon as the connection ends. No statement may be running.
 func (c *Conn) Idle(ctx context.Context, d time.Duration) error {
 	if err := c.net.SetReadDeadline(time.Now().Add(d)); err != nil {
 		return err
 	}
 	var b [1]byte
-	n, err := c.Read(b[:]) // below the library's buffer, which is empty between statements
+	n, err := c.Read(b[:]) // bypasses go-mysql's buffer, which is empty between statements
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -114,12 +113,9 @@ func Dial(ctx context.Context, l Login) (*Conn, error) {
 
 func isNoTLS(err error) bool { return strings.Contains(err.Error(), "does not support TLS") }
 
-// dial makes one attempt and notes in fault how it is made.
+// dial makes one attempt, and records in connErr the password and TLS settings that it used.
 func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*Conn, error) {
-	timeout := l.Timeout
-	if timeout == 0 {
-		timeout = defaultConnectTimeout
-	}
+	timeout := cmp.Or(l.Timeout, defaultConnectTimeout)
 	var cfg *tls.Config
 	if secure && l.TLS != nil {
 		var err error
@@ -148,36 +144,35 @@ func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*C
 		dial = (&net.Dialer{Timeout: timeout, KeepAlive: 15 * time.Second}).DialContext
 	}
 	loggedIn := func() {}
+	connect := func(ctx context.Context, network, address string) (net.Conn, error) {
+		nc, err := dial(ctx, network, cmp.Or(l.dialTo, address))
+		if err != nil {
+			return nil, err
+		}
+		c.net = nc
+		c.stop = context.AfterFunc(ctx, func() { nc.Close() }) // may run at any time, so nc must not be reassigned
+		// go-mysql's context covers only the dial. Without a deadline, a frozen server would block the login forever.
+		if cfg != nil {
+			below := &tlsfault.LoginConn{Conn: nc}
+			loggedIn = below.Accepted
+			return below, below.SetDeadline(deadline)
+		}
+		if network != "unix" {
+			watch := &clearTextGuard{Conn: nc}
+			loggedIn = watch.done
+			return watch, watch.SetDeadline(deadline)
+		}
+		return nc, nc.SetDeadline(deadline)
+	}
+	configure := func(lc *client.Conn) error {
+		lc.SetAttributes(map[string]string{"program_name": l.Program})
+		if cfg != nil {
+			lc.SetTLSConfig(cfg)
+		}
+		return nil
+	}
 	conn, err := login(func() (*client.Conn, error) {
-		return client.ConnectWithDialer(ctx, network(l.Address), l.Address, l.User, password, "", func(ctx context.Context, network, address string) (net.Conn, error) {
-			if l.dialTo != "" {
-				address = l.dialTo
-			}
-			nc, err := dial(ctx, network, address)
-			if err != nil {
-				return nil, err
-			}
-			c.net = nc
-			c.stop = context.AfterFunc(ctx, func() { nc.Close() })
-			// The library's context covers the dial only: without a deadline a frozen server would hold the handshake for ever.
-			if cfg != nil {
-				below := &tlsfault.LoginConn{Conn: nc}
-				loggedIn = below.Accepted
-				return below, below.SetDeadline(deadline)
-			}
-			if network != "unix" {
-				watch := &clearTextGuard{Conn: nc}
-				loggedIn = watch.done
-				return watch, watch.SetDeadline(deadline)
-			}
-			return nc, nc.SetDeadline(deadline) // never assigned anew: the function above may run at any time
-		}, func(lc *client.Conn) error {
-			lc.SetAttributes(map[string]string{"program_name": l.Program})
-			if cfg != nil {
-				lc.SetTLSConfig(cfg)
-			}
-			return nil
-		})
+		return client.ConnectWithDialer(ctx, network(l.Address), l.Address, l.User, password, "", connect, configure)
 	})
 	if err == nil {
 		loggedIn()
@@ -192,7 +187,7 @@ func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*C
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		if !time.Now().Before(deadline) { // the library gives the cause as text only
+		if !time.Now().Before(deadline) { // go-mysql reports the cause only as text
 			return nil, fmt.Errorf("%w: %w", os.ErrDeadlineExceeded, err)
 		}
 		return nil, err
@@ -212,16 +207,16 @@ func (c *Conn) setUpSession() error {
 	return nil
 }
 
-// clearSwitch is how a server asks for the password as it is (protocol packet AuthSwitchRequest).
+// clearSwitch starts the AuthSwitchRequest packet that asks for the password in clear text.
 var clearSwitch = []byte("\xfemysql_clear_password\x00")
 
-// errClearText is the refusal to send a password that everybody on the way could read. The library would send it.
+// errClearText refuses to send a password that anyone on the network could read. go-mysql would send it.
 var errClearText = errors.New("the server asks for the password in clear text")
 
-// clearTextGuard looks at what the server says during a login without TLS.
+// clearTextGuard watches a login without TLS for clearSwitch.
 type clearTextGuard struct {
 	net.Conn
-	loggedIn bool // the login is over
+	loggedIn bool // the login is complete
 	received []byte
 }
 
@@ -241,10 +236,9 @@ func (g *clearTextGuard) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// done ends the look at the stream.
 func (g *clearTextGuard) done() { g.loggedIn, g.received = true, nil }
 
-// pluginOf is the plugin for passwords that an error of the library names as one that it does not speak.
+// pluginOf returns the authentication plugin that a go-mysql error names as unsupported.
 func pluginOf(err error) (string, bool) {
 	_, rest, found := strings.Cut(err.Error(), "auth plugin ")
 	_, rest, quoted := strings.Cut(rest, "'")
@@ -252,11 +246,11 @@ func pluginOf(err error) (string, bool) {
 	return name, found && quoted && closed
 }
 
-// errLoginResponse is a panic of the library at an answer that it does not understand. It happens where a server refuses to give the key that encrypts
-// a password on a connection without TLS.
+// errLoginResponse replaces go-mysql's panic on a response that it does not understand. That happens without TLS, when
+// the server refuses to send the public key that encrypts the password.
 var errLoginResponse = errors.New("unexpected response to the login")
 
-// login calls the library and survives it.
+// login calls connect and turns a panic into an error.
 func login(connect func() (*client.Conn, error)) (c *client.Conn, err error) {
 	defer func() {
 		if p := recover(); p != nil {

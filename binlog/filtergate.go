@@ -9,7 +9,7 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// gateInterval is the least time between two checks of the gate. It bounds both the load on a replica and the delay
+// gateInterval is the minimum time between two checks of the gate. It bounds both the load on a replica and the delay
 // that the gate adds to a row.
 const gateInterval = 20 * time.Millisecond
 

@@ -21,7 +21,7 @@ const (
 	roleInterval = time.Second
 	// maxCheckInterval bounds the interval of the server checks, which otherwise is the heartbeat period.
 	maxCheckInterval = 5 * time.Second
-	// tableCheckRatio limits the table checks, which grow with the server, to about one part in this many of the time.
+	// tableCheckRatio limits the table checks, which are slow on a large server, to about 1/20 of the time.
 	tableCheckRatio = 20
 	// failedChecksToWarn is how many checks in a row must fail before that becomes a warning.
 	failedChecksToWarn = 3

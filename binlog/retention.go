@@ -9,20 +9,20 @@ import (
 	"outbox-relay/internal/mysql/servercheck"
 )
 
-// Kept is what a server keeps of its binlog, seen from a position.
+// Kept describes the binlog retention headroom of a position.
 type Kept struct {
-	// Before is how many bytes it keeps before the position: what may still be purged before the position is lost.
+	// Before is the number of binlog bytes before the position, which can be purged without losing it.
 	Before int64
-	// Oldest is true where the position is in the oldest binlog and there are newer ones: the next purge takes it.
+	// Oldest is set if the position is in the oldest of several files, so that the next purge removes it.
 	Oldest bool
-	// Purged is true where the server has purged binlogs before.
+	// Purged is set if the server has purged binlogs before.
 	Purged bool
-	// Retention is how long a binlog is kept after its end; 0 if the server has no such time or does not show it.
+	// Retention is how long a file is kept after it is closed; 0 if the server has no such limit or does not show it.
 	Retention time.Duration
 }
 
-// Distance asks a server what it keeps of its binlog before the position pos of file. A file that the server does not have gives an error, and so does
-// an account without REPLICATION CLIENT, a *SourceError with the statement that helps. It blocks as Dial does.
+// Distance connects to a server and returns the retention headroom of offset pos in file. It fails if the server lacks
+// the file, and with a *SourceError if the account lacks REPLICATION CLIENT. It blocks as Dial does.
 func Distance(ctx context.Context, l Login, file string, pos uint64) (Kept, error) {
 	c, err := Dial(ctx, l)
 	if err != nil {
@@ -32,7 +32,7 @@ func Distance(ctx context.Context, l Login, file string, pos uint64) (Kept, erro
 	return c.Kept(ctx, l, file, pos)
 }
 
-// Kept is Distance by a connection that is open.
+// Kept is like Distance, but uses an open connection.
 func (c *Conn) Kept(ctx context.Context, l Login, file string, pos uint64) (Kept, error) {
 	var k Kept
 	logs, err := c.binlogs(ctx)

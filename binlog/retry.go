@@ -3,6 +3,7 @@ package binlog
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"outbox-relay/binlog/gtid"
@@ -98,14 +99,9 @@ func (s *retryState) passOver(server *Server, report *servercheck.Report) error 
 	return tryOthersFirst(findingAt(server, servercheck.Worst(report.Findings)))
 }
 
-// inRotation is false for an IP address that its host name has stopped resolving to.
+// inRotation reports false for an IP address that its host name no longer resolves to.
 func (s *retryState) inRotation(address string) bool {
-	for _, l := range s.rotation.round {
-		if l.At() == address {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.rotation.round, func(l Login) bool { return l.At() == address })
 }
 
 // tryOthersFirst returns a transient error, whatever the problem is.

@@ -16,7 +16,7 @@ type dumpReview struct {
 	awaited  *Server // the oldest state that the dump has not delivered in full
 	file     string  // coordinates at the last review
 	pos      uint64
-	dry      int // reviews in a row in which the dump stood still while the sets differed
+	dry      int // consecutive reviews in which the dump did not move while the sets differed
 }
 
 const dryReviewsToReconnect = 2

@@ -9,12 +9,12 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// rivalPeriods is the pause between two looks at the other addresses, in heartbeat periods.
+// rivalPeriods is the interval between checks of the other addresses, in heartbeat periods.
 const rivalPeriods = 3
 
 // watchRivals looks for another listed server that takes writes which the dump's server does not get. A former primary
-// that returns writable after a failover passes every check of its own. The relay only warns, because it cannot tell
-// which of the two the application should use. A dead address may block, so this has a goroutine of its own.
+// that comes back writable after a failover passes all its own checks. The relay only warns, because it cannot know
+// which of the two the application should use. A dead address may block, so this runs in its own goroutine.
 func (m *monitor) watchRivals() {
 	o := &m.health.r.o
 	first := map[gtid.UUID]*gtid.Set{}

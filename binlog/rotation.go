@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -17,32 +18,32 @@ type Tour struct {
 	login     Login
 	addresses []string
 
-	round  []Login // servers of the present round
-	at     int     // how many of them were given out
-	tried  int     // servers given out since the start
-	rounds int     // that are over
+	round  []Login // servers of the current round
+	at     int     // how many of them Next has returned
+	tried  int     // servers returned since the start
+	rounds int     // completed rounds
 
-	open, absent bool  // of the present round: a failure that time may heal, a server of several that is not there
-	permanent    error // of the present round: the first failure that time cannot heal
-
-	transient error        // of the present round: the last error that keeps it open
-	refusal   *SourceError // of the present round: the first permanent error of a writable server
-	refusedAt time.Time    // since when each round has ended with one
+	open      bool         // this round had a success or a transient error
+	absent    bool         // in this round, one of a name's several IP addresses was unreachable
+	permanent error        // this round's first permanent error
+	transient error        // the last error that set open or absent
+	refusal   *SourceError // this round's first permanent error of a writable server
+	refusedAt time.Time    // since when every round has ended with a refusal
 }
 
-// refusalPatience is how long other servers are awaited in silence while a writable one cannot be used.
+// refusalPatience is how long a writable server's permanent error is withheld while other servers may recover.
 const refusalPatience = 5 * time.Second
 
-// firstTimeout bounds a connect of the first round where there are several servers, and doubles with each round: one that is gone must not keep the
-// next one waiting, and one that is only slow gets more time the next time.
+// firstTimeout bounds a connect in the first round if there are several servers, so that a dead one does not hold up
+// the next. It doubles with each round, so that a slow one gets more time.
 const firstTimeout = 3 * time.Second
 
-// NewTour makes a Tour. Address of the login is replaced.
+// NewTour returns a Tour of the addresses, each of which replaces login.Address in turn.
 func NewTour(login Login, addresses []string) *Tour {
 	return &Tour{login: login, addresses: addresses}
 }
 
-// Next gives the login of the next server. It may ask for the addresses of names, for a second or two at most.
+// Next returns the login for the next server. At the start of a round it may block up to 2 s for each host name.
 func (t *Tour) Next(ctx context.Context) Login {
 	if t.at == len(t.round) {
 		if t.at > 0 {
@@ -80,7 +81,7 @@ func (t *Tour) Try(ctx context.Context, use func(Login) error) error {
 	}
 }
 
-// Fresh reports whether the next server is the first of a round, and how many rounds are over by then.
+// Fresh reports whether the next server starts a round, and how many rounds are complete by then.
 func (t *Tour) Fresh() (fresh bool, rounds int) {
 	if t.at == len(t.round) && t.at > 0 {
 		return true, t.rounds + 1
@@ -88,18 +89,18 @@ func (t *Tour) Fresh() (fresh bool, rounds int) {
 	return t.at == 0, t.rounds
 }
 
-// Restart begins again with the first address.
+// Restart returns to the first address.
 func (t *Tour) Restart() {
 	t.round, t.at, t.tried, t.rounds, t.refusedAt = nil, 0, 0, 0, time.Time{}
 }
 
-// All reports whether every server was given out by now.
+// All reports whether Next has returned every server.
 func (t *Tour) All() bool { return t.tried >= len(t.round) }
 
-// Worked notes that the server that was given out last can be used.
+// Worked records that the server that Next last returned is usable.
 func (t *Tour) Worked() { t.open, t.refusal, t.refusedAt = true, nil, time.Time{} }
 
-// Failed notes why the server that was given out last cannot be used, and whether that is permanent. At the end of a
+// Failed records why the server that Next last returned is unusable, and whether that is permanent. At the end of a
 // round with only permanent errors it returns the first of them. If a writable server keeps failing permanently while
 // others may yet recover, it returns that error as a *SourceError with Unconfirmed. Otherwise it returns nil.
 func (t *Tour) Failed(err error, permanent bool) error {
@@ -115,8 +116,8 @@ func (t *Tour) Failed(err error, permanent bool) error {
 	case !strings.HasPrefix(l.Address, "localhost:"): // its IPv4 and IPv6 addresses are one server
 		t.absent, t.transient = true, err
 	}
-	// A name often has an address that nothing listens at. It is no reason to try a wrong password for ever, but a
-	// server that is down may have what another one has purged or lost.
+	// A name often has an address where nothing listens. That is no reason to retry a wrong password forever, but a server
+	// that is down may have what another one has purged or lost.
 	switch {
 	case t.at < len(t.round):
 		return nil
@@ -147,17 +148,13 @@ func (t *Tour) unconfirmed() error {
 	return nil
 }
 
-// isAbsent reports whether nothing answers at an address.
+// isAbsent reports whether err means that nothing is reachable at an address.
 func isAbsent(err error) bool {
-	for _, code := range []error{syscall.ECONNREFUSED, syscall.ENETUNREACH, syscall.EHOSTUNREACH, syscall.EADDRNOTAVAIL} {
-		if errors.Is(err, code) {
-			return true
-		}
-	}
-	return false
+	codes := []error{syscall.ECONNREFUSED, syscall.ENETUNREACH, syscall.EHOSTUNREACH, syscall.EADDRNOTAVAIL}
+	return slices.ContainsFunc(codes, func(code error) bool { return errors.Is(err, code) })
 }
 
-// resolveTimeout bounds the question for the addresses of a name.
+// resolveTimeout bounds one DNS lookup.
 const resolveTimeout = 2 * time.Second
 
 // Servers returns one login for each server of a round, without advancing the rotation. A name that does not resolve
@@ -167,7 +164,7 @@ func (t *Tour) Servers(ctx context.Context) []Login {
 	if lookup == nil && t.login.Dial == nil {
 		lookup = net.DefaultResolver.LookupHost
 	}
-	if t.login.dialTo != "" { // the very server of another connection
+	if t.login.dialTo != "" { // pinned to the server of another connection
 		return []Login{t.login}
 	}
 	var logins []Login

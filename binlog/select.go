@@ -14,24 +14,25 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 )
 
-// Result is a result set that is read row by row, as the server sends it. Nothing else may be asked on its connection before its end. Not for
-// concurrent use.
+// Result is a result set that is read row by row, as the server sends it. Its connection cannot run another statement
+// until the last row has been read. It is not safe for concurrent use.
 type Result struct {
 	c       *Conn
 	ctx     context.Context
 	r       *bufio.Reader
 	timeout time.Duration
-	until   time.Time // the deadline that is set
+	until   time.Time // the connection's current deadline
 	columns int
 	row     []byte
 	head    [4]byte
 	done    bool
 }
 
-// keepRow is how large a row may be whose memory is used again.
+// keepRow is the size of the largest row buffer that is reused.
 const keepRow = 256 << 10
 
-// Select runs a statement that gives rows. It waits at most first for the first answer, and the result at most timeout for each further row.
+// Select runs a query and returns its result. It waits at most first for the first response. The Result waits at most
+// timeout for each row.
 func (c *Conn) Select(ctx context.Context, first, timeout time.Duration, statement string) (*Result, error) {
 	if err := c.net.SetDeadline(time.Now().Add(first)); err != nil {
 		return nil, err
@@ -50,14 +51,13 @@ func (c *Conn) Select(ctx context.Context, first, timeout time.Duration, stateme
 		c.rows = bufio.NewReaderSize(c.Conn.Conn.Conn, 64<<10)
 	}
 	r := &Result{c: c, ctx: ctx, r: c.rows, timeout: timeout}
-	err := r.begin(strings.Contains(capabilities, "|CLIENT_DEPRECATE_EOF|"))
-	if err != nil {
+	if err := r.begin(strings.Contains(capabilities, "|CLIENT_DEPRECATE_EOF|")); err != nil {
 		return nil, c.ended(ctx, err)
 	}
 	return r, nil
 }
 
-// ended prefers the end of ctx, which closes the connection, to the error that this causes.
+// ended returns ctx.Err() if ctx has ended, since that closes the connection and causes err. Otherwise it returns err.
 func (c *Conn) ended(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -96,7 +96,7 @@ func (r *Result) begin(noEOF bool) error {
 
 var errNoResult = errors.New("the server's response is not a result set")
 
-// packet reads one packet: `u24 length, u8 sequence, payload`, of which one with the greatest length goes on in the next one.
+// packet reads one packet: length u24, sequence u8, payload. A payload of the maximum length continues in the next.
 func (r *Result) packet() ([]byte, error) {
 	if cap(r.row) > keepRow {
 		r.row = nil
@@ -123,11 +123,11 @@ func (r *Result) packet() ([]byte, error) {
 	}
 }
 
-// Columns is the number of columns.
+// Columns returns the number of columns.
 func (r *Result) Columns() int { return r.columns }
 
-// Next reads the next row into cells, one for each column, and gives false behind the last one. The cells hold the text of the values, nil for NULL; they
-// are valid until the next call. After an error the connection can only be closed.
+// Next reads the next row into cells, one per column, and returns false after the last row. Each cell holds a value's
+// text, or nil for NULL, and is valid until the next call. After an error the connection must be closed.
 func (r *Result) Next(cells [][]byte) (bool, error) {
 	if r.done {
 		return false, nil
@@ -146,8 +146,8 @@ func (r *Result) Next(cells [][]byte) (bool, error) {
 	case len(body) > 0 && body[0] == mysql.ERR_HEADER:
 		r.done = true
 		return false, errorPacket(body)
-	case len(body) > 0 && body[0] == mysql.EOF_HEADER && len(body) < mysql.MaxPayloadLen: // no row: its first text would have more than 2^24 bytes
-		r.done = true
+	case len(body) > 0 && body[0] == mysql.EOF_HEADER && len(body) < mysql.MaxPayloadLen:
+		r.done = true // a row that starts with this byte has a value of at least 2^24 bytes
 		return false, nil
 	}
 	for i := range cells {
@@ -166,7 +166,7 @@ func (r *Result) Next(cells [][]byte) (bool, error) {
 	return true, nil
 }
 
-// errorPacket reads an ERR packet: `u8 255, u16 code, # and five characters of state, message`.
+// errorPacket parses an ERR packet: 0xff, code u16, '#' and a five-character SQL state, message.
 func errorPacket(body []byte) error {
 	e := &mysql.MyError{Code: mysql.ER_UNKNOWN_ERROR}
 	if len(body) >= 3 {
@@ -180,5 +180,5 @@ func errorPacket(body []byte) error {
 	return e
 }
 
-// SilentFor reports whether an error is that of a server that did not answer in time.
+// SilentFor reports whether err means that the server did not respond in time.
 func SilentFor(err error) bool { return errors.Is(err, os.ErrDeadlineExceeded) }

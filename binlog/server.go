@@ -15,7 +15,7 @@ import (
 	"outbox-relay/internal/mysql/servercheck"
 )
 
-// Server is what a MySQL server says of itself: the facts that decide whether and from where it can be read.
+// Server holds the settings and state of a MySQL server that decide whether, and from where, it can be read.
 type Server struct {
 	Address        string
 	Version        string // @@version
@@ -28,7 +28,7 @@ type Server struct {
 	GTIDMode       string
 	ExpireSeconds  int64 // @@global.binlog_expire_logs_seconds; 0 = never
 	ReadOnly       bool  // clients cannot write: read_only, which super_read_only implies, or innodb_read_only
-	FoldCase       bool  // table names are stored and compared in lower case
+	FoldCase       bool  // table names are case-insensitive: lower_case_table_names is not 0
 	Executed       *gtid.Set
 	Purged         *gtid.Set
 
@@ -43,7 +43,7 @@ type Server struct {
 	deleted    *gtid.Set // purged transactions of MariaDB domains that were deleted, and so are in neither set; or nil
 }
 
-// Inspect connects to a server and asks for its state. It blocks as Dial does.
+// Inspect connects to a server and returns its state. It blocks as Dial does.
 func Inspect(ctx context.Context, l Login) (*Server, error) {
 	c, err := Dial(ctx, l)
 	if err != nil {
@@ -77,7 +77,7 @@ func (s *Server) generates(u gtid.UUID) bool {
 // tooOld matches the versions before MySQL 5.7 and MariaDB 10.11.
 var tooOld = regexp.MustCompile(`^(5\.[0-6]\.|10\.(\d|10)\..*MariaDB)`)
 
-// Server asks the server for its state. A version that is too old is refused with a *SourceError.
+// Server returns the server's state, or a *SourceError if its version is too old.
 func (c *Conn) Server(address string) (*Server, error) {
 	if v := strings.TrimPrefix(c.GetServerVersion(), "5.5.5-"); tooOld.MatchString(v) { // MariaDB 10 adds the prefix
 		if !c.mariaDB() {
@@ -188,21 +188,18 @@ func text(r *mysql.Result, column int) string {
 	return s
 }
 
-// namesColumns reports whether the server writes the names of columns into its binlog now. What it wrote before may be otherwise.
+// namesColumns reports whether the server now writes column names to its binlog. Older events may lack them.
 func (s *Server) namesColumns() bool { return s.RowMetadata == "FULL" }
 
-// Rows runs one statement and returns the text of all its rows; NULL is the empty text. It waits at most timeout. The result is small
-// and held as a whole.
+// Rows runs a statement and returns all its rows as text, with "" for NULL. It waits at most timeout. The whole result
+// is held in memory, so it should be small.
 func (c *Conn) Rows(ctx context.Context, timeout time.Duration, statement string) ([][]string, error) {
 	if err := c.net.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, err
 	}
 	r, err := c.Execute(statement)
 	if err != nil {
-		if ctx.Err() != nil {
-			return nil, ctx.Err()
-		}
-		return nil, err
+		return nil, c.ended(ctx, err)
 	}
 	if r.Resultset == nil {
 		return nil, nil
@@ -219,20 +216,11 @@ func (c *Conn) Rows(ctx context.Context, timeout time.Duration, statement string
 	return rows, nil
 }
 
-// Query runs one small statement and returns the text of its first column of its first row, empty without one. It waits at most timeout.
+// Query is like Rows, but returns only the first column of the first row, or "" if there is none.
 func (c *Conn) Query(ctx context.Context, timeout time.Duration, statement string) (string, error) {
-	if err := c.net.SetDeadline(time.Now().Add(timeout)); err != nil {
+	rows, err := c.Rows(ctx, timeout, statement)
+	if err != nil || len(rows) == 0 || len(rows[0]) == 0 {
 		return "", err
 	}
-	r, err := c.Execute(statement)
-	if err != nil {
-		if ctx.Err() != nil {
-			return "", ctx.Err()
-		}
-		return "", err
-	}
-	if r.Resultset == nil || len(r.Values) == 0 || len(r.Values[0]) == 0 {
-		return "", nil
-	}
-	return text(r, 0), nil
+	return rows[0][0], nil
 }

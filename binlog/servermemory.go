@@ -33,7 +33,7 @@ type serverFacts struct {
 	Forgotten *gtid.Set `json:"forgotten,omitempty"`
 	// Deleted are the purged transactions of deleted MariaDB domains, while the server's oldest file lists them.
 	Deleted *gtid.Set `json:"deleted,omitempty"`
-	// Node is the Galera node on which alone the position is valid.
+	// Node is the only Galera node on which the position is valid.
 	Node *galeraNode `json:"node,omitempty"`
 	// Timed reveals reused GTIDs until the position moves.
 	Timed *positionTime `json:"timed,omitempty"`
@@ -174,8 +174,8 @@ func (m *serverMemory) sawFilter(server gtid.UUID, rules servercheck.Rules) {
 	}
 }
 
-// filteredEarlier is given a server that has no filter now. It returns the unread transactions from which an earlier
-// filter may have removed rows.
+// filteredEarlier returns the unread transactions from which an earlier filter on s may have removed rows. s must have
+// no filter now.
 func (m *serverMemory) filteredEarlier(s *Server, read *gtid.Set) *gtid.Set {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -192,7 +192,5 @@ func (m *serverMemory) filteredEarlier(s *Server, read *gtid.Set) *gtid.Set {
 
 // generatedBy returns every untagged GTID of a server.
 func generatedBy(server gtid.UUID) *gtid.Set {
-	set := new(gtid.Set)
-	set.AddRange(gtid.Range{UUID: server, First: 1, Last: math.MaxInt64 - 1})
-	return set
+	return setOf(gtid.Range{UUID: server, First: 1, Last: math.MaxInt64 - 1})
 }
