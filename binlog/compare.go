@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// lackLimit is how long a server may lack transactions before it is judged: as long as a replica takes to stop.
+	// lackLimit is how long a server may lack transactions before that is an error: the time a replica takes to stop.
 	lackLimit = time.Second
 	// groupLackLimit replaces it in a group or a Galera cluster, whose writable members may have a backlog to apply.
 	groupLackLimit = 10 * time.Second
@@ -49,7 +49,7 @@ func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 }
 
 // compare checks the server against the position. The server itself would check only GTIDs of its own UUID. A policy
-// that gives transactions up applies only after every other server has been tried.
+// that abandons transactions applies only after every other server has been tried.
 func (r *Reader) compare(
 	ctx context.Context, c *Conn, s *Server, report *servercheck.Report,
 ) (change positionChange, err error) {
@@ -220,7 +220,7 @@ func (c *Conn) committing(ctx context.Context) (*gtid.Set, error) {
 	return gtid.ParseSet(ownerThread.ReplaceAllString(owned, ""))
 }
 
-// mayReassign reports whether the server may give GTIDs of the set to new transactions.
+// mayReassign reports whether the server may assign GTIDs of the set to new transactions.
 func mayReassign(s *Server, report *servercheck.Report, set *gtid.Set) bool {
 	for g := range set.Ranges() {
 		if s.generates(g.UUID) || g.UUID.String() == report.Group {
@@ -230,7 +230,6 @@ func mayReassign(s *Server, report *servercheck.Report, set *gtid.Set) bool {
 	return report.Galera()
 }
 
-// giveUp applies a change to the position.
 func (r *Reader) applyChange(s *Server, change positionChange) {
 	r.servers.moveTo(s, r.gtids.seen, change)
 	if errant := change.errant; errant != nil {
@@ -304,7 +303,8 @@ func (r *Reader) dropBranches(lost *gtid.Set) {
 	}
 }
 
-// PurgedGap gives the reason why a relay that has read a set cannot go on from it on a server, or nil if all that it lacks is in the binlogs.
+// PurgedGap returns the error for transactions that the server has purged and that read lacks, or nil if there are
+// none.
 func PurgedGap(s *Server, read *gtid.Set) *SourceError {
 	gap := gtid.Minus(s.Purged, read)
 	if gap.IsEmpty() {
@@ -313,14 +313,13 @@ func PurgedGap(s *Server, read *gtid.Set) *SourceError {
 	return purgedError(s, read, gap)
 }
 
-// purgedError is the error for what was purged and not read.
-//
-// A transaction missing in the middle of what was read is most likely the PREPARE of an XA branch that was pending: the position leaves it out
-// until the branch ends.
+// purgedError describes a gap. A hole in the middle of read is most likely the PREPARE of a pending XA branch, which
+// the position omits until the branch ends.
 func purgedError(s *Server, read, gap *gtid.Set) *SourceError {
 	e := &SourceError{
 		Reason: ReasonPurged, Hint: hintPurged, Missing: gap, Retry: true,
-		Detail: fmt.Sprintf("the server at %s has purged binlogs that the relay has not read; missing are %s", s.Address, gap),
+		Detail: fmt.Sprintf("the server at %s has purged binlogs that the relay has not read; missing are %s",
+			s.Address, gap),
 		Unread: &loss.Loss{Reason: loss.Purged, Detail: fmt.Sprintf("the server at %s purged %s unread", s.Address, gap)},
 	}
 	if gap.Kind() == gtid.KindFile { // no other server has these offsets

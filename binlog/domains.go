@@ -33,7 +33,7 @@ func sameEntries(list, other *gtid.Set) *gtid.Set {
 	return same
 }
 
-// withoutDeleted returns a list of the server's without the entries of deleted domains.
+// withoutDeleted returns one of the server's GTID lists without the entries of deleted domains.
 func (f *mariaDBFlavor) withoutDeleted(list *gtid.Set) *gtid.Set {
 	return gtid.Minus(list, sameEntries(list, f.deleted))
 }
@@ -85,7 +85,7 @@ func (f *mariaDBFlavor) deletedPart(ctx context.Context, c *Conn, s *Server) (*g
 	if deleted.Equal(absent) {
 		return deleted, nil
 	}
-	// No file lists the domain any more. It was deleted, and not lost, if the binlog still has the Reader's place.
+	// No file lists the domain any more. It was deleted, not lost, if the binlog still has the Reader's coordinates.
 	intact, err := f.endsAtPlace(ctx, c, s, gtid.Minus(seen, absent))
 	if intact {
 		return absent, nil

@@ -20,9 +20,9 @@ type flavor interface {
 	beginGroup(ev *raw) error
 	// rest returns the numbers that a wide group covers besides its GTID. It is called once, at the group's end.
 	rest() gtid.Range
-	// otherEvent takes a FORMAT_DESCRIPTION, PREVIOUS_GTIDS or INCIDENT.
+	// otherEvent handles a FORMAT_DESCRIPTION, PREVIOUS_GTIDS or INCIDENT.
 	otherEvent(ev *raw) error
-	// review takes the result of a periodic check, between transactions. An error ends the dump.
+	// review handles the result of a periodic check, between transactions. An error ends the dump.
 	review(s *Server) error
 }
 

@@ -18,7 +18,7 @@ import (
 // before which everything was read, and the Reader skips the transactions that it has.
 type mariaDBFlavor struct {
 	r *Reader
-	// flaws are the lost and gap sets that only a dump of each server could reveal. The next connect applies them.
+	// mismatches are the lost and gap sets that only a dump of a server could reveal. The next connect applies them.
 	mismatches map[gtid.UUID]positionChange
 	incident   string // coordinates of the incident at which the last dump ended
 	torn       Place  // the file inside whose last transaction the last dump ended

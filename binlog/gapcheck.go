@@ -14,36 +14,38 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
-// Place is where a reader was in the binlog of a server. The zero value is nowhere.
+// Place is a reader's coordinates in one server's binlog. The zero value means unknown.
 type Place struct {
 	Server   gtid.UUID
 	File     string
-	Position uint64 // bytes; between two events
-	// Last is the transaction that was read last, and Micros when it committed: what tells it from another one of the same GTID. 0 where that is not known.
+	Position uint64 // byte offset, between two events
+	// Last is the last transaction read, and Micros its commit time, which distinguishes it from another transaction
+	// with the same GTID. Micros is 0 if unknown.
 	Last   gtid.GTID
 	Micros int64
 }
 
-// eventsPerQuery is how many events are asked for at once; each may hold a statement.
+// eventsPerQuery is the page size of SHOW BINLOG EVENTS. It is small because each event may hold a statement.
 const eventsPerQuery = 20
 
-// firstUnreadFile looks into the binlog behind the place where this server was read last, as far as to the first transaction that the reader lacks, and
-// gives the file of that one, empty where there is none. It finds what the server would leave out in silence:
+// firstUnreadFile scans the binlog from the Reader's last coordinates on this server to the first unread transaction.
+// It returns that transaction's file, or "" if there is none. This reveals what a dump would silently skip:
 //
-//   - transactions without GTID, in a file that has nothing else for the reader. They are an error;
-//   - transactions that the PREVIOUS_GTIDS of the next file lack, as those of a binlog that begins amid XA PREPAREs and XA COMMITs may (8.0.33 and
-//     9.7.4): the server begins with the last file of which the reader has all PREVIOUS_GTIDS, which then is one behind them. See Reader.rotate.
-func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (unread string, err error) {
+//   - Transactions without GTIDs, in a file that has nothing else for the Reader. They are an error.
+//   - Transactions that the next file's PREVIOUS_GTIDS lacks, after a rotation during XA PREPARE or XA COMMIT (8.0.33
+//     and 9.7.4). A dump starts at the last file whose PREVIOUS_GTIDS the Reader has in full, which is then one file
+//     too late. See checkFirstFile.
+func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (string, error) {
 	place := r.gtids.place
 	if place.File == "" || place.Server != s.UUID {
 		return "", nil
 	}
 	file, pos := place.File, place.Position
 	for {
-		rows, err := c.Rows(ctx, lookupTimeout, fmt.Sprintf("SHOW BINLOG EVENTS IN %s FROM %d LIMIT %d", quoted(file), max(pos, 4), eventsPerQuery))
-		var my *mysql.MyError
-		if errors.As(err, &my) {
-			return "", nil // the file is gone, or the place is none of it: then there is nothing behind it that can be told
+		query := fmt.Sprintf("SHOW BINLOG EVENTS IN %s FROM %d LIMIT %d", quoted(file), max(pos, 4), eventsPerQuery)
+		rows, err := c.Rows(ctx, lookupTimeout, query)
+		if errors.As(err, new(*mysql.MyError)) {
+			return "", nil // the file is gone or has no event at this offset, so nothing can be checked
 		}
 		if err != nil {
 			return "", fmt.Errorf("reading the binlog after %s:%d: %w", file, pos, err)
@@ -54,7 +56,8 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (unrea
 			case strings.HasPrefix(typ, "Anonymous"):
 				return "", &SourceError{
 					Reason: ReasonGTIDMode, Hint: hintAnonymous, At: file + ":" + e[1], Missing: r.unreadThrough(ctx, c, file),
-					Detail: fmt.Sprintf("the binlog of the server at %s holds a transaction without GTID at %s:%s, which a dump by GTID leaves out", s.Address, file, e[1]),
+					Detail: fmt.Sprintf("the binlog of the server at %s holds a transaction without GTID at %s:%s, "+
+						"which a dump by GTID leaves out", s.Address, file, e[1]),
 				}
 			case strings.HasPrefix(typ, "Gtid"):
 				if g, ok := gtidOf(info); ok && !r.gtids.seen.Contains(g) {
@@ -91,7 +94,7 @@ func (r *Reader) unreadThrough(ctx context.Context, c *Conn, file string) *gtid.
 	return gtid.Minus(previous, r.gtids.seen)
 }
 
-// These find the file in the texts of error 1236.
+// These patterns extract the file from the text of error 1236.
 var (
 	anonymousAt  = regexp.MustCompile(`anonymous transaction.* at file (?:.*[/\\])?([^/\\]+), position (\d+)`)
 	unreadableAt = regexp.MustCompile(`the last event read from '(?:[^']*[/\\])?([^'/\\]+)'`)
@@ -117,7 +120,7 @@ type binlogFile struct {
 	size int64 // bytes
 }
 
-// binlogs gives the server's binlog files, oldest first. The account needs REPLICATION CLIENT.
+// binlogs returns the server's binlog files, oldest first. It needs REPLICATION CLIENT.
 func (c *Conn) binlogs(ctx context.Context) ([]binlogFile, error) {
 	rows, err := c.Rows(ctx, lookupTimeout, "SHOW BINARY LOGS")
 	if err != nil {
@@ -149,7 +152,7 @@ func (c *Conn) fileAfter(ctx context.Context, file string) string {
 	return ""
 }
 
-// gtidOf reads the GTID out of `SET @@SESSION.GTID_NEXT= '…'`.
+// gtidOf parses the GTID in `SET @@SESSION.GTID_NEXT= '…'`.
 func gtidOf(info string) (gtid.GTID, bool) {
 	_, rest, _ := strings.Cut(info, "'")
 	text, _, ok := strings.Cut(rest, "'")
@@ -160,13 +163,13 @@ func gtidOf(info string) (gtid.GTID, bool) {
 	return g, err == nil
 }
 
-// quoted makes a string literal of the name of a file, which has no quotes.
+// quoted returns a file name as an SQL string literal.
 func quoted(file string) string { return "'" + strings.ReplaceAll(file, "'", "''") + "'" }
 
-// errDumpSkipped ends a connection whose dump begins behind transactions that the reader lacks. The next one asks for the file that has them.
+// errDumpSkipped ends a dump that started after unread transactions. The next one starts at their file.
 var errDumpSkipped = errors.New("the dump skipped unread transactions; requesting it again from an earlier file")
 
-// checkFirstFile is told the file with which the dump of a new connection begins.
+// checkFirstFile returns errDumpSkipped if a new dump starts in a file after that of the first unread transaction.
 func (r *Reader) checkFirstFile(file string) error {
 	unread := r.gtids.unreadFile
 	r.gtids.unreadFile = ""
@@ -177,14 +180,14 @@ func (r *Reader) checkFirstFile(file string) error {
 	return errDumpSkipped
 }
 
-// binlogNumber gives the number of a binlog file, by which they are ordered.
+// binlogNumber returns the number in a binlog file's name, which orders the files.
 func binlogNumber(file string) uint64 {
 	n, _ := strconv.ParseUint(file[strings.LastIndexByte(file, '.')+1:], 10, 64)
 	return n
 }
 
-// positionForFile gives a set behind which the dump begins with a file or an earlier one: nothing but what its PREVIOUS_GTIDS hold, of what was read, and
-// what the server has purged.
+// positionForFile returns a set that makes a dump start at file or earlier: the part of its PREVIOUS_GTIDS that was
+// read, plus what the server has purged.
 func (r *Reader) positionForFile(ctx context.Context, c *Conn, s *Server, file string) (*gtid.Set, error) {
 	set, err := c.previousGTIDs(ctx, file)
 	if err != nil {
@@ -212,7 +215,7 @@ func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error
 	return new(gtid.Set), nil
 }
 
-// known handles an event of a transaction that was read before and came again, since the dump began earlier than it had to.
+// skipKnown handles an event of a transaction that was already read, and is resent because the dump started early.
 func (r *Reader) skipKnown(ev *raw) error {
 	g := &r.group
 	switch ev.Type {
@@ -257,7 +260,7 @@ func (r *Reader) skipKnown(ev *raw) error {
 	return ev.skip()
 }
 
-// closeKnown ends a group that came again. It is no progress: what a connection fails at may come right behind it each time.
+// closeKnown ends a resent group. That is not progress: every connection may fail right after it.
 func (r *Reader) closeKnown() {
 	if g := &r.group; g.wide { // an operator's skip adds only the GTID
 		r.pass(setOf(single(g.gtid), r.flavor.rest()))

@@ -79,7 +79,7 @@ func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *se
 		switch {
 		case err != nil:
 			return reused, err
-		case i == 0 && first == 0 && differs: // the times do not show where the histories part
+		case i == 0 && first == 0 && differs: // the times do not show where the histories diverge
 			return intersection(setOf(append(others, own)...), r.gtids.seen), nil
 		case first != 0:
 			span.First = first
@@ -130,7 +130,7 @@ type commitProbe struct {
 	login  Login
 	server *Server
 	span   gtid.Range // the transactions that may be probed; zero for none
-	inSpan bool       // MariaDB must not answer for a missing number with a transaction after the span
+	inSpan bool       // ignore a transaction after the span, which MariaDB may send for a missing number
 }
 
 // firstAfter returns the number of the first transaction of the span that committed after micros, or 0.

@@ -13,7 +13,7 @@ type gtidState struct {
 	head   event.GTID // of the last group
 	tags   event.Tags
 
-	unreadFile string // the file of the first transaction that a new dump must send
+	unreadFile string // the file of the first unread transaction, which a new dump must not skip
 	startFile  string // the file at which the next dump must start
 	resending  bool   // the dump started early, so transactions in seen arrive again
 	sample     Place  // its Last is read again to detect GTID reuse; Micros is 0 when there is none

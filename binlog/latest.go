@@ -18,30 +18,31 @@ import (
 )
 
 const (
-	// xaWait is how long a start at latest waits for branches that are prepared already.
+	// xaWait is how long a start at latest waits for branches that are already prepared.
 	xaWait = 10 * time.Second
-	// quietPolls is how often a start looks for a moment without writes and branches before it reads the binlog to tell.
+	// quietPolls is how often a start polls for a moment without writes and branches before it reads the binlog.
 	quietPolls = 20
-	// xaPause is between two looks at branches that are waited for.
+	// xaPause is the interval between polls while waiting for branches.
 	xaPause = 50 * time.Millisecond
 	// namedBranches is how many branches a warning names.
 	namedBranches = 20
-	// queryTimeout is for one small statement.
+	// queryTimeout bounds one small statement.
 	queryTimeout = defaultConnectTimeout
 )
 
-// latest finds the first position of a start at latest.
+// latest finds a first position, chiefly that of a start at latest.
 //
-// gtid_executed contains the PREPAREs of pending XA branches. A reader that began there would see the XA COMMIT of branches whose rows it never
-// read. So the position is a moment when no branch was prepared or, where there is none, gtid_executed of a moment less the PREPAREs that
-// are pending at its end: the binlog behind that moment is read until every branch that was prepared before it has ended.
+// gtid_executed contains the PREPAREs of pending XA branches. A reader that started there would see an XA COMMIT
+// without having read its rows. So the position is taken at a moment when no branch is prepared. Failing that, the
+// binlog is read from some gtid_executed until every branch prepared before it has ended, and the position omits the
+// PREPAREs that are pending then.
 type latest struct {
 	o        StartOptions
 	login    Login
-	deadline time.Time // until when branches are waited for; zero before the first one
+	deadline time.Time // of the wait for branches; zero until it starts
 }
 
-// errNoXARecover is returned for an account that may not ask for prepared branches.
+// errNoXARecover means that the account may not list prepared branches.
 var errNoXARecover = errors.New("XA RECOVER needs the privilege XA_RECOVER_ADMIN")
 
 func (f *latest) position(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
@@ -60,10 +61,11 @@ func (f *latest) position(ctx context.Context, c *Conn, s *Server) (*gtid.Set, e
 	return f.readAfter(ctx, c, s, set)
 }
 
-// quietMoment gives gtid_executed of a moment at which no branch was prepared. Without one it gives what was executed when it began to look.
+// quietMoment returns gtid_executed at a moment when no branch was prepared. If it finds no such moment, it returns the
+// first set that it read.
 //
-// A branch that was prepared in the set and is not listed afterwards has ended before, so the GTID of its end is executed by then: with
-// nothing executed in between it is in the set as well.
+// A branch that was prepared in the set and is not listed afterwards has ended, so the GTID of its end is executed. If
+// the next poll returns the same set, that GTID is in the set too.
 func quietMoment(ctx context.Context, c *Conn) (set *gtid.Set, quiet bool, err error) {
 	var first, before *gtid.Set
 	for poll := range quietPolls {
@@ -81,7 +83,7 @@ func quietMoment(ctx context.Context, c *Conn) (set *gtid.Set, quiet bool, err e
 		if len(branches) > 0 {
 			break
 		}
-		// Two looks: the server lists a branch a moment after it has executed its PREPARE.
+		// Poll twice: the server lists a branch shortly after it has executed the PREPARE.
 		if poll > 0 && now.Equal(before) {
 			return now, true, nil
 		}
@@ -90,8 +92,8 @@ func quietMoment(ctx context.Context, c *Conn) (set *gtid.Set, quiet bool, err e
 	return first, false, nil
 }
 
-// behind reads the binlog behind set until all branches that are prepared in set have ended or were waited for long enough, and gives set with
-// all that was read but for the PREPAREs that are pending then.
+// readAfter reads the binlog after set until all branches prepared in set have ended or the deadline passes. It adds
+// what it read to set, except the PREPAREs that are pending then, and returns set.
 func (f *latest) readAfter(ctx context.Context, c *Conn, s *Server, set *gtid.Set) (*gtid.Set, error) {
 	r, err := newScanner(f.o.Name+" first position", f.login, set, f.o.Logger)
 	if err != nil {
@@ -107,13 +109,13 @@ func (f *latest) readAfter(ctx context.Context, c *Conn, s *Server, set *gtid.Se
 		if err := f.readTo(ctx, c, r, s, set); err != nil {
 			return nil, err
 		}
-		// Whatever is listed was prepared in what has been read by now, if not before it.
+		// Each listed branch was prepared either in what has now been read, or before it.
 		old := slices.DeleteFunc(listed, func(b event.XABranch) bool {
 			_, touched := r.xa.touched[b]
 			return touched
 		})
 		switch {
-		case len(old) == 0 && poll > 0: // the first look may miss a branch that is being prepared, see quietMoment
+		case len(old) == 0 && poll > 0: // the first poll may miss a branch that is being prepared; see quietMoment
 			return set, nil
 		case len(old) > 0 && time.Now().After(f.deadline):
 			f.warn(c, old)
@@ -122,7 +124,8 @@ func (f *latest) readAfter(ctx context.Context, c *Conn, s *Server, set *gtid.Se
 			continue
 		}
 		if poll == 0 {
-			f.o.Logger.Info("waiting for XA branches that are prepared", "branches", len(old), "limit", time.Until(f.deadline).Round(time.Millisecond))
+			f.o.Logger.Info("waiting for XA branches that are prepared",
+				"branches", len(old), "limit", time.Until(f.deadline).Round(time.Millisecond))
 		}
 		if err := r.sleep(ctx, xaPause); err != nil {
 			return nil, err
@@ -143,7 +146,7 @@ func newScanner(name string, l Login, from *gtid.Set, log *slog.Logger) (*Reader
 	return r, err
 }
 
-// readTo reads all that was executed by now and adds what the reader hands on to set.
+// readTo reads everything executed so far, and adds the ranges of each step to set.
 func (f *latest) readTo(ctx context.Context, c *Conn, r *Reader, s *Server, set *gtid.Set) error {
 	executed, err := c.Executed(ctx, queryTimeout)
 	if err != nil {
@@ -178,7 +181,7 @@ func (f *latest) warn(c *Conn, branches []event.XABranch) {
 		"hint", "list them with "+recoverSQL(c.mariaDB())+", and publish the rows of those that commit by hand")
 }
 
-const codeXARecover = 1401 // ER_XAER_RMERR, which XA RECOVER gives for a missing privilege, with 1227 behind it
+const codeXARecover = 1401 // ER_XAER_RMERR, which XA RECOVER returns for a missing privilege, followed by 1227
 
 func recoverSQL(mariaDB bool) string {
 	if mariaDB {
@@ -211,7 +214,7 @@ func prepared(ctx context.Context, c *Conn) ([]event.XABranch, error) {
 	return branches, nil
 }
 
-// parseRecovered reads a row of XA RECOVER CONVERT XID: format id, gtrid length, bqual length, 0x and both in hexadecimal digits.
+// parseRecovered parses a row of XA RECOVER CONVERT XID: format id, gtrid length, bqual length, both names in hex.
 func parseRecovered(row []string) (event.XABranch, error) {
 	if len(row) != 4 {
 		return event.XABranch{}, fmt.Errorf("%d columns", len(row))

@@ -96,7 +96,7 @@ func (c *Conn) readBinlogState(ctx context.Context, s *Server) (err error) {
 	return err
 }
 
-// listedBinlogs is binlogs for a caller that cannot do without them.
+// listedBinlogs is like binlogs, but fails on an empty list and explains a missing privilege.
 func (c *Conn) listedBinlogs(ctx context.Context) ([]binlogFile, error) {
 	files, err := c.binlogs(ctx)
 	if err == nil && len(files) == 0 {

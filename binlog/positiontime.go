@@ -44,18 +44,18 @@ func (s *Server) ownSpans(a, b *gtid.Set) map[gtidSource]gtid.Range {
 	return spans
 }
 
-// holds reports whether t is the time of the position. t may be nil.
+// holds reports whether t belongs to the position. t may be nil.
 func (t *positionTime) holds(position *gtid.Set) bool {
 	return t != nil && t.Position != nil && t.Position.Equal(position)
 }
 
-// takenOn reports whether t is by the clock of s.
+// takenOn reports whether t was read from the clock of s.
 func (t *positionTime) takenOn(s *Server) bool {
 	server, err := gtid.ParseUUID(t.Server)
 	return err == nil && s.generates(server)
 }
 
-// timePosition gives a position without a sample its time, once s has been accepted for it.
+// timePosition records the time of a position without a sample, once s has been accepted for it.
 func (r *Reader) timePosition(ctx context.Context, c *Conn, s *Server) {
 	m, seen := &r.servers, r.gtids.seen
 	if r.gtids.hasSample() || m.Timed.holds(seen) && m.Timed.takenOn(s) {

@@ -1,6 +1,7 @@
 package binlog
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,16 +15,16 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// StartOptions say where a reader without a checkpoint begins.
+// StartOptions configure FirstPosition.
 type StartOptions struct {
 	Name      string   // the relay's name
 	Login     Login    // Address is replaced by each of Addresses in turn
 	Addresses []string // candidates, tried in order
 	Primary   bool     // as Options.Primary
 	Start     string   // latest, earliest, a time in RFC 3339, or a position (see Conn.Resolve)
-	// SkipUnknownXA is that of the reader which will go on from the position. It only chooses the words of a warning.
+	// SkipUnknownXA is the Options.SkipUnknownXA of the Reader that will follow. It affects only a warning's text.
 	SkipUnknownXA bool
-	// XAWait bounds how long a start at latest waits for XA branches that are prepared already; 0 means 10 s.
+	// XAWait bounds how long a start at latest waits for XA branches that are already prepared; 0 means 10 s.
 	XAWait time.Duration
 	Logger *slog.Logger // nil: nothing is logged
 	// Tables are those of Options.Tables. With them the position comes from the server that a Reader would prefer.
@@ -35,17 +36,17 @@ type StartOptions struct {
 	Servers *json.RawMessage
 }
 
-// FirstPosition gives the position of a reader without a checkpoint: what was executed (latest), what was purged (earliest), or the
-// given set, which must contain what was purged. The latest position leaves out the PREPAREs of XA branches that are pending, so that their
-// rows come with their XA COMMIT. It tries until a server answers or ctx ends, and returns early if every server in a row gave a *SourceError or a
-// lasting *ConnectError.
+// FirstPosition returns the position for a Reader without a checkpoint: what was executed (latest), what was purged
+// (earliest), the position at a time, or a given position, which must contain what was purged. The latest position
+// omits the PREPAREs of pending XA branches, so that their rows arrive with their XA COMMIT.
+//
+// It retries until a server responds or ctx ends. It fails early if every server of a round returns a *SourceError or a
+// permanent *ConnectError.
 func FirstPosition(ctx context.Context, o StartOptions) (*gtid.Set, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	if o.XAWait == 0 {
-		o.XAWait = xaWait
-	}
+	o.XAWait = cmp.Or(o.XAWait, xaWait)
 	rotation := NewTour(o.Login, o.Addresses)
 	f := latest{o: o}
 	choice := startChoice{accepted: servercheck.Warning}
@@ -61,8 +62,7 @@ func FirstPosition(ctx context.Context, o StartOptions) (*gtid.Set, error) {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		var wrong *startError
-		if errors.As(err, &wrong) {
+		if errors.As(err, new(*startError)) {
 			return nil, err
 		}
 		var c *ConnectError
@@ -101,13 +101,13 @@ func (c *startChoice) nextRound(start string) {
 	c.passedOver, c.undecided = nil, 0
 }
 
-// startError is a source.start that is no GTID set.
+// startError means that source.start cannot be parsed.
 type startError struct{ err error }
 
 func (e *startError) Error() string { return "source.start: " + e.err.Error() }
 func (e *startError) Unwrap() error { return e.err }
 
-// first asks one server.
+// first gets the position from one server.
 func (f *latest) first(ctx context.Context, choice *startChoice) (*gtid.Set, error) {
 	c, err := Dial(ctx, f.login)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"outbox-relay/internal/support/loss"
 )
 
-// This file says which unread rows an error or a policy may pass, and bounds their commit times.
+// This file describes the unread rows that a skip or a policy may pass, and bounds their commit times.
 
 // lose reports that the Reader passes rows unread. A Reader that only scans passes none.
 func (r *Reader) lose(l *loss.Loss) {

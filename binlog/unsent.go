@@ -6,9 +6,10 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
-// unsent is called at each heartbeat. Two of them at one place say that the server has sent all that it will send. What it had executed when the
-// connection was made and did not send by then, it never sends: MySQL chooses the binlog to begin with by the PREVIOUS_GTIDS, and those of a binlog that
-// begins amid XA PREPAREs and XA COMMITs may lack the last transactions of the one before (8.0.33 and 9.7.4).
+// unsent is called at each heartbeat. Two heartbeats at the same coordinates mean that the server has nothing more to
+// send. A transaction that it had executed at connect and has not sent by then will never come. MySQL chooses a dump's
+// first file by PREVIOUS_GTIDS, which can lack the last transactions of the file before if the binlog rotated during XA
+// PREPARE or XA COMMIT (8.0.33 and 9.7.4).
 func (r *Reader) unsent() error {
 	before := r.dump.idle
 	r.dump.idle = Place{Server: r.dump.server.UUID, File: r.dump.file, Position: r.dump.pos}
