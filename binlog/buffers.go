@@ -1,8 +1,6 @@
 package binlog
 
-import (
-	"outbox-relay/binlog/event"
-)
+import "outbox-relay/binlog/event"
 
 // buffers is the memory and disk space that the Reader reuses from event to event.
 type buffers struct {

@@ -68,7 +68,7 @@ func (r *Reader) watchedExists(c *Conn, name TableName) (bool, error) {
 	switch _, err := c.Rows(r.ctx, lookupTimeout, open); {
 	case TableMissing(err):
 		return false, nil
-	case TableDenied(err): // whether or not the table exists, so only an earlier table map can tell
+	case TableDenied(err): // whether or not the table exists, so only an earlier table map can show it
 		t := r.watched.find([]byte(name.Schema), []byte(name.Name))
 		return t != nil && t.columns != nil, nil
 	default:

@@ -3,10 +3,10 @@ package binlog
 import "time"
 
 const (
-	// largeRead is what a read has to bring for more to be waited for before the next one.
+	// largeRead is the size of a read after which the coalescer waits for more data.
 	largeRead = 16 << 10
-	// coalescedBytes is how much is waited for.
+	// coalescedBytes is how much data it waits for.
 	coalescedBytes = 128 << 10
-	// coalesceTime is how long at most; timers are a millisecond late at times.
+	// coalesceTime bounds the wait. Timers can fire a millisecond late.
 	coalesceTime = time.Millisecond
 )

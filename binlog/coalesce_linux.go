@@ -8,18 +8,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// coalescer lets more bytes come in before a reader that has read much is woken. A server with a backlog writes event by event, a reader that passes by foreign rows is
-// faster, and each time the kernel wakes it costs as much as tens of kilobytes of them. While waiting, the kernel is told to wake for no less than so many bytes. Nothing
-// that has come waits for longer than coalesceTime, and where reads bring little nothing waits at all.
+// coalescer batches socket reads during a backlog. The server writes one event at a time, a reader that skips unwatched
+// rows is faster, and each wakeup costs as much as skipping tens of kilobytes. So after a large read the coalescer
+// raises the socket's low-water mark. It delays data by at most coalesceTime, and not at all after a small read.
 type coalescer struct {
-	conn     *net.TCPConn // nil lets nothing wait
+	conn     *net.TCPConn // nil disables waiting
 	raw      syscall.RawConn
-	lastRead int // by the last read
-	lowWater int // bytes for which the kernel wakes the reader
+	lastRead int // bytes
+	lowWater int // SO_RCVLOWAT: the bytes needed to wake the reader
 	enough   func(fd uintptr) bool
 }
 
-// newCoalescer is for reads of conn. Only TCP connections of which nobody else holds bytes back can wait.
+// newCoalescer returns a coalescer for conn. It waits only on plain TCP: a layer such as TLS may have buffered data.
 func newCoalescer(conn net.Conn) *coalescer {
 	if g, ok := conn.(*clearTextGuard); ok {
 		conn = g.Conn
@@ -27,7 +27,7 @@ func newCoalescer(conn net.Conn) *coalescer {
 	c := &coalescer{lowWater: 1}
 	c.enough = func(fd uintptr) bool {
 		n, err := unix.IoctlGetInt(int(fd), unix.SIOCINQ)
-		return err == nil && n >= c.lowWater // without a number it is the deadline that ends the wait
+		return err == nil && n >= c.lowWater // after an error, the deadline ends the wait
 	}
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		if raw, err := tcp.SyscallConn(); err == nil {
@@ -37,7 +37,7 @@ func newCoalescer(conn net.Conn) *coalescer {
 	return c
 }
 
-// await waits if the last read brought much. Errors are the next read's to find. It leaves a read deadline behind.
+// await waits for more data if the last read was large. It leaves a read deadline set, and errors to the next read.
 func (c *coalescer) await() {
 	if c.conn == nil {
 		return
@@ -47,16 +47,15 @@ func (c *coalescer) await() {
 		return
 	}
 	if c.lowWater == 1 {
-		c.setLowWater(coalescedBytes) // which may make the buffer larger
+		c.setLowWater(coalescedBytes) // this may grow the socket's buffer
 		c.setLowWater(min(coalescedBytes, c.buffer()/4))
 	}
 	_ = c.conn.SetReadDeadline(time.Now().Add(coalesceTime))
 	if c.raw.Read(c.enough) != nil {
-		c.setLowWater(1) // for what there is, or the first to come
+		c.setLowWater(1) // so that the next read returns whatever has arrived, or the first byte
 	}
 }
 
-// setLowWater sets for how many bytes the kernel wakes a reader.
 func (c *coalescer) setLowWater(n int) {
 	n = max(n, 1)
 	if c.lowWater == n {
@@ -69,7 +68,7 @@ func (c *coalescer) setLowWater(n int) {
 	})
 }
 
-// buffer is the size of the socket's buffer, of which data take a part.
+// buffer returns the size of the socket's receive buffer, which includes the kernel's overhead.
 func (c *coalescer) buffer() (n int) {
 	_ = c.raw.Control(func(fd uintptr) { n, _ = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF) })
 	return n

@@ -4,7 +4,7 @@ package binlog
 
 import "net"
 
-// coalescer lets nothing wait: see coalesce_linux.go.
+// coalescer never waits on this platform. See coalesce_linux.go.
 type coalescer struct{ lastRead int }
 
 func newCoalescer(net.Conn) *coalescer { return new(coalescer) }

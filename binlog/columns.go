@@ -68,7 +68,7 @@ func (c *columnTracker) connected() {
 	}
 }
 
-// giveUp is called when the reader continues without transactions that the server lost or purged. Either may be nil.
+// dropLayouts is called when the reader continues without transactions that were lost or purged. Either set may be nil.
 func (c *columnTracker) dropLayouts(lost, gap *gtid.Set) {
 	if lost != nil || gap != nil {
 		c.absent = nil
@@ -142,7 +142,7 @@ func (c *columnTracker) name(t *event.Table) error {
 	return nil
 }
 
-// selfDescribing reports whether the server's table maps now say all about their columns. MariaDB's never do.
+// selfDescribing reports whether the server's table maps now describe their columns fully. MariaDB's never do.
 func (c *columnTracker) selfDescribing() bool {
 	s := c.r.dump.server
 	return s.namesColumns() && !mysqlsession.IsMariaDB(s.Version)

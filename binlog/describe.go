@@ -31,7 +31,7 @@ func (c *Conn) Columns(ctx context.Context, timeout time.Duration, name TableNam
 	return described[0].Selected(), nil
 }
 
-// columnFacts are what describeColumn reads.
+// columnFacts is the select list that describeColumn parses.
 const columnFacts = `COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, IS_NULLABLE, COLUMN_KEY, IFNULL(ID, 0),
  IFNULL(NUMERIC_PRECISION, 0), IFNULL(NUMERIC_SCALE, 0), IFNULL(CHARACTER_OCTET_LENGTH, 0),
  IFNULL(DATETIME_PRECISION, 0), EXTRA`
@@ -72,7 +72,7 @@ WHERE %s ORDER BY ORDINAL_POSITION`, columnFacts, strings.Join(indexes, " "), st
 	return described, nil
 }
 
-// describeAlone describes a table of MySQL 5.7 or MariaDB. Asked for several at once, they would open every table.
+// describeAlone describes one table of MySQL 5.7 or MariaDB. A query for several would make them open every table.
 func (c *Conn) describeAlone(ctx context.Context, timeout time.Duration, name TableName) (ddl.Layout, error) {
 	join := " t LEFT JOIN information_schema.COLLATIONS c ON c.COLLATION_NAME = t."
 	if c.mariaDB() { // its COLLATIONS has no ids for those that serve several character sets
@@ -111,17 +111,18 @@ func (c *Conn) describeAlone(ctx context.Context, timeout time.Duration, name Ta
 	return layout, nil
 }
 
-// fixedMeta is Column.Meta of the types where it depends on the type alone.
+// fixedMeta holds Column.Meta for the types that determine it.
 var fixedMeta = map[string]uint16{
 	"float": 4, "double": 8, "json": 4, "vector": 4,
 	"tinytext": 1, "text": 2, "mediumtext": 3, "longtext": 4, "tinyblob": 1, "blob": 2, "mediumblob": 3, "longblob": 4,
-	"geometry": 4, "point": 4, "linestring": 4, "polygon": 4, "multipoint": 4, "multilinestring": 4, "multipolygon": 4, "geomcollection": 4, "geometrycollection": 4,
+	"geometry": 4, "point": 4, "linestring": 4, "polygon": 4, "multipoint": 4, "multilinestring": 4, "multipolygon": 4,
+	"geomcollection": 4, "geometrycollection": 4,
 }
 
-// binaryTypes have no collation in information_schema and that of bytes in a TABLE_MAP.
+// binaryTypes have no collation in information_schema, but the binary collation in a TABLE_MAP.
 var binaryTypes = []string{"binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob", "vector"}
 
-// describeColumn makes a column of a row that Columns asked for.
+// describeColumn parses a row of columnFacts.
 func describeColumn(r []string, mariaDB bool) ddl.Column {
 	number := func(i int) uint16 {
 		n, _ := strconv.ParseUint(r[i], 10, 64)
@@ -134,7 +135,7 @@ func describeColumn(r []string, mariaDB bool) ddl.Column {
 		typ, role, ok = ddl.MariaDBTypeOf(data)
 	}
 	if !ok {
-		typ = event.ColumnTypedArray // of which no value can be read
+		typ = event.ColumnTypedArray // a type whose values cannot be read
 	}
 	c := ddl.Column{
 		Name: strings.Clone(r[0]), Type: typ, Meta: fixedMeta[data], Nullable: r[3] == "YES",
@@ -162,7 +163,7 @@ func describeColumn(r []string, mariaDB bool) ddl.Column {
 	return c
 }
 
-// describeMembers reads the members of an ENUM or SET out of its COLUMN_TYPE.
+// describeMembers sets the members of an ENUM or SET from its COLUMN_TYPE.
 func describeMembers(c *ddl.Column, full string) {
 	members, ok := parseMembers(full)
 	n := len(members)
@@ -178,7 +179,7 @@ func describeMembers(c *ddl.Column, full string) {
 	}
 	c.Collation = ddl.MembersCollation
 	for _, m := range members {
-		// The text of information_schema has three bytes per character at most and a question mark in place of the others.
+		// information_schema uses utf8mb3, and shows each four-byte character as a question mark.
 		ok = ok && !strings.Contains(m, "?")
 	}
 	if ok {
@@ -186,7 +187,7 @@ func describeMembers(c *ddl.Column, full string) {
 	}
 }
 
-// parseMembers reads `enum('a','b')` as the server writes it: a quote is doubled; backslash, NUL, LF and CR stand behind a backslash.
+// parseMembers parses `enum('a','b')`. The server doubles quotes, and escapes backslash, NUL, LF and CR.
 func parseMembers(full string) (members []string, ok bool) {
 	_, rest, ok := strings.Cut(full, "(")
 	for ok && strings.HasPrefix(rest, "'") {
@@ -220,25 +221,26 @@ func parseMembers(full string) (members []string, ok bool) {
 	return members, false
 }
 
-// Codes of a server that lets the user see nothing of a table.
+// Error codes for a missing privilege on a table.
 const (
 	codeDatabaseDenied = 1044 // ER_DBACCESS_DENIED_ERROR
 	codeTableDenied    = 1142 // ER_TABLEACCESS_DENIED_ERROR
 	codeColumnDenied   = 1143 // ER_COLUMNACCESS_DENIED_ERROR
 )
 
-// TableDenied reports whether a server refused a statement because the user has no right on its table.
+// TableDenied reports whether the server refused a statement because the user lacks a privilege on its table.
 func TableDenied(err error) bool {
 	return hasCode(err, codeDatabaseDenied, codeTableDenied, codeColumnDenied)
 }
 
-// TableMissing reports whether a server refused a statement because its table or the database is not there.
+// TableMissing reports whether the server refused a statement because its table or database does not exist.
 func TableMissing(err error) bool { return hasCode(err, mysql.ER_NO_SUCH_TABLE, mysql.ER_BAD_DB_ERROR) }
 
-// StatementWrong reports whether a server refused a statement as it is written: at each attempt it will.
+// StatementWrong reports whether the server refused a statement as invalid, so that retrying it cannot succeed.
 func StatementWrong(err error) bool {
-	return hasCode(err, mysql.ER_PARSE_ERROR, mysql.ER_BAD_FIELD_ERROR, mysql.ER_SP_DOES_NOT_EXIST, mysql.ER_WRONG_FIELD_WITH_GROUP, mysql.ER_INVALID_GROUP_FUNC_USE,
-		mysql.ER_OPERAND_COLUMNS, mysql.ER_WRONG_PARAMCOUNT_TO_NATIVE_FCT)
+	return hasCode(err, mysql.ER_PARSE_ERROR, mysql.ER_BAD_FIELD_ERROR, mysql.ER_SP_DOES_NOT_EXIST,
+		mysql.ER_WRONG_FIELD_WITH_GROUP, mysql.ER_INVALID_GROUP_FUNC_USE, mysql.ER_OPERAND_COLUMNS,
+		mysql.ER_WRONG_PARAMCOUNT_TO_NATIVE_FCT)
 }
 
 func hasCode(err error, codes ...uint16) bool {
@@ -246,8 +248,8 @@ func hasCode(err error, codes ...uint16) bool {
 	return errors.As(err, &my) && slices.Contains(codes, my.Code)
 }
 
-// QuoteName quotes a name for a statement.
+// QuoteName quotes an SQL identifier.
 func QuoteName(name string) string { return sqlname.Quote(name) }
 
-// Literal makes a string literal that is the same in every sql_mode.
+// Literal returns an SQL expression for s that means the same in every sql_mode.
 func Literal(s string) string { return fmt.Sprintf("CONVERT(x'%x' USING utf8mb4)", s) }

@@ -10,7 +10,7 @@ import (
 func (c *Conn) mariaDB() bool { return mysqlsession.IsMariaDB(c.GetServerVersion()) }
 func (c *Conn) mysql57() bool { return mysqlsession.IsMySQL57(c.GetServerVersion()) }
 
-// dialect holds what reading the rows and statements of MySQL 5.7 and MariaDB takes.
+// dialect holds the state for reading the rows and statements of MySQL 5.7 and MariaDB.
 type dialect struct {
 	mariaDB, mysql57 bool // which server wrote the current binlog file
 	conversions      map[*event.Table]*conversion

@@ -1,8 +1,6 @@
 package binlog
 
-import (
-	"outbox-relay/binlog/event"
-)
+import "outbox-relay/binlog/event"
 
 // dumpState is the replication connection. The server and the coordinates stay set after it ends.
 type dumpState struct {

@@ -86,8 +86,8 @@ func (e *SourceError) Error() string {
 	return b.String()
 }
 
-// ErrFenced is returned when a second reader of the same name has connected to the source, which then ends this one's stream.
-// Connecting again would end the other one's in turn.
+// ErrFenced means that the server ended the dump because another reader of the same name connected. Reconnecting would
+// end that reader's dump in turn.
 var ErrFenced = errors.New("another relay of this name reads from the source")
 
 // serverError is an ERR packet in the stream.
@@ -109,7 +109,7 @@ const (
 )
 
 const (
-	codeSourceFatal = 1236 // ER_SOURCE_FATAL_ERROR_READING_BINLOG: the text tells which
+	codeSourceFatal = 1236 // ER_SOURCE_FATAL_ERROR_READING_BINLOG; only the text identifies the cause
 	codeSameID      = 4052 // MariaDB's ER_SLAVE_SAME_ID
 	codeNoPrivilege = 1227 // ER_SPECIFIC_ACCESS_DENIED_ERROR
 )
@@ -123,8 +123,8 @@ func grantHint(privileges, user string) string {
 	return "run GRANT " + privileges + " ON *.* TO " + quote.SQL(user) + "@'%'"
 }
 
-// classify turns a server's permanent refusal of a dump into a *SourceError or ErrFenced, and returns other errors as
-// they are. Error 1236 has many causes, which only its text tells apart.
+// classify turns a server's permanent refusal of a dump into a *SourceError or ErrFenced. It returns other errors
+// unchanged.
 func classify(err error, address, user string) error {
 	var s *serverError
 	if isPermanent(err) || !errors.As(err, &s) {

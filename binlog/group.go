@@ -13,24 +13,24 @@ type group struct {
 	gtid         gtid.GTID
 	commitMicros int64
 	originalTime bool // commitMicros is that of the first server, so it can reveal a reused GTID
-	known        bool // it was read before and came again
+	known        bool // already read, and resent
 	begun        bool // BEGIN or XA START was seen
 	ddl          bool // MariaDB flags it as DDL; with begun it is a CREATE TABLE ... SELECT
 	wide         bool // it adds more than its GTID to the position; see flavor.rest
-	own, others  bool // tables were written: that of the relay's own checkpoint, any other, or it is not known which
+	own, others  bool // it wrote to Options.Own; it wrote to another or an unknown table
 	triggers     bool // MariaDB says that a table of the latest statement has triggers
 	maps         []tableMap
 	variants     []caseVariant // among maps
 	rows         *rowLog
 }
 
-// tableMap is one TABLE_MAP of the current statement. A nil table is one that nobody watches.
+// tableMap is one TABLE_MAP of the current statement. table is nil for an unwatched table.
 type tableMap struct {
 	id    uint64
 	table *event.Table
 }
 
-// begin starts a group. Whatever a cut connection left behind is dropped: the server sends the whole group again.
+// begin starts a group. It drops any remains of a cut connection, since the server resends the whole group.
 func (g *group) begin(h *event.GTID, headerSeconds uint32) {
 	g.drop()
 	g.open, g.gtid, g.commitMicros, g.originalTime = true, h.GTID, int64(h.OriginalCommit), h.OriginalCommit != 0
@@ -65,9 +65,9 @@ func (g *group) table(id uint64) (*event.Table, bool) {
 	return nil, false
 }
 
-// branch is a prepared XA branch whose rows wait for its end. first is its PREPARE's GTID: until the end it stays out of the position.
+// branch is a prepared XA branch, whose rows are held until it ends.
 type branch struct {
-	prepared []gtid.Range
-	micros   int64   // when it was prepared, since 1970
-	rows     *rowLog // nil when it has none
+	prepared []gtid.Range // its PREPARE, which stays out of the caller's position until the end
+	micros   int64        // Unix time of the PREPARE
+	rows     *rowLog      // nil if it has none
 }

@@ -24,7 +24,7 @@ type ignoredWrite struct {
 	target TableName
 }
 
-// schemaChanged forgets what the server has said about tables.
+// schemaChanged clears the cached facts about tables.
 func (g *guardState) schemaChanged() { g.distinct, g.plain = nil, nil }
 
 // tableSet caches a fact about at most maxMatched tables.
@@ -64,13 +64,13 @@ func (r *Reader) warnOfUpdate(t *event.Table) {
 	}
 }
 
-// lookUpTable runs ask on a new connection to the server being read.
-func (r *Reader) lookUpTable(table TableName, ask func(*Conn) (bool, error)) (yes bool, err error) {
+// lookUpTable runs query on a new connection to the server being read.
+func (r *Reader) lookUpTable(table TableName, query func(*Conn) (bool, error)) (yes bool, err error) {
 	r.o.BeforeWait()
 	c, err := Dial(r.ctx, r.dump.conn.login)
 	if err == nil {
 		defer c.Close()
-		yes, err = ask(c)
+		yes, err = query(c)
 	}
 	if err != nil {
 		return false, fmt.Errorf("looking up table %q: %w", table, err)

@@ -72,7 +72,7 @@ func (a *ahead) scan(from *gtid.Set) error {
 	return nil
 }
 
-// conclude gives each result the changes that lead to today's table, or the reason why there are none.
+// conclude sets in each result the ALTERs that lead to today's table, or the reason why they are unknown.
 func (a *ahead) conclude() {
 	for name, result := range a.results {
 		switch h := a.heirs[name]; {

@@ -40,7 +40,7 @@ type lookupResult struct {
 
 type lookupResults map[TableName]*lookupResult
 
-// schedule asks for a lookup before a row needs it, since later DDL can make it impossible.
+// schedule requests a lookup before a row needs it, since later DDL can make it impossible.
 func (c *columnTracker) schedule(tables ...TableName) {
 	if !c.selfDescribing() {
 		c.due, c.lookupDue = append(c.due, tables...), true

@@ -10,7 +10,7 @@ import (
 	"outbox-relay/internal/support/labels"
 )
 
-// metrics of one Reader. The registerer adds the label source.
+// metrics are the metrics of one Reader. The registerer adds the label "source".
 type metrics struct {
 	readBytes      prometheus.Counter
 	transactions   prometheus.Counter
@@ -20,7 +20,7 @@ type metrics struct {
 	connected      prometheus.Gauge
 	spooled        prometheus.Gauge
 	xaPending      prometheus.Gauge
-	xaOldest       atomic.Int64 // µs since 1970 at which the oldest pending branch was prepared; 0 without one
+	xaOldest       atomic.Int64 // Unix microseconds of the oldest pending PREPARE; 0 if there is none
 	gap            prometheus.Gauge
 	diverged       prometheus.Gauge
 	givenUp        *prometheus.CounterVec // policy

@@ -21,37 +21,37 @@ const (
 	packetHead = 5
 )
 
-// errCorrupt marks bytes that contradict the protocol or their checksum. Time may heal it (a damaged transfer),
-// so the reader connects again before it gives up.
+// errCorrupt marks bytes that violate the protocol or their checksum. They may have been damaged in transit, so the
+// Reader reconnects before it halts.
 var errCorrupt = errors.New("corrupt binlog stream")
 
-// packets cuts the events out of a replication stream. It owns one buffer; an event that fits is returned as a
-// slice of it, valid until the next call, without a copy. An event that does not fit is streamed.
+// packets splits a replication stream into events. An event that fits its buffer is returned as a slice of it, valid
+// until the next call. A larger event is streamed.
 //
-// Deadlines and the wait hook are touched only when the buffer runs dry, never per event.
+// Deadlines and the wait hook are used only when the buffer runs out, never per event.
 type packets struct {
 	conn    net.Conn
 	buf     []byte
 	r, w    int
 	seq     byte          // sequence number the next packet must carry
-	crc     bool          // events end in a CRC-32, by the last FORMAT_DESCRIPTION
-	limit   time.Duration // longest silence while waiting for bytes
+	crc     bool          // events end in a CRC-32, according to the last FORMAT_DESCRIPTION
+	limit   time.Duration // read timeout
 	wait    func()        // called before each read that may block
-	bytes   uint64        // bytes taken from the connection
-	counted uint64        // of them, how many the metrics know
+	bytes   uint64        // read from the connection
+	counted uint64        // the part of bytes already added to the metrics
 	big     bigEvent
 	batch   *coalescer
-	failed  bool // the connection failed: whatever could not be read is its fault
+	failed  bool // the connection failed, so incomplete data is not corruption
 }
 
-// raw is one event as it lies in the stream. Body is nil when the event is larger than the buffer; then Big gives it.
+// raw is an unparsed event. If it is larger than the buffer, Body is nil and Big streams it.
 type raw struct {
 	event.Header
 	Body []byte // after the header, without checksum; valid until the next call
 	Big  bigBody
 }
 
-// bigBody is the body of an event that lies in no buffer. It must be read or skipped to its end before the next event is taken.
+// bigBody is a streamed event body. It must be read or skipped to its end before the next event is read.
 type bigBody interface {
 	io.Reader
 	Len() int    // bytes not yet read
@@ -59,10 +59,12 @@ type bigBody interface {
 }
 
 func newPackets(conn net.Conn, size int, wait func()) *packets {
-	return &packets{conn: conn, buf: make([]byte, size), seq: 1, crc: true, limit: time.Minute, wait: wait, batch: newCoalescer(conn)}
+	return &packets{
+		conn: conn, buf: make([]byte, size), seq: 1, crc: true, limit: time.Minute, wait: wait, batch: newCoalescer(conn),
+	}
 }
 
-// ready reports whether the next packet lies in the buffer as a whole, so that next does not block.
+// ready reports whether the whole next packet is buffered, or is too large for the buffer and will be streamed.
 func (p *packets) ready() bool {
 	have := p.w - p.r
 	if have < 4 {
@@ -82,7 +84,7 @@ func (p *packets) fill(n int) error {
 	return p.receive(n)
 }
 
-// receive reads until n unread bytes are there.
+// receive reads until n unread bytes are buffered.
 func (p *packets) receive(n int) error {
 	switch {
 	case p.r == p.w:
@@ -113,8 +115,8 @@ func (p *packets) receive(n int) error {
 	return nil
 }
 
-// next puts the next event into ev. It blocks until the event is there, the silence limit passes or the connection is closed.
-// A server error packet becomes a *serverError, an EOF packet io.EOF.
+// next reads the next event into ev. It blocks until the event arrives, the read times out or the connection closes. It
+// returns a *serverError for an ERR packet, and io.EOF for an EOF packet.
 func (p *packets) next(ev *raw) error {
 	if p.big.left > 0 {
 		return fmt.Errorf("%w: the previous event was not consumed", errCorrupt)
@@ -151,7 +153,7 @@ func (p *packets) next(ev *raw) error {
 	}
 	ev.Big = nil
 	if ev.Type == event.TypeFormatDescription {
-		// It tells its own algorithm in the byte before its CRC; its layout does not depend on the setting.
+		// The byte before its CRC names the checksum algorithm. Its own layout is the same for every algorithm.
 		if len(whole) < headerSize+5 {
 			return fmt.Errorf("%w: format description of %d bytes", errCorrupt, len(whole))
 		}
@@ -163,7 +165,7 @@ func (p *packets) next(ev *raw) error {
 	if len(whole) < headerSize+4 || p.crc && !event.VerifyChecksum(whole) {
 		return fmt.Errorf("%w: checksum of %s ending at %d", errCorrupt, ev.Type, ev.LogPos)
 	}
-	ev.Body = whole[headerSize : len(whole)-4] // the last 4 bytes of a format description are there whatever the algorithm
+	ev.Body = whole[headerSize : len(whole)-4] // a format description has these 4 bytes even without checksums
 	return nil
 }
 
@@ -202,7 +204,7 @@ func (p *packets) endPacket(status byte, n int) error {
 	return e
 }
 
-// bigEvent is an event larger than the buffer. Read gives its body without checksum, which is compared at the end.
+// bigEvent streams an event larger than the buffer. Read returns the body, and verifies the checksum at its end.
 type bigEvent struct {
 	p      *packets
 	packet int    // bytes of the current packet not yet read
@@ -223,7 +225,8 @@ func (p *packets) startBig(ev *raw, n int) error {
 		return fmt.Errorf("%w: %w", errCorrupt, err)
 	}
 	p.r += packetHead + headerSize
-	p.big = bigEvent{p: p, packet: n - 1 - headerSize, last: n < maxPacket, left: int(h.Size) - headerSize, sum: crc32.ChecksumIEEE(head)}
+	p.big = bigEvent{p: p, packet: n - 1 - headerSize, last: n < maxPacket, left: int(h.Size) - headerSize}
+	p.big.sum = crc32.ChecksumIEEE(head)
 	if p.crc {
 		p.big.tail = 4
 	}
@@ -234,7 +237,7 @@ func (p *packets) startBig(ev *raw, n int) error {
 	return nil
 }
 
-// Len is the number of body bytes not yet read.
+// Len returns the number of unread body bytes.
 func (b *bigEvent) Len() int { return max(b.left-b.tail, 0) }
 
 // Read implements io.Reader over the body.
@@ -286,7 +289,7 @@ func (b *bigEvent) chunk(limit int) ([]byte, error) {
 	return c, nil
 }
 
-// finish consumes the checksum and an empty last packet, and compares.
+// finish consumes the checksum and any empty last packet, and verifies the checksum.
 func (b *bigEvent) finish() error {
 	var sum [4]byte
 	for got := 0; b.left > 0; {
@@ -309,7 +312,7 @@ func (b *bigEvent) finish() error {
 	return nil
 }
 
-// Skip reads the rest of the event and forgets it, checking the checksum.
+// Skip discards the rest of the event and verifies the checksum.
 func (b *bigEvent) Skip() error {
 	for b.Len() > 0 {
 		if _, err := b.chunk(b.Len()); err != nil {

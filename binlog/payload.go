@@ -12,17 +12,17 @@ import (
 )
 
 const (
-	// maxWindow is the largest zstd window accepted: the memory that inflating may take, whatever a payload claims to hold.
+	// maxWindow is the largest zstd window accepted. It bounds memory, whatever size a payload claims.
 	maxWindow = 32 << 20
-	// innerBuffer is the size up to which events inside a payload are read as a whole; larger ones are streamed.
+	// innerBuffer is the size of the largest event of a payload that is buffered. Larger ones are streamed.
 	innerBuffer = 64 << 10
 )
 
-// inflater reads the events of a compressed transaction one after the other, never the payload as a whole.
+// inflater reads the events of a compressed transaction one at a time. It never holds the whole payload.
 type inflater struct {
 	zstd  *zstd.Decoder
 	buf   []byte
-	first [1]byte // of the next event, if ahead
+	first [1]byte // the next event's first byte, if ahead is set
 	ahead bool
 }
 
@@ -42,14 +42,15 @@ func (r *Reader) inflated(packed io.Reader, c event.Compression) (io.Reader, err
 	i := r.buf.inflate
 	var err error
 	if i.zstd == nil {
-		i.zstd, err = zstd.NewReader(packed, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(maxWindow))
+		i.zstd, err = zstd.NewReader(packed,
+			zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(maxWindow))
 	} else {
 		err = i.zstd.Reset(packed)
 	}
 	return i.zstd, err
 }
 
-// payload handles a TRANSACTION_PAYLOAD: the events of a group, packed. The last one decides how the group ends, as if they stood outside.
+// payload handles a TRANSACTION_PAYLOAD, which holds a group's events. The last one ends the group as usual.
 func (r *Reader) payload(ev *raw) (*Transaction, error) {
 	if err := r.inGroup(ev.Type); err != nil {
 		return nil, err
@@ -65,7 +66,7 @@ func (r *Reader) payload(ev *raw) (*Transaction, error) {
 	return r.innerEvents(in, ev)
 }
 
-// payloadReader parses the head of a payload and returns the packed bytes behind it.
+// payloadReader parses a payload's header and returns the compressed bytes after it.
 func payloadReader(ev *raw) (io.Reader, event.PayloadHead, error) {
 	start := ev.Body
 	if ev.Big != nil {
@@ -88,7 +89,7 @@ func payloadReader(ev *raw) (io.Reader, event.PayloadHead, error) {
 	return rest, head, nil
 }
 
-// windowError is a payload that takes more memory to inflate than is allowed.
+// windowError means that a payload needs too much memory to inflate.
 type windowError struct{ window uint64 }
 
 func (e *windowError) Error() string {
@@ -96,8 +97,8 @@ func (e *windowError) Error() string {
 		e.window>>20, maxWindow>>20)
 }
 
-// checkWindow looks at the head of the compressed bytes. A server compresses with windows beyond maxWindow only from level 21 on and only what is
-// itself larger than that.
+// checkWindow checks the zstd frame header. A server exceeds maxWindow only at level 21 or higher, and only for a
+// transaction larger than maxWindow.
 func checkWindow(c event.Compression, packed []byte) error {
 	var h zstd.Header
 	if c != event.CompressionZSTD || h.Decode(packed) != nil || h.Skippable {
@@ -113,8 +114,8 @@ func checkWindow(c event.Compression, packed []byte) error {
 	return nil
 }
 
-// innerEvents handles the events inside a payload. Before the last one ends the group, the rest of the payload is read and its checksum
-// compared: a group that has ended cannot be taken back when the connection is lost or the bytes turn out to be damaged.
+// innerEvents handles the events of a payload. It reads the rest of the payload and verifies its checksum before the
+// last event ends the group: that cannot be undone if the connection then fails or the bytes prove damaged.
 func (r *Reader) innerEvents(in io.Reader, payload *raw) (*Transaction, error) {
 	r.buf.inflate.ahead = false
 	for {
@@ -160,7 +161,7 @@ func (r *Reader) stopInside(t event.Type) error {
 	}
 }
 
-// mayEndGroup reports whether the group may end with the event. None of these is large.
+// mayEndGroup reports whether the event can end a group. Such events are never large.
 func mayEndGroup(ev *raw) bool {
 	return ev.Big == nil && (ev.Type == event.TypeXID || ev.Type == event.TypeXAPrepare || ev.Type == event.TypeQuery)
 }
@@ -178,7 +179,7 @@ func (i *inflater) atEnd(in io.Reader) (bool, error) {
 	return false, nil
 }
 
-// innerEvent reads the next event inside a payload: no checksum, no log position. io.EOF after the last one.
+// innerEvent reads a payload's next event, which has no checksum or log position. It returns io.EOF after the last.
 func (r *Reader) innerEvent(in io.Reader) (raw, error) {
 	i := r.buf.inflate
 	buf, n := i.buf, 0

@@ -27,24 +27,24 @@ func (t TableName) String() string { return t.Schema + "." + t.Name }
 type Options struct {
 	Name      string   // the relay's name: the replica UUID and the default server id derive from it
 	Login     Login    // Address is replaced by each of Addresses in turn
-	Addresses []string // candidates, tried in order; a name that stands for several IP addresses is as many
-	// Primary reads only a server that takes writes (read_only=OFF), and leaves one that stops to; else any server is read.
+	Addresses []string // tried in order; each IP address of a host name counts as a server
+	// Primary reads only a writable server (read_only=OFF), and leaves one that becomes read-only.
 	Primary  bool
-	ServerID uint32      // 0: derived from Name
-	Tables   []TableName // watched tables, or patterns of them (TableName.IsPattern); the rows of all others are skipped
-	Start    *gtid.Set   // what has been read and published already; the Reader keeps its own copy
-	// Columns is what an earlier Reader remembered of the watched tables' columns at Start (see Reader.Columns); nil for nothing.
+	ServerID uint32      // 0 derives it from Name
+	Tables   []TableName // watched tables or patterns (see TableName.IsPattern); all other rows are skipped
+	Start    *gtid.Set   // the transactions already published; the Reader copies it
+	// Columns is the result of an earlier Reader's Columns for Start, or nil.
 	Columns json.RawMessage
 	// AssumeColumns names the columns of rows that halted the reader with ReasonColumnsUnknown. Each entry has the
 	// form that the halt prints: "GTID schema.table(column, ...)".
 	AssumeColumns []string
-	// Servers is what an earlier Reader remembered about the servers (see Reader.Servers); nil for nothing.
+	// Servers is the result of an earlier Reader's Servers for Start, or nil.
 	Servers json.RawMessage
-	// Place is where an earlier Reader was; zero where that is not known. It helps to find and verify Start.
+	// Place holds an earlier Reader's binlog coordinates, or is zero. It helps to find and verify Start.
 	Place     Place
 	Heartbeat time.Duration
 
-	// Own is the table in which the relay keeps its checkpoint, empty where it is elsewhere: steps that stand for nothing but writes to it say so.
+	// Own is the table that holds the relay's checkpoint, if there is one. See Transaction.Own.
 	Own TableName
 
 	// HaltOnCaseVariant halts at any insert into an unwatched table that Tables would match if case were ignored.
@@ -53,36 +53,37 @@ type Options struct {
 	// AllowStatementWrites are unwatched tables, or patterns, that statement-format changes may target without a halt.
 	AllowStatementWrites []TableName
 
-	IgnoreStatementWrites bool // a statement-format change that may touch a watched schema is passed by, counted; else the reader stops
-	SkipUnknownXA         bool // an XA COMMIT of a branch never seen is passed by, counted; else the reader stops
-	// ContinueDiverged goes on without transactions that were read and that the server lacks (see Transaction.Lost); else the reader stops.
-	// SkipGap goes on behind transactions that were not read and that the server has purged; else the reader stops. With several addresses, each is
-	// tried before.
+	// These policies continue where the Reader would otherwise halt.
+	IgnoreStatementWrites bool // count and skip a statement-format change that may have written a watched table
+	SkipUnknownXA         bool // count and skip the XA COMMIT of a branch whose PREPARE was not read
+	// ContinueDiverged continues without transactions that were read and that the server lacks (see Transaction.Lost).
+	// SkipGap continues after unread transactions that the server has purged. Both try every other address first.
 	ContinueDiverged, SkipGap bool
-	// Gap is how many transactions before Start were given up since they were purged; it shows in the metric until the first comparison.
+	// Gap is the number of purged transactions that were skipped to reach Start. The gap metric shows it until the
+	// position is first compared with a server.
 	Gap uint64
 
-	Memory     int64  // bytes of open transactions kept in memory; beyond it they are spooled to disk
-	RowLimit   int64  // largest row kept as a whole
+	Memory     int64  // bytes of open transactions kept in memory; more are spooled to disk
+	RowLimit   int64  // size in bytes of the largest row that is kept whole
 	SpoolDir   string // a directory on a disk, not tmpfs
 	SpoolLimit int64  // bytes of open transactions on disk
 
 	// Lost, if not nil, reports that unread rows may be passed, before Next returns anything later. It must not block.
 	Lost func(loss.Loss)
-	// BeforeWait, if not nil, is called before every wait for the server: what the caller has gathered should go out now.
+	// BeforeWait, if not nil, is called before each wait for the server, so that the caller can flush its batch.
 	BeforeWait func()
-	// Linger is for how long the connection is left alone after a read that brought little: the next read takes at once what several transactions
-	// have brought. It costs each of them that much latency at most, none after a silence, and nothing in a backlog, where reads bring much.
+	// Linger is the pause after a small read, which lets the next read return several transactions. It adds at most
+	// that much latency, and none after an idle period or during a backlog, when reads are large.
 	Linger time.Duration
-	// Allowed, if not nil, is asked before each dump: the server ends an older dump of the same name for a newer one, so whoever may not act
-	// for the name must not ask for one. While it gives false, Next waits and asks again soon. It must not block.
+	// Allowed, if not nil, is called before each dump is requested. While it returns false, Next waits and calls it
+	// again. A new dump ends any older one of the same name, so only the active relay may request one. It must not block.
 	Allowed    func() bool
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer // may be nil
 }
 
-// Reader reads committed transactions of watched tables from a MySQL server as a replica does. It connects by itself, and again after
-// every failure that time can heal. One goroutine calls Next; Status may be called by any.
+// Reader reads committed transactions of watched tables from a MySQL server, as a replica does. It connects on demand
+// and reconnects after transient errors. Only one goroutine may call Next; any may call Status.
 type Reader struct {
 	o        Options
 	log      *slog.Logger
@@ -90,7 +91,7 @@ type Reader struct {
 	serverID uint32
 	replica  gtid.UUID
 	watched  watched
-	ctx      context.Context // of the Next that runs
+	ctx      context.Context // of the current call to Next
 
 	own watched // the table of Options.Own
 
@@ -117,12 +118,13 @@ type Reader struct {
 type Status struct {
 	Connected  bool
 	Address    string
-	Login      Login // reaches the very server that is read, or was last
+	Login      Login // reaches exactly the server being read, or last read
 	ServerUUID gtid.UUID
-	Since      time.Time // of the present state
-	LastError  error     // why the last connection ended or could not be made; nil once the next one has given a whole transaction or a heartbeat
-	// FailingSince is when the first of the failures came that no whole transaction and no heartbeat has followed since; zero without one. A
-	// link that comes and goes without getting anywhere is Connected most of the time.
+	Since      time.Time // when Connected was last set
+	// LastError is why the last connection ended or could not be made. A complete transaction or a heartbeat clears it.
+	LastError error
+	// FailingSince is the time of the first failure since the last complete transaction or heartbeat, or zero.
+	// Connected does not replace it: a connection that keeps failing without progress is up most of the time.
 	FailingSince time.Time
 	Searching    bool // connected, but the server has not sent anything new yet
 	// LookingUpColumns is set while a new connection waits for the watched tables' columns, and so is not Connected
@@ -142,26 +144,27 @@ type Status struct {
 
 const (
 	bufferSize = 512 << 10
-	// maxPending is how many groups without watched rows are gathered into one step at most.
+	// maxPending is the most groups without watched rows that one step covers.
 	maxPending = 10_000
-	// netWriteTimeout is how long the server keeps a stream that nobody reads, in seconds: back-pressure of an outage of Kafka is no dead link.
+	// netWriteTimeout is how many seconds the server keeps a stream that is not read. It is long, so that back-pressure
+	// during a Kafka outage is not taken for a dead connection.
 	netWriteTimeout = 3600
-	// silentPeriods is after how many heartbeat periods without a packet a link counts as dead.
+	// silentPeriods is the number of heartbeat periods without a packet after which a connection counts as dead.
 	silentPeriods = 3
-	// firstReadTimeout is the first silence limit before anything new has come: no heartbeat is sent while the server searches its files.
+	// firstReadTimeout applies until something new arrives: the server sends no heartbeat while it searches its files.
 	firstReadTimeout = 2 * time.Minute
 	maxReadTimeout   = time.Hour
 	minBackoff       = 50 * time.Millisecond
-	// maxBackoff is small against a failover, whose end is noticed by the next attempt only.
+	// maxBackoff is short compared with a failover, since only the next attempt notices its end.
 	maxBackoff = 2 * time.Second
 	maxCorrupt = 3
-	// little is what a read brings at most, in bytes, for Options.Linger to follow it.
+	// lingerBytes is the size of the largest read that Options.Linger follows.
 	lingerBytes = bufferSize / 8
-	// allowedPause is between two questions whether a dump is allowed.
+	// allowedPause is the interval between calls to Options.Allowed.
 	allowedPause = 50 * time.Millisecond
 )
 
-// New checks the options. It connects to nothing.
+// New validates the options and returns a Reader. It does not connect.
 func New(o Options) (*Reader, error) {
 	if len(o.Addresses) == 0 || len(o.Tables) == 0 || o.Start == nil {
 		return nil, errors.New("binlog: addresses, tables and start are required")
@@ -169,7 +172,7 @@ func New(o Options) (*Reader, error) {
 	return newReader(o)
 }
 
-// newReader makes a Reader of checked options. It takes no tables at all, too.
+// newReader is New without the check for required options, so Tables may be empty.
 func newReader(o Options) (*Reader, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -232,19 +235,20 @@ func (r *Reader) setStatus(f func(*Status)) {
 	r.mu.Unlock()
 }
 
-// Source returns the server being read and the place in its binlog; nil before the first connection. Same goroutine as Next.
+// Source returns the server being read and the coordinates in its binlog. s is nil before the first connection. Call it
+// only from the goroutine that calls Next.
 func (r *Reader) Source() (s *Server, file string, pos uint64) {
 	return r.dump.server, r.dump.file, r.dump.pos
 }
 
-// Columns gives what a Reader that starts at position p has to know of the watched tables' columns, nil where the binlog names them. p must not be
-// before an earlier p. It may be called by any goroutine.
+// Columns returns the Options.Columns for a Reader that starts at position p, or nil if the binlog names the columns. p
+// must not precede the p of an earlier call. Any goroutine may call it.
 func (r *Reader) Columns(p *gtid.Set) (json.RawMessage, error) {
 	r.columns.dropOffsets(p)
 	return r.columns.stored(p)
 }
 
-// Close closes the connection and forgets open transactions. No Next may be running.
+// Close closes the connection and discards open transactions. It must not be called during Next.
 func (r *Reader) Close() error {
 	r.disconnect(nil)
 	r.group.rows.discard()
@@ -306,17 +310,20 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 	}
 }
 
-// lasting reports whether connecting again cannot help.
+// isPermanent reports whether reconnecting cannot help.
 func isPermanent(err error) bool {
 	var s *SourceError
 	return errors.As(err, &s) || errors.Is(err, ErrFenced)
 }
 
-// judge decides what an error of the stream means.
+// classifyRead turns an error of the stream into a permanent one if reconnecting cannot help.
 func (r *Reader) classifyRead(err error) error {
 	switch {
 	case errors.Is(err, errSpoolFull):
-		return &SourceError{Reason: ReasonSpoolFull, GTID: r.openGTID(), Err: err, Detail: "a transaction does not fit into the spool", Hint: "raise limits.spool or free space in limits.spool_dir"}
+		return &SourceError{
+			Reason: ReasonSpoolFull, GTID: r.openGTID(), Err: err, Detail: "a transaction does not fit into the spool",
+			Hint: "raise limits.spool or free space in limits.spool_dir",
+		}
 	case r.dump.pk.failed:
 		return err
 	case isTruncation(err) && r.noteTornFile():
@@ -333,7 +340,7 @@ func (r *Reader) classifyRead(err error) error {
 	return classify(err, r.dump.conn.login.At(), r.o.Login.User)
 }
 
-// unreadable is the error for bytes that were the same at each attempt. Only then is it sure that they are not damaged on their way.
+// unreadable returns the halt for bytes that failed on every attempt, which rules out damage in transit.
 func (r *Reader) unreadable(err error) *SourceError {
 	e := &SourceError{
 		Reason: ReasonCorrupt, GTID: r.openGTID(), Err: err,
@@ -352,7 +359,7 @@ func (r *Reader) unreadable(err error) *SourceError {
 	return e
 }
 
-// openGTID names the open transaction; empty outside one.
+// openGTID returns the GTID of the open transaction, or "".
 func (r *Reader) openGTID() string {
 	if !r.group.open {
 		return ""
@@ -360,8 +367,8 @@ func (r *Reader) openGTID() string {
 	return r.group.gtid.String()
 }
 
-// progress notes that the stream has begun to give something new. It forgives no failure: what a connection fails at again and again may lie
-// within the first transaction that it gives.
+// progress notes that the stream has started to deliver something new. It does not clear failures, because every
+// connection may fail inside its first transaction.
 func (r *Reader) progress() {
 	if r.dump.streaming {
 		return
@@ -371,7 +378,7 @@ func (r *Reader) progress() {
 	r.setStatus(func(s *Status) { s.Searching = false })
 }
 
-// forgive ends a row of failures: a transaction was read to its end, or the server has nothing to send.
+// clearFailures is called when a transaction has been read to its end, or the server has nothing to send.
 func (r *Reader) clearFailures() {
 	if r.retry.failures == 0 {
 		return
@@ -417,8 +424,8 @@ func (r *Reader) disconnect(err error) {
 	}
 }
 
-// pause waits before the next attempt to connect: nothing in the first round through the servers, then longer and longer before each, and in any
-// case until it is allowed.
+// pause waits before a connection attempt. It backs off before each round through the servers except the first, and
+// then waits for Options.Allowed.
 func (r *Reader) pause(ctx context.Context) error {
 	r.retry.failures++
 	if fresh, round := r.retry.rotation.Fresh(); fresh && round > 0 {
@@ -437,10 +444,10 @@ func (r *Reader) pause(ctx context.Context) error {
 // beforeRead is called before each wait for the server.
 func (r *Reader) beforeRead() {
 	r.o.BeforeWait()
-	brought := r.dump.pk.bytes - r.dump.lingered
+	n := r.dump.pk.bytes - r.dump.lingered
 	r.dump.lingered = r.dump.pk.bytes
-	if r.o.Linger > 0 && brought > 0 && brought <= lingerBytes {
-		_ = backoff.Sleep(r.ctx, r.o.Linger) // the read sees the end of ctx
+	if r.o.Linger > 0 && n > 0 && n <= lingerBytes {
+		_ = backoff.Sleep(r.ctx, r.o.Linger) // if ctx ends, the read fails
 	}
 }
 

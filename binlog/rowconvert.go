@@ -92,7 +92,7 @@ func (v *converter) begin(c *conversion, log *rowLog, limit int64) {
 	v.cells = slices.Grow(v.cells[:0], len(c.logged.Columns))[:len(c.logged.Columns)]
 }
 
-// end lets go of a large row.
+// end releases the buffers after a large row.
 func (v *converter) end() {
 	if cap(v.row)+cap(v.out) > keepBuffer {
 		*v = converter{}
@@ -201,7 +201,7 @@ func (v *converter) open(raw []byte) error {
 	return v.data.open(&v.packed)
 }
 
-// dropLargeValues keeps of a row beyond the limit what event.Splitter would.
+// dropLargeValues shortens an oversized row as event.Splitter would.
 func (v *converter) dropLargeValues() {
 	kept := 0
 	for i := range v.values {

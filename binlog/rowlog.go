@@ -11,18 +11,19 @@ import (
 	"outbox-relay/binlog/event"
 )
 
-// A rowLog keeps the row events of one open transaction, in order, until the transaction ends: in memory up to the
-// memory limit shared by all open transactions, beyond it in a file that is already unlinked, so that nothing
-// is left behind by a crash. One goroutine owns it.
+// A rowLog holds the row events of one open transaction, in order. They stay in memory up to a limit that all open
+// transactions share. Beyond it they go to a file, which is unlinked at once so that a crash leaves nothing behind. It
+// is not safe for concurrent use.
 //
-// Entry layout, in memory and in the file alike: body length u32, table index u16, row event type u8, flags u8, body. The body is a row event's,
-// and behind that of one row beyond the row limit: bitmap of the columns that were in its image, size of the image u64.
+// An entry is the same in memory and in the file: body length u32, table index u16, event type u8, flags u8, body. The
+// body is that of a row event. For an oversized row it ends with the bitmap of the columns in the original image and
+// that image's size, u64.
 type rowLog struct {
 	mem     *memory
 	spool   *spool
 	tables  []*event.Table // by table index
-	full    [][]byte       // pages of entries that are not in the file, each entry whole in one of them
-	buf     []byte         // the page behind those
+	full    [][]byte       // full pages in memory; no entry spans two pages
+	buf     []byte         // the page being filled
 	file    *os.File       // nil while everything is in memory
 	written int64          // bytes in the file
 	entries int
@@ -32,26 +33,26 @@ type rowLog struct {
 
 const (
 	entryHead = 8
-	// entryTooLarge marks a row beyond the row limit, of which only short values are kept.
+	// entryTooLarge flags a row over the row limit, of which only short values are kept.
 	entryTooLarge = 1
-	// pageSize is what a page holds unless a single entry is larger. A transaction that fits into one has a smaller one.
+	// pageSize is the size of a page, unless one entry is larger. A small transaction gets a smaller page.
 	pageSize = 256 << 10
-	// spoolChunk is how much is gathered before it goes to the file, once a log spools.
+	// spoolChunk is how much a spooling log buffers before each write.
 	spoolChunk = pageSize
 	// keepBuffer is the largest buffer kept for the next transaction.
 	keepBuffer = 1 << 20
 )
 
-// memory hands out the pages that all open transactions of one reader hold their rows in, and counts them.
+// memory allocates and counts the pages of all open transactions of a Reader.
 type memory struct {
 	limit, used int64
-	free        [][]byte // of pageSize, for the next large transaction; within the limit together with what is used
+	free        [][]byte // pages of pageSize for reuse; with used, they stay within the limit
 }
 
-// has reports whether the limit allows so many bytes more.
+// has reports whether size more bytes fit within the limit.
 func (m *memory) has(size int) bool { return m.used+int64(size) <= m.limit }
 
-// take gives an empty page, whatever the limit is.
+// take returns an empty page, regardless of the limit.
 func (m *memory) take(size int) []byte {
 	if len(m.free) > 0 && size == pageSize {
 		m.used += pageSize
@@ -61,7 +62,7 @@ func (m *memory) take(size int) []byte {
 	return make([]byte, 0, size)
 }
 
-// add counts bytes that are used from now on, and lets go of free pages for which the limit leaves no room.
+// add counts size more bytes as used, and drops the free pages that no longer fit within the limit.
 func (m *memory) add(size int) {
 	m.used += int64(size)
 	for len(m.free) > 0 && !m.has(len(m.free)*pageSize) {
@@ -77,7 +78,7 @@ func (m *memory) pop() []byte {
 	return b
 }
 
-// put takes a page back.
+// put releases a page.
 func (m *memory) put(b []byte) {
 	m.used -= int64(cap(b))
 	if cap(b) == pageSize && m.has((len(m.free)+1)*pageSize) {
@@ -85,7 +86,7 @@ func (m *memory) put(b []byte) {
 	}
 }
 
-// spool says where and how much open transactions may write to disk.
+// spool is the disk space that open transactions share.
 type spool struct {
 	dir   string
 	limit int64
@@ -100,16 +101,16 @@ type entry struct {
 	table    *event.Table
 	kind     byte // event type: WRITE_ROWS v1 or v2
 	body     []byte
-	tooLarge uint64 // size of a row beyond the row limit, else 0
-	present  []byte // of such a row, the bitmap of the columns that were in its image
+	tooLarge uint64 // size of an oversized row, or 0
+	present  []byte // for an oversized row, the bitmap of the columns in its original image
 }
 
-// add appends a row event whose body is copied.
+// add appends a copy of a row event.
 func (l *rowLog) add(t *event.Table, kind byte, body []byte) error {
 	return l.reserve(t, kind, len(body), func(dst []byte) error { copy(dst, body); return nil })
 }
 
-// addTooLarge is add for the entry of a row beyond the row limit.
+// addTooLarge is like add, for an oversized row.
 func (l *rowLog) addTooLarge(t *event.Table, kind byte, body []byte) error {
 	err := l.add(t, kind, body)
 	if err == nil {
@@ -126,7 +127,7 @@ func (l *rowLog) addFrom(t *event.Table, kind byte, n int, r io.Reader) error {
 	})
 }
 
-// addSplit appends the rows of the row event that s is at, each as an entry of its own. limit is the row limit.
+// addSplit appends each row of the splitter's event as a separate entry. limit is the row limit.
 func (l *rowLog) addSplit(t *event.Table, s *event.Splitter, limit int64) error {
 	for {
 		more, err := l.addNext(t, s, limit)
@@ -196,7 +197,7 @@ func (l *rowLog) reserve(t *event.Table, kind byte, n int, put func([]byte) erro
 	return nil
 }
 
-// mustSpool reports whether n more bytes have to go to the file first.
+// mustSpool reports whether the log must be flushed before n more bytes are added.
 func (l *rowLog) mustSpool(n int) bool {
 	if len(l.buf) == 0 {
 		return false
@@ -207,7 +208,7 @@ func (l *rowLog) mustSpool(n int) bool {
 	return len(l.buf)+n > cap(l.buf) && !l.mem.has(max(n, min(2*cap(l.buf), pageSize)))
 }
 
-// grow extends buf by n bytes: a small one is doubled, behind a full one comes the next.
+// grow extends buf by n bytes. It doubles a small page, and starts a new one after a full page.
 func (l *rowLog) grow(n int) {
 	need := len(l.buf) + n
 	switch {
@@ -281,7 +282,7 @@ func (l *rowLog) write(page []byte) error {
 	return nil
 }
 
-// size is how many bytes are not in the file.
+// size returns the number of bytes in memory.
 func (l *rowLog) size() (n int) {
 	for _, page := range l.full {
 		n += len(page)
@@ -289,13 +290,13 @@ func (l *rowLog) size() (n int) {
 	return n + len(l.buf)
 }
 
-// release gives the last page back.
+// release frees the page being filled.
 func (l *rowLog) release() {
 	l.mem.put(l.buf)
 	l.buf = nil
 }
 
-// releaseFull gives the pages before it back.
+// releaseFull frees the full pages.
 func (l *rowLog) releaseFull() {
 	for i, page := range l.full {
 		l.mem.put(page)
@@ -304,8 +305,8 @@ func (l *rowLog) releaseFull() {
 	l.full = l.full[:0]
 }
 
-// hold shrinks a log that will be kept for long (a prepared XA branch): what is worth more than a quarter of the
-// memory limit goes to the file, and so does anything once all logs together need more than half of it.
+// hold shrinks the log of a prepared XA branch, which may be kept for long. The log moves to the file if it exceeds a
+// quarter of the memory limit, or if all logs together exceed half of it.
 func (l *rowLog) hold() error {
 	if int64(l.size()) > l.mem.limit/4 || l.mem.used > l.mem.limit/2 || l.file != nil {
 		if err := l.flush(); err != nil {
@@ -322,7 +323,7 @@ func (l *rowLog) hold() error {
 	return nil
 }
 
-// reset forgets all entries, so that the log serves the next transaction.
+// reset empties the log for the next transaction.
 func (l *rowLog) reset() {
 	if l.file != nil {
 		l.file.Close()
@@ -339,7 +340,7 @@ func (l *rowLog) reset() {
 	l.entries, l.savepoints = 0, l.savepoints[:0]
 }
 
-// discard forgets all entries and the buffer.
+// discard empties the log and frees its buffer.
 func (l *rowLog) discard() {
 	l.reset()
 	l.release()
@@ -349,10 +350,10 @@ func (l *rowLog) discard() {
 type logReader struct {
 	log  *rowLog
 	off  int64  // read offset in the file
-	page []byte // file bytes read and not yet given out: page[r:w]
+	page []byte // page[r:w] was read from the file and not yet returned
 	r, w int
 	full int // pages of log.full that were read
-	pos  int // read offset in the next one, which is log.buf behind those
+	pos  int // read offset in the next page, which is log.buf after the full ones
 }
 
 // next returns the next entry, or false after the last one. The entry's body is valid until the next call.
@@ -379,7 +380,8 @@ func (r *logReader) next(e *entry) (bool, error) {
 }
 
 func (r *logReader) fillEntry(e *entry, head, body []byte) {
-	e.table, e.kind, e.body, e.tooLarge, e.present = r.log.tables[binary.LittleEndian.Uint16(head[4:])], head[6], body, 0, nil
+	e.table = r.log.tables[binary.LittleEndian.Uint16(head[4:])]
+	e.kind, e.body, e.tooLarge, e.present = head[6], body, 0, nil
 	if head[7]&entryTooLarge != 0 {
 		at := len(body) - 8
 		e.tooLarge, body = binary.LittleEndian.Uint64(body[at:]), body[:at]

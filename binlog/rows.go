@@ -33,7 +33,7 @@ func (r *Reader) tableMap(ev *raw) error {
 	m := tableMap{id: id}
 	var w *watchedTable
 	if !r.own.empty() && r.own.find(schema, table) != nil {
-		r.group.own = true // also where a pattern stands for it
+		r.group.own = true // even if a watched pattern matches it
 	} else {
 		r.group.others = true
 		var rule *TableName
@@ -58,22 +58,22 @@ func (r *Reader) tableMap(ev *raw) error {
 const (
 	// tableHasTriggers is MariaDB's TM_BIT_HAS_TRIGGERS_F in the high byte of a TABLE_MAP's flags.
 	tableHasTriggers = 0x40
-	// tableNameEnd is where the names of a TABLE_MAP end at the latest: id, flags, two names with length and end.
+	// tableNameEnd is the largest offset at which a TABLE_MAP's names end: id, flags, two names with length and NUL.
 	tableNameEnd = 8 + 2*(1+255+1)
 	// maxTableMap is the largest TABLE_MAP of a watched table: thousands of columns, or long lists of ENUM members.
 	maxTableMap = 16 << 20
 )
 
-// readRest appends what is left of a large event that has to be held as a whole.
+// readRest appends the rest of a large table map to head.
 func readRest(head []byte, b bigBody) ([]byte, error) {
 	if b.Len() > maxTableMap {
 		return nil, fmt.Errorf("%w: table map of %d bytes", errCorrupt, b.Len())
 	}
-	rest, err := io.ReadAll(b) // grows with what comes, whatever the event says of its size
+	rest, err := io.ReadAll(b) // grows with the data received, not with the size that the event claims
 	return append(head, rest...), err
 }
 
-// rowsHeadSize is how much of a row event tells its table and flags.
+// rowsHeadSize is the size of a row event's table id and flags.
 const rowsHeadSize = 8
 
 func (r *Reader) rows(ev *raw) error {
@@ -129,8 +129,8 @@ func (r *Reader) fragment(ev *raw) error {
 		"raise binlog_row_event_fragment_threshold above the size of the largest row; "+hintInsertAgain, nil)
 }
 
-// keepRows puts an insert into a watched table into the log and forgets everything else. bigHead is what was read
-// of a large event already.
+// keepRows logs an insert into a watched table and skips any other row event. bigHead is the part of a large event that
+// was already read.
 func (r *Reader) keepRows(ev *raw, table *event.Table, bigHead []byte) error {
 	if table == nil {
 		return ev.skip()
@@ -153,7 +153,7 @@ func (r *Reader) keepRows(ev *raw, table *event.Table, bigHead []byte) error {
 		return ev.skip()
 	}
 	size := int64(len(ev.Body))
-	body := io.Reader(nil) // the whole body where it lies in no buffer
+	body := io.Reader(nil) // the whole body of a streamed event
 	if ev.Big != nil {
 		size = int64(len(bigHead) + ev.Big.Len())
 		body = io.MultiReader(bytes.NewReader(bigHead), ev.Big)
@@ -187,7 +187,7 @@ func (r *Reader) keepRows(ev *raw, table *event.Table, bigHead []byte) error {
 	return err
 }
 
-// splitRows puts the rows of an event beyond the row limit into the log one by one.
+// splitRows logs the rows of an event over the row limit one by one.
 func (r *Reader) splitRows(table *event.Table, t event.Type, body io.Reader, size int64) error {
 	err := r.buf.splitter.Reset(table, t, body, uint64(size), uint64(r.o.RowLimit))
 	if err == nil {

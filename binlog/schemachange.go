@@ -105,8 +105,8 @@ func (c *columnTracker) apply(e ddl.Effect) TableName {
 	return key
 }
 
-// set records the layout that the last transaction gave a table. An unwatched table with a known layout becomes a
-// shadow: online schema change tools build such a copy, and later rename it to the watched name.
+// set records a table's layout after the open transaction. An unwatched table with a known layout becomes a shadow:
+// online schema change tools build such a copy, and later rename it to the watched name.
 func (c *columnTracker) set(key TableName, layout ddl.Layout) {
 	switch {
 	case c.watches(key):

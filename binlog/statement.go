@@ -10,10 +10,11 @@ import (
 )
 
 const (
-	// queryHead and queryTail are how much is kept of a statement too large for the buffer: its frame and both ends of its text.
+	// queryHead and queryTail are how many bytes are kept from each end of a QUERY that is too large for the buffer.
 	queryHead = 64 << 10
 	queryTail = 32
-	// executeLoadExtra is the part of an EXECUTE_LOAD_QUERY's post-header that a QUERY lacks: file id u32, start u32, end u32, duplicate handling u8.
+	// executeLoadExtra is the size of the post-header fields that EXECUTE_LOAD_QUERY adds to QUERY: file id u32, start
+	// u32, end u32, duplicate handling u8.
 	executeLoadExtra = 13
 	queryPostHeader  = 13
 )
@@ -90,7 +91,7 @@ func (r *Reader) loggedStatement(q event.Query) ddl.Statement {
 	}
 }
 
-// parseQuery parses a QUERY of any size, or the EXECUTE_LOAD_QUERY that is one with more in its head.
+// parseQuery parses a QUERY of any size, compressed or not, or an EXECUTE_LOAD_QUERY, which has a longer post-header.
 func (r *Reader) parseQuery(ev *raw) (event.Query, error) {
 	if ev.Type == event.TypeQueryCompressed {
 		if err := r.watched.dialect.inflated.query(ev, r.buf.size); err != nil {

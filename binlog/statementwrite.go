@@ -64,7 +64,7 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 		"that the binlog does not hold: %s (source.on_statement_write: halt)", where, r.coordinates(), risk), hint, nil)
 }
 
-// statementRisk says why a statement is not passed; empty if there is no reason.
+// statementRisk is the reason why a statement cannot be skipped safely, or empty.
 type statementRisk string
 
 const (

@@ -9,7 +9,7 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// read takes events until there is a step to hand on.
+// read handles events until there is a step to return.
 func (r *Reader) read() (*Transaction, error) {
 	for {
 		if r.columns.lookupDue && !r.group.open {
@@ -34,7 +34,8 @@ func (r *Reader) read() (*Transaction, error) {
 	}
 }
 
-// handle processes one event of the stream or of a payload. It returns a step when the event ends a transaction with rows.
+// handle processes one event of the stream or of a payload. It returns a step for a heartbeat, and for the end of a
+// transaction with rows.
 func (r *Reader) handle(ev *raw) (*Transaction, error) {
 	if r.group.known && ev.Type != event.TypeRotate && ev.Type != event.TypeFormatDescription {
 		return nil, r.skipKnown(ev)
@@ -87,12 +88,7 @@ func (r *Reader) handle(ev *raw) (*Transaction, error) {
 	return nil, r.unknownUnlessIgnorable(ev)
 }
 
-func (r *Reader) unknownEvent(ev *raw) error {
-	detail := fmt.Sprintf("the binlog holds an event of unknown type %d (%s) at %s", ev.Type, ev.Type, r.coordinates())
-	return r.stop(ReasonUnknownEvent, detail, hintNewer, nil)
-}
-
-// bigEvent handles an event larger than the buffer whose type is none of those that may be so large.
+// bigEvent handles an event larger than the buffer, of a type that should never be that large.
 func (r *Reader) bigEvent(ev *raw) error {
 	if ev.Type.Known() {
 		return fmt.Errorf("%w: %s of %d bytes", errCorrupt, ev.Type, ev.Size)
@@ -101,16 +97,17 @@ func (r *Reader) bigEvent(ev *raw) error {
 }
 
 func (r *Reader) unknownUnlessIgnorable(ev *raw) error {
-	if err := ev.skip(); err != nil { // its checksum stands at its end: a damaged type is no unknown one
+	if err := ev.skip(); err != nil { // verify the checksum first, so that a damaged type is not reported as unknown
 		return err
 	}
 	if ev.Flags&event.FlagIgnorable != 0 {
 		return nil
 	}
-	return r.unknownEvent(ev)
+	detail := fmt.Sprintf("the binlog holds an event of unknown type %d (%s) at %s", ev.Type, ev.Type, r.coordinates())
+	return r.stop(ReasonUnknownEvent, detail, hintNewer, nil)
 }
 
-// skip forgets the event's body.
+// skip discards the rest of the event's body.
 func (ev *raw) skip() error {
 	if ev.Big != nil {
 		return ev.Big.Skip()
@@ -152,7 +149,7 @@ func (r *Reader) rotate(ev *raw) error {
 		if r.group.open && r.noteTornFile() {
 			return errTornFile
 		}
-		r.group.drop() // a group that was cut off in the file before is sent again from its start
+		r.group.drop() // a group that was cut off in the previous file is resent from its start
 		if err := r.checkFirstFile(string(rot.File)); err != nil {
 			return err
 		}
@@ -247,7 +244,7 @@ func (r *Reader) endGroup() {
 	r.closeGroup()
 }
 
-// closeGroup ends the group, which was read to its end: a connection made now goes on behind it.
+// closeGroup ends a completely read group. A new connection continues after it.
 func (r *Reader) closeGroup() {
 	r.group.open = false
 	r.gtids.place.Server, r.gtids.place.File, r.gtids.place.Position = r.dump.server.UUID, r.dump.file, r.dump.pos
@@ -257,7 +254,7 @@ func (r *Reader) closeGroup() {
 	r.pending.uncounted++
 }
 
-// emitStep hands on the stretch of transactions without watched rows.
+// emitStep returns the pending transactions as a step without rows.
 func (r *Reader) emitStep() *Transaction {
 	t := &r.tx
 	r.pending.moveTo(t)
@@ -269,7 +266,7 @@ func (r *Reader) emitStep() *Transaction {
 	return t
 }
 
-// count tells the metrics what has been read since it was called last.
+// count adds what was read since its last call to the metrics.
 func (r *Reader) count() {
 	if r.dump.pk != nil {
 		r.metrics.readBytes.Add(float64(r.dump.pk.bytes - r.dump.pk.counted))
@@ -289,7 +286,7 @@ func (r *Reader) emitRows(rows *rowLog) *Transaction {
 	return t
 }
 
-// caughtUp reports whether everything that was executed at connect has been read, the connection stands, and nothing more lies in the buffer.
+// caughtUp reports whether the Reader is connected, has read everything executed at connect, and has no event buffered.
 func (r *Reader) caughtUp() bool {
 	if r.dump.pk == nil || r.dump.pk.ready() {
 		return false

@@ -7,40 +7,42 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
-// Transaction is one step of the source: a committed transaction with rows of watched tables, or a stretch of others that only
-// moves the position. It belongs to the Reader and is valid until the next call of Next.
+// Transaction is one step of the source: a committed transaction with rows of watched tables, or a run of other
+// transactions that only advances the position. It belongs to the Reader and is valid until the next call to Next.
 type Transaction struct {
-	// Ranges are the GTIDs that the position gains once everything before this step and the rows of this step are done. They include
-	// the transactions without watched rows that were read since the step before. Empty only when the step just tells CaughtUp or Lost.
+	// Ranges are the GTIDs that the position gains once this step's rows and all earlier steps are published. They include
+	// the transactions without watched rows since the previous step. Ranges is empty only if the step merely reports
+	// CaughtUp or Lost.
 	Ranges []gtid.Range
 	// Lost are transactions of earlier steps that leave the position before it gains Ranges, because the server lacks
-	// them. It is nil except under Options.ContinueDiverged and for a replica's errant transactions without outbox rows.
+	// them. It is nil except under Options.ContinueDiverged, for a replica's errant transactions without outbox rows, and
+	// for a deleted MariaDB domain.
 	Lost *gtid.Set
-	// GTID names the transaction whose rows follow: of an XA transaction its XA COMMIT. Zero when there are no rows.
+	// GTID names the transaction that has the rows; for an XA transaction, its XA COMMIT. It is zero without rows.
 	GTID gtid.GTID
 	// GTIDText is GTID as text.
 	GTIDText []byte
-	// CommitMicros is when the transaction (or the last one of the stretch) committed on the server that executed it first, in µs since 1970 UTC.
-	// MySQL 5.7 and MariaDB log none: it is then the time on the server being read, and Last is zero if another server
+	// CommitMicros is when the step's last transaction committed on its original server, in Unix microseconds. MySQL 5.7
+	// and MariaDB do not log that time. It is then the time on the server being read, and Last is zero if another server
 	// generated the GTID.
 	CommitMicros int64
-	// Transactions is how many the step stands for.
+	// Transactions is the number of transactions in the step.
 	Transactions int
-	// Own is set when all of them wrote nothing but the table of Options.Own.
+	// Own is set if all of them wrote only to Options.Own.
 	Own bool
-	// CaughtUp is set when the source had nothing more to send at this point.
+	// CaughtUp is set if the source had nothing more to send at this point.
 	CaughtUp bool
-	// HasRows is set when NextRow will give at least one row.
+	// HasRows is set if NextRow will return at least one row.
 	HasRows bool
-	// File and Position are where the step ended in the server's binlog, for people.
+	// File and Position are the binlog coordinates of the step's end.
 	File     string
 	Position uint64
-	// Last is the transaction that committed at CommitMicros; zero where that is not known.
+	// Last is the transaction that committed at CommitMicros, or zero if that is unknown.
 	Last gtid.GTID
 
 	rows     rowWalk
 	rowLimit int64
-	prepared []gtid.Range // of an XA transaction, its PREPARE
+	prepared []gtid.Range // the PREPARE of an XA transaction
 }
 
 // Row is one inserted row of a watched table.
@@ -52,18 +54,18 @@ type Row struct {
 	Number int
 	// Size is the row's size in bytes in the binlog.
 	Size int
-	// Limit is 0 but for a row that is larger than the row limit, which it then tells. Of such a row the values beyond a few KiB are not kept:
-	// their cells are event.CellDropped.
+	// Limit is the row limit if the row exceeds it, and otherwise 0. Such a row loses its values over a few KiB: their
+	// cells are event.CellDropped.
 	Limit int64
 }
 
-// rowWalk walks the rows of the log of a committed transaction.
+// rowWalk iterates over the rows of a committed transaction.
 type rowWalk struct {
 	log    logReader
 	entry  entry
 	rows   event.Rows
 	cells  []event.Cell
-	inside bool // rows belong to entry
+	inside bool // rows is reading entry
 	number int
 }
 
@@ -72,7 +74,7 @@ func (w *rowWalk) start(l *rowLog) {
 	w.inside, w.number = false, 0
 }
 
-// stop makes the walk empty and lets go of what it has read: a large row must not stay in memory until the next one comes.
+// stop ends the walk and drops its references, so that a large row does not stay in memory until the next one.
 func (w *rowWalk) stop() {
 	w.log.log, w.inside, w.entry = nil, false, entry{}
 	if cap(w.log.page) > keepBuffer {
@@ -82,8 +84,9 @@ func (w *rowWalk) stop() {
 	clear(w.cells)
 }
 
-// NextRow gives the next row of the transaction, or false after the last one. A row beyond the row limit is one too, see Row.Limit. Errors: a
-// *SourceError when the row cannot be decoded; others when the spool file cannot be read.
+// NextRow reads the transaction's next row into r, and returns false after the last one. It also returns oversized
+// rows; see Row.Limit. The error is a *SourceError if the row cannot be decoded. Any other error means that the spool
+// file cannot be read.
 func (t *Transaction) NextRow(r *Row) (bool, error) {
 	w := &t.rows
 	for {
@@ -120,7 +123,7 @@ func (t *Transaction) NextRow(r *Row) (bool, error) {
 	}
 }
 
-// takeShortened reads the one row of an entry beyond the row limit.
+// takeShortened reads the single row of an oversized entry.
 func (w *rowWalk) takeShortened() error {
 	w.inside = false
 	if !w.rows.Next(w.cells) {
@@ -139,7 +142,7 @@ func markDropped(cells []event.Cell, present []byte) {
 	}
 }
 
-// open begins the rows of the entry.
+// open starts reading the rows of entry.
 func (w *rowWalk) open() error {
 	h, err := event.ParseRowsHeader(event.Type(w.entry.kind), w.entry.body)
 	if err != nil {

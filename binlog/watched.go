@@ -10,26 +10,26 @@ import (
 	"outbox-relay/internal/mysql/mysqlsession"
 )
 
-// watched is the set of tables whose rows are wanted, with the columns that each had last.
+// watched is the set of watched tables, with the latest columns of each.
 type watched struct {
-	fold   bool // names are compared without regard to case: the server's lower_case_table_names is not 0
+	fold   bool // names are case-insensitive: the server's lower_case_table_names is not 0
 	tables []watchedTable
-	// patterns name tables by wildcards; matched are the tables of them that were seen, by their names as the server writes them.
+	// matched holds the tables seen so far that match patterns, by their names in the binlog.
 	patterns []TableName
 	matched  map[string]*watchedTable
-	key      []byte // for a look into matched
+	key      []byte // scratch space for a key of matched
 
 	format  event.FormatDescription // of the binlog file being read
 	dialect dialect
 }
 
-// maxMatched bounds the tables of patterns whose columns are kept. Beyond it all are forgotten, and read again from their next TABLE_MAP.
+// maxMatched bounds watched.matched. At the limit it is cleared, and each table's next TABLE_MAP is parsed again.
 const maxMatched = 2000
 
-// IsPattern tells whether the name stands for all tables that match it: % in it is any run of characters.
+// IsPattern reports whether the name contains the wildcard %, which matches any run of characters.
 func (t TableName) IsPattern() bool { return wildcard.Is(t.Schema) || wildcard.Is(t.Name) }
 
-// Matches tells whether the pattern t stands for the table. With fold, case does not matter.
+// Matches reports whether the pattern t matches a table. With fold, case is ignored.
 func (t TableName) Matches(schema, table []byte, fold bool) bool {
 	return wildcard.Match(t.Name, table, fold) && wildcard.Match(t.Schema, schema, fold)
 }
@@ -37,8 +37,8 @@ func (t TableName) Matches(schema, table []byte, fold bool) bool {
 type watchedTable struct {
 	name          TableName
 	schema, table []byte
-	// body is the last TABLE_MAP without its table id; table stays valid while it is the same, so that whoever binds to a
-	// table's columns does so once per definition and not once per transaction.
+	// body is the last TABLE_MAP without its table id. columns keeps its identity while body is unchanged, so callers bind
+	// to a table's columns once per definition, not once per transaction.
 	body    []byte
 	columns *event.Table
 }
@@ -55,12 +55,13 @@ func newWatched(tables []TableName) watched {
 	return w
 }
 
-// twins gives two watched tables that are one where case does not matter: the rows would all go by the name of the first.
+// caseDuplicates returns two watched tables whose names differ only in case. On a server that ignores case, all their
+// rows would get the first one's name.
 func (w *watched) caseDuplicates() (a, b TableName, found bool) {
-	for i := range w.tables {
-		for j := range i {
-			if bytes.EqualFold(w.tables[i].schema, w.tables[j].schema) && bytes.EqualFold(w.tables[i].table, w.tables[j].table) {
-				return w.tables[j].name, w.tables[i].name, true
+	for i, later := range w.tables {
+		for _, earlier := range w.tables[:i] {
+			if bytes.EqualFold(later.schema, earlier.schema) && bytes.EqualFold(later.table, earlier.table) {
+				return earlier.name, later.name, true
 			}
 		}
 	}
@@ -116,8 +117,8 @@ func prefixDiffers(pattern string, name []byte) bool {
 	return false
 }
 
-// setFormat takes the format of the binlog file that begins. The same table map may mean something else when another
-// server version wrote it.
+// setFormat records the format of a new binlog file. The same table map may mean something else when another server
+// version wrote it.
 func (w *watched) setFormat(format event.FormatDescription) {
 	if format.ServerVersion != w.format.ServerVersion {
 		w.dialect.mariaDB = mysqlsession.IsMariaDB(format.ServerVersion)
@@ -132,7 +133,7 @@ func (w *watched) setFormat(format event.FormatDescription) {
 	w.format = format
 }
 
-// match gives the table of a pattern, the same each time.
+// match returns the entry for a table that matches a pattern, creating it if needed.
 func (w *watched) match(schema, table []byte) *watchedTable {
 	w.key = append(append(append(w.key[:0], schema...), 0), table...)
 	t := w.matched[string(w.key)]
@@ -167,7 +168,7 @@ func (w *watched) columnsOf(t *watchedTable, body []byte) (*event.Table, error) 
 	if err != nil {
 		return nil, err
 	}
-	columns.Schema, columns.Name = t.name.Schema, t.name.Name // as the user wrote them, where the server folds case and they are no pattern's
+	columns.Schema, columns.Name = t.name.Schema, t.name.Name // the rule's spelling, unless it is a pattern
 	columns.FoldCase = w.fold
 	t.body = append(t.body[:0], body[idSize:]...)
 	t.columns = columns

@@ -42,7 +42,7 @@ func (r *Reader) committed() *gtid.Set {
 	return position
 }
 
-// xaPrepare ends a group by XA_PREPARE: committed when it is one-phase, else only prepared.
+// xaPrepare ends a group at an XA_PREPARE, which commits it if it is one-phase.
 func (r *Reader) xaPrepare(body []byte) (*Transaction, error) {
 	if err := r.inGroup(event.TypeXAPrepare); err != nil {
 		return nil, err
@@ -62,8 +62,8 @@ func (r *Reader) xaPrepare(body []byte) (*Transaction, error) {
 	changed := b.micros
 	if old := r.xa.branches[p.Branch]; old != nil {
 		changed = min(changed, old.micros)
-		// The branch ended unseen (sql_log_bin=0) and its name is used again. Whether its rows were committed cannot be known; its GTIDs go
-		// with the new one.
+		// The branch ended outside the binlog (sql_log_bin=0) and its name is reused. Whether its rows were committed is
+		// unknown. The new branch inherits its GTIDs.
 		if old.rows != nil {
 			// The unknown rows are those of the earlier PREPARE. Skipping this one would drop rows that are known.
 			last := old.prepared[len(old.prepared)-1]
@@ -88,15 +88,15 @@ func (r *Reader) xaPrepare(body []byte) (*Transaction, error) {
 	b.prepared = append(b.prepared, single(g.gtid))
 	r.xa.branches[p.Branch] = b
 	r.countBranches(changed)
-	// The position of this reader has the PREPARE, so that a reconnect does not read it again; the steps handed on do not,
-	// so that a restart does.
+	// The Reader's own position includes the PREPARE, so that a reconnect does not read it again. The steps that it
+	// returns do not, so that a restart does.
 	r.gtids.seen.Add(g.gtid)
 	r.closeGroup()
 	return nil, nil
 }
 
-// countBranches updates the metrics after a branch that was prepared at micros came or went. All branches are looked at only when it was the
-// oldest one.
+// countBranches updates the metrics after a branch prepared at micros was added or removed. It scans all branches only
+// if that one is the oldest.
 func (r *Reader) countBranches(micros int64) {
 	m := r.metrics
 	m.xaPending.Set(float64(len(r.xa.branches)))
