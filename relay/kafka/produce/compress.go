@@ -11,16 +11,16 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
-// compressor keeps what the codecs need from batch to batch; each is made when it is used first.
+// compressor keeps the codecs' state between batches. Each codec is created on first use.
 type compressor struct {
 	sink   sink
 	lz4    *lz4.Writer
 	gzip   *gzip.Writer
 	zstd   *zstd.Encoder
-	framed []byte // by snappy
+	framed []byte // snappy's output
 }
 
-// sink gathers what a codec writes, as long as that is less than what it was made of.
+// sink collects a codec's output, and fails once that is larger than the input.
 type sink struct {
 	buf   []byte
 	limit int // of buf
@@ -37,7 +37,7 @@ func (s *sink) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// append appends src, compressed as Kafka wants it. False means that it does not get smaller, and was appended as it is.
+// append appends src, compressed in Kafka's format. If that is not smaller, it appends src unchanged and returns false.
 func (c *compressor) append(dst, src []byte, codec sarama.CompressionCodec) ([]byte, bool) {
 	from := len(dst)
 	c.sink.limit = from + len(src)
@@ -78,7 +78,7 @@ func (c *compressor) appendGzip(dst, src []byte) ([]byte, error) {
 	return c.through(c.gzip, dst, src)
 }
 
-// through appends what a codec makes of src.
+// through appends src as compressed by a streaming codec.
 func (c *compressor) through(codec interface {
 	io.WriteCloser
 	Reset(io.Writer)

@@ -9,17 +9,17 @@ import (
 
 const (
 	apiKey = 0
-	// Versions of the request: 3 has record batches, the answer to 5 a start offset, 8 tells single records that a broker refused (KIP-467), 9 is
-	// flexible (KIP-482), 10 names a new leader (KIP-951).
+	// Versions of Produce. 3 has record batches, 5 adds the log start offset to the response, 8 names rejected records
+	// (KIP-467), 9 is flexible (KIP-482) and 10 names a new leader (KIP-951).
 	versionOldest   = 3
 	versionStart    = 5
 	versionErrors   = 8
 	versionFlexible = 9
 	versionNewest   = 10
 
-	batchCRC = 17 // where the checksum stands in a batch; it covers what is behind it
-	// keep is the largest buffer that is kept for the next request.
-	keep = 2 << 20
+	batchCRC = 17 // offset of a batch's checksum, which covers everything after it
+	// maxKept is the size of the largest buffer that is reused.
+	maxKept = 2 << 20
 )
 
 // VersionByID is the version that names topics by id (KIP-516). It is not for transactions: from version 12 on, brokers
@@ -31,46 +31,46 @@ const BatchHeader = 61
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// VersionFor gives the version to use where those up to newest are known; false if that is too old.
+// VersionFor returns the version to use with a broker that supports those up to newest, or false if that is too old.
 func VersionFor(newest int16) (int16, bool) {
 	switch {
 	case newest >= versionNewest:
 		return versionNewest, true
 	case newest >= versionErrors:
-		return versionErrors, true // and not 9, which is the same in more complicated
+		return versionErrors, true // 9 adds only the flexible encoding
 	}
 	return newest, newest >= versionOldest
 }
 
-// RecordSize is the size of a record in a batch. fields is that of what stands behind its offset; the deltas are its distances to the first timestamp of the
-// batch in milliseconds, and to its first offset.
+// RecordSize returns the size of a record in a batch. fields is the size of its key, value and headers. The deltas are
+// relative to the batch's first timestamp and offset.
 func RecordSize(fields int, millisDelta, offsetDelta int64) int {
 	n := bodySize(fields, millisDelta, offsetDelta)
 	return VarintSize(int64(n)) + n
 }
 
-// bodySize is RecordSize without the length in front: attributes, deltas and fields.
+// bodySize is RecordSize without the length prefix.
 func bodySize(fields int, millisDelta, offsetDelta int64) int {
 	return 1 + VarintSize(millisDelta) + VarintSize(offsetDelta) + fields
 }
 
-// Head is what a request says besides its batches.
+// Head holds the fields of a request other than its batches.
 type Head struct {
-	Version         int16 // by VersionFor, or VersionByID
+	Version         int16 // from VersionFor, or VersionByID
 	ClientID        string
 	TransactionalID *string // nil without a transaction
-	TimeoutMillis   int32   // for the replicas
+	TimeoutMillis   int32   // how long the broker waits for replicas
 	Topics          int     // how many calls of Topic will follow
 }
 
-// Batch is what a batch says of its records.
+// Batch holds the fields of a batch's header.
 type Batch struct {
 	Partition int32
 	Codec     sarama.CompressionCodec
-	Count     int   // of its records
+	Count     int   // number of records
 	Base      int64 // timestamp of the first record, milliseconds since 1970 UTC
 	Latest    int64 // highest timestamp
-	// Size is that of the batch before compression; it is a hint for memory only.
+	// Size is the size before compression. It is only a hint for allocation.
 	Size          int
 	ProducerID    int64
 	Epoch         int16
@@ -78,28 +78,29 @@ type Batch struct {
 	Transactional bool
 }
 
-// Encoder makes one request after the other. The zero value is ready. It is for one goroutine.
+// Encoder builds one request at a time. The zero value is ready to use. It is not safe for concurrent use.
 //
-//	Begin, then for each topic: Topic, and for each of its partitions: BeginBatch, Record for each record, EndBatch; then End.
+// Call Begin, then Topic for each topic, then End. After each Topic, call BeginBatch, Record for each record, and
+// EndBatch for each of its partitions.
 type Encoder struct {
 	out      []byte // the request
-	raw      []byte // records of a batch before their compression
+	raw      []byte // the batch's records before compression
 	flexible bool
 	byID     bool
 	batch    Batch
-	at       int   // of the batch in out
-	offset   int64 // of the next record in its batch
+	at       int   // offset of the batch in out
+	offset   int64 // offset delta of the next record
 	codecs   compressor
 }
 
-// Begin begins a request. The one before may not be used any more.
+// Begin starts a request and invalidates the previous one.
 func (e *Encoder) Begin(h Head) {
 	e.flexible, e.byID = h.Version >= versionFlexible, h.Version >= VersionByID
 	b := e.out[:0]
-	b = append(b, 0, 0, 0, 0) // length, by End
+	b = append(b, 0, 0, 0, 0) // length, set by End
 	b = binary.BigEndian.AppendUint16(b, apiKey)
 	b = binary.BigEndian.AppendUint16(b, uint16(h.Version))
-	b = append(b, 0, 0, 0, 0) // correlation id, by End
+	b = append(b, 0, 0, 0, 0) // correlation id, set by Pipe.Send
 	b = binary.BigEndian.AppendUint16(b, uint16(len(h.ClientID)))
 	b = append(b, h.ClientID...)
 	e.out = b
@@ -112,16 +113,16 @@ func (e *Encoder) Begin(h Head) {
 	default:
 		e.out = append(e.out, 0xff, 0xff)
 	}
-	e.out = append(e.out, 0xff, 0xff) // acknowledged by all replicas in sync
+	e.out = append(e.out, 0xff, 0xff) // acks=all
 	e.out = binary.BigEndian.AppendUint32(e.out, uint32(h.TimeoutMillis))
 	e.count(h.Topics)
 }
 
-// Topic begins the next topic, with so many batches. Topics differ within a request. Under [VersionByID], name is the
-// 16 bytes of the topic's id, and so is the key of the response's Blocks.
+// Topic starts a topic with the given number of batches. A topic may appear only once in a request. Under
+// [VersionByID], name is the 16 bytes of the topic's id, and so is the key of the response's Blocks.
 func (e *Encoder) Topic(name string, batches int, first bool) {
 	if !first {
-		e.tags() // of the one before
+		e.tags() // of the previous topic
 	}
 	if e.byID {
 		e.out = append(e.out, name...)
@@ -131,7 +132,7 @@ func (e *Encoder) Topic(name string, batches int, first bool) {
 	e.count(batches)
 }
 
-// BeginBatch begins the batch of a partition.
+// BeginBatch starts a partition's batch.
 func (e *Encoder) BeginBatch(b Batch) {
 	e.batch, e.offset = b, 0
 	e.out = binary.BigEndian.AppendUint32(e.out, uint32(b.Partition))
@@ -144,7 +145,7 @@ func (e *Encoder) BeginBatch(b Batch) {
 	e.raw = grown(e.raw[:0], b.Size)
 }
 
-// lengthRoom is the room for the length of a batch, which is known at its end.
+// lengthRoom returns the bytes to reserve for a batch's length, which is known only at its end.
 func (e *Encoder) lengthRoom() int {
 	if e.flexible {
 		return binary.MaxVarintLen32
@@ -152,7 +153,8 @@ func (e *Encoder) lengthRoom() int {
 	return 4
 }
 
-// Record adds a record: its distance to the batch's first timestamp, and what stands behind its offset in the batch, from the length of its key on.
+// Record adds a record. millisDelta is relative to the batch's first timestamp, and fields is the record's key, value
+// and headers in wire format.
 func (e *Encoder) Record(millisDelta int64, fields []byte) {
 	dst := &e.raw
 	if e.batch.Codec == sarama.CompressionNone {
@@ -167,12 +169,13 @@ func (e *Encoder) Record(millisDelta int64, fields []byte) {
 	e.offset++
 }
 
-// EndBatch ends the batch. One that compression would not make smaller stays as it is, so no batch is larger than its records.
+// EndBatch ends the batch. It stays uncompressed if compression would not shrink it, so it never exceeds its
+// uncompressed size.
 func (e *Encoder) EndBatch() {
 	room := e.lengthRoom()
 	codec := e.batch.Codec
 	if codec != sarama.CompressionNone {
-		if len(e.raw) > keep { // in steps, each would be copied to the next
+		if len(e.raw) > maxKept { // growing in steps would copy it repeatedly
 			e.out = grown(e.out, room+BatchHeader+len(e.raw))
 		}
 		e.out = append(e.out, make([]byte, room+BatchHeader)...)
@@ -195,7 +198,7 @@ func (e *Encoder) EndBatch() {
 // header writes the header of batch b.
 func (e *Encoder) header(b []byte, codec sarama.CompressionCodec) {
 	be, h := binary.BigEndian, &e.batch
-	be.PutUint64(b, 0) // base offset, the broker's to say
+	be.PutUint64(b, 0) // base offset, assigned by the broker
 	be.PutUint32(b[8:], uint32(len(b)-12))
 	be.PutUint32(b[12:], 0xffffffff) // leader epoch, unknown
 	b[16] = 2                        // format
@@ -204,7 +207,7 @@ func (e *Encoder) header(b []byte, codec sarama.CompressionCodec) {
 		attributes |= 1 << 4
 	}
 	be.PutUint16(b[21:], attributes)
-	be.PutUint32(b[23:], uint32(h.Count-1)) // last offset
+	be.PutUint32(b[23:], uint32(h.Count-1)) // last offset delta
 	be.PutUint64(b[27:], uint64(h.Base))
 	be.PutUint64(b[35:], uint64(h.Latest))
 	be.PutUint64(b[43:], uint64(h.ProducerID))
@@ -214,7 +217,7 @@ func (e *Encoder) header(b []byte, codec sarama.CompressionCodec) {
 	be.PutUint32(b[batchCRC:], crc32.Checksum(b[batchCRC+4:], castagnoli))
 }
 
-// End gives the whole request but for its number, which is the Pipe's. It is valid until the next Begin.
+// End returns the request, whose correlation id is left for the Pipe to set. It is valid until the next Begin.
 func (e *Encoder) End() []byte {
 	e.tags() // of the last topic
 	e.tags() // of the request
@@ -222,15 +225,15 @@ func (e *Encoder) End() []byte {
 	return e.out
 }
 
-// Forget gives up what an unusually large request has needed.
+// Forget frees the buffers that an unusually large request needed.
 func (e *Encoder) Forget() {
-	if cap(e.out) > keep {
+	if cap(e.out) > maxKept {
 		e.out = nil
 	}
-	if cap(e.raw) > keep {
+	if cap(e.raw) > maxKept {
 		e.raw = nil
 	}
-	if cap(e.codecs.framed) > keep {
+	if cap(e.codecs.framed) > maxKept {
 		e.codecs.framed = nil
 	}
 }
@@ -258,7 +261,7 @@ func (e *Encoder) string(s string) {
 	e.out = append(e.out, s...)
 }
 
-// grown gives b room for n more bytes.
+// grown returns b with capacity for n more bytes.
 func grown(b []byte, n int) []byte {
 	if cap(b)-len(b) >= n {
 		return b
@@ -266,7 +269,7 @@ func grown(b []byte, n int) []byte {
 	return append(make([]byte, 0, len(b)+n+n/16), b...)
 }
 
-// VarintSize is the size of a number in zigzag form.
+// VarintSize returns the size of v as a zigzag varint.
 func VarintSize(v int64) int {
 	n := 1
 	for u := uint64(v<<1) ^ uint64(v>>63); u >= 0x80; u >>= 7 {

@@ -16,64 +16,65 @@ import (
 )
 
 const (
-	// maxAnswer is above any answer of a broker: it may have a sentence for each record of a request.
-	maxAnswer = 100 << 20
-	// leastPiece and mostPiece are how much is written at once of a large request, so that its progress shows. A connection begins with the least, and finds out by itself
-	// how much the line takes in a moment.
-	leastPiece = 64 << 10
-	mostPiece  = 1 << 20
+	// maxResponse exceeds any real response, even one with a message for each record.
+	maxResponse = 100 << 20
+	// minWrite and maxWrite bound one write. A large request is written in pieces, so that its progress is visible. A
+	// connection starts at minWrite and adapts to the link's speed.
+	minWrite = 64 << 10
+	maxWrite = 1 << 20
 )
 
-// Login renews the login of a connection, which the broker would end for its age.
+// Login re-authenticates a connection before its session expires.
 type Login interface {
-	// LogInAt is when LogIn has to be called; zero for never.
+	// LogInAt returns when LogIn must be called, or zero for never.
 	LogInAt() time.Time
-	// LogIn has the connection for itself while it runs. Its error ends the connection.
+	// LogIn has exclusive use of the connection. An error ends the connection.
 	LogIn() error
 }
 
-// Done takes the answer to a request, or the error that came instead. It runs in the reader of the connection: it must not block and must not call the
+// Done receives a request's response or error. It runs in the connection's reader, so it must not block or call the
 // Pipe.
 type Done func(*sarama.ProduceResponse, error)
 
-// Pipe is a connection to a broker that carries produce requests. One goroutine calls Renew and Send. The end of the connection ends everything: each request that
-// is under way gets the error.
+// Pipe carries produce requests over one connection. Only one goroutine may call Renew and Send. When the connection
+// ends, every request in flight gets the error.
 type Pipe struct {
-	conn    net.Conn
-	version int16
-	login   Login
-	lost    func()    // told once that the connection has ended, before the requests are
-	number  int32     // of the last request; Send's
-	until   time.Time // when to log in again; Renew's, and the reader's while pausing
-	written atomic.Int64
-	piece   int // Send's
+	conn      net.Conn
+	version   int16
+	login     Login
+	lost      func()    // called once when the connection ends, before the requests fail
+	id        int32     // correlation id of the last request; owned by Send
+	until     time.Time // when to log in again; owned by Renew, or by the reader while pausing
+	written   atomic.Int64
+	writeSize int // owned by Send
 
 	mu      sync.Mutex
 	waiting []request
-	pausing chan struct{} // not nil while the reader is to log in; closed when it did
-	err     error         // the connection has ended
+	pausing chan struct{} // not nil while the reader is asked to log in; closed when it has
+	err     error         // why the connection ended
 }
 
-// request is one that waits for its answer.
+// request is a request that awaits its response.
 type request struct {
-	number  int32
+	id      int32
 	version int16
 	done    Done
 }
 
-// NewPipe takes a connection over that stands and on which nothing is under way. Requests have the given version. lost is told the end of the connection.
+// NewPipe takes over an open, idle connection for requests of the given version. lost is called when the connection
+// ends.
 func NewPipe(conn net.Conn, version int16, login Login, lost func()) (*Pipe, error) {
-	p := &Pipe{conn: conn, version: version, login: login, lost: lost, until: login.LogInAt(), piece: leastPiece}
+	p := &Pipe{conn: conn, version: version, login: login, lost: lost, until: login.LogInAt(), writeSize: minWrite}
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
 	return p, nil
 }
 
-// Version is that of the requests.
+// Version returns the version that was passed to NewPipe.
 func (p *Pipe) Version() int16 { return p.version }
 
-// Run reads answers until the connection ends.
+// Run reads responses until the connection ends.
 func (p *Pipe) Run() {
 	err := p.read()
 	p.mu.Lock()
@@ -90,14 +91,14 @@ func (p *Pipe) Run() {
 	}
 }
 
-// Renew logs in again if it is time, which waits for the answers to what is under way. To be called before Send.
+// Renew re-authenticates if that is due, after waiting for the responses in flight. Call it before Send.
 func (p *Pipe) Renew() {
 	if !p.until.IsZero() && !time.Now().Before(p.until) {
 		p.logIn()
 	}
 }
 
-// LastWrite is when a part of a request was written last; zero before the first.
+// LastWrite returns when part of a request was last written, or zero if none was.
 func (p *Pipe) LastWrite() time.Time {
 	if at := p.written.Load(); at != 0 {
 		return time.Unix(0, at)
@@ -105,11 +106,11 @@ func (p *Pipe) LastWrite() time.Time {
 	return time.Time{}
 }
 
-// Send sends a request that an Encoder has made, and returns when it is written. done is called once, whatever happens; before Send returns only if the
-// connection has ended or the broker is quick.
+// Send writes a request from an Encoder and returns when it is written. done is called exactly once, possibly before
+// Send returns.
 func (p *Pipe) Send(frame []byte, done Done) {
-	p.number++
-	binary.BigEndian.PutUint32(frame[8:], uint32(p.number))
+	p.id++
+	binary.BigEndian.PutUint32(frame[8:], uint32(p.id))
 	version := p.version
 	if version >= VersionByID {
 		version = int16(binary.BigEndian.Uint16(frame[6:]))
@@ -120,13 +121,13 @@ func (p *Pipe) Send(frame []byte, done Done) {
 		done(nil, err)
 		return
 	}
-	p.waiting = append(p.waiting, request{p.number, version, done})
+	p.waiting = append(p.waiting, request{p.id, version, done})
 	p.mu.Unlock()
 	for len(frame) > 0 {
 		begun := time.Now()
-		n, err := p.conn.Write(frame[:min(p.piece, len(frame))])
+		n, err := p.conn.Write(frame[:min(p.writeSize, len(frame))])
 		if err != nil {
-			_ = p.conn.Close() // the reader hears of it
+			_ = p.conn.Close() // the reader then fails the request
 			return
 		}
 		now := time.Now()
@@ -136,17 +137,17 @@ func (p *Pipe) Send(frame []byte, done Done) {
 	}
 }
 
-// adapt chooses the next piece by how long the last one took.
+// adapt adjusts the write size to the duration of the last write.
 func (p *Pipe) adapt(n int, took time.Duration) {
 	switch {
 	case took > time.Second:
-		p.piece = max(p.piece/2, leastPiece)
-	case took < time.Second/8 && n == p.piece:
-		p.piece = min(p.piece*2, mostPiece)
+		p.writeSize = max(p.writeSize/2, minWrite)
+	case took < time.Second/8 && n == p.writeSize:
+		p.writeSize = min(p.writeSize*2, maxWrite)
 	}
 }
 
-// logIn has the reader log in once nothing is under way, and waits for it.
+// logIn asks the reader to log in once nothing is in flight, and waits for that.
 func (p *Pipe) logIn() {
 	pausing := make(chan struct{})
 	p.mu.Lock()
@@ -162,7 +163,7 @@ func (p *Pipe) logIn() {
 	<-pausing
 }
 
-// read reads answers. Its error is why there are no more.
+// read reads responses until an error occurs.
 func (p *Pipe) read() error {
 	in := bufio.NewReaderSize(p.conn, 4<<10)
 	var frame []byte
@@ -180,7 +181,7 @@ func (p *Pipe) read() error {
 			return err
 		}
 		n := int(int32(binary.BigEndian.Uint32(head)))
-		if n < 4 || n > maxAnswer {
+		if n < 4 || n > maxResponse {
 			return fmt.Errorf("%w: it has %d bytes", ErrMalformed, n)
 		}
 		_, _ = in.Discard(4)
@@ -191,22 +192,22 @@ func (p *Pipe) read() error {
 		if _, err := io.ReadFull(in, frame); err != nil {
 			return err
 		}
-		if err := p.answered(frame); err != nil {
+		if err := p.deliver(frame); err != nil {
 			return err
 		}
-		if n > keep {
+		if n > maxKept {
 			frame = nil
 		}
 	}
 }
 
-// answered gives an answer to whom it belongs.
-func (p *Pipe) answered(frame []byte) error {
-	number := int32(binary.BigEndian.Uint32(frame))
+// deliver passes a response to its request's callback.
+func (p *Pipe) deliver(frame []byte) error {
+	id := int32(binary.BigEndian.Uint32(frame))
 	p.mu.Lock()
-	if len(p.waiting) == 0 || p.waiting[0].number != number {
+	if len(p.waiting) == 0 || p.waiting[0].id != id {
 		p.mu.Unlock()
-		return fmt.Errorf("%w: unexpected correlation id %d", ErrMalformed, number)
+		return fmt.Errorf("%w: unexpected correlation id %d", ErrMalformed, id)
 	}
 	done, version := p.waiting[0].done, p.waiting[0].version
 	p.mu.Unlock()
@@ -223,14 +224,14 @@ func (p *Pipe) answered(frame []byte) error {
 	return nil
 }
 
-// due tells whether to log in now.
+// due reports whether the reader should log in now.
 func (p *Pipe) due() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.pausing != nil && len(p.waiting) == 0
 }
 
-// pause logs in, which reads the connection, and lets Send go on.
+// pause logs in, which reads from the connection, and then lets Renew return.
 func (p *Pipe) pause() error {
 	if err := p.conn.SetReadDeadline(time.Time{}); err != nil {
 		return err
@@ -239,7 +240,7 @@ func (p *Pipe) pause() error {
 		return err
 	}
 	p.until = p.login.LogInAt()
-	if err := p.conn.SetDeadline(time.Time{}); err != nil { // the login has left its own
+	if err := p.conn.SetDeadline(time.Time{}); err != nil { // clears the login's deadlines
 		return err
 	}
 	p.mu.Lock()
