@@ -8,14 +8,15 @@ import (
 	"outbox-relay/relay/kafka/produce"
 )
 
-// maxDelta bounds the distance of timestamps within a batch, in milliseconds: consumers keep it in nanoseconds (sarama does).
+// maxDelta bounds the spread of timestamps in a batch, in milliseconds. Consumers such as sarama hold it in
+// nanoseconds.
 const maxDelta = 1e12
 
-// maxBatchRecords bounds the records of a batch. One whose records are all refused is sent again for each of them.
+// maxBatchRecords bounds the records in a batch. If all of them are rejected, the batch is resent once for each.
 const maxBatchRecords = 8192
 
-// batch is a run of records of one partition that is sent as one record batch, or of one topic while its partitions are not known.
-// Once it was sent its records never change, unless the broker refused it and it cannot be in the log.
+// batch holds records of one partition that are sent as one record batch, or records of a topic that wait to be routed.
+// Once sent, its records change only if the broker rejected it and it cannot be in the log.
 type batch struct {
 	chunks   [][]byte
 	count    int
@@ -23,39 +24,39 @@ type batch struct {
 	base     int64 // timestamp of the first record, milliseconds
 	latest   int64 // highest timestamp
 	openedAt time.Time
-	window   uint32 // that its records belong to; 0 without transactions
+	txnNum   uint32 // its Kafka transaction; 0 without transactions
 
-	// sealed: nothing more is added, it was sent or split.
+	// sealed is set once no more records may be added, as after a send or a split.
 	sealed bool
-	// poison is set for the single record that a check has refused. Such a batch is never sent.
+	// poison is set if the batch's record was rejected. Such a batch is never sent.
 	poison *PoisonError
-	// final: no topic takes the record, so its check is not repeated when its topic comes back changed.
+	// final is set if no topic could accept the record, so it is not checked again when its topic is re-created.
 	final bool
-	// parked: all records are of parked keys, and are judged one after the other. Any other batch with poison holds one record.
+	// parked is set if all records have parked keys. They are resolved one by one. Any other poison batch holds one
+	// record.
 	parked bool
-	// blocks is set while the records behind such a batch wait for its judgement in their topic, where they need no batch each.
+	// blocks is set while later records wait in topic.unrouted until this one is resolved. There they need no batch each.
 	blocks bool
 
-	// Numbers of the idempotent producer, given at the first send and kept while the fate is unknown.
+	// Idempotence fields, assigned at the first send and kept while the outcome is unknown.
 	numbered bool
 	pid      int64
 	epoch    int16
 	sequence int32
-	// unknown: an attempt was made whose fate is not known, so the records may be in the log.
-	unknown  bool
-	attempts int
-	closes   int   // connections that closed while it was in their oldest request
-	offset   int64 // of the first record, once acknowledged; negative if the broker did not say
+	// unknown is set after an attempt with an unknown outcome: the records may be in the log.
+	unknown bool
+	closes  int   // connections that closed while it was in their oldest request
+	offset  int64 // of the first record, once acknowledged; negative if the broker reported none
 
 	// topicID is the id by which the last request named the topic; empty if it used the name.
 	topicID string
 
-	// Noted while the batch is encoded, for the answer to that request.
-	seqs    []uint64 // of its records, within those of the request
-	instead int      // those of them that are published instead of others
+	// Collected during encoding, for handling the response.
+	seqs         []uint64 // of its records; a slice of request.seqs
+	replacements int      // how many of its records replace poison records
 }
 
-// fits tells whether a record may join under the limits of size, which is exact, and of number.
+// fits reports whether a record can be added within the limits on size and count.
 func (b *batch) fits(body int, millis int64, limit int) bool {
 	if b.sealed || b.poison != nil || b.count >= maxBatchRecords {
 		return false
@@ -64,7 +65,7 @@ func (b *batch) fits(body int, millis int64, limit int) bool {
 	return delta < maxDelta && delta > -maxDelta && b.size+produce.RecordSize(body, delta, int64(b.count)) <= limit
 }
 
-// add gives room of n bytes for the entry of one more record and counts the record.
+// add counts one more record and returns n bytes for its entry.
 func (b *batch) add(c *chunks, n, body int, millis int64) []byte {
 	if b.count == 0 {
 		b.base, b.latest, b.size = millis, millis, produce.BatchHeader
@@ -99,13 +100,12 @@ func (b *batch) entries() iter.Seq[entry] {
 	}
 }
 
-// first gives the first record.
 func (b *batch) first() entry {
 	e, _ := firstEntry(b.chunks[0])
 	return e
 }
 
-// shift removes the first of several records, and gives how much smaller the batch is.
+// shift removes the first of several records and returns the number of bytes by which the batch shrank.
 func (b *batch) shift(c *chunks) int {
 	e := b.first()
 	size := produce.RecordSize(e.body(), e.millis()-b.base, 0)
@@ -120,7 +120,7 @@ func (b *batch) shift(c *chunks) int {
 	return size
 }
 
-// release gives the memory back. The batch is empty afterwards.
+// release frees the batch's chunks.
 func (b *batch) release(c *chunks) {
 	for i, chunk := range b.chunks {
 		c.put(chunk)
@@ -129,16 +129,16 @@ func (b *batch) release(c *chunks) {
 	b.chunks = b.chunks[:0]
 }
 
-// split copies the records into batches that end before the given record indexes (ascending, each above 0 and below count), and
-// releases b. The parts have no numbers yet.
+// split copies the records into new, unnumbered batches and releases b. at lists the record indexes at which to cut,
+// ascending, each above 0 and below count.
 func (b *batch) split(c *chunks, at []int) []*batch {
 	parts := make([]*batch, 0, len(at)+1)
-	part := &batch{sealed: true, openedAt: b.openedAt, window: b.window}
+	part := &batch{sealed: true, openedAt: b.openedAt, txnNum: b.txnNum}
 	i := 0
 	for e := range b.entries() {
 		if len(at) > 0 && i == at[0] {
 			parts = append(parts, part)
-			part = &batch{sealed: true, openedAt: b.openedAt, window: b.window}
+			part = &batch{sealed: true, openedAt: b.openedAt, txnNum: b.txnNum}
 			at = at[1:]
 		}
 		copy(part.add(c, len(e), e.body(), e.millis()), e)

@@ -2,21 +2,22 @@ package kafka
 
 const (
 	minChunk = 4 << 10
-	maxChunk = 64 << 10 // for records that are smaller
-	// chunkClasses are the sizes 4 KiB, 8 KiB and so on to largestChunk. Beyond that a chunk holds one record and is not kept.
+	maxChunk = 64 << 10 // unless one record needs more
+	// chunkClasses counts the sizes 4 KiB, 8 KiB and so on up to largestChunk. A larger chunk holds one record and is not
+	// reused.
 	chunkClasses = 9
 	largestChunk = minChunk << (chunkClasses - 1) // 1 MiB
 )
 
-// chunks hands out the memory that records wait in and keeps account of it. All of it belongs to the lock of the Publisher.
+// chunks allocates and accounts for the memory in which records wait. The Publisher's lock guards it.
 type chunks struct {
-	limit int64 // of used + free
+	limit int64 // of used + kept
 	used  int64 // capacity handed out
 	kept  int64 // capacity on the free lists
 	free  [chunkClasses][][]byte
 }
 
-// get gives an empty chunk with room for at least n bytes. size is the wish: at most maxChunk unless n is more.
+// get returns an empty chunk of at least n bytes. size is the preferred capacity, capped at maxChunk.
 func (c *chunks) get(n, size int) []byte {
 	room := n
 	if n <= largestChunk {
@@ -34,7 +35,7 @@ func (c *chunks) get(n, size int) []byte {
 	return make([]byte, 0, room)
 }
 
-// put takes a chunk back. Nothing may point into it any more.
+// put frees a chunk. Nothing may still point into it.
 func (c *chunks) put(b []byte) {
 	c.used -= int64(cap(b))
 	if cap(b) > largestChunk || c.used+c.kept+int64(cap(b)) > c.limit {
@@ -45,7 +46,7 @@ func (c *chunks) put(b []byte) {
 	c.kept += int64(cap(b))
 }
 
-// dropOne leaves one kept chunk to the garbage collector, the largest first.
+// dropOne leaves the largest free chunk to the garbage collector.
 func (c *chunks) dropOne() {
 	for class := chunkClasses - 1; class >= 0; class-- {
 		if len(c.free[class]) > 0 {
@@ -55,7 +56,6 @@ func (c *chunks) dropOne() {
 	}
 }
 
-// pop takes a chunk off its list.
 func (c *chunks) pop(class int) []byte {
 	list := c.free[class]
 	b := list[len(list)-1]

@@ -9,18 +9,18 @@ import (
 )
 
 const (
-	// watchEvery is how often requests in flight are looked at.
+	// watchEvery is how often requests in flight are checked.
 	watchEvery = 500 * time.Millisecond
-	// staleAfter is the age at which a request makes the publisher ask who leads its partitions now.
+	// staleAfter is the age of a request at which the leaders of its partitions are looked up again.
 	staleAfter = 2 * time.Second
 )
 
-// clock wakes the publisher when something is due: a delayed partition, an old window, a look at requests in flight. It has one timer, and
-// none runs while nothing is waited for.
+// clock runs timed work: retrying delayed partitions, ending an old transaction and checking requests in flight. Its
+// one timer is stopped while nothing waits.
 type clock struct {
 	timer *time.Timer
 	mu    sync.Mutex
-	at    time.Time // of the timer, zero = not running
+	at    time.Time // when the timer fires; zero while stopped
 }
 
 func newClock() *clock {
@@ -29,7 +29,7 @@ func newClock() *clock {
 	return c
 }
 
-// arm makes sure that the clock looks around at that time at the latest.
+// arm schedules a tick no later than at. It ignores a zero time.
 func (c *clock) arm(at time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -40,7 +40,7 @@ func (c *clock) arm(at time.Time) {
 	c.timer.Reset(max(time.Until(at), 0))
 }
 
-// run looks after what is due, until ctx ends.
+// run returns the clock's goroutine, which ticks until ctx ends.
 func (c *clock) run(p *Publisher) func(ctx context.Context) {
 	return func(ctx context.Context) {
 		defer c.timer.Stop()
@@ -58,7 +58,6 @@ func (c *clock) run(p *Publisher) func(ctx context.Context) {
 	}
 }
 
-// tick does what is due.
 func (p *Publisher) tick(now time.Time) {
 	p.mu.Lock()
 	defer p.unlock()
@@ -84,7 +83,7 @@ func (p *Publisher) tick(now time.Time) {
 	}
 }
 
-// startWatch has the clock look at requests in flight.
+// startWatch starts the periodic check of requests in flight.
 func (p *Publisher) startWatch(now time.Time) {
 	if !p.watching {
 		p.watching = true
@@ -92,8 +91,9 @@ func (p *Publisher) startWatch(now time.Time) {
 	}
 }
 
-// watch looks for requests without an answer. A frozen broker keeps its connections and says nothing for long; when the controller has
-// given its partitions to another one, the connection is cut, so that the batches can go there. It tells whether anything is in flight.
+// watch checks for requests without a response and reports whether any is in flight. A frozen broker keeps its
+// connections open. Once its partitions have another leader, watch cuts the connection so that the batches can go
+// there.
 func (p *Publisher) watch(now time.Time) bool {
 	busy := false
 	for _, n := range p.nodes {
@@ -119,12 +119,12 @@ func (p *Publisher) watch(now time.Time) bool {
 					if b.leader != n.id && b.leader != unknownLeader {
 						r.link.Cut()
 					}
-					p.want(b.topic, 0)
+					p.scheduleRefresh(b.topic, 0)
 				}
 			}
 			if silent {
 				for _, part := range s.ready { // they may have another leader by now
-					p.want(part.topic, 0)
+					p.scheduleRefresh(part.topic, 0)
 				}
 			}
 		}
@@ -132,17 +132,19 @@ func (p *Publisher) watch(now time.Time) bool {
 	return busy
 }
 
-// overdue tells of the oldest request of a connection whether it has waited too long. A large one may be written for long, as long as it gets on.
+// overdue reports whether a connection's oldest request has timed out. Writing a large request may take longer, as long
+// as it makes progress.
 func (r *request) overdue(now time.Time) bool {
-	patience := answerTimeout<<r.sender.late + r.sender.extraTimeout
-	if now.Sub(r.sender.rest) <= patience { // a throttling broker does not read the connection until then
+	timeout := responseTimeout<<r.sender.late + r.sender.extraTimeout
+	if now.Sub(r.sender.pausedUntil) <= timeout { // a throttling broker does not read the connection until then
 		return false
 	}
-	return !r.sentAt.IsZero() && now.Sub(r.sentAt) > patience && now.Sub(r.sender.answered) > patience && now.Sub(r.pipe.LastWrite()) > patience
+	return !r.sentAt.IsZero() && now.Sub(r.sentAt) > timeout && now.Sub(r.sender.responded) > timeout &&
+		now.Sub(r.pipe.LastWrite()) > timeout
 }
 
-// endLate ends a connection since the answer to its oldest request is overdue. The next one has twice the time until there is an answer: what was written may be on a slow
-// way behind a proxy.
+// endLate cuts a connection whose oldest request is overdue. The timeout doubles until a response arrives, because the
+// bytes may be crossing a slow link beyond a proxy.
 func (s *sender) endLate(l *conn.Link) {
 	s.late = min(s.late+1, maxDoublings)
 	for _, r := range s.requests {

@@ -10,7 +10,7 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// node takes note of a broker; a changed address cuts what is open to the old one.
+// node records a broker's address. If it has changed, the connections to the old one are cut.
 func (p *Publisher) node(id int32, addr string) {
 	n := p.nodes[id]
 	if n == nil {
@@ -23,7 +23,7 @@ func (p *Publisher) node(id int32, addr string) {
 	}
 }
 
-// cut ends the connections of a node.
+// cut closes the node's connections.
 func (n *node) cut() {
 	for _, s := range n.lanes {
 		if s == nil {
@@ -38,7 +38,7 @@ func (n *node) cut() {
 	}
 }
 
-// forget drops a broker that metadata no longer names. Its address may be given to anything.
+// forget drops a broker that metadata no longer lists. Its address may be reused by anything.
 func (p *Publisher) forget(n *node) {
 	delete(p.nodes, n.id)
 	n.cut()
@@ -52,15 +52,16 @@ func (p *Publisher) forget(n *node) {
 		for _, part := range t.parts {
 			if part.leader == n.id {
 				part.leader = unknownLeader
-				p.house(part)
-				p.want(t, 0)
+				p.assignSender(part)
+				p.scheduleRefresh(t, 0)
 			}
 		}
 	}
 }
 
-// house gives a partition the sender of its leader. A head that is in a request to another one stays there until it is answered or cut.
-func (p *Publisher) house(part *partition) {
+// assignSender moves a partition to its leader's sender. A head in flight to another broker stays there until the
+// response arrives or the connection is cut.
+func (p *Publisher) assignSender(part *partition) {
 	var s *sender
 	if n := p.nodes[part.leader]; n != nil && part.leader != unknownLeader {
 		s = p.senderOf(n, part.aside)
@@ -69,11 +70,11 @@ func (p *Publisher) house(part *partition) {
 		return
 	}
 	part.sender = s
-	part.scheduled = false // a place in the list of the old sender does not count
+	part.scheduled = false // an entry in the old sender's list does not count
 	p.kick(part)
 }
 
-// learn applies an answer to a metadata request.
+// learn applies a metadata response.
 func (p *Publisher) learn(resp *sarama.MetadataResponse, now time.Time) {
 	p.mu.Lock()
 	defer p.unlock()
@@ -101,24 +102,24 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 		if t.own {
 			p.loseCheckpointTopic(t)
 		}
-		if t.stall != StallCreation { // which says more
+		if t.stall != StallCreation { // which is more specific
 			p.stallTopic(t, StallMissing, nil, now)
 		}
 		t.limitsOld = true
 		p.evict(t)
-		p.wantAgain(t)
+		p.retryRefresh(t)
 		return
 	case sarama.ErrTopicAuthorizationFailed:
 		p.stallTopic(t, StallNotAuthorized, m.Err, now)
-		p.wantAgain(t)
+		p.retryRefresh(t)
 		return
 	default:
 		p.stallTopic(t, StallConfiguration, m.Err, now)
-		p.wantAgain(t)
+		p.retryRefresh(t)
 		return
 	}
 	if len(m.Partitions) == 0 {
-		p.wantAgain(t)
+		p.retryRefresh(t)
 		return
 	}
 	id := ""
@@ -126,7 +127,7 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 		id = string(m.Uuid[:])
 	}
 	if id != "" && (id == t.formerID || id == t.id && len(m.Partitions) < len(t.parts)) {
-		p.want(t, retryMax) // no topic loses partitions or gets its old id back: a broker that lags behind
+		p.scheduleRefresh(t, retryMax) // stale metadata: a topic neither loses partitions nor gets its old id back
 		return
 	}
 	first, recreated := len(t.parts) == 0, t.id != "" && id != "" && t.id != id
@@ -136,7 +137,7 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 	t.metaAt = now
 	if !p.resize(t, int32(len(m.Partitions)), recreated) {
 		t.outdatedAt = now
-		p.want(t, 0)
+		p.scheduleRefresh(t, 0)
 		return
 	}
 	if recreated {
@@ -148,11 +149,11 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 	leaderless := false
 	for _, pm := range m.Partitions {
 		if pm.ID < 0 || int(pm.ID) >= len(t.parts) {
-			continue // grown, and not adopted yet
+			continue // a new partition that is not adopted yet
 		}
 		part := t.parts[pm.ID]
 		if !recreated && pm.LeaderEpoch >= 0 && pm.LeaderEpoch < part.leaderEpoch && part.trustsLeader(now) {
-			continue // a broker that lags behind
+			continue // stale metadata
 		}
 		part.leaderEpoch = pm.LeaderEpoch
 		part.leader = pm.Leader
@@ -165,7 +166,7 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 		} else if part.stall == StallNoLeader {
 			part.stall = ""
 		}
-		p.house(part)
+		p.assignSender(part)
 	}
 	if t.stall != "" {
 		p.usable(t)
@@ -177,11 +178,11 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 		}
 	}
 	if leaderless {
-		p.wantAgain(t)
+		p.retryRefresh(t)
 		return
 	}
 	t.failures = 0
-	if t.refreshAt.IsZero() { // nobody has asked for more meanwhile
+	if t.refreshAt.IsZero() { // no refresh was requested meanwhile
 		t.refreshAt = now.Add(refreshEvery)
 	}
 }
@@ -200,12 +201,12 @@ func (t *partition) trustsLeader(now time.Time) bool {
 
 // loseCheckpointTopic ends the transaction, so that the next session's store creates or validates the topic.
 func (p *Publisher) loseCheckpointTopic(t *topic) {
-	p.lose(fmt.Errorf("checkpoint topic %s was deleted", t.name))
+	p.failTxn(fmt.Errorf("checkpoint topic %s was deleted", t.name))
 }
 
-// resize notes how many partitions a topic has. The first answer is adopted at once, more of them when nothing of the topic is in a
-// partition. Fewer mean that the topic was re-created. The waiting records of a re-created topic are distributed again,
-// unless a partition has halted. It returns false if that has to wait for requests in flight.
+// resize applies a topic's partition count. The first count is adopted at once, and a higher one when all partitions
+// are empty. A lower one means that the topic was re-created. The waiting records of a re-created topic are distributed
+// again, unless a partition has halted. resize returns false if that has to wait for requests in flight.
 func (p *Publisher) resize(t *topic, n int32, recreated bool) bool {
 	halted := slices.ContainsFunc(t.parts, func(part *partition) bool { return part.halted != nil })
 	switch have := int32(len(t.parts)); {
@@ -225,28 +226,28 @@ func (p *Publisher) resize(t *topic, n int32, recreated bool) bool {
 	return true
 }
 
-// adopt makes the partitions up to n.
+// adopt adds partitions until the topic has n.
 func (p *Publisher) adopt(t *topic, n int32) {
 	for i := int32(len(t.parts)); i < n; i++ {
 		t.parts = append(t.parts, &partition{topic: t, index: i, leader: unknownLeader, leaderEpoch: -1, pid: noProducer})
 	}
 	if t.grown > 0 {
-		p.want(t, 0) // their leaders
+		p.scheduleRefresh(t, 0) // to learn their leaders
 	}
 }
 
-// evict takes the partitions of a missing topic away from their senders.
+// evict detaches the partitions of a missing topic from their senders.
 func (p *Publisher) evict(t *topic) {
 	for _, part := range t.parts {
 		part.leader, part.leaderEpoch = unknownLeader, -1
-		p.house(part)
+		p.assignSender(part)
 	}
 }
 
 // redistribute assigns the waiting records of a re-created topic to its n partitions, in the order in which they were
 // published. It returns false while a request is in flight, and in a transaction, which is aborted instead.
 func (p *Publisher) redistribute(t *topic, n int32) bool {
-	if slices.ContainsFunc(t.parts, func(part *partition) bool { return part.flying != nil }) {
+	if slices.ContainsFunc(t.parts, func(part *partition) bool { return part.inFlight != nil }) {
 		return false
 	}
 	if p.recreated(t); p.txn != nil {
@@ -256,7 +257,7 @@ func (p *Publisher) redistribute(t *topic, n int32) bool {
 		"topic", t.name, "from", len(t.parts), "to", n)
 	for _, part := range t.parts {
 		for _, b := range part.queue {
-			t.routed -= b.count // what was acknowledged a moment ago is still to be subtracted by acknowledge
+			t.routed -= b.count // acknowledge subtracts the batches that have just left the queue
 			t.unblock(b)
 		}
 	}
@@ -264,17 +265,17 @@ func (p *Publisher) redistribute(t *topic, n int32) bool {
 	t.grown = 0
 	t.parts = t.parts[:min(int(n), len(t.parts))]
 	for _, part := range t.parts {
-		// What was sent with these numbers may have met the new topic.
+		// Batches with the current sequence numbers may have reached the new topic.
 		p.newEpoch(part, false)
 	}
-	p.producer = noProducer // nor may partitions that come later begin with numbers that were in use
+	p.producer = noProducer // partitions added later must not reuse sequence numbers either
 	p.control.notify()
 	p.adopt(t, n)
 	p.route(t)
 	return true
 }
 
-// takeBack empties the partitions of a topic and gives their records in the order of their sequence numbers.
+// takeBack empties a topic's partitions and returns their records in the order in which they were published.
 func (p *Publisher) takeBack(t *topic) []*batch {
 	var cursors []*cursor
 	var old []*batch
@@ -311,7 +312,7 @@ func (p *Publisher) takeBack(t *topic) []*batch {
 	return out
 }
 
-// cursor walks over the records of some batches.
+// cursor iterates over the records of several batches.
 type cursor struct {
 	batches []*batch
 	chunk   int
@@ -341,7 +342,7 @@ func (c *cursor) next() {
 	c.current, c.rest = firstEntry(c.rest)
 }
 
-// stallTopic marks a whole topic as stalled. err is nil if the reason says it all.
+// stallTopic marks a whole topic as stalled. err may be nil.
 func (p *Publisher) stallTopic(t *topic, reason string, err error, now time.Time) {
 	t.stallErr = err
 	if err != nil {
@@ -352,7 +353,7 @@ func (p *Publisher) stallTopic(t *topic, reason string, err error, now time.Time
 	}
 }
 
-// usable ends the stall of a topic as a whole; what waited for a slow retry goes at once.
+// usable ends a topic's stall and retries its partitions at once.
 func (p *Publisher) usable(t *topic) {
 	t.stall = ""
 	p.o.Logger.Info("topic is no longer stalled", "topic", t.name)

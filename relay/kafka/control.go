@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// refreshEvery is how often the metadata and limits of a topic are read when nothing asks for them.
+	// refreshEvery is the interval of the routine refresh of a topic's metadata and limits.
 	refreshEvery = 3 * time.Minute
-	// refreshIdle is how often a topic is asked for that cannot be used, while no record waits for it.
+	// refreshIdle is the refresh interval of an unusable topic for which no record waits.
 	refreshIdle = 30 * time.Second
-	// refreshGap is the least time between two reads of one topic.
+	// refreshGap is the minimum time between two refreshes of a topic.
 	refreshGap   = 100 * time.Millisecond
 	controlRead  = 2 * time.Second
 	controlLimit = 2500 * time.Millisecond
@@ -31,21 +31,21 @@ const (
 	controlTopics = 200
 )
 
-// control asks brokers for metadata, topic limits and producer ids over a connection of its own, apart from those that carry records: a
-// broker answers in order, and a produce request may take seconds.
+// control requests metadata, topic limits and producer ids. It has its own connection, because a broker responds in
+// order and a produce request may take seconds.
 type control struct {
 	p    *Publisher
 	wake chan struct{}
 
-	// Of its goroutine.
-	link     *conn.Link
-	addr     string
-	rotation conn.Rotation
-	failures int             // rounds in a row
-	used     bool            // the link has answered a request
-	answered bool            // a broker has answered in this round
-	quiet    time.Time       // no request before, after a failure
-	told     map[string]bool // causes of failures in a row that were logged
+	// Owned by its goroutine.
+	link      *conn.Link
+	addr      string
+	rotation  conn.Rotation
+	failures  int             // consecutive failed rounds
+	used      bool            // link has delivered a response
+	responded bool            // a broker has responded in this round
+	quiet     time.Time       // after a failure, no request is sent before this time
+	logged    map[string]bool // causes logged since the last successful round
 
 	timeouts       map[string]int // by address: requests that timed out since its last complete round
 	limit          time.Duration  // of one request on link
@@ -53,19 +53,14 @@ type control struct {
 }
 
 func newControl(p *Publisher) *control {
-	return &control{p: p, wake: make(chan struct{}, 1), told: map[string]bool{}, timeouts: map[string]int{}}
+	return &control{p: p, wake: make(chan struct{}, 1), logged: map[string]bool{}, timeouts: map[string]int{}}
 }
 
-// notify makes it look for work. It does not block.
-func (c *control) notify() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
-}
+// notify wakes the goroutine. It does not block.
+func (c *control) notify() { signal(c.wake) }
 
-// want asks for metadata of a topic after a delay, and not more often than refreshGap.
-func (p *Publisher) want(t *topic, delay time.Duration) {
+// scheduleRefresh requests a topic's metadata after delay, at most once per refreshGap.
+func (p *Publisher) scheduleRefresh(t *topic, delay time.Duration) {
 	now := time.Now()
 	at := now.Add(delay)
 	if gap := t.askedAt.Add(refreshGap); at.Before(gap) {
@@ -77,8 +72,8 @@ func (p *Publisher) want(t *topic, delay time.Duration) {
 	}
 }
 
-// wantAgain asks for metadata later and later while a topic cannot be used, and rarely if nothing waits for it.
-func (p *Publisher) wantAgain(t *topic) {
+// retryRefresh schedules the next refresh of an unusable topic: with backoff, or after refreshIdle if no record waits.
+func (p *Publisher) retryRefresh(t *topic) {
 	wait := backoff.Delay(t.failures+1, refreshGap, 2*time.Second)
 	if t.routed == 0 && len(t.unrouted) == 0 {
 		wait = refreshIdle
@@ -87,20 +82,20 @@ func (p *Publisher) wantAgain(t *topic) {
 	t.failures++
 }
 
-// hurry asks for metadata of a topic that could not be used and has a record now.
-func (p *Publisher) hurry(t *topic) {
+// refreshIfIdle refreshes an unusable topic that is about to get its first waiting record.
+func (p *Publisher) refreshIfIdle(t *topic) {
 	if t.routed == 0 && len(t.unrouted) == 0 {
-		p.want(t, 0)
+		p.scheduleRefresh(t, 0)
 	}
 }
 
-// wantLimits asks for the configuration of a topic.
-func (p *Publisher) wantLimits(t *topic) {
+// refreshLimits requests a topic's configuration.
+func (p *Publisher) refreshLimits(t *topic) {
 	t.limitsOld = true
-	p.want(t, 0)
+	p.scheduleRefresh(t, 0)
 }
 
-// run does what is asked for until ctx ends.
+// run works in rounds until ctx ends.
 func (c *control) run(ctx context.Context) {
 	defer c.drop()
 	timer := time.NewTimer(0)
@@ -116,7 +111,7 @@ func (c *control) run(ctx context.Context) {
 			timer.Reset(wait)
 			continue
 		}
-		c.answered = false
+		c.responded = false
 		err := c.work(ctx)
 		if ctx.Err() != nil {
 			return
@@ -126,16 +121,16 @@ func (c *control) run(ctx context.Context) {
 			timer.Reset(time.Until(c.quiet))
 			continue
 		}
-		if c.answered {
+		if c.responded {
 			c.failures = 0
-			clear(c.told)
+			clear(c.logged)
 			delete(c.timeouts, c.addr)
 		}
 		timer.Reset(time.Until(c.nextAt()))
 	}
 }
 
-// fail notes an error and tries the next broker after a while.
+// fail records a failed round and delays the next one.
 func (c *control) fail(err error) {
 	c.failures++
 	kind := classOfLocal(err)
@@ -146,17 +141,17 @@ func (c *control) fail(err error) {
 	defer p.unlock()
 	p.failed(err)
 	p.metrics.errors[kind].Inc()
-	if cause := conn.Cause(err); !c.told[cause] { // each cause once until a broker answers
-		c.told[cause] = true
+	if cause := conn.Cause(err); !c.logged[cause] {
+		c.logged[cause] = true
 		p.o.Logger.Warn("request to broker failed", "broker", c.addr, "err", err)
 	}
 }
 
-// nextAt is when the next topic wants metadata, or a sign of life is due.
+// nextAt returns when the next refresh or ping is due.
 func (c *control) nextAt() time.Time {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
-	at := c.p.answeredAt.Add(c.p.o.Idle)
+	at := c.p.respondedAt.Add(c.p.o.Idle)
 	for _, t := range c.p.topics {
 		if !t.refreshAt.IsZero() && t.refreshAt.Before(at) {
 			at = t.refreshAt
@@ -165,7 +160,7 @@ func (c *control) nextAt() time.Time {
 	return at
 }
 
-// work does one round.
+// work runs one round.
 func (c *control) work(ctx context.Context) error {
 	p := c.p
 	p.mu.Lock()
@@ -178,15 +173,15 @@ func (c *control) work(ctx context.Context) error {
 	for {
 		due := c.due(time.Now())
 		if len(due) == 0 {
-			if noID != nil && !c.answered {
-				return noID // a sign of life would fail in the same way
+			if noID != nil && !c.responded {
+				return noID // a ping would fail in the same way
 			}
 			return errors.Join(noID, c.ping(ctx))
 		}
 		if err := c.refresh(ctx, due); err != nil {
 			p.mu.Lock()
 			for _, name := range due {
-				p.want(p.topics[name], 0)
+				p.scheduleRefresh(p.topics[name], 0)
 			}
 			p.unlock()
 			return err
@@ -203,10 +198,10 @@ func requestError(what string, err error) error {
 	return fmt.Errorf("requesting %s: %w", what, err)
 }
 
-// ping asks a broker for a sign of life if none was heard of for a while, so that the loss of an idle cluster is seen.
+// ping contacts a broker if none has responded for Options.Idle, so that an idle publisher notices an outage.
 func (c *control) ping(ctx context.Context) error {
 	c.p.mu.Lock()
-	silence := time.Since(c.p.answeredAt)
+	silence := time.Since(c.p.respondedAt)
 	c.p.mu.Unlock()
 	if silence < c.p.o.Idle {
 		return nil
@@ -221,7 +216,7 @@ func (c *control) ping(ctx context.Context) error {
 	return nil
 }
 
-// due gives topics whose metadata is wanted by now, and takes the wish as fulfilled.
+// due returns the topics whose refresh is due, and clears their schedule.
 func (c *control) due(now time.Time) []string {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
@@ -235,7 +230,7 @@ func (c *control) due(now time.Time) []string {
 	return names
 }
 
-// refresh reads metadata, and limits where they are not known or old, and lets records go that have waited for it.
+// refresh reads metadata and any unknown or stale limits, then routes the records that waited for them.
 func (c *control) refresh(ctx context.Context, names []string) error {
 	p := c.p
 	var resp *sarama.MetadataResponse
@@ -260,7 +255,7 @@ func (c *control) refresh(ctx context.Context, names []string) error {
 		if t := p.topics[m.Name]; t != nil && len(m.Partitions) > 0 && !t.limitsAt.IsZero() {
 			p.route(t)
 			if t.checking {
-				p.want(t, 0)
+				p.scheduleRefresh(t, 0)
 			}
 		}
 	}
@@ -268,13 +263,13 @@ func (c *control) refresh(ctx context.Context, names []string) error {
 	return c.create(ctx, resp) // last, so that its failure does not delay the topics that exist
 }
 
-// initProducer gets a producer id. An answer is believed only with code 0 and an id: a broker that is starting gives code 14 and -1, and
-// batches with -1 are accepted without idempotence.
+// initProducer requests a producer id. It checks both the error code and the id: a starting broker returns code 14 and
+// id -1, and batches with id -1 are accepted without idempotence.
 func (c *control) initProducer(ctx context.Context) error {
 	p := c.p
 	var resp *sarama.InitProducerIDResponse
 	err := c.call(ctx, func(b *sarama.Broker) (err error) {
-		resp, err = b.InitProducerID(&sarama.InitProducerIDRequest{Version: p.o.initVersion(), ProducerID: -1, ProducerEpoch: -1})
+		resp, err = b.InitProducerID(p.o.initRequest())
 		return err
 	})
 	if err == nil && resp.Err != sarama.ErrNoError {
@@ -299,7 +294,7 @@ func (c *control) initProducer(ctx context.Context) error {
 	return nil
 }
 
-// withoutID is the sentence for why there is no producer id.
+// withoutID returns the message that explains why there is no producer id.
 func (s *settings) withoutID(addr string, err error) string {
 	var connect *conn.Error
 	switch {
@@ -313,7 +308,8 @@ func (s *settings) withoutID(addr string, err error) string {
 		addr, err)
 }
 
-// AllowProducerCommand lets a user have a producer id. The right to write to any topic includes it.
+// AllowProducerCommand returns the shell command that lets a user obtain a producer id. The Write ACL on any topic
+// implies that permission.
 func AllowProducerCommand(brokers []string, user string) string {
 	principal := "User:<user>"
 	if user != "" {
@@ -323,18 +319,18 @@ func AllowProducerCommand(brokers []string, user string) string {
 		"--operation IdempotentWrite --cluster", quote.Shell(strings.Join(brokers, ",")), principal)
 }
 
-// initVersion is the newest version of InitProducerId under the configured protocol.
-func (s *settings) initVersion() int16 {
+// initRequest returns an InitProducerId request of the newest version that the configured protocol allows.
+func (s *settings) initRequest() *sarama.InitProducerIDRequest {
+	req := &sarama.InitProducerIDRequest{Version: 1, ProducerID: -1, ProducerEpoch: -1}
 	switch {
 	case s.version.IsAtLeast(sarama.V2_7_0_0):
-		return 4
+		req.Version = 4
 	case s.version.IsAtLeast(sarama.V2_5_0_0):
-		return 3
+		req.Version = 3
 	case s.version.IsAtLeast(sarama.V2_4_0_0):
-		return 2
-	default:
-		return 1
+		req.Version = 2
 	}
+	return req
 }
 
 // call runs one request on the control connection, dialing it if there is none. After an error the connection is
@@ -359,9 +355,9 @@ func (c *control) call(ctx context.Context, f func(*sarama.Broker) error) error 
 		c.drop()
 		return err
 	}
-	c.answered, c.used = true, true
+	c.responded, c.used = true, true
 	c.p.mu.Lock()
-	c.p.answeredAt = time.Now()
+	c.p.respondedAt = time.Now()
 	c.p.mu.Unlock()
 	return nil
 }
@@ -393,7 +389,7 @@ func (c *control) drop() {
 	}
 }
 
-// addresses are all that may answer: those of the configuration, then those of metadata.
+// addresses returns the bootstrap addresses, followed by those from metadata.
 func (p *Publisher) addresses() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

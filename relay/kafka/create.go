@@ -64,10 +64,10 @@ func (c *control) createTopics(ctx context.Context, names []string) error {
 			fallthrough
 		case sarama.ErrTopicAlreadyExists:
 			t.failures = 0
-			p.want(t, refreshGap)
+			p.scheduleRefresh(t, refreshGap)
 		case sarama.ErrNotController: // brokers in ZooKeeper mode do not forward the request
 			c.drop()
-			p.want(t, refreshGap)
+			p.scheduleRefresh(t, refreshGap)
 		default:
 			p.stallTopic(t, StallCreation, e, time.Now())
 		}

@@ -14,26 +14,26 @@ import (
 	"outbox-relay/router"
 )
 
-// Letters reads a topic of dead letters and remembers in a consumer group how far they were published again. Make one with [OpenLetters]. It is
-// used by one goroutine.
+// Letters reads a dead-letter topic and stores, in a consumer group, how far it has been redriven. Create one with
+// [OpenLetters]. It is not safe for concurrent use.
 type Letters struct {
-	ctx     context.Context // of OpenLetters: the connections end with it
+	ctx     context.Context // from OpenLetters; the connections end with it
 	topic   string
 	group   string
 	version sarama.KafkaVersion
 	client  sarama.Client
-	known   bool             // done holds what Kafka remembers
-	done    map[int32]int64  // by partition: offset of the first letter that was not published again
-	read    map[int32]int64  // by partition: offset of the first message that was not read
+	known   bool             // done and notes have been loaded
+	done    map[int32]int64  // by partition: offset of the first dead letter not yet redriven
+	read    map[int32]int64  // by partition: offset of the first unread message
 	notes   map[int32]string // by partition: Place.Note
 	closing bool
 }
 
-// Place is how far the letters of a partition were published again.
+// Place is the redrive progress of one partition.
 type Place struct {
-	// Offset is that of the first letter that was not, negative where none was.
+	// Offset is that of the first dead letter not yet redriven. It is negative if none has been.
 	Offset int64
-	// Closing is set while whoever publishes them is at their end and wants no more for a moment: see [Letters.Closing].
+	// Closing is set while a redrive is finishing; see [Letters.Closing].
 	Closing bool
 	// Note is the text that [Letters.Annotate] stored.
 	Note string
@@ -42,28 +42,28 @@ type Place struct {
 // The metadata of a committed offset is closingMark or nothing, then a semicolon and the note if there is one.
 const closingMark = "closing"
 
-// Letter is a message of the topic. It belongs to the receiver.
+// Letter is one dead letter. The receiver owns it.
 type Letter struct {
 	Partition int32
 	Offset    int64
 	Time      time.Time
-	// Done is set when it lies before the remembered place.
+	// Done is set if the dead letter is before the stored redrive offset.
 	Done bool
-	// Record has key, value, headers and timestamp; its Topic is that of the letters.
+	// Record has the key, value, headers and timestamp. Its Topic is the dead-letter topic.
 	Record *router.Record
 }
 
 const (
-	// lettersIdle is how long a broker may take to send what it says is there.
+	// lettersIdle is how long a read may make no progress before the end offset.
 	lettersIdle = 15 * time.Second
 	// lettersRead is the timeout of one response. It cannot grow after failures, so it allows for a slow cluster.
 	lettersRead = 10 * time.Second
-	// groupLimit is how long the group is waited for while it moves to another broker.
+	// groupLimit bounds the wait for a group coordinator that is moving.
 	groupLimit = 15 * time.Second
 )
 
-// OpenLetters connects with the connection settings of o; callbacks are not needed. It blocks until a broker answers, ctx ends or the attempts of the
-// client are used up.
+// OpenLetters connects with the connection settings of o, which needs no callbacks. It blocks until a broker responds,
+// ctx ends or the client runs out of attempts.
 func OpenLetters(ctx context.Context, o Options, topic, group string) (*Letters, error) {
 	s, err := o.clientSettings()
 	if err != nil {
@@ -76,28 +76,28 @@ func OpenLetters(ctx context.Context, o Options, topic, group string) (*Letters,
 	conf.Metadata.AllowAutoTopicCreation = false
 	conf.Net.Proxy.Enable = true
 	conf.Net.Proxy.Dialer = conn.Dialer(ctx, &s.conn)
-	l := &Letters{ctx: ctx, topic: topic, group: group, version: s.version, done: map[int32]int64{}, read: map[int32]int64{}}
-	l.notes = map[int32]string{}
+	l := &Letters{ctx: ctx, topic: topic, group: group, version: s.version}
+	l.done, l.read, l.notes = map[int32]int64{}, map[int32]int64{}, map[int32]string{}
 	if l.client, err = sarama.NewClient(s.Brokers, conf); err != nil {
 		return nil, s.conn.ExplainClient(conf, strings.Join(s.Brokers, ","), err)
 	}
 	return l, nil
 }
 
-// Close gives up the connections. What Done was not told of is not remembered.
+// Close closes the connections. It stores no progress.
 func (l *Letters) Close() error { return l.client.Close() }
 
-// Reading says which letters [Letters.Read] gives.
+// Reading selects the dead letters that [Letters.Read] passes on.
 type Reading struct {
-	// All begins with the first one that is kept; otherwise it begins behind those that are done.
+	// All starts at the oldest retained dead letter instead of the redrive offset.
 	All bool
-	// Whole leaves nothing out that is there: a transaction that is open, of whomever, hides what lies behind it, and its end is waited for. It is an error that
-	// it does not come in some seconds. Otherwise what lies behind it is not there yet.
+	// Whole waits for open transactions of any producer to end, and fails if that takes more than 15 s. Without it, the
+	// read stops at the first open transaction.
 	Whole bool
 }
 
-// Read gives the letters that are there now, partition by partition and in their order within each, to receive, until it returns an error. It blocks for the
-// network.
+// Read calls receive for each dead letter that exists now, partition by partition and in offset order. It stops at the
+// first error. It blocks for the network.
 func (l *Letters) Read(ctx context.Context, what Reading, receive func(Letter) error) error {
 	partitions, err := l.partitions()
 	if err != nil {
@@ -125,9 +125,9 @@ func (l *Letters) partitions() ([]int32, error) {
 	return partitions, nil
 }
 
-func (l *Letters) readPartition(ctx context.Context, partition int32, reading Reading, receive func(Letter) error) error {
-	fail := func(what string, err error) error {
-		return fmt.Errorf("%s of topic %s, partition %d: %w", what, l.topic, partition, err)
+func (l *Letters) readPartition(ctx context.Context, partition int32, what Reading, receive func(Letter) error) error {
+	fail := func(op string, err error) error {
+		return fmt.Errorf("%s of topic %s, partition %d: %w", op, l.topic, partition, err)
 	}
 	oldest, err := l.client.GetOffset(l.topic, partition, sarama.OffsetOldest)
 	if err != nil {
@@ -139,7 +139,7 @@ func (l *Letters) readPartition(ctx context.Context, partition int32, reading Re
 	}
 	done := l.done[partition]
 	from := max(oldest, done)
-	if reading.All {
+	if what.All {
 		from = oldest
 	}
 	log := fetcher{client: l.client, topic: l.topic, partition: partition, next: from}
@@ -153,11 +153,12 @@ func (l *Letters) readPartition(ctx context.Context, partition int32, reading Re
 		if err != nil {
 			return fail("reading the dead letters", err)
 		}
-		if !reading.Whole {
+		if !what.Whole {
 			end = min(end, stable)
 		}
 		for _, m := range messages {
-			if err := receive(Letter{Partition: partition, Offset: m.Offset, Time: m.Timestamp, Done: m.Offset < done, Record: recordOf(m)}); err != nil {
+			x := Letter{Partition: partition, Offset: m.Offset, Time: m.Timestamp, Done: m.Offset < done, Record: recordOf(m)}
+			if err := receive(x); err != nil {
 				return err
 			}
 		}
@@ -175,7 +176,7 @@ func (l *Letters) readPartition(ctx context.Context, partition int32, reading Re
 	return nil
 }
 
-// Done remembers that the letters of a partition before offset are published again. It returns once Kafka has stored that.
+// Done stores that a partition's dead letters before offset have been redriven. It returns once Kafka has stored that.
 func (l *Letters) Done(partition int32, offset int64) error {
 	if err := l.load(l.ctx); err != nil {
 		return err
@@ -202,21 +203,22 @@ func (l *Letters) Annotate(partition int32, offset int64, note string) error {
 	return err
 }
 
-// Closing says whether the letters are about to be published again up to the last; all that were read are by now. With true the relay keeps records of parked keys back, for some seconds
-// after each call of Done at most, so that an end is reached: see [Place]. It returns once Kafka has stored that.
+// Closing sets or clears the mark that a redrive is finishing, and stores everything read so far as redriven. While the
+// mark is set, the relay holds back the records of parked keys, for up to a second after each advance of the offset, so
+// that the redrive can reach the end. It returns once Kafka has stored the mark.
 func (l *Letters) Closing(closing bool) error {
 	if l.closing == closing {
 		return nil
 	}
 	l.closing = closing
-	var faults []error
-	for partition, at := range l.read { // also behind letters that are deleted by now
+	var errs []error
+	for partition, at := range l.read { // this also passes dead letters that retention has deleted
 		if at == 0 {
 			continue
 		}
-		faults = append(faults, l.commit(partition, at))
+		errs = append(errs, l.commit(partition, at))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // load reads the stored offsets and notes once.
@@ -242,10 +244,11 @@ func (l *Letters) metadata(partition int32) (text string) {
 	return text
 }
 
-// commit stores the place of a partition.
+// commit stores a partition's redrive offset and metadata.
 func (l *Letters) commit(partition int32, offset int64) error {
-	err := l.ask(l.ctx, func(b *sarama.Broker) error {
-		req := &sarama.OffsetCommitRequest{Version: 6, ConsumerGroup: l.group, ConsumerGroupGeneration: sarama.GroupGenerationUndefined}
+	err := l.atCoordinator(l.ctx, func(b *sarama.Broker) error {
+		req := &sarama.OffsetCommitRequest{Version: 6, ConsumerGroup: l.group}
+		req.ConsumerGroupGeneration = sarama.GroupGenerationUndefined
 		req.AddBlockWithLeaderEpoch(l.topic, partition, offset, -1, 0, l.metadata(partition))
 		resp, err := b.CommitOffset(req)
 		if err != nil {
@@ -254,7 +257,7 @@ func (l *Letters) commit(partition int32, offset int64) error {
 		code, ok := resp.Errors[l.topic][partition]
 		switch {
 		case !ok:
-			return errNoAnswer
+			return errOmitted
 		case code != sarama.ErrNoError:
 			return code
 		}
@@ -266,14 +269,14 @@ func (l *Letters) commit(partition int32, offset int64) error {
 	return nil
 }
 
-// Places tells how far the letters of each partition were published again, by whomever. It blocks for the network.
+// Places returns the stored redrive progress of each partition, whoever stored it. It blocks for the network.
 func (l *Letters) Places(ctx context.Context) (map[int32]Place, error) {
 	partitions, err := l.partitions()
 	if err != nil {
 		return nil, err
 	}
 	places := map[int32]Place{}
-	err = l.ask(ctx, func(b *sarama.Broker) error {
+	err = l.atCoordinator(ctx, func(b *sarama.Broker) error {
 		// Version 7 and below name one group.
 		version := l.version
 		if version.IsAtLeast(sarama.V2_5_0_0) {
@@ -283,7 +286,7 @@ func (l *Letters) Places(ctx context.Context) (map[int32]Place, error) {
 		switch {
 		case err != nil:
 			return err
-		case resp.Err == sarama.ErrGroupIDNotFound: // nothing was remembered yet
+		case resp.Err == sarama.ErrGroupIDNotFound: // nothing is stored yet
 			return nil
 		case resp.Err != sarama.ErrNoError:
 			return resp.Err
@@ -292,7 +295,7 @@ func (l *Letters) Places(ctx context.Context) (map[int32]Place, error) {
 			b := resp.GetBlock(l.topic, p)
 			switch {
 			case b == nil:
-				return errNoAnswer
+				return errOmitted
 			case b.Err != sarama.ErrNoError:
 				return b.Err
 			}
@@ -307,38 +310,42 @@ func (l *Letters) Places(ctx context.Context) (map[int32]Place, error) {
 	return places, nil
 }
 
-// ask puts a question to the coordinator of the group, again while that moves to another broker or cannot be reached, for groupLimit at most.
-func (l *Letters) ask(ctx context.Context, question func(*sarama.Broker) error) error {
+// atCoordinator runs a request on the group's coordinator. It retries for up to groupLimit while the coordinator moves
+// or is unreachable.
+func (l *Letters) atCoordinator(ctx context.Context, request func(*sarama.Broker) error) error {
 	deadline := time.Now().Add(groupLimit)
 	for failures := 1; ; failures++ {
 		broker, err := l.client.Coordinator(l.group)
 		if err == nil {
-			if err = question(broker); err == nil {
+			if err = request(broker); err == nil {
 				return nil
 			}
 		}
 		var code sarama.KError
 		switch known := errors.As(err, &code); {
-		case known && !passes(code):
+		case known && !retryable(code):
 			return err
 		case !known && broker != nil:
-			_ = broker.Close() // a late answer would be taken for that of the next question
+			_ = broker.Close() // a late response would be matched to the next request
 		}
 		if time.Now().After(deadline) || backoff.Sleep(ctx, backoff.Delay(failures, retryMin, retryMax)) != nil {
 			return err
 		}
-		_ = l.client.RefreshCoordinator(l.group) // or the next attempt tells
+		_ = l.client.RefreshCoordinator(l.group) // the next attempt reports a failure
 	}
 }
 
-// passes tells whether time heals what a coordinator says.
-func passes(code sarama.KError) bool {
-	v, known := judge(code)
+// retryable reports whether code is known to be transient.
+func retryable(code sarama.KError) bool {
+	v, known := classify(code)
 	return known && v.class == classTransient
 }
 
 func recordOf(m *sarama.ConsumerMessage) *router.Record {
-	rec := &router.Record{Topic: m.Topic, Key: m.Key, Value: m.Value, TimestampMillis: max(m.Timestamp.UnixMilli(), 0), Partition: router.AnyPartition, Rule: router.NoRule}
+	rec := &router.Record{
+		Topic: m.Topic, Key: m.Key, Value: m.Value, TimestampMillis: max(m.Timestamp.UnixMilli(), 0),
+		Partition: router.AnyPartition, Rule: router.NoRule,
+	}
 	for _, h := range m.Headers {
 		rec.Headers = append(rec.Headers, router.Header{Key: string(h.Key), Value: h.Value, Null: h.Value == nil})
 		switch string(h.Key) {

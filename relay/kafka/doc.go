@@ -1,12 +1,12 @@
-// Package kafka publishes records to Kafka, at least once and in order: the records of a partition reach its log in the order in which
-// they were published, whatever fails meanwhile, and nothing behind a record is sent before that record is acknowledged by all in-sync
-// replicas.
+// Package kafka publishes records to Kafka, at least once and in order. A partition's records reach its log in the
+// order in which they were published, whatever fails. A batch is sent only after all in-sync replicas have acknowledged
+// the one before it.
 //
-// It keeps own batches, one of a partition in flight, and sends them with idempotent produce requests over connections of its own, one
-// sender per broker. A batch whose fate is unknown is sent again unchanged until it is acknowledged, so that while a [Publisher] lives
-// there are no duplicates. Memory is bounded by the window of bytes that may be unacknowledged.
+// The package builds its own batches and sends them in idempotent produce requests, with one sender per broker. A batch
+// with an unknown outcome is resent unchanged until it is acknowledged, so the retries of one [Publisher] add no
+// duplicates. Options.Window bounds the memory of unacknowledged records.
 //
-// It deliberately does not decide what happens to a record that Kafka can never take: it stops the partition at that record, reports it
-// as a [PoisonError] and holds back what is behind it. It does not know transactions of the source, checkpoints or tables.
-// See DESIGN.md in this folder for the states of a partition and the table of errors.
+// The caller decides what happens to a record that Kafka can never accept. By default its partition halts there, and
+// the record is reported as a [PoisonError]. The package knows nothing of source transactions, checkpoints or tables.
+// DESIGN.md has the file map and the handling of errors.
 package kafka

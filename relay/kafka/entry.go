@@ -8,32 +8,34 @@ import (
 	"outbox-relay/router"
 )
 
-// entry is a record as it waits in a chunk:
+// entry is a record as it is stored in a chunk:
 //
 //	0   u32  length of the entry
-//	4   i32  partition that the record asks for, -1 = by the partitioner
-//	8   u64  sequence number of the caller
-//	16  i64  timestamp, milliseconds
-//	24  u32  index of the record's origin: its table and rule; the top bit marks what is published instead of another record
+//	4   i32  requested partition, or -1 to use the partitioner
+//	8   u64  the caller's sequence number
+//	16  i64  timestamp in milliseconds
+//	24  u32  index of the record's origin; the top bit is set if it replaces a poison record
 //	28  u32  size of the body
-//	32  body: what stands behind the deltas of the record in a batch, as it is sent: key, value, headers, lengths as zigzag varints (-1 = null)
-//	    id: uvarint 0 = none, 1 = length and bytes follow as for the key, i + 2 = equal to the value of header i; position, as the key
-//	    partition key, as the key, only if there is one
+//	32  body: key, value and headers in wire format, with zigzag varint lengths (-1 = null)
+//	    id: a uvarint, 0 = none, 1 = follows, encoded like the key, i + 2 = the value of header i
+//	    position, encoded like the key
+//	    partition key, encoded like the key, only if there is one
 //
-// Numbers are little endian. The deltas depend on the batch and are not stored, so an entry may move between batches.
+// Fixed-size numbers are little-endian. The timestamp and offset deltas depend on the batch and are not stored, so an
+// entry can move between batches.
 type entry []byte
 
 const (
-	entryFixed  = 32
-	insteadMark = uint32(1) << 31
+	entryFixed     = 32
+	replacementBit = uint32(1) << 31
 )
 
-func (e entry) partition() int32 { return int32(binary.LittleEndian.Uint32(e[4:])) }
-func (e entry) seq() uint64      { return binary.LittleEndian.Uint64(e[8:]) }
-func (e entry) millis() int64    { return int64(binary.LittleEndian.Uint64(e[16:])) }
-func (e entry) origin() uint32   { return binary.LittleEndian.Uint32(e[24:]) &^ insteadMark }
-func (e entry) instead() bool    { return binary.LittleEndian.Uint32(e[24:])&insteadMark != 0 }
-func (e entry) body() int        { return int(binary.LittleEndian.Uint32(e[28:])) }
+func (e entry) partition() int32    { return int32(binary.LittleEndian.Uint32(e[4:])) }
+func (e entry) seq() uint64         { return binary.LittleEndian.Uint64(e[8:]) }
+func (e entry) millis() int64       { return int64(binary.LittleEndian.Uint64(e[16:])) }
+func (e entry) origin() uint32      { return binary.LittleEndian.Uint32(e[24:]) &^ replacementBit }
+func (e entry) isReplacement() bool { return binary.LittleEndian.Uint32(e[24:])&replacementBit != 0 }
+func (e entry) body() int           { return int(binary.LittleEndian.Uint32(e[28:])) }
 
 func (e entry) setMillis(millis int64) { binary.LittleEndian.PutUint64(e[16:], uint64(millis)) }
 
@@ -43,16 +45,17 @@ func firstEntry(chunk []byte) (e entry, rest []byte) {
 	return entry(chunk[:n:n]), chunk[n:]
 }
 
-// shape is what must be known of a record before its entry is written.
+// shape describes the entry that a record needs.
 type shape struct {
 	size int // of the entry
-	body int // of it, its body
+	body int // size of the entry's body
 	id   int // 0 none, 1 inline, i+2 header i
 }
 
 func shapeOf(rec *router.Record) shape {
 	var s shape
-	s.body = bytesSize(len(rec.Key), rec.Key == nil) + bytesSize(len(rec.Value), rec.Value == nil) + produce.VarintSize(int64(len(rec.Headers)))
+	s.body = bytesSize(len(rec.Key), rec.Key == nil) + bytesSize(len(rec.Value), rec.Value == nil) +
+		produce.VarintSize(int64(len(rec.Headers)))
 	if rec.ID != nil {
 		s.id = 1
 	}
@@ -103,10 +106,10 @@ func (s shape) put(dst []byte, rec *router.Record, seq uint64, origin uint32) {
 	}
 }
 
-// wire is the body.
+// wire returns the body.
 func (e entry) wire() []byte { return e[entryFixed : entryFixed+e.body()] }
 
-// fields reads the parts of an entry one after the other.
+// fields reads an entry's fields in order.
 type fields struct{ rest []byte }
 
 func (e entry) fields() fields { return fields{e[entryFixed:]} }
@@ -121,10 +124,10 @@ func (f *fields) number() uint64 {
 	return v
 }
 
-// count reads a number that is not negative.
+// count reads a non-negative zigzag varint.
 func (f *fields) count() int { return int(f.number() >> 1) }
 
-// bytes gives nil for null; anything else points into the entry.
+// bytes returns a slice of the entry, or nil for null.
 func (f *fields) bytes() []byte {
 	zigzag := f.number()
 	if zigzag&1 != 0 {
@@ -136,7 +139,6 @@ func (f *fields) bytes() []byte {
 	return b
 }
 
-// key gives the key alone.
 func (e entry) key() []byte {
 	f := e.fields()
 	return f.bytes()
@@ -155,10 +157,13 @@ func (e entry) orderingKey() []byte {
 	return e.key()
 }
 
-// record gives the entry as a record that shares no memory with it.
+// record returns a copy of the entry as a record.
 func (e entry) record(topic string, o origin) *router.Record {
 	f := e.fields()
-	rec := &router.Record{Topic: topic, Key: bytes.Clone(f.bytes()), Value: bytes.Clone(f.bytes()), TimestampMillis: e.millis(), Partition: e.partition(), Table: o.table, Rule: o.rule}
+	rec := &router.Record{
+		Topic: topic, Key: bytes.Clone(f.bytes()), Value: bytes.Clone(f.bytes()),
+		TimestampMillis: e.millis(), Partition: e.partition(), Table: o.table, Rule: o.rule,
+	}
 	n := f.count()
 	for range n {
 		h := router.Header{Key: string(f.bytes()), Value: bytes.Clone(f.bytes())}
@@ -178,7 +183,7 @@ func (e entry) record(topic string, o origin) *router.Record {
 	return rec
 }
 
-// names gives id and position as copies, for an error.
+// names returns copies of the record's id and position.
 func (e entry) names() (id, position string) {
 	f := e.fields()
 	f.bytes()
@@ -213,7 +218,7 @@ func putBytes(dst, b []byte, null bool) int {
 	return n + copy(dst[n:], b)
 }
 
-// putLength is binary.PutVarint, made for the small numbers that lengths of keys and headers are.
+// putLength is binary.PutVarint with a fast path for short keys and headers.
 func putLength(dst []byte, n int) int {
 	if n < 1<<6 {
 		dst[0] = byte(n << 1)
@@ -222,7 +227,7 @@ func putLength(dst []byte, n int) int {
 	return binary.PutVarint(dst, int64(n))
 }
 
-// bytesSize is the size of a byte field in a record of Kafka: zigzag length, -1 for null, then the bytes.
+// bytesSize returns the wire size of a bytes field: a zigzag length, -1 for null, and the bytes.
 func bytesSize(n int, null bool) int {
 	if null {
 		return 1
@@ -239,5 +244,5 @@ func uvarintSize(v uint64) int {
 	return n
 }
 
-// aloneSize is the size of a batch with just this record.
+// aloneSize returns the size of a batch of just this record.
 func aloneSize(body int) int { return produce.BatchHeader + produce.RecordSize(body, 0, 0) }

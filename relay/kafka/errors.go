@@ -11,14 +11,14 @@ import (
 // ErrClosed is returned by Publish and Drain when Run has ended.
 var ErrClosed = errors.New("kafka: publisher is closed")
 
-// FatalError ends Run: the publisher cannot go on, and trying again in this process would not help.
+// FatalError is an error that ends Run. The same publisher cannot continue.
 type FatalError struct {
 	Topic     string
 	Partition int32
 	Err       error
 }
 
-// Error gives one line for logs.
+// Error returns a one-line message.
 func (e *FatalError) Error() string {
 	if e.Topic == "" {
 		return e.Err.Error()
@@ -26,18 +26,18 @@ func (e *FatalError) Error() string {
 	return fmt.Sprintf("publishing to %s partition %d: %v", e.Topic, e.Partition, e.Err)
 }
 
-// Unwrap gives the broker's code.
+// Unwrap returns Err.
 func (e *FatalError) Unwrap() error { return e.Err }
 
-// class says what a broker's error code means for the batch that got it.
+// class is how a batch is handled after a broker's error code.
 type class uint8
 
 const (
 	classOK            class = iota
-	classTransient           // time heals it: wait, send the same batch again
-	classPoison              // a record in it can never be accepted: find it, stop before it
-	classConfiguration       // someone has to change something: slow retries, the topic counts as stalled
-	classProducerState       // broker and producer disagree on ids or sequences: new epoch, same records
+	classTransient           // wait, then resend the same batch
+	classPoison              // a record in it can never be accepted: isolate that record
+	classConfiguration       // an operator must act: retry slowly, and the topic stalls
+	classProducerState       // the broker rejects the id or sequence: resend under a new epoch
 	classFatal               // end Run
 )
 
@@ -45,20 +45,21 @@ var classNames = [...]string{"ok", "transient", "poison", "configuration", "prod
 
 func (c class) String() string { return classNames[c] }
 
-// verdict is one line of the error table.
-type verdict struct {
+// codeInfo describes an error code.
+type codeInfo struct {
 	class class
-	// maybeAppended: the batch may be in the log although the answer is an error, so it must not be altered.
+	// maybeAppended means that the batch may be in the log despite the error, so it must not be changed.
 	maybeAppended bool
-	// refresh: the leader may be another one, ask for metadata.
+	// refresh means that the leader may have moved.
 	refresh bool
-	// aside: the partition waits for replicas, which would hold up its neighbours on the connection. Resends use a second one.
+	// aside means that the partition waits for replicas. Resends use a second connection, so that other partitions are not
+	// delayed.
 	aside bool
-	// newID: a bump of the epoch does not help, a new producer id does.
+	// newID means that a new epoch is not enough and a new producer id is needed.
 	newID bool
-	// stall is the reason under which the topic counts as stalled, "" for StallFailing after a while.
+	// stall is the reason to report if the topic stalls; "" becomes StallFailing after a while.
 	stall string
-	// reason is the reason of a poison record.
+	// reason is the PoisonError.Reason, for classPoison.
 	reason string
 }
 
@@ -78,9 +79,10 @@ const (
 	StallFailing        = "failing" // for any other cause
 )
 
-// verdicts is the one table of broker codes. Codes 6 and 3 can also come while a batch that was appended waits for its replicas, hence
-// maybeAppended. A code that is not here is transient with an alert: an outage must never turn into a drop.
-var verdicts = map[sarama.KError]verdict{
+// errorCodes classifies the brokers' error codes. Codes 3 and 6 can also arrive while an appended batch waits for its
+// replicas, hence maybeAppended. An unlisted code is logged and treated as transient: an outage must never drop a
+// record.
+var errorCodes = map[sarama.KError]codeInfo{
 	0:  {class: classOK},
 	46: {class: classOK}, // DUPLICATE_SEQUENCE_NUMBER: it is in the log
 
@@ -142,26 +144,26 @@ var verdicts = map[sarama.KError]verdict{
 	90: {class: classFatal},
 }
 
-// judge looks a code up; known is false for a code that is not in the table.
-func judge(code sarama.KError) (v verdict, known bool) {
-	v, known = verdicts[code]
+// classify looks up an error code. known is false if it is not in errorCodes.
+func classify(code sarama.KError) (v codeInfo, known bool) {
+	v, known = errorCodes[code]
 	if !known {
-		v = verdict{class: classTransient, maybeAppended: true}
+		v = codeInfo{class: classTransient, maybeAppended: true}
 	}
 	return v, known
 }
 
-// classOfLocal puts an error without a broker's code into a class.
+// classOfLocal classifies an error. One that wraps no broker's code is transient.
 func classOfLocal(err error) class {
 	var code sarama.KError
 	if errors.As(err, &code) {
-		v, _ := judge(code)
+		v, _ := classify(code)
 		return v.class
 	}
 	return classTransient
 }
 
-// retryPace bounds the waits between attempts: what time heals is tried soon, what a person has to change slowly.
+// retryPace returns the bounds of the backoff: short for transient errors, long for those that need an operator.
 func retryPace(c class) (low, high time.Duration) {
 	if c == classConfiguration {
 		return retrySlowMin, retrySlowMax

@@ -48,7 +48,7 @@ func (p *Publisher) Memory() (used, kept int64) {
 
 // ClassOf gives the class of a broker's code by its name.
 func ClassOf(code sarama.KError) string {
-	v, known := judge(code)
+	v, known := classify(code)
 	if !known {
 		return "unknown, " + v.class.String()
 	}
@@ -106,7 +106,7 @@ func (p *Publisher) PartitionCount(topic string) int {
 func (p *Publisher) Refresh(topic string) {
 	p.mu.Lock()
 	defer p.unlock()
-	p.want(p.topics[topic], 0)
+	p.scheduleRefresh(p.topics[topic], 0)
 }
 
 // KnownPartitions is how many partitions the last metadata named.

@@ -17,35 +17,35 @@ import (
 type Inspection struct {
 	// Seeds are the addresses of Options.Brokers.
 	Seeds []BrokerInspection
-	// Brokers are those that the cluster names. All of them have to be reachable: each leads some partitions.
+	// Brokers are those that the cluster advertises. Each may lead partitions, so all must be reachable.
 	Brokers []BrokerInspection
-	// ProducerID is why no idempotent producer can be made, nil if it can.
+	// ProducerID is why no producer id could be obtained, or nil.
 	ProducerID error
-	// Topics are in the order of the call.
+	// Topics are in the order requested.
 	Topics []TopicInspection
 }
 
-// BrokerInspection is one address.
+// BrokerInspection is the result for one address.
 type BrokerInspection struct {
-	ID   int32 // -1 for an address of the configuration
+	ID   int32 // -1 for a bootstrap address
 	Addr string
-	Err  error // why it cannot be used, nil if it can
+	Err  error // why it cannot be used, or nil
 }
 
-// TopicInspection is one topic. Numbers are 0 where they are unknown.
+// TopicInspection is the result for one topic. Unknown numbers are 0.
 type TopicInspection struct {
 	Name   string
 	Exists bool
-	// Err is why nothing could be learned about it, nil for a topic that is there or missing.
+	// Err is why the topic could not be inspected. A missing topic is not an error.
 	Err        error
 	Partitions int
 	// ReplicationFactor is the lowest of its partitions.
 	ReplicationFactor int
 	// Leaderless is how many partitions have no leader now.
 	Leaderless int
-	// Write tells whether the user may write to it.
+	// Write reports whether the user may write to it.
 	Write Permission
-	// ConfigErr is why its configuration could not be read, nil if it was.
+	// ConfigErr is why its configuration could not be read, or nil.
 	ConfigErr       error
 	MinInSync       int
 	MaxMessageBytes int
@@ -56,21 +56,21 @@ type TopicInspection struct {
 	UncleanElection bool
 }
 
-// Permission is what a broker says about a right.
+// Permission is a broker's report on one operation.
 type Permission uint8
 
 const (
-	// PermissionUnknown: the broker does not tell.
+	// PermissionUnknown means that the broker does not report it.
 	PermissionUnknown Permission = iota
-	// PermissionGranted: the broker says that the user has the right.
+	// PermissionGranted means that the user may perform the operation.
 	PermissionGranted
-	// PermissionDenied: the broker says that the user lacks it.
+	// PermissionDenied means that the user may not.
 	PermissionDenied
 )
 
-// Inspect connects to brokers and topics and reports what is there; it changes nothing but the count of producer ids given out. It
-// takes the connection settings of o; callbacks are not needed. The error is that of ctx or of the options, or that no broker answers;
-// the Inspection then holds what was learned before.
+// Inspect reports the state of the brokers and topics. It changes nothing, except that it uses up a producer id. It
+// uses the connection settings of o, which needs no callbacks. It fails if the options are invalid, ctx ends or no
+// broker responds. In the last two cases the Inspection holds what was learned until then.
 func Inspect(ctx context.Context, o Options, topics []string) (*Inspection, error) {
 	s, err := o.clientSettings()
 	if err != nil {
@@ -94,16 +94,16 @@ func Inspect(ctx context.Context, o Options, topics []string) (*Inspection, erro
 		return in, errors.Join(ctx.Err(), errors.New("kafka: no broker can be reached"))
 	}
 	defer l.Close()
-	if err := in.ask(ctx, s, l, at, topics); err != nil {
+	if err := in.inspect(ctx, s, l, at, topics); err != nil {
 		return in, errors.Join(ctx.Err(), err)
 	}
 	return in, nil
 }
 
-func (in *Inspection) ask(ctx context.Context, s *settings, l *conn.Link, addr string, topics []string) error {
+func (in *Inspection) inspect(ctx context.Context, s *settings, l *conn.Link, addr string, topics []string) error {
 	req := sarama.NewMetadataRequest(s.version, topics)
 	if len(topics) == 0 {
-		req.Topics = []string{} // in versions above 0 that means all, and the answer is not used
+		req.Topics = []string{} // this returns all topics, which are ignored
 	}
 	req.IncludeTopicAuthorizedOperations = true
 	meta, err := l.Broker.GetMetadata(req)
@@ -134,7 +134,7 @@ func (in *Inspection) ask(ctx context.Context, s *settings, l *conn.Link, addr s
 // inspectProducer asks for a producer id, repeatedly while the broker is starting.
 func inspectProducer(ctx context.Context, s *settings, l *conn.Link) (refused, failed error) {
 	for i := range 5 {
-		resp, err := l.Broker.InitProducerID(&sarama.InitProducerIDRequest{Version: s.initVersion(), ProducerID: -1, ProducerEpoch: -1})
+		resp, err := l.Broker.InitProducerID(s.initRequest())
 		if err != nil {
 			return nil, fmt.Errorf("kafka: requesting a producer id: %w", err)
 		}
@@ -142,7 +142,7 @@ func inspectProducer(ctx context.Context, s *settings, l *conn.Link) (refused, f
 			return nil, nil
 		}
 		refused = resp.Err
-		if v, _ := judge(resp.Err); v.class != classTransient && resp.Err != sarama.ErrNoError {
+		if v, _ := classify(resp.Err); v.class != classTransient && resp.Err != sarama.ErrNoError {
 			return refused, nil
 		}
 		if err := backoff.Sleep(ctx, backoff.Delay(i+1, retryMin, retryMax)); err != nil {
@@ -152,7 +152,8 @@ func inspectProducer(ctx context.Context, s *settings, l *conn.Link) (refused, f
 	return refused, nil
 }
 
-// writeOperation is the bit of WRITE in the authorized operations of a topic (KIP-430); noOperations says that the broker does not tell.
+// writeOperation is the WRITE bit of a topic's authorized operations (KIP-430). noOperations means that the broker does
+// not report them.
 const (
 	writeOperation = 1 << 4
 	noOperations   = -1 << 31
@@ -245,7 +246,7 @@ func (in *Inspection) configs(l *conn.Link) {
 	}
 }
 
-// Explain makes one sentence of why the broker at an address cannot be used: what, where and what to do.
+// Explain returns a message that says why the broker at addr cannot be used, and what to do.
 func Explain(o Options, addr string, err error) string {
 	c := conn.Options{TLS: o.TLS, SASL: o.SASL}
 	return c.Explain(nil, addr, err).Error()

@@ -93,7 +93,7 @@ func (c *control) readLimits(ctx context.Context, meta *sarama.MetadataResponse,
 			t.limits, t.peakAge = l, 0
 		}
 		t.limitsAt, t.limitsOld = time.Now(), false
-		if t.metaAt.Equal(now) { // however slow the response was, nothing fresher can be had
+		if t.metaAt.Equal(now) { // however slow the response was, no fresher one is possible
 			t.metaAt = t.limitsAt
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"outbox-relay/internal/kafka/conn"
 )
 
-// ListTopics gives the names of the topics that the user may see, sorted, without those of the brokers themselves. It takes the connection
-// settings of o and asks the first broker that answers. It blocks for seconds at most.
+// ListTopics returns the sorted names of the topics that the user may see, without internal ones. It uses the
+// connection settings of o and the first broker that responds. It blocks for the network.
 func ListTopics(ctx context.Context, o Options) ([]string, error) {
 	s, err := o.clientSettings()
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 // recentMetadata is how old a topic's metadata may be when the first record of a partition turns out to be at offset 0.
 const recentMetadata = time.Second
 
-// possibleLoss has Options.Lost called when the lock is released.
+// possibleLoss schedules a call of Options.Lost for when the lock is released.
 func (p *Publisher) possibleLoss(reason loss.Reason, detail string, topics ...string) {
 	p.losses = append(p.losses, loss.Loss{Reason: reason, Detail: detail, Topics: topics})
 }
@@ -131,7 +131,7 @@ func (p *Publisher) recreated(t *topic) {
 	case t.own:
 		p.loseCheckpointTopic(t)
 	case p.txn != nil: // the open transaction may have records in the old topic, or in the wrong partitions
-		p.lose(fmt.Errorf("topic %s was re-created", t.name))
+		p.failTxn(fmt.Errorf("topic %s was re-created", t.name))
 	}
 }
 
@@ -144,18 +144,18 @@ func (p *Publisher) acceptOffset(part *partition, b *batch, offset int64) bool {
 	}
 	t := part.topic
 	back := offset < part.nextOffset
-	first := offset == 0 && !part.written && p.answeredAt.Sub(t.metaAt) > recentMetadata
+	first := offset == 0 && !part.written && p.respondedAt.Sub(t.metaAt) > recentMetadata
 	part.written = true
 	if back {
 		p.truncated(part, fmt.Sprintf("its end went back from offset %d to %d", part.nextOffset, offset))
 	}
 	if back && p.txn != nil {
-		p.lose(fmt.Errorf("partition %d of topic %s lost records", part.index, t.name))
+		p.failTxn(fmt.Errorf("partition %d of topic %s lost records", part.index, t.name))
 		return false
 	}
 	if (back || first) && b.topicID == "" {
 		t.outdatedAt = time.Now()
-		p.want(t, 0)
+		p.scheduleRefresh(t, 0)
 		return false
 	}
 	part.nextOffset = offset + int64(b.count)

@@ -7,10 +7,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// otherTopics is the label of topics beyond Options.TopicsLimit.
+// otherTopics is the label for topics beyond Options.TopicsLimit.
 const otherTopics = "other"
 
-// metrics of this package. Labels are bounded: class by the table of errors, topic by Options.TopicsLimit.
+// metrics are the publisher's metrics. Labels are bounded: class by classNames, topic by Options.TopicsLimit.
 type metrics struct {
 	registerer prometheus.Registerer
 	all        []prometheus.Collector
@@ -65,8 +65,10 @@ func newMetrics(p *Publisher) (*metrics, error) {
 	m := &metrics{registerer: p.o.Registerer, limit: p.o.TopicsLimit}
 	m.records = prometheus.NewCounterVec(counter("published_total",
 		"Records acknowledged by all in-sync replicas; under exactly-once, records committed."), []string{"topic"})
-	m.bytes = prometheus.NewCounterVec(counter("published_bytes_total", "Bytes of acknowledged batches before compression."), []string{"topic"})
-	errs := prometheus.NewCounterVec(counter("publish_errors_total", "Failed attempts to publish, by class of the error."), []string{"class"})
+	m.bytes = prometheus.NewCounterVec(counter("published_bytes_total",
+		"Bytes of acknowledged batches before compression."), []string{"topic"})
+	errs := prometheus.NewCounterVec(counter("publish_errors_total",
+		"Failed attempts to publish, by class of the error."), []string{"class"})
 	for c, name := range classNames {
 		if class(c) != classOK {
 			m.errors[c] = errs.WithLabelValues(name)
@@ -108,7 +110,7 @@ func newMetrics(p *Publisher) (*metrics, error) {
 	return m, nil
 }
 
-// unregister makes room for another Publisher.
+// unregister removes the metrics, so that another Publisher can register its own.
 func (m *metrics) unregister() {
 	if m.registerer == nil {
 		return
@@ -118,7 +120,7 @@ func (m *metrics) unregister() {
 	}
 }
 
-// topic gives the counters of a topic.
+// topic returns a topic's counters.
 func (m *metrics) topic(name string) topicMetrics {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -50,10 +50,10 @@ func (t *transaction) admits(n int) bool {
 		return true
 	}
 	// Only Commit can make progress now, and the caller may intend to call it after this Publish.
-	return p.sending == p.window-1 && p.left[p.sending&1] == 0 && !t.committing
+	return p.sending == p.txnNum-1 && p.left[p.sending&1] == 0 && !t.committing
 }
 
-// acknowledged reports a batch that is in the log, before its memory is released. The Publisher's lock is held.
+// acknowledged counts a batch that is in the log, before its memory is released. The Publisher's lock is held.
 func (t *transaction) acknowledged(b *batch) {
 	if t == nil {
 		return

@@ -14,81 +14,87 @@ import (
 	"outbox-relay/router"
 )
 
-// Parking keeps the order of keys that have dead letters: records that follow such a letter are judged too, for [ReasonParked], and what is published instead
-// of them goes behind it, until the letters of the key are published again. What is parked is what the topics of dead letters hold behind the place that
-// [Letters.Done] stored: nothing else is remembered, so it outlives a restart.
+// Parking keeps the order of keys that have dead letters. Until a key's dead letters are redriven, its later records go
+// to Options.Judge with [ReasonParked], and their dead letters follow the earlier ones.
+//
+// The parked keys are those of the dead letters after the offset that [Letters.Done] stored. There is no other state,
+// so parking survives a restart.
 type Parking struct {
-	// Topic gives the topic of dead letters of a rule, empty where its keys are not parked. It gives the same each time.
+	// Topic returns a rule's dead-letter topic, or "" if the rule does not park keys. Its result for a rule must not
+	// change.
 	Topic func(rule int32) string
-	// Topics are all that Topic gives. They are read at the start, and no record of a rule that parks is sent before.
+	// Topics are all that Topic returns. They are read at the start, before any record of a rule that parks is sent.
 	Topics []string
-	// Group is the consumer group in which Letters remembers.
+	// Group is the consumer group that stores the redrive offsets.
 	Group string
-	// Of gives the topic that refused the record of a letter, false if the letter is none of this relay.
+	// Of returns a dead letter's original topic, or false if the dead letter is not this relay's.
 	Of func(letter *router.Record) (topic string, ok bool)
 	// Retryable returns the position of a dead letter if its row can be read again under that position, and whether the
 	// dead letter itself can be published. Such a row is not parked behind its own dead letter. It may be nil.
 	Retryable func(letter *router.Record) (position string, publishable bool)
-	// Limit is how many keys are parked at most. A letter of one more halts its partition with [ErrParkedKeys].
+	// Limit bounds the parked keys. A dead letter for one more key halts its partition with [ErrParkedKeys].
 	Limit int
 }
 
-// ErrParkedKeys is the cause of a halt when as many keys are parked as may be.
+// ErrParkedKeys is the cause of a halt at Parking.Limit.
 var ErrParkedKeys = errors.New("too many parked keys")
 
 const (
-	// parkedPoll is how often it is asked how far the letters were published again, while keys are parked.
+	// parkedPoll is how often the redrive offsets are read while keys are parked.
 	parkedPoll = 250 * time.Millisecond
-	// parkedPollWaiting is the same while records wait for the answer.
+	// parkedPollWaiting replaces parkedPoll while records wait for those offsets.
 	parkedPollWaiting = 50 * time.Millisecond
-	// closingLimit is how long records of parked keys wait while whoever publishes letters again says that he is at their end, and makes no progress.
+	// closingLimit is how long the records of parked keys wait while a finishing redrive makes no progress.
 	closingLimit = time.Second
 )
 
-// parkKey stands for a topic of letters, a topic and a key: of the first half of SHA-256.
+// parkKey is the first half of the SHA-256 of a dead-letter topic, an original topic and a key.
 type parkKey [16]byte
 
-// parked is a key with letters that were not published again.
+// parked is a key with dead letters that have not been redriven.
 type parked struct {
-	letters string // their topic
-	flying  int    // of them that are not acknowledged
-	last    []spot // of the acknowledged ones; one in each partition where there are any
-	retries retries
+	letters  string         // the dead-letter topic
+	inFlight int            // unacknowledged dead letters
+	last     []letterOffset // the last acknowledged dead letter in each partition that has one
+	retries  retries
 }
 
-// spot is a place in a topic of letters.
-type spot struct {
+// letterOffset locates a dead letter in its topic.
+type letterOffset struct {
 	partition int32
 	offset    int64
 }
 
-// corner is a partition of a topic of letters.
-type corner struct {
+// topicPartition is a partition of a dead-letter topic.
+type topicPartition struct {
 	topic     string
 	partition int32
 }
 
-// closing is a corner whose letters are being published again up to the last.
+// closing is the state of a partition whose redrive is finishing.
 type closing struct {
 	offset int64
 	until  time.Time
 }
 
-// parking is the state of Parking. The lock of the Publisher guards it; letters belongs to its goroutine.
+// parking implements Parking. The Publisher's lock guards it, except for letters, which its goroutine owns.
 type parking struct {
 	o       *Parking
 	p       *Publisher
 	keys    map[parkKey]*parked
 	loaded  bool
-	closing map[corner]closing
-	waiting []*partition // whose heads hold records that may have to be parked: on hold
-	buf     []byte       // of keyOf
+	closing map[topicPartition]closing
+	waiting []*partition // on hold, because their heads may have records of parked keys
+	buf     []byte       // scratch space for keyOf
 
 	letters map[string]*Letters
 }
 
 func newParking(p *Publisher) *parking {
-	return &parking{o: p.o.Parking, p: p, keys: map[parkKey]*parked{}, closing: map[corner]closing{}, letters: map[string]*Letters{}}
+	return &parking{
+		o: p.o.Parking, p: p, keys: map[parkKey]*parked{},
+		closing: map[topicPartition]closing{}, letters: map[string]*Letters{},
+	}
 }
 
 func (k *parking) keyOf(letters, topic string, key []byte) parkKey {
@@ -100,34 +106,36 @@ func (k *parking) keyOf(letters, topic string, key []byte) parkKey {
 	return parkKey(sum[:16])
 }
 
-// keyOfLetter gives the key that a letter parks, false if it parks none.
+// keyOfLetter returns the key that a dead letter parks, or false if it parks none.
 func (k *parking) keyOfLetter(letter *router.Record) (parkKey, bool) {
 	if letter.OrderingKey() == nil {
 		return parkKey{}, false
 	}
 	topic, ok := k.o.Of(letter)
-	if !ok || topic == letter.Topic || router.CheckTopic([]byte(topic)) != nil { // nothing but letters goes there
+	// Nothing but dead letters goes to such a topic, so there is nothing to park.
+	if !ok || topic == letter.Topic || router.CheckTopic([]byte(topic)) != nil {
 		return parkKey{}, false
 	}
 	return k.keyOf(letter.Topic, topic, letter.OrderingKey()), true
 }
 
-// parks tells whether the rule of an entry parks keys, and the entry has one, is no letter itself and was not judged.
+// parks reports whether an entry can be parked: it has a key, its rule parks keys, and it is neither a dead letter nor
+// another replacement.
 func (p *Publisher) parks(t *topic, e entry) bool {
 	letters := p.origins[e.origin()].letters
-	return letters != "" && letters != t.name && !e.instead() && e.orderingKey() != nil
+	return letters != "" && letters != t.name && !e.isReplacement() && e.orderingKey() != nil
 }
 
-// sift looks for records of parked keys in the head of a partition before it is sent the first time. True means that it is not to be sent now: such records
-// are in front of it and will be judged, or it waits. Nothing of the partition is in a request, so no record of a key is sent while an earlier one of it
-// waits for its judgement.
-func (p *Publisher) sift(part *partition) bool {
+// divertParked looks for records of parked keys in a partition's head before its first send. It returns true if the
+// head must not be sent now, because such records were moved in front of it as poison or the partition is on hold.
+// Nothing of the partition is in flight, so no record overtakes an earlier one of its key.
+func (p *Publisher) divertParked(part *partition) bool {
 	k, b := p.parking, part.queue[0]
 	if k == nil || b.numbered || b.unknown || k.loaded && len(k.keys) == 0 {
 		return false
 	}
 	if !k.loaded && p.txn != nil && slices.Contains(k.o.Topics, part.topic.name) {
-		k.hold(part) // letters are read up to their end, which an open transaction with one of them would hide for as long as it waits for that
+		k.hold(part) // load would wait for the open transaction that holds this dead letter
 		return true
 	}
 	var found []int
@@ -159,15 +167,15 @@ func (p *Publisher) sift(part *partition) bool {
 	return true
 }
 
-// setAside puts records of the head in front of it, in a batch that will be judged.
+// setAside moves the head's records at the given indexes into a poison batch in front of it.
 func (p *Publisher) setAside(part *partition, found []int) {
 	b := part.queue[0]
 	if len(found) == b.count {
 		b.sealed, b.parked, b.poison = true, true, &PoisonError{}
 		return
 	}
-	aside := &batch{openedAt: b.openedAt, window: b.window, sealed: true, parked: true, poison: &PoisonError{}}
-	rest := &batch{openedAt: b.openedAt, window: b.window, sealed: b.sealed}
+	aside := &batch{openedAt: b.openedAt, txnNum: b.txnNum, sealed: true, parked: true, poison: &PoisonError{}}
+	rest := &batch{openedAt: b.openedAt, txnNum: b.txnNum, sealed: b.sealed}
 	i := 0
 	for e := range b.entries() {
 		to := rest
@@ -182,7 +190,7 @@ func (p *Publisher) setAside(part *partition, found []int) {
 	part.replaceHead([]*batch{aside, rest})
 }
 
-// hold keeps a partition until the next answer about the letters.
+// hold pauses a partition until the redrive offsets are next read.
 func (k *parking) hold(part *partition) {
 	if !part.onHold {
 		part.onHold = true
@@ -190,8 +198,8 @@ func (k *parking) hold(part *partition) {
 	}
 }
 
-// goOn lets the partitions on hold look again.
-func (k *parking) goOn() {
+// resume kicks the partitions on hold.
+func (k *parking) resume() {
 	waiting := k.waiting
 	k.waiting = nil
 	for _, part := range waiting {
@@ -200,17 +208,17 @@ func (k *parking) goOn() {
 	}
 }
 
-// isClosing tells whether the letters of a key are about to be published again up to the last.
+// isClosing reports whether a redrive of the key's dead letters is finishing.
 func (k *parking) isClosing(one *parked) bool {
 	for _, s := range one.last {
-		if c, ok := k.closing[corner{one.letters, s.partition}]; ok && time.Now().Before(c.until) {
+		if c, ok := k.closing[topicPartition{one.letters, s.partition}]; ok && time.Now().Before(c.until) {
 			return true
 		}
 	}
 	return false
 }
 
-// full tells why a letter may not be published: it would park a key too many.
+// full returns an error if a dead letter would park more keys than the limit.
 func (k *parking) full(letter *router.Record) error {
 	if len(k.keys) < k.o.Limit {
 		return nil
@@ -222,7 +230,7 @@ func (k *parking) full(letter *router.Record) error {
 	return fmt.Errorf("%w: %d are parked already", ErrParkedKeys, len(k.keys))
 }
 
-// sent notes that a letter is on its way (n = 1), or that it will not be published after all (n = -1).
+// sent counts a dead letter as in flight (n = 1) or withdrawn (n = -1).
 func (k *parking) sent(letter *router.Record, n int) {
 	id, ok := k.keyOfLetter(letter)
 	if !ok {
@@ -233,23 +241,23 @@ func (k *parking) sent(letter *router.Record, n int) {
 		one = &parked{letters: letter.Topic}
 		k.keys[id] = one
 	}
-	if one.flying += n; one.flying == 0 && len(one.last) == 0 {
+	if one.inFlight += n; one.inFlight == 0 && len(one.last) == 0 {
 		delete(k.keys, id)
 	}
 }
 
-// acked notes where a letter is now.
-func (k *parking) acked(letter *router.Record, s spot) {
+// acked records the offset of an acknowledged dead letter.
+func (k *parking) acked(letter *router.Record, s letterOffset) {
 	id, ok := k.keyOfLetter(letter)
 	if !ok || k.keys[id] == nil {
 		return
 	}
-	k.keys[id].flying--
+	k.keys[id].inFlight--
 	k.keys[id].at(s)
 	k.keys[id].retries.add(k.o, letter)
 }
 
-func (one *parked) at(s spot) {
+func (one *parked) at(s letterOffset) {
 	for i := range one.last {
 		if one.last[i].partition == s.partition {
 			one.last[i].offset = max(one.last[i].offset, s.offset)
@@ -259,24 +267,24 @@ func (one *parked) at(s spot) {
 	one.last = append(one.last, s)
 }
 
-// ackedLetters notes where the letters of an acknowledged batch are.
+// ackedLetters records the offsets of the dead letters in an acknowledged batch.
 func (p *Publisher) ackedLetters(part *partition, b *batch) {
 	i := int64(-1)
 	for e := range b.entries() {
 		i++
 		o := p.origins[e.origin()]
-		if !e.instead() || o.letters != part.topic.name {
+		if !e.isReplacement() || o.letters != part.topic.name {
 			continue
 		}
-		s := spot{part.index, b.offset + i}
-		if b.offset < 0 { // the broker knew the batch and did not say where it is: not released before a restart reads the topic
+		s := letterOffset{part.index, b.offset + i}
+		if b.offset < 0 { // a duplicate without an offset: the key stays parked until a restart reads the topic
 			s.offset = 1<<63 - 1
 		}
 		p.parking.acked(e.record(part.topic.name, o), s)
 	}
 }
 
-// run reads what is parked, and then watches how far the letters are published again, until ctx ends.
+// run loads the parked keys and then polls the redrive offsets until ctx ends.
 func (k *parking) run(ctx context.Context) {
 	defer k.close()
 	failures := 0
@@ -304,7 +312,7 @@ func (k *parking) run(ctx context.Context) {
 	}
 }
 
-// step reads or asks once, and tells when to ask again.
+// step loads or polls once and returns the delay until the next step.
 func (k *parking) step(ctx context.Context) (time.Duration, error) {
 	k.p.mu.Lock()
 	loaded, keys := k.loaded, len(k.keys)
@@ -314,21 +322,21 @@ func (k *parking) step(ctx context.Context) (time.Duration, error) {
 	case !loaded:
 		err = k.load(ctx)
 	case keys > 0:
-		err = k.ask(ctx)
+		err = k.poll(ctx)
 	}
 	if err != nil {
 		return 0, err
 	}
 	k.p.mu.Lock()
 	defer k.p.unlock()
-	k.goOn()
+	k.resume()
 	if len(k.waiting) > 0 {
 		return parkedPollWaiting, nil
 	}
 	return parkedPoll, nil
 }
 
-// open gives the reader of a topic; nil if there is no such topic, and so no letter.
+// open returns the reader of a dead-letter topic, connecting if needed. The topic need not exist.
 func (k *parking) open(ctx context.Context, topic string) (*Letters, error) {
 	if l := k.letters[topic]; l != nil {
 		return l, nil
@@ -347,7 +355,7 @@ func (k *parking) close() {
 	}
 }
 
-// load reads the letters that were not published again.
+// load finds the parked keys by reading the dead letters that have not been redriven.
 func (k *parking) load(ctx context.Context) error {
 	keys := map[parkKey]*parked{}
 	for _, topic := range k.o.Topics {
@@ -368,12 +376,12 @@ func (k *parking) load(ctx context.Context) error {
 				}
 				keys[id] = &parked{letters: topic}
 			}
-			keys[id].at(spot{x.Partition, x.Offset})
+			keys[id].at(letterOffset{x.Partition, x.Offset})
 			keys[id].retries.add(k.o, x.Record)
 			return nil
 		})
 		switch {
-		case errors.Is(err, sarama.ErrUnknownTopicOrPartition): // not made yet
+		case errors.Is(err, sarama.ErrUnknownTopicOrPartition): // not created yet
 		case errors.Is(err, ErrParkedKeys):
 			k.p.o.Poisoned(&PoisonError{
 				Reason: ReasonParked, Topic: topic, Partition: router.AnyPartition,
@@ -388,7 +396,7 @@ func (k *parking) load(ctx context.Context) error {
 	k.p.mu.Lock()
 	defer k.p.mu.Unlock()
 	for id, one := range keys {
-		if have := k.keys[id]; have != nil { // a letter was sent meanwhile
+		if have := k.keys[id]; have != nil { // a dead letter was sent meanwhile
 			for _, s := range one.last {
 				have.at(s)
 			}
@@ -401,9 +409,9 @@ func (k *parking) load(ctx context.Context) error {
 	return nil
 }
 
-// ask learns how far the letters are published again, and releases the keys that have none left.
-func (k *parking) ask(ctx context.Context) error {
-	done := map[corner]Place{}
+// poll reads the redrive offsets and releases the keys that have no dead letters left.
+func (k *parking) poll(ctx context.Context) error {
+	done := map[topicPartition]Place{}
 	for _, topic := range k.o.Topics {
 		l, err := k.open(ctx, topic)
 		if err != nil {
@@ -414,7 +422,7 @@ func (k *parking) ask(ctx context.Context) error {
 			return err
 		}
 		for partition, place := range places {
-			done[corner{topic, partition}] = place
+			done[topicPartition{topic, partition}] = place
 		}
 	}
 	k.p.mu.Lock()
@@ -429,8 +437,10 @@ func (k *parking) ask(ctx context.Context) error {
 		}
 	}
 	for id, one := range k.keys {
-		left := slices.ContainsFunc(one.last, func(s spot) bool { return done[corner{one.letters, s.partition}].Offset <= s.offset })
-		if one.flying == 0 && !left {
+		left := slices.ContainsFunc(one.last, func(s letterOffset) bool {
+			return done[topicPartition{one.letters, s.partition}].Offset <= s.offset
+		})
+		if one.inFlight == 0 && !left {
 			delete(k.keys, id)
 		}
 	}

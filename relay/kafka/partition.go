@@ -7,12 +7,12 @@ import (
 )
 
 const (
-	// wakePending is how much a partition has to have before Publish wakes its sender without a Flush.
+	// wakePending is the number of pending bytes at which a partition is sent without a Flush.
 	wakePending = 64 << 10
-	// dirtyBytes bounds how long a record waits for company in a stream without Flush, counted in bytes published after it.
+	// dirtyBytes bounds how long a record waits for its batch to fill without a Flush, in bytes published after it.
 	dirtyBytes = 256 << 10
 
-	// stallAfter is how long a record waits before its partition counts as standing still for something that time may heal.
+	// stallAfter is how long a record waits through transient errors before its partition counts as stalled.
 	stallAfter = 2 * time.Second
 
 	retryMin      = 20 * time.Millisecond
@@ -25,18 +25,19 @@ const (
 	unknownLeader = int32(-1)
 )
 
-// partition is one partition of a topic. The lock of the Publisher guards it. Its head is queue[0]; at most the head is in a request.
+// partition is one partition of a topic. The Publisher's lock guards it. Its head, queue[0], is the only batch that can
+// be in flight. Its states are:
 //
-//	idle      queue empty
-//	gathering queue not empty, not due: more records may come
-//	ready     in the list of its sender
-//	flying    the head is in a request
-//	delayed   the head failed, notBefore is ahead
-//	homeless  no leader, sender is nil
-//	gated     the head waits for the transaction: for that of its window to begin, or for the partition to be a part of it
-//	judging   the head is poison, and it is asked what becomes of it, as soon as there is room for what is published instead
-//	on hold   the head may hold records of parked keys, which is not known yet
-//	halted    the head is poison and has to stay; final
+//	idle        the queue is empty
+//	gathering   the queue has records but is not due
+//	ready       it is in its sender's ready list
+//	in flight   the head is in a request
+//	delayed     the head failed and waits for notBefore
+//	leaderless  sender is nil
+//	gated       the head waits for its transaction to begin, or for the partition to join it
+//	resolving   the head is poison and goes to Options.Judge once there is room for a replacement
+//	on hold     the head may have records of parked keys
+//	halted      the head is poison and stays; this state is final
 type partition struct {
 	topic *topic
 	index int32
@@ -44,21 +45,21 @@ type partition struct {
 	leader      int32
 	leaderEpoch int32
 	sender      *sender
-	aside       bool // uses the second connection of its node
+	aside       bool // uses its node's second connection
 
-	queue   []*batch
-	pending int // wire bytes in queue that are not in a request
-	flying  *request
+	queue    []*batch
+	pending  int // wire bytes in queue that are not in flight
+	inFlight *request
 
-	due       bool   // what is pending may be sent
+	due       bool   // the pending bytes may be sent
 	scheduled bool   // is in sender.ready
 	delayed   bool   // is in Publisher.delayed
-	added     uint32 // the window in whose transaction it is
-	adding    bool   // it is to be added to the transaction
+	added     uint32 // the last transaction that it joined
+	adding    bool   // it is waiting to join the transaction
 	notBefore time.Time
 	failures  int // since the last acknowledgement
 
-	failingSince time.Time // of the first of them
+	failingSince time.Time // time of the first of them
 	ackedAt      time.Time
 	written      bool  // a broker has reported an offset
 	nextOffset   int64 // after the last acknowledged record; 0 if unknown
@@ -69,21 +70,21 @@ type partition struct {
 
 	pid      int64
 	epoch    int16
-	sequence int32 // of the next batch that gets a number
+	sequence int32 // for the next batch to be numbered
 
-	judging bool // the head is poison and waits for its judgement
-	waiting bool // the head is poison and is not judged before there is room
-	onHold  bool // the head may hold records of parked keys: see parking.hold
-	halted  *PoisonError
-	stall   string
-	since   time.Time
+	resolving bool // the head is poison and is being resolved
+	waiting   bool // the head is poison and waits for room for a replacement
+	onHold    bool // the head may have records of parked keys; see parking.hold
+	halted    *PoisonError
+	stall     string
+	since     time.Time
 
 	stallErr error
 }
 
-// wants tells whether the head should be sent now, delays aside.
-func (t *partition) wants() bool {
-	return len(t.queue) > 0 && t.flying == nil && t.halted == nil && t.topic.outdatedAt.IsZero() &&
+// sendable reports whether the head should be sent now, ignoring notBefore.
+func (t *partition) sendable() bool {
+	return len(t.queue) > 0 && t.inFlight == nil && t.halted == nil && t.topic.outdatedAt.IsZero() &&
 		(t.due || t.pending >= wakePending || len(t.queue) > 1 || t.queue[0].sealed)
 }
 
@@ -92,7 +93,7 @@ func (t *partition) delivers() bool {
 	return t.leader != unknownLeader && (t.stall == "" || len(t.queue) == 0)
 }
 
-// tail gives the batch that may grow, nil if there is none.
+// tail returns the last batch if it is not sealed, or nil.
 func (t *partition) tail() *batch {
 	if n := len(t.queue); n > 0 && !t.queue[n-1].sealed {
 		return t.queue[n-1]
@@ -100,17 +101,18 @@ func (t *partition) tail() *batch {
 	return nil
 }
 
-// enqueue puts a batch behind those of its window. Only what replaces a poison record can belong to an earlier window than what waits already.
+// enqueue adds a batch after the others of its transaction. Only a replacement for a poison record can belong to an
+// earlier transaction than the last batch.
 func (t *partition) enqueue(b *batch) {
 	i := len(t.queue)
-	for i > 0 && t.queue[i-1].window > b.window {
+	for i > 0 && t.queue[i-1].txnNum > b.txnNum {
 		i--
 	}
 	t.queue = slices.Insert(t.queue, i, b)
 }
 
-// number gives the head its producer id, epoch and sequence; false means that no usable producer id is there yet. A batch that has them
-// keeps them: it is the same batch for the broker.
+// number assigns the head its producer id, epoch and sequence. It returns false if there is no producer id yet. A
+// numbered batch keeps its numbers, so that the broker recognizes a resend.
 func (t *partition) number(b *batch, current int64, epoch int16) bool {
 	if b.numbered {
 		return true
@@ -126,7 +128,7 @@ func (t *partition) number(b *batch, current int64, epoch int16) bool {
 	return true
 }
 
-// unnumber takes the numbers of a batch back that is known not to be in the log.
+// unnumber frees the sequence numbers of a batch that is known not to be in the log.
 func (t *partition) unnumber(b *batch) {
 	if b.numbered {
 		t.sequence = b.sequence
@@ -134,8 +136,8 @@ func (t *partition) unnumber(b *batch) {
 	}
 }
 
-// bump begins a new epoch for this partition alone, which brokers allow without a round trip: they keep the epoch per partition and take
-// a higher one from sequence 0. False means that the epochs of this producer id are used up and another id is needed.
+// bump starts a new epoch for this partition alone. That needs no request: brokers keep the epoch per partition and
+// accept a higher one at sequence 0. It returns false if a new producer id is needed instead.
 func (t *partition) bump(newID bool) bool {
 	for _, b := range t.queue {
 		b.numbered = false
@@ -149,14 +151,13 @@ func (t *partition) bump(newID bool) bool {
 	return true
 }
 
-// pop removes the head, which is done with.
+// pop removes the head.
 func (t *partition) pop() {
 	n := copy(t.queue, t.queue[1:])
 	t.queue[n] = nil
 	t.queue = t.queue[:n]
 }
 
-// replaceHead puts parts where the head was.
 func (t *partition) replaceHead(parts []*batch) {
 	t.queue = append(parts, t.queue[1:]...)
 }

@@ -3,11 +3,13 @@ package kafka
 import (
 	"encoding/binary"
 	"hash/crc32"
+
+	"outbox-relay/router"
 )
 
-// partitioners compute the partition of a key among n as other clients do. An empty key is hashed like any other. (librdkafka's own
-// default, consistent_random, spreads empty keys at random; its partitioner "consistent" hashes them as crc32 does here.) A nil key has
-// no partition: records without one go to a partition that changes every few kilobytes.
+// partitioners map a key to one of n partitions as other clients do. An empty key is hashed like any other, as by
+// librdkafka's "consistent" partitioner; its default, consistent_random, spreads empty keys at random. Records with a
+// nil key are not hashed: they go to a partition that changes every stickyBytes.
 var partitioners = map[string]func(key []byte, n int32) int32{
 	"":        murmur2Partition,
 	"murmur2": murmur2Partition,
@@ -61,4 +63,14 @@ func murmur2(data []byte) uint32 {
 	h ^= h >> 13
 	h *= m
 	return h ^ h>>15
+}
+
+// PartitionOf returns the partition, among n, to which a publisher with these options sends rec. It returns
+// router.AnyPartition if that cannot be known, as for a record without a key.
+func (o Options) PartitionOf(rec *router.Record, n int32) int32 {
+	partitioner, key := partitioners[o.Partitioner], rec.OrderingKey()
+	if rec.Partition != router.AnyPartition || partitioner == nil || key == nil || n < 1 {
+		return rec.Partition
+	}
+	return partitioner(key, n)
 }

@@ -8,7 +8,7 @@ import (
 
 // The reasons of a [PoisonError]. The set is fixed, so a metric may be labelled by it.
 const (
-	// ReasonInvalidTopic: no broker takes a topic of this name from a producer.
+	// ReasonInvalidTopic: a producer cannot write to a topic of this name.
 	ReasonInvalidTopic = "invalid_topic"
 	// ReasonTooLarge: alone and compressed, the record exceeds its topic's limit or Options.MaxRequestSize.
 	ReasonTooLarge = "too_large"
@@ -18,36 +18,36 @@ const (
 	ReasonInvalidPartition = "invalid_partition"
 	// ReasonNullKey: a null key for a compacted topic.
 	ReasonNullKey = "null_key"
-	// ReasonRefused: a broker refused the record as invalid.
+	// ReasonRefused: a broker rejected the record as invalid.
 	ReasonRefused = "refused"
 	// ReasonPolicy: found only in dead letters of older releases. A policy violation stalls, see [StallPolicy].
 	ReasonPolicy = "policy_violation"
-	// ReasonParked: an earlier record of the key is among the dead letters. The record itself is good. See [Parking].
+	// ReasonParked: the record is valid, but an earlier one of its key is a dead letter. See [Parking].
 	ReasonParked = "parked"
 )
 
-// PoisonError is a record that Kafka can never accept. All of it is copied: it may be kept. It holds no key, value or header besides
-// the position.
+// PoisonError describes a record that Kafka can never accept. It shares no memory with the record, and holds no key,
+// value or header other than the id and position.
 type PoisonError struct {
 	// Reason is one of the constants above.
 	Reason string
-	// Topic and Partition say where it was going; Partition is -1 when none was chosen yet.
+	// Topic and Partition are the destination. Partition is -1 if none was chosen yet.
 	Topic     string
 	Partition int32
-	// Table and ID are those of the record, for people.
+	// Table and ID identify the row in messages.
 	Table string
 	ID    string
-	// Position is that of the row, empty where the record has none.
+	// Position is the row's position, or empty if the record has none.
 	Position string
-	// Seq is the number that the record was published with.
+	// Seq is the sequence number that was passed to Publish.
 	Seq uint64
 	// Size is the size in bytes of an uncompressed batch of this record alone.
 	Size int
-	// Err is the cause, a sentence or a broker's code.
+	// Err is the cause: a failed check or a broker's error code.
 	Err error
 }
 
-// Error gives one line for logs.
+// Error returns a one-line message.
 func (e *PoisonError) Error() string {
 	where := fmt.Sprintf("poison record for topic %s", e.Topic)
 	if e.Partition >= 0 {
@@ -69,5 +69,14 @@ func (e *PoisonError) Error() string {
 	return quote.Terminal(text)
 }
 
-// Unwrap gives the cause.
+// Unwrap returns Err.
 func (e *PoisonError) Unwrap() error { return e.Err }
+
+// Detail returns the message without the row and the reason, for a caller that names them itself.
+func (e *PoisonError) Detail() string {
+	text := "topic " + e.Topic
+	if e.Partition >= 0 {
+		text += fmt.Sprintf(" partition %d", e.Partition)
+	}
+	return fmt.Sprintf("%s, %d bytes", text, e.Size)
+}

@@ -10,68 +10,68 @@ import (
 	"outbox-relay/router"
 )
 
-// Publisher sends records to Kafka. Make one with [New], start it with Run, feed it with Publish.
+// Publisher sends records to Kafka. Create one with [New], start it with Run and pass it records with Publish.
 type Publisher struct {
 	o       *settings
 	metrics *metrics
 	control *control
-	parking *parking // nil without
+	parking *parking // nil without Options.Parking
 
 	mu     sync.Mutex
 	chunks chunks
 	topics map[string]*topic
-	recent *topic // of the last Publish
+	recent *topic // the topic of the last record
 	nodes  map[int32]*node
-	// origins are the tables and rules of records by number, numbers is their inverse.
+	// origins lists the records' tables and rules, and numbers maps each to its index.
 	origins      []origin
 	numbers      map[origin]uint32
 	recentOrigin uint32 // of the last record
 
-	watching     bool   // the clock looks at requests in flight
+	watching     bool   // the clock is checking requests in flight
 	noProducerID string // why there is no producer id
 
-	producer    int64 // id for partitions that have none, noProducer = to be asked for
+	producer    int64 // id for partitions that have none; noProducer if one must be requested
 	epoch       int16 // for partitions that have none; above 0 in transactions only
-	outstanding int   // records that were accepted and are not acknowledged
+	outstanding int   // records accepted and not acknowledged
 
-	txn       *transaction // nil without
-	window    uint32       // that accepted records belong to; 0 for ever without transactions
-	sending   uint32       // whose records may be sent: window, or the one before it, which has been cut
-	left      [2]int       // outstanding by window, the even and the odd one
-	held      int          // those of them behind a poison record or being it
-	published int64        // bytes of entries accepted ever, the clock of the dirty list
+	txn       *transaction // nil without Options.Coordinator
+	txnNum    uint32       // the transaction that new records join; always 0 without transactions
+	sending   uint32       // the transaction being sent: txnNum, or the one before it after Cut
+	left      [2]int       // outstanding records of the even and the odd transaction
+	held      int          // outstanding records in halted partitions
+	published int64        // total bytes of accepted entries; the dirty list's clock
 
-	dirty     []gatherer // partitions that gather, oldest first; dirty[:dirtyHead] are done
+	dirty     []gatherer // gathering partitions, oldest first; dirty[:dirtyHead] are flushed
 	dirtyHead int
-	delayed   []*partition // partitions with notBefore ahead
+	delayed   []*partition // partitions that wait for their notBefore
 
-	waiting int           // bytes that Publish waits for, 0 = it does not
-	room    chan struct{} // tells Publish that room may be there
-	changed chan struct{} // closed and replaced when outstanding or held changes while someone drains
+	waiting int           // bytes of room that Publish waits for, or 0
+	room    chan struct{} // wakes Publish when there may be room
+	changed chan struct{} // closed and replaced when outstanding or held changes while drains > 0
 	drains  int
 
-	clock   *clock
-	poisons []poisoned   // to be judged when the lock is released
-	losses  []loss.Loss  // to be reported then
-	instead int          // records that are published instead of others and are not acknowledged
-	crowded []*partition // whose heads are judged once some of them are
-	fatal   error
-	running bool
-	closed  bool
-	moved   bool // Options.Cluster has become another one
-	stop    context.CancelFunc
-	ctx     context.Context
-	tasks   sync.WaitGroup // all goroutines besides Run's own
-	ended   chan struct{}
+	clock        *clock
+	poisons      []poisoned   // to resolve when the lock is released
+	losses       []loss.Loss  // to report when the lock is released
+	replacements int          // unacknowledged records that replace poison records
+	awaitingRoom []*partition // partitions whose poison heads wait for room
+	fatal        error
+	running      bool
+	closed       bool
+	moved        bool // Options.Cluster has moved to another cluster
+	stop         context.CancelFunc
+	ctx          context.Context
+	tasks        sync.WaitGroup // all goroutines besides Run's own
+	ended        chan struct{}
 
-	answeredAt time.Time // when a broker was heard of last
+	respondedAt time.Time // when a broker last responded
 
 	sweptAt, flowingSince time.Time // see sweep
 
 	lastErr   error
 	lastErrAt time.Time
 
-	ackMu sync.Mutex // makes calls of Acked one after the other
+	ackMu sync.Mutex // serializes calls of Acked
 	seqs  []uint64
 }
 
@@ -99,7 +99,7 @@ func New(o Options) (*Publisher, error) {
 		ended:    make(chan struct{}),
 	}
 	if s.Coordinator != nil {
-		p.txn, p.window, p.sending = newTransaction(p, s.Coordinator), 1, 1
+		p.txn, p.txnNum, p.sending = newTransaction(p, s.Coordinator), 1, 1
 	}
 	p.clock = newClock()
 	p.control = newControl(p)
@@ -112,9 +112,9 @@ func New(o Options) (*Publisher, error) {
 	return p, nil
 }
 
-// Run connects, sends and receives until ctx ends or a broker's answer makes going on impossible (a [*FatalError]). It returns nil when
-// ctx ended. All connections are cut at that moment, whatever is in flight, and all goroutines have ended when it returns; those that
-// a broker has told to be silent for a while (quota) are left behind after a second, they end by themselves. Run may be called once.
+// Run sends records until ctx ends, when it returns nil, or until a [*FatalError]. It then cuts all connections,
+// whatever is in flight, and waits up to 0.9 s for its goroutines. Any that remain, as when a broker throttles them,
+// end by themselves. Run may be called only once.
 func (p *Publisher) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -127,13 +127,13 @@ func (p *Publisher) Run(ctx context.Context) error {
 	p.collectLosses()
 	p.unlock()
 
-	p.start(p.control.run)  // stopped by ctx
-	p.start(p.clock.run(p)) // stopped by ctx
+	p.start(p.control.run)
+	p.start(p.clock.run(p))
 	if p.txn != nil {
-		p.start(p.txn.run) // stopped by ctx
+		p.start(p.txn.run)
 	}
 	if p.parking != nil {
-		p.start(p.parking.run) // stopped by ctx
+		p.start(p.parking.run)
 	}
 	<-ctx.Done()
 
@@ -156,7 +156,7 @@ func (p *Publisher) start(f func(ctx context.Context)) {
 	p.tasks.Go(func() { f(p.ctx) })
 }
 
-// await waits for the goroutines, at most for d.
+// await waits up to d for the goroutines.
 func (p *Publisher) await(d time.Duration) {
 	done := make(chan struct{})
 	go func() { // ends with the last task
@@ -172,13 +172,16 @@ func (p *Publisher) await(d time.Duration) {
 	}
 }
 
-// Publish takes a record over for sending; seq comes back through Acked when it is in all in-sync replicas. It copies what it keeps, so
-// the record may be used again at once. It blocks while the window is full, and for nothing else. One goroutine may call it.
+// Publish accepts a record for sending. Acked receives seq once all in-sync replicas have it. Publish copies the
+// record, so the caller may reuse it. It blocks only while the in-flight buffer is full. Only one goroutine may call
+// it.
 //
-// A [*PoisonError] says that the record can never be accepted; it is not kept, and later records are not affected. It is given only where no earlier
-// record of the partition waits. Otherwise, and while the topic is not known well enough, the record is kept and judged when it is its turn: see
-// Options.Judge and Options.Poisoned. Other errors are those of ctx and [ErrClosed], with the [*FatalError] that ended Run if there is one; then the
-// record was not taken.
+// A [*PoisonError] means that the record can never be accepted. It is not queued, and later records are unaffected.
+// That error is returned only if no earlier record of the partition waits. Otherwise, or if the topic's metadata is
+// stale, the record is queued and resolved in its turn; see Options.Judge and Options.Poisoned.
+//
+// The other errors are that of ctx and [ErrClosed], joined with the [*FatalError] that ended Run, if any. The record is
+// then not accepted.
 func (p *Publisher) Publish(ctx context.Context, rec *router.Record, seq uint64) error {
 	s := shapeOf(rec)
 	p.mu.Lock()
@@ -186,23 +189,23 @@ func (p *Publisher) Publish(ctx context.Context, rec *router.Record, seq uint64)
 	if err := p.waitRoom(ctx, s.size); err != nil {
 		return err
 	}
-	if bad := p.accept(rec, s, mark{seq, p.origin(rec), p.window}); bad != nil {
+	if bad := p.accept(rec, s, mark{seq, p.origin(rec), p.txnNum}); bad != nil {
 		return p.queueRefused(rec, s, bad)
 	}
 	p.txn.grew(s.size)
 	return nil
 }
 
-// mark is what an accepted record carries besides itself: the caller's number, the index of its origin, its window.
+// mark is the bookkeeping of an accepted record: the caller's sequence number, its origin's index and its transaction.
 type mark struct {
 	seq    uint64
 	from   uint32
-	window uint32
+	txnNum uint32
 }
 
-// accept takes a record over, whatever the window holds. An error says that it can never be accepted, and that it was not kept.
+// accept queues a record, even if the buffer is full. It does not queue a poison record but returns its error.
 func (p *Publisher) accept(rec *router.Record, s shape, m mark) *PoisonError {
-	if p.o.PublishTime != nil && p.origins[m.from&^insteadMark].publishTime {
+	if p.o.PublishTime != nil && p.origins[m.from&^replacementBit].publishTime {
 		stamped := *rec
 		stamped.TimestampMillis = time.Now().UnixMilli()
 		rec = &stamped
@@ -213,7 +216,8 @@ func (p *Publisher) accept(rec *router.Record, s shape, m mark) *PoisonError {
 			return p.poison(reason, err, rec, s, m.seq)
 		}
 		t = p.topic(rec.Topic)
-	} else if rec.TimestampMillis < 0 || rec.TimestampMillis > maxMillis || s.size > encodeLimit || rec.Partition < router.AnyPartition {
+	} else if rec.TimestampMillis < 0 || rec.TimestampMillis > maxMillis || s.size > encodeLimit ||
+		rec.Partition < router.AnyPartition {
 		reason, err := checkAlways(rec.Topic, s.size, rec.TimestampMillis, rec.Partition)
 		return p.poison(reason, err, rec, s, m.seq)
 	}
@@ -228,18 +232,19 @@ func (p *Publisher) accept(rec *router.Record, s shape, m mark) *PoisonError {
 		}
 		t.checking = true
 		p.hold(t, rec, s, m)
-		p.want(t, 0)
+		p.scheduleRefresh(t, 0)
 		return nil
 	}
 	part := t.choose(p.o.partitioner, rec.OrderingKey(), rec.Partition, s.size)
-	dst := p.place(part, m.window, s.size, s.body, rec.TimestampMillis)
+	dst := p.reserve(part, m.txnNum, s.size, s.body, rec.TimestampMillis)
 	s.put(dst, rec, m.seq, m.from)
-	p.count(s.size, m.window)
+	p.count(s.size, m.txnNum)
 	p.flushOld()
 	return nil
 }
 
-// Flush says that nothing more is coming right now, so that what waits for company is sent. It does not block.
+// Flush sends the waiting records without letting their batches fill. Call it when no more records are at hand. It does
+// not block.
 func (p *Publisher) Flush() {
 	p.mu.Lock()
 	defer p.unlock()
@@ -249,8 +254,8 @@ func (p *Publisher) Flush() {
 	}
 }
 
-// Drain sends all that waits and returns when every record was acknowledged, those of halted partitions excepted, and Acked was told.
-// Errors are those of ctx and [ErrClosed], with the [*FatalError] that ended Run if there is one.
+// Drain sends all waiting records and returns once Acked has received them, except those of halted partitions. Its
+// errors are that of ctx and [ErrClosed], joined with the [*FatalError] that ended Run, if any.
 func (p *Publisher) Drain(ctx context.Context) error {
 	p.mu.Lock()
 	p.drains++
@@ -284,10 +289,10 @@ func (p *Publisher) Drain(ctx context.Context) error {
 	return nil
 }
 
-// unlock releases the lock and then judges the records that were found to be poison while it was held.
-func (p *Publisher) unlock() { p.judge(p.release()) }
+// unlock releases the lock and then resolves the poison records that were found while it was held.
+func (p *Publisher) unlock() { p.resolvePoison(p.release()) }
 
-// release releases the lock and gives the records that were found to be poison while it was held.
+// release releases the lock and returns the poison records that were found while it was held.
 func (p *Publisher) release() []poisoned {
 	if p.losses != nil {
 		return p.releaseWithLosses()
@@ -298,7 +303,8 @@ func (p *Publisher) release() []poisoned {
 	return poisons
 }
 
-// endError is what Publish and Drain give once Run has ended. It names the cause: its hearer may hear of it before Run returns.
+// endError returns the error of Publish and Drain once Run has ended. It includes the cause, because their callers may
+// see it before Run returns.
 func (p *Publisher) endError() error {
 	if p.fatal != nil {
 		return fmt.Errorf("%w: %w", ErrClosed, p.fatal)
@@ -306,7 +312,7 @@ func (p *Publisher) endError() error {
 	return ErrClosed
 }
 
-// waitRoom blocks until a record of n bytes may be kept. The lock is released meanwhile.
+// waitRoom blocks until the buffer has room for n bytes. It releases the lock while it waits.
 func (p *Publisher) waitRoom(ctx context.Context, n int) error {
 	for {
 		if p.closed {
@@ -333,8 +339,8 @@ func (p *Publisher) waitRoom(ctx context.Context, n int) error {
 	}
 }
 
-// wakePublish lets a waiting Publish go on when there is room for more than one record, or when nothing is in a request that would
-// make more.
+// wakePublish wakes a waiting Publish if its record fits, and either an eighth of the buffer is free or no request in
+// flight will free more.
 func (p *Publisher) wakePublish() {
 	if p.waiting == 0 {
 		return
@@ -343,17 +349,23 @@ func (p *Publisher) wakePublish() {
 	if p.chunks.used > 0 && free < int64(p.waiting) {
 		return
 	}
-	if free < p.o.Window/8 && p.flying() {
+	if free < p.o.Window/8 && p.inFlight() {
 		return
 	}
+	signal(p.room)
+}
+
+// signal wakes the receiver of a channel with capacity 1. It does not block.
+func signal(c chan<- struct{}) {
 	select {
-	case p.room <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
 
-// flying tells whether an answer is awaited that will give room soon. Partitions that wait for replicas do not count.
-func (p *Publisher) flying() bool {
+// inFlight reports whether a response that frees memory is expected soon. Partitions that wait for replicas do not
+// count.
+func (p *Publisher) inFlight() bool {
 	for _, n := range p.nodes {
 		if s := n.lanes[laneNormal]; s != nil && len(s.requests) > 0 {
 			return true
@@ -362,13 +374,13 @@ func (p *Publisher) flying() bool {
 	return false
 }
 
-// topic gives the state of a topic, new ones are asked for.
+// topic returns a topic's state. For a new topic it requests metadata.
 func (p *Publisher) topic(name string) *topic {
 	t := p.topics[name]
 	if t == nil {
 		t = &topic{name: name, metrics: p.metrics.topic(name)}
 		p.topics[name] = t
-		p.want(t, 0)
+		p.scheduleRefresh(t, 0)
 	}
 	p.recent = t
 	return t
@@ -378,7 +390,7 @@ func (p *Publisher) topic(name string) *topic {
 type origin struct {
 	table   string
 	rule    int32
-	letters string // topic of the dead letters that park its keys, empty without
+	letters string // the dead-letter topic that parks its keys, or empty
 
 	publishTime bool // see Options.PublishTime
 }
@@ -402,7 +414,7 @@ func (p *Publisher) origin(rec *router.Record) uint32 {
 	return i
 }
 
-// poison makes the error of a record that is refused before it is kept.
+// poison returns the error for a record that is rejected before it is queued.
 func (p *Publisher) poison(reason string, err error, rec *router.Record, s shape, seq uint64) *PoisonError {
 	dst := make([]byte, s.size)
 	s.put(dst, rec, seq, p.origin(rec))
@@ -417,15 +429,15 @@ func (p *Publisher) poisonOf(e entry, topic string, partition int32, reason stri
 	}
 }
 
-// count notes an accepted record.
-func (p *Publisher) count(size int, window uint32) {
+// count counts an accepted record.
+func (p *Publisher) count(size int, txnNum uint32) {
 	p.outstanding++
-	p.left[window&1]++
+	p.left[txnNum&1]++
 	p.published += int64(size)
 }
 
-// gone notes that records of a window are acknowledged, or dropped.
-func (p *Publisher) gone(n int, window uint32) {
+// countDone counts n records of a transaction as acknowledged or dropped.
+func (p *Publisher) countDone(n int, txnNum uint32) {
 	p.outstanding -= n
-	p.left[window&1] -= n
+	p.left[txnNum&1] -= n
 }

@@ -61,9 +61,9 @@ func (s *sender) withdrawOversized(r *request) bool {
 		return false
 	}
 	s.requests = slices.DeleteFunc(s.requests, func(other *request) bool { return other == r })
-	part.flying = nil
+	part.inFlight = nil
 	part.pending += b.size
-	p.giveBack(part, b.unknown)
+	p.freeSequence(part, b.unknown)
 	if b.count == 1 {
 		p.refuse(part, ReasonTooLarge, err)
 	} else {
@@ -86,7 +86,7 @@ func (p *Publisher) closedOn(r *request) {
 			"its socket.request.max.bytes, increase that limit or set kafka.max_request_size to it",
 			r.sender.node.addr, r.encoded, p.firstRow(b)))
 		p.stallPart(part, StallUnreachable, time.Now())
-		p.wantLimits(part.topic) // for withdrawOversized
+		p.refreshLimits(part.topic) // for withdrawOversized
 	}
 }
 

@@ -13,14 +13,14 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// errLate is the error of a connection that was ended since there was no answer in time.
+// errLate is the error of a connection that was cut because a response was overdue.
 var errLate = errors.New("the broker did not respond in time")
 
-// errNoAnswer is the error of a batch that is missing in the answer to its request.
-var errNoAnswer = errors.New("the broker's response omits the partition")
+// errOmitted is the error of a partition that is missing from a response.
+var errOmitted = errors.New("the broker's response omits the partition")
 
-// complete takes the answer to a request, or the error that came instead. It runs in the reader of the connection, or in the sender when the connection
-// has ended; so it must not block.
+// complete handles a request's response or error. It runs in the connection's reader, or in the sender if the
+// connection has ended, so it must not block.
 func (p *Publisher) complete(r *request, resp *sarama.ProduceResponse, err error) {
 	err = r.link.Redact(err)
 	p.mu.Lock()
@@ -33,8 +33,8 @@ func (p *Publisher) complete(r *request, resp *sarama.ProduceResponse, err error
 		s.requests = slices.Delete(s.requests, i, i+1)
 	}
 	if resp != nil {
-		p.answeredAt = time.Now()
-		s.answered, s.late = p.answeredAt, 0
+		p.respondedAt = time.Now()
+		s.responded, s.late = p.respondedAt, 0
 		if resp.ThrottleTime > 0 {
 			p.throttle(s, r.link, resp.ThrottleTime)
 		}
@@ -48,18 +48,15 @@ func (p *Publisher) complete(r *request, resp *sarama.ProduceResponse, err error
 	}
 	var acked []*batch
 	for i, part := range r.parts {
-		part.flying = nil
-		var answer *sarama.ProduceResponseBlock
+		part.inFlight = nil
+		var result *sarama.ProduceResponseBlock
 		if resp != nil {
-			answer = resp.Blocks[r.topicKey(i)][part.index]
+			result = resp.Blocks[r.topicKey(i)][part.index]
 		}
-		switch {
-		case answer == nil:
-			p.unanswered(part, err)
-		default:
-			if p.answered(part, answer, resp.NodeEndpoints) {
-				acked = append(acked, r.batches[i])
-			}
+		if result == nil {
+			p.retryUnknown(part, err)
+		} else if p.handleResult(part, result, resp) {
+			acked = append(acked, r.batches[i])
 		}
 		p.kick(part)
 	}
@@ -67,16 +64,16 @@ func (p *Publisher) complete(r *request, resp *sarama.ProduceResponse, err error
 		s.notify()
 	}
 	if len(acked) == 0 {
-		p.wakePublish() // it may have waited for this request to give it more room
+		p.wakePublish() // Publish may have been waiting for this request to free memory
 	}
 	poisons := p.release()
 	if len(acked) > 0 {
 		p.acknowledge(acked, r)
 	}
-	p.judge(poisons)
+	p.resolvePoison(poisons)
 }
 
-// lost drops a connection after an error. Part of a request may be on the wire, so it can never be used again.
+// lost drops a connection after an error. It cannot be reused, because a request may be partly written.
 func (p *Publisher) lost(s *sender, l *conn.Link, err error) {
 	l.Cut()
 	p.failed(err)
@@ -88,34 +85,31 @@ func (p *Publisher) lost(s *sender, l *conn.Link, err error) {
 	s.notify()
 }
 
-// unanswered puts a batch back whose fate is unknown: it is sent again as it is.
-func (p *Publisher) unanswered(part *partition, err error) {
+// retryUnknown schedules an unchanged resend of a head whose outcome is unknown.
+func (p *Publisher) retryUnknown(part *partition, err error) {
 	if err == nil {
-		err = errNoAnswer
-		p.failed(err)
+		p.failed(errOmitted)
 	}
-	b := part.queue[0]
-	b.unknown = true
-	p.again(part, classTransient)
-	p.want(part.topic, 0)
+	part.queue[0].unknown = true
+	p.retryLater(part, classTransient)
+	p.scheduleRefresh(part.topic, 0)
 }
 
-// again puts the head back for a resend after a while.
-func (p *Publisher) again(part *partition, c class) {
+// retryLater schedules a resend of the head after a backoff.
+func (p *Publisher) retryLater(part *partition, c class) {
 	b := part.queue[0]
 	low, high := retryPace(c)
-	b.attempts++
 	part.pending += b.size
 	now := time.Now()
 	part.notBefore = now.Add(backoff.Delay(part.failures+1, low, high))
 	p.failedAgain(part, now)
 }
 
-// giveBack takes the numbers of the head back, which is not in the log by its last attempt. With unknown it may be there by an earlier one, so its
-// sequences are not free.
-func (p *Publisher) giveBack(part *partition, unknown bool) {
+// freeSequence frees the sequence numbers of a head whose last attempt was not appended. If unknown is set, an earlier
+// attempt may have been, so the numbers cannot be reused.
+func (p *Publisher) freeSequence(part *partition, unknown bool) {
 	if unknown && p.txn != nil {
-		p.lose(errUnknownFate)
+		p.failTxn(errUnknownOutcome)
 		return
 	}
 	if unknown {
@@ -125,18 +119,18 @@ func (p *Publisher) giveBack(part *partition, unknown bool) {
 	part.unnumber(part.queue[0])
 }
 
-// answered treats the answer to the head of a partition. True means that it is acknowledged.
-func (p *Publisher) answered(part *partition, a *sarama.ProduceResponseBlock, endpoints []*sarama.ProduceResponseNodeEndpoint) bool {
-	v, known := judge(a.Err)
+// handleResult handles the broker's result for a partition's head and reports whether it was acknowledged.
+func (p *Publisher) handleResult(part *partition, a *sarama.ProduceResponseBlock, resp *sarama.ProduceResponse) bool {
+	v, known := classify(a.Err)
 	b := part.queue[0]
 	if v.class == classOK {
 		if !p.acceptOffset(part, b, a.Offset) {
 			b.unknown = true
-			p.again(part, classTransient)
+			p.retryLater(part, classTransient)
 			return false
 		}
-		b.offset, part.ackedAt = a.Offset, p.answeredAt
-		p.noteAge(part.topic, b, p.answeredAt)
+		b.offset, part.ackedAt = a.Offset, p.respondedAt
+		p.noteAge(part.topic, b, p.respondedAt)
 		part.pop()
 		part.failures = 0
 		part.notBefore = time.Time{}
@@ -151,8 +145,8 @@ func (p *Publisher) answered(part *partition, a *sarama.ProduceResponseBlock, en
 			"topic", part.topic.name, "partition", part.index, "err", err)
 	}
 	if v.refresh {
-		p.lead(part, a, endpoints)
-		p.want(part.topic, 0)
+		p.lead(part, a, resp)
+		p.scheduleRefresh(part.topic, 0)
 	}
 	unknownBefore := b.unknown
 	b.unknown = b.unknown || v.maybeAppended
@@ -161,26 +155,26 @@ func (p *Publisher) answered(part *partition, a *sarama.ProduceResponseBlock, en
 	case classTransient:
 		if v.aside && !part.aside {
 			part.aside = true
-			p.house(part)
+			p.assignSender(part)
 		}
 		if v.stall != "" && now.Sub(b.openedAt) > stallAfter {
 			p.stallPart(part, v.stall, now)
 		}
-		p.again(part, v.class)
+		p.retryLater(part, v.class)
 	case classConfiguration:
-		if v.stall != StallMissing || now.Sub(b.openedAt) > stallAfter { // a topic just made is missing for a moment
+		if v.stall != StallMissing || now.Sub(b.openedAt) > stallAfter { // a new topic is briefly reported missing
 			p.stallPart(part, v.stall, now)
 		}
-		p.again(part, v.class)
+		p.retryLater(part, v.class)
 	case classProducerState:
 		// Only one batch is in flight, so the broker has lost the one before, which it acknowledged.
 		if a.Err == sarama.ErrOutOfOrderSequenceNumber && b.sequence > 0 && part.nextOffset > 0 {
 			p.truncated(part, "its leader lacks the last acknowledged batch")
-			p.want(part.topic, 0)
+			p.scheduleRefresh(part.topic, 0)
 		}
 		if p.txn != nil {
 			part.pending += b.size
-			p.lose(err)
+			p.failTxn(err)
 			break
 		}
 		p.renew(part, v.newID, err)
@@ -189,7 +183,7 @@ func (p *Publisher) answered(part *partition, a *sarama.ProduceResponseBlock, en
 	case classFatal:
 		part.pending += b.size
 		if p.txn != nil && a.Err == sarama.ErrProducerFenced {
-			p.lose(err)
+			p.failTxn(err)
 			break
 		}
 		p.die(&FatalError{Topic: part.topic.name, Partition: part.index, Err: err})
@@ -197,7 +191,7 @@ func (p *Publisher) answered(part *partition, a *sarama.ProduceResponseBlock, en
 	return false
 }
 
-// responseError returns the error code for a batch with the broker's message and the setting that is likely at fault.
+// responseError returns a batch's error code, with the broker's message and the setting that probably caused it.
 func (p *Publisher) responseError(a *sarama.ProduceResponseBlock, b *batch) error {
 	var err error = a.Err
 	message := a.ErrorMessage
@@ -223,16 +217,17 @@ func (p *Publisher) responseError(a *sarama.ProduceResponseBlock, b *batch) erro
 	return err
 }
 
-// renew begins a new epoch after the broker's and our idea of sequences differ, and sends the same records again. If the batch was sent
-// before with an unknown fate, it may be in the log already, which the new epoch cannot recognise.
+// renew resends the head under a new epoch after the broker rejected its sequence. If an earlier attempt had an unknown
+// outcome, that may duplicate the records: the broker does not deduplicate across epochs.
 func (p *Publisher) renew(part *partition, newID bool, err error) {
 	b := part.queue[0]
 	p.bump(part, newID)
-	p.again(part, classTransient)
-	p.o.Logger.Warn("new producer epoch", "topic", part.topic.name, "partition", part.index, "possible_duplicates", b.unknown, "err", err)
+	p.retryLater(part, classTransient)
+	p.o.Logger.Warn("new producer epoch", "topic", part.topic.name, "partition", part.index,
+		"possible_duplicates", b.unknown, "err", err)
 }
 
-// bump gives the partition a new epoch or has a new producer id asked for.
+// bump is newEpoch that also counts the new epoch and any possible duplicates.
 func (p *Publisher) bump(part *partition, newID bool) {
 	b := part.queue[0]
 	if b.unknown {
@@ -243,7 +238,8 @@ func (p *Publisher) bump(part *partition, newID bool) {
 	p.newEpoch(part, newID)
 }
 
-// newEpoch begins a new epoch. If the producer id has none left, partitions without an id must not take that one either.
+// newEpoch starts a new epoch for a partition. If that needs a new producer id, other partitions must not adopt the old
+// one either.
 func (p *Publisher) newEpoch(part *partition, newID bool) {
 	old := part.pid
 	if !part.bump(newID) && old != noProducer {
@@ -254,12 +250,12 @@ func (p *Publisher) newEpoch(part *partition, newID bool) {
 	}
 }
 
-// refused treats a batch that was refused for a record in it: it is not in the log by this attempt.
-func (p *Publisher) refused(part *partition, v verdict, a *sarama.ProduceResponseBlock, unknownBefore bool, err error) {
+// refused handles a batch that was rejected because of one of its records. This attempt was not appended.
+func (p *Publisher) refused(part *partition, v codeInfo, a *sarama.ProduceResponseBlock, unknown bool, err error) {
 	b := part.queue[0]
 	part.pending += b.size
-	p.giveBack(part, unknownBefore)
-	p.wantLimits(part.topic) // they may have changed
+	p.freeSequence(part, unknown)
+	p.refreshLimits(part.topic) // they may have changed
 	if b.count == 1 {
 		p.refuse(part, v.reason, err)
 		return
@@ -267,20 +263,20 @@ func (p *Publisher) refused(part *partition, v verdict, a *sarama.ProduceRespons
 	p.divide(part, cuts(b.count, a.RecordErrors))
 }
 
-// cuts says where to split a refused batch: around the first record that the broker names, else in the middle. The named record is sent
-// alone, so a record is never given up without an answer of its own.
+// cuts returns where to split a rejected batch: around the first record that the broker names, or else in the middle.
+// The named record is resent alone, so a record becomes poison only by a response to it alone.
 func cuts(n int, named []sarama.ProduceResponseRecordError) []int {
-	guilty := n
+	first := n
 	for _, e := range named {
 		if i := int(e.BatchIndex); i >= 0 {
-			guilty = min(guilty, i)
+			first = min(first, i)
 		}
 	}
-	if guilty >= n {
+	if first >= n {
 		return []int{n / 2}
 	}
 	var at []int
-	for _, i := range []int{guilty, guilty + 1} {
+	for _, i := range []int{first, first + 1} {
 		if i > 0 && i < n {
 			at = append(at, i)
 		}
@@ -288,7 +284,7 @@ func cuts(n int, named []sarama.ProduceResponseRecordError) []int {
 	return at
 }
 
-// divide splits the head; the parts get numbers when they are sent.
+// divide splits the head. The parts are numbered when they are sent.
 func (p *Publisher) divide(part *partition, at []int) {
 	b := part.queue[0]
 	part.pending -= b.size
@@ -299,7 +295,7 @@ func (p *Publisher) divide(part *partition, at []int) {
 	part.replaceHead(parts)
 }
 
-// refuse declares the only record of the head poison.
+// refuse marks the head's only record as poison.
 func (p *Publisher) refuse(part *partition, reason string, err error) {
 	b := part.queue[0]
 	b.poison = p.poisonOf(b.first(), part.topic.name, part.index, reason, err)
@@ -313,11 +309,11 @@ func (p *Publisher) die(err error) {
 	p.stop()
 }
 
-// recovered ends what an acknowledgement ends: a stall, and the use of the second connection.
+// recovered ends a partition's stall and its use of the second connection.
 func (p *Publisher) recovered(part *partition) {
 	if part.aside {
 		part.aside = false
-		p.house(part)
+		p.assignSender(part)
 	}
 	if part.stall != "" {
 		part.stall = ""
@@ -328,20 +324,20 @@ func (p *Publisher) recovered(part *partition) {
 	part.topic.stall = ""
 }
 
-// acknowledge reports batches and gives their memory back.
+// acknowledge reports acknowledged batches and frees their memory.
 func (p *Publisher) acknowledge(acked []*batch, r *request) {
-	instead := p.tell(acked)
+	replacements := p.reportAcked(acked)
 	p.mu.Lock()
 	defer p.unlock()
-	p.instead -= instead
+	p.replacements -= replacements
 	r.sender.seqs = append(r.sender.seqs, r.seqs[:0])
 	for _, b := range acked {
 		part := r.parts[slices.Index(r.batches, b)]
 		t := part.topic
-		if instead > 0 && p.parking != nil {
+		if replacements > 0 && p.parking != nil {
 			p.ackedLetters(part, b)
 		}
-		p.gone(b.count, b.window)
+		p.countDone(b.count, b.txnNum)
 		t.routed -= b.count
 		t.count(b, p.txn != nil)
 		p.txn.acknowledged(b)
@@ -350,31 +346,31 @@ func (p *Publisher) acknowledge(acked []*batch, r *request) {
 			p.route(t)
 		}
 	}
-	p.sweep(p.answeredAt)
-	p.lessCrowded()
+	p.sweep(p.respondedAt)
+	p.resumePoison()
 	p.wakePublish()
 	p.progress()
 }
 
-// tell reports acknowledged batches, and gives the number of records in them that were published instead of others. In a transaction they count only when
-// it is committed.
-func (p *Publisher) tell(acked []*batch) (instead int) {
+// reportAcked calls Options.Acked, except in a transaction, whose records count at the commit. It returns the number of
+// replacement records in the batches.
+func (p *Publisher) reportAcked(acked []*batch) (replacements int) {
 	p.ackMu.Lock()
 	defer p.ackMu.Unlock()
 	p.seqs = p.seqs[:0]
 	for _, b := range acked {
 		p.seqs = append(p.seqs, b.seqs...)
-		instead += b.instead
+		replacements += b.replacements
 	}
 	if p.txn != nil {
 		p.o.Step(StepAcknowledged)
-		return instead
+		return replacements
 	}
 	p.o.Acked(p.seqs)
-	return instead
+	return replacements
 }
 
-// failed remembers an error for [Stats].
+// failed records an error for [Stats].
 func (p *Publisher) failed(err error) {
 	p.lastErr, p.lastErrAt = err, time.Now()
 }
@@ -389,19 +385,19 @@ func (p *Publisher) stallPart(part *partition, reason string, now time.Time) {
 		part.since = now
 	}
 	part.stall = reason
-	if part.topic.stalledParts(reason) == 1 { // others follow for the same reason
+	if part.topic.stalledParts(reason) == 1 { // log only the first partition with this reason
 		p.o.Logger.Warn("partition stalled",
 			"topic", part.topic.name, "partition", part.index, "reason", reason, "err", p.lastErr)
 	}
 }
 
-// lead follows a broker's hint about the new leader, without waiting for metadata (KIP-951).
-func (p *Publisher) lead(part *partition, a *sarama.ProduceResponseBlock, endpoints []*sarama.ProduceResponseNodeEndpoint) {
+// lead follows a broker's hint about the new leader without waiting for metadata (KIP-951).
+func (p *Publisher) lead(part *partition, a *sarama.ProduceResponseBlock, resp *sarama.ProduceResponse) {
 	hint := a.CurrentLeader
 	if hint == nil || hint.LeaderID < 0 || hint.LeaderEpoch <= part.leaderEpoch {
 		return
 	}
-	for _, e := range endpoints {
+	for _, e := range resp.NodeEndpoints {
 		if e.NodeID == hint.LeaderID {
 			p.node(e.NodeID, hostPort(e.Host, e.Port))
 		}
@@ -410,5 +406,5 @@ func (p *Publisher) lead(part *partition, a *sarama.ProduceResponseBlock, endpoi
 		return
 	}
 	part.leader, part.leaderEpoch = hint.LeaderID, hint.LeaderEpoch
-	p.house(part)
+	p.assignSender(part)
 }

@@ -20,62 +20,61 @@ const (
 	laneAside  = 1 // for partitions that wait for replicas
 	lanes      = 2
 
-	// hugeRequest is from which size on a request, of one record then, is encoded only when what it came from is gone: one or two copies are made of
-	// it, and the buffers that the row went through would add two more.
+	// hugeRequest is the size above which a request, then of one record, is encoded only after a garbage collection.
+	// Encoding makes one or two copies, and the row's dead buffers would add two more.
 	hugeRequest = 4 << 20
 
-	// produceTimeout is how long a broker may wait for replicas before it answers with code 7. A connection is served one request at a
-	// time, so this bounds how long a partition short of replicas holds up its neighbours.
+	// produceTimeout is how long a broker may wait for replicas before it returns code 7. A broker serves a connection's
+	// requests one at a time, so this bounds how long a partition that lacks replicas delays the others.
 	produceTimeout = 2500 * time.Millisecond
-	// answerTimeout is how long the oldest request of a connection may be without an answer.
-	answerTimeout = produceTimeout + 3*time.Second
+	// responseTimeout is how long a connection's oldest request may wait for its response.
+	responseTimeout = produceTimeout + 3*time.Second
 
 	// eventHubsTimeout replaces produceTimeout for Azure Event Hubs, which asks for more than 20 s.
 	eventHubsTimeout = 30 * time.Second
 
-	// openTimeout bounds the question for the versions on a new connection.
+	// openTimeout bounds the ApiVersions request on a new connection.
 	openTimeout = 2500 * time.Millisecond
 
-	maxInFlight = 3 // requests of a connection: a broker works on one at a time, the next ones wait in its socket
-	// worthwhile is what there has to be, in bytes before compression, for a request beside one in flight: the broker looks at it only when it has answered that one,
-	// and until then more may come.
-	worthwhile  = wakePending
-	produceCall = 0 // the number of the call
+	maxInFlight = 3 // requests per connection; the broker handles one while the rest wait in its socket
+	// minPipelined is the minimum uncompressed size of a request while another is in flight. The broker reads it only
+	// after responding to that one, and more records may arrive until then.
+	minPipelined = wakePending
+	produceKey   = 0 // Produce's API key
 
-	askAgain = 20 * time.Millisecond // while Options.Allowed gives false
+	allowedPoll = 20 * time.Millisecond // while Options.Allowed returns false
 )
 
-// node is a broker as metadata names it.
+// node is a broker listed in metadata.
 type node struct {
 	id    int32
 	addr  string
-	lanes [lanes]*sender // made when they are needed
+	lanes [lanes]*sender // created on demand
 }
 
-// sender owns one connection to a node and what is sent over it. Fields below p are guarded by the lock of the Publisher, those of the
-// last group belong to its goroutine.
+// sender owns one connection to a node and sends its requests. The Publisher's lock guards the fields after p, except
+// for the last group, which the sender's goroutine owns.
 type sender struct {
 	node *node
-	lane int
 	wake chan struct{}
 
-	extraTimeout time.Duration // of the settings
+	extraTimeout time.Duration // settings.extraTimeout
 
-	p         *Publisher
-	retired   bool         // its node is forgotten, so no partition uses it again
-	ready     []*partition // to be sent, in this order
-	requests  []*request   // in flight
-	seqs      [][]uint64   // of requests that were acknowledged, to be used again
-	link      *conn.Link   // nil without a connection
-	closed    *conn.Link   // the last connection on which a request failed
-	answered  time.Time    // when an answer came last
-	late      int          // connections that were ended since then for the lack of one, 3 at most
-	opening   *conn.Link   // while it is dialed
-	openingAt time.Time
-	failures  int
-	lastErr   error
-	rest      time.Time  // nothing is sent before, by the broker's wish
-	muted     *conn.Link // whose wish is longer than that
+	p           *Publisher
+	retired     bool         // its node is forgotten, so no partition uses it again
+	ready       []*partition // to be sent, in this order
+	requests    []*request   // in flight
+	seqs        [][]uint64   // buffers of acknowledged requests, for reuse
+	link        *conn.Link   // nil without a connection
+	closed      *conn.Link   // the last connection on which a request failed
+	responded   time.Time    // time of the last response
+	late        int          // connections cut since then for a timeout, at most maxDoublings
+	opening     *conn.Link   // the connection being dialed
+	openingAt   time.Time
+	failures    int
+	lastErr     error
+	pausedUntil time.Time  // nothing is sent before this time
+	muted       *conn.Link // a connection that the broker throttles for even longer
 
 	pipe    *produce.Pipe // of link
 	encoder produce.Encoder
@@ -88,37 +87,32 @@ type request struct {
 	parts   []*partition
 	batches []*batch
 	size    int // upper bound of its bytes, by the batches before compression
-	encoded int // its bytes as a broker counts them
+	encoded int // its size as a broker counts it
 	pipe    *produce.Pipe
 	version int16
 	seqs    []uint64 // of the records
 	sentAt  time.Time
-	late    bool // its connection was ended since there was no answer in time
+	late    bool // its connection was cut because a response was overdue
 }
 
-// sender gives the sender that a partition uses, starting it the first time.
+// senderOf returns the sender for one of a node's lanes, starting it on first use.
 func (p *Publisher) senderOf(n *node, aside bool) *sender {
 	lane := laneNormal
 	if aside {
 		lane = laneAside
 	}
 	if n.lanes[lane] == nil {
-		s := &sender{node: n, lane: lane, wake: make(chan struct{}, 1), extraTimeout: p.o.extraTimeout, p: p}
+		s := &sender{node: n, wake: make(chan struct{}, 1), extraTimeout: p.o.extraTimeout, p: p}
 		n.lanes[lane] = s
 		if !p.closed {
-			p.start(s.run) // stopped by ctx
+			p.start(s.run)
 		}
 	}
 	return n.lanes[lane]
 }
 
-// notify makes the sender look for work. It does not block.
-func (s *sender) notify() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
+// notify wakes the sender. It does not block.
+func (s *sender) notify() { signal(s.wake) }
 
 // run sends what is ready until ctx ends or the sender is retired.
 func (s *sender) run(ctx context.Context) {
@@ -137,7 +131,7 @@ func (s *sender) run(ctx context.Context) {
 	}
 }
 
-// step sends one request. False means that there is nothing to do, or that the wait after a failure was cut by the end of ctx.
+// step sends at most one request. It returns false if there is nothing to do or ctx has ended.
 func (s *sender) step(ctx context.Context) bool {
 	if !s.pending() {
 		return false
@@ -154,7 +148,7 @@ func (s *sender) step(ctx context.Context) bool {
 		return false
 	}
 	if r.size > hugeRequest {
-		runtime.GC() // tens of milliseconds, beside hundreds for the request
+		runtime.GC() // tens of milliseconds, while the request takes hundreds
 	}
 	frame := s.encode(r)
 	r.encoded = len(frame) - 4 // without the length prefix
@@ -170,7 +164,7 @@ func (s *sender) step(ctx context.Context) bool {
 	return true
 }
 
-// permitted waits until the request may be sent; false means that ctx has ended.
+// permitted waits until the request may be sent. It returns false if ctx ends.
 func (s *sender) permitted(ctx context.Context, r *request) bool {
 	for {
 		s.pipe.Renew()
@@ -192,7 +186,8 @@ func (s *sender) permitted(ctx context.Context, r *request) bool {
 	return true
 }
 
-// pending tells whether there is something to send and a free slot; while a request is under way, whether what waits is worth another.
+// pending reports whether to send a request now. That needs a ready partition, a free slot and, while another request
+// is in flight, minPipelined bytes.
 func (s *sender) pending() bool {
 	s.p.mu.Lock()
 	defer s.p.mu.Unlock()
@@ -207,14 +202,14 @@ func (s *sender) pending() bool {
 		if len(s.requests) == 0 {
 			return true
 		}
-		if have += part.pending; have >= worthwhile {
+		if have += part.pending; have >= minPipelined {
 			return true
 		}
 	}
 	return false
 }
 
-// connect gives a usable connection.
+// connect returns a usable connection, dialing if needed.
 func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 	p := s.p
 	p.mu.Lock()
@@ -224,7 +219,7 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 		return l, nil
 	}
 	s.disconnect()
-	l, err := conn.Dial(ctx, &p.o.conn, addr, answerTimeout<<doublings, func(l *conn.Link) {
+	l, err := conn.Dial(ctx, &p.o.conn, addr, responseTimeout<<doublings, func(l *conn.Link) {
 		p.mu.Lock()
 		s.opening, s.openingAt = l, time.Now()
 		p.startWatch(s.openingAt)
@@ -246,11 +241,11 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 	return l, nil
 }
 
-// open makes the pipe of a new connection.
+// open creates the pipe for a new connection.
 func (s *sender) open(l *conn.Link, timeout time.Duration) error {
 	limit := time.AfterFunc(timeout, l.Cut)
 	defer limit.Stop()
-	newest, err := l.Newest(produceCall)
+	newest, err := l.Newest(produceKey)
 	version, ok := produce.VersionFor(min(newest, s.p.o.produceVersion()))
 	if s.p.o.byTopicID && newest >= produce.VersionByID {
 		version = produce.VersionByID
@@ -267,11 +262,11 @@ func (s *sender) open(l *conn.Link, timeout time.Duration) error {
 		return s.p.o.conn.Explain(l, s.node.addr, err)
 	}
 	s.pipe = pipe
-	s.p.start(func(context.Context) { pipe.Run() }) // ended by the end of the connection
+	s.p.start(func(context.Context) { pipe.Run() }) // ends with the connection
 	return nil
 }
 
-// disconnect drops the connection. Requests on it get their callbacks.
+// disconnect drops the connection, which fails its requests.
 func (s *sender) disconnect() {
 	s.p.mu.Lock()
 	l := s.link
@@ -282,7 +277,7 @@ func (s *sender) disconnect() {
 	}
 }
 
-// pause waits after a failed connect. The partitions may have moved to another sender by then.
+// pause backs off after a failed connect. The partitions may move to another sender meanwhile.
 func (s *sender) pause(ctx context.Context, err error) bool {
 	p := s.p
 	if ctx.Err() != nil {
@@ -302,7 +297,7 @@ func (s *sender) pause(ctx context.Context, err error) bool {
 	now := time.Now()
 	for _, part := range s.ready {
 		if part.sender == s {
-			p.want(part.topic, 0)
+			p.scheduleRefresh(part.topic, 0)
 			if part.overdue(now) {
 				p.stallPart(part, StallUnreachable, now)
 			}
@@ -312,7 +307,7 @@ func (s *sender) pause(ctx context.Context, err error) bool {
 	return backoff.Sleep(ctx, wait) == nil
 }
 
-// collect makes a request of the heads of ready partitions, nil if there is none.
+// collect builds a request from the heads of the ready partitions. It returns nil if there are none.
 func (s *sender) collect(l *conn.Link) *request {
 	p := s.p
 	p.mu.Lock()
@@ -321,7 +316,7 @@ func (s *sender) collect(l *conn.Link) *request {
 	i := 0
 	for ; i < len(s.ready); i++ {
 		part := s.ready[i]
-		if part.sender == s && part.wants() && part.queue[0].poison == nil {
+		if part.sender == s && part.sendable() && part.queue[0].poison == nil {
 			if p.o.PublishTime != nil {
 				p.restamp(part)
 			}
@@ -334,7 +329,7 @@ func (s *sender) collect(l *conn.Link) *request {
 			p.kick(part)
 			continue
 		}
-		if part.wants() && part.queue[0].poison == nil && !p.sift(part) {
+		if part.sendable() && part.queue[0].poison == nil && !p.divertParked(part) {
 			p.take(part, r)
 		}
 	}
@@ -375,16 +370,16 @@ func (r *request) fits(part *partition) bool {
 	return len(r.batches) == 0 || r.size+part.headSize() <= r.sender.p.o.sharedRequest
 }
 
-// take puts the head of a partition into a request.
+// take adds a partition's head to a request.
 func (p *Publisher) take(part *partition, r *request) {
 	b := part.queue[0]
 	if !part.number(b, p.producer, p.epoch) {
-		p.control.notify() // kicks the partition when the id is there
+		p.control.notify() // it kicks the partition once there is a producer id
 		return
 	}
 	p.metrics.attempts.Add(float64(b.count))
 	b.sealed = true
-	part.flying = r
+	part.inFlight = r
 	part.pending -= b.size
 	if len(part.queue) == 1 {
 		part.due = false
@@ -394,7 +389,7 @@ func (p *Publisher) take(part *partition, r *request) {
 	r.size += part.headSize()
 }
 
-// encode makes the bytes of the request, which are valid until the next one.
+// encode returns the request's bytes, which are valid until the next call.
 func (s *sender) encode(r *request) []byte {
 	order, topics := r.byTopic()
 	head := produce.Head{
@@ -420,7 +415,7 @@ func (s *sender) encode(r *request) []byte {
 	return e.End()
 }
 
-// byTopic gives the indexes of the batches with those of a topic side by side, and the number of topics.
+// byTopic returns the indexes of the batches grouped by topic, and the number of topics.
 func (r *request) byTopic() (order []int, topics int) {
 	order = make([]int, len(r.parts))
 	seen := make(map[*topic]int, 1)
@@ -436,7 +431,8 @@ func (r *request) byTopic() (order []int, topics int) {
 	return order, len(seen)
 }
 
-// encodeBatch also notes whose acknowledgement the batch's is: its records are read here anyway, and are out of the caches when the answer comes.
+// encodeBatch encodes a batch and collects its sequence numbers. The records are in the CPU cache now, and will not be
+// when the response arrives.
 func (s *sender) encodeBatch(r *request, partition int32, b *batch) {
 	e := &s.encoder
 	e.BeginBatch(produce.Batch{
@@ -444,15 +440,15 @@ func (s *sender) encodeBatch(r *request, partition int32, b *batch) {
 		ProducerID: b.pid, Epoch: b.epoch, Sequence: b.sequence, Transactional: s.p.txn != nil,
 	})
 	from := len(r.seqs)
-	b.instead = 0
+	b.replacements = 0
 	for _, chunk := range b.chunks {
 		for len(chunk) > 0 {
 			var rec entry
 			rec, chunk = firstEntry(chunk)
 			e.Record(rec.millis()-b.base, rec.wire())
 			r.seqs = append(r.seqs, rec.seq())
-			if rec.instead() {
-				b.instead++
+			if rec.isReplacement() {
+				b.replacements++
 			}
 		}
 	}
@@ -460,18 +456,18 @@ func (s *sender) encodeBatch(r *request, partition int32, b *batch) {
 	b.seqs = r.seqs[from:len(r.seqs):len(r.seqs)]
 }
 
-// allowed waits for permission to send; false means that ctx has ended.
+// allowed waits until Options.Allowed returns true. It returns false if ctx ends.
 func (s *sender) allowed(ctx context.Context) bool {
 	for !s.p.o.Allowed() {
-		if backoff.Sleep(ctx, askAgain) != nil {
+		if backoff.Sleep(ctx, allowedPoll) != nil {
 			return false
 		}
 	}
 	return ctx.Err() == nil
 }
 
-// produceVersion is the newest version of the produce request under the configured protocol. Version 8 adds the errors of single
-// records (KIP-467), version 10 the new leader in the answer (KIP-951).
+// produceVersion returns the newest version of Produce that the configured protocol allows. Version 8 adds record
+// errors (KIP-467), and version 10 the new leader (KIP-951).
 func (s *settings) produceVersion() int16 {
 	switch {
 	case s.version.IsAtLeast(sarama.V3_7_0_0):

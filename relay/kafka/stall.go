@@ -22,13 +22,13 @@ func (p *Publisher) failedAgain(part *partition, now time.Time) {
 	if part.failures++; part.failures == 1 {
 		part.failingSince = now
 	}
-	lasting := part.failures >= failuresBeforeStall && now.Sub(part.failingSince) > stallAfter
-	if lasting && (part.stall == "" || part.stall == StallFailing) {
+	persistent := part.failures >= failuresBeforeStall && now.Sub(part.failingSince) > stallAfter
+	if persistent && (part.stall == "" || part.stall == StallFailing) {
 		p.stallPart(part, StallFailing, now)
 	}
 }
 
-// sweep stalls what is left behind. It is called at acknowledgements: without any, the whole relay counts as stuck.
+// sweep stalls what waits while others flow. It runs at acknowledgements: without any, the whole relay is stuck.
 func (p *Publisher) sweep(now time.Time) {
 	if now.Sub(p.sweptAt) < sweepEvery {
 		return
@@ -42,7 +42,7 @@ func (p *Publisher) sweep(now time.Time) {
 		return
 	}
 	waits := func(queue []*batch) bool {
-		return len(queue) > 0 && queue[0].window == p.sending && old(queue[0].openedAt)
+		return len(queue) > 0 && queue[0].txnNum == p.sending && old(queue[0].openedAt)
 	}
 	for _, t := range p.topics {
 		if t.stall != "" {
@@ -52,7 +52,7 @@ func (p *Publisher) sweep(now time.Time) {
 			p.stallTopic(t, StallFailing, errLeftBehind, now)
 		}
 		for _, part := range t.parts {
-			inTurn := (part.scheduled || part.flying != nil) && part.sender != nil && !old(part.sender.answered)
+			inTurn := (part.scheduled || part.inFlight != nil) && part.sender != nil && !old(part.sender.responded)
 			if part.stall == "" && !inTurn && old(part.ackedAt) && waits(part.queue) {
 				p.failed(errLeftBehind)
 				p.stallPart(part, StallFailing, now)

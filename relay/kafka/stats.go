@@ -9,64 +9,65 @@ import (
 
 // Stats is the state of a [Publisher] at one moment, for /readyz and /status.
 type Stats struct {
-	// InFlightRecords and InFlightBytes were accepted and are not acknowledged; bytes are memory, as the window counts them.
+	// InFlightRecords and InFlightBytes count what is accepted and not acknowledged. The bytes are memory, as
+	// Options.Window counts it.
 	InFlightRecords int
 	InFlightBytes   int64
-	// HeldRecords are those of them that halted partitions hold: poison records and what is behind them.
+	// HeldRecords counts those in halted partitions: the poison records and everything after them.
 	HeldRecords int
-	// ParkedKeys are those whose records become dead letters, see [Parking].
+	// ParkedKeys counts the keys whose records become dead letters; see [Parking].
 	ParkedKeys int
-	// OldestAge is how long the oldest of them has waited, 0 without one.
+	// OldestAge is how long the oldest record in flight has waited, or 0.
 	OldestAge time.Duration
 	// AgeRatio is the highest age of a record, waiting or acknowledged in the last five minutes, as a fraction of the age
 	// at which its topic deletes or rejects records.
 	AgeRatio float64
 	// Warnings name the topics whose records have reached half that age, and say what to do.
 	Warnings []string
-	// Stalled are topics with records that cannot be published at present, by name.
+	// Stalled are the topics with records that cannot be published now, sorted by name.
 	Stalled []Stall
-	// Halted are the poison records that stop a partition.
+	// Halted are the poison records that have halted a partition.
 	Halted []*PoisonError
-	// Connected are the addresses of brokers that records can go to right now.
+	// Connected are the addresses of the brokers with an open produce connection.
 	Connected []string
-	// NoProducerID is why no broker has given a producer id yet, which is the first thing asked of the cluster; empty before the first
-	// attempt has failed and once there is one.
+	// NoProducerID is why there is no producer id, the first thing that the publisher requests. It is empty until an
+	// attempt fails, and once there is an id.
 	NoProducerID string
-	// LastAnswer is when any broker answered last, zero if none has yet. One is asked when none was heard of for 5 s, so a time of more
-	// than 10 s ago means that Kafka cannot be reached, whether or not there is anything to send.
+	// LastAnswer is when a broker last responded, or zero. By default a broker is pinged after 5 s of silence, so a time
+	// over 10 s ago means that Kafka is unreachable, even if there is nothing to send.
 	LastAnswer time.Time
-	// LastError is the newest failure, nil if there was none since the start. It may be healed long since.
+	// LastError is the latest error, or nil. It may have been resolved long ago.
 	LastError   error
 	LastErrorAt time.Time
 }
 
-// Stall is a topic that stands still.
+// Stall describes a stalled topic.
 type Stall struct {
 	Topic string
 	// Reason is one of the Stall constants.
 	Reason string
 	Since  time.Time
-	// Partitions that stand still; empty if it is the whole topic.
+	// Partitions are the stalled partitions, or empty if the whole topic is stalled.
 	Partitions []int32
-	// Err is the latest error behind the stall; it may be nil where Reason says it all.
+	// Err is the latest error that caused the stall. It may be nil.
 	Err error
 }
 
-// Stats gives the state of the moment. It takes a short lock.
+// Stats returns the current state. It holds the lock briefly.
 func (p *Publisher) Stats() Stats {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
 	s := Stats{
 		InFlightRecords: p.outstanding + p.txn.uncommitted(), InFlightBytes: p.chunks.used, HeldRecords: p.held,
-		NoProducerID: p.noProducerID, LastAnswer: p.answeredAt, LastError: p.lastErr, LastErrorAt: p.lastErrAt,
+		NoProducerID: p.noProducerID, LastAnswer: p.respondedAt, LastError: p.lastErr, LastErrorAt: p.lastErrAt,
 	}
 	if s.InFlightRecords > 0 {
 		s.OldestAge = p.txn.oldest(now)
 	}
 	if p.txn != nil {
-		if fault := p.txn.coordinator.Fault(); fault != nil {
-			s.LastError, s.LastErrorAt = fault, now
+		if err := p.txn.coordinator.Fault(); err != nil {
+			s.LastError, s.LastErrorAt = err, now
 		}
 	}
 	if p.parking != nil {

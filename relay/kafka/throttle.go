@@ -8,31 +8,32 @@ import (
 )
 
 const (
-	// defaultMaxThrottle bounds how long a broker's wish to be left alone is heeded (KIP-219). A broker asks for whatever its quota says, minutes for
-	// one far below the load, ignores the connection for that long, and does not take it back when the quota is lifted.
+	// defaultMaxThrottle bounds the pause that a broker can request (KIP-219). With a quota far below the load, a broker
+	// requests minutes and ignores the connection for that long, even if the quota is lifted.
 	defaultMaxThrottle = 15 * time.Second
-	// shortThrottle is a pause that is no news.
+	// shortThrottle is the shortest pause that is reported as an error.
 	shortThrottle = 500 * time.Millisecond
 )
 
-// throttle takes a broker's wish that nothing is sent to it for a while.
-func (p *Publisher) throttle(s *sender, l *conn.Link, wish time.Duration) {
-	if until := time.Now().Add(min(wish, p.o.MaxThrottle)); until.After(s.rest) {
-		s.rest = until
+// throttle pauses a sender as its broker requests.
+func (p *Publisher) throttle(s *sender, l *conn.Link, pause time.Duration) {
+	if until := time.Now().Add(min(pause, p.o.MaxThrottle)); until.After(s.pausedUntil) {
+		s.pausedUntil = until
 	}
-	if wish > p.o.MaxThrottle {
+	if pause > p.o.MaxThrottle {
 		s.muted = l
 	}
-	if wish >= shortThrottle {
-		p.failed(fmt.Errorf("broker %s throttles the relay for %v: the producer quota is exceeded", s.node.addr, wish))
+	if pause >= shortThrottle {
+		p.failed(fmt.Errorf("broker %s throttles the relay for %v: the producer quota is exceeded", s.node.addr, pause))
 	}
 }
 
-// throttled gives how long the sender has to wait. Once it has not to, a connection that the broker ignores for longer is given up.
+// throttled returns how long the sender must still wait. After that, it cuts a connection that the broker would ignore
+// for longer.
 func (s *sender) throttled() time.Duration {
 	s.p.mu.Lock()
 	defer s.p.mu.Unlock()
-	if rest := time.Until(s.rest); rest > 0 {
+	if rest := time.Until(s.pausedUntil); rest > 0 {
 		return rest
 	}
 	if s.muted != nil {

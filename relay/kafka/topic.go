@@ -10,30 +10,30 @@ import (
 )
 
 const (
-	// defaultMaxMessage is max.message.bytes of a broker that nobody configured.
+	// defaultMaxMessage is Kafka's default max.message.bytes.
 	defaultMaxMessage = 1<<20 + 12
-	// unknownMargin is kept below the default where the topic's own limit may not be read.
+	// unknownMargin is subtracted from that default if the topic's own limit cannot be read.
 	unknownMargin = 1 << 10
-	// stickyBytes is how much of the records without a key goes to one partition before the next one is taken.
+	// stickyBytes is how many bytes of keyless records go to one partition before the next is chosen.
 	stickyBytes = 16 << 10
-	// freshEnough is how old the knowledge about a topic may be when a record is refused by it.
+	// freshEnough is the maximum age of metadata and limits by which a record is rejected.
 	freshEnough = 5 * time.Second
-	// maxMillis is the last timestamp that has a number of nanoseconds, which consumers count (sarama does), in the year 2262.
+	// maxMillis, in the year 2262, is the last timestamp that fits in int64 nanoseconds, as consumers such as sarama need.
 	maxMillis = math.MaxInt64 / int64(time.Millisecond)
-	// clockSlack is how far the clocks of broker and relay may be apart before a timestamp is refused here and not by the broker.
+	// clockSlack allows for clock skew. A timestamp this close to its topic's bound is left for the broker to check.
 	clockSlack = time.Minute
-	// encodeLimit is what no request can carry.
+	// encodeLimit is the size of the largest record that is sent.
 	encodeLimit = 96 << 20
 )
 
-// topic is what is known of a topic. The lock of the Publisher guards it.
+// topic is the state of one topic. The Publisher's lock guards it. Its states are:
 //
-//	unknown   no answer of a broker about it yet: partitions empty
-//	ready     records go to partitions
-//	settling  it has more partitions than are in use (grown): records wait in unrouted until none is in a partition
-//	doubtful  a record did not pass the checks of new knowledge: what follows waits in unrouted until it was judged
+//	unknown   there is no metadata yet, and parts is empty
+//	ready     records go straight to partitions
+//	grown     it has new partitions: records wait in unrouted until the old ones are empty
+//	blocked   a record failed a check on fresh metadata: later ones wait in unrouted until it is resolved
+//	checking  a record failed a check on stale metadata: it and later ones wait in unrouted for a refresh
 //	outdated  it may have been re-created: nothing is sent until new metadata is applied
-//	checking  a record did not pass the checks of old knowledge: it and what follows wait in unrouted for new knowledge
 type topic struct {
 	name  string
 	id    string // 16 bytes; empty if the brokers report none
@@ -44,17 +44,17 @@ type topic struct {
 	outdatedAt time.Time // zero unless it is outdated
 
 	limits   limits
-	limitsAt time.Time // when limits were read, zero = not yet
+	limitsAt time.Time // when limits were read, or zero
 	metaAt   time.Time // when the partitions were read
 
 	unrouted []*batch
 	routed   int   // records in partitions
-	timely   int64 // milliseconds; the newest time that clock saw
+	lastNow  int64 // the latest time that clock read, in milliseconds
 	checking bool
-	doubtful int // batches in partitions that block the topic; see batch.blocks
+	blockers int // batches in partitions that block the topic; see batch.blocks
 
-	refreshAt time.Time // when metadata is wanted, zero = not
-	askedAt   time.Time // when it was asked for last
+	refreshAt time.Time // when the next refresh is due, or zero
+	askedAt   time.Time // when metadata was last requested
 	limitsOld bool
 	failures  int
 
@@ -69,21 +69,21 @@ type topic struct {
 	stickyBytes int
 
 	metrics topicMetrics
-	// What was acknowledged and is not committed; own is the topic of checkpoints, whose records are not counted.
+	// own marks the checkpoint topic, whose records are not counted. records and bytes are acknowledged but uncommitted.
 	own     bool
 	records int
 	bytes   int
 }
 
-// wait puts records behind those of their window that wait for the topic.
+// wait adds a batch to unrouted, after the others of its transaction.
 func (t *topic) wait(b *batch) {
 	t.unrouted = append(t.unrouted, b)
-	for i := len(t.unrouted) - 1; i > 0 && t.unrouted[i-1].window > b.window; i-- {
+	for i := len(t.unrouted) - 1; i > 0 && t.unrouted[i-1].txnNum > b.txnNum; i-- {
 		t.unrouted[i-1], t.unrouted[i] = b, t.unrouted[i-1]
 	}
 }
 
-// count notes an acknowledged batch, at once or when its window is committed.
+// count adds an acknowledged batch to the metrics, now or, if later is set, at the commit.
 func (t *topic) count(b *batch, later bool) {
 	switch {
 	case t.own:
@@ -96,37 +96,38 @@ func (t *topic) count(b *batch, later bool) {
 	}
 }
 
-// open tells whether a record may go to its partition at once.
+// open reports whether a record may go straight to its partition.
 func (t *topic) open() bool {
 	return len(t.parts) > 0 && t.grown == 0 && len(t.unrouted) == 0 && !t.limitsAt.IsZero()
 }
 
-// fresh tells whether the topic is known well enough to refuse a record.
+// fresh reports whether the metadata and limits are recent enough to reject a record.
 func (t *topic) fresh(now time.Time) bool {
 	return now.Sub(t.metaAt) < freshEnough && now.Sub(t.limitsAt) < freshEnough
 }
 
-// unblock lets the records behind b go on once b is judged.
+// unblock lets the records after b be routed once b is resolved.
 func (t *topic) unblock(b *batch) {
 	if b.blocks {
 		b.blocks = false
-		t.doubtful--
+		t.blockers--
 	}
 }
 
-// clock gives the time for check, zero where the record's timestamp is good whatever the time is: rows of the past and the present are, in a topic that takes old
-// ones, and asking the clock for each costs as much as its lock.
+// clock returns the current time for check, or zero if the timestamp is valid regardless: it is not in the future and
+// the topic accepts any age. Reading the time for every record would cost as much as taking the lock.
 func (t *topic) clock(millis int64) time.Time {
 	l := &t.limits
-	if !l.checkTime || l.before == unlimited && millis <= t.timely {
+	if !l.checkTime || l.before == unlimited && millis <= t.lastNow {
 		return time.Time{}
 	}
 	now := time.Now()
-	t.timely = now.UnixMilli() // the time only grows, so what was no future then is none later
+	t.lastNow = now.UnixMilli() // a timestamp that is not in the future now never will be
 	return now
 }
 
-// check tells whether the topic as it is known can take the record; now is of clock. A verdict of old knowledge has to be confirmed by new.
+// check returns why the topic would reject a record, or a nil error. now comes from clock. A rejection on stale
+// metadata must be confirmed after a refresh.
 func (t *topic) check(key []byte, body int, millis int64, want int32, now time.Time) (reason string, err error) {
 	l := &t.limits
 	if want != router.AnyPartition && int(want) >= len(t.parts) {
@@ -155,7 +156,7 @@ func (t *topic) check(key []byte, body int, millis int64, want int32, now time.T
 	return "", nil
 }
 
-// checkAlways covers what no topic takes.
+// checkAlways rejects what no topic could accept.
 func checkAlways(name string, size int, millis int64, want int32) (reason string, err error) {
 	switch {
 	case millis < 0 || millis > maxMillis:
@@ -171,7 +172,7 @@ func checkAlways(name string, size int, millis int64, want int32) (reason string
 	return "", nil
 }
 
-// choose gives the partition of a record.
+// choose returns a record's partition.
 func (t *topic) choose(partitioner func([]byte, int32) int32, key []byte, want int32, size int) *partition {
 	if want >= 0 {
 		return t.parts[want]
@@ -203,7 +204,7 @@ func (t *topic) nextSticky() {
 	}
 }
 
-// stalledParts counts the partitions that stand still for a reason, "" = any.
+// stalledParts counts the partitions that are stalled for a reason, or for any if it is "".
 func (t *topic) stalledParts(reason string) (n int) {
 	for _, part := range t.parts {
 		if part.stall != "" && (reason == "" || part.stall == reason) {
@@ -213,7 +214,7 @@ func (t *topic) stalledParts(reason string) (n int) {
 	return n
 }
 
-// stalled notes that the topic stands still, and tells whether that is new.
+// stalled marks the topic as stalled and reports whether the reason is new.
 func (t *topic) stalled(reason string, now time.Time) bool {
 	if t.stall == reason {
 		return false

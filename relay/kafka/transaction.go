@@ -13,36 +13,36 @@ import (
 )
 
 const (
-	// windowRecords and windowBytes bound a window in a backlog, so that a transaction's fixed cost of some 50 ms is small beside it. Records leave the memory
-	// when they are acknowledged, so neither is held.
-	windowRecords = 150_000
-	windowBytes   = 64 << 20
-	// windowAge is how long a window may gather while records flow without a pause.
-	windowAge = time.Second
-	// noWindow is a window that no record belongs to.
-	noWindow = math.MaxUint32
+	// maxTxnRecords and maxTxnBytes bound a transaction in a backlog. They are large enough to amortize its fixed cost of
+	// about 50 ms. They do not affect memory, which is freed at each acknowledgement.
+	maxTxnRecords = 150_000
+	maxTxnBytes   = 64 << 20
+	// maxTxnAge is how long a transaction accepts records while they arrive without a pause.
+	maxTxnAge = time.Second
+	// noTxn is a transaction number that no record has.
+	noTxn = math.MaxUint32
 
 	addRetryMin = 100 * time.Millisecond
 	addRetryMax = 5 * time.Second
 
-	leaveTimeout = 700 * time.Millisecond
+	stopTimeout = 700 * time.Millisecond
 )
 
-// The steps of a transaction that Options.Step is told of.
+// The stages of a transaction, for Options.Step.
 const (
-	StepAdded        = "txn-added"        // partitions are a part of the transaction, nothing of them was sent
-	StepAcknowledged = "txn-acknowledged" // some records of the window are in the log
-	StepComplete     = "txn-complete"     // all are, the checkpoint as well; nothing is committed
-	StepCommitted    = "txn-committed"    // the coordinator has stored the commit, nobody here knows
+	StepAdded        = "txn-added"        // partitions have joined, and none of their records is sent
+	StepAcknowledged = "txn-acknowledged" // some of the records are in the log
+	StepComplete     = "txn-complete"     // all records and the checkpoint are in the log, uncommitted
+	StepCommitted    = "txn-committed"    // the commit is stored, and the publisher has not acted on it
 )
 
-// errUnknownFate is why a transaction is lost whose sequences are not known any more.
-var errUnknownFate = errors.New("a batch was refused after an attempt with an unknown outcome")
+// errUnknownOutcome aborts a transaction whose sequence numbers are no longer known.
+var errUnknownOutcome = errors.New("a batch was refused after an attempt with an unknown outcome")
 
-// transaction is the transactional part of a [Publisher]. Fields below mu's comment are guarded by the lock of the Publisher.
+// transaction is the transactional state of a [Publisher].
 //
-// A window is what one Kafka transaction holds. Records are accepted into the window p.window; those of p.sending may be sent. The two are the same until
-// Cut, which begins the next window; then they differ until Commit returns.
+// New records join transaction p.txnNum, and only those of p.sending are sent. The two are equal except between Cut,
+// which starts the next transaction, and the return of Commit.
 type transaction struct {
 	p           *Publisher
 	coordinator *txn.Coordinator
@@ -50,16 +50,15 @@ type transaction struct {
 	wake        chan struct{}
 	due         chan struct{}
 
-	// Guarded by the lock of the Publisher.
-	joining  []*partition // to be added to the transaction
-	added    uint32       // the last window in whose transaction partitions are
-	ready    bool         // there is a producer id
+	// Guarded by the Publisher's lock.
+	joining  []*partition // waiting to join the transaction
+	added    uint32       // the last transaction that any partition joined
 	records  int          // accepted since the last Cut
 	bytes    int
-	openedAt time.Time // of the first of them
-	cutAt    time.Time // openedAt of the window that was cut
-	flushed  bool      // nothing more came after some of them
-	asked    bool      // due was told since the last Cut
+	openedAt time.Time // when the first of them was accepted
+	cutAt    time.Time // openedAt of the transaction that was cut
+	flushed  bool      // Flush was called after some of them
+	signaled bool      // due was signaled since the last Cut
 	lost     error
 
 	pacer      pacer
@@ -73,39 +72,42 @@ func newTransaction(p *Publisher, c *txn.Coordinator) *transaction {
 	}
 }
 
-// Due receives when the open window should be cut: records are in it and nothing more is coming right now, or it is large or old. Only with a Coordinator.
+// Due returns a channel that receives when the open transaction should be cut: it has records and was flushed, or it is
+// large or old. It requires Options.Coordinator.
 func (p *Publisher) Due() <-chan struct{} { return p.txn.due }
 
-// Cut ends the open window: what was published before and the record, which says how far that is, become visible together when Commit has returned nil, or
-// never. What is published afterwards belongs to the next window, which is sent after that. Cut does not block; it belongs to the goroutine of Commit,
-// Publish must not run meanwhile, and one Commit follows each Cut. The error says that the record can never be accepted.
+// Cut adds rec, the checkpoint, to the open transaction and starts the next one. The records published before Cut and
+// rec become visible together or not at all; Commit returns nil once they are. Later records are sent only after that.
+//
+// Cut does not block. It must not run concurrently with Publish, and each Cut is followed by one Commit on the same
+// goroutine. It fails if rec is poison or the previous transaction is not committed.
 func (p *Publisher) Cut(rec *router.Record) error {
 	p.mu.Lock()
 	defer p.unlock()
-	if p.window != p.sending && p.sending != noWindow {
+	if p.txnNum != p.sending && p.sending != noTxn {
 		return errors.New("kafka: the previous transaction is not committed")
 	}
-	if bad := p.accept(rec, shapeOf(rec), mark{0, p.origin(rec), p.window}); bad != nil {
+	if bad := p.accept(rec, shapeOf(rec), mark{0, p.origin(rec), p.txnNum}); bad != nil {
 		return bad
 	}
 	p.recent.own = true
 	p.txn.pacer.pending += int64(shapeOf(rec).size)
-	p.window++
+	p.txnNum++
 	t := p.txn
 	t.cutAt = t.openedAt
 	if t.records == 0 {
 		t.cutAt = time.Now()
 	}
-	t.records, t.bytes, t.flushed, t.asked, t.committing = 0, 0, false, false, false
+	t.records, t.bytes, t.flushed, t.signaled, t.committing = 0, 0, false, false, false
 	p.flushAll()
 	return nil
 }
 
-// Commit waits until all of the window that was cut is in the log and makes it visible, on Kafka 4.3 and later by
-// waiting for its markers. An error of ctx leaves its fate open; any other says that the publisher has ended, with the
-// [*FatalError] that ended it.
+// Commit waits until the transaction that was cut is in the log, and commits it. On Kafka 4.3 and later it also waits
+// for the markers. After an error of ctx the outcome is unknown. Any other error means that the publisher has ended,
+// and wraps the [*FatalError] that ended it.
 func (p *Publisher) Commit(ctx context.Context) error {
-	if err := p.awaitWindow(ctx); err != nil {
+	if err := p.awaitAcked(ctx); err != nil {
 		return err
 	}
 	p.o.Step(StepComplete)
@@ -113,7 +115,7 @@ func (p *Publisher) Commit(ctx context.Context) error {
 	commit := func(ctx context.Context) error {
 		return txn.CommitAndConfirm(ctx, p.txn.coordinator, epochs, p.txn.unsettled)
 	}
-	if err := p.txn.insist(ctx, commit); err != nil {
+	if err := p.txn.retryRefused(ctx, commit); err != nil {
 		if ctx.Err() != nil {
 			return err
 		}
@@ -127,7 +129,7 @@ func (p *Publisher) Commit(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.unlock()
 	if p.txn.lost == nil {
-		p.sending = p.window
+		p.sending = p.txnNum
 	}
 	if now := p.txn.coordinator.Producer(); now.ID != p.producer || now.Epoch != p.epoch {
 		p.renumber(now)
@@ -146,7 +148,7 @@ func (p *Publisher) Commit(ctx context.Context) error {
 			p.kick(part)
 		}
 	}
-	p.txn.ask()
+	p.txn.signalDue()
 	return nil
 }
 
@@ -158,7 +160,7 @@ func (t *transaction) epochs() txn.Epochs {
 	epochs := txn.Epochs{}
 	for name, topic := range p.topics {
 		for _, part := range topic.parts {
-			if part.added == p.window-1 {
+			if part.added == p.txnNum-1 {
 				epochs[txn.Partition{Topic: name, Index: part.index}] = part.leaderEpoch
 			}
 		}
@@ -172,7 +174,7 @@ func (t *transaction) unsettled(changed, leaderless []txn.Partition) {
 	p.mu.Lock()
 	defer p.unlock()
 	for _, x := range changed {
-		p.want(p.topics[x.Topic], 0)
+		p.scheduleRefresh(p.topics[x.Topic], 0)
 	}
 	for _, x := range leaderless {
 		part := p.topics[x.Topic].parts[x.Index]
@@ -182,7 +184,7 @@ func (t *transaction) unsettled(changed, leaderless []txn.Partition) {
 	}
 }
 
-// renumber goes on with a new epoch, in which all sequences begin at 0. Nothing that was sent is outstanding.
+// renumber switches to a new epoch, in which all sequences start at 0. Nothing is in flight.
 func (p *Publisher) renumber(now txn.Producer) {
 	p.producer, p.epoch = now.ID, now.Epoch
 	for _, t := range p.topics {
@@ -192,14 +194,14 @@ func (p *Publisher) renumber(now txn.Producer) {
 	}
 }
 
-// awaitWindow waits until nothing of the window that was cut is outstanding.
-func (p *Publisher) awaitWindow(ctx context.Context) error {
+// awaitAcked waits until every record of the transaction that was cut is acknowledged.
+func (p *Publisher) awaitAcked(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.unlock()
 	p.txn.committing = true
 	p.drains++
 	defer func() { p.drains-- }()
-	for p.sending == noWindow || p.left[p.sending&1] > 0 {
+	for p.sending == noTxn || p.left[p.sending&1] > 0 {
 		if p.closed {
 			return p.endError()
 		}
@@ -220,9 +222,9 @@ func (p *Publisher) awaitWindow(ctx context.Context) error {
 	return nil
 }
 
-// join has a partition added to the transaction.
+// join asks for a partition to be added to the transaction.
 func (p *Publisher) join(part *partition) {
-	if part.adding || !part.wants() {
+	if part.adding || !part.sendable() {
 		return
 	}
 	part.adding = true
@@ -230,18 +232,19 @@ func (p *Publisher) join(part *partition) {
 	p.txn.notify()
 }
 
-// lose gives the transaction up after an answer that leaves no way to go on with it. Nothing more is sent.
-func (p *Publisher) lose(err error) {
+// failTxn abandons a transaction that cannot continue. Nothing more is sent.
+func (p *Publisher) failTxn(err error) {
 	if p.txn.lost == nil {
 		p.txn.lost = err
-		p.sending = noWindow
+		p.sending = noTxn
 		p.txn.notify()
 	}
 }
 
-// leave takes a new epoch at a stop, if that is soon done. That aborts an open transaction, which would hold consumers
-// up until its time-out. Where markers can be dropped, it also tells the next start that the last commit is confirmed.
-func (t *transaction) leave() {
+// abortOnStop takes a new epoch when the publisher stops, if that is quick. This aborts an open transaction, which
+// would block consumers until its timeout. Where markers can be dropped, it also shows the next start that the last
+// commit is confirmed.
+func (t *transaction) abortOnStop() {
 	p := t.p
 	p.mu.Lock()
 	used, open := p.fatal == nil && t.lost == nil && t.added > 0, t.added == p.sending
@@ -249,21 +252,16 @@ func (t *transaction) leave() {
 	if !used || !open && !txn.DropsMarkers(t.coordinator) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
-	_, _ = t.coordinator.Abort(ctx) // or the next instance does, or the time-out
+	_, _ = t.coordinator.Abort(ctx) // otherwise the next instance or the timeout aborts it
 }
 
-func (t *transaction) notify() {
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
-}
+func (t *transaction) notify() { signal(t.wake) }
 
 // run takes a producer epoch and then adds partitions until ctx ends or the transaction is lost.
 func (t *transaction) run(ctx context.Context) {
-	defer t.leave()
+	defer t.abortOnStop()
 	if !t.begin(ctx) {
 		return
 	}
@@ -279,7 +277,7 @@ func (t *transaction) run(ctx context.Context) {
 	}
 }
 
-// begin takes a new epoch, in which all sequences begin at 0, whoever has written under the one before.
+// begin takes a new epoch, so that all sequences start at 0 whoever used the previous one.
 func (t *transaction) begin(ctx context.Context) bool {
 	p := t.p
 	for failures := 0; ; failures++ {
@@ -287,7 +285,6 @@ func (t *transaction) begin(ctx context.Context) bool {
 		p.mu.Lock()
 		if err == nil {
 			p.producer, p.epoch, p.noProducerID = producer.ID, producer.Epoch, ""
-			t.ready = true
 			p.unlock()
 			return true
 		}
@@ -300,7 +297,8 @@ func (t *transaction) begin(ctx context.Context) bool {
 	}
 }
 
-// refused tells whether a person has to give a right, change a setting or make a topic, so that the call is worth repeating. Any other error ends the publisher.
+// refused records an error and reports whether to retry the call, because an operator can grant an ACL, change a
+// setting or create a topic. Any other error ends the publisher.
 func (t *transaction) refused(ctx context.Context, err error) bool {
 	t.p.failed(err)
 	var e *txn.Error
@@ -314,8 +312,8 @@ func (t *transaction) refused(ctx context.Context, err error) bool {
 	return false
 }
 
-// insist repeats a call that is refused until a person has helped.
-func (t *transaction) insist(ctx context.Context, call func(context.Context) error) error {
+// retryRefused repeats a call for as long as it is refused for a reason that an operator can fix.
+func (t *transaction) retryRefused(ctx context.Context, call func(context.Context) error) error {
 	for failures := 0; ; failures++ {
 		err := call(ctx)
 		var e *txn.Error
@@ -336,23 +334,23 @@ func isMissing(err error) bool {
 	return errors.As(err, &e) && e.Missing()
 }
 
-// pause waits before a refused call is repeated. False means that ctx has ended.
+// pause backs off before a refused call is repeated. It returns false if ctx ends.
 func (t *transaction) pause(ctx context.Context, failures int) bool {
 	return backoff.Sleep(ctx, backoff.Delay(failures+1, addRetryMin, addRetryMax)) == nil
 }
 
-// work adds the partitions that wait for it. False ends it.
+// work adds the waiting partitions to the transaction. It returns false if run should end.
 func (t *transaction) work(ctx context.Context) bool {
 	p := t.p
 	for failures := 0; ; failures++ {
 		p.mu.Lock()
-		lost, joining, window := t.lost, t.joining, p.sending
+		lost, joining, txnNum := t.lost, t.joining, p.sending
 		if lost == nil {
 			t.joining = nil
 		}
 		p.unlock()
 		if lost != nil {
-			t.bury(ctx, lost)
+			t.abort(ctx, lost)
 			return false
 		}
 		if len(joining) == 0 {
@@ -372,17 +370,17 @@ func (t *transaction) work(ctx context.Context) bool {
 		now := time.Now()
 		for _, part := range joining {
 			switch {
-			case gone: // metadata tells whether the topic comes back, and with which partitions
-				p.want(part.topic, 0)
+			case gone: // metadata will show whether the topic returns, and with which partitions
+				p.scheduleRefresh(part.topic, 0)
 			case refused:
 				p.stallPart(part, StallNotAuthorized, now)
 			case err == nil: // otherwise the transaction is lost
-				part.adding, part.added = false, window // it has not changed: these partitions have records of it
+				part.adding, part.added = false, txnNum // txnNum is still current, since these partitions hold its records
 				p.kick(part)
 			}
 		}
 		if err == nil {
-			t.added = window
+			t.added = txnNum
 		}
 		if refused {
 			t.joining = append(t.joining, joining...)
@@ -394,9 +392,9 @@ func (t *transaction) work(ctx context.Context) bool {
 	}
 }
 
-// bury finds out why the transaction was lost and ends the publisher.
-func (t *transaction) bury(ctx context.Context, lost error) {
-	err := t.insist(ctx, func(ctx context.Context) error { _, err := t.coordinator.Abort(ctx); return err })
+// abort aborts a lost transaction, which also shows whether the producer was fenced, and ends the publisher.
+func (t *transaction) abort(ctx context.Context, lost error) {
+	err := t.retryRefused(ctx, func(ctx context.Context) error { _, err := t.coordinator.Abort(ctx); return err })
 	if ctx.Err() != nil {
 		return
 	}
@@ -409,7 +407,7 @@ func (t *transaction) bury(ctx context.Context, lost error) {
 	t.p.die(&FatalError{Err: err})
 }
 
-// grew notes a record in the open window.
+// grew counts a record in the open transaction.
 func (t *transaction) grew(size int) {
 	if t == nil {
 		return
@@ -423,53 +421,50 @@ func (t *transaction) grew(size int) {
 		t.pacer.advance(t.openedAt, 0)
 		t.p.clock.arm(t.openedAt.Add(t.maxAge()))
 	}
-	if t.records >= windowRecords || t.bytes >= windowBytes {
-		t.ask()
+	if t.records >= maxTxnRecords || t.bytes >= maxTxnBytes {
+		t.signalDue()
 	}
 }
 
-// flush notes that nothing more comes right now.
+// flush makes the open transaction due if it has records.
 func (t *transaction) flush() {
 	if t.records > 0 {
 		t.flushed = true
-		t.ask()
+		t.signalDue()
 	}
 }
 
-// maxAge is how long a window may gather.
+// maxAge returns how long a transaction accepts records.
 func (t *transaction) maxAge() time.Duration {
-	return min(windowAge, t.coordinator.Timeout()/4)
+	return min(maxTxnAge, t.coordinator.Timeout()/4)
 }
 
-// age asks for the end of a window that is old, and gives the time of the next look; zero for none.
+// age signals that the open transaction is due if it is old. It returns when to check again, or zero.
 func (t *transaction) age(now time.Time) time.Time {
-	if t.records == 0 || t.asked {
+	if t.records == 0 || t.signaled {
 		return time.Time{}
 	}
 	if at := t.openedAt.Add(t.maxAge()); now.Before(at) {
 		return at
 	}
-	t.ask()
+	t.signalDue()
 	return time.Time{}
 }
 
-// ask says that the open window is due, if it is and the one before is committed.
-func (t *transaction) ask() {
+// signalDue notifies Due if the open transaction is due and the previous one is committed.
+func (t *transaction) signalDue() {
 	p := t.p
-	if t.asked || t.records == 0 || p.window != p.sending {
+	if t.signaled || t.records == 0 || p.txnNum != p.sending {
 		return
 	}
-	if !t.flushed && t.records < windowRecords && t.bytes < windowBytes && time.Since(t.openedAt) < t.maxAge() {
+	if !t.flushed && t.records < maxTxnRecords && t.bytes < maxTxnBytes && time.Since(t.openedAt) < t.maxAge() {
 		return
 	}
-	t.asked = true
-	select {
-	case t.due <- struct{}{}:
-	default:
-	}
+	t.signaled = true
+	signal(t.due)
 }
 
-// uncommitted counts the records that are in the log and not visible.
+// uncommitted counts the records that are acknowledged but not committed.
 func (t *transaction) uncommitted() (n int) {
 	if t == nil {
 		return 0
@@ -480,12 +475,12 @@ func (t *transaction) uncommitted() (n int) {
 	return n
 }
 
-// oldest is how long the oldest record waits for its commit.
+// oldest returns how long the oldest record has waited for its commit.
 func (t *transaction) oldest(now time.Time) time.Duration {
 	switch {
 	case t == nil:
 		return 0
-	case t.p.window != t.p.sending:
+	case t.p.txnNum != t.p.sending:
 		return now.Sub(t.cutAt)
 	case t.records > 0:
 		return now.Sub(t.openedAt)

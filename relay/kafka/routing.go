@@ -6,31 +6,31 @@ import (
 	"outbox-relay/router"
 )
 
-// hold keeps a record of a topic whose partitions cannot be used yet. Order within the topic is kept.
+// hold queues a record, in order, for a topic whose partitions cannot be used yet.
 func (p *Publisher) hold(t *topic, rec *router.Record, s shape, m mark) {
-	p.hurry(t)
+	p.refreshIfIdle(t)
 	var b *batch
 	if n := len(t.unrouted); n > 0 {
 		b = t.unrouted[n-1]
 	}
-	// Runs are kept short, so that their memory goes back step by step while they are routed.
-	if b == nil || b.size > maxChunk || b.sealed || b.window != m.window {
-		b = &batch{openedAt: time.Now(), window: m.window}
+	// Small batches let routing free their memory step by step.
+	if b == nil || b.size > maxChunk || b.sealed || b.txnNum != m.txnNum {
+		b = &batch{openedAt: time.Now(), txnNum: m.txnNum}
 		t.wait(b)
 	}
 	s.put(b.add(&p.chunks, s.size, s.body, rec.TimestampMillis), rec, m.seq, m.from)
-	p.count(s.size, m.window)
+	p.count(s.size, m.txnNum)
 }
 
-// place gives room for the entry of a record at the end of a partition.
-func (p *Publisher) place(part *partition, window uint32, n, body int, millis int64) []byte {
+// reserve returns n bytes for a record's entry at the end of a partition.
+func (p *Publisher) reserve(part *partition, txnNum uint32, n, body int, millis int64) []byte {
 	b := part.tail()
-	if b == nil || b.window != window || !b.fits(body, millis, min(part.topic.limits.maxMessage, p.o.MaxBatch)) {
-		b = &batch{openedAt: time.Now(), window: window}
+	if b == nil || b.txnNum != txnNum || !b.fits(body, millis, min(part.topic.limits.maxMessage, p.o.MaxBatch)) {
+		b = &batch{openedAt: time.Now(), txnNum: txnNum}
 		part.enqueue(b)
 	}
 	if part.sender == nil {
-		p.hurry(part.topic)
+		p.refreshIfIdle(part.topic)
 	}
 	before := b.size
 	dst := b.add(&p.chunks, n, body, millis)
@@ -45,28 +45,28 @@ func (p *Publisher) place(part *partition, window uint32, n, body int, millis in
 	}
 	if part.pending >= wakePending {
 		if part.scheduled && part.pending-(b.size-before) < wakePending {
-			part.sender.notify() // it was listed while it was not worth a request beside another
+			part.sender.notify() // it was scheduled while below minPipelined
 		}
 		p.kick(part)
 	}
 	return dst
 }
 
-// gather puts a partition on the dirty list.
+// gather adds a partition to the dirty list.
 func (p *Publisher) gather(part *partition) {
 	part.gathering = true
 	p.dirty = append(p.dirty, gatherer{part: part, at: p.published})
 }
 
-// flushOld sends what has waited while many other records were published. A busy stream has no Flush, and a rare partition must not
-// wait for its end.
+// flushOld sends the records after which dirtyBytes have been published. A busy stream has no Flush, and a rarely used
+// partition must not wait for it to pause.
 func (p *Publisher) flushOld() {
 	for p.dirtyHead < len(p.dirty) && p.published-p.dirty[p.dirtyHead].at > dirtyBytes {
 		p.flushOldest()
 	}
 }
 
-// flushAll sends all that gathers.
+// flushAll sends the records of all partitions on the dirty list.
 func (p *Publisher) flushAll() {
 	for p.dirtyHead < len(p.dirty) {
 		p.flushOldest()
@@ -92,23 +92,24 @@ func (p *Publisher) flushOldest() {
 	}
 }
 
-// kick moves a partition on: to its halt, to its sender, or to the delayed ones. It may be called whenever something has changed.
+// kick moves a partition to its next state: resolving poison, joining the transaction, delayed or ready. It is safe to
+// call after any change.
 func (p *Publisher) kick(part *partition) {
-	if len(part.queue) == 0 || part.flying != nil || part.halted != nil {
+	if len(part.queue) == 0 || part.inFlight != nil || part.halted != nil {
 		return
 	}
-	if part.queue[0].window != p.sending {
-		return // commit kicks it
+	if part.queue[0].txnNum != p.sending {
+		return // Commit kicks it
 	}
 	if part.queue[0].poison != nil {
-		p.awaitJudgement(part)
+		p.queuePoison(part)
 		return
 	}
 	if part.added != p.sending {
 		p.join(part)
 		return
 	}
-	if part.sender == nil || part.scheduled || part.onHold || !part.wants() {
+	if part.sender == nil || part.scheduled || part.onHold || !part.sendable() {
 		return
 	}
 	if !part.notBefore.IsZero() {
@@ -123,7 +124,7 @@ func (p *Publisher) kick(part *partition) {
 	part.sender.notify()
 }
 
-// delay has the clock kick a partition at its notBefore.
+// delay makes the clock kick a partition at its notBefore.
 func (p *Publisher) delay(part *partition) {
 	if !part.delayed {
 		part.delayed = true
@@ -132,21 +133,21 @@ func (p *Publisher) delay(part *partition) {
 	p.clock.arm(part.notBefore)
 }
 
-// haltPart stops a partition for good at its head.
+// haltPart halts a partition permanently at its head.
 func (p *Publisher) haltPart(part *partition, e *PoisonError) {
 	part.halted = e
 	for _, b := range part.queue {
 		p.held += b.count
-		part.topic.unblock(b) // it will never be judged
-		p.forgetInstead(b)
+		part.topic.unblock(b) // it will never be resolved
+		p.forgetReplacements(b)
 	}
-	p.lessCrowded()
+	p.resumePoison()
 	part.stall, part.since = StallPoison, time.Now()
 	p.metrics.errors[classPoison].Inc()
 	p.progress()
 }
 
-// progress tells those who drain that something has changed.
+// progress wakes the goroutines that wait in Drain or Commit.
 func (p *Publisher) progress() {
 	if p.drains > 0 {
 		close(p.changed)
@@ -154,14 +155,14 @@ func (p *Publisher) progress() {
 	}
 }
 
-// route sends the records that waited for the topic to their partitions, in order.
+// route moves a topic's waiting records to their partitions, in order.
 func (p *Publisher) route(t *topic) {
 	if len(t.parts) == 0 || t.limitsAt.IsZero() {
 		return
 	}
 	if t.grown > 0 {
 		if t.routed > 0 {
-			return // in flight under the old count: keys must not overtake themselves
+			return // records routed by the old count must go first, to keep each key's order
 		}
 		p.adopt(t, t.grown)
 		t.grown = 0
@@ -171,7 +172,7 @@ func (p *Publisher) route(t *topic) {
 		return
 	}
 	t.checking = false
-	for len(t.unrouted) > 0 && !t.checking && t.doubtful == 0 {
+	for len(t.unrouted) > 0 && !t.checking && t.blockers == 0 {
 		b := t.unrouted[0]
 		t.unrouted[0] = nil
 		t.unrouted = t.unrouted[1:]
@@ -188,32 +189,33 @@ func (p *Publisher) route(t *topic) {
 	p.wakePublish()
 }
 
-// routeBatch sends waiting records to their partitions and releases b. If old knowledge refuses one, that one and the rest are given back
-// to wait for new knowledge. If new knowledge refuses one, the rest is given back to wait until it was judged.
+// routeBatch moves b's records to their partitions, releases b and returns those that must keep waiting. If stale
+// metadata rejects a record, it and the rest wait for a refresh. If fresh metadata rejects one, the rest wait until it
+// is resolved.
 func (p *Publisher) routeBatch(t *topic, b *batch, now time.Time) (rest *batch) {
 	if b.final {
 		p.append(p.partitionOf(t, b.first()), b)
 		return nil
 	}
 	for e := range b.entries() {
-		if rest == nil && t.doubtful == 0 && p.routeEntry(t, e, b.window, now) {
+		if rest == nil && t.blockers == 0 && p.routeEntry(t, e, b.txnNum, now) {
 			continue
 		}
 		if rest == nil {
-			rest = &batch{openedAt: b.openedAt, window: b.window}
+			rest = &batch{openedAt: b.openedAt, txnNum: b.txnNum}
 		}
 		copy(rest.add(&p.chunks, len(e), e.body(), e.millis()), e)
 	}
 	b.release(&p.chunks)
-	if rest != nil && t.doubtful == 0 {
+	if rest != nil && t.blockers == 0 {
 		t.checking = true
-		p.want(t, 0)
+		p.scheduleRefresh(t, 0)
 	}
 	return rest
 }
 
-// routeEntry sends one record to its partition. False means that knowledge which may be old refuses it.
-func (p *Publisher) routeEntry(t *topic, e entry, window uint32, now time.Time) bool {
+// routeEntry moves one record to its partition. It returns false if the record fails a check against stale metadata.
+func (p *Publisher) routeEntry(t *topic, e entry, txnNum uint32, now time.Time) bool {
 	if p.origins[e.origin()].publishTime {
 		e.setMillis(now.UnixMilli())
 	}
@@ -221,19 +223,19 @@ func (p *Publisher) routeEntry(t *topic, e entry, window uint32, now time.Time) 
 	reason, err := t.check(key, e.body(), e.millis(), want, now)
 	if err == nil {
 		part := t.choose(p.o.partitioner, e.orderingKey(), want, len(e))
-		copy(p.place(part, window, len(e), e.body(), e.millis()), e)
+		copy(p.reserve(part, txnNum, len(e), e.body(), e.millis()), e)
 		return true
 	}
 	if !t.fresh(now) {
 		return false
 	}
 	part := p.partitionOf(t, e)
-	if part.halted != nil { // nothing of it is sent any more
-		copy(p.place(part, window, len(e), e.body(), e.millis()), e)
+	if part.halted != nil { // nothing more is sent from it
+		copy(p.reserve(part, txnNum, len(e), e.body(), e.millis()), e)
 		return true
 	}
-	b := &batch{openedAt: now, window: window, sealed: true, blocks: true}
-	t.doubtful++
+	b := &batch{openedAt: now, txnNum: txnNum, sealed: true, blocks: true}
+	t.blockers++
 	copy(b.add(&p.chunks, len(e), e.body(), e.millis()), e)
 	b.poison = p.poisonOf(e, t.name, part.index, reason, err)
 	if want != router.AnyPartition {
@@ -243,8 +245,8 @@ func (p *Publisher) routeEntry(t *topic, e entry, window uint32, now time.Time) 
 	return true
 }
 
-// partitionOf is the partition in whose order a refused record stands. One for a partition that does not exist stops the first one: it has to stop
-// something, and in a topic of this kind all records name their partition.
+// partitionOf returns the partition in which a rejected record queues. A record that names a nonexistent partition
+// queues in the first: it has to halt some partition, and in such a topic all records name theirs.
 func (p *Publisher) partitionOf(t *topic, e entry) *partition {
 	want := e.partition()
 	if want < router.AnyPartition || int(want) >= len(t.parts) {
@@ -253,7 +255,7 @@ func (p *Publisher) partitionOf(t *topic, e entry) *partition {
 	return t.choose(p.o.partitioner, e.orderingKey(), want, len(e))
 }
 
-// append puts a batch with one refused record at the end of a partition.
+// append queues a batch of one rejected record in a partition.
 func (p *Publisher) append(part *partition, b *batch) {
 	if b.poison.Partition == router.AnyPartition {
 		b.poison.Partition = part.index

@@ -10,31 +10,34 @@ import (
 	"outbox-relay/router"
 )
 
-// Judgement says what becomes of a record that its topic refuses for ever. The zero value halts its partition.
+// Judgement says what to do with a poison record. The zero value halts its partition.
 type Judgement struct {
-	// Drop forgets the record: Acked is told its sequence number as if it had been acknowledged.
+	// Drop discards the record. Acked receives its sequence number as if it had been acknowledged.
 	Drop bool
-	// Instead is published in the record's place, to whatever topic, and acknowledged under its sequence number. It belongs to the publisher.
+	// Instead replaces the record. It may go to any topic, and is acknowledged under the record's sequence number. The
+	// publisher takes ownership of it.
 	Instead *router.Record
 }
 
-// poisoned is a record at the head of its partition that was refused for ever and waits for its judgement.
+// poisoned is a poison record at the head of its partition, waiting to be resolved.
 type poisoned struct {
 	part  *partition
-	batch *batch // holds it, and others of parked keys at most
+	batch *batch // holds only this record, unless batch.parked is set
 	err   *PoisonError
 	rec   *router.Record // nil without Options.Judge
 }
 
-// errParked is the cause of a record that is not published although it is good.
+// errParked is the cause for a valid record whose key is parked.
 var errParked = errors.New("an earlier record of the key is a dead letter")
 
-// maxInstead bounds how often a record is replaced: what is published instead of it may be refused too.
-const maxInstead = 3
+// maxReplacements bounds how often a record is replaced, since a replacement may be rejected too.
+const maxReplacements = 3
 
-// Refuse takes a record over that can never be published, for a reason of the caller's. It is judged when everything before it in its partition is in the
-// log, as if its topic had refused it: so what is published instead of the records of a key has their order. It blocks like Publish. A [*PoisonError]
-// comes back where there is no such order to wait for: the record has no key or no valid topic, or nothing before it waits. Then it was not kept.
+// Refuse queues a record that the caller has found to be poison. It reaches Options.Judge once everything before it in
+// its partition is in the log, which keeps a key's dead letters in order. Refuse blocks like Publish.
+//
+// If there is no order to keep, because the record has no key or no valid topic or nothing waits before it, Refuse
+// returns a [*PoisonError] and does not queue it.
 func (p *Publisher) Refuse(ctx context.Context, rec *router.Record, seq uint64, reason string, cause error) error {
 	s := shapeOf(rec)
 	p.mu.Lock()
@@ -49,7 +52,7 @@ func (p *Publisher) Refuse(ctx context.Context, rec *router.Record, seq uint64, 
 	return p.keepRefused(rec, s, bad, true)
 }
 
-// queueRefused keeps a record that Publish may not take. An error says that it was not kept, since nothing of its partition waits.
+// queueRefused queues a record that failed a check in Publish. It returns bad instead if there is no order to keep.
 func (p *Publisher) queueRefused(rec *router.Record, s shape, bad *PoisonError) error {
 	if bad.Reason == ReasonInvalidTopic {
 		return bad
@@ -59,13 +62,13 @@ func (p *Publisher) queueRefused(rec *router.Record, s shape, bad *PoisonError) 
 }
 
 func (p *Publisher) keepRefused(rec *router.Record, s shape, bad *PoisonError, final bool) error {
-	b := &batch{openedAt: time.Now(), window: p.window, sealed: true, final: final, poison: bad}
+	b := &batch{openedAt: time.Now(), txnNum: p.txnNum, sealed: true, final: final, poison: bad}
 	s.put(b.add(&p.chunks, s.size, s.body, rec.TimestampMillis), rec, bad.Seq, p.origin(rec))
 	t := p.topic(rec.Topic)
 	if !t.open() {
-		p.hurry(t)
+		p.refreshIfIdle(t)
 		t.wait(b)
-		p.count(s.size, b.window)
+		p.count(s.size, b.txnNum)
 		p.txn.grew(s.size)
 		return nil
 	}
@@ -74,28 +77,29 @@ func (p *Publisher) keepRefused(rec *router.Record, s shape, bad *PoisonError, f
 		b.release(&p.chunks)
 		return bad
 	}
-	p.count(s.size, b.window)
+	p.count(s.size, b.txnNum)
 	p.txn.grew(s.size)
 	p.append(part, b)
 	return nil
 }
 
-// awaitJudgement notes that the head of a partition is poison. It is judged when the lock is released, or later while what is published instead of other
-// records fills the window.
-func (p *Publisher) awaitJudgement(part *partition) {
-	if part.judging || part.waiting {
+// queuePoison schedules a partition's poison head to be resolved when the lock is released. While replacements fill the
+// buffer, it waits for room.
+func (p *Publisher) queuePoison(part *partition) {
+	if part.resolving || part.waiting {
 		return
 	}
-	if part.topic.own { // no policy of rows may drop a checkpoint: its window would be committed without it
+	if part.topic.own { // no poison policy may drop a checkpoint: the transaction would commit without it
 		p.die(&FatalError{Topic: part.topic.name, Partition: part.index, Err: part.queue[0].poison})
 		return
 	}
-	if p.instead > 0 && p.chunks.used > p.o.Window && !part.queue[0].first().instead() { // one that was published instead and is refused too would wait for itself
+	// A rejected replacement must not wait for room: it would wait for itself.
+	if p.replacements > 0 && p.chunks.used > p.o.Window && !part.queue[0].first().isReplacement() {
 		part.waiting = true
-		p.crowded = append(p.crowded, part)
+		p.awaitingRoom = append(p.awaitingRoom, part)
 		return
 	}
-	part.judging = true
+	part.resolving = true
 	b := part.queue[0]
 	x := poisoned{part: part, batch: b, err: b.poison}
 	if p.o.Judge != nil {
@@ -108,14 +112,14 @@ func (p *Publisher) awaitJudgement(part *partition) {
 	p.poisons = append(p.poisons, x)
 }
 
-// judge asks what becomes of poison records and does it, without the lock. Nothing behind such a record is sent before. Records that prove to be
-// poison once the ones before them are gone are judged in the same loop: a whole backlog may be.
-func (p *Publisher) judge(poisons []poisoned) {
+// resolvePoison applies Options.Judge to poison records. The lock is not held, and their partitions send nothing
+// meanwhile. Poison records that become heads are handled in the same loop, since a whole backlog may be poison.
+func (p *Publisher) resolvePoison(poisons []poisoned) {
 	for len(poisons) > 0 {
 		x := poisons[0]
 		poisons = poisons[1:]
 		err := x.err
-		for range maxInstead {
+		for range maxReplacements {
 			if p.o.Judge == nil {
 				break
 			}
@@ -139,13 +143,13 @@ func (p *Publisher) judge(poisons []poisoned) {
 	}
 }
 
-// settle takes a judged record out of its partition, and gives the records to be judged next. An error says why what should be published instead can
-// never be; then nothing has changed.
+// settle drops or replaces a poison record and returns the next ones to resolve. If the replacement is rejected, settle
+// returns why and changes nothing.
 func (p *Publisher) settle(x poisoned, j Judgement) ([]poisoned, *PoisonError) {
 	p.mu.Lock()
 	part, b := x.part, x.batch
-	if len(part.queue) == 0 || part.queue[0] != b { // the topic was made anew, and its partitions with it
-		part.judging = false
+	if len(part.queue) == 0 || part.queue[0] != b { // the topic was re-created and its records redistributed
+		part.resolving = false
 		p.kick(part)
 		return p.release(), nil
 	}
@@ -165,10 +169,10 @@ func (p *Publisher) settle(x poisoned, j Judgement) ([]poisoned, *PoisonError) {
 			return nil, bad
 		}
 	}
-	if head.instead() {
-		p.letter(head.record(part.topic.name, p.origins[head.origin()]), head.origin(), -1)
+	if head.isReplacement() {
+		p.countLetter(head.record(part.topic.name, p.origins[head.origin()]), head.origin(), -1)
 	}
-	part.judging = false
+	part.resolving = false
 	replaced := part.queue[0] != b
 	if !replaced {
 		part.topic.routed--
@@ -184,13 +188,13 @@ func (p *Publisher) settle(x poisoned, j Judgement) ([]poisoned, *PoisonError) {
 		if !replaced {
 			part.pop()
 		}
-		p.forgetInstead(b)
+		p.forgetReplacements(b)
 		part.topic.unblock(b)
 		b.release(&p.chunks)
 	}
 	part.due = part.due || part.pending > 0
 	t := part.topic
-	p.lessCrowded()
+	p.resumePoison()
 	if len(t.unrouted) > 0 || t.grown > 0 {
 		p.route(t)
 	}
@@ -199,32 +203,32 @@ func (p *Publisher) settle(x poisoned, j Judgement) ([]poisoned, *PoisonError) {
 	p.progress()
 	more := p.release()
 	if j.Drop {
-		if p.txn == nil { // else it counts when its window is committed
+		if p.txn == nil { // otherwise it counts at the commit
 			p.ackMu.Lock()
 			p.o.Acked([]uint64{seq})
 			p.ackMu.Unlock()
 		}
 		p.mu.Lock()
-		p.gone(1, b.window) // not before: Drain gives back what Acked was told of
+		p.countDone(1, b.txnNum) // only now: Drain must not return before Acked is called
 		p.progress()
 		p.mu.Unlock()
 	}
 	return more, nil
 }
 
-// replace publishes rec instead of the head of a partition. In a topic of its own it goes behind what is there; in that of the head it takes the place of the
-// head, so that the records of a key keep their order.
+// replace publishes rec in place of a partition's head. For another topic it is queued as usual. For the same topic it
+// becomes the head, which keeps the key's order.
 func (p *Publisher) replace(part *partition, rec *router.Record, seq uint64) *PoisonError {
 	s, t := shapeOf(rec), part.topic
-	m := mark{seq, p.origin(rec) | insteadMark, part.queue[0].window}
+	m := mark{seq, p.origin(rec) | replacementBit, part.queue[0].txnNum}
 	if rec.Topic != t.name {
 		if bad := p.accept(rec, s, m); bad != nil {
 			return bad
 		}
-		p.instead++
-		p.gone(1, m.window) // the one instead of the other
+		p.replacements++
+		p.countDone(1, m.txnNum) // accept counted the replacement, so uncount the original
 		p.flushAll()
-		p.letter(rec, p.origin(rec), 1)
+		p.countLetter(rec, p.origin(rec), 1)
 		return nil
 	}
 	reason, err := checkAlways(t.name, s.size, rec.TimestampMillis, rec.Partition)
@@ -234,56 +238,56 @@ func (p *Publisher) replace(part *partition, rec *router.Record, seq uint64) *Po
 	if err != nil {
 		return p.poison(reason, err, rec, s, seq)
 	}
-	b := &batch{openedAt: part.queue[0].openedAt, window: m.window, sealed: true}
+	b := &batch{openedAt: part.queue[0].openedAt, txnNum: m.txnNum, sealed: true}
 	s.put(b.add(&p.chunks, s.size, s.body, rec.TimestampMillis), rec, m.seq, m.from)
-	if part.queue[0].count > 1 { // the others are judged behind it
+	if part.queue[0].count > 1 { // the batch's other records are resolved after it
 		part.queue = slices.Insert(part.queue, 0, b)
 	} else {
 		part.queue[0] = b
 	}
 	part.pending += b.size
-	p.instead++
-	p.letter(rec, p.origin(rec), 1)
+	p.replacements++
+	p.countLetter(rec, p.origin(rec), 1)
 	return nil
 }
 
-// letter notes that what is published instead of a record was taken over (n = 1), or is taken out again (n = -1), if it parks its key.
-func (p *Publisher) letter(rec *router.Record, from uint32, n int) {
+// countLetter tracks a replacement that parks its key: n is 1 when it is accepted and -1 when it is withdrawn.
+func (p *Publisher) countLetter(rec *router.Record, from uint32, n int) {
 	if p.parking != nil && p.origins[from].letters == rec.Topic {
 		p.parking.sent(rec, n)
 	}
 }
 
-// forgetInstead counts the records of a batch no more that were published instead of others.
-func (p *Publisher) forgetInstead(b *batch) {
-	if p.instead == 0 {
+// forgetReplacements subtracts the batch's replacement records from p.replacements.
+func (p *Publisher) forgetReplacements(b *batch) {
+	if p.replacements == 0 {
 		return
 	}
 	for e := range b.entries() {
-		if e.instead() {
-			p.instead--
+		if e.isReplacement() {
+			p.replacements--
 		}
 	}
 }
 
-// lessCrowded has the heads judged that waited for room.
-func (p *Publisher) lessCrowded() {
-	for len(p.crowded) > 0 && (p.instead == 0 || p.chunks.used <= p.o.Window) {
-		part := p.crowded[0]
-		p.crowded = p.crowded[1:]
+// resumePoison kicks the partitions whose poison heads waited for room.
+func (p *Publisher) resumePoison() {
+	for len(p.awaitingRoom) > 0 && (p.replacements == 0 || p.chunks.used <= p.o.Window) {
+		part := p.awaitingRoom[0]
+		p.awaitingRoom = p.awaitingRoom[1:]
 		part.waiting = false
 		p.kick(part)
 	}
 }
 
-// halt stops a partition for good at its head and tells the caller. It gives the records to be judged next.
+// halt halts a partition at its head and calls Options.Poisoned. It returns the next poison records to resolve.
 func (p *Publisher) halt(x poisoned, e *PoisonError) []poisoned {
 	p.mu.Lock()
 	p.haltPart(x.part, e)
 	p.route(x.part.topic)
 	more := p.release()
-	p.o.Logger.Error("partition halted at a poison record", "topic", e.Topic, "partition", e.Partition, "position", e.Position,
-		"table", e.Table, "err", e)
+	p.o.Logger.Error("partition halted at a poison record", "topic", e.Topic, "partition", e.Partition,
+		"position", e.Position, "table", e.Table, "err", e)
 	p.o.Poisoned(e)
 	return more
 }
