@@ -8,21 +8,19 @@ import (
 	"outbox-relay/internal/support/loss"
 )
 
-// Begun is a transaction of which some rows are done with.
+// Begun is a partially published transaction.
 type Begun struct {
-	// GTID is what the source calls the transaction.
+	// GTID identifies the transaction on the source.
 	GTID string `json:"gtid"`
-	// Rows is how many of its rows in watched tables, counted from the first
-	// one, need not be read again. At least 1. The count holds for the watched
-	// tables of the checkpoint only.
+	// Rows counts its leading rows in watched tables that need not be published again. It is at least 1, and is valid only
+	// for the checkpoint's Tables.
 	Rows int `json:"rows"`
-	// CommitMicros is when it committed, in microseconds since 1970, 0 where
-	// that is not known: a server that has lost it may give its GTID to
-	// another transaction, of which nothing is done.
+	// CommitMicros is its commit time in microseconds since 1970, or 0 if unknown. A server that has lost the transaction
+	// may reuse its GTID for another, none of whose rows is published.
 	CommitMicros int64 `json:"commit_micros,omitempty"`
 }
 
-// Last is a transaction and when it committed.
+// Last is a transaction and its commit time.
 type Last struct {
 	GTID         string `json:"gtid"`
 	CommitMicros int64  `json:"commit_micros"` // microseconds since 1970
@@ -50,22 +48,20 @@ type Skip struct {
 	DeadLetter bool `json:"dead_letter,omitempty"`
 }
 
-// Checkpoint is the progress of a relay as it is stored. A restart continues
-// after GTIDSet; the other fields tell people and the next start about it.
+// Checkpoint is a relay's stored progress. A restart continues after GTIDSet. The other fields inform operators and the
+// next start.
 type Checkpoint struct {
 	// Name is the name of the relay that owns the checkpoint.
 	Name string
-	// GTIDSet are the transactions that need not be read again: everything
-	// before the start position and everything that was acknowledged. Never nil.
-	// It may be of any gtid.Kind.
+	// GTIDSet holds the transactions that need not be read again: those before the start position and those acknowledged.
+	// It is never nil and may be of any gtid.Kind.
 	GTIDSet *gtid.Set
-	// Begun are transactions outside GTIDSet of which the first rows were
-	// acknowledged. A restart gets them again from the source and skips those
-	// rows.
+	// Begun are the transactions outside GTIDSet whose first rows were acknowledged. A restart reads them again and skips
+	// those rows.
 	Begun []Begun
 	// Skips are the operator's skips that the position has not passed yet.
 	Skips []Skip
-	// Snapshot is the progress of reading existing rows; nil without.
+	// Snapshot is the progress of the snapshot, or nil.
 	Snapshot *Snapshot
 	// SourceUUID is the server_uuid of the server that was read last.
 	SourceUUID string
@@ -74,14 +70,12 @@ type Checkpoint struct {
 	// transactions that a dump by GTID would leave out.
 	BinlogFile     string
 	BinlogPosition uint64
-	// Last is that transaction, by which a start knows whether the server has
-	// given its GTID to another one since; nil where it is not known.
+	// Last is that transaction, or nil if unknown. A start uses it to detect that the server has reused its GTID.
 	Last *Last
 	// Tables are the watched tables.
 	Tables []string
-	// Columns is what the reader remembers of the tables' columns where the
-	// binlog does not name them. JSON of the reader's own, kept in value,
-	// not in form; may be empty.
+	// Columns is what the reader remembers of the tables' columns when the binlog does not name them, as its own JSON. Its
+	// value is preserved, but not its formatting. It may be empty.
 	Columns json.RawMessage
 	// Servers is what the reader remembers about individual servers, as its own JSON; may be empty.
 	Servers json.RawMessage
@@ -91,10 +85,9 @@ type Checkpoint struct {
 	Losses loss.List
 	// Polling marks the checkpoint of a relay in poll mode, whose progress is in its tables. GTIDSet is empty.
 	Polling bool
-	// Paused is since when publishing is paused on a person's word, stored in
-	// UTC; zero while it is not. A restart stays paused.
+	// Paused is when an operator paused publishing, stored in UTC, or zero. A restart stays paused.
 	Paused time.Time
-	// FencingToken grows with each relay instance that takes over.
+	// FencingToken increases with each instance that takes over.
 	FencingToken uint64
 	// Instance identifies the relay instance that saved.
 	Instance string

@@ -18,7 +18,7 @@ import (
 // must refuse what it would drop. Marshal writes the oldest version that can hold the checkpoint.
 const Version = 8
 
-// format tells a checkpoint from any other JSON.
+// format distinguishes a checkpoint from other JSON.
 const format = "outbox-relay checkpoint"
 
 // envelope is the outer object. Checksum is the hexadecimal SHA-256 of Content
@@ -122,7 +122,7 @@ func (c *Checkpoint) validate() error {
 			return errors.New("it has a skip without a position")
 		}
 	}
-	if c.Snapshot != nil && !c.Snapshot.sound() {
+	if c.Snapshot != nil && !c.Snapshot.valid() {
 		return errors.New("its snapshot has an end and tables to read")
 	}
 	return nil
@@ -140,9 +140,8 @@ const (
 	hintVersion = "run the version of the relay that wrote it, or a newer one"
 )
 
-// Unmarshal decodes what Marshal gave for the relay called name. Its error is an
-// *Error with ErrDamaged, ErrForeign or ErrVersion. The result shares no memory
-// with data.
+// Unmarshal decodes the output of Marshal for the relay called name. Its error is an *Error with ErrDamaged, ErrForeign
+// or ErrVersion. The result shares no memory with data.
 func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 	env, err := openEnvelope(data)
 	if err != nil {

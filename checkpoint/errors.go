@@ -2,28 +2,27 @@ package checkpoint
 
 import "errors"
 
-// The reasons that callers tell apart, found in an *Error with errors.Is.
+// The causes of an *Error that callers distinguish with errors.Is.
 var (
 	// ErrNotFound means that no checkpoint was ever saved.
 	ErrNotFound = errors.New("no checkpoint")
 	// ErrLost means that Load found evidence that the checkpoint was deleted or the store was replaced. Unlike
 	// ErrNotFound it does not permit a first start, which could skip rows. Save still works, to set a new checkpoint.
 	ErrLost = errors.New("the checkpoint is missing")
-	// ErrDamaged means that it is empty, cut off or changed.
+	// ErrDamaged means that the checkpoint is empty, truncated or edited.
 	ErrDamaged = errors.New("damaged checkpoint")
-	// ErrForeign means that it is none of this relay: another relay's, or no
-	// checkpoint at all.
+	// ErrForeign means that the store holds another relay's checkpoint, or something else.
 	ErrForeign = errors.New("not a checkpoint of this relay")
-	// ErrVersion means that another version of the relay wrote it.
+	// ErrVersion means that a newer version of the relay wrote the checkpoint.
 	ErrVersion = errors.New("unknown checkpoint version")
 	// ErrFenced means that an instance with a higher token has saved.
 	ErrFenced = errors.New("fenced by another instance")
 	// ErrHeld means that another process has the store open.
 	ErrHeld = errors.New("checkpoint held by another process")
-	// ErrInvalid means that a checkpoint passed to Save or Marshal breaks the
-	// contract of its fields.
+	// ErrInvalid means that a store's options or a checkpoint passed to Save or Marshal are invalid.
 	ErrInvalid = errors.New("invalid checkpoint")
-	// ErrUnfit means that the place cannot keep a checkpoint until somebody changes it, such as a topic of several partitions.
+	// ErrUnfit means that the store's location cannot hold a checkpoint until an operator changes it, such as a topic with
+	// several partitions.
 	ErrUnfit = errors.New("unsuitable checkpoint store")
 	// ErrClosed means that the store was closed.
 	ErrClosed = errors.New("checkpoint store closed")
@@ -33,21 +32,19 @@ var (
 type Error struct {
 	// Op is what was being done, such as "loading checkpoint".
 	Op string
-	// Path is the place: a file, a table, a topic; empty in errors of
-	// Unmarshal, which does not know it.
+	// Path is the store's location: a file, table or topic. It is empty in errors of Marshal and Unmarshal.
 	Path string
 	// Detail says what is wrong, beyond Err; may be empty.
 	Detail string
-	// Err is one of the reasons above or the error of the place.
+	// Err is one of the causes above, or the underlying error.
 	Err error
-	// Passing is set where time may heal it, as with a server that cannot be reached: trying again later makes sense.
+	// Passing is set if the error is transient, as with an unreachable server, so a retry may succeed.
 	Passing bool
-	// Hint tells an operator what to do; may be empty. It is not part of the
-	// text, so that it can be shown apart.
+	// Hint says what an operator can do; may be empty. It is left out of the message, so that it can be shown separately.
 	Hint string
 }
 
-// Error renders everything but the hint.
+// Error returns the message, without the hint.
 func (e *Error) Error() string {
 	text := e.Op
 	if e.Path != "" {

@@ -8,34 +8,35 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
-// Snapshot is how far the reading of rows that exist in tables has come. It is immutable: progress is a new one, which may share memory with
-// the one before.
+// Snapshot is the progress of reading existing rows. It is immutable: methods return a new Snapshot, which may share
+// memory with the old one.
 //
-// While Ended is nil the binlog is not read: the position stays where it was when the snapshot was begun. Afterwards, until the position
-// contains Ended, the rows that the binlog gives may have been read by the snapshot too.
+// While Ended is nil, the binlog is not read and the position stays where the snapshot started. From then until the
+// position contains Ended, rows from the binlog may repeat rows of the snapshot.
 type Snapshot struct {
-	// Started is when it was begun.
+	// Started is when the snapshot started.
 	Started time.Time `json:"started"`
-	// Tables are those still to be read, the one under way first; Done are those that were.
+	// Tables are still to be read, the current one first. Done have been read.
 	Tables []SnapshotTable `json:"tables,omitempty"`
 	Done   []SnapshotTable `json:"done,omitempty"`
-	// Ended are the transactions that the source had executed when the last table was read to its end; nil before that.
+	// Ended holds the transactions that the source had executed when the last table was finished. It is nil until then.
 	Ended *gtid.Set `json:"ended,omitempty"`
 }
 
-// SnapshotTable is a table that is read or was.
+// SnapshotTable is the progress of one table.
 type SnapshotTable struct {
 	Table string `json:"table"`
-	// Key are the columns by which it is read, in their order; empty while nobody has looked at it.
+	// Key lists the columns by which rows are ordered. It is empty until the table has been examined.
 	Key []string `json:"key,omitempty"`
-	// Until is the key of the last row to be read, After that of the last one that is done. JSON of package snapshot's own; empty for none.
+	// Until is the key of the last row to read, and After that of the last row done. Both are package snapshot's own JSON,
+	// and may be empty.
 	Until json.RawMessage `json:"until,omitempty"`
 	After json.RawMessage `json:"after,omitempty"`
-	// Rows are how many are done.
+	// Rows counts the rows done.
 	Rows int64 `json:"rows"`
 }
 
-// NewSnapshot begins one of tables.
+// NewSnapshot returns a snapshot of tables that starts at now.
 func NewSnapshot(tables []string, now time.Time) *Snapshot {
 	return (&Snapshot{Started: now.UTC()}).With(tables)
 }
@@ -43,7 +44,7 @@ func NewSnapshot(tables []string, now time.Time) *Snapshot {
 // Reading reports whether rows are still to be read. s may be nil.
 func (s *Snapshot) Reading() bool { return s != nil && s.Ended == nil }
 
-// Rows are how many are done in all tables.
+// Rows returns the number of rows done in all tables.
 func (s *Snapshot) Rows() (rows int64) {
 	for _, t := range s.Tables {
 		rows += t.Rows
@@ -54,12 +55,13 @@ func (s *Snapshot) Rows() (rows int64) {
 	return rows
 }
 
-// With adds tables to be read behind those that are. One that was read already is read again.
+// With returns s with tables added at the end. A table that is done is read again.
 func (s *Snapshot) With(tables []string) *Snapshot {
 	n := *s
 	n.Ended = nil
 	n.Tables = slices.Clone(s.Tables)
-	n.Done = slices.DeleteFunc(slices.Clone(s.Done), func(d SnapshotTable) bool { return slices.Contains(tables, d.Table) })
+	added := func(d SnapshotTable) bool { return slices.Contains(tables, d.Table) }
+	n.Done = slices.DeleteFunc(slices.Clone(s.Done), added)
 	for _, t := range tables {
 		if !slices.ContainsFunc(n.Tables, func(x SnapshotTable) bool { return x.Table == t }) {
 			n.Tables = append(n.Tables, SnapshotTable{Table: t})
@@ -68,7 +70,7 @@ func (s *Snapshot) With(tables []string) *Snapshot {
 	return &n
 }
 
-// Only drops the tables to be read that are not watched, and gives their names. s may be nil.
+// Only returns s without the unwatched tables that are still to be read, and their names. s may be nil.
 func (s *Snapshot) Only(watched func(table string) bool) (next *Snapshot, dropped []string) {
 	if !s.Reading() {
 		return s, nil
@@ -85,7 +87,7 @@ func (s *Snapshot) Only(watched func(table string) bool) (next *Snapshot, droppe
 	return &n, dropped
 }
 
-// Set is the progress with another state of the table under way, or of one behind it.
+// Set returns s with Tables[i] replaced by t.
 func (s *Snapshot) Set(i int, t SnapshotTable) *Snapshot {
 	n := *s
 	n.Tables = slices.Clone(s.Tables)
@@ -93,7 +95,7 @@ func (s *Snapshot) Set(i int, t SnapshotTable) *Snapshot {
 	return &n
 }
 
-// Finished is the progress when a table is read to its end.
+// Finished returns s with Tables[i] moved to Done.
 func (s *Snapshot) Finished(i int) *Snapshot {
 	n := *s
 	n.Done = append(slices.Clip(s.Done), s.Tables[i])
@@ -101,12 +103,12 @@ func (s *Snapshot) Finished(i int) *Snapshot {
 	return &n
 }
 
-// At is the progress when so many rows more of the table under way are done, the last one with that key.
+// At returns s with the current table advanced by rows, the last of which has the given key.
 func (s *Snapshot) At(key json.RawMessage, rows int64) *Snapshot {
 	t := s.Tables[0]
 	t.After, t.Rows = slices.Clone(key), t.Rows+rows
 	return s.Set(0, t)
 }
 
-// sound reports whether it is one that can go on: the end is known only once no table is left.
-func (s *Snapshot) sound() bool { return s.Ended == nil || len(s.Tables) == 0 }
+// valid reports whether s is consistent: Ended is set only when no table is left.
+func (s *Snapshot) valid() bool { return s.Ended == nil || len(s.Tables) == 0 }

@@ -11,35 +11,28 @@ import (
 
 // Transaction is what the Tracker keeps of a transaction.
 type Transaction struct {
-	// Ranges are the GTIDs that become part of the position with it: one in
-	// most cases; those of XA PREPARE and XA COMMIT for an XA transaction; a
-	// run of them where the caller merged transactions without records.
+	// Ranges are the GTIDs that the transaction adds to the position. There is usually one. An XA transaction has those of
+	// XA PREPARE and XA COMMIT, and the caller may merge a run of transactions without records.
 	Ranges []gtid.Range
 	// CommitMicros is the commit time in microseconds since 1970.
 	CommitMicros int64
 	// BinlogFile and BinlogPosition are where it ends in the source's binlog.
 	BinlogFile     string
 	BinlogPosition uint64
-	// Last is the GTID of what committed at CommitMicros; zero where that is not
-	// known.
+	// Last is the GTID that committed at CommitMicros, or zero if unknown.
 	Last gtid.GTID
 }
 
-// Tracker finds the contiguous prefix of transactions of which every record is
-// acknowledged. A position therefore never contains a transaction before all
-// its records, nor one that lies behind an unacknowledged one.
+// Tracker finds the longest prefix of transactions whose records are all acknowledged. A position therefore never
+// contains a transaction with an unacknowledged record, or any transaction after it.
 //
-// A transaction is opened by Begin, each of its records is announced by
-// Published before it is handed over, Close says that there are no more, and
-// Acked takes the acknowledgements in any order. A transaction is done once it
-// is closed and nothing of it is outstanding.
+// Begin opens a transaction, Published announces each record before it is enqueued, Close ends the transaction, and
+// Acked takes acknowledgements in any order. A transaction is done once it is closed and has no outstanding record.
 //
-// All methods are safe for concurrent use and none blocks beyond a short lock:
-// acknowledgements arrive on the producer's goroutines. Begin, Published, Close
-// and Skip belong to one goroutine that goes through the binlog: it opens a
-// transaction only after it closed the one before. A call that
-// breaks the contract (an acknowledgement too many, a number never given) panics:
-// it would put a transaction into the checkpoint that was not published.
+// All methods are safe for concurrent use, since acknowledgements arrive on the producer's goroutines, and block only
+// for a short lock. Begin, Published, Close and Skip belong to the one goroutine that reads the source, which closes
+// each transaction before it opens the next. A call that breaks this contract, such as a surplus acknowledgement or an
+// unknown sequence number, panics: it could put an unpublished transaction into the checkpoint.
 type Tracker struct {
 	mu sync.Mutex
 
@@ -53,59 +46,56 @@ type Tracker struct {
 
 	// set is the start position and everything that left the ring.
 	set gtid.Set
-	// last describes the transaction that left the ring last, if placed.
-	last   place
-	placed bool
-	// rows is the progress of the snapshot; nil without.
-	rows *Snapshot
+	// last describes the last transaction that left the ring, if hasLast.
+	last    coordinates
+	hasLast bool
+	// progress is that of the snapshot, or nil.
+	progress *Snapshot
 	// generation counts the changes of set that are worth a save.
 	generation uint64
-	// snapshot is a clone of set, nil once set has changed since. It is
-	// shared with callers and never written to.
-	snapshot *gtid.Set
+	// setCopy is a clone of set, or nil if set has changed since. It is shared with callers and never modified.
+	setCopy *gtid.Set
 
 	// records is the sum of outstanding over the ring.
 	records int
 	// extra is the sum of len(more) over the ring.
 	extra int
 
-	// gather merges what is closed between two marks; marked is the newest
-	// transaction before the last mark.
+	// gather merges the transactions that close between two marks. marked is the newest transaction before the last mark.
 	gather bool
 	marked uint64
 
-	// observe is told about done transactions with records; may be nil.
+	// observe, if not nil, is called for each done transaction with records.
 	observe func(commitMicros int64)
 }
 
 // entry is a transaction in flight. The entry at the head of the ring is never
 // done: it would have left.
 type entry struct {
-	// one is the first range, kept here so that the usual transaction needs no
-	// memory of its own; more are the others.
+	// one is the first range, inline so that a typical transaction allocates nothing. more holds the others.
 	one  gtid.Range
 	more []gtid.Range
 	// outstanding = published - acknowledged >= 0.
 	outstanding int
-	// published is true once a record was announced. An entry that is closed
-	// without is empty; two empty entries are never neighbours.
+	// published is set once a record is announced. An entry that closes without one is empty. Consecutive empty entries
+	// are merged, unless a mark lies between them.
 	published bool
-	// closed is false in the last entry of the ring at most.
+	// closed can be false only in the ring's last entry.
 	closed bool
 	// own marks a transaction that only wrote the relay's checkpoint.
 	own bool
-	// lost are GTIDs that the set loses with it; such an entry stands alone.
+	// lost holds GTIDs to remove from the set. Such an entry is never merged.
 	lost *gtid.Set
-	// selected marks rows of a snapshot, which have no GTID: one and more say nothing, and at is when they were selected. rows is the progress
-	// when they are done, nil before Read.
+	// selected marks snapshot rows, which have no GTID. one and more are then unused, and at has the time of the SELECT.
+	// progress applies once the rows are done, and is nil before Read.
 	selected bool
-	rows     *Snapshot
-	at       place
+	progress *Snapshot
+	at       coordinates
 	// times are the commit times of gathered transactions with records.
 	times []int64
 }
 
-// oldest is the commit time of the first transaction of the entry.
+// oldest returns the commit time of the entry's first transaction.
 func (e *entry) oldest() int64 {
 	if len(e.times) > 0 {
 		return e.times[0]
@@ -113,8 +103,8 @@ func (e *entry) oldest() int64 {
 	return e.at.commitMicros
 }
 
-// place is when and where a transaction ended.
-type place struct {
+// coordinates are a transaction's commit time, GTID and end in the binlog.
+type coordinates struct {
 	commitMicros int64
 	file         string
 	position     uint64
@@ -130,12 +120,11 @@ const (
 	minRing    = 64
 )
 
-// Advance says what a call added to the done prefix.
+// Advance describes what a call added to the done prefix.
 type Advance struct {
-	// Transactions and merged runs of them that left the ring.
+	// Transactions counts those that left the ring, a merged run as one.
 	Transactions int
-	// LastSeq is the sequence number of the last one; it has a meaning only
-	// if Transactions > 0.
+	// LastSeq is the sequence number of the last of them, if Transactions > 0.
 	LastSeq uint64
 	// InFlight is the number of transactions left in the ring.
 	InFlight int
@@ -143,18 +132,16 @@ type Advance struct {
 	Records int
 }
 
-// Position is a snapshot of the Tracker.
+// Position is the Tracker's state at one moment.
 type Position struct {
-	// Set holds everything up to the first transaction in flight. It is shared
-	// between snapshots and must not be changed.
+	// Set holds everything before the first transaction in flight. It is shared between Positions and must not be
+	// modified.
 	Set *gtid.Set
-	// Generation grows whenever Set changed for a reason that is worth a save.
-	// It is 0 for the start position.
+	// Generation increases with each change that is worth a save. It is 0 for the start position.
 	Generation uint64
-	// Snapshot is the progress of the snapshot; nil without.
+	// Snapshot is the progress of the snapshot, or nil.
 	Snapshot *Snapshot
-	// Done is true once a transaction left the ring; the next four describe
-	// the last one.
+	// Done is set once a transaction has left the ring. The next four fields describe the last one.
 	Done             bool
 	LastCommitMicros int64
 	BinlogFile       string
@@ -163,35 +150,29 @@ type Position struct {
 	// InFlight is the number of transactions in the ring, a run without
 	// records counted as one.
 	InFlight int
-	// OldestCommitMicros is the commit time of the first transaction in
-	// flight; it has a meaning only if InFlight > 0.
+	// OldestCommitMicros is the commit time of the first transaction in flight, if InFlight > 0.
 	OldestCommitMicros int64
 	// Records is the number of records announced and not acknowledged.
 	Records int
-	// HeldBytes estimates the memory of what is in flight. The ring itself may
-	// be twice as large as it ever was.
+	// HeldBytes estimates the memory of the entries in flight. The ring itself may be up to twice their peak.
 	HeldBytes int
 }
 
-// NewTracker returns a Tracker that begins after start. It keeps a copy.
+// NewTracker returns a Tracker that begins after start, which it copies.
 func NewTracker(start *gtid.Set) *Tracker {
 	return &Tracker{set: *start.Clone(), first: 1, ring: make([]entry, minRing)}
 }
 
-// Observe sets f to be called with the commit time of each transaction with
-// records that is done, in their order. It is called under the Tracker's lock:
-// it must be short and must not call the Tracker. Call Observe before anything
-// else.
+// Observe sets f to be called, in order, with the commit time of each done transaction that has records. f runs under
+// the Tracker's lock, so it must be quick and must not call the Tracker. Call Observe before using the Tracker.
 func (t *Tracker) Observe(f func(commitMicros int64)) { t.observe = f }
 
-// Gather lets the transactions between two marks share one entry, for a caller
-// that acknowledges by AckedThrough: however many there are, the ring stays
-// short. Sequence numbers are given again then. Call it before anything else.
+// Gather makes the transactions between two marks share one entry, so that the ring stays short. It is for a caller
+// that acknowledges with AckedThrough. Sequence numbers are then reused. Call it before using the Tracker.
 func (t *Tracker) Gather() { t.gather = true }
 
-// Begin opens a transaction and returns its sequence number: 1, 2, 3 and so on
-// in the order of calls. It copies tx.Ranges, which must not be empty. The
-// number of a transaction closed without records may be given again.
+// Begin opens a transaction and returns its sequence number, counting from 1. It copies tx.Ranges, which must not be
+// empty. The number of a transaction that closes without records may be reused.
 func (t *Tracker) Begin(tx Transaction) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -203,7 +184,7 @@ func (t *Tracker) begin(tx Transaction, own bool) uint64 {
 		panic("checkpoint: a transaction without GTID")
 	}
 	e := t.push()
-	*e = entry{one: tx.Ranges[0], own: own, at: place{tx.CommitMicros, tx.BinlogFile, tx.BinlogPosition, tx.Last}}
+	*e = entry{one: tx.Ranges[0], own: own, at: coordinates{tx.CommitMicros, tx.BinlogFile, tx.BinlogPosition, tx.Last}}
 	if len(tx.Ranges) > 1 {
 		e.more = slices.Clone(tx.Ranges[1:])
 		t.extra += len(e.more)
@@ -211,27 +192,28 @@ func (t *Tracker) begin(tx Transaction, own bool) uint64 {
 	return t.first + uint64(t.count) - 1
 }
 
-// Snapshot sets the progress that the position begins with. Call it before anything else.
-func (t *Tracker) Snapshot(s *Snapshot) { t.rows = s }
+// Snapshot sets the initial progress of the snapshot. Call it before using the Tracker.
+func (t *Tracker) Snapshot(s *Snapshot) { t.progress = s }
 
-// BeginRows opens rows of a snapshot that were selected at a time, in microseconds since 1970, as Begin opens a transaction. They are closed by Read.
+// BeginRows is Begin for snapshot rows that were selected at micros, in microseconds since 1970. Read closes them.
 func (t *Tracker) BeginRows(micros int64) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	*t.push() = entry{selected: true, at: place{commitMicros: micros}}
+	*t.push() = entry{selected: true, at: coordinates{commitMicros: micros}}
 	return t.first + uint64(t.count) - 1
 }
 
-// Read closes what BeginRows opened: once its records are acknowledged, the progress of the snapshot is s. It keeps s.
+// Read closes the rows that BeginRows opened. Once their records are acknowledged, the snapshot's progress is s, which
+// Read retains.
 func (t *Tracker) Read(seq uint64, s *Snapshot) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.entry(seq).rows = s
+	t.entry(seq).progress = s
 	t.close(seq)
 	return t.advance()
 }
 
-// push makes room for one more entry at the end of the ring.
+// push adds an entry at the end of the ring.
 func (t *Tracker) push() *entry {
 	if t.count > 0 && !t.entry(t.first+uint64(t.count)-1).closed {
 		panic("checkpoint: a transaction begins while the one before is open")
@@ -243,8 +225,8 @@ func (t *Tracker) push() *entry {
 	return t.entry(t.first + uint64(t.count) - 1)
 }
 
-// Published announces n records of the open transaction seq. Call it before they
-// are handed over: an acknowledgement can arrive before the hand-over returns.
+// Published announces n records of the open transaction seq. Call it before enqueuing them: an acknowledgement can
+// arrive before the enqueue returns.
 func (t *Tracker) Published(seq uint64, n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -257,8 +239,8 @@ func (t *Tracker) Published(seq uint64, n int) {
 	t.records += n
 }
 
-// Close says that all records of seq were announced. Without any, the
-// transaction may be merged into the one before, and seq must not be used again.
+// Close ends transaction seq, all of whose records have been announced. If it has none, it may be merged into the
+// previous one, and seq must not be used again.
 func (t *Tracker) Close(seq uint64) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -276,7 +258,8 @@ func (t *Tracker) close(seq uint64) {
 		return
 	}
 	before := t.entry(seq - 1)
-	if seq-1 > t.marked && before.lost == nil && before.selected == e.selected && (t.gather || e.empty() && before.empty()) {
+	if seq-1 > t.marked && before.lost == nil && before.selected == e.selected &&
+		(t.gather || e.empty() && before.empty()) {
 		t.merge(before, e)
 	}
 }
@@ -291,7 +274,7 @@ func (t *Tracker) merge(to, from *entry) {
 		to.published = true
 		to.outstanding += from.outstanding
 	}
-	if to.rows = from.rows; !to.selected {
+	if to.progress = from.progress; !to.selected {
 		t.extra -= len(to.more) + len(from.more)
 		to.add(from.one)
 		for _, r := range from.more {
@@ -305,8 +288,8 @@ func (t *Tracker) merge(to, from *entry) {
 	t.count--
 }
 
-// add puts r into the entry's ranges. Binlogs of servers with several sources
-// alternate between few UUIDs, so the newest ranges are tried for a neighbour.
+// add adds r to the entry's ranges. The binlog of a server with several sources alternates between a few UUIDs, so it
+// tries to extend each of the newest ranges.
 func (e *entry) add(r gtid.Range) {
 	if extend(&e.one, r) {
 		return
@@ -328,12 +311,11 @@ func extend(to *gtid.Range, r gtid.Range) bool {
 	return true
 }
 
-// Skip takes a transaction without records. Consecutive ones share one entry.
+// Skip adds a transaction without records. Consecutive ones share one entry.
 func (t *Tracker) Skip(tx Transaction) Advance { return t.skip(tx, false) }
 
-// SkipOwn takes a transaction that only wrote the relay's own checkpoint. It
-// advances the position without a new generation: saving because of it would
-// write the next such transaction, for ever.
+// SkipOwn adds a transaction that only wrote the relay's own checkpoint. It advances the position without a new
+// generation, or each save would cause the next.
 func (t *Tracker) SkipOwn(tx Transaction) Advance { return t.skip(tx, true) }
 
 func (t *Tracker) skip(tx Transaction, own bool) Advance {
@@ -343,9 +325,8 @@ func (t *Tracker) skip(tx Transaction, own bool) Advance {
 	return t.advance()
 }
 
-// Forget takes transactions out of the position that the source has lost, once
-// everything before is done: those that come later may bear their numbers. It
-// keeps lost.
+// Forget removes transactions that the source has lost from the position, once everything before is done. Later
+// transactions may reuse their GTIDs. It retains lost.
 func (t *Tracker) Forget(lost *gtid.Set) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -357,8 +338,8 @@ func (t *Tracker) Forget(lost *gtid.Set) Advance {
 	return t.advance()
 }
 
-// Acked takes one acknowledgement for each element: the transaction of the
-// acknowledged record. A record must be reported once. It allocates nothing.
+// Acked acknowledges one record for each element of seqs, which is the sequence number of the record's transaction.
+// Each record must be reported only once. Acked does not allocate.
 func (t *Tracker) Acked(seqs []uint64) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -373,22 +354,21 @@ func (t *Tracker) Acked(seqs []uint64) Advance {
 	return t.advance()
 }
 
-// Mark is a moment in the stream of announced records.
+// Mark is a point in the stream of announced records.
 type Mark struct {
 	last        uint64 // the newest transaction in flight; first-1 if none is
-	outstanding int    // of that one
+	outstanding int    // its outstanding records
 }
 
-// Mark takes the moment, and the position as it will be once everything that
-// was announced before is acknowledged. Its set is the caller's. InFlight and
-// what follows are those of now.
+// Mark returns the current point, and the position as it will be once everything announced so far is acknowledged. The
+// caller owns its set. InFlight and the fields after it describe the present.
 func (t *Tracker) Mark() (Mark, Position) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.position()
 	m := Mark{last: t.first + uint64(t.count) - 1}
 	t.marked = m.last
-	p.Set = p.Set.Clone() // the snapshot is shared
+	p.Set = p.Set.Clone() // setCopy is shared
 	for i := range t.count {
 		e := &t.ring[(t.head+i)&(len(t.ring)-1)]
 		m.outstanding = e.outstanding
@@ -396,12 +376,13 @@ func (t *Tracker) Mark() (Mark, Position) {
 			break
 		}
 		if e.selected {
-			p.Snapshot = e.rows
+			p.Snapshot = e.progress
 			p.Generation++
 			continue
 		}
 		e.changeSet(p.Set)
-		p.Done, p.LastCommitMicros, p.BinlogFile, p.BinlogPosition, p.Last = true, e.at.commitMicros, e.at.file, e.at.position, e.at.last
+		p.Done, p.LastCommitMicros, p.Last = true, e.at.commitMicros, e.at.last
+		p.BinlogFile, p.BinlogPosition = e.at.file, e.at.position
 		if !e.own {
 			p.Generation++
 		}
@@ -409,9 +390,8 @@ func (t *Tracker) Mark() (Mark, Position) {
 	return m, p
 }
 
-// AckedThrough takes the acknowledgements of everything that was announced
-// before the mark and not acknowledged yet. No record announced before a mark
-// may be reported by Acked after it.
+// AckedThrough acknowledges all outstanding records that were announced before m. Once m is taken, Acked must not be
+// called for any of them.
 func (t *Tracker) AckedThrough(m Mark) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -431,21 +411,21 @@ func (t *Tracker) AckedThrough(m Mark) Advance {
 	return t.advance()
 }
 
-// advance takes the done prefix out of the ring.
+// advance removes the done prefix from the ring.
 func (t *Tracker) advance() Advance {
 	a := Advance{}
 	for t.count > 0 && t.ring[t.head].done() {
 		e := &t.ring[t.head]
 		if e.selected {
-			t.rows = e.rows
+			t.progress = e.progress
 		} else {
 			e.changeSet(&t.set)
 			t.extra -= len(e.more)
-			t.last, t.placed = e.at, true
+			t.last, t.hasLast = e.at, true
 			if e.published && t.observe != nil {
-				e.tell(t.observe)
+				e.report(t.observe)
 			}
-			t.snapshot = nil
+			t.setCopy = nil
 		}
 		if !e.own {
 			t.generation++
@@ -461,8 +441,8 @@ func (t *Tracker) advance() Advance {
 	return a
 }
 
-// tell reports the transactions with records of an entry.
-func (e *entry) tell(observe func(int64)) {
+// report calls observe for each of the entry's transactions with records.
+func (e *entry) report(observe func(int64)) {
 	if len(e.times) == 0 {
 		observe(e.at.commitMicros)
 	}
@@ -471,7 +451,7 @@ func (e *entry) tell(observe func(int64)) {
 	}
 }
 
-// changeSet does to a set what the entry does to the position.
+// changeSet applies the entry to set.
 func (e *entry) changeSet(set *gtid.Set) {
 	if e.lost != nil {
 		set.Subtract(e.lost)
@@ -499,8 +479,7 @@ func (t *Tracker) entry(seq uint64) *entry {
 	return &t.ring[(t.head+int(i))&(len(t.ring)-1)]
 }
 
-// grow doubles the ring. It never shrinks: the caller bounds what is in flight,
-// and with that the ring.
+// grow doubles the ring. It never shrinks, since the caller's in-flight limit bounds it.
 func (t *Tracker) grow() {
 	ring := make([]entry, 2*len(t.ring))
 	end := min(t.head+t.count, len(t.ring))
@@ -517,8 +496,7 @@ func (t *Tracker) InFlight() int {
 	return t.count
 }
 
-// Position returns a snapshot. The set is cloned only if it changed since the
-// last call.
+// Position returns the current position. The set is cloned only if it has changed since the last call.
 func (t *Tracker) Position() Position {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -526,13 +504,13 @@ func (t *Tracker) Position() Position {
 }
 
 func (t *Tracker) position() Position {
-	if t.snapshot == nil {
-		t.snapshot = t.set.Clone()
+	if t.setCopy == nil {
+		t.setCopy = t.set.Clone()
 	}
 	p := Position{
-		Set: t.snapshot, Generation: t.generation, Snapshot: t.rows,
-		Done:             t.placed,
-		LastCommitMicros: t.last.commitMicros, BinlogFile: t.last.file, BinlogPosition: t.last.position, Last: t.last.last,
+		Set: t.setCopy, Generation: t.generation, Snapshot: t.progress,
+		Done: t.hasLast, LastCommitMicros: t.last.commitMicros, Last: t.last.last,
+		BinlogFile: t.last.file, BinlogPosition: t.last.position,
 		InFlight: t.count, Records: t.records,
 		HeldBytes: t.count*entryBytes + t.extra*rangeBytes,
 	}
@@ -547,8 +525,7 @@ func (t *Tracker) position() Position {
 	return p
 }
 
-// Lookup returns the transaction in flight with that number, for error reports,
-// and false if it is not in flight. The caller owns the ranges.
+// Lookup returns the transaction seq, for error reports, or false if it is not in flight. The caller owns the ranges.
 func (t *Tracker) Lookup(seq uint64) (Transaction, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

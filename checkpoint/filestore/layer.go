@@ -13,21 +13,19 @@ import (
 	"outbox-relay/internal/support/textfile"
 )
 
-// Layer is what the store needs of a file system. Errors are those of package
-// os or wrap fs.ErrNotExist and the like as they do. A Layer is used by one
-// goroutine at a time.
+// Layer is the file system as the store uses it. Its errors wrap fs.ErrNotExist and the like, as those of package os
+// do. It is used by one goroutine at a time.
 type Layer interface {
 	// ReadFile returns the whole content.
 	ReadFile(path string) ([]byte, error)
-	// Create makes a new file and fails if there is one.
+	// Create creates a file, and fails if it exists.
 	Create(path string) (File, error)
-	// Rename replaces to by from in one step.
+	// Rename atomically replaces to with from.
 	Rename(from, to string) error
 	Remove(path string) error
 	// SyncDir returns once the names in the directory are durable.
 	SyncDir(path string) error
-	// Lock takes an exclusive lock that the end of the process releases, or
-	// fails with checkpoint.ErrHeld at once.
+	// Lock takes an exclusive lock that ends with the process. If it is held, Lock fails at once with checkpoint.ErrHeld.
 	Lock(path string) (io.Closer, error)
 }
 
@@ -95,8 +93,7 @@ func (OS) Lock(path string) (io.Closer, error) {
 	if err != nil {
 		host = "unknown host"
 	}
-	// The text serves the message of ErrHeld alone, so a full disk does not
-	// matter: the lock is held.
+	// The text is only for the message of ErrHeld, so a failed write does not matter.
 	who := fmt.Appendf(nil, "process %d on %s\n", os.Getpid(), host)
 	if err := f.Truncate(0); err == nil {
 		_, _ = f.WriteAt(who, 0)
@@ -104,7 +101,7 @@ func (OS) Lock(path string) (io.Closer, error) {
 	return f, nil
 }
 
-// holder reads who wrote the lock file.
+// holder returns the process that the lock file names.
 func holder(f *os.File) string {
 	buf := make([]byte, 300)
 	n, _ := f.ReadAt(buf, 0)

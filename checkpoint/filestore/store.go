@@ -1,13 +1,11 @@
-// Package filestore keeps a relay's checkpoint in a file.
+// Package filestore keeps a relay's checkpoint in a file. It works on Unix only.
 //
-// A save writes a temporary file beside it, syncs that, renames it over the
-// checkpoint and syncs the directory, so that a crash at any moment leaves the
-// old or the new checkpoint. A lock on <path>.lock keeps a second process out;
-// the lock goes away with the process, the lock file stays.
+// A save writes and syncs a temporary file, renames it over the checkpoint and syncs the directory, so a crash leaves
+// either the old or the new checkpoint. A lock on <path>.lock keeps a second process out. The lock ends with the
+// process, but the file stays.
 //
-// The package deliberately does not protect against a second relay of the same
-// name on another host (the lock is local). It never falls back to the backup by
-// itself: it refuses a damaged file and offers the backup. Unix only.
+// The lock is local, so it does not exclude a relay of the same name on another host. The store never falls back to the
+// backup by itself: it refuses a damaged file and suggests the backup.
 package filestore
 
 import (
@@ -24,15 +22,15 @@ import (
 	"outbox-relay/checkpoint"
 )
 
-// Options say which file.
+// Options configure a [Store].
 type Options struct {
 	// Path is the checkpoint file. Its directory must exist and be writable.
 	// The file itself must not be a mount point or a symbolic link: a save
 	// replaces it.
 	Path string
-	// Name is the relay's name; a checkpoint of another one is refused.
+	// Name is the relay's name. Another relay's checkpoint is refused.
 	Name string
-	// Layer replaces the operating system; nil means OS. Tests crash in it.
+	// Layer is the file system; nil means OS. Tests use it to simulate crashes.
 	Layer Layer
 	// Backup copies each save to <Path>.backup, which errors offer when the checkpoint is damaged or missing.
 	// The copy does not go through Layer.
@@ -48,8 +46,8 @@ type Store struct {
 	mu     sync.Mutex
 	lock   io.Closer
 	closed bool
-	// known is true once the file was read, or found missing, without fault;
-	// until then a Save reads it first, so that it overwrites nothing foreign.
+	// known is set once the file was read successfully or found missing. Until then Save reads it first, so that it does
+	// not overwrite what Load would refuse.
 	known bool
 	// token is the fencing token of the stored checkpoint; valid if known.
 	token uint64
@@ -57,12 +55,12 @@ type Store struct {
 
 var _ checkpoint.Store = (*Store)(nil)
 
-// Open takes the lock and removes what a crashed save may have left. Its error
-// is an *checkpoint.Error: with ErrHeld, and the holder in Detail, if another
-// process has the file open. It does not wait for the lock.
+// Open takes the lock, without waiting, and removes what a crashed save left. Its error is a *checkpoint.Error. If
+// another process holds the lock, that has ErrHeld and names the process in Detail.
 func Open(o Options) (*Store, error) {
 	if o.Path == "" || o.Name == "" {
-		return nil, &checkpoint.Error{Op: "opening checkpoint", Err: checkpoint.ErrInvalid, Detail: "path and name are needed"}
+		const detail = "path and name are needed"
+		return nil, &checkpoint.Error{Op: "opening checkpoint", Err: checkpoint.ErrInvalid, Detail: detail}
 	}
 	s := &Store{path: o.Path, name: o.Name, layer: o.Layer, backup: o.Backup}
 	if s.layer == nil {
@@ -105,8 +103,8 @@ func (s *Store) Load(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	return c, err
 }
 
-// Save replaces the checkpoint; see checkpoint.Store. It looks at ctx before it
-// begins and cannot be interrupted by it later: file I/O has no way to be.
+// Save replaces the checkpoint; see checkpoint.Store. It checks ctx only at the start, because file I/O cannot be
+// interrupted.
 func (s *Store) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
 	return s.save(ctx, c, false)
 }
@@ -150,8 +148,7 @@ func (s *Store) save(ctx context.Context, c *checkpoint.Checkpoint, overwrite bo
 	return nil
 }
 
-// replace makes data the content of the file. The order is the whole point:
-// content before name, name before return.
+// replace writes data to the file. The content must be durable before the rename, and the rename before the return.
 func (s *Store) replace(data []byte, token uint64) error {
 	if err := writeAtomically(s.layer, s.path, data); err != nil {
 		return err
@@ -168,8 +165,8 @@ func (s *Store) replace(data []byte, token uint64) error {
 // writeAtomically renames a new, synced file over path.
 func writeAtomically(layer Layer, path string, data []byte) error {
 	temporary := temporaryPath(path)
-	// After a failed sync the kernel may have dropped what it could not write
-	// and call a second sync a success, so each save begins a new file.
+	// After a failed sync, the kernel may drop the unwritten pages and let a second sync succeed, so each save starts a
+	// new file.
 	if err := layer.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -197,8 +194,8 @@ func writeSynced(layer Layer, path string, data []byte) error {
 	return f.Close()
 }
 
-// Remove deletes the checkpoint and its backup, whatever they hold, and returns nil only
-// once that is durable. A missing file is no error. Tokens begin anew.
+// Remove deletes the checkpoint and its backup, whatever they hold, and returns nil only once that is durable. A
+// missing file is not an error. Fencing tokens restart.
 func (s *Store) Remove(ctx context.Context) error {
 	const op = "removing checkpoint"
 	s.mu.Lock()
@@ -263,7 +260,7 @@ func (s *Store) read() (*checkpoint.Checkpoint, error) {
 	return c, nil
 }
 
-// learn notes what a read found.
+// learn records the result of a read.
 func (s *Store) learn(c *checkpoint.Checkpoint, err error) {
 	switch {
 	case err == nil:
@@ -275,7 +272,7 @@ func (s *Store) learn(c *checkpoint.Checkpoint, err error) {
 	}
 }
 
-// failed makes err an *checkpoint.Error of this file.
+// failed returns err as a *checkpoint.Error for this file.
 func (s *Store) failed(op string, err error) error {
 	var known *checkpoint.Error
 	if errors.As(err, &known) {
@@ -286,7 +283,7 @@ func (s *Store) failed(op string, err error) error {
 	return &checkpoint.Error{Op: op, Path: s.path, Err: err, Hint: hint(err)}
 }
 
-// hint says what an operator can do about an error of the operating system.
+// hint returns the remedy for an operating system error, or "".
 func hint(err error) string {
 	for _, one := range []struct {
 		err  error

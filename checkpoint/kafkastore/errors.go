@@ -67,10 +67,10 @@ func failed(ctx context.Context, op string, o *Options, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	var fault *checkpoint.Error // of Marshal, Unmarshal and the store itself
-	if errors.As(err, &fault) {
-		fault.Op, fault.Path = op, o.path()
-		return fault
+	var known *checkpoint.Error // from Marshal, Unmarshal or the store itself
+	if errors.As(err, &known) {
+		known.Op, known.Path = op, o.path()
+		return known
 	}
 	e := &checkpoint.Error{Op: op, Path: o.path(), Err: err}
 	switch {

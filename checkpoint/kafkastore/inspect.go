@@ -23,7 +23,7 @@ type Inspection struct {
 	// Policy is why the topic's cleanup.policy cannot be read. The store works, but the checkpoint might expire.
 	Policy error
 	// DropsMarkers is set if Options.RowTopics is, and the coordinator is Kafka 4.3.0 or later, which can drop commit
-	// markers. Unconfirmed is set if the relay cannot always tell when that happens.
+	// markers. Unconfirmed is set if the relay cannot always detect that.
 	DropsMarkers, Unconfirmed bool
 }
 

@@ -17,21 +17,22 @@ import (
 	"outbox-relay/internal/kafka/txn"
 )
 
-// Options say which topic of which cluster. Name, Topic and Brokers are required.
+// Options configure a [Store]. Name, Topic and Brokers are required.
 type Options struct {
-	// Name is the relay's name: key of its records and transactional.id.
+	// Name is the relay's name, used as the record key and the transactional.id.
 	Name string
 	// Topic has one partition and is compacted. Relays may share it.
 	Topic string
-	// Brokers are the addresses to begin with, and Conn is how they are connected to.
+	// Brokers are the bootstrap addresses, and Conn has the connection settings.
 	Brokers []string
 	Conn    conn.Options
-	// TransactionTimeout is how long the brokers leave a transaction of a dead instance open that nobody follows. 0 means a minute.
+	// TransactionTimeout is how long the brokers keep a dead instance's transaction open if no other instance takes over.
+	// 0 means a minute.
 	TransactionTimeout time.Duration
 	// Timeout bounds how long a call waits for a leader or a coordinator. 0 means 10 s. For fencing and saving
 	// it grows, up to four times, after it has expired.
 	Timeout time.Duration
-	// Logger is told when the topic was made, and how long reading it took. nil discards.
+	// Logger receives events such as the topic's creation and the time taken to read it. nil discards them.
 	Logger *slog.Logger
 	// Compression is none, gzip, snappy, lz4 or zstd. Empty means lz4.
 	Compression string
@@ -42,26 +43,21 @@ type Options struct {
 	codec sarama.CompressionCodec
 }
 
-// complete checks the options and fills in what was left out.
+// complete validates the options and sets defaults.
 func (o *Options) complete() error {
 	if o.Name == "" || o.Topic == "" || len(o.Brokers) == 0 {
-		return &checkpoint.Error{Op: "opening checkpoint", Err: checkpoint.ErrInvalid, Detail: "name, topic and brokers are needed"}
+		const detail = "name, topic and brokers are needed"
+		return &checkpoint.Error{Op: "opening checkpoint", Err: checkpoint.ErrInvalid, Detail: detail}
 	}
 	if err := o.codec.UnmarshalText([]byte(cmp.Or(o.Compression, "lz4"))); err != nil {
 		return &checkpoint.Error{Op: "opening checkpoint", Err: checkpoint.ErrInvalid, Detail: err.Error()}
 	}
-	if o.Conn.Version == (sarama.KafkaVersion{}) {
-		o.Conn.Version = sarama.V3_7_0_0
-	}
+	o.Conn.Version = cmp.Or(o.Conn.Version, sarama.V3_7_0_0)
 	if o.Conn.Cluster == nil {
 		o.Conn.Cluster = new(conn.Identity)
 	}
-	if o.TransactionTimeout == 0 {
-		o.TransactionTimeout = time.Minute
-	}
-	if o.Timeout == 0 {
-		o.Timeout = 10 * time.Second
-	}
+	o.TransactionTimeout = cmp.Or(o.TransactionTimeout, time.Minute)
+	o.Timeout = cmp.Or(o.Timeout, 10*time.Second)
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -79,9 +75,9 @@ type Store struct {
 	mu      sync.Mutex
 	cluster *cluster
 	id      *txn.Coordinator
-	end     context.CancelFunc // of the life of the connections
+	end     context.CancelFunc // ends the connections
 	closed  bool
-	// known is true once the end of the partition was read, or found empty, without fault, under an epoch that is still ours.
+	// known is set once the partition was read to its end, or found empty, under an epoch that the store still holds.
 	known bool
 	token uint64 // of the stored checkpoint, 0 for none
 	// unread is set while the topic is believed missing. It is then read before the first write.
@@ -96,7 +92,8 @@ type Store struct {
 
 var _ checkpoint.Store = (*Store)(nil)
 
-// Open checks the options. It connects to nothing: brokers that are away are no reason not to start. Its error is a *checkpoint.Error.
+// Open validates the options. It does not connect, so unreachable brokers do not prevent a start. Its error is a
+// *checkpoint.Error.
 func Open(o Options) (*Store, error) {
 	if err := o.complete(); err != nil {
 		return nil, err
@@ -112,13 +109,15 @@ func Open(o Options) (*Store, error) {
 	})
 	if err != nil {
 		end()
-		return nil, &checkpoint.Error{Op: "opening checkpoint", Path: o.path(), Err: checkpoint.ErrInvalid, Detail: err.Error()}
+		const op = "opening checkpoint"
+		return nil, &checkpoint.Error{Op: op, Path: o.path(), Err: checkpoint.ErrInvalid, Detail: err.Error()}
 	}
 	return s, nil
 }
 
-// Coordinator is the owner of the transactional.id, for a publisher whose transactions hold the checkpoint: Load has fenced others, and between that and
-// the next Load the publisher, which takes an epoch of its own, saves in place of this store.
+// Coordinator returns the owner of the transactional.id, for a publisher that writes the checkpoint in its own
+// transactions. After Load has fenced other instances, and until the next Load, that publisher takes its own epoch and
+// saves in place of this store.
 func (s *Store) Coordinator() *txn.Coordinator { return s.id }
 
 // Load fences other instances and returns the last checkpoint; see checkpoint.Store. Only the lease holder may call it.
@@ -225,7 +224,7 @@ func (s *Store) readNewTopic(ctx context.Context) (err error) {
 // Save replaces the checkpoint; see checkpoint.Store. Its durability depends on the topic's replication settings.
 //
 // It returns checkpoint.ErrFenced once another instance has loaded and, on brokers without transactions v2, also after
-// a transaction timeout. The lease holder tells the two apart by loading again and comparing fencing tokens.
+// a transaction timeout. The lease holder distinguishes the two by loading again and comparing fencing tokens.
 func (s *Store) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
 	const op = "saving checkpoint"
 	s.mu.Lock()
@@ -294,7 +293,8 @@ func (s *Store) Remove(ctx context.Context) error {
 	return nil
 }
 
-// Close gives up the connections; the transactional.id stays with this instance until another one takes it. It may be called twice.
+// Close closes the connections. This instance keeps the transactional.id until another takes it. Close may be called
+// twice.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -308,7 +308,7 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// usable refuses a call on a closed store and one whose ctx has ended.
+// usable returns an error if the store is closed or ctx has ended.
 func (s *Store) usable(ctx context.Context, op string) error {
 	if s.closed {
 		return &checkpoint.Error{Op: op, Path: s.o.path(), Err: checkpoint.ErrClosed}

@@ -16,8 +16,9 @@ type writer struct {
 	leader   leader // zero if it must be looked up
 	producer txn.Producer
 	sequence int32
-	// doubt is true while a transaction may be open, or its end unknown: then the next one begins with an abort, whose new epoch also keeps a late batch out.
-	doubt bool
+	// inDoubt is set while a transaction may be open or has an unknown outcome. The next one then starts with an abort,
+	// whose new epoch also keeps a late batch out.
+	inDoubt bool
 	// lastCommitted is true if the last transaction before the fence is known to have committed.
 	lastCommitted bool
 	// confirmed is true once a load has repaired the last commit, until another producer uses the id.
@@ -51,8 +52,8 @@ func (s *Store) withTimeout(ctx context.Context, step func(context.Context) erro
 	return err
 }
 
-// begin goes on with a new epoch, in which sequences begin at 0.
-func (s *Store) begin(p txn.Producer) { s.producer, s.sequence, s.doubt = p, 0, false }
+// begin switches to a new epoch, in which sequences start at 0.
+func (s *Store) begin(p txn.Producer) { s.producer, s.sequence, s.inDoubt = p, 0, false }
 
 // write commits one record; a nil value is a tombstone. A second attempt covers a connection that was closed while
 // idle and a leader or coordinator that moved.
@@ -67,7 +68,7 @@ func (s *Store) write(ctx context.Context, value []byte) error {
 }
 
 func (s *Store) transaction(ctx context.Context, value []byte) error {
-	if s.doubt {
+	if s.inDoubt {
 		p, err := s.id.Abort(ctx)
 		if err != nil {
 			return err
@@ -81,7 +82,7 @@ func (s *Store) transaction(ctx context.Context, value []byte) error {
 		}
 		s.leader = p
 	}
-	s.doubt = true
+	s.inDoubt = true
 	if err := s.id.Add(ctx, map[string][]int32{s.o.Topic: {0}}); err != nil {
 		s.leader = leader{} // the topic may be gone, and is then created again
 		return fmt.Errorf("beginning a transaction: %w", err)
@@ -93,7 +94,7 @@ func (s *Store) transaction(ctx context.Context, value []byte) error {
 	if err := s.id.Commit(ctx); err != nil {
 		return err
 	}
-	s.doubt = false
+	s.inDoubt = false
 	s.sequence++ // one per save: 2^31 of them take decades
 	if p := s.id.Producer(); p != s.producer {
 		s.begin(p)
@@ -104,7 +105,7 @@ func (s *Store) transaction(ctx context.Context, value []byte) error {
 // replicaTimeout is how long the leader may wait for its followers.
 const replicaTimeout = 5 * time.Second
 
-// produce appends the record. A refusal of the epoch means that another instance has the id, or that the transaction ran into its time-out.
+// produce appends the record. A rejected epoch means that another instance has the id or the transaction timed out.
 func (s *Store) produce(ctx context.Context, value []byte) error {
 	now := time.Now()
 	batch := &sarama.RecordBatch{
@@ -113,7 +114,8 @@ func (s *Store) produce(ctx context.Context, value []byte) error {
 		ProducerID: s.producer.ID, ProducerEpoch: s.producer.Epoch, FirstSequence: s.sequence, IsTransactional: true,
 		Records: []*sarama.Record{{Key: Key(s.o.Name), Value: value}},
 	}
-	req := &sarama.ProduceRequest{TransactionalID: &s.o.Name, RequiredAcks: sarama.WaitForAll, Timeout: int32(replicaTimeout.Milliseconds()), Version: 8}
+	req := &sarama.ProduceRequest{Version: 8, TransactionalID: &s.o.Name, RequiredAcks: sarama.WaitForAll}
+	req.Timeout = int32(replicaTimeout.Milliseconds())
 	req.AddBatch(s.o.Topic, 0, batch)
 	var resp *sarama.ProduceResponse
 	err := s.cluster.at(ctx, s.leader.addr, func(b *sarama.Broker) (err error) {
@@ -127,7 +129,7 @@ func (s *Store) produce(ctx context.Context, value []byte) error {
 	switch {
 	case b == nil:
 		return sarama.ErrIncompleteResponse
-	case b.Err == sarama.ErrInvalidProducerEpoch || b.Err == sarama.ErrProducerFenced || b.Err == sarama.ErrInvalidTxnState:
+	case b.Err == sarama.ErrInvalidProducerEpoch, b.Err == sarama.ErrProducerFenced, b.Err == sarama.ErrInvalidTxnState:
 		p, err := s.id.Abort(ctx)
 		if err != nil {
 			return err

@@ -14,7 +14,7 @@ import (
 	"outbox-relay/internal/support/tlsfault"
 )
 
-// Codes of the server.
+// MySQL error numbers.
 const (
 	codeDatabaseDenied = 1044 // ER_DBACCESS_DENIED_ERROR
 	codeLoginDenied    = 1045 // ER_ACCESS_DENIED_ERROR
@@ -96,7 +96,8 @@ func (s *Store) classify(err error) (hint string, transient bool) {
 	return "", true // such as a lock wait, a shutdown, a killed query or a full disk
 }
 
-// connectHint is what to do about a connection that does not come about. Its settings are those of checkpoint.address, or of the source without one.
+// connectHint returns the remedy for a failed connection. The settings that it names are those of checkpoint.address
+// or, without one, of the source.
 func (s *Store) connectHint(err error) string {
 	var setting *settingError
 	switch {
@@ -121,7 +122,7 @@ func (s *Store) connectHint(err error) string {
 	return "check that the server is running and can be reached"
 }
 
-// settingError is a part of the login that cannot be had.
+// settingError reports a password or TLS file that cannot be read.
 type settingError struct {
 	what, key string
 	err       error

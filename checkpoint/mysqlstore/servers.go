@@ -59,9 +59,9 @@ func (s *Store) dial(ctx context.Context, login binlog.Login) (*server, error) {
 
 // inspect adds the settings that only a writer needs, and finds out the server's role.
 func (v *server) inspect(ctx context.Context) (err error) {
-	const question = "SELECT @@session.sql_log_bin, @@version"
+	const query = "SELECT @@session.sql_log_bin, @@version"
 	var logged bool
-	if err := v.QueryRowContext(ctx, question).Scan(&logged, &v.version); err != nil {
+	if err := v.QueryRowContext(ctx, query).Scan(&logged, &v.version); err != nil {
 		return err
 	}
 	// Another instance holds the row lock for one statement at most.
@@ -83,7 +83,7 @@ func (v *server) counter(ctx context.Context) mysqlsession.Counter {
 	}
 }
 
-// demoted reports whether the server has a lesser role than it had, or cannot say. read_only does not stop the writes
+// demoted reports whether the server's role is lower than it was, or cannot be read. read_only does not stop the writes
 // of a privileged account.
 func (v *server) demoted(ctx context.Context) bool {
 	role, err := v.role.AskAgain(v.version, v.counter(ctx))
@@ -104,7 +104,7 @@ var errKeepLooking = errors.New("another server may have a newer checkpoint")
 func (s *Store) connect(ctx context.Context) (*survey, error) {
 	s.disconnect()
 	found := &survey{}
-	err := s.tour.Try(ctx, func(login binlog.Login) error {
+	err := s.rotation.Try(ctx, func(login binlog.Login) error {
 		v, err := s.dial(ctx, login)
 		if err != nil {
 			found.failed, found.errs = append(found.failed, login), append(found.errs, err)

@@ -1,10 +1,11 @@
-// Package mysqlstore keeps relays' checkpoints in a table of a MySQL server: the source itself or another one.
+// Package mysqlstore keeps checkpoints in a table on a MySQL or MariaDB server, which may be the source.
 //
-// A save is one statement, an UPDATE that an older fencing token does not match, so that a former active instance cannot overwrite its
-// successor's. The server makes it durable. The table is created by the first relay that finds none and may create it.
+// A save is one UPDATE that an older fencing token does not match, so a former active instance cannot overwrite its
+// successor's checkpoint. The server makes it durable. The first relay that finds the table missing creates it, if it
+// has the privilege.
 //
-// The package deliberately takes no lock: which instance is active is decided elsewhere. It does not retry, and it does not repair what it cannot
-// trust.
+// The package takes no lock: the leader lease decides which instance is active. It leaves retrying a failed save to its
+// caller and does not repair a damaged checkpoint.
 package mysqlstore
 
 import (
@@ -27,7 +28,7 @@ import (
 type Options struct {
 	// Name is the relay's name, the key of its row.
 	Name string
-	// Schema and Table name the table, as the server has them.
+	// Schema and Table name the table, spelled as on the server.
 	Schema, Table string
 	// OnSource says that the servers are the ones whose binlog the relay reads, so that each save is a transaction
 	// in that binlog.
@@ -35,15 +36,15 @@ type Options struct {
 	// Addresses are host:port or socket paths. The store prefers a writable server that is not a replica.
 	Addresses []string
 	User      string
-	// Password is asked at each connect; nil means none.
+	// Password is called at each connect; nil means no password.
 	Password func(context.Context) (string, error)
-	// TLS gives the settings for a host at each connect; nil, or a nil result, means plain text.
+	// TLS returns the settings for a host at each connect. A nil function or result means plain text.
 	TLS func(host string) (*tls.Config, error)
-	// TLSOptional goes on in plain text with a server that has no TLS.
+	// TLSOptional allows plain text if the server has no TLS.
 	TLSOptional bool
 	// Program is shown to operators in performance_schema.session_connect_attrs.
 	Program string
-	// Timeout bounds connecting, and each wait for an answer. 0 means 10 s.
+	// Timeout bounds connecting and each wait for a response. 0 means 10 s.
 	Timeout time.Duration
 }
 
@@ -52,35 +53,35 @@ type Store struct {
 	o     Options
 	table string // quoted
 
-	mu     sync.Mutex
-	tour   *binlog.Tour
-	server *server // nil while disconnected
-	closed bool
-	// known is true once the row was read, or found missing, without fault: until then a Save reads it first, so that it overwrites nothing
-	// that cannot be trusted.
+	mu       sync.Mutex
+	rotation *binlog.Tour
+	server   *server // nil while disconnected
+	closed   bool
+	// known is set once the row was read successfully or found missing. Until then Save reads it first, so that it does
+	// not overwrite what Load would refuse.
 	known bool
 }
 
 var _ checkpoint.Store = (*Store)(nil)
 
-// Open checks the options. It connects to nothing: a server that is away is no reason not to start. Its error is a *checkpoint.Error.
+// Open validates the options. It does not connect, so an unreachable server does not prevent a start. Its error is a
+// *checkpoint.Error.
 func Open(o Options) (*Store, error) {
 	if o.Name == "" || o.Schema == "" || o.Table == "" || len(o.Addresses) == 0 || o.User == "" {
-		return nil, &checkpoint.Error{Op: "opening checkpoint", Err: checkpoint.ErrInvalid, Detail: "name, table, addresses and user are needed"}
+		const detail = "name, table, addresses and user are needed"
+		return nil, &checkpoint.Error{Op: "opening checkpoint", Err: checkpoint.ErrInvalid, Detail: detail}
 	}
 	if len(o.Name) > maxName {
-		return nil, &checkpoint.Error{Op: "opening checkpoint", Err: checkpoint.ErrInvalid, Detail: fmt.Sprintf("a name in a table has %d bytes at most", maxName)}
+		detail := fmt.Sprintf("a name in a table has %d bytes at most", maxName)
+		return nil, &checkpoint.Error{Op: "opening checkpoint", Err: checkpoint.ErrInvalid, Detail: detail}
 	}
-	login := binlog.Login{
-		User: o.User, Password: o.Password, TLS: o.TLS, TLSOptional: o.TLSOptional,
-		Program: o.Program,
-	}
+	login := binlog.Login{User: o.User, Password: o.Password, TLS: o.TLS, TLSOptional: o.TLSOptional, Program: o.Program}
 	o.Timeout = cmp.Or(o.Timeout, 10*time.Second)
 	table := sqlname.Quote(o.Schema) + "." + sqlname.Quote(o.Table)
-	return &Store{o: o, table: table, tour: binlog.NewTour(login, o.Addresses)}, nil
+	return &Store{o: o, table: table, rotation: binlog.NewTour(login, o.Addresses)}, nil
 }
 
-// maxName is the most that a key of the table holds, in bytes.
+// maxName is the size of the table's key, in bytes.
 const maxName = 255
 
 // Load returns the checkpoint; see checkpoint.Store.
@@ -175,7 +176,7 @@ func (s *Store) Probe(ctx context.Context) error {
 	return nil
 }
 
-// Remove deletes the checkpoint, whatever is in its row. A missing one is no error. Tokens begin anew.
+// Remove deletes the checkpoint, whatever its row holds. A missing row is not an error. Fencing tokens restart.
 func (s *Store) Remove(ctx context.Context) error {
 	const op = "removing checkpoint"
 	s.mu.Lock()
@@ -203,7 +204,7 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// usable refuses a call on a closed store and one whose ctx has ended.
+// usable returns an error if the store is closed or ctx has ended.
 func (s *Store) usable(ctx context.Context, op string) error {
 	if s.closed {
 		return &checkpoint.Error{Op: op, Path: s.path(), Err: checkpoint.ErrClosed}

@@ -1,6 +1,5 @@
-// Package storetest holds for every implementation of checkpoint.Store: the
-// contract written there, as tests. It does not crash anything; what a crash
-// leaves behind is for the tests of each store.
+// Package storetest tests the contract of checkpoint.Store for any implementation. Crashes are left to each store's own
+// tests.
 package storetest
 
 import (
@@ -22,12 +21,12 @@ import (
 // Name is the relay name that the stores under test are opened for.
 const Name = "conformance"
 
-// Place opens stores on one and the same place, for the relay called Name. A
-// store that the suite opened is closed before the next is opened.
+// Place opens a store for the relay called Name, always at the same location. The suite closes each store before it
+// opens the next.
 type Place func() (checkpoint.Store, error)
 
-// Run runs the suite. fresh is called once for each test, possibly at the same
-// time as for others, and gives a place without a checkpoint.
+// Run runs the suite. fresh is called once for each test, possibly concurrently, and returns a location without a
+// checkpoint.
 func Run(t *testing.T, fresh func(t *testing.T) Place) {
 	for name, test := range map[string]func(*place){
 		"an empty place has no checkpoint":        testEmpty,
@@ -49,21 +48,23 @@ func Run(t *testing.T, fresh func(t *testing.T) Place) {
 	}
 }
 
-// Checkpoint gives a checkpoint with every field set, different for each n.
+// Checkpoint returns a sample checkpoint that differs for each n.
 func Checkpoint(n uint64) *checkpoint.Checkpoint {
-	set, err := gtid.ParseSet(fmt.Sprintf("0a000000-0000-0000-0000-000000000001:1-%d:%d:blue:1-3,0b000000-0000-0000-0000-000000000002:7", n+1, n+3))
+	const format = "0a000000-0000-0000-0000-000000000001:1-%d:%d:blue:1-3,0b000000-0000-0000-0000-000000000002:7"
+	set, err := gtid.ParseSet(fmt.Sprintf(format, n+1, n+3))
 	if err != nil {
 		panic(err)
 	}
 	return &checkpoint.Checkpoint{
 		Name: Name, GTIDSet: set, SourceUUID: "0a000000-0000-0000-0000-000000000001",
-		BinlogFile: fmt.Sprintf("binlog.%06d", n), BinlogPosition: 4 + n, Tables: []string{"app.outbox_events", "`my.app`.`ä`"},
+		BinlogFile: fmt.Sprintf("binlog.%06d", n), BinlogPosition: 4 + n,
+		Tables:  []string{"app.outbox_events", "`my.app`.`ä`"},
 		Columns: json.RawMessage(fmt.Sprintf(`{"n":%d}`, n)), FencingToken: 1, Instance: "host-1/77",
 		Time: time.Date(2026, 5, 6, 7, 8, 9, 123456000, time.UTC).Add(time.Duration(n) * time.Second),
 	}
 }
 
-// place is a Place with failures turned into test failures.
+// place wraps a Place and turns its errors into test failures.
 type place struct {
 	*testing.T
 	open Place
@@ -104,7 +105,7 @@ func (p *place) close(s checkpoint.Store) {
 	}
 }
 
-// wantError checks the reason, and that the error is one an operator can read.
+// wantError checks the cause, and that the error names the operation and the location.
 func (p *place) wantError(err, reason error) {
 	p.Helper()
 	var typed *checkpoint.Error
@@ -204,8 +205,7 @@ func testFencing(p *place) {
 	p.wantStored(s, with(2, 5))
 	p.save(s, with(4, 1<<64-1))
 	p.close(s)
-	// The token that counts is the stored one, also for a store that has not
-	// loaded.
+	// The stored token applies even to a store that has not loaded.
 	s = p.store()
 	p.wantError(s.Save(p.Context(), with(5, 5)), checkpoint.ErrFenced)
 	p.wantStored(s, with(4, 1<<64-1))
