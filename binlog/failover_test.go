@@ -55,10 +55,8 @@ func TestAReplicaThatIsBehindIsWaitedFor(t *testing.T) {
 	late := gtid.Minus(b.executed(), both)
 	received := "SELECT GTID_SUBSET('" + late.String() + "', RECEIVED_TRANSACTION_SET) " +
 		"FROM performance_schema.replication_connection_status"
-	for begun := time.Now(); text(t, replica, received) != "1"; time.Sleep(10 * time.Millisecond) {
-		if time.Since(begun) > time.Minute {
-			t.Fatal("the replica receives nothing")
-		}
+	if !sandbox.Within(time.Minute, func() bool { return text(t, replica, received) == "1" }) {
+		t.Fatal("the replica receives nothing")
 	}
 	if err := source.Kill(); err != nil {
 		t.Fatal(err)
@@ -68,18 +66,18 @@ func TestAReplicaThatIsBehindIsWaitedFor(t *testing.T) {
 	got := next(ctx, b.reader)
 	waits := func(why string) {
 		t.Helper()
-		for begun := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		if !sandbox.Within(time.Minute, func() bool {
 			if err := b.reader.Status().LastError; err != nil && strings.Contains(err.Error(), why) {
-				return
+				return true
 			}
 			select {
 			case err := <-got:
 				t.Fatalf("the reader went on with a replica that is behind: %v", err)
 			default:
 			}
-			if time.Since(begun) > time.Minute {
-				t.Fatalf("the last error is %v", b.reader.Status().LastError)
-			}
+			return false
+		}) {
+			t.Fatalf("the last error is %v", b.reader.Status().LastError)
 		}
 	}
 	waits("its applier is stopped")

@@ -73,14 +73,13 @@ func startNextSecond() time.Time {
 func resetBinlog(t *testing.T, m *sandbox.MySQL) {
 	t.Helper()
 	var err error
-	for began := time.Now(); time.Since(began) < followerPatience; time.Sleep(50 * time.Millisecond) {
+	if !sandbox.Within(followerPatience, func() bool {
 		// MariaDB refuses until it has noticed the end of every dump.
 		err = m.Exec(t.Context(), "RESET MASTER")
-		if err == nil || m.Exec(t.Context(), "RESET BINARY LOGS AND GTIDS") == nil {
-			return
-		}
+		return err == nil || m.Exec(t.Context(), "RESET BINARY LOGS AND GTIDS") == nil
+	}) {
+		t.Fatal(err)
 	}
-	t.Fatal(err)
 }
 
 // prepareBranch prepares an XA branch that inserts its name as a key. The result commits it.

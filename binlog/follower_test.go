@@ -140,17 +140,16 @@ func (f *follower) step(ctx context.Context) bool {
 // await waits for a condition, which may read the follower's fields.
 func (f *follower) await(what string, condition func(binlog.Status) bool) {
 	f.t.Helper()
-	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		s := f.reader.Status()
+	var s binlog.Status
+	var state string
+	if !sandbox.Within(followerPatience, func() bool {
+		s = f.reader.Status()
 		f.mu.Lock()
-		done, state := condition(s), fmt.Sprintf("keys %q, halt %v", f.keys, f.halt)
-		f.mu.Unlock()
-		if done {
-			return
-		}
-		if time.Since(began) > followerPatience {
-			f.t.Fatalf("waiting for %s: %s, at %s, last error %v, warnings %q", what, state, s.Address, s.LastError, s.Warnings)
-		}
+		defer f.mu.Unlock()
+		state = fmt.Sprintf("keys %q, halt %v", f.keys, f.halt)
+		return condition(s)
+	}) {
+		f.t.Fatalf("waiting for %s: %s, at %s, last error %v, warnings %q", what, state, s.Address, s.LastError, s.Warnings)
 	}
 }
 

@@ -79,11 +79,8 @@ func TestAFrozenServerDoesNotHoldUpTheEnd(t *testing.T) {
 
 func waitConnected(t *testing.T, r *binlog.Reader) {
 	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !r.Status().Connected || r.Status().Searching; {
-		if time.Now().After(deadline) {
-			t.Fatalf("not connected: %+v", r.Status())
-		}
-		time.Sleep(5 * time.Millisecond)
+	if !sandbox.Within(20*time.Second, func() bool { return r.Status().Connected && !r.Status().Searching }) {
+		t.Fatalf("not connected: %+v", r.Status())
 	}
 }
 

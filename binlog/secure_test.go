@@ -215,14 +215,11 @@ func TestCertificatesAreRenewedWhileTheReaderRuns(t *testing.T) {
 	b.exec("INSERT INTO o (payload) VALUES ('b')")
 	ended := make(chan []string, 1)
 	go func() { ended <- b.rows(1) }()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+	if !sandbox.Within(time.Minute, func() bool {
 		err := b.reader.Status().LastError
-		if err != nil && strings.Contains(err.Error(), "is signed by an authority that is not trusted (CN=theirs)") {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the last error is %v", err)
-		}
+		return err != nil && strings.Contains(err.Error(), "is signed by an authority that is not trusted (CN=theirs)")
+	}) {
+		t.Fatalf("the last error is %v", b.reader.Status().LastError)
 	}
 	own := s.other.Issue(sandbox.CertificateOptions{Name: "relay"})
 	settings.Store(trusting(s.other, &own))

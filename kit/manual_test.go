@@ -53,14 +53,13 @@ func (s system) testManualSQL(t *testing.T) {
 
 func (s system) testManualProgram(t *testing.T) {
 	t.Parallel()
-	program := exec.CommandContext(t.Context(), buildManualProgram(t))
+	program := exec.Command(buildManualProgram(t))
 	program.Env = append(os.Environ(), "LISTEN=127.0.0.1:0",
 		"KAFKA="+s.kafka.Addrs()[0], "MYSQL_DSN="+sandbox.SharedMySQL(t).RootDSN(s.Database()))
 	program.Stderr = t.Output()
 	stdout, err := program.StdoutPipe()
 	kittest.Must(t, err)
-	kittest.Must(t, program.Start())
-	t.Cleanup(func() { program.Wait() })
+	sandbox.RunProcess(t, program)
 	var address string
 	_, err = fmt.Fscanf(stdout, "listening on %s\n", &address)
 	kittest.Must(t, err)

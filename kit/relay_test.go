@@ -27,12 +27,10 @@ type system struct {
 }
 
 func TestWithTheRelay(t *testing.T) {
-	builder, err := e2e.NewBuilder()
-	kittest.Must(t, err)
-	t.Cleanup(func() { builder.Close() })
 	s := system{kafka: sandbox.RunKafka(t, sandbox.KafkaOptions{})} // not shared: the manual's topics have fixed names
+	var err error
 	s.Site, err = e2e.NewSite(t.Context(), e2e.SiteOptions{
-		MySQL: sandbox.SharedMySQL(t), Kafka: s.kafka, Builder: builder, Label: "kit", Partitions: 2,
+		MySQL: sandbox.SharedMySQL(t), Kafka: s.kafka, Label: "kit", Partitions: 2,
 		Rules: strings.NewReplacer("tables:\n", "", "shop.", "<database>.").Replace(codeBlocks(t, "yaml")[0]),
 	})
 	kittest.Must(t, err)

@@ -381,10 +381,8 @@ func TestASlowReaderKeepsNoReadViewOpen(t *testing.T) {
 	}
 	rows := []string{textOf(t, &row, "id")}
 	statements := "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '%" + b.database + "%' AND info NOT LIKE '%processlist%'"
-	for deadline := time.Now().Add(time.Minute); b.column(statements)[0] != "0"; time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the statement of a chunk that nobody reads goes on")
-		}
+	if !sandbox.Within(time.Minute, func() bool { return b.column(statements)[0] == "0" }) {
+		t.Fatal("the statement of a chunk that nobody reads goes on")
 	}
 	r.SetHold(time.Minute)
 	for {

@@ -255,15 +255,11 @@ func grant(t *testing.T, k *sandbox.Kafka, command string) {
 			ResourcePatternTypeFilter: resource.ResourcePatternType,
 			Operation:                 acl.Operation, PermissionType: acl.PermissionType,
 		}
-		for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		sandbox.Eventually(t, "the broker has an ACL of "+command, func() bool {
 			found, err := admin.ListAcls(filter)
-			if must(t, err); len(found) > 0 {
-				break
-			}
-			if time.Since(began) > time.Minute {
-				t.Fatalf("the broker lacks an ACL of %s", command)
-			}
-		}
+			must(t, err)
+			return len(found) > 0
+		})
 	}
 }
 

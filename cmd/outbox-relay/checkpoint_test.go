@@ -156,7 +156,7 @@ func TestAStandbyGoesOnFromTheCheckpointInKafka(t *testing.T) {
 	two.awaitReadyz(second, 200, "standby")
 	insert("row-1")
 	first.await(&first.out, "row-1")
-	if err := first.cmd.Process.Kill(); err != nil {
+	if err := first.Cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	insert("row-2")

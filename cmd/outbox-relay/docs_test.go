@@ -70,16 +70,12 @@ func TestQuickStart(t *testing.T) {
 	shell := func(dir, script string) string {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
-		var out output
+		var out sandbox.Buffer
 		cmd := exec.CommandContext(ctx, "bash", "-euc", script)
 		cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = dir, &out, &out, time.Second
-		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		cmd.Env = append(os.Environ(), "GOBIN="+bin, "PATH="+strings.Join(path, ":"), "KAFKA="+k.Addrs()[0],
 			"MYSQL_HOST=127.0.0.1", "MYSQL_TCP_PORT="+port, "OUTBOX_RELAY__HTTP__ADDRESS="+sandbox.ReserveAddr(t))
-		if err := cmd.Start(); err != nil {
-			t.Fatal(err)
-		}
-		if err := cmd.Wait(); err != nil {
+		if err := sandbox.RunProcess(t, cmd).Wait(); err != nil {
 			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // the relay that the script started
 			t.Fatalf("%v:\n%s", err, out.String())
 		}

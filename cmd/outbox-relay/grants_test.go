@@ -324,16 +324,18 @@ func TestTheLeastRightsInKafka(t *testing.T) {
 // awaitMetric waits until a metric that begins so is there with another value than 0.
 func (s *site) awaitMetric(c *child, name string) {
 	s.t.Helper()
-	for deadline := time.Now().Add(40 * time.Second); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
+	if !sandbox.Within(40*time.Second, func() bool {
 		_, body := s.get("/metrics")
 		for line := range strings.Lines(body) {
 			if strings.HasPrefix(line, name) && !strings.HasSuffix(line, " 0\n") {
-				return
+				return true
 			}
 		}
+		return false
+	}) {
+		_, status := s.get("/status")
+		s.t.Fatalf("there is no %s; the status is %s, the log:\n%s", name, status, c.err.String())
 	}
-	_, status := s.get("/status")
-	s.t.Fatalf("there is no %s; the status is %s, the log:\n%s", name, status, c.err.String())
 }
 
 // aclsOf are the rights that config grants names.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -10,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -69,70 +67,37 @@ func (s *site) write(name, text string) string {
 
 // child is a running command.
 type child struct {
+	*sandbox.Process
 	t        *testing.T
-	cmd      *exec.Cmd
-	out, err output
-	ended    chan struct{}
-	code     int
-}
-
-// output may be read while it is written.
-type output struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (o *output) Write(p []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.b.Write(p)
-}
-
-func (o *output) String() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.b.String()
+	out, err sandbox.Buffer
 }
 
 // start runs the command in the site's folder.
 func (s *site) start(args ...string) *child {
 	s.t.Helper()
-	c := &child{t: s.t, cmd: exec.Command(os.Args[0], args...), ended: make(chan struct{})}
-	c.cmd.Dir = s.dir
-	c.cmd.Env = append(os.Environ(), childVariable+"=1")
-	c.cmd.Stdout, c.cmd.Stderr = &c.out, &c.err
-	c.cmd.SysProcAttr = childAttributes()
-	if err := c.cmd.Start(); err != nil {
-		s.t.Fatal(err)
-	}
-	go func() { // ends with the child
-		_ = c.cmd.Wait()
-		c.code = c.cmd.ProcessState.ExitCode()
-		close(c.ended)
-	}()
-	s.t.Cleanup(func() {
-		_ = c.cmd.Process.Kill()
-		<-c.ended
-	})
+	c, cmd := &child{t: s.t}, exec.Command(os.Args[0], args...)
+	cmd.Dir, cmd.Stdout, cmd.Stderr = s.dir, &c.out, &c.err
+	cmd.Env = append(os.Environ(), childVariable+"=1")
+	c.Process = sandbox.RunProcess(s.t, cmd)
 	return c
 }
 
 // wait waits for the end and gives the exit code.
 func (c *child) wait() int {
 	c.t.Helper()
-	select {
-	case <-c.ended:
-		return c.code
-	case <-time.After(30 * time.Second):
-		c.t.Fatalf("%v does not end; it said:\n%s%s", c.cmd.Args[1:], c.out.String(), c.err.String())
-		return 0
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	code, err := c.WaitExit(ctx)
+	if err != nil {
+		c.t.Fatalf("%v does not end; it said:\n%s%s", c.Cmd.Args[1:], c.out.String(), c.err.String())
 	}
+	return code
 }
 
 // stop asks the child to end and gives the exit code.
 func (c *child) stop() int {
 	c.t.Helper()
-	if err := c.cmd.Process.Signal(syscall.SIGTERM); err != nil {
+	if err := c.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		c.t.Error(err)
 	}
 	return c.wait()
@@ -148,18 +113,16 @@ func (c *child) last() string {
 func (s *site) awaitReadyz(c *child, code int, part string) {
 	s.t.Helper()
 	var got string
-	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		select {
-		case <-c.ended:
-			s.t.Fatalf("the relay ended with %d:\n%s", c.code, c.err.String())
-		default:
+	if !sandbox.Within(30*time.Second, func() bool {
+		if !c.Running() {
+			s.t.Fatalf("the relay ended with %d:\n%s", c.ExitCode(), c.err.String())
 		}
 		var n int
-		if n, got = s.get("/readyz"); n == code && strings.Contains(got, part) {
-			return
-		}
+		n, got = s.get("/readyz")
+		return n == code && strings.Contains(got, part)
+	}) {
+		s.t.Fatalf("/readyz does not become %d with %q; it says %q, the log:\n%s", code, part, got, c.err.String())
 	}
-	s.t.Fatalf("/readyz does not become %d with %q; it says %q, the log:\n%s", code, part, got, c.err.String())
 }
 
 // awaitLog waits until the log holds part.
@@ -168,14 +131,11 @@ func (c *child) awaitLog(part string) {
 	c.await(&c.err, part)
 }
 
-func (c *child) await(o *output, part string) {
+func (c *child) await(o *sandbox.Buffer, part string) {
 	c.t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		if strings.Contains(o.String(), part) {
-			return
-		}
+	if !sandbox.Within(30*time.Second, func() bool { return strings.Contains(o.String(), part) }) {
+		c.t.Fatalf("it does not say %q:\n%s\n%s", part, o.String(), c.err.String())
 	}
-	c.t.Fatalf("it does not say %q:\n%s\n%s", part, o.String(), c.err.String())
 }
 
 func (s *site) get(path string) (int, string) {

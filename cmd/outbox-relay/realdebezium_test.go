@@ -79,7 +79,7 @@ func TestTranslationPublishesWhatDebeziumDoes(t *testing.T) {
 			"--set", "source.password_file="+s.write("password", "dbz"), "--set", "source.start="+start,
 			"--set", "checkpoint.path="+file+".checkpoint", "--set", "http.address=127.0.0.1:0")
 		select {
-		case <-c.ended:
+		case <-c.Exited():
 		case <-ctx.Done():
 		}
 		if c.wait() != 0 {
@@ -96,20 +96,17 @@ func TestTranslationPublishesWhatDebeziumDoes(t *testing.T) {
 func startConnect(t *testing.T, worker string, connectors []string) context.Context {
 	cmd, err := sandbox.ConnectCommand(t.Context(), func(s string) { t.Log(s) }, worker, connectors[0])
 	sandbox.Require(t, err)
-	var log output
+	var log sandbox.Buffer
 	cmd.Args, cmd.Env = append(cmd.Args, connectors[1:]...), append(cmd.Environ(), "_JAVA_OPTIONS=-XX:TieredStopAtLevel=1")
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = &log, &log, childAttributes()
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	cmd.Stdout, cmd.Stderr = &log, &log
+	connect := sandbox.RunProcess(t, cmd)
 	ctx, cancel := context.WithTimeout(context.Background(), 6*time.Minute)
 	go func() { // ends with Connect
-		_ = cmd.Wait()
+		<-connect.Exited()
 		cancel()
 	}()
 	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		if <-ctx.Done(); t.Failed() {
+		if t.Failed() {
 			t.Log(log.String())
 		}
 	})

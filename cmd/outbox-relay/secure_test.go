@@ -54,15 +54,15 @@ tables:
 	}
 	arrived := func(n int) {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-			got := 0
-			err := relaytest.Consume(ctx, relaytest.ConsumeOptions{Brokers: k.Addrs(), Topics: []string{topic}}, func(relaytest.Message) error { got++; return nil })
-			if err == nil && got == n {
-				return
-			}
-			if time.Now().After(deadline) {
-				t.Fatalf("%d of %d rows, %v; the log:\n%s", got, n, err, c.err.String())
-			}
+		var got int
+		var err error
+		if !sandbox.Within(time.Minute, func() bool {
+			got = 0
+			from := relaytest.ConsumeOptions{Brokers: k.Addrs(), Topics: []string{topic}}
+			err = relaytest.Consume(ctx, from, func(relaytest.Message) error { got++; return nil })
+			return err == nil && got == n
+		}) {
+			t.Fatalf("%d of %d rows, %v; the log:\n%s", got, n, err, c.err.String())
 		}
 	}
 	insert(1)

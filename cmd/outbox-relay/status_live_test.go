@@ -15,15 +15,11 @@ import (
 // awaitPage waits until the response to a GET has part, and returns it.
 func (s *site) awaitPage(path, part string) string {
 	s.t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		_, body := s.get(path)
-		if strings.Contains(body, part) {
-			return body
-		}
-		if time.Now().After(deadline) {
-			s.t.Fatalf("%s never has %q:\n%s", path, part, body)
-		}
+	var body string
+	if !sandbox.Within(2*time.Minute, func() bool { _, body = s.get(path); return strings.Contains(body, part) }) {
+		s.t.Fatalf("%s never has %q:\n%s", path, part, body)
 	}
+	return body
 }
 
 // prints runs a command and checks its exit code and output. A part that begins with ! must be absent.
@@ -73,7 +69,7 @@ func TestStatusShowsAFailedReloadAlsoWhileTheFileIsInvalid(t *testing.T) {
 	}
 	reload := func(added string) {
 		s.write("outbox-relay.yaml", string(valid)+added)
-		if err := running.cmd.Process.Signal(syscall.SIGHUP); err != nil {
+		if err := running.Cmd.Process.Signal(syscall.SIGHUP); err != nil {
 			t.Fatal(err)
 		}
 	}

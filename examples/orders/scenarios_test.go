@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"outbox-relay/examples/orders/internal/lab"
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 func steps(t *testing.T, name string) []lab.Step {
@@ -62,9 +62,7 @@ func buildMutant(t *testing.T, file, old, replacement string) string {
 	binary := filepath.Join(t.TempDir(), "mutant")
 	must(t, os.WriteFile(binary+".go", []byte(strings.Replace(string(source), old, replacement, 1)), 0o600))
 	must(t, os.WriteFile(binary+".json", fmt.Appendf(nil, `{"Replace": {%q: %q}}`, file, binary+".go"), 0o600))
-	if out, err := exec.Command("go", "build", "-overlay", binary+".json", "-o", binary).CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+	sandbox.Require(t, sandbox.GoBuild(t.Context(), binary, ".", "-overlay", binary+".json"))
 	return binary
 }
 

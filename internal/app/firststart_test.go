@@ -40,11 +40,7 @@ func TestACheckpointLeftOnAServerIsNotAFirstStart(t *testing.T) {
 		must(editor.Save(t.Context(), MovedCheckpoint(&old, nil, new(gtid.Set), nil)))
 		must(editor.Close())
 		// Kafka makes a transaction visible shortly after it confirms the commit.
-		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
-			if _, err = ReadCheckpoint(t.Context(), &old); err == nil {
-				break
-			}
-		}
+		sandbox.Within(time.Minute, func() bool { _, err = ReadCheckpoint(t.Context(), &old); return err == nil })
 		must(err)
 		got := relay.Sentence(RunOptions{}.checkOtherStores(t.Context(), cfg, time.Minute))
 		if !strings.Contains(got, "has one in "+StoreLocation(&old)) {

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
 )
 
@@ -263,13 +264,9 @@ func TestStartStopStress(t *testing.T) {
 			t.Error("Drain of a closed publisher with records in flight")
 		}
 	}
-	deadline := time.Now().Add(5 * time.Second)
-	for runtime.NumGoroutine() > before+3 {
-		if time.Now().After(deadline) {
-			buf := make([]byte, 1<<20)
-			t.Fatalf("%d goroutines before, %d after\n%s", before, runtime.NumGoroutine(), buf[:runtime.Stack(buf, true)])
-		}
-		time.Sleep(10 * time.Millisecond)
+	if !sandbox.Within(5*time.Second, func() bool { return runtime.NumGoroutine() <= before+3 }) {
+		buf := make([]byte, 1<<20)
+		t.Fatalf("%d goroutines before, %d after\n%s", before, runtime.NumGoroutine(), buf[:runtime.Stack(buf, true)])
 	}
 }
 

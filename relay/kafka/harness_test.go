@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
@@ -168,17 +169,11 @@ func (h *harness) awaitAcked(n int, limit time.Duration) {
 // awaitStats waits until the publisher's state is as wished.
 func (h *harness) awaitStats(what string, limit time.Duration, good func(kafka.Stats) bool) kafka.Stats {
 	h.t.Helper()
-	deadline := time.Now().Add(limit)
-	for {
-		s := h.p.Stats()
-		if good(s) {
-			return s
-		}
-		if time.Now().After(deadline) {
-			h.t.Fatalf("waiting for %s: %+v", what, s)
-		}
-		time.Sleep(5 * time.Millisecond)
+	var s kafka.Stats
+	if !sandbox.Within(limit, func() bool { s = h.p.Stats(); return good(s) }) {
+		h.t.Fatalf("waiting for %s: %+v", what, s)
 	}
+	return s
 }
 
 // awaitInFlight waits until at most n records are in flight. Records still count while Acked reports them.

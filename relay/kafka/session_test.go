@@ -183,10 +183,7 @@ func TestPermissionToSendIsAskedForAfterALogin(t *testing.T) {
 	renewing.Store(true)
 	h.publish("t", 1, 1)
 	h.p.Flush()
-	deadline := time.Now().Add(20 * time.Second)
-	for logins.Load() == first && time.Now().Before(deadline) {
-		time.Sleep(5 * time.Millisecond)
-	}
+	sandbox.Within(20*time.Second, func() bool { return logins.Load() != first })
 	time.Sleep(300 * time.Millisecond)
 	if n := requests.Hits(); n != 0 {
 		t.Errorf("%d requests were sent behind the loss of the permission", n)

@@ -408,12 +408,11 @@ func TestAPartitionThatIsNoMoreIsNotWaitedForInATransaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	x.p.Flush()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		if s := x.p.Stats(); len(s.Stalled) == 1 && s.Stalled[0].Reason == kafka.StallMissing {
-			break
-		} else if time.Now().After(deadline) {
-			t.Fatalf("the topic is not said to be missing: %+v", s)
-		}
+	if !sandbox.Within(time.Minute, func() bool {
+		s := x.p.Stats()
+		return len(s.Stalled) == 1 && s.Stalled[0].Reason == kafka.StallMissing
+	}) {
+		t.Fatalf("the topic is not said to be missing: %+v", x.p.Stats())
 	}
 	if err := k.CreateTopic(t.Context(), topic, 1, 1, nil); err != nil {
 		t.Fatal(err)
@@ -626,11 +625,10 @@ func TestACoordinatorThatDoesNotAnswerIsNamed(t *testing.T) {
 	fault := cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.AddPartitionsToTxn}, Err: kerr.CoordinatorNotAvailable, Count: -1})
 	x.publish("t", 0, 10)
 	x.p.Flush()
-	for deadline := time.Now().Add(time.Minute); !errors.Is(x.p.Stats().LastError, sarama.ErrConsumerCoordinatorNotAvailable); {
-		if time.Now().After(deadline) {
-			t.Fatalf("%+v", x.p.Stats())
-		}
-		time.Sleep(10 * time.Millisecond)
+	if !sandbox.Within(time.Minute, func() bool {
+		return errors.Is(x.p.Stats().LastError, sarama.ErrConsumerCoordinatorNotAvailable)
+	}) {
+		t.Fatalf("%+v", x.p.Stats())
 	}
 	fault.Remove()
 	x.cut()

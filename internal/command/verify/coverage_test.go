@@ -233,10 +233,7 @@ func TestTheCommandOfAPossibleLossRepairsWhatTheTableHas(t *testing.T) {
 	s.insert(2, "a")
 	s.insert(3, "a")
 	s.sql("DELETE FROM outbox WHERE id = 3")
-	for purged := false; !purged; time.Sleep(100 * time.Millisecond) {
-		s.sql("FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")
-		s.must(s.conn.QueryRowContext(t.Context(), "SELECT @@global.gtid_purged = @@global.gtid_executed").Scan(&purged))
-	}
+	s.purgeBinlogs()
 	s.prints(6, "the relay halts before it gets further (purged)", "verify")
 	s.run(0, "run", "--until-caught-up", "--set", "source.on_gap=skip")
 	var losses loss.List

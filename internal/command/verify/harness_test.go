@@ -18,23 +18,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"outbox-relay/internal/command/verify"
-	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
 )
-
-var builder *e2e.Builder
-
-func TestMain(m *testing.M) {
-	var err error
-	if builder, err = e2e.NewBuilder(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	code := m.Run()
-	builder.Close()
-	os.Exit(code)
-}
 
 // setup describes a system. Its texts continue sections of the configuration; $DB, $TOPIC and $MYSQL are replaced.
 type setup struct {
@@ -126,7 +112,7 @@ func (s *system) insertUnlogged(id int, key string) {
 }
 
 func (s *system) command(args ...string) *exec.Cmd {
-	binary, err := builder.Binary(s.Context(), e2e.Build{})
+	binary, err := sandbox.Relay(s.Context(), sandbox.Build{})
 	s.must(err)
 	address := "address: $MYSQL,"
 	if strings.HasPrefix(s.top, "sources:") {
@@ -178,14 +164,22 @@ func (s *system) relay() {
 func (s *system) relayUntilMarked() {
 	cmd := s.command("run")
 	cmd.Stderr = s.Output()
-	s.must(cmd.Start())
-	defer cmd.Wait()
-	defer cmd.Process.Signal(os.Interrupt)
+	defer sandbox.RunProcess(s, cmd).Stop(s.Context())
 	ctx, cancel := context.WithTimeout(s.Context(), 3*time.Minute)
 	defer cancel()
-	for pending := 1; pending > 0; time.Sleep(50 * time.Millisecond) {
-		s.must(s.conn.QueryRowContext(ctx, "SELECT COUNT(*) FROM outbox WHERE status + 0 < 3").Scan(&pending))
-	}
+	s.must(sandbox.Poll(ctx, func() (done bool, err error) {
+		err = s.conn.QueryRowContext(ctx, "SELECT COUNT(*) = 0 FROM outbox WHERE status + 0 < 3").Scan(&done)
+		return done, err
+	}))
+}
+
+// purgeBinlogs removes every transaction from the binlogs.
+func (s *system) purgeBinlogs() {
+	s.must(sandbox.Poll(s.Context(), func() (purged bool, err error) {
+		s.sql("FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")
+		err = s.conn.QueryRowContext(s.Context(), "SELECT @@global.gtid_purged = @@global.gtid_executed").Scan(&purged)
+		return purged, err
+	}))
 }
 
 func (s *system) checkpointPath() string { return filepath.Join(s.dir, "outbox-relay.checkpoint") }

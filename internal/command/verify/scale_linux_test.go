@@ -9,7 +9,6 @@ import (
 	"os"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -28,7 +27,7 @@ func TestFindsExactlyTheDamagedRowsUnderLoad(t *testing.T) {
 	t.Parallel()
 	s, ctx, rows := &system{T: t}, t.Context(), rowsOr(60_000)
 	site, err := e2e.NewSite(ctx, e2e.SiteOptions{
-		MySQL: sandbox.SharedMySQL(t), Kafka: sandbox.SharedKafka(t), Builder: builder, Label: "verify",
+		MySQL: sandbox.SharedMySQL(t), Kafka: sandbox.SharedKafka(t), Label: "verify",
 	})
 	s.must(err)
 	defer site.Close()
@@ -58,9 +57,7 @@ func TestFindsExactlyTheDamagedRowsUnderLoad(t *testing.T) {
 		}
 	}
 	s.sql("SET sql_log_bin = 1")
-	for load.Stats().Transactions < 100 {
-		time.Sleep(10 * time.Millisecond)
-	}
+	sandbox.Eventually(t, "the load runs", func() bool { return load.Stats().Transactions >= 100 })
 	out, err := relay.Command(ctx, "verify", "--json", "--since", "1d")
 	s.must(err)
 	var r report
@@ -125,13 +122,11 @@ func (s *system) measure(args ...string) (u usage) {
 	began := time.Now()
 	s.must(cmd.Start())
 	for ; ; time.Sleep(10 * time.Millisecond) {
-		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", cmd.Process.Pid))
-		_, peak, _ := strings.Cut(string(status), "VmHWM:")
-		var kib int64
-		if _, err := fmt.Sscan(peak, &kib); err != nil {
+		peak, err := sandbox.PeakMemory(cmd.Process.Pid)
+		if err != nil {
 			break // it has exited
 		}
-		u.peakMiB = kib >> 10
+		u.peakMiB = int64(peak >> 20)
 	}
 	if err := cmd.Wait(); err != nil {
 		s.Fatalf("%q: %v\n%s", args, err, &stderr)

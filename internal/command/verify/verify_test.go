@@ -312,10 +312,7 @@ func TestAPurgedBinlogProvesNothing(t *testing.T) {
 	s.relay()
 	s.insert(2, "a")
 	// A binlog stays until the server notices that its last reader has gone.
-	for purged := false; !purged; time.Sleep(100 * time.Millisecond) {
-		s.sql("FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")
-		s.must(s.conn.QueryRowContext(t.Context(), "SELECT @@global.gtid_purged = @@global.gtid_executed").Scan(&purged))
-	}
+	s.purgeBinlogs()
 	s.verify(6, "1 delivered, 2:unknown", "--since", "1h")
 	s.prints(6, "does not go back", "verify", "--since", "1h", "--from", "binlog")
 	s.prints(1, "--where TRUE", "replay", "--since", "1h", "--yes")

@@ -253,10 +253,8 @@ func TestRetentionBacksOffWhileAReplicaLags(t *testing.T) {
 	c.turn = 0
 	factorOnceLagging := func(lagging bool) float64 {
 		must(c.round(t.Context(), x.o.Rules, true)) // a backlog starts the watch
-		for deadline := time.Now().Add(3 * time.Minute); c.replicas.lagging.Load() > 0 != lagging; {
-			if time.Sleep(50 * time.Millisecond); time.Now().After(deadline) {
-				t.Fatalf("lagging never became %t", lagging)
-			}
+		if !sandbox.Within(3*time.Minute, func() bool { return c.replicas.lagging.Load() > 0 == lagging }) {
+			t.Fatalf("lagging never became %t", lagging)
 		}
 		must(c.round(t.Context(), x.o.Rules, true))
 		return c.walks[table].pace.factor

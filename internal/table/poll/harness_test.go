@@ -77,6 +77,11 @@ func (f *fixture) must(err error) {
 	}
 }
 
+func (f *fixture) until(ok func() bool) {
+	f.Helper()
+	f.must(sandbox.Poll(f.ctx, func() (bool, error) { return ok(), nil }))
+}
+
 func (f *fixture) exec(statement string) {
 	f.Helper()
 	_, err := f.db.ExecContext(f.ctx, statement)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -71,9 +70,7 @@ func TestTriggerThatCountsUpdatesCausesNoRepeat(t *testing.T) {
 	f.exec(insertion("a"))
 	p, _ := f.start()
 	rows := f.claim(p)
-	for f.value("version > 1") != "1" { // renewed
-		f.must(backoff.Sleep(f.ctx, 20*time.Millisecond))
-	}
+	f.until(func() bool { return f.value("version > 1") == "1" }) // renewed
 	f.settle(p, rows)
 	f.equal(f.value("status"), "PUBLISHED")
 }
@@ -107,9 +104,8 @@ func TestMarkWithoutEffectDoesNotRepeatTheRow(t *testing.T) {
 		f.exec("CREATE TRIGGER frozen BEFORE UPDATE ON outbox FOR EACH ROW SET NEW.status = OLD.status")
 		f.exec(insertion("a"))
 		p, _ := f.start()
-		for p.Settle(f.claim(p)[0].Claim, ""); p.Status().LastError == nil && p.inFlightCount() > 0; {
-			f.must(backoff.Sleep(f.ctx, 10*time.Millisecond))
-		}
+		p.Settle(f.claim(p)[0].Claim, "")
+		f.until(func() bool { return p.Status().LastError != nil || p.inFlightCount() == 0 })
 		f.equal(len(f.claim(p)), "0")
 		p.health.mu.Lock()
 		p.health.writeSince = time.Now().Add(-2 * writePatience)
@@ -227,9 +223,8 @@ func TestSecondPollerDoesNotSplitATable(t *testing.T) {
 			if severity != c.want || errors.As(err, new(*binlog.SourceError)) != (c.want == Failed) {
 				t.Fatalf("%+v: check says %q, and the poller %v", c, severity, err)
 			}
-			for first.Close(); f.refusal(second) != nil; { // until the server has ended that session
-				f.must(backoff.Sleep(f.ctx, 10*time.Millisecond))
-			}
+			first.Close()
+			f.until(func() bool { return f.refusal(second) == nil }) // the server has ended that session
 			second.Close()
 		}
 	})

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -187,9 +186,8 @@ func TestLeaseIsRenewedAndThenReleased(t *testing.T) {
 	f.exec(insertion("a"))
 	p, stop := f.start()
 	f.equal(len(f.claim(p)), "1")
-	for first := f.value("locked_until"); f.value("locked_until") == first; {
-		f.must(backoff.Sleep(f.ctx, 20*time.Millisecond))
-	}
+	first := f.value("locked_until")
+	f.until(func() bool { return f.value("locked_until") != first })
 	f.exec("UPDATE outbox SET locked_until = '2000-01-01'")
 	f.equal([]any{len(f.claim(p)), f.value("status")}, "[0 PROCESSING]")
 	stop()
@@ -362,9 +360,8 @@ func TestServerWithLocalTimeStatementLogAndRestart(t *testing.T) {
 	f.equal(f.value("GROUP_CONCAT(id, ' ', ROUND(TIMESTAMPDIFF(MINUTE, "+now+", locked_until) / 60))"), "2 1")
 
 	f.exec("SET GLOBAL super_read_only = 1")
-	for p.Settle(rows[0].Claim, ""); p.Status().LastError == nil; {
-		f.must(backoff.Sleep(f.ctx, 10*time.Millisecond))
-	}
+	p.Settle(rows[0].Claim, "")
+	f.until(func() bool { return p.Status().LastError != nil })
 	f.must(m.Restart(f.ctx))
 	f.exec("UPDATE outbox SET available_at = NULL WHERE id = 1")
 	f.publishes(p, "1")

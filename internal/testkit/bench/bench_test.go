@@ -171,17 +171,6 @@ func TestPayloadsAreJSONOfTheWantedSize(t *testing.T) {
 	}
 }
 
-func TestPeakIsReadFromStatus(t *testing.T) {
-	t.Parallel()
-	got, err := parsePeak([]byte("VmPeak:\t 1234 kB\nVmHWM:\t   49664 kB\nVmRSS:\t 10 kB\n"))
-	if err != nil || got != 49664<<10 {
-		t.Errorf("parsePeak = %d, %v; want %d", got, err, 49664<<10)
-	}
-	if _, err := parsePeak([]byte("Name:\tx\n")); err == nil {
-		t.Error("a process without memory has a peak")
-	}
-}
-
 // The child needs 64 MiB for its one block and works for a while. This process is larger than that, which a child inherits in the
 // figures of getrusage.
 func TestChildIsMeasured(t *testing.T) {

@@ -9,6 +9,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // profiledMain takes the place of the relay's main.go in a build for -cpuprofile.
@@ -19,27 +21,24 @@ var profiledMain []byte
 // profileVariable names the file that a relay built with profiledMain writes its profile to.
 const profileVariable = "OUTBOX_RELAY_BENCH_CPUPROFILE"
 
-// buildRelay builds the relay from the working tree and returns the program's path. With profiled set the main file is replaced and
-// nothing else, so that the figures are those of the product.
+// buildRelay builds the relay and returns its path. It ignores E2E_RELAY, because results are labeled with the working
+// tree's version. If profiled is set, only the main file is replaced, so that the figures are those of the product.
 func buildRelay(ctx context.Context, dir string, profiled bool) (string, error) {
-	list := exec.CommandContext(ctx, "go", "list", "-f", "{{.Dir}}", "outbox-relay/cmd/outbox-relay")
-	folder, err := list.Output()
+	const relay = "outbox-relay/cmd/outbox-relay"
+	program := filepath.Join(dir, "outbox-relay")
+	if !profiled {
+		return program, sandbox.GoBuild(ctx, program, relay)
+	}
+	folder, err := exec.CommandContext(ctx, "go", "list", "-f", "{{.Dir}}", relay).Output()
 	if err != nil {
 		return "", fmt.Errorf("finding the relay's main package (run bench inside the module): %w", err)
 	}
-	program := filepath.Join(dir, "outbox-relay")
-	args := []string{"build", "-o", program}
-	if profiled {
-		overlay, err := writeOverlay(dir, filepath.Join(strings.TrimSpace(string(folder)), "main.go"))
-		if err != nil {
-			return "", err
-		}
-		args = append(args, "-overlay", overlay, "-trimpath") // a profile is kept with the sources
+	overlay, err := writeOverlay(dir, filepath.Join(strings.TrimSpace(string(folder)), "main.go"))
+	if err != nil {
+		return "", err
 	}
-	if out, err := exec.CommandContext(ctx, "go", append(args, "outbox-relay/cmd/outbox-relay")...).CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building the relay: %w\n%s", err, out)
-	}
-	return program, nil
+	// A profile is kept with the sources, so it must not hold this machine's paths.
+	return program, sandbox.GoBuild(ctx, program, relay, "-overlay", overlay, "-trimpath")
 }
 
 func writeOverlay(dir, mainFile string) (string, error) {

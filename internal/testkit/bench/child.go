@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -15,6 +14,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // usage is what a child process cost.
@@ -36,6 +37,7 @@ const runTimeout = 10 * time.Minute
 // child is a started process that is being measured.
 type child struct {
 	cmd     *exec.Cmd
+	process *sandbox.Process
 	name    string
 	start   time.Time
 	output  *tailBuffer
@@ -70,27 +72,25 @@ func startChild(ctx context.Context, name string, pids []int, env []string, stdo
 	c := &child{name: name, pids: pids, output: &tailBuffer{}, done: make(chan struct{})}
 	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	c.cmd = exec.CommandContext(ctx, program, args...)
-	c.cmd.Env = append(os.Environ(), env...)
-	c.cmd.Stderr = c.output
-	if c.cmd.Stdout = stdout; stdout == nil {
+	c.cmd.Env, c.cmd.WaitDelay = append(os.Environ(), env...), 5*time.Second
+	if c.cmd.Stdout, c.cmd.Stderr = stdout, c.output; stdout == nil {
 		c.cmd.Stdout = c.output
 	}
-	c.cmd.WaitDelay = 5 * time.Second
 	var err error
 	if c.before, err = readHostCPU(pids); err != nil {
 		cancel()
 		return nil, err
 	}
 	c.start = time.Now()
-	if err := c.cmd.Start(); err != nil {
+	if c.process, err = sandbox.StartProcess(name, c.cmd, ""); err != nil {
 		cancel()
-		return nil, fmt.Errorf("starting %s: %w", name, err)
+		return nil, err
 	}
 	stopPeak := make(chan struct{})
 	var peak sync.WaitGroup
 	peak.Go(func() { c.watchPeak(stopPeak) }) // ends with stopPeak
 	go func() {                               // ends with the process
-		err := c.cmd.Wait()
+		err := c.process.Wait()
 		c.u.Wall = time.Since(c.start)
 		if ctx.Err() != nil {
 			err = fmt.Errorf("ended after %v: %w (%w)", c.u.Wall, ctx.Err(), err)
@@ -122,7 +122,7 @@ func (c *child) finish(err error) {
 
 // used is the processor time of the process so far, in ticks; that of its whole life once it has ended.
 func (c *child) used() time.Duration {
-	if d, err := processCPU(c.cmd.Process.Pid); err == nil {
+	if d, err := processCPU(c.process.Pid()); err == nil {
 		return d
 	}
 	<-c.done
@@ -131,7 +131,7 @@ func (c *child) used() time.Duration {
 
 // wakeups is how often the threads of the process have given up the processor to wait for something, so far.
 func (c *child) wakeups() int64 {
-	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", c.cmd.Process.Pid)) // the pattern is right
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", c.process.Pid())) // the pattern is right
 	var sum int64
 	for _, f := range files {
 		text, err := os.ReadFile(f)
@@ -148,7 +148,7 @@ func (c *child) wakeups() int64 {
 
 // calls is how often the process has read or written, sockets included, so far; 0 where the kernel keeps no account of it.
 func (c *child) calls() int64 {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", c.cmd.Process.Pid))
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", c.process.Pid()))
 	var sum int64
 	for line := range strings.Lines(string(text)) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
@@ -162,21 +162,20 @@ func (c *child) calls() int64 {
 // kill ends a process that does not end by itself. What wait gives then is right, without the error.
 func (c *child) kill() {
 	c.killed.Store(true)
-	_ = c.cmd.Process.Kill()
+	c.process.Signal(syscall.SIGKILL)
 }
 
 // stop asks the process to end and blocks until it has.
 func (c *child) stop() error {
 	c.killed.Store(true) // whatever its exit code is
-	_ = c.cmd.Process.Signal(syscall.SIGTERM)
-	select {
-	case <-c.done:
-		return nil
-	case <-time.After(time.Minute):
-		c.kill()
-		<-c.done
-		return fmt.Errorf("%s did not stop within a minute; the end of its output:\n%s", c.name, c.output)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	err := c.process.Stop(ctx)
+	<-c.done
+	if err != nil {
+		return fmt.Errorf("%w; the end of its output:\n%s", err, c.output)
 	}
+	return nil
 }
 
 // wait blocks until the process has ended.
@@ -193,30 +192,11 @@ func (c *child) watchPeak(stop <-chan struct{}) {
 		case <-stop:
 			return
 		case <-t.C:
-			if p, err := peakMemory(c.cmd.Process.Pid); err == nil {
-				c.peak = max(c.peak, p)
+			if p, err := sandbox.PeakMemory(c.process.Pid()); err == nil {
+				c.peak = max(c.peak, int64(p))
 			}
 		}
 	}
-}
-
-// peakMemory gives the largest resident size that a running process has had, in bytes.
-func peakMemory(pid int) (int64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, err
-	}
-	return parsePeak(text)
-}
-
-func parsePeak(status []byte) (int64, error) {
-	_, rest, ok := bytes.Cut(status, []byte("VmHWM:"))
-	if !ok {
-		return 0, errors.New("no VmHWM: the process has ended")
-	}
-	line, _, _ := bytes.Cut(rest, []byte("\n"))
-	kb, err := strconv.ParseInt(strings.TrimSuffix(strings.TrimSpace(string(line)), " kB"), 10, 64)
-	return kb << 10, err
 }
 
 // hostCPU is the processor time spent so far: by the whole host, by this process and the servers, and by the servers alone.

@@ -12,6 +12,7 @@ import (
 	"github.com/IBM/sarama"
 	"golang.org/x/sync/errgroup"
 
+	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -88,10 +89,8 @@ func (l *steadyLoad) run(ctx context.Context, p phases, measure func()) error {
 		return err
 	}
 	measure()
-	for deadline := time.Now().Add(time.Minute); l.missing() > 0; time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			return fmt.Errorf("%d rows were not received", l.missing())
-		}
+	if !sandbox.Within(time.Minute, func() bool { return l.missing() <= 0 }) {
+		return fmt.Errorf("%d rows were not received", l.missing())
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -56,13 +56,13 @@ func Start(t *testing.T, screenshots string) *Browser {
 	sandbox.Require(t, err)
 	out, childOut, err := os.Pipe()
 	sandbox.Require(t, err)
-	cmd.ExtraFiles, cmd.SysProcAttr = []*os.File{childIn, childOut}, &syscall.SysProcAttr{Setpgid: true}
-	sandbox.Require(t, cmd.Start())
+	cmd.ExtraFiles = []*os.File{childIn, childOut}
+	chromium := sandbox.RunProcess(t, cmd)
 	childIn.Close()
 	childOut.Close()
 	t.Cleanup(func() {
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
-		_ = cmd.Wait()
+		_ = syscall.Kill(-chromium.Pid(), syscall.SIGKILL) // with its children
+		<-chromium.Exited()
 		in.Close()
 		out.Close()
 		os.RemoveAll(profile)
@@ -132,10 +132,8 @@ func (b *Browser) WaitText(selector, pattern string) {
 
 func (b *Browser) wait(what string, found func() bool) {
 	b.t.Helper()
-	for deadline := time.Now().Add(5 * time.Minute); !found(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			b.t.Fatalf("no %s on the page:\n%s", what, b.Eval("document.body.innerText"))
-		}
+	if !sandbox.Within(5*time.Minute, found) {
+		b.t.Fatalf("no %s on the page:\n%s", what, b.Eval("document.body.innerText"))
 	}
 }
 

@@ -1,7 +1,6 @@
 package cases_test
 
 import (
-	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -12,15 +11,13 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/filestore"
-	"outbox-relay/internal/testkit/e2e"
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // daemon is the relay's binary with a configuration and a checkpoint, printing records instead of publishing them.
@@ -30,26 +27,8 @@ type daemon struct {
 	config string
 	env    []string
 	runs   int
-	out    *output // of the last run
-	log    *output
-}
-
-// output may be read while it is written.
-type output struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (o *output) Write(p []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.b.Write(p)
-}
-
-func (o *output) String() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.b.String()
+	out    *sandbox.Buffer // of the last run
+	log    *sandbox.Buffer
 }
 
 // daemon makes one whose first position is the site's. tables are lines of YAML; more is added at the top level.
@@ -88,54 +67,37 @@ func (d *daemon) checkpoint() *checkpoint.Checkpoint {
 // process is a run of the daemon.
 type process struct {
 	*daemon
-	cmd   *exec.Cmd
-	ended chan struct{}
+	run *sandbox.Process
 }
 
 func (d *daemon) start(args ...string) *process {
 	d.Helper()
-	binary, err := builder.Binary(d.ctx, e2e.Build{})
+	binary, err := sandbox.Relay(d.ctx, sandbox.Build{})
 	if err != nil {
 		d.Fatal(err)
 	}
 	d.runs++
-	d.out, d.log = &output{}, &output{}
-	p := &process{daemon: d, ended: make(chan struct{})}
-	p.cmd = exec.Command(binary, append([]string{"run", "--config", d.config, "--sink", "stdout"}, args...)...)
-	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = d.dir, d.out, d.log
-	p.cmd.Env = append(os.Environ(), d.env...)
-	if err := p.cmd.Start(); err != nil {
-		d.Fatal(err)
-	}
-	go func() { // ends with the process
-		_ = p.cmd.Wait()
-		close(p.ended)
-	}()
-	d.Cleanup(func() {
-		_ = p.cmd.Process.Kill()
-		<-p.ended
-	})
-	return p
+	d.out, d.log = &sandbox.Buffer{}, &sandbox.Buffer{}
+	cmd := exec.Command(binary, append([]string{"run", "--config", d.config, "--sink", "stdout"}, args...)...)
+	cmd.Dir, cmd.Stdout, cmd.Stderr = d.dir, d.out, d.log
+	cmd.Env = append(os.Environ(), d.env...)
+	return &process{daemon: d, run: sandbox.RunProcess(d, cmd)}
 }
 
 // exit waits for the end of the process and gives its code.
 func (p *process) exit() int {
 	p.Helper()
-	select {
-	case <-p.ended:
-		return p.cmd.ProcessState.ExitCode()
-	case <-p.ctx.Done():
-		p.Fatalf("the relay does not end:\n%s", p.log)
-		return 0
+	code, err := p.run.WaitExit(p.ctx)
+	if err != nil {
+		p.Fatalf("%v:\n%s", err, p.log)
 	}
+	return code
 }
 
 // terminate ends the process as an operator does.
 func (p *process) terminate() int {
 	p.Helper()
-	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
-		p.Fatal(err)
-	}
+	sandbox.Require(p, p.run.Cmd.Process.Signal(syscall.SIGTERM)) // fails if it has already ended
 	return p.exit()
 }
 
@@ -161,14 +123,15 @@ func (d *daemon) wantExit(want, got int, words ...string) {
 // await polls until ok, as a process has no event to wait on.
 func (p *process) await(what string, ok func() bool) {
 	p.Helper()
-	for !ok() {
-		select {
-		case <-p.ended:
-			p.Fatalf("the relay ended with %d before %s:\n%s", p.cmd.ProcessState.ExitCode(), what, p.log)
-		case <-p.ctx.Done():
-			p.Fatalf("still not: %s; %.2000s\n%s", what, p.out, p.log)
-		case <-time.After(5 * time.Millisecond):
+	err := sandbox.Poll(p.ctx, func() (bool, error) {
+		done := ok()
+		if !done && !p.run.Running() {
+			return false, fmt.Errorf("the relay ended with %d", p.run.ExitCode())
 		}
+		return done, nil
+	})
+	if err != nil {
+		p.Fatalf("still not: %s: %v; %.2000s\n%s", what, err, p.out, p.log)
 	}
 }
 
@@ -229,16 +192,9 @@ func printedText(v any) string {
 // peak gives the most memory that the running process has had, in bytes.
 func (p *process) peak() int {
 	p.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
-	if err != nil {
-		p.Fatal(err)
-	}
-	m := regexp.MustCompile(`VmHWM:\s+(\d+) kB`).FindSubmatch(status)
-	if m == nil {
-		p.Fatalf("no VmHWM in:\n%s", status)
-	}
-	n, _ := strconv.Atoi(string(m[1]))
-	return n << 10
+	peak, err := sandbox.PeakMemory(p.run.Pid())
+	sandbox.Require(p, err)
+	return peak
 }
 
 var listening = regexp.MustCompile(`msg="outbox-relay starts".* http=(\S+)`)

@@ -25,7 +25,6 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )
@@ -77,21 +76,13 @@ func (v *version) close() {
 	}
 }
 
-var builder *e2e.Builder
-
 func TestMain(m *testing.M) {
-	var err error
-	if builder, err = e2e.NewBuilder(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
 	code := m.Run()
 	for _, v := range versions {
 		v.close()
 	}
 	early.close()
 	fullMetadata.close()
-	builder.Close()
 	os.Exit(code)
 }
 
@@ -112,7 +103,7 @@ type site struct {
 	reader   *binlog.Reader
 	bindings map[*event.Table]*router.Binding
 	registry *prometheus.Registry
-	log      *output // of the current reader
+	log      *sandbox.Buffer // of the current reader
 	name     string
 	rec      router.Record
 	metas    []meta
@@ -316,7 +307,7 @@ func (s *site) restart() {
 	for _, t := range s.router.Tables() {
 		tables = append(tables, binlog.TableName{Schema: t.Schema, Name: t.Name})
 	}
-	s.registry, s.log = prometheus.NewRegistry(), &output{}
+	s.registry, s.log = prometheus.NewRegistry(), &sandbox.Buffer{}
 	o := binlog.Options{
 		Name: s.name, Addresses: []string{s.mysql.Addr()}, Tables: tables, Start: s.position, Columns: s.columns, Heartbeat: time.Second,
 		Login:  binlog.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},

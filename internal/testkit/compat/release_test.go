@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // build is a source tree and its binary.
@@ -37,15 +39,16 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func prepare(dir string) error {
+func prepare(dir string) (err error) {
+	if current.binary, err = sandbox.Relay(context.Background(), sandbox.Build{NoPGO: true}); err != nil {
+		return err
+	}
 	var steps [][]string
 	for _, b := range releases {
 		b.dir = filepath.Join(dir, b.name+"-source")
 		steps = append(steps,
 			[]string{current.dir, "git", "archive", "--prefix=" + b.name + "-source/", "-o", b.dir + ".tar", b.name},
 			[]string{dir, "tar", "-xf", b.dir + ".tar"})
-	}
-	for _, b := range append([]*build{current}, releases...) {
 		b.binary = filepath.Join(dir, b.name)
 		steps = append(steps, []string{b.dir, "go", "build", "-trimpath", "-pgo=off", "-o", b.binary, "./cmd/outbox-relay"})
 	}

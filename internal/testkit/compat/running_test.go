@@ -12,7 +12,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
+
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 var (
@@ -33,12 +34,17 @@ func TestRunningRelay(t *testing.T) {
 		address, stop := s.start(b)
 		status := func() string { _, body := request(t, "GET", address, "/status"); return body }
 		metrics := func() string { _, body := request(t, "GET", address, "/metrics"); return body }
-		await(t, "readiness", func() bool { code, _ := request(t, "GET", address, "/readyz"); return code == 200 })
-		await(t, "the snapshot", func() bool { return len(consume(t, s.topic)) == 1 })
+		sandbox.Eventually(t, "readiness", func() bool {
+			code, _ := request(t, "GET", address, "/readyz")
+			return code == 200
+		})
+		sandbox.Eventually(t, "the snapshot", func() bool { return len(consume(t, s.topic)) == 1 })
 		s.sql("DELETE FROM outbox")
 		s.insert(`('a', 'Placed', '{}'), ('b', 'Other', '{}'), (NULL, 'Placed', '{}')`)
-		await(t, "the dead letter", func() bool { return len(consume(t, s.dead)) == 1 })
-		await(t, "the retention check", func() bool { return strings.Contains(metrics(), "binlog_retention_seconds{") })
+		sandbox.Eventually(t, "the dead letter", func() bool { return len(consume(t, s.dead)) == 1 })
+		sandbox.Eventually(t, "the retention check", func() bool {
+			return strings.Contains(metrics(), "binlog_retention_seconds{")
+		})
 		for _, route := range []string{
 			"GET /", "GET /healthz", "GET /metrics", "GET /status", "POST /pause", "GET /readyz", "POST /resume",
 			"POST /skip",
@@ -49,8 +55,8 @@ func TestRunningRelay(t *testing.T) {
 			}
 		}
 		s.insert(`(NULL, 'Strict', '{}')`)
-		await(t, "the halt", func() bool { return strings.Contains(status(), "halted at") })
-		await(t, "the source to close", func() bool { return !strings.Contains(status(), `"server_uuid"`) })
+		sandbox.Eventually(t, "the halt", func() bool { return strings.Contains(status(), "halted at") })
+		sandbox.Eventually(t, "the source to close", func() bool { return !strings.Contains(status(), `"server_uuid"`) })
 		addJSON(t, facts, "/status", status())
 		addMetrics(facts, metrics())
 		// A counter with labels is not scraped before it counts, so names are also taken from the source.
@@ -88,11 +94,14 @@ func TestMarkingPollingAndVerify(t *testing.T) {
 				address, stop := s.start(b)
 				defer stop()
 				metrics := func() string { _, body := request(t, "GET", address, "/metrics"); return body }
-				await(t, "readiness", func() bool { code, _ := request(t, "GET", address, "/readyz"); return code == 200 })
+				sandbox.Eventually(t, "readiness", func() bool {
+					code, _ := request(t, "GET", address, "/readyz")
+					return code == 200
+				})
 				s.insert(`('a', 'Placed', '{}')`)
 				s.awaitMarked()
 				for _, series := range []string{"outbox_relay_marked_rows_total{", "outbox_relay_pending_rows{"} {
-					await(t, series, func() bool { return strings.Contains(metrics(), series) })
+					sandbox.Eventually(t, series, func() bool { return strings.Contains(metrics(), series) })
 				}
 				for line := range strings.Lines(metrics()) {
 					if strings.HasPrefix(line, "# TYPE outbox_relay_") {
@@ -142,26 +151,17 @@ func (s *site) start(b *build, args ...string) (address string, stop func()) {
 	log, err := os.Create(filepath.Join(s.dir, "log"))
 	must(s.t, err)
 	defer log.Close()
-	cmd := exec.CommandContext(s.t.Context(), b.binary, append([]string{"run"}, args...)...)
+	cmd := exec.Command(b.binary, append([]string{"run"}, args...)...)
 	cmd.Dir, cmd.Stderr = s.dir, log
-	must(s.t, cmd.Start())
-	await(s.t, "the HTTP server", func() bool {
+	relay := sandbox.RunProcess(s.t, cmd)
+	sandbox.Eventually(s.t, "the HTTP server", func() bool {
 		text, _ := os.ReadFile(log.Name())
 		if m := listensAt.FindSubmatch(text); m != nil {
 			address = string(m[1])
 		}
 		return address != ""
 	})
-	return address, func() { must(s.t, errors.Join(cmd.Process.Signal(os.Interrupt), cmd.Wait())) }
-}
-
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
+	return address, func() { must(s.t, errors.Join(cmd.Process.Signal(os.Interrupt), relay.Wait())) }
 }
 
 func request(t *testing.T, method, address, path string) (int, string) {

@@ -56,7 +56,7 @@ tables: [{table: %[1]s.outbox, topic: %[5]s, after_publish: {action: mark}}]
 func (s *site) awaitMarked() {
 	s.t.Helper()
 	db := sandbox.SharedMySQL(s.t).DB(s.t, s.name)
-	await(s.t, "the rows to be marked", func() (done bool) {
+	sandbox.Eventually(s.t, "the rows to be marked", func() (done bool) {
 		must(s.t, db.QueryRow("SELECT COUNT(*) = 0 FROM outbox WHERE status <> 'PUBLISHED'").Scan(&done))
 		return done
 	})

@@ -11,10 +11,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
-	"syscall"
 	"time"
+
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // daemon is what all runs of the relay have in common.
@@ -27,16 +27,13 @@ type daemon struct {
 // newDaemon writes the configuration into dir.
 func newDaemon(ctx context.Context, s *screen, binary, dir string, c *cluster) (*daemon, error) {
 	d := &daemon{binary: binary, dir: dir}
+	var err error
 	if binary == "" {
 		s.note("building the relay")
-		d.binary = filepath.Join(dir, "outbox-relay")
-		// Profile-guided optimization would compile every dependency a second time.
-		build := exec.CommandContext(ctx, "go", "build", "-pgo=off", "-o", d.binary, "outbox-relay/cmd/outbox-relay")
-		if out, err := build.CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("building the relay: %w\n%s", err, out)
+		if d.binary, err = sandbox.Relay(ctx, sandbox.Build{NoPGO: true}); err != nil {
+			return nil, err
 		}
 	}
-	var err error
 	if d.binary, err = filepath.Abs(d.binary); err != nil {
 		return nil, err
 	}
@@ -79,100 +76,45 @@ func freeAddress() (string, error) {
 	return "", errors.New("no free port on 127.0.0.1")
 }
 
-// child is one run of the relay.
-type child struct {
-	daemon  *daemon
-	process *os.Process
-	ended   chan struct{} // closed when it has ended
-	err     error         // of its end; valid after ended
-}
-
-// start starts the relay. It does not wait until it is ready.
-func (d *daemon) start() (*child, error) {
-	log, err := os.OpenFile(d.log(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+// start starts the relay and waits until /readyz returns 200.
+func (d *daemon) start(ctx context.Context) (*sandbox.Process, error) {
+	relay, err := sandbox.StartProcess("the relay", exec.Command(d.binary, "run", "--config", d.config()), d.log())
 	if err != nil {
 		return nil, err
 	}
-	defer log.Close()
-	cmd := exec.Command(d.binary, "run", "--config", d.config())
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, childAttributes()
-	c := &child{daemon: d, ended: make(chan struct{})}
-	started := make(chan error)
-	go func() { // ends with the child
-		// The kernel kills the child when this thread ends, so the thread has to stay.
-		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
-		err := cmd.Start()
-		c.process = cmd.Process
-		started <- err
-		if err == nil {
-			c.err = cmd.Wait()
-			close(c.ended)
-		}
-	}()
-	if err := <-started; err != nil {
-		return nil, fmt.Errorf("starting the relay: %w", err)
-	}
-	return c, nil
-}
-
-// awaitReady waits until /readyz answers 200.
-func (c *child) awaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	for {
-		_, code, err := c.daemon.get(ctx, "/readyz")
-		if err == nil && code == http.StatusOK {
-			return nil
+	err = relay.Await(ctx, func(ctx context.Context) error {
+		body, code, err := d.get(ctx, "/readyz")
+		if err == nil && code != http.StatusOK {
+			return fmt.Errorf("/readyz returned %d: %s", code, body)
 		}
-		select {
-		case <-c.ended:
-			return fmt.Errorf("the relay ended (%w); the end of its log:\n%s", c.err, c.daemon.logTail())
-		case <-ctx.Done():
-			return fmt.Errorf("the relay is not ready (%w); the end of its log:\n%s", ctx.Err(), c.daemon.logTail())
-		case <-time.After(10 * time.Millisecond):
-		}
+		return err
+	})
+	if err != nil {
+		relay.Kill()
+		return nil, err
 	}
+	return relay, nil
 }
 
-// kill ends the child with SIGKILL and waits until it is gone.
-func (c *child) kill() {
-	_ = c.process.Kill() // an error means that it has ended
-	<-c.ended
-}
-
-// stop asks the child to end and waits for it. It gives how long that took.
-func (c *child) stop() (time.Duration, error) {
+// stop sends SIGTERM to a running relay, which must exit with code 0 within 10 s. It returns how long that took.
+func (d *daemon) stop(relay *sandbox.Process) (time.Duration, error) {
+	if !relay.Running() {
+		return 0, d.ended(relay)
+	}
 	begun := time.Now()
-	if err := c.process.Signal(syscall.SIGTERM); err != nil {
-		return 0, fmt.Errorf("the relay had ended by itself (%w); the end of its log:\n%s", err, c.daemon.logTail())
-	}
-	select {
-	case <-c.ended:
-	case <-time.After(10 * time.Second):
-		c.kill()
-		return 0, errors.New("the relay did not stop within 10 s after SIGTERM and was killed; the end of its log:\n" + c.daemon.logTail())
-	}
-	if c.err != nil {
-		return 0, fmt.Errorf("the relay stopped with an error (%w); the end of its log:\n%s", c.err, c.daemon.logTail())
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	if err := errors.Join(relay.Stop(ctx), relay.Wait()); err != nil {
+		return 0, fmt.Errorf("stopping the relay: %w; the end of its log:\n%s", err, d.logTail())
 	}
 	return time.Since(begun), nil
 }
 
-// peakMemory gives the most memory that the child has had at once (VmHWM of proc(5), in KiB there), false where the system does not tell.
-func (c *child) peakMemory() (bytes int64, ok bool) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.process.Pid))
-	if err != nil {
-		return 0, false
-	}
-	_, rest, found := strings.Cut(string(text), "\nVmHWM:")
-	if !found {
-		return 0, false
-	}
-	if _, err := fmt.Sscan(rest, &bytes); err != nil {
-		return 0, false
-	}
-	return bytes << 10, true
+// ended describes a relay that has exited by itself.
+func (d *daemon) ended(relay *sandbox.Process) error {
+	return fmt.Errorf("the relay ended (%v); the end of its log:\n%s", relay.Cmd.ProcessState, d.logTail())
 }
 
 func (d *daemon) logTail() string {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"time"
 
+	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -58,7 +59,7 @@ type play struct {
 	*demo
 	servers *cluster
 	daemon  *daemon
-	relay   *child
+	relay   *sandbox.Process
 	tape    *tape
 	shop    *shop
 }
@@ -67,7 +68,7 @@ func (p *play) run(ctx context.Context) (kept bool, err error) {
 	if err := p.startRelay(ctx); err != nil {
 		return false, err
 	}
-	defer func() { p.relay.kill() }()
+	defer func() { p.relay.Kill() }()
 
 	// The consumer and the order service end before run does.
 	watching, stopWatching := context.WithCancel(ctx)
@@ -104,8 +105,8 @@ func (p *play) scenes(ctx context.Context) error {
 		return err
 	}
 
-	s.stage("kill -9 of the relay, process %d, under load", p.relay.process.Pid)
-	p.relay.kill()
+	s.stage("kill -9 of the relay, process %d, under load", p.relay.Pid())
+	p.relay.Kill()
 	before := p.shop.rows.Load()
 	s.note("the relay is dead; the order service keeps committing")
 	if err := pause(ctx, p.dead); err != nil {
@@ -130,16 +131,12 @@ func (p *play) startRelay(ctx context.Context) error {
 			p.screen.note("the first record arrived %.2f s after the restart", time.Since(begun).Seconds())
 		})
 	}
-	relay, err := p.daemon.start()
+	relay, err := p.daemon.start(ctx)
 	if err != nil {
 		return err
 	}
 	p.relay = relay
-	if err := relay.awaitReady(ctx); err != nil {
-		relay.kill()
-		return err
-	}
-	p.screen.note("the relay is process %d, ready after %.2f s", relay.process.Pid, time.Since(begun).Seconds())
+	p.screen.note("the relay is process %d, ready after %.2f s", relay.Pid(), time.Since(begun).Seconds())
 	return nil
 }
 
@@ -176,8 +173,8 @@ func (p *play) awaitAll(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-p.relay.ended:
-			return fmt.Errorf("the relay ended (%w); the end of its log:\n%s", p.relay.err, p.daemon.logTail())
+		case <-p.relay.Exited():
+			return p.daemon.ended(p.relay)
 		case <-late:
 			p.screen.note("%s", p.screen.paint(red, fmt.Sprintf("%d of %d rows have not arrived after %v", int(p.shop.rows.Load())-distinct, p.shop.rows.Load(), patience)))
 			return nil
@@ -197,7 +194,7 @@ func (p *play) settle(ctx context.Context) (kept bool, err error) {
 	s.stage("Verification: every committed row against every record in %s", p.servers.kafka)
 	lines, kept := account(s, report, p.shop)
 	s.print(lines...)
-	if bytes, ok := p.relay.peakMemory(); ok {
+	if bytes, err := sandbox.PeakMemory(p.relay.Pid()); err == nil {
 		s.print(fmt.Sprintf("  %-22s%4d MiB   %s", "memory of the relay", bytes>>20, s.paint(dim, "at its peak (VmHWM), since the restart")))
 	}
 
@@ -214,10 +211,10 @@ func (p *play) settle(ctx context.Context) (kept bool, err error) {
 			p.servers.mysql.Addr(), p.servers.brokers[0]))
 		select {
 		case <-ctx.Done():
-		case <-p.relay.ended:
+		case <-p.relay.Exited():
 		}
 	}
-	took, err := p.relay.stop()
+	took, err := p.daemon.stop(p.relay)
 	if err != nil {
 		return kept, err
 	}

@@ -109,7 +109,7 @@ spec:
       storage: true
       schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
 `, plural, kind))
-		eventually(t, kind, func() bool {
+		sandbox.Eventually(t, kind, func() bool {
 			text, _ := c.request(http.MethodGet, "/apis/monitoring.coreos.com/v1", "")
 			return strings.Contains(string(text), kind)
 		})
@@ -145,7 +145,7 @@ func (c *cluster) pods(t *testing.T, instance string) []pod {
 
 func (c *cluster) waitPods(t *testing.T, instance string, n int) (pods []pod) {
 	t.Helper()
-	eventually(t, "the pods of "+instance, func() bool {
+	sandbox.Eventually(t, "the pods of "+instance, func() bool {
 		pods = c.pods(t, instance)
 		return len(pods) == n
 	})
@@ -167,7 +167,7 @@ func (c *cluster) expectRollout(t *testing.T, instance string, replicas int, cha
 		old[p.Metadata.UID], ready = true, "True"
 	}
 	change()
-	eventually(t, "the halted pod to be replaced", func() bool {
+	sandbox.Eventually(t, "the halted pod to be replaced", func() bool {
 		pods, fresh := c.pods(t, instance), 0
 		for _, p := range pods {
 			if !old[p.Metadata.UID] {

@@ -65,7 +65,7 @@ func TestPrometheusFillsTheDashboardAndNoticesADeadRelay(t *testing.T) {
 	sandbox.RunServer(t, exec.Command(program, "--config.file", write(t, dir+"/prometheus.yaml", config),
 		"--storage.tsdb.path", dir+"/data", "--web.listen-address", addr), responds("http://"+addr+"/-/ready"))
 	expectData := func(query string) {
-		eventually(t, query, func() bool {
+		sandbox.Eventually(t, query, func() bool {
 			text, err := body(http.PostForm("http://"+addr+"/api/v1/query", url.Values{"query": {query}}))
 			must(t, err)
 			var response struct {

@@ -225,7 +225,7 @@ func (r release) expectJob(t *testing.T) {
 	upgrade.Stderr = t.Output()
 	must(t, upgrade.Start())
 	only := func(component string) (p pod) {
-		eventually(t, "only the "+component, func() bool {
+		sandbox.Eventually(t, "only the "+component, func() bool {
 			pods := slices.DeleteFunc(r.pods(t, r.name), func(p pod) bool { return p.Status.Phase == "Succeeded" })
 			if len(pods) == 1 {
 				p = pods[0]

@@ -11,9 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
-	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
 )
@@ -22,17 +20,6 @@ const (
 	repository = "../../.."
 	deploy     = repository + "/deploy/"
 )
-
-var builder *e2e.Builder
-
-func TestMain(m *testing.M) {
-	var err error
-	if builder, err = e2e.NewBuilder(); err != nil {
-		panic(err)
-	}
-	defer builder.Close()
-	m.Run()
-}
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -92,15 +79,6 @@ func output(t *testing.T, cmd *exec.Cmd) string {
 	return string(out)
 }
 
-func eventually(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(5 * time.Minute); !done(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}
-
 // body reads a response. A status other than 2xx is an error.
 func body(response *http.Response, err error) ([]byte, error) {
 	if err != nil {
@@ -123,7 +101,7 @@ func responds(url string) func(context.Context) error {
 
 func relayBinary(t *testing.T) string {
 	t.Helper()
-	path, err := builder.Binary(t.Context(), e2e.Build{})
+	path, err := sandbox.Relay(t.Context(), sandbox.Build{})
 	must(t, err)
 	return path
 }
@@ -176,7 +154,7 @@ func (o outbox) expectRelayed(t *testing.T) {
 		key, found := fmt.Sprint(rand.Uint64()), false
 		must(t, m.Exec(t.Context(),
 			fmt.Sprintf(`INSERT INTO %s VALUES (NULL, '%s', '%s', 'Placed', '{"total": 99}')`, o.table, o.name, key)))
-		eventually(t, "the row of "+m.Addr(), func() bool {
+		sandbox.Eventually(t, "the row of "+m.Addr(), func() bool {
 			from := relaytest.ConsumeOptions{Brokers: o.kafka.Addrs(), Topics: []string{o.topic}}
 			must(t, relaytest.Consume(t.Context(), from, func(r relaytest.Message) error {
 				found = found || string(r.Key) == key && string(r.Value) == `{"total": 99}`

@@ -141,7 +141,7 @@ func expectUnitRuns(t *testing.T, root string) {
 	}
 	output(t, reload())
 	reloaded := regexp.MustCompile(`config_reloads_total\{result="success".*\} 1`)
-	eventually(t, "the reload", func() bool {
+	sandbox.Eventually(t, "the reload", func() bool {
 		metrics, _ := body(http.Get("http://" + addr + "/metrics"))
 		return reloaded.Match(metrics)
 	})

@@ -12,7 +12,8 @@ import (
 func TestCrashCampaign(t *testing.T) {
 	t.Parallel()
 	res, err := e2e.Crash(testContext(t), e2e.CrashOptions{
-		MySQL: sandbox.SharedMySQL(t), Kafka: sandbox.SharedKafka(t), Builder: builder, Kills: 15, Seed: 42, Load: e2e.Load{Rate: 300, MaxRows: 8},
+		MySQL: sandbox.SharedMySQL(t), Kafka: sandbox.SharedKafka(t), Kills: 15, Seed: 42,
+		Load: e2e.Load{Rate: 300, MaxRows: 8},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -30,7 +31,7 @@ func TestCrashCampaign(t *testing.T) {
 func TestFaultCampaign(t *testing.T) {
 	t.Parallel()
 	o := e2e.FaultsOptions{
-		MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), Kafka: sandbox.RunKafka(t, sandbox.KafkaOptions{}), Builder: builder,
+		MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), Kafka: sandbox.RunKafka(t, sandbox.KafkaOptions{}),
 		Rounds: 1, Seed: 42, Load: e2e.Load{Rate: 100}, Freeze: 4 * time.Second, Progress: func(s string) { t.Log(s) },
 	}
 	res, err := e2e.Faults(testContext(t), o)
@@ -52,7 +53,7 @@ func TestSnapshotCampaign(t *testing.T) {
 			if o.MySQL = sandbox.SharedMySQL(t); o.Servers {
 				o.MySQL = sandbox.RunMySQL(t, sandbox.MySQLOptions{})
 			}
-			o.Kafka, o.Builder, o.Rows, o.Kills, o.Seed, o.Load = sandbox.SharedKafka(t), builder, 60_000, 5, 42, e2e.Load{Rate: 100}
+			o.Kafka, o.Rows, o.Kills, o.Seed, o.Load = sandbox.SharedKafka(t), 60_000, 5, 42, e2e.Load{Rate: 100}
 			res, err := e2e.Snapshot(testContext(t), o)
 			if err != nil {
 				t.Fatal(err)

@@ -16,13 +16,12 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-// ChaosOptions configure [Chaos]. MySQL, Kafka (three brokers behind proxies), Builder and one of Duration and Rounds are required; the
-// servers are killed and frozen.
+// ChaosOptions configure [Chaos]. MySQL, Kafka (three brokers behind proxies) and one of Duration and Rounds are
+// required; the servers are killed and frozen.
 type ChaosOptions struct {
-	MySQL   *sandbox.MySQL
-	Kafka   *sandbox.Kafka
-	Builder *Builder
-	Build   Build
+	MySQL *sandbox.MySQL
+	Kafka *sandbox.Kafka
+	Build Build
 	// Duration ends the campaign with the round of faults that is under way then, Rounds after so many. 0 means no such end.
 	Duration time.Duration
 	Rounds   int
@@ -113,7 +112,10 @@ func newChaos(ctx context.Context, o ChaosOptions) (*chaosRun, error) {
 	if r.source, err = sandbox.NewProxy(o.MySQL.Addr()); err != nil {
 		return nil, err
 	}
-	so := SiteOptions{MySQL: o.MySQL, Kafka: o.Kafka, Builder: o.Builder, Label: "chaos", Source: r.source.Addr(), MySQLStore: o.MySQLStore, ExactlyOnce: o.ExactlyOnce}
+	so := SiteOptions{
+		MySQL: o.MySQL, Kafka: o.Kafka, Label: "chaos", Source: r.source.Addr(), MySQLStore: o.MySQLStore,
+		ExactlyOnce: o.ExactlyOnce,
+	}
 	if r.site, err = NewSite(ctx, so); err != nil {
 		return nil, errors.Join(err, r.source.Close())
 	}
@@ -253,7 +255,7 @@ func (r *chaosRun) settle(ctx context.Context) error {
 		return err
 	}
 	var last *gtid.Set
-	err = poll(limited, func() (bool, error) {
+	err = sandbox.Poll(limited, func() (bool, error) {
 		stored, err := r.stored(limited)
 		if err != nil {
 			return false, nil

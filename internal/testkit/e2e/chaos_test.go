@@ -17,7 +17,7 @@ func TestChaosCampaign(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute) // for what hangs
 	defer cancel()
 	res, err := e2e.Chaos(ctx, e2e.ChaosOptions{
-		MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), Kafka: sandbox.RunKafka(t, e2e.ChaosKafka), Builder: builder,
+		MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), Kafka: sandbox.RunKafka(t, e2e.ChaosKafka),
 		Rounds: 12, Seed: 59541, Progress: func(s string) { t.Log(s) },
 	})
 	if err != nil {

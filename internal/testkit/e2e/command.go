@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // Output is the result of a command that ran to its end.
@@ -18,7 +20,7 @@ type Output struct {
 
 // Command runs "outbox-relay ARGS" with the site's configuration. A non-zero exit code is not an error.
 func (s *Site) Command(ctx context.Context, args ...string) (Output, error) {
-	binary, err := s.o.Builder.Binary(ctx, Build{})
+	binary, err := sandbox.Relay(ctx, Build{})
 	if err != nil {
 		return Output{}, err
 	}
@@ -36,7 +38,7 @@ func (r *Relay) Command(ctx context.Context, args ...string) (Output, error) {
 	if addr, err := r.HTTPAddr(); err == nil && r.Running() {
 		config = strings.Replace(config, `"127.0.0.1:0"`, `"`+addr+`"`, 1)
 	}
-	return runCommand(ctx, r.cmd.Path, filepath.Dir(r.config), config, args)
+	return runCommand(ctx, r.Cmd.Path, filepath.Dir(r.config), config, args)
 }
 
 func runCommand(ctx context.Context, binary, dir, config string, args []string) (Output, error) {

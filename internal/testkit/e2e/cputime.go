@@ -4,5 +4,5 @@ import "time"
 
 // CPUTime returns the user and system time of a relay that has exited.
 func (r *Relay) CPUTime() time.Duration {
-	return r.cmd.ProcessState.UserTime() + r.cmd.ProcessState.SystemTime()
+	return r.Cmd.ProcessState.UserTime() + r.Cmd.ProcessState.SystemTime()
 }

@@ -12,15 +12,14 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// CrashOptions configure [Crash]. MySQL, Kafka and Builder are required.
+// CrashOptions configure [Crash]. MySQL and Kafka are required.
 type CrashOptions struct {
-	MySQL   *sandbox.MySQL
-	Kafka   *sandbox.Kafka
-	Builder *Builder
-	Build   Build
-	Kills   int
-	Seed    uint64
-	Load    Load
+	MySQL *sandbox.MySQL
+	Kafka *sandbox.Kafka
+	Build Build
+	Kills int
+	Seed  uint64
+	Load  Load
 	// Servers kills MySQL and the Kafka broker at random moments as well, and starts them again; they have to be the campaign's own.
 	Servers bool
 	// ExactlyOnce runs the relay with kafka.delivery: exactly-once, reads what is committed and demands that no row comes twice.
@@ -59,7 +58,7 @@ func Crash(ctx context.Context, o CrashOptions) (*CrashResult, error) {
 	if o.Progress == nil {
 		o.Progress = func(string) {}
 	}
-	so := SiteOptions{MySQL: o.MySQL, Kafka: o.Kafka, Builder: o.Builder, Label: "crash", ExactlyOnce: o.ExactlyOnce}
+	so := SiteOptions{MySQL: o.MySQL, Kafka: o.Kafka, Label: "crash", ExactlyOnce: o.ExactlyOnce}
 	if o.Pauses > 0 {
 		so.TransactionTimeout = crashTimeout
 	}

@@ -147,7 +147,7 @@ func (c *crew) abort() {
 	for i := range c.relays {
 		r := c.at(i, true)
 		r.Thaw()
-		r.signal(syscall.SIGQUIT)
+		r.Signal(syscall.SIGQUIT)
 		select {
 		case <-r.Exited():
 		case <-time.After(10 * time.Second):

@@ -12,11 +12,10 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// DrillOptions configure [FarBehind] and [Outage]. MySQL, Kafka and Builder are required; Outage kills the broker.
+// DrillOptions configure [FarBehind] and [Outage]. MySQL and Kafka are required; Outage kills the broker.
 type DrillOptions struct {
 	MySQL    *sandbox.MySQL
 	Kafka    *sandbox.Kafka
-	Builder  *Builder
 	Build    Build
 	Seed     uint64
 	Progress func(string)
@@ -50,7 +49,7 @@ func (r *DrillResult) String() string {
 
 // FarBehind starts a relay with a position that lies a number of binlog files back, among other files that the server has to search.
 func FarBehind(ctx context.Context, o DrillOptions, files int) (*DrillResult, error) {
-	s, err := NewSite(ctx, SiteOptions{MySQL: o.MySQL, Kafka: o.Kafka, Builder: o.Builder, Label: "far"})
+	s, err := NewSite(ctx, SiteOptions{MySQL: o.MySQL, Kafka: o.Kafka, Label: "far"})
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +75,7 @@ func FarBehind(ctx context.Context, o DrillOptions, files int) (*DrillResult, er
 
 // Outage kills the broker for a while. The relay's window fills, and then it stops reading, so that the server has to keep a stream that nobody reads.
 func Outage(ctx context.Context, o DrillOptions, length time.Duration) (*DrillResult, error) {
-	s, err := NewSite(ctx, SiteOptions{MySQL: o.MySQL, Kafka: o.Kafka, Builder: o.Builder, Label: "outage", Config: "limits: {buffer: 1MiB}"})
+	s, err := NewSite(ctx, SiteOptions{MySQL: o.MySQL, Kafka: o.Kafka, Label: "outage", Config: "limits: {buffer: 1MiB}"})
 	if err != nil {
 		return nil, err
 	}

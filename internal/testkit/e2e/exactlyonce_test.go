@@ -228,7 +228,8 @@ func TestExactlyOnceHaltsBeforeAPoisonRecord(t *testing.T) {
 func TestExactlyOnceCrashCampaign(t *testing.T) {
 	t.Parallel()
 	res, err := e2e.Crash(testContext(t), e2e.CrashOptions{
-		MySQL: sandbox.SharedMySQL(t), Kafka: sandbox.RunKafka(t, e2e.ExactlyOnceKafka), Builder: builder, Kills: 12, Pauses: 3, ExactlyOnce: true, Seed: 42,
+		MySQL: sandbox.SharedMySQL(t), Kafka: sandbox.RunKafka(t, e2e.ExactlyOnceKafka), Kills: 12, Pauses: 3,
+		ExactlyOnce: true, Seed: 42,
 		Load: e2e.Load{Rate: 300, MaxRows: 8},
 	})
 	if err != nil {

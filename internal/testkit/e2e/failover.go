@@ -17,12 +17,11 @@ import (
 	status "outbox-relay/relay"
 )
 
-// FailoverOptions configure [Failover]. Servers, Kafka and Builder are required.
+// FailoverOptions configure [Failover]. Servers and Kafka are required.
 type FailoverOptions struct {
 	// Servers are the two MySQL servers, the first one the first primary. They are killed, and one is made a clone of the other time and again.
 	Servers [2]*sandbox.MySQL
 	Kafka   *sandbox.Kafka
-	Builder *Builder
 	Build   Build
 	// Promotions is how often the primary changes.
 	Promotions int
@@ -100,7 +99,7 @@ func Failover(ctx context.Context, o FailoverOptions) (*FailoverResult, error) {
 		from = ""
 	}
 	r.site, err = NewSite(ctx, SiteOptions{
-		MySQL: o.Servers[0], Kafka: o.Kafka, Builder: o.Builder, Label: "failover", Sources: []string{o.Servers[0].Addr(), o.Servers[1].Addr()},
+		MySQL: o.Servers[0], Kafka: o.Kafka, Label: "failover", Sources: []string{o.Servers[0].Addr(), o.Servers[1].Addr()},
 		SourceConfig: ", on_divergence: continue" + from, Writes: r.writes.Addr(), AppendTime: true,
 	})
 	if err != nil {

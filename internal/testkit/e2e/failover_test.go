@@ -12,7 +12,7 @@ func TestFailoverCampaign(t *testing.T) {
 	t.Parallel()
 	o := e2e.FailoverOptions{
 		Servers: [2]*sandbox.MySQL{sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.RunMySQL(t, sandbox.MySQLOptions{})},
-		Kafka:   sandbox.SharedKafka(t), Builder: builder, Promotions: 4, Seed: 42, Progress: func(s string) { t.Log(s) },
+		Kafka:   sandbox.SharedKafka(t), Promotions: 4, Seed: 42, Progress: func(s string) { t.Log(s) },
 	}
 	res, err := e2e.Failover(testContext(t), o)
 	if err != nil {

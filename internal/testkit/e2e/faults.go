@@ -14,12 +14,11 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// FaultsOptions configure [Faults]. MySQL, Kafka (one broker) and Builder are required; the servers are killed and frozen.
+// FaultsOptions configure [Faults]. MySQL and Kafka (one broker) are required; the servers are killed and frozen.
 type FaultsOptions struct {
-	MySQL   *sandbox.MySQL
-	Kafka   *sandbox.Kafka
-	Builder *Builder
-	Build   Build
+	MySQL *sandbox.MySQL
+	Kafka *sandbox.Kafka
+	Build Build
 	// Rounds is how often each fault is made.
 	Rounds int
 	// Only is the name of a single fault; empty means all.
@@ -112,7 +111,7 @@ func makeFaults(ctx context.Context, o FaultsOptions, f fault) (*FaultResult, er
 		return nil, err
 	}
 	defer proxy.Close()
-	site, err := NewSite(ctx, SiteOptions{MySQL: o.MySQL, Kafka: kafka, Builder: o.Builder, Label: "faults", Source: proxy.Addr()})
+	site, err := NewSite(ctx, SiteOptions{MySQL: o.MySQL, Kafka: kafka, Label: "faults", Source: proxy.Addr()})
 	if err != nil {
 		return nil, err
 	}

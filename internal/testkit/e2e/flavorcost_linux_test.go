@@ -37,7 +37,7 @@ func BenchmarkFlavors(b *testing.B) {
 			r, err := c.site.Start(b.Context(), e2e.RelayOptions{Checkpoint: filepath.Join(b.TempDir(), "checkpoint")})
 			noError(b, err)
 			noError(b, c.site.WaitRelayed(b.Context(), r))
-			rss, err := e2e.PeakRSS(r.Pid())
+			rss, err := sandbox.PeakMemory(r.Pid())
 			noError(b, err)
 			_, _, err = r.Stop(b.Context())
 			noError(b, err)
@@ -53,7 +53,7 @@ func BenchmarkFlavors(b *testing.B) {
 
 func siteWithBacklog(b *testing.B, m *sandbox.MySQL) *e2e.Site {
 	s, err := e2e.NewSite(b.Context(),
-		e2e.SiteOptions{MySQL: m, Kafka: sandbox.SharedKafka(b), Builder: builder, Label: "cost"})
+		e2e.SiteOptions{MySQL: m, Kafka: sandbox.SharedKafka(b), Label: "cost"})
 	noError(b, err)
 	b.Cleanup(func() { s.Close() })
 	noError(b, m.Exec(b.Context(), "USE "+s.Database(), `CREATE PROCEDURE backlog(n INT) WHILE n > 0 DO

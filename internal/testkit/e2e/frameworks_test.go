@@ -93,7 +93,7 @@ func newLayoutSite(t *testing.T, server *sandbox.MySQL) *layoutSite {
 // run returns a command's standard output, followed by its standard error if it was meant to fail.
 func (s *layoutSite) run(t *testing.T, code int, args ...string) string {
 	t.Helper()
-	binary, err := builder.Binary(testContext(t), e2e.Build{})
+	binary, err := sandbox.Relay(testContext(t), sandbox.Build{})
 	sandbox.Require(t, err)
 	var stderr strings.Builder
 	cmd := exec.CommandContext(testContext(t), binary, args...)

@@ -16,15 +16,14 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// FreezeOptions configure [Freeze]. Servers, Links, Kafka and Builder are required.
+// FreezeOptions configure [Freeze]. Servers, Links and Kafka are required.
 type FreezeOptions struct {
 	// Servers are frozen, each under a relay of its own.
 	Servers []*sandbox.MySQL
 	// Links is a server that is not frozen. As many relays as there are Servers read it, each by a link of its own that stalls.
-	Links   *sandbox.MySQL
-	Kafka   *sandbox.Kafka
-	Builder *Builder
-	Build   Build
+	Links *sandbox.MySQL
+	Kafka *sandbox.Kafka
+	Build Build
 	// Rounds is the number of freezes and stalls in all.
 	Rounds int
 	// Longest is the longest of them. 0 means 60 s.
@@ -137,7 +136,7 @@ func Freeze(ctx context.Context, o FreezeOptions) (*FreezeResult, error) {
 // newFreezeSite makes the site of a number: those of frozen servers come first.
 func newFreezeSite(ctx context.Context, o FreezeOptions, number int) (*freezeSite, error) {
 	s := &freezeSite{}
-	so := SiteOptions{Kafka: o.Kafka, Builder: o.Builder, AppendTime: true}
+	so := SiteOptions{Kafka: o.Kafka, AppendTime: true}
 	if number < len(o.Servers) {
 		m := o.Servers[number]
 		s.name, s.freeze, s.thaw = fmt.Sprintf("server %d", number+1), m.Pause, m.Resume

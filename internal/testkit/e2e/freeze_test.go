@@ -12,7 +12,8 @@ import (
 func TestFreezeCampaign(t *testing.T) {
 	t.Parallel()
 	o := e2e.FreezeOptions{
-		Servers: []*sandbox.MySQL{sandbox.RunMySQL(t, sandbox.MySQLOptions{})}, Links: sandbox.SharedMySQL(t), Kafka: sandbox.SharedKafka(t), Builder: builder,
+		Servers: []*sandbox.MySQL{sandbox.RunMySQL(t, sandbox.MySQLOptions{})}, Links: sandbox.SharedMySQL(t),
+		Kafka:  sandbox.SharedKafka(t),
 		Rounds: 4, Longest: 8 * time.Second, Seed: 42, Progress: func(s string) { t.Log(s) },
 	}
 	res, err := e2e.Freeze(testContext(t), o)
@@ -28,7 +29,10 @@ func TestFreezeCampaign(t *testing.T) {
 // The server gives up a stream that nobody reads after net_write_timeout, here two seconds, unless its session has another one.
 func TestAnOutageOfKafkaKeepsTheConnectionToTheSource(t *testing.T) {
 	t.Parallel()
-	o := e2e.DrillOptions{MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--net-write-timeout=2"}}), Kafka: sandbox.RunKafka(t, sandbox.KafkaOptions{}), Builder: builder}
+	o := e2e.DrillOptions{
+		MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--net-write-timeout=2"}}),
+		Kafka: sandbox.RunKafka(t, sandbox.KafkaOptions{}),
+	}
 	res, err := e2e.Outage(testContext(t), o, 8*time.Second)
 	if err != nil {
 		t.Fatal(err)
@@ -41,7 +45,7 @@ func TestAnOutageOfKafkaKeepsTheConnectionToTheSource(t *testing.T) {
 
 func TestAStartFarBehindNeedsOneConnection(t *testing.T) {
 	t.Parallel()
-	o := e2e.DrillOptions{MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), Kafka: sandbox.SharedKafka(t), Builder: builder}
+	o := e2e.DrillOptions{MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), Kafka: sandbox.SharedKafka(t)}
 	res, err := e2e.FarBehind(testContext(t), o, 30)
 	if err != nil {
 		t.Fatal(err)

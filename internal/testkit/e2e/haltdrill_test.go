@@ -134,7 +134,7 @@ func (d *haltDrill) command(words string) string {
 // shell runs a command line and returns its output and exit code.
 func (d *haltDrill) shell(line string) (string, int) {
 	d.t.Helper()
-	program, err := builder.Binary(testContext(d.t), e2e.Build{})
+	program, err := sandbox.Relay(testContext(d.t), sandbox.Build{})
 	sandbox.Require(d.t, err)
 	dir := d.t.TempDir()
 	sandbox.Require(d.t, os.Symlink(program, filepath.Join(dir, "outbox-relay")))

@@ -15,13 +15,12 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// HandoverOptions configure [Handover]. MySQL, Kafka (started with [HandoverKafka]), Builder and Rounds are required.
+// HandoverOptions configure [Handover]. MySQL, Kafka (started with [HandoverKafka]) and Rounds are required.
 type HandoverOptions struct {
-	MySQL   *sandbox.MySQL
-	Kafka   *sandbox.Kafka
-	Builder *Builder
-	Build   Build
-	Rounds  int
+	MySQL  *sandbox.MySQL
+	Kafka  *sandbox.Kafka
+	Build  Build
+	Rounds int
 	// Seed decides which faults are made, to which relay and for how long.
 	Seed uint64
 	// Load of the zero value means 100 transactions per second.
@@ -184,7 +183,9 @@ func (r *handoverRun) open(ctx context.Context, fail context.CancelCauseFunc) (e
 		}
 		r.ways[i].kafka = broker.ListenerProxy(name)
 	}
-	so := SiteOptions{MySQL: r.o.MySQL, Kafka: r.o.Kafka, Builder: r.o.Builder, Label: "handover", ExactlyOnce: r.o.ExactlyOnce, KafkaStore: r.o.KafkaStore}
+	so := SiteOptions{
+		MySQL: r.o.MySQL, Kafka: r.o.Kafka, Label: "handover", ExactlyOnce: r.o.ExactlyOnce, KafkaStore: r.o.KafkaStore,
+	}
 	so.MySQLStore = !r.o.ExactlyOnce && !r.o.KafkaStore
 	if r.site, err = NewSite(ctx, so); err != nil {
 		return err
@@ -356,7 +357,7 @@ func (r *handoverRun) settle(ctx context.Context) error {
 		return err
 	}
 	var last [2]status.Status
-	err = poll(limited, func() (bool, error) {
+	err = sandbox.Poll(limited, func() (bool, error) {
 		active := -1
 		for i := range last {
 			st, err := r.crew.at(i, false).Status(limited)

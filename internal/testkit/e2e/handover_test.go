@@ -25,7 +25,7 @@ func TestHandoverCampaign(t *testing.T) {
 			t.Parallel()
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute) // for what hangs
 			defer cancel()
-			c.o.MySQL, c.o.Kafka, c.o.Builder = sandbox.SharedMySQL(t), sandbox.RunKafka(t, e2e.HandoverKafka), builder
+			c.o.MySQL, c.o.Kafka = sandbox.SharedMySQL(t), sandbox.RunKafka(t, e2e.HandoverKafka)
 			c.o.Rounds, c.o.Only, c.o.Longest = 4, []string{"kill", "restart", "mysql-cut", "both-cut", "kafka-stall"}, 3*time.Second
 			c.o.Progress = func(s string) { t.Log(s) }
 			res, err := e2e.Handover(ctx, c.o)

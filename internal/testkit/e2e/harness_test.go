@@ -17,8 +17,6 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-var builder *e2e.Builder
-
 func TestMain(m *testing.M) {
 	if os.Getenv(roleVariable) != "" {
 		if err := roleStartRelay(); err != nil {
@@ -26,14 +24,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(1)
 	}
-	var err error
-	if builder, err = e2e.NewBuilder(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	code := m.Run()
-	builder.Close()
-	os.Exit(code)
+	m.Run()
 }
 
 // site makes a site, on the shared servers where o names none. A relay that had a data race or panicked fails the test.
@@ -48,7 +39,6 @@ func site(t *testing.T, o e2e.SiteOptions) *e2e.Site {
 	if o.Label == "" {
 		o.Label = "t"
 	}
-	o.Builder = builder
 	s, err := e2e.NewSite(testContext(t), o)
 	if err != nil {
 		t.Fatal(err)

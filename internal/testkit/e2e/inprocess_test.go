@@ -141,10 +141,8 @@ func (r *running) stop(t *testing.T) {
 // wait polls the status, which has no event to wait on.
 func (r *running) wait(t *testing.T, what string, ok func(relay.Status) bool) {
 	t.Helper()
-	for ctx := testContext(t); !ok(r.Status()); time.Sleep(5 * time.Millisecond) {
-		if ctx.Err() != nil {
-			t.Fatalf("still not: %s; %+v", what, r.Status())
-		}
+	if sandbox.Poll(testContext(t), func() (bool, error) { return ok(r.Status()), nil }) != nil {
+		t.Fatalf("still not: %s; %+v", what, r.Status())
 	}
 }
 

@@ -75,10 +75,8 @@ func (s *markerSite) awaitDeleted() {
 
 func (s *markerSite) await(what string, ok func() bool) {
 	s.t.Helper()
-	for ctx := testContext(s.t); !ok(); time.Sleep(20 * time.Millisecond) {
-		if ctx.Err() != nil {
-			s.t.Fatalf("waiting until %s", what)
-		}
+	if sandbox.Poll(testContext(s.t), func() (bool, error) { return ok(), nil }) != nil {
+		s.t.Fatalf("waiting until %s", what)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
@@ -168,11 +167,10 @@ func TestExpiredKafkaCheckpointHaltsUntilItIsSet(t *testing.T) {
 func expireRecords(ctx context.Context, admin sarama.ClusterAdmin, topic string) error {
 	setPolicy := func(policy string, applied func() bool) error {
 		entries := map[string]sarama.IncrementalAlterConfigsEntry{"cleanup.policy": {Value: &policy}}
-		err := admin.IncrementalAlterConfig(sarama.TopicResource, topic, entries, false)
-		for err == nil && !applied() {
-			err = backoff.Sleep(ctx, 20*time.Millisecond)
+		if err := admin.IncrementalAlterConfig(sarama.TopicResource, topic, entries, false); err != nil {
+			return err
 		}
-		return err
+		return sandbox.Poll(ctx, func() (bool, error) { return applied(), nil })
 	}
 	deletes := func() bool { return admin.DeleteRecords(topic, map[int32]int64{0: sarama.OffsetNewest}) == nil }
 	if err := setPolicy("delete", deletes); err != nil {

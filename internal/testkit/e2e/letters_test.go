@@ -615,7 +615,7 @@ func republish(t *testing.T, l *lettersLoad) {
 	waitRelayed(t, l.site, r)
 	l.widen(true)
 
-	binary, err := builder.Binary(testContext(t), e2e.Build{})
+	binary, err := sandbox.Relay(testContext(t), sandbox.Build{})
 	if err != nil {
 		t.Fatal(err)
 	}

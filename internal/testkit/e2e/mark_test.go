@@ -104,9 +104,7 @@ func (s markSite) expect(query, want string) {
 
 func (s markSite) await(query, want string) {
 	s.t.Helper()
-	for ctx := testContext(s.t); s.value(query) != want && ctx.Err() == nil; {
-		time.Sleep(50 * time.Millisecond)
-	}
+	_ = sandbox.Poll(testContext(s.t), func() (bool, error) { return s.value(query) == want, nil })
 	s.expect(query, want)
 }
 
@@ -144,7 +142,7 @@ func TestMarkSurvivesKills(t *testing.T) {
 			action, exactlyOnce := strings.CutSuffix(name, "-exactly-once")
 			result, err := e2e.MarkCrash(ctx, e2e.MarkCrashOptions{
 				Site: e2e.SiteOptions{
-					MySQL: sandbox.SharedMySQL(t), Kafka: sandbox.SharedKafka(t), Builder: builder, ExactlyOnce: exactlyOnce,
+					MySQL: sandbox.SharedMySQL(t), Kafka: sandbox.SharedKafka(t), ExactlyOnce: exactlyOnce,
 					TransactionTimeout: 20 * time.Second, // after each kill, the comparison waits for the open transaction
 				},
 				Action: action, Kills: *markKills, Seed: 1,

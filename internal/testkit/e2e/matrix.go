@@ -55,10 +55,9 @@ var modes = []SiteOptions{
 
 const stepTimeout = 3 * time.Minute
 
-// CellOptions configure [Cell.Run]. Builder and Progress are required.
+// CellOptions configure [Cell.Run]. Progress is required.
 type CellOptions struct {
-	Builder *Builder
-	Seed    uint64
+	Seed uint64
 	// Each of Rounds kills every relay Kills times at random moments, and then restarts MySQL. 0 means 1 and 3.
 	Rounds, Kills int
 	Progress      func(string)
@@ -99,7 +98,7 @@ func (c Cell) Run(ctx context.Context, o CellOptions) (MatrixResult, error) {
 	}
 	defer r.kafka.Close()
 	for _, mode := range modes {
-		mode.MySQL, mode.Kafka, mode.Builder = r.mysql.servers[0], r.kafka, o.Builder
+		mode.MySQL, mode.Kafka = r.mysql.servers[0], r.kafka
 		mode.Sources, mode.Partitions = r.mysql.addresses(mode.MySQLStore), 2
 		if c.Topology == Group {
 			// Members may log concurrent transactions in different orders; only the same member replays an exact suffix.

@@ -1,10 +1,7 @@
 package e2e_test
 
 import (
-	"fmt"
 	"math/rand/v2"
-	"os"
-	"strings"
 	"testing"
 
 	"outbox-relay/internal/testkit/e2e"
@@ -14,16 +11,9 @@ import (
 // peakMemory is the most memory that the relay has had at once (VmHWM of proc(5)), in bytes.
 func peakMemory(t *testing.T, r *e2e.Relay) int {
 	t.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", r.Pid()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, rest, _ := strings.Cut(string(text), "\nVmHWM:")
-	var kib int
-	if _, err := fmt.Sscan(rest, &kib); err != nil {
-		t.Fatal(err)
-	}
-	return kib << 10
+	peak, err := sandbox.PeakMemory(r.Pid())
+	sandbox.Require(t, err)
+	return peak
 }
 
 // A row of nearly limits.row is in memory three times at most: as row, text and waiting record, and then as waiting record, encoded records and

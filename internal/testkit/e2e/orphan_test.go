@@ -23,11 +23,9 @@ const roleVariable = "E2E_TEST_ROLE"
 
 func roleStartRelay() error {
 	tb := outside{}
-	b, err := e2e.NewBuilder()
-	if err != nil {
-		return err
-	}
-	s, err := e2e.NewSite(context.Background(), e2e.SiteOptions{MySQL: sandbox.SharedMySQL(tb), Kafka: sandbox.SharedKafka(tb), Builder: b, Label: "orphan"})
+	s, err := e2e.NewSite(context.Background(), e2e.SiteOptions{
+		MySQL: sandbox.SharedMySQL(tb), Kafka: sandbox.SharedKafka(tb), Label: "orphan",
+	})
 	if err != nil {
 		return err
 	}
@@ -57,7 +55,9 @@ func TestRelayEndsWithTheProcessThatStartedIt(t *testing.T) {
 	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), roleVariable+"=relay", "TEST_MYSQL_DSN="+m.RootDSN(""), "TEST_KAFKA_BROKERS="+strings.Join(k.Addrs(), ","), "TMPDIR="+t.TempDir())
-	cmd.Stderr = os.Stderr
+	binary, err := sandbox.Relay(t.Context(), sandbox.Build{})
+	sandbox.Require(t, err)
+	cmd.Env, cmd.Stderr = append(cmd.Env, "E2E_RELAY="+binary), os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -74,11 +74,9 @@ func TestRelayEndsWithTheProcessThatStartedIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = cmd.Wait() // killed
-	for deadline := time.Now().Add(20 * time.Second); alive(pid); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			_ = syscall.Kill(pid, syscall.SIGKILL)
-			t.Fatalf("the relay %d lives on", pid)
-		}
+	if !sandbox.Within(20*time.Second, func() bool { return !alive(pid) }) {
+		_ = syscall.Kill(pid, syscall.SIGKILL)
+		t.Fatalf("the relay %d lives on", pid)
 	}
 }
 

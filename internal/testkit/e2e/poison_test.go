@@ -155,9 +155,7 @@ func alterTopics(t *testing.T, k *sandbox.Kafka, settings map[string]string, top
 		})
 	}
 	for _, topic := range topics {
-		for ctx := testContext(t); !applied(topic); time.Sleep(10 * time.Millisecond) {
-			sandbox.Require(t, ctx.Err())
-		}
+		sandbox.Require(t, sandbox.Poll(testContext(t), func() (bool, error) { return applied(topic), nil }))
 	}
 }
 
@@ -261,7 +259,7 @@ func TestDeadLettersArePublishedAgain(t *testing.T) {
 	setLimit(t, k, s.Name+".order", 1<<20)
 
 	before := read(t, k, s.Topics(), nil)
-	binary, err := builder.Binary(testContext(t), e2e.Build{})
+	binary, err := sandbox.Relay(testContext(t), sandbox.Build{})
 	if err != nil {
 		t.Fatal(err)
 	}

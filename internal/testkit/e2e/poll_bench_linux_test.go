@@ -88,7 +88,7 @@ func (b pollBench) drain(name string, rows int, o e2e.RelayOptions) float64 {
 	o.Args = append([]string{"--until-caught-up"}, o.Args...)
 	wall, cpu := b.measure(func() {
 		for r := start(b.t, s.Site, o); r.Running(); time.Sleep(10 * time.Millisecond) {
-			rss, _ := e2e.PeakRSS(r.Pid()) // it may just have ended
+			rss, _ := sandbox.PeakMemory(r.Pid()) // it may just have ended
 			peak = max(peak, rss)
 		}
 	})

@@ -64,7 +64,7 @@ func (s markSite) records() (all []string) {
 func TestPollingSurvivesKills(t *testing.T) {
 	t.Parallel()
 	o := e2e.SiteOptions{
-		MySQL: sandbox.SharedMySQL(t), Kafka: sandbox.SharedKafka(t), Builder: builder, SourceConfig: ", mode: poll",
+		MySQL: sandbox.SharedMySQL(t), Kafka: sandbox.SharedKafka(t), SourceConfig: ", mode: poll",
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute+time.Duration(*pollKills)*20*time.Second)
 	defer cancel()

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/testkit/e2e"
@@ -34,9 +33,8 @@ func startSteadyLoad(t *testing.T, s *e2e.Site) (*e2e.Running, func()) {
 	return load, func() {
 		t.Helper()
 		ctx := testContext(t)
-		for goal := load.Stats().Transactions + 30; load.Stats().Transactions < goal; time.Sleep(10 * time.Millisecond) {
-			noError(t, ctx.Err())
-		}
+		goal := load.Stats().Transactions + 30
+		noError(t, sandbox.Poll(ctx, func() (bool, error) { return load.Stats().Transactions >= goal, nil }))
 	}
 }
 

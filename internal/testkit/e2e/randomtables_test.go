@@ -103,7 +103,7 @@ func newTableField(t *testing.T, server *sandbox.MySQL) *tableField {
 	f.db, f.url = server.DB(t, f.database), "mysql://relay:relay@"+server.Addr()
 	sandbox.Require(t, server.Exec(testContext(t), "GRANT INSERT, UPDATE, DELETE ON "+f.database+".* TO relay"))
 	var err error
-	f.binary, err = builder.Binary(testContext(t), e2e.Build{})
+	f.binary, err = sandbox.Relay(testContext(t), sandbox.Build{})
 	sandbox.Require(t, err)
 	f.producer, err = sarama.NewSyncProducer(f.brokers, nil)
 	sandbox.Require(t, err)
@@ -402,10 +402,7 @@ func (t *tableTrial) flush() {
 		Topic: t.field.topic, Value: sarama.StringEncoder(payload),
 	})
 	sandbox.Require(t, err)
-	for !t.inKafka(payload) {
-		sandbox.Require(t, t.ctx.Err())
-		time.Sleep(10 * time.Millisecond)
-	}
+	sandbox.Require(t, sandbox.Poll(t.ctx, func() (bool, error) { return t.inKafka(payload), nil }))
 }
 
 // judge accounts for every row.

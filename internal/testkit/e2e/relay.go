@@ -12,10 +12,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
@@ -26,9 +24,13 @@ import (
 	"outbox-relay/checkpoint/filestore"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/checkpoint/mysqlstore"
+	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 	"outbox-relay/relay/httpd"
 )
+
+// Build selects a relay binary.
+type Build = sandbox.Build
 
 // RelayOptions say how to start a relay. The zero value is a plain `run` of the binary that users run.
 type RelayOptions struct {
@@ -48,15 +50,14 @@ type RelayOptions struct {
 
 // Relay is a relay process. Its methods may be called from several goroutines.
 type Relay struct {
-	cmd        *exec.Cmd
+	*sandbox.Process
 	log        string
 	config     string // path
 	checkpoint string
 	name       string
-	user       string        // in MySQL
-	source     string        // of a checkpoint in MySQL
-	brokers    []string      // of a checkpoint in Kafka
-	done       chan struct{} // closed once the process has ended and is reaped
+	user       string   // in MySQL
+	source     string   // of a checkpoint in MySQL
+	brokers    []string // of a checkpoint in Kafka
 }
 
 // Start starts a relay of the site and waits for nothing: it may end at once.
@@ -64,7 +65,7 @@ func (s *Site) Start(ctx context.Context, o RelayOptions) (*Relay, error) {
 	if o.Checkpoint == "" {
 		o.Checkpoint = s.CheckpointPath()
 	}
-	binary, err := s.o.Builder.Binary(ctx, o.Build)
+	binary, err := sandbox.Relay(ctx, o.Build)
 	if err != nil {
 		return nil, err
 	}
@@ -90,35 +91,27 @@ func (r *Relay) start(binary, path, config string, o RelayOptions) error {
 	if err := os.WriteFile(path+".yaml", []byte(config), 0o600); err != nil {
 		return err
 	}
-	r.config, r.log, r.done = path+".yaml", path+".log", make(chan struct{})
-	f, err := os.Create(r.log)
-	if err != nil {
+	r.config, r.log = path+".yaml", path+".log"
+	var heading []byte
+	if len(o.Args) > 0 {
+		heading = fmt.Appendln(nil, "started with", strings.Join(o.Args, " "))
+	}
+	if err := os.WriteFile(r.log, heading, 0o600); err != nil {
 		return err
 	}
-	defer f.Close()
-	if len(o.Args) > 0 {
-		fmt.Fprintln(f, "started with", strings.Join(o.Args, " "))
-	}
-	r.cmd = exec.Command(binary, append([]string{"run", "--config", path + ".yaml"}, o.Args...)...)
-	r.cmd.Stdout, r.cmd.Stderr = f, f
-	r.cmd.SysProcAttr = ownProcess()
-	r.cmd.Env = cleanEnv()
+	cmd := exec.Command(binary, append([]string{"run", "--config", r.config}, o.Args...)...)
+	cmd.Env = cleanEnv()
 	if o.Failpoint != "" {
-		r.cmd.Env = append(r.cmd.Env, "OUTBOX_RELAY_FAILPOINT="+o.Failpoint)
+		cmd.Env = append(cmd.Env, "OUTBOX_RELAY_FAILPOINT="+o.Failpoint)
 	}
-	if err := spawn(r.cmd); err != nil {
-		return fmt.Errorf("starting the relay: %w", err)
-	}
-	go func() { // ends with the process
-		_ = r.cmd.Wait() // ExitCode tells
-		close(r.done)
-	}()
-	return nil
+	var err error
+	r.Process, err = sandbox.StartProcess("the relay", cmd, r.log)
+	return err
 }
 
 // allow makes the relay's account in MySQL with what the relay itself says that it needs.
 func (s *Site) allow(ctx context.Context) error {
-	binary, err := s.o.Builder.Binary(ctx, Build{})
+	binary, err := sandbox.Relay(ctx, Build{})
 	if err != nil {
 		return err
 	}
@@ -190,61 +183,18 @@ func (s *Site) config(o RelayOptions) string {
 	return b.String()
 }
 
-// Kill ends the process with SIGKILL, also a frozen one, and waits until it is gone.
-func (r *Relay) Kill() {
-	r.signal(syscall.SIGKILL)
-	<-r.done
-}
-
 // Stop asks the process to end by SIGTERM and waits for it. When ctx ends first the process is killed.
 func (r *Relay) Stop(ctx context.Context) (code int, took time.Duration, err error) {
 	begin := time.Now()
-	r.signal(syscall.SIGTERM)
-	select {
-	case <-r.done:
-		return r.ExitCode(), time.Since(begin), nil
-	case <-ctx.Done():
-		r.Kill()
-		return -1, time.Since(begin), errors.New("the relay did not stop in time and was killed")
-	}
+	err = r.Process.Stop(ctx)
+	return r.ExitCode(), time.Since(begin), err
 }
 
 // Freeze stops the process (SIGSTOP) as a paused virtual machine is; Thaw lets it go on.
-func (r *Relay) Freeze() { r.signal(syscall.SIGSTOP) }
+func (r *Relay) Freeze() { r.Signal(syscall.SIGSTOP) }
 
 // Thaw ends Freeze.
-func (r *Relay) Thaw() { r.signal(syscall.SIGCONT) }
-
-func (r *Relay) signal(s syscall.Signal) { _ = r.cmd.Process.Signal(s) } // an ended process is refused
-
-// Exited is closed once the process has ended.
-func (r *Relay) Exited() <-chan struct{} { return r.done }
-
-// Running reports whether the process still runs.
-func (r *Relay) Running() bool {
-	select {
-	case <-r.done:
-		return false
-	default:
-		return true
-	}
-}
-
-// WaitExit waits for the end of the process and gives its exit code, -1 after a signal.
-func (r *Relay) WaitExit(ctx context.Context) (int, error) {
-	select {
-	case <-r.done:
-		return r.ExitCode(), nil
-	case <-ctx.Done():
-		return 0, fmt.Errorf("the relay still runs: %w", ctx.Err())
-	}
-}
-
-// ExitCode is the code of an ended process, -1 after a signal.
-func (r *Relay) ExitCode() int { return r.cmd.ProcessState.ExitCode() }
-
-// Pid is the process id.
-func (r *Relay) Pid() int { return r.cmd.Process.Pid }
+func (r *Relay) Thaw() { r.Signal(syscall.SIGCONT) }
 
 var httpAddress = regexp.MustCompile(`msg="outbox-relay start\w*".* http=(\S+)`)
 
@@ -282,7 +232,7 @@ func (r *Relay) Overview(ctx context.Context) (v relay.Overview, err error) {
 // WaitOverview polls the status of a relay with several sources until ok. It fails when the relay ends.
 func (r *Relay) WaitOverview(ctx context.Context, what string, ok func(relay.Overview) bool) error {
 	var last relay.Overview
-	err := poll(ctx, func() (bool, error) {
+	err := sandbox.Poll(ctx, func() (bool, error) {
 		if !r.Running() {
 			return false, fmt.Errorf("the relay ended with code %d", r.ExitCode())
 		}
@@ -345,7 +295,7 @@ func (r *Relay) ask(ctx context.Context, method, path string) (code int, body []
 // WaitStatus polls the status, which has no event to wait on, until ok. It fails when the relay ends.
 func (r *Relay) WaitStatus(ctx context.Context, what string, ok func(relay.Status) bool) error {
 	var last relay.Status
-	err := poll(ctx, func() (bool, error) {
+	err := sandbox.Poll(ctx, func() (bool, error) {
 		if !r.Running() {
 			return false, fmt.Errorf("the relay ended with code %d", r.ExitCode())
 		}
@@ -376,7 +326,7 @@ func (r *Relay) WaitCheckpoint(ctx context.Context, set *gtid.Set) error {
 		}
 	}
 	var last *gtid.Set
-	err := poll(ctx, func() (bool, error) {
+	err := sandbox.Poll(ctx, func() (bool, error) {
 		if !r.Running() {
 			return false, fmt.Errorf("the relay ended with code %d", r.ExitCode())
 		}
@@ -416,21 +366,6 @@ func (r *Relay) Checkpoint() (*checkpoint.Checkpoint, error) {
 	return s.Load(context.Background())
 }
 
-func poll(ctx context.Context, ok func() (bool, error)) error {
-	t := time.NewTicker(10 * time.Millisecond)
-	defer t.Stop()
-	for {
-		if done, err := ok(); done || err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-t.C:
-		}
-	}
-}
-
 // Log is all that the process has written.
 func (r *Relay) Log() string {
 	b, _ := os.ReadFile(r.log) // no log reads as an empty one
@@ -454,28 +389,4 @@ func (r *Relay) Check() error {
 		}
 	}
 	return nil
-}
-
-type spawnRequest struct {
-	cmd    *exec.Cmd
-	result chan error
-}
-
-// spawner starts all children from one thread that lives as long as the process: "kill the child when the parent dies" hangs on the
-// parent's thread.
-var spawner = sync.OnceValue(func() chan<- spawnRequest {
-	requests := make(chan spawnRequest)
-	go func() { // lives as long as the process
-		runtime.LockOSThread()
-		for r := range requests {
-			r.result <- r.cmd.Start()
-		}
-	}()
-	return requests
-})
-
-func spawn(cmd *exec.Cmd) error {
-	r := spawnRequest{cmd, make(chan error, 1)}
-	spawner() <- r
-	return <-r.result
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"os"
 	"syscall"
+
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // Config returns the text of the relay's configuration file.
@@ -26,8 +28,8 @@ func (r *Relay) Reload(ctx context.Context, config string) (applied bool, err er
 	if err := os.WriteFile(r.config, []byte(config), 0o600); err != nil {
 		return false, err
 	}
-	r.signal(syscall.SIGHUP)
-	err = poll(ctx, func() (bool, error) {
+	r.Signal(syscall.SIGHUP)
+	err = sandbox.Poll(ctx, func() (bool, error) {
 		for result, old := range before {
 			if n, err := count(result); err == nil && n > old {
 				applied = result == "success"

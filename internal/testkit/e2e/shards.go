@@ -21,10 +21,9 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// ShardsOptions configure [NewShards]. Kafka, Builder and Sources are required.
+// ShardsOptions configure [NewShards]. Kafka and Sources are required.
 type ShardsOptions struct {
 	Kafka   *sandbox.Kafka
-	Builder *Builder
 	Sources int
 	// Version is a prefix of the MySQL version; empty for the newest.
 	Version string
@@ -119,7 +118,7 @@ func (s *Shards) Shard(i int) *Shard { return s.shards[i] }
 
 // Start starts a relay of all servers.
 func (s *Shards) Start(ctx context.Context, o RelayOptions) (*Relay, error) {
-	binary, err := s.o.Builder.Binary(ctx, o.Build)
+	binary, err := sandbox.Relay(ctx, o.Build)
 	if err != nil {
 		return nil, err
 	}
@@ -140,7 +139,7 @@ func (s *Shards) Start(ctx context.Context, o RelayOptions) (*Relay, error) {
 
 // Command runs a subcommand with the configuration of the last relay, and gives its exit code and what it printed.
 func (s *Shards) Command(ctx context.Context, args ...string) (code int, out string, err error) {
-	binary, err := s.o.Builder.Binary(ctx, Build{})
+	binary, err := sandbox.Relay(ctx, Build{})
 	if err != nil {
 		return 0, "", err
 	}

@@ -17,7 +17,9 @@ import (
 // for the dead server waits for seconds.
 func TestASourceThatIsDownDisturbsNoOther(t *testing.T) {
 	t.Parallel()
-	res, err := e2e.RunShards(testContext(t), e2e.ShardsRun{Kafka: sandbox.SharedKafka(t), Builder: builder, Sources: 3, Length: 6 * time.Second, Rate: 50})
+	res, err := e2e.RunShards(testContext(t), e2e.ShardsRun{
+		Kafka: sandbox.SharedKafka(t), Sources: 3, Length: 6 * time.Second, Rate: 50,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +35,9 @@ func TestASourceThatIsDownDisturbsNoOther(t *testing.T) {
 
 func newShards(t *testing.T, sources int, config string) *e2e.Shards {
 	t.Helper()
-	s, err := e2e.NewShards(testContext(t), e2e.ShardsOptions{Kafka: sandbox.SharedKafka(t), Builder: builder, Sources: sources, Config: config})
+	s, err := e2e.NewShards(testContext(t), e2e.ShardsOptions{
+		Kafka: sandbox.SharedKafka(t), Sources: sources, Config: config,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,6 @@ import (
 // ShardsRun configures [RunShards].
 type ShardsRun struct {
 	Kafka   *sandbox.Kafka
-	Builder *Builder
 	Build   Build
 	Version string
 	Sources int
@@ -67,7 +66,7 @@ func RunShards(ctx context.Context, o ShardsRun) (res *ShardsResult, err error) 
 	if o.Progress == nil {
 		o.Progress = func(string) {}
 	}
-	s, err := NewShards(ctx, ShardsOptions{Kafka: o.Kafka, Builder: o.Builder, Sources: o.Sources, Version: o.Version, Progress: o.Progress})
+	s, err := NewShards(ctx, ShardsOptions{Kafka: o.Kafka, Sources: o.Sources, Version: o.Version, Progress: o.Progress})
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +94,7 @@ func RunShards(ctx context.Context, o ShardsRun) (res *ShardsResult, err error) 
 	if res.IdleCPU, err = cpuWhile(r.Pid(), func() error { return pause(ctx, max(o.Length/6, time.Second)) }); err != nil {
 		return nil, err
 	}
-	if res.RSS, err = PeakRSS(r.Pid()); err != nil {
+	if res.RSS, err = sandbox.PeakMemory(r.Pid()); err != nil {
 		return nil, err
 	}
 	if res.StopCode, res.StopTook, err = r.Stop(ctx); err != nil {
@@ -140,7 +139,7 @@ func (s *Shards) disturb(ctx context.Context, o ShardsRun, r *Relay, res *Shards
 	}
 	res.Before = quantilesOf(took.take(victim.Name))
 	for _, x := range s.shards {
-		rss, err := PeakRSS(x.Pid())
+		rss, err := sandbox.PeakMemory(x.Pid())
 		if err != nil {
 			return err
 		}
@@ -183,18 +182,6 @@ func timed(f func() error) (time.Duration, error) {
 	begin := time.Now()
 	err := f()
 	return time.Since(begin), err
-}
-
-// PeakRSS is the most memory that a process has had at once (VmHWM of proc(5)), in bytes.
-func PeakRSS(pid int) (int, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, err
-	}
-	_, rest, _ := strings.Cut(string(text), "\nVmHWM:")
-	var kib int
-	_, err = fmt.Sscan(rest, &kib)
-	return kib << 10, err
 }
 
 // cpuWhile is the processor time of a process during f, as a part of the time that f takes.

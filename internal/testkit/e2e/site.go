@@ -19,11 +19,10 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// SiteOptions describe a Site. MySQL, Kafka and Builder are required.
+// SiteOptions describe a Site. MySQL and Kafka are required.
 type SiteOptions struct {
-	MySQL   *sandbox.MySQL
-	Kafka   *sandbox.Kafka
-	Builder *Builder
+	MySQL *sandbox.MySQL
+	Kafka *sandbox.Kafka
 	// Label is a short word for names.
 	Label string
 	// Source is the address of MySQL that the relay is told; empty means the server's own. A proxy before it goes here.

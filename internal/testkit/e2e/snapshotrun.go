@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"strings"
 	"time"
 
@@ -14,16 +13,15 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// SnapshotOptions configure [Snapshot]. MySQL, Kafka and Builder are required.
+// SnapshotOptions configure [Snapshot]. MySQL and Kafka are required.
 type SnapshotOptions struct {
-	MySQL   *sandbox.MySQL
-	Kafka   *sandbox.Kafka
-	Builder *Builder
-	Build   Build
-	Rows    int // that exist before the first start
-	Kills   int // of the relay, at random moments of the snapshot
-	Seed    uint64
-	Load    Load
+	MySQL *sandbox.MySQL
+	Kafka *sandbox.Kafka
+	Build Build
+	Rows  int // that exist before the first start
+	Kills int // of the relay, at random moments of the snapshot
+	Seed  uint64
+	Load  Load
 	// Servers kills or freezes MySQL now and then while the relay reads; it has to be the campaign's own.
 	Servers     bool
 	ExactlyOnce bool
@@ -53,7 +51,9 @@ func Snapshot(ctx context.Context, o SnapshotOptions) (*SnapshotResult, error) {
 	if o.Progress == nil {
 		o.Progress = func(string) {}
 	}
-	s, err := NewSite(ctx, SiteOptions{MySQL: o.MySQL, Kafka: o.Kafka, Builder: o.Builder, Label: "snap", ExactlyOnce: o.ExactlyOnce, MySQLStore: o.MySQLStore})
+	s, err := NewSite(ctx, SiteOptions{
+		MySQL: o.MySQL, Kafka: o.Kafka, Label: "snap", ExactlyOnce: o.ExactlyOnce, MySQLStore: o.MySQLStore,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func (s *Site) snapshotKills(ctx context.Context, o SnapshotOptions, res *Snapsh
 				return err
 			}
 			res.Took = time.Since(begin)
-			res.Peak = max(res.Peak, PeakMemory(r))
+			res.Peak = max(res.Peak, peakOf(r))
 			return nil
 		}
 		if o.Servers && random.IntN(3) == 0 {
@@ -114,7 +114,7 @@ func (s *Site) snapshotKills(ctx context.Context, o SnapshotOptions, res *Snapsh
 		if err != nil {
 			return fmt.Errorf("relay %d: %w", life+1, err)
 		}
-		res.Peak = max(res.Peak, PeakMemory(r))
+		res.Peak = max(res.Peak, peakOf(r))
 		r.Kill()
 	}
 }
@@ -140,7 +140,7 @@ func (s *Site) snapshotLife(ctx context.Context, r *Relay, res *SnapshotResult, 
 			res.Reading += until.Sub(since)
 		}
 	}()
-	return poll(ctx, func() (bool, error) {
+	return sandbox.Poll(ctx, func() (bool, error) {
 		if !r.Running() {
 			return false, fmt.Errorf("it ended by itself with code %d", r.ExitCode())
 		}
@@ -169,7 +169,7 @@ func (s *Site) snapshotEnd(ctx context.Context, res *SnapshotResult) error {
 	if err := s.WaitRelayed(ctx, r); err != nil {
 		return err
 	}
-	res.Peak = max(res.Peak, PeakMemory(r))
+	res.Peak = max(res.Peak, peakOf(r))
 	var err error
 	if res.StopCode, _, err = r.Stop(ctx); err != nil {
 		return err
@@ -193,13 +193,10 @@ func (s *Site) snapshotEnd(ctx context.Context, res *SnapshotResult) error {
 	return err
 }
 
-// PeakMemory is the most memory that a relay has had at once (VmHWM of proc(5)), in bytes; 0 where that cannot be told.
-func PeakMemory(r *Relay) int {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", r.Pid()))
-	_, rest, _ := strings.Cut(string(text), "\nVmHWM:")
-	var kib int
-	_, _ = fmt.Sscan(rest, &kib)
-	return kib << 10
+// peakOf returns the peak memory of a relay in bytes, or 0 if it is unknown.
+func peakOf(r *Relay) int {
+	peak, _ := sandbox.PeakMemory(r.Pid())
+	return peak
 }
 
 // memoryLimit is how much memory a relay may have during a snapshot.

@@ -13,12 +13,12 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// XAOptions configure [XA]. MySQL, Kafka and Builder are required; MySQL is restarted and killed, so it has to be the campaign's own.
+// XAOptions configure [XA]. MySQL and Kafka are required; MySQL is restarted and killed, so it has to be the campaign's
+// own.
 type XAOptions struct {
-	MySQL   *sandbox.MySQL
-	Kafka   *sandbox.Kafka
-	Builder *Builder
-	Build   Build
+	MySQL *sandbox.MySQL
+	Kafka *sandbox.Kafka
+	Build Build
 	// Transactions is the number of XA transactions; ordinary ones come in between.
 	Transactions int
 	Seed         uint64
@@ -52,7 +52,7 @@ func XA(ctx context.Context, o XAOptions) (*XAResult, error) {
 		o.Progress = func(string) {}
 	}
 	// Little memory, so that branches are spooled.
-	s, err := NewSite(ctx, SiteOptions{MySQL: o.MySQL, Kafka: o.Kafka, Builder: o.Builder, Label: "xa", Config: "limits: {buffer: 2MiB}"})
+	s, err := NewSite(ctx, SiteOptions{MySQL: o.MySQL, Kafka: o.Kafka, Label: "xa", Config: "limits: {buffer: 2MiB}"})
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func (c *xaCampaign) disturb(ctx context.Context) error {
 		deck := c.deck(p)
 		for i, d := range deck {
 			due := int64(first + (p.last-first)*(i+1)/(len(deck)+1))
-			err := poll(ctx, func() (bool, error) {
+			err := sandbox.Poll(ctx, func() (bool, error) {
 				if !c.relay.Running() {
 					return false, fmt.Errorf("the relay ended by itself with code %d", c.relay.ExitCode())
 				}
@@ -170,7 +170,7 @@ func (c *xaCampaign) stopRelay(ctx context.Context) error {
 
 func (c *xaCampaign) stop(ctx context.Context) error {
 	// A process that has hardly begun knows no signal yet.
-	err := poll(ctx, func() (bool, error) {
+	err := sandbox.Poll(ctx, func() (bool, error) {
 		return !c.relay.Running() || strings.Contains(c.relay.Log(), "outbox-relay starts"), nil
 	})
 	if err != nil {

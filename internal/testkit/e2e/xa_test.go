@@ -11,7 +11,7 @@ import (
 func TestXACampaign(t *testing.T) {
 	t.Parallel()
 	res, err := e2e.XA(testContext(t), e2e.XAOptions{
-		MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), Kafka: sandbox.SharedKafka(t), Builder: builder, Transactions: 60, Seed: 42,
+		MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), Kafka: sandbox.SharedKafka(t), Transactions: 60, Seed: 42,
 		Progress: func(s string) { t.Log(s) },
 	})
 	if err != nil {

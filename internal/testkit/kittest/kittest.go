@@ -91,12 +91,9 @@ func Refused(tb testing.TB, err error, text string) {
 // Await polls until get returns want.
 func Await[T comparable](tb testing.TB, want T, get func() T) {
 	tb.Helper()
-	deadline := time.Now().Add(patience)
-	for got := get(); got != want; got = get() {
-		if time.Now().After(deadline) {
-			tb.Fatalf("still got %+v, want %+v", got, want)
-		}
-		time.Sleep(25 * time.Millisecond)
+	var got T
+	if !sandbox.Within(patience, func() bool { got = get(); return got == want }) {
+		tb.Fatalf("still got %+v, want %+v", got, want)
 	}
 }
 

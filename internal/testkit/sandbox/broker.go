@@ -26,7 +26,7 @@ type Broker struct {
 
 	mu     sync.Mutex
 	extra  map[string]string
-	run    *process
+	run    *Process
 	closed bool
 }
 
@@ -43,7 +43,7 @@ func (b *Broker) start(ctx context.Context, ids []int) error {
 	if b.closed {
 		return fmt.Errorf("starting broker %d: it is closed", b.node.id)
 	}
-	if b.run != nil && b.run.running() {
+	if b.run != nil && b.run.Running() {
 		return fmt.Errorf("starting broker %d: it is running", b.node.id)
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
@@ -83,7 +83,7 @@ func (b *Broker) launch(ctx context.Context, config string, ids []int) error {
 	if err != nil {
 		return err
 	}
-	run, err := startProcess(fmt.Sprintf("Kafka broker %d", b.node.id), cmd, b.logFile())
+	run, err := StartProcess(fmt.Sprintf("Kafka broker %d", b.node.id), cmd, b.logFile())
 	if err != nil {
 		return err
 	}
@@ -98,8 +98,8 @@ func (b *Broker) launch(ctx context.Context, config string, ids []int) error {
 		}
 		return givesProducerID(b.node.internal)
 	}
-	if err := run.await(ctx, ready); err != nil {
-		run.kill()
+	if err := run.Await(ctx, ready); err != nil {
+		run.Kill()
 		return err
 	}
 	return nil
@@ -146,20 +146,20 @@ func (b *Broker) logFile() string { return filepath.Join(b.dir, "kafka.log") }
 // passes, as it does without a majority of the cluster's nodes, it is killed and an error
 // returned. Stopping a stopped broker does nothing.
 func (b *Broker) Stop(ctx context.Context) error {
-	return b.with(func(run *process) error { return run.stop(ctx) })
+	return b.with(func(run *Process) error { return run.stopServer(ctx) })
 }
 
 // Kill ends the broker with SIGKILL and waits until it is gone.
 func (b *Broker) Kill() error {
-	return b.with(func(run *process) error { run.kill(); return nil })
+	return b.with(func(run *Process) error { run.Kill(); return nil })
 }
 
 // Pause freezes the broker (SIGSTOP): its sockets stay open and nothing is answered. After
 // the session timeout (9 s) the others take it for dead. It returns once the broker is frozen.
-func (b *Broker) Pause() error { return b.with((*process).pause) }
+func (b *Broker) Pause() error { return b.with((*Process).pause) }
 
 // Resume lets a paused broker go on.
-func (b *Broker) Resume() error { return b.with((*process).resume) }
+func (b *Broker) Resume() error { return b.with((*Process).resume) }
 
 // Restart is Stop and Start.
 func (b *Broker) Restart(ctx context.Context) error {
@@ -169,7 +169,7 @@ func (b *Broker) Restart(ctx context.Context) error {
 	return b.Start(ctx)
 }
 
-func (b *Broker) with(verb func(*process) error) error {
+func (b *Broker) with(verb func(*Process) error) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.run == nil {
@@ -190,7 +190,7 @@ func (b *Broker) SetProperties(p map[string]string) {
 func (b *Broker) Running() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.run != nil && b.run.running()
+	return b.run != nil && b.run.Running()
 }
 
 func (b *Broker) close() {
@@ -198,7 +198,7 @@ func (b *Broker) close() {
 	defer b.mu.Unlock()
 	b.closed = true
 	if b.run != nil {
-		b.run.kill()
+		b.run.Kill()
 	}
 	if b.proxy != nil {
 		_ = b.proxy.Close()
@@ -249,7 +249,7 @@ func (b *Broker) Pid() int {
 	if b.run == nil {
 		return 0
 	}
-	return b.run.pid()
+	return b.run.Pid()
 }
 
 // LogTail returns the last lines that the broker has logged.

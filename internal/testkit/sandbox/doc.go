@@ -5,7 +5,10 @@
 // The programs are fetched once into a cache folder (CacheDir) with the tools that the
 // host has (apt-get, mvn, micromamba) and from the places those are configured for.
 // A missing tool is a *MissingError. The servers end with the process that started them,
-// however it ends. The package does not configure the relay and knows nothing of it.
+// however it ends. The package does not configure the relay.
+//
+// Tests and test programs also use it to build the relay (Relay), to start any long-running
+// program (StartProcess, RunProcess) and to wait for a state (Poll, Within, Eventually).
 //
 // For tests (tb is a *testing.T, B or F; any fault is tb.Fatalf):
 //

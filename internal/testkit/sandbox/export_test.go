@@ -9,6 +9,7 @@ import (
 var (
 	Cached     = cached
 	NewFolder  = newFolder
+	ParsePeak  = parsePeak
 	UnzipMySQL = unzipMySQL
 )
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 )
 
 // GroupName is the name of every Group, and so the UUID in the GTIDs of its transactions.
@@ -113,14 +112,12 @@ func (m *MySQL) waitTrue(ctx context.Context, condition string) error {
 		return err
 	}
 	defer db.Close()
-	for {
-		var ok bool
-		if err := db.QueryRowContext(ctx, "SELECT "+condition).Scan(&ok); err != nil {
-			return fmt.Errorf("waiting for %s: %w\n%s", condition, err, m.LogTail())
-		}
-		if ok {
-			return nil
-		}
-		sleep(ctx, 50*time.Millisecond)
+	err = Poll(ctx, func() (ok bool, err error) {
+		err = db.QueryRowContext(ctx, "SELECT "+condition).Scan(&ok)
+		return ok, err
+	})
+	if err != nil {
+		return fmt.Errorf("waiting for %s: %w\n%s", condition, err, m.LogTail())
 	}
+	return nil
 }

@@ -3,7 +3,6 @@ package sandbox_test
 import (
 	"context"
 	"testing"
-	"time"
 
 	"github.com/IBM/sarama"
 
@@ -53,22 +52,12 @@ func TestListenersThatDemandCertificatesAndLogins(t *testing.T) {
 	if err := k.Grant(right); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the grant", func() bool { return send() == nil })
+	sandbox.Eventually(t, "the grant", func() bool { return send() == nil })
 	if err := k.Revoke(right); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the end of the grant", func() bool { return send() != nil })
+	sandbox.Eventually(t, "the end of the grant", func() bool { return send() != nil })
 	if err := k.SetUser(context.Background(), "relay", "other"); err != nil {
 		t.Fatal(err)
-	}
-}
-
-// await asks until it is so.
-func await(t *testing.T, what string, so func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !so(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s does not come", what)
-		}
 	}
 }

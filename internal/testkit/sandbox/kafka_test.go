@@ -110,7 +110,7 @@ func TestKafkaVerbs(t *testing.T) {
 	if got := topicConfig(t, k, topic, "max.message.bytes"); got[0] != "6543210" {
 		t.Errorf("max.message.bytes is %q: SetProperties has no effect", got)
 	}
-	eventually(t, "the log is open", func() bool { return readable(k.Addrs(), topic) })
+	sandbox.Eventually(t, "the log is open", func() bool { return readable(k.Addrs(), topic) })
 	if err := send(k.Addrs(), topic, "two"); err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +127,7 @@ func TestKafkaVerbs(t *testing.T) {
 	if err := b.Restart(ctx); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the log is open", func() bool { return readable(k.Addrs(), topic) })
+	sandbox.Eventually(t, "the log is open", func() bool { return readable(k.Addrs(), topic) })
 	if err := send(k.Addrs(), topic, "three"); err != nil {
 		t.Fatal(err)
 	}
@@ -192,7 +192,9 @@ func TestKafkaOfThreeBrokersLivesOnWithoutOne(t *testing.T) {
 		t.Fatalf("after the kill of leader %d, broker %d leads, %v; want another", leader, next, err)
 	}
 	k.NewTopic(t, 3, nil) // with a broker missing
-	eventually(t, "the other two take a record", func() bool { return send(k.Addrs(), topic, "x", impatient) == nil })
+	sandbox.Eventually(t, "the other two take a record", func() bool {
+		return send(k.Addrs(), topic, "x", impatient) == nil
+	})
 	if err := k.Broker(leader).Start(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -209,7 +211,7 @@ func TestKafkaOfThreeBrokersLivesOnWithoutOne(t *testing.T) {
 		t.Fatalf("starting the whole cluster again: %v", err)
 	}
 	// No offset is told before the first fetches of the followers.
-	eventually(t, "the new leader tells offsets", func() bool { return readable(k.Addrs(), topic) })
+	sandbox.Eventually(t, "the new leader tells offsets", func() bool { return readable(k.Addrs(), topic) })
 	if got := values(t, k.Addrs(), topic, 1); got[0] != "x" {
 		t.Errorf("got %q, want x", got)
 	}
@@ -224,7 +226,7 @@ func TestKafkaOfThreeBrokersLivesOnWithoutOne(t *testing.T) {
 	if err := k.Start(ctx); err != nil {
 		t.Fatalf("starting the stopped cluster again: %v", err)
 	}
-	eventually(t, "the record is still there", func() bool { return readable(k.Addrs(), topic) })
+	sandbox.Eventually(t, "the record is still there", func() bool { return readable(k.Addrs(), topic) })
 	if got := values(t, k.Addrs(), topic, 1); got[0] != "x" {
 		t.Errorf("got %q, want x", got)
 	}

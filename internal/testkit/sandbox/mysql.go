@@ -58,7 +58,7 @@ type MySQL struct {
 
 	mu     sync.Mutex
 	args   []string
-	run    *process
+	run    *Process
 	closed bool
 }
 
@@ -125,7 +125,7 @@ func (m *MySQL) Start(ctx context.Context) error {
 	if m.closed {
 		return errors.New("starting MySQL: it is closed")
 	}
-	if m.run != nil && m.run.running() {
+	if m.run != nil && m.run.Running() {
 		return errors.New("starting MySQL: it is running")
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
@@ -147,13 +147,13 @@ func (m *MySQL) Start(ctx context.Context) error {
 		"--table-definition-cache=400",
 	)
 	args = slices.Concat(args, m.fixed, userArgs(), m.args)
-	run, err := startProcess("MySQL "+m.program.version, m.program.command(args...), m.logFile())
+	run, err := StartProcess("MySQL "+m.program.version, m.program.command(args...), m.logFile())
 	if err != nil {
 		return err
 	}
 	m.run = run
-	if err := run.await(ctx, m.answers); err != nil {
-		run.kill()
+	if err := run.Await(ctx, m.answers); err != nil {
+		run.Kill()
 		return err
 	}
 	return nil
@@ -168,20 +168,20 @@ func (m *MySQL) answers(ctx context.Context) error {
 // Stop shuts the server down in order and waits for its end. If ctx ends first or a minute
 // passes, the server is killed and an error returned. Stopping a stopped server does nothing.
 func (m *MySQL) Stop(ctx context.Context) error {
-	return m.with(func(run *process) error { return run.stop(ctx) })
+	return m.with(func(run *Process) error { return run.stopServer(ctx) })
 }
 
 // Kill ends the server with SIGKILL and waits until it is gone.
 func (m *MySQL) Kill() error {
-	return m.with(func(run *process) error { run.kill(); return nil })
+	return m.with(func(run *Process) error { run.Kill(); return nil })
 }
 
 // Pause freezes the server (SIGSTOP): its sockets stay open and nothing is answered. It
 // returns once the server is frozen.
-func (m *MySQL) Pause() error { return m.with((*process).pause) }
+func (m *MySQL) Pause() error { return m.with((*Process).pause) }
 
 // Resume lets a paused server go on.
-func (m *MySQL) Resume() error { return m.with((*process).resume) }
+func (m *MySQL) Resume() error { return m.with((*Process).resume) }
 
 // Restart is Stop and Start.
 func (m *MySQL) Restart(ctx context.Context) error {
@@ -191,7 +191,7 @@ func (m *MySQL) Restart(ctx context.Context) error {
 	return m.Start(ctx)
 }
 
-func (m *MySQL) with(verb func(*process) error) error {
+func (m *MySQL) with(verb func(*Process) error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.program == nil {
@@ -226,7 +226,7 @@ func (m *MySQL) Close() error {
 	}
 	m.closed = true
 	if m.run != nil {
-		m.run.kill()
+		m.run.Kill()
 	}
 	m.port.release()
 	return removeFolder(m.dir)
@@ -258,7 +258,7 @@ func (m *MySQL) Pid() int {
 	if m.run == nil {
 		return 0
 	}
-	return m.run.pid()
+	return m.run.Pid()
 }
 
 // LogTail returns the last lines that the server has logged.

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"syscall"
 	"testing"
+
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // leaveNothing ends, if the test fails, what it was to see ended, and removes the folders.
@@ -52,10 +54,10 @@ func TestServersEndWhenTheirParentIsKilled(t *testing.T) {
 	}
 	_ = parent.Wait()
 	for _, pid := range fields[:2] {
-		eventually(t, "server "+pid+" is gone", func() bool { return gone(pid) })
+		sandbox.Eventually(t, "server "+pid+" is gone", func() bool { return gone(pid) })
 	}
 	for _, dir := range fields[2:] {
-		eventually(t, dir+" is removed", func() bool { _, err := os.Stat(dir); return os.IsNotExist(err) })
+		sandbox.Eventually(t, dir+" is removed", func() bool { _, err := os.Stat(dir); return os.IsNotExist(err) })
 	}
 }
 
@@ -73,13 +75,13 @@ func TestKernelAloneEndsServers(t *testing.T) {
 	if err := syscall.Kill(dogs[0], syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the watchdog is gone", func() bool { return gone(strconv.Itoa(dogs[0])) })
+	sandbox.Eventually(t, "the watchdog is gone", func() bool { return gone(strconv.Itoa(dogs[0])) })
 	if err := parent.Process.Signal(syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	_ = parent.Wait()
 	for _, pid := range fields[:2] {
-		eventually(t, "server "+pid+" is gone", func() bool { return gone(pid) })
+		sandbox.Eventually(t, "server "+pid+" is gone", func() bool { return gone(pid) })
 	}
 }
 
@@ -126,6 +128,6 @@ func TestWatchdogAloneEndsServersAndRemovesFolders(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = parent.Wait()
-	eventually(t, "the process is gone", func() bool { return gone(fields[0]) })
-	eventually(t, "its folder is removed", func() bool { left, _ := os.ReadDir(tmp); return len(left) == 0 })
+	sandbox.Eventually(t, "the process is gone", func() bool { return gone(fields[0]) })
+	sandbox.Eventually(t, "its folder is removed", func() bool { left, _ := os.ReadDir(tmp); return len(left) == 0 })
 }

@@ -1,12 +1,14 @@
 package sandbox
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"sync"
@@ -15,10 +17,13 @@ import (
 	"time"
 )
 
-// process is one run of a server program. Its output goes to the end of a log file.
-type process struct {
+// Process is one run of a program. It has its own process group, and it ends with this process however that ends: the
+// kernel and the watchdog both see to it. Its methods are safe for concurrent use.
+type Process struct {
+	// Cmd is the started command. Its ProcessState is valid once the process has exited.
+	Cmd *exec.Cmd
+
 	name    string
-	cmd     *exec.Cmd
 	log     string
 	logFrom int64         // size of the log file before this run
 	done    chan struct{} // closed once the process has ended and is reaped
@@ -26,19 +31,21 @@ type process struct {
 	paused  atomic.Bool
 }
 
-// startProcess starts the command with its own process group. The process ends with this
-// one: the kernel and the watchdog both see to it.
-func startProcess(name string, cmd *exec.Cmd, log string) (*process, error) {
-	f, err := os.OpenFile(log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
-	if err != nil {
-		return nil, fmt.Errorf("opening the log of %s: %w", name, err)
+// StartProcess starts cmd and appends its output to the file log. If log is empty, cmd's Stdout and Stderr are used.
+// The name is for error messages.
+func StartProcess(name string, cmd *exec.Cmd, log string) (*Process, error) {
+	p := &Process{Cmd: cmd, name: name, log: log, done: make(chan struct{})}
+	if log != "" {
+		f, err := os.OpenFile(log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+		if err != nil {
+			return nil, fmt.Errorf("opening the log of %s: %w", name, err)
+		}
+		defer f.Close()
+		if info, err := f.Stat(); err == nil {
+			p.logFrom = info.Size()
+		}
+		cmd.Stdout, cmd.Stderr = f, f
 	}
-	defer f.Close()
-	p := &process{name: name, cmd: cmd, log: log, done: make(chan struct{})}
-	if info, err := f.Stat(); err == nil {
-		p.logFrom = info.Size()
-	}
-	cmd.Stdout, cmd.Stderr = f, f
 	dog, err := theWatchdog()
 	if err != nil {
 		return nil, err
@@ -46,19 +53,32 @@ func startProcess(name string, cmd *exec.Cmd, log string) (*process, error) {
 	if err := spawn(cmd); err != nil {
 		return nil, fmt.Errorf("starting %s: %w", name, err)
 	}
-	dog.watchProcess(cmd.Process.Pid)
-	// Ends when the process ends.
-	go func() {
+	dog.watchProcess(p.Pid())
+	go func() { // ends with the process
 		p.err = cmd.Wait()
-		dog.forgetProcess(cmd.Process.Pid)
+		dog.forgetProcess(p.Pid())
 		close(p.done)
 	}()
 	return p, nil
 }
 
-func (p *process) pid() int { return p.cmd.Process.Pid }
+// RunProcess starts cmd with its own Stdout and Stderr, and kills it when the test ends.
+func RunProcess(tb TB, cmd *exec.Cmd) *Process {
+	tb.Helper()
+	p, err := StartProcess(filepath.Base(cmd.Path), cmd, "")
+	Require(tb, err)
+	tb.Cleanup(p.Kill)
+	return p
+}
 
-func (p *process) running() bool {
+// Pid returns the process id.
+func (p *Process) Pid() int { return p.Cmd.Process.Pid }
+
+// Exited is closed once the process has ended.
+func (p *Process) Exited() <-chan struct{} { return p.done }
+
+// Running reports whether the process has not ended yet.
+func (p *Process) Running() bool {
 	select {
 	case <-p.done:
 		return false
@@ -67,8 +87,27 @@ func (p *process) running() bool {
 	}
 }
 
+// Wait blocks until the process has ended and returns the result of [exec.Cmd.Wait].
+func (p *Process) Wait() error {
+	<-p.done
+	return p.err
+}
+
+// WaitExit waits until the process or ctx ends, and returns ExitCode.
+func (p *Process) WaitExit(ctx context.Context) (int, error) {
+	select {
+	case <-p.done:
+		return p.ExitCode(), nil
+	case <-ctx.Done():
+		return 0, fmt.Errorf("%s still runs: %w", p.name, ctx.Err())
+	}
+}
+
+// ExitCode returns the exit code of a process that has ended, or -1 if a signal ended it.
+func (p *Process) ExitCode() int { return p.Cmd.ProcessState.ExitCode() }
+
 // output returns what this run has written to its log, at most the last MiB.
-func (p *process) output() string {
+func (p *Process) output() string {
 	f, err := os.Open(p.log)
 	if err != nil {
 		return ""
@@ -82,60 +121,55 @@ func (p *process) output() string {
 	return string(b)
 }
 
-// await polls ready until it returns nil. It fails early when the process ends, and each
-// failure shows the end of the log.
-func (p *process) await(ctx context.Context, ready func(context.Context) error) error {
+// Await polls ready until it returns nil. It fails early if the process ends. Its errors show the end of the log.
+func (p *Process) Await(ctx context.Context, ready func(context.Context) error) error {
 	var last error
-	for {
-		if last = ready(ctx); last == nil {
-			return nil
+	err := Poll(ctx, func() (bool, error) {
+		if last = ready(ctx); last != nil && !p.Running() {
+			return false, fmt.Errorf("it ended with %v", p.Cmd.ProcessState)
 		}
-		select {
-		case <-p.done:
-			return fmt.Errorf("%s ended while starting (%v); the end of its log:\n%s", p.name, p.err, tail(p.output(), 20))
-		case <-ctx.Done():
-			return fmt.Errorf("%s did not become ready (%w; last: %v); the end of its log:\n%s", p.name, ctx.Err(), last, tail(p.output(), 20))
-		case <-time.After(20 * time.Millisecond):
-		}
+		return last == nil, nil
+	})
+	if err != nil {
+		return fmt.Errorf("%s did not become ready (%w; last: %v); the end of its log:\n%s",
+			p.name, err, last, tail(p.output(), 20))
 	}
+	return nil
 }
 
-// stopTimeout bounds every stop whose context has no earlier end.
-const stopTimeout = time.Minute
-
-// stop asks the process to end and waits for it; when ctx ends first it is killed and the
-// error says so.
-func (p *process) stop(ctx context.Context) error {
-	if !p.running() {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
-	defer cancel()
-	p.signal(syscall.SIGCONT)
-	p.signal(syscall.SIGTERM)
-	select {
-	case <-p.done:
-		return nil
-	case <-ctx.Done():
-		p.kill()
+// Stop sends SIGTERM and waits for the process to end, with any exit code. If ctx ends first, it kills the process and
+// returns an error.
+func (p *Process) Stop(ctx context.Context) error {
+	p.Signal(syscall.SIGTERM)
+	if _, err := p.WaitExit(ctx); err != nil && p.Running() {
+		p.Kill()
 		return fmt.Errorf("%s did not stop in time and was killed: %w", p.name, ctx.Err())
 	}
+	return nil
 }
 
-// kill ends the process with SIGKILL and waits until it is gone.
-func (p *process) kill() {
-	p.signal(syscall.SIGKILL)
+// stopServer is Stop for a server that may be paused. It waits for at most a minute.
+func (p *Process) stopServer(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	p.Signal(syscall.SIGCONT)
+	return p.Stop(ctx)
+}
+
+// Kill ends the process with SIGKILL, even a frozen one, and waits until it is gone.
+func (p *Process) Kill() {
+	p.Signal(syscall.SIGKILL)
 	<-p.done
 }
 
 // pause freezes the process and returns once it is frozen.
-func (p *process) pause() error {
-	if !p.running() {
+func (p *Process) pause() error {
+	if !p.Running() {
 		return fmt.Errorf("pausing %s: %w", p.name, ErrNotRunning)
 	}
-	p.signal(syscall.SIGSTOP)
-	for deadline := time.Now().Add(5 * time.Second); !stopped(p.pid()); time.Sleep(time.Millisecond) {
-		if !p.running() {
+	p.Signal(syscall.SIGSTOP)
+	for deadline := time.Now().Add(5 * time.Second); !stopped(p.Pid()); time.Sleep(time.Millisecond) {
+		if !p.Running() {
 			return fmt.Errorf("pausing %s: %w", p.name, ErrNotRunning)
 		}
 		if time.Now().After(deadline) {
@@ -146,17 +180,54 @@ func (p *process) pause() error {
 	return nil
 }
 
-func (p *process) resume() error {
-	if !p.running() {
+func (p *Process) resume() error {
+	if !p.Running() {
 		return fmt.Errorf("resuming %s: %w", p.name, ErrNotRunning)
 	}
-	p.signal(syscall.SIGCONT)
+	p.Signal(syscall.SIGCONT)
 	p.paused.Store(false)
 	return nil
 }
 
-// signal goes through os.Process, which refuses a pid that is already reaped.
-func (p *process) signal(s syscall.Signal) { _ = p.cmd.Process.Signal(s) }
+// Signal sends a signal. It does nothing once the process has ended.
+func (p *Process) Signal(s syscall.Signal) { _ = p.Cmd.Process.Signal(s) }
+
+// PeakMemory returns the largest resident size that a running process has had (VmHWM in proc(5)), in bytes. It needs
+// Linux.
+func PeakMemory(pid int) (int, error) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return 0, err
+	}
+	return parsePeak(status)
+}
+
+func parsePeak(status []byte) (int, error) {
+	_, rest, _ := strings.Cut(string(status), "\nVmHWM:")
+	var kib int
+	if _, err := fmt.Sscan(rest, &kib); err != nil {
+		return 0, fmt.Errorf("no VmHWM, so the process has ended: %w", err)
+	}
+	return kib << 10, nil
+}
+
+// Buffer collects output that is read while it is written.
+type Buffer struct {
+	mu sync.Mutex
+	b  bytes.Buffer
+}
+
+func (b *Buffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.b.Write(p)
+}
+
+func (b *Buffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.b.String()
+}
 
 type spawnRequest struct {
 	cmd    *exec.Cmd

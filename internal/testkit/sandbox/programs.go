@@ -78,15 +78,15 @@ func RunServer(tb TB, cmd *exec.Cmd, ready func(context.Context) error) {
 	dir, err := newFolder(name)
 	Require(tb, err)
 	tb.Cleanup(func() { _ = removeFolder(dir) })
-	p, err := startProcess(name, cmd, filepath.Join(dir, "log"))
+	p, err := StartProcess(name, cmd, filepath.Join(dir, "log"))
 	Require(tb, err)
 	tb.Cleanup(func() {
-		p.kill()
+		p.Kill()
 		if tb.Failed() {
 			tb.Logf("the end of the log of %s:\n%s", name, tail(p.output(), 15))
 		}
 	})
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
-	Require(tb, p.await(ctx, ready))
+	Require(tb, p.Await(ctx, ready))
 }

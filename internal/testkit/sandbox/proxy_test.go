@@ -73,7 +73,7 @@ func TestProxyCarriesBothWaysAndHalfClose(t *testing.T) {
 		t.Fatalf("got %d bytes, %v; want the %d sent", len(got), err, len(data))
 	}
 	c.Close()
-	eventually(t, "the link is gone", func() bool { return p.Stats().Open == 0 })
+	sandbox.Eventually(t, "the link is gone", func() bool { return p.Stats().Open == 0 })
 	want := sandbox.ProxyStats{Accepted: 1, ToServer: int64(len(data)), ToClient: int64(len(data))}
 	if got := p.Stats(); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
@@ -100,12 +100,14 @@ func TestProxyMuteLosesAnswersOnly(t *testing.T) {
 	p := sandbox.RunProxy(t, echo(t))
 	c := dial(t, p.Addr())
 	roundTrip(t, c, "before")
-	eventually(t, "the echo is counted", func() bool { return p.Stats().ToClient == int64(len("before")) })
+	sandbox.Eventually(t, "the echo is counted", func() bool { return p.Stats().ToClient == int64(len("before")) })
 	p.Mute()
 	if _, err := io.WriteString(c, "lost"); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the server has got what was sent", func() bool { return p.Stats().ToServer == int64(len("beforelost")) })
+	sandbox.Eventually(t, "the server has got what was sent", func() bool {
+		return p.Stats().ToServer == int64(len("beforelost"))
+	})
 	p.Unmute()
 	if got, err := io.ReadAll(c); len(got) > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("got %q, %v; want the end of the connection alone", got, err)
@@ -149,7 +151,7 @@ func TestProxyFreezeHoldsBytesAndThawHandsThemOn(t *testing.T) {
 	p := sandbox.RunProxy(t, echo(t))
 	old := dial(t, p.Addr())
 	roundTrip(t, old, "warm")
-	eventually(t, "the round trip is counted", func() bool {
+	sandbox.Eventually(t, "the round trip is counted", func() bool {
 		s := p.Stats()
 		return s.ToServer == int64(len("warm")) && s.ToClient == s.ToServer
 	})
@@ -222,7 +224,7 @@ func TestProxyRefusesAndRetargets(t *testing.T) {
 		}
 	}
 	roundTrip(t, old, "still there")
-	eventually(t, "the refusal is counted", func() bool { return p.Stats().Refused == 1 })
+	sandbox.Eventually(t, "the refusal is counted", func() bool { return p.Stats().Refused == 1 })
 	p.Refuse(false)
 	p.Retarget(hello(t))
 	got, err := io.ReadAll(dial(t, p.Addr()))

@@ -205,7 +205,7 @@ func (m *MySQL) NewDatabase(tb TB) string {
 func (m *MySQL) takesQueries() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.run != nil && m.run.running() && !m.run.paused.Load()
+	return m.run != nil && m.run.Running() && !m.run.paused.Load()
 }
 
 // NewTopic creates a topic with a name of its own and the cluster's default number of

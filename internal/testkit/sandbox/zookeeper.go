@@ -11,7 +11,7 @@ import (
 // zooKeeper is the single ZooKeeper node of a Kafka 2.8 cluster. It runs until the cluster is closed.
 type zooKeeper struct {
 	port port
-	run  *process
+	run  *Process
 }
 
 func startZooKeeper(ctx context.Context, program *kafkaProgram, dir string) (*zooKeeper, error) {
@@ -39,12 +39,12 @@ func (z *zooKeeper) start(ctx context.Context, program *kafkaProgram, dir string
 	if err != nil {
 		return err
 	}
-	if z.run, err = startProcess("ZooKeeper", cmd, filepath.Join(dir, "zookeeper.log")); err != nil {
+	if z.run, err = StartProcess("ZooKeeper", cmd, filepath.Join(dir, "zookeeper.log")); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	return z.run.await(ctx, func(context.Context) error {
+	return z.run.Await(ctx, func(context.Context) error {
 		conn, err := net.Dial("tcp", z.port.addr())
 		if err != nil {
 			return err
@@ -55,7 +55,7 @@ func (z *zooKeeper) start(ctx context.Context, program *kafkaProgram, dir string
 
 func (z *zooKeeper) close() {
 	if z.run != nil {
-		z.run.kill()
+		z.run.Kill()
 	}
 	z.port.release()
 }

@@ -39,7 +39,7 @@ func died(role shop.Role) action {
 		if p.running() {
 			return fmt.Errorf("%s is still running", role)
 		}
-		return expect("the end of "+string(role), p.cmd.ProcessState.String(), "signal: killed")
+		return expect("the end of "+string(role), p.Cmd.ProcessState.String(), "signal: killed")
 	})
 }
 

@@ -8,11 +8,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"syscall"
 
 	"outbox-relay/examples/orders/internal/loopback"
 	"outbox-relay/examples/orders/internal/shop"
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // ServiceVariable holds a shop.Config in JSON. A binary that is started with it must call shop.Run, with the listener
@@ -35,27 +35,17 @@ var (
 )
 
 type process struct {
-	cmd    *exec.Cmd
-	fault  shop.Fault
-	exited chan struct{}
+	*sandbox.Process
+	fault    shop.Fault
+	released chan struct{} // closed once it has exited and its proxy refuses connections
 }
 
-func (p *process) running() bool {
-	if p == nil {
-		return false
-	}
-	select {
-	case <-p.exited:
-		return false
-	default:
-		return true
-	}
-}
+func (p *process) running() bool { return p != nil && p.Running() }
 
 func (p *process) end(signal syscall.Signal) {
-	if p.running() {
-		_ = p.cmd.Process.Signal(signal) // it may just have ended
-		<-p.exited
+	if p != nil {
+		p.Signal(signal)
+		<-p.released
 	}
 }
 
@@ -129,27 +119,18 @@ func (s *System) spawnService(role shop.Role, fault shop.Fault) error {
 }
 
 func (s *System) spawn(role shop.Role, fault shop.Fault, cmd *exec.Cmd) error {
-	log, err := os.OpenFile(s.logPath(role), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	started, err := sandbox.StartProcess(string(role), cmd, s.logPath(role))
 	if err != nil {
 		return err
 	}
-	defer log.Close()
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, childAttributes()
-	p := &process{cmd: cmd, fault: fault, exited: make(chan struct{})}
-	started := make(chan error)
+	p := &process{Process: started, fault: fault, released: make(chan struct{})}
 	go func() {
-		runtime.LockOSThread() // the thread must live as long as the child
-		defer runtime.UnlockOSThread()
-		started <- cmd.Start()
-		_ = cmd.Wait() // ProcessState has the result
+		<-p.Exited()
 		if proxy, ok := s.proxies[role]; ok {
 			proxy.Refuse(true) // another program may take the port
 		}
-		close(p.exited)
+		close(p.released)
 	}()
-	if err := <-started; err != nil {
-		return fmt.Errorf("starting %s: %w", role, err)
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.processes[role] = p

@@ -10,7 +10,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -111,14 +110,9 @@ func (s *System) URL(role shop.Role) string { return "http://" + s.proxies[role]
 // Servers returns the addresses of MySQL and Kafka.
 func (s *System) Servers() (mysql, kafka string) { return s.mysql.Addr(), s.kafka.Addrs()[0] }
 
-func (s *System) buildRelay(ctx context.Context) error {
-	s.relayBinary = filepath.Join(s.Dir, "outbox-relay")
-	out, err := exec.CommandContext(ctx, "go", "build", "-pgo=off", "-tags=failpoints", "-o", s.relayBinary,
-		"outbox-relay/cmd/outbox-relay").CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("building the relay, which needs Go and a working directory in the repository: %w\n%s", err, out)
-	}
-	return nil
+func (s *System) buildRelay(ctx context.Context) (err error) {
+	s.relayBinary, err = sandbox.Relay(ctx, sandbox.Build{Failpoints: true, NoPGO: true})
+	return err
 }
 
 func (s *System) startMySQL(ctx context.Context, progress func(string)) (err error) {
@@ -185,7 +179,7 @@ func (s *System) heal(ctx context.Context) error {
 		}
 	}
 	for _, role := range childRoles {
-		if p := s.process(role); !p.running() || p.fault != "" || role != relay && p.cmd.Path != s.ShopBinary {
+		if p := s.process(role); !p.running() || p.fault != "" || role != relay && p.Cmd.Path != s.ShopBinary {
 			if err := s.start(ctx, role, ""); err != nil {
 				return err
 			}

@@ -27,11 +27,6 @@ func freeze(ctx context.Context, args []string) error {
 		return err
 	}
 	say := func(s string) { fmt.Fprintln(os.Stderr, "campaign: "+s) }
-	builder, err := e2e.NewBuilder()
-	if err != nil {
-		return err
-	}
-	defer builder.Close()
 	var servers []*sandbox.MySQL
 	for range frozen + 2 {
 		m, err := sandbox.StartMySQL(ctx, sandbox.MySQLOptions{Version: *version, Progress: say})
@@ -54,13 +49,16 @@ func freeze(ctx context.Context, args []string) error {
 	var far, out *e2e.DrillResult
 	go func() { // ends with the drills
 		var err error
-		o := e2e.DrillOptions{MySQL: servers[frozen+1], Kafka: kafkas[1], Builder: builder, Seed: *seed, Progress: say}
+		o := e2e.DrillOptions{MySQL: servers[frozen+1], Kafka: kafkas[1], Seed: *seed, Progress: say}
 		if out, err = e2e.Outage(ctx, o, *outage); err == nil {
 			far, err = e2e.FarBehind(ctx, o, *files)
 		}
 		drills <- err
 	}()
-	res, err := e2e.Freeze(ctx, e2e.FreezeOptions{Servers: servers[:frozen], Links: servers[frozen], Kafka: kafkas[0], Builder: builder, Rounds: *rounds, Longest: *longest, Seed: *seed, Progress: say})
+	res, err := e2e.Freeze(ctx, e2e.FreezeOptions{
+		Servers: servers[:frozen], Links: servers[frozen], Kafka: kafkas[0], Rounds: *rounds, Longest: *longest, Seed: *seed,
+		Progress: say,
+	})
 	if err != nil {
 		return err
 	}

@@ -82,11 +82,6 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 	say := func(s string) { fmt.Fprintln(os.Stderr, "campaign: "+s) }
-	builder, err := e2e.NewBuilder()
-	if err != nil {
-		return err
-	}
-	defer builder.Close()
 	m, err := sandbox.StartMySQL(ctx, sandbox.MySQLOptions{Version: *version, Progress: say})
 	if err != nil {
 		return err
@@ -118,18 +113,28 @@ func run(ctx context.Context, args []string) error {
 	build, load := e2e.Build{Race: *race}, e2e.Load{Rate: *rate, MaxRows: *rows}
 	switch args[0] {
 	case "crash":
-		result, err = e2e.Crash(ctx, e2e.CrashOptions{MySQL: m, Kafka: k, Builder: builder, Build: build, Kills: *kills, Servers: *servers, ExactlyOnce: exactly, Pauses: *pauses, Seed: *seed, Load: load, Progress: say})
+		result, err = e2e.Crash(ctx, e2e.CrashOptions{
+			MySQL: m, Kafka: k, Build: build, Kills: *kills, Servers: *servers, ExactlyOnce: exactly, Pauses: *pauses,
+			Seed: *seed, Load: load, Progress: say,
+		})
 	case "faults":
-		result, err = e2e.Faults(ctx, e2e.FaultsOptions{MySQL: m, Kafka: k, Builder: builder, Build: build, Rounds: *rounds, Only: *only, Seed: *seed, Load: load, Progress: say})
+		result, err = e2e.Faults(ctx, e2e.FaultsOptions{
+			MySQL: m, Kafka: k, Build: build, Rounds: *rounds, Only: *only, Seed: *seed, Load: load, Progress: say,
+		})
 	case "chaos":
-		o := e2e.ChaosOptions{MySQL: m, Kafka: k, Builder: builder, Build: build, Duration: time.Duration(*minutes * float64(time.Minute)), Seed: *seed,
-			ExactlyOnce: exactly, Standby: *standby, MySQLStore: *mysqlStore, Progress: say}
+		o := e2e.ChaosOptions{
+			MySQL: m, Kafka: k, Build: build, Duration: time.Duration(*minutes * float64(time.Minute)), Seed: *seed,
+			ExactlyOnce: exactly, Standby: *standby, MySQLStore: *mysqlStore, Progress: say,
+		}
 		if *only != "" {
 			o.Only = strings.Split(*only, ",")
 		}
 		result, err = e2e.Chaos(ctx, o)
 	case "handover":
-		o := e2e.HandoverOptions{MySQL: m, Kafka: k, Builder: builder, Build: build, Rounds: *rounds, Seed: *seed, ExactlyOnce: exactly, KafkaStore: *store == "kafka", Progress: say}
+		o := e2e.HandoverOptions{
+			MySQL: m, Kafka: k, Build: build, Rounds: *rounds, Seed: *seed, ExactlyOnce: exactly, KafkaStore: *store == "kafka",
+			Progress: say,
+		}
 		if *only != "" {
 			o.Only = strings.Split(*only, ",")
 		}
@@ -140,12 +145,19 @@ func run(ctx context.Context, args []string) error {
 			return err
 		}
 		defer second.Close()
-		result, err = e2e.Failover(ctx, e2e.FailoverOptions{Servers: [2]*sandbox.MySQL{m, second}, Kafka: k, Builder: builder, Build: build, Promotions: *promotions, Seed: *seed, Any: *readAny, Progress: say})
+		result, err = e2e.Failover(ctx, e2e.FailoverOptions{
+			Servers: [2]*sandbox.MySQL{m, second}, Kafka: k, Build: build, Promotions: *promotions, Seed: *seed, Any: *readAny,
+			Progress: say,
+		})
 	case "snapshot":
-		result, err = e2e.Snapshot(ctx, e2e.SnapshotOptions{MySQL: m, Kafka: k, Builder: builder, Build: build, Rows: *existing, Kills: *kills, Servers: *servers, ExactlyOnce: exactly,
-			MySQLStore: *mysqlStore, Seed: *seed, Load: e2e.Load{Rate: *rate}, Progress: say})
+		result, err = e2e.Snapshot(ctx, e2e.SnapshotOptions{
+			MySQL: m, Kafka: k, Build: build, Rows: *existing, Kills: *kills, Servers: *servers, ExactlyOnce: exactly,
+			MySQLStore: *mysqlStore, Seed: *seed, Load: e2e.Load{Rate: *rate}, Progress: say,
+		})
 	default:
-		result, err = e2e.XA(ctx, e2e.XAOptions{MySQL: m, Kafka: k, Builder: builder, Build: build, Transactions: *transactions, Seed: *seed, Gentle: *gentle, Progress: say})
+		result, err = e2e.XA(ctx, e2e.XAOptions{
+			MySQL: m, Kafka: k, Build: build, Transactions: *transactions, Seed: *seed, Gentle: *gentle, Progress: say,
+		})
 	}
 	if err != nil {
 		return err

@@ -29,11 +29,6 @@ func matrix(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	builder, err := e2e.NewBuilder()
-	if err != nil {
-		return err
-	}
-	defer builder.Close()
 	results, errs, begin := make([]e2e.MatrixResult, len(cells)), make([]error, len(cells)), time.Now()
 	var group errgroup.Group
 	group.SetLimit(max(1, *parallel))
@@ -41,7 +36,7 @@ func matrix(ctx context.Context, args []string) error {
 		say := func(s string) { fmt.Fprintf(os.Stderr, "%4.0f s  %s: %s\n", time.Since(begin).Seconds(), cell, s) }
 		group.Go(func() error {
 			results[i], errs[i] = cell.Run(ctx, e2e.CellOptions{
-				Builder: builder, Seed: *seed, Rounds: *rounds, Kills: *kills, Progress: say,
+				Seed: *seed, Rounds: *rounds, Kills: *kills, Progress: say,
 			})
 			if errs[i] != nil {
 				errs[i] = fmt.Errorf("%s did not run: %w", cell, errs[i])

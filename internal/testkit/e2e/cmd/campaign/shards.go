@@ -23,18 +23,14 @@ func shards(ctx context.Context, args []string) error {
 		return err
 	}
 	say := func(s string) { fmt.Fprintln(os.Stderr, "campaign: "+s) }
-	builder, err := e2e.NewBuilder()
-	if err != nil {
-		return err
-	}
-	defer builder.Close()
 	k, err := sandbox.StartKafka(ctx, sandbox.KafkaOptions{Progress: say})
 	if err != nil {
 		return err
 	}
 	defer k.Close()
 	result, err := e2e.RunShards(ctx, e2e.ShardsRun{
-		Kafka: k, Builder: builder, Build: e2e.Build{Race: *race}, Version: *version, Sources: *sources, Length: time.Duration(*seconds) * time.Second, Rate: *rate, Progress: say,
+		Kafka: k, Build: e2e.Build{Race: *race}, Version: *version, Sources: *sources,
+		Length: time.Duration(*seconds) * time.Second, Rate: *rate, Progress: say,
 	})
 	if err != nil {
 		return err

@@ -12,15 +12,15 @@ import (
 	"testing"
 
 	_ "github.com/go-sql-driver/mysql"
+
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // start builds and runs the command with MySQL alone and returns its lines up to the last.
 func start(t *testing.T) (cmd *exec.Cmd, stdin io.Closer, lines string) {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), "sandbox")
-	if out, err := exec.Command("go", "build", "-o", program, ".").CombinedOutput(); err != nil {
-		t.Fatalf("building: %v\n%s", err, out)
-	}
+	sandbox.Require(t, sandbox.GoBuild(t.Context(), program, "."))
 	cmd = exec.Command(program, "-kafka=false", "-mysql-arg=--server-id=4711")
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()

@@ -1,0 +1,70 @@
+package sandbox
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+)
+
+// Build selects a relay binary. The zero value is the one that users run.
+type Build struct {
+	// Failpoints lets OUTBOX_RELAY_FAILPOINT name a moment at which the process kills itself.
+	Failpoints bool
+	// Race adds the race detector. So does E2E_RACE, and a caller that was itself built with it.
+	Race bool
+	// NoPGO turns off profile-guided optimization, which compiles every dependency a second time.
+	NoPGO bool
+}
+
+var relays = struct {
+	sync.Mutex
+	paths map[Build]string
+}{paths: map[Build]string{}}
+
+// Relay returns the absolute path of a relay binary. It compiles each Build once, from the module of the working
+// directory, and the file is removed when this process ends.
+//
+// Unless b.Race is set, E2E_RELAY names a binary to use instead, and E2E_RELAY_FAILPOINTS does so for b.Failpoints.
+func Relay(ctx context.Context, b Build) (string, error) {
+	variable, args := "E2E_RELAY", []string(nil)
+	if b.Failpoints {
+		variable, args = "E2E_RELAY_FAILPOINTS", []string{"-tags=failpoints"}
+	}
+	if path := os.Getenv(variable); path != "" && !b.Race {
+		return filepath.Abs(path)
+	}
+	if b.Race = b.Race || raceEnabled || os.Getenv("E2E_RACE") != ""; b.Race {
+		args = append(args, "-race")
+	}
+	if b.NoPGO {
+		args = append(args, "-pgo=off")
+	}
+	relays.Lock()
+	defer relays.Unlock()
+	if path, ok := relays.paths[b]; ok {
+		return path, nil
+	}
+	dir, err := newFolder("bin")
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(dir, "outbox-relay")
+	if err := GoBuild(ctx, path, "outbox-relay/cmd/outbox-relay", args...); err != nil {
+		return "", err
+	}
+	relays.paths[b] = path
+	return path, nil
+}
+
+// GoBuild compiles a main package of the working directory's module to path.
+func GoBuild(ctx context.Context, path, pkg string, flags ...string) error {
+	cmd := exec.Command("go", "build", "-o", path)
+	cmd.Args = append(append(cmd.Args, flags...), pkg)
+	if _, err := runTool(ctx, cmd); err != nil {
+		return fmt.Errorf("building %s, which needs Go and a working directory in the repository: %w", pkg, err)
+	}
+	return nil
+}

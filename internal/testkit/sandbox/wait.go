@@ -1,0 +1,36 @@
+package sandbox
+
+import (
+	"context"
+	"time"
+)
+
+// Poll calls check until it returns true or an error, or until ctx ends. It is for states that have no event to wait
+// on. Calls are 10 ms apart, or up to 100 ms if they are slow, so that waiting does not starve what it waits for.
+func Poll(ctx context.Context, check func() (bool, error)) error {
+	for {
+		began := time.Now()
+		if done, err := check(); done || err != nil {
+			return err
+		}
+		sleep(ctx, min(max(4*time.Since(began), 10*time.Millisecond), 100*time.Millisecond))
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+	}
+}
+
+// Within polls ok and reports whether it returned true. It gives up only after a call at or past the limit.
+func Within(limit time.Duration, ok func() bool) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	return Poll(ctx, func() (bool, error) { return ok(), nil }) == nil || ok()
+}
+
+// Eventually polls ok, and ends the test if it is still false after five minutes.
+func Eventually(tb TB, what string, ok func() bool) {
+	tb.Helper()
+	if !Within(5*time.Minute, ok) {
+		tb.Fatalf("timed out waiting: %s", what)
+	}
+}
