@@ -11,7 +11,8 @@ import (
 	"outbox-relay/router/debezium"
 )
 
-// Binding is the rules of one table with their columns found in one version of that table. It belongs to its Router.
+// Binding holds a table's rules with their columns resolved against one version of that table. It belongs to its
+// Router.
 type Binding struct {
 	table  *event.Table
 	name   string // `schema.table`
@@ -57,13 +58,14 @@ type boundHeader struct {
 // RowMetadataSQL makes a server write column names into the binlog, for the sessions that start after it.
 const RowMetadataSQL = "SET PERSIST binlog_row_metadata = 'FULL';"
 
-// Bind finds the columns of the table's rules by name, without regard to case. The Binding keeps t, which must not change, and serves the
-// rows of this t alone.
+// Bind resolves the columns of the table's rules by name, ignoring case. The Binding keeps t, which must not change,
+// and is valid only for rows of this t.
 //
-// Errors: [ErrNotWatched]; [*NamesError] when t has no names; otherwise every [*ColumnError] and [*KindError] of the table's rules, joined.
+// It returns [ErrNotWatched], a [*NamesError] if t has no column names, or every [*ColumnError] and [*KindError] of the
+// table's rules, joined.
 func (r *Router) Bind(t *event.Table) (*Binding, error) {
 	name := TableName{Schema: t.Schema, Name: t.Name}
-	rules := r.of(name, t.FoldCase)
+	rules := r.rulesFor(name, t.FoldCase)
 	if rules == nil {
 		return nil, fmt.Errorf("table %s: %w", name, ErrNotWatched)
 	}
@@ -86,7 +88,7 @@ func (r *Router) Bind(t *event.Table) (*Binding, error) {
 	return b, nil
 }
 
-// idColumn is the column `id`, else the primary key where that is one column.
+// idColumn returns the index of the column `id`, else of a single-column primary key, else -1.
 func idColumn(t *event.Table) int {
 	if i := findColumn(t, "id"); i >= 0 {
 		return i
@@ -103,7 +105,7 @@ func idColumn(t *event.Table) int {
 	return found
 }
 
-// findColumn gives the index of a column, or -1. MySQL does not allow two names that differ only in case.
+// findColumn returns the index of a column, or -1. MySQL does not allow two names that differ only in case.
 func findColumn(t *event.Table, name string) int {
 	for i := range t.Columns {
 		if strings.EqualFold(t.Columns[i].Name, name) {
@@ -154,7 +156,7 @@ func (x *binder) bind(in *rule) boundRule {
 			if p := bound.value.parts[0]; p.expression != nil {
 				bound.normalized = !p.expression.unquote
 			} else if p.column >= 0 {
-				x.kind(h.field, p.column, "only a JSON, text or binary column can be spread into headers", isDocument)
+				x.checkType(h.field, p.column, "only a JSON, text or binary column can be spread into headers", isDocument)
 				bound.normalized = isJSON(&x.table.Columns[p.column])
 			}
 		}
@@ -168,11 +170,12 @@ func (x *binder) bind(in *rule) boundRule {
 	}
 	if in.timestamp != "" {
 		out.timestamp = x.column("timestamp", in.timestamp)
-		x.kind("timestamp", out.timestamp, "a timestamp is a DATETIME, a TIMESTAMP or an integer of milliseconds", isTime)
+		x.checkType("timestamp", out.timestamp,
+			"a timestamp is a DATETIME, a TIMESTAMP or an integer of milliseconds", isTime)
 	}
 	if in.partition != "" {
 		out.partition = x.column("partition", in.partition)
-		x.kind("partition", out.partition, "a partition is an integer", isInteger)
+		x.checkType("partition", out.partition, "a partition is an integer", isInteger)
 	}
 	return out
 }
@@ -186,15 +189,16 @@ func (x *binder) template(field string, in template) boundTemplate {
 	return out
 }
 
-// Column is column, for [debezium.Finder].
+// Column implements [debezium.Finder].
 func (x *binder) Column(field, name string) int { return x.column(field, name) }
 
-// Unsuitable notes a column that the preset cannot use.
+// Unsuitable implements [debezium.Finder].
 func (x *binder) Unsuitable(field string, column int, err error) {
-	x.errs = append(x.errs, &KindError{Table: x.name, Rule: x.rule, Field: field, Column: x.table.Columns[column].Name, Err: err})
+	name := x.table.Columns[column].Name
+	x.errs = append(x.errs, &KindError{Table: x.name, Rule: x.rule, Field: field, Column: name, Err: err})
 }
 
-// column finds a column whose values can be read, or notes why there is none and gives -1.
+// column returns the index of a column whose values can be decoded. Otherwise it records an error and returns -1.
 func (x *binder) column(field, name string) int {
 	i := findColumn(x.table, name)
 	if i < 0 {
@@ -211,20 +215,17 @@ func (x *binder) column(field, name string) int {
 		err = errors.New("the binlog does not say whether it is unsigned")
 	}
 	if err != nil {
-		x.errs = append(x.errs, &KindError{Table: x.name, Rule: x.rule, Field: field, Column: col.Name, Err: err})
+		x.Unsuitable(field, i, err)
 		return -1
 	}
 	return i
 }
 
-// kind notes a column of the wrong type; -1 has been noted already.
-func (x *binder) kind(field string, column int, wanted string, suits func(*event.Column) bool) {
-	if column < 0 || suits(&x.table.Columns[column]) {
-		return
+// checkType records an error if the column has the wrong type. The error for -1 has been recorded already.
+func (x *binder) checkType(field string, column int, wanted string, suits func(*event.Column) bool) {
+	if column >= 0 && !suits(&x.table.Columns[column]) {
+		x.Unsuitable(field, column, fmt.Errorf("%s, and this is %s", wanted, x.table.Columns[column].Type))
 	}
-	col := &x.table.Columns[column]
-	err := fmt.Errorf("%s, and this is %s", wanted, col.Type)
-	x.errs = append(x.errs, &KindError{Table: x.name, Rule: x.rule, Field: field, Column: col.Name, Err: err})
 }
 
 func isJSON(c *event.Column) bool { return c.Type == event.ColumnJSON }

@@ -7,19 +7,19 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 )
 
-// ColumnError says that a rule needs a column that this version of the table lacks.
+// ColumnError reports that a rule needs a column that this version of the table lacks.
 type ColumnError struct {
 	// Table is `schema.table`.
 	Table string
 	// Rule is the index in [Options.Rules], Field the key in it.
 	Rule  int
 	Field string
-	// Column is the missing one, Columns are those that the table has.
+	// Column is the missing column; Columns are those that the table has.
 	Column  string
 	Columns []string
 }
 
-// Error names what is missing and what is there.
+// Error names the missing column and lists the table's columns.
 func (e *ColumnError) Error() string {
 	hint := ""
 	switch {
@@ -32,7 +32,7 @@ func (e *ColumnError) Error() string {
 		e.Table, sqlname.Display(e.Column), ruleName(e.Rule), e.Field, strings.Join(e.Columns, ", "), hint)
 }
 
-// NamesError says that the binlog describes a table without the names of its columns.
+// NamesError reports that the binlog describes a table without its column names.
 type NamesError struct {
 	// Table is `schema.table`.
 	Table string
@@ -40,29 +40,29 @@ type NamesError struct {
 	SQL string
 }
 
-// Error carries the remedy.
+// Error includes the statement that fixes it.
 func (e *NamesError) Error() string {
 	return fmt.Sprintf("the binlog has no column names for table %s; to log them, run: %s", e.Table, e.SQL)
 }
 
-// KindError says that a column's type does not suit what the rule does with it.
+// KindError reports that a column's type does not suit the rule's use of it.
 type KindError struct {
 	// Table is `schema.table`.
 	Table string
 	// Rule is the index in [Options.Rules], Field the key in it.
 	Rule  int
 	Field string
-	// Column is the unsuitable one.
+	// Column is the column's name.
 	Column string
-	// Err says what does not suit.
+	// Err is the cause.
 	Err error
 }
 
-// Error names column and cause.
+// Error names the column and the cause.
 func (e *KindError) Error() string {
 	return fmt.Sprintf("table %s column %s cannot serve %s.%s: %v",
 		e.Table, sqlname.Display(e.Column), ruleName(e.Rule), e.Field, e.Err)
 }
 
-// Unwrap gives the cause.
+// Unwrap returns the cause.
 func (e *KindError) Unwrap() error { return e.Err }

@@ -12,32 +12,35 @@ import (
 	"outbox-relay/binlog/event"
 )
 
-// CloudEvents are the options of the preset cloudevents: events of CloudEvents 1.0 in the form of its Kafka protocol binding. Fields that name a text are
-// templates as those of [Rule]. The data of the event is the rule's Value, its key the rule's Key.
+// CloudEvents are the options of the cloudevents preset, which produces CloudEvents 1.0 in its Kafka protocol binding.
+// Attribute values are templates, as in [Rule]. The event's data is the rule's Value, and its key is the rule's Key.
 type CloudEvents struct {
-	// Mode is binary (also when empty): attributes are headers and the data is the value, or structured: the value is a JSON object with all of it.
+	// Mode is binary (the default) or structured. In binary mode the attributes are headers and the data is the value. In
+	// structured mode the value is a JSON object that holds both.
 	Mode string
 	// ID, Source and Type are required by the specification. A NULL or empty one is poison.
 	ID     string
 	Source string
 	Type   string
-	// SourcePrefix, behind which the name of the table stands, is the source where Source is empty.
+	// SourcePrefix followed by the table's name is the source if Source is empty.
 	SourcePrefix string
-	// Subject and DataSchema are left out where they are empty, or NULL or empty in a row.
+	// Subject and DataSchema are omitted if they are unset, or NULL or empty in a row.
 	Subject    string
 	DataSchema string
-	// DataContentType is the media type of the data; empty leaves it out. Of a JSON type, the data is a part of a structured event as it is.
+	// DataContentType is the media type of the data; empty omits it. A structured event embeds data of a JSON type
+	// unchanged.
 	DataContentType string
-	// Extensions are further attributes, of which a NULL or empty one is left out. Names are of a-z and 0-9.
+	// Extensions are additional attributes, omitted if NULL or empty. Names consist of a-z and 0-9.
 	Extensions []HeaderRule
 }
 
-// defaultCloudEvents serves a rule without options.
+// defaultCloudEvents returns the options of a rule that sets none.
 func defaultCloudEvents(table TableName) *CloudEvents {
-	return &CloudEvents{ID: "{id}", Source: "/" + escaped(table.String()), Type: "{event_type}", Subject: "{aggregate_id}", DataContentType: "application/json"}
+	return &CloudEvents{ID: "{id}", Source: "/" + escaped(table.String()), Type: "{event_type}",
+		Subject: "{aggregate_id}", DataContentType: "application/json"}
 }
 
-// escaped percent-encodes what cannot stand in a path of a URI, and braces with it, so that it is a template too.
+// escaped percent-encodes text for a URI path. Braces are encoded too, so the result is also a valid template.
 func escaped(text string) string {
 	var b strings.Builder
 	for i := range len(text) {
@@ -60,19 +63,19 @@ const (
 	maxExtensionName      = 20 // the specification's recommendation
 )
 
-// cloudEvents are CloudEvents without faults.
+// cloudEvents are validated CloudEvents options.
 type cloudEvents struct {
 	structured  bool
 	contentType string
 	member      string // the content type as a member of a structured event
-	json        bool   // the content type is one of JSON
+	json        bool   // the content type is a JSON type
 	before      []attribute
-	after       []attribute // those behind time
+	after       []attribute // the attributes written after time
 }
 
 // attribute is one context attribute.
 type attribute struct {
-	name     string // its header in binary mode is ce_ with this behind
+	name     string // without the ce_ prefix of its header
 	header   string
 	value    template
 	required bool
@@ -80,8 +83,9 @@ type attribute struct {
 	field    string
 }
 
-// ownAttributes are those that no extension may be called.
-var ownAttributes = map[string]bool{"id": true, "source": true, "type": true, "subject": true, "time": true, "specversion": true, "dataschema": true, "datacontenttype": true, "data": true, "data_base64": true}
+// reservedAttributes are the names that no extension may have.
+var reservedAttributes = map[string]bool{"id": true, "source": true, "type": true, "subject": true,
+	"time": true, "specversion": true, "dataschema": true, "datacontenttype": true, "data": true, "data_base64": true}
 
 func (c *compiler) cloudEvents(in Rule, table TableName) *cloudEvents {
 	o := in.CloudEvents
@@ -92,8 +96,9 @@ func (c *compiler) cloudEvents(in Rule, table TableName) *cloudEvents {
 		named.Source = o.SourcePrefix + escaped(table.String())
 		o = &named
 	}
-	out := &cloudEvents{structured: c.choice("cloudevents.mode", o.Mode, "binary", "structured") == "structured", contentType: o.DataContentType, json: isJSONMedia(o.DataContentType)}
-	if err := attributeText([]byte(o.DataContentType)); err != nil && o.DataContentType != "" {
+	structured := c.choice("cloudevents.mode", o.Mode, "binary", "structured") == "structured"
+	out := &cloudEvents{structured: structured, contentType: o.DataContentType, json: isJSONMedia(o.DataContentType)}
+	if err := checkAttribute([]byte(o.DataContentType)); err != nil && o.DataContentType != "" {
 		c.fault("cloudevents.data_content_type", "%v", err)
 	}
 	if o.DataContentType != "" {
@@ -127,7 +132,7 @@ func (c *compiler) cloudEvents(in Rule, table TableName) *cloudEvents {
 		switch {
 		case !extensionName(e.Name):
 			c.fault(field+".name", "%q is not a valid attribute name: use 1 to %d of a-z and 0-9", e.Name, maxExtensionName)
-		case ownAttributes[e.Name]:
+		case reservedAttributes[e.Name]:
 			c.fault(field+".name", "%s is a reserved CloudEvents attribute", e.Name)
 		case seen[e.Name]:
 			c.fault(field+".name", "%s is listed twice", e.Name)
@@ -149,9 +154,9 @@ func (c *compiler) attribute(name, field, text string, uri bool) attribute {
 		c.fault(field, "%v", err)
 	}
 	for _, p := range t.parts {
-		check := attributeText
+		check := checkAttribute
 		if uri {
-			check = uriText
+			check = checkURI
 		}
 		if err := check([]byte(p.literal)); err != nil && p.column == "" {
 			c.fault(field, "%v", err)
@@ -164,7 +169,8 @@ func extensionName(name string) bool {
 	return name != "" && len(name) <= maxExtensionName && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789") == ""
 }
 
-// isJSONMedia tells whether a media type is JSON by section 3.1 of the JSON event format: subtype json, or a subtype that ends in +json.
+// isJSONMedia reports whether a media type is JSON by section 3.1 of the JSON event format: its subtype is json or ends
+// in +json.
 func isJSONMedia(contentType string) bool {
 	media, _, _ := strings.Cut(contentType, ";")
 	_, sub, ok := strings.Cut(strings.ToLower(strings.TrimSpace(media)), "/")
@@ -179,8 +185,8 @@ var (
 	errNotAsText = errors.New("it is not valid UTF-8; only a single binary column is sent as data_base64")
 )
 
-// attributeText tells whether a text may be an attribute: the type String of the specification.
-func attributeText(text []byte) error {
+// checkAttribute checks that text is a String as the specification defines it.
+func checkAttribute(text []byte) error {
 	if !utf8.Valid(text) {
 		return errNotUTF8
 	}
@@ -193,8 +199,9 @@ func attributeText(text []byte) error {
 	return nil
 }
 
-// uriText tells whether a text consists of what a URI reference may (RFC 3986, section 2). It does not look at its structure.
-func uriText(text []byte) error {
+// checkURI checks that text has only the characters of a URI reference (RFC 3986, section 2). It does not check the
+// structure.
+func checkURI(text []byte) error {
 	for _, b := range text {
 		if b <= ' ' || b >= 0x7f || strings.IndexByte("\"<>\\^`{|}", b) >= 0 {
 			return errNoURI
@@ -215,13 +222,13 @@ type boundAttribute struct {
 	value boundTemplate
 }
 
-// dataForm is how the data stands in a structured event.
+// dataForm is how a structured event encodes its data.
 type dataForm uint8
 
 const (
-	dataJSON    dataForm = iota // a JSON column, as it is
-	dataChecked                 // a text that has to be JSON, as it is
-	dataString                  // a text, as a JSON string
+	dataJSON    dataForm = iota // a JSON column, unchanged
+	dataChecked                 // text that must be valid JSON, unchanged
+	dataString                  // text, as a JSON string
 	dataBase64                  // bytes
 )
 
@@ -251,7 +258,8 @@ func (x *binder) cloudEvents(in *cloudEvents, value boundTemplate) *boundCloudEv
 	return out
 }
 
-// attribute renders an attribute behind the buffer's end and gives its text, which the next use of the buffer overwrites. ok is false where it is left out.
+// attribute renders an attribute into the buffer's spare capacity, so the next append overwrites text. ok is false if
+// the attribute is omitted.
 func (w *writer) attribute(a *boundAttribute) (text []byte, ok bool) {
 	start := len(w.rec.buf)
 	m, ok := w.render(a.field, &a.value)
@@ -273,9 +281,9 @@ func (w *writer) attribute(a *boundAttribute) (text []byte, ok bool) {
 	case len(text) == 0:
 		return nil, false
 	}
-	err := attributeText(text)
+	err := checkAttribute(text)
 	if err == nil && a.uri {
-		err = uriText(text)
+		err = checkURI(text)
 	}
 	if err != nil {
 		w.fail(a.field, column, ReasonInvalidAttribute, "the text cannot be the attribute "+a.name, err)
@@ -293,18 +301,18 @@ func (w *writer) appendTime(dst []byte, rule *boundRule) []byte {
 	return t.UTC().AppendFormat(dst, "2006-01-02T15:04:05.999999Z07:00")
 }
 
-// attributeHeaders makes the headers of binary mode.
+// attributeHeaders adds the headers of binary mode.
 func (w *writer) attributeHeaders(rule *boundRule, noData bool) {
 	e, rec := rule.event, w.rec
 	add := func(name string, size int) {
 		from := len(rec.buf)
-		rec.buf = rec.buf[:from+size] // what stands behind the end
-		w.addHeader(name, mark{from: from, to: from + size})
+		rec.buf = rec.buf[:from+size] // keep the text that attribute left there
+		w.addHeader(name, span{from: from, to: from + size})
 	}
 	fixed := func(name, text string) {
 		from := len(rec.buf)
 		rec.buf = append(rec.buf, text...)
-		w.addHeader(name, mark{from: from, to: len(rec.buf)})
+		w.addHeader(name, span{from: from, to: len(rec.buf)})
 	}
 	fixed("ce_specversion", specVersion)
 	for i := range e.before {
@@ -314,7 +322,7 @@ func (w *writer) attributeHeaders(rule *boundRule, noData bool) {
 	}
 	from := len(rec.buf)
 	rec.buf = w.appendTime(rec.buf, rule)
-	w.addHeader("ce_time", mark{from: from, to: len(rec.buf)})
+	w.addHeader("ce_time", span{from: from, to: len(rec.buf)})
 	for i := range e.after {
 		if text, ok := w.attribute(&e.after[i]); ok {
 			add(e.after[i].header, len(text))
@@ -325,8 +333,8 @@ func (w *writer) attributeHeaders(rule *boundRule, noData bool) {
 	}
 }
 
-// structured makes the value of structured mode, in the JSON event format.
-func (w *writer) structured(rule *boundRule) mark {
+// structured renders the value of structured mode, in the JSON event format.
+func (w *writer) structured(rule *boundRule) span {
 	e, rec := rule.event, w.rec
 	from := len(rec.value)
 	rec.value = append(rec.value, `{"specversion":"`+specVersion+`"`...)
@@ -337,7 +345,7 @@ func (w *writer) structured(rule *boundRule) mark {
 	w.members(e.after)
 	w.data(rule)
 	rec.value = append(rec.value, '}')
-	return mark{from: from, to: len(rec.value)}
+	return span{from: from, to: len(rec.value)}
 }
 
 func (w *writer) members(list []boundAttribute) {
@@ -352,18 +360,18 @@ func (w *writer) members(list []boundAttribute) {
 	}
 }
 
-// data makes the members datacontenttype and data or data_base64; neither for data that is NULL.
+// data appends the members datacontenttype and data or data_base64. It appends nothing if the data is NULL.
 func (w *writer) data(rule *boundRule) {
 	e, rec := rule.event, w.rec
 	before := len(rec.value)
 	rec.value = append(rec.value, e.member...)
-	var m mark
+	var m span
 	ok := true
 	switch e.data {
 	case dataJSON, dataChecked: // rendered in place
 		rec.value = append(rec.value, `,"data":`...)
 		start := len(rec.value)
-		w.swap(&rule.value)
+		w.swapBuffers(&rule.value)
 		m = w.part("value", &rule.value, rule.tombstone, ReasonNullValue)
 		rec.buf, rec.value = rec.value, rec.buf
 		if text := rec.value[start:]; e.data == dataChecked && !m.null && !json.Valid(text) {

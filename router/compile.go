@@ -10,13 +10,13 @@ import (
 	"outbox-relay/router/debezium"
 )
 
-// rule is a Rule without faults.
+// rule is a validated Rule.
 type rule struct {
 	index     int
 	table     TableName
 	when      []condition
 	topic     template
-	fixed     string // the topic where the template has no column
+	fixed     string // the topic, if the template has no column
 	key       template
 	value     template
 	headers   []header
@@ -41,7 +41,7 @@ type header struct {
 	field    string
 }
 
-// compiler collects the faults of one rule.
+// compiler collects the errors of one rule.
 type compiler struct {
 	index   int
 	faults  Faults
@@ -111,11 +111,12 @@ func (c *compiler) preset(name string) namedPreset {
 	return namedPreset{preset: p, name: name}
 }
 
-// debezium compiles the options of the preset, which says itself what the templates of others say.
+// debezium compiles the options of the debezium preset, which replace the rule's templates.
 func (c *compiler) debezium(in Rule) *debezium.Preset {
 	for _, one := range []struct{ field, given, instead string }{
-		{"topic", in.Topic, "debezium.route, debezium.topic_regex and debezium.topic_replacement"}, {"key", in.Key, "debezium.key"},
-		{"value", in.Value, "debezium.payload"}, {"timestamp", in.Timestamp, "debezium.timestamp"},
+		{"topic", in.Topic, "debezium.route, debezium.topic_regex and debezium.topic_replacement"},
+		{"key", in.Key, "debezium.key"}, {"value", in.Value, "debezium.payload"},
+		{"timestamp", in.Timestamp, "debezium.timestamp"},
 		{"partition", in.Partition, "a column with placement partition in debezium.additional"},
 	} {
 		if one.given != "" {
@@ -144,7 +145,7 @@ func (c *compiler) debezium(in Rule) *debezium.Preset {
 	return p
 }
 
-// required checks what a rule without preset has to say itself.
+// required checks the fields that a rule without a preset must set.
 func (c *compiler) required(in Rule, nullKey bool) {
 	if in.Topic == "" {
 		c.fault("topic", "required with preset none")
@@ -255,7 +256,7 @@ func (c *compiler) zone(in Rule) *time.Location {
 	return zone
 }
 
-// choice checks a word against the allowed ones, of which the first is the default.
+// choice checks that word is one of allowed, the first of which is the default.
 func (c *compiler) choice(field, word string, allowed ...string) string {
 	if word == "" {
 		return allowed[0]

@@ -6,8 +6,8 @@ import (
 	"outbox-relay/router/debezium"
 )
 
-// debezium makes topic, key, value, the preset's headers, timestamp and partition.
-func (w *writer) debezium(b *debezium.Bound) (key, val mark) {
+// debezium renders the topic, key, value, timestamp, partition and the preset's headers.
+func (w *writer) debezium(b *debezium.Bound) (key, val span) {
 	rec := w.rec
 	start := len(rec.buf)
 	out, fault := b.AppendTopic(rec.buf, w.cells)
@@ -19,12 +19,12 @@ func (w *writer) debezium(b *debezium.Bound) (key, val mark) {
 	}
 	key.from = len(rec.buf)
 	rec.buf, key.null, fault = b.AppendKey(rec.buf, w.cells)
-	key = w.piece(key, len(rec.buf), fault)
+	key = w.endSpan(key, len(rec.buf), fault)
 	rec.value = slices.Grow(rec.value, b.ValueSize(w.cells))
 	rec.value, val.null, fault = b.AppendValue(rec.value, w.cells)
-	val = w.piece(val, len(rec.value), fault)
+	val = w.endSpan(val, len(rec.value), fault)
 	for i := range b.Headers() {
-		m := mark{from: len(rec.buf)}
+		m := span{from: len(rec.buf)}
 		var name string
 		if name, rec.buf, m.null, fault = b.AppendHeader(rec.buf, i, w.cells); fault != nil {
 			w.rowFault(fault)
@@ -48,17 +48,17 @@ func (w *writer) debezium(b *debezium.Bound) (key, val mark) {
 	return key, val
 }
 
-// piece ends the mark m. After a fault it is null: what stands in the buffer belongs to nothing.
-func (w *writer) piece(m mark, to int, fault *debezium.RowFault) mark {
+// endSpan completes m. After an error it returns a null span, and the bytes left in the buffer are unused.
+func (w *writer) endSpan(m span, to int, fault *debezium.RowFault) span {
 	if fault != nil {
 		w.rowFault(fault)
-		return mark{null: true}
+		return span{null: true}
 	}
 	m.to = to
 	return m
 }
 
-// rowFault notes a fault of the preset.
+// rowFault records an error of the preset as poison.
 func (w *writer) rowFault(f *debezium.RowFault) {
 	switch f.Kind {
 	case debezium.Missing:

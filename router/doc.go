@@ -1,11 +1,22 @@
 // Package router turns one row of an outbox table into one record: topic, key, value, headers, timestamp and partition.
 //
-// [New] compiles the rules and reports every fault of them at once. [Router.Bind] resolves the column names of a rule against one
-// version of a table, as the binlog describes it. [Router.Route] renders a row and allocates nothing once its buffers have grown.
+// [New] compiles the rules and reports all their errors at once. [Router.Bind] resolves their column names against one
+// version of a table, as the binlog describes it. [Router.Route] renders a row, and allocates nothing once its buffers
+// have grown.
 //
-// A value that cannot become a record as the rule asks is a [Poison], never a guess: a column that the row image lacks is not a NULL,
-// a NULL is not an empty text, and an empty text stays one.
+// The router never guesses. A row that cannot be rendered as its rule asks is a [Poison]. A column missing from the row
+// image, a NULL and an empty string are three different things.
 //
-// The package is pure: no goroutine, clock, network, logger or metric. It does not publish, does not decide what happens to a poison
-// record, and does not know which topics exist.
+// The package is pure: it has no goroutine, clock, network, logger or metric. It does not publish, does not apply the
+// poison policy, and does not know which topics exist.
+//
+// # Files
+//
+//	Types      router.go, rule.go, record.go, poison.go, tablename.go, topics.go
+//	Parsing    template.go, reference.go, filter.go
+//	Compiling  compile.go, condition.go, rename.go, reach.go (unreachable rules)
+//	Binding    bind.go, binderror.go, doubt.go (likely mistakes)
+//	Rendering  route.go, expression.go, numbers.go, spread.go, subject.go, recent.go (topic cache)
+//	Names      topic.go, headername.go
+//	Presets    cloudevents.go, debezium.go and package debezium
 package router

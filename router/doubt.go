@@ -29,7 +29,7 @@ func (x *binder) doubt(field string, certain bool, format string, args ...any) {
 	x.doubts = append(x.doubts, Doubt{Fault{x.rule, field, fmt.Sprintf(format, args...)}, certain})
 }
 
-// checkConstant doubts a template that names a column in another language's syntax, or without braces.
+// checkConstant warns of a template that names a column in another language's syntax, or without braces.
 func (x *binder) checkConstant(field string, t template) {
 	if len(t.parts) == 2 && t.parts[0].literal == "$" {
 		x.doubt(field, false, "the $ is published before the column's value; write {%s}", t.parts[1].operand)
@@ -47,7 +47,7 @@ func (x *binder) checkConstant(field string, t template) {
 	}
 }
 
-// checkValues doubts the values of a condition that its reference can never have.
+// checkValues reports the values of a condition that its reference can never have.
 func (x *binder) checkValues(c condition, col *event.Column) {
 	for _, v := range slices.Sorted(maps.Keys(c.values)) {
 		why, shown := excludes(c.ref, col, v), fmt.Sprintf("%.100q", v)

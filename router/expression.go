@@ -83,18 +83,18 @@ func isUTF8(c *event.Column) bool {
 // checkOperand checks the type of a column against its path or its first filter.
 func (x *binder) checkOperand(field string, column int, p part) {
 	if p.path != nil {
-		x.kind(field, column, "a JSON path takes a JSON, text or binary column", isDocument)
+		x.checkType(field, column, "a JSON path takes a JSON, text or binary column", isDocument)
 		return
 	}
 	switch f := p.filters[0]; f.kind {
 	case filterUUID:
-		x.kind(field, column, "filter uuid takes a binary column", isBinary)
+		x.checkType(field, column, "filter uuid takes a binary column", isBinary)
 	case filterHex, filterBase64:
-		x.kind(field, column, "filter "+f.text+" takes a column of bytes or characters", isBytes)
+		x.checkType(field, column, "filter "+f.text+" takes a column of bytes or characters", isBytes)
 	}
 }
 
-// evaluate appends a part to the record's buffer. known is false for NULL; ok is false for poison, which is noted.
+// evaluate appends a part to the record's buffer. known is false for NULL; ok is false for poison, which is recorded.
 func (w *writer) evaluate(field string, p *boundPart) (known, ok bool) {
 	rec, e := w.rec, p.expression
 	from := len(rec.buf)

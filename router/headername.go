@@ -5,16 +5,17 @@ import (
 	"unicode/utf8"
 )
 
-// deadLetterPrefix starts the headers that a dead letter gets in addition, and loses again when it is published once more.
+// deadLetterPrefix starts the names of the headers that are added to a dead letter and removed by a redrive.
 const deadLetterPrefix = "dead-letter-"
 
 var (
 	errHeaderEmpty    = errors.New("empty header name")
 	errHeaderText     = errors.New("header name is not valid UTF-8")
-	errHeaderReserved = errors.New("header name is reserved: the relay itself writes " + PositionHeader + " and " + deadLetterPrefix + "*")
+	errHeaderReserved = errors.New("header name is reserved: the relay itself writes " + PositionHeader +
+		" and " + deadLetterPrefix + "*")
 )
 
-// checkHeaderName tells whether a header of a rule or of a spread column may have this name. It does not allocate.
+// checkHeaderName checks the name of a header from a rule or a spread column. It does not allocate.
 func checkHeaderName(name []byte) error {
 	switch {
 	case len(name) == 0:

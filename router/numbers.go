@@ -7,7 +7,7 @@ import (
 	"outbox-relay/binlog/value"
 )
 
-// timestamp gives the record's time; the commit time stands in for one that fails.
+// timestamp returns the record's time. It falls back to the commit time if the column is invalid.
 func (w *writer) timestamp(rule *boundRule) int64 {
 	commit := floorMillis(w.commit)
 	if rule.timestamp < 0 {
@@ -39,7 +39,7 @@ func (w *writer) timestamp(rule *boundRule) int64 {
 	return commit
 }
 
-// number checks that a column that has to be a number is there.
+// number returns the cell of a numeric column. A NULL or missing value is poison.
 func (w *writer) number(field string, column int, reason Reason) (*event.Cell, bool) {
 	cell := &w.cells[column]
 	switch cell.State {

@@ -6,7 +6,7 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 )
 
-// Reason says in one word why a row cannot become a record. The set is fixed, so a metric may be labelled by it.
+// Reason says why a row cannot become a record. The set is fixed, so it can be a metric label.
 type Reason string
 
 // The reasons of a [Poison].
@@ -15,7 +15,7 @@ const (
 	ReasonUnmatched Reason = "unmatched"
 	// ReasonMissingColumn: the row image lacks a column that the rule needs (binlog_row_image is not FULL).
 	ReasonMissingColumn Reason = "missing_column"
-	// ReasonRowTooLarge: the row is larger than limits.row, so that not all of its values were kept.
+	// ReasonRowTooLarge: the row exceeds limits.row, so some of its values may have been dropped.
 	ReasonRowTooLarge Reason = "row_too_large"
 	// ReasonUndecodable: the bytes of a column cannot be read as its type.
 	ReasonUndecodable Reason = "undecodable"
@@ -23,21 +23,21 @@ const (
 	ReasonNullTopic Reason = "null_topic"
 	// ReasonNullKey: the key column is NULL and the rule does not allow null keys.
 	ReasonNullKey Reason = "null_key"
-	// ReasonNullValue: the value column is NULL and the rule does not make tombstones.
+	// ReasonNullValue: the value column is NULL and the rule does not allow tombstones.
 	ReasonNullValue Reason = "null_value"
-	// ReasonNullInTemplate: a column beside other text is NULL, and there is no text for that.
+	// ReasonNullInTemplate: a column is NULL in a template that has other text.
 	ReasonNullInTemplate Reason = "null_in_template"
 	// ReasonInvalidTopic: the name is not one that a broker accepts.
 	ReasonInvalidTopic Reason = "invalid_topic"
 	// ReasonInvalidFilter: the bytes of a column do not suit the filter, as 15 bytes do not make a UUID.
 	ReasonInvalidFilter Reason = "invalid_filter"
-	// ReasonInvalidHeaders: a column that is spread into headers holds no JSON object, or a name in it cannot be a header.
+	// ReasonInvalidHeaders: a spread column is not a JSON object, or one of its names cannot be a header.
 	ReasonInvalidHeaders Reason = "invalid_headers"
-	// ReasonInvalidAttribute: an attribute that every CloudEvent needs is NULL or empty, or the text of one is not allowed.
+	// ReasonInvalidAttribute: a required CloudEvents attribute is NULL or empty, or an attribute's text is invalid.
 	ReasonInvalidAttribute Reason = "invalid_attribute"
 	// ReasonInvalidData: the data of a structured CloudEvent is not what its content type says.
 	ReasonInvalidData Reason = "invalid_data"
-	// ReasonInvalidTimestamp: the timestamp column is NULL, no date or before 1970.
+	// ReasonInvalidTimestamp: the timestamp column is NULL, not a date or before 1970.
 	ReasonInvalidTimestamp Reason = "invalid_timestamp"
 	// ReasonInvalidPartition: the partition column is NULL, negative or above 2147483647.
 	ReasonInvalidPartition Reason = "invalid_partition"
@@ -49,11 +49,11 @@ const (
 	ReasonSchemaMismatch Reason = "schema_mismatch"
 )
 
-// Poison is the error of a row that can never be published as its rule asks. All of it is copied: it may be kept. Its text holds no
-// column value other than the id and, for an invalid topic, that name.
+// Poison is the error for a row that can never be published as its rule asks. It shares no memory with the row, so it
+// may be kept. Its message has no column value other than the id and an invalid topic name.
 type Poison struct {
 	Reason Reason
-	// Detail explains the reason for an operator, in one sentence without a full stop.
+	// Detail is a message for the operator, without a final period.
 	Detail string
 	// Table is `schema.table`.
 	Table string
@@ -61,23 +61,23 @@ type Poison struct {
 	Rule int
 	// Field is the part of the rule that failed, such as `key` or `headers[2]`. Empty for [ReasonUnmatched].
 	Field string
-	// Column is the column that failed, empty where none did.
+	// Column is the column that failed, if any.
 	Column string
-	// ID is the text of the row's id column, empty where it is unknown.
+	// ID is the text of the row's id column, or empty if it is unknown.
 	ID string
 	// Position is `<gtid>#<n>`, the value of [PositionHeader].
 	Position string
-	// Topic is the topic as far as it is known: also a name that is not valid, cut after 256 bytes.
+	// Topic is the topic, if known. An invalid name is cut after 256 bytes.
 	Topic string
-	// Policy is the rule's own policy for poison records; empty means that the general one counts.
+	// Policy is the rule's poison policy. Empty means the global policy.
 	Policy string
-	// Err is the cause, nil where Detail says all.
+	// Err is the cause, or nil if Detail says everything.
 	Err error
 	// Subject is set for [ReasonSchemaMismatch].
 	Subject string
 }
 
-// Error gives one line for logs.
+// Error returns one line for logs.
 func (p *Poison) Error() string {
 	where := "poison row in " + p.Table
 	if p.ID != "" {
@@ -99,5 +99,5 @@ func (p *Poison) Error() string {
 	return text
 }
 
-// Unwrap gives the cause.
+// Unwrap returns the cause.
 func (p *Poison) Unwrap() error { return p.Err }

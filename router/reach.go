@@ -5,10 +5,10 @@ import "slices"
 // maxCombinations bounds the search of unreachable. A rule with more combinations of values counts as reachable.
 const maxCombinations = 4096
 
-// unreachable tells whether every row that r matches is taken by one of the earlier rules of the same table, and names one of them.
+// unreachable reports whether earlier rules of the same table match every row that r matches, and returns one of them.
 //
-// A column takes endless values, so an earlier rule with a condition on a column that r leaves free never takes all rows of r. Among the
-// others, r is unreachable when each combination of r's own values is taken.
+// A column has unlimited values, so an earlier rule with a condition on a column that r does not test never matches all
+// of r's rows. r is unreachable if the other rules match every combination of its values.
 func unreachable(r rule, earlier []rule) (by int, yes bool) {
 	// Without its negated conditions r matches more rows, so the answer errs towards reachable.
 	r.when = slices.DeleteFunc(slices.Clone(r.when), func(c condition) bool { return c.negated })
@@ -22,7 +22,7 @@ func unreachable(r rule, earlier []rule) (by int, yes bool) {
 	row := make(map[string]string, len(r.when))
 	yes = everyCombination(r.when, row, func() bool {
 		for _, e := range earlier {
-			if e.takes(row) {
+			if e.matchesAll(row) {
 				by = e.index
 				return true
 			}
@@ -32,7 +32,7 @@ func unreachable(r rule, earlier []rule) (by int, yes bool) {
 	return by, yes
 }
 
-// everyCombination puts each combination of the conditions' values into row and tells whether covered holds for all.
+// everyCombination puts each combination of the conditions' values into row and reports whether covered holds for all.
 func everyCombination(when []condition, row map[string]string, covered func() bool) bool {
 	if len(when) == 0 {
 		return covered()
@@ -46,8 +46,8 @@ func everyCombination(when []condition, row map[string]string, covered func() bo
 	return true
 }
 
-// takes tells whether r matches whatever row has these values.
-func (r rule) takes(row map[string]string) bool {
+// matchesAll reports whether r matches every row that has these values.
+func (r rule) matchesAll(row map[string]string) bool {
 	for _, c := range r.when {
 		v, known := row[c.id]
 		if !known {

@@ -2,22 +2,22 @@ package router
 
 import "outbox-relay/binlog/event"
 
-// recentTopics remembers what a topic template with one column gave, by that column's bytes in the row: equal bytes of a column are equal text. Each topic has one
-// place, so a few that take turns are all remembered.
+// recentTopics caches the results of a topic template with one column, keyed by that column's raw bytes. Values are
+// hashed to slots, so a few alternating topics all stay cached.
 type recentTopics struct {
-	column int // of the template; negative where it has several
-	places [8]recentTopic
+	column int // the template's column; negative if it does not have exactly one
+	slots  [8]recentTopic
 }
 
 type recentTopic struct {
 	raw   []byte
-	topic string // empty: nothing is remembered
+	topic string // empty if the slot is unused
 }
 
-// maxRecent is the longest column that is remembered, in bytes: a topic has 249 characters at most.
+// maxRecent is the longest value that is cached, in bytes. A topic has at most 249 characters.
 const maxRecent = 4 * maxTopic
 
-// recentOf tells what can be remembered of a template.
+// recentOf returns an empty cache for a template.
 func recentOf(t *boundTemplate) recentTopics {
 	r := recentTopics{column: -1}
 	for i := range t.parts {
@@ -32,14 +32,14 @@ func recentOf(t *boundTemplate) recentTopics {
 	return r
 }
 
-// place gives the place for a row's topic, nil where none can be remembered.
-func (r *recentTopics) place(cells []event.Cell) *recentTopic {
+// slot returns the slot for a row's topic, or nil if it cannot be cached.
+func (r *recentTopics) slot(cells []event.Cell) *recentTopic {
 	if r.column < 0 {
 		return nil
 	}
 	c := &cells[r.column]
 	if n := len(c.Raw); c.State == event.CellValue && n > 0 && n <= maxRecent {
-		return &r.places[(n+7*int(c.Raw[n-1]))%len(r.places)]
+		return &r.slots[(n+7*int(c.Raw[n-1]))%len(r.slots)]
 	}
 	return nil
 }

@@ -2,9 +2,9 @@ package router
 
 // Record is what one outbox row becomes. The zero value is ready for [Router.Route].
 //
-// A Record owns its buffers. Every byte slice in it points into one of them and is valid until Release or the next Route into the same Record:
-// whoever keeps a record longer copies it. Strings are not bound by that. In Key and Value nil means null, and an empty slice that is
-// not nil means empty; a copy has to keep that difference.
+// A Record owns its buffers. Its byte slices point into them and are valid until Release or the next Route into the
+// same Record; copy them to keep them longer. Its strings stay valid. In Key and Value, nil means null and a non-nil
+// empty slice means empty; a copy must keep that difference.
 type Record struct {
 	// Topic is a valid Kafka topic name. Strings are interned, so keeping one is cheap.
 	Topic string
@@ -18,13 +18,13 @@ type Record struct {
 	TimestampMillis int64
 	// Partition is the partition that the rule asks for, or -1 when the partitioner chooses.
 	Partition int32
-	// Table is the name of the source table for people and labels: `schema.table`.
+	// Table is the source table as `schema.table`, for messages and labels.
 	Table string
 	// Rule is the index of the rule that made the record, or NoRule.
 	Rule int32
-	// ID is the text of the row's id column for people, nil where there is none.
+	// ID is the text of the row's id column, for messages. It is nil if there is none.
 	ID []byte
-	// Position is the value of [PositionHeader] where the rule leaves that header out, else nil.
+	// Position is the value of [PositionHeader] if the rule omits that header, and otherwise nil.
 	Position []byte
 	// PartitionKey is hashed in place of Key to choose the partition, unless it is nil. It is not published.
 	PartitionKey []byte
@@ -32,9 +32,9 @@ type Record struct {
 	Subject string
 
 	buf     []byte // all but the value
-	value   []byte // so that what comes behind a large value does not move it
-	scratch []byte // one column on its way through a filter, a condition or a JSON object
-	marks   []mark // of Headers, with the same indexes
+	value   []byte // separate, so that later appends do not copy a large value
+	scratch []byte // one column while a filter, a JSON path or a spread reads it
+	spans   []span // of Headers, with the same indexes
 }
 
 // OrderingKey returns the key that chooses the partition, and whose records keep their order: PartitionKey, or Key.
@@ -55,20 +55,22 @@ type Header struct {
 	Null bool
 }
 
-// PositionHeader is the name of the last header of every record, unless its rule leaves it out. Its value is `<gtid>#<n>`, the same on every redelivery of the row.
+// PositionHeader is the name of the last header of every record, unless its rule omits it. Its value is `<gtid>#<n>`,
+// and is the same each time the row is delivered.
 const PositionHeader = "outbox-relay-position"
 
 // PartitionKeyHeader is the header in which a dead letter keeps [Record.PartitionKey].
 const PartitionKeyHeader = deadLetterPrefix + "partition-key"
 
-// NoRule in [Record.Rule] stands for a row that no rule matches, of a table whose rules do not agree on what becomes of it.
+// NoRule in [Record.Rule] marks a row that no rule matches, if its table has several rules and they do not all set the
+// same poison policy.
 const NoRule int32 = -1
 
 // AnyPartition in [Record.Partition] leaves the choice to the partitioner.
 const AnyPartition int32 = -1
 
-// mark is a piece of a Record's buffer by offsets. Slices are cut from the buffer only when it has its final place, since appending moves it.
-type mark struct {
+// span is a range of a Record's buffer. Appending may move the buffer, so slices are cut only when it is complete.
+type span struct {
 	from, to int
 	null     bool
 }
@@ -76,13 +78,14 @@ type mark struct {
 // keepBuffer is the largest buffer, in bytes, that a Record keeps from one row to the next.
 const keepBuffer = 1 << 20
 
-// reset makes the Record ready for the next row, with nothing left of the last.
+// reset clears the Record for the next row.
 func (rec *Record) reset(table string) {
 	scratch := rec.scratch[:0]
 	if cap(scratch) > keepBuffer {
 		scratch = nil
 	}
-	*rec = Record{Headers: rec.Headers[:0], Partition: AnyPartition, Table: table, buf: emptied(rec.buf), value: emptied(rec.value), scratch: scratch, marks: rec.marks[:0]}
+	*rec = Record{Headers: rec.Headers[:0], Partition: AnyPartition, Table: table, buf: emptied(rec.buf),
+		value: emptied(rec.value), scratch: scratch, spans: rec.spans[:0]}
 }
 
 func emptied(buf []byte) []byte {
@@ -92,15 +95,16 @@ func emptied(buf []byte) []byte {
 	return buf[:0]
 }
 
-// Release gives up the memory of a large record, which would be kept until the next Route. Nothing of the Record may be used any more.
+// Release frees the buffers of a large record, which would otherwise be kept until the next Route. The Record's
+// contents must not be used afterwards.
 func (rec *Record) Release() {
 	if max(cap(rec.buf), cap(rec.value), cap(rec.scratch)) > keepBuffer {
 		*rec = Record{}
 	}
 }
 
-// cut gives the piece of a complete buffer that m marks, without room behind it. An empty piece is not nil.
-func cut(buf []byte, m mark) []byte {
+// cut returns the range m of a complete buffer, without spare capacity. An empty range is not nil.
+func cut(buf []byte, m span) []byte {
 	if m.null {
 		return nil
 	}

@@ -28,7 +28,7 @@ type operand struct {
 	unquote  bool   // the arrow is ->>
 }
 
-// arrow finds the start of a path, which may stand in quotes as in SQL.
+// arrow finds the start of a path, which may be quoted as in SQL.
 var arrow = regexp.MustCompile(`(->>? *)(['"])? *\$(?:[.\[* '"|}]|$)`)
 
 var errUnclosed = errors.New("{ without }: double a literal brace")

@@ -10,24 +10,25 @@ import (
 	"outbox-relay/binlog/value"
 )
 
-// Meta is what goes into a record, or decides about it, besides the row's cells.
+// Meta is what Route needs besides the row's cells.
 type Meta struct {
 	// Position is the text of the transaction's GTID. It is copied.
 	Position []byte
 	// CommitMicros is the time of the commit on the server that wrote it first, in microseconds since 1970 UTC.
 	CommitMicros int64
-	// Size and Limit are set for a row that is larger than limits.row, in bytes. Such a row is poison unless its table's rules say that it does
-	// not matter, also when all that its rule needs was kept: what is published must not depend on which column is the large one.
+	// Size and Limit are set, in bytes, for a row that exceeds limits.row. Unless the rules ignore it, such a row is
+	// poison even if all the columns that its rule needs were kept: the outcome must not depend on which column is the
+	// large one.
 	Size, Limit int64
 }
 
-// Outcome says what Route made of a row.
+// Outcome is the result of Route for a row.
 type Outcome uint8
 
 const (
 	// Routed: the record is complete.
 	Routed Outcome = iota + 1
-	// Ignored: no rule matches and the table's rules say that such rows do not matter. There is no record.
+	// Ignored: no rule matches and the table's rules ignore such rows. There is no record.
 	Ignored
 	// Unmatched: no rule matches, which is poison.
 	Unmatched
@@ -37,7 +38,7 @@ const (
 
 var outcomeNames = [...]string{Routed: "routed", Ignored: "ignored", Unmatched: "unmatched", Rejected: "rejected"}
 
-// String gives the outcome in one word.
+// String returns the outcome in one word.
 func (o Outcome) String() string {
 	if int(o) < len(outcomeNames) && o > 0 {
 		return outcomeNames[o]
@@ -45,12 +46,12 @@ func (o Outcome) String() string {
 	return "outcome " + strconv.Itoa(int(o))
 }
 
-// Route fills rec from one row. cells has one element for each column of the table that b was bound to and is not kept; n counts the
-// transaction's rows of watched tables from 0.
+// Route fills rec from one row. cells has one element per column of b's table, and is not kept. n is the row's index
+// among the transaction's rows of watched tables, from 0.
 //
-// With Unmatched and Rejected the error is a [*Poison], and rec holds what could be made all the same, for a dead letter: a part that
-// failed is null or left out, and Topic is empty unless it is valid. An unmatched row is filled by the last rule of its table. Any other
-// error is a mistake of the caller and comes with outcome 0.
+// With Unmatched and Rejected the error is a [*Poison], and rec holds what could be rendered, for a dead letter: a part
+// that failed is null or omitted, and Topic is empty unless it is valid. An unmatched row is rendered by the last rule
+// of its table. Any other error is the caller's mistake and comes with outcome 0.
 func (r *Router) Route(b *Binding, cells []event.Cell, tx Meta, n int, rec *Record) (Outcome, error) {
 	if len(cells) != len(b.table.Columns) {
 		return 0, fmt.Errorf("row of %s has %d cells, its table has %d columns", b.name, len(cells), len(b.table.Columns))
@@ -67,7 +68,7 @@ func (r *Router) Route(b *Binding, cells []event.Cell, tx Meta, n int, rec *Reco
 	case chosen == nil:
 		outcome = Unmatched
 		chosen = &b.rules[len(b.rules)-1]
-		w.poison = &Poison{Reason: ReasonUnmatched, Detail: "no rule of the table matches the row", Rule: -1, Policy: b.policy}
+		w.poison = &Poison{Reason: ReasonUnmatched, Detail: unmatchedDetail, Rule: -1, Policy: b.policy}
 	case w.poison != nil:
 		outcome = Rejected
 	case tx.Limit > 0:
@@ -87,19 +88,21 @@ func (r *Router) Route(b *Binding, cells []event.Cell, tx Meta, n int, rec *Reco
 	return outcome, w.finish(chosen, tx.Position, n)
 }
 
-// writer makes one record. It lives for one Route; rec keeps the buffers.
+const unmatchedDetail = "no rule of the table matches the row"
+
+// writer renders one record. It lives for one Route; rec keeps the buffers.
 type writer struct {
 	router  *Router
 	binding *Binding
 	cells   []event.Cell
 	rec     *Record
 	commit  int64
-	size    int64 // of a row beyond the limit; else size and limit are 0
+	size    int64 // size and limit are 0 unless the row exceeds the limit
 	limit   int64
-	poison  *Poison // the first fault
+	poison  *Poison // the first error
 }
 
-// fail notes the first fault of the row; the later ones are not reported.
+// fail records the row's first error and ignores later ones.
 func (w *writer) fail(field string, column int, reason Reason, detail string, err error) {
 	if w.poison != nil {
 		return
@@ -110,7 +113,7 @@ func (w *writer) fail(field string, column int, reason Reason, detail string, er
 	}
 }
 
-// finish completes the poison, of which fail knew only the cause.
+// finish completes the poison, in which fail recorded only the cause.
 func (w *writer) finish(chosen *boundRule, position []byte, n int) *Poison {
 	p, rec := w.poison, w.rec
 	p.Table = w.binding.name
@@ -125,7 +128,7 @@ func (w *writer) finish(chosen *boundRule, position []byte, n int) *Poison {
 	return p
 }
 
-// text appends the text of a column. known is false for NULL; ok is false for poison, which is noted.
+// text appends the text of a column. known is false for NULL; ok is false for poison, which is recorded.
 func (w *writer) text(dst []byte, field string, column int) (_ []byte, known, ok bool) {
 	cell := &w.cells[column]
 	switch cell.State {
@@ -143,7 +146,7 @@ func (w *writer) text(dst []byte, field string, column int) (_ []byte, known, ok
 	return dst, false, false
 }
 
-// missing notes that the value of a column is unknown.
+// missing records that the value of a column is unknown.
 func (w *writer) missing(field string, column int) {
 	if w.cells[column].State == event.CellDropped {
 		w.tooLarge(field, column, ", so the column was not kept")
@@ -152,7 +155,7 @@ func (w *writer) missing(field string, column int) {
 	w.fail(field, column, ReasonMissingColumn, "the row image lacks the column, binlog_row_image is not FULL", nil)
 }
 
-// tooLarge notes that the row is larger than limits.row.
+// tooLarge records that the row exceeds limits.row.
 func (w *writer) tooLarge(field string, column int, consequence string) {
 	if w.poison != nil {
 		return
@@ -164,10 +167,10 @@ func (w *writer) tooLarge(field string, column int, consequence string) {
 	w.fail(field, column, ReasonRowTooLarge, detail+consequence, nil)
 }
 
-// fill makes all parts of the record. It goes on after a fault, so that a dead letter holds what there is.
+// fill renders all parts of the record. It continues after an error, so that a dead letter is as complete as possible.
 func (w *writer) fill(rule *boundRule, position []byte, n int) {
 	rec := w.rec
-	var key, val mark
+	var key, val span
 	if rule.debezium != nil {
 		key, val = w.debezium(rule.debezium)
 	} else {
@@ -176,12 +179,12 @@ func (w *writer) fill(rule *boundRule, position []byte, n int) {
 		switch e := rule.event; {
 		case e != nil && e.structured:
 			val = w.structured(rule)
-			m := mark{from: len(rec.buf)}
+			m := span{from: len(rec.buf)}
 			rec.buf = append(rec.buf, structuredContentType...)
 			m.to = len(rec.buf)
 			w.addHeader(contentTypeHeader, m)
 		default:
-			w.swap(&rule.value)
+			w.swapBuffers(&rule.value)
 			val = w.part("value", &rule.value, rule.tombstone, ReasonNullValue)
 			rec.buf, rec.value = rec.value, rec.buf
 			if e != nil {
@@ -192,7 +195,7 @@ func (w *writer) fill(rule *boundRule, position []byte, n int) {
 	for i := range rule.headers {
 		w.header(&rule.headers[i])
 	}
-	at := mark{from: len(rec.buf)}
+	at := span{from: len(rec.buf)}
 	rec.buf = append(rec.buf, position...)
 	rec.buf = append(rec.buf, '#')
 	rec.buf = strconv.AppendInt(rec.buf, int64(n), 10)
@@ -219,14 +222,14 @@ func (w *writer) fill(rule *boundRule, position []byte, n int) {
 		rec.Position = cut(rec.buf, at)
 	}
 	for i := range rec.Headers {
-		rec.Headers[i].Value = cut(rec.buf, rec.marks[i])
-		rec.Headers[i].Null = rec.marks[i].null
+		rec.Headers[i].Value = cut(rec.buf, rec.spans[i])
+		rec.Headers[i].Null = rec.spans[i].null
 	}
 }
 
-// swap makes rec.buf the buffer of the value. The room for a large one is made at once: the text of a long string, also within JSON, is hardly
-// longer than its bytes, and growing step by step would copy it again and again.
-func (w *writer) swap(t *boundTemplate) {
+// swapBuffers makes rec.buf the value's buffer. It reserves room for a large value at once: the text of a long string,
+// even inside JSON, is barely longer than its bytes, and growing in steps would copy it repeatedly.
+func (w *writer) swapBuffers(t *boundTemplate) {
 	const large = 64 << 10
 	rec, size := w.rec, 0
 	for i := range t.parts {
@@ -240,13 +243,13 @@ func (w *writer) swap(t *boundTemplate) {
 	rec.buf, rec.value = rec.value, rec.buf
 }
 
-// topic sets rec.Topic. The text goes behind the buffer's end and is not kept there.
+// topic sets rec.Topic. It uses the buffer's spare capacity for the text.
 func (w *writer) topic(rule *boundRule) {
 	if rule.fixed != "" {
 		w.rec.Topic = rule.fixed
 		return
 	}
-	at := rule.recent.place(w.cells)
+	at := rule.recent.slot(w.cells)
 	if at != nil && at.topic != "" && bytes.Equal(at.raw, w.cells[rule.recent.column].Raw) {
 		w.rec.Topic = at.topic
 		return
@@ -269,13 +272,14 @@ func (w *writer) topic(rule *boundRule) {
 	}
 }
 
-// setTopic sets rec.Topic if a broker takes the name. The text is not kept.
+// setTopic sets rec.Topic if the name is valid and not reserved. It does not keep text.
 func (w *writer) setTopic(field string, text []byte) {
 	topic, found := w.router.topics.lookup(text)
 	if !found {
 		if err := CheckTopic(text); err != nil {
-			w.fail(field, -1, ReasonInvalidTopic, "no broker accepts the topic name "+strconv.Quote(string(text[:min(len(text), maxShown)])), err)
-			w.poison.Topic = string(text[:min(len(text), maxShown)])
+			shown := string(text[:min(len(text), maxShown)])
+			w.fail(field, -1, ReasonInvalidTopic, "no broker accepts the topic name "+strconv.Quote(shown), err)
+			w.poison.Topic = shown
 			return
 		}
 		if what, taken := w.router.reserved[string(text)]; taken {
@@ -291,14 +295,14 @@ func (w *writer) setTopic(field string, text []byte) {
 // maxShown bounds the part of an invalid topic name that is reported.
 const maxShown = 256
 
-// part renders key or value, of which a NULL is a fault unless the rule allows it.
-func (w *writer) part(field string, t *boundTemplate, allowNull bool, reason Reason) mark {
+// part renders the key or the value. NULL is poison unless allowNull is set.
+func (w *writer) part(field string, t *boundTemplate, allowNull bool, reason Reason) span {
 	if len(t.parts) == 0 {
-		return mark{null: true} // a rule without key
+		return span{null: true} // a rule without key
 	}
 	m, ok := w.render(field, t)
 	if !ok {
-		return mark{null: true}
+		return span{null: true}
 	}
 	if m.null && !allowNull {
 		w.fail(field, t.parts[0].column, reason, "the "+field+" column is NULL"+t.parts[0].orMissing(), nil)
@@ -306,9 +310,9 @@ func (w *writer) part(field string, t *boundTemplate, allowNull bool, reason Rea
 	return m
 }
 
-// render appends a template to the buffer. A single column that is NULL gives a null mark; beside other text a NULL is poison.
-// Nothing stays in the buffer when ok is false.
-func (w *writer) render(field string, t *boundTemplate) (m mark, ok bool) {
+// render appends a template to the buffer. A NULL column yields a null span if it is the whole template, and is poison
+// next to other text. Nothing stays in the buffer if ok is false.
+func (w *writer) render(field string, t *boundTemplate) (m span, ok bool) {
 	rec := w.rec
 	m.from = len(rec.buf)
 	for i := range t.parts {
@@ -324,7 +328,7 @@ func (w *writer) render(field string, t *boundTemplate) (m mark, ok bool) {
 		}
 		if !ok {
 			rec.buf = rec.buf[:m.from]
-			return mark{null: true}, false
+			return span{null: true}, false
 		}
 		m.null = !known
 	}
@@ -332,7 +336,7 @@ func (w *writer) render(field string, t *boundTemplate) (m mark, ok bool) {
 	return m, true
 }
 
-// header adds one header, or all of a spread column; one that fails is left out.
+// header adds one header, or all headers of a spread column. A header that fails is omitted.
 func (w *writer) header(h *boundHeader) {
 	if h.spread {
 		w.spread(h)
@@ -343,22 +347,22 @@ func (w *writer) header(h *boundHeader) {
 	}
 }
 
-func (w *writer) addHeader(name string, m mark) {
+func (w *writer) addHeader(name string, m span) {
 	w.rec.Headers = append(w.rec.Headers, Header{Key: name})
-	w.rec.marks = append(w.rec.marks, m)
+	w.rec.spans = append(w.rec.spans, m)
 }
 
-// id renders the id column for people. It is no part of the record, so its absence is no fault.
-func (w *writer) id() mark {
+// id renders the id column for messages. It is not published, so a missing id is not an error.
+func (w *writer) id() span {
 	column := w.binding.id
 	if column < 0 || w.cells[column].State != event.CellValue {
-		return mark{null: true}
+		return span{null: true}
 	}
 	from := len(w.rec.buf)
 	buf, err := value.Append(w.rec.buf, &w.binding.table.Columns[column], w.cells[column].Raw)
 	if err != nil {
-		return mark{null: true}
+		return span{null: true}
 	}
 	w.rec.buf = buf
-	return mark{from: from, to: len(buf)}
+	return span{from: from, to: len(buf)}
 }

@@ -9,20 +9,21 @@ import (
 
 // Options configure a [Router].
 type Options struct {
-	// Rules in the order of the configuration: among the rules of one table the first that matches a row counts.
+	// Rules are in configuration order. The first rule of a table that matches a row applies.
 	Rules []Rule
-	// FoldCase compares names of schemas and tables without regard to case. Set it where the server's lower_case_table_names is not 0.
+	// FoldCase ignores case in schema and table names. Set it if the server's lower_case_table_names is not 0.
 	FoldCase bool
-	// Reserved are topics that no record may go to, since the relay keeps something else there, each with what that is, such as "dead letters".
+	// Reserved maps the topics that the relay uses itself to their purpose, such as "dead letters". No record may go to
+	// one of them.
 	Reserved map[string]string
-	// MaxTopics bounds how many topic names are kept as strings; beyond it names cost an allocation. 0 means 4096.
+	// MaxTopics bounds how many topic names are interned; beyond it names cost an allocation. 0 means 4096.
 	MaxTopics int
 }
 
-// Router makes records of rows. It is for one goroutine, together with its Bindings.
+// Router turns rows into records. A Router and its Bindings must be used by one goroutine.
 type Router struct {
 	rules    []rule
-	sources  []Rule                    // the configured ones, of which those with a pattern are compiled again for each table
+	sources  []Rule                    // as configured, to recompile a pattern's rule for each table
 	byName   map[TableName]*tableRules // of tables that were bound
 	foldCase bool
 	topics   *interner
@@ -36,8 +37,8 @@ type Router struct {
 // tableRules are the rules of one table, in their order.
 type tableRules struct {
 	rules  []rule
-	ignore bool   // rows that no rule matches are no fault
-	policy string // for rows that no rule matches: what all rules agree on
+	ignore bool   // rows that no rule matches are ignored
+	policy string // the poison policy for such rows, if all rules agree on one
 }
 
 const (
@@ -50,8 +51,8 @@ const (
 // ErrNotWatched is the error of [Router.Bind] for a table that no rule names.
 var ErrNotWatched = errors.New("no rule names this table")
 
-// New compiles the rules. Its error is a [Faults] with every mistake in them. It reads the zone database of the machine when a rule
-// names a time zone, and does no other I/O.
+// New compiles the rules. Its error is a [Faults] that lists every mistake in them. Its only I/O is to read the zone
+// database when a rule names a time zone.
 func New(o Options) (*Router, error) {
 	if o.MaxTopics <= 0 {
 		o.MaxTopics = defaultMaxTopics
@@ -78,7 +79,7 @@ func New(o Options) (*Router, error) {
 		if compiled.table == (TableName{}) {
 			continue
 		}
-		faults = append(faults, r.clashes(compiled)...)
+		faults = append(faults, r.conflicts(compiled)...)
 		r.rules = append(r.rules, compiled)
 	}
 	if len(faults) > 0 {
@@ -87,8 +88,9 @@ func New(o Options) (*Router, error) {
 	return r, nil
 }
 
-// of gives the rules of a table, nil where none names it. The server's own way to tell names apart counts, and foldCase.
-func (r *Router) of(name TableName, fold bool) *tableRules {
+// rulesFor returns the rules of a table, or nil if it has none. Case is ignored if fold, the server's setting, or
+// r.foldCase is set.
+func (r *Router) rulesFor(name TableName, fold bool) *tableRules {
 	fold = fold || r.foldCase
 	key := name.key(fold)
 	if t, known := r.byName[key]; known {
@@ -99,17 +101,17 @@ func (r *Router) of(name TableName, fold bool) *tableRules {
 		if !one.table.Covers(name, fold) {
 			continue
 		}
-		if one.event != nil && one.table.IsPattern() { // an event says which table it comes from
+		if one.event != nil && one.table.IsPattern() { // a CloudEvent's source names its table
 			in := r.sources[one.index]
 			in.Table = name.String()
-			one, _ = compileRule(one.index, in) // without faults, as it was with the pattern
+			one, _ = compileRule(one.index, in) // cannot fail, since it compiled with the pattern
 		}
 		t.rules = append(t.rules, one)
 	}
 	if len(t.rules) == 0 {
 		return nil
 	}
-	t.settle()
+	t.resolveUnmatched()
 	if len(r.byName) >= maxKeptTables {
 		clear(r.byName)
 	}
@@ -117,8 +119,8 @@ func (r *Router) of(name TableName, fold bool) *tableRules {
 	return t
 }
 
-// clashes are the faults that a rule has beside the earlier rules of its table.
-func (r *Router) clashes(next rule) Faults {
+// conflicts returns the errors that arise between a rule and the earlier rules of its table.
+func (r *Router) conflicts(next rule) Faults {
 	var faults Faults
 	var same []rule
 	for _, e := range r.rules {
@@ -127,8 +129,10 @@ func (r *Router) clashes(next rule) Faults {
 		}
 	}
 	for _, e := range same {
-		if e.table.key(r.foldCase) == next.table.key(r.foldCase) && e.otherwise != "" && next.otherwise != "" && e.otherwise != next.otherwise {
-			faults = append(faults, Fault{next.index, "otherwise", "differs from that of " + ruleName(e.index) + ", which names the same table"})
+		if e.table.key(r.foldCase) == next.table.key(r.foldCase) &&
+			e.otherwise != "" && next.otherwise != "" && e.otherwise != next.otherwise {
+			faults = append(faults, Fault{next.index, "otherwise",
+				"differs from that of " + ruleName(e.index) + ", which names the same table"})
 			break
 		}
 	}
@@ -142,10 +146,10 @@ func (r *Router) clashes(next rule) Faults {
 	return faults
 }
 
-// settle decides what holds for the table as a whole.
-func (t *tableRules) settle() {
+// resolveUnmatched decides how the table treats rows that no rule matches.
+func (t *tableRules) resolveUnmatched() {
 	t.policy = t.rules[0].policy
-	poison := false // of rules that name the table in different ways, one may ignore such rows and another not
+	poison := false // rules that name the table through different patterns may disagree; poison wins
 	for _, r := range t.rules {
 		t.ignore = t.ignore || r.otherwise == "ignore"
 		poison = poison || r.otherwise == "poison"

@@ -11,8 +11,8 @@ var (
 	wholeDocument = new(jsonpath.Path)
 )
 
-// spread makes one header of each member of a JSON object: a string is its text, null a null value, anything else its
-// JSON text. NULL, an empty text, null and [] make none: that is how libraries store an empty map.
+// spread adds one header per member of a JSON object: a string becomes its text, null a null value, and anything else
+// its JSON text. NULL, an empty string, null and [] add none, because libraries store an empty map in those ways.
 func (w *writer) spread(h *boundHeader) {
 	rec, p := w.rec, &h.value.parts[0]
 	from, headers := len(rec.buf), len(rec.Headers)
@@ -36,7 +36,7 @@ func (w *writer) spread(h *boundHeader) {
 		err = errNotObject
 	}
 	if err != nil {
-		rec.Headers, rec.marks = rec.Headers[:headers], rec.marks[:headers]
+		rec.Headers, rec.spans = rec.Headers[:headers], rec.spans[:headers]
 		w.fail(h.field, p.column, ReasonInvalidHeaders, "the column cannot be spread into headers", err)
 	}
 }
@@ -58,6 +58,6 @@ func (w *writer) spreadMember(name, value []byte) error {
 		}
 	}
 	rec.buf = jsonpath.AppendUnquoted(rec.buf, value)
-	w.addHeader(key, mark{from: from, to: len(rec.buf), null: string(value) == "null"})
+	w.addHeader(key, span{from: from, to: len(rec.buf), null: string(value) == "null"})
 	return nil
 }

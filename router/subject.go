@@ -13,7 +13,7 @@ func checkSubject(name []byte) error {
 	if len(name) == 0 || len(name) > maxSubject || string(name) == "." || string(name) == ".." {
 		return errSubject
 	}
-	return attributeText(name)
+	return checkAttribute(name)
 }
 
 // subject sets rec.Subject.

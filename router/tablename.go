@@ -8,8 +8,8 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 )
 
-// TableName names a table of the source server, or as a pattern all those that match it: % in it, also in backquotes, is any run of characters, and _ is
-// itself. Both parts are as the server writes them, without quotes.
+// TableName names a table of the source, or is a pattern for all tables that match it. In a pattern, % matches any run
+// of characters, even inside backquotes, and _ matches only itself. Both parts are unquoted.
 type TableName struct {
 	Schema string
 	Name   string
@@ -33,15 +33,15 @@ func (t TableName) key(foldCase bool) TableName {
 	return TableName{Schema: strings.ToLower(t.Schema), Name: strings.ToLower(t.Name)}
 }
 
-// IsPattern tells whether the name stands for all tables that match it.
+// IsPattern reports whether the name is a pattern.
 func (t TableName) IsPattern() bool { return wildcard.Is(t.Schema) || wildcard.Is(t.Name) }
 
-// Covers tells whether every table that other stands for is one of t's: other is a table that t matches, or a pattern that is nowhere wider.
+// Covers reports whether t matches every table that other matches. Either may be a pattern.
 func (t TableName) Covers(other TableName, fold bool) bool {
 	return wildcard.Match(t.Schema, other.Schema, fold) && wildcard.Match(t.Name, other.Name, fold)
 }
 
-// Watches tells whether a table, or all that a pattern stands for, is among the tables and patterns of names, all as String gives them.
+// Watches reports whether one of names covers table. All are tables or patterns in the form of [TableName.String].
 func Watches(names []string, table string) bool {
 	t, err := ParseTableName(table)
 	return slices.ContainsFunc(names, func(name string) bool {

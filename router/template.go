@@ -17,8 +17,8 @@ type part struct {
 	filters []filter
 }
 
-// parseTemplate compiles text. `{{` and `}}` stand for single braces. A column name that holds a brace, a bar or a backquote stands in
-// backquotes, with a backquote inside doubled; blanks around name and filter do not count.
+// parseTemplate compiles text. `{{` and `}}` are single braces. A column name that contains a brace, a bar or a
+// backquote must be in backquotes, with each backquote doubled. Spaces around names and filters are ignored.
 func parseTemplate(text string) (template, error) {
 	var t template
 	var literal strings.Builder
@@ -56,7 +56,7 @@ func parseTemplate(text string) (template, error) {
 	return t, nil
 }
 
-// String gives the text that compiles to t.
+// String returns the text that compiles to t.
 func (t template) String() string {
 	escape := strings.NewReplacer("{", "{{", "}", "}}")
 	var b strings.Builder
@@ -70,12 +70,12 @@ func (t template) String() string {
 	return b.String()
 }
 
-// single tells whether t is one column and nothing else, which is the form whose NULL stays a null.
+// single reports whether t is one column and nothing else. Only then does a NULL stay null.
 func (t template) single() bool {
 	return len(t.parts) == 1 && t.parts[0].column != ""
 }
 
-// literalOnly gives the text of a template without columns.
+// literalOnly returns the text of a template without columns.
 func (t template) literalOnly() (string, bool) {
 	switch {
 	case len(t.parts) == 0:

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// maxTopic is the longest topic name, in bytes: the broker makes a folder `<topic>-<partition>` of it.
+// maxTopic is the longest topic name, in bytes. The broker names a directory `<topic>-<partition>`.
 const maxTopic = 249
 
 var (
@@ -14,8 +14,8 @@ var (
 	errTopicOwned = errors.New("internal Kafka topic")
 )
 
-// CheckTopic tells whether a broker takes a topic of this name from a producer (the rules of Kafka's Topic.validate, and its internal
-// topics). It does not allocate for a good name.
+// CheckTopic returns an error unless a producer may write to a topic of this name: it must pass Kafka's Topic.validate
+// and not be an internal topic. It does not allocate for a valid name.
 func CheckTopic(name []byte) error {
 	switch {
 	case len(name) == 0:
@@ -51,8 +51,8 @@ func isTopicCharacter(c byte) bool {
 	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '-'
 }
 
-// interner keeps one string for equal bytes, so that a steady set of names costs no allocation. It holds a bounded number: names come
-// from data, and a table with endless different ones must not fill the memory.
+// interner keeps one string per distinct name, so that a steady set of names costs no allocation. It is bounded because
+// names come from rows, and a table with ever new ones must not exhaust memory.
 type interner struct {
 	known map[string]string
 	limit int
@@ -68,7 +68,7 @@ func (n *interner) lookup(b []byte) (string, bool) {
 	return s, ok
 }
 
-// add keeps b. When the room is full, all are forgotten: the names in use come back at one allocation each.
+// add interns b. A full interner is cleared first; the names in use return at one allocation each.
 func (n *interner) add(b []byte) string {
 	if len(n.known) >= n.limit {
 		clear(n.known)

@@ -10,16 +10,16 @@ type TopicUse struct {
 	// Rule is the index in [Options.Rules].
 	Rule  int
 	Table TableName
-	// Topic is the name where the rule has a fixed one, else empty.
+	// Topic is the name if it is fixed, and otherwise empty.
 	Topic string
 	// Template is the rule's topic as written, or the preset's.
 	Template string
-	// Subject is the subject of the rule's schema where that is fixed, else empty.
+	// Subject is the subject of the rule's schema if it is fixed, and otherwise empty.
 	Subject string
 	matches *regexp.Regexp
 }
 
-// Matches tells whether the rule can give a topic of this name.
+// Matches reports whether the rule can produce a topic of this name.
 func (u TopicUse) Matches(name string) bool { return u.matches.MatchString(name) }
 
 // Topics lists the topics of the rules, in their order. Names that come from columns are not known before the rows are.
@@ -55,7 +55,7 @@ func (t template) resolve(table TableName, topic string) string {
 	return b.String()
 }
 
-// pattern matches what the template can give, a column being at least one character.
+// pattern returns a regular expression for every result of t. A column is taken to have at least one character.
 func (t template) pattern() *regexp.Regexp {
 	var b strings.Builder
 	b.WriteByte('^')

@@ -2,25 +2,26 @@ package debezium
 
 import (
 	"errors"
+	"slices"
 	"strings"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
 )
 
-// Finder finds the columns of a table and takes the complaints about them.
+// Finder finds the columns of a table and collects the errors about them.
 type Finder interface {
-	// Column gives the index of the column, or -1 after a complaint of its own: there is none, or its values cannot be read. field is the
-	// key of the configuration.
+	// Column returns the column's index. If the column is missing or cannot be decoded, it records an error and returns
+	// -1. field is the configuration key.
 	Column(field, name string) int
-	// Unsuitable complains that a column does not suit what the field makes of it.
+	// Unsuitable records that a column does not suit the field.
 	Unsuitable(field string, column int, err error)
 }
 
-// Bound is a preset with its columns found in one version of a table. It is for one goroutine.
+// Bound is a Preset with its columns resolved against one version of a table. It is not safe for concurrent use.
 type Bound struct {
 	preset    *Preset
-	name      string // of the envelope's schema, up to the part that the row gives
+	name      string // of the envelope's schema, up to the part that comes from the row
 	id        column
 	key       column
 	payload   column
@@ -37,28 +38,28 @@ type Bound struct {
 	parser  parser
 }
 
-// placed is a column that goes elsewhere under a name.
+// placed is a column of Options.Additional with its alias.
 type placed struct {
 	alias string
 	column
 }
 
-// RowFault says why a part of a record cannot be made.
+// RowFault reports why a part of a record cannot be rendered.
 type RowFault struct {
-	// Field is the key of the configuration, Column the index of the column.
+	// Field is the configuration key; Column is the column's index.
 	Field  string
 	Column int
 	Kind   FaultKind
-	Err    error // of Undecodable, and of InvalidPartition where the bytes are no number
+	Err    error // set for Undecodable, and for InvalidPartition if the bytes are not a number
 }
 
-// FaultKind tells the faults apart.
+// FaultKind classifies a RowFault.
 type FaultKind uint8
 
-// The kinds of faults.
+// The kinds of RowFault.
 const (
 	Missing          FaultKind = iota + 1 // the row image lacks the column
-	Undecodable                           // the bytes are no value of the column
+	Undecodable                           // the bytes are not a value of the column's type
 	NullTopic                             // the column of the topic is NULL
 	InvalidTimestamp                      // the time is before 1970
 	InvalidPartition                      // the number is negative
@@ -74,10 +75,11 @@ var (
 		"fails on others too)")
 )
 
-// Bind finds the columns. What is wrong has been told to f; the Bound is usable only if that is nothing. All that is bound with the same values is for the same
-// goroutine.
+// Bind resolves the columns and reports errors to f. The result is usable only if there were none. All Bounds that
+// share values must be used by one goroutine.
 func (p *Preset) Bind(t *event.Table, f Finder, values *value.Printer) *Bound {
-	b := &Bound{preset: p, values: values, timestamp: -1, partition: -1, columns: t.Columns, name: p.o.TopicPrefix + "." + t.Schema + "." + t.Name + "."}
+	b := &Bound{preset: p, values: values, timestamp: -1, partition: -1, columns: t.Columns,
+		name: p.o.TopicPrefix + "." + t.Schema + "." + t.Name + "."}
 	x := binder{preset: p, table: t, finder: f}
 	b.id = x.converted("debezium.id", p.o.ID, p.header)
 	b.key = x.converted("debezium.key", p.o.Key, p.key)
@@ -120,20 +122,13 @@ type binder struct {
 	finder Finder
 }
 
-// has tells whether a column of Options.Additional is to be looked for.
+// has reports whether to bind a column of Options.Additional. It is false for a missing column that may be ignored.
 func (x *binder) has(name string) bool {
-	if !x.preset.ignoreGone {
-		return true
-	}
-	for i := range x.table.Columns {
-		if strings.EqualFold(x.table.Columns[i].Name, name) {
-			return true
-		}
-	}
-	return false
+	return !x.preset.ignoreMissing ||
+		slices.ContainsFunc(x.table.Columns, func(c event.Column) bool { return strings.EqualFold(c.Name, name) })
 }
 
-// column finds a column, with index -1 where a complaint was made.
+// column finds a column. Its index is -1 if an error was recorded.
 func (x *binder) column(field, name string) column {
 	i := x.finder.Column(field, name)
 	if i < 0 {
@@ -167,18 +162,18 @@ func (x *binder) payload(name string) column {
 // keepScratch is the largest buffer, in bytes, that is kept from one row to the next.
 const keepScratch = 1 << 20
 
-// borrow gives the scratch buffer, empty; it goes back with lend.
+// borrow returns the empty scratch buffer. Return it with release.
 func (b *Bound) borrow() []byte { return b.scratch[:0] }
 
-func (b *Bound) lend(scratch []byte) {
+func (b *Bound) release(scratch []byte) {
 	if cap(scratch) > keepScratch {
 		scratch = nil
 	}
 	b.scratch = scratch
 }
 
-// asItIs tells whether the converter takes over the text or the bytes of the column unchanged, so that they need not be copied twice.
-func (b *Bound) asItIs(c *column, by converter) bool {
+// passesThrough reports whether the converter leaves the column's text or bytes unchanged, which saves a copy.
+func (b *Bound) passesThrough(c *column, by converter) bool {
 	switch c.kind {
 	case kindString, kindJSON, kindZoned:
 		return by == asText || by == asSimple
@@ -188,9 +183,10 @@ func (b *Bound) asItIs(c *column, by converter) bool {
 	return false
 }
 
-// one appends one column by one converter.
-func (b *Bound) one(dst []byte, c *column, by converter, cells []event.Cell) (out []byte, null bool, fault *RowFault) {
-	if b.asItIs(c, by) {
+// convert appends a column in the format of a converter.
+func (b *Bound) convert(dst []byte, c *column, by converter, cells []event.Cell) (out []byte, null bool,
+	fault *RowFault) {
+	if b.passesThrough(c, by) {
 		d, out, fault := b.read(dst, c, cells)
 		return out, d.kind == isNull, fault
 	}
@@ -198,7 +194,7 @@ func (b *Bound) one(dst []byte, c *column, by converter, cells []event.Cell) (ou
 	if fault == nil {
 		dst, null = by.append(dst, c.schema, &d)
 	}
-	b.lend(scratch)
+	b.release(scratch)
 	return dst, null, fault
 }
 
@@ -212,34 +208,35 @@ func (b *Bound) AppendTopic(dst []byte, cells []event.Cell) ([]byte, *RowFault) 
 	default:
 		dst = b.preset.regex.append(dst, d.text)
 	}
-	b.lend(scratch)
+	b.release(scratch)
 	return dst, fault
 }
 
-// AppendKey appends the key, or tells that it is null.
+// AppendKey appends the key, or reports that it is null.
 func (b *Bound) AppendKey(dst []byte, cells []event.Cell) (out []byte, null bool, fault *RowFault) {
-	return b.one(dst, &b.key, b.preset.key, cells)
+	return b.convert(dst, &b.key, b.preset.key, cells)
 }
 
-// Headers is the number of headers.
+// Headers returns the number of headers.
 func (b *Bound) Headers() int { return len(b.preset.context) + 1 + len(b.headers) }
 
-// AppendHeader appends the value of header i, from 0, or tells that it is null.
-func (b *Bound) AppendHeader(dst []byte, i int, cells []event.Cell) (name string, out []byte, null bool, fault *RowFault) {
+// AppendHeader appends the value of header i, counted from 0, or reports that it is null.
+func (b *Bound) AppendHeader(dst []byte, i int, cells []event.Cell) (name string, out []byte, null bool,
+	fault *RowFault) {
 	if i < len(b.preset.context) {
 		h := &b.preset.context[i]
 		return h.name, append(dst, h.value...), false, nil
 	}
 	if i -= len(b.preset.context); i == 0 {
-		out, null, fault = b.one(dst, &b.id, b.preset.header, cells)
+		out, null, fault = b.convert(dst, &b.id, b.preset.header, cells)
 		return "id", out, null, fault
 	}
 	h := &b.headers[i-1]
-	out, null, fault = b.one(dst, &h.column, b.preset.header, cells)
+	out, null, fault = b.convert(dst, &h.column, b.preset.header, cells)
 	return h.alias, out, null, fault
 }
 
-// ValueSize gives the room that a large value should have at once, 0 where growing does not matter.
+// ValueSize returns the capacity to reserve for a large value, or 0 if the value is small.
 func (b *Bound) ValueSize(cells []event.Cell) int {
 	const large = 64 << 10
 	size := len(cells[b.payload.index].Raw)
@@ -249,9 +246,9 @@ func (b *Bound) ValueSize(cells []event.Cell) int {
 	return size + size/64
 }
 
-// AppendValue appends the value, or tells that it is null.
+// AppendValue appends the value, or reports that it is null.
 func (b *Bound) AppendValue(dst []byte, cells []event.Cell) (out []byte, null bool, fault *RowFault) {
-	if b.asItIs(&b.payload, b.preset.value) && !b.preset.o.ExpandJSON && len(b.preset.envelope) == 0 {
+	if b.passesThrough(&b.payload, b.preset.value) && !b.preset.o.ExpandJSON && len(b.preset.envelope) == 0 {
 		d, out, fault := b.read(dst, &b.payload, cells)
 		if b.preset.o.TombstoneOnEmpty && d.kind == isText && blank(d.text) {
 			return dst, true, fault
@@ -260,14 +257,14 @@ func (b *Bound) AppendValue(dst []byte, cells []event.Cell) (out []byte, null bo
 	}
 	d, scratch, fault := b.read(b.borrow(), &b.payload, cells)
 	if fault != nil {
-		b.lend(scratch)
+		b.release(scratch)
 		return dst, false, fault
 	}
 	schema := b.payload.schema
 	if d.kind == isText && b.preset.o.ExpandJSON {
 		switch root, s := b.parser.expand(d.text, b.preset.o.JSONNull == "optional_bytes"); {
 		case root == nil:
-		case root.kind == nodeArray: // an empty one, of which the text is kept, and no schema
+		case root.kind == nodeArray: // an empty array keeps its text and has no schema
 			if len(b.envelope) == 0 {
 				schema = ""
 			}
@@ -283,7 +280,7 @@ func (b *Bound) AppendValue(dst []byte, cells []event.Cell) (out []byte, null bo
 	default:
 		dst, null = b.preset.value.append(dst, schema, &d)
 	}
-	b.lend(scratch)
+	b.release(scratch)
 	b.parser.forget()
 	return dst, null, fault
 }
@@ -331,7 +328,8 @@ func (b *Bound) wrap(dst, scratch []byte, payload *datum, cells []event.Cell) (o
 }
 
 // envelopeSchema appends the schema of the envelope. Its name holds the row's value of the route column.
-func (b *Bound) envelopeSchema(dst, scratch []byte, payload *datum, cells []event.Cell) (out, _ []byte, fault *RowFault) {
+func (b *Bound) envelopeSchema(dst, scratch []byte, payload *datum, cells []event.Cell) (out, _ []byte,
+	fault *RowFault) {
 	dst = append(dst, `{"schema":{"type":"struct","fields":[`...)
 	if payload.kind == isStruct {
 		dst = payload.schema.append(dst)
@@ -353,7 +351,7 @@ func (b *Bound) envelopeSchema(dst, scratch []byte, payload *datum, cells []even
 	return append(dst, `},"payload":`...), scratch, nil
 }
 
-// Timestamp gives the record's time in milliseconds since 1970 UTC; ok is false where the commit's time counts.
+// Timestamp returns the record's time in milliseconds since 1970 UTC. ok is false if the commit time applies.
 func (b *Bound) Timestamp(cells []event.Cell) (millis int64, ok bool, fault *RowFault) {
 	if b.timestamp < 0 {
 		return 0, false, nil
@@ -379,7 +377,7 @@ func (b *Bound) Timestamp(cells []event.Cell) (millis int64, ok bool, fault *Row
 	return millis, true, nil
 }
 
-// Partition gives the partition that the row asks for; ok is false where the partitioner chooses.
+// Partition returns the row's partition. ok is false if the partitioner chooses.
 func (b *Bound) Partition(cells []event.Cell) (partition int32, ok bool, fault *RowFault) {
 	if b.partition < 0 {
 		return 0, false, nil
@@ -395,7 +393,7 @@ func (b *Bound) Partition(cells []event.Cell) (partition int32, ok bool, fault *
 	return int32(n), true, nil
 }
 
-// cell gives a cell with a value, or nil for NULL and for a fault.
+// cell returns a cell that has a value. It returns nil for NULL and with an error.
 func (b *Bound) cell(field string, index int, cells []event.Cell) (*event.Cell, *RowFault) {
 	switch cells[index].State {
 	case event.CellValue:

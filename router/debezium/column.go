@@ -22,10 +22,10 @@ type column struct {
 	col    *event.Column
 	kind   kind
 	schema string // its text without the closing brace
-	field  string // where the rules use it, for faults
+	field  string // the configuration key, for errors
 }
 
-// kind is how a column comes to Kafka Connect.
+// kind is a column's type in Kafka Connect.
 type kind uint8
 
 const (
@@ -52,7 +52,7 @@ const (
 // logical is a schema of Kafka Connect: its type and, for a logical one, name, version and parameters.
 type logical struct{ typ, name, parameters string }
 
-// columnOf decides how a column comes to Kafka Connect.
+// columnOf returns a column with its Kafka Connect type and schema.
 func (p *Preset) columnOf(index int, c *event.Column, field string) (column, error) {
 	out := column{index: index, col: c, field: field}
 	k, l, err := p.kindOf(c)
@@ -89,7 +89,8 @@ func (p *Preset) kindOf(c *event.Column) (kind, logical, error) {
 		return kindInt32, logical{typ: "int32"}, nil
 	case event.ColumnLongLong:
 		if c.Unsigned && p.o.UnsignedBigint == "precise" {
-			return kindUnsigned, logical{"bytes", "org.apache.kafka.connect.data.Decimal", `"scale":"0","connect.decimal.precision":"20"`}, nil
+			const parameters = `"scale":"0","connect.decimal.precision":"20"`
+			return kindUnsigned, logical{"bytes", "org.apache.kafka.connect.data.Decimal", parameters}, nil
 		}
 		return kindInt64, logical{typ: "int64"}, nil
 	case event.ColumnFloat:
@@ -138,7 +139,7 @@ func (p *Preset) kindOf(c *event.Column) (kind, logical, error) {
 	return 0, logical{}, fmt.Errorf("the preset debezium does not read columns of type %s", c.Type)
 }
 
-// allowedOf gives the members of an ENUM or SET, joined by commas, as a JSON string.
+// allowedOf returns the members of an ENUM or SET, joined by commas, as a JSON string.
 func allowedOf(c *event.Column) ([]byte, error) {
 	var all []byte
 	raw := make([]byte, 8)
@@ -159,17 +160,18 @@ func allowedOf(c *event.Column) ([]byte, error) {
 	return appendJSONString(nil, all), nil
 }
 
-// isString tells whether the value is a string for Kafka Connect.
+// isString reports whether the value is a string for Kafka Connect.
 func (p *Preset) isString(c *column) bool {
-	return c.kind == kindString || c.kind == kindJSON || c.kind == kindZoned || c.kind == kindBytes && p.o.Binary != "bytes"
+	return c.kind == kindString || c.kind == kindJSON || c.kind == kindZoned ||
+		c.kind == kindBytes && p.o.Binary != "bytes"
 }
 
-// isBytes tells whether the value is bytes for Kafka Connect.
+// isBytes reports whether the value is bytes for Kafka Connect.
 func (p *Preset) isBytes(c *column) bool {
 	return c.kind == kindBits || c.kind == kindBytes && p.o.Binary == "bytes"
 }
 
-// read gives the value of the column. Its bytes go to scratch, which comes back grown, and live until that is used again.
+// read returns the column's value and the grown scratch. The value's bytes are valid until scratch is reused.
 func (b *Bound) read(scratch []byte, c *column, cells []event.Cell) (d datum, _ []byte, fault *RowFault) {
 	cell := &cells[c.index]
 	switch cell.State {
@@ -269,7 +271,7 @@ func (b *Bound) valueOf(d *datum, scratch []byte, c *column, raw []byte) (out []
 	return out, nil
 }
 
-// decimal makes a BigDecimal of the plain text in d.
+// decimal converts the plain text in d to a BigDecimal.
 func decimal(d *datum, out []byte, c *column) []byte {
 	scale := 0
 	if c.kind == kindDecimal {
@@ -289,7 +291,7 @@ func decimal(d *datum, out []byte, c *column) []byte {
 	return out
 }
 
-// twosComplement gives the shortest big-endian form, as Java's BigInteger.toByteArray.
+// twosComplement returns the shortest big-endian form, as Java's BigInteger.toByteArray.
 func twosComplement(n *big.Int) []byte {
 	if n.Sign() >= 0 {
 		b := n.Bytes()
@@ -299,14 +301,11 @@ func twosComplement(n *big.Int) []byte {
 		return b
 	}
 	size := (new(big.Int).Not(n).BitLen())/8 + 1
-	b := new(big.Int).Add(n, new(big.Int).Lsh(big.NewInt(1), uint(8*size))).Bytes()
-	for len(b) < size {
-		b = append([]byte{0xff}, b...)
-	}
-	return b
+	return new(big.Int).Add(n, new(big.Int).Lsh(big.NewInt(1), uint(8*size))).Bytes()
 }
 
-// appendBigDecimal appends what BigDecimal.toString gives: the plain text unless the number begins more than six places behind the point.
+// appendBigDecimal appends the result of BigDecimal.toString: the plain text, unless the first digit is more than six
+// places after the point.
 func appendBigDecimal(dst []byte, n *big.Int, scale int, plain []byte) []byte {
 	digits := new(big.Int).Abs(n).String()
 	exponent := len(digits) - 1 - scale
@@ -337,7 +336,7 @@ func appendFloating(dst []byte, c *column, raw []byte) ([]byte, error) {
 	return dst, value.ErrMalformed
 }
 
-// dateTime reads DATE and DATETIME. One with a zero part is NULL where the column allows that, else the first of January 1970.
+// dateTime reads a DATE or DATETIME. One with a zero part becomes NULL if the column is nullable, else 1970-01-01.
 func (p *Preset) dateTime(d *datum, scratch []byte, c *column, raw []byte) ([]byte, error) {
 	micros, isDate, err := instant(c.col, raw)
 	switch {
@@ -359,8 +358,8 @@ func (p *Preset) dateTime(d *datum, scratch []byte, c *column, raw []byte) ([]by
 	return scratch, nil
 }
 
-// instant gives the microseconds since 1970 of a DATE or DATETIME; isDate is false, and micros 0, where year, month or day are zero. A day
-// that its month does not have is an error, as it is for Debezium.
+// instant returns a DATE or DATETIME in microseconds since 1970. If the year, month or day is zero, it returns 0 and
+// false. A day that its month does not have is an error, as in Debezium.
 func instant(c *event.Column, raw []byte) (micros int64, isDate bool, err error) {
 	var year, month, day uint64
 	switch {
@@ -387,7 +386,8 @@ func floorDiv(n, by int64) int64 {
 	return q
 }
 
-// appendZoned appends a TIMESTAMP as ISO text in UTC with the column's digits of fraction. The zero date is the first of January 1970.
+// appendZoned appends a TIMESTAMP as ISO 8601 in UTC, with the column's fractional digits. The zero date becomes
+// 1970-01-01.
 func appendZoned(dst []byte, c *event.Column, raw []byte) ([]byte, error) {
 	micros, err := value.TimeMicros(c, raw)
 	if errors.Is(err, value.ErrNoInstant) {

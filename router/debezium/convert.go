@@ -28,7 +28,7 @@ const (
 	isStruct            // an expanded document
 )
 
-// converter makes bytes of a datum, as one of Kafka Connect's converters does.
+// converter serializes a datum as one of Kafka Connect's converters does.
 type converter uint8
 
 const (
@@ -39,9 +39,11 @@ const (
 	asRaw                     // BinaryDataConverter
 )
 
-var converters = map[string]converter{"string": asText, "simple": asSimple, "json": asJSON, "json-with-schema": asSchema, "binary": asRaw}
+var converters = map[string]converter{"string": asText, "simple": asSimple, "json": asJSON,
+	"json-with-schema": asSchema, "binary": asRaw}
 
-// append appends d, or tells that it is null. schema is the text of its schema without the closing brace; an empty one is null.
+// append appends d, or reports that it is null. schema is the text of d's schema without the closing brace; an empty
+// one is written as null.
 func (c converter) append(dst []byte, schema string, d *datum) (out []byte, null bool) {
 	switch c {
 	case asJSON:
@@ -67,7 +69,7 @@ func (c converter) append(dst []byte, schema string, d *datum) (out []byte, null
 	return appendText(dst, d), false
 }
 
-// appendText appends what Java's toString gives. For bytes that is the name of an object, so Bind refuses them.
+// appendText appends the result of Java's toString. For bytes that would be an object's name, so Bind refuses them.
 func appendText(dst []byte, d *datum) []byte {
 	if d.kind == isStruct {
 		return d.root.appendText(dst, d.schema)
@@ -75,7 +77,7 @@ func appendText(dst []byte, d *datum) []byte {
 	return append(dst, d.text...)
 }
 
-// appendJSON appends what the JsonConverter gives, without a schema.
+// appendJSON appends the JsonConverter's output without a schema.
 func appendJSON(dst []byte, d *datum) []byte {
 	switch d.kind {
 	case isNull:
@@ -92,8 +94,8 @@ func appendJSON(dst []byte, d *datum) []byte {
 	return append(dst, d.text...)
 }
 
-// appendJSONString appends s as Jackson writes it: control characters with upper-case digits, characters beyond the basic plane as two
-// escapes, all others as they are.
+// appendJSONString appends s as Jackson writes it. Escapes have upper-case digits, and characters outside the Basic
+// Multilingual Plane become surrogate pairs.
 func appendJSONString(dst, s []byte) []byte {
 	const hex = "0123456789ABCDEF"
 	dst = append(dst, '"')
@@ -129,10 +131,10 @@ func appendJSONString(dst, s []byte) []byte {
 	return append(append(dst, s[from:]...), '"')
 }
 
-// shortEscape holds what stands behind the backslash where it is one character.
+// shortEscape holds the character after the backslash for bytes that have a short escape.
 var shortEscape = [256]byte{'\b': 'b', '\t': 't', '\n': 'n', '\f': 'f', '\r': 'r', '"': '"', '\\': '\\'}
 
-// blank tells whether nothing is left of s in Java's String.trim.
+// blank reports whether Java's String.trim leaves nothing of s.
 func blank(s []byte) bool {
 	for _, c := range s {
 		if c > ' ' {

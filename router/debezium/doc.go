@@ -1,9 +1,10 @@
-// Package debezium makes of an outbox row what Debezium's MySQL connector with the Outbox Event Router makes of it: topic, key, value,
-// headers, timestamp and partition, byte for byte as release 3.6.1 with the converters of Kafka Connect.
+// Package debezium converts an outbox row as Debezium's MySQL connector and Outbox Event Router do. The topic, key,
+// value, headers, timestamp and partition match release 3.6.1 with Kafka Connect's converters, byte for byte.
 //
-// [New] checks the options, which have the router's meaning under names of this project. [Preset.Bind] finds their columns in one version
-// of a table. The methods of [Bound] append one part of a record each.
+// [New] validates the options, which are the Event Router's under this project's names. [Preset.Bind] resolves their
+// columns against one version of a table. Each method of [Bound] returns one part of a record.
 //
-// Where Debezium loses data, halts for good or depends on what ran before, this package differs on purpose; golden_test.go lists the cases
-// with the reasons. It is pure, and knows nothing of rules, records and what becomes of a row that cannot be published.
+// The package differs on purpose where Debezium loses data, halts permanently or depends on earlier rows;
+// golden_test.go lists these cases with the reasons. It is pure, and knows nothing of rules, records or the poison
+// policy.
 package debezium

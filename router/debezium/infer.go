@@ -5,7 +5,7 @@ type schema struct {
 	typ    string
 	name   string // of a struct, may be empty
 	fields []schemaField
-	width  int     // bytes of the names of the fields, about
+	width  int     // approximate size of the field names, in bytes
 	items  *schema // of an array
 }
 
@@ -29,22 +29,23 @@ var (
 	schemaBytes   = &schema{typ: "bytes"}
 )
 
-// inference makes schemas of documents by the router's rules.
+// inference infers the schemas of documents by the Event Router's rules.
 type inference struct {
 	keepNull bool
-	// room is how many bytes of names may still come out. Objects of one array have all fields of each other, which can make a small document
-	// endless; one that names its fields itself does not run out of it.
-	room int
+	// budget is how many more bytes of field names the output may have. Each object in an array gets the fields of all the
+	// others, so a small document can expand enormously. A document that spells out its fields never exhausts it.
+	budget int
 }
 
-// take tells whether there is room for one more object of the schema.
-func (in *inference) take(s *schema) bool {
-	in.room -= s.width
-	return in.room >= 0
+// spend charges one object of the schema to the budget and reports whether it fits.
+func (in *inference) spend(s *schema) bool {
+	in.budget -= s.width
+	return in.budget >= 0
 }
 
-// of gives the schema of a value, nil for one that is left out; ok is false when the document cannot have one. name is that of a struct.
-func (in *inference) of(name string, n *node) (s *schema, ok bool) {
+// schemaOf returns the schema of a value, or nil if the value is omitted. ok is false if the document cannot have a
+// schema. name is used for a struct.
+func (in *inference) schemaOf(name string, n *node) (s *schema, ok bool) {
 	switch n.kind {
 	case nodeString:
 		return schemaString, true
@@ -77,7 +78,7 @@ func (in *inference) of(name string, n *node) (s *schema, ok bool) {
 		if name != "" {
 			full = name + "." + full
 		}
-		field, ok := in.of(full, m)
+		field, ok := in.schemaOf(full, m)
 		if !ok || field != nil && len(m.name) == 0 { // Kafka Connect has no field without a name
 			return nil, false
 		}
@@ -88,8 +89,8 @@ func (in *inference) of(name string, n *node) (s *schema, ok bool) {
 	return s, true
 }
 
-// items gives the schema of an array's elements: that of the first that is not null, or of objects the fields of all. Whether all elements
-// are of one kind is for fits to see.
+// items returns the schema of an array's elements: that of the first non-null one or, for objects, the union of their
+// fields. fits checks that all elements have the same type.
 func (in *inference) items(name string, array *node) (s *schema, ok bool) {
 	var first *node
 	for _, m := range array.members {
@@ -102,32 +103,32 @@ func (in *inference) items(name string, array *node) (s *schema, ok bool) {
 		return schemaBytes, in.keepNull
 	}
 	if first.kind != nodeObject {
-		s, ok = in.of("", first)
+		s, ok = in.schemaOf("", first)
 		return s, ok && s != nil
 	}
 	for _, m := range array.members {
 		if m.kind != nodeObject {
 			continue
 		}
-		one, ok := in.of(name, m)
+		one, ok := in.schemaOf(name, m)
 		if !ok {
 			return nil, false
 		}
-		if s = merge(s, one); !in.take(s) {
+		if s = merge(s, one); !in.spend(s) {
 			return nil, false
 		}
 	}
 	return s, true
 }
 
-// merge gives a struct with the fields of both. A field of both keeps its first schema, unless that was made of a null.
+// merge returns a struct with the fields of both. A shared field keeps its first schema, unless that came from a null.
 func merge(a, b *schema) *schema {
 	if a == nil {
 		return b
 	}
 	next, known := 0, len(a.fields)
 	for _, f := range b.fields {
-		// Objects mostly have their fields in one order: the search begins behind the field found last.
+		// Objects usually list their fields in the same order, so start after the last match.
 		at := -1
 		for i := range known {
 			if k := (next + i) % known; string(a.fields[k].name) == string(f.name) {
@@ -147,7 +148,7 @@ func merge(a, b *schema) *schema {
 	return a
 }
 
-// fits tells whether the value is one of the schema, as Kafka Connect checks it.
+// fits reports whether the value conforms to the schema, as Kafka Connect checks it.
 func (in *inference) fits(n *node, s *schema) bool {
 	switch n.kind {
 	case nodeNull:
@@ -173,7 +174,7 @@ func (in *inference) fits(n *node, s *schema) bool {
 		}
 		return true
 	case nodeObject:
-		if s.typ != "struct" || !in.take(s) {
+		if s.typ != "struct" || !in.spend(s) {
 			return false
 		}
 		next := 0

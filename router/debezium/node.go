@@ -30,8 +30,8 @@ const (
 	nodeObject
 )
 
-// member finds a member of an object. It begins at next and leaves there the place behind what it found: fields are asked for in the order
-// of the members.
+// member finds a member of an object. It starts at *next and advances it past the match, because fields are usually
+// requested in the members' order.
 func (n *node) member(name []byte, next *int) *node {
 	for range n.members {
 		if *next >= len(n.members) {
@@ -46,7 +46,7 @@ func (n *node) member(name []byte, next *int) *node {
 	return nil
 }
 
-// appendJSON appends what the JsonConverter makes of the value. Fields of the schema that an object lacks are null.
+// appendJSON appends the JsonConverter's output. Fields of the schema that an object lacks are null.
 func (n *node) appendJSON(dst []byte, s *schema) []byte {
 	switch n.kind {
 	case nodeString:
@@ -80,7 +80,7 @@ func (n *node) appendJSON(dst []byte, s *schema) []byte {
 	return n.appendScalar(dst)
 }
 
-// appendText appends what Java's toString gives for the value. Fields that are null are left out.
+// appendText appends the result of Java's toString. Null fields are omitted.
 func (n *node) appendText(dst []byte, s *schema) []byte {
 	switch n.kind {
 	case nodeString:

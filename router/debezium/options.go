@@ -1,73 +1,75 @@
 package debezium
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 )
 
-// Options are the options of the Outbox Event Router, of the converters and of the connector, as far as they shape a record. Empty means
-// Debezium's default.
+// Options are those options of the Outbox Event Router, the converters and the connector that affect a record. An empty
+// field means Debezium's default.
 type Options struct {
-	// ID, Key and Payload name columns: id, aggregateid and payload.
+	// ID, Key and Payload name columns. The defaults are id, aggregateid and payload.
 	ID, Key, Payload string
-	// Timestamp names a DATETIME column of the record's time. Empty takes the time of the commit.
+	// Timestamp names a DATETIME column that holds the record's time. Empty means the commit time.
 	Timestamp string
-	// RouteBy names the column that makes the topic: aggregatetype.
+	// RouteBy names the column that determines the topic. The default is aggregatetype.
 	RouteBy string
-	// TopicRegex is a Java pattern that has to match the whole value, TopicReplacement what its first match becomes; a value that does not
-	// match is the topic as it is. The defaults are `(?<routedByValue>.*)` and `outbox.event.${routedByValue}`.
+	// TopicRegex is a Java pattern. If it matches the whole value, its first match is replaced by TopicReplacement;
+	// otherwise the value itself is the topic. The defaults are `(?<routedByValue>.*)` and
+	// `outbox.event.${routedByValue}`.
 	TopicRegex, TopicReplacement string
-	// Additional are columns placed elsewhere, each `column:placement[:alias]` with placement header, envelope or partition.
+	// Additional lists more columns as `column:placement[:alias]`. The placement is header, envelope or partition.
 	Additional []string
-	// AdditionalMissing says what a column of Additional is that the table lacks: error or ignore.
+	// AdditionalMissing says how to treat a column of Additional that the table lacks: error or ignore.
 	AdditionalMissing string
-	// ExpandJSON parses a payload that is text of a JSON object and publishes its structure.
+	// ExpandJSON parses a payload that holds a JSON object and publishes its structure.
 	ExpandJSON bool
 	// JSONNull says what an expanded null becomes: ignore leaves it out, optional_bytes keeps it.
 	JSONNull string
-	// TombstoneOnEmpty makes a null value of an empty, blank or NULL payload.
+	// TombstoneOnEmpty publishes an empty, blank or NULL payload as a null value.
 	TombstoneOnEmpty bool
-	// KeyConverter and ValueConverter are string, json, json-with-schema or, for the value, binary. HeaderConverter is simple, string, json
-	// or json-with-schema.
+	// KeyConverter and ValueConverter are string, json, json-with-schema or, for the value, binary. HeaderConverter is
+	// simple, string, json or json-with-schema.
 	KeyConverter, ValueConverter, HeaderConverter string
 	// NoContextHeaders leaves out the four headers that name the connector.
 	NoContextHeaders bool
-	// TopicPrefix is the connector's topic.prefix: a context header, and the beginning of the names of envelope schemas.
+	// TopicPrefix is the connector's topic.prefix. It is a context header, and starts the names of envelope schemas.
 	TopicPrefix string
-	// RunID is the context header that Debezium draws anew at each start of a task, a UUID of version 7.
+	// RunID is the context header that Debezium generates each time a task starts: a version 7 UUID.
 	RunID string
 	// Binary is the form of binary columns: bytes, base64, base64-url-safe or hex.
 	Binary string
 	// UnsignedBigint is the form of BIGINT UNSIGNED: long, where values above 2^63-1 are negative, or precise.
 	UnsignedBigint string
-	// JSONText is the text of JSON columns: debezium, as the connector writes it when it reads the binlog, or mysql, as SELECT prints it and
-	// as Debezium's snapshots have it.
+	// JSONText is the format of JSON columns: debezium, as the connector writes them from the binlog, or mysql, as SELECT
+	// and Debezium's snapshots do.
 	JSONText string
-	// NoPositionHeader leaves out the relay's own header. It is for the router.
+	// NoPositionHeader omits the relay's own header. Package router applies it.
 	NoPositionHeader bool
 }
 
-// Fault is one mistake in the options.
+// Fault is one error in the options.
 type Fault struct {
-	// Field is the key of the configuration, such as `topic_regex`.
+	// Field is the configuration key, such as `topic_regex`.
 	Field string
-	// Text explains it, in a sentence without a full stop.
+	// Text is the message, without a final period.
 	Text string
 }
 
-// Preset is checked options. It serves any number of Bounds.
+// Preset holds validated options. Any number of Bounds may share it.
 type Preset struct {
-	o          Options
-	regex      *pattern
-	headers    []placement
-	envelope   []placement
-	partition  string
-	key        converter
-	value      converter
-	header     converter
-	context    []contextHeader
-	ignoreGone bool
+	o             Options
+	regex         *pattern
+	headers       []placement
+	envelope      []placement
+	partition     string
+	key           converter
+	value         converter
+	header        converter
+	context       []contextHeader
+	ignoreMissing bool
 }
 
 // placement is a column of Options.Additional.
@@ -79,7 +81,7 @@ type contextHeader struct{ name, value string }
 // payloadField is the payload's name in an envelope.
 const payloadField = "payload"
 
-// New checks the options; with faults the Preset is nil.
+// New validates the options. The Preset is nil if there are errors.
 func New(o Options) (*Preset, []Fault) {
 	p := &Preset{o: o}
 	var faults []Fault
@@ -94,7 +96,7 @@ func New(o Options) (*Preset, []Fault) {
 			fault(field, "%q is not one of %s", *word, strings.Join(allowed, ", "))
 		}
 	}
-	p.fillIn()
+	p.setDefaults()
 	choice("additional_missing", &p.o.AdditionalMissing, "error", "ignore")
 	choice("json_null", &p.o.JSONNull, "ignore", "optional_bytes")
 	choice("key_converter", &p.o.KeyConverter, "string", "json", "json-with-schema")
@@ -103,8 +105,9 @@ func New(o Options) (*Preset, []Fault) {
 	choice("binary", &p.o.Binary, "bytes", "base64", "base64-url-safe", "hex")
 	choice("bigint_unsigned", &p.o.UnsignedBigint, "long", "precise")
 	choice("json_text", &p.o.JSONText, "debezium", "mysql")
-	p.ignoreGone = p.o.AdditionalMissing == "ignore"
-	p.key, p.value, p.header = converters[p.o.KeyConverter], converters[p.o.ValueConverter], converters[p.o.HeaderConverter]
+	p.ignoreMissing = p.o.AdditionalMissing == "ignore"
+	p.key, p.value = converters[p.o.KeyConverter], converters[p.o.ValueConverter]
+	p.header = converters[p.o.HeaderConverter]
 	p.placements(fault)
 	if p.value == asRaw && len(p.envelope) > 0 {
 		fault("value_converter", "binary takes the payload alone, and additional places columns beside it")
@@ -131,19 +134,11 @@ func New(o Options) (*Preset, []Fault) {
 	return p, nil
 }
 
-// fillIn sets the names that are not given.
-func (p *Preset) fillIn() {
-	for _, d := range []struct {
-		word     *string
-		fallback string
-	}{
-		{&p.o.ID, "id"}, {&p.o.Key, "aggregateid"}, {&p.o.Payload, "payload"}, {&p.o.RouteBy, "aggregatetype"},
-		{&p.o.TopicRegex, defaultRegex}, {&p.o.TopicReplacement, "outbox.event.${routedByValue}"},
-	} {
-		if *d.word == "" {
-			*d.word = d.fallback
-		}
-	}
+func (p *Preset) setDefaults() {
+	o := &p.o
+	o.ID, o.Key, o.Payload = cmp.Or(o.ID, "id"), cmp.Or(o.Key, "aggregateid"), cmp.Or(o.Payload, "payload")
+	o.RouteBy, o.TopicRegex = cmp.Or(o.RouteBy, "aggregatetype"), cmp.Or(o.TopicRegex, defaultRegex)
+	o.TopicReplacement = cmp.Or(o.TopicReplacement, "outbox.event.${routedByValue}")
 }
 
 // placements reads Options.Additional.
@@ -166,7 +161,8 @@ func (p *Preset) placements(fault func(field, format string, args ...any)) {
 		case "header":
 			p.headers = append(p.headers, one)
 		case "envelope":
-			if one.alias == payloadField || slices.ContainsFunc(p.envelope, func(o placement) bool { return o.alias == one.alias }) {
+			if one.alias == payloadField ||
+				slices.ContainsFunc(p.envelope, func(o placement) bool { return o.alias == one.alias }) {
 				fault(field, "the envelope has a field %q already", one.alias)
 			}
 			p.envelope = append(p.envelope, one)
@@ -187,7 +183,7 @@ func (p *Preset) contextValue(text string) string {
 	return string(out)
 }
 
-// HeaderNames are the names that columns give to headers.
+// HeaderNames returns the names of the headers in Options.Additional.
 func (p *Preset) HeaderNames() []string {
 	names := make([]string, len(p.headers))
 	for i, h := range p.headers {
@@ -196,13 +192,13 @@ func (p *Preset) HeaderNames() []string {
 	return names
 }
 
-// PositionHeader tells whether the relay adds its own header.
+// PositionHeader reports whether the relay adds its own header.
 func (p *Preset) PositionHeader() bool { return !p.o.NoPositionHeader }
 
-// Topic describes the topics for people.
+// Topic returns a human-readable description of the topics.
 func (p *Preset) Topic() string { return p.o.TopicReplacement }
 
-// TopicPattern is a regular expression of Go that matches every topic that the preset can give.
+// TopicPattern returns a Go regular expression that matches every topic that the preset can produce.
 func (p *Preset) TopicPattern() string {
 	if !p.regex.all { // a value that does not match is a topic too
 		return "^.+$"

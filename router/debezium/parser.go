@@ -13,21 +13,23 @@ const (
 	maxName   = 50_000
 )
 
-// maxNodes bounds the memory of one document, about 150 MiB: one with more values is not expanded, where Debezium would try.
+// maxNodes bounds the memory of one document to about 150 MiB. A document with more values is not expanded, although
+// Debezium would try.
 const maxNodes = 1 << 20
 
-// parser reads JSON as Jackson does, from a text that begins with a brace or a bracket. What stands behind the document is ignored.
+// parser reads JSON as Jackson does, from text that starts with a brace or a bracket. It ignores text after the
+// document.
 type parser struct {
 	text  []byte
 	at    int
 	nodes int
 }
 
-// forget lets go of the text.
+// forget drops the reference to the text.
 func (p *parser) forget() { p.text = nil }
 
-// expand parses a payload and infers its schema. root is nil for a payload that is published as it is: other text, a damaged document, or
-// one that the schemas of Kafka Connect cannot hold. An array is returned only if it is empty.
+// expand parses a payload and infers its schema. root is nil if the payload is to be published unchanged: it is not a
+// valid document, or Kafka Connect's schemas cannot describe it. An array is returned only if it is empty.
 func (p *parser) expand(text []byte, keepNull bool) (root *node, s *schema) {
 	if len(text) == 0 || text[0] != '{' && text[0] != '[' {
 		return nil, nil
@@ -42,15 +44,15 @@ func (p *parser) expand(text []byte, keepNull bool) (root *node, s *schema) {
 		}
 		return root, nil
 	}
-	in := inference{keepNull: keepNull, room: 1<<20 + 4*len(text)}
-	s, ok := in.of(payloadField, root)
+	in := inference{keepNull: keepNull, budget: 1<<20 + 4*len(text)}
+	s, ok := in.schemaOf(payloadField, root)
 	if !ok || !in.fits(root, s) {
 		return nil, nil
 	}
 	return root, s
 }
 
-func (p *parser) blanks() {
+func (p *parser) skipSpace() {
 	for p.at < len(p.text) {
 		switch p.text[p.at] {
 		case ' ', '\t', '\n', '\r':
@@ -68,12 +70,12 @@ func (p *parser) peek() byte {
 	return 0
 }
 
-// value reads one value, nil for damage.
+// value reads one value. It returns nil if the value is invalid.
 func (p *parser) value(depth int) *node {
 	if p.nodes++; p.nodes > maxNodes {
 		return nil
 	}
-	p.blanks()
+	p.skipSpace()
 	switch c := p.peek(); {
 	case c == '{' && depth < maxDepth:
 		return p.object(depth)
@@ -106,7 +108,7 @@ var words = []struct {
 func (p *parser) array(depth int) *node {
 	n := &node{kind: nodeArray}
 	p.at++
-	if p.blanks(); p.peek() == ']' {
+	if p.skipSpace(); p.peek() == ']' {
 		p.at++
 		return n
 	}
@@ -116,7 +118,7 @@ func (p *parser) array(depth int) *node {
 			return nil
 		}
 		n.members = append(n.members, m)
-		switch p.blanks(); p.peek() {
+		switch p.skipSpace(); p.peek() {
 		case ',':
 			p.at++
 		case ']':
@@ -128,22 +130,22 @@ func (p *parser) array(depth int) *node {
 	}
 }
 
-// object reads an object. Of members with one name the last counts, at the place of the first.
+// object reads an object. A repeated name keeps its first position and its last value.
 func (p *parser) object(depth int) *node {
 	n := &node{kind: nodeObject}
 	p.at++
-	if p.blanks(); p.peek() == '}' {
+	if p.skipSpace(); p.peek() == '}' {
 		p.at++
 		return n
 	}
-	var known places
+	var known memberIndex
 	for {
-		p.blanks()
+		p.skipSpace()
 		if p.peek() != '"' {
 			return nil
 		}
 		name, ok := p.string()
-		if p.blanks(); !ok || len(name) > maxName || p.peek() != ':' {
+		if p.skipSpace(); !ok || len(name) > maxName || p.peek() != ':' {
 			return nil
 		}
 		p.at++
@@ -157,7 +159,7 @@ func (p *parser) object(depth int) *node {
 		} else {
 			n.members = append(n.members, m)
 		}
-		switch p.blanks(); p.peek() {
+		switch p.skipSpace(); p.peek() {
 		case ',':
 			p.at++
 		case '}':
@@ -169,10 +171,10 @@ func (p *parser) object(depth int) *node {
 	}
 }
 
-// places finds members of an object that grows, by a map once there are many.
-type places struct{ byName map[string]int }
+// memberIndex finds the members of a growing object. It switches to a map once there are many.
+type memberIndex struct{ byName map[string]int }
 
-func (p *places) find(members []*node, name []byte) int {
+func (p *memberIndex) find(members []*node, name []byte) int {
 	const few = 16
 	if len(members) <= few {
 		for i, m := range members {
@@ -212,7 +214,7 @@ func (p *parser) string() ([]byte, bool) {
 	return nil, false
 }
 
-// escaped goes on with a string of which out has been read, at its first escape.
+// escaped continues a string at its first escape. out holds what has been read so far.
 func (p *parser) escaped(out []byte) ([]byte, bool) {
 	for p.at < len(p.text) {
 		c := p.text[p.at]
@@ -243,7 +245,7 @@ func (p *parser) escaped(out []byte) ([]byte, bool) {
 			out = append(out, '\t')
 		case 'u':
 			r, ok := p.unit()
-			if ok && r >= 0xd800 && r < 0xe000 { // half of a pair alone cannot be written as UTF-8
+			if ok && r >= 0xd800 && r < 0xe000 { // a lone surrogate cannot be written as UTF-8
 				var low rune
 				if ok = r < 0xdc00 && p.peek() == '\\'; ok {
 					p.at++

@@ -23,7 +23,7 @@ type replacePart struct {
 	group   int
 }
 
-// compilePattern compiles a Java pattern. Patterns that the engine of this program lacks, or reads otherwise than Java, are refused.
+// compilePattern compiles a Java pattern. It refuses one that Go does not support or interprets differently.
 func compilePattern(java string) (*pattern, error) {
 	if err := sameInGo(java); err != nil {
 		return nil, err
@@ -34,12 +34,13 @@ func compilePattern(java string) (*pattern, error) {
 		p.whole, err = regexp.Compile(`\A(?:` + java + `)\z`)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the pattern cannot be used here, where there is no lookaround, backreference or possessive quantifier: %w", err)
+		return nil, fmt.Errorf("the pattern cannot be used here, where there is no lookaround, backreference or "+
+			"possessive quantifier: %w", err)
 	}
 	return p, nil
 }
 
-// sameInGo finds what both engines read, but not alike.
+// sameInGo returns an error for syntax that both engines accept but interpret differently.
 func sameInGo(java string) error {
 	inClass := false
 	for i := 0; i < len(java); i++ {
@@ -54,9 +55,11 @@ func sameInGo(java string) error {
 		case java[i] == '\\':
 			i++
 		case inClass && java[i] == '[':
-			return errors.New("the pattern has a character class inside a character class, which cannot be used here: write it as one class")
+			return errors.New("the pattern has a character class inside a character class, which cannot be used here: " +
+				"write it as one class")
 		case inClass && strings.HasPrefix(rest, "&&"):
-			return errors.New("the pattern has an intersection of character classes (&&), which cannot be used here: write it as one class")
+			return errors.New("the pattern has an intersection of character classes (&&), which cannot be used here: " +
+				"write it as one class")
 		case java[i] == '[':
 			inClass = true
 			if strings.HasPrefix(rest, "[^") {
@@ -71,21 +74,13 @@ func sameInGo(java string) error {
 	return nil
 }
 
-// flagged tells whether a group after `(?` sets a flag that Go does not have or gives another meaning.
+// flagged reports whether the text after `(?` sets a flag that Go lacks or interprets differently.
 func flagged(group string) bool {
-	for i := range len(group) {
-		switch group[i] {
-		case 'U', 'u', 'd', 'x':
-			return true
-		case 'i', 'm', 's', '-':
-		default:
-			return false
-		}
-	}
-	return false
+	rest := strings.TrimLeft(group, "ims-")
+	return rest != "" && strings.IndexByte("Uudx", rest[0]) >= 0
 }
 
-// replaceWith reads Java's replacement: $1 and ${name} are groups, a backslash makes the next character plain.
+// replaceWith parses Java's replacement syntax: $1 and ${name} are groups, and a backslash escapes the next character.
 func (p *pattern) replaceWith(text string) error {
 	var literal []byte
 	flush := func() {
@@ -117,7 +112,7 @@ func (p *pattern) replaceWith(text string) error {
 	return nil
 }
 
-// group reads what stands behind a dollar sign and tells how long it is.
+// group parses the text after a dollar sign. It returns the group's number and the length that it read.
 func (p *pattern) group(text string) (n, length int, err error) {
 	if strings.HasPrefix(text, "{") {
 		end := strings.IndexByte(text, '}')
@@ -146,7 +141,7 @@ func (p *pattern) group(text string) (n, length int, err error) {
 	return n, length, nil
 }
 
-// append appends what the value becomes: the first match replaced where the whole value matches, else the value itself.
+// append appends v with its first match replaced if the whole of v matches, and otherwise v itself.
 func (p *pattern) append(dst, v []byte) []byte {
 	if p.all && plain(v) {
 		for _, part := range p.parts {
@@ -173,7 +168,7 @@ func (p *pattern) append(dst, v []byte) []byte {
 	return append(dst, v[at[1]:]...)
 }
 
-// plain tells whether .* surely matches all of v; other bytes make no topic name.
+// plain reports whether v is printable ASCII, which .* certainly matches. No topic name has other bytes.
 func plain(v []byte) bool {
 	for _, c := range v {
 		if c < ' ' || c >= 0x7f {
@@ -183,7 +178,7 @@ func plain(v []byte) bool {
 	return true
 }
 
-// topics is a pattern of what the replacement can give.
+// topics returns a regular expression for every result of the replacement.
 func (p *pattern) topics() string {
 	var b strings.Builder
 	b.WriteByte('^')
