@@ -44,16 +44,16 @@ const (
 )
 
 var columnTypeNames = map[ColumnType]string{
-	ColumnOldDecimal: "old DECIMAL", ColumnTiny: "TINYINT", ColumnShort: "SMALLINT", ColumnLong: "INT", ColumnFloat: "FLOAT",
-	ColumnDouble: "DOUBLE", ColumnNull: "NULL", ColumnOldTimestamp: "old TIMESTAMP", ColumnLongLong: "BIGINT",
-	ColumnInt24: "MEDIUMINT", ColumnDate: "DATE", ColumnOldTime: "old TIME", ColumnOldDatetime: "old DATETIME",
-	ColumnYear: "YEAR", ColumnVarchar: "VARCHAR", ColumnBit: "BIT", ColumnTimestamp: "TIMESTAMP", ColumnDatetime: "DATETIME",
-	ColumnTime: "TIME", ColumnTypedArray: "typed array", ColumnVector: "VECTOR", ColumnJSON: "JSON", ColumnDecimal: "DECIMAL",
-	ColumnEnum: "ENUM", ColumnSet: "SET", ColumnBlob: "BLOB or TEXT", ColumnVarString: "VARCHAR", ColumnString: "CHAR or BINARY",
-	ColumnGeometry: "GEOMETRY",
+	ColumnOldDecimal: "old DECIMAL", ColumnTiny: "TINYINT", ColumnShort: "SMALLINT", ColumnLong: "INT",
+	ColumnFloat: "FLOAT", ColumnDouble: "DOUBLE", ColumnNull: "NULL", ColumnOldTimestamp: "old TIMESTAMP",
+	ColumnLongLong: "BIGINT", ColumnInt24: "MEDIUMINT", ColumnDate: "DATE", ColumnOldTime: "old TIME",
+	ColumnOldDatetime: "old DATETIME", ColumnYear: "YEAR", ColumnVarchar: "VARCHAR", ColumnBit: "BIT",
+	ColumnTimestamp: "TIMESTAMP", ColumnDatetime: "DATETIME", ColumnTime: "TIME", ColumnTypedArray: "typed array",
+	ColumnVector: "VECTOR", ColumnJSON: "JSON", ColumnDecimal: "DECIMAL", ColumnEnum: "ENUM", ColumnSet: "SET",
+	ColumnBlob: "BLOB or TEXT", ColumnVarString: "VARCHAR", ColumnString: "CHAR or BINARY", ColumnGeometry: "GEOMETRY",
 }
 
-// String gives the SQL name, or `type n` for an unknown type.
+// String returns the SQL name, or `type n` for an unknown type.
 func (t ColumnType) String() string {
 	if name, ok := columnTypeNames[t]; ok {
 		return name
@@ -61,17 +61,18 @@ func (t ColumnType) String() string {
 	return "type " + strconv.Itoa(int(t))
 }
 
-// IsNumeric tells whether the table map has a sign bit for columns of the type. YEAR counts, as it does
+// IsNumeric reports whether the table map has a sign bit for columns of the type. YEAR counts, as it does
 // from MySQL 8.0.22 on.
 func (t ColumnType) IsNumeric() bool {
 	switch t {
-	case ColumnTiny, ColumnShort, ColumnInt24, ColumnLong, ColumnLongLong, ColumnDecimal, ColumnFloat, ColumnDouble, ColumnYear, ColumnOldDecimal:
+	case ColumnTiny, ColumnShort, ColumnInt24, ColumnLong, ColumnLongLong, ColumnDecimal, ColumnFloat, ColumnDouble,
+		ColumnYear, ColumnOldDecimal:
 		return true
 	}
 	return false
 }
 
-// IsCharacter tells whether the table map has a collation for columns of the type among the character columns.
+// IsCharacter reports whether the table map has a collation for columns of the type among the character columns.
 // VECTOR counts; ENUM and SET have a list of their own.
 func (t ColumnType) IsCharacter() bool {
 	switch t {
@@ -83,11 +84,16 @@ func (t ColumnType) IsCharacter() bool {
 
 // Column describes one column of a table at the time of its TABLE_MAP.
 type Column struct {
-	Type ColumnType // ENUM and SET are told apart from CHAR, which the wire does not
+	Type ColumnType // distinguishes ENUM and SET from CHAR, unlike the type byte on the wire
 
-	// Meta by type: FLOAT, DOUBLE size in bytes · VARCHAR, CHAR, BINARY longest value in bytes · ENUM, SET bytes of the
-	// value · BLOB, TEXT, JSON, GEOMETRY, VECTOR bytes of the length prefix · BIT number of bits · DECIMAL precision<<8
-	// | scale · TIMESTAMP, DATETIME, TIME fractional digits · others 0.
+	// Meta depends on the type, and is 0 for types not listed:
+	//
+	//	FLOAT, DOUBLE, ENUM, SET             size of a value in bytes
+	//	VARCHAR, CHAR, BINARY                longest value in bytes
+	//	BLOB, TEXT, JSON, GEOMETRY, VECTOR   size of the length prefix in bytes
+	//	BIT                                  number of bits
+	//	DECIMAL                              precision<<8 | scale
+	//	TIMESTAMP, DATETIME, TIME            fractional digits
 	Meta uint16
 
 	// Compressed marks a COMPRESSED column of MariaDB. The binlog reader inflates its values and clears this.
@@ -98,33 +104,33 @@ type Column struct {
 	Nullable bool
 	Unsigned bool // false for columns that are not numeric, and where Table.HasSigns is false
 
-	// Collation is the collation id of character, ENUM and SET columns; 63 is binary. There is no collation 0: it means
-	// that the TABLE_MAP tells none, which is so for all other types, and for ENUM and SET without full metadata.
+	// Collation is the collation id of a character, ENUM or SET column; 63 is binary. It is 0 if the TABLE_MAP has none:
+	// for all other types, and for ENUM and SET without full metadata.
 	Collation uint16
 
 	// The rest is known only with binlog_row_metadata=FULL (Table.HasNames).
 	Name       string
 	Members    []string // of ENUM and SET, in the charset of the column
 	PrimaryKey bool
-	Visible    bool // true where the TABLE_MAP does not tell
+	Visible    bool // true if the TABLE_MAP does not say
 }
 
-// Precision gives the digits of a DECIMAL, Scale those behind the point.
+// Precision returns the total number of digits of a DECIMAL.
 func (c *Column) Precision() int { return int(c.Meta >> 8) }
 
-// Scale gives the digits of a DECIMAL behind the point.
+// Scale returns the number of digits after the point of a DECIMAL.
 func (c *Column) Scale() int { return int(c.Meta & 0xff) }
 
 // CollationBinary is the collation of BINARY, VARBINARY and BLOB.
 const CollationBinary = 63
 
-// width says how a value lies in a row: prefix bytes of length in front of it, or, with prefix 0, size bytes.
+// width is the layout of a value in a row: a length prefix of prefix bytes or, if prefix is 0, a fixed size.
 type width struct {
 	prefix uint8
 	size   uint16
 }
 
-// width gives the layout of the column's values; false for types whose values are not known.
+// width returns the layout of the column's values, or false if it is unknown.
 func (c *Column) width() (width, bool) {
 	fixed := func(n int) (width, bool) { return width{size: uint16(n)}, true }
 	switch c.Type {
@@ -163,7 +169,7 @@ func (c *Column) width() (width, bool) {
 	return width{}, false
 }
 
-// LengthBytes gives how many bytes of length stand in front of a value of the column, 0 for types whose values have one length.
+// LengthBytes returns the size of a value's length prefix, or 0 for fixed-size types.
 func (c *Column) LengthBytes() int {
 	w, _ := c.width()
 	return int(w.prefix)
@@ -174,7 +180,8 @@ func widthsOf(dst []width, t *Table) ([]width, error) {
 	for i := range t.Columns {
 		w, ok := t.Columns[i].width()
 		if !ok {
-			return dst, fmt.Errorf("%w: values of column %d of %s.%s have an unknown length: %s", ErrMalformed, i+1, t.Schema, t.Name, t.Columns[i].Type)
+			return dst, fmt.Errorf("%w: values of column %d of %s.%s have an unknown length: %s",
+				ErrMalformed, i+1, t.Schema, t.Name, t.Columns[i].Type)
 		}
 		dst = append(dst, w)
 	}

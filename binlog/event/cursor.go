@@ -2,8 +2,8 @@ package event
 
 import "encoding/binary"
 
-// cursor reads a body from front to back. A read beyond the end gives zero and marks the cursor as failed for good, so a
-// decoder checks once, at its end. Loops over counts from the input must check bad themselves.
+// cursor reads a body from front to back. A read past the end returns zero and sets bad permanently, so a decoder
+// checks only once, at its end. A loop over a count from the input must check bad itself.
 type cursor struct {
 	b   []byte
 	bad bool
@@ -11,7 +11,7 @@ type cursor struct {
 
 func (c *cursor) fail() { c.b, c.bad = nil, true }
 
-// bytes takes n bytes; they alias the input and have no spare capacity.
+// bytes reads n bytes. They alias the input and have no spare capacity.
 func (c *cursor) bytes(n uint64) []byte {
 	if n > uint64(len(c.b)) {
 		c.fail()
@@ -62,7 +62,7 @@ func (c *cursor) u64() uint64 {
 	return 0
 }
 
-// uint takes an integer of n bytes, n ≤ 8.
+// uint reads an integer of n bytes, n ≤ 8.
 func (c *cursor) uint(n int) uint64 {
 	var v uint64
 	for i, x := range c.bytes(uint64(n)) {
@@ -71,7 +71,7 @@ func (c *cursor) uint(n int) uint64 {
 	return v
 }
 
-// lenenc takes a length-encoded integer; 0xfb (NULL) and 0xff are refused.
+// lenenc reads a length-encoded integer. It refuses 0xfb (NULL) and 0xff.
 func (c *cursor) lenenc() uint64 {
 	switch first := c.u8(); first {
 	case 0xfc:
@@ -88,8 +88,9 @@ func (c *cursor) lenenc() uint64 {
 	}
 }
 
-// varint takes an integer of the serialization format: the number of trailing one bits of the first byte plus one is
-// the number of bytes; the rest of them is the value. First byte 0xff: the value is the 8 bytes behind it.
+// varint reads an integer in MySQL's serialization format. Its size in bytes is one more than the number of trailing
+// one bits in the first byte, and the remaining bits are the value. After a first byte of 0xff, the next 8 bytes are
+// the value.
 func (c *cursor) varint() uint64 {
 	if len(c.b) == 0 {
 		c.fail()
@@ -106,7 +107,7 @@ func (c *cursor) varint() uint64 {
 	return c.uint(n) >> n
 }
 
-// signedVarint takes a varint whose lowest bit is the sign.
+// signedVarint reads a varint whose lowest bit is the sign.
 func (c *cursor) signedVarint() int64 {
 	u := c.varint()
 	if u&1 != 0 {

@@ -1,12 +1,11 @@
 // Package event decodes the events of MySQL's binary log (version 4, MySQL 5.7 to 9.x and MariaDB).
 //
-// Every function works on bytes that the caller owns. An event is the 19-byte header, the body and, where the file
-// has checksums, 4 bytes of CRC-32; Parse functions of bodies want the body alone. Results alias the body wherever a
-// field is a []byte: they are valid as long as the body is, and the caller copies what must live longer. Hot paths
-// do not allocate.
+// An event is a 19-byte header, a body and, if the file has checksums, a 4-byte CRC-32. The functions that parse a body
+// take the body alone. The caller owns the bytes. Fields of type []byte in a result alias the body, so the caller
+// copies what must outlive it. Hot paths do not allocate.
 //
-// Every offset and length is checked: damaged bytes give an error that wraps [ErrMalformed], never a panic, and
-// memory is bounded by the size of the input. Integers are little-endian.
+// Every offset and length is checked. Damaged input causes an error that wraps [ErrMalformed], never a panic, and
+// memory use is bounded by the size of the input. Integers are little-endian.
 //
 // The package does no I/O, keeps no state between events and does not convert column values: that is package value. It
 // parses no SQL beyond the control statements that frame transactions.
@@ -19,10 +18,10 @@ import (
 	"hash/crc32"
 )
 
-// ErrMalformed is wrapped by the error of every decoder that meets bytes which are no valid event.
+// ErrMalformed is wrapped by every error about bytes that are not a valid event.
 var ErrMalformed = errors.New("malformed event")
 
-// ErrNewer is wrapped, together with ErrMalformed, by the error of a decoder that meets what only a later version can understand.
+// ErrNewer is wrapped, along with ErrMalformed, by errors about events that need a later version of this package.
 var ErrNewer = errors.New("written by a newer server")
 
 const (
@@ -66,8 +65,8 @@ func ParseHeader(b []byte) (Header, error) {
 	return h, err
 }
 
-// Parse is ParseHeader into h. It is for where every event passes by: a header that is put together and then copied makes the processor wait, as
-// it is read in other portions than it was written.
+// Parse is like ParseHeader but fills h. Use it on the hot path: copying a header that was just built stalls the
+// processor, because the loads do not line up with the stores.
 func (h *Header) Parse(b []byte) error {
 	if len(b) < HeaderSize {
 		return errShortHeader
@@ -90,7 +89,7 @@ var (
 	errSmallSize   = fmt.Errorf("%w: size field is smaller than a header", ErrMalformed)
 )
 
-// VerifyChecksum tells whether the last 4 bytes of ev are the CRC-32 (IEEE) of the bytes before them. ev is the
+// VerifyChecksum reports whether the last 4 bytes of ev are the CRC-32 (IEEE) of the bytes before them. ev is the
 // whole event.
 func VerifyChecksum(ev []byte) bool {
 	if len(ev) < HeaderSize+ChecksumSize {
@@ -100,12 +99,12 @@ func VerifyChecksum(ev []byte) bool {
 	return crc32.ChecksumIEEE(ev[:end]) == binary.LittleEndian.Uint32(ev[end:])
 }
 
-// newer makes an error about something in an event of type t that a later version has to understand.
+// newer returns an error about an event of type t that needs a later version of this package.
 func newer(t Type, format string, args ...any) error {
 	return fmt.Errorf("%w: %w: %s: %s", ErrMalformed, ErrNewer, t, fmt.Sprintf(format, args...))
 }
 
-// malformed makes an error about the body of an event of type t.
+// malformed returns an error about the body of an event of type t.
 func malformed(t Type, format string, args ...any) error {
 	return fmt.Errorf("%w: %s: %s", ErrMalformed, t, fmt.Sprintf(format, args...))
 }

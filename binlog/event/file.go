@@ -25,9 +25,9 @@ type FormatDescription struct {
 //	0 u16 version = 4 · 2 server version, 50 bytes, zero padded · 52 u32 created · 56 u8 header length = 19 ·
 //	57 one byte of post-header length per type · size−5 u8 algorithm · size−4 CRC
 //
-// This event ends in algorithm and CRC whatever the algorithm is; b is the body without its last 4 bytes, as for
-// an event with a checksum. Post-header lengths that other decoders of this package rely on are compared with
-// theirs, so a layout that they would misread is refused here.
+// This event ends with the algorithm and a CRC even if checksums are off, and b is the body without that CRC. The
+// post-header lengths that the other decoders assume are checked here, so that a layout that they would misread is
+// refused.
 func ParseFormatDescription(b []byte) (FormatDescription, error) {
 	const t = TypeFormatDescription
 	const lengthsAt = 57
@@ -62,7 +62,7 @@ func ParseFormatDescription(b []byte) (FormatDescription, error) {
 	return fd, nil
 }
 
-// postHeaders lists the fixed parts whose length the decoders take for granted.
+// postHeaders lists the post-header lengths that the decoders assume.
 var postHeaders = [...]struct {
 	t Type
 	n byte
@@ -72,7 +72,7 @@ var postHeaders = [...]struct {
 	{TypeWriteRows, 10}, {TypeUpdateRows, 10}, {TypeDeleteRows, 10},
 }
 
-// Rotate names the file and the position that the stream goes on at.
+// Rotate names the file and position at which the stream continues.
 type Rotate struct {
 	Position uint64
 	File     []byte // aliases the body
@@ -86,14 +86,14 @@ func ParseRotate(b []byte) (Rotate, error) {
 	return Rotate{Position: binary.LittleEndian.Uint64(b), File: b[8:]}, nil
 }
 
-// Heartbeat tells how far the server has come while it has nothing to send.
+// Heartbeat reports the server's position while it has nothing to send.
 type Heartbeat struct {
 	File     []byte // aliases the body
-	Position uint64 // 32 bits of it under HEARTBEAT
+	Position uint64 // only 32 bits in a HEARTBEAT
 }
 
-// ParseHeartbeat reads a HEARTBEAT (the body is the file name, the position is the header's) or a HEARTBEAT_V2 (`u8 type,
-// lenenc length, value`: 1 file name, 2 position as lenenc; 0 ends).
+// ParseHeartbeat reads a HEARTBEAT (the body is the file name, the position is the header's) or a HEARTBEAT_V2 (`u8
+// type, lenenc length, value`: 1 file name, 2 position as lenenc; 0 ends).
 func ParseHeartbeat(h Header, b []byte) (Heartbeat, error) {
 	if h.Type == TypeHeartbeat {
 		return Heartbeat{File: b, Position: uint64(h.LogPos)}, nil
@@ -120,7 +120,7 @@ func ParseHeartbeat(h Header, b []byte) (Heartbeat, error) {
 	return hb, nil
 }
 
-// Incident says that the server knows its binlog to be incomplete: a reader must stop.
+// Incident reports that the server knows its binlog to be incomplete. A reader must stop.
 type Incident struct {
 	Number  uint16 // 1 = lost events
 	Message []byte // aliases the body

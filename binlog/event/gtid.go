@@ -16,8 +16,8 @@ type GTID struct {
 
 	LastCommitted, SequenceNumber int64 // logical clock of the file; 0 when absent
 
-	// Microseconds since 1970: the commit on this server and the one on the first server. Original is equal to
-	// Immediate when the event does not tell it apart. Both are 0 when the server is older than 8.0.1.
+	// The commit times on this server and on the original server, in microseconds since 1970. They are equal if the event
+	// has only one. Both are 0 before MySQL 8.0.1.
 	ImmediateCommit, OriginalCommit uint64
 
 	TransactionLength uint64 // bytes of the whole transaction, this event included; 0 when absent
@@ -25,8 +25,8 @@ type GTID struct {
 	OriginalVersion   uint32 // of the first server
 }
 
-// Tags keeps one string for each tag that was seen, so that parsing a tagged GTID does not allocate. The zero value is
-// ready to use; nil allocates every time. It forgets everything when it holds 1,024 tags. Not safe for concurrent use.
+// Tags interns GTID tags, so that parsing a tagged GTID does not allocate. The zero value is ready to use; a nil *Tags
+// allocates every time. It is cleared when it holds 1,024 tags. It is not safe for concurrent use.
 type Tags struct{ seen map[string]gtid.Tag }
 
 func (t *Tags) intern(b []byte) gtid.Tag {
@@ -44,8 +44,8 @@ func (t *Tags) intern(b []byte) gtid.Tag {
 	return s
 }
 
-// ParseGTID reads the body of a GTID, ANONYMOUS_GTID or GTID_TAGGED event, t being the type. Number and tag of the
-// result are valid, except in an anonymous one. It does not allocate, apart from a tag that is new to tags.
+// ParseGTID reads the body of a GTID, ANONYMOUS_GTID or GTID_TAGGED event of type t. The result's number and tag are
+// valid unless it is anonymous. It allocates only for a tag that is new to tags.
 func ParseGTID(t Type, b []byte, tags *Tags) (GTID, error) {
 	var g GTID
 	if err := g.Parse(t, b, tags); err != nil {
@@ -54,7 +54,7 @@ func ParseGTID(t Type, b []byte, tags *Tags) (GTID, error) {
 	return g, nil
 }
 
-// Parse is ParseGTID into g, whose content has no meaning after an error.
+// Parse is like ParseGTID but fills g, which is undefined after an error.
 func (g *GTID) Parse(t Type, b []byte, tags *Tags) error {
 	switch t {
 	case TypeGTID, TypeAnonymousGTID:
@@ -74,11 +74,11 @@ const (
 
 // parse reads
 //
-//	0 u8 flags · 1 uuid · 17 i64 number · 25 u8 = 2: logical clock follows · 26 i64 last committed · 34 i64 sequence number ·
-//	42 u56 immediate commit, bit 55: u56 original commit follows · lenenc transaction length ·
+//	0 u8 flags · 1 uuid · 17 i64 number · 25 u8 = 2: logical clock follows · 26 i64 last committed ·
+//	34 i64 sequence number · 42 u56 immediate commit, bit 55: u56 original commit follows · lenenc transaction length ·
 //	u32 server version, bit 31: u32 original version follows
 //
-// Everything from 25 on is absent on older servers; what comes behind it (the commit group ticket) is skipped.
+// Older servers omit everything from offset 25 on. Later fields (the commit group ticket) are skipped.
 func (g *GTID) parse(t Type, b []byte) error {
 	const clockAt, commitAt = 25, 42
 	if len(b) < clockAt {
@@ -98,7 +98,8 @@ func (g *GTID) parse(t Type, b []byte) error {
 	if len(b) < commitAt {
 		return malformed(t, "cut off at %d bytes", len(b))
 	}
-	g.LastCommitted, g.SequenceNumber = int64(binary.LittleEndian.Uint64(b[26:])), int64(binary.LittleEndian.Uint64(b[34:]))
+	g.LastCommitted = int64(binary.LittleEndian.Uint64(b[26:]))
+	g.SequenceNumber = int64(binary.LittleEndian.Uint64(b[34:]))
 	c := cursor{b: b[commitAt:]}
 	if len(c.b) > 0 {
 		g.ImmediateCommit = c.u56()
@@ -142,9 +143,9 @@ const (
 	taggedFieldCount
 )
 
-// parseTaggedGTID reads a message of the serialization library: varint version = 1, varint message size (from the
-// first byte of the body on), varint id + 1 of the last field that must be understood, then `varint field id, value`
-// by ascending ids. Fields may be left out. A field behind the known ones ends the message for this reader.
+// parseTaggedGTID reads a message in MySQL's serialization format: varint version = 1, varint message size (from the
+// first byte of the body), varint id + 1 of the last field that must be understood, then `varint field id, value` in
+// ascending order of id. Fields may be omitted. Parsing stops at the first unknown field.
 func parseTaggedGTID(b []byte, tags *Tags) (GTID, error) {
 	const t = TypeGTIDTagged
 	c := cursor{b: b}

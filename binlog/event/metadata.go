@@ -17,7 +17,7 @@ const (
 	metaVectorDimension    = 13
 )
 
-// readOptional takes the metadata fields up to the end. Fields that are unknown or that nobody needs are skipped.
+// readOptional reads the optional metadata fields. It skips those that are unknown or not needed.
 func (t *Table) readOptional(c *cursor, yearHasSign bool) error {
 	t.HasSigns = true
 	for i := range t.Columns {
@@ -79,10 +79,10 @@ func (t *Table) hasCollation(c ColumnType) bool {
 
 func isEnumOrSet(t ColumnType) bool { return t == ColumnEnum || t == ColumnSet }
 
-// msbBit gives bit i of a bitmap with the most significant bit first.
+// msbBit returns bit i of a bitmap with the most significant bit first.
 func msbBit(bitmap []byte, i int) bool { return bitmap[i>>3]<<(i&7)&0x80 != 0 }
 
-// readSigns: one bit per numeric column, 1 = unsigned.
+// readSigns reads one bit per numeric column; 1 means unsigned.
 func (t *Table) readSigns(bits []byte, yearHasSign bool) bool {
 	n := 0
 	for i := range t.Columns {
@@ -100,7 +100,8 @@ func (t *Table) readSigns(bits []byte, yearHasSign bool) bool {
 	return true
 }
 
-// readDefaultCharset: lenenc collation of all columns of the kind, then pairs of lenenc (index among them, collation).
+// readDefaultCharset reads the lenenc default collation of the columns of a kind, then the exceptions as lenenc pairs:
+// index among those columns, collation.
 func (t *Table) readDefaultCharset(c *cursor, kind func(ColumnType) bool) bool {
 	byDefault, ok := collation(c)
 	if !ok {
@@ -135,7 +136,7 @@ func (t *Table) readDefaultCharset(c *cursor, kind func(ColumnType) bool) bool {
 	return len(c.b) == 0 && next == 1<<63 // every pair found its column; they ascend
 }
 
-// readColumnCharsets: one lenenc collation per column of the kind.
+// readColumnCharsets reads one lenenc collation per column of the kind.
 func (t *Table) readColumnCharsets(c *cursor, kind func(ColumnType) bool) bool {
 	for i := range t.Columns {
 		if !kind(t.Columns[i].Type) {
@@ -155,7 +156,7 @@ func collation(c *cursor) (uint16, bool) {
 	return uint16(id), !c.bad && id > 0 && id <= 0xffff
 }
 
-// readNames: lenenc length and name per column.
+// readNames reads a lenenc length and a name per column.
 func (t *Table) readNames(c *cursor) bool {
 	for i := range t.Columns {
 		t.Columns[i].Name = string(c.bytes(c.lenenc()))
@@ -164,7 +165,7 @@ func (t *Table) readNames(c *cursor) bool {
 	return !c.bad && len(c.b) == 0
 }
 
-// readMembers: per column of the type, lenenc count, then as many times lenenc length and member.
+// readMembers reads, per column of the type, a lenenc count and that many members, each with a lenenc length.
 func (t *Table) readMembers(c *cursor, kind ColumnType) bool {
 	for i := range t.Columns {
 		if t.Columns[i].Type != kind {
@@ -183,7 +184,7 @@ func (t *Table) readMembers(c *cursor, kind ColumnType) bool {
 	return !c.bad && len(c.b) == 0
 }
 
-// readPrimaryKey: lenenc column indexes, each with a lenenc prefix length where withPrefix.
+// readPrimaryKey reads lenenc column indexes, each followed by a lenenc prefix length if withPrefix is set.
 func (t *Table) readPrimaryKey(c *cursor, withPrefix bool) bool {
 	for len(c.b) > 0 {
 		i := c.lenenc()
@@ -198,7 +199,7 @@ func (t *Table) readPrimaryKey(c *cursor, withPrefix bool) bool {
 	return true
 }
 
-// readVisibility: one bit per column, 1 = visible.
+// readVisibility reads one bit per column; 1 means visible.
 func (t *Table) readVisibility(bits []byte) bool {
 	if len(bits) < (len(t.Columns)+7)/8 {
 		return false

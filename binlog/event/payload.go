@@ -1,6 +1,6 @@
 package event
 
-// Compression is how a TRANSACTION_PAYLOAD is packed.
+// Compression is the compression algorithm of a TRANSACTION_PAYLOAD.
 type Compression uint8
 
 const (
@@ -8,13 +8,13 @@ const (
 	CompressionNone Compression = 255
 )
 
-// PayloadHead stands before the packed events of a TRANSACTION_PAYLOAD. The events inside have 19-byte headers with
-// log position 0 and no checksums; the last of them decides how the transaction ends.
+// PayloadHead precedes the compressed events of a TRANSACTION_PAYLOAD. Those events have 19-byte headers with log
+// position 0, and no checksums. The last one decides how the transaction ends.
 type PayloadHead struct {
 	Compression      Compression
-	Size             uint64 // packed bytes; they fill the body from Offset on
-	UncompressedSize uint64 // as the server claims it: nothing to allocate by
-	Offset           int    // where the packed bytes begin in the body
+	Size             uint64 // of the compressed bytes, which fill the body from Offset on
+	UncompressedSize uint64 // as the server claims it; do not allocate by it
+	Offset           int    // of the compressed bytes in the body
 }
 
 // Fields of the payload head.
@@ -25,11 +25,11 @@ const (
 	payloadUncompressedSize = 3
 )
 
-// MaxPayloadHead is a length of which every payload head is shorter: a reader that streams the body needs no more of it.
+// MaxPayloadHead bounds the length of a payload head. A reader that streams the body needs no more to parse it.
 const MaxPayloadHead = 128
 
-// ParsePayloadHead reads the head, which is `u8 type, u8 length, value` with values that are lenenc again, up to
-// type 0. b may be cut off anywhere behind the head: nothing is compared with len(b).
+// ParsePayloadHead reads the head: fields of `u8 type, u8 length, lenenc value`, up to type 0. b may be truncated
+// anywhere after the head; the sizes are not compared with len(b).
 func ParsePayloadHead(b []byte) (PayloadHead, error) {
 	const t = TypeTransactionPayload
 	h := PayloadHead{Compression: CompressionNone}

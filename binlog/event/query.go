@@ -17,8 +17,8 @@ type Query struct {
 
 // ParseQuery reads a QUERY:
 //
-//	0 u32 thread · 4 u32 execution time · 8 u8 length of the database name · 9 u16 error · 11 u16 length of the status block ·
-//	13 status block · database name · 0 · text to the end
+//	0 u32 thread · 4 u32 execution time · 8 u8 length of the database name · 9 u16 error ·
+//	11 u16 length of the status block · 13 status block · database name · 0 · text to the end
 func ParseQuery(b []byte) (Query, error) {
 	c := cursor{b: b}
 	q := Query{ThreadID: c.u32(), ExecutionTime: c.u32()}
@@ -33,14 +33,14 @@ func ParseQuery(b []byte) (Query, error) {
 	return q, nil
 }
 
-// IsBegin tells whether the body b of a QUERY is the BEGIN that the server writes, and nothing but its text is looked at. Every
-// transaction has one; ParseQuery and Classify say the same at ten times the cost.
+// IsBegin reports whether the QUERY with body b is the BEGIN that the server writes. It checks only the text. Every
+// transaction has a BEGIN, and ParseQuery with Classify costs ten times as much.
 func IsBegin(b []byte) bool {
 	const postHeader, begin = 13, "BEGIN"
 	if len(b) < postHeader+1+len(begin) {
 		return false
 	}
-	at := len(b) - len(begin) // of the text: behind post-header, status block, database name and its 0
+	at := len(b) - len(begin) // of the text, after the post-header, status block, database name and its 0
 	return postHeader+int(binary.LittleEndian.Uint16(b[11:]))+int(b[8])+1 == at && string(b[at:]) == begin
 }
 
@@ -48,7 +48,7 @@ func IsBegin(b []byte) bool {
 type SchemasState uint8
 
 const (
-	SchemasUnknown SchemasState = iota // the event does not tell, or tells it behind something this package cannot read
+	SchemasUnknown SchemasState = iota // the event has no list, or it follows a variable that cannot be read
 	SchemasListed                      // the list is complete
 	SchemasTooMany                     // more than the 16 databases that the server lists
 )
@@ -88,9 +88,8 @@ func (q Query) SQLMode() uint64 {
 	return binary.LittleEndian.Uint64(c.b)
 }
 
-// UpdatedSchemas appends the databases that the statement may change to dst, as the server wrote them for its own
-// parallel replicas. The names alias the body. Only under SchemasListed is the list of use; under the other states
-// any database may be meant.
+// UpdatedSchemas appends to dst the databases that the statement may change, which the server lists for parallel
+// replicas. The names alias the body. Unless the state is SchemasListed, any database may be affected.
 func (q Query) UpdatedSchemas(dst [][]byte) ([][]byte, SchemasState) {
 	c, found := q.statusVar(statusUpdatedDBNames)
 	if !found {
@@ -176,9 +175,9 @@ const (
 
 const startTransaction = "START TRANSACTION"
 
-// Classify compares the text with the statements that the server itself writes to frame transactions. It reads
-// nothing else: comments and text of users end as StatementOther, unless they end like an atomic CREATE TABLE …
-// SELECT, which only counts inside a transaction that is open.
+// Classify recognizes the statements that the server itself writes to frame transactions. It parses nothing else:
+// users' statements and comments are StatementOther, unless they end like an atomic CREATE TABLE … SELECT. That result
+// is meaningful only inside an open transaction.
 func Classify(text []byte) Statement {
 	if len(text) == 0 {
 		return StatementOther

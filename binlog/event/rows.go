@@ -12,7 +12,7 @@ type RowsFlags uint16
 // RowsStatementEnd is set on the last row event of a statement; the table ids of the statement end with it.
 const RowsStatementEnd RowsFlags = 0x0001
 
-// DummyTableID stands in a row event that only closes a statement and has no rows.
+// DummyTableID is the table id of a row event that only ends a statement and has no rows.
 const DummyTableID = 0xffffff
 
 // RowsHeader is the part of a row event before the rows. Its slices alias the body.
@@ -30,13 +30,13 @@ type RowsHeader struct {
 	Offset int // of the first row in the body
 }
 
-// IsWrite tells whether the event holds inserted rows.
+// IsWrite reports whether the event holds inserted rows.
 func (h RowsHeader) IsWrite() bool { return h.Type == TypeWriteRows || h.Type == TypeWriteRowsV1 }
 
-// IsUpdate tells whether images come in pairs, before and after.
+// IsUpdate reports whether images come in pairs, before and after.
 func (h RowsHeader) IsUpdate() bool { return h.Type == TypeUpdateRows || h.Type == TypeUpdateRowsV1 }
 
-// RowsTableID reads table id and flags alone, for the decision whether the event is wanted. t is not checked.
+// RowsTableID reads only the table id and the flags, so that the caller can decide whether it wants the event.
 func RowsTableID(b []byte) (id uint64, flags RowsFlags, err error) {
 	if len(b) < 8 {
 		return 0, 0, errRowsHead
@@ -84,14 +84,14 @@ func ParseRowsHeader(t Type, b []byte) (RowsHeader, error) {
 	return h, nil
 }
 
-// CellState tells a value from NULL and from a column that is not in the row image.
+// CellState distinguishes a value, NULL and a column that is not in the row image.
 type CellState uint8
 
 const (
 	CellAbsent CellState = iota // not in the image (binlog_row_image is not FULL): the value is unknown
 	CellNull
 	CellValue
-	CellDropped // in the image of a row beyond the row limit, and not kept: the value, neither NULL nor empty, is unknown. Rows never gives it
+	CellDropped // dropped from a row over the limit: neither NULL nor empty, but unknown. Rows never returns it
 )
 
 // Cell is one column of a row image. Raw is set with CellValue only, aliases the body, and holds the value without
@@ -101,8 +101,8 @@ type Cell struct {
 	State CellState
 }
 
-// Rows walks the row images of one event. The zero value is ready for Reset; a Rows that is used again does not
-// allocate for a table it has seen last.
+// Rows iterates over the row images of one event. The zero value is ready for Reset. Reusing it for the same table does
+// not allocate.
 type Rows struct {
 	table  *Table
 	widths []width
@@ -118,9 +118,9 @@ type Rows struct {
 	err   error
 }
 
-// Reset begins the walk of the event with head h and body b. The table must be the one of h.TableID; its columns
-// must not change as long as it is in use here. It refuses a column count that differs from the table's, and tables
-// with columns whose values have no known length.
+// Reset starts on the event with header h and body b. t must be the table of h.TableID, and its columns must not change
+// while it is in use. Reset refuses a column count that differs from the table's, and columns whose values have no
+// known length.
 func (r *Rows) Reset(t *Table, h RowsHeader, b []byte) error {
 	if h.Columns != len(t.Columns) {
 		return malformed(h.Type, "%d columns, table map of %s.%s has %d", h.Columns, t.Schema, t.Name, len(t.Columns))
@@ -150,7 +150,7 @@ func (r *Rows) Reset(t *Table, h RowsHeader, b []byte) error {
 	return nil
 }
 
-// Forget drops the body of the walk, which the Rows would hold on to until the next Reset.
+// Forget drops the reference to the body, which would otherwise be kept until the next Reset.
 func (r *Rows) Forget() { r.rest, r.bits, r.after, r.blank = nil, [2][]byte{}, false, false }
 
 // countBits counts the ones among the first n bits.
@@ -169,8 +169,8 @@ func countBits(bitmap []byte, n int) int {
 	return ones
 }
 
-// Next reads one image into cells, which must have one element per column. For an update the images alternate:
-// before, after. It gives false at the end and at an error; Err tells which.
+// Next reads one image into cells, which must have one element per column. For an update the images alternate: before,
+// after. It returns false at the end or on an error; see Err.
 func (r *Rows) Next(cells []Cell) bool {
 	if r.err != nil || len(r.rest) == 0 && !r.after && !r.blank {
 		return false
@@ -240,15 +240,16 @@ func (r *Rows) fail(column int) bool {
 	if column >= 0 {
 		where = fmt.Sprintf("column %d", column+1)
 	}
-	r.err = fmt.Errorf("%w: row image %d of %s.%s is cut off in %s", ErrMalformed, r.count+1, r.table.Schema, r.table.Name, where)
+	r.err = fmt.Errorf("%w: row image %d of %s.%s is cut off in %s", ErrMalformed,
+		r.count+1, r.table.Schema, r.table.Name, where)
 	return false
 }
 
-// Err gives the error that ended the walk, nil at the regular end.
+// Err returns the error that ended the iteration, or nil.
 func (r *Rows) Err() error { return r.err }
 
-// Count gives the number of images read since Reset.
+// Count returns the number of images read since Reset.
 func (r *Rows) Count() int { return r.count }
 
-// Offset gives the distance in bytes from the first row to the next one that Next reads.
+// Offset returns the distance in bytes from the first row to the next one that Next reads.
 func (r *Rows) Offset() int { return r.all - len(r.rest) }

@@ -10,17 +10,17 @@ import (
 )
 
 const (
-	// KeptValue is the size of the largest value that a Splitter keeps of a row beyond the limit.
+	// KeptValue is the size of the largest value that a Splitter keeps from a row over the limit.
 	KeptValue = 4 << 10
-	// KeptRow bounds all values that are kept of such a row.
+	// KeptRow bounds the total size of the values kept from such a row.
 	KeptRow = 64 << 10
 	// splitBuffer is what a Splitter reads ahead, so that short values do not cost a read each.
 	splitBuffer = 16 << 10
 )
 
-// Splitter cuts a WRITE_ROWS event that is too large to be held into events of one row each. It holds nothing but the row that it makes:
-// one within the limit as a whole, and of one beyond it the short values, so that the row can still be named. The zero value is ready for
-// Reset.
+// Splitter splits a WRITE_ROWS event that is too large for memory into events of one row each. It holds only the
+// current row. Of a row over the limit it keeps only the short values, so that the row can still be identified. The
+// zero value is ready for Reset.
 type Splitter struct {
 	table  *Table
 	widths []width
@@ -28,12 +28,12 @@ type Splitter struct {
 	left   uint64 // bytes of the body not yet read
 	limit  uint64
 
-	head    []byte // of the events that are made, up to the bitmap
+	head    []byte // of the output events, up to the bitmap
 	present []byte // columns in the row images
 	columns int    // ones in present
 	nulls   []byte // null bitmap of the image
 
-	// What is kept should the row prove to be beyond the limit.
+	// What is kept if the row turns out to be over the limit.
 	kept   []byte // bitmap of columns: those whose value is NULL or in values
 	values []byte
 	image  []byte // null bitmap of the columns in kept
@@ -44,8 +44,8 @@ type Splitter struct {
 	blank bool // the next row has no column and takes no bytes, see Rows
 }
 
-// Reset begins with an event whose body of size bytes comes from body. The table must be the one of its id. Rows of more than limit bytes are
-// beyond the limit. Nothing is read behind the body's end.
+// Reset starts on an event whose body of size bytes is read from body. t must be the table of the event's table id.
+// limit is the largest row, in bytes, that is kept whole. Nothing is read past the end of the body.
 func (s *Splitter) Reset(t *Table, typ Type, body io.Reader, size, limit uint64) error {
 	if typ != TypeWriteRows && typ != TypeWriteRowsV1 {
 		return malformed(typ, "has no inserted rows")
@@ -99,7 +99,8 @@ func (s *Splitter) readHead(typ Type) error {
 	}
 	c := cursor{b: b[:n]}
 	if count := c.lenenc(); c.bad || count != uint64(len(s.table.Columns)) {
-		return malformed(typ, "%d columns, table map of %s.%s has %d", count, s.table.Schema, s.table.Name, len(s.table.Columns))
+		return malformed(typ, "%d columns, table map of %s.%s has %d",
+			count, s.table.Schema, s.table.Name, len(s.table.Columns))
 	}
 	s.head = append(s.head, b[:n]...)
 	s.present = sized(s.present, (len(s.widths)+7)/8)
@@ -114,8 +115,9 @@ func (s *Splitter) readHead(typ Type) error {
 	return nil
 }
 
-// Next appends the next row to dst: a body that ParseRowsHeader and Rows take as one of TypeWriteRows. It returns io.EOF after the last row and
-// other errors of the body's reader, or ErrMalformed. What dst held stays as it is also with an error.
+// Next appends the next row to dst, as the body of a TypeWriteRows event for ParseRowsHeader and Rows. It returns
+// io.EOF after the last row. Other errors come from the body's reader or wrap ErrMalformed. The contents of dst are
+// kept even on an error.
 func (s *Splitter) Next(dst []byte) ([]byte, error) {
 	if s.left == 0 && !s.blank {
 		return dst, io.EOF
@@ -133,16 +135,17 @@ func (s *Splitter) Next(dst []byte) ([]byte, error) {
 	return out, nil
 }
 
-// Left gives the number of bytes of the body that no row has taken yet.
+// Left returns the number of unread bytes in the body.
 func (s *Splitter) Left() uint64 { return s.left }
 
-// Size gives the number of bytes that the last row takes in the event, whatever was kept of it.
+// Size returns the size of the last row in the original event, including dropped values.
 func (s *Splitter) Size() uint64 { return s.size }
 
-// TooLarge tells whether the last row is beyond the limit. Then the columns that are not in its event, but in Present, had values that were dropped.
+// TooLarge reports whether the last row is over the limit. If so, the columns that are in Present but not in the row's
+// event had their values dropped.
 func (s *Splitter) TooLarge() bool { return s.large }
 
-// Present gives the bitmap of the columns that are in the images of the event that is split.
+// Present returns the bitmap of the columns in the original event's row images.
 func (s *Splitter) Present() []byte { return s.present }
 
 func (s *Splitter) row(dst []byte) ([]byte, error) {
@@ -179,7 +182,8 @@ func (s *Splitter) row(dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// value reads one value. As long as the row may be within the limit it is appended to dst, and dst is cut to start once it is beyond.
+// value reads one value. It appends it to dst while the row is within the limit, and truncates dst to start once the
+// row is over it.
 func (s *Splitter) value(dst []byte, start, i int) ([]byte, error) {
 	var b [4]byte
 	w := s.widths[i]
@@ -220,7 +224,7 @@ func (s *Splitter) value(dst []byte, start, i int) ([]byte, error) {
 
 func (s *Splitter) keep(i int) { s.kept[i/8] |= 1 << (i % 8) }
 
-// appendKept appends the event of what is kept of a row beyond the limit.
+// appendKept appends an event with the kept values of a row over the limit.
 func (s *Splitter) appendKept(dst []byte) []byte {
 	s.image = sized(s.image, (countBits(s.kept, len(s.widths))+7)/8)
 	clear(s.image)
@@ -247,7 +251,7 @@ func (s *Splitter) read(b []byte) error {
 	}
 	s.left -= uint64(len(b))
 	_, err := io.ReadFull(s.in, b)
-	return ended(err)
+	return unexpectedEOF(err)
 }
 
 // readTo appends n bytes of the body to b; they are known to be there.
@@ -257,25 +261,25 @@ func (s *Splitter) readTo(b *[]byte, n int) error {
 	return s.read((*b)[at:])
 }
 
-// skip reads n bytes of the body and forgets them.
+// skip discards n bytes of the body.
 func (s *Splitter) skip(n uint64) error {
 	if n > s.left {
 		return fmt.Errorf("%w: it is cut off", ErrMalformed)
 	}
 	s.left -= n
 	_, err := s.in.Discard(int(n))
-	return ended(err)
+	return unexpectedEOF(err)
 }
 
-// ended tells a body that ends before its size from one that was read to its end.
-func ended(err error) error {
+// unexpectedEOF converts io.EOF, which here means that the body is shorter than its declared size.
+func unexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}
 	return err
 }
 
-// sized gives a slice of n elements, b's own if it is large enough. What is in it is undefined.
+// sized returns a slice of n bytes with undefined contents, reusing b if it is large enough.
 func sized(b []byte, n int) []byte {
 	if n <= cap(b) {
 		return b[:n]

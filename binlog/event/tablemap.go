@@ -12,21 +12,21 @@ type Table struct {
 	Schema, Name string
 	Columns      []Column
 
-	// FoldCase says that the server does not tell upper from lower case in names of tables. Not from the TABLE_MAP: the reader sets it.
+	// FoldCase is set if the server ignores case in table names. The reader sets it; it is not in the TABLE_MAP.
 	FoldCase bool
 	MariaDB  bool // the TABLE_MAP is in a binlog of MariaDB
 	HasNames bool // binlog_row_metadata=FULL: names, members, keys and visibility are known
 	HasSigns bool // Column.Unsigned is known; false before MySQL 8.0.1, and true for tables without a numeric column
 }
 
-// TableMapName reads the id and the names at the head of a TABLE_MAP without a copy and without a look at the rest,
-// to decide whether the table is wanted: 0 u48 id · 6 u16 flags · 8 u8 length, schema, 0 · u8 length, table, 0 · ….
+// TableMapName reads only the id and names at the start of a TABLE_MAP, without copying, so that the caller can decide
+// whether it wants the table: 0 u48 id · 6 u16 flags · 8 u8 length, schema, 0 · u8 length, table, 0 · ….
 func TableMapName(b []byte) (id uint64, schema, table []byte, err error) {
 	if len(b) < 12 {
 		return 0, nil, nil, errTableMapHead
 	}
 	id = uint64(binary.LittleEndian.Uint32(b)) | uint64(binary.LittleEndian.Uint16(b[4:]))<<32
-	at := 9 + int(b[8]) // of the 0 behind the schema
+	at := 9 + int(b[8]) // of the 0 after the schema
 	if at+1 >= len(b) || b[at] != 0 {
 		return 0, nil, nil, errTableMapHead
 	}
@@ -92,10 +92,10 @@ func (fd FormatDescription) ParseTableMap(b []byte) (*Table, error) {
 // compressedTypes maps the types of MariaDB's COMPRESSED columns to those with the same layout.
 var compressedTypes = map[ColumnType]ColumnType{140: ColumnBlob, 141: ColumnVarchar}
 
-// bit gives bit i of a bitmap with the least significant bit first.
+// bit returns bit i of a bitmap with the least significant bit first.
 func bit(bitmap []byte, i int) bool { return bitmap[i>>3]>>(i&7)&1 != 0 }
 
-// readMeta takes the type metadata of the column and checks that values of it can be told apart by it.
+// readMeta reads the column's type metadata and checks that it is valid for the type.
 func (c *Column) readMeta(meta *cursor, mariaDB bool) error {
 	ok := true
 	switch c.Type {

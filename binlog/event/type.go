@@ -78,11 +78,11 @@ var typeNames = [...]string{
 	TypeDeleteRowsCompressed: "DELETE_ROWS_COMPRESSED", TypePartialRowData: "PARTIAL_ROW_DATA",
 }
 
-// Known tells whether this package has a name for the type. A reader must stop at an event of an unknown type
+// Known reports whether this package has a name for the type. A reader must stop at an event of an unknown type
 // unless the event has FlagIgnorable.
 func (t Type) Known() bool { return int(t) < len(typeNames) && typeNames[t] != "" }
 
-// String gives the server's name, or `TYPE_n` for an unknown type.
+// String returns the server's name, or `TYPE_n` for an unknown type.
 func (t Type) String() string {
 	if t.Known() {
 		return typeNames[t]

@@ -1,15 +1,19 @@
 package event
 
-import "fmt"
+import (
+	"bytes"
+	"encoding/hex"
+	"fmt"
+)
 
-// XABranch is the identity of a branch of an XA transaction. It is comparable: an XA_PREPARE event and the text of
-// an XA statement about the same branch give equal values.
+// XABranch identifies a branch of an XA transaction. It is comparable: an XA_PREPARE event and an XA statement about
+// the same branch yield equal values.
 type XABranch struct {
 	FormatID     uint32
 	GTRID, BQUAL string // raw bytes, up to 64 each
 }
 
-// String gives the form of the server's own statements: X'gtrid',X'bqual',format.
+// String returns the form of the server's own statements: X'gtrid',X'bqual',format.
 func (x XABranch) String() string { return fmt.Sprintf("X'%x',X'%x',%d", x.GTRID, x.BQUAL, x.FormatID) }
 
 // maxXAPart is the longest gtrid or bqual in bytes.
@@ -64,8 +68,8 @@ var xaVerbs = [...]struct {
 	verb XAVerb
 }{{"START", XAStart}, {"BEGIN", XAStart}, {"END", XAEnd}, {"COMMIT", XACommit}, {"ROLLBACK", XARollback}}
 
-// ParseXAStatement reads `XA START|END|COMMIT|ROLLBACK X'gtrid',X'bqual',format [ONE PHASE]`, which is how the
-// server writes them. It takes any case, blanks between the parts, and a left out format (1) or bqual (empty).
+// ParseXAStatement reads `XA START|END|COMMIT|ROLLBACK X'gtrid',X'bqual',format [ONE PHASE]`, as the server writes it.
+// It accepts any case, white space between the parts, and an omitted format (1) or bqual (empty).
 func ParseXAStatement(text []byte) (XAStatement, error) {
 	p := xaParser{b: text}
 	var s XAStatement
@@ -98,7 +102,7 @@ func ParseXAStatement(text []byte) (XAStatement, error) {
 			return s, p.malformed("ends in ONE without PHASE")
 		}
 	}
-	if p.blanks(); p.at < len(p.b) {
+	if p.skipSpace(); p.at < len(p.b) {
 		return s, p.malformed("has text after the branch")
 	}
 	return s, nil
@@ -114,15 +118,15 @@ func (p *xaParser) malformed(what string) error {
 	return malformed(TypeQuery, "%q %s", p.b[:min(len(p.b), limit)], what)
 }
 
-func (p *xaParser) blanks() {
+func (p *xaParser) skipSpace() {
 	for p.at < len(p.b) && (p.b[p.at] == ' ' || p.b[p.at] == '\t' || p.b[p.at] == '\n' || p.b[p.at] == '\r') {
 		p.at++
 	}
 }
 
-// word takes an upper-case word that ends at a blank or at the end.
+// word consumes w, which is in upper case, if white space or the end follows it.
 func (p *xaParser) word(w string) bool {
-	p.blanks()
+	p.skipSpace()
 	rest := p.b[p.at:]
 	if !foldPrefix(rest, w) {
 		return false
@@ -135,7 +139,7 @@ func (p *xaParser) word(w string) bool {
 }
 
 func (p *xaParser) byte(c byte) bool {
-	p.blanks()
+	p.skipSpace()
 	if p.at < len(p.b) && p.b[p.at] == c {
 		p.at++
 		return true
@@ -143,49 +147,28 @@ func (p *xaParser) byte(c byte) bool {
 	return false
 }
 
-// hex takes X'…' of up to 64 bytes.
+// hex reads X'…' of up to 64 bytes.
 func (p *xaParser) hex() (string, bool) {
-	p.blanks()
-	if p.at >= len(p.b) || p.b[p.at]|0x20 != 'x' {
+	p.skipSpace()
+	if !foldPrefix(p.b[p.at:], "X'") {
 		return "", false
 	}
-	p.at++
-	if p.at >= len(p.b) || p.b[p.at] != '\'' {
-		return "", false
-	}
-	p.at++
+	digits, _, closed := bytes.Cut(p.b[p.at+2:], []byte("'"))
 	var out [maxXAPart]byte
-	for n := 0; p.at < len(p.b); n++ {
-		if p.b[p.at] == '\'' {
-			p.at++
-			return string(out[:n]), true
-		}
-		if n == maxXAPart || p.at+1 >= len(p.b) {
-			return "", false
-		}
-		hi, lo := hexDigit(p.b[p.at]), hexDigit(p.b[p.at+1])
-		if hi > 15 || lo > 15 {
-			return "", false
-		}
-		out[n] = hi<<4 | lo
-		p.at += 2
+	if !closed || len(digits) > 2*len(out) {
+		return "", false
 	}
-	return "", false
+	n, err := hex.Decode(out[:], digits)
+	if err != nil {
+		return "", false
+	}
+	p.at += len(digits) + 3
+	return string(out[:n]), true
 }
 
-func hexDigit(c byte) byte {
-	switch {
-	case c >= '0' && c <= '9':
-		return c - '0'
-	case c|0x20 >= 'a' && c|0x20 <= 'f':
-		return c | 0x20 - 'a' + 10
-	}
-	return 0xff
-}
-
-// number takes a decimal u32.
+// number reads a decimal u32.
 func (p *xaParser) number() (uint32, bool) {
-	p.blanks()
+	p.skipSpace()
 	var v uint64
 	from := p.at
 	for ; p.at < len(p.b) && p.b[p.at] >= '0' && p.b[p.at] <= '9'; p.at++ {

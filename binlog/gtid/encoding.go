@@ -50,8 +50,8 @@ func (s *Set) Encode(dst []byte) []byte {
 	return dst
 }
 
-// Decode reads either form. All of b must belong to the set. The memory it takes is bounded by the length of b,
-// whatever counts b claims.
+// Decode reads either form. All of b must belong to the set. Memory use is bounded by the length of b, whatever counts
+// b claims.
 func Decode(b []byte) (*Set, error) {
 	if len(b) < 8 {
 		return nil, fmt.Errorf("%w set: %d bytes are shorter than the header", ErrMalformed, len(b))
@@ -82,7 +82,7 @@ func Decode(b []byte) (*Set, error) {
 	return s, nil
 }
 
-// decodeEntry adds one entry and gives the bytes behind it, or the unread bytes with an error.
+// decodeEntry adds one entry and returns the unread bytes, even on an error.
 func (s *Set) decodeEntry(b []byte, tagged bool) ([]byte, error) {
 	var uuid UUID
 	if copy(uuid[:], b) < len(uuid) {

@@ -115,7 +115,7 @@ func parseFileRange(match []string) (Range, error) {
 type Origin struct {
 	Server  UUID
 	File    uint32 // the number of the newest file that was read
-	Created uint32 // when that file was begun, in seconds since 1970
+	Created uint32 // when that file was created, in seconds since 1970
 }
 
 // Origin returns the newest Origin that was added to s.

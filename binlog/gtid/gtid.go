@@ -1,16 +1,16 @@
 // Package gtid holds global transaction identifiers of MySQL and sets of them.
 //
-// A [Set] is the position of a relay: it knows every transaction that was handed on, with
-// tags (MySQL 8.3 and later) and with holes. Adding the transaction that follows the one added last
-// costs O(1) and allocates nothing; every other change finds its place by binary search.
+// A [Set] is the position of a relay: it holds every transaction that was passed on, and supports tags (MySQL 8.3 and
+// later) and holes. Adding the successor of the last added transaction costs O(1) and allocates nothing. Every other
+// change uses binary search.
 //
-// The package is pure: no I/O, no goroutine, no clock. Values are not safe for concurrent use;
-// the owner of a set clones it before it hands it to another goroutine.
-// MariaDB's GTIDs and binlog offsets are mapped onto the same types; see [Kind].
+// The package is pure: it has no I/O, goroutine or clock. Values are not safe for concurrent use, so clone a set before
+// passing it to another goroutine. MariaDB's GTIDs and binlog offsets are mapped onto the same types; see [Kind].
 package gtid
 
 import (
 	"bytes"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"strconv"
@@ -23,7 +23,7 @@ const MaxNumber = 1<<63 - 2
 // maxTagLength is the longest tag the server accepts, in bytes.
 const maxTagLength = 32
 
-// ErrMalformed is wrapped by every error about a text or an encoding that is no valid identifier or set.
+// ErrMalformed is wrapped by every error about text or bytes that are not a valid identifier or set.
 var ErrMalformed = errors.New("malformed GTID")
 
 // UUID is the identity of the server that a transaction was first committed on.
@@ -42,19 +42,8 @@ func parseMySQLUUID(s string) (UUID, error) {
 	if len(s) != 36 || s[8] != '-' || s[13] != '-' || s[18] != '-' || s[23] != '-' {
 		return UUID{}, fmt.Errorf("%w: UUID %s is not of the form 8-4-4-4-12 hexadecimal digits", ErrMalformed, excerpt(s))
 	}
-	n := 0
-	for i := 0; i < len(s); {
-		if i == 8 || i == 13 || i == 18 || i == 23 {
-			i++
-			continue
-		}
-		hi, lo := unhex(s[i]), unhex(s[i+1])
-		if hi > 15 || lo > 15 {
-			return UUID{}, fmt.Errorf("%w: UUID %s has a non-hexadecimal character", ErrMalformed, excerpt(s))
-		}
-		u[n] = hi<<4 | lo
-		n++
-		i += 2
+	if _, err := hex.Decode(u[:], []byte(s[:8]+s[9:13]+s[14:18]+s[19:23]+s[24:])); err != nil {
+		return UUID{}, fmt.Errorf("%w: UUID %s has a non-hexadecimal character", ErrMalformed, excerpt(s))
 	}
 	if u.Kind() != KindMySQL {
 		return UUID{}, fmt.Errorf("%w: UUID %s is reserved", ErrMalformed, s)
@@ -62,19 +51,7 @@ func parseMySQLUUID(s string) (UUID, error) {
 	return u, nil
 }
 
-func unhex(c byte) byte {
-	switch {
-	case c >= '0' && c <= '9':
-		return c - '0'
-	case c >= 'a' && c <= 'f':
-		return c - 'a' + 10
-	case c >= 'A' && c <= 'F':
-		return c - 'A' + 10
-	}
-	return 0xff
-}
-
-// String gives the lower-case form with dashes.
+// String returns the lower-case form with dashes.
 func (u UUID) String() string { return string(u.AppendText(make([]byte, 0, 36))) }
 
 // AppendText appends the form of String to dst.
@@ -95,11 +72,11 @@ func (u UUID) AppendText(dst []byte) []byte {
 // Compare orders UUIDs by their bytes, as the server does in sets.
 func (u UUID) Compare(v UUID) int { return bytes.Compare(u[:], v[:]) }
 
-// Tag groups transactions of one server (MySQL 8.3 and later). The empty string is "no tag". Anything else is
-// 1 to 32 characters of [a-z0-9_], the first one no digit; functions of this package give lower case only.
+// Tag groups transactions of one server (MySQL 8.3 and later). The empty string means no tag. Any other tag has 1 to 32
+// characters of [a-z0-9_] and does not start with a digit. This package returns only lower-case tags.
 type Tag = string
 
-// ParseTag reads a tag that is not empty; upper-case letters become lower-case, as the server does it.
+// ParseTag reads a non-empty tag and converts it to lower case, as the server does.
 func ParseTag(s string) (Tag, error) {
 	if len(s) == 0 || len(s) > maxTagLength {
 		return "", fmt.Errorf("%w: tag %s has %d characters, want 1 to %d", ErrMalformed, excerpt(s), len(s), maxTagLength)
@@ -116,7 +93,7 @@ func ParseTag(s string) (Tag, error) {
 	return strings.ToLower(s), nil
 }
 
-// ValidTag tells whether b is a tag in the form the server stores: not empty, lower case. It does not allocate.
+// ValidTag reports whether b is a tag in the form the server stores: not empty, lower case. It does not allocate.
 func ValidTag(b []byte) bool {
 	if len(b) == 0 || len(b) > maxTagLength || b[0] >= '0' && b[0] <= '9' {
 		return false

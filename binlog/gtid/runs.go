@@ -4,8 +4,8 @@ import "slices"
 
 // Functions on a list of runs: ascending, neither overlapping nor adjacent.
 
-// searchRun gives the index of the first run that ends at n or later. Transactions mostly arrive
-// near the end, so the last run is looked at first.
+// searchRun returns the index of the first run that ends at n or later. Most transactions arrive near the end, so it
+// checks the last run first.
 func searchRun(runs []run, n int64) int {
 	if len(runs) == 0 || runs[len(runs)-1].last < n {
 		return len(runs)
@@ -24,7 +24,7 @@ func searchRun(runs []run, n int64) int {
 
 // addRun puts r into runs, in place where the capacity allows.
 func addRun(runs []run, r run) []run {
-	from := searchRun(runs, r.first-1) // the first run that r touches or that lies behind it
+	from := searchRun(runs, r.first-1) // the first run that r touches or that lies after it
 	to := from
 	for to < len(runs) && runs[to].first <= r.last+1 {
 		to++
@@ -59,7 +59,7 @@ func removeRun(runs []run, r run) []run {
 	return slices.Replace(runs, from, to, rest[:n]...)
 }
 
-// mergeRuns gives a new list with all numbers of a and b.
+// mergeRuns returns a new list with all numbers of a and b.
 func mergeRuns(a, b []run) []run {
 	out := make([]run, 0, len(a)+len(b))
 	for len(a) > 0 || len(b) > 0 {
@@ -78,8 +78,8 @@ func mergeRuns(a, b []run) []run {
 	return out
 }
 
-// subtractRuns gives the numbers of a that are not in b. It changes a in place when b has few runs and gives a
-// new list otherwise.
+// subtractRuns returns the numbers of a that are not in b. It changes a in place if b has few runs, and otherwise
+// returns a new list.
 func subtractRuns(a, b []run) []run {
 	if len(b) <= 4 {
 		for _, r := range b {
@@ -105,7 +105,7 @@ func subtractRuns(a, b []run) []run {
 	return out
 }
 
-// containsRuns tells whether all numbers of b are in a.
+// containsRuns reports whether all numbers of b are in a.
 func containsRuns(a, b []run) bool {
 	for _, r := range b {
 		at := searchRun(a, r.first)

@@ -36,7 +36,7 @@ func (e *entry) compare(uuid UUID, tag Tag) int {
 // this module, which refuse such numbers, so anything else is a programming error that must not reach a checkpoint.
 //
 // The successor of the highest number of the (uuid, tag) used by the last call costs O(1) and no allocation.
-// Other calls search in O(log n); filling a hole moves the runs behind it (16 bytes each).
+// Other calls search in O(log n); filling a hole moves the runs after it (16 bytes each).
 func (s *Set) Add(g GTID) {
 	if s.last < len(s.entries) {
 		e := &s.entries[s.last]
@@ -127,14 +127,14 @@ func (s *Set) Subtract(o *Set) {
 	s.entries = kept
 }
 
-// Minus gives a new set of the transactions that are in a but not in b.
+// Minus returns a new set of the transactions that are in a but not in b.
 func Minus(a, b *Set) *Set {
 	d := a.Clone()
 	d.Subtract(b)
 	return d
 }
 
-// Contains tells whether g is in the set.
+// Contains reports whether g is in the set.
 func (s *Set) Contains(g GTID) bool {
 	i, found := s.find(g.UUID, g.Tag)
 	if !found {
@@ -145,7 +145,7 @@ func (s *Set) Contains(g GTID) bool {
 	return at < len(runs) && runs[at].first <= g.Number
 }
 
-// ContainsSet tells whether every transaction of o is in s.
+// ContainsSet reports whether every transaction of o is in s.
 func (s *Set) ContainsSet(o *Set) bool {
 	for j := range o.entries {
 		i, found := s.find(o.entries[j].uuid, o.entries[j].tag)
@@ -159,17 +159,17 @@ func (s *Set) ContainsSet(o *Set) bool {
 	return true
 }
 
-// Equal tells whether both sets hold the same transactions.
+// Equal reports whether both sets hold the same transactions.
 func (s *Set) Equal(o *Set) bool {
 	return slices.EqualFunc(s.entries, o.entries, func(a, b entry) bool {
 		return a.uuid == b.uuid && a.tag == b.tag && slices.Equal(a.runs, b.runs)
 	})
 }
 
-// IsEmpty tells whether the set holds no transaction.
+// IsEmpty reports whether the set holds no transaction.
 func (s *Set) IsEmpty() bool { return len(s.entries) == 0 }
 
-// Count gives the number of transactions in the set, math.MaxUint64 when there are more than that.
+// Count returns the number of transactions in the set, math.MaxUint64 when there are more than that.
 // For MariaDB it is an upper bound. A range of file offsets counts as one.
 func (s *Set) Count() uint64 {
 	var n uint64
@@ -186,12 +186,12 @@ func (s *Set) Count() uint64 {
 	return n
 }
 
-// HasTags tells whether any transaction has a tag. Servers before 8.3 refuse such sets.
+// HasTags reports whether any transaction has a tag. Servers before 8.3 refuse such sets.
 func (s *Set) HasTags() bool {
 	return slices.ContainsFunc(s.entries, func(e entry) bool { return e.tag != "" })
 }
 
-// Clone gives a copy that shares no memory with s.
+// Clone returns a copy that shares no memory with s.
 func (s *Set) Clone() *Set {
 	c := &Set{entries: slices.Clone(s.entries), last: s.last, origin: s.origin}
 	total := 0
@@ -207,8 +207,8 @@ func (s *Set) Clone() *Set {
 	return c
 }
 
-// Ranges gives the runs of the set by UUID, tag and number; neighbours are never adjacent. The set must not be
-// changed while the sequence is walked.
+// Ranges returns the runs of the set in order of UUID, tag and number. Runs are never adjacent. The set must not change
+// during the iteration.
 func (s *Set) Ranges() iter.Seq[Range] {
 	return func(yield func(Range) bool) {
 		for i := range s.entries {
@@ -222,7 +222,7 @@ func (s *Set) Ranges() iter.Seq[Range] {
 	}
 }
 
-// find gives the index of the entry of (uuid, tag), or the index where it belongs.
+// find returns the index of the entry of (uuid, tag), or the index where it belongs.
 func (s *Set) find(uuid UUID, tag Tag) (int, bool) {
 	if s.last < len(s.entries) {
 		if e := &s.entries[s.last]; e.uuid == uuid && e.tag == tag {

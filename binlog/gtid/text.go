@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// String gives the text form the server reads and prints, without blanks and line breaks:
-// `uuid:1-5:8:tag:1-3,uuid2:7`. The empty set gives the empty string.
+// String returns the text form that the server reads and prints, without white space: `uuid:1-5:8:tag:1-3,uuid2:7`. The
+// empty set is the empty string.
 func (s *Set) String() string { return string(s.AppendText(nil)) }
 
 // AppendText appends the form of String to dst.

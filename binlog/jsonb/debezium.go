@@ -7,11 +7,11 @@ import (
 	"outbox-relay/binlog/value/scalar"
 )
 
-// AppendDebezium appends the text of doc as the MySQL connector of Debezium 3.6 writes it when it reads the binlog: no blanks, doubles as
-// Java prints them but with an exponent written out in all digits, \u00XX with upper-case digits, times without trailing zeros, opaque
-// values as bare base64. An empty doc is `{}`. On an error dst comes back as it was.
+// AppendDebezium appends the text of doc as Debezium 3.6's MySQL connector writes it from the binlog: no spaces,
+// doubles as Java prints them but with exponents expanded, \u00XX with upper-case digits, times without trailing zeros,
+// and opaque values as bare base64. An empty doc is `{}`. On an error it returns dst unchanged.
 //
-// Times below zero and minutes of years above 2519 are as wrong as Debezium's: see [writer.debeziumTemporal].
+// Negative times, and minutes in years after 2519, are as wrong as Debezium's; see [writer.debeziumTemporal].
 func AppendDebezium(dst, doc []byte) ([]byte, error) { return appendDebezium(dst, doc, nil) }
 
 func appendDebezium(dst, doc []byte, known *shapes) ([]byte, error) {
@@ -22,15 +22,15 @@ func appendDebezium(dst, doc []byte, known *shapes) ([]byte, error) {
 	return w.document(dst, doc)
 }
 
-// appendPlainJavaDouble appends what Java's Double.toString gives, and where that has an exponent the exact value in decimal digits
-// instead. f must be finite.
+// appendPlainJavaDouble appends the result of Java's Double.toString or, if that has an exponent, the exact value in
+// decimal digits. f must be finite.
 func appendPlainJavaDouble(dst []byte, f float64) []byte {
 	from := len(dst)
 	dst = scalar.AppendJavaDouble(dst, f)
 	if bytes.IndexByte(dst[from:], 'E') < 0 {
 		return dst
 	}
-	// The smallest double has 1074 digits behind the point, so that nothing is rounded.
+	// The smallest double has 1074 digits after the point, so nothing is rounded.
 	dst = strconv.AppendFloat(dst[:from], f, 'f', 1074, 64)
 	end := len(dst)
 	for dst[end-1] == '0' {
@@ -42,9 +42,10 @@ func appendPlainJavaDouble(dst []byte, f float64) []byte {
 	return dst[:end]
 }
 
-// debeziumTemporal writes a packed date or time as the connector's decoder does. It takes the parts with an arithmetic shift and Java's
-// remainder, which keeps the sign: a TIME below zero comes out with wrong numbers and lone minus signs (-11:12:13 is `12:0-13:0-13`). The
-// minute goes through a 32-bit integer, which is negative in years whose month count has bit 15 (9999-12-31 23:59:59 has minute `0-5`).
+// debeziumTemporal writes a packed date or time as the connector's decoder does, bugs included. The decoder extracts
+// the parts with an arithmetic shift and Java's remainder, which keeps the sign, so a negative TIME gets wrong numbers
+// and stray minus signs (-11:12:13 is `12:0-13:0-13`). The minute passes through a 32-bit integer, which is negative in
+// years whose month count has bit 15 set (9999-12-31 23:59:59 has minute `0-5`).
 func (w *writer) debeziumTemporal(field byte, packed int64) {
 	value := packed >> 24
 	minute, second, micros := int64(int32(value>>6)%64), value%64, packed%(1<<24)
@@ -81,14 +82,15 @@ func (w *writer) javaClock(hour, minute, second, micros int64) {
 	for ; micros%10 == 0; micros /= 10 {
 		digits--
 	}
-	if micros < 0 { // a number of one digit, before the zeros behind it go
+	if micros < 0 { // padded as one digit before its trailing zeros are removed
 		w.out = strconv.AppendInt(append(w.out, "00000"...), micros, 10)
 		return
 	}
 	w.out = appendJavaPadded(w.out, micros, digits)
 }
 
-// appendJavaPadded puts zeros before n until it has width digits. A number below zero counts as one digit, and its sign follows the zeros.
+// appendJavaPadded pads n with zeros to width digits. A negative number counts as one digit, and its sign follows the
+// zeros.
 func appendJavaPadded(dst []byte, n int64, width int) []byte {
 	digits := 1
 	for m := n; m >= 10; m /= 10 {

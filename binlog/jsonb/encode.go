@@ -14,21 +14,23 @@ import (
 	"outbox-relay/binlog/value/scalar"
 )
 
-// Encode appends a document of which Append gives text back, byte for byte. text is what the server prints for a JSON column.
+// Encode appends a document for which Append returns text, byte for byte. text is what the server prints for a JSON
+// column.
 //
-// The text does not tell everything: a number with a point is a double where one prints like this, else a DECIMAL, and opaque values (dates, times,
-// bytes) are strings. Containers have the large layout, whatever their size. On an error dst comes back as it was.
+// Text loses some types. A number with a point becomes a double if a double prints that way, and otherwise a DECIMAL.
+// Opaque values (dates, times, bytes) become strings. Containers always have the large layout. On an error it returns
+// dst unchanged.
 func Encode(dst, text []byte) ([]byte, error) { return EncodeAs(dst, text, nil) }
 
-// Unsure gives the paths, as JSON_EXTRACT takes them, of the values that would have another text in AppendDebezium if they were of another type than Encode
-// takes them for.
+// Unsure returns the JSON_EXTRACT paths of the values whose type Encode has to guess, if a wrong guess would change the
+// output of AppendDebezium.
 func Unsure(text []byte) ([]string, error) {
 	e := encoder{text: text, collect: true, path: []byte("$")}
 	_, err := e.document(nil)
 	return e.paths, err
 }
 
-// EncodeAs is Encode with the types of the values that Unsure names, in that order, as JSON_TYPE gives them.
+// EncodeAs is like Encode, but takes the JSON_TYPE of each value that Unsure lists, in the same order.
 func EncodeAs(dst, text []byte, types []string) ([]byte, error) {
 	e := encoder{text: text, types: types}
 	return e.document(dst)
@@ -47,7 +49,7 @@ func (e *encoder) document(dst []byte) ([]byte, error) {
 	}
 	e.out[at] = typ
 	if e.space(); e.at != len(e.text) {
-		return dst, e.wrong()
+		return dst, e.syntaxError()
 	}
 	return e.out, nil
 }
@@ -57,16 +59,16 @@ type encoder struct {
 	at     int
 	out    []byte
 	counts []uint32 // of the containers, in the order of their opening brackets
-	next   int      // the next of counts
+	next   int      // index into counts
 
 	collect bool // paths are wanted
 	path    []byte
 	paths   []string
-	types   []string // of what is not sure and still to come
+	types   []string // of the remaining ambiguous values
 }
 
-// typed gives the type of a value that is not sure; empty for that of its text.
-func (e *encoder) typed() string {
+// nextType returns the type of the next ambiguous value, or "" to infer it from the text.
+func (e *encoder) nextType() string {
 	if e.collect {
 		e.paths = append(e.paths, string(e.path))
 		return ""
@@ -79,11 +81,11 @@ func (e *encoder) typed() string {
 	return t
 }
 
-func (e *encoder) wrong() error {
+func (e *encoder) syntaxError() error {
 	return fmt.Errorf("%w: invalid JSON text at byte %d", ErrMalformed, e.at)
 }
 
-// count counts the elements of every container: the layout wants them in front of the values.
+// count counts the elements of every container, because the layout stores the counts before the values.
 func (e *encoder) count() error {
 	type open struct {
 		index int
@@ -108,7 +110,7 @@ func (e *encoder) count() error {
 		case ']', '}':
 			if len(stack) == 0 {
 				e.at = i
-				return e.wrong()
+				return e.syntaxError()
 			}
 			top := stack[len(stack)-1]
 			stack = stack[:len(stack)-1]
@@ -124,12 +126,12 @@ func (e *encoder) count() error {
 }
 
 func (e *encoder) space() {
-	for e.at < len(e.text) && (e.text[e.at] == ' ' || e.text[e.at] == '\n' || e.text[e.at] == '\t' || e.text[e.at] == '\r') {
+	for e.at < len(e.text) && strings.IndexByte(" \n\t\r", e.text[e.at]) >= 0 {
 		e.at++
 	}
 }
 
-// take takes one character, behind blanks.
+// take skips white space and consumes c if it is next.
 func (e *encoder) take(c byte) bool {
 	e.space()
 	if e.at < len(e.text) && e.text[e.at] == c {
@@ -139,11 +141,11 @@ func (e *encoder) take(c byte) bool {
 	return false
 }
 
-// value appends a value without its type, which it gives.
+// value appends a value and returns its type, which it does not append.
 func (e *encoder) value(depth int) (byte, error) {
 	e.space()
 	if e.at >= len(e.text) {
-		return 0, e.wrong()
+		return 0, e.syntaxError()
 	}
 	switch c := e.text[e.at]; c {
 	case '{', '[':
@@ -156,8 +158,8 @@ func (e *encoder) value(depth int) (byte, error) {
 		if err := e.string(); err != nil {
 			return 0, err
 		}
-		if unsureString(e.out[from:]) {
-			if typ := e.typed(); typ != "" && typ != "STRING" {
+		if ambiguousString(e.out[from:]) {
+			if typ := e.nextType(); typ != "" && typ != "STRING" {
 				if err := e.opaque(from, typ); err != nil {
 					return 0, err
 				}
@@ -172,7 +174,7 @@ func (e *encoder) value(depth int) (byte, error) {
 	return e.number()
 }
 
-// prefix puts the length of what was appended from an index on in front of it, in groups of 7 bits, low first.
+// prefix inserts the length of e.out[from:] before it, in groups of 7 bits, lowest first.
 func (e *encoder) prefix(from int) {
 	n := len(e.out) - from
 	var head [binary.MaxVarintLen64]byte
@@ -190,13 +192,13 @@ func (e *encoder) literal() (byte, error) {
 			return literal, nil
 		}
 	}
-	return 0, e.wrong()
+	return 0, e.syntaxError()
 }
 
 // string appends the bytes of a string.
 func (e *encoder) string() error {
 	if !e.take('"') {
-		return e.wrong()
+		return e.syntaxError()
 	}
 	for e.at < len(e.text) {
 		from := e.at
@@ -214,26 +216,18 @@ func (e *encoder) string() error {
 			return err
 		}
 	}
-	return e.wrong()
+	return e.syntaxError()
 }
 
 func (e *encoder) escape() error {
 	if e.at >= len(e.text) {
-		return e.wrong()
+		return e.syntaxError()
 	}
 	c := e.text[e.at]
 	e.at++
 	switch c {
-	case 'b':
-		c = '\b'
-	case 'f':
-		c = '\f'
-	case 'n':
-		c = '\n'
-	case 'r':
-		c = '\r'
-	case 't':
-		c = '\t'
+	case 'b', 'f', 'n', 'r', 't':
+		c = "\b\f\n\r\t"[strings.IndexByte("bfnrt", c)]
 	case 'u':
 		r, err := e.hex()
 		if err != nil {
@@ -251,7 +245,7 @@ func (e *encoder) escape() error {
 		return nil
 	case '"', '\\', '/':
 	default:
-		return e.wrong()
+		return e.syntaxError()
 	}
 	e.out = append(e.out, c)
 	return nil
@@ -259,11 +253,11 @@ func (e *encoder) escape() error {
 
 func (e *encoder) hex() (rune, error) {
 	if len(e.text)-e.at < 4 {
-		return 0, e.wrong()
+		return 0, e.syntaxError()
 	}
 	n, err := strconv.ParseUint(string(e.text[e.at:e.at+4]), 16, 32)
 	if err != nil {
-		return 0, e.wrong()
+		return 0, e.syntaxError()
 	}
 	e.at += 4
 	return rune(n), nil
@@ -294,7 +288,7 @@ func (e *encoder) number() (byte, error) {
 	if err == nil {
 		var buf [32]byte
 		if exponent || string(scalar.AppendDouble(buf[:0], f, ".0")) == string(text) {
-			if !exponent && string(appendPlainJavaDouble(nil, f)) != string(text) && e.typed() == "DECIMAL" {
+			if !exponent && string(appendPlainJavaDouble(nil, f)) != string(text) && e.nextType() == "DECIMAL" {
 				return e.decimal(text)
 			}
 			e.out = binary.LittleEndian.AppendUint64(e.out, math.Float64bits(f))
@@ -321,9 +315,10 @@ func (e *encoder) integer(i int64) byte {
 func (e *encoder) decimal(text []byte) (byte, error) {
 	precision, scale := scalar.DecimalShape(text)
 	from := len(e.out) + 1
-	out, err := scalar.AppendDecimalImage(append(e.out, fieldDecimal, byte(precision), byte(scale)), text, precision, scale)
+	out, err := scalar.AppendDecimalImage(append(e.out, fieldDecimal, byte(precision), byte(scale)),
+		text, precision, scale)
 	if err != nil {
-		return 0, e.wrong()
+		return 0, e.syntaxError()
 	}
 	e.out = out
 	e.prefix(from)
@@ -333,7 +328,7 @@ func (e *encoder) decimal(text []byte) (byte, error) {
 // container appends an object or an array in the large layout; see writer.container.
 func (e *encoder) container(open byte, depth int) (byte, error) {
 	if e.next >= len(e.counts) {
-		return 0, e.wrong()
+		return 0, e.syntaxError()
 	}
 	l := layout{wide: 4, object: open == '{'}
 	count := int(e.counts[e.next])
@@ -351,7 +346,7 @@ func (e *encoder) container(open byte, depth int) (byte, error) {
 	values := keys + count*keyEntry
 	for i := range count {
 		if i > 0 && !e.take(',') {
-			return 0, e.wrong()
+			return 0, e.syntaxError()
 		}
 		depthOfPath := len(e.path)
 		if l.object {
@@ -365,7 +360,7 @@ func (e *encoder) container(open byte, depth int) (byte, error) {
 				e.path = append(append(e.path, '.'), e.text[name:e.at]...)
 			}
 			if len(e.out)-from > math.MaxUint16 || !e.take(':') {
-				return 0, e.wrong()
+				return 0, e.syntaxError()
 			}
 			binary.LittleEndian.PutUint32(e.out[keys+i*keyEntry:], uint32(from-start))
 			binary.LittleEndian.PutUint16(e.out[keys+i*keyEntry+l.wide:], uint16(len(e.out)-from))
@@ -379,7 +374,7 @@ func (e *encoder) container(open byte, depth int) (byte, error) {
 		e.path = e.path[:depthOfPath]
 	}
 	if !e.take(end) {
-		return 0, e.wrong()
+		return 0, e.syntaxError()
 	}
 	binary.LittleEndian.PutUint32(e.out[start+l.wide:], uint32(len(e.out)-start))
 	if l.object {
@@ -407,8 +402,8 @@ func (e *encoder) element(entry, start int, l layout, depth int) error {
 
 const opaquePrefix = "base64:type"
 
-// unsureString reports whether a string may be the text of a DATETIME, a TIME or of bytes. A DATE has one text only.
-func unsureString(s []byte) bool {
+// ambiguousString reports whether s may be the text of a DATETIME, a TIME or bytes. A DATE prints the same either way.
+func ambiguousString(s []byte) bool {
 	if bytes.HasPrefix(s, []byte(opaquePrefix)) {
 		return true
 	}
@@ -433,7 +428,7 @@ func matches(s []byte, pattern string) bool {
 	return true
 }
 
-// opaque puts an opaque value in the place of its text, which was appended from an index on: `field type, length, data`.
+// opaque replaces the text in e.out[from:] with an opaque value: `field type, length, data`.
 func (e *encoder) opaque(from int, typ string) error {
 	text := string(e.out[from:])
 	e.out = e.out[:from]
@@ -444,14 +439,14 @@ func (e *encoder) opaque(from int, typ string) error {
 		field, err := strconv.ParseUint(number, 10, 8)
 		data, err2 := base64.StdEncoding.DecodeString(strings.ReplaceAll(encoded, "\n", ""))
 		if err != nil || err2 != nil {
-			return e.wrong()
+			return e.syntaxError()
 		}
 		e.out = append(append(e.out, byte(field)), data...)
 	case typ == "TIME":
 		clock, negative := strings.CutPrefix(text, "-")
 		var h, m, s, micros int64
 		if _, err := fmt.Sscanf(clock, "%d:%d:%d.%d", &h, &m, &s, &micros); err != nil {
-			return e.wrong()
+			return e.syntaxError()
 		}
 		packed := (h<<12|m<<6|s)<<24 | micros
 		if negative {
@@ -461,7 +456,7 @@ func (e *encoder) opaque(from int, typ string) error {
 	default:
 		var y, mo, d, h, m, s, micros int64
 		if _, err := fmt.Sscanf(text, "%d-%d-%d %d:%d:%d.%d", &y, &mo, &d, &h, &m, &s, &micros); err != nil {
-			return e.wrong()
+			return e.syntaxError()
 		}
 		packed := ((y*13+mo)<<22|d<<17|h<<12|m<<6|s)<<24 | micros
 		e.out = binary.LittleEndian.AppendUint64(append(e.out, fieldDatetime), uint64(packed))

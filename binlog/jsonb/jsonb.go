@@ -1,5 +1,5 @@
-// Package jsonb turns MySQL's binary JSON, as it stands in row images, into the text that the server prints for the
-// column: same blanks, key order, number forms, escapes and opaque values, byte for byte.
+// Package jsonb converts MySQL's binary JSON, as stored in row images, to the text that the server prints for the
+// column. Spaces, key order, number forms, escapes and opaque values match byte for byte.
 //
 // Text is written straight from the binary form: no tree, and no allocation when the destination has room. Every
 // count, offset and length is checked. The work is bounded by the length of the document, also when damaged offsets
@@ -18,7 +18,7 @@ import (
 	"outbox-relay/binlog/value/scalar"
 )
 
-// ErrMalformed is wrapped by every error about bytes that are no document.
+// ErrMalformed is wrapped by every error about bytes that are not a document.
 var ErrMalformed = errors.New("malformed binary JSON")
 
 // MaxDepth is the deepest nesting that is read. The server refuses to store more than 100 levels.
@@ -42,17 +42,17 @@ const (
 	opaqueValue = 0x0f
 )
 
-// Append appends the text of doc to dst. doc is the value of a JSON column without its length prefix: `u8 type,
-// value`. On an error dst comes back as it was.
+// Append appends the text of doc to dst. doc is the value of a JSON column without its length prefix: `u8 type, value`.
+// On an error it returns dst unchanged.
 //
 // An empty doc is `null`: the server stores it when a NULL is forced into a NOT NULL column, and has no text for it.
 func Append(dst, doc []byte) ([]byte, error) { return appendText(dst, doc, nil) }
 
-// Printer makes the texts of many documents, faster than the functions do: it remembers the names of objects, in at most one MiB for each kind of text. Its
-// zero value is ready. It is not for several goroutines at once.
+// Printer prints many documents faster than the functions do, by caching the keys of objects in at most 1 MiB per
+// output format. The zero value is ready to use. It is not safe for concurrent use.
 type Printer struct{ server, debezium, mysql57 *shapes }
 
-// Append is the function Append.
+// Append is like the function [Append].
 func (p *Printer) Append(dst, doc []byte) ([]byte, error) {
 	if p.server == nil {
 		p.server = new(shapes)
@@ -60,7 +60,7 @@ func (p *Printer) Append(dst, doc []byte) ([]byte, error) {
 	return appendText(dst, doc, p.server)
 }
 
-// AppendDebezium is the function AppendDebezium.
+// AppendDebezium is like the function [AppendDebezium].
 func (p *Printer) AppendDebezium(dst, doc []byte) ([]byte, error) {
 	if p.debezium == nil {
 		p.debezium = new(shapes)
@@ -68,7 +68,7 @@ func (p *Printer) AppendDebezium(dst, doc []byte) ([]byte, error) {
 	return appendDebezium(dst, doc, p.debezium)
 }
 
-// Append57 is Append as MySQL 5.7 prints: the double 1.0 is 1. p may be nil, and then remembers nothing.
+// Append57 is like Append, but prints as MySQL 5.7 does: the double 1.0 is 1. A nil p caches nothing.
 func (p *Printer) Append57(dst, doc []byte) ([]byte, error) {
 	if len(doc) == 0 {
 		return Append(dst, doc)
@@ -91,7 +91,7 @@ func appendText(dst, doc []byte, known *shapes) ([]byte, error) {
 	return w.document(dst, doc)
 }
 
-// document writes a document behind dst, or gives dst back.
+// document appends a document to dst. On an error it returns dst unchanged.
 func (w *writer) document(dst, doc []byte) ([]byte, error) {
 	if err := w.value(doc[0], doc[1:], MaxDepth); err != nil {
 		return dst, err
@@ -101,17 +101,17 @@ func (w *writer) document(dst, doc []byte) ([]byte, error) {
 
 type writer struct {
 	out []byte
-	// Bytes of the document that may still be read. Entries and values of a sound document do not overlap, so they
-	// never take more than its length; damaged ones that share parts run out of it.
+	// budget is how many more bytes of the document may be read. The entries and values of a valid document do not
+	// overlap, so they fit in its length. A damaged document that shares parts runs out.
 	budget int
-	known  *shapes // nil remembers nothing
-	// debezium makes the text of AppendDebezium, hex are the digits of \u00xx.
+	known  *shapes // nil disables the cache
+	// debezium selects the format of AppendDebezium. hex holds the digits for \u00xx.
 	debezium bool
 	mysql57  bool
 	hex      string
 }
 
-// comma appends what stands between elements.
+// comma appends the separator between elements.
 func (w *writer) comma(dst []byte) []byte {
 	if w.debezium {
 		return append(dst, ',')
@@ -119,7 +119,7 @@ func (w *writer) comma(dst []byte) []byte {
 	return append(dst, ',', ' ')
 }
 
-// colon appends what stands behind a name.
+// colon appends the separator after a key.
 func (w *writer) colon(dst []byte) []byte {
 	if w.debezium {
 		return append(dst, ':')
@@ -132,7 +132,7 @@ func (w *writer) spend(n int) bool {
 	return w.budget >= 0
 }
 
-// value writes the value at the front of b, which may go on behind it.
+// value writes the value at the start of b, which may have more bytes after it.
 func (w *writer) value(typ byte, b []byte, depth int) error {
 	switch typ {
 	case smallObject:
@@ -242,7 +242,7 @@ func (l layout) uint(b []byte) uint64 {
 	return uint64(binary.LittleEndian.Uint32(b))
 }
 
-// inlined tells whether a value entry holds the value itself and not its offset.
+// inlined reports whether a value entry holds the value itself and not its offset.
 func (l layout) inlined(typ byte) bool {
 	switch typ {
 	case literal, int16Value, uint16Value:
@@ -255,7 +255,7 @@ func (l layout) inlined(typ byte) bool {
 
 // container writes an object or an array:
 //
-//	count · size of the whole · objects: per key `offset, u16 length` · per value `u8 type, offset or value` · keys · values
+//	count · total size · objects: per key `offset, u16 length` · per value `u8 type, offset or value` · keys · values
 //
 // Offsets count from the first byte of count.
 func (w *writer) container(b []byte, l layout, depth int) error {
@@ -311,7 +311,7 @@ func (w *writer) container(b []byte, l layout, depth int) error {
 	return nil
 }
 
-// object writes the elements of an object that has some.
+// object writes a non-empty object.
 func (w *writer) object(b, keys, values []byte, l layout, depth int) error {
 	entries, valueEntry := uint64(2*l.wide+len(keys)+len(values)), 1+l.wide
 	w.out = append(w.out, '{')
@@ -331,7 +331,7 @@ func (w *writer) object(b, keys, values []byte, l layout, depth int) error {
 	return nil
 }
 
-// smallObject writes an object of the small form, faster if its names are known.
+// smallObject writes an object with the small layout, faster if its shape is cached.
 func (w *writer) smallObject(b []byte, depth int) error {
 	if s := w.shape(b, depth); s != nil {
 		out, _, err := w.members(w.out, b, 0, 0, 0, s, depth)
@@ -341,15 +341,15 @@ func (w *writer) smallObject(b []byte, depth int) error {
 	return w.container(b, layout{wide: 2, object: true}, depth)
 }
 
-// shape gives the shape of the small object at the front of b, if it is known and may be written.
+// shape returns the shape of the small object at the start of b, or nil if it is not cached or nested too deeply.
 func (w *writer) shape(b []byte, depth int) *shape {
 	if w.known == nil || depth <= 0 {
 		return nil
 	}
-	return w.known.of(w, b)
+	return w.known.lookup(w, b)
 }
 
-// smallArray writes the elements of an array of the small form that has some, with values up to end.
+// smallArray writes a non-empty array with the small layout, whose entries end at end.
 func (w *writer) smallArray(b []byte, end, depth int) error {
 	out := w.out
 	out = append(out, '[')
@@ -379,8 +379,9 @@ func (w *writer) smallArray(b []byte, end, depth int) error {
 	return nil
 }
 
-// members appends the object at ref in b, of a known shape, and those behind it that are like it, of which the entries are those of the array b from at to end. It gives the
-// entry of the first one that it did not write.
+// members appends the object at b[ref:], which has the shape s. If b is an array, it continues with the objects of the
+// entries from at to end for as long as they have the same shape. It returns the offset of the first entry that it did
+// not write.
 func (w *writer) members(out, b []byte, ref, at, end int, s *shape, depth int) ([]byte, int, error) {
 	if size := int(binary.LittleEndian.Uint16(b[ref+2:])); size < s.end || ref+size > len(b) {
 		return out, at, errCut
@@ -428,7 +429,7 @@ var literals = [...]struct {
 	text [8]byte
 }{{4, [8]byte{'n', 'u', 'l', 'l'}}, {4, [8]byte{'t', 'r', 'u', 'e'}}, {5, [8]byte{'f', 'a', 'l', 's', 'e'}}}
 
-// keyOf gives the name that a key's entry stands for; b is the object.
+// keyOf returns the key that an entry of the object b points to.
 func keyOf(b, entry []byte, entries uint64, l layout) (name []byte, ok bool) {
 	offset, length := l.uint(entry), uint64(binary.LittleEndian.Uint16(entry[l.wide:]))
 	if offset < entries || offset+length > uint64(len(b)) {
@@ -450,8 +451,8 @@ func (w *writer) key(b, entry []byte, entries uint64, l layout) error {
 	return nil
 }
 
-// element writes the value of an entry: ref is the value itself, or its offset in the container b, where it cannot be below entries. What most documents are
-// made of goes the short way.
+// element writes the value of an entry. ref is the value itself, or its offset in the container b, which must not be
+// below entries. The most common types have a fast path.
 func (w *writer) element(typ byte, ref uint64, b []byte, entries uint64, wide, depth int) error {
 	switch typ {
 	case int16Value:
@@ -488,7 +489,7 @@ func (w *writer) element(typ byte, ref uint64, b []byte, entries uint64, wide, d
 	return w.value(typ, b, depth-1)
 }
 
-// sized takes a length in groups of 7 bits, low first, and that many bytes.
+// sized reads a length in groups of 7 bits, lowest first, and then that many bytes.
 func (w *writer) sized(b []byte) ([]byte, error) {
 	var length uint64
 	for i := 0; i < 5 && i < len(b); i++ {

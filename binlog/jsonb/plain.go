@@ -11,18 +11,22 @@ const (
 	pad = 32
 	// word is up to how many bytes of a string are copied at once.
 	word = 16
-	// plainRoom is what a plain member may write over: its name, the quotes and the word of a string, and as much again as a name may be shorter.
+	// plainRoom is how many bytes a plain member may overwrite: its padded name, one word of a string with its quotes, and
+	// another pad because the name may be shorter than its padding.
 	plainRoom = pad + pad + word + 2
 )
 
-// plain writes objects of one shape as long as their values are plain: integers of at most eight digits, literals, strings of at most 127 bytes that need no escape,
-// and numbers with up to four digits before and behind the point. It begins with member i of the object at ref in b, and goes on with the objects of the entries
-// from at to end of the array b. buf has s.room bytes at least.
+// plain is the fast path for objects of one shape. It writes them for as long as their values are plain: integers of at
+// most eight digits, literals, strings of at most 127 bytes that need no escape, and numbers with up to four digits on
+// each side of the point. It starts at member i of the object at b[ref:], and continues with the objects of the entries
+// from at to end of the array b. buf must have at least s.room bytes.
 //
-// It gives the object and the member at which it stopped, and the entry behind that object; how much it has written; and what it took from the budget. The member
-// is len(s.pieces) when the object is written, but for its brace, and there is no further one, or not of this shape, or no room for it.
+// It returns the object and member at which it stopped, the entry after that object, the bytes written and the budget
+// spent. member is len(s.pieces) if the object is complete except for its closing brace, and the next one is absent,
+// has another shape or does not fit.
 //
-// It calls nothing, so what it has in hand need not be put away, and it looks at memory through windows of a fixed size, each of which is checked once.
+// Its inner loop calls only inlined functions, so it need not spill registers. It accesses memory through fixed-size
+// slices, each with one bounds check.
 func (s *shape) plain(buf, b []byte, ref, i, at, end int) (object, member, next, to, spent int) {
 	le := binary.LittleEndian
 	size := int(le.Uint16(b[ref+2 : ref+4]))
@@ -70,11 +74,11 @@ objects:
 					}
 					text, quoted, bad := b[from+1:from+1+length:from+1+length], buf[to+n:to+n+length+2:to+n+length+2], uint64(0)
 					for k, last := 0, false; !last; k += word {
-						if k >= length-word { // the last ones, some of them once more
+						if k >= length-word { // the last word, which may overlap the one before
 							k, last = length-word, true
 						}
 						x, y := le.Uint64(text[k:k+8:k+8]), le.Uint64(text[k+8:k+16:k+16])
-						bad |= dirt(x) | dirt(y)
+						bad |= escapeBits(x) | escapeBits(y)
 						le.PutUint64(quoted[k+1:k+9:k+9], x)
 						le.PutUint64(quoted[k+9:k+17:k+17], y)
 					}
@@ -92,10 +96,10 @@ objects:
 				}
 				x, y := le.Uint64(in[1:]), le.Uint64(in[9:])
 				if length <= 8 {
-					if dirt(x)&upTo[length] != 0 {
+					if escapeBits(x)&upTo[length] != 0 {
 						break objects
 					}
-				} else if dirt(x)|dirt(y)&upTo[length-8] != 0 {
+				} else if escapeBits(x)|escapeBits(y)&upTo[length-8] != 0 {
 					break objects
 				}
 				out[n] = '"'
@@ -116,7 +120,7 @@ objects:
 				}
 				d := scalar.EightDigits(f)
 				text := d | zeros
-				switch { // processors guess how many digits there are, and go on
+				switch { // branch prediction guesses the number of digits, so the processor need not wait
 				case f >= 10_000_000:
 					le.PutUint32(out[n:], uint32(text))
 					n += 4
@@ -130,7 +134,7 @@ objects:
 					out[n] = byte(text >> 24)
 					n++
 				}
-				n &= 2*pad - 1 // which it is below: no check of what follows
+				n &= 2*pad - 1 // changes nothing, but removes the bounds checks below
 				out[n] = '.'
 				le.PutUint32(out[n+1:], uint32(text>>32))
 				switch {
@@ -149,7 +153,7 @@ objects:
 				if int(v) < s.entries || size-int(v) < 4 {
 					break objects
 				}
-				if v = le.Uint32(b[from : from+4 : from+4]); v >= 100_000_000 { // or below zero
+				if v = le.Uint32(b[from : from+4 : from+4]); v >= 100_000_000 { // or negative
 					break objects
 				}
 			default:
@@ -185,13 +189,13 @@ objects:
 				to += n + 8
 			}
 		}
-		// The object is written. Is the next one alike?
+		// The object is complete. Continue if the next one has the same shape.
 		if at >= end || to+s.room > len(buf) || spent > len(b) {
 			break objects
 		}
 		e := le.Uint32(b[at : at+4 : at+4])
 		following := int(e >> 8 & 0xffff)
-		if e&0xff != smallObject || following < end || following+s.end > len(b) || !s.is(b[following:]) {
+		if e&0xff != smallObject || following < end || following+s.end > len(b) || !s.matches(b[following:]) {
 			break objects
 		}
 		if size = int(le.Uint16(b[following+2 : following+4])); size < s.end || following+size > len(b) {
@@ -208,5 +212,6 @@ objects:
 
 const zeros = 0x3030303030303030
 
-// upTo are the highest bits of so many bytes.
-var upTo = [...]uint64{0, 0x80, 0x8080, 0x808080, 0x80808080, 0x8080808080, 0x808080808080, 0x80808080808080, 0x8080808080808080}
+// upTo[n] has the high bits of the lowest n bytes set.
+var upTo = [...]uint64{0, 0x80, 0x8080, 0x808080, 0x80808080,
+	0x8080808080, 0x808080808080, 0x80808080808080, 0x8080808080808080}

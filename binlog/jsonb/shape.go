@@ -5,64 +5,65 @@ import (
 	"encoding/binary"
 )
 
-// Bounds of what is remembered: objects, names of one object, bytes of those names.
+// Limits of the cache: slots, keys per object, and total bytes of an object's keys.
 const (
 	shapeSlots = 64
 	shapeNames = 64
 	shapeBytes = 1024
-	shapeTries = 8 // of names that look alike and are not
+	shapeTries = 8 // attempts to learn different shapes that have the same hash
 )
 
-// shapes are the names of objects that came before. The documents of a table are made by a few programs and the elements of an array by one, so most objects
-// have the names of an earlier one, and the server stores those in the same bytes at the same places: then the text before each value is known.
+// shapes caches the keys of earlier objects. A few programs write all documents of a table, and one writes all elements
+// of an array, so most objects have the same keys as an earlier one. The server stores equal keys as the same bytes at
+// the same offsets, so the text before each value can be reused.
 type shapes struct {
 	slots [shapeSlots]slot
-	last  *slot // that was of use
+	last  *slot // of the latest hit
 }
 
-// slot is the place of one of them.
+// slot is one entry of the cache.
 type slot struct {
-	mark    uint64 // of the object that used the slot last, whether it is remembered or not
-	learned int    // how often names with this mark were learned
-	shape   *shape // that is remembered, if any
-	next    *slot  // of the object that came after this one the last time, unless it had the same names
+	hash    uint64 // of the last object that used the slot, cached or not
+	learned int    // how many shapes were built for this hash
+	shape   *shape // may be nil
+	next    *slot  // of the different shape that last followed this one
 }
 
-// shape is what a small object has in front of its values, as stored and as text. It is never changed: another object may take the slot while one inside of
-// the first is written.
+// shape is the part of a small object before its values, as stored and as text. It is immutable, because a nested
+// object may take over the slot while the outer one is being written.
 type shape struct {
-	values     int      // offset of the entries of the values
-	entries    int      // offset of what stands behind them: the names
-	end        int      // of the last name
-	words      []masked // that an object with these names begins with
-	spent      int      // bytes of the names
-	room       int      // what one takes at most in which everything is plain, with what plain writes over
+	values     int      // offset of the value entries
+	entries    int      // offset of the end of the entries, where the keys start
+	end        int      // offset of the end of the last key
+	words      []masked // how an object with these keys starts
+	spent      int      // total bytes of the keys
+	room       int      // the most output for an object of plain values, including what plain overwrites
 	debezium   bool
 	mysql57    bool
-	between    [4]byte // what stands between two of them in an array
+	between    [4]byte // the text between two such objects in an array
 	betweenLen int
-	pieces     []piece // what stands before each value: `{"first": `, `, "second": ` and so on
+	pieces     []piece // the text before each value: `{"first": `, `, "second": ` and so on
 }
 
-// piece is a text, of which the first bytes are copied at once, whether there are as many or not.
+// piece is text whose first pad bytes are copied at once, even if it is shorter.
 type piece struct {
 	n     int
 	first [pad]byte
 	rest  []byte
 }
 
-// masked are eight bytes of an object and the bits of them that count: its size and values differ from one to the next.
+// masked is eight bytes of an object, with a mask that excludes its size and value entries, which vary.
 type masked struct {
 	at         int
 	bits, mask uint64
 }
 
-// is tells whether the object at the front of b has these names.
-func (s *shape) is(b []byte) bool {
+// matches reports whether the object at the start of b has this shape.
+func (s *shape) matches(b []byte) bool {
 	if s == nil || len(b) < s.end {
 		return false
 	}
-	if s.end <= 64 && len(b) >= 72 { // one check for all
+	if s.end <= 64 && len(b) >= 72 { // one bounds check for all words
 		near := (*[72]byte)(b)
 		for i := range s.words {
 			m := &s.words[i]
@@ -81,24 +82,24 @@ func (s *shape) is(b []byte) bool {
 	return true
 }
 
-// of gives the shape of the object at the front of b if it is known; nil makes the caller look at each name.
-func (s *shapes) of(w *writer, b []byte) *shape {
+// lookup returns the cached shape of the object at the start of b. If it returns nil, the caller reads each key.
+func (s *shapes) lookup(w *writer, b []byte) *shape {
 	last := s.last
 	if last == nil {
 		return s.find(w, b)
 	}
-	if last.shape.is(b) {
+	if last.shape.matches(b) {
 		return last.shape
 	}
-	if next := last.next; next != nil && next.shape.is(b) {
+	if next := last.next; next != nil && next.shape.matches(b) {
 		s.last = next
 		return next.shape
 	}
 	return s.find(w, b)
 }
 
-// find looks the object up by its names, and remembers it when it comes a second time in a row in its slot, so that names that are data, like ids, cost a look
-// and no more.
+// find looks the object up by a hash of its keys. It caches a shape only when its slot sees the same hash twice in a
+// row, so that keys that are data, such as ids, cost only the lookup.
 func (s *shapes) find(w *writer, b []byte) *shape {
 	if len(b) < 4 {
 		return nil
@@ -115,13 +116,14 @@ func (s *shapes) find(w *writer, b []byte) *shape {
 		return nil
 	}
 	names := b[entries:end]
-	mark := binary.LittleEndian.Uint64(names)*0x9e3779b97f4a7c15 ^ binary.LittleEndian.Uint64(names[len(names)-8:])*0xc2b2ae3d27d4eb4f ^ uint64(count<<12|len(names))
-	slot := &s.slots[mark*0x9e3779b97f4a7c15>>58]
+	hash := binary.LittleEndian.Uint64(names)*0x9e3779b97f4a7c15 ^
+		binary.LittleEndian.Uint64(names[len(names)-8:])*0xc2b2ae3d27d4eb4f ^ uint64(count<<12|len(names))
+	slot := &s.slots[hash*0x9e3779b97f4a7c15>>58]
 	switch {
-	case slot.mark != mark:
-		slot.mark, slot.learned, slot.shape = mark, 0, nil
+	case slot.hash != hash:
+		slot.hash, slot.learned, slot.shape = hash, 0, nil
 		return nil
-	case slot.shape.is(b):
+	case slot.shape.matches(b):
 	case slot.learned == shapeTries:
 		return nil
 	default:
@@ -138,7 +140,8 @@ func (s *shapes) find(w *writer, b []byte) *shape {
 	return slot.shape
 }
 
-// newShape makes the shape of an object that ends with its last name. It is nil if the names are not stored one behind the other.
+// newShape returns the shape of the object b, which ends at its last key. It returns nil if the keys are not
+// contiguous.
 func newShape(w *writer, b []byte, values, entries int) *shape {
 	s := &shape{values: values, entries: entries, end: len(b), spent: len(b) - entries, debezium: w.debezium}
 	s.mysql57 = w.mysql57

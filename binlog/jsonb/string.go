@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// escape holds what stands behind the backslash for a byte that needs one, 'u' for the \u00xx form, 0 for a byte
-// that stands for itself.
+// escape holds the character after the backslash for each byte: 'u' for the \u00xx form, or 0 if the byte needs no
+// escape.
 var escape = func() (t [256]byte) {
 	for c := range 0x20 {
 		t[c] = 'u'
@@ -16,10 +16,10 @@ var escape = func() (t [256]byte) {
 	return t
 }()
 
-// appendString appends s as a JSON string. Only quote, backslash and bytes below 0x20 are escaped, as the server does it. hex are the
-// digits of the \u00xx form.
+// appendString appends s as a JSON string. Like the server, it escapes only quotes, backslashes and bytes below 0x20.
+// hex holds the digits for \u00xx.
 //
-// It looks at eight bytes at once and copies them by the same load, since most strings are short keys and words.
+// It checks and copies eight bytes with one load, since most strings are short keys and words.
 func appendString(dst, s []byte, hex string) []byte {
 	from := len(dst)
 	if cap(dst)-from < len(s)+2 {
@@ -31,22 +31,22 @@ func appendString(dst, s []byte, hex string) []byte {
 	at := 0
 	for ; len(s)-at >= 8; at += 8 {
 		x := binary.LittleEndian.Uint64(s[at:])
-		if dirty(x) {
+		if needsEscape(x) {
 			return append(appendEscaped(dst[:from+1+at], s[at:], hex), '"')
 		}
 		binary.LittleEndian.PutUint64(out[at:], x)
 	}
 	switch rest := len(s) - at; {
 	case rest == 0:
-	case at > 0: // the last eight bytes, some of them once more
+	case at > 0: // the last eight bytes, which overlap those before
 		x := binary.LittleEndian.Uint64(s[len(s)-8:])
-		if dirty(x) {
+		if needsEscape(x) {
 			return append(appendEscaped(dst[:from+1+at], s[at:], hex), '"')
 		}
 		binary.LittleEndian.PutUint64(out[len(s)-8:], x)
 	case rest >= 4: // the first four and the last four, which may overlap
 		first, last := binary.LittleEndian.Uint32(s), binary.LittleEndian.Uint32(s[rest-4:])
-		if dirty(uint64(first) | uint64(last)<<32) {
+		if needsEscape(uint64(first) | uint64(last)<<32) {
 			return append(appendEscaped(dst[:from+1], s, hex), '"')
 		}
 		binary.LittleEndian.PutUint32(out, first)
@@ -63,11 +63,11 @@ func appendString(dst, s []byte, hex string) []byte {
 	return dst[:from+len(s)+2]
 }
 
-// dirty tells whether one of eight bytes may need an escape: it does for each that needs one, and perhaps for one above such a byte.
-func dirty(x uint64) bool { return dirt(x) != 0 }
+// needsEscape reports whether any of eight bytes needs an escape.
+func needsEscape(x uint64) bool { return escapeBits(x) != 0 }
 
-// dirt has the highest bit set of each byte that dirty speaks of.
-func dirt(x uint64) uint64 {
+// escapeBits sets the high bit of each byte that needs an escape. It may also set it in bytes above such a byte.
+func escapeBits(x uint64) uint64 {
 	const ones, high = 0x0101010101010101, 0x8080808080808080
 	return ((x ^ (ones * '"') - ones) | (x ^ (ones * '\\') - ones) | (x - ones*0x20)) &^ x & high
 }

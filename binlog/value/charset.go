@@ -27,8 +27,8 @@ const (
 	firstTable
 )
 
-// latin2_czech_cs is the one collation with a mapping of its own: the server knows no C1 controls in it and prints them as '?'; the
-// same goes for DEL, but only behind the first byte that is not ASCII, up to which the server copies.
+// latin2_czech_cs is the only collation with its own mapping. The server prints C1 controls in it as '?'. It does the
+// same for DEL, but only after the first non-ASCII byte, because it copies the bytes before that one.
 const (
 	collationLatin2Czech         = 2
 	charsetLatin2Czech   charset = 255
@@ -57,7 +57,7 @@ func charsetOf(collation uint16) charset {
 	return charset(collationCharsets[collation])
 }
 
-// Charset gives the name of the character set of a collation id, such as "latin1", or "" when it is not known.
+// Charset returns the name of the character set of a collation id, such as "latin1", or "" when it is not known.
 func Charset(collation uint16) string {
 	if c := charsetOf(collation); c != charsetUnknown {
 		return c.String()
@@ -65,13 +65,11 @@ func Charset(collation uint16) string {
 	return ""
 }
 
-// unmapped is what the server prints for a character that is well-formed in its charset and has no counterpart in Unicode.
+// unmapped is what the server prints for a well-formed character that has no equivalent in Unicode.
 const unmapped = '?'
 
-// appendUTF8 appends s as UTF-8, false when s is not well-formed or c has no table.
+// appendUTF8 appends s as UTF-8. It returns false if s is ill-formed or c has no table.
 func (c charset) appendUTF8(dst, s []byte) ([]byte, bool) { return appendUTF8(c, dst, s) }
-
-func appendUTF8String(c charset, dst []byte, s string) ([]byte, bool) { return appendUTF8(c, dst, s) }
 
 func appendUTF8[T []byte | string](c charset, dst []byte, s T) ([]byte, bool) {
 	switch c {
@@ -121,7 +119,8 @@ func validWithSurrogates[T []byte | string](s T) bool {
 	return true
 }
 
-// appendUTF16 reads units of two bytes; low is the index of the low byte in each. Without pairs, surrogates are refused.
+// appendUTF16 reads two-byte units; low is the index of the low byte in each. It refuses surrogates unless pairs is
+// set.
 func appendUTF16[T []byte | string](dst []byte, s T, low int, pairs bool) ([]byte, bool) {
 	out := dst
 	if len(s)%2 != 0 {
@@ -160,8 +159,8 @@ func appendUTF32[T []byte | string](dst []byte, s T) ([]byte, bool) {
 	return out, true
 }
 
-// table maps a charset to Unicode. All targets are in the Basic Multilingual Plane; illFormed marks bytes that are no
-// character.
+// table maps a charset to Unicode. All targets are in the Basic Multilingual Plane. illFormed marks bytes that are not
+// a character.
 type table struct {
 	ascii   bool     // bytes below 0x80 are ASCII
 	single  []uint16 // one byte
@@ -202,8 +201,8 @@ func appendByTable[T []byte | string](t *table, dst []byte, s T) ([]byte, bool) 
 	return out, true
 }
 
-// multiByte maps the character of several bytes at the front of b, which has up to 4 bytes, and gives its length; 0
-// when it is ill-formed.
+// multiByte maps the multi-byte character at the start of b, which has up to 4 bytes, and returns its length, or 0 if
+// it is ill-formed.
 func (t *table) multiByte(b []byte) (rune, int) {
 	if t.pairs == nil || len(b) < 2 || b[0] < 0x80 {
 		return 0, 0
@@ -261,9 +260,8 @@ var latin2Czech = sync.OnceValue(func() *table {
 	return t
 })
 
-// loadTable reads tables/NAME.deflate: the four parts of a table one behind the other (the later ones may be
-// missing), each value as the u16 difference to the one before. The files are part of the program, so a fault is a
-// panic.
+// loadTable reads tables/NAME.deflate: the four parts of a table in order (the later ones may be missing), each value
+// stored as its u16 difference from the previous one. The files are embedded, so an error is a panic.
 func loadTable(name string) *table {
 	packed, err := tableFiles.ReadFile("tables/" + name + ".deflate")
 	if err != nil {

@@ -48,7 +48,7 @@ var charsetNames = []string{
 	41: "ujis",
 }
 
-// collationCharsets gives the charset of a collation id, 0 for ids that are not in use.
+// collationCharsets holds the charset of a collation id, 0 for ids that are not in use.
 var collationCharsets = []uint8{
 	0, 10, 33, 19, 15, 32, 28, 30, 32, 33, 39, 9, 41, 38, 12, 32, 27, 0, 40, 21,
 	35, 33, 31, 12, 23, 26, 11, 33, 24, 14, 34, 32, 8, 3, 11, 6, 17, 29, 36, 37,

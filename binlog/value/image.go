@@ -12,10 +12,12 @@ import (
 	"outbox-relay/binlog/value/scalar"
 )
 
-// AppendImage is the inverse of Append for a value that was selected and not read in the binlog: it appends its bytes as they stand in a row image, of
-// which Append then makes the same text as of the row event. text is what SELECT prints in a session with time zone '+00:00' and without conversion of
-// charsets (character_set_results NULL), but for FLOAT and DOUBLE all digits (multiplied by 1e0) and for ENUM and SET the number (CAST AS UNSIGNED). JSON comes as
-// close as jsonb.Encode. NULL is for the caller. On an error dst comes back as it was.
+// AppendImage is the inverse of Append, for a value from SELECT. It appends the value's bytes as a row image stores
+// them, so that Append prints the same text as it would for the row event. The caller handles NULL. On an error it
+// returns dst unchanged.
+//
+// text must come from a session with time zone '+00:00' and character_set_results NULL. FLOAT and DOUBLE need all their
+// digits (multiply by 1e0), and ENUM and SET their number (CAST AS UNSIGNED). JSON is as exact as [jsonb.Encode].
 func AppendImage(dst []byte, col *event.Column, text []byte) ([]byte, error) {
 	switch col.Type {
 	case event.ColumnVarchar, event.ColumnVarString, event.ColumnBlob, event.ColumnGeometry, event.ColumnVector:
@@ -114,7 +116,8 @@ func appendTemporalImage(dst []byte, col *event.Column, text []byte) ([]byte, er
 	if col.Type == event.ColumnTimestamp {
 		seconds := uint32(0)
 		if c.year != 0 {
-			seconds = uint32(time.Date(int(c.year), time.Month(c.month), int(c.day), int(c.hour), int(c.minute), int(c.second), 0, time.UTC).Unix())
+			t := time.Date(int(c.year), time.Month(c.month), int(c.day), int(c.hour), int(c.minute), int(c.second), 0, time.UTC)
+			seconds = uint32(t.Unix())
 		}
 		return appendFraction(binary.BigEndian.AppendUint32(dst, seconds), c.micros, col.Meta), nil
 	}
@@ -142,7 +145,7 @@ type clockText struct {
 	bad  bool
 }
 
-// number takes digits and the separator behind them, which may be missing at the end.
+// number reads digits and the separator after them, which may be missing at the end.
 func (p *clockText) number(separator byte) uint32 {
 	var v uint32
 	n := 0
@@ -155,7 +158,7 @@ func (p *clockText) number(separator byte) uint32 {
 	return v
 }
 
-// micros takes the digits behind the point.
+// micros reads the digits after the point.
 func (p *clockText) micros() uint32 {
 	v := uint32(0)
 	p.bad = p.bad || len(p.rest) > 6

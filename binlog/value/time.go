@@ -10,7 +10,7 @@ import (
 	"outbox-relay/binlog/value/scalar"
 )
 
-// civil is a date and a time of day as they are stored: not necessarily ones that exist.
+// civil is a date and time of day as stored, which need not exist in the calendar.
 type civil struct {
 	year, month, day     uint32
 	hour, minute, second uint32
@@ -69,7 +69,8 @@ func civilOf(col *event.Column, raw []byte) (c civil, err error) {
 		}
 		v -= 1 << 39
 		yearMonth := uint32(v >> 22)
-		return civil{yearMonth / 13, yearMonth % 13, uint32(v >> 17 & 31), uint32(v >> 12 & 31), uint32(v >> 6 & 63), uint32(v & 63), micros}, nil
+		return civil{yearMonth / 13, yearMonth % 13, uint32(v >> 17 & 31),
+			uint32(v >> 12 & 31), uint32(v >> 6 & 63), uint32(v & 63), micros}, nil
 	case event.ColumnTimestamp:
 		if len(raw) < 4 {
 			break
@@ -90,7 +91,7 @@ func civilOf(col *event.Column, raw []byte) (c civil, err error) {
 	return civil{}, malformed(col, "%d bytes are not a date", len(raw))
 }
 
-// fraction reads (digits+1)/2 bytes BE in units of 10^-2, 10^-4 or 10^-6 seconds and gives microseconds.
+// fraction reads (digits+1)/2 bytes BE in units of 10^-2, 10^-4 or 10^-6 seconds and returns microseconds.
 func fraction(b []byte, digits uint16) (uint32, bool) {
 	if digits > 6 || len(b) != int(digits+1)/2 {
 		return 0, false
@@ -101,9 +102,6 @@ func fraction(b []byte, digits uint16) (uint32, bool) {
 	}
 	for range 3 - len(b) {
 		v *= 100
-	}
-	if len(b) == 0 {
-		v = 0
 	}
 	return v, v < 1e6
 }
@@ -155,7 +153,7 @@ func appendTime(dst []byte, col *event.Column, raw []byte) ([]byte, error) {
 	return scalar.AppendFraction(dst, d.micros, int(col.Meta)), nil
 }
 
-// DurationMicros gives the microseconds of a TIME, negative ones below zero. Other column types give an
+// DurationMicros returns a TIME in microseconds, which may be negative. For other column types it returns an
 // *UnsupportedError.
 func DurationMicros(col *event.Column, raw []byte) (int64, error) {
 	if col.Type != event.ColumnTime {
@@ -175,15 +173,15 @@ func DurationMicros(col *event.Column, raw []byte) (int64, error) {
 // ErrNoInstant is wrapped by the error of TimeMicros about zero and partial dates.
 var ErrNoInstant = errors.New("date is not a valid point in time")
 
-// TimeMicros gives the microseconds since 1970 of a DATE, DATETIME or TIMESTAMP. DATE and DATETIME have no zone and
-// are read as UTC. Zero and partial dates give an error that wraps ErrNoInstant, other column types an
-// *UnsupportedError.
+// TimeMicros returns a DATE, DATETIME or TIMESTAMP in microseconds since 1970. DATE and DATETIME have no zone and are
+// read as UTC. The error wraps ErrNoInstant for zero and partial dates, and is an *UnsupportedError for other column
+// types.
 func TimeMicros(col *event.Column, raw []byte) (int64, error) {
 	return TimeMicrosIn(col, raw, time.UTC)
 }
 
-// TimeMicrosIn is TimeMicros with DATE and DATETIME read as local times of loc. A time that the zone skips or has
-// twice is resolved as by time.Date. TIMESTAMP does not depend on loc.
+// TimeMicrosIn is like TimeMicros, but reads DATE and DATETIME as local times in loc. A time that the zone skips or
+// repeats is resolved as by time.Date. TIMESTAMP does not depend on loc.
 func TimeMicrosIn(col *event.Column, raw []byte, loc *time.Location) (int64, error) {
 	switch col.Type {
 	case event.ColumnDate, event.ColumnDatetime, event.ColumnTimestamp:
@@ -197,7 +195,8 @@ func TimeMicrosIn(col *event.Column, raw []byte, loc *time.Location) (int64, err
 	if col.Type == event.ColumnTimestamp {
 		loc = time.UTC
 	}
-	t := time.Date(int(c.year), time.Month(c.month), int(c.day), int(c.hour), int(c.minute), int(c.second), int(c.micros)*1000, loc)
+	t := time.Date(int(c.year), time.Month(c.month), int(c.day), int(c.hour), int(c.minute), int(c.second),
+		int(c.micros)*1000, loc)
 	if c.month < 1 || c.month > 12 || c.day < 1 || !hasDay(c) || c.hour > 23 || c.minute > 59 || c.second > 59 {
 		text, _ := appendTemporal(nil, col, raw)
 		return 0, &instantError{column: col.Name, text: string(text)}
@@ -205,7 +204,7 @@ func TimeMicrosIn(col *event.Column, raw []byte, loc *time.Location) (int64, err
 	return t.UnixMicro(), nil
 }
 
-// hasDay tells whether the month has the day.
+// hasDay reports whether the month has the day.
 func hasDay(c civil) bool {
 	return time.Date(int(c.year), time.Month(c.month), int(c.day), 0, 0, 0, 0, time.UTC).Day() == int(c.day)
 }
@@ -217,8 +216,8 @@ func (e *instantError) Error() string {
 }
 func (e *instantError) Unwrap() error { return ErrNoInstant }
 
-// Int64 gives the value of an integer, YEAR or BIT column. Unsigned values above 2^63-1 give ErrOverflow, other
-// column types an *UnsupportedError.
+// Int64 returns the value of an integer, YEAR or BIT column. The error is ErrOverflow for unsigned values above 2^63-1,
+// and an *UnsupportedError for other column types.
 func Int64(col *event.Column, raw []byte) (int64, error) {
 	var u uint64
 	var err error

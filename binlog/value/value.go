@@ -2,11 +2,10 @@
 // zone '+00:00' and character set utf8mb4, byte for byte. The two exceptions are deliberate: BIT becomes an unsigned
 // decimal number, and columns without a charset (BINARY, VARBINARY, BLOB, GEOMETRY, VECTOR) are their raw bytes.
 //
-// Text of every charset of MySQL 9.7 is converted to UTF-8 with the server's own mapping, which differs from those
-// of common libraries for the East Asian charsets; a character without a counterpart in Unicode is '?', as the server
-// prints it. What is not surely known (a collation that is not in the table,
-// members of an ENUM without full metadata, column types from before MySQL 5.6) is an [*UnsupportedError], never a
-// guess.
+// Text in every charset of MySQL 9.7 is converted to UTF-8 with the server's own mapping, which for East Asian charsets
+// differs from that of common libraries. A character with no equivalent in Unicode becomes '?', as on the server. The
+// package never guesses: an unknown collation, an ENUM without full metadata or a column type from before MySQL 5.6 is
+// an [*UnsupportedError].
 //
 // ZEROFILL and the decimals of FLOAT(M,D) and DOUBLE(M,D), both deprecated, are in no row event: such columns are
 // shown without them.
@@ -28,10 +27,10 @@ import (
 	"outbox-relay/binlog/value/scalar"
 )
 
-// ErrMalformed is wrapped by errors about bytes that are no value of the column.
+// ErrMalformed is wrapped by errors about bytes that are not a value of the column's type.
 var ErrMalformed = errors.New("malformed column value")
 
-// UnsupportedError says that values of a column cannot be turned into text for sure.
+// UnsupportedError reports that a column's values cannot be converted to text reliably.
 type UnsupportedError struct {
 	Column  string // empty where names are not known
 	Type    event.ColumnType
@@ -47,8 +46,8 @@ func (e *UnsupportedError) Error() string {
 	return s + ": " + e.Reason
 }
 
-// Supported tells whether Append can handle the column; the error is an *UnsupportedError. What it accepts fails
-// later only on damaged bytes.
+// Supported returns an *UnsupportedError if Append cannot handle the column. For a supported column, Append fails only
+// on damaged bytes.
 func Supported(col *event.Column) error {
 	switch col.Type {
 	case event.ColumnTiny, event.ColumnShort, event.ColumnInt24, event.ColumnLong, event.ColumnLongLong, event.ColumnYear,
@@ -70,7 +69,8 @@ func Supported(col *event.Column) error {
 func supportedCharset(col *event.Column) error {
 	if charsetOf(col.Collation) == charsetUnknown {
 		if col.Collation == 0 {
-			return unsupported(col, "its charset is not in the table map; it needs MySQL 8.0.1 or later, ENUM and SET binlog_row_metadata=FULL")
+			return unsupported(col, "its charset is not in the table map; it needs MySQL 8.0.1 or later, "+
+				"ENUM and SET binlog_row_metadata=FULL")
 		}
 		return unsupported(col, "the charset of this collation is not known")
 	}
@@ -87,13 +87,13 @@ func unsupported(col *event.Column, reason string) error {
 	return e
 }
 
-// malformed makes the error about raw bytes that do not fit the column.
+// malformed returns an error about raw bytes that do not fit the column.
 func malformed(col *event.Column, format string, args ...any) error {
 	return fmt.Errorf("%w: column %q (%s): %s", ErrMalformed, col.Name, col.Type, fmt.Sprintf(format, args...))
 }
 
-// Append appends the text of a value to dst. raw is the value as event.Rows gives it, without its length prefix;
-// NULL and absent columns are for the caller. On an error dst comes back as it was.
+// Append appends the text of a value to dst. raw is the value as event.Rows returns it, without its length prefix. The
+// caller handles NULL and absent columns. On an error it returns dst unchanged.
 func Append(dst []byte, col *event.Column, raw []byte) ([]byte, error) {
 	switch col.Type {
 	case event.ColumnTiny, event.ColumnShort, event.ColumnInt24, event.ColumnLong, event.ColumnLongLong:
@@ -138,10 +138,11 @@ func Append(dst []byte, col *event.Column, raw []byte) ([]byte, error) {
 	return dst, Supported(col)
 }
 
-// Printer makes the texts of many values as Append does, JSON documents faster. Its zero value is ready. It is not for several goroutines at once.
+// Printer prints many values as Append does, and JSON documents faster. The zero value is ready to use. It is not safe
+// for concurrent use.
 type Printer struct{ JSON jsonb.Printer }
 
-// Append is the function Append.
+// Append is like the function [Append].
 func (p *Printer) Append(dst []byte, col *event.Column, raw []byte) ([]byte, error) {
 	if col.Type == event.ColumnJSON {
 		if col.MySQL57 {
@@ -161,7 +162,7 @@ func documentError(col *event.Column, err error) error {
 	return nil
 }
 
-// integer gives the value of an integer column; negative ones are sign-extended.
+// integer returns the value of an integer column; negative ones are sign-extended.
 func integer(col *event.Column, raw []byte) (uint64, error) {
 	var u uint64
 	switch {
@@ -239,7 +240,7 @@ func appendCharacters(dst []byte, col *event.Column, raw []byte) ([]byte, error)
 	return out, nil
 }
 
-// appendMembers appends the member of an ENUM, or the members of a SET joined by commas in the order of the declaration.
+// appendMembers appends the member of an ENUM, or the members of a SET, joined by commas in declaration order.
 func appendMembers(dst []byte, col *event.Column, raw []byte) ([]byte, error) {
 	if err := Supported(col); err != nil {
 		return dst, err
@@ -283,7 +284,8 @@ func appendMembers(dst []byte, col *event.Column, raw []byte) ([]byte, error) {
 	return out, nil
 }
 
-// appendSetAsWhole converts the members of a SET in one piece, as the server does: for charsets where it makes a difference.
+// appendSetAsWhole joins the members of a SET before converting them, as the server does. The order of those steps
+// matters only in latin2_czech_cs.
 func appendSetAsWhole(dst []byte, col *event.Column, cs charset, mask uint64) ([]byte, error) {
 	var text []byte
 	for i, m := range col.Members {
@@ -306,7 +308,7 @@ func appendMember(dst []byte, col *event.Column, cs charset, i int) ([]byte, err
 	if cs == charsetBinary {
 		return append(dst, col.Members[i]...), nil
 	}
-	out, ok := appendUTF8String(cs, dst, col.Members[i])
+	out, ok := appendUTF8(cs, dst, col.Members[i])
 	if !ok {
 		return dst, malformed(col, "member %d is not valid text in charset %s", i+1, cs)
 	}

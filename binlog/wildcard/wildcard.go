@@ -1,5 +1,5 @@
-// Package wildcard compares names of databases and tables with patterns, in which % stands for any run of characters, none included. All other
-// characters stand for themselves, _ too: names are full of them.
+// Package wildcard matches database and table names against patterns, in which % matches any run of characters, even an
+// empty one. Every other character matches only itself, including _, which is common in names.
 package wildcard
 
 import (
@@ -8,13 +8,13 @@ import (
 	"unicode/utf8"
 )
 
-// Any is the character that stands for any run of others.
+// Any is the character that matches any run of characters.
 const Any = '%'
 
 // text is a name or a pattern.
 type text interface{ ~string | ~[]byte }
 
-// Is tells whether s is a pattern and no plain name.
+// Is reports whether s is a pattern rather than a plain name.
 func Is(s string) bool { return strings.IndexByte(s, Any) >= 0 }
 
 // Match reports whether name matches the pattern. With fold, case is ignored. It runs for every table map and

@@ -2,15 +2,16 @@ package scalar
 
 import "bytes"
 
-// DecimalShape gives precision and scale of the text of a decimal number: its digits without leading zeros, and those behind the point.
+// DecimalShape returns the precision and scale of a decimal number's text: the number of its digits without leading
+// zeros, and of those after the point.
 func DecimalShape(text []byte) (precision, scale int) {
 	whole, fraction, _ := bytes.Cut(bytes.TrimPrefix(text, []byte("-")), []byte("."))
 	precision = len(bytes.TrimLeft(whole, "0")) + len(fraction)
 	return max(precision, 1), len(fraction)
 }
 
-// AppendDecimalImage is the inverse of AppendDecimal: it appends the storage form of a text with at most scale digits behind the point and
-// precision-scale before it. On an error, which is ErrDecimal, dst comes back as it was.
+// AppendDecimalImage is the inverse of AppendDecimal. It appends the storage form of text, which may have at most scale
+// digits after the point and precision-scale before it. Otherwise it returns dst unchanged and ErrDecimal.
 func AppendDecimalImage(dst, text []byte, precision, scale int) ([]byte, error) {
 	if precision < 1 || precision > maxPrecision || scale < 0 || scale > maxScale || scale > precision {
 		return dst, ErrDecimal
@@ -21,7 +22,7 @@ func AppendDecimalImage(dst, text []byte, precision, scale int) ([]byte, error) 
 	if len(whole) > precision-scale || len(fraction) > scale {
 		return dst, ErrDecimal
 	}
-	// All digits, with the zeros that the shape wants in front and behind.
+	// All digits, padded with zeros on both sides.
 	var buf [maxPrecision]byte
 	all := buf[:precision]
 	for i := range all {

@@ -6,8 +6,9 @@ import (
 	"strconv"
 )
 
-// AppendJavaDouble appends what Java's Double.toString gives: the shortest digits that read back equal, at least one of them behind the
-// point, as a plain number from 0.001 up to below 10,000,000 and as `1.0E-4` elsewhere. f must be finite.
+// AppendJavaDouble appends the result of Java's Double.toString: the shortest digits that round-trip, with at least one
+// after the point. The form is plain from 0.001 up to but excluding 10,000,000, and `1.0E-4` elsewhere. f must be
+// finite.
 func AppendJavaDouble(dst []byte, f float64) []byte { return appendJava(dst, f, 64) }
 
 // AppendJavaFloat is AppendJavaDouble for Java's Float.toString.
@@ -30,22 +31,13 @@ func appendJava(dst []byte, f float64, bits int) []byte {
 		at = 2
 	}
 	if sci[at] == 'e' {
-		// Java gives two digits where one would do, and of those the nearest: 5e-324 is 4.9E-324.
+		// If one digit would do, Java prints the nearest two: 5e-324 is 4.9E-324.
 		sci = strconv.AppendFloat(buf[:0], f, 'e', 1, bits)
 	}
-	for i, c := range sci {
-		if c != 'e' {
-			continue
-		}
-		dst = append(append(dst, sci[:i]...), 'E')
-		exp := sci[i+1:]
-		if exp[0] == '-' {
-			dst = append(dst, '-')
-		}
-		for exp = exp[1:]; len(exp) > 1 && exp[0] == '0'; {
-			exp = exp[1:]
-		}
-		return append(dst, exp...)
+	mantissa, exp, _ := bytes.Cut(sci, []byte("e"))
+	dst = append(append(dst, mantissa...), 'E')
+	if exp[0] == '-' {
+		dst = append(dst, '-')
 	}
-	return dst
+	return append(dst, bytes.TrimLeft(exp[1:], "0")...) // the exponent is never 0 here
 }

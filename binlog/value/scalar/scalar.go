@@ -1,5 +1,5 @@
-// Package scalar writes numbers, dates and times the way MySQL prints them. It is the common ground of
-// column values (package value) and of values inside binary JSON (package jsonb).
+// Package scalar writes numbers, dates and times the way MySQL prints them. It is shared by column values (package
+// value) and values inside binary JSON (package jsonb).
 //
 // Functions append to dst and do not allocate when dst has room. They know nothing of columns or events.
 package scalar
@@ -12,7 +12,7 @@ import (
 	"strconv"
 )
 
-// ErrDecimal is the error of AppendDecimal about bytes that are no decimal of the given precision and scale.
+// ErrDecimal reports input that is not a decimal of the given precision and scale.
 var ErrDecimal = errors.New("malformed DECIMAL")
 
 // digitsPerGroup decimal digits take 4 bytes; a rest of fewer digits takes restSize.
@@ -26,15 +26,16 @@ var pow10 = [digitsPerGroup + 1]uint32{1, 10, 100, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8,
 // whole group of 9, and its numbers have room for 9 groups.
 const maxPrecision = 81
 
-// DecimalSize gives the bytes of a DECIMAL(precision, scale).
+// DecimalSize returns the size in bytes of a DECIMAL(precision, scale).
 func DecimalSize(precision, scale int) int {
 	whole := precision - scale
-	return whole/digitsPerGroup*4 + restSize[whole%digitsPerGroup] + scale/digitsPerGroup*4 + restSize[scale%digitsPerGroup]
+	return whole/digitsPerGroup*4 + restSize[whole%digitsPerGroup] +
+		scale/digitsPerGroup*4 + restSize[scale%digitsPerGroup]
 }
 
 // AppendDecimal appends a DECIMAL in its storage form (MySQL source: decimal2bin): big-endian groups of 9 digits, a
-// shorter group first before the point and last behind it, the first bit inverted, all bits inverted when negative.
-// The text has exactly scale digits behind the point and no leading zeros. b must have DecimalSize(precision, scale)
+// shorter group first before the point and last after it, the first bit inverted, all bits inverted when negative.
+// The text has exactly scale digits after the point and no leading zeros. b must have DecimalSize(precision, scale)
 // bytes.
 func AppendDecimal(dst, b []byte, precision, scale int) ([]byte, error) {
 	if precision < 1 || precision > maxPrecision || scale < 0 || scale > maxScale || scale > precision ||
@@ -105,7 +106,7 @@ func (d *decimal) take(n int) uint32 {
 	return v
 }
 
-// trimLeadingZeros removes zeros from index from on; one digit stays, or comes if there was none.
+// trimLeadingZeros removes the leading zeros of b[from:], and leaves a single 0 if no digit remains.
 func trimLeadingZeros(b []byte, from int) []byte {
 	n := from
 	for n < len(b) && b[n] == '0' {
@@ -129,9 +130,9 @@ func appendPadded(dst []byte, v uint32, width int) []byte {
 	return append(dst, buf[at:]...)
 }
 
-// AppendDouble appends a DOUBLE: the shortest digits that read back equal, in plain form when the value has at most
-// 15 digits before the point or at most 14 zeros behind it, else as `1.5e20`. suffix is put behind a plain number
-// without a fraction (".0" inside JSON, "" in a column). f must be finite.
+// AppendDouble appends a DOUBLE with the shortest digits that round-trip. The form is plain if the value has at most 15
+// digits before the point or at most 14 zeros after it, and otherwise `1.5e20`. suffix follows a plain number that has
+// no fraction (".0" inside JSON, "" in a column). f must be finite.
 func AppendDouble(dst []byte, f float64, suffix string) []byte {
 	if out, ok := appendShortDouble(dst, f, suffix); ok {
 		return out
@@ -140,18 +141,20 @@ func AppendDouble(dst []byte, f float64, suffix string) []byte {
 	return appendDigits(dst, strconv.AppendFloat(buf[:0], f, 'e', -1, 64), suffix)
 }
 
-// appendShortDouble does the doubles that people write, prices and the like: at most four digits behind the point and eleven before it.
+// appendShortDouble is the fast path for values such as prices, with at most eleven digits before the point and four
+// after it.
 //
-// f is m×2⁻ˢ with an m of 53 bits. If f×10⁴ is less than 5000×2⁻ˢ away from n, then n×10⁻⁴ is less than half a step of m away from f, so it reads back as f.
-// It has at most 15 digits; no other decimal of at most 15 digits reads back as f, so without its trailing zeros it is the shortest. The difference is less
-// than 2⁶³ and so comes out right without the bits above. (Below a power of two steps are half as long, but no f×10⁴ of one is near an n without being it.)
+// f is m×2⁻ˢ, where m has 53 bits. If f×10⁴ is within 5000×2⁻ˢ of n, then n×10⁻⁴ is less than half a step of m from f,
+// so it reads back as f. It has at most 15 digits, and no other decimal of at most 15 digits reads back as f, so
+// without its trailing zeros it is the shortest. The difference is below 2⁶³, so overflow does not affect it. (Steps
+// are half as long below a power of two, but for such an f, f×10⁴ is never near an n without being equal to it.)
 func appendShortDouble(dst []byte, f float64, suffix string) ([]byte, bool) {
 	const scale = 10000
 	a := math.Abs(f)
 	if !(a >= 1e-3 && a < 1e11) {
 		return dst, false
 	}
-	n := int64(a*scale + 0.5) // processors convert signed integers at once
+	n := int64(a*scale + 0.5) // converting to a signed integer is one instruction
 	b := math.Float64bits(a)
 	m, s := b&(1<<52-1)|1<<52, 1075-b>>52
 	if m*scale-uint64(n)<<(s&63)+(scale/2-1) > scale-2 {
@@ -178,8 +181,8 @@ func appendShortDouble(dst []byte, f float64, suffix string) ([]byte, bool) {
 }
 
 // pairs are the numbers below 100 with two digits each.
-const pairs = "00010203040506070809" + "10111213141516171819" + "20212223242526272829" + "30313233343536373839" + "40414243444546474849" +
-	"50515253545556575859" + "60616263646566676869" + "70717273747576777879" + "80818283848586878889" + "90919293949596979899"
+const pairs = "0001020304050607080910111213141516171819202122232425262728293031323334353637383940414243444546474849" +
+	"5051525354555657585960616263646566676869707172737475767778798081828384858687888990919293949596979899"
 
 // AppendInt is strconv.AppendInt in base 10; see AppendUint.
 func AppendInt(dst []byte, i int64) []byte {
@@ -189,7 +192,7 @@ func AppendInt(dst []byte, i int64) []byte {
 	return AppendUint(dst, uint64(i))
 }
 
-// AppendUint is strconv.AppendUint in base 10, made for speed: most of what a row holds beside texts are ids and small numbers.
+// AppendUint is a faster strconv.AppendUint in base 10. Apart from text, rows mostly hold ids and small numbers.
 func AppendUint(dst []byte, u uint64) []byte {
 	const (
 		eight   = 100_000_000
@@ -227,8 +230,9 @@ func appendEight(dst []byte, u uint64) []byte {
 	return binary.LittleEndian.AppendUint64(dst, digitsOf(u)|zeros)
 }
 
-// digitsOf gives the eight digits of a number below 10⁸, a byte each, the first one lowest. It halves two numbers of four digits, then four of two, each in a
-// lane of its own: multiplied by 10486/2²⁰ and 103/2¹⁰, which divide such numbers by 100 and 10 exactly, when what is behind the point falls away.
+// digitsOf returns the eight digits of a number below 10⁸, one per byte, with the first in the lowest byte. It splits
+// two four-digit numbers, then four two-digit numbers, each in its own lane. Multiplying by 10486/2²⁰ and 103/2¹⁰ and
+// truncating divides such numbers exactly by 100 and 10.
 func digitsOf(u uint64) uint64 {
 	u = u/10_000 | u%10_000<<32
 	high := u * 10486 >> 20 & 0x0000007f_0000007f
@@ -237,10 +241,10 @@ func digitsOf(u uint64) uint64 {
 	return high | (u-high*10)<<8
 }
 
-// EightDigits gives the eight digits of a number below 10⁸, a byte each, the first one lowest.
+// EightDigits returns the eight digits of a number below 10⁸, one per byte, with the first in the lowest byte.
 func EightDigits(u uint64) uint64 { return digitsOf(u) }
 
-// TenThousandths gives n for the double of these bits if n/10⁴ is what AppendDouble appends for it, and n is below 10⁸.
+// TenThousandths returns n and true if AppendDouble prints the double with bits b as n/10⁴, and 10 ≤ n < 10⁸.
 func TenThousandths(b uint64) (n uint64, ok bool) {
 	const scale = 10000
 	n = uint64(int64(math.Float64frombits(b)*scale + 0.5))
