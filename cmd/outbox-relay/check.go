@@ -104,9 +104,10 @@ func writeJSON(w io.Writer, v any) error {
 }
 
 // colours of the states on a terminal.
-var colours = map[preflight.State]string{preflight.OK: "\x1b[32m", preflight.Warning: "\x1b[33m", preflight.Failed: "\x1b[31m", preflight.Unknown: "\x1b[36m"}
+var colours = map[preflight.State]string{preflight.OK: "\x1b[32m", preflight.Warning: "\x1b[33m",
+	preflight.Failed: "\x1b[31m", preflight.Unknown: "\x1b[36m"}
 
-// printReport gives one line for each item, with its remedy below.
+// printReport prints one line per item, with its remedy below.
 func printReport(w io.Writer, r *preflight.Report, coloured bool) error {
 	width := 0
 	for _, item := range r.Items {
@@ -132,14 +133,15 @@ func printReport(w io.Writer, r *preflight.Report, coloured bool) error {
 			fmt.Fprintf(&b, "              %s\n", quote.Terminal(command))
 		}
 	}
-	fmt.Fprintf(&b, "\n%d ok, %d warnings, %d failed, %d unknown\n", r.Count(preflight.OK), r.Count(preflight.Warning), r.Count(preflight.Failed), r.Count(preflight.Unknown))
+	fmt.Fprintf(&b, "\n%d ok, %d warnings, %d failed, %d unknown\n", r.Count(preflight.OK), r.Count(preflight.Warning),
+		r.Count(preflight.Failed), r.Count(preflight.Unknown))
 	_, err := io.WriteString(w, b.String())
 	return err
 }
 
 func oneLine(s string) string { return quote.Terminal(strings.ReplaceAll(s, "\n", "; ")) }
 
-// isTerminal tells whether people read the output; NO_COLOR asks for none.
+// isTerminal reports whether w is a terminal and NO_COLOR is unset.
 func isTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
 	if !ok || os.Getenv("NO_COLOR") != "" {

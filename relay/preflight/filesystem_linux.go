@@ -2,7 +2,7 @@ package preflight
 
 import "golang.org/x/sys/unix"
 
-// volatileFileSystem tells whether a directory lies in memory, and how the file system is called.
+// volatileFileSystem reports whether a directory is held in memory, and returns the file system's name.
 func volatileFileSystem(dir string) (string, bool) {
 	var st unix.Statfs_t
 	if unix.Statfs(dir, &st) != nil {

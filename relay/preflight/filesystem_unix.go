@@ -2,5 +2,5 @@
 
 package preflight
 
-// volatileFileSystem knows no such file systems on this system.
+// volatileFileSystem cannot detect memory file systems on this platform.
 func volatileFileSystem(string) (string, bool) { return "", false }

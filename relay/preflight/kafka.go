@@ -19,10 +19,10 @@ import (
 // kafkaTimeout bounds all Kafka checks. They open several connections, which takes a while on a slow link.
 const kafkaTimeout = time.Minute
 
-// brokerDefaultMessage is max.message.bytes of a broker that nobody configured.
+// brokerDefaultMessage is the default max.message.bytes.
 const brokerDefaultMessage = 1<<20 + 12
 
-// cluster is the look at the brokers and topics.
+// cluster checks the brokers and topics.
 type cluster struct {
 	section
 	plan    *plan
@@ -60,7 +60,7 @@ func (p *plan) kafka(ctx context.Context) []Item {
 	return k.items
 }
 
-// checkpointTopic looks at the topic that keeps the checkpoint, and at the transactional.id under which it is written.
+// checkpointTopic checks the topic that holds the checkpoint, and the transactional.id that writes it.
 func (k *cluster) checkpointTopic(ctx context.Context, t *kafka.TopicInspection) {
 	label := "checkpoint topic " + t.Name
 	in, err := kafkastore.Inspect(ctx, *k.plan.CheckpointTopic)
@@ -96,13 +96,13 @@ func (k *cluster) checkpointTopic(ctx context.Context, t *kafka.TopicInspection)
 	switch {
 	case in.Unconfirmed:
 		k.add(Warning, "exactly-once", "%s, and without DescribeTransactions the relay cannot always tell", defect).
-			do("keep every partition led, and look for missing rows after an outage", "outbox-relay verify")
+			do("keep a leader for every partition, and look for missing rows after an outage", "outbox-relay verify")
 	case in.DropsMarkers:
 		k.add(OK, "exactly-once", "%s: the relay confirms each commit, and repeats it if needed", defect)
 	}
 }
 
-// topics are those of the rules, which have no faults.
+// topics returns the topics of the rules, or nil if the rules are invalid.
 func (p *plan) topics() []router.TopicUse {
 	r, err := router.New(router.Options{Rules: p.Rules})
 	if err != nil {
@@ -113,17 +113,15 @@ func (p *plan) topics() []router.TopicUse {
 
 func fixedTopics(uses []router.TopicUse) []string {
 	var names []string
-	seen := map[string]bool{}
 	for _, u := range uses {
-		if u.Topic != "" && !seen[u.Topic] {
-			seen[u.Topic] = true
+		if u.Topic != "" && !slices.Contains(names, u.Topic) {
 			names = append(names, u.Topic)
 		}
 	}
 	return names
 }
 
-// inspect asks the cluster; false means that nothing was learned about topics.
+// inspect queries the cluster. It returns false if it learned nothing about the topics.
 func (k *cluster) inspect(ctx context.Context, names []string) (*kafka.Inspection, bool) {
 	in, err := kafka.Inspect(ctx, k.plan.Kafka, names)
 	if in == nil {
@@ -136,7 +134,7 @@ func (k *cluster) inspect(ctx context.Context, names []string) (*kafka.Inspectio
 			bad++
 		}
 	}
-	state := Warning // any of them that answers is enough
+	state := Warning // one broker that responds is enough
 	if bad == len(in.Seeds) {
 		state = Failed
 	}
@@ -192,7 +190,8 @@ func (k *cluster) topic(t *kafka.TopicInspection) {
 		k.missing(label, t.Name)
 		return
 	case t.Leaderless > 0:
-		k.add(Failed, label, "%d of its %d partitions have no leader", t.Leaderless, t.Partitions).do("start the brokers that hold their replicas")
+		k.add(Failed, label, "%d of its %d partitions have no leader", t.Leaderless, t.Partitions).
+			do("start the brokers that hold their replicas")
 		return
 	}
 	k.durability(label, t)
@@ -203,10 +202,10 @@ func (k *cluster) topic(t *kafka.TopicInspection) {
 		return
 	}
 	if t.MaxMessageBytes < brokerDefaultMessage && int64(t.MaxMessageBytes) < k.plan.RowLimit {
-		k.add(Warning, label, "it accepts records up to %s (max.message.bytes), limits.row allows rows up to %s: "+
+		k.add(Warning, label, "it accepts records up to %s (max.message.bytes), but limits.row allows rows up to %s: "+
 			"a row that is still too large after compression falls under poison.policy",
 			size(int64(t.MaxMessageBytes)), size(k.plan.RowLimit)).
-			do("raise it, if rows can be that large", k.alter(t.Name, "max.message.bytes", brokerDefaultMessage))
+			do("raise max.message.bytes if rows can be that large", k.alter(t.Name, "max.message.bytes", brokerDefaultMessage))
 	}
 	if strings.Contains(t.CleanupPolicy, "compact") {
 		k.add(Warning, label, "it is compacted (cleanup.policy=%s): only the latest event of each key is kept",
@@ -216,8 +215,9 @@ func (k *cluster) topic(t *kafka.TopicInspection) {
 	}
 }
 
-// durability judges what acknowledged means for the topic.
+// durability checks how safe an acknowledged record is in the topic.
 func (k *cluster) durability(label string, t *kafka.TopicInspection) {
+	const addReplicas = "in production, use three replicas (kafka-reassign-partitions.sh) and min.insync.replicas=2"
 	rf, isr := t.ReplicationFactor, t.MinInSync
 	found := fmt.Sprintf("%d partitions, replication factor %d", t.Partitions, rf)
 	if isr > 0 {
@@ -225,12 +225,17 @@ func (k *cluster) durability(label string, t *kafka.TopicInspection) {
 	}
 	switch {
 	case isr > rf:
-		k.add(Failed, label, "%s: no record can ever be acknowledged", found).do("lower min.insync.replicas", k.alter(t.Name, "min.insync.replicas", max(rf-1, 1)))
+		k.add(Failed, label, "%s: no record can ever be acknowledged", found).
+			do("lower min.insync.replicas", k.alter(t.Name, "min.insync.replicas", max(rf-1, 1)))
 	case rf == 1:
 		k.add(Warning, label, "%s: one disk failure loses records, and one broker outage stalls publishing", found).
-			do("in production, use three replicas (kafka-reassign-partitions.sh) and min.insync.replicas=2")
+			do(addReplicas)
+	case rf == 2 && isr > 0: // neither value of min.insync.replicas is good
+		k.add(Warning, label, "%s: with two replicas, either a record is acknowledged with one copy, "+
+			"or one broker outage stalls the topic", found).do(addReplicas)
 	case isr == 1:
-		k.add(Warning, label, "%s: a record counts as acknowledged with one copy", found).do("raise min.insync.replicas", k.alter(t.Name, "min.insync.replicas", max(rf-1, 2)))
+		k.add(Warning, label, "%s: a record counts as acknowledged with one copy", found).
+			do("raise min.insync.replicas", k.alter(t.Name, "min.insync.replicas", rf-1))
 	case isr == rf:
 		k.add(Warning, label, "%s: one broker outage stalls the topic", found).
 			do("lower min.insync.replicas", k.alter(t.Name, "min.insync.replicas", rf-1))
@@ -276,7 +281,7 @@ func countOrDefault(n int) string {
 	return strconv.Itoa(n)
 }
 
-// patterns looks at the topics that exist for rules whose topic names come from rows.
+// patterns checks the existing topics of the rules whose topic names come from rows.
 func (k *cluster) patterns(ctx context.Context, uses []router.TopicUse, done []string) {
 	var existing []string
 	var err error
@@ -316,7 +321,7 @@ func (k *cluster) patterns(ctx context.Context, uses []router.TopicUse, done []s
 	}
 }
 
-// maxMatching bounds how many topics of a pattern are looked at one by one.
+// maxMatching bounds how many topics of a pattern are checked individually.
 const maxMatching = 50
 
 func (k *cluster) pattern(ctx context.Context, label string, matching int, fresh []string) {
@@ -329,8 +334,9 @@ func (k *cluster) pattern(ctx context.Context, label string, matching int, fresh
 	case k.plan.Kafka.CreateTopics.ByBroker:
 		k.add(OK, label, "no topic matches yet: the broker creates them if auto.create.topics.enable is on")
 	default:
-		k.add(Warning, label, "names come from rows, and no topic matches yet: a row whose topic is missing waits").
-			do("create a topic for each value, or let the relay do it (kafka.create_topics)", CreateTopicCommand(k.brokers, "<topic>", 6, min(3, k.count)))
+		k.add(Warning, label, "names come from rows, and no topic matches yet: a row waits until its topic exists").
+			do("create a topic for each value, or let the relay do it (kafka.create_topics)",
+				CreateTopicCommand(k.brokers, "<topic>", 6, min(3, k.count)))
 	}
 	if len(fresh) == 0 {
 		return

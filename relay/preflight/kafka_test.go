@@ -39,7 +39,9 @@ func TestTopicsOfTheRules(t *testing.T) {
 	expect(t, r, "kafka", "broker "+nothingListens, preflight.Warning, "nothing listens")
 	expect(t, r, "kafka", "producer id", preflight.OK)
 	expect(t, r, "kafka", "topic "+ordinary, preflight.Warning, "3 partitions, replication factor 1, min.insync.replicas 1")
-	expect(t, r, "kafka", "topic "+small, preflight.Warning, "up to 2.0 KiB (max.message.bytes), limits.row allows rows up to 16.0 MiB", "kafka-configs.sh", "max.message.bytes=1048588")
+	expect(t, r, "kafka", "topic "+small, preflight.Warning,
+		"up to 2.0 KiB (max.message.bytes), but limits.row allows rows up to 16.0 MiB",
+		"kafka-configs.sh", "max.message.bytes=1048588")
 	expect(t, r, "kafka", "topic "+compacted, preflight.Warning, "it is compacted", "cleanup.policy=delete")
 	expect(t, r, "kafka", "topic "+impossible, preflight.Failed, "no record can ever be acknowledged", "min.insync.replicas=1")
 	expect(t, r, "kafka", "topic missing-topic", preflight.Failed, "does not exist", "kafka-topics.sh --bootstrap-server "+at+","+nothingListens+" --create --topic missing-topic --partitions 6 --replication-factor 1")

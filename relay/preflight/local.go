@@ -17,7 +17,7 @@ import (
 	"outbox-relay/router"
 )
 
-// local looks at what lies on this machine.
+// local checks the checkpoint and the spool.
 func (p *plan) local(ctx context.Context) []Item {
 	s := &section{area: "checkpoint"}
 	p.checkpoint(s)
@@ -34,16 +34,17 @@ func (p *plan) local(ctx context.Context) []Item {
 	return append(s.items, sp.items...)
 }
 
-// file looks at the place of a checkpoint file.
+// file checks the location of a checkpoint file.
 func (p *plan) file(s *section) {
 	dir := filepath.Dir(p.CheckpointPath)
 	if writable(s, "directory", dir, "checkpoint.path") {
 		if name, volatile := volatileFileSystem(dir); volatile && p.Polling == nil {
-			s.add(Warning, "file system", "%s is on %s, which a reboot empties: the relay would start as if for the first time", dir, name).
+			s.add(Warning, "file system", "%s is on %s, which a reboot empties: the checkpoint would be lost", dir, name).
 				do("put checkpoint.path on a disk")
 		}
 		if info, err := os.Lstat(p.CheckpointPath); err == nil && info.Mode()&fs.ModeSymlink != 0 {
-			s.add(Warning, "file", "%s is a symbolic link, which the first save replaces by a file", p.CheckpointPath).do("set checkpoint.path to the file it points to")
+			s.add(Warning, "file", "%s is a symbolic link, which the first save replaces with a file", p.CheckpointPath).
+				do("set checkpoint.path to the file it points to")
 		}
 	}
 }
@@ -78,7 +79,7 @@ func (p *plan) checkpoint(s *section) {
 	}
 }
 
-// probe tries the rights to save. A place that cannot be reached or read is an item already.
+// probe checks the privileges to save the checkpoint. A store that cannot be reached or read is already reported.
 func (p *plan) probe(ctx context.Context, s *section) {
 	if p.ProbeCheckpoint == nil || p.damaged {
 		return
@@ -96,7 +97,7 @@ func (p *plan) probe(ctx context.Context, s *section) {
 	}
 }
 
-// newTables finds tables that the checkpoint does not know and no rule says from where to read.
+// newTables reports the tables that are new to the checkpoint and whose rules do not set from.
 func (p *plan) newTables(s *section) {
 	if p.stored == nil || p.Polling != nil {
 		return
@@ -123,7 +124,8 @@ func (p *plan) spool(s *section) {
 		return
 	}
 	if name, volatile := volatileFileSystem(p.SpoolDir); volatile {
-		s.add(Warning, "file system", "%s is on %s: large transactions would be held in memory", p.SpoolDir, name).do("set limits.spool_dir to a directory on a disk")
+		s.add(Warning, "file system", "%s is on %s: large transactions would be held in memory", p.SpoolDir, name).
+			do("set limits.spool_dir to a directory on a disk")
 	}
 	var st unix.Statfs_t
 	if err := unix.Statfs(p.SpoolDir, &st); err != nil {
@@ -132,14 +134,14 @@ func (p *plan) spool(s *section) {
 	}
 	free := int64(st.Bavail) * int64(st.Bsize) //nolint:unconvert // the types differ between systems
 	if free < p.SpoolLimit {
-		s.add(Warning, "space", "%s has %s free, limits.spool allows %s: a transaction that large would halt the relay", p.SpoolDir, size(free), size(p.SpoolLimit)).
-			do("free some space, or lower limits.spool")
+		s.add(Warning, "space", "%s has %s free, but limits.spool allows %s: a transaction that large would halt the relay",
+			p.SpoolDir, size(free), size(p.SpoolLimit)).do("free some space, or lower limits.spool")
 		return
 	}
 	s.add(OK, "space", "%s free, limits.spool allows %s", size(free), size(p.SpoolLimit))
 }
 
-// writable makes and removes a file, and notes what came of it.
+// writable creates and removes a file, and adds an item with the result.
 func writable(s *section, name, dir, key string) bool {
 	f, err := os.CreateTemp(dir, ".outbox-relay-check-*")
 	if err == nil {
@@ -154,7 +156,8 @@ func writable(s *section, name, dir, key string) bool {
 		s.add(Failed, name, "%s does not exist", dir).
 			do("create it and let the relay's user write to it, or change "+key, mkdirCommand(dir))
 	default:
-		s.add(Failed, name, "%s cannot be written: %v", dir, cause(err)).do("let the relay's user write to it, or change " + key)
+		s.add(Failed, name, "%s cannot be written: %v", dir, cause(err)).
+			do("let the relay's user write to it, or change " + key)
 	}
 	return false
 }
@@ -175,7 +178,7 @@ func cause(err error) error {
 	return err
 }
 
-// span gives a duration for people.
+// span returns a human-readable duration.
 func span(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {

@@ -146,7 +146,7 @@ func (q *source) start(ctx context.Context) {
 		if gap.Kind() == gtid.KindMySQL {
 			what = fmt.Sprintf("%d transactions", gap.Count())
 		}
-		q.add(Failed, name, "the server has purged %s that it lacks: %s", what, shortened(gap)).
+		q.add(Failed, name, "the server has purged %s that source.start lacks: %s", what, shortened(gap)).
 			do("set source.start to snapshot to publish the rows that are still in the outbox tables, and " +
 				"then run outbox-relay verify to find deleted rows that a binlog still has")
 		return

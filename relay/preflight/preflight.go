@@ -17,7 +17,7 @@ import (
 	"outbox-relay/snapshot"
 )
 
-// Options say what to look at.
+// Options say what to check.
 type Options struct {
 	// Name is the relay's name.
 	Name string
@@ -26,31 +26,32 @@ type Options struct {
 	Addresses []string
 	// Primary is true under source.read_from: primary.
 	Primary bool
-	// Start is source.start, empty where it is not given.
+	// Start is source.start, or empty if it is not set.
 	Start string
-	// Rules are those of the relay, without faults.
+	// Rules are the relay's rules, which must be valid.
 	Rules []router.Rule
-	// FromLatest are the indexes of rules that say where to read from if their table is new to the checkpoint.
+	// FromLatest holds the indexes of the rules that say where to start if their table is new to the checkpoint.
 	FromLatest map[int]bool
 
-	// Snapshot are the tables of which the relay may have to read the rows that exist.
+	// Snapshot lists the tables that may need a snapshot.
 	Snapshot []snapshot.Table
 
-	// DeadLetterTopics are the topics of dead letters that the rules' policies may send.
+	// DeadLetterTopics are the topics to which the rules' poison policies may send dead letters.
 	DeadLetterTopics []string
 
 	Kafka kafka.Options
 	// RowLimit is the largest row that the relay takes, in bytes.
 	RowLimit int64
 
-	// CheckpointPath is the file of the checkpoint, empty where it is elsewhere; CheckpointPlace names the place for people, empty for the file.
-	// ReadCheckpoint reads it, with the errors of checkpoint.Store.Load.
+	// CheckpointPath is the checkpoint's file, or empty for another store. CheckpointPlace is the human-readable location
+	// of another store. ReadCheckpoint reads the checkpoint, with the errors of checkpoint.Store.Load.
 	CheckpointPath  string
 	CheckpointPlace string
 	ReadCheckpoint  func() (*checkpoint.Checkpoint, error)
-	// ProbeCheckpoint tells whether it could be saved, and changes nothing; nil where that shows otherwise.
+	// ProbeCheckpoint returns an error if the checkpoint could not be saved. It changes nothing. It is nil if other checks
+	// cover that.
 	ProbeCheckpoint func(context.Context) error
-	// CheckpointTopic is set where the checkpoint is in Kafka.
+	// CheckpointTopic is set if the checkpoint is in Kafka.
 	CheckpointTopic *kafkastore.Options
 
 	SpoolDir   string
@@ -64,11 +65,11 @@ type Options struct {
 	DelayColumn func(table router.TableName) string
 }
 
-// statementTimeout bounds each question to the source.
+// statementTimeout bounds each statement on the source.
 const statementTimeout = 10 * time.Second
 
-// Run looks at everything. It blocks for some seconds, longer where servers do not answer, and ends early with ctx: what was not looked at by
-// then is reported as such. Its error is a fault of the options.
+// Run makes all checks. It blocks for some seconds, or longer if servers do not respond. If ctx ends first, the
+// remaining checks are reported as not made. It returns an error only for invalid options.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -100,8 +101,8 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 // plan is one run.
 type plan struct {
 	Options
-	stored *checkpoint.Checkpoint // nil where there is none, or none that can be trusted
-	// damaged is true where a checkpoint exists that cannot be trusted.
+	stored *checkpoint.Checkpoint // nil if there is none or it cannot be trusted
+	// damaged is set if a checkpoint exists but cannot be trusted.
 	damaged bool
 }
 

@@ -10,14 +10,14 @@ import (
 	"outbox-relay/router"
 )
 
-// Grant is a right in MySQL that the account of a relay needs, and what for.
+// Grant is a MySQL privilege that the relay's account needs, with the reason.
 type Grant struct {
 	Privileges string `json:"privileges"` // REPLICATION SLAVE
 	On         string `json:"on"`         // *.* or a quoted name
 	Why        string `json:"why"`
 }
 
-// SQL is the statement that gives the right to an account, such as 'relay'@'%'.
+// SQL returns the statement that grants the privilege to an account, such as 'relay'@'%'.
 func (g Grant) SQL(account string) string {
 	privileges := g.Privileges
 	if comment, ok := onlyOn[privileges]; ok {
@@ -31,7 +31,7 @@ var onlyOn = map[string]string{
 	"XA_RECOVER_ADMIN": "/*!80000", "SESSION_VARIABLES_ADMIN": "/*!80014", "SLAVE MONITOR": "/*M!", "BINLOG ADMIN": "/*M!",
 }
 
-// SourceGrants are all rights on the source, where the tables are read and, with a checkpoint schema, the checkpoint is kept.
+// SourceGrants returns the privileges needed to read the tables from the source. See also [CheckpointGrant].
 func SourceGrants(tables []router.TableName) []Grant {
 	grants := []Grant{
 		{"REPLICATION SLAVE", "*.*", "to read the binlog; nothing works without it"},
@@ -56,7 +56,7 @@ func CheckpointGrant(schema string) Grant {
 		"to keep the checkpoint (checkpoint.store: mysql); CREATE for the first start, DELETE for checkpoint reset"}
 }
 
-// ACL is a right in Kafka that the user of a relay needs, and what for.
+// ACL is a Kafka ACL that the relay's user needs, with the reason.
 type ACL struct {
 	Resource   string   `json:"resource"` // topic, group, transactional-id or cluster
 	Name       string   `json:"name,omitempty"`
@@ -65,7 +65,7 @@ type ACL struct {
 	Why        string   `json:"why"`
 }
 
-// Command is the shell command that gives the right; an unknown user is left to be filled in.
+// Command returns the shell command that adds the ACL. An empty user becomes a placeholder.
 func (a ACL) Command(brokers, user string) string {
 	principal := "User:<user>"
 	if user != "" {
@@ -86,12 +86,14 @@ func (a ACL) Command(brokers, user string) string {
 	return b.String()
 }
 
-// writing are the rights on a topic that is published to.
+// writing returns the ACL for publishing to a topic.
 func writing(topic string) ACL {
-	return ACL{Resource: "topic", Name: topic, Operations: []string{"Write", "Describe", "DescribeConfigs"}, Why: "to publish, and to know the topic's limits before a record is sent"}
+	return ACL{Resource: "topic", Name: topic, Operations: []string{"Write", "Describe", "DescribeConfigs"},
+		Why: "to publish, and to know the topic's limits before a record is sent"}
 }
 
-// ACLs are all rights that a run needs in Kafka. group is where dead-letter redrive remembers how far it is; empty without.
+// ACLs returns all ACLs that a run needs. group is the consumer group in which dead-letter redrive stores its progress,
+// or empty to omit it.
 func ACLs(o Options, group string) []ACL {
 	var all []ACL
 	literal := false
@@ -130,17 +132,20 @@ func ACLs(o Options, group string) []ACL {
 		all = append(all, a)
 	}
 	if len(o.DeadLetterTopics) > 0 && group != "" {
-		all = append(all, ACL{Resource: "group", Name: group, Operations: []string{"Read"}, Why: "to remember which dead letters were published again"})
+		all = append(all, ACL{Resource: "group", Name: group, Operations: []string{"Read"},
+			Why: "to record which dead letters were redriven"})
 	}
 	if c := o.CheckpointTopic; c != nil {
 		all = append(all,
-			ACL{Resource: "topic", Name: c.Topic, Operations: []string{"Read", "Write", "Describe", "DescribeConfigs", "Create"}, Why: "to keep the checkpoint; Create for the first start"},
-			ACL{Resource: "transactional-id", Name: c.Name, Operations: []string{"Write", "Describe"}, Why: "to keep other instances of this name from writing"})
+			ACL{Resource: "topic", Name: c.Topic, Operations: []string{"Read", "Write", "Describe", "DescribeConfigs", "Create"},
+				Why: "to keep the checkpoint; Create for the first start"},
+			ACL{Resource: "transactional-id", Name: c.Name, Operations: []string{"Write", "Describe"},
+				Why: "to keep other instances of this name from writing"})
 	}
 	return all
 }
 
-// patterned is the right on topics whose names come from rows: on all that begin as the template does.
+// patterned returns the ACL for topics whose names come from rows. It covers all names with the template's prefix.
 func patterned(template string) ACL {
 	prefix, _, _ := strings.Cut(template, "{")
 	a := writing(prefix)

@@ -2,14 +2,14 @@ package preflight
 
 import "fmt"
 
-// State is how a precondition was found.
+// State is the result of checking a precondition.
 type State string
 
 const (
 	OK      State = "ok"
-	Warning State = "warning" // it works, and something is at risk
+	Warning State = "warning" // it works, but something is at risk
 	Failed  State = "failed"  // a relay would not run, or would stop at the first row
-	Unknown State = "unknown" // it could not be looked at
+	Unknown State = "unknown" // it could not be checked
 )
 
 // Item is one precondition.
@@ -19,20 +19,20 @@ type Item struct {
 	// Name is the precondition within the area.
 	Name  string `json:"name"`
 	State State  `json:"state"`
-	// Detail says what was found, and why that matters where it is not ok.
+	// Detail says what was found and, unless the state is OK, why it matters.
 	Detail string `json:"detail"`
 	// Remedy says in words what to do; may be empty.
 	Remedy string `json:"remedy,omitempty"`
-	// Commands are SQL statements or shell commands to run as they are, but for names in <>.
+	// Commands are SQL statements or shell commands, ready to run except for placeholders in <>.
 	Commands []string `json:"commands,omitempty"`
 }
 
-// Report is what was found, in the order of the data's way.
+// Report lists the findings: the sources first, then Kafka, the checkpoint and the spool.
 type Report struct {
 	Items []Item `json:"items"`
 }
 
-// Count gives the number of items in a state.
+// Count returns the number of items in a state.
 func (r *Report) Count(s State) int {
 	n := 0
 	for i := range r.Items {

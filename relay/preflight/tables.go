@@ -14,7 +14,7 @@ import (
 	"outbox-relay/snapshot"
 )
 
-// tables looks at each outbox table with the eyes of the router.
+// tables checks each outbox table against the rules.
 func (q *source) tables(ctx context.Context) {
 	rules, err := router.New(router.Options{Rules: q.plan.Rules, FoldCase: q.server.FoldCase})
 	if err != nil {
@@ -32,10 +32,11 @@ func (q *source) tables(ctx context.Context) {
 	}
 }
 
-// pattern looks at the tables that a pattern stands for now and that no rule before has brought up.
-func (q *source) pattern(ctx context.Context, rules *router.Router, name router.TableName, seen map[router.TableName]bool) {
+// pattern checks the tables that match a pattern now, except those already seen.
+func (q *source) pattern(ctx context.Context, rules *router.Router, name router.TableName,
+	seen map[router.TableName]bool) {
 	label := "tables " + name.String()
-	found, err := q.conn.MatchingTables(ctx, statementTimeout, binlog.TableName{Schema: name.Schema, Name: name.Name}, q.server.FoldCase)
+	found, err := q.conn.MatchingTables(ctx, statementTimeout, binlog.TableName(name), q.server.FoldCase)
 	if err != nil {
 		q.add(Unknown, label, "%v", err)
 		return
@@ -45,11 +46,14 @@ func (q *source) pattern(ctx context.Context, rules *router.Router, name router.
 		return
 	}
 	const most = 20
-	names := make([]string, 0, len(found))
-	for _, t := range found {
-		names = append(names, router.TableName{Schema: t.Schema, Name: t.Name}.String())
+	var names []string
+	for _, t := range found[:min(most, len(found))] {
+		names = append(names, router.TableName(t).String())
 	}
-	q.add(OK, label, "%d match now: %s%s", len(found), strings.Join(names[:min(most, len(names))], ", "), map[bool]string{true: ", ..."}[len(names) > most])
+	if len(found) > most {
+		names = append(names, "...")
+	}
+	q.add(OK, label, "%d match now: %s", len(found), strings.Join(names, ", "))
 	for _, t := range found {
 		if one := (router.TableName{Schema: t.Schema, Name: t.Name}); !seen[one] {
 			seen[one] = true
@@ -89,7 +93,7 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 		}
 		q.add(state, "rules of "+name.String(), "%s", d)
 	}
-	q.plain(ctx, label, name)
+	q.zeroPadding(ctx, label, name)
 	q.delay(name, t)
 	if !engine.transactional {
 		q.add(Warning, label, "its engine %s has no transactions: rolled-back rows are published too", engine.name).
@@ -111,7 +115,7 @@ func (q *source) delay(name router.TableName, t *event.Table) {
 	}
 }
 
-// snapshot looks at the tables of which the rows that exist are read.
+// snapshot checks the tables that may need a snapshot.
 func (q *source) snapshot(ctx context.Context) {
 	if len(q.plan.Snapshot) == 0 {
 		return
@@ -153,10 +157,12 @@ func (q *source) snapshot(ctx context.Context) {
 	}
 }
 
-// plain looks for columns that SELECT prints in a way which the binlog does not tell: it has their numbers only.
-func (q *source) plain(ctx context.Context, label string, name router.TableName) {
-	rows, err := q.ask(ctx, fmt.Sprintf(`SELECT COLUMN_NAME, COLUMN_TYPE FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s
- AND (COLUMN_TYPE LIKE '%%zerofill%%' AND DATA_TYPE NOT IN ('enum', 'set') OR DATA_TYPE IN ('float', 'double') AND NUMERIC_SCALE IS NOT NULL)`, binlog.Literal(name.Schema), binlog.Literal(name.Name)))
+// zeroPadding warns of columns that SELECT pads with zeros. The binlog has only their numbers.
+func (q *source) zeroPadding(ctx context.Context, label string, name router.TableName) {
+	rows, err := q.ask(ctx, fmt.Sprintf(`SELECT COLUMN_NAME, COLUMN_TYPE FROM information_schema.COLUMNS
+ WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s AND (COLUMN_TYPE LIKE '%%zerofill%%' AND DATA_TYPE NOT IN ('enum', 'set')
+ OR DATA_TYPE IN ('float', 'double') AND NUMERIC_SCALE IS NOT NULL)`,
+		binlog.Literal(name.Schema), binlog.Literal(name.Name)))
 	if err != nil {
 		return // the item of the table itself says so
 	}
@@ -207,7 +213,7 @@ func (q *source) unreadable(label string, name router.TableName, err error) {
 		do("grant access", tableGrant(name).SQL(q.report.Account))
 }
 
-// separate gives the errors that were joined.
+// separate returns the errors that were joined.
 func separate(err error) []error {
 	var joined interface{ Unwrap() []error }
 	if errors.As(err, &joined) {
@@ -222,7 +228,7 @@ type tableEngine struct {
 	transactional bool
 }
 
-// describe makes of information_schema what a TABLE_MAP with full metadata says of the table.
+// describe builds from information_schema the table that a TABLE_MAP with full metadata would describe.
 func (q *source) describe(ctx context.Context, name router.TableName) (*event.Table, tableEngine, error) {
 	var engine tableEngine
 	where := fmt.Sprintf("TABLE_SCHEMA = %s AND TABLE_NAME = %s", binlog.Literal(name.Schema), binlog.Literal(name.Name))

@@ -98,7 +98,7 @@ type Report struct {
 	applying bool // a Galera node may have transactions of its cluster to come
 }
 
-// Inspect checks a server's settings, filters and replication. An error means that the server did not answer.
+// Inspect checks a server's settings, filters and replication. An error means that the server did not respond.
 func Inspect(query Query, o Options) (*Report, error) {
 	r := &Report{options: o}
 	var err error
