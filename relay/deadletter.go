@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -57,17 +58,9 @@ func deadLetter(rec *router.Record, bad *Poison, topic, name string, now time.Ti
 		text = bad.Err.Error()
 	}
 	add(headerError, []byte(text))
-	from := bad.Topic
-	if from == "" {
-		from = rec.Topic
-	}
-	add(headerTopic, []byte(from))
+	add(headerTopic, []byte(cmp.Or(bad.Topic, rec.Topic)))
 	add(headerTable, []byte(bad.Table))
-	size := int64(len(rec.Value))
-	if bad.Size > 0 {
-		size = bad.Size
-	}
-	add(headerSize, strconv.AppendInt(nil, size, 10))
+	add(headerSize, strconv.AppendInt(nil, cmp.Or(bad.Size, int64(len(rec.Value))), 10))
 	hash := []byte(nil)
 	if rec.Value != nil {
 		sum := sha256.Sum256(rec.Value)
@@ -98,23 +91,18 @@ func deadLetter(rec *router.Record, bad *Poison, topic, name string, now time.Ti
 
 // isDeadLetter reports whether a record is one that deadLetter made for the topic.
 func isDeadLetter(rec *router.Record, topic string) bool {
-	if rec.Topic != topic {
-		return false
-	}
-	for i := range rec.Headers {
-		if rec.Headers[i].Key == headerReason {
-			return true
-		}
-	}
-	return false
+	return rec.Topic == topic && hasHeader(rec, headerReason)
+}
+
+func hasHeader(rec *router.Record, key string) bool {
+	return slices.ContainsFunc(rec.Headers, func(h router.Header) bool { return h.Key == key })
 }
 
 // acceptable makes a dead letter of one that its topic refuses, nil if nothing is left to try.
 func acceptable(letter *router.Record, bad *Poison, now time.Time) *router.Record {
 	out := *letter
-	dated := slices.ContainsFunc(out.Headers, func(h router.Header) bool { return h.Key == headerTimestamp })
 	switch {
-	case bad.Reason == string(router.ReasonInvalidTimestamp) && !dated:
+	case bad.Reason == string(router.ReasonInvalidTimestamp) && !hasHeader(letter, headerTimestamp):
 		at := router.Header{Key: headerTimestamp, Value: strconv.AppendInt(nil, out.TimestampMillis, 10)}
 		out.Headers = slices.Insert(slices.Clone(out.Headers), len(out.Headers)-1, at) // the position stays the last
 	case out.Value == nil:

@@ -25,19 +25,17 @@ type Encoder interface {
 
 const maxEncodeRetry = 5 * time.Second
 
-// encodingSink is a Sink whose records pass through an Encoder first. Its Stats include the Encoder's stall.
-//
-// The pump calls encode itself, before Publish and without the committer's lock, so that the records before a stall
-// are still committed.
-type encodingSink struct {
-	Sink
+// retryingEncoder stalls while its Encoder fails. The pump calls encode without the committer's lock, so that the
+// records before a stall are still committed.
+type retryingEncoder struct {
 	encoder Encoder
+	flush   func() // of the sink
 	log     *slog.Logger
 	stall   atomic.Pointer[string]
 }
 
-func newEncodingSink(sink Sink, e Encoder, log *slog.Logger, reg prometheus.Registerer) *encodingSink {
-	s := &encodingSink{Sink: sink, encoder: e, log: log}
+func newRetryingEncoder(e Encoder, flush func(), log *slog.Logger, reg prometheus.Registerer) *retryingEncoder {
+	s := &retryingEncoder{encoder: e, flush: flush, log: log}
 	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "outbox_relay_schema_registry_stalled", Help: "1 while publishing waits for a schema from the registry.",
 	}, func() float64 {
@@ -50,13 +48,13 @@ func newEncodingSink(sink Sink, e Encoder, log *slog.Logger, reg prometheus.Regi
 }
 
 // encode retries until the record is encoded. It returns a *router.Poison or ctx's error otherwise.
-func (s *encodingSink) encode(ctx context.Context, rec *router.Record) error {
+func (s *retryingEncoder) encode(ctx context.Context, rec *router.Record) error {
 	err := s.encoder.Encode(ctx, rec)
 	if !retryEncoding(err) {
 		return err
 	}
 	defer s.stall.Store(nil)
-	s.Flush()
+	s.flush()
 	s.log.Warn("cannot get the schema of a record; retrying", "topic", rec.Topic, "err", err)
 	since := time.Now().UTC().Format(time.RFC3339)
 	for failures := 1; retryEncoding(err); failures++ {
@@ -76,11 +74,9 @@ func retryEncoding(err error) bool {
 	return err != nil && !poison
 }
 
-// Stats implements Sink.
-func (s *encodingSink) Stats() SinkStats {
-	stats := s.Sink.Stats()
+// amend adds the stall to stats. Safe for concurrent use.
+func (s *retryingEncoder) amend(stats *SinkStats) {
 	if message := s.stall.Load(); message != nil {
 		stats.Stalled, stats.LastError = append(stats.Stalled, *message), *message
 	}
-	return stats
 }

@@ -88,7 +88,7 @@ func (c *committer) commit(ctx context.Context) error {
 func (c *committer) cut(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.saver.marker != nil {
+	if c.saver.ledger != nil {
 		if err := c.awaitOutcomes(ctx); err != nil {
 			return err
 		}
@@ -153,10 +153,7 @@ type knownPoison struct {
 // rowOf returns the number of a poison row in its transaction, or 0 if its position has none.
 func rowOf(p *Poison) int {
 	_, text := cutPosition(p.Position)
-	n, err := strconv.Atoi(text)
-	if err != nil {
-		return 0
-	}
+	n, _ := strconv.Atoi(text)
 	return n
 }
 

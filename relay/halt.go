@@ -132,7 +132,7 @@ func (h *HaltError) status() HaltStatus {
 		s.Remedy = lost.remedy()
 	}
 	s.Remedy = cmp.Or(h.remedy, s.Remedy)
-	if strings.HasPrefix(s.GTID, snapshot.PositionPrefix) || strings.HasPrefix(s.GTID, "poll:") {
+	if strings.HasPrefix(s.GTID, snapshot.PositionPrefix) || isPolled(s.GTID) {
 		s.GTID = ""
 	}
 	return s

@@ -19,8 +19,8 @@ import (
 	"outbox-relay/snapshot"
 )
 
-// Options configure a Relay. Name, Router, OpenStore, Lease, FirstPosition, OpenSource, OpenSink, the three durations
-// and MaxInFlight are required.
+// Options configure a Relay. Name, Router, OpenStore, Lease, FirstPosition, OpenSource (or OpenPoller), OpenSink, the
+// three durations and MaxInFlight are required.
 type Options struct {
 	Name     string
 	Instance string // identifies this process in the checkpoint
@@ -109,7 +109,7 @@ type Options struct {
 func (o *Options) complete() error {
 	switch {
 	case o.Name == "", o.Router == nil, o.OpenStore == nil, o.Lease == nil,
-		o.FirstPosition == nil, o.OpenSource == nil, o.OpenSink == nil:
+		o.FirstPosition == nil, o.OpenSource == nil && o.OpenPoller == nil, o.OpenSink == nil:
 		return errors.New("relay: incomplete options")
 	case o.SaveInterval <= 0 || o.DrainTimeout <= 0 || o.MaxInFlight < 1 || o.Heartbeat <= 0:
 		return errors.New("relay: intervals and limits must be positive")

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"outbox-relay/internal/mysql/sqlname"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
 )
 
@@ -108,8 +107,8 @@ type poisonHandler struct {
 	o       *Options
 	metrics *metrics
 	skips   *rowSkips
-	polling *polling     // may be nil
-	marker  *mark.Marker // may be nil
+	// failed reports a skipped or dead-lettered row to whatever marks rows, before the row counts as acknowledged.
+	failed func(position, reason, message string)
 }
 
 // policy returns the rule's policy, or what the operator chose for this row.
@@ -143,10 +142,7 @@ func (h *poisonHandler) apply(bad *Poison, rec *router.Record) (instead *router.
 		}
 		return instead, false
 	}
-	if h.marker != nil {
-		h.marker.Fail(bad.Position, bad.Reason, bad.Reason+bad.detail())
-	}
-	h.polling.failed(bad)
+	h.failed(bad.Position, bad.Reason, bad.Reason+bad.detail())
 	if !byOperator && bad.Reason != reasonParked { // a halt has counted its row
 		h.metrics.poison.WithLabelValues(bad.Reason).Inc()
 	}

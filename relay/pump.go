@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -14,11 +13,12 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
 )
 
-// pump reads rows, routes them and enqueues their records. One goroutine uses it.
+// pump routes the rows of an input and enqueues their records. One goroutine uses it.
+//
+// An input opens a tracker entry and sets from, then sets row and calls publish for each row, and calls closeOrigin.
 type pump struct {
 	o       *Options
 	log     *slog.Logger
@@ -26,22 +26,15 @@ type pump struct {
 	pausing *pausing
 	halts   *haltState
 	pulse   *pulse
+	doubts  *doubts
 
-	doubts    *doubts
-	source    Source
-	rows      RowSource
-	polling   *polling
 	sink      Sink
-	committer *committer    // nil unless the sink is Transactional
-	encoder   *encodingSink // nil without Options.Encoder
-	marker    *mark.Marker  // nil without after_publish
-	saver     *saver
+	committer *committer       // nil unless the sink is Transactional
+	encoder   *retryingEncoder // nil without Options.Encoder
 	tracker   *checkpoint.Tracker
 	progress  *progress
 	poison    *poisonHandler
-	partial   partials
 	known     *knownPoison
-	overlap   *overlap // with the last snapshot, or nil
 
 	bindings map[*event.Table]*router.Binding
 	table    boundTable // of the previous row
@@ -49,8 +42,6 @@ type pump struct {
 	row      binlog.Row
 	rec      router.Record
 
-	server     *binlog.Server   // of the connection that the marker knows
-	file       string           // binlog of the previous transaction
 	retries    int              // of the current halt; 0 if not halted
 	unfinished checkpoint.Begun // the rows enqueued of the transaction in which the pump halted
 }
@@ -68,67 +59,43 @@ type origin struct {
 	commitMicros int64    // tells transactions with the same GTID apart; 0 if unknown
 	batch        RowBatch // nil for a transaction
 	done         int      // number of rows before the current one
+	// enqueued, if not nil, is called when the sink has taken a row, before any checkpoint can pass that row.
+	enqueued func()
 }
 
 // errCaughtUp ends the pump under UntilCaughtUp.
 var errCaughtUp = errors.New("caught up")
 
 func newPump(s *session) *pump {
-	p := &pump{
-		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, halts: s.halts, polling: s.polling,
-		source: s.source, rows: s.rows, sink: s.sink, committer: s.committer, encoder: s.encoder,
-		tracker: s.tracker, progress: s.progress, poison: s.poison, partial: s.partial, known: s.known,
-		pulse: &s.pulses.pump, doubts: &s.doubts,
-		marker: s.marker, saver: s.saver, bindings: map[*event.Table]*router.Binding{},
+	return &pump{
+		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, halts: s.halts,
+		pulse: &s.pulses.pump, doubts: &s.doubts, sink: s.sink, committer: s.committer, encoder: s.encoder,
+		tracker: s.tracker, progress: s.progress, poison: s.poison, known: s.known,
+		bindings: map[*event.Table]*router.Binding{},
 	}
-	start := s.tracker.Position()
-	p.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)
-	return p
 }
 
-// run moves rows until read ends or an error stops it. A transaction is enqueued whole even after read has ended, so
-// that a stop leaves no half of it in Kafka; enqueue bounds that.
-func (p *pump) run(read, enqueue context.Context) error {
+// run moves the rows of the current input until read ends or an error stops it.
+func (p *pump) run(read, enqueue context.Context, current func() input) error {
 	for {
-		err := p.runUntilPause(read, enqueue)
+		unpaused, release := p.pausing.untilPause(read)
+		err := current().run(contexts{read: read, enqueue: enqueue, unpaused: unpaused})
+		release()
 		switch {
+		case err == nil:
+			continue
 		case errors.Is(err, errCaughtUp):
 			return nil
 		case !errors.Is(err, errPaused):
 			return err
 		}
 		p.sink.Flush()
-		p.progress.unread.Store(p.polling == nil)
 		p.log.Info("paused: disconnected from the source until outbox-relay resume", "since", p.pausing.paused())
 		if err := p.pausing.wait(read); err != nil {
 			return err
 		}
 		p.log.Info("resumed")
 	}
-}
-
-// runUntilPause returns errPaused at a pause. The source has then closed its connection.
-func (p *pump) runUntilPause(read, enqueue context.Context) (err error) {
-	unpaused, release := p.pausing.untilPause(read)
-	defer release()
-	if p.polling != nil {
-		err = p.poll(unpaused, enqueue)
-	}
-	for err == nil && p.progress.inSnapshot.Load() {
-		err = p.nextBatch(unpaused, enqueue)
-	}
-	for err == nil {
-		var tx *binlog.Transaction
-		if tx, err = p.source.Next(unpaused); err != nil {
-			err = p.awaitRetry(unpaused, err)
-		} else if err := p.step(read, enqueue, tx); err != nil {
-			return err
-		}
-	}
-	if errors.Is(err, context.Canceled) && errors.Is(context.Cause(unpaused), errPaused) && enqueue.Err() == nil {
-		return errPaused
-	}
-	return err
 }
 
 // classify turns a source's error into the cause that ends the session.
@@ -159,59 +126,21 @@ func (p *pump) awaitRetry(ctx context.Context, err error) error {
 	return backoff.Sleep(ctx, haltRetryDelay(p.retries))
 }
 
-// recovered ends the halt that awaitRetry showed.
+// recovered ends the halt that awaitRetry showed, if there is one.
 func (p *pump) recovered() {
-	p.retries = 0
-	p.halts.clear()
-	p.log.Info("halt cleared: the source can be read again")
+	if p.retries > 0 {
+		p.retries = 0
+		p.halts.clear()
+		p.log.Info("halt cleared: the source can be read again")
+	}
 }
 
-func (p *pump) step(read, enqueue context.Context, tx *binlog.Transaction) error {
-	// A disconnected source may still return what it read before the halt.
-	if p.retries > 0 && p.source.Status().Connected {
-		p.recovered()
-	}
-	if tx.Lost != nil {
-		if err := p.forget(read, tx.Lost); err != nil {
-			return err
-		}
-	}
-	if p.marker != nil {
-		if err := p.tellMarker(read, tx); err != nil {
-			return err
-		}
-	}
-	if len(tx.Ranges) > 0 {
-		p.progress.beginTransaction()
-		if err := p.waitRoom(read); err != nil {
-			return err
-		}
-		if err := p.transaction(enqueue, tx); err != nil {
-			return err
-		}
-		p.progress.endTransaction()
-		p.overlap = p.overlap.passed(tx.Ranges)
-		p.metrics.lastCommit.Store(tx.CommitMicros)
-	}
-	if !tx.CaughtUp {
-		return nil
-	}
-	if tx.File != p.file {
-		p.progress.rotated.Store(p.file != "")
-		p.file = tx.File
-	}
-	// The end of a stale binlog is not the end of what was committed. A frozen primary can still be drained.
-	if s := p.source.Status(); s.Stale != "" && !(s.Idle && p.o.UntilCaughtUp) {
-		return nil
-	}
-	p.progress.reachedEnd(tx)
-	if !p.progress.caughtUp.Swap(true) {
+// noteCaughtUp records that the input has reached its end, and reports whether that is the first time.
+func (p *pump) noteCaughtUp() (first bool) {
+	if first = !p.progress.caughtUp.Swap(true); first {
 		p.log.Info("caught up with the source")
-		if p.o.UntilCaughtUp {
-			return errCaughtUp
-		}
 	}
-	return nil
+	return first
 }
 
 // waitRoom blocks while the tracker is full.
@@ -219,51 +148,6 @@ func (p *pump) waitRoom(ctx context.Context) error {
 	p.pulse.enter(phaseInSink)
 	defer p.pulse.enter(phaseWaiting)
 	return p.progress.waitRoom(ctx, p.o.MaxInFlight, p.sink)
-}
-
-// transaction enqueues the rows of tx. After an error tx stays open in the tracker, so no checkpoint passes it.
-func (p *pump) transaction(ctx context.Context, tx *binlog.Transaction) error {
-	t := checkpoint.Transaction{
-		Ranges: tx.Ranges, CommitMicros: tx.CommitMicros, BinlogFile: tx.File, BinlogPosition: tx.Position, Last: tx.Last,
-	}
-	if !tx.HasRows {
-		if tx.Own {
-			p.progress.advanced(p.tracker.SkipOwn(t))
-		} else {
-			p.progress.advanced(p.tracker.Skip(t))
-		}
-		return nil
-	}
-	p.from = origin{seq: p.tracker.Begin(t), name: tx.GTIDText, commitMicros: originalCommitTime(&t)}
-	p.poison.skips.dropStale(tx.GTIDText, p.from.commitMicros)
-	published := p.partial.published(tx.GTIDText, p.from.commitMicros, p.log)
-	for {
-		ok, err := tx.NextRow(&p.row)
-		if err != nil {
-			return p.classify(err)
-		}
-		if !ok {
-			break
-		}
-		if p.from.done = p.row.Number; p.row.Number < published {
-			continue
-		}
-		if err := p.publish(ctx, tx.CommitMicros); err != nil {
-			p.unfinished = checkpoint.Begun{GTID: string(tx.GTIDText), Rows: p.from.done, CommitMicros: p.from.commitMicros}
-			return err
-		}
-		p.overlap.row(tx.GTID, &p.row)
-	}
-	p.closeOrigin(nil)
-	return nil
-}
-
-// originalCommitTime returns the commit time if it is the same on every server, and otherwise 0.
-func originalCommitTime(t *checkpoint.Transaction) int64 {
-	if t.Last.Number == 0 {
-		return 0
-	}
-	return t.CommitMicros
 }
 
 // commitTimeOf returns the original commit time of a transaction in flight, or 0.
@@ -279,62 +163,6 @@ func (p *pump) commitTimeOf(name string) int64 {
 		}
 	}
 	return 0
-}
-
-// nextBatch reads one batch from the RowSource and enqueues its rows.
-func (p *pump) nextBatch(read, enqueue context.Context) error {
-	if p.marker != nil {
-		// Next must see the end of read, to disconnect.
-		_ = p.awaitMarker(read, p.marker.SnapshotFull)
-	}
-	batch, err := p.rows.Next(read)
-	if err != nil {
-		return p.awaitRetry(read, err)
-	}
-	if p.retries > 0 {
-		p.recovered()
-	}
-	if err := p.waitRoom(read); err != nil {
-		return err
-	}
-	halt := p.batchRows(enqueue, batch)
-	if halt != nil && (!isHalt(halt) || p.from.done == 0) {
-		return halt
-	}
-	end, err := snapshotAfter(batch, p.from.done) // the rows before a halt count
-	if err != nil {
-		return err
-	}
-	p.closeOrigin(end)
-	if halt != nil || !batch.CaughtUp() {
-		return halt
-	}
-	p.log.Info("snapshot ends; reading the binlog from where the snapshot started",
-		"rows", end.Rows(), "tables", len(end.Done), "took", time.Since(end.Started).Round(time.Second))
-	p.progress.inSnapshot.Store(false)
-	p.overlap = newOverlap(end, p.tracker.Position().Set, p.log, p.metrics.overlap)
-	return p.rows.Close()
-}
-
-func (p *pump) batchRows(ctx context.Context, batch RowBatch) error {
-	now := time.Now().UnixMicro()
-	for p.from = (origin{seq: p.tracker.BeginRows(now), batch: batch}); ; p.from.done++ {
-		ok, err := batch.NextRow(&p.row)
-		if err != nil {
-			return p.classify(err)
-		}
-		if !ok {
-			p.o.Points.hit(PointStep)
-			return nil
-		}
-		p.from.name = batch.Position()
-		if p.marker != nil {
-			p.marker.Select(p.from.seq, p.from.name, &p.row)
-		}
-		if err := p.publish(ctx, now); err != nil {
-			return err
-		}
-	}
 }
 
 // closeOrigin tells the tracker that no more records follow. end is the progress after a batch, nil for a transaction.
@@ -353,16 +181,17 @@ func (p *pump) closeOrigin(end *checkpoint.Snapshot) {
 	}
 }
 
-// publish routes the current row and enqueues its record.
-func (p *pump) publish(ctx context.Context, micros int64) error {
+// publish routes the current row and enqueues its record or dead letter. It reports whether the sink has taken one, so
+// that an acknowledgement will follow. Otherwise, unless there is an error, the row was ignored or skipped.
+func (p *pump) publish(ctx context.Context, micros int64) (enqueued bool, err error) {
 	p.pulse.enter(phaseWorking)
 	defer p.pulse.enter(phaseWaiting)
 	if p.known.reached(p.from.name, p.row.Number) {
-		return &HaltError{Poison: p.known.poison, commitMicros: p.from.commitMicros}
+		return false, &HaltError{Poison: p.known.poison, commitMicros: p.from.commitMicros}
 	}
 	if p.row.Table != p.table.table {
 		if err := p.bind(p.row.Table); err != nil {
-			return p.notBound(err)
+			return false, p.notBound(err)
 		}
 	}
 	p.table.rows.Inc()
@@ -378,7 +207,7 @@ func (p *pump) publish(ctx context.Context, micros int64) error {
 	var refused *Poison
 	if err != nil || outcome != router.Routed {
 		if refused, err = p.notRouted(outcome, err); refused == nil {
-			return err
+			return false, err
 		}
 	}
 	p.o.Points.hit(PointBeforePublish)
@@ -389,20 +218,19 @@ func (p *pump) publish(ctx context.Context, micros int64) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := p.enqueue(ctx, refused); err != nil {
+	if enqueued, err = p.enqueue(ctx, refused); err != nil {
 		c.advance(&p.from, p.from.done) // a halt commits the rows before this one
-		return err
+		return false, err
 	}
 	c.advance(&p.from, p.from.done+1)
-	return nil
+	return enqueued, nil
 }
 
 // enqueue passes the current record to the sink, or its dead letter if the sink rejects it.
-func (p *pump) enqueue(ctx context.Context, refused *Poison) error {
+func (p *pump) enqueue(ctx context.Context, refused *Poison) (enqueued bool, err error) {
 	seq := p.from.seq
 	p.tracker.Published(seq, 1)
 	for rec := &p.rec; ; refused = nil {
-		var err error
 		if refused != nil {
 			err = p.sink.Refuse(ctx, rec, seq, refused)
 		} else {
@@ -410,19 +238,19 @@ func (p *pump) enqueue(ctx context.Context, refused *Poison) error {
 		}
 		if err == nil {
 			p.rec.Release() // the sink has its copy
-			if p.marker != nil && p.from.batch != nil {
-				p.marker.Enqueued()
+			if p.from.enqueued != nil {
+				p.from.enqueued()
 			}
 			p.o.Points.hit(PointPublished)
-			return nil
+			return true, nil
 		}
 		var bad *Poison
 		if !errors.As(err, &bad) {
-			return err
+			return false, err
 		}
 		if rec, err = p.applyPolicy(bad, rec); rec == nil {
 			p.progress.advanced(p.tracker.Acked([]uint64{seq})) // dropped or halted: the sink does not have it
-			return err
+			return false, err
 		}
 	}
 }
@@ -490,9 +318,7 @@ func (p *pump) bind(t *event.Table) (err error) {
 func (p *pump) notBound(err error) error {
 	e := &columnsError{position: fmt.Sprintf("%s#%d", p.from.name, p.row.Number), table: tableName(p.row.Table), err: err}
 	if p.poison.skips.find(e.position, e.table, "") != nil {
-		if p.marker != nil {
-			p.marker.Fail(e.position, "skipped", "skipped: "+err.Error())
-		}
+		p.poison.failed(e.position, "skipped", "skipped: "+err.Error())
 		return nil
 	}
 	return &HaltError{Source: e, commitMicros: p.from.commitMicros}

@@ -222,7 +222,7 @@ func (r *Relay) lead(ctx context.Context, store checkpoint.Store) (err error) {
 func (r *Relay) runSession(ctx context.Context, s *session) error {
 	reg := &Registrations{Registerer: r.o.Registerer}
 	defer reg.UnregisterAll()
-	defer s.closeSource()
+	defer s.closeInputs()
 	if err := s.open(reg); err != nil {
 		return err
 	}

@@ -31,6 +31,9 @@ type keptState struct {
 // watchDistance asks what the source keeps before the stored position: what is left until a purge loses it. It goes on while the session is halted
 // or paused, when it matters most. The metrics are absent while they are not known, for example without the privilege to list binlogs.
 func (s *session) watchDistance(ctx context.Context) {
+	if s.o.Distance == nil {
+		return
+	}
 	distance := prometheus.NewGauge(prometheus.GaugeOpts{Name: "outbox_relay_binlog_distance_bytes", Help: "Bytes of binlog that the source keeps before the stored position."})
 	retention := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "outbox_relay_binlog_retention_seconds",
@@ -69,7 +72,7 @@ func (s *session) distance(ctx context.Context) (binlog.Kept, error) {
 	s.saved.mu.Lock()
 	file, pos, server := s.saved.file, s.saved.pos, s.saved.server
 	s.saved.mu.Unlock()
-	src := s.sourceStatus()
+	src := s.currentInput().Status()
 	s.keeps.mu.Lock()
 	if src.Connected {
 		s.keeps.login, s.keeps.server = src.Login, src.ServerUUID.String()

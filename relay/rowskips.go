@@ -2,12 +2,10 @@ package relay
 
 import (
 	"slices"
-	"strings"
 	"sync/atomic"
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/table/poll"
 )
 
 // rowSkips are the skipped rows of the checkpoint that a session loaded. A skip is consulted only for a row that would
@@ -35,22 +33,29 @@ func (s *rowSkips) find(position, table, id string) *checkpoint.Skip {
 
 // dropStale forgets the skips that were meant for another transaction with this GTID. Call it before the first row.
 func (s *rowSkips) dropStale(id []byte, commitMicros int64) {
+	if len(*s.list.Load()) > 0 {
+		s.remove(func(skip checkpoint.Skip) bool {
+			name, _ := cutPosition(skip.Position)
+			return name == string(id) && skip.CommitMicros != 0 && skip.CommitMicros != commitMicros
+		})
+	}
+}
+
+// remove forgets the matching skips, and reports whether there were any.
+func (s *rowSkips) remove(match func(checkpoint.Skip) bool) bool {
 	list := *s.list.Load()
-	stale := func(skip checkpoint.Skip) bool {
-		name, _ := cutPosition(skip.Position)
-		return name == string(id) && skip.CommitMicros != 0 && skip.CommitMicros != commitMicros
+	found := slices.ContainsFunc(list, match)
+	if found {
+		s.list.Store(new(slices.DeleteFunc(slices.Clone(list), match)))
 	}
-	if len(list) > 0 && slices.ContainsFunc(list, stale) {
-		kept := slices.DeleteFunc(slices.Clone(list), stale)
-		s.list.Store(&kept)
-	}
+	return found
 }
 
 // after returns the skips that p has not passed. Those of snapshot rows expire when the snapshot ends.
 func (s *rowSkips) after(p checkpoint.Position) (out []checkpoint.Skip) {
 	for _, skip := range *s.list.Load() {
 		name, _ := cutPosition(skip.Position)
-		selecting := p.Snapshot.Reading() || strings.HasPrefix(name, poll.PositionPrefix)
+		selecting := p.Snapshot.Reading() || isPolled(name)
 		if id, err := gtid.Parse(name); err == nil && !p.Set.Contains(id) || err != nil && selecting {
 			out = append(out, skip)
 		}

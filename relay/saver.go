@@ -12,7 +12,6 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/table/mark"
 )
 
 // saver builds a session's checkpoints and stores them.
@@ -31,7 +30,7 @@ type saver struct {
 	skips    *rowSkips
 	token    uint64
 	saved    *savedState
-	marker   *mark.Marker  // may be nil
+	ledger   ledger        // may be nil
 	wanted   chan struct{} // asks for a save before the interval is over
 
 	// mu allows one save at a time and guards what follows. A committer serializes its own calls instead.
@@ -43,6 +42,16 @@ type saver struct {
 	paused     time.Time       // as stored
 	written    time.Time
 	failures   int
+}
+
+// ledger keeps Checkpoint.Marking.
+type ledger interface {
+	// Changed reports whether a checkpoint should be saved even if the position is the same.
+	Changed() bool
+	// State returns the value for a checkpoint at position. acked is as in saver.build.
+	State(position *gtid.Set, acked func(seq uint64) bool) (json.RawMessage, error)
+	// Stored reports that the checkpoint of the last State is durable.
+	Stored(position *gtid.Set)
 }
 
 // savedState is what the store holds. Only the saver changes it.
@@ -107,7 +116,7 @@ func (s *saver) build(
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
 		losses.Equal(storedLosses)
 	force = force || s.failures > 0 // a failed save may have been stored
-	if same && !force && p.Generation == s.generation && !s.markingChanged() {
+	if same && !force && p.Generation == s.generation && !s.ledgerChanged() {
 		s.saved.update(func() { s.saved.at, s.saved.err = time.Now(), nil })
 		s.pausing.saved(paused) // a resume may have undone a pause before its save
 		s.history.losses.saved(losses)
@@ -129,16 +138,16 @@ func (s *saver) build(
 	if x := p.Snapshot; x.Reading() || x != nil && !p.Set.ContainsSet(x.Ended) {
 		c.Snapshot = x
 	}
-	if s.marker != nil {
-		if c.Marking, err = s.marker.State(p.Set, acked); err != nil {
+	if s.ledger != nil {
+		if c.Marking, err = s.ledger.State(p.Set, acked); err != nil {
 			return nil, err
 		}
 	}
 	return c, nil
 }
 
-func (s *saver) markingChanged() bool {
-	return s.marker != nil && (s.failures > 0 || s.marker.Changed())
+func (s *saver) ledgerChanged() bool {
+	return s.ledger != nil && (s.failures > 0 || s.ledger.Changed())
 }
 
 func (s *saver) acked(seq uint64) bool {
@@ -165,8 +174,8 @@ func (s *saver) stored(p checkpoint.Position, c *checkpoint.Checkpoint, err erro
 		s.saved.set, s.saved.at, s.saved.last, s.saved.err = p.Set, s.written, c.Last, nil
 		s.saved.file, s.saved.pos, s.saved.server = c.BinlogFile, c.BinlogPosition, c.SourceUUID
 	})
-	if s.marker != nil {
-		s.marker.Stored(p.Set)
+	if s.ledger != nil {
+		s.ledger.Stored(p.Set)
 	}
 	s.history.last.Store(c)
 	s.history.losses.saved(c.Losses)
@@ -207,7 +216,7 @@ func (s *saver) settle() {
 	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
 	defer cancel()
 	err := s.verifyToken(ctx)
-	s.dirty = s.dirty || s.markingChanged() || !s.saved.set.Equal(s.progress.tracker.Position().Set)
+	s.dirty = s.dirty || s.ledgerChanged() || !s.saved.set.Equal(s.progress.tracker.Position().Set)
 	if err == nil && s.dirty {
 		ctx, cancel := context.WithTimeout(context.Background(), s.o.DrainTimeout)
 		defer cancel()

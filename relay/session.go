@@ -5,20 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
-	"outbox-relay/internal/table/mark"
 )
 
-// session runs a source, a sink and a saver from one loaded checkpoint until a stop, a restart or a takeover.
+// session runs an input, a sink and a saver from one loaded checkpoint until a stop, a restart or a takeover.
 type session struct {
 	o       *Options
 	log     *slog.Logger
@@ -31,31 +30,32 @@ type session struct {
 	progress *progress
 	saver    *saver
 	saved    *savedState // the saver's
-	partial  partials
 	poison   *poisonHandler
 	known    *knownPoison // where the pump must halt, or nil
 	gap      uint64       // for SourceHooks.Gap
 
-	marker  *mark.Marker  // nil without after_publish, and when polling
-	cleaner *mark.Cleaner // nil without after_publish
+	// Optional features attach themselves here before the session runs.
+	tasks      []func(context.Context) // each runs on a goroutine of its own until the session ends
+	onAck      func(seqs []uint64)     // sees acknowledgements before the tracker does; may be nil
+	amendStats []func(*SinkStats)      // add their errors to those of the sink
+	follower   follower                // may be nil
 
 	// Set by open.
 	reg       prometheus.Registerer
-	source    Source
-	rows      RowSource // nil without a snapshot
-	polling   *polling  // replaces both in poll mode; otherwise nil
+	pump      *pump
+	input     input          // the binlog or polling
+	snapshot  *snapshotInput // is read first; may be nil
 	sink      Sink
-	committer *committer    // nil unless the sink is Transactional
-	encoder   *encodingSink // nil without Options.Encoder
+	committer *committer       // nil unless the sink is Transactional
+	encoder   *retryingEncoder // nil without Options.Encoder
 
 	pulses pulses
 	doubts doubts
 
 	confirmed atomic.Uint64 // lease term in which no other instance can have been active
 
-	endOnce     sync.Once
-	cause       error // why the session ends: a *HaltError, a *restart, errTakenOver or a component's error
-	ended       chan struct{}
+	ended       context.Context // its cause is a *HaltError, a *restart, errTakenOver or a component's error
+	setEnded    context.CancelCauseFunc
 	interrupted chan error // the first restart or takeover; it also ends a session that has already halted
 
 	keeps keptState
@@ -70,11 +70,12 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	tracker := checkpoint.NewTracker(c.GTIDSet)
 	s := &session{
 		o: &r.o, log: r.log, metrics: r.metrics, pausing: &r.pausing, halts: &r.halts, lost: r.lost,
-		tracker: tracker, progress: newProgress(tracker), partial: partial,
-		poison: &poisonHandler{o: &r.o, metrics: r.metrics, skips: newRowSkips(c.Skips)},
-		saved:  &savedState{file: c.BinlogFile, pos: c.BinlogPosition, server: c.SourceUUID, last: c.Last},
-		ended:  make(chan struct{}), interrupted: make(chan error, 1),
+		tracker: tracker, progress: newProgress(tracker),
+		poison:      &poisonHandler{o: &r.o, metrics: r.metrics, skips: newRowSkips(c.Skips), failed: func(_, _, _ string) {}},
+		saved:       &savedState{file: c.BinlogFile, pos: c.BinlogPosition, server: c.SourceUUID, last: c.Last},
+		interrupted: make(chan error, 1),
 	}
+	s.ended, s.setEnded = context.WithCancelCause(context.Background())
 	s.saver = &saver{
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, history: r.history,
 		pulse: &s.pulses.saver,
@@ -90,7 +91,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	return s, s.prepareMarking(c)
 }
 
-// open creates the sink and the sources.
+// open creates the sink, the pump and the inputs.
 func (s *session) open(reg prometheus.Registerer) (err error) {
 	s.reg = reg
 	hooks := SinkHooks{Acked: s.acked, Judge: s.poison.apply, Poisoned: s.poisoned, Allowed: s.allowed, Lost: s.lost}
@@ -102,49 +103,31 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 		s.tracker.Gather()
 	}
 	if s.o.Encoder != nil {
-		s.encoder = newEncodingSink(s.sink, s.o.Encoder, s.log, reg)
-		s.sink = s.encoder
+		s.encoder = newRetryingEncoder(s.o.Encoder, s.sink.Flush, s.log, reg)
+		s.amendStats = slices.Insert(s.amendStats, 0, s.encoder.amend) // readiness shows the first stall
 	}
-	if s.cleaner != nil {
-		s.sink = markingSink{s.sink, s.marker, s.cleaner, s.progress}
-	}
+	s.pump = newPump(s)
 	if s.o.OpenPoller != nil {
 		return s.openPolling()
 	}
-	p := s.tracker.Position()
-	source, err := s.o.OpenSource(p.Set, SourceHooks{
-		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,
-		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.lost,
-	}, reg)
-	if err != nil {
-		return err
-	}
-	s.source, s.saver.source = source, source
-	if p.Snapshot.Reading() {
-		s.rows, err = s.openRows(p.Snapshot, p.Set)
-		s.progress.inSnapshot.Store(err == nil)
-	}
-	return err
+	return s.openBinlog()
 }
 
-func (s *session) openRows(from *checkpoint.Snapshot, position *gtid.Set) (RowSource, error) {
-	if s.o.OpenRows != nil {
-		return s.o.OpenRows(from, position, s.sink.Flush)
+// currentInput returns the input that is being read. Safe for concurrent use.
+func (s *session) currentInput() input {
+	if s.progress.inSnapshot.Load() {
+		return s.snapshot
 	}
-	reader, err := s.o.OpenSnapshot(from, position, s.sink.Flush)
-	if err != nil {
-		return nil, err
-	}
-	return &snapshotSource{reader: reader}, nil
+	return s.input
 }
 
-// closeSource closes the sources. The pump must have ended.
-func (s *session) closeSource() {
-	if s.rows != nil {
-		s.rows.Close()
+// closeInputs must not be called while the pump runs.
+func (s *session) closeInputs() {
+	if s.snapshot != nil {
+		s.snapshot.Close()
 	}
-	if s.source != nil {
-		s.source.Close()
+	if s.input != nil {
+		s.input.Close()
 	}
 }
 
@@ -170,29 +153,21 @@ func (s *session) run(ctx context.Context) error {
 			s.end(fmt.Errorf("publishing: %w", err))
 		}
 	})
-	wg.Go(func() { s.keepSaving(work) })
-	wg.Go(func() { s.guard(work) })
-	s.startMarking(work, &wg)
-	if s.polling != nil {
-		wg.Go(func() { s.polling.Run(work) })
-	}
-	if s.o.Monitor != nil {
-		wg.Go(func() { s.o.Monitor(work) })
-	}
-	if s.o.Distance != nil {
-		wg.Go(func() { s.watchDistance(work) })
+	for _, task := range append(s.tasks, s.keepSaving, s.guard, s.watchDistance, s.o.Monitor) {
+		if task != nil {
+			wg.Go(func() { task(work) })
+		}
 	}
 	wg.Go(func() {
 		s.awaitEnd(ctx, work)
 		cancelRead()
 		cancelEnqueue()
-		if s.hasEnded() && !isHalt(s.cause) {
+		if s.hasEnded() && !isHalt(context.Cause(s.ended)) {
 			cancelWork()
 		}
 	})
 
-	p := newPump(s)
-	err := p.run(read, enqueue)
+	err := s.pump.run(read, enqueue, s.currentInput)
 	close(pumpEnded)
 	if again := (*restart)(nil); errors.As(err, &again) && again.purged != nil {
 		s.drain(enqueue) // the next session starts after these records
@@ -204,29 +179,28 @@ func (s *session) run(ctx context.Context) error {
 	if !s.hasEnded() {
 		s.drain(enqueue)
 	}
-	var h *HaltError
-	switch {
-	case !s.hasEnded():
-		if err := s.lastSave(); err != nil {
-			return err
-		}
-		return s.finishMarking(ctx, work)
-	case errors.As(s.cause, &h):
-		return s.halt(ctx, work, h, p)
+	cause := context.Cause(s.ended)
+	if h, ok := errors.AsType[*HaltError](cause); ok {
+		return s.halt(ctx, work, h)
+	} else if cause != nil {
+		return cause
 	}
-	return s.cause
+	if err := s.lastSave(); err != nil || s.follower == nil {
+		return err
+	}
+	return s.follower.finish(ctx, work)
 }
 
 // awaitEnd returns when the session has ended, or one drain timeout after ctx.
 func (s *session) awaitEnd(ctx, work context.Context) {
 	select {
-	case <-s.ended:
+	case <-s.ended.Done():
 	case <-work.Done():
 	case <-s.halts.skipRequested(): // while the pump is retrying a halt
 		s.end(s.halts.pendingSkip().halt)
 	case <-ctx.Done():
 		select {
-		case <-s.ended:
+		case <-s.ended.Done():
 		case <-work.Done():
 		case <-time.After(s.o.DrainTimeout):
 		}
@@ -239,10 +213,7 @@ func (s *session) end(cause error) {
 	if fenced || errors.Is(cause, ErrSinkAborted) || errors.Is(cause, checkpoint.ErrLost) {
 		cause = &restart{cause: cause, fenced: fenced, committed: s.committer.hasCommitted()}
 	}
-	s.endOnce.Do(func() {
-		s.cause = cause
-		close(s.ended)
-	})
+	s.setEnded(cause)
 	if errors.Is(cause, errTakenOver) || errors.As(cause, new(*restart)) {
 		select {
 		case s.interrupted <- cause:
@@ -251,14 +222,7 @@ func (s *session) end(cause error) {
 	}
 }
 
-func (s *session) hasEnded() bool {
-	select {
-	case <-s.ended:
-		return true
-	default:
-		return false
-	}
-}
+func (s *session) hasEnded() bool { return s.ended.Err() != nil }
 
 // allowed reports whether records may be sent and checkpoints saved right now.
 func (s *session) allowed() bool {
@@ -270,7 +234,9 @@ func (s *session) acked(seqs []uint64) {
 	s.pulses.acks.enter(phaseWorking)
 	defer s.pulses.acks.enter(phaseWaiting)
 	s.o.Points.hit(PointAcked)
-	s.polling.acked(seqs)
+	if s.onAck != nil {
+		s.onAck(seqs)
+	}
 	s.progress.acked(seqs)
 }
 
@@ -360,17 +326,17 @@ func (s *session) lastSave() error {
 }
 
 // halt publishes and saves everything before the cause. Then it returns h, or waits for a skip or a stop.
-func (s *session) halt(ctx, work context.Context, h *HaltError, p *pump) error {
+func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 	if h.Poison != nil {
 		s.metrics.poison.WithLabelValues(h.Poison.Reason).Inc()
 		if h.commitMicros == 0 && s.committer == nil {
-			h.commitMicros = p.commitTimeOf(h.Poison.GTID)
+			h.commitMicros = s.pump.commitTimeOf(h.Poison.GTID)
 		}
 	}
 	if s.halts.pendingSkip() == nil {
 		s.halts.set(h)
 	}
-	s.closeSource()
+	s.closeInputs()
 	exits := s.o.exitsOn(h)
 	if exits {
 		var cancel context.CancelFunc
@@ -390,7 +356,7 @@ func (s *session) halt(ctx, work context.Context, h *HaltError, p *pump) error {
 	s.drain(ctx)
 	if !exits && s.awaitSkip(ctx) {
 		if s.committer == nil && s.tracker.Position().Records == 0 {
-			s.halts.pendingSkip().published = p.unfinished
+			s.halts.pendingSkip().published = s.pump.unfinished
 		}
 		return &restart{cause: errSkipRequested}
 	}

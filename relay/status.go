@@ -124,7 +124,7 @@ func (r *Relay) Status() Status {
 			st.Cause, st.Reason = r.takeoverReason()
 		}
 	} else {
-		src, sink := s.sourceStatus(), r.sinkStats(s)
+		src, sink := s.currentInput().Status(), r.sinkStats(s)
 		if !src.Connected && !lease.Held && lease.Err != nil {
 			src.LastError = lease.Err // nothing is read without the lease
 		}
@@ -132,7 +132,7 @@ func (r *Relay) Status() Status {
 		st.Cause, st.Reason = activeReason(&r.o, &st, src, sink, r.health.failure())
 	}
 	if r.o.OpenPoller != nil {
-		st.Source.Mode = "poll"
+		st.Source.Mode, st.Source.ServerUUID = "poll", ""
 	}
 	r.describeLosses(&st)
 	st.Ready, st.Sink.Type = st.Reason == "", r.o.SinkType
@@ -149,7 +149,7 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats) {
 		Connected: src.Connected, Searching: src.Searching, Address: src.Address, Since: src.Since,
 		LastError: Sentence(src.LastError), ReplicaDelaySeconds: src.ReplicaDelay.Seconds(),
 	}
-	if src.Connected && s.polling == nil {
+	if src.Connected {
 		st.Source.ServerUUID = src.ServerUUID.String()
 	}
 	st.Sink = SinkStatus{
@@ -165,7 +165,7 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats) {
 	}
 	lag := s.lag(st, following, p)
 	if s.progress.inSnapshot.Load() {
-		st.Snapshot = snapshotStatus(s.rows, p.Snapshot)
+		st.Snapshot = s.snapshot.describe(p.Snapshot)
 		lag = time.Since(st.Snapshot.StartedAt) // the binlog since then is unread
 	}
 	st.LagSeconds = max(lag, src.ReplicaDelay, 0).Seconds()
@@ -174,17 +174,6 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats) {
 		st.LastAckedAt = time.UnixMicro(ack).UTC()
 	}
 	st.LastError = cmp.Or(st.Halted, st.Checkpoint.Error, st.Source.LastError, st.Sink.LastError, st.LeaseErr)
-}
-
-// sourceStatus returns the state of the connection that is being read.
-func (s *session) sourceStatus() binlog.Status {
-	if s.polling != nil {
-		return s.polling.Status()
-	}
-	if s.progress.inSnapshot.Load() {
-		return s.rows.Status()
-	}
-	return s.source.Status()
 }
 
 // lag returns the age of the oldest unacknowledged transaction. Without one, it is 0 only while the source is known to

@@ -107,7 +107,11 @@ func (r *Relay) sinkStats(s *session) SinkStats {
 		r.watchdog.inSink.Add(1)
 		defer r.watchdog.inSink.Add(-1)
 	}
-	return s.sink.Stats()
+	stats := s.sink.Stats()
+	for _, amend := range s.amendStats {
+		amend(&stats)
+	}
+	return stats
 }
 
 // supervise returns the result of run, or ErrFrozen without waiting for it.

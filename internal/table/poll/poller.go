@@ -336,9 +336,10 @@ func (p *Poller) Held() (n int) {
 // Status returns the state of polling and marking. Safe for concurrent use.
 func (p *Poller) Status() binlog.Status { return p.health.status() }
 
-// Close closes the connection of Next.
-func (p *Poller) Close() {
+// Close closes the connection of Next. It never fails.
+func (p *Poller) Close() error {
 	p.conn.close()
 	p.conn = nil
 	p.health.disconnected()
+	return nil
 }

@@ -1,0 +1,141 @@
+package relay
+
+import (
+	"context"
+	"errors"
+
+	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
+)
+
+// binlogInput reads the transactions of a Source. Each is one tracker entry.
+type binlogInput struct {
+	*pump
+	Source
+
+	follower follower // may be nil
+	partial  partials
+	overlap  *overlap // with the last snapshot, or nil
+	file     string   // binlog of the previous transaction
+}
+
+// openBinlog creates the input of binlog mode, and before it that of an unfinished snapshot.
+func (s *session) openBinlog() error {
+	start := s.tracker.Position()
+	source, err := s.o.OpenSource(start.Set, SourceHooks{
+		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,
+		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.lost,
+	}, s.reg)
+	if err != nil {
+		return err
+	}
+	in := &binlogInput{pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial}
+	in.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)
+	s.input, s.saver.source = in, source
+	if start.Snapshot.Reading() {
+		return s.openSnapshot(start, in)
+	}
+	return nil
+}
+
+// run lets a pause take effect only between transactions, because the source does not return one twice.
+func (p *binlogInput) run(c contexts) error {
+	for {
+		tx, err := p.Next(c.unpaused)
+		if err == nil {
+			err = p.step(c.read, c.enqueue, tx)
+		} else if err = c.orPaused(p.awaitRetry(c.unpaused, err)); errors.Is(err, errPaused) {
+			p.progress.unread.Store(true)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func (p *binlogInput) step(read, enqueue context.Context, tx *binlog.Transaction) error {
+	// A disconnected source may still return what it read before the halt.
+	if p.retries > 0 && p.Status().Connected {
+		p.recovered()
+	}
+	if p.follower != nil {
+		if err := p.follower.beforeTransaction(read, p.Source, tx); err != nil {
+			return err
+		}
+	} else if tx.Lost != nil {
+		p.progress.advanced(p.tracker.Forget(tx.Lost))
+	}
+	if len(tx.Ranges) > 0 {
+		p.progress.beginTransaction()
+		if err := p.waitRoom(read); err != nil {
+			return err
+		}
+		if err := p.transaction(enqueue, tx); err != nil {
+			return err
+		}
+		p.progress.endTransaction()
+		p.overlap = p.overlap.passed(tx.Ranges)
+		p.metrics.lastCommit.Store(tx.CommitMicros)
+	}
+	if !tx.CaughtUp {
+		return nil
+	}
+	if tx.File != p.file {
+		p.progress.rotated.Store(p.file != "")
+		p.file = tx.File
+	}
+	// The end of a stale binlog is not the end of what was committed. A frozen primary can still be drained.
+	if s := p.Status(); s.Stale != "" && !(s.Idle && p.o.UntilCaughtUp) {
+		return nil
+	}
+	p.progress.reachedEnd(tx)
+	if p.noteCaughtUp() && p.o.UntilCaughtUp {
+		return errCaughtUp
+	}
+	return nil
+}
+
+// transaction enqueues the rows of tx. After an error tx stays open in the tracker, so no checkpoint passes it.
+func (p *binlogInput) transaction(ctx context.Context, tx *binlog.Transaction) error {
+	t := checkpoint.Transaction{
+		Ranges: tx.Ranges, CommitMicros: tx.CommitMicros, BinlogFile: tx.File, BinlogPosition: tx.Position, Last: tx.Last,
+	}
+	if !tx.HasRows {
+		if tx.Own {
+			p.progress.advanced(p.tracker.SkipOwn(t))
+		} else {
+			p.progress.advanced(p.tracker.Skip(t))
+		}
+		return nil
+	}
+	p.from = origin{seq: p.tracker.Begin(t), name: tx.GTIDText, commitMicros: originalCommitTime(&t)}
+	p.poison.skips.dropStale(tx.GTIDText, p.from.commitMicros)
+	published := p.partial.published(tx.GTIDText, p.from.commitMicros, p.log)
+	for {
+		ok, err := tx.NextRow(&p.row)
+		if err != nil {
+			return p.classify(err)
+		}
+		if !ok {
+			break
+		}
+		if p.from.done = p.row.Number; p.row.Number < published {
+			continue
+		}
+		if _, err := p.publish(ctx, tx.CommitMicros); err != nil {
+			p.unfinished = checkpoint.Begun{GTID: string(tx.GTIDText), Rows: p.from.done, CommitMicros: p.from.commitMicros}
+			return err
+		}
+		p.overlap.row(tx.GTID, &p.row)
+	}
+	p.closeOrigin(nil)
+	return nil
+}
+
+// originalCommitTime returns the commit time if it is the same on every server, and otherwise 0.
+func originalCommitTime(t *checkpoint.Transaction) int64 {
+	if t.Last.Number == 0 {
+		return 0
+	}
+	return t.CommitMicros
+}

@@ -1,0 +1,135 @@
+package relay
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"sync"
+	"time"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/table/poll"
+)
+
+// pollInput reads the rows that a poller claims, and reports their outcomes to it. Each row is a tracker entry of its
+// own, so a stalled partition does not keep the rows of others from being marked.
+type pollInput struct {
+	*pump
+	*poll.Poller
+
+	mu       sync.Mutex             // the sink's goroutines report outcomes too
+	claims   map[uint64]*poll.Claim // by sequence number
+	failures map[string]string      // by position: why a row is being skipped or dead-lettered
+}
+
+// openPolling creates the input of poll mode.
+func (s *session) openPolling() error {
+	poller, err := s.o.OpenPoller(poll.Hooks{Allowed: s.allowed, Failed: s.forgetSkip}, s.reg)
+	if err != nil {
+		return err
+	}
+	in := &pollInput{pump: s.pump, Poller: poller, claims: map[uint64]*poll.Claim{}, failures: map[string]string{}}
+	s.input, s.onAck, s.poison.failed, s.tasks = in, in.acked, in.failed, append(s.tasks, poller.Run)
+	return nil
+}
+
+// isPolled reports whether a position is that of a polled row.
+func isPolled(position string) bool { return strings.HasPrefix(position, poll.PositionPrefix) }
+
+// forgetSkip removes the operator's skip of a row once the table records the failure.
+func (s *session) forgetSkip(position []byte) {
+	if s.poison.skips.remove(func(skip checkpoint.Skip) bool { return skip.Position == string(position)+"#0" }) {
+		s.saver.mu.Lock()
+		defer s.saver.mu.Unlock()
+		s.saver.dirty = true
+	}
+}
+
+func (p *pollInput) run(c contexts) (err error) {
+	defer p.Close()
+	for err == nil {
+		err = p.nextBatch(c.unpaused, c.enqueue)
+	}
+	return c.orPaused(err)
+}
+
+// nextBatch claims one batch and enqueues its rows. Commit times are unknown, so lag counts from when the relay was
+// last caught up.
+func (p *pollInput) nextBatch(read, enqueue context.Context) error {
+	if err := p.waitRoom(read); err != nil {
+		return err
+	}
+	rows, err := p.Next(read)
+	if err != nil {
+		return p.awaitRetry(read, err)
+	}
+	p.recovered()
+	caughtUpAt, caughtUp := p.CaughtUp()
+	now := time.Now().UnixMicro()
+	for _, row := range rows {
+		seq := p.tracker.BeginRows(min(row.Claim.Since.UnixMicro(), caughtUpAt.UnixMicro()))
+		p.row, p.from = row.Row, origin{seq: seq, name: row.Claim.Position}
+		p.mu.Lock()
+		p.claims[seq] = row.Claim
+		p.mu.Unlock()
+		if enqueued, err := p.publish(enqueue, now); err != nil {
+			return err
+		} else if !enqueued {
+			p.dropped(seq)
+		}
+		p.closeOrigin(nil)
+		p.metrics.lastCommit.Store(now)
+	}
+	p.row.Cells = nil // it may be large
+	p.sink.Flush()
+	p.progress.caughtUpAt.Store(caughtUpAt.UnixMicro())
+	if !caughtUp {
+		return nil
+	}
+	if p.noteCaughtUp(); p.o.UntilCaughtUp {
+		if done, err := p.Finish(read); done || err != nil {
+			return cmp.Or(err, errCaughtUp)
+		}
+	}
+	return nil
+}
+
+// failed implements poisonHandler.failed.
+func (p *pollInput) failed(position, reason, message string) {
+	if reason == reasonParked { // equal messages are marked together
+		message = reason
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if name, _ := cutPosition(position); p.failures[name] == "" {
+		p.failures[name] = message
+	}
+}
+
+// acked settles rows whose records or dead letters are acknowledged.
+func (p *pollInput) acked(seqs []uint64) {
+	for _, seq := range seqs {
+		claim, failure := p.take(seq)
+		p.metrics.publishSeconds.Observe(time.Since(claim.Since).Seconds())
+		p.Settle(claim, failure)
+	}
+}
+
+// dropped settles a row that the sink never had.
+func (p *pollInput) dropped(seq uint64) {
+	if claim, failure := p.take(seq); failure != "" {
+		p.Settle(claim, failure)
+	} else { // an UPDATE since the scan has made the rules ignore it
+		p.Forget(claim)
+	}
+}
+
+func (p *pollInput) take(seq uint64) (claim *poll.Claim, failure string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	claim = p.claims[seq]
+	failure = p.failures[string(claim.Position)]
+	delete(p.claims, seq)
+	delete(p.failures, string(claim.Position))
+	return claim, failure
+}

@@ -1,0 +1,180 @@
+package relay
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
+	"outbox-relay/snapshot"
+)
+
+// snapshotInput reads the batches of a RowSource. Each is one tracker entry, which carries the cursor after it.
+type snapshotInput struct {
+	*pump
+	RowSource
+
+	follower follower     // may be nil
+	then     *binlogInput // takes over after the last batch
+}
+
+func (s *session) openSnapshot(start checkpoint.Position, then *binlogInput) (err error) {
+	in := &snapshotInput{pump: s.pump, follower: s.follower, then: then}
+	if s.o.OpenRows != nil {
+		in.RowSource, err = s.o.OpenRows(start.Snapshot, start.Set, s.sink.Flush)
+	} else {
+		source := &snapshotSource{}
+		source.reader, err = s.o.OpenSnapshot(start.Snapshot, start.Set, s.sink.Flush)
+		in.RowSource = source
+	}
+	if err == nil {
+		s.snapshot = in
+		s.progress.inSnapshot.Store(true)
+	}
+	return err
+}
+
+func (p *snapshotInput) run(c contexts) (err error) {
+	for err == nil && p.progress.inSnapshot.Load() {
+		err = p.nextBatch(c.unpaused, c.enqueue)
+	}
+	return c.orPaused(err)
+}
+
+// nextBatch reads one batch and enqueues its rows.
+func (p *snapshotInput) nextBatch(read, enqueue context.Context) error {
+	if p.follower != nil {
+		p.follower.beforeBatch(read) // Next must see the end of read, to disconnect
+	}
+	batch, err := p.Next(read)
+	if err != nil {
+		return p.awaitRetry(read, err)
+	}
+	p.recovered()
+	if err := p.waitRoom(read); err != nil {
+		return err
+	}
+	halt := p.batchRows(enqueue, batch)
+	if halt != nil && (!isHalt(halt) || p.from.done == 0) {
+		return halt
+	}
+	end, err := snapshotAfter(batch, p.from.done) // the rows before a halt count
+	if err != nil {
+		return err
+	}
+	p.closeOrigin(end)
+	if halt != nil || !batch.CaughtUp() {
+		return halt
+	}
+	p.log.Info("snapshot ends; reading the binlog from where the snapshot started",
+		"rows", end.Rows(), "tables", len(end.Done), "took", time.Since(end.Started).Round(time.Second))
+	p.progress.inSnapshot.Store(false)
+	p.then.overlap = newOverlap(end, p.tracker.Position().Set, p.log, p.metrics.overlap)
+	return p.Close()
+}
+
+func (p *snapshotInput) batchRows(ctx context.Context, batch RowBatch) error {
+	now := time.Now().UnixMicro()
+	p.from = origin{seq: p.tracker.BeginRows(now), batch: batch}
+	if p.follower != nil {
+		p.from.enqueued = p.follower.Enqueued // not after publish, when a commit may already have passed the row
+	}
+	for ; ; p.from.done++ {
+		ok, err := batch.NextRow(&p.row)
+		if err != nil {
+			return p.classify(err)
+		}
+		if !ok {
+			p.o.Points.hit(PointStep)
+			return nil
+		}
+		p.from.name = batch.Position()
+		if p.follower != nil {
+			p.follower.Select(p.from.seq, p.from.name, &p.row)
+		}
+		if _, err := p.publish(ctx, now); err != nil {
+			return err
+		}
+	}
+}
+
+// snapshotSource adapts a snapshot.Reader to RowSource.
+type snapshotSource struct {
+	reader *snapshot.Reader
+	batch  snapshotBatch
+}
+
+func (s *snapshotSource) Next(ctx context.Context) (RowBatch, error) {
+	step, err := s.reader.Next(ctx)
+	if err != nil {
+		return nil, err
+	}
+	b := &s.batch
+	b.step, b.keys, b.offsets, b.end = step, b.keys[:0], append(b.offsets[:0], 0), nil
+	return b, nil
+}
+
+func (s *snapshotSource) Status() binlog.Status { return s.reader.Status().Connection }
+func (s *snapshotSource) Close() error          { return s.reader.Close() }
+
+// snapshotBatch adapts a snapshot.Step to RowBatch. It keeps the key of each row, since a Step has only the latest.
+type snapshotBatch struct {
+	step *snapshot.Step
+
+	mu      sync.Mutex
+	keys    []byte
+	offsets []int                // the key of row n, counted from 1, is keys[offsets[n-1]:offsets[n]]
+	end     *checkpoint.Snapshot // progress after the whole step; nil before that
+}
+
+func (b *snapshotBatch) NextRow(row *binlog.Row) (bool, error) {
+	ok, err := b.step.NextRow(row)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if ok {
+		b.keys = append(b.keys, b.step.Key()...)
+		b.offsets = append(b.offsets, len(b.keys))
+	} else if err == nil {
+		b.end = b.step.Progress()
+	}
+	return ok, err
+}
+
+func (b *snapshotBatch) Position() []byte { return b.step.Position() }
+func (b *snapshotBatch) CaughtUp() bool   { return !b.end.Reading() }
+
+func (b *snapshotBatch) Cursor(n int) checkpoint.Cursor {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case b.end != nil && n == len(b.offsets)-1:
+		return b.end
+	case n == 0:
+		return b.step.Base()
+	}
+	return b.step.Base().At(b.keys[b.offsets[n-1]:b.offsets[n]], int64(n))
+}
+
+// snapshotAfter returns the snapshot's progress after n rows of a batch.
+func snapshotAfter(batch RowBatch, n int) (*checkpoint.Snapshot, error) {
+	cursor := batch.Cursor(n)
+	x, ok := cursor.(*checkpoint.Snapshot)
+	if !ok {
+		return nil, fmt.Errorf("relay: a checkpoint cannot store a cursor of kind %q", cursor.Kind())
+	}
+	return x, nil
+}
+
+// describe returns how far reading has come. stored is the acknowledged progress. Safe for concurrent use.
+func (p *snapshotInput) describe(stored *checkpoint.Snapshot) *SnapshotStatus {
+	s, ok := p.RowSource.(*snapshotSource)
+	if !ok {
+		return &SnapshotStatus{TablesLeft: len(stored.Tables), Rows: stored.Rows(), Remaining: -1, StartedAt: stored.Started}
+	}
+	x := s.reader.Status()
+	return &SnapshotStatus{
+		Table: x.Table, TablesLeft: x.Tables, Rows: x.Rows, Remaining: x.Remaining, Rate: x.Rate, StartedAt: x.Started,
+	}
+}

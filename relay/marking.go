@@ -1,0 +1,142 @@
+package relay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/mark"
+)
+
+const (
+	// markingPoll is how often a pump that waits for marking looks again.
+	markingPoll = 10 * time.Millisecond
+	// markingGrace is how long a stop waits for marking. The next session does the rest.
+	markingGrace = time.Second
+)
+
+// marking connects a session to the marker of after_publish. It is the session's follower.
+type marking struct {
+	*mark.Marker
+
+	s      *session
+	server *binlog.Server // of the connection that the marker knows
+}
+
+// prepareMarking attaches retention and marking to the session, if it has them. It must precede the first save.
+func (s *session) prepareMarking(c *checkpoint.Checkpoint) error {
+	o := s.o.AfterPublish
+	if o == nil {
+		return nil
+	}
+	cleaner := mark.NewCleaner(o)
+	s.tasks = append(s.tasks, func(ctx context.Context) { cleaner.Run(ctx, s.mayMark) })
+	s.amendStats = append(s.amendStats, func(stats *SinkStats) {
+		addWarning(stats, "cannot apply after_publish.retention", cleaner.Err())
+	})
+	if o.OpenReader == nil { // a poller marks its rows itself
+		return nil
+	}
+	marker, err := mark.New(o, c)
+	m := &marking{Marker: marker, s: s}
+	s.tasks = append(s.tasks, func(ctx context.Context) { marker.Run(ctx, s.mayMark) })
+	s.follower, s.saver.ledger, s.poison.failed, s.amendStats = m, marker, marker.Fail, append(s.amendStats, m.amend)
+	return err
+}
+
+func (s *session) mayMark() bool { return s.allowed() && s.pausing.paused().IsZero() }
+
+// finish marks the rows that a stopping session has published. It waits for all of them if the session has
+// caught up under UntilCaughtUp, and only briefly once ctx has ended.
+func (m *marking) finish(ctx, work context.Context) error {
+	if ctx.Err() != nil && !m.s.mayMark() {
+		return nil
+	}
+	grace, cancel := context.WithCancel(work)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(markingGrace, cancel) })()
+	if err := m.Drain(grace, m.s.mayMark); err != nil && ctx.Err() == nil {
+		return fmt.Errorf("all rows are published, but not all are marked or deleted yet: %w", err)
+	} else if err != nil {
+		m.s.log.Info("stopping with published rows that are not marked or deleted yet; the next start continues")
+	}
+	return nil
+}
+
+func addWarning(stats *SinkStats, what string, err error) {
+	if err != nil {
+		stats.Warnings = append(slices.Clip(stats.Warnings), what+": "+Sentence(err))
+	}
+}
+
+// amend adds the errors of marking to stats.
+func (m *marking) amend(stats *SinkStats) {
+	ofBinlog, ofSnapshot := m.Errors()
+	addWarning(stats, "cannot mark or delete published rows", cmp.Or(ofBinlog, ofSnapshot))
+	if errors.Is(ofBinlog, mark.ErrNoEffect) {
+		stats.Stalled = append(stats.Stalled, "published rows cannot be marked: "+Sentence(ofBinlog))
+	}
+	if ofSnapshot != nil && m.s.progress.inSnapshot.Load() && m.SnapshotFull() {
+		stats.Stalled = append(stats.Stalled, "the snapshot is waiting for its rows to be marked: "+Sentence(ofSnapshot))
+	}
+}
+
+func (m *marking) beforeTransaction(ctx context.Context, from Source, tx *binlog.Transaction) error {
+	if tx.Lost != nil {
+		if err := m.forget(ctx, tx.Lost); err != nil {
+			return err
+		}
+	}
+	if server, _, _ := from.Source(); server != m.server {
+		m.server = server
+		m.Connected(from.Status().Login, gtid.Minus(server.Purged, m.s.tracker.Position().Set))
+	}
+	if !tx.HasRows {
+		return nil
+	}
+	m.Read(tx.CommitMicros)
+	return m.await(ctx, m.Crowded)
+}
+
+func (m *marking) beforeBatch(ctx context.Context) { _ = m.await(ctx, m.SnapshotFull) }
+
+// await blocks while full returns true. It asks for checkpoints, since only stored rows are marked.
+func (m *marking) await(ctx context.Context, full func() bool) error {
+	for full() {
+		m.s.sink.Flush()
+		notify(m.s.saver.wanted)
+		if err := backoff.Sleep(ctx, markingPoll); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// forget removes transactions that the source has lost from the marker and the position. Both must lose them at the
+// same moment, or the marker would take new transactions with these GTIDs for published ones.
+func (m *marking) forget(ctx context.Context, lost *gtid.Set) error {
+	s := m.s
+	if err := s.progress.waitRoom(ctx, 1, s.sink); err != nil {
+		return err
+	}
+	if c := s.committer; c != nil {
+		select {
+		case c.busy <- struct{}{}:
+			defer func() { <-c.busy }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	s.saver.mu.Lock()
+	defer s.saver.mu.Unlock()
+	m.Forget(lost)
+	s.progress.advanced(s.tracker.Forget(lost))
+	return nil
+}
