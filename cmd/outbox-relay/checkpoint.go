@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os/signal"
 	"strings"
-	"syscall"
 	"text/tabwriter"
 	"time"
 
@@ -34,13 +32,7 @@ checkpoint.store selects where it is kept: in a file, a MySQL table or a Kafka t
 	show := &cobra.Command{
 		Use: "show", Short: "Show the stored position", Args: noArgs,
 		Long: "Show the stored position. It works whether or not a relay runs; a running one may be up to checkpoint.interval ahead.",
-		RunE: func(*cobra.Command, []string) error {
-			cfg, err := a.load()
-			if err != nil {
-				return err
-			}
-			return a.showCheckpoints(cfg, source, sink, asJSON)
-		},
+		RunE: func(*cobra.Command, []string) error { return a.showCheckpoints(source, sink, asJSON) },
 	}
 	show.Flags().BoolVar(&asJSON, "json", false, "print it as JSON")
 	show.Flags().Var(&sink, "sink", "whose checkpoint: kafka or stdout (default kafka, or stdout if only that exists)")
@@ -118,12 +110,12 @@ type shownCheckpoint struct {
 	PossibleLosses []relay.PossibleLoss `json:"possible_losses,omitempty"`
 }
 
-func (a *cli) showCheckpoints(cfg *config.Config, source string, sink sinkChoice, asJSON bool) error {
-	asked, err := chosen(cfg, source)
+func (a *cli) showCheckpoints(source string, sink sinkChoice, asJSON bool) error {
+	cfg, asked, err := a.loadSources(source)
 	if err != nil {
 		return err
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	ctx, stop := interruptible()
 	defer stop()
 	var all []shownCheckpoint
 	var errs []error

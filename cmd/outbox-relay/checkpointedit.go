@@ -8,9 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"strings"
-	"syscall"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
@@ -96,7 +94,7 @@ func (e *checkpointEdit) run() (err error) {
 	if e.cfg, err = chooseOne(e.whole, e.source); err != nil {
 		return err
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	ctx, stop := interruptible()
 	defer stop()
 	if e.sink == "stdout" {
 		e.cfg = app.ForStdout(e.cfg)

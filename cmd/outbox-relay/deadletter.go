@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/signal"
 	"strings"
-	"syscall"
 	"text/tabwriter"
 	"time"
 
@@ -111,18 +109,14 @@ Exit codes: 0 discarded, 1 failed, 64 usage, 78 configuration.`,
 
 // each calls do for every selected relay and dead-letter topic.
 func (d *deadLetters) each(do func(context.Context, deadLetterQueue) error) error {
-	cfg, err := d.load()
-	if err != nil {
-		return err
-	}
-	relays, err := chosen(cfg, d.source)
+	cfg, relays, err := d.loadSources(d.source)
 	if err != nil {
 		return err
 	}
 	if len(relays) > 1 && len(d.selection.Locations) > 0 {
 		return usageError{fmt.Errorf("the configuration has %d sources: choose one with --source", len(relays))}
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	ctx, stop := interruptible()
 	defer stop()
 	topics, err := d.topics(ctx, cfg)
 	if err != nil {

@@ -25,12 +25,7 @@ It changes the relay that runs on this machine (http.address). If no relay of th
 the checkpoint itself.
 
 Exit codes: 0 dismissed and stored, 1 refused or not stored yet, 64 usage, 78 configuration.`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 1 || args[0] == "" {
-				return usageError{errors.New("dismiss takes one argument: the ID that outbox-relay status shows")}
-			}
-			return nil
-		},
+		Args: oneArg("dismiss takes one argument: the ID that outbox-relay status shows"),
 		RunE: func(c *cobra.Command, args []string) error { return a.dismiss(c.Context(), args[0], source) },
 	}
 	sourceFlag(c, &source, "status prints it if there are several")
@@ -38,11 +33,7 @@ Exit codes: 0 dismissed and stored, 1 refused or not stored yet, 64 usage, 78 co
 }
 
 func (a *cli) dismiss(ctx context.Context, id, source string) error {
-	cfg, err := a.load()
-	if err != nil {
-		return err
-	}
-	candidates, err := chosen(cfg, source)
+	cfg, candidates, err := a.loadSources(source)
 	if err != nil {
 		return err
 	}

@@ -27,11 +27,7 @@ Exit codes: 0 printed, 64 usage, 78 configuration.`,
   outbox-relay config grants --mysql | sed "s/<password>/$(cat mysql.password)/" | mysql -u root`,
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
-			cfg, err := a.load()
-			if err != nil {
-				return err
-			}
-			asked, err := chosen(cfg, source)
+			cfg, asked, err := a.loadSources(source)
 			if err != nil {
 				return err
 			}

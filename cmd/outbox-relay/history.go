@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/signal"
 	"runtime/debug"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -90,11 +88,7 @@ func (h *history) each(c *cobra.Command, do func(context.Context, *app.History) 
 	if err := h.parseSelection(c); err != nil {
 		return usageError{err}
 	}
-	cfg, err := h.load()
-	if err != nil {
-		return err
-	}
-	relays, err := chosen(cfg, h.source)
+	cfg, relays, err := h.loadSources(h.source)
 	if err != nil {
 		return err
 	}
@@ -102,7 +96,7 @@ func (h *history) each(c *cobra.Command, do func(context.Context, *app.History) 
 		defer debug.SetMemoryLimit(debug.SetMemoryLimit(historyMemory))
 		defer debug.SetGCPercent(debug.SetGCPercent(400)) // decoding records makes much garbage
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	ctx, stop := interruptible()
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	h.sources = cfg.Each()

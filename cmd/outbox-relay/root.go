@@ -87,6 +87,16 @@ func noArgs(c *cobra.Command, args []string) error {
 	return nil
 }
 
+// oneArg requires one argument that is not empty.
+func oneArg(usage string) cobra.PositionalArgs {
+	return func(_ *cobra.Command, args []string) error {
+		if len(args) != 1 || args[0] == "" {
+			return usageError{errors.New(usage)}
+		}
+		return nil
+	}
+}
+
 func (a *cli) load() (*config.Config, error) { return a.loadChecked(app.RuleFaults) }
 
 func (a *cli) loadChecked(check func(*config.Config) []config.Fault) (*config.Config, error) {

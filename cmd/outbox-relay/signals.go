@@ -15,6 +15,11 @@ import (
 // stopDeadline bounds a stop. Each of its steps has a shorter timeout, so only a frozen process reaches it.
 const stopDeadline = 20 * time.Second
 
+// interruptible returns the context of a short command, which ends at SIGINT or SIGTERM.
+func interruptible() (context.Context, context.CancelFunc) {
+	return signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+}
+
 // signalContext ends at the first SIGTERM or SIGINT. The second one, or stopDeadline, exits the process.
 func signalContext(log *slog.Logger) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.Background())

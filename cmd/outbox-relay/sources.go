@@ -14,7 +14,24 @@ func sourceFlag(c *cobra.Command, source *string, otherwise string) {
 	c.Flags().StringVar(source, "source", "", "the name of one entry of sources; "+otherwise)
 }
 
-// chosen gives the configurations of the relays that a command is about: all, or the one that --source names.
+// loadSources loads the configuration. It also returns that of each relay that a command is about: all, or the one that
+// --source names.
+func (a *cli) loadSources(source string) (whole *config.Config, each []*config.Config, err error) {
+	if whole, err = a.load(); err == nil {
+		each, err = chosen(whole, source)
+	}
+	return whole, each, err
+}
+
+// loadOne loads the configuration of a command that is about one relay.
+func (a *cli) loadOne(source string) (*config.Config, error) {
+	cfg, err := a.load()
+	if err != nil {
+		return nil, err
+	}
+	return chooseOne(cfg, source)
+}
+
 func chosen(cfg *config.Config, source string) ([]*config.Config, error) {
 	each := cfg.Each()
 	if source == "" {
@@ -28,15 +45,6 @@ func chosen(cfg *config.Config, source string) ([]*config.Config, error) {
 		names = append(names, one.Name)
 	}
 	return nil, usageError{fmt.Errorf("--source %s is none of this configuration, which has %s", source, strings.Join(names, ", "))}
-}
-
-// loadOne loads the configuration of a command that is about one relay.
-func (a *cli) loadOne(source string) (*config.Config, error) {
-	cfg, err := a.load()
-	if err != nil {
-		return nil, err
-	}
-	return chooseOne(cfg, source)
 }
 
 func chooseOne(cfg *config.Config, source string) (*config.Config, error) {

@@ -92,7 +92,7 @@ func RedriveGroup(cfg *config.Config) string { return redrive.Group(cfg.Name) }
 func OpenDeadLetters(ctx context.Context, cfg *config.Config, topic string) (*redrive.Queue, error) {
 	return redrive.Open(ctx, redrive.Options{
 		Kafka: KafkaOptions(cfg), Relay: cfg.Name, Topic: topic, ParksKeys: slices.Contains(parkingTopics(cfg), topic),
-		Encoder: newRedriveEncoder(cfg),
+		Encoder: redriveEncoder{cfg, schemaEncoder(cfg)},
 	})
 }
 

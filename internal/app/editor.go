@@ -64,7 +64,7 @@ func (e *Editor) Close() error {
 func (e *Editor) takeLease(ctx context.Context, cfg *config.Config) error {
 	login := Login(cfg)
 	login.Program += " checkpoint"
-	e.lease = relay.NewMySQLLease(LeaseOptions(cfg, login, slog.New(slog.DiscardHandler)))
+	e.lease = relay.NewMySQLLease(leaseOptions(cfg, login, slog.New(slog.DiscardHandler)))
 	ctx, cancel := context.WithCancelCause(ctx)
 	ended := make(chan struct{})
 	go func() { // ends with release
@@ -200,12 +200,7 @@ func MovedCheckpoint(
 func ResolvePosition(
 	ctx context.Context, cfg *config.Config, typed *gtid.Set,
 ) (position *gtid.Set, found *binlog.Server, err error) {
-	err = binlog.NewTour(Login(cfg), cfg.Source.Addresses).Try(ctx, func(l binlog.Login) error {
-		c, err := binlog.Dial(ctx, l)
-		if err != nil {
-			return err
-		}
-		defer c.Close()
+	err = onSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
 		s, err := c.Server(l.Address)
 		if err != nil {
 			return err

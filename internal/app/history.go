@@ -21,7 +21,6 @@ import (
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/replay"
 	"outbox-relay/internal/command/verify"
-	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/table/mark"
@@ -53,9 +52,7 @@ func OpenHistory(ctx context.Context, cfg *config.Config, progress *outboxread.P
 		return nil, err
 	}
 	own.Source.Addresses = []string{rows.Login.Address}
-	k := KafkaOptions(cfg)
-	cluster, err := kafkaread.Connect(context.WithoutCancel(ctx), k.Brokers,
-		conn.Options{ClientID: k.ClientID, TLS: k.TLS, SASL: k.SASL})
+	cluster, err := kafkaread.Connect(context.WithoutCancel(ctx), cfg.Kafka.Brokers, kafkaConn(cfg))
 	if err != nil {
 		return nil, err
 	}
@@ -146,13 +143,9 @@ func (h *History) withBinlog(cfg config.Config) *outboxread.Reader {
 	if cfg.Source.Polls() {
 		return &rows
 	}
-	var watched []binlog.TableName
-	for _, t := range rows.Router.Tables() {
-		watched = append(watched, binlog.TableName(t))
-	}
 	rows.Binlog = &outboxread.Binlog{
 		Open: func(start *gtid.Set, hooks relay.SourceHooks) (relay.Source, error) {
-			return openSource(&cfg, watched, start, hooks, log, nil)
+			return openSource(&cfg, rows.Router, start, hooks, log, nil)
 		},
 		PositionAt: func(ctx context.Context, t time.Time) (*gtid.Set, error) {
 			ctx, cancel := context.WithTimeout(ctx, positionTimeout)
@@ -161,7 +154,7 @@ func (h *History) withBinlog(cfg config.Config) *outboxread.Reader {
 			if !t.IsZero() {
 				start = t.UTC().Format(time.RFC3339)
 			}
-			set, err := positionAt(ctx, &cfg, start, Login(&cfg), log)
+			set, err := positionAt(ctx, &cfg, start, log)
 			if halt, ok := errors.AsType[*binlog.SourceError](err); ok && halt.Reason == binlog.ReasonPurged {
 				return nil, outboxread.ErrPurged
 			}
@@ -174,12 +167,7 @@ func (h *History) withBinlog(cfg config.Config) *outboxread.Reader {
 // outboxReader reads the primary or, if there is none and source.read_from allows it, the first replica.
 func outboxReader(ctx context.Context, cfg *config.Config) (found *outboxread.Reader, err error) {
 	primaryOnly := cfg.Source.ReadFrom == config.ReadFromPrimary
-	err = binlog.NewTour(Login(cfg), cfg.Source.Addresses).Try(ctx, func(l binlog.Login) error {
-		c, err := binlog.Dial(ctx, l)
-		if err != nil {
-			return err
-		}
-		defer c.Close()
+	err = onSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
 		role, err := mark.RoleOf(ctx, c)
 		if err != nil {
 			return err

@@ -2,7 +2,6 @@ package app
 
 import (
 	"cmp"
-	"context"
 	"log/slog"
 	"slices"
 	"strings"
@@ -38,17 +37,15 @@ func newKafkaSink(
 	if points != nil {
 		o.Step = func(step string) { points(relay.Point(step)) }
 	}
-	var sink relay.Sink
-	var err error
 	if c != nil {
-		sink, err = kafkasink.NewTransactional(o, hooks, cfg.Name, cfg.Checkpoint.Topic)
-	} else {
-		sink, err = kafkasink.New(o, hooks)
+		return kafkasink.NewTransactional(o, hooks, cfg.Name, cfg.Checkpoint.Topic)
 	}
-	if err != nil {
-		return nil, err
-	}
-	return sink, nil
+	return kafkasink.New(o, hooks)
+}
+
+func kafkaConn(cfg *config.Config) conn.Options {
+	k := KafkaOptions(cfg)
+	return conn.Options{ClientID: k.ClientID, TLS: k.TLS, SASL: k.SASL}
 }
 
 // KafkaOptions returns the publisher's options without callbacks.
@@ -79,14 +76,3 @@ func KafkaOptions(cfg *config.Config) kafka.Options {
 }
 
 func hasTimestampColumn(t config.Table) bool { return t.Timestamp != "" || t.Debezium.Timestamp != "" }
-
-// kafkaProbe returns a read-only test of whether this instance could publish to the rules' topics.
-func kafkaProbe(cfg *config.Config, rules *router.Router) func(context.Context) error {
-	var topics []string
-	for _, use := range rules.Topics() {
-		if use.Topic != "" {
-			topics = append(topics, use.Topic)
-		}
-	}
-	return func(ctx context.Context) error { return kafka.Probe(ctx, KafkaOptions(cfg), topics) }
-}

@@ -6,26 +6,15 @@ import (
 
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
-	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/router"
 )
 
 // kafkaStoreOptions are for the topic of the checkpoint; the log may be nil.
 func kafkaStoreOptions(cfg *config.Config, log *slog.Logger) kafkastore.Options {
-	k := KafkaOptions(cfg)
 	return kafkastore.Options{
-		Name: cfg.Name, Topic: cfg.Checkpoint.Topic, Brokers: k.Brokers,
-		Conn:               conn.Options{ClientID: k.ClientID, TLS: k.TLS, SASL: k.SASL},
-		TransactionTimeout: cfg.Kafka.TransactionTimeout, Compression: k.Compression, Logger: log,
-		RowTopics: rowTopics(cfg),
+		Name: cfg.Name, Topic: cfg.Checkpoint.Topic, Brokers: cfg.Kafka.Brokers, Conn: kafkaConn(cfg), Logger: log,
+		TransactionTimeout: cfg.Kafka.TransactionTimeout, Compression: cfg.Kafka.Compression, RowTopics: rowTopics(cfg),
 	}
-}
-
-// openKafkaStore opens the store in the cluster that the relay's publishers use.
-func openKafkaStore(cfg *config.Config, log *slog.Logger) (*kafkastore.Store, error) {
-	o := kafkaStoreOptions(cfg, log)
-	o.Conn.Cluster = clusterOf(cfg)
-	return kafkastore.Open(o)
 }
 
 // rowTopics matches the topics of rows and dead letters. It is nil unless they share the checkpoint's transactions.

@@ -8,10 +8,13 @@ import (
 	"outbox-relay/relay"
 )
 
-// wireMode applies source.mode to options that are otherwise complete.
-func wireMode(o *relay.Options, cfg *config.Config, f RunOptions) {
+// wireMode applies source.mode to options that are otherwise complete. own is the run's identity.
+func wireMode(o *relay.Options, cfg, own *config.Config, f RunOptions) {
 	if cfg.Source.Polls() {
 		wirePolling(o, cfg)
+	} else {
+		wireBinlog(o, own, f)
+		o.PeekCheckpoint, o.SharedStore = f.peekCheckpoint(cfg), cfg.Checkpoint.Store != config.StoreFile
 	}
 	wireBacklog(o, cfg)
 	open := o.OpenStore

@@ -25,16 +25,15 @@ func omittedAtStart(ctx context.Context, cfg *config.Config) *loss.Loss {
 	if !startSkips(cfg) {
 		return nil
 	}
-	login := Login(cfg)
 	found := &loss.Loss{
 		Reason: loss.StartLatest,
 		Detail: fmt.Sprintf("there was no checkpoint, and source.start: %s left out existing rows", cfg.Source.Start),
 	}
 	found.To, _ = timearg.Parse(cfg.Source.Start, time.Now()) // zero for latest
-	names, err := tablesNow(ctx, cfg, login, namesOf(cfg))
+	names, err := tablesNow(ctx, cfg, Login(cfg), namesOf(cfg))
 	if err == nil {
-		err = binlog.NewTour(login, cfg.Source.Addresses).Try(ctx, func(l binlog.Login) (err error) {
-			found.Tables, err = tablesWithRows(ctx, l, names)
+		err = onSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) (err error) {
+			found.Tables, err = tablesWithRows(ctx, c, names)
 			return err
 		})
 	}
@@ -47,12 +46,7 @@ func omittedAtStart(ctx context.Context, cfg *config.Config) *loss.Loss {
 	return found
 }
 
-func tablesWithRows(ctx context.Context, l binlog.Login, names []string) (filled []string, err error) {
-	c, err := binlog.Dial(ctx, l)
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close()
+func tablesWithRows(ctx context.Context, c *binlog.Conn, names []string) (filled []string, err error) {
 	for _, name := range names {
 		n, err := router.ParseTableName(name)
 		if err != nil {

@@ -53,12 +53,12 @@ func pollSettings(rules []config.Table) poll.Settings {
 	for _, t := range rules {
 		s.Ignores = s.Ignores && t.Otherwise == config.PolicyIgnore && len(t.When)+len(t.WhenNot) > 0
 		s.PassesOver = s.PassesOver || t.Poison.Policy != config.PolicyHalt
-		s.LookUpTypes = s.LookUpTypes || t.Preset == config.PresetDebezium && t.Debezium.JSONText == "debezium"
+		s.LookUpTypes = s.LookUpTypes || needsJSONTypes(t)
 	}
 	return s
 }
 
-// wirePolling replaces the binlog with a poller. A run that only prints has no Options.AfterPublish.
+// wirePolling sets the options of poll mode. A run that only prints has no Options.AfterPublish.
 func wirePolling(o *relay.Options, cfg *config.Config) {
 	log := o.Logger
 	options := pollOptions(cfg, log)
@@ -78,7 +78,6 @@ func wirePolling(o *relay.Options, cfg *config.Config) {
 			return err
 		}
 	}
-	o.StartSnapshot, o.SnapshotGap, o.Distance, o.PeekCheckpoint = false, false, nil, nil
 	o.SharedStore = true // the progress is in the tables
 	o.FirstPosition = func(context.Context) (*gtid.Set, error) {
 		if cfg.Source.Start == "" {

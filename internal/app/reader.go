@@ -9,14 +9,18 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
 	"outbox-relay/relay"
+	"outbox-relay/router"
 )
 
 // openSource creates the binlog reader of a session.
 func openSource(
-	cfg *config.Config, watched []binlog.TableName, start *gtid.Set, hooks relay.SourceHooks,
+	cfg *config.Config, rules *router.Router, start *gtid.Set, hooks relay.SourceHooks,
 	log *slog.Logger, reg prometheus.Registerer,
 ) (relay.Source, error) {
-	var allowed []binlog.TableName
+	var watched, allowed []binlog.TableName
+	for _, t := range rules.Tables() {
+		watched = append(watched, binlog.TableName(t))
+	}
 	for _, t := range cfg.Source.AllowStatementWrites {
 		allowed = append(allowed, binlog.TableName{Schema: t.Schema, Name: t.Table})
 	}

@@ -97,7 +97,7 @@ func RelayOptions(
 		Instance:      fmt.Sprintf("%s/%d", host, os.Getpid()),
 		Router:        rules,
 		Encoder:       Encoder(cfg),
-		Lease:         relay.NewMySQLLease(LeaseOptions(own, Login(own), log)),
+		Lease:         relay.NewMySQLLease(leaseOptions(own, Login(own), log)),
 		PoisonPolicy:  func(rule int) relay.PoisonPolicy { return poisonPolicy(cfg, rule) },
 		SaveInterval:  cfg.Checkpoint.Interval,
 		Heartbeat:     cfg.Source.Heartbeat,
@@ -112,50 +112,40 @@ func RelayOptions(
 	}
 	o.SkipCommand = f.skipCommand(o.ExitOnHalt || o.UntilCaughtUp)
 	o.CompleteAdvice, o.SinkType = f.CompleteAdvice, string(f.Sink)
-	o.PeekCheckpoint, o.SharedStore = f.peekCheckpoint(cfg), cfg.Checkpoint.Store != config.StoreFile
-	var servers json.RawMessage
-	o.FirstPosition = func(ctx context.Context) (*gtid.Set, error) { return f.firstStart(ctx, own, &servers, log) }
-	o.FirstServers = func() json.RawMessage { return servers }
-	wireSource(&o, own)
+	for _, t := range rules.Tables() {
+		o.Tables = append(o.Tables, t.String())
+	}
 	if f.Sink == SinkStdout {
 		wireStdout(&o, cfg, own, f)
 	} else {
 		wireKafka(&o, cfg, cmp.Or(f.store, new(checkpoint.Store)))
 	}
-	wireMode(&o, cfg, f)
+	wireMode(&o, cfg, own, f)
 	return o, nil
 }
 
-// wireSource sets the options that read from MySQL.
-func wireSource(o *relay.Options, cfg *config.Config) {
-	login, log := Login(cfg), o.Logger
-	var watched []binlog.TableName
-	for _, t := range o.Router.Tables() {
-		o.Tables = append(o.Tables, t.String())
-		watched = append(watched, binlog.TableName(t))
-	}
+// wireBinlog sets the options of binlog mode. cfg is the run's identity.
+func wireBinlog(o *relay.Options, cfg *config.Config, f RunOptions) {
+	log, rules := o.Logger, o.Router
+	var servers json.RawMessage
+	o.FirstPosition = func(ctx context.Context) (*gtid.Set, error) { return f.firstStart(ctx, cfg, &servers, log) }
+	o.FirstServers = func() json.RawMessage { return servers }
 	o.StartSnapshot = cfg.Source.Start == config.StartSnapshot
 	o.SnapshotGap = cfg.Source.OnGap == config.PolicySnapshot
 	o.Distance = binlog.Distance
-	o.Latest = func(ctx context.Context) (*gtid.Set, error) {
-		return positionAt(ctx, cfg, config.StartLatest, login, log)
-	}
-	o.TablesOf = func(ctx context.Context, names []string) ([]string, error) {
-		return tablesOf(ctx, cfg, login, log, names)
-	}
-	o.AddedTables = func(ctx context.Context, added []string) ([]string, error) {
-		return addedTables(ctx, cfg, login, added)
-	}
+	o.Latest = func(ctx context.Context) (*gtid.Set, error) { return positionAt(ctx, cfg, config.StartLatest, log) }
+	o.TablesOf = func(ctx context.Context, names []string) ([]string, error) { return tablesOf(ctx, cfg, log, names) }
+	o.AddedTables = func(ctx context.Context, added []string) ([]string, error) { return addedTables(ctx, cfg, added) }
 	o.OpenSnapshot = func(progress *checkpoint.Snapshot, position *gtid.Set, beforeWait func()) (*snapshot.Reader, error) {
 		return snapshot.New(snapshot.Options{
-			Login: login, Addresses: cfg.Source.Addresses, Primary: cfg.Source.ReadFrom == config.ReadFromPrimary,
+			Login: Login(cfg), Addresses: cfg.Source.Addresses, Primary: cfg.Source.ReadFrom == config.ReadFromPrimary,
 			Tables: snapshotTables(cfg, namesIn(progress)), Progress: progress, Position: position,
 			ContinueDiverged: cfg.Source.OnDivergence == config.PolicyContinue,
 			RowLimit:         int64(cfg.Limits.Row), BeforeWait: beforeWait, Logger: log,
 		})
 	}
 	o.OpenSource = func(start *gtid.Set, hooks relay.SourceHooks, reg prometheus.Registerer) (relay.Source, error) {
-		return openSource(cfg, watched, start, hooks, log, reg)
+		return openSource(cfg, rules, start, hooks, log, reg)
 	}
 }
 
@@ -221,8 +211,5 @@ func share(cfg *config.Config, part float64) int64 {
 }
 
 func spoolDir(cfg *config.Config) string {
-	if cfg.Limits.SpoolDir != "" {
-		return cfg.Limits.SpoolDir
-	}
-	return filepath.Dir(cfg.Checkpoint.Path)
+	return cmp.Or(cfg.Limits.SpoolDir, filepath.Dir(cfg.Checkpoint.Path))
 }

@@ -47,10 +47,6 @@ type redriveEncoder struct {
 	encoder *schemaregistry.Encoder
 }
 
-func newRedriveEncoder(cfg *config.Config) redriveEncoder {
-	return redriveEncoder{cfg, schemaEncoder(cfg)}
-}
-
 func (e redriveEncoder) Encode(ctx context.Context, rec *router.Record) error {
 	table, _ := router.ParseTableName(rec.Table) // a damaged name matches no rule
 	var candidates []int32

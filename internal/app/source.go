@@ -24,6 +24,18 @@ func Login(cfg *config.Config) binlog.Login {
 	}
 }
 
+// onSource calls f with a connection to each server of the source in turn, until it succeeds.
+func onSource(ctx context.Context, cfg *config.Config, f func(*binlog.Conn, binlog.Login) error) error {
+	return binlog.NewTour(Login(cfg), cfg.Source.Addresses).Try(ctx, func(l binlog.Login) error {
+		c, err := binlog.Dial(ctx, l)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		return f(c, l)
+	})
+}
+
 // passwordKey returns the key that the source's password comes from.
 func passwordKey(s *config.Source) string {
 	switch {
@@ -35,8 +47,8 @@ func passwordKey(s *config.Source) string {
 	return "source.password"
 }
 
-// LeaseOptions say where the leader lease is.
-func LeaseOptions(cfg *config.Config, login binlog.Login, log *slog.Logger) relay.LeaseOptions {
+// leaseOptions say where the leader lease is.
+func leaseOptions(cfg *config.Config, login binlog.Login, log *slog.Logger) relay.LeaseOptions {
 	return relay.LeaseOptions{
 		Name: cfg.Name, Login: login, Addresses: cfg.Source.Addresses, Logger: log,
 		Primary: cfg.Source.ReadFrom == config.ReadFromPrimary,
@@ -47,7 +59,7 @@ func LeaseOptions(cfg *config.Config, login binlog.Login, log *slog.Logger) rela
 func firstPosition(
 	ctx context.Context, cfg *config.Config, servers *json.RawMessage, log *slog.Logger,
 ) (*gtid.Set, error) {
-	o := startOptions(cfg, absoluteStart(cfg.Source.Start), Login(cfg), log)
+	o := startOptions(cfg, absoluteStart(cfg.Source.Start), log)
 	o.Early, o.Servers = true, servers
 	switch cfg.Source.Start {
 	case "":
@@ -61,19 +73,17 @@ func firstPosition(
 	return binlog.FirstPosition(ctx, o)
 }
 
-func positionAt(
-	ctx context.Context, cfg *config.Config, start string, login binlog.Login, log *slog.Logger,
-) (*gtid.Set, error) {
-	return binlog.FirstPosition(ctx, startOptions(cfg, start, login, log))
+func positionAt(ctx context.Context, cfg *config.Config, start string, log *slog.Logger) (*gtid.Set, error) {
+	return binlog.FirstPosition(ctx, startOptions(cfg, start, log))
 }
 
-func startOptions(cfg *config.Config, start string, login binlog.Login, log *slog.Logger) binlog.StartOptions {
+func startOptions(cfg *config.Config, start string, log *slog.Logger) binlog.StartOptions {
 	var tables []binlog.TableName
 	for _, t := range cfg.Tables {
 		tables = append(tables, binlog.TableName{Schema: t.Table.Schema, Name: t.Table.Table})
 	}
 	return binlog.StartOptions{
-		Name: cfg.Name, Login: login, Addresses: cfg.Source.Addresses,
+		Name: cfg.Name, Login: Login(cfg), Addresses: cfg.Source.Addresses,
 		Primary: cfg.Source.ReadFrom == config.ReadFromPrimary, Start: start, Tables: tables,
 		SkipUnknownXA: cfg.Source.OnUnknownXA == config.PolicySkip, Logger: log,
 	}

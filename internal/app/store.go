@@ -18,7 +18,9 @@ func OpenStore(cfg *config.Config, log *slog.Logger) (checkpoint.Store, error) {
 	case config.StoreMySQL:
 		return mysqlstore.Open(mysqlOptions(cfg))
 	case config.StoreKafka:
-		return openKafkaStore(cfg, log)
+		o := kafkaStoreOptions(cfg, log)
+		o.Conn.Cluster = clusterOf(cfg) // the one that the relay's publishers use
+		return kafkastore.Open(o)
 	}
 	return filestore.Open(filestore.Options{Path: cfg.Checkpoint.Path, Name: cfg.Name, Layer: layer, Backup: true})
 }
@@ -32,9 +34,7 @@ func ReadCheckpoint(ctx context.Context, cfg *config.Config) (*checkpoint.Checkp
 	case config.StoreFile:
 		return filestore.Read(cfg.Checkpoint.Path, cfg.Name)
 	case config.StoreKafka:
-		o := kafkaStoreOptions(cfg, nil)
-		o.Timeout = readTimeout / 2
-		return kafkastore.Read(ctx, o)
+		return kafkastore.Read(ctx, *CheckpointTopic(cfg))
 	}
 	s, err := mysqlstore.Open(mysqlOptions(cfg))
 	if err != nil {

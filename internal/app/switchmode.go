@@ -134,7 +134,7 @@ func (s ModeSwitch) toPoll(ctx context.Context) (string, error) {
 // drainBinlog publishes everything that is committed by now.
 func (s ModeSwitch) drainBinlog(ctx context.Context) error {
 	cfg := s.in(config.ModeBinlog)
-	target, err := positionAt(ctx, cfg, config.StartLatest, Login(cfg), s.Log)
+	target, err := positionAt(ctx, cfg, config.StartLatest, s.Log)
 	if err != nil {
 		return err
 	}
@@ -158,7 +158,7 @@ func (s ModeSwitch) toBinlog(ctx context.Context) (string, error) {
 	var position *gtid.Set
 	for range 2 {
 		var err error
-		if position, err = positionAt(ctx, cfg, config.StartLatest, Login(cfg), s.Log); err != nil {
+		if position, err = positionAt(ctx, cfg, config.StartLatest, s.Log); err != nil {
 			return "", err
 		}
 		poller, err := s.catchUp(ctx, s.in(config.ModePoll))

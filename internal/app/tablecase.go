@@ -79,12 +79,7 @@ func knownTables(ctx context.Context, cfg *config.Config) (tables []router.Table
 func caseSensitiveTables(ctx context.Context, cfg *config.Config) (tables []router.TableName, err error) {
 	ctx, cancel := context.WithTimeout(ctx, spellingTimeout)
 	defer cancel()
-	err = binlog.NewTour(Login(cfg), cfg.Source.Addresses).Try(ctx, func(l binlog.Login) error {
-		c, err := binlog.Dial(ctx, l)
-		if err != nil {
-			return err
-		}
-		defer c.Close()
+	err = onSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) error {
 		rows, err := c.Rows(ctx, spellingTimeout, "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES "+
 			"WHERE TABLE_TYPE NOT LIKE '%VIEW' AND @@lower_case_table_names = 0 ORDER BY 1, 2")
 		for _, row := range rows {

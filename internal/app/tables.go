@@ -31,13 +31,15 @@ func snapshotTables(cfg *config.Config, names []string) (out []snapshot.Table) {
 			s := rules[0].Snapshot
 			one.Where, one.OrderBy, one.Chunk = s.Where, s.OrderBy, s.Chunk
 		}
-		// Debezium's JSON text depends on the types of the values in a document.
-		one.JSONTypes = slices.ContainsFunc(rules, func(t config.Table) bool {
-			return t.Preset == config.PresetDebezium && t.Debezium.JSONText == "debezium"
-		})
+		one.JSONTypes = slices.ContainsFunc(rules, needsJSONTypes)
 		out = append(out, one)
 	}
 	return out
+}
+
+// needsJSONTypes reports whether a rule prints JSON as Debezium does, which depends on the types in a document.
+func needsJSONTypes(t config.Table) bool {
+	return t.Preset == config.PresetDebezium && t.Debezium.JSONText == "debezium"
 }
 
 // rulesCovering returns the rules that name a table or have a pattern for it.
@@ -71,10 +73,8 @@ func nameOf(t config.TableName) string {
 
 // namesIn are the tables of which a snapshot has rows to read or has read them.
 func namesIn(x *checkpoint.Snapshot) (names []string) {
-	for _, of := range [][]checkpoint.SnapshotTable{x.Tables, x.Done} {
-		for _, t := range of {
-			names = append(names, t.Table)
-		}
+	for _, t := range slices.Concat(x.Tables, x.Done) {
+		names = append(names, t.Table)
 	}
 	return names
 }
@@ -90,11 +90,9 @@ func namesOf(cfg *config.Config) (names []string) {
 }
 
 // tablesOf expands the patterns among names. It retries until the source responds.
-func tablesOf(
-	ctx context.Context, cfg *config.Config, login binlog.Login, log *slog.Logger, names []string,
-) ([]string, error) {
+func tablesOf(ctx context.Context, cfg *config.Config, log *slog.Logger, names []string) ([]string, error) {
 	for failures := 1; ; failures++ {
-		out, err := tablesNow(ctx, cfg, login, names)
+		out, err := tablesNow(ctx, cfg, Login(cfg), names)
 		if err == nil {
 			return out, nil
 		}
@@ -192,9 +190,7 @@ func snapshotFaults(ctx context.Context, cfg *config.Config, login binlog.Login,
 }
 
 // addedTables returns the new tables that need a snapshot. It refuses one whose rules do not say where to start.
-func addedTables(
-	ctx context.Context, cfg *config.Config, login binlog.Login, added []string,
-) (read []string, err error) {
+func addedTables(ctx context.Context, cfg *config.Config, added []string) (read []string, err error) {
 	for _, name := range added {
 		from := ""
 		for _, t := range cfg.Tables {
@@ -214,5 +210,5 @@ func addedTables(
 	if len(read) == 0 {
 		return nil, nil
 	}
-	return read, snapshotFaults(ctx, cfg, login, read)
+	return read, snapshotFaults(ctx, cfg, Login(cfg), read)
 }
