@@ -46,8 +46,6 @@ func (c *collector) cloudEvents(t *Table, path string) {
 		c.check(one.value != "", path+".cloudevents."+one.key, "name a column, or drop it to use the preset's", "is empty, and every event needs one")
 	}
 	for i, e := range t.CloudEvents.Extensions {
-		if e.Name == "" {
-			c.missing(fmt.Sprintf("%s.cloudevents.extensions[%d].name", path, i), "the attribute's name")
-		}
+		c.require(e.Name != "", fmt.Sprintf("%s.cloudevents.extensions[%d].name", path, i), "the attribute's name")
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -112,10 +113,7 @@ func numberError(text string, err error) error {
 // setString sets one of a choice. The empty text is allowed where it is the
 // default and so means that nothing was chosen.
 func setString(v reflect.Value, text string, choice []string) error {
-	known := len(choice) == 0 || text == "" && v.String() == ""
-	for _, one := range choice {
-		known = known || one == text
-	}
+	known := len(choice) == 0 || text == "" && v.String() == "" || slices.Contains(choice, text)
 	if !known {
 		last := len(choice) - 1
 		hint := "use " + strings.Join(choice[:last], ", ") + " or " + choice[last]

@@ -176,8 +176,6 @@ func (c *collector) complete(cfg *Config, tree map[string]any) {
 	}
 	for i := range cfg.Tables {
 		t := &cfg.Tables[i]
-		if t.Otherwise = otherwise[t.Table]; t.Otherwise == "" {
-			t.Otherwise = PolicyPoison
-		}
+		t.Otherwise = cmp.Or(otherwise[t.Table], PolicyPoison)
 	}
 }

@@ -103,9 +103,7 @@ func (c *collector) oauth(s *SASL) {
 		}
 		return
 	}
-	if s.User == "" {
-		c.missing("kafka.sasl.user", "the OAuth client's ID")
-	}
+	c.require(s.User != "", "kafka.sasl.user", "the OAuth client's ID")
 	switch u, err := url.Parse(o.TokenURL); {
 	case err != nil, u.Scheme != "https" && u.Scheme != "http", u.Host == "", u.User != nil:
 		c.check(false, at, "write https://host/path, without user and password", "is not a valid URL")

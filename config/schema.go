@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"encoding"
 	"fmt"
 	"reflect"
@@ -127,9 +128,7 @@ func elsewhere(t reflect.Type, path, name string) string {
 		if hit != "" && found != "" {
 			return ""
 		}
-		if hit != "" {
-			found = hit
-		}
+		found = cmp.Or(found, hit)
 	}
 	return found
 }

@@ -67,9 +67,7 @@ func (c *collector) schemaRegistry(cfg *Config) {
 }
 
 func (c *collector) valueSchema(s ValueSchema, path string) {
-	if s.Format == "" {
-		c.missing(path+".format", "avro, json-schema, avro-binary or protobuf")
-	}
+	c.require(s.Format != "", path+".format", "avro, json-schema, avro-binary or protobuf")
 	n, err := strconv.ParseUint(s.Version, 10, 31)
 	c.check(s.Version == "" || s.Version == "latest" || err == nil && n > 0, path+".version",
 		"write latest or a number from 1", "%q is not a version", s.Version)

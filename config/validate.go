@@ -12,9 +12,7 @@ import (
 func (c *collector) validate(cfg *Config) {
 	c.name(cfg)
 	c.sources(cfg)
-	if len(cfg.Tables) == 0 {
-		c.missing("tables", "name at least one outbox table")
-	}
+	c.require(len(cfg.Tables) > 0, "tables", "name at least one outbox table")
 	seen := map[TableName]int{}
 	for i := range cfg.Tables {
 		path := fmt.Sprintf("tables[%d]", i)
@@ -39,11 +37,9 @@ func (c *collector) validate(cfg *Config) {
 	c.http(&cfg.HTTP)
 }
 
-func (c *collector) missing(path, hint string) {
-	if !c.faulty(path) {
-		c.add(path, hint, "missing")
-	}
-}
+func (c *collector) missing(path, hint string) { c.require(false, path, hint) }
+
+func (c *collector) require(given bool, path, hint string) { c.check(given, path, hint, "missing") }
 
 // check adds a fault unless ok.
 func (c *collector) check(ok bool, path, hint, format string, args ...any) {
@@ -76,9 +72,7 @@ func (c *collector) source(s *Source, path string) {
 		return path + "." + key
 	}
 	c.addresses(path+".address", s.Addresses, mysqlAddress, "the MySQL server, such as db1:3306")
-	if s.User == "" {
-		c.missing(path+".user", "the MySQL user of the relay")
-	}
+	c.require(s.User != "", path+".user", "the MySQL user of the relay")
 	c.secret(path, &s.Password)
 	c.tls(at("tls"), &s.TLS)
 	c.start(at("start"), s.Start)
@@ -86,23 +80,15 @@ func (c *collector) source(s *Source, path string) {
 }
 
 func (c *collector) table(t *Table, path string) {
-	if t.Table == (TableName{}) {
-		c.missing(path+".table", "write schema.table")
-	}
+	c.require(t.Table != TableName{}, path+".table", "write schema.table")
 	if t.Preset == PresetNone {
-		if t.Topic == "" {
-			c.missing(path+".topic", "preset none has no topic of its own")
-		}
-		if t.Value == "" {
-			c.missing(path+".value", "preset none has no value of its own")
-		}
+		c.require(t.Topic != "", path+".topic", "preset none has no topic of its own")
+		c.require(t.Value != "", path+".value", "preset none has no value of its own")
 	}
 	c.debezium(t, path)
 	c.cloudEvents(t, path)
 	for i, h := range t.Headers {
-		if h.Name == "" {
-			c.missing(fmt.Sprintf("%s.headers[%d].name", path, i), "the header's key")
-		}
+		c.require(h.Name != "", fmt.Sprintf("%s.headers[%d].name", path, i), "the header's key")
 	}
 	c.check(t.TimeZone == "" || t.Timestamp != "", path+".time_zone", "set timestamp too",
 		"has no effect without a timestamp column")
@@ -144,9 +130,7 @@ func (c *collector) checkpoint(k *Checkpoint, delivery string) {
 	elsewhere := len(k.Addresses) > 0
 	if elsewhere {
 		c.addresses("checkpoint.address", k.Addresses, mysqlAddress, "")
-		if k.User == "" {
-			c.missing("checkpoint.user", "the account on the server of the checkpoint table")
-		}
+		c.require(k.User != "", "checkpoint.user", "the account on the server of the checkpoint table")
 	}
 	c.check(elsewhere || k.User == "" && k.Password.Empty(), "checkpoint.address", "name the server, or drop user and password to use the source with its account",
 		"a user or password is given and no server")

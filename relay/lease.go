@@ -13,6 +13,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 )
@@ -98,10 +99,7 @@ func (l *mysqlLease) Offer(ctx context.Context) {
 		server := l.lastServer()
 		stop := background(ctx, func(ctx context.Context) { l.offerOn(ctx, server) })
 		for changed := l.Changed(); ctx.Err() == nil && l.lastServer().At() == server.At(); changed = l.Changed() {
-			select {
-			case <-ctx.Done():
-			case <-changed:
-			}
+			_ = async.Wait(ctx, changed)
 		}
 		stop()
 	}

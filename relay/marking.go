@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/mark"
 )
@@ -111,7 +112,7 @@ func (m *marking) beforeBatch(ctx context.Context) { _ = m.await(ctx, m.Snapshot
 func (m *marking) await(ctx context.Context, full func() bool) error {
 	for full() {
 		m.s.sink.Flush()
-		notify(m.s.saver.wanted)
+		async.Notify(m.s.saver.wanted)
 		if err := backoff.Sleep(ctx, markingPoll); err != nil {
 			return err
 		}

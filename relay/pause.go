@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"outbox-relay/internal/support/async"
 )
 
 // pausing is whether publishing stands still because a person said so. The active instance keeps it in the checkpoint, so that it outlives
@@ -162,7 +164,7 @@ func (r *Relay) active() bool { return r.currentSession() != nil }
 // saveSoon asks the session, if there is one, for a save before the interval is over.
 func (r *Relay) saveSoon() {
 	if s := r.currentSession(); s != nil {
-		notify(s.saver.wanted)
+		async.Notify(s.saver.wanted)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/async"
 )
 
 // progress is how far a session has come. The pump, the sink and Status share it.
@@ -87,7 +88,7 @@ func (p *progress) committed(m checkpoint.Mark) {
 // advanced wakes waitRoom if a call to the tracker made room.
 func (p *progress) advanced(a checkpoint.Advance) {
 	if a.Transactions > 0 {
-		notify(p.room)
+		async.Notify(p.room)
 	}
 }
 

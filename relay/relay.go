@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -129,13 +130,7 @@ func (r *Relay) standAside(ctx context.Context) {
 
 // background runs f until the returned function is called, which waits for it. The end of ctx does not stop f.
 func background(ctx context.Context, f func(context.Context)) (stop func()) {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	var wg sync.WaitGroup
-	wg.Go(func() { f(ctx) })
-	return func() {
-		cancel()
-		wg.Wait()
-	}
+	return async.Start(context.WithoutCancel(ctx), f)
 }
 
 // runOrYield runs acquireAndLead, and stops it with errYielded if the health monitor says so.
@@ -311,10 +306,7 @@ func holdLease(ctx context.Context, lease Lease) error {
 		case s.Other:
 			return errLeaseTaken
 		}
-		select {
-		case <-ctx.Done():
-		case <-changed:
-		}
+		_ = async.Wait(ctx, changed)
 	}
 	return ctx.Err()
 }
@@ -323,7 +315,7 @@ func (r *Relay) setWaiting(reason waitReason) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.waiting = reason
-	notify(r.health.wake)
+	async.Notify(r.health.wake)
 }
 
 func (r *Relay) waitReason() waitReason {
@@ -349,12 +341,4 @@ func (r *Relay) setStoreError(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.storeErr = err
-}
-
-// notify leaves a signal in a channel of capacity 1, without blocking.
-func notify(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
 )
@@ -375,11 +376,7 @@ func (s *session) awaitSkip(ctx context.Context) bool {
 	for failures := 1; ctx.Err() == nil && (!s.allowed() || s.lastSave() != nil); failures++ {
 		_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, s.o.SaveInterval))
 	}
-	select {
-	case <-ctx.Done():
-	case <-s.halts.skipRequested():
-	}
-	return ctx.Err() == nil
+	return async.Wait(ctx, s.halts.skipRequested()) == nil
 }
 
 // guard ends the session when another instance holds the lease. After the lease was lost and regained, the stored
@@ -412,9 +409,6 @@ func (s *session) guard(ctx context.Context) {
 			s.confirmed.Store(l.Term)
 			s.log.Info("leader lease regained")
 		}
-		select {
-		case <-ctx.Done():
-		case <-changed:
-		}
+		_ = async.Wait(ctx, changed)
 	}
 }

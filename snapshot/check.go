@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rowscan"
 )
@@ -45,7 +46,7 @@ func check(ctx context.Context, c *binlog.Conn, t *Table, user string) (Found, e
 	p, err := t.plan(ctx, c, askTimeout)
 	switch {
 	case binlog.TableDenied(err):
-		grant := "GRANT SELECT ON " + t.sqlName() + " TO " + quote.SQL(user) + "@'%'"
+		grant := "GRANT SELECT ON " + sqlname.QuoteTable(t.Name) + " TO " + quote.SQL(user) + "@'%'"
 		f.Err = &Fault{f.Table, "cannot be read by this user", grant}
 		return f, nil
 	case errors.As(err, new(*Fault)):

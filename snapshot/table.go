@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -22,12 +23,7 @@ type Table struct {
 	JSONTypes bool
 }
 
-func (t *Table) id() string {
-	if t.ID == "" {
-		return t.Name.String()
-	}
-	return t.ID
-}
+func (t *Table) id() string { return cmp.Or(t.ID, t.Name.String()) }
 
 // DefaultChunk is how many rows one statement reads at most.
 const DefaultChunk = 10_000
@@ -43,10 +39,6 @@ type Fault struct {
 
 func (f *Fault) Error() string { return "table " + f.Table + " " + f.What + "; " + f.Advice }
 
-func (t *Table) sqlName() string {
-	return sqlname.Quote(t.Name.Schema) + "." + sqlname.Quote(t.Name.Name)
-}
-
 // filter returns Where as a list of conditions. The line break ends a trailing SQL comment.
 func (t *Table) filter() []string {
 	if t.Where == "" {
@@ -58,7 +50,7 @@ func (t *Table) filter() []string {
 // plan looks up the table's columns and key, and returns nil if it does not exist. Inside a transaction it takes the
 // metadata lock first, so the plan holds until the transaction ends. A table that cannot be read is a *Fault.
 func (t *Table) plan(ctx context.Context, c *binlog.Conn, lockTimeout time.Duration) (*rowscan.Plan, error) {
-	_, err := c.Rows(ctx, lockTimeout, "SELECT 1 FROM "+t.sqlName()+" LIMIT 0")
+	_, err := c.Rows(ctx, lockTimeout, "SELECT 1 FROM "+sqlname.QuoteTable(t.Name)+" LIMIT 0")
 	if binlog.TableMissing(err) {
 		return nil, nil
 	}
@@ -71,8 +63,8 @@ func (t *Table) plan(ctx context.Context, c *binlog.Conn, lockTimeout time.Durat
 	case errors.As(err, &order):
 		return nil, &Fault{t.Name.String(), order.Error(), "correct snapshot.order_by"}
 	case errors.Is(err, rowscan.ErrNoKey):
-		return nil, &Fault{t.Name.String(), err.Error(), "add one, for example with ALTER TABLE " + t.sqlName() +
-			" ADD COLUMN outbox_seq BIGINT UNSIGNED NOT NULL AUTO_INCREMENT INVISIBLE UNIQUE"}
+		return nil, &Fault{t.Name.String(), err.Error(), "add one, for example with ALTER TABLE " +
+			sqlname.QuoteTable(t.Name) + " ADD COLUMN outbox_seq BIGINT UNSIGNED NOT NULL AUTO_INCREMENT INVISIBLE UNIQUE"}
 	}
 	return p, err
 }

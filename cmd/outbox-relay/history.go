@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,6 +14,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/timearg"
 	"outbox-relay/router"
@@ -130,15 +130,11 @@ func (h *history) each(c *cobra.Command, do func(context.Context, *app.History) 
 
 // withProgress prints the progress to standard error while work runs.
 func withProgress[T any](h *history, work func() (T, error)) (T, error) {
-	ctx, done := context.WithCancel(context.Background())
-	var printing sync.WaitGroup
-	defer printing.Wait()
-	defer done()
-	printing.Go(func() {
+	defer async.Start(context.Background(), func(ctx context.Context) {
 		for backoff.Sleep(ctx, progressInterval) == nil {
 			printEscaped(h.err, h.progress.String())
 		}
-	})
+	})()
 	return work()
 }
 

@@ -7,9 +7,10 @@ import (
 	"os/signal"
 	"runtime/pprof"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
+
+	"outbox-relay/internal/support/async"
 )
 
 // stopDeadline bounds a stop. Each of its steps has a shorter timeout, so only a frozen process reaches it.
@@ -48,9 +49,7 @@ func exitAfter(d time.Duration, log *slog.Logger) {
 
 // onSignal calls handle for each signal, one at a time, until ctx ends or stop is called. stop waits for handle.
 func onSignal(ctx context.Context, signals <-chan os.Signal, handle func(context.Context)) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() {
+	return async.Start(ctx, func(ctx context.Context) {
 		for {
 			select {
 			case <-ctx.Done():
@@ -60,8 +59,4 @@ func onSignal(ctx context.Context, signals <-chan os.Signal, handle func(context
 			}
 		}
 	})
-	return func() {
-		cancel()
-		wg.Wait()
-	}
 }

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay"
 )
@@ -66,15 +67,7 @@ func (e *Editor) takeLease(ctx context.Context, cfg *config.Config) error {
 	login.Program += " checkpoint"
 	e.lease = relay.NewMySQLLease(leaseOptions(cfg, login, slog.New(slog.DiscardHandler)))
 	ctx, cancel := context.WithCancelCause(ctx)
-	ended := make(chan struct{})
-	go func() { // ends with release
-		defer close(ended)
-		cancel(e.lease.Run(ctx))
-	}()
-	e.release = func() {
-		cancel(nil)
-		<-ended
-	}
+	e.release = async.Start(ctx, func(ctx context.Context) { cancel(e.lease.Run(ctx)) })
 	timeout := time.After(leaseTimeout)
 	cause := errors.New("the source does not respond")
 	for {

@@ -52,8 +52,7 @@ func tablesWithRows(ctx context.Context, c *binlog.Conn, names []string) (filled
 		if err != nil {
 			return nil, err
 		}
-		has, err := c.Query(ctx, readTimeout,
-			"SELECT EXISTS (SELECT 1 FROM "+sqlname.Quote(n.Schema)+"."+sqlname.Quote(n.Name)+")")
+		has, err := c.Query(ctx, readTimeout, "SELECT EXISTS (SELECT 1 FROM "+sqlname.QuoteTable(n)+")")
 		if err != nil && !binlog.TableMissing(err) {
 			return nil, fmt.Errorf("reading %s: %w", name, err)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/relay"
 )
 
@@ -46,15 +47,7 @@ func SkipStopped(
 		return "", err
 	}
 	ctx, stop := context.WithCancelCause(ctx)
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		stop(r.Run(ctx))
-	}()
-	defer func() {
-		stop(nil)
-		<-ended
-	}()
+	defer async.Start(ctx, func(ctx context.Context) { stop(r.Run(ctx)) })()
 	if err := awaitHalt(ctx, r); err != nil {
 		return "", err
 	}

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/mark"
 )
 
 // ErrNoTimeColumn means that a table cannot be read by time.
@@ -64,7 +65,7 @@ func findTimeColumn(
 	ctx context.Context, c *binlog.Conn, t *Table, columns []event.Column, s *Selection,
 ) (*timeColumn, error) {
 	for _, name := range []string{cmp.Or(s.TimeColumn, t.CreatedAt), cmp.Or(s.TimeColumn, t.Timestamp)} {
-		i := findColumn(columns, name)
+		i := mark.ColumnIndex(columns, name)
 		if i < 0 {
 			continue
 		}

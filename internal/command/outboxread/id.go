@@ -11,23 +11,15 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/mark"
 )
-
-func findColumn(columns []event.Column, name string) int {
-	for i := range columns {
-		if strings.EqualFold(columns[i].Name, name) {
-			return i
-		}
-	}
-	return -1
-}
 
 // idColumn returns the named column, by default id or else a primary key of one column; -1 if there is none.
 func idColumn(columns []event.Column, name string) int {
 	if name != "" {
-		return findColumn(columns, name)
+		return mark.ColumnIndex(columns, name)
 	}
-	if i := findColumn(columns, "id"); i >= 0 {
+	if i := mark.ColumnIndex(columns, "id"); i >= 0 {
 		return i
 	}
 	primary := func(c event.Column) bool { return c.PrimaryKey }

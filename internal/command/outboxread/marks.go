@@ -43,7 +43,7 @@ func findMarks(ctx context.Context, c *binlog.Conn, t *Table, columns []event.Co
 		if c == nil {
 			return -1
 		}
-		return findColumn(columns, c.Name)
+		return mark.ColumnIndex(columns, c.Name)
 	}
 	m := &marks{
 		status: index(l.Status), publishedAt: index(l.PublishedAt), lastError: index(l.LastError),
@@ -58,7 +58,7 @@ func findMarks(ctx context.Context, c *binlog.Conn, t *Table, columns []event.Co
 		"WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s AND LOWER(EXTRA) LIKE '%%on update%%'",
 		binlog.Literal(t.Name.Schema), binlog.Literal(t.Name.Name)))
 	for _, name := range slices.Concat(append(automatic, t.ClaimColumns)...) {
-		m.mutable = append(m.mutable, findColumn(columns, name))
+		m.mutable = append(m.mutable, mark.ColumnIndex(columns, name))
 	}
 	m.mutable = slices.DeleteFunc(m.mutable, func(i int) bool { return i < 0 })
 	return m, err

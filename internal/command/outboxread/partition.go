@@ -129,7 +129,8 @@ func (p *Partition) checkEnd(ctx context.Context, c *binlog.Conn) (open string, 
 		p.function, (offset-closingDelay)/time.Second, p.end)
 	switch open = "new rows can fall into it until an hour after its end"; {
 	case kind == "serial":
-		passed = fmt.Sprintf("SELECT 1 FROM %s WHERE %s >= %s LIMIT 1", quoted(p.table.Name), sqlname.Quote(p.column), p.end)
+		passed = fmt.Sprintf("SELECT 1 FROM %s WHERE %s >= %s LIMIT 1",
+			sqlname.QuoteTable(p.table.Name), sqlname.Quote(p.column), p.end)
 		open = "new rows can fall into it, because no later partition has a row yet"
 	case kind != "timestamp" && p.table.Policy.Zone == nil:
 		open += " in every time zone, or in that of poll.time_zone if you set it"
@@ -179,7 +180,7 @@ func (p *Partition) checkCommitted(ctx context.Context, c *binlog.Conn) (open st
 		}
 		sums[i], err = c.Query(ctx, searchTimeout, fmt.Sprintf(
 			"SELECT CONCAT(COUNT(*), ' ', BIT_XOR(CRC32(%s))) FROM %s PARTITION (%s)",
-			sqlname.Quote(p.column), quoted(p.table.Name), sqlname.Quote(p.name)))
+			sqlname.Quote(p.column), sqlname.QuoteTable(p.table.Name), sqlname.Quote(p.name)))
 		if err != nil {
 			return "", err
 		}

@@ -91,13 +91,9 @@ func (r *Reader) Denied(ctx context.Context, table binlog.TableName) (bool, erro
 		return false, err
 	}
 	defer c.Close()
-	_, err = c.Rows(ctx, askTimeout, fmt.Sprintf("SELECT 1 FROM %s LIMIT 0", quoted(table)))
+	_, err = c.Rows(ctx, askTimeout, fmt.Sprintf("SELECT 1 FROM %s LIMIT 0", sqlname.QuoteTable(table)))
 	if refusal, ok := errors.AsType[*mysql.MyError](err); ok {
 		return refusal.Code == mysql.ER_TABLEACCESS_DENIED_ERROR || refusal.Code == mysql.ER_DBACCESS_DENIED_ERROR, nil
 	}
 	return false, err
-}
-
-func quoted(table binlog.TableName) string {
-	return sqlname.Quote(table.Schema) + "." + sqlname.Quote(table.Name)
 }

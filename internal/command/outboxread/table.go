@@ -12,6 +12,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/snapshot"
@@ -97,7 +98,7 @@ func (s *tableScan) connect(ctx context.Context, c **binlog.Conn) (_ *binlog.Con
 
 // begin starts the next transaction, during which the table cannot be altered.
 func (s *tableScan) begin(ctx context.Context) error {
-	name := quoted(s.table.Name)
+	name := sqlname.QuoteTable(s.table.Name)
 	for _, statement := range []string{"START TRANSACTION READ ONLY", "SELECT 1 FROM " + name + " LIMIT 0"} {
 		if _, err := s.conn.Rows(ctx, askTimeout, statement); err != nil {
 			return err

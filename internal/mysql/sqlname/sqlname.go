@@ -86,6 +86,9 @@ func CutQuoted(text string) (name, rest string, err error) {
 // Quote returns the identifier in backquotes, for use in SQL.
 func Quote(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
 
+// QuoteTable returns schema.table in backquotes, for use in SQL.
+func QuoteTable(t struct{ Schema, Name string }) string { return Quote(t.Schema) + "." + Quote(t.Name) }
+
 // Display returns the identifier as Parse reads it, in backquotes only if needed. Checkpoints store this form.
 // It is not safe in SQL.
 func Display(name string) string {

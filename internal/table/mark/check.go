@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // Finding is the result of checking one table.
@@ -24,9 +25,9 @@ func (rules Rules) Check(ctx context.Context, primary Primary) (findings []Findi
 	if err := w.connect(ctx); err != nil {
 		return nil, err
 	}
-	tables, err := rules.Tables(ctx, w.conn, w.foldCase)
+	tables, err := rules.Tables(ctx, w.session.Conn, w.session.FoldCase)
 	for _, name := range tables {
-		t, err := rules.Describe(ctx, w.conn, name, w.foldCase)
+		t, err := rules.Describe(ctx, w.session.Conn, name, w.session.FoldCase)
 		if binlog.TableMissing(err) {
 			continue
 		}
@@ -115,7 +116,7 @@ func (t *Table) advise(err error) error {
 	case binlog.TableDenied(err):
 		return fmt.Errorf(`%w; "outbox-relay config grants" prints the privileges`, err)
 	case archived && binlog.TableMissing(err):
-		return fmt.Errorf("%w; run CREATE TABLE %s LIKE %s", err, quotedTable(archive), quotedTable(t.Name))
+		return fmt.Errorf("%w; run CREATE TABLE %s LIKE %s", err, sqlname.QuoteTable(archive), sqlname.QuoteTable(t.Name))
 	case archived && binlog.StatementWrong(err):
 		return fmt.Errorf("%w; the archive %s needs every column of the table", err, archive)
 	}

@@ -8,8 +8,8 @@ import (
 	"outbox-relay/binlog/value"
 )
 
-// columnIndex returns the index of a column, or -1.
-func columnIndex(columns []event.Column, name string) int {
+// ColumnIndex returns the index of a column, or -1.
+func ColumnIndex(columns []event.Column, name string) int {
 	return slices.IndexFunc(columns, func(c event.Column) bool { return strings.EqualFold(c.Name, name) })
 }
 

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/router"
 )
 
@@ -86,7 +87,7 @@ func (m *Marker) restartFollower() {
 		m.cursor.cancel()
 		m.cursor = nil
 	}
-	wake(m.wakeFollower)
+	async.Notify(m.wakeFollower)
 }
 
 // follow works on the oldest span. It returns nil if it should be called again at once.
@@ -109,7 +110,7 @@ func (m *Marker) followOldest(ctx context.Context, skipGap bool) error {
 		return err
 	}
 	if f == nil {
-		return await(ctx, m.wakeFollower)
+		return async.Wait(ctx, m.wakeFollower)
 	}
 	defer f.reader.Close()
 	defer f.writer.close()
@@ -254,7 +255,7 @@ func (f *follower) awaitPublished(ctx context.Context, tx *binlog.Transaction) (
 			return false, err
 		}
 		f.m.following.succeeded()
-		if err := await(ctx, f.m.wakeFollower); err != nil {
+		if err := async.Wait(ctx, f.m.wakeFollower); err != nil {
 			return false, err
 		}
 	}

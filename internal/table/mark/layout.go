@@ -30,7 +30,7 @@ type Layout struct {
 func NewLayout(p Policy, columns []event.Column) (*Layout, error) {
 	var problems []error
 	find := func(key, name, kind string, fits func(*event.Column) bool) *event.Column {
-		i := columnIndex(columns, cmp.Or(name, key))
+		i := ColumnIndex(columns, cmp.Or(name, key))
 		switch {
 		case name == unused, name == "" && i < 0:
 		case i < 0:

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -147,8 +148,8 @@ func (m *Marker) Stored(position *gtid.Set) {
 	defer m.mu.Unlock()
 	m.ledger.open().Published = position
 	m.selected.release()
-	wake(m.wakeFollower)
-	wake(m.wakeSelected)
+	async.Notify(m.wakeFollower)
+	async.Notify(m.wakeSelected)
 }
 
 // Crowded reports whether publishing should wait for marking to catch up, because failed rows are piling up. It never

@@ -52,7 +52,7 @@ func (f *FailedRows) Close() { f.w.close() }
 // Tables returns the tables that have an action.
 func (f *FailedRows) Tables(ctx context.Context) (tables []binlog.TableName, err error) {
 	err = f.w.do(ctx, func() (err error) {
-		tables, err = f.w.o.Rules.Tables(ctx, f.w.conn, f.w.foldCase)
+		tables, err = f.w.o.Rules.Tables(ctx, f.w.session.Conn, f.w.session.FoldCase)
 		return err
 	})
 	return tables, err
@@ -113,7 +113,7 @@ func (f *FailedRows) Finish(ctx context.Context, rows []RowVersion) (finished in
 		}
 		left := len(b.Rows)
 		if _, err := f.w.withTable(ctx, b.Table, func(t *Table) error {
-			count, err := f.w.conn.Query(ctx, statementTimeout, fmt.Sprintf(
+			count, err := f.w.session.Query(ctx, statementTimeout, fmt.Sprintf(
 				"SELECT COUNT(*) FROM %s WHERE %s AND (%s) IS NOT TRUE", t.byKey(), keyIn(b.Key, b.Rows), t.Published()))
 			if err == nil {
 				left, err = strconv.Atoi(count)

@@ -99,8 +99,8 @@ func (c *Cleaner) round(ctx context.Context, rules Rules, first bool) (unfinishe
 	defer w.close()
 	var targets []target
 	if err := w.do(ctx, func() error {
-		tables, err := rules.Tables(ctx, w.conn, w.foldCase)
-		targets = rules.targets(tables, w.foldCase)
+		tables, err := rules.Tables(ctx, w.session.Conn, w.session.FoldCase)
+		targets = rules.targets(tables, w.session.FoldCase)
 		return err
 	}); err != nil {
 		return false, err
@@ -136,7 +136,7 @@ func (c *Cleaner) takeTurn(ctx context.Context, w *writer, to target, k *walk) {
 	exists, err := w.withTable(ctx, to.outbox, func(t *Table) (err error) {
 		s := sweep{c: c, w: w, t: t, walk: k}
 		if to.name != to.outbox {
-			if s.t, err = t.describeArchive(ctx, w.conn, to.retention); err != nil {
+			if s.t, err = t.describeArchive(ctx, w.session.Conn, to.retention); err != nil {
 				return err
 			}
 		} else {

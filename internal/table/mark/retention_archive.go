@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // target is a table with a retention: an outbox table, or the archive of one.
@@ -28,7 +29,7 @@ func (rules Rules) targets(tables []binlog.TableName, foldCase bool) (out []targ
 		if !ok || archive == name { // Describe refuses the latter
 			continue
 		}
-		id := quotedTable(archive)
+		id := sqlname.QuoteTable(archive)
 		if foldCase {
 			id = strings.ToLower(id)
 		}
@@ -57,7 +58,7 @@ func (t *Table) describeArchive(ctx context.Context, c *binlog.Conn, retention t
 	if err != nil {
 		return nil, fmt.Errorf("archive %s: %w", name, err)
 	}
-	i := columnIndex(a.columns, t.PublishedAt.Name)
+	i := ColumnIndex(a.columns, t.PublishedAt.Name)
 	if i < 0 || !isInstant(&a.columns[i]) {
 		return nil, fmt.Errorf("archive %s: archive_retention needs the DATETIME or TIMESTAMP column %q; add it",
 			name, t.PublishedAt.Name)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 const (
@@ -24,7 +25,7 @@ const (
 func (t *Table) dated() string {
 	at := quoted(t.PublishedAt)
 	condition := at + " > '1970-01-02'"
-	i := columnIndex(t.columns, cmp.Or(t.Policy.CreatedAt, "created_at"))
+	i := ColumnIndex(t.columns, cmp.Or(t.Policy.CreatedAt, "created_at"))
 	if t.Status != nil || t.Policy.CreatedAt == unused || i < 0 || slices.Contains(t.touched, &t.columns[i]) {
 		return condition
 	}
@@ -66,7 +67,7 @@ func (t *Table) scan(value, where, after string) string {
 		return printed(c)
 	})
 	return fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s AND %s ORDER BY %s LIMIT %d",
-		key, value, quotedTable(t.Name), where, after, list(t.key, quoted), scanRows)
+		key, value, sqlname.QuoteTable(t.Name), where, after, list(t.key, quoted), scanRows)
 }
 
 func sortsByNumber(c *event.Column) bool {

@@ -1,6 +1,7 @@
 package mark
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 	"sync"
@@ -64,12 +65,7 @@ func (p *pace) adjust(b batchLoad) {
 	}
 }
 
-func (p *pace) restFactor() float64 {
-	if p.factor == 0 {
-		return gentleRest
-	}
-	return p.factor
-}
+func (p *pace) restFactor() float64 { return cmp.Or(p.factor, gentleRest) }
 
 // rest returns how long to wait after a statement that deleted so many rows. rate is the limit per second, or 0.
 func (p *pace) rest(took time.Duration, rows, rate int) time.Duration {

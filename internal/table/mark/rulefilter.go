@@ -26,7 +26,7 @@ type ruleFilter struct {
 func newRuleFilter(w *writer, t *Table) *ruleFilter {
 	f := &ruleFilter{rowReader: rowReader{w: w, t: t}}
 	for i, s := range w.o.Rules.selectors() {
-		if r := &w.o.Rules[i]; r.covers(t.Name, w.foldCase) && !r.excludes(t.Name) {
+		if r := &w.o.Rules[i]; r.covers(t.Name, w.session.FoldCase) && !r.excludes(t.Name) {
 			s.Table = router.TableName(t.Name).String()
 			s.When, s.WhenNot = t.lasting(s.When), t.lasting(s.WhenNot)
 			f.selectors, f.takesAll = append(f.selectors, s), f.takesAll || len(s.When)+len(s.WhenNot) == 0
@@ -137,7 +137,7 @@ func (f *rowReader) open(ctx context.Context) (err error) {
 	if f.plan == nil || len(f.plan.Layout().Columns) != len(f.t.columns) {
 		return errors.New("the table is being altered")
 	}
-	f.plan.Layout().FoldCase = f.w.foldCase
+	f.plan.Layout().FoldCase = f.w.session.FoldCase
 	return nil
 }
 

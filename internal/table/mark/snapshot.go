@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/support/async"
 )
 
 const (
@@ -156,7 +157,7 @@ func (m *Marker) markSelected(ctx context.Context) error {
 			m.dirty = m.dirty || len(m.selected.ready) == 0
 			m.mu.Unlock()
 		}
-		if err := await(ctx, m.wakeSelected); err != nil {
+		if err := async.Wait(ctx, m.wakeSelected); err != nil {
 			return err
 		}
 	}

@@ -63,7 +63,7 @@ func (rules Rules) Describe(ctx context.Context, c *binlog.Conn, name binlog.Tab
 		}
 	}
 	// Unlike information_schema, SHOW tells a missing table from a missing privilege.
-	shown, err := c.Rows(ctx, statementTimeout, "SHOW COLUMNS FROM "+quotedTable(name))
+	shown, err := c.Rows(ctx, statementTimeout, "SHOW COLUMNS FROM "+sqlname.QuoteTable(name))
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +98,8 @@ func (rules Rules) Describe(ctx context.Context, c *binlog.Conn, name binlog.Tab
 }
 
 func (t *Table) findKey(ctx context.Context, c *binlog.Conn) error {
-	parts, err := c.Rows(ctx, statementTimeout, "SHOW INDEX FROM "+quotedTable(t.Name)+" WHERE Key_name = 'PRIMARY'")
+	parts, err := c.Rows(ctx, statementTimeout,
+		"SHOW INDEX FROM "+sqlname.QuoteTable(t.Name)+" WHERE Key_name = 'PRIMARY'")
 	if err != nil {
 		return err
 	}
@@ -106,7 +107,7 @@ func (t *Table) findKey(ctx context.Context, c *binlog.Conn) error {
 		return errors.New("after_publish needs a primary key; add one")
 	}
 	for _, part := range parts {
-		i := columnIndex(t.columns, part[4])
+		i := ColumnIndex(t.columns, part[4])
 		if i < 0 || t.columns[i].Type == event.ColumnFloat || t.columns[i].Type == event.ColumnGeometry {
 			return fmt.Errorf("after_publish cannot find rows by column %q; choose another primary key", part[4])
 		}
@@ -142,14 +143,14 @@ func (t *Table) DeleteStatements(where string) []string {
 	if i := slices.IndexFunc(t.stored, func(c *event.Column) bool { return !c.PrimaryKey }); i >= 0 {
 		where += " AND ISNULL(" + quoted(t.stored[i]) + ") IN (0, 1)"
 	}
-	remove := fmt.Sprintf("DELETE %s FROM %s WHERE %s", quotedTable(t.Name), t.byKey(), where)
+	remove := fmt.Sprintf("DELETE %s FROM %s WHERE %s", sqlname.QuoteTable(t.Name), t.byKey(), where)
 	archive, ok := t.Policy.ArchiveOf(t.Name)
 	if !ok {
 		return []string{remove}
 	}
 	return []string{
 		fmt.Sprintf("INSERT INTO %s (%s) SELECT %s FROM %s WHERE %s FOR UPDATE",
-			quotedTable(archive), list(t.stored, quoted), list(t.stored, t.archived), t.byKey(), where),
+			sqlname.QuoteTable(archive), list(t.stored, quoted), list(t.stored, t.archived), t.byKey(), where),
 		remove,
 	}
 }
@@ -174,11 +175,7 @@ func (t *Table) keyNames() (names []string) {
 }
 
 // byKey names the table for a statement that locks rows. A scan would wait for the application's open transactions.
-func (t *Table) byKey() string { return quotedTable(t.Name) + " FORCE INDEX (PRIMARY)" }
-
-func quotedTable(t binlog.TableName) string {
-	return sqlname.Quote(t.Schema) + "." + sqlname.Quote(t.Name)
-}
+func (t *Table) byKey() string { return sqlname.QuoteTable(t.Name) + " FORCE INDEX (PRIMARY)" }
 
 // list returns the SQL for each item, separated by commas.
 func list[T any](items []T, sql func(T) string) string { return join(items, ", ", sql) }

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -68,33 +69,12 @@ func (t *task) err(attempts int) error {
 // while returns a context that ends soon after ok returns false.
 func while(ctx context.Context, ok func() bool) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
+	return ctx, async.Start(ctx, func(ctx context.Context) {
+		defer cancel()
 		for backoff.Sleep(ctx, watchInterval) == nil {
 			if !ok() {
-				cancel()
+				return
 			}
 		}
-	}()
-	return ctx, func() {
-		cancel()
-		<-ended
-	}
-}
-
-// wake leaves a signal in a channel of capacity 1.
-func wake(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
-func await(ctx context.Context, c <-chan struct{}) error {
-	select {
-	case <-c:
-	case <-ctx.Done():
-	}
-	return ctx.Err()
+	})
 }

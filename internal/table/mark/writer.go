@@ -31,10 +31,8 @@ type writer struct {
 	o       *Options
 	primary Primary
 
-	session  *Session
-	conn     *binlog.Conn // the session's
-	foldCase bool
-	tables   map[binlog.TableName]*Table
+	session *Session
+	tables  map[binlog.TableName]*Table
 
 	refusals Refusals
 
@@ -48,14 +46,12 @@ func newWriter(o *Options) *writer {
 
 func (w *writer) close() {
 	w.session.Close()
-	w.session, w.conn = nil, nil
+	w.session = nil
 	clear(w.tables)
 }
 
 func (w *writer) connect(ctx context.Context) (err error) {
-	if w.session, err = w.primary.Open(ctx); err == nil {
-		w.conn, w.foldCase = w.session.Conn, w.session.FoldCase
-	}
+	w.session, err = w.primary.Open(ctx)
 	return err
 }
 
@@ -64,7 +60,7 @@ func (w *writer) connect(ctx context.Context) (err error) {
 func (w *writer) do(ctx context.Context, work func() error) error {
 	for attempt := 1; ; attempt++ {
 		var err error
-		fresh := w.conn == nil
+		fresh := w.session == nil
 		if fresh {
 			err = w.connect(ctx)
 		}
@@ -90,7 +86,7 @@ func (w *writer) withTable(ctx context.Context, name binlog.TableName, work func
 	var t *Table
 	err := w.do(ctx, func() (err error) {
 		if t = w.tables[name]; t == nil {
-			if t, err = w.o.Rules.Describe(ctx, w.conn, name, w.foldCase); binlog.TableMissing(err) {
+			if t, err = w.o.Rules.Describe(ctx, w.session.Conn, name, w.session.FoldCase); binlog.TableMissing(err) {
 				return nil
 			} else if err != nil {
 				return err
@@ -112,7 +108,7 @@ func (w *writer) withTable(ctx context.Context, name binlog.TableName, work func
 }
 
 func (w *writer) query(ctx context.Context, statement string) ([][]string, error) {
-	return w.conn.Rows(ctx, statementTimeout, statement)
+	return w.session.Rows(ctx, statementTimeout, statement)
 }
 
 func (w *writer) exec(ctx context.Context, statements ...string) (int, error) {

@@ -33,7 +33,7 @@ func (l *layout) findIndex(ctx context.Context, c *conn) (index, error) {
 	if mysqlsession.IsMariaDB(c.GetServerVersion()) {
 		usable = " WHERE `Ignored` = 'NO'"
 	}
-	parts, err := c.Rows(ctx, statementTimeout, "SHOW INDEX FROM "+quotedTable(l.Name)+usable)
+	parts, err := c.Rows(ctx, statementTimeout, "SHOW INDEX FROM "+sqlname.QuoteTable(l.Name)+usable)
 	if err != nil {
 		return index{}, err
 	}
@@ -79,6 +79,6 @@ func (l *layout) indexWarning() *Finding {
 		}
 	}
 	f.Remedy = "add one"
-	f.Command = "ALTER TABLE " + quotedTable(l.Name) + " ADD INDEX (" + strings.Join(columns, ", ") + ");"
+	f.Command = "ALTER TABLE " + sqlname.QuoteTable(l.Name) + " ADD INDEX (" + strings.Join(columns, ", ") + ");"
 	return f
 }

@@ -68,7 +68,7 @@ var nextID = regexp.MustCompile(` AUTO_INCREMENT=\d+`)
 
 // definition returns a text that changes when the table is altered.
 func definition(ctx context.Context, c *conn, name binlog.TableName) (string, error) {
-	rows, err := c.Rows(ctx, statementTimeout, "SHOW CREATE TABLE "+quotedTable(name))
+	rows, err := c.Rows(ctx, statementTimeout, "SHOW CREATE TABLE "+sqlname.QuoteTable(name))
 	if err != nil {
 		return "", err
 	}
@@ -179,15 +179,13 @@ func (l *layout) isPending(ctx context.Context, c *conn, status string) bool {
 		return true
 	}
 	collation, _ := c.Query(ctx, statementTimeout,
-		fmt.Sprintf("SELECT COLLATION(MAX(%s)) FROM %s WHERE FALSE", quoted(l.Status), quotedTable(l.Name)))
+		fmt.Sprintf("SELECT COLLATION(MAX(%s)) FROM %s WHERE FALSE", quoted(l.Status), sqlname.QuoteTable(l.Name)))
 	return strings.HasSuffix(collation, "_ci") && strings.EqualFold(status, l.Values.Pending)
 }
 
 func findColumn(columns []event.Column, name string) *event.Column {
-	for i := range columns {
-		if strings.EqualFold(columns[i].Name, name) {
-			return &columns[i]
-		}
+	if i := mark.ColumnIndex(columns, name); i >= 0 {
+		return &columns[i]
 	}
 	return nil
 }
@@ -198,7 +196,3 @@ func isInstant(c *event.Column) bool {
 }
 
 func quoted(c *event.Column) string { return sqlname.Quote(c.Name) }
-
-func quotedTable(t binlog.TableName) string {
-	return sqlname.Quote(t.Schema) + "." + sqlname.Quote(t.Name)
-}

@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
 )
@@ -176,7 +177,7 @@ func (w *writer) keep(ctx context.Context, c *Claim, cause error) error {
 		delete(w.inFlight, c)
 		w.settled = slices.DeleteFunc(w.settled, func(other *Claim) bool { return other == c })
 		w.mu.Unlock()
-		notify(w.room)
+		async.Notify(w.room)
 	}
 	w.o.Marked.Refused.Inc()
 	w.refusals.Warn(w.o.Logger, c.layout.Name, string(c.id), cause)

@@ -82,7 +82,7 @@ func (l *layout) isUnpublished() string { return "(" + strings.Join(l.unpublishe
 // search returns the FROM and WHERE of a search by status. Without the hint the optimizer may serve ORDER BY and LIMIT
 // from the primary key, through all the published rows.
 func (l *layout) search(conditions ...string) string {
-	from := " FROM " + quotedTable(l.Name)
+	from := " FROM " + sqlname.QuoteTable(l.Name)
 	if l.index.name != "" {
 		from += " FORCE INDEX (" + sqlname.Quote(l.index.name) + ")"
 	}
@@ -111,7 +111,7 @@ func (l *layout) firstUnpublished(values, conditions []string, limit int) string
 	return "(" + strings.Join(branches, ") UNION ALL (") + ")" + tail
 }
 
-func (l *layout) byKey() string { return quotedTable(l.Name) + " FORCE INDEX (PRIMARY)" }
+func (l *layout) byKey() string { return sqlname.QuoteTable(l.Name) + " FORCE INDEX (PRIMARY)" }
 
 func (l *layout) update(where string, set ...string) string {
 	return "UPDATE " + l.byKey() + " SET " + strings.Join(set, ", ") + " WHERE " + where

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/mark"
 )
@@ -67,11 +68,11 @@ func (w *writer) Settle(c *Claim, failure string) {
 	defer w.mu.Unlock()
 	if w.o.ReadOnly || failure != "" && !c.layout.RecordsFailure() {
 		delete(w.inFlight, c)
-		notify(w.room)
+		async.Notify(w.room)
 		return
 	}
 	c.failure, w.settled = failure, append(w.settled, c)
-	notify(w.work)
+	async.Notify(w.work)
 }
 
 // Forget ends claims without a write. A row that is still unpublished is polled again.
@@ -83,7 +84,7 @@ func (w *writer) Forget(claims ...*Claim) {
 		delete(w.inFlight, c)
 	}
 	w.settled = slices.DeleteFunc(w.settled, func(c *Claim) bool { return c.done.Load() })
-	notify(w.room)
+	async.Notify(w.room)
 }
 
 func (w *writer) inFlightCount() int {
@@ -95,10 +96,7 @@ func (w *writer) inFlightCount() int {
 // awaitInFlight blocks until at most limit rows are in flight. One goroutine may call it.
 func (w *writer) awaitInFlight(ctx context.Context, limit int) error {
 	for ctx.Err() == nil && w.inFlightCount() > limit {
-		select {
-		case <-w.room:
-		case <-ctx.Done():
-		}
+		_ = async.Wait(ctx, w.room)
 	}
 	return ctx.Err()
 }
@@ -135,7 +133,7 @@ func (w *writer) Run(ctx context.Context) {
 			if failures++; failures%30 == 1 {
 				w.o.Logger.Warn("cannot mark polled rows; retrying", "err", err.Error(), "attempts", failures)
 			}
-			notify(w.work)
+			async.Notify(w.work)
 			_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, maxRetry))
 		}
 	}
@@ -268,11 +266,4 @@ func batches(claims []*Claim, kind func(*Claim) string) (out [][]*Claim) {
 		out[i] = append(out[i], c)
 	}
 	return out
-}
-
-func notify(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

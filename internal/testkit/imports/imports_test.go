@@ -128,6 +128,7 @@ var rules = []rule{
 	{name: "internal/mysql/sqltoken", pure: true},
 	{name: "internal/mysql/sqlname", pure: true},
 	{name: "internal/support/quote", pure: true},
+	{name: "internal/support/async"},
 	{name: "internal/support/backoff"},
 	{name: "internal/support/tlsfault"},
 	{name: "internal/support/redact", pure: true},
@@ -143,7 +144,7 @@ var rules = []rule{
 var utilities = []string{
 	"internal/support/backoff", "internal/support/quote", "internal/mysql/sqlname", "internal/support/tlsfault",
 	"internal/support/redact", "internal/support/labels", "internal/support/textfile", "internal/support/timearg",
-	"internal/support/loss",
+	"internal/support/loss", "internal/support/async",
 }
 
 // notForProduction are packages that only tests, the demo and other programs of this repository use.
