@@ -38,7 +38,7 @@ func newMetrics(r *Relay, reg prometheus.Registerer) *metrics {
 	counter := func(name, help string) prometheus.Counter { return counters(name, help).WithLabelValues() }
 	m := &metrics{
 		tables:       labels.Bounded{Limit: 1000},
-		rows:         counters("outbox_relay_rows_total", "Outbox rows read from the binlog.", "table"),
+		rows:         counters("outbox_relay_rows_total", "Outbox rows read from the binlog or by polling.", "table"),
 		snapshotRows: counters("outbox_relay_snapshot_rows_total", "Existing rows read by a snapshot.", "table"),
 		unmatched:    counters("outbox_relay_unmatched_rows_total", "Rows that match no rule of their table.", "table"),
 		poison:       counters("outbox_relay_poison_total", "Records that can never be published.", "reason"),

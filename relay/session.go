@@ -72,10 +72,11 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	s := &session{
 		o: &r.o, log: r.log, metrics: r.metrics, pausing: &r.pausing, halts: &r.halts, lost: r.lost,
 		tracker: tracker, progress: newProgress(tracker),
-		poison:      &poisonHandler{o: &r.o, metrics: r.metrics, skips: newRowSkips(c.Skips), failed: func(_, _, _ string) {}},
+		poison:      &poisonHandler{o: &r.o, metrics: r.metrics, skips: newRowSkips(c.Skips)},
 		saved:       &savedState{file: c.BinlogFile, pos: c.BinlogPosition, server: c.SourceUUID, last: c.Last},
 		interrupted: make(chan error, 1),
 	}
+	s.poison.failed = func(_, _, _ string) {}
 	s.ended, s.setEnded = context.WithCancelCause(context.Background())
 	s.saver = &saver{
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, history: r.history,

@@ -172,11 +172,11 @@ func briefly(f func()) {
 	}
 }
 
-// watchInterval is how often readiness is looked at for the log.
+// watchInterval is how often watch reads the status.
 const watchInterval = 500 * time.Millisecond
 
-// watch logs when the relay becomes ready, and when it is not for a new cause, until ctx ends. A halt has its own line, and a relay that
-// starts says nothing.
+// watch feeds the watchdog and logs changes of readiness, until ctx ends. Starting is not logged, and a halt has its
+// own line.
 func (r *Relay) watch(ctx context.Context) {
 	t := time.NewTicker(watchInterval)
 	defer t.Stop()

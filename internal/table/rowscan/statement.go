@@ -16,7 +16,7 @@ import (
 
 // from is the FROM of all statements.
 func (p *Plan) from() string {
-	out := " FROM " + sqlname.QuoteTable(p.table)
+	out := " FROM " + sqlname.QuoteTable(p.Name())
 	if p.index != "" {
 		out += " FORCE INDEX (" + sqlname.Quote(p.index) + ")"
 	}
