@@ -148,6 +148,7 @@ func ACLs(o Options, group string) []ACL {
 // patterned returns the ACL for topics whose names come from rows. It covers all names with the template's prefix.
 func patterned(template string) ACL {
 	prefix, _, _ := strings.Cut(template, "{")
+	prefix, _, _ = strings.Cut(prefix, "$") // Debezium's ${routedByValue} or $1; no topic's name has a dollar sign
 	a := writing(prefix)
 	a.Prefixed = prefix != ""
 	if prefix == "" {

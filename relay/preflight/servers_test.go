@@ -94,3 +94,13 @@ func TestACLCommandsKeepNamesAsOneWord(t *testing.T) {
 		t.Errorf("got %s, want it to end in %s", got, want)
 	}
 }
+
+func TestPrefixedACLCoversTheTopicsOfEachPreset(t *testing.T) {
+	t.Parallel()
+	for _, preset := range []string{"", "debezium"} {
+		acls := preflight.ACLs(options(t, router.Rule{Table: "shop.outbox", Preset: preset}), "")
+		if len(acls) == 0 || acls[0].Name != "outbox.event." || !acls[0].Prefixed {
+			t.Errorf("preset %q: got %+v, want the prefix outbox.event.", preset, acls)
+		}
+	}
+}
