@@ -1,19 +1,15 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"strings"
-	"syscall"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
-	"outbox-relay/config"
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/preflight"
@@ -30,25 +26,19 @@ func (a *cli) checkCommand() *cobra.Command {
 States: ok, warning (works, but something is at risk), failed (a run would not deliver), unknown (could not be checked).
 Exit codes: 0 nothing failed, 1 something failed, 64 usage, 78 configuration.`,
 		Args: noArgs,
-		RunE: func(*cobra.Command, []string) error {
-			cfg, err := a.load()
-			if err != nil {
-				return err
-			}
-			return a.check(cfg, source, asJSON)
-		},
+		RunE: func(*cobra.Command, []string) error { return a.check(source, asJSON) },
 	}
 	c.Flags().BoolVar(&asJSON, "json", false, "print the report as JSON")
 	sourceFlag(c, &source, "all if not given")
 	return c
 }
 
-func (a *cli) check(cfg *config.Config, source string, asJSON bool) error {
-	asked, err := chosen(cfg, source)
+func (a *cli) check(source string, asJSON bool) error {
+	cfg, asked, err := a.loadSources(source)
 	if err != nil {
 		return err
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	ctx, stop := interruptible()
 	defer stop()
 	var reports []checkReport
 	failed := false
@@ -69,7 +59,7 @@ func (a *cli) check(cfg *config.Config, source string, asJSON bool) error {
 		if len(cfg.Sources) > 0 {
 			fmt.Fprintf(a.out, "%s\n\n", one.Name)
 		}
-		if err := printReport(a.out, report, isTerminal(a.out)); err != nil {
+		if err := printReport(a.out, report, isTerminal(a.out) && os.Getenv("NO_COLOR") == ""); err != nil {
 			return err
 		}
 	}
@@ -141,10 +131,9 @@ func printReport(w io.Writer, r *preflight.Report, coloured bool) error {
 
 func oneLine(s string) string { return quote.Terminal(strings.ReplaceAll(s, "\n", "; ")) }
 
-// isTerminal reports whether w is a terminal and NO_COLOR is unset.
 func isTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
-	if !ok || os.Getenv("NO_COLOR") != "" {
+	if !ok {
 		return false
 	}
 	info, err := f.Stat()

@@ -67,10 +67,8 @@ Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is nam
 // firstTerminal returns nil if all outputs go to files or pipes, where users' data must not end up.
 func firstTerminal(outputs ...io.Writer) io.Writer {
 	for _, w := range outputs {
-		if f, ok := w.(*os.File); ok {
-			if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
-				return w
-			}
+		if isTerminal(w) {
+			return w
 		}
 	}
 	return nil
