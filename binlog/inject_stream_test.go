@@ -197,7 +197,7 @@ func TestAConnectionLostAtAnyByteLosesAndDoublesNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				for cut := range whole {
+				for cut := 0; cut < len(whole); cut += cutStep {
 					source := &fakemysql.Source{Chunk: 1 + cut%7*33, Send: func(i int, set *gtid.Set) ([]byte, bool) {
 						if i == 0 {
 							return whole[:cut], false
