@@ -274,6 +274,7 @@ func (r *handoverRun) disturb(ctx context.Context, f handoverFault, onStandby bo
 	other := r.other(victim)
 	begin := make(chan time.Time, 1)
 	took := make(chan time.Duration, 1)
+	var leased time.Duration // read after took is closed or has a value
 	looking, stop := context.WithCancel(ctx)
 	go func() { // ends with stop
 		defer close(took)
@@ -285,6 +286,9 @@ func (r *handoverRun) disturb(ctx context.Context, f handoverFault, onStandby bo
 		}
 		for pause(looking, 10*time.Millisecond) == nil {
 			st, err := r.crew.at(other, false).Status(looking)
+			if err == nil && st.LeaseHeld && leased == 0 {
+				leased = time.Since(from)
+			}
 			if err == nil && st.LastAckedAt.After(from) {
 				took <- st.LastAckedAt.Sub(from)
 				return
@@ -302,6 +306,7 @@ func (r *handoverRun) disturb(ctx context.Context, f handoverFault, onStandby bo
 	if d, ok := <-took; ok && !onStandby {
 		x.Takeover, x.Took = true, d
 	}
+	x.Leased = leased
 	if err != nil {
 		return x, err
 	}

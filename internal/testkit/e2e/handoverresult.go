@@ -38,6 +38,8 @@ type Disturbance struct {
 	// Takeover tells whether the other relay published meanwhile, Took how long after the fault its first row was acknowledged.
 	Takeover bool
 	Took     time.Duration
+	// Leased is how long after the fault the other relay was first seen with the lease, or 0.
+	Leased time.Duration
 	// Healed is how long after the end of the fault both were whole, and all was published and saved.
 	Healed time.Duration
 	// Sessions that began: 1 for a change of roles, and 1 for each transaction that was Lost: under exactly-once one that comes back from a freeze asks
@@ -51,13 +53,22 @@ func (x Disturbance) String() string {
 		of = "standby"
 	}
 	if x.Takeover {
-		took = fmt.Sprintf(", the other published after %.2f s", x.Took.Seconds())
+		took = fmt.Sprintf(", the other had the lease after %.2f s and published after %.2f s",
+			x.Leased.Seconds(), x.Took.Seconds())
 	}
 	return fmt.Sprintf("%s of the %s for %.1f s%s, %d new sessions (%d since a transaction was lost), whole %.1f s later", x.Fault, of, x.Lasted.Seconds(), took, x.Sessions, x.Lost, x.Healed.Seconds())
 }
 
-// killTakeover is what half of the hand-overs after a kill must stay below.
-const killTakeover = 5 * time.Second
+// leaseExpiry is the earliest that the lease of a silent relay expires: its 10 s less the 2 s between pings. A kill
+// closes the connection, so the standby must get the lease sooner.
+const leaseExpiry = 8 * time.Second
+
+// killTakeover bounds the median time from a kill to the standby's first row. It is a speed target, so it applies only
+// to runs with at least enoughKills.
+const (
+	killTakeover = 5 * time.Second
+	enoughKills  = 5
+)
 
 // longOverlap is how long both may believe in the activity lock: one learns that its connection is gone a moment after the server does.
 const longOverlap = time.Second
@@ -81,8 +92,11 @@ func (r *HandoverResult) Err() error {
 		if x.Sessions-x.Lost > allowed || x.Lost > 1 {
 			errs = append(errs, fmt.Errorf("round %d: %v", i+1, x))
 		}
+		if x.Fault == "kill" && !x.OnStandby && x.Leased >= leaseExpiry {
+			errs = append(errs, fmt.Errorf("round %d: the standby got the lease only %v after the kill", i+1, x.Leased))
+		}
 	}
-	if kills := r.took("kill"); len(kills) > 0 && kills[len(kills)/2] >= killTakeover {
+	if kills := r.took("kill"); len(kills) >= enoughKills && kills[len(kills)/2] >= killTakeover {
 		errs = append(errs, fmt.Errorf("half of the %d hand-overs after a kill took %v or longer", len(kills), kills[len(kills)/2]))
 	}
 	if err := errors.Join(errs...); err != nil {
