@@ -9,15 +9,14 @@ import (
 
 // A row passes through the whole program without an allocation of its own, also where the parts of the program meet: what each of them needs is per
 // batch, request, save and second.
+// It runs alone, because the traffic of other tests on the shared server would count too.
 func TestTheProgramAllocatesNothingForARow(t *testing.T) {
-	t.Parallel()
 	const rows = 100_000
 	for _, c := range []struct {
 		name        string
 		exactlyOnce bool
 	}{{"at-least-once", false}, {"exactly-once", true}} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
 			s := site(t, e2e.SiteOptions{ExactlyOnce: c.exactlyOnce})
 			r := start(t, s, e2e.RelayOptions{})
 			waitMarked(t, s, r)
