@@ -196,7 +196,8 @@ func writeCharsets(t *testing.T, names []string, byID map[uint16]string) {
 	for i, name := range names {
 		fmt.Fprintf(&s, "%d: %q,\n", i, name)
 	}
-	s.WriteString("}\n\n// collationCharsets holds the charset of a collation id, 0 for ids that are not in use.\nvar collationCharsets = []uint8{")
+	s.WriteString("}\n\n// collationCharsets holds the charset of a collation id, 0 for ids that are not in use.\n" +
+		"var collationCharsets = []uint8{")
 	last := uint16(0)
 	for id := range byID {
 		last = max(last, id)
