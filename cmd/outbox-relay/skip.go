@@ -43,12 +43,7 @@ Exit codes: 0 the skip is stored, 1 refused or not stored yet, 64 usage, 78 conf
 		Example: `  outbox-relay skip 3e11fa47-71ca-11e1-9e33-c80aa9429562:23#1
   outbox-relay skip 3e11fa47-71ca-11e1-9e33-c80aa9429562:23#1 --dead-letter
   outbox-relay skip 3e11fa47-71ca-11e1-9e33-c80aa9429562:24-90 --source shard1`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 1 || args[0] == "" {
-				return usageError{errors.New("skip takes one argument: the position that the halt names")}
-			}
-			return nil
-		},
+		Args: oneArg("skip takes one argument: the position that the halt names"),
 		RunE: func(_ *cobra.Command, args []string) error { return a.skip(args[0], f) },
 	}
 	c.Flags().BoolVar(&f.deadLetter, "dead-letter", false, "send the row to poison.topic instead of dropping it")
@@ -62,11 +57,7 @@ func (a *cli) skip(position string, f skipFlags) error {
 	if sink := app.Sink(f.sink); sink != app.SinkKafka && sink != app.SinkStdout {
 		return usageError{fmt.Errorf("--sink is kafka or stdout, not %q", f.sink)}
 	}
-	cfg, err := a.load()
-	if err != nil {
-		return err
-	}
-	candidates, err := chosen(cfg, f.source)
+	cfg, candidates, err := a.loadSources(f.source)
 	if err != nil {
 		return err
 	}
