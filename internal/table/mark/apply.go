@@ -68,7 +68,11 @@ func (w *writer) applyStepwise(ctx context.Context, t *Table, b *batch, group []
 	}
 	action := t.Policy.Action
 	err := StepOver(group, func(rows []*row) error { return write(action, rows...) }, func(r *row, err error) error {
-		if errorCode(err) == mysql.ER_WARN_ALLOWED_PACKET_OVERFLOWED {
+		switch errorCode(err) {
+		case codeCannotConvert:
+			r = withoutConverted(t, b, r)
+			err = write(action, r)
+		case mysql.ER_WARN_ALLOWED_PACKET_OVERFLOWED:
 			if r, err = w.withoutUnprintable(ctx, t, b, r); err == nil {
 				err = write(action, r)
 			}
@@ -86,6 +90,17 @@ func (w *writer) applyStepwise(ctx context.Context, t *Table, b *batch, group []
 		return nil
 	})
 	return changed, err
+}
+
+// withoutConverted returns a copy of r without the checksums of the columns that are converted to UTF-8.
+func withoutConverted(t *Table, b *batch, r *row) *row {
+	out := &row{Key: r.Key, Sums: slices.Clone(r.Sums), Failure: r.Failure}
+	for _, c := range t.stable {
+		if i := slices.Index(b.Columns, summedColumn{c.Name, textForm(c)}); i >= 0 && summed(c) != quoted(c) {
+			out.Sums[i] = sumUnknown
+		}
+	}
+	return out
 }
 
 // withoutUnprintable returns a copy of r without the checksums of values whose text exceeds max_allowed_packet.

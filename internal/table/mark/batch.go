@@ -154,14 +154,15 @@ func (b *batch) groups() (groups [][]*row) {
 // weighted sum of the columns' checksums, because the server handles integers much faster than text.
 func (b *batch) unchanged(t *Table, group []*row) string {
 	var terms []string
-	totals := make([]int64, len(group))
+	totals, weight := make([]int64, len(group)), int64(1)
 	for _, c := range t.stable {
 		i := slices.Index(b.Columns, summedColumn{c.Name, textForm(c)})
 		if i < 0 || b.Columns[i].Form == "" || group[0].Sums[i] == sumUnknown {
 			continue
 		}
-		// Weights differ, so that swapped values show. They stay below 2^19, so that 4,096 terms fit into a BIGINT.
-		weight := int64(i+1) * 324_031 % (1 << 19)
+		// Weights differ, so that swapped values show. They are powers modulo a prime, because multiples would add up
+		// to each other and let changes cancel out. They stay below 2^19, so that 4,096 terms fit into a BIGINT.
+		weight = weight * 324_032 % (1<<19 - 1)
 		// The shift is unsigned, like CRC32. With a literal, the server would compute in DECIMAL.
 		terms = append(terms, fmt.Sprintf("IFNULL(CRC32(%s), 1 << 32) * %d", summed(c), weight))
 		for n, r := range group {
@@ -186,10 +187,11 @@ func total(terms []string) string {
 	return "(" + total(terms[:len(terms)/2]) + " + " + total(terms[len(terms)/2:]) + ")"
 }
 
-// summed is printed without a conversion that would change nothing.
+// summed is printed without a conversion that would change nothing. An ENUM needs one, because its Collation is always
+// UTF-8, whatever the column stores. So does ascii, in which MySQL 5.7 and MariaDB store any byte.
 func summed(c *event.Column) string {
-	charset := value.Charset(c.Collation)
-	if textForm(c) != "text" || charset == "ascii" || strings.HasPrefix(charset, "utf8") {
+	isUTF8 := c.Type != event.ColumnEnum && strings.HasPrefix(value.Charset(c.Collation), "utf8")
+	if textForm(c) != "text" || isUTF8 {
 		return quoted(c)
 	}
 	return printed(c)

@@ -8,10 +8,13 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 )
 
+// codeCannotConvert is MariaDB's error for a write that converts a character which has no equivalent in Unicode.
+const codeCannotConvert = 1977
+
 // Errors with the general SQLSTATE that a row's values cause.
 var rowErrors = []uint16{
 	mysql.WARN_DATA_TRUNCATED, mysql.ER_TRUNCATED_WRONG_VALUE_FOR_FIELD, mysql.ER_NO_PARTITION_FOR_GIVEN_VALUE,
-	mysql.ER_WARN_ALLOWED_PACKET_OVERFLOWED, mysql.ER_SIGNAL_EXCEPTION,
+	mysql.ER_WARN_ALLOWED_PACKET_OVERFLOWED, mysql.ER_SIGNAL_EXCEPTION, codeCannotConvert,
 	3008, // a foreign key cascades too deep
 	3819, // a CHECK constraint
 }
