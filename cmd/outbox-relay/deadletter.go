@@ -136,6 +136,9 @@ func (d *deadLetters) each(do func(context.Context, deadLetterQueue) error) erro
 			}
 			q, err := app.OpenDeadLetters(ctx, one, topic)
 			if err == nil {
+				for _, warning := range q.Warnings() {
+					fmt.Fprintln(d.err, "warning:", quote.Terminal(warning))
+				}
 				err = do(ctx, deadLetterQueue{q, one, topic, d.discardLine(one.Name, topic)})
 				q.Close()
 			}
@@ -295,8 +298,8 @@ func (d *deadLetters) markRedriven(ctx context.Context, q deadLetterQueue) {
 	}
 	if marked.Unproven > 0 {
 		fmt.Fprintf(d.err, "warning: %d rows stay failed: their dead letters are before the offset of group %s, "+
-			"but an older release or another tool moved it, or Kafka truncated the topic; look for each row's record "+
-			"in its topic, insert the missing rows again, then delete the failed rows\n",
+			"but an older release or another tool moved it, or Kafka has removed dead letters; look for each row's "+
+			"record in its topic, insert the missing rows again, then delete the failed rows\n",
 			marked.Unproven, quote.Terminal(app.RedriveGroup(q.cfg)))
 	}
 }

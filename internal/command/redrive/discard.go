@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"hash/crc32"
 	"maps"
 	"slices"
 
@@ -21,21 +20,9 @@ type discards struct {
 	UnpublishableBefore int64 `json:"unpublishable_before,omitempty"`
 	// Offsets are the others.
 	Offsets []int64 `json:"discarded,omitempty"`
-	// CompleteFrom is the offset from which every publishable dead letter that the group has passed was published or is
-	// listed here. Kafka's tools erase the note when they move the offset, so nothing is known of those before it.
-	CompleteFrom int64 `json:"complete_from"`
-	// Last is the checksum of the last message that redrive or discard has passed. CompleteFrom holds only while that
-	// is the last one before the offset. Otherwise the offset was moved, or Kafka has truncated the partition.
-	Last uint32 `json:"last,omitempty"`
-}
-
-// checksum tells a message from another at the same offset. The headers of a dead letter include its value's hash.
-func checksum(message kafka.Letter) uint32 {
-	text := fmt.Appendf(nil, "%d %d %q", message.Offset, message.Time.UnixMilli(), message.Record.Key)
-	for _, h := range message.Record.Headers {
-		text = fmt.Appendf(text, " %q %q", h.Key, h.Value)
-	}
-	return max(crc32.ChecksumIEEE(text), 1) // 0 means none
+	// The receipts are stored with the offset and the discards in one commit.
+	Published receipt `json:"published_receipt,omitzero"`
+	Discarded receipt `json:"discarded_receipt,omitzero"`
 }
 
 func (d discards) contains(e *Entry) bool {
@@ -49,48 +36,41 @@ func (q *Queue) loadDiscards(ctx context.Context) error {
 		return err
 	}
 	q.discards = map[int32]discards{}
-	last, err := q.lastPassed(ctx)
-	if err != nil {
-		return err
-	}
 	for partition, place := range places {
 		var d discards
 		if err := json.Unmarshal([]byte(cmp.Or(place.Note, "{}")), &d); err != nil {
 			return fmt.Errorf("consumer group %s has unreadable metadata for topic %s, partition %d: %w; "+
 				"only outbox-relay may use this group", Group(q.o.Relay), q.o.Topic, partition, err)
 		}
-		if d.Last == 0 || d.Last != last[partition] {
-			d.CompleteFrom = max(place.Offset, 0)
-		}
 		q.discards[partition] = d
 	}
 	return nil
 }
 
-// lastPassed returns, by partition, the checksum of the last message before the group's offset.
-func (q *Queue) lastPassed(ctx context.Context) (map[int32]uint32, error) {
-	last := map[int32]uint32{}
-	err := q.topic.Read(ctx, kafka.Reading{All: true}, func(message kafka.Letter) error {
-		if message.Done {
-			last[message.Partition] = checksum(message)
-		}
-		return nil
-	})
-	return last, err
-}
-
-// advance commits the offset after a message that Redrive has passed.
-func (q *Queue) advance(partition int32, last seenMessage) error {
-	d, offset := q.discards[partition], last.offset+1
-	d.Last = last.checksum
+// advance commits the offset after messages that Redrive has passed, with a receipt for those that Kafka acknowledged.
+func (q *Queue) advance(partition int32, passed []seenMessage) error {
+	d, offset := q.discards[partition], passed[len(passed)-1].offset+1
+	acked := slices.DeleteFunc(slices.Clone(passed), func(m seenMessage) bool { return !m.sent })
+	for _, m := range acked {
+		d.Published.add(m.offset, m.digest)
+	}
+	q.discards[partition] = d
 	note, err := json.Marshal(d)
 	if err != nil {
 		return err
 	}
 	if len(note) > maxNote { // an older release has filled it
-		return q.topic.Done(partition, offset)
+		err = q.topic.Done(partition, offset)
+	} else {
+		err = q.topic.Annotate(partition, offset, string(note))
 	}
-	return q.topic.Annotate(partition, offset, string(note))
+	if err != nil {
+		return err
+	}
+	for _, m := range acked {
+		q.acked[m.digest] = ackedNow
+	}
+	return nil
 }
 
 // Selection says which dead letters to discard.
@@ -116,7 +96,10 @@ func (p *partitionPlan) add(message kafka.Letter, e *Entry) {
 	pending := e != nil && e.State == Pending
 	p.pendingAhead = p.pendingAhead || pending && !message.Done
 	if !p.pendingAhead { // passing a discarded dead letter releases its parked key
-		p.offset, p.discards.Last = message.Offset+1, checksum(message)
+		p.offset = message.Offset + 1
+	}
+	if e != nil && e.State == Discarded {
+		p.discards.Discarded.add(message.Offset, digestOf(message))
 	}
 	switch {
 	case e == nil, e.State == Published:
@@ -182,7 +165,7 @@ func (q *Queue) plan(ctx context.Context, s Selection) (map[int32]*partitionPlan
 		}
 	}
 	for partition, p := range plans {
-		p.discards.CompleteFrom = min(q.discards[partition].CompleteFrom, p.offset)
+		p.discards.Published = q.discards[partition].Published
 		note, err := json.Marshal(p.discards)
 		if err != nil {
 			return nil, err

@@ -96,20 +96,24 @@ type Queue struct {
 	discards   map[int32]discards // by partition
 	disconnect func()
 
-	firstRedriven map[int32]int64 // by partition: the offset of the first dead letter that Redrive has sent
+	acked   map[digest]ack
+	altered []int32 // partitions whose receipt does not fit, although none of its dead letters has expired
 }
 
 // Open connects and reads the stored state. Connections outlive ctx by a few seconds, so that progress can be saved.
 func Open(ctx context.Context, o Options) (*Queue, error) {
 	connected, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(2*stopTimeout, cancel) })
-	q := &Queue{o: o, firstRedriven: map[int32]int64{}, disconnect: func() { stop(); cancel() }}
+	q := &Queue{o: o, acked: map[digest]ack{}, disconnect: func() { stop(); cancel() }}
 	var err error
 	if q.topic, err = kafka.OpenLetters(connected, o.Kafka, o.Topic, Group(o.Relay)); err != nil {
 		q.disconnect()
 		return nil, err
 	}
-	if err := q.loadDiscards(ctx); err != nil {
+	if err = q.loadDiscards(ctx); err == nil {
+		err = q.checkReceipts(ctx)
+	}
+	if err != nil {
 		q.Close()
 		return nil, err
 	}

@@ -139,6 +139,9 @@ func TestStatesFollowAModelUnderRandomCommands(t *testing.T) {
 		if got := f.states(); got != want {
 			t.Fatalf("step %d: the states are %s, want %s", step, got, want)
 		}
+		if warnings := f.open().Warnings(); len(warnings) > 0 {
+			t.Fatalf("step %d: %q", step, warnings)
+		}
 	}
 	var got, published []string
 	for at, state := range want {

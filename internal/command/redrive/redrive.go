@@ -52,8 +52,9 @@ func (e *RejectedError) Unwrap() error { return e.Err }
 
 // seenMessage is what advance needs of a message.
 type seenMessage struct {
-	offset   int64
-	checksum uint32
+	offset int64
+	digest digest
+	sent   bool // it is in flight until Kafka acknowledges it
 }
 
 // redriver is one run of Redrive. It has messages of one partition in flight, so offsets serve as sequence numbers.
@@ -179,7 +180,7 @@ func (r *redriver) publish(ctx context.Context, message kafka.Letter) error {
 	}
 	r.mu.Unlock()
 	if !message.Done {
-		r.unsaved = append(r.unsaved, seenMessage{message.Offset, checksum(message)})
+		r.unsaved = append(r.unsaved, seenMessage{message.Offset, digestOf(message), pending && rec != nil})
 	}
 	if !pending {
 		return nil
@@ -191,9 +192,6 @@ func (r *redriver) publish(ctx context.Context, message kafka.Letter) error {
 	}
 	if err := r.q.frame(ctx, e, rec); err != nil {
 		return err
-	}
-	if _, ok := r.q.firstRedriven[message.Partition]; !ok {
-		r.q.firstRedriven[message.Partition] = message.Offset
 	}
 	defer r.limitWait().Stop()
 	err := r.sink.Publish(ctx, rec, uint64(message.Offset))
@@ -252,9 +250,9 @@ func (r *redriver) save() error {
 	if n == 0 {
 		return nil
 	}
-	last := r.unsaved[n-1]
+	passed := r.unsaved[:n]
 	r.unsaved = r.unsaved[n:]
-	return r.q.advance(r.partition, last)
+	return r.q.advance(r.partition, passed)
 }
 
 // catchUp publishes dead letters until no more arrive. The relay sees the closing mark and holds back records of parked

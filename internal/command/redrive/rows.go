@@ -39,7 +39,7 @@ type Marked struct {
 	Unmatched int
 	// Ambiguous rows have no id and stay failed: an equal record was published, but perhaps for another row.
 	Ambiguous int
-	// Unproven rows stay failed: the group's offset is after their dead letters, but redrive may not have put it there.
+	// Unproven rows stay failed: the group's offset is after their dead letters, but no receipt covers them.
 	Unproven int
 }
 
@@ -128,11 +128,10 @@ func (q *Queue) letters(ctx context.Context) (letters, error) {
 		if e == nil {
 			return nil
 		}
-		first, redriven := q.firstRedriven[message.Partition]
 		l := letter{position: e.Position, table: strings.ToLower(e.Table), timestamp: e.Timestamp}
 		l.passed = e.State == Published
-		l.published = l.passed && message.Offset >= q.discards[message.Partition].CompleteFrom
-		l.fresh = l.published && redriven && message.Offset >= first
+		acked := q.acked[digestOf(message)]
+		l.published, l.fresh = acked != notAcked, acked == ackedNow
 		if rec != nil {
 			l.headers, l.names = headersOf(rec), headerNames(rec)
 		}

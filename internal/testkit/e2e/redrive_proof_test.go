@@ -77,6 +77,7 @@ func TestRedriveDeletesNoRowWhenTheMetadataOutlivesItsOffset(t *testing.T) {
 		s.exec("INSERT INTO o (k, v) VALUES ('b', REPEAT('2', 5000))")
 		s.await(redrivenStatuses, "FAILED")
 		s.commitOffset(1, metadata)
+		expectCommand(t, s.relay, 0, "does not fit what redrive has stored", "dead-letter", "list")
 		s.redrive(0, "1 rows stay failed")
 		s.expect(redrivenIDs, "1")
 	})

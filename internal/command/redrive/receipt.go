@@ -1,0 +1,117 @@
+package redrive
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"outbox-relay/relay/kafka"
+)
+
+// digest identifies a message by its place and its content. Another message at the same offset has another digest.
+type digest uint64
+
+func digestOf(message kafka.Letter) digest {
+	rec := message.Record
+	text := fmt.Appendf(nil, "%d %d %d %q %s",
+		message.Partition, message.Offset, message.Time.UnixMilli(), rec.Key, hashOf(rec.Value))
+	for _, h := range rec.Headers {
+		text = fmt.Appendf(text, " %q %q", h.Key, h.Value)
+	}
+	sum := sha256.Sum256(text)
+	return digest(binary.BigEndian.Uint64(sum[:]))
+}
+
+// ack says when Kafka acknowledged the record of a dead letter. A row is finished on no other evidence.
+type ack uint8
+
+const (
+	notAcked     ack = iota
+	ackedEarlier     // a receipt proves it
+	ackedNow         // to this Queue
+)
+
+// receipt stands for the dead letters of one partition that Kafka has acknowledged, or that were discarded. Offsets
+// only suggest which those are, because other messages can take them. The digests must give the same sum.
+type receipt struct {
+	From int64  `json:"from"` // the offset of the first
+	Sum  digest `json:"sum"`  // the XOR of their digests; 0 if there are none
+}
+
+func (r *receipt) add(offset int64, d digest) {
+	if r.Sum == 0 {
+		r.From = offset
+	}
+	r.Sum ^= d
+}
+
+// audit compares a receipt with the messages that the topic has now.
+type audit struct {
+	receipt  receipt
+	digests  []digest
+	sum      digest
+	retained bool // retention has not reached the receipt's first dead letter
+}
+
+func (a *audit) add(message kafka.Letter, claimed bool) {
+	if a.receipt.Sum == 0 {
+		return
+	}
+	a.retained = a.retained || message.Offset <= a.receipt.From
+	if claimed && message.Offset >= a.receipt.From {
+		d := digestOf(message)
+		a.digests, a.sum = append(a.digests, d), a.sum^d
+	}
+}
+
+func (a *audit) fits() bool { return a.sum == a.receipt.Sum }
+
+// checkReceipts finds the dead letters that earlier runs have published, and drops the receipts that do not fit.
+func (q *Queue) checkReceipts(ctx context.Context) error {
+	published, discarded := map[int32]*audit{}, map[int32]*audit{}
+	for p, d := range q.discards {
+		published[p], discarded[p] = &audit{receipt: d.Published}, &audit{receipt: d.Discarded}
+	}
+	err := q.topic.Read(ctx, kafka.Reading{All: true}, func(message kafka.Letter) error {
+		if p := message.Partition; published[p] != nil {
+			e, _ := q.classify(message)
+			published[p].add(message, e != nil && e.State == Published)
+			discarded[p].add(message, e != nil && e.State == Discarded)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	for p, d := range q.discards {
+		if published[p].fits() {
+			for _, one := range published[p].digests {
+				q.acked[one] = ackedEarlier
+			}
+		} else {
+			d.Published = receipt{}
+		}
+		if !discarded[p].fits() {
+			d.Discarded = receipt{}
+		}
+		q.discards[p] = d
+		if published[p].retained && !published[p].fits() || discarded[p].retained && !discarded[p].fits() {
+			q.altered = append(q.altered, p)
+		}
+	}
+	return nil
+}
+
+// Warnings names the partitions in which the states of the dead letters may be wrong.
+func (q *Queue) Warnings() (warnings []string) {
+	for _, p := range slices.Sorted(slices.Values(q.altered)) {
+		warnings = append(warnings, fmt.Sprintf("partition %d of topic %s does not fit what redrive has stored: "+
+			"an older release or another tool moved the offset of group %s, or Kafka truncated or compacted the "+
+			`topic; "dead-letter list --all" may show dead letters as published or discarded that are not; `+
+			"look for their records in their topics, and insert the missing rows again",
+			p, q.o.Topic, Group(q.o.Relay)))
+	}
+	return warnings
+}
