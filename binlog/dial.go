@@ -164,7 +164,7 @@ func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*C
 		}
 		return nc, nc.SetDeadline(deadline)
 	}
-	configure := func(lc *client.Conn) error {
+	var configure client.Option = func(lc *client.Conn) error {
 		lc.SetAttributes(map[string]string{"program_name": l.Program})
 		if cfg != nil {
 			lc.SetTLSConfig(cfg)
