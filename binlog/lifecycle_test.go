@@ -277,6 +277,52 @@ func TestADamagedByteIsReadAgain(t *testing.T) {
 	}
 }
 
+// markedFlipper is a connection that changes the byte at a distance before a marker, once.
+type markedFlipper struct {
+	net.Conn
+	marker  string
+	before  int
+	flipped *atomic.Bool
+}
+
+func (f markedFlipper) Read(p []byte) (int, error) {
+	n, err := f.Conn.Read(p)
+	if i := strings.Index(string(p[:n]), f.marker); i >= f.before && !f.flipped.Swap(true) {
+		p[i-f.before] ^= 0x10
+	}
+	return n, err
+}
+
+// These events are used before their checksum is verified: a large one, and one that looks like a format description.
+func TestADamagedEventHeadDoesNotHalt(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		statement string
+		before    int
+	}{
+		"table id of a large event": {"INSERT INTO f(v) VALUES (CONCAT(DATABASE(), '!', REPEAT('x', 2000000)))", 21},
+		"type of an update":         {"UPDATE f SET v = CONCAT(DATABASE(), '!') WHERE id = 1", 42},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var flipped atomic.Bool
+			b := newBench(t, sandbox.SharedMySQL(t), func(o *binlog.Options) {
+				o.Login.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+					var d net.Dialer
+					conn, err := d.DialContext(ctx, network, address)
+					return markedFlipper{conn, o.Tables[0].Schema + "!", c.before, &flipped}, err
+				}
+			})
+			b.exec("INSERT INTO o(aggregate_id) VALUES ('first')")
+			equal(t, b.rows(1), "1 first NULL") // only the dump reads from here on
+			for n := 2; !flipped.Load(); n++ {  // a read can end between the byte and the marker
+				b.exec("REPLACE INTO f VALUES (1, NULL)", c.statement, "INSERT INTO o(aggregate_id) VALUES ('next')")
+				equal(t, b.rows(1), fmt.Sprintf("%d next NULL", n))
+			}
+		})
+	}
+}
+
 func TestTaggedTransactionsAndLargeNumbers(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})

@@ -157,7 +157,9 @@ func (p *packets) next(ev *raw) error {
 		if len(whole) < headerSize+5 {
 			return fmt.Errorf("%w: format description of %d bytes", errCorrupt, len(whole))
 		}
-		p.crc = whole[len(whole)-5] == 1
+		if binary.LittleEndian.Uint16(whole[headerSize:]) == 4 { // the binlog version; otherwise the type may be damaged
+			p.crc = whole[len(whole)-5] == 1
+		}
 	} else if !p.crc {
 		ev.Body = whole[headerSize:]
 		return nil

@@ -1,6 +1,7 @@
 package binlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -28,10 +29,22 @@ func (r *Reader) read() (*Transaction, error) {
 		}
 		r.dump.advance(&ev.Header)
 		tx, err := r.handle(ev)
-		if tx != nil || err != nil {
-			return tx, err
+		if err != nil {
+			return nil, r.unlessDamaged(err)
+		}
+		if tx != nil {
+			return tx, nil
 		}
 	}
+}
+
+// unlessDamaged returns the error that an event caused, unless that is a halt for a large event whose checksum turns
+// out to be wrong. Such an event is read again.
+func (r *Reader) unlessDamaged(err error) error {
+	if _, halts := errors.AsType[*SourceError](err); halts && r.dump.pk.big.left > 0 {
+		return cmp.Or(r.dump.pk.big.Skip(), err)
+	}
+	return err
 }
 
 // handle processes one event of the stream or of a payload. It returns a step for a heartbeat, and for the end of a
