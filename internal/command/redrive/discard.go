@@ -54,23 +54,26 @@ func (q *Queue) advance(partition int32, passed []seenMessage) error {
 	for _, m := range acked {
 		d.Published.add(m.offset, m.digest)
 	}
-	q.discards[partition] = d
-	note, err := json.Marshal(d)
-	if err != nil {
-		return err
-	}
-	if len(note) > maxNote { // an older release has filled it
-		err = q.topic.Done(partition, offset)
-	} else {
-		err = q.topic.Annotate(partition, offset, string(note))
-	}
-	if err != nil {
+	if err := q.store(partition, offset, d); err != nil {
 		return err
 	}
 	for _, m := range acked {
 		q.acked[m.digest] = ackedNow
 	}
 	return nil
+}
+
+// store commits the state of a partition.
+func (q *Queue) store(partition int32, offset int64, d discards) error {
+	q.discards[partition] = d
+	note, err := json.Marshal(d)
+	if err != nil {
+		return err
+	}
+	if len(note) > maxNote { // an older release has filled it
+		return q.topic.Done(partition, offset)
+	}
+	return q.topic.Annotate(partition, offset, string(note))
 }
 
 // Selection says which dead letters to discard.

@@ -1,6 +1,7 @@
 package redrive
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -38,6 +39,8 @@ const (
 type receipt struct {
 	From int64  `json:"from"` // the offset of the first
 	Sum  digest `json:"sum"`  // the XOR of their digests; 0 if there are none
+	// The published dead letters before this offset have finished their rows, and prove nothing about later rows.
+	Spent int64 `json:"spent,omitempty"`
 }
 
 func (r *receipt) add(offset int64, d digest) {
@@ -99,6 +102,37 @@ func (q *Queue) checkReceipts(ctx context.Context) error {
 		q.discards[p] = d
 		if published[p].retained && !published[p].fits() || discarded[p].retained && !discarded[p].fits() {
 			q.altered = append(q.altered, p)
+		}
+	}
+	return nil
+}
+
+// spend stores how far the published dead letters have been matched to their rows. It stops at one that has not,
+// because the relay may have yet to mark its row as failed.
+func (q *Queue) spend(ctx context.Context, all letters, matched map[string]bool) error {
+	unspent := map[int32][]letter{}
+	for _, equal := range all {
+		for _, l := range equal {
+			if l.published && !l.spent {
+				unspent[l.at.Partition] = append(unspent[l.at.Partition], l)
+			}
+		}
+	}
+	places, err := q.topic.Places(ctx)
+	if err != nil {
+		return err
+	}
+	for p, own := range unspent {
+		slices.SortFunc(own, func(a, b letter) int { return cmp.Compare(a.at.Offset, b.at.Offset) })
+		if i := slices.IndexFunc(own, func(l letter) bool { return !matched[l.position] }); i >= 0 {
+			own = own[:i]
+		}
+		if place, ok := places[p]; ok && len(own) > 0 {
+			d := q.discards[p]
+			d.Published.Spent = own[len(own)-1].at.Offset + 1
+			if err := q.store(p, place.Offset, d); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

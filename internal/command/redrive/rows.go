@@ -66,9 +66,11 @@ func idOf(rec *router.Record) string {
 
 // letter is what matching needs of a dead letter.
 type letter struct {
+	at               Location
 	position, table  string
 	published, fresh bool  // fresh: by this Queue
 	passed           bool  // by the group's offset, which alone does not prove that it was published
+	spent            bool  // it has finished its row
 	anonymous        bool  // nothing in it identifies its row
 	timestamp        int64 // the rejected one, else -1: the topic may have replaced that of the dead letter itself
 	headers          headerSet
@@ -128,8 +130,9 @@ func (q *Queue) letters(ctx context.Context) (letters, error) {
 		if e == nil {
 			return nil
 		}
-		l := letter{position: e.Position, table: strings.ToLower(e.Table), timestamp: e.Timestamp}
+		l := letter{at: e.Location, position: e.Position, table: strings.ToLower(e.Table), timestamp: e.Timestamp}
 		l.passed = e.State == Published
+		l.spent = message.Offset < q.discards[message.Partition].Published.Spent
 		acked := q.acked[digestOf(message)]
 		l.published, l.fresh = acked != notAcked, acked == ackedNow
 		if rec != nil {
@@ -186,7 +189,7 @@ func pair(equal []letter, rows []candidate, matched map[string]bool) (proven []m
 	for _, group := range groups {
 		var own []letter
 		for _, l := range equal {
-			spent := l.anonymous && (!l.fresh || matched[l.position])
+			spent := l.spent || l.anonymous && (!l.fresh || matched[l.position])
 			if l.published && !spent && group[0].fits(l) {
 				own = append(own, l)
 			}
@@ -252,6 +255,9 @@ func (q *Queue) markRows(ctx context.Context, o Outbox, matched map[string]bool)
 	}
 	result.Unmatched = len(unmatched)
 	result.Rows, err = o.Rows.Finish(ctx, proven)
+	if err == nil && len(proven) > 0 && result.Rows == len(proven) {
+		err = q.spend(ctx, all, matched)
+	}
 	return result, err
 }
 
