@@ -421,7 +421,8 @@ func unsuitableServers(s *site) {
 	}
 }
 
-// insertBefore puts an event before the row event that holds the word.
+// insertBefore puts an event before the row event that holds the word. The cases share a server, so no other one may
+// write that word.
 func insertBefore(word string, made func(model []byte) []byte) func(*binlog.Options) {
 	return editor(func(_ net.Conn, e []byte) [][]byte {
 		if eventType(e) == typeWriteRows && bytes.Contains(e, []byte(word)) {
@@ -433,10 +434,11 @@ func insertBefore(word string, made func(model []byte) []byte) func(*binlog.Opti
 
 func incident(s *site) {
 	s.exec(outboxTable)
-	s.begin(nil, insertBefore("behind", func(model []byte) []byte {
+	s.begin(nil, insertBefore("incident", func(model []byte) []byte {
 		return newEvent(model, typeIncident, append([]byte{1, 0, 11}, "LOST EVENTS"...))
 	}))
-	s.exec("INSERT INTO o(aggregate_id, payload) VALUES ('a', '1')", "INSERT INTO o(aggregate_id, payload) VALUES ('behind', '2')")
+	s.exec("INSERT INTO o(aggregate_id, payload) VALUES ('a', '1')",
+		"INSERT INTO o(aggregate_id, payload) VALUES ('incident', '2')")
 	s.wantStop("incident", "lost events: incident 1 (LOST EVENTS)", "(transaction ")
 	s.equal(s.got, []string{"a 1"})
 }
@@ -445,15 +447,16 @@ func unknownEvents(s *site) {
 	s.exec(outboxTable)
 	const unknown, ignorable = 200, 0x80
 	flags := uint16(ignorable)
-	s.begin(nil, insertBefore("behind", func(model []byte) []byte {
+	s.begin(nil, insertBefore("the future", func(model []byte) []byte {
 		e := newEvent(slices.Clone(model), unknown, []byte("of the future"))
 		binary.LittleEndian.PutUint16(e[17:], flags)
 		return e
 	}))
-	s.exec("INSERT INTO o(aggregate_id, payload) VALUES ('behind', '1')")
-	s.wantRecords("behind 1")
+	s.exec("INSERT INTO o(aggregate_id, payload) VALUES ('the future', '1')")
+	s.wantRecords("the future 1")
 	flags = 0
-	s.exec("INSERT INTO o(aggregate_id, payload) VALUES ('a', '2')", "INSERT INTO o(aggregate_id, payload) VALUES ('behind', '3')")
+	s.exec("INSERT INTO o(aggregate_id, payload) VALUES ('a', '2')",
+		"INSERT INTO o(aggregate_id, payload) VALUES ('the future', '3')")
 	s.wantStop("unknown_event", "unknown type 200", "(transaction ", "use a relay that knows this server version")
 	s.equal(s.got, []string{"a 2"})
 }

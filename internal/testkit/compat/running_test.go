@@ -100,7 +100,11 @@ func TestMarkingPollingAndVerify(t *testing.T) {
 				})
 				s.insert(`('a', 'Placed', '{}')`)
 				s.awaitMarked()
-				for _, series := range []string{"outbox_relay_marked_rows_total{", "outbox_relay_pending_rows{"} {
+				measuredLater := []string{"outbox_relay_marked_rows_total{", "outbox_relay_pending_rows{"}
+				if mode == "binlog" {
+					measuredLater = append(measuredLater, "outbox_relay_binlog_retention_seconds{")
+				}
+				for _, series := range measuredLater {
 					sandbox.Eventually(t, series, func() bool { return strings.Contains(metrics(), series) })
 				}
 				for line := range strings.Lines(metrics()) {
