@@ -34,9 +34,8 @@ export GOFLAGS     := -trimpath $(shell $(GO) env GOFLAGS)
 demo test test-long test-full test-deploy test-relays compat race lint fuzz letters orders scenarios order-kills \
   bench-orders: export GOFLAGS := -pgo=off $(GOFLAGS)
 
-# Most tests wait for servers and timeouts, so two processors can serve four of each package. "make lint" runs go vet.
-PARALLEL  ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n > 4 ? n : 4)))
-GOTEST    = $(GO) test -p 2 -parallel $(PARALLEL) -vet=off -timeout 60m $(TESTFLAGS)
+# "make lint" runs go vet.
+GOTEST    = $(GO) test -p 2 -vet=off -timeout 60m $(TESTFLAGS)
 PACKAGES  = $$($(GO) list -e ./... | grep -vE '/(testkit/compat|testkit/deploytest|examples/orders)$$')
 E2E       = $(GO) test ./internal/testkit/e2e -count=1 -timeout 1h -v
 SELECT    = "$(CURDIR)/.ci/select-tests"
