@@ -140,7 +140,7 @@ func TestPoisonRecordsThatFillTheWindowStayWithinIt(t *testing.T) {
 			h.awaitPoison(time.Minute)
 			h.drain(time.Minute)
 		} else {
-			h.awaitAcked(n, time.Minute)
+			h.awaitAcked(n, 5*time.Minute) // each record takes a round trip, which is slow under the race detector
 		}
 		look()
 		if used := most.Load(); used > window*3/2 {
