@@ -11,6 +11,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 )
@@ -57,7 +58,7 @@ func newControl(p *Publisher) *control {
 }
 
 // notify wakes the goroutine. It does not block.
-func (c *control) notify() { signal(c.wake) }
+func (c *control) notify() { async.Notify(c.wake) }
 
 // scheduleRefresh requests a topic's metadata after delay, at most once per refreshGap.
 func (p *Publisher) scheduleRefresh(t *topic, delay time.Duration) {

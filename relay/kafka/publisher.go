@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/router"
 )
@@ -352,15 +353,7 @@ func (p *Publisher) wakePublish() {
 	if free < p.o.Window/8 && p.inFlight() {
 		return
 	}
-	signal(p.room)
-}
-
-// signal wakes the receiver of a channel with capacity 1. It does not block.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	async.Notify(p.room)
 }
 
 // inFlight reports whether a response that frees memory is expected soon. Partitions that wait for replicas do not

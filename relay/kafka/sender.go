@@ -11,6 +11,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay/kafka/produce"
 )
@@ -112,7 +113,7 @@ func (p *Publisher) senderOf(n *node, aside bool) *sender {
 }
 
 // notify wakes the sender. It does not block.
-func (s *sender) notify() { signal(s.wake) }
+func (s *sender) notify() { async.Notify(s.wake) }
 
 // run sends what is ready until ctx ends or the sender is retired.
 func (s *sender) run(ctx context.Context) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/kafka/txn"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/router"
 )
@@ -257,7 +258,7 @@ func (t *transaction) abortOnStop() {
 	_, _ = t.coordinator.Abort(ctx) // otherwise the next instance or the timeout aborts it
 }
 
-func (t *transaction) notify() { signal(t.wake) }
+func (t *transaction) notify() { async.Notify(t.wake) }
 
 // run takes a producer epoch and then adds partitions until ctx ends or the transaction is lost.
 func (t *transaction) run(ctx context.Context) {
@@ -461,7 +462,7 @@ func (t *transaction) signalDue() {
 		return
 	}
 	t.signaled = true
-	signal(t.due)
+	async.Notify(t.due)
 }
 
 // uncommitted counts the records that are acknowledged but not committed.
