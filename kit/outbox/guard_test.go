@@ -82,6 +82,7 @@ func TestWritesAroundAnImplicitCommitAreKept(t *testing.T) {
 	db.SetMaxOpenConns(1)
 	kittest.Exec(t, db, "CREATE PROCEDURE legacy() BEGIN START TRANSACTION; UPDATE counters SET n = 1; COMMIT; END")
 	for _, statement := range []string{
+		"DO 1", // the same caller need not run DDL every time
 		"CREATE TABLE tenant (id INT PRIMARY KEY)", "CREATE TABLE IF NOT EXISTS tenant (id INT PRIMARY KEY)",
 		"ALTER TABLE tenant ADD n INT", "TRUNCATE tenant", "DROP TABLE tenant", "CALL legacy()",
 	} {
