@@ -161,12 +161,17 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	}
 	l.keepStalled(c)
 	l.planTopicSkip(c)
-	r.history.losses.loaded(c.Losses)
 	l.token = c.FencingToken + 1
 	s, err := newSession(r, l.store, c, term)
 	if err != nil {
 		return nil, err
 	}
+	for _, found := range c.Losses { // a skip, a purge or a command may have added it while no audit ran
+		if wider := s.withUnaudited(found); wider.From.Before(found.From) {
+			c.Losses = c.Losses.Add(wider, wider.To)
+		}
+	}
+	r.history.losses.loaded(c.Losses)
 	s.known, s.gap = l.known, l.gap
 	if err := s.saver.save(ctx); err != nil {
 		return nil, err

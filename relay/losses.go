@@ -113,10 +113,26 @@ func (s *lossState) lists() (open, stored loss.List) {
 
 // lost records a possible loss. Every checkpoint that is built afterwards holds it. Safe for concurrent use.
 func (r *Relay) lost(l loss.Loss) {
+	if s := r.currentSession(); s != nil {
+		l = s.withUnaudited(l)
+	}
 	if changed, ok := r.history.losses.add(l); ok {
 		r.logLoss(changed)
 		r.saveSoon()
 	}
+}
+
+// withUnaudited widens a loss of binlogs to the rows that the audit has not read back. Those were in the same binlogs,
+// so the audit can no longer notice that Kafka has lost them.
+func (s *session) withUnaudited(l loss.Loss) loss.Loss {
+	if s.auditor == nil || l.Reason != loss.Purged && l.Reason != loss.BinlogReset && l.Reason != loss.OtherServer {
+		return l
+	}
+	audit := s.auditor.Status()
+	if through := cmp.Or(audit.Through, audit.Since); !through.IsZero() && through.Before(l.From) {
+		l.From = through
+	}
+	return l
 }
 
 func (r *Relay) logLoss(l loss.Loss) {

@@ -2,9 +2,11 @@ package relay_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"outbox-relay/binlog"
@@ -64,6 +66,45 @@ func TestAPossibleLossLastsUntilItIsDismissed(t *testing.T) {
 		g.wantLosses()
 		g.mustStop()
 	})
+}
+
+// laggingAuditor has read back the rows up to a time.
+type laggingAuditor struct {
+	idleAuditor
+
+	through time.Time
+}
+
+func (a laggingAuditor) Status() relay.AuditStatus { return relay.AuditStatus{Through: a.through} }
+
+func TestALossOfBinlogsCoversTheRowsThatTheAuditHadNotReadBack(t *testing.T) {
+	audited, read := time.Unix(800, 0), time.Unix(900, 0)
+	for reason, want := range map[loss.Reason]time.Time{
+		loss.Purged: audited, loss.BinlogReset: audited, loss.OtherServer: audited, loss.Skipped: read,
+	} {
+		for _, byPolicy := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				g := newRig(t)
+				g.options.NewAuditor = func(json.RawMessage, relay.AuditHooks) relay.Auditor {
+					return laggingAuditor{through: audited}
+				}
+				g.start()
+				after(interval)
+				if l := (loss.Loss{Reason: reason, From: read}); byPolicy {
+					g.sink.hooks.Lost(l) // the source has the same hook
+				} else {
+					g.source.fails(&binlog.SourceError{Reason: binlog.ReasonDiverged, Lost: set(t, uuid+":10"), Unread: &l})
+					after(2 * interval)
+					g.skip(g.relay.Status().Halt.Position, false)
+				}
+				after(interval)
+				if from := g.wantLosses(reason)[0].From; !from.Equal(want) {
+					t.Errorf("%s, by policy %t: the loss begins at %v, want %v", reason, byPolicy, from, want)
+				}
+				g.mustStop()
+			})
+		}
+	}
 }
 
 func TestAPurgeDuringItsSnapshotStartsAnotherOnlyForNewerTransactions(t *testing.T) {

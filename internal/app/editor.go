@@ -180,10 +180,14 @@ func MovedCheckpoint(
 		FencingToken: old.FencingToken + 1, // an instance that was frozen during a save must not undo this
 	}
 	if !old.Polling && !old.GTIDSet.ContainsSet(to) {
-		c.Losses = c.Losses.Add(loss.Loss{
+		l := loss.Loss{
 			Reason: loss.Skipped, From: old.Last.CommitTime(),
 			Detail: "checkpoint set moved the position past unread transactions",
-		}, c.Time)
+		}
+		if !old.GTIDSet.IsEmpty() && gtid.Minus(old.GTIDSet, to).Equal(old.GTIDSet) {
+			l.Reason, l.Detail = loss.OtherServer, "checkpoint set chose a position that shares nothing with the last one"
+		}
+		c.Losses = c.Losses.Add(l, c.Time)
 	}
 	if old.Snapshot.Reading() { // its remaining rows are in no binlog
 		c.Snapshot = old.Snapshot
