@@ -136,8 +136,9 @@ test-long: need-servers ## Run the longer tests, which CI runs after "make test"
 	$(GOTEST) -exec '$(SELECT) long' $$($(SELECT) packages long)
 
 .PHONY: test-slow
-test-slow: need-servers ## Run the tests that are too slow for CI, and the longer ones under the race detector
+test-slow: need-servers ## Run the tests that are too slow for CI, and the others under the race detector
 	$(GOTEST) -count=1 -parallel 2 -exec '$(SELECT) slow' $$($(SELECT) packages slow)
+	$(MAKE) race
 	$(MAKE) race TIER=long
 
 .PHONY: test-full

@@ -80,7 +80,11 @@ func newFolder(kind string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	dir, err := os.MkdirTemp("", "outbox-relay-"+kind+"-*")
+	parent := ""
+	if kind == "mysql" || kind == "kafka" {
+		parent = os.Getenv("OUTBOX_RELAY_SANDBOX_DATA")
+	}
+	dir, err := os.MkdirTemp(parent, "outbox-relay-"+kind+"-*")
 	if err != nil {
 		return "", err
 	}
