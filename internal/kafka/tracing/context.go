@@ -61,10 +61,11 @@ func digits(text []byte) (or byte) {
 
 // header returns the last value of a header, or of its CloudEvents form.
 func header(headers []router.Header, name string) []byte {
+	const prefix = "ce_"
 	for i := len(headers) - 1; i >= 0; i-- {
 		key := headers[i].Key
-		if len(key) > len(name) {
-			key = strings.TrimPrefix(key, "ce_")
+		if len(key) == len(prefix)+len(name) && key[:len(prefix)] == prefix {
+			key = key[len(prefix):]
 		}
 		if len(key) == len(name) && (key == name || strings.EqualFold(key, name)) {
 			return trim(headers[i].Value)
@@ -137,6 +138,26 @@ func columnParent(text []byte) []byte {
 		return p
 	}
 	return trim(text)
+}
+
+// plainlyUnsampled reports whether a column's bytes show an unsampled trace before they are decoded. Most rows are
+// unsampled, so it knows the usual forms: just the value, and Java properties as Java writes them.
+func plainlyUnsampled(raw []byte) bool {
+	const key = "traceparent="
+	if len(raw) == traceparentSize {
+		return classify(raw) == unsampled
+	}
+	for len(raw) >= len(key)+traceparentSize {
+		if string(raw[:len(key)]) == key {
+			return classify(raw[len(key):]) == unsampled
+		}
+		end := bytes.IndexByte(raw, '\n')
+		if end < 0 {
+			break
+		}
+		raw = raw[end+1:]
+	}
+	return false
 }
 
 // trim removes white space, and the quotes that a JSON header converter adds.

@@ -87,9 +87,7 @@ func (s *Sampler) columnText(row *binlog.Row) []byte {
 		return nil
 	}
 	if raw := row.Cells[s.column].Raw; len(raw) <= limit {
-		// Most rows are unsampled, and in Debezium's form that shows without decoding the text.
-		const key = "\ntraceparent="
-		if _, parent, found := bytes.Cut(raw, []byte(key)); found && classify(parent) == unsampled {
+		if plainlyUnsampled(raw) {
 			return nil
 		}
 		if text, err := s.values.Append(s.text[:0], &row.Table.Columns[s.column], raw); err == nil {

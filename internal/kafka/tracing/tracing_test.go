@@ -141,6 +141,10 @@ func TestWhichRowsGetASpan(t *testing.T) {
 		"zero span":            {"", h(strings.Replace(parent, spanID, strings.Repeat("0", 16), 1)), bad},
 		"bare column":          {parent, h(""), span},
 		"properties":           {"#Tue\r\ntracestate=a\\=1,b\\=2\r\ntraceparent = " + parent + "\r\n", nil, withState},
+		"unsampled value":      {"00" + ids + "00", nil, none},
+		"unsampled property":   {"#Tue\ntracestate=a\ntraceparent=00" + ids + "00\n", nil, none},
+		"sampled property":     {"#traceparent=00" + ids + "00\ntraceparent=" + parent, nil, span},
+		"cut property":         {"#Tue Jan 02\ntraceparent=" + parent[:54] + "\n", nil, bad},
 		"only a comment":       {"#traceparent=" + parent + "\n", nil, none},
 		"another propagator":   {"uber-trace-id=1\\:2\\:0\\:1\n", nil, none},
 		"JSON column": {
@@ -196,6 +200,8 @@ func BenchmarkUnsampled(b *testing.B) {
 	for name, c := range map[string][]string{
 		"header": {"", "id", "7", "traceparent", p, router.PositionHeader, "gtid#0"},
 		"column": {"#Tue Jan 02 03:04:05 UTC 2024\ntraceparent=" + p + "\n", "id", "7", router.PositionHeader, "gtid#0"},
+		"value":  {p, "id", "7", router.PositionHeader, "gtid#0"},
+		"json":   {`{"traceparent": "` + p + `"}`, "id", "7", router.PositionHeader, "gtid#0"},
 	} {
 		b.Run(name, func(b *testing.B) {
 			sampler := (&Tracer{settings: &Settings{column: defaultColumn}}).Sampler()
@@ -210,7 +216,7 @@ func BenchmarkUnsampled(b *testing.B) {
 func TestInstructionsOfAnUnsampledRow(t *testing.T) {
 	instructions.Check(t,
 		instructions.Bound{Benchmark: "BenchmarkUnsampled/header", Most: 220},
-		instructions.Bound{Benchmark: "BenchmarkUnsampled/column", Most: 600})
+		instructions.Bound{Benchmark: "BenchmarkUnsampled/column", Most: 360})
 }
 
 func TestAStructuredCloudEventGetsASpan(t *testing.T) {
