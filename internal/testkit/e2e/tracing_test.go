@@ -4,6 +4,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"math"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -215,61 +216,72 @@ func TestTheSpanOfADeadLetterFails(t *testing.T) {
 	}
 }
 
-// BenchmarkTracing drains each backlog with tracing off and on, once per iteration and in alternating order. The rows
-// come in transactions of 1,000, where a row is cheapest and tracing therefore weighs most.
+// BenchmarkTracing compares the relay's CPU time for the same backlog with tracing off and on. The rows come in
+// transactions of 1,000, where a row is cheapest and tracing therefore weighs most.
 func BenchmarkTracing(b *testing.B) {
-	endpoint := serveTraces(b, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	header := func(flags string) string { return "JSON_OBJECT('traceparent', " + traceparentSQL("n", flags) + ")" }
-	type backlog struct {
-		name, headers, column string
-		site                  *e2e.Site
-		off, on, ratios       []float64
+	properties := `CONCAT('#Tue Jan 02 03:04:05 UTC 2024\ntraceparent=', ` + traceparentSQL("n", "00") + `, '\n')`
+	for _, c := range []struct{ name, headers, column string }{
+		{"unsampled header", header("00"), "NULL"},
+		{"unsampled column", "NULL", properties},
+		{"1% sampled", "IF(n % 100 = 0, " + header("01") + ", " + header("00") + ")", "NULL"},
+	} {
+		b.Run(c.name, func(b *testing.B) { compareTracing(b, tracedBacklog(b, c.headers, c.column)) })
 	}
-	all := []*backlog{
-		{name: "unsampled header", headers: header("00"), column: "NULL"},
-		{name: "unsampled column", headers: "NULL",
-			column: `CONCAT('#Tue Jan 02 03:04:05 UTC 2024\ntraceparent=', ` + traceparentSQL("n", "00") + `, '\n')`},
-		{name: "1% sampled", headers: "IF(n % 100 = 0, " + header("01") + ", " + header("00") + ")", column: "NULL"},
-	}
-	for _, c := range all {
-		// A server each, so that no relay reads the other backlogs.
-		m := sandbox.RunMySQL(b, sandbox.MySQLOptions{})
-		s, err := e2e.NewSite(b.Context(), e2e.SiteOptions{MySQL: m, Kafka: sandbox.SharedKafka(b), Label: "tracing"})
-		noError(b, err)
-		b.Cleanup(func() { s.Close() })
-		addTraceColumns(b, s)
-		for first := 1; first <= *tracingRows; first += 1000 {
-			_, err := s.DB.ExecContext(b.Context(), fmt.Sprintf(`INSERT INTO orders_outbox
+}
+
+// tracedBacklog fills a site on a server of its own, so that its relays read no other rows. headers and column are SQL
+// expressions of the row's number n.
+func tracedBacklog(b *testing.B, headers, column string) *e2e.Site {
+	m := sandbox.RunMySQL(b, sandbox.MySQLOptions{})
+	s, err := e2e.NewSite(b.Context(), e2e.SiteOptions{MySQL: m, Kafka: sandbox.SharedKafka(b), Label: "tracing"})
+	noError(b, err)
+	b.Cleanup(func() { s.Close() })
+	addTraceColumns(b, s)
+	for first := 1; first <= *tracingRows; first += 1000 {
+		_, err := s.DB.ExecContext(b.Context(), fmt.Sprintf(`INSERT INTO orders_outbox
   (aggregate_type, aggregate_id, event_type, payload, idempotency_key, headers, tracingspancontext)
 WITH RECURSIVE numbers (n) AS (SELECT %d UNION ALL SELECT n + 1 FROM numbers WHERE n < %d)
 SELECT 'order', n %% 1000, 'Placed', JSON_OBJECT('n', n, 'text', REPEAT('x', 200)), n, %s, %s FROM numbers`,
-				first, min(first+999, *tracingRows), c.headers, c.column))
-			noError(b, err)
-		}
-		c.site = s
+			first, min(first+999, *tracingRows), headers, column))
+		noError(b, err)
 	}
-	drain := func(s *e2e.Site, on bool) float64 {
+	return s
+}
+
+// compareTracing drains the site's backlog four times in each round: off, on, on, off. That order cancels a steady
+// drift of the machine's speed, and the median of the rounds resists bursts of other work.
+func compareTracing(b *testing.B, s *e2e.Site) {
+	endpoint := serveTraces(b, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	drain := func(on bool) (microsPerRow float64) {
 		r, err := s.Start(b.Context(), e2e.RelayOptions{
 			RuleConfig: traceHeaders, Checkpoint: filepath.Join(b.TempDir(), "checkpoint"),
 			Args: []string{"--until-caught-up", "--set=tracing.endpoint=" + endpoint, fmt.Sprint("--set=tracing.enabled=", on)},
 		})
 		noError(b, err)
-		if code, err := r.WaitExit(b.Context()); code != 0 {
-			b.Fatalf("exit code %d: %v\n%s", code, err, r.LogTail(20))
+		if code, err := r.WaitExit(b.Context()); code != 0 || strings.Contains(r.Log(), "exporting spans") != on {
+			b.Fatalf("tracing %t, exit code %d: %v\n%s", on, code, err, r.LogTail(20))
 		}
 		return r.CPUTime().Seconds() * 1e6 / float64(*tracingRows)
 	}
+	drain(true) // warms up the servers
+	var offs, ratios []float64
 	for b.Loop() {
-		for _, c := range all {
-			onFirst := len(c.ratios)%2 == 1
-			cpu := map[bool]float64{onFirst: drain(c.site, onFirst)}
-			cpu[!onFirst] = drain(c.site, !onFirst)
-			c.off, c.on, c.ratios = append(c.off, cpu[false]), append(c.on, cpu[true]), append(c.ratios, cpu[true]/cpu[false])
-		}
+		before, on, after := drain(false), drain(true)+drain(true), drain(false)
+		offs, ratios = append(offs, (before+after)/2), append(ratios, on/(before+after))
 	}
-	median := func(x []float64) float64 { return slices.Sorted(slices.Values(x))[len(x)/2] }
-	for _, c := range all {
-		b.Logf("%-17s off %.2f µs per row, on %.2f µs; median ratio %.3f×, from %.3f to %.3f",
-			c.name, median(c.off), median(c.on), median(c.ratios), slices.Min(c.ratios), slices.Max(c.ratios))
+	off, _, _ := medianInterval(offs)
+	ratio, low, high := medianInterval(ratios)
+	b.Logf("off %.2f µs per row; on %.3f×, 95%% interval %.3f to %.3f; rounds %.2f", off, ratio, low, high, ratios)
+}
+
+// medianInterval returns the median and the sign test's 95% confidence interval, which assumes no distribution.
+func medianInterval(values []float64) (median, low, high float64) {
+	x, n := slices.Sorted(slices.Values(values)), len(values)
+	median = (x[(n-1)/2] + x[n/2]) / 2
+	if n < 6 { // too few for any bound
+		return median, 0, math.Inf(1)
 	}
+	outside := int((float64(n) - 1.96*math.Sqrt(float64(n)) - 1) / 2) // on each side
+	return median, x[outside], x[n-1-outside]
 }
