@@ -35,6 +35,12 @@ type TopicSkip struct {
 	// Through holds the transactions that had been read, and LatestMicros is their latest commit time.
 	Through      *gtid.Set `json:"through"`
 	LatestMicros int64     `json:"latest_micros"`
+	// Listed is the part of Through in which a row was waiting only if it is at or after one of First. It may be nil.
+	Listed *gtid.Set `json:"listed,omitempty"`
+	// First has the positions of the first waiting rows by partition, of as many as Partitions says. Rows without a key
+	// follow the last partition, and -1 stands for all.
+	First      map[int32][]string `json:"first,omitempty"`
+	Partitions int32              `json:"partitions,omitempty"`
 	// Snapshot includes the topic's rows in the checkpoint's unfinished snapshot.
 	Snapshot bool `json:"snapshot,omitempty"`
 	// DeadLetter sends the rows to the dead-letter topic instead of dropping them.

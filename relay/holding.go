@@ -28,6 +28,8 @@ type Isolation struct {
 	DeadLetterTopics []string
 	// Encoder is a second Options.Encoder, for the records that waited for their schema.
 	Encoder Encoder
+	// Router is a second Options.Router, with which marking finds failed rows again. It may be nil.
+	Router *router.Router
 }
 
 // isolating is implemented by a Sink whose topics can stall one by one.
@@ -74,6 +76,7 @@ func (s *session) openHolding() {
 	sink, ok := s.sink.(isolating)
 	if ok {
 		s.stalls = sink.Isolator()
+		s.topicSkips.sink = s.stalls
 	}
 	o := s.o.Isolation
 	if !ok || o == nil || s.committer != nil {
@@ -398,7 +401,6 @@ func (h *holding) othersDone() bool {
 // close frees the spool once the session's goroutines have ended. h may be nil.
 func (h *holding) close() {
 	if h != nil {
-		h.tendOnce() // for a skip, which counts the rows
 		h.holder.Close()
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -46,11 +47,17 @@ func (s *session) prepareMarking(c *checkpoint.Checkpoint) error {
 	if o.OpenReader == nil { // a poller marks its rows itself
 		return nil
 	}
+	if i := s.o.Isolation; i != nil && i.Router != nil {
+		o.Evident, o.Fingerprint = s.evidentFailures, i.Rules
+		if build, ok := debug.ReadBuildInfo(); ok { // another version may reject other rows
+			o.Fingerprint += " " + build.Main.Version
+		}
+	}
 	marker, err := mark.New(o, c)
 	m := &marking{Marker: marker, s: s}
 	s.tasks = append(s.tasks, func(ctx context.Context) { marker.Run(ctx, s.mayMark) })
 	s.follower, s.saver.ledger, s.poison.failed, s.amendStats = m, marker, marker.Fail, append(s.amendStats, m.amend)
-	s.failures = marker
+	s.failures, s.poison.failedEvidently = marker, marker.FailEvidently
 	return err
 }
 

@@ -124,6 +124,8 @@ type poisonHandler struct {
 	skips   *rowSkips
 	// failed reports a skipped or dead-lettered row to whatever marks rows, before the row counts as acknowledged.
 	failed func(position, reason, message string)
+	// failedEvidently, if not nil, is called instead if the rules or a skip of a topic explain the failure.
+	failedEvidently func(position, reason, message string)
 	// skipped reports such a row to the audit, unless the rules or a dead letter explain its absence.
 	skipped func(position string)
 }
@@ -162,7 +164,11 @@ func (h *poisonHandler) apply(bad *Poison, rec *router.Record) (instead *router.
 		}
 		return instead, false
 	}
-	h.failed(bad.Position, bad.Reason, bad.Reason+bad.detail())
+	failed := h.failed
+	if h.failedEvidently != nil && bad.evident() {
+		failed = h.failedEvidently
+	}
+	failed(bad.Position, bad.Reason, bad.Reason+bad.detail())
 	if byOperator || !deadLettering && !bad.evident() {
 		h.skipped(bad.Position)
 	}

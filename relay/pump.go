@@ -201,17 +201,15 @@ func (p *pump) publish(ctx context.Context, micros int64) (enqueued bool, err er
 		}
 	}
 	p.table.rows.Inc()
-	meta := router.Meta{Position: p.from.name, CommitMicros: micros}
-	if p.row.Limit > 0 {
-		meta.Size, meta.Limit = int64(p.row.Size), p.row.Limit
-	}
+	meta := metaOf(&p.row, p.from.name, micros)
 	outcome, err := p.o.Router.Route(p.table.binding, p.row.Cells, meta, p.row.Number, &p.rec)
-	if p.rereading != nil && outcome != 0 && p.rereading.published(p.rec.Topic, err, p.from.name, p.row.Number) {
-		return false, nil
-	}
 	var skip *checkpoint.TopicSkip
+	var spared bool
 	if !p.skips.empty() {
-		skip = p.skips.find(p.rec.Topic, &p.from)
+		skip, spared = p.skips.find(&p.rec, &p.from, p.row.Number)
+	}
+	if p.rereading != nil && outcome != 0 && p.rereading.published(p.rec.Topic, err, spared, p.from.name, p.row.Number) {
+		return false, nil
 	}
 	if p.encoder != nil && outcome == router.Routed && skip == nil {
 		p.pulse.enter(phaseWaiting)
@@ -243,6 +241,14 @@ func (p *pump) publish(ctx context.Context, micros int64) (enqueued bool, err er
 	}
 	c.advance(&p.from, p.from.done+1)
 	return enqueued, nil
+}
+
+func metaOf(row *binlog.Row, name []byte, micros int64) router.Meta {
+	meta := router.Meta{Position: name, CommitMicros: micros}
+	if row.Limit > 0 {
+		meta.Size, meta.Limit = int64(row.Size), row.Limit
+	}
+	return meta
 }
 
 // enqueue passes the current record to the sink, or its dead letter if the sink rejects it. A record that is skipped

@@ -225,6 +225,7 @@ func (r *Relay) runSession(ctx context.Context, s *session) error {
 	if err := s.open(reg); err != nil {
 		return err
 	}
+	defer s.holding.close()
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	s.stop = stop

@@ -39,6 +39,21 @@ func (l *loader) keepStalled(c *checkpoint.Checkpoint) {
 	}
 }
 
+// rememberStall keeps a session from being ready until its position has passed the rows that were waiting in the
+// loaded checkpoint, which may be nil. Until it has read them, the sink knows of no stall.
+func (s *session) rememberStall(loaded *checkpoint.Checkpoint) {
+	if loaded == nil || loaded.Stalled == nil || len(loaded.Stalled.Waiting) == 0 {
+		return
+	}
+	stalled := loaded.Stalled
+	s.amendStats = append(s.amendStats, func(stats *SinkStats) {
+		p := s.held.Position()
+		if len(stats.Stalled) == 0 && !p.Set.ContainsSet(stalled.Through) && p.LastCommitMicros <= stalled.LatestMicros {
+			stats.Stalled = []string{"the rows that were waiting for stalled topics are not all published yet"}
+		}
+	})
+}
+
 // newRereading returns nil unless the session has rows to leave out.
 func newRereading(s *session) *rereading {
 	replay := s.held.Replay()
@@ -76,11 +91,12 @@ func (r *rereading) begin(tx *binlog.Transaction) *rereading {
 }
 
 // published reports whether a row of the current transaction is to be left out. topic and err are from its routing.
-func (r *rereading) published(topic string, err error, name []byte, row int) bool {
+// spared says that a skip of its topic has found it no longer waiting.
+func (r *rereading) published(topic string, err error, spared bool, name []byte, row int) bool {
 	if bad, ok := errors.AsType[*router.Poison](err); ok {
 		topic = validTopic(bad.Topic) // as rowTopic finds it in the dead letter
 	}
-	if r.replay.Published(r.id, topic) {
+	if r.replay.Published(r.id, topic) || spared && r.replay.Seen(r.id) {
 		r.rows++
 		return true
 	}

@@ -108,6 +108,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	})
 	s.pausing.loaded(c.Paused)
 	s.confirmed.Store(term)
+	s.rememberStall(r.history.last.Load())
 	s.prepareAudit(c)
 	return s, s.prepareMarking(c)
 }
@@ -172,7 +173,6 @@ func (s *session) run(ctx context.Context) error {
 		cancelEnqueue()
 		cancelWork()
 		wg.Wait()
-		s.holding.close()
 	}()
 	wg.Go(func() {
 		if err := s.sink.Run(work); err != nil && work.Err() == nil {

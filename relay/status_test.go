@@ -55,6 +55,30 @@ func TestLagDoesNotRestartWithAHaltedRelay(t *testing.T) {
 	})
 }
 
+func TestARelayThatRestartsDuringAStallIsNotReady(t *testing.T) {
+	for name, rules := range map[string]string{"the same rules": "ours", "other rules": "theirs"} {
+		t.Run(name, func(t *testing.T) {
+			scenario(t, func(t *testing.T, g *rig) {
+				g.options.Isolation = &relay.Isolation{Rules: "ours"}
+				g.place.stored = &checkpoint.Checkpoint{
+					Name: "orders", Tables: g.options.Tables, GTIDSet: set(t, uuid+":1-10"),
+					Stalled: &checkpoint.Stalled{
+						Through: set(t, uuid+":1-12"), LatestMicros: time.Now().UnixMicro(), Rules: rules,
+						Waiting: []checkpoint.WaitingTopics{{Topics: []string{"late"}}},
+					},
+				}
+				g.start()
+				g.wantCause(relay.CauseTopic, "waiting for stalled topics")
+				g.source.foreign(t, 11, false)
+				g.wantCause(relay.CauseTopic, "waiting for stalled topics")
+				g.source.foreign(t, 12, true)
+				g.wantCause("")
+				g.mustStop()
+			})
+		})
+	}
+}
+
 func TestALongColumnLookupIsNotReportedAsAnOutage(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
 		g.source.status.Store(&binlog.Status{LookingUpColumns: true, Address: "db1:3306", Since: time.Now()})

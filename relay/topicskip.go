@@ -155,7 +155,13 @@ func (s *session) takeTopicSkip(ctx context.Context, err error) error {
 	if !ok {
 		again = &restart{cause: errSkipRequested}
 	}
+	if s.holding != nil {
+		s.holding.tendOnce() // counts the rows
+	}
 	rows, refused := s.rowsToSkip(req.Topic)
+	if refused == nil && s.holding != nil && s.o.OpenPoller == nil {
+		refused = s.listWaiting(&req.TopicSkip, err)
+	}
 	if refused != nil {
 		req.finish(fmt.Errorf("nothing was skipped: %w", refused))
 		return again
@@ -169,17 +175,37 @@ func (s *session) takeTopicSkip(ctx context.Context, err error) error {
 	if id, err := gtid.Parse(s.pump.unfinished.GTID); err == nil {
 		req.unfinished = s.pump.unfinished.GTID
 		req.Through.Add(id)
+		addUnread(&req.TopicSkip, s.pump.unfinished)
 	}
+	req.Listed = req.Through
 	if s.held.Progress("").Position.Snapshot.Reading() { // it has been read to its end, and some rows wait
 		req.Snapshot = true
 	}
 	return again
 }
 
-// planTopicSkip adds the pending skip to the checkpoint that is about to be claimed.
+// listWaiting notes in a skip where the waiting rows begin, once the session has ended with the given error. The next
+// one leaves out the earlier rows, so the stored checkpoint must have their failures.
+func (s *session) listWaiting(skip *checkpoint.TopicSkip, ended error) error {
+	if ended != nil || !s.allowed() || s.lastSave() != nil {
+		return errors.New("the checkpoint could not be saved; see outbox-relay status, and run the command again")
+	}
+	skip.Partitions = s.waitingTopics()[skip.Topic].Count
+	err := s.holding.holder.Unpublished(skip.Topic, func(rec *router.Record) { addUnpublished(skip, s.stalls, rec) })
+	if err != nil {
+		return fmt.Errorf("%w; run the command again", err)
+	}
+	return nil
+}
+
+// planTopicSkip adds the pending skip to the checkpoint that is about to be claimed. It must follow keepStalled.
 func (l *loader) planTopicSkip(c *checkpoint.Checkpoint) {
+	c.TopicSkips = slices.Clone(c.TopicSkips)
 	if r := l.topicSkip; r.open() && r.Through != nil && !slices.ContainsFunc(c.TopicSkips, r.is) {
-		c.TopicSkips = append(slices.Clip(c.TopicSkips), r.TopicSkip)
+		c.TopicSkips = append(c.TopicSkips, r.TopicSkip)
+	}
+	for i := range c.TopicSkips {
+		widenSkip(&c.TopicSkips[i], c)
 	}
 }
 
@@ -200,41 +226,6 @@ func (l *loader) topicSkipStored(s *session) {
 	} else {
 		r.finish(nil)
 	}
-}
-
-// topicSkips are the skips of topics that a session applies. They do not change while it runs.
-type topicSkips struct {
-	stored []checkpoint.TopicSkip
-	polled *topicSkipRequest // applies to every row while it is open
-}
-
-func (s *topicSkips) empty() bool { return len(s.stored) == 0 && s.polled == nil }
-
-// find returns the skip that covers a row, or nil.
-func (s *topicSkips) find(topic string, from *origin) *checkpoint.TopicSkip {
-	if r := s.polled; r.open() && r.Topic == topic {
-		r.rows.Add(1)
-		return &r.TopicSkip
-	}
-	for i := range s.stored {
-		skip := &s.stored[i]
-		inBinlog := from.batch == nil && skip.Through.Contains(from.id) && from.readMicros <= skip.LatestMicros
-		if skip.Topic == topic && (inBinlog || from.batch != nil && skip.Snapshot) {
-			return skip
-		}
-	}
-	return nil
-}
-
-// after returns the skips that p has not passed.
-func (s *topicSkips) after(p checkpoint.Position) (out []checkpoint.TopicSkip) {
-	for _, skip := range s.stored {
-		skip.Snapshot = skip.Snapshot && p.Snapshot.Reading()
-		if skip.Snapshot || !p.Set.ContainsSet(skip.Through) && p.LastCommitMicros <= skip.LatestMicros {
-			out = append(out, skip)
-		}
-	}
-	return out
 }
 
 // skippedWithTopic is the cause of a Poison that a TopicSkip covers. It overrides the poison policy.

@@ -8,6 +8,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/relay"
+	"outbox-relay/router"
 )
 
 // Shares of limits.buffer for the rows of stalled topics: those that the spool cannot take, which come on top of it,
@@ -18,17 +19,18 @@ const (
 )
 
 func isolation(cfg *config.Config) *relay.Isolation {
+	second, _ := router.New(routes(cfg)) // the first has compiled
 	return &relay.Isolation{
 		Limits: hold.Limits{
 			Dir: spoolDir(cfg), Disk: int64(cfg.Limits.Spool) / 2,
 			Memory: share(cfg, overflowShare), Window: share(cfg, releaseShare),
 		},
-		Spool: int64(cfg.Limits.Spool), Rules: fingerprint(cfg), Encoder: Encoder(cfg),
+		Spool: int64(cfg.Limits.Spool), Rules: fingerprint(cfg), Encoder: Encoder(cfg), Router: second,
 		DeadLetterTopics: poisonTopics(cfg, func(config.Poison) bool { return true }),
 	}
 }
 
-// fingerprint changes with anything that decides a row's topic, or whether its failure is remembered.
+// fingerprint changes with anything that decides a row's topic or partition, or whether its failure is remembered.
 func fingerprint(cfg *config.Config) string {
 	o := routes(cfg)
 	for _, rule := range o.Rules {
@@ -36,6 +38,8 @@ func fingerprint(cfg *config.Config) string {
 			rule.Debezium.RunID = ""
 		}
 	}
-	b, _ := json.Marshal([]any{o.Rules, o.Reserved, int64(cfg.Limits.Row), writesRows(MarkRules(cfg)), cfg.Kafka.Delivery})
+	b, _ := json.Marshal([]any{
+		o.Rules, o.Reserved, int64(cfg.Limits.Row), writesRows(MarkRules(cfg)), cfg.Kafka.Delivery, cfg.Kafka.Partitioner,
+	})
 	return fmt.Sprintf("%.16x", sha256.Sum256(b))
 }

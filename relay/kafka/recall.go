@@ -32,6 +32,23 @@ func (i isolator) Stalls() (stalls []stall.Topic) {
 	return stalls
 }
 
+func (i isolator) Unacknowledged(visit func(*router.Record)) {
+	p := i.p
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, t := range p.topics {
+		var batches []*batch
+		for _, part := range t.parts {
+			batches = append(batches, part.queue...)
+		}
+		for _, b := range append(batches, t.unrouted...) {
+			for e := range b.entries() {
+				visit(e.record(t.name, p.origins[e.origin()]))
+			}
+		}
+	}
+}
+
 // waits reports whether a partition has records that a stall holds up.
 func (t *partition) waits() bool {
 	return len(t.queue) > 0 && t.halted == nil && (t.stall != "" || t.topic.stall != "")

@@ -100,6 +100,24 @@ func New(o Options) *Holder {
 // Close drops all records.
 func (h *Holder) Close() { h.spool.Close() }
 
+// Unpublished passes visit the records that are held for a topic, and all that are in the sink. It removes the former,
+// so only Close may follow. An error means that the spool cannot be read.
+func (h *Holder) Unpublished(name string, visit func(*router.Record)) error {
+	h.o.Sink.Unacknowledged(visit)
+	t := h.topics[name]
+	for i := 0; t != nil && i < len(t.lanes); i++ {
+		for q := &t.lanes[i].queue; q.Len() > 0; {
+			b, err := h.spool.First(q)
+			if err != nil {
+				return err
+			}
+			visit(decode(name, b).Record)
+			h.spool.Pop(q, len(b))
+		}
+	}
+	return nil
+}
+
 // Idle reports whether nothing is stalled or held.
 func (h *Holder) Idle() bool { return len(h.topics) == 0 && len(h.stalls) == 0 }
 
@@ -109,10 +127,11 @@ func (h *Holder) Holds(rec *router.Record) bool {
 		return false
 	}
 	t := h.topics[rec.Topic]
-	return t != nil && t.lanes[laneOf(h.o.Sink, rec, t.count)].closed()
+	return t != nil && t.lanes[Lane(h.o.Sink, rec, t.count)].closed()
 }
 
-func laneOf(sink stall.Sink, rec *router.Record, count int32) int32 {
+// Lane returns the lane of a record, for a topic with count partitions. Those without a key have one of their own.
+func Lane(sink stall.Sink, rec *router.Record, count int32) int32 {
 	if count <= 1 {
 		return 0
 	}
@@ -144,7 +163,7 @@ func (h *Holder) Hold(r Record, now time.Time) error {
 	if t == nil {
 		return ErrTopics
 	}
-	l := &t.lanes[laneOf(h.o.Sink, r.Record, t.count)]
+	l := &t.lanes[Lane(h.o.Sink, r.Record, t.count)]
 	return h.store(l, &l.queue, r, now, false)
 }
 
@@ -220,7 +239,7 @@ func (h *Holder) recall(s stall.Topic, now time.Time) {
 	keep := func(_ *router.Record, seq uint64) uint64 { return h.keep(s.Name, seq, now) }
 	fronts := map[*lane]*spool.Queue{}
 	for _, x := range h.o.Sink.Recall(s.Name, !h.spool.Exhausted(), keep) {
-		r, l := Record{Record: x.Record, Seq: x.Seq}, &t.lanes[laneOf(h.o.Sink, x.Record, t.count)]
+		r, l := Record{Record: x.Record, Seq: x.Seq}, &t.lanes[Lane(h.o.Sink, x.Record, t.count)]
 		if x.Refusal != nil {
 			r.Refusal = h.o.Describe(x.Refusal)
 		}

@@ -242,6 +242,16 @@ func (l *Ledger) Forget(lost *gtid.Set) {
 	}
 }
 
+// Position returns Progress.Position, apart from its Generation.
+func (l *Ledger) Position() checkpoint.Position {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.pins) > 0 {
+		return l.pins[0].position
+	}
+	return l.tracker.Position()
+}
+
 // Progress is what a checkpoint may say.
 type Progress struct {
 	// Position is before every unacknowledged record. Its Generation also counts the changes of Stalled.

@@ -123,6 +123,7 @@ func (m *model) failf(format string, args ...any) {
 
 func (m *model) restart() {
 	if m.holder != nil {
+		m.checkUnpublished()
 		m.holder.Close()
 	}
 	c, err := checkpoint.Unmarshal(m.stored, "m")
@@ -139,6 +140,19 @@ func (m *model) restart() {
 	for _, t := range m.topics {
 		for i := range t.parts {
 			t.parts[i].queue = nil
+		}
+	}
+}
+
+// checkUnpublished demands what a skip relies on: each row that was read is in the log, or is listed.
+func (m *model) checkUnpublished() {
+	listed := map[string]bool{}
+	for _, name := range m.names {
+		sandbox.Require(m.T, m.holder.Unpublished(name, func(rec *router.Record) { listed[string(rec.Value)] = true }))
+	}
+	for i, row := range m.rows[:m.next] {
+		if !row.delivered && !listed[strconv.Itoa(i)] {
+			m.failf("row %d of key %s is not listed as unpublished", row.number, row.key)
 		}
 	}
 }
@@ -372,6 +386,16 @@ func (m *model) Stalls() (stalls []stall.Topic) {
 		}
 	}
 	return stalls
+}
+
+func (m *model) Unacknowledged(visit func(*router.Record)) {
+	for _, t := range m.topics {
+		for _, p := range t.parts {
+			for _, r := range p.queue {
+				visit(r.Record)
+			}
+		}
+	}
 }
 
 func (m *model) Recall(name string, take bool, keep func(*router.Record, uint64) uint64) (out []stall.Record) {

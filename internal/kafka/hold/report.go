@@ -74,7 +74,7 @@ func (r *Report) Stalled() bool {
 // Holds is Holder.Holds at the time of the report.
 func (r *Report) Holds(rec *router.Record) bool {
 	t := r.Topics[rec.Topic]
-	return t.closed != nil && t.closed[laneOf(r.sink, rec, t.count)]
+	return t.closed != nil && t.closed[Lane(r.sink, rec, t.count)]
 }
 
 // HoldsSame reports whether Holds has the same results in both reports.

@@ -19,6 +19,9 @@ type Sink interface {
 	// stall ends, and so does a batch that may be in the log. keep gives each that stays a new sequence number, unless
 	// it is being sent; it must not call the Sink. Publish must not run meanwhile.
 	Recall(topic string, take bool, keep func(rec *router.Record, seq uint64) uint64) []Record
+	// Unacknowledged passes visit every record that it still has, also once it has stopped. visit must not call the
+	// Sink, except for PartitionOf.
+	Unacknowledged(visit func(*router.Record))
 	// PartitionOf returns a record's partition among n, or router.AnyPartition if any will do.
 	PartitionOf(rec *router.Record, n int32) int32
 }

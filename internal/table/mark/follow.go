@@ -35,11 +35,12 @@ type cursor struct {
 type follower struct {
 	*cursor
 
-	m      *Marker
-	closed bool // the span does not grow
-	writer *writer
-	router *router.Router // only tells ignored rows from the others
-	tables map[*event.Table]*followedTable
+	m       *Marker
+	closed  bool // the span does not grow
+	writer  *writer
+	router  *router.Router // only tells ignored rows from the others
+	tables  map[*event.Table]*followedTable
+	evident Classifier // nil before the first unlisted failure
 
 	read    *gtid.Set // done, plus the transactions whose rows are in batches
 	micros  int64     // commit time of the last transaction with rows
@@ -291,16 +292,29 @@ func (f *follower) transaction(ctx context.Context, tx *binlog.Transaction) erro
 		if ok, err := tx.NextRow(&f.row); !ok {
 			return err
 		}
-		f.m.mu.Lock()
-		failure, due := f.span.outcome(tx.GTID, f.row.Number)
-		f.m.mu.Unlock()
-		if !due {
-			continue
+		failure, due, err := f.outcome(tx)
+		if err == nil && due {
+			err = f.add(ctx, failure)
 		}
-		if err := f.add(ctx, failure); err != nil {
+		if err != nil {
 			return err
 		}
 	}
+}
+
+// outcome is span.outcome for the current row, including the failures that are not listed.
+func (f *follower) outcome(tx *binlog.Transaction) (failure string, due bool, err error) {
+	f.m.mu.Lock()
+	failure, due = f.span.outcome(tx.GTID, f.row.Number)
+	unlisted := due && failure == "" && f.span.Unlisted.has(tx.GTID)
+	if unlisted && f.evident == nil {
+		f.evident = f.m.o.Evident(f.span.Unlisted.Skips)
+	}
+	f.m.mu.Unlock()
+	if unlisted {
+		failure, err = f.evident(tx, &f.row)
+	}
+	return failure, due, err
 }
 
 // add puts the current row into a batch, unless its table has no action or no rule matches it.

@@ -45,6 +45,8 @@ type span struct {
 	Failed packed[map[string]string] `json:"failed,omitzero"`
 	// Excluded are transactions whose rows must be left alone, because their outcomes are unknown.
 	Excluded *gtid.Set `json:"excluded"`
+	// Unlisted is nil unless Failed leaves out evident failures.
+	Unlisted *unlisted `json:"unlisted,omitempty"`
 
 	overflow map[gtid.GTID]gtid.Range // the newest part of Excluded, for each GTID without its number
 }
@@ -84,6 +86,8 @@ func loadLedger(c *checkpoint.Checkpoint, selectors []selector) (*ledger, error)
 		s.dropFailures(func(id gtid.GTID, n int) bool {
 			return !s.covers(id, n) && (c.Stalled == nil || !c.Stalled.Through.Contains(id))
 		})
+		again := s.readAgain(c)
+		s.Excluded, s.Unlisted = gtid.Minus(s.Excluded, again), s.Unlisted.without(again)
 		if s.Published.ContainsSet(c.GTIDSet) && s.doneAt(c.GTIDSet) && reflect.DeepEqual(s.Selectors, selectors) {
 			s.Begun = nil
 			return l, nil
@@ -96,6 +100,20 @@ func loadLedger(c *checkpoint.Checkpoint, selectors []selector) (*ledger, error)
 		Selectors: selectors, Published: start, Marked: start, Columns: c.Columns, Before: c.Begun, Excluded: &gtid.Set{},
 	})
 	return l, nil
+}
+
+// readAgain returns the excluded transactions whose rows all get a new outcome after a start from c.
+func (s *span) readAgain(c *checkpoint.Checkpoint) *gtid.Set {
+	again := gtid.Minus(s.Excluded, s.Published)
+	if c.Stalled != nil {
+		again.Subtract(c.Stalled.Through)
+	}
+	for _, b := range c.Begun {
+		if id, err := gtid.Parse(b.GTID); err == nil {
+			again.Remove(id)
+		}
+	}
+	return again
 }
 
 func (l *ledger) open() *span { return l.Spans[len(l.Spans)-1] }
@@ -173,6 +191,7 @@ func (s *span) outcome(id gtid.GTID, n int) (failure string, due bool) {
 // advance moves Marked forward and drops what only the marked transactions needed.
 func (s *span) advance(marked *gtid.Set, columns json.RawMessage) {
 	s.Marked, s.Columns, s.Excluded = marked, columns, gtid.Minus(s.Excluded, marked)
+	s.Unlisted = s.Unlisted.without(marked)
 	s.dropFailures(func(id gtid.GTID, _ int) bool { return marked.Contains(id) })
 }
 

@@ -28,13 +28,18 @@ type Options struct {
 	Metrics    *Metrics
 	Logger     *slog.Logger
 	Audit      ReadBack // nil without the audit
+	// Evident returns what finds the failures of Marker.FailEvidently again, given the skips of their time. It may be
+	// nil. Fingerprint changes with everything else that they depend on.
+	Evident     func([]checkpoint.TopicSkip) Classifier
+	Fingerprint string
 }
 
 // Marker marks or deletes the rows that one session of a relay publishes, and those that earlier ones left. Its
 // methods are safe for concurrent use, and only Run and Drain block.
 type Marker struct {
 	o       *Options
-	servers json.RawMessage // for binlog.Options
+	servers json.RawMessage        // for binlog.Options
+	skips   []checkpoint.TopicSkip // that the session applies
 
 	following, selecting task
 	wakeFollower         chan struct{}
@@ -59,10 +64,16 @@ func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
 		return nil, err
 	}
 	m := &Marker{
-		o: o, servers: c.Servers, ledger: l, selected: selection{ready: l.Selected.value},
+		o: o, servers: c.Servers, skips: c.TopicSkips, ledger: l, selected: selection{ready: l.Selected.value},
 		following: task{o: o}, selecting: task{o: o},
 		wakeFollower: make(chan struct{}, 1), wakeSelected: make(chan struct{}, 1),
 	}
+	for _, s := range l.Spans {
+		if s.loadUnlisted(o.Fingerprint) {
+			m.abandon(reasonOverflow, "through", s.Published.String())
+		}
+	}
+	l.open().Unlisted.continueSkips(c)
 	if len(l.Spans) > maxSpans {
 		m.abandon(reasonOverflow, "through", l.Spans[0].Published.String())
 		l.Spans = l.Spans[1:]

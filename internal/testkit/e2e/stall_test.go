@@ -74,6 +74,19 @@ func (s markSite) createKind(kind string, partitions int) {
 	sandbox.Require(s.t, sandbox.SharedKafka(s.t).CreateTopic(testContext(s.t), s.Name+"."+kind, partitions, 0, nil))
 }
 
+func (s markSite) deleteKind(kind string) {
+	s.t.Helper()
+	admin, err := sandbox.SharedKafka(s.t).Admin()
+	sandbox.Require(s.t, err)
+	defer admin.Close()
+	sandbox.Require(s.t, admin.DeleteTopic(s.Name+"."+kind))
+	sandbox.Eventually(s.t, "the topic is gone", func() bool {
+		topics, err := admin.ListTopics()
+		_, found := topics[s.Name+"."+kind]
+		return err == nil && !found
+	})
+}
+
 // addLarge inserts rows of 20 kB, of three keys, in one transaction.
 func (s markSite) addLarge(kind string, rows int) {
 	s.t.Helper()
@@ -149,15 +162,7 @@ func TestRowsOfADeletedTopicWaitForItsSuccessor(t *testing.T) {
 	r := s.start("action: delete")
 	s.addLarge("gone", 3)
 	s.await("SELECT COUNT(*) FROM orders_outbox", "0")
-	admin, err := sandbox.SharedKafka(t).Admin()
-	sandbox.Require(t, err)
-	defer admin.Close()
-	sandbox.Require(t, admin.DeleteTopic(s.Name+".gone"))
-	sandbox.Eventually(t, "the topic is gone", func() bool {
-		topics, err := admin.ListTopics()
-		_, found := topics[s.Name+".gone"]
-		return err == nil && !found
-	})
+	s.deleteKind("gone")
 	s.deny() // the rows stay, for the comparison
 	s.addLarge("gone", 100)
 	s.add("order", "a")
@@ -280,6 +285,54 @@ func TestSkipTopicGivesUpOnlyTheWaitingRows(t *testing.T) {
 				t.Errorf("the topic has %v, want %s; checkpoint %+v", keys, want, checkpointOf(t, r))
 			}
 		})
+	}
+}
+
+func TestSkipTopicDoesNotFailAPublishedRow(t *testing.T) {
+	t.Parallel()
+	s := newMarkSite(t, e2e.SiteOptions{})
+	r := s.start("action: mark")
+	row := func(key string) string { return e2e.InsertStatement(e2e.Row{Kind: "gone", Key: key}) + "; " }
+	s.exec("BEGIN; " + row("a") + row("b") + row("c") + "COMMIT")
+	waitOthersStored(t, s.Site, r)
+	s.command(r, "pause")
+	s.createKind("gone", 1)
+	waitWaiting(t, s.Site, r, "gone", 2) // the first was in flight
+	s.awaitRecords(r, "gone", 1)
+	s.deleteKind("gone")
+	s.command(r, "resume")
+	waitStatus(t, r, "the topic is missing again", func(st relay.Status) bool {
+		return st.Stall != nil && st.Stall.Topics[0].SkipCommand != ""
+	})
+	s.command(r, "skip", "--topic", s.Name+".gone")
+	s.await("SELECT COUNT(*) FROM orders_outbox WHERE status = 'PENDING'", "0")
+	s.expect(rowStatuses, "a=PUBLISHED b=FAILED c=FAILED")
+}
+
+// More rows fail than the checkpoint can list, and none can be marked while the other topic stalls.
+func TestManySkippedRowsBehindAStallAreAllMarked(t *testing.T) {
+	t.Parallel()
+	s := newMarkSite(t, e2e.SiteOptions{Config: "poison: {policy: skip}"})
+	r := s.start("action: mark")
+	s.add("late", "first")
+	for range 6 {
+		s.fill(4, "CASE n % 20 WHEN 0 THEN 'order' WHEN 1 THEN '"+e2e.PoisonKind+"' ELSE 'typo' END")
+	}
+	waitWaiting(t, s.Site, r, "typo", 54000)
+	s.command(r, "skip", "--topic", s.Name+".typo")
+	s.add("typo", "after the skip")
+	s.add(e2e.PoisonKind, "poison")
+	waitOthersStored(t, s.Site, r)
+	r.Kill()
+
+	s.createKind("late", 1)
+	s.createKind("typo", 1)
+	s.start("action: mark")
+	s.add("order", "last")
+	s.await("SELECT status FROM orders_outbox ORDER BY id DESC LIMIT 1", "PUBLISHED")
+	s.expect(statusCounts, "3003 PUBLISHED,57001 FAILED")
+	if early := s.markedEarly([]string{"order", "late", "typo"}); early > 0 {
+		t.Errorf("%d marked rows are not in Kafka", early)
 	}
 }
 

@@ -155,14 +155,17 @@ func (s markSite) consumeKinds(kinds []string, receive func(m relaytest.Message,
 	}))
 }
 
-// longestRepeat returns the longest stretch of publishing that one producer has repeated.
+// longestRepeat returns the longest stretch of publishing by one producer that another has repeated. The time between
+// two producers does not count.
 func (s markSite) longestRepeat(kind string) (longest time.Duration) {
-	appended, repeats := map[string]int64{}, map[int64][]int64{}
+	type delivery struct{ producer, at int64 }
+	last, repeats := map[string]delivery{}, map[[2]int64][]int64{}
 	s.consumeKinds([]string{kind}, func(m relaytest.Message, id string) {
-		if at, ok := appended[id]; ok {
-			repeats[m.Producer] = append(repeats[m.Producer], at)
+		if before, ok := last[id]; ok {
+			producers := [2]int64{before.producer, m.Producer}
+			repeats[producers] = append(repeats[producers], before.at)
 		}
-		appended[id] = m.Appended
+		last[id] = delivery{m.Producer, m.Appended}
 	})
 	for _, times := range repeats {
 		longest = max(longest, time.Duration(slices.Max(times)-slices.Min(times))*time.Millisecond)
@@ -221,6 +224,7 @@ func benchStall(b *testing.B, missing int) {
 	for _, t := range st.Stall.Topics {
 		waiting += t.Rows
 	}
+	recovered := time.Now() // rows are released as soon as the first topic exists, or the broker leads
 	for i := range missing {
 		kinds = append(kinds, fmt.Sprint("late", i))
 		sandbox.Require(b, k.CreateTopic(ctx, s.Name+"."+kinds[len(kinds)-1], 1, 0, nil))
@@ -228,7 +232,6 @@ func benchStall(b *testing.B, missing int) {
 	if missing == 0 {
 		sandbox.Require(b, k.Broker(3).Start(ctx))
 	}
-	recovered := time.Now()
 	sandbox.Require(b, r.WaitStatus(ctx, "the stall is over", func(st relay.Status) bool { return st.Stall == nil }))
 	catchUp := time.Since(recovered)
 	stopLoad()

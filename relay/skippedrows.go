@@ -1,0 +1,165 @@
+package relay
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/table/mark"
+	"outbox-relay/router"
+)
+
+// This file decides which rows a checkpoint.TopicSkip covers.
+
+// topicSkips are the skips of topics that a session applies. They do not change while it runs.
+type topicSkips struct {
+	stored []checkpoint.TopicSkip
+	polled *topicSkipRequest // applies to every row while it is open
+	sink   stall.Sink        // knows the records' lanes; may be nil
+}
+
+func (s *topicSkips) empty() bool { return len(s.stored) == 0 && s.polled == nil }
+
+// find returns the skip that covers row n of from, or nil. spared reports that a skip has found the row no longer
+// waiting.
+func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoint.TopicSkip, spared bool) {
+	if r := s.polled; r.open() && r.Topic == rec.Topic {
+		r.rows.Add(1)
+		return &r.TopicSkip, false
+	}
+	for i := range s.stored {
+		switch skip := &s.stored[i]; {
+		case skip.Topic != rec.Topic:
+		case from.batch != nil:
+			if skip.Snapshot {
+				return skip, false
+			}
+		case !skip.Through.Contains(from.id) || from.readMicros > skip.LatestMicros:
+		case s.waited(skip, rec, from.id, n):
+			return skip, false
+		default:
+			spared = true
+		}
+	}
+	return nil, spared
+}
+
+// waited reports whether a row of skip.Through may have been waiting when the skip was made.
+func (s *topicSkips) waited(skip *checkpoint.TopicSkip, rec *router.Record, id gtid.GTID, n int) bool {
+	return s.sink == nil || skip.Listed == nil || !skip.Listed.Contains(id) || reaches(skip.First[allLanes], id, n) ||
+		reaches(skip.First[hold.Lane(s.sink, rec, skip.Partitions)], id, n)
+}
+
+// after returns the skips that p has not passed.
+func (s *topicSkips) after(p checkpoint.Position) (out []checkpoint.TopicSkip) {
+	for _, skip := range s.stored {
+		skip.Snapshot = skip.Snapshot && p.Snapshot.Reading()
+		if skip.Snapshot || !p.Set.ContainsSet(skip.Through) && p.LastCommitMicros <= skip.LatestMicros {
+			out = append(out, skip)
+		}
+	}
+	return out
+}
+
+// allLanes is the key of TopicSkip.First for rows whose lane is unknown.
+const allLanes = -1
+
+// parseRow splits the position of a binlog row. It returns false for a selected row.
+func parseRow(position string) (id gtid.GTID, n int, ok bool) {
+	name, row := cutPosition(position)
+	id, err := gtid.Parse(name)
+	n, _ = strconv.Atoi(row)
+	return id, n, err == nil
+}
+
+// reaches reports whether row n of a transaction is at or after one of the positions. It compares GTIDs, since another
+// server may have the transactions in another order.
+func reaches(positions []string, id gtid.GTID, n int) bool {
+	return slices.ContainsFunc(positions, func(position string) bool {
+		first, row, _ := parseRow(position)
+		return first.UUID == id.UUID && first.Tag == id.Tag && first.Number <= id.Number && (first != id || row <= n)
+	})
+}
+
+// addWaiting makes a skip cover the row at a position, and the later rows of its lane.
+func addWaiting(skip *checkpoint.TopicSkip, lane int32, position string) {
+	if id, n, ok := parseRow(position); ok && !reaches(skip.First[lane], id, n) {
+		first := map[int32][]string{} // checkpoints share the old one
+		maps.Copy(first, skip.First)
+		first[lane] = append(slices.Clip(first[lane]), position)
+		skip.First = first
+	}
+}
+
+// addUnread makes a skip cover the rest of a partially published transaction.
+func addUnread(skip *checkpoint.TopicSkip, b checkpoint.Begun) {
+	addWaiting(skip, allLanes, fmt.Sprintf("%s#%d", b.GTID, b.Rows))
+}
+
+// addUnpublished adds a record that Kafka has not acknowledged to a skip, if it stands for a row of its topic.
+func addUnpublished(skip *checkpoint.TopicSkip, sink stall.Sink, rec *router.Record) {
+	if letter, ok := ReadDeadLetter(rec); ok && letter.Topic == skip.Topic {
+		addWaiting(skip, allLanes, letter.Position)
+	}
+	if rec.Topic == skip.Topic {
+		position := rec.Position
+		if position == nil {
+			position = rec.Headers[len(rec.Headers)-1].Value
+		}
+		addWaiting(skip, hold.Lane(sink, rec, skip.Partitions), string(position))
+	}
+}
+
+// widenSkip makes a skip cover all rows of its topic that c would publish again.
+func widenSkip(skip *checkpoint.TopicSkip, c *checkpoint.Checkpoint) {
+	if skip.Listed == nil {
+		return
+	}
+	repeated := gtid.Minus(skip.Listed, c.GTIDSet)
+	if c.Stalled != nil {
+		repeated.Subtract(c.Stalled.Through)
+	}
+	for _, b := range c.Begun {
+		if id, err := gtid.Parse(b.GTID); err == nil && repeated.Contains(id) {
+			repeated.Remove(id)
+			addUnread(skip, b)
+		}
+	}
+	skip.Listed = gtid.Minus(skip.Listed, repeated)
+}
+
+// evidentFailures implements mark.Options.Evident. It classifies a row as pump.publish does.
+func (s *session) evidentFailures(stored []checkpoint.TopicSkip) mark.Classifier {
+	routes, skips := s.o.Isolation.Router, topicSkips{stored: stored, sink: s.stalls}
+	var rec router.Record
+	var table *event.Table
+	var binding *router.Binding
+	return func(tx *binlog.Transaction, row *binlog.Row) (string, error) {
+		if row.Table != table {
+			table = row.Table
+			binding, _ = routes.Bind(table) // the pump has halted at such rows, and they were skipped
+		}
+		if binding == nil {
+			return "", nil
+		}
+		outcome, err := routes.Route(binding, row.Cells, metaOf(row, tx.GTIDText, tx.CommitMicros), row.Number, &rec)
+		if bad, ok := errors.AsType[*router.Poison](err); ok {
+			return string(bad.Reason), nil
+		} else if outcome != router.Routed {
+			return "", err
+		}
+		// Without the commit time: another server may report a later one, and the row would count as published.
+		if skip, _ := skips.find(&rec, &origin{id: tx.GTID}, row.Number); skip != nil {
+			return reasonTopicSkipped, nil
+		}
+		return "", nil
+	}
+}
