@@ -57,7 +57,7 @@ func (t *partition) waits() bool {
 // describeStall returns a stall without records unless t is stalled.
 func (t *topic) describeStall(respondedAt time.Time) stall.Topic {
 	s := stall.Topic{Name: t.name, Count: int32(len(t.parts)), Denied: t.stall != "" && t.stall != StallFailing}
-	s.Isolated = t.stall != "" && !respondedAt.Before(t.since)
+	s.Isolated = s.Denied || t.stall != "" && !respondedAt.Before(t.since) // a denial is a response
 	count := func(queue []*batch) {
 		for _, b := range queue {
 			if s.Records += b.count; s.Oldest.IsZero() || b.openedAt.Before(s.Oldest) {

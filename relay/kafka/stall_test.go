@@ -37,6 +37,19 @@ func TestKeylessRecordAvoidsAPartitionWithoutALeader(t *testing.T) {
 	}
 }
 
+func TestTheResponseThatRevealsAMissingTopicIsolatesIt(t *testing.T) {
+	t.Parallel()
+	p, missing := knownTopic(t)
+	if err := p.Publish(t.Context(), &router.Record{Topic: "t"}, 0); err != nil {
+		t.Fatal(err)
+	}
+	p.respondedAt = time.Now()
+	p.stallTopic(missing, StallMissing, nil, p.respondedAt.Add(time.Microsecond))
+	if stalls := p.Isolator().Stalls(); len(stalls) != 1 || !stalls[0].Isolated {
+		t.Errorf("stalls: %+v", stalls)
+	}
+}
+
 func TestPartitionLeftBehindWithoutAnErrorStalls(t *testing.T) {
 	t.Parallel()
 	p, _ := knownTopic(t, 1)

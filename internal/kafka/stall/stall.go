@@ -32,7 +32,7 @@ type Topic struct {
 	// Count is its number of partitions, or 0 if that is unknown. Partitions are the stalled ones, or nil for all.
 	Count      int32
 	Partitions []int32
-	// Isolated is set if a broker has responded since the stall began. Otherwise all of Kafka may be down.
+	// Isolated is set if a broker has reported the stall, or responded since. Otherwise all of Kafka may be down.
 	Isolated bool
 	// Rejected is set if no record of the topic can be expected to get through, and Denied if that is because of
 	// the topic itself, as when it is missing, and not because of a broker.
