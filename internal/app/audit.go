@@ -89,6 +89,7 @@ func fingerprints(cfg *config.Config) map[string]audit.Fingerprint {
 		f := all[nameOf(t.Table)]
 		all[nameOf(t.Table)] = audit.Fingerprint{
 			Route: sum(f.Route, route, t.Poison.Topic), Content: sum(f.Content, r, t.Schema),
+			Matches: append(f.Matches, sum("", r.When, r.WhenNot)),
 		}
 	}
 	return all

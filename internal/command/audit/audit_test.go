@@ -11,11 +11,15 @@ import (
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
 const server = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
+
+// all is the Fingerprint.Matches of a rule without conditions.
+var all = []string{"all"}
 
 func TestGapsAreTheIDsWithoutARow(t *testing.T) {
 	t.Parallel()
@@ -57,19 +61,21 @@ func TestStoredProgressIsBoundedAndSaysWhatItForgot(t *testing.T) {
 func TestRowsDriftUnderEveryRuleSinceTheLastPass(t *testing.T) {
 	t.Parallel()
 	type rules = map[string]Fingerprint
-	first := rules{"a.b": {"r", "c"}}
+	first := rules{"a.b": {"r", "c", all}}
 	for name, c := range map[string]struct {
 		later   []rules
 		table   string
 		drift   verify.Drift
 		watched bool
 	}{
-		"unchanged":          {[]rules{first}, "b", verify.Exact, true},
-		"a header":           {[]rules{{"a.b": {"r", "d"}}}, "b", verify.OtherContent, true},
-		"a topic, and back":  {[]rules{{"a.b": {"s", "d"}}, first}, "b", verify.OtherRoute, true},
-		"beside a new table": {[]rules{{"a.b": {"r", "c"}, "a.n": {"s", "d"}}}, "b", verify.Exact, true},
-		"the new table":      {[]rules{{"a.b": {"r", "c"}, "a.n": {"s", "d"}}}, "n", verify.OtherRoute, false},
-		"a new pattern":      {[]rules{{"a.b": {"r", "c"}, "a.%": {"s", "d"}}}, "b", verify.OtherRoute, true},
+		"unchanged":             {[]rules{first}, "b", verify.Exact, true},
+		"a header":              {[]rules{{"a.b": {"r", "d", all}}}, "b", verify.OtherContent, true},
+		"a topic, and back":     {[]rules{{"a.b": {"s", "d", all}}, first}, "b", verify.OtherRoute, true},
+		"a further rule":        {[]rules{{"a.b": {"s", "d", []string{"some", "all"}}}}, "b", verify.OtherRoute, true},
+		"a condition, and back": {[]rules{{"a.b": {"s", "d", []string{"some"}}}, first}, "b", verify.OtherMatch, true},
+		"beside a new table":    {[]rules{{"a.b": {"r", "c", all}, "a.n": {"s", "d", all}}}, "b", verify.Exact, true},
+		"the new table":         {[]rules{{"a.b": {"r", "c", all}, "a.n": {"s", "d", all}}}, "n", verify.OtherRoute, false},
+		"a new pattern":         {[]rules{{"a.b": {"r", "c", all}, "a.%": {"s", "d", all}}}, "b", verify.OtherRoute, true},
 	} {
 		common := first
 		for _, today := range c.later {
@@ -109,7 +115,7 @@ func TestNothingUnprovedIsShownAsVerified(t *testing.T) {
 	}
 }
 
-func TestUnknownRowsHoldDeletingBackUnlessTheRulesChanged(t *testing.T) {
+func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 	t.Parallel()
 	id, _ := gtid.Parse(server + ":7")
 	for name, c := range map[string]struct {
@@ -120,7 +126,7 @@ func TestUnknownRowsHoldDeletingBackUnlessTheRulesChanged(t *testing.T) {
 		"expired":                  {verify.Expired, verify.Exact, true, true},
 		"unknown":                  {verify.Unknown, verify.OtherValue, true, true},
 		"expired, another header":  {verify.Expired, verify.OtherContent, true, true},
-		"absent, another topic":    {verify.Unknown, verify.OtherRoute, true, false},
+		"absent, another topic":    {verify.Unknown, verify.OtherRoute, true, true},
 		"expired, nothing deletes": {verify.Expired, verify.Exact, false, false},
 	} {
 		var losses loss.List
@@ -196,14 +202,14 @@ func TestANewTableIsAuditedFromItsFirstSightDespiteARestart(t *testing.T) {
 	t.Parallel()
 	type rules = map[string]Fingerprint
 	table := outboxread.Table{Name: binlog.TableName{Schema: "a", Name: "n"}}
-	added := rules{"a.b": {"r", "c"}, "a.n": {"s", "d"}}
+	added := rules{"a.b": {"r", "c", all}, "a.n": {"s", "d", all}}
 	a := New(&Options{Rules: added}, nil, relay.AuditHooks{Save: func() {}})
-	a.state.Rules = rules{"a.b": {"r", "c"}}
+	a.state.Rules = rules{"a.b": {"r", "c", all}}
 	p := &pass{Auditor: a, last: a.state}
 	p.storeNewCursors([]*walk{{walkKey: walkKey{column: "id"}, table: table, last: "7"}})
 	for want, today := range map[verify.Drift]rules{
 		verify.OtherValue: added, // an absent row is missing
-		verify.OtherRoute: {"a.b": {"r", "c"}, "a.n": {"t", "e"}},
+		verify.OtherRoute: {"a.b": {"r", "c", all}, "a.n": {"t", "e", all}},
 	} {
 		restarted := New(&Options{Rules: today}, a.State(), relay.AuditHooks{})
 		p = &pass{Auditor: restarted, last: restarted.state}
@@ -227,6 +233,48 @@ func TestABinlogThatWasReplacedAfterAnEmptyPositionIsNotVerified(t *testing.T) {
 		p.last = state{Through: moved.Add(since), Position: new(gtid.Set)}
 		if p.noteReplacedBinlog(); p.doubts.rows != want {
 			t.Errorf("with a pass %v after the move, the doubts are %+v", since, p.doubts)
+		}
+	}
+}
+
+func TestAnUnreadBinlogHoldsBackTheDeletingOfATableThatWasNotRead(t *testing.T) {
+	t.Parallel()
+	for _, policy := range []mark.Policy{{Action: mark.Delete}, {Retention: time.Hour}, {}} {
+		for _, from := range []*cursor{nil, {}} {
+			table := outboxread.Table{Policy: policy}
+			p := &pass{rows: &outboxread.Reader{Tables: []outboxread.Table{table}}, walks: []*walk{{table: table, from: from}}}
+			if p.binlogUnread("purged"); (p.doubts.held != "") != (policy.Deletes() && from == nil) {
+				t.Errorf("%+v from %v: %+v", policy, from, p.doubts)
+			}
+		}
+	}
+}
+
+func TestARowThatIsCommittedDuringAPassIsLeftToTheNext(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		finding                   verify.Finding
+		later, updated            bool
+		checked, missing, pending int
+	}{
+		"its INSERT follows":       {finding: verify.Finding{Unlogged: true, Serial: 7}, later: true, pending: 1},
+		"likewise, along a time":   {finding: verify.Finding{Unlogged: true}, later: true},
+		"it has no INSERT":         {finding: verify.Finding{Unlogged: true, Serial: 7}, checked: 1, missing: 1},
+		"its id is used again":     {later: true, checked: 1, missing: 1},
+		"an UPDATE follows":        {finding: verify.Finding{Rekeyed: true}, updated: true},
+		"nothing explains its key": {finding: verify.Finding{Rekeyed: true}, checked: 1, missing: 1},
+	} {
+		f := c.finding
+		f.Status, f.Table, f.ID = verify.Missing, "a.b", "7"
+		id := rowID{f.Table, f.ID}
+		o := &outcome{checked: 1, pending: map[string][]hole{}, suspects: map[rowID]bool{}}
+		j := &judgement{pass: new(pass), found: o, later: map[rowID]bool{id: c.later}, updated: c.updated}
+		err := j.classify(f, verify.Exact, false)
+		if err != nil || int(o.checked) != c.checked || int(o.missing) != c.missing || len(o.pending["a.b"]) != c.pending {
+			t.Errorf("%s: %+v, %v", name, o, err)
+		}
+		if alarm := c.missing > 0; o.suspects[id] != (alarm && f.Unlogged) || o.rekeyed != (alarm && f.Rekeyed) {
+			t.Errorf("%s: the binlog is read ahead for %+v", name, o)
 		}
 	}
 }

@@ -26,6 +26,7 @@ type walkKey struct {
 	column string // empty if there is none
 	serial bool   // it is AUTO_INCREMENT, and otherwise a time
 	why    string // there is none
+	absent bool   // neither is there a table that can be read
 }
 
 // findKey chooses the key of a table. walked is the number of tables that have got one.
@@ -42,7 +43,7 @@ func findKey(ctx context.Context, c *binlog.Conn, t *outboxread.Table, polling b
 	case err != nil:
 		return walkKey{}, err
 	case plan == nil:
-		return walkKey{why: "it does not exist, or the account lacks SELECT on it"}, nil
+		return walkKey{why: "it does not exist, or the account lacks SELECT on it", absent: true}, nil
 	}
 	ofTable := "TABLE_SCHEMA = " + binlog.Literal(t.Name.Schema) + " AND TABLE_NAME = " + binlog.Literal(t.Name.Name)
 	indexed, err := c.Rows(ctx, statementTimeout,

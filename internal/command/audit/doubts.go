@@ -31,14 +31,11 @@ func (d *doubts) add(rows int64, why string, hold bool) {
 
 // addFinding counts a row that is neither delivered nor missing. drift is that of its table.
 func (d *doubts) addFinding(f verify.Finding, drift verify.Drift) {
-	// A change of rules is routine, and the old ones are not known, so it must not stop the cleanup.
-	routine := f.Status == verify.Unknown && drift >= verify.OtherContent
-	if routine {
+	if f.Status == verify.Unknown && drift >= verify.OtherContent {
 		f.Detail = "it may have been published under the previous rules"
-	} else {
-		d.oldest = earliest(d.oldest, f.Time)
 	}
-	d.add(1, fmt.Sprintf("%s id %.64s: %s", f.Table, f.ID, f.Detail), !routine)
+	d.oldest = earliest(d.oldest, f.Time)
+	d.add(1, fmt.Sprintf("%s id %.64s: %s", f.Table, f.ID, f.Detail), true)
 }
 
 func (d *doubts) merge(other doubts) {
@@ -71,12 +68,12 @@ func reachingBack(from, oldest time.Time) time.Time {
 	return from
 }
 
-// binlogUnread notes that a part of the binlog is unknown. Marking cannot delete its rows either, but retention can
-// delete those that are marked already, which is safe only in the tables that the pass has read.
+// binlogUnread notes that a part of the binlog is unknown. Deleting its rows is safe only in the tables that the pass
+// has read.
 func (p *pass) binlogUnread(why string) {
 	read := p.continued()
 	p.doubts.add(1, "a part of the binlog: "+why, slices.ContainsFunc(p.rows.Tables, func(t outboxread.Table) bool {
-		return t.Policy.Retention > 0 && !read[t.Name]
+		return t.Policy.Deletes() && !read[t.Name]
 	}))
 }
 

@@ -132,40 +132,45 @@ func (j *judgement) readAhead(ctx context.Context) error {
 func (j *judgement) count(ctx context.Context) error {
 	var skipsAreCut bool
 	j.update(func() { skipsAreCut = !j.skips.overflow.IsZero() })
-	o := &outcome{checked: j.report.Rows, pending: map[string][]hole{}, suspects: map[rowID]bool{}}
-	j.found = o
+	j.found = &outcome{checked: j.report.Rows, pending: map[string][]hole{}, suspects: map[rowID]bool{}}
 	drifts := map[string]verify.Drift{}
 	for name, d := range j.drifts {
 		drifts[router.TableName(name).String()] = d.Drift
 	}
-	return j.report.Each(ctx, func(f verify.Finding) error {
-		id := rowID{f.Table, f.ID}
-		later := f.Unlogged && j.later[id] // the next pass reads the row again, to compare it with its INSERT
-		switch {
-		case j.skipped[id]:
-			return nil
-		case (later || f.Status == verify.InFlight) && f.Serial > 0 && len(o.pending[f.Table]) < maxHoles:
-			o.checked--
-			o.pending[f.Table] = addPending(o.pending[f.Table], f.Serial)
-			return nil
-		case later, f.Rekeyed && j.updated:
-			o.checked--
-			return nil
-		case f.Denied != nil:
-			return f.Denied
-		case f.Status != verify.Missing && f.Status != verify.Different:
-			o.unknown.addFinding(f, drifts[f.Table])
-		case skipsAreCut:
-			f.Detail = "it is not in Kafka, and more rows were skipped than the audit can remember"
-			o.unknown.addFinding(f, drifts[f.Table])
-		default:
-			o.addMissing(f)
-		}
-		if o.rekeyed = o.rekeyed || f.Rekeyed; f.Unlogged && len(o.suspects) < maxSuspects {
-			o.suspects[id] = true
-		}
+	return j.report.Each(ctx, func(f verify.Finding) error { return j.classify(f, drifts[f.Table], skipsAreCut) })
+}
+
+// classify adds a row that is not delivered to the outcome.
+func (j *judgement) classify(f verify.Finding, drift verify.Drift, skipsAreCut bool) error {
+	o, id := j.found, rowID{f.Table, f.ID}
+	later := f.Unlogged && j.later[id] // the next pass reads the row again, to compare it with its INSERT
+	switch {
+	case j.skipped[id]:
 		return nil
-	})
+	case (later || f.Status == verify.InFlight) && f.Serial > 0 && len(o.pending[f.Table]) < maxHoles:
+		o.checked--
+		o.pending[f.Table] = addPending(o.pending[f.Table], f.Serial)
+		return nil
+	case later, f.Rekeyed && j.updated:
+		o.checked--
+		return nil
+	case f.Denied != nil:
+		return f.Denied
+	case f.Status != verify.Missing && f.Status != verify.Different:
+		o.unknown.addFinding(f, drift)
+	case j.appeared[f.Table]: // it may have been renamed, with rows that were published long ago
+		f.Detail = "its table is new to the audit, and it has no recent record"
+		o.unknown.addFinding(f, drift)
+	case skipsAreCut:
+		f.Detail = "it is not in Kafka, and more rows were skipped than the audit can remember"
+		o.unknown.addFinding(f, drift)
+	default:
+		o.addMissing(f)
+	}
+	if o.rekeyed = o.rekeyed || f.Rekeyed; f.Unlogged && len(o.suspects) < maxSuspects {
+		o.suspects[id] = true
+	}
+	return nil
 }
 
 func (o *outcome) addMissing(f verify.Finding) {
@@ -205,6 +210,7 @@ func (o *outcome) loss(from, to time.Time) loss.Loss {
 // repair publishes the missing rows, and looks for them again after the delay. If they are there, and no earlier
 // possible loss has merged with theirs, it ends that loss.
 func (j *judgement) repair(ctx context.Context, earlier bool) error {
+	unknown := j.found.unknown.rows
 	rows := verify.Rows{Binlog: j.binlogRows, Tables: j.tableRows}
 	repaired, err := j.report.RepairFrom(ctx, outlast(ctx), rows, repairRate)
 	if ctx.Err() != nil {
@@ -217,17 +223,18 @@ func (j *judgement) repair(ctx context.Context, earlier bool) error {
 		}
 	}
 	o := j.found
+	absent := o.missing + max(o.unknown.rows-unknown, 0) // a record that Kafka has removed again makes its row unknown
 	switch o.repaired = repaired; {
-	case o.missing+o.unknown.rows == 0 && !earlier:
+	case absent == 0 && !earlier:
 		for _, l := range j.findings() {
 			j.o.Logger.Info("the audit has found all rows of a possible loss", "id", l.ID)
 			j.relay.Settled(l.ID)
 		}
-	case o.missing == 0:
+	case absent == 0:
 	case err != nil:
 		o.repairStopped = err.Error()
 	case repaired > 0:
-		o.repairStopped = fmt.Sprintf("%d rows are still missing after %d were published", o.missing, repaired)
+		o.repairStopped = fmt.Sprintf("%d rows are still missing after %d were published", absent, repaired)
 	default:
 		o.repairStopped = "the missing rows cannot be published; outbox-relay verify says why"
 	}

@@ -29,6 +29,24 @@ func (p *pass) isNew(t outboxread.Table) bool {
 	return p.last.Cursors[t.Name.String()] == nil && !p.driftOf(t.Name).watched
 }
 
+// hasAppeared reports whether a polled table has come under an existing rule since the last pass. No binlog has its
+// first rows, so it is read from its beginning.
+func (p *pass) hasAppeared(t outboxread.Table) bool {
+	name, known := t.Name.String(), p.last.Unwalked
+	return p.rows.Binlog == nil && p.driftOf(t.Name).watched && p.last.Cursors[name] == nil &&
+		!slices.Contains(known, name) && len(known) < maxWalked
+}
+
+// unwalked returns the next value of state.Unwalked.
+func (p *pass) unwalked() (names []string) {
+	for i, t := range p.covered {
+		if !t.Covered && !p.keys[p.rows.Tables[i].Name].absent && len(names) < maxWalked {
+			names = append(names, t.Table)
+		}
+	}
+	return names
+}
+
 func (p *pass) storeNewCursors(walks []*walk) {
 	cursors := map[string]*cursor{}
 	maps.Copy(cursors, p.last.Cursors)

@@ -22,8 +22,11 @@ import (
 	"outbox-relay/router"
 )
 
-// keysMemory is how long the audit relies on the indexes that it has looked up.
-const keysMemory = 10 * time.Minute
+const (
+	// keysMemory is how long the audit relies on the indexes that it has looked up.
+	keysMemory   = 10 * time.Minute
+	visibleDelay = 100 * time.Millisecond
+)
 
 // pass audits the rows that were committed since the previous one began. DESIGN.md explains the order of its steps.
 type pass struct {
@@ -38,12 +41,15 @@ type pass struct {
 	covered []relay.AuditTable
 	drifts  map[binlog.TableName]tableDrift
 
+	appeared map[string]bool // tables that are read from their beginning
+
 	began    time.Time
 	position *gtid.Set // the end of this pass in the binlog; nil in poll mode
 	columns  json.RawMessage
 	executed *gtid.Set // has every transaction whose rows were read
 
-	skipped map[rowID]bool // on purpose
+	skipped map[rowID]bool  // on purpose
+	unbuilt map[rowID]error // rows whose schema cannot be loaded, which is harmless only if they were skipped
 	doubts  doubts
 }
 
@@ -55,7 +61,28 @@ type tableDrift struct {
 
 type rowID struct{ table, id string }
 
+// keyed returns a row whose table has no id column with its primary key for an id. That pairs it with its INSERT even
+// after an update.
+func keyed(row *outboxread.Row) *outboxread.Row {
+	if len(row.ID) > 0 && !row.KeyAsID {
+		return row
+	}
+	var id []byte
+	for i := range row.Table.Columns {
+		if row.Table.Columns[i].PrimaryKey {
+			id = append(row.AppendText(id, i), ',')
+		}
+	}
+	if id == nil {
+		return row
+	}
+	named := *row
+	named.ID, named.KeyAsID = id[:len(id)-1], false
+	return &named
+}
+
 func idOf(row *outboxread.Row) rowID {
+	row = keyed(row)
 	table := router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 	if len(row.ID) == 0 {
 		return rowID{table.String(), positionOf(row)}
@@ -70,7 +97,9 @@ func positionOf(row *outboxread.Row) string {
 func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(tailCtx) // closes the connections
 	defer cancel()
-	p := &pass{Auditor: a, drifts: map[binlog.TableName]tableDrift{}, skipped: map[rowID]bool{}}
+	p := &pass{
+		Auditor: a, drifts: map[binlog.TableName]tableDrift{}, skipped: map[rowID]bool{}, unbuilt: map[rowID]error{},
+	}
 	a.update(func() { p.last = a.state })
 	if err := p.connect(ctx); err != nil {
 		return err
@@ -103,6 +132,11 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	}
 	if err := p.readBinlog(tailCtx); err != nil {
 		return err
+	}
+	for id, err := range p.unbuilt {
+		if !p.skipped[id] {
+			return err
+		}
 	}
 	ends, err := v.Ends(ctx, p.window.Topics())
 	if err != nil {
@@ -149,10 +183,16 @@ func (p *pass) chooseRows(ctx context.Context) (err error) {
 		if p.rows.Replica && p.last.Position != nil && !p.position.ContainsSet(p.last.Position) {
 			return fmt.Errorf("the replica at %s lacks transactions that were audited", p.rows.Login.At())
 		}
+		if !p.last.Through.IsZero() { // the binlog can have a transaction a moment before SELECT shows its rows
+			if err := backoff.Sleep(ctx, visibleDelay); err != nil {
+				return err
+			}
+		}
 	}
 	if p.keys == nil || time.Since(p.keysTime) > keysMemory {
 		p.keys, p.keysTime = map[binlog.TableName]walkKey{}, time.Now()
 	}
+	p.appeared = map[string]bool{}
 	for _, t := range p.rows.Tables {
 		w := &walk{table: t, walkKey: p.keys[t.Name]}
 		if w.column == "" {
@@ -170,6 +210,8 @@ func (p *pass) chooseRows(ctx context.Context) (err error) {
 		}
 		if c := p.last.Cursors[t.Name.String()]; c != nil && c.Column == w.column {
 			w.from = c
+		} else if p.hasAppeared(t) {
+			w.from, p.appeared[router.TableName(t.Name).String()] = &cursor{Column: w.column}, true
 		}
 		p.walks = append(p.walks, w)
 	}
@@ -190,14 +232,24 @@ func (p *pass) add(row *outboxread.Row) error {
 	if !d.watched && row.FromBinlog { // a walk begins after the table has got its rule
 		return nil
 	}
-	err := p.window.Add(row, d.Drift)
-	if errors.Is(err, verify.ErrUnfit) {
-		if !p.skipped[idOf(row)] {
-			p.doubts.add(1, fmt.Sprintf("a row of %s: %v", name, err), d.Drift < verify.OtherContent)
-		}
-		return nil
+	err := p.window.Add(keyed(row), d.Drift)
+	unfit := errors.Is(err, verify.ErrUnfit)
+	if !unfit && !errors.Is(err, verify.ErrNoSchema) {
+		return err
 	}
-	return err
+	var skips int
+	var skipsAreCut bool
+	p.update(func() { skips, skipsAreCut = len(p.skips.positions), !p.skips.overflow.IsZero() })
+	switch id := idOf(row); {
+	case p.skipped[id], row.State == outboxread.Failed:
+	case unfit, skipsAreCut:
+		p.doubts.add(1, fmt.Sprintf("a row of %s: %v", name, err), true)
+	case len(p.unbuilt) < skips:
+		p.unbuilt[id] = err
+	default:
+		return err
+	}
+	return nil
 }
 
 func (p *pass) readTables(ctx context.Context) error {
@@ -284,7 +336,9 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 	} else if err != nil {
 		return err
 	}
-	p.window.Updated = p.tail.Updated()
+	if p.window.Updated = p.tail.Updated(); p.doubts.rows == 0 { // otherwise the binlog may be another
+		p.window.Transactions = gtid.Minus(p.executed, p.last.Position)
+	}
 	p.position, p.columns, err = p.tail.Position()
 	return err
 }
@@ -328,6 +382,7 @@ func (p *pass) commit(found *outcome) {
 		}
 		s.Cursors[w.table.Name.String()] = &cursor{Column: w.column, After: w.last, holes: holes}
 	}
+	s.Unwalked = p.unwalked()
 	p.noteLostCursors()
 	if !p.last.Through.IsZero() {
 		s.Passes++

@@ -30,6 +30,8 @@ type state struct {
 	Position *gtid.Set          `json:"position,omitempty"`
 	Columns  json.RawMessage    `json:"columns,omitempty"`
 	Cursors  map[string]*cursor `json:"tables,omitempty"`
+	// Unwalked are the polled tables that exist and have no cursor.
+	Unwalked []string `json:"unwalked,omitempty"`
 	// Rules has what the rules have in common under which the unaudited rows were published.
 	Rules map[string]Fingerprint `json:"rules,omitempty"`
 
@@ -164,6 +166,8 @@ func (k *skips) drop(position *gtid.Set, began time.Time) {
 type Fingerprint struct {
 	Route   string `json:"route"`   // of what decides whether a row has a record, and its topic, key and id
 	Content string `json:"content"` // of everything
+	// Matches has the conditions of each rule. It is empty if one of them is gone.
+	Matches []string `json:"matches,omitempty"`
 }
 
 // commonRules returns what the stored rules have in common with today's. Those that are new to it stay out.
@@ -176,6 +180,11 @@ func commonRules(stored, today map[string]Fingerprint) map[string]Fingerprint {
 		if f.Content != today[name].Content {
 			f.Content = ""
 		}
+		now := today[name].Matches
+		if len(f.Matches) == 0 || slices.ContainsFunc(f.Matches, func(m string) bool { return !slices.Contains(now, m) }) {
+			now = nil
+		}
+		f.Matches = now
 		common[name] = f
 	}
 	return common
@@ -187,8 +196,10 @@ func driftOf(table router.TableName, common, today map[string]Fingerprint) (drif
 		switch {
 		case !covers(name, table):
 			continue
+		case f.Route == "" && len(f.Matches) == 0:
+			drift = verify.OtherMatch
 		case f.Route == "":
-			drift = verify.OtherRoute
+			drift = max(drift, verify.OtherRoute)
 		case f.Content == "":
 			drift = max(drift, verify.OtherContent)
 		}
@@ -196,7 +207,7 @@ func driftOf(table router.TableName, common, today map[string]Fingerprint) (drif
 	}
 	for name := range today {
 		if _, old := common[name]; !old && covers(name, table) {
-			drift = verify.OtherRoute
+			drift = max(drift, verify.OtherRoute)
 		}
 	}
 	return drift, watched

@@ -47,6 +47,9 @@ const (
 	backdated // the row's time is before the range, but it may have been written later
 	rekeyed   // a row of a table whose topic or key is not that of its INSERT
 
+	looseMatch // a rule may have matched the row although it is ignored now
+	ambiguous  // a record with the row's id and key, but another value, may be of another table or source
+
 	doubtful = undated | otherZone | backdated
 )
 

@@ -40,6 +40,8 @@ func hashOf(b []byte) uint64 {
 type hasher struct {
 	idHeaders []string
 	sharedIDs bool
+	// keyAsID takes the table and key in the position for the id of a record that has none. All rows must be polled.
+	keyAsID bool
 	// contextHeaders includes Debezium's context headers, apart from the one that changes at each start.
 	contextHeaders bool
 }
@@ -71,6 +73,12 @@ func (h *hasher) entryOf(rec *router.Record) entry {
 			}
 		}
 		headers = combine(headers^maphash.String(seed, name), value)
+	}
+	if id == 0 && h.keyAsID {
+		if _, key, ok := bytes.Cut(transactionOf(rec), []byte(":")); ok { // a repair has another prefix than polling
+			id = hashOf(key)
+			headers = combine(headers, id)
+		}
 	}
 	e.content, e.identity = combine(combine(e.key, e.value), headers), combine(e.key, id)
 	if id != 0 {

@@ -172,6 +172,8 @@ func (j *joiner) joinContents() error {
 
 func (j *joiner) matchContent(g *contentGroup, e *entry) error {
 	switch {
+	case e.has(ignored) && e.has(looseMatch):
+		return j.settle(e, Unknown, "no rule matches any more")
 	case e.has(ignored):
 		return j.settle(e, Ignored, "no rule matches, and otherwise is ignore")
 	case !g.use(kindRecord):
@@ -274,6 +276,8 @@ func (j *joiner) matchID(g *evidence, e *entry) error {
 		e.detail = debeziumDifference(e, record)
 	case record.key != e.key && !e.has(looseRoute):
 		e.detail = "the key differs"
+	case e.has(ambiguous) && !otherSchema && record.value != e.value:
+		return j.settle(e, Unknown, "a record with its id and key has another value, and may be of another table or source")
 	case otherSchema, e.has(looseValue), e.has(looseHeaders) && record.value == e.value:
 		counted, err := j.deliver(e, record, comparedInPart)
 		if counted {

@@ -49,19 +49,24 @@ func (o *origins) ofOtherSource(rec *router.Record) bool {
 	if o == nil {
 		return false
 	}
-	for _, h := range rec.Headers {
-		if h.Key != router.PositionHeader {
-			continue
-		}
-		if text, _, _ := bytes.Cut(h.Value, []byte("#")); !bytes.Equal(text, o.last) {
-			g, err := gtid.Parse(string(text))
-			o.last = append(o.last[:0], text...)
-			o.foreign = err == nil && g.UUID.Kind() != gtid.KindFile && !o.own.Contains(g) &&
-				(o.others == nil || o.others[g.UUID])
-		}
-		return o.foreign
+	if text := transactionOf(rec); !bytes.Equal(text, o.last) {
+		g, err := gtid.Parse(string(text))
+		o.last = append(o.last[:0], text...)
+		o.foreign = err == nil && g.UUID.Kind() != gtid.KindFile && !o.own.Contains(g) &&
+			(o.others == nil || o.others[g.UUID])
 	}
-	return false
+	return o.foreign
+}
+
+// transactionOf returns a record's position without the number of the row, or nil. That of a record which was read from
+// a table is no GTID.
+func transactionOf(rec *router.Record) []byte {
+	for _, h := range rec.Headers {
+		if h.Key == router.PositionHeader {
+			return h.Value[:max(bytes.LastIndexByte(h.Value, '#'), 0)]
+		}
+	}
+	return nil
 }
 
 // Tally finds records that were counted as delivered for more than one source. The zero value is ready.

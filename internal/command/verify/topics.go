@@ -185,7 +185,7 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 			}
 		}
 		e := r.hasher.entryOf(&rec)
-		if !e.has(uniqueID) && r.origins.ofOtherSource(&rec) {
+		if !e.has(uniqueID) && r.origins.ofOtherSource(&rec) || !e.has(hasID) && r.window.ofOtherRow(&rec) {
 			what = kindOtherSource
 		}
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}

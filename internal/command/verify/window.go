@@ -10,6 +10,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/command/extsort"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/kafka/kafkaread"
@@ -19,14 +20,19 @@ import (
 // windowMemory is the buffer of a Window's large sorters, which share their process with a relay.
 const windowMemory = 2 << 20
 
-// ErrUnfit means that a row's columns do not fit the rules, so that its record cannot be built.
-var ErrUnfit = errors.New("its columns do not fit the rules")
+// The reasons why a row's record cannot be built.
+var (
+	ErrUnfit    = errors.New("its columns do not fit the rules")
+	ErrNoSchema = errors.New("cannot load a row's schema")
+)
 
 // Window compares rows that the caller supplies with the newest records of their topics. The relay must be done with
 // the rows. If a row comes both from its table and from the binlog, its INSERT is compared. One goroutine uses it.
 type Window struct {
 	// Updated says that the binlog has UPDATEs, which may explain a row whose key is not that of its INSERT.
 	Updated bool
+	// Transactions, if not nil, has those of all rows. A record without an id counts only if it is not from another.
+	Transactions *gtid.Set
 
 	run    *run
 	add    func(*outboxread.Row) error
@@ -44,6 +50,7 @@ const (
 	OtherValue         // the row is matched by its id and key
 	OtherContent       // likewise, and without an id an absent row is Unknown
 	OtherRoute         // the row is matched by its id, and an absent one is Unknown
+	OtherMatch         // likewise, and an ignored row is Unknown, because a rule may have matched it
 )
 
 // Offsets has an offset for each partition of some topics.
@@ -68,6 +75,7 @@ func (v *Verifier) NewWindow(ctx context.Context) *Window {
 	if r.window, r.entries = w, w.newSorter(); v.Rows.Binlog != nil {
 		r.unpaired = w.newSorter()
 	}
+	r.hasher.keyAsID = v.Rows.Binlog == nil
 	rulesSetTime := slices.ContainsFunc(v.Rows.Tables, func(t outboxread.Table) bool { return t.Timestamp != "" })
 	r.onRow = func(row *outboxread.Row, d *description) error {
 		if d.millis > 0 && (row.FromBinlog || rulesSetTime) {
@@ -92,23 +100,33 @@ func (w *Window) Close() {
 // Add adds a row. All rows come before the first Compare.
 func (w *Window) Add(row *outboxread.Row, drift Drift) error {
 	w.loose = looseValue.when(drift >= OtherValue) | looseHeaders.when(drift >= OtherContent) |
-		looseRoute.when(drift >= OtherRoute)
+		looseRoute.when(drift >= OtherRoute) | looseMatch.when(drift >= OtherMatch)
+	described := w.run.rows
 	err := w.add(row)
-	if err != nil {
-		_, routing := w.run.Rows.Route(row, 0, new(router.Record))
-		if routing != nil && !errors.As(routing, new(*router.Poison)) {
-			return ErrUnfit
-		}
+	if err == nil || w.run.rows > described {
+		return err
 	}
-	return err
+	if _, routing := w.run.Rows.Route(row, 0, new(router.Record)); routing != nil {
+		return ErrUnfit
+	}
+	return fmt.Errorf("%w: %w", ErrNoSchema, err)
 }
 
-// looseness returns the flags for the row that is being added. w may be nil.
-func (w *Window) looseness() flags {
+// looseness returns the flags for e, the row that is being added. w may be nil.
+func (w *Window) looseness(e *entry) flags {
 	if w == nil {
 		return 0
 	}
-	return w.loose
+	return w.loose | ambiguous.when(w.loose == looseValue && w.run.SharedIDs && !e.has(looseValue|uniqueID))
+}
+
+// ofOtherRow reports whether a record that has no id belongs to a row outside the window. w may be nil.
+func (w *Window) ofOtherRow(rec *router.Record) bool {
+	if w == nil || w.Transactions == nil {
+		return false
+	}
+	g, err := gtid.Parse(string(transactionOf(rec)))
+	return err == nil && !w.Transactions.Contains(g)
 }
 
 // Topics returns the topics that Compare reads.

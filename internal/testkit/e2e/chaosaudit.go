@@ -23,6 +23,8 @@ type ChaosAudit struct {
 	Reloads                                     int
 	Status                                      relay.AuditStatus // after the last row
 	Alarms                                      []string
+	// Untried is set if a long run had no reload, or none of one kind of those rows.
+	Untried bool
 	// Canary is how long the audit then took to name a row that was hidden from the binlog.
 	Canary time.Duration
 }
@@ -36,6 +38,8 @@ func (a *ChaosAudit) Err() error {
 		return fmt.Errorf("the audit raised %d false alarms or doubts: %s", len(a.Alarms), a.Alarms[0])
 	case !a.Status.Verified || a.Status.Checked < a.Rows:
 		return fmt.Errorf("the audit has not verified %d rows: %+v", a.Rows, a.Status)
+	case a.Untried:
+		return errors.New("the run has not tried all that could mislead the audit; see its counts")
 	}
 	return nil
 }
@@ -62,6 +66,9 @@ type chaosAuditor struct {
 	writers         sync.WaitGroup
 	result          ChaosAudit
 }
+
+// thoroughRun is long enough for every kind of row and a reload.
+const thoroughRun = 20 * time.Minute
 
 const extraRow = "INSERT INTO extra_outbox (aggregate_type, aggregate_id, event_type, payload, idempotency_key) " +
 	"VALUES ('%s', %s, '%s', JSON_OBJECT('n', RAND()), UUID())"
@@ -197,6 +204,10 @@ func (a *chaosAuditor) finish(ctx context.Context) error {
 	}
 	if err := a.count(ctx); err != nil {
 		return err
+	}
+	if a.run.o.Duration >= thoroughRun && len(a.run.o.Only) == 0 &&
+		min(res.Late, res.Ignored, res.DeadLetters, res.Compacted, int64(res.Reloads)) <= 0 {
+		res.Untried = true
 	}
 	hidden := time.Now()
 	if err := s.ExecMany(ctx, "SET sql_log_bin = 0; "+fmt.Sprintf(extraRow, "state", "'canary'", "Hidden")); err != nil {

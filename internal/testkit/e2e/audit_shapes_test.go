@@ -1,0 +1,221 @@
+package e2e_test
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/testkit/e2e"
+	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/relay"
+)
+
+// newPlainSite has the tables plain_1 and plain_2. Their rule publishes the columns k and v to the topic that it
+// returns, and has further settings.
+func newPlainSite(t *testing.T, o e2e.SiteOptions, polls bool, key, settings string) (s *auditSite, topic string) {
+	topic = sandbox.SharedKafka(t).NewTopic(t, 1, nil)
+	o.Rules = `  - {table: <database>.plain_%, preset: none, key: "{k}", value: "{v}", topic: ` + topic + settings + "}\n"
+	s = newAuditSite(t, o, polls)
+	s.exec("CREATE TABLE plain_1 (" + key + ", k VARCHAR(20), v VARCHAR(20), status VARCHAR(20) DEFAULT 'PENDING', " +
+		"published_at DATETIME(6)); CREATE TABLE plain_2 LIKE plain_1; " +
+		"GRANT SELECT, UPDATE, DELETE ON " + s.Database() + ".* TO <user>")
+	return s, topic
+}
+
+const (
+	serialKey = "id INT AUTO_INCREMENT PRIMARY KEY"
+	idHeader  = `, headers: [{name: id, value: "{id}"}]`
+	plainRow  = "INSERT INTO plain_%d (k, v) VALUES ('k', '%s');"
+	// lostRow is published in neither mode.
+	lostRow = "SET sql_log_bin = 0; INSERT INTO plain_%d (k, v, status) VALUES ('k', '%s', 'PUBLISHED');"
+)
+
+func (s *auditSite) expectFound(missing, unknown int64) {
+	s.t.Helper()
+	if st := s.audited(); st.Audit.Verified || st.Audit.Missing != missing || st.Audit.Unknown != unknown {
+		s.t.Fatalf("want %d missing and %d unknown: %+v\n%q", missing, unknown, st.Audit, st.Warnings)
+	}
+}
+
+func TestAuditDoesNotTakeTheRecordOfAnEqualRow(t *testing.T) {
+	t.Parallel()
+	for name, polls := range map[string]bool{"binlog": false, "poll": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, topic := newPlainSite(t, e2e.SiteOptions{}, polls, serialKey, "")
+			s.run(auditRepairs)
+			s.exec(strings.Repeat(fmt.Sprintf(plainRow, 1, "same"), 2))
+			s.expectVerified(2)
+			s.exec(fmt.Sprintf(lostRow, 1, "same"))
+			if a := s.audited().Audit; a.Repaired != 1 || !a.Verified || len(committedMessages(t, topic)) != 3 {
+				t.Errorf("the audit says %+v", a)
+			}
+		})
+	}
+}
+
+func TestAuditDoesNotTakeTheRecordOfAnotherPolledTable(t *testing.T) {
+	t.Parallel()
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, true, serialKey, idHeader)
+	s.run()
+	s.exec(fmt.Sprintf(plainRow, 1, "first"))
+	s.expectVerified(1)
+	s.exec(fmt.Sprintf(lostRow, 2, "second"))
+	s.expectFound(0, 1)
+}
+
+func TestAuditReadsANewPolledTableFromItsBeginning(t *testing.T) {
+	t.Parallel()
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, true, serialKey, idHeader)
+	s.run()
+	s.exec("CREATE TABLE later LIKE plain_1; INSERT INTO later (k, v, status) VALUES ('k', 'lost', 'PUBLISHED'), " +
+		"('k', 'published', 'PENDING'); RENAME TABLE later TO plain_3")
+	s.await("SELECT COUNT(*) FROM plain_3 WHERE status = 'PUBLISHED'", "2")
+	s.expectFound(0, 1)
+}
+
+func TestAuditAcceptsAnUpdateInATableWithoutAnIDColumn(t *testing.T) {
+	t.Parallel()
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, false, "n INT AUTO_INCREMENT, day INT DEFAULT 5, PRIMARY KEY (n, day)", "")
+	s.run()
+	s.exec("BEGIN;" + fmt.Sprintf(plainRow, 1, "first") + "UPDATE plain_1 SET v = 'second'; COMMIT")
+	s.expectVerified(1)
+	s.exec(fmt.Sprintf(lostRow, 1, "lost"))
+	s.expectFound(1, 0)
+	commandSays(t, s.relay, 0, "plain_1 id 2,5 not in Kafka", "status")
+}
+
+func TestAuditKeepsRowsOfThePreviousRules(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ rule, key string }{
+		"another topic":     {"<other>, when: {k: [k]}", "k"},
+		"another condition": {"<same>, when: {k: [k, old]}", "old"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, topic := newPlainSite(t, e2e.SiteOptions{}, false, serialKey,
+				", when: {k: [k]}, otherwise: ignore, after_publish: {action: delete}"+idHeader)
+			s.run(auditWaits)
+			rule := strings.NewReplacer("<same>", topic, "<other>", s.Topics()[0]).Replace(c.rule)
+			reload(t, s.relay, strings.Replace(configOf(t, s.relay), topic+", when: {k: [k]}", rule, 1), true)
+			s.exec("INSERT INTO plain_1 (k, v) VALUES ('" + c.key + "', 'kept')")
+			waitRelayed(t, s.Site, s.relay)
+			stop(t, s.relay)
+			s.run()
+			s.expectFound(0, 1)
+			p := onlyLoss(t, s.relay, loss.Unaudited)
+			s.expect("SELECT COUNT(*) FROM plain_1", "1")
+			s.command(s.relay, "dismiss", p.ID)
+			s.await("SELECT COUNT(*) FROM plain_1", "0")
+		})
+	}
+}
+
+func TestAuditPassesSkippedRowsWithoutASchema(t *testing.T) {
+	t.Parallel()
+	registry := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.Contains(r.URL.Path, "/known/") {
+			http.Error(w, `{"error_code": 40401, "message": "Subject not found"}`, http.StatusNotFound)
+			return
+		}
+		fmt.Fprint(w, `{"id": 7, "version": 1, "schema": "\"int\""}`)
+	}))
+	t.Cleanup(registry.Close)
+	o := e2e.SiteOptions{Config: "schema_registry: {url: " + registry.URL + "}"}
+	s, topic := newPlainSite(t, o, false, serialKey, idHeader+`, schema: {format: avro, subject: "{k}"}`)
+	s.run()
+	s.exec("INSERT INTO plain_1 (k, v) VALUES ('known', '1')")
+	s.expectVerified(1)
+	s.exec("INSERT INTO plain_1 (k, v) VALUES ('typo', '2')")
+	waitStatus(t, s.relay, "the row waits for its schema", func(st relay.Status) bool { return st.Stall != nil })
+	s.command(s.relay, "skip", "--topic", topic)
+	s.expectVerified(1)
+	s.exec("SET sql_log_bin = 0; INSERT INTO plain_1 (k, v) VALUES ('known', '3')")
+	s.expectFound(1, 0)
+}
+
+func TestAuditStopsARepairWhoseRecordIsRemoved(t *testing.T) {
+	t.Parallel()
+	s, topic := newPlainSite(t, e2e.SiteOptions{}, false, serialKey+", created_at DATETIME(6) DEFAULT NOW(6)", idHeader)
+	s.run(auditRepairs, "--set=audit.delay=4s")
+	s.exec(fmt.Sprintf(lostRow, 1, "lost"))
+	sandbox.Eventually(t, "the row is repaired", func() bool {
+		return strings.Contains(s.relay.Log(), "the audit has published missing rows")
+	})
+	withKafkaAdmin(t, s.kafka, func(admin sarama.ClusterAdmin) error {
+		return admin.DeleteRecords(topic, map[int32]int64{0: sarama.OffsetNewest})
+	})
+	st := s.awaitAudit("has looked again", func(a *relay.AuditStatus) bool { return a.Repaired > 0 })
+	stopped := func(text string) bool { return strings.Contains(text, "the audit repairs nothing more") }
+	if st.Audit.Verified || !slices.ContainsFunc(st.Warnings, stopped) {
+		t.Errorf("%+v\n%q", st.Audit, st.Warnings)
+	}
+}
+
+func TestAuditGoesOnAfterAFailoverDuringAnXATransaction(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{}) // a prepared transaction holds back every relay of its server
+	s := newAuditSite(t, e2e.SiteOptions{MySQL: m, MySQLStore: true}, false)
+	s.options.RuleConfig = ", after_publish: {action: delete}"
+	s.run()
+	standby := start(t, s.Site, s.options)
+	waitStandby(t, standby)
+	for _, name := range []string{"committed", "rolled back"} {
+		s.exec(fmt.Sprintf("XA START '%s'; %s; XA END '%[1]s'; XA PREPARE '%[1]s'", name, e2e.InsertStatement(goodRow(name))))
+	}
+	s.add("order", "later")
+	s.addUnlogged("lost")
+	s.relay.Kill()
+	s.relay = standby
+	waitActive(t, standby)
+	s.exec("XA COMMIT 'committed'; XA ROLLBACK 'rolled back'")
+	s.expectFound(1, 0)
+	s.command(s.relay, "dismiss", onlyLoss(t, s.relay, loss.Audit).ID)
+	s.await("SELECT GROUP_CONCAT(aggregate_id) FROM orders_outbox", "lost")
+}
+
+func TestAuditKeepsRowsAfterAPurgeOfItsBinlog(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	s := newAuditSite(t, e2e.SiteOptions{MySQL: m}, false)
+	s.exec("ALTER TABLE orders_outbox MODIFY id VARCHAR(36) NOT NULL DEFAULT (UUID())")
+	s.options.RuleConfig = ", after_publish: {action: delete}"
+	s.run(auditWaits)
+	s.exec("CREATE TABLE other (id INT PRIMARY KEY); FLUSH BINARY LOGS")
+	s.add("order", "kept")
+	waitRelayed(t, s.Site, s.relay)
+	stop(t, s.relay)
+	sandbox.Require(t, m.PurgeAllBut(testContext(t), 1))
+	s.run()
+	s.expectFound(0, 1)
+	onlyLoss(t, s.relay, loss.Unaudited)
+	s.expect("SELECT COUNT(*) FROM orders_outbox", "1")
+}
+
+func TestAuditOfSeveralSources(t *testing.T) {
+	t.Parallel()
+	s := newShards(t, 2, fmt.Sprintf("audit: {enabled: true, delay: %s, on_missing: repair}", *auditDelay))
+	r := startShards(t, s)
+	await := func(what string, ok func(int, *relay.AuditStatus) bool) {
+		for i := range 2 {
+			waitOverview(t, r, what, func(v relay.Overview) bool {
+				st, _ := e2e.SourceOf(v, s.Shard(i).Name)
+				return st.Audit != nil && ok(i, st.Audit)
+			})
+		}
+	}
+	await("the audits have begun", func(_ int, a *relay.AuditStatus) bool { return !a.Since.IsZero() })
+	write(t, s.Shard(0), 1)
+	write(t, s.Shard(1), 1)
+	lost := e2e.InsertStatement(goodRow("lost"))
+	sandbox.Require(t, s.Shard(1).Exec(t.Context(), "USE app", "SET sql_log_bin = 0", lost))
+	await("only the second source is repaired", func(i int, a *relay.AuditStatus) bool {
+		return a.Verified && a.Checked > int64(i) && a.Repaired == int64(i)
+	})
+}
