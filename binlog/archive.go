@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/binlogfile"
+	"outbox-relay/internal/support/loss"
 )
 
 // archive is the directory Login.BinlogDir as it relates to one server. It chooses the file to read next.
@@ -20,12 +20,15 @@ type archive struct {
 	last  *archivedFile   // the file that was read last, or nil
 
 	// These describe the server at the last refresh.
-	kind   gtid.Kind
-	purged *gtid.Set
-	logged *gtid.Set       // what its oldest binlog lists as preceding it
-	oldest binlogfile.File // its oldest binlog
-	newest uint64          // the number of its newest one
-	group  string          // its replication group
+	kind    gtid.Kind
+	purged  *gtid.Set
+	logged  *gtid.Set       // what its oldest binlog lists as preceding it
+	oldest  binlogfile.File // its oldest binlog
+	rotated bool            // it began that one while it was running
+	newest  uint64          // the number of its newest one
+	group   string          // its replication group
+	// generated are all GTIDs that it can generate.
+	generated *gtid.Set
 	// reissued are the purged transactions that it has generated since a reset which the files show, or nil.
 	reissued *gtid.Set
 	// unarchived are the transactions of a backup that it was restored from, as far as no file is seen to hold any.
@@ -40,13 +43,14 @@ type archivedFile struct {
 
 	needs   *gtid.Set // the purged transactions that precede it
 	count   uint64    // of needs
-	foreign error     // why its head does not fit the server, or nil
+	foreign error     // why it does not fit the server, or nil
 	stale   bool      // the server wrote it before a reset
+	// unproved is set if nothing shows that it leads to the server, and no hole would halt the Reader after it.
+	unproved *loss.Loss
 
 	trusted bool            // it is known to continue the position's history
 	end     *binlogfile.End // set once it was read to its closing event
 	problem error           // why it was not read to the end, or nil
-	linked  bool            // its end was compared with the server's oldest file
 	// unlogged are the numbers that MariaDB is seen to have left out of the file, or nil. They count as purged.
 	unlogged *gtid.Set
 
@@ -91,7 +95,7 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 	if err != nil {
 		return err
 	}
-	a.files, a.kind, a.purged = nil, kind, s.Purged
+	a.files, a.kind, a.purged, a.generated = nil, kind, s.Purged, generatedBy(s.UUID)
 	if kind == gtid.KindMySQL {
 		a.group, _ = c.Query(ctx, queryTimeout, "SELECT @@global.group_replication_group_name") // only with the plugin
 	}
@@ -109,7 +113,7 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 		if a.files = append(a.files, f); f.Err != nil {
 			continue
 		}
-		f.needs = intersection(f.Before, s.Purged)
+		f.needs, f.unproved = intersection(f.Before, s.Purged), nil
 		if f.count = f.needs.Count(); f.unlogged != nil {
 			f.needs.AddSet(f.unlogged)
 		}
@@ -126,13 +130,14 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 	if err != nil {
 		return err
 	}
-	if a.logged, a.unarchived = logged, gtid.Minus(s.Purged, logged); kind == gtid.KindMySQL {
+	a.logged, a.oldest.Before, a.unarchived = logged, logged, gtid.Minus(s.Purged, logged)
+	if kind == gtid.KindMySQL {
 		if err := a.noteReset(ctx, s); err != nil {
 			return err
 		}
-		if err := a.noteBackup(ctx, s); err != nil {
-			return err
-		}
+	}
+	if err := a.noteBackup(ctx, s); err != nil {
+		return err
 	}
 	slices.SortStableFunc(a.files, func(f, g *archivedFile) int {
 		return cmp.Or(cmp.Compare(g.count, f.count), cmp.Compare(g.Created, f.Created), cmp.Compare(g.Number, f.Number))
@@ -151,7 +156,12 @@ func (a *archive) readOldest(ctx context.Context, c *Conn, s *Server) error {
 	a.newest = binlogNumber(files[len(files)-1].name)
 	err = probe(ctx, c.login, s, func(c *Conn) error { return c.requestDumpAt(0, name, fileStart) }, func(ev *raw) bool {
 		a.oldest.ServerID, a.oldest.Created = ev.ServerID, ev.Timestamp
-		return ev.Type != event.TypeFormatDescription
+		if ev.Type != event.TypeFormatDescription {
+			return true
+		}
+		format, err := event.ParseFormatDescription(ev.Body)
+		a.rotated = err == nil && format.Created == 0
+		return false
 	})
 	return classify(err, s.Address, c.login.User)
 }
@@ -291,7 +301,7 @@ func (a *archive) finish(f *archivedFile, end binlogfile.End) {
 	case end.Next != "" && next != f.Number+1:
 		f.problem = foreignBecause("it is followed by number %d, so it was renamed", next)
 	case f.Number+1 == a.oldest.Number:
-		f.problem = a.checkEnd(end)
+		f.problem = a.checkEnd(f, end, &a.oldest)
 	}
 	if f.problem != nil {
 		return
@@ -304,46 +314,14 @@ func (a *archive) finish(f *archivedFile, end binlogfile.End) {
 	}
 }
 
-// checkEnd returns why a file with that end is not the one before the server's oldest, or nil.
-func (a *archive) checkEnd(end binlogfile.End) error {
-	if leadsTo(end, a.oldest.Created) {
-		return nil
+// checkEnd returns why a file with that end is not the one before next, or nil.
+func (a *archive) checkEnd(f *archivedFile, end binlogfile.End, next *binlogfile.File) error {
+	switch {
+	case !leadsTo(end, next.Created):
+		return foreignBecause("%s ended at %s, but %s was begun at %s",
+			f.Name, secondsText(end.Time), next.Name, secondsText(next.Created))
+	case end.Next == "" && next == &a.oldest && a.rotated:
+		return foreignBecause("%s ended with a shutdown, but the server was running before it began %s", f.Name, next.Name)
 	}
-	return foreignBecause("it ended at %s, but the server began %s at %s",
-		secondsText(end.Time), a.oldest.Name, secondsText(a.oldest.Created))
-}
-
-// leadsToServer reports false if the files from f on are seen to end in another one than the server's oldest. It reads
-// the last of them. Only MariaDB needs this: two of its servers with the same server_id have the same GTIDs.
-func (a *archive) leadsToServer(ctx context.Context, f *archivedFile) (bool, error) {
-	if a.kind != gtid.KindMariaDB || f.ServerID != a.oldest.ServerID || f.Number >= a.oldest.Number {
-		return true, nil
-	}
-	refuted := false
-	for _, last := range a.files {
-		if last.Err != nil || !follows(&a.oldest, last.File) {
-			continue
-		}
-		if !last.linked {
-			err := last.Read(func(r *binlogfile.Reader) (err error) {
-				for err == nil {
-					_, err = r.Next()
-					err = cmp.Or(ctx.Err(), err)
-				}
-				if errors.Is(err, io.EOF) {
-					last.problem = cmp.Or(a.checkEnd(r.End), last.problem)
-				}
-				return err
-			})
-			if ctx.Err() != nil || binlogfile.Inaccessible(err) {
-				return false, err
-			}
-			last.linked = true
-		}
-		if last.usable() {
-			return true, nil
-		}
-		refuted = true
-	}
-	return !refuted, nil
+	return nil
 }

@@ -155,10 +155,12 @@ func readsArchives(t *testing.T, flavors ...sandbox.Flavor) {
 			h := newPurgedHistory(t, flavor.Options())
 			t.Run("intact", h.readsIntactFiles)
 			t.Run("unusable", h.namesUnusableFiles)
+			t.Run("shutdown", h.refusesAShutdownThatTheServerLacks)
 			t.Run("hole", h.skipsOnlyTheHole)
 			t.Run("columns", h.doesNotGuessColumnsAcrossAHole)
 			t.Run("unreadable", h.appliesNoPolicyToAnUnreadableDirectory)
 			t.Run("starts", h.startsInTheArchive)
+			t.Run("earliest", h.startsAtTheOldestFile)
 			t.Run("rewind", h.rewindsIntoTheArchive)
 			t.Run("time and hole", h.findsATimeBesideAHole)
 			t.Run("long statement", h.startsBeforeABackdatedFile)
@@ -222,6 +224,21 @@ func (h *purgedHistory) namesUnusableFiles(t *testing.T) {
 	}
 }
 
+// Any later time fits the end of such a file.
+func (h *purgedHistory) refusesAShutdownThatTheServerLacks(t *testing.T) {
+	f := h.remembering(t, h.directory(t, 3, func(file []byte) []byte {
+		return editEvents(file, func(whole []byte) {
+			if event.Type(whole[4]) == event.TypeRotate {
+				whole[4] = byte(event.TypeStop)
+			}
+		})
+	})).start(h.m)
+	f.await("a halt or the end", func(binlog.Status) bool { return f.halt != nil || len(f.keys) == len(archivedKeys) })
+	if f.stop(); !strings.Contains(fmt.Sprint(f.halt), h.names[3]+" ended with a shutdown") {
+		t.Errorf("it read %q and halted with %v", f.keys, f.halt)
+	}
+}
+
 func (h *purgedHistory) skipsOnlyTheHole(t *testing.T) {
 	f := h.remembering(t, h.directory(t, 2, func([]byte) []byte { return nil }))
 	f.options.SkipGap = true
@@ -254,13 +271,34 @@ func (h *purgedHistory) startsInTheArchive(t *testing.T) {
 		h.between.Format(time.RFC3339): archivedKeys[1:],
 	} {
 		f := h.follower(t, dir)
-		o := binlog.StartOptions{Name: t.Name(), Login: f.options.Login, Addresses: []string{h.m.Addr()}, Start: start}
 		var err error
-		f.options.Start, err = binlog.FirstPosition(t.Context(), o)
+		f.options.Start, err = f.first(h.m, start)
 		sandbox.Require(t, err)
 		f.options.Place = binlog.Place{}
 		f.start(h.m).awaitKeys(keys...)
 		f.stop()
+	}
+}
+
+// first returns the first position for a source.start.
+func (f *follower) first(m *sandbox.MySQL, start string) (*gtid.Set, error) {
+	return binlog.FirstPosition(f.t.Context(), binlog.StartOptions{
+		Name: f.t.Name(), Login: f.options.Login, Addresses: []string{m.Addr()}, Start: start,
+	})
+}
+
+func (h *purgedHistory) startsAtTheOldestFile(t *testing.T) {
+	whole, err := h.follower(t, h.directory(t, -1, nil)).first(h.m, "earliest")
+	sandbox.Require(t, err)
+	for _, missing := range []int{1, 3} {
+		got, err := h.follower(t, h.directory(t, missing, func([]byte) []byte { return nil })).first(h.m, "earliest")
+		if err != nil || !got.Equal(whole) {
+			t.Errorf("without %s it starts at %s, not at %s: %v", h.names[missing], got, whole, err)
+		}
+	}
+	encrypted := h.directory(t, 0, func(b []byte) []byte { b[0] = 0xfd; return b })
+	if got, err := h.follower(t, encrypted).first(h.m, "earliest"); !strings.Contains(fmt.Sprint(err), h.names[0]) {
+		t.Errorf("with an encrypted first file it starts at %s: %v", got, err)
 	}
 }
 
@@ -302,9 +340,7 @@ func (h *purgedHistory) findsATimeBesideAHole(t *testing.T) {
 	dir := h.directory(t, 3, func([]byte) []byte { return nil })
 	sandbox.Require(t, os.Remove(filepath.Join(dir, h.names[0]+".zst")))
 	f := h.rewound(t, dir, h.between)
-	first, err := binlog.FirstPosition(t.Context(), binlog.StartOptions{
-		Name: t.Name(), Login: f.options.Login, Addresses: []string{h.m.Addr()}, Start: h.between.Format(time.RFC3339),
-	})
+	first, err := f.first(h.m, h.between.Format(time.RFC3339))
 	sandbox.Require(t, err)
 	for name, position := range map[string]*gtid.Set{"rewind": f.options.Start, "start": first} {
 		if binlog.PurgedGap(serverState(t, h.m), position) == nil {
@@ -324,15 +360,17 @@ func (h *purgedHistory) startsBeforeABackdatedFile(t *testing.T) {
 	for i, closing := range map[int]event.Type{1: event.TypeRotate, 2: event.TypeFormatDescription} {
 		backdated.data[i] = editEvents(slices.Clone(h.data[i]), func(whole []byte) {
 			if event.Type(whole[4]) == closing {
-				binary.LittleEndian.PutUint32(whole, uint32(h.between.Unix()-1))
+				binary.LittleEndian.PutUint32(whole, uint32(h.between.Add(-2*time.Hour).Unix()))
 			}
 		})
 	}
-	f := h.follower(t, backdated.directory(t, -1, nil))
+	dir := backdated.directory(t, -1, nil)
+	f := h.rewound(t, dir, h.between).start(h.m)
+	f.awaitKeys(archivedKeys[1:]...)
+	f.stop()
+	f = h.follower(t, dir)
 	var err error
-	f.options.Start, err = binlog.FirstPosition(t.Context(), binlog.StartOptions{
-		Name: t.Name(), Login: f.options.Login, Addresses: []string{h.m.Addr()}, Start: h.between.Format(time.RFC3339),
-	})
+	f.options.Start, err = f.first(h.m, h.between.Format(time.RFC3339))
 	sandbox.Require(t, err)
 	f.options.Place = binlog.Place{}
 	f.start(h.m).awaitKeys(archivedKeys[1:]...)
@@ -419,6 +457,123 @@ func TestAnArchiveFromBeforeAResetIsNotPublished(t *testing.T) {
 	f.start(m).awaitKeys("a", "b", "c")
 }
 
+// The old files have just the GTIDs that the server has purged since its reset.
+func TestAnOldArchiveThatFitsByGTIDIsNotTrusted(t *testing.T) {
+	t.Parallel()
+	for _, flavor := range []sandbox.Flavor{"", sandbox.MariaDB11} {
+		t.Run(string(flavor), func(t *testing.T) {
+			t.Parallel()
+			m := sandbox.RunMySQL(t, flavor.Options())
+			createApp(t, m)
+			reset := "RESET BINARY LOGS AND GTIDS"
+			if m.MariaDB() {
+				reset = "RESET MASTER"
+			}
+			archive := func(dir string, keys ...string) []string {
+				insertKeys(t, m, keys...)
+				paths, err := m.Archive(t.Context(), dir)
+				sandbox.Require(t, err)
+				return paths
+			}
+			exact, longer, mixed, fresh := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
+			onServer(t, m, reset)
+			archive(exact, "old 1", "old 2", "old 3")
+			onServer(t, m, reset)
+			insertKeys(t, m, "old 1")
+			stopped := followFrom(t, m, "earliest").start(m)
+			stopped.awaitKeys("old 1")
+			stopped.park()
+			archive(longer, "old 2", "old 3", "old 4")
+			archive(mixed)
+			startNextSecond()
+			between := startNextSecond() // a file may be begun a second after the ROTATE
+			onServer(t, m, reset)
+			archive(fresh, "a")
+			archive(fresh, "b")
+			paths := archive(fresh, "c")
+			sandbox.Require(t, os.Link(paths[2], filepath.Join(mixed, filepath.Base(paths[2])))) // by cp --no-clobber
+			sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
+			insertKeys(t, m, "d", "e")
+
+			read := func(dir string, from *gtid.Set, place binlog.Place) (f *follower, losses []string) {
+				f = newFollower(t, m)
+				f.options.Start, f.options.Place, f.options.Login.BinlogDir = from.Clone(), place, dir
+				f.options.Columns = columnsAt(t, m, from)
+				f.options.Lost = func(l loss.Loss) { losses = append(losses, l.Detail) }
+				f.start(m).await("a halt or the end", func(binlog.Status) bool {
+					return f.halt != nil || slices.Contains(f.keys, "e")
+				})
+				f.stop()
+				return f, losses
+			}
+			f, losses := read(fresh, new(gtid.Set), binlog.Place{})
+			if strings.Join(f.keys, "") != "abcde" || len(losses) > 0 {
+				t.Errorf("from the right files it read %q, with the halt %v and the losses %q", f.keys, f.halt, losses)
+			}
+			f, losses = read(exact, new(gtid.Set), binlog.Place{})
+			if !strings.Contains(fmt.Sprint(losses), "from binlog.000001 to binlog.000004") {
+				t.Errorf("with later files missing it read %q, with the halt %v and the losses %q", f.keys, f.halt, losses)
+			}
+			if position, err := f.first(m, between.Format(time.RFC3339)); !errors.As(err, new(*binlog.SourceError)) {
+				t.Errorf("by the old files' times it starts at %s: %v", position, err)
+			}
+			for name, dir := range map[string]string{"longer": longer, "mixed": mixed} {
+				for _, from := range []binlog.Options{{Start: new(gtid.Set)}, stopped.options} {
+					f, _ = read(dir, from.Start, from.Place)
+					if len(f.keys) > 0 || !strings.Contains(fmt.Sprint(f.halt), "binlog.000001 is from another history") {
+						t.Errorf("%s: after %q it read %q and halted with %v", name, from.Start, f.keys, f.halt)
+					}
+				}
+			}
+		})
+	}
+}
+
+// A server is set up first, and gets its backup later.
+func TestAStartAtATimeDoesNotPassALaterBackup(t *testing.T) {
+	t.Parallel()
+	for _, flavor := range []sandbox.Flavor{"", sandbox.MariaDB11} {
+		t.Run(string(flavor), func(t *testing.T) {
+			t.Parallel()
+			old, m := sandbox.RunMySQL(t, flavor.Options()), sandbox.RunMySQL(t, flavor.Options())
+			createApp(t, old)
+			createApp(t, m)
+			onServer(t, m, "CREATE TABLE mysql.setup (id INT PRIMARY KEY)", "INSERT INTO mysql.setup VALUES (1)")
+			insertKeys(t, old, "early")
+			between := startNextSecond()
+			insertKeys(t, old, "in the backup")
+			restore := "SET GLOBAL gtid_purged = '+%s'"
+			if m.MariaDB() {
+				restore = "SET GLOBAL gtid_slave_pos = '%s'"
+			}
+			onServer(t, m, fmt.Sprintf(restore, serverState(t, old).Executed))
+			firstWrite := startNextSecond()
+			insertKeys(t, m, "a")
+
+			f := newFollower(t, m)
+			position, err := f.first(m, between.Format(time.RFC3339))
+			halt, ok := errors.AsType[*binlog.SourceError](err)
+			if !ok {
+				t.Fatalf("it starts at %s: %v", position, err)
+			}
+			_, advised, _ := strings.Cut(halt.Detail, "reaches back to ")
+			f.options.Start, err = f.first(m, advised[:len(firstWrite.UTC().Format(time.RFC3339))])
+			sandbox.Require(t, err)
+			f.start(m).awaitKeys("a")
+
+			f = newFollower(t, m)
+			f.options.Login.BinlogDir = t.TempDir()
+			_, err = old.Archive(t.Context(), f.options.Login.BinlogDir)
+			sandbox.Require(t, err)
+			f.options.Start, err = f.first(m, between.Format(time.RFC3339))
+			sandbox.Require(t, err)
+			if f.options.Start.ContainsSet(serverState(t, old).Executed) {
+				t.Errorf("with the old server's files it starts at %s", f.options.Start)
+			}
+		})
+	}
+}
+
 // The files of a restored server do not list the transactions of the backup. Those of the former primary hold them.
 func TestAnArchiveReachesBackIntoARestoredBackup(t *testing.T) {
 	t.Parallel()
@@ -454,9 +609,7 @@ func TestAnArchiveReachesBackIntoARestoredBackup(t *testing.T) {
 		f := newFollower(t, m)
 		f.options.Login.BinlogDir = dir
 		var err error
-		f.options.Start, err = binlog.FirstPosition(t.Context(), binlog.StartOptions{
-			Name: t.Name(), Login: f.options.Login, Addresses: []string{m.Addr()}, Start: start,
-		})
+		f.options.Start, err = f.first(m, start)
 		sandbox.Require(t, err)
 		return f
 	}
@@ -534,6 +687,7 @@ func TestAnArchiveSpansRestarts(t *testing.T) {
 			insertKeys(t, m, "a")
 			sandbox.Require(t, errors.Join(m.Kill(), m.Start(t.Context())))
 			insertKeys(t, m, "b")
+			sandbox.Require(t, m.Restart(t.Context())) // this begins the oldest file that the server keeps
 			f.options.Login.BinlogDir = t.TempDir()
 			if m.MariaDB() {
 				_, err := m.Archive(t.Context(), f.options.Login.BinlogDir)
@@ -542,7 +696,7 @@ func TestAnArchiveSpansRestarts(t *testing.T) {
 				onServer(t, m, "FLUSH BINARY LOGS")
 				sandbox.Require(t, m.CopyRaw(t.Context(), f.options.Login.BinlogDir))
 			}
-			sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
+			sandbox.Require(t, m.PurgeAllBut(t.Context(), 2))
 			insertKeys(t, m, "c")
 			if m.NoGTIDs() {
 				f.options.Columns = columnsAt(t, m, f.options.Start)

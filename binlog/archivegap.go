@@ -36,12 +36,10 @@ func (r *Reader) purgedGap(
 		return nil, nil, err
 	}
 	state := gtidState{seen: read, place: r.gtids.place}
-	usable := true
-	if f := a.next(&state); f != nil {
-		var err error
-		if usable, err = a.leadsToServer(ctx, f); usable || err != nil {
-			return f, nil, err
-		}
+	if f, err := a.choose(ctx, &state); binlogfile.Inaccessible(err) {
+		return nil, nil, inaccessibleArchive(purged, err)
+	} else if f != nil || err != nil {
+		return f, nil, err
 	}
 	for _, f := range a.files {
 		if binlogfile.Inaccessible(f.Err) {
@@ -49,7 +47,7 @@ func (r *Reader) purgedGap(
 		}
 	}
 	hole, after := purged.Missing, a.firstAfter(read)
-	if after != nil && usable {
+	if after != nil {
 		hole = intersection(hole, a.positionBefore(after, s))
 	}
 	if state.place.Server != s.UUID {

@@ -1,6 +1,7 @@
 package binlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,7 +56,6 @@ var notInName = regexp.MustCompile(`[^\w.+-]`)
 
 // openArchived makes a file the source of events.
 func (r *Reader) openArchived(ctx context.Context, f *archivedFile, s *Server) error {
-	r.closeArchived() // first, so that its decompressor is used again
 	file, closeFile, err := f.Open()
 	if err != nil {
 		return fmt.Errorf("reading %q in source.binlog_dir: %w", f.Name, err)
@@ -78,6 +78,7 @@ func (r *Reader) openArchived(ctx context.Context, f *archivedFile, s *Server) e
 	r.dump.archive = &archiveDump{file: f, stream: archiveStream{ctx: ctx, file: file}, close: closeFile}
 	r.dump.file, r.dump.pos, r.archive.last = name, fileStart, f
 	r.log.Info("reading a purged binlog from source.binlog_dir", "file", f.Name)
+	r.lose(f.unproved)
 	return nil
 }
 
@@ -247,9 +248,10 @@ func (r *Reader) endArchived(err error) error {
 	if r.gtids.seen.ContainsSet(a.purged) {
 		return errArchiveEnded
 	}
-	next := a.next(&r.gtids)
-	if next == nil || !next.trusted && a.kind == gtid.KindMariaDB { // the next connect looks at that one's end first
-		return errArchiveEnded
+	r.closeArchived() // first, so that its decompressor is used again
+	next, err := a.choose(d.stream.ctx, &r.gtids)
+	if next == nil {
+		return cmp.Or(err, errArchiveEnded)
 	}
 	if err := r.openArchived(d.stream.ctx, next, r.dump.server); err != nil {
 		return err

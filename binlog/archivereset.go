@@ -4,44 +4,11 @@ import (
 	"context"
 	"strings"
 
-	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/binlogfile"
 )
 
 var errBeforeReset = foreignBecause("it is from before a reset, after which the server used its GTIDs again")
-
-// fileScan is what the GTID events of a file of MySQL show.
-type fileScan struct {
-	gtids gtid.Set
-	end   binlogfile.End // zero unless the scan has reached it
-}
-
-// scan reads the GTIDs of a file, or only the first. It stops at any damage, which a Reader will report.
-func (a *archive) scan(ctx context.Context, f *archivedFile, onlyFirst bool) (*fileScan, error) {
-	result := new(fileScan)
-	err := f.Read(func(r *binlogfile.Reader) error {
-		stream := &archiveStream{ctx: ctx, file: r}
-		pk := stream.packets(make([]byte, probeBuffer), func() {})
-		for ev := new(raw); (!onlyFirst || result.gtids.IsEmpty()) && pk.next(ev) == nil && ev.skip() == nil; {
-			if ev.Type != event.TypeGTID && ev.Type != event.TypeGTIDTagged {
-				continue
-			}
-			if id, err := a.groupID(ev); err == nil {
-				result.gtids.Add(id)
-			}
-		}
-		result.end = r.End
-		return stream.err
-	})
-	if binlogfile.Inaccessible(err) {
-		return nil, err
-	}
-	if ctx.Err() != nil {
-		return nil, ctx.Err()
-	}
-	return result, nil
-}
 
 // start returns the transactions before a file or, if there are none, its first one.
 func (a *archive) start(ctx context.Context, f *archivedFile) (_ *gtid.Set, err error) {
@@ -58,7 +25,7 @@ func (a *archive) start(ctx context.Context, f *archivedFile) (_ *gtid.Set, err 
 
 // noteReset finds the files from before a reset. A reset keeps the server's UUID, so it shows only where a file does
 // not fit the server's own. Such files still hold the transactions of a restored backup.
-func (a *archive) noteReset(ctx context.Context, s *Server) (err error) {
+func (a *archive) noteReset(ctx context.Context, s *Server) error {
 	base, _ := binlogfile.SplitName(a.oldest.Name)
 	var earlier, own []*archivedFile
 	var last *archivedFile       // of the own files before the server's, the one that starts furthest on
@@ -72,7 +39,7 @@ func (a *archive) noteReset(ctx context.Context, s *Server) (err error) {
 		earlier = append(earlier, f)
 		if start, err := a.start(ctx, f); err != nil {
 			return err
-		} else if intersection(start, generatedBy(s.UUID)).IsEmpty() { // another server may have the same server_id
+		} else if intersection(start, a.generated).IsEmpty() { // another server may have the same server_id
 			continue
 		}
 		own, begun[f.Number] = append(own, f), max(begun[f.Number], f.Created)
@@ -80,21 +47,21 @@ func (a *archive) noteReset(ctx context.Context, s *Server) (err error) {
 			last = f
 		}
 	}
-	if a.noSample && last != nil && last.contents == nil {
-		if last.contents, err = a.scan(ctx, last, false); err != nil {
+	if a.noSample && last != nil {
+		if err := a.scanAll(ctx, last); err != nil {
 			return err
 		}
 	}
 	var before uint32 // the reset came after this time
 	for _, f := range own {
-		if f.Number != 0 && f.Created < begun[f.Number] || a.contradictsServer(f, s) {
+		if f.Number != 0 && f.Created < begun[f.Number] || a.contradictsServer(f) {
 			before = max(before, f.Created)
 		}
 	}
 	if a.reissued = nil; before == 0 {
 		return nil
 	}
-	a.reissued = intersection(a.logged, generatedBy(s.UUID))
+	a.reissued = intersection(a.logged, a.generated)
 	for _, f := range earlier {
 		f.stale = f.Created <= before || f.Number >= a.oldest.Number
 		if f.stale && !intersection(f.Before, a.reissued).IsEmpty() {
@@ -105,23 +72,22 @@ func (a *archive) noteReset(ctx context.Context, s *Server) (err error) {
 }
 
 // contradictsServer reports whether a file that was begun before the server's oldest cannot have led to that one.
-func (a *archive) contradictsServer(f *archivedFile, s *Server) bool {
-	switch {
-	case f.Number >= a.oldest.Number:
+func (a *archive) contradictsServer(f *archivedFile) bool {
+	if f.Number >= a.oldest.Number {
 		return f.Number == a.oldest.Number || f.Number > a.newest
-	case f.contents == nil:
-		return false
-	case follows(&a.oldest, f.File) && f.contents.end.Next != "": // its last GTID may be unlisted; see firstUnreadFile
-		return !leadsTo(f.contents.end, a.oldest.Created)
 	}
-	later := gtid.Minus(gtid.Minus(&f.contents.gtids, a.logged), s.Purged)
-	return !intersection(later, generatedBy(s.UUID)).IsEmpty()
+	return f.contents != nil && a.contradiction(f, &a.oldest) != nil
 }
 
 // noteBackup places the transactions of a backup that the server was restored from. Its own files follow them without
 // listing them. The files of the server that the backup was taken from may hold them.
 func (a *archive) noteBackup(ctx context.Context, s *Server) error {
-	restored := a.unarchived.Clone()
+	restored := new(gtid.Set)
+	for g := range a.unarchived.Ranges() {
+		if a.kind == gtid.KindMySQL || a.kind == gtid.KindMariaDB && g.First == 1 { // not what MariaDB left out later
+			restored.AddRange(g)
+		}
+	}
 	if restored.IsEmpty() {
 		return nil
 	}

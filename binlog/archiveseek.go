@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/binlogfile"
+	"outbox-relay/internal/support/quote"
 )
 
 // archiveStart is the head of a file, as a place to start reading.
@@ -18,33 +19,74 @@ type archiveStart struct {
 	first    bool   // no binlog precedes it
 }
 
+func (h *archiveStart) before(t time.Time) bool { return int64(h.created) < t.Unix() }
+
+// archiveBefore returns Login.BinlogDir with only the files that precede the binlog of s, and the unreadable ones.
+func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unreadable []*archivedFile, err error) {
+	if a = new(archive); c.login.BinlogDir == "" || s.Purged.IsEmpty() {
+		return a, nil, nil
+	}
+	if err = a.refresh(ctx, c, s, c.positionKind(s), gtid.Origin{}); binlogfile.Inaccessible(err) {
+		return nil, nil, &SourceError{
+			Reason: ReasonPurged, Retry: true, Err: err, Detail: "source.binlog_dir cannot be read",
+			Hint: "let the relay's user read it, or remove source.binlog_dir",
+		}
+	} else if err != nil {
+		return nil, nil, err
+	}
+	archived := gtid.Minus(s.Purged, a.unarchived)
+	a.files = slices.DeleteFunc(a.files, func(f *archivedFile) bool {
+		if f.Err != nil {
+			unreadable = append(unreadable, f)
+		}
+		return !f.usable() || a.positionBefore(f, s).ContainsSet(archived) && !a.precedesServer(f)
+	})
+	return a, unreadable, nil
+}
+
 // archiveStartAt returns the newest file of Login.BinlogDir that was begun before t. If there is none, as for the zero
 // time, it returns the first of the files that lead to the server's binlog without a missing number. It returns nil if
 // the directory adds nothing to the server's binlog. Only reading proves that the files are complete.
 func (c *Conn) archiveStartAt(ctx context.Context, s *Server, t time.Time) (*archiveStart, error) {
-	if c.login.BinlogDir == "" || s.Purged.IsEmpty() {
-		return nil, nil
-	}
-	var a archive
-	err := a.refresh(ctx, c, s, c.positionKind(s), gtid.Origin{})
-	if binlogfile.Inaccessible(err) {
-		return nil, &SourceError{
-			Reason: ReasonPurged, Retry: true, Err: err, Detail: "source.binlog_dir cannot be read",
-			Hint: "let the relay's user read it, or remove source.binlog_dir",
-		}
-	}
+	a, _, err := c.archiveBefore(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	a.files = slices.DeleteFunc(a.files, func(f *archivedFile) bool { // what is left precedes the server's binlog
-		return !f.usable() ||
-			a.positionBefore(f, s).ContainsSet(intersection(a.logged, s.Purged)) && !a.precedesServer(f)
-	})
-	f := a.find(func(f *archivedFile) bool { return int64(f.Created) < t.Unix() })
-	if f == nil {
-		if f = a.firstInARow(); f == nil {
-			return nil, nil
+	if f := a.find(func(f *archivedFile) bool { return int64(f.Created) < t.Unix() }); f != nil {
+		return a.startAt(f, s), nil
+	}
+	return a.startAt(a.firstInARow(), s), nil
+}
+
+// archiveEarliest returns the oldest file of Login.BinlogDir, whatever is missing after it, or nil. It returns an error
+// if an earlier one cannot be read.
+func (c *Conn) archiveEarliest(ctx context.Context, s *Server) (*archiveStart, error) {
+	a, unreadable, err := c.archiveBefore(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	var first *archivedFile
+	number := a.oldest.Number
+	if len(a.files) > 0 {
+		first = a.files[len(a.files)-1]
+		number = first.Number
+	}
+	for _, f := range unreadable {
+		if f.Number < number {
+			return nil, &SourceError{
+				Reason: ReasonPurged, Retry: true, Err: f.Err,
+				Detail: "source.start: earliest would leave out " + quote.Terminal(f.Name) + " in source.binlog_dir",
+				Hint:   "replace it with a copy that the relay can read, or remove it to start without its rows",
+			}
 		}
+	}
+	return a.startAt(first, s), nil
+}
+
+// startAt returns the head of a file, or nil for none.
+func (a *archive) startAt(f *archivedFile, s *Server) *archiveStart {
+	if f == nil {
+		return nil
 	}
 	start := &archiveStart{position: a.positionBefore(f, s), created: f.Created}
 	if a.kind == gtid.KindFile {
@@ -54,12 +96,12 @@ func (c *Conn) archiveStartAt(ctx context.Context, s *Server, t time.Time) (*arc
 		start.position.AddSet(a.unarchived)
 		start.first = start.position.IsEmpty()
 	}
-	return start, nil
+	return start
 }
 
 // precedesServer reports whether the server itself wrote the file before its oldest one.
 func (a *archive) precedesServer(f *archivedFile) bool {
-	return f.ServerID == a.oldest.ServerID && f.Number < a.oldest.Number && f.Created <= a.oldest.Created
+	return a.precedesByNumber(f) && f.Created <= a.oldest.Created
 }
 
 // firstInARow walks back from the server's oldest binlog. Where a server's files begin, it goes on with the newest

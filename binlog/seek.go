@@ -8,6 +8,7 @@ import (
 	"sort"
 	"time"
 
+	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 )
 
@@ -69,26 +70,21 @@ func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Se
 // PositionAt returns the position before the first transaction that committed at t or later. It usually reads up to
 // one binlog file. If that time is purged, the error is a *SourceError.
 func (c *Conn) PositionAt(ctx context.Context, s *Server, t time.Time) (*gtid.Set, error) {
-	return c.seek(ctx, s, t, func(r *Reader) bool {
+	return c.seek(ctx, s, t, 0, func(r *Reader) bool {
 		micros := r.group.commitMicros
 		return r.group.open && (micros >= t.UnixMicro() || micros == t.Unix()*1e6) // some servers log whole seconds
 	})
 }
 
 // seek reads from the newest file that was begun before t until reached. A file's time is the start of the statement
-// that filled the one before, which can be much too early. So seek goes back until it has passed a transaction.
-func (c *Conn) seek(ctx context.Context, s *Server, t time.Time, reached func(*Reader) bool) (*gtid.Set, error) {
-	head, err := c.headBefore(ctx, s, t)
+// that filled the one before, which can be much too early. So seek goes back until it has passed a transaction, in a
+// scan that starts at least slack before t.
+func (c *Conn) seek(
+	ctx context.Context, s *Server, t time.Time, slack time.Duration, reached func(*Reader) bool,
+) (*gtid.Set, error) {
+	head, err := c.headReaching(ctx, s, t)
 	if err != nil {
 		return nil, err
-	}
-	if !head.first && int64(head.created) >= t.Unix() {
-		return nil, &SourceError{
-			Reason: ReasonPurged, Retry: true,
-			Detail: fmt.Sprintf("the binlog of the server at %s reaches back to %s, not to %s", s.Address,
-				time.Unix(int64(head.created)+1, 0).UTC().Format(time.RFC3339), t.UTC().Format(time.RFC3339)),
-			Hint: "use that time or a later one; source.start: snapshot publishes the rows that are still in the tables",
-		}
 	}
 	passed := false
 	done := func(r *Reader) bool {
@@ -97,8 +93,10 @@ func (c *Conn) seek(ctx context.Context, s *Server, t time.Time, reached func(*R
 		return stop
 	}
 	position, err := c.scanAfter(ctx, s, head.position, done)
-	for err == nil && !passed && int64(head.created) < t.Unix() {
-		t = time.Unix(int64(head.created), 0)
+	for early := t.Add(-slack); err == nil && head.before(t) && (!passed || !head.before(early)); {
+		if t = time.Unix(int64(head.created), 0); passed {
+			t, passed = early, false
+		}
 		var earlier *gtid.Set
 		if head, err = c.headBefore(ctx, s, t); err == nil {
 			earlier, err = c.scanAfter(ctx, s, head.position, done)
@@ -114,6 +112,85 @@ func (c *Conn) seek(ctx context.Context, s *Server, t time.Time, reached func(*R
 		}
 	}
 	return position, err
+}
+
+// headReaching is headBefore, but returns a *SourceError if a transaction before that head may have committed since t.
+func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*archiveStart, error) {
+	backup, err := c.restoredBackup(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	for before := t; ; {
+		head, err := c.headBefore(ctx, s, before)
+		if err != nil {
+			return nil, err
+		}
+		complete := backup.completeAfter(head)
+		if head.first || complete.Unix() < t.Unix() {
+			return head, nil
+		}
+		if !head.before(before) {
+			return nil, &SourceError{
+				Reason: ReasonPurged, Retry: true,
+				Detail: fmt.Sprintf("the binlog of the server at %s reaches back to %s, not to %s", s.Address,
+					complete.Add(time.Second).UTC().Format(time.RFC3339), t.UTC().Format(time.RFC3339)),
+				Hint: "use that time or a later one; source.start: snapshot publishes the rows that are still in the tables",
+			}
+		}
+		before = time.Unix(int64(head.created), 0) // the archive may have the files of the backup's server
+	}
+}
+
+// restoredBackup is the transactions that a server has from a backup. The zero value means none.
+type restoredBackup struct {
+	gtids *gtid.Set
+	// until is the last second in which they may have committed. The server's first file can be older than the backup,
+	// so only the first write of an application shows that.
+	until int64
+}
+
+// restoredBackup returns the zero value also if the files since the restore cannot be read.
+func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup, _ error) {
+	if c.positionKind(s) == gtid.KindFile || s.Purged.IsEmpty() {
+		return b, nil
+	}
+	files, err := c.listedBinlogs(ctx)
+	if err != nil {
+		return b, err
+	}
+	logged, err := c.previousGTIDs(ctx, files[0].name)
+	if err != nil || logged.ContainsSet(s.Purged) || !logged.IsEmpty() && c.login.BinlogDir == "" {
+		return b, err
+	}
+	b = restoredBackup{gtids: gtid.Minus(s.Purged, logged), until: time.Now().Unix() - 1}
+	_, err = c.scanAfter(ctx, s, b.gtids, func(r *Reader) bool {
+		wrote := isApplicationWrite(&r.buf.event)
+		if wrote {
+			b.until = r.group.commitMicros/1e6 - 1 // so that a start in that second is accepted
+		}
+		return wrote
+	})
+	if errors.As(err, new(*SourceError)) {
+		return restoredBackup{}, nil
+	}
+	return b, err
+}
+
+// isApplicationWrite reports whether an event belongs to rows outside the schema that setting up a server writes to.
+func isApplicationWrite(ev *raw) bool {
+	if ev.Type != event.TypeTableMap {
+		return ev.Type == event.TypeTransactionPayload
+	}
+	_, schema, _, err := event.TableMapName(ev.Body)
+	return err == nil && string(schema) != "mysql"
+}
+
+// completeAfter returns the last second in which a transaction before a head may have committed.
+func (b restoredBackup) completeAfter(head *archiveStart) time.Time {
+	if b.gtids != nil && head.position.ContainsSet(b.gtids) {
+		return time.Unix(max(int64(head.created), b.until), 0)
+	}
+	return time.Unix(int64(head.created), 0)
 }
 
 // headBefore returns the head of the newest file that was begun before t, on the server or in Login.BinlogDir. If there
@@ -142,17 +219,21 @@ func (c *Conn) headBefore(ctx context.Context, s *Server, t time.Time) (*archive
 }
 
 // OldestBinlogTime returns when the server's oldest binlog file was begun, rounded down to a second. The files
-// of Login.BinlogDir count if they lead up to the server's.
+// of Login.BinlogDir count if they lead up to the server's. After a restore it is the second before the first write.
 func (c *Conn) OldestBinlogTime(ctx context.Context, s *Server) (time.Time, error) {
+	backup, err := c.restoredBackup(ctx, s)
+	if err != nil {
+		return time.Time{}, err
+	}
 	if start, _ := c.archiveStartAt(ctx, s, time.Time{}); start != nil { // whatever needs the files reports an error
-		return time.Unix(int64(start.created), 0), nil
+		return backup.completeAfter(start), nil
 	}
 	files, err := c.listedBinlogs(ctx)
 	if err != nil {
 		return time.Time{}, err
 	}
 	created, err := c.fileCreated(ctx, s, files[0].name)
-	return time.Unix(int64(created), 0), err
+	return backup.completeAfter(&archiveStart{position: s.Purged, created: created}), err
 }
 
 // lastFile returns the newest binlog file that is early enough. If none is, it returns the oldest, which it has then
@@ -231,5 +312,5 @@ func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done fu
 			return nil, err
 		}
 	}
-	return r.committed(), nil
+	return r.committed(), r.archive.passedUnproved(r.gtids.seen)
 }

@@ -32,6 +32,9 @@ type StartOptions struct {
 	// Early takes the latest position even if binlog_format or a missing privilege on MariaDB will halt the Reader, so
 	// that the rows from during that halt are read. A snapshot must not start from such a position.
 	Early bool
+	// AfterHoles makes earliest start after the last missing file of Login.BinlogDir, at Conn.OldestBinlogTime.
+	// Otherwise it starts at the oldest file, and a Reader halts at the hole.
+	AfterHoles bool
 	// Servers, if not nil, receives the Options.Servers that belong with the position.
 	Servers *json.RawMessage
 }
@@ -170,6 +173,20 @@ func (f *latest) servers(
 	return memory.encode()
 }
 
+// earliest returns the position before the oldest binlog, on s or in Login.BinlogDir.
+func (f *latest) earliest(ctx context.Context, c *Conn, s *Server) (_ *gtid.Set, err error) {
+	var start *archiveStart
+	if f.o.AfterHoles {
+		start, err = c.archiveStartAt(ctx, s, time.Time{})
+	} else {
+		start, err = c.archiveEarliest(ctx, s)
+	}
+	if start == nil {
+		return s.Purged, err
+	}
+	return start.position, nil
+}
+
 // find returns the position that StartOptions.Start means on s.
 func (f *latest) find(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
 	switch f.o.Start {
@@ -180,12 +197,7 @@ func (f *latest) find(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error
 		}
 		return set, f.awaitVisible(ctx, c, s)
 	case "earliest":
-		if start, err := c.archiveStartAt(ctx, s, time.Time{}); err != nil {
-			return nil, err
-		} else if start != nil {
-			return start.position, nil
-		}
-		return s.Purged, nil
+		return f.earliest(ctx, c, s)
 	}
 	if t, err := time.Parse(time.RFC3339, f.o.Start); err == nil {
 		return c.PositionAt(ctx, s, t)

@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/support/timearg"
 )
 
@@ -32,8 +33,9 @@ func (e *checkpointEdit) runRewind(text string) (err error) {
 func (e *checkpointEdit) findRewind(ctx context.Context) (err error) {
 	e.rewind, err = app.FindRewind(ctx, e.cfg, e.since)
 	if refusal, ok := errors.AsType[*binlog.SourceError](err); ok && refusal.Reason == binlog.ReasonPurged {
-		return errors.New("nothing was changed: " + refusal.Detail + "; use that time or a later one, and publish the " +
-			"earlier rows that are still in the tables with verify --repair")
+		return errors.New("nothing was changed: " + outboxread.Cause(refusal) + "; put the earlier files into " +
+			"source.binlog_dir, or use a later time and publish the earlier rows that are still in the tables with " +
+			"verify --repair")
 	}
 	e.server = e.rewind.Server
 	return err

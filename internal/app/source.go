@@ -78,7 +78,9 @@ func firstPosition(
 }
 
 func positionAt(ctx context.Context, cfg *config.Config, start string, log *slog.Logger) (*gtid.Set, error) {
-	return binlog.FirstPosition(ctx, startOptions(cfg, start, log))
+	o := startOptions(cfg, start, log)
+	o.AfterHoles = true
+	return binlog.FirstPosition(ctx, o)
 }
 
 func startOptions(cfg *config.Config, start string, log *slog.Logger) binlog.StartOptions {
