@@ -20,6 +20,8 @@ type archive struct {
 	last  *archivedFile   // the file that was read last, or nil
 
 	// These describe the server at the last refresh.
+	login   Login
+	server  *Server
 	kind    gtid.Kind
 	purged  *gtid.Set
 	logged  *gtid.Set       // what its oldest binlog lists as preceding it
@@ -95,6 +97,7 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 	if err != nil {
 		return err
 	}
+	a.login, a.server = c.login, s
 	a.files, a.kind, a.purged, a.generated = nil, kind, s.Purged, generatedBy(s.UUID)
 	if kind == gtid.KindMySQL {
 		a.group, _ = c.Query(ctx, queryTimeout, "SELECT @@global.group_replication_group_name") // only with the plugin

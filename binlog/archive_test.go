@@ -457,6 +457,24 @@ func TestAnArchiveFromBeforeAResetIsNotPublished(t *testing.T) {
 	f.start(m).awaitKeys("a", "b", "c")
 }
 
+// asOneOfAReplica returns a directory with the transactions of plain files in one file of another server_id.
+func asOneOfAReplica(t *testing.T, files ...[]byte) string {
+	joined := []byte("\xfebin")
+	for i, file := range files {
+		editEvents(slices.Clone(file), func(whole []byte) {
+			typ := event.Type(whole[4])
+			if typ != event.TypeRotate && (i == 0 || typ != event.TypeFormatDescription && typ != event.TypePreviousGTIDs) {
+				binary.LittleEndian.PutUint32(whole[5:], 4711)
+				binary.LittleEndian.PutUint32(whole[13:], uint32(len(joined)+len(whole)))
+				joined = append(joined, whole...)
+			}
+		})
+	}
+	dir := t.TempDir()
+	sandbox.Require(t, os.WriteFile(filepath.Join(dir, "binlog.000001"), editEvents(joined, func([]byte) {}), 0o600))
+	return dir
+}
+
 // The old files have just the GTIDs that the server has purged since its reset.
 func TestAnOldArchiveThatFitsByGTIDIsNotTrusted(t *testing.T) {
 	t.Parallel()
@@ -485,6 +503,15 @@ func TestAnOldArchiveThatFitsByGTIDIsNotTrusted(t *testing.T) {
 			stopped.park()
 			archive(longer, "old 2", "old 3", "old 4")
 			archive(mixed)
+			binlogs := func(numbers ...int) (files [][]byte) {
+				for _, n := range numbers {
+					data, err := os.ReadFile(filepath.Join(m.DataDir(), fmt.Sprintf("binlog.%06d", n)))
+					sandbox.Require(t, err)
+					files = append(files, data)
+				}
+				return files
+			}
+			oldFiles := binlogs(1)
 			startNextSecond()
 			between := startNextSecond() // a file may be begun a second after the ROTATE
 			onServer(t, m, reset)
@@ -492,8 +519,9 @@ func TestAnOldArchiveThatFitsByGTIDIsNotTrusted(t *testing.T) {
 			archive(fresh, "b")
 			paths := archive(fresh, "c")
 			sandbox.Require(t, os.Link(paths[2], filepath.Join(mixed, filepath.Base(paths[2])))) // by cp --no-clobber
-			sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
 			insertKeys(t, m, "d", "e")
+			newFiles := binlogs(1, 2, 3, 4)
+			sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
 
 			read := func(dir string, from *gtid.Set, place binlog.Place) (f *follower, losses []string) {
 				f = newFollower(t, m)
@@ -506,18 +534,23 @@ func TestAnOldArchiveThatFitsByGTIDIsNotTrusted(t *testing.T) {
 				f.stop()
 				return f, losses
 			}
-			f, losses := read(fresh, new(gtid.Set), binlog.Place{})
-			if strings.Join(f.keys, "") != "abcde" || len(losses) > 0 {
-				t.Errorf("from the right files it read %q, with the halt %v and the losses %q", f.keys, f.halt, losses)
+			right, old := []string{fresh}, map[string]string{"longer": longer, "mixed": mixed}
+			if !m.MariaDB() {
+				right, old["replica"] = append(right, asOneOfAReplica(t, newFiles...)), asOneOfAReplica(t, oldFiles...)
 			}
-			f, losses = read(exact, new(gtid.Set), binlog.Place{})
+			for _, dir := range right {
+				if f, losses := read(dir, new(gtid.Set), binlog.Place{}); strings.Join(f.keys, "") != "abcde" || losses != nil {
+					t.Errorf("from the right files it read %q, with the halt %v and the losses %q", f.keys, f.halt, losses)
+				}
+			}
+			f, losses := read(exact, new(gtid.Set), binlog.Place{})
 			if !strings.Contains(fmt.Sprint(losses), "from binlog.000001 to binlog.000004") {
 				t.Errorf("with later files missing it read %q, with the halt %v and the losses %q", f.keys, f.halt, losses)
 			}
 			if position, err := f.first(m, between.Format(time.RFC3339)); !errors.As(err, new(*binlog.SourceError)) {
 				t.Errorf("by the old files' times it starts at %s: %v", position, err)
 			}
-			for name, dir := range map[string]string{"longer": longer, "mixed": mixed} {
+			for name, dir := range old {
 				for _, from := range []binlog.Options{{Start: new(gtid.Set)}, stopped.options} {
 					f, _ = read(dir, from.Start, from.Place)
 					if len(f.keys) > 0 || !strings.Contains(fmt.Sprint(f.halt), "binlog.000001 is from another history") {

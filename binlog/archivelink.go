@@ -17,11 +17,14 @@ import (
 
 // A reset or a restore reuses GTIDs, so they alone do not prove that a file has what the server has purged. A file that
 // the server wrote must also lead to the next one, and the file that closes the gap must lead up to the server's own.
+// Any other file must agree with the server on a transaction that both have.
 
 // fileScan is what the GTID events of a file show.
 type fileScan struct {
 	gtids gtid.Set       // for MariaDB, with all lower numbers
 	end   binlogfile.End // zero unless the scan has reached it
+	// kept is the first transaction that the server still had, if MySQL 8.0 or later gave it a commit time.
+	kept Place
 }
 
 // scan reads the GTIDs of a file, or only the first. It stops at any damage, which a Reader will report.
@@ -31,14 +34,7 @@ func (a *archive) scan(ctx context.Context, f *archivedFile, onlyFirst bool) (*f
 		stream := &archiveStream{ctx: ctx, file: r}
 		pk := stream.packets(make([]byte, probeBuffer), func() {})
 		for ev := new(raw); (!onlyFirst || result.gtids.IsEmpty()) && pk.next(ev) == nil && ev.skip() == nil; {
-			if ev.Type != event.TypeGTID && ev.Type != event.TypeGTIDTagged && ev.Type != event.TypeMariaDBGTID {
-				continue
-			}
-			if id, err := a.groupID(ev); err == nil && f.MariaDB {
-				result.gtids.AddRange(gtid.Range{UUID: id.UUID, First: 1, Last: id.Number})
-			} else if err == nil {
-				result.gtids.Add(id)
-			}
+			a.noteEvent(result, ev)
 		}
 		result.end = r.End
 		return stream.err
@@ -50,6 +46,24 @@ func (a *archive) scan(ctx context.Context, f *archivedFile, onlyFirst bool) (*f
 		return nil, ctx.Err()
 	}
 	return result, nil
+}
+
+func (a *archive) noteEvent(scan *fileScan, ev *raw) {
+	switch ev.Type {
+	case event.TypeMariaDBGTID:
+		if id, err := a.groupID(ev); err == nil {
+			scan.gtids.AddRange(gtid.Range{UUID: id.UUID, First: 1, Last: id.Number})
+		}
+	case event.TypeGTID, event.TypeGTIDTagged:
+		head, err := event.ParseGTID(ev.Type, ev.Body, nil)
+		if err != nil {
+			return
+		}
+		scan.gtids.Add(head.GTID)
+		if scan.kept.Micros == 0 && !a.purged.Contains(head.GTID) && a.server.Executed.Contains(head.GTID) {
+			scan.kept = Place{Last: head.GTID, Micros: int64(head.OriginalCommit)}
+		}
+	}
 }
 
 // scanAll sets f.contents.
@@ -76,7 +90,7 @@ func (a *archive) choose(ctx context.Context, g *gtidState) (*archivedFile, erro
 		if err := a.checkLast(ctx, f); err != nil {
 			return nil, err
 		}
-		if err := a.checkLinks(ctx, f, g.seen); err != nil {
+		if err := a.checkFile(ctx, f, g.seen); err != nil {
 			return nil, err
 		}
 		if f.usable() {
@@ -85,21 +99,44 @@ func (a *archive) choose(ctx context.Context, g *gtidState) (*archivedFile, erro
 	}
 }
 
-// checkLinks reads a file before its rows are taken. It sets f.foreign if it does not lead to the later ones, and
-// f.unproved if only a missing file could show that, although no GTID is missing.
-func (a *archive) checkLinks(ctx context.Context, f *archivedFile, read *gtid.Set) error {
-	if !a.namedAsOwn(f) || !f.usable() || f.stale { // a stale file can supply only a restored backup
+// checkFile reads a file before its rows are taken, and compares it with the server.
+func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set) error {
+	own := a.namedAsOwn(f)
+	if !f.usable() || f.stale || !own && f.MariaDB { // a stale file can supply only a restored backup
 		return nil
 	}
 	if err := a.scanAll(ctx, f); err != nil {
 		return err
 	}
-	supplied := gtid.Minus(intersection(&f.contents.gtids, a.logged), read)
-	if a.kind == gtid.KindMySQL { // another server may have the same server_id
-		supplied = intersection(supplied, a.generated)
+	switch supplied := gtid.Minus(intersection(&f.contents.gtids, a.logged), read); {
+	case supplied.IsEmpty():
+		return nil
+	case own && (f.MariaDB || !intersection(supplied, a.generated).IsEmpty()): // two servers may share a server_id
+		return a.checkLinks(ctx, f, read)
 	}
+	return a.checkKept(ctx, f)
+}
+
+// checkKept sets f.problem if the server has another transaction under a GTID of the file.
+func (a *archive) checkKept(ctx context.Context, f *archivedFile) error {
+	kept := f.contents.kept
+	if kept.Micros == 0 || a.purged.Contains(kept.Last) {
+		return nil
+	}
+	probe := commitProbe{ctx: ctx, login: a.login, server: a.server, span: single(kept.Last)}
+	micros, err := probe.commitTime(kept.Last.Number)
+	if err == nil && micros != 0 && micros != kept.Micros {
+		f.problem = foreignBecause("its transaction %s committed at %s, but the server's at %s",
+			kept.Last, microsText(kept.Micros), microsText(micros))
+	}
+	return err
+}
+
+// checkLinks sets f.foreign if one of the server's files does not lead to the later ones. It sets f.unproved if only a
+// missing file could show that, although no GTID is missing.
+func (a *archive) checkLinks(ctx context.Context, f *archivedFile, read *gtid.Set) error {
 	have := read.Clone()
-	for at := f; !supplied.IsEmpty() && f.usable(); {
+	for at := f; ; {
 		if err := a.scanAll(ctx, at); err != nil {
 			return err
 		}
@@ -116,7 +153,6 @@ func (a *archive) checkLinks(ctx context.Context, f *archivedFile, read *gtid.Se
 			return nil
 		}
 	}
-	return nil
 }
 
 // checkLast marks the files from f on as foreign if they end in one that does not lead to the server's oldest. Only
