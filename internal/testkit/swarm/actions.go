@@ -93,9 +93,11 @@ var catalog = []action{
 	{name: "reset", kind: harmful, weight: 4, do: func(r *run) { reset(r) }},
 	{name: "reset-overtake", kind: harmful, weight: 4, do: func(r *run) { refill(r, reset(r)+5) }},
 	{name: "reset-purge", kind: harmful, weight: 3, do: resetAndPurge, only: withGTIDs},
+	{name: "reset-keep-gtids", kind: harmful, weight: 3, do: resetKeepingGTIDs, only: withGTIDs},
 	{name: "restore", kind: harmful, weight: 4, do: func(r *run) { restoreBackup(r) }},
 	{name: "restore-overtake", kind: harmful, weight: 3, do: func(r *run) { refill(r, restoreBackup(r)+5) }},
 	{name: "fail-over", kind: harmful, weight: 6, do: failOver, needs: replica, only: withGTIDs},
+	{name: "fail-back", kind: harmful, weight: 2, do: failBack, needs: replica, only: withGTIDs},
 	{name: "move", kind: harmful, weight: 4, do: move},
 	{name: "set-statement", kind: harmful, weight: 3, do: setStatement},
 	{name: "write-unlogged", kind: harmful, weight: 4, do: writeUnlogged, only: func(p plan) bool {
@@ -205,6 +207,16 @@ func resetAndPurge(r *run) {
 	purge(r)
 }
 
+// resetKeepingGTIDs resets the binlog, and then declares all earlier transactions as purged.
+func resetKeepingGTIDs(r *run) {
+	r.db.offline(func() {
+		executed := dump(r.ctx, r.db.primary.MySQL).position
+		resetBinlog(r.ctx, r.db.primary.MySQL)
+		setExecuted(r.ctx, r.db.primary.MySQL, executed)
+		r.harmBinlog()
+	})
+}
+
 func takeBackup(r *run) {
 	r.backup, r.backedUp = new(dump(r.ctx, r.db.primary.MySQL)), len(r.load.rows)
 }
@@ -262,6 +274,12 @@ func failOver(r *run) {
 	harmDatabase(r)
 }
 
+// failBack makes the lost primary the primary again, after it was rebuilt from the other.
+func failBack(r *run) {
+	failOver(r)
+	switchOver(r)
+}
+
 func promote(r *run) {
 	r.db.primary, r.db.replica = r.db.replica, r.db.primary
 	must(r.db.primary.Promote(r.ctx))
@@ -286,7 +304,7 @@ func move(r *run) {
 		}
 	})
 	r.load.connect(r.db.primary.MySQL)
-	r.backup, r.harm().unbounded = nil, true
+	r.backup, r.harm().earliest = nil, time.Time{}
 }
 
 func restartMySQL(r *run) {
@@ -336,7 +354,7 @@ func writeUnlogged(r *run) {
 		r.db.expose()
 	}
 	r.write("sql_log_bin = 0")
-	r.harmBinlog().unbounded = true
+	r.harmBinlog().earliest = time.Time{}
 }
 
 // addTable adds the second table to the configuration, and has the active instance or all of them reload it.
@@ -353,7 +371,8 @@ func addTable(r *run, all bool) {
 	if active != nil {
 		reload(r, active)
 	}
-	r.settle() // the snapshot of the empty table
+	r.settle()     // the snapshot of the empty table
+	r.awaitAudit() // it covers a new table in full only from its second pass
 	r.load.tables, r.interrupted = tables, true
 }
 

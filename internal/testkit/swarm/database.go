@@ -149,17 +149,21 @@ var sqlEscapes = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
 func restore(ctx context.Context, m *sandbox.MySQL, b backup) {
 	must(m.Promote(ctx))
 	resetBinlog(ctx, m)
-	statements := append([]string{
+	must(m.Exec(ctx, append([]string{
 		"SET sql_log_bin = 0", "DROP DATABASE IF EXISTS app", "DROP DATABASE IF EXISTS outbox_relay",
-	}, b.statements...)
+	}, b.statements...)...))
+	setExecuted(ctx, m, b.position)
+}
+
+// setExecuted gives a server with an empty binlog the GTIDs of a position.
+func setExecuted(ctx context.Context, m *sandbox.MySQL, position string) {
 	switch {
-	case b.position == "":
+	case position == "":
 	case m.MariaDB():
-		statements = append(statements, "SET GLOBAL gtid_binlog_state = '"+b.position+"'")
+		must(m.Exec(ctx, "SET GLOBAL gtid_binlog_state = '"+position+"'"))
 	default:
-		statements = append(statements, "SET GLOBAL gtid_purged = '"+b.position+"'")
+		must(m.Exec(ctx, "SET GLOBAL gtid_purged = '"+position+"'"))
 	}
-	must(m.Exec(ctx, statements...))
 }
 
 // resetBinlog deletes the binlogs and forgets the executed GTIDs. MariaDB refuses that while anything reads them.

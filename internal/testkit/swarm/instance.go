@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -39,8 +40,12 @@ type status struct {
 	Audit  struct {
 		Since   time.Time `json:"since"`
 		Through time.Time `json:"through"`
+		Unknown int       `json:"unknown"`
 	} `json:"audit"`
 }
+
+// audited returns the commit time up to which the audit is done; zero if it does not run.
+func (st status) audited() time.Time { return cmp.Or(st.Audit.Through, st.Audit.Since) }
 
 // instance is a relay that can be started many times.
 type instance struct {
@@ -48,6 +53,7 @@ type instance struct {
 
 	dir, name string
 	starts    int
+	started   time.Time
 	address   string   // of its HTTP server; empty until the log has it
 	tables    []string // that the process has rules for
 }
@@ -75,7 +81,7 @@ func (in *instance) command(ctx context.Context, line string) *exec.Cmd {
 
 func (in *instance) start(tables []string) {
 	in.starts++
-	in.address, in.tables = "", tables
+	in.address, in.tables, in.started = "", tables, time.Now()
 	in.Process = get(sandbox.StartProcess("the relay", in.command(context.Background(), "outbox-relay run"), in.logFile()))
 }
 

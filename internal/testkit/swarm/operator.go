@@ -42,7 +42,7 @@ func (r *run) settle() {
 			r.see(records)
 			read = time.Now().Add(2 * pollPause)
 			if missing = r.silentLanes(records, in.tables, since); missing == 0 && err == nil {
-				delivered = time.Now()
+				delivered, r.verified = time.Now(), st.audited()
 			}
 		}
 		return !delivered.IsZero() && st.Checkpoint.SavedAt.After(delivered), fmt.Sprint(missing)
@@ -57,10 +57,19 @@ func (r *run) settle() {
 	}
 	r.settled, r.writer = since, writer.Pid()
 	r.rounds++
-	r.note("settled")
+	r.note("settled; audited through %s", clock(r.verified))
 	if r.db.replica != nil && r.db.replica.down {
 		r.db.rebuildReplica()
 		r.settle() // the replica's binlog begins here
+	}
+}
+
+// awaitAudit waits until the audit, if there is one, has passed the rows before the last settle.
+func (r *run) awaitAudit() {
+	if r.audited {
+		r.await("the audit", func(_ *instance, st status) (bool, string) {
+			return st.Audit.Through.After(r.settled), st.Audit.Through.String()
+		})
 	}
 }
 
@@ -98,6 +107,7 @@ func (r *run) await(what string, done func(*instance, status) (ok bool, progress
 			exits += r.supervise(in, exits)
 			st := in.status(r.ctx)
 			r.noteLosses(st.Losses)
+			r.noteAudit(in, st)
 			if ready = ready && st.Ready; !st.Ready && worst.Halted == "" {
 				worst = st
 			}
@@ -110,7 +120,7 @@ func (r *run) await(what string, done func(*instance, status) (ok bool, progress
 			halted = 0
 		}
 		switch {
-		case halted >= needlessPolls, halted >= haltPolls && (len(r.harms) > 0 || !leading.Halt.Retrying):
+		case halted >= needlessPolls, halted >= haltPolls && (r.harmed(time.Now()) || !leading.Halt.Retrying):
 			if !r.follow(active, leading) {
 				break
 			}
@@ -156,6 +166,10 @@ func (r *run) supervise(in *instance, earlier int) (exits int) {
 
 // giveUp ends the run with a fault, once the servers have shown that they work.
 func (r *run) giveUp(what string, st status) {
+	for _, in := range r.instances {
+		body, err := in.get(r.ctx, "/status")
+		r.note("the status of %s: %s, %v", in.name, body, err)
+	}
 	r.write()
 	get(r.kafka.read(false))
 	switch {
@@ -179,8 +193,46 @@ func (r *run) noteLosses(losses []possibleLoss) {
 	for _, l := range losses {
 		// A merge keeps the id and widens the range.
 		if !slices.ContainsFunc(r.losses, func(k possibleLoss) bool { return k.ID == l.ID && k.Message == l.Message }) {
-			r.note("possible loss: %s", l.Message)
+			r.note("possible loss %s: %s", l.Reason, l.Message)
+			l.seen = time.Now()
 			r.losses = append(r.losses, l)
+		}
+	}
+}
+
+func (r *run) noteAudit(in *instance, st status) {
+	if st.audited().IsZero() {
+		return
+	}
+	if st.Audit.Unknown > 0 && st.Audit.Since.After(r.unknown) {
+		r.unknown = st.Audit.Since
+		r.note("the audit could not check all rows before %s", clock(r.unknown))
+	}
+	for _, h := range r.harms {
+		h.noteAudit(st.audited(), in.started)
+	}
+}
+
+// exitUnproved is verify's exit code if it could not examine all rows, such as deleted ones.
+const exitUnproved = 6
+
+// repair runs the printed commands of each possible loss. Kafka must then have the rows that verify could examine, and
+// the loss must go away.
+func (r *run) repair() {
+	in := r.active()
+	if in == nil {
+		return
+	}
+	rowsStay := !r.plan.is("shape", "transient") && !r.plan.is("after", "delete")
+	for _, l := range r.remaining {
+		if code := r.shell(in, l.Verify+" --repair --yes"); code != 0 && (code != exitUnproved || !rowsStay) {
+			continue
+		}
+		r.readRecords()
+		r.faults = append(r.faults, r.unrepaired(l)...)
+		same := func(k possibleLoss) bool { return k.ID == l.ID }
+		if r.shell(in, l.Dismiss) == 0 && slices.ContainsFunc(in.status(r.ctx).Losses, same) {
+			r.report(fault{"a dismissed possible loss stays", l.Message})
 		}
 	}
 }
@@ -226,7 +278,7 @@ func (r *run) follow(in *instance, st status) bool {
 	// A halt that promises a possible loss excuses nothing, so that the loss must cover the rows.
 	warns := warnsOfRows.MatchString(st.Halted) && !strings.Contains(st.Halted, "recorded as a possible loss")
 	r.halts = append(r.halts, halt{
-		reason: st.Halt.Reason, text: st.Halted, warns: warns, since: r.settled, needless: len(r.harms) == 0,
+		reason: st.Halt.Reason, text: st.Halted, warns: warns, since: r.settled, needless: !r.harmed(time.Now()),
 	})
 	return true
 }
@@ -238,10 +290,13 @@ func (r *run) awaitRetry(in *instance, before status) {
 	}
 }
 
-// shell runs a command of the relay. One that fails is left to show in the relay's state.
-func (r *run) shell(in *instance, line string) {
+// shell runs a command of the relay, and returns its exit code. A failure is left to show in the relay's state.
+func (r *run) shell(in *instance, line string) (code int) {
 	r.underLoad(func() {
-		out, err := in.command(r.ctx, line).CombinedOutput()
+		cmd := in.command(r.ctx, line)
+		out, err := cmd.CombinedOutput()
 		r.note("$ %s: %v\n%s", line, err, out)
+		code = cmd.ProcessState.ExitCode()
 	})
+	return code
 }

@@ -19,6 +19,9 @@ const afterAction = ", after "
 // slack allows for the whole seconds in which servers and possible losses state times.
 const slack = 3 * time.Second
 
+// passSlack allows for the rows that commit while a pass of the audit chooses its rows.
+const passSlack = 500 * time.Millisecond
+
 // lane is a sequence of rows whose order is promised.
 type lane struct{ table, key string }
 
@@ -50,14 +53,16 @@ type record struct {
 type harm struct {
 	action       string
 	round        int
+	began        time.Time // when the action did
 	since, until time.Time // the commit times of the rows at stake
-	recovered    time.Time // when the relay delivered again
+	earliest     time.Time // at which its possible loss may begin; zero if the relay cannot know
+	recovered    time.Time // when the relay delivered again; zero until then
 	lasting      bool      // rows are at stake until then
 	open         bool      // rows are at stake until the end of the run
-	unbounded    bool      // the relay cannot know since when
 	excused      bool      // the relay cannot know of it at all
 	topicsOf     []string  // the tables whose topics lost records, if Kafka is to blame
 	unaudited    time.Time // the audit cannot have read back the rows that were committed later
+	through      time.Time // the first that the audit showed afterwards
 	witnessed    bool      // one process wrote to every partition before and after it
 }
 
@@ -72,11 +77,25 @@ func (h *harm) reaches(r row) bool {
 	return r.within(h.since, until) && (h.topicsOf == nil || slices.Contains(h.topicsOf, r.table))
 }
 
+// explains reports whether the relay was still dealing with the action at that time.
+func (h *harm) explains(t time.Time) bool {
+	return !t.Before(h.began) && (h.recovered.IsZero() || !t.After(h.recovered))
+}
+
+// noteAudit narrows the rows that the audit may have read back before Kafka lost them. A process that was running then
+// may have been at the end of a pass, so only the next one counts.
+func (h *harm) noteAudit(through, processStart time.Time) {
+	h.through = cmp.Or(h.through, through)
+	if (processStart.After(h.until) || through.After(h.through)) && through.Before(h.unaudited) {
+		h.unaudited = through
+	}
+}
+
 // halt is one whose advice was followed.
 type halt struct {
 	reason, text string
 	warns        bool      // it said that rows may be left out
-	needless     bool      // nothing harmful had happened
+	needless     bool      // the relay had recovered from every harmful action
 	since, until time.Time // the settles before and after it
 }
 
@@ -90,7 +109,18 @@ type possibleLoss struct {
 	Open    bool      `json:"open"`
 	Tables  []string  `json:"tables"`
 	Topics  []string  `json:"topics"`
+	Verify  string    `json:"verify_command"`
+	Dismiss string    `json:"dismiss_command"`
+
+	seen time.Time // when the swarm first did
 }
+
+// mayComeLate reports whether the relay can find such a loss after it has delivered new rows.
+func (l possibleLoss) mayComeLate() bool {
+	return l.ofAudit() || l.Reason == "unwatched_table" || strings.HasPrefix(l.Reason, "kafka_")
+}
+
+func (l possibleLoss) ofAudit() bool { return l.Reason == "audit" || l.Reason == "unaudited" }
 
 func (l possibleLoss) covers(r row) bool {
 	names := func(list []string) bool {
@@ -112,6 +142,7 @@ type evidence struct {
 	losses    []possibleLoss // every one that the relay showed
 	remaining []possibleLoss // at the end
 	writer    int            // the process that was active at the last settle
+	unknown   time.Time      // the audit has warned that it could not check some rows before this
 
 	audited     bool
 	exactlyOnce bool
@@ -141,12 +172,17 @@ func (e *evidence) takenByKafka(r row) []*harm {
 	return slices.DeleteFunc(slices.Clone(e.harms), func(h *harm) bool { return h.topicsOf == nil || !h.reaches(r) })
 }
 
-func (e *evidence) lostRows() (faults []fault) {
+// present returns the numbers of the rows that Kafka has at the end.
+func (e *evidence) present() map[int]bool {
 	present := map[int]bool{}
 	for _, c := range e.records {
 		present[c.number] = true
 	}
-	lost := map[string][]row{}
+	return present
+}
+
+func (e *evidence) lostRows() (faults []fault) {
+	present, lost := e.present(), map[string][]row{}
 	for _, r := range e.rows {
 		covered := slices.ContainsFunc(e.losses, func(l possibleLoss) bool { return l.covers(r) })
 		if !r.exists() || !r.ended.Before(e.end) || present[r.number] {
@@ -172,7 +208,8 @@ func (e *evidence) lostRows() (faults []fault) {
 // explain returns the kind of fault that a missing row is unless a possible loss covers it, or "" if it is none.
 func (e *evidence) explain(r row) string {
 	if taken := e.takenByKafka(r); len(taken) > 0 {
-		if h := taken[0]; h.witnessed || e.audited && !e.forgetful && r.began.After(h.unaudited) {
+		h, began := taken[0], r.began.Add(-passSlack)
+		if h.witnessed || e.audited && !e.forgetful && began.After(h.unaudited) && began.After(e.unknown) {
 			return "Kafka's loss goes unnoticed" + afterAction + h.action
 		}
 		return ""
@@ -245,32 +282,74 @@ func (e *evidence) falseAlarms() (faults []fault) {
 			faults = append(faults, fault{"harmless actions lead to the halt " + h.reason, h.text})
 		}
 	}
-	var since, until time.Time
-	var open bool
-	for i, h := range e.harms {
-		if i == 0 {
-			since = h.since
-		}
-		// The recovery from one action can drop the time of the position before the relay learns of the next.
-		if h.unbounded || i > 0 && h.round == e.harms[i-1].round {
-			since = time.Time{}
-		}
-		until, open = h.recovered, open || h.open
-	}
-	for _, l := range e.losses {
+	for i, l := range e.losses {
+		bounds, caused := e.widest(l, e.losses[:i])
 		switch {
-		case len(e.harms) == 0:
+		case slices.ContainsFunc(e.losses[:i], func(k possibleLoss) bool { return k.ID == l.ID }):
+		case !caused:
 			faults = append(faults, fault{"harmless actions lead to the possible loss " + l.Reason, l.Message})
-		case l.Reason == "audit", l.Reason == "unaudited": // a table says only in which pass a row appeared
-		case !since.IsZero() && l.From.Before(since.Add(-slack)):
+		case l.ofAudit(): // a table says only in which pass a row appeared
+		case !bounds.From.IsZero() && l.From.Before(bounds.From.Add(-slack)):
 			faults = append(faults, fault{"the possible loss " + l.Reason + " begins before its cause",
-				l.Message + "; all rows until " + clock(since) + " were delivered"})
-		case !open && (l.Open || l.To.After(until.Add(slack))):
+				l.Message + "; all rows until " + clock(bounds.From) + " were dealt with"})
+		case !bounds.Open && (l.Open || l.To.After(bounds.To.Add(slack))):
 			faults = append(faults, fault{"the possible loss " + l.Reason + " ends after its cause",
-				l.Message + "; the relay had recovered at " + clock(until)})
+				l.Message + "; the relay had recovered at " + clock(bounds.To)})
 		}
 	}
 	return faults
+}
+
+// widest returns the range of the actions that can have caused l, and of the earlier losses that can have merged with
+// it. It reports whether there is such an action.
+func (e *evidence) widest(l possibleLoss, earlier []possibleLoss) (bounds possibleLoss, caused bool) {
+	bounds.From = l.seen
+	add := func(from, to time.Time, open bool) {
+		if from.Before(bounds.From) {
+			bounds.From = from
+		}
+		if to.After(bounds.To) {
+			bounds.To = to
+		}
+		bounds.Open = bounds.Open || open
+	}
+	for i, h := range e.harms {
+		if !h.explains(l.seen) && (!l.mayComeLate() || l.seen.Before(h.began)) {
+			continue
+		}
+		caused = true
+		add(h.earliest, h.recovered, h.open)
+		if l.mayComeLate() {
+			add(h.earliest, l.seen, false)
+		}
+		// The recovery from one action can drop the time of the position before the relay learns of the next.
+		if i > 0 && h.round == e.harms[i-1].round {
+			bounds.From = time.Time{}
+		}
+	}
+	for _, k := range earlier {
+		if k.Reason == l.Reason {
+			add(k.From, k.To, k.Open)
+		}
+	}
+	return bounds, caused
+}
+
+// harmed reports whether a harmful action explains a halt at that time.
+func (e *evidence) harmed(t time.Time) bool {
+	return slices.ContainsFunc(e.harms, func(h *harm) bool { return h.explains(t) })
+}
+
+// unrepaired checks a possible loss whose printed repair should have brought back every row.
+func (e *evidence) unrepaired(l possibleLoss) []fault {
+	present := e.present()
+	for _, r := range e.rows {
+		if r.exists() && r.ended.Before(e.end) && l.covers(r) && !present[r.number] {
+			return []fault{{"the repair of the possible loss " + l.Reason + " leaves a row missing",
+				fmt.Sprintf("row %d of %s (%s); %s", r.number, r.table, clock(r.ended), l.Message)}}
+		}
+	}
+	return nil
 }
 
 // finishedUnpublished checks the numbers of the rows that are marked or deleted.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"slices"
 	"testing"
 	"time"
@@ -12,10 +13,11 @@ func minute(n int) time.Time { return time.Unix(1e9, 0).Add(time.Duration(n) * t
 func TestOracle(t *testing.T) {
 	all, without3 := []int{1, 2, 3, 4, 5}, []int{1, 2, 4, 5}
 	purged := func(e *evidence) {
-		e.harms = []*harm{{action: "purge", since: minute(3), until: minute(3), recovered: minute(4)}}
+		at := minute(3)
+		e.harms = []*harm{{action: "purge", began: at, since: at, until: at, earliest: at, recovered: minute(4)}}
 	}
 	warned := func(l possibleLoss) func(*evidence) {
-		l.Reason = "purged"
+		l.Reason, l.seen = "purged", cmp.Or(l.seen, minute(4))
 		return func(e *evidence) { purged(e); e.losses, e.remaining = []possibleLoss{l}, []possibleLoss{l} }
 	}
 	exact := possibleLoss{From: minute(3), To: minute(3)}
@@ -29,6 +31,16 @@ func TestOracle(t *testing.T) {
 		return func(e *evidence) {
 			purged(e)
 			e.harms[0].topicsOf, e.harms[0].witnessed, e.audited = tables, witnessed, audited
+		}
+	}
+	// With one time, a new process shows it. With two, the process that ran all along does.
+	auditedThrough := func(times ...time.Time) func(*evidence) {
+		return func(e *evidence) {
+			truncated(false, true)(e)
+			e.harms[0].unaudited = minute(4)
+			for _, through := range times {
+				e.harms[0].noteAudit(through, minute(6-2*len(times)))
+			}
 		}
 	}
 	const silent, unnoticed = "rows are lost silently, after purge", "Kafka's loss goes unnoticed, after purge"
@@ -59,6 +71,16 @@ func TestOracle(t *testing.T) {
 		"needless loss": {
 			all, func(e *evidence) { warned(exact)(e); e.harms = nil }, "harmless actions lead to the possible loss purged",
 		},
+		"loss after the recovery": {
+			all, warned(possibleLoss{From: minute(3), To: minute(3), seen: minute(5)}),
+			"harmless actions lead to the possible loss purged",
+		},
+		"loss as wide as an earlier action": {
+			without3, func(e *evidence) {
+				warned(possibleLoss{From: minute(1), To: minute(3)})(e)
+				e.harms = append([]*harm{{round: -1, began: minute(1), recovered: minute(2)}}, e.harms...)
+			}, "the possible loss purged begins before its cause",
+		},
 		"needless halt": {
 			all, func(e *evidence) { e.halts = []halt{{reason: "purged", needless: true}} },
 			"harmless actions lead to the halt purged",
@@ -72,6 +94,11 @@ func TestOracle(t *testing.T) {
 		"Kafka's loss, audited":   {without3, truncated(false, true), unnoticed},
 		"Kafka's loss, after the audit": {
 			without3, func(e *evidence) { truncated(false, true)(e); e.harms[0].unaudited = minute(4) }, "",
+		},
+		"Kafka's loss, while the audit was behind": {without3, auditedThrough(minute(2)), unnoticed},
+		"Kafka's loss, during the audit's pass":    {without3, auditedThrough(minute(2), minute(3)), ""},
+		"Kafka's loss, which the audit calls unknown": {
+			without3, func(e *evidence) { truncated(false, true)(e); e.unknown = minute(4) }, "",
 		},
 		"reordered":             {[]int{1, 3, 2, 4, 5}, nil, "a key is out of order"},
 		"repeated":              {[]int{1, 2, 3, 2, 3, 4, 5}, nil, "a row is repeated without a cause"},
@@ -103,5 +130,16 @@ func TestOracle(t *testing.T) {
 		if !slices.Equal(got, slices.DeleteFunc([]string{c.want}, func(s string) bool { return s == "" })) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
+	}
+}
+
+func TestARepairMustBringBackEveryRowOfItsLoss(t *testing.T) {
+	e := evidence{end: minute(3), rows: []row{{number: 1, began: minute(1), ended: minute(1)}}}
+	l := possibleLoss{To: minute(2)}
+	if len(e.unrepaired(l)) == 0 {
+		t.Error("the missing row is no fault")
+	}
+	if e.records = []record{{number: 1}}; len(e.unrepaired(l)) > 0 {
+		t.Error("the repaired row is a fault")
 	}
 }

@@ -47,8 +47,10 @@ type run struct {
 	watched   []string // the tables that the configuration file has rules for
 
 	action   string
+	began    time.Time // when the action did
 	faults   []fault
 	settled  time.Time // every row that was committed before has been dealt with
+	verified time.Time // how far the stored checkpoint had the audit at the last settle, at least
 	stopped  time.Time // when an instance was last stopped or killed
 	rounds   int       // settles so far
 	atSettle []func()  // these end outages
@@ -111,6 +113,7 @@ func execute(binary string, s *servers, p plan) (res result) {
 		go r.load.run(writing)
 		for _, r.action = range p.steps {
 			res.steps++
+			r.began = time.Now()
 			r.note("%s", r.action)
 			actionNamed(r.action).do(r)
 			r.write()
@@ -118,6 +121,7 @@ func execute(binary string, s *servers, p plan) (res result) {
 		}
 		r.finish()
 		r.faults = append(r.faults, r.judge()...)
+		r.repair()
 	})
 	stopWriting()
 	r.load.Unlock()
@@ -207,21 +211,22 @@ func (r *run) useCluster(k *sandbox.Kafka) {
 func (r *run) finish() {
 	r.action = "the end"
 	r.settle()
-	if r.audited {
-		r.await("the audit", func(_ *instance, st status) (bool, string) {
-			return st.Audit.Through.After(r.settled), st.Audit.Through.String()
-		})
-	}
+	r.awaitAudit()
 	r.checkMarks()
-	retry(r.ctx, func() (err error) {
-		r.records, err = r.kafka.read(true)
-		return err
-	})
-	r.rows, r.end = r.load.rows, r.settled
+	r.readRecords()
+	r.end = r.settled
 	r.await("the last status", func(_ *instance, st status) (bool, string) {
 		r.remaining = st.Losses
 		return true, ""
 	})
+}
+
+func (r *run) readRecords() {
+	retry(r.ctx, func() (err error) {
+		r.records, err = r.kafka.read(true)
+		return err
+	})
+	r.rows = r.load.rows
 }
 
 // tearDown leaves the servers fit for the next run.
@@ -232,6 +237,10 @@ func (r *run) tearDown() {
 		}
 	}
 	r.findCrashes()
+	for _, h := range r.harms {
+		r.note("harm: %s, to rows from %s to %s; recovered %s; unaudited after %s; witnessed %t",
+			h.action, clock(h.since), clock(h.until), clock(h.recovered), clock(h.unaudited), h.witnessed)
+	}
 	r.load.close()
 	r.journal.Close()
 	if r.kafka.bootstrap != nil {
@@ -254,6 +263,8 @@ func (r *run) tearDown() {
 	r.kafka.deleteTopics("")
 }
 
+var haltLine = regexp.MustCompile(`^time=(\S+) .* msg=halted `)
+
 func (r *run) findCrashes() {
 	logs, _ := filepath.Glob(filepath.Join(r.dir, "*.log")) // the pattern is valid
 	for _, log := range logs {
@@ -261,7 +272,8 @@ func (r *run) findCrashes() {
 			if strings.HasPrefix(line, "panic: ") || strings.HasPrefix(line, "fatal error: ") {
 				r.report(fault{"the relay crashes", strings.TrimSpace(line)})
 			}
-			if len(r.harms) == 0 && strings.Contains(line, " msg=halted ") { // it may have ended by itself
+			// A halt may have ended by itself.
+			if m := haltLine.FindStringSubmatch(line); m != nil && !r.harmed(get(time.Parse(time.RFC3339, m[1]))) {
 				r.report(fault{"harmless actions lead to a halt", strings.TrimSpace(line)})
 			}
 		}
@@ -270,7 +282,7 @@ func (r *run) findCrashes() {
 
 // note adds a line to the run's journal.
 func (r *run) note(format string, args ...any) {
-	fmt.Fprintf(r.journal, "%s %s\n", time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
+	fmt.Fprintf(r.journal, "%s %s\n", clock(time.Now()), fmt.Sprintf(format, args...))
 }
 
 // report records a fault, and lets the run go on.
@@ -341,7 +353,10 @@ func (r *run) stop(instances ...*instance) {
 
 // harm notes that the current action may cost the rows since the last settle. The action may then adjust the result.
 func (r *run) harm() *harm {
-	h := &harm{action: r.action, round: r.rounds, since: r.settled, until: time.Now()}
+	h := &harm{action: r.action, round: r.rounds, began: r.began, since: r.settled, until: time.Now()}
+	if h.earliest = r.settled; r.audited && r.verified.Before(r.settled) {
+		h.earliest = r.verified
+	}
 	r.harms = append(r.harms, h)
 	return h
 }
@@ -357,7 +372,7 @@ func (r *run) harmBinlog() *harm {
 // harmKafka notes that Kafka has lost records of the rows that were committed since that time.
 func (r *run) harmKafka(since time.Time, tables ...string) {
 	h := r.harm()
-	h.since, h.topicsOf, h.unbounded = since, tables, true
+	h.since, h.topicsOf, h.earliest = since, tables, time.Time{}
 	if h.unaudited = h.until.Add(-auditDelay); !slices.ContainsFunc(r.instances, (*instance).running) {
 		// Kafka cannot have lost the rows that were committed after the stop.
 		h.until, h.unaudited = r.stopped, r.stopped.Add(-auditDelay)
@@ -368,7 +383,7 @@ func (r *run) harmKafka(since time.Time, tables ...string) {
 // know of rows that are in no table.
 func (r *run) harmCheckpoint() {
 	h := r.harmBinlog()
-	h.unbounded, h.lasting, h.excused, r.forgetful = true, true, r.plan.is("shape", "transient"), true
+	h.earliest, h.lasting, h.excused, r.forgetful = time.Time{}, true, r.plan.is("shape", "transient"), true
 }
 
 // checkMarks looks for rows that are marked or deleted although Kafka has never had them.
