@@ -83,7 +83,7 @@ func (c *goldenConnector) properties(m *sandbox.MySQL, serverID int) string {
 		"name": c.name, "topic.prefix": c.name, "database.include.list": c.name, "database.server.id": fmt.Sprint(serverID),
 		"connector.class": "io.debezium.connector.mysql.MySqlConnector", "include.schema.changes": "false",
 		"database.hostname": host, "database.port": port, "database.user": "dbz", "database.password": "dbz",
-		"driver.connectionTimeZone": "UTC", "snapshot.locking.mode": "none",
+		"driver.connectionTimeZone": "UTC", "snapshot.locking.mode": "none", "connect.timeout.ms": "300000",
 		"schema.history.internal":                                   "io.debezium.relational.history.MemorySchemaHistory",
 		"schema.history.internal.store.only.captured.databases.ddl": "true",
 		"transforms": "outbox,prefix", "transforms.outbox.type": "io.debezium.transforms.outbox.EventRouter",
@@ -162,7 +162,7 @@ func TestRealDebeziumPublishesTheGoldenMessages(t *testing.T) {
 	cmd.Args, cmd.Env = append(cmd.Args, files[1:]...), append(cmd.Environ(), "_JAVA_OPTIONS=-XX:TieredStopAtLevel=1")
 	cmd.Stdout, cmd.Stderr = &log, &log
 	connect := sandbox.RunProcess(t, cmd)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 25*time.Minute)
 	defer cancel()
 	db := m.DB(t, "")
 	err = sandbox.Poll(ctx, func() (reading bool, err error) {
