@@ -312,7 +312,9 @@ func TestSkipTopicDoesNotFailAPublishedRow(t *testing.T) {
 // More rows fail than the checkpoint can list, and none can be marked while the other topic stalls.
 func TestManySkippedRowsBehindAStallAreAllMarked(t *testing.T) {
 	t.Parallel()
-	s := newMarkSite(t, e2e.SiteOptions{Config: "poison: {policy: skip}"})
+	// Each save compresses the list while the pump waits, so saves must be rare on a slow machine.
+	s := markSite{site(t, e2e.SiteOptions{Config: "poison: {policy: skip}", SaveInterval: 3 * time.Second}), t}
+	sandbox.Require(t, s.AddStatusColumns(testContext(t)))
 	r := s.start("action: mark")
 	s.add("late", "first")
 	for range 6 {
@@ -329,8 +331,7 @@ func TestManySkippedRowsBehindAStallAreAllMarked(t *testing.T) {
 	s.createKind("typo", 1)
 	s.start("action: mark")
 	s.add("order", "last")
-	s.await("SELECT status FROM orders_outbox ORDER BY id DESC LIMIT 1", "PUBLISHED")
-	s.expect(statusCounts, "3003 PUBLISHED,57001 FAILED")
+	s.await(statusCounts, "3003 PUBLISHED,57001 FAILED")
 	if early := s.markedEarly([]string{"order", "late", "typo"}); early > 0 {
 		t.Errorf("%d marked rows are not in Kafka", early)
 	}
