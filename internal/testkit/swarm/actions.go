@@ -166,6 +166,7 @@ func purge(r *run) {
 }
 
 func purgeFiles(r *run) {
+	r.purged = true
 	if r.db.replica != nil && !r.db.replica.down {
 		must(r.db.replica.CatchUp(r.ctx, r.db.primary.MySQL))
 	}

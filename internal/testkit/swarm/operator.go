@@ -204,7 +204,7 @@ func (r *run) noteAudit(in *instance, st status) {
 	if st.audited().IsZero() {
 		return
 	}
-	if st.Audit.Unknown > 0 && st.Audit.Since.After(r.unknown) {
+	if r.purged && st.Audit.Unknown > 0 && st.Audit.Since.After(r.unknown) {
 		r.unknown = st.Audit.Since
 		r.note("the audit could not check all rows before %s", clock(r.unknown))
 	}

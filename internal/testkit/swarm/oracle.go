@@ -142,7 +142,8 @@ type evidence struct {
 	losses    []possibleLoss // every one that the relay showed
 	remaining []possibleLoss // at the end
 	writer    int            // the process that was active at the last settle
-	unknown   time.Time      // the audit has warned that it could not check some rows before this
+	purged    bool           // binlogs were purged, perhaps after the relay had read them and before the audit had
+	unknown   time.Time      // after a purge, the audit has warned that it could not check some rows before this
 
 	audited     bool
 	exactlyOnce bool
