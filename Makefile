@@ -313,7 +313,8 @@ test-collector: need-servers ## Check the spans through the OpenTelemetry Collec
 	$(E2E) -run '^TestSpansPassTheCollector$$' -collector "$(CURDIR)/bin/test/collector"
 
 .PHONY: bench-tracing
-bench-tracing: ## Compare CPU per row with tracing off and on [ROWS=200000 ROUNDS=20]
+bench-tracing: ROUNDS = 12
+bench-tracing: ## Compare CPU per row with tracing off and on [ROWS=200000 ROUNDS=12]
 	$(E2E) -run '^$$' -bench '^BenchmarkTracing$$' -benchtime $(ROUNDS)x -tracing-rows $(ROWS)
 
 .PHONY: reloads
