@@ -69,6 +69,7 @@ type holding struct {
 	halted     atomic.Bool           // a record in the sink or a released one is poison
 	wake       chan struct{}
 	wakeFramer chan struct{}
+	unflushed  bool // tend has released records since it last flushed the sink
 }
 
 // openHolding puts a holding between the pump and the sink, if the session can have one.
@@ -259,9 +260,10 @@ func (h *holding) releaseSome() {
 	h.turn.Unlock()
 	if released == releaseRecords {
 		async.Notify(h.wake)
-	} else if released > 0 {
+	} else if released > 0 || h.unflushed {
 		h.Flush()
 	}
+	h.unflushed = released == releaseRecords
 }
 
 // frame releases the lanes that have records without their schema, until ctx ends.

@@ -82,11 +82,14 @@ type lane struct {
 	topic    *topic
 	queue    spool.Queue
 	stalled  bool
-	unframed int // records that need their schema
-	recalls  int // counts the changes of its first record other than by a release
+	ready    bool // it is in Holder.ready
+	unframed int  // records that need their schema
+	recalls  int  // counts the changes of its first record other than by a release
 }
 
 func (l *lane) closed() bool { return l.stalled || l.queue.Len() > 0 }
+
+func (l *lane) releasable() bool { return !l.stalled && l.queue.Len() > 0 }
 
 // New returns a Holder that holds nothing.
 func New(o Options) *Holder {
@@ -207,13 +210,17 @@ func (h *Holder) Tend(now time.Time) {
 		}
 	}
 	h.stalls = h.o.Sink.Stalls() // with what is left there
-	h.ready, h.turn = h.ready[:0], 0
+	// The lanes keep their order, or a slow catch-up would never reach the last ones.
+	h.ready = slices.DeleteFunc(h.ready, func(l *lane) bool {
+		l.ready = l.releasable()
+		return !l.ready
+	})
 	for name, t := range h.topics {
 		closed := false
 		for i := range t.lanes {
 			l := &t.lanes[i]
-			if closed = closed || l.closed(); !l.stalled && l.queue.Len() > 0 {
-				h.ready = append(h.ready, l)
+			if closed = closed || l.closed(); l.releasable() && !l.ready {
+				l.ready, h.ready = true, append(h.ready, l)
 			}
 		}
 		if !closed {
@@ -288,7 +295,7 @@ func (h *Holder) Next(framing bool, now time.Time) (*Next, error) {
 		h.ready, h.turn = append(h.ready[1:], h.ready[0]), 0
 	}
 	for len(h.ready) > 0 && h.ready[0].queue.Len() == 0 {
-		h.ready = h.ready[1:]
+		h.ready[0].ready, h.ready = false, h.ready[1:]
 	}
 	for _, l := range h.ready {
 		if l.queue.Len() == 0 || framing != (l.unframed > 0) || framing && now.Before(l.topic.schemaRetry) {

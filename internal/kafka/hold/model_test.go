@@ -36,6 +36,40 @@ func TestModel(t *testing.T) {
 	}
 }
 
+func TestEveryPartitionGetsItsTurnInASlowCatchUp(t *testing.T) {
+	const partitions, rowsEach = 3, 2 * turnRecords
+	m := newModel(t, 2, t.TempDir(), &counts{})
+	parts := make([]modelPartition, partitions)
+	m.topics["t1"].parts = parts
+	seq := m.tracker.Begin(checkpoint.Transaction{Ranges: []gtid.Range{{UUID: uuid, First: 1, Last: 1}}})
+	m.tracker.Published(seq, partitions*(1+rowsEach))
+	record := func(partition int) Record {
+		return Record{Seq: seq, Record: &router.Record{Topic: "t1", Key: []byte{byte(partition)}}}
+	}
+	for i := range parts {
+		parts[i].stalled = true
+		sandbox.Require(t, m.enqueue(record(i)))
+	}
+	m.holder.Tend(m.now)
+	for i := range partitions * rowsEach {
+		sandbox.Require(t, m.holder.Hold(record(i%partitions), m.now))
+	}
+	clear(parts)
+
+	var released [partitions]int
+	for range partitions * turnRecords {
+		m.holder.Tend(m.now)
+		sandbox.Require(t, m.holder.Release(m.take(false), func(r Record) error {
+			released[r.Key[0]]++
+			m.ledger.Acked([]uint64{r.Seq})
+			return nil
+		}))
+	}
+	if released != [partitions]int{turnRecords, turnRecords, turnRecords} {
+		t.Errorf("the partitions released %v records", released)
+	}
+}
+
 type counts struct{ recalled, leftOut, refused, framed, thinned int }
 
 // healthy is a topic that never stalls.
