@@ -217,16 +217,28 @@ func (c *control) ping(ctx context.Context) error {
 	return nil
 }
 
-// due returns the topics whose refresh is due, and clears their schedule.
+// due returns the topics whose refresh is due, and clears their schedule. Unusable topics that have waited half their
+// time join them, so that the number of requests does not grow with the number of such topics.
 func (c *control) due(now time.Time) []string {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
-	var names []string
+	var names, soon []string
 	for name, t := range c.p.topics {
-		if !t.refreshAt.IsZero() && !t.refreshAt.After(now) && len(names) < controlTopics {
-			t.refreshAt, t.askedAt = time.Time{}, now
+		switch {
+		case t.refreshAt.IsZero():
+		case !t.refreshAt.After(now):
 			names = append(names, name)
+		case t.failures > 0 && now.Sub(t.askedAt) >= max(t.refreshAt.Sub(now), refreshGap):
+			soon = append(soon, name)
 		}
+	}
+	if len(names) > 0 {
+		names = append(names, soon...)
+	}
+	names = names[:min(len(names), controlTopics)]
+	for _, name := range names {
+		t := c.p.topics[name]
+		t.refreshAt, t.askedAt = time.Time{}, now
 	}
 	return names
 }

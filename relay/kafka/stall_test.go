@@ -1,7 +1,9 @@
 package kafka
 
 import (
+	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"outbox-relay/router"
@@ -47,6 +49,35 @@ func TestTheResponseThatRevealsAMissingTopicIsolatesIt(t *testing.T) {
 	p.stallTopic(missing, StallMissing, nil, p.respondedAt.Add(time.Microsecond))
 	if stalls := p.Isolator().Stalls(); len(stalls) != 1 || !stalls[0].Isolated {
 		t.Errorf("stalls: %+v", stalls)
+	}
+}
+
+func TestMissingTopicsShareTheirMetadataRequests(t *testing.T) {
+	t.Parallel()
+	const seconds = 20
+	for _, topics := range []int{1, controlTopics} {
+		synctest.Test(t, func(t *testing.T) {
+			p, _ := knownTopic(t)
+			delete(p.topics, "t")
+			for i := range topics {
+				if err := p.Publish(t.Context(), &router.Record{Topic: strconv.Itoa(i)}, 0); err != nil {
+					t.Fatal(err)
+				}
+				p.topics[strconv.Itoa(i)].failures = 10
+			}
+			requests, asked := 0, 0
+			for end := time.Now().Add(seconds * time.Second); time.Now().Before(end); requests++ {
+				p.respondedAt = time.Now()
+				time.Sleep(time.Until(p.control.nextAt()))
+				for _, name := range p.control.due(time.Now()) {
+					p.retryRefresh(p.topics[name])
+					asked++
+				}
+			}
+			if requests > seconds+1 || asked < topics*seconds/2 {
+				t.Errorf("%d topics: %d requests in %d s, with %d names", topics, requests, seconds, asked)
+			}
+		})
 	}
 }
 
