@@ -12,7 +12,7 @@ type Stalled struct {
 	// Through holds the transactions whose rows are published, except those of the Waiting topics.
 	Through *gtid.Set       `json:"through"`
 	Waiting []WaitingTopics `json:"waiting,omitempty"`
-	// LatestMicros is the latest commit time in Through. A later transaction can only have reused one of its GTIDs.
+	// LatestMicros is the latest commit time that was read. A later transaction in Through has reused its GTID.
 	LatestMicros int64 `json:"latest_micros"`
 	// Last is the last transaction of Through, or nil if unknown.
 	Last *Last `json:"last,omitempty"`
@@ -45,6 +45,8 @@ type TopicSkip struct {
 	Snapshot bool `json:"snapshot,omitempty"`
 	// DeadLetter sends the rows to the dead-letter topic instead of dropping them.
 	DeadLetter bool `json:"dead_letter,omitempty"`
+	// Rules is as in Stalled. Under other rules the topic may have rows that were never waiting for it.
+	Rules string `json:"rules,omitempty"`
 }
 
 func (c *Checkpoint) validateStalls() error {

@@ -32,6 +32,14 @@ type Isolation struct {
 	Router *router.Router
 }
 
+// fingerprint returns Isolation.Rules, or "" without isolation.
+func (o *Options) fingerprint() string {
+	if o.Isolation == nil {
+		return ""
+	}
+	return o.Isolation.Rules
+}
+
 // isolating is implemented by a Sink whose topics can stall one by one.
 type isolating interface{ Isolator() stall.Sink }
 

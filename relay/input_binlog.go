@@ -106,7 +106,7 @@ func (p *binlogInput) transaction(ctx context.Context, tx *binlog.Transaction) e
 	t := checkpoint.Transaction{
 		Ranges: tx.Ranges, CommitMicros: tx.CommitMicros, BinlogFile: tx.File, BinlogPosition: tx.Position, Last: tx.Last,
 	}
-	p.latestCommit = max(p.latestCommit, tx.CommitMicros)
+	p.held.Read(tx.CommitMicros)
 	if !tx.HasRows {
 		if tx.Own {
 			p.progress.advanced(p.tracker.SkipOwn(t))

@@ -44,9 +44,8 @@ type pump struct {
 	row      binlog.Row
 	rec      router.Record
 
-	retries      int              // of the current halt; 0 if not halted
-	unfinished   checkpoint.Begun // the rows enqueued of the transaction in which the pump halted
-	latestCommit int64            // of the transactions that it has begun, in microseconds
+	retries    int              // of the current halt; 0 if not halted
+	unfinished checkpoint.Begun // the rows enqueued of the transaction in which the pump halted
 }
 
 type boundTable struct {

@@ -24,6 +24,7 @@ type failureMemory interface {
 type rereading struct {
 	replay   *hold.Replay
 	failures failureMemory // may be nil
+	skips    []checkpoint.TopicSkip
 	log      *slog.Logger
 	lost     func(loss.Loss)
 
@@ -62,7 +63,7 @@ func newRereading(s *session) *rereading {
 	}
 	topics := replay.Topics()
 	s.log.Info("reading the binlog again for the rows of stalled topics", "topics", topics[:min(len(topics), 20)])
-	return &rereading{replay: replay, failures: s.failures, log: s.log, lost: s.lost}
+	return &rereading{replay: replay, failures: s.failures, skips: s.topicSkips.stored, log: s.log, lost: s.lost}
 }
 
 // begin precedes a step of the source. It returns r, or nil once no more rows are to be left out.
@@ -84,6 +85,11 @@ func (r *rereading) begin(tx *binlog.Transaction) *rereading {
 		return r
 	}
 	if unread := r.replay.End(); r.failures != nil {
+		for _, skip := range r.skips {
+			if skip.Listed != nil { // the next session may leave out a spared row, and would take it for published
+				unread.Subtract(skip.Listed)
+			}
+		}
 		r.failures.RetryAll(unread)
 	}
 	r.log.Info("the binlog has been read again; all topics continue", "rows_left_out", r.rows)

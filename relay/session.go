@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,7 +93,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	}
 	s.poison.failed, s.poison.skipped = func(_, _, _ string) {}, func(string) {}
 	s.topicSkips.stored = c.TopicSkips
-	s.held = hold.NewLedger(tracker, cmp.Or(r.o.Isolation, &Isolation{}).Rules, c.Stalled)
+	s.held = hold.NewLedger(tracker, r.o.fingerprint(), c.Stalled)
 	s.ended, s.setEnded = context.WithCancelCause(context.Background())
 	s.saver = &saver{
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, history: r.history,

@@ -44,7 +44,7 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 		}
 	}
 	req := &topicSkipRequest{done: make(chan struct{})}
-	req.Topic, req.DeadLetter = topic, deadLetter
+	req.Topic, req.DeadLetter, req.Rules = topic, deadLetter, r.o.fingerprint()
 	if !s.topicSkip.CompareAndSwap(nil, req) {
 		return "", errors.New("nothing was skipped: another skip is being stored, or the relay is stopping; try again")
 	}
@@ -171,7 +171,7 @@ func (s *session) takeTopicSkip(ctx context.Context, err error) error {
 	}
 	_, read := s.tracker.Mark()
 	req.rows.Store(int64(rows))
-	req.Through, req.LatestMicros, req.Snapshot = read.Set, s.pump.latestCommit, s.progress.inSnapshot.Load()
+	req.Through, req.LatestMicros, req.Snapshot = read.Set, s.held.Latest(), s.progress.inSnapshot.Load()
 	if id, err := gtid.Parse(s.pump.unfinished.GTID); err == nil {
 		req.unfinished = s.pump.unfinished.GTID
 		req.Through.Add(id)
@@ -198,9 +198,16 @@ func (s *session) listWaiting(skip *checkpoint.TopicSkip, ended error) error {
 	return nil
 }
 
-// planTopicSkip adds the pending skip to the checkpoint that is about to be claimed. It must follow keepStalled.
+// planTopicSkip adds the pending skip to the checkpoint that is about to be claimed, and removes those that were made
+// under other rules. It must follow keepStalled.
 func (l *loader) planTopicSkip(c *checkpoint.Checkpoint) {
-	c.TopicSkips = slices.Clone(c.TopicSkips)
+	c.TopicSkips = slices.DeleteFunc(slices.Clone(c.TopicSkips), func(s checkpoint.TopicSkip) bool {
+		stale := s.Rules != l.relay.o.fingerprint()
+		if stale {
+			l.relay.log.Warn("this run's rules differ from those of a skip; its rows may wait again", "topic", s.Topic)
+		}
+		return stale
+	})
 	if r := l.topicSkip; r.open() && r.Through != nil && !slices.ContainsFunc(c.TopicSkips, r.is) {
 		c.TopicSkips = append(c.TopicSkips, r.TopicSkip)
 	}

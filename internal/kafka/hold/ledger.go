@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"outbox-relay/binlog/gtid"
@@ -53,6 +54,7 @@ type pin struct {
 type Ledger struct {
 	tracker *checkpoint.Tracker
 	rules   string
+	latest  atomic.Int64 // commit time
 
 	mu      sync.Mutex
 	pins    []*pin // oldest first; each has records
@@ -63,7 +65,6 @@ type Ledger struct {
 	changes uint64 // counts what is worth a save although the tracker has not moved
 
 	loaded   *checkpoint.Stalled // from the checkpoint, until the position has passed it; immutable
-	latest   int64               // commit time
 	diverged bool                // the source has lost transactions that may be in a pin or in flight
 }
 
@@ -77,10 +78,21 @@ type ledgerTopic struct {
 func NewLedger(tracker *checkpoint.Tracker, rules string, loaded *checkpoint.Stalled) *Ledger {
 	l := &Ledger{tracker: tracker, rules: rules, indexes: map[string]uint16{}, loaded: loaded}
 	if loaded != nil {
-		l.latest = loaded.LatestMicros
+		l.Read(loaded.LatestMicros)
 	}
 	return l
 }
+
+// Read reports the commit time of a transaction, before the tracker has it. The times need not be in order, as on a
+// replica of several sources. One goroutine calls it.
+func (l *Ledger) Read(commitMicros int64) {
+	if commitMicros > l.latest.Load() {
+		l.latest.Store(commitMicros)
+	}
+}
+
+// Latest returns the latest commit time that was read, in this session or in the loaded checkpoint's stall.
+func (l *Ledger) Latest() int64 { return l.latest.Load() }
 
 // add counts a record that is still outstanding in the tracker, and returns its new sequence number. It returns false
 // if there are too many topics.
@@ -275,7 +287,6 @@ func (l *Ledger) Progress(server string) Progress {
 		out.Position, out.Server = l.pins[0].position, l.pins[0].server
 	}
 	out.Position.Generation = ahead.Generation + l.changes
-	l.latest = max(l.latest, ahead.LastCommitMicros)
 	l.diverged = l.diverged && (len(l.pins) > 0 || ahead.InFlight > 0)
 	if l.loaded != nil && out.Position.Set.ContainsSet(l.loaded.Through) {
 		l.loaded = nil

@@ -236,6 +236,7 @@ func (m *model) read() {
 			m.replay.End()
 			m.replay = nil
 		}
+		m.ledger.Read(row.tx)
 		m.seq = m.tracker.Begin(checkpoint.Transaction{Ranges: ranges, CommitMicros: row.tx, Last: idOf(row.tx)})
 	}
 	if m.replay != nil && m.replay.Published(idOf(row.tx), row.topic) {
@@ -456,6 +457,7 @@ func stalledAfter(n int64) (*Ledger, *checkpoint.Tracker) {
 	tracker := checkpoint.NewTracker(&gtid.Set{})
 	l := NewLedger(tracker, "rules", nil)
 	for tx := int64(1); tx <= n; tx++ {
+		l.Read(10 * tx)
 		seq := tracker.Begin(checkpoint.Transaction{
 			Ranges: []gtid.Range{{UUID: uuid, First: tx, Last: tx}}, CommitMicros: 10 * tx, Last: idOf(tx),
 		})

@@ -18,7 +18,7 @@ const maxGroups = 16
 // together with what the loaded checkpoint said.
 func (l *Ledger) stalled(position *gtid.Set, ahead checkpoint.Position) *checkpoint.Stalled {
 	loaded := cmp.Or(l.loaded, &checkpoint.Stalled{Through: position})
-	out := &checkpoint.Stalled{Through: union(ahead.Set, loaded.Through), LatestMicros: l.latest, Rules: l.rules}
+	out := &checkpoint.Stalled{Through: union(ahead.Set, loaded.Through), LatestMicros: l.Latest(), Rules: l.rules}
 	switch {
 	case position.ContainsSet(out.Through):
 		return nil
