@@ -207,11 +207,13 @@ func (a *archive) find(match func(*archivedFile) bool) *archivedFile {
 }
 
 // next returns an unread file before which the position lacks nothing that was purged, or nil.
-func (a *archive) next(g *gtidState) *archivedFile {
+func (a *archive) next(g *gtidState, onlyOwn bool) *archivedFile {
 	if a.kind == gtid.KindFile {
 		return a.nextByNumber(g.seen)
 	}
-	ready := func(f *archivedFile) bool { return f.usable() && g.seen.ContainsSet(f.needs) }
+	ready := func(f *archivedFile) bool {
+		return f.usable() && (!onlyOwn || a.namedAsOwn(f)) && g.seen.ContainsSet(f.needs)
+	}
 	if last := a.last; last != nil && last.end != nil && last.trusted {
 		if f := a.successor(last, func(f *archivedFile) bool { return follows(f.File, last.File) && ready(f) }); f != nil {
 			return f

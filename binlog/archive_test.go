@@ -234,7 +234,7 @@ func (h *purgedHistory) refusesAShutdownThatTheServerLacks(t *testing.T) {
 		})
 	})).start(h.m)
 	f.await("a halt or the end", func(binlog.Status) bool { return f.halt != nil || len(f.keys) == len(archivedKeys) })
-	if f.stop(); !strings.Contains(fmt.Sprint(f.halt), h.names[3]+" ended with a shutdown") {
+	if f.stop(); !strings.Contains(fmt.Sprint(f.halt), h.names[3]+" is from another history") {
 		t.Errorf("it read %q and halted with %v", f.keys, f.halt)
 	}
 }
@@ -463,15 +463,19 @@ func asOneOfAReplica(t *testing.T, files ...[]byte) string {
 	for i, file := range files {
 		editEvents(slices.Clone(file), func(whole []byte) {
 			typ := event.Type(whole[4])
-			if typ != event.TypeRotate && (i == 0 || typ != event.TypeFormatDescription && typ != event.TypePreviousGTIDs) {
+			head := typ == event.TypeFormatDescription || typ == event.TypePreviousGTIDs ||
+				typ == event.TypeMariaDBGTIDList
+			if head {
 				binary.LittleEndian.PutUint32(whole[5:], 4711)
+			}
+			if typ != event.TypeRotate && (i == 0 || !head) {
 				binary.LittleEndian.PutUint32(whole[13:], uint32(len(joined)+len(whole)))
 				joined = append(joined, whole...)
 			}
 		})
 	}
 	dir := t.TempDir()
-	sandbox.Require(t, os.WriteFile(filepath.Join(dir, "binlog.000001"), editEvents(joined, func([]byte) {}), 0o600))
+	sandbox.Require(t, os.WriteFile(filepath.Join(dir, "r-binlog.000001"), editEvents(joined, func([]byte) {}), 0o600))
 	return dir
 }
 
@@ -493,16 +497,6 @@ func TestAnOldArchiveThatFitsByGTIDIsNotTrusted(t *testing.T) {
 				sandbox.Require(t, err)
 				return paths
 			}
-			exact, longer, mixed, fresh := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
-			onServer(t, m, reset)
-			archive(exact, "old 1", "old 2", "old 3")
-			onServer(t, m, reset)
-			insertKeys(t, m, "old 1")
-			stopped := followFrom(t, m, "earliest").start(m)
-			stopped.awaitKeys("old 1")
-			stopped.park()
-			archive(longer, "old 2", "old 3", "old 4")
-			archive(mixed)
 			binlogs := func(numbers ...int) (files [][]byte) {
 				for _, n := range numbers {
 					data, err := os.ReadFile(filepath.Join(m.DataDir(), fmt.Sprintf("binlog.%06d", n)))
@@ -511,6 +505,19 @@ func TestAnOldArchiveThatFitsByGTIDIsNotTrusted(t *testing.T) {
 				}
 				return files
 			}
+			exact, shorter, longer, mixed, fresh := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
+			onServer(t, m, reset)
+			archive(exact, "old 1", "old 2", "old 3")
+			exactFiles := binlogs(1)
+			onServer(t, m, reset)
+			archive(shorter, "old 1")
+			onServer(t, m, reset)
+			insertKeys(t, m, "old 1")
+			stopped := followFrom(t, m, "earliest").start(m)
+			stopped.awaitKeys("old 1")
+			stopped.park()
+			archive(longer, "old 2", "old 3", "old 4")
+			archive(mixed)
 			oldFiles := binlogs(1)
 			startNextSecond()
 			between := startNextSecond() // a file may be begun a second after the ROTATE
@@ -528,17 +535,41 @@ func TestAnOldArchiveThatFitsByGTIDIsNotTrusted(t *testing.T) {
 				f.options.Start, f.options.Place, f.options.Login.BinlogDir = from.Clone(), place, dir
 				f.options.Columns = columnsAt(t, m, from)
 				f.options.Lost = func(l loss.Loss) { losses = append(losses, l.Detail) }
+				refusal, predicted := f.canResume(m), losses
+				losses = nil
 				f.start(m).await("a halt or the end", func(binlog.Status) bool {
 					return f.halt != nil || slices.Contains(f.keys, "e")
 				})
-				f.stop()
+				if f.stop(); (refusal == nil) != (f.halt == nil) || (predicted == nil) != (losses == nil) {
+					t.Errorf("check reports %v and %q, but the run %v and %q", refusal, predicted, f.halt, losses)
+				}
 				return f, losses
 			}
-			right, old := []string{fresh}, map[string]string{"longer": longer, "mixed": mixed}
-			if !m.MariaDB() {
-				right, old["replica"] = append(right, asOneOfAReplica(t, newFiles...)), asOneOfAReplica(t, oldFiles...)
+			with := func(dir, replica string) string {
+				sandbox.Require(t, os.CopyFS(replica, os.DirFS(dir)))
+				return replica
 			}
-			for _, dir := range right {
+			withoutOutbox := editEvents(slices.Clone(newFiles[0]), func(whole []byte) {
+				copy(whole, bytes.Replace(whole, []byte("\x03app\x00\x01o\x00"), []byte("\x03app\x00\x01x\x00"), 1))
+				binary.LittleEndian.PutUint32(whole, binary.LittleEndian.Uint32(whole)+1)
+			})
+			filtering := with(fresh, asOneOfAReplica(t, withoutOutbox))
+			old := map[string]string{"longer": longer, "mixed": mixed}
+			unproved := map[string]string{
+				"a replica's":        asOneOfAReplica(t, exactFiles...),
+				"before a replica's": with(shorter, asOneOfAReplica(t, newFiles[1:]...)),
+			}
+			if m.MariaDB() {
+				unproved["a replica's longer one"] = asOneOfAReplica(t, oldFiles...)
+			} else {
+				old["replica"] = asOneOfAReplica(t, oldFiles...)
+			}
+			for name, dir := range unproved {
+				if f, losses := read(dir, new(gtid.Set), binlog.Place{}); losses == nil {
+					t.Errorf("%s: it read %q with the halt %v and no possible loss", name, f.keys, f.halt)
+				}
+			}
+			for _, dir := range []string{fresh, with(shorter, asOneOfAReplica(t, newFiles...)), filtering} {
 				if f, losses := read(dir, new(gtid.Set), binlog.Place{}); strings.Join(f.keys, "") != "abcde" || losses != nil {
 					t.Errorf("from the right files it read %q, with the halt %v and the losses %q", f.keys, f.halt, losses)
 				}
@@ -696,7 +727,7 @@ func TestAnArchiveOfAFormerPrimaryLeadsToTheNewOne(t *testing.T) {
 			}
 			sandbox.Require(t, promoted.PurgeAllBut(t.Context(), 1))
 			insertKeys(t, promoted, "c")
-			f.options.Login.BinlogDir = dir
+			f.options.Login.BinlogDir, f.options.Lost = dir, func(l loss.Loss) { t.Error("a possible loss:", l) }
 			f.start(promoted).awaitKeys("read", "a", "b", "c")
 		})
 	}
@@ -736,6 +767,8 @@ func TestAnArchiveSpansRestarts(t *testing.T) {
 				f.start(m).awaitHalt(binlog.ReasonPurged, "if the server crashed there")
 				f.stop()
 				f.options.SkipGap = true
+			} else {
+				f.options.Lost = func(l loss.Loss) { t.Error("a possible loss:", l) }
 			}
 			f.start(m).awaitKeys("full", "a", "b", "c")
 		})

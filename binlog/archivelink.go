@@ -17,14 +17,16 @@ import (
 
 // A reset or a restore reuses GTIDs, so they alone do not prove that a file has what the server has purged. A file that
 // the server wrote must also lead to the next one, and the file that closes the gap must lead up to the server's own.
-// Any other file must agree with the server on a transaction that both have.
+// Any other file must agree with the server on a transaction that both have, or reach the time of the next file.
 
 // fileScan is what the GTID events of a file show.
 type fileScan struct {
 	gtids gtid.Set       // for MariaDB, with all lower numbers
 	end   binlogfile.End // zero unless the scan has reached it
 	// kept is the first transaction that the server still had, if MySQL 8.0 or later gave it a commit time.
-	kept Place
+	kept    Place
+	precise bool   // its transactions have commit times
+	latest  uint32 // the latest time of a transaction that the server has executed
 }
 
 // scan reads the GTIDs of a file, or only the first. It stops at any damage, which a Reader will report.
@@ -49,20 +51,27 @@ func (a *archive) scan(ctx context.Context, f *archivedFile, onlyFirst bool) (*f
 }
 
 func (a *archive) noteEvent(scan *fileScan, ev *raw) {
+	var head event.GTID
+	var err error
 	switch ev.Type {
 	case event.TypeMariaDBGTID:
-		if id, err := a.groupID(ev); err == nil {
-			scan.gtids.AddRange(gtid.Range{UUID: id.UUID, First: 1, Last: id.Number})
+		if head.GTID, err = a.groupID(ev); err == nil {
+			scan.gtids.AddRange(gtid.Range{UUID: head.GTID.UUID, First: 1, Last: head.GTID.Number})
 		}
 	case event.TypeGTID, event.TypeGTIDTagged:
-		head, err := event.ParseGTID(ev.Type, ev.Body, nil)
-		if err != nil {
-			return
+		if head, err = event.ParseGTID(ev.Type, ev.Body, nil); err == nil {
+			scan.gtids.Add(head.GTID)
 		}
-		scan.gtids.Add(head.GTID)
-		if scan.kept.Micros == 0 && !a.purged.Contains(head.GTID) && a.server.Executed.Contains(head.GTID) {
-			scan.kept = Place{Last: head.GTID, Micros: int64(head.OriginalCommit)}
-		}
+	default:
+		return
+	}
+	if err != nil || !a.server.Executed.Contains(head.GTID) {
+		return
+	}
+	scan.precise = head.OriginalCommit != 0
+	scan.latest = max(scan.latest, uint32(commitTimeOf(&head, ev.Timestamp)/1e6))
+	if scan.kept.Micros == 0 && !a.purged.Contains(head.GTID) {
+		scan.kept = Place{Last: head.GTID, Micros: int64(head.OriginalCommit)}
 	}
 }
 
@@ -80,10 +89,21 @@ func (a *archive) namedAsOwn(f *archivedFile) bool {
 	return f.Err == nil && f.ServerID == a.oldest.ServerID && f.Number != 0 && strings.HasSuffix(f.Base, base)
 }
 
-// choose is next, without the files that are seen not to lead to the server.
+// choose returns the file to read next, or nil. It prefers the server's own, since a replica may have filtered rows.
 func (a *archive) choose(ctx context.Context, g *gtidState) (*archivedFile, error) {
+	switch f, err := a.nextChecked(ctx, g, true); {
+	case err != nil, f != nil && f.unproved == nil:
+		return f, err
+	case f != nil:
+		f.unproved = nil // another server's file may take its place
+	}
+	return a.nextChecked(ctx, g, false)
+}
+
+// nextChecked is next, without the files that are seen not to lead to the server.
+func (a *archive) nextChecked(ctx context.Context, g *gtidState, onlyOwn bool) (*archivedFile, error) {
 	for {
-		f := a.next(g)
+		f := a.next(g, onlyOwn)
 		if f == nil || a.kind == gtid.KindFile || a.oldest.Number <= 1 {
 			return f, nil
 		}
@@ -101,27 +121,86 @@ func (a *archive) choose(ctx context.Context, g *gtidState) (*archivedFile, erro
 
 // checkFile reads a file before its rows are taken, and compares it with the server.
 func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set) error {
-	own := a.namedAsOwn(f)
-	if !f.usable() || f.stale || !own && f.MariaDB { // a stale file can supply only a restored backup
+	if !f.usable() || f.stale { // a stale file can supply only a restored backup
 		return nil
 	}
 	if err := a.scanAll(ctx, f); err != nil {
 		return err
 	}
-	switch supplied := gtid.Minus(intersection(&f.contents.gtids, a.logged), read); {
-	case supplied.IsEmpty():
+	supplied := gtid.Minus(intersection(&f.contents.gtids, a.logged), read)
+	if supplied.IsEmpty() {
 		return nil
-	case own && (f.MariaDB || !intersection(supplied, a.generated).IsEmpty()): // two servers may share a server_id
-		return a.checkLinks(ctx, f, read)
 	}
-	return a.checkKept(ctx, f)
+	own, generated := a.namedAsOwn(f), len(a.server.ownSpans(supplied, supplied)) > 0
+	if own && (f.MariaDB || generated) { // two servers may share a server_id
+		if err := a.checkLinks(ctx, f, read); err != nil || !f.usable() || f.unproved != nil {
+			return err
+		}
+	} else if compared, err := a.checkKept(ctx, f); compared || err != nil {
+		return err
+	}
+	have := read.Clone()
+	have.AddSet(&f.contents.gtids)
+	next := a.latestAfter(f, have)
+	if next == nil { // a hole halts the Reader
+		return nil
+	}
+	// A former primary's file may end before the next begins. If they overlap, checkCommitTime compares precise times.
+	overlaps := !next.needs.ContainsSet(intersection(&f.contents.gtids, a.server.Executed))
+	if !own && !generated && (!overlaps || f.contents.precise && next.File != &a.oldest) {
+		return nil
+	}
+	return a.checkReaches(ctx, f, next, have)
 }
 
-// checkKept sets f.problem if the server has another transaction under a GTID of the file.
-func (a *archive) checkKept(ctx context.Context, f *archivedFile) error {
+func (a *archive) serversOldest() *archivedFile {
+	return &archivedFile{File: &a.oldest, needs: a.purged}
+}
+
+// latestAfter returns the file that was begun last of those that can be read after f, or nil. If f closes the gap, that
+// is the server's oldest.
+func (a *archive) latestAfter(f *archivedFile, have *gtid.Set) (next *archivedFile) {
+	if have.ContainsSet(a.purged) {
+		return a.serversOldest()
+	}
+	for _, g := range a.files {
+		if g.usable() && have.ContainsSet(g.needs) && g.Created > cmp.Or(next, f).Created {
+			next = g
+		}
+	}
+	return next
+}
+
+// checkReaches sets f.unproved unless f and the files that follow it lead to next or to the server, or have a
+// transaction from after next was begun. Otherwise there may have been a reset in between.
+func (a *archive) checkReaches(ctx context.Context, f, next *archivedFile, have *gtid.Set) error {
+	for at := f; ; {
+		if err := a.scanAll(ctx, at); err != nil {
+			return err
+		}
+		have.AddSet(&at.contents.gtids)
+		leads := func(g *archivedFile) bool {
+			return g.Err == nil && follows(g.File, at.File) && leadsTo(at.contents.end, g.Created) &&
+				have.ContainsSet(g.needs)
+		}
+		if at.contents.latest >= next.Created || leads(next) || leads(a.serversOldest()) {
+			return nil
+		}
+		after := a.find(leads)
+		if after == nil {
+			f.unproved = unprovedLoss(f, at, next)
+			return nil
+		}
+		at = after
+	}
+}
+
+// checkKept sets f.problem if the server has another transaction under a GTID of the file. It reports whether there was
+// one to compare.
+func (a *archive) checkKept(ctx context.Context, f *archivedFile) (bool, error) {
 	kept := f.contents.kept
 	if kept.Micros == 0 || a.purged.Contains(kept.Last) {
-		return nil
+		return false, nil
 	}
 	probe := commitProbe{ctx: ctx, login: a.login, server: a.server, span: single(kept.Last)}
 	micros, err := probe.commitTime(kept.Last.Number)
@@ -129,7 +208,7 @@ func (a *archive) checkKept(ctx context.Context, f *archivedFile) error {
 		f.problem = foreignBecause("its transaction %s committed at %s, but the server's at %s",
 			kept.Last, microsText(kept.Micros), microsText(micros))
 	}
-	return err
+	return micros != 0, err
 }
 
 // checkLinks sets f.foreign if one of the server's files does not lead to the later ones. It sets f.unproved if only a
@@ -187,7 +266,7 @@ func (a *archive) precedesByNumber(f *archivedFile) bool {
 
 // link returns the next file after a scanned one, which may be the server's oldest, or why it leads to no copy of that.
 func (a *archive) link(f *archivedFile) (next *archivedFile, refuted error) {
-	later := []*archivedFile{{File: &a.oldest, needs: a.purged}}
+	later := []*archivedFile{a.serversOldest()}
 	for _, g := range a.files {
 		older := g.Created < f.Created && !leadsTo(f.contents.end, g.Created) // that is the one from before a reset
 		if a.namedAsOwn(g) && g.usable() && a.precedesByNumber(g) && g.Number > f.Number && !older {
@@ -233,16 +312,13 @@ func unprovedLoss(f, last, next *archivedFile) *loss.Loss {
 	}
 }
 
-// passedUnproved returns an error if a position has passed a file that may not be of the server's history.
-func (a *archive) passedUnproved(position *gtid.Set) error {
+// passedUnproved returns the possible loss if a position has passed a file that may not be of the server's history.
+func (a *archive) passedUnproved(position *gtid.Set) *loss.Loss {
 	f := a.find(func(f *archivedFile) bool {
 		return f.unproved != nil && position.ContainsSet(intersection(&f.contents.gtids, a.purged))
 	})
 	if f == nil {
 		return nil
 	}
-	return &SourceError{
-		Reason: ReasonPurged, Retry: true, Detail: f.unproved.Detail,
-		Hint: "copy the missing files there; source.start: snapshot publishes the rows that are still in the tables",
-	}
+	return f.unproved
 }

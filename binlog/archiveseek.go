@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/binlogfile"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -122,19 +123,19 @@ func (a *archive) firstInARow() (first *archivedFile) {
 	}
 }
 
-// readsThroughArchive reads Login.BinlogDir from a position until the server can continue, and returns the error that
-// a Reader would meet on the way.
-func (c *Conn) readsThroughArchive(ctx context.Context, s *Server, from *gtid.Set, place Place) error {
+// readsThroughArchive reads Login.BinlogDir from a position until the server can continue, and returns the possible
+// loss or the error that a Reader would meet on the way.
+func (c *Conn) readsThroughArchive(ctx context.Context, s *Server, from *gtid.Set, place Place) (*loss.Loss, error) {
 	r, err := newScanner("check "+rand.Text(), c.login, from, nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer r.Close()
 	r.gtids.place = place
 	for !r.gtids.seen.ContainsSet(s.Purged) {
 		if _, err := r.Next(ctx); err != nil {
-			return fmt.Errorf("reading source.binlog_dir: %w", err)
+			return nil, fmt.Errorf("reading source.binlog_dir: %w", err)
 		}
 	}
-	return nil
+	return r.archive.passedUnproved(r.gtids.seen), nil
 }

@@ -36,7 +36,7 @@ type positionChange struct {
 
 // CanResume returns nil if a Reader could continue on this server without a policy, or else the error that it would
 // meet. It uses only Start, Place, Servers, Tables and Primary of the options. It may block for seconds, and
-// reads all that it needs of Login.BinlogDir.
+// reads all that it needs of Login.BinlogDir. Lost, if set, receives the possible loss that those files would cause.
 func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 	r, err := newReader(Options{Start: o.Start, Place: o.Place, Servers: o.Servers, Tables: o.Tables, Primary: o.Primary})
 	if err != nil {
@@ -52,7 +52,11 @@ func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 		return err
 	}
 	r.applyChange(s, change)
-	return c.readsThroughArchive(ctx, s, r.gtids.seen, o.Place)
+	unproved, err := c.readsThroughArchive(ctx, s, r.gtids.seen, o.Place)
+	if unproved != nil && o.Lost != nil {
+		o.Lost(*unproved)
+	}
+	return err
 }
 
 // compare checks the server against the position. The server itself would check only GTIDs of its own UUID. A policy

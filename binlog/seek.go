@@ -312,5 +312,11 @@ func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done fu
 			return nil, err
 		}
 	}
-	return r.committed(), r.archive.passedUnproved(r.gtids.seen)
+	if l := r.archive.passedUnproved(r.gtids.seen); l != nil {
+		return nil, &SourceError{
+			Reason: ReasonPurged, Retry: true, Detail: l.Detail,
+			Hint: "copy the missing files there; source.start: snapshot publishes the rows that are still in the tables",
+		}
+	}
+	return r.committed(), nil
 }

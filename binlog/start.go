@@ -210,7 +210,7 @@ func (f *latest) find(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error
 		return nil, err
 	}
 	if gap := gtid.Minus(s.Purged, set); !gap.IsEmpty() && c.login.BinlogDir != "" {
-		if err := c.readsThroughArchive(ctx, s, set, Place{}); err != nil {
+		if _, err := c.readsThroughArchive(ctx, s, set, Place{}); err != nil {
 			return nil, err
 		}
 	} else if !gap.IsEmpty() {

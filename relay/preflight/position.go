@@ -128,7 +128,11 @@ func (q *source) start(ctx context.Context) {
 		return
 	}
 	if t, err := timearg.Parse(q.plan.Start, q.plan.Now()); err == nil {
-		if set, err := q.conn.PositionAt(ctx, q.server, t); err != nil {
+		set, err := q.conn.PositionAt(ctx, q.server, t)
+		if err == nil && q.login.BinlogDir != "" && binlog.PurgedGap(q.server, set) != nil {
+			err = q.canResume(ctx, set, binlog.Place{}, nil)
+		}
+		if err != nil {
 			q.fail(name, err)
 		} else {
 			q.add(OK, name, "%s is at position '%s'", t.Format(time.RFC3339), shortened(set))

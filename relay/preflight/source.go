@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/support/loss"
 )
 
 // source checks one server.
@@ -219,6 +220,10 @@ func (q *source) canResume(ctx context.Context, start *gtid.Set, place binlog.Pl
 	o := binlog.Options{Start: start, Place: place, Servers: servers, Primary: q.plan.Primary}
 	for _, t := range q.plan.watched() {
 		o.Tables = append(o.Tables, binlog.TableName(t))
+	}
+	o.Lost = func(l loss.Loss) {
+		q.add(Warning, "archived binlogs", "the relay will record a possible loss: %s", l.Detail).
+			do("copy the server's own binlogs there, up to its oldest one, and remove any from before a reset")
 	}
 	return q.conn.CanResume(ctx, q.server, o)
 }
