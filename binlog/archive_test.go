@@ -234,7 +234,10 @@ func (h *purgedHistory) refusesAShutdownThatTheServerLacks(t *testing.T) {
 		})
 	})).start(h.m)
 	f.await("a halt or the end", func(binlog.Status) bool { return f.halt != nil || len(f.keys) == len(archivedKeys) })
-	if f.stop(); !strings.Contains(fmt.Sprint(f.halt), h.names[3]+" is from another history") {
+	f.stop()
+	// If the server's oldest file was begun in a later second, the files also look like those before a reset.
+	if text := fmt.Sprint(f.halt); !strings.Contains(text, h.names[3]+" ended with a shutdown") &&
+		!strings.Contains(text, h.names[3]+" is from another history: it is from before a reset") {
 		t.Errorf("it read %q and halted with %v", f.keys, f.halt)
 	}
 }

@@ -143,6 +143,11 @@ func TestAnArchiveServesCheckMarkingVerifyAndReplay(t *testing.T) {
 	commandSays(t, r, 1, missing+" is missing", "check")
 	commandSays(t, r, 1, missing+" is missing", "replay", "--since", since, "--yes")
 	restore()
+	_, restore = hideArchived(t, paths[len(paths)-1]) // it has no transaction
+	commandSays(t, r, 0, "will record a possible loss", "check")
+	commandSays(t, r, 0, "will record a possible loss", "check",
+		"--set", "source.start="+since, "--set", "checkpoint.path="+filepath.Join(t.TempDir(), "none"))
+	restore()
 	commandSays(t, r, 0, "was read from source.binlog_dir", "check")
 	commandSays(t, r, 0, "", "run", "--until-caught-up")
 	var left int
