@@ -14,6 +14,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/command/audit"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
 )
@@ -134,7 +135,7 @@ func (s ModeSwitch) toPoll(ctx context.Context) (string, error) {
 	if marked > 0 {
 		result += fmt.Sprintf(" (pending rows marked or deleted: %d)", marked)
 	}
-	return result + "; run with source.mode: poll", s.save(ctx, new(gtid.Set), true)
+	return result + "; run with source.mode: poll", s.save(ctx, nil)
 }
 
 // drainBinlog publishes everything that is committed by now.
@@ -179,8 +180,7 @@ func (s ModeSwitch) toBinlog(ctx context.Context) (string, error) {
 	if err := s.checkTables(ctx, slog.New(slog.DiscardHandler)); err != nil { // for rows written meanwhile
 		return "", err
 	}
-	return "switched to binlog mode at " + position.String() + "; run with source.mode: binlog",
-		s.save(ctx, position, false)
+	return "switched to binlog mode at " + position.String() + "; run with source.mode: binlog", s.save(ctx, position)
 }
 
 // catchUp runs the relay until it has caught up. In poll mode it returns the last poller.
@@ -211,7 +211,8 @@ func (s ModeSwitch) catchUp(ctx context.Context, cfg *config.Config) (poller *po
 	return poller, cmp.Or(err, ctx.Err())
 }
 
-func (s ModeSwitch) save(ctx context.Context, position *gtid.Set, polling bool) error {
+// save stores the new mode: binlog mode at a position, or poll mode for nil.
+func (s ModeSwitch) save(ctx context.Context, position *gtid.Set) error {
 	editor, err := OpenEditor(ctx, s.in(config.ModeBinlog), false)
 	if err != nil {
 		return err
@@ -222,7 +223,8 @@ func (s ModeSwitch) save(ctx context.Context, position *gtid.Set, polling bool) 
 		return err
 	}
 	return editor.Save(ctx, &checkpoint.Checkpoint{
-		Name: old.Name, Tables: old.Tables, GTIDSet: position, Polling: polling, Losses: old.Losses,
+		Name: old.Name, Tables: old.Tables, GTIDSet: cmp.Or(position, new(gtid.Set)), Polling: position == nil,
+		Losses: old.Losses, Audit: audit.SwitchMode(old.Audit, position),
 		FencingToken: old.FencingToken + 1, Instance: "switch-mode", Time: time.Now(), KafkaCluster: old.KafkaCluster,
 	})
 }

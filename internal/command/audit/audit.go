@@ -186,7 +186,7 @@ func (a *Auditor) Releases(id gtid.GTID) bool {
 func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 	a.mu.Lock()
 	through := a.state.Through
-	if a.state.Position == nil && a.state.Cursors[table.String()] == nil {
+	if (a.state.Position == nil || a.state.Switched) && a.state.Cursors[table.String()] == nil {
 		through = time.Time{}
 	}
 	a.mu.Unlock()

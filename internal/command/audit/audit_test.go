@@ -42,6 +42,31 @@ func TestOnlyEmptyHolesHaveAHorizon(t *testing.T) {
 	}
 }
 
+func TestTheNewestFailedRowsAreReadAgain(t *testing.T) {
+	t.Parallel()
+	room := uint64(3 * failedRange)
+	if got := formatHoles(keepFailed(parseHoles("1+0 101+99 300+0"), &room)); got != "161+39 300+0" || room != 0 {
+		t.Errorf("kept %s, with room for %d more", got, room)
+	}
+}
+
+func TestATableWithoutACursorIsHeldAfterASwitchOfModes(t *testing.T) {
+	t.Parallel()
+	position, _ := gtid.ParseSet(server + ":1-7")
+	polled := state{Through: time.Now(), Cursors: map[string]*cursor{"a.b": {Column: "id", holes: parseHoles("3+1")}}}
+	stored := SwitchMode(encodeState(polled, new(skips)), position)
+	a := New(new(Options), stored, relay.AuditHooks{Losses: func() loss.List { return nil }})
+	held := func(name string) bool { return a.ReleasedThrough(binlog.TableName{Schema: "a", Name: name}).IsZero() }
+	if !a.state.Position.Equal(position) || formatHoles(a.state.Cursors["a.b"].holes) != "3+1" || held("b") || !held("c") {
+		t.Errorf("the state is %s", stored)
+	}
+	for _, before := range []string{"", "{}"} {
+		if got := SwitchMode([]byte(before), position); string(got) != before {
+			t.Errorf("before the audit has begun, the state is %s", got)
+		}
+	}
+}
+
 func TestStoredProgressIsBoundedAndSaysWhatItForgot(t *testing.T) {
 	t.Parallel()
 	now, c := time.Now(), &cursor{Column: "id", After: "99999"}

@@ -25,11 +25,13 @@ const (
 type walkKey struct {
 	column string // empty if there is none
 	serial bool   // it is AUTO_INCREMENT, and otherwise a time
+	dated  bool   // the table has a created_at that no update changes
 	why    string // there is none
 	absent bool   // neither is there a table that can be read
 }
 
-// findKey chooses the key of a table. walked is the number of tables that have got one.
+// findKey chooses the key of a table. walked is the number of tables that have got one. A time will not do for polling:
+// clocks go back, and only the binlog shows the rows that a walk then misses.
 func findKey(ctx context.Context, c *binlog.Conn, t *outboxread.Table, polling bool, walked int) (walkKey, error) {
 	switch {
 	case polling && t.Policy.Action == mark.Delete:
@@ -54,12 +56,16 @@ func findKey(ctx context.Context, c *binlog.Conn, t *outboxread.Table, polling b
 	candidates, err := c.Rows(ctx, statementTimeout, "SELECT COLUMN_NAME, LOWER(EXTRA) LIKE '%auto_increment%' "+
 		"FROM information_schema.COLUMNS WHERE DATA_TYPE IN ('tinyint', 'smallint', 'mediumint', 'int', 'bigint', "+
 		"'datetime', 'timestamp') AND LOWER(EXTRA) NOT LIKE '%on update%' AND "+ofTable+" ORDER BY 2 DESC")
+	createdAt := func(row []string) bool { return strings.EqualFold(row[0], t.CreatedAt) }
 	for _, row := range candidates {
-		key := walkKey{column: row[0], serial: row[1] == "1"}
-		if (key.serial || strings.EqualFold(key.column, t.CreatedAt)) &&
+		key := walkKey{column: row[0], serial: row[1] == "1", dated: slices.ContainsFunc(candidates, createdAt)}
+		if (key.serial || !polling && createdAt(row)) &&
 			slices.ContainsFunc(indexed, func(first []string) bool { return strings.EqualFold(first[0], key.column) }) {
 			return key, nil
 		}
+	}
+	if polling {
+		return walkKey{why: "it has no AUTO_INCREMENT key"}, err
 	}
 	return walkKey{why: "it has neither an AUTO_INCREMENT key nor an index that begins with " + t.CreatedAt}, err
 }

@@ -87,16 +87,22 @@ func (p *pass) noteReplacedBinlog() {
 	}
 }
 
-// noteLostCursors notes the polled tables that were not read from where the last pass ended. Their next walk begins at
-// their present end.
-func (p *pass) noteLostCursors() {
-	if p.position != nil {
-		return
-	}
+// noteUnreadTables notes the tables that were not read from where the last pass ended, unless the binlog has the rows
+// in between. Their next walk begins at their present end.
+func (p *pass) noteUnreadTables() {
 	read := p.continued()
-	for _, t := range p.rows.Tables {
-		if p.last.Cursors[t.Name.String()] != nil && !read[t.Name] && t.Policy.Action != mark.Delete {
-			p.doubts.add(1, "table "+t.Name.String()+", which can no longer be read along the same column", true)
+	for i, t := range p.rows.Tables {
+		switch name := t.Name.String(); {
+		case read[t.Name], t.Policy.Action == mark.Delete:
+		case slices.Contains(p.last.Unwalked, name):
+			if p.covered[i].Covered && t.Policy.Retention > 0 { // which has kept all rows so far
+				p.doubts.add(1, "the rows of table "+name+" from before it was covered", true)
+				p.doubts.oldest = time.Unix(0, 0)
+			}
+		case p.last.Switched:
+			p.doubts.add(1, "the last rows of table "+name+" before switch-mode", true)
+		case p.position == nil && p.last.Cursors[name] != nil:
+			p.doubts.add(1, "table "+name+", which can no longer be read along the same column", true)
 		}
 	}
 }

@@ -13,6 +13,9 @@ const (
 	// belong to an INSERT that waits for a lock, or to a transaction that is open on another server.
 	holeHorizon   = 10 * time.Minute
 	maxEmptyHoles = 1000
+	// maxFailed bounds the failed rows that are read again. A range takes the room of at least failedRange of them,
+	// which bounds the checkpoint.
+	maxFailed, failedRange = 10_000, 20
 	// holesAtOnce is how many ranges one statement names.
 	holesAtOnce = 500
 
@@ -71,8 +74,26 @@ func addPending(holes []hole, id uint64) []hole {
 	return append(holes, hole{from: id, to: id, occupied: true})
 }
 
-func sortHoles(holes []hole) {
+// addFailed is addPending for a failed row. It forgets the oldest once there are far too many.
+func addFailed(holes []hole, id uint64) []hole {
+	return addPending(holes[max(len(holes)-maxFailed, 0):], id)
+}
+
+// keepFailed returns the newest failed rows that fit the room, and takes them from it.
+func keepFailed(holes []hole, room *uint64) []hole {
+	first := len(holes)
+	for ; first > 0 && *room >= failedRange; first-- {
+		h := &holes[first-1]
+		h.from = h.to - min(h.to-h.from, *room-1)
+		*room -= max(h.to-h.from+1, failedRange)
+	}
+	return holes[first:]
+}
+
+func sortedHoles(a, b []hole) []hole {
+	holes := slices.Concat(a, b)
 	slices.SortFunc(holes, func(a, b hole) int { return cmp.Compare(a.from, b.from) })
+	return holes
 }
 
 // among returns the SQL condition that a column is in one of the holes.

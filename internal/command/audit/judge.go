@@ -39,6 +39,7 @@ type outcome struct {
 	byTable       []tableLoss
 	oldest        time.Time         // of the missing rows that have a time
 	pending       map[string][]hole // rows that the next pass reads again, by table
+	failed        map[string][]hole // likewise, those that polling has marked as failed
 	suspects      map[rowID]bool    // rows that are not delivered, and whose INSERT may be after the pass
 	rekeyed       bool              // a row that is not delivered has another key than its INSERT
 	earlier       bool              // an earlier pass has an open possible loss
@@ -132,7 +133,9 @@ func (j *judgement) readAhead(ctx context.Context) error {
 func (j *judgement) count(ctx context.Context) error {
 	var skipsAreCut bool
 	j.update(func() { skipsAreCut = !j.skips.overflow.IsZero() })
-	j.found = &outcome{checked: j.report.Rows, pending: map[string][]hole{}, suspects: map[rowID]bool{}}
+	j.found = &outcome{
+		checked: j.report.Rows, pending: map[string][]hole{}, failed: map[string][]hole{}, suspects: map[rowID]bool{},
+	}
 	drifts := map[string]verify.Drift{}
 	for name, d := range j.drifts {
 		drifts[router.TableName(name).String()] = d.Drift
@@ -147,6 +150,10 @@ func (j *judgement) classify(f verify.Finding, drift verify.Drift, skipsAreCut b
 	switch {
 	case j.skipped[id]:
 		return nil
+	case f.Status == verify.Skipped:
+		o.checked--
+		o.failed[f.Table] = addFailed(o.failed[f.Table], f.Serial)
+		return nil
 	case (later || f.Status == verify.InFlight) && f.Serial > 0 && len(o.pending[f.Table]) < maxHoles:
 		o.checked--
 		o.pending[f.Table] = addPending(o.pending[f.Table], f.Serial)
@@ -159,7 +166,7 @@ func (j *judgement) classify(f verify.Finding, drift verify.Drift, skipsAreCut b
 	case f.Status != verify.Missing && f.Status != verify.Different:
 		o.unknown.addFinding(f, drift)
 	case j.appeared[f.Table]: // it may have been renamed, with rows that were published long ago
-		f.Detail = "its table is new to the audit, and it has no recent record"
+		f.Detail = "its table is new to the audit or reuses its ids, and it has no recent record"
 		o.unknown.addFinding(f, drift)
 	case skipsAreCut:
 		f.Detail = "it is not in Kafka, and more rows were skipped than the audit can remember"

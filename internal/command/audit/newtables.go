@@ -29,11 +29,32 @@ func (p *pass) isNew(t outboxread.Table) bool {
 	return p.last.Cursors[t.Name.String()] == nil && !p.driftOf(t.Name).watched
 }
 
+// findStart sets where a walk begins. A polled table is read from its beginning if it has appeared or reuses its ids.
+func (p *pass) findStart(ctx context.Context, w *walk) (err error) {
+	if c := p.last.Cursors[w.table.Name.String()]; c != nil && c.Column == w.column {
+		w.from = c
+	}
+	if p.rows.Binlog != nil {
+		return nil
+	}
+	if w.stamp, err = w.stampAt(ctx, p.conn, w.last); err != nil {
+		return err
+	}
+	whole := p.hasAppeared(w.table)
+	if w.from != nil {
+		whole, err = w.reusesIDs(ctx, p.conn)
+	}
+	if whole {
+		w.from, p.appeared[router.TableName(w.table.Name).String()] = &cursor{Column: w.column}, true
+	}
+	return err
+}
+
 // hasAppeared reports whether a polled table has come under an existing rule since the last pass. No binlog has its
-// first rows, so it is read from its beginning.
+// first rows.
 func (p *pass) hasAppeared(t outboxread.Table) bool {
 	name, known := t.Name.String(), p.last.Unwalked
-	return p.rows.Binlog == nil && p.driftOf(t.Name).watched && p.last.Cursors[name] == nil &&
+	return p.driftOf(t.Name).watched && p.last.Cursors[name] == nil &&
 		!slices.Contains(known, name) && len(known) < maxWalked
 }
 
@@ -54,7 +75,7 @@ func (p *pass) storeNewCursors(walks []*walk) {
 		if !p.isNew(w.table) {
 			continue
 		}
-		c := &cursor{Column: w.column, After: w.last, Rules: map[string]Fingerprint{}}
+		c := &cursor{Column: w.column, After: w.last, Stamp: w.stamp, Rules: map[string]Fingerprint{}}
 		for name, f := range p.o.Rules {
 			if covers(name, router.TableName(w.table.Name)) {
 				c.Rules[name] = f

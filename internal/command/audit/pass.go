@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"strconv"
 	"time"
 
@@ -48,8 +47,9 @@ type pass struct {
 	columns  json.RawMessage
 	executed *gtid.Set // has every transaction whose rows were read
 
-	skipped map[rowID]bool  // on purpose
-	unbuilt map[rowID]error // rows whose schema cannot be loaded, which is harmless only if they were skipped
+	skipped map[rowID]bool    // on purpose
+	unbuilt map[rowID]error   // rows whose schema cannot be loaded, which is harmless only if they were skipped
+	failed  map[string][]hole // such rows of polled tables, by table
 	doubts  doubts
 }
 
@@ -99,6 +99,7 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	defer cancel()
 	p := &pass{
 		Auditor: a, drifts: map[binlog.TableName]tableDrift{}, skipped: map[rowID]bool{}, unbuilt: map[rowID]error{},
+		failed: map[string][]hole{},
 	}
 	a.update(func() { p.last = a.state })
 	if err := p.connect(ctx); err != nil {
@@ -119,7 +120,7 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 		return err
 	}
 	defer v.Cluster.Close()
-	p.window = v.NewWindow(ctx)
+	p.window = v.NewWindow(ctx, p.last.Switched)
 	defer p.window.Close()
 	next, err := v.Ends(ctx, a.topics)
 	if err != nil {
@@ -202,18 +203,15 @@ func (p *pass) chooseRows(ctx context.Context) (err error) {
 		if err == nil && w.column != "" {
 			err = w.findEnd(ctx, p.conn)
 		}
+		if err == nil && w.column != "" {
+			err = p.findStart(ctx, w)
+		}
 		if err != nil {
 			return fmt.Errorf("table %s: %w", t.Name, err)
 		}
-		if p.covered = append(p.covered, w.coverage(t.Name, p.rows)); w.column == "" {
-			continue
+		if p.covered = append(p.covered, w.coverage(t.Name, p.rows)); w.column != "" {
+			p.walks = append(p.walks, w)
 		}
-		if c := p.last.Cursors[t.Name.String()]; c != nil && c.Column == w.column {
-			w.from = c
-		} else if p.hasAppeared(t) {
-			w.from, p.appeared[router.TableName(t.Name).String()] = &cursor{Column: w.column}, true
-		}
-		p.walks = append(p.walks, w)
 	}
 	p.update(func() { p.tables = p.covered })
 	return nil
@@ -224,7 +222,7 @@ func (p *pass) add(row *outboxread.Row) error {
 	name := binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 	d, known := p.drifts[name]
 	if !known {
-		if d = p.driftOf(name); p.rows.Binlog == nil {
+		if d = p.driftOf(name); p.rows.Binlog == nil || p.last.Switched {
 			d.Drift = max(d.Drift, verify.OtherValue) // nothing shows what was published of a row that was updated
 		}
 		p.drifts[name] = d
@@ -241,6 +239,8 @@ func (p *pass) add(row *outboxread.Row) error {
 	var skipsAreCut bool
 	p.update(func() { skips, skipsAreCut = len(p.skips.positions), !p.skips.overflow.IsZero() })
 	switch id := idOf(row); {
+	case row.State == outboxread.Failed && p.rows.Binlog == nil:
+		p.failed[id.table] = addFailed(p.failed[id.table], row.Serial)
 	case p.skipped[id], row.State == outboxread.Failed:
 	case unfit, skipsAreCut:
 		p.doubts.add(1, fmt.Sprintf("a row of %s: %v", name, err), true)
@@ -255,8 +255,8 @@ func (p *pass) add(row *outboxread.Row) error {
 func (p *pass) readTables(ctx context.Context) error {
 	ended := time.Now()
 	for _, w := range p.walks {
-		if !w.serial && len(w.ranges()) > 0 {
-			if err := p.awaitTime(ctx, w, ended); err != nil {
+		if !w.serial && len(w.ranges()) > 0 { // more rows may come in the same second
+			if err := backoff.Sleep(ctx, time.Second-time.Since(ended)); err != nil {
 				return err
 			}
 		}
@@ -269,24 +269,6 @@ func (p *pass) readTables(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// awaitTime waits for the rest of the rows that a walk by time will pass. More may come in the same second. Those of
-// open transactions are waited for only in poll mode, since the binlog has them otherwise.
-func (p *pass) awaitTime(ctx context.Context, w *walk, ended time.Time) error {
-	for wait := time.Second - time.Since(ended); ; wait = time.Second {
-		if err := backoff.Sleep(ctx, wait); err != nil || p.rows.Binlog != nil {
-			return err
-		}
-		all, err := w.count(ctx, p.dirty)
-		if err != nil {
-			return err
-		}
-		if committed, err := w.count(ctx, p.conn); err != nil || committed >= all {
-			return err
-		}
-		p.setWaiting("an open transaction in table " + w.table.Name.String())
-	}
 }
 
 // awaitRelay waits until the relay is done with every row that was read.
@@ -350,15 +332,6 @@ func (p *pass) findLateRows(ctx context.Context) error {
 			if err := w.findOccupied(ctx, p.dirty); err != nil {
 				return err
 			}
-		} else if p.rows.Binlog == nil {
-			all, err := w.count(ctx, p.dirty)
-			if err != nil {
-				return err
-			}
-			if all > w.rows {
-				why := fmt.Sprintf("rows of %s that were inserted long after their %s", w.table.Name, w.column)
-				p.doubts.add(all-w.rows, why, true)
-			}
 		}
 	}
 	return nil
@@ -368,22 +341,25 @@ func (p *pass) findLateRows(ctx context.Context) error {
 func (p *pass) commit(found *outcome) {
 	s, now := p.last, time.Now()
 	s.Through, s.Position, s.Columns, s.Rules = p.began, p.position, p.columns, p.o.Rules
+	s.Switched = false
 	if p.rows.Replica {
 		s.Through = p.began.Add(-p.relay.ReplicaDelay())
 	}
 	s.Cursors = map[string]*cursor{}
-	room := maxHoles
+	room, failedRoom := maxHoles, uint64(maxFailed)
 	for _, w := range p.walks {
-		holes := slices.Concat(w.gaps.behind, found.pending[router.TableName(w.table.Name).String()])
-		sortHoles(holes)
-		holes, lost := keepHoles(holes, room, now)
+		name := router.TableName(w.table.Name).String()
+		holes, lost := keepHoles(sortedHoles(w.gaps.behind, found.pending[name]), room, now)
 		if room = max(room-len(holes), 0); lost > 0 {
 			p.doubts.add(lost, whyTooManyHoles, p.position == nil) // otherwise the binlog has them
 		}
-		s.Cursors[w.table.Name.String()] = &cursor{Column: w.column, After: w.last, holes: holes}
+		failed := keepFailed(sortedHoles(p.failed[name], found.failed[name]), &failedRoom)
+		s.Cursors[w.table.Name.String()] = &cursor{
+			Column: w.column, After: w.last, Stamp: w.stamp, Failed: formatHoles(failed), holes: holes,
+		}
 	}
 	s.Unwalked = p.unwalked()
-	p.noteLostCursors()
+	p.noteUnreadTables()
 	if !p.last.Through.IsZero() {
 		s.Passes++
 	}

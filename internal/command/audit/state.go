@@ -30,6 +30,8 @@ type state struct {
 	Position *gtid.Set          `json:"position,omitempty"`
 	Columns  json.RawMessage    `json:"columns,omitempty"`
 	Cursors  map[string]*cursor `json:"tables,omitempty"`
+	// Switched is set if the unaudited rows may have been published in the other mode.
+	Switched bool `json:"switched,omitempty"`
 	// Unwalked are the polled tables that exist and have no cursor.
 	Unwalked []string `json:"unwalked,omitempty"`
 	// Rules has what the rules have in common under which the unaudited rows were published.
@@ -126,6 +128,18 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 	}
 	in.Rules = commonRules(in.Rules, rules)
 	return in.state, k
+}
+
+// SwitchMode returns a value of Checkpoint.Audit for the other source.mode, in which the tables are read on from their
+// cursors. position is where binlog mode begins, or nil for poll mode.
+func SwitchMode(text json.RawMessage, position *gtid.Set) json.RawMessage {
+	var s storedState
+	if json.Unmarshal(text, &s) != nil || s.Through.IsZero() {
+		return text // the audit has not begun, or its next start reports the damage
+	}
+	s.Position, s.Columns, s.Switched = position, nil, true
+	text, _ = json.Marshal(s) // it holds only plain values
+	return text
 }
 
 // skips are the positions of the binlog rows that the relay has left out on purpose.

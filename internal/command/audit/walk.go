@@ -29,6 +29,10 @@ var keyValue = regexp.MustCompile(`^\d[\d :.-]*$`)
 type cursor struct {
 	Column string `json:"column"`
 	After  string `json:"after"` // the greatest value then; empty if there was none
+	// Stamp is the created_at of the row with that value, and Failed has the ids of failed rows, which an operator may
+	// set back to pending. Both are only for polling.
+	Stamp  string `json:"stamp,omitempty"`
+	Failed string `json:"failed,omitempty"`
 	// Rules are as in state, for a table that has got its first rule since the last pass.
 	Rules map[string]Fingerprint `json:"rules,omitempty"`
 	holes []hole                 // in ascending order
@@ -41,8 +45,8 @@ type walk struct {
 	table outboxread.Table
 	from  *cursor // nil for a table that begins at its present end
 	last  string  // the greatest value now
+	stamp string  // as in cursor
 	gaps  gaps
-	rows  int64 // that were read
 }
 
 func (w *walk) selectFrom(what string) string {
@@ -61,11 +65,40 @@ func (w *walk) findEnd(ctx context.Context, c *binlog.Conn) (err error) {
 	return err
 }
 
+// stampAt returns the created_at of the last row up to an id, or "".
+func (w *walk) stampAt(ctx context.Context, c *binlog.Conn, id string) (string, error) {
+	if !w.dated || !keyValue.MatchString(id) {
+		return "", nil
+	}
+	rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf("%s WHERE %s <= %s ORDER BY %[2]s DESC LIMIT 1",
+		w.selectFrom(sqlname.Quote(w.table.CreatedAt)), sqlname.Quote(w.column), id))
+	if len(rows) == 0 {
+		return "", err
+	}
+	return rows[0][0], err
+}
+
+// reusesIDs reports whether a polled table may have new rows before its cursor, as after a TRUNCATE.
+func (w *walk) reusesIDs(ctx context.Context, c *binlog.Conn) (bool, error) {
+	if w.from.Stamp == "" {
+		after, last := w.bounds()
+		return last < after, nil
+	}
+	stamp, err := w.stampAt(ctx, c, w.from.After)
+	return stamp > w.from.Stamp, err
+}
+
+// bounds returns the greatest id at the last pass, and now.
+func (w *walk) bounds() (after, last uint64) {
+	after, _ = strconv.ParseUint(w.from.After, 10, 64)
+	last, _ = strconv.ParseUint(w.last, 10, 64)
+	return after, last
+}
+
 // ahead returns the ids that may have new rows. If the greatest id has gone down, the later ones are new again.
 func (w *walk) ahead(now time.Time) (ranges []hole) {
-	after, _ := strconv.ParseUint(w.from.After, 10, 64)
-	last, _ := strconv.ParseUint(w.last, 10, 64)
-	for _, h := range w.from.holes {
+	after, last := w.bounds()
+	for _, h := range sortedHoles(w.from.holes, parseHoles(w.from.Failed)) {
 		if h.to = min(h.to, last); h.from <= h.to {
 			ranges = append(ranges, h)
 		}
@@ -122,7 +155,7 @@ func (w *walk) read(
 	var text []byte
 	column, limit := -1, maxGaps
 	err := w.each(ctx, rows, outboxread.Scan{}, func(row *outboxread.Row) error {
-		if w.rows++; !w.serial {
+		if !w.serial {
 			return visit(row)
 		}
 		if column < 0 {
@@ -170,17 +203,4 @@ func (w *walk) findOccupied(ctx context.Context, c *binlog.Conn) error {
 		}
 	}
 	return nil
-}
-
-// count returns how many rows a connection sees in the range of a walk by time.
-func (w *walk) count(ctx context.Context, c *binlog.Conn) (int64, error) {
-	ranges := w.ranges()
-	if len(ranges) == 0 {
-		return 0, nil
-	}
-	text, err := c.Query(ctx, statementTimeout, w.selectFrom("COUNT(*)")+" WHERE "+ranges[0])
-	if err != nil {
-		return 0, err
-	}
-	return strconv.ParseInt(text, 10, 64)
 }

@@ -49,6 +49,7 @@ const (
 
 	looseMatch // a rule may have matched the row although it is ignored now
 	ambiguous  // a record with the row's id and key, but another value, may be of another table or source
+	unplaced   // the row's record has no id, and no position that only this row can have
 
 	doubtful = undated | otherZone | backdated
 )

@@ -40,7 +40,7 @@ func hashOf(b []byte) uint64 {
 type hasher struct {
 	idHeaders []string
 	sharedIDs bool
-	// keyAsID takes the table and key in the position for the id of a record that has none. All rows must be polled.
+	// keyAsID adds the table and key in the position to an id that is absent or may repeat. All rows must be polled.
 	keyAsID bool
 	// contextHeaders includes Debezium's context headers, apart from the one that changes at each start.
 	contextHeaders bool
@@ -74,9 +74,9 @@ func (h *hasher) entryOf(rec *router.Record) entry {
 		}
 		headers = combine(headers^maphash.String(seed, name), value)
 	}
-	if id == 0 && h.keyAsID {
+	if !unique && h.keyAsID {
 		if _, key, ok := bytes.Cut(transactionOf(rec), []byte(":")); ok { // a repair has another prefix than polling
-			id = hashOf(key)
+			id, unique = combine(id, hashOf(key)), true
 			headers = combine(headers, id)
 		}
 	}

@@ -194,6 +194,9 @@ func (j *joiner) matchContent(g *contentGroup, e *entry) error {
 			return j.settle(e, Different, difference)
 		}
 	}
+	if j.window.mayBeOfOtherRow(e) {
+		return j.settle(e, Unknown, "an equal record may be that of another row; give the rule a header with {id}")
+	}
 	counted, err := j.deliver(e, &g.first, "")
 	g.counted = g.counted || counted
 	return err

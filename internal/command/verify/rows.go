@@ -113,7 +113,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		e := &d.entry
 		r.rows++
 		e.seq, e.table, e.rowKey = r.rows, number, row.Serial
-		e.flags |= r.window.looseness(e)
+		e.flags |= r.window.looseness(&d)
 		if e.has(doubtful) || e.millis == 0 {
 			r.tables.list[number].undated = true
 		}

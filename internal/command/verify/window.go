@@ -31,7 +31,8 @@ var (
 type Window struct {
 	// Updated says that the binlog has UPDATEs, which may explain a row whose key is not that of its INSERT.
 	Updated bool
-	// Transactions, if not nil, has those of all rows. A record without an id counts only if it is not from another.
+	// Transactions has those of all rows. In binlog mode, a record without an id counts only if it is not from another,
+	// and proves nothing if this is nil.
 	Transactions *gtid.Set
 
 	run    *run
@@ -39,6 +40,8 @@ type Window struct {
 	loose  flags // of the row that is being added
 	oldest int64 // the earliest timestamp that a record of the rows is known to have
 	looked bool
+	// unplaced is set if positions do not tell the rows apart: they are of both modes, or other sources have the same.
+	unplaced bool
 }
 
 // Drift says how far a row's record may be from the one that today's rules and values yield.
@@ -68,17 +71,21 @@ type Look struct {
 	To Offsets
 }
 
-// NewWindow returns an empty Window, which works until ctx ends. The caller closes it.
-func (v *Verifier) NewWindow(ctx context.Context) *Window {
-	r := v.newRun(Request{List: []Status{Missing, Different, Unknown, Expired, InFlight}})
+// NewWindow returns an empty Window, which works until ctx ends. The caller closes it. switched says that rows may
+// have been published in the other source.mode.
+func (v *Verifier) NewWindow(ctx context.Context, switched bool) *Window {
+	r, polls := v.newRun(Request{List: []Status{Missing, Different, Unknown, Expired, InFlight}}), v.Rows.Binlog == nil
 	w := &Window{run: r, add: r.rowAdder(ctx), oldest: math.MaxInt64}
-	if r.window, r.entries = w, w.newSorter(); v.Rows.Binlog != nil {
+	if r.window, r.entries = w, w.newSorter(); polls {
+		r.request.List = append(r.request.List, Skipped)
+	} else {
 		r.unpaired = w.newSorter()
 	}
-	r.hasher.keyAsID = v.Rows.Binlog == nil
+	w.unplaced = switched || polls && v.OtherSources != nil
+	r.hasher.keyAsID = polls && !w.unplaced
 	rulesSetTime := slices.ContainsFunc(v.Rows.Tables, func(t outboxread.Table) bool { return t.Timestamp != "" })
 	r.onRow = func(row *outboxread.Row, d *description) error {
-		if d.millis > 0 && (row.FromBinlog || rulesSetTime) {
+		if d.millis > 0 && (row.FromBinlog || rulesSetTime && row.State != outboxread.Failed) {
 			w.oldest = min(w.oldest, d.millis)
 		}
 		return nil
@@ -112,12 +119,18 @@ func (w *Window) Add(row *outboxread.Row, drift Drift) error {
 	return fmt.Errorf("%w: %w", ErrNoSchema, err)
 }
 
-// looseness returns the flags for e, the row that is being added. w may be nil.
-func (w *Window) looseness(e *entry) flags {
+// looseness returns the flags for d, the row that is being added. w may be nil.
+func (w *Window) looseness(d *description) flags {
 	if w == nil {
 		return 0
 	}
-	return w.loose | ambiguous.when(w.loose == looseValue && w.run.SharedIDs && !e.has(looseValue|uniqueID))
+	return w.loose | ambiguous.when(w.loose == looseValue && w.run.SharedIDs && !d.has(looseValue|uniqueID)) |
+		(unplaced | looseHeaders).when(!d.has(hasID) && (w.unplaced || d.position == 0))
+}
+
+// mayBeOfOtherRow reports whether a record that equals a row's proves nothing. w may be nil.
+func (w *Window) mayBeOfOtherRow(e *entry) bool {
+	return w != nil && (e.has(unplaced) || !e.has(hasID) && w.run.Rows.Binlog != nil && w.Transactions == nil)
 }
 
 // ofOtherRow reports whether a record that has no id belongs to a row outside the window. w may be nil.
@@ -170,7 +183,7 @@ func (o Offsets) of(topic string, n int32) (offset int64, known bool) {
 }
 
 // Compare reads Kafka and classifies the rows. Each call reads afresh. The report lists the rows that are missing,
-// different, unknown, expired or in flight, and the caller closes it.
+// different, unknown, expired or in flight, and in poll mode those that were skipped. The caller closes it.
 func (w *Window) Compare(ctx context.Context, look Look) (*Report, error) {
 	r := w.run
 	if err := w.prepare(ctx); err != nil {

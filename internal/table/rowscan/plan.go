@@ -35,11 +35,12 @@ func Prepare(ctx context.Context, c *binlog.Conn) error {
 
 // Plan is the columns of a table and the key by which it is read. It is valid until the table is altered.
 type Plan struct {
-	table *event.Table
-	key   []keyColumn // orderBy, then the unique key
-	own   int         // where the unique key begins in key
-	large []int       // columns whose values may be large
-	index string      // of the key; empty with orderBy, which may have none
+	table  *event.Table
+	key    []keyColumn // orderBy, then the unique key
+	own    int         // where the unique key begins in key
+	unique []keyColumn // the primary key or its substitute, in its own order
+	large  []int       // columns whose values may be large
+	index  string      // of the key; empty with orderBy, which may have none
 
 	mysql57 bool
 }
@@ -106,6 +107,7 @@ ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX`,
 	if len(key) == 0 {
 		return nil, ErrNoKey
 	}
+	p.unique = key
 	for _, k := range key {
 		if orderBy == "" || k.index != p.key[0].index {
 			p.key = append(p.key, k)

@@ -48,7 +48,8 @@ func TestAuditDoesNotTakeTheRecordOfAnEqualRow(t *testing.T) {
 	for name, polls := range map[string]bool{"binlog": false, "poll": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, topic := newPlainSite(t, e2e.SiteOptions{}, polls, serialKey, "")
+			const partitioned = "id INT AUTO_INCREMENT, created_at TIMESTAMP(3) DEFAULT NOW(3), PRIMARY KEY (id, created_at)"
+			s, topic := newPlainSite(t, e2e.SiteOptions{}, polls, partitioned, "")
 			s.run(auditRepairs)
 			s.exec(strings.Repeat(fmt.Sprintf(plainRow, 1, "same"), 2))
 			s.expectVerified(2)
@@ -64,10 +65,12 @@ func TestAuditDoesNotTakeTheRecordOfAnotherPolledTable(t *testing.T) {
 	t.Parallel()
 	s, _ := newPlainSite(t, e2e.SiteOptions{}, true, serialKey, idHeader)
 	s.run()
-	s.exec(fmt.Sprintf(plainRow, 1, "first"))
-	s.expectVerified(1)
-	s.exec(fmt.Sprintf(lostRow, 2, "second"))
-	s.expectFound(0, 1)
+	s.exec(fmt.Sprintf(plainRow, 1, "same") + fmt.Sprintf(plainRow, 1, "first"))
+	s.await("SELECT COUNT(*) FROM plain_1 WHERE status = 'PUBLISHED'", "2")
+	s.exec("UPDATE plain_1 SET v = 'updated' WHERE id = 2")
+	s.expectVerified(2)
+	s.exec(fmt.Sprintf(lostRow, 2, "same") + fmt.Sprintf(lostRow, 2, "second"))
+	s.expectFound(2, 0)
 }
 
 func TestAuditReadsANewPolledTableFromItsBeginning(t *testing.T) {
@@ -78,6 +81,108 @@ func TestAuditReadsANewPolledTableFromItsBeginning(t *testing.T) {
 		"('k', 'published', 'PENDING'); RENAME TABLE later TO plain_3")
 	s.await("SELECT COUNT(*) FROM plain_3 WHERE status = 'PUBLISHED'", "2")
 	s.expectFound(0, 1)
+}
+
+func TestAuditReadsAPolledTableAgainAfterATruncate(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ key, refill string }{
+		"past the cursor":    {serialKey + ", created_at DATETIME(6) DEFAULT NOW(6)", fmt.Sprintf(plainRow, 1, "new")},
+		"without created_at": {serialKey, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, _ := newPlainSite(t, e2e.SiteOptions{}, true, c.key, idHeader)
+			s.run()
+			s.exec(strings.Repeat(fmt.Sprintf(plainRow, 1, "old"), 3))
+			s.expectVerified(3)
+			if c.refill != "" { // a lower greatest id alone is no alarm
+				s.exec("DELETE FROM plain_1 WHERE id = 3")
+				s.expectVerified(3)
+			}
+			stop(t, s.relay)
+			s.exec("TRUNCATE plain_1; INSERT INTO plain_1 (k, v, status) VALUES ('lost', 'v', 'PUBLISHED');" +
+				strings.Repeat(c.refill, 3))
+			s.run()
+			s.expectFound(0, 1)
+		})
+	}
+}
+
+func TestAuditReadsAFailedRowThatIsPolledAgain(t *testing.T) {
+	t.Parallel()
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, true, serialKey, idHeader)
+	s.run()
+	s.exec("INSERT INTO plain_1 (k, v, status) VALUES ('k', 'retried', 'FAILED'), ('k', 'lost', 'FAILED'), " +
+		"('k', 'stays', 'FAILED'), ('k', 'good', 'PENDING')")
+	s.expectVerified(1)
+	stop(t, s.relay)
+	s.run()
+	s.exec("UPDATE plain_1 SET status = 'PENDING' WHERE v = 'retried'")
+	s.expectVerified(2)
+	s.exec("UPDATE plain_1 SET status = 'PUBLISHED' WHERE v = 'lost'")
+	s.expectFound(1, 0)
+}
+
+func TestAuditContinuesAfterSwitchMode(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		to, key, header  string
+		missing, unknown int64
+	}{
+		"to poll":               {"poll", serialKey, idHeader, 1, 0},
+		"to binlog":             {"binlog", serialKey, idHeader, 1, 0},
+		"records without an id": {"poll", serialKey, "", 1, 1},
+		"tables without a key":  {"poll", "id VARCHAR(36) DEFAULT (UUID()) PRIMARY KEY", idHeader, 0, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := e2e.SiteOptions{MySQL: sandbox.MariaDB11.Shared(t)} // its binlog is short, and the switch searches it
+			s, _ := newPlainSite(t, o, false, c.key, c.header+", after_publish: {action: mark}")
+			s.options.RuleConfig, s.First = ", after_publish: {action: mark}", ""
+			modes := []string{"--set=source.start=latest", pollMode}
+			if c.to == "binlog" {
+				slices.Reverse(modes)
+			}
+			s.run(auditWaits, modes[0])
+			s.exec(fmt.Sprintf(plainRow, 1, "published") +
+				"SET sql_log_bin = 0; INSERT INTO plain_1 (k, v, status) VALUES ('lost', 'v', 'PUBLISHED')")
+			s.await("SELECT COUNT(*) FROM plain_1 WHERE status = 'PUBLISHED'", "2")
+			stop(t, s.relay)
+			s.command(s.relay, "switch-mode", c.to, auditWaits)
+			s.run(modes[1])
+			s.expectFound(c.missing, c.unknown)
+		})
+	}
+}
+
+func TestAuditDoesNotTakeTheRecordOfAnotherPolledSource(t *testing.T) {
+	t.Parallel()
+	s := newShards(t, 2, fmt.Sprintf("audit: {enabled: true, delay: %s}", *auditDelay))
+	for i := range 2 {
+		sandbox.Require(t, s.Shard(i).Exec(t.Context(),
+			"CREATE TABLE app.plain ("+serialKey+", v TEXT, status VARCHAR(20) DEFAULT 'PENDING')",
+			"GRANT SELECT, UPDATE ON app.plain TO relay"))
+	}
+	r, err := s.Start(testContext(t), e2e.RelayOptions{Args: []string{
+		pollMode, "--set=source.start=", "--set=tables.0.table=app.plain", "--set=tables.0.preset=none",
+		"--set=tables.0.key=k", "--set=tables.0.value=v={v}",
+	}})
+	sandbox.Require(t, err)
+	await := func(what string, ok func(*relay.AuditStatus) bool) (last relay.Status) {
+		waitOverview(t, r, what, func(v relay.Overview) bool {
+			last, _ = e2e.SourceOf(v, s.Shard(1).Name)
+			return last.Audit != nil && ok(last.Audit)
+		})
+		return last
+	}
+	await("the audit has begun", func(a *relay.AuditStatus) bool { return !a.Since.IsZero() })
+	sandbox.Require(t, s.Shard(0).Exec(t.Context(), "INSERT INTO app.plain (v) VALUES ('same')"))
+	sandbox.Eventually(t, "the first row is published", func() bool { return len(committedMessages(t, s.Topic)) == 1 })
+	sandbox.Require(t, s.Shard(1).Exec(t.Context(), "INSERT INTO app.plain (v, status) VALUES ('same', 'PUBLISHED')"))
+	st := await("the second row is checked", func(a *relay.AuditStatus) bool { return a.Checked > 0 })
+	if st.Audit.Verified || st.Audit.Unknown != 1 {
+		t.Errorf("%+v\n%q", st.Audit, st.Warnings)
+	}
 }
 
 func TestAuditAcceptsAnUpdateInATableWithoutAnIDColumn(t *testing.T) {
@@ -184,7 +289,7 @@ func TestAuditKeepsRowsAfterAPurgeOfItsBinlog(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
 	s := newAuditSite(t, e2e.SiteOptions{MySQL: m}, false)
-	s.exec("ALTER TABLE orders_outbox MODIFY id VARCHAR(36) NOT NULL DEFAULT (UUID())")
+	s.exec(randomIDs)
 	s.options.RuleConfig = ", after_publish: {action: delete}"
 	s.run(auditWaits)
 	s.exec("CREATE TABLE other (id INT PRIMARY KEY); FLUSH BINARY LOGS")

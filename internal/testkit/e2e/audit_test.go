@@ -282,28 +282,47 @@ func TestAuditFindsALostRowThatCommitsLate(t *testing.T) {
 	s.expectRepair("1")
 }
 
+const randomIDs = "ALTER TABLE orders_outbox MODIFY id VARCHAR(36) NOT NULL DEFAULT (UUID())"
+
 func TestAuditWalksATimeColumn(t *testing.T) {
 	t.Parallel()
-	for name, polls := range map[string]bool{"binlog": false, "poll": true} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s := newAuditSite(t, e2e.SiteOptions{}, polls)
-			s.exec("ALTER TABLE orders_outbox MODIFY id VARCHAR(36) NOT NULL DEFAULT (UUID())")
-			want := map[bool]string{false: "only the rows in the binlog, because", true: "not covered, because"}[polls]
-			s.run(auditRepairs)
-			commandSays(t, s.relay, 0, want+" it has neither an AUTO_INCREMENT key", "check")
-			if st := s.audited(); st.Audit.Verified == polls {
-				t.Errorf("the audit says %+v", st.Audit)
-			}
-			s.exec("ALTER TABLE orders_outbox ADD KEY (created_at)")
-			s.audited()
-			s.add("order", "first")
-			s.expectVerified(1)
-			s.exec("SET sql_log_bin = 0; BEGIN; " + e2e.InsertStatement(goodRow("lost")) +
-				"; UPDATE orders_outbox SET status = 'PUBLISHED' WHERE aggregate_id = 'lost'; COMMIT")
-			s.expectRepair(s.idOf("lost"))
-		})
+	s := newAuditSite(t, e2e.SiteOptions{}, false)
+	s.exec(randomIDs)
+	s.run(auditRepairs)
+	commandSays(t, s.relay, 0, "only the rows in the binlog, because it has neither an AUTO_INCREMENT key", "check")
+	s.expectVerified(0)
+	s.exec("ALTER TABLE orders_outbox ADD KEY (created_at)")
+	s.audited()
+	s.add("order", "first")
+	s.expectVerified(1)
+	s.addUnlogged("lost")
+	s.expectRepair(s.idOf("lost"))
+}
+
+// A row whose created_at is before that of an earlier one would never be read.
+func TestAuditKeepsThePolledRowsOfATableWithoutASerialKey(t *testing.T) {
+	t.Parallel()
+	s := newAuditSite(t, e2e.SiteOptions{}, true)
+	s.exec(randomIDs + ", ADD KEY (created_at)")
+	s.options.RuleConfig = ", after_publish: {action: mark, retention: 1s}"
+	s.run()
+	s.add("order", "kept")
+	s.awaitAllPublished()
+	if st := s.audited(); st.Audit.Verified {
+		t.Fatalf("the audit says %+v", st.Audit)
 	}
+	commandSays(t, s.relay, 0, "not covered, because it has no AUTO_INCREMENT key", "check")
+	s.awaitWarning(s.relay, "retention keeps the rows of such a table")
+
+	s.exec("ALTER TABLE orders_outbox ADD seq BIGINT UNSIGNED AUTO_INCREMENT UNIQUE")
+	s.expectFound(0, 1)
+	const count = "SELECT COUNT(*) FROM orders_outbox"
+	if sandbox.Within(3*time.Second, func() bool { return s.value(count) == "0" }) {
+		t.Fatal("the row is deleted")
+	}
+	s.command(s.relay, "dismiss", onlyLoss(t, s.relay, loss.Unaudited).ID)
+	s.add("order", "read back")
+	s.await(count, "0")
 }
 
 func TestAuditStopsARepairThatDoesNotLast(t *testing.T) {
