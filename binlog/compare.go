@@ -38,16 +38,7 @@ type positionChange struct {
 // meet. It uses only Start, Place, Servers, Tables and Primary of the options. It may block for seconds, and
 // reads all that it needs of Login.BinlogDir. Lost, if set, receives the possible loss that those files would cause.
 func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
-	r, err := newReader(Options{Start: o.Start, Place: o.Place, Servers: o.Servers, Tables: o.Tables, Primary: o.Primary})
-	if err != nil {
-		return err
-	}
-	report, err := c.checkServer(s, nil, false)
-	if err != nil {
-		return err
-	}
-	r.gtids.probe = true
-	change, err := r.compare(ctx, c, s, report)
+	r, change, err := c.tryPosition(ctx, s, o)
 	if err != nil || !change.archived {
 		return err
 	}
@@ -57,6 +48,40 @@ func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 		o.Lost(*unproved)
 	}
 	return err
+}
+
+// LostHistory returns the possible loss of leaving a position whose history s does not have, as after a reset or a
+// restore, or nil. The same GTIDs and offsets then name other transactions, so even a move back may pass unread ones.
+// It uses the options that CanResume uses.
+func (c *Conn) LostHistory(ctx context.Context, s *Server, o Options) (*loss.Loss, error) {
+	_, change, err := c.tryPosition(ctx, s, o)
+	switch halt, ok := errors.AsType[*SourceError](err); {
+	case !ok:
+		return change.resetRows, err
+	case halt.Reason == ReasonDiverged:
+		return halt.Unread, nil
+	case halt.Reason == ReasonBinlogReset:
+		return rewrittenLoss(s), nil
+	case halt.Reason == ReasonOtherServer:
+		detail := "the position was of another server than the one at " + s.Address
+		return &loss.Loss{Reason: loss.OtherServer, Detail: detail}, nil
+	}
+	return nil, nil
+}
+
+// tryPosition compares the server with a position, as the first connect of a Reader without policies would.
+func (c *Conn) tryPosition(ctx context.Context, s *Server, o Options) (r *Reader, change positionChange, err error) {
+	r, err = newReader(Options{Start: o.Start, Place: o.Place, Servers: o.Servers, Tables: o.Tables, Primary: o.Primary})
+	if err != nil {
+		return nil, change, err
+	}
+	report, err := c.checkServer(s, nil, false)
+	if err != nil {
+		return nil, change, err
+	}
+	r.gtids.probe = true
+	change, err = r.compare(ctx, c, s, report)
+	return r, change, err
 }
 
 // compare checks the server against the position. The server itself would check only GTIDs of its own UUID. A policy

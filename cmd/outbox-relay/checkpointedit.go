@@ -19,6 +19,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/timearg"
 )
@@ -40,6 +41,8 @@ type checkpointEdit struct {
 
 	server    *binlog.Server // on which to was resolved; nil if offline or after serverErr
 	serverErr error
+	lost      *loss.Loss // of a move back on a server that lacks the history of old, or nil
+	lostErr   error      // why that is not known
 
 	// Without --sink, the checkpoint of stdout runs is removed, so that they start from the changed one.
 	dropStdout bool
@@ -139,6 +142,7 @@ func (e *checkpointEdit) run() (err error) {
 			return err
 		}
 	}
+	e.compareHistory(ctx)
 	if e.sink == "" {
 		e.oldStdout, err = app.ReadCheckpoint(ctx, app.ForStdout(e.cfg))
 		e.dropStdout = isStored(err) // an account that may not read it has made no stdout run
@@ -174,6 +178,22 @@ func (e *checkpointEdit) resolve(ctx context.Context) error {
 	return nil
 }
 
+// compareHistory finds the possible loss of a move back. Any other move is one anyway.
+func (e *checkpointEdit) compareHistory(ctx context.Context) {
+	if e.server != nil && e.old != nil && !e.old.Polling && e.old.GTIDSet.ContainsSet(e.to) {
+		e.lost, e.lostErr = app.LostHistory(ctx, e.cfg, e.old, e.server)
+	}
+}
+
+// moved returns the checkpoint to store.
+func (e *checkpointEdit) moved() *checkpoint.Checkpoint {
+	c := app.MovedCheckpoint(e.cfg, e.old, e.to, e.server)
+	if e.lost != nil {
+		c.Losses = c.Losses.Add(*e.lost, c.Time)
+	}
+	return c
+}
+
 // replaceable reports whether the command may go ahead after the load. A store that could not be reached may hold a
 // good checkpoint. Only a reset removes one of another relay or of a newer version.
 func (e *checkpointEdit) replaceable() bool {
@@ -196,7 +216,7 @@ func (e *checkpointEdit) apply(ctx context.Context, editor, stdoutEditor *app.Ed
 	if e.to == nil {
 		err = editor.Remove(ctx)
 	} else {
-		err = editor.Save(ctx, app.MovedCheckpoint(e.cfg, e.old, e.to, e.server))
+		err = editor.Save(ctx, e.moved())
 	}
 	if err != nil {
 		return err
@@ -282,6 +302,11 @@ func (e *checkpointEdit) effects() []string {
 	server := e.server
 	if server == nil {
 		return append(lines, "warning: cannot compare the position with the source: "+e.serverErr.Error())
+	}
+	if e.lost != nil {
+		lines = append(lines, "warning: "+e.lost.Detail+", so unread rows may be passed; this records a possible loss")
+	} else if e.lostErr != nil {
+		lines = append(lines, "warning: cannot compare the previous position with the source: "+e.lostErr.Error())
 	}
 	list("warning: not executed on "+server.Address+", so the relay will halt or skip future rows",
 		gtid.Minus(e.to, server.Executed))

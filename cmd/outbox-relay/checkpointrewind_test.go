@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -58,6 +59,14 @@ func (s *rewindSite) rewind(code int, to time.Time) string {
 	return s.exits(code, "checkpoint", "set", "--sink=stdout", "--time", to.Format(time.RFC3339Nano))
 }
 
+func (s *rewindSite) shownPosition() string {
+	var shown struct {
+		Position string `json:"gtid_set"`
+	}
+	sandbox.Require(s.t, json.Unmarshal([]byte(s.exits(0, "checkpoint", "show", "--sink=stdout", "--json")), &shown))
+	return shown.Position
+}
+
 // nextSecond waits for a whole second, which is all that some servers log.
 func nextSecond() time.Time {
 	next := time.Now().Truncate(time.Second).Add(time.Second)
@@ -84,6 +93,41 @@ func TestARewindRepeatsTheRowsSinceATimeAndSkipsNone(t *testing.T) {
 			s.wantRows("d")
 			if shown := s.exits(0, "checkpoint", "show"); strings.Contains(shown, "possible loss") {
 				t.Errorf("a rewind loses nothing:\n%s", shown)
+			}
+		})
+	}
+}
+
+// After a reset the same numbers name other transactions, so a smaller position is not an earlier one.
+func TestAMoveBackInAnotherHistoryIsAPossibleLoss(t *testing.T) {
+	t.Parallel()
+	for _, flavor := range []sandbox.Flavor{"", sandbox.MySQLNoGTIDs, sandbox.MariaDB11} {
+		t.Run(string(flavor), func(t *testing.T) {
+			t.Parallel()
+			m := sandbox.RunMySQL(t, flavor.Options())
+			reset := "RESET BINARY LOGS AND GTIDS"
+			if m.MariaDB() {
+				reset = "RESET MASTER"
+			}
+			byTime, typed := newRewindSite(t, m), newRewindSite(t, m)
+			for _, s := range []*rewindSite{byTime, typed} {
+				s.insert("a")
+				s.insert("a")
+				s.wantRows("aa")
+			}
+			nextSecond()
+			byTime.insert("b", reset)
+			typed.insert("b")
+			position := newRewindSite(t, m).shownPosition()
+			since := nextSecond()
+			byTime.insert("c")
+			typed.insert("c")
+
+			byTime.rewind(0, since)
+			typed.exits(0, "checkpoint", "set", "--sink=stdout", position)
+			for _, s := range []*rewindSite{byTime, typed} {
+				s.wantRows("c")
+				holds(t, s.exits(0, "checkpoint", "show"), []string{"was reset, restored", "may be missing"})
 			}
 		})
 	}
