@@ -52,9 +52,13 @@ func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 
 // LostHistory returns the possible loss of leaving a position whose history s does not have, as after a reset or a
 // restore, or nil. The same GTIDs and offsets then name other transactions, so even a move back may pass unread ones.
-// It uses the options that CanResume uses.
+// The same goes if what would show the history is purged. It uses the options of CanResume, and takes as long.
 func (c *Conn) LostHistory(ctx context.Context, s *Server, o Options) (*loss.Loss, error) {
-	_, change, err := c.tryPosition(ctx, s, o)
+	r, change, err := c.tryPosition(ctx, s, o)
+	if err == nil && change.archived {
+		r.applyChange(s, change)
+		_, err = c.readsThroughArchive(ctx, s, r.gtids.seen, o.Place)
+	}
 	switch halt, ok := errors.AsType[*SourceError](err); {
 	case !ok:
 		return change.resetRows, err
@@ -62,11 +66,14 @@ func (c *Conn) LostHistory(ctx context.Context, s *Server, o Options) (*loss.Los
 		return halt.Unread, nil
 	case halt.Reason == ReasonBinlogReset:
 		return rewrittenLoss(s), nil
-	case halt.Reason == ReasonOtherServer:
+	case halt.Reason == ReasonOtherServer, halt.Reason == ReasonPositionKind:
 		detail := "the position was of another server than the one at " + s.Address
 		return &loss.Loss{Reason: loss.OtherServer, Detail: detail}, nil
+	case halt.Reason == ReasonPurged && halt.Missing != nil:
+		detail := "the server at " + s.Address + " has purged the binlogs that would show whether it was reset"
+		return &loss.Loss{Reason: loss.Purged, Detail: detail}, nil
 	}
-	return nil, nil
+	return nil, err
 }
 
 // tryPosition compares the server with a position, as the first connect of a Reader without policies would.

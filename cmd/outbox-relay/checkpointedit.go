@@ -42,7 +42,6 @@ type checkpointEdit struct {
 	server    *binlog.Server // on which to was resolved; nil if offline or after serverErr
 	serverErr error
 	lost      *loss.Loss // of a move back on a server that lacks the history of old, or nil
-	lostErr   error      // why that is not known
 
 	// Without --sink, the checkpoint of stdout runs is removed, so that they start from the changed one.
 	dropStdout bool
@@ -142,7 +141,9 @@ func (e *checkpointEdit) run() (err error) {
 			return err
 		}
 	}
-	e.compareHistory(ctx)
+	if err := e.compareHistory(ctx); err != nil {
+		return fmt.Errorf("nothing was changed: cannot compare the previous position with the source: %w", err)
+	}
 	if e.sink == "" {
 		e.oldStdout, err = app.ReadCheckpoint(ctx, app.ForStdout(e.cfg))
 		e.dropStdout = isStored(err) // an account that may not read it has made no stdout run
@@ -179,10 +180,15 @@ func (e *checkpointEdit) resolve(ctx context.Context) error {
 }
 
 // compareHistory finds the possible loss of a move back. Any other move is one anyway.
-func (e *checkpointEdit) compareHistory(ctx context.Context) {
-	if e.server != nil && e.old != nil && !e.old.Polling && e.old.GTIDSet.ContainsSet(e.to) {
-		e.lost, e.lostErr = app.LostHistory(ctx, e.cfg, e.old, e.server)
+func (e *checkpointEdit) compareHistory(ctx context.Context) (err error) {
+	switch {
+	case e.to == nil || e.old == nil || e.old.Polling || !e.old.GTIDSet.ContainsSet(e.to):
+	case e.server != nil:
+		e.lost, err = app.LostHistory(ctx, e.cfg, e.old, e.server)
+	case !e.dryRun:
+		err = e.serverErr // nil if offline
 	}
+	return err
 }
 
 // moved returns the checkpoint to store.
@@ -305,8 +311,6 @@ func (e *checkpointEdit) effects() []string {
 	}
 	if e.lost != nil {
 		lines = append(lines, "warning: "+e.lost.Detail+", so unread rows may be passed; this records a possible loss")
-	} else if e.lostErr != nil {
-		lines = append(lines, "warning: cannot compare the previous position with the source: "+e.lostErr.Error())
 	}
 	list("warning: not executed on "+server.Address+", so the relay will halt or skip future rows",
 		gtid.Minus(e.to, server.Executed))

@@ -133,6 +133,64 @@ func TestAMoveBackInAnotherHistoryIsAPossibleLoss(t *testing.T) {
 	}
 }
 
+// archiveAndPurge copies the closed binlogs to a new directory, which it returns, and purges them.
+func (s *rewindSite) archiveAndPurge() string {
+	mysqlExec(s.t, s.m, "FLUSH BINARY LOGS")
+	archive := s.t.TempDir()
+	files, err := filepath.Glob(filepath.Join(s.m.DataDir(), "binlog.0*"))
+	sandbox.Require(s.t, err)
+	for _, file := range files[:len(files)-1] {
+		data, err := os.ReadFile(file)
+		sandbox.Require(s.t, err)
+		sandbox.Require(s.t, os.WriteFile(filepath.Join(archive, filepath.Base(file)), data, 0o600))
+	}
+	sandbox.Require(s.t, s.m.PurgeAllBut(s.t.Context(), 1))
+	return archive
+}
+
+func TestAMoveBackThatCannotBeComparedIsNotSilent(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	s := newRewindSite(t, m)
+	earlier := s.shownPosition()
+	s.insert("a")
+	s.wantRows("a")
+	position := s.shownPosition()
+	mysqlExec(t, m, "REVOKE REPLICATION SLAVE ON *.* FROM relay")
+	t.Run("denied", func(t *testing.T) {
+		denied := *s.site
+		denied.t = t
+		holds(t, denied.exits(1, "checkpoint", "set", "--sink=stdout", earlier), []string{"nothing was changed"})
+		if got := s.shownPosition(); got != position {
+			t.Errorf("the position is %s, want %s", got, position)
+		}
+	})
+	mysqlExec(t, m, "GRANT REPLICATION SLAVE ON *.* TO relay")
+	s.exits(0, "checkpoint", "set", "--sink=stdout", position)
+
+	for _, reset := range []bool{false, true} {
+		s.insert("a")
+		s.wantRows("a")
+		if nextSecond(); reset {
+			mysqlExec(t, m, "RESET BINARY LOGS AND GTIDS")
+		}
+		for range 12 {
+			s.insert("b")
+		}
+		archive := "--set=source.binlog_dir=" + s.archiveAndPurge()
+		s.exits(0, "checkpoint", "set", "--sink=stdout", archive, "--time", nextSecond().Format(time.RFC3339))
+		rows := strings.Count(s.exits(0, "run", "--sink=stdout", "--until-caught-up", archive), "row-b")
+		shown := s.exits(0, "checkpoint", "show")
+		if strings.Contains(shown, "may be missing") != reset || !reset && rows != 12 {
+			t.Errorf("reset %v: %d of 12 rows were published, and the checkpoint is:\n%s", reset, rows, shown)
+		}
+		if !reset { // so that the rows after the next reset reach beyond the position
+			mysqlExec(t, m, "RESET BINARY LOGS AND GTIDS")
+			s = newRewindSite(t, m)
+		}
+	}
+}
+
 func TestARewindDoesNotStartLateWhenClocksDiffer(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -148,14 +206,7 @@ func TestARewindDoesNotStartLateWhenClocksDiffer(t *testing.T) {
 	s.rewind(0, first)
 	s.wantRows("bc")
 
-	mysqlExec(t, m, "FLUSH BINARY LOGS")
-	archive := t.TempDir()
-	for _, name := range []string{"binlog.000001", "binlog.000002"} {
-		data, err := os.ReadFile(filepath.Join(m.DataDir(), name))
-		sandbox.Require(t, err)
-		sandbox.Require(t, os.WriteFile(filepath.Join(archive, name), data, 0o600))
-	}
-	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
+	archive := s.archiveAndPurge()
 	holds(t, s.rewind(1, first), []string{"nothing was changed", "reaches back to"})
 	archived := s.exits(0, "checkpoint", "set", "--sink=stdout", "--dry-run", "--time", first.Format(time.RFC3339),
 		"--set=source.binlog_dir="+archive)

@@ -72,7 +72,7 @@ func LostHistory(
 		}
 	}
 	one := *cfg
-	one.Source.Addresses, one.Source.BinlogDir = []string{server.Address}, ""
+	one.Source.Addresses = []string{server.Address}
 	err = onSource(ctx, &one, func(c *binlog.Conn, l binlog.Login) error {
 		s, err := c.Server(l.Address)
 		if err == nil {
