@@ -40,3 +40,17 @@ func TestAPossibleLossNamesRowsWhoseEventIsOlder(t *testing.T) {
 	s.verify(6, "0 delivered, 2:unknown", "--since", "2h", "--from", "table")
 	s.verify(1, "1 delivered, 2:missing", "--since", "3d", "--from", "table")
 }
+
+func TestAnIgnoredStatementWriteIsNotProved(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{source: ", on_statement_write: ignore"})
+	s.insert(1, "a")
+	before := time.Now().Format(time.RFC3339Nano)
+	s.sql("SET binlog_format = STATEMENT")
+	s.insert(2, "a")
+	s.sql("SET binlog_format = ROW", "DELETE FROM outbox WHERE id = 2")
+	s.relay()
+	s.editCheckpoint(func(c *checkpoint.Checkpoint) { c.Losses = nil })
+	s.verify(0, "1 delivered", "--until", before)
+	s.prints(6, "deleted rows are checked only in part", "verify")
+}

@@ -71,10 +71,10 @@ func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(
 func (r *run) eachBinlogRow(ctx context.Context, visit func(*outboxread.Row) error) (err error) {
 	r.Progress.Begin("reading rows from the binlog")
 	r.Rows.Unread = func(l loss.Loss) {
-		if !r.unreadable {
-			r.note("deleted rows are checked only in part: %s", l.Detail)
+		if until := r.request.Until; !r.unreadable && (until.IsZero() || l.From.Before(until)) {
+			r.unreadable = true
+			r.unproved("deleted rows are checked only in part: %s; try a later --since, or --from table", l.Detail)
 		}
-		r.unreadable = true
 	}
 	defer func() { r.Rows.Unread = nil }()
 	s := r.request.Selection
