@@ -59,11 +59,15 @@ type Auditor struct {
 	topics   []string         // of the last pass
 	keys     map[binlog.TableName]walkKey
 	keysTime time.Time // when keys was emptied
+	stride   int       // how many goals the next pass goes past
+
+	choosing sync.Mutex // keeps the ends of the goals in the order of their times
 
 	mu        sync.Mutex
 	state     state
-	encoded   json.RawMessage // state and skips; nil after a change
+	encoded   json.RawMessage // state, skips and goals; nil after a change
 	skips     skips
+	goals     []goal // after the state, oldest first
 	tables    []relay.AuditTable
 	waiting   string // for what
 	repairing int64  // missing rows of the pass that is under way
@@ -74,6 +78,7 @@ type Auditor struct {
 func New(o *Options, stored json.RawMessage, hooks relay.AuditHooks) *Auditor {
 	a := &Auditor{o: o, relay: hooks, created: time.Now(), offsets: verify.Offsets{}}
 	a.state, a.skips = decodeState(stored, o.Rules, a.created)
+	a.goals, a.state.Goals = a.state.Goals, nil
 	return a
 }
 
@@ -96,6 +101,7 @@ func (a *Auditor) Run(ctx context.Context) {
 
 func (a *Auditor) makePasses(ctx context.Context) {
 	defer a.closeTail()
+	defer async.Start(ctx, a.noteGoals)()
 	for failures := 0; ; {
 		err := a.pass(ctx)
 		if ctx.Err() != nil {
@@ -103,11 +109,11 @@ func (a *Auditor) makePasses(ctx context.Context) {
 		}
 		a.update(func() { a.err, a.waiting = err, "" })
 		if err == nil {
-			failures = 0
+			failures, a.stride = 0, min(2*a.stride+1, maxGoals)
 			continue
 		}
 		a.closeTail()
-		a.keys = nil
+		a.keys, a.stride = nil, 0
 		if failures++; failures%20 == 1 {
 			a.o.Logger.Warn("the audit cannot run; retrying", "err", relay.Sentence(err))
 		}
@@ -152,7 +158,9 @@ func (a *Auditor) State() json.RawMessage {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.encoded == nil {
-		a.encoded = encodeState(a.state, &a.skips)
+		s := a.state
+		s.Goals = storable(a.goals)
+		a.encoded = encodeState(s, &a.skips)
 	}
 	return a.encoded
 }

@@ -32,6 +32,30 @@ func TestGapsAreTheIDsWithoutARow(t *testing.T) {
 	}
 }
 
+func TestGoalsAreBoundedAndEndWithTheirRules(t *testing.T) {
+	t.Parallel()
+	start, rules := time.Now().Add(-time.Hour), map[string]Fingerprint{"a.b": {Route: "r", Content: "c", Matches: all}}
+	a := New(&Options{Rules: rules}, nil, relay.AuditHooks{Save: func() {}})
+	a.state.Through, a.state.Rules = start, rules
+	for i := range 1000 {
+		a.addGoal(&pass{began: start.Add(time.Duration(i) * time.Second)})
+	}
+	stored := a.State()
+	goals := New(a.o, stored, a.relay).goals
+	if len(a.goals) != maxGoals || len(goals) < 2 || !goals[0].At.Equal(start) || len(stored) > 2*storedGoalBytes {
+		t.Fatalf("%d goals, and %d in %d bytes", len(a.goals), len(goals), len(stored))
+	}
+	for i, g := range goals[1:] {
+		if stretch := g.At.Sub(goals[i].At); stretch > 30*time.Second {
+			t.Errorf("goal %d is %v after the previous one", i+1, stretch)
+		}
+	}
+	other := &Options{Rules: map[string]Fingerprint{"a.b": {Route: "r", Content: "other", Matches: all}}}
+	if len(New(other, stored, a.relay).goals)+len(New(a.o, SwitchMode(stored, nil), a.relay).goals) > 0 {
+		t.Error("goals outlast a change of the rules or the mode")
+	}
+}
+
 func TestOnlyEmptyHolesHaveAHorizon(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -165,6 +189,7 @@ func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 		p.position, _ = gtid.ParseSet(server + ":1-7")
 		var found outcome
 		found.unknown.addFinding(verify.Finding{Status: c.status, Table: "a.b", ID: "3"}, c.drift)
+		p.through = p.began
 		p.commit(&found)
 
 		st, through := a.Status(), a.ReleasedThrough(binlog.TableName{Schema: "a", Name: "b"})
@@ -208,6 +233,7 @@ func TestAPolledTableThatWasUnreadableForAPassIsNotVerified(t *testing.T) {
 		if p.rows = (&outboxread.Reader{Tables: []outboxread.Table{table}}); readable {
 			p.walks = []*walk{{table: table, from: a.state.Cursors[table.Name.String()]}}
 		}
+		p.through = p.began
 		p.commit(new(outcome))
 	}
 	passOver(true)

@@ -67,7 +67,7 @@ type judgement struct {
 func (p *pass) judge(ctx context.Context, ends verify.Offsets) (*outcome, error) {
 	j := &judgement{pass: p, later: map[rowID]bool{}}
 	defer j.closeReport()
-	err := j.look(ctx, verify.Look{From: p.offsets, Since: p.last.Through.Add(-firstMargin), To: ends})
+	err := j.lookFirst(ctx, ends)
 	if err == nil && p.tail != nil && (len(j.found.suspects) > 0 || j.found.rekeyed) {
 		err = j.readAhead(ctx)
 	}
@@ -103,6 +103,22 @@ func (j *judgement) look(ctx context.Context, look verify.Look) error {
 	j.closeReport()
 	j.report = report
 	return j.count(ctx)
+}
+
+// lookFirst reads the records up to ends. A pass that is behind tries those of its own time first. That can prove that
+// all rows are delivered, but nothing else.
+func (j *judgement) lookFirst(ctx context.Context, ends verify.Offsets) error {
+	since := j.last.Through.Add(-firstMargin)
+	if j.behind {
+		err := j.look(ctx, verify.Look{Since: since, Until: j.began.Add(firstMargin)})
+		if err != nil || j.found.missing+j.found.unknown.rows == 0 {
+			return err
+		}
+		if err := j.awaitPresent(ctx); err != nil {
+			return err
+		}
+	}
+	return j.look(ctx, verify.Look{From: j.offsets, Since: since, To: ends})
 }
 
 func (j *judgement) lookAgain(ctx context.Context, after time.Duration) error {
@@ -162,6 +178,7 @@ func (j *judgement) classify(f verify.Finding, drift verify.Drift, skipsAreCut b
 		o.checked--
 		return nil
 	case f.Denied != nil:
+		j.update(j.dropGoals) // the row may have been skipped, with an INSERT after this goal
 		return f.Denied
 	case f.Status != verify.Missing && f.Status != verify.Different:
 		o.unknown.addFinding(f, drift)

@@ -42,10 +42,12 @@ type pass struct {
 
 	appeared map[string]bool // tables that are read from their beginning
 
-	began    time.Time
+	behind   bool      // the pass ends at an earlier goal
+	began    time.Time // when its ends were noted
+	through  time.Time // as in goal
 	position *gtid.Set // the end of this pass in the binlog; nil in poll mode
 	columns  json.RawMessage
-	executed *gtid.Set // has every transaction whose rows were read
+	executed *gtid.Set // has every transaction whose rows were read, once awaitPresent has returned
 
 	skipped map[rowID]bool    // on purpose
 	unbuilt map[rowID]error   // rows whose schema cannot be loaded, which is harmless only if they were skipped
@@ -126,7 +128,7 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context) error{p.chooseRows, p.readTables, p.awaitRelay} {
+	for _, step := range []func(context.Context) error{p.chooseGoal, p.readTables, p.awaitRelay} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -136,12 +138,15 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	}
 	for id, err := range p.unbuilt {
 		if !p.skipped[id] {
+			p.update(p.dropGoals) // its INSERT may be after this goal
 			return err
 		}
 	}
-	ends, err := v.Ends(ctx, p.window.Topics())
-	if err != nil {
-		return err
+	var ends verify.Offsets
+	if !p.behind {
+		if ends, err = v.Ends(ctx, p.window.Topics()); err != nil {
+			return err
+		}
 	}
 	if err := backoff.Sleep(ctx, a.o.Delay-time.Since(p.began)); err != nil {
 		return err
@@ -153,10 +158,12 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if a.topics = p.window.Topics(); len(a.offsets) > maxTopics {
+	if a.topics = p.window.Topics(); p.behind || len(a.offsets) > maxTopics {
 		clear(a.offsets)
 	}
-	maps.Copy(a.offsets, next)
+	if !p.behind { // otherwise later rows have records before next
+		maps.Copy(a.offsets, next)
+	}
 	p.commit(found)
 	return nil
 }
@@ -211,6 +218,14 @@ func (p *pass) chooseRows(ctx context.Context) (err error) {
 		}
 		if p.covered = append(p.covered, w.coverage(t.Name, p.rows)); w.column != "" {
 			p.walks = append(p.walks, w)
+		}
+	}
+	if p.through = p.began; p.rows.Replica {
+		p.through = p.began.Add(-p.relay.ReplicaDelay())
+	}
+	if p.position != nil {
+		if p.executed, err = p.rows.Executed(ctx); err != nil {
+			return err
 		}
 	}
 	p.update(func() { p.tables = p.covered })
@@ -271,9 +286,16 @@ func (p *pass) readTables(ctx context.Context) error {
 	return nil
 }
 
-// awaitRelay waits until the relay is done with every row that was read.
-func (p *pass) awaitRelay(ctx context.Context) (err error) {
-	var unaudited *gtid.Set
+// awaitRelay waits until the relay is done with the rows of the pass.
+func (p *pass) awaitRelay(ctx context.Context) error {
+	if p.behind {
+		return p.awaitExecuted(ctx)
+	}
+	return p.awaitPresent(ctx)
+}
+
+// awaitPresent waits until the relay is done with every row that was read, even if it was committed after the goal.
+func (p *pass) awaitPresent(ctx context.Context) (err error) {
 	if p.position != nil {
 		if err := backoff.Sleep(ctx, outboxread.CommitDelay); err != nil {
 			return err
@@ -281,6 +303,13 @@ func (p *pass) awaitRelay(ctx context.Context) (err error) {
 		if p.executed, err = p.rows.Executed(ctx); err != nil {
 			return err
 		}
+	}
+	return p.awaitExecuted(ctx)
+}
+
+func (p *pass) awaitExecuted(ctx context.Context) error {
+	var unaudited *gtid.Set
+	if p.position != nil {
 		unaudited = gtid.Minus(p.executed, cmp.Or(p.last.Position, p.position))
 	}
 	p.setWaiting("the relay to publish the rows")
@@ -340,11 +369,8 @@ func (p *pass) findLateRows(ctx context.Context) error {
 // commit records the outcome, and moves the progress past the rows.
 func (p *pass) commit(found *outcome) {
 	s, now := p.last, time.Now()
-	s.Through, s.Position, s.Columns, s.Rules = p.began, p.position, p.columns, p.o.Rules
+	s.Through, s.Position, s.Columns, s.Rules = p.through, p.position, p.columns, p.o.Rules
 	s.Switched = false
-	if p.rows.Replica {
-		s.Through = p.began.Add(-p.relay.ReplicaDelay())
-	}
 	s.Cursors = map[string]*cursor{}
 	room, failedRoom := maxHoles, uint64(maxFailed)
 	for _, w := range p.walks {
@@ -381,6 +407,7 @@ func (p *pass) commit(found *outcome) {
 	p.update(func() {
 		p.state, p.repairing = s, 0
 		p.skips.drop(s.Position, p.began)
+		p.dropGoals()
 	})
 	p.settleSkipped(&s)
 	p.relay.Save()

@@ -3,6 +3,7 @@ package audit
 import (
 	"encoding/json"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -36,6 +37,8 @@ type state struct {
 	Unwalked []string `json:"unwalked,omitempty"`
 	// Rules has what the rules have in common under which the unaudited rows were published.
 	Rules map[string]Fingerprint `json:"rules,omitempty"`
+	// Goals is set only in a checkpoint. Auditor.goals has them otherwise.
+	Goals []goal `json:"goals,omitempty"`
 
 	Checked  int64   `json:"checked,omitempty"`
 	Repaired int64   `json:"repaired,omitempty"`
@@ -127,6 +130,9 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 		k.overflow = now
 	}
 	in.Rules = commonRules(in.Rules, rules)
+	// A pass takes the rows after its goal to be published under today's rules.
+	changed := !reflect.DeepEqual(in.Rules, rules)
+	in.Goals = slices.DeleteFunc(in.Goals, func(g goal) bool { return changed || g.At.After(now) })
 	return in.state, k
 }
 
@@ -137,7 +143,7 @@ func SwitchMode(text json.RawMessage, position *gtid.Set) json.RawMessage {
 	if json.Unmarshal(text, &s) != nil || s.Through.IsZero() {
 		return text // the audit has not begun, or its next start reports the damage
 	}
-	s.Position, s.Columns, s.Switched = position, nil, true
+	s.Position, s.Columns, s.Switched, s.Goals = position, nil, true, nil
 	text, _ = json.Marshal(s) // it holds only plain values
 	return text
 }

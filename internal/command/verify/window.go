@@ -69,6 +69,8 @@ type Look struct {
 	Wide bool
 	// To are the offsets by which the rows were published. Other partitions are read to their ends.
 	To Offsets
+	// Until, if set, ends each partition at its first record of that time or later.
+	Until time.Time
 }
 
 // NewWindow returns an empty Window, which works until ctx ends. The caller closes it. switched says that rows may
@@ -196,6 +198,11 @@ func (w *Window) Compare(ctx context.Context, look Look) (*Report, error) {
 		}
 		if to, known := look.To.of(topic, n); known && p.from <= to {
 			p.end = min(p.end, to)
+		}
+		if err == nil && !look.Until.IsZero() {
+			var later partition
+			later, err = r.offsetsSince(ctx, topic, n, look.Until.UnixMilli())
+			p.end = max(p.from, min(p.end, later.from))
 		}
 		p.base = p.from
 		return p, err

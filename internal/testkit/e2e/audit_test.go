@@ -260,6 +260,31 @@ func TestAuditRaisesNoFalseAlarm(t *testing.T) {
 	s.expectVerified(9)
 }
 
+// A pass up to the present would never end here, because the last row has no topic.
+func TestAuditResumesAnInterruptedPass(t *testing.T) {
+	t.Parallel()
+	s := newAuditSite(t, e2e.SiteOptions{}, false)
+	s.run(auditWaits)
+	stop(t, s.relay)
+	s.add("order", "first")
+	added := time.Now()
+	s.run(auditWaits)
+	s.awaitAudit("has chosen its rows", func(a *relay.AuditStatus) bool { return len(a.Tables) > 0 })
+	waitRelayed(t, s.Site, s.relay)
+	stop(t, s.relay)
+	stalled := time.Now()
+	s.add("typo", "without a topic")
+	s.run()
+	st := s.awaitAudit("has passed the first row", func(a *relay.AuditStatus) bool { return a.Through.After(added) })
+	if a := st.Audit; !a.Verified || a.Checked != 1 || !a.Through.Before(stalled) {
+		t.Errorf("the audit says %+v", a)
+	}
+	sandbox.Eventually(t, "goals are noted and stored while the next pass waits", func() bool {
+		c, err := s.relay.Checkpoint()
+		return err == nil && strings.Count(string(c.Audit), `"executed"`) > 2
+	})
+}
+
 // Only the table shows these rows, and they appear behind the audit's cursor.
 func TestAuditFindsALostRowThatCommitsLate(t *testing.T) {
 	t.Parallel()
