@@ -135,7 +135,7 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 	}
 	a.logged, a.oldest.Before, a.unarchived = logged, logged, gtid.Minus(s.Purged, logged)
 	if kind == gtid.KindMySQL {
-		if err := a.noteReset(ctx, s); err != nil {
+		if err := a.noteReset(ctx); err != nil {
 			return err
 		}
 	}

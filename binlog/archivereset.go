@@ -25,7 +25,7 @@ func (a *archive) start(ctx context.Context, f *archivedFile) (_ *gtid.Set, err 
 
 // noteReset finds the files from before a reset. A reset keeps the server's UUID, so it shows only where a file does
 // not fit the server's own. Such files still hold the transactions of a restored backup.
-func (a *archive) noteReset(ctx context.Context, s *Server) error {
+func (a *archive) noteReset(ctx context.Context) error {
 	base, _ := binlogfile.SplitName(a.oldest.Name)
 	var earlier, own []*archivedFile
 	var last *archivedFile       // of the own files before the server's, the one that starts furthest on
