@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -189,12 +190,20 @@ func printedText(v any) string {
 	return fmt.Sprint(v)
 }
 
-// peak gives the most memory that the running process has had, in bytes.
+var mappedSize = regexp.MustCompile(`RssFile:\s*(\d+) kB`)
+
+// peak returns the most memory that the running process has had, in bytes, without the pages of its binary. Those
+// depend on the page cache and on the size of the program, not on what it reads.
 func (p *process) peak() int {
 	p.Helper()
 	peak, err := sandbox.PeakMemory(p.run.Pid())
 	sandbox.Require(p, err)
-	return peak
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.run.Pid()))
+	sandbox.Require(p, err)
+	mapped, err := strconv.Atoi(string(mappedSize.FindSubmatch(status)[1]))
+	sandbox.Require(p, err)
+	p.Logf("peak RSS %d KiB, of which the binary has %d", peak>>10, mapped)
+	return peak - mapped<<10
 }
 
 var listening = regexp.MustCompile(`msg="outbox-relay starts".* http=(\S+)`)

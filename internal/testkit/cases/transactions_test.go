@@ -121,8 +121,8 @@ func compressed(s *site) {
 	s.wantRecords("xa 5")
 }
 
-// limit is what the daemon may need for transactions that are larger; it takes about 25 MiB when it does little.
-const limit = 40 << 20
+// limit is what the daemon may need, apart from its binary, for transactions that are larger.
+const limit = 16 << 20
 
 // wantPeak runs the daemon until it has printed a record with that key, demands that its memory stayed below limit, and ends it.
 func (d *daemon) wantPeak(key string) {
