@@ -168,6 +168,7 @@ func TestAnArchiveServesCheckMarkingVerifyAndReplay(t *testing.T) {
 	_, restore = hideArchived(t, paths[len(paths)-1])
 	r = start(t, s, e2e.RelayOptions{Args: []string{"--set", "source.on_gap=skip"}})
 	skipped := onlyLoss(t, r, loss.Purged)
+	waitRelayed(t, s, r) // until then, the row is in flight
 	restore()
 	verify := strings.Fields(skipped.Verify)[1:4]
 	commandSays(t, r, 0, "", append(verify, "--repair", "--yes")...)

@@ -389,8 +389,9 @@ func TestMarkOnPrimaryAcrossFailover(t *testing.T) {
 	r = s.start("action: mark")
 	waitActive(t, r)
 	s.add("order", "e")
+	s.await(rowStatuses, "e=PUBLISHED") // first, because marking waits during a stall
 	s.add("absent", "f")
-	s.await(rowStatuses, "e=PUBLISHED f=PENDING")
+	waitStatus(t, r, "the topic stalls", func(st relay.Status) bool { return st.Stall != nil })
 	stop(t, r)
 	s.expect(rowStatuses, "e=PUBLISHED f=PENDING")
 }
