@@ -382,6 +382,9 @@ func (c *Coordinator) do(ctx context.Context, op string, call request) error {
 }
 
 func (c *Coordinator) lock(ctx context.Context) error {
+	if err := c.ctx.Err(); err != nil { // the connection outlives Close for a moment, and select would choose at random
+		return err
+	}
 	select {
 	case c.busy <- struct{}{}:
 		return nil

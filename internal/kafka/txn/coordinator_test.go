@@ -9,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -360,6 +361,36 @@ func TestCallsEndWithTheirContextAndWithClose(t *testing.T) {
 	}
 	if _, err := c.Abort(t.Context()); err == nil {
 		t.Error("aborted without a producer id")
+	}
+}
+
+type countedWrites struct {
+	net.Conn
+	writes *atomic.Int64
+}
+
+func (c countedWrites) Write(b []byte) (int, error) {
+	c.writes.Add(1)
+	return c.Conn.Write(b)
+}
+
+func TestNothingIsSentAfterClose(t *testing.T) {
+	t.Parallel()
+	k, id := sandbox.SharedKafka(t), newID()
+	for range 40 {
+		var writes atomic.Int64
+		c := open(t, k.Addrs(), id, func(o *txn.Options) {
+			o.Conn.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				nc, err := new(net.Dialer).DialContext(ctx, network, addr)
+				return countedWrites{nc, &writes}, err
+			}
+		})
+		fence(t, c)
+		c.Close()
+		writes.Store(0)
+		if _, err := c.Abort(t.Context()); !errors.Is(err, txn.ErrClosed) || writes.Load() > 0 {
+			t.Fatalf("aborting after Close: %v, with %d writes", err, writes.Load())
+		}
 	}
 }
 
