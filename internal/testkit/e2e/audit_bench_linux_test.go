@@ -21,11 +21,29 @@ var (
 	auditRows   = flag.Int("audit-rows", 25_000, "rows of the larger table in TestAuditBenchmark")
 )
 
-// auditCost is what a relay needs under load.
+// auditCost is what a relay needs under load, summed over rounds.
 type auditCost struct {
-	rate, cpuPerRow, serverPerRow float64 // rows per second, and microseconds
-	p50, p99                      time.Duration
-	peak                          int
+	rows, peak             int
+	elapsed, relay, server time.Duration
+	latencies              []time.Duration // sorted
+}
+
+func (c *auditCost) add(round auditCost) {
+	c.rows, c.peak = c.rows+round.rows, max(c.peak, round.peak)
+	c.elapsed, c.relay, c.server = c.elapsed+round.elapsed, c.relay+round.relay, c.server+round.server
+	c.latencies = append(c.latencies, round.latencies...)
+	slices.Sort(c.latencies)
+}
+
+func (c *auditCost) perRow(cpu time.Duration) float64 { return cpu.Seconds() * 1e6 / float64(c.rows) }
+
+func (c *auditCost) latency(percent int) time.Duration {
+	return c.latencies[len(c.latencies)*percent/100].Round(10 * time.Microsecond)
+}
+
+func (c *auditCost) String() string {
+	return fmt.Sprintf("%4.0f rows/s, %5.1f µs of relay CPU and %5.1f of MySQL's per row, %d MiB, p50 %v, p99 %v",
+		float64(c.rows)/c.elapsed.Seconds(), c.perRow(c.relay), c.perRow(c.server), c.peak>>20, c.latency(50), c.latency(99))
 }
 
 // TestAuditBenchmark compares a relay with and without the audit, and passes over a small and a large table. It
@@ -33,18 +51,27 @@ type auditCost struct {
 func TestAuditBenchmark(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
-	with, without := auditedLoad(t, m, true), auditedLoad(t, m, false)
+	auditedLoad(t, m, false) // Kafka's JVM warms up
+	var with, without auditCost
+	for i := range 2 * *auditPasses { // off, on, on, off: a drift of the machine's speed affects both alike
+		audit, sum := i%4 == 1 || i%4 == 2, &without
+		if audit {
+			sum = &with
+		}
+		round := auditedLoad(t, m, audit)
+		t.Logf("audit %-5t %v", audit, &round)
+		sum.add(round)
+	}
 	small, large := *auditRows/50, *auditRows
 	smallCPU, smallReads := auditPassCost(t, m, small)
 	largeCPU, largeReads := auditPassCost(t, m, large)
 
 	t.Logf("audit.delay %v, %d passes", *auditDelay, *auditPasses)
-	for name, c := range map[string]auditCost{"without": without, "with": with} {
-		t.Logf("%-7s the audit: %4.0f rows/s, %5.1f µs of relay CPU and %5.1f of MySQL's per row, %d MiB, p50 %v, p99 %v",
-			name, c.rate, c.cpuPerRow, c.serverPerRow, c.peak>>20, c.p50, c.p99)
-	}
+	t.Logf("without the audit: %v", &without)
+	t.Logf("with the audit:    %v", &with)
 	t.Logf("ratios: %.2fx the relay's CPU, %.2fx the p50 latency; peak %d MiB",
-		with.cpuPerRow/without.cpuPerRow, float64(with.p50)/float64(without.p50), with.peak>>20)
+		with.perRow(with.relay)/without.perRow(without.relay),
+		float64(with.latency(50))/float64(without.latency(50)), with.peak>>20)
 	t.Logf("a pass on %d and on %d rows: %v and %v of CPU in relay and MySQL (%.2fx), %d and %d rows read by InnoDB",
 		small, large, smallCPU, largeCPU, float64(largeCPU)/float64(smallCPU), smallReads, largeReads)
 	if largeReads-smallReads > int64(large/10) {
@@ -59,7 +86,7 @@ func cpuOf(t *testing.T, pid int) time.Duration {
 	return used
 }
 
-// auditedLoad writes 2,000 rows per second, each in a transaction. It measures whole passes, after the first ones.
+// auditedLoad writes 2,000 rows per second, each in a transaction. It measures one whole pass, after the first.
 func auditedLoad(t *testing.T, m *sandbox.MySQL, audit bool) (c auditCost) {
 	config := fmt.Sprintf("audit: {enabled: %t, delay: %s}", audit, *auditDelay)
 	s := &auditSite{markSite: markSite{site(t, e2e.SiteOptions{MySQL: m, Config: config}), t}}
@@ -68,26 +95,20 @@ func auditedLoad(t *testing.T, m *sandbox.MySQL, audit bool) (c auditCost) {
 	defer load.Stop()
 	s.relay = start(t, s.Site, e2e.RelayOptions{})
 	waitActive(t, s.relay)
-	period := max(*auditDelay, 2*time.Second) * time.Duration(*auditPasses)
 	if time.Sleep(10 * time.Second); audit { // the first pass has no rows
 		time.Sleep(*auditDelay)
 	}
 
 	relayBefore, serverBefore, rows, began := cpuOf(t, s.relay.Pid()), cpuOf(t, m.Pid()), load.Stats(), time.Now()
-	latencies := probeLatency(t, s.Site, period)
-	n := float64(load.Stats().Transactions - rows.Transactions + len(latencies))
-	c = auditCost{
-		rate:      n / time.Since(began).Seconds(),
-		cpuPerRow: float64((cpuOf(t, s.relay.Pid()) - relayBefore).Microseconds()) / n,
-		p50:       latencies[len(latencies)/2], p99: latencies[len(latencies)*99/100],
-	}
-	c.serverPerRow = float64((cpuOf(t, m.Pid()) - serverBefore).Microseconds()) / n
+	c.latencies = probeLatency(t, s.Site, max(*auditDelay, 4*time.Second))
+	c.rows, c.elapsed = load.Stats().Transactions-rows.Transactions+len(c.latencies), time.Since(began)
+	c.relay, c.server = cpuOf(t, s.relay.Pid())-relayBefore, cpuOf(t, m.Pid())-serverBefore
 	c.peak, err = sandbox.PeakMemory(s.relay.Pid())
 	sandbox.Require(t, err)
 	if load.Stop(); audit {
 		st, err := s.relay.Status(t.Context())
-		if err != nil || !st.Audit.Verified || float64(st.Audit.Checked) < n/4 {
-			t.Errorf("of %.0f rows the audit says %+v, %v", n, st.Audit, err)
+		if err != nil || !st.Audit.Verified || st.Audit.Checked < int64(c.rows/4) {
+			t.Errorf("of %d rows the audit says %+v, %v", c.rows, st.Audit, err)
 		}
 	}
 	stop(t, s.relay)
