@@ -78,7 +78,7 @@ func TestRightsAndTopicsThatComeAndGoOnARealBroker(t *testing.T) {
 	if err := k.Revoke(write(forbidden)); err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(time.Minute); stallOf(h.p.Stats(), forbidden) == nil; { // the broker learns of it a moment later
+	for deadline := time.Now().Add(time.Minute); stallOf(h.p.Stats(), forbidden) == nil; {
 		h.publish(forbidden, 5, 5)
 		h.p.Flush()
 		if time.Now().After(deadline) {

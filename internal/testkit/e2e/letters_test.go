@@ -162,6 +162,7 @@ func (l *lettersLoad) widen(grow bool) {
 	if err := admin.CreatePartitions(l.parted, 6, nil, false); err != nil {
 		l.t.Fatal(err)
 	}
+	sandbox.Require(l.t, l.k.Settle(testContext(l.t)))
 }
 
 func (l *lettersLoad) alter(size, age string) {

@@ -145,18 +145,7 @@ func alterTopics(t *testing.T, k *sandbox.Kafka, settings map[string]string, top
 	for _, topic := range topics {
 		sandbox.Require(t, admin.IncrementalAlterConfig(sarama.TopicResource, topic, entries, false))
 	}
-	applied := func(topic string) bool {
-		resources := []*sarama.ConfigResource{{Type: sarama.TopicResource, Name: topic}}
-		got, err := admin.DescribeConfigs(resources, sarama.DescribeConfigsOptions{})
-		sandbox.Require(t, err)
-		return len(got[0].Configs) > 0 && !slices.ContainsFunc(got[0].Configs, func(e sarama.ConfigEntry) bool {
-			want, changed := settings[e.Name]
-			return changed && e.Value != want
-		})
-	}
-	for _, topic := range topics {
-		sandbox.Require(t, sandbox.Poll(testContext(t), func() (bool, error) { return applied(topic), nil }))
-	}
+	sandbox.Require(t, k.Settle(testContext(t)))
 }
 
 // Poison rows of every kind among others, under each policy that goes on: exactly the good ones are in the topic and exactly the poison ones in the

@@ -2,6 +2,7 @@ package sandbox
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -94,6 +95,28 @@ func (k *Kafka) CreateTopic(ctx context.Context, name string, partitions, replic
 	for err := k.serves(name, partitions); err != nil; err = k.serves(name, partitions) {
 		if sleep(ctx, 20*time.Millisecond); ctx.Err() != nil {
 			return fmt.Errorf("creating topic %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// Settle returns when every running broker has applied the administrative changes made so far. The controller confirms
+// a change before the brokers know it, and a broker describes a change before it acts on it. But a broker applies
+// changes in order: one that knows the second of two new topics has finished all that came before the first.
+func (k *Kafka) Settle(ctx context.Context) error {
+	admin, err := k.Admin()
+	if err != nil {
+		return err
+	}
+	defer admin.Close()
+	for range 2 {
+		name := "settle-" + rand.Text()
+		err := admin.CreateTopic(name, &sarama.TopicDetail{NumPartitions: 1, ReplicationFactor: 1}, false)
+		if err == nil {
+			err = k.awaitTopic(ctx, name, 1, func(*sarama.PartitionMetadata) bool { return true })
+		}
+		if err != nil {
+			return fmt.Errorf("waiting for the brokers to apply a change: %w", err)
 		}
 	}
 	return nil

@@ -100,7 +100,7 @@ func (k *Kafka) ListenerAddrs(name string) []string {
 	return addrs
 }
 
-// SetUser makes a user of SCRAM, or changes the password, for both mechanisms. Brokers know a moment later.
+// SetUser makes a user of SCRAM, or changes the password, for both mechanisms. It returns when the brokers know.
 func (k *Kafka) SetUser(ctx context.Context, user, password string) error {
 	admin, err := k.Admin()
 	if err != nil {
@@ -119,7 +119,7 @@ func (k *Kafka) SetUser(ctx context.Context, user, password string) error {
 			}
 		}
 	}
-	return ctx.Err()
+	return k.Settle(ctx)
 }
 
 // ACL is a right of a user: an operation on a resource.
@@ -151,7 +151,7 @@ func (a ACL) resource() (sarama.Resource, sarama.Acl) {
 		sarama.Acl{Principal: "User:" + a.User, Host: "*", Operation: a.Operation, PermissionType: permission}
 }
 
-// Grant gives rights to users of the authorizer.
+// Grant gives rights to users of the authorizer. It returns when the brokers know.
 func (k *Kafka) Grant(acls ...ACL) error {
 	admin, err := k.Admin()
 	if err != nil {
@@ -164,10 +164,10 @@ func (k *Kafka) Grant(acls ...ACL) error {
 			return fmt.Errorf("granting %+v: %w", a, err)
 		}
 	}
-	return nil
+	return k.Settle(context.Background())
 }
 
-// Revoke takes rights back.
+// Revoke takes rights back. It returns when the brokers know.
 func (k *Kafka) Revoke(acls ...ACL) error {
 	admin, err := k.Admin()
 	if err != nil {
@@ -186,7 +186,7 @@ func (k *Kafka) Revoke(acls ...ACL) error {
 			return fmt.Errorf("revoking %+v: there is no such ACL", a)
 		}
 	}
-	return nil
+	return k.Settle(context.Background())
 }
 
 // UnsecuredToken is a token without a signature for OAUTHBEARER (RFC 7519, section 6), valid until a time.

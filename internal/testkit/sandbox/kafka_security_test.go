@@ -52,11 +52,13 @@ func TestListenersThatDemandCertificatesAndLogins(t *testing.T) {
 	if err := k.Grant(right); err != nil {
 		t.Fatal(err)
 	}
-	sandbox.Eventually(t, "the grant", func() bool { return send() == nil })
+	sandbox.Require(t, send())
 	if err := k.Revoke(right); err != nil {
 		t.Fatal(err)
 	}
-	sandbox.Eventually(t, "the end of the grant", func() bool { return send() != nil })
+	if err := send(); err == nil {
+		t.Error("the topic may be written to after the grant was revoked")
+	}
 	if err := k.SetUser(context.Background(), "relay", "other"); err != nil {
 		t.Fatal(err)
 	}
