@@ -71,12 +71,13 @@ func TestMetricsOfPreparedBranches(t *testing.T) {
 	prepare(b.name + "2")
 	b.exec("INSERT INTO o(aggregate_id) VALUES ('mark')")
 	b.rows(1)
-	old := gaugeValue(t, reg, age)
+	old, measured := gaugeValue(t, reg, age), time.Now()
 	if n := gaugeValue(t, reg, pending); n != 2 || old < 1.1 || old > 60 {
 		t.Errorf("%v branches, the oldest %v s", n, old)
 	}
 	b.exec("XA COMMIT '" + b.name + "1'")
 	b.rows(1)
+	old += time.Since(measured).Seconds() // both branches have aged
 	if n, young := gaugeValue(t, reg, pending), gaugeValue(t, reg, age); n != 1 || young <= 0 || young >= old {
 		t.Errorf("%v branches, the oldest %v s", n, young)
 	}

@@ -369,7 +369,7 @@ func TestASlowReaderKeepsNoReadViewOpen(t *testing.T) {
 	b := newBench(t, "CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, v MEDIUMTEXT)",
 		"INSERT INTO t (v) WITH RECURSIVE s AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM s WHERE i < 300) SELECT REPEAT('x', 100000) FROM s") // more than sockets hold
 	r := b.open(b.begin("t"), snapshot.Table{Name: b.name("t")})
-	r.SetHold(200 * time.Millisecond)
+	r.SetHold(time.Minute)
 	b.step(r, "id")
 	s, err := r.Next(b.ctx)
 	if err != nil {
@@ -380,11 +380,13 @@ func TestASlowReaderKeepsNoReadViewOpen(t *testing.T) {
 		t.Fatal(ok, err)
 	}
 	rows := []string{textOf(t, &row, "id")}
+	if !r.EndHold() {
+		t.Fatal("the chunk has no time limit")
+	}
 	statements := "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '%" + b.database + "%' AND info NOT LIKE '%processlist%'"
 	if !sandbox.Within(time.Minute, func() bool { return b.column(statements)[0] == "0" }) {
 		t.Fatal("the statement of a chunk that nobody reads goes on")
 	}
-	r.SetHold(time.Minute)
 	for {
 		ok, err := s.NextRow(&row)
 		if err != nil {

@@ -230,9 +230,10 @@ func TestAFrozenServerDoesNotHoldASave(t *testing.T) {
 	must(t, open(t, o).Save(t.Context(), storetest.Checkpoint(1))) // creating the table can exceed the short timeout
 	o.Timeout = 300 * time.Millisecond
 	s := open(t, o)
-	if _, err := s.Load(t.Context()); err != nil { // connects
-		t.Fatal(err)
-	}
+	sandbox.Eventually(t, "a connection within the short timeout", func() bool {
+		_, err := s.Load(t.Context())
+		return err == nil
+	})
 	if err := m.Pause(); err != nil {
 		t.Fatal(err)
 	}

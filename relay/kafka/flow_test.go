@@ -53,10 +53,11 @@ func TestLittleGathersBehindARequestInFlight(t *testing.T) {
 	h := start(t, brokers, nil)
 	h.publish("t", 1, 100)
 	h.drain(5 * time.Second)
-	requests, hold := 0, make(chan struct{})
+	requests, held, hold := 0, make(chan struct{}), make(chan struct{})
 	cluster.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
 		if requests++; requests == 1 {
+			close(held)
 			<-hold
 		}
 		return nil, nil, false
@@ -67,7 +68,8 @@ func TestLittleGathersBehindARequestInFlight(t *testing.T) {
 		r.Partition = i
 		h.send(r)
 		h.p.Flush()
-		time.Sleep(20 * time.Millisecond)
+		<-held
+		time.Sleep(20 * time.Millisecond) // time for a request that must not be sent
 	}
 	close(hold)
 	h.drain(5 * time.Second)
@@ -397,12 +399,8 @@ func TestInspectNamesWhatIsWrong(t *testing.T) {
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: "hidden", Err: kerr.TopicAuthorizationFailed, Count: -1})
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.InitProducerID}, Err: kerr.ClusterAuthorizationFailed, Count: -1})
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Resource: "good", Err: kerr.TopicAuthorizationFailed, Count: -1})
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = closed.Close()
-	in, err := kafka.Inspect(t.Context(), kafka.Options{Brokers: append([]string{closed.Addr().String()}, brokers...)}, []string{"hidden", "good", "none"})
+	closed := sandbox.ReserveAddr(t)
+	in, err := kafka.Inspect(t.Context(), kafka.Options{Brokers: append([]string{closed}, brokers...)}, []string{"hidden", "good", "none"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -421,7 +419,7 @@ func TestInspectNamesWhatIsWrong(t *testing.T) {
 	if none := in.Topics[2]; none.Exists || none.Err != nil {
 		t.Errorf("%+v", none)
 	}
-	if _, err := kafka.Inspect(t.Context(), kafka.Options{Brokers: []string{closed.Addr().String()}}, nil); err == nil {
+	if _, err := kafka.Inspect(t.Context(), kafka.Options{Brokers: []string{closed}}, nil); err == nil {
 		t.Error("no broker, no error")
 	}
 	if _, err := kafka.Inspect(t.Context(), kafka.Options{Brokers: brokers}, nil); err != nil {

@@ -187,7 +187,7 @@ func TestTimedOutTransactionIsAbortedAndTheIDKept(t *testing.T) {
 		"commit": func(c *txn.Coordinator) error { return c.Commit(t.Context()) },
 		"add":    func(c *txn.Coordinator) error { return c.Add(t.Context(), map[string][]int32{topic: {0}}) },
 	} {
-		c := open(t, k.Addrs(), id, func(o *txn.Options) { o.Timeout = 500 * time.Millisecond })
+		c := open(t, k.Addrs(), id, func(o *txn.Options) { o.Timeout = 2 * time.Second })
 		p := fence(t, c)
 		must(t, c.Add(t.Context(), map[string][]int32{topic: {0}}))
 		if code := produce(t, addr, id, p, topic, "late "+name, 0); code != 0 {

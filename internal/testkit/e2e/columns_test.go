@@ -40,10 +40,7 @@ func TestAlteringTheOutboxWithoutNamesInTheBinlog(t *testing.T) {
 		}
 		waitMarked(t, s, r)
 	}
-	stats := load.Stop()
-	if stats.Err != nil || stats.Transactions < 50 {
-		t.Fatalf("%+v", stats)
-	}
+	stopLoadAfter(t, load, 50)
 	waitMarked(t, s, r)
 	waitStatus(t, r, "ready", func(st relay.Status) bool { return st.Ready && st.Halted == "" })
 	stop(t, r)

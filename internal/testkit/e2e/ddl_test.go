@@ -62,9 +62,7 @@ func TestForeignStatementsPassUnnoticed(t *testing.T) {
 	if accepted < wantAccepted {
 		t.Errorf("%d statements were accepted, want at least %d", accepted, wantAccepted)
 	}
-	if stats := load.Stop(); stats.Err != nil || stats.Transactions < 50 {
-		t.Fatalf("%+v", stats)
-	}
+	stopLoadAfter(t, load, 50)
 	waitMarked(t, s, r)
 	waitStatus(t, r, "ready", func(st relay.Status) bool { return st.Ready && st.Halted == "" })
 	if more := r.Log()[quiet:]; more != "" {
@@ -74,4 +72,14 @@ func TestForeignStatementsPassUnnoticed(t *testing.T) {
 	if report := judge(t, s, relaytest.Options{}); report.Duplicates != 0 {
 		t.Error(report)
 	}
+}
+
+// stopLoadAfter stops the load once it has committed so many transactions.
+func stopLoadAfter(t *testing.T, load *e2e.Running, transactions int) {
+	t.Helper()
+	sandbox.Eventually(t, "the load's transactions", func() bool {
+		stats := load.Stats()
+		return stats.Err != nil || stats.Transactions >= transactions
+	})
+	sandbox.Require(t, load.Stop().Err)
 }

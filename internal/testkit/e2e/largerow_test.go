@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/IBM/sarama"
 
@@ -24,7 +25,8 @@ func waitHalted(t *testing.T, r *e2e.Relay, parts ...string) {
 	})
 	t.Log(halted)
 	for _, part := range parts {
-		if !strings.Contains(halted, part) || !strings.Contains(r.Log(), strings.ReplaceAll(part, `"`, `\"`)) {
+		logged := func() bool { return strings.Contains(r.Log(), strings.ReplaceAll(part, `"`, `\"`)) }
+		if !strings.Contains(halted, part) || !sandbox.Within(time.Minute, logged) { // the status shows a halt first
 			t.Errorf("status or log lack %q: %s", part, halted)
 		}
 	}

@@ -256,12 +256,7 @@ func hello(t *testing.T) string {
 
 func TestProxyToADeadServerEndsTheConnection(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.Close()
-	p := sandbox.RunProxy(t, l.Addr().String())
+	p := sandbox.RunProxy(t, sandbox.ReserveAddr(t))
 	if got, err := io.ReadAll(dial(t, p.Addr())); len(got) != 0 || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("got %q, %v; want the end", got, err)
 	}
