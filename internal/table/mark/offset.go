@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strconv"
 	"time"
+
+	"outbox-relay/binlog/event"
 )
 
 // offsetLife is how long a zoneOffset is used. It bounds the delay with which SET GLOBAL time_zone takes effect.
@@ -25,15 +27,35 @@ func (w *writer) readOffset(ctx context.Context, t *Table, rows int) error {
 	if t.zone != nil || rows < batchRows/5 || time.Since(t.offset.read) < offsetLife {
 		return nil
 	}
-	at := func(instant string) string {
-		return fmt.Sprintf("TIMESTAMPDIFF(SECOND, %s, CONVERT_TZ(%[1]s, '+00:00', %s))", instant, t.serverZone)
-	}
 	began := time.Now()
-	found, err := w.query(ctx, "SELECT "+at("NOW()")+", "+at("NOW() + INTERVAL 5 MINUTE"))
+	found, err := w.query(ctx, "SELECT "+t.offsetIn(0)+", "+t.offsetIn(5*60))
 	if err != nil {
 		return err
 	}
 	seconds, err := strconv.Atoi(found[0][0])
 	t.offset = zoneOffset{seconds: seconds, steady: err == nil && found[0][0] == found[0][1], read: began}
 	return nil
+}
+
+// offsetIn returns SQL for the offset that the server's time zone has so many seconds from now.
+func (t *Table) offsetIn(seconds int64) string {
+	instant := fmt.Sprintf("NOW() + INTERVAL %d SECOND", seconds)
+	return fmt.Sprintf("TIMESTAMPDIFF(SECOND, %s, CONVERT_TZ(%[1]s, '+00:00', %s))", instant, t.serverZone)
+}
+
+// clockChange returns by how many seconds the zone of published_at has put its clocks forward in the last seconds.
+func (w *writer) clockChange(ctx context.Context, t *Table, seconds int64) (int64, error) {
+	switch now := time.Now(); {
+	case t.PublishedAt.Type == event.ColumnTimestamp:
+		return 0, nil
+	case t.zone != nil:
+		_, present := now.In(t.zone).Zone()
+		_, past := time.Unix(now.Unix()-seconds, 0).In(t.zone).Zone()
+		return int64(present - past), nil
+	}
+	found, err := w.query(ctx, "SELECT "+t.offsetIn(0)+" - "+t.offsetIn(-seconds))
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseInt(found[0][0], 10, 64)
 }

@@ -51,11 +51,12 @@ func (f *follower) awaitAudit(ctx context.Context, id gtid.GTID) error {
 
 // leastOverdue returns how many seconds ago a row must have expired for the audit to have released it. It goes by age,
 // so the server's clock need not agree with the relay's.
-func (s *sweep) leastOverdue() int64 {
+func (s *sweep) leastOverdue(ctx context.Context) (int64, error) {
 	if s.c.o.Audit == nil || s.filter == nil { // the rows of an archive were released before
-		return 0
+		return 0, nil
 	}
 	const rounding = 2 // of published_at and of the age
-	held := time.Since(s.c.o.Audit.ReleasedThrough(s.t.Name)) - s.t.Policy.Retention
-	return max(int64(held/time.Second)+rounding, 0)
+	held := int64(time.Since(s.c.o.Audit.ReleasedThrough(s.t.Name))/time.Second) + rounding
+	forward, err := s.w.clockChange(ctx, s.t, held) // daylight saving time makes a DATETIME look older
+	return max(held+max(forward, 0)-int64(s.t.Policy.Retention/time.Second), 0), err
 }

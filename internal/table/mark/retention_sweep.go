@@ -163,8 +163,11 @@ func (s *sweep) scan(ctx context.Context) (b scannedBatch, err error) {
 	if err != nil {
 		return b, err
 	}
+	least, err := s.leastOverdue(ctx)
+	if err != nil {
+		return b, err
+	}
 	var lags []int64
-	least := s.leastOverdue()
 	for i, values := range found {
 		switch overdue, dated := s.t.overdue(values); {
 		case !dated:
