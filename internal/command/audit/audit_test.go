@@ -56,6 +56,34 @@ func TestGoalsAreBoundedAndEndWithTheirRules(t *testing.T) {
 	}
 }
 
+func TestABacklogIsAuditedInStepsThatARestartKeeps(t *testing.T) {
+	t.Parallel()
+	start := time.Now().Add(-time.Hour).Round(0)
+	minute := func(n int) time.Time { return start.Add(time.Duration(n) * time.Minute) }
+	a := New(&Options{Rules: map[string]Fingerprint{}}, nil, relay.AuditHooks{
+		Save: func() {}, Losses: func() loss.List { return nil },
+		Done: func(_ *gtid.Set, at time.Time) bool { return at.Before(minute(10)) }, // the relay is behind too
+	})
+	a.state.Through = start
+	for n := 1; n <= 5; n++ {
+		a.addGoal(&pass{began: minute(n), through: minute(n)})
+	}
+	for _, step := range []struct{ stride, minute int }{{0, 1}, {0, 2}, {1, 4}} {
+		a = New(a.o, a.State(), a.relay)
+		a.stride = step.stride
+		p := &pass{Auditor: a, last: a.state, rows: new(outboxread.Reader)}
+		if err := p.chooseGoal(t.Context()); err != nil || !p.began.Equal(minute(step.minute)) {
+			t.Fatalf("the pass ends after %v, want %d minutes: %v", p.began.Sub(start), step.minute, err)
+		}
+		if err := p.awaitRelay(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if p.commit(new(outcome)); !a.Status().Through.Equal(minute(step.minute)) {
+			t.Fatalf("after minute %d the audit says %+v", step.minute, a.Status())
+		}
+	}
+}
+
 func TestOnlyEmptyHolesHaveAHorizon(t *testing.T) {
 	t.Parallel()
 	now := time.Now()

@@ -49,8 +49,8 @@ func storable(goals []goal) []goal {
 	if len(goals) == 0 {
 		return nil
 	}
-	text, _ := json.Marshal(goals) // it holds only plain values
-	return thinned(goals, len(goals)*storedGoalBytes/len(text))
+	text, _ := json.Marshal(goals[len(goals)-1]) // it holds only plain values
+	return thinned(goals, storedGoalBytes/len(text))
 }
 
 // noteGoals adds a goal whenever the passes have added none for two delays, until ctx ends.

@@ -22,6 +22,8 @@ const (
 	// from secondMargin before them. A row can reach Kafka before SELECT shows it, and clocks differ.
 	firstMargin, secondMargin = 10 * time.Second, 15 * time.Minute
 	secondLookDelay           = time.Second
+	// lateMargin is how long after its goal a pass that is behind looks for the rows of open transactions.
+	lateMargin = 2 * time.Minute
 	// repairRate is in records per second.
 	repairRate = 500
 	maxTopics  = 10_000
@@ -105,14 +107,17 @@ func (j *judgement) look(ctx context.Context, look verify.Look) error {
 	return j.count(ctx)
 }
 
-// lookFirst reads the records up to ends. A pass that is behind tries those of its own time first. That can prove that
-// all rows are delivered, but nothing else.
+// lookFirst reads the records up to ends. A pass that is behind tries those of its own time first, and then a few more.
+// That can prove that all rows are delivered, but nothing else.
 func (j *judgement) lookFirst(ctx context.Context, ends verify.Offsets) error {
 	since := j.last.Through.Add(-firstMargin)
 	if j.behind {
-		err := j.look(ctx, verify.Look{Since: since, Until: j.began.Add(firstMargin)})
-		if err != nil || j.found.missing+j.found.unknown.rows == 0 {
-			return err
+		for _, look := range []verify.Look{
+			{Since: since, Until: j.began.Add(firstMargin)}, {Since: since, Until: j.began.Add(lateMargin), Wide: true},
+		} {
+			if err := j.look(ctx, look); err != nil || j.found.missing+j.found.unknown.rows == 0 {
+				return err
+			}
 		}
 		if err := j.awaitPresent(ctx); err != nil {
 			return err

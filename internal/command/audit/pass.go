@@ -237,7 +237,8 @@ func (p *pass) add(row *outboxread.Row) error {
 	name := binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 	d, known := p.drifts[name]
 	if !known {
-		if d = p.driftOf(name); p.rows.Binlog == nil || p.last.Switched {
+		// If the ids may have begun again, a record with another value may be that of an earlier row.
+		if d = p.driftOf(name); (p.rows.Binlog == nil || p.last.Switched) && !p.appeared[router.TableName(name).String()] {
 			d.Drift = max(d.Drift, verify.OtherValue) // nothing shows what was published of a row that was updated
 		}
 		p.drifts[name] = d

@@ -2,8 +2,11 @@ package verify
 
 import (
 	"cmp"
+	"hash/maphash"
 	"slices"
 	"time"
+
+	"outbox-relay/binlog/gtid"
 )
 
 // zoneSpan is the greatest difference between two time zones.
@@ -19,6 +22,18 @@ func (e *entry) stream() flags {
 		ofBinlogRow.when(e.kind == kindBinlogRow) | ofTableRow.when(e.kind == kindTableRow)
 }
 
+// noteCommit notes the GTID of a row or record, if it has one. Only a Window needs it: the record that has replaced a
+// row's is often not one of its rows.
+func (r *run) noteCommit(e *entry, transaction []byte) {
+	if r.window == nil || !r.topics.list[e.topic].Compacted {
+		return
+	}
+	if g, err := gtid.Parse(string(transaction)); err == nil {
+		e.commit, g.Number = g.Number, 0
+		e.server = int64(maphash.Comparable(seed, g))
+	}
+}
+
 // compareAge is positive if a was written after b, negative if before, and 0 if that is not known.
 func (j *joiner) compareAge(a, b *entry) int {
 	if a.has(ordered) && a.stream() == b.stream() && (a.table == b.table || a.stream() == ofBinlogRow) {
@@ -28,7 +43,9 @@ func (j *joiner) compareAge(a, b *entry) int {
 		return cmp.Compare(a.seq, b.seq)
 	}
 	byTime, byID := compareTimes(a, b), cmp.Compare(a.serial, b.serial)
-	switch {
+	switch byCommit := cmp.Compare(a.commit, b.commit); {
+	case a.server == b.server && byCommit != 0 && byTime*byCommit >= 0: // ids are taken before the commit
+		return byCommit
 	case a.serial == 0 || b.serial == 0 || !a.has(ordered):
 		return byTime
 	case byTime*byID < 0: // for example, a time column in another zone

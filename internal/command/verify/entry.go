@@ -68,9 +68,11 @@ type entry struct {
 	millis    int64 // time of the row or record; 0 if unknown
 	copies    int64
 	rowKey    uint64 // outboxread.Row.Serial
-	at        location
-	id        []byte // valid while the entry is visited
-	detail    string
+	// commit is the number of the GTID, and server a hash of its other parts; see noteCommit.
+	commit, server int64
+	at             location
+	id             []byte // valid while the entry is visited
+	detail         string
 }
 
 type location struct {
@@ -90,7 +92,7 @@ func (e *entry) encode(b []byte) []byte {
 	}
 	for _, n := range [...]int64{
 		int64(e.kind), int64(e.status), int64(e.flags), int64(e.table), int64(e.topic), int64(e.partition),
-		e.seq, e.millis, e.copies, e.schema, e.serial, int64(e.rowKey),
+		e.seq, e.millis, e.copies, e.schema, e.serial, int64(e.rowKey), e.commit, e.server,
 		int64(e.at.topic), int64(e.at.partition), e.at.offset, int64(len(e.id)),
 	} {
 		b = binary.AppendVarint(b, n)
@@ -110,7 +112,7 @@ func (e *entry) decode(b []byte) {
 	e.kind, e.status, e.flags = kind(next()), Status(next()), flags(next())
 	e.table, e.topic, e.partition = int32(next()), int32(next()), int32(next())
 	e.seq, e.millis, e.copies, e.schema, e.serial = next(), next(), next(), next(), next()
-	e.rowKey = uint64(next())
+	e.rowKey, e.commit, e.server = uint64(next()), next(), next()
 	e.at = location{int32(next()), int32(next()), next()}
 	size := next()
 	e.id, e.detail = b[:size], string(b[size:])

@@ -151,8 +151,11 @@ func (j *joiner) joinContents() error {
 			return j.matchContent(&g, e)
 		}
 		if e.kind == kindOtherSource {
-			g.foreign++
-			return nil
+			if g.foreign++; !j.topics.list[e.topic].Compacted {
+				return nil
+			}
+			e.kind = kindRecord // it is no row's record, but it replaces the value of its key
+			return j.addByKey(e)
 		}
 		repeated := e.origin == g.origin && e.origin != 0
 		g.origin = e.origin
@@ -181,7 +184,9 @@ func (j *joiner) matchContent(g *contentGroup, e *entry) error {
 	}
 	if g.delivered++; e.seq > g.last.seq {
 		g.last.table, g.last.seq, g.last.origin = e.table, e.seq, e.origin
-		g.last.millis = cmp.Or(e.millis, g.last.millis)
+		if g.last.commit == 0 {
+			g.last.millis = cmp.Or(e.millis, g.last.millis)
+		}
 		g.last.flags = e.flags&(ordered|hasID) | e.stream()
 	}
 	if j.OtherSources != nil && !e.has(uniqueID) && g.example == "" {

@@ -120,7 +120,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		if e.topic, err = r.topicOf(ctx, d.rec.Topic); err != nil {
 			return err
 		}
-		if !e.has(ignored) {
+		if r.noteCommit(e, row.Position); !e.has(ignored) {
 			e.partition = r.Kafka.PartitionOf(&d.rec, r.topics.list[e.topic].Partitions)
 			r.oldest = min(r.oldest, e.millis)
 		}

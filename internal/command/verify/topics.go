@@ -189,6 +189,7 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 			what = kindOtherSource
 		}
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}
+		r.noteCommit(&e, transactionOf(&rec))
 		return r.add(ctx, &e)
 	})
 	if errors.Is(err, kafkaread.ErrOpenTransaction) {

@@ -65,7 +65,7 @@ type Look struct {
 	// timestamp of the oldest row's record.
 	From  Offsets
 	Since time.Time
-	// Wide also reads from that time where From is known.
+	// Wide also reads from that time where From is known, and past Until where a later record may have replaced a row's.
 	Wide bool
 	// To are the offsets by which the rows were published. Other partitions are read to their ends.
 	To Offsets
@@ -193,13 +193,17 @@ func (w *Window) Compare(ctx context.Context, look Look) (*Report, error) {
 	}
 	err := r.addTopics(ctx, func(topic string, n int32) (partition, error) {
 		p, err := r.offsetsSince(ctx, topic, n, min(w.oldest, look.Since.UnixMilli()))
+		compacted := r.topics.list[r.topics.index[topic]].Compacted
+		if compacted { // a time leads past the records that compaction has removed, and their gap must show
+			p.from = max(p.from-1, 0)
+		}
 		if from, known := look.From.of(topic, n); known && from <= p.end && (!look.Wide || from < p.from) {
 			p.from = from
 		}
 		if to, known := look.To.of(topic, n); known && p.from <= to {
 			p.end = min(p.end, to)
 		}
-		if err == nil && !look.Until.IsZero() {
+		if err == nil && !look.Until.IsZero() && (!look.Wide || !compacted) {
 			var later partition
 			later, err = r.offsetsSince(ctx, topic, n, look.Until.UnixMilli())
 			p.end = max(p.from, min(p.end, later.from))

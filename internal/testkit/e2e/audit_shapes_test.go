@@ -61,6 +61,26 @@ func TestAuditDoesNotTakeTheRecordOfAnEqualRow(t *testing.T) {
 	}
 }
 
+func TestAuditRepairKeepsANewerValueWithoutAnID(t *testing.T) {
+	t.Parallel()
+	topic := sandbox.SharedKafka(t).NewTopic(t, 1, map[string]string{"cleanup.policy": "compact"})
+	s := newAuditSite(t, e2e.SiteOptions{
+		Rules: `  - {table: <database>.plain, preset: none, key: "k", value: "{v}", topic: ` + topic + "}\n",
+	}, false)
+	s.exec("CREATE TABLE plain (" + serialKey + ", v TEXT); GRANT SELECT ON plain TO <user>")
+	s.run(auditWaits)
+	s.skipPast("INSERT INTO plain (v) VALUES ('lost')")
+	s.run(auditWaits)
+	s.awaitAudit("has chosen its rows", func(a *relay.AuditStatus) bool { return len(a.Tables) > 0 })
+	stop(t, s.relay)
+	s.exec("INSERT INTO plain (v) VALUES ('newer')")
+	s.run(auditRepairs)
+	a := s.audited().Audit
+	if records := committedMessages(t, topic); string(records[len(records)-1].Value) != "newer" || a.Missing != 1 {
+		t.Errorf("the last value is %q; the audit says %+v", records[len(records)-1].Value, a)
+	}
+}
+
 func TestAuditDoesNotTakeTheRecordOfAnotherPolledTable(t *testing.T) {
 	t.Parallel()
 	s, _ := newPlainSite(t, e2e.SiteOptions{}, true, serialKey, idHeader)
@@ -100,7 +120,7 @@ func TestAuditReadsAPolledTableAgainAfterATruncate(t *testing.T) {
 				s.expectVerified(3)
 			}
 			stop(t, s.relay)
-			s.exec("TRUNCATE plain_1; INSERT INTO plain_1 (k, v, status) VALUES ('lost', 'v', 'PUBLISHED');" +
+			s.exec("TRUNCATE plain_1; INSERT INTO plain_1 (k, v, status) VALUES ('k', 'lost', 'PUBLISHED');" +
 				strings.Repeat(c.refill, 3))
 			s.run()
 			s.expectFound(0, 1)

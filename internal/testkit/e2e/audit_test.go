@@ -264,9 +264,11 @@ func TestAuditRaisesNoFalseAlarm(t *testing.T) {
 func TestAuditResumesAnInterruptedPass(t *testing.T) {
 	t.Parallel()
 	s := newAuditSite(t, e2e.SiteOptions{}, false)
+	s.options.RuleConfig = ", timestamp: created_at"
 	s.run(auditWaits)
 	stop(t, s.relay)
-	s.add("order", "first")
+	// This dates its record as that of a transaction which is open for a minute.
+	s.exec("SET TIMESTAMP = UNIX_TIMESTAMP() + 60; " + e2e.InsertStatement(goodRow("first")))
 	added := time.Now()
 	s.run(auditWaits)
 	s.awaitAudit("has chosen its rows", func(a *relay.AuditStatus) bool { return len(a.Tables) > 0 })
