@@ -34,7 +34,6 @@ type pass struct {
 	last    state // as the previous pass left it
 	rows    *outboxread.Reader
 	conn    *binlog.Conn
-	dirty   *binlog.Conn // reads uncommitted rows
 	window  *verify.Window
 	walks   []*walk
 	covered []relay.AuditTable
@@ -172,13 +171,7 @@ func (p *pass) connect(ctx context.Context) (err error) {
 	if p.rows, err = p.o.OpenRows(ctx); err != nil {
 		return err
 	}
-	if p.conn, err = binlog.Dial(ctx, p.rows.Login); err != nil {
-		return err
-	}
-	if p.dirty, err = binlog.Dial(ctx, p.rows.Login); err != nil {
-		return err
-	}
-	_, err = p.dirty.Rows(ctx, statementTimeout, "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED")
+	p.conn, err = binlog.Dial(ctx, p.rows.Login)
 	return err
 }
 
@@ -276,7 +269,7 @@ func (p *pass) readTables(ctx context.Context) error {
 				return err
 			}
 		}
-		err := w.read(ctx, p.rows, p.dirty, p.add)
+		err := w.read(ctx, p.rows, p.add)
 		if errors.Is(err, value.ErrMalformed) { // it would fail for ever
 			p.doubts.add(1, "a table: "+err.Error(), true)
 			w.gaps = gaps{}
@@ -359,7 +352,7 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 func (p *pass) findLateRows(ctx context.Context) error {
 	for _, w := range p.walks {
 		if w.serial {
-			if err := w.findOccupied(ctx, p.dirty); err != nil {
+			if err := w.findOccupied(ctx, p.rows.Login); err != nil {
 				return err
 			}
 		}

@@ -145,10 +145,8 @@ func (w *walk) each(
 	return err
 }
 
-// read is each for the first time. It notes the ids that have no row. c is as for findOccupied.
-func (w *walk) read(
-	ctx context.Context, rows *outboxread.Reader, c *binlog.Conn, visit func(*outboxread.Row) error,
-) error {
+// read is each for the first time. It notes the ids that have no row.
+func (w *walk) read(ctx context.Context, rows *outboxread.Reader, visit func(*outboxread.Row) error) error {
 	if w.serial && w.from != nil {
 		w.gaps.ahead = w.ahead(time.Now())
 	}
@@ -164,7 +162,7 @@ func (w *walk) read(
 		text = row.AppendText(text[:0], column)
 		row.Serial, _ = strconv.ParseUint(string(text), 10, 64) // the range has no other values
 		if w.gaps.subtract(row.Serial); len(w.gaps.behind) >= limit {
-			if err := w.findOccupied(ctx, c); err != nil {
+			if err := w.findOccupied(ctx, rows.Login); err != nil {
 				return err
 			}
 			w.gaps.behind, _ = keepHoles(w.gaps.behind, limit, time.Now())
@@ -176,9 +174,20 @@ func (w *walk) read(
 	return err
 }
 
-// findOccupied finds out which gaps have a row by now. c must read uncommitted rows: that tells an open transaction,
+// findOccupied finds out which gaps have a row by now. It reads uncommitted rows: that tells an open transaction,
 // however long it takes, from one that was rolled back.
-func (w *walk) findOccupied(ctx context.Context, c *binlog.Conn) error {
+func (w *walk) findOccupied(ctx context.Context, login binlog.Login) error {
+	if len(w.gaps.behind) == 0 {
+		return nil
+	}
+	c, err := binlog.Dial(ctx, login) // a proxy may have closed a connection that was idle for the delay
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if _, err := c.Rows(ctx, statementTimeout, "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED"); err != nil {
+		return err
+	}
 	column, cells := sqlname.Quote(w.column), make([][]byte, 1)
 	for holes := range slices.Chunk(w.gaps.behind, holesAtOnce) {
 		for i := range holes {
