@@ -58,7 +58,7 @@ type pulses struct{ pump, acks, saver pulse }
 // watchdog decides whether a relay is frozen. Relay.watch feeds it, so a Status call that hangs starves it too.
 type watchdog struct {
 	starved  atomic.Int32           // checks since it was fed
-	suspect  atomic.Pointer[string] // the part that made no progress; nil while a Status call is under way
+	suspect  atomic.Pointer[string] // the part that had made no progress at the last finished Status call, or nil
 	inSink   atomic.Int32           // calls to the Stats method of a sink that is not watched
 	frozen   atomic.Pointer[Status] // replaces the status once the relay has given up
 	tenure   atomic.Pointer[tenure] // whose lease is to be given up
@@ -68,11 +68,11 @@ type watchdog struct {
 // observedStatus returns the status, and feeds the watchdog if everything is moving.
 func (r *Relay) observedStatus() Status {
 	w := &r.watchdog
-	w.suspect.Store(nil)
 	st := r.Status()
 	if part := r.motionless(&st); part != "" {
 		w.suspect.Store(&part)
 	} else {
+		w.suspect.Store(nil)
 		w.starved.Store(0)
 	}
 	return st
