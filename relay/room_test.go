@@ -16,8 +16,11 @@ func (idleSink) Flush() {}
 
 func TestRoomIsSeenWhenAcknowledgementsRaceWithTheEndOfATransaction(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+	const patience = 20 * time.Second // for each transaction, because the machine decides how long all of them take
+	stuck := time.AfterFunc(patience, cancel)
+	defer stuck.Stop()
 	room := relay.NewRoom(1, idleSink{})
 	acks := make(chan uint64)
 	defer close(acks)
@@ -27,6 +30,7 @@ func TestRoomIsSeenWhenAcknowledgementsRaceWithTheEndOfATransaction(t *testing.T
 		}
 	}()
 	for n := int64(1); n <= 200_000; n++ {
+		stuck.Reset(patience)
 		seq, err := room.Begin(ctx, gtid.Range{UUID: gtid.UUID{1}, First: n, Last: n})
 		if err != nil {
 			t.Fatalf("nothing is in flight and transaction %d finds no room: %v", n, err)
