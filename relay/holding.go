@@ -104,6 +104,9 @@ func (s *session) openHolding() {
 	h.report.Store(h.holder.Report())
 	s.holding, s.pump.sink, s.tasks = h, h, append(s.tasks, h.tend)
 	s.amendStats = slices.Insert(s.amendStats, 0, h.amend)
+	if s.o.Purged != nil {
+		s.tasks = append(s.tasks, s.watchPurge)
+	}
 	if o.Encoder != nil && s.encoder != nil {
 		s.encoder.holding, s.tasks = h, append(s.tasks, h.frame)
 	}

@@ -99,6 +99,7 @@ func (p *pollInput) nextBatch(read, enqueue context.Context) error {
 	p.recovered()
 	caughtUpAt, caughtUp := p.CaughtUp()
 	now := time.Now().UnixMicro()
+	p.progress.polledAt.Store(now)
 	for _, row := range rows {
 		seq := p.tracker.BeginRows(min(row.Claim.Since.UnixMicro(), caughtUpAt.UnixMicro()))
 		p.row, p.from = row.Row, origin{seq: seq, name: row.Claim.Position}

@@ -57,7 +57,7 @@ func (s *session) prepareMarking(c *checkpoint.Checkpoint) error {
 	m := &marking{Marker: marker, s: s}
 	s.tasks = append(s.tasks, func(ctx context.Context) { marker.Run(ctx, s.mayMark) })
 	s.follower, s.saver.ledger, s.poison.failed, s.amendStats = m, marker, marker.Fail, append(s.amendStats, m.amend)
-	s.failures, s.poison.failedEvidently = marker, marker.FailEvidently
+	s.failures, s.poison.failedEvidently, s.marksFull = marker, marker.FailEvidently, marker.SnapshotFull
 	return err
 }
 

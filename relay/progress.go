@@ -21,12 +21,15 @@ type progress struct {
 	unread     atomic.Bool  // a transaction has come since caughtUpAt, or may have
 	lastAge    atomic.Int64 // age in µs of the transaction that was read at caughtUpAt; 0 for a heartbeat
 	caughtUpAt atomic.Int64 // Unix µs when the source last had nothing more to send; 0 if never
+	polledAt   atomic.Int64 // Unix µs of the last poll; at first, when the session began
 	lastAck    atomic.Int64 // Unix µs of the last acknowledgement
 	rotated    atomic.Bool  // the source has moved to another binlog file since the last save
 }
 
 func newProgress(tracker *checkpoint.Tracker) *progress {
-	return &progress{tracker: tracker, room: make(chan struct{}, 1)}
+	p := &progress{tracker: tracker, room: make(chan struct{}, 1)}
+	p.polledAt.Store(time.Now().UnixMicro())
+	return p
 }
 
 const (
@@ -71,6 +74,11 @@ func (p *progress) atEnd(patience time.Duration) bool {
 // blocked reports whether the pump waits for room that no acknowledgement makes. oldest is SinkStats.OldestAge.
 func (p *progress) blocked(oldest time.Duration) bool {
 	return p.enqueuing.Load() && oldest > blockedAfter && time.Since(time.UnixMicro(p.lastAck.Load())) > blockedAfter
+}
+
+// quiet returns for how long nothing was acknowledged, although the source may have more.
+func (p *progress) quiet() time.Duration {
+	return time.Since(time.UnixMicro(max(p.lastAck.Load(), p.caughtUpAt.Load(), p.polledAt.Load())))
 }
 
 // acked records acknowledgements.

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -26,6 +27,7 @@ type keptState struct {
 	known  bool         // kept is of this session
 	login  binlog.Login // of the server that was connected last
 	server string       // its UUID
+	purged *gtid.Set    // by that server, as of the last question during a stall; may be nil
 }
 
 // retention returns how long the source keeps its binlogs, or 0 if that is unknown.
@@ -33,6 +35,16 @@ func (k *keptState) retention() time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.kept.Retention
+}
+
+// lastServer returns the login and the UUID of the server that was connected last. src is the present state.
+func (k *keptState) lastServer(src binlog.Status) (login binlog.Login, uuid string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if src.Connected {
+		k.login, k.server = src.Login, src.ServerUUID.String()
+	}
+	return k.login, k.server
 }
 
 // watchDistance asks what the source keeps before the stored position: what is left until a purge loses it. It goes on while the session is halted
@@ -87,12 +99,7 @@ func (s *session) distance(ctx context.Context) (binlog.Kept, error) {
 		p := s.tracker.Position()
 		file, pos, server = p.BinlogFile, p.BinlogPosition, src.ServerUUID.String()
 	}
-	s.keeps.mu.Lock()
-	if src.Connected {
-		s.keeps.login, s.keeps.server = src.Login, src.ServerUUID.String()
-	}
-	login, at := s.keeps.login, s.keeps.server
-	s.keeps.mu.Unlock()
+	login, at := s.keeps.lastServer(src)
 	if login.Address == "" { // paused since the start: a purge comes nearer all the same
 		login, at = src.Login, server
 	}
@@ -128,4 +135,65 @@ func (s *session) purgeNear(lag time.Duration) string {
 		return fmt.Sprintf("the position is in the oldest binlog that the source keeps, %d bytes from its beginning: the next purge loses it", k.Before) + do
 	}
 	return ""
+}
+
+// errOnlyCopy means that a new session could not read the waiting rows again.
+var errOnlyCopy = errors.New("the source has purged the binlog of rows that wait for stalled topics, so a restart, " +
+	"reload or skip would lose them; first let those topics take them, even if you delete a topic afterwards")
+
+// purgeTimeout bounds the question what the source has purged.
+const purgeTimeout = 10 * time.Second
+
+// CanRestart returns an error if this instance holds rows of stalled topics that its source no longer has. It may block
+// for the network. Safe for concurrent use.
+func (r *Relay) CanRestart(ctx context.Context) error {
+	s := r.currentSession()
+	if s == nil || s.holding == nil || s.o.Purged == nil || s.holding.halted.Load() { // that halt releases no rows
+		return nil
+	}
+	if s.askPurged(ctx); s.hasOnlyCopy() {
+		return errOnlyCopy
+	}
+	return nil
+}
+
+// watchPurge follows the source's purges during stalls, until ctx ends.
+func (s *session) watchPurge(ctx context.Context) {
+	for backoff.Sleep(ctx, distanceInterval) == nil {
+		s.askPurged(ctx)
+	}
+}
+
+// askPurged does nothing unless rows are held. If the source does not respond, its last response stays.
+func (s *session) askPurged(ctx context.Context) {
+	src := s.currentInput().Status()
+	login, _ := s.keeps.lastServer(src)
+	if login.Address == "" { // halted since the start
+		login = src.Login
+	}
+	if _, holds := s.held.Oldest(); !holds || login.Address == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, purgeTimeout)
+	defer cancel()
+	if purged, err := s.o.Purged(ctx, login); err == nil {
+		s.keeps.mu.Lock()
+		defer s.keeps.mu.Unlock()
+		s.keeps.purged = purged
+	}
+}
+
+// hasOnlyCopy reports whether the source has purged a transaction that a stall keeps the checkpoint from passing.
+func (s *session) hasOnlyCopy() bool {
+	s.keeps.mu.Lock()
+	purged := s.keeps.purged
+	s.keeps.mu.Unlock()
+	if purged == nil {
+		return false
+	}
+	s.saved.mu.Lock()
+	stored := s.saved.set // where the next session would begin
+	s.saved.mu.Unlock()
+	held := gtid.Minus(s.tracker.Position().Set, stored)
+	return !gtid.Minus(held, purged).Equal(held)
 }

@@ -49,6 +49,7 @@ type session struct {
 	onMove     func(from, to uint64)   // sees a record get a sequence number of held; may be nil
 	pending    func() map[string]int   // rows of stalled topics that stay in their tables; may be nil
 	canFail    func() error            // reports whether waiting rows can be recorded as skipped; may be nil
+	marksFull  func() bool             // reports whether a snapshot waits for its rows to be marked; may be nil
 
 	topicSkips topicSkips
 	topicSkip  atomic.Pointer[topicSkipRequest] // requested while the session runs
@@ -384,7 +385,9 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 		}
 	})()
 
-	s.drain(ctx, errors.As(h.Source, new(*binlog.SourceError))) // such a source may not have the rows again
+	// Unless one transaction is the cause, the source may not have the waiting rows again.
+	source, ok := errors.AsType[*binlog.SourceError](h.Source)
+	s.drain(ctx, ok && !slices.Contains(dmlReasons, source.Reason))
 	if !exits && s.awaitSkip(ctx) {
 		if s.committer == nil && s.tracker.Position().Records == 0 && s.held.Passed(s.pump.from.seq) {
 			s.halts.pendingSkip().published = s.pump.unfinished

@@ -26,6 +26,9 @@ type Skipper interface {
 // poison row goes to its dead-letter topic instead of being dropped. Skip blocks until the decision is in the
 // checkpoint; if ctx ends first, the request stays pending. Safe for concurrent use.
 func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (string, error) {
+	if err := r.CanRestart(ctx); err != nil {
+		return "", fmt.Errorf("nothing was skipped: %w", err)
+	}
 	if deadLetter {
 		if err := r.halts.checkDeadLetter(ctx); err != nil {
 			return "", err

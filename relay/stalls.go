@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -101,13 +102,13 @@ func (s *session) describeStall(st *Status, blocked bool) {
 	if len(topics) == 0 {
 		return
 	}
-	x, isolated := &StallStatus{}, false
+	x, isolated, onlyCopy := &StallStatus{}, false, s.hasOnlyCopy()
 	for name, t := range topics {
 		one := StalledTopic{Topic: name, Partitions: t.Partitions, Rows: t.Records, Recovered: !t.Stalled}
 		if !t.Oldest.IsZero() {
 			one.OldestSeconds = max(time.Since(t.Oldest), 0).Seconds()
 		}
-		if t.Denied && s.skippable(t) == nil {
+		if t.Denied && s.skippable(t) == nil && !onlyCopy {
 			one.SkipCommand = s.o.advice("outbox-relay skip --topic " + quote.Shell(name))
 		}
 		x.Topics, isolated = append(x.Topics, one), isolated || t.Isolated || t.SchemaErr != nil || !t.Stalled
@@ -121,7 +122,10 @@ func (s *session) describeStall(st *Status, blocked bool) {
 	if retention := s.keeps.retention(); retention > 0 {
 		x.HeadroomSeconds = new(max(retention.Seconds()-st.LagSeconds, 0))
 	}
-	x.Blocked = s.whyBlocked(st, isolated, blocked)
+	if x.Blocked = s.whyBlocked(st, isolated, blocked); onlyCopy {
+		x.Blocked = strings.TrimSuffix(x.Blocked, orRaise)
+		x.HeadroomSeconds, st.PurgeNear = new(0.0), errOnlyCopy.Error()
+	}
 	x.OthersFlow, st.Stall = x.Blocked == "", x
 	if h := s.holding; h != nil && (h.full.Load() != nil || h.budget.Refused()) {
 		st.CaughtUp = false
@@ -156,11 +160,18 @@ func (s *session) whyBlocked(st *Status, isolated, blocked bool) string {
 		return "the in-flight buffer is full"
 	case !st.Source.Connected:
 		return "the source is not connected"
+	case st.Snapshot != nil && s.marksFull != nil && s.marksFull():
+		return "the snapshot waits for its rows to be marked, and marking waits for the stall to end"
+	case s.progress.quiet() > max(stuckAfter, 3*s.o.Heartbeat): // whatever the cause
+		return "nothing is being published, and reading has not reached the end"
 	}
 	return ""
 }
 
-const endStallOrRaise = "end the stall, or raise limits.spool and restart"
+const (
+	orRaise         = ", or raise limits.spool and restart"
+	endStallOrRaise = "end the stall" + orRaise
+)
 
 func spoolAdvice(err error) string {
 	switch {

@@ -38,6 +38,9 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 	if reason := s.saved.status().Error; reason != "" {
 		return "", errors.New("nothing was skipped: the checkpoint cannot be saved: " + reason)
 	}
+	if err := r.CanRestart(ctx); err != nil {
+		return "", fmt.Errorf("nothing was skipped: %w", err)
+	}
 	if deadLetter {
 		if missing := r.o.missingTopic(ctx, &Poison{}); missing != "" {
 			return "", missingDeadLetterTopic(missing)

@@ -158,6 +158,9 @@ func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 	if reason := r.Status().Checkpoint.Error; reason != "" {
 		return fmt.Errorf("it cannot save its checkpoint: %s; reload when it can", reason)
 	}
+	if err := r.current().CanRestart(ctx); err != nil {
+		return err
+	}
 	report, err := Check(ctx, cfg, r.flags)
 	if err != nil {
 		return err

@@ -40,6 +40,20 @@ func onSource(ctx context.Context, cfg *config.Config, f func(*binlog.Conn, binl
 	})
 }
 
+// purgedAt implements relay.Options.Purged.
+func purgedAt(ctx context.Context, l binlog.Login) (*gtid.Set, error) {
+	c, err := binlog.Dial(ctx, l)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	s, err := c.Server(l.At())
+	if err != nil {
+		return nil, err
+	}
+	return s.Purged, nil
+}
+
 // passwordKey returns the key that the source's password comes from.
 func passwordKey(s *config.Source) string {
 	switch {

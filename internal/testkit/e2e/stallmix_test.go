@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/IBM/sarama"
@@ -70,21 +71,90 @@ func TestAStandbyTakesOverAStallWithXABranches(t *testing.T) {
 	}
 }
 
+// haltedAt waits for a halt and returns its position.
+func haltedAt(t *testing.T, r *e2e.Relay) (position string) {
+	t.Helper()
+	waitStatus(t, r, "a halt", func(st relay.Status) bool {
+		if st.Halt != nil {
+			position = st.Halt.Position
+		}
+		return position != ""
+	})
+	return position
+}
+
+// A skip or a reload reads the waiting rows again. It must work while the source has them, and be refused afterwards.
+func TestSkipsAndReloadsKeepTheRowsOfAStall(t *testing.T) {
+	t.Parallel()
+	for _, flavor := range []sandbox.Flavor{"", "8.4-nogtid", "mariadb-11.8"} {
+		t.Run(cmp.Or(string(flavor), "default"), func(t *testing.T) {
+			t.Parallel()
+			m := sandbox.RunMySQL(t, flavor.Options())
+			s := newMarkSite(t, e2e.SiteOptions{MySQL: m})
+			r := s.start("action: none")
+			waitActive(t, r)
+			s.add("late", "a", "b")
+			s.add("typo", "c")
+			s.exec("SET SESSION binlog_format = STATEMENT; " + e2e.InsertStatement(e2e.Row{Kind: "skipped", Key: "d"}))
+			s.add("order", "e")
+			s.command(r, "skip", haltedAt(t, r))
+			s.awaitRecords(r, "order", 1)
+
+			s.exec("FLUSH BINARY LOGS")
+			s.add("order", "f")
+			s.awaitRecords(r, "order", 2)
+			waitWaiting(t, s.Site, r, "typo", 1)
+			sandbox.Require(t, m.PurgeAllBut(testContext(t), 1))
+			refused := func(args ...string) {
+				t.Helper()
+				out, err := r.Command(testContext(t), args...)
+				if err != nil || out.Code != 1 || !strings.Contains(out.Stderr, "has purged") {
+					t.Fatalf("%v: %+v, %v", args, out, err)
+				}
+			}
+			refused("skip", "--topic", s.Name+".typo")
+			st := waitWaiting(t, s.Site, r, "late", 2)
+			if x := st.Stall; st.PurgeNear == "" || *x.HeadroomSeconds != 0 || x.Topics[0].SkipCommand != "" {
+				t.Errorf("status %+v, stall %+v", st, x)
+			}
+			config, err := r.Config()
+			sandbox.Require(t, err)
+			config = strings.Replace(config, "[order]", "[order, typo]", 1)
+			if ok, err := r.Reload(testContext(t), config); ok || err != nil {
+				t.Fatalf("reloaded %t: %v", ok, err)
+			}
+			s.add(e2e.PoisonKind, "g")
+			poison := haltedAt(t, r)
+			refused("skip", poison)
+
+			s.createKind("late", 1)
+			s.createKind("typo", 1)
+			sandbox.Eventually(t, "the checkpoint has passed the stall, and the skip is accepted", func() bool {
+				out, err := r.Command(testContext(t), "skip", poison)
+				return err == nil && out.Code == 0
+			})
+			waitRelayed(t, s.Site, r)
+			s.judgeKinds(relaytest.Options{}, "order", "late", "typo")
+		})
+	}
+}
+
+func TestStatusSaysThatAStallHasStoppedAMarkedSnapshot(t *testing.T) {
+	t.Parallel()
+	s := newMarkSite(t, e2e.SiteOptions{})
+	s.First = "snapshot"
+	s.add("typo", "a")
+	s.fill(4, "'order'")
+	waitStatus(t, s.start("action: mark"), "the snapshot waits", func(st relay.Status) bool {
+		return st.Stall != nil && !st.Stall.OthersFlow && strings.Contains(st.Stall.Blocked, "the snapshot waits")
+	})
+}
+
 func TestAPauseAndAHaltKeepTheRowsOfAStall(t *testing.T) {
 	t.Parallel()
 	s := newMarkSite(t, e2e.SiteOptions{KafkaConfig: ", compression: none"})
 	r := s.start("action: mark")
-	skip := func() {
-		t.Helper()
-		var position string
-		waitStatus(t, r, "a halt", func(st relay.Status) bool {
-			if st.Halt != nil {
-				position = st.Halt.Position
-			}
-			return position != ""
-		})
-		s.command(r, "skip", position)
-	}
+	skip := func() { s.command(r, "skip", haltedAt(t, r)) }
 	s.add("late", "a", "a")
 	s.exec(`INSERT INTO orders_outbox (aggregate_type, aggregate_id, event_type, payload, idempotency_key)
 VALUES ('late', 'a', 'Large', JSON_OBJECT('note', REPEAT('x', 2000000)), UUID())`) // poison once its topic exists

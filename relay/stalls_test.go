@@ -1,0 +1,31 @@
+package relay
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
+)
+
+func TestOtherTopicsDoNotCountAsFlowingWhileNothingMoves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &session{o: &Options{Heartbeat: time.Second}, progress: newProgress(checkpoint.NewTracker(readThrough(1)))}
+		expect := func(when string, flowing bool) {
+			if why := s.whyBlocked(&Status{Source: SourceStatus{Connected: true}}, true, false); (why == "") != flowing {
+				t.Errorf("%s: blocked by %q", when, why)
+			}
+		}
+		expect("at the start", true)
+		for name, event := range map[string]func(){
+			"an acknowledgement":    func() { s.progress.acked(nil) },
+			"the end of the binlog": func() { s.progress.reachedEnd(&binlog.Transaction{}) },
+		} {
+			time.Sleep(time.Minute)
+			expect("after a quiet minute", false)
+			event()
+			expect("after "+name, true)
+		}
+	})
+}
