@@ -20,17 +20,16 @@ type clusterWatch struct {
 
 	mu sync.Mutex
 	id string
-	// until is the commit time of the newest rows that were published to that cluster, or a later time.
-	until time.Time
+	// reached is the commit time of the position, or a later time. Rows up to saved may have gone to that cluster too:
+	// those of a snapshot, and those that a stalled topic does not hold back.
+	reached, saved time.Time
 }
 
 func newClusterWatch(r *Relay, c *checkpoint.Checkpoint) *clusterWatch {
-	return &clusterWatch{
-		current: r.o.KafkaCluster, lost: r.lost, rewinds: r.o.OpenPoller == nil, id: c.KafkaCluster, until: reached(c),
-	}
+	w := &clusterWatch{current: r.o.KafkaCluster, lost: r.lost, rewinds: r.o.OpenPoller == nil, id: c.KafkaCluster}
+	w.stored(c)
+	return w
 }
-
-func reached(c *checkpoint.Checkpoint) time.Time { return cmp.Or(c.Last.CommitTime(), c.Time) }
 
 // check returns the cluster for the next checkpoint, after it has recorded a change as a possible loss.
 func (w *clusterWatch) check() string {
@@ -42,8 +41,8 @@ func (w *clusterWatch) check() string {
 	id := cmp.Or(w.current(), w.id)
 	if w.id != "" && id != w.id {
 		l := loss.OtherCluster(w.id, id)
-		if l.To = w.until; w.rewinds {
-			l.Rewind = w.until.Add(-mirrorLag)
+		if l.To = w.saved; w.rewinds {
+			l.Rewind = w.reached.Add(-mirrorLag)
 		}
 		w.lost(l)
 	}
@@ -55,7 +54,10 @@ func (w *clusterWatch) check() string {
 func (w *clusterWatch) stored(c *checkpoint.Checkpoint) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.until = reached(c)
+	w.reached, w.saved = cmp.Or(c.Last.CommitTime(), c.Time), c.Time
+	if w.reached.After(w.saved) { // the server's clock is ahead
+		w.saved = w.reached
+	}
 }
 
 // storedCluster returns the cluster of the checkpoint that was last loaded or saved.
