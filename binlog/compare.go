@@ -36,9 +36,12 @@ type positionChange struct {
 
 // CanResume returns nil if a Reader could continue on this server without a policy, or else the error that it would
 // meet. It uses only Start, Place, Servers, Tables and Primary of the options. It may block for seconds, and
-// reads all that it needs of Login.BinlogDir. Lost, if set, receives the possible loss that those files would cause.
+// reads all that it needs of Login.BinlogDir. Lost, if set, receives the possible losses that the Reader would report.
 func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 	r, change, err := c.tryPosition(ctx, s, o)
+	if change.resetRows != nil && o.Lost != nil {
+		o.Lost(*change.resetRows)
+	}
 	if err != nil || !change.archived {
 		return err
 	}

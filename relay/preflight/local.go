@@ -50,6 +50,9 @@ func (p *plan) file(s *section) {
 	}
 }
 
+const takeAlong = "if this relay has run before, as on another server or cluster, store its position with " +
+	"outbox-relay checkpoint set"
+
 func (p *plan) checkpoint(s *section) {
 	c, err := p.ReadCheckpoint()
 	place := p.CheckpointPlace
@@ -68,7 +71,9 @@ func (p *plan) checkpoint(s *section) {
 		s.add(OK, "position", "none is needed in poll mode; %s will hold pauses and skips", place)
 	case errors.Is(err, checkpoint.ErrNotFound) && p.Start == "":
 		s.add(Failed, "position", "there is no checkpoint at %s and source.start is not set", place).
-			do("set source.start to latest, earliest, snapshot, a position or a time")
+			do(takeAlong + "; otherwise set source.start to latest, earliest, snapshot, a position or a time")
+	case errors.Is(err, checkpoint.ErrNotFound) && p.CheckpointPath == "": // it stays behind in a move
+		s.add(OK, "position", "none yet at %s: the first run starts at %s; %s", place, p.Start, takeAlong)
 	case errors.Is(err, checkpoint.ErrNotFound):
 		s.add(OK, "position", "none yet at %s: the first run starts at %s", place, p.Start)
 	case errors.As(err, &fault):

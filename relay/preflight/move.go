@@ -34,6 +34,25 @@ func (q *source) cannotResume(name string, c *checkpoint.Checkpoint, err error) 
 	}
 }
 
+// ownTransactions warns if a replica that the relay has not read has written to its binlog itself. A restore does that
+// unless it turns the binlog off, and the relay cannot tell its rows from new ones.
+func (q *source) ownTransactions(c *checkpoint.Checkpoint) {
+	if c.SourceUUID == "" || c.SourceUUID == q.server.UUID.String() || !q.report.Replica() {
+		return
+	}
+	own := new(gtid.Set)
+	for g := range gtid.Minus(q.server.Executed, c.GTIDSet).Ranges() {
+		if g.UUID == q.server.UUID {
+			own.AddRange(g)
+		}
+	}
+	if !own.IsEmpty() {
+		q.add(Warning, "own transactions", "this replica has written %s itself: if that restored a dump, the relay "+
+			"publishes its outbox rows again when it moves here", shortened(own)).
+			do("if so, build the replica again, and restore with sql_log_bin=0")
+	}
+}
+
 // onlyOf reports whether one server has generated all transactions of a set.
 func onlyOf(server gtid.UUID, set *gtid.Set) bool {
 	for g := range set.Ranges() {

@@ -63,6 +63,7 @@ func (q *source) position(ctx context.Context, retention servercheck.Retention) 
 		q.cannotResume(name, c, err)
 		return
 	}
+	q.ownTransactions(c)
 	if q.inArchive(name, c.GTIDSet) {
 		return
 	}
@@ -79,17 +80,19 @@ func (q *source) position(ctx context.Context, retention servercheck.Retention) 
 	q.headroom(ctx, behind, retention)
 }
 
-// lastRead returns the checkpoint's last transaction, or the zero Place if it does not name one.
+// lastRead returns where a checkpoint's last transaction was read, as a relay passes it to its reader.
 func lastRead(c *checkpoint.Checkpoint) binlog.Place {
 	server, err := gtid.ParseUUID(c.SourceUUID)
-	if err != nil || c.Last == nil {
-		return binlog.Place{}
-	}
-	last, err := gtid.Parse(c.Last.GTID)
 	if err != nil {
 		return binlog.Place{}
 	}
-	return binlog.Place{Server: server, Last: last, Micros: c.Last.CommitMicros}
+	p := binlog.Place{Server: server, File: c.BinlogFile, Position: c.BinlogPosition}
+	if c.Last != nil {
+		if p.Last, err = gtid.Parse(c.Last.GTID); err == nil {
+			p.Micros = c.Last.CommitMicros
+		}
+	}
+	return p
 }
 
 // headroom reports how much binlog can be purged before the checkpoint is, if it was taken on this server.

@@ -99,6 +99,11 @@ func TestFilesOfThisMachine(t *testing.T) {
 	t.Parallel()
 	r := run(t, options(t))
 	expect(t, r, "checkpoint", "position", preflight.OK, "none yet", "the first run starts at latest")
+	for start, state := range map[string]preflight.State{"earliest": preflight.OK, "": preflight.Failed} {
+		moved := options(t) // to a server or cluster that lacks the checkpoint
+		moved.CheckpointPath, moved.CheckpointPlace, moved.Start = "", "topic c", start
+		expect(t, run(t, moved), "checkpoint", "position", state, "has run before", "checkpoint set")
+	}
 	expect(t, r, "checkpoint", "directory", preflight.OK)
 	expect(t, r, "spool", "space", preflight.OK, "free")
 	if left, _ := filepath.Glob(filepath.Join(options(t).SpoolDir, ".*")); len(left) > 0 {

@@ -42,6 +42,42 @@ func TestAServerWithoutBinlog(t *testing.T) {
 	expect(t, run(t, o), "source", "log_bin", preflight.Failed, "OFF: the server writes no binlog", "start it with --log-bin")
 }
 
+func TestCheckWarnsOfAResetThatOnlyTheFileNumbersShow(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	const flush = "FLUSH BINARY LOGS"
+	exec(t, m, "RESET BINARY LOGS AND GTIDS", flush, flush, "CREATE DATABASE app", flush)
+	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
+	var uuid string
+	sandbox.Require(t, m.DB(t, "").QueryRow("SELECT @@server_uuid").Scan(&uuid))
+	read, err := gtid.ParseSet(uuid + ":1")
+	sandbox.Require(t, err)
+	o := options(t)
+	o.Addresses, o.ReadCheckpoint = []string{m.Addr()}, stored(&checkpoint.Checkpoint{
+		Name: "test", GTIDSet: read, SourceUUID: uuid, BinlogFile: "binlog.000003", BinlogPosition: 300, Time: time.Now(),
+		Last: &checkpoint.Last{GTID: uuid + ":1", CommitMicros: time.Now().UnixMicro()},
+	}, nil)
+	absent(t, run(t, o), "source", "binlog reset")
+	exec(t, m, "RESET BINARY LOGS AND GTIDS", "SET GLOBAL gtid_purged = '"+uuid+":1'")
+	expect(t, run(t, o), "source", "binlog reset", preflight.Warning, "will record a possible loss", "was reset")
+}
+
+func TestCheckWarnsOfARestoreInTheBinlogOfAReplica(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	const primary = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
+	exec(t, m, "RESET BINARY LOGS AND GTIDS", "SET GLOBAL gtid_purged = '"+primary+":1-5'",
+		"CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1'") // never started
+	read, err := gtid.ParseSet(primary + ":1-5")
+	sandbox.Require(t, err)
+	o := options(t)
+	o.Addresses = []string{m.Addr()}
+	o.ReadCheckpoint = stored(&checkpoint.Checkpoint{Name: "test", GTIDSet: read, SourceUUID: primary}, nil)
+	absent(t, run(t, o), "source", "own transactions")
+	exec(t, m, "CREATE DATABASE app")
+	expect(t, run(t, o), "source", "own transactions", preflight.Warning, "rows again", "sql_log_bin=0")
+}
+
 func TestPositionsOnTheServer(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})

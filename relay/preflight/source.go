@@ -222,8 +222,13 @@ func (q *source) canResume(ctx context.Context, start *gtid.Set, place binlog.Pl
 		o.Tables = append(o.Tables, binlog.TableName(t))
 	}
 	o.Lost = func(l loss.Loss) {
-		q.add(Warning, "archived binlogs", "the relay will record a possible loss: %s", l.Detail).
-			do("copy the server's own binlogs there, up to its oldest one, and remove any from before a reset")
+		name := "archived binlogs"
+		remedy := "copy the server's own binlogs there, up to its oldest one, and remove any from before a reset"
+		if l.Reason == loss.BinlogReset {
+			name = "binlog reset"
+			remedy = "stop whatever deletes outbox rows, run the relay, and then find the unread ones with outbox-relay verify"
+		}
+		q.add(Warning, name, "the relay will record a possible loss: %s", l.Detail).do(remedy)
 	}
 	return q.conn.CanResume(ctx, q.server, o)
 }
