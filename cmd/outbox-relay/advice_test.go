@@ -53,7 +53,7 @@ func TestAColumnsHaltSaysThatTheRowIsOlderThanTheRename(t *testing.T) {
 	holds(t, s.exits(4, "run"), []string{"when it was written", "the earlier rule"})
 }
 
-func TestSettingAFirstPositionDoesNotClaimALoss(t *testing.T) {
+func TestSettingAFirstPositionDoesNotClaimThatRowsAreSkipped(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, rules(nothingListens, nothingListens, "app.o", ""))
 	out := s.exits(0, "checkpoint", "set", someUUID+":1", "--offline")

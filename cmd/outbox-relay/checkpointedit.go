@@ -19,7 +19,6 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/timearg"
 )
@@ -41,7 +40,7 @@ type checkpointEdit struct {
 
 	server    *binlog.Server // on which to was resolved; nil if offline or after serverErr
 	serverErr error
-	lost      *loss.Loss // of a move back on a server that lacks the history of old, or nil
+	move      *app.Move // nil for a reset
 
 	// Without --sink, the checkpoint of stdout runs is removed, so that they start from the changed one.
 	dropStdout bool
@@ -59,6 +58,7 @@ func (a *cli) checkpointSetCommand() *cobra.Command {
 		Long: `Replace the stored position, also a damaged one. The next run continues after the transactions in GTIDSET.
 On MariaDB that is a position such as 0-1-42, and with source.position: file one such as binlog.000003:1234.
 Transactions that you add are never published. Those that you remove are published again.
+It records a possible loss unless the previous checkpoint and the source prove that no unpublished row is passed.
 Remembered column layouts are dropped. To get past a halt, use "outbox-relay skip" instead.
 
 With --time it rewinds, so that the rows committed since then are published again, in order. It never moves forward.
@@ -88,7 +88,7 @@ func (a *cli) checkpointResetCommand() *cobra.Command {
 	return e.withFlags(&cobra.Command{
 		Use: "reset", Short: "Remove the stored position", Args: noArgs,
 		Long: `Remove the stored position, also a damaged one. The next run starts at source.start.
-With "latest", rows that are not published yet never will be.` + editHelp,
+Unpublished rows from before that start never will be published.` + editHelp,
 		RunE: func(*cobra.Command, []string) error { return e.run() },
 	})
 }
@@ -141,7 +141,7 @@ func (e *checkpointEdit) run() (err error) {
 			return err
 		}
 	}
-	if err := e.compareHistory(ctx); err != nil {
+	if err := e.planMove(ctx); err != nil {
 		return fmt.Errorf("nothing was changed: cannot compare the previous position with the source: %w", err)
 	}
 	if e.sink == "" {
@@ -179,25 +179,20 @@ func (e *checkpointEdit) resolve(ctx context.Context) error {
 	return nil
 }
 
-// compareHistory finds the possible loss of a move back. Any other move is one anyway.
-func (e *checkpointEdit) compareHistory(ctx context.Context) (err error) {
-	switch {
-	case e.to == nil || e.old == nil || e.old.Polling || !e.old.GTIDSet.ContainsSet(e.to):
-	case e.server != nil:
-		e.lost, err = app.LostHistory(ctx, e.cfg, e.old, e.server)
-	case !e.dryRun:
-		err = e.serverErr // nil if offline
+// planMove fails if a move back cannot be compared with the server, since another attempt may avoid its possible loss.
+func (e *checkpointEdit) planMove(ctx context.Context) error {
+	if e.to == nil {
+		return nil
+	}
+	e.move = &app.Move{Config: e.cfg, Old: e.old, LoadErr: e.loadErr, To: e.to, Server: e.server}
+	err := e.move.Compare(ctx)
+	if !e.dryRun {
+		err = cmp.Or(err, e.serverErr)
+	}
+	if !e.move.Back() {
+		return ctx.Err()
 	}
 	return err
-}
-
-// moved returns the checkpoint to store.
-func (e *checkpointEdit) moved() *checkpoint.Checkpoint {
-	c := app.MovedCheckpoint(e.cfg, e.old, e.to, e.server)
-	if e.lost != nil {
-		c.Losses = c.Losses.Add(*e.lost, c.Time)
-	}
-	return c
 }
 
 // replaceable reports whether the command may go ahead after the load. A store that could not be reached may hold a
@@ -222,7 +217,7 @@ func (e *checkpointEdit) apply(ctx context.Context, editor, stdoutEditor *app.Ed
 	if e.to == nil {
 		err = editor.Remove(ctx)
 	} else {
-		err = editor.Save(ctx, e.moved())
+		err = editor.Save(ctx, e.move.Checkpoint())
 	}
 	if err != nil {
 		return err
@@ -264,8 +259,8 @@ func (e *checkpointEdit) effects() []string {
 	}
 	inSnapshot := e.old != nil && e.old.Snapshot.Reading()
 	if e.to == nil {
-		if e.cfg.Source.Start == config.StartLatest && !e.cfg.Source.Polls() {
-			lines = append(lines, "warning: unpublished rows committed before the next run will never be published")
+		if !e.cfg.Source.Polls() {
+			lines = append(lines, "warning: unpublished rows "+leftOutBy(e.cfg.Source.Start)+" will never be published")
 		}
 		if inSnapshot {
 			lines = append(lines, "warning: the unfinished snapshot is dropped, and an undo does not restore it")
@@ -302,15 +297,15 @@ func (e *checkpointEdit) effects() []string {
 	} else {
 		lines = append(lines, e.rewindEffects()...)
 	}
+	if l := e.move.Loss(); l != nil {
+		lines = append(lines, "warning: this records a possible loss: "+l.Detail)
+	}
 	if e.offline {
 		return lines
 	}
 	server := e.server
 	if server == nil {
 		return append(lines, "warning: cannot compare the position with the source: "+e.serverErr.Error())
-	}
-	if e.lost != nil {
-		lines = append(lines, "warning: "+e.lost.Detail+", so unread rows may be passed; this records a possible loss")
 	}
 	list("warning: not executed on "+server.Address+", so the relay will halt or skip future rows",
 		gtid.Minus(e.to, server.Executed))
@@ -320,6 +315,19 @@ func (e *checkpointEdit) effects() []string {
 	}
 	list("warning: purged on "+server.Address+effect, gtid.Minus(server.Purged, e.to))
 	return lines
+}
+
+// leftOutBy says which rows a start without a checkpoint leaves out.
+func leftOutBy(start string) string {
+	switch start {
+	case config.StartLatest:
+		return "committed before the next run"
+	case config.StartSnapshot:
+		return "that are deleted before the next run reads them"
+	case config.StartEarliest:
+		return "of purged binlogs"
+	}
+	return "from before source.start"
 }
 
 // likelyMistakes warns of an empty position, and of a single GTID given as if it stood for all before it.

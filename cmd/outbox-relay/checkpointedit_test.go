@@ -131,6 +131,35 @@ func TestADamagedCheckpointWithoutBackupNeedsNoReset(t *testing.T) {
 	s.wantPosition("")
 }
 
+func TestSetWithoutAReadableCheckpointIsAPossibleLoss(t *testing.T) {
+	t.Parallel()
+	for name, prepare := range map[string]func(*site){
+		"none":        func(*site) {},
+		"damaged":     func(s *site) { s.write(filepath.Base(s.checkpoint()), `{"format": "outbox`) },
+		"missing":     func(s *site) { s.write(filepath.Base(s.checkpoint())+".backup", "") },
+		"stdout only": func(s *site) { s.exits(0, "checkpoint", "set", someUUID+":1-7", "--offline", "--sink=stdout") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, rules(nothingListens, nothingListens, "app.o", ""))
+			prepare(s)
+			holds(t, s.exits(0, "checkpoint", "set", someUUID+":1-7", "--offline"), []string{"records a possible loss"})
+			holds(t, s.exits(0, "checkpoint", "show", "--sink=kafka"), []string{"may be missing", "verify --since 1970"})
+		})
+	}
+}
+
+func TestResetWarnsOfWhatEachStartLeavesOut(t *testing.T) {
+	t.Parallel()
+	s := offlineSite(t)
+	for start, rows := range map[string]string{
+		"earliest": "of purged", "snapshot": "that are deleted", "1h": "from before",
+	} {
+		holds(t, s.exits(0, "checkpoint", "reset", "--offline", "--dry-run", "--set=source.start="+start),
+			[]string{"warning: unpublished rows " + rows, "will never be published"})
+	}
+}
+
 func TestADanglingLinkIsNotAFirstStart(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, rules(nothingListens, nothingListens, "app.o", ""))

@@ -98,6 +98,24 @@ func TestARewindRepeatsTheRowsSinceATimeAndSkipsNone(t *testing.T) {
 	}
 }
 
+func TestAMoveToAnotherStoreKeepsPossibleLossesAndAddsNone(t *testing.T) {
+	t.Parallel()
+	for _, flavor := range []sandbox.Flavor{"", sandbox.MySQLNoGTIDs, sandbox.MariaDB11} {
+		t.Run(string(flavor), func(t *testing.T) {
+			t.Parallel()
+			s := newRewindSite(t, flavor.Shared(t))
+			s.insert("a")
+			s.wantRows("a")
+			position, store := s.shownPosition(), "--set=checkpoint.store=mysql"
+			name := fmt.Sprint("--set=name=store-", time.Now().UnixNano()) // the shared server keeps checkpoints
+			s.exits(0, "checkpoint", "set", position, name, "--sink=kafka")
+			moved := s.exits(0, "checkpoint", "set", position, name, store, "--sink=kafka")
+			wantCount(t, moved, "records a possible loss", 0)
+			wantCount(t, s.exits(0, "checkpoint", "show", name, store), "had no earlier checkpoint", 1)
+		})
+	}
+}
+
 // After a reset the same numbers name other transactions, so a smaller position is not an earlier one.
 func TestAMoveBackInAnotherHistoryIsAPossibleLoss(t *testing.T) {
 	t.Parallel()

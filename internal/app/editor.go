@@ -14,7 +14,6 @@ import (
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
 	"outbox-relay/internal/support/async"
-	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay"
 )
 
@@ -156,43 +155,6 @@ func (e *Editor) awaitVisible(ctx context.Context) {
 	if s, ok := e.store.(*kafkastore.Store); ok {
 		_, _ = s.Load(ctx) // the change is durable either way
 	}
-}
-
-// SetByOperator is the Instance of a checkpoint that no relay has saved since an operator set it.
-const SetByOperator = "checkpoint set"
-
-// MovedCheckpoint returns old, which may be nil, at another position. It drops what holds only at the old position:
-// remembered columns, partially published transactions, skips and binlog coordinates. A move past unread
-// transactions is a possible loss. server is the one that ResolvePosition found, or nil.
-func MovedCheckpoint(
-	cfg *config.Config, old *checkpoint.Checkpoint, to *gtid.Set, server *binlog.Server,
-) *checkpoint.Checkpoint {
-	if old == nil {
-		old = &checkpoint.Checkpoint{Tables: namesOf(cfg), GTIDSet: to}
-	}
-	c := &checkpoint.Checkpoint{
-		Name: cfg.Name, GTIDSet: to, Instance: SetByOperator, Time: time.Now(),
-		Tables: old.Tables, SourceUUID: old.SourceUUID, Paused: old.Paused, Marking: old.Marking,
-		Servers:      binlog.ServersAfterMove(old.Servers, server, to),
-		Losses:       old.Losses,
-		KafkaCluster: old.KafkaCluster,
-		Audit:        old.Audit,
-		FencingToken: old.FencingToken + 1, // an instance that was frozen during a save must not undo this
-	}
-	if !old.Polling && !old.GTIDSet.ContainsSet(to) {
-		l := loss.Loss{
-			Reason: loss.Skipped, From: old.Last.CommitTime(),
-			Detail: "checkpoint set moved the position past unread transactions",
-		}
-		if !old.GTIDSet.IsEmpty() && gtid.Minus(old.GTIDSet, to).Equal(old.GTIDSet) {
-			l.Reason, l.Detail = loss.OtherServer, "checkpoint set chose a position that shares nothing with the last one"
-		}
-		c.Losses = c.Losses.Add(l, c.Time)
-	}
-	if old.Snapshot.Reading() { // its remaining rows are in no binlog
-		c.Snapshot = old.Snapshot
-	}
-	return c
 }
 
 // ResolvePosition returns what a typed position means on the first writable server of the source, or else on a

@@ -60,6 +60,22 @@ func (f RunOptions) checkOtherStores(ctx context.Context, cfg *config.Config, ti
 	if !startSkips(cfg) || f.DryRun {
 		return nil
 	}
+	store, c := f.newestElsewhere(ctx, cfg, timeout)
+	if c == nil {
+		return nil
+	}
+	return &checkpoint.Error{
+		Op: "loading checkpoint", Path: absoluteLocation(cfg),
+		Err: ConfigError(fmt.Sprintf("there is none, but this relay has one in %s, and source.start: %s would "+
+			"skip the rows written since", absoluteLocation(store), cfg.Source.Start)),
+		Hint: f.CompleteAdvice(moveAdvice(store, cfg, c)),
+	}
+}
+
+// newestElsewhere returns the newest checkpoint of the other stores and the configuration that leads to it, or nil.
+func (f RunOptions) newestElsewhere(
+	ctx context.Context, cfg *config.Config, timeout time.Duration,
+) (store *config.Config, newest *checkpoint.Checkpoint) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	stores := f.otherStores(cfg)
@@ -69,21 +85,12 @@ func (f RunOptions) checkOtherStores(ctx context.Context, cfg *config.Config, ti
 		wg.Go(func() { found[i], _ = ReadCheckpoint(ctx, store) }) // an error proves nothing
 	}
 	wg.Wait()
-	newest := -1
 	for i, c := range found {
-		if c != nil && (newest < 0 || c.Time.After(found[newest].Time)) {
-			newest = i
+		if c != nil && (newest == nil || c.Time.After(newest.Time)) {
+			store, newest = stores[i], c
 		}
 	}
-	if newest < 0 {
-		return nil
-	}
-	return &checkpoint.Error{
-		Op: "loading checkpoint", Path: absoluteLocation(cfg),
-		Err: ConfigError(fmt.Sprintf("there is none, but this relay has one in %s, and source.start: %s would "+
-			"skip the rows written since", absoluteLocation(stores[newest]), cfg.Source.Start)),
-		Hint: f.CompleteAdvice(moveAdvice(stores[newest], cfg, found[newest])),
-	}
+	return store, newest
 }
 
 // otherStores returns cfg with each other store, and as if run from the directory of the configuration file.

@@ -37,7 +37,7 @@ func TestACheckpointLeftOnAServerIsNotAFirstStart(t *testing.T) {
 		editor, err := OpenEditor(t.Context(), &old, true)
 		must(err)
 		_, _ = editor.Load(t.Context()) // there is none yet
-		must(editor.Save(t.Context(), MovedCheckpoint(&old, nil, new(gtid.Set), nil)))
+		must(editor.Save(t.Context(), (&Move{Config: &old, To: new(gtid.Set)}).Checkpoint()))
 		must(editor.Close())
 		// Kafka makes a transaction visible shortly after it confirms the commit.
 		sandbox.Within(time.Minute, func() bool { _, err = ReadCheckpoint(t.Context(), &old); return err == nil })

@@ -9,7 +9,6 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/support/loss"
 )
 
 // Rewind is a position before the transactions that committed since a time.
@@ -55,33 +54,4 @@ func (r Rewind) From(old *checkpoint.Checkpoint) (*gtid.Set, error) {
 		return r.position, nil // with its own origin
 	}
 	return both, nil
-}
-
-// LostHistory returns the possible loss of a move back from old on a server that has another history, or nil. The move
-// drops what would have shown that to the relay.
-func LostHistory(
-	ctx context.Context, cfg *config.Config, old *checkpoint.Checkpoint, server *binlog.Server,
-) (lost *loss.Loss, err error) {
-	o := binlog.Options{Start: old.GTIDSet, Servers: old.Servers}
-	if id, err := gtid.ParseUUID(old.SourceUUID); err == nil {
-		o.Place = binlog.Place{Server: id, File: old.BinlogFile, Position: old.BinlogPosition}
-	}
-	if old.Last != nil {
-		if last, err := gtid.Parse(old.Last.GTID); err == nil {
-			o.Place.Last, o.Place.Micros = last, old.Last.CommitMicros
-		}
-	}
-	one := *cfg
-	one.Source.Addresses = []string{server.Address}
-	err = onSource(ctx, &one, func(c *binlog.Conn, l binlog.Login) error {
-		s, err := c.Server(l.Address)
-		if err == nil {
-			lost, err = c.LostHistory(ctx, s, o)
-		}
-		return err
-	})
-	if lost != nil {
-		lost.From = old.Last.CommitTime()
-	}
-	return lost, err
 }

@@ -40,9 +40,16 @@ func TestMoveByReplication(t *testing.T) {
 			sandbox.Require(t, green.CatchUp(testContext(t), blue))
 			sandbox.Require(t, green.Exec(testContext(t), "FLUSH LOCAL BINARY LOGS"))
 			sandbox.Require(t, green.PurgeAllBut(testContext(t), 1)) // as if it had started from a backup
-			m.awaitPublished()
 			m.names = []string{"old-db:3306", blue.Addr(), "new-db:3306", green.Addr()}
+			// A replica that lags fails the check. As the page says, the operator lets it catch up and checks again.
+			sandbox.Require(t, green.Exec(testContext(t), "STOP REPLICA SQL_THREAD"))
+			m.awaitPublished()
+			m.prints(1, "outbox-relay check --set source.address="+blue.Addr()+","+green.Addr(), "and check again")
+			m.stopLoad() // on a busy machine it might never catch up
+			sandbox.Require(t, green.Exec(testContext(t), "START REPLICA SQL_THREAD"))
+			sandbox.Require(t, green.CatchUp(testContext(t), blue))
 			m.steps["# Set source.address to both"] = func() {
+				m.startLoad()
 				m.edit(moveAddress, fmt.Sprintf("address: [%q, %q], read_from: primary", blue.Addr(), green.Addr()))
 			}
 			m.steps["# Make the old server read-only"] = func() {
@@ -93,11 +100,6 @@ func TestMoveByDumpAndRestore(t *testing.T) {
 				m.startLoad()
 				m.awaitWrites()
 			}
-			m.steps["# Dismiss the possible loss"] = func() {
-				if store == "file" { // the other checkpoint was not copied
-					m.dismiss()
-				}
-			}
 			m.follow("A new MySQL, by dump and restore", 0)
 			m.account(0, sandbox.SharedKafka(t).Addrs())
 		})
@@ -135,6 +137,7 @@ func TestMoveToANewKafka(t *testing.T) {
 			m.names = []string{"new-kafka:9092", next.Addrs()[0]}
 			m.steps["# Set kafka.brokers to the new"] = func() { m.useBrokers(next.Addrs()[0]) }
 			if o.KafkaStore || o.ExactlyOnce {
+				m.edit(`start: ".*?", `, "") // as check advises after the first start
 				m.follow("A new Kafka cluster", 1)
 			} else {
 				m.follow("A new Kafka cluster", 0)
