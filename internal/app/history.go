@@ -213,7 +213,7 @@ func outboxReaderOn(
 	}
 	o := routes(cfg)
 	o.FoldCase = lowerCase != "0" || cfg.Source.IgnoreTableCase
-	r := &outboxread.Reader{Login: l, RowLimit: int64(cfg.Limits.Row), Encoder: Encoder(cfg)}
+	r := &outboxread.Reader{Login: l, FoldCase: lowerCase != "0", RowLimit: int64(cfg.Limits.Row), Encoder: Encoder(cfg)}
 	if r.Router, err = router.New(o); err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -69,6 +70,7 @@ type Auditor struct {
 	skips     skips
 	goals     []goal // after the state, oldest first
 	tables    []relay.AuditTable
+	foldCase  bool   // as in outboxread.Reader
 	waiting   string // for what
 	repairing int64  // missing rows of the pass that is under way
 	err       error  // of the last pass
@@ -194,7 +196,7 @@ func (a *Auditor) Releases(id gtid.GTID) bool {
 func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 	a.mu.Lock()
 	through := a.state.Through
-	if (a.state.Position == nil || a.state.Switched) && a.state.Cursors[table.String()] == nil {
+	if (a.state.Position == nil || a.state.Switched) && !a.hasCursor(table.String()) {
 		through = time.Time{}
 	}
 	a.mu.Unlock()
@@ -204,4 +206,14 @@ func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 		}
 	}
 	return through
+}
+
+// hasCursor reports whether a table is walked. Retention has the spelling of its rule. The caller holds mu.
+func (a *Auditor) hasCursor(table string) bool {
+	for name := range a.state.Cursors {
+		if name == table || a.foldCase && strings.EqualFold(name, table) {
+			return true
+		}
+	}
+	return false
 }

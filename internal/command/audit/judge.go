@@ -138,7 +138,7 @@ func (j *judgement) readAhead(ctx context.Context) error {
 	defer j.closeTail() // the next pass reads this again
 	j.tail.Unread = func(loss.Loss) {}
 	err := j.tail.ReadThrough(j.executed, func(row *outboxread.Row) error {
-		if id := idOf(row); j.found.suspects[id] {
+		if id := j.idOf(row); j.found.suspects[id] {
 			j.later[id] = true
 		}
 		return nil
@@ -273,7 +273,7 @@ func (j *judgement) repair(ctx context.Context, earlier bool) error {
 // unexcused leaves out the rows that the report lists although they are not missing.
 func (j *judgement) unexcused(visit func(*outboxread.Row) error) func(*outboxread.Row) error {
 	return func(row *outboxread.Row) error {
-		if id := idOf(row); j.skipped[id] || j.later[id] {
+		if id := j.idOf(row); j.skipped[id] || j.later[id] {
 			return nil
 		}
 		return visit(row)

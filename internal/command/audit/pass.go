@@ -82,9 +82,9 @@ func keyed(row *outboxread.Row) *outboxread.Row {
 	return &named
 }
 
-func idOf(row *outboxread.Row) rowID {
+func (p *pass) idOf(row *outboxread.Row) rowID {
 	row = keyed(row)
-	table := router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
+	table := router.TableName(p.rows.TableOf(row))
 	if len(row.ID) == 0 {
 		return rowID{table.String(), positionOf(row)}
 	}
@@ -221,13 +221,13 @@ func (p *pass) chooseRows(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	p.update(func() { p.tables = p.covered })
+	p.update(func() { p.tables, p.foldCase = p.covered, p.rows.FoldCase })
 	return nil
 }
 
 // add passes a row on to the comparison, unless its table may not have been watched when it was written.
 func (p *pass) add(row *outboxread.Row) error {
-	name := binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
+	name := p.rows.TableOf(row)
 	d, known := p.drifts[name]
 	if !known {
 		// If the ids may have begun again, a record with another value may be that of an earlier row.
@@ -247,7 +247,7 @@ func (p *pass) add(row *outboxread.Row) error {
 	var skips int
 	var skipsAreCut bool
 	p.update(func() { skips, skipsAreCut = len(p.skips.positions), !p.skips.overflow.IsZero() })
-	switch id := idOf(row); {
+	switch id := p.idOf(row); {
 	case row.State == outboxread.Failed && p.rows.Binlog == nil:
 		p.failed[id.table] = addFailed(p.failed[id.table], row.Serial)
 	case p.skipped[id], row.State == outboxread.Failed:
@@ -329,7 +329,7 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 	p.tail.Unread = func(l loss.Loss) { p.binlogUnread(l.Detail) }
 	err = p.tail.ReadThrough(p.position, func(row *outboxread.Row) error {
 		if len(skipped) > 0 && skipped[positionOf(row)] {
-			p.skipped[idOf(row)] = true
+			p.skipped[p.idOf(row)] = true
 		}
 		return p.add(row)
 	})

@@ -5,6 +5,7 @@ package outboxread
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"outbox-relay/binlog"
@@ -24,6 +25,7 @@ type Reader struct {
 	Login    binlog.Login // of one server
 	Replica  bool         // it is not the primary
 	Tables   []Table      // that exist now
+	FoldCase bool         // it ignores the case of table names
 	Router   *router.Router
 	Encoder  relay.Encoder // may be nil
 	RowLimit int64
@@ -99,6 +101,16 @@ type Row struct {
 	State        State
 	Mutable      []int  // columns that the relay may have changed since the INSERT
 	StatusColumn string // the name of one of them; empty if there is none
+}
+
+// TableOf returns the name that a row's table has in Tables. A row of the binlog has the spelling of its rule.
+func (r *Reader) TableOf(row *Row) binlog.TableName {
+	for i := 0; r.FoldCase && row.FromBinlog && i < len(r.Tables); i++ {
+		if t := r.Tables[i].Name; strings.EqualFold(t.Name, row.Table.Name) && strings.EqualFold(t.Schema, row.Table.Schema) {
+			return t
+		}
+	}
+	return binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 }
 
 // Route fills rec as [router.Router.Route] does, taking micros for the commit time.

@@ -108,7 +108,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			return err
 		}
 		if row.Table != of {
-			of, number = row.Table, r.tableOf(binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name})
+			of, number = row.Table, r.tableOf(r.Rows.TableOf(row))
 		}
 		e := &d.entry
 		r.rows++

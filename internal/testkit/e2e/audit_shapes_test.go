@@ -216,6 +216,24 @@ func TestAuditAcceptsAnUpdateInATableWithoutAnIDColumn(t *testing.T) {
 	commandSays(t, s.relay, 0, "plain_1 id 2,5 not in Kafka", "status")
 }
 
+func TestAuditOfARuleInAnotherCaseThanTheServers(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{FoldNames: true})
+	for name, polls := range map[string]bool{"binlog": false, "poll": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			rule := "  - {table: <database>.Events, topic: " + sandbox.SharedKafka(t).NewTopic(t, 1, nil) +
+				", after_publish: {action: mark, retention: 1s}}\n"
+			s := newAuditSite(t, e2e.SiteOptions{MySQL: m, Rules: rule}, polls)
+			s.exec("CREATE TABLE Events LIKE orders_outbox; GRANT SELECT, UPDATE, DELETE ON Events TO <user>")
+			s.run()
+			s.exec(strings.Replace(e2e.InsertStatement(goodRow("k")), "orders_outbox", "Events", 1))
+			s.expectVerified(1)
+			s.await("SELECT COUNT(*) FROM Events", "0")
+		})
+	}
+}
+
 func TestAuditKeepsRowsOfThePreviousRules(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ rule, key string }{
