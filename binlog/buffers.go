@@ -7,7 +7,7 @@ type buffers struct {
 	size     int // of the connection's read buffer
 	event    raw // the event being handled
 	mem      memory
-	spool    spool
+	spool    spoolSpace
 	inflate  *inflater
 	scratch  []byte
 	rowsHead [rowsHeadSize]byte // of a large row event

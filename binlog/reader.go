@@ -202,9 +202,10 @@ func newReader(o Options) (*Reader, error) {
 		retry: newRetryState(&o),
 		gtids: gtidState{seen: o.Start.Clone(), place: o.Place},
 		xa:    xaState{branches: map[event.XABranch]*branch{}},
-		buf:   buffers{mem: memory{limit: o.Memory}, spool: spool{dir: o.SpoolDir, limit: o.SpoolLimit}, size: bufferSize},
+		buf:   buffers{mem: memory{limit: o.Memory}, size: bufferSize},
 	}
-	r.health.r, r.flavor, r.buf.spool.reserve = r, mysqlFlavor{r}, o.ReserveSpool
+	r.health.r, r.flavor = r, mysqlFlavor{r}
+	r.buf.spool = spoolSpace{dir: o.SpoolDir, limit: o.SpoolLimit, reserve: o.ReserveSpool}
 	if o.Start.Kind() == gtid.KindMySQL { // it may have changed over from file offsets
 		r.gtids.seen = partOf(o.Start, gtid.KindMySQL)
 	}

@@ -141,7 +141,7 @@ func TestDamagedCompressedDataIsCorrupt(t *testing.T) {
 func TestRollbackCutsPagesAndSpool(t *testing.T) {
 	t.Parallel()
 	random, table := rand.New(rand.NewPCG(1, 1)), &event.Table{}
-	l := &rowLog{mem: &memory{limit: 4 * pageSize}, spool: &spool{dir: t.TempDir(), limit: 1 << 30}}
+	l := &rowLog{mem: &memory{limit: 4 * pageSize}, spool: &spoolSpace{dir: t.TempDir(), limit: 1 << 30}}
 	for range 30 {
 		var want [][]byte
 		for step := range 40 {

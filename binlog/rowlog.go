@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/support/spool"
 )
 
 // A rowLog holds the row events of one open transaction, in order. They stay in memory up to a limit that all open
@@ -20,7 +20,7 @@ import (
 // that image's size, u64.
 type rowLog struct {
 	mem     *memory
-	spool   *spool
+	spool   *spoolSpace
 	tables  []*event.Table // by table index
 	full    [][]byte       // full pages in memory; no entry spans two pages
 	buf     []byte         // the page being filled
@@ -86,8 +86,8 @@ func (m *memory) put(b []byte) {
 	}
 }
 
-// spool is the disk space that open transactions share.
-type spool struct {
+// spoolSpace is the disk space that open transactions share.
+type spoolSpace struct {
 	dir   string
 	limit int64
 	used  int64
@@ -96,7 +96,7 @@ type spool struct {
 }
 
 // free subtracts n bytes from those in use.
-func (s *spool) free(n int64) {
+func (s *spoolSpace) free(n int64) {
 	if s.used -= n; s.reserve != nil {
 		s.reserve(s.used)
 	}
@@ -261,13 +261,9 @@ func (l *rowLog) flush() error {
 		return errSpoolTaken
 	}
 	if l.file == nil {
-		f, err := os.CreateTemp(l.spool.dir, ".outbox-relay-spool-*")
+		f, err := spool.CreateUnlinked(l.spool.dir)
 		if err != nil {
 			return fmt.Errorf("spooling a large transaction: %w", err)
-		}
-		if err := os.Remove(f.Name()); err != nil {
-			f.Close()
-			return fmt.Errorf("spooling a large transaction into %s: %w", filepath.Dir(f.Name()), err)
 		}
 		l.file = f
 	}

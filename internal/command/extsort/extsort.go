@@ -14,6 +14,8 @@ import (
 	"math/bits"
 	"os"
 	"slices"
+
+	"outbox-relay/internal/support/spool"
 )
 
 const (
@@ -136,10 +138,7 @@ func (s *Sorter) spill(ctx context.Context) error {
 
 func (s *Sorter) writeRun(ctx context.Context, each func(context.Context, Visit) error) (err error) {
 	if s.file == nil {
-		if s.file, err = os.CreateTemp(s.dir, "outbox-relay-sort-"); err != nil {
-			return err
-		}
-		if err := os.Remove(s.file.Name()); err != nil {
+		if s.file, err = spool.CreateUnlinked(s.dir); err != nil {
 			return err
 		}
 	}

@@ -95,7 +95,7 @@ func (s *Spool) allocate() (offset int64, err error) {
 	case !s.budget.resize((s.blocks + 1) * s.blockSize):
 		return 0, ErrFull
 	case s.file == nil:
-		if s.file, err = createUnlinked(s.dir); err != nil {
+		if s.file, err = CreateUnlinked(s.dir); err != nil {
 			s.Close()
 			return 0, err
 		}
@@ -104,7 +104,8 @@ func (s *Spool) allocate() (offset int64, err error) {
 	return (s.blocks - 1) * s.blockSize, nil
 }
 
-func createUnlinked(dir string) (*os.File, error) {
+// CreateUnlinked returns a temporary file in dir that has no name, so that a crash leaves nothing behind.
+func CreateUnlinked(dir string) (*os.File, error) {
 	f, err := os.CreateTemp(dir, ".outbox-relay-spool-*")
 	if err != nil {
 		return nil, err

@@ -28,7 +28,7 @@ type rule struct {
 var rules = []rule{
 	{name: "binlog", imports: []string{
 		"binlog/*", "internal/mysql/ddl", "internal/mysql/dml", "internal/mysql/sqltoken", "internal/mysql/mysqlsession",
-		"internal/mysql/servercheck", "internal/mysql/binlogfile",
+		"internal/mysql/servercheck", "internal/mysql/binlogfile", "internal/support/spool",
 	}},
 	{name: "binlog/gtid", pure: true},
 	{name: "binlog/*", imports: []string{"binlog/*", "internal/mysql/dml"}, pure: true},
@@ -120,7 +120,7 @@ var rules = []rule{
 	}},
 	{name: "internal/support/systemd", imports: []string{"relay"}},
 	{name: "internal/mysql/jsonpath", imports: []string{"binlog/*"}, pure: true},
-	{name: "internal/command/extsort"},
+	{name: "internal/command/extsort", imports: []string{"internal/support/spool"}},
 	{name: "internal/support/textfile"},
 	{name: "internal/support/timearg", pure: true},
 	{name: "internal/kafka/conn"},
