@@ -3,6 +3,8 @@ package verify
 import (
 	"cmp"
 	"slices"
+
+	"outbox-relay/internal/support/loss"
 )
 
 // settleAbsent classifies a row of which there is no trace.
@@ -39,9 +41,14 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	case j.noProgress != "":
 		return Unknown, "it is not in Kafka, and " + j.noProgress
 	}
+	concerns := j.concerns(e)
+	// Without a start, a loss would have a repair repeat all that has ever expired.
+	bounded := func(l loss.Loss) bool { return !l.From.IsZero() && concerns(l) }
 	switch status, detail := j.retentionLoss(e, t); {
-	case status == Expired && slices.ContainsFunc(j.losses, j.concerns(e)):
-		return Unknown, detail + `, and part of a possible loss; "outbox-relay replay" publishes it again`
+	case status != Missing && !t.Compacted && !e.has(poison) && slices.ContainsFunc(j.losses, bounded):
+		return Missing, "it is part of a possible loss; Kafka has deleted old records, so it may also have expired"
+	case status != Missing && slices.ContainsFunc(j.losses, concerns):
+		return Unknown, detail + `; it is part of a possible loss, and "outbox-relay replay --where" publishes it`
 	case status == Expired && e.has(poison) && j.request.Partition != "":
 		return Skipped, e.detail
 	case status == Expired && e.has(unmarked) && j.request.Partition != "":

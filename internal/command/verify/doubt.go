@@ -20,6 +20,9 @@ func (r *run) setLandmarks() {
 		if since := r.tableRange().Since; !since.IsZero() {
 			t.lastBefore[since.UnixMilli()] = 0
 		}
+		for _, l := range r.losses {
+			t.lastBefore[l.From.Add(-lookBack).UnixMilli()] = 0
+		}
 		for _, topic := range r.topics.list {
 			if topic.Retention > 0 {
 				t.lastBefore[r.began.Add(-topic.Retention).UnixMilli()] = 0
@@ -78,7 +81,10 @@ func (r *run) concerns(e *entry) func(loss.Loss) bool {
 		if e.has(assumedZone) {
 			slack += zoneSpan
 		}
-		return namesTable(l, r.tables.list[e.table].parsed) &&
-			(e.millis == 0 || !at.Before(l.From.Add(-slack)) && !l.EndedBefore(at.Add(-slack)))
+		during := !at.Before(l.From.Add(-slack)) && !l.EndedBefore(at.Add(-slack))
+		if e.millis == 0 {
+			during = !r.writtenBefore(e, l.From.Add(-lookBack))
+		}
+		return during && namesTable(l, r.tables.list[e.table].parsed)
 	}
 }

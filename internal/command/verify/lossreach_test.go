@@ -54,3 +54,32 @@ func TestAnIgnoredStatementWriteIsNotProved(t *testing.T) {
 	s.verify(0, "1 delivered", "--until", before)
 	s.prints(6, "deleted rows are checked only in part", "verify")
 }
+
+// A topic that is older than its retention has deleted records, and an outage may outlast that retention.
+func TestRetentionDoesNotKeepALostRowFromItsRepair(t *testing.T) {
+	t.Parallel()
+	for _, dated := range []bool{false, true} {
+		s := newSystem(t, setup{rule: idRule, topicConfigs: map[string]string{"retention.ms": "86400000"}})
+		s.relay()
+		for id := 1; id <= 4; id++ {
+			s.insertUnlogged(id, "a")
+		}
+		s.unlogged("UPDATE outbox SET created_at = NOW() - INTERVAL ELT(id, 200, 100, 50, 0) HOUR")
+		s.publishedAt(1, time.Now().Add(-200*time.Hour))
+		s.publishedAt(2, time.Now().Add(-100*time.Hour))
+		s.publishedAt(4, time.Now())
+		want, contents := "1 delivered, 1:expired, 2:expired, 3:missing", "a=4 a=3"
+		if dated {
+			s.deleteRecordsBefore(2)
+		} else {
+			s.unlogged("ALTER TABLE outbox DROP created_at")
+			s.deleteRecordsBefore(1)
+			want, contents = "2 delivered, 1:expired, 3:missing", "a=2 a=4 a=3"
+		}
+		s.editCheckpoint(func(c *checkpoint.Checkpoint) {
+			c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Purged, From: time.Now().Add(-51 * time.Hour)}, time.Now())
+		})
+		s.verify(0, want, "--where", "TRUE", "--repair", "--yes")
+		s.equal("records", s.contents(s.topic), contents)
+	}
+}
