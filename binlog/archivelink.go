@@ -22,6 +22,7 @@ import (
 // fileScan is what the GTID events of a file show.
 type fileScan struct {
 	gtids gtid.Set       // for MariaDB, with all lower numbers
+	open  gtid.GTID      // the transaction that the last event leaves unfinished, or zero
 	end   binlogfile.End // zero unless the scan has reached it
 	// kept is the first transaction that the server still had, if MySQL 8.0 or later gave it a commit time.
 	kept    Place
@@ -38,7 +39,9 @@ func (a *archive) scan(ctx context.Context, f *archivedFile, onlyFirst bool) (*f
 		for ev := new(raw); (!onlyFirst || result.gtids.IsEmpty()) && pk.next(ev) == nil && ev.skip() == nil; {
 			a.noteEvent(result, ev)
 		}
-		result.end = r.End
+		if result.end = r.End; !onlyFirst { // MariaDB leaves one in the file when it crashes, and uses its GTID again
+			result.gtids.Remove(result.open)
+		}
 		return stream.err
 	})
 	if binlogfile.Inaccessible(err) {
@@ -62,10 +65,14 @@ func (a *archive) noteEvent(scan *fileScan, ev *raw) {
 		if head, err = event.ParseGTID(ev.Type, ev.Body, nil); err == nil {
 			scan.gtids.Add(head.GTID)
 		}
+	case event.TypeXID, event.TypeXAPrepare, event.TypeTransactionPayload, event.TypeQuery, event.TypeQueryCompressed,
+		event.TypeIncident:
+		scan.open = gtid.GTID{}
+		return
 	default:
 		return
 	}
-	if err != nil || !a.server.Executed.Contains(head.GTID) {
+	if scan.open = head.GTID; err != nil || !a.server.Executed.Contains(head.GTID) {
 		return
 	}
 	scan.precise = head.OriginalCommit != 0
