@@ -9,6 +9,7 @@ import (
 	"hash/crc32"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -395,6 +396,50 @@ func (h *purgedHistory) reportsAnIncidentAtTheEnd(t *testing.T) {
 	if f.stop(); len(losses) != 1 || !strings.Contains(losses[0], "incident") {
 		t.Errorf("the possible losses are %q", losses)
 	}
+}
+
+// An operator whose disk is full moves the files away, and the server still lists them.
+func TestBinlogsThatWereMovedAwayLeadToAdviceThatWorks(t *testing.T) {
+	t.Parallel()
+	for _, flavor := range []sandbox.Flavor{"", sandbox.MySQLNoGTIDs, sandbox.MariaDB11} {
+		t.Run(string(flavor), func(t *testing.T) {
+			t.Parallel()
+			m, dir := sandbox.RunMySQL(t, flavor.Options()), t.TempDir()
+			createApp(t, m)
+			f := followFrom(t, m, "latest")
+			insertKeys(t, m, "a")
+			paths, err := m.Archive(t.Context(), dir)
+			sandbox.Require(t, err)
+			insertKeys(t, m, "b")
+			for _, path := range paths {
+				sandbox.Require(t, os.Remove(filepath.Join(m.DataDir(), filepath.Base(path)[:len("binlog.000001")])))
+			}
+			f.options.Login.BinlogDir, f.options.SkipGap = dir, true
+			halt := f.start(m).awaitHalt(binlog.ReasonPurged, "cannot open them")
+			advice := regexp.MustCompile(`PURGE BINARY LOGS TO '.*'`).FindString(halt.Hint)
+			f.await("the rows", func(binlog.Status) bool { // a server keeps a file that it has just used
+				return m.Exec(t.Context(), advice) == nil && slices.Equal(f.keys, []string{"a", "b"})
+			})
+		})
+	}
+}
+
+// MariaDB leaves a half-written transaction in the file. The next file uses its GTID again.
+func TestAnArchivedFileThatACrashHasTornIsRead(t *testing.T) {
+	t.Parallel()
+	m, dir := sandbox.RunMySQL(t, sandbox.MariaDB10.Options()), t.TempDir()
+	createApp(t, m)
+	f := followFrom(t, m, "latest")
+	insertKeys(t, m, "a", "torn")
+	path, size := activeBinlog(t, m)
+	crashAndCut(t, m, path, size-5)
+	insertKeys(t, m, "b")
+	_, err := m.Archive(t.Context(), dir)
+	sandbox.Require(t, err)
+	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
+	insertKeys(t, m, "c")
+	f.options.Login.BinlogDir = dir
+	f.start(m).awaitKeysOrFail("a", "b", "c")
 }
 
 // A reset keeps the UUID and starts the GTIDs again. A position that was set has no commit time to compare.

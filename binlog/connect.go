@@ -93,8 +93,8 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 		err = r.startDump(ctx, c, s)
 	}
 	if err != nil {
-		c.Close()
-		return err
+		defer c.Close()
+		return c.explainRemoved(ctx, err)
 	}
 	r.dump.conn, r.retry.everConnected, r.dump.streaming, r.dump.idle = c, true, false, Place{}
 	// A dump that may yet be refused or fail verification must not report CaughtUp before the server has responded.

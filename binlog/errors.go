@@ -110,6 +110,7 @@ const (
 )
 
 const (
+	codeNoFile      = 29   // EE_FILENOTFOUND
 	codeSourceFatal = 1236 // ER_SOURCE_FATAL_ERROR_READING_BINLOG; only the text identifies the cause
 	codeSameID      = 4052 // MariaDB's ER_SLAVE_SAME_ID
 	codeNoPrivilege = 1227 // ER_SPECIFIC_ACCESS_DENIED_ERROR

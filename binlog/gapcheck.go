@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -135,6 +136,28 @@ func (c *Conn) binlogs(ctx context.Context) ([]binlogFile, error) {
 		files = append(files, binlogFile{row[0], size})
 	}
 	return files, nil
+}
+
+// explainRemoved replaces the error of a server that cannot read a binlog with a halt, if its oldest files were removed
+// without PURGE. Only the operator knows that they are gone for good, so nothing can be skipped until they are purged.
+func (c *Conn) explainRemoved(ctx context.Context, err error) error {
+	if sent, ok := errors.AsType[*serverError](err); (!ok || sent.Code != codeSourceFatal) && !hasCode(err, codeNoFile) {
+		return err
+	}
+	if e, ok := errors.AsType[*SourceError](err); ok && e.Reason != ReasonPurged && e.Reason != ReasonServerRefused {
+		return err
+	}
+	files, _ := c.binlogs(ctx)
+	kept := slices.IndexFunc(files, func(f binlogFile) bool { return f.size > 0 })
+	if kept <= 0 {
+		return err
+	}
+	return &SourceError{
+		Reason: ReasonPurged, Retry: true,
+		Detail: fmt.Sprintf("the server at %s lists binlogs before %s, but cannot open them", c.login.At(), files[kept].name),
+		Hint: "put them back; if they were deleted, or copied to source.binlog_dir, run PURGE BINARY LOGS TO " +
+			quoted(files[kept].name) + " there, and the relay continues or says what it lacks",
+	}
 }
 
 // fileAfter returns the binlog that follows a file, or "". If the files cannot be listed, for example without
