@@ -308,7 +308,28 @@ func (p *pass) awaitExecuted(ctx context.Context) error {
 	}
 	p.setWaiting("the relay to publish the rows")
 	defer p.setWaiting("")
-	return await(ctx, func() bool { return p.relay.Done(unaudited, p.began) })
+	var lost error
+	asked := time.Now()
+	err := await(ctx, func() bool {
+		if unaudited != nil && time.Since(asked) > maxRetry {
+			lost, asked = p.checkServerHas(ctx, unaudited), time.Now()
+		}
+		return lost != nil || p.relay.Done(unaudited, p.began)
+	})
+	return cmp.Or(err, lost)
+}
+
+// checkServerHas returns an error if the source is known to lack some transactions. After a failover that has lost
+// them, the relay would never be done with them.
+func (p *pass) checkServerHas(ctx context.Context, transactions *gtid.Set) error {
+	rows, err := p.o.OpenRows(ctx)
+	if err != nil {
+		return nil
+	}
+	if executed, err := rows.Executed(ctx); err != nil || executed.ContainsSet(transactions) {
+		return nil
+	}
+	return fmt.Errorf("the server at %s lacks transactions that the audit has seen", rows.Login.At())
 }
 
 // readBinlog adds the INSERTs since the previous pass. ctx must outlive this one.
