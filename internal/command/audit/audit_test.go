@@ -32,7 +32,7 @@ func TestGapsAreTheIDsWithoutARow(t *testing.T) {
 	}
 }
 
-func TestGoalsAreBoundedAndEndWithTheirRules(t *testing.T) {
+func TestGoalsAreBoundedAndEndWithTheirTables(t *testing.T) {
 	t.Parallel()
 	start, rules := time.Now().Add(-time.Hour), map[string]Fingerprint{"a.b": {Route: "r", Content: "c", Matches: all}}
 	a := New(&Options{Rules: rules}, nil, relay.AuditHooks{Save: func() {}})
@@ -50,9 +50,9 @@ func TestGoalsAreBoundedAndEndWithTheirRules(t *testing.T) {
 			t.Errorf("goal %d is %v after the previous one", i+1, stretch)
 		}
 	}
-	other := &Options{Rules: map[string]Fingerprint{"a.b": {Route: "r", Content: "other", Matches: all}}}
+	other := &Options{Rules: map[string]Fingerprint{"a.c": rules["a.b"]}}
 	if len(New(other, stored, a.relay).goals)+len(New(a.o, SwitchMode(stored, nil), a.relay).goals) > 0 {
-		t.Error("goals outlast a change of the rules or the mode")
+		t.Error("goals outlast a change of the tables or the mode")
 	}
 }
 
@@ -60,11 +60,11 @@ func TestABacklogIsAuditedInStepsThatARestartKeeps(t *testing.T) {
 	t.Parallel()
 	start := time.Now().Add(-time.Hour).Round(0)
 	minute := func(n int) time.Time { return start.Add(time.Duration(n) * time.Minute) }
-	a := New(&Options{Rules: map[string]Fingerprint{}}, nil, relay.AuditHooks{
+	a := New(&Options{Rules: map[string]Fingerprint{"a.b": {"r", "new", all}}}, nil, relay.AuditHooks{
 		Save: func() {}, Losses: func() loss.List { return nil },
 		Done: func(_ *gtid.Set, at time.Time) bool { return at.Before(minute(10)) }, // the relay is behind too
 	})
-	a.state.Through = start
+	a.state.Through, a.state.Rules = start, map[string]Fingerprint{"a.b": {"r", "old", all}}
 	for n := 1; n <= 5; n++ {
 		a.addGoal(&pass{began: minute(n), through: minute(n)})
 	}
@@ -80,6 +80,9 @@ func TestABacklogIsAuditedInStepsThatARestartKeeps(t *testing.T) {
 		}
 		if p.commit(new(outcome)); !a.Status().Through.Equal(minute(step.minute)) {
 			t.Fatalf("after minute %d the audit says %+v", step.minute, a.Status())
+		}
+		if a.state.Rules["a.b"].Content != "" {
+			t.Fatalf("after minute %d, the rows are taken to have the new rules", step.minute)
 		}
 	}
 }

@@ -384,8 +384,10 @@ func (p *pass) findLateRows(ctx context.Context) error {
 // commit records the outcome, and moves the progress past the rows.
 func (p *pass) commit(found *outcome) {
 	s, now := p.last, time.Now()
-	s.Through, s.Position, s.Columns, s.Rules = p.through, p.position, p.columns, p.o.Rules
-	s.Switched = false
+	s.Through, s.Position, s.Columns, s.Switched = p.through, p.position, p.columns, false
+	if !p.behind || p.began.After(p.created) { // rows after an earlier goal may have been published under other rules
+		s.Rules = p.o.Rules
+	}
 	s.Cursors = map[string]*cursor{}
 	room, failedRoom := maxHoles, uint64(maxFailed)
 	for _, w := range p.walks {

@@ -3,7 +3,6 @@ package audit
 import (
 	"encoding/json"
 	"maps"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -130,8 +129,8 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 		k.overflow = now
 	}
 	in.Rules = commonRules(in.Rules, rules)
-	// A pass takes the rows after its goal to be published under today's rules.
-	changed := !reflect.DeepEqual(in.Rules, rules)
+	// A pass takes the tables of today's rules to be watched from its goal on.
+	changed := !slices.Equal(slices.Sorted(maps.Keys(in.Rules)), slices.Sorted(maps.Keys(rules)))
 	in.Goals = slices.DeleteFunc(in.Goals, func(g goal) bool { return changed || g.At.After(now) })
 	return in.state, k
 }
