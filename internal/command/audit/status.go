@@ -21,10 +21,11 @@ const (
 
 // Status implements relay.Auditor.
 func (a *Auditor) Status() relay.AuditStatus {
-	open, holding, now := len(a.findings()) > 0, len(a.holds()) > 0, time.Now()
 	a.mu.Lock()
 	s, tables, waiting, err, repairing := a.state, a.tables, a.waiting, a.err, a.repairing
 	a.mu.Unlock()
+	// A pass records and settles its losses before it changes the state, so they must be read after it.
+	open, holding, now := len(a.findings()) > 0, len(a.holds()) > 0, time.Now()
 
 	unknown, lag := s.Unknown.current(now), max(now.Sub(cmp.Or(s.Through, a.created)), 0)
 	st := relay.AuditStatus{
