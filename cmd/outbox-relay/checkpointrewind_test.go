@@ -70,7 +70,7 @@ func (s *rewindSite) shownPosition() string {
 // nextSecond waits for a whole second, which is all that some servers log.
 func nextSecond() time.Time {
 	next := time.Now().Truncate(time.Second).Add(time.Second)
-	time.Sleep(time.Until(next))
+	time.Sleep(time.Until(next) + 20*time.Millisecond) // a server may read a coarse clock
 	return next
 }
 

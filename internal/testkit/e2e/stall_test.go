@@ -80,11 +80,7 @@ func (s markSite) deleteKind(kind string) {
 	sandbox.Require(s.t, err)
 	defer admin.Close()
 	sandbox.Require(s.t, admin.DeleteTopic(s.Name+"."+kind))
-	sandbox.Eventually(s.t, "the topic is gone", func() bool {
-		topics, err := admin.ListTopics()
-		_, found := topics[s.Name+"."+kind]
-		return err == nil && !found
-	})
+	sandbox.Require(s.t, sandbox.SharedKafka(s.t).Settle(testContext(s.t)))
 }
 
 // addLarge inserts rows of 20 kB, of three keys, in one transaction.
@@ -367,7 +363,7 @@ func TestPollingLeavesTheRowsOfAStalledTopicPending(t *testing.T) {
 	sandbox.Require(t, s.KillSessions(testContext(t)))
 	s.add("order", "b")
 	s.await("SELECT COUNT(*) FROM orders_outbox WHERE status = 'PUBLISHED'", "4002")
-	s.expect("SELECT COUNT(*) FROM orders_outbox WHERE status = 'PENDING'", "6000")
+	s.await("SELECT COUNT(*) FROM orders_outbox WHERE status = 'PENDING'", "6000")
 	s.createKind("late", 2)
 	s.awaitAllPublished()
 	s.judgeKinds(relaytest.Options{Restarts: 1, LateRequests: true}, "order", "late")
