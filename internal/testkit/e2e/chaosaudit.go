@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -10,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
@@ -20,7 +23,7 @@ type ChaosAudit struct {
 	// Rows were committed. Of those in the extra table, Late ones had their transactions open for a minute, and
 	// Compacted ones have no record any more.
 	Rows, Late, Ignored, DeadLetters, Compacted int64
-	Reloads                                     int
+	Reloads, Purges                             int
 	Status                                      relay.AuditStatus // after the last row
 	Alarms                                      []string
 	// Untried is set if a long run had no reload, or none of one kind of those rows.
@@ -52,7 +55,7 @@ func (a *ChaosAudit) rows() [][2]string {
 		{"audit", fmt.Sprintf("%s; %d checks of %d rows", a.Status.Summary, a.Status.Checked, a.Rows)},
 		{"  false alarms", fmt.Sprint(len(a.Alarms))},
 		{"  late, ignored, dead, compacted", fmt.Sprintf("%d, %d, %d, %d", a.Late, a.Ignored, a.DeadLetters, a.Compacted)},
-		{"  rule reloads", fmt.Sprint(a.Reloads)},
+		{"  rule reloads, purges", fmt.Sprintf("%d, %d", a.Reloads, a.Purges)},
 		{"  hidden row named after", fmt.Sprintf("%.1f s", a.Canary.Seconds())},
 	}
 }
@@ -64,6 +67,7 @@ type chaosAuditor struct {
 	compacted, dead string // topics
 	stop            chan struct{}
 	writers         sync.WaitGroup
+	earlier         []*checkpoint.Checkpoint // that firstNeeded has seen
 	result          ChaosAudit
 }
 
@@ -176,6 +180,27 @@ func rulesReloaded(ctx context.Context, r *chaosRun, random *rand.Rand) error {
 	}
 	r.audit.result.Reloads++
 	return nil
+}
+
+// firstNeeded returns a binlog file before which the relay needs none, or "". The audit trails the checkpoint, so with
+// it this is the file of an earlier checkpoint that it has passed.
+func (a *chaosAuditor) firstNeeded(c *checkpoint.Checkpoint) (file string) {
+	if a == nil {
+		return c.BinlogFile
+	}
+	var audit struct {
+		Position *gtid.Set `json:"position"`
+	}
+	if json.Unmarshal(c.Audit, &audit) != nil || audit.Position == nil {
+		return ""
+	}
+	for a.earlier = append(a.earlier, c); len(a.earlier) > 0 && audit.Position.ContainsSet(a.earlier[0].GTIDSet); {
+		file, a.earlier = a.earlier[0].BinlogFile, a.earlier[1:]
+	}
+	if file != "" {
+		a.result.Purges++
+	}
+	return file
 }
 
 // reloads returns how often the relay may have repeated records because its rules were reloaded.

@@ -331,9 +331,11 @@ func rotate(ctx context.Context, r *chaosRun, random *rand.Rand) error {
 			return err
 		}
 	}
-	if c, err := r.crew.at(0, false).Checkpoint(); err == nil && !r.o.ExactlyOnce && c.BinlogFile != "" {
-		_, err := r.site.DB.ExecContext(ctx, "PURGE BINARY LOGS TO '"+c.BinlogFile+"'")
-		return err
+	if c, err := r.crew.at(0, false).Checkpoint(); err == nil && !r.o.ExactlyOnce {
+		if file := r.audit.firstNeeded(c); file != "" {
+			_, err := r.site.DB.ExecContext(ctx, "PURGE BINARY LOGS TO '"+file+"'")
+			return err
+		}
 	}
 	return nil
 }
