@@ -400,7 +400,8 @@ func TestInspectNamesWhatIsWrong(t *testing.T) {
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.InitProducerID}, Err: kerr.ClusterAuthorizationFailed, Count: -1})
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Resource: "good", Err: kerr.TopicAuthorizationFailed, Count: -1})
 	closed := sandbox.ReserveAddr(t)
-	in, err := kafka.Inspect(t.Context(), kafka.Options{Brokers: append([]string{closed}, brokers...)}, []string{"hidden", "good", "none"})
+	in, err := kafka.Inspect(t.Context(), kafka.Options{Brokers: append([]string{closed}, brokers...)},
+		[]string{"hidden", "good", "none"})
 	if err != nil {
 		t.Fatal(err)
 	}
