@@ -74,7 +74,8 @@ type holding struct {
 	report     atomic.Pointer[hold.Report]
 	full       atomic.Pointer[error] // why the pump waits for the spool; nil if it does not
 	waiting    atomic.Bool           // the pump waits for the spool or the sink
-	halted     atomic.Bool           // a record in the sink or a released one is poison
+	poisoned   atomic.Bool           // a record in the sink or a released one is poison
+	halted     atomic.Bool           // nothing more is released
 	wake       chan struct{}
 	wakeFramer chan struct{}
 	unflushed  bool // tend has released records since it last flushed the sink
@@ -104,9 +105,6 @@ func (s *session) openHolding() {
 	h.report.Store(h.holder.Report())
 	s.holding, s.pump.sink, s.tasks = h, h, append(s.tasks, h.tend)
 	s.amendStats = slices.Insert(s.amendStats, 0, h.amend)
-	if s.o.Purged != nil {
-		s.tasks = append(s.tasks, s.watchPurge)
-	}
 	if o.Encoder != nil && s.encoder != nil {
 		s.encoder.holding, s.tasks = h, append(s.tasks, h.frame)
 	}
@@ -358,12 +356,26 @@ func (h *holding) release(next *hold.Next, bad *Poison) bool {
 				h.s.acked([]uint64{r.Seq})
 				return nil
 			} else if rec == nil {
+				h.halted.Store(true)
 				h.s.poisoned(rejected)
 				return errLaneHalted
 			}
 		}
 	})
 	return err == nil
+}
+
+// trim is hold.Holder.Trim. The caller must acknowledge the records.
+func (h *holding) trim() ([]uint64, error) {
+	h.turn.Lock()
+	defer h.turn.Unlock()
+	seqs, err := h.holder.Trim()
+	if err != nil {
+		h.halted.Store(true)
+		return nil, &restart{cause: err}
+	}
+	h.report.Store(h.holder.Report())
+	return seqs, nil
 }
 
 // acked returns the sequence numbers that belong to the tracker. h may be nil.
@@ -390,7 +402,7 @@ func (h *holding) drain(ctx context.Context, patient bool) error {
 		switch {
 		case err != nil && !waiting:
 			return err
-		case err == nil && (!holds || h.halted.Load()):
+		case err == nil && (!holds || h.poisoned.Load()):
 			return nil
 		case !patient && h.report.Load().Stalled() && (h.othersDone() || time.Since(began) > h.s.o.DrainTimeout):
 			return errOnlyStalled

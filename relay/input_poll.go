@@ -56,6 +56,29 @@ func (p *pollInput) avoidStalled() {
 	}
 }
 
+// maxHeldClaims is about how many claimed rows wait for stalled topics. Each takes memory, and its lease is renewed.
+const maxHeldClaims = 10_000
+
+// forgetHeld leaves the waiting rows to their tables once there are too many. A new scan finds them in order.
+func (p *pollInput) forgetHeld() error {
+	if p.holding == nil || p.holding.report.Load().Spooled <= maxHeldClaims {
+		return nil
+	}
+	seqs, err := p.holding.trim()
+	if len(seqs) == 0 {
+		return err
+	}
+	claims := make([]*poll.Claim, len(seqs))
+	for i, seq := range seqs {
+		claims[i], _ = p.take(hold.ID(seq))
+	}
+	p.Forget(claims...)
+	p.progress.advanced(p.tracker.Acked(p.holding.acked(seqs)))
+	p.avoiding = p.holding.report.Load()
+	p.Avoid(p.avoiding.Holds)
+	return nil
+}
+
 // moved follows a row that has begun to wait for a stalled topic.
 func (p *pollInput) moved(from, to uint64) {
 	p.mu.Lock()
@@ -89,6 +112,9 @@ func (p *pollInput) run(c contexts) (err error) {
 // last caught up.
 func (p *pollInput) nextBatch(read, enqueue context.Context) error {
 	if err := p.waitRoom(read); err != nil {
+		return err
+	}
+	if err := p.forgetHeld(); err != nil {
 		return err
 	}
 	p.avoidStalled()

@@ -137,9 +137,14 @@ func (s *session) purgeNear(lag time.Duration) string {
 	return ""
 }
 
-// errOnlyCopy means that a new session could not read the waiting rows again.
-var errOnlyCopy = errors.New("the source has purged the binlog of rows that wait for stalled topics, so a restart, " +
-	"reload or skip would lose them; first let those topics take them, even if you delete a topic afterwards")
+// These mean that a new session could not read the waiting rows again.
+var (
+	errOnlyCopy = errors.New("the source has purged the binlog of rows that wait for stalled topics, so a restart, " +
+		"reload or skip would lose them; first let those topics take them, even if you delete a topic afterwards")
+	errOnlyCopyHalted = errors.New("the source has purged the binlog of rows that wait for stalled topics, and one of " +
+		"them has halted the relay, so no skip can save the others; keep them in their tables, restart, and follow " +
+		"the advice for purged binlogs")
+)
 
 // purgeTimeout bounds the question what the source has purged.
 const purgeTimeout = 10 * time.Second
@@ -148,13 +153,11 @@ const purgeTimeout = 10 * time.Second
 // for the network. Safe for concurrent use.
 func (r *Relay) CanRestart(ctx context.Context) error {
 	s := r.currentSession()
-	if s == nil || s.holding == nil || s.o.Purged == nil || s.holding.halted.Load() { // that halt releases no rows
+	if s == nil || s.o.Purged == nil {
 		return nil
 	}
-	if s.askPurged(ctx); s.hasOnlyCopy() {
-		return errOnlyCopy
-	}
-	return nil
+	s.askPurged(ctx)
+	return s.onlyCopy()
 }
 
 // watchPurge follows the source's purges during stalls, until ctx ends.
@@ -164,14 +167,14 @@ func (s *session) watchPurge(ctx context.Context) {
 	}
 }
 
-// askPurged does nothing unless rows are held. If the source does not respond, its last response stays.
+// askPurged does nothing unless rows wait. If the source does not respond, its last response stays.
 func (s *session) askPurged(ctx context.Context) {
 	src := s.currentInput().Status()
 	login, _ := s.keeps.lastServer(src)
 	if login.Address == "" { // halted since the start
 		login = src.Login
 	}
-	if _, holds := s.held.Oldest(); !holds || login.Address == "" {
+	if _, holds := s.held.Oldest(); !holds && !s.commitWaits() || login.Address == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, purgeTimeout)
@@ -183,17 +186,26 @@ func (s *session) askPurged(ctx context.Context) {
 	}
 }
 
-// hasOnlyCopy reports whether the source has purged a transaction that a stall keeps the checkpoint from passing.
-func (s *session) hasOnlyCopy() bool {
+// commitWaits reports whether a stalled topic holds up the Kafka transaction, and so all that was read.
+func (s *session) commitWaits() bool { return s.committer != nil && len(s.waitingTopics()) > 0 }
+
+// onlyCopy returns an error if the source has purged a transaction that a stall keeps the checkpoint from passing.
+func (s *session) onlyCopy() error {
 	s.keeps.mu.Lock()
 	purged := s.keeps.purged
 	s.keeps.mu.Unlock()
 	if purged == nil {
-		return false
+		return nil
 	}
 	s.saved.mu.Lock()
 	stored := s.saved.set // where the next session would begin
 	s.saved.mu.Unlock()
-	held := gtid.Minus(s.tracker.Position().Set, stored)
-	return !gtid.Minus(held, purged).Equal(held)
+	gap := gtid.Minus(purged, stored)
+	switch read := !gtid.Minus(gap, s.tracker.Position().Set).Equal(gap); {
+	case read && s.holding != nil && s.holding.halted.Load():
+		return errOnlyCopyHalted
+	case read && s.holding != nil, !gap.IsEmpty() && s.commitWaits():
+		return errOnlyCopy
+	}
+	return nil
 }

@@ -132,7 +132,9 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 		s.amendStats = slices.Insert(s.amendStats, 0, s.encoder.amend) // readiness shows the first stall
 	}
 	s.pump = newPump(s)
-	s.openHolding()
+	if s.openHolding(); s.o.Purged != nil {
+		s.tasks = append(s.tasks, s.watchPurge)
+	}
 	if s.o.OpenPoller != nil {
 		return s.openPolling()
 	}
@@ -268,8 +270,10 @@ func (s *session) acked(seqs []uint64) {
 
 func (s *session) poisoned(p *Poison) {
 	p.locate()
-	if s.holding != nil {
-		s.holding.halted.Store(true)
+	if h := s.holding; h != nil {
+		if h.poisoned.Store(true); p.Table == "" || s.held.Has(p.Topic) { // another topic's row stops no release
+			h.halted.Store(true)
+		}
 	}
 	if s.committer == nil || p.GTID == "" { // without a row, another session would get no further
 		s.end(&HaltError{Poison: p})

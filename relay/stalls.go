@@ -102,13 +102,13 @@ func (s *session) describeStall(st *Status, blocked bool) {
 	if len(topics) == 0 {
 		return
 	}
-	x, isolated, onlyCopy := &StallStatus{}, false, s.hasOnlyCopy()
+	x, isolated, onlyCopy := &StallStatus{}, false, s.onlyCopy()
 	for name, t := range topics {
 		one := StalledTopic{Topic: name, Partitions: t.Partitions, Rows: t.Records, Recovered: !t.Stalled}
 		if !t.Oldest.IsZero() {
 			one.OldestSeconds = max(time.Since(t.Oldest), 0).Seconds()
 		}
-		if t.Denied && s.skippable(t) == nil && !onlyCopy {
+		if t.Denied && s.skippable(t) == nil && onlyCopy == nil {
 			one.SkipCommand = s.o.advice("outbox-relay skip --topic " + quote.Shell(name))
 		}
 		x.Topics, isolated = append(x.Topics, one), isolated || t.Isolated || t.SchemaErr != nil || !t.Stalled
@@ -122,9 +122,9 @@ func (s *session) describeStall(st *Status, blocked bool) {
 	if retention := s.keeps.retention(); retention > 0 {
 		x.HeadroomSeconds = new(max(retention.Seconds()-st.LagSeconds, 0))
 	}
-	if x.Blocked = s.whyBlocked(st, isolated, blocked); onlyCopy {
+	if x.Blocked = s.whyBlocked(st, isolated, blocked); onlyCopy != nil {
 		x.Blocked = strings.TrimSuffix(x.Blocked, orRaise)
-		x.HeadroomSeconds, st.PurgeNear = new(0.0), errOnlyCopy.Error()
+		x.HeadroomSeconds, st.PurgeNear = new(0.0), onlyCopy.Error()
 	}
 	x.OthersFlow, st.Stall = x.Blocked == "", x
 	if h := s.holding; h != nil && (h.full.Load() != nil || h.budget.Refused()) {

@@ -42,7 +42,7 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 		return "", fmt.Errorf("nothing was skipped: %w", err)
 	}
 	if deadLetter {
-		if missing := r.o.missingTopic(ctx, &Poison{}); missing != "" {
+		if missing := r.o.missingTopic(ctx, &Poison{Err: &router.Poison{Rule: s.ruleOf(topic)}}); missing != "" {
 			return "", missingDeadLetterTopic(missing)
 		}
 	}
@@ -76,6 +76,19 @@ func (s *session) rowsToSkip(topic string) (int, error) {
 		}
 	}
 	return t.Records, s.skippable(t)
+}
+
+// ruleOf returns the rule of a row that waits for a topic in the sink, or router.NoRule.
+func (s *session) ruleOf(topic string) int {
+	rule := int(router.NoRule)
+	if s.stalls != nil {
+		s.stalls.Unacknowledged(func(rec *router.Record) {
+			if rec.Topic == topic {
+				rule = int(rec.Rule)
+			}
+		})
+	}
+	return rule
 }
 
 // skippable returns why the waiting rows of a topic cannot be skipped, or nil.

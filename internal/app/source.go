@@ -51,6 +51,12 @@ func purgedAt(ctx context.Context, l binlog.Login) (*gtid.Set, error) {
 	if err != nil {
 		return nil, err
 	}
+	if l.BinlogDir != "" && !s.Purged.IsEmpty() {
+		o := binlog.StartOptions{Login: l, Addresses: []string{l.At()}, Start: config.StartEarliest, AfterHoles: true}
+		if unarchived, err := binlog.FirstPosition(ctx, o); err == nil {
+			return unarchived, nil
+		}
+	}
 	return s.Purged, nil
 }
 

@@ -121,6 +121,30 @@ func (h *Holder) Unpublished(name string, visit func(*router.Record)) error {
 	return nil
 }
 
+// Trim removes all but the first record of each lane, for a caller that reads them again before any later one. It
+// returns their sequence numbers. After an error nothing may be released.
+func (h *Holder) Trim() (seqs []uint64, _ error) {
+	for name, t := range h.topics {
+		for i := range t.lanes {
+			l, first := &t.lanes[i], spool.Queue{}
+			for l.queue.Len() > 0 && l.queue.Len()+first.Len() > 1 {
+				b, err := h.spool.First(&l.queue)
+				if err != nil {
+					return nil, err
+				}
+				h.spool.Pop(&l.queue, len(b))
+				if r := decode(name, b); first.Len() == 0 {
+					_ = h.spool.Append(&first, b, true) // cannot fail with force
+				} else if seqs = append(seqs, r.Seq); r.Unframed() {
+					l.unframed--
+				}
+			}
+			l.queue.Prepend(&first)
+		}
+	}
+	return seqs, nil
+}
+
 // Idle reports whether nothing is stalled or held.
 func (h *Holder) Idle() bool { return len(h.topics) == 0 && len(h.stalls) == 0 }
 

@@ -206,6 +206,14 @@ func (l *Ledger) Oldest() (time.Time, bool) {
 	return time.UnixMicro(l.pins[0].position.OldestCommitMicros), true
 }
 
+// Has reports whether records of a topic are held.
+func (l *Ledger) Has(topic string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, held := l.indexes[topic]
+	return held
+}
+
 // oldestByTopic is Oldest for each topic.
 func (l *Ledger) oldestByTopic() map[string]time.Time {
 	l.mu.Lock()

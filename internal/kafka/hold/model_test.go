@@ -70,6 +70,32 @@ func TestEveryPartitionGetsItsTurnInASlowCatchUp(t *testing.T) {
 	}
 }
 
+func TestTrimKeepsTheFirstRecordOfEachLane(t *testing.T) {
+	m := newModel(t, 2, t.TempDir(), &counts{})
+	seq := m.tracker.Begin(checkpoint.Transaction{Ranges: []gtid.Range{{UUID: uuid, First: 1, Last: 1}}})
+	m.tracker.Published(seq, 4)
+	for _, rec := range []*router.Record{
+		{Topic: "t0", Key: []byte("a")}, {Topic: "t0", Key: []byte("b"), Subject: "s"}, {Topic: "t0", Key: []byte("c")},
+		{Topic: "t1", Key: []byte("d")},
+	} {
+		sandbox.Require(t, m.holder.Hold(Record{Seq: seq, Record: rec}, m.now))
+	}
+	seqs, err := m.holder.Trim()
+	sandbox.Require(t, err)
+	m.holder.Tend(m.now)
+	var keys []string
+	for n := m.take(false); n != nil; n = m.take(false) {
+		sandbox.Require(t, m.holder.Release(n, func(r Record) error {
+			keys, seqs = append(keys, string(r.Key)), append(seqs, r.Seq)
+			return nil
+		}))
+	}
+	m.ledger.Acked(seqs)
+	if slices.Sort(keys); fmt.Sprint(keys) != "[a d]" || m.ledger.Has("t0") || m.ledger.Has("t1") {
+		t.Errorf("released %v; %d records are accounted for", keys, len(seqs))
+	}
+}
+
 type counts struct{ recalled, leftOut, refused, framed, thinned int }
 
 // healthy is a topic that never stalls.

@@ -13,9 +13,6 @@ import (
 
 // This file keeps the rows of stalled topics out of the way of the others.
 
-// maxAside bounds the claims that wait for stalled topics without counting as in flight.
-const maxAside = 4 * maxInFlight
-
 // Avoid leaves the rows pending whose records match, until it is called again; with nil, none. All records of a key
 // must match alike. It belongs to the goroutine that calls Next.
 func (p *Poller) Avoid(match func(*router.Record) bool) {
@@ -42,11 +39,11 @@ func (f *keyFinder) avoidedKey(topic string) recordKey {
 }
 
 // SetAside reports that a claimed row waits for a stalled topic. It stays claimed, but other rows need not wait for it.
-// It does not block and is safe for concurrent use.
+// The caller bounds their number with Forget. It does not block and is safe for concurrent use.
 func (w *writer) SetAside(c *Claim) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if _, ok := w.inFlight[c]; ok && len(w.aside) < maxAside {
+	if _, ok := w.inFlight[c]; ok {
 		w.aside[c] = struct{}{}
 		async.Notify(w.room)
 	}

@@ -1,0 +1,73 @@
+package e2e_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"outbox-relay/internal/testkit/e2e"
+	"outbox-relay/internal/testkit/sandbox"
+)
+
+// refuses runs a command that must fail and say why.
+func (s markSite) refuses(r *e2e.Relay, says string, args ...string) {
+	s.t.Helper()
+	out, err := r.Command(testContext(s.t), args...)
+	if err != nil || out.Code != 1 || !strings.Contains(out.Stderr, says) {
+		s.t.Fatalf("%v does not say %q: %+v, %v", args, says, out, err)
+	}
+}
+
+func TestNoSkipDropsTheOnlyCopyOfWaitingRows(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.Flavor("").Options())
+	for _, c := range []string{"archived", "not archived", "exactly-once", "poison in order", "poison in typo"} {
+		t.Run(c, func(t *testing.T) {
+			dir := t.TempDir()
+			o := e2e.SiteOptions{MySQL: m, KafkaConfig: ", compression: none", ExactlyOnce: c == "exactly-once"}
+			if strings.HasSuffix(c, "archived") {
+				o.SourceConfig = fmt.Sprintf(", binlog_dir: %q", dir)
+			}
+			s := newMarkSite(t, o)
+			r := s.start("action: none")
+			insert(t, s.Site, e2e.Row{Kind: "late", Key: "a"}, e2e.Row{Kind: "late", Key: "b"},
+				e2e.Row{Kind: "typo", Key: "c"})
+			waitWaiting(t, s.Site, r, "typo", 1)
+			if c != "archived" {
+				dir = t.TempDir()
+			}
+			archiveAndPurge(t, m, dir)
+
+			skip := []string{"skip", "--topic", s.Name + ".typo"}
+			if kind, ok := strings.CutPrefix(c, "poison in "); ok {
+				s.exec(`INSERT INTO orders_outbox (aggregate_type, aggregate_id, event_type, payload, idempotency_key)
+VALUES ('` + kind + `', 'd', 'Large', JSON_OBJECT('note', REPEAT('x', 2000000)), UUID())`)
+				if kind == "typo" {
+					waitWaiting(t, s.Site, r, "typo", 2)
+					s.createKind("typo", 1)
+					s.refuses(r, "no skip can save the others", "skip", haltedAt(t, r))
+					return
+				}
+				skip = []string{"skip", haltedAt(t, r)}
+			}
+			if c == "archived" {
+				s.command(r, skip...)
+			} else {
+				s.refuses(r, "first let those topics take them", skip...)
+			}
+			s.createKind("late", 1)
+			s.createKind("typo", 1)
+			s.awaitRecords(r, "late", 2)
+		})
+	}
+}
+
+func TestSkipTopicNeedsTheDeadLetterTopicOfItsRule(t *testing.T) {
+	t.Parallel()
+	letters := sandbox.SharedKafka(t).NewTopic(t, 1, nil)
+	s := newMarkSite(t, e2e.SiteOptions{Config: "poison: {topic: " + letters + "}"})
+	r := start(t, s.Site, e2e.RelayOptions{RuleConfig: ", poison: {topic: " + letters + "-team}"})
+	s.add("typo", "a")
+	waitWaiting(t, s.Site, r, "typo", 1)
+	s.refuses(r, letters+"-team", "skip", "--topic", s.Name+".typo", "--dead-letter")
+}
