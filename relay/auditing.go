@@ -125,7 +125,7 @@ func (s *session) describeAudit(st *Status) {
 	}
 }
 
-// evident reports whether the row and the rules alone show that it is poison, so that the audit need not be told.
+// evident reports whether the row and the rules alone show that it is poison.
 func (p *Poison) evident() bool {
 	routed, ok := errors.AsType[*router.Poison](p.Err)
 	return ok && routed.Reason != router.ReasonSchemaMismatch

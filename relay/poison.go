@@ -126,7 +126,7 @@ type poisonHandler struct {
 	failed func(position, reason, message string)
 	// failedEvidently, if not nil, is called instead if the rules or a skip of a topic explain the failure.
 	failedEvidently func(position, reason, message string)
-	// skipped reports such a row to the audit, unless the rules or a dead letter explain its absence.
+	// skipped reports such a row to the audit, unless a dead letter explains its absence. Rules can change.
 	skipped func(position string)
 }
 
@@ -169,7 +169,7 @@ func (h *poisonHandler) apply(bad *Poison, rec *router.Record) (instead *router.
 		failed = h.failedEvidently
 	}
 	failed(bad.Position, bad.Reason, bad.Reason+bad.detail())
-	if byOperator || !deadLettering && !bad.evident() {
+	if byOperator || !deadLettering {
 		h.skipped(bad.Position)
 	}
 	if !byOperator && bad.Reason != reasonParked { // a halt has counted its row
