@@ -3,6 +3,7 @@ package replay
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -24,8 +25,11 @@ const Header = "outbox-relay-replay"
 const ackTimeout = 30 * time.Second
 
 // Publisher publishes marked records, in order per key and outside any transaction. It stops at the first record that
-// Kafka rejects. One goroutine uses it.
+// Kafka rejects, unless SkipsRejected is set. One goroutine uses it.
 type Publisher struct {
+	// SkipsRejected may be set before the first record.
+	SkipsRejected bool
+
 	ctx     context.Context
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup
@@ -33,7 +37,9 @@ type Publisher struct {
 	mark    router.Header
 	headers []router.Header
 	sent    int64
-	acked   atomic.Int64
+	acked   atomic.Int64 // or skipped
+	skipped atomic.Int64
+	first   atomic.Pointer[relay.Poison] // of the skipped records
 }
 
 // StartPublisher returns a Publisher that runs until ctx ends or Close is called.
@@ -41,6 +47,7 @@ func StartPublisher(ctx context.Context, o kafka.Options) (_ *Publisher, err err
 	p := &Publisher{mark: router.Header{Key: Header, Value: time.Now().UTC().AppendFormat(nil, time.RFC3339Nano)}}
 	p.sink, err = kafkasink.New(o, relay.SinkHooks{
 		Acked:    func(seqs []uint64) { p.acked.Add(int64(len(seqs))) },
+		Judge:    func(bad *relay.Poison, _ *router.Record) (*router.Record, bool) { return nil, p.skip(bad) },
 		Poisoned: func(bad *relay.Poison) { p.stop(bad) },
 	})
 	if err != nil {
@@ -52,12 +59,29 @@ func StartPublisher(ctx context.Context, o kafka.Options) (_ *Publisher, err err
 	return p, nil
 }
 
+// skip reports whether a rejected record is left out.
+func (p *Publisher) skip(bad *relay.Poison) bool {
+	if p.SkipsRejected {
+		p.first.CompareAndSwap(nil, bad)
+		p.skipped.Add(1)
+	}
+	return p.SkipsRejected
+}
+
+// Rejected returns why the first record was skipped, or nil.
+func (p *Publisher) Rejected() error {
+	if bad := p.first.Load(); bad != nil {
+		return fmt.Errorf("%w; rows left out: %d", bad, p.skipped.Load())
+	}
+	return nil
+}
+
 func (p *Publisher) awaitStall() error {
-	acked, moved := p.Acked(), time.Now()
+	acked, moved := p.acked.Load(), time.Now()
 	for backoff.Sleep(p.ctx, time.Second) == nil {
 		p.sink.Flush() // the next row may take long to find
 		s := p.sink.Stats()
-		if now := p.Acked(); now != acked || s.Records == 0 {
+		if now := p.acked.Load(); now != acked || s.Records == 0 {
 			acked, moved = now, time.Now()
 		} else if time.Since(moved) > ackTimeout {
 			why := strings.Join(slices.Concat(s.Stalled, []string{s.Unreachable, s.LastError}), " ")
@@ -71,7 +95,7 @@ func (p *Publisher) awaitStall() error {
 func (p *Publisher) Mark() []byte { return p.mark.Value }
 
 // Acked returns the number of acknowledged records.
-func (p *Publisher) Acked() int64 { return p.acked.Load() }
+func (p *Publisher) Acked() int64 { return p.acked.Load() - p.skipped.Load() }
 
 // Publish enqueues a copy of rec with Header. It blocks while the in-flight buffer is full.
 func (p *Publisher) Publish(rec *router.Record) error {
@@ -85,6 +109,10 @@ func (p *Publisher) Publish(rec *router.Record) error {
 	marked := *rec
 	marked.Headers = p.headers
 	err := p.sink.Publish(p.ctx, &marked, uint64(p.sent+1))
+	if bad, ok := errors.AsType[*relay.Poison](err); ok && p.skip(bad) {
+		err = nil
+		p.acked.Add(1)
+	}
 	if err == nil {
 		p.sent++
 	}
@@ -94,7 +122,7 @@ func (p *Publisher) Publish(rec *router.Record) error {
 // Drain waits until every record is acknowledged.
 func (p *Publisher) Drain() error {
 	err := p.sink.Drain(p.ctx)
-	for err == nil && p.Acked() < p.sent { // the sink does not wait for the callback about a rejected record
+	for err == nil && p.acked.Load() < p.sent { // the sink does not wait for the callback about a rejected record
 		err = backoff.Sleep(p.ctx, time.Millisecond)
 	}
 	return cmp.Or(context.Cause(p.ctx), err)

@@ -38,8 +38,9 @@ type rowVersion struct {
 }
 
 // Repair reads the repairable rows again, publishes them, and returns how many Kafka acknowledged. It leaves out rows
-// that have changed since, and rows whose key has got a record in a compacted topic. Request.List must include Missing
-// and Different. The Cluster must stay connected after ctx ends.
+// that have changed since, and rows whose key has got a record in a compacted topic. A row that Kafka rejects is
+// an error, but the others are published. Request.List must include Missing and Different. The Cluster must stay
+// connected after ctx ends.
 func (r *Report) Repair(ctx context.Context) (repaired int64, err error) {
 	rows := Rows{Binlog: r.run.eachBinlogRow, Tables: r.run.eachTableRow}
 	return r.RepairFrom(ctx, context.WithoutCancel(ctx), rows, rate.Inf)
@@ -79,7 +80,7 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 		return 0, err
 	}
 	defer p.Close()
-	guard.publisher = p
+	guard.publisher, p.SkipsRejected = p, true
 	var d description
 	publish := func(row *outboxread.Row) error {
 		r.run.Progress.Count()
@@ -106,7 +107,7 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 	if err == nil && kinds[kindTableRow] {
 		err = rows.Tables(ctx, how, publish)
 	}
-	err = cmp.Or(err, p.Drain())
+	err = cmp.Or(err, p.Drain(), p.Rejected())
 	return p.Acked() - guard.restored, err
 }
 

@@ -3,6 +3,7 @@ package verify_test
 import (
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -82,5 +83,18 @@ func TestUsageErrors(t *testing.T) {
 		"one id":           {"trace"},
 	} {
 		s.prints(64, want, args...)
+	}
+}
+
+func TestARejectedRowDoesNotKeepARepairFromTheOthers(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{topicConfigs: map[string]string{"max.message.bytes": "1000"}})
+	s.sql("SET sql_log_bin = 0",
+		"INSERT INTO outbox (id, aggregate_id, payload) VALUES (1, 'a', JSON_QUOTE(TO_BASE64(RANDOM_BYTES(1024))))")
+	s.insertUnlogged(2, "b")
+	out, stderr := s.run(1, "verify", "--where", "id > 0", "--repair", "--yes")
+	s.equal("the records", s.contents(s.topic), "b=2")
+	if !strings.Contains(out, "published 1 of 2") || !strings.Contains(stderr, "too_large") {
+		t.Error(out, stderr)
 	}
 }
