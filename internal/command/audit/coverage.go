@@ -28,6 +28,8 @@ type walkKey struct {
 	dated  bool   // the table has a created_at that no update changes
 	why    string // there is none
 	absent bool   // neither is there a table that can be read
+	// others are the columns that tell rows with the same id apart.
+	others []string
 }
 
 // findKey chooses the key of a table. walked is the number of tables that have got one. A time will not do for polling:
@@ -39,7 +41,8 @@ func findKey(ctx context.Context, c *binlog.Conn, t *outboxread.Table, polling b
 	case walked >= maxWalked:
 		return walkKey{why: fmt.Sprintf("the audit reads at most %d tables", maxWalked)}, nil
 	}
-	switch plan, err := rowscan.NewPlan(ctx, c, t.Name, ""); {
+	plan, err := rowscan.NewPlan(ctx, c, t.Name, "")
+	switch {
 	case errors.Is(err, rowscan.ErrNoKey):
 		return walkKey{why: "it has no primary key"}, nil
 	case err != nil:
@@ -57,17 +60,24 @@ func findKey(ctx context.Context, c *binlog.Conn, t *outboxread.Table, polling b
 		"FROM information_schema.COLUMNS WHERE DATA_TYPE IN ('tinyint', 'smallint', 'mediumint', 'int', 'bigint', "+
 		"'datetime', 'timestamp') AND LOWER(EXTRA) NOT LIKE '%on update%' AND "+ofTable+" ORDER BY 2 DESC")
 	createdAt := func(row []string) bool { return strings.EqualFold(row[0], t.CreatedAt) }
+	var others []string
+	isID := func(column string) bool { return strings.EqualFold(column, "id") }
+	if !slices.ContainsFunc(candidates, func(row []string) bool { return isID(row[0]) && row[1] == "1" }) {
+		others = slices.DeleteFunc(plan.KeyNames(), isID)
+	}
+	dated := slices.ContainsFunc(candidates, createdAt)
 	for _, row := range candidates {
-		key := walkKey{column: row[0], serial: row[1] == "1", dated: slices.ContainsFunc(candidates, createdAt)}
+		key := walkKey{column: row[0], serial: row[1] == "1", dated: dated, others: others}
 		if (key.serial || !polling && createdAt(row)) &&
 			slices.ContainsFunc(indexed, func(first []string) bool { return strings.EqualFold(first[0], key.column) }) {
 			return key, nil
 		}
 	}
+	why := "it has neither an AUTO_INCREMENT key nor an index that begins with " + t.CreatedAt
 	if polling {
-		return walkKey{why: "it has no AUTO_INCREMENT key"}, err
+		why = "it has no AUTO_INCREMENT key"
 	}
-	return walkKey{why: "it has neither an AUTO_INCREMENT key nor an index that begins with " + t.CreatedAt}, err
+	return walkKey{why: why, others: others}, err
 }
 
 // coverage describes what the audit reads of a table.

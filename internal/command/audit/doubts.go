@@ -35,7 +35,7 @@ func (d *doubts) addFinding(f verify.Finding, drift verify.Drift) {
 		f.Detail = "it may have been published under the previous rules"
 	}
 	d.oldest = earliest(d.oldest, f.Time)
-	d.add(1, fmt.Sprintf("%s id %.64s: %s", f.Table, f.ID, f.Detail), true)
+	d.add(1, fmt.Sprintf("%s id %s: %s", f.Table, shownID(f), f.Detail), true)
 }
 
 func (d *doubts) merge(other doubts) {

@@ -214,7 +214,7 @@ func (o *outcome) addMissing(f verify.Finding) {
 	}
 	t := &o.byTable[i]
 	if t.rows++; len(t.ids) < namedIDs {
-		t.ids = append(t.ids, fmt.Sprintf("%.64s", f.ID))
+		t.ids = append(t.ids, shownID(f))
 	}
 }
 
@@ -265,7 +265,7 @@ func (j *judgement) repair(ctx context.Context, earlier bool) error {
 	case repaired > 0:
 		o.repairStopped = fmt.Sprintf("%d rows are still missing after %d were published", absent, repaired)
 	default:
-		o.repairStopped = "the missing rows cannot be published; outbox-relay verify says why"
+		o.repairStopped = "it cannot publish the missing rows by itself; run the verify command of the possible loss"
 	}
 	return nil
 }
@@ -295,7 +295,7 @@ func (j *judgement) tableRows(ctx context.Context, how outboxread.Scan, visit fu
 	for _, w := range j.walks {
 		name := router.TableName(w.table.Name).String()
 		if slices.ContainsFunc(j.found.byTable, func(t tableLoss) bool { return t.table == name }) {
-			if err := w.each(ctx, j.rows, how, j.unexcused(visit)); err != nil {
+			if err := w.withoutFailed().each(ctx, j.rows, how, j.unexcused(visit)); err != nil {
 				return err
 			}
 		}

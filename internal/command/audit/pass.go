@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"outbox-relay/binlog"
@@ -17,6 +19,7 @@ import (
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -25,6 +28,7 @@ const (
 	// keysMemory is how long the audit relies on the indexes that it has looked up.
 	keysMemory   = 10 * time.Minute
 	visibleDelay = 100 * time.Millisecond
+	keySeparator = "\x00"
 )
 
 // pass audits the rows that were committed since the previous one began. DESIGN.md explains the order of its steps.
@@ -62,28 +66,32 @@ type tableDrift struct {
 
 type rowID struct{ table, id string }
 
-// keyed returns a row whose table has no id column with its primary key for an id. That pairs it with its INSERT even
-// after an update.
-func keyed(row *outboxread.Row) *outboxread.Row {
-	if len(row.ID) > 0 && !row.KeyAsID {
-		return row
-	}
-	var id []byte
-	for i := range row.Table.Columns {
-		if row.Table.Columns[i].PrimaryKey {
-			id = append(row.AppendText(id, i), ',')
-		}
-	}
-	if id == nil {
+// keyed returns a row with the rest of its table's key in its id, because an id column may be absent or repeat. That
+// pairs the row with its INSERT even after an update.
+func (p *pass) keyed(row *outboxread.Row) *outboxread.Row {
+	names := p.keys[p.rows.TableOf(row)].others
+	if len(names) == 0 {
 		return row
 	}
 	named := *row
-	named.ID, named.KeyAsID = id[:len(id)-1], false
+	if named.ID, named.KeyAsID = nil, false; mark.ColumnIndex(row.Table.Columns, "id") >= 0 {
+		named.ID = slices.Concat(row.ID, []byte(keySeparator))
+	}
+	for _, name := range names {
+		named.ID = append(row.AppendText(named.ID, mark.ColumnIndex(row.Table.Columns, name)), ',')
+	}
+	named.ID = named.ID[:len(named.ID)-1]
 	return &named
 }
 
+// shownID returns the id of a row without what keyed has added to it.
+func shownID(f verify.Finding) string {
+	id, _, _ := strings.Cut(f.ID, keySeparator)
+	return fmt.Sprintf("%.64s", id)
+}
+
 func (p *pass) idOf(row *outboxread.Row) rowID {
-	row = keyed(row)
+	row = p.keyed(row)
 	table := router.TableName(p.rows.TableOf(row))
 	if len(row.ID) == 0 {
 		return rowID{table.String(), positionOf(row)}
@@ -239,7 +247,7 @@ func (p *pass) add(row *outboxread.Row) error {
 	if !d.watched && row.FromBinlog { // a walk begins after the table has got its rule
 		return nil
 	}
-	err := p.window.Add(keyed(row), d.Drift)
+	err := p.window.Add(p.keyed(row), d.Drift)
 	unfit := errors.Is(err, verify.ErrUnfit)
 	if !unfit && !errors.Is(err, verify.ErrNoSchema) {
 		return err

@@ -109,6 +109,17 @@ func (w *walk) ahead(now time.Time) (ranges []hole) {
 	return ranges
 }
 
+// withoutFailed returns the walk for a repair. An operator may have given up a failed row, and newer values of its key
+// may be older than the records that the audit reads.
+func (w *walk) withoutFailed() *walk {
+	fresh := *w
+	if w.from != nil {
+		fresh.from = new(*w.from)
+		fresh.from.Failed = ""
+	}
+	return &fresh
+}
+
 // ranges returns the SQL conditions for the new rows.
 func (w *walk) ranges() (conditions []string) {
 	column := sqlname.Quote(w.column)

@@ -10,6 +10,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/command/redrive"
+	"outbox-relay/internal/command/replay"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/router"
 )
@@ -189,7 +190,9 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 			what = kindOtherSource
 		}
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}
-		r.noteCommit(&e, transactionOf(&rec))
+		if r.noteCommit(&e, transactionOf(&rec)); r.window != nil && e.commit == 0 && isReplayed(&rec) {
+			e.millis = 0 // its time is that of the replay, and must not make it newer than a later row
+		}
 		return r.add(ctx, &e)
 	})
 	if errors.Is(err, kafkaread.ErrOpenTransaction) {
@@ -200,6 +203,10 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 	}
 	p.start, err = r.Cluster.Offset(ctx, t.name, n, sarama.OffsetOldest) // records may have expired during the read
 	return err
+}
+
+func isReplayed(rec *router.Record) bool {
+	return slices.ContainsFunc(rec.Headers, func(h router.Header) bool { return h.Key == replay.Header })
 }
 
 // fillRecord makes rec a view of m. It reuses the header names of the previous record.

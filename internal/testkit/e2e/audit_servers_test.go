@@ -143,3 +143,50 @@ func TestAuditPassesSkippedRowsOfADeniedTopic(t *testing.T) {
 	s.command(s.relay, "skip", "--topic", s.Name+".typo")
 	s.expectVerified(2)
 }
+
+func TestAuditGoesOnAfterAFailoverThatLosesTransactions(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	primary, replica := sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	s := newAuditSite(t, e2e.SiteOptions{MySQL: primary, Sources: []string{replica.Addr(), primary.Addr()}}, false)
+	sandbox.Require(t, replica.CloneFrom(ctx, primary))
+	sandbox.Require(t, replica.Follow(ctx, primary))
+	executed, err := s.Executed(ctx)
+	sandbox.Require(t, err)
+	s.First = executed.String()
+	sandbox.Require(t, replica.CatchUp(ctx, primary))
+	sandbox.Require(t, replica.Exec(ctx, "STOP REPLICA",
+		"CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600", "START REPLICA"))
+	s.run()
+	s.expectVerified(0)
+	s.exec("CREATE TABLE unrelated (id INT PRIMARY KEY)")
+	sandbox.Eventually(t, "a pass waits for that transaction", func() bool {
+		c, err := s.relay.Checkpoint()
+		return err == nil && strings.Count(string(c.Audit), `"executed"`) > 1
+	})
+	sandbox.Require(t, primary.Kill())
+	sandbox.Require(t, replica.Promote(ctx))
+	s.audited()
+}
+
+// A proxy or wait_timeout closes connections that are idle for audit.delay.
+func TestAuditNeedsNoIdleConnection(t *testing.T) {
+	t.Parallel()
+	s := newAuditSite(t, e2e.SiteOptions{}, false)
+	s.run(auditWaits)
+	stop(t, s.relay)
+	s.exec("BEGIN;" + e2e.InsertStatement(goodRow("leaves a gap")) + "; ROLLBACK")
+	s.add("order", "first")
+	s.run("--set=audit.delay=6s")
+	idle := "SELECT COALESCE(GROUP_CONCAT(id SEPARATOR ' '), '') FROM information_schema.PROCESSLIST " +
+		"WHERE command = 'Sleep' AND time >= 3 AND user = '" + s.Database() + "'"
+	s.awaitAudit("has passed the row", func(a *relay.AuditStatus) bool {
+		for id := range strings.FieldsSeq(s.value(idle)) {
+			_, _ = s.DB.ExecContext(t.Context(), "KILL "+id) // it may have ended
+		}
+		return a.Checked > 0
+	})
+	if strings.Contains(s.relay.Log(), "the audit cannot run") {
+		t.Error("a pass has failed")
+	}
+}

@@ -362,3 +362,87 @@ func TestAuditOfSeveralSources(t *testing.T) {
 		return a.Verified && a.Checked > int64(i) && a.Repaired == int64(i)
 	})
 }
+
+func TestAuditTellsRowsWithTheSameIDApart(t *testing.T) {
+	t.Parallel()
+	const lost = "SET sql_log_bin = 0; INSERT INTO plain_1 (k, v) VALUES ('k', 'lost')"
+	for name, before := range map[string]string{
+		"deleted": fmt.Sprintf(plainRow, 1, "deleted") + "DELETE FROM plain_1;",
+		"updated": strings.Repeat(fmt.Sprintf(plainRow, 1, "old"), 3) + "UPDATE plain_1 SET v = 'new';",
+		"skipped": "INSERT INTO plain_1 (v) VALUES ('without a key');",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := e2e.SiteOptions{Config: "poison: {policy: skip}"}
+			s, _ := newPlainSite(t, o, false, "seq INT AUTO_INCREMENT PRIMARY KEY, id INT DEFAULT 7", "")
+			s.run(auditWaits)
+			stop(t, s.relay)
+			s.exec(before + lost)
+			s.run()
+			s.expectFound(1, 0)
+			commandSays(t, s.relay, 0, "plain_1 id 7 not in Kafka", "status")
+		})
+	}
+}
+
+func TestAuditPassesRowsThatEarlierRulesSkipped(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]string{"policy": "poison.policy=halt", "value": "tables.3.value={v|or:k}"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, _ := newPlainSite(t, e2e.SiteOptions{Config: "poison: {policy: skip}"}, false, serialKey, idHeader)
+			s.run(auditWaits)
+			s.exec("INSERT INTO plain_1 (k, v) VALUES ('skipped', NULL), ('published', 'v')")
+			waitRelayed(t, s.Site, s.relay)
+			stop(t, s.relay)
+			s.run("--set=" + change)
+			s.expectVerified(2)
+		})
+	}
+}
+
+// The newer record is older than those that the audit reads.
+func TestAuditDoesNotRepairAFailedRowThatAnOperatorHasClosed(t *testing.T) {
+	t.Parallel()
+	topic := sandbox.SharedKafka(t).NewTopic(t, 1, map[string]string{"cleanup.policy": "compact"})
+	s := newAuditSite(t, e2e.SiteOptions{
+		Rules: `  - {table: <database>.plain, preset: none, key: "{k}", value: "{v}", topic: ` + topic + idHeader + "}\n",
+	}, true)
+	s.exec("CREATE TABLE plain (" + serialKey + ", k TEXT, v TEXT, status VARCHAR(20) DEFAULT 'PENDING', " +
+		"created_at DATETIME(6) DEFAULT (NOW(6) - INTERVAL 1 HOUR)); GRANT SELECT, UPDATE ON plain TO <user>")
+	s.run("--set=tables.3.timestamp=created_at")
+	s.exec("INSERT INTO plain (k, v, status) VALUES ('k', 'older', 'FAILED'); " +
+		"INSERT INTO plain (k, v) VALUES ('k', 'newer'), ('other', 'last')")
+	s.expectVerified(2)
+	stop(t, s.relay)
+	s.run(auditRepairs)
+	s.expectVerified(2)
+	s.exec("UPDATE plain SET status = 'PUBLISHED' WHERE v = 'older'")
+	a := s.audited().Audit
+	if records := committedMessages(t, topic); len(records) != 2 || a.Missing != 1 {
+		t.Errorf("the last value is %q; the audit says %+v", records[len(records)-1].Value, a)
+	}
+}
+
+// Commit markers leave gaps in the offsets, as compaction does.
+func TestAuditDoesNotTakeItsRepairForANewerValue(t *testing.T) {
+	t.Parallel()
+	topic := sandbox.SharedKafka(t).NewTopic(t, 1, map[string]string{"cleanup.policy": "compact"})
+	s := newAuditSite(t, e2e.SiteOptions{
+		ExactlyOnce: true,
+		Rules:       `  - {table: <database>.plain, preset: none, key: "{k}", value: "{v}", topic: ` + topic + "}\n",
+	}, false)
+	s.exec("CREATE TABLE plain (" + serialKey + ", k TEXT, v TEXT, created_at DATETIME(6) DEFAULT NOW(6)); " +
+		"GRANT SELECT ON plain TO <user>")
+	s.run(auditRepairs, "--set=audit.delay=3s")
+	s.exec("SET sql_log_bin = 0; INSERT INTO plain (k, v) VALUES ('k', 'older')")
+	sandbox.Eventually(t, "the row is repaired", func() bool {
+		return strings.Contains(s.relay.Log(), "the audit has published missing rows")
+	})
+	s.exec("INSERT INTO plain (k, v) VALUES ('other', 'v'); SET sql_log_bin = 0; " +
+		"INSERT INTO plain (k, v, created_at) SELECT k, 'newer', created_at + INTERVAL 1 SECOND FROM plain WHERE id = 1")
+	a, records := s.audited().Audit, committedMessages(t, topic)
+	if a.Verified && string(records[len(records)-1].Value) != "newer" {
+		t.Errorf("Kafka lacks the newer value; the audit says %+v", a)
+	}
+}
