@@ -47,13 +47,17 @@ func (k *keptState) lastServer(src binlog.Status) (login binlog.Login, uuid stri
 	return k.login, k.server
 }
 
-// watchDistance asks what the source keeps before the stored position: what is left until a purge loses it. It goes on while the session is halted
-// or paused, when it matters most. The metrics are absent while they are not known, for example without the privilege to list binlogs.
+// watchDistance asks how much binlog the source keeps before the stored position. It goes on while the session is
+// halted or paused, when it matters most. The metrics are absent while they are unknown, for example without the
+// privilege to list binlogs.
 func (s *session) watchDistance(ctx context.Context) {
 	if s.o.Distance == nil {
 		return
 	}
-	distance := prometheus.NewGauge(prometheus.GaugeOpts{Name: "outbox_relay_binlog_distance_bytes", Help: "Bytes of binlog that the source keeps before the stored position."})
+	distance := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "outbox_relay_binlog_distance_bytes",
+		Help: "Bytes of binlog that the source keeps before the stored position.",
+	})
 	retention := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "outbox_relay_binlog_retention_seconds",
 		Help: "How long the source keeps a closed binlog file; absent if it has no such setting or does not show it.",
@@ -118,7 +122,8 @@ func (s *session) distance(ctx context.Context) (binlog.Kept, error) {
 	return k, err
 }
 
-// purgeNear says why the binlogs that a restart needs may soon be purged; empty while they are safe. lag is how old the position is.
+// purgeNear says why the binlogs that a restart needs may soon be purged, or returns "". lag is the age of the
+// position.
 func (s *session) purgeNear(lag time.Duration) string {
 	s.keeps.mu.Lock()
 	defer s.keeps.mu.Unlock()
@@ -130,9 +135,11 @@ func (s *session) purgeNear(lag time.Duration) string {
 		"binlog_expire_logs_seconds, or binlog retention hours on RDS, or expire_logs_days on MySQL 5.7"
 	switch {
 	case k.Retention > 0 && lag > k.Retention/purgeShare:
-		return fmt.Sprintf("the source keeps binlogs for %v and the position is %v old: what it needs may be purged in %v", k.Retention, lag.Round(time.Second), max(0, k.Retention-lag).Round(time.Second)) + do
+		return fmt.Sprintf("the source keeps binlogs for %v and the position is %v old: what it needs may be purged in %v",
+			k.Retention, lag.Round(time.Second), max(0, k.Retention-lag).Round(time.Second)) + do
 	case k.Oldest && k.Purged && lag > 3*s.o.Heartbeat: // one that follows may pass through the oldest one
-		return fmt.Sprintf("the position is in the oldest binlog that the source keeps, %d bytes from its beginning: the next purge loses it", k.Before) + do
+		return fmt.Sprintf("the position is in the oldest binlog that the source keeps, %d bytes from its beginning: "+
+			"the next purge loses it", k.Before) + do
 	}
 	return ""
 }
