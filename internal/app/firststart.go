@@ -134,7 +134,7 @@ func moveAdvice(from, to *config.Config, c *checkpoint.Checkpoint) string {
 	return advice + "to move it, run: outbox-relay checkpoint set " + quote.Shell(c.GTIDSet.String())
 }
 
-// peekCheckpoint returns relay.Options.PeekCheckpoint. It is nil if source.start can only repeat rows.
+// peekCheckpoint returns relay.Options.PeekCheckpoint. It is nil if source.start repeats the binlog.
 func (f RunOptions) peekCheckpoint(cfg *config.Config) func(context.Context) error {
 	if s := cfg.Source.Start; s != "" && s != config.StartLatest && s != config.StartSnapshot && !movesWithClock(s) {
 		return nil

@@ -22,18 +22,42 @@ func startSkips(cfg *config.Config) bool {
 
 // omittedAtStart returns the possible loss of a start without a checkpoint, or nil if it leaves out nothing.
 func omittedAtStart(ctx context.Context, cfg *config.Config) *loss.Loss {
-	if !startSkips(cfg) {
+	purged := true
+	if !cfg.Source.Polls() && cfg.Source.Start == config.StartEarliest {
+		first, err := positionAt(ctx, cfg, config.StartEarliest, nil)
+		purged = err != nil || !first.IsEmpty() && first.Origin().File != 1
+	}
+	return omittedRows(ctx, cfg, purged)
+}
+
+// omittedRows is omittedAtStart, given whether the first binlogs are gone.
+func omittedRows(ctx context.Context, cfg *config.Config, purged bool) *loss.Loss {
+	earliest := !cfg.Source.Polls() && cfg.Source.Start == config.StartEarliest
+	if !earliest && !startSkips(cfg) {
 		return nil
 	}
 	found := &loss.Loss{
 		Reason: loss.StartLatest,
 		Detail: fmt.Sprintf("there was no checkpoint, and source.start: %s left out existing rows", cfg.Source.Start),
 	}
-	found.To, _ = timearg.Parse(cfg.Source.Start, time.Now()) // zero for latest
+	if earliest {
+		found.Detail = "there was no checkpoint, and source.start: earliest left out any rows older than the binlog"
+	}
+	found.To, _ = timearg.Parse(cfg.Source.Start, time.Now()) // zero unless it is an age
 	names, err := tablesNow(ctx, cfg, Login(cfg), namesOf(cfg))
 	if err == nil {
-		err = onSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) (err error) {
-			found.Tables, err = tablesWithRows(ctx, c, names)
+		err = onSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) (err error) {
+			var logged time.Time
+			if !purged { // the binlog may have been reset
+				s, err := c.Server(l.At())
+				if err != nil {
+					return err
+				}
+				if logged, err = c.OldestBinlogTime(ctx, s); err != nil {
+					return err
+				}
+			}
+			found.Tables, err = usedTables(ctx, c, names, logged)
 			return err
 		})
 	}
@@ -46,21 +70,35 @@ func omittedAtStart(ctx context.Context, cfg *config.Config) *loss.Loss {
 	return found
 }
 
-func tablesWithRows(ctx context.Context, c *binlog.Conn, names []string) (filled []string, err error) {
+// usedTables returns the tables that have rows, or that the server remembers a write to: an application may delete each
+// row at once. Unless before is zero, it omits those that were created since then.
+func usedTables(ctx context.Context, c *binlog.Conn, names []string, before time.Time) (used []string, err error) {
+	// On MariaDB an instant ALTER counts as a write, and renews CREATE_TIME.
+	const written = "UPDATE_TIME IS NOT NULL /*M! AND UPDATE_TIME > CREATE_TIME + INTERVAL 1 SECOND */"
+	if _, err := c.Rows(ctx, readTimeout, "/*!80003 SET SESSION information_schema_stats_expiry = 0 */"); err != nil {
+		return nil, err
+	}
 	for _, name := range names {
 		n, err := router.ParseTableName(name)
 		if err != nil {
 			return nil, err
 		}
-		has, err := c.Query(ctx, readTimeout, "SELECT EXISTS (SELECT 1 FROM "+sqlname.QuoteTable(n)+")")
+		about := "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = " + binlog.Literal(n.Schema) +
+			" AND TABLE_NAME = " + binlog.Literal(n.Name)
+		query := fmt.Sprintf("SELECT (EXISTS (SELECT 1 FROM %s) OR EXISTS (%s AND %s))",
+			sqlname.QuoteTable(n), about, written)
+		if !before.IsZero() {
+			query += fmt.Sprintf(" AND NOT EXISTS (%s AND UNIX_TIMESTAMP(CREATE_TIME) >= %d)", about, before.Unix())
+		}
+		has, err := c.Query(ctx, readTimeout, query)
 		if err != nil && !binlog.TableMissing(err) {
 			return nil, fmt.Errorf("reading %s: %w", name, err)
 		}
 		if has == "1" {
-			filled = append(filled, name)
+			used = append(used, name)
 		}
 	}
-	return filled, nil
+	return used, nil
 }
 
 // withStartWarning adds a warning for as long as a lost checkpoint would skip rows.
@@ -73,6 +111,6 @@ func withStartWarning(items []preflight.Item, cfg *config.Config) []preflight.It
 	return slices.Insert(items, at, preflight.Item{
 		Area: area, Name: "source.start", State: preflight.Warning,
 		Detail: cfg.Source.Start + " leaves out existing rows whenever there is no checkpoint, also after one is lost",
-		Remedy: "after the first start, set source.start to snapshot, or remove it",
+		Remedy: "after the first start, remove source.start, so that the relay does not run without its checkpoint",
 	})
 }
