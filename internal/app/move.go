@@ -28,6 +28,7 @@ type Move struct {
 
 	compared bool       // Server was compared with Old
 	history  *loss.Loss // what that found, or nil
+	begin    time.Time  // of Server's binlog, if it has purged nothing
 }
 
 // Compare gathers the proof from the other stores and the server. After an error the move is a possible loss.
@@ -60,6 +61,9 @@ func (m *Move) Compare(ctx context.Context) error {
 		if err == nil {
 			m.history, err = c.LostHistory(ctx, s, o)
 		}
+		if err == nil && s.Purged.IsEmpty() {
+			m.begin, err = c.OldestBinlogTime(ctx, s)
+		}
 		return err
 	})
 	m.compared = err == nil
@@ -91,10 +95,25 @@ func (m *Move) Loss() *loss.Loss {
 	default:
 		l.Detail = "checkpoint set moved the position past unread transactions"
 	}
-	if m.Old != nil {
-		l.From = m.Old.Last.CommitTime()
-	}
+	l.From = m.passesSince()
 	return &l
+}
+
+// passesSince returns a time before the commits that the move may pass, or zero. The last transaction that was read
+// precedes only those of its own server and history: the application may have left that server long before the relay.
+func (m *Move) passesSince() time.Time {
+	if m.Old == nil || m.Old.Last == nil {
+		return time.Time{}
+	}
+	last, err := gtid.Parse(m.Old.Last.GTID)
+	follows := err == nil && m.compared && (m.history == nil || m.history.Reason == loss.Purged)
+	for passed := range gtid.Minus(m.To, m.Old.GTIDSet).Ranges() {
+		follows = follows && passed.UUID == last.UUID
+	}
+	if read := m.Old.Last.CommitTime(); follows || read.Before(m.begin) {
+		return read
+	}
+	return m.begin
 }
 
 // Checkpoint returns the checkpoint to store. It drops what holds only at the old position: remembered columns,

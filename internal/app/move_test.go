@@ -74,3 +74,36 @@ func TestAMoveIsAPossibleLossUnlessItIsProvedSafe(t *testing.T) {
 		}
 	}
 }
+
+// The application may have written to a new server for long while the relay still read the old one.
+func TestAMoveToAnotherServerCoversItsEarlierRows(t *testing.T) {
+	t.Parallel()
+	const here, there = "3e11fa47-71ca-11e1-9e33-c80aa9429562:", "4e11fa47-71ca-11e1-9e33-c80aa9429562:"
+	read := time.Unix(1_700_000_000, 0)
+	before, after := read.Add(-time.Hour), read.Add(time.Hour)
+	other, reset := &loss.Loss{Reason: loss.OtherServer}, &loss.Loss{Reason: loss.BinlogReset}
+	old := &checkpoint.Checkpoint{
+		GTIDSet: new(gtid.Set), Last: &checkpoint.Last{GTID: here + "5", CommitMicros: read.UnixMicro()},
+	}
+	sandbox.Require(t, old.GTIDSet.UnmarshalText([]byte(here+"1-5")))
+	for name, c := range map[string]struct {
+		move Move
+		to   string
+		want time.Time
+	}{
+		"forward":            {Move{compared: true, begin: before}, here + "1-9", read},
+		"past a purge":       {Move{compared: true, history: &loss.Loss{Reason: loss.Purged}}, here + "1-9", read},
+		"after a reset":      {Move{compared: true, history: reset, begin: after}, here + "1-2", read},
+		"to a clone":         {Move{compared: true, history: reset, begin: before}, here + "1-9", before},
+		"to a replica":       {Move{compared: true, begin: before}, here + "1-3," + there + "1-2", before},
+		"to another server":  {Move{compared: true, history: other, begin: before}, there + "1-2", before},
+		"to one that purged": {Move{compared: true, history: other}, there + "1-2", time.Time{}},
+		"offline":            {Move{}, here + "1-9", time.Time{}},
+	} {
+		c.move.Old, c.move.To = old, new(gtid.Set)
+		sandbox.Require(t, c.move.To.UnmarshalText([]byte(c.to)))
+		if got := c.move.Loss().From; !got.Equal(c.want) {
+			t.Errorf("%s: the possible loss begins at %v, want %v", name, got, c.want)
+		}
+	}
+}
