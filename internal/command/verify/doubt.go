@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -59,6 +60,11 @@ func (r *run) withDoubt(e *entry, status Status, detail string) (Status, string,
 	switch {
 	case status == Delivered || status == Unknown:
 		return status, detail, true
+	case status == Expired && e.has(backdated):
+		r.unproved("rows of table %s whose timestamp is older than the records in Kafka are not checked, because no "+
+			"column says when they were written; if there is one, name it with --time-column",
+			r.tables.list[e.table].name)
+		return status, detail, false
 	case status != Missing && status != Different:
 		return status, detail, e.has(undated)
 	case e.has(otherZone):
@@ -77,7 +83,7 @@ func (r *run) withDoubt(e *entry, status Status, detail string) (Status, string,
 // concerns returns a test for the possible losses that may include a row.
 func (r *run) concerns(e *entry) func(loss.Loss) bool {
 	return func(l loss.Loss) bool {
-		slack, at := lookBack, time.UnixMilli(e.millis)
+		slack, at := lookBack, time.UnixMilli(cmp.Or(e.written, e.millis))
 		if e.has(assumedZone) {
 			slack += zoneSpan
 		}

@@ -66,6 +66,7 @@ type entry struct {
 	partition int32 // that a row's record goes to, or router.AnyPartition
 	seq       int64 // numbers the rows as they were read, from 1
 	millis    int64 // time of the row or record; 0 if unknown
+	written   int64 // when a row was written, which a rule's timestamp need not be; 0 if unknown
 	copies    int64
 	rowKey    uint64 // outboxread.Row.Serial
 	// commit is the number of the GTID, and server a hash of its other parts; see noteCommit.
@@ -92,7 +93,7 @@ func (e *entry) encode(b []byte) []byte {
 	}
 	for _, n := range [...]int64{
 		int64(e.kind), int64(e.status), int64(e.flags), int64(e.table), int64(e.topic), int64(e.partition),
-		e.seq, e.millis, e.copies, e.schema, e.serial, int64(e.rowKey), e.commit, e.server,
+		e.seq, e.millis, e.written, e.copies, e.schema, e.serial, int64(e.rowKey), e.commit, e.server,
 		int64(e.at.topic), int64(e.at.partition), e.at.offset, int64(len(e.id)),
 	} {
 		b = binary.AppendVarint(b, n)
@@ -111,7 +112,7 @@ func (e *entry) decode(b []byte) {
 	}
 	e.kind, e.status, e.flags = kind(next()), Status(next()), flags(next())
 	e.table, e.topic, e.partition = int32(next()), int32(next()), int32(next())
-	e.seq, e.millis, e.copies, e.schema, e.serial = next(), next(), next(), next(), next()
+	e.seq, e.millis, e.written, e.copies, e.schema, e.serial = next(), next(), next(), next(), next(), next()
 	e.rowKey, e.commit, e.server = uint64(next()), next(), next()
 	e.at = location{int32(next()), int32(next()), next()}
 	size := next()

@@ -83,3 +83,24 @@ func TestRetentionDoesNotKeepALostRowFromItsRepair(t *testing.T) {
 		s.equal("records", s.contents(s.topic), contents)
 	}
 }
+
+func TestALostRowAboutAnOldEventIsNotTakenForExpired(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{
+		rule: idRule + ", timestamp: occurred_at", topicConfigs: map[string]string{"retention.ms": "86400000"},
+	})
+	s.sql("ALTER TABLE outbox ADD occurred_at TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP")
+	s.relay()
+	s.insertUnlogged(1, "a")
+	s.insertUnlogged(2, "a")
+	s.unlogged("UPDATE outbox SET occurred_at = NOW() - INTERVAL 5 DAY",
+		"UPDATE outbox SET created_at = occurred_at WHERE id = 1")
+	s.publishedAt(1, time.Now())
+	s.deleteRecordsBefore(1)
+	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
+		c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Skipped, From: time.Now().Add(-time.Minute)}, time.Now())
+	})
+	s.verify(1, "0 delivered, 1:expired, 2:missing", "--from", "table")
+	s.unlogged("ALTER TABLE outbox DROP created_at")
+	s.prints(6, "no column says when they were written", "verify", "--from", "table", "--since", "1m")
+}

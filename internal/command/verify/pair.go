@@ -102,10 +102,10 @@ func (p *pairing) merge(insert *entry) {
 	case row.has(ignored) && !insert.has(ignored): // an update does not excuse the relay
 		row.copyFrom(insert)
 	case t.commitOrder && row.content == insert.content:
-		row.kind, row.seq, row.millis = kindBinlogRow, insert.seq, insert.millis
+		row.kind, row.seq, row.millis, row.written = kindBinlogRow, insert.seq, insert.millis, insert.written
 		row.flags = insert.flags | row.flags&dropped
 	case row.has(doubtful) || row.millis == 0:
-		row.millis = insert.millis
+		row.millis, row.written = insert.millis, insert.written
 		row.flags &^= doubtful | assumedZone
 	}
 	row.flags |= logged

@@ -192,7 +192,7 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 	}
 	d.entry = r.hasher.entryOf(&d.rec)
 	d.position, d.origin = d.origin, combine(maphash.String(seed, d.rec.Table), maphash.Bytes(seed, d.rec.ID))
-	d.kind, d.id, d.millis = kindTableRow, row.ID, d.rec.TimestampMillis
+	d.kind, d.id, d.millis, d.written = kindTableRow, row.ID, d.rec.TimestampMillis, row.Micros/1000
 	if row.FromBinlog {
 		if d.kind = kindBinlogRow; len(d.id) == 0 {
 			d.id = fmt.Appendf(nil, "%s#%d", row.Position, row.Number)
