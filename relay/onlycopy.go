@@ -1,0 +1,83 @@
+package relay
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/support/backoff"
+)
+
+// These mean that a new session could not read the waiting rows again.
+var (
+	errOnlyCopy = errors.New("the source has purged the binlog of rows that wait for stalled topics, so a restart, " +
+		"reload or skip would lose them; first let those topics take them, even if you delete a topic afterwards")
+	errOnlyCopyHalted = errors.New("the source has purged the binlog of rows that wait for stalled topics, and one of " +
+		"them has halted the relay, so no skip can save the others; keep them in their tables, restart, and follow " +
+		"the advice for purged binlogs")
+)
+
+// purgeTimeout bounds the question what the source has purged.
+const purgeTimeout = 10 * time.Second
+
+// CanRestart returns an error if this instance holds rows of stalled topics that its source no longer has. It may block
+// for the network. Safe for concurrent use.
+func (r *Relay) CanRestart(ctx context.Context) error {
+	s := r.currentSession()
+	if s == nil || s.o.Purged == nil {
+		return nil
+	}
+	s.askPurged(ctx)
+	return s.onlyCopy()
+}
+
+// watchPurge follows the source's purges during stalls, until ctx ends.
+func (s *session) watchPurge(ctx context.Context) {
+	for backoff.Sleep(ctx, distanceInterval) == nil {
+		s.askPurged(ctx)
+	}
+}
+
+// askPurged does nothing unless rows wait. If the source does not respond, its last response stays.
+func (s *session) askPurged(ctx context.Context) {
+	src := s.currentInput().Status()
+	login, _ := s.keeps.lastServer(src)
+	if login.Address == "" { // halted since the start
+		login = src.Login
+	}
+	if _, holds := s.held.Oldest(); !holds && !s.commitWaits() || login.Address == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, purgeTimeout)
+	defer cancel()
+	if purged, err := s.o.Purged(ctx, login); err == nil {
+		s.keeps.mu.Lock()
+		defer s.keeps.mu.Unlock()
+		s.keeps.purged = purged
+	}
+}
+
+// commitWaits reports whether a stalled topic holds up the Kafka transaction, and so all that was read.
+func (s *session) commitWaits() bool { return s.committer != nil && len(s.waitingTopics()) > 0 }
+
+// onlyCopy returns an error if the source has purged a transaction that a stall keeps the checkpoint from passing.
+func (s *session) onlyCopy() error {
+	s.keeps.mu.Lock()
+	purged := s.keeps.purged
+	s.keeps.mu.Unlock()
+	if purged == nil {
+		return nil
+	}
+	s.saved.mu.Lock()
+	stored := s.saved.set // where the next session would begin
+	s.saved.mu.Unlock()
+	gap := gtid.Minus(purged, stored)
+	switch read := !gtid.Minus(gap, s.tracker.Position().Set).Equal(gap); {
+	case read && s.holding != nil && s.holding.halted.Load():
+		return errOnlyCopyHalted
+	case read && s.holding != nil, !gap.IsEmpty() && s.commitWaits():
+		return errOnlyCopy
+	}
+	return nil
+}
