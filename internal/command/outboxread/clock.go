@@ -54,8 +54,10 @@ type timeColumn struct {
 	zone  *time.Location
 	// local is set for a DATETIME in the server's time zone, of which zone has only today's offset.
 	local bool
-	// backdated is set if rows before the range are read too.
-	backdated bool
+	// stated is set if the configuration names the zone in which the application writes.
+	stated bool
+	// backdated is set if all rows before the range are read too, and shifted if those that a time zone explains are.
+	backdated, shifted bool
 	// from and to are the selected range, in the microseconds that micros returns.
 	from, to int64
 }
@@ -75,9 +77,9 @@ func findTimeColumn(
 		case found.Type != event.ColumnDatetime:
 			continue
 		case strings.EqualFold(name, t.Timestamp):
-			found.zone = t.TimestampZone
+			found.zone, found.stated = t.TimestampZone, t.TimestampZone != time.UTC // the default
 		case t.Policy.Zone != nil:
-			found.zone = t.Policy.Zone
+			found.zone, found.stated = t.Policy.Zone, true
 		default:
 			offset, err := serverOffset(ctx, c, time.Now())
 			if err != nil {
@@ -148,9 +150,13 @@ func (c *timeColumn) condition(s *Selection) string {
 		literal = func(t time.Time, _ time.Duration) string { return strconv.FormatInt(t.UnixMicro(), 10) }
 	}
 	var bounds []string
-	if c.backdated {
+	switch {
+	case c.backdated:
 		bounds = append(bounds, "TRUE")
-	} else if !s.Since.IsZero() {
+	case s.Since.IsZero():
+	case c.shifted:
+		bounds = append(bounds, column+" >= "+literal(s.Since.Add(westmost-eastmost), 0))
+	default:
 		bounds = append(bounds, column+" >= "+literal(s.Since, westmost))
 	}
 	if !s.Until.IsZero() {
@@ -167,7 +173,7 @@ func (c *timeColumn) doubt(micros int64) Doubt {
 		return Undated
 	case c.backdated && micros < c.from:
 		return Backdated
-	case c.local && (micros < c.from || micros >= c.to):
+	case c.local && (micros < c.from || micros >= c.to), c.shifted && micros < c.from:
 		return OtherZone
 	}
 	return Certain

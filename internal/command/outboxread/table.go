@@ -33,7 +33,8 @@ type Scan struct {
 	// NoTimeColumn accepts a time range for a table without a time column. All its rows are then Undated.
 	NoTimeColumn bool
 	// Backdated also visits the rows before the range if their time is the rule's timestamp. That is the time of an
-	// event, which may be long before its row was written.
+	// event, which may be long before its row was written. Otherwise it visits those that another time zone would put
+	// into the range: even a TIMESTAMP is hours off if the application's zone is not that of its session.
 	Backdated bool
 	// Bounds are SQL conditions on the key, outside of which the table is not read.
 	Bounds []string
@@ -132,8 +133,9 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	if s.time, err = findTimeColumn(ctx, c, s.table, columns, &s.selection); err != nil {
 		return err
 	}
-	if how.Backdated && s.time != nil && s.selection.TimeColumn == "" {
-		s.time.backdated = !strings.EqualFold(s.time.Name, s.table.CreatedAt)
+	if how.Backdated && s.time != nil {
+		s.time.backdated = s.selection.TimeColumn == "" && !strings.EqualFold(s.time.Name, s.table.CreatedAt)
+		s.time.shifted = !s.time.local && !s.time.stated
 	}
 	counts, err := s.plan.AutoIncrement(ctx, c)
 	if err != nil {

@@ -67,12 +67,12 @@ func (r *run) withDoubt(e *entry, status Status, detail string) (Status, string,
 		return status, detail, false
 	case status != Missing && status != Different:
 		return status, detail, e.has(undated)
-	case e.has(otherZone):
+	case e.has(otherZone) && e.has(assumedZone):
 		return Unknown, "it is " + status.String() + ", and in the range if its DATETIME is in another time zone than " +
 			"the server's; set poll.time_zone", true
-	case e.has(backdated):
-		return Unknown, "it is " + status.String() + ", and may have been written in the range although the rule's " +
-			"timestamp is earlier; select it with an earlier --since", true
+	case e.has(backdated | otherZone):
+		return Unknown, "it is " + status.String() + ", and may have been written in the range if its time is that of " +
+			"an event or in another time zone; select it with an earlier --since", true
 	case slices.ContainsFunc(r.losses, r.concerns(e)):
 		return status, detail + "; it has no time, so it may be older than the range", true
 	}
@@ -84,7 +84,7 @@ func (r *run) withDoubt(e *entry, status Status, detail string) (Status, string,
 func (r *run) concerns(e *entry) func(loss.Loss) bool {
 	return func(l loss.Loss) bool {
 		slack, at := lookBack, time.UnixMilli(cmp.Or(e.written, e.millis))
-		if e.has(assumedZone) {
+		if e.kind == kindTableRow { // the application may write its time in any zone
 			slack += zoneSpan
 		}
 		during := !at.Before(l.From.Add(-slack)) && !l.EndedBefore(at.Add(-slack))

@@ -104,3 +104,24 @@ func TestALostRowAboutAnOldEventIsNotTakenForExpired(t *testing.T) {
 	s.unlogged("ALTER TABLE outbox DROP created_at")
 	s.prints(6, "no column says when they were written", "verify", "--from", "table", "--since", "1m")
 }
+
+func TestAPossibleLossNamesRowsWhoseTimeIsInAnotherZone(t *testing.T) {
+	t.Parallel()
+	for column, rule := range map[string]string{"TIMESTAMP": "", "DATETIME": ", timestamp: created_at"} {
+		t.Run(column, func(t *testing.T) {
+			t.Parallel()
+			s := newSystem(t, setup{rule: defaultRule + rule})
+			s.sql("ALTER TABLE outbox MODIFY created_at " + column + " NULL")
+			s.relay()
+			s.insertUnlogged(1, "a")
+			s.insertUnlogged(2, "a")
+			s.unlogged("SET time_zone = '+00:00'", "UPDATE outbox SET created_at = NOW() - INTERVAL ELT(id, 72, 8) HOUR")
+			s.editCheckpoint(func(c *checkpoint.Checkpoint) {
+				c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Purged, From: time.Now()}, time.Now())
+			})
+			s.verify(6, "0 delivered, 2:unknown", "--since", "1m", "--from", "table")
+			s.verify(1, "0 delivered, 1:missing, 2:missing", "--since", "1970-01-01T00:00:00Z", "--from", "table")
+			s.verify(0, "0 delivered, 2:missing", "--since", "1d", "--from", "table", "--repair", "--yes")
+		})
+	}
+}
