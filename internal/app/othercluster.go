@@ -15,7 +15,7 @@ func withClusterWarning(items []preflight.Item, c *checkpoint.Checkpoint, id str
 	if c == nil || c.KafkaCluster == "" || id == "" || id == c.KafkaCluster || at < 0 {
 		return items
 	}
-	remedy := "if the move is meant, let consumers finish the old cluster"
+	remedy := "if the move is meant, first redrive any dead letters, and let consumers finish the old cluster"
 	if !c.Polling {
 		remedy += "; if this is a mirror that lags, rewind first with outbox-relay checkpoint set --time TIME"
 	}
