@@ -234,6 +234,23 @@ func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 	}
 }
 
+func TestTheCommandForUnknownRowsReachesTheOldest(t *testing.T) {
+	t.Parallel()
+	o := &Options{Advise: strings.Clone, Logger: slog.New(slog.DiscardHandler)}
+	a := New(o, nil, relay.AuditHooks{Losses: func() loss.List { return nil }, Save: func() {}})
+	now := time.Now().UTC()
+	for _, written := range []time.Time{now.Add(-time.Minute), now.Add(-time.Hour)} {
+		p := &pass{Auditor: a, last: a.state, rows: new(outboxread.Reader)}
+		p.last.Through = now
+		var found outcome
+		found.unknown.addFinding(verify.Finding{Status: verify.Unknown, Time: now, Written: written}, verify.Exact)
+		p.commit(&found)
+		if got := strings.Join(a.Status().Warnings, " "); !strings.HasSuffix(got, written.Format(time.RFC3339)) {
+			t.Errorf("for a row of %v: %s", written, got)
+		}
+	}
+}
+
 func TestGTIDsAfterAResetAreNotReleasedAsAudited(t *testing.T) {
 	t.Parallel()
 	id, _ := gtid.Parse(server + ":7")

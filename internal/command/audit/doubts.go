@@ -34,7 +34,7 @@ func (d *doubts) addFinding(f verify.Finding, drift verify.Drift) {
 	if f.Status == verify.Unknown && drift >= verify.OtherContent {
 		f.Detail = "it may have been published under the previous rules"
 	}
-	d.oldest = earliest(d.oldest, f.Time)
+	d.oldest = earliest(d.oldest, f.Written)
 	d.add(1, fmt.Sprintf("%s id %s: %s", f.Table, shownID(f), f.Detail), true)
 }
 

@@ -203,7 +203,7 @@ func (j *judgement) classify(f verify.Finding, drift verify.Drift, skipsAreCut b
 }
 
 func (o *outcome) addMissing(f verify.Finding) {
-	o.missing, o.oldest = o.missing+1, earliest(o.oldest, f.Time)
+	o.missing, o.oldest = o.missing+1, earliest(o.oldest, f.Written)
 	i := slices.IndexFunc(o.byTable, func(t tableLoss) bool { return t.table == f.Table })
 	if i < 0 {
 		why := "not in Kafka"

@@ -415,7 +415,7 @@ func (p *pass) commit(found *outcome) {
 		s.Passes++
 	}
 	if p.doubts.merge(found.unknown); p.doubts.rows > 0 {
-		s.Unknown.add(p.doubts.rows, p.doubts.why, p.last.Through, now)
+		s.Unknown.add(p.doubts.rows, p.doubts.why, earliest(p.last.Through, p.doubts.oldest), now)
 		p.o.Logger.Warn("the audit could not check some rows", "rows", p.doubts.rows, "detail", p.doubts.why)
 	}
 	if p.doubts.held, s.forgotten = cmp.Or(p.doubts.held, s.forgotten), ""; p.doubts.held != "" && p.o.Deletes {

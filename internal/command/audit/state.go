@@ -67,9 +67,9 @@ func (u unknown) current(now time.Time) unknown {
 
 func (u *unknown) add(rows int64, why string, from, now time.Time) {
 	if *u = u.current(now); u.Rows == 0 {
-		u.Why, u.From = why, from
+		u.Why = why
 	}
-	u.Rows, u.At = u.Rows+rows, now
+	u.Rows, u.From, u.At = u.Rows+rows, earliest(u.From, from), now
 }
 
 // storedState is the form of Checkpoint.Audit.

@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -57,6 +58,8 @@ type Finding struct {
 	// Rekeyed for one whose INSERT has another topic or key.
 	Serial            uint64 `json:"-"`
 	Unlogged, Rekeyed bool   `json:"-"`
+	// Written is the time by which a range selects the row, or zero. Time may be that of its event instead.
+	Written time.Time `json:"-"`
 	// Denied is set if a Window may not read the row's topic. Status then proves nothing.
 	Denied error `json:"-"`
 }
@@ -113,6 +116,9 @@ func (r *run) finding(e *entry) Finding {
 	}
 	if e.millis > 0 {
 		f.Time = time.UnixMilli(e.millis).UTC()
+	}
+	if written := cmp.Or(e.written, e.millis); written > 0 {
+		f.Written = time.UnixMilli(written).UTC()
 	}
 	if e.has(located) {
 		f.Record = &Location{r.topics.list[e.at.topic].name, e.at.partition, e.at.offset}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/IBM/sarama"
 
@@ -444,5 +445,23 @@ func TestAuditDoesNotTakeItsRepairForANewerValue(t *testing.T) {
 	a, records := s.audited().Audit, committedMessages(t, topic)
 	if a.Verified && string(records[len(records)-1].Value) != "newer" {
 		t.Errorf("Kafka lacks the newer value; the audit says %+v", a)
+	}
+}
+
+// verify selects rows by created_at. An earlier start would repeat all rows whose records have expired since.
+func TestAuditDatesALossByWhenItsRowWasWritten(t *testing.T) {
+	t.Parallel()
+	const times = ", created_at TIMESTAMP DEFAULT (NOW() - INTERVAL 3 HOUR), due TIMESTAMP DEFAULT NOW()"
+	s, topic := newPlainSite(t, e2e.SiteOptions{}, true, serialKey+times, idHeader+", timestamp: due")
+	s.run()
+	s.exec(fmt.Sprintf(lostRow, 1, "scheduled") + "INSERT INTO plain_1 (k, v, status, created_at, due) " +
+		"VALUES ('k', 'old event', 'PUBLISHED', NOW(), NOW() - INTERVAL 2 DAY)")
+	s.expectFound(2, 0)
+	p := onlyLoss(t, s.relay, loss.Audit)
+	command, _, _ := strings.Cut(p.Repair, " --config")
+	commandSays(t, s.relay, 6, "published 2 of 2", append(strings.Fields(command)[1:], "--repair", "--yes")...)
+	n, age := len(committedMessages(t, topic)), time.Since(p.From)
+	if n != 2 || age < 2*time.Hour || age > 24*time.Hour {
+		t.Errorf("after %s, Kafka has %d records", p.Repair, n)
 	}
 }
