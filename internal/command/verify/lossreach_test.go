@@ -41,6 +41,20 @@ func TestAPossibleLossNamesRowsWhoseEventIsOlder(t *testing.T) {
 	s.verify(1, "1 delivered, 2:missing", "--since", "3d", "--from", "table")
 }
 
+func TestTheRecordOfAnEarlierEqualRowDoesNotHideALostOne(t *testing.T) {
+	t.Parallel()
+	const rule = `topic: $TOPIC, preset: none, key: "{aggregate_id}", value: same, timestamp: created_at`
+	s := started(t, setup{rule: rule})
+	s.sql("INSERT INTO outbox (aggregate_id, created_at) VALUES ('a', UTC_TIMESTAMP() - INTERVAL 2 DAY)")
+	s.relay()
+	s.unlogged("INSERT INTO outbox (aggregate_id, created_at) VALUES ('a', UTC_TIMESTAMP())")
+	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
+		c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Audit, From: time.Now()}, time.Now())
+	})
+	s.verify(0, "0 delivered, 2:missing", "--since", "1m", "--from", "table", "--repair", "--yes")
+	s.equal("records", s.contents(s.topic), "a=same a=same")
+}
+
 func TestAnIgnoredStatementWriteIsNotProved(t *testing.T) {
 	t.Parallel()
 	s := started(t, setup{source: ", on_statement_write: ignore"})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/command/redrive"
 	"outbox-relay/internal/command/replay"
 	"outbox-relay/internal/kafka/kafkaread"
@@ -186,7 +187,7 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 			}
 		}
 		e := r.hasher.entryOf(&rec)
-		if !e.has(uniqueID) && r.origins.ofOtherSource(&rec) || !e.has(hasID) && r.window.ofOtherRow(&rec) {
+		if !e.has(uniqueID) && r.origins.ofOtherSource(&rec) || !e.has(hasID) && r.ofOtherRow(&rec) {
 			what = kindOtherSource
 		}
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}
@@ -203,6 +204,17 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 	}
 	p.start, err = r.Cluster.Offset(ctx, t.name, n, sarama.OffsetOldest) // records may have expired during the read
 	return err
+}
+
+// ofOtherRow reports whether a record that has no id belongs to a row that is not compared. Its time decides only while
+// a possible loss is open: a clock can be wrong, but then a duplicate is better than a lost row that seems delivered.
+func (r *run) ofOtherRow(rec *router.Record) bool {
+	if w := r.window; w != nil && w.Transactions != nil {
+		g, err := gtid.Parse(string(transactionOf(rec)))
+		return err == nil && !w.Transactions.Contains(g)
+	}
+	const rounding = 1000 // of a time without fractions
+	return len(r.losses) > 0 && rec.TimestampMillis < min(r.oldest-rounding, r.tableRange().Since.UnixMilli())
 }
 
 func isReplayed(rec *router.Record) bool {

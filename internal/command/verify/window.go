@@ -135,15 +135,6 @@ func (w *Window) mayBeOfOtherRow(e *entry) bool {
 	return w != nil && (e.has(unplaced) || !e.has(hasID) && w.run.Rows.Binlog != nil && w.Transactions == nil)
 }
 
-// ofOtherRow reports whether a record that has no id belongs to a row outside the window. w may be nil.
-func (w *Window) ofOtherRow(rec *router.Record) bool {
-	if w == nil || w.Transactions == nil {
-		return false
-	}
-	g, err := gtid.Parse(string(transactionOf(rec)))
-	return err == nil && !w.Transactions.Contains(g)
-}
-
 // Topics returns the topics that Compare reads.
 func (w *Window) Topics() (names []string) {
 	if w.run.rows == 0 {
