@@ -139,6 +139,7 @@ type contentGroup struct {
 
 	origin    uint64 // of the previous entry
 	foreign   int64  // records of other sources
+	unpaired  uint64 // origin of a delivered INSERT that has no row in its table, or 0
 	delivered int64
 	counted   bool   // one of the delivered rows is in the range
 	example   string // one of them, for a Tally
@@ -179,8 +180,13 @@ func (j *joiner) matchContent(g *contentGroup, e *entry) error {
 		return j.settle(e, Unknown, "no rule matches any more")
 	case e.has(ignored):
 		return j.settle(e, Ignored, "no rule matches, and otherwise is ignore")
+	case e.kind == kindTableRow && e.has(hasID) && e.origin == g.unpaired: // only its primary key has changed
+		g.unpaired = 0
+		return nil
 	case !g.use(kindRecord):
 		return j.explain(&g.evidence, e, j.addByID)
+	case j.window != nil && e.kind == kindBinlogRow && !e.has(logged):
+		g.unpaired = e.origin
 	}
 	if g.delivered++; e.seq > g.last.seq {
 		g.last.table, g.last.seq, g.last.origin = e.table, e.seq, e.origin

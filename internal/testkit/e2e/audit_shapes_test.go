@@ -465,3 +465,12 @@ func TestAuditDatesALossByWhenItsRowWasWritten(t *testing.T) {
 		t.Errorf("after %s, Kafka has %d records", p.Repair, n)
 	}
 }
+
+func TestAuditAcceptsAChangeOfARowsPrimaryKey(t *testing.T) {
+	t.Parallel()
+	const key = "id CHAR(36) DEFAULT (UUID()), done INT DEFAULT 0, n INT AUTO_INCREMENT UNIQUE, PRIMARY KEY (id, done)"
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, false, key, idHeader)
+	s.run()
+	s.exec("BEGIN;" + fmt.Sprintf(plainRow, 1, "v") + "UPDATE plain_1 SET done = 1; COMMIT")
+	s.expectVerified(1)
+}
