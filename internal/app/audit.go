@@ -88,11 +88,23 @@ func fingerprints(cfg *config.Config) map[string]audit.Fingerprint {
 		}
 		f := all[nameOf(t.Table)]
 		all[nameOf(t.Table)] = audit.Fingerprint{
-			Route: sum(f.Route, route, t.Poison.Topic), Content: sum(f.Content, r, t.Schema),
+			Route: sum(f.Route, route, t.Poison.Topic, patternsBefore(cfg, i)), Content: sum(f.Content, r, t.Schema),
 			Matches: append(f.Matches, sum("", r.When, r.WhenNot)),
 		}
 	}
 	return all
+}
+
+// patternsBefore returns the patterns of the earlier rules that may take the rows of a rule.
+func patternsBefore(cfg *config.Config, rule int) (patterns []string) {
+	own := router.TableName{Schema: cfg.Tables[rule].Table.Schema, Name: cfg.Tables[rule].Table.Table}
+	for _, t := range cfg.Tables[:rule] {
+		name := router.TableName{Schema: t.Table.Schema, Name: t.Table.Table}
+		if name.IsPattern() && (own.IsPattern() || name.Covers(own, true)) {
+			patterns = append(patterns, name.String())
+		}
+	}
+	return patterns
 }
 
 // checkAudit returns the findings of check about the audit.
