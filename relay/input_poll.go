@@ -20,6 +20,7 @@ type pollInput struct {
 
 	holding  *holding     // may be nil
 	avoiding *hold.Report // what the poller was last told
+	claim    *poll.Claim  // of the current row
 
 	mu       sync.Mutex             // the sink's goroutines report outcomes too
 	claims   map[uint64]*poll.Claim // by sequence number
@@ -35,7 +36,8 @@ func (s *session) openPolling() error {
 	in := &pollInput{pump: s.pump, Poller: poller, claims: map[uint64]*poll.Claim{}, failures: map[string]string{}}
 	s.input, s.onAck, s.poison.failed, s.tasks = in, in.acked, in.failed, append(s.tasks, poller.Run)
 	in.holding, in.avoiding = s.holding, &hold.Report{}
-	s.onMove, s.pending, s.canFail = in.moved, poller.Avoided, poller.CanFail
+	s.onMove, s.pending = in.moved, poller.Avoided
+	s.topicSkips.canFail = func() error { return in.claim.CanFail() }
 	return nil
 }
 
@@ -128,7 +130,7 @@ func (p *pollInput) nextBatch(read, enqueue context.Context) error {
 	p.progress.polledAt.Store(now)
 	for _, row := range rows {
 		seq := p.tracker.BeginRows(min(row.Claim.Since.UnixMicro(), caughtUpAt.UnixMicro()))
-		p.row, p.from = row.Row, origin{seq: seq, name: row.Claim.Position}
+		p.claim, p.row, p.from = row.Claim, row.Row, origin{seq: seq, name: row.Claim.Position}
 		p.mu.Lock()
 		p.claims[seq] = row.Claim
 		p.mu.Unlock()
@@ -143,14 +145,14 @@ func (p *pollInput) nextBatch(read, enqueue context.Context) error {
 	p.row.Cells = nil // it may be large
 	p.sink.Flush()
 	p.progress.caughtUpAt.Store(caughtUpAt.UnixMicro())
-	if !caughtUp {
-		return nil
-	}
-	if skip := p.skips.polled; skip.open() { // every row that was pending has been claimed
+	if skip := p.skips.polled; skip.open() && p.Passed() { // every row that was waiting has been claimed
 		if err := p.Settled(read); err != nil {
 			return err
 		}
 		skip.finish(nil)
+	}
+	if !caughtUp {
+		return nil
 	}
 	if p.noteCaughtUp(); p.o.UntilCaughtUp {
 		if done, err := p.Finish(read); done || err != nil {

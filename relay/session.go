@@ -48,7 +48,6 @@ type session struct {
 	failures   failureMemory           // may be nil
 	onMove     func(from, to uint64)   // sees a record get a sequence number of held; may be nil
 	pending    func() map[string]int   // rows of stalled topics that stay in their tables; may be nil
-	canFail    func() error            // reports whether waiting rows can be recorded as skipped; may be nil
 	marksFull  func() bool             // reports whether a snapshot waits for its rows to be marked; may be nil
 
 	topicSkips topicSkips

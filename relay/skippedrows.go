@@ -21,9 +21,10 @@ import (
 
 // topicSkips are the skips of topics that a session applies. They do not change while it runs.
 type topicSkips struct {
-	stored []checkpoint.TopicSkip
-	polled *topicSkipRequest // applies to every row while it is open
-	sink   stall.Sink        // knows the records' lanes; may be nil
+	stored  []checkpoint.TopicSkip
+	polled  *topicSkipRequest // applies to every row while it is open
+	sink    stall.Sink        // knows the records' lanes; may be nil
+	canFail func() error      // reports whether the current polled row can be recorded as skipped
 }
 
 func (s *topicSkips) empty() bool { return len(s.stored) == 0 && s.polled == nil }
@@ -32,6 +33,10 @@ func (s *topicSkips) empty() bool { return len(s.stored) == 0 && s.polled == nil
 // waiting.
 func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoint.TopicSkip, spared bool) {
 	if r := s.polled; r.open() && r.Topic == rec.Topic {
+		if err := s.canFail(); err != nil {
+			r.finish(fmt.Errorf("skipped %d rows and no more: %w", r.rows.Load(), err))
+			return nil, false
+		}
 		r.rows.Add(1)
 		return &r.TopicSkip, false
 	}

@@ -70,11 +70,7 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 // rowsToSkip returns the number of rows that wait for a topic, or why they cannot be skipped.
 func (s *session) rowsToSkip(topic string) (int, error) {
 	t := s.waitingTopics()[topic]
-	if t.Name = topic; t.Stalled && s.canFail != nil {
-		if err := s.canFail(); err != nil {
-			return 0, err
-		}
-	}
+	t.Name = topic
 	return t.Records, s.skippable(t)
 }
 

@@ -70,15 +70,16 @@ func (w *writer) disownAside() {
 // Settled blocks until every claimed row is marked, except those that are set aside. It must not overlap with Next.
 func (w *writer) Settled(ctx context.Context) error { return w.awaitInFlight(ctx, 0) }
 
-// CanFail returns an error if a row that is set aside could not be marked as failed. Safe for concurrent use.
-func (w *writer) CanFail() error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for c := range w.aside {
-		if !c.layout.RecordsFailure() {
-			return fmt.Errorf("table %s has no failed status and no last_error column to record the skip in; add one, "+
-				"or delete or correct the rows there and restart", c.layout.Name)
-		}
+// Passed reports whether each table has been scanned to its end, even if rows were locked or held back.
+func (p *Poller) Passed() bool {
+	return !slices.ContainsFunc(p.tables, func(t *table) bool { return !t.passed })
+}
+
+// CanFail returns an error if the row could not be marked as failed.
+func (c *Claim) CanFail() error {
+	if c.layout.RecordsFailure() {
+		return nil
 	}
-	return nil
+	return fmt.Errorf("table %s has no failed status and no last_error column to record the skip in; add one, "+
+		"or delete or correct the rows there and restart", c.layout.Name)
 }

@@ -48,6 +48,7 @@ type table struct {
 
 	rest         time.Duration // after the queue is finished
 	nextScan     time.Time
+	passed       bool          // a scan has reached the end
 	caughtUp     bool          // at least once
 	caughtUpAt   time.Time     // every row that was due by then has been claimed
 	avoidedSince time.Time     // caughtUpAt when that last included the avoided rows; zero if it does
@@ -128,6 +129,7 @@ func (t *table) finishQueue() {
 		return // scan again at once, around the contended rows
 	}
 	clear(t.contended)
+	t.passed = t.passed || !t.more && !t.cut
 	if t.blocker != t.blockedBy {
 		t.blockedBy, t.blockedSince = t.blocker, t.started
 	}

@@ -62,6 +62,27 @@ VALUES ('` + kind + `', 'd', 'Large', JSON_OBJECT('note', REPEAT('x', 2000000)),
 	}
 }
 
+func TestAPolledSkipEndsDespiteALeasedRowAndNeedsAFailedStatus(t *testing.T) {
+	t.Parallel()
+	s := newPollSite(t, e2e.SiteOptions{})
+	s.deleteKind("shipment")
+	s.add("order", "leased")
+	s.exec(`UPDATE orders_outbox SET locked_by = 'another worker', locked_until = NOW() + INTERVAL 1 DAY;
+ALTER TABLE shipments_outbox DROP status, DROP last_error, ADD KEY (published_at, id)`)
+	s.add("typo", "a")
+	s.add("shipment", "b")
+	r := s.start("action: mark")
+	waitWaiting(t, s.Site, r, "typo", 1)
+	waitWaiting(t, s.Site, r, "shipment", 1)
+	s.command(r, "skip", "--topic", s.Name+".typo")
+	s.expect(rowStatuses, "leased=PENDING a=FAILED")
+
+	waitWaiting(t, s.Site, r, "shipment", 1)
+	s.refuses(r, "has no failed status", "skip", "--topic", s.Name+".shipment")
+	s.createKind("shipment", 1)
+	s.awaitRecords(r, "shipment", 1)
+}
+
 func TestSkipTopicNeedsTheDeadLetterTopicOfItsRule(t *testing.T) {
 	t.Parallel()
 	letters := sandbox.SharedKafka(t).NewTopic(t, 1, nil)
