@@ -38,6 +38,7 @@ type retryingEncoder struct {
 // schemaWait is a record that keeps the pump waiting for its schema.
 type schemaWait struct {
 	topic string
+	rule  int32
 	since time.Time
 	err   error
 }
@@ -86,7 +87,7 @@ func (s *retryingEncoder) encode(ctx context.Context, rec *router.Record) error 
 	s.log.Warn("cannot get the schema of a record; retrying", "topic", rec.Topic, "err", err)
 	since := time.Now()
 	for failures := 1; retryEncoding(err); failures++ {
-		s.stall.Store(&schemaWait{rec.Topic, since, err})
+		s.stall.Store(&schemaWait{rec.Topic, rec.Rule, since, err})
 		if err := backoff.Sleep(ctx, backoff.Delay(failures, minRetry, maxEncodeRetry)); err != nil {
 			return err
 		}

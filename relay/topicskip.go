@@ -74,8 +74,14 @@ func (s *session) rowsToSkip(topic string) (int, error) {
 	return t.Records, s.skippable(t)
 }
 
-// ruleOf returns the rule of a row that waits for a topic in the sink, or router.NoRule.
+// ruleOf returns the rule of a row that waits for a topic or its schema, or router.NoRule.
 func (s *session) ruleOf(topic string) int {
+	if w := s.encoder.waiting(); w != nil && w.topic == topic {
+		return int(w.rule)
+	}
+	if t := s.waitingTopics()[topic]; t.SchemaErr != nil {
+		return int(t.SchemaRule)
+	}
 	rule := int(router.NoRule)
 	if s.stalls != nil {
 		s.stalls.Unacknowledged(func(rec *router.Record) {

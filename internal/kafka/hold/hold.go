@@ -70,6 +70,7 @@ type topic struct {
 	count int32
 	// lanes has one for each partition, and a last one for records without a key. Up to one partition, there is one lane.
 	lanes []lane
+	rule  int32 // of the last record that was held
 
 	schemaErr      error // why its schema is unavailable, or nil
 	schemaSince    time.Time
@@ -190,6 +191,7 @@ func (h *Holder) Hold(r Record, now time.Time) error {
 	if t == nil {
 		return ErrTopics
 	}
+	t.rule = r.Rule
 	l := &t.lanes[Lane(h.o.Sink, r.Record, t.count)]
 	return h.store(l, &l.queue, r, now, false)
 }

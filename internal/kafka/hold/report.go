@@ -27,6 +27,7 @@ type TopicReport struct {
 	Stalled     bool
 	SchemaErr   error
 	SchemaSince time.Time
+	SchemaRule  int32 // of a record that waits for the schema
 
 	count  int32
 	closed []bool // by lane
@@ -47,7 +48,7 @@ func (h *Holder) Report() *Report {
 		x := r.Topics[name]
 		x.Name, x.count, x.SchemaErr, x.SchemaSince = name, t.count, t.schemaErr, t.schemaSince
 		if t.schemaErr != nil {
-			x.Stalled, x.Rejected, x.Denied = true, true, true
+			x.Stalled, x.Rejected, x.Denied, x.SchemaRule = true, true, true, t.rule
 		}
 		if at, ok := oldest[name]; ok {
 			x.Oldest = at

@@ -2,6 +2,8 @@ package e2e_test
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -84,11 +86,20 @@ ALTER TABLE shipments_outbox DROP status, DROP last_error, ADD KEY (published_at
 }
 
 func TestSkipTopicNeedsTheDeadLetterTopicOfItsRule(t *testing.T) {
-	t.Parallel()
-	letters := sandbox.SharedKafka(t).NewTopic(t, 1, nil)
-	s := newMarkSite(t, e2e.SiteOptions{Config: "poison: {topic: " + letters + "}"})
-	r := start(t, s.Site, e2e.RelayOptions{RuleConfig: ", poison: {topic: " + letters + "-team}"})
-	s.add("typo", "a")
-	waitWaiting(t, s.Site, r, "typo", 1)
-	s.refuses(r, letters+"-team", "skip", "--topic", s.Name+".typo", "--dead-letter")
+	inBothDeliveries(t, func(t *testing.T, exactlyOnce bool) {
+		registry := httptest.NewServer(http.NotFoundHandler())
+		defer registry.Close()
+		letters := sandbox.SharedKafka(t).NewTopic(t, 1, nil)
+		s := newMarkSite(t, e2e.SiteOptions{
+			ExactlyOnce: exactlyOnce,
+			Config:      "poison: {topic: " + letters + "}\nschema_registry: {url: " + registry.URL + "}",
+		})
+		s.add("typo", "a")
+		for _, schema := range []string{", schema: {format: avro}", ""} {
+			r := start(t, s.Site, e2e.RelayOptions{RuleConfig: ", poison: {topic: " + letters + "-team}" + schema})
+			waitWaiting(t, s.Site, r, "typo", 1)
+			s.refuses(r, letters+"-team", "skip", "--topic", s.Name+".typo", "--dead-letter")
+			r.Kill()
+		}
+	})
 }
