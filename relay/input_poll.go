@@ -62,7 +62,7 @@ func (p *pollInput) avoidStalled() {
 const maxHeldClaims = 10_000
 
 // forgetHeld leaves the waiting rows to their tables once there are too many. A new scan finds them in order.
-func (p *pollInput) forgetHeld() error {
+func (p *pollInput) forgetHeld(ctx context.Context) error {
 	if p.holding == nil || p.holding.report.Load().Spooled <= maxHeldClaims {
 		return nil
 	}
@@ -74,7 +74,7 @@ func (p *pollInput) forgetHeld() error {
 	for i, seq := range seqs {
 		claims[i], _ = p.take(hold.ID(seq))
 	}
-	p.Forget(claims...)
+	p.Return(ctx, claims)
 	p.progress.advanced(p.tracker.Acked(p.holding.acked(seqs)))
 	p.avoiding = p.holding.report.Load()
 	p.Avoid(p.avoiding.Holds)
@@ -116,7 +116,7 @@ func (p *pollInput) nextBatch(read, enqueue context.Context) error {
 	if err := p.waitRoom(read); err != nil {
 		return err
 	}
-	if err := p.forgetHeld(); err != nil {
+	if err := p.forgetHeld(read); err != nil {
 		return err
 	}
 	p.avoidStalled()

@@ -39,13 +39,26 @@ func (f *keyFinder) avoidedKey(topic string) recordKey {
 }
 
 // SetAside reports that a claimed row waits for a stalled topic. It stays claimed, but other rows need not wait for it.
-// The caller bounds their number with Forget. It does not block and is safe for concurrent use.
+// The caller bounds their number with Return. It does not block and is safe for concurrent use.
 func (w *writer) SetAside(c *Claim) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if _, ok := w.inFlight[c]; ok {
 		w.aside[c] = struct{}{}
 		async.Notify(w.room)
+	}
+}
+
+// Return ends claims and sets their rows back to pending. Where that fails they stay leased, as after a crash. It
+// belongs to the goroutine that calls Next.
+func (p *Poller) Return(ctx context.Context, claims []*Claim) {
+	p.Forget(claims...)
+	for _, batch := range batches(claims, func(*Claim) string { return "" }) {
+		if c := p.conn; c != nil && batch[0].layout.leases() {
+			if err := c.Transaction(ctx, func() error { return p.unlease(ctx, c, batch) }); err != nil {
+				p.o.Logger.Warn("cannot set waiting rows back to pending; they stay leased", "err", err.Error())
+			}
+		}
 	}
 }
 

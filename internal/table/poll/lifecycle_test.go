@@ -97,6 +97,18 @@ func TestKeyDoesNotEndOnARepeatedRow(t *testing.T) {
 	}
 }
 
+func TestReturnedRowsArePendingAgain(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, sandbox.SharedMySQL(t), leased)
+	f.exec(insertion("a", "b"))
+	p, _ := f.start()
+	rows := f.claim(p)
+	p.Return(f.ctx, []*Claim{rows[1].Claim})
+	f.equal(f.value("GROUP_CONCAT(status, locked_by IS NULL ORDER BY id)"), "PROCESSING0,PENDING1")
+	f.settle(p, rows[:1])
+	f.publishes(p, "2")
+}
+
 func TestMarkWithoutEffectDoesNotRepeatTheRow(t *testing.T) {
 	t.Parallel()
 	for _, columns := range []string{plain + status, leased + ", published_at DATETIME"} {

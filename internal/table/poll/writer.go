@@ -198,16 +198,18 @@ func (w *writer) renew(ctx context.Context) error {
 // release undoes the claims that nobody has taken over or finished.
 func (w *writer) release(ctx context.Context) error {
 	for _, batch := range w.leased(0) {
-		l := batch[0].layout
-		where := l.unpublishedAmong(idsOf(batch)) + " AND " + l.hasToken(w.token)
-		err := w.transaction(ctx, batch[0], func(c *conn) error {
-			return c.Exec(ctx, l.update(where, l.Assign(l.setReleased()...)))
-		})
+		err := w.transaction(ctx, batch[0], func(c *conn) error { return w.unlease(ctx, c, batch) })
 		if err != nil {
 			return ignoreMoved(err)
 		}
 	}
 	return nil
+}
+
+func (w *writer) unlease(ctx context.Context, c *conn, batch []*Claim) error {
+	l := batch[0].layout
+	where := l.unpublishedAmong(idsOf(batch)) + " AND " + l.hasToken(w.token)
+	return c.Exec(ctx, l.update(where, l.Assign(l.setReleased()...)))
 }
 
 // leased returns the leased rows that have been in flight for at least age.
