@@ -80,6 +80,20 @@ func (w *writer) disownAside() {
 	}
 }
 
+// disownedKeys precedes a scan. It returns the keys of the table's disowned claims. Their rows must wait until those
+// have ended: while they are being marked, a scan would repeat only some of them, and a key could end on an older row.
+func (w *writer) disownedKeys(t *table) map[recordKey]bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	keys := map[recordKey]bool{}
+	for c := range w.aside {
+		if c.table == t && t.claimed[c.id] != c && c.key != nullKey {
+			keys[c.key] = true
+		}
+	}
+	return keys
+}
+
 // Settled blocks until every claimed row is marked, except those that are set aside. It must not overlap with Next.
 func (w *writer) Settled(ctx context.Context) error { return w.awaitInFlight(ctx, 0) }
 

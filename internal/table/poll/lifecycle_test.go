@@ -109,6 +109,26 @@ func TestReturnedRowsArePendingAgain(t *testing.T) {
 	f.publishes(p, "2")
 }
 
+func TestRowsThatAreSetAsideAreNotRepeatedAfterAReconnect(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, sandbox.SharedMySQL(t), leased)
+	f.exec(insertion("a", "a", "a"))
+	p, _ := f.start()
+	rows := f.claim(p)
+	for _, row := range rows {
+		p.SetAside(row.Claim)
+	}
+	p.Close()
+	f.exec("UPDATE outbox SET k = 'other' WHERE id = 3") // as if a new primary had given its ID to another row
+	f.exec(insertion("a"))
+	p.Avoid(nil)
+	other := f.claim(p)
+	_, caughtUp := p.CaughtUp()
+	f.equal([]any{len(other), other[0].Claim.id, caughtUp}, "[1 3 false]")
+	f.settle(p, append(other, rows...))
+	f.publishes(p, "4")
+}
+
 func TestMarkWithoutEffectDoesNotRepeatTheRow(t *testing.T) {
 	t.Parallel()
 	for _, columns := range []string{plain + status, leased + ", published_at DATETIME"} {

@@ -282,7 +282,7 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 		conn: p.conn, table: t, keys: p.keys,
 		availability: t.layout.availability(p.token), want: max(scanRows/len(p.tables), 100),
 	}
-	s.repeating = repeating
+	s.repeating, s.disowned = repeating, p.disownedKeys(t)
 	result, err := s.run(ctx)
 	if err != nil {
 		return err

@@ -34,6 +34,7 @@ type scanResult struct {
 	held     int             // rows that are not due, or follow such a row of their key
 	blocker  rowscan.RowID   // the first row that another worker has, or that could not be read
 	overflow bool            // the scan ended because too many keys are blocked
+	early    bool            // some rows wait for disowned claims
 
 	repeating map[recordKey]bool // keys that wait for their rows in flight
 	avoided   map[string]int     // due rows of stalled topics
@@ -49,6 +50,7 @@ type scanner struct {
 	availability string // SQL
 	want         int    // rows
 	blocked      map[recordKey]struct{}
+	disowned     map[recordKey]bool // see writer.disownedKeys
 }
 
 // run scans with one statement if it can. Otherwise the pages must share a read view: a transaction that commits
@@ -85,7 +87,7 @@ func (s *scanner) page(ctx context.Context) error {
 	}
 	for rows := range slices.Chunk(all, batchRows) {
 		waits := func(row listed) bool { return row.availability != due }
-		if len(s.blocked) == 0 && !s.table.layout.settings.Ignores && s.keys.avoid == nil &&
+		if len(s.blocked)+len(s.disowned) == 0 && !s.table.layout.settings.Ignores && s.keys.avoid == nil &&
 			!slices.ContainsFunc(rows, waits) {
 			for _, row := range rows {
 				s.queue = append(s.queue, row.id)
@@ -116,6 +118,8 @@ func (s *scanner) place(row *listed) {
 		if row.availability == due {
 			s.avoided[s.keys.avoided[row.key-firstAvoided]]++
 		}
+	case s.disowned[row.key]:
+		s.early = true
 	case row.availability == due && !blocked:
 		s.queue = append(s.queue, row.id)
 		return

@@ -133,7 +133,7 @@ func (t *table) finishQueue() {
 	if t.blocker != t.blockedBy {
 		t.blockedBy, t.blockedSince = t.blocker, t.started
 	}
-	if !t.more && !t.cut && t.blocker == "" && len(t.repeating) == 0 {
+	if !t.more && !t.cut && t.blocker == "" && !t.early && len(t.repeating) == 0 {
 		if t.avoidedSince = cmp.Or(t.avoidedSince, t.caughtUpAt); len(t.avoided) == 0 {
 			t.avoidedSince = time.Time{}
 		}
