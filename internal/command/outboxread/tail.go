@@ -16,6 +16,9 @@ const (
 	// that come at once were buffered since the last read.
 	idleWait  = 50 * time.Millisecond
 	idleSteps = 2
+	// A server also sends heartbeats while it searches a file for the start. So for up to searchLimit, those before the
+	// first transaction do not count.
+	searchLimit = 30 * time.Second
 )
 
 // Tail reads the binlog piece by piece on one connection, because a server searches a whole file for each new one. One
@@ -30,11 +33,13 @@ type Tail struct {
 	read    *gtid.Set
 	held    *binlog.Transaction // the first one after the last piece, or nil
 	updates uint64
+
+	searching time.Time // until then, unless it is zero
 }
 
 // OpenTail returns a Tail that begins after a position and works until ctx ends. columns are as Tail.Position returns.
 func (r *Reader) OpenTail(ctx context.Context, start *gtid.Set, columns json.RawMessage) (_ *Tail, err error) {
-	t := &Tail{read: start.Clone(), Unread: func(loss.Loss) {}}
+	t := &Tail{read: start.Clone(), Unread: func(loss.Loss) {}, searching: time.Now().Add(searchLimit)}
 	t.source, err = r.Binlog.Open(start, relay.SourceHooks{Columns: columns, Lost: func(l loss.Loss) { t.Unread(l) }})
 	if err != nil {
 		return nil, err
@@ -79,8 +84,8 @@ func (t *Tail) ReadThrough(end *gtid.Set, visit func(*Row) error) error {
 			t.read.AddRange(passed)
 		}
 		if len(tx.Ranges) > 0 {
-			idle = 0
-		} else if time.Since(began) >= idleWait {
+			idle, t.searching = 0, time.Time{}
+		} else if time.Since(began) >= idleWait && began.After(t.searching) {
 			idle++
 		}
 	}
