@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/support/async"
+	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )
 
@@ -16,7 +17,8 @@ import (
 // Avoid leaves the rows pending whose records match, until it is called again; with nil, none. All records of a key
 // must match alike. It belongs to the goroutine that calls Next.
 func (p *Poller) Avoid(match func(*router.Record) bool) {
-	p.keys.avoid, p.keys.avoided, p.keys.expires = match, nil, time.Time{}
+	p.keys.avoid, p.keys.avoided = match, nil
+	p.keys.forget()
 	for _, t := range p.tables { // only a whole scan has the rows of a key in order
 		t.queue, t.nextScan, t.caughtUp = nil, time.Time{}, false
 	}
@@ -80,18 +82,26 @@ func (w *writer) disownAside() {
 	}
 }
 
-// disownedKeys precedes a scan. It returns the keys of the table's disowned claims. Their rows must wait until those
-// have ended: while they are being marked, a scan would repeat only some of them, and a key could end on an older row.
-func (w *writer) disownedKeys(t *table) map[recordKey]bool {
+// asideOf precedes a scan. It returns the table's claims that are set aside, and the keys of those that are disowned.
+// The rows of these keys must wait until the claims have ended: while they are being marked, a scan would repeat only
+// some of them, and a key could end on an older row.
+func (w *writer) asideOf(t *table) (claims map[rowscan.RowID]*Claim, disowned map[recordKey]bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	keys := map[recordKey]bool{}
+	claims, disowned = map[rowscan.RowID]*Claim{}, map[recordKey]bool{}
 	for c := range w.aside {
-		if c.table == t && t.claimed[c.id] != c && c.key != nullKey {
-			keys[c.key] = true
+		if c.table != t {
+			continue
+		}
+		owned := t.claimed[c.id] == c
+		if owned || claims[c.id] == nil {
+			claims[c.id] = c
+		}
+		if !owned && c.key != nullKey {
+			disowned[c.key] = true
 		}
 	}
-	return keys
+	return claims, disowned
 }
 
 // Settled blocks until every claimed row is marked, except those that are set aside. It must not overlap with Next.

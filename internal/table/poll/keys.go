@@ -3,6 +3,8 @@ package poll
 import (
 	"context"
 	"hash/maphash"
+	"maps"
+	"slices"
 	"time"
 
 	"outbox-relay/binlog"
@@ -59,6 +61,25 @@ func (f *keyFinder) expire() {
 	if now := time.Now(); now.After(f.expires) {
 		f.known, f.expires = map[uint64]recordKey{}, now.Add(keyLifetime)
 	}
+}
+
+// forget makes the next scan read its rows again.
+func (f *keyFinder) forget() { f.expires = time.Time{} }
+
+// unchanged reads rows again, and reports whether they still have their keys.
+func (f *keyFinder) unchanged(ctx context.Context, c *conn, t *table, rows map[recordKey]rowscan.RowID) (bool, error) {
+	same := 0
+	for ids := range slices.Chunk(slices.Collect(maps.Values(rows)), batchRows) {
+		err := t.layout.read(ctx, c, ids, f.rowLimit, func(id rowscan.RowID, row *binlog.Row, _ *rowscan.Rows) {
+			if rows[f.keyOf(t.binding, row, f.avoid)] == id {
+				same++
+			}
+		})
+		if err != nil {
+			return false, err
+		}
+	}
+	return same == len(rows), nil
 }
 
 func (f *keyFinder) slot(t *table, id rowscan.RowID) uint64 {

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/router"
 )
 
 func (f *fixture) contains(got any, want string) {
@@ -89,11 +90,7 @@ func TestKeyDoesNotEndOnARepeatedRow(t *testing.T) {
 		f.equal(len(f.claim(p)), "1") // the key waits for its row in flight
 		p.Settle(rows[1].Claim, "")
 		f.must(p.awaitInFlight(f.ctx, 1))
-		var again []string
-		for _, row := range f.claim(p) {
-			again = append(again, string(row.Claim.id))
-		}
-		f.equal(again, "[1 2 3]")
+		f.equal(claimedIDs(f.claim(p)), "[1 2 3]")
 	}
 }
 
@@ -127,6 +124,60 @@ func TestRowsThatAreSetAsideAreNotRepeatedAfterAReconnect(t *testing.T) {
 	f.equal([]any{len(other), other[0].Claim.id, caughtUp}, "[1 3 false]")
 	f.settle(p, append(other, rows...))
 	f.publishes(p, "4")
+}
+
+func TestRowsThatReplaceWaitingOnesAreNotOvertaken(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		change    string
+		reconnect bool
+		want      string
+	}{
+		{"DO 0", true, "[[3] map[t:1]]"},
+		{"UPDATE outbox SET k = 'a'", false, "[[1 2 3] map[]]"},
+		{"TRUNCATE outbox", false, "[[1] map[]]"},
+		{"REPLACE INTO outbox (id, k) VALUES (2, 'a')", true, "[[2 3] map[]]"}, // as a new primary may
+	} {
+		f := newFixture(t, sandbox.SharedMySQL(t), leased)
+		p, _ := f.start()
+		f.exec(insertion("typo"))
+		p.SetAside(f.claim(p)[0].Claim)
+		p.Avoid(func(rec *router.Record) bool { return string(rec.Key) == "typo" })
+		f.exec(insertion("typo"))
+		f.equal(len(f.claim(p)), "0")
+		if c.reconnect {
+			p.Close()
+		}
+		f.exec(c.change)
+		f.exec(insertion("a"))
+		if got := fmt.Sprint([]any{claimedIDs(f.claim(p)), p.Avoided()}); got != c.want {
+			t.Errorf("after %s, claimed and avoided are %s, want %s", c.change, got, c.want)
+		}
+	}
+}
+
+func TestKeyDoesNotEndOnARowThatWaitedThroughAnAlter(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, sandbox.SharedMySQL(t), plain+status+", note INT")
+	p, err := New(f.o, Hooks{Allowed: func() bool { return true }}, nil)
+	f.must(err)
+	f.exec(insertion("a"))
+	waited := f.claim(p)[0]
+	f.exec("ALTER TABLE outbox DROP note")
+	f.exec(insertion("other", "a"))
+	later := f.claim(p)
+	for _, row := range []Row{later[0], waited, later[1]} {
+		p.Settle(row.Claim, "")
+	}
+	f.must(p.markSettled(f.ctx))
+	f.equal(claimedIDs(f.claim(p)), "[1 3]")
+}
+
+func claimedIDs(rows []Row) (ids []string) {
+	for _, row := range rows {
+		ids = append(ids, string(row.Claim.id))
+	}
+	return ids
 }
 
 func TestMarkWithoutEffectDoesNotRepeatTheRow(t *testing.T) {

@@ -164,8 +164,9 @@ func (p *Poller) reconnect(ctx context.Context) (err error) {
 	if warning := p.conn.Warning(); warning != "" && p.failures%30 == 0 {
 		p.o.Logger.Warn("polling a server that may be a replica", "reason", warning)
 	}
-	// After a failover or a restart, the IDs that are queued or in flight may belong to other rows.
+	// After a failover or a restart, the IDs that are queued, remembered or in flight may belong to other rows.
 	p.refreshed = time.Time{}
+	p.keys.forget()
 	for _, t := range p.tables {
 		t.queue, t.surveyed = nil, time.Time{}
 	}
@@ -282,7 +283,8 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 		conn: p.conn, table: t, keys: p.keys,
 		availability: t.layout.availability(p.token), want: max(scanRows/len(p.tables), 100),
 	}
-	s.repeating, s.disowned = repeating, p.disownedKeys(t)
+	s.repeating = repeating
+	s.aside, s.disowned = p.asideOf(t)
 	result, err := s.run(ctx)
 	if err != nil {
 		return err

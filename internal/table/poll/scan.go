@@ -18,7 +18,7 @@ const (
 	idBytes = 200
 )
 
-// listed is an unpublished row that is not in flight.
+// listed is an unpublished row that is not in flight, or is set aside.
 type listed struct {
 	id           rowscan.RowID
 	availability availability
@@ -50,30 +50,45 @@ type scanner struct {
 	availability string // SQL
 	want         int    // rows
 	blocked      map[recordKey]struct{}
-	disowned     map[recordKey]bool // see writer.disownedKeys
+	aside        map[rowscan.RowID]*Claim // see writer.asideOf
+	disowned     map[recordKey]bool
+	samples      map[recordKey]rowscan.RowID // the first row of each avoided topic
 }
 
-// run scans with one statement if it can. Otherwise the pages must share a read view: a transaction that commits
-// between two of them could have rows of one key in both.
+// run scans, and does so again if the waiting rows of a topic were corrected or replaced. By their remembered keys they
+// would go on waiting, and later rows of their new keys would overtake them.
 func (s *scanner) run(ctx context.Context) (scanResult, error) {
+	if err := s.pages(ctx); err != nil {
+		return s.scanResult, err
+	}
+	same, err := s.keys.unchanged(ctx, s.conn, s.table, s.samples)
+	if err == nil && !same {
+		s.keys.forget()
+		err = s.pages(ctx)
+	}
+	return s.scanResult, err
+}
+
+// pages scans with one statement if it can. Otherwise they must share a read view: a transaction that commits between
+// two of them could have rows of one key in both.
+func (s *scanner) pages(ctx context.Context) error {
 	s.keys.expire()
 	s.reset()
 	if err := s.page(ctx); err != nil || !s.more || len(s.queue) >= s.want/2 {
-		return s.scanResult, err
+		return err
 	}
 	s.reset()
-	err := s.conn.Transaction(ctx, func() (err error) {
+	return s.conn.Transaction(ctx, func() (err error) {
 		for err == nil && s.more && !s.overflow && len(s.queue) < s.want/2 {
 			err = s.page(ctx)
 		}
 		return err
 	}, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
-	return s.scanResult, err
 }
 
 func (s *scanner) reset() {
 	s.scanResult = scanResult{started: time.Now(), end: slices.Clone(s.table.floor), more: true, repeating: s.repeating}
-	s.blocked, s.avoided = map[recordKey]struct{}{}, map[string]int{}
+	s.blocked, s.avoided, s.samples = map[recordKey]struct{}{}, map[string]int{}, map[recordKey]rowscan.RowID{}
 	for key := range s.repeating {
 		s.blocked[key] = struct{}{}
 	}
@@ -87,7 +102,7 @@ func (s *scanner) page(ctx context.Context) error {
 	}
 	for rows := range slices.Chunk(all, batchRows) {
 		waits := func(row listed) bool { return row.availability != due }
-		if len(s.blocked)+len(s.disowned) == 0 && !s.table.layout.settings.Ignores && s.keys.avoid == nil &&
+		if len(s.blocked)+len(s.aside) == 0 && !s.table.layout.settings.Ignores && s.keys.avoid == nil &&
 			!slices.ContainsFunc(rows, waits) {
 			for _, row := range rows {
 				s.queue = append(s.queue, row.id)
@@ -109,15 +124,18 @@ func (s *scanner) page(ctx context.Context) error {
 }
 
 func (s *scanner) place(row *listed) {
+	waiting := s.aside[row.id]
 	switch _, blocked := s.blocked[row.key]; {
 	case row.key == unknownKey: // if it was deleted, the next scan does not list it
 		s.blocker = cmp.Or(s.blocker, row.id)
 		return
 	case row.key == ignoredRow:
 	case row.key >= firstAvoided && row.key < firstHash:
-		if row.availability == due {
+		s.samples[row.key] = cmp.Or(s.samples[row.key], row.id)
+		if row.availability == due && waiting == nil {
 			s.avoided[s.keys.avoided[row.key-firstAvoided]]++
 		}
+	case waiting != nil && waiting.key == row.key: // its claim still stands for it
 	case s.disowned[row.key]:
 		s.early = true
 	case row.availability == due && !blocked:
@@ -152,7 +170,7 @@ func (s *scanner) list(ctx context.Context) (rows []listed, err error) {
 		}
 		s.end = l.ordered.KeyOf(s.end[:0], values)
 		id, err := l.byID.IDOf(values[idAt:])
-		if err != nil || t.claimed[id] != nil {
+		if c := t.claimed[id]; err != nil || c != nil && c != s.aside[id] {
 			return err
 		}
 		row := listed{id: id, availability: availability(values[len(values)-1][0])}

@@ -163,7 +163,10 @@ func (w *writer) markSettled(ctx context.Context) error {
 	w.mu.Lock()
 	claims := slices.Clone(w.settled)
 	w.mu.Unlock()
-	slices.SortStableFunc(claims, func(a, b *Claim) int { return strings.Compare(b.failure, a.failure) })
+	slices.SortStableFunc(claims, func(a, b *Claim) int {
+		// By age, so that a claim from before a reconnect or an ALTER is in an earlier batch than any from after it.
+		return cmp.Or(strings.Compare(b.failure, a.failure), a.taken.Compare(b.taken))
+	})
 	for _, batch := range batches(claims, func(c *Claim) string { return c.failure }) {
 		if err := w.mark(ctx, batch); err != nil {
 			return err
