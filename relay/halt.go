@@ -28,6 +28,8 @@ type HaltError struct {
 	command      string // ends the halt
 	remedy       string // with the flags of the run in its commands
 	noDeadLetter bool   // the dead-letter topic does not exist
+
+	onlyCopy func() error // see Relay.onlyCopy; may be nil
 }
 
 // HaltStatus describes a halt in /status.
@@ -131,7 +133,9 @@ func (h *HaltError) status() HaltStatus {
 	case errors.As(h.Source, &lost):
 		s.Remedy = lost.remedy()
 	}
-	s.Remedy = cmp.Or(h.remedy, s.Remedy)
+	if s.Remedy = cmp.Or(h.remedy, s.Remedy); h.onlyCopy != nil && errors.Is(h.onlyCopy(), errOnlyCopy) {
+		s.Remedy = strings.TrimSuffix(errOnlyCopy.Error()+"; only then "+s.Remedy, "; only then ")
+	}
 	if strings.HasPrefix(s.GTID, snapshot.PositionPrefix) || isPolled(s.GTID) {
 		s.GTID = ""
 	}
@@ -222,7 +226,8 @@ func storeHint(err error) string {
 
 // haltState is a relay's current halt and the operator's request to skip it. Safe for concurrent use.
 type haltState struct {
-	o *Options
+	o        *Options
+	onlyCopy func() error
 
 	mu        sync.Mutex
 	current   *HaltError
@@ -236,6 +241,9 @@ type haltState struct {
 func (s *haltState) set(h *HaltError) {
 	h.command = s.o.commandFor(h)
 	h.remedy, h.noDeadLetter = s.o.remedyFor(h), s.o.missingTopic(context.Background(), h.Poison) != ""
+	if !s.o.exitsOn(h) {
+		h.onlyCopy = s.onlyCopy
+	}
 	now := h.status()
 	s.mu.Lock()
 	before := s.current

@@ -32,6 +32,14 @@ func (r *Relay) CanRestart(ctx context.Context) error {
 	return s.onlyCopy()
 }
 
+// onlyCopy is CanRestart by the source's last response. It does not block.
+func (r *Relay) onlyCopy() error {
+	if s := r.currentSession(); s != nil {
+		return s.onlyCopy()
+	}
+	return nil
+}
+
 // watchPurge follows the source's purges during stalls, until ctx ends.
 func (s *session) watchPurge(ctx context.Context) {
 	for backoff.Sleep(ctx, distanceInterval) == nil {
