@@ -45,7 +45,7 @@ A stdout run listens on http.address if that is free, and a Kafka run then canno
 
 Exit codes: 0 stopped cleanly, 1 frozen or other failure, 3 the source cannot continue, 4 poison row, 5 another relay
 of this name is active (--no-standby), 64 usage, 78 configuration. A halt exits with 3 or 4 only under on_halt: exit,
---until-caught-up or --dry-run.`,
+--until-caught-up or --dry-run. With --until-caught-up, a stop by a signal exits with 1.`,
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if f.Sink != app.SinkKafka && f.Sink != app.SinkStdout {
@@ -144,6 +144,9 @@ func (a *cli) run(f app.RunOptions, load func() (*config.Config, error)) error {
 		exitAfter(time.Second, log) // what follows may be frozen too
 	}
 	log.Info("outbox-relay ends")
+	if err == nil && f.UntilCaughtUp && ctx.Err() != nil {
+		return errors.New("stopped by a signal, so some rows may not be published yet; run the command again")
+	}
 	return completeHint(err, f)
 }
 

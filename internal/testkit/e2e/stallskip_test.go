@@ -68,6 +68,17 @@ VALUES ('` + kind + `', 'd', 'Large', JSON_OBJECT('note', REPEAT('x', 2000000)),
 	}
 }
 
+func TestARunUntilCaughtUpFailsIfItIsStoppedInAStall(t *testing.T) {
+	t.Parallel()
+	s := newMarkSite(t, e2e.SiteOptions{})
+	s.add("late", "a")
+	r := s.start("action: none", "--until-caught-up")
+	waitWaiting(t, s.Site, r, "late", 1)
+	if code, _, err := r.Stop(testContext(t)); err != nil || code != 1 {
+		t.Errorf("exit code %d: %v", code, err)
+	}
+}
+
 func TestAPolledSkipEndsDespiteALeasedRowAndNeedsAFailedStatus(t *testing.T) {
 	t.Parallel()
 	s := newPollSite(t, e2e.SiteOptions{})
