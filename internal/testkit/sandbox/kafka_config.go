@@ -65,6 +65,10 @@ func (n nodeConfig) properties(extra map[string]string) string {
 		"num.io.threads":                                   "4",
 		// The default of 128 MiB does not fit the small heap.
 		"log.cleaner.dedupe.buffer.size": "2097152",
+		// Retention is checked once, at the start. By default that happens after 30 s and then every five minutes, and
+		// deletes a test's records with old timestamps by chance. Kafka before 3.8 keeps the check after 30 s.
+		"log.initial.task.delay.ms":       "0",
+		"log.retention.check.interval.ms": "86400000",
 	}
 	if n.zooKeeper != "" {
 		for _, key := range []string{"process.roles", "node.id", "controller.listener.names", "controller.quorum.voters"} {
