@@ -5,7 +5,6 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -24,16 +23,13 @@ func (s *system) recipe(language string) string {
 // rotate runs the manual's script, and compares its exit code, its output and the oldest partition that is left.
 func (s *system) rotate(code int, prints, oldest string) {
 	s.Helper()
-	bin, relay := s.TempDir(), s.command().Args
+	relay := s.command().Args
 	host, port, _ := net.SplitHostPort(s.mysql.Addr())
-	for name, command := range map[string]string{
-		"mysql":        fmt.Sprintf(`%q -u root -h %s -P %s "$@"`, s.mysql.Tool(s, "mysql"), host, port),
-		"outbox-relay": fmt.Sprintf(`%q "$@" --config %q`, relay[0], relay[len(relay)-1]),
-	} {
-		s.must(os.WriteFile(filepath.Join(bin, name), []byte("#!/bin/sh\nexec "+command+"\n"), 0o700))
-	}
-	cmd := exec.CommandContext(s.Context(), "bash", "-c", s.recipe("sh"), "rotate.sh", s.database)
-	cmd.Dir, cmd.Env = s.dir, []string{"PATH=" + bin + ":" + os.Getenv("PATH")}
+	// Not wrapper scripts: a new file cannot be executed while the child of a parallel test still holds it open.
+	commands := fmt.Sprintf(`mysql() { %q -u root -h %s -P %s "$@"; }; outbox-relay() { %q "$@" --config %q; }; `,
+		s.mysql.Tool(s, "mysql"), host, port, relay[0], relay[len(relay)-1])
+	cmd := exec.CommandContext(s.Context(), "bash", "-c", commands+s.recipe("sh"), "rotate.sh", s.database)
+	cmd.Dir, cmd.Env = s.dir, []string{"PATH=" + os.Getenv("PATH")}
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() != code || !strings.Contains(string(out), prints) {
 		s.Fatalf("the script: %v, want exit code %d and %q:\n%s", err, code, prints, out)

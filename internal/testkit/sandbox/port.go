@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"syscall"
 	"time"
 )
 
@@ -49,14 +50,24 @@ func reservePort() (port, error) {
 		if err != nil {
 			return port{}, err
 		}
-		p := port{number: n, release: unlock}
-		l, err := net.Listen("tcp", p.addr())
-		if err != nil {
-			unlock()
-			continue
+		if canBind(n) {
+			return port{number: n, release: unlock}, nil
 		}
-		l.Close()
-		return p, nil
+		unlock()
 	}
 	return port{}, fmt.Errorf("no free port between %d and %d", firstPort, lastPort)
+}
+
+// canBind tries a port without listening on it. A listener would outlive its Close in a child that a parallel test has
+// just forked: the port would accept connections, and its server could not bind it.
+func canBind(number int) bool {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		return false
+	}
+	defer syscall.Close(fd)
+	return syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1) == nil &&
+		syscall.Bind(fd, &syscall.SockaddrInet4{Port: number, Addr: [4]byte{127, 0, 0, 1}}) == nil
 }
