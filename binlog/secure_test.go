@@ -61,6 +61,17 @@ func unverified(string) (*tls.Config, error) {
 	return &tls.Config{InsecureSkipVerify: true}, nil //nolint:gosec // the mode required
 }
 
+// afterExpiry sets the client's clock past the end of all certificates, because MySQL refuses to load an expired one.
+func afterExpiry(config func(string) (*tls.Config, error)) func(string) (*tls.Config, error) {
+	return func(host string) (*tls.Config, error) {
+		c, err := config(host)
+		if err == nil {
+			c.Time = func() time.Time { return time.Now().AddDate(1, 0, 0) }
+		}
+		return c, err
+	}
+}
+
 // S11: each way in works against a real server, and each wrong one is told in one sentence with what to do.
 func TestWaysIntoARealServer(t *testing.T) {
 	t.Parallel()
@@ -71,8 +82,6 @@ func TestWaysIntoARealServer(t *testing.T) {
 	}
 	good := s.ca.Issue(sandbox.CertificateOptions{Name: "mysql"})
 	elsewhere := s.ca.Issue(sandbox.CertificateOptions{Name: "mysql", Hosts: []string{"db.example"}})
-	end := time.Now().Add(5 * time.Second)
-	expired := s.ca.Issue(sandbox.CertificateOptions{Name: "mysql", Until: end})
 	foreign := s.other.Issue(sandbox.CertificateOptions{Name: "relay"})
 	at := "MySQL at " + s.Addr() + " "
 	untrusted := at + "refuses the client's certificate (ALERT); check that the authority which signed " +
@@ -84,7 +93,6 @@ func TestWaysIntoARealServer(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		shown    *sandbox.Certificate // nil = good
-		expired  bool                 // it is shown already
 		secure   bool                 // require_secure_transport
 		user     string
 		tls      func(string) (*tls.Config, error)
@@ -94,9 +102,8 @@ func TestWaysIntoARealServer(t *testing.T) {
 		want     string // empty: it connects
 		lasting  bool
 	}{
-		{name: "a certificate about to expire", user: "tls", tls: mine, shown: &expired},
-		{name: "expired and not looked at", user: "tls", tls: unverified, shown: &expired, expired: true},
-		{name: "expired certificate", expired: true, user: "tls", tls: mine, shown: &expired, lasting: true,
+		{name: "expired and not looked at", user: "tls", tls: afterExpiry(unverified)},
+		{name: "expired certificate", user: "tls", tls: afterExpiry(mine), lasting: true,
 			want: "the certificate of " + at + "has expired at TIME; have the server's certificate renewed, or correct the clock of this host"},
 
 		{name: "plain text, with the server's key for the password", user: "anyhow"},
@@ -142,11 +149,7 @@ func TestWaysIntoARealServer(t *testing.T) {
 			if shown == nil {
 				shown = &good
 			}
-			if c.expired {
-				time.Sleep(time.Until(end.Truncate(time.Second).Add(2 * time.Second))) // the certificate counts in seconds
-			} else {
-				s.present(t, *shown, s.ca.CAFile())
-			}
+			s.present(t, *shown, s.ca.CAFile())
 			if err := s.Exec(context.Background(), fmt.Sprintf("SET GLOBAL require_secure_transport = %t", c.secure)); err != nil {
 				t.Fatal(err)
 			}
