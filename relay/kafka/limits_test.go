@@ -52,6 +52,7 @@ func TestChecksBeforeSending(t *testing.T) {
 						h.seq = 1
 						h.send(first)
 						h.drain(10 * time.Second)
+						h.p.Age(r.Topic, -time.Hour) // only fresh limits reject at once, however long that took
 					}
 					h.seq = 2
 					err := h.p.Publish(t.Context(), r, 2)

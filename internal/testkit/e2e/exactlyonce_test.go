@@ -192,6 +192,7 @@ func TestExactlyOnceHaltsBeforeAPoisonRecord(t *testing.T) {
 			setLimit(t, sandbox.SharedKafka(t), order, 2000)
 			r := start(t, s, e2e.RelayOptions{})
 			waitActive(t, r)
+			limitsRead := time.Now() // or later, for the marker
 			waitMarked(t, s, r)
 			payment := e2e.Row{Kind: "payment", Key: "p"}
 			insert(t, s, payment)
@@ -205,6 +206,8 @@ func TestExactlyOnceHaltsBeforeAPoisonRecord(t *testing.T) {
 			if code, err := r.WaitExit(testContext(t)); err != nil || code != 4 {
 				t.Fatalf("the relay ended with code %d, want 4: %v", code, err)
 			}
+			// Limits that are 5 s old reject nothing at once. The row then waits for new ones, inside the transaction.
+			stale := time.Since(limitsRead) >= 5*time.Second
 			got, _ := deliveries(t, s)
 			if got["q"] != 1 || got["p"] != 1 || got["large"] != 3*again || got["r"] != 0 {
 				t.Errorf("committed at the halt: %v", got)
@@ -212,7 +215,7 @@ func TestExactlyOnceHaltsBeforeAPoisonRecord(t *testing.T) {
 			if c := checkpointOf(t, r); len(c.Begun) != 1 || c.Begun[0].Rows != 1+3*again {
 				t.Errorf("begun at the halt: %+v", c.Begun)
 			}
-			if n := strings.Count(r.Log(), "starting over from the last checkpoint"); n != again {
+			if n := strings.Count(r.Log(), "starting over from the last checkpoint"); n != again && (n != 1 || !stale) {
 				t.Errorf("%d sessions started over, want %d", n, again)
 			}
 			setLimit(t, sandbox.SharedKafka(t), order, 100000)
