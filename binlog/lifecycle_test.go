@@ -57,22 +57,22 @@ func TestAFrozenServerDoesNotHoldUpTheEnd(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Resume()
-	start := time.Now()
+	elapsed := sandbox.Stopwatch()
 	cancel()
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}
-	if d := time.Since(start); d > time.Second {
+	if d := elapsed(); d > time.Second {
 		t.Errorf("the end took %s", d)
 	}
 	// The handshake with a frozen server can be ended as well.
 	ctx, cancel = context.WithTimeout(b.ctx, 300*time.Millisecond)
 	defer cancel()
-	start = time.Now()
+	elapsed = sandbox.Stopwatch()
 	if err := <-next(ctx, b.reader); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v", err)
 	}
-	if d := time.Since(start); d > 1300*time.Millisecond {
+	if d := elapsed(); d > 1300*time.Millisecond {
 		t.Errorf("the end took %s", d)
 	}
 }

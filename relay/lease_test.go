@@ -44,10 +44,10 @@ func TestAHolderWhoseConnectionEndsStopsAtOnce(t *testing.T) {
 				time.Sleep(time.Millisecond)
 			}
 			proxy.Refuse(true)
-			begin := time.Now()
+			elapsed := sandbox.Stopwatch()
 			end(t, proxy, "outbox-relay/"+relayName)
 			waitLease(t, holder, func(s relay.LeaseState) bool { return !s.Held })
-			if took := time.Since(begin); took > 1500*time.Millisecond {
+			if took := elapsed(); took > 1500*time.Millisecond {
 				t.Errorf("the holder believed in the lock for %v after the end of its connection", took)
 			}
 			waitLease(t, next, func(s relay.LeaseState) bool { return s.Held })

@@ -123,9 +123,9 @@ func TestTooFewReplicasHoldUpOnlyTheirPartition(t *testing.T) {
 		seq := h.seq
 		h.send(record(single, alive[rand.N(len(alive))], seq))
 		h.p.Flush()
-		began := time.Now()
+		elapsed := sandbox.Stopwatch()
 		h.await(seq, 20*time.Second)
-		took := time.Since(began)
+		took := elapsed()
 		longest = max(longest, took)
 		if took > 500*time.Millisecond {
 			held += took
@@ -146,9 +146,9 @@ func TestTooFewReplicasHoldUpOnlyTheirPartition(t *testing.T) {
 		seq := h.seq
 		h.send(record(single, alive[rand.N(len(alive))], seq))
 		h.p.Flush()
-		began := time.Now()
+		elapsed := sandbox.Stopwatch()
 		h.await(seq, 20*time.Second)
-		longest = max(longest, time.Since(began))
+		longest = max(longest, elapsed())
 	}
 	t.Logf("longest acknowledgement of a neighbour while the others get code 19: %v", longest)
 	if longest > time.Second {

@@ -196,11 +196,11 @@ func TestStopsWithFrozenBrokers(t *testing.T) {
 			h.publish("t", 10, 5000)
 			h.p.Flush()
 			time.Sleep(300 * time.Millisecond) // let it run into the silence
-			began := time.Now()
+			elapsed := sandbox.Stopwatch()
 			if err := h.stop(); err != nil {
 				t.Error(err)
 			}
-			if d := time.Since(began); d > 850*time.Millisecond {
+			if d := elapsed(); d > 700*time.Millisecond { // Run gives up on its goroutines after 900 ms
 				t.Errorf("stopped after %v", d)
 			}
 		})

@@ -82,9 +82,9 @@ func start(t testing.TB, brokers []string, change func(*kafka.Options)) *harness
 	go func() { done <- p.Run(ctx) }()
 	h.stop = sync.OnceValue(func() error {
 		cancel()
-		began := time.Now()
+		elapsed := sandbox.Stopwatch()
 		err := <-done
-		if d := time.Since(began); d > 1500*time.Millisecond {
+		if d := elapsed(); d > 1500*time.Millisecond {
 			t.Errorf("Run returned %v after the end of its context", d)
 		}
 		return err

@@ -180,13 +180,13 @@ func TestThrottlingIsNoError(t *testing.T) {
 	h.publish(topic, 1, 1)
 	h.drain(10 * time.Second)
 	before := errorsCounted(t, registry, "transient") // a broker that was started just now may have none of its ids ready
+	began := time.Now()
 	for range 1400 {
 		h.seq++
 		r := record(topic, "k", h.seq)
 		r.Value = append(r.Value, make([]byte, 2000)...)
 		h.send(r)
 	}
-	began := time.Now()
 	h.drain(30 * time.Second)
 	h.verify(topic)
 	// A broker averages over 11 s, so the first 2.2 MB are free.

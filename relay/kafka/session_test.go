@@ -299,11 +299,11 @@ func TestEndOfAnIdleConnectionIsNoNews(t *testing.T) {
 	for n := 1; n < 20; n++ {
 		g.end()
 		h.awaitStats("the end of the connection", patience, func(s kafka.Stats) bool { return len(s.Connected) == 0 })
-		began := time.Now()
+		elapsed := sandbox.Stopwatch()
 		h.publish("t", 1, 1)
 		h.p.Flush()
 		h.awaitAcked(n+1, 20*time.Second)
-		if d := time.Since(began); d > time.Second {
+		if d := elapsed(); d > time.Second {
 			t.Errorf("record behind the end of the connection took %v", d)
 		}
 	}

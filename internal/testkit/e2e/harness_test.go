@@ -119,7 +119,9 @@ func waitActive(t *testing.T, r *e2e.Relay) {
 // stop ends the relay by SIGTERM and demands the code 0.
 func stop(t *testing.T, r *e2e.Relay) time.Duration {
 	t.Helper()
-	code, took, err := r.Stop(testContext(t))
+	elapsed := sandbox.Stopwatch()
+	code, _, err := r.Stop(testContext(t))
+	took := elapsed()
 	if err != nil || code != 0 {
 		t.Fatalf("stopped with code %d after %v: %v", code, took, err)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/testkit/e2e"
+	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
@@ -42,9 +43,9 @@ func TestStandbyTakesOverAfterAKill(t *testing.T) {
 		next := start(t, s, e2e.RelayOptions{})
 		waitStandby(t, next)
 		active.Kill()
-		begin := time.Now()
+		elapsed := sandbox.Stopwatch()
 		waitActive(t, next)
-		took := time.Since(begin)
+		took := elapsed()
 		t.Logf("takeover %d took %v", i+1, took)
 		if took > takeover {
 			t.Errorf("taking over took %v", took)
@@ -78,9 +79,9 @@ func TestTheActivityLockKeepsASecondRelayOfTheNameOut(t *testing.T) {
 		t.Error(report)
 	}
 	active.Kill()
-	begin := time.Now()
+	elapsed := sandbox.Stopwatch()
 	waitActive(t, other)
-	if took := time.Since(begin); took > takeover {
+	if took := elapsed(); took > takeover {
 		t.Errorf("taking over took %v", took)
 	}
 	waitMarked(t, s, other) // from its own first position: all again

@@ -8,7 +8,8 @@
 // however it ends. The package does not configure the relay.
 //
 // Tests and test programs also use it to build the relay (Relay), to start any long-running
-// program (StartProcess, RunProcess) and to wait for a state (Poll, Within, Eventually).
+// program (StartProcess, RunProcess), to wait for a state (Poll, Within, Eventually) and
+// to bound a time (Stopwatch).
 //
 // For tests (tb is a *testing.T, B or F; any fault is tb.Fatalf):
 //

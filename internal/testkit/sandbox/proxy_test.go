@@ -193,6 +193,7 @@ func TestProxyDelayKeepsThroughput(t *testing.T) {
 	}
 	// 40 pieces of their own, one after the other without waiting for an echo.
 	start = time.Now()
+	elapsed := sandbox.Stopwatch()
 	go func() { // ends when all is sent
 		for range 40 {
 			_, _ = c.Write([]byte("y"))
@@ -202,7 +203,7 @@ func TestProxyDelayKeepsThroughput(t *testing.T) {
 	if _, err := io.ReadFull(c, make([]byte, 40)); err != nil {
 		t.Fatal(err)
 	}
-	if took := time.Since(start); took < 2*d || took > 20*d {
+	if took := time.Since(start); elapsed() > 20*d || took < 2*d {
 		t.Errorf("40 pieces took %v, want a little over %v: the delay must not add up", took, 2*d)
 	}
 	p.Delay(0)

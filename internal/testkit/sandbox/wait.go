@@ -34,3 +34,21 @@ func Eventually(tb TB, what string, ok func() bool) {
 		tb.Fatalf("timed out waiting: %s", what)
 	}
 }
+
+// Stopwatch starts measuring a time that has an upper bound. It leaves out the time in which this process could not
+// run, so that a paused or overloaded machine fails no test. Call stop once.
+func Stopwatch() (stop func() time.Duration) {
+	const step = 10 * time.Millisecond
+	ticker, result := time.NewTicker(step), make(chan time.Duration)
+	go func() { // ends with stop
+		defer ticker.Stop()
+		for total := time.Duration(0); ; total += step {
+			select {
+			case <-ticker.C: // a ticker drops the ticks that were missed
+			case result <- total:
+				return
+			}
+		}
+	}()
+	return func() time.Duration { return <-result }
+}

@@ -33,3 +33,14 @@ func TestWaitingEndsWithSuccessAnErrorOrTheLimit(t *testing.T) {
 		}
 	})
 }
+
+func TestStopwatchCountsTheTimeOfAProcessThatRuns(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		stop := sandbox.Stopwatch()
+		time.Sleep(time.Second + time.Millisecond)
+		if got := stop(); got != time.Second {
+			t.Errorf("it counted %v", got)
+		}
+	})
+}
