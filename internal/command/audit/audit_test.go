@@ -377,3 +377,18 @@ func TestARowThatIsCommittedDuringAPassIsLeftToTheNext(t *testing.T) {
 		}
 	}
 }
+
+// The time of a binlog row is from the server's clock, and on MariaDB it is the start of its statement.
+func TestTheCommandOfALossReachesARowDatedJustBeforeItsPass(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	f := verify.Finding{Table: "a.b", Written: now.Add(-5 * time.Second)}
+	var found outcome
+	found.addMissing(f)
+	found.unknown.addFinding(f, verify.Exact)
+	for _, l := range []loss.Loss{found.loss(now, now), found.unknown.loss(now, now)} {
+		if !l.From.Equal(f.Written) {
+			t.Errorf("the loss %s begins %v after its row", l.Reason, l.From.Sub(f.Written))
+		}
+	}
+}

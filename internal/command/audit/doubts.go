@@ -46,7 +46,7 @@ func (d *doubts) merge(other doubts) {
 // loss describes the held rows of a pass over the commits between two times.
 func (d *doubts) loss(from, to time.Time) loss.Loss {
 	return loss.Loss{
-		Reason: loss.Unaudited, From: reachingBack(from, d.oldest), To: to,
+		Reason: loss.Unaudited, From: earliest(from, d.oldest), To: to,
 		Detail: "deleting waits, because the audit could not check " + d.held,
 	}
 }
@@ -57,15 +57,6 @@ func earliest(a, b time.Time) time.Time {
 		return b
 	}
 	return a
-}
-
-// reachingBack returns the start of a possible loss whose oldest row has a time of its own, which may be zero. verify
-// selects a table's rows by those times, from an hour before a possible loss.
-func reachingBack(from, oldest time.Time) time.Time {
-	if !oldest.IsZero() && oldest.Before(from.Add(-time.Hour/2)) {
-		return oldest
-	}
-	return from
 }
 
 // binlogUnread notes that a part of the binlog is unknown. Deleting its rows is safe only in the tables that the pass

@@ -218,9 +218,10 @@ func (o *outcome) addMissing(f verify.Finding) {
 	}
 }
 
-// loss describes the missing rows of a pass over the commits between two times.
+// loss describes the missing rows of a pass over the commits between two times. verify selects rows by their own times,
+// and even one in the binlog can be earlier: it is from another clock, and may be the start of its statement.
 func (o *outcome) loss(from, to time.Time) loss.Loss {
-	l := loss.Loss{Reason: loss.Audit, From: reachingBack(from, o.oldest), To: to}
+	l := loss.Loss{Reason: loss.Audit, From: earliest(from, o.oldest), To: to}
 	var parts []string
 	for _, t := range o.byTable {
 		if l.Tables = append(l.Tables, t.table); len(parts) == namedTables {
