@@ -163,12 +163,12 @@ func (j *joiner) joinContents() error {
 		if g.keep(e); !repeated {
 			g.unused[e.kind]++
 		}
-		if e.kind != kindRecord && e.has(hasID) || e.kind == kindDeadLetter && e.has(nullValue) && !repeated {
+		if e.kind != kindRecord && e.has(hasID) {
 			return j.addByID(e)
 		}
 		return nil
 	}, func() error {
-		err := j.passRecord(&g)
+		err := cmp.Or(j.passRecord(&g), j.passDeadLetters(&g))
 		g = contentGroup{}
 		return err
 	})
@@ -247,6 +247,15 @@ func (j *joiner) passRecord(g *contentGroup) error {
 	}
 	if err == nil && j.topics.list[g.last.topic].Compacted {
 		return j.addByKey(&g.last)
+	}
+	return err
+}
+
+// passDeadLetters lets dead letters without an id and a value stand for rows of their key, unless equal rows have taken
+// them. They may have been too large to keep their values.
+func (j *joiner) passDeadLetters(g *contentGroup) (err error) {
+	for d := &g.deadLetter; err == nil && d.has(nullValue) && !d.has(hasID) && g.use(kindDeadLetter); {
+		err = j.addByID(d)
 	}
 	return err
 }

@@ -474,3 +474,18 @@ func TestAuditAcceptsAChangeOfARowsPrimaryKey(t *testing.T) {
 	s.exec("BEGIN;" + fmt.Sprintf(plainRow, 1, "v") + "UPDATE plain_1 SET done = 1; COMMIT")
 	s.expectVerified(1)
 }
+
+func TestAuditDoesNotTakeOneDeadLetterForTwoRows(t *testing.T) {
+	t.Parallel()
+	dead := sandbox.SharedKafka(t).NewTopic(t, 1, map[string]string{"max.message.bytes": "2000"})
+	o := e2e.SiteOptions{Config: "poison: {policy: dead_letter, topic: " + dead + "}"}
+	s, _ := newPlainSite(t, o, false, serialKey, "")
+	s.exec("ALTER TABLE plain_1 MODIFY v MEDIUMTEXT")
+	s.run(auditWaits)
+	stop(t, s.relay)
+	s.exec("INSERT INTO plain_1 (k, v) VALUES ('k', NULL), ('too large', REPEAT('x', 2000000));" +
+		fmt.Sprintf(lostRow, 1, "lost"))
+	s.run("--set=kafka.compression=none")
+	s.expectFound(1, 0)
+	commandSays(t, s.relay, 0, "plain_1 id 3 not in Kafka", "status")
+}
