@@ -3,6 +3,7 @@ package app
 import (
 	"testing"
 
+	"outbox-relay/binlog"
 	"outbox-relay/config"
 )
 
@@ -19,5 +20,14 @@ func TestMovingARuleAheadOfAPatternChangesItsRoute(t *testing.T) {
 		if changed := route("outbox", other) != route(other, "outbox"); changed != overlaps {
 			t.Errorf("swapping outbox and %s changes its route: %t", other, changed)
 		}
+	}
+}
+
+func TestTheTimestampOfALaterRuleDatesItsTable(t *testing.T) {
+	t.Parallel()
+	name := config.TableName{Schema: "a", Table: "b"}
+	cfg := config.Config{Tables: []config.Table{{Table: name}, {Table: name, Timestamp: "{at}"}}}
+	if got := outboxTable(&cfg, binlog.TableName{Schema: "a", Name: "b"}, false).Timestamp; got != "at" {
+		t.Errorf("the table's timestamp is %q", got)
 	}
 }

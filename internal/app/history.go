@@ -237,15 +237,17 @@ func outboxReaderOn(
 }
 
 func outboxTable(cfg *config.Config, name binlog.TableName, foldCase bool) outboxread.Table {
-	rule := rulesCovering(cfg, router.TableName(name), foldCase)[0]
+	rules := rulesCovering(cfg, router.TableName(name), foldCase)
+	timestamp := func(r config.Table) string { return strings.Trim(cmp.Or(r.Timestamp, r.Debezium.Timestamp), "{}") }
+	setsTime := func(r config.Table) bool { return timestamp(r) != "" }
+	rule, timed := rules[0], rules[max(slices.IndexFunc(rules, setsTime), 0)]
 	read := snapshotTables(cfg, []string{router.TableName(name).String()})[0]
 	t := outboxread.Table{
 		Name: name, OrderBy: cmp.Or(read.OrderBy, rule.Poll.OrderBy), JSONTypes: read.JSONTypes,
-		CreatedAt: cmp.Or(rule.Poll.CreatedAt, "created_at"), Timestamp: cmp.Or(rule.Timestamp, rule.Debezium.Timestamp),
+		CreatedAt: cmp.Or(rule.Poll.CreatedAt, "created_at"), Timestamp: timestamp(timed),
 	}
-	t.Timestamp = strings.Trim(t.Timestamp, "{}")
 	t.Policy, _ = MarkRules(cfg).PolicyOf(name, foldCase)
-	t.TimestampZone, _ = time.LoadLocation(rule.TimeZone) // it was validated
+	t.TimestampZone, _ = time.LoadLocation(timed.TimeZone) // it was validated
 	if cfg.Source.Polls() {
 		t.Claimed = cmp.Or(rule.Poll.Processing, "PROCESSING")
 		t.ClaimColumns = []string{cmp.Or(rule.Poll.LockedBy, "locked_by"), cmp.Or(rule.Poll.LockedUntil, "locked_until")}
