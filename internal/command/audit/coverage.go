@@ -50,7 +50,7 @@ func findKey(ctx context.Context, c *binlog.Conn, t *outboxread.Table, polling b
 	case plan == nil:
 		return walkKey{why: "it does not exist, or the account lacks SELECT on it", absent: true}, nil
 	}
-	ofTable := "TABLE_SCHEMA = " + binlog.Literal(t.Name.Schema) + " AND TABLE_NAME = " + binlog.Literal(t.Name.Name)
+	ofTable := describing(t.Name)
 	indexed, err := c.Rows(ctx, statementTimeout,
 		"SELECT COLUMN_NAME FROM information_schema.STATISTICS WHERE SEQ_IN_INDEX = 1 AND "+ofTable)
 	if err != nil {
@@ -78,6 +78,11 @@ func findKey(ctx context.Context, c *binlog.Conn, t *outboxread.Table, polling b
 		why = "it has no AUTO_INCREMENT key"
 	}
 	return walkKey{why: why, others: others}, err
+}
+
+// describing returns the condition for a table's rows in information_schema.
+func describing(table binlog.TableName) string {
+	return "TABLE_SCHEMA = " + binlog.Literal(table.Schema) + " AND TABLE_NAME = " + binlog.Literal(table.Name)
 }
 
 // coverage describes what the audit reads of a table.

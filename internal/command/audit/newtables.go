@@ -40,6 +40,9 @@ func (p *pass) findStart(ctx context.Context, w *walk) (err error) {
 	if w.stamp, err = w.stampAt(ctx, p.conn, w.last); err != nil {
 		return err
 	}
+	if w.key, err = w.primaryKey(ctx, p.conn); err != nil {
+		return err
+	}
 	whole := p.hasAppeared(w.table)
 	if w.from != nil {
 		whole, err = w.reusesIDs(ctx, p.conn)
@@ -75,7 +78,7 @@ func (p *pass) storeNewCursors(walks []*walk) {
 		if !p.isNew(w.table) {
 			continue
 		}
-		c := &cursor{Column: w.column, After: w.last, Stamp: w.stamp, Rules: map[string]Fingerprint{}}
+		c := &cursor{Column: w.column, After: w.last, Stamp: w.stamp, Key: w.key, Rules: map[string]Fingerprint{}}
 		for name, f := range p.o.Rules {
 			if covers(name, router.TableName(w.table.Name)) {
 				c.Rules[name] = f

@@ -129,13 +129,16 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 		return err
 	}
 	defer v.Cluster.Close()
-	p.window = v.NewWindow(ctx, p.last.Switched)
-	defer p.window.Close()
 	next, err := v.Ends(ctx, a.topics)
 	if err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context) error{p.chooseGoal, p.readTables, p.awaitRelay} {
+	if err := p.chooseGoal(ctx); err != nil {
+		return err
+	}
+	p.window = v.NewWindow(ctx, p.last.Switched || slices.ContainsFunc(p.walks, (*walk).hasOtherKey))
+	defer p.window.Close()
+	for _, step := range []func(context.Context) error{p.readTables, p.awaitRelay} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -405,8 +408,11 @@ func (p *pass) commit(found *outcome) {
 			p.doubts.add(lost, whyTooManyHoles, p.position == nil) // otherwise the binlog has them
 		}
 		failed := keepFailed(sortedHoles(p.failed[name], found.failed[name]), &failedRoom)
+		if p.behind && w.hasOtherKey() { // it may have changed after this goal
+			w.key = w.from.Key
+		}
 		s.Cursors[w.table.Name.String()] = &cursor{
-			Column: w.column, After: w.last, Stamp: w.stamp, Failed: formatHoles(failed), holes: holes,
+			Column: w.column, After: w.last, Stamp: w.stamp, Key: w.key, Failed: formatHoles(failed), holes: holes,
 		}
 	}
 	s.Unwalked = p.unwalked()

@@ -29,9 +29,10 @@ var keyValue = regexp.MustCompile(`^\d[\d :.-]*$`)
 type cursor struct {
 	Column string `json:"column"`
 	After  string `json:"after"` // the greatest value then; empty if there was none
-	// Stamp is the created_at of the row with that value, and Failed has the ids of failed rows, which an operator may
-	// set back to pending. Both are only for polling.
+	// Only for polling: Stamp is the created_at of the row with that value. Key is the primary key, which is in the
+	// positions of the records. Failed has the ids of failed rows, which an operator may set back to pending.
 	Stamp  string `json:"stamp,omitempty"`
+	Key    string `json:"key,omitempty"`
 	Failed string `json:"failed,omitempty"`
 	// Rules are as in state, for a table that has got its first rule since the last pass.
 	Rules map[string]Fingerprint `json:"rules,omitempty"`
@@ -46,6 +47,7 @@ type walk struct {
 	from  *cursor // nil for a table that begins at its present end
 	last  string  // the greatest value now
 	stamp string  // as in cursor
+	key   string  // likewise
 	gaps  gaps
 }
 
@@ -77,6 +79,15 @@ func (w *walk) stampAt(ctx context.Context, c *binlog.Conn, id string) (string, 
 	}
 	return rows[0][0], err
 }
+
+// primaryKey returns the value of cursor.Key.
+func (w *walk) primaryKey(ctx context.Context, c *binlog.Conn) (string, error) {
+	return c.Query(ctx, statementTimeout, "SELECT GROUP_CONCAT(COLUMN_NAME ORDER BY SEQ_IN_INDEX) "+
+		"FROM information_schema.STATISTICS WHERE INDEX_NAME = 'PRIMARY' AND "+describing(w.table.Name))
+}
+
+// hasOtherKey reports whether the positions of the new rows may be those of an earlier primary key.
+func (w *walk) hasOtherKey() bool { return w.from != nil && w.from.Key != "" && w.from.Key != w.key }
 
 // reusesIDs reports whether a polled table may have new rows before its cursor, as after a TRUNCATE.
 func (w *walk) reusesIDs(ctx context.Context, c *binlog.Conn) (bool, error) {

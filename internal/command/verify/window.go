@@ -40,7 +40,7 @@ type Window struct {
 	loose  flags // of the row that is being added
 	oldest int64 // the earliest timestamp that a record of the rows is known to have
 	looked bool
-	// unplaced is set if positions do not tell the rows apart: they are of both modes, or other sources have the same.
+	// unplaced is set if positions do not tell the rows apart: they have moved, or other sources have the same.
 	unplaced bool
 }
 
@@ -73,9 +73,9 @@ type Look struct {
 	Until time.Time
 }
 
-// NewWindow returns an empty Window, which works until ctx ends. The caller closes it. switched says that rows may
-// have been published in the other source.mode.
-func (v *Verifier) NewWindow(ctx context.Context, switched bool) *Window {
+// NewWindow returns an empty Window, which works until ctx ends. The caller closes it. moved says that rows may have
+// been published with other positions: in the other source.mode, or polled under another primary key.
+func (v *Verifier) NewWindow(ctx context.Context, moved bool) *Window {
 	r, polls := v.newRun(Request{List: []Status{Missing, Different, Unknown, Expired, InFlight}}), v.Rows.Binlog == nil
 	w := &Window{run: r, add: r.rowAdder(ctx), oldest: math.MaxInt64}
 	if r.window, r.entries = w, w.newSorter(); polls {
@@ -83,7 +83,7 @@ func (v *Verifier) NewWindow(ctx context.Context, switched bool) *Window {
 	} else {
 		r.unpaired = w.newSorter()
 	}
-	w.unplaced = switched || polls && v.OtherSources != nil
+	w.unplaced = moved || polls && v.OtherSources != nil
 	r.hasher.keyAsID = polls && !w.unplaced
 	rulesSetTime := slices.ContainsFunc(v.Rows.Tables, func(t outboxread.Table) bool { return t.Timestamp != "" })
 	r.onRow = func(row *outboxread.Row, d *description) error {

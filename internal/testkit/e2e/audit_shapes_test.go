@@ -489,3 +489,17 @@ func TestAuditDoesNotTakeOneDeadLetterForTwoRows(t *testing.T) {
 	s.expectFound(1, 0)
 	commandSays(t, s.relay, 0, "plain_1 id 3 not in Kafka", "status")
 }
+
+func TestAuditAcceptsAnotherPrimaryKeyOfAPolledTable(t *testing.T) {
+	t.Parallel()
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, true, serialKey+", created_at DATETIME NOT NULL DEFAULT NOW()", idHeader)
+	s.run(auditWaits)
+	s.exec(fmt.Sprintf(plainRow, 1, "published"))
+	s.await("SELECT COUNT(*) FROM plain_1 WHERE status = 'PUBLISHED'", "1")
+	stop(t, s.relay)
+	s.exec("ALTER TABLE plain_1 DROP PRIMARY KEY, ADD PRIMARY KEY (id, created_at)")
+	s.run()
+	s.expectVerified(1)
+	s.exec(fmt.Sprintf(lostRow, 1, "lost"))
+	s.expectFound(1, 0)
+}
