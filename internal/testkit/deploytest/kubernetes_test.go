@@ -47,6 +47,7 @@ func TestTheChartRefusesUnsafeValues(t *testing.T) {
 		"env[0].name=OUTBOX_RELAY__CHECKPOINT__STORE": "from env to config",
 
 		"config.source.mode=poll,config.sources[0].mode=binlog,replicas=2": "cannot share a checkpoint file",
+		"config.source.mode=poll,config.audit.enabled=true,replicas=2":     "cannot share a checkpoint file",
 
 		"networkPolicy.enabled=true,podMonitor.enabled=true": "list Prometheus",
 
@@ -97,7 +98,8 @@ func TestTheChartPutsAPositionFileOnAPersistentVolume(t *testing.T) {
 		"config.checkpoint.store= FILE":            true,
 		"config.source.mode=poll":                  true,
 		"config.checkpoint.store=MySQL,replicas=2": false,
-		"config.source.mode=Poll,replicas=2":       false,
+
+		"config.source.mode=Poll,config.audit.enabled=false,replicas=2": false,
 	} {
 		out := output(t, render(t, "--set", set))
 		if strings.Contains(out, "kind: PersistentVolumeClaim") != want || strings.Contains(out, "claimName") != want {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -502,4 +503,25 @@ func TestAuditAcceptsAnotherPrimaryKeyOfAPolledTable(t *testing.T) {
 	s.expectVerified(1)
 	s.exec(fmt.Sprintf(lostRow, 1, "lost"))
 	s.expectFound(1, 0)
+}
+
+func TestAuditKeepsRowsAfterAPollerTookOverWithoutItsCheckpoint(t *testing.T) {
+	t.Parallel()
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, true, serialKey, idHeader+", after_publish: {action: mark, retention: 1s}")
+	s.run()
+	standby := start(t, s.Site, e2e.RelayOptions{Checkpoint: filepath.Join(t.TempDir(), "checkpoint")})
+	waitStandby(t, standby)
+	s.exec("INSERT INTO plain_1 (k, v, status, published_at) VALUES ('k', 'lost', 'PUBLISHED', NOW(6))")
+	s.expectFound(1, 0)
+	stop(t, s.relay)
+	s.relay = standby
+	s.expectFound(0, 0)
+	p := onlyLoss(t, s.relay, loss.Unaudited)
+	const count = "SELECT COUNT(*) FROM plain_1"
+	if sandbox.Within(4*time.Second, func() bool { return s.value(count) == "0" }) {
+		t.Fatal("the row is deleted")
+	}
+	commandSays(t, s.relay, 1, "plain_1 id 1", strings.Fields(strings.Split(p.Verify, " --config")[0])[1:]...)
+	s.command(s.relay, "dismiss", p.ID)
+	s.await(count, "0")
 }

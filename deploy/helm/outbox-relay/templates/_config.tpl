@@ -21,7 +21,8 @@
 {{- define "outbox-relay.persistent" -}}
 {{- if and (le (int .Values.replicas) 1) (eq (.Values.strategy.type | default "Recreate") "Recreate") }}
   {{- include "outbox-relay.fileStore" .Values.config }}
-{{- else if include "outbox-relay.positionFile" .Values.config }}
+{{- else if or (include "outbox-relay.positionFile" .Values.config)
+  (and (include "outbox-relay.fileStore" .Values.config) (.Values.config.audit).enabled) }}
   {{- fail "two pods cannot share a checkpoint file; set config.checkpoint.store to mysql or kafka" }}
 {{- end }}
 {{- end }}
