@@ -3,6 +3,7 @@ package relay
 import (
 	"context"
 	"errors"
+	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
@@ -19,6 +20,9 @@ type binlogInput struct {
 	overlap  *overlap // with the last snapshot, or nil
 	held     *hold.Ledger
 	file     string // binlog of the previous transaction
+
+	opened        time.Time
+	awaitsReplica bool // that was logged
 }
 
 // openBinlog creates the input of binlog mode, and before it that of an unfinished snapshot.
@@ -32,7 +36,7 @@ func (s *session) openBinlog() error {
 		return err
 	}
 	in := &binlogInput{pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, held: s.held}
-	in.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)
+	in.overlap, in.opened = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap), time.Now()
 	s.input, s.saver.source = in, source
 	if start.Snapshot.Reading() {
 		return s.openSnapshot(start, in)
@@ -95,10 +99,27 @@ func (p *binlogInput) step(read, enqueue context.Context, tx *binlog.Transaction
 		return nil
 	}
 	p.progress.reachedEnd(tx)
+	if p.o.UntilCaughtUp && p.replicaLacksRows() {
+		return nil
+	}
 	if p.noteCaughtUp() && p.o.UntilCaughtUp {
 		return errCaughtUp
 	}
 	return nil
+}
+
+// delayAge bounds the age of binlog.Status.ReplicaDelay, with its rounding.
+const delayAge = 7 * time.Second
+
+// replicaLacksRows reports whether the server has yet to replicate what its source had committed when the input opened.
+func (p *binlogInput) replicaLacksRows() bool {
+	delay := p.Status().ReplicaDelay
+	lacks := delay > 0 && delay+delayAge > time.Since(p.opened)
+	if lacks && !p.awaitsReplica {
+		p.awaitsReplica = true
+		p.log.Info("waiting for the replica to catch up with its source", "delay", delay.String())
+	}
+	return lacks
 }
 
 // transaction enqueues the rows of tx. After an error tx stays open in the tracker, so no checkpoint passes it.

@@ -56,7 +56,7 @@ type Options struct {
 	DrainTimeout  time.Duration // how long a stop waits for acknowledgements
 	MaxInFlight   int           // limit on transactions in flight, which bounds the tracker's memory
 	NoStandby     bool          // return ErrActive instead of standing by
-	UntilCaughtUp bool          // stop once everything executed at the first connect is published, or at a halt
+	UntilCaughtUp bool          // stop once everything committed at the first connect is published, or at a halt
 	ExitOnHalt    bool          // return the *HaltError instead of staying up
 
 	Logger     *slog.Logger

@@ -344,6 +344,26 @@ func TestUntilCaughtUpEndsWithTheLastPosition(t *testing.T) {
 	})
 }
 
+func TestUntilCaughtUpWaitsForAReplicaThatLags(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		g.options.UntilCaughtUp = true
+		g.source.status.Store(&binlog.Status{Connected: true, ReplicaDelay: time.Minute})
+		g.start()
+		g.source.foreign(t, 11, true)
+		after(2 * time.Minute)
+		select {
+		case err := <-g.done:
+			t.Fatalf("ended before the replica had the rows: %v", err)
+		default:
+		}
+		g.source.foreign(t, 12, true) // a steady delay does not keep it running
+		if err := <-g.done; err != nil {
+			t.Error(err)
+		}
+		g.wantStored(uuid + ":1-12")
+	})
+}
+
 func TestStopWaitsForAcknowledgementsNoLongerThanItsTime(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
 		g.sink.stuck = true
