@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"outbox-relay/binlog"
@@ -22,26 +23,23 @@ func startSkips(cfg *config.Config) bool {
 
 // omittedAtStart returns the possible loss of a start without a checkpoint, or nil if it leaves out nothing.
 func omittedAtStart(ctx context.Context, cfg *config.Config) *loss.Loss {
-	purged := true
-	if !cfg.Source.Polls() && cfg.Source.Start == config.StartEarliest {
-		first, err := positionAt(ctx, cfg, config.StartEarliest, nil)
-		purged = err != nil || !first.IsEmpty() && first.Origin().File != 1
+	if startSkips(cfg) {
+		return omittedRows(ctx, cfg, "existing rows", true)
 	}
-	return omittedRows(ctx, cfg, purged)
-}
-
-// omittedRows is omittedAtStart, given whether the first binlogs are gone.
-func omittedRows(ctx context.Context, cfg *config.Config, purged bool) *loss.Loss {
-	earliest := !cfg.Source.Polls() && cfg.Source.Start == config.StartEarliest
-	if !earliest && !startSkips(cfg) {
+	if cfg.Source.Polls() || cfg.Source.Start != config.StartEarliest {
 		return nil
 	}
+	first, err := positionAt(ctx, cfg, config.StartEarliest, nil)
+	purged := err != nil || !first.IsEmpty() && first.Origin().File != 1
+	return omittedRows(ctx, cfg, "any rows older than the binlog", purged)
+}
+
+// omittedRows returns the possible loss of some rows, or nil if the tables have had none. Unless purged is set, the
+// start leaves out nothing of a table that is younger than the binlog.
+func omittedRows(ctx context.Context, cfg *config.Config, rows string, purged bool) *loss.Loss {
 	found := &loss.Loss{
 		Reason: loss.StartLatest,
-		Detail: fmt.Sprintf("there was no checkpoint, and source.start: %s left out existing rows", cfg.Source.Start),
-	}
-	if earliest {
-		found.Detail = "there was no checkpoint, and source.start: earliest left out any rows older than the binlog"
+		Detail: fmt.Sprintf("there was no checkpoint, and source.start: %s left out %s", cfg.Source.Start, rows),
 	}
 	found.To, _ = timearg.Parse(cfg.Source.Start, time.Now()) // zero unless it is an age
 	names, err := tablesNow(ctx, cfg, Login(cfg), namesOf(cfg))
@@ -57,7 +55,7 @@ func omittedRows(ctx context.Context, cfg *config.Config, purged bool) *loss.Los
 					return err
 				}
 			}
-			found.Tables, err = usedTables(ctx, c, names, logged)
+			found.Tables, err = usedTables(ctx, c, names, logged, uptime(ctx, c))
 			return err
 		})
 	}
@@ -70,11 +68,22 @@ func omittedRows(ctx context.Context, cfg *config.Config, purged bool) *loss.Los
 	return found
 }
 
-// usedTables returns the tables that have rows, or that the server remembers a write to: an application may delete each
-// row at once. Unless before is zero, it omits those that were created since then.
-func usedTables(ctx context.Context, c *binlog.Conn, names []string, before time.Time) (used []string, err error) {
-	// On MariaDB an instant ALTER counts as a write, and renews CREATE_TIME.
-	const written = "UPDATE_TIME IS NOT NULL /*M! AND UPDATE_TIME > CREATE_TIME + INTERVAL 1 SECOND */"
+// uptime returns for how many seconds the server has run, rounded up. A server that does not say has just started.
+func uptime(ctx context.Context, c *binlog.Conn) (seconds int) {
+	if rows, err := c.Rows(ctx, readTimeout, "SHOW GLOBAL STATUS LIKE 'Uptime'"); err == nil && len(rows) > 0 {
+		seconds, _ = strconv.Atoi(rows[0][1])
+	}
+	return seconds + 2 // it and the times that it is compared with are whole seconds
+}
+
+// usedTables returns the tables that have rows, or that show a write: an application may delete each row at once.
+// Unless before is zero, it omits those that were created since then.
+func usedTables(
+	ctx context.Context, c *binlog.Conn, names []string, before time.Time, uptime int,
+) (used []string, err error) {
+	// On MariaDB an instant ALTER counts as a write, and renews CREATE_TIME. A restart forgets all but the counter.
+	written := fmt.Sprintf("(UPDATE_TIME IS NOT NULL /*M! AND UPDATE_TIME > CREATE_TIME + INTERVAL 1 SECOND */ "+
+		"OR AUTO_INCREMENT > 1 AND CREATE_TIME <= NOW() - INTERVAL %d SECOND)", uptime)
 	if _, err := c.Rows(ctx, readTimeout, "/*!80003 SET SESSION information_schema_stats_expiry = 0 */"); err != nil {
 		return nil, err
 	}

@@ -31,7 +31,7 @@ tables: [{table: "`+db+`.%", topic: t}]
 	want := func(start string, purged bool, tables []string) {
 		t.Helper()
 		cfg.Source.Start = start
-		l := omittedRows(t.Context(), cfg, purged)
+		l := omittedRows(t.Context(), cfg, "rows", purged)
 		if (l == nil) != (tables == nil) || l != nil && !slices.Equal(slices.Sorted(slices.Values(l.Tables)), tables) {
 			t.Errorf("%s, purged %t: the possible loss is %+v, want the tables %v", start, purged, l, tables)
 		}
@@ -46,13 +46,18 @@ tables: [{table: "`+db+`.%", topic: t}]
 	want("latest", purged, used)
 	want("earliest", purged, used)
 	want("earliest", !purged, nil) // the binlog is older than the tables
-	want("snapshot", purged, nil)
+	if cfg.Source.Start = "snapshot"; omittedAtStart(t.Context(), cfg) != nil {
+		t.Error("a snapshot is a possible loss")
+	}
+	counted := db + ".counted" // as an emptied table looks after a restart
+	sandbox.Require(t, m.Exec(t.Context(), "CREATE TABLE "+counted+" (id SERIAL) AUTO_INCREMENT = 2"))
+	want("latest", purged, used)
 
 	sandbox.Require(t, onSource(t.Context(), cfg, func(c *binlog.Conn, _ binlog.Login) error {
 		reset := time.Now().Add(time.Hour)
-		got, err := usedTables(t.Context(), c, names, reset)
-		if !slices.Equal(got, used) {
-			t.Errorf("the tables from before a reset are %v, want %v", got, used)
+		got, err := usedTables(t.Context(), c, append(names, counted), reset, 0)
+		if want := []string{names[0], names[1], counted}; !slices.Equal(got, want) {
+			t.Errorf("the tables from before a reset and a restart are %v, want %v", got, want)
 		}
 		return err
 	}))

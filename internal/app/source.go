@@ -42,12 +42,7 @@ func onSource(ctx context.Context, cfg *config.Config, f func(*binlog.Conn, binl
 
 // purgedAt implements relay.Options.Purged.
 func purgedAt(ctx context.Context, l binlog.Login) (*gtid.Set, error) {
-	c, err := binlog.Dial(ctx, l)
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close()
-	s, err := c.Server(l.At())
+	s, err := binlog.Inspect(ctx, l)
 	if err != nil {
 		return nil, err
 	}
