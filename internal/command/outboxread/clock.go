@@ -35,11 +35,13 @@ const (
 type Dating struct {
 	Column      string // empty if the table has none
 	AssumedZone string // such as UTC+09:00; empty unless the column is a DATETIME whose zone is not configured
+	Backdated   bool   // Scan.Backdated is set, and the column has the times of events
 }
 
 const (
 	// The offsets of the world's time zones.
 	westmost, eastmost = -12 * time.Hour, 14 * time.Hour
+	zoneSpan           = eastmost - westmost
 	// noTime is the latest value that stands for "not set", such as a zero time in any zone.
 	noTime = int64(24 * time.Hour / time.Microsecond)
 	// An integer below maxSeconds counts seconds. Each finer unit has a thousand times that limit.
@@ -58,6 +60,8 @@ type timeColumn struct {
 	stated bool
 	// backdated is set if all rows before the range are read too, and shifted if those that a time zone explains are.
 	backdated, shifted bool
+	// reached is set once the key has passed a row that may be in the range. The rest were written later, so all are read.
+	reached bool
 	// from and to are the selected range, in the microseconds that micros returns.
 	from, to int64
 }
@@ -151,11 +155,11 @@ func (c *timeColumn) condition(s *Selection) string {
 	}
 	var bounds []string
 	switch {
-	case c.backdated:
+	case c.backdated, c.reached:
 		bounds = append(bounds, "TRUE")
 	case s.Since.IsZero():
 	case c.shifted:
-		bounds = append(bounds, column+" >= "+literal(s.Since.Add(westmost-eastmost), 0))
+		bounds = append(bounds, column+" >= "+literal(s.Since.Add(-zoneSpan), 0))
 	default:
 		bounds = append(bounds, column+" >= "+literal(s.Since, westmost))
 	}
@@ -171,10 +175,11 @@ func (c *timeColumn) doubt(micros int64) Doubt {
 	switch {
 	case micros == 0:
 		return Undated
-	case c.backdated && micros < c.from:
-		return Backdated
-	case c.local && (micros < c.from || micros >= c.to), c.shifted && micros < c.from:
+	case micros < c.from && !c.backdated && (c.local || c.shifted) && c.from-micros <= zoneSpan.Microseconds(),
+		c.local && micros >= c.to:
 		return OtherZone
+	case micros < c.from && (c.backdated || c.reached):
+		return Backdated
 	}
 	return Certain
 }
@@ -184,7 +189,7 @@ func (c *timeColumn) dating() (d Dating) {
 	if c == nil {
 		return d
 	}
-	if d.Column = c.Name; c.local {
+	if d.Column, d.Backdated = c.Name, c.backdated; c.local {
 		d.AssumedZone = time.Now().In(c.zone).Format("UTC-07:00")
 	}
 	return d

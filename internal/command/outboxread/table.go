@@ -34,7 +34,8 @@ type Scan struct {
 	NoTimeColumn bool
 	// Backdated also visits the rows before the range if their time is the rule's timestamp. That is the time of an
 	// event, which may be long before its row was written. Otherwise it visits those that another time zone would put
-	// into the range: even a TIMESTAMP is hours off if the application's zone is not that of its session.
+	// into the range: even a TIMESTAMP is hours off if the application's zone is not that of its session. With an
+	// AUTO_INCREMENT key it also visits all rows after the first of those, whatever their times say.
 	Backdated bool
 	// Bounds are SQL conditions on the key, outside of which the table is not read.
 	Bounds []string
@@ -75,6 +76,7 @@ type tableScan struct {
 	id             int
 	marks          *marks          // nil if the relay leaves rows alone
 	after          json.RawMessage // key of the last row that was read
+	widens         bool            // the first row with a time ends the range's lower bound; see Scan.Backdated
 	row            Row
 }
 
@@ -147,6 +149,7 @@ func (s *tableScan) prepare(ctx context.Context) error {
 			return err
 		}
 	}
+	s.widens = how.Backdated && counts && s.orderBy == "" && !s.selection.Since.IsZero() && s.selection.ID == ""
 	s.row.Ordered, s.id = counts || s.orderBy != "", idColumn(columns, "")
 	s.row.AssumedZone, s.row.KeyAsID = s.time != nil && s.time.local, s.id < 0
 	s.query = rowscan.Query{Limit: snapshot.DefaultChunk, RowLimit: s.reader.RowLimit, Timeout: searchTimeout}
@@ -274,6 +277,20 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
 		}
 		if err := s.visit(row); err != nil {
 			return n, err
+		}
+		if s.widens && row.Micros != 0 {
+			return s.query.Limit, s.widen(rows)
+		}
+	}
+}
+
+// widen drops the rest of a chunk, so that the next one continues after the current row without a lower bound in time.
+func (s *tableScan) widen(rows *rowscan.Rows) error {
+	s.widens, s.time.reached, s.after = false, true, rows.AppendKey(nil)
+	s.query.Conditions[0] = s.time.condition(&s.selection)
+	for {
+		if ok, err := rows.Next(&s.row.Row); !ok {
+			return err
 		}
 	}
 }

@@ -10,7 +10,9 @@ import (
 // settleAbsent classifies a row of which there is no trace.
 func (j *joiner) settleAbsent(e *entry) error {
 	t := j.topics.list[e.topic]
-	e.status, e.detail = j.whyAbsent(e, t)
+	if e.status, e.detail = j.whyAbsent(e, t); e.status == Expired {
+		j.checkExpired(e)
+	}
 	if e.status != Missing || !t.Compacted || e.has(poison) {
 		return j.settle(e, e.status, e.detail)
 	}

@@ -60,11 +60,6 @@ func (r *run) withDoubt(e *entry, status Status, detail string) (Status, string,
 	switch {
 	case status == Delivered || status == Unknown:
 		return status, detail, true
-	case status == Expired && e.has(backdated):
-		r.unproved("rows of table %s whose timestamp is older than the records in Kafka are not checked, because no "+
-			"column says when they were written; if there is one, name it with --time-column",
-			r.tables.list[e.table].name)
-		return status, detail, false
 	case status != Missing && status != Different:
 		return status, detail, e.has(undated)
 	case e.has(otherZone) && e.has(assumedZone):
@@ -78,6 +73,14 @@ func (r *run) withDoubt(e *entry, status Status, detail string) (Status, string,
 	}
 	return Unknown, "it is " + status.String() + ", but has no time and may be outside the range; " +
 		"select it with --where instead", true
+}
+
+// checkExpired notes a row that only seems expired if it was written later than its time says.
+func (r *run) checkExpired(e *entry) {
+	if t := r.tables.list[e.table]; e.has(backdated) || t.backdated && e.kind == kindTableRow && !e.has(logged) {
+		r.unproved("rows of table %s whose timestamp is older than the records in Kafka are not checked, because no "+
+			"column says when they were written; if there is one, name it with --time-column", t.name)
+	}
 }
 
 // concerns returns a test for the possible losses that may include a row.

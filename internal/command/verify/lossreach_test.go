@@ -34,9 +34,7 @@ func TestAPossibleLossNamesRowsWhoseEventIsOlder(t *testing.T) {
 	s.relay()
 	s.insertUnlogged(2, "a")
 	s.verify(0, "0 delivered", "--since", "2h", "--from", "table")
-	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
-		c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Purged, From: time.Now()}, time.Now())
-	})
+	s.losePurged()
 	s.verify(6, "0 delivered, 2:unknown", "--since", "2h", "--from", "table")
 	s.verify(1, "1 delivered, 2:missing", "--since", "3d", "--from", "table")
 }
@@ -117,6 +115,7 @@ func TestALostRowAboutAnOldEventIsNotTakenForExpired(t *testing.T) {
 	s.verify(1, "0 delivered, 1:expired, 2:missing", "--from", "table")
 	s.unlogged("ALTER TABLE outbox DROP created_at")
 	s.prints(6, "no column says when they were written", "verify", "--from", "table", "--since", "1m")
+	s.prints(6, "no column says when they were written", "verify", "--from", "table")
 }
 
 func TestAPossibleLossNamesRowsWhoseTimeIsInAnotherZone(t *testing.T) {
@@ -130,12 +129,40 @@ func TestAPossibleLossNamesRowsWhoseTimeIsInAnotherZone(t *testing.T) {
 			s.insertUnlogged(1, "a")
 			s.insertUnlogged(2, "a")
 			s.unlogged("SET time_zone = '+00:00'", "UPDATE outbox SET created_at = NOW() - INTERVAL ELT(id, 72, 8) HOUR")
-			s.editCheckpoint(func(c *checkpoint.Checkpoint) {
-				c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Purged, From: time.Now()}, time.Now())
-			})
+			s.losePurged()
 			s.verify(6, "0 delivered, 2:unknown", "--since", "1m", "--from", "table")
 			s.verify(1, "0 delivered, 1:missing, 2:missing", "--since", "1970-01-01T00:00:00Z", "--from", "table")
 			s.verify(0, "0 delivered, 2:missing", "--since", "1d", "--from", "table", "--repair", "--yes")
 		})
 	}
+}
+
+// losePurged records a possible loss that begins now.
+func (s *system) losePurged() {
+	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
+		c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Purged, From: time.Now()}, time.Now())
+	})
+}
+
+func TestAPossibleLossNamesABackdatedRowAfterOneInItsRange(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{})
+	for id := 1; id <= 3; id++ {
+		s.insertUnlogged(id, "a")
+	}
+	s.unlogged("UPDATE outbox SET created_at = NOW() - INTERVAL 5 DAY WHERE id <> 2")
+	s.losePurged()
+	s.verify(1, "0 delivered, 2:missing, 3:unknown", "--since", "1m", "--from", "table")
+}
+
+func TestTheRecordOfAnotherTablesRowDoesNotHideALostOne(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{table: "outbox%", rule: idRule})
+	s.sql("CREATE TABLE outbox2 LIKE outbox")
+	s.relay()
+	s.unlogged("INSERT INTO outbox2 (id, aggregate_id, payload, created_at) VALUES (1, 'a', '1', NOW() - INTERVAL 3 DAY)")
+	s.publishedAt(1, time.Now().Add(-72*time.Hour))
+	s.insertUnlogged(1, "a")
+	s.losePurged()
+	s.verify(1, "0 delivered, 1:missing", "--since", "1m", "--from", "table")
 }

@@ -28,6 +28,7 @@ type table struct {
 	commitOrder  bool
 	ruleSetsTime bool // the timestamps of its records are not the relay's
 	undated      bool // it has a row whose time is unknown or in doubt
+	backdated    bool // see outboxread.Dating
 	// lastBefore is the seq of the last row known to be older than a time in milliseconds; see setLandmarks.
 	lastBefore map[int64]int64
 }
@@ -59,7 +60,7 @@ func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(
 			return err
 		}
 		known := r.tables.list[r.tableOf(t.Name)]
-		known.read, known.ruleSetsTime = true, t.Timestamp != ""
+		known.read, known.ruleSetsTime, known.backdated = true, t.Timestamp != "", dating.Backdated
 		known.commitOrder = t.Policy.Deletes() || q.From == FromBoth
 		r.addTable(known.name, dating)
 		r.checkDeletes(t)

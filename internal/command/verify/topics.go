@@ -187,7 +187,7 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 			}
 		}
 		e := r.hasher.entryOf(&rec)
-		if !e.has(uniqueID) && r.origins.ofOtherSource(&rec) || !e.has(hasID) && r.ofOtherRow(&rec) {
+		if !e.has(uniqueID) && r.origins.ofOtherSource(&rec) || r.mayRepeat(&e) && r.ofOtherRow(&rec) {
 			what = kindOtherSource
 		}
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}
@@ -206,8 +206,13 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 	return err
 }
 
-// ofOtherRow reports whether a record that has no id belongs to a row that is not compared. Its time decides only while
-// a possible loss is open: a clock can be wrong, but then a duplicate is better than a lost row that seems delivered.
+// mayRepeat reports whether another row can have an equal record: it has no id, or one that other tables use too.
+func (r *run) mayRepeat(e *entry) bool {
+	return !e.has(hasID) || r.window == nil && r.SharedIDs && !e.has(uniqueID)
+}
+
+// ofOtherRow reports whether such a record belongs to a row that is not compared. Its time decides only while a
+// possible loss is open: a clock can be wrong, but then a duplicate is better than a lost row that seems delivered.
 func (r *run) ofOtherRow(rec *router.Record) bool {
 	if w := r.window; w != nil && w.Transactions != nil {
 		g, err := gtid.Parse(string(transactionOf(rec)))
