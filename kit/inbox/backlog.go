@@ -3,6 +3,7 @@ package inbox
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/IBM/sarama"
 )
@@ -72,11 +73,7 @@ func backlog(client sarama.Client, group, topic string, partitions ...int32) (_ 
 			return nil, err
 		}
 	}
-	admin, err := sarama.NewClusterAdminFromClient(client) // closing it would close the client
-	if err != nil {
-		return nil, err
-	}
-	offsets, err := admin.ListConsumerGroupOffsets(group, map[string][]int32{topic: partitions})
+	offsets, err := fetchOffsets(client, group, map[string][]int32{topic: partitions})
 	if err != nil {
 		return nil, err
 	}
@@ -102,6 +99,25 @@ func backlog(client sarama.Client, group, topic string, partitions ...int32) (_ 
 		spans = append(spans, s)
 	}
 	return spans, nil
+}
+
+// fetchOffsets waits up to Admin.Timeout for a coordinator that is loading its offsets, as one does after a restart
+// and for a cluster's first group. sarama does not retry that error.
+func fetchOffsets(client sarama.Client, group string, topics map[string][]int32) (*sarama.OffsetFetchResponse, error) {
+	admin, err := sarama.NewClusterAdminFromClient(client) // closing it would close the client
+	if err != nil {
+		return nil, err
+	}
+	limits := client.Config().Admin
+	deadline := time.Now().Add(limits.Timeout)
+	for {
+		last := time.Now().After(deadline)
+		offsets, err := admin.ListConsumerGroupOffsets(group, topics)
+		if last || !errors.Is(err, sarama.ErrOffsetsLoadInProgress) {
+			return offsets, err
+		}
+		time.Sleep(limits.Retry.Backoff)
+	}
 }
 
 // commit stores next as the offset of a group that has no members.
