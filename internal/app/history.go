@@ -19,6 +19,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/command/redrive"
 	"outbox-relay/internal/command/replay"
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/kafka/kafkaread"
@@ -103,6 +104,9 @@ func (h *History) Verifier(sources []*config.Config) *verify.Verifier {
 		DeadLetterTopics: poisonTopics(cfg, func(p config.Poison) bool {
 			return p.Policy == config.PolicyDeadLetter || slices.Contains(visible, p.Topic)
 		}),
+		OpenDeadLetters: func(ctx context.Context, topic string) (*redrive.Queue, error) {
+			return OpenDeadLetters(ctx, cfg, topic)
+		},
 		SkipsPoison:   func(rule int) bool { return poisonOfRule(cfg, rule).Policy == config.PolicySkip },
 		HaltsOnPoison: func(rule int) bool { return poisonOfRule(cfg, rule).Policy == config.PolicyHalt },
 		IDHeaders:     idHeaders(cfg), SharedIDs: len(sources) > 1 || len(h.rows.Tables) > 1, TempDir: spoolDir(h.own),

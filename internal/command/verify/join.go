@@ -294,6 +294,8 @@ func (j *joiner) matchID(g *evidence, e *entry) error {
 	j.report.Duplicates += record.copies - 1
 	e.foundAt(record)
 	e.copies = record.copies
+	// A row that is compared in part would accept the record of another row with its id.
+	mayBeLost := e.has(looseHeaders) && !e.has(uniqueID) && slices.ContainsFunc(j.losses, j.concerns(e))
 	switch {
 	case j.request.Debezium:
 		e.detail = debeziumDifference(e, record)
@@ -301,6 +303,10 @@ func (j *joiner) matchID(g *evidence, e *entry) error {
 		e.detail = "the key differs"
 	case e.has(ambiguous) && !otherSchema && record.value != e.value:
 		return j.settle(e, Unknown, "a record with its id and key has another value, and may be of another table or source")
+	case mayBeLost && e.has(unmarked) && !otherSchema:
+		e.detail = "it is not marked, and the record with its id has other content, so that may be another row's"
+	case mayBeLost && !g.use(kindRecord):
+		return j.settle(e, Unknown, `more rows than records have its id; "outbox-relay replay --where" publishes them`)
 	case otherSchema, e.has(looseValue), e.has(looseHeaders) && record.value == e.value:
 		counted, err := j.deliver(e, record, comparedInPart)
 		if counted {

@@ -1,11 +1,15 @@
 package verify_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/IBM/sarama"
+
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 func TestAPossibleLossOfATableWithoutARuleIsNotProved(t *testing.T) {
@@ -165,4 +169,45 @@ func TestTheRecordOfAnotherTablesRowDoesNotHideALostOne(t *testing.T) {
 	s.insertUnlogged(1, "a")
 	s.losePurged()
 	s.verify(1, "0 delivered, 1:missing", "--since", "1m", "--from", "table")
+}
+
+func TestALostRowIsNotMatchedByItsIDAlone(t *testing.T) {
+	t.Parallel()
+	rule := strings.Replace(idRule, "{payload}", "{payload} {status}", 1) + ", after_publish: {action: mark}"
+	s := newSystem(t, setup{table: "outbox%", rule: rule})
+	s.sql("CREATE TABLE outbox2 LIKE outbox")
+	s.relay()
+	s.insert(1, "a")
+	s.relay()
+	s.losePurged()
+	s.verify(0, "1 delivered", "--from", "table")
+	s.unlogged("INSERT INTO outbox2 (id, aggregate_id, payload, status) VALUES (1, 'a', '2', 'PUBLISHED')")
+	s.verify(6, "1 delivered, 1:unknown", "--from", "table")
+	s.unlogged("UPDATE outbox2 SET status = 'PENDING'")
+	s.verify(0, "1 delivered, 1:different", "--where", "TRUE", "--repair", "--yes")
+	s.equal("records", s.contents(s.topic), "a=1 PENDING a=2 PENDING")
+}
+
+func TestARedrivenDeadLetterDoesNotHideALostRecord(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{
+		topicConfigs: map[string]string{"max.message.bytes": "2000"}, kafka: ", compression: none",
+		top: "poison: {policy: dead_letter, topic: " + sandbox.SharedKafka(t).NewTopic(t, 1, nil) + "}",
+	})
+	s.sql("INSERT INTO outbox (aggregate_id, payload) VALUES ('a', JSON_QUOTE(REPEAT('x', 3000))), (NULL, '2')")
+	s.relay()
+	s.losePurged()
+	s.verify(0, "0 delivered, 1:dead_lettered, 2:dead_lettered", "--from", "table")
+
+	admin, err := s.broker.Admin()
+	s.must(err)
+	defer admin.Close()
+	s.must(admin.AlterConfig(sarama.TopicResource, s.topic, nil, false))
+	sandbox.Eventually(t, "redrive publishes the large row", func() bool {
+		_ = s.command("dead-letter", "redrive").Run() // it fails until the broker has dropped the limit
+		return len(s.records(s.topic)) > 0
+	})
+	s.verify(0, "1 delivered, 2:dead_lettered", "--from", "table")
+	s.deleteRecordsBefore(1)
+	s.verify(1, "0 delivered, 1:missing, 2:dead_lettered", "--from", "table")
 }

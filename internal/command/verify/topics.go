@@ -28,7 +28,8 @@ type topic struct {
 	name        string // empty for rows without a topic
 	deadLetters bool
 	partitions  []partition
-	denied      error // why a Window may not read it
+	redriven    map[int32][]offsetRange // dead letters by partition, in order
+	denied      error                   // why a Window may not read it
 }
 
 type partition struct {
@@ -110,6 +111,7 @@ func (r *run) addTopic(ctx context.Context, number int32, offsets partitionRange
 	t := r.topics.list[number]
 	if t.deadLetters {
 		t.Partitions, err = r.Cluster.Partitions(ctx, t.name)
+		r.loadRedriven(ctx, t)
 	} else if t.name != "" {
 		t.Topic, err = r.Cluster.Describe(ctx, t.name) // the relay may have created it since
 	}
@@ -178,7 +180,7 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 		}
 		if t.deadLetters {
 			info, ok := redrive.Parse(r.Relay, &rec)
-			if !ok {
+			if !ok || t.wasRedriven(n, m.Offset) {
 				return nil
 			}
 			what, detail, rec.Topic = kindDeadLetter, info.Reason, info.Topic

@@ -22,6 +22,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/command/redrive"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay/kafka"
@@ -36,6 +37,8 @@ type Verifier struct {
 	Checkpoint func(context.Context) (*checkpoint.Checkpoint, error)
 	// DeadLetterTopics need not exist.
 	DeadLetterTopics []string
+	// OpenDeadLetters opens one of them. It may be nil.
+	OpenDeadLetters func(ctx context.Context, topic string) (*redrive.Queue, error)
 	// SkipsPoison reports whether a rule drops poison rows, and HaltsOnPoison whether it halts the relay for them.
 	SkipsPoison, HaltsOnPoison func(rule int) bool
 	// IDHeaders are the headers that may carry a row's id.
