@@ -98,7 +98,14 @@ func (OS) Lock(path string) (io.Closer, error) {
 	if err := f.Truncate(0); err == nil {
 		_, _ = f.WriteAt(who, 0)
 	}
-	return f, nil
+	return lock{f}, nil
+}
+
+type lock struct{ file *os.File }
+
+// Close unlocks first. A child process has a copy of the descriptor between fork and exec, which would keep the lock.
+func (l lock) Close() error {
+	return errors.Join(unix.Flock(int(l.file.Fd()), unix.LOCK_UN), l.file.Close())
 }
 
 // holder returns the process that the lock file names.
