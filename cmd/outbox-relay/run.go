@@ -194,10 +194,14 @@ func limitMemory(cfg *config.Config) {
 	}
 }
 
-// limitProcessors gives each source one processor, unless the environment sets their number. What reads, makes and sends the records of a source hands them on
-// without waking another thread then, and finds them in the caches of its core: see docs/performance.md.
+// limitProcessors gives each source one processor, unless the environment sets their number. Its goroutines then hand
+// records on without waking another thread, and find them in their core's caches. Each audit gets one more, because
+// records would otherwise wait for the time slices of its passes.
 func limitProcessors(cfg *config.Config) {
 	n := max(len(cfg.Sources), 1)
+	if cfg.Audit.Enabled {
+		n *= 2
+	}
 	if os.Getenv("GOMAXPROCS") == "" && n < runtime.GOMAXPROCS(0) { // a call that changes nothing would still end the runtime's own following of the container's limit
 		runtime.GOMAXPROCS(n)
 	}
