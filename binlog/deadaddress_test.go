@@ -38,6 +38,18 @@ func TestAGapBesideADeadAddressSaysHowToGetTheSnapshot(t *testing.T) {
 	}
 }
 
+func TestAGapBesideAReplicaSaysHowToReadIt(t *testing.T) {
+	tour := NewTour(Login{}, []string{"127.0.0.1:1", "127.0.0.1:2"})
+	tour.refusedAt = time.Now().Add(-refusalPatience)
+	tour.Next(t.Context())
+	_ = tour.Failed(&SourceError{Reason: ReasonPurged, Hint: hintPurged, writable: true}, true)
+	err := tour.Failed(&notPrimaryError{tour.Next(t.Context()).At()}, false)
+	const want = "if the read-only server at 127.0.0.1:2 still has them, set source.read_from to any"
+	if halt, ok := errors.AsType[*SourceError](err); !ok || !strings.HasPrefix(halt.Hint, want) {
+		t.Errorf("the round ended with %#v", err)
+	}
+}
+
 func TestLocalhostIsOneServer(t *testing.T) {
 	if halt := purgedBesideADeadAddress(t, "localhost:3306"); halt.Unconfirmed || halt.Hint != hintPurged {
 		t.Errorf("%+v", *halt)

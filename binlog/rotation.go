@@ -143,6 +143,10 @@ func (t *Tour) unconfirmed() error {
 				"it is listed; if the relay halts again, " + e.Hint
 		}
 		e.Hint = fmt.Sprintf("wait if another address will recover (%v); otherwise %s", t.transient, otherwise)
+		if replica, ok := errors.AsType[*notPrimaryError](t.transient); ok && e.Reason == ReasonPurged {
+			e.Hint = "if the read-only server at " + replica.address + " still has them, set source.read_from to any and " +
+				"restart, and undo that once the relay has caught up; otherwise " + otherwise
+		}
 		return &e
 	}
 	return nil
