@@ -3,6 +3,7 @@ package binlog
 import (
 	"errors"
 	"io"
+	"time"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
@@ -14,6 +15,9 @@ func SetBuffers(r *Reader, stream, inner int) {
 	r.buf.size = stream
 	r.buf.inflate = &inflater{buf: make([]byte, inner)}
 }
+
+// SetMoveInterval replaces MoveInterval. It is called before the first Next.
+func SetMoveInterval(r *Reader, d time.Duration) { r.health.moveInterval = d }
 
 // Held gives the bytes that open transactions hold in memory and on disk.
 func Held(r *Reader) (memory, disk int64) { return r.buf.mem.used, r.buf.spool.used }

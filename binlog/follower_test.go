@@ -1,6 +1,7 @@
 package binlog_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,6 +45,8 @@ type follower struct {
 	reader  *binlog.Reader
 	stop    func()
 
+	moveInterval time.Duration // 0 for the usual one
+
 	mu       sync.Mutex
 	keys     []string
 	halt     *binlog.SourceError
@@ -79,6 +82,7 @@ func (f *follower) start(servers ...*sandbox.MySQL) *follower {
 	if f.reader, err = binlog.New(o); err != nil {
 		f.t.Fatal(err)
 	}
+	binlog.SetMoveInterval(f.reader, cmp.Or(f.moveInterval, binlog.MoveInterval))
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {

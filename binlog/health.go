@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"outbox-relay/internal/mysql/servercheck"
 )
@@ -87,6 +88,8 @@ type health struct {
 	r      *Reader  // for its options, logger, metrics, status and server memory only
 	logged sync.Map // the entries of Options.Tables that have appeared in the binlog
 	labels []string // of the warning gauge; guarded by Reader.mu
+
+	moveInterval time.Duration
 }
 
 // inspect checks everything but the tables. It returns an error for a server that must not be read.

@@ -12,9 +12,6 @@ import (
 	"outbox-relay/internal/mysql/servercheck"
 )
 
-// mariaDBIdentity stands in for server_uuid: the prefix of the GTIDs that the server generates.
-const mariaDBIdentity = "CONCAT(@@global.gtid_domain_id, '-', @@global.server_id)"
-
 // readMariaDBState completes s.
 func (c *Conn) readMariaDBState(ctx context.Context, s *Server) (err error) {
 	_, s.id = s.UUID.Domain()

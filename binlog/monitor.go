@@ -42,6 +42,7 @@ type monitor struct {
 	latest   atomic.Pointer[Server]              // the newest state that the Reader has not yet taken
 	position atomic.Pointer[gtid.Set]            // what the Reader had read at its last review
 	rival    atomic.Pointer[servercheck.Finding] // from watchRivals, or nil
+	moved    atomic.Bool                         // from watchAddress
 
 	mu   sync.Mutex
 	conn *Conn // nil until needed
@@ -56,6 +57,7 @@ type monitor struct {
 func (m *monitor) start(ctx context.Context) {
 	m.ctx, m.cancel = context.WithCancelCause(ctx)
 	m.done.Go(m.run)
+	m.done.Go(m.watchAddress)
 	if len(m.health.r.o.Addresses) > 1 {
 		m.done.Go(m.watchRivals)
 	}
@@ -145,7 +147,9 @@ func (m *monitor) check(c *Conn) error {
 	if !s.sameAs(m.server) {
 		return errOtherServer
 	}
-	m.report = report
+	if m.report = report; m.moved.Load() {
+		report.Findings = append(report.Findings, movedFinding)
+	}
 	m.latest.Store(s)
 	if began := time.Now(); began.After(m.tablesDue) {
 		tables, err := m.health.inspectTables(c, s, report)

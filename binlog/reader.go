@@ -204,7 +204,7 @@ func newReader(o Options) (*Reader, error) {
 		xa:    xaState{branches: map[event.XABranch]*branch{}},
 		buf:   buffers{mem: memory{limit: o.Memory}, size: bufferSize},
 	}
-	r.health.r, r.flavor = r, mysqlFlavor{r}
+	r.health.r, r.health.moveInterval, r.flavor = r, MoveInterval, mysqlFlavor{r}
 	r.buf.spool = spoolSpace{dir: o.SpoolDir, limit: o.SpoolLimit, reserve: o.ReserveSpool}
 	if o.Start.Kind() == gtid.KindMySQL { // it may have changed over from file offsets
 		r.gtids.seen = partOf(o.Start, gtid.KindMySQL)

@@ -62,12 +62,7 @@ func unsupportedServer(address, what string) error {
 }
 
 // identitySQL returns the expression for Server.UUID.
-func (c *Conn) identitySQL() string {
-	if c.mariaDB() {
-		return mariaDBIdentity
-	}
-	return "@@server_uuid"
-}
+func (c *Conn) identitySQL() string { return mysqlsession.IdentitySQL(c.GetServerVersion()) }
 
 // generates reports whether s assigns the GTIDs of u. MariaDB does so in any domain.
 func (s *Server) generates(u gtid.UUID) bool {

@@ -76,6 +76,31 @@ func TestChoosingBetweenAPrimaryAndItsReplica(t *testing.T) {
 		insertKeys(t, primary, "a")
 		f.awaitKeys("a")
 	})
+	run("an address that moved is followed from a healthy server", func(t *testing.T, f *follower) {
+		var target atomic.Pointer[sandbox.MySQL]
+		target.Store(replica)
+		f.routeTo(target.Load)
+		f.moveInterval = 100 * time.Millisecond
+		f.start(replica).awaitReading(replica)
+		insertKeys(t, primary, "a") // the check of the filters opens the monitor's connection
+		f.awaitKeys("a")
+		target.Store(primary)
+		id := serverState(t, primary).UUID
+		f.await("a dump of the primary", func(s binlog.Status) bool { return s.ServerUUID == id })
+	})
+	run("an address behind a balancer has not moved", func(t *testing.T, f *follower) {
+		var dials atomic.Int32
+		f.routeTo(func() *sandbox.MySQL {
+			if dials.Add(1)%4 == 0 {
+				return replica
+			}
+			return primary
+		})
+		f.options.Login.Address = replica.Addr()
+		if binlog.Moved(t.Context(), f.options.Login, serverState(t, replica).UUID.String()) {
+			t.Error("it has moved")
+		}
+	})
 	run("a balancer does not end the dump", func(t *testing.T, f *follower) {
 		var detours atomic.Int32
 		f.routeTo(func() *sandbox.MySQL {

@@ -6,10 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -19,8 +23,26 @@ type server struct {
 	login binlog.Login
 
 	version string
+	uuid    string
 	role    mysqlsession.Role
 	row     *row // nil if the relay has none
+
+	moved atomic.Bool // its address leads to another server
+}
+
+// watchAddress sets moved until stop is called. On a former server the row would fence no other instance.
+func (v *server) watchAddress(interval time.Duration) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		for backoff.Sleep(ctx, interval) == nil {
+			v.moved.Store(binlog.Moved(ctx, v.login, v.uuid))
+		}
+	})
+	return func() {
+		cancel()
+		watching.Wait()
+	}
 }
 
 func (v *server) readOnly() bool { return v.role == mysqlsession.ReadOnly }
@@ -62,6 +84,9 @@ func (v *server) inspect(ctx context.Context) (err error) {
 	const query = "SELECT @@session.sql_log_bin, @@version"
 	var logged bool
 	if err := v.QueryRowContext(ctx, query).Scan(&logged, &v.version); err != nil {
+		return err
+	}
+	if err := v.QueryRowContext(ctx, "SELECT "+mysqlsession.IdentitySQL(v.version)).Scan(&v.uuid); err != nil {
 		return err
 	}
 	// Another instance holds the row lock for one statement at most.
@@ -113,7 +138,7 @@ func (s *Store) connect(ctx context.Context) (*survey, error) {
 		found.reached = append(found.reached, v)
 		if s.server == nil || v.betterThan(s.server) {
 			s.disconnect()
-			s.server = v
+			s.server, s.unwatch = v, v.watchAddress(s.moveInterval)
 		} else {
 			v.close()
 		}
@@ -130,6 +155,7 @@ func (s *Store) connect(ctx context.Context) (*survey, error) {
 
 func (s *Store) disconnect() {
 	if s.server != nil {
+		s.unwatch()
 		s.server.close()
 		s.server = nil
 	}
@@ -174,7 +200,7 @@ func (f *survey) noWritable(best *server) error {
 // onWritable calls do with s.server connected to a writable server. do must be idempotent: it is called again if the
 // server had closed the idle connection.
 func (s *Store) onWritable(ctx context.Context, do func() error) error {
-	if s.server != nil && !s.server.readOnly() && !s.server.demoted(ctx) {
+	if s.server != nil && !s.server.readOnly() && !s.server.moved.Load() && !s.server.demoted(ctx) {
 		if err := do(); !isDisconnect(err) || ctx.Err() != nil {
 			return err
 		}

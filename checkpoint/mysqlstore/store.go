@@ -50,12 +50,14 @@ type Options struct {
 
 // Store is a checkpoint.Store in a table.
 type Store struct {
-	o     Options
-	table string // quoted
+	o            Options
+	table        string // quoted
+	moveInterval time.Duration
 
 	mu       sync.Mutex
 	rotation *binlog.Tour
 	server   *server // nil while disconnected
+	unwatch  func()  // ends its watchAddress
 	closed   bool
 	// known is set once the row was read successfully or found missing. Until then Save reads it first, so that it does
 	// not overwrite what Load would refuse.
@@ -78,7 +80,8 @@ func Open(o Options) (*Store, error) {
 	login := binlog.Login{User: o.User, Password: o.Password, TLS: o.TLS, TLSOptional: o.TLSOptional, Program: o.Program}
 	o.Timeout = cmp.Or(o.Timeout, 10*time.Second)
 	table := sqlname.Quote(o.Schema) + "." + sqlname.Quote(o.Table)
-	return &Store{o: o, table: table, rotation: binlog.NewTour(login, o.Addresses)}, nil
+	rotation := binlog.NewTour(login, o.Addresses)
+	return &Store{o: o, table: table, moveInterval: binlog.MoveInterval, rotation: rotation}, nil
 }
 
 // maxName is the size of the table's key, in bytes.

@@ -37,6 +37,14 @@ const Settings = "SET NAMES utf8mb4" +
 // IsMariaDB reports whether a version, from @@version or the server's greeting, is MariaDB's.
 func IsMariaDB(version string) bool { return strings.Contains(strings.ToLower(version), "mariadb") }
 
+// IdentitySQL returns the expression for a server's UUID. On MariaDB it is the prefix of the GTIDs that it generates.
+func IdentitySQL(version string) string {
+	if IsMariaDB(version) {
+		return "CONCAT(@@global.gtid_domain_id, '-', @@global.server_id)"
+	}
+	return "@@server_uuid"
+}
+
 // IsMySQL57 reports whether a version is that of MySQL 5.7.
 func IsMySQL57(version string) bool { return strings.HasPrefix(version, "5.7.") }
 

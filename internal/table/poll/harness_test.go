@@ -1,6 +1,7 @@
 package poll
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -33,6 +34,8 @@ type fixture struct {
 	db       *sql.DB
 	o        Options
 	settings Settings
+
+	moveInterval time.Duration // 0 for the usual one
 }
 
 func newFixture(t *testing.T, m *sandbox.MySQL, columns string) *fixture {
@@ -120,6 +123,7 @@ func (f *fixture) equal(got any, want string) {
 func (f *fixture) start() (*Poller, func()) {
 	p, err := New(f.o, Hooks{Allowed: func() bool { return true }, Failed: func([]byte) {}}, nil)
 	f.must(err)
+	p.moveInterval = cmp.Or(f.moveInterval, p.moveInterval)
 	ctx, cancel := context.WithCancel(f.ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { p.Run(ctx) })

@@ -6,11 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -37,6 +40,9 @@ type Poller struct {
 	keys   *keyFinder
 	health *health
 
+	polled       atomic.Pointer[polledServer] // nil before the first connection
+	moveInterval time.Duration
+
 	conn      *conn
 	refreshed time.Time
 	tables    []*table
@@ -52,7 +58,29 @@ func New(o Options, hooks Hooks, reg prometheus.Registerer) (*Poller, error) {
 		return nil, err
 	}
 	h := newHealth(reg)
-	return &Poller{writer: newWriter(&o, hooks.Failed, h), hooks: hooks, keys: keys, health: h}, nil
+	return &Poller{
+		writer: newWriter(&o, hooks.Failed, h), hooks: hooks, keys: keys, health: h, moveInterval: binlog.MoveInterval,
+	}, nil
+}
+
+// polledServer is the server of the Poller's connection.
+type polledServer struct {
+	login binlog.Login
+	uuid  string
+}
+
+// Run marks rows, renews leases and makes Next follow an address that has moved, until ctx ends. Then it marks what is
+// settled and releases the other claims.
+func (p *Poller) Run(ctx context.Context) {
+	var writing sync.WaitGroup
+	defer writing.Wait()
+	writing.Go(func() { p.run(ctx) })
+	for backoff.Sleep(ctx, p.moveInterval) == nil {
+		if s := p.polled.Load(); s != nil && binlog.Moved(ctx, s.login, s.uuid) {
+			p.o.Logger.Warn("the address now leads to another server; reconnecting", "address", s.login.Address)
+			p.moved.Store(true)
+		}
+	}
 }
 
 // Next blocks until it has claimed rows, which the caller must publish in order and then Settle. It returns no rows
@@ -157,6 +185,11 @@ func (p *Poller) reconnect(ctx context.Context) (err error) {
 	if p.conn, err = p.o.connectReader(ctx); err != nil {
 		return err
 	}
+	uuid, err := p.conn.Query(ctx, statementTimeout, "SELECT "+mysqlsession.IdentitySQL(p.conn.GetServerVersion()))
+	if err != nil {
+		return err
+	}
+	p.polled.Store(&polledServer{p.conn.Login, uuid})
 	p.health.connected(p.conn.Login)
 	if p.failures == 0 {
 		p.o.Logger.Info("polling connected", "address", p.conn.Login.At(), "version", p.conn.GetServerVersion())

@@ -34,8 +34,9 @@ type writer struct {
 	health *health
 	moved  atomic.Bool // Next may be connected to a former primary
 
-	// These belong to Run.
+	// These belong to run.
 	conn       *conn
+	connFor    *binlog.Login // the Claim.server for which conn was opened
 	refusals   mark.Refusals
 	remembered int // published rows that could be neither deleted nor marked
 
@@ -116,8 +117,8 @@ func (w *writer) hasClaims() bool {
 	return len(w.inFlight) > 0
 }
 
-// Run marks rows and renews leases until ctx ends. Then it marks what is settled and releases the other claims.
-func (w *writer) Run(ctx context.Context) {
+// run marks rows and renews leases until ctx ends. Then it marks what is settled and releases the other claims.
+func (w *writer) run(ctx context.Context) {
 	if w.o.ReadOnly {
 		return
 	}
@@ -240,10 +241,11 @@ func ignoreMoved(err error) error {
 
 // transaction runs f on the server where a row was claimed. It returns errMoved if another one is the primary now.
 func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) error) (err error) {
-	elsewhere := func() bool { return w.conn.Login.At() != claim.server.At() }
-	if w.conn == nil || elsewhere() {
+	if w.conn == nil || w.connFor != claim.server { // after a reconnect, the same address may be another server
 		w.conn.close()
-		if w.conn, err = connectTo(ctx, w.o.Primary.Preferring(*claim.server)); err == nil && elsewhere() {
+		w.conn, err = connectTo(ctx, w.o.Primary.Preferring(*claim.server))
+		if w.connFor = claim.server; err == nil && w.conn.Login.At() != claim.server.At() {
+			w.connFor = nil
 			w.moved.Store(true)
 			return errMoved
 		}

@@ -1,0 +1,6 @@
+package mysqlstore
+
+import "time"
+
+// SetMoveInterval replaces binlog.MoveInterval. It is called before the store connects.
+func SetMoveInterval(s *Store, d time.Duration) { s.moveInterval = d }
