@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
@@ -82,10 +83,12 @@ func (m *moveOperator) awaitWrites() {
 // awaitPublished waits until the relay has stored a checkpoint after new rows.
 func (m *moveOperator) awaitPublished() {
 	m.awaitWrites()
-	now := time.Now()
+	executed, err := m.Executed(testContext(m.t))
+	sandbox.Require(m.t, err)
 	m.await("the relay publishes", func() bool {
 		s := m.status()
-		return s.CaughtUp && s.LastAckedAt.After(now) && s.Checkpoint.SavedAt.After(now)
+		stored, err := gtid.ParseSet(s.Checkpoint.GTIDSet)
+		return err == nil && s.CaughtUp && stored.ContainsSet(executed)
 	})
 }
 
