@@ -392,3 +392,16 @@ func TestTheCommandOfALossReachesARowDatedJustBeforeItsPass(t *testing.T) {
 		}
 	}
 }
+
+func TestTheCommandOfALossReachesADelayedRowWithoutATime(t *testing.T) {
+	t.Parallel()
+	table, now := outboxread.Table{Name: binlog.TableName{Schema: "a", Name: "b"}}, time.Now()
+	p := &pass{walks: []*walk{{table: table, from: &cursor{After: "7"}}}}
+	for id, want := range map[uint64]time.Time{7: time.Unix(0, 0), 8: now} {
+		var found outcome
+		found.addMissing(p.dated(verify.Finding{Table: "a.b", Serial: id}))
+		if from := found.loss(now, now).From; !from.Equal(want) {
+			t.Errorf("the loss of row %d begins at %v, want %v", id, from, want)
+		}
+	}
+}

@@ -161,7 +161,24 @@ func (j *judgement) count(ctx context.Context) error {
 	for name, d := range j.drifts {
 		drifts[router.TableName(name).String()] = d.Drift
 	}
-	return j.report.Each(ctx, func(f verify.Finding) error { return j.classify(f, drifts[f.Table], skipsAreCut) })
+	return j.report.Each(ctx, func(f verify.Finding) error { return j.classify(j.dated(f), drifts[f.Table], skipsAreCut) })
+}
+
+// dated lets the command of a loss reach a polled row that has no time, and may be far older than the pass: it was
+// delayed or had failed, or its whole table was read. verify would leave it out because the rows after it are old.
+func (p *pass) dated(f verify.Finding) verify.Finding {
+	if !f.Written.IsZero() || p.position != nil {
+		return f
+	}
+	for _, w := range p.walks {
+		if w.from == nil || router.TableName(w.table.Name).String() != f.Table {
+			continue
+		}
+		if after, _ := w.bounds(); f.Serial <= after || p.appeared[f.Table] {
+			f.Written = time.Unix(0, 0)
+		}
+	}
+	return f
 }
 
 // classify adds a row that is not delivered to the outcome.

@@ -45,7 +45,7 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	}
 	concerns := j.concerns(e)
 	// Without a start, a loss would have a repair repeat all that has ever expired.
-	bounded := func(l loss.Loss) bool { return !l.From.IsZero() && concerns(l) }
+	bounded := func(l loss.Loss) bool { return l.From.Unix() > 0 && concerns(l) }
 	switch status, detail := j.retentionLoss(e, t); {
 	case status != Missing && !t.Compacted && !e.has(poison) && slices.ContainsFunc(j.losses, bounded):
 		return Missing, "it is part of a possible loss; Kafka has deleted old records, so it may also have expired"
