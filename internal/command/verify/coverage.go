@@ -153,6 +153,11 @@ func (r *run) checkReach(ctx context.Context) error {
 		case len(tables) > 0:
 			r.unproved("possible loss %s (%s) is not checked, because no rule covers %s; unless that is meant, add the "+
 				"rule with from: snapshot and run this again"+ending, l.ID, l.Reason, strings.Join(tables, ", "))
+		case r.Rows.Binlog == nil && l.Reason == loss.Audit: // it has found the rows in their tables
+			r.note("possible loss %s (%s) is open; any of its rows that you have deleted are not checked"+ending,
+				l.ID, l.Reason)
+		case r.Rows.Binlog == nil && !tablesOnly:
+			r.unproved("possible loss %s (%s) may include deleted rows, which poll mode cannot check"+ending, l.ID, l.Reason)
 		case unread && !tablesOnly:
 			r.unproved("possible loss %s (%s) is not all in the binlog that was read, so its deleted rows are not checked"+
 				ending, l.ID, l.Reason)

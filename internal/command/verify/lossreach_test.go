@@ -211,3 +211,18 @@ func TestARedrivenDeadLetterDoesNotHideALostRecord(t *testing.T) {
 	s.deleteRecordsBefore(1)
 	s.verify(1, "0 delivered, 1:missing, 2:dead_lettered", "--from", "table")
 }
+
+func TestTheRepairOfAPolledRowThatTheAuditFoundSucceeds(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{source: ", mode: poll"})
+	s.sql("INSERT INTO outbox (aggregate_id, payload, status) VALUES ('a', '1', 'PUBLISHED')")
+	lose := func(reason loss.Reason) {
+		s.editCheckpoint(func(c *checkpoint.Checkpoint) {
+			c.Losses = c.Losses.Add(loss.Loss{Reason: reason, From: time.Now()}, time.Now())
+		})
+	}
+	lose(loss.Audit)
+	s.verify(0, "0 delivered, 1:missing", "--since", "1m", "--repair", "--yes")
+	lose(loss.KafkaTruncated)
+	s.prints(6, "which poll mode cannot check", "verify")
+}
