@@ -30,6 +30,7 @@ type marks struct {
 	published, failed              []byte
 	pending, claimed               []byte
 	statusName                     string
+	equal                          func(a, b []byte) bool // as the server compares statuses
 	mutable                        []int
 	text                           []byte
 }
@@ -48,16 +49,26 @@ func findMarks(ctx context.Context, c *binlog.Conn, t *Table, columns []event.Co
 	m := &marks{
 		status: index(l.Status), publishedAt: index(l.PublishedAt), lastError: index(l.LastError),
 		published: []byte(l.Values.Published), failed: []byte(l.Values.Failed),
-		pending: []byte(l.Values.Pending), claimed: []byte(t.Claimed),
+		pending: []byte(l.Values.Pending), claimed: []byte(t.Claimed), equal: bytes.EqualFold,
 	}
 	if l.Status != nil {
 		m.statusName = l.Status.Name
 	}
 	m.mutable = []int{m.status, m.publishedAt, m.lastError, index(l.Attempts)}
-	automatic, err := c.Rows(ctx, askTimeout, fmt.Sprintf("SELECT COLUMN_NAME FROM information_schema.COLUMNS "+
-		"WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s AND LOWER(EXTRA) LIKE '%%on update%%'",
+	facts, err := c.Rows(ctx, askTimeout, fmt.Sprintf("SELECT COLUMN_NAME, LOWER(EXTRA) LIKE '%%on update%%', "+
+		"DATA_TYPE <> 'enum' AND IFNULL(COLLATION_NAME REGEXP '_(bin|cs)', 1) "+
+		"FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s",
 		binlog.Literal(t.Name.Schema), binlog.Literal(t.Name.Name)))
-	for _, name := range slices.Concat(append(automatic, t.ClaimColumns)...) {
+	for _, column := range facts {
+		name, automatic, caseMatters := column[0], column[1] == "1", column[2] == "1"
+		if automatic {
+			m.mutable = append(m.mutable, mark.ColumnIndex(columns, name))
+		}
+		if caseMatters && name == m.statusName {
+			m.equal = bytes.Equal
+		}
+	}
+	for _, name := range t.ClaimColumns {
 		m.mutable = append(m.mutable, mark.ColumnIndex(columns, name))
 	}
 	m.mutable = slices.DeleteFunc(m.mutable, func(i int) bool { return i < 0 })
@@ -70,7 +81,7 @@ func (m *marks) state(row *Row) State {
 	if m.text = m.text[:0]; set(m.status) {
 		m.text, _ = value.Append(m.text, &row.Table.Columns[m.status], row.Cells[m.status].Raw)
 	}
-	is := func(status []byte) bool { return len(status) > 0 && bytes.EqualFold(m.text, status) }
+	is := func(status []byte) bool { return len(status) > 0 && m.equal(m.text, status) }
 	switch {
 	case is(m.published):
 		return Published

@@ -276,6 +276,10 @@ func TestPollModeWithoutABinlog(t *testing.T) {
 	s.verify(6, "2 delivered, 2:in_flight, 4:unknown")
 	s.sql("UPDATE outbox SET created_at = created_at - INTERVAL 1 HOUR")
 	s.prints(0, "pending for more than a minute", "verify", "--where", "id = 2")
+	s.sql("UPDATE outbox SET status = 'pending' WHERE id = 4")
+	s.verify(0, "0 delivered, 4:in_flight", "--where", "id = 4")
+	s.sql("ALTER TABLE outbox MODIFY status VARCHAR(20) COLLATE utf8mb4_bin DEFAULT 'PENDING'")
+	s.verify(6, "0 delivered, 4:unknown", "--where", "id = 4")
 
 	s.rule += ", after_publish: {action: delete}"
 	s.sql("DELETE FROM outbox")
