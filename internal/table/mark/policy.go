@@ -2,6 +2,7 @@ package mark
 
 import (
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -101,4 +102,9 @@ func (rules Rules) PolicyOf(table binlog.TableName, foldCase bool) (_ Policy, wa
 		}
 	}
 	return Policy{}, watched
+}
+
+// LeavesOut reports whether no rule can match rows of a table, whatever their values.
+func (rules Rules) LeavesOut(table binlog.TableName, foldCase bool) bool {
+	return !slices.ContainsFunc(rules, func(r Rule) bool { return r.covers(table, foldCase) && !r.excludes(table) })
 }

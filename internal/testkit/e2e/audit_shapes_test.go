@@ -525,3 +525,12 @@ func TestAuditKeepsRowsAfterAPollerTookOverWithoutItsCheckpoint(t *testing.T) {
 	s.command(s.relay, "dismiss", p.ID)
 	s.await(count, "0")
 }
+
+func TestAuditLeavesOutATableThatTheRulesExclude(t *testing.T) {
+	t.Parallel()
+	const excluded = `, when_not: {"@table": [plain_offsets]}, otherwise: ignore`
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, true, serialKey, excluded)
+	s.exec("CREATE TABLE plain_offsets (consumer VARCHAR(20) PRIMARY KEY)")
+	s.run()
+	s.expectVerified(0)
+}
