@@ -90,7 +90,7 @@ func (a *Auditor) noteGoal(ctx context.Context, p *pass) error {
 func (a *Auditor) addGoal(p *pass) {
 	g := goal{At: p.began, Through: p.through, Position: p.position, Executed: p.executed, Ends: map[string]cursor{}}
 	for _, w := range p.walks {
-		g.Ends[w.table.Name.String()] = cursor{Column: w.column, After: w.last, Stamp: w.stamp}
+		g.Ends[w.table.Name.String()] = cursor{Column: w.column, Type: w.kind, After: w.last, Stamp: w.stamp}
 	}
 	a.update(func() { a.goals = thinned(append(a.goals, g), maxGoals) })
 	a.relay.Save()
@@ -120,7 +120,7 @@ func (p *pass) chooseGoal(ctx context.Context) error {
 
 // isOutdated reports whether a goal is of other tables or another binlog than the present ones, which p has chosen.
 func (p *pass) isOutdated(g goal) bool {
-	otherKey := func(w *walk) bool { return g.Ends[w.table.Name.String()].Column != w.column }
+	otherKey := func(w *walk) bool { return !w.continues(g.Ends[w.table.Name.String()]) }
 	replaced := func(l loss.Loss) bool { return !l.To.Before(p.last.Through) }
 	switch {
 	case len(g.Ends) != len(p.walks), slices.ContainsFunc(p.walks, otherKey), len(p.appeared) > 0,

@@ -31,7 +31,7 @@ func (p *pass) isNew(t outboxread.Table) bool {
 
 // findStart sets where a walk begins. A polled table is read from its beginning if it has appeared or reuses its ids.
 func (p *pass) findStart(ctx context.Context, w *walk) (err error) {
-	if c := p.last.Cursors[w.table.Name.String()]; c != nil && c.Column == w.column {
+	if c := p.last.Cursors[w.table.Name.String()]; c != nil && w.continues(*c) {
 		w.from = c
 	}
 	if p.rows.Binlog != nil {
@@ -78,7 +78,9 @@ func (p *pass) storeNewCursors(walks []*walk) {
 		if !p.isNew(w.table) {
 			continue
 		}
-		c := &cursor{Column: w.column, After: w.last, Stamp: w.stamp, Key: w.key, Rules: map[string]Fingerprint{}}
+		c := &cursor{
+			Column: w.column, Type: w.kind, After: w.last, Stamp: w.stamp, Key: w.key, Rules: map[string]Fingerprint{},
+		}
 		for name, f := range p.o.Rules {
 			if covers(name, router.TableName(w.table.Name)) {
 				c.Rules[name] = f

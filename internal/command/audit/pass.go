@@ -412,7 +412,8 @@ func (p *pass) commit(found *outcome) {
 			w.key = w.from.Key
 		}
 		s.Cursors[w.table.Name.String()] = &cursor{
-			Column: w.column, After: w.last, Stamp: w.stamp, Key: w.key, Failed: formatHoles(failed), holes: holes,
+			Column: w.column, Type: w.kind, After: w.last, Stamp: w.stamp, Key: w.key,
+			Failed: formatHoles(failed), holes: holes,
 		}
 	}
 	s.Unwalked = p.unwalked()

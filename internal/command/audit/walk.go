@@ -29,6 +29,8 @@ var keyValue = regexp.MustCompile(`^\d[\d :.-]*$`)
 type cursor struct {
 	Column string `json:"column"`
 	After  string `json:"after"` // the greatest value then; empty if there was none
+	// Type is that of a time column. Converting it to another can shift all its values.
+	Type string `json:"type,omitempty"`
 	// Only for polling: Stamp is the created_at of the row with that value. Key is the primary key, which is in the
 	// positions of the records. Failed has the ids of failed rows, which an operator may set back to pending.
 	Stamp  string `json:"stamp,omitempty"`
@@ -48,6 +50,7 @@ type walk struct {
 	last  string  // the greatest value now
 	stamp string  // as in cursor
 	key   string  // likewise
+	kind  string  // cursor.Type
 	gaps  gaps
 }
 
@@ -55,8 +58,15 @@ func (w *walk) selectFrom(what string) string {
 	return "SELECT " + what + " FROM " + sqlname.QuoteTable(w.table.Name)
 }
 
-// findEnd sets last. It gives up the walk if that would carry the cursor past the rows that are still to come.
+// findEnd sets last and kind. It gives up the walk if that would carry the cursor past the rows that are still to come.
 func (w *walk) findEnd(ctx context.Context, c *binlog.Conn) (err error) {
+	if !w.serial {
+		w.kind, err = c.Query(ctx, statementTimeout, "SELECT DATA_TYPE FROM information_schema.COLUMNS WHERE "+
+			describing(w.table.Name)+" AND COLUMN_NAME = "+binlog.Literal(w.column))
+		if err != nil {
+			return err
+		}
+	}
 	w.last, err = c.Query(ctx, statementTimeout, w.selectFrom("MAX("+sqlname.Quote(w.column)+")"))
 	if !keyValue.MatchString(w.last) {
 		w.last = ""
@@ -65,6 +75,11 @@ func (w *walk) findEnd(ctx context.Context, c *binlog.Conn) (err error) {
 		w.walkKey = walkKey{why: "a row's " + w.column + " is in the future"}
 	}
 	return err
+}
+
+// continues reports whether a cursor is along the walk's column, with comparable values.
+func (w *walk) continues(c cursor) bool {
+	return c.Column == w.column && (c.Type == "" || c.Type == w.kind)
 }
 
 // stampAt returns the created_at of the last row up to an id, or "".
@@ -91,12 +106,22 @@ func (w *walk) hasOtherKey() bool { return w.from != nil && w.from.Key != "" && 
 
 // reusesIDs reports whether a polled table may have new rows before its cursor, as after a TRUNCATE.
 func (w *walk) reusesIDs(ctx context.Context, c *binlog.Conn) (bool, error) {
-	if w.from.Stamp == "" {
-		after, last := w.bounds()
-		return last < after, nil
+	if before := w.from.Stamp; before != "" {
+		stamp, err := w.stampAt(ctx, c, w.from.After)
+		return stamp[:min(len(stamp), len(before))] > before, err // the column may have got more digits
 	}
-	stamp, err := w.stampAt(ctx, c, w.from.After)
-	return stamp > w.from.Stamp, err
+	after, last := w.bounds()
+	if last >= after {
+		return false, nil
+	}
+	// Deleting the newest rows leaves the counter where it is.
+	if _, err := c.Rows(ctx, statementTimeout, "/*!80003 SET SESSION information_schema_stats_expiry = 0 */"); err != nil {
+		return false, err
+	}
+	text, err := c.Query(ctx, statementTimeout,
+		"SELECT IFNULL(MIN(AUTO_INCREMENT), 0) FROM information_schema.TABLES WHERE "+describing(w.table.Name))
+	next, _ := strconv.ParseUint(text, 10, 64)
+	return next <= after, err
 }
 
 // bounds returns the greatest id at the last pass, and now.

@@ -534,3 +534,31 @@ func TestAuditLeavesOutATableThatTheRulesExclude(t *testing.T) {
 	s.run()
 	s.expectVerified(0)
 }
+
+func TestAuditDoesNotTakeOldRowsForNew(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		polls       bool
+		key, change string
+	}{
+		"the newest row is deleted": {true, serialKey, "DELETE FROM plain_1 WHERE id = 2"},
+		"created_at gets fractions": {
+			true, serialKey + ", created_at DATETIME DEFAULT NOW()", "ALTER TABLE plain_1 MODIFY created_at DATETIME(6)",
+		},
+		"created_at becomes a local time": {
+			false, "id CHAR(36) DEFAULT (UUID()) PRIMARY KEY, created_at TIMESTAMP DEFAULT NOW(), KEY (created_at)",
+			"SET time_zone = '+13:00'; ALTER TABLE plain_1 MODIFY created_at DATETIME; SET time_zone = DEFAULT",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, _ := newPlainSite(t, e2e.SiteOptions{}, c.polls, c.key, "")
+			s.exec(strings.Repeat(fmt.Sprintf(lostRow, 1, "old"), 2) + "SET sql_log_bin = 1")
+			s.run(auditWaits)
+			stop(t, s.relay)
+			s.exec(c.change)
+			s.run()
+			s.expectVerified(0)
+		})
+	}
+}
