@@ -226,3 +226,16 @@ func TestTheRepairOfAPolledRowThatTheAuditFoundSucceeds(t *testing.T) {
 	lose(loss.KafkaTruncated)
 	s.prints(6, "which poll mode cannot check", "verify")
 }
+
+func TestALossSince1970DoesNotRepeatAllExpiredRows(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{rule: idRule, topicConfigs: map[string]string{"retention.ms": "86400000"}})
+	s.insertUnlogged(1, "a")
+	s.unlogged("UPDATE outbox SET created_at = NOW() - INTERVAL 100 HOUR")
+	s.publishedAt(1, time.Now())
+	s.deleteRecordsBefore(1)
+	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
+		c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Audit, From: time.Unix(0, 0)}, time.Now())
+	})
+	s.verify(6, "0 delivered, 1:unknown", "--from", "table")
+}
