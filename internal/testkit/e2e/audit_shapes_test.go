@@ -460,7 +460,7 @@ func TestAuditDatesALossByWhenItsRowWasWritten(t *testing.T) {
 	s.expectFound(2, 0)
 	p := onlyLoss(t, s.relay, loss.Audit)
 	command, _, _ := strings.Cut(p.Repair, " --config")
-	commandSays(t, s.relay, 6, "published 2 of 2", append(strings.Fields(command)[1:], "--repair", "--yes")...)
+	commandSays(t, s.relay, 0, "published 2 of 2", append(strings.Fields(command)[1:], "--repair", "--yes")...)
 	n, age := len(committedMessages(t, topic)), time.Since(p.From)
 	if n != 2 || age < 2*time.Hour || age > 24*time.Hour {
 		t.Errorf("after %s, Kafka has %d records", p.Repair, n)
