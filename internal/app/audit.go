@@ -62,10 +62,13 @@ func auditRows(ctx context.Context, cfg *config.Config, own config.Config) (*out
 	if err != nil {
 		return nil, err
 	}
-	rules, fold := MarkRules(cfg), rows.FoldCase || cfg.Source.IgnoreTableCase
-	rows.Tables = slices.DeleteFunc(rows.Tables, func(t outboxread.Table) bool { return rules.LeavesOut(t.Name, fold) })
 	own.Source.Addresses = []string{rows.Login.Address}
-	return (&History{rows: rows}).withBinlog(own), nil
+	rows = (&History{rows: rows}).withBinlog(own)
+	rules, fold := MarkRules(cfg), rows.FoldCase || cfg.Source.IgnoreTableCase
+	rows.Tables = slices.DeleteFunc(rows.Tables, func(t outboxread.Table) bool {
+		return rules.LeavesOut(rows.RoutedName(t.Name), fold)
+	})
+	return rows, nil
 }
 
 // fingerprints identifies the rules of each table or pattern.

@@ -113,12 +113,28 @@ func (r *Reader) TableOf(row *Row) binlog.TableName {
 	return binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 }
 
+// RoutedName returns the name that the rules see for a table. In binlog mode that is the spelling of a rule which names
+// it, even if the server has another.
+func (r *Reader) RoutedName(table binlog.TableName) binlog.TableName {
+	if r.FoldCase && r.Binlog != nil {
+		for _, rule := range r.Router.Tables() {
+			if !rule.IsPattern() && rule.Covers(router.TableName(table), true) {
+				return binlog.TableName(rule)
+			}
+		}
+	}
+	return table
+}
+
 // Route fills rec as [router.Router.Route] does, taking micros for the commit time.
 func (r *Reader) Route(row *Row, micros int64, rec *router.Record) (router.Outcome, error) {
 	b, ok := r.bindings[row.Table]
 	if !ok {
+		table := *row.Table
+		name := r.RoutedName(binlog.TableName{Schema: table.Schema, Name: table.Name})
+		table.Schema, table.Name = name.Schema, name.Name
 		var err error
-		if b, err = r.Router.Bind(row.Table); err != nil {
+		if b, err = r.Router.Bind(&table); err != nil {
 			return 0, err
 		}
 		if r.bindings == nil || len(r.bindings) > 1000 {
