@@ -250,7 +250,7 @@ func (p *pass) add(row *outboxread.Row) error {
 	if !d.watched && row.FromBinlog { // a walk begins after the table has got its rule
 		return nil
 	}
-	err := p.window.Add(p.keyed(row), d.Drift)
+	err := p.window.Add(p.keyed(p.withoutFailure(row)), d.Drift)
 	unfit := errors.Is(err, verify.ErrUnfit)
 	if !unfit && !errors.Is(err, verify.ErrNoSchema) {
 		return err
@@ -270,6 +270,21 @@ func (p *pass) add(row *outboxread.Row) error {
 		return err
 	}
 	return nil
+}
+
+// withoutFailure returns a row without its failed status if the relay's skips are known. Binlog mode publishes a row
+// whatever its status, and the application may have written that one.
+func (p *pass) withoutFailure(row *outboxread.Row) *outboxread.Row {
+	if row.State != outboxread.Failed || p.rows.Binlog == nil || p.last.Switched {
+		return row
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.skips.overflow.IsZero() {
+		row = new(*row)
+		row.State = outboxread.Unmarked
+	}
+	return row
 }
 
 func (p *pass) readTables(ctx context.Context) error {

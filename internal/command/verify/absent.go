@@ -32,6 +32,9 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 		return InFlight, cmp.Or(e.detail, notMarked)
 	case j.tables.list[e.table].inSnapshot:
 		return InFlight, "the snapshot of its table has not ended"
+	case e.has(dropped) && !e.has(poison) && j.Rows.Binlog != nil && slices.ContainsFunc(j.losses, j.concerns(e)):
+		return Unknown, "it is not in Kafka, and has the failed status; unless the relay has skipped it, it is part of " +
+			`a possible loss, and "outbox-relay replay --where" publishes it`
 	case e.has(dropped):
 		return Skipped, cmp.Or(e.detail, "the relay has marked it as failed")
 	case e.has(foreignStatus):

@@ -224,14 +224,21 @@ func TestAuditOfARuleInAnotherCaseThanTheServers(t *testing.T) {
 	for name, polls := range map[string]bool{"binlog": false, "poll": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			rule := "  - {table: <database>.Events, topic: " + sandbox.SharedKafka(t).NewTopic(t, 1, nil) +
-				", after_publish: {action: mark, retention: 1s}}\n"
+			topic := sandbox.SharedKafka(t).NewTopic(t, 1, nil)
+			rule := "  - {table: <database>.Events, topic: " + topic +
+				`, key: "{@table}", after_publish: {action: mark, retention: 1s}}` + "\n"
 			s := newAuditSite(t, e2e.SiteOptions{MySQL: m, Rules: rule}, polls)
 			s.exec("CREATE TABLE Events LIKE orders_outbox; GRANT SELECT, UPDATE, DELETE ON Events TO <user>")
-			s.run()
-			s.exec(strings.Replace(e2e.InsertStatement(goodRow("k")), "orders_outbox", "Events", 1))
+			s.run(auditRepairs)
+			row := func() string { return strings.Replace(e2e.InsertStatement(goodRow("k")), "orders_outbox", "Events", 1) }
+			s.exec(row())
 			s.expectVerified(1)
 			s.await("SELECT COUNT(*) FROM Events", "0")
+			s.exec("SET sql_log_bin = 0; " + row())
+			s.audited()
+			if m := committedMessages(t, topic); len(m) != 2 || string(m[0].Key) != string(m[1].Key) {
+				t.Errorf("want two records with one spelling of the table: %+v", m)
+			}
 		})
 	}
 }
@@ -561,4 +568,16 @@ func TestAuditDoesNotTakeOldRowsForNew(t *testing.T) {
 			s.expectVerified(0)
 		})
 	}
+}
+
+func TestAuditDoesNotTakeTheApplicationsFailedStatusForASkip(t *testing.T) {
+	t.Parallel()
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, false, serialKey, idHeader+", after_publish: {action: delete}")
+	s.run()
+	s.skipPast("INSERT INTO plain_1 (k, v, status) VALUES ('k', 'lost', 'FAILED')")
+	s.run()
+	s.expectFound(1, 0)
+	commandSays(t, s.relay, 6, "replay --where", "verify", "--from", "table")
+	s.command(s.relay, "replay", "--table", s.Database()+".plain_1", "--where", "id = 1", "--yes")
+	s.command(s.relay, "verify", "--from", "table")
 }
