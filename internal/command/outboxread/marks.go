@@ -56,7 +56,7 @@ func findMarks(ctx context.Context, c *binlog.Conn, t *Table, columns []event.Co
 	}
 	m.mutable = []int{m.status, m.publishedAt, m.lastError, index(l.Attempts)}
 	facts, err := c.Rows(ctx, askTimeout, fmt.Sprintf("SELECT COLUMN_NAME, LOWER(EXTRA) LIKE '%%on update%%', "+
-		"DATA_TYPE <> 'enum' AND IFNULL(COLLATION_NAME REGEXP '_(bin|cs)', 1) "+
+		"DATA_TYPE <> 'enum' AND IFNULL(COLLATION_NAME REGEXP '_(bin|cs|ks)$', 1) "+
 		"FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s",
 		binlog.Literal(t.Name.Schema), binlog.Literal(t.Name.Name)))
 	for _, column := range facts {

@@ -285,7 +285,8 @@ func (j *joiner) matchID(g *evidence, e *entry) error {
 	record := &g.last
 	otherSchema := e.schema != 0 && (record.schema != e.schema || g.first.schema != e.schema) && record.schema != 0
 	if g.records > 0 && !e.has(hasID|waiting|poison) && (otherSchema || e.has(looseHeaders)) {
-		return j.settle(e, Unknown, "its record has no id header and can only be "+comparedInPart)
+		return j.settle(e, Unknown, "its record has no id header and can only be "+comparedInPart+
+			`; if it may be lost, "outbox-relay replay --where" publishes it`)
 	}
 	// A pending row may reuse the id of a deleted one.
 	if g.records == 0 || !e.has(hasID) || e.has(waiting) {

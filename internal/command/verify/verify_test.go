@@ -278,6 +278,8 @@ func TestPollModeWithoutABinlog(t *testing.T) {
 	s.prints(0, "pending for more than a minute", "verify", "--where", "id = 2")
 	s.sql("UPDATE outbox SET status = 'pending' WHERE id = 4")
 	s.verify(0, "0 delivered, 4:in_flight", "--where", "id = 4")
+	s.sql("ALTER TABLE outbox MODIFY status VARCHAR(20) COLLATE utf8mb4_cs_0900_ai_ci DEFAULT 'PENDING'") // Czech
+	s.verify(0, "0 delivered, 4:in_flight", "--where", "id = 4")
 	s.sql("ALTER TABLE outbox MODIFY status VARCHAR(20) COLLATE utf8mb4_bin DEFAULT 'PENDING'")
 	s.verify(6, "0 delivered, 4:unknown", "--where", "id = 4")
 
