@@ -47,7 +47,7 @@ func Moved(ctx context.Context, l Login, uuid string) (moved bool) {
 var movedFinding = servercheck.Finding{
 	Name: "moved", Severity: servercheck.Stale,
 	Detail: "the address now leads to another server, but the relay still reads the former one",
-	Remedy: "if the relay does not follow, run outbox-relay check, which says what the new server lacks",
+	Remedy: "if the relay does not follow, run outbox-relay check to see what the new server lacks, and then restart",
 }
 
 // watchAddress has its own goroutine, because a dead address may block.

@@ -12,56 +12,109 @@ import (
 // rivalPeriods is the interval between checks of the other addresses, in heartbeat periods.
 const rivalPeriods = 3
 
-// watchRivals looks for another listed server that takes writes which the dump's server does not get. A former primary
-// that comes back writable after a failover passes all its own checks. The relay only warns, because it cannot know
-// which of the two the application should use. A dead address may block, so this runs in its own goroutine.
+// otherPrimary is another listed server that gets no transactions from anywhere.
+type otherPrimary struct {
+	uuid   gtid.UUID
+	first  *gtid.Set // what it had executed when it was first seen
+	writes *gtid.Set // what it has executed since
+	seen   time.Time // when writes was read
+}
+
+// rival is an otherPrimary with writes. One that only kept transactions from before a failover has none.
+type rival struct {
+	address string
+	before  otherPrimary // one round earlier
+	sole    bool         // no other listed server was seen as a primary
+}
+
+// watchRivals looks for rivals. A former primary passes all its own checks, and so do its replicas. A dead address may
+// block, so this runs in its own goroutine.
 func (m *monitor) watchRivals() {
 	o := &m.health.r.o
-	first := map[gtid.UUID]*gtid.Set{}
+	primaries := map[string]otherPrimary{} // by Login.At
 	for backoff.Sleep(m.ctx, rivalPeriods*max(o.Heartbeat, time.Second)) == nil {
-		var found *servercheck.Finding
+		var found []rival
 		for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
-			if l.At() != m.dump.login.At() && m.isRival(l, first) {
-				found = &servercheck.Finding{
-					Name: "second primary", Severity: servercheck.Warning,
-					Detail: fmt.Sprintf("it does not get the writes that the server at %s takes", l.At()),
-					Remedy: "make the server that the application does not use read-only, or remove it from source.address",
+			switch s, primary := m.otherServer(l); {
+			case s == nil:
+			case !primary:
+				delete(primaries, l.At())
+			case primaries[l.At()].uuid != s.UUID:
+				primaries[l.At()] = otherPrimary{s.UUID, s.Executed, new(gtid.Set), time.Now()}
+			default:
+				before := primaries[l.At()]
+				primaries[l.At()] = otherPrimary{s.UUID, before.first, gtid.Minus(s.Executed, before.first), time.Now()}
+				if !before.first.ContainsSet(s.Executed) {
+					found = append(found, rival{address: l.At(), before: before, sole: len(primaries) == 1})
 				}
 			}
 		}
-		m.rival.Store(found)
+		m.rivals.Store(&found)
 	}
 }
 
-// isRival reports whether a server has taken writes of its own since it was first seen as a primary. One that only kept
-// transactions from before a failover has not. first holds what each primary had executed at that time.
-func (m *monitor) isRival(l Login, first map[gtid.UUID]*gtid.Set) bool {
+// otherServer returns the server of l and whether it is a primary, or nil if it is the dump's or cannot be reached.
+func (m *monitor) otherServer(l Login) (s *Server, primary bool) {
+	if l.At() == m.dump.login.At() {
+		return nil, false
+	}
 	c, err := Dial(m.ctx, l)
 	if err != nil {
-		return false
+		return nil, false
 	}
 	defer c.Close()
-	s, err := c.Server(l.At())
-	if err != nil || s.sameAs(m.server) {
-		return false
+	if s, err = c.Server(l.At()); err != nil || s.sameAs(m.server) {
+		return nil, false
 	}
-	if report, err := c.checkServer(s, nil, true); err != nil || !standsAlone(report) {
-		delete(first, s.UUID)
-		return false
-	}
-	if first[s.UUID] == nil {
-		first[s.UUID] = s.Executed
-	}
-	return !first[s.UUID].ContainsSet(s.Executed)
+	report, err := c.checkServer(s, nil, true)
+	return s, err == nil && standsAlone(report)
 }
 
 // standsAlone reports whether a server gets no transactions from another one.
 func standsAlone(report *servercheck.Report) bool { return !report.Replica() && !report.Galera() }
 
-// findings returns what the monitor has found besides its report.
+// misses reports whether the dump's server does not get the writes of r. A replica has twice its delay to get them.
+func (m *monitor) misses(r rival) bool {
+	switch {
+	case standsAlone(m.report):
+		return true
+	case m.report.Galera(), m.executed.Kind() == gtid.KindFile, rank(m.report) > servercheck.Warning,
+		time.Since(r.before.seen) <= 2*m.report.Delay:
+		return false
+	}
+	for g := range r.before.writes.Ranges() {
+		if g.UUID.Kind() == gtid.KindMariaDB { // a filter leaves no GTID there, so only a wholly unknown server counts
+			g.Last = 1
+		}
+		if !m.executed.Contains(gtid.GTID{UUID: g.UUID, Tag: g.Tag, Number: g.Last}) {
+			return true
+		}
+	}
+	return false
+}
+
+// findings returns what the monitor has found besides its report. Between two primaries the relay only warns, because
+// it cannot know which one the application should use. A replica that misses the only listed primary is stale.
 func (m *monitor) findings() []servercheck.Finding {
-	if rival := m.rival.Load(); rival != nil && standsAlone(m.report) {
-		return append([]servercheck.Finding{*rival}, m.tables...)
+	rivals := m.rivals.Load()
+	if rivals == nil {
+		return m.tables
+	}
+	for _, r := range *rivals {
+		if !m.misses(r) {
+			continue
+		}
+		f := servercheck.Finding{
+			Name: "second primary", Severity: servercheck.Warning,
+			Detail: fmt.Sprintf("it does not get the writes that the server at %s takes", r.address),
+			Remedy: "make the server that the application does not use read-only, or remove it from source.address",
+		}
+		if r.sole && !standsAlone(m.report) && !m.health.r.o.Primary {
+			f.Severity = servercheck.Stale
+			f.Remedy = "if the application writes there, remove this replica from source.address and restart; " +
+				"otherwise make that server read-only"
+		}
+		return append([]servercheck.Finding{f}, m.tables...)
 	}
 	return m.tables
 }

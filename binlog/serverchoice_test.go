@@ -101,6 +101,14 @@ func TestChoosingBetweenAPrimaryAndItsReplica(t *testing.T) {
 			t.Error("it has moved")
 		}
 	})
+	run("a replica of a former primary is stale", func(t *testing.T, f *follower) {
+		next := appServer(t, sandbox.MySQLOptions{})
+		f.start(replica, next).awaitReading(replica)
+		f.await("a stale source", func(s binlog.Status) bool {
+			insertKeys(t, next, "a")
+			return strings.Contains(s.Stale, "does not get the writes that the server at "+next.Addr())
+		})
+	})
 	run("a balancer does not end the dump", func(t *testing.T, f *follower) {
 		var detours atomic.Int32
 		f.routeTo(func() *sandbox.MySQL {
