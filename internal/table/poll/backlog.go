@@ -51,6 +51,7 @@ type Backlog struct {
 	values atomic.Pointer[map[series]float64]
 
 	conn    *conn
+	opened  time.Time // when conn was
 	layouts map[binlog.TableName]*layout
 }
 
@@ -99,10 +100,15 @@ func (b *Backlog) disconnect() {
 }
 
 func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err error) {
+	if b.conn != nil && time.Since(b.opened) > binlog.MoveInterval { // the address may lead to another server by now
+		_ = b.conn.Quit() // or the server logs an aborted connection
+		b.disconnect()
+	}
 	if b.conn == nil {
 		if b.conn, err = b.o.connect(ctx); err != nil {
 			return err
 		}
+		b.opened = time.Now()
 		if err := b.conn.Exec(ctx, mysqlsession.LimitQueries(5*time.Second)); err != nil {
 			return err
 		}

@@ -17,6 +17,9 @@ func TestAnAddressThatMovedIsFollowed(t *testing.T) {
 	f.exec(insertion("a"))
 	p, _ := f.start()
 	f.publishes(p, "1")
+	backlog, values := NewBacklog(f.o), map[series]float64{}
+	defer backlog.disconnect()
+	f.must(backlog.measure(f.ctx, values))
 
 	schema := f.o.Marking[0].Table.Schema
 	f.must(next.Exec(f.ctx, "CREATE DATABASE "+schema))
@@ -26,6 +29,9 @@ func TestAnAddressThatMovedIsFollowed(t *testing.T) {
 	f.exec(insertion("b"))
 	address.Retarget(next.Addr())
 	f.until(p.moved.Load)
+	backlog.opened = time.Time{}
+	f.must(backlog.measure(f.ctx, values))
+	f.equal(values[series{pendingDesc, f.o.Marking[0].Table.String()}], "1")
 	f.publishes(p, "2")
 	f.equal(f.value("status"), "PUBLISHED")
 }
