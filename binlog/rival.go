@@ -12,12 +12,14 @@ import (
 // rivalPeriods is the interval between checks of the other addresses, in heartbeat periods.
 const rivalPeriods = 3
 
-// otherPrimary is another listed server that gets no transactions from anywhere.
+// otherPrimary is another listed server that is writable and gets no transactions from anywhere.
 type otherPrimary struct {
 	uuid   gtid.UUID
 	first  *gtid.Set // what it had executed when it was first seen
-	writes *gtid.Set // what it has executed since
+	writes *gtid.Set // what was written to it since
 	seen   time.Time // when writes was read
+	// It has a channel that does not run. Only writes tell a promoted replica from a stopped one.
+	leftover bool
 }
 
 // rival is an otherPrimary with writes. One that only kept transactions from before a failover has none.
@@ -35,39 +37,69 @@ func (m *monitor) watchRivals() {
 	for backoff.Sleep(m.ctx, rivalPeriods*max(o.Heartbeat, time.Second)) == nil {
 		var found []rival
 		for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
-			switch s, primary := m.otherServer(l); {
-			case s == nil:
-			case !primary:
-				delete(primaries, l.At())
-			case primaries[l.At()].uuid != s.UUID:
-				primaries[l.At()] = otherPrimary{s.UUID, s.Executed, new(gtid.Set), time.Now()}
-			default:
-				before := primaries[l.At()]
-				primaries[l.At()] = otherPrimary{s.UUID, before.first, gtid.Minus(s.Executed, before.first), time.Now()}
-				if !before.first.ContainsSet(s.Executed) {
-					found = append(found, rival{address: l.At(), before: before, sole: len(primaries) == 1})
-				}
+			s, report := m.otherServer(l)
+			if s == nil {
+				continue
 			}
+			if report == nil || report.Replicates() {
+				delete(primaries, l.At())
+				continue
+			}
+			before := primaries[l.At()]
+			now := otherPrimary{s.UUID, s.Executed, new(gtid.Set), time.Now(), report.Replica()}
+			if before.uuid == s.UUID {
+				now.first, now.writes = before.first, gtid.Minus(s.Executed, before.first)
+			}
+			if now.leftover { // it may still apply what it had received
+				now.writes = s.ownIn(now.writes)
+			}
+			if primaries[l.At()] = now; !now.writes.IsEmpty() {
+				found = append(found, rival{address: l.At(), before: before})
+			}
+		}
+		servers := map[gtid.UUID]bool{} // one server can have several addresses
+		for _, p := range primaries {
+			if !p.leftover || !p.writes.IsEmpty() {
+				servers[p.uuid] = true
+			}
+		}
+		for i := range found {
+			found[i].sole = len(servers) == 1
 		}
 		m.rivals.Store(&found)
 	}
 }
 
-// otherServer returns the server of l and whether it is a primary, or nil if it is the dump's or cannot be reached.
-func (m *monitor) otherServer(l Login) (s *Server, primary bool) {
+// otherServer returns the server of l, or nil if it is the dump's or cannot be reached. A read-only one has no report.
+func (m *monitor) otherServer(l Login) (*Server, *servercheck.Report) {
 	if l.At() == m.dump.login.At() {
-		return nil, false
+		return nil, nil
 	}
 	c, err := Dial(m.ctx, l)
 	if err != nil {
-		return nil, false
+		return nil, nil
 	}
 	defer c.Close()
-	if s, err = c.Server(l.At()); err != nil || s.sameAs(m.server) {
-		return nil, false
+	s, err := c.Server(l.At())
+	if err != nil || s.sameAs(m.server) {
+		return nil, nil
 	}
 	report, err := c.checkServer(s, nil, true)
-	return s, err == nil && standsAlone(report)
+	if err != nil {
+		return s, nil
+	}
+	return s, report
+}
+
+// ownIn returns the part of a set that s generated.
+func (s *Server) ownIn(set *gtid.Set) *gtid.Set {
+	own := new(gtid.Set)
+	for g := range set.Ranges() {
+		if s.generates(g.UUID) {
+			own.AddRange(g)
+		}
+	}
+	return own
 }
 
 // standsAlone reports whether a server gets no transactions from another one.
@@ -78,7 +110,7 @@ func (m *monitor) misses(r rival) bool {
 	switch {
 	case standsAlone(m.report):
 		return true
-	case m.report.Galera(), m.executed.Kind() == gtid.KindFile, rank(m.report) > servercheck.Warning,
+	case m.report.Galera(), m.executed.Kind() == gtid.KindFile, rank(m.report) >= servercheck.Idle,
 		time.Since(r.before.seen) <= 2*m.report.Delay:
 		return false
 	}

@@ -103,7 +103,12 @@ func TestChoosingBetweenAPrimaryAndItsReplica(t *testing.T) {
 	})
 	run("a replica of a former primary is stale", func(t *testing.T, f *follower) {
 		next := appServer(t, sandbox.MySQLOptions{})
-		f.start(replica, next).awaitReading(replica)
+		// None of these hides it: a channel left by the promotion, a second address, a lesser problem of the replica.
+		onServer(t, next, "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1'")
+		f.options.Addresses = []string{replica.Addr(), next.Addr(), sandbox.RunProxy(t, next.Addr()).Addr()}
+		f.start().awaitReading(replica)
+		reconfigureReplica(t, replica, "SET GLOBAL replica_preserve_commit_order = OFF")
+		defer reconfigureReplica(t, replica, "SET GLOBAL replica_preserve_commit_order = ON")
 		f.await("a stale source", func(s binlog.Status) bool {
 			insertKeys(t, next, "a")
 			return strings.Contains(s.Stale, "does not get the writes that the server at "+next.Addr())

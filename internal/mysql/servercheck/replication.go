@@ -18,6 +18,13 @@ type channel Row
 
 func (c channel) applies() bool { return c["Replica_SQL_Running"] == "Yes" }
 
+func (c channel) runs() bool { return c.applies() && c["Replica_IO_Running"] == "Yes" }
+
+// Replicates reports whether the server has a running replication channel, or belongs to a group or a Galera cluster.
+func (r *Report) Replicates() bool {
+	return slices.ContainsFunc(r.channels, channel.runs) || r.Group != "" || r.Galera()
+}
+
 // clause returns the end of a statement that addresses the channel.
 func (c channel) clause() string {
 	if name := c["Connection_name"]; name != "" { // MariaDB
@@ -85,7 +92,7 @@ func (r *Report) unlessPrimary(severity Severity) Severity {
 }
 
 func (r *Report) checkRunning(c channel) {
-	if !c.applies() || c["Replica_IO_Running"] != "Yes" {
+	if !c.runs() {
 		// The text of a replication error can quote row values, so only its number is shown.
 		detail := fmt.Sprintf("replication is not running (receiver: %s, error %s; applier: %s, error %s)",
 			c["Replica_IO_Running"], c["Last_IO_Errno"], c["Replica_SQL_Running"], c["Last_SQL_Errno"])
