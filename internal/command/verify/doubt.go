@@ -11,6 +11,9 @@ import (
 // A row without a usable time is compared like any other. If its record is there, the time does not matter. If not, the
 // rows around it may show that it is too old to matter, and otherwise it is reported.
 
+// timeRounding is how many milliseconds a time without fractions can be off.
+const timeRounding = 1000
+
 // setLandmarks names the times that an undated row may have to be compared with.
 func (r *run) setLandmarks() {
 	for _, t := range r.tables.list {
@@ -51,8 +54,27 @@ func (r *run) writtenBefore(e *entry, landmark time.Time) bool {
 
 // inRange reports whether a record's timestamp is in the selected range.
 func (r *run) inRange(millis int64) bool {
-	q := &r.request
-	return (q.Since.IsZero() || millis >= q.Since.UnixMilli()) && (q.Until.IsZero() || millis < q.Until.UnixMilli())
+	until := r.request.Until
+	return !r.beforeRange(millis) && (until.IsZero() || millis < until.UnixMilli())
+}
+
+func (r *run) beforeRange(millis int64) bool {
+	return !r.request.Since.IsZero() && millis < r.request.Since.UnixMilli()
+}
+
+// checkOlderRecord notes a row that the audit may have found missing, and that only an equal record puts outside the
+// range. That record may be of a row which was deleted.
+func (r *run) checkOlderRecord(e *entry) {
+	if e.has(hasID) || !e.has(undated) {
+		return
+	}
+	for _, l := range r.losses {
+		if t := r.tables.list[e.table]; l.Reason == loss.Audit && namesTable(l, t.parsed) {
+			r.unproved("the rows of table %s have no time and their records no id, so the record of a deleted row can "+
+				`hide an equal one; if a row of possible loss %s was never listed as missing, publish it with `+
+				`"outbox-relay replay --where"`, t.name, l.ID)
+		}
+	}
 }
 
 // withDoubt returns the status of a row that may be outside the range, and whether to count the row.

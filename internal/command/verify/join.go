@@ -139,6 +139,7 @@ type contentGroup struct {
 
 	origin    uint64 // of the previous entry
 	foreign   int64  // records of other sources
+	recent    int64  // unused records that were written in the range
 	unpaired  uint64 // origin of a delivered INSERT that has no row in its table, or 0
 	delivered int64
 	counted   bool   // one of the delivered rows is in the range
@@ -162,6 +163,9 @@ func (j *joiner) joinContents() error {
 		g.origin = e.origin
 		if g.keep(e); !repeated {
 			g.unused[e.kind]++
+			if e.kind == kindRecord && !j.beforeRange(e.millis+timeRounding) {
+				g.recent++
+			}
 		}
 		if e.kind != kindRecord && e.has(hasID) {
 			return j.addByID(e)
@@ -183,7 +187,7 @@ func (j *joiner) matchContent(g *contentGroup, e *entry) error {
 	case e.kind == kindTableRow && e.has(hasID) && e.origin == g.unpaired: // only its primary key has changed
 		g.unpaired = 0
 		return nil
-	case !g.use(kindRecord):
+	case !j.useRecord(g, e):
 		return j.explain(&g.evidence, e, j.addByID)
 	case j.window != nil && e.kind == kindBinlogRow && !e.has(logged):
 		g.unpaired = e.origin
@@ -213,6 +217,17 @@ func (j *joiner) matchContent(g *contentGroup, e *entry) error {
 	return err
 }
 
+// useRecord takes an equal record for a row, if one is left. During a possible loss, a row of the range without an id
+// needs a record of the range: an older one may be that of an equal row which was deleted.
+func (j *joiner) useRecord(g *contentGroup, e *entry) bool {
+	if len(j.losses) > 0 && !e.has(hasID|doubtful) && e.millis > 0 && !j.beforeRange(e.millis) {
+		if g.recent--; g.recent < 0 {
+			return false
+		}
+	}
+	return g.use(kindRecord)
+}
+
 // deliver settles a row that has a record, unless the record shows that the row is outside the range.
 func (j *joiner) deliver(e, record *entry, detail string) (counted bool, err error) {
 	if e.has(hasID) {
@@ -220,6 +235,7 @@ func (j *joiner) deliver(e, record *entry, detail string) (counted bool, err err
 		j.checkHistory(e, record.millis)
 	}
 	if e.has(doubtful) && !j.inRange(record.millis) {
+		j.checkOlderRecord(e)
 		return false, nil
 	}
 	e.foundAt(record)

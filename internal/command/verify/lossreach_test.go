@@ -57,6 +57,25 @@ func TestTheRecordOfAnEarlierEqualRowDoesNotHideALostOne(t *testing.T) {
 	s.equal("records", s.contents(s.topic), "a=same a=same")
 }
 
+func TestTheRecordOfADeletedEqualRowDoesNotHideALostOne(t *testing.T) {
+	t.Parallel()
+	const rule = `topic: $TOPIC, preset: none, key: "{aggregate_id}", value: same, timestamp: created_at`
+	s := started(t, setup{rule: rule})
+	s.sql("INSERT INTO outbox (aggregate_id, created_at) VALUES ('a', UTC_TIMESTAMP() - INTERVAL 10 MINUTE)")
+	s.relay()
+	s.sql("DELETE FROM outbox")
+	s.unlogged("INSERT INTO outbox (aggregate_id, created_at) VALUES ('a', UTC_TIMESTAMP())")
+	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
+		c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Audit, From: time.Now()}, time.Now())
+	})
+	s.verify(0, "0 delivered, 2:missing", "--since", "1m", "--from", "table", "--repair", "--yes")
+	s.equal("records", s.contents(s.topic), "a=same a=same")
+
+	s.sql("ALTER TABLE outbox DROP created_at")
+	s.rule = strings.TrimSuffix(rule, ", timestamp: created_at")
+	s.prints(6, "can hide an equal one", "verify", "--since", "1m")
+}
+
 func TestAnIgnoredStatementWriteIsNotProved(t *testing.T) {
 	t.Parallel()
 	s := started(t, setup{source: ", on_statement_write: ignore"})

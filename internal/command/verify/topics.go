@@ -220,8 +220,7 @@ func (r *run) ofOtherRow(rec *router.Record) bool {
 		g, err := gtid.Parse(string(transactionOf(rec)))
 		return err == nil && !w.Transactions.Contains(g)
 	}
-	const rounding = 1000 // of a time without fractions
-	return len(r.losses) > 0 && rec.TimestampMillis < min(r.oldest-rounding, r.tableRange().Since.UnixMilli())
+	return len(r.losses) > 0 && rec.TimestampMillis < min(r.oldest-timeRounding, r.tableRange().Since.UnixMilli())
 }
 
 func isReplayed(rec *router.Record) bool {
