@@ -108,7 +108,9 @@ func (w *walk) hasOtherKey() bool { return w.from != nil && w.from.Key != "" && 
 func (w *walk) reusesIDs(ctx context.Context, c *binlog.Conn) (bool, error) {
 	if before := w.from.Stamp; before != "" {
 		stamp, err := w.stampAt(ctx, c, w.from.After)
-		return stamp[:min(len(stamp), len(before))] > before, err // the column may have got more digits
+		if err != nil || stamp[:min(len(stamp), len(before))] > before { // the column may have got more digits
+			return true, err
+		}
 	}
 	after, last := w.bounds()
 	if last >= after {

@@ -110,6 +110,7 @@ func TestAuditReadsAPolledTableAgainAfterATruncate(t *testing.T) {
 	for name, c := range map[string]struct{ key, refill string }{
 		"past the cursor":    {serialKey + ", created_at DATETIME(6) DEFAULT NOW(6)", fmt.Sprintf(plainRow, 1, "new")},
 		"without created_at": {serialKey, ""},
+		"older created_at":   {serialKey + ", created_at DATETIME DEFAULT '2020-01-01'", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
