@@ -115,8 +115,8 @@ func (m *monitor) misses(r rival) bool {
 		return false
 	}
 	for g := range r.before.writes.Ranges() {
-		if g.UUID.Kind() == gtid.KindMariaDB { // a filter leaves no GTID there, so only a wholly unknown server counts
-			g.Last = 1
+		if g.UUID.Kind() == gtid.KindMariaDB && m.report.Filtered() {
+			g.Last = 1 // a filter leaves no GTID there, so only a wholly unknown server counts
 		}
 		if !m.executed.Contains(gtid.GTID{UUID: g.UUID, Tag: g.Tag, Number: g.Last}) {
 			return true

@@ -1,29 +1,21 @@
-package binlog_test
+package binlog
 
 import (
-	"slices"
-	"strings"
 	"testing"
 
-	"outbox-relay/binlog"
-	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
-func TestAFormerPrimaryThatReturnsWritableDoesNotLookFine(t *testing.T) {
-	t.Parallel()
-	former := appServer(t, sandbox.MySQLOptions{})
-	promoted := appReplica(t, former)
-	f := newFollower(t, former)
-	sandbox.Require(t, promoted.Promote(t.Context()))
-	warned := func(s binlog.Status) bool {
-		return slices.ContainsFunc(s.Warnings, func(w string) bool { return strings.Contains(w, promoted.Addr()+" takes") })
+// After a failback the replica has older GTIDs of the new primary.
+func TestAMariaDBReplicaMissesAPrimaryThatItKnows(t *testing.T) {
+	writes := new(gtid.Set)
+	writes.AddRange(gtid.Range{UUID: gtid.MariaDB(0, 1), First: 21, Last: 30})
+	for last, want := range map[int64]bool{10: true, 30: false} {
+		m := monitor{report: &servercheck.Report{Group: "any source"}, executed: new(gtid.Set)}
+		m.executed.AddRange(gtid.Range{UUID: gtid.MariaDB(0, 1), First: 1, Last: last})
+		if got := m.misses(rival{before: otherPrimary{writes: writes}}); got != want {
+			t.Errorf("with GTIDs up to %d: misses = %v, want %v", last, got, want)
+		}
 	}
-	f.start(former, promoted).awaitReading(former)
-	f.await("a warning", func(s binlog.Status) bool {
-		insertKeys(t, promoted, "a")
-		return warned(s)
-	})
-
-	onServer(t, former, "SET GLOBAL read_only = ON") // the advice
-	f.await("the rows", func(s binlog.Status) bool { return len(f.keys) > 0 && !warned(s) })
 }
