@@ -28,8 +28,7 @@ type HaltError struct {
 	command      string // ends the halt
 	remedy       string // with the flags of the run in its commands
 	noDeadLetter bool   // the dead-letter topic does not exist
-
-	onlyCopy func() error // see Relay.onlyCopy; may be nil
+	relay        *Relay // which waits in this halt; nil if it exits
 }
 
 // HaltStatus describes a halt in /status.
@@ -133,7 +132,7 @@ func (h *HaltError) status() HaltStatus {
 	case errors.As(h.Source, &lost):
 		s.Remedy = lost.remedy()
 	}
-	if s.Remedy = cmp.Or(h.remedy, s.Remedy); h.onlyCopy != nil && errors.Is(h.onlyCopy(), errOnlyCopy) {
+	if s.Remedy = cmp.Or(h.remedy, s.Remedy); h.relay != nil && errors.Is(h.relay.onlyCopy(), errOnlyCopy) {
 		s.Remedy = strings.TrimSuffix(errOnlyCopy.Error()+"; only then "+s.Remedy, "; only then ")
 	}
 	if strings.HasPrefix(s.GTID, snapshot.PositionPrefix) || isPolled(s.GTID) {
@@ -226,8 +225,8 @@ func storeHint(err error) string {
 
 // haltState is a relay's current halt and the operator's request to skip it. Safe for concurrent use.
 type haltState struct {
-	o        *Options
-	onlyCopy func() error
+	o     *Options
+	relay *Relay
 
 	mu        sync.Mutex
 	current   *HaltError
@@ -242,7 +241,7 @@ func (s *haltState) set(h *HaltError) {
 	h.command = s.o.commandFor(h)
 	h.remedy, h.noDeadLetter = s.o.remedyFor(h), s.o.missingTopic(context.Background(), h.Poison) != ""
 	if !s.o.exitsOn(h) {
-		h.onlyCopy = s.onlyCopy
+		h.relay = s.relay
 	}
 	now := h.status()
 	s.mu.Lock()

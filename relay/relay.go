@@ -84,7 +84,7 @@ func New(o Options) (*Relay, error) {
 		r.inherit(o.Previous)
 		r.o.Previous = nil
 	}
-	r.halts = haltState{o: &r.o, onlyCopy: r.onlyCopy, requested: make(chan struct{})}
+	r.halts = haltState{o: &r.o, relay: r, requested: make(chan struct{})}
 	r.health = newHealthMonitor(r)
 	r.metrics = newMetrics(r, o.Registerer)
 	return r, nil
