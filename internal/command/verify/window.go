@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -85,10 +86,19 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool) *Window {
 	}
 	w.unplaced = moved || polls && v.OtherSources != nil
 	r.hasher.keyAsID = polls && !w.unplaced
-	rulesSetTime := slices.ContainsFunc(v.Rows.Tables, func(t outboxread.Table) bool { return t.Timestamp != "" })
+	timestamps := map[string]bool{} // the columns that rules take them from
+	for _, t := range v.Rows.Tables {
+		if t.Timestamp != "" {
+			timestamps[strings.ToLower(t.Timestamp)] = true
+		}
+	}
 	r.onRow = func(row *outboxread.Row, d *description) error {
-		if d.millis > 0 && (row.FromBinlog || rulesSetTime && row.State != outboxread.Failed) {
+		if d.millis > 0 && (row.FromBinlog || len(timestamps) > 0 && row.State != outboxread.Failed) {
 			w.oldest = min(w.oldest, d.millis)
+			isTimestamp := func(i int) bool { return timestamps[strings.ToLower(row.Table.Columns[i].Name)] }
+			if d.written > 0 && slices.ContainsFunc(row.Mutable, isTimestamp) { // marking has raised it
+				w.oldest = min(w.oldest, d.written-timeRounding)
+			}
 		}
 		return nil
 	}

@@ -582,3 +582,16 @@ func TestAuditDoesNotTakeTheApplicationsFailedStatusForASkip(t *testing.T) {
 	s.command(s.relay, "replay", "--table", s.Database()+".plain_1", "--where", "id = 1", "--yes")
 	s.command(s.relay, "verify", "--from", "table")
 }
+
+func TestAuditFindsARecordWhoseTimestampMarkingHasChanged(t *testing.T) {
+	t.Parallel()
+	const times = ", created_at TIMESTAMP(1) NULL, updated_at TIMESTAMP NULL ON UPDATE NOW()"
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, true, serialKey+times, idHeader+", timestamp: updated_at")
+	s.run(auditWaits)
+	s.exec("INSERT INTO plain_1 (k, v, created_at, updated_at) " +
+		"VALUES ('k', 'v', NOW() - INTERVAL 3599.6 SECOND, NOW() - INTERVAL 1 HOUR)")
+	s.await("SELECT status FROM plain_1", "PUBLISHED")
+	stop(t, s.relay)
+	s.run()
+	s.expectVerified(1)
+}
