@@ -192,28 +192,36 @@ func (a *Auditor) Releases(id gtid.GTID) bool {
 		!slices.ContainsFunc(a.losses(loss.BinlogReset, loss.OtherServer), newer)
 }
 
-// ReleasedThrough implements mark.ReadBack.
+// ReleasedThrough implements mark.ReadBack. A possible loss holds all rows, since its own may have any published_at.
 func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 	a.mu.Lock()
 	through := a.state.Through
-	if (a.state.Position == nil || a.state.Switched) && !a.hasCursor(table.String()) {
-		through = time.Time{}
-	}
+	blind := (a.state.Position == nil || a.state.Switched) && a.cursorOf(table) == nil
 	a.mu.Unlock()
-	for _, l := range a.holds() {
-		if l.From.Before(through) {
-			through = l.From
-		}
+	if blind || len(a.holds()) > 0 {
+		return time.Time{}
 	}
 	return through
 }
 
-// hasCursor reports whether a table is walked. Retention has the spelling of its rule. The caller holds mu.
-func (a *Auditor) hasCursor(table string) bool {
-	for name := range a.state.Cursors {
-		if name == table || a.foldCase && strings.EqualFold(name, table) {
-			return true
+// Unread implements mark.ReadBack.
+func (a *Auditor) Unread(table binlog.TableName) string {
+	a.mu.Lock()
+	c := a.cursorOf(table)
+	a.mu.Unlock()
+	if c == nil {
+		return ""
+	}
+	return c.unread()
+}
+
+// cursorOf returns nil unless a table is walked. Retention has the spelling of its rule. The caller holds mu.
+func (a *Auditor) cursorOf(table binlog.TableName) *cursor {
+	wanted := table.String()
+	for name, c := range a.state.Cursors {
+		if name == wanted || a.foldCase && strings.EqualFold(name, wanted) {
+			return c
 		}
 	}
-	return false
+	return nil
 }

@@ -122,6 +122,25 @@ func TestATableWithoutACursorIsHeldAfterASwitchOfModes(t *testing.T) {
 	}
 }
 
+func TestRetentionWaitsForUnreadAndMissingRowsOfAnyAge(t *testing.T) {
+	t.Parallel()
+	losses := loss.List{{Reason: loss.Audit, From: time.Now()}}
+	a := New(new(Options), nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
+	a.state = state{Through: time.Now(), Cursors: map[string]*cursor{
+		"a.serial": {Column: "id", After: "9", holes: parseHoles("3+1")}, "a.empty": {Column: "id"},
+		"a.dated": {Column: "at", After: "2026-01-02 03:04:05"},
+	}}
+	for name, want := range map[string]string{
+		"serial": "`id` > 9 OR (`id` BETWEEN 3 AND 4)", "empty": "`id` > 0", "dated": "`at` > '2026-01-02 03:04:05'",
+		"other": "",
+	} {
+		table := binlog.TableName{Schema: "a", Name: name}
+		if got, through := a.Unread(table), a.ReleasedThrough(table); got != want || !through.IsZero() {
+			t.Errorf("%s: unread are %q, released through %v", name, got, through)
+		}
+	}
+}
+
 func TestStoredProgressIsBoundedAndSaysWhatItForgot(t *testing.T) {
 	t.Parallel()
 	now, c := time.Now(), &cursor{Column: "id", After: "99999"}

@@ -41,6 +41,26 @@ type cursor struct {
 	holes []hole                 // in ascending order
 }
 
+// unread returns the SQL condition for the rows after the cursor and in its newest holes.
+func (c *cursor) unread() string {
+	column, after := sqlname.Quote(c.Column), "0"
+	if keyValue.MatchString(c.After) {
+		after = literal(c.After)
+	}
+	if holes := c.holes[max(len(c.holes)-holesAtOnce, 0):]; len(holes) > 0 {
+		after += " OR " + among(column, holes)
+	}
+	return column + " > " + after
+}
+
+// literal returns the SQL for a keyValue.
+func literal(value string) string {
+	if strings.Contains(value, "-") {
+		return "'" + value + "'"
+	}
+	return value
+}
+
 // walk reads the new rows of one table.
 type walk struct {
 	walkKey
@@ -161,12 +181,6 @@ func (w *walk) withoutFailed() *walk {
 // ranges returns the SQL conditions for the new rows.
 func (w *walk) ranges() (conditions []string) {
 	column := sqlname.Quote(w.column)
-	literal := func(value string) string {
-		if strings.Contains(value, "-") {
-			return "'" + value + "'"
-		}
-		return value
-	}
 	switch {
 	case w.from == nil || w.last == "":
 	case w.serial:

@@ -17,6 +17,8 @@ type ReadBack interface {
 	Releases(gtid.GTID) bool
 	// ReleasedThrough returns the time up to which the published rows of a table may be deleted; zero for none.
 	ReleasedThrough(binlog.TableName) time.Time
+	// Unread returns the SQL condition for rows of a table that must stay whatever their times say, or "".
+	Unread(binlog.TableName) string
 }
 
 // heldByAudit reports whether the follower waits for the audit. mu must be held.
@@ -47,6 +49,17 @@ func (f *follower) awaitAudit(ctx context.Context, id gtid.GTID) error {
 		}
 	}
 	return nil
+}
+
+// remaining returns the condition of the rows that the walk has yet to pass, without those that the audit has not
+// read. Another program may have given them any published_at.
+func (s *sweep) remaining() string {
+	if s.c.o.Audit != nil && s.filter != nil {
+		if unread := s.c.o.Audit.Unread(s.t.Name); unread != "" {
+			return s.after + " AND (" + unread + ") IS NOT TRUE"
+		}
+	}
+	return s.after
 }
 
 // leastOverdue returns how many seconds ago a row must have expired for the audit to have released it. It goes by age,

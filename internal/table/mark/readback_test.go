@@ -16,6 +16,26 @@ type auditedThrough time.Time
 
 func (auditedThrough) Releases(gtid.GTID) bool                      { return false }
 func (a auditedThrough) ReleasedThrough(binlog.TableName) time.Time { return time.Time(a) }
+func (auditedThrough) Unread(binlog.TableName) string               { return "" }
+
+// auditedBut is an audit that has yet to read the rows of a condition.
+type auditedBut struct {
+	auditedThrough
+
+	unread string
+}
+
+func (a auditedBut) Unread(binlog.TableName) string { return a.unread }
+
+func TestRetentionKeepsAnUnauditedRowWithAnOldTime(t *testing.T) {
+	t.Parallel()
+	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY, published_at DATETIME",
+		Policy{Action: Mark, Retention: time.Minute})
+	x.exec("INSERT INTO o (id) VALUES (1), (2), (3), (4)", "UPDATE o SET published_at = '2020-01-01'")
+	x.o.Audit = auditedBut{auditedThrough(time.Now()), "id > 3 OR id = 2"}
+	sandbox.Require(t, x.clean())
+	x.expect("GROUP_CONCAT(id ORDER BY id) FROM o", "2,4")
+}
 
 func TestDaylightSavingTimeReleasesNoUnauditedRow(t *testing.T) {
 	t.Parallel()
