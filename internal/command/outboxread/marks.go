@@ -5,11 +5,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
 )
 
@@ -56,8 +58,8 @@ func findMarks(ctx context.Context, c *binlog.Conn, t *Table, columns []event.Co
 	}
 	m.mutable = []int{m.status, m.publishedAt, m.lastError, index(l.Attempts)}
 	facts, err := c.Rows(ctx, askTimeout, fmt.Sprintf("SELECT COLUMN_NAME, LOWER(EXTRA) LIKE '%%on update%%', "+
-		"DATA_TYPE <> 'enum' AND IFNULL(COLLATION_NAME REGEXP '_(bin|cs|ks)$', 1) "+
-		"FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s",
+		"DATA_TYPE <> 'enum' AND IFNULL(COLLATION_NAME REGEXP '_(bin|cs|ks)$', 1), GENERATION_EXPRESSION "+
+		"FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s ORDER BY ORDINAL_POSITION",
 		binlog.Literal(t.Name.Schema), binlog.Literal(t.Name.Name)))
 	for _, column := range facts {
 		name, automatic, caseMatters := column[0], column[1] == "1", column[2] == "1"
@@ -72,6 +74,14 @@ func findMarks(ctx context.Context, c *binlog.Conn, t *Table, columns []event.Co
 		m.mutable = append(m.mutable, mark.ColumnIndex(columns, name))
 	}
 	m.mutable = slices.DeleteFunc(m.mutable, func(i int) bool { return i < 0 })
+	for _, column := range facts { // a generated column follows the generated ones that it reads
+		reads := func(i int) bool {
+			return strings.Contains(strings.ToLower(column[3]), strings.ToLower(sqlname.Quote(columns[i].Name)))
+		}
+		if i := mark.ColumnIndex(columns, column[0]); i >= 0 && slices.ContainsFunc(m.mutable, reads) {
+			m.mutable = append(m.mutable, i)
+		}
+	}
 	return m, err
 }
 

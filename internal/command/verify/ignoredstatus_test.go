@@ -27,3 +27,15 @@ func TestARuleSettlesAStatusThatMustNeverBeSent(t *testing.T) {
 	s.rule = strings.Replace(s.rule, "CANCELLED", "CANCELLED, PROCESSING", 1)
 	s.prints(1, "which polling changes", "check")
 }
+
+func TestAColumnGeneratedFromTheStatusDoesNotMakeARowDifferent(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{
+		source: ", mode: poll",
+		rule:   `topic: $TOPIC, preset: none, key: "{aggregate_id}", value: "{due}", headers: [{name: id, value: "{id}"}]`,
+	})
+	s.sql("ALTER TABLE outbox ADD pending INT AS (status = 'PENDING'), ADD due INT AS (pending + 1)")
+	s.insert(1, "a")
+	s.relay()
+	s.verify(0, "1 delivered")
+}
