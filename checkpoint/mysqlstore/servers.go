@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 )
@@ -32,17 +32,11 @@ type server struct {
 
 // watchAddress sets moved until stop is called. On a former server the row would fence no other instance.
 func (v *server) watchAddress(interval time.Duration) (stop func()) {
-	ctx, cancel := context.WithCancel(context.Background())
-	var watching sync.WaitGroup
-	watching.Go(func() {
+	return async.Start(context.Background(), func(ctx context.Context) {
 		for backoff.Sleep(ctx, interval) == nil {
 			v.moved.Store(binlog.Moved(ctx, v.login, v.uuid))
 		}
 	})
-	return func() {
-		cancel()
-		watching.Wait()
-	}
 }
 
 func (v *server) readOnly() bool { return v.role == mysqlsession.ReadOnly }

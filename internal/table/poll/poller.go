@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -72,9 +72,7 @@ type polledServer struct {
 // Run marks rows, renews leases and makes Next follow an address that has moved, until ctx ends. Then it marks what is
 // settled and releases the other claims.
 func (p *Poller) Run(ctx context.Context) {
-	var writing sync.WaitGroup
-	defer writing.Wait()
-	writing.Go(func() { p.run(ctx) })
+	defer async.Start(ctx, p.run)()
 	for backoff.Sleep(ctx, p.moveInterval) == nil {
 		if s := p.polled.Load(); s != nil && binlog.Moved(ctx, s.login, s.uuid) {
 			p.o.Logger.Warn("the address now leads to another server; reconnecting", "address", s.login.Address)
