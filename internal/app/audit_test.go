@@ -1,10 +1,12 @@
 package app
 
 import (
+	"strings"
 	"testing"
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
+	"outbox-relay/internal/table/poll"
 )
 
 func TestMovingARuleAheadOfAPatternChangesItsRoute(t *testing.T) {
@@ -29,5 +31,17 @@ func TestTheTimestampOfALaterRuleDatesItsTable(t *testing.T) {
 	cfg := config.Config{Tables: []config.Table{{Table: name}, {Table: name, Timestamp: "{at}"}}}
 	if got := outboxTable(&cfg, binlog.TableName{Schema: "a", Name: "b"}, false).Timestamp; got != "at" {
 		t.Errorf("the table's timestamp is %q", got)
+	}
+}
+
+func TestASwitchSaysThatTheAuditKeepsPublishedRowsPending(t *testing.T) {
+	t.Parallel()
+	for _, audited := range []bool{false, true} {
+		cfg := config.Config{Tables: make([]config.Table, 1)}
+		cfg.Audit.Enabled, cfg.Tables[0].AfterPublish.Action = audited, config.ActionDelete
+		err := ModeSwitch{Config: &cfg}.refusePending(new(poll.UnmarkedError))
+		if strings.Contains(err.Error(), "audit") != audited {
+			t.Errorf("with audit.enabled %t: %v", audited, err)
+		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/command/audit"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
 )
@@ -121,12 +122,7 @@ func (s ModeSwitch) toPoll(ctx context.Context) (string, error) {
 		},
 	}.Mark(ctx, pollOptions(s.in(config.ModePoll), s.Log))
 	if unmarked, ok := errors.AsType[*poll.UnmarkedError](err); ok {
-		choice := "--pending=mark to mark them as published"
-		if unmarked.Deletes {
-			choice = "--pending=delete to delete them for good"
-		}
-		return "", fmt.Errorf(`%w; the mode is unchanged. Compare them with "outbox-relay verify", then repeat with %s, `+
-			"or with --pending=publish to have polling send them, after newer rows of their keys", err, choice)
+		return "", s.refusePending(unmarked)
 	}
 	if err != nil {
 		return "", err
@@ -136,6 +132,20 @@ func (s ModeSwitch) toPoll(ctx context.Context) (string, error) {
 		result += fmt.Sprintf(" (pending rows marked or deleted: %d)", marked)
 	}
 	return result + "; run with source.mode: poll", s.save(ctx, nil)
+}
+
+// refusePending says what the operator can do about the rows that are still pending.
+func (s ModeSwitch) refusePending(unmarked *poll.UnmarkedError) error {
+	choice, held := "--pending=mark to mark them as published", ""
+	if unmarked.Deletes {
+		choice = "--pending=delete to delete them for good"
+	}
+	deletes := func(r mark.Rule) bool { return r.Policy.Action == mark.Delete }
+	if s.Config.Audit.Enabled && slices.ContainsFunc(MarkRules(s.Config), deletes) {
+		held = " Published rows also stay pending until the audit has read them back."
+	}
+	return fmt.Errorf(`%w; the mode is unchanged.%s Compare them with "outbox-relay verify", then repeat with %s, `+
+		"or with --pending=publish to have polling send them, after newer rows of their keys", unmarked, held, choice)
 }
 
 // drainBinlog publishes everything that is committed by now.
