@@ -149,7 +149,11 @@ groups:
       - alert: OutboxRelayMarkingBehind
         expr: |
           group by (namespace, source) (
-            outbox_relay_mark_lag_seconds > 300 or increase(outbox_relay_mark_failures_total[5m]) > 0
+            (
+              outbox_relay_mark_lag_seconds > 300
+              unless outbox_relay_mark_lag_seconds - 2 * outbox_relay_audit_delay_seconds <= 300
+            )
+            or increase(outbox_relay_mark_failures_total[5m]) > 0
           )
         for: 15m
         labels: {severity: ticket}

@@ -68,6 +68,10 @@ func incidents() []incident {
 		change("CheckpointStale", "checkpoint_age_seconds", "61x70", "60x70"),
 		change("XAStuck", "xa_oldest_age_seconds", "0+60x70", "3600x70"),
 		change("MarkingBehind", "mark_lag_seconds", "301x70", "300x70"),
+		{
+			"MarkingBehind", series{"mark_lag_seconds": "1501x70", "audit_delay_seconds": "600x70"},
+			series{"mark_lag_seconds": "1200x70", "audit_delay_seconds": "600x70"},
+		},
 		change("MarkingBehind", "mark_failures_total", "0+1x70", "0x66 1x3"),
 		change("RowsPending", "oldest_pending_seconds", "0+60x70", "3600x70"),
 		change("UnknownRows", "unknown_rows", one, "0x60 1x9"),
