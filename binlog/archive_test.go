@@ -777,6 +777,22 @@ func TestAnArchiveOfAFormerPrimaryLeadsToTheNewOne(t *testing.T) {
 			insertKeys(t, promoted, "c")
 			f.options.Login.BinlogDir, f.options.Lost = dir, func(l loss.Loss) { t.Error("a possible loss:", l) }
 			f.start(promoted).awaitKeys("read", "a", "b", "c")
+			f.stop()
+
+			// The former primary's files count as long as they reach the later ones.
+			reachesBack := func(want bool) {
+				t.Helper()
+				start, err := binlog.FirstPosition(t.Context(), binlog.StartOptions{
+					Login: f.options.Login, Addresses: []string{promoted.Addr()}, Start: "earliest", AfterHoles: true,
+				})
+				sandbox.Require(t, err)
+				if start.IsEmpty() != want {
+					t.Errorf("the binlog is taken to have no hole after %q", start)
+				}
+			}
+			reachesBack(true)
+			sandbox.Require(t, os.Remove(paths[len(paths)-1]))
+			reachesBack(false)
 		})
 	}
 }

@@ -56,7 +56,8 @@ func (c *Conn) archiveStartAt(ctx context.Context, s *Server, t time.Time) (*arc
 	if f := a.find(func(f *archivedFile) bool { return int64(f.Created) < t.Unix() }); f != nil {
 		return a.startAt(f, s), nil
 	}
-	return a.startAt(a.firstInARow(), s), nil
+	first, err := a.firstInARow(ctx)
+	return a.startAt(first, s), err
 }
 
 // archiveEarliest returns the oldest file of Login.BinlogDir, whatever is missing after it, or nil. It returns an error
@@ -105,22 +106,43 @@ func (a *archive) precedesServer(f *archivedFile) bool {
 	return a.precedesByNumber(f) && f.Created <= a.oldest.Created
 }
 
-// firstInARow walks back from the server's oldest binlog. Where a server's files begin, it goes on with the newest
-// earlier one of another server, such as a former primary.
-func (a *archive) firstInARow() (first *archivedFile) {
-	for at := &a.oldest; ; at = first.File {
+// firstInARow walks back from the server's oldest binlog. Where a server's files begin, it goes on with those of
+// another server, such as a former primary, if they reach that far.
+func (a *archive) firstInARow(ctx context.Context) (first *archivedFile, err error) {
+	for at := a.serversOldest(); ; at = first {
 		earlier := func(f *archivedFile) bool { return f.ServerID == at.ServerID && f.Number < at.Number }
 		before := a.find(func(f *archivedFile) bool {
-			return follows(at, f.File) && (first == nil || f.count <= first.count)
+			return follows(at.File, f.File) && (first == nil || f.count <= first.count)
 		})
 		if before == nil && a.kind != gtid.KindFile && a.find(earlier) == nil {
-			before = a.find(func(f *archivedFile) bool { return first == nil || f.count < first.count })
+			if before, err = a.reaching(ctx, at); err != nil {
+				return nil, err
+			}
 		}
 		if before == nil {
-			return first
+			return first, nil
 		}
 		first = before
 	}
+}
+
+// reaching returns a file that starts before next and has all the transactions up to it, or nil. It reads only the last
+// such file of each server.
+func (a *archive) reaching(ctx context.Context, next *archivedFile) (*archivedFile, error) {
+	last := map[uint32]uint64{} // the highest count of each server_id
+	for _, f := range a.files {
+		if next.File != &a.oldest && f.count >= next.count || f.count < last[f.ServerID] {
+			continue
+		}
+		last[f.ServerID] = f.count
+		if err := a.scanAll(ctx, f); err != nil {
+			return nil, err
+		}
+		if f.contents.gtids.ContainsSet(gtid.Minus(gtid.Minus(next.needs, a.unarchived), f.needs)) {
+			return f, nil
+		}
+	}
+	return nil, nil
 }
 
 // readsThroughArchive reads Login.BinlogDir from a position until the server can continue, and returns the possible
