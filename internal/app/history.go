@@ -111,11 +111,27 @@ func (h *History) Verifier(sources []*config.Config) *verify.Verifier {
 		HaltsOnPoison: func(rule int) bool { return poisonOfRule(cfg, rule).Policy == config.PolicyHalt },
 		IDHeaders:     idHeaders(cfg), SharedIDs: len(sources) > 1 || len(h.rows.Tables) > 1, TempDir: spoolDir(h.own),
 	}
+	if v.Rows.Binlog != nil && own.Source.BinlogDir != "" {
+		for _, dir := range []string{own.Source.BinlogDir, ""} {
+			v.Rows.Binlog.AfterHoles = append(v.Rows.Binlog.AfterHoles, earliestWith(own, dir))
+		}
+	}
 	if len(sources) > 1 {
 		others := slices.DeleteFunc(slices.Clone(sources), func(c *config.Config) bool { return c.Name == cfg.Name })
 		v.OtherSources = func(ctx context.Context) *gtid.Set { return executedOn(ctx, others) }
 	}
 	return v
+}
+
+// earliestWith returns a search for the oldest position after the holes of dir, which takes the place of
+// source.binlog_dir.
+func earliestWith(cfg config.Config, dir string) func(context.Context) (*gtid.Set, error) {
+	cfg.Source.BinlogDir = dir
+	return func(ctx context.Context) (*gtid.Set, error) {
+		ctx, cancel := context.WithTimeout(ctx, positionTimeout)
+		defer cancel()
+		return positionAt(ctx, &cfg, config.StartEarliest, slog.New(slog.DiscardHandler))
+	}
 }
 
 // executedOn returns the transactions of some sources, or nil if one of them does not respond.

@@ -2,6 +2,7 @@ package outboxread
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay"
 )
 
@@ -17,15 +19,34 @@ const clockSlack = time.Minute
 
 // ReadBinlog visits the selected rows in commit order, up to the transactions that are committed now.
 func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) error) error {
+	read := &checkpoint.Checkpoint{GTIDSet: new(gtid.Set)}
 	start, err := r.Binlog.PositionAt(ctx, s.Since)
-	if err != nil {
-		return err
+	if err == nil {
+		read.GTIDSet = start
+		err = r.advance(ctx, read, s, visit)
 	}
-	return r.ReadAfter(ctx, &checkpoint.Checkpoint{GTIDSet: start}, s, visit)
+	for _, find := range r.Binlog.AfterHoles {
+		halt, halted := errors.AsType[*binlog.SourceError](err)
+		if !halted || r.Unread == nil {
+			break
+		}
+		if next, failed := find(ctx); failed == nil && !read.GTIDSet.ContainsSet(next) {
+			r.Unread(loss.Loss{Reason: loss.Purged, Detail: Cause(halt)})
+			read.GTIDSet.AddSet(next)
+			err = r.advance(ctx, read, s, visit)
+		}
+	}
+	return err
 }
 
 // ReadAfter is like ReadBinlog for the transactions that a checkpoint has not passed.
 func (r *Reader) ReadAfter(ctx context.Context, c *checkpoint.Checkpoint, s Selection, visit func(*Row) error) error {
+	own := *c
+	return r.advance(ctx, &own, s, visit)
+}
+
+// advance is ReadAfter, and replaces c.GTIDSet with the position that it has reached.
+func (r *Reader) advance(ctx context.Context, c *checkpoint.Checkpoint, s Selection, visit func(*Row) error) error {
 	end, err := r.Executed(ctx)
 	if err != nil {
 		return err
@@ -40,7 +61,7 @@ func (r *Reader) ReadAfter(ctx context.Context, c *checkpoint.Checkpoint, s Sele
 	go func() { cancel(awaitOutage(ctx, source)) }()
 
 	row := Row{FromBinlog: true, Ordered: true}
-	for read := c.GTIDSet.Clone(); !read.ContainsSet(end); {
+	for c.GTIDSet = c.GTIDSet.Clone(); !c.GTIDSet.ContainsSet(end); {
 		tx, err := source.Next(ctx)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -59,7 +80,7 @@ func (r *Reader) ReadAfter(ctx context.Context, c *checkpoint.Checkpoint, s Sele
 			break
 		}
 		for _, passed := range tx.Ranges {
-			read.AddRange(passed)
+			c.GTIDSet.AddRange(passed)
 		}
 	}
 	return nil

@@ -43,6 +43,9 @@ type Binlog struct {
 	// returns ErrPurged if the binlog does not go back to t.
 	PositionAt func(ctx context.Context, t time.Time) (*gtid.Set, error)
 	Open       func(start *gtid.Set, hooks relay.SourceHooks) (relay.Source, error)
+	// AfterHoles find the positions, oldest first, at which ReadBinlog goes on if it cannot read a part of
+	// source.binlog_dir. It reports that part to Reader.Unread. Without them it fails there.
+	AfterHoles []func(context.Context) (*gtid.Set, error)
 }
 
 // ErrPurged means that the binlog begins after the requested time.

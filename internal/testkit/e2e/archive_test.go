@@ -176,3 +176,36 @@ func TestAnArchiveServesCheckMarkingVerifyAndReplay(t *testing.T) {
 		t.Errorf("after the repair Kafka has %v", got)
 	}
 }
+
+func TestAnOldArchiveHidesNoLaterRowFromVerify(t *testing.T) {
+	t.Parallel()
+	m, dir := sandbox.RunMySQL(t, sandbox.MariaDB11.Options()), t.TempDir()
+	s := site(t, e2e.SiteOptions{MySQL: m, SourceConfig: fmt.Sprintf(", binlog_dir: %q", dir)})
+	writeAndDelete := func(key string) {
+		insert(t, s, e2e.Row{Kind: "order", Key: key})
+		sandbox.Require(t, s.ExecMany(t.Context(), "DELETE FROM orders_outbox"))
+	}
+	next := time.Now().Truncate(time.Second).Add(time.Second)
+	time.Sleep(time.Until(next)) // files have whole seconds
+	since := next.UTC().Format(time.RFC3339)
+	writeAndDelete("before the hole")
+	archiveAndPurge(t, m, dir)
+	writeAndDelete("in the hole")
+	archiveAndPurge(t, m, t.TempDir())
+	writeAndDelete("after the hole")
+	archiveAndPurge(t, m, dir)
+	writeAndDelete("on the server")
+	end, err := s.Executed(t.Context())
+	sandbox.Require(t, err)
+	s.First = end.String()
+	r := start(t, s, e2e.RelayOptions{})
+	waitRelayed(t, s, r)
+
+	commandSays(t, r, 1, "binlog.000002 is missing", "verify", "--since", since)
+	commandSays(t, r, 6, "published 1 of 1", "verify", "--since", since, "--repair", "--yes",
+		"--set", "source.binlog_dir="+filepath.Join(dir, "removed"))
+	commandSays(t, r, 6, "published 1 of 1", "verify", "--since", since, "--repair", "--yes")
+	if got, _ := deliveries(t, s); got["after the hole"] != 1 || got["on the server"] != 1 {
+		t.Errorf("after the repairs Kafka has %v", got)
+	}
+}
