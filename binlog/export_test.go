@@ -3,10 +3,12 @@ package binlog
 import (
 	"errors"
 	"io"
+	"testing"
 	"time"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // SetBuffers makes the buffers of the stream and of the events inside a payload smaller, so that small events are taken the way of large ones. It
@@ -56,4 +58,17 @@ func Events(tables ...TableName) (take func(whole []byte) error, steps func() in
 		return err
 	}
 	return take, func() int { return count + r.pending.count }, nil
+}
+
+// SearchForRivals returns a function that runs one round of that search for the server that r reads now.
+func SearchForRivals(t *testing.T, r *Reader) func() *servercheck.Finding {
+	m, known := &monitor{health: &r.health, dump: &Conn{login: r.Status().Login}, ctx: t.Context()}, suspects{}
+	return func() *servercheck.Finding {
+		ours, report, err := m.health.inspectAt(m.ctx, m.dump.login)
+		if err != nil {
+			t.Fatal(err)
+		}
+		report.Delay = 0
+		return m.findRival(known, ours, report)
+	}
 }

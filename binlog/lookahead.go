@@ -24,6 +24,8 @@ type ahead struct {
 	// and its copies under their present names.
 	heirs map[TableName]heir
 	lost  map[TableName]error // why a table of results stopped being its own heir
+
+	inserted bool // an INSERT into a watched table has been read
 }
 
 type heir struct {

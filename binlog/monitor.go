@@ -39,17 +39,16 @@ type monitor struct {
 	cancel context.CancelCauseFunc
 	done   sync.WaitGroup
 
-	latest   atomic.Pointer[Server]   // the newest state that the Reader has not yet taken
-	position atomic.Pointer[gtid.Set] // what the Reader had read at its last review
-	rivals   atomic.Pointer[[]rival]  // from watchRivals, or nil
-	moved    atomic.Bool              // from watchAddress
+	latest   atomic.Pointer[Server]              // the newest state that the Reader has not yet taken
+	position atomic.Pointer[gtid.Set]            // what the Reader had read at its last review
+	rival    atomic.Pointer[servercheck.Finding] // from watchRivals, or nil
+	moved    atomic.Bool                         // from watchAddress
 
 	mu   sync.Mutex
 	conn *Conn // nil until needed
 
 	// Owned by run.
 	report    *servercheck.Report
-	executed  *gtid.Set // at the last check
 	tables    []servercheck.Finding
 	tablesDue time.Time
 	stayUntil time.Time // no better server is looked for before then
@@ -151,7 +150,6 @@ func (m *monitor) check(c *Conn) error {
 	if m.report = report; m.moved.Load() {
 		report.Findings = append(report.Findings, movedFinding)
 	}
-	m.executed = s.Executed.Clone() // the Reader takes s
 	m.latest.Store(s)
 	if began := time.Now(); began.After(m.tablesDue) {
 		tables, err := m.health.inspectTables(c, s, report)

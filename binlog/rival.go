@@ -2,6 +2,7 @@ package binlog
 
 import (
 	"fmt"
+	"strconv"
 	"time"
 
 	"outbox-relay/binlog/gtid"
@@ -9,86 +10,175 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// rivalPeriods is the interval between checks of the other addresses, in heartbeat periods.
-const rivalPeriods = 3
+// A rival is another listed server that is writable and has outbox rows which the dump's server does not get. Its role
+// proves nothing: a former primary passes all its checks, and a new one may still replicate. So its binlog is searched
+// for INSERTs among the transactions that the dump's server lacks. While none are lacking, nothing is read.
 
-// otherPrimary is another listed server that is writable and gets no transactions from anywhere.
-type otherPrimary struct {
-	uuid   gtid.UUID
-	first  *gtid.Set // what it had executed when it was first seen
-	writes *gtid.Set // what was written to it since
-	seen   time.Time // when writes was read
-	// It has a channel that does not run. Only writes tell a promoted replica from a stopped one.
-	leftover bool
+const (
+	// rivalPeriods is the interval between checks of the other addresses, in heartbeat periods.
+	rivalPeriods = 3
+	// rivalFiles bounds the binlog files that are searched for rows from before the first check.
+	rivalFiles = 3
+)
+
+// sighting is the state of the dump's server and, just afterwards, of another one.
+type sighting struct {
+	ours, theirs *Server
+	at           time.Time
 }
 
-// rival is an otherPrimary with writes. One that only kept transactions from before a failover has none.
-type rival struct {
-	address string
-	before  otherPrimary // one round earlier
-	sole    bool         // no other listed server was seen as a primary
+// shareGTIDs reports whether a transaction has the same position on both servers.
+func (v *sighting) shareGTIDs() bool {
+	numbered := func(s *Server) bool { return s.Executed.Kind() != gtid.KindFile && !s.numbersAlone() }
+	return numbered(v.ours) && numbered(v.theirs) && v.ours.UUID.Kind() == v.theirs.UUID.Kind()
 }
 
-// watchRivals looks for rivals. A former primary passes all its own checks, and so do its replicas. A dead address may
-// block, so this runs in its own goroutine.
+// suspect is a listed server that may be a rival.
+type suspect struct {
+	searched *sighting // its binlog needs no search up to here; nil at first
+	waiting  *sighting // replication is being given time to bring these transactions
+	missed   *gtid.Set // transactions that make it a rival, or nil
+}
+
+type suspects map[string]*suspect // by Login.At
+
+// watchRivals has its own goroutine, because a dead address may block.
 func (m *monitor) watchRivals() {
-	o := &m.health.r.o
-	primaries := map[string]otherPrimary{} // by Login.At
-	for backoff.Sleep(m.ctx, rivalPeriods*max(o.Heartbeat, time.Second)) == nil {
-		var found []rival
-		for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
-			s, report := m.otherServer(l)
-			if s == nil {
-				continue
-			}
-			if report == nil || report.Replicates() {
-				delete(primaries, l.At())
-				continue
-			}
-			before := primaries[l.At()]
-			now := otherPrimary{s.UUID, s.Executed, new(gtid.Set), time.Now(), report.Replica()}
-			if before.uuid == s.UUID {
-				now.first, now.writes = before.first, gtid.Minus(s.Executed, before.first)
-			}
-			if now.leftover { // it may still apply what it had received
-				now.writes = s.ownIn(now.writes)
-			}
-			if primaries[l.At()] = now; !now.writes.IsEmpty() {
-				found = append(found, rival{address: l.At(), before: before})
-			}
+	known := suspects{}
+	for backoff.Sleep(m.ctx, rivalPeriods*max(m.health.r.o.Heartbeat, time.Second)) == nil {
+		var ours *Server
+		var report *servercheck.Report
+		if m.use(func(c *Conn) (err error) { ours, report, err = m.health.inspect(c); return err }) == nil {
+			m.rival.Store(m.findRival(known, ours, report))
 		}
-		servers := map[gtid.UUID]bool{} // one server can have several addresses
-		for _, p := range primaries {
-			if !p.leftover || !p.writes.IsEmpty() {
-				servers[p.uuid] = true
-			}
-		}
-		for i := range found {
-			found[i].sole = len(servers) == 1
-		}
-		m.rivals.Store(&found)
 	}
 }
 
-// otherServer returns the server of l, or nil if it is the dump's or cannot be reached. A read-only one has no report.
-func (m *monitor) otherServer(l Login) (*Server, *servercheck.Report) {
-	if l.At() == m.dump.login.At() {
-		return nil, nil
+// findRival returns the finding for the first rival, or nil.
+func (m *monitor) findRival(known suspects, ours *Server, report *servercheck.Report) *servercheck.Finding {
+	if rank(report) >= servercheck.Idle && !standsAlone(report) { // that finding explains why rows do not arrive
+		return nil
 	}
+	o := &m.health.r.o
+	for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
+		if l.At() == m.dump.login.At() || !m.isRival(known, l, ours, report) {
+			continue
+		}
+		f := &servercheck.Finding{
+			Name: "second primary", Severity: servercheck.Warning, // either one may be the application's
+			Detail: fmt.Sprintf("it does not get the writes that the server at %s takes", l.At()),
+			Remedy: "if the application writes there, remove the servers that lack those rows from source.address " +
+				"and restart; otherwise make that server read-only, and insert its outbox rows on the primary",
+		}
+		if !standsAlone(report) && !o.Primary {
+			f.Severity = servercheck.Stale
+		}
+		return f
+	}
+	return nil
+}
+
+// standsAlone reports whether a server gets no transactions from another one.
+func standsAlone(report *servercheck.Report) bool { return !report.Replica() && !report.Galera() }
+
+// isRival checks the server of l. A search that fails is repeated in the next round.
+func (m *monitor) isRival(known suspects, l Login, ours *Server, report *servercheck.Report) bool {
 	c, err := Dial(m.ctx, l)
 	if err != nil {
-		return nil, nil
+		return false
 	}
 	defer c.Close()
-	s, err := c.Server(l.At())
-	if err != nil || s.sameAs(m.server) {
-		return nil, nil
+	theirs, err := c.Server(l.At())
+	if err != nil || theirs.ReadOnly || theirs.sameAs(ours) {
+		return false
 	}
-	report, err := c.checkServer(s, nil, true)
+	now, s := &sighting{ours, theirs, time.Now()}, known[l.At()]
+	if s == nil || !s.waiting.theirs.sameAs(theirs) || !theirs.Executed.ContainsSet(s.waiting.theirs.Executed) {
+		known[l.At()] = &suspect{waiting: now}
+		return false
+	}
+	if time.Since(s.waiting.at) > 2*report.Delay {
+		if now.shareGTIDs() {
+			err = m.searchByGTID(c, s, now)
+		} else {
+			err = m.searchByOrigin(c, s, now, standsAlone(report))
+		}
+		if err == nil {
+			s.searched, s.waiting = s.waiting, now
+		}
+	}
+	return s.missed != nil
+}
+
+// searchByGTID updates s.missed from the transactions that have waited and are still lacking.
+func (m *monitor) searchByGTID(c *Conn, s *suspect, now *sighting) (err error) {
+	lacking := gtid.Minus(s.waiting.theirs.Executed, now.ours.Executed)
+	lacking.Subtract(now.theirs.Purged)
+	switch {
+	case s.missed != nil && !now.ours.Executed.ContainsSet(s.missed):
+		return nil
+	case s.missed == nil && s.searched != nil:
+		from := s.searched.theirs.Executed
+		s.missed, err = m.findRow(c.login, now.theirs, from, gtid.Minus(lacking, from), 0)
+		return err
+	}
+	s.missed = nil
+	lacking.Subtract(now.ours.withPredecessors(now.theirs.Executed))
+	for i := 0; i < rivalFiles && !lacking.IsEmpty() && s.missed == nil; i++ { // the newest files that have any
+		file, _, err := c.lastFile(m.ctx, func(file string) (bool, error) {
+			before, err := c.previousGTIDs(m.ctx, file)
+			return err == nil && !before.ContainsSet(lacking), err
+		})
+		if err != nil {
+			return err
+		}
+		from, err := c.previousGTIDs(m.ctx, file)
+		if err != nil {
+			return err
+		}
+		if s.missed, err = m.findRow(c.login, now.theirs, from, gtid.Minus(lacking, from), 0); err != nil {
+			return err
+		}
+		lacking = intersection(lacking, from)
+	}
+	return nil
+}
+
+// searchByOrigin is searchByGTID for servers whose positions cannot be compared. Replication keeps the server id of an
+// event, so new rows with the suspect's id are missed unless the dump's server has logged that id meanwhile.
+func (m *monitor) searchByOrigin(c *Conn, s *suspect, now *sighting, alone bool) error {
+	if s.searched == nil {
+		return nil
+	}
+	from := s.searched.theirs.Executed
+	written := gtid.Minus(s.waiting.theirs.Executed, from)
+	if written.Kind() != gtid.KindFile {
+		written = now.theirs.ownIn(written)
+	}
+	if written.IsEmpty() && s.missed == nil {
+		return nil
+	}
+	text, err := c.Query(m.ctx, queryTimeout, "SELECT @@global.server_id")
 	if err != nil {
-		return s, nil
+		return err
 	}
-	return s, report
+	id, err := strconv.ParseUint(text, 10, 32)
+	if err != nil {
+		return err
+	}
+	arrived := false
+	if !alone {
+		err = m.search(m.dump.login, now.ours, s.searched.ours.Executed, func(r *Reader) bool {
+			arrived = r.group.open && r.buf.event.ServerID == uint32(id)
+			return arrived
+		})
+	}
+	if arrived {
+		s.missed = nil
+	} else if err == nil && s.missed == nil {
+		s.missed, err = m.findRow(c.login, now.theirs, from, written, uint32(id))
+	}
+	return err
 }
 
 // ownIn returns the part of a set that s generated.
@@ -102,51 +192,48 @@ func (s *Server) ownIn(set *gtid.Set) *gtid.Set {
 	return own
 }
 
-// standsAlone reports whether a server gets no transactions from another one.
-func standsAlone(report *servercheck.Report) bool { return !report.Replica() && !report.Galera() }
-
-// misses reports whether the dump's server does not get the writes of r. A replica has twice its delay to get them.
-func (m *monitor) misses(r rival) bool {
-	switch {
-	case standsAlone(m.report):
-		return true
-	case m.report.Galera(), m.executed.Kind() == gtid.KindFile, rank(m.report) >= servercheck.Idle,
-		time.Since(r.before.seen) <= 2*m.report.Delay:
-		return false
+// findRow returns the first of some transactions after a position that inserts into a watched table, or nil. origin is
+// the server id that it must have, or 0. If the binlog cannot show that the transactions are harmless, it returns all.
+func (m *monitor) findRow(l Login, s *Server, from, among *gtid.Set, origin uint32) (found *gtid.Set, _ error) {
+	if among.IsEmpty() {
+		return nil, nil
 	}
-	for g := range r.before.writes.Ranges() {
-		if g.UUID.Kind() == gtid.KindMariaDB && m.report.Filtered() {
-			g.Last = 1 // a filter leaves no GTID there, so only a wholly unknown server counts
+	err := m.search(l, s, from, func(r *Reader) bool {
+		a, g := r.columns.ahead, r.group.gtid
+		if a.inserted && among.Contains(g) && (origin == 0 || origin == r.buf.event.ServerID) {
+			found = new(gtid.Set)
+			found.Add(g)
 		}
-		if !m.executed.Contains(gtid.GTID{UUID: g.UUID, Tag: g.Tag, Number: g.Last}) {
-			return true
-		}
+		a.inserted = false
+		return found != nil || !r.group.open && r.gtids.seen.ContainsSet(among)
+	})
+	if isPermanent(err) {
+		return among, nil
 	}
-	return false
+	return found, err
 }
 
-// findings returns what the monitor has found besides its report. Between two primaries the relay only warns, because
-// it cannot know which one the application should use. A replica that misses the only listed primary is stale.
-func (m *monitor) findings() []servercheck.Finding {
-	rivals := m.rivals.Load()
-	if rivals == nil {
-		return m.tables
+// search is scanAfter with the watched tables. It skips what the server has purged.
+func (m *monitor) search(l Login, s *Server, from *gtid.Set, done func(*Reader) bool) error {
+	from, l.BinlogDir = from.Clone(), ""
+	from.AddSet(s.Purged)
+	r, err := newSearch(l, from)
+	if err != nil {
+		return err
 	}
-	for _, r := range *rivals {
-		if !m.misses(r) {
-			continue
-		}
-		f := servercheck.Finding{
-			Name: "second primary", Severity: servercheck.Warning,
-			Detail: fmt.Sprintf("it does not get the writes that the server at %s takes", r.address),
-			Remedy: "make the server that the application does not use read-only, or remove it from source.address",
-		}
-		if r.sole && !standsAlone(m.report) && !m.health.r.o.Primary {
-			f.Severity = servercheck.Stale
-			f.Remedy = "if the application writes there, remove this replica from source.address and restart; " +
-				"otherwise make that server read-only"
-		}
-		return append([]servercheck.Finding{f}, m.tables...)
+	defer r.Close()
+	o := &m.health.r.o
+	r.o.IgnoreStatementWrites, r.o.AllowStatementWrites = o.IgnoreStatementWrites, o.AllowStatementWrites
+	if r.watched = newWatched(o.Tables); o.Own != (TableName{}) {
+		r.own = newWatched([]TableName{o.Own})
+	}
+	return r.scan(m.ctx, s, done)
+}
+
+// findings returns what the monitor has found besides its report.
+func (m *monitor) findings() []servercheck.Finding {
+	if f := m.rival.Load(); f != nil {
+		return append([]servercheck.Finding{*f}, m.tables...)
 	}
 	return m.tables
 }

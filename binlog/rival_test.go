@@ -1,21 +1,65 @@
-package binlog
+package binlog_test
 
 import (
+	"strings"
 	"testing"
 
-	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/binlog"
+	"outbox-relay/internal/testkit/sandbox"
 )
 
-// After a failback the replica has older GTIDs of the new primary.
-func TestAMariaDBReplicaMissesAPrimaryThatItKnows(t *testing.T) {
-	writes := new(gtid.Set)
-	writes.AddRange(gtid.Range{UUID: gtid.MariaDB(0, 1), First: 21, Last: 30})
-	for last, want := range map[int64]bool{10: true, 30: false} {
-		m := monitor{report: &servercheck.Report{Group: "any source"}, executed: new(gtid.Set)}
-		m.executed.AddRange(gtid.Range{UUID: gtid.MariaDB(0, 1), First: 1, Last: last})
-		if got := m.misses(rival{before: otherPrimary{writes: writes}}); got != want {
-			t.Errorf("with GTIDs up to %d: misses = %v, want %v", last, got, want)
-		}
+// The application moves to a server that goes on replicating from the former primary.
+func TestANewPrimaryThatStillReplicatesIsARival(t *testing.T) {
+	t.Parallel()
+	for name, o := range map[string]sandbox.MySQLOptions{
+		"mysql":    {Args: []string{"--binlog-transaction-compression=ON"}},
+		"mariadb":  sandbox.MariaDB11.Options(),
+		"no GTIDs": sandbox.MySQLNoGTIDs.Options(),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			former, replica, next := appServer(t, o), sandbox.RunMySQL(t, o), sandbox.RunMySQL(t, o)
+			if former.MariaDB() {
+				onServer(t, former, "GRANT SLAVE MONITOR ON *.* TO minimal")
+			}
+			sandbox.Require(t, replica.Follow(t.Context(), former))
+			sandbox.Require(t, next.Follow(t.Context(), former))
+			replicate := func() {
+				insertKeys(t, former, "replicated")
+				sandbox.Require(t, replica.CatchUp(t.Context(), former))
+				sandbox.Require(t, next.CatchUp(t.Context(), former))
+			}
+			replicate()
+			onServer(t, next, "SET GLOBAL read_only = OFF", "FLUSH PRIVILEGES")
+			f := newFollower(t, replica).start(replica, former, next)
+			f.awaitReading(replica)
+			round := binlog.SearchForRivals(t, f.reader)
+			for range 4 {
+				replicate()
+				onServer(t, next, "UPDATE app.o SET aggregate_id = 'marked'", "FLUSH BINARY LOGS")
+				if found := round(); found != nil {
+					t.Fatalf("harmless writes: %+v", found)
+				}
+			}
+
+			onServer(t, next, "INSERT INTO app.o(id, aggregate_id) VALUES (1000, 'missed')")
+			round()
+			for range 2 {
+				if found := round(); found == nil || !strings.Contains(found.Detail, next.Addr()) {
+					t.Fatalf("one new row: %+v", found)
+				}
+			}
+			if !next.NoGTIDs() {
+				onServer(t, next, "FLUSH BINARY LOGS", "FLUSH PRIVILEGES")
+				f.start(replica, next).awaitStale("does not get the writes that the server at " + next.Addr())
+				newFollower(t, former).start(former, next).awaitWarning("second_primary", next.Addr())
+			}
+
+			sandbox.Require(t, former.Follow(t.Context(), next)) // a pair of primaries
+			onServer(t, former, "SET GLOBAL read_only = OFF")
+			sandbox.Require(t, former.CatchUp(t.Context(), next))
+			sandbox.Require(t, replica.CatchUp(t.Context(), former))
+			sandbox.Eventually(t, "the row has arrived", func() bool { return round() == nil })
+		})
 	}
 }

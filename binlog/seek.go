@@ -278,11 +278,29 @@ func (c *Conn) scanFrom(ctx context.Context, s *Server, file string, done func(*
 
 // scanAfter is scanFrom for a position.
 func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done func(*Reader) bool) (*gtid.Set, error) {
-	r, err := newScanner("search "+rand.Text(), c.login, from, nil)
+	r, err := newSearch(c.login, from)
 	if err != nil {
 		return nil, err
 	}
 	defer r.Close()
+	if err := r.scan(ctx, s, done); err != nil {
+		return nil, err
+	}
+	if l := r.archive.passedUnproved(r.gtids.seen); l != nil {
+		return nil, &SourceError{
+			Reason: ReasonPurged, Retry: true, Detail: l.Detail,
+			Hint: "copy the missing files there; source.start: snapshot publishes the rows that are still in the tables",
+		}
+	}
+	return r.committed(), nil
+}
+
+func newSearch(l Login, from *gtid.Set) (*Reader, error) {
+	return newScanner("search "+rand.Text(), l, from, nil)
+}
+
+// scan handles the events of s until done or the end of the binlog. It calls done before each event and after the last.
+func (r *Reader) scan(ctx context.Context, s *Server, done func(*Reader) bool) (err error) {
 	r.ctx = ctx
 	connect := func() error {
 		err := r.connect(ctx)
@@ -292,7 +310,7 @@ func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done fu
 		return err
 	}
 	if err := connect(); err != nil {
-		return nil, err
+		return err
 	}
 	for ev := &r.buf.event; !done(r) && (r.group.open || !r.gtids.seen.ContainsSet(r.dump.server.Executed)); {
 		if r.dump.archive != nil {
@@ -309,14 +327,8 @@ func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done fu
 			err = connect()
 		}
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	if l := r.archive.passedUnproved(r.gtids.seen); l != nil {
-		return nil, &SourceError{
-			Reason: ReasonPurged, Retry: true, Detail: l.Detail,
-			Hint: "copy the missing files there; source.start: snapshot publishes the rows that are still in the tables",
-		}
-	}
-	return r.committed(), nil
+	return nil
 }

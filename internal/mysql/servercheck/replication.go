@@ -20,11 +20,6 @@ func (c channel) applies() bool { return c["Replica_SQL_Running"] == "Yes" }
 
 func (c channel) runs() bool { return c.applies() && c["Replica_IO_Running"] == "Yes" }
 
-// Replicates reports whether the server has a running replication channel, or belongs to a group or a Galera cluster.
-func (r *Report) Replicates() bool {
-	return slices.ContainsFunc(r.channels, channel.runs) || r.Group != "" || r.Galera()
-}
-
 // clause returns the end of a statement that addresses the channel.
 func (c channel) clause() string {
 	if name := c["Connection_name"]; name != "" { // MariaDB
