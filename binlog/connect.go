@@ -159,6 +159,10 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 	if err != nil {
 		return nil, nil, err
 	}
+	instance, err := c.Instance(ctx)
+	if err != nil {
+		return nil, nil, fmt.Errorf("identifying the server at %s: %w", s.Address, err)
+	}
 	checked := *s // compare may refresh s.Executed, but the filter gate needs a set that is older than the report
 	change, err := r.compare(ctx, c, s, report)
 	if err != nil {
@@ -184,7 +188,9 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 		}
 		r.servers.readingReplica(s.UUID, mayHaveRows)
 	}
-	return s, &monitor{health: &r.health, dump: c, server: &checked, report: report, tables: tables}, nil
+	return s, &monitor{
+		health: &r.health, dump: c, server: &checked, instance: instance, report: report, tables: tables,
+	}, nil
 }
 
 func (r *Reader) startMonitor(ctx context.Context, m *monitor) {

@@ -1,6 +1,7 @@
 package binlog
 
 import (
+	"context"
 	"errors"
 	"io"
 	"testing"
@@ -20,6 +21,12 @@ func SetBuffers(r *Reader, stream, inner int) {
 
 // SetMoveInterval replaces MoveInterval. It is called before the first Next.
 func SetMoveInterval(r *Reader, d time.Duration) { r.health.moveInterval = d }
+
+// HasMoved runs one round of an AddressWatch.
+func HasMoved(ctx context.Context, l Login, instance string) bool {
+	moved, _ := findInstance(ctx, l, instance)
+	return moved
+}
 
 // Held gives the bytes that open transactions hold in memory and on disk.
 func Held(r *Reader) (memory, disk int64) { return r.buf.mem.used, r.buf.spool.used }

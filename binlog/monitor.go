@@ -32,17 +32,18 @@ var errBetterServer = errors.New("switching to a healthier server")
 // monitor repeats the server checks during a dump, on a second connection. It never halts the Reader: it ends the
 // dump, and the next connect decides what to do.
 type monitor struct {
-	health *health
-	dump   *Conn
-	server *Server
-	ctx    context.Context // its cause is why the monitor ended the dump
-	cancel context.CancelCauseFunc
-	done   sync.WaitGroup
+	health   *health
+	dump     *Conn
+	server   *Server
+	instance string // of the dump
+	address  *AddressWatch
+	ctx      context.Context // its cause is why the monitor ended the dump
+	cancel   context.CancelCauseFunc
+	done     sync.WaitGroup
 
 	latest   atomic.Pointer[Server]              // the newest state that the Reader has not yet taken
 	position atomic.Pointer[gtid.Set]            // what the Reader had read at its last review
 	rival    atomic.Pointer[servercheck.Finding] // from watchRivals, or nil
-	moved    atomic.Bool                         // from watchAddress
 
 	mu   sync.Mutex
 	conn *Conn // nil until needed
@@ -56,8 +57,8 @@ type monitor struct {
 
 func (m *monitor) start(ctx context.Context) {
 	m.ctx, m.cancel = context.WithCancelCause(ctx)
+	m.address = WatchAddress(m.ctx, m.dump.login, m.instance, m.health.moveInterval)
 	m.done.Go(m.run)
-	m.done.Go(m.watchAddress)
 	if len(m.health.r.o.Addresses) > 1 {
 		m.done.Go(m.watchRivals)
 	}
@@ -67,6 +68,7 @@ func (m *monitor) start(ctx context.Context) {
 func (m *monitor) stop() error {
 	m.cancel(nil) // also closes conn
 	m.done.Wait()
+	m.address.Stop()
 	if why := context.Cause(m.ctx); !errors.Is(why, context.Canceled) {
 		return why
 	}
@@ -147,9 +149,7 @@ func (m *monitor) check(c *Conn) error {
 	if !s.sameAs(m.server) {
 		return errOtherServer
 	}
-	if m.report = report; m.moved.Load() {
-		report.Findings = append(report.Findings, movedFinding)
-	}
+	m.report, report.Findings = report, append(report.Findings, m.addressFindings()...)
 	m.latest.Store(s)
 	if began := time.Now(); began.After(m.tablesDue) {
 		tables, err := m.health.inspectTables(c, s, report)
@@ -172,8 +172,9 @@ func (m *monitor) seekBetter() {
 	}
 	needed := gtid.Minus(read, m.health.r.servers.errantIn(read))
 	for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
-		s, report, err := m.health.inspectAt(m.ctx, l) // also the dump's address, which may have moved
-		if err != nil || s.sameAs(m.server) || m.health.r.servers.tiedElsewhere(s, read) != nil {
+		s, report, err := m.health.inspectAt(m.ctx, l)                  // also the dump's address, which may have moved
+		moved := l.Address == m.dump.login.Address && m.address.Moved() // perhaps to a copy with the same UUID
+		if err != nil || s.sameAs(m.server) && !moved || m.health.r.servers.tiedElsewhere(s, read) != nil {
 			continue
 		}
 		gap := gtid.Minus(s.Purged, read)

@@ -3,36 +3,85 @@ package binlog
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
-	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
 
-// MoveInterval is how often the owner of a lasting connection calls Moved.
+// MoveInterval is how often an AddressWatch usually logs in.
 const MoveInterval = 30 * time.Second
 
 // moveRounds is how often a server must be out of reach, so that a balancer's choice is not taken for a move.
 const moveRounds = 3
 
-// Moved reports whether the address of l leads to another server, and no longer to the one with that Server.UUID. A
-// connection that was open when a name or a proxy was switched keeps working, and its server may pass every check.
-// Moved usually opens one connection. An address that cannot be reached has not moved.
-func Moved(ctx context.Context, l Login, uuid string) (moved bool) {
-	server, err := gtid.ParseUUID(uuid)
-	if err != nil {
-		return false
+// AddressWatch notices that an address no longer leads to the server of a lasting connection. A connection that was
+// open when a name or a proxy was switched keeps working, and its server may pass every check. It is safe for
+// concurrent use.
+type AddressWatch struct {
+	stop    func()
+	moved   atomic.Bool
+	refusal atomic.Pointer[ConnectError]
+}
+
+// WatchAddress logs in at each interval until ctx ends or Stop is called. instance is the lasting connection's.
+func WatchAddress(ctx context.Context, l Login, instance string, interval time.Duration) *AddressWatch {
+	w := &AddressWatch{}
+	w.stop = async.Start(ctx, func(ctx context.Context) {
+		for refusedBefore := false; backoff.Sleep(ctx, interval) == nil; {
+			moved, refusal := findInstance(ctx, l, instance)
+			if w.moved.Store(moved); refusal == nil || refusedBefore { // a rotated secret may take a moment to arrive
+				w.refusal.Store(refusal)
+			}
+			refusedBefore = refusal != nil
+		}
+	})
+	return w
+}
+
+// Stop ends the logins, and waits for that.
+func (w *AddressWatch) Stop() { w.stop() }
+
+// Moved reports whether the address leads only to other servers. One that cannot be reached has not moved.
+func (w *AddressWatch) Moved() bool { return w.moved.Load() }
+
+// Warning says that logins keep being refused, which would hide a move. It is empty otherwise.
+func (w *AddressWatch) Warning() string {
+	if e := w.refusal.Load(); e != nil {
+		return "new connections fail, so the address may lead to another server than the relay's: " + e.Error()
 	}
+	return ""
+}
+
+// Instance identifies the connection's server. Unlike Server.UUID, it tells a server from its copy.
+func (c *Conn) Instance(ctx context.Context) (string, error) {
+	return c.Query(ctx, queryTimeout, "SELECT "+mysqlsession.InstanceSQL(c.GetServerVersion()))
+}
+
+// findInstance looks for a server at the address of l, and returns what it found instead. It usually logs in once.
+func findInstance(ctx context.Context, l Login, instance string) (moved bool, refusal *ConnectError) {
 	l.dialTo = ""
+	check := func(c *Conn) error {
+		found, err := c.Instance(ctx)
+		if err == nil && found != instance {
+			return errOtherServer
+		}
+		return err
+	}
 	for range moveRounds {
 		moved = false
 		for _, at := range NewTour(l, []string{l.Address}).Servers(ctx) {
-			c, err := redial(ctx, at, &Server{Address: at.At(), UUID: server})
+			c, err := dialUntil(ctx, at, check)
 			if err == nil {
 				_ = c.Quit() // or the server logs an aborted connection
 				c.Close()
-				return false
+				return false, nil
+			}
+			if e, ok := errors.AsType[*ConnectError](err); ok && e.Lasting() {
+				refusal = e
 			}
 			moved = moved || errors.Is(err, errOtherServer)
 		}
@@ -40,19 +89,24 @@ func Moved(ctx context.Context, l Login, uuid string) (moved bool) {
 			break
 		}
 	}
-	return moved
+	return moved, refusal
 }
 
-// movedFinding makes a server stale, so that the Reader follows the address if it can continue there.
-var movedFinding = servercheck.Finding{
-	Name: "moved", Severity: servercheck.Stale,
-	Detail: "the address now leads to another server, but the relay still reads the former one",
-	Remedy: "if the relay does not follow, run outbox-relay check to see what the new server lacks, and then restart",
-}
-
-// watchAddress has its own goroutine, because a dead address may block.
-func (m *monitor) watchAddress() {
-	for backoff.Sleep(m.ctx, m.health.moveInterval) == nil {
-		m.moved.Store(Moved(m.ctx, m.dump.login, m.server.UUID.String()))
+// addressFindings returns what the watch has found. A move makes the server stale, so that the Reader follows the
+// address if it can continue there.
+func (m *monitor) addressFindings() []servercheck.Finding {
+	if m.address.Moved() {
+		return []servercheck.Finding{{
+			Name: "moved", Severity: servercheck.Stale,
+			Detail: "the address now leads to another server, but the relay still reads the former one",
+			Remedy: "if the relay does not follow, run outbox-relay check to see what the new server lacks, " +
+				"and then restart",
+		}}
 	}
+	if warning := m.address.Warning(); warning != "" {
+		return []servercheck.Finding{{
+			Name: "login", Severity: servercheck.Warning, Detail: warning, Remedy: "test it with outbox-relay check",
+		}}
+	}
+	return nil
 }

@@ -15,6 +15,11 @@ var errOtherServer = errors.New("the address now leads to another server")
 
 // redial opens another connection to s. It returns errOtherServer if the address leads only to other servers.
 func redial(ctx context.Context, l Login, s *Server) (*Conn, error) {
+	return dialUntil(ctx, l, func(c *Conn) error { return c.checkRole(ctx, s, false) })
+}
+
+// dialUntil opens connections for as long as check returns errOtherServer.
+func dialUntil(ctx context.Context, l Login, check func(*Conn) error) (*Conn, error) {
 	var others []*Conn // kept open, or a least-connections balancer would choose the same server each time
 	defer func() {
 		for _, c := range others {
@@ -29,14 +34,14 @@ func redial(ctx context.Context, l Login, s *Server) (*Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err = c.checkRole(ctx, s, false); err == nil {
+		if err = check(c); err == nil {
 			return c, nil
 		}
 		if others = append(others, c); !errors.Is(err, errOtherServer) {
 			return nil, err
 		}
 	}
-	return nil, fmt.Errorf("%s: %w", s.Address, errOtherServer)
+	return nil, fmt.Errorf("%s: %w", l.At(), errOtherServer)
 }
 
 // checkRole verifies that the connection reaches s, and with primary that s is writable.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -97,7 +98,7 @@ func TestChoosingBetweenAPrimaryAndItsReplica(t *testing.T) {
 			return primary
 		})
 		f.options.Login.Address = replica.Addr()
-		if binlog.Moved(t.Context(), f.options.Login, serverState(t, replica).UUID.String()) {
+		if binlog.HasMoved(t.Context(), f.options.Login, text(t, replica, "SELECT "+mysqlsession.InstanceSQL(""))) {
 			t.Error("it has moved")
 		}
 	})
@@ -190,4 +191,34 @@ func TestChoosingBetweenAPrimaryAndItsReplica(t *testing.T) {
 		f.start(replica).awaitKeys("a")
 		f.awaitPosition(executedOn(t, replica))
 	})
+}
+
+// The former server stays healthy, and the connections to it stay open.
+func TestAnAddressMovesToAMariaDBWithTheSameServerID(t *testing.T) {
+	t.Parallel()
+	o := sandbox.MariaDB11.Options()
+	o.Args = append(o.Args, "--server-id=1")
+	former, next := sandbox.RunMySQL(t, o), sandbox.RunMySQL(t, o)
+	const unlogged = "SET sql_log_bin = 0"
+	for _, m := range []*sandbox.MySQL{former, next} {
+		createApp(t, m)
+		onServer(t, m, "GRANT SLAVE MONITOR ON *.* TO minimal")
+		resetBinlog(t, m)
+	}
+	onServer(t, next, unlogged, "RENAME USER minimal TO absent")
+	var target atomic.Pointer[sandbox.MySQL]
+	target.Store(former)
+	f := newFollower(t, former)
+	f.routeTo(target.Load)
+	f.moveInterval = 100 * time.Millisecond
+	f.start(former).awaitReading(former)
+	f.await("the monitor's connection", func(binlog.Status) bool {
+		return text(t, former, "SELECT COUNT(*) FROM information_schema.processlist "+
+			"WHERE user = 'minimal' AND command = 'Sleep' AND time_ms > 500") != "0"
+	})
+	target.Store(next)
+	f.awaitWarning("login", `refuses user "minimal"`)
+	onServer(t, next, unlogged, "RENAME USER absent TO minimal")
+	insertKeys(t, next, "a")
+	f.awaitKeys("a")
 }

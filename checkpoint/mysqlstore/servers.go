@@ -6,14 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
-	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlsession"
-	"outbox-relay/internal/support/async"
-	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -22,21 +18,10 @@ type server struct {
 	*conn
 	login binlog.Login
 
-	version string
-	uuid    string
-	role    mysqlsession.Role
-	row     *row // nil if the relay has none
-
-	moved atomic.Bool // its address leads to another server
-}
-
-// watchAddress sets moved until stop is called. On a former server the row would fence no other instance.
-func (v *server) watchAddress(interval time.Duration) (stop func()) {
-	return async.Start(context.Background(), func(ctx context.Context) {
-		for backoff.Sleep(ctx, interval) == nil {
-			v.moved.Store(binlog.Moved(ctx, v.login, v.uuid))
-		}
-	})
+	version  string
+	instance string
+	role     mysqlsession.Role
+	row      *row // nil if the relay has none
 }
 
 func (v *server) readOnly() bool { return v.role == mysqlsession.ReadOnly }
@@ -80,7 +65,7 @@ func (v *server) inspect(ctx context.Context) (err error) {
 	if err := v.QueryRowContext(ctx, query).Scan(&logged, &v.version); err != nil {
 		return err
 	}
-	if err := v.QueryRowContext(ctx, "SELECT "+mysqlsession.IdentitySQL(v.version)).Scan(&v.uuid); err != nil {
+	if err := v.QueryRowContext(ctx, "SELECT "+mysqlsession.InstanceSQL(v.version)).Scan(&v.instance); err != nil {
 		return err
 	}
 	// Another instance holds the row lock for one statement at most.
@@ -132,7 +117,7 @@ func (s *Store) connect(ctx context.Context) (*survey, error) {
 		found.reached = append(found.reached, v)
 		if s.server == nil || v.betterThan(s.server) {
 			s.disconnect()
-			s.server, s.unwatch = v, v.watchAddress(s.moveInterval)
+			s.server, s.address = v, binlog.WatchAddress(context.WithoutCancel(ctx), login, v.instance, s.moveInterval)
 		} else {
 			v.close()
 		}
@@ -149,7 +134,7 @@ func (s *Store) connect(ctx context.Context) (*survey, error) {
 
 func (s *Store) disconnect() {
 	if s.server != nil {
-		s.unwatch()
+		s.address.Stop()
 		s.server.close()
 		s.server = nil
 	}
@@ -194,7 +179,7 @@ func (f *survey) noWritable(best *server) error {
 // onWritable calls do with s.server connected to a writable server. do must be idempotent: it is called again if the
 // server had closed the idle connection.
 func (s *Store) onWritable(ctx context.Context, do func() error) error {
-	if s.server != nil && !s.server.readOnly() && !s.server.moved.Load() && !s.server.demoted(ctx) {
+	if s.server != nil && !s.server.readOnly() && !s.address.Moved() && !s.server.demoted(ctx) {
 		if err := do(); !isDisconnect(err) || ctx.Err() != nil {
 			return err
 		}

@@ -56,8 +56,8 @@ type Store struct {
 
 	mu       sync.Mutex
 	rotation *binlog.Tour
-	server   *server // nil while disconnected
-	unwatch  func()  // ends its watchAddress
+	server   *server              // nil while disconnected
+	address  *binlog.AddressWatch // of server; on a former one the row would fence no other instance
 	closed   bool
 	// known is set once the row was read successfully or found missing. Until then Save reads it first, so that it does
 	// not overwrite what Load would refuse.

@@ -45,6 +45,12 @@ func IdentitySQL(version string) string {
 	return "@@server_uuid"
 }
 
+// InstanceSQL returns an expression that differs between two running servers, even if one is a copy of the other. The
+// end of a UUID is the host's MAC address, or a number chosen at startup.
+func InstanceSQL(version string) string {
+	return "CONCAT_WS(' ', " + IdentitySQL(version) + ", @@hostname, @@port, RIGHT(UUID(), 12))"
+}
+
 // IsMySQL57 reports whether a version is that of MySQL 5.7.
 func IsMySQL57(version string) bool { return strings.HasPrefix(version, "5.7.") }
 

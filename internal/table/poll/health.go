@@ -65,8 +65,8 @@ func (h *health) readFailed(err error) {
 	h.reader.LastError, h.reader.FailingSince = err, cmp.Or(h.reader.FailingSince, time.Now())
 }
 
-// polled records a successful poll and the state of the tables. serverWarning may be empty.
-func (h *health) polled(tables []*table, serverWarning string) {
+// polled records a successful poll and the state of the tables. A server warning may be empty.
+func (h *health) polled(tables []*table, serverWarnings ...string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s, held := &h.reader, 0
@@ -86,8 +86,10 @@ func (h *health) polled(tables []*table, serverWarning string) {
 	if len(tables) == 0 {
 		s.Warnings = []string{"no table matches the rules; check their patterns and the user's privileges"}
 	}
-	if serverWarning != "" {
-		s.Warnings = append(s.Warnings, serverWarning)
+	for _, warning := range serverWarnings {
+		if warning != "" {
+			s.Warnings = append(s.Warnings, warning)
+		}
 	}
 	h.held.Set(float64(held))
 }

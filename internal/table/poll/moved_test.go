@@ -1,9 +1,13 @@
 package poll
 
 import (
+	"context"
+	"crypto/rand"
+	"strings"
 	"testing"
 	"time"
 
+	"outbox-relay/binlog"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -28,10 +32,32 @@ func TestAnAddressThatMovedIsFollowed(t *testing.T) {
 	f.exec("CREATE TABLE outbox (" + plain + status + ") AUTO_INCREMENT = 2")
 	f.exec(insertion("b"))
 	address.Retarget(next.Addr())
-	f.until(p.moved.Load)
+	f.until(p.address.Moved)
 	backlog.opened = time.Time{}
 	f.must(backlog.measure(f.ctx, values))
 	f.equal(values[series{pendingDesc, f.o.Marking[0].Table.String()}], "1")
 	f.publishes(p, "2")
 	f.equal(f.value("status"), "PUBLISHED")
+}
+
+func TestAnAddressThatMovedToAServerWithoutTheAccountIsReported(t *testing.T) {
+	t.Parallel()
+	former, next := sandbox.MySQLNoBinlog.Shared(t), sandbox.MySQL57.Shared(t)
+	f := newFixture(t, former, plain+status)
+	address, user := sandbox.RunProxy(t, former.Addr()), "moved_"+rand.Text()
+	f.exec("CREATE USER " + user + " IDENTIFIED BY 'relay'")
+	defer f.exec("DROP USER " + user)
+	f.exec("GRANT ALL ON *.* TO " + user)
+	f.o.Primary.Login = binlog.Login{User: user, Password: func(context.Context) (string, error) { return "relay", nil }}
+	f.o.Primary.Addresses, f.moveInterval = []string{address.Addr()}, 50*time.Millisecond
+	p, _ := f.start()
+	warns := func() bool {
+		f.claim(p)
+		return strings.Contains(strings.Join(p.Status().Warnings, " "), "refuses user")
+	}
+	f.equal(warns(), "false")
+	address.Retarget(next.Addr())
+	f.until(warns)
+	address.Retarget(former.Addr())
+	f.until(func() bool { return !warns() })
 }

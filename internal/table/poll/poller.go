@@ -6,14 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/mysql/mysqlsession"
-	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -40,10 +37,10 @@ type Poller struct {
 	keys   *keyFinder
 	health *health
 
-	polled       atomic.Pointer[polledServer] // nil before the first connection
 	moveInterval time.Duration
 
 	conn      *conn
+	address   *binlog.AddressWatch // of conn; nil without one
 	refreshed time.Time
 	tables    []*table
 	turn      int  // the table to try first
@@ -63,23 +60,8 @@ func New(o Options, hooks Hooks, reg prometheus.Registerer) (*Poller, error) {
 	}, nil
 }
 
-// polledServer is the server of the Poller's connection.
-type polledServer struct {
-	login binlog.Login
-	uuid  string
-}
-
-// Run marks rows, renews leases and makes Next follow an address that has moved, until ctx ends. Then it marks what is
-// settled and releases the other claims.
-func (p *Poller) Run(ctx context.Context) {
-	defer async.Start(ctx, p.run)()
-	for backoff.Sleep(ctx, p.moveInterval) == nil {
-		if s := p.polled.Load(); s != nil && binlog.Moved(ctx, s.login, s.uuid) {
-			p.o.Logger.Warn("the address now leads to another server; reconnecting", "address", s.login.Address)
-			p.moved.Store(true)
-		}
-	}
-}
+// Run marks rows and renews leases until ctx ends. Then it marks what is settled and releases the other claims.
+func (p *Poller) Run(ctx context.Context) { p.run(ctx) }
 
 // Next blocks until it has claimed rows, which the caller must publish in order and then Settle. It returns no rows
 // each time that it runs out of work. A table that cannot be polled is a retryable *binlog.SourceError; other errors
@@ -89,7 +71,7 @@ func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 		rows, err := p.next(ctx)
 		if err == nil {
 			p.failures = 0
-			p.health.polled(p.tables, p.conn.Warning())
+			p.health.polled(p.tables, p.conn.Warning(), p.address.Warning())
 			return rows, nil
 		}
 		if p.Close(); ctx.Err() != nil {
@@ -147,6 +129,10 @@ func (p *Poller) prepare(ctx context.Context) (err error) {
 	if !p.hooks.Allowed() {
 		return errNotLeader
 	}
+	if p.address != nil && p.address.Moved() {
+		p.o.Logger.Warn("the address now leads to another server; reconnecting", "address", p.conn.Login.Address)
+		p.Close()
+	}
 	if p.moved.Swap(false) && p.conn != nil {
 		p.Close()
 	}
@@ -183,11 +169,11 @@ func (p *Poller) reconnect(ctx context.Context) (err error) {
 	if p.conn, err = p.o.connectReader(ctx); err != nil {
 		return err
 	}
-	uuid, err := p.conn.Query(ctx, statementTimeout, "SELECT "+mysqlsession.IdentitySQL(p.conn.GetServerVersion()))
+	instance, err := p.conn.Instance(ctx)
 	if err != nil {
 		return err
 	}
-	p.polled.Store(&polledServer{p.conn.Login, uuid})
+	p.address = binlog.WatchAddress(ctx, p.conn.Login, instance, p.moveInterval)
 	p.health.connected(p.conn.Login)
 	if p.failures == 0 {
 		p.o.Logger.Info("polling connected", "address", p.conn.Login.At(), "version", p.conn.GetServerVersion())
@@ -375,8 +361,11 @@ func (p *Poller) Status() binlog.Status { return p.health.status() }
 
 // Close closes the connection of Next. It never fails.
 func (p *Poller) Close() error {
+	if p.address != nil {
+		p.address.Stop()
+	}
 	p.conn.close()
-	p.conn = nil
+	p.conn, p.address = nil, nil
 	p.health.disconnected()
 	return nil
 }
