@@ -37,6 +37,15 @@ type moveOperator struct {
 
 // newMoveOperator returns once a relay publishes under load.
 func newMoveOperator(t *testing.T, o e2e.SiteOptions) *moveOperator {
+	m := prepareMoveOperator(t, o)
+	m.start()
+	m.startLoad()
+	m.awaitPublished()
+	return m
+}
+
+// prepareMoveOperator starts neither the relay nor the load.
+func prepareMoveOperator(t *testing.T, o e2e.SiteOptions) *moveOperator {
 	m := &moveOperator{t: t, Site: site(t, o)}
 	var err error
 	m.binary, err = sandbox.Relay(testContext(t), e2e.Build{})
@@ -56,9 +65,6 @@ func newMoveOperator(t *testing.T, o e2e.SiteOptions) *moveOperator {
 			t.Logf("the relay's log:\n%s", log)
 		}
 	})
-	m.start()
-	m.startLoad()
-	m.awaitPublished()
 	return m
 }
 

@@ -158,6 +158,92 @@ func TestMoveToANewKafka(t *testing.T) {
 	}
 }
 
+// The rows that the audit has not read back may be missing from the old cluster, and are deleted once it passes them.
+func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
+	t.Parallel()
+	next := sandbox.RunKafka(t, sandbox.KafkaOptions{})
+	const retention = "action: mark, retention: 1s"
+	for name, c := range map[string]struct {
+		e2e.SiteOptions
+
+		action string
+	}{
+		"delete":              {action: "action: delete"},
+		"retention":           {e2e.SiteOptions{MySQLStore: true}, retention},
+		"exactly-once delete": {e2e.SiteOptions{ExactlyOnce: true}, "action: delete"},
+		"poll":                {e2e.SiteOptions{}, retention},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c.Config = "audit: {enabled: true, delay: 2s}"
+			m := prepareMoveOperator(t, c.SiteOptions)
+			sandbox.Require(t, m.AddStatusColumns(testContext(t)))
+			for range 2 { // rules
+				m.edit(`preset: outbox,`, "preset: 'outbox', after_publish: {"+c.action+"},")
+			}
+			m.createTopics(next)
+			m.names = []string{"new-kafka:9092", next.Addrs()[0], "1 minute", "1 second"}
+			if name == "poll" {
+				m.edit(`start: ".*?", `, "mode: poll, ")
+				m.names = append(m.names, "checkpoint set --time", "replay --yes --where TRUE --since",
+					"verify", "verify --from table")
+			}
+			m.start()
+			insert := func(key string) {
+				sandbox.Require(t, m.Insert(testContext(t), e2e.Row{Kind: "order", Key: key}))
+			}
+			rows := func() (n int) {
+				sandbox.Require(t, m.DB.QueryRow("SELECT COUNT(*) FROM orders_outbox").Scan(&n))
+				return n
+			}
+			awaitDeleted := func() {
+				m.await("the rows are audited and deleted", func() bool {
+					if s := m.status(); s.Audit != nil && s.Audit.Missing+s.Audit.Unknown > 0 {
+						t.Fatal(s.Audit.Summary)
+					}
+					return rows() == 0
+				})
+			}
+			m.await("a first pass", func() bool { a := m.status().Audit; return a != nil && a.Verified })
+			insert("audited")
+			awaitDeleted()
+			unaudited := false
+			m.steps["systemctl stop"] = func() {
+				insert("unaudited")
+				m.await("the row is published", func() bool {
+					return strings.Contains(m.keysIn(sandbox.SharedKafka(t)), "unaudited")
+				})
+				m.stop()
+				unaudited = rows() > 0 // on a slow machine the audit may have passed it
+			}
+			m.steps["# Set kafka.brokers to the new"] = func() { m.useBrokers(next.Addrs()[0]) }
+			m.steps["# Dismiss the possible loss"] = func() {
+				for _, l := range m.status().PossibleLosses {
+					if t.Log(l.Warning()); l.Reason != loss.Audit {
+						m.run(0, l.Dismiss)
+					}
+				}
+			}
+			m.follow("A new Kafka cluster", 2)
+			insert("later")
+			awaitDeleted()
+			if keys := m.keysIn(next); unaudited && !strings.Contains(keys, "unaudited") {
+				t.Errorf("the new cluster has the keys %q", keys)
+			}
+		})
+	}
+}
+
+// keysIn returns the keys of a cluster's records, each followed by a space.
+func (m *moveOperator) keysIn(k *sandbox.Kafka) (keys string) {
+	o := relaytest.ConsumeOptions{Brokers: k.Addrs(), Topics: m.Topics(), ReadCommitted: true}
+	sandbox.Require(m.t, relaytest.Consume(testContext(m.t), o, func(r relaytest.Message) error {
+		keys += string(r.Key) + " "
+		return nil
+	}))
+	return keys
+}
+
 // This is the short one of the moves: its mirror is a fake broker.
 func TestAMirrorThatLagsGetsTheRowsInOrder(t *testing.T) {
 	t.Parallel()
