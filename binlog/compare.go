@@ -38,6 +38,9 @@ type positionChange struct {
 // meet. It uses only Start, Place, Servers, Tables and Primary of the options. It may block for seconds, and
 // reads all that it needs of Login.BinlogDir. Lost, if set, receives the possible losses that the Reader would report.
 func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
+	if o.Start.Kind() == gtid.KindMariaDB && c.mariaDB() {
+		s.Purged.AddSet(c.unloggedAfter(ctx, s, o))
+	}
 	r, change, err := c.tryPosition(ctx, s, o)
 	if change.resetRows != nil && o.Lost != nil {
 		o.Lost(*change.resetRows)

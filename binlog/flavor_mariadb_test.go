@@ -80,11 +80,13 @@ func TestMariaDBHistories(t *testing.T) {
 		f.start(m).awaitKeys("0-2-2", "0-2-3", "0-1-4")
 	})
 	t.Run("a server from a backup", func(t *testing.T) {
-		f := history(t, "0-9-4,0-1-10", "0-1-11").start(m)
-		f.awaitKeys("0-1-11")
+		f := history(t, "0-9-4,0-1-10", "0-1-11")
+		sandbox.Require(t, f.canResume(m))
+		f.start(m).awaitKeys("0-1-11")
 		f.stop()
 		f.options.Place, f.keys = binlog.Place{}, nil
 		f.options.Start, _ = gtid.ParseSet("0-9-4,0-1-7")
+		wantReason(t, f.canResume(m), binlog.ReasonPurged, "0-1-8..10")
 		wantSet(t, f.start(m).awaitHalt(binlog.ReasonPurged, "has purged").Missing, "0-1-8..10")
 	})
 	t.Run("replicated but not logged", func(t *testing.T) {

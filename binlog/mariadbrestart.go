@@ -1,6 +1,7 @@
 package binlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,6 +47,24 @@ func (f *mariaDBFlavor) afterTornFile(ctx context.Context, c *Conn, s *Server) (
 		}
 	}
 	return file, before, err
+}
+
+// unloggedAfter returns the gap that a Reader would find at the first transaction after Options.Start. Only that
+// transaction shows that a replica has earlier ones from a backup. Other errors are left to the comparison.
+func (c *Conn) unloggedAfter(ctx context.Context, s *Server, o Options) *gtid.Set {
+	l, none := c.login, new(gtid.Set)
+	l.BinlogDir = ""
+	r, err := newSearch(l, o.Start)
+	if err != nil {
+		return none
+	}
+	defer r.Close()
+	r.gtids.place = o.Place
+	_ = r.scan(ctx, s, func(r *Reader) bool { return r.group.open && !r.group.known })
+	if f, ok := r.flavor.(*mariaDBFlavor); ok {
+		return cmp.Or(f.mismatches[s.UUID].gap, none)
+	}
+	return none
 }
 
 // followsUnlogged reports whether the numbers before id may be transactions that the server has but did not log: they
