@@ -29,7 +29,7 @@ func (r *run) noteCommit(e *entry, transaction []byte) {
 		return
 	}
 	if g, err := gtid.Parse(string(transaction)); err == nil {
-		e.commit, g.Number = g.Number, 0
+		g, e.commit = splitGTID(g)
 		e.server = int64(maphash.Comparable(seed, g))
 	}
 }

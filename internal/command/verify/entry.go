@@ -39,7 +39,8 @@ const (
 	assumedZone                     // the row's time is a DATETIME whose zone is not configured
 	foreignStatus                   // polling passes the row by
 	noRepair
-	uniqueID  // the id does not repeat in other tables or sources
+	rowID     // the id is more than an idempotency_key, which rows may share
+	uniqueID  // it does not repeat in other tables or sources either
 	logged    // a row of a table whose INSERT was read from the binlog
 	undated   // the row has no time, so it may be outside the range
 	otherZone // the row is in the range only if its time is in another zone
@@ -50,6 +51,7 @@ const (
 	looseMatch // a rule may have matched the row although it is ignored now
 	ambiguous  // a record with the row's id and key, but another value, may be of another table or source
 	unplaced   // the row's record has no id, and no position that only this row can have
+	earlier    // a record of a transaction before the range
 
 	doubtful = undated | otherZone | backdated
 )
@@ -58,6 +60,7 @@ const (
 type entry struct {
 	fingerprint
 
+	owner     uint64 // see ownerOf
 	kind      kind
 	status    Status
 	flags     flags
@@ -88,7 +91,7 @@ func (e *entry) isRow() bool      { return e.kind >= kindBinlogRow }
 func (e *entry) foundAt(record *entry) { e.at, e.flags = record.at, e.flags|located }
 
 func (e *entry) encode(b []byte) []byte {
-	for _, hash := range [...]uint64{e.content, e.identity, e.key, e.value, e.origin} {
+	for _, hash := range [...]uint64{e.content, e.identity, e.key, e.value, e.origin, e.owner} {
 		b = binary.LittleEndian.AppendUint64(b, hash)
 	}
 	for _, n := range [...]int64{
@@ -102,7 +105,7 @@ func (e *entry) encode(b []byte) []byte {
 }
 
 func (e *entry) decode(b []byte) {
-	for _, hash := range [...]*uint64{&e.content, &e.identity, &e.key, &e.value, &e.origin} {
+	for _, hash := range [...]*uint64{&e.content, &e.identity, &e.key, &e.value, &e.origin, &e.owner} {
 		*hash, b = binary.LittleEndian.Uint64(b), b[8:]
 	}
 	next := func() int64 {

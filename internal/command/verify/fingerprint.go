@@ -40,8 +40,6 @@ func hashOf(b []byte) uint64 {
 type hasher struct {
 	idHeaders []string
 	sharedIDs bool
-	// keyAsID adds the table and key in the position to an id that is absent or may repeat. All rows must be polled.
-	keyAsID bool
 	// contextHeaders includes Debezium's context headers, apart from the one that changes at each start.
 	contextHeaders bool
 }
@@ -67,22 +65,18 @@ func (h *hasher) entryOf(rec *router.Record) entry {
 			id, unique = combine(id, value), true
 		case slices.Contains(h.idHeaders, name):
 			id, e.serial = combine(id, value), serialOf(rec.Headers[i].Value)
+			e.flags |= rowID
 		case name == "content-type" && bytes.HasPrefix(rec.Headers[i].Value, []byte("application/cloudevents+json")):
 			if idAndSource, timeless, ok := splitCloudEvent(rec.Value); ok {
 				id, e.value, unique = combine(id, hashOf(idAndSource)), timeless, true
+				e.flags |= rowID
 			}
 		}
 		headers = combine(headers^maphash.String(seed, name), value)
 	}
-	if !unique && h.keyAsID {
-		if _, key, ok := bytes.Cut(transactionOf(rec), []byte(":")); ok { // a repair has another prefix than polling
-			id, unique = combine(id, hashOf(key)), true
-			headers = combine(headers, id)
-		}
-	}
 	e.content, e.identity = combine(combine(e.key, e.value), headers), combine(e.key, id)
 	if id != 0 {
-		e.flags |= hasID | uniqueID.when(unique)
+		e.flags |= hasID | uniqueID.when(unique && e.has(rowID))
 		if unique || !h.sharedIDs {
 			e.identity = combine(topic, id)
 		}

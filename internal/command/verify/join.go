@@ -7,14 +7,9 @@ import (
 	"slices"
 )
 
-// add adds an entry to the join by content. A group has the evidence first and then the rows, each sorted by origin
-// and kind.
+// add adds an entry to the join by content.
 func (r *run) add(ctx context.Context, e *entry) error {
-	rank := e.origin>>4<<3 | uint64(e.kind)
-	if e.isRow() {
-		rank |= 1 << 63
-	}
-	return r.entries.add(ctx, e.content, rank, e)
+	return r.entries.add(ctx, e.content, e.rank(e.origin), e)
 }
 
 // joiner classifies the rows of a run.
@@ -99,6 +94,7 @@ type evidence struct {
 	last       entry                   // the record with the highest offset
 	deadLetter entry
 	records    int64
+	recent     int64 // unused records that may have been written in the range
 }
 
 func (g *evidence) keep(e *entry) {
@@ -115,10 +111,33 @@ func (g *evidence) keep(e *entry) {
 	}
 }
 
+func (g *evidence) isEmpty() bool { return g.unused == [len(g.unused)]int64{} }
+
+// absorb moves other evidence, of which no row has used any, into g.
+func (g *evidence) absorb(other *evidence) {
+	if other.isEmpty() {
+		return
+	}
+	if other.records > 0 {
+		g.keep(&other.last)
+		g.records, g.recent = g.records+other.records-1, g.recent+other.recent
+	}
+	if other.unused[kindDeadLetter] > 0 {
+		g.deadLetter = other.deadLetter
+	}
+	for k, n := range other.unused {
+		g.unused[k] += n
+	}
+	*other = evidence{}
+}
+
 // use reports whether there is evidence of a kind left, and takes one.
-func (g *evidence) use(k kind) bool {
-	g.unused[k]--
-	return g.unused[k] >= 0
+func (g *evidence) use(k kind) bool { return take(&g.unused[k]) }
+
+func take(n *int64) bool {
+	left := *n > 0
+	*n = max(*n-1, 0)
+	return left
 }
 
 // explain settles a row that is a dead letter or in flight, and otherwise calls next.
@@ -133,13 +152,12 @@ func (j *joiner) explain(g *evidence, e *entry, next func(*entry) error) error {
 	return next(e)
 }
 
-// contentGroup is the rows and records with one content. Each row needs a record with a position of its own.
-type contentGroup struct {
+// group is the rows and records with one content or id. Each row needs a record with a position of its own.
+type group struct {
 	evidence
 
 	origin    uint64 // of the previous entry
 	foreign   int64  // records of other sources
-	recent    int64  // unused records that were written in the range
 	unpaired  uint64 // origin of a delivered INSERT that has no row in its table, or 0
 	delivered int64
 	counted   bool   // one of the delivered rows is in the range
@@ -147,10 +165,9 @@ type contentGroup struct {
 }
 
 func (j *joiner) joinContents() error {
-	var g contentGroup
-	return j.entries.each(j.ctx, func(e *entry) error {
+	return j.eachPart(j.entries, func(g *group, e *entry) error {
 		if e.isRow() {
-			return j.matchContent(&g, e)
+			return j.matchContent(g, e)
 		}
 		if e.kind == kindOtherSource {
 			if g.foreign++; !j.topics.list[e.topic].Compacted {
@@ -163,7 +180,7 @@ func (j *joiner) joinContents() error {
 		g.origin = e.origin
 		if g.keep(e); !repeated {
 			g.unused[e.kind]++
-			if e.kind == kindRecord && !j.beforeRange(e.millis+timeRounding) {
+			if e.kind == kindRecord && !e.has(earlier) {
 				g.recent++
 			}
 		}
@@ -171,14 +188,10 @@ func (j *joiner) joinContents() error {
 			return j.addByID(e)
 		}
 		return nil
-	}, func() error {
-		err := cmp.Or(j.passRecord(&g), j.passDeadLetters(&g))
-		g = contentGroup{}
-		return err
-	})
+	}, func(g *group) error { return cmp.Or(j.passRecord(g), j.passDeadLetters(g)) })
 }
 
-func (j *joiner) matchContent(g *contentGroup, e *entry) error {
+func (j *joiner) matchContent(g *group, e *entry) error {
 	switch {
 	case e.has(ignored) && e.has(looseMatch):
 		return j.settle(e, Unknown, "no rule matches any more")
@@ -209,7 +222,7 @@ func (j *joiner) matchContent(g *contentGroup, e *entry) error {
 			return j.settle(e, Different, difference)
 		}
 	}
-	if j.window.mayBeOfOtherRow(e) {
+	if j.window.mayBeOfOtherRow(e) || j.needsRecent(e) && !j.showsAge(e) {
 		return j.settle(e, Unknown, "an equal record may be that of another row; give the rule a header with {id}")
 	}
 	counted, err := j.deliver(e, &g.first, "")
@@ -217,15 +230,21 @@ func (j *joiner) matchContent(g *contentGroup, e *entry) error {
 	return err
 }
 
-// useRecord takes an equal record for a row, if one is left. During a possible loss, a row of the range without an id
-// needs a record of the range: an older one may be that of an equal row which was deleted.
-func (j *joiner) useRecord(g *contentGroup, e *entry) bool {
-	if len(j.losses) > 0 && !e.has(hasID|doubtful) && e.millis > 0 && !j.beforeRange(e.millis) {
-		if g.recent--; g.recent < 0 {
-			return false
-		}
-	}
-	return g.use(kindRecord)
+// useRecord takes an equal record for a row, if one is left.
+func (j *joiner) useRecord(g *group, e *entry) bool {
+	return (!j.needsRecent(e) || !j.showsAge(e) || take(&g.recent)) && g.use(kindRecord)
+}
+
+// needsRecent reports whether a row needs a record of the range. During a possible loss, one of the range without an id
+// does: an earlier record may be that of an equal row which was deleted.
+func (j *joiner) needsRecent(e *entry) bool {
+	written := cmp.Or(e.written, e.millis)
+	return len(j.losses) > 0 && !e.has(hasID|doubtful) && written > 0 && !j.beforeRange(written)
+}
+
+// showsAge reports whether the record of such a row could be told from an earlier one.
+func (j *joiner) showsAge(e *entry) bool {
+	return j.hasWholeBinlog() || e.kind == kindBinlogRow || !j.beforeRange(e.millis)
 }
 
 // deliver settles a row that has a record, unless the record shows that the row is outside the range.
@@ -246,7 +265,7 @@ func (j *joiner) deliver(e, record *entry, detail string) (counted bool, err err
 }
 
 // passRecord passes the last record of a group on to the joins that need it.
-func (j *joiner) passRecord(g *contentGroup) error {
+func (j *joiner) passRecord(g *group) error {
 	if g.records == 0 {
 		return nil
 	}
@@ -258,7 +277,7 @@ func (j *joiner) passRecord(g *contentGroup) error {
 		err = j.addByID(&g.last)
 	} else if g.example != "" {
 		claim := entry{seq: g.delivered, copies: g.records + g.foreign, detail: g.example}
-		claim.content = g.last.content
+		claim.content = combine(g.last.content, g.last.owner)
 		err = j.report.claims.add(j.ctx, 0, 0, &claim)
 	}
 	if err == nil && j.topics.list[g.last.topic].Compacted {
@@ -269,29 +288,25 @@ func (j *joiner) passRecord(g *contentGroup) error {
 
 // passDeadLetters lets dead letters without an id and a value stand for rows of their key, unless equal rows have taken
 // them. They may have been too large to keep their values.
-func (j *joiner) passDeadLetters(g *contentGroup) (err error) {
+func (j *joiner) passDeadLetters(g *group) (err error) {
 	for d := &g.deadLetter; err == nil && d.has(nullValue) && !d.has(hasID) && g.use(kindDeadLetter); {
 		err = j.addByID(d)
 	}
 	return err
 }
 
-func (j *joiner) addByID(e *entry) error { return j.byID.add(j.ctx, e.identity, uint64(e.kind), e) }
+func (j *joiner) addByID(e *entry) error { return j.byID.add(j.ctx, e.identity, e.rank(0), e) }
 
 // joinIDs classifies the rows that have no equal record.
 func (j *joiner) joinIDs() error {
-	var g evidence
-	return j.byID.each(j.ctx, func(e *entry) error {
+	return j.eachPart(j.byID, func(g *group, e *entry) error {
 		if e.isRow() {
-			return j.matchID(&g, e)
+			return j.matchID(&g.evidence, e)
 		}
 		g.keep(e)
 		g.unused[e.kind]++
 		return nil
-	}, func() error {
-		g = evidence{}
-		return nil
-	})
+	}, func(*group) error { return nil })
 }
 
 func (j *joiner) matchID(g *evidence, e *entry) error {

@@ -50,9 +50,7 @@ func TestTheRecordOfAnEarlierEqualRowDoesNotHideALostOne(t *testing.T) {
 	s.sql("INSERT INTO outbox (aggregate_id, created_at) VALUES ('a', UTC_TIMESTAMP() - INTERVAL 2 DAY)")
 	s.relay()
 	s.unlogged("INSERT INTO outbox (aggregate_id, created_at) VALUES ('a', UTC_TIMESTAMP())")
-	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
-		c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Audit, From: time.Now()}, time.Now())
-	})
+	s.loseAudited()
 	s.verify(0, "0 delivered, 2:missing", "--since", "1m", "--from", "table", "--repair", "--yes")
 	s.equal("records", s.contents(s.topic), "a=same a=same")
 }
@@ -65,15 +63,15 @@ func TestTheRecordOfADeletedEqualRowDoesNotHideALostOne(t *testing.T) {
 	s.relay()
 	s.sql("DELETE FROM outbox")
 	s.unlogged("INSERT INTO outbox (aggregate_id, created_at) VALUES ('a', UTC_TIMESTAMP())")
-	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
-		c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Audit, From: time.Now()}, time.Now())
-	})
+	s.loseAudited()
 	s.verify(0, "0 delivered, 2:missing", "--since", "1m", "--from", "table", "--repair", "--yes")
 	s.equal("records", s.contents(s.topic), "a=same a=same")
 
 	s.sql("ALTER TABLE outbox DROP created_at")
 	s.rule = strings.TrimSuffix(rule, ", timestamp: created_at")
-	s.prints(6, "can hide an equal one", "verify", "--since", "1m")
+	s.verify(0, "2 delivered", "--since", "1m")
+	s.insertUnlogged(3, "a")
+	s.prints(6, "can hide an equal one", "verify", "--since", "1m", "--where", "TRUE")
 }
 
 func TestAnIgnoredStatementWriteIsNotProved(t *testing.T) {

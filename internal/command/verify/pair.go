@@ -93,7 +93,7 @@ func (e *entry) copyFrom(other *entry) {
 // merge gives the row what its INSERT knows better.
 func (p *pairing) merge(insert *entry) {
 	row, t := &p.row, p.tables.list[p.row.table]
-	p.paired = true
+	p.paired, insert.owner = true, row.owner
 	t.writtenBy(row, insert.millis)
 	switch {
 	case p.window != nil: // the audit checks what was inserted, whatever became of it

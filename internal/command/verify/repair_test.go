@@ -7,6 +7,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/replay"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/kafkaread"
@@ -59,7 +60,7 @@ func TestANewerValueThatRacesWithARepairStaysLast(t *testing.T) {
 	}
 	race()
 
-	r := (&Verifier{Cluster: cluster, Kafka: o}).newRun(Request{})
+	r := (&Verifier{Rows: new(outboxread.Reader), Cluster: cluster, Kafka: o}).newRun(Request{})
 	r.topics.add(name, &topic{Topic: kafkaread.Topic{Partitions: 1}, name: name, partitions: make([]partition, 1)})
 	guard := keyGuard{run: r, publisher: racingPublisher{start(), race}, written: map[uint64]bool{}}
 	for _, rec := range []*router.Record{record("a", "old"), record("b", "old")} {

@@ -91,6 +91,7 @@ func (r *run) eachBinlogRow(ctx context.Context, visit func(*outboxread.Row) err
 		err = r.Rows.ReadBinlog(ctx, s, visit)
 	}
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
+		r.unreadable = true
 		r.unproved("deleted rows are checked only in part: %s; try a later --since, or --from table",
 			outboxread.Cause(halt))
 		return nil
@@ -115,6 +116,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		r.rows++
 		e.seq, e.table, e.rowKey = r.rows, number, row.Serial
 		e.flags |= r.window.looseness(&d)
+		r.identifyRow(e, row.Key, row.Position)
 		if e.has(doubtful) || e.millis == 0 {
 			r.tables.list[number].undated = true
 		}

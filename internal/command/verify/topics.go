@@ -9,7 +9,6 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/command/redrive"
 	"outbox-relay/internal/command/replay"
 	"outbox-relay/internal/kafka/kafkaread"
@@ -189,10 +188,8 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 			}
 		}
 		e := r.hasher.entryOf(&rec)
-		if !e.has(uniqueID) && r.origins.ofOtherSource(&rec) || r.mayRepeat(&e) && r.ofOtherRow(&rec) {
-			what = kindOtherSource
-		}
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}
+		r.identifyRecord(&e, &rec)
 		if r.noteCommit(&e, transactionOf(&rec)); r.window != nil && e.commit == 0 && isReplayed(&rec) {
 			e.millis = 0 // its time is that of the replay, and must not make it newer than a later row
 		}
@@ -206,21 +203,6 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 	}
 	p.start, err = r.Cluster.Offset(ctx, t.name, n, sarama.OffsetOldest) // records may have expired during the read
 	return err
-}
-
-// mayRepeat reports whether another row can have an equal record: it has no id, or one that other tables use too.
-func (r *run) mayRepeat(e *entry) bool {
-	return !e.has(hasID) || r.window == nil && r.SharedIDs && !e.has(uniqueID)
-}
-
-// ofOtherRow reports whether such a record belongs to a row that is not compared. Its time decides only while a
-// possible loss is open: a clock can be wrong, but then a duplicate is better than a lost row that seems delivered.
-func (r *run) ofOtherRow(rec *router.Record) bool {
-	if w := r.window; w != nil && w.Transactions != nil {
-		g, err := gtid.Parse(string(transactionOf(rec)))
-		return err == nil && !w.Transactions.Contains(g)
-	}
-	return len(r.losses) > 0 && rec.TimestampMillis < min(r.oldest-timeRounding, r.tableRange().Since.UnixMilli())
 }
 
 func isReplayed(rec *router.Record) bool {

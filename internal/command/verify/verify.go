@@ -113,6 +113,9 @@ type run struct {
 	onRow    func(*outboxread.Row, *description) error // for Trace
 	window   *Window                                   // nil unless the caller supplies the rows
 
+	keyWidths    map[string]int      // columns in the key of each table; 0 until a row has an owner
+	firstCommits map[gtid.GTID]int64 // of the binlog's rows, by server; only during a possible loss
+
 	deadLettersHidden bool   // by an open transaction
 	noProgress        string // why it is not known whether the relay will publish a row
 	halts             bool   // the relay cannot pass a row in flight
@@ -122,10 +125,15 @@ type run struct {
 }
 
 func (v *Verifier) newRun(q Request) *run {
-	return &run{
+	r := &run{
 		Verifier: v, request: q, began: time.Now(), hasher: hasher{idHeaders: v.IDHeaders, sharedIDs: v.SharedIDs},
 		entries: newSorter(v.TempDir), oldest: math.MaxInt64, bounds: map[*outboxread.Table][]string{},
+		keyWidths: map[string]int{}, firstCommits: map[gtid.GTID]int64{},
 	}
+	for _, t := range v.Rows.Tables {
+		r.keyWidths[t.Name.String()] = 0
+	}
+	return r
 }
 
 func (r *run) note(format string, args ...any) {

@@ -85,7 +85,6 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool) *Window {
 		r.unpaired = w.newSorter()
 	}
 	w.unplaced = moved || polls && v.OtherSources != nil
-	r.hasher.keyAsID = polls && !w.unplaced
 	timestamps := map[string]bool{} // the columns that rules take them from
 	for _, t := range v.Rows.Tables {
 		if t.Timestamp != "" {

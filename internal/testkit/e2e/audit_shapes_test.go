@@ -47,17 +47,23 @@ func (s *auditSite) expectFound(missing, unknown int64) {
 
 func TestAuditDoesNotTakeTheRecordOfAnEqualRow(t *testing.T) {
 	t.Parallel()
-	for name, polls := range map[string]bool{"binlog": false, "poll": true} {
+	const shared = `, headers: [{name: idempotency_key, value: "{k}"}]`
+	for name, c := range map[string]struct {
+		polls  bool
+		header string
+	}{"binlog": {}, "poll": {polls: true}, "binlog, shared key": {header: shared}, "poll, shared key": {true, shared}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const partitioned = "id INT AUTO_INCREMENT, created_at TIMESTAMP(3) DEFAULT NOW(3), PRIMARY KEY (id, created_at)"
-			s, topic := newPlainSite(t, e2e.SiteOptions{}, polls, partitioned, "")
+			s, topic := newPlainSite(t, e2e.SiteOptions{}, c.polls, partitioned, c.header)
 			s.run(auditRepairs)
 			s.exec(strings.Repeat(fmt.Sprintf(plainRow, 1, "same"), 2))
 			s.expectVerified(2)
-			s.exec(fmt.Sprintf(lostRow, 1, "same"))
-			if a := s.audited().Audit; a.Repaired != 1 || !a.Verified || len(committedMessages(t, topic)) != 3 {
-				t.Errorf("the audit says %+v", a)
+			for lost := range 2 { // nor that of a repair
+				s.exec(fmt.Sprintf(lostRow, 1, "same"))
+				if a := s.audited().Audit; a.Repaired != int64(lost+1) || !a.Verified || len(committedMessages(t, topic)) != lost+3 {
+					t.Fatalf("the audit says %+v", a)
+				}
 			}
 		})
 	}

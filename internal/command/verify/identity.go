@@ -1,0 +1,174 @@
+package verify
+
+import (
+	"bytes"
+	"cmp"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/router"
+)
+
+// Equal rows have equal records, and ids can be absent or repeat. The position header says whose a record is. That of a
+// record which was read with SELECT has its row's table and primary key, here called the owner, and the record counts
+// for no other row of a table. That of any other record has a transaction, which may show that it is of an earlier row.
+
+// ownerOf returns the hash of schema.table:key, or 0 if the owner is not used for a row or record like e.
+func (r *run) ownerOf(e *entry, key []byte) uint64 {
+	switch {
+	case len(key) == 0, e.has(uniqueID), r.window != nil && r.window.unplaced:
+		return 0
+	case e.has(hasID) && r.Rows.Binlog != nil: // most records have no owner there
+		return 0
+	case e.has(rowID) && r.window == nil && len(r.losses) == 0: // an id outlasts a change of the primary key
+		return 0
+	}
+	return hashOf(key)
+}
+
+// splitKey returns the table of schema.table:key, and the number of columns in the key.
+func splitKey(key []byte) (table []byte, width int) {
+	i := max(bytes.LastIndexByte(key, ':'), 0)
+	return key[:i], 1 + bytes.Count(key[i:], []byte(","))
+}
+
+// identifyRow sets the owner of a row of a table, and notes the transaction of a row of the binlog.
+func (r *run) identifyRow(e *entry, key, position []byte) {
+	if e.owner = r.ownerOf(e, key); e.owner != 0 {
+		if table, width := splitKey(key); r.keyWidths[string(table)] != width {
+			r.keyWidths[string(table)] = width
+		}
+	}
+	if e.kind != kindBinlogRow || len(r.losses) == 0 {
+		return
+	}
+	if g, err := gtid.Parse(string(position)); err == nil {
+		server, number := splitGTID(g)
+		if first, seen := r.firstCommits[server]; !seen || number < first {
+			r.firstCommits[server] = number
+		}
+	}
+}
+
+func splitGTID(g gtid.GTID) (server gtid.GTID, number int64) {
+	number, g.Number = g.Number, 0
+	return g, number
+}
+
+// identifyRecord notes what its position says about a record or a dead letter.
+func (r *run) identifyRecord(e *entry, rec *router.Record) {
+	position := transactionOf(rec)
+	_, key, _ := bytes.Cut(position, []byte(":")) // a repair has another prefix than polling
+	table, width := splitKey(key)
+	// The record may be from before its table was renamed, or its key got other columns.
+	if rows, exists := r.keyWidths[string(table)]; exists && (rows == 0 || rows == width) {
+		e.owner = r.ownerOf(e, key)
+	} else if r.window != nil && r.Rows.Binlog == nil { // all of its rows were polled, so this one is of none
+		e.owner = r.ownerOf(e, position)
+	}
+	switch {
+	case e.owner != 0:
+		e.origin = e.owner
+		r.markOwned(e)
+	case !e.has(uniqueID) && r.origins.ofOtherSource(rec), r.mayRepeat(e) && r.ofOtherRow(e, position):
+		e.kind = kindOtherSource
+	case len(r.losses) > 0 && !e.has(hasID):
+		e.flags |= earlier.when(r.committedBeforeRange(e, position))
+	}
+}
+
+// markOwned lets the owner stand for an id, unless another source can have a row with the same key.
+func (r *run) markOwned(e *entry) {
+	if r.OtherSources == nil {
+		e.flags = e.flags&^ambiguous | hasID | uniqueID
+	}
+}
+
+// mayRepeat reports whether another row can have an equal record: it has no id, or one that other tables use too.
+func (r *run) mayRepeat(e *entry) bool {
+	return !e.has(rowID) || r.window == nil && r.SharedIDs && !e.has(uniqueID)
+}
+
+// ofOtherRow reports whether such a record belongs to a row that is not compared. Its time decides only while a
+// possible loss is open: a clock can be wrong, but then a duplicate is better than a lost row that seems delivered.
+func (r *run) ofOtherRow(e *entry, position []byte) bool {
+	if w := r.window; w != nil && w.Transactions != nil {
+		g, err := gtid.Parse(string(position))
+		return err == nil && !w.Transactions.Contains(g)
+	}
+	return len(r.losses) > 0 && e.millis < min(r.oldest-timeRounding, r.tableRange().Since.UnixMilli())
+}
+
+// committedBeforeRange reports whether a record is of a transaction before --since. Its timestamp may be a rule's, so
+// that decides only where the binlog cannot.
+func (r *run) committedBeforeRange(e *entry, position []byte) bool {
+	g, err := gtid.Parse(string(position))
+	server, number := splitGTID(g)
+	if first, seen := r.firstCommits[server]; err != nil || seen && number >= first {
+		return false
+	}
+	return r.hasWholeBinlog() || r.beforeRange(e.millis+timeRounding)
+}
+
+// hasWholeBinlog reports whether every logged INSERT since --since was read.
+func (r *run) hasWholeBinlog() bool {
+	return !r.binlogBegin.IsZero() && r.request.Since.After(r.binlogBegin) && !r.unreadable && r.request.Until.IsZero()
+}
+
+// rank orders a group: the evidence without an owner, then each owner's evidence and row, then the other rows. tie
+// orders the first and the last of these.
+func (e *entry) rank(tie uint64) uint64 {
+	switch {
+	case e.owner != 0:
+		return 1<<62 | e.owner>>5<<3 | uint64(e.kind)
+	case e.isRow():
+		return 1<<63 | tie>>5<<3 | uint64(e.kind)
+	}
+	return tie>>5<<3 | uint64(e.kind)
+}
+
+// owners divides a group, whose entries come in the order of their ranks.
+type owners struct {
+	shared, own group
+	owner       uint64   // of own
+	claimed     bool     // its row has come
+	spare       evidence // of the owners without a row; a row that only the binlog has may be one of them
+}
+
+// partOf returns the part that evidence goes into, or that decides about a row. It calls end for a part that is done.
+func (j *joiner) partOf(o *owners, e *entry, end func(*group) error) (_ *group, err error) {
+	if e.owner != o.owner {
+		if unused := o.own.evidence; !o.claimed {
+			o.spare.absorb(&unused)
+		}
+		err = end(&o.own)
+		o.own, o.owner, o.claimed = group{}, e.owner, false
+	}
+	switch {
+	case e.owner == 0 && e.isRow():
+		o.shared.absorb(&o.spare)
+	case e.owner == 0, e.isRow() && o.own.isEmpty():
+	case e.isRow():
+		o.claimed, o.shared.counted = true, o.shared.counted || e.has(logged) // its other records are duplicates
+		j.markOwned(e)
+		fallthrough
+	default:
+		return &o.own, err
+	}
+	return &o.shared, err
+}
+
+// eachPart visits the entries of a join with their parts, and calls end after each part.
+func (j *joiner) eachPart(s *sorter, visit func(*group, *entry) error, end func(*group) error) error {
+	var o owners
+	return s.each(j.ctx, func(e *entry) error {
+		g, err := j.partOf(&o, e, end)
+		if err != nil {
+			return err
+		}
+		return visit(g, e)
+	}, func() error {
+		err := cmp.Or(end(&o.own), end(&o.shared))
+		o = owners{}
+		return err
+	})
+}
