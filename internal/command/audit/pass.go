@@ -138,6 +138,7 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	}
 	p.window = v.NewWindow(ctx, p.last.Switched || slices.ContainsFunc(p.walks, (*walk).hasOtherKey))
 	defer p.window.Close()
+	p.window.Switched = p.last.Switched
 	for _, step := range []func(context.Context) error{p.readTables, p.awaitRelay} {
 		if err := step(ctx); err != nil {
 			return err
@@ -273,7 +274,7 @@ func (p *pass) add(row *outboxread.Row) error {
 }
 
 // withoutFailure returns a row without its failed status if the relay's skips are known. Binlog mode publishes a row
-// whatever its status, and the application may have written that one.
+// whatever its status, and the application may have written that one. A row that keeps it is unknown if it is absent.
 func (p *pass) withoutFailure(row *outboxread.Row) *outboxread.Row {
 	if row.State != outboxread.Failed || p.rows.Binlog == nil || p.last.Switched {
 		return row
@@ -294,6 +295,9 @@ func (p *pass) readTables(ctx context.Context) error {
 			if err := backoff.Sleep(ctx, time.Second-time.Since(ended)); err != nil {
 				return err
 			}
+			if err := p.awaitCommits(ctx, w); err != nil {
+				return err
+			}
 		}
 		err := w.read(ctx, p.rows, p.add)
 		if errors.Is(err, value.ErrMalformed) { // it would fail for ever
@@ -304,6 +308,19 @@ func (p *pass) readTables(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// awaitCommits waits while an open transaction has rows in the range of a walk along a time. Unlike ids, times leave no
+// gap by which a later pass could find them.
+func (p *pass) awaitCommits(ctx context.Context, w *walk) (err error) {
+	p.setWaiting("a transaction that is open in table " + w.table.Name.String())
+	defer p.setWaiting("")
+	ended := await(ctx, func() bool {
+		var open bool
+		open, err = w.hasUncommitted(ctx, p.conn)
+		return !open || err != nil
+	})
+	return cmp.Or(ended, err)
 }
 
 // awaitRelay waits until the relay is done with the rows of the pass.

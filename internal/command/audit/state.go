@@ -143,6 +143,11 @@ func SwitchMode(text json.RawMessage, position *gtid.Set) json.RawMessage {
 		return text // the audit has not begun, or its next start reports the damage
 	}
 	s.Position, s.Columns, s.Switched, s.Goals = position, nil, true, nil
+	for _, c := range s.Cursors {
+		if c != nil { // binlog mode does not publish these rows if they are set back to pending
+			c.Failed = ""
+		}
+	}
 	text, _ = json.Marshal(s) // it holds only plain values
 	return text
 }

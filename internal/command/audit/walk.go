@@ -237,6 +237,22 @@ func (w *walk) read(ctx context.Context, rows *outboxread.Reader, visit func(*ou
 	return err
 }
 
+// hasUncommitted reports whether the range of a walk along a time has more rows than are committed.
+func (w *walk) hasUncommitted(ctx context.Context, c *binlog.Conn) (bool, error) {
+	var counts [2]uint64
+	for i, level := range []string{"COMMITTED", "UNCOMMITTED"} {
+		if _, err := c.Rows(ctx, statementTimeout, "SET TRANSACTION ISOLATION LEVEL READ "+level); err != nil {
+			return false, err
+		}
+		text, err := c.Query(ctx, statementTimeout, w.selectFrom("COUNT(*)")+" WHERE "+w.ranges()[0])
+		if err != nil {
+			return false, err
+		}
+		counts[i], _ = strconv.ParseUint(text, 10, 64)
+	}
+	return counts[1] > counts[0], nil
+}
+
 // findOccupied finds out which gaps have a row by now. It reads uncommitted rows: that tells an open transaction,
 // however long it takes, from one that was rolled back.
 func (w *walk) findOccupied(ctx context.Context, login binlog.Login) error {

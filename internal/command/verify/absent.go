@@ -32,9 +32,9 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 		return InFlight, cmp.Or(e.detail, notMarked)
 	case j.tables.list[e.table].inSnapshot:
 		return InFlight, "the snapshot of its table has not ended"
-	case e.has(dropped) && !e.has(poison) && j.Rows.Binlog != nil && slices.ContainsFunc(j.losses, j.concerns(e)):
-		return Unknown, "it is not in Kafka, and has the failed status; unless the relay has skipped it, it is part of " +
-			`a possible loss, and "outbox-relay replay --where" publishes it`
+	case e.has(dropped) && !e.has(poison) && j.doubtsFailure(e):
+		return Unknown, "it is not in Kafka, and has the failed status; unless the relay has skipped it, it may be " +
+			`lost, and "outbox-relay replay --where" publishes it`
 	case e.has(dropped):
 		return Skipped, cmp.Or(e.detail, "the relay has marked it as failed")
 	case e.has(foreignStatus):
@@ -43,6 +43,8 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 		return Unknown, "its rule, topic or key depends on a column that marking changes; try --from binlog"
 	case t.hides(e), j.deadLettersHidden:
 		return Unknown, "an open Kafka transaction may hide its record"
+	case e.has(restamped) && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.guessed }):
+		return Unknown, "marking has changed its timestamp, so its record may be older than those that were read"
 	case j.noProgress != "":
 		return Unknown, "it is not in Kafka, and " + j.noProgress
 	}
@@ -71,6 +73,14 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 		return Missing, "no record is equal to it; without an id header, an altered row also looks missing"
 	}
 	return Missing, "it is neither in Kafka nor waiting for the relay"
+}
+
+// doubtsFailure reports whether a row's failed status may be the application's. Binlog mode publishes such a row.
+func (j *joiner) doubtsFailure(e *entry) bool {
+	if j.window != nil {
+		return j.Rows.Binlog != nil || j.window.Switched
+	}
+	return j.Rows.Binlog != nil && slices.ContainsFunc(j.losses, j.concerns(e))
 }
 
 // retentionLoss returns Missing unless Kafka may have deleted the row's record.

@@ -52,6 +52,7 @@ const (
 	ambiguous  // a record with the row's id and key, but another value, may be of another table or source
 	unplaced   // the row's record has no id, and no position that only this row can have
 	earlier    // a record of a transaction before the range
+	restamped  // marking has changed the row's timestamp, and no column shows how old its record can be
 
 	doubtful = undated | otherZone | backdated
 )

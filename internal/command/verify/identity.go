@@ -106,7 +106,8 @@ func (r *run) committedBeforeRange(e *entry, position []byte) bool {
 	if first, seen := r.firstCommits[server]; err != nil || seen && number >= first {
 		return false
 	}
-	return r.hasWholeBinlog() || r.beforeRange(e.millis+timeRounding)
+	// The time of a row that was committed just before the range may have been rounded into it.
+	return r.beforeRange(e.millis+timeRounding) || r.hasWholeBinlog() && !r.beforeRange(e.millis)
 }
 
 // hasWholeBinlog reports whether every logged INSERT since --since was read.

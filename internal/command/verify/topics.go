@@ -38,6 +38,7 @@ type partition struct {
 	records     int64 // that were read
 	firstMillis int64 // timestamp of the first of them
 	hidden      bool  // by an open transaction, in part
+	guessed     bool  // the widest look of a Window has left out records by their time alone
 }
 
 func (t *topic) partlyRead() bool {

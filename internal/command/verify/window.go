@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/command/extsort"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
 )
 
@@ -32,6 +33,8 @@ var (
 type Window struct {
 	// Updated says that the binlog has UPDATEs, which may explain a row whose key is not that of its INSERT.
 	Updated bool
+	// Switched says that rows may have been published in the other source.mode.
+	Switched bool
 	// Transactions has those of all rows. In binlog mode, a record without an id counts only if it is not from another,
 	// and proves nothing if this is nil.
 	Transactions *gtid.Set
@@ -85,19 +88,25 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool) *Window {
 		r.unpaired = w.newSorter()
 	}
 	w.unplaced = moved || polls && v.OtherSources != nil
-	timestamps := map[string]bool{} // the columns that rules take them from
+	timestamps, created := map[string]bool{}, "" // the columns that rules take them from, and created_at
 	for _, t := range v.Rows.Tables {
 		if t.Timestamp != "" {
-			timestamps[strings.ToLower(t.Timestamp)] = true
+			timestamps[strings.ToLower(t.Timestamp)], created = true, t.CreatedAt
 		}
 	}
 	r.onRow = func(row *outboxread.Row, d *description) error {
-		if d.millis > 0 && (row.FromBinlog || len(timestamps) > 0 && row.State != outboxread.Failed) {
-			w.oldest = min(w.oldest, d.millis)
-			isTimestamp := func(i int) bool { return timestamps[strings.ToLower(row.Table.Columns[i].Name)] }
-			if d.written > 0 && slices.ContainsFunc(row.Mutable, isTimestamp) { // marking has raised it
-				w.oldest = min(w.oldest, d.written-timeRounding)
-			}
+		if d.millis <= 0 || !row.FromBinlog && (len(timestamps) == 0 || row.State == outboxread.Failed) {
+			return nil
+		}
+		w.oldest = min(w.oldest, d.millis)
+		isTimestamp := func(i int) bool { return timestamps[strings.ToLower(row.Table.Columns[i].Name)] }
+		if !slices.ContainsFunc(row.Mutable, isTimestamp) {
+			return nil
+		}
+		if i := mark.ColumnIndex(row.Table.Columns, created); i < 0 || d.written == 0 || slices.Contains(row.Mutable, i) {
+			d.flags |= restamped.when(polls)
+		} else { // marking has raised the timestamp
+			w.oldest = min(w.oldest, d.written-timeRounding)
 		}
 		return nil
 	}
@@ -197,9 +206,11 @@ func (w *Window) Compare(ctx context.Context, look Look) (*Report, error) {
 		if compacted { // a time leads past the records that compaction has removed, and their gap must show
 			p.from = max(p.from-1, 0)
 		}
-		if from, known := look.From.of(topic, n); known && from <= p.end && (!look.Wide || from < p.from) {
+		from, known := look.From.of(topic, n)
+		if known && from <= p.end && (!look.Wide || from < p.from) {
 			p.from = from
 		}
+		p.guessed = look.Wide && !known && p.from > 0
 		if to, known := look.To.of(topic, n); known && p.from <= to {
 			p.end = min(p.end, to)
 		}

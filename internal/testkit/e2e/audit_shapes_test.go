@@ -61,7 +61,8 @@ func TestAuditDoesNotTakeTheRecordOfAnEqualRow(t *testing.T) {
 			s.expectVerified(2)
 			for lost := range 2 { // nor that of a repair
 				s.exec(fmt.Sprintf(lostRow, 1, "same"))
-				if a := s.audited().Audit; a.Repaired != int64(lost+1) || !a.Verified || len(committedMessages(t, topic)) != lost+3 {
+				a := s.audited().Audit
+				if a.Repaired != int64(lost+1) || !a.Verified || len(committedMessages(t, topic)) != lost+3 {
 					t.Fatalf("the audit says %+v", a)
 				}
 			}
@@ -158,9 +159,9 @@ func TestAuditContinuesAfterSwitchMode(t *testing.T) {
 		to, key, header  string
 		missing, unknown int64
 	}{
-		"to poll":               {"poll", serialKey, idHeader, 1, 0},
-		"to binlog":             {"binlog", serialKey, idHeader, 1, 0},
-		"records without an id": {"poll", serialKey, "", 1, 1},
+		"to poll":               {"poll", serialKey, idHeader, 1, 1},
+		"to binlog":             {"binlog", serialKey, idHeader, 1, 1},
+		"records without an id": {"poll", serialKey, "", 1, 2},
 		"tables without a key":  {"poll", "id VARCHAR(36) DEFAULT (UUID()) PRIMARY KEY", idHeader, 0, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -174,7 +175,8 @@ func TestAuditContinuesAfterSwitchMode(t *testing.T) {
 			}
 			s.run(auditWaits, modes[0])
 			s.exec(fmt.Sprintf(plainRow, 1, "published") +
-				"SET sql_log_bin = 0; INSERT INTO plain_1 (k, v, status) VALUES ('lost', 'v', 'PUBLISHED')")
+				"SET sql_log_bin = 0; INSERT INTO plain_1 (k, v, status) VALUES ('lost', 'v', 'PUBLISHED'), " +
+				"('f', 'v', 'FAILED')")
 			s.await("SELECT COUNT(*) FROM plain_1 WHERE status = 'PUBLISHED'", "2")
 			stop(t, s.relay)
 			s.command(s.relay, "switch-mode", c.to, auditWaits)
@@ -600,4 +602,16 @@ func TestAuditFindsARecordWhoseTimestampMarkingHasChanged(t *testing.T) {
 	stop(t, s.relay)
 	s.run()
 	s.expectVerified(1)
+}
+
+func TestAuditDoesNotMissARecordThatItCannotDate(t *testing.T) {
+	t.Parallel()
+	const updated = ", updated_at TIMESTAMP NULL ON UPDATE NOW()"
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, true, serialKey+updated, idHeader+", timestamp: updated_at")
+	s.run(auditWaits)
+	s.exec("INSERT INTO plain_1 (k, v, updated_at) VALUES ('k', 'v', NOW() - INTERVAL 1 HOUR)")
+	s.await("SELECT status FROM plain_1", "PUBLISHED")
+	stop(t, s.relay)
+	s.run()
+	s.expectFound(0, 1)
 }

@@ -324,6 +324,26 @@ func TestAuditWalksATimeColumn(t *testing.T) {
 	s.expectVerified(1)
 	s.addUnlogged("lost")
 	s.expectRepair(s.idOf("lost"))
+
+	late, err := s.DB.Conn(t.Context())
+	sandbox.Require(t, err)
+	defer late.Close()
+	run := func(statements ...string) {
+		for _, statement := range statements {
+			_, err := late.ExecContext(t.Context(), statement)
+			sandbox.Require(t, err)
+		}
+	}
+	run("SET sql_log_bin = 0", "BEGIN", e2e.InsertStatement(goodRow("late")))
+	s.add("order", "later")
+	added := time.Now()
+	s.awaitAudit("has passed the later row, or waits", func(a *relay.AuditStatus) bool {
+		return a.Through.After(added) || a.LagSeconds > 5*auditDelay.Seconds()
+	})
+	run("COMMIT", "SET sql_log_bin = 1")
+	if a := s.audited().Audit; a.Repaired != 2 {
+		t.Errorf("the row that was committed late is not repaired: %+v", a)
+	}
 }
 
 // A row whose created_at is before that of an earlier one would never be read.
