@@ -17,7 +17,7 @@ func (r *run) ownerOf(e *entry, key []byte) uint64 {
 	switch {
 	case len(key) == 0, e.has(uniqueID), r.window != nil && r.window.unplaced:
 		return 0
-	case e.has(hasID) && r.Rows.Binlog != nil: // most records have no owner there
+	case e.has(rowID) && r.Rows.Binlog != nil: // most records have no owner there
 		return 0
 	case e.has(rowID) && r.window == nil && len(r.losses) == 0: // an id outlasts a change of the primary key
 		return 0

@@ -43,6 +43,20 @@ func TestAPolledRecordCountsOnlyForItsOwnRow(t *testing.T) {
 	}
 }
 
+func TestARepairRepeatsNoPolledRowWhoseTimeIsInALaterZone(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{source: ", mode: poll", rule: equalRule})
+	s.sql("ALTER TABLE outbox MODIFY created_at DATETIME(6) DEFAULT (NOW(6) + INTERVAL 9 HOUR)")
+	s.insert(1, "a")
+	s.relayUntilMarked()
+	s.sql("INSERT INTO outbox (aggregate_id, status) VALUES ('b', 'PUBLISHED')")
+	time.Sleep(time.Second + time.Millisecond) // more than a time can be rounded
+	since := time.Now().Format(time.RFC3339Nano)
+	s.loseAudited()
+	s.verify(0, "1 delivered, 2:missing", "--since", since, "--repair", "--yes")
+	s.equal("records", s.contents(s.topic), "a=same b=same")
+}
+
 func TestARecordOutlastsTheKeyInItsPosition(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, setup{source: ", mode: poll", table: "outbox%", rule: equalRule})

@@ -158,7 +158,8 @@ type group struct {
 
 	origin    uint64 // of the previous entry
 	foreign   int64  // records of other sources
-	unpaired  uint64 // origin of a delivered INSERT that has no row in its table, or 0
+	unpaired  uint64 // origin of a delivered INSERT without its row, or of such a row without its INSERT; or 0
+	half      kind   // which of the two it is
 	delivered int64
 	counted   bool   // one of the delivered rows is in the range
 	example   string // one of them, for a Tally
@@ -197,13 +198,13 @@ func (j *joiner) matchContent(g *group, e *entry) error {
 		return j.settle(e, Unknown, "no rule matches any more")
 	case e.has(ignored):
 		return j.settle(e, Ignored, "no rule matches, and otherwise is ignore")
-	case e.kind == kindTableRow && e.has(hasID) && e.origin == g.unpaired: // only its primary key has changed
-		g.unpaired = 0
+	case g.unpaired != 0 && e.origin == g.unpaired && e.kind != g.half && e.has(hasID) && !e.has(logged):
+		g.unpaired = 0 // only its primary key has changed
 		return nil
 	case !j.useRecord(g, e):
 		return j.explain(&g.evidence, e, j.addByID)
-	case j.window != nil && e.kind == kindBinlogRow && !e.has(logged):
-		g.unpaired = e.origin
+	case j.window != nil && !e.has(logged):
+		g.unpaired, g.half = e.origin, e.kind
 	}
 	if g.delivered++; e.seq > g.last.seq {
 		g.last.table, g.last.seq, g.last.origin = e.table, e.seq, e.origin

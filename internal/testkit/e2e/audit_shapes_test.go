@@ -33,6 +33,7 @@ func newPlainSite(t *testing.T, o e2e.SiteOptions, polls bool, key, settings str
 const (
 	serialKey = "id INT AUTO_INCREMENT PRIMARY KEY"
 	idHeader  = `, headers: [{name: id, value: "{id}"}]`
+	sharedKey = `, headers: [{name: idempotency_key, value: "{k}"}]`
 	plainRow  = "INSERT INTO plain_%d (k, v) VALUES ('k', '%s');"
 	// lostRow is published in neither mode.
 	lostRow = "SET sql_log_bin = 0; INSERT INTO plain_%d (k, v, status) VALUES ('k', '%s', 'PUBLISHED');"
@@ -47,11 +48,12 @@ func (s *auditSite) expectFound(missing, unknown int64) {
 
 func TestAuditDoesNotTakeTheRecordOfAnEqualRow(t *testing.T) {
 	t.Parallel()
-	const shared = `, headers: [{name: idempotency_key, value: "{k}"}]`
 	for name, c := range map[string]struct {
 		polls  bool
 		header string
-	}{"binlog": {}, "poll": {polls: true}, "binlog, shared key": {header: shared}, "poll, shared key": {true, shared}} {
+	}{
+		"binlog": {}, "poll": {polls: true}, "binlog, shared key": {header: sharedKey}, "poll, shared key": {true, sharedKey},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const partitioned = "id INT AUTO_INCREMENT, created_at TIMESTAMP(3) DEFAULT NOW(3), PRIMARY KEY (id, created_at)"
@@ -486,10 +488,12 @@ func TestAuditDatesALossByWhenItsRowWasWritten(t *testing.T) {
 func TestAuditAcceptsAChangeOfARowsPrimaryKey(t *testing.T) {
 	t.Parallel()
 	const key = "id CHAR(36) DEFAULT (UUID()), done INT DEFAULT 0, n INT AUTO_INCREMENT UNIQUE, PRIMARY KEY (id, done)"
-	s, _ := newPlainSite(t, e2e.SiteOptions{}, false, key, idHeader)
-	s.run()
-	s.exec("BEGIN;" + fmt.Sprintf(plainRow, 1, "v") + "UPDATE plain_1 SET done = 1; COMMIT")
-	s.expectVerified(1)
+	for _, header := range []string{idHeader, sharedKey} {
+		s, _ := newPlainSite(t, e2e.SiteOptions{}, false, key, header)
+		s.run()
+		s.exec("BEGIN;" + fmt.Sprintf(plainRow, 1, "v") + "UPDATE plain_1 SET done = 1; COMMIT")
+		s.expectVerified(1)
+	}
 }
 
 func TestAuditDoesNotTakeOneDeadLetterForTwoRows(t *testing.T) {
@@ -612,6 +616,19 @@ func TestAuditDoesNotMissARecordThatItCannotDate(t *testing.T) {
 	s.exec("INSERT INTO plain_1 (k, v, updated_at) VALUES ('k', 'v', NOW() - INTERVAL 1 HOUR)")
 	s.await("SELECT status FROM plain_1", "PUBLISHED")
 	stop(t, s.relay)
+	s.run()
+	s.expectFound(0, 1)
+}
+
+func TestAuditDoubtsAFailedStatusAfterTooManySkips(t *testing.T) {
+	t.Parallel()
+	o := e2e.SiteOptions{Config: "poison: {policy: skip}"}
+	s, _ := newPlainSite(t, o, false, serialKey, idHeader+", after_publish: {action: mark}")
+	s.run(auditWaits)
+	s.exec("INSERT INTO plain_1 (v) VALUES ('no key')" + strings.Repeat(", ('no key')", 200))
+	waitRelayed(t, s.Site, s.relay)
+	stop(t, s.relay)
+	s.exec("SET sql_log_bin = 0; INSERT INTO plain_1 (k, v, status) VALUES ('k', 'lost', 'FAILED')")
 	s.run()
 	s.expectFound(0, 1)
 }

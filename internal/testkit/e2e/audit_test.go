@@ -334,11 +334,12 @@ func TestAuditWalksATimeColumn(t *testing.T) {
 			sandbox.Require(t, err)
 		}
 	}
+	s.audited()
 	run("SET sql_log_bin = 0", "BEGIN", e2e.InsertStatement(goodRow("late")))
 	s.add("order", "later")
 	added := time.Now()
 	s.awaitAudit("has passed the later row, or waits", func(a *relay.AuditStatus) bool {
-		return a.Through.After(added) || a.LagSeconds > 5*auditDelay.Seconds()
+		return a.Through.After(added) || time.Since(added) > 5**auditDelay
 	})
 	run("COMMIT", "SET sql_log_bin = 1")
 	if a := s.audited().Audit; a.Repaired != 2 {
