@@ -92,7 +92,6 @@ type Row struct {
 	binlog.Row
 
 	Position []byte
-	Key      []byte // schema.table:key, as polling has it in a position; empty for a binlog row
 	ID       []byte // human-readable; empty for a binlog row without an id column
 	Serial   uint64 // its AUTO_INCREMENT value, if the caller has set it
 	KeyAsID  bool   // the table has no id column, and ID is the row's key

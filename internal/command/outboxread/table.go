@@ -265,7 +265,6 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
 			continue
 		}
 		row.Position = appendPosition(append(row.Position[:0], snapshot.PositionPrefix...))
-		row.Key = rows.AppendFullPosition(row.Key[:0])
 		if row.ID = row.AppendText(row.ID[:0], s.id); s.id < 0 {
 			row.ID = append(row.ID, row.Position[keyAt:]...)
 		}

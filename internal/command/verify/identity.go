@@ -25,6 +25,12 @@ func (r *run) ownerOf(e *entry, key []byte) uint64 {
 	return hashOf(key)
 }
 
+// keyIn returns a position without its prefix, which differs between polling and a repair.
+func keyIn(position []byte) []byte {
+	_, key, _ := bytes.Cut(position, []byte(":"))
+	return key
+}
+
 // splitKey returns the table of schema.table:key, and the number of columns in the key.
 func splitKey(key []byte) (table []byte, width int) {
 	i := max(bytes.LastIndexByte(key, ':'), 0)
@@ -32,13 +38,16 @@ func splitKey(key []byte) (table []byte, width int) {
 }
 
 // identifyRow sets the owner of a row of a table, and notes the transaction of a row of the binlog.
-func (r *run) identifyRow(e *entry, key, position []byte) {
-	if e.owner = r.ownerOf(e, key); e.owner != 0 {
-		if table, width := splitKey(key); r.keyWidths[string(table)] != width {
+func (r *run) identifyRow(e *entry, position []byte) {
+	if e.kind == kindTableRow {
+		key := keyIn(position)
+		e.owner = r.ownerOf(e, key)
+		if table, width := splitKey(key); e.owner != 0 && r.keyWidths[string(table)] != width {
 			r.keyWidths[string(table)] = width
 		}
+		return
 	}
-	if e.kind != kindBinlogRow || len(r.losses) == 0 {
+	if len(r.losses) == 0 {
 		return
 	}
 	if g, err := gtid.Parse(string(position)); err == nil {
@@ -57,7 +66,7 @@ func splitGTID(g gtid.GTID) (server gtid.GTID, number int64) {
 // identifyRecord notes what its position says about a record or a dead letter.
 func (r *run) identifyRecord(e *entry, rec *router.Record) {
 	position := transactionOf(rec)
-	_, key, _ := bytes.Cut(position, []byte(":")) // a repair has another prefix than polling
+	key := keyIn(position)
 	table, width := splitKey(key)
 	// The record may be from before its table was renamed, or its key got other columns.
 	if rows, exists := r.keyWidths[string(table)]; exists && (rows == 0 || rows == width) {

@@ -24,9 +24,6 @@ func TestAPolledRecordCountsOnlyForItsOwnRow(t *testing.T) {
 		"a shared idempotency_key":   {`, headers: [{name: idempotency_key, value: "{aggregate_id}"}]`, ""},
 		"created_at in a later zone": {"", "MODIFY created_at DATETIME(6) DEFAULT (NOW(6) + INTERVAL 9 HOUR)"},
 		"an old timestamp":           {", timestamp: at", "ADD at TIMESTAMP DEFAULT (NOW() - INTERVAL 2 DAY)"},
-		"a key that is sorted by its second column": {
-			", snapshot: {order_by: created_at}", "DROP PRIMARY KEY, ADD PRIMARY KEY (id, created_at), ADD KEY (created_at)",
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -64,8 +61,13 @@ func TestARecordOutlastsTheKeyInItsPosition(t *testing.T) {
 	s.relayUntilMarked()
 	s.sql("ALTER TABLE outbox DROP PRIMARY KEY, ADD PRIMARY KEY (id, created_at)")
 	s.verify(0, "1 delivered")
+	s.sql("ALTER TABLE outbox ADD KEY (created_at)")
+	s.insert(2, "a")
+	s.relayUntilMarked()
+	s.rule += ", snapshot: {order_by: created_at}" // which is then left out of a row's position
+	s.verify(0, "2 delivered")
 	s.sql("RENAME TABLE outbox TO outbox2")
-	s.verify(0, "1 delivered")
+	s.verify(0, "2 delivered")
 }
 
 func TestASnapshotsRecordCountsForItsRowOrADeletedOne(t *testing.T) {

@@ -116,7 +116,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		r.rows++
 		e.seq, e.table, e.rowKey = r.rows, number, row.Serial
 		e.flags |= r.window.looseness(&d)
-		r.identifyRow(e, row.Key, row.Position)
+		r.identifyRow(e, row.Position)
 		if e.has(doubtful) || e.millis == 0 {
 			r.tables.list[number].undated = true
 		}
