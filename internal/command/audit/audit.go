@@ -109,7 +109,7 @@ func (a *Auditor) makePasses(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		a.update(func() { a.err, a.waiting = err, "" })
+		a.passEnded(err)
 		if err == nil {
 			failures, a.stride = 0, min(2*a.stride+1, maxGoals)
 			continue
@@ -121,6 +121,14 @@ func (a *Auditor) makePasses(ctx context.Context) {
 		}
 		_ = backoff.Sleep(ctx, backoff.Delay(failures, watchInterval, min(a.o.Delay, maxRetry)))
 	}
+}
+
+func (a *Auditor) passEnded(err error) {
+	a.update(func() {
+		if a.err, a.waiting = err, ""; err != nil && a.state.Through.IsZero() {
+			a.state.Unbegun = earliest(a.state.Unbegun, time.Now())
+		}
+	})
 }
 
 func (a *Auditor) closeTail() {
@@ -173,8 +181,12 @@ func (a *Auditor) Skipped(position string) { a.update(func() { a.skips.add(posit
 // findings returns the open possible losses of missing rows.
 func (a *Auditor) findings() loss.List { return a.losses(loss.Audit) }
 
-// holds returns the open possible losses that hold deleting back.
-func (a *Auditor) holds() loss.List { return a.losses(loss.Audit, loss.Unaudited) }
+// holds returns the open possible losses that hold deleting back: the audit's own, and those that void its progress.
+// Another history can repeat the GTIDs and ids that it has passed, and Kafka may have lost what it has read back.
+func (a *Auditor) holds() loss.List {
+	return a.losses(loss.Audit, loss.Unaudited, loss.BinlogReset, loss.OtherServer,
+		loss.KafkaTruncated, loss.KafkaCluster, loss.KafkaMarker)
+}
 
 func (a *Auditor) losses(reasons ...loss.Reason) loss.List {
 	other := func(l loss.Loss) bool { return !slices.Contains(reasons, l.Reason) }
@@ -184,12 +196,9 @@ func (a *Auditor) losses(reasons ...loss.Reason) loss.List {
 // Releases implements mark.ReadBack.
 func (a *Auditor) Releases(id gtid.GTID) bool {
 	a.mu.Lock()
-	position, through := a.state.Position, a.state.Through
+	position := a.state.Position
 	a.mu.Unlock()
-	// After a reset, the binlog repeats the GTIDs of the position, until a pass has replaced it.
-	newer := func(l loss.Loss) bool { return !l.To.Before(through) }
-	return position != nil && position.Contains(id) && len(a.holds()) == 0 && // a pass reports before it advances
-		!slices.ContainsFunc(a.losses(loss.BinlogReset, loss.OtherServer), newer)
+	return position != nil && position.Contains(id) && len(a.holds()) == 0 // a pass reports before it advances
 }
 
 // ReleasedThrough implements mark.ReadBack. A possible loss holds all rows, since its own may have any published_at.

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"errors"
 	"log/slog"
 	"strings"
 	"testing"
@@ -270,17 +271,71 @@ func TestTheCommandForUnknownRowsReachesTheOldest(t *testing.T) {
 	}
 }
 
-func TestGTIDsAfterAResetAreNotReleasedAsAudited(t *testing.T) {
+// After a restore, the server can have passed the audit's position and cursors again before the audit looks.
+func TestALossOfHistoryOrOfRecordsVoidsWhatWasAudited(t *testing.T) {
 	t.Parallel()
 	id, _ := gtid.Parse(server + ":7")
-	reset := time.Now()
-	a := New(new(Options), nil, relay.AuditHooks{Losses: func() loss.List {
-		return loss.List{{Reason: loss.BinlogReset, To: reset}}
-	}})
-	a.state.Position, _ = gtid.ParseSet(server + ":1-7")
-	for _, since := range []time.Duration{-time.Minute, time.Minute} {
-		if a.state.Through = reset.Add(since); a.Releases(id) != (since > 0) {
-			t.Errorf("with a pass %v after the reset, released is %t", since, a.Releases(id))
+	for reason, trusted := range map[loss.Reason]bool{
+		loss.BinlogReset: false, loss.OtherServer: false, loss.KafkaTruncated: false, loss.KafkaCluster: false,
+		loss.KafkaMarker: false, loss.StartLatest: true, loss.Skipped: true,
+	} {
+		losses := loss.List{}.Add(loss.Loss{Reason: reason}, time.Now().Add(-time.Hour))
+		a := New(&Options{Deletes: true}, nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
+		a.state.Position, _ = gtid.ParseSet(server + ":1-7")
+		a.state.Through, a.state.Passes, a.tables = time.Now(), 1, []relay.AuditTable{{Covered: true}}
+		st, through := a.Status(), a.ReleasedThrough(binlog.TableName{})
+		if st.Verified != trusted || a.Releases(id) != trusted || through.IsZero() == trusted ||
+			strings.Contains(strings.Join(st.Warnings, " "), losses[0].ID) == trusted {
+			t.Errorf("during %s, released is %t and through %v: %+v", reason, a.Releases(id), through, st)
+		}
+	}
+}
+
+func TestRowsFromBeforeTheAuditCouldFirstRunAreKept(t *testing.T) {
+	t.Parallel()
+	for failing, kept := range map[time.Duration]bool{time.Second: false, time.Hour: true} {
+		var losses loss.List
+		o := &Options{Delay: time.Minute, Deletes: true, Advise: strings.Clone, Logger: slog.New(slog.DiscardHandler)}
+		a := New(o, nil, relay.AuditHooks{
+			Losses: func() loss.List { return losses }, Save: func() {},
+			Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
+		})
+		a.passEnded(errors.New("too many connections"))
+		failed := time.Now()
+		a = New(o, a.State(), a.relay)
+		(&pass{Auditor: a, last: a.state, rows: new(outboxread.Reader), began: failed.Add(failing)}).commit(new(outcome))
+		if len(a.holds()) > 0 != kept || kept && failed.Sub(losses[0].From).Abs() > time.Minute {
+			t.Errorf("after %v of failures, the losses are %+v", failing, losses)
+		}
+		if !a.state.Unbegun.IsZero() {
+			t.Error("the next pass would report them again")
+		}
+	}
+}
+
+func TestARowThatMayHaveBeenUpdatedInAnUnreadBinlogIsNotDifferent(t *testing.T) {
+	t.Parallel()
+	for status, missing := range map[verify.Status]int64{verify.Different: 0, verify.Missing: 1} {
+		j := &judgement{pass: &pass{rows: new(outboxread.Reader)}, found: &outcome{suspects: map[rowID]bool{}}}
+		j.binlogUnread("purged")
+		err := j.classify(verify.Finding{Status: status, Unlogged: true}, verify.Exact, false)
+		if err != nil || j.found.missing != missing || j.found.unknown.rows != 1-missing {
+			t.Errorf("for a row that is %s: %+v, %v", status, j.found, err)
+		}
+	}
+}
+
+func TestOtherTablesMakeThePositionsOfSkippedRowsUncertain(t *testing.T) {
+	t.Parallel()
+	rules := map[string]Fingerprint{"a.b": {Route: "r", Content: "c", Matches: all}}
+	a := New(&Options{Rules: rules}, nil, relay.AuditHooks{})
+	a.state.Rules = rules
+	a.Skipped(server + ":7#0")
+	for table, certain := range map[string]bool{"a.b": true, "a.c": false} {
+		today := map[string]Fingerprint{"a.b": rules["a.b"]}
+		today[table] = rules["a.b"]
+		if _, k := decodeState(a.State(), today, time.Now()); k.overflow.IsZero() != certain {
+			t.Errorf("with the table %s: %+v", table, k)
 		}
 	}
 }

@@ -63,6 +63,7 @@ func earliest(a, b time.Time) time.Time {
 // has read.
 func (p *pass) binlogUnread(why string) {
 	read := p.continued()
+	p.partial = true
 	p.doubts.add(1, "a part of the binlog: "+why, slices.ContainsFunc(p.rows.Tables, func(t outboxread.Table) bool {
 		return t.Policy.Deletes() && !read[t.Name]
 	}))
@@ -75,6 +76,14 @@ func (p *pass) noteReplacedBinlog() {
 		if p.last.Position.IsEmpty() && !l.To.Before(p.last.Through) {
 			p.binlogUnread(l.Detail)
 		}
+	}
+}
+
+// noteLateBeginning notes the rows from while the first start kept failing. The audit begins after them.
+func (p *pass) noteLateBeginning() {
+	if since := p.last.Unbegun; !since.IsZero() && p.began.Sub(since) > p.o.Delay {
+		p.doubts.add(1, "the rows from before it could first run", true)
+		p.doubts.oldest = since
 	}
 }
 

@@ -153,7 +153,7 @@ func (j *judgement) readAhead(ctx context.Context) error {
 // count sums up the report.
 func (j *judgement) count(ctx context.Context) error {
 	var skipsAreCut bool
-	j.update(func() { skipsAreCut = !j.skips.overflow.IsZero() })
+	j.update(func() { skipsAreCut = !j.skips.overflow.IsZero() || j.partial && len(j.skips.positions) > 0 })
 	j.found = &outcome{
 		checked: j.report.Rows, pending: map[string][]hole{}, failed: map[string][]hole{}, suspects: map[rowID]bool{},
 	}
@@ -208,7 +208,10 @@ func (j *judgement) classify(f verify.Finding, drift verify.Drift, skipsAreCut b
 		f.Detail = "its table is new to the audit or reuses its ids, and it has no recent record"
 		o.unknown.addFinding(f, drift)
 	case skipsAreCut:
-		f.Detail = "it is not in Kafka, and more rows were skipped than the audit can remember"
+		f.Detail = "it is not in Kafka, and the audit cannot tell whether the relay has skipped it"
+		o.unknown.addFinding(f, drift)
+	case j.partial && f.Unlogged && f.Status == verify.Different:
+		f.Detail += ", but it may have been updated"
 		o.unknown.addFinding(f, drift)
 	default:
 		o.addMissing(f)

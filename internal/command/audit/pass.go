@@ -51,6 +51,7 @@ type pass struct {
 	position *gtid.Set // the end of this pass in the binlog; nil in poll mode
 	columns  json.RawMessage
 	executed *gtid.Set // has every transaction whose rows were read, once awaitPresent has returned
+	partial  bool      // a part of the binlog is unknown, and with it INSERTs, UPDATEs and which rows were skipped
 
 	skipped map[rowID]bool    // on purpose
 	unbuilt map[rowID]error   // rows whose schema cannot be loaded, which is harmless only if they were skipped
@@ -448,7 +449,8 @@ func (p *pass) commit(found *outcome) {
 			Failed: formatHoles(failed), holes: holes,
 		}
 	}
-	s.Unwalked = p.unwalked()
+	s.Unwalked, s.Unbegun = p.unwalked(), time.Time{}
+	p.noteLateBeginning()
 	p.noteUnreadTables()
 	if !p.last.Through.IsZero() {
 		s.Passes++

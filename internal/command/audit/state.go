@@ -26,6 +26,8 @@ type state struct {
 	Since   time.Time `json:"since,omitzero"`
 	Through time.Time `json:"through,omitzero"`
 	Passes  int64     `json:"passes,omitempty"`
+	// Unbegun is when the first start failed, until one succeeds.
+	Unbegun time.Time `json:"unbegun,omitzero"`
 	// Position and Columns are where the binlog continues; nil in poll mode.
 	Position *gtid.Set          `json:"position,omitempty"`
 	Columns  json.RawMessage    `json:"columns,omitempty"`
@@ -125,12 +127,12 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 	for position := range strings.FieldsSeq(in.Skips) {
 		k.add(position, now)
 	}
-	if in.SkipsAreCut {
-		k.overflow = now
-	}
 	in.Rules = commonRules(in.Rules, rules)
 	// A pass takes the tables of today's rules to be watched from its goal on.
 	changed := !slices.Equal(slices.Sorted(maps.Keys(in.Rules)), slices.Sorted(maps.Keys(rules)))
+	if in.SkipsAreCut || changed && in.Skips != "" { // the rows of a transaction are numbered among the watched ones
+		k.overflow = now
+	}
 	in.Goals = slices.DeleteFunc(in.Goals, func(g goal) bool { return changed || g.At.After(now) })
 	return in.state, k
 }

@@ -25,7 +25,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 	s, tables, waiting, err, repairing := a.state, a.tables, a.waiting, a.err, a.repairing
 	a.mu.Unlock()
 	// A pass records and settles its losses before it changes the state, so they must be read after it.
-	open, holding, now := len(a.findings()) > 0, len(a.holds()) > 0, time.Now()
+	open, holds, now := len(a.findings()) > 0, a.holds(), time.Now()
 
 	unknown, lag := s.Unknown.current(now), max(now.Sub(cmp.Or(s.Through, a.created)), 0)
 	st := relay.AuditStatus{
@@ -41,7 +41,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 	blind := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return t.Covered })
 	covered := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.Covered })
 	st.Tables = slices.Concat(blind, covered)[:min(len(tables), maxShownTables)]
-	st.Verified = s.Passes > 0 && len(covered) > 0 && len(blind) == 0 && st.Unknown == 0 && !holding
+	st.Verified = s.Passes > 0 && len(covered) > 0 && len(blind) == 0 && st.Unknown == 0 && len(holds) == 0
 	st.Summary = summary(&st, len(blind), now)
 
 	held := ""
@@ -59,8 +59,8 @@ func (a *Auditor) Status() relay.AuditStatus {
 	if len(blind) > 0 && a.o.Deletes {
 		warn("table %s is %s; retention keeps the rows of such a table", blind[0].Table, blind[0].Coverage)
 	}
-	if holding && a.o.Deletes {
-		warn("published rows are not deleted until the audit's possible losses are dismissed")
+	if len(holds) > 0 && a.o.Deletes {
+		warn("published rows are not deleted until possible loss %s is dismissed", holds[0].ID)
 	}
 	if open && s.RepairStopped != "" {
 		warn("the audit repairs nothing more until its possible losses are dismissed: %s", s.RepairStopped)

@@ -340,6 +340,8 @@ func (j *joiner) matchID(g *evidence, e *entry) error {
 		e.detail = "it is not marked, and the record with its id has other content, so that may be another row's"
 	case mayBeLost && !g.use(kindRecord):
 		return j.settle(e, Unknown, `more rows than records have its id; "outbox-relay replay --where" publishes them`)
+	case j.window.sharesID(e) && !g.use(kindRecord):
+		return j.settle(e, Unknown, "more rows than records have its id and key")
 	case otherSchema, e.has(looseValue), e.has(looseHeaders) && record.value == e.value:
 		counted, err := j.deliver(e, record, comparedInPart)
 		if counted {

@@ -148,6 +148,11 @@ func (w *Window) looseness(d *description) flags {
 		(unplaced | looseHeaders).when(!d.has(hasID) && (w.unplaced || d.position == 0))
 }
 
+// sharesID reports whether a row of another table or source can have the id and key of a row. w may be nil.
+func (w *Window) sharesID(e *entry) bool {
+	return w != nil && w.run.SharedIDs && e.has(looseValue) && !e.has(uniqueID)
+}
+
 // mayBeOfOtherRow reports whether a record that equals a row's proves nothing. w may be nil.
 func (w *Window) mayBeOfOtherRow(e *entry) bool {
 	return w != nil && (e.has(unplaced) || !e.has(hasID) && w.run.Rows.Binlog != nil && w.Transactions == nil)

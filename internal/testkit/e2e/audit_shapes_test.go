@@ -496,6 +496,17 @@ func TestAuditAcceptsAChangeOfARowsPrimaryKey(t *testing.T) {
 	}
 }
 
+func TestAuditNeedsARecordForEachTableAfterARuleChange(t *testing.T) {
+	t.Parallel()
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, false, serialKey, idHeader)
+	s.run(auditWaits)
+	s.exec(fmt.Sprintf(plainRow, 2, "published") + fmt.Sprintf(lostRow, 1, "lost"))
+	waitRelayed(t, s.Site, s.relay)
+	stop(t, s.relay)
+	s.run("--set=tables.3.value=new {v}")
+	s.expectFound(0, 1)
+}
+
 func TestAuditDoesNotTakeOneDeadLetterForTwoRows(t *testing.T) {
 	t.Parallel()
 	dead := sandbox.SharedKafka(t).NewTopic(t, 1, map[string]string{"max.message.bytes": "2000"})
