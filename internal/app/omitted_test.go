@@ -51,12 +51,14 @@ tables: [{table: "`+db+`.%", topic: t}]
 	}
 	counted := db + ".counted" // as an emptied table looks after a restart
 	sandbox.Require(t, m.Exec(t.Context(), "CREATE TABLE "+counted+" (id SERIAL) AUTO_INCREMENT = 2"))
+	keyed := db + ".keyed" // and one without a counter
+	sandbox.Require(t, m.Exec(t.Context(), "CREATE TABLE "+keyed+" (id BINARY(16) PRIMARY KEY)"))
 	want("latest", purged, used)
 
 	sandbox.Require(t, onSource(t.Context(), cfg, func(c *binlog.Conn, _ binlog.Login) error {
 		reset := time.Now().Add(time.Hour)
-		got, err := usedTables(t.Context(), c, append(names, counted), reset, 0)
-		if want := []string{names[0], names[1], counted}; !slices.Equal(got, want) {
+		got, err := usedTables(t.Context(), c, append(names, counted, keyed), reset, 0)
+		if want := []string{names[0], names[1], counted, keyed}; !slices.Equal(got, want) {
 			t.Errorf("the tables from before a reset and a restart are %v, want %v", got, want)
 		}
 		return err
