@@ -19,7 +19,6 @@ import (
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -75,11 +74,11 @@ func (p *pass) keyed(row *outboxread.Row) *outboxread.Row {
 		return row
 	}
 	named := *row
-	if named.ID, named.KeyAsID = nil, false; mark.ColumnIndex(row.Table.Columns, "id") >= 0 {
+	if named.ID, named.KeyAsID = nil, false; row.Column("id") >= 0 {
 		named.ID = slices.Concat(row.ID, []byte(keySeparator))
 	}
 	for _, name := range names {
-		named.ID = append(row.AppendText(named.ID, mark.ColumnIndex(row.Table.Columns, name)), ',')
+		named.ID = append(row.AppendText(named.ID, row.Column(name)), ',')
 	}
 	named.ID = named.ID[:len(named.ID)-1]
 	return &named

@@ -12,7 +12,6 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/mysql/sqlname"
-	"outbox-relay/internal/table/mark"
 )
 
 const (
@@ -220,7 +219,7 @@ func (w *walk) read(ctx context.Context, rows *outboxread.Reader, visit func(*ou
 			return visit(row)
 		}
 		if column < 0 {
-			column = mark.ColumnIndex(row.Table.Columns, w.column)
+			column = row.Column(w.column)
 		}
 		text = row.AppendText(text[:0], column)
 		row.Serial, _ = strconv.ParseUint(string(text), 10, 64) // the range has no other values

@@ -33,6 +33,9 @@ func isBinary(c *event.Column) bool {
 	return c.Type.IsCharacter() && c.Collation == event.CollationBinary
 }
 
+// Column returns the index of the named column, or -1.
+func (r *Row) Column(name string) int { return mark.ColumnIndex(r.Table.Columns, name) }
+
 // AppendText appends a column's value as text: 16 bytes as a UUID, and other bytes in hexadecimal. It appends
 // nothing for column -1 or a cell without a value.
 func (r *Row) AppendText(dst []byte, column int) []byte {

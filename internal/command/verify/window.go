@@ -15,7 +15,6 @@ import (
 	"outbox-relay/internal/command/extsort"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/kafka/kafkaread"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
 )
 
@@ -103,7 +102,7 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool) *Window {
 		if !slices.ContainsFunc(row.Mutable, isTimestamp) {
 			return nil
 		}
-		if i := mark.ColumnIndex(row.Table.Columns, created); i < 0 || d.written == 0 || slices.Contains(row.Mutable, i) {
+		if i := row.Column(created); i < 0 || d.written == 0 || slices.Contains(row.Mutable, i) {
 			d.flags |= restamped.when(polls)
 		} else { // marking has raised the timestamp
 			w.oldest = min(w.oldest, d.written-timeRounding)
