@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -16,6 +17,7 @@ import (
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
@@ -239,7 +241,10 @@ func (r *Replayer) readTable(
 	if rows[outboxread.OtherZone] > 0 {
 		zone := fmt.Sprintf("%s is read in the server's time zone (%s), and other rows are in the range in another zone; "+
 			"set poll.time_zone", dating.Column, dating.AssumedZone)
-		if rows[outboxread.Certain] == 0 {
+		// Marking writes its column in that zone, so an empty range is no sign of a wrong one.
+		marked := t.Policy.Action == mark.Mark &&
+			strings.EqualFold(dating.Column, cmp.Or(t.Policy.Columns.PublishedAt, "published_at"))
+		if rows[outboxread.Certain] == 0 && !marked {
 			result.leaveOut(zone)
 		}
 		result.warn(zone)

@@ -173,12 +173,17 @@ func (m *moveOperator) edit(pattern, text string) {
 	sandbox.Require(m.t, os.WriteFile(file, fmt.Appendf(nil, "%s%s%s", config[:at[0]], text, config[at[1]:]), 0o600))
 }
 
-// follow runs a shell block of the page, which is the nth under its heading. It stops at the first failure.
-func (m *moveOperator) follow(heading string, n int) {
+// block returns a shell block of the page, which is the nth under its heading.
+func (m *moveOperator) block(heading string, n int) string {
 	page, err := os.ReadFile("../../../docs/moving.md")
 	sandbox.Require(m.t, err)
 	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
-	block := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1)[n][1]
+	return regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1)[n][1]
+}
+
+// follow runs a block. It stops at the first failure.
+func (m *moveOperator) follow(heading string, n int) {
+	block := m.block(heading, n)
 	script := regexp.MustCompile(`(?m)^(#|systemctl) .*`).ReplaceAllStringFunc(block, func(line string) string {
 		return "echo " + quote.Shell(line) + " >&3; read -r <&4"
 	})

@@ -185,8 +185,8 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 			m.names = []string{"new-kafka:9092", next.Addrs()[0], "1 minute", "1 second"}
 			if name == "poll" {
 				m.edit(`start: ".*?", `, "mode: poll, ")
-				m.names = append(m.names, "checkpoint set --time", "replay --yes --where TRUE --since",
-					"verify", "verify --from table")
+				m.names = append(m.names, "outbox-relay verify", ":",
+					`outbox-relay checkpoint set --time "$TIME"`, m.block("Repeating rows in poll mode", 0))
 			}
 			m.start()
 			insert := func(key string) {
@@ -206,10 +206,19 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 			}
 			m.await("a first pass", func() bool { a := m.status().Audit; return a != nil && a.Verified })
 			insert("audited")
+			sandbox.Require(t, m.Insert(testContext(t), e2e.Row{Kind: "shipment", Key: "kept"})) // only on the old cluster
+			kept := time.Now()
 			awaitDeleted()
+			m.await("the rewind will not reach that row", func() bool {
+				a := m.status().Audit
+				return a != nil && a.Through.After(kept.Add(2*time.Second))
+			})
 			unaudited := false
 			m.steps["systemctl stop"] = func() {
-				insert("unaudited")
+				// It has waited, so its time is before the rewind.
+				sandbox.Require(t, m.ExecMany(testContext(t), "SET timestamp = UNIX_TIMESTAMP() - 2 * 86400;"+
+					"BEGIN;"+e2e.InsertStatement(e2e.Row{Kind: "order", Key: "unaudited"})+
+					";SET timestamp = DEFAULT; COMMIT"))
 				m.await("the row is published", func() bool {
 					return strings.Contains(m.keysIn(sandbox.SharedKafka(t)), "unaudited")
 				})
