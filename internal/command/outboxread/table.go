@@ -40,7 +40,6 @@ type Scan struct {
 	// Bounds are SQL conditions on the key, outside of which the table is not read.
 	Bounds []string
 	// Ranges, if any, are SQL conditions on the indexed column Table.OrderBy. Only they are read, one after the other.
-	// Their rows have the key in their position that polling gives them.
 	Ranges []string
 }
 
@@ -250,10 +249,6 @@ func (s *tableScan) readUpTo(ctx context.Context, end json.RawMessage) error {
 func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
 	row := &s.row
 	keyAt := len(snapshot.PositionPrefix + s.table.Name.String() + ":")
-	appendPosition := rows.AppendPosition
-	if len(s.how.Ranges) > 0 {
-		appendPosition = rows.AppendFullPosition
-	}
 	for {
 		if ok, err := rows.Next(&row.Row); !ok {
 			return n, err
@@ -264,7 +259,7 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
 		if !s.selection.matchesID(row) {
 			continue
 		}
-		row.Position = appendPosition(append(row.Position[:0], snapshot.PositionPrefix...))
+		row.Position = rows.AppendPosition(append(row.Position[:0], snapshot.PositionPrefix...))
 		if row.ID = row.AppendText(row.ID[:0], s.id); s.id < 0 {
 			row.ID = append(row.ID, row.Position[keyAt:]...)
 		}

@@ -23,6 +23,7 @@ func TestAPolledRecordCountsOnlyForItsOwnRow(t *testing.T) {
 	for name, c := range map[string]struct{ rule, change string }{
 		"a shared idempotency_key":   {`, headers: [{name: idempotency_key, value: "{aggregate_id}"}]`, ""},
 		"created_at in a later zone": {"", "MODIFY created_at DATETIME(6) DEFAULT (NOW(6) + INTERVAL 9 HOUR)"},
+		"order_by in the key":        {", snapshot: {order_by: created_at}", "DROP PRIMARY KEY, ADD PRIMARY KEY (id, created_at)"},
 		"an old timestamp":           {", timestamp: at", "ADD at TIMESTAMP DEFAULT (NOW() - INTERVAL 2 DAY)"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -64,7 +65,7 @@ func TestARecordOutlastsTheKeyInItsPosition(t *testing.T) {
 	s.sql("ALTER TABLE outbox ADD KEY (created_at)")
 	s.insert(2, "a")
 	s.relayUntilMarked()
-	s.rule += ", snapshot: {order_by: created_at}" // which is then left out of a row's position
+	s.rule += ", snapshot: {order_by: created_at}"
 	s.verify(0, "2 delivered")
 	s.sql("RENAME TABLE outbox TO outbox2")
 	s.verify(0, "2 delivered")
@@ -72,7 +73,8 @@ func TestARecordOutlastsTheKeyInItsPosition(t *testing.T) {
 
 func TestASnapshotsRecordCountsForItsRowOrADeletedOne(t *testing.T) {
 	t.Parallel()
-	s := newSystem(t, setup{rule: equalRule})
+	s := newSystem(t, setup{rule: equalRule + ", snapshot: {order_by: id}"})
+	s.sql("ALTER TABLE outbox ADD tenant INT DEFAULT 7, ADD KEY (id), DROP PRIMARY KEY, ADD PRIMARY KEY (tenant, id)")
 	s.insert(1, "a")
 	s.insert(2, "a")
 	s.run(0, "run", "--until-caught-up", "--set", "source.start=snapshot")

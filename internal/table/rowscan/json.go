@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
@@ -50,8 +51,10 @@ func (r *Rows) jsonTypes(ctx context.Context, col *event.Column, text []byte, pa
 	}
 	name := sqlname.Quote(col.Name)
 	var conditions []string
-	for _, b := range at[r.plan.own:] {
-		conditions = append(conditions, b.expression+" = "+b.literal)
+	for i, b := range at {
+		if slices.Contains(r.plan.unique, r.plan.key[i]) {
+			conditions = append(conditions, b.expression+" = "+b.literal)
+		}
 	}
 	conditions = append(conditions, fmt.Sprintf("CAST(CAST(%s AS CHAR) AS BINARY) = x'%x'", name, text))
 	var types []string

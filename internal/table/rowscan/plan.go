@@ -37,7 +37,6 @@ func Prepare(ctx context.Context, c *binlog.Conn) error {
 type Plan struct {
 	table  *event.Table
 	key    []keyColumn // orderBy, then the unique key
-	own    int         // where the unique key begins in key
 	unique []keyColumn // the primary key or its substitute, in its own order
 	large  []int       // columns whose values may be large
 	index  string      // of the key; empty with orderBy, which may have none
@@ -91,7 +90,7 @@ func NewPlan(ctx context.Context, c *binlog.Conn, table binlog.TableName, orderB
 		if i < 0 {
 			return nil, OrderError(fmt.Sprintf("has no column %q", orderBy))
 		}
-		p.key, p.own = []keyColumn{{&columns[i], i}}, 1
+		p.key = []keyColumn{{&columns[i], i}}
 		if !p.key[0].usable() {
 			return nil, OrderError(fmt.Sprintf("cannot be sorted by %s column %q", columns[i].Type, columns[i].Name))
 		}
@@ -115,8 +114,6 @@ ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX`,
 	}
 	if orderBy == "" {
 		p.index = index
-	} else if len(p.key) == 1 {
-		p.own = 0 // the column is the key
 	}
 	for i := range columns {
 		switch columns[i].Type {

@@ -128,17 +128,10 @@ func (r *Rows) AppendKey(dst json.RawMessage) json.RawMessage {
 	return appendKey(dst, r.plan.key, func(i int) []byte { return r.texts[r.plan.key[i].index] })
 }
 
-// AppendPosition appends schema.table:key, which is the same whenever the row is read.
+// AppendPosition appends schema.table:key, which is the same whenever and in whatever order the row is read.
 func (r *Rows) AppendPosition(dst []byte) []byte {
-	return r.appendPosition(dst, r.plan.key[r.plan.own:])
-}
-
-// AppendFullPosition is AppendPosition as for unsorted rows. That one leaves a column that sorts them out of their key.
-func (r *Rows) AppendFullPosition(dst []byte) []byte { return r.appendPosition(dst, r.plan.unique) }
-
-func (r *Rows) appendPosition(dst []byte, key []keyColumn) []byte {
 	dst = append(append(append(dst, r.plan.table.Schema...), '.'), r.plan.table.Name...)
-	for i, k := range key {
+	for i, k := range r.plan.unique {
 		dst = k.appendPosition(append(dst, ":,"[min(i, 1)]), r.cells[k.index].Raw)
 	}
 	return dst
