@@ -114,10 +114,14 @@ func (w *walk) stampAt(ctx context.Context, c *binlog.Conn, id string) (string, 
 	return rows[0][0], err
 }
 
-// primaryKey returns the value of cursor.Key.
+// primaryKey returns the value of cursor.Key. It has the types that can change the text of a value.
 func (w *walk) primaryKey(ctx context.Context, c *binlog.Conn) (string, error) {
-	return c.Query(ctx, statementTimeout, "SELECT GROUP_CONCAT(COLUMN_NAME ORDER BY SEQ_IN_INDEX) "+
-		"FROM information_schema.STATISTICS WHERE INDEX_NAME = 'PRIMARY' AND "+describing(w.table.Name))
+	ofTable := describing(w.table.Name)
+	return c.Query(ctx, statementTimeout, "SELECT GROUP_CONCAT(COLUMN_NAME, "+
+		"IF(DATA_TYPE LIKE '%int' OR DATA_TYPE LIKE '%char', '', CONCAT(' ', COLUMN_TYPE)) ORDER BY SEQ_IN_INDEX) FROM "+
+		"(SELECT COLUMN_NAME, SEQ_IN_INDEX FROM information_schema.STATISTICS WHERE INDEX_NAME = 'PRIMARY' AND "+ofTable+
+		") k JOIN (SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE FROM information_schema.COLUMNS WHERE "+ofTable+
+		") c USING (COLUMN_NAME)")
 }
 
 // hasOtherKey reports whether the positions of the new rows may be those of an earlier primary key.

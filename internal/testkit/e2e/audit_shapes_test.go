@@ -525,13 +525,20 @@ func TestAuditDoesNotTakeOneDeadLetterForTwoRows(t *testing.T) {
 func TestAuditAcceptsAnotherPrimaryKeyOfAPolledTable(t *testing.T) {
 	t.Parallel()
 	s, _ := newPlainSite(t, e2e.SiteOptions{}, true, serialKey+", created_at DATETIME NOT NULL DEFAULT NOW()", idHeader)
-	s.run(auditWaits)
-	s.exec(fmt.Sprintf(plainRow, 1, "published"))
-	s.await("SELECT COUNT(*) FROM plain_1 WHERE status = 'PUBLISHED'", "1")
-	stop(t, s.relay)
-	s.exec("ALTER TABLE plain_1 DROP PRIMARY KEY, ADD PRIMARY KEY (id, created_at)")
-	s.run()
-	s.expectVerified(1)
+	for i, change := range []string{
+		"DROP PRIMARY KEY, ADD PRIMARY KEY (id, created_at)", "MODIFY created_at DATETIME(6) NOT NULL DEFAULT NOW(6)",
+	} {
+		if i > 0 {
+			stop(t, s.relay)
+		}
+		s.run(auditWaits)
+		s.exec(fmt.Sprintf(plainRow, 1, "published"))
+		s.await("SELECT COUNT(*) FROM plain_1 WHERE status <> 'PUBLISHED'", "0")
+		stop(t, s.relay)
+		s.exec("ALTER TABLE plain_1 " + change)
+		s.run()
+		s.expectVerified(int64(i + 1))
+	}
 	s.exec(fmt.Sprintf(lostRow, 1, "lost"))
 	s.expectFound(1, 0)
 }
