@@ -68,7 +68,8 @@ type Auditor struct {
 	state     state
 	encoded   json.RawMessage // state, skips and goals; nil after a change
 	skips     skips
-	goals     []goal // after the state, oldest first
+	goals     []goal    // after the state, oldest first
+	replaced  time.Time // when the server last got another history
 	tables    []relay.AuditTable
 	foldCase  bool   // as in outboxread.Reader
 	waiting   string // for what
@@ -81,6 +82,7 @@ func New(o *Options, stored json.RawMessage, hooks relay.AuditHooks) *Auditor {
 	a := &Auditor{o: o, relay: hooks, created: time.Now(), offsets: verify.Offsets{}}
 	a.state, a.skips = decodeState(stored, o.Rules, a.created)
 	a.goals, a.state.Goals = a.state.Goals, nil
+	a.replaced, a.state.Replaced = a.state.Replaced, time.Time{}
 	return a
 }
 
@@ -165,11 +167,12 @@ func (a *Auditor) setWaiting(what string) { a.update(func() { a.waiting = what }
 
 // State implements relay.Auditor.
 func (a *Auditor) State() json.RawMessage {
+	a.noteHistory()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.encoded == nil {
 		s := a.state
-		s.Goals = storable(a.goals)
+		s.Goals, s.Replaced = storable(a.goals), a.replaced
 		a.encoded = encodeState(s, &a.skips)
 	}
 	return a.encoded
@@ -193,12 +196,27 @@ func (a *Auditor) losses(reasons ...loss.Reason) loss.List {
 	return slices.DeleteFunc(slices.Clone(a.relay.Losses()), other)
 }
 
+// noteHistory returns when the server last got another history, or zero. The audit remembers that, because the possible
+// loss can be dismissed before a pass has replaced the position and the cursors.
+func (a *Auditor) noteHistory() time.Time {
+	losses := a.losses(loss.BinlogReset, loss.OtherServer)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, l := range losses {
+		if at := earliest(l.To, time.Now()); at.After(a.replaced) { // To may be of the server's clock
+			a.replaced, a.encoded = at, nil
+		}
+	}
+	return a.replaced
+}
+
 // Releases implements mark.ReadBack.
 func (a *Auditor) Releases(id gtid.GTID) bool {
 	a.mu.Lock()
-	position := a.state.Position
+	position, through := a.state.Position, a.state.Through
 	a.mu.Unlock()
-	return position != nil && position.Contains(id) && len(a.holds()) == 0 // a pass reports before it advances
+	return position != nil && position.Contains(id) && !a.noteHistory().After(through) &&
+		len(a.holds()) == 0 // a pass reports before it advances
 }
 
 // ReleasedThrough implements mark.ReadBack. A possible loss holds all rows, since its own may have any published_at.

@@ -22,6 +22,8 @@ const server = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
 // all is the Fingerprint.Matches of a rule without conditions.
 var all = []string{"all"}
 
+var noLosses = relay.AuditHooks{Losses: func() loss.List { return nil }, Save: func() {}}
+
 func TestGapsAreTheIDsWithoutARow(t *testing.T) {
 	t.Parallel()
 	g := gaps{ahead: parseHoles("3+0 5+2 10+9 18446744073709551614+1")}
@@ -36,7 +38,7 @@ func TestGapsAreTheIDsWithoutARow(t *testing.T) {
 func TestGoalsAreBoundedAndEndWithTheirTables(t *testing.T) {
 	t.Parallel()
 	start, rules := time.Now().Add(-time.Hour), map[string]Fingerprint{"a.b": {Route: "r", Content: "c", Matches: all}}
-	a := New(&Options{Rules: rules}, nil, relay.AuditHooks{Save: func() {}})
+	a := New(&Options{Rules: rules}, nil, noLosses)
 	a.state.Through, a.state.Rules = start, rules
 	for i := range 1000 {
 		a.addGoal(&pass{began: start.Add(time.Duration(i) * time.Second)})
@@ -291,6 +293,36 @@ func TestALossOfHistoryOrOfRecordsVoidsWhatWasAudited(t *testing.T) {
 	}
 }
 
+func TestDismissingAResetBeforeTheNextPassReleasesNoReusedGTID(t *testing.T) {
+	t.Parallel()
+	id, _ := gtid.Parse(server + ":7")
+	position, _ := gtid.ParseSet(server + ":1-7")
+	for _, early := range []bool{true, false} {
+		losses := loss.List{{Reason: loss.BinlogReset, To: time.Now().Add(-time.Minute)}}
+		o := &Options{Deletes: true, Logger: slog.New(slog.DiscardHandler)}
+		a := New(o, nil, relay.AuditHooks{
+			Losses: func() loss.List { return losses }, Save: func() {},
+			Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
+		})
+		a.state.Position, a.state.Through = position, time.Now().Add(-time.Hour)
+		if a = New(o, a.State(), a.relay); early {
+			losses = nil
+		}
+		if a.Releases(id) {
+			t.Fatal("the GTID is released before a pass")
+		}
+		now := time.Now()
+		p := &pass{Auditor: a, last: a.state, rows: new(outboxread.Reader), began: now, through: now, position: position}
+		p.noteReplacedBinlog()
+		if p.commit(new(outcome)); len(losses) != 1 || (losses[0].Reason == loss.Unaudited) != early {
+			t.Errorf("after an early dismissal (%t) and a pass, the losses are %+v", early, losses)
+		}
+		if losses = nil; !a.Releases(id) {
+			t.Error("the GTID is not released after the last dismissal")
+		}
+	}
+}
+
 func TestRowsFromBeforeTheAuditCouldFirstRunAreKept(t *testing.T) {
 	t.Parallel()
 	for failing, kept := range map[time.Duration]bool{time.Second: false, time.Hour: true} {
@@ -328,7 +360,7 @@ func TestARowThatMayHaveBeenUpdatedInAnUnreadBinlogIsNotDifferent(t *testing.T) 
 func TestOtherTablesMakeThePositionsOfSkippedRowsUncertain(t *testing.T) {
 	t.Parallel()
 	rules := map[string]Fingerprint{"a.b": {Route: "r", Content: "c", Matches: all}}
-	a := New(&Options{Rules: rules}, nil, relay.AuditHooks{})
+	a := New(&Options{Rules: rules}, nil, noLosses)
 	a.state.Rules = rules
 	a.Skipped(server + ":7#0")
 	for table, certain := range map[string]bool{"a.b": true, "a.c": false} {
@@ -376,7 +408,7 @@ func TestANewTableIsAuditedFromItsFirstSightDespiteARestart(t *testing.T) {
 	type rules = map[string]Fingerprint
 	table := outboxread.Table{Name: binlog.TableName{Schema: "a", Name: "n"}}
 	added := rules{"a.b": {"r", "c", all}, "a.n": {"s", "d", all}}
-	a := New(&Options{Rules: added}, nil, relay.AuditHooks{Save: func() {}})
+	a := New(&Options{Rules: added}, nil, noLosses)
 	a.state.Rules = rules{"a.b": {"r", "c", all}}
 	p := &pass{Auditor: a, last: a.state}
 	p.storeNewCursors([]*walk{{walkKey: walkKey{column: "id"}, table: table, last: "7"}})
@@ -384,7 +416,7 @@ func TestANewTableIsAuditedFromItsFirstSightDespiteARestart(t *testing.T) {
 		verify.OtherValue: added, // an absent row is missing
 		verify.OtherRoute: {"a.b": {"r", "c", all}, "a.n": {"t", "e", all}},
 	} {
-		restarted := New(&Options{Rules: today}, a.State(), relay.AuditHooks{})
+		restarted := New(&Options{Rules: today}, a.State(), noLosses)
 		p = &pass{Auditor: restarted, last: restarted.state}
 		if c := p.last.Cursors["a.n"]; c == nil || c.After != "7" || p.isNew(table) {
 			t.Fatalf("the cursor is %+v", c)

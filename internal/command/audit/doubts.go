@@ -69,13 +69,19 @@ func (p *pass) binlogUnread(why string) {
 	}))
 }
 
-// noteReplacedBinlog notes a reset or a move since a pass that ended at an empty position. Every server has that
-// position, so reading the binlog would not show it.
+// noteReplacedBinlog notes a reset or a move since the last pass. The new history can repeat the GTIDs and ids that
+// were audited, so this pass may miss its first rows. The possible loss covers them, unless it is dismissed already.
 func (p *pass) noteReplacedBinlog() {
-	for _, l := range p.losses(loss.BinlogReset, loss.OtherServer) {
-		if p.last.Position.IsEmpty() && !l.To.Before(p.last.Through) {
-			p.binlogUnread(l.Detail)
-		}
+	if !p.noteHistory().After(p.last.Through) {
+		return
+	}
+	losses := p.losses(loss.BinlogReset, loss.OtherServer)
+	switch i := slices.IndexFunc(losses, func(l loss.Loss) bool { return l.To.After(p.last.Through) }); {
+	case i < 0:
+		p.partial = true
+		p.doubts.add(1, "the first rows after the server was reset or replaced", true)
+	case p.last.Position.IsEmpty(): // every server has that position, so reading the binlog would not show the change
+		p.binlogUnread(losses[i].Detail)
 	}
 }
 

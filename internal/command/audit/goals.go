@@ -8,7 +8,6 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/loss"
 )
 
 const (
@@ -121,10 +120,9 @@ func (p *pass) chooseGoal(ctx context.Context) error {
 // isOutdated reports whether a goal is of other tables or another binlog than the present ones, which p has chosen.
 func (p *pass) isOutdated(g goal) bool {
 	otherKey := func(w *walk) bool { return !w.continues(g.Ends[w.table.Name.String()]) }
-	replaced := func(l loss.Loss) bool { return !l.To.Before(p.last.Through) }
 	switch {
 	case len(g.Ends) != len(p.walks), slices.ContainsFunc(p.walks, otherKey), len(p.appeared) > 0,
-		slices.ContainsFunc(p.losses(loss.BinlogReset, loss.OtherServer), replaced):
+		p.noteHistory().After(p.last.Through):
 		return true
 	case p.position == nil:
 		return g.Position != nil

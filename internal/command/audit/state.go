@@ -38,8 +38,9 @@ type state struct {
 	Unwalked []string `json:"unwalked,omitempty"`
 	// Rules has what the rules have in common under which the unaudited rows were published.
 	Rules map[string]Fingerprint `json:"rules,omitempty"`
-	// Goals is set only in a checkpoint. Auditor.goals has them otherwise.
-	Goals []goal `json:"goals,omitempty"`
+	// Goals and Replaced are set only in a checkpoint. The Auditor has them otherwise.
+	Goals    []goal    `json:"goals,omitempty"`
+	Replaced time.Time `json:"replaced,omitzero"`
 
 	Checked  int64   `json:"checked,omitempty"`
 	Repaired int64   `json:"repaired,omitempty"`
