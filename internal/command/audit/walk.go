@@ -116,12 +116,11 @@ func (w *walk) stampAt(ctx context.Context, c *binlog.Conn, id string) (string, 
 
 // primaryKey returns the value of cursor.Key. It has the types that can change the text of a value.
 func (w *walk) primaryKey(ctx context.Context, c *binlog.Conn) (string, error) {
-	ofTable := describing(w.table.Name)
-	return c.Query(ctx, statementTimeout, "SELECT GROUP_CONCAT(COLUMN_NAME, "+
-		"IF(DATA_TYPE LIKE '%int' OR DATA_TYPE LIKE '%char', '', CONCAT(' ', COLUMN_TYPE)) ORDER BY SEQ_IN_INDEX) FROM "+
-		"(SELECT COLUMN_NAME, SEQ_IN_INDEX FROM information_schema.STATISTICS WHERE INDEX_NAME = 'PRIMARY' AND "+ofTable+
-		") k JOIN (SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE FROM information_schema.COLUMNS WHERE "+ofTable+
-		") c USING (COLUMN_NAME)")
+	return c.Query(ctx, statementTimeout, fmt.Sprintf(`SELECT GROUP_CONCAT(COLUMN_NAME,
+IF(DATA_TYPE LIKE '%%int' OR DATA_TYPE LIKE '%%char', '', CONCAT(' ', COLUMN_TYPE)) ORDER BY SEQ_IN_INDEX)
+FROM (SELECT COLUMN_NAME, SEQ_IN_INDEX FROM information_schema.STATISTICS WHERE INDEX_NAME = 'PRIMARY' AND %s) k
+JOIN (SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE FROM information_schema.COLUMNS WHERE %[1]s) c USING (COLUMN_NAME)`,
+		describing(w.table.Name)))
 }
 
 // hasOtherKey reports whether the positions of the new rows may be those of an earlier primary key.

@@ -23,8 +23,10 @@ func TestAPolledRecordCountsOnlyForItsOwnRow(t *testing.T) {
 	for name, c := range map[string]struct{ rule, change string }{
 		"a shared idempotency_key":   {`, headers: [{name: idempotency_key, value: "{aggregate_id}"}]`, ""},
 		"created_at in a later zone": {"", "MODIFY created_at DATETIME(6) DEFAULT (NOW(6) + INTERVAL 9 HOUR)"},
-		"order_by in the key":        {", snapshot: {order_by: created_at}", "DROP PRIMARY KEY, ADD PRIMARY KEY (id, created_at)"},
-		"an old timestamp":           {", timestamp: at", "ADD at TIMESTAMP DEFAULT (NOW() - INTERVAL 2 DAY)"},
+		"order_by in the key": {
+			", snapshot: {order_by: created_at}", "DROP PRIMARY KEY, ADD PRIMARY KEY (id, created_at)",
+		},
+		"an old timestamp": {", timestamp: at", "ADD at TIMESTAMP DEFAULT (NOW() - INTERVAL 2 DAY)"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
