@@ -77,6 +77,12 @@ func (c *Conn) Close() error {
 	return c.net.Close()
 }
 
+// logOut is Close for a connection that is made periodically. The server would log each as aborted.
+func (c *Conn) logOut() {
+	_ = c.Quit()
+	c.Close()
+}
+
 // errEnded means that the server ended an idle session: by wait_timeout, KILL or shutdown.
 var errEnded = errors.New("the server ended the session")
 

@@ -24,19 +24,19 @@ const moveRounds = 3
 type AddressWatch struct {
 	stop    func()
 	moved   atomic.Bool
-	refusal atomic.Pointer[ConnectError]
+	failure atomic.Pointer[ConnectError]
 }
 
 // WatchAddress logs in at each interval until ctx ends or Stop is called. instance is the lasting connection's.
 func WatchAddress(ctx context.Context, l Login, instance string, interval time.Duration) *AddressWatch {
 	w := &AddressWatch{}
 	w.stop = async.Start(ctx, func(ctx context.Context) {
-		for refusedBefore := false; backoff.Sleep(ctx, interval) == nil; {
-			moved, refusal := findInstance(ctx, l, instance)
-			if w.moved.Store(moved); refusal == nil || refusedBefore { // a rotated secret may take a moment to arrive
-				w.refusal.Store(refusal)
+		for failedBefore := false; backoff.Sleep(ctx, interval) == nil; {
+			moved, failure := findInstance(ctx, l, instance)
+			if w.moved.Store(moved); failure == nil || failedBefore { // a rotated secret may take a moment to arrive
+				w.failure.Store(failure)
 			}
-			refusedBefore = refusal != nil
+			failedBefore = failure != nil
 		}
 	})
 	return w
@@ -48,9 +48,9 @@ func (w *AddressWatch) Stop() { w.stop() }
 // Moved reports whether the address leads only to other servers. One that cannot be reached has not moved.
 func (w *AddressWatch) Moved() bool { return w.moved.Load() }
 
-// Warning says that logins keep being refused, which would hide a move. It is empty otherwise.
+// Warning says that logins keep failing, which would hide a move. It is empty otherwise.
 func (w *AddressWatch) Warning() string {
-	if e := w.refusal.Load(); e != nil {
+	if e := w.failure.Load(); e != nil {
 		return "new connections fail, so the address may lead to another server than the relay's: " + e.Error()
 	}
 	return ""
@@ -62,7 +62,7 @@ func (c *Conn) Instance(ctx context.Context) (string, error) {
 }
 
 // findInstance looks for a server at the address of l, and returns what it found instead. It usually logs in once.
-func findInstance(ctx context.Context, l Login, instance string) (moved bool, refusal *ConnectError) {
+func findInstance(ctx context.Context, l Login, instance string) (moved bool, failure *ConnectError) {
 	l.dialTo = ""
 	check := func(c *Conn) error {
 		found, err := c.Instance(ctx)
@@ -76,12 +76,11 @@ func findInstance(ctx context.Context, l Login, instance string) (moved bool, re
 		for _, at := range NewTour(l, []string{l.Address}).Servers(ctx) {
 			c, err := dialUntil(ctx, at, check)
 			if err == nil {
-				_ = c.Quit() // or the server logs an aborted connection
-				c.Close()
+				c.logOut()
 				return false, nil
 			}
-			if e, ok := errors.AsType[*ConnectError](err); ok && e.Lasting() {
-				refusal = e
+			if e, ok := errors.AsType[*ConnectError](err); ok && (failure == nil || e.Lasting()) {
+				failure = e
 			}
 			moved = moved || errors.Is(err, errOtherServer)
 		}
@@ -89,7 +88,7 @@ func findInstance(ctx context.Context, l Login, instance string) (moved bool, re
 			break
 		}
 	}
-	return moved, refusal
+	return moved, failure
 }
 
 // addressFindings returns what the watch has found. A move makes the server stale, so that the Reader follows the

@@ -40,7 +40,7 @@ func TestAnAddressThatMovedIsFollowed(t *testing.T) {
 	f.equal(f.value("status"), "PUBLISHED")
 }
 
-func TestAnAddressThatMovedToAServerWithoutTheAccountIsReported(t *testing.T) {
+func TestAnAddressThatMovedToWhereLoginsFailIsReported(t *testing.T) {
 	t.Parallel()
 	former, next := sandbox.MySQLNoBinlog.Shared(t), sandbox.MySQL57.Shared(t)
 	f := newFixture(t, former, plain+status)
@@ -51,13 +51,16 @@ func TestAnAddressThatMovedToAServerWithoutTheAccountIsReported(t *testing.T) {
 	f.o.Primary.Login = binlog.Login{User: user, Password: func(context.Context) (string, error) { return "relay", nil }}
 	f.o.Primary.Addresses, f.moveInterval = []string{address.Addr()}, 50*time.Millisecond
 	p, _ := f.start()
-	warns := func() bool {
+	warns := func(text string) bool {
 		f.claim(p)
-		return strings.Contains(strings.Join(p.Status().Warnings, " "), "refuses user")
+		return strings.Contains(strings.Join(p.Status().Warnings, " "), text)
 	}
-	f.equal(warns(), "false")
-	address.Retarget(next.Addr())
-	f.until(warns)
-	address.Retarget(former.Addr())
-	f.until(func() bool { return !warns() })
+	const failing = "new connections fail"
+	f.equal(warns(failing), "false")
+	for target, text := range map[string]string{next.Addr(): "refuses user", sandbox.ReserveAddr(t): failing} {
+		address.Retarget(target)
+		f.until(func() bool { return warns(text) })
+		address.Retarget(former.Addr())
+		f.until(func() bool { return !warns(failing) })
+	}
 }
