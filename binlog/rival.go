@@ -87,12 +87,18 @@ func (m *monitor) isRival(known suspects, l Login, ours *Server, report *serverc
 	if err != nil {
 		return false
 	}
-	defer c.Close()
+	defer c.logOut()
 	theirs, err := c.Server(l.At())
-	if err != nil || theirs.ReadOnly || theirs.sameAs(ours) {
+	if err != nil || theirs.sameAs(ours) {
 		return false
 	}
 	now, s := &sighting{ours, theirs, time.Now()}, known[l.At()]
+	if theirs.ReadOnly {
+		if !now.shareGTIDs() { // no search looks back, so the rows after a promotion need a position before it
+			known[l.At()] = &suspect{searched: now, waiting: now}
+		}
+		return false
+	}
 	if s == nil || !s.waiting.theirs.sameAs(theirs) || !theirs.Executed.ContainsSet(s.waiting.theirs.Executed) {
 		known[l.At()] = &suspect{waiting: now}
 		return false

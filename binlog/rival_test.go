@@ -42,12 +42,20 @@ func TestANewPrimaryThatStillReplicatesIsARival(t *testing.T) {
 				}
 			}
 
+			promoted := binlog.SearchForRivals(t, f.reader) // it first sees the server writable after the row
+			onServer(t, next, "SET GLOBAL read_only = ON")
+			promoted()
+			onServer(t, next, "SET GLOBAL read_only = OFF")
 			onServer(t, next, "INSERT INTO app.o(id, aggregate_id) VALUES (1000, 'missed')")
 			round()
+			promoted()
 			for range 2 {
 				if found := round(); found == nil || !strings.Contains(found.Detail, next.Addr()) {
 					t.Fatalf("one new row: %+v", found)
 				}
+			}
+			if promoted() == nil {
+				t.Fatal("a row just after a promotion was not found")
 			}
 			if !next.NoGTIDs() {
 				onServer(t, next, "FLUSH BINARY LOGS", "FLUSH PRIVILEGES")
