@@ -3,6 +3,7 @@
 package outboxread
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -67,6 +68,11 @@ type Table struct {
 // MayHaveDeleted reports whether the relay may have deleted rows that were written since a time.
 func (t *Table) MayHaveDeleted(since time.Time) bool {
 	return t.Policy.Action == mark.Delete || t.Policy.Retention > 0 && time.Since(since) > t.Policy.Retention
+}
+
+// MarksTimeIn reports whether marking writes the time of publication into a column.
+func (t *Table) MarksTimeIn(column string) bool {
+	return t.Policy.Action == mark.Mark && strings.EqualFold(column, cmp.Or(t.Policy.Columns.PublishedAt, "published_at"))
 }
 
 // Selection narrows the rows. The zero value selects all.

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -17,7 +16,6 @@ import (
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/support/loss"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
@@ -242,9 +240,7 @@ func (r *Replayer) readTable(
 		zone := fmt.Sprintf("%s is read in the server's time zone (%s), and other rows are in the range in another zone; "+
 			"set poll.time_zone", dating.Column, dating.AssumedZone)
 		// Marking writes its column in that zone, so an empty range is no sign of a wrong one.
-		marked := t.Policy.Action == mark.Mark &&
-			strings.EqualFold(dating.Column, cmp.Or(t.Policy.Columns.PublishedAt, "published_at"))
-		if rows[outboxread.Certain] == 0 && !marked {
+		if rows[outboxread.Certain] == 0 && !t.MarksTimeIn(dating.Column) {
 			result.leaveOut(zone)
 		}
 		result.warn(zone)
