@@ -23,13 +23,21 @@ type Primary struct {
 	// server. A promotion often leaves such a channel behind.
 	MayBePromoted bool
 
-	first []binlog.Login // tried before the addresses
+	first  []binlog.Login // tried before the addresses
+	rowsAt string         // see forRowsOf
 }
 
 // Preferring returns a Primary that tries one server before the addresses.
 func (p Primary) Preferring(server binlog.Login) Primary {
 	p.first = []binlog.Login{server}
 	return p
+}
+
+// forRowsOf returns the Primary for rows that the relay has read on a server. MayReplicate then accepts only that one:
+// a successor that is already writable may not have the rows yet.
+func (p Primary) forRowsOf(server binlog.Login) Primary {
+	p.rowsAt = server.At()
+	return p.Preferring(server)
 }
 
 // Dial connects to the primary, for reading. The connection ends with ctx.
@@ -57,7 +65,8 @@ func (p Primary) find(ctx context.Context) (*Session, error) {
 		case s.Role >= mysqlsession.Writable:
 			fallback.Close()
 			return s, nil
-		case s.Role == mysqlsession.Replica && p.MayReplicate && fallback == nil:
+		case s.Role == mysqlsession.Replica && p.MayReplicate && fallback == nil &&
+			(p.rowsAt == "" || p.rowsAt == login.At()):
 			fallback = s
 			continue
 		case s.Role == mysqlsession.Replica && p.MayBePromoted && sole(login) && s.channelsStopped():

@@ -44,6 +44,14 @@ func TestSolePrimaryWithALeftoverChannelIsPolled(t *testing.T) {
 	refused(several, "another server may be the primary")
 	refused(x.o.Primary, "in binlog mode")
 
+	declared, former := x.o.Primary, x.o.Primary.Login
+	declared.MayReplicate, former.Address = true, source.Addr()
+	must(declared.forRowsOf(s.Login).Open(ctx)).Close()
+	if successor, err := declared.forRowsOf(former).Open(ctx); err == nil {
+		successor.Close()
+		t.Error("rows are marked on a replica that may not have them yet")
+	}
+
 	x.exec(start)
 	refused(primary, "the channel runs")
 	if err := s.Confirm(ctx); err == nil {
