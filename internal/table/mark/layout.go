@@ -202,10 +202,13 @@ func (l *Layout) SetFailed(message string) string {
 	return l.assignments(set)
 }
 
-// assignments adds the columns that the server would otherwise set to the session's time, which is UTC.
+// assignments adds the columns that the server would otherwise set to the session's time, which is UTC. One in the
+// primary key keeps its value, because the key ties a row to its record.
 func (l *Layout) assignments(set []string) string {
 	for _, c := range l.touched {
-		if c != l.PublishedAt {
+		if c.PrimaryKey {
+			set = append(set, quoted(c)+" = "+quoted(c))
+		} else if c != l.PublishedAt {
 			set = append(set, quoted(c)+" = "+l.quickNow(c))
 		}
 	}

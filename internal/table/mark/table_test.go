@@ -128,6 +128,15 @@ func TestOwnColumnsMinimalImagesAndServerTimeZone(t *testing.T) {
 	x.expect("sent = 1 AND TIMESTAMPDIFF(HOUR, at, NOW()) = 0 AND touched = at FROM o", "1")
 }
 
+func TestMarkingKeepsThePrimaryKey(t *testing.T) {
+	t.Parallel()
+	x := newOutbox(t, sandbox.SharedMySQL(t),
+		"id INT, at DATETIME ON UPDATE NOW(), published_at DATETIME, PRIMARY KEY (id, at)", Policy{Action: Mark})
+	x.exec("INSERT INTO o (id, at) VALUES (1, '2020-01-01')")
+	x.markAll()
+	x.expect("CONCAT(at, ' ', published_at IS NOT NULL) FROM o", "2020-01-01 00:00:00 1")
+}
+
 func TestLockWaitTimeoutIsRetried(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY", Policy{Action: Delete})
