@@ -58,6 +58,7 @@ type Auditor struct {
 	tailAt   string           // its server
 	offsets  verify.Offsets   // before which no unaudited row has a record
 	topics   []string         // of the last pass
+	inserts  inserts
 	keys     map[binlog.TableName]walkKey
 	keysTime time.Time // when keys was emptied
 	stride   int       // how many goals the next pass goes past

@@ -207,6 +207,9 @@ func (j *judgement) classify(f verify.Finding, drift verify.Drift, skipsAreCut b
 	case j.appeared[f.Table]: // it may have been renamed, with rows that were published long ago
 		f.Detail = "its table is new to the audit or reuses its ids, and it has no recent record"
 		o.unknown.addFinding(f, drift)
+	case j.altered[f.Table]:
+		f.Detail = "its table has just got another id or primary key, so its record may count for its other version"
+		o.unknown.addFinding(f, drift)
 	case skipsAreCut:
 		f.Detail = "it is not in Kafka, and the audit cannot tell whether the relay has skipped it"
 		o.unknown.addFinding(f, drift)

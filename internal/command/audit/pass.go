@@ -33,6 +33,7 @@ const (
 // pass audits the rows that were committed since the previous one began. DESIGN.md explains the order of its steps.
 type pass struct {
 	*Auditor
+	pairs
 
 	last    state // as the previous pass left it
 	rows    *outboxread.Reader
@@ -108,7 +109,7 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	defer cancel()
 	p := &pass{
 		Auditor: a, drifts: map[binlog.TableName]tableDrift{}, skipped: map[rowID]bool{}, unbuilt: map[rowID]error{},
-		failed: map[string][]hole{},
+		failed: map[string][]hole{}, pairs: pairs{idColumns: map[string][]string{}, altered: map[string]bool{}},
 	}
 	a.update(func() { p.last = a.state })
 	if err := p.connect(ctx); err != nil {
@@ -250,6 +251,9 @@ func (p *pass) add(row *outboxread.Row) error {
 	}
 	if !d.watched && row.FromBinlog { // a walk begins after the table has got its rule
 		return nil
+	}
+	if p.rows.Binlog != nil {
+		p.notePair(row)
 	}
 	err := p.window.Add(p.keyed(p.withoutFailure(row)), d.Drift)
 	unfit := errors.Is(err, verify.ErrUnfit)
@@ -407,6 +411,7 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 	}
 	if p.window.Updated = p.tail.Updated(); p.doubts.rows == 0 { // otherwise the binlog may be another
 		p.window.Transactions = gtid.Minus(p.executed, p.last.Position)
+		p.window.Transactions.AddSet(&p.early)
 	}
 	p.position, p.columns, err = p.tail.Position()
 	return err

@@ -650,3 +650,45 @@ func TestAuditDoubtsAFailedStatusAfterTooManySkips(t *testing.T) {
 	s.run()
 	s.expectFound(0, 1)
 }
+
+// The commit waits for a replica that does not exist. Meanwhile the binlog has the rows, and SELECT does not.
+func TestAuditFindsTheRecordsOfASlowCommit(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MariaDB11.Options())
+	s, _ := newPlainSite(t, e2e.SiteOptions{MySQL: m}, false, serialKey, "")
+	s.run()
+	s.exec("SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_SYNC, GLOBAL rpl_semi_sync_master_timeout = 3600000, " +
+		"GLOBAL rpl_semi_sync_master_enabled = 1")
+	committed := make(chan error, 1)
+	go func() {
+		committed <- m.Exec(t.Context(), "INSERT INTO "+s.Database()+".plain_1 (k, v) VALUES ('k', 'a'), ('k', 'b')")
+	}()
+	s.awaitAudit("has read the INSERT", func(a *relay.AuditStatus) bool { return a.Checked == 2 })
+	s.exec("SET GLOBAL rpl_semi_sync_master_enabled = 0")
+	sandbox.Require(t, <-committed)
+	s.expectVerified(4)
+	s.exec(fmt.Sprintf(lostRow, 1, "a"))
+	s.expectFound(1, 0)
+}
+
+func TestAuditMissesNoRowAfterItsTableGotAnotherID(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ key, change string }{
+		"id":  {"n INT AUTO_INCREMENT PRIMARY KEY", "ADD id INT DEFAULT 7"},
+		"key": {"n INT AUTO_INCREMENT UNIQUE, id INT DEFAULT 7", "ADD part INT DEFAULT 7, ADD PRIMARY KEY (n, part)"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, _ := newPlainSite(t, e2e.SiteOptions{}, false, c.key, "")
+			s.run(auditWaits)
+			s.exec(fmt.Sprintf(plainRow, 1, "published"))
+			waitRelayed(t, s.Site, s.relay)
+			stop(t, s.relay)
+			s.exec("ALTER TABLE plain_1 " + c.change)
+			s.run()
+			s.expectFound(0, 1)
+			s.exec(fmt.Sprintf(lostRow, 1, "lost"))
+			s.expectFound(1, 1)
+		})
+	}
+}
