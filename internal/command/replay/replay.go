@@ -219,13 +219,17 @@ func (r *Replayer) readTable(
 	switch {
 	case !t.MayHaveDeleted(q.Since):
 	case q.Where == "":
-		result.leaveOut(deleted + "; add --where TRUE to accept that")
+		result.leaveOut(deleted + "; read them with --set source.mode=binlog, or add --where TRUE to accept that")
 	default:
 		result.warn(deleted)
 	}
 	rows := map[outboxread.Doubt]int64{}
 	how := outboxread.Scan{InOrder: true, Chunk: q.Rate}
+	byPublication := r.Rows.Binlog == nil && t.MarksTimeIn(q.TimeColumn)
 	dating, err := r.Rows.ReadTable(ctx, t, q.Selection, how, func(row *outboxread.Row) error {
+		if byPublication && row.Doubt == outboxread.Undated && row.State != outboxread.Published {
+			return nil // polling has not published it, so it is in no range
+		}
 		if rows[row.Doubt]++; row.Doubt != outboxread.Certain {
 			return nil
 		}

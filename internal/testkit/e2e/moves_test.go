@@ -21,6 +21,8 @@ import (
 const (
 	moveAddress = `address: \[.*?\]`
 	moveBrokers = `brokers: \[.*?\]`
+	moveRewind  = `outbox-relay checkpoint set --time "$TIME"`
+	movePolled  = "Repeating rows in poll mode"
 )
 
 var moveStores = map[string]e2e.SiteOptions{
@@ -185,8 +187,9 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 			m.names = []string{"new-kafka:9092", next.Addrs()[0], "1 minute", "1 second"}
 			if name == "poll" {
 				m.edit(`start: ".*?", `, "mode: poll, ")
-				m.names = append(m.names, "outbox-relay verify", ":",
-					`outbox-relay checkpoint set --time "$TIME"`, m.block("Repeating rows in poll mode", 0))
+				// As replay advises, since this retention is shorter than the rewind.
+				replay := strings.TrimSpace(m.block(movePolled, 0)) + " --where TRUE"
+				m.names = append(m.names, "outbox-relay verify", ":", moveRewind, replay)
 			}
 			m.start()
 			insert := func(key string) {
@@ -220,7 +223,7 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 					"BEGIN;"+e2e.InsertStatement(e2e.Row{Kind: "order", Key: "unaudited"})+
 					";SET timestamp = DEFAULT; COMMIT"))
 				m.await("the row is published", func() bool {
-					return strings.Contains(m.keysIn(sandbox.SharedKafka(t)), "unaudited")
+					return strings.Contains(m.keysIn(sandbox.SharedKafka(t).Addrs()), "unaudited")
 				})
 				m.stop()
 				unaudited = rows() > 0 // on a slow machine the audit may have passed it
@@ -236,7 +239,7 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 			m.follow("A new Kafka cluster", 2)
 			insert("later")
 			awaitDeleted()
-			if keys := m.keysIn(next); unaudited && !strings.Contains(keys, "unaudited") {
+			if keys := m.keysIn(next.Addrs()); unaudited && !strings.Contains(keys, "unaudited") {
 				t.Errorf("the new cluster has the keys %q", keys)
 			}
 		})
@@ -244,8 +247,8 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 }
 
 // keysIn returns the keys of a cluster's records, each followed by a space.
-func (m *moveOperator) keysIn(k *sandbox.Kafka) (keys string) {
-	o := relaytest.ConsumeOptions{Brokers: k.Addrs(), Topics: m.Topics(), ReadCommitted: true}
+func (m *moveOperator) keysIn(brokers []string) (keys string) {
+	o := relaytest.ConsumeOptions{Brokers: brokers, Topics: m.Topics(), ReadCommitted: true}
 	sandbox.Require(m.t, relaytest.Consume(testContext(m.t), o, func(r relaytest.Message) error {
 		keys += string(r.Key) + " "
 		return nil
@@ -263,6 +266,45 @@ func TestAMirrorThatLagsGetsTheRowsInOrder(t *testing.T) {
 	m.prints(0, "outbox-relay check --set kafka.brokers="+mirror.ListenAddrs()[0], "a run records a possible loss")
 	m.moveToMirror(mirror.ListenAddrs())
 	m.prints(0, m.losses[0].Repeat+" --dry-run", "to be published (again)")
+}
+
+// One table marks its rows, and has some that were never published or have expired. The other deletes them.
+func TestAMirrorOfPolledRowsGetsThosePublishedSinceTheTime(t *testing.T) {
+	t.Parallel()
+	m := prepareMoveOperator(t, e2e.SiteOptions{Partitions: 1})
+	sandbox.Require(t, m.AddStatusColumns(testContext(t)))
+	m.edit(`start: ".*?", `, "mode: poll, ")
+	mirror, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, m.Topics()...))
+	sandbox.Require(t, err)
+	defer mirror.Close()
+	insert := func(key, set string) {
+		sandbox.Require(t, m.ExecMany(testContext(t), e2e.InsertStatement(e2e.Row{Kind: "order", Key: key})+
+			"; UPDATE orders_outbox SET "+set+" WHERE id = LAST_INSERT_ID()"))
+	}
+	insert("expired", "status = 'PUBLISHED', created_at = NOW() - INTERVAL 20 DAY, published_at = created_at")
+	insert("failed", "status = 'FAILED'")
+	insert("waited", "created_at = NOW() - INTERVAL 2 DAY")
+	m.run(0, "outbox-relay run --until-caught-up")
+	insert("pending", "status = 'PENDING'")
+	m.useBrokers(mirror.ListenAddrs()[0])
+	m.env = []string{"TIME=1h", "EARLIER=2h"}
+	replay := m.block(movePolled, 0)
+	m.run(0, replay)
+	m.run(0, "outbox-relay run --until-caught-up")
+	m.run(0, m.block(movePolled, 1))
+	if keys := m.keysIn(mirror.ListenAddrs()); keys != "waited pending " {
+		t.Errorf("the mirror has the keys %q", keys)
+	}
+
+	m.edit(`shipments_outbox, `, "shipments_outbox, after_publish: {action: delete}, ")
+	sandbox.Require(t, m.Insert(testContext(t), e2e.Row{Kind: "shipment", Key: "deleted"}))
+	m.run(0, "outbox-relay run --until-caught-up --set kafka.brokers="+sandbox.SharedKafka(t).Addrs()[0])
+	replay = strings.TrimSpace(replay) + " --table " + m.Database() + ".shipments_outbox"
+	m.prints(1, replay, "rows that after_publish has deleted are not replayed")
+	m.run(0, strings.Replace(replay, "--time-column published_at", "--set source.mode=binlog", 1))
+	if keys := m.keysIn(mirror.ListenAddrs()); !strings.Contains(keys, "deleted") {
+		t.Errorf("the mirror has the keys %q, and not the deleted row's", keys)
+	}
 }
 
 func (m *moveOperator) createTopics(k *sandbox.Kafka) {
