@@ -111,6 +111,10 @@ func (h *History) Verifier(sources []*config.Config) *verify.Verifier {
 		HaltsOnPoison: func(rule int) bool { return poisonOfRule(cfg, rule).Policy == config.PolicyHalt },
 		IDHeaders:     idHeaders(cfg), SharedIDs: len(sources) > 1 || len(h.rows.Tables) > 1, TempDir: spoolDir(h.own),
 	}
+	polling := ModeSwitch{Config: cfg}.in(config.ModePoll)
+	for _, t := range h.rows.Tables {
+		v.PolledTables = append(v.PolledTables, outboxTable(polling, t.Name, h.rows.FoldCase || cfg.Source.IgnoreTableCase))
+	}
 	if v.Rows.Binlog != nil && own.Source.BinlogDir != "" {
 		for _, dir := range []string{own.Source.BinlogDir, ""} {
 			v.Rows.Binlog.AfterHoles = append(v.Rows.Binlog.AfterHoles, earliestWith(own, dir))

@@ -80,7 +80,7 @@ func (j *joiner) doubtsFailure(e *entry) bool {
 	if j.window != nil {
 		return j.Rows.Binlog != nil || j.window.Switched
 	}
-	return j.Rows.Binlog != nil && slices.ContainsFunc(j.losses, j.concerns(e))
+	return !j.polls() && slices.ContainsFunc(j.losses, j.concerns(e))
 }
 
 // retentionLoss returns Missing unless Kafka may have deleted the row's record.

@@ -56,7 +56,24 @@ func (r *run) readsBinlog() bool {
 	return r.Rows.Binlog != nil && q.Where == "" && q.From != FromTable
 }
 
-// loadLosses finds the open possible losses that overlap the selection.
+// polls reports whether the rows' own marks say how far the relay is.
+func (r *run) polls() bool { return r.Rows.Binlog == nil || r.polled != nil }
+
+// assumePolling prepares to check the binlog's rows for a relay that polls, and so has no position. A row is in flight
+// if its table has it unmarked, or if it is committed after this call. So the tables are always read.
+func (r *run) assumePolling(ctx context.Context) error {
+	executed, err := r.Rows.Executed(ctx)
+	if err != nil {
+		return err
+	}
+	r.polled, r.Rows.Tables = &checkpoint.Checkpoint{GTIDSet: executed}, r.PolledTables
+	if r.request.From == FromBinlog {
+		r.request.From = FromBoth
+	}
+	return backoff.Sleep(ctx, outboxread.CommitDelay) // until SELECT shows all those rows
+}
+
+// loadLosses finds the open possible losses that overlap the selection, and whether the relay polls.
 func (r *run) loadLosses(ctx context.Context) error {
 	c, err := r.Checkpoint(ctx)
 	if err != nil {
@@ -72,6 +89,12 @@ func (r *run) loadLosses(ctx context.Context) error {
 		if selected && !endedBefore && (q.Until.IsZero() || l.From.Before(q.Until)) {
 			r.losses = append(r.losses, l)
 		}
+	}
+	switch {
+	case c.Polling && r.Rows.Binlog != nil:
+		return r.assumePolling(ctx)
+	case !c.Polling && r.Rows.Binlog == nil: // an unmarked row may be one that the relay has passed
+		r.noProgress = "the relay's checkpoint is still that of binlog mode; add --set source.mode=binlog"
 	}
 	if !r.Rows.Replica || r.Rows.Binlog == nil {
 		return nil
@@ -123,9 +146,13 @@ func (r *run) checkDeletes(t *outboxread.Table) {
 		return
 	}
 	const text = "rows that after_publish has deleted are not checked, because the binlog is not read"
-	if r.request.From == FromTable {
+	switch {
+	case r.request.From == FromTable:
 		r.note(text)
-	} else {
+	case r.Rows.Binlog == nil && r.request.Where == "":
+		r.unproved(text + "; read it with --set source.mode=binlog, select younger rows with --since, " +
+			"or accept that with --from table")
+	default:
 		r.unproved(text + "; select younger rows with --since, or accept that with --from table")
 	}
 }

@@ -99,11 +99,11 @@ func (p *pairing) merge(insert *entry) {
 	case p.window != nil: // the audit checks what was inserted, whatever became of it
 		insert.flags |= row.flags & dropped
 		row.copyFrom(insert)
-	case row.has(ignored) && !insert.has(ignored): // an update does not excuse the relay
+	case row.has(ignored) && !insert.has(ignored) && !p.polls(): // an update excuses only polling
 		row.copyFrom(insert)
 	case t.commitOrder && row.content == insert.content:
 		row.kind, row.seq, row.millis, row.written = kindBinlogRow, insert.seq, insert.millis, insert.written
-		row.flags = insert.flags | row.flags&dropped
+		row.flags = insert.flags | row.flags&(dropped|waiting|foreignStatus)
 	case row.has(doubtful) || row.millis == 0:
 		row.millis, row.written = insert.millis, insert.written
 		row.flags &^= doubtful | assumedZone

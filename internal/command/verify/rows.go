@@ -212,7 +212,7 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 	}
 	d.flags |= extra | poison.when(isPoison) | ignored.when(outcome == router.Ignored) | ordered.when(row.Ordered) |
 		dropped.when(row.State == outboxread.Failed || isPoison && r.SkipsPoison(int(d.rec.Rule))) |
-		waiting.when(r.Rows.Binlog == nil && row.State == outboxread.Unmarked) |
+		waiting.when(r.polls() && r.noProgress == "" && !row.FromBinlog && row.State == outboxread.Unmarked) |
 		unmarked.when(!row.FromBinlog && row.State == outboxread.Unmarked) |
 		foreignStatus.when(row.State == outboxread.Foreign) | assumedZone.when(row.AssumedZone) |
 		undated.when(row.Doubt == outboxread.Undated) | otherZone.when(row.Doubt == outboxread.OtherZone) |
@@ -242,7 +242,7 @@ func (r *run) looseParts(row *outboxread.Row, d *description) flags {
 		return 0
 	}
 	// Polling accepts a condition on the status only if marking cannot change its result.
-	lasting := r.Rows.Binlog == nil && row.StatusColumn != "" && bad.Column == row.StatusColumn
+	lasting := r.polls() && row.StatusColumn != "" && bad.Column == row.StatusColumn
 	routing := strings.HasPrefix(bad.Field, "when") && !lasting || d.stable.Topic != d.rec.Topic ||
 		!bytes.Equal(d.stable.Key, d.rec.Key)
 	value := d.stable.Value == nil || d.rec.Value != nil && !bytes.Equal(d.stable.Value, d.rec.Value)
@@ -254,7 +254,13 @@ func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
 	if r.Rows.Binlog == nil || r.request.Debezium || r.rows == 0 && (!r.readsBinlog() || r.request.ID != "") {
 		return nil
 	}
+	if r.polled != nil {
+		return r.polled
+	}
 	c, err := r.Checkpoint(ctx)
+	if err == nil && c.Polling {
+		err = errors.New("it is now that of poll mode; run this again")
+	}
 	if err != nil {
 		r.noProgress = "the relay's checkpoint cannot be read"
 		r.note("cannot read the relay's checkpoint, which tells rows in flight from missing ones: %v", err)

@@ -35,6 +35,8 @@ type Verifier struct {
 	Cluster    *kafkaread.Cluster
 	Kafka      kafka.Options
 	Checkpoint func(context.Context) (*checkpoint.Checkpoint, error)
+	// PolledTables are Rows.Tables as poll mode treats them. They replace those if the checkpoint is a polling relay's.
+	PolledTables []outboxread.Table
 	// DeadLetterTopics need not exist.
 	DeadLetterTopics []string
 	// OpenDeadLetters opens one of them. It may be nil.
@@ -107,6 +109,7 @@ type run struct {
 	tables   names[table]
 	losses   loss.List // that overlap the selection
 	origins  *origins
+	polled   *checkpoint.Checkpoint                    // see assumePolling
 	bounds   map[*outboxread.Table][]string            // of the partition
 	rows     int64                                     // read so far
 	oldest   int64                                     // time of the oldest row, in milliseconds; 0 if one has no time
@@ -144,12 +147,12 @@ func (r *run) note(format string, args ...any) {
 
 func (r *run) compare(ctx context.Context) (*Report, error) {
 	defer r.entries.Close()
+	if err := r.loadLosses(ctx); err != nil {
+		return nil, err
+	}
 	if q := &r.request; r.readsBinlog() && q.From != FromBinlog && q.ID == "" {
 		r.unpaired = newSorter(r.TempDir)
 		defer r.unpaired.Close()
-	}
-	if err := r.loadLosses(ctx); err != nil {
-		return nil, err
 	}
 	if err := r.addRows(ctx); err != nil {
 		return nil, err

@@ -288,6 +288,35 @@ func TestPollModeWithoutABinlog(t *testing.T) {
 	s.prints(6, "deleted are not checked", "verify")
 }
 
+// A polling relay has no position, which must not make every row of the binlog seem to be in flight.
+func TestTheBinlogShowsAPolledRowThatWasDeletedAndIsMissing(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{source: ", mode: poll"})
+	s.insert(1, "a")
+	s.relay()
+	s.insert(2, "a")
+	s.insert(3, "a")
+	s.insert(4, "a")
+	s.sql("DELETE FROM outbox WHERE id <= 2", "UPDATE outbox SET status = 'PUBLISHED' WHERE id = 3")
+	s.verify(1, "1 delivered, 3:missing, 4:in_flight, 2:missing", "--set", "source.mode=binlog")
+	s.rule += ", after_publish: {action: delete}"
+	s.prints(6, "--set source.mode=binlog", "verify", "--since", "0s")
+	s.verify(1, "1 delivered, 2:missing, 3:missing, 4:in_flight", "--set", "source.mode=binlog", "--from", "binlog")
+}
+
+// switch-mode asks for this comparison before it marks pending rows unsent, and source.mode may be changed by then.
+func TestARowThatBinlogModeHasPassedIsNotInFlightForPolling(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{})
+	s.insert(1, "a")
+	s.insertUnlogged(2, "a")
+	s.relay()
+	s.verify(1, "1 delivered, 2:missing")
+	s.source = ", mode: poll"
+	s.verify(6, "1 delivered, 2:unknown")
+	s.prints(6, "add --set source.mode=binlog", "verify")
+}
+
 func TestOtherServers(t *testing.T) {
 	t.Parallel()
 	for _, flavor := range []sandbox.Flavor{sandbox.MySQLNoGTIDs, sandbox.MySQL57, sandbox.MariaDB11} {

@@ -299,9 +299,14 @@ func TestAMirrorOfPolledRowsGetsThosePublishedSinceTheTime(t *testing.T) {
 	m.edit(`shipments_outbox, `, "shipments_outbox, after_publish: {action: delete}, ")
 	sandbox.Require(t, m.Insert(testContext(t), e2e.Row{Kind: "shipment", Key: "deleted"}))
 	m.run(0, "outbox-relay run --until-caught-up --set kafka.brokers="+sandbox.SharedKafka(t).Addrs()[0])
-	replay = strings.TrimSpace(replay) + " --table " + m.Database() + ".shipments_outbox"
+	table := " --table " + m.Database() + ".shipments_outbox"
+	replay = strings.TrimSpace(replay) + table
 	m.prints(1, replay, "rows that after_publish has deleted are not replayed")
-	m.run(0, strings.Replace(replay, "--time-column published_at", "--set source.mode=binlog", 1))
+	withBinlog := strings.NewReplacer("--time-column published_at", "--set source.mode=binlog", "--from table", "")
+	verify := withBinlog.Replace(strings.TrimSpace(m.block(movePolled, 1))) + table
+	m.prints(1, verify, "missing   "+m.Database()+".shipments_outbox")
+	m.run(0, withBinlog.Replace(replay))
+	m.prints(6, verify, "delivered      1") // the binlog is younger than the possible loss
 	if keys := m.keysIn(mirror.ListenAddrs()); !strings.Contains(keys, "deleted") {
 		t.Errorf("the mirror has the keys %q, and not the deleted row's", keys)
 	}
