@@ -29,6 +29,7 @@ const (
 	Undated         // it has no time
 	OtherZone       // it is outside the range in the assumed time zone, and inside it in another
 	Backdated       // its time is before the range, but is that of an event; see Scan.Backdated
+	Outside         // its time is not in the range; see Scan.Unpublished
 )
 
 // Dating says how the rows of a table get their times.
@@ -182,6 +183,13 @@ func (c *timeColumn) doubt(micros int64) Doubt {
 		return Backdated
 	}
 	return Certain
+}
+
+// excludes reports whether a time is outside the range, beyond all doubt. c may be nil.
+func (c *timeColumn) excludes(micros int64) bool {
+	doubt := c.doubt(micros)
+	return doubt == Certain && (micros < c.from || micros >= c.to) ||
+		doubt == OtherZone && micros-zoneSpan.Microseconds() >= c.to
 }
 
 // dating describes c, which may be nil.

@@ -32,6 +32,7 @@ type marks struct {
 	published, failed              []byte
 	pending, claimed               []byte
 	statusName                     string
+	isPublished                    string                 // as an SQL condition
 	equal                          func(a, b []byte) bool // as the server compares statuses
 	mutable                        []int
 	text                           []byte
@@ -51,7 +52,7 @@ func findMarks(ctx context.Context, c *binlog.Conn, t *Table, columns []event.Co
 	m := &marks{
 		status: index(l.Status), publishedAt: index(l.PublishedAt), lastError: index(l.LastError),
 		published: []byte(l.Values.Published), failed: []byte(l.Values.Failed),
-		pending: []byte(l.Values.Pending), claimed: []byte(t.Claimed), equal: bytes.EqualFold,
+		pending: []byte(l.Values.Pending), claimed: []byte(t.Claimed), equal: bytes.EqualFold, isPublished: l.Published(),
 	}
 	if l.Status != nil {
 		m.statusName = l.Status.Name

@@ -37,6 +37,8 @@ type Scan struct {
 	// into the range: even a TIMESTAMP is hours off if the application's zone is not that of its session. With an
 	// AUTO_INCREMENT key it also visits all rows after the first of those, whatever their times say.
 	Backdated bool
+	// Unpublished also visits the rows outside the range that are not marked as published.
+	Unpublished bool
 	// Bounds are SQL conditions on the key, outside of which the table is not read.
 	Bounds []string
 	// Ranges, if any, are SQL conditions on the indexed column Table.OrderBy. Only they are read, one after the other.
@@ -158,11 +160,21 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	if s.table.JSONTypes {
 		s.query.TypeConn = func(ctx context.Context) (*binlog.Conn, error) { return s.connect(ctx, &s.typeConn) }
 	}
-	if s.query.Conditions, err = s.conditions(columns); err != nil || s.table.Policy.Action == mark.None {
-		return err
+	if s.table.Policy.Action != mark.None {
+		if s.marks, err = findMarks(ctx, c, s.table, columns); err != nil {
+			return err
+		}
 	}
-	s.marks, err = findMarks(ctx, c, s.table, columns)
+	s.query.Conditions, err = s.conditions(columns)
 	return err
+}
+
+func (s *tableScan) timeCondition() string {
+	inRange := s.time.condition(&s.selection)
+	if !s.how.Unpublished || s.marks == nil {
+		return inRange
+	}
+	return fmt.Sprintf("(%s OR (%s) IS NOT TRUE)", inRange, s.marks.isPublished)
 }
 
 func (s *tableScan) conditions(columns []event.Column) (out []string, err error) {
@@ -175,7 +187,7 @@ func (s *tableScan) conditions(columns []event.Column) (out []string, err error)
 		}
 		return []string{idCondition(&columns[i], want.ID)}, nil
 	case want.Timed() && s.time != nil:
-		out = []string{s.time.condition(want)}
+		out = []string{s.timeCondition()}
 	case want.Timed() && !s.how.NoTimeColumn:
 		return nil, ErrNoTimeColumn
 	}
@@ -264,7 +276,9 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
 			row.ID = append(row.ID, row.Position[keyAt:]...)
 		}
 		if row.Micros = s.time.micros(row.Cells); s.selection.Timed() && s.selection.ID == "" {
-			row.Doubt = s.time.doubt(row.Micros)
+			if row.Doubt = s.time.doubt(row.Micros); s.how.Unpublished && s.time.excludes(row.Micros) {
+				row.Doubt = Outside
+			}
 		}
 		if s.marks != nil {
 			row.State, row.Mutable = s.marks.state(row), s.marks.mutable
@@ -273,7 +287,7 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
 		if err := s.visit(row); err != nil {
 			return n, err
 		}
-		if s.widens && row.Micros != 0 {
+		if s.widens && row.Micros != 0 && row.Doubt != Outside {
 			return s.query.Limit, s.widen(rows)
 		}
 	}
@@ -282,7 +296,7 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
 // widen drops the rest of a chunk, so that the next one continues after the current row without a lower bound in time.
 func (s *tableScan) widen(rows *rowscan.Rows) error {
 	s.widens, s.time.reached, s.after = false, true, rows.AppendKey(nil)
-	s.query.Conditions[0] = s.time.condition(&s.selection)
+	s.query.Conditions[0] = s.timeCondition()
 	for {
 		if ok, err := rows.Next(&s.row.Row); !ok {
 			return err

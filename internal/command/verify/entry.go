@@ -53,8 +53,9 @@ const (
 	unplaced   // the row's record has no id, and no position that only this row can have
 	earlier    // a record of a transaction before the range
 	restamped  // marking has changed the row's timestamp, and no column shows how old its record can be
+	outside    // the row's time is not in the range, so it counts only with an INSERT that is
 
-	doubtful = undated | otherZone | backdated
+	doubtful = undated | otherZone | backdated | outside
 )
 
 // entry is a row, or evidence about one.

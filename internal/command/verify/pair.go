@@ -75,7 +75,7 @@ func (p *pairing) end() error {
 
 // replace passes on the entry that is held, and holds a copy of next.
 func (p *pairing) replace(held, next *entry) (err error) {
-	if held.seq != 0 {
+	if held.seq != 0 && !held.has(outside) {
 		err = p.add(p.ctx, held)
 	}
 	held.copyFrom(next)

@@ -46,6 +46,7 @@ func (r *run) tableOf(name binlog.TableName) int32 {
 func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) (err error) {
 	q := &r.request
 	how.NoTimeColumn, how.Backdated = q.From != FromTable, len(r.losses) > 0
+	how.Unpublished = r.polled != nil && r.readsBinlog() // only its table shows that a row of the binlog still waits
 	for i := range r.Rows.Tables {
 		t := &r.Rows.Tables[i]
 		if !q.Covers(t.Name) || q.From == FromBinlog {
@@ -125,6 +126,8 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		}
 		if r.noteCommit(e, row.Position); !e.has(ignored) {
 			e.partition = r.Kafka.PartitionOf(&d.rec, r.topics.list[e.topic].Partitions)
+		}
+		if !e.has(ignored | outside) {
 			r.oldest = min(r.oldest, e.millis)
 		}
 		if e.has(waiting) && !e.has(ignored) {
@@ -216,7 +219,7 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 		unmarked.when(!row.FromBinlog && row.State == outboxread.Unmarked) |
 		foreignStatus.when(row.State == outboxread.Foreign) | assumedZone.when(row.AssumedZone) |
 		undated.when(row.Doubt == outboxread.Undated) | otherZone.when(row.Doubt == outboxread.OtherZone) |
-		backdated.when(row.Doubt == outboxread.Backdated)
+		backdated.when(row.Doubt == outboxread.Backdated) | outside.when(row.Doubt == outboxread.Outside)
 	return nil
 }
 

@@ -304,6 +304,21 @@ func TestTheBinlogShowsAPolledRowThatWasDeletedAndIsMissing(t *testing.T) {
 	s.verify(1, "1 delivered, 2:missing, 3:missing, 4:in_flight", "--set", "source.mode=binlog", "--from", "binlog")
 }
 
+// The binlog selects rows by their commit, and a table by their own time. A repair would publish a delayed row early.
+func TestAPolledRowIsNotMissingBecauseItsOwnTimeIsOutsideTheRange(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{source: ", mode: poll"})
+	s.relay()
+	const insert = "INSERT INTO outbox (id, aggregate_id, payload, status, created_at) " +
+		"VALUES (%d, 'a', '1', '%s', NOW() + INTERVAL %d DAY)"
+	s.sql(fmt.Sprintf(insert, 1, "PENDING", -3), fmt.Sprintf(insert, 2, "PENDING", 3),
+		fmt.Sprintf(insert, 3, "PENDING", -3), "UPDATE outbox SET status = 'FAILED' WHERE id = 3",
+		fmt.Sprintf(insert, 4, "PENDING", -3), "UPDATE outbox SET status = 'PUBLISHED' WHERE id = 4",
+		"SET sql_log_bin = 0", fmt.Sprintf(insert, 5, "PENDING", -3), "SET sql_log_bin = 1")
+	s.verify(1, "0 delivered, 1:in_flight, 2:in_flight, 3:skipped, 4:missing", "--set", "source.mode=binlog",
+		"--since", "1h", "--until", time.Now().Add(time.Minute).Format(time.RFC3339))
+}
+
 // switch-mode asks for this comparison before it marks pending rows unsent, and source.mode may be changed by then.
 func TestARowThatBinlogModeHasPassedIsNotInFlightForPolling(t *testing.T) {
 	t.Parallel()
