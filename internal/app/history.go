@@ -90,6 +90,10 @@ func (h *History) Replayer(topic string) (*replay.Replayer, error) {
 	}
 	return &replay.Replayer{
 		Rows: h.withBinlog(*h.own), Cluster: h.cluster, Kafka: KafkaOptions(h.cfg), Progress: h.progress,
+		Polls: func(ctx context.Context) bool {
+			c, err := ReadCheckpoint(ctx, h.cfg)
+			return err == nil && c.Polling
+		},
 	}, nil
 }
 

@@ -17,6 +17,10 @@ import (
 // clockSlack is how far the binlog is read after a range, because commit times are not strictly ordered.
 const clockSlack = time.Minute
 
+// NotAsPolled says how the binlog's rows can differ from those that a polling relay has published.
+const NotAsPolled = "the binlog has rows as they were inserted, but the relay polls: if the application updates, " +
+	"delays or deletes rows before they are published, the binlog's rows are not those that polling sends"
+
 // ReadBinlog visits the selected rows in commit order, up to the transactions that are committed now.
 func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) error) error {
 	read := &checkpoint.Checkpoint{GTIDSet: new(gtid.Set)}

@@ -52,7 +52,8 @@ func findMarks(ctx context.Context, c *binlog.Conn, t *Table, columns []event.Co
 	m := &marks{
 		status: index(l.Status), publishedAt: index(l.PublishedAt), lastError: index(l.LastError),
 		published: []byte(l.Values.Published), failed: []byte(l.Values.Failed),
-		pending: []byte(l.Values.Pending), claimed: []byte(t.Claimed), equal: bytes.EqualFold, isPublished: l.Published(),
+		pending: []byte(l.Values.Pending), claimed: []byte(t.Claimed), equal: bytes.EqualFold,
+		isPublished: l.Published(),
 	}
 	if l.Status != nil {
 		m.statusName = l.Status.Name

@@ -40,6 +40,7 @@ type Replayer struct {
 	Cluster  *kafkaread.Cluster
 	Kafka    kafka.Options
 	Progress *outboxread.Progress
+	Polls    func(context.Context) bool // whether the relay's checkpoint is that of poll mode
 }
 
 // Result counts the rows of a replay.
@@ -74,6 +75,9 @@ func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 	q.Rate = 0
 	plan, err := r.each(ctx, q, func(*router.Record) error { return nil })
 	if err == nil && plan.From == "binlog" {
+		if r.Polls(ctx) {
+			plan.warn(outboxread.NotAsPolled)
+		}
 		err = explainBinlog(r.checkReach(ctx, q, &plan))
 	}
 	if err != nil {

@@ -70,6 +70,9 @@ func (r *run) assumePolling(ctx context.Context) error {
 	if r.request.From == FromBinlog {
 		r.request.From = FromBoth
 	}
+	if r.readsBinlog() {
+		r.note(outboxread.NotAsPolled)
+	}
 	return backoff.Sleep(ctx, outboxread.CommitDelay) // until SELECT shows all those rows
 }
 

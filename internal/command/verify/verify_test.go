@@ -299,6 +299,9 @@ func TestTheBinlogShowsAPolledRowThatWasDeletedAndIsMissing(t *testing.T) {
 	s.insert(4, "a")
 	s.sql("DELETE FROM outbox WHERE id <= 2", "UPDATE outbox SET status = 'PUBLISHED' WHERE id = 3")
 	s.verify(1, "1 delivered, 3:missing, 4:in_flight, 2:missing", "--set", "source.mode=binlog")
+	const caveat = "the binlog has rows as they were inserted"
+	s.prints(1, caveat, "verify", "--set", "source.mode=binlog")
+	s.prints(0, caveat, "replay", "--dry-run", "--since", "1h", "--set", "source.mode=binlog")
 	s.rule += ", after_publish: {action: delete}"
 	s.prints(6, "--set source.mode=binlog", "verify", "--since", "0s")
 	s.verify(1, "1 delivered, 2:missing, 3:missing, 4:in_flight", "--set", "source.mode=binlog", "--from", "binlog")
