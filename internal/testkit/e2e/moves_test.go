@@ -3,7 +3,10 @@ package e2e_test
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
+	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -15,6 +18,7 @@ import (
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -243,6 +247,32 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 				t.Errorf("the new cluster has the keys %q", keys)
 			}
 		})
+	}
+}
+
+// An audit begins at the present, even while older rows wait. A checkpoint in Kafka stays behind on the old cluster,
+// so only the time keeps the move from passing those rows.
+func TestTheTimeOfAMovePrecedesUnauditedAndUnpublishedRows(t *testing.T) {
+	t.Parallel()
+	block := (&moveOperator{t: t}).block("A new Kafka cluster", 2)
+	lines := block[strings.Index(block, "AUDITED="):strings.Index(block, "systemctl stop")]
+	for _, c := range []struct{ unaudited, lag time.Duration }{
+		{time.Minute, 0}, {time.Minute, 24 * time.Hour}, {24 * time.Hour, 24 * time.Hour},
+	} {
+		began := time.Now()
+		status, err := json.Marshal(relay.Status{
+			LagSeconds: c.lag.Seconds(), Audit: &relay.AuditStatus{Through: began.Add(-c.unaudited).UTC()},
+		})
+		sandbox.Require(t, err)
+		cmd := exec.Command("bash", "-ec", `outbox-relay() { echo "$STATUS"; }; `+lines+`printf %s "$TIME"`)
+		cmd.Env = append(os.Environ(), "STATUS="+string(status))
+		out, err := cmd.Output()
+		sandbox.Require(t, err)
+		got, err := time.Parse(time.RFC3339, string(out))
+		sandbox.Require(t, err)
+		if want := max(c.unaudited, c.lag); time.Since(got) < want || began.Sub(got) > want+2*time.Minute {
+			t.Errorf("%+v: the move goes back %v, want just over %v", c, time.Since(got), want)
+		}
 	}
 }
 
