@@ -234,7 +234,11 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 			}
 			m.steps["# Set kafka.brokers to the new"] = func() { m.useBrokers(next.Addrs()[0]) }
 			m.steps["# Dismiss the possible loss"] = func() {
-				for _, l := range m.status().PossibleLosses {
+				m.await("the relay notices the move", func() bool {
+					m.losses = m.status().PossibleLosses
+					return len(m.losses) > 0
+				})
+				for _, l := range m.losses {
 					if t.Log(l.Warning()); l.Reason != loss.Audit {
 						m.run(0, l.Dismiss)
 					}
