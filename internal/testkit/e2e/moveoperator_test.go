@@ -178,7 +178,11 @@ func (m *moveOperator) block(heading string, n int) string {
 	page, err := os.ReadFile("../../../docs/moving.md")
 	sandbox.Require(m.t, err)
 	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
-	return regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1)[n][1]
+	block := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1)[n][1]
+	if _, err := exec.LookPath("jq"); err != nil && strings.Contains(block, "jq ") {
+		sandbox.Require(m.t, &sandbox.MissingError{Need: "jq", For: "the page on moving"})
+	}
+	return block
 }
 
 // follow runs a block. It stops at the first failure.
