@@ -18,6 +18,8 @@ type archiveStart struct {
 	position *gtid.Set
 	created  uint32 // seconds since 1970
 	first    bool   // no binlog precedes it
+	// anonymousUntil is the last second of the transactions without GTIDs that reading from here passes, or 0.
+	anonymousUntil uint32
 }
 
 func (h *archiveStart) before(t time.Time) bool { return int64(h.created) < t.Unix() }
@@ -54,10 +56,10 @@ func (c *Conn) archiveStartAt(ctx context.Context, s *Server, t time.Time) (*arc
 		return nil, err
 	}
 	if f := a.find(func(f *archivedFile) bool { return int64(f.Created) < t.Unix() }); f != nil {
-		return a.startAt(f, s), nil
+		return a.startAt(ctx, f, s), nil
 	}
 	first, err := a.firstInARow(ctx)
-	return a.startAt(first, s), err
+	return a.startAt(ctx, first, s), err
 }
 
 // archiveEarliest returns the oldest file of Login.BinlogDir, whatever is missing after it, or nil. It returns an error
@@ -82,15 +84,15 @@ func (c *Conn) archiveEarliest(ctx context.Context, s *Server) (*archiveStart, e
 			}
 		}
 	}
-	return a.startAt(first, s), nil
+	return a.startAt(ctx, first, s), nil
 }
 
 // startAt returns the head of a file, or nil for none.
-func (a *archive) startAt(f *archivedFile, s *Server) *archiveStart {
+func (a *archive) startAt(ctx context.Context, f *archivedFile, s *Server) *archiveStart {
 	if f == nil {
 		return nil
 	}
-	start := &archiveStart{position: a.positionBefore(f, s), created: f.Created}
+	start := &archiveStart{position: a.positionBefore(f, s), created: f.Created, anonymousUntil: a.anonymousUntil(ctx, f)}
 	if a.kind == gtid.KindFile {
 		start.first = f.Number == 1
 		start.position.AddRange(gtid.Origin{Server: s.UUID, File: uint32(f.Number), Created: f.Created}.Range())

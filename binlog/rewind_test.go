@@ -3,6 +3,9 @@ package binlog_test
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -34,4 +37,49 @@ func TestARewindAllowsForAServerWhoseClockIsBehind(t *testing.T) {
 			t.Errorf("with the clock at %s, %s is rewound to %s", clock, executed, position)
 		}
 	}
+}
+
+// Reading by GTID would pass the files from before the switch in silence, on the server and in an archive.
+func TestNoSearchForATimeReachesBeforeTheSwitchToGTIDs(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLNoGTIDs.Options())
+	startNextSecond()
+	before := time.Now()
+	onServer(t, m, "CREATE DATABASE anonymous", "SET GLOBAL enforce_gtid_consistency = ON",
+		"SET GLOBAL gtid_mode = OFF_PERMISSIVE", "SET GLOBAL gtid_mode = ON_PERMISSIVE", "SET GLOBAL gtid_mode = ON")
+	startNextSecond()
+	after := time.Now()
+	onServer(t, m, "CREATE DATABASE numbered", "FLUSH BINARY LOGS")
+
+	password := func(context.Context) (string, error) { return "relay", nil }
+	search := func(dir string) {
+		login := binlog.Login{Address: m.Addr(), User: "relay", Password: password, BinlogDir: dir}
+		c, err := binlog.Dial(t.Context(), login)
+		sandbox.Require(t, err)
+		defer c.Close()
+		s, err := c.Server(m.Addr())
+		sandbox.Require(t, err)
+		if p, err := c.PositionBefore(t.Context(), s, before); !strings.Contains(fmt.Sprint(err), "has GTIDs only back") {
+			t.Errorf("with the archive %q, a rewind to before the switch is at %q: %v", dir, p, err)
+		}
+		if p, err := c.PositionBefore(t.Context(), s, after); err != nil || !p.IsEmpty() {
+			t.Errorf("with the archive %q, a rewind to after the switch is at %q: %v", dir, p, err)
+		}
+		oldest, err := c.OldestBinlogTime(t.Context(), s)
+		if err != nil || oldest.Unix() < before.Unix() || oldest.Unix() >= after.Unix() {
+			t.Errorf("with the archive %q, the binlog begins at %v, want from %v to %v: %v", dir, oldest, before, after, err)
+		}
+	}
+	search("")
+
+	dir := t.TempDir()
+	files, err := filepath.Glob(filepath.Join(m.DataDir(), "binlog.0*"))
+	sandbox.Require(t, err)
+	for _, file := range files {
+		content, err := os.ReadFile(file)
+		sandbox.Require(t, err)
+		sandbox.Require(t, os.WriteFile(filepath.Join(dir, filepath.Base(file)), content, 0o600))
+	}
+	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
+	search(dir)
 }

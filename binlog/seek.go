@@ -125,14 +125,17 @@ func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*archi
 		if err != nil {
 			return nil, err
 		}
-		complete := backup.completeAfter(head)
-		if head.first || complete.Unix() < t.Unix() {
+		complete, reach := backup.completeAfter(head), "reaches back"
+		anonymous := int64(head.anonymousUntil) >= t.Unix()
+		if anonymous {
+			reach = "has GTIDs only back"
+		} else if head.first || complete.Unix() < t.Unix() {
 			return head, nil
 		}
-		if !head.before(before) {
+		if anonymous || !head.before(before) {
 			return nil, &SourceError{
 				Reason: ReasonPurged, Retry: true,
-				Detail: fmt.Sprintf("the binlog of the server at %s reaches back to %s, not to %s", s.Address,
+				Detail: fmt.Sprintf("the binlog of the server at %s %s to %s, not to %s", s.Address, reach,
 					complete.Add(time.Second).UTC().Format(time.RFC3339), t.UTC().Format(time.RFC3339)),
 				Hint: "use that time or a later one; source.start: snapshot publishes the rows that are still in the tables",
 			}
@@ -187,10 +190,11 @@ func isApplicationWrite(ev *raw) bool {
 
 // completeAfter returns the last second in which a transaction before a head may have committed.
 func (b restoredBackup) completeAfter(head *archiveStart) time.Time {
+	last := int64(max(head.created, head.anonymousUntil))
 	if b.gtids != nil && head.position.ContainsSet(b.gtids) {
-		return time.Unix(max(int64(head.created), b.until), 0)
+		last = max(last, b.until)
 	}
-	return time.Unix(int64(head.created), 0)
+	return time.Unix(last, 0)
 }
 
 // headBefore returns the head of the newest file that was begun before t, on the server or in Login.BinlogDir. If there
@@ -215,11 +219,14 @@ func (c *Conn) headBefore(ctx context.Context, s *Server, t time.Time) (*archive
 		return nil, err
 	}
 	position.AddSet(s.Purged)
-	return &archiveStart{position: position, created: created[file], first: !kept && !purged}, nil
+	head := &archiveStart{position: position, created: created[file], first: !kept && !purged}
+	head.anonymousUntil, err = c.anonymousUntil(ctx, s, position)
+	return head, err
 }
 
 // OldestBinlogTime returns when the server's oldest binlog file was begun, rounded down to a second. The files
 // of Login.BinlogDir count if they lead up to the server's. After a restore it is the second before the first write.
+// Files from before a switch to GTIDs do not count.
 func (c *Conn) OldestBinlogTime(ctx context.Context, s *Server) (time.Time, error) {
 	backup, err := c.restoredBackup(ctx, s)
 	if err != nil {
@@ -232,8 +239,11 @@ func (c *Conn) OldestBinlogTime(ctx context.Context, s *Server) (time.Time, erro
 	if err != nil {
 		return time.Time{}, err
 	}
-	created, err := c.fileCreated(ctx, s, files[0].name)
-	return backup.completeAfter(&archiveStart{position: s.Purged, created: created}), err
+	head := &archiveStart{position: s.Purged}
+	if head.created, err = c.fileCreated(ctx, s, files[0].name); err == nil {
+		head.anonymousUntil, err = c.anonymousUntil(ctx, s, head.position)
+	}
+	return backup.completeAfter(head), err
 }
 
 // lastFile returns the newest binlog file that is early enough. If none is, it returns the oldest, which it has then

@@ -36,7 +36,14 @@ func FindRewind(ctx context.Context, cfg *config.Config, t time.Time) (r Rewind,
 
 // From returns the position that replaces that of old, which may be nil. It passes nothing that old has not passed.
 func (r Rewind) From(old *checkpoint.Checkpoint) (*gtid.Set, error) {
-	if old == nil || r.position.IsEmpty() {
+	if old == nil {
+		return r.position, nil
+	}
+	if old.GTIDSet.Kind() == gtid.KindFile && r.Server.GTIDMode == "ON" { // no GTID set precedes an offset
+		return nil, errors.New("nothing was changed: the stored position is from before the switch to GTIDs; " +
+			"run SET GLOBAL gtid_mode = ON_PERMISSIVE and repeat this with source.position: file")
+	}
+	if r.position.IsEmpty() {
 		return r.position, nil
 	}
 	if old.Polling {

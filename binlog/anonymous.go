@@ -1,0 +1,74 @@
+package binlog
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/binlogfile"
+)
+
+// Reading by GTID starts in the last file that has nothing unread before it. So it silently passes the files from
+// before a switch to GTIDs, and a search for a time must not count them.
+
+// anonymousUntil returns when the file was begun that follows those passed from a position, or 0 if there are none.
+func (c *Conn) anonymousUntil(ctx context.Context, s *Server, position *gtid.Set) (seconds uint32, _ error) {
+	if c.positionKind(s) != gtid.KindMySQL {
+		return 0, nil
+	}
+	start, _, err := c.lastFile(ctx, func(file string) (bool, error) {
+		before, err := c.previousGTIDs(ctx, file)
+		return err == nil && position.ContainsSet(before), err
+	})
+	if err != nil {
+		return 0, err
+	}
+	files, err := c.listedBinlogs(ctx)
+	if err != nil {
+		return 0, err
+	}
+	for i := slices.IndexFunc(files, func(f binlogFile) bool { return f.name == start }); i > 0; i-- {
+		events, err := c.firstEvents(ctx, files[i-1].name)
+		if err != nil {
+			return 0, err
+		}
+		for _, e := range events {
+			switch typ := e[2]; {
+			case strings.HasPrefix(typ, "Gtid"):
+				return 0, nil
+			case strings.HasPrefix(typ, "Anonymous"):
+				return c.fileCreated(ctx, s, files[i].name)
+			}
+		}
+	}
+	return 0, nil
+}
+
+// anonymousUntil is Conn.anonymousUntil for the head of an archived file.
+func (a *archive) anonymousUntil(ctx context.Context, head *archivedFile) (seconds uint32) {
+	next := a.oldest.Created
+	for _, f := range a.files {
+		if a.kind == gtid.KindMySQL && f.count == head.count && f.beginsAnonymously(ctx) {
+			return next
+		}
+		next = f.Created
+	}
+	return 0
+}
+
+// beginsAnonymously reports whether a file's first transaction has no GTID. A Reader will report any damage.
+func (f *archivedFile) beginsAnonymously(ctx context.Context) bool {
+	ev := new(raw)
+	_ = f.Read(func(r *binlogfile.Reader) error {
+		pk := (&archiveStream{ctx: ctx, file: r}).packets(make([]byte, probeBuffer), func() {})
+		for pk.next(ev) == nil && ev.skip() == nil {
+			if ev.Type == event.TypeAnonymousGTID || ev.Type == event.TypeGTID || ev.Type == event.TypeGTIDTagged {
+				break
+			}
+		}
+		return nil
+	})
+	return ev.Type == event.TypeAnonymousGTID
+}
