@@ -78,9 +78,8 @@ func (p *pass) storeNewCursors(walks []*walk) {
 		if !p.isNew(w.table) {
 			continue
 		}
-		c := &cursor{
-			Column: w.column, Type: w.kind, After: w.last, Stamp: w.stamp, Key: w.key, Rules: map[string]Fingerprint{},
-		}
+		c := w.end()
+		c.Rules = map[string]Fingerprint{}
 		for name, f := range p.o.Rules {
 			if covers(name, router.TableName(w.table.Name)) {
 				c.Rules[name] = f

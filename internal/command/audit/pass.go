@@ -448,10 +448,9 @@ func (p *pass) commit(found *outcome) {
 		if p.behind && w.hasOtherKey() { // it may have changed after this goal
 			w.key = w.from.Key
 		}
-		s.Cursors[w.table.Name.String()] = &cursor{
-			Column: w.column, Type: w.kind, After: w.last, Stamp: w.stamp, Key: w.key,
-			Failed: formatHoles(failed), holes: holes,
-		}
+		c := w.end()
+		c.Failed, c.holes = formatHoles(failed), holes
+		s.Cursors[w.table.Name.String()] = c
 	}
 	s.Unwalked, s.Unbegun = p.unwalked(), time.Time{}
 	p.noteLateBeginning()

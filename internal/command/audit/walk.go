@@ -96,6 +96,11 @@ func (w *walk) findEnd(ctx context.Context, c *binlog.Conn) (err error) {
 	return err
 }
 
+// end returns a cursor at the end of the walk.
+func (w *walk) end() *cursor {
+	return &cursor{Column: w.column, Type: w.kind, After: w.last, Stamp: w.stamp, Key: w.key}
+}
+
 // continues reports whether a cursor is along the walk's column, with comparable values.
 func (w *walk) continues(c cursor) bool {
 	return c.Column == w.column && (c.Type == "" || c.Type == w.kind)
