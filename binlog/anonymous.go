@@ -2,12 +2,17 @@ package binlog
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/binlogfile"
+	"outbox-relay/internal/support/loss"
 )
 
 // Reading by GTID starts in the last file that has nothing unread before it. So it silently passes the files from
@@ -44,6 +49,27 @@ func (c *Conn) anonymousUntil(ctx context.Context, s *Server, position *gtid.Set
 		}
 	}
 	return 0, nil
+}
+
+// passedAnonymous returns the possible loss of arriving on a server that had GTIDs off after the last transaction that
+// was read, as a restored one may have, or nil. Where the Reader has coordinates, firstUnreadFile halts instead.
+func (r *Reader) passedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss.Loss, error) {
+	place := r.gtids.place
+	if place.Micros == 0 || place.Server == s.UUID || r.columns.ahead != nil {
+		return nil, nil
+	}
+	until, err := c.anonymousUntil(ctx, s, r.gtids.seen)
+	if errors.As(err, new(*mysql.MyError)) {
+		return nil, nil // the server will not show its files, so nothing can be checked
+	}
+	read := time.UnixMicro(place.Micros)
+	if err != nil || int64(until) <= read.Unix() {
+		return nil, err
+	}
+	return &loss.Loss{
+		Reason: loss.Skipped, From: read,
+		Detail: "the server at " + s.Address + " logged transactions without GTIDs, which a dump by GTID leaves out",
+	}, nil
 }
 
 // anonymousUntil is Conn.anonymousUntil for the head of an archived file.

@@ -45,11 +45,16 @@ func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 	if change.resetRows != nil && o.Lost != nil {
 		o.Lost(*change.resetRows)
 	}
-	if err != nil || !change.archived {
+	if err != nil {
 		return err
 	}
-	r.applyChange(s, change)
-	unproved, err := c.readsThroughArchive(ctx, s, r.gtids.seen, o.Place)
+	var unproved *loss.Loss
+	if change.archived {
+		r.applyChange(s, change)
+		unproved, err = c.readsThroughArchive(ctx, s, r.gtids.seen, o.Place)
+	} else {
+		unproved, err = r.passedAnonymous(ctx, c, s)
+	}
 	if unproved != nil && o.Lost != nil {
 		o.Lost(*unproved)
 	}

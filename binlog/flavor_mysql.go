@@ -41,6 +41,11 @@ func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err err
 	if r.gtids.unreadFile, err = r.firstUnreadFile(ctx, c, s); err != nil {
 		return err
 	}
+	anonymous, err := r.passedAnonymous(ctx, c, s)
+	if err != nil {
+		return err
+	}
+	r.lose(anonymous)
 	exclude := r.gtids.seen
 	if r.gtids.resending = r.gtids.startFile != ""; r.gtids.resending {
 		if exclude, err = r.positionForFile(ctx, c, s, r.gtids.startFile); err != nil {

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -71,6 +73,8 @@ func TestNoSearchForATimeReachesBeforeTheSwitchToGTIDs(t *testing.T) {
 		}
 	}
 	search("")
+	arriveAfter(t, m, before.Add(-time.Second), 1)
+	arriveAfter(t, m, after, 0)
 
 	dir := t.TempDir()
 	files, err := filepath.Glob(filepath.Join(m.DataDir(), "binlog.0*"))
@@ -82,4 +86,36 @@ func TestNoSearchForATimeReachesBeforeTheSwitchToGTIDs(t *testing.T) {
 	}
 	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
 	search(dir)
+}
+
+// arriveAfter counts the possible losses of a Reader that comes from another server, where it last read at a time.
+func arriveAfter(t *testing.T, m *sandbox.MySQL, read time.Time, want int) {
+	t.Helper()
+	password := func(context.Context) (string, error) { return "relay", nil }
+	var losses []loss.Loss
+	o := binlog.Options{
+		Name: "arrival", Login: binlog.Login{Address: m.Addr(), User: "relay", Password: password},
+		Addresses: []string{m.Addr()}, Start: new(gtid.Set), Tables: []binlog.TableName{{Schema: "app", Name: "outbox"}},
+		Place: binlog.Place{Server: binlog.ReplicaUUID("old"), Micros: read.UnixMicro()},
+		Lost:  func(l loss.Loss) { losses = append(losses, l) },
+	}
+	c, err := binlog.Dial(t.Context(), o.Login)
+	sandbox.Require(t, err)
+	defer c.Close()
+	s, err := c.Server(m.Addr())
+	sandbox.Require(t, err)
+	sandbox.Require(t, c.CanResume(t.Context(), s, o))
+	if len(losses) != want {
+		t.Errorf("after a transaction at %v, the check reports %v, want %d possible losses", read, losses, want)
+	}
+
+	losses = nil
+	r, err := binlog.New(o)
+	sandbox.Require(t, err)
+	defer r.Close()
+	_, err = r.Next(t.Context())
+	sandbox.Require(t, err)
+	if len(losses) != want {
+		t.Errorf("after a transaction at %v, the Reader reports %v, want %d possible losses", read, losses, want)
+	}
 }
