@@ -222,11 +222,14 @@ func (q *source) canResume(ctx context.Context, start *gtid.Set, place binlog.Pl
 		o.Tables = append(o.Tables, binlog.TableName(t))
 	}
 	o.Lost = func(l loss.Loss) {
-		name := "archived binlogs"
-		remedy := "copy the server's own binlogs there, up to its oldest one, and remove any from before a reset"
-		if l.Reason == loss.BinlogReset {
-			name = "binlog reset"
-			remedy = "stop whatever deletes outbox rows, run the relay, and then find the unread ones with outbox-relay verify"
+		name := "binlog reset"
+		remedy := "stop whatever deletes outbox rows, run the relay, and then find the unread ones with outbox-relay verify"
+		switch l.Reason {
+		case loss.Skipped:
+			name = "transactions without GTIDs"
+		case loss.Purged:
+			name = "archived binlogs"
+			remedy = "copy the server's own binlogs there, up to its oldest one, and remove any from before a reset"
 		}
 		q.add(Warning, name, "the relay will record a possible loss: %s", l.Detail).do(remedy)
 	}
