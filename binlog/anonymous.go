@@ -19,6 +19,7 @@ import (
 // before a switch to GTIDs, and a search for a time must not count them.
 
 // anonymousUntil returns when the file was begun that follows those passed from a position, or 0 if there are none.
+// Files without rows do not count: a new server often gets its accounts and tables before its GTIDs.
 func (c *Conn) anonymousUntil(ctx context.Context, s *Server, position *gtid.Set) (seconds uint32, _ error) {
 	if c.positionKind(s) != gtid.KindMySQL {
 		return 0, nil
@@ -35,15 +36,17 @@ func (c *Conn) anonymousUntil(ctx context.Context, s *Server, position *gtid.Set
 		return 0, err
 	}
 	for i := slices.IndexFunc(files, func(f binlogFile) bool { return f.name == start }); i > 0; i-- {
-		events, err := c.firstEvents(ctx, files[i-1].name)
-		if err != nil {
-			return 0, err
-		}
-		for _, e := range events {
+		anonymous := false
+		for e, err := range c.events(ctx, files[i-1].name, fileStart) {
+			if err != nil {
+				return 0, err
+			}
 			switch typ := e[2]; {
-			case strings.HasPrefix(typ, "Gtid"):
+			case strings.HasPrefix(typ, "Gtid") && !anonymous:
 				return 0, nil
 			case strings.HasPrefix(typ, "Anonymous"):
+				anonymous = true
+			case typ == "Table_map", typ == "Transaction_payload", typ == "Xid":
 				return c.fileCreated(ctx, s, files[i].name)
 			}
 		}
@@ -76,7 +79,7 @@ func (r *Reader) passedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss
 func (a *archive) anonymousUntil(ctx context.Context, head *archivedFile) (seconds uint32) {
 	next := a.oldest.Created
 	for _, f := range a.files {
-		if a.kind == gtid.KindMySQL && f.count == head.count && f.beginsAnonymously(ctx) {
+		if a.kind == gtid.KindMySQL && f.count == head.count && f.hasAnonymousRows(ctx) {
 			return next
 		}
 		next = f.Created
@@ -84,17 +87,24 @@ func (a *archive) anonymousUntil(ctx context.Context, head *archivedFile) (secon
 	return 0
 }
 
-// beginsAnonymously reports whether a file's first transaction has no GTID. A Reader will report any damage.
-func (f *archivedFile) beginsAnonymously(ctx context.Context) bool {
-	ev := new(raw)
+// hasAnonymousRows reports whether a file has rows, and its first transaction no GTID. A Reader will report any damage.
+func (f *archivedFile) hasAnonymousRows(ctx context.Context) (rows bool) {
 	_ = f.Read(func(r *binlogfile.Reader) error {
 		pk := (&archiveStream{ctx: ctx, file: r}).packets(make([]byte, probeBuffer), func() {})
-		for pk.next(ev) == nil && ev.skip() == nil {
-			if ev.Type == event.TypeAnonymousGTID || ev.Type == event.TypeGTID || ev.Type == event.TypeGTIDTagged {
-				break
+		anonymous := false
+		for ev := new(raw); !rows && pk.next(ev) == nil && ev.skip() == nil; {
+			switch ev.Type {
+			case event.TypeGTID, event.TypeGTIDTagged:
+				if !anonymous {
+					return nil
+				}
+			case event.TypeAnonymousGTID:
+				anonymous = true
+			case event.TypeTableMap, event.TypeTransactionPayload, event.TypeXID:
+				rows = true
 			}
 		}
 		return nil
 	})
-	return ev.Type == event.TypeAnonymousGTID
+	return rows
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"regexp"
 	"slices"
 	"strconv"
@@ -41,19 +42,17 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 	if place.File == "" || place.Server != s.UUID {
 		return "", nil
 	}
-	file, pos := place.File, place.Position
-	for {
-		query := fmt.Sprintf("SHOW BINLOG EVENTS IN %s FROM %d LIMIT %d", quoted(file), max(pos, 4), eventsPerQuery)
-		rows, err := c.Rows(ctx, lookupTimeout, query)
-		if errors.As(err, new(*mysql.MyError)) {
-			return "", nil // the file is gone or has no event at this offset, so nothing can be checked
-		}
-		if err != nil {
-			return "", fmt.Errorf("reading the binlog after %s:%d: %w", file, pos, err)
-		}
-		for _, e := range rows {
-			typ, end, info := e[2], e[4], e[5]
-			switch {
+	for file, pos := place.File, place.Position; file != ""; file, pos = c.fileAfter(ctx, file), fileStart {
+		empty := pos <= fileStart
+		for e, err := range c.events(ctx, file, pos) {
+			if errors.As(err, new(*mysql.MyError)) {
+				return "", nil // the file is gone or has no event at this offset, so nothing can be checked
+			}
+			if err != nil {
+				return "", err
+			}
+			empty = false
+			switch typ, info := e[2], e[5]; {
 			case strings.HasPrefix(typ, "Anonymous"):
 				return "", &SourceError{
 					Reason: ReasonGTIDMode, Hint: hintAnonymous, At: file + ":" + e[1], Missing: r.unreadThrough(ctx, c, file),
@@ -65,18 +64,32 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 					return file, nil
 				}
 			}
-			if pos, err = strconv.ParseUint(end, 10, 64); err != nil {
-				return "", nil
+		}
+		if empty {
+			break
+		}
+	}
+	return "", nil
+}
+
+// events yields the events of a file from an offset, as rows of SHOW BINLOG EVENTS. An error ends them.
+func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[]string, error] {
+	return func(yield func([]string, error) bool) {
+		for pos := strconv.FormatUint(max(from, fileStart), 10); ; {
+			query := fmt.Sprintf("SHOW BINLOG EVENTS IN %s FROM %s LIMIT %d", quoted(file), pos, eventsPerQuery)
+			rows, err := c.Rows(ctx, lookupTimeout, query)
+			if err != nil {
+				yield(nil, fmt.Errorf("reading the binlog after %s:%s: %w", file, pos, err))
+				return
 			}
-		}
-		if len(rows) == eventsPerQuery {
-			continue
-		}
-		if len(rows) == 0 && pos <= 4 {
-			return "", nil
-		}
-		if file, pos = c.fileAfter(ctx, file), 4; file == "" {
-			return "", nil
+			for _, e := range rows {
+				if pos = e[4]; !yield(e, nil) {
+					return
+				}
+			}
+			if len(rows) < eventsPerQuery {
+				return
+			}
 		}
 	}
 }

@@ -47,8 +47,21 @@ func TestNoSearchForATimeReachesBeforeTheSwitchToGTIDs(t *testing.T) {
 	m := sandbox.RunMySQL(t, sandbox.MySQLNoGTIDs.Options())
 	startNextSecond()
 	before := time.Now()
-	onServer(t, m, "CREATE DATABASE anonymous", "SET GLOBAL enforce_gtid_consistency = ON",
-		"SET GLOBAL gtid_mode = OFF_PERMISSIVE", "SET GLOBAL gtid_mode = ON_PERMISSIVE", "SET GLOBAL gtid_mode = ON")
+	switchTo := func(modes ...string) {
+		for _, mode := range modes {
+			onServer(t, m, "SET GLOBAL gtid_mode = "+mode)
+		}
+	}
+	onServer(t, m, "CREATE DATABASE app", "CREATE TABLE app.outbox (id INT PRIMARY KEY)",
+		"SET GLOBAL enforce_gtid_consistency = ON")
+	switchTo("OFF_PERMISSIVE", "ON_PERMISSIVE", "ON")
+	arriveAfter(t, m, before.Add(-time.Second), 0) // setting a server up writes no rows
+	switchTo("ON_PERMISSIVE", "OFF_PERMISSIVE")
+	for i := range 15 { // more events than one query returns
+		onServer(t, m, fmt.Sprint("CREATE DATABASE anonymous", i))
+	}
+	onServer(t, m, "INSERT INTO app.outbox VALUES (1)")
+	switchTo("ON_PERMISSIVE", "ON")
 	startNextSecond()
 	after := time.Now()
 	onServer(t, m, "CREATE DATABASE numbered", "FLUSH BINARY LOGS")
