@@ -129,7 +129,7 @@ func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*archi
 		anonymous := int64(head.anonymousUntil) >= t.Unix()
 		if anonymous {
 			reach = "has GTIDs only back"
-		} else if head.first || complete.Unix() < t.Unix() {
+		} else if head.first && !backup.precedes(head) || complete.Unix() < t.Unix() {
 			return head, nil
 		}
 		if anonymous || !head.before(before) {
@@ -146,7 +146,7 @@ func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*archi
 
 // restoredBackup is the transactions that a server has from a backup. The zero value means none.
 type restoredBackup struct {
-	gtids *gtid.Set
+	gtids *gtid.Set // empty if the server does not count them as purged
 	// until is the last second in which they may have committed. The server's first file can be older than the backup,
 	// so only the first write of an application shows that.
 	until int64
@@ -154,7 +154,7 @@ type restoredBackup struct {
 
 // restoredBackup returns the zero value also if the files since the restore cannot be read.
 func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup, _ error) {
-	if c.positionKind(s) == gtid.KindFile || s.Purged.IsEmpty() {
+	if c.positionKind(s) == gtid.KindFile || s.Purged.IsEmpty() && !c.mariaDB() {
 		return b, nil
 	}
 	files, err := c.listedBinlogs(ctx)
@@ -162,21 +162,30 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 		return b, err
 	}
 	logged, err := c.previousGTIDs(ctx, files[0].name)
-	if err != nil || logged.ContainsSet(s.Purged) || !logged.IsEmpty() && c.login.BinlogDir == "" {
+	restored := err == nil && !logged.ContainsSet(s.Purged)
+	if err != nil || !logged.IsEmpty() && (!restored || c.login.BinlogDir == "") {
 		return b, err
 	}
 	b = restoredBackup{gtids: gtid.Minus(s.Purged, logged), until: time.Now().Unix() - 1}
 	_, err = c.scanAfter(ctx, s, b.gtids, func(r *Reader) bool {
+		restored = restored || r.beginsDomainLate()
 		wrote := isApplicationWrite(&r.buf.event)
 		if wrote {
 			b.until = r.group.commitMicros/1e6 - 1 // so that a start in that second is accepted
 		}
 		return wrote
 	})
-	if errors.As(err, new(*SourceError)) {
+	if !restored && (err == nil || errors.Is(err, errPositionNotLogged)) || errors.As(err, new(*SourceError)) {
 		return restoredBackup{}, nil
 	}
 	return b, err
+}
+
+// beginsDomainLate reports whether the open group is the first of its MariaDB domain, but not number 1. Once a replica
+// has logged a transaction of its source, nothing else shows that the earlier ones came from a backup.
+func (r *Reader) beginsDomainLate() bool {
+	id := r.group.gtid
+	return r.group.open && id.Number > 1 && newestByDomain(r.gtids.seen)[domainOf(id.UUID)].Number == 0
 }
 
 // isApplicationWrite reports whether an event belongs to rows outside the schema that setting up a server writes to.
@@ -191,10 +200,14 @@ func isApplicationWrite(ev *raw) bool {
 // completeAfter returns the last second in which a transaction before a head may have committed.
 func (b restoredBackup) completeAfter(head *archiveStart) time.Time {
 	last := int64(max(head.created, head.anonymousUntil))
-	if b.gtids != nil && head.position.ContainsSet(b.gtids) {
+	if b.precedes(head) {
 		last = max(last, b.until)
 	}
 	return time.Unix(last, 0)
+}
+
+func (b restoredBackup) precedes(head *archiveStart) bool {
+	return b.gtids != nil && head.position.ContainsSet(b.gtids)
 }
 
 // headBefore returns the head of the newest file that was begun before t, on the server or in Login.BinlogDir. If there
