@@ -18,16 +18,22 @@ import (
 // Reading by GTID starts in the last file that has nothing unread before it. So it silently passes the files from
 // before a switch to GTIDs, and a search for a time must not count them.
 
+// dumpStart returns the file in which a dump from a position starts.
+func (c *Conn) dumpStart(ctx context.Context, position *gtid.Set) (string, error) {
+	file, _, err := c.lastFile(ctx, func(file string) (bool, error) {
+		before, err := c.previousGTIDs(ctx, file)
+		return err == nil && position.ContainsSet(before), err
+	})
+	return file, err
+}
+
 // anonymousUntil returns when the file was begun that follows those passed from a position, or 0 if there are none.
 // Files without rows do not count: a new server often gets its accounts and tables before its GTIDs.
 func (c *Conn) anonymousUntil(ctx context.Context, s *Server, position *gtid.Set) (seconds uint32, _ error) {
 	if c.positionKind(s) != gtid.KindMySQL {
 		return 0, nil
 	}
-	start, _, err := c.lastFile(ctx, func(file string) (bool, error) {
-		before, err := c.previousGTIDs(ctx, file)
-		return err == nil && position.ContainsSet(before), err
-	})
+	start, err := c.dumpStart(ctx, position)
 	if err != nil {
 		return 0, err
 	}
@@ -54,25 +60,71 @@ func (c *Conn) anonymousUntil(ctx context.Context, s *Server, position *gtid.Set
 	return 0, nil
 }
 
-// passedAnonymous returns the possible loss of arriving on a server that had GTIDs off after the last transaction that
-// was read, as a restored one may have, or nil. Where the Reader has coordinates, firstUnreadFile halts instead.
+// anonymousBeside reports whether a dump from a position passes the file of its last transaction, and that file also
+// has one without a GTID, as under OFF_PERMISSIVE. The file may be large, so the server searches it: it refuses a dump.
+func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Set, last gtid.GTID) (bool, error) {
+	start, err := c.dumpStart(ctx, position)
+	if err != nil {
+		return false, err
+	}
+	before, err := c.previousGTIDs(ctx, start)
+	if err != nil || !before.Contains(last) || s.Purged.Contains(last) {
+		return false, err
+	}
+	others := s.Executed.Clone()
+	others.Remove(last)
+	files := 0
+	err = probe(ctx, c.login, s, func(c *Conn) error { return c.requestDump(0, others) }, func(ev *raw) bool {
+		if ev.Type == event.TypeFormatDescription {
+			files++
+		}
+		return files < 2
+	})
+	if refused, ok := errors.AsType[*serverError](err); ok && refused.Code == codeSourceFatal {
+		return refused.says(textAnonymous), nil
+	}
+	return false, classify(err, s.Address, c.login.User)
+}
+
+// noteGTIDsOff handles an error of the server checks. After a purge, nothing else shows that GTIDs were off.
+func (r *Reader) noteGTIDsOff(s *Server, err error) {
+	if e, ok := errors.AsType[*SourceError](err); ok && e.Reason == ReasonGTIDMode && s != nil {
+		r.retry.gtidsOff = r.retry.gtidsOff || s.UUID == r.gtids.place.Server
+	}
+}
+
+// passedAnonymous returns the possible loss of continuing on a server that had GTIDs off after the last transaction
+// that was read, as a restored one may have, or nil.
 func (r *Reader) passedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss.Loss, error) {
 	place := r.gtids.place
-	if place.Micros == 0 || place.Server == s.UUID || r.columns.ahead != nil {
+	if place.Micros == 0 || r.columns.ahead != nil || c.positionKind(s) != gtid.KindMySQL {
 		return nil, nil
 	}
+	if place.Server == s.UUID && (place.File == "" || !c.hasPurged(ctx, place.File)) {
+		return nil, nil // firstUnreadFile halts instead, and a skip of that halt removes the file
+	}
+	read := time.UnixMicro(place.Micros)
 	until, err := c.anonymousUntil(ctx, s, r.gtids.seen)
+	passed := int64(until) > read.Unix() || r.retry.gtidsOff && place.Server == s.UUID
+	if err == nil && !passed {
+		passed, err = c.anonymousBeside(ctx, s, r.gtids.seen, place.Last)
+	}
 	if errors.As(err, new(*mysql.MyError)) {
 		return nil, nil // the server will not show its files, so nothing can be checked
 	}
-	read := time.UnixMicro(place.Micros)
-	if err != nil || int64(until) <= read.Unix() {
+	if err != nil || !passed {
 		return nil, err
 	}
 	return &loss.Loss{
 		Reason: loss.Skipped, From: read,
 		Detail: "the server at " + s.Address + " logged transactions without GTIDs, which a dump by GTID leaves out",
 	}, nil
+}
+
+// hasPurged reports whether the server lists its files, and that one is not among them.
+func (c *Conn) hasPurged(ctx context.Context, file string) bool {
+	files, err := c.listedBinlogs(ctx)
+	return err == nil && !slices.ContainsFunc(files, func(f binlogFile) bool { return f.name == file })
 }
 
 // anonymousUntil is Conn.anonymousUntil for the head of an archived file.

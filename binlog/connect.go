@@ -146,6 +146,7 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 	s, report, err := r.health.inspect(c)
 	if err != nil {
 		r.noteUnlogged(err)
+		r.noteGTIDsOff(s, err)
 		return nil, nil, err
 	}
 	if a, b, found := r.watched.caseDuplicates(); found && s.FoldCase {

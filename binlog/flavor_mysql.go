@@ -46,6 +46,7 @@ func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err err
 		return err
 	}
 	r.lose(anonymous)
+	r.retry.gtidsOff = false
 	exclude := r.gtids.seen
 	if r.gtids.resending = r.gtids.startFile != ""; r.gtids.resending {
 		if exclude, err = r.positionForFile(ctx, c, s, r.gtids.startFile); err != nil {

@@ -32,6 +32,8 @@ type retryState struct {
 	lacked map[serverAt]*gtid.Set
 	// unlogged has the servers that were seen leaving rows out of their binlogs since the last dump.
 	unlogged map[gtid.UUID]*unloggedRows
+	// gtidsOff is set if the server of the Reader's coordinates was seen without GTIDs since the last dump.
+	gtidsOff bool
 }
 
 type serverAt struct {

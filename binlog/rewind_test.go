@@ -41,6 +41,33 @@ func TestARewindAllowsForAServerWhoseClockIsBehind(t *testing.T) {
 	}
 }
 
+// Once a replica has logged one transaction of a server, its state claims all the earlier ones too.
+func TestARewindDoesNotPassTheBackupOfAMariaDBReplica(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MariaDB11.Options())
+	createApp(t, m)
+	onServer(t, m, "RESET MASTER")
+	installed := startNextSecond()
+	firstWrite := startNextSecond()
+	onServer(t, m, "SET server_id = 7, gtid_seq_no = 100", "INSERT INTO app.o(aggregate_id) VALUES ('a')")
+	after := startNextSecond()
+
+	c, err := binlog.Dial(t.Context(), binlog.Login{Address: m.Addr(), User: "root"})
+	sandbox.Require(t, err)
+	defer c.Close()
+	s := serverState(t, m)
+	for _, to := range []time.Time{installed.Add(-time.Hour), installed} {
+		if p, err := c.PositionBefore(t.Context(), s, to); !strings.Contains(fmt.Sprint(err), "reaches back to") {
+			t.Errorf("a rewind to %v is at %q: %v", to, p, err)
+		}
+	}
+	_, err = c.PositionBefore(t.Context(), s, after)
+	sandbox.Require(t, err)
+	if oldest, err := c.OldestBinlogTime(t.Context(), s); err != nil || oldest.Unix() < firstWrite.Unix()-1 {
+		t.Errorf("the binlog begins at %v, but the first write was at %v: %v", oldest, firstWrite, err)
+	}
+}
+
 // Reading by GTID would pass the files from before the switch in silence, on the server and in an archive.
 func TestNoSearchForATimeReachesBeforeTheSwitchToGTIDs(t *testing.T) {
 	t.Parallel()
@@ -55,7 +82,7 @@ func TestNoSearchForATimeReachesBeforeTheSwitchToGTIDs(t *testing.T) {
 	onServer(t, m, "CREATE DATABASE app", "CREATE TABLE app.outbox (id INT PRIMARY KEY)",
 		"SET GLOBAL enforce_gtid_consistency = ON")
 	switchTo("OFF_PERMISSIVE", "ON_PERMISSIVE", "ON")
-	arriveAfter(t, m, before.Add(-time.Second), 0) // setting a server up writes no rows
+	arriveFrom(t, m, elsewhereAt(before.Add(-time.Second)), 0) // setting a server up writes no rows
 	switchTo("ON_PERMISSIVE", "OFF_PERMISSIVE")
 	for i := range 15 { // more events than one query returns
 		onServer(t, m, fmt.Sprint("CREATE DATABASE anonymous", i))
@@ -86,8 +113,8 @@ func TestNoSearchForATimeReachesBeforeTheSwitchToGTIDs(t *testing.T) {
 		}
 	}
 	search("")
-	arriveAfter(t, m, before.Add(-time.Second), 1)
-	arriveAfter(t, m, after, 0)
+	arriveFrom(t, m, elsewhereAt(before.Add(-time.Second)), 1)
+	arriveFrom(t, m, elsewhereAt(after), 0)
 
 	dir := t.TempDir()
 	files, err := filepath.Glob(filepath.Join(m.DataDir(), "binlog.0*"))
@@ -101,16 +128,65 @@ func TestNoSearchForATimeReachesBeforeTheSwitchToGTIDs(t *testing.T) {
 	search(dir)
 }
 
-// arriveAfter counts the possible losses of a Reader that comes from another server, where it last read at a time.
-func arriveAfter(t *testing.T, m *sandbox.MySQL, read time.Time, want int) {
+// Under OFF_PERMISSIVE, a promoted replica logs its own rows without GTIDs, in the file of the replicated ones.
+func TestRowsWithoutGTIDsAfterTheLastReadAreAPossibleLoss(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	createApp(t, m)
+	const insert, mode = "INSERT INTO app.o(aggregate_id) VALUES ('a')", "SET GLOBAL gtid_mode = "
+	old := binlog.ReplicaUUID("old")
+	readThenWrite := func(number int64, writes ...string) binlog.Options {
+		place := binlog.Place{Server: old, Last: gtid.GTID{UUID: old, Number: number}}
+		place.Micros = time.Now().Add(-time.Minute).UnixMicro()
+		onServer(t, m, mode+"ON_PERMISSIVE", mode+"OFF_PERMISSIVE", fmt.Sprintf("SET gtid_next = '%s'", place.Last),
+			fmt.Sprint("SET original_commit_timestamp = ", place.Micros), insert)
+		o := binlog.Options{Start: serverState(t, m).Executed, Place: place}
+		onServer(t, m, append(writes, mode+"ON_PERMISSIVE", mode+"ON", "CREATE DATABASE d"+fmt.Sprint(number))...)
+		return o
+	}
+	arriveFrom(t, m, readThenWrite(1), 0)
+	arriveFrom(t, m, readThenWrite(2, insert), 1)
+
+	// On the same server, the coordinates would show such rows, but their file is purged.
+	o := readThenWrite(3, "FLUSH BINARY LOGS", insert)
+	sandbox.Require(t, m.PurgeAllBut(t.Context(), 3))
+	o.Place.Server, o.Place.File = serverState(t, m).UUID, "binlog.000001"
+	arriveFrom(t, m, o, 1)
+
+	// If their own file is purged too, only the halt has shown that GTIDs were off.
+	f := newFollower(t, m)
+	losses := f.collectLosses()
+	insertKeys(t, m, "read")
+	f.start(m).awaitKeys("read")
+	f.stop()
+	onServer(t, m, mode+"ON_PERMISSIVE", mode+"OFF_PERMISSIVE", insert)
+	f.start(m).awaitHalt(binlog.ReasonGTIDMode, "OFF_PERMISSIVE")
+	onServer(t, m, mode+"ON_PERMISSIVE")
+	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
+	onServer(t, m, mode+"ON")
+	insertKeys(t, m, "later")
+	f.awaitKeys("read", "later")
+	if found := losses(); len(found) != 1 {
+		t.Errorf("after the halt and a purge, the possible losses are %v", found)
+	}
+}
+
+// elsewhereAt describes a Reader that comes from another server, where it last read at a time.
+func elsewhereAt(read time.Time) binlog.Options {
+	place := binlog.Place{Server: binlog.ReplicaUUID("old"), Micros: read.UnixMicro()}
+	return binlog.Options{Start: new(gtid.Set), Place: place}
+}
+
+// arriveFrom counts the possible losses of a Reader with the Start and Place of from.
+func arriveFrom(t *testing.T, m *sandbox.MySQL, from binlog.Options, want int) {
 	t.Helper()
+	read := time.UnixMicro(from.Place.Micros)
 	password := func(context.Context) (string, error) { return "relay", nil }
 	var losses []loss.Loss
 	o := binlog.Options{
 		Name: "arrival", Login: binlog.Login{Address: m.Addr(), User: "relay", Password: password},
-		Addresses: []string{m.Addr()}, Start: new(gtid.Set), Tables: []binlog.TableName{{Schema: "app", Name: "outbox"}},
-		Place: binlog.Place{Server: binlog.ReplicaUUID("old"), Micros: read.UnixMicro()},
-		Lost:  func(l loss.Loss) { losses = append(losses, l) },
+		Addresses: []string{m.Addr()}, Start: from.Start, Tables: []binlog.TableName{{Schema: "app", Name: "outbox"}},
+		Place: from.Place, Lost: func(l loss.Loss) { losses = append(losses, l) },
 	}
 	c, err := binlog.Dial(t.Context(), o.Login)
 	sandbox.Require(t, err)
