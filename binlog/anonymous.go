@@ -109,8 +109,9 @@ func (r *Reader) passedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss
 	if err == nil && !passed {
 		passed, err = c.anonymousBeside(ctx, s, r.gtids.seen, place.Last)
 	}
-	if errors.As(err, new(*mysql.MyError)) {
-		return nil, nil // the server will not show its files, so nothing can be checked
+	denied, ok := errors.AsType[*SourceError](err)
+	if ok && denied.Reason == ReasonPrivilege || errors.As(err, new(*mysql.MyError)) {
+		err = nil // the server will not show its files, so they cannot be checked
 	}
 	if err != nil || !passed {
 		return nil, err
