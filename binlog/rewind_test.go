@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -46,26 +47,71 @@ func TestARewindDoesNotPassTheBackupOfAMariaDBReplica(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MariaDB11.Options())
 	createApp(t, m)
-	onServer(t, m, "RESET MASTER")
-	installed := startNextSecond()
-	firstWrite := startNextSecond()
-	onServer(t, m, "SET server_id = 7, gtid_seq_no = 100", "INSERT INTO app.o(aggregate_id) VALUES ('a')")
-	after := startNextSecond()
+	const insert = "INSERT INTO app.o(aggregate_id) VALUES ('a')"
+	c, err := binlog.Dial(t.Context(), binlog.Login{Address: m.Addr(), User: "root"})
+	sandbox.Require(t, err)
+	defer c.Close()
+	for _, own := range [][]string{nil, {"CREATE USER monitor"}, {"SET gtid_domain_id = 5", insert}} {
+		onServer(t, m, append([]string{"RESET MASTER"}, own...)...)
+		installed := startNextSecond()
+		firstWrite := installed.Add(2 * time.Second)
+		onServer(t, m, fmt.Sprint("SET server_id = 7, gtid_seq_no = 100, timestamp = ", firstWrite.Unix()), insert)
+
+		s := serverState(t, m)
+		for _, to := range []time.Time{installed.Add(-time.Hour), installed} {
+			if p, err := c.PositionBefore(t.Context(), s, to); !strings.Contains(fmt.Sprint(err), "reaches back to") {
+				t.Errorf("after %q, a rewind to %v is at %q: %v", own, to, p, err)
+			}
+		}
+		_, err = c.PositionBefore(t.Context(), s, firstWrite.Add(time.Second))
+		sandbox.Require(t, err)
+		if oldest, err := c.OldestBinlogTime(t.Context(), s); err != nil || oldest.Unix() < firstWrite.Unix()-1 {
+			t.Errorf("after %q, the binlog begins at %v, but the first write was at %v: %v", own, oldest, firstWrite, err)
+		}
+	}
+
+	// By default MariaDB logs statements and keeps them for ever. No search may read all of those.
+	onServer(t, m, "RESET MASTER", "SET binlog_format = MIXED", "CREATE TABLE app.old (n INT)")
+	for range 64 {
+		onServer(t, m, "SET binlog_format = MIXED", "INSERT INTO app.old VALUES (LENGTH('"+strings.Repeat("x", 1<<20)+"'))")
+	}
+	onServer(t, m, "SET server_id = 7", insert)
+	sent := func() (bytes int) {
+		text, err := c.Query(t.Context(), time.Minute,
+			"SELECT VARIABLE_VALUE FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME = 'BYTES_SENT'")
+		sandbox.Require(t, err)
+		bytes, err = strconv.Atoi(text)
+		sandbox.Require(t, err)
+		return bytes
+	}
+	before := sent()
+	_, err = c.OldestBinlogTime(t.Context(), serverState(t, m))
+	if read := sent() - before; err != nil || read >= 64<<20 {
+		t.Errorf("finding the binlog's beginning read %d bytes: %v", read, err)
+	}
+}
+
+// A new server may get a heartbeat or a trial row before its backup.
+func TestARewindDoesNotPassABackupThatFollowsOwnRows(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	createApp(t, m)
+	insertKeys(t, m, "own")
+	old, replicated := binlog.ReplicaUUID("old"), time.Now().Add(time.Hour)
+	onServer(t, m, fmt.Sprintf("SET GLOBAL gtid_purged = '+%s:1-9'", old), fmt.Sprintf("SET gtid_next = '%s:10'", old),
+		fmt.Sprint("SET original_commit_timestamp = ", replicated.UnixMicro()),
+		"INSERT INTO app.o(aggregate_id) VALUES ('a')")
 
 	c, err := binlog.Dial(t.Context(), binlog.Login{Address: m.Addr(), User: "root"})
 	sandbox.Require(t, err)
 	defer c.Close()
 	s := serverState(t, m)
-	for _, to := range []time.Time{installed.Add(-time.Hour), installed} {
-		if p, err := c.PositionBefore(t.Context(), s, to); !strings.Contains(fmt.Sprint(err), "reaches back to") {
-			t.Errorf("a rewind to %v is at %q: %v", to, p, err)
-		}
+	p, err := c.PositionBefore(t.Context(), s, replicated.Add(-time.Minute))
+	if !strings.Contains(fmt.Sprint(err), "reaches back to") {
+		t.Errorf("a rewind into the backup is at %q: %v", p, err)
 	}
-	_, err = c.PositionBefore(t.Context(), s, after)
+	_, err = c.PositionBefore(t.Context(), s, replicated.Add(time.Minute))
 	sandbox.Require(t, err)
-	if oldest, err := c.OldestBinlogTime(t.Context(), s); err != nil || oldest.Unix() < firstWrite.Unix()-1 {
-		t.Errorf("the binlog begins at %v, but the first write was at %v: %v", oldest, firstWrite, err)
-	}
 }
 
 // Reading by GTID would pass the files from before the switch in silence, on the server and in an archive.
@@ -169,6 +215,13 @@ func TestRowsWithoutGTIDsAfterTheLastReadAreAPossibleLoss(t *testing.T) {
 	if found := losses(); len(found) != 1 {
 		t.Errorf("after the halt and a purge, the possible losses are %v", found)
 	}
+
+	// A failover needs no list of the files.
+	onServer(t, m, "REVOKE REPLICATION CLIENT ON *.* FROM relay")
+	o = elsewhereAt(time.Now())
+	o.Start = serverState(t, m).Executed
+	insertKeys(t, m, "unlisted")
+	arriveFrom(t, m, o, 0)
 }
 
 // elsewhereAt describes a Reader that comes from another server, where it last read at a time.

@@ -148,7 +148,7 @@ func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*archi
 type restoredBackup struct {
 	gtids *gtid.Set // empty if the server does not count them as purged
 	// until is the last second in which they may have committed. The server's first file can be older than the backup,
-	// so only the first write of an application shows that.
+	// so only the first replicated transaction shows that, or else the first write of an application.
 	until int64
 }
 
@@ -167,13 +167,19 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 		return b, err
 	}
 	b = restoredBackup{gtids: gtid.Minus(s.Purged, logged), until: time.Now().Unix() - 1}
+	unseen, read, wrote := newestBySource(gtid.Minus(s.Executed, b.gtids)), 0, false
 	_, err = c.scanAfter(ctx, s, b.gtids, func(r *Reader) bool {
-		restored = restored || r.beginsDomainLate()
-		wrote := isApplicationWrite(&r.buf.event)
-		if wrote {
-			b.until = r.group.commitMicros/1e6 - 1 // so that a start in that second is accepted
+		ev, source := &r.buf.event, gtidSource{r.group.gtid.UUID, r.group.gtid.Tag}
+		follows := false
+		if r.group.open && unseen[source] != 0 {
+			delete(unseen, source)
+			follows = b.continuedBy(r.group.gtid, r.gtids.seen)
 		}
-		return wrote
+		if follows || !wrote && isApplicationWrite(ev) {
+			wrote, b.until = true, r.group.commitMicros/1e6-1 // so that a start in that second is accepted
+		}
+		restored, read = restored || follows, read+int(ev.Size)
+		return follows || (wrote || !restored) && (len(unseen) == 0 || read > setupBytes)
 	})
 	if !restored && (err == nil || errors.Is(err, errPositionNotLogged)) || errors.As(err, new(*SourceError)) {
 		return restoredBackup{}, nil
@@ -181,11 +187,17 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 	return b, err
 }
 
-// beginsDomainLate reports whether the open group is the first of its MariaDB domain, but not number 1. Once a replica
-// has logged a transaction of its source, nothing else shows that the earlier ones came from a backup.
-func (r *Reader) beginsDomainLate() bool {
-	id := r.group.gtid
-	return r.group.open && id.Number > 1 && newestByDomain(r.gtids.seen)[domainOf(id.UUID)].Number == 0
+// setupBytes is how much a new replica may log itself, such as accounts or a heartbeat, before it replicates.
+const setupBytes = 16 << 20
+
+// continuedBy reports whether the first transaction that the binlog has of a server follows a backup. Once a MariaDB
+// replica has logged it, only the numbers that it leaves out of its domain show that there was one.
+func (b restoredBackup) continuedBy(first gtid.GTID, before *gtid.Set) bool {
+	if first.UUID.Kind() == gtid.KindMariaDB {
+		return first.Number > newestByDomain(before)[domainOf(first.UUID)].Number+1
+	}
+	last, found := newestBySource(b.gtids)[gtidSource{first.UUID, first.Tag}]
+	return found && first.Number > last
 }
 
 // isApplicationWrite reports whether an event belongs to rows outside the schema that setting up a server writes to.
