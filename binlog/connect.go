@@ -108,7 +108,7 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 	} else if r.dump.pk = newPackets(c.Conn.Conn.Conn, r.buf.size, r.beforeRead); m != nil {
 		r.startMonitor(ctx, m)
 	}
-	r.dump.lingered = 0
+	r.dump.lingered, r.dump.nextFile = 0, 0
 	r.dump.pk.limit = min(firstReadTimeout<<min(r.retry.failures-1, 10), maxReadTimeout)
 	r.metrics.connects.Inc()
 	// A relay counts as ready once it is connected. If it then stopped without the columns, later DDL could hide them.

@@ -14,6 +14,7 @@ type dumpState struct {
 	server    *Server
 	file      string
 	pos       uint64
+	nextFile  uint64 // the number of the file that should follow; 0 before the dump's first
 	idle      Place  // coordinates of the last heartbeat; zero before the first
 	rotated   bool   // the last file ended with a ROTATE event
 	announced bool   // the caller knows that this connection has caught up

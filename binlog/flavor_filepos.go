@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/support/loss"
 )
 
 // fileFlavor reads one dump of a MySQL server by file and offset. The position holds the bytes that were read, and any
@@ -173,6 +174,13 @@ func (f *fileFlavor) beginFile(created uint32) error {
 	}
 	if f.file != (gtid.GTID{}) && !r.dump.rotated && binlogNumber(r.dump.file) > f.lastFile {
 		return errFileOrder // the last file was not closed, and not by an earlier crash: a reset has removed it
+	}
+	if f.file != (gtid.GTID{}) && r.dump.rotated && r.watched.format.Created != 0 { // 0 after a mere rotation
+		r.lose(&loss.Loss{
+			Reason: loss.Purged, From: r.lastCommit(),
+			Detail: fmt.Sprintf("the server at %s rotated to %s, but began that file anew at a start; "+
+				"the first one was removed, unless it crashed while rotating", r.dump.server.Address, r.dump.file),
+		})
 	}
 	f.file, r.dump.rotated = at, false
 	origin := gtid.Origin{Server: r.dump.server.UUID, File: uint32(binlogNumber(r.dump.file)), Created: created}

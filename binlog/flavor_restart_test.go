@@ -1,13 +1,16 @@
 package binlog_test
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -28,6 +31,49 @@ func crashAndCut(t *testing.T, m *sandbox.MySQL, path string, size int64) {
 	t.Helper()
 	if err := errors.Join(m.Kill(), os.Truncate(path, size), m.Start(t.Context())); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// An operator removes a damaged binlog and its line in the server's index. A dump then passes it without an error.
+func TestABinlogThatLeftTheIndexIsAPossibleLoss(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		flavor sandbox.Flavor
+		newest bool // the server then uses its number again
+	}{
+		"MariaDB":         {flavor: sandbox.MariaDB11},
+		"offsets":         {flavor: sandbox.MySQLNoGTIDs},
+		"offsets, newest": {flavor: sandbox.MySQLNoGTIDs, newest: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := sandbox.RunMySQL(t, c.flavor.Options())
+			createApp(t, m)
+			f := followFrom(t, m, "latest")
+			insertKeys(t, m, "a")
+			onServer(t, m, "FLUSH BINARY LOGS")
+			insertKeys(t, m, "removed")
+			removed, _ := activeBinlog(t, m)
+			want := []string{"a", "c"}
+			if !c.newest {
+				onServer(t, m, "FLUSH BINARY LOGS")
+				insertKeys(t, m, "b")
+				want = []string{"a", "b", "c"}
+			}
+			sandbox.Require(t, m.Stop(t.Context()))
+			index := filepath.Join(m.DataDir(), "binlog.index")
+			lines, err := os.ReadFile(index)
+			lines = bytes.Replace(lines, []byte("./"+filepath.Base(removed)+"\n"), nil, 1)
+			sandbox.Require(t, errors.Join(err, os.WriteFile(index, lines, 0o600), os.Remove(removed), m.Start(t.Context())))
+			onServer(t, m, "FLUSH BINARY LOGS") // an ordinary rotation is no loss
+			insertKeys(t, m, "c")
+			var losses []string
+			f.options.Lost = func(l loss.Loss) { losses = append(losses, l.Detail) }
+			f.start(m).awaitKeysOrFail(want...)
+			if f.stop(); len(losses) != 1 || !strings.Contains(losses[0], filepath.Ext(removed)[1:]) {
+				t.Errorf("the possible losses are %q, want one for %s", losses, removed)
+			}
+		})
 	}
 }
 

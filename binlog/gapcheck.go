@@ -14,6 +14,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/support/loss"
 )
 
 // Place is a reader's coordinates in one server's binlog. The zero value means unknown.
@@ -214,6 +215,20 @@ func (r *Reader) checkFirstFile(file string) error {
 	}
 	r.gtids.startFile = unread
 	return errDumpSkipped
+}
+
+// noteUnlistedFiles is called when a dump enters a file. The server follows its index, and says nothing if an operator
+// has taken files out of that. It is no halt, because a stray file also makes a starting server leave out numbers.
+func (r *Reader) noteUnlistedFiles(file string) {
+	number := binlogNumber(file)
+	if next := r.dump.nextFile; next != 0 && number > next {
+		r.lose(&loss.Loss{
+			Reason: loss.Purged, From: r.lastCommit(),
+			Detail: fmt.Sprintf("the server at %s does not list its binlog number %06d, and went on with %s",
+				r.dump.server.Address, next, file),
+		})
+	}
+	r.dump.nextFile = number + 1
 }
 
 // binlogNumber returns the number in a binlog file's name, which orders the files.

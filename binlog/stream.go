@@ -162,6 +162,7 @@ func (r *Reader) rotate(ev *raw) error {
 		return fmt.Errorf("%w: %w", errCorrupt, err)
 	}
 	if ev.Flags&event.FlagArtificial != 0 {
+		r.noteUnlistedFiles(string(rot.File))
 		if r.group.open && r.noteTornFile() {
 			return errTornFile
 		}
@@ -170,7 +171,7 @@ func (r *Reader) rotate(ev *raw) error {
 			return err
 		}
 	} else {
-		r.dump.rotated = true
+		r.dump.rotated, r.dump.nextFile = true, binlogNumber(string(rot.File))
 	}
 	r.dump.file, r.dump.pos = string(rot.File), rot.Position
 	return nil
