@@ -31,7 +31,7 @@ type history struct {
 	*cli
 
 	source, since, until, table string
-	asJSON, yes                 bool
+	asJSON, yes, debezium       bool
 	selection                   outboxread.Selection
 	sources                     []*config.Config // all of the configuration, whatever --source says
 	progress                    outboxread.Progress
@@ -105,6 +105,9 @@ func (h *history) each(c *cobra.Command, do func(context.Context, *app.History) 
 	for _, one := range relays {
 		if len(relays) > 1 && !h.asJSON {
 			fmt.Fprintln(h.out, "source", one.Name)
+		}
+		if h.debezium { // it uses no stored position, so a server without GTIDs needs no setting
+			one.Source.Position = config.PositionFile
 		}
 		source, err := app.OpenHistory(ctx, one, &h.progress)
 		if err == nil {

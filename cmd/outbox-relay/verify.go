@@ -26,7 +26,6 @@ type verification struct {
 	from, partition string
 	tally           verify.Tally
 	repair, all     bool
-	debezium        bool
 	wrong, unproved bool
 }
 

@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // A relay without the position header stands in for Debezium. The tests of the command run the real one.
@@ -53,4 +55,18 @@ func TestDebeziumsRecordsAreComparedWithoutACheckpoint(t *testing.T) {
 	insert(8)
 	s.relay() // its record is not Debezium's
 	s.verify(1, "8 delivered, 8:missing", compare[1:]...)
+}
+
+// Only Debezium's offset tells the translation that a server has no GTIDs, and the comparison comes before that step.
+func TestDebeziumsRecordsAreComparedWithoutGTIDs(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{table: "events", mysql: sandbox.MySQLNoGTIDs.Shared(t), source: ", position: file"})
+	s.rule = "preset: debezium, debezium: {topic_prefix: shop, topic_replacement: $TOPIC, key_converter: string, " +
+		"value_converter: string, position_header: false}"
+	s.sql("CREATE TABLE events (id INT PRIMARY KEY, aggregatetype TEXT, aggregateid TEXT, payload JSON)")
+	s.relay()
+	s.sql("INSERT INTO events VALUES (1, 'Order', 'key', '{}')")
+	s.relay()
+	s.source = ""
+	s.verify(0, "1 delivered", "--debezium", "--until", "0s")
 }
