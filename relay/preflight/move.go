@@ -16,7 +16,8 @@ func (q *source) cannotResume(name string, c *checkpoint.Checkpoint, err error) 
 	case c.SourceUUID == "" || c.SourceUUID == q.server.UUID.String():
 		q.fail(name, err)
 	case !ok:
-		q.add(Failed, name, "%v", err).do("before you move to this server, let it catch up, and check again")
+		q.add(Failed, name, "%v", err).do("before you move to this server, let it catch up, and check again; " +
+			"if it never does, it may be from a dump without GTIDs, so fill it again from one that has them")
 	case halt.Reason == binlog.ReasonPurged && halt.Missing != nil:
 		remedy := "before you move to this server, let the relay catch up on the old one, and check again; "
 		if onlyOf(q.server.UUID, halt.Missing) {
