@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
@@ -64,6 +65,11 @@ func (p *plan) checkpoint(s *section) {
 	case err == nil:
 		p.stored = c
 		s.add(OK, "position", "%s, saved %s ago by %s", place, span(p.Now().Sub(c.Time)), c.Instance)
+		if start, err := gtid.ParseSet(p.Start); err == nil && p.Start != "" && !start.ContainsSet(c.GTIDSet) {
+			s.add(Warning, "source.start", "the checkpoint has passed this position, and overrides it").
+				do("to publish the rows after it, as after a trial on other topics, stop the relay and pass it to " +
+					"outbox-relay checkpoint set; otherwise remove source.start")
+		}
 	case errors.Is(err, checkpoint.ErrNotFound) && p.Polling != nil && p.Start != "":
 		s.add(Warning, "position", "source.start does not apply to poll mode, which publishes every pending row").
 			do("remove it, and mark the rows that must not be published")

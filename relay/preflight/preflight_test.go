@@ -140,6 +140,21 @@ func TestFilesOfThisMachine(t *testing.T) {
 	expect(t, r, "checkpoint", "new table", preflight.Failed, "table app.p is new", "set from on tables[1]")
 }
 
+// A trial beside Debezium leaves a checkpoint that has passed the connector's last offset.
+func TestCheckWarnsThatACheckpointOverridesAStartPosition(t *testing.T) {
+	t.Parallel()
+	const uuid = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
+	o := options(t)
+	position, err := gtid.ParseSet(uuid + ":1-9")
+	sandbox.Require(t, err)
+	o.ReadCheckpoint = stored(&checkpoint.Checkpoint{Name: "test", GTIDSet: position, Time: time.Now()}, nil)
+	o.Start = uuid + ":1-5"
+	expect(t, run(t, o), "checkpoint", "source.start", preflight.Warning, "has passed", "checkpoint set", "remove")
+	for _, o.Start = range []string{"", "snapshot", "2026-03-01T10:00:00Z", uuid + ":1-9"} {
+		absent(t, run(t, o), "checkpoint", "source.start")
+	}
+}
+
 func TestServersThatAreNotThere(t *testing.T) {
 	t.Parallel()
 	r := run(t, options(t))
