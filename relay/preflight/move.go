@@ -12,8 +12,12 @@ import (
 // that has happened. If the relay has not read this server yet, the steps that lose nothing come first.
 func (q *source) cannotResume(name string, c *checkpoint.Checkpoint, err error) {
 	halt, ok := errors.AsType[*binlog.SourceError](err)
+	known := c.SourceUUID == "" || c.SourceUUID == q.server.UUID.String()
 	switch {
-	case c.SourceUUID == "" || c.SourceUUID == q.server.UUID.String():
+	case known && ok && halt.Reason == binlog.ReasonPurged: // rows that wait for Kafka keep the checkpoint behind
+		q.add(Failed, name, "%s", halt.Detail).do("do not stop a running relay unless it has halted as purged, " +
+			"since it may hold the only copy of these rows; " + halt.Hint)
+	case known:
 		q.fail(name, err)
 	case !ok:
 		q.add(Failed, name, "%v", err).do("before you move to this server, let it catch up, and check again; " +

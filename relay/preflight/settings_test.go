@@ -103,7 +103,7 @@ func TestPositionsOnTheServer(t *testing.T) {
 	expect(t, at(uuid+":1-3", ""), "source", "position", preflight.OK,
 		"1 transaction behind the server, and it is in its binlogs")
 	expect(t, at(uuid+":1", ""), "source", "position", preflight.Failed, "has purged ", uuid+":2",
-		"source.on_gap to snapshot")
+		"do not stop a running relay", "source.on_gap to snapshot")
 	expect(t, at(uuid+":1-1000", ""), "source", "position", preflight.Failed, "lacks ", uuid, "-1000", "the right one")
 	expect(t, at("", uuid+":1"), "source", "source.start", preflight.Failed, "has purged ", "source.start to snapshot")
 	expect(t, at("", executed), "source", "source.start", preflight.OK)
