@@ -217,8 +217,8 @@ func (f *latest) find(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error
 		return nil, &SourceError{
 			Reason: ReasonPurged, Retry: true,
 			Detail: fmt.Sprintf("the server at %s has purged transactions that source.start lacks: %s", s.Address, gap),
-			Hint: "set source.start to snapshot to publish the rows that are still in the outbox tables, and " +
-				hintFindDeleted,
+			Hint: hintArchive + "; otherwise set source.start to snapshot to publish the rows that are still in the " +
+				"outbox tables, and " + hintFindDeleted,
 		}
 	}
 	return set, nil

@@ -302,7 +302,7 @@ func positions(t *testing.T, m *sandbox.MySQL) {
 		"run: outbox-relay skip "}}.expect(t, s)
 	fault{code: 3, sets: []string{"source.start=" + serverUUID(t, m) + ":1", "checkpoint.path=" + s.dir + "/third"},
 		want: []string{"halted: the server at " + m.Addr() + " has purged transactions that source.start lacks: ",
-			"; set source.start to snapshot"}}.expect(t, s)
+			"set source.binlog_dir", "; otherwise set source.start to snapshot"}}.expect(t, s)
 }
 
 // withSecond is the site with a rule for one more table.

@@ -165,7 +165,8 @@ func (q *source) start(ctx context.Context) {
 			what = fmt.Sprintf("%d transactions", gap.Count())
 		}
 		q.add(Failed, name, "the server has purged %s that source.start lacks: %s", what, shortened(gap)).
-			do("set source.start to snapshot to publish the rows that are still in the outbox tables, and " +
+			do("to lose nothing, copy the files from a backup into a directory and set source.binlog_dir; otherwise " +
+				"set source.start to snapshot to publish the rows that are still in the outbox tables, and " +
 				"then run outbox-relay verify to find deleted rows that a binlog still has")
 		return
 	}

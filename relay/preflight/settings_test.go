@@ -105,7 +105,9 @@ func TestPositionsOnTheServer(t *testing.T) {
 	expect(t, at(uuid+":1", ""), "source", "position", preflight.Failed, "has purged ", uuid+":2",
 		"do not stop a running relay", "source.on_gap to snapshot")
 	expect(t, at(uuid+":1-1000", ""), "source", "position", preflight.Failed, "lacks ", uuid, "-1000", "the right one")
-	expect(t, at("", uuid+":1"), "source", "source.start", preflight.Failed, "has purged ", "source.start to snapshot")
+	expect(t, at("", uuid+":1"), "source", "source.start", preflight.Failed, "has purged ", "source.binlog_dir",
+		"source.start to snapshot")
+	expect(t, at("", "1h"), "source", "source.start", preflight.Failed, "reaches back", "source.binlog_dir")
 	expect(t, at("", executed), "source", "source.start", preflight.OK)
 	absent(t, at("", "earliest"), "source", "source.start")
 
