@@ -54,7 +54,7 @@ func (s *session) askPurged(ctx context.Context) {
 	if login.Address == "" { // halted since the start
 		login = src.Login
 	}
-	if _, holds := s.held.Oldest(); !holds && !s.commitWaits() || login.Address == "" {
+	if _, holds := s.held.Oldest(); !holds && !s.flightWaits() || login.Address == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, purgeTimeout)
@@ -66,8 +66,12 @@ func (s *session) askPurged(ctx context.Context) {
 	}
 }
 
-// commitWaits reports whether a stalled topic holds up the Kafka transaction, and so all that was read.
-func (s *session) commitWaits() bool { return s.committer != nil && len(s.waitingTopics()) > 0 }
+// flightWaits reports whether a stalled topic holds up the transactions in flight. They wait there, and not in the
+// spool, under exactly-once and while no broker responds.
+func (s *session) flightWaits() bool {
+	p := s.tracker.Position()
+	return (s.committer != nil || p.InFlight > 0 && !p.Snapshot.Reading()) && len(s.waitingTopics()) > 0
+}
 
 // onlyCopy returns an error if the source has purged a transaction that a stall keeps the checkpoint from passing.
 func (s *session) onlyCopy() error {
@@ -84,7 +88,7 @@ func (s *session) onlyCopy() error {
 	switch read := !gtid.Minus(gap, s.tracker.Position().Set).Equal(gap); {
 	case read && s.holding != nil && s.holding.halted.Load():
 		return errOnlyCopyHalted
-	case read && s.holding != nil, !gap.IsEmpty() && s.commitWaits():
+	case read && s.holding != nil, !gap.IsEmpty() && s.flightWaits():
 		return errOnlyCopy
 	}
 	return nil

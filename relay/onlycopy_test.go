@@ -1,0 +1,61 @@
+package relay
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/kafka/stall"
+)
+
+// stalledSink reports its topics as stalled.
+type stalledSink struct {
+	stall.Sink
+
+	topics []stall.Topic
+}
+
+func (s stalledSink) Stalls() []stall.Topic { return s.topics }
+
+// connectedInput is connected to a server.
+type connectedInput struct{ input }
+
+func (connectedInput) Status() binlog.Status {
+	return binlog.Status{Connected: true, Login: binlog.Login{Address: "db1:3306"}}
+}
+
+// While no broker responds, rows stay in flight and never reach the spool.
+func TestRowsInFlightCanBeTheOnlyCopy(t *testing.T) {
+	down := []stall.Topic{{Name: "orders", Records: 1}}
+	for name, c := range map[string]struct {
+		stalled  []stall.Topic
+		purged   *gtid.Set
+		snapshot bool
+		want     error
+	}{
+		"their binlog is purged":    {down, readThrough(11), false, errOnlyCopy},
+		"earlier ones are purged":   {down, readThrough(10), false, nil},
+		"Kafka is taking them":      {nil, readThrough(11), false, nil},
+		"a snapshot can read again": {down, readThrough(11), true, nil},
+	} {
+		tracker := checkpoint.NewTracker(readThrough(10))
+		if c.snapshot {
+			tracker.Snapshot(&checkpoint.Snapshot{})
+			tracker.Published(tracker.BeginRows(100), 1)
+		} else {
+			tracker.Published(tracker.Begin(checkpoint.Transaction{Ranges: committedAt(11, 100).Ranges}), 1)
+		}
+		r := &Relay{session: &session{
+			o:       &Options{Purged: func(context.Context, binlog.Login) (*gtid.Set, error) { return c.purged, nil }},
+			tracker: tracker, progress: newProgress(tracker), held: hold.NewLedger(tracker, "", nil),
+			saved: &savedState{set: readThrough(10)}, input: connectedInput{}, stalls: stalledSink{topics: c.stalled},
+		}}
+		if err := r.CanRestart(t.Context()); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+	}
+}
