@@ -282,6 +282,12 @@ func (h *purgedHistory) startsInTheArchive(t *testing.T) {
 		f.start(h.m).awaitKeys(keys...)
 		f.stop()
 	}
+	// Without a checkpoint there is nothing to skip, and source.on_gap does not apply.
+	_, err := h.follower(t, h.directory(t, 1, func([]byte) []byte { return nil })).first(h.m, h.stored.Start.String())
+	if text := fmt.Sprint(err); !strings.Contains(text, h.names[1]+" is missing") ||
+		!strings.Contains(text, "source.start to snapshot") || strings.Contains(text, "on_gap") {
+		t.Errorf("a start before a hole fails with %v", err)
+	}
 }
 
 // first returns the first position for a source.start.

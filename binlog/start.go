@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"outbox-relay/binlog/gtid"
@@ -209,16 +210,21 @@ func (f *latest) find(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error
 	if set, err = c.Resolve(ctx, s, set); err != nil {
 		return nil, err
 	}
+	const orSnapshot = "otherwise set source.start to snapshot to publish the rows that are still in the outbox " +
+		"tables, and " + hintFindDeleted
 	if gap := gtid.Minus(s.Purged, set); !gap.IsEmpty() && c.login.BinlogDir != "" {
-		if _, err := c.readsThroughArchive(ctx, s, set, Place{}); err != nil {
+		_, err := c.readsThroughArchive(ctx, s, set, Place{})
+		if hole, ok := errors.AsType[*SourceError](err); ok { // skip and source.on_gap need a checkpoint
+			hole.Hint = strings.Replace(hole.Hint, hintGapTables, orSnapshot, 1)
+			return nil, hole
+		} else if err != nil {
 			return nil, err
 		}
 	} else if !gap.IsEmpty() {
 		return nil, &SourceError{
 			Reason: ReasonPurged, Retry: true,
 			Detail: fmt.Sprintf("the server at %s has purged transactions that source.start lacks: %s", s.Address, gap),
-			Hint: hintArchive + "; otherwise set source.start to snapshot to publish the rows that are still in the " +
-				"outbox tables, and " + hintFindDeleted,
+			Hint:   hintArchive + "; " + orSnapshot,
 		}
 	}
 	return set, nil

@@ -235,13 +235,16 @@ type haltState struct {
 	requested chan struct{} // closed while skip is set
 }
 
-// set completes h and makes it the current halt. A retry that fails in the same way is not logged again. For a poison
-// row it may block for topicTimeout.
+// set completes h and makes it the current halt. A retry that fails in the same way is not logged again. It may block
+// for topicTimeout and purgeTimeout.
 func (s *haltState) set(h *HaltError) {
 	h.command = s.o.commandFor(h)
 	h.remedy, h.noDeadLetter = s.o.remedyFor(h), s.o.missingTopic(context.Background(), h.Poison) != ""
 	if !s.o.exitsOn(h) {
 		h.relay = s.relay
+		if current, _ := s.get(); current == nil { // the advice is logged once, so ask now what is purged
+			_ = s.relay.CanRestart(context.Background())
+		}
 	}
 	now := h.status()
 	s.mu.Lock()

@@ -15,8 +15,8 @@ func (q *source) cannotResume(name string, c *checkpoint.Checkpoint, err error) 
 	known := c.SourceUUID == "" || c.SourceUUID == q.server.UUID.String()
 	switch {
 	case known && ok && halt.Reason == binlog.ReasonPurged: // rows that wait for Kafka keep the checkpoint behind
-		q.add(Failed, name, "%s", halt.Detail).do("do not stop a running relay unless it has halted as purged, " +
-			"since it may hold the only copy of these rows; " + halt.Hint)
+		q.add(Failed, name, "%s", halt.Detail).do("do not stop a relay that is still publishing or has waiting rows, " +
+			"even if it has halted, since it may hold the only copy of these rows; " + halt.Hint)
 	case known:
 		q.fail(name, err)
 	case !ok:

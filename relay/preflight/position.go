@@ -2,6 +2,7 @@ package preflight
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -151,8 +152,13 @@ func (q *source) start(ctx context.Context) {
 		q.fail(name, err)
 		return
 	}
+	const orSnapshot = "; otherwise set source.start to snapshot to publish the rows that are still in the outbox " +
+		"tables, and then run outbox-relay verify to find deleted rows that a binlog still has"
 	if gap := gtid.Minus(q.server.Purged, set); !gap.IsEmpty() && q.login.BinlogDir != "" {
 		if err := q.canResume(ctx, set, binlog.Place{}, nil); err != nil {
+			if hole, ok := errors.AsType[*binlog.SourceError](err); ok && hole.Missing != nil {
+				hole.Hint = "copy intact files into source.binlog_dir" + orSnapshot // a skip needs a checkpoint
+			}
 			q.fail(name, err)
 			return
 		}
@@ -165,9 +171,7 @@ func (q *source) start(ctx context.Context) {
 			what = fmt.Sprintf("%d transactions", gap.Count())
 		}
 		q.add(Failed, name, "the server has purged %s that source.start lacks: %s", what, shortened(gap)).
-			do("to lose nothing, copy the files from a backup into a directory and set source.binlog_dir; otherwise " +
-				"set source.start to snapshot to publish the rows that are still in the outbox tables, and " +
-				"then run outbox-relay verify to find deleted rows that a binlog still has")
+			do("to lose nothing, copy the files from a backup into a directory and set source.binlog_dir" + orSnapshot)
 		return
 	}
 	if err := q.conn.HasExecuted(ctx, q.server, set); err != nil {

@@ -87,9 +87,10 @@ func TestPositionsOnTheServer(t *testing.T) {
 	if err := m.DB(t, "").QueryRow("SELECT @@global.gtid_executed, @@server_uuid").Scan(&executed, &uuid); err != nil {
 		t.Fatal(err)
 	}
+	var dir string
 	at := func(set, start string) *preflight.Report {
 		o := options(t)
-		o.Addresses, o.Start = []string{m.Addr()}, start
+		o.Addresses, o.Start, o.Login.BinlogDir = []string{m.Addr()}, start, dir
 		if set != "" {
 			s, err := gtid.ParseSet(set)
 			if err != nil {
@@ -103,13 +104,16 @@ func TestPositionsOnTheServer(t *testing.T) {
 	expect(t, at(uuid+":1-3", ""), "source", "position", preflight.OK,
 		"1 transaction behind the server, and it is in its binlogs")
 	expect(t, at(uuid+":1", ""), "source", "position", preflight.Failed, "has purged ", uuid+":2",
-		"do not stop a running relay", "source.on_gap to snapshot")
+		"has waiting rows, even if it has halted", "source.on_gap to snapshot")
 	expect(t, at(uuid+":1-1000", ""), "source", "position", preflight.Failed, "lacks ", uuid, "-1000", "the right one")
 	expect(t, at("", uuid+":1"), "source", "source.start", preflight.Failed, "has purged ", "source.binlog_dir",
 		"source.start to snapshot")
 	expect(t, at("", "1h"), "source", "source.start", preflight.Failed, "reaches back", "source.binlog_dir")
 	expect(t, at("", executed), "source", "source.start", preflight.OK)
 	absent(t, at("", "earliest"), "source", "source.start")
+	dir = t.TempDir()
+	expect(t, at("", uuid+":1"), "source", "source.start", preflight.Failed, "there is no binlog",
+		"source.start to snapshot")
 
 	db := m.DB(t, "app")
 	conn, err := db.Conn(context.Background())

@@ -52,14 +52,14 @@ VALUES ('` + kind + `', 'd', 'Large', JSON_OBJECT('note', REPEAT('x', 2000000)),
 				}
 				skip = []string{"skip", haltedAt(t, r)}
 			}
+			if st, err := r.Status(testContext(t)); err != nil ||
+				st.Halt != nil && !strings.Contains(st.Halt.Remedy, "only then raise max.message.bytes") {
+				t.Errorf("the halt advises a restart that loses the waiting rows: %+v, %v", st.Halt, err)
+			}
 			if c == "archived" {
 				s.command(r, skip...)
 			} else {
 				s.refuses(r, "first let those topics take them", skip...)
-			}
-			if st, err := r.Status(testContext(t)); err != nil ||
-				st.Halt != nil && !strings.Contains(st.Halt.Remedy, "only then raise max.message.bytes") {
-				t.Errorf("the halt advises a restart that loses the waiting rows: %+v, %v", st.Halt, err)
 			}
 			s.createKind("late", 1)
 			s.createKind("typo", 1)
