@@ -47,9 +47,10 @@ func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unread
 	return a, unreadable, nil
 }
 
-// archiveStartAt returns the newest file of Login.BinlogDir that was begun before t. If there is none, as for the zero
-// time, it returns the first of the files that lead to the server's binlog without a missing number. It returns nil if
-// the directory adds nothing to the server's binlog. Only reading proves that the files are complete.
+// archiveStartAt returns the newest file of Login.BinlogDir that was begun before t, or that no binlog precedes. If
+// there is none, and for the zero time, it returns the first of the files that lead to the server's binlog without a
+// missing number. It returns nil if the directory adds nothing to the server's binlog. Only reading proves that the
+// files are complete.
 func (c *Conn) archiveStartAt(ctx context.Context, s *Server, t time.Time) (*archiveStart, error) {
 	a, _, err := c.archiveBefore(ctx, s)
 	if err != nil {
@@ -59,7 +60,13 @@ func (c *Conn) archiveStartAt(ctx context.Context, s *Server, t time.Time) (*arc
 		return a.startAt(ctx, f, s), nil
 	}
 	first, err := a.firstInARow(ctx)
-	return a.startAt(ctx, first, s), err
+	start := a.startAt(ctx, first, s)
+	if err == nil && !t.IsZero() && len(a.files) > 0 && (start == nil || !start.first) {
+		if oldest := a.startAt(ctx, a.files[len(a.files)-1], s); oldest.first {
+			return oldest, nil // reading from it names the missing file
+		}
+	}
+	return start, err
 }
 
 // archiveEarliest returns the oldest file of Login.BinlogDir, whatever is missing after it, or nil. It returns an error

@@ -125,11 +125,11 @@ func recoverFromArchiveWithKills(t *testing.T, flavor sandbox.Flavor) {
 
 func TestAnArchiveServesCheckMarkingVerifyAndReplay(t *testing.T) {
 	t.Parallel()
+	since := time.Now().UTC().Format(time.RFC3339) // no file is older
 	m, dir := sandbox.RunMySQL(t, sandbox.MariaDB11.Options()), t.TempDir()
 	s := site(t, e2e.SiteOptions{MySQL: m, SourceConfig: fmt.Sprintf(", binlog_dir: %q", dir)})
 	sandbox.Require(t, m.Exec(t.Context(), "GRANT DELETE ON "+s.Database()+".* TO "+s.Database()))
 	deleting := e2e.RelayOptions{RuleConfig: ", after_publish: {action: delete}"}
-	since := time.Now().UTC().Format(time.RFC3339)
 	r := start(t, s, deleting)
 	waitMarked(t, s, r)
 	stop(t, r)
