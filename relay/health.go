@@ -80,7 +80,8 @@ func (m *healthMonitor) run(ctx context.Context, yield func()) {
 	}
 }
 
-// reasonToYield returns the probe's error if this instance is the leader and cannot publish while a standby can.
+// reasonToYield returns the probe's error if this instance is the leader and cannot publish while a standby can. A
+// standby cannot publish rows whose binlog is purged.
 func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) error {
 	if !lease.Held {
 		return nil
@@ -92,7 +93,7 @@ func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) err
 	if !blocked || m.registry == nil || !m.registry.Offered(ctx) {
 		return nil
 	}
-	if err := m.probe(ctx); err != nil && m.registry.Offered(ctx) {
+	if err := m.probe(ctx); err != nil && m.relay.CanRestart(ctx) == nil && m.registry.Offered(ctx) {
 		return err
 	}
 	return nil

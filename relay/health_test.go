@@ -1,14 +1,21 @@
 package relay_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/relay"
 )
 
@@ -84,6 +91,51 @@ func TestAnActiveRelayYieldsOnlyToAStandbyThatWouldDoBetter(t *testing.T) {
 					t.Errorf("lease held: %t", held)
 				}
 				g.mustStop()
+			})
+		})
+	}
+}
+
+// stalledLedger has a record that no broker takes.
+type stalledLedger struct {
+	*ledger
+	stall.Sink
+}
+
+func (l stalledLedger) Isolator() stall.Sink { return l }
+func (stalledLedger) Stalls() []stall.Topic  { return []stall.Topic{{Name: "orders", Records: 1}} }
+
+func TestARelayWithTheOnlyCopyOfRowsDoesNotYieldAndSaysSoAtAStop(t *testing.T) {
+	for purged, onlyCopy := range map[string]bool{":1-10": false, ":1-11": true} {
+		t.Run(purged, func(t *testing.T) {
+			scenario(t, func(t *testing.T, g *rig) {
+				p, l, open, log := withPeers(g), transactional(g), g.options.OpenSink, new(bytes.Buffer)
+				g.options.OpenSink = func(h relay.SinkHooks, r prometheus.Registerer) (relay.Sink, error) {
+					_, err := open(h, r)
+					return stalledLedger{ledger: l}, err
+				}
+				g.options.Purged = func(context.Context, binlog.Login) (*gtid.Set, error) {
+					return set(t, uuid+purged), nil
+				}
+				g.options.Logger, g.source.at = slog.New(slog.NewTextHandler(log, nil)), "db1:3306"
+				l.stats.Stalled = []string{"stalled"}
+				g.start()
+				g.lease.set(func(*relay.LeaseState) { g.lease.give = false })
+				l.mu.Lock()
+				l.held = make(chan struct{})
+				l.mu.Unlock()
+				g.source.foreign(t, 11, true)
+				p.broken.Store(true)
+				p.offered.Store(true)
+				after(time.Hour)
+				if held := g.relay.Status().LeaseHeld; held != onlyCopy {
+					t.Errorf("with %s purged, lease held: %t", purged, held)
+				}
+				g.mustStop()
+				if strings.Contains(log.String(), "will be published again") == onlyCopy ||
+					strings.Contains(log.String(), "their binlog is purged") != onlyCopy {
+					t.Errorf("with %s purged, the log is:\n%s", purged, log)
+				}
 			})
 		})
 	}

@@ -337,10 +337,14 @@ func (s *session) drain(ctx context.Context, patient bool) {
 	} else if s.holding != nil {
 		drain = func(ctx context.Context) error { return s.holding.drain(ctx, patient) }
 	}
-	if err := drain(ctx); err != nil && !s.hasEnded() {
-		s.log.Warn("stopping with unacknowledged records; they will be published again after the restart",
-			"records", s.sink.Stats().Records)
+	if err := drain(ctx); err == nil || s.hasEnded() {
+		return
 	}
+	fate := "they will be published again after the restart"
+	if s.onlyCopy() != nil {
+		fate = "their binlog is purged, so keep the rows in their tables and follow the halt of the next start"
+	}
+	s.log.Warn("stopping with unacknowledged records; "+fate, "records", s.sink.Stats().Records)
 }
 
 // lastSave stores the final position. A relay that lost its lease leaves the store to the next one.
