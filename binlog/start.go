@@ -210,22 +210,31 @@ func (f *latest) find(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error
 	if set, err = c.Resolve(ctx, s, set); err != nil {
 		return nil, err
 	}
+	if err := c.CanStart(ctx, s, set); err != nil {
+		return nil, err
+	}
+	return set, nil
+}
+
+// CanStart returns a *SourceError if a first start at a position needs purged transactions that Login.BinlogDir lacks.
+func (c *Conn) CanStart(ctx context.Context, s *Server, position *gtid.Set) error {
 	const orSnapshot = "otherwise set source.start to snapshot to publish the rows that are still in the outbox " +
 		"tables, and " + hintFindDeleted
-	if gap := gtid.Minus(s.Purged, set); !gap.IsEmpty() && c.login.BinlogDir != "" {
-		_, err := c.readsThroughArchive(ctx, s, set, Place{})
-		if hole, ok := errors.AsType[*SourceError](err); ok { // skip and source.on_gap need a checkpoint
-			hole.Hint = strings.Replace(hole.Hint, hintGapTables, orSnapshot, 1)
-			return nil, hole
-		} else if err != nil {
-			return nil, err
-		}
-	} else if !gap.IsEmpty() {
-		return nil, &SourceError{
+	gap := gtid.Minus(s.Purged, position)
+	if gap.IsEmpty() {
+		return nil
+	}
+	if c.login.BinlogDir == "" {
+		return &SourceError{
 			Reason: ReasonPurged, Retry: true,
 			Detail: fmt.Sprintf("the server at %s has purged transactions that source.start lacks: %s", s.Address, gap),
 			Hint:   hintArchive + "; " + orSnapshot,
 		}
 	}
-	return set, nil
+	_, err := c.readsThroughArchive(ctx, s, position, Place{})
+	if hole, ok := errors.AsType[*SourceError](err); ok { // skip and source.on_gap need a checkpoint
+		hole.Hint = strings.Replace(hole.Hint, hintGapTables, orSnapshot, 1)
+		return hole
+	}
+	return err
 }

@@ -1,9 +1,8 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"outbox-relay/binlog"
@@ -148,37 +147,18 @@ func (q *source) start(ctx context.Context) {
 		q.add(Failed, name, "%v", err).do("write a GTID set, such as " + q.server.UUID.String() + ":1-100")
 		return
 	}
-	if set, err = q.conn.Resolve(ctx, q.server, set); err != nil {
+	if set, err = q.conn.Resolve(ctx, q.server, set); err == nil && binlog.PurgedGap(q.server, set) != nil {
+		if err = q.canResume(ctx, set, binlog.Place{}, nil); err != nil {
+			err = cmp.Or(q.conn.CanStart(ctx, q.server, set), err) // its advice needs no checkpoint
+		}
+	} else if err == nil {
+		err = q.conn.HasExecuted(ctx, q.server, set)
+	}
+	if err != nil {
 		q.fail(name, err)
-		return
+	} else if !q.inArchive(name, set) {
+		q.add(OK, name, "all transactions after it are in the binlogs")
 	}
-	const orSnapshot = "; otherwise set source.start to snapshot to publish the rows that are still in the outbox " +
-		"tables, and then run outbox-relay verify to find deleted rows that a binlog still has"
-	if gap := gtid.Minus(q.server.Purged, set); !gap.IsEmpty() && q.login.BinlogDir != "" {
-		if err := q.canResume(ctx, set, binlog.Place{}, nil); err != nil {
-			if hole, ok := errors.AsType[*binlog.SourceError](err); ok && hole.Missing != nil {
-				hole.Hint = "copy intact files into source.binlog_dir" + orSnapshot // a skip needs a checkpoint
-			}
-			q.fail(name, err)
-			return
-		}
-		if q.inArchive(name, set) {
-			return
-		}
-	} else if !gap.IsEmpty() {
-		what := "transactions"
-		if gap.Kind() == gtid.KindMySQL {
-			what = fmt.Sprintf("%d transactions", gap.Count())
-		}
-		q.add(Failed, name, "the server has purged %s that source.start lacks: %s", what, shortened(gap)).
-			do("to lose nothing, copy the files from a backup into a directory and set source.binlog_dir" + orSnapshot)
-		return
-	}
-	if err := q.conn.HasExecuted(ctx, q.server, set); err != nil {
-		q.fail(name, err)
-		return
-	}
-	q.add(OK, name, "all transactions after it are in the binlogs")
 }
 
 // preparedXA looks for XA branches whose rows lie before a start at the latest position.
