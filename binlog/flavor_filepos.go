@@ -178,7 +178,7 @@ func (f *fileFlavor) beginFile(created uint32) error {
 	if f.file != (gtid.GTID{}) && r.dump.rotated && r.watched.format.Created != 0 { // 0 after a mere rotation
 		r.lose(&loss.Loss{
 			Reason: loss.Purged, From: r.lastCommit(),
-			Detail: fmt.Sprintf("the server at %s rotated to %s, but began that file anew at a start; "+
+			Detail: fmt.Sprintf("the server at %s rotated to %s, but created that file again at a start; "+
 				"the first one was removed, unless it crashed while rotating", r.dump.server.Address, r.dump.file),
 		})
 	}

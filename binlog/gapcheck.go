@@ -249,20 +249,11 @@ func (r *Reader) positionForFile(ctx context.Context, c *Conn, s *Server, file s
 	return set, nil
 }
 
-// firstEvents returns the head of a file and the event after it, as rows of SHOW BINLOG EVENTS.
-func (c *Conn) firstEvents(ctx context.Context, file string) ([][]string, error) {
+// previousGTIDs returns the transactions that a file lists as preceding it.
+func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error) {
 	rows, err := c.Rows(ctx, lookupTimeout, "SHOW BINLOG EVENTS IN "+quoted(file)+" LIMIT 3")
 	if err != nil {
 		return nil, fmt.Errorf("reading the start of %s: %w", file, err)
-	}
-	return rows, nil
-}
-
-// previousGTIDs returns the transactions that a file lists as preceding it.
-func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error) {
-	rows, err := c.firstEvents(ctx, file)
-	if err != nil {
-		return nil, err
 	}
 	for _, e := range rows {
 		switch e[2] {

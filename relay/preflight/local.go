@@ -66,7 +66,8 @@ func (p *plan) checkpoint(s *section) {
 		p.stored = c
 		s.add(OK, "position", "%s, saved %s ago by %s", place, span(p.Now().Sub(c.Time)), c.Instance)
 		if start, err := gtid.ParseSet(p.Start); err == nil && p.Start != "" && !start.ContainsSet(c.GTIDSet) {
-			s.add(Warning, "source.start", "the checkpoint has passed this position, and overrides it").
+			s.add(Warning, "source.start",
+				"the checkpoint has passed transactions that this position lacks, and overrides it").
 				do("to publish the rows after it, as after a trial on other topics, stop the relay and pass it to " +
 					"outbox-relay checkpoint set; otherwise remove source.start")
 		}

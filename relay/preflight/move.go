@@ -14,7 +14,7 @@ func (q *source) cannotResume(name string, c *checkpoint.Checkpoint, err error) 
 	halt, ok := errors.AsType[*binlog.SourceError](err)
 	known := c.SourceUUID == "" || c.SourceUUID == q.server.UUID.String()
 	switch {
-	case known && ok && halt.Reason == binlog.ReasonPurged: // rows that wait for Kafka keep the checkpoint behind
+	case known && ok && halt.Reason == binlog.ReasonPurged: // the checkpoint cannot pass rows that wait for Kafka
 		q.add(Failed, name, "%s", halt.Detail).do("do not stop a relay that is still publishing or has waiting rows, " +
 			"even if it has halted, since it may hold the only copy of these rows; " + halt.Hint)
 	case known:
