@@ -337,14 +337,15 @@ func (s *session) drain(ctx context.Context, patient bool) {
 	} else if s.holding != nil {
 		drain = func(ctx context.Context) error { return s.holding.drain(ctx, patient) }
 	}
-	if err := drain(ctx); err == nil || s.hasEnded() {
-		return
+	switch err := drain(ctx); {
+	case err == nil || s.hasEnded():
+	case s.onlyCopy() != nil:
+		s.log.Warn("stopping with unacknowledged records, and their binlog is purged; keep the rows in their tables, "+
+			"and follow the advice of the next start", "records", s.sink.Stats().Records)
+	default:
+		s.log.Warn("stopping with unacknowledged records; they will be published again after the restart",
+			"records", s.sink.Stats().Records)
 	}
-	fate := "they will be published again after the restart"
-	if s.onlyCopy() != nil {
-		fate = "their binlog is purged, so keep the rows in their tables and follow the halt of the next start"
-	}
-	s.log.Warn("stopping with unacknowledged records; "+fate, "records", s.sink.Stats().Records)
 }
 
 // lastSave stores the final position. A relay that lost its lease leaves the store to the next one.
