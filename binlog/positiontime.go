@@ -107,6 +107,9 @@ func (r *Reader) reusedSinceTimed(
 // sameFileSince reports whether the server is known to write the binlog file that it wrote at that time. A reset and a
 // restore both begin a new one. This reads one event, whereas the server scans a file to find a transaction.
 func (c *Conn) sameFileSince(ctx context.Context, s *Server, micros int64) bool {
+	if c.mariaDB() { // the file may be that of another server with the same server_id
+		return false
+	}
 	files, err := c.listedBinlogs(ctx)
 	if err != nil {
 		return false

@@ -72,6 +72,30 @@ func TestAResetIsNoticedBeforeAnythingWasRead(t *testing.T) {
 	}
 }
 
+// MariaDB servers at the default server_id look like one.
+func TestAnotherServerWithTheSameIDIsNoticedBeforeAnythingWasRead(t *testing.T) {
+	t.Parallel()
+	o := sandbox.MariaDB10.Options()
+	o.Args = []string{"--server-id=1"}
+	old, next := sandbox.RunMySQL(t, o), sandbox.RunMySQL(t, o)
+	createApp(t, old)
+	createApp(t, next)
+	insertKeys(t, old, "old1", "old2")
+	startNextSecond() // both binlog files are older than the position
+	f := newFollower(t, old)
+	f.start(old).awaitReading(old)
+	f.park()
+	startNextSecond()
+
+	insertKeys(t, next, "a", "b", "c")
+	f.start(next).await("a halt or a row", func(binlog.Status) bool { return f.halts+len(f.keys) > 0 })
+	if f.stop(); len(f.keys) > 0 {
+		t.Fatalf("read only %q on the other server", f.keys)
+	}
+	f.skipHalt(f.start(next).awaitHalt(binlog.ReasonDiverged, "reset or restored"))
+	f.start(next).awaitKeysOrFail("a", "b", "c")
+}
+
 func TestRowsThatNoBinlogHasAreAPossibleLoss(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
