@@ -11,12 +11,18 @@ import (
 // cannotResume adds the item for a checkpoint from which this server cannot continue. A halt's advice is for a move
 // that has happened. If the relay has not read this server yet, the steps that lose nothing come first.
 func (q *source) cannotResume(name string, c *checkpoint.Checkpoint, err error) {
+	const steps = "stop the application's writes, let the relay catch up on the old server and stop it, copy the " +
+		"data, run outbox-relay checkpoint set POSITION with this server's position after the copy, and only then " +
+		"write here; "
 	halt, ok := errors.AsType[*binlog.SourceError](err)
 	known := c.SourceUUID == "" || c.SourceUUID == q.server.UUID.String()
 	switch {
 	case known && ok && halt.Reason == binlog.ReasonPurged: // the checkpoint cannot pass rows that wait for Kafka
 		q.add(Failed, name, "%s", halt.Detail).do("do not stop a relay that is still publishing or has waiting rows, " +
 			"even if it has halted, since it may hold the only copy of these rows; " + halt.Hint)
+	case known && ok && halt.Reason == binlog.ReasonDiverged && q.mariaDB(): // it has no UUID
+		q.add(Failed, name, "%s", halt.Detail).
+			do("if this is a new server with the same server_id, and has taken no writes yet: " + steps + halt.Hint)
 	case known:
 		q.fail(name, err)
 	case !ok:
@@ -31,9 +37,8 @@ func (q *source) cannotResume(name string, c *checkpoint.Checkpoint, err error) 
 		q.add(Failed, name, "%s", halt.Detail).do(remedy + "otherwise " + halt.Hint)
 	case halt.Reason == binlog.ReasonOtherServer, halt.Reason == binlog.ReasonPositionKind,
 		halt.Reason == binlog.ReasonDiverged && halt.Lost != nil && halt.Lost.ContainsSet(c.GTIDSet):
-		q.add(Failed, name, "%s", halt.Detail).do("to move to this server: stop the application's writes, let the " +
-			"relay catch up on the old server and stop it, copy the data, run outbox-relay checkpoint set POSITION with " +
-			"this server's position after the copy, and only then write here; if it has taken writes already: " + halt.Hint)
+		q.add(Failed, name, "%s", halt.Detail).
+			do("to move to this server: " + steps + "if it has taken writes already: " + halt.Hint)
 	default:
 		q.fail(name, err)
 	}

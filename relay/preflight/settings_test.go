@@ -78,6 +78,21 @@ func TestCheckWarnsOfARestoreInTheBinlogOfAReplica(t *testing.T) {
 	expect(t, run(t, o), "source", "own transactions", preflight.Warning, "rows again", "sql_log_bin=0")
 }
 
+func TestCheckSaysHowToMoveToAMariaDBWithTheSameServerID(t *testing.T) {
+	t.Parallel()
+	server := sandbox.MariaDB10.Options()
+	server.Args = []string{"--server-id=1"}
+	m := sandbox.RunMySQL(t, server)
+	exec(t, m, "CREATE DATABASE app")
+	read, err := gtid.ParseSet("0-1-1000")
+	sandbox.Require(t, err)
+	o := options(t)
+	o.Addresses = []string{m.Addr()}
+	o.ReadCheckpoint = stored(&checkpoint.Checkpoint{Name: "test", GTIDSet: read, SourceUUID: "0-1"}, nil)
+	expect(t, run(t, o), "source", "position", preflight.Failed, "same server_id", "checkpoint set POSITION",
+		"the right one")
+}
+
 func TestPositionsOnTheServer(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
