@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
@@ -87,7 +88,12 @@ func TestMoveByDumpAndRestore(t *testing.T) {
 			m := newMoveOperator(t, o)
 			m.path = append(m.path, filepath.Dir(old.Tool(t, "mysql")), filepath.Dir(old.Tool(t, "mysqldump")))
 			client := func(server *sandbox.MySQL) string { return "-h " + strings.Replace(server.Addr(), ":", " -P ", 1) }
-			m.names = []string{"-h old-db", client(old), "-h new-db", client(next), "shop", m.Database()}
+			// A forgotten job writes a row just before the dump.
+			late := quote.Shell(e2e.InsertStatement(e2e.Row{Kind: "order", Key: "late"}))
+			m.names = []string{
+				"mysqldump -h old-db", "mysql " + m.Database() + " -e " + late + "; mysqldump " + client(old),
+				"-h new-db", client(next), "shop", m.Database(),
+			}
 			check := "outbox-relay check --set checkpoint.store=file --set source.address=" + next.Addr()
 			grant := func() {
 				m.run(0, "outbox-relay config grants --mysql | sed 's/<password>/relay/' | mysql "+client(next))
