@@ -88,7 +88,7 @@ func (r *Reader) reusedSinceTimed(
 	ctx context.Context, c *Conn, s *Server, report *servercheck.Report,
 ) (*gtid.Set, error) {
 	reused, t := new(gtid.Set), r.servers.Timed
-	if !t.holds(r.gtids.seen) || !t.takenOn(s) || report.Galera() || c.sameFileSince(ctx, s, t.Micros) {
+	if !t.holds(r.gtids.seen) || !t.takenOn(s) || report.Galera() {
 		return reused, nil
 	}
 	for _, span := range s.ownSpans(t.Position, gtid.Minus(s.Executed, s.Purged)) {
@@ -102,18 +102,4 @@ func (r *Reader) reusedSinceTimed(
 		}
 	}
 	return reused, nil
-}
-
-// sameFileSince reports whether the server is known to write the binlog file that it wrote at that time. A reset and a
-// restore both begin a new one. This reads one event, whereas the server scans a file to find a transaction.
-func (c *Conn) sameFileSince(ctx context.Context, s *Server, micros int64) bool {
-	if c.mariaDB() { // the file may be that of another server with the same server_id
-		return false
-	}
-	files, err := c.listedBinlogs(ctx)
-	if err != nil {
-		return false
-	}
-	created, err := c.fileCreated(ctx, s, files[len(files)-1].name)
-	return err == nil && created != 0 && int64(created) < micros/1e6
 }

@@ -1,6 +1,8 @@
 package binlog_test
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -72,12 +74,25 @@ func TestAResetIsNoticedBeforeAnythingWasRead(t *testing.T) {
 	}
 }
 
-// MariaDB servers at the default server_id look like one.
 func TestAnotherServerWithTheSameIDIsNoticedBeforeAnythingWasRead(t *testing.T) {
 	t.Parallel()
-	o := sandbox.MariaDB10.Options()
-	o.Args = []string{"--server-id=1"}
-	old, next := sandbox.RunMySQL(t, o), sandbox.RunMySQL(t, o)
+	t.Run("MariaDB at the default server_id", func(t *testing.T) {
+		o := sandbox.MariaDB10.Options()
+		o.Args = []string{"--server-id=1"}
+		moveToATwin(t, sandbox.RunMySQL(t, o), sandbox.RunMySQL(t, o))
+	})
+	t.Run("MySQL with a copy of auto.cnf", func(t *testing.T) {
+		old, next := sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+		identity, err := os.ReadFile(filepath.Join(old.DataDir(), "auto.cnf"))
+		sandbox.Require(t, err)
+		sandbox.Require(t, os.WriteFile(filepath.Join(next.DataDir(), "auto.cnf"), identity, 0o600))
+		sandbox.Require(t, next.Restart(t.Context()))
+		moveToATwin(t, old, next)
+	})
+}
+
+// moveToATwin takes a position that nothing was read up to from one server to another, whose numbers overtake it.
+func moveToATwin(t *testing.T, old, next *sandbox.MySQL) {
 	createApp(t, old)
 	createApp(t, next)
 	insertKeys(t, old, "old1", "old2")
