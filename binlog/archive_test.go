@@ -282,11 +282,16 @@ func (h *purgedHistory) startsInTheArchive(t *testing.T) {
 		f.start(h.m).awaitKeys(keys...)
 		f.stop()
 	}
+	for _, missing := range []int{0, 1, 3} { // the Reader halts at the hole, and the other files are not given up
+		dir = h.directory(t, missing, func([]byte) []byte { return nil })
+		if got, err := h.follower(t, dir).first(h.m, h.stored.Start.String()); err != nil || !got.Equal(h.stored.Start) {
+			t.Errorf("without %s it starts at %s, not at %s: %v", h.names[missing], got, h.stored.Start, err)
+		}
+	}
 	// Without a checkpoint there is nothing to skip, and source.on_gap does not apply.
-	_, err := h.follower(t, h.directory(t, 1, func([]byte) []byte { return nil })).first(h.m, h.stored.Start.String())
-	if text := fmt.Sprint(err); !strings.Contains(text, h.names[1]+" is missing") ||
-		!strings.Contains(text, "source.start to snapshot") || strings.Contains(text, "on_gap") {
-		t.Errorf("a start before a hole fails with %v", err)
+	_, err := h.follower(t, t.TempDir()).first(h.m, h.stored.Start.String())
+	if text := fmt.Sprint(err); !strings.Contains(text, "source.start to snapshot") || strings.Contains(text, "on_gap") {
+		t.Errorf("a start without any file fails with %v", err)
 	}
 }
 

@@ -216,7 +216,8 @@ func (f *latest) find(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error
 	return set, nil
 }
 
-// CanStart returns a *SourceError if a first start at a position needs purged transactions that Login.BinlogDir lacks.
+// CanStart returns a *SourceError if a first start at a position needs purged transactions, and Login.BinlogDir has
+// none of them. If it has some, a Reader publishes those and halts at the hole.
 func (c *Conn) CanStart(ctx context.Context, s *Server, position *gtid.Set) error {
 	const orSnapshot = "otherwise set source.start to snapshot to publish the rows that are still in the outbox " +
 		"tables, and " + hintFindDeleted
@@ -232,9 +233,13 @@ func (c *Conn) CanStart(ctx context.Context, s *Server, position *gtid.Set) erro
 		}
 	}
 	_, err := c.readsThroughArchive(ctx, s, position, Place{})
-	if hole, ok := errors.AsType[*SourceError](err); ok { // skip and source.on_gap need a checkpoint
-		hole.Hint = strings.Replace(hole.Hint, hintGapTables, orSnapshot, 1)
-		return hole
+	hole, ok := errors.AsType[*SourceError](err)
+	if !ok {
+		return err
 	}
-	return err
+	if hole.Reason == ReasonPurged && hole.Missing != nil && !hole.Missing.ContainsSet(gap) {
+		return nil
+	}
+	hole.Hint = strings.Replace(hole.Hint, hintGapTables, orSnapshot, 1) // skip and source.on_gap need a checkpoint
+	return hole
 }
