@@ -220,8 +220,21 @@ func (r *run) checkHistory(row *entry, recordMillis int64) {
 }
 
 func (r *run) binlogTooShort() {
-	r.unproved("%v, so rows that were deleted before %s are not checked; use a later --since, or accept that with "+
-		"--from table", outboxread.ErrPurged, formatTime(r.binlogBegin))
+	r.unproved("%v, so rows that were deleted before %s are not checked; use a later --since%s",
+		outboxread.ErrPurged, formatTime(r.binlogBegin), r.orTables())
+}
+
+func (r *run) binlogUnreadable(cause string) {
+	r.unreadable = true
+	r.unproved("deleted rows are checked only in part: %s; try a later --since%s", cause, r.orTables())
+}
+
+// orTables returns the advice to do without the binlog, unless the request needs it.
+func (r *run) orTables() string {
+	if r.request.Debezium {
+		return ""
+	}
+	return ", or accept that with --from table"
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

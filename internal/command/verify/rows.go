@@ -74,8 +74,7 @@ func (r *run) eachBinlogRow(ctx context.Context, visit func(*outboxread.Row) err
 	r.Progress.Begin("reading rows from the binlog")
 	r.Rows.Unread = func(l loss.Loss) {
 		if until := r.request.Until; !r.unreadable && (until.IsZero() || l.From.Before(until)) {
-			r.unreadable = true
-			r.unproved("deleted rows are checked only in part: %s; try a later --since, or --from table", l.Detail)
+			r.binlogUnreadable(l.Detail)
 		}
 	}
 	defer func() { r.Rows.Unread = nil }()
@@ -92,9 +91,7 @@ func (r *run) eachBinlogRow(ctx context.Context, visit func(*outboxread.Row) err
 		err = r.Rows.ReadBinlog(ctx, s, visit)
 	}
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
-		r.unreadable = true
-		r.unproved("deleted rows are checked only in part: %s; try a later --since, or --from table",
-			outboxread.Cause(halt))
+		r.binlogUnreadable(outboxread.Cause(halt))
 		return nil
 	}
 	return err

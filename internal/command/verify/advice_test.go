@@ -1,0 +1,18 @@
+package verify
+
+import (
+	"strings"
+	"testing"
+)
+
+// --debezium refuses --from table.
+func TestAShortBinlogOffersTheTablesOnlyWhereTheyCanBeRead(t *testing.T) {
+	t.Parallel()
+	for _, debezium := range []bool{false, true} {
+		r := &run{request: Request{Debezium: debezium}}
+		r.binlogTooShort()
+		if note := r.notes[0]; strings.Contains(note, "--from table") == debezium || !strings.Contains(note, "--since") {
+			t.Errorf("with Debezium %v the note is %q", debezium, note)
+		}
+	}
+}
