@@ -25,23 +25,22 @@ type File struct {
 	info fs.FileInfo
 }
 
-var (
-	// A backup tool may add a date to a name, so a padded number is preferred.
-	paddedNumber = regexp.MustCompile(`^(.*?)\.(0\d{5})(?:\D|$)`)
-	anyNumber    = regexp.MustCompile(`^(.*?)\.(\d{6,10})(?:\D|$)`)
-)
+// numberPatterns has the likeliest first, because a backup tool may add a date and a time to a name.
+var numberPatterns = []*regexp.Regexp{
+	regexp.MustCompile(`^(.*?(?:bin|log))\.(0\d{5})(?:\D|$)`),
+	regexp.MustCompile(`^(.*?)\.(0\d{5})(?:\D|$)`),
+	regexp.MustCompile(`^(.*?)\.(\d{6,10})(?:\D|$)`),
+}
 
 // SplitName returns the base name and the number of a binlog or of its copy, or 0 if the name has no number.
 func SplitName(name string) (base string, number uint64) {
-	match := paddedNumber.FindStringSubmatch(name)
-	if match == nil {
-		match = anyNumber.FindStringSubmatch(name)
+	for _, pattern := range numberPatterns {
+		if match := pattern.FindStringSubmatch(name); match != nil {
+			number, _ = strconv.ParseUint(match[2], 10, 64) // at most ten digits
+			return match[1], number
+		}
 	}
-	if match == nil {
-		return name, 0
-	}
-	number, _ = strconv.ParseUint(match[2], 10, 64) // at most ten digits
-	return match[1], number
+	return name, 0
 }
 
 // List returns the binlogs of a directory by name, without those of its subdirectories. It reads the head of each. A

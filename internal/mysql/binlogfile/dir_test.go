@@ -16,6 +16,7 @@ func TestNamesOfCopies(t *testing.T) {
 		"mysql-bin-changelog.123456.gz": {"mysql-bin-changelog", 123456},
 		"binlog.1000000.zst":            {"binlog", 1000000},
 		"db1.20260301.binlog.000012":    {"db1.20260301.binlog", 12},
+		"20260301.031500.binlog.000012": {"20260301.031500.binlog", 12},
 		"binlog.000012.20260301.gz":     {"binlog", 12},
 		"binlog.000012_copy":            {"binlog", 12},
 		"binlog.index":                  {"binlog.index", 0},
