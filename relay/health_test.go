@@ -114,7 +114,7 @@ func TestARelayWithTheOnlyCopyOfRowsDoesNotYieldAndSaysSoAtAStop(t *testing.T) {
 					_, err := open(h, r)
 					return stalledLedger{ledger: l}, err
 				}
-				g.options.Purged = func(context.Context, binlog.Login) (*gtid.Set, error) {
+				g.options.Purged = func(context.Context, binlog.Login, *gtid.Set) (*gtid.Set, error) {
 					return set(t, uuid+purged), nil
 				}
 				g.options.Logger, g.source.at = slog.New(slog.NewTextHandler(log, nil)), "db1:3306"

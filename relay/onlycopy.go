@@ -59,11 +59,18 @@ func (s *session) askPurged(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, purgeTimeout)
 	defer cancel()
-	if purged, err := s.o.Purged(ctx, login); err == nil {
+	if purged, err := s.o.Purged(ctx, login, s.nextStart()); err == nil {
 		s.keeps.mu.Lock()
 		defer s.keeps.mu.Unlock()
 		s.keeps.purged = purged
 	}
+}
+
+// nextStart returns where the next session would begin.
+func (s *session) nextStart() *gtid.Set {
+	s.saved.mu.Lock()
+	defer s.saved.mu.Unlock()
+	return s.saved.set
 }
 
 // flightWaits reports whether a stalled topic holds up the transactions in flight. They wait there, and not in the
@@ -81,10 +88,7 @@ func (s *session) onlyCopy() error {
 	if purged == nil {
 		return nil
 	}
-	s.saved.mu.Lock()
-	stored := s.saved.set // where the next session would begin
-	s.saved.mu.Unlock()
-	gap := gtid.Minus(purged, stored)
+	gap := gtid.Minus(purged, s.nextStart())
 	switch read := !gtid.Minus(gap, s.tracker.Position().Set).Equal(gap); {
 	case read && s.holding != nil && s.holding.halted.Load():
 		return errOnlyCopyHalted

@@ -49,9 +49,10 @@ func TestRowsInFlightCanBeTheOnlyCopy(t *testing.T) {
 		} else {
 			tracker.Published(tracker.Begin(checkpoint.Transaction{Ranges: committedAt(11, 100).Ranges}), 1)
 		}
+		purged := func(context.Context, binlog.Login, *gtid.Set) (*gtid.Set, error) { return c.purged, nil }
 		r := &Relay{session: &session{
-			o:       &Options{Purged: func(context.Context, binlog.Login) (*gtid.Set, error) { return c.purged, nil }},
-			tracker: tracker, progress: newProgress(tracker), held: hold.NewLedger(tracker, "", nil),
+			o: &Options{Purged: purged}, tracker: tracker,
+			progress: newProgress(tracker), held: hold.NewLedger(tracker, "", nil),
 			saved: &savedState{set: readThrough(10)}, input: connectedInput{}, stalls: stalledSink{topics: c.stalled},
 		}}
 		if err := r.CanRestart(t.Context()); !errors.Is(err, c.want) {

@@ -114,9 +114,9 @@ type Options struct {
 	NewAuditor func(state json.RawMessage, hooks AuditHooks) Auditor
 	// Isolation lets other topics flow while some are stalled. If nil, all stop once the in-flight buffer is full.
 	Isolation *Isolation
-	// Purged returns the transactions that neither a server nor its archive has. It may block until ctx ends. If it is
-	// nil, the rows that wait for stalled topics are assumed to be readable again.
-	Purged func(ctx context.Context, server binlog.Login) (*gtid.Set, error)
+	// Purged returns the transactions that neither a server nor its archive has. It may leave out those of from. It may
+	// block until ctx ends. If it is nil, the rows that wait for stalled topics are assumed to be readable again.
+	Purged func(ctx context.Context, server binlog.Login, from *gtid.Set) (*gtid.Set, error)
 }
 
 // complete validates the options and fills in the defaults.

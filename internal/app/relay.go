@@ -136,7 +136,7 @@ func wireBinlog(o *relay.Options, cfg *config.Config, f RunOptions) {
 	o.FirstServers = func() json.RawMessage { return servers }
 	o.StartSnapshot = cfg.Source.Start == config.StartSnapshot
 	o.SnapshotGap = cfg.Source.OnGap == config.PolicySnapshot
-	o.Distance, o.Purged = binlog.Distance, purgedAt
+	o.Distance, o.Purged = binlog.Distance, new(purgeWatch).purged
 	o.Latest = func(ctx context.Context) (*gtid.Set, error) { return positionAt(ctx, cfg, config.StartLatest, log) }
 	o.TablesOf = func(ctx context.Context, names []string) ([]string, error) { return tablesOf(ctx, cfg, log, names) }
 	o.AddedTables = func(ctx context.Context, added []string) ([]string, error) { return addedTables(ctx, cfg, added) }

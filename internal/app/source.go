@@ -40,21 +40,6 @@ func onSource(ctx context.Context, cfg *config.Config, f func(*binlog.Conn, binl
 	})
 }
 
-// purgedAt implements relay.Options.Purged.
-func purgedAt(ctx context.Context, l binlog.Login) (*gtid.Set, error) {
-	s, err := binlog.Inspect(ctx, l)
-	if err != nil {
-		return nil, err
-	}
-	if l.BinlogDir != "" && !s.Purged.IsEmpty() {
-		o := binlog.StartOptions{Login: l, Addresses: []string{l.At()}, Start: config.StartEarliest, AfterHoles: true}
-		if unarchived, err := binlog.FirstPosition(ctx, o); err == nil {
-			return unarchived, nil
-		}
-	}
-	return s.Purged, nil
-}
-
 // passwordKey returns the key that the source's password comes from.
 func passwordKey(s *config.Source) string {
 	switch {

@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -23,7 +26,9 @@ func (s markSite) refuses(r *e2e.Relay, says string, args ...string) {
 func TestNoSkipDropsTheOnlyCopyOfWaitingRows(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.Flavor("").Options())
-	for _, c := range []string{"archived", "not archived", "exactly-once", "poison in order", "poison in typo"} {
+	for _, c := range []string{
+		"archived", "not archived", "half archived", "exactly-once", "poison in order", "poison in typo",
+	} {
 		t.Run(c, func(t *testing.T) {
 			dir := t.TempDir()
 			o := e2e.SiteOptions{MySQL: m, KafkaConfig: ", compression: none", ExactlyOnce: c == "exactly-once"}
@@ -32,13 +37,21 @@ func TestNoSkipDropsTheOnlyCopyOfWaitingRows(t *testing.T) {
 			}
 			s := newMarkSite(t, o)
 			r := s.start("action: none")
+			open, err := filepath.Glob(filepath.Join(m.DataDir(), "binlog.0*"))
+			sandbox.Require(t, err)
+			early, err := os.ReadFile(slices.Max(open))
+			sandbox.Require(t, err)
 			insert(t, s.Site, e2e.Row{Kind: "late", Key: "a"}, e2e.Row{Kind: "late", Key: "b"},
 				e2e.Row{Kind: "typo", Key: "c"})
 			waitWaiting(t, s.Site, r, "typo", 1)
-			if c != "archived" {
+			if c == "not archived" {
 				dir = t.TempDir()
 			}
-			archiveAndPurge(t, m, dir)
+			paths := archiveAndPurge(t, m, dir)
+			if c == "half archived" {
+				name, _ := hideArchived(t, paths[len(paths)-1])
+				sandbox.Require(t, os.WriteFile(filepath.Join(dir, name), early, 0o600))
+			}
 
 			skip := []string{"skip", "--topic", s.Name + ".typo"}
 			if kind, ok := strings.CutPrefix(c, "poison in "); ok {

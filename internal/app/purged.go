@@ -1,0 +1,55 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/config"
+)
+
+// purgeWatch implements relay.Options.Purged. It is safe for concurrent use.
+type purgeWatch struct {
+	// sound names the last range of the archive in which reading met no hole, so that it is not read again.
+	sound atomic.Value
+}
+
+func (w *purgeWatch) purged(ctx context.Context, l binlog.Login, from *gtid.Set) (*gtid.Set, error) {
+	s, err := binlog.Inspect(ctx, l)
+	if err != nil {
+		return nil, err
+	}
+	if l.BinlogDir != "" && !from.ContainsSet(s.Purged) {
+		if gone, err := w.unarchived(ctx, l, s, from); err == nil {
+			return gone, nil
+		}
+	}
+	return s.Purged, nil
+}
+
+// unarchived returns the purged transactions that the archive lacks. The heads of its files show a missing one. Only
+// reading shows one that is cut off or damaged, so the files that ctx leaves no time for count as sound.
+func (w *purgeWatch) unarchived(
+	ctx context.Context, l binlog.Login, s *binlog.Server, from *gtid.Set,
+) (*gtid.Set, error) {
+	o := binlog.StartOptions{Login: l, Addresses: []string{l.At()}, Start: config.StartEarliest, AfterHoles: true}
+	gone, err := binlog.FirstPosition(ctx, o)
+	needed := gtid.Minus(s.Purged, from).String()
+	if err != nil || w.sound.Load() == needed {
+		return gone, err
+	}
+	c, err := binlog.Dial(ctx, l)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	err = c.CanResume(ctx, s, binlog.Options{Start: from})
+	if err == nil || ctx.Err() != nil {
+		w.sound.Store(needed)
+	} else if hole, ok := errors.AsType[*binlog.SourceError](err); ok && hole.Missing != nil {
+		gone.AddSet(hole.Missing)
+	}
+	return gone, nil
+}
