@@ -3,6 +3,7 @@ package preflight
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"outbox-relay/binlog"
@@ -148,8 +149,10 @@ func (q *source) start(ctx context.Context) {
 		return
 	}
 	if set, err = q.conn.Resolve(ctx, q.server, set); err == nil && binlog.PurgedGap(q.server, set) != nil {
-		if err = q.canResume(ctx, set, binlog.Place{}, nil); err != nil {
-			err = cmp.Or(q.conn.CanStart(ctx, q.server, set), err) // its advice needs no checkpoint
+		err = q.canResume(ctx, set, binlog.Place{}, nil)
+		if hole, ok := errors.AsType[*binlog.SourceError](err); ok {
+			hole.Hint = "the relay will start, publish up to there and halt; " + hole.Hint
+			err = cmp.Or(q.conn.CanStart(ctx, q.server, set), err) // a refused start has other advice
 		}
 	} else if err == nil {
 		err = q.conn.HasExecuted(ctx, q.server, set)
