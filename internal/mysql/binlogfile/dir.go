@@ -80,7 +80,7 @@ func List(ctx context.Context, dir string, earlier []*File) ([]*File, error) {
 // is reports whether f, which may be nil, was read from the file as it is now.
 func (f *File) is(now fs.FileInfo) bool {
 	return f != nil && !Inaccessible(f.Err) && os.SameFile(f.info, now) && f.info.Size() == now.Size() &&
-		f.info.ModTime().Equal(now.ModTime())
+		f.info.ModTime().Equal(now.ModTime()) && changeTime(f.info) == changeTime(now)
 }
 
 // isCompanion reports whether an unreadable file is one that usually lies beside binlogs.
