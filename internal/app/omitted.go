@@ -82,8 +82,9 @@ func usedTables(
 	ctx context.Context, c *binlog.Conn, names []string, before time.Time, uptime int,
 ) (used []string, err error) {
 	// On MariaDB an instant ALTER counts as a write, and renews CREATE_TIME. A restart forgets all but the counter,
-	// so an older table without one may have had rows.
+	// so an older table without one may have had rows. BLACKHOLE never shows a write.
 	written := fmt.Sprintf("(UPDATE_TIME IS NOT NULL /*M! AND UPDATE_TIME > CREATE_TIME + INTERVAL 1 SECOND */ "+
+		"OR ENGINE = 'BLACKHOLE' "+
 		"OR COALESCE(AUTO_INCREMENT > 1, TRUE) AND CREATE_TIME <= NOW() - INTERVAL %d SECOND)", uptime)
 	if _, err := c.Rows(ctx, readTimeout, "/*!80003 SET SESSION information_schema_stats_expiry = 0 */"); err != nil {
 		return nil, err

@@ -63,4 +63,9 @@ tables: [{table: "`+db+`.%", topic: t}]
 		}
 		return err
 	}))
+
+	hole := db + ".hole" // it keeps neither rows nor the time of a write
+	sandbox.Require(t, m.Exec(t.Context(),
+		"CREATE TABLE "+hole+" (id INT) ENGINE = BLACKHOLE", "INSERT INTO "+hole+" VALUES (1)"))
+	want("latest", purged, []string{names[0], names[1], hole})
 }
