@@ -284,6 +284,17 @@ func TestTheTimeOfAMovePrecedesUnauditedAndUnpublishedRows(t *testing.T) {
 			t.Errorf("%+v: the move goes back %v, want just over %v", c, time.Since(got), want)
 		}
 	}
+	// Neither a standby nor a relay that waits for its store has an audit. An operator's shell ignores exit codes.
+	for _, audit := range []*relay.AuditStatus{nil, {}, {Through: time.Now(), Missing: 1}} {
+		status, err := json.Marshal(relay.Status{Audit: audit})
+		sandbox.Require(t, err)
+		var complaint bytes.Buffer
+		cmd := exec.Command("bash", "-c", `outbox-relay() { echo "$STATUS"; }; `+lines+`printf %s "$TIME"`)
+		cmd.Env, cmd.Stderr = append(os.Environ(), "STATUS="+string(status)), &complaint
+		if out, _ := cmd.Output(); len(out) > 0 || complaint.Len() == 0 {
+			t.Errorf("audit %+v: got the time %q and the message %q, want only a message", audit, out, &complaint)
+		}
+	}
 }
 
 // keysIn returns the keys of a cluster's records, each followed by a space.
