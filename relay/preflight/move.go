@@ -1,11 +1,13 @@
 package preflight
 
 import (
+	"context"
 	"errors"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/servercheck"
 )
 
 // cannotResume adds the item for a checkpoint from which this server cannot continue. A halt's advice is for a move
@@ -61,6 +63,41 @@ func (q *source) ownTransactions(c *checkpoint.Checkpoint) {
 			"publishes its outbox rows again when it moves here", shortened(own)).
 			do("if so, build the replica again, and restore with sql_log_bin=0")
 	}
+}
+
+// nextPrimary checks that a polling relay could move to one of several addresses, and find its pending rows there.
+func (p *plan) nextPrimary(ctx context.Context, address string) []Item {
+	if len(p.Addresses) == 1 {
+		return nil
+	}
+	q, login := section{area: "source " + address}, p.Login
+	login.Address = address
+	c, err := binlog.Dial(ctx, login)
+	if err != nil {
+		q.add(Warning, "login", "the relay cannot poll this server if it becomes the primary: %v", err)
+		return q.items
+	}
+	defer c.Close()
+	report, err := servercheck.Inspect(servercheck.On(c.Conn), servercheck.Options{Tables: p.watched(), Primary: true})
+	if err != nil {
+		q.add(Unknown, servercheck.ReplicationFilter, "cannot check it: %v", err)
+		return q.items
+	}
+	for _, f := range report.Findings {
+		switch {
+		case f.Name == servercheck.ReplicationFilter:
+			state := Warning
+			if f.Severity == servercheck.Unusable {
+				state = Failed
+			}
+			q.add(state, f.Name, "%s, so pending rows are lost if this server becomes the primary", f.Detail).
+				do("fill it again without that filter, or remove it from source.address")
+		case f.Severity != servercheck.Passed && (f.Name == "REPLICATION CLIENT" || f.Name == "SLAVE MONITOR"):
+			q.add(Warning, f.Name, "the user lacks this privilege, so a filter that drops outbox rows cannot be seen").
+				do(f.Remedy, f.Commands...)
+		}
+	}
+	return q.items
 }
 
 // onlyOf reports whether one server has generated all transactions of a set.

@@ -81,16 +81,17 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	}
 	p := &plan{Options: o}
 	local := p.local(ctx)
-	remote := make([][]Item, len(o.Addresses)+1)
+	remote := make([][]Item, len(o.Addresses)+2)
 	var g errgroup.Group
-	for i, address := range o.Addresses {
-		if o.Polling != nil { // it finds the primary among them
-			g.Go(func() error { remote[i] = o.Polling(ctx); return nil })
-			break
-		}
-		g.Go(func() error { remote[i] = p.address(ctx, address); return nil })
+	check := p.address
+	if o.Polling != nil { // it finds the primary among the addresses
+		g.Go(func() error { remote[0] = o.Polling(ctx); return nil })
+		check = p.nextPrimary
 	}
-	g.Go(func() error { remote[len(o.Addresses)] = p.kafka(ctx); return nil })
+	for i, address := range o.Addresses {
+		g.Go(func() error { remote[i+1] = check(ctx, address); return nil })
+	}
+	g.Go(func() error { remote[len(remote)-1] = p.kafka(ctx); return nil })
 	_ = g.Wait() // no error is returned above
 	r := &Report{}
 	for _, items := range remote {

@@ -55,6 +55,33 @@ func TestCheckDoesNotPassAServerThatMissesRows(t *testing.T) {
 	})
 }
 
+// A pending row that the next primary has dropped stays behind on the old one, where nothing looks for it.
+func TestCheckInPollModeLooksAtEveryServer(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{NoBinlog: true})
+	exec(t, m, "CREATE USER poller IDENTIFIED BY 'relay'", "SET GLOBAL read_only = ON",
+		"CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1'", // never started
+		"CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = (app.dropped)")
+	check := func(table string, addresses ...string) *preflight.Report {
+		o := options(t, router.Rule{Table: table, Topic: "t"})
+		o.Login = login("poller")
+		o.Addresses, o.Polling = addresses, func(context.Context) []preflight.Item { return nil }
+		return run(t, o)
+	}
+	down := sandbox.ReserveAddr(t)
+	const grant = "GRANT REPLICATION CLIENT ON *.* TO 'poller'@'%';"
+	r := check("app.dropped", down, m.Addr())
+	expect(t, r, "source "+m.Addr(), "REPLICATION CLIENT", preflight.Warning, "cannot be seen", grant)
+	exec(t, m, grant)
+	r = check("app.dropped", down, m.Addr())
+	absent(t, r, "source", "REPLICATION CLIENT")
+	expect(t, r, "source "+m.Addr(), "replication filter", preflight.Failed, "drops rows of app.dropped", "pending")
+	expect(t, r, "source "+down, "login", preflight.Warning, "if it becomes the primary")
+	absent(t, r, "source", "log_bin")
+	absent(t, check("app.kept", down, m.Addr()), "source", "replication filter")
+	absent(t, check("app.dropped", down), "source", "login") // Polling reports it
+}
+
 // strictCluster answers GET_LOCK as Percona XtraDB Cluster does.
 type strictCluster struct {
 	net.Conn
