@@ -74,7 +74,8 @@ func (r *Reader) advance(ctx context.Context, c *checkpoint.Checkpoint, s Select
 			return err
 		}
 		at := time.UnixMicro(tx.CommitMicros)
-		if tx.HasRows && !at.Before(s.Since) && (s.Until.IsZero() || at.Before(s.Until)) {
+		begun := !at.Before(s.Since) || at.Equal(s.Since.Truncate(time.Second)) // some servers log whole seconds
+		if tx.HasRows && begun && (s.Until.IsZero() || at.Before(s.Until)) {
 			if err := visitRows(tx, &s, &row, visit); err != nil {
 				return err
 			}

@@ -345,6 +345,7 @@ func TestOtherServers(t *testing.T) {
 				o.source = ", position: file"
 			}
 			s := started(t, o)
+			since := time.Now().Format(time.RFC3339Nano) // MySQL 5.7 and MariaDB log an earlier time for the first row
 			s.insert(1, "a")
 			s.insertUnlogged(2, "a")
 			s.relay()
@@ -352,7 +353,8 @@ func TestOtherServers(t *testing.T) {
 			s.verify(1, "1 delivered, 2:missing, 3:in_flight", "--since", "1h")
 			s.sql("DELETE FROM outbox")
 			s.prints(0, "from the binlog", "trace", "1")
-			s.run(0, "replay", "--since", "1h", "--yes")
+			s.verify(0, "1 delivered, 3:in_flight", "--since", since, "--from", "binlog")
+			s.run(0, "replay", "--since", since, "--yes")
 			s.equal("records", s.contents(s.topic), "a=1 a=1 a=3")
 		})
 	}
