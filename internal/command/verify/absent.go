@@ -40,7 +40,7 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	case e.has(foreignStatus):
 		return Unknown, "it is not in Kafka, and with its status the relay will not poll it; see after_publish.values"
 	case e.has(looseRoute):
-		return Unknown, "its rule, topic or key depends on a column that marking changes; try --from binlog"
+		return Unknown, "its rule, topic or key depends on a column that marking changes; try " + j.binlogFlags()
 	case t.hides(e), j.deadLettersHidden:
 		return Unknown, "an open Kafka transaction may hide its record"
 	case e.has(restamped) && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.guessed }):

@@ -237,6 +237,14 @@ func (r *run) orTables() string {
 	return ", or accept that with --from table"
 }
 
+// binlogFlags returns the flags that take the rows from the binlog alone.
+func (r *run) binlogFlags() string {
+	if r.Rows.Binlog == nil {
+		return "--set source.mode=binlog --from binlog"
+	}
+	return "--from binlog"
+}
+
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // covered describes what was read, one line for each origin of rows.

@@ -28,6 +28,21 @@ func TestARuleSettlesAStatusThatMustNeverBeSent(t *testing.T) {
 	s.prints(1, "which polling changes", "check")
 }
 
+func TestTheAdviceOnARuleThatMarkingChangesWorksInPollMode(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{
+		source: ", mode: poll", rule: defaultRule + ", when: {updated_at: [null]}, otherwise: ignore",
+	})
+	s.insert(1, "a")
+	s.relay()
+	s.insert(2, "b")
+	s.sql("UPDATE outbox SET status = 'PUBLISHED' WHERE id = 2")
+	stdout, _ := s.run(6, "verify")
+	_, advice, _ := strings.Cut(stdout, "marking changes; try ")
+	advice, _, _ = strings.Cut(advice, "\n")
+	s.verify(1, "1 delivered, 2:missing", strings.Fields(advice)...)
+}
+
 func TestAColumnGeneratedFromTheStatusDoesNotMakeARowDifferent(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, setup{
