@@ -58,11 +58,23 @@ func Check(ctx context.Context, cfg *config.Config, f RunOptions) (*preflight.Re
 	if err != nil {
 		return nil, err
 	}
+	if stored != nil {
+		report.Items = withMissingCopies(ctx, report.Items, cfg)
+	}
 	report.Items = withClusterWarning(report.Items, stored, brokers.Cluster.ID())
 	report.Items = slices.Concat(withStartWarning(report.Items, cfg),
 		checkMarking(ctx, cfg), checkBacklog(ctx, cfg), checkRegistry(ctx, cfg), checkTracing(ctx, cfg),
 		checkAudit(ctx, cfg))
 	return report, nil
+}
+
+// withItem puts an item first in its area, if the report has that area.
+func withItem(items []preflight.Item, item preflight.Item) []preflight.Item {
+	at := slices.IndexFunc(items, func(other preflight.Item) bool { return other.Area == item.Area })
+	if at < 0 {
+		return items
+	}
+	return slices.Insert(items, at, item)
 }
 
 // checkPolling returns the items of the source in poll mode.

@@ -3,7 +3,6 @@ package app
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 	"time"
 
@@ -114,13 +113,11 @@ func usedTables(
 
 // withStartWarning adds a warning for as long as a lost checkpoint would skip rows.
 func withStartWarning(items []preflight.Item, cfg *config.Config) []preflight.Item {
-	const area = "checkpoint"
-	at := slices.IndexFunc(items, func(item preflight.Item) bool { return item.Area == area })
-	if !startSkips(cfg) || at < 0 {
+	if !startSkips(cfg) {
 		return items
 	}
-	return slices.Insert(items, at, preflight.Item{
-		Area: area, Name: "source.start", State: preflight.Warning,
+	return withItem(items, preflight.Item{
+		Area: "checkpoint", Name: "source.start", State: preflight.Warning,
 		Detail: cfg.Source.Start + " leaves out existing rows whenever there is no checkpoint, also after one is lost",
 		Remedy: "after the first start, remove source.start, so that the relay does not run without its checkpoint",
 	})

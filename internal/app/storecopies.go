@@ -1,0 +1,50 @@
+package app
+
+import (
+	"context"
+
+	"outbox-relay/binlog"
+	"outbox-relay/config"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/relay/preflight"
+)
+
+// withMissingCopies adds an item for each source that lacks an existing checkpoint in MySQL. A dump or a replication
+// filter for the application's schema leaves it out.
+func withMissingCopies(ctx context.Context, items []preflight.Item, cfg *config.Config) []preflight.Item {
+	o := mysqlOptions(cfg)
+	if cfg.Checkpoint.Store != config.StoreMySQL || !o.OnSource || len(o.Addresses) == 1 {
+		return items
+	}
+	state := preflight.Warning
+	if cfg.Source.ReadFrom == config.ReadFromPrimary { // the server is listed only because it may be promoted
+		state = preflight.Failed
+	}
+	query := "SELECT COUNT(*) FROM " + sqlname.Quote(o.Schema) + "." + sqlname.Quote(o.Table) +
+		" WHERE name = " + binlog.Literal(o.Name)
+	login := Login(cfg)
+	for _, login.Address = range o.Addresses {
+		c, err := binlog.Dial(ctx, login)
+		if err != nil { // the checks of the source report it
+			continue
+		}
+		rows, err := c.Query(ctx, readTimeout, query)
+		c.Close()
+		switch {
+		case rows == "0", binlog.TableMissing(err), binlog.TableDenied(err):
+			items = withItem(items, preflight.Item{
+				Area: "checkpoint", Name: "copy", State: state,
+				Detail: "the server at " + login.Address + " has no copy of the checkpoint that the relay can read, " +
+					"so the relay halts if it becomes the primary",
+				Remedy: "copy and replicate " + StoreLocation(cfg) + " there, with the privileges of outbox-relay config grants",
+			})
+		case err != nil:
+			items = withItem(items, preflight.Item{
+				Area: "checkpoint", Name: "copy", State: preflight.Warning,
+				Detail: "cannot read the copy of the checkpoint at " + login.Address + ": " + err.Error(),
+				Remedy: "run outbox-relay check again",
+			})
+		}
+	}
+	return items
+}
