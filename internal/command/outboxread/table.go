@@ -26,7 +26,8 @@ const (
 
 // Scan says how ReadTable proceeds.
 type Scan struct {
-	// InOrder sorts by the time column if neither the key nor snapshot.order_by follows the inserts.
+	// InOrder sorts by the time column if neither the key nor snapshot.order_by follows the inserts. A numeric
+	// key by which the rows were polled keeps its order.
 	InOrder bool
 	// Chunk lowers the number of rows that one transaction reads, for a slow caller.
 	Chunk int
@@ -144,14 +145,15 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if how.InOrder && !counts && s.orderBy == "" && s.time != nil {
+	polledByNumber := how.InOrder && s.polledByNumber(columns)
+	if how.InOrder && !counts && !polledByNumber && s.orderBy == "" && s.time != nil {
 		s.orderBy = s.time.Name
 		if s.plan, err = rowscan.NewPlan(ctx, c, s.table.Name, s.orderBy); err != nil {
 			return err
 		}
 	}
 	s.widens = how.Backdated && counts && s.orderBy == "" && !s.selection.Since.IsZero() && s.selection.ID == ""
-	s.row.Ordered, s.id = counts || s.orderBy != "", idColumn(columns, "")
+	s.row.Ordered, s.id = counts || polledByNumber || s.orderBy != "", idColumn(columns, "")
 	s.row.AssumedZone, s.row.KeyAsID = s.time != nil && s.time.local, s.id < 0
 	s.query = rowscan.Query{Limit: snapshot.DefaultChunk, RowLimit: s.reader.RowLimit, Timeout: searchTimeout}
 	if how.Chunk > 0 {
@@ -167,6 +169,12 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	}
 	s.query.Conditions, err = s.conditions(columns)
 	return err
+}
+
+// polledByNumber reports whether the relay polls the table by a numeric id, as from a sequence.
+func (s *tableScan) polledByNumber(columns []event.Column) bool {
+	id := idColumn(columns, "")
+	return s.table.Claimed != "" && id >= 0 && columns[id].Type.IsNumeric() && columns[id].Name == s.plan.KeyNames()[0]
 }
 
 func (s *tableScan) timeCondition() string {

@@ -156,6 +156,21 @@ func TestMoveToANewKafka(t *testing.T) {
 			}
 			m.account(0, old.Addrs(), next.Addrs())
 		})
+		t.Run("audited/"+store, func(t *testing.T) {
+			audited := o
+			audited.Config = "audit: {enabled: true, delay: 2s}"
+			m := newMoveOperator(t, audited)
+			m.createTopics(next)
+			m.names = []string{"new-kafka:9092", next.Addrs()[0], "1 minute", "1 second"}
+			m.steps["# Set kafka.brokers to the new"] = func() { m.useBrokers(next.Addrs()[0]) }
+			loaded := time.Now()
+			m.await("the rewind will not reach the first rows", func() bool {
+				a := m.status().Audit
+				return a != nil && a.Through.After(loaded.Add(2*time.Second))
+			})
+			m.follow("A new Kafka cluster", 2)
+			m.account(1, old.Addrs(), next.Addrs())
+		})
 		t.Run("mirror/"+store, func(t *testing.T) {
 			m := newMoveOperator(t, o)
 			m.createTopics(next)
@@ -423,5 +438,26 @@ func (m *moveOperator) moveToMirror(mirror []string, whole ...string) {
 	report := m.account(1, mirror)
 	if m.t.Logf("the mirror lacked %d rows", lacking); lacking == 0 || report.Duplicates > repeatable {
 		m.t.Errorf("%d rows were repeated, but the mirror had only %d since the time", report.Duplicates, repeatable)
+	}
+}
+
+// Ids from a sequence are in order, although the clocks of their writers are not.
+//
+//tier:slow
+func TestAReplayOfPolledRowsKeepsTheOrderOfTheirIDs(t *testing.T) {
+	t.Parallel()
+	m := prepareMoveOperator(t, e2e.SiteOptions{Partitions: 1})
+	sandbox.Require(t, m.AddStatusColumns(testContext(t)))
+	m.edit(`start: ".*?", `, "mode: poll, ")
+	sandbox.Require(t, m.Insert(testContext(t), e2e.Row{Kind: "order", Key: "a"}, e2e.Row{Kind: "order", Key: "b"}))
+	sandbox.Require(t, m.ExecMany(testContext(t), "ALTER TABLE orders_outbox MODIFY id BIGINT NOT NULL, "+
+		"DROP PRIMARY KEY, ADD PRIMARY KEY (id, created_at); "+
+		"UPDATE orders_outbox SET created_at = NOW() - INTERVAL id SECOND"))
+	m.run(0, "outbox-relay run --until-caught-up")
+	if out := m.run(0, "outbox-relay replay --yes --since 1h"); strings.Contains(out, "order_by") {
+		t.Errorf("replay advises another order:\n%s", out)
+	}
+	if keys := m.keysIn(sandbox.SharedKafka(t).Addrs()); keys != "a b a b " {
+		t.Errorf("Kafka has the keys %q", keys)
 	}
 }
