@@ -62,10 +62,11 @@ func TestCommandsAndFlags(t *testing.T) {
 			for _, m := range flagLine.FindAllStringSubmatch(help, -1) {
 				s.add("flag", command, m[1], m[2])
 			}
-			_, list, _ := strings.Cut(help, "Available Commands:")
-			list, _, _ = strings.Cut(list, "\n\n")
+			list, _, _ := strings.Cut(help, "\nFlags:")
 			for _, m := range commandLine.FindAllStringSubmatch(list, -1) {
-				visit(command + " " + m[1])
+				if m[1] != "outbox-relay" && strings.Contains(help, " [command]") { // not a usage line or an example
+					visit(command + " " + m[1])
+				}
 			}
 		}
 		visit("")

@@ -7,14 +7,14 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-// The checkpoint names the Kafka cluster, and the release opens it all the same. It drops the name at its first save.
+// The checkpoint names the Kafka cluster, and 0.2.0 opens it all the same. It drops the name at its first save.
 func TestRollbackWithTheKafkaCluster(t *testing.T) {
 	t.Parallel()
 	for _, kind := range stores {
 		t.Run(kind, func(t *testing.T) {
 			s, store := newSite(t), "--set=checkpoint.store="+kind
 			run(t, s.dir, current.binary, "run", "--until-caught-up", store)
-			for _, b := range []*build{current, latest, current} {
+			for _, b := range []*build{current, second, current} {
 				s.insert(`('a', 'Placed', '1')`)
 				run(t, s.dir, b.binary, "run", "--until-caught-up", store)
 				shown := run(t, s.dir, current.binary, "checkpoint", "show", "--json", store)
@@ -38,5 +38,5 @@ func TestPollingStoresTheKafkaCluster(t *testing.T) {
 		return strings.Contains(run(t, s.dir, current.binary, "checkpoint", "show", "--json"), `"kafka_cluster"`)
 	})
 	stop()
-	run(t, s.dir, latest.binary, "run", "--until-caught-up")
+	run(t, s.dir, second.binary, "run", "--until-caught-up")
 }

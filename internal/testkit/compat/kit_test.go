@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -26,6 +27,21 @@ import (
 // The release's kit creates and fills the tables. This kit continues with them, without a migration.
 func TestKitTables(t *testing.T) {
 	t.Parallel()
+	for _, released := range []*build{second, latest} { // one by one, because they share a consumer group
+		t.Run(released.name, func(t *testing.T) { testKitTables(t, released) })
+	}
+}
+
+// runWithKit builds a program of testdata with the kit of a release, and runs it.
+func runWithKit(t *testing.T, released *build, program string, args ...string) {
+	t.Helper()
+	// In testdata, the program is no package of the release for the other tests.
+	path := "./testdata/" + program
+	must(t, os.CopyFS(filepath.Join(released.dir, path), os.DirFS(path)))
+	run(t, released.dir, "go", append([]string{"run", "-trimpath", path}, args...)...)
+}
+
+func testKitTables(t *testing.T, released *build) {
 	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
 	name, topic := m.NewDatabase(t), k.NewTopic(t, 1, nil)
 	for _, key := range []string{"good", "bad"} {
@@ -33,12 +49,7 @@ func TestKitTables(t *testing.T) {
 			{Key: outbox.HeaderID, Value: []byte(key + "-1")}, {Key: outbox.HeaderType, Value: []byte("Placed")},
 		}})
 	}
-	source, err := os.ReadFile("testdata/kitwriter/main.go")
-	must(t, err)
-	// In testdata, the program is no package of the release for the other tests.
-	must(t, os.MkdirAll(filepath.Join(latest.dir, "testdata"), 0o700))
-	must(t, os.WriteFile(filepath.Join(latest.dir, "testdata", "kitwriter.go"), source, 0o600))
-	run(t, latest.dir, "go", "run", "-trimpath", "testdata/kitwriter.go", m.RootDSN(name), k.Addrs()[0], topic)
+	runWithKit(t, released, "kitwriter", m.RootDSN(name), k.Addrs()[0], topic)
 
 	db := m.DB(t, name)
 	t.Run("outbox", func(t *testing.T) { continueOutbox(t, db) })
@@ -50,6 +61,48 @@ func TestKitTables(t *testing.T) {
 	must(t, errors.Join(
 		outbox.CreateTables(ctx, db), inbox.CreateTables(ctx, db),
 		idempotency.CreateTables(ctx, db), saga.CreateTables(ctx, db)))
+}
+
+// The release applies version 5 of one key, and parks the second event of another after a dead letter.
+func TestKitVersionsAndParkedKeys(t *testing.T) {
+	t.Parallel()
+	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
+	name, topic := m.NewDatabase(t), k.NewTopic(t, 1, nil)
+	for _, id := range []string{"good-5", "bad-1", "bad-2"} {
+		key, version, _ := strings.Cut(id, "-")
+		produce(t, topic, relaytest.Message{
+			Key: []byte(key), Value: []byte(version), Headers: []relaytest.Header{{Key: outbox.HeaderID, Value: []byte(id)}},
+		})
+	}
+	runWithKit(t, latest, "kitparker", m.RootDSN(name), k.Addrs()[0], topic)
+
+	var handled, listed string
+	c, err := inbox.New(inbox.Config{
+		Name: "search", DB: m.DB(t, name), Brokers: k.Addrs(), Topics: []string{topic}, ParkKeys: true,
+		Version: func(m *inbox.Message) (string, int64, error) {
+			version, err := strconv.ParseInt(string(m.Value), 10, 64)
+			return string(m.Key), version, err
+		},
+		Handler: func(_ context.Context, _ *sql.Tx, m *inbox.Message) error {
+			handled += m.ID + ";"
+			return nil
+		},
+	})
+	must(t, err)
+	outcome, err := c.Process(t.Context(), &sarama.ConsumerMessage{
+		Topic: topic, Key: []byte("good"), Value: []byte("4"),
+		Headers: []*sarama.RecordHeader{{Key: []byte(outbox.HeaderID), Value: []byte("good-4")}},
+	})
+	must(t, err)
+	kittest.Equal(t, outcome, inbox.Stale)
+	for letter, err := range c.ListDeadLetters(t.Context()) {
+		must(t, err)
+		listed += fmt.Sprintf("%s parked=%t;", letter.Message.ID, letter.Parked)
+	}
+	kittest.Equal(t, listed, "bad-1 parked=false;bad-2 parked=true;")
+	_, err = c.Redrive(t.Context())
+	must(t, err)
+	kittest.Equal(t, handled, "bad-1;bad-2;")
 }
 
 func continueOutbox(t *testing.T, db *sql.DB) {

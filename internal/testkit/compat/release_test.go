@@ -21,9 +21,11 @@ type build struct{ name, dir, binary string }
 
 var (
 	// first has no kit, polling, marking or verify.
-	first    = &build{name: "ad8ce14"}
-	latest   = &build{name: "cc894eb"}
-	releases = []*build{first, latest}
+	first = &build{name: "ad8ce14"}
+	// second has no audit, stalls or possible losses.
+	second   = &build{name: "cc894eb"}
+	latest   = &build{name: "41f3059"}
+	releases = []*build{first, second, latest}
 	current  = &build{name: "current", dir: "../../.."}
 )
 
@@ -50,7 +52,8 @@ func prepare(dir string) (err error) {
 			[]string{current.dir, "git", "archive", "--prefix=" + b.name + "-source/", "-o", b.dir + ".tar", b.name},
 			[]string{dir, "tar", "-xf", b.dir + ".tar"})
 		b.binary = filepath.Join(dir, b.name)
-		steps = append(steps, []string{b.dir, "go", "build", "-trimpath", "-pgo=off", "-o", b.binary, "./cmd/outbox-relay"})
+		steps = append(steps,
+			[]string{b.dir, "go", "build", "-trimpath", "-pgo=off", "-ldflags=-w", "-o", b.binary, "./cmd/outbox-relay"})
 	}
 	for _, step := range steps {
 		if _, err := output(step[0], step[1], step[2:]...); err != nil {

@@ -88,7 +88,7 @@ func TestMarkingPollingAndVerify(t *testing.T) {
 	for _, mode := range []string{"binlog", "poll"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
-			wantKept(t, []*build{latest}, 120, func(b *build, facts surface) {
+			wantKept(t, []*build{second, latest}, 120, func(b *build, facts surface) {
 				s := newMarkingSite(t, mode)
 				run(t, s.dir, b.binary, "run", "--until-caught-up") // so that no row goes through the snapshot
 				address, stop := s.start(b)

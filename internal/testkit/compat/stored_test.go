@@ -29,7 +29,7 @@ var stores = []string{config.StoreFile, config.StoreMySQL, config.StoreKafka}
 func TestCheckpointVersions(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/checkpoint-v*.json")
-	if err != nil || len(files) < 11 {
+	if err != nil || len(files) < 15 {
 		t.Fatalf("found %d checkpoints: %v", len(files), err)
 	}
 	s := newSite(t)
@@ -71,12 +71,14 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// A relay that uses no new feature and has no possible loss must store nothing that the newest release refuses.
+// A relay that uses no new feature and has no possible loss must store nothing that these releases refuse.
 func TestRollback(t *testing.T) {
-	testTakeOver(t, current, latest)
+	for _, released := range []*build{second, latest} {
+		t.Run(released.name, func(t *testing.T) { testTakeOver(t, current, released) })
+	}
 }
 
-// The release must refuse a checkpoint with a possible loss, which it would forget.
+// 0.2.0 must refuse a checkpoint with a possible loss, which it would forget.
 func TestRollbackKeepsAPossibleLoss(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -85,9 +87,9 @@ func TestRollbackKeepsAPossibleLoss(t *testing.T) {
 	stored, err := checkpoint.Marshal(c)
 	must(t, err)
 	must(t, os.WriteFile(filepath.Join(s.dir, "outbox-relay.checkpoint"), stored, 0o600))
-	_, err = output(s.dir, latest.binary, "run", "--until-caught-up", "--set=name=orders", "--set=on_halt=exit")
+	_, err = output(s.dir, second.binary, "run", "--until-caught-up", "--set=name=orders", "--set=on_halt=exit")
 	if err == nil || !strings.Contains(err.Error(), "it has version 8") {
-		t.Errorf("%s did not refuse the checkpoint for its version: %v", latest.name, err)
+		t.Errorf("%s did not refuse the checkpoint for its version: %v", second.name, err)
 	}
 }
 
@@ -146,8 +148,8 @@ func TestDeadLetters(t *testing.T) {
 	command := func(b *build, args string) string {
 		return run(t, s.dir, b.binary, strings.Fields("dead-letter --set=name=billing "+args)...)
 	}
-	sent := []relaytest.Message{letters[0], letters[1], letters[0]}
-	for i, b := range []*build{first, latest, current} {
+	sent := []relaytest.Message{letters[0], letters[1], letters[0], letters[1]}
+	for i, b := range []*build{first, second, latest, current} {
 		produce(t, s.dead, sent[i])
 		command(b, "redrive")
 	}

@@ -1,0 +1,106 @@
+package compat
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/relay"
+)
+
+var auditOn = []string{"--set=audit.enabled=true", "--set=audit.delay=1s"}
+
+// The audit continues across an upgrade, a rollback and another upgrade, with no step between them.
+func TestUpgradeAndRollbackWithTheAudit(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ mode, store string }{
+		{"binlog", config.StoreFile}, {"binlog", config.StoreMySQL}, {"binlog", config.StoreKafka},
+		{"poll", config.StoreMySQL},
+	} {
+		t.Run(c.mode+"/"+c.store, func(t *testing.T) {
+			t.Parallel()
+			s := newMarkingSite(t, c.mode)
+			sets := append([]string{"--set=checkpoint.store=" + c.store}, auditOn...)
+			for i, b := range []*build{latest, current, latest, current} {
+				address, stop := s.start(b, sets...)
+				s.awaitAudited(address, i)
+				s.insert(fmt.Sprintf(`('a', 'Placed', '%d')`, i+1))
+				s.awaitMarked()
+				if status := s.awaitAudited(address, i+1); len(status.PossibleLosses) > 0 {
+					t.Errorf("%s reports %+v", b.name, status.PossibleLosses)
+				}
+				stop()
+			}
+			s.wantRecords("a=1 a=2 a=3 a=4")
+		})
+	}
+}
+
+// Each build names a row that is not in the binlog. The other one keeps that possible loss, and can dismiss it.
+func TestAuditAndPossibleLosses(t *testing.T) {
+	t.Parallel()
+	other := map[*build]*build{latest: current, current: latest}
+	wantKept(t, []*build{latest}, 20, func(b *build, facts surface) {
+		s := newMarkingSite(t, "binlog")
+		address, stop := s.start(b, auditOn...)
+		s.awaitAudited(address, 0)
+		s.insert(`('a', 'Placed', '1')`)
+		s.awaitAudited(address, 1)
+		s.insertUnlogged()
+		s.awaitLoss(address)
+		_, body := request(t, "GET", address, "/status")
+		var fields map[string]json.RawMessage
+		must(t, json.Unmarshal([]byte(body), &fields))
+		for _, name := range []string{"audit", "possible_losses"} {
+			addJSON(t, facts, name, string(fields[name]))
+		}
+		_, metrics := request(t, "GET", address, "/metrics")
+		for line := range strings.Lines(metrics) {
+			if strings.Contains(line, "outbox_relay_audit") || strings.Contains(line, "outbox_relay_possible") {
+				addMetrics(facts, line)
+			}
+		}
+		stop()
+
+		address, stop = s.start(other[b], auditOn...)
+		defer stop()
+		run(t, s.dir, other[b].binary, "dismiss", s.awaitLoss(address), "--set=http.address="+address)
+	})
+}
+
+func (s *site) insertUnlogged() {
+	s.t.Helper()
+	must(s.t, sandbox.SharedMySQL(s.t).Exec(s.t.Context(), "USE "+s.name, "SET sql_log_bin = 0",
+		`INSERT INTO outbox (aggregate_id, event_type, payload) VALUES ('hidden', 'Placed', '0')`, "SET sql_log_bin = 1"))
+}
+
+// awaitAudited waits until the audit has finished a pass, and has checked that many rows since it began.
+func (s *site) awaitAudited(address string, rows int) relay.Status {
+	s.t.Helper()
+	return s.awaitStatus(address, fmt.Sprint("the audit of ", rows, " rows"), func(status relay.Status) bool {
+		return status.Audit != nil && !status.Audit.Through.IsZero() && status.Audit.Checked >= int64(rows)
+	})
+}
+
+// awaitLoss returns the id of the first possible loss.
+func (s *site) awaitLoss(address string) string {
+	s.t.Helper()
+	status := s.awaitStatus(address, "a possible loss", func(status relay.Status) bool {
+		return len(status.PossibleLosses) > 0
+	})
+	return status.PossibleLosses[0].ID
+}
+
+func (s *site) awaitStatus(address, what string, done func(relay.Status) bool) (status relay.Status) {
+	s.t.Helper()
+	sandbox.Eventually(s.t, what, func() bool {
+		_, body := request(s.t, "GET", address, "/status")
+		status = relay.Status{}
+		must(s.t, json.Unmarshal([]byte(body), &status))
+		return done(status)
+	})
+	return status
+}
