@@ -48,6 +48,12 @@ nfpms:
       - {src: bin/share/zsh/site-functions/*, dst: /usr/share/zsh/site-functions/, packager: rpm, file_info: *file}
       - {src: LICENSE, dst: /usr/share/doc/outbox-relay/copyright, file_info: *file}
       - {src: docs/*.md, dst: /usr/share/doc/outbox-relay/, file_info: *file}
+      - {src: docs/start/*.md, dst: /usr/share/doc/outbox-relay/start/, file_info: *file}
+      - {src: docs/build/*.md, dst: /usr/share/doc/outbox-relay/build/, file_info: *file}
+      - {src: docs/adopt/*.md, dst: /usr/share/doc/outbox-relay/adopt/, file_info: *file}
+      - {src: docs/run/*.md, dst: /usr/share/doc/outbox-relay/run/, file_info: *file}
+      - {src: docs/fix/*.md, dst: /usr/share/doc/outbox-relay/fix/, file_info: *file}
+      - {src: docs/reference/*.md, dst: /usr/share/doc/outbox-relay/reference/, file_info: *file}
       - {src: bin/release/outbox-relay.cdx.json, dst: /usr/share/doc/outbox-relay/, file_info: *file}
       - {src: bin/release/THIRD-PARTY-NOTICES.txt, dst: /usr/share/doc/outbox-relay/, file_info: *file}
     scripts:

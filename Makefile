@@ -358,7 +358,7 @@ swarm: need-servers ## Hunt for silent loss with random restores, purges and pro
 	  -workers $(or $(WORKERS),1) -runs $(or $(RUNS),0) -plan '$(PLAN)'
 
 .PHONY: moves
-moves: need-servers ## Follow docs/moving.md under load, and compare with real Debezium
+moves: need-servers ## Follow docs/run/moving.md under load, and compare with real Debezium
 	$(GOTEST) -count=1 -p 1 -parallel 1 -v -run '^TestMove(By|To)|RealDebezium' \
 	  ./internal/testkit/e2e ./cmd/outbox-relay ./router/debezium
 

@@ -28,23 +28,23 @@ source:
     # A PKCS#12 file in place of cert and key.
     # keystore: /etc/outbox-relay/client.p12
     # keystore_password_file: /run/secrets/keystore       # or keystore_password
-  # password, or aws-iam for Amazon RDS and Aurora. See docs/managed.md.
+  # password, or aws-iam for Amazon RDS and Aurora. See docs/run/security.md.
   # auth: password
   # aws:
   #   region: eu-west-1          # defaults to the region in the host name
   #   profile: relay             # defaults to the AWS SDK's credential chain
-  # Look up the rules' tables at startup ignoring case, as Debezium does. See docs/debezium.md.
+  # Look up the rules' tables at startup ignoring case, as Debezium does. See docs/adopt/debezium.md.
   # ignore_table_case: false
   # Must be unique among the server's replicas. 0 derives it from name.
   # server_id: 0
-  # How progress is recorded: gtid, or file (binlog file and offset) for MySQL without GTIDs. See docs/positions.md.
+  # How progress is recorded: gtid, or file (binlog file and offset) for MySQL without GTIDs. See docs/reference/checkpoints.md.
   # position: gtid
   # Where to start when there is no checkpoint: snapshot (existing rows first), earliest, a position, a time, or latest
-  # (which leaves out existing rows, also after a lost checkpoint). See docs/first-start.md.
+  # (which leaves out existing rows, also after a lost checkpoint). See docs/adopt/existing-table.md.
   start: snapshot
   # Which servers to read: any, or primary (only a writable server).
   # read_from: any
-  # Copies of binlog files (plain, gzip or zstd) to read if the server has purged them. See docs/archive.md.
+  # Copies of binlog files (plain, gzip or zstd) to read if the server has purged them. See docs/fix/missing-rows.md.
   # binlog_dir: /var/backups/binlogs
   # If unread binlogs are purged and not there: halt, snapshot (publish the existing rows), or skip (lose those rows).
   # on_gap: halt
@@ -52,15 +52,15 @@ source:
   # on_divergence: halt
   # If a statement-format write may touch a watched schema: halt, or ignore (log it; its rows are not published).
   # on_statement_write: halt
-  # Tables or patterns that statement-format writes may target without a halt. See docs/writes.md.
+  # Tables or patterns that statement-format writes may target without a halt. See docs/build/table.md.
   # allow_statement_writes: [ops.heartbeat]
   # If an XA branch commits whose rows the relay never read: halt or skip.
   # on_unknown_xa: halt
-  # Ends a columns_unknown halt, like run --assume-columns. See docs/schema-changes.md.
+  # Ends a columns_unknown halt, like run --assume-columns. See docs/build/table.md.
   # assume_columns: ["3e11fa47-71ca-11e1-9e33-c80aa9429562:7 app.events(id, kind, payload)"]
   # The relay reconnects after three heartbeats without data.
   # heartbeat: 5s
-  # binlog, or poll to read pending rows with SELECT, which needs no binlog and no start. See docs/polling.md.
+  # binlog, or poll to read pending rows with SELECT, which needs no binlog and no start. See docs/run/polling.md.
   # mode: binlog
   # The timing of poll mode.
   # poll:
@@ -68,12 +68,12 @@ source:
   #   lease: 30s                                # how long a claim lasts unless it is renewed
 
 # Several servers in one process, such as shards. Each entry has a name and the keys of source. source then holds the
-# shared settings, without address and server_id. See docs/sources.md.
+# shared settings, without address and server_id. See docs/run/deploy.md.
 # sources:
 #   - {name: shard1, address: db1:3306}
 #   - {name: shard2, address: [db2:3306, db2b:3306], start: earliest}
 
-# One entry per rule. See docs/rules.md.
+# One entry per rule. See docs/build/rules.md.
 tables:
   # schema.table. Put a part with a dot or a quote in backquotes: '`my.app`.`outbox events`'.
   # % matches any run of characters, also in tables created later: app_%.outbox_events. _ is literal.
@@ -85,7 +85,7 @@ tables:
     preset: outbox
     # The table's own names for the preset's columns.
     # columns: {aggregate_id: aggregateId}
-    # Templates over columns, JSON paths and filters. They override the preset's. See docs/rules.md.
+    # Templates over columns, JSON paths and filters. They override the preset's. See docs/build/rules.md.
     topic: "outbox.event.{aggregate_type}"
     key: "{aggregate_id}"
     value: "{payload}"
@@ -99,13 +99,13 @@ tables:
     # partition: shard
     # A template that is hashed instead of the key to choose the partition.
     # partition_key: "{payload->>$.customer.id}"
-    # Frames the value for schema_registry. See docs/schema-registry.md.
+    # Frames the value for schema_registry. See docs/build/formats.md.
     # schema:
     #   format: protobuf                        # or avro-binary; for a JSON value, avro or json-schema
     #   subject: "{@topic}-value"
     #   version: latest                         # or a number
     #   message: shop.OrderPlaced               # protobuf only; defaults to the schema's first message
-    # Options of the debezium preset, with Debezium's names for them. See docs/debezium.md.
+    # Options of the debezium preset, with Debezium's names for them. See docs/adopt/debezium.md.
     # debezium:
     #   id: id                                  # table.field.event.id
     #   key: aggregateid                        # table.field.event.key
@@ -128,7 +128,7 @@ tables:
     #   bigint_unsigned: long                   # bigint.unsigned.handling.mode: long or precise
     #   json_text: debezium                     # or mysql: JSON columns as SELECT prints them
     #   position_header: true                   # adds the outbox-relay-position header
-    # Options of the cloudevents preset. See docs/cloudevents.md.
+    # Options of the cloudevents preset. See docs/build/formats.md.
     # cloudevents:
     #   mode: binary                            # or structured
     #   id: "{id}"
@@ -154,7 +154,7 @@ tables:
     #   where: "status = 'PENDING'"             # an SQL condition; defaults to all rows
     #   order_by: created_at                    # an indexed column that never changes; defaults to the primary key
     #   chunk: 10000                            # rows per SELECT
-    # What happens to a row once Kafka has it. See docs/cleanup.md.
+    # What happens to a row once Kafka has it. See docs/run/cleanup.md.
     # after_publish:
     #   action: mark                            # none, mark or delete; defaults to none, and to mark in poll mode
     #   retention: 30d                          # with mark: delete published rows at this age; defaults to never
@@ -183,7 +183,7 @@ tables:
     # Overrides the top-level poison section.
     # poison: {policy: halt}
 
-# See docs/kafka.md.
+# See docs/reference/servers.md.
 kafka:
   brokers: [k1:9092, k2:9092]
   # The name in the brokers' logs and quotas. Defaults to outbox-relay- and the relay's name.
@@ -227,14 +227,14 @@ kafka:
   #   extensions: {logicalCluster: lkc-abc123}         # sent to the broker with the token
   #   aws: {region: eu-west-1}                         # for aws-msk-iam, as under source
 
-# For rules with a schema. See docs/schema-registry.md.
+# For rules with a schema. See docs/build/formats.md.
 # schema_registry:
 #   url: https://registry:8081
 #   user: relay                      # for basic authentication
 #   password_file: /run/secrets/outbox-relay-registry   # or password or password_command
 #   tls: {mode: verify-identity}     # ca, cert and key are as under source
 
-# See docs/checkpoint.md.
+# See docs/reference/checkpoints.md.
 checkpoint:
   # file, mysql or kafka. A standby on another host needs mysql or kafka. The relay creates the table or topic.
   # store: file
@@ -252,13 +252,13 @@ checkpoint:
   # The longest time between saves while there is progress.
   # interval: 1s
 
-# What to do with a row that can never be published. See docs/poison.md.
+# What to do with a row that can never be published. See docs/fix/halts.md.
 poison:
   # policy: halt                 # halt, skip or dead_letter
   # topic: outbox.dead-letter
   # park_keys: false             # dead-letter later rows of the same key too, to keep their order
 
-# Reads new rows back from Kafka, and names those that are missing. See docs/audit.md.
+# Reads new rows back from Kafka, and names those that are missing. See docs/run/monitor.md.
 audit:
   # Off by default, because it needs Read on the topics.
   enabled: true
@@ -267,7 +267,7 @@ audit:
   # alert, or repair: also publish missing rows, out of order.
   on_missing: alert
 
-# At a halt: wait (keep running, not ready) or exit. See docs/halts.md.
+# At a halt: wait (keep running, not ready) or exit. See docs/fix/halts.md.
 # on_halt: wait
 
 limits:
@@ -300,7 +300,7 @@ log:
   # text or json
   format: text
 
-# A span for each row whose trace is sampled. See docs/tracing.md.
+# A span for each row whose trace is sampled. See docs/run/monitor.md.
 # tracing:
 #   endpoint: http://collector:4318   # an OTLP/HTTP receiver
 #   enabled: true                     # the default with an endpoint; without one, the OTEL_ variables name it

@@ -23,7 +23,7 @@ import (
 
 // codeBlocks returns the manual's code in one language.
 func codeBlocks(t *testing.T, language string) []string {
-	page, err := os.ReadFile("../docs/kit.md")
+	page, err := os.ReadFile("../docs/build/kit.md")
 	kittest.Must(t, err)
 	var blocks []string
 	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(page, -1) {

@@ -113,7 +113,7 @@ func known(t *testing.T, where string, args []string) {
 
 func TestAlertsAndPanelsUseKnownMetrics(t *testing.T) {
 	t.Parallel()
-	reference := readPage(t, "docs/metrics.md")
+	reference := readPage(t, "docs/reference/metrics.md")
 	for _, file := range []string{"deploy/prometheus-rules.yaml", "deploy/grafana/outbox-relay.json"} {
 		names := regexp.MustCompile(`outbox_relay_\w+`).FindAllString(readPage(t, file), -1)
 		if len(names) == 0 {

@@ -43,11 +43,12 @@ func codeBlocks(page, language string) (blocks []string) {
 
 func pages(t *testing.T) []string {
 	t.Helper()
-	names, err := fs.Glob(os.DirFS(repository), "docs/*.md")
+	names, err := fs.Glob(os.DirFS(repository), "docs/*/*.md")
 	if err != nil || len(names) == 0 {
 		t.Fatalf("no pages: %v", err)
 	}
-	return append(names, "README.md", "CONTRIBUTING.md", "CHANGELOG.md")
+	return append(names, "README.md", "CONTRIBUTING.md", "CHANGELOG.md", "ARCHITECTURE.md",
+		"docs/README.md", "docs/runbook.md", "docs/performance.md")
 }
 
 // The README's shell blocks run unchanged, with the vendors' own clients, on servers at their defaults.

@@ -37,7 +37,7 @@ func TestVerifyBesideRealDebezium(t *testing.T) {
 	}
 	recordsByWriter(ctx, t, k, []string{topic}, 1+rows)
 
-	printed := regexp.MustCompile(`(verify --debezium .*)`).FindStringSubmatch(readPage(t, "docs/debezium.md"))
+	printed := regexp.MustCompile(`(verify --debezium .*)`).FindStringSubmatch(readPage(t, "docs/adopt/debezium.md"))
 	verify := func(code int, converters ...string) string {
 		c := s.start(append([]string{"config", "from-debezium", connector}, converters...)...)
 		if c.wait() != 0 {

@@ -47,7 +47,7 @@ func wantGenerated(t *testing.T, name, text string) {
 
 func TestConfigurationReference(t *testing.T) {
 	t.Parallel()
-	wantGenerated(t, "docs/configuration.md", "\n```yaml\n"+string(config.Example())+"```\n")
+	wantGenerated(t, "docs/reference/configuration.md", "\n```yaml\n"+string(config.Example())+"```\n")
 }
 
 // The page states the shared flags and exit codes once, and leaves the examples to --help.
@@ -72,7 +72,7 @@ func TestCommandReference(t *testing.T) {
 		text := strings.TrimSpace(usage + "\n\n" + sharedCodes.ReplaceAllString(c.Long, "") + "\n\n" + flags)
 		fmt.Fprintf(&b, "\n## %s\n\n```text\n%s\n```\n", name, text)
 	})
-	wantGenerated(t, "docs/commands.md", b.String())
+	wantGenerated(t, "docs/reference/commands.md", b.String())
 }
 
 // metricCatalog records what a relay registers. Unlike a scrape, it includes metrics that have no series yet.
@@ -165,5 +165,5 @@ func TestMetricReference(t *testing.T) {
 	stop()
 
 	rows := slices.Sorted(maps.Values(catalog.rows))
-	wantGenerated(t, "docs/metrics.md", "\n| Metric | Labels | Meaning |\n|---|---|---|\n"+strings.Join(rows, ""))
+	wantGenerated(t, "docs/reference/metrics.md", "\n| Metric | Labels | Meaning |\n|---|---|---|\n"+strings.Join(rows, ""))
 }

@@ -61,7 +61,7 @@ func (in Input) Translate() (Result, error) {
 		start = &o
 	}
 	name, exactlyOnce := t.name(), t.exactlyOnce()
-	t.line("# Translated from the configuration of a Debezium MySQL connector. See docs/debezium.md")
+	t.line("# Translated from the configuration of a Debezium MySQL connector. See docs/adopt/debezium.md")
 	t.line("# for the migration steps, and the comments at the end for what was left out.\n")
 	t.set("name", name)
 	t.source(start)

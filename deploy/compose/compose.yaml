@@ -1,4 +1,4 @@
-# A local playground with fixed passwords, published on loopback only. See docs/deploy.md.
+# A local playground with fixed passwords, published on loopback only. See docs/run/deploy.md.
 name: outbox-relay
 services:
   mysql:

@@ -133,7 +133,7 @@ func checkAudit(ctx context.Context, cfg *config.Config) (items []preflight.Item
 		if f.Whole {
 			add("coverage of "+f.Table, preflight.OK, f.Coverage, "")
 		} else {
-			add("coverage of "+f.Table, preflight.Warning, f.Coverage, "see docs/audit.md")
+			add("coverage of "+f.Table, preflight.Warning, f.Coverage, "see docs/run/monitor.md")
 		}
 	}
 	switch n, err := readableTopics(ctx, cfg, rows.Router); {

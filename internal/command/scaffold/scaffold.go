@@ -175,7 +175,7 @@ func (p *Proposal) add(ctx context.Context, c *binlog.Conn, name binlog.TableNam
 func (t *table) chooseRule() error {
 	blank, f := *t, t.framework()
 	if f != nil {
-		t.note("Recognized as %s; see docs/frameworks.md.", f.name)
+		t.note("Recognized as %s; see docs/adopt/existing-table.md.", f.name)
 		t.rule.Preset = config.PresetNone
 		f.fill(t)
 		if err := t.bindError(); err != nil {

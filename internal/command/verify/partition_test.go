@@ -15,7 +15,7 @@ import (
 
 // recipe returns the code of the manual's page in one language.
 func (s *system) recipe(language string) string {
-	page, err := os.ReadFile("../../../docs/partitions.md")
+	page, err := os.ReadFile("../../../docs/run/cleanup.md")
 	s.must(err)
 	return string(regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindSubmatch(page)[1])
 }

@@ -254,6 +254,6 @@ func (m *Marker) abandon(reason string, attrs ...any) {
 	m.o.Metrics.abandoned.WithLabelValues(reason).Inc()
 	if time.Since(m.warned) > time.Minute {
 		m.warned = time.Now()
-		m.o.Logger.Warn("leaving rows unmarked; see docs/cleanup.md", append([]any{"reason", reason}, attrs...)...)
+		m.o.Logger.Warn("leaving rows unmarked; see docs/run/cleanup.md", append([]any{"reason", reason}, attrs...)...)
 	}
 }

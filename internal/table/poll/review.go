@@ -74,7 +74,7 @@ func (l *layout) failedFinding(ctx context.Context, c *conn) (*Finding, error) {
 		Table: l.Name, Topic: topicFailed, Severity: Warning,
 		Detail: "some rows are marked as failed, and the relay never retries them: " + count,
 		Remedy: "to send one, fix its cause and redrive its dead letter; without one, " + reset +
-			" in poll mode, or insert it again in binlog mode; see docs/poison.md",
+			" in poll mode, or insert it again in binlog mode; see docs/fix/halts.md",
 	}, nil
 }
 

@@ -16,7 +16,7 @@ import (
 
 // outboxLayout is a table with rows, and their records as "topic key value headers".
 type outboxLayout struct {
-	recipe               string // its heading in docs/frameworks.md, if it has one
+	recipe               string // its heading in docs/adopt/existing-table.md, if it has one
 	table, columns, rows string
 	want                 string
 }
@@ -152,7 +152,7 @@ func (s *layoutSite) wantInitWorks(t *testing.T) {
 
 func TestFrameworkRecipes(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../docs/frameworks.md")
+	page, err := os.ReadFile("../../../docs/adopt/existing-table.md")
 	sandbox.Require(t, err)
 	servers := map[string]func(sandbox.TB) *sandbox.MySQL{
 		"MySQL": sandbox.SharedMySQL, "MariaDB": sandbox.MariaDB11.Shared,

@@ -139,10 +139,10 @@ func TestEveryHaltReasonHasACaseAndIsInTheManual(t *testing.T) {
 	if covered = slices.Compact(covered); !slices.Equal(reasons, covered) {
 		t.Errorf("the reasons are\n%v\nand haltServers has cases for\n%v", reasons, covered)
 	}
-	manual := read("docs/halts.md")
+	manual := read("docs/fix/halts.md")
 	for _, reason := range reasons {
 		if !strings.Contains(manual, "\n| `"+reason+"` |") {
-			t.Errorf("docs/halts.md has no row for %s", reason)
+			t.Errorf("docs/fix/halts.md has no row for %s", reason)
 		}
 	}
 }

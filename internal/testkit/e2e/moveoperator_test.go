@@ -20,7 +20,7 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// moveOperator follows docs/moving.md. Its shell runs the commands, and it does what the comments and systemctl say.
+// moveOperator follows docs/run/moving.md. Its shell runs the commands, and it does what the comments and systemctl say.
 type moveOperator struct {
 	*e2e.Site
 
@@ -175,7 +175,7 @@ func (m *moveOperator) edit(pattern, text string) {
 
 // block returns a shell block of the page, which is the nth under its heading.
 func (m *moveOperator) block(heading string, n int) string {
-	page, err := os.ReadFile("../../../docs/moving.md")
+	page, err := os.ReadFile("../../../docs/run/moving.md")
 	sandbox.Require(m.t, err)
 	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
 	block := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1)[n][1]

@@ -3,7 +3,7 @@
 {{- if and $installed (not (include "outbox-relay.persistent" .)) (not (has "set" .Values.job.args)) }}
   {{- $old := dig "data" "outbox-relay.yaml" "" $installed | fromYaml }}
   {{- if include "outbox-relay.positionFile" $old }}
-    {{- fail "the new store lacks the checkpoint; move it with a Job that runs checkpoint set (see docs/deploy.md)" }}
+    {{- fail "the new store lacks the checkpoint; move it with a Job that runs checkpoint set (see docs/run/deploy.md)" }}
   {{- end }}
 {{- end }}
 apiVersion: v1
