@@ -37,7 +37,8 @@ source:
   # ignore_table_case: false
   # Must be unique among the server's replicas. 0 derives it from name.
   # server_id: 0
-  # How progress is recorded: gtid, or file (binlog file and offset) for MySQL without GTIDs. See docs/reference/checkpoints.md.
+  # How progress is recorded: gtid, or file (binlog file and offset) for MySQL without GTIDs.
+  # See docs/reference/checkpoints.md.
   # position: gtid
   # Where to start when there is no checkpoint: snapshot (existing rows first), earliest, a position, a time, or latest
   # (which leaves out existing rows, also after a lost checkpoint). See docs/adopt/existing-table.md.

@@ -10,7 +10,7 @@ import (
 // Rule describes how to publish the rows of one table, or those that When selects. [New] validates it.
 //
 // In a template `{column}` is the text of a column, `{column->>$.path}` a part of its JSON, and `{@table}` and
-// `{@database}` are the table's names. Filters follow a bar, as in `{kind|topic|lower}`; docs/build/rules.md lists them.
+// `{@database}` are the table's names. Filters follow a bar, as in `{kind|topic|lower}`; see docs/build/rules.md.
 // `{{` and `}}` are single braces.
 type Rule struct {
 	// Table is `schema.table`; see [ParseTableName]. If several rules name a table, the first that matches a row applies.

@@ -165,5 +165,6 @@ func TestMetricReference(t *testing.T) {
 	stop()
 
 	rows := slices.Sorted(maps.Values(catalog.rows))
-	wantGenerated(t, "docs/reference/metrics.md", "\n| Metric | Labels | Meaning |\n|---|---|---|\n"+strings.Join(rows, ""))
+	wantGenerated(t, "docs/reference/metrics.md",
+		"\n| Metric | Labels | Meaning |\n|---|---|---|\n"+strings.Join(rows, ""))
 }

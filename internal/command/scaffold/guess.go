@@ -56,7 +56,8 @@ func (t *table) looksLikeOutbox() bool {
 func (t *table) guess() error {
 	payload, topic, kind := t.payload(), t.findPrefixed(topicNames), t.findPrefixed(typeNames)
 	if payload == nil {
-		return errors.New(`no column looks like a payload; start from "outbox-relay config example" and docs/build/rules.md`)
+		return errors.New("no column looks like a payload; " +
+			`start from "outbox-relay config example" and docs/build/rules.md`)
 	}
 	t.doubtPayload()
 	t.note("Guessed from the columns and sampled rows, with %s as the value. Check the topic and the key.", payload.Name)

@@ -20,7 +20,7 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// moveOperator follows docs/run/moving.md. Its shell runs the commands, and it does what the comments and systemctl say.
+// moveOperator follows docs/run/moving.md. Its shell runs the commands; it does what the comments and systemctl say.
 type moveOperator struct {
 	*e2e.Site
 
