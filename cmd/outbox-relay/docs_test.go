@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"io/fs"
 	"maps"
@@ -124,22 +123,5 @@ func TestConfigurationSamplesLoad(t *testing.T) {
 	}
 	if samples < 5 {
 		t.Errorf("found only %d samples", samples)
-	}
-}
-
-func TestLinksResolve(t *testing.T) {
-	t.Parallel()
-	link := regexp.MustCompile(`\]\(([^):# ]*)(?:#([^)]+))?\)`)
-	punctuation := regexp.MustCompile(`[^\w\n #-]`)
-	for _, name := range pages(t) {
-		for _, m := range link.FindAllStringSubmatch(readPage(t, name), -1) {
-			target := filepath.Join(filepath.Dir(name), cmp.Or(m[1], filepath.Base(name)))
-			_, err := os.Stat(filepath.Join(repository, target))
-			text, _ := os.ReadFile(filepath.Join(repository, target)) // empty for a directory
-			anchors := strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(string(text)), ""), " ", "-")
-			if err != nil || m[2] != "" && !strings.Contains(anchors, "#-"+m[2]+"\n") {
-				t.Errorf("%s: broken link %s", name, m[0][1:])
-			}
-		}
 	}
 }

@@ -1,0 +1,92 @@
+package main
+
+import (
+	"cmp"
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var (
+	fencedCode   = regexp.MustCompile("(?s)```.*?```")
+	pageHeading  = regexp.MustCompile(`(?m)^#+ (.*)`)
+	notInAnchor  = regexp.MustCompile(`[^\w -]`)
+	relativeLink = regexp.MustCompile(`\]\(([^):# ]*)(?:#([^)]+))?\)`)
+	namedPage    = regexp.MustCompile(`\b(docs/[\w/-]+\.md)(?:#([\w-]+))?`)
+)
+
+// sourceFiles returns the repository's files that have one of the extensions, without build output and test data.
+func sourceFiles(t *testing.T, extensions ...string) (names []string) {
+	t.Helper()
+	skipped := []string{".git", "bin", "dist", "node_modules", "testdata"}
+	err := fs.WalkDir(os.DirFS(repository), ".", func(name string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && slices.Contains(skipped, entry.Name()):
+			return fs.SkipDir
+		case entry.Type().IsRegular() && slices.Contains(extensions, path.Ext(name)):
+			names = append(names, name)
+		}
+		return nil
+	})
+	if err != nil || len(names) == 0 {
+		t.Fatalf("no %v files: %v", extensions, err)
+	}
+	return names
+}
+
+// resolves reports whether the file exists and, if there is an anchor, has exactly one heading for it.
+func resolves(t *testing.T, name, anchor string) bool {
+	t.Helper()
+	_, err := os.Stat(path.Join(repository, name))
+	if err != nil || anchor == "" {
+		return err == nil
+	}
+	headings := 0
+	for _, m := range pageHeading.FindAllStringSubmatch(fencedCode.ReplaceAllString(readPage(t, name), ""), -1) {
+		if strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-") == anchor {
+			headings++
+		}
+	}
+	return headings == 1
+}
+
+func TestLinksResolve(t *testing.T) {
+	t.Parallel()
+	for _, name := range sourceFiles(t, ".md") {
+		for _, m := range relativeLink.FindAllStringSubmatch(fencedCode.ReplaceAllString(readPage(t, name), ""), -1) {
+			target := path.Join(path.Dir(name), cmp.Or(m[1], path.Base(name)))
+			if !resolves(t, target, m[2]) {
+				t.Errorf("%s: broken or ambiguous link %s", name, m[0][1:])
+			}
+		}
+	}
+}
+
+func TestPagesNamedInMessagesAndAlertsExist(t *testing.T) {
+	t.Parallel()
+	names := sourceFiles(t, ".go", ".md", ".yaml", ".yml", ".json", ".html", ".js", ".tpl", ".txt", ".service", ".sh")
+	for _, name := range append(names, "Makefile") {
+		for _, m := range namedPage.FindAllStringSubmatch(readPage(t, name), -1) {
+			if !resolves(t, m[1], m[2]) {
+				t.Errorf("%s names %s, which does not exist", name, m[0])
+			}
+		}
+	}
+}
+
+func TestTheIndexListsEveryPage(t *testing.T) {
+	t.Parallel()
+	index := readPage(t, "docs/README.md")
+	for _, name := range sourceFiles(t, ".md") {
+		page, inManual := strings.CutPrefix(name, "docs/")
+		if inManual && page != "README.md" && !strings.Contains(index, "]("+page+")") {
+			t.Errorf("the index lacks %s", name)
+		}
+	}
+}
