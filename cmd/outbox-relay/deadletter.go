@@ -266,6 +266,10 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 		return fmt.Errorf("%w; fix the cause and run redrive again, or give up this row with: %s %s",
 			err, q.discard, rejected.Location)
 	}
+	if missing, ok := errors.AsType[*redrive.MissingTopicError](err); ok {
+		return fmt.Errorf("%w; create the topics and run redrive again, or give up %d rows with: %s %s",
+			err, len(missing.Locations), q.discard, strings.Join(missing.Locations, " "))
+	}
 	if err == nil && result.Unpublishable > 0 && !d.dryRun {
 		which := "their rows"
 		if len(reported) < result.Unpublishable {

@@ -20,6 +20,9 @@ type discards struct {
 	UnpublishableBefore int64 `json:"unpublishable_before,omitempty"`
 	// Offsets are the others.
 	Offsets []int64 `json:"discarded,omitempty"`
+	// Ahead has, by topic, the offset before which its dead letters are published although the committed offset waits
+	// for a missing topic. Releases that ignore it publish them again.
+	Ahead map[string]int64 `json:"published_ahead,omitempty"`
 	// The receipts are stored with the offset and the discards in one commit.
 	Published receipt `json:"published_receipt,omitzero"`
 	Discarded receipt `json:"discarded_receipt,omitzero"`
@@ -47,13 +50,18 @@ func (q *Queue) loadDiscards(ctx context.Context) error {
 	return nil
 }
 
-// advance commits the offset after messages that Redrive has passed, with a receipt for those that Kafka acknowledged.
-func (q *Queue) advance(partition int32, passed []seenMessage) error {
-	d, offset := q.discards[partition], passed[len(passed)-1].offset+1
+// advance commits an offset, with a receipt for the passed messages that Kafka acknowledged.
+func (q *Queue) advance(partition int32, offset int64, passed []seenMessage) error {
+	d := q.discards[partition]
+	if d.Ahead == nil {
+		d.Ahead = map[string]int64{}
+	}
 	acked := slices.DeleteFunc(slices.Clone(passed), func(m seenMessage) bool { return !m.sent })
 	for _, m := range acked {
 		d.Published.add(m.offset, m.digest)
+		d.Ahead[m.topic] = m.offset + 1
 	}
+	maps.DeleteFunc(d.Ahead, func(_ string, before int64) bool { return before <= offset })
 	if err := q.store(partition, offset, d); err != nil {
 		return err
 	}
@@ -169,6 +177,7 @@ func (q *Queue) plan(ctx context.Context, s Selection) (map[int32]*partitionPlan
 	}
 	for partition, p := range plans {
 		p.discards.Published = q.discards[partition].Published
+		p.discards.Ahead = q.discards[partition].Ahead
 		note, err := json.Marshal(p.discards)
 		if err != nil {
 			return nil, err

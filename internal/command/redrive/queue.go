@@ -3,6 +3,7 @@
 // Dead letters stay in their topic. Their state is kept in a consumer group, per partition: the committed offset is
 // how far redrive has come, and its metadata lists what was discarded. Redrive continues after a dead letter that holds
 // no complete record. Its headers show that, so it stays pending before the offset too, without any stored state.
+// The offset never passes a dead letter whose topic is missing. The metadata then says what was published after it.
 package redrive
 
 import (
@@ -151,7 +152,7 @@ func (q *Queue) classify(message kafka.Letter) (*Entry, *router.Record) {
 	switch {
 	case q.discards[message.Partition].contains(e):
 		e.State = Discarded
-	case message.Done && err == nil:
+	case err == nil && (message.Done || message.Offset < q.discards[message.Partition].Ahead[e.Topic]):
 		e.State = Published
 	}
 	return e, rec

@@ -44,7 +44,7 @@ type receipt struct {
 }
 
 func (r *receipt) add(offset int64, d digest) {
-	if r.Sum == 0 {
+	if r.Sum == 0 || offset < r.From {
 		r.From = offset
 	}
 	r.Sum ^= d
@@ -95,6 +95,7 @@ func (q *Queue) checkReceipts(ctx context.Context) error {
 			}
 		} else {
 			d.Published = receipt{}
+			d.Ahead = nil // other messages may have these offsets now
 		}
 		if !discarded[p].fits() {
 			d.Discarded = receipt{}
@@ -129,7 +130,7 @@ func (q *Queue) spend(ctx context.Context, all letters, matched map[string]bool)
 		}
 		if place, ok := places[p]; ok && len(own) > 0 {
 			d := q.discards[p]
-			d.Published.Spent = own[len(own)-1].at.Offset + 1
+			d.Published.Spent = min(own[len(own)-1].at.Offset+1, place.Offset) // a pending one may wait there
 			if err := q.store(p, place.Offset, d); err != nil {
 				return err
 			}

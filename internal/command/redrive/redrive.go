@@ -1,6 +1,7 @@
 package redrive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,7 +55,8 @@ func (e *RejectedError) Unwrap() error { return e.Err }
 type seenMessage struct {
 	offset int64
 	digest digest
-	sent   bool // it is in flight until Kafka acknowledges it
+	sent   bool   // it is in flight until Kafka acknowledges it
+	topic  string // to which it was sent
 }
 
 // redriver is one run of Redrive. It has messages of one partition in flight, so offsets serve as sequence numbers.
@@ -63,6 +65,9 @@ type redriver struct {
 	sink   relay.Sink
 	report func(*Entry)
 	cancel context.CancelCauseFunc
+
+	missing missingTopics
+	waiting map[int32]int64 // by partition: the first dead letter of a missing topic
 
 	seen    int           // pending dead letters
 	unsaved []seenMessage // read since the last save
@@ -78,7 +83,13 @@ type redriver struct {
 func (q *Queue) Redrive(ctx context.Context, report func(*Entry)) (Result, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	r := &redriver{q: q, report: report, cancel: cancel, inFlight: map[int64]bool{}}
+	missing, err := q.missingTopics(ctx)
+	if err != nil {
+		return Result{}, err
+	}
+	r := &redriver{
+		q: q, report: report, cancel: cancel, missing: missing, waiting: map[int32]int64{}, inFlight: map[int64]bool{},
+	}
 	sink, err := kafkasink.New(q.o.Kafka, relay.SinkHooks{Acked: r.acked, Poisoned: r.rejected})
 	if err != nil {
 		return Result{}, err
@@ -90,7 +101,11 @@ func (q *Queue) Redrive(ctx context.Context, report func(*Entry)) (Result, error
 	defer func() { stop(); sinkDone.Wait() }()
 
 	err = r.round(ctx, kafka.Reading{All: true})
+	if err == nil {
+		err = r.missing.err()
+	}
 	if err == nil && q.o.ParksKeys {
+		r.missing = missingTopics{} // catching up commits all that it has read, so it must step over nothing
 		err = r.catchUp(ctx)
 	}
 	if err != nil {
@@ -116,18 +131,22 @@ func (q *Queue) Redrive(ctx context.Context, report func(*Entry)) (Result, error
 
 // DryRun is like Redrive but changes nothing. It cannot tell whether Kafka would accept the records.
 func (q *Queue) DryRun(ctx context.Context, report func(*Entry)) (result Result, err error) {
+	missing, err := q.missingTopics(ctx)
+	if err != nil {
+		return Result{}, err
+	}
 	err = q.List(ctx, func(e *Entry) error {
 		switch {
 		case e.State != Pending:
 		case e.Unpublishable != nil:
 			result.Unpublishable++
 			report(e)
-		default:
+		case !missing.holds(e):
 			result.Published++
 		}
 		return nil
 	})
-	return result, err
+	return result, cmp.Or(err, missing.err())
 }
 
 func (r *redriver) acked(offsets []uint64) {
@@ -171,6 +190,12 @@ func (r *redriver) publish(ctx context.Context, message kafka.Letter) error {
 	}
 	e, rec := r.q.classify(message)
 	pending := e != nil && e.State == Pending
+	if pending && rec != nil && r.missing.holds(e) {
+		if _, known := r.waiting[message.Partition]; !known {
+			r.waiting[message.Partition] = message.Offset
+		}
+		return nil
+	}
 	r.mu.Lock()
 	r.partition = message.Partition
 	if pending && rec != nil {
@@ -180,7 +205,11 @@ func (r *redriver) publish(ctx context.Context, message kafka.Letter) error {
 	}
 	r.mu.Unlock()
 	if !message.Done {
-		r.unsaved = append(r.unsaved, seenMessage{message.Offset, digestOf(message), pending && rec != nil})
+		seen := seenMessage{offset: message.Offset, digest: digestOf(message), sent: pending && rec != nil}
+		if seen.sent {
+			seen.topic = e.Topic
+		}
+		r.unsaved = append(r.unsaved, seen)
 	}
 	if !pending {
 		return nil
@@ -252,7 +281,11 @@ func (r *redriver) save() error {
 	}
 	passed := r.unsaved[:n]
 	r.unsaved = r.unsaved[n:]
-	return r.q.advance(r.partition, passed)
+	offset := passed[n-1].offset + 1
+	if first, waits := r.waiting[r.partition]; waits {
+		offset = min(offset, first)
+	}
+	return r.q.advance(r.partition, offset, passed)
 }
 
 // catchUp publishes dead letters until no more arrive. The relay sees the closing mark and holds back records of parked
