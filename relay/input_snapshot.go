@@ -9,6 +9,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/async"
+	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/snapshot"
 )
@@ -18,13 +20,14 @@ type snapshotInput struct {
 	*pump
 	RowSource
 
+	saver    *saver
 	follower follower     // may be nil
 	then     *binlogInput // takes over after the last batch
 	since    time.Time    // when the last transaction of the position committed; zero if that is unknown
 }
 
 func (s *session) openSnapshot(start checkpoint.Position, then *binlogInput) (err error) {
-	in := &snapshotInput{pump: s.pump, follower: s.follower, then: then}
+	in := &snapshotInput{pump: s.pump, saver: s.saver, follower: s.follower, then: then}
 	if micros := s.saved.place().Micros; micros != 0 {
 		in.since = time.UnixMicro(micros)
 	}
@@ -72,14 +75,28 @@ func (p *snapshotInput) nextBatch(read, enqueue context.Context) error {
 		return err
 	}
 	p.closeOrigin(end)
+	if p.from.done == 0 { // it has found where the tables end, and no record will prompt a commit
+		async.Notify(p.saver.wanted)
+	}
 	if halt != nil || !batch.CaughtUp() {
 		return halt
 	}
+	p.awaitCommit(read)
 	p.log.Info("snapshot ends; reading the binlog from where the snapshot started",
 		"rows", end.Rows(), "tables", len(end.Done), "took", time.Since(end.Started).Round(time.Second))
 	p.progress.inSnapshot.Store(false)
 	p.then.overlap = newOverlap(end, p.tracker.Position().Set, p.log, p.metrics.overlap)
 	return p.Close()
+}
+
+// awaitCommit blocks, under exactly-once, until the end of the snapshot is stored or ctx ends. Until then a restart may
+// take the snapshot again, and publish the rows since its start from both the table and the binlog.
+func (p *snapshotInput) awaitCommit(ctx context.Context) {
+	const pause = 10 * time.Millisecond
+	for p.committer != nil && ctx.Err() == nil && p.saver.history.last.Load().Snapshot.Reading() {
+		async.Notify(p.saver.wanted)
+		_ = backoff.Sleep(ctx, pause)
+	}
 }
 
 // describeUnread makes the skip of a divergence record a possible loss. A snapshot compares only GTID sets, so it

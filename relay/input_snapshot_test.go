@@ -44,3 +44,19 @@ func TestSkippingADivergenceDuringASnapshotIsAPossibleLoss(t *testing.T) {
 		g.mustStop()
 	})
 }
+
+func TestExactlyOnceStoresTheEndOfASnapshotBeforeItReadsTheBinlog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		withRows(g, true, "a")
+		g.start()
+		after(interval / 2)
+		if g.relay.Status().Snapshot != nil {
+			t.Error("the snapshot has not ended")
+		}
+		if g.place.stored.Snapshot.Reading() {
+			t.Error("a restart would take the snapshot again")
+		}
+		g.mustStop()
+	})
+}
