@@ -66,6 +66,8 @@ func (r *Reader) purgeBegin(ctx context.Context, c *Conn, s *Server, unread *gti
 		return r.lastCommit()
 	case timed.holds(seen) && timed.Ended != 0 && timed.takenOn(s) && s.generatesAll(unread):
 		return time.UnixMicro(timed.Ended)
+	case !m.beforeReset.IsZero() && s.generatesAll(unread):
+		return m.beforeReset
 	case read && laterInDomain(unread, id):
 		if mode, err := c.Query(ctx, queryTimeout, "SELECT @@global.secure_timestamp"); err == nil && mode != "YES" {
 			return time.UnixMicro(replicated.Micros) // under YES a replica logs its own, later times

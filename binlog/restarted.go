@@ -121,6 +121,7 @@ func (r *Reader) keptOwn(ctx context.Context, c *Conn, s *Server, read *gtid.Set
 // passRestart records what restartedBinlog has found.
 func (r *Reader) passRestart(l *loss.Loss) {
 	r.lose(l)
+	r.servers.beforeReset = l.From
 	// These belong to the old binlog, so every reconnect would find the reset again.
 	r.gtids.place.File, r.gtids.place.Position, r.gtids.place.Micros = "", 0, 0
 	r.servers.mu.Lock()

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"time"
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
@@ -20,6 +21,7 @@ type serverMemory struct {
 
 	offered       *replicatedTime // the next Replicated, once a checkpoint has it
 	offeredMicros int64           // of the last offer; owned by the Reader's goroutine
+	beforeReset   time.Time       // of the last commit that was read before a reset; owned likewise
 }
 
 // serverFacts is the stored form of serverMemory.
