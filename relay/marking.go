@@ -14,6 +14,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/mark"
 )
 
@@ -40,9 +41,13 @@ func (s *session) prepareMarking(c *checkpoint.Checkpoint) error {
 	o := new(*s.o.AfterPublish)
 	o.Audit = s.auditor
 	cleaner := mark.NewCleaner(o)
-	s.tasks = append(s.tasks, func(ctx context.Context) { cleaner.Run(ctx, s.mayMark) })
+	mayClean := func() bool { return s.mayMark() && !s.lossHoldsRetention() }
+	s.tasks = append(s.tasks, func(ctx context.Context) { cleaner.Run(ctx, mayClean) })
 	s.amendStats = append(s.amendStats, func(stats *SinkStats) {
 		addWarning(stats, "cannot apply after_publish.retention", cleaner.Err())
+		if cleaner.HasWork() && s.lossHoldsRetention() {
+			addWarning(stats, "after_publish.retention waits", errKafkaMayLackRows)
+		}
 	})
 	if o.OpenReader == nil { // a poller marks its rows itself
 		return nil
@@ -62,6 +67,17 @@ func (s *session) prepareMarking(c *checkpoint.Checkpoint) error {
 }
 
 func (s *session) mayMark() bool { return s.allowed() && s.pausing.paused().IsZero() }
+
+var errKafkaMayLackRows = errors.New("rows may be missing from Kafka; repair the possible loss, then dismiss it")
+
+// lossHoldsRetention reports whether a table may have the only copy of a published row. An audit holds such rows
+// itself.
+func (s *session) lossHoldsRetention() bool {
+	open, _ := s.saver.history.losses.lists()
+	return s.auditor == nil && slices.ContainsFunc(open, func(l loss.Loss) bool {
+		return l.Reason == loss.KafkaTruncated || l.Reason == loss.KafkaCluster || l.Reason == loss.KafkaMarker
+	})
+}
 
 // finish marks the rows that a stopping session has published. It waits for all of them if the session has
 // caught up under UntilCaughtUp, and only briefly once ctx has ended.

@@ -49,9 +49,14 @@ func NewCleaner(o *Options) *Cleaner {
 	return c
 }
 
+// HasWork reports whether any table has a retention.
+func (c *Cleaner) HasWork() bool {
+	return slices.ContainsFunc(c.o.Rules, func(r Rule) bool { return r.Policy.Retention+r.Policy.ArchiveRetention > 0 })
+}
+
 // Run cleans, whenever allowed returns true, until ctx ends. It returns at once if no table has a retention.
 func (c *Cleaner) Run(ctx context.Context, allowed func() bool) {
-	if !slices.ContainsFunc(c.o.Rules, func(r Rule) bool { return r.Policy.Retention+r.Policy.ArchiveRetention > 0 }) {
+	if !c.HasWork() {
 		return
 	}
 	defer c.forget(nil)
