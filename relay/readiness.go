@@ -96,7 +96,7 @@ func activeReason(o *Options, st *Status, src binlog.Status, sink SinkStats, pro
 	case sink.Records > 0 && sink.OldestAge > stuckAfter && time.Since(st.LastAckedAt) > stuckAfter:
 		return CauseStuck, strings.TrimSuffix(fmt.Sprintf("%d records in flight without progress for %.0f s: %s",
 			sink.Records, sink.OldestAge.Seconds(), sink.LastError), ": ")
-	case time.Since(st.Checkpoint.SavedAt) > 3*o.SaveInterval+time.Second:
+	case time.Since(st.Checkpoint.SavedAt) > 3*o.SaveInterval+time.Second && !waitsForQuota(st, sink):
 		return CauseCheckpoint, cmp.Or(st.Checkpoint.Error, st.LeaseErr, "the checkpoint was not saved for three intervals")
 	case st.LastAckedAt.IsZero(): // it has not published since it failed its probe as a standby
 		return probeReason(probe)

@@ -68,6 +68,8 @@ type SinkStats struct {
 	LastAnswer time.Time
 	// Warnings describe conditions that need attention but do not stop publishing.
 	Warnings []string
+	// Throttled is set while a quota slows the sink, so that its commits may be late.
+	Throttled bool
 }
 
 // SinkHooks connect a sink to its session. All are safe for concurrent use and none blocks.

@@ -54,7 +54,7 @@ func newKafkaSink(
 
 func kafkaConn(cfg *config.Config) conn.Options {
 	k := KafkaOptions(cfg)
-	return conn.Options{ClientID: k.ClientID, TLS: k.TLS, SASL: k.SASL}
+	return conn.Options{ClientID: k.ClientID, TLS: k.TLS, SASL: k.SASL, Bootstrap: k.Brokers}
 }
 
 // KafkaOptions returns the publisher's options without callbacks.

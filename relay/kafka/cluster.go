@@ -104,7 +104,8 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 		if t.own {
 			p.loseCheckpointTopic(t)
 		}
-		if t.stall != StallCreation { // which is more specific
+		p.noteAbsent(t, now)
+		if t.stall != StallCreation && !t.beingCreated(now) { // a failed creation is more specific
 			p.stallTopic(t, StallMissing, nil, now)
 		}
 		t.limitsOld = true
@@ -137,6 +138,7 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 		p.recreated(t)
 	}
 	t.metaAt = now
+	t.absent = false
 	if !p.resize(t, int32(len(m.Partitions)), recreated) {
 		t.outdatedAt = now
 		p.scheduleRefresh(t, 0)

@@ -9,6 +9,21 @@ import (
 	"github.com/IBM/sarama"
 )
 
+// creationTime is how long a topic that the publisher creates may be missing before it stalls. A refusal stalls it at
+// once.
+const creationTime = 10 * time.Second
+
+// noteAbsent records that metadata lacks a topic.
+func (p *Publisher) noteAbsent(t *topic, now time.Time) {
+	creates := p.o.CreateTopics.Enabled || p.o.CreateTopics.ByBroker
+	if creates && !t.own && !t.absent {
+		t.createdBy = now.Add(creationTime)
+	}
+	t.absent = true
+}
+
+func (t *topic) beingCreated(now time.Time) bool { return now.Before(t.createdBy) }
+
 // create creates the topics that a metadata response reports as missing, if the options allow it. A failed attempt is
 // repeated at the topic's next refresh. The checkpoint topic is left to its store, which knows the settings it needs.
 func (c *control) create(ctx context.Context, meta *sarama.MetadataResponse) error {

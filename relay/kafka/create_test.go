@@ -52,3 +52,20 @@ func TestFailedCreationIsNotLoggedAtEveryRetry(t *testing.T) {
 		t.Errorf("logged %d times", n)
 	}
 }
+
+func TestCreatingATopicIsNoStall(t *testing.T) {
+	t.Parallel()
+	for _, create := range []kafka.CreateTopics{{Enabled: true, Partitions: 1, ReplicationFactor: 1}, {ByBroker: true}} {
+		_, brokers := fake(t, kfake.AllowAutoTopicCreation())
+		var log lockedBuffer
+		h := start(t, brokers, func(o *kafka.Options) {
+			o.CreateTopics = create
+			o.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		})
+		h.publish("new", 1, 1)
+		h.drain(patience)
+		if n := log.count("stalled"); n != 0 {
+			t.Errorf("%+v: %d log lines about a stall", create, n)
+		}
+	}
+}

@@ -248,6 +248,6 @@ func (in *Inspection) configs(l *conn.Link) {
 
 // Explain returns a message that says why the broker at addr cannot be used, and what to do.
 func Explain(o Options, addr string, err error) string {
-	c := conn.Options{TLS: o.TLS, SASL: o.SASL}
+	c := conn.Options{TLS: o.TLS, SASL: o.SASL, Bootstrap: o.Brokers}
 	return c.Explain(nil, addr, err).Error()
 }

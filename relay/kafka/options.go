@@ -202,6 +202,7 @@ func (o Options) settings() (*settings, error) {
 	}
 	s.conn = conn.Options{
 		ClientID: s.ClientID, Version: s.version, TLS: s.TLS, SASL: s.SASL, Dialer: s.Dialer, Cluster: s.Cluster,
+		Bootstrap: s.Brokers,
 	}
 	return s, errors.Join(errs...)
 }

@@ -71,8 +71,9 @@ type Publisher struct {
 
 	sweptAt, flowingSince time.Time // see sweep
 
-	lastErr   error
-	lastErrAt time.Time
+	lastErr        error
+	lastErrAt      time.Time
+	throttledUntil time.Time // for Stats.Throttled
 
 	ackMu sync.Mutex // serializes calls of Acked
 	seqs  []uint64

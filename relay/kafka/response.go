@@ -163,7 +163,8 @@ func (p *Publisher) handleResult(part *partition, a *sarama.ProduceResponseBlock
 		}
 		p.retryLater(part, v.class)
 	case classConfiguration:
-		if v.stall != StallMissing || now.Sub(b.openedAt) > stallAfter { // a new topic is briefly reported missing
+		// A new topic is briefly reported missing.
+		if v.stall != StallMissing || now.Sub(b.openedAt) > stallAfter && !part.topic.beingCreated(now) {
 			p.stallPart(part, v.stall, now)
 		}
 		p.retryLater(part, v.class)

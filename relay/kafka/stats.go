@@ -22,8 +22,10 @@ type Stats struct {
 	// AgeRatio is the highest age of a record, waiting or acknowledged in the last five minutes, as a fraction of the age
 	// at which its topic deletes or rejects records.
 	AgeRatio float64
-	// Warnings name the topics whose records have reached half that age, and say what to do.
+	// Warnings name the topics whose records have reached half that age, and a quota. They say what to do.
 	Warnings []string
+	// Throttled is set if a broker has enforced a quota in the last 30 seconds.
+	Throttled bool
 	// Stalled are the topics with records that cannot be published now, sorted by name.
 	Stalled []Stall
 	// Halted are the poison records that have halted a partition.
@@ -70,6 +72,10 @@ func (p *Publisher) Stats() Stats {
 		if err := p.txn.coordinator.Fault(); err != nil {
 			s.LastError, s.LastErrorAt = err, now
 		}
+	}
+	if now.Before(p.throttledUntil) {
+		s.Throttled = true
+		s.Warnings = append(s.Warnings, quotaWarning)
 	}
 	if p.parking != nil {
 		s.ParkedKeys = len(p.parking.keys)

@@ -13,12 +13,20 @@ const (
 	defaultMaxThrottle = 15 * time.Second
 	// shortThrottle is the shortest pause that is reported as an error.
 	shortThrottle = 500 * time.Millisecond
+	// throttleMemory is how long after a pause the publisher still counts as throttled.
+	throttleMemory = 30 * time.Second
+
+	quotaWarning = "a Kafka quota slows publishing; " +
+		"raise producer_byte_rate or request_percentage for the relay's user or client id"
 )
 
 // throttle pauses a sender as its broker requests.
 func (p *Publisher) throttle(s *sender, l *conn.Link, pause time.Duration) {
 	if until := time.Now().Add(min(pause, p.o.MaxThrottle)); until.After(s.pausedUntil) {
 		s.pausedUntil = until
+	}
+	if pause > 0 {
+		p.throttledUntil = s.pausedUntil.Add(throttleMemory)
 	}
 	if pause > p.o.MaxThrottle {
 		s.muted = l

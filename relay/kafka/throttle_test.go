@@ -3,6 +3,7 @@ package kafka_test
 import (
 	"context"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -152,4 +153,13 @@ func TestPauseThatMeetsARequestUnderWayDoesNotHoldItsSenderUp(t *testing.T) {
 			t.Errorf("record %d was acknowledged %d times", seq, n)
 		}
 	}
+}
+
+func TestAQuotaIsNamedInTheWarnings(t *testing.T) {
+	t.Parallel()
+	h := start(t, throttling(t, func() {}), nil)
+	h.to(0)
+	h.awaitStats("a warning names the quota", time.Minute, func(s kafka.Stats) bool {
+		return len(s.Warnings) == 1 && strings.Contains(s.Warnings[0], "producer_byte_rate")
+	})
 }

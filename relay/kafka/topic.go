@@ -58,6 +58,9 @@ type topic struct {
 	limitsOld bool
 	failures  int
 
+	absent    bool      // the latest metadata lacks it
+	createdBy time.Time // until then it may be missing because it is being created
+
 	stall    string
 	stallErr error
 	since    time.Time

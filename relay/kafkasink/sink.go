@@ -75,7 +75,7 @@ func (s *Sink) Stats() relay.SinkStats {
 	out := relay.SinkStats{
 		Records: in.InFlightRecords, Bytes: in.InFlightBytes, OldestAge: in.OldestAge, ParkedKeys: in.ParkedKeys,
 		Connected:   append([]string{}, in.Connected...), // nil would mean a sink without brokers
-		Unreachable: in.NoProducerID, LastAnswer: in.LastAnswer, Warnings: in.Warnings,
+		Unreachable: in.NoProducerID, LastAnswer: in.LastAnswer, Warnings: in.Warnings, Throttled: in.Throttled,
 	}
 	if in.LastError != nil {
 		out.LastError = in.LastError.Error()

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -46,10 +47,20 @@ func (o *Options) Explain(l *Link, addr string, err error) *Error {
 		l = &Link{}
 	}
 	cause, text := explain(o, l, addr, l.Redact(err))
+	if o.advertised(addr) && slices.Contains([]string{"refused", "timeout", "dns", "foreign", "other"}, cause) {
+		what := text[:strings.LastIndex(text, "; ")] // without the advice
+		text = what + "; the cluster advertises this address: start that broker, or correct its advertised.listeners"
+	}
 	if cause == "login" && o.SASL.OnRefused != nil {
 		o.SASL.OnRefused()
 	}
 	return &Error{Addr: addr, Cause: cause, Err: err, text: text}
+}
+
+// advertised reports whether addr is known to come from a broker. addr may also list the configured addresses.
+func (o *Options) advertised(addr string) bool {
+	first, _, _ := strings.Cut(addr, ",")
+	return len(o.Bootstrap) > 0 && !slices.Contains(o.Bootstrap, first)
 }
 
 // ExplainClient is Explain for sarama's own client, which was made with conf.

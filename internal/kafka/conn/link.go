@@ -30,6 +30,8 @@ type Options struct {
 	Dialer func(ctx context.Context, network, address string) (net.Conn, error)
 	// Cluster, if not nil, makes Dial refuse brokers of other clusters.
 	Cluster *Identity
+	// Bootstrap, if set, are the configured addresses. Errors then say that any other one was advertised by a broker.
+	Bootstrap []string
 }
 
 // Link is one connection to a broker: a sarama.Broker of our own and the net.Conn below it. Closing that net.Conn ends

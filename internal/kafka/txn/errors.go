@@ -3,6 +3,7 @@ package txn
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/IBM/sarama"
 )
@@ -35,7 +36,24 @@ type Error struct {
 
 // Error gives one line for logs.
 func (e *Error) Error() string {
-	return fmt.Sprintf("%s for the transactional.id %s: %v", e.Op, e.ID, e.Err)
+	cause := fmt.Sprint(e.Err)
+	if code, ok := errors.AsType[sarama.KError](e.Err); ok {
+		cause = strings.Replace(cause, code.Error(), describeCode(code), 1)
+	}
+	return fmt.Sprintf("%s for the transactional.id %s: %s", e.Op, e.ID, cause)
+}
+
+// describeCode also has words for the codes that sarama calls unknown.
+func describeCode(code sarama.KError) string {
+	switch {
+	case code == 90:
+		return "another instance has taken over, or the transaction timed out (PRODUCER_FENCED)"
+	case code == 105:
+		return "the coordinator does not know this id (TRANSACTIONAL_ID_NOT_FOUND)"
+	case strings.HasPrefix(code.Error(), "Unknown error"):
+		return fmt.Sprintf("Kafka error code %d", int16(code))
+	}
+	return code.Error()
 }
 
 // Unwrap gives the cause.
