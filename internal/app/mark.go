@@ -8,6 +8,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 )
@@ -101,5 +102,30 @@ func checkMarking(ctx context.Context, cfg *config.Config) (items []preflight.It
 			add(name, preflight.Warning, warning)
 		}
 	}
-	return items
+	if err != nil {
+		return items
+	}
+	return append(items, checkLeftovers(ctx, cfg)...)
+}
+
+// markingDelay is how far marking may be behind the checkpoint before check warns, apart from the audit's delay.
+const markingDelay = 10 * time.Minute
+
+// checkLeftovers returns the warnings about pending rows that the checkpoint has passed.
+func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
+	if cfg.Source.Polls() {
+		return nil
+	}
+	c, err := ReadCheckpoint(ctx, cfg)
+	if err != nil || c.Polling || c.Snapshot != nil {
+		return nil
+	}
+	var age time.Duration // every row counts while after_publish is about to be turned on
+	if c.Marking != nil {
+		if c.Last == nil {
+			return nil
+		}
+		age = time.Since(c.Last.CommitTime()) + markingDelay + 2*cfg.Audit.Delay
+	}
+	return pollItems("after_publish", poll.CheckLeftovers(ctx, pollOptions(cfg, nil), age))
 }
