@@ -267,9 +267,9 @@ letters: ## Publish 10,000 rows with 100 of each kind of poison under each polic
 	LETTERS_OF_EACH=100 $(GO) test -count 1 -v -run 'EveryKindOfPoison|ParkedKeysArePublishedAgain' ./internal/testkit/e2e
 
 .PHONY: migrations
-migrations: ## Run 1,000 random schema migrations while rows flow [SEED=1]
-	$(E2E) -run '^TestRandomMigrations$$' \
-	  -migrations 1000 -migration-seed $(SEED)
+migrations: ## Run 1,000 random schema migrations while rows flow, and 200 each under polling and marking [SEED=1]
+	$(E2E) -run '^TestRandomMigrations' \
+	  -migrations 1000 -table-migrations 200 -migration-seed $(SEED)
 
 .PHONY: mark-crash
 mark-crash: KILLS = 100

@@ -193,7 +193,7 @@ func (c *Conn) Rows(ctx context.Context, timeout time.Duration, statement string
 	if err := c.net.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, err
 	}
-	r, err := c.Execute(statement)
+	r, err := c.executeAroundDDL(ctx, statement)
 	if err != nil {
 		return nil, c.ended(ctx, err)
 	}

@@ -5,6 +5,7 @@ package audit
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/relay"
 )
 
@@ -104,22 +106,38 @@ func (a *Auditor) Run(ctx context.Context) {
 	}
 }
 
+// quietFailures is how many passes in a row may meet a migration before that is reported.
+const quietFailures = 5
+
+// metMigration reports whether a pass may have failed only because a table was altered or dropped meanwhile.
+func metMigration(err error) bool {
+	return errors.Is(err, outboxread.ErrAltered) || mark.MetMigration(err) ||
+		binlog.TableMissing(err) || binlog.StatementWrong(err)
+}
+
 func (a *Auditor) makePasses(ctx context.Context) {
 	defer a.closeTail()
 	defer async.Start(ctx, a.noteGoals)()
+	warned := false
 	for failures := 0; ; {
 		err := a.pass(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		a.passEnded(err)
+		quiet := failures < quietFailures && metMigration(err)
+		if !quiet {
+			a.passEnded(err)
+		}
 		if err == nil {
 			failures, a.stride = 0, min(2*a.stride+1, maxGoals)
+			warned = false
 			continue
 		}
 		a.closeTail()
 		a.keys, a.stride = nil, 0
-		if failures++; failures%20 == 1 {
+		failures++
+		if !quiet && (!warned || failures%20 == 1) {
+			warned = true
 			a.o.Logger.Warn("the audit cannot run; retrying", "err", relay.Sentence(err))
 		}
 		_ = backoff.Sleep(ctx, backoff.Delay(failures, watchInterval, min(a.o.Delay, maxRetry)))

@@ -114,7 +114,7 @@ func (s *tableScan) begin(ctx context.Context) error {
 	}
 	plan, err := rowscan.NewPlan(ctx, s.conn, s.table.Name, s.orderBy)
 	if err == nil && (plan == nil || s.plan != nil && !s.plan.SameLayout(plan)) {
-		return errors.New("it was altered while it was read; run the command again")
+		return ErrAltered
 	}
 	s.plan = cmp.Or(s.plan, plan)
 	return err
@@ -311,3 +311,6 @@ func (s *tableScan) widen(rows *rowscan.Rows) error {
 		}
 	}
 }
+
+// ErrAltered ends the reading of a table whose columns or keys have changed. It is retryable.
+var ErrAltered = errors.New("it was altered while it was read; run the command again")

@@ -33,6 +33,7 @@ type Tail struct {
 	read    *gtid.Set
 	held    *binlog.Transaction // the first one after the last piece, or nil
 	updates uint64
+	started bool // the source has returned a step, so it knows the columns
 
 	searching time.Time // until then, unless it is zero
 }
@@ -55,10 +56,11 @@ func (t *Tail) Close() {
 	t.source.Close()
 }
 
-// ReadThrough visits the next rows in commit order, up to the first transaction that end lacks.
+// ReadThrough visits the next rows in commit order, up to the first transaction that end lacks. The first call
+// connects even with nothing to read, because the columns cannot be looked up once a table is dropped.
 func (t *Tail) ReadThrough(end *gtid.Set, visit func(*Row) error) error {
 	row := Row{FromBinlog: true, Ordered: true}
-	for idle := 0; idle < idleSteps && !t.read.ContainsSet(end); t.held = nil {
+	for idle := 0; idle < idleSteps && (!t.started || !t.read.ContainsSet(end)); t.held = nil {
 		began := time.Now()
 		if t.held == nil {
 			var err error
@@ -68,6 +70,7 @@ func (t *Tail) ReadThrough(end *gtid.Set, visit func(*Row) error) error {
 				return err
 			}
 		}
+		t.started = true
 		tx := t.held
 		if tx.HasRows {
 			if !end.Contains(tx.GTID) {

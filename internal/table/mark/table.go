@@ -71,7 +71,7 @@ func (rules Rules) Describe(ctx context.Context, c *binlog.Conn, name binlog.Tab
 		return nil, err
 	}
 	if !slices.EqualFunc(shown, t.columns, func(s []string, c event.Column) bool { return s[0] == c.Name }) {
-		return nil, errors.New("the table is being altered")
+		return nil, errAltered
 	}
 	if t.Layout, err = NewLayout(t.Policy, t.columns); err != nil {
 		return nil, err

@@ -59,8 +59,8 @@ func (w *writer) connect(ctx context.Context) (err error) {
 	return err
 }
 
-// do runs work, which must be idempotent, with a connection. It repeats it after a lock conflict, and once if the
-// connection or a table's description may have been out of date.
+// do runs work, which must be idempotent, with a connection. It repeats it after a lock conflict or a migration, and
+// once if the connection or a table's description may have been out of date.
 func (w *writer) do(ctx context.Context, work func() error) error {
 	for attempt := 1; ; attempt++ {
 		var err error
@@ -74,7 +74,8 @@ func (w *writer) do(ctx context.Context, work func() error) error {
 			}
 		}
 		w.close() // which rolls back
-		conflict := lockConflict(err)
+		// A column can be dropped right after its table was described.
+		conflict := lockConflict(err) || MetMigration(err) || errorCode(err) == mysql.ER_BAD_FIELD_ERROR
 		if fresh && !conflict || attempt == lockAttempts {
 			return err
 		}

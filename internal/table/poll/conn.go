@@ -102,7 +102,7 @@ func (c *conn) typeConn(ctx context.Context) (_ *binlog.Conn, err error) {
 
 // transient reports whether the connection or the server's state caused err, rather than the table.
 func (c *conn) transient(ctx context.Context, err error) bool {
-	return lockConflict(err) || hasCode(err, mysql.ER_QUERY_INTERRUPTED, mysql.ER_TABLE_DEF_CHANGED) ||
+	return lockConflict(err) || mark.MetMigration(err) || hasCode(err, mysql.ER_QUERY_INTERRUPTED) ||
 		errors.Is(err, mysql.ErrBadConn) || c.Confirm(ctx) != nil
 }
 

@@ -8,10 +8,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-mysql-org/go-mysql/mysql"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/mark"
 )
 
 const (
@@ -81,11 +83,19 @@ func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 		if p.failures++; errors.As(err, new(*binlog.SourceError)) {
 			return nil, err
 		}
-		if p.failures%30 == 1 {
+		if p.failures%30 == firstWarning(err) {
 			p.o.Logger.Warn("cannot poll; retrying", "err", err.Error(), "attempts", p.failures)
 		}
 		_ = backoff.Sleep(ctx, backoff.Delay(p.failures, minRetry, maxRetry)) // the next attempt sees ctx end
 	}
+}
+
+// firstWarning returns after how many failures in a row err is logged. Migrations routinely cause one or two.
+func firstWarning(err error) int {
+	if mark.MetMigration(err) || hasCode(err, mysql.ER_LOCK_DEADLOCK) {
+		return 5
+	}
+	return 1
 }
 
 var errNotLeader = errors.New("the leader lease is not held")
@@ -115,7 +125,9 @@ func (p *Poller) next(ctx context.Context) ([]Row, error) {
 			}
 			continue
 		}
-		if p.turn++; len(rows) > 0 {
+		t.unfit = nil
+		p.turn++
+		if len(rows) > 0 {
 			return rows, nil
 		}
 	}
@@ -319,7 +331,7 @@ func (p *Poller) classify(ctx context.Context, t *table, err error, fresh bool) 
 	case fresh && undecodable(err):
 	case p.conn.transient(ctx, err):
 		return fmt.Errorf("polling %s: %w", t.name, err)
-	case !fresh, errors.Is(err, errAltered):
+	case !fresh, errors.Is(err, errAltered), !t.failsAgain(ctx, p.conn):
 		p.refreshed = time.Time{} // it may have matched a pattern and been dropped
 		return nil
 	}

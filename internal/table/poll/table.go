@@ -31,6 +31,7 @@ type table struct {
 	layout   *layout // nil until it is described
 	binding  *router.Binding
 	warning  string
+	unfit    *string            // its definition after the last attempt, if that failed; see failsAgain
 	outdated atomic.Bool        // the writer's statements no longer fit
 	repeats  map[recordKey]bool // see writer.repeat; guarded by writer.mu
 
@@ -92,6 +93,15 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 		t.warning = fmt.Sprintf("table %s: %s; run %s", t.name, f.Detail, f.Command)
 	}
 	return nil
+}
+
+// failsAgain records a failed attempt, and reports whether the one before it failed under the same definition. One
+// failure proves nothing: describing a table takes several statements, and a migration can come between them.
+func (t *table) failsAgain(ctx context.Context, c *conn) bool {
+	now, _ := definition(ctx, c, t.name) // empty for a table that is missing or denied
+	again := t.unfit != nil && *t.unfit == now
+	t.unfit = &now
+	return again
 }
 
 // forgetMarked must precede the read view of a scan, which could otherwise show a forgotten row as unpublished.
