@@ -23,11 +23,13 @@ import (
 
 // codeBlocks returns the manual's code in one language.
 func codeBlocks(t *testing.T, language string) []string {
-	page, err := os.ReadFile("../docs/build/kit.md")
-	kittest.Must(t, err)
 	var blocks []string
-	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(page, -1) {
-		blocks = append(blocks, string(match[1]))
+	for _, name := range []string{"../docs/build/kit.md", "../docs/build/languages.md"} {
+		page, err := os.ReadFile(name)
+		kittest.Must(t, err)
+		for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(page, -1) {
+			blocks = append(blocks, string(match[1]))
+		}
 	}
 	return blocks
 }

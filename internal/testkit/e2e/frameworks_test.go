@@ -166,7 +166,7 @@ func TestFrameworkRecipes(t *testing.T) {
 				if l.recipe == "" {
 					continue
 				}
-				_, recipe, _ := strings.Cut(string(page), "\n## "+l.recipe+"\n")
+				_, recipe, _ := strings.Cut(string(page), "\n### "+l.recipe+"\n")
 				_, recipe, _ = strings.Cut(recipe, "```yaml\n")
 				recipe, _, _ = strings.Cut(recipe, "```")
 				s.wantRecords(t, strings.Replace(recipe, "app.", s.Database()+".", 1), l.want,
