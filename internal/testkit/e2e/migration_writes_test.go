@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/testkit/e2e"
+	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 )
 
@@ -99,9 +100,14 @@ func TestRecreatingTheDatabaseLeavesNoRowUnchecked(t *testing.T) {
 	for _, mode := range []string{"poll", "binlog"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
-			s := newAuditSite(t, e2e.SiteOptions{}, mode == "poll")
+			var o e2e.SiteOptions
+			if mode == "binlog" { // an idle server gives the audit nothing to read before the drop
+				o.MySQL = sandbox.RunMySQL(t, sandbox.Flavor("").Options())
+			}
+			s := newAuditSite(t, o, mode == "poll")
 			s.options.RuleConfig = ", after_publish: {action: mark}"
-			recreate := fmt.Sprintf("DROP DATABASE %[1]s; CREATE DATABASE %[1]s; USE %[1]s", s.Database())
+			// The pause lets a pass begin without the tables.
+			recreate := fmt.Sprintf("DROP DATABASE %[1]s; DO SLEEP(4); CREATE DATABASE %[1]s; USE %[1]s", s.Database())
 			for _, table := range []string{"orders_outbox", "shipments_outbox"} {
 				var create string
 				if err := s.DB.QueryRow("SHOW CREATE TABLE "+table).Scan(&table, &create); err != nil {
@@ -109,13 +115,12 @@ func TestRecreatingTheDatabaseLeavesNoRowUnchecked(t *testing.T) {
 				}
 				recreate += "; " + create
 			}
-			s.run()
+			s.run("--set=audit.delay=3s")
 			s.audited()
-			for round := range 3 {
-				s.add("order", fmt.Sprint("k", round))
-				s.awaitAllPublished()
-				s.exec(recreate)
-			}
+			time.Sleep(time.Second) // the next pass has chosen its rows by then
+			s.add("order", "first")
+			s.awaitAllPublished()
+			s.exec(recreate)
 			s.add("order", "last")
 			s.awaitAllPublished()
 			s.expectVerified(1)
