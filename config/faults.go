@@ -103,6 +103,8 @@ type collector struct {
 	aliased  map[*yaml.Node]bool
 	env      map[string]string
 	warnings []Fault
+
+	withoutKafka bool // see Options
 }
 
 // full reports whether there are more errors than are shown.

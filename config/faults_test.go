@@ -53,7 +53,12 @@ func TestFaults(t *testing.T) {
 			[]string{"tables[0].headers[0].name: missing (line 2) - the header's key"}},
 
 		// Shapes
-		{"section as text", "log: debug", nil, nil, []string{"log: must be a section with keys of its own (line 4)"}},
+		{"section as text", "log: debug", nil, nil, []string{
+			"log: must be a section with keys of its own (line 4) - write {level: debug}",
+		}},
+		{"action as section", "tables: [{table: a.b, after_publish: delete}]", nil, nil, []string{
+			"tables[0].after_publish: must be a section with keys of its own (line 2) - write {action: delete}",
+		}},
 		{"text as section", "name: {a: b}", nil, nil, []string{"name: must be a single value (line 4)"}},
 		{"text as list", "name: [a]", nil, nil, []string{"name: must be a single value (line 4)"}},
 		{"list as section", "kafka: {brokers: {a: b}}", nil, nil, []string{"kafka.brokers: must be a list of single values (line 3)"}},
@@ -63,8 +68,8 @@ func TestFaults(t *testing.T) {
 		{"nothing but empty elements", "kafka:\n  brokers:\n    -", nil, nil,
 			[]string{"kafka.brokers[0]: an element is empty (line 5) - remove it or fill it in"}},
 		{"required section as text", "kafka: k1:9092\nsource: [a]", nil, nil, []string{
-			"source: must be a section with keys of its own (line 1)",
-			"kafka: must be a section with keys of its own (line 3)",
+			"source: must be a section with keys of its own (line 1) - write keys such as {address: ...}",
+			"kafka: must be a section with keys of its own (line 3) - write keys such as {brokers: ...}",
 		}},
 		{"broken merge", "tables: [{<<: 1, table: a.b}]", nil, nil, []string{"tables[0]: << on line 2 does not name a mapping (line 2)"}},
 		{"merge in a circle", "log: &l\n  <<: *l", nil, nil, []string{"log: << on line 5 does not name a mapping (line 4)"}},

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"crypto/tls"
 	"fmt"
 	"regexp"
 	"strings"
@@ -54,7 +53,7 @@ func (c *Config) httpFileFaults() (faults []Fault) {
 		}
 	}
 	if t := c.HTTP.TLS; t.Cert != "" && t.Key != "" {
-		if _, err := tls.LoadX509KeyPair(t.Cert, t.Key); err != nil {
+		if _, err := textfile.KeyPair(t.Cert, t.Key); err != nil {
 			faults = append(faults, c.Fault("http.tls", "reading the certificate: "+err.Error(),
 				"name a PEM certificate and its unencrypted key, both readable by the relay's user"))
 		}

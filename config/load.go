@@ -40,6 +40,8 @@ type Options struct {
 	Check func(*Config) []Fault
 	// Warn receives what is accepted but probably not meant, also if Load fails; may be nil.
 	Warn func(Fault)
+	// WithoutKafka makes kafka.brokers optional, unless the checkpoint is stored in Kafka.
+	WithoutKafka bool
 }
 
 // Load reads the layers in the order file, environment, flags and returns the
@@ -79,6 +81,7 @@ func load(o Options, only *regexp.Regexp) (*Config, error) {
 	if !c.unreadable() {
 		c.completeAddresses(cfg)
 		eachSection(cfg, c.stores)
+		c.withoutKafka = o.WithoutKafka && cfg.Checkpoint.Store != StoreKafka
 		c.validate(cfg)
 		c.managed(cfg)
 		c.foreign(cfg, o.Check)

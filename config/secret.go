@@ -26,10 +26,10 @@ const commandLimit = 10 * time.Second
 type Secret struct {
 	// Value is the secret itself.
 	Value string `yaml:"password"`
-	// File holds the secret; one line end after it is dropped.
+	// File holds the secret; line ends around it are dropped.
 	File string `yaml:"password_file"`
 	// Command is a program with its arguments, run without a shell; its
-	// standard output is the secret, one line end dropped.
+	// standard output is the secret, without the line ends around it.
 	Command []string `yaml:"password_command"`
 }
 
@@ -51,7 +51,7 @@ func (s Secret) Read(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	out = bytes.TrimSuffix(bytes.TrimSuffix(out, []byte("\n")), []byte("\r"))
+	out = bytes.Trim(out, "\r\n")
 	if len(out) == 0 {
 		return "", fmt.Errorf("the password from %s is empty", s.source())
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -145,7 +146,7 @@ func (c *collector) mapping(n *yaml.Node, t reflect.Type, path string) any {
 			c.add(path, "begin with source:, tables: and kafka:", "the file has no keys")
 		} else {
 			c.broken = append(c.broken, path)
-			c.add(path, sectionHint(t), "must be a section with keys of its own")
+			c.add(path, sectionHint(t, n.Value), "must be a section with keys of its own")
 		}
 		return nil
 	}
@@ -178,11 +179,22 @@ func (c *collector) mapping(n *yaml.Node, t reflect.Type, path string) any {
 }
 
 // sectionHint says how to turn on a section that was written as a switch.
-func sectionHint(t reflect.Type) string {
+// sectionHint shows where a value belongs. It repeats only known words, because others may be secrets.
+func sectionHint(t reflect.Type, value string) string {
 	if t == reflect.TypeFor[TLS]() {
 		return "write {mode: verify-identity}, or another mode"
 	}
-	return ""
+	if t.Kind() != reflect.Struct {
+		return "write {name: value}"
+	}
+	fields := fieldsOf(t)
+	value = strings.ToLower(value)
+	for _, f := range fields {
+		if slices.Contains(f.choice, value) || f.name == "enabled" && (value == "true" || value == "false") {
+			return fmt.Sprintf("write {%s: %s}", f.name, value)
+		}
+	}
+	return fmt.Sprintf("write keys such as {%s: ...}", fields[0].name)
 }
 
 type pair struct{ key, value *yaml.Node }

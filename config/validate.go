@@ -103,7 +103,9 @@ func (c *collector) table(t *Table, path string) {
 }
 
 func (c *collector) kafka(k *Kafka) {
-	c.addresses("kafka.brokers", k.Brokers, brokerAddress, "one or more brokers, such as k1:9092")
+	if len(k.Brokers) > 0 || !c.withoutKafka {
+		c.addresses("kafka.brokers", k.Brokers, brokerAddress, "one or more brokers, such as k1:9092")
+	}
 	c.duration("kafka.linger", k.Linger, 0, time.Minute)
 	c.duration("kafka.transaction_timeout", k.TransactionTimeout, time.Second, 15*time.Minute)
 	c.countOrDefault("kafka.create_topics.partitions", int(k.CreateTopics.Partitions))

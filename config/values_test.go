@@ -154,7 +154,7 @@ func TestSecretRead(t *testing.T) {
 		{"none", config.Secret{}, "", ""},
 		{"value", config.Secret{Value: " a b\n"}, " a b\n", ""},
 		{"file", keep(" a b \n"), " a b ", ""},
-		{"file with one of two line ends", keep("a\n\n"), "a\n", ""},
+		{"file with a blank line", keep("a\n\n"), "a", ""},
 		{"file from Windows", keep("a\r\n"), "a", ""},
 		{"file without line end", keep("a"), "a", ""},
 		{"empty file", keep("\n"), "", "is empty"},

@@ -41,7 +41,7 @@ type serverCertificate struct {
 func (c *serverCertificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	pair, err := tls.LoadX509KeyPair(c.files.Cert, c.files.Key)
+	pair, err := textfile.KeyPair(c.files.Cert, c.files.Key)
 	switch {
 	case err == nil:
 		c.last = &pair
