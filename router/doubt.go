@@ -43,7 +43,8 @@ func (x *binder) checkConstant(field string, t template) {
 		name = strings.Trim(text, "{}$: ")
 	}
 	if p, err := parseBare(name); err == nil && findColumn(x.table, p.column) >= 0 {
-		x.doubt(field, false, "%q is a constant, the same for every row; for the column, write {%s}", text, name)
+		written := strings.NewReplacer("{", "{{", "}", "}}").Replace(text)
+		x.doubt(field, false, "%q is a constant, the same for every row; for the column, write {%s}", written, name)
 	}
 }
 
@@ -90,7 +91,7 @@ func excludes(ref part, col *event.Column, v string) string {
 		return unless(v == strings.ToLower(v), "the filter returns lower case")
 	case filterUpper:
 		return unless(v == strings.ToUpper(v), "the filter returns upper case")
-	case filterUUID:
+	case filterUUID, filterSwappedUUID:
 		return unless(uuidText.MatchString(v), "the filter returns a UUID in lower case, with hyphens")
 	case filterHex:
 		return unless(hexText.MatchString(v), "the filter returns pairs of lower-case hexadecimal digits")

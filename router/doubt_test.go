@@ -95,3 +95,11 @@ func TestColumnNamesWithoutBracesAreDoubted(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestDoubledBracesAreQuotedAsWritten(t *testing.T) {
+	t.Parallel()
+	_, b := boundTo(t, none(func(r *router.Rule) { r.Key = "{{c}}" }), varchar("c"))
+	if got := fmt.Sprint(b.Doubts()); !strings.Contains(got, `"{{c}}" is a constant`) {
+		t.Error(got)
+	}
+}

@@ -87,7 +87,7 @@ func (x *binder) checkOperand(field string, column int, p part) {
 		return
 	}
 	switch f := p.filters[0]; f.kind {
-	case filterUUID:
+	case filterUUID, filterSwappedUUID:
 		x.checkType(field, column, "filter uuid takes a binary column", isBinary)
 	case filterHex, filterBase64:
 		x.checkType(field, column, "filter "+f.text+" takes a column of bytes or characters", isBytes)

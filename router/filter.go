@@ -19,20 +19,22 @@ const maxFilters = 16
 type filterKind uint8
 
 const (
-	filterUUID    filterKind = iota // 16 bytes as 8-4-4-4-12 lower-case hexadecimal digits
-	filterHex                       // two lower-case hexadecimal digits per byte
-	filterBase64                    // standard alphabet with padding
-	filterLower                     // Unicode's simple case mapping
-	filterUpper                     // likewise
-	filterJSON                      // a JSON string
-	filterTopic                     // a dot for each run of characters that a topic cannot have
-	filterOr                        // another value in place of NULL
-	filterReplace                   // every match of a regular expression
+	filterUUID        filterKind = iota // 16 bytes as 8-4-4-4-12 lower-case hexadecimal digits
+	filterHex                           // two lower-case hexadecimal digits per byte
+	filterBase64                        // standard alphabet with padding
+	filterLower                         // Unicode's simple case mapping
+	filterUpper                         // likewise
+	filterJSON                          // a JSON string
+	filterTopic                         // a dot for each run of characters that a topic cannot have
+	filterOr                            // another value in place of NULL
+	filterReplace                       // every match of a regular expression
+	filterSwappedUUID                   // filterUUID for the byte order of UUID_TO_BIN(id, 1)
 )
 
 var filterKinds = map[string]filterKind{
 	"uuid": filterUUID, "hex": filterHex, "base64": filterBase64, "lower": filterLower, "upper": filterUpper,
 	"json": filterJSON, "topic": filterTopic, "or:": filterOr, "replace:": filterReplace,
+	"uuid_swapped": filterSwappedUUID,
 }
 
 // filter is one step that changes a value.
@@ -57,8 +59,8 @@ func cutFilter(text string) (f filter, rest string, err error) {
 	var known bool
 	switch f.kind, known = filterKinds[name]; {
 	case !known:
-		err = fmt.Errorf("unknown filter %q: use uuid, hex, base64, lower, upper, json, topic, or:COLUMN or "+
-			"replace:/REGEX/TEXT/", name)
+		err = fmt.Errorf("unknown filter %q: use uuid, hex, base64, lower, upper, json, topic, or:COLUMN, "+
+			"uuid_swapped or replace:/REGEX/TEXT/", name)
 	case f.kind == filterReplace:
 		rest, err = f.cutReplacement(rest)
 	case f.kind == filterOr && strings.IndexAny(rest, `'"`) == 0:
@@ -110,6 +112,8 @@ func (f *filter) append(dst, raw []byte) ([]byte, error) {
 	switch f.kind {
 	case filterUUID:
 		return appendUUID(dst, raw)
+	case filterSwappedUUID:
+		return appendSwappedUUID(dst, raw)
 	case filterHex:
 		return hex.AppendEncode(dst, raw), nil
 	case filterBase64:
@@ -143,6 +147,17 @@ func appendUUID(dst, raw []byte) ([]byte, error) {
 		dst = hex.AppendEncode(dst, raw[group[0]:group[1]])
 	}
 	return dst, nil
+}
+
+func appendSwappedUUID(dst, raw []byte) ([]byte, error) {
+	if len(raw) != 16 {
+		return dst, fmt.Errorf("filter uuid_swapped needs 16 bytes, the column has %d", len(raw))
+	}
+	id := [16]byte(raw)
+	copy(id[0:4], raw[4:8])
+	copy(id[4:6], raw[2:4])
+	copy(id[6:8], raw[0:2])
+	return appendUUID(dst, id[:])
 }
 
 func appendMapped(dst, text []byte, mapping func(rune) rune) []byte {

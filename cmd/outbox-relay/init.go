@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/command/scaffold"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
@@ -25,6 +26,9 @@ func (a *cli) initCommand() *cobra.Command {
 		Long: `Inspect existing tables and print a configuration for them. The outbox tables of common frameworks are
 recognized; other rules are guessed from the column names. A pattern such as 'shop.%' takes the matching tables that
 look like an outbox. Polling or file positions are chosen if the server needs them.
+
+The relay is named after the table. Rows that the table shows as unsent are published first. If they cannot be
+selected, init reports their number and exits 1. With --set source.start=... the start is your choice.
 
 Settings from --set, the environment and an explicit --config are kept, except for rules. Passwords are not printed:
 the result refers to environment variables such as MYSQL_PASSWORD, which init reads too.
@@ -41,7 +45,7 @@ Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is nam
 			if err != nil {
 				return usageError{err}
 			}
-			base, err := a.loadWithoutRules(mysql, brokers, source)
+			base, err := a.loadWithoutRules(scaffold.Name(tables), mysql, brokers, source)
 			if err != nil {
 				return err
 			}
@@ -90,7 +94,7 @@ func parseTableNames(args []string) (tables []binlog.TableName, _ error) {
 
 // loadWithoutRules loads the settings that init starts from. It ignores the default files, one of which the shell
 // may just have emptied for the output.
-func (a *cli) loadWithoutRules(mysql, brokers, source string) (*config.Config, error) {
+func (a *cli) loadWithoutRules(name, mysql, brokers, source string) (*config.Config, error) {
 	if slices.ContainsFunc(a.sets, func(set string) bool { return strings.HasPrefix(set, "tables") }) {
 		return nil, usageError{errors.New("init writes the rules itself: edit its output instead of using --set tables")}
 	}
@@ -109,6 +113,10 @@ func (a *cli) loadWithoutRules(mysql, brokers, source string) (*config.Config, e
 	}
 	o.Sets = append(o.Sets, a.sets...)
 	cfg, err := config.Load(o)
+	if err == nil && len(cfg.Sources) == 0 && cfg.Fault("name", "", "").Origin == "" {
+		o.Sets = append(o.Sets, "name="+name)
+		cfg, err = config.Load(o) // other defaults contain the name
+	}
 	if err == nil {
 		cfg, err = chooseOne(cfg, source)
 	}

@@ -29,6 +29,9 @@ func Propose(
 	}
 	if s := p.Config.Source; !s.Polls() && s.Start == "" {
 		p.StartAt(presentPosition(ctx, &p.Config))
+		if err := p.TakeOver(ctx, conn); err != nil {
+			return nil, nil, err
+		}
 	}
 	if preview != nil {
 		fmt.Fprint(preview, p.Preview(ctx, conn))

@@ -15,6 +15,8 @@ type framework struct {
 	fill    func(*table)
 }
 
+const topicPerType = "Each event type has its own topic. To keep an aggregate's events in order, name one topic."
+
 var frameworks = []framework{
 	{"Debezium's outbox", "id aggregatetype aggregateid type payload", func(t *table) {
 		t.rule.Preset = config.PresetDebezium
@@ -31,10 +33,12 @@ var frameworks = []framework{
 		t.rule.Topic, t.rule.Value = "{EVENT_TYPE|topic}", "{SERIALIZED_EVENT}"
 		t.guessKey()
 		t.header("id", t.id())
+		t.note(topicPerType)
 		t.note("An event has one row per listener. To publish it once, select one LISTENER_ID with when.")
 	}},
 	{"Laravel event sourcing", "id aggregate_uuid event_class event_properties meta_data", func(t *table) {
 		t.rule.Topic, t.rule.Key, t.rule.Value = "{event_class|topic|lower}", "{aggregate_uuid|or:id}", "{event_properties}"
+		t.note(topicPerType)
 		t.spreadHeaders()
 	}},
 	{"Symfony Messenger", "id body headers queue_name available_at", func(t *table) {

@@ -63,7 +63,7 @@ func (t *table) guess() error {
 	t.note("Guessed from the columns and sampled rows, with %s as the value. Check the topic and the key.", payload.Name)
 	if topic != nil || !t.usePreset() {
 		t.rule.Preset, t.rule.Topic, t.rule.Value = config.PresetNone, "{@table|topic}", "{"+operand(payload)+"}"
-		if c := cmp.Or(topic, t.find(aggregateNames), kind); c != nil {
+		if c := cmp.Or(topic, t.find(aggregateNames)); c != nil {
 			t.rule.Topic = t.topicOf(c)
 		}
 		t.guessKey()
@@ -115,7 +115,8 @@ func (t *table) usePreset() bool {
 }
 
 func (t *table) guessKey() {
-	key, id, member := t.findPrefixed(keyNames), t.id(), t.commonIDMember()
+	key, id := t.findPrefixed(keyNames), t.id()
+	members := t.commonIDMembers()
 	switch {
 	case key != nil:
 		if t.rule.Key = "{" + readable(key) + "}"; key.Nullable {
@@ -124,7 +125,12 @@ func (t *table) guessKey() {
 	case id == nil:
 		t.rule.NullKey = config.PolicyAllow
 		t.note("No column looks like a key, so the records have none and are not ordered.")
-	case member != "":
+	case len(members) > 0:
+		member := members[0]
+		if len(members) > 1 {
+			t.ask("the key may be any of the payload's %.300s; the rule takes %s, so confirm or change that",
+				strings.Join(members, ", "), member)
+		}
 		t.rule.Key = "{" + operand(t.payload()) + "->>$." + member + "|or:" + operand(id) + "}"
 		t.note("The key is the member %s, which every sampled payload has.", member)
 	default:
@@ -139,20 +145,26 @@ var (
 	notAnEntityID = regexp.MustCompile(`(?i)^(event|message|trace|span|request|correlation|causation)`)
 )
 
-// commonIDMember returns the shortest name like orderId that every sampled payload has, or "".
-func (t *table) commonIDMember() string {
-	samples, counts := t.samples[t.payload()], map[string]int{}
+// commonIDMembers returns the names like orderId that every sampled payload has, the most varied member first.
+func (t *table) commonIDMembers() []string {
+	samples, values := t.samples[t.payload()], map[string][]string{}
 	for _, text := range samples {
 		var object map[string]json.RawMessage
 		_ = json.Unmarshal([]byte(text), &object) // anything else has no members
 		for name, value := range object {
 			if idMember.MatchString(name) && !notAnEntityID.MatchString(name) && string(value) != "null" {
-				counts[name]++
+				values[name] = append(values[name], string(value))
 			}
 		}
 	}
-	if maps.DeleteFunc(counts, func(_ string, n int) bool { return n < len(samples) }); len(counts) == 0 {
-		return ""
+	distinct := map[string]int{}
+	for name, seen := range values {
+		if len(seen) == len(samples) {
+			slices.Sort(seen)
+			distinct[name] = len(slices.Compact(seen))
+		}
 	}
-	return slices.MinFunc(slices.Sorted(maps.Keys(counts)), func(a, b string) int { return len(a) - len(b) })
+	return slices.SortedFunc(maps.Keys(distinct), func(a, b string) int {
+		return cmp.Or(distinct[b]-distinct[a], strings.Compare(a, b))
+	})
 }

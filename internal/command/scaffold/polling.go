@@ -18,9 +18,9 @@ const (
 
 // choosePolling decides the order of the rows, and how published rows are told from the others.
 func (t *table) choosePolling() {
-	if key := t.all(isKey); len(key) == 0 {
+	if len(t.all(isKey)) == 0 {
 		t.ask("polling needs a primary key")
-	} else if len(key) > 1 || !key[0].Type.IsNumeric() {
+	} else {
 		t.chooseOrder()
 	}
 	if c := t.find(delayNames); isTime(c) || c != nil && c.Type == event.ColumnLong {
@@ -43,7 +43,7 @@ func (t *table) choosePolling() {
 		return
 	}
 	sent, name := "the rows that were already sent", "published_at"
-	if similar := t.all(func(c *event.Column) bool { return hasWord(c, sentWords+" publish send") }); len(similar) > 0 {
+	if similar := t.sentColumns(); len(similar) > 0 {
 		sent += " (see " + names(similar) + ")"
 	}
 	if t.find(name) != nil {
@@ -51,6 +51,11 @@ func (t *table) choosePolling() {
 	}
 	t.ask("marking needs a status, or a time that is NULL in new rows. Add one, and set it in %s, or they are published "+
 		"again. Then run init again: ALTER TABLE %s ADD %s DATETIME(6) NULL, ADD INDEX (%[3]s)", sent, t.quotedName(), name)
+}
+
+// sentColumns returns those whose names suggest that they record sending.
+func (t *table) sentColumns() []*event.Column {
+	return t.all(func(c *event.Column) bool { return hasWord(c, sentWords+" publish send") })
 }
 
 // chooseOutcomeColumns finds the time of publishing, and leaves alone what only has the name of a usual column.
@@ -79,10 +84,14 @@ func (t *table) chooseOutcomeColumns() {
 
 // markError returns why the table cannot be marked as its rule says.
 func (t *table) markError() error {
+	_, err := t.markLayout()
+	return err
+}
+
+func (t *table) markLayout() (*mark.Layout, error) {
 	a := t.rule.AfterPublish
 	policy := mark.Policy{Action: mark.Mark, Columns: mark.Columns(a.Columns), Values: mark.Values(a.Values)}
-	_, err := mark.NewLayout(policy, t.columns)
-	return err
+	return mark.NewLayout(policy, t.columns)
 }
 
 // createdAt returns the column with the time of the insert, or nil.
@@ -100,9 +109,11 @@ func isTime(c *event.Column) bool {
 	return c != nil && (c.Type == event.ColumnDatetime || c.Type == event.ColumnTimestamp)
 }
 
-// chooseOrder finds the order of the inserts in a table whose primary key may be a random UUID.
+// chooseOrder finds the order of the inserts. A key from the application may be random, or come in blocks.
 func (t *table) chooseOrder() {
+	key := t.only(isKey)
 	switch created := t.createdAt(); {
+	case key != nil && key.Name == t.autoIncrement:
 	case t.autoIncrement != "":
 		t.rule.Poll.OrderBy = t.autoIncrement
 	case created != nil:

@@ -55,6 +55,10 @@ func (t *table) sample(ctx context.Context, c *binlog.Conn) error {
 			t.samples[column] = slices.DeleteFunc(values, func(v string) bool { return v == "" })
 		}
 	}
+	for _, column := range t.all(isBinaryUUID) {
+		values := read(column, "IFNULL(HEX(%s), '')", t.newestFirst(), sampledRows)
+		t.samples[column] = slices.DeleteFunc(values, func(v string) bool { return v == "" })
+	}
 	statuses, _ := t.statusColumns()
 	for _, column := range statuses {
 		expression := "IFNULL(LEFT(%s, 255), '" + null + "')"

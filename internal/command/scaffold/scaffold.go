@@ -160,6 +160,7 @@ func (p *Proposal) add(ctx context.Context, c *binlog.Conn, name binlog.TableNam
 	if err := t.chooseRule(); err != nil {
 		return err
 	}
+	t.doubtUUIDs()
 	if p.Config.Source.Polls() {
 		t.choosePolling()
 	} else if delay := t.find(delayNames); delay != nil {

@@ -33,7 +33,11 @@ type table struct {
 
 // ask adds a step for the user, so that init exits with 1.
 func (t *table) ask(format string, args ...any) {
-	t.steps = append(t.steps, fmt.Sprintf("table %s: ", t.rule.Table)+fmt.Sprintf(format, args...))
+	t.steps = append(t.steps, t.step(format, args...))
+}
+
+func (t *table) step(format string, args ...any) string {
+	return fmt.Sprintf("table %s: ", t.rule.Table) + fmt.Sprintf(format, args...)
 }
 
 func (t *table) note(format string, args ...any) {
@@ -123,7 +127,7 @@ func operand(c *event.Column) string {
 
 // readable is operand with a filter for a binary UUID.
 func readable(c *event.Column) string {
-	if c.Type == event.ColumnString && c.Meta == 16 && c.Collation == event.CollationBinary {
+	if isBinaryUUID(c) {
 		return operand(c) + "|uuid"
 	}
 	return operand(c)

@@ -61,7 +61,7 @@ var outboxLayouts = []outboxLayout{
 		"", "OutboxMessages",
 		"Id BINARY(16) PRIMARY KEY, Type TEXT, `the {doc}\n${env:X}` JSON, Headers TEXT, State ENUM('new', 'sent')",
 		`(UNHEX(REPEAT('ab', 16)), 'Shop.Placed, Shop', '{"eventId": 1, "order_id": 7}', 'a=b', 'new')`,
-		`Shop.Placed.Shop 7 {"eventId": 1, "order_id": 7} id=abababab-abab-abab-abab-abababababab ` +
+		`OutboxMessages 7 {"eventId": 1, "order_id": 7} id=abababab-abab-abab-abab-abababababab ` +
 			`event_type=Shop.Placed, Shop Headers=a=b`,
 	},
 }
@@ -145,7 +145,7 @@ func (s *layoutSite) wantInitWorks(t *testing.T) {
 	for _, l := range outboxLayouts {
 		want = append(want, l.want)
 	}
-	config := s.run(t, 0, "init", s.Database()+".%", "--mysql", s.url)
+	config := s.run(t, 0, "init", s.Database()+".%", "--mysql", s.url, "--set=source.start="+s.start)
 	t.Log(config)
 	s.wantRecords(t, config, strings.Join(want, "; "))
 }

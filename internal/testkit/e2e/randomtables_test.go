@@ -144,6 +144,7 @@ type tableTrial struct {
 	inserted  []string // the payloads that the binlog has
 	existing  int      // how many rows were there before init
 	snapshot  bool
+	takesOver bool     // init chose a snapshot of the unsent rows
 	asPrinted bool     // init succeeded, and the user changed neither its start nor its action
 	story     []string // for the report of a failure
 }
@@ -175,7 +176,7 @@ func (t *tableTrial) run() string {
 		return "refused by check"
 	}
 	for _, row := range t.rows {
-		row.due = t.snapshot || t.mode == "poll" && row.due
+		row.due = t.snapshot || (t.mode == "poll" || t.takesOver) && row.due
 	}
 	t.inserted, t.existing = nil, len(t.rows)
 	r, err := e2e.StartWithConfig(t.field.binary, t.dir, config)
@@ -278,8 +279,9 @@ kafka: {brokers: [%s], linger: %s}, checkpoint: {path: %s/checkpoint, interval: 
 	ruleOf := func(file section) section { return file["tables"].([]any)[0].(section) }
 	file, out := propose(t.mode)
 	rule, source := ruleOf(file), file["source"].(section)
+	t.takesOver = source["start"] == "snapshot"
 	rule["topic"] = t.field.topic // or check would review the topics of all other tests
-	if t.mode == "binlog" && t.action != "none" && out.Code == 0 {
+	if t.mode == "binlog" && t.action != "none" {
 		var polled section
 		polled, out = propose("poll") // to learn the columns
 		rule["after_publish"] = ruleOf(polled)["after_publish"]
@@ -307,6 +309,7 @@ kafka: {brokers: [%s], linger: %s}, checkpoint: {path: %s/checkpoint, interval: 
 		source["poll"] = section{"interval": "50ms"}
 	} else if t.snapshot = t.table.IntN(3) == 0; t.snapshot {
 		source["start"] = "snapshot"
+		delete(rule, "snapshot") // all rows
 	}
 	t.asPrinted = out.Code == 0 && !t.snapshot && t.retention == "" && t.action != "delete"
 	text, err := yaml.Marshal(file)
