@@ -37,7 +37,7 @@ func TestAPastedSkipOfAnOversizedRowReportsTheLostValue(t *testing.T) {
 		wantCount(t, status, part, 1)
 	}
 	wantCount(t, status, "password", 0)
-	_, command, _ := strings.Cut(status, "command      outbox-relay ")
+	_, command, _ := strings.Cut(status, "\n             outbox-relay ")
 	command, _, _ = strings.Cut(command, "\n")
 	holds(t, away.exits(0, append(strings.Fields(command), "--dead-letter")...), []string{"without its value"})
 	r.awaitLog(`WARN msg="the dead letter does not keep`)

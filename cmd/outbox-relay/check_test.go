@@ -111,7 +111,7 @@ func TestStatusAsksTheRunningRelay(t *testing.T) {
 	if code := c.wait(); code != 1 {
 		t.Errorf("exit code %d for a halted relay", code)
 	}
-	holds(t, c.out.String(), []string{"ready        no: halted at transaction ", "command      outbox-relay skip "})
+	holds(t, c.out.String(), []string{"ready        no: halted at transaction ", "\ngive up ", "  outbox-relay skip "})
 	if code := waiting.stop(); code != 0 {
 		t.Errorf("exit code %d after SIGTERM", code)
 	}

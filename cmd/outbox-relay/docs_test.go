@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"io/fs"
 	"maps"
@@ -82,13 +83,31 @@ func TestQuickStart(t *testing.T) {
 		return out.String()
 	}
 	shell(repository, install)
-	out := shell(t.TempDir(), quickStart+`wait $!
-mysql -u root -e "INSERT INTO app.outbox_events VALUES (NULL, 'order', '43', 'OrderPlaced', JSON_OBJECT('total', 7))"
-rm orders.checkpoint*
-outbox-relay run --until-caught-up
-kafka-console-consumer.sh --bootstrap-server "$KAFKA" --topic outbox.event.order --from-beginning --max-messages 3
-`)
-	holds(t, out, []string{" 0 failed", "\n{\"total\": 99}\n", "outbox-relay ends", "\n{\"total\": 7}\n"})
+	dir := t.TempDir()
+	out := shell(dir, quickStart+"wait $!")
+	holds(t, out, []string{" 0 failed", "\n{\"total\": 99}\n", "{\"paid\": 99}\n", "outbox-relay ends"})
+	wantCount(t, out, "\nready        yes\n", 2)
+	wantCount(t, out, "\nwarning ", 0)
+
+	// A lost checkpoint loses no row.
+	dir = filepath.Join(dir, "orders-relay")
+	const catchUp = "export MYSQL_PASSWORD=Change-me-1\noutbox-relay run --until-caught-up --timeout 2m\n"
+	out = shell(dir, `mysql -u root -e "INSERT INTO app.outbox_events SET aggregate_type = 'order', aggregate_id = '43',
+  event_type = 'OrderPlaced', payload = JSON_OBJECT('total', 7), idempotency_key = UUID()"
+rm outbox-relay.checkpoint*
+`+catchUp+"outbox-relay verify")
+	holds(t, out, []string{"delivered      3\n"})
+
+	// The kit's page continues from here, with another rule.
+	kit := readPage(t, "docs/build/kit.md")
+	checkout, err := filepath.Abs(repository)
+	sandbox.Require(t, err)
+	file := filepath.Join(dir, "outbox-relay.yaml")
+	text, err := os.ReadFile(file)
+	sandbox.Require(t, err)
+	text = bytes.Replace(text, []byte("tables:\n"), []byte(codeBlocks(kit, "yaml")[0]), 1)
+	sandbox.Require(t, os.WriteFile(file, text, 0o600))
+	shell(dir, "CHECKOUT='"+checkout+"'\n"+codeBlocks(kit, "sh")[0]+catchUp)
 }
 
 // A sample may leave out the required keys.

@@ -22,6 +22,7 @@ type cli struct {
 	command  *cobra.Command // the one that runs
 	level    slog.LevelVar
 	jsonLog  bool // log.format is json, as far as the configuration could be read
+	dryRun   bool // run --dry-run, which needs no broker
 }
 
 // execute runs the command line and returns the exit code and the error that is still to be printed.
@@ -45,9 +46,8 @@ func (a *cli) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "outbox-relay",
 		Short: "Publish the rows of MySQL outbox tables to Kafka, in order and without loss",
-		Long: `outbox-relay reads the MySQL binlog as a replica, takes the INSERTs into outbox tables,
-publishes each row to Kafka keyed by its aggregate id, and stores GTID checkpoints,
-so that it resumes after a crash with nothing lost.
+		Long: `outbox-relay publishes the rows of outbox tables to Kafka, keyed by aggregate id. It reads MySQL's binlog or
+polls the tables, and resumes after a crash with nothing lost.
 
 Start with:  outbox-relay init DATABASE.TABLE --mysql mysql://USER@HOST > outbox-relay.yaml
 or:          outbox-relay config example > outbox-relay.yaml
@@ -68,15 +68,24 @@ then:        outbox-relay check && outbox-relay run`,
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	root.PersistentFlags().StringVar(&a.file, "config", "", "configuration file (default ./outbox-relay.yaml, then /etc/outbox-relay/outbox-relay.yaml)")
 	root.PersistentFlags().StringArrayVar(&a.sets, "set", nil, "set one key, as in --set kafka.linger=5ms; may be repeated")
-	root.AddCommand(
-		a.runCommand(), a.checkCommand(), a.statusCommand(), a.pauseCommand(), a.resumeCommand(), a.skipCommand(),
-		a.initCommand(), a.verifyCommand(), a.traceCommand(), a.replayCommand(),
-		a.checkpointCommand(), a.deadLetterCommand(), a.configCommand(), a.versionCommand(), a.manCommand(),
-		a.tableSchemaCommand(), a.switchModeCommand(), a.dismissCommand(),
-	)
+	addGroup(root, "Set up", a.tableSchemaCommand(), a.initCommand(), a.configCommand(), a.checkCommand())
+	addGroup(root, "Run", a.runCommand(), a.statusCommand(), a.pauseCommand(), a.resumeCommand(), a.switchModeCommand())
+	addGroup(root, "Find rows", a.verifyCommand(), a.traceCommand())
+	addGroup(root, "Repair",
+		a.replayCommand(), a.deadLetterCommand(), a.checkpointCommand(), a.skipCommand(), a.dismissCommand())
+	root.AddCommand(a.versionCommand(), a.manCommand())
 	teach(root)
 	a.complete(root)
 	return root
+}
+
+// addGroup adds commands that --help lists under one title.
+func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+	for _, c := range commands {
+		c.GroupID = title
+		root.AddCommand(c)
+	}
 }
 
 // noArgs refuses arguments.
@@ -101,7 +110,7 @@ func (a *cli) load() (*config.Config, error) { return a.loadChecked(app.RuleFaul
 
 func (a *cli) loadChecked(check func(*config.Config) []config.Fault) (*config.Config, error) {
 	cfg, err := config.Load(config.Options{
-		File: a.file, Env: os.Environ(), Sets: a.sets, Warn: a.warnOfConfig,
+		File: a.file, Env: os.Environ(), Sets: a.sets, Warn: a.warnOfConfig, WithoutKafka: a.dryRun,
 		Check: func(cfg *config.Config) []config.Fault {
 			a.jsonLog = cfg.Log.Format == "json" // also known when other keys are wrong
 			return check(cfg)
@@ -126,7 +135,12 @@ func jsonLogOverride(args []string) bool {
 }
 
 func (a *cli) configCommand() *cobra.Command {
-	c := &cobra.Command{Use: "config", Short: "Show the effective configuration, or an example", Args: noArgs, RunE: func(c *cobra.Command, _ []string) error { return c.Help() }}
+	c := &cobra.Command{
+		Use:   "config",
+		Short: "Print the configuration, an example or the grants, or convert with from-debezium",
+		Args:  noArgs,
+		RunE:  func(c *cobra.Command, _ []string) error { return c.Help() },
+	}
 	c.AddCommand(
 		&cobra.Command{
 			Use: "print", Short: "Print the effective configuration with secrets masked", Args: noArgs,

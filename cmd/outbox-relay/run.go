@@ -29,6 +29,7 @@ import (
 func (a *cli) runCommand() *cobra.Command {
 	f := app.RunOptions{Stdout: a.out}
 	var assumed []string
+	var timeout timeLimit
 	c := &cobra.Command{
 		Use:   "run",
 		Short: "Publish outbox rows until stopped",
@@ -51,16 +52,21 @@ of this name is active (--no-standby), 64 usage, 78 configuration. A halt exits 
 			if f.Sink != app.SinkKafka && f.Sink != app.SinkStdout {
 				return usageError{fmt.Errorf("--sink is kafka or stdout, not %q", f.Sink)}
 			}
+			if timeout > 0 && !f.UntilCaughtUp {
+				return usageError{errors.New("--timeout needs --until-caught-up")}
+			}
+			a.dryRun = f.DryRun
 			if f.DryRun {
 				f.Sink = app.SinkStdout
 			}
-			return a.run(f, func() (*config.Config, error) { return a.loadForRun(f, assumed) })
+			return a.run(f, timeout, func() (*config.Config, error) { return a.loadForRun(f, assumed) })
 		},
 	}
 	flags := c.Flags()
 	flags.StringVar((*string)(&f.Sink), "sink", "kafka", "where records go: kafka, or stdout as JSON lines")
 	flags.BoolVar(&f.DryRun, "dry-run", false, "print records as JSON lines; store nothing and take no lease")
 	flags.BoolVar(&f.UntilCaughtUp, "until-caught-up", false, "stop once the rows committed so far are published")
+	flags.Var(&timeout, "timeout", "with --until-caught-up, stop after this long and exit 1 with the reason")
 	flags.BoolVar(&f.NoStandby, "no-standby", false, "exit 5 instead of waiting while another relay is active")
 	flags.StringArrayVar(&assumed, "assume-columns", nil, "end a columns_unknown halt, which prints the value to use")
 	return c
@@ -82,7 +88,7 @@ func (a *cli) loadForRun(f app.RunOptions, assumed []string) (*config.Config, er
 }
 
 // run builds the relay and its HTTP server and runs them until a signal, a halt or an error.
-func (a *cli) run(f app.RunOptions, load func() (*config.Config, error)) error {
+func (a *cli) run(f app.RunOptions, timeout timeLimit, load func() (*config.Config, error)) error {
 	hangups := make(chan os.Signal, 1)
 	if !f.DryRun { // a dry run ends with its terminal
 		signal.Notify(hangups, syscall.SIGHUP)
@@ -140,7 +146,7 @@ func (a *cli) run(f app.RunOptions, load func() (*config.Config, error)) error {
 	go systemd.Notify(ctx, members, log)
 	log.Info("outbox-relay starts", "name", cfg.Name, "version", v, "commit", c, "http", address, "sources", len(each))
 	defer onSignal(ctx, hangups, func(ctx context.Context) { reloader.Reload(ctx, load) })()
-	if err = fleet.Run(ctx, members); errors.Is(err, relay.ErrFrozen) {
+	if err = runWithin(ctx, timeout, members); errors.Is(err, relay.ErrFrozen) {
 		exitAfter(time.Second, log) // what follows may be frozen too
 	}
 	log.Info("outbox-relay ends")

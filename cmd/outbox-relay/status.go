@@ -13,13 +13,13 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
 
 func (a *cli) statusCommand() *cobra.Command {
 	var asJSON, live bool
 	var source string
+	var wait timeLimit
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show the state of the running relay",
@@ -33,29 +33,39 @@ Exit codes: 0 every source is ready (publishing, or a healthy standby), 1 not re
 		RunE: func(c *cobra.Command, _ []string) error {
 			return a.withRelay(source, func(cfg *config.Config) error {
 				if live {
+					wait.await(func() bool { return checkAlive(cfg.HTTP) == nil })
 					return a.liveness(cfg)
 				}
+				wait.await(func() bool { return isReady(cfg, source) })
 				return a.status(cfg, source, asJSON)
 			})
 		},
 	}
 	c.Flags().BoolVar(&asJSON, "json", false, "print the JSON of /status")
 	c.Flags().BoolVar(&live, "live", false, "only check that the process is alive (/healthz), even if halted or paused")
+	c.Flags().Var(&wait, "wait", "first wait up to this long for the relay to start and be ready, such as 30s")
 	sourceFlag(c, &source, "all if not given")
 	return c
 }
 
 func (a *cli) liveness(cfg *config.Config) error {
-	cfg.HTTP.TokenFile = "" // /healthz needs none
-	r, err := callRelay(cfg.HTTP, http.MethodGet, "/healthz", statusTimeout)
+	if err := checkAlive(cfg.HTTP); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(a.out, "alive")
+	return err
+}
+
+func checkAlive(h config.HTTP) error {
+	h.TokenFile = "" // /healthz needs none
+	r, err := callRelay(h, http.MethodGet, "/healthz", statusTimeout)
 	if err != nil {
 		return err
 	}
 	if r.code != http.StatusOK {
-		return fmt.Errorf("/healthz at http.address %s returns %s: %.300s", cfg.HTTP.Address, r.status, r.body)
+		return fmt.Errorf("/healthz at http.address %s returns %s: %.300s", h.Address, r.status, r.body)
 	}
-	_, err = fmt.Fprintln(a.out, "alive")
-	return err
+	return nil
 }
 
 func (a *cli) status(cfg *config.Config, source string, asJSON bool) error {
@@ -108,19 +118,16 @@ func only(v *relay.Overview, name string) error {
 // printStatus prints one fact per line. Text from rows and servers is escaped.
 func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 	var b strings.Builder
-	line := func(name, format string, args ...any) {
-		fmt.Fprintf(&b, "%-12s %s\n", name, quote.Terminal(fmt.Sprintf(format, args...)))
-	}
+	line := labelled(&b, 0, 12)
 	line("relay", "%s (%s), up %s", s.Name, s.Instance, ago(now, s.StartedAt))
 	line("role", "%s", s.Role)
 	switch {
 	case s.Ready:
 		line("ready", "yes")
-	case s.Halt != nil && s.Halt.Command != "":
-		line("ready", "no: %s", strings.TrimSuffix(s.Reason, " "+s.Halt.Command))
-		line("command", "%s", s.Halt.Command)
+	case s.Halt != nil:
+		printHalt(line, s)
 	default:
-		line("ready", "no: %s", s.Reason)
+		printMessage(line, "ready", "no: "+s.Reason)
 	}
 	if s.Sink.Type != "" {
 		line("sink", "%s", s.Sink.Type)
@@ -136,7 +143,7 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 			line("replica", "%.0f s behind its own source", delay)
 		}
 		if s.PurgeNear != "" {
-			line("purge near", "%s", s.PurgeNear)
+			printMessage(line, "purge near", s.PurgeNear)
 		}
 		switch src := s.Source; {
 		case src.Searching:
@@ -162,7 +169,7 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 			line("parked", "%d keys, until outbox-relay dead-letter redrive publishes their dead letters", n)
 		}
 		for _, one := range s.Sink.Stalled {
-			line("stalled", "%s", one)
+			printMessage(line, "stalled", one)
 		}
 		printAudit(line, s.Audit)
 		printStall(line, s.Stall)
@@ -173,10 +180,36 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 	if s.LastError == "" {
 		line("last error", "none")
 	} else if s.LastError != s.Halted && (s.ReloadError == "" || !strings.HasSuffix(s.LastError, s.ReloadError)) {
-		line("last error", "%s", s.LastError)
+		printMessage(line, "last error", s.LastError)
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
+}
+
+// printHalt prints the cause, the fix, and last the choice that gives rows up.
+func printHalt(line lineFunc, s *relay.Status) {
+	h := s.Halt
+	if h.GTID != "" {
+		line("ready", "no: halted at transaction %s", h.GTID)
+	} else {
+		line("ready", "no: halted (%s)", h.Reason)
+	}
+	printMessage(line, "cause", h.Message)
+	printMessage(line, "fix", h.Remedy)
+	if h.Retrying {
+		line("", "the relay keeps retrying")
+	}
+	if h.Command == "" {
+		return
+	}
+	label, effect := "or", h.Effect
+	if strings.HasPrefix(effect, "drop") || strings.Contains(effect, "possible loss") {
+		label = "give up"
+	}
+	if strings.Contains(s.Halted, "with --dead-letter") {
+		effect += " (or, with --dead-letter, send it to poison.topic)"
+	}
+	printMessage(line, label, "to "+effect+", run:", h.Command)
 }
 
 func printStall(line func(string, string, ...any), x *relay.StallStatus) {
@@ -205,14 +238,14 @@ func printStall(line func(string, string, ...any), x *relay.StallStatus) {
 		line("headroom", "the source keeps the waiting rows' binlog for another %s", seconds(*x.HeadroomSeconds))
 	}
 	if i := slices.IndexFunc(x.Topics, func(t relay.StalledTopic) bool { return t.SkipCommand != "" }); i >= 0 {
-		line("give up", "if a topic will never exist, drop its waiting rows (or add --dead-letter) with: %s",
+		printMessage(line, "give up", "if a topic will never exist, drop its waiting rows (or add --dead-letter) with:",
 			x.Topics[i].SkipCommand)
 	}
 }
 
 func printWarnings(line func(string, string, ...any), s *relay.Status) {
 	for _, l := range s.PossibleLosses {
-		line("warning", "possible loss %s (%s): %s", l.ID, l.Reason, l.Message)
+		printMessage(line, "warning", fmt.Sprintf("possible loss %s (%s): %s", l.ID, l.Reason, l.Message))
 		if l.Repeat != "" {
 			line("  on a mirror", "stop the relay, and repeat the last hour in order: %s", l.Repeat)
 		}
@@ -224,7 +257,7 @@ func printWarnings(line func(string, string, ...any), s *relay.Status) {
 	}
 	for _, warning := range s.Warnings {
 		if !slices.ContainsFunc(s.PossibleLosses, func(l relay.PossibleLoss) bool { return l.Warning() == warning }) {
-			line("warning", "%s", warning)
+			printMessage(line, "warning", warning)
 		}
 	}
 	if s.ReloadError != "" {

@@ -36,7 +36,7 @@ func TestStatusPrintsWarningsReplicaDelayAndTheCommandOfAHalt(t *testing.T) {
 		t.Fatal(err)
 	}
 	holds(t, out.String(), []string{
-		"command      outbox-relay skip x#1\n", "warning      table app.o does not exist\n", "90 s behind",
+		"             outbox-relay skip x#1\n", "warning      table app.o does not exist\n", "90 s behind",
 	})
 }
 

@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"outbox-relay/config"
+	"outbox-relay/relay"
+	"outbox-relay/relay/fleet"
+)
+
+const readyPollInterval = 100 * time.Millisecond
+
+// timeLimit is the value of a flag: a duration, or a number of seconds.
+type timeLimit time.Duration
+
+func (*timeLimit) Type() string { return "duration" }
+
+func (l *timeLimit) String() string {
+	if *l == 0 {
+		return "0" // which --help does not show as a default
+	}
+	return time.Duration(*l).String()
+}
+
+func (l *timeLimit) Set(text string) error {
+	if _, err := strconv.Atoi(text); err == nil {
+		text += "s"
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil || d < 0 {
+		return errors.New("write a duration such as 30s or 5m")
+	}
+	*l = timeLimit(d)
+	return nil
+}
+
+// await calls done until it returns true or the limit has passed.
+func (l *timeLimit) await(done func() bool) {
+	deadline := time.Now().Add(time.Duration(*l))
+	for time.Now().Before(deadline) && !done() {
+		time.Sleep(readyPollInterval)
+	}
+}
+
+// isReady reports whether the running relay, or the named source of it, is ready.
+func isReady(cfg *config.Config, source string) bool {
+	v, _, err := fetchStatus(cfg)
+	if err != nil || only(v, source) != nil {
+		return false
+	}
+	return v.Ready || source != "" && v.Sources[0].Ready
+}
+
+// runWithin is fleet.Run with a time limit, unless that is 0. At the limit it stops the relays as a signal would, and
+// returns what they were waiting for.
+func runWithin(ctx context.Context, limit timeLimit, members []*fleet.Member) error {
+	if limit == 0 {
+		return fleet.Run(ctx, members)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	reasons := make(chan string, 1)
+	timer := time.AfterFunc(time.Duration(limit), func() {
+		reasons <- waitReasons(members)
+		cancel()
+	})
+	err := fleet.Run(ctx, members)
+	if timer.Stop() {
+		return err
+	}
+	return errors.Join(fmt.Errorf("not caught up within --timeout %s: %s", &limit, <-reasons), err)
+}
+
+func waitReasons(members []*fleet.Member) string {
+	var reasons []string
+	for _, m := range members {
+		s := m.Status()
+		reason := progressText(&s)
+		switch {
+		case len(s.Sink.Stalled) > 0:
+			reason = strings.Join(s.Sink.Stalled, "; ")
+		case !s.Ready:
+			reason = s.Reason
+		case s.Role != relay.RoleActive:
+			reason = "another relay of this name is active"
+		}
+		if !strings.Contains(reason, s.LastError) {
+			reason += "; last error: " + s.LastError
+		}
+		reasons = append(reasons, s.Name+": "+reason)
+	}
+	return strings.Join(reasons, "; ")
+}
