@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/ddl"
@@ -132,7 +133,7 @@ func (m *columnMemory) load(raw json.RawMessage, p *gtid.Set) error {
 		for _, s := range t.Versions {
 			v := columnVersion{layout: cmp.Or(m.share(s.Columns), m.share(s.Derived)), lookedUp: true}
 			if s.Since != "" {
-				if v.since, err = gtid.Parse(s.Since); err != nil {
+				if v.since, err = parseSince(s.Since); err != nil {
 					return err
 				}
 			}
@@ -144,6 +145,27 @@ func (m *columnMemory) load(raw json.RawMessage, p *gtid.Set) error {
 		}
 	}
 	return nil
+}
+
+// endOfGap returns the last GTID of a gap that can be stored. The bytes before a file's first event have no valid name.
+func endOfGap(gap *gtid.Set) (last gtid.GTID) {
+	for r := range gap.Ranges() {
+		last = gtid.GTID{UUID: r.UUID, Tag: r.Tag, Number: r.Last}
+	}
+	if _, offset := last.Offset(); last.UUID.Kind() == gtid.KindFile && offset < fileStart {
+		last.Number = last.WithOffset(0).Number - 1
+	}
+	return last
+}
+
+// parseSince also accepts the byte before a file's first event, which earlier releases store as the end of a gap.
+func parseSince(text string) (gtid.GTID, error) {
+	if file, found := strings.CutSuffix(text, ":3+"); found {
+		if head, err := gtid.AtOffset(file, fileStart); err == nil {
+			return endOfGap(bytesBefore(head)), nil
+		}
+	}
+	return gtid.Parse(text)
 }
 
 func decodeColumns(raw json.RawMessage) ([]storedTable, error) {

@@ -83,10 +83,7 @@ func (c *columnTracker) dropLayouts(lost, gap *gtid.Set) {
 	if gap == nil {
 		return
 	}
-	var last gtid.GTID
-	for r := range gap.Ranges() {
-		last = gtid.GTID{UUID: r.UUID, Tag: r.Tag, Number: r.Last}
-	}
+	last := endOfGap(gap)
 	for _, name := range c.names() { // the gap may hide any DDL
 		c.begin(name, last, nil)
 		c.invalidate(name)
