@@ -3,10 +3,13 @@ package binlog
 import (
 	"context"
 	"errors"
+	"math"
+	"strconv"
 	"time"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlsession"
 )
 
 // restoredBackup is the transactions that a server has from a backup. The zero value means none.
@@ -17,7 +20,7 @@ type restoredBackup struct {
 	until int64
 }
 
-// restoredBackup returns the zero value also if the files since the restore cannot be read.
+// restoredBackup returns the zero value also if the backup is seen to precede all files, or they cannot be read.
 func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup, _ error) {
 	if c.positionKind(s) == gtid.KindFile || s.Purged.IsEmpty() && !c.mariaDB() {
 		return b, nil
@@ -28,12 +31,29 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 	}
 	logged, err := c.previousGTIDs(ctx, files[0].name)
 	restored := err == nil && !logged.ContainsSet(s.Purged)
-	if err != nil || !logged.IsEmpty() && (!restored || c.login.BinlogDir == "") {
+	if err != nil || !logged.IsEmpty() && !restored {
 		return b, err
 	}
 	b = restoredBackup{gtids: gtid.Minus(s.Purged, logged), until: time.Now().Unix() - 1}
-	unseen, read, wrote := newestBySource(gtid.Minus(s.Executed, b.gtids)), 0, false
-	_, err = c.scanAfter(ctx, s, b.gtids, func(r *Reader) bool {
+	from := b.gtids.Clone()
+	latest := int64(math.MaxInt64)
+	if !logged.IsEmpty() {
+		created, err := c.fileCreated(ctx, s, files[0].name)
+		if err != nil {
+			return restoredBackup{}, err
+		}
+		latest = c.restoredBy(ctx, created)
+		if latest <= int64(created) && c.login.BinlogDir == "" {
+			return restoredBackup{}, nil
+		}
+		from.AddSet(c.oldestHead(ctx, s))
+	}
+	if b.continuedIn(from) {
+		return restoredBackup{}, nil
+	}
+	unseen := newestBySource(gtid.Minus(s.Executed, from))
+	read, wrote := 0, false
+	_, err = c.scanAfter(ctx, s, from, func(r *Reader) bool {
 		ev, source := &r.buf.event, gtidSource{r.group.gtid.UUID, r.group.gtid.Tag}
 		follows := false
 		if r.group.open && unseen[source] != 0 {
@@ -49,7 +69,42 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 	if !restored && (err == nil || errors.Is(err, errPositionNotLogged)) || errors.As(err, new(*SourceError)) {
 		return restoredBackup{}, nil
 	}
+	b.until = min(b.until, latest)
 	return b, err
+}
+
+// restoredBy returns a second by which a server had its backup. Its oldest file, begun at created, follows logged
+// transactions, after which 5.7 accepts no backup. Later versions note when gtid_purged was set since their start.
+func (c *Conn) restoredBy(ctx context.Context, created uint32) int64 {
+	if mysqlsession.IsMySQL57(c.GetServerVersion()) {
+		return int64(created)
+	}
+	text, _ := c.Query(ctx, queryTimeout, `SELECT FLOOR(GREATEST(IFNULL(UNIX_TIMESTAMP(i.SET_TIME), 0),
+UNIX_TIMESTAMP() - s.VARIABLE_VALUE)) FROM performance_schema.variables_info i, performance_schema.global_status s
+WHERE i.VARIABLE_NAME = 'gtid_purged' AND s.VARIABLE_NAME = 'Uptime'`)
+	if seconds, err := strconv.ParseInt(text, 10, 64); err == nil {
+		return seconds
+	}
+	return math.MaxInt64
+}
+
+// oldestHead returns the position before the oldest file, in Login.BinlogDir or on the server.
+func (c *Conn) oldestHead(ctx context.Context, s *Server) *gtid.Set {
+	if a, _, err := c.archiveBefore(ctx, s); err == nil && len(a.files) > 0 { // whatever needs them reports an error
+		return a.positionBefore(a.files[len(a.files)-1], s)
+	}
+	return s.Purged
+}
+
+// continuedIn reports whether a position has a later transaction of a server than the backup has.
+func (b restoredBackup) continuedIn(position *gtid.Set) bool {
+	newest := newestBySource(position)
+	for source, last := range newestBySource(b.gtids) {
+		if newest[source] > last {
+			return true
+		}
+	}
+	return false
 }
 
 // setupBytes is how much a new replica may log itself, such as accounts or a heartbeat, before it replicates.

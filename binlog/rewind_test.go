@@ -261,3 +261,52 @@ func arriveFrom(t *testing.T, m *sandbox.MySQL, from binlog.Options, want int) {
 		t.Errorf("after a transaction at %v, the Reader reports %v, want %d possible losses", read, losses, want)
 	}
 }
+
+// A server that was set up early has purged its first transactions by the time that it gets its backup.
+//
+//tier:long
+func TestASearchForATimeDoesNotPassABackupAfterAPurge(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	createApp(t, m)
+	f := newFollower(t, m)
+	onServer(t, m, "FLUSH BINARY LOGS")
+	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
+	before := startNextSecond().Format(time.RFC3339)
+	onServer(t, m, fmt.Sprintf("SET GLOBAL gtid_purged = '+%s:1-9'", binlog.ReplicaUUID("old")))
+	startNextSecond()
+	insertKeys(t, m, "a")
+	after := startNextSecond().Format(time.RFC3339)
+	search := func() {
+		t.Helper()
+		if p, err := f.first(m, before); !strings.Contains(fmt.Sprint(err), "reaches back to") {
+			t.Errorf("a time before the restore is at %q: %v", p, err)
+		}
+		_, err := f.first(m, after)
+		sandbox.Require(t, err)
+	}
+	search()
+	f.options.Login.BinlogDir = t.TempDir()
+	search()
+	backUp(t, m, "")(f.options.Login.BinlogDir)
+	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
+	search()
+}
+
+//tier:slow
+func TestAnOldBackupDoesNotRefuseAQuietTime(t *testing.T) {
+	t.Parallel()
+	for _, flavor := range []sandbox.Flavor{"", "8.0", sandbox.MySQL57} {
+		m := sandbox.RunMySQL(t, flavor.Options())
+		onServer(t, m, fmt.Sprintf("SET GLOBAL gtid_purged = '%s:1-9'", binlog.ReplicaUUID("old")))
+		createApp(t, m)
+		onServer(t, m, "FLUSH BINARY LOGS")
+		sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
+		quiet := startNextSecond().Format(time.RFC3339)
+		startNextSecond()
+		insertKeys(t, m, "a")
+		if _, err := newFollower(t, m).first(m, quiet); err != nil {
+			t.Errorf("%s: %v", m.Version(), err)
+		}
+	}
+}
