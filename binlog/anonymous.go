@@ -11,7 +11,6 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/mysql/binlogfile"
 	"outbox-relay/internal/support/loss"
 )
 
@@ -113,13 +112,37 @@ func (r *Reader) passedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss
 	if ok && denied.Reason == ReasonPrivilege || errors.As(err, new(*mysql.MyError)) {
 		err = nil // the server will not show its files, so they cannot be checked
 	}
-	if err != nil || !passed {
+	if err != nil {
 		return nil, err
 	}
+	if !passed {
+		return c.archivedAnonymous(ctx, s, place)
+	}
+	return anonymousLoss(s, read), nil
+}
+
+// archivedAnonymous is passedAnonymous for the archived files after the last purged GTID, which no Reader opens.
+func (c *Conn) archivedAnonymous(ctx context.Context, s *Server, place Place) (*loss.Loss, error) {
+	if place.Micros == 0 || c.positionKind(s) != gtid.KindMySQL || !s.Purged.Contains(place.Last) {
+		return nil, nil
+	}
+	read := time.UnixMicro(place.Micros)
+	a, _, err := c.archiveBefore(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	until := a.anonymousUntil(ctx, &archivedFile{count: s.Purged.Count()})
+	if int64(until) <= read.Unix() {
+		return nil, nil
+	}
+	return anonymousLoss(s, read), nil
+}
+
+func anonymousLoss(s *Server, read time.Time) *loss.Loss {
 	return &loss.Loss{
 		Reason: loss.Skipped, From: read,
 		Detail: "the server at " + s.Address + " logged transactions without GTIDs, which a dump by GTID leaves out",
-	}, nil
+	}
 }
 
 // hasPurged reports whether the server lists its files, and that one is not among them.
@@ -142,22 +165,17 @@ func (a *archive) anonymousUntil(ctx context.Context, head *archivedFile) (secon
 
 // hasAnonymousRows reports whether a file has rows, and its first transaction no GTID. A Reader will report any damage.
 func (f *archivedFile) hasAnonymousRows(ctx context.Context) (rows bool) {
-	_ = f.Read(func(r *binlogfile.Reader) error {
-		pk := (&archiveStream{ctx: ctx, file: r}).packets(make([]byte, probeBuffer), func() {})
-		anonymous := false
-		for ev := new(raw); !rows && pk.next(ev) == nil && ev.skip() == nil; {
-			switch ev.Type {
-			case event.TypeGTID, event.TypeGTIDTagged:
-				if !anonymous {
-					return nil
-				}
-			case event.TypeAnonymousGTID:
-				anonymous = true
-			case event.TypeTableMap, event.TypeTransactionPayload, event.TypeXID:
-				rows = true
-			}
+	anonymous := false
+	_, _ = f.walk(ctx, func(ev *raw) bool {
+		switch ev.Type {
+		case event.TypeGTID, event.TypeGTIDTagged:
+			return anonymous
+		case event.TypeAnonymousGTID:
+			anonymous = true
+		case event.TypeTableMap, event.TypeTransactionPayload, event.TypeXID:
+			rows = true
 		}
-		return nil
+		return !rows
 	})
 	return rows
 }

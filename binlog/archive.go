@@ -45,6 +45,7 @@ type archivedFile struct {
 
 	needs   *gtid.Set // the purged transactions that precede it
 	count   uint64    // of needs
+	seeded  uint32    // if it is the first after a backup, the second before its first transaction
 	foreign error     // why it does not fit the server, or nil
 	stale   bool      // the server wrote it before a reset
 	// unproved is set if nothing shows that it leads to the server, and no hole would halt the Reader after it.
@@ -56,6 +57,7 @@ type archivedFile struct {
 	// unlogged are the numbers that MariaDB is seen to have left out of the file, or nil. They count as purged.
 	unlogged *gtid.Set
 
+	replicated        *fileScan // see firstReplicated
 	opening, contents *fileScan // up to its first transaction, and to its end; nil until they are needed
 }
 
@@ -140,6 +142,9 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 		}
 	}
 	if err := a.noteBackup(ctx, s); err != nil {
+		return err
+	}
+	if err := a.noteSeeds(ctx); err != nil {
 		return err
 	}
 	slices.SortStableFunc(a.files, func(f, g *archivedFile) int {

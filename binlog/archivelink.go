@@ -26,29 +26,25 @@ type fileScan struct {
 	end   binlogfile.End // zero unless the scan has reached it
 	// kept is the first transaction that the server still had, if MySQL 8.0 or later gave it a commit time.
 	kept    Place
-	precise bool   // its transactions have commit times
-	latest  uint32 // the latest time of a transaction that the server has executed
+	precise bool             // its transactions have commit times
+	jumps   int              // how often MariaDB leaves out numbers of a domain
+	newest  map[uint32]int64 // by domain
+	latest  uint32           // the latest time of a transaction that the server has executed
 }
 
 // scan reads the GTIDs of a file, or only the first. It stops at any damage, which a Reader will report.
 func (a *archive) scan(ctx context.Context, f *archivedFile, onlyFirst bool) (*fileScan, error) {
 	result := new(fileScan)
-	err := f.Read(func(r *binlogfile.Reader) error {
-		stream := &archiveStream{ctx: ctx, file: r}
-		pk := stream.packets(make([]byte, probeBuffer), func() {})
-		for ev := new(raw); (!onlyFirst || result.gtids.IsEmpty()) && pk.next(ev) == nil && ev.skip() == nil; {
-			a.noteEvent(result, ev)
-		}
-		if result.end = r.End; !onlyFirst { // MariaDB leaves one in the file when it crashes, and uses its GTID again
-			result.gtids.Remove(result.open)
-		}
-		return stream.err
+	end, err := f.walk(ctx, func(ev *raw) bool {
+		a.noteEvent(result, ev)
+		return !onlyFirst || result.gtids.IsEmpty()
 	})
-	if binlogfile.Inaccessible(err) {
+	if err != nil {
 		return nil, err
 	}
-	if ctx.Err() != nil {
-		return nil, ctx.Err()
+	result.end = end
+	if !onlyFirst { // MariaDB leaves one in the file when it crashes, and uses its GTID again
+		result.gtids.Remove(result.open)
 	}
 	return result, nil
 }
@@ -59,6 +55,7 @@ func (a *archive) noteEvent(scan *fileScan, ev *raw) {
 	switch ev.Type {
 	case event.TypeMariaDBGTID:
 		if head.GTID, err = a.groupID(ev); err == nil {
+			scan.noteNumber(head.GTID)
 			scan.gtids.AddRange(gtid.Range{UUID: head.GTID.UUID, First: 1, Last: head.GTID.Number})
 		}
 	case event.TypeGTID, event.TypeGTIDTagged:
@@ -80,6 +77,17 @@ func (a *archive) noteEvent(scan *fileScan, ev *raw) {
 	if scan.kept.Micros == 0 && !a.purged.Contains(head.GTID) {
 		scan.kept = Place{Last: head.GTID, Micros: int64(head.OriginalCommit)}
 	}
+}
+
+func (s *fileScan) noteNumber(id gtid.GTID) {
+	if s.newest == nil {
+		s.newest = map[uint32]int64{}
+	}
+	domain := domainOf(id.UUID)
+	if last := s.newest[domain]; last != 0 && last+1 < id.Number {
+		s.jumps++
+	}
+	s.newest[domain] = max(s.newest[domain], id.Number)
 }
 
 // scanAll sets f.contents.

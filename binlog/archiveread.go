@@ -20,8 +20,10 @@ type archiveDump struct {
 	stream archiveStream
 	close  func()
 
-	passing bool // the current transaction is not one that the server has purged, so it is left out
-	warned  bool // of a transaction that the server has not executed
+	passing   bool // the current transaction is not one that the server has purged, so it is left out
+	warned    bool // of a transaction that the server has not executed
+	filtered  bool // the file has left out a transaction
+	anonymous bool // a transaction without a GTID was left out
 }
 
 // errArchiveEnded ends a connection whose archive has nothing more. The next connect joins the server, or halts.
@@ -148,6 +150,14 @@ func (r *Reader) beginArchived(ev *raw) error {
 	if d.file.stale && a.reissued.Contains(id) {
 		return errBeforeReset
 	}
+	// No skip can name a transaction without a GTID. A scan cannot report a loss, so it halts there.
+	if ev.Type == event.TypeAnonymousGTID && a.kind == gtid.KindMySQL && r.columns.ahead == nil && !r.group.open {
+		if !d.anonymous {
+			r.lose(anonymousLoss(r.dump.server, r.lastCommit()))
+		}
+		d.passing, d.anonymous = true, true
+		return nil
+	}
 	if d.passing = id != (gtid.GTID{}) && !a.purged.Contains(id) && !r.group.open; d.passing {
 		if !d.warned && !r.dump.server.Executed.Contains(id) {
 			d.warned = true
@@ -163,6 +173,17 @@ func (r *Reader) beginArchived(ev *raw) error {
 		return err
 	}
 	return r.checkCommitTime(ev)
+}
+
+// loseFiltered reports, once for a file, that it has the many holes of a filter. Nobody could skip them one by one.
+func (r *Reader) loseFiltered(d *archiveDump) {
+	if !d.filtered {
+		r.lose(&loss.Loss{
+			Reason: loss.Purged, From: r.lastCommit(),
+			Detail: r.dump.file + " leaves out transactions, as a replica with filters does",
+		})
+	}
+	d.filtered = true
 }
 
 // archivedIncident handles an incident. One of MariaDB after the last purged transaction cannot halt the Reader: it has

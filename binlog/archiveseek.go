@@ -56,7 +56,7 @@ func (c *Conn) archiveStartAt(ctx context.Context, s *Server, t time.Time) (*arc
 	if err != nil {
 		return nil, err
 	}
-	if f := a.find(func(f *archivedFile) bool { return int64(f.Created) < t.Unix() }); f != nil {
+	if f := a.find(func(f *archivedFile) bool { return int64(f.begun()) < t.Unix() }); f != nil {
 		return a.startAt(ctx, f, s), nil
 	}
 	first, err := a.firstInARow(ctx)
@@ -99,7 +99,7 @@ func (a *archive) startAt(ctx context.Context, f *archivedFile, s *Server) *arch
 	if f == nil {
 		return nil
 	}
-	start := &archiveStart{position: a.positionBefore(f, s), created: f.Created, anonymousUntil: a.anonymousUntil(ctx, f)}
+	start := &archiveStart{position: a.positionBefore(f, s), created: f.begun(), anonymousUntil: a.anonymousUntil(ctx, f)}
 	if a.kind == gtid.KindFile {
 		start.first = f.Number == 1
 		start.position.AddRange(gtid.Origin{Server: s.UUID, File: uint32(f.Number), Created: f.Created}.Range())
@@ -168,5 +168,8 @@ func (c *Conn) readsThroughArchive(ctx context.Context, s *Server, from *gtid.Se
 			return nil, fmt.Errorf("reading source.binlog_dir: %w", err)
 		}
 	}
-	return r.archive.passedUnproved(r.gtids.seen), nil
+	if unproved := r.archive.passedUnproved(r.gtids.seen); unproved != nil {
+		return unproved, nil
+	}
+	return c.archivedAnonymous(ctx, s, r.gtids.place)
 }

@@ -27,6 +27,26 @@ func (s *archiveStream) packets(buf []byte, wait func()) *packets {
 	return pk
 }
 
+// walk visits a file's events until visit returns false. It stops without an error at any damage, which a Reader will
+// report. end is zero unless it was reached.
+func (f *archivedFile) walk(ctx context.Context, visit func(*raw) bool) (end binlogfile.End, _ error) {
+	err := f.Read(func(r *binlogfile.Reader) error {
+		stream := &archiveStream{ctx: ctx, file: r}
+		pk := stream.packets(make([]byte, probeBuffer), func() {})
+		for ev := new(raw); pk.next(ev) == nil && ev.skip() == nil; {
+			if !visit(ev) {
+				break
+			}
+		}
+		end = r.End
+		return stream.err
+	})
+	if binlogfile.Inaccessible(err) {
+		return end, err
+	}
+	return end, ctx.Err()
+}
+
 // SetReadDeadline does nothing: a file does not fall silent.
 func (*archiveStream) SetReadDeadline(time.Time) error { return nil }
 

@@ -68,13 +68,22 @@ func (c *Conn) unloggedAfter(ctx context.Context, s *Server, o Options) *gtid.Se
 }
 
 // followsUnlogged reports whether the numbers before id may be transactions that the server has but did not log: they
-// came with a backup, or while it ran without log_slave_updates. Only a restart changes that setting. previous is the
-// last number of id's server in the binlog.
+// came with a backup, or while it ran without log_slave_updates. Only a restart changes that setting, but nothing is
+// known of another replica whose file is read. previous is the last number of id's server in the binlog.
 func (f *mariaDBFlavor) followsUnlogged(id gtid.GTID, previous int64) bool {
 	var newest int64
 	for _, g := range f.logged {
 		if domainOf(g.UUID) == domainOf(id.UUID) {
 			newest = max(newest, g.Number)
+		}
+	}
+	if d := f.r.dump.archive; d != nil && newest+1 < id.Number {
+		if _, origin := id.UUID.Domain(); d.file.ServerID != origin && d.file.ServerID != f.r.dump.server.id {
+			if newest == 0 || d.file.contents == nil || d.file.contents.jumps < 2 {
+				return true
+			}
+			f.r.loseFiltered(d)
+			return false
 		}
 	}
 	firstSinceStartup := previous == 0 || slices.Contains(f.atStartup, gtid.GTID{UUID: id.UUID, Number: previous})

@@ -279,7 +279,9 @@ func (r *Reader) scan(ctx context.Context, s *Server, done func(*Reader) bool) (
 		if err == nil {
 			continue
 		}
-		if err = r.classifyRead(err); errors.Is(err, errTornFile) || errors.Is(err, errArchiveEnded) {
+		hole := r.dump.archive != nil && errors.Is(err, errPositionNotLogged) // another file may fill it
+		err = r.classifyRead(err)
+		if hole || errors.Is(err, errTornFile) || errors.Is(err, errArchiveEnded) {
 			r.disconnect(err)
 			err = connect()
 		}
