@@ -56,6 +56,7 @@ func (e *ConnectError) Error() string {
 	server := "MySQL at " + e.Address
 	plugin, named := pluginOf(e.Err)
 	problem, isTLS := tlsfault.Find(e.Err, "source.tls", address, e.certificate)
+	inHandshake := e.encrypted && strings.Contains(e.Err.Error(), "writeAuthHandshake") // go-mysql starts TLS there
 	switch {
 	case isTLS && problem.Client():
 		return fmt.Sprintf("%s %s; %s", server, problem.What, problem.Do)
@@ -86,10 +87,12 @@ func (e *ConnectError) Error() string {
 			"enable TLS on the server or set %[2]s to preferred or disabled", server, tlsMode)
 	case isTimeout(e.Err):
 		return fmt.Sprintf("%s does not answer in time; check the server, any firewall, and %s", server, address)
-	case e.encrypted && strings.Contains(e.Err.Error(), "writeAuthHandshake"): // go-mysql's step that starts TLS
+	case inHandshake && strings.Contains(e.Err.Error(), "protocol version"):
 		return fmt.Sprintf("%s fails the TLS handshake: %v; if it lacks TLS 1.2, as old builds of MySQL 5.7 do, "+
 			"upgrade it or set %s to disabled", server, e.Err, tlsMode)
-	case errors.Is(e.Err, mysql.ErrBadConn):
+	case inHandshake && strings.Contains(e.Err.Error(), "tls: "):
+		return fmt.Sprintf("%s fails the TLS handshake: %v; check its tls_version and ssl_cipher", server, e.Err)
+	case inHandshake, errors.Is(e.Err, mysql.ErrBadConn):
 		return fmt.Sprintf("%s ends the connection during the login; check its error log, init_connect and %s",
 			server, address)
 	}
@@ -120,6 +123,8 @@ func (e *ConnectError) refusal(my *mysql.MyError) string {
 			"unblock it with TRUNCATE TABLE performance_schema.host_cache"
 	case codeOfflineMode:
 		return "is in offline mode; run SET GLOBAL offline_mode = OFF when maintenance is over"
+	case mysql.ER_USER_LIMIT_REACHED, mysql.ER_TOO_MANY_USER_CONNECTIONS:
+		return refuses + message + "; raise that limit with ALTER USER ... WITH"
 	case mysql.ER_CON_COUNT_ERROR:
 		return "has no connection left (max_connections); close some or raise the limit"
 	}
