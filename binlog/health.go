@@ -34,6 +34,10 @@ func (c *Conn) checkServer(s *Server, tables []TableName, primary bool) (*server
 	if err != nil {
 		return nil, fmt.Errorf("checking the server at %s: %w", s.Address, err)
 	}
+	if report.StorageReader() {
+		return nil, fmt.Errorf("the server at %s has innodb_read_only=ON and no binlog, like a reader of Aurora: "+
+			"waiting for source.address to lead to the writer", s.Address)
+	}
 	return report, nil
 }
 
@@ -101,6 +105,9 @@ func (h *health) inspect(c *Conn) (*Server, *servercheck.Report, error) {
 	report, err := c.checkServer(s, h.r.o.Tables, h.r.o.Primary)
 	if err != nil {
 		return nil, nil, err
+	}
+	if err := report.CheckRetention(servercheck.On(c.Conn)); err != nil {
+		return nil, nil, fmt.Errorf("checking the server at %s: %w", s.Address, err)
 	}
 	err = h.reject(s, report.Findings, report.Replica() || report.Galera())
 	if e, ok := errors.AsType[*SourceError](err); ok {

@@ -14,24 +14,21 @@ import (
 	"outbox-relay/internal/support/timearg"
 )
 
-// recommendedRetention lets a relay be down over a weekend without losing rows.
-const recommendedRetention = 3 * 24 * time.Hour
-
 // retention compares the binlog retention with the recommendation and with the age of the checkpoint.
 func (q *source) retention() servercheck.Retention {
 	const name = "binlog retention"
 	r, err := servercheck.ReadRetention(q.query)
-	remedy, statement := r.Extend(recommendedRetention)
+	remedy, statement := r.Extend(servercheck.RecommendedRetention)
+	risk := r.Risk(q.report.Account)
 	switch {
 	case err != nil:
 		q.add(Unknown, name, "%v", err)
+	case risk.Severity != servercheck.Passed:
+		q.add(Warning, name, "%s", risk.Detail).do(risk.Remedy, risk.Commands...)
 	case !r.Known: // no command: it could shorten a retention that is longer
 		q.add(Unknown, name, "unknown (%s)", r.Source).
 			do("make sure that binlogs are kept for three days or more; if they are not, " + remedy)
-	case r.Age == 0:
-		q.add(Warning, name, "none (%s): binlogs can be purged as soon as the relay disconnects", r.Source).
-			do(remedy, statement)
-	case r.Age < recommendedRetention:
+	case r.Age < servercheck.RecommendedRetention:
 		q.add(Warning, name, "%s (%s): a relay that is down for longer loses rows", span(r.Age), r.Source).
 			do(remedy, statement)
 	default:
@@ -113,7 +110,7 @@ func (q *source) headroom(ctx context.Context, behind uint64, retention serverch
 			"%s from its beginning: the next purge loses it", size(k.Before))
 		item.do("run the relay now, and purge no binlogs until it has caught up")
 		if retention.Known {
-			remedy, statement := retention.Extend(max(2*retention.Age, recommendedRetention))
+			remedy, statement := retention.Extend(max(2*retention.Age, servercheck.RecommendedRetention))
 			item.do("run the relay now, or "+remedy, statement)
 		}
 	default:

@@ -21,6 +21,8 @@ type Retention struct {
 	Source string
 	// SizeLimit is the total size in bytes beyond which binlogs are purged whatever their age; 0 for none.
 	SizeLimit int64
+	// Denied is set on RDS if the account may not read the setting.
+	Denied bool
 
 	rds, inDays, noPersist bool
 }
@@ -31,6 +33,46 @@ func ReadRetention(query Query) (Retention, error) {
 	if err != nil {
 		return Retention{}, err
 	}
+	return retentionOf(vars, query)
+}
+
+// RecommendedRetention outlasts a weekend.
+const RecommendedRetention = 3 * day
+
+// RDSConfiguration is the table in which RDS and Aurora keep the binlog retention.
+const RDSConfiguration = "mysql.rds_configuration"
+
+// CheckRetention adds a warning if the server may keep no binlogs at all.
+func (r *Report) CheckRetention(query Query) error {
+	retention, err := retentionOf(r.vars, query)
+	if err != nil {
+		return err
+	}
+	if f := retention.Risk(r.Account); f.Severity != Passed {
+		r.Findings = append(r.Findings, f)
+	}
+	return nil
+}
+
+// Risk returns a Warning if the server may keep no binlogs at all. account is quoted for a GRANT.
+func (r Retention) Risk(account string) Finding {
+	f := Finding{Name: "binlog retention", Severity: Warning}
+	switch {
+	case r.Denied:
+		f.Detail = "RDS keeps no binlogs by default, and the user cannot read the binlog retention"
+		f.Remedy = "let the relay check it"
+		f.Commands = []string{"GRANT SELECT ON " + RDSConfiguration + " TO " + account + ";"}
+	case r.Known && r.Age == 0:
+		remedy, statement := r.Extend(RecommendedRetention)
+		f.Detail = "no retention (" + r.Source + "): binlogs can be purged as soon as the relay disconnects"
+		f.Remedy, f.Commands = remedy, []string{statement}
+	default:
+		f.Severity = Passed
+	}
+	return f
+}
+
+func retentionOf(vars variables, query Query) (Retention, error) {
 	if strings.HasPrefix(vars["basedir"], "/rdsdbbin/") || vars["aurora_version"] != "" {
 		return rdsRetention(query)
 	}
@@ -59,13 +101,13 @@ func ReadRetention(query Query) (Retention, error) {
 const day = 24 * time.Hour
 
 func rdsRetention(query Query) (Retention, error) {
-	rows, err := query("SELECT value FROM mysql.rds_configuration WHERE name = 'binlog retention hours'")
+	rows, err := query("SELECT value FROM " + RDSConfiguration + " WHERE name = 'binlog retention hours'")
 	if err != nil && !denied(err) && !hasCode(err, mysql.ER_NO_SUCH_TABLE) {
 		return Retention{}, fmt.Errorf("reading the RDS binlog retention: %w", err)
 	}
 	if len(rows) == 0 {
-		return Retention{rds: true, Source: "RDS keeps no binlogs by default, and the user cannot read " +
-			"mysql.rds_configuration; CALL mysql.rds_show_configuration shows the setting"}, nil
+		return Retention{rds: true, Denied: denied(err), Source: "RDS keeps no binlogs by default, and the user " +
+			"cannot read mysql.rds_configuration; CALL mysql.rds_show_configuration shows the setting"}, nil
 	}
 	hours, _ := strconv.Atoi(rows[0]["value"]) // NULL means none
 	return Retention{rds: true, Known: true, Age: time.Duration(hours) * time.Hour, Source: "binlog retention hours"}, nil

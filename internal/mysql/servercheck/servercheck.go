@@ -133,6 +133,12 @@ func (r *Report) Replica() bool { return len(r.channels) > 0 || r.Group != "" }
 // Galera reports whether the server is a Galera node, such as one of Percona XtraDB Cluster.
 func (r *Report) Galera() bool { return r.vars["wsrep_on"] == on }
 
+// StorageReader reports whether the server has no binlog and can write nothing, not even by replication. The former
+// writer of an Aurora cluster is one after a failover.
+func (r *Report) StorageReader() bool {
+	return r.vars["innodb_read_only"] == on && r.vars[LogBin] != on
+}
+
 func (r *Report) readOnly() bool {
 	return r.vars["read_only"] == on || strings.HasPrefix(r.vars["read_only"], "NO_LOCK") || // MariaDB 12
 		r.vars["innodb_read_only"] == on
