@@ -51,6 +51,7 @@ func Check(ctx context.Context, cfg *config.Config, f RunOptions) (*preflight.Re
 		SpoolDir: spoolDir(cfg), SpoolLimit: int64(cfg.Limits.Spool),
 		CheckpointPath: checkpointPath(cfg), CheckpointPlace: StoreLocation(cfg),
 		Primary:         cfg.Source.ReadFrom == config.ReadFromPrimary,
+		Connections:     sourceConnections(cfg),
 		ReadCheckpoint:  read,
 		CheckpointTopic: CheckpointTopic(cfg), ProbeCheckpoint: probeCheckpoint(cfg),
 		Polling: polling, DelayColumn: func(t router.TableName) string { return delayColumn(cfg, t) },

@@ -2,6 +2,7 @@ package app
 
 import (
 	"slices"
+	"strings"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/servercheck"
@@ -28,6 +29,9 @@ func SourceGrants(cfg *config.Config) (grants []preflight.Grant) {
 			}
 		}
 		grants = preflight.SourceGrants(tables)
+		if slices.ContainsFunc(cfg.Source.Addresses, isRDS) {
+			add("SELECT", servercheck.RDSConfiguration, "to see the binlog retention of RDS, which keeps none by default")
+		}
 	} else if len(cfg.Source.Addresses) > 1 {
 		add("REPLICATION CLIENT", "*.*", tellsReplica)
 	}
@@ -56,6 +60,33 @@ func SourceGrants(cfg *config.Config) (grants []preflight.Grant) {
 		}
 	}
 	return grants
+}
+
+// isRDS reports whether an address is an endpoint of RDS or Aurora. Behind another name, check prints the grant.
+func isRDS(address string) bool {
+	address = strings.ToLower(address)
+	return strings.Contains(address, ".rds.") && strings.Contains(address, ".amazonaws.com")
+}
+
+// sourceConnections estimates the most connections that a relay and one standby hold on the source at once.
+func sourceConnections(cfg *config.Config) int {
+	const (
+		reading      = 5 // the lease, the dump or the claims, the server checks, and lookups
+		standby      = 2
+		secondReader = 4 // its dump, its server checks, and its work on the tables
+		store        = 2 // one for each instance
+	)
+	need := reading + standby
+	if cfg.Audit.Enabled {
+		need += secondReader
+	}
+	if slices.ContainsFunc(MarkRules(cfg), func(r mark.Rule) bool { return r.Policy.Action != mark.None }) {
+		need += secondReader
+	}
+	if cfg.Checkpoint.Store == config.StoreMySQL && len(cfg.Checkpoint.Addresses) == 0 {
+		need += store
+	}
+	return need
 }
 
 // MariaDBGrants returns the privileges that only MariaDB has, and needs besides SourceGrants.

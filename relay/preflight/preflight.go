@@ -65,6 +65,8 @@ type Options struct {
 	DelayColumn func(table router.TableName) string
 	// Audit says that the relay also reads the topics.
 	Audit bool
+	// Connections is how many connections the relay and a standby may need on one server. 0 omits that check.
+	Connections int
 }
 
 // statementTimeout bounds each statement on the source.
@@ -86,7 +88,9 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	check := p.address
 	if o.Polling != nil { // it finds the primary among the addresses
 		g.Go(func() error { remote[0] = o.Polling(ctx); return nil })
-		check = p.nextPrimary
+		check = func(ctx context.Context, address string) []Item {
+			return append(p.nextPrimary(ctx, address), p.pollingSession(ctx, address)...)
+		}
 	}
 	for i, address := range o.Addresses {
 		g.Go(func() error { remote[i+1] = check(ctx, address); return nil })

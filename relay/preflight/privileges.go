@@ -107,9 +107,11 @@ func ACLs(o Options, group string) []ACL {
 			a.Operations = append(a.Operations, "Create")
 			a.Why += "; Create for kafka.create_topics"
 		}
+		a.Operations = append(a.Operations, "Read")
 		if o.Audit {
-			a.Operations = append(a.Operations, "Read")
 			a.Why += "; Read for the audit"
+		} else {
+			a.Why += "; Read is optional, for verify"
 		}
 		if seen[a.Name] {
 			continue

@@ -64,6 +64,8 @@ func (q *source) check(ctx context.Context) {
 		q.add(q.stateOf(f), f.Name, "%s", f.Detail).do(f.Remedy, f.Commands...)
 	}
 	q.settings(ctx)
+	q.clock(ctx)
+	q.connectionLimit(ctx)
 	q.position(ctx, q.retention())
 	q.lease(ctx)
 	q.tables(ctx)
