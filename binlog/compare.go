@@ -1,6 +1,7 @@
 package binlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,7 +24,7 @@ const (
 
 // positionChange is what the position must lose and gain before a server can continue from it. Unused sets are nil.
 type positionChange struct {
-	errant   *gtid.Set // read from a replica that generated them, without outbox rows
+	errant   *gtid.Set // read, without outbox rows, and absent from the server
 	deleted  *gtid.Set // read in MariaDB domains that the server has deleted
 	regained *gtid.Set // removed as errant earlier, and purged by this server
 	lost     *gtid.Set // read, but lost by the server; needs Options.ContinueDiverged
@@ -137,6 +138,14 @@ func (r *Reader) compare(
 	case err != nil:
 		return change, err
 	case diverged == nil:
+	case r.rowless.excuses(s, diverged):
+		if !r.retry.rotation.All() {
+			return change, tryOthersFirst(diverged.Detail)
+		}
+		r.metrics.diverged.Set(0)
+		read = gtid.Minus(read, diverged.Lost)
+		change.errant = cmp.Or(change.errant, new(gtid.Set))
+		change.errant.AddSet(diverged.Lost)
 	case !r.o.ContinueDiverged:
 		return change, diverged
 	case !r.retry.rotation.All():
@@ -299,7 +308,7 @@ func (r *Reader) applyChange(s *Server, change positionChange) {
 		r.passRestart(change.resetRows)
 	}
 	if errant := change.errant; errant != nil {
-		r.log.Info("the source lacks a replica's own transactions, which had no outbox rows; continuing",
+		r.log.Info("the source lacks transactions that had no outbox rows; continuing",
 			"address", s.Address, "transactions", errant.String())
 		r.forget(errant)
 	}
@@ -332,6 +341,7 @@ func (r *Reader) applyChange(s *Server, change positionChange) {
 // skipPurged adds transactions to the position that the server cannot send.
 func (r *Reader) skipPurged(purged *gtid.Set) {
 	r.columns.dropLayouts(nil, purged)
+	r.rowless.doubtful = true
 	r.gtids.seen.AddSet(purged)
 	for g := range purged.Ranges() {
 		r.pending.add(g)

@@ -104,6 +104,7 @@ func (r *Reader) pass(numbers *gtid.Set) {
 		r.pending.add(g)
 	}
 	r.gtids.seen.AddSet(numbers)
+	r.rowless.doubtful = true // their rows may have been read under another name
 	if r.pending.micros == 0 {
 		r.pending.micros = r.gtids.place.Micros // so that the checkpoint keeps its sample
 	}

@@ -287,6 +287,7 @@ func (f *mariaDBFlavor) otherEvent(ev *raw) error {
 	for g := range r.committed().Ranges() { // a step without ranges would not be stored
 		r.pending.add(g)
 	}
+	r.rowless.doubtful = true
 	return errors.New("the binlog has an incident event")
 }
 

@@ -65,6 +65,7 @@ func ServersAfterMove(stored json.RawMessage, s *Server, position *gtid.Set) jso
 		return stored
 	}
 	facts.Node, facts.Timed, facts.Replicated = nil, nil, nil
+	facts.Rowless = nil
 	if s != nil && s.Executed.ContainsSet(position) {
 		facts.Timed = s.timeOf(position)
 	}

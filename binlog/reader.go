@@ -109,6 +109,7 @@ type Reader struct {
 	archive archive
 	gtids   gtidState
 	servers serverMemory
+	rowless rowlessTail
 	health  health
 	guard   guardState
 	buf     buffers
@@ -129,9 +130,9 @@ type Status struct {
 	Login      Login // reaches exactly the server being read, or last read
 	ServerUUID gtid.UUID
 	Since      time.Time // when Connected was last set
-	// LastError is why the last connection ended or could not be made. A complete transaction or a heartbeat clears it.
+	// LastError is why the last connection ended or could not be made. It is cleared with FailingSince.
 	LastError error
-	// FailingSince is the time of the first failure since the last complete transaction or heartbeat, or zero.
+	// FailingSince is the time of the first failure since the last new transaction or idle heartbeat, or zero.
 	// Connected does not replace it: a connection that keeps failing without progress is up most of the time.
 	FailingSince time.Time
 	Searching    bool // connected, but the server has not sent anything new yet
@@ -223,6 +224,7 @@ func newReader(o Options) (*Reader, error) {
 	if err := r.servers.load(o.Servers, checkOptions(o.Tables, o.Primary)); err != nil {
 		return nil, fmt.Errorf("binlog: %w", err)
 	}
+	r.rowless.set = intersection(o.Start, r.servers.Rowless)
 	if o.Own != (TableName{}) {
 		r.own = newWatched([]TableName{o.Own})
 	}
@@ -295,6 +297,9 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 			if r.pending.due() {
 				return r.emitStep(), nil
 			}
+			if r.retry.spool.lasts(r.o.SpoolDir) {
+				return nil, r.retry.spool.halt
+			}
 			if err := r.connect(ctx); err != nil {
 				return nil, err
 			}
@@ -320,6 +325,7 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 		err = r.classifyRead(err)
 		r.describeUnread(err)
 		r.disconnect(err)
+		r.noteSpoolFailure(err)
 		if isPermanent(err) && (r.columns.ahead != nil || !r.retry.noteRefusal(r.dump.server.Address, err)) {
 			return nil, err
 		}
@@ -340,6 +346,8 @@ func (r *Reader) classifyRead(err error) error {
 			Reason: ReasonSpoolFull, GTID: r.openGTID(), Err: err, Detail: "a transaction does not fit into the spool",
 			Hint: "raise limits.spool or free space in limits.spool_dir",
 		}
+	case errors.Is(err, errSpoolDisk):
+		return r.spoolDiskHalt(err)
 	case r.dump.pk.failed, errors.Is(err, errSpoolTaken):
 		return err
 	case isTruncation(err) && r.noteTornFile():
@@ -400,6 +408,7 @@ func (r *Reader) clearFailures() {
 		return
 	}
 	r.retry.failures = 0
+	r.retry.spool = nil
 	r.setStatus(func(s *Status) { s.LastError, s.FailingSince = nil, time.Time{} })
 }
 

@@ -20,9 +20,10 @@ const (
 // retryState decides which server the Reader tries next, and when it gives up. Addresses are those of Login.At.
 type retryState struct {
 	rotation      *Tour
-	failures      int // attempts since the last complete transaction or heartbeat
+	failures      int // attempts since the last complete transaction or idle heartbeat
 	corrupt       int // attempts that met damaged bytes since the last complete transaction
 	everConnected bool
+	spool         *spoolFailure // nil once a transaction has been read
 
 	refusals  map[string]refusal
 	fallbacks map[string]servercheck.Severity // readable servers that were passed over in the hope of a better one

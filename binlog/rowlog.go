@@ -263,7 +263,7 @@ func (l *rowLog) flush() error {
 	if l.file == nil {
 		f, err := spool.CreateUnlinked(l.spool.dir)
 		if err != nil {
-			return fmt.Errorf("spooling a large transaction: %w", err)
+			return fmt.Errorf("%w: %w", errSpoolDisk, err)
 		}
 		l.file = f
 	}
@@ -288,7 +288,7 @@ func (l *rowLog) write(page []byte) error {
 	l.spool.used += int64(n)
 	l.written += int64(n)
 	if err != nil {
-		return fmt.Errorf("spooling a large transaction into %s: %w", l.spool.dir, err)
+		return fmt.Errorf("%w in %s: %w", errSpoolDisk, l.spool.dir, err)
 	}
 	return nil
 }

@@ -36,6 +36,8 @@ type serverFacts struct {
 	Rules map[string][]servercheck.Rules `json:"rules,omitempty"`
 	// Forgotten are errant GTIDs that were read and then removed from the position. Purging them leaves no gap.
 	Forgotten *gtid.Set `json:"forgotten,omitempty"`
+	// Rowless is the rowlessTail as it is stored.
+	Rowless *gtid.Set `json:"rowless,omitempty"`
 	// Deleted are the purged transactions of deleted MariaDB domains, while the server's oldest file lists them.
 	Deleted *gtid.Set `json:"deleted,omitempty"`
 	// Node is the only Galera node on which the position is valid.
@@ -49,7 +51,7 @@ type serverFacts struct {
 // encode returns nil if there are no facts.
 func (f *serverFacts) encode() (json.RawMessage, error) {
 	if f.Errant == nil && f.Forgotten == nil && len(f.Filtered) == 0 && f.Deleted == nil && f.Node == nil &&
-		f.Timed == nil && f.Replicated == nil {
+		f.Timed == nil && f.Replicated == nil && f.Rowless == nil {
 		return nil, nil
 	}
 	return json.Marshal(f)
@@ -72,11 +74,12 @@ func (m *serverMemory) load(stored json.RawMessage, o servercheck.Options) error
 	return nil
 }
 
-// Servers returns the Options.Servers for a Reader that starts at position p. It is usually nil.
+// Servers returns the Options.Servers for a Reader that starts at position p. It may be nil.
 // Any goroutine may call it, also after Close.
 func (r *Reader) Servers(p *gtid.Set) (json.RawMessage, error) {
 	m := &r.servers
 	facts := serverFacts{Filtered: map[string]*gtid.Set{}, Rules: map[string][]servercheck.Rules{}}
+	facts.Rowless = r.rowless.storedAt(p)
 	if errant := m.errantIn(p); !errant.IsEmpty() {
 		facts.Errant = errant
 	}

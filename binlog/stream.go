@@ -198,13 +198,18 @@ func (r *Reader) heartbeat(ev *raw) (*Transaction, error) {
 		r.dump.pos = hb.Position
 	}
 	r.progress()
-	r.clearFailures()
 	if r.group.open {
 		return nil, nil
+	}
+	if r.reachedTarget() { // before that, the transaction that failed is still to come
+		r.clearFailures()
 	}
 	before := r.dump.idle
 	if err := r.unsent(); err != nil {
 		return nil, err
+	}
+	if r.retry.spool != nil { // a step would end the halt
+		return nil, nil
 	}
 	// The server also sends a heartbeat for the transactions that it skips. The sample follows that one.
 	if r.gtids.sample.Micros != 0 && !r.gtids.resending && r.dump.idle != before {
@@ -273,6 +278,13 @@ func (r *Reader) closeGroup() {
 
 // emitStep returns the pending transactions as a step without rows.
 func (r *Reader) emitStep() *Transaction {
+	t := r.takePending()
+	r.rowless.extend(t)
+	return t
+}
+
+// takePending turns the pending transactions into the next step.
+func (r *Reader) takePending() *Transaction {
 	t := &r.tx
 	r.pending.moveTo(t)
 	t.GTID, t.GTIDText, t.HasRows = gtid.GTID{}, t.GTIDText[:0], false
@@ -294,7 +306,8 @@ func (r *Reader) count() {
 }
 
 func (r *Reader) emitRows(rows *rowLog) *Transaction {
-	t := r.emitStep()
+	t := r.takePending()
+	r.rowless.reset()
 	t.GTID, t.HasRows, t.Own = r.group.gtid, true, false
 	t.GTIDText = t.GTID.AppendText(t.GTIDText)
 	t.rows.start(rows)
@@ -305,9 +318,11 @@ func (r *Reader) emitRows(rows *rowLog) *Transaction {
 
 // caughtUp reports whether the Reader is connected, has read everything executed at connect, and has no event buffered.
 func (r *Reader) caughtUp() bool {
-	if r.dump.pk == nil || r.dump.pk.ready() {
-		return false
-	}
+	return r.dump.pk != nil && !r.dump.pk.ready() && r.reachedTarget()
+}
+
+// reachedTarget reports whether the Reader has read everything that the server had executed at connect.
+func (r *Reader) reachedTarget() bool {
 	if r.gtids.target != nil && r.gtids.seen.ContainsSet(r.gtids.target) {
 		r.gtids.target = nil
 	}

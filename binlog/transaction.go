@@ -15,7 +15,7 @@ type Transaction struct {
 	// CaughtUp or Lost.
 	Ranges []gtid.Range
 	// Lost are transactions of earlier steps that leave the position before it gains Ranges, because the server lacks
-	// them. It is nil except under Options.ContinueDiverged, for a replica's errant transactions without outbox rows, and
+	// them. It is nil except under Options.ContinueDiverged, for transactions without outbox rows, and
 	// for a deleted MariaDB domain.
 	Lost *gtid.Set
 	// GTID names the transaction that has the rows; for an XA transaction, its XA COMMIT. It is zero without rows.

@@ -1,0 +1,91 @@
+package binlog
+
+import (
+	"sync"
+
+	"outbox-relay/binlog/gtid"
+)
+
+// rowlessTail holds the transactions that were read since the last one that had, or may have had, outbox rows.
+// A failover that loses only these has lost nothing that was published.
+// Only the goroutine that calls Next changes it. Any may call storedAt and within.
+type rowlessTail struct {
+	mu  sync.Mutex
+	set *gtid.Set // nil if it is empty
+
+	// saves are the relay's own saves at the end of the tail. Storing them would make each save call for another.
+	saves *gtid.Set
+	// doubtful is set if the next step may cover transactions with rows.
+	doubtful bool
+}
+
+// extend adds a step without rows.
+func (t *rowlessTail) extend(step *Transaction) {
+	if len(step.Ranges) == 0 {
+		return
+	}
+	if t.doubtful {
+		t.reset()
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.set == nil {
+		t.set = new(gtid.Set)
+	}
+	target := t.set
+	switch {
+	case step.Own && t.saves == nil:
+		t.saves = new(gtid.Set)
+		target = t.saves
+	case step.Own:
+		target = t.saves
+	case t.saves != nil:
+		t.set.AddSet(t.saves)
+		t.saves = nil
+	}
+	for _, g := range step.Ranges {
+		if g.UUID.Kind() != gtid.KindFile { // offsets cannot follow a failover
+			target.AddRange(g)
+		}
+	}
+}
+
+// reset empties the tail.
+func (t *rowlessTail) reset() {
+	t.doubtful = false
+	if t.set == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.set, t.saves = nil, nil
+}
+
+// storedAt returns the part of the tail to store with a position, or nil.
+func (t *rowlessTail) storedAt(position *gtid.Set) *gtid.Set {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if part := intersection(position, t.set); !part.IsEmpty() {
+		return part
+	}
+	return nil
+}
+
+// within returns the transactions of a set that are in the tail.
+func (t *rowlessTail) within(set *gtid.Set) *gtid.Set {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	part := intersection(set, t.set)
+	part.AddSet(intersection(set, t.saves))
+	return part
+}
+
+// excuses reports whether a divergence affects no outbox row. A reset, a restore or a reused GTID may hide unread ones.
+func (t *rowlessTail) excuses(s *Server, diverged *SourceError) bool {
+	lost := diverged.Lost
+	if lost == nil || lost.IsEmpty() || diverged.Unread != nil {
+		return false
+	}
+	return intersection(lost, s.Executed).IsEmpty() && t.within(lost).Equal(lost)
+}
