@@ -47,6 +47,9 @@ func (a *cli) check(source string, asJSON bool) error {
 		if err != nil {
 			return err
 		}
+		if i == 0 { // the sources share one server
+			report.Items = append(report.Items, checkHTTP(cfg)...)
+		}
 		r := checkReport{one.Name, report.Count(preflight.Failed) == 0, report}
 		failed = failed || !r.OK
 		switch {
