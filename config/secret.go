@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
 	"time"
 
 	"outbox-relay/internal/support/textfile"
@@ -21,15 +22,18 @@ const maxSecret = 64 << 10
 // commandLimit is how long a password command may run.
 const commandLimit = 10 * time.Second
 
+// blankLines matches the lines around a secret. Spaces on its own line may be part of it.
+var blankLines = regexp.MustCompile(`^\s*\n|[\r\n]\s*$`)
+
 // Secret is a password or where to get it. At most one field is set; with none
 // the secret is empty. It renders masked wherever it is printed.
 type Secret struct {
 	// Value is the secret itself.
 	Value string `yaml:"password"`
-	// File holds the secret; line ends around it are dropped.
+	// File holds the secret; blank lines around it are dropped.
 	File string `yaml:"password_file"`
 	// Command is a program with its arguments, run without a shell; its
-	// standard output is the secret, without the line ends around it.
+	// standard output is the secret, without the blank lines around it.
 	Command []string `yaml:"password_command"`
 }
 
@@ -51,7 +55,7 @@ func (s Secret) Read(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	out = bytes.Trim(out, "\r\n")
+	out = blankLines.ReplaceAll(out, nil)
 	if len(out) == 0 {
 		return "", fmt.Errorf("the password from %s is empty", s.source())
 	}

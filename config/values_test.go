@@ -154,6 +154,7 @@ func TestSecretRead(t *testing.T) {
 		{"none", config.Secret{}, "", ""},
 		{"value", config.Secret{Value: " a b\n"}, " a b\n", ""},
 		{"file", keep(" a b \n"), " a b ", ""},
+		{"file with a line of spaces", keep("\na \r\n  \n"), "a ", ""},
 		{"file with a blank line", keep("a\n\n"), "a", ""},
 		{"file from Windows", keep("a\r\n"), "a", ""},
 		{"file without line end", keep("a"), "a", ""},
