@@ -100,7 +100,7 @@ func writeJSON(w io.Writer, v any) error {
 var colours = map[preflight.State]string{preflight.OK: "\x1b[32m", preflight.Warning: "\x1b[33m",
 	preflight.Failed: "\x1b[31m", preflight.Unknown: "\x1b[36m"}
 
-// printReport prints one line per item, with its remedy below.
+// printReport prints each item with what was found, and its fix below.
 func printReport(w io.Writer, r *preflight.Report, coloured bool) error {
 	width := 0
 	for _, item := range r.Items {
@@ -108,6 +108,7 @@ func printReport(w io.Writer, r *preflight.Report, coloured bool) error {
 	}
 	width = min(width, 40)
 	var b strings.Builder
+	line := labelled(&b, 11, 4)
 	area := ""
 	for _, item := range r.Items {
 		if item.Area != area {
@@ -118,13 +119,15 @@ func printReport(w io.Writer, r *preflight.Report, coloured bool) error {
 		if coloured {
 			state = colours[item.State] + state + "\x1b[0m"
 		}
-		fmt.Fprintf(&b, "  %s %-*s  %s\n", state, width, quote.Terminal(item.Name), oneLine(item.Detail))
-		if item.Remedy != "" {
-			fmt.Fprintf(&b, "           -> %s\n", oneLine(item.Remedy))
+		detail := []string{oneLine(item.Detail)}
+		if item.State != preflight.OK && item.Detail != "" {
+			detail = shortLines(detail[0])
 		}
-		for _, command := range item.Commands {
-			fmt.Fprintf(&b, "              %s\n", quote.Terminal(command))
+		fmt.Fprintf(&b, "  %s %-*s  %s\n", state, width, quote.Terminal(item.Name), quote.Terminal(detail[0]))
+		for _, more := range detail[1:] {
+			line("", "%s", more)
 		}
+		printMessage(line, "fix", oneLine(item.Remedy), item.Commands...)
 	}
 	fmt.Fprintf(&b, "\n%d ok, %d warnings, %d failed, %d unknown\n", r.Count(preflight.OK), r.Count(preflight.Warning),
 		r.Count(preflight.Failed), r.Count(preflight.Unknown))
@@ -132,7 +135,7 @@ func printReport(w io.Writer, r *preflight.Report, coloured bool) error {
 	return err
 }
 
-func oneLine(s string) string { return quote.Terminal(strings.ReplaceAll(s, "\n", "; ")) }
+func oneLine(s string) string { return strings.ReplaceAll(s, "\n", "; ") }
 
 func isTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)

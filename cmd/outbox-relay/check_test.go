@@ -22,7 +22,7 @@ func TestCheckReportsAndEndsWithTheResult(t *testing.T) {
 		t.Errorf("exit code %d:\n%s%s", code, c.out.String(), c.err.String())
 	}
 	holds(t, c.out.String(), []string{"source " + m.Addr() + "\n", "  ok       login ", "'relay'@'%' with TLS", "  ok       table " + db + ".o ", "kafka\n", "  warning  topic " + topic,
-		"\n           -> in production, use three replicas", "checkpoint\n", "spool\n", " 0 failed, 0 unknown\n"})
+		"\n           fix  in production, use three replicas", "checkpoint\n", "spool\n", " 0 failed, 0 unknown\n"})
 	if strings.Contains(c.out.String(), "\x1b") || c.err.String() != "" {
 		t.Errorf("colours without a terminal, or noise:\n%q\n%s", c.out.String(), c.err.String())
 	}
