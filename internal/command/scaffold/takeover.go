@@ -133,6 +133,7 @@ func (t *table) backlog() backlog {
 	layout.LastError = nil // a pending row with an error is still unsent
 	b.unsent, b.known = layout.Pending(), true
 	if layout.Status == nil {
+		b.unsent += " OR NOT (" + layout.Published() + ")" // some applications write a zero time for NULL
 		return b
 	}
 	b.unsent = statusIs(layout, layout.Values.Pending)

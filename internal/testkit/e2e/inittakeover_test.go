@@ -24,6 +24,7 @@ func TestInitTakesOverUnsentRows(t *testing.T) {
 		{"status CHAR(12) DEFAULT 'PENDING'", "status='PUBLISHED'", "status='PENDING'"},
 		{"state ENUM('new', 'processing', 'sent') DEFAULT 'new'", "state='sent'", "state='processing'"},
 		{"processed BOOL DEFAULT 0", "processed=1", "processed=0"},
+		{"sent_at DATETIME", "sent_at=NOW()", "sent_at='0001-01-01'"},
 		{"sent_at DATETIME, last_error TEXT", "sent_at=NOW()", "last_error='timeout'"},
 	} {
 		columns := routedOutbox + "payload CHAR(1) DEFAULT 'x', " + c.column
