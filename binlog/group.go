@@ -26,8 +26,9 @@ type group struct {
 
 // tableMap is one TABLE_MAP of the current statement. table is nil for an unwatched table.
 type tableMap struct {
-	id    uint64
-	table *event.Table
+	id      uint64
+	table   *event.Table
+	retired *RetiredTable // may be nil
 }
 
 // begin starts a group. It drops any remains of a cut connection, since the server resends the whole group.

@@ -50,6 +50,9 @@ type Options struct {
 	// Deletes also returns deleted rows, except very large ones. See Transaction.RowDeleted. They count in Row.Number.
 	Deletes bool
 
+	// Retired are unwatched tables whose inserts are reported.
+	Retired []RetiredTable
+
 	// HaltOnCaseVariant halts at any insert into an unwatched table that Tables would match if case were ignored.
 	HaltOnCaseVariant bool
 

@@ -40,6 +40,9 @@ func (r *Reader) tableMap(ev *raw) error {
 		if w, rule = r.watched.lookUp(schema, table); rule != nil {
 			r.group.variants = append(r.group.variants, caseVariant{id, TableName{string(schema), string(table)}, *rule})
 		}
+		if w == nil {
+			m.retired = r.retired(schema, table)
+		}
 	}
 	if w != nil && ev.Big != nil {
 		if body, err = readRest(body, ev.Big); err != nil {
@@ -109,6 +112,9 @@ func (r *Reader) rows(ev *raw) error {
 			return err
 		}
 	}
+	if len(r.o.Retired) > 0 && ev.inserts() {
+		r.noteRetired(id)
+	}
 	err = r.keepRows(ev, table, big)
 	if flags&event.RowsStatementEnd != 0 {
 		r.group.endStatement()
@@ -125,6 +131,9 @@ func (r *Reader) fragment(ev *raw) error {
 	g := &r.group
 	watched := func(m tableMap) bool { return m.table != nil }
 	if len(g.maps) > 0 && len(g.variants) == 0 && !slices.ContainsFunc(g.maps, watched) {
+		for _, m := range g.maps {
+			r.noteRetired(m.id)
+		}
 		return nil
 	}
 	return r.stop(ReasonUnknownEvent, "a statement on an outbox table at "+r.coordinates()+

@@ -101,4 +101,8 @@ type Checkpoint struct {
 	Instance string
 	// Time is when it was saved; stored in UTC.
 	Time time.Time
+	// Origin identifies the position in source.start at which the relay began. It is empty if that is unknown.
+	Origin string
+	// Retired are the tables and patterns that lost their rules at a takeover, and have had no row since.
+	Retired []string
 }

@@ -28,8 +28,10 @@ type envelope struct {
 	Version  int             `json:"version"`
 	Checksum string          `json:"checksum"`
 	Content  json.RawMessage `json:"checkpoint"`
-	// KafkaCluster is outside Content, where older relays ignore it, so it needs no version.
-	KafkaCluster string `json:"kafka_cluster,omitempty"`
+	// The rest is outside Content, where older relays ignore it, so it needs no version.
+	KafkaCluster string   `json:"kafka_cluster,omitempty"`
+	Origin       string   `json:"origin,omitempty"`
+	Retired      []string `json:"retired_tables,omitempty"`
 }
 
 // content is the inner object.
@@ -57,6 +59,8 @@ type content struct {
 	FencingToken   uint64          `json:"fencing_token"`
 	Instance       string          `json:"instance"`
 	Time           time.Time       `json:"time"`
+	Origin         string          `json:"-"`
+	Retired        []string        `json:"-"`
 }
 
 // Marshal encodes c as indented JSON for a store. Its error is an *Error with
@@ -77,7 +81,10 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 	if err != nil {
 		return nil, invalid(err.Error())
 	}
-	out, err := json.MarshalIndent(envelope{format, c.version(), checksum(compact), compact, c.KafkaCluster}, "", "  ")
+	out, err := json.MarshalIndent(envelope{
+		Format: format, Version: c.version(), Checksum: checksum(compact), Content: compact,
+		KafkaCluster: c.KafkaCluster, Origin: c.Origin, Retired: c.Retired,
+	}, "", "  ")
 	if err != nil {
 		return nil, invalid(err.Error())
 	}
@@ -167,6 +174,8 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 		return nil, refuse(ErrForeign, hintForeign, "it belongs to the relay %q, this one is %q", in.Name, name)
 	}
 	c.KafkaCluster = env.KafkaCluster
+	c.Origin = env.Origin
+	c.Retired = env.Retired
 	return c, nil
 }
 

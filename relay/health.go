@@ -16,12 +16,13 @@ type standbyRegistry interface {
 	Offered(ctx context.Context) bool
 }
 
-// healthMonitor runs Options.Probe. A standby that passes it offers to take over. An active instance that cannot
-// publish yields only if it fails the probe that such a standby passes, so an outage of both moves nothing.
+// healthMonitor runs Options.Probe and Options.Check. A standby that passes them offers to take over. An active
+// instance that cannot publish yields only if it fails what such a standby passes, so an outage of both moves nothing.
 type healthMonitor struct {
 	relay    *Relay
 	registry standbyRegistry // nil if the lease is none
 	wake     chan struct{}   // signalled when the relay's waitReason changes
+	ability  ability
 
 	mu  sync.Mutex
 	err error // of the last probe as a standby; cleared once the instance works
@@ -36,7 +37,7 @@ const (
 var errNotProbed = errors.New("starting: checking that this standby could publish")
 
 func newHealthMonitor(r *Relay) *healthMonitor {
-	m := &healthMonitor{relay: r, wake: make(chan struct{}, 1)}
+	m := &healthMonitor{relay: r, wake: make(chan struct{}, 1), ability: ability{o: &r.o}}
 	m.registry, _ = r.o.Lease.(standbyRegistry)
 	if r.o.Probe != nil {
 		m.err = errNotProbed
@@ -59,7 +60,15 @@ func (m *healthMonitor) run(ctx context.Context, yield func()) {
 			// A standby with a checkpoint of its own would start elsewhere, and could skip rows.
 			cause, _ := r.takeoverReason()
 			shared := waiting == waitingForStore || r.o.SharedStore && cause != CauseCheckpoint
-			offer.set(ctx, m.record(ctx, m.probe(ctx)) && shared)
+			failed := m.failure() != nil
+			passed := m.record(ctx, m.probe(ctx))
+			if !passed {
+				offer.set(ctx, false) // now, because the check may be slow
+			} else if failed && m.ability.obstacle().Reason != "" {
+				m.ability.expire()
+			}
+			m.ability.refresh(ctx)
+			offer.set(ctx, passed && shared && !m.ability.obstacle().Misconfigured && !r.o.Lease.State().Held)
 		} else {
 			offer.set(ctx, false)
 		}
@@ -80,20 +89,31 @@ func (m *healthMonitor) run(ctx context.Context, yield func()) {
 	}
 }
 
-// reasonToYield returns the probe's error if this instance is the leader and cannot publish while a standby can. A
+// reasonToYield returns an error if this instance is the leader and cannot publish while a standby can. A
 // standby cannot publish rows whose binlog is purged.
 func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) error {
 	if !lease.Held {
 		return nil
 	}
+	m.ability.tookOver()
 	if m.failure() != nil { // it took over while unhealthy
 		m.record(ctx, m.probe(ctx))
 	}
-	blocked := slices.Contains([]Cause{CauseKafka, CauseTopic, CauseStuck, CauseCheckpoint}, m.relay.Status().Cause)
+	misconfigured := m.ability.obstacle().Misconfigured // as a standby
+	cause := m.relay.Status().Cause
+	blocked := slices.Contains([]Cause{CauseKafka, CauseTopic, CauseStuck, CauseCheckpoint}, cause) ||
+		misconfigured && cause == CauseHalted
 	if !blocked || m.registry == nil || !m.registry.Offered(ctx) {
 		return nil
 	}
-	if err := m.probe(ctx); err != nil && m.relay.CanRestart(ctx) == nil && m.registry.Offered(ctx) {
+	err := m.probe(ctx)
+	if err == nil && misconfigured && m.relay.onlyCopy() == nil {
+		m.ability.refresh(ctx)
+		if found := m.ability.obstacle(); found.Misconfigured {
+			err = errors.New(found.Reason)
+		}
+	}
+	if err != nil && m.relay.CanRestart(ctx) == nil && m.registry.Offered(ctx) {
 		return err
 	}
 	return nil

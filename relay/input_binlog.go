@@ -30,7 +30,7 @@ func (s *session) openBinlog() error {
 	start := s.tracker.Position()
 	source, err := s.o.OpenSource(start.Set, s.holding.shareSpool(SourceHooks{
 		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,
-		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.lost,
+		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.lost, Retired: s.saver.retired.forSource(),
 	}), s.reg)
 	if err != nil {
 		return err

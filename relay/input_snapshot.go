@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"outbox-relay/binlog"
@@ -24,10 +25,12 @@ type snapshotInput struct {
 	follower follower     // may be nil
 	then     *binlogInput // takes over after the last batch
 	since    time.Time    // when the last transaction of the position committed; zero if that is unknown
+	started  time.Time    // of the snapshot, which may be older than the session
+	wasReady atomic.Bool  // the relay has reported that it is ready
 }
 
 func (s *session) openSnapshot(start checkpoint.Position, then *binlogInput) (err error) {
-	in := &snapshotInput{pump: s.pump, saver: s.saver, follower: s.follower, then: then}
+	in := &snapshotInput{pump: s.pump, saver: s.saver, follower: s.follower, then: then, started: start.Snapshot.Started}
 	if micros := s.saved.place().Micros; micros != 0 {
 		in.since = time.UnixMicro(micros)
 	}

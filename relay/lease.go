@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
@@ -55,6 +56,8 @@ type mysqlLease struct {
 	tour *binlog.Tour // through the servers; used by Run only
 	name string
 	log  *slog.Logger
+
+	announcement atomic.Pointer[string] // the query that shows the holder's tables; may be nil
 
 	mu     sync.Mutex
 	state  LeaseState
@@ -252,8 +255,23 @@ func (l *mysqlLease) hold(ctx context.Context, login binlog.Login) (held bool, e
 	return true, l.keep(ctx, c, login.At(), lock)
 }
 
+// announce lets other instances see the holder's tables, so that another relay with the same name can say so.
+func (l *mysqlLease) announce(tables []string) {
+	l.announcement.Store(new(mysqlsession.AnnounceTablesSQL(l.o.Name, tables)))
+}
+
 func (l *mysqlLease) keep(ctx context.Context, c *binlog.Conn, address, lock string) error {
+	var announced *string
 	for {
+		if query := l.announcement.Load(); query != announced {
+			got, err := c.Query(ctx, leaseTTL, *query)
+			if err != nil && !errors.As(err, new(*mysql.MyError)) { // the lease does not depend on these locks
+				return fmt.Errorf("renewing the leader lease on %s: %w", address, err)
+			}
+			if got == "1" {
+				announced = query
+			}
+		}
 		// The server gives the lock away as soon as it sees the connection end. So the end is seen here as soon as it can be, and not at the next ping:
 		// until then two instances would believe in it.
 		if err := c.Idle(ctx, leasePing); err != nil {

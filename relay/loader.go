@@ -151,7 +151,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		skip.apply(c)
 		l.known = nil
 	}
-	l.noteRemovedTables(c)
+	l.retireTables(c)
 	if err := l.planSnapshot(ctx, c); err != nil {
 		return nil, err
 	}
@@ -224,7 +224,7 @@ func (l *loader) firstCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, e
 			r.history.omitted = r.o.Omitted(ctx)
 		}
 	}
-	c := &checkpoint.Checkpoint{Name: r.o.Name, GTIDSet: r.history.first.Clone(), Tables: r.o.Tables}
+	c := &checkpoint.Checkpoint{Name: r.o.Name, GTIDSet: r.history.first.Clone(), Tables: r.o.Tables, Origin: r.o.Origin}
 	if r.o.FirstServers != nil {
 		c.Servers = r.o.FirstServers()
 	}
@@ -242,22 +242,6 @@ func (l *loader) firstCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, e
 		return c, l.addToSnapshot(ctx, c, r.o.Tables)
 	}
 	return c, nil
-}
-
-// noteRemovedTables reports the tables of c that no rule watches. After a takeover their removal may not be meant.
-func (l *loader) noteRemovedTables(c *checkpoint.Checkpoint) {
-	r := l.relay
-	switch removed := r.o.unwatched(c.Tables); {
-	case len(removed) == 0:
-	case r.history.followed.Load() && !c.Polling: // polled rows stay pending
-		c.Losses = c.Losses.Add(loss.Loss{
-			Reason: loss.UnwatchedTable, From: c.Last.CommitTime(), Open: true, Tables: removed,
-			Detail: "this instance took over without a rule for a table that the previous one watched, and passes " +
-				"its rows until the table is added again with from: snapshot",
-		}, time.Now())
-	case l.token == 0:
-		r.log.Warn("the checkpoint has tables that no rule watches", "tables", strings.Join(removed, ", "))
-	}
 }
 
 // planSnapshot updates c's snapshot for added and removed tables.

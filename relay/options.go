@@ -117,6 +117,13 @@ type Options struct {
 	// Purged returns the transactions that neither a server nor its archive has. It may leave out those of from. It may
 	// block until ctx ends. If it is nil, the rows that wait for stalled topics are assumed to be readable again.
 	Purged func(ctx context.Context, server binlog.Login, from *gtid.Set) (*gtid.Set, error)
+	// Check compares the configuration with the servers and the stored checkpoint, without writing or fencing. A standby
+	// is ready only while it finds no obstacle. It runs every CheckInterval, and sooner after a failure. It needs Probe,
+	// and may be nil.
+	Check         func(ctx context.Context) Obstacle
+	CheckInterval time.Duration
+	// Origin is the Checkpoint.Origin of a first start.
+	Origin string
 }
 
 // complete validates the options and fills in the defaults.

@@ -24,6 +24,8 @@ const (
 	CauseTopic      Cause = "topic"
 	CauseStuck      Cause = "stuck"
 	CauseCheckpoint Cause = "checkpoint"
+	CauseConfig     Cause = "config" // a standby could not publish with its configuration
+	CauseName       Cause = "name"   // the leader is another relay with the same name
 )
 
 // stuckAfter is how long records may wait without any acknowledgement before the relay is not ready.
@@ -101,6 +103,33 @@ func activeReason(o *Options, st *Status, src binlog.Status, sink SinkStats, pro
 	case st.LastAckedAt.IsZero(): // it has not published since it failed its probe as a standby
 		return probeReason(probe)
 	}
+	return "", ""
+}
+
+// shortSnapshot is how long a snapshot counts as part of the start.
+const shortSnapshot = 5 * time.Second
+
+// readiness is activeReason, except that a snapshot and the binlog after it make the relay ready once. After a short
+// snapshot, that is when the binlog's columns are known. A longer one stays ready while they are looked up. src is the
+// status of in.
+func (s *session) readiness(st *Status, in input, src binlog.Status, sink SinkStats, probe error) (Cause, string) {
+	if s.snapshot == nil {
+		return activeReason(s.o, st, src, sink, probe)
+	}
+	if in == s.input {
+		if s.snapshot.wasReady.Load() && src.Address == "" && src.LastError == nil {
+			src.Connected, src.LookingUpColumns = true, false
+		}
+		return activeReason(s.o, st, src, sink, probe)
+	}
+	cause, reason := activeReason(s.o, st, src, sink, probe)
+	switch {
+	case reason != "":
+		return cause, reason
+	case time.Since(s.snapshot.started).Abs() < shortSnapshot && !s.snapshot.wasReady.Load():
+		return CauseStarting, "starting: publishing the existing rows"
+	}
+	s.snapshot.wasReady.Store(true)
 	return "", ""
 }
 

@@ -84,6 +84,9 @@ func New(o Options) (*Relay, error) {
 		r.inherit(o.Previous)
 		r.o.Previous = nil
 	}
+	if lease, ok := r.o.Lease.(*mysqlLease); ok {
+		lease.announce(o.Tables)
+	}
 	r.halts = haltState{o: &r.o, relay: r, requested: make(chan struct{})}
 	r.health = newHealthMonitor(r)
 	r.metrics = newMetrics(r, o.Registerer)

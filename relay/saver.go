@@ -24,6 +24,8 @@ type saver struct {
 	history *history
 	pulse   *pulse
 	cluster *clusterWatch
+	retired *retiredTables
+	origin  string
 
 	store      checkpoint.Store
 	source     Source // nil during the session's first save
@@ -127,6 +129,7 @@ func (s *saver) build(
 			return nil, err
 		}
 	}
+	retired := s.retired.list() // before the losses, which replace its entries
 	cluster := s.cluster.check()
 	// A binlog position moves with its first row, and that save takes the cluster along. Polling has no position.
 	force = force || s.o.OpenPoller != nil && cluster != s.history.storedCluster()
@@ -149,6 +152,7 @@ func (s *saver) build(
 		GTIDSet: p.Set, Begun: s.partial.after(p.Set), Skips: s.skips.after(p), TopicSkips: s.topicSkips.after(p),
 		Columns: columns, Servers: servers, Paused: paused, Losses: losses, KafkaCluster: cluster, Audit: audit,
 		BinlogFile: s.saved.file, BinlogPosition: s.saved.pos, SourceUUID: s.saved.server, Last: s.saved.last,
+		Origin: s.origin, Retired: retired,
 	}
 	if p.Done {
 		c.BinlogFile, c.BinlogPosition, c.Last = p.BinlogFile, p.BinlogPosition, nil

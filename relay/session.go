@@ -98,6 +98,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	s.saver = &saver{
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, history: r.history,
 		pulse: &s.pulses.saver, cluster: newClusterWatch(r, c), held: s.held, topicSkips: &s.topicSkips,
+		retired: newRetiredTables(c, r.lost), origin: c.Origin,
 		store: store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
 		token: c.FencingToken + 1, columns: c.Columns, servers: c.Servers, dirty: true, wanted: make(chan struct{}, 1),
 	}

@@ -33,6 +33,8 @@ type SourceHooks struct {
 	Lost func(loss.Loss)
 	// ReserveSpool is binlog.Options.ReserveSpool. It may be nil.
 	ReserveSpool func(size int64) bool
+	// Retired is binlog.Options.Retired.
+	Retired []binlog.RetiredTable
 }
 
 // serverMemory is implemented by a Source that keeps facts about individual servers in the checkpoint.

@@ -40,6 +40,18 @@ func (r *Relay) watchLeader(ctx context.Context) {
 	}
 }
 
+// describeStandby adds to the probe's result what else would keep a standby from publishing.
+func (r *Relay) describeStandby(st *Status, lease LeaseState) {
+	found := r.health.ability.obstacle()
+	if cause, reason := r.takeoverReason(); reason != "" && lease.Other && found.Cause != CauseName {
+		found = Obstacle{Cause: cause, Reason: reason, Misconfigured: found.Misconfigured || cause == CauseCheckpoint}
+	}
+	st.Misconfigured = found.Misconfigured
+	if st.Reason == "" {
+		st.Cause, st.Reason = found.Cause, found.Reason
+	}
+}
+
 // takeoverReason returns why a standby has no position to take over from, if so.
 func (r *Relay) takeoverReason() (Cause, string) {
 	switch h := r.history; {

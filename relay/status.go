@@ -46,6 +46,8 @@ type Status struct {
 	Stall *StallStatus `json:"stall,omitempty"`
 	// ReloadError is why the last reload failed. The program that reloads the relay sets it.
 	ReloadError string `json:"reload_error,omitempty"`
+	// Misconfigured says that a standby could not publish even with all servers up.
+	Misconfigured bool `json:"misconfigured,omitempty"`
 }
 
 // Overview is what a process with several relays says: the body of its /status.
@@ -124,17 +126,18 @@ func (r *Relay) Status() Status {
 		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, Sentence(r.health.failure()))
 		st.Warnings = r.standbyWarnings()
 		st.Cause, st.Reason = idleReason(&st, lease, waiting != notWaiting, r.health.result())
-		if st.Reason == "" && lease.Other {
-			st.Cause, st.Reason = r.takeoverReason()
+		if st.Halted == "" && (lease.Other || waiting != notWaiting) {
+			r.describeStandby(&st, lease)
 		}
 	} else {
-		src, sink := s.currentInput().Status(), r.sinkStats(s)
+		in := s.currentInput()
+		src, sink := in.Status(), r.sinkStats(s)
 		if !src.Connected && !lease.Held && lease.Err != nil {
 			src.LastError = lease.Err // nothing is read without the lease
 		}
 		s.describe(&st, src, sink)
 		s.describeAudit(&st)
-		st.Cause, st.Reason = activeReason(&r.o, &st, src, sink, r.health.failure())
+		st.Cause, st.Reason = s.readiness(&st, in, src, sink, r.health.failure())
 	}
 	if r.o.OpenPoller != nil {
 		st.Source.Mode, st.Source.ServerUUID = "poll", ""

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
@@ -16,6 +17,39 @@ import (
 
 // Check looks at everything that the relay of a configuration needs.
 func Check(ctx context.Context, cfg *config.Config, f RunOptions) (*preflight.Report, error) {
+	report, stored, err := checkRequirements(ctx, cfg, f)
+	if err != nil {
+		return nil, err
+	}
+	passed := func(area, name string) bool {
+		return slices.ContainsFunc(report.Items, func(i preflight.Item) bool {
+			return strings.HasPrefix(i.Area, area) && strings.HasPrefix(i.Name, name) && i.State == preflight.OK
+		})
+	}
+	if stored != nil {
+		report.Items = withMissingCopies(ctx, report.Items, cfg)
+	}
+	if passed("after_publish", "table") {
+		report.Items = append(report.Items, checkLeftovers(ctx, cfg)...)
+	}
+	if passed("source", "login") {
+		report.Items = append(report.Items, checkHeadersColumn(ctx, cfg)...)
+		if cfg.Source.Polls() {
+			for _, item := range checkVanishedRows(ctx, cfg) {
+				report.Items = withItem(report.Items, item)
+			}
+		}
+	}
+	report.Items = slices.Concat(withStartWarning(report.Items, cfg),
+		checkBacklog(ctx, cfg), checkTracing(ctx, cfg), checkAudit(ctx, cfg))
+	return report, nil
+}
+
+// checkRequirements is the part of Check on which publishing depends, and which a standby repeats. It also returns the
+// stored checkpoint, or nil.
+func checkRequirements(
+	ctx context.Context, cfg *config.Config, f RunOptions,
+) (*preflight.Report, *checkpoint.Checkpoint, error) {
 	login := Login(cfg)
 	login.Program += " check"
 	latest := map[int]bool{}
@@ -23,6 +57,7 @@ func Check(ctx context.Context, cfg *config.Config, f RunOptions) (*preflight.Re
 		latest[i] = t.From != ""
 	}
 	var stored *checkpoint.Checkpoint
+	var absent bool
 	brokers := KafkaOptions(cfg)
 	brokers.Cluster = new(conn.Identity)
 	read := func() (*checkpoint.Checkpoint, error) {
@@ -30,7 +65,8 @@ func Check(ctx context.Context, cfg *config.Config, f RunOptions) (*preflight.Re
 		if err == nil {
 			stored, err = c, f.checkMode(cfg, c)
 		}
-		if errors.Is(err, checkpoint.ErrNotFound) && !cfg.Source.Polls() {
+		absent = errors.Is(err, checkpoint.ErrNotFound)
+		if absent && !cfg.Source.Polls() {
 			if err := f.checkOtherStores(ctx, cfg, otherStoresTimeout); err != nil {
 				return nil, err
 			}
@@ -54,19 +90,43 @@ func Check(ctx context.Context, cfg *config.Config, f RunOptions) (*preflight.Re
 		Connections:     sourceConnections(cfg),
 		ReadCheckpoint:  read,
 		CheckpointTopic: CheckpointTopic(cfg), ProbeCheckpoint: probeCheckpoint(cfg),
+		PassGap:          cfg.Source.OnGap == config.PolicySkip || cfg.Source.OnGap == config.PolicySnapshot,
+		ContinueDiverged: cfg.Source.OnDivergence == config.PolicyContinue, Origin: originOf(cfg),
 		Polling: polling, DelayColumn: func(t router.TableName) string { return delayColumn(cfg, t) },
 	})
 	if err != nil {
-		return nil, err
-	}
-	if stored != nil {
-		report.Items = withMissingCopies(ctx, report.Items, cfg)
+		return nil, nil, err
 	}
 	report.Items = withClusterWarning(report.Items, stored, brokers.Cluster.ID())
-	report.Items = slices.Concat(withStartWarning(report.Items, cfg),
-		checkMarking(ctx, cfg), checkBacklog(ctx, cfg), checkRegistry(ctx, cfg), checkTracing(ctx, cfg),
-		checkAudit(ctx, cfg))
-	return report, nil
+	if stored != nil || absent {
+		report.Items = append(checkName(ctx, cfg, stored), report.Items...)
+	}
+	if stored != nil && cfg.Source.Polls() {
+		added := slices.DeleteFunc(namesOf(cfg), func(t string) bool { return router.Watches(stored.Tables, t) })
+		if err := checkPolledTables(cfg, added); err != nil {
+			report.Items = withItem(report.Items,
+				preflight.Item{Area: "checkpoint", Name: "new table", State: preflight.Failed, Detail: err.Error()})
+		}
+	}
+	report.Items = slices.Concat(report.Items, checkRegistry(ctx, cfg), checkMarking(ctx, cfg))
+	tolerateUnused(report.Items, cfg)
+	return report, stored, nil
+}
+
+// tolerateUnused marks the failures of what a relay may never need: the default spool directory, which only large
+// transactions and stalls use, and the marking of a table that it cannot find yet.
+func tolerateUnused(items []preflight.Item, cfg *config.Config) {
+	found := map[string]bool{}
+	for i, item := range items {
+		name := strings.ToLower(item.Name)
+		switch {
+		case strings.HasPrefix(item.Area, "source"):
+			found[name] = found[name] || item.State == preflight.OK || item.Effect != preflight.Tolerated
+		case item.Area == "after_publish" && strings.HasPrefix(name, "table ") && !found[name],
+			item.Area == "spool" && cfg.Limits.SpoolDir == "":
+			items[i].Effect = preflight.Tolerated
+		}
+	}
 }
 
 // withItem puts an item first in its area, if the report has that area.
@@ -84,12 +144,9 @@ func checkPolling(ctx context.Context, cfg *config.Config) []preflight.Item {
 	login := preflight.Item{Area: "source", Name: "login", State: preflight.OK}
 	if login.Detail = "user " + cfg.Source.User + " polls the primary at " + server; err != nil {
 		login.State, login.Detail = preflight.Failed, err.Error()
+		login.Effect = loginEffect(err)
 	}
-	items := append([]preflight.Item{login}, pollItems(login.Area, findings)...)
-	if err != nil {
-		return items
-	}
-	return append(items, checkVanishedRows(ctx, cfg)...)
+	return append([]preflight.Item{login}, pollItems(login.Area, findings)...)
 }
 
 // delayColumn returns the name of the column with which poll mode would delay a table's rows.
@@ -113,6 +170,9 @@ func pollItems(area string, findings []poll.Finding) (items []preflight.Item) {
 		}
 		if f.Table.Name == "" {
 			item.Name = f.Topic
+		}
+		if f.Topic == "rules of" { // a running relay only warns of them
+			item.Effect = preflight.Tolerated
 		}
 		if f.Command != "" {
 			item.Commands = []string{f.Command}

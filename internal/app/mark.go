@@ -90,6 +90,7 @@ func checkMarking(ctx context.Context, cfg *config.Config) (items []preflight.It
 	findings, err := rules.Check(ctx, primaryOf(cfg))
 	if err != nil {
 		add("primary", preflight.Failed, err.Error())
+		items[0].Effect = loginEffect(err)
 	}
 	for _, f := range findings {
 		name := "table " + f.Table.String()
@@ -102,10 +103,7 @@ func checkMarking(ctx context.Context, cfg *config.Config) (items []preflight.It
 			add(name, preflight.Warning, warning)
 		}
 	}
-	if err != nil {
-		return items
-	}
-	return append(items, checkLeftovers(ctx, cfg)...)
+	return items
 }
 
 // markingDelay is how far marking may be behind the checkpoint before check warns, apart from the audit's delay.

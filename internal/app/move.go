@@ -125,7 +125,7 @@ func (m *Move) Checkpoint() *checkpoint.Checkpoint {
 		Tables: old.Tables, SourceUUID: old.SourceUUID, Paused: old.Paused, Marking: old.Marking,
 		Servers:      binlog.ServersAfterMove(old.Servers, m.Server, m.To),
 		Losses:       old.Losses,
-		KafkaCluster: old.KafkaCluster,
+		KafkaCluster: old.KafkaCluster, Origin: old.Origin, Retired: old.Retired,
 		Audit:        old.Audit,
 		FencingToken: old.FencingToken + 1, // an instance that was frozen during a save must not undo this
 	}

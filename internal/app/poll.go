@@ -88,13 +88,7 @@ func wirePolling(o *relay.Options, cfg *config.Config) {
 		return new(gtid.Set), nil
 	}
 	o.AddedTables = func(_ context.Context, added []string) ([]string, error) {
-		for _, t := range cfg.Tables {
-			if t.From == config.StartLatest && slices.Contains(added, nameOf(t.Table)) {
-				return nil, ConfigError(fmt.Sprintf("table %s is new and has from: latest, but poll mode publishes "+
-					"every pending row; mark the rows that must not be published, and remove from", t.Table))
-			}
-		}
-		return nil, nil
+		return nil, checkPolledTables(cfg, added)
 	}
 	if options.ReadOnly {
 		o.OpenStore = func() (checkpoint.Store, error) { return &memoryStore{name: cfg.Name}, nil }
@@ -109,4 +103,15 @@ func wireBacklog(o *relay.Options, cfg *config.Config) {
 	backlog := poll.NewBacklog(pollOptions(cfg, o.Logger))
 	o.Registerer.MustRegister(backlog)
 	o.Monitor = func(ctx context.Context) { backlog.Run(ctx, cfg.Source.Heartbeat) }
+}
+
+// checkPolledTables returns a ConfigError if a table that is new to the checkpoint asks to omit its earlier rows.
+func checkPolledTables(cfg *config.Config, added []string) error {
+	for _, t := range cfg.Tables {
+		if t.From == config.StartLatest && slices.Contains(added, nameOf(t.Table)) {
+			return ConfigError(fmt.Sprintf("table %s is new and has from: latest, but poll mode publishes "+
+				"every pending row; mark the rows that must not be published, and remove from", t.Table))
+		}
+	}
+	return nil
 }

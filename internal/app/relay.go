@@ -122,6 +122,7 @@ func RelayOptions(
 		wireStdout(&o, cfg, own, f)
 	} else {
 		wireKafka(&o, cfg, cmp.Or(f.store, new(checkpoint.Store)), f.tracer)
+		wireStandby(&o, cfg, f)
 		wireAudit(&o, cfg, f)
 	}
 	wireMode(&o, cfg, own, f)
@@ -134,6 +135,7 @@ func wireBinlog(o *relay.Options, cfg *config.Config, f RunOptions) {
 	var servers json.RawMessage
 	o.FirstPosition = func(ctx context.Context) (*gtid.Set, error) { return f.firstStart(ctx, cfg, &servers, log) }
 	o.FirstServers = func() json.RawMessage { return servers }
+	o.Origin = originOf(cfg)
 	o.StartSnapshot = cfg.Source.Start == config.StartSnapshot
 	o.SnapshotGap = cfg.Source.OnGap == config.PolicySnapshot
 	o.Distance, o.Purged = binlog.Distance, new(purgeWatch).purged
@@ -159,18 +161,9 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 	if tracer != nil {
 		o.Trace = tracer.Sampler().Sample
 	}
-	o.Probe, o.WatchSink, o.KafkaCluster = standbyProbe(cfg, o.Router), true, clusterOf(cfg).ID
+	o.WatchSink, o.KafkaCluster = true, clusterOf(cfg).ID
 	o.MissingPoisonTopic = func(ctx context.Context, rule int) string { return missingPoisonTopic(ctx, cfg, rule) }
 	o.Omitted = func(ctx context.Context) *loss.Loss { return omittedAtStart(ctx, cfg) }
-	if !cfg.Source.Polls() {
-		o.PeekTables = func(ctx context.Context) ([]string, error) {
-			c, err := ReadCheckpoint(ctx, cfg)
-			if err != nil {
-				return nil, err
-			}
-			return c.Tables, nil
-		}
-	}
 	wireMarking(o, cfg)
 	o.Isolation = isolation(cfg)
 	o.OpenStore = func() (_ checkpoint.Store, err error) {

@@ -91,8 +91,12 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 	}
 	r.failure.Store(nil) // first, because a runner may still revert
 	var wg sync.WaitGroup
-	for runner, one := range changed {
-		wg.Go(func() { runner.replace(one) })
+	for _, runner := range r.runners {
+		if one := changed[runner]; one != nil {
+			wg.Go(func() { runner.replace(one) })
+		} else {
+			wg.Go(func() { runner.retryHalt(ctx) })
+		}
 	}
 	wg.Wait()
 	var level slog.Level
@@ -137,6 +141,33 @@ func (r *Reloader) plan(ctx context.Context, cfg *config.Config) (map[*Runner]*c
 	return changed, g.Wait()
 }
 
+// retryHalt restarts a relay from a halt that it does not retry by itself. The cause may have been outside the rules,
+// such as a topic's size limit.
+func (r *Runner) retryHalt(ctx context.Context) {
+	st := r.Status()
+	if st.Halt == nil || st.Halt.Retrying {
+		return
+	}
+	err := r.canRestart(ctx)
+	if st.Halt.PoisonReason == "" && (st.Sink.InFlightRecords > 0 || st.Stall != nil) {
+		err = errors.New("earlier rows still wait for Kafka, and the source may not have them again")
+	}
+	if err != nil {
+		r.log.Warn("not retrying the halt", "err", relay.Sentence(err))
+		return
+	}
+	r.log.Info("retrying the halt")
+	r.replace(r.config())
+}
+
+// canRestart returns an error if replacing the relay now could lose or repeat rows.
+func (r *Runner) canRestart(ctx context.Context) error {
+	if reason := r.Status().Checkpoint.Error; reason != "" {
+		return fmt.Errorf("it cannot save its checkpoint: %s; reload when it can", reason)
+	}
+	return r.current().CanRestart(ctx)
+}
+
 func kafkaUnusable(i preflight.Item) bool {
 	return i.Area == "kafka" && (i.Name == "topics" || i.Name == "brokers") && i.State != preflight.OK
 }
@@ -155,10 +186,7 @@ func sameFinding(a, b preflight.Item) bool {
 
 // checkRules returns the failures that the check command finds with cfg but not with the running configuration.
 func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
-	if reason := r.Status().Checkpoint.Error; reason != "" {
-		return fmt.Errorf("it cannot save its checkpoint: %s; reload when it can", reason)
-	}
-	if err := r.current().CanRestart(ctx); err != nil {
+	if err := r.canRestart(ctx); err != nil {
 		return err
 	}
 	report, err := Check(ctx, cfg, r.flags)
@@ -183,7 +211,7 @@ func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 	for _, i := range report.Items {
 		same := func(old preflight.Item) bool { return sameFinding(old, i) }
 		if i.State == preflight.Failed && !slices.ContainsFunc(running.Items, same) {
-			failures = append(failures, strings.TrimSuffix(i.Area+": "+i.Name+": "+i.Detail+"; "+i.Remedy, "; "))
+			failures = append(failures, describeItem(&i))
 		}
 	}
 	if len(failures) > 0 {

@@ -76,6 +76,7 @@ func checkRegistry(ctx context.Context, cfg *config.Config) (items []preflight.I
 	}
 	if err := registryClient(cfg).Ping(ctx); err != nil {
 		add(preflight.Failed, "connection", "%v", err)
+		items[0].Effect = preflight.Outage
 		return items
 	}
 	add(preflight.OK, "connection", "%s", cfg.SchemaRegistry.URL)

@@ -2,6 +2,8 @@ package app
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -75,6 +77,16 @@ func firstPosition(
 		o.Start, o.Early = config.StartLatest, false
 	}
 	return binlog.FirstPosition(ctx, o)
+}
+
+// originOf returns a digest of source.start if that is a position, which is too long to store with every save.
+func originOf(cfg *config.Config) string {
+	set, err := gtid.ParseSet(cfg.Source.Start)
+	if err != nil || cfg.Source.Start == "" {
+		return ""
+	}
+	sum := sha256.Sum256([]byte(set.String()))
+	return hex.EncodeToString(sum[:8])
 }
 
 func positionAt(ctx context.Context, cfg *config.Config, start string, log *slog.Logger) (*gtid.Set, error) {
@@ -165,6 +177,7 @@ func openSource(
 		Servers:               hooks.Servers,
 		BeforeWait:            hooks.BeforeWait,
 		Lost:                  hooks.Lost,
+		Retired:               hooks.Retired,
 		Linger:                cfg.Kafka.Linger,
 		Allowed:               hooks.Allowed,
 		Logger:                log,

@@ -36,6 +36,7 @@ func (p *plan) kafka(ctx context.Context) []Item {
 	k := &cluster{section: section{area: "kafka"}, plan: p, brokers: strings.Join(p.Kafka.Brokers, ",")}
 	uses := p.topics()
 	names := fixedTopics(uses)
+	ofRows := len(names)
 	for _, topic := range p.DeadLetterTopics {
 		if !slices.Contains(names, topic) {
 			names = append(names, topic)
@@ -48,8 +49,12 @@ func (p *plan) kafka(ctx context.Context) []Item {
 	if in, ok := k.inspect(ctx, asked); ok {
 		k.cluster(in)
 		for i := range in.Topics {
-			if t := &in.Topics[i]; i < len(names) {
-				k.topic(t)
+			from := len(k.items)
+			if i < len(names) {
+				k.topic(&in.Topics[i])
+			}
+			if i >= ofRows { // only a poison row needs a dead-letter topic
+				tolerate(k.items[from:])
 			}
 		}
 		if p.CheckpointTopic != nil {
@@ -70,7 +75,7 @@ func (k *cluster) checkpointTopic(ctx context.Context, t *kafka.TopicInspection)
 	}
 	switch {
 	case in.Topic != nil:
-		item := k.add(Failed, label, "%v", in.Topic)
+		item := k.add(Failed, label, "%v", in.Topic).with(storeEffect(in.Topic))
 		var fault *checkpoint.Error
 		if errors.As(in.Topic, &fault) && fault.Hint != "" {
 			item.do(fault.Hint)
@@ -88,7 +93,7 @@ func (k *cluster) checkpointTopic(ctx context.Context, t *kafka.TopicInspection)
 	}
 	label = "transactional.id " + k.plan.Name
 	if in.ID != nil {
-		k.add(Failed, label, "%v", in.ID).do("grant the ACL", allow[1])
+		k.add(Failed, label, "%v", in.ID).with(storeEffect(in.ID)).do("grant the ACL", allow[1])
 		return
 	}
 	k.add(OK, label, "Describe is allowed; Write is checked when the relay starts")
@@ -140,7 +145,7 @@ func (k *cluster) inspect(ctx context.Context, names []string) (*kafka.Inspectio
 	}
 	for _, b := range in.Seeds {
 		if b.Err != nil {
-			k.add(state, "broker "+b.Addr, "%s", kafka.Explain(k.plan.Kafka, b.Addr, b.Err))
+			k.add(state, "broker "+b.Addr, "%s", kafka.Explain(k.plan.Kafka, b.Addr, b.Err)).with(brokerEffect(b.Err))
 		}
 	}
 	if bad == len(in.Seeds) {
@@ -148,7 +153,7 @@ func (k *cluster) inspect(ctx context.Context, names []string) (*kafka.Inspectio
 		return in, false
 	}
 	if err != nil {
-		k.add(Failed, "brokers", "%s", kafka.Explain(k.plan.Kafka, k.brokers, err))
+		k.add(Failed, "brokers", "%s", kafka.Explain(k.plan.Kafka, k.brokers, err)).with(brokerEffect(err))
 		return in, false
 	}
 	return in, true
@@ -162,13 +167,14 @@ func (k *cluster) cluster(in *kafka.Inspection) {
 			reached++
 			continue
 		}
-		k.add(Failed, fmt.Sprintf("broker %d", b.ID), "%s", kafka.Explain(k.plan.Kafka, b.Addr, b.Err))
+		k.add(Failed, fmt.Sprintf("broker %d", b.ID), "%s", kafka.Explain(k.plan.Kafka, b.Addr, b.Err)).
+			with(Tolerated) // it may lead no partition; a standby probes the leaders
 	}
 	if reached == k.count {
 		k.add(OK, "brokers", "all %d are reachable", k.count)
 	}
 	if in.ProducerID != nil {
-		k.add(Failed, "producer id", "cannot get a producer ID: %v", in.ProducerID).
+		k.add(Failed, "producer id", "cannot get a producer ID: %v", in.ProducerID).with(Outage).
 			do("grant Write on a topic or IdempotentWrite on the cluster, or wait for the brokers to start",
 				kafka.AllowProducerCommand(k.plan.Kafka.Brokers, k.plan.Kafka.SASL.User))
 		return
@@ -190,7 +196,7 @@ func (k *cluster) topic(t *kafka.TopicInspection) {
 		k.missing(label, t.Name)
 		return
 	case t.Leaderless > 0:
-		k.add(Failed, label, "%d of its %d partitions have no leader", t.Leaderless, t.Partitions).
+		k.add(Failed, label, "%d of its %d partitions have no leader", t.Leaderless, t.Partitions).with(Outage).
 			do("start the brokers that hold their replicas")
 		return
 	}
@@ -264,14 +270,19 @@ func (k *cluster) missing(label, topic string) {
 	case !c.Enabled:
 		k.add(Failed, label, "it does not exist").do("create it, or let the relay do it (kafka.create_topics)", create)
 	case int(c.ReplicationFactor) > k.count:
-		k.add(Failed, label, "it does not exist, and cannot be created with "+
-			"kafka.create_topics.replication_factor %d on %d brokers", c.ReplicationFactor, k.count).
-			do(fmt.Sprintf("set kafka.create_topics.replication_factor to %d, or to -1 for the broker's default",
-				min(3, k.count)))
+		k.cannotCreate(Failed, label, "it does not exist, and")
 	default:
 		k.add(OK, label, "it does not exist yet: the relay creates it with %s partitions, replication factor %s",
 			countOrDefault(int(c.Partitions)), countOrDefault(int(c.ReplicationFactor)))
 	}
+}
+
+// cannotCreate adds the item for a replication factor above the number of brokers.
+func (k *cluster) cannotCreate(state State, label, subject string) {
+	k.add(state, label, "%s cannot be created with kafka.create_topics.replication_factor %d on %d brokers",
+		subject, k.plan.Kafka.CreateTopics.ReplicationFactor, k.count).
+		do(fmt.Sprintf("set kafka.create_topics.replication_factor to %d, or to -1 for the broker's default",
+			min(3, k.count)))
 }
 
 func countOrDefault(n int) string {
@@ -326,7 +337,12 @@ const maxMatching = 50
 
 func (k *cluster) pattern(ctx context.Context, label string, matching int, fresh []string) {
 	created := k.plan.Kafka.CreateTopics.Enabled
+	tooFewBrokers := created && int(k.plan.Kafka.CreateTopics.ReplicationFactor) > k.count
 	switch {
+	case tooFewBrokers && matching == 0:
+		k.cannotCreate(Failed, label, "no topic matches yet, and one")
+	case tooFewBrokers:
+		k.cannotCreate(Warning, label, fmt.Sprintf("%d topics of the cluster match, but another", matching))
 	case matching > 0:
 		k.add(OK, label, "%d topics of the cluster match", matching)
 	case created:
@@ -350,7 +366,50 @@ func (k *cluster) pattern(ctx context.Context, label string, matching int, fresh
 		k.add(Unknown, label, "cannot be checked: %v", errors.Join(err, ctx.Err()))
 		return
 	}
+	var items []Item
+	anyUsable := false
 	for i := range in.Topics {
-		k.topic(&in.Topics[i])
+		one := *k
+		one.items = nil
+		one.topic(&in.Topics[i])
+		items = append(items, one.items...)
+		anyUsable = anyUsable || usable(one.items)
 	}
+	if anyUsable { // the others may belong to another service
+		tolerate(items)
+	}
+	k.items = append(k.items, mergeRepeats(label, items)...)
+}
+
+// mergeRepeats turns a warning that several topics share into one item, with the commands for all of them.
+func mergeRepeats(label string, items []Item) (merged []Item) {
+	const mostNamed = 3
+	groups := map[string][]Item{}
+	for _, item := range items {
+		groups[item.Detail] = append(groups[item.Detail], item)
+	}
+	for _, item := range items {
+		group := groups[item.Detail]
+		if len(group) == 1 || item.State == OK || item.State == Failed {
+			merged = append(merged, item)
+			continue
+		}
+		if item.Name != group[0].Name {
+			continue
+		}
+		var names, commands []string
+		for _, one := range group {
+			names = append(names, strings.TrimPrefix(one.Name, "topic "))
+			commands = append(commands, one.Commands...)
+		}
+		list := strings.Join(names[:min(len(names), mostNamed)], ", ")
+		if len(names) > mostNamed {
+			list += fmt.Sprintf(" and %d more", len(names)-mostNamed)
+		}
+		item.Name = label
+		item.Detail = "each of " + list + ": " + item.Detail
+		item.Commands = commands
+		merged = append(merged, item)
+	}
+	return merged
 }

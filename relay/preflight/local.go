@@ -33,7 +33,7 @@ func (p *plan) local(ctx context.Context) []Item {
 	}
 	sp := &section{area: "spool"}
 	p.spool(sp)
-	return slices.Concat(s.items, sp.items, p.archive(ctx))
+	return slices.Concat(s.items, sp.items, tolerate(p.archive(ctx))) // the position fails if it needs the archive
 }
 
 // file checks the location of a checkpoint file.
@@ -65,7 +65,8 @@ func (p *plan) checkpoint(s *section) {
 	case err == nil:
 		p.stored = c
 		s.add(OK, "position", "%s, saved %s ago by %s", place, span(p.Now().Sub(c.Time)), c.Instance)
-		if start, err := gtid.ParseSet(p.Start); err == nil && p.Start != "" && !start.ContainsSet(c.GTIDSet) {
+		beganThere := c.Origin != "" && c.Origin == p.Origin
+		if start, err := gtid.ParseSet(p.Start); err == nil && p.Start != "" && !beganThere && !start.ContainsSet(c.GTIDSet) {
 			s.add(Warning, "source.start",
 				"the checkpoint has passed transactions that this position lacks, and overrides it").
 				do("to publish the rows after it, as after a trial on other topics, stop the relay and pass it to " +
@@ -85,7 +86,7 @@ func (p *plan) checkpoint(s *section) {
 		s.add(OK, "position", "none yet at %s: the first run starts at %s", place, p.Start)
 	case errors.As(err, &fault):
 		p.damaged = true
-		s.add(Failed, "position", "%v", err).do(fault.Hint)
+		s.add(Failed, "position", "%v", err).with(storeEffect(err)).do(fault.Hint)
 	default:
 		p.damaged = true
 		s.add(Failed, "position", "%v", err)
@@ -104,7 +105,7 @@ func (p *plan) probe(ctx context.Context, s *section) {
 	case err == nil:
 		s.add(OK, name, "the checkpoint can be saved at %s", p.CheckpointPlace)
 	case errors.As(err, &fault):
-		s.add(Failed, name, "the checkpoint cannot be saved: %v", err).do(fault.Hint)
+		s.add(Failed, name, "the checkpoint cannot be saved: %v", err).with(storeEffect(err)).do(fault.Hint)
 	default:
 		s.add(Unknown, name, "%v", err)
 	}
@@ -114,6 +115,10 @@ func (p *plan) probe(ctx context.Context, s *section) {
 func (p *plan) newTables(s *section) {
 	if p.stored == nil || p.Polling != nil {
 		return
+	}
+	var rename string
+	if !slices.ContainsFunc(p.Rules, func(r router.Rule) bool { return router.Watches(p.stored.Tables, r.Table) }) {
+		rename = "the checkpoint has only other tables, so if it is another relay's, change name; otherwise "
 	}
 	said := map[router.TableName]bool{}
 	for i, r := range p.Rules { // one rule of a table is enough
@@ -126,7 +131,7 @@ func (p *plan) newTables(s *section) {
 		if err == nil && !router.Watches(p.stored.Tables, name.String()) && !said[name] {
 			said[name] = true
 			s.add(Failed, "new table", "table %s is new to this relay, whose checkpoint already exists", name).
-				do(fmt.Sprintf("set from on tables[%d]: snapshot publishes all its rows; latest omits those written "+
+				do(rename + fmt.Sprintf("set from on tables[%d]: snapshot publishes all its rows; latest omits those written "+
 					"before the checkpoint, such as while its name was misspelled", i))
 		}
 	}

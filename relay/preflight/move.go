@@ -44,6 +44,7 @@ func (q *source) cannotResume(name string, c *checkpoint.Checkpoint, err error) 
 	default:
 		q.fail(name, err)
 	}
+	q.items[len(q.items)-1].Effect = q.plan.sourceEffect(err)
 }
 
 // ownTransactions warns if a replica that the relay has not read has written to its binlog itself. A restore does that

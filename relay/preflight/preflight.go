@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -67,6 +68,10 @@ type Options struct {
 	Audit bool
 	// Connections is how many connections the relay and a standby may need on one server. 0 omits that check.
 	Connections int
+	// PassGap and ContinueDiverged say that source.on_gap and source.on_divergence do not halt.
+	PassGap, ContinueDiverged bool
+	// Origin is the Checkpoint.Origin that a first start would store.
+	Origin string
 }
 
 // statementTimeout bounds each statement on the source.
@@ -96,7 +101,12 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 		g.Go(func() error { remote[i+1] = check(ctx, address); return nil })
 	}
 	g.Go(func() error { remote[len(remote)-1] = p.kafka(ctx); return nil })
-	_ = g.Wait() // no error is returned above
+	_ = g.Wait()                               // no error is returned above
+	if p.readable.Load() || o.Polling != nil { // one server is enough
+		for i := range o.Addresses {
+			tolerate(remote[i+1])
+		}
+	}
 	r := &Report{}
 	for _, items := range remote {
 		r.Items = append(r.Items, items...)
@@ -111,6 +121,8 @@ type plan struct {
 	stored *checkpoint.Checkpoint // nil if there is none or it cannot be trusted
 	// damaged is set if a checkpoint exists but cannot be trusted.
 	damaged bool
+	// readable is set if the relay could publish from one of the servers.
+	readable atomic.Bool
 }
 
 // watched returns the tables and patterns of the rules.

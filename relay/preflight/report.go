@@ -25,6 +25,8 @@ type Item struct {
 	Remedy string `json:"remedy,omitempty"`
 	// Commands are SQL statements or shell commands, ready to run except for placeholders in <>.
 	Commands []string `json:"commands,omitempty"`
+	// Effect qualifies the state Failed.
+	Effect Effect `json:"-"`
 }
 
 // Report lists the findings: the sources first, then Kafka, the checkpoint and the spool.

@@ -34,6 +34,9 @@ func (p *plan) address(ctx context.Context, address string) []Item {
 	for _, login := range binlog.NewTour(p.Login, []string{address}).Servers(ctx) {
 		q := &source{section: section{area: "source " + login.At()}, plan: p, login: login}
 		q.check(ctx)
+		if usable(q.items) && !(p.Primary && q.server.ReadOnly) {
+			p.readable.Store(true)
+		}
 		items, reached = append(items, q.items...), reached || q.conn != nil
 	}
 	for i, item := range items {
@@ -47,7 +50,7 @@ func (p *plan) address(ctx context.Context, address string) []Item {
 func (q *source) check(ctx context.Context) {
 	c, err := binlog.Dial(ctx, q.login)
 	if err != nil {
-		q.add(Failed, "login", "%v", err)
+		q.add(Failed, "login", "%v", err).with(q.plan.sourceEffect(err))
 		q.add(Unknown, "settings", "not checked: there is no connection")
 		return
 	}
@@ -61,7 +64,7 @@ func (q *source) check(ctx context.Context) {
 	// Privileges are tried, because SHOW GRANTS is unreliable with roles and partial revokes.
 	q.privilege("REPLICATION SLAVE", q.mayReplicate(ctx), Failed, "the relay cannot read the binlog")
 	for _, f := range q.report.Findings {
-		q.add(q.stateOf(f), f.Name, "%s", f.Detail).do(f.Remedy, f.Commands...)
+		q.add(q.stateOf(f), f.Name, "%s", f.Detail).with(findingEffect(f)).do(f.Remedy, f.Commands...)
 	}
 	q.settings(ctx)
 	q.clock(ctx)
@@ -121,7 +124,7 @@ func (q *source) fail(name string, err error) {
 		q.add(Failed, name, "%s", halt.Detail).do(halt.Hint)
 		return
 	}
-	q.add(Failed, name, "%v", err)
+	q.add(Failed, name, "%v", err).with(q.plan.sourceEffect(err))
 }
 
 // inspect identifies the server and runs the checks that a running relay makes too.
@@ -183,7 +186,7 @@ func (q *source) settings(ctx context.Context) {
 	if v := q.one(ctx, "SELECT @@global."+consistency); v == "ON" || v == "1" {
 		q.add(OK, consistency, "ON")
 	} else if !q.mariaDB() && !q.login.FilePositions {
-		q.add(Failed, consistency, "%s: gtid_mode=ON needs it", v).
+		q.add(Failed, consistency, "%s: gtid_mode=ON needs it", v).with(Tolerated).
 			do(servercheck.SetVariable(consistency, "ON"), q.report.Persist("SET PERSIST enforce_gtid_consistency = ON;"))
 	}
 	if q.server.RowImage == "FULL" {
@@ -207,6 +210,10 @@ func (q *source) lease(ctx context.Context) {
 	const name = "activity lock"
 	// The lock has a name of its own, so that it disturbs no relay. Closing the connection releases it.
 	if _, err := q.query("SELECT GET_LOCK('outbox-relay check " + rand.Text() + "', 0)"); err != nil {
+		if !errors.As(err, new(*mysql.MyError)) {
+			q.fail(name, err)
+			return
+		}
 		q.add(Failed, name, "the server refuses GET_LOCK, which the leader lease needs: %v", err).
 			do("read from a server that allows it, such as an asynchronous replica; on Percona XtraDB Cluster, "+
 				"point all relays at one node and allow it there", "SET PERSIST pxc_strict_mode = PERMISSIVE;")

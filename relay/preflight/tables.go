@@ -81,9 +81,7 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 	}
 	binding, err := rules.Bind(t)
 	if err != nil {
-		for _, one := range separate(err) {
-			q.add(Failed, label, "%v", one).do("correct the rule or the table")
-		}
+		q.misfit(label, name, err)
 		return
 	}
 	for _, d := range binding.Doubts() {
@@ -91,7 +89,7 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 		if d.Certain {
 			state = Failed
 		}
-		q.add(state, "rules of "+name.String(), "%s", d)
+		q.add(state, "rules of "+name.String(), "%s", d).with(Tolerated)
 	}
 	q.zeroPadding(ctx, label, name)
 	q.delay(name, t)
@@ -101,6 +99,41 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 		return
 	}
 	q.add(OK, label, "%d columns fit the rules, engine %s", len(t.Columns), engine.name)
+}
+
+// presetColumns are those that the default rule needs.
+var presetColumns = []string{"id", "aggregate_type", "aggregate_id", "event_type", "payload"}
+
+// misfit adds the errors of Router.Bind. A table of another layout gets one item for all the preset's columns.
+func (q *source) misfit(label string, name router.TableName, err error) {
+	var missing, present []string
+	for _, one := range separate(err) {
+		column, ok := errors.AsType[*router.ColumnError](one)
+		switch {
+		case !ok || !slices.Contains(presetColumns, column.Column):
+			q.add(Failed, label, "%v", one).do("correct the rule or the table")
+		case !slices.Contains(missing, column.Column):
+			missing = append(missing, column.Column)
+			present = column.Columns
+		}
+	}
+	if len(missing) == 0 {
+		return
+	}
+	remedy := "let outbox-relay init write a rule for these columns"
+	if slices.Contains(present, "aggregatetype") && slices.Contains(present, "aggregateid") {
+		remedy = "this is Debezium's layout: set preset: debezium on the rule, or " + remedy
+	}
+	q.add(Failed, label, "table %s has no column %s, which its rule needs; its columns are %s",
+		name, strings.Join(missing, " or "), strings.Join(present, ", ")).do(remedy)
+}
+
+// snapshotEffect tolerates a table that a snapshot could not read, unless the next start would take one.
+func (p *plan) snapshotEffect(table string) Effect {
+	if c := p.stored; c != nil && !c.Snapshot.Reading() && router.Watches(c.Tables, table) {
+		return Tolerated
+	}
+	return Blocks
 }
 
 // delay warns of a column that only poll mode honors.
@@ -145,7 +178,7 @@ func (q *source) snapshot(ctx context.Context) {
 		var fault *snapshot.Fault
 		switch {
 		case errors.As(f.Err, &fault):
-			q.add(Failed, label, "it %s", fault.What).do(fault.Advice)
+			q.add(Failed, label, "it %s", fault.What).with(q.plan.snapshotEffect(f.Table)).do(fault.Advice)
 		case !f.Exists: // the item of the table itself says so
 		case !f.Ordered:
 			q.add(Warning, label, "its rows are published in the order of %s, which is not AUTO_INCREMENT "+
@@ -176,22 +209,26 @@ func (q *source) zeroPadding(ctx context.Context, label string, name router.Tabl
 func (q *source) exists(label string, name router.TableName) bool {
 	f, similar, err := q.report.CheckTable(q.query, servercheck.Table(name))
 	state := Failed
+	effect := Tolerated // a relay only warns of a table that it cannot find yet
 	switch {
 	case err != nil:
 		q.add(Unknown, label, "cannot check it: %v", err)
 		return false
 	case f.Severity == servercheck.Passed:
 		return true
+	case f.Severity == servercheck.Unusable:
+		effect = Blocks
 	case name.IsPattern():
 		state = Warning
 	case f.Name == servercheck.TableHidden:
-		var effect string
-		state, effect = q.withoutSelect()
-		if f.Detail += "; " + effect; state == Unknown && len(similar) > 0 {
+		var result string
+		state, result = q.withoutSelect()
+		f.Detail += "; " + result
+		if state == Unknown && len(similar) > 0 {
 			state = Warning
 		}
 	}
-	q.add(state, label, "%s", f.Detail).do(f.Remedy, f.Commands...)
+	q.add(state, label, "%s", f.Detail).with(effect).do(f.Remedy, f.Commands...)
 	return false
 }
 

@@ -70,6 +70,9 @@ func Check(ctx context.Context, o Options) (server string, findings []Finding, e
 		if err != nil {
 			found = []Finding{{Table: name, Topic: "table", Severity: Failed, Detail: err.Error()}}
 		}
+		if errors.As(err, new(*router.ColumnError)) {
+			found[0].Remedy = "correct the rule, or let outbox-relay init write one for these columns"
+		}
 		findings = append(findings, found...)
 		if err != nil {
 			continue

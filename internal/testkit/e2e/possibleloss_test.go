@@ -145,6 +145,8 @@ func TestAStandbyThatMissedAReloadSaysSo(t *testing.T) {
 		return st.Ready && strings.Contains(strings.Join(st.Warnings, " "), table)
 	})
 	stop(t, active)
+	insertInto(t, s, "added")
+	waitMarked(t, s, standby)
 	if p := onlyLoss(t, standby, loss.UnwatchedTable); !slices.Equal(p.Tables, []string{table}) {
 		t.Errorf("the loss names %v", p.Tables)
 	}

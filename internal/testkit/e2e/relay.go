@@ -46,6 +46,8 @@ type RelayOptions struct {
 	// Source and Brokers are how this relay reaches the servers; empty means the site's way.
 	Source  string
 	Brokers []string
+	// Config, if not empty, replaces the whole configuration.
+	Config string
 }
 
 // Relay is a relay process. Its methods may be called from several goroutines.
@@ -140,6 +142,9 @@ func (s *Site) allow(ctx context.Context) error {
 }
 
 func (s *Site) config(o RelayOptions) string {
+	if o.Config != "" {
+		return o.Config
+	}
 	if o.Source == "" {
 		o.Source = s.o.Source
 	}

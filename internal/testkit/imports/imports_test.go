@@ -62,7 +62,7 @@ var rules = []rule{
 	{name: "relay/httpd", imports: []string{"relay"}},
 	{name: "relay/preflight", imports: []string{
 		"snapshot", "binlog", "binlog/*", "router", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
-		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile",
+		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile", "internal/kafka/conn",
 	}},
 	{name: "relay/relaytest"},
 	{name: "examples/orders/internal/shop", imports: []string{"kit/*", "examples/*"}},

@@ -1,0 +1,30 @@
+package binlog
+
+// RetiredTable is a table or pattern that is no longer watched, and should get no more rows.
+type RetiredTable struct {
+	Name TableName
+	// Passed reports an insert, before Next returns its transaction. It must not block.
+	Passed func()
+}
+
+// retired returns the entry of Options.Retired for an unwatched table, or nil.
+func (r *Reader) retired(schema, table []byte) *RetiredTable {
+	for i := range r.o.Retired {
+		if t := &r.o.Retired[i]; t.Name.Matches(schema, table, r.watched.fold) {
+			return t
+		}
+	}
+	return nil
+}
+
+// noteRetired reports an insert if the table with that id is retired.
+func (r *Reader) noteRetired(id uint64) {
+	if r.group.known || r.columns.ahead != nil {
+		return
+	}
+	for _, m := range r.group.maps {
+		if m.id == id && m.retired != nil {
+			m.retired.Passed()
+		}
+	}
+}

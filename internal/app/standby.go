@@ -1,0 +1,180 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
+	"outbox-relay/checkpoint/kafkastore"
+	"outbox-relay/config"
+	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay"
+	"outbox-relay/relay/kafka"
+	"outbox-relay/relay/preflight"
+	"outbox-relay/router"
+)
+
+// How often a ready standby repeats its checks. With the Kafka store, each time reads the whole checkpoint topic.
+const (
+	standbyInterval      = time.Minute
+	kafkaStandbyInterval = 5 * time.Minute
+)
+
+// wireStandby sets the options with which a standby finds out whether it could publish.
+func wireStandby(o *relay.Options, cfg *config.Config, f RunOptions) {
+	var checked atomic.Pointer[checkpoint.Checkpoint]
+	o.Probe = standbyProbe(cfg, o.Router)
+	o.Check = func(ctx context.Context) relay.Obstacle {
+		report, stored, err := checkRequirements(ctx, cfg, f)
+		switch {
+		case err != nil:
+			return relay.Obstacle{Cause: relay.CauseConfig, Reason: err.Error(), Misconfigured: true}
+		case ctx.Err() != nil:
+			return relay.Obstacle{Cause: relay.CauseStarting, Reason: f.CompleteAdvice(
+				"the checks of this standby timed out; to see which server is slow, run: outbox-relay check")}
+		}
+		checked.Store(stored)
+		return obstacleOf(report)
+	}
+	o.CheckInterval = standbyInterval
+	if cfg.Checkpoint.Store == config.StoreKafka {
+		o.CheckInterval = kafkaStandbyInterval
+	}
+	if cfg.Source.Polls() {
+		return
+	}
+	o.PeekTables = func(ctx context.Context) (_ []string, err error) {
+		c := checked.Load()
+		if cfg.Checkpoint.Store != config.StoreKafka {
+			c, err = ReadCheckpoint(ctx, cfg)
+		}
+		if c == nil {
+			return nil, err
+		}
+		return c.Tables, nil
+	}
+}
+
+// obstacleOf returns what a report means for a standby.
+func obstacleOf(report *preflight.Report) relay.Obstacle {
+	item := report.Obstacle()
+	if item == nil {
+		return relay.Obstacle{}
+	}
+	found := relay.Obstacle{
+		Reason:        quote.Terminal("this instance could not publish: " + describeItem(item)),
+		Misconfigured: item.Effect == preflight.Blocks,
+	}
+	switch {
+	case item.Area == areaRelay:
+		found.Cause = relay.CauseName
+	case found.Misconfigured:
+		found.Cause = relay.CauseConfig
+	case item.Area == "kafka", item.Area == "schema registry":
+		found.Cause = relay.CauseKafka
+	case item.Area == "checkpoint":
+		found.Cause = relay.CauseCheckpoint
+	default:
+		found.Cause = relay.CauseSource
+	}
+	return found
+}
+
+// describeItem returns an item and its remedy on one line.
+func describeItem(i *preflight.Item) string {
+	text := strings.TrimSuffix(i.Area+": "+i.Name+": "+i.Detail+"; "+i.Remedy, "; ")
+	return strings.ReplaceAll(text, "\n", "; ")
+}
+
+// loginEffect classifies a failure to reach the primary.
+func loginEffect(err error) preflight.Effect {
+	if refused, ok := errors.AsType[*binlog.ConnectError](err); ok && refused.Lasting() {
+		return preflight.Blocks
+	}
+	return preflight.Outage
+}
+
+// areaRelay is the area of checkName's item.
+const areaRelay = "relay"
+
+// checkName fails if the active relay of this name has neither the tables of cfg nor those of its checkpoint, which
+// may be nil.
+func checkName(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) []preflight.Item {
+	tables := namesOf(cfg)
+	if stored != nil {
+		tables = append(tables, stored.Tables...)
+	}
+	taken := slices.ContainsFunc(binlog.NewTour(Login(cfg), cfg.Source.Addresses).Servers(ctx), func(l binlog.Login) bool {
+		c, err := binlog.Dial(ctx, l)
+		if err != nil { // the checks of the source report it
+			return false
+		}
+		defer c.Close()
+		other, _ := c.Query(ctx, readTimeout, mysqlsession.OtherTablesSQL(cfg.Name, tables))
+		return other == "1"
+	})
+	if !taken {
+		return nil
+	}
+	remedy := "set name to one that no other relay on this server has"
+	if stored != nil && !stored.Polling {
+		remedy += ", with a new checkpoint and source.start: " + quote.Shell(stored.GTIDSet.String())
+	}
+	return []preflight.Item{{
+		Area: areaRelay, Name: "name", State: preflight.Failed, Remedy: remedy,
+		Detail: "another relay is active under the name " + cfg.Name + ", with other tables and another checkpoint",
+	}}
+}
+
+// standbyProbe returns a check that this instance can use Kafka and the checkpoint store. It writes and fences nothing.
+// While the cluster stays the same, most calls cost Kafka one request on a kept connection. Calls must not overlap.
+func standbyProbe(cfg *config.Config, rules *router.Router) func(context.Context) error {
+	var topics []string
+	for _, use := range rules.Topics() {
+		if use.Topic != "" {
+			topics = append(topics, use.Topic)
+		}
+	}
+	watched := topics
+	if cfg.Checkpoint.Store == config.StoreKafka || len(topics) == 0 { // an empty list would mean all topics
+		watched = append(slices.Clone(topics), cfg.Checkpoint.Topic)
+	}
+	var watch *conn.Watch
+	return func(ctx context.Context) error {
+		if !watch.Unchanged() {
+			watch = nil
+			if err := probeKafka(ctx, cfg, topics); err != nil {
+				return err
+			}
+			watch = conn.StartWatch(ctx, kafkaConn(cfg), watched, standbyInterval)
+		}
+		if cfg.Checkpoint.Store == config.StoreKafka {
+			return nil
+		}
+		if _, err := ReadCheckpoint(ctx, cfg); !errors.Is(err, checkpoint.ErrNotFound) {
+			return err
+		}
+		return nil
+	}
+}
+
+// probeKafka connects to the topics' leaders, and inspects the checkpoint topic without reading it.
+func probeKafka(ctx context.Context, cfg *config.Config, topics []string) error {
+	err := kafka.Probe(ctx, KafkaOptions(cfg), topics)
+	store := CheckpointTopic(cfg)
+	if err != nil || store == nil {
+		return err
+	}
+	found, err := kafkastore.Inspect(ctx, *store)
+	if err != nil {
+		return err
+	}
+	return errors.Join(found.Topic, found.ID)
+}
