@@ -27,6 +27,8 @@ const (
 	// watchInterval is how often the audit looks whether it may work, and whether the relay is done.
 	watchInterval = 250 * time.Millisecond
 	maxRetry      = 15 * time.Second
+	// warnInterval is how often a lasting failure is logged.
+	warnInterval = 5 * time.Minute
 	// repairGrace is how long the Kafka connections outlast a stop, so that a repair of a compacted topic can restore
 	// the value that it has overwritten.
 	repairGrace = time.Second
@@ -64,6 +66,10 @@ type Auditor struct {
 	keys     map[binlog.TableName]walkKey
 	keysTime time.Time // when keys was emptied
 	stride   int       // how many goals the next pass goes past
+	stage    stage     // of the pass that is under way, or has just ended
+	failedIn stage     // of err
+
+	columnsNoted bool // noteColumns has run for the state's position or an earlier one
 
 	choosing sync.Mutex // keeps the ends of the goals in the order of their times
 
@@ -77,7 +83,7 @@ type Auditor struct {
 	foldCase  bool   // as in outboxread.Reader
 	waiting   string // for what
 	repairing int64  // missing rows of the pass that is under way
-	err       error  // of the last pass
+	err       error  // of the last pass, until another gets further
 }
 
 // New continues from the state in a checkpoint, which may be empty. It does no I/O.
@@ -118,7 +124,7 @@ func metMigration(err error) bool {
 func (a *Auditor) makePasses(ctx context.Context) {
 	defer a.closeTail()
 	defer async.Start(ctx, a.noteGoals)()
-	warned := false
+	var warned time.Time
 	for failures := 0; ; {
 		err := a.pass(ctx)
 		if ctx.Err() != nil {
@@ -130,21 +136,22 @@ func (a *Auditor) makePasses(ctx context.Context) {
 		}
 		if err == nil {
 			failures, a.stride = 0, min(2*a.stride+1, maxGoals)
-			warned = false
+			warned = time.Time{}
 			continue
 		}
 		a.closeTail()
 		a.keys, a.stride = nil, 0
 		failures++
-		if !quiet && (!warned || failures%20 == 1) {
-			warned = true
+		if !quiet && time.Since(warned) > warnInterval {
+			warned = time.Now()
 			a.o.Logger.Warn("the audit cannot run; retrying", "err", relay.Sentence(err))
 		}
-		_ = backoff.Sleep(ctx, backoff.Delay(failures, watchInterval, min(a.o.Delay, maxRetry)))
+		_ = backoff.Sleep(ctx, backoff.Delay(failures, watchInterval, min(a.o.Delay, a.stage.retryLimit())))
 	}
 }
 
 func (a *Auditor) passEnded(err error) {
+	a.failedIn = a.stage
 	a.update(func() {
 		if a.err, a.waiting = err, ""; err != nil && a.state.Through.IsZero() {
 			a.state.Unbegun = earliest(a.state.Unbegun, time.Now())

@@ -28,6 +28,8 @@ const (
 	keysMemory   = 10 * time.Minute
 	visibleDelay = 100 * time.Millisecond
 	keySeparator = "\x00"
+	// columnsTimeout is how long noteColumns may hold a pass up.
+	columnsTimeout = 15 * time.Second
 )
 
 // pass audits the rows that were committed since the previous one began. DESIGN.md explains the order of its steps.
@@ -112,9 +114,11 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 		failed: map[string][]hole{}, pairs: pairs{idColumns: map[string][]string{}, altered: map[string]bool{}},
 	}
 	a.update(func() { p.last = a.state })
+	a.enter(reachingMySQL)
 	if err := p.connect(ctx); err != nil {
 		return err
 	}
+	a.enter(beginning)
 	if p.last.Through.IsZero() { // the first start needs no Kafka
 		if err := p.chooseRows(ctx); err != nil {
 			return err
@@ -125,6 +129,8 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	if err := p.beginNewTables(ctx); err != nil {
 		return err
 	}
+	p.noteColumns(ctx)
+	a.enter(reachingKafka)
 	v, err := a.o.OpenVerifier(outlast(ctx), p.rows)
 	if err != nil {
 		return err
@@ -134,6 +140,7 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	a.enter(reading)
 	if err := p.chooseGoal(ctx); err != nil {
 		return err
 	}
@@ -160,6 +167,7 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 			return err
 		}
 	}
+	a.enter(judging)
 	if err := backoff.Sleep(ctx, a.o.Delay-time.Since(p.began)); err != nil {
 		return err
 	}
@@ -186,6 +194,25 @@ func (p *pass) connect(ctx context.Context) (err error) {
 	}
 	p.conn, err = binlog.Dial(ctx, p.rows.Login)
 	return err
+}
+
+// noteColumns stores the columns that the tables have at the stored position. If that waited for the end of a pass, a
+// restart would have to look them up again, which a migration can make impossible. It leaves errors to readBinlog.
+func (p *pass) noteColumns(ctx context.Context) {
+	if p.columnsNoted || p.tail != nil || p.rows.Binlog == nil || p.last.Position == nil {
+		return
+	}
+	p.columnsNoted = true
+	ctx, cancel := context.WithTimeout(ctx, columnsTimeout)
+	defer cancel()
+	columns, err := p.rows.ColumnsAt(ctx, p.last.Position, p.last.Columns)
+	if err != nil {
+		p.o.Logger.Debug("the audit cannot look up columns yet", "err", err)
+		return
+	}
+	p.last.Columns = columns
+	p.update(func() { p.state.Columns = columns })
+	p.relay.Save()
 }
 
 // chooseRows finds the present end of the binlog, and then of each table.
@@ -404,6 +431,7 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok { // the relay has been led past it
 		p.binlogUnread(halt.Detail)
 		p.window.Updated = true
+		p.columnsNoted = false
 		p.closeTail()
 		return nil
 	} else if err != nil {

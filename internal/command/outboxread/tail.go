@@ -50,6 +50,21 @@ func (r *Reader) OpenTail(ctx context.Context, start *gtid.Set, columns json.Raw
 	return t, nil
 }
 
+// ColumnsAt returns the column layouts at a position: the known ones, and those that the server can still tell. No Tail
+// may be open, since the server would end its connection.
+func (r *Reader) ColumnsAt(ctx context.Context, position *gtid.Set, known json.RawMessage) (json.RawMessage, error) {
+	t, err := r.OpenTail(ctx, position, known)
+	if err != nil {
+		return nil, err
+	}
+	defer t.Close()
+	_, err = t.source.Next(t.ctx) // the lookup precedes the first step
+	if err != nil {
+		return nil, err
+	}
+	return t.source.Columns(position)
+}
+
 // Close disconnects.
 func (t *Tail) Close() {
 	t.cancel(nil)

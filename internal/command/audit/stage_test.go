@@ -1,0 +1,38 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/testkit/sandbox"
+)
+
+func TestAnErrorIsShownUntilAPassGetsFurther(t *testing.T) {
+	t.Parallel()
+	password := func(context.Context) (string, error) { return "relay", nil }
+	login := binlog.Login{Address: sandbox.SharedMySQL(t).Addr(), User: "relay", Password: password}
+	a := New(&Options{Delay: time.Hour}, nil, noLosses)
+	a.state.Through = time.Now()
+	var shown []string
+	a.o.OpenVerifier = func(context.Context, *outboxread.Reader) (*verify.Verifier, error) {
+		shown = append(shown, a.Status().Error)
+		return nil, errors.New("no Kafka")
+	}
+	for _, err := range []error{errors.New("no MySQL"), nil, nil} {
+		a.o.OpenRows = func(context.Context) (*outboxread.Reader, error) { return &outboxread.Reader{Login: login}, err }
+		a.passEnded(a.pass(t.Context()))
+		if a.stage.retryLimit() != maxReconnect {
+			t.Errorf("%q is retried after up to %v", a.err, a.stage.retryLimit())
+		}
+	}
+	want := []string{"", "no Kafka"}
+	if !slices.Equal(shown, want) {
+		t.Errorf("with MySQL back, the status showed %q, want %q; the last error is %v", shown, want, a.err)
+	}
+}
