@@ -127,8 +127,8 @@ func (h *HaltError) status() HaltStatus {
 		}
 	case errors.As(h.Source, &columns):
 		s.GTID, _ = cutPosition(columns.position)
-		s.Table, s.Remedy = columns.table, "correct the rules and restart; if the table was altered since, "+
-			"the earlier rule publishes this row, so run with that first, until no topic is stalled"
+		s.Table, s.Remedy = columns.table, "correct the rules and restart; they must fit the columns of this row, "+
+			"even if the table was altered since, until all such rows are published"
 	case errors.As(h.Source, &lost):
 		s.Remedy = lost.remedy()
 	}

@@ -45,9 +45,12 @@ func check(ctx context.Context, c *binlog.Conn, t *Table, user string) (Found, e
 	f := Found{Table: t.Name.String()}
 	p, err := t.plan(ctx, c, askTimeout)
 	switch {
-	case binlog.TableDenied(err):
+	case binlog.TableDenied(err): // MySQL answers so for a missing table too
 		grant := "GRANT SELECT ON " + sqlname.QuoteTable(t.Name) + " TO " + quote.SQL(user) + "@'%'"
-		f.Err = &Fault{f.Table, "cannot be read by this user", grant}
+		f.Err = &Fault{
+			f.Table, "does not exist, or cannot be read by this user",
+			"check its name in the configuration, or run " + grant,
+		}
 		return f, nil
 	case errors.As(err, new(*Fault)):
 		f.Err = err

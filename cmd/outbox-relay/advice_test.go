@@ -50,7 +50,7 @@ func TestAColumnsHaltSaysThatTheRowIsOlderThanTheRename(t *testing.T) {
 	s.catchUp("--sink=kafka")
 	s.insert("old")
 	mysqlExec(t, m, "ALTER TABLE "+s.table+" RENAME COLUMN body TO payload")
-	holds(t, s.exits(4, "run"), []string{"when it was written", "the earlier rule"})
+	holds(t, s.exits(4, "run"), []string{"when it was written", "must fit the columns of this row"})
 }
 
 func TestSettingAFirstPositionDoesNotClaimThatRowsAreSkipped(t *testing.T) {

@@ -108,9 +108,19 @@ func checkRequirements(
 				preflight.Item{Area: "checkpoint", Name: "new table", State: preflight.Failed, Detail: err.Error()})
 		}
 	}
-	report.Items = slices.Concat(report.Items, checkRegistry(ctx, cfg), checkMarking(ctx, cfg))
+	marking := withoutRepeats(checkMarking(ctx, cfg), report.Items)
+	report.Items = slices.Concat(report.Items, checkRegistry(ctx, cfg), marking)
 	tolerateUnused(report.Items, cfg)
 	return report, stored, nil
+}
+
+// withoutRepeats removes the failures that earlier items report. Polling checks a table's marking too.
+func withoutRepeats(items, earlier []preflight.Item) []preflight.Item {
+	return slices.DeleteFunc(items, func(item preflight.Item) bool {
+		return slices.ContainsFunc(earlier, func(e preflight.Item) bool {
+			return e.State == preflight.Failed && e.Name == item.Name && e.Detail == item.Detail
+		})
+	})
 }
 
 // tolerateUnused marks the failures of what a relay may never need: the default spool directory, which only large

@@ -35,10 +35,12 @@ func NewLayout(p Policy, columns []event.Column) (*Layout, error) {
 		switch {
 		case name == unused, name == "" && i < 0:
 		case i < 0:
-			problems = append(problems, fmt.Errorf("there is no column %q; correct after_publish.columns.%s", name, key))
+			problems = append(problems,
+				Misfit(fmt.Sprintf("there is no column %q", name), "correct after_publish.columns."+key))
 		case !fits(&columns[i]) || columns[i].PrimaryKey:
-			problems = append(problems, fmt.Errorf("column %q must be %s outside the primary key; "+
-				"set after_publish.columns.%s to another column or to none", columns[i].Name, kind, key))
+			problems = append(problems, Misfit(
+				fmt.Sprintf("column %q must be %s outside the primary key", columns[i].Name, kind),
+				"set after_publish.columns."+key+" to another column or to none"))
 		default:
 			return &columns[i]
 		}
@@ -58,12 +60,12 @@ func NewLayout(p Policy, columns []event.Column) (*Layout, error) {
 	case len(problems) > 0:
 		return nil, problems[0]
 	case p.Retention > 0 && l.PublishedAt == nil:
-		return nil, errors.New("retention needs a published_at column; add one or set after_publish.columns.published_at")
+		return nil, Misfit("retention needs a published_at column", "add one or set after_publish.columns.published_at")
 	case l.Status != nil:
 		return l, l.setValues(p)
 	case l.PublishedAt != nil && l.PublishedAt.Nullable:
 	case p.Action == Mark:
-		return nil, errors.New("marking needs a status column or a nullable published_at column; " +
+		return nil, Misfit("marking needs a status column or a nullable published_at column",
 			"add one, name it in after_publish.columns, or use the action delete")
 	default:
 		l.PublishedAt = nil
@@ -83,14 +85,16 @@ func (l *Layout) setValues(p Policy) error {
 	}
 	v = Values{l.spell(v.Pending), l.spell(v.Published), l.spell(v.Failed)}
 	l.Values = v
-	const misfit = "column %q cannot hold %q; set after_publish.values.%s"
+	misfit := func(value, key string) error {
+		return Misfit(fmt.Sprintf("column %q cannot hold %q", l.Status.Name, value), "set after_publish.values."+key)
+	}
 	switch {
 	case p.Values.Pending != "" && !l.Holds(v.Pending):
-		return fmt.Errorf(misfit, l.Status.Name, v.Pending, "pending")
+		return misfit(v.Pending, "pending")
 	case p.Action == Mark && !l.Holds(v.Published):
-		return fmt.Errorf(misfit, l.Status.Name, v.Published, "published")
+		return misfit(v.Published, "published")
 	case v.Failed != "" && !l.Holds(v.Failed):
-		return fmt.Errorf(misfit, l.Status.Name, v.Failed, "failed")
+		return misfit(v.Failed, "failed")
 	case strings.EqualFold(v.Published, v.Pending), strings.EqualFold(v.Published, v.Failed),
 		strings.EqualFold(v.Pending, v.Failed):
 		return errors.New("after_publish.values must differ from each other")

@@ -115,8 +115,8 @@ func (t *Table) CheckNewRows() error {
 	default:
 		return nil
 	}
-	return fmt.Errorf("the DEFAULT or ON UPDATE of column %q makes unpublished rows look published; "+
-		"remove it, or correct after_publish.columns or after_publish.values", c.Name)
+	return Misfit(fmt.Sprintf("the DEFAULT or ON UPDATE of column %q makes unpublished rows look published", c.Name),
+		"remove it, or correct after_publish.columns or after_publish.values")
 }
 
 // Touches reports whether a column has ON UPDATE CURRENT_TIMESTAMP.

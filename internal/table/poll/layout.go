@@ -93,12 +93,12 @@ func (l *layout) findColumns() {
 		switch c := findColumn(columns, cmp.Or(name, key)); {
 		case name == unused, name == "" && c == nil:
 		case c == nil:
-			l.misfit = cmp.Or(l.misfit, fmt.Errorf("there is no column %q; correct poll.%s", name, key))
+			l.misfit = cmp.Or(l.misfit, mark.Misfit(fmt.Sprintf("there is no column %q", name), "correct poll."+key))
 		case fits(c):
 			return c
 		case name != "" || key != "created_at": // that one only serves metrics
-			l.misfit = cmp.Or(l.misfit,
-				fmt.Errorf("column %q must be %s; set poll.%s to another column or to none", c.Name, kind, key))
+			l.misfit = cmp.Or(l.misfit, mark.Misfit(fmt.Sprintf("column %q must be %s", c.Name, kind),
+				"set poll."+key+" to another column or to none"))
 		}
 		return nil
 	}
@@ -118,7 +118,8 @@ func (l *layout) findColumns() {
 	case l.Holds(status) && !taken:
 		l.processing = status
 	case s.Processing != "":
-		l.misfit = cmp.Or(l.misfit, fmt.Errorf("%q is not a free value of a status column; correct poll.processing", status))
+		l.misfit = cmp.Or(l.misfit,
+			mark.Misfit(fmt.Sprintf("%q is not a free value of a status column", status), "correct poll.processing"))
 	}
 }
 
@@ -128,11 +129,11 @@ func (l *layout) checkPollable(ctx context.Context, c *conn) error {
 		return l.misfit
 	}
 	if l.settings.PassesOver && !l.RecordsFailure() {
-		return errors.New("no column can record a failure, so a poison row would be polled for ever; " +
+		return mark.Misfit("no column can record a failure, so a poison row would be polled for ever",
 			"set poison.policy to halt, or add a last_error column or a FAILED status")
 	}
 	if !strings.Contains(l.definition, "ENGINE=InnoDB") {
-		return errors.New("polling needs transactions and row locks; use an InnoDB table")
+		return mark.Misfit("polling needs transactions and row locks", "use an InnoDB table")
 	}
 	for _, rule := range l.settings.Rules {
 		tested := slices.Collect(maps.Keys(rule.When))
@@ -144,7 +145,8 @@ func (l *layout) checkPollable(ctx context.Context, c *conn) error {
 		for _, name := range tested {
 			written := func(c *event.Column) bool { return c != nil && strings.EqualFold(c.Name, name) }
 			if slices.ContainsFunc([]*event.Column{l.Status, l.lockedBy, l.lockedUntil}, written) {
-				return fmt.Errorf("a rule tests column %q, which polling changes; remove that condition", name)
+				return mark.Misfit(fmt.Sprintf("a rule tests column %q, which polling changes", name),
+					"remove that condition")
 			}
 		}
 	}
@@ -163,12 +165,13 @@ func (l *layout) checkDefaults(ctx context.Context, c *conn) error {
 	}
 	switch {
 	case looksFailed:
-		return fmt.Errorf("the DEFAULT of column %q makes new rows look failed, so they would never be polled; "+
-			"remove it, or correct after_publish.columns or after_publish.values", failed.Name)
+		return mark.Misfit(
+			fmt.Sprintf("the DEFAULT of column %q makes new rows look failed, so they would never be polled", failed.Name),
+			"remove it, or correct after_publish.columns or after_publish.values")
 	case l.Status == nil, l.Policy.Values.Pending != "":
 	case !l.Holds(l.Values.Pending), initial != "" && !l.isPending(ctx, c, initial):
-		return fmt.Errorf("new rows do not get %q in column %q, so they would never be polled; "+
-			"set after_publish.values.pending", l.Values.Pending, l.Status.Name)
+		return mark.Misfit(fmt.Sprintf("new rows do not get %q in column %q, so they would never be polled",
+			l.Values.Pending, l.Status.Name), "set after_publish.values.pending")
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/router"
 )
 
 const (
@@ -335,9 +336,17 @@ func (p *Poller) classify(ctx context.Context, t *table, err error, fresh bool) 
 		p.refreshed = time.Time{} // it may have matched a pattern and been dropped
 		return nil
 	}
-	return &binlog.SourceError{
+	halt := &binlog.SourceError{
 		Reason: binlog.ReasonPoll, Detail: "cannot poll table " + t.name.String(), Err: err, Retry: true,
 	}
+	var misfit *mark.MisfitError
+	switch {
+	case errors.As(err, &misfit):
+		halt.Err, halt.Hint = errors.New(misfit.Cause), misfit.Remedy
+	case errors.As(err, new(*router.ColumnError)):
+		halt.Hint = "correct the rule or the table"
+	}
+	return halt
 }
 
 // CaughtUp returns a time by which every row that was due has been claimed, and whether each table has been polled to
