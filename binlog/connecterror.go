@@ -25,6 +25,7 @@ type ConnectError struct {
 	password               string // that was sent
 	passwordKey            string // Login.PasswordKey
 	encrypted, certificate bool   // TLS was requested; a client certificate was configured
+	mysql57                bool   // by its greeting; old builds end a handshake without an alert
 }
 
 func (e *ConnectError) Unwrap() error { return e.Err }
@@ -87,7 +88,7 @@ func (e *ConnectError) Error() string {
 			"enable TLS on the server or set %[2]s to preferred or disabled", server, tlsMode)
 	case isTimeout(e.Err):
 		return fmt.Sprintf("%s does not answer in time; check the server, any firewall, and %s", server, address)
-	case inHandshake && strings.Contains(e.Err.Error(), "protocol version"):
+	case inHandshake && (e.mysql57 || strings.Contains(e.Err.Error(), "protocol version")):
 		return fmt.Sprintf("%s fails the TLS handshake: %v; if it lacks TLS 1.2, as old builds of MySQL 5.7 do, "+
 			"upgrade it or set %s to disabled", server, e.Err, tlsMode)
 	case inHandshake && strings.Contains(e.Err.Error(), "tls: "):

@@ -173,6 +173,7 @@ func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*C
 		return nc, nc.SetDeadline(deadline)
 	}
 	var configure client.Option = func(lc *client.Conn) error {
+		c.Conn = lc
 		lc.SetAttributes(map[string]string{"program_name": l.Program})
 		if cfg != nil {
 			lc.SetTLSConfig(cfg)
@@ -188,6 +189,7 @@ func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*C
 		err = c.setUpSession()
 	}
 	if err != nil {
+		connErr.mysql57 = c.Conn != nil && mysqlsession.IsMySQL57(c.GetServerVersion())
 		c.stop()
 		if c.net != nil {
 			c.net.Close()
