@@ -13,7 +13,6 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/command/scaffold"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
@@ -45,7 +44,7 @@ Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is nam
 			if err != nil {
 				return usageError{err}
 			}
-			base, err := a.loadWithoutRules(scaffold.Name(tables), mysql, brokers, source)
+			base, err := a.loadWithoutRules(app.ProposeName(tables), mysql, brokers, source)
 			if err != nil {
 				return err
 			}

@@ -61,3 +61,6 @@ func dialFirst(ctx context.Context, cfg *config.Config) (_ *binlog.Conn, failure
 	}
 	return nil, failures
 }
+
+// ProposeName returns a name for a relay of these tables.
+func ProposeName(tables []binlog.TableName) string { return scaffold.Name(tables) }

@@ -3,6 +3,7 @@ package scaffold
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 
@@ -120,6 +121,10 @@ func (t *table) backlog() backlog {
 		return b
 	}
 	trial.steps = nil
+	trial.samples = maps.Clone(t.samples)
+	for column, values := range t.samples {
+		trial.samples[column] = slices.DeleteFunc(slices.Clone(values), isClaimed)
+	}
 	trial.chooseOutcomeColumns()
 	if !trial.chooseStatus() || len(trial.steps) > 0 {
 		b.unclear = true
@@ -130,6 +135,10 @@ func (t *table) backlog() backlog {
 		b.unclear = len(t.sentColumns()) > 0
 		return b
 	}
+	if layout.Status != nil && !isNumber(layout.Status) && !among(layout.Values.Pending, pendingValues) {
+		b.unclear = true // only the column's default suggests that this status is the pending one
+		return b
+	}
 	layout.LastError = nil // a pending row with an error is still unsent
 	b.unsent, b.known = layout.Pending(), true
 	if layout.Status == nil {
@@ -138,13 +147,21 @@ func (t *table) backlog() backlog {
 	}
 	b.unsent = statusIs(layout, layout.Values.Pending)
 	statuses := slices.Concat(layout.Status.Members, t.samples[layout.Status])
-	if i := slices.IndexFunc(statuses, func(s string) bool { return among(s, "processing") }); i >= 0 {
-		b.unsent += " OR " + statusIs(layout, statuses[i])
+	slices.Sort(statuses)
+	for _, status := range slices.Compact(statuses) {
+		if isClaimed(status) {
+			b.unsent += " OR " + statusIs(layout, status)
+		}
 	}
 	if trial.rule.AfterPublish.Values.Failed != "" {
 		b.failed = statusIs(layout, layout.Values.Failed)
 	}
 	return b
+}
+
+// isClaimed reports whether a status means that the old sender has taken the row, and may not have sent it.
+func isClaimed(status string) bool {
+	return among(status, "processing sending publishing dispatching inprogress inflight claimed locked retry retrying")
 }
 
 // statusIs is Layout.StatusIs with a readable literal, where that needs no escapes.

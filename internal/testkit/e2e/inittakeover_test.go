@@ -23,6 +23,8 @@ func TestInitTakesOverUnsentRows(t *testing.T) {
 	for i, c := range []struct{ column, sent, unsent string }{
 		{"status CHAR(12) DEFAULT 'PENDING'", "status='PUBLISHED'", "status='PENDING'"},
 		{"state ENUM('new', 'processing', 'sent') DEFAULT 'new'", "state='sent'", "state='processing'"},
+		{"status CHAR(12) DEFAULT 'NEW'", "status='SENT'", "status='SENDING'"},
+		{"status CHAR(12) DEFAULT 'NEW'", "status='SENT'", "status='IN_PROGRESS'"},
 		{"processed BOOL DEFAULT 0", "processed=1", "processed=0"},
 		{"sent_at DATETIME", "sent_at=NOW()", "sent_at='0001-01-01'"},
 		{"sent_at DATETIME, last_error TEXT", "sent_at=NOW()", "last_error='timeout'"},
@@ -36,6 +38,8 @@ func TestInitTakesOverUnsentRows(t *testing.T) {
 	columns := routedOutbox + "payload TEXT, status CHAR(9) DEFAULT 'NEW'"
 	wantProposed(t, s.run(t, 1, s.initTable(t, "odd", columns, "status='A'", "status='B'")...), "it has 2 rows")
 	wantProposed(t, s.run(t, 1, s.initTable(t, "failed", columns, "status='FAILED'")...), "gave up on 1 row")
+	columns = routedOutbox + "payload TEXT, status CHAR(1) DEFAULT 'Y'"
+	wantProposed(t, s.run(t, 1, s.initTable(t, "letter", columns, "status='Y'")...), "it has 1 row")
 }
 
 func TestInitNamesTheRelayAfterItsTable(t *testing.T) {
