@@ -67,5 +67,8 @@ func TestCreatingATopicIsNoStall(t *testing.T) {
 		if n := log.count("stalled"); n != 0 {
 			t.Errorf("%+v: %d log lines about a stall", create, n)
 		}
+		if err := h.p.Stats().LastError; err != nil {
+			t.Errorf("%+v: the last error is %v", create, err)
+		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/IBM/sarama"
 )
 
 // Stats is the state of a [Publisher] at one moment, for /readyz and /status.
@@ -38,7 +40,8 @@ type Stats struct {
 	// LastAnswer is when a broker last responded, or zero. By default a broker is pinged after 5 s of silence, so a time
 	// over 10 s ago means that Kafka is unreachable, even if there is nothing to send.
 	LastAnswer time.Time
-	// LastError is the latest error, or nil. It may have been resolved long ago.
+	// LastError is the latest error, or nil. It may have been resolved long ago. A completed change of
+	// leader does not count.
 	LastError   error
 	LastErrorAt time.Time
 }
@@ -130,5 +133,14 @@ func (p *Publisher) Stats() Stats {
 	slices.Sort(s.Connected)
 	slices.Sort(s.Warnings)
 	slices.SortFunc(s.Stalled, func(a, b Stall) int { return strings.Compare(a.Topic, b.Topic) })
+	if len(s.Stalled) == 0 && s.OldestAge < now.Sub(s.LastErrorAt) && leaderMoved(s.LastError) {
+		s.LastError, s.LastErrorAt = nil, time.Time{} // its records are acknowledged
+	}
 	return s
+}
+
+// leaderMoved reports whether err is one that every new topic or restart of a broker can cause.
+func leaderMoved(err error) bool {
+	return errors.Is(err, sarama.ErrNotLeaderForPartition) || errors.Is(err, sarama.ErrLeaderNotAvailable) ||
+		errors.Is(err, sarama.ErrUnknownTopicOrPartition)
 }
