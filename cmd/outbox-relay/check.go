@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"outbox-relay/config"
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/preflight"
@@ -50,6 +51,7 @@ func (a *cli) check(source string, asJSON bool) error {
 		if i == 0 { // the sources share one server
 			report.Items = append(report.Items, checkHTTP(cfg)...)
 		}
+		report.Items = append(report.Items, checkRunning(cfg, one.Name, a.adviceFor(cfg, one))...)
 		r := checkReport{one.Name, report.Count(preflight.Failed) == 0, report}
 		failed = failed || !r.OK
 		switch {
@@ -80,6 +82,18 @@ func (a *cli) check(source string, asJSON bool) error {
 		return errReported
 	}
 	return err
+}
+
+// checkRunning names a halt of the running relay. It is a warning, because this configuration may mend the halt.
+func checkRunning(cfg *config.Config, name string, f app.RunOptions) []preflight.Item {
+	v, _, err := fetchStatus(cfg)
+	if err != nil || only(v, name) != nil || v.Sources[0].Halt == nil {
+		return nil
+	}
+	return []preflight.Item{{
+		Area: "running relay", Name: "halted", State: preflight.Warning, Detail: v.Sources[0].Halt.Message,
+		Remedy: f.CompleteAdvice("for the ways to continue, run: outbox-relay status"),
+	}}
 }
 
 // checkReport is the JSON of the report of one source.

@@ -61,8 +61,9 @@ func lineEnd(text string) int {
 	return len(text)
 }
 
-// clauseTokens matches what must stay whole (quoted text, parentheses and SQL), and the punctuation outside of that.
-var clauseTokens = regexp.MustCompile(`\B'[^']*'|"(?:\\.|[^"\\])*"|\([^()]*\)|\b(?:GRANT|ALTER|UPDATE) [^;]*|[;:,] `)
+// clauseTokens matches what must stay whole (quoted text, brackets, settings and SQL), and the other punctuation.
+var clauseTokens = regexp.MustCompile(`\B'[^']*'|"(?:\\.|[^"\\])*"|\([^()]*\)|\{[^{}]*\}|` +
+	`\b(?:set|add|with|under|write) [a-z_.]+: |\b(?:GRANT|ALTER|UPDATE) [^;]*|[;:,] `)
 
 func clauseEnds(text string) (ends []int) {
 	for _, match := range clauseTokens.FindAllStringIndex(text, -1) {

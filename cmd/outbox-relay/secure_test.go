@@ -77,7 +77,9 @@ tables:
 	c.awaitLog(strings.ReplaceAll(sentence, `"`, `\"`))
 	insert(2)
 	check = s.start("check")
-	if code := check.wait(); code != 1 || !strings.Contains(check.out.String(), sentence) {
+	code := check.wait()
+	unwrapped := strings.Join(strings.Fields(check.out.String()), " ")
+	if code != 1 || !strings.Contains(unwrapped, sentence) {
 		t.Errorf("check: exit code %d:\n%s", code, check.out.String())
 	}
 	s.write("password", "second password\n")

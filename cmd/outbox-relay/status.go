@@ -36,7 +36,7 @@ Exit codes: 0 every source is ready (publishing, or a healthy standby), 1 not re
 					wait.await(func() bool { return checkAlive(cfg.HTTP) == nil })
 					return a.liveness(cfg)
 				}
-				wait.await(func() bool { return isReady(cfg, source) })
+				wait.awaitReady(cfg, source)
 				return a.status(cfg, source, asJSON)
 			})
 		},

@@ -47,13 +47,41 @@ func (l *timeLimit) await(done func() bool) {
 	}
 }
 
-// isReady reports whether the running relay, or the named source of it, is ready.
-func isReady(cfg *config.Config, source string) bool {
-	v, _, err := fetchStatus(cfg)
-	if err != nil || only(v, source) != nil {
-		return false
+// awaitReady waits until the running relay, or the named source of it, has shown that it works.
+func (l *timeLimit) awaitReady(cfg *config.Config, source string) {
+	var watch startWatch
+	l.await(func() bool {
+		v, _, err := fetchStatus(cfg)
+		if err != nil || only(v, source) != nil {
+			watch = startWatch{}
+			return false
+		}
+		return watch.works(v.Sources, time.Now())
+	})
+}
+
+// settleTime is how long a relay that has not caught up must stay ready. It may halt at its first row.
+const settleTime = 2 * time.Second
+
+// startWatch follows the statuses of a relay that is starting.
+type startWatch struct{ readySince time.Time }
+
+// works reports whether all sources are ready, and have either caught up or stayed ready for settleTime.
+func (w *startWatch) works(sources []relay.Status, now time.Time) bool {
+	busy := false
+	for _, s := range sources {
+		if !s.Ready {
+			w.readySince = time.Time{}
+			return false
+		}
+		if s.Role == relay.RoleActive && (!s.CaughtUp || s.Sink.InFlightRecords > 0) {
+			busy = true
+		}
 	}
-	return v.Ready || source != "" && v.Sources[0].Ready
+	if w.readySince.IsZero() {
+		w.readySince = now
+	}
+	return !busy || now.Sub(w.readySince) >= settleTime
 }
 
 // runWithin is fleet.Run with a time limit, unless that is 0. At the limit it stops the relays as a signal would, and

@@ -152,7 +152,7 @@ tables:
 	out := s.run(t, 1, "check")
 	for _, want := range []string{
 		`failed .*when.flag: no row can have the value "yes"`, `warning .*"aggregate_id" is a constant`,
-		`warning .*set schema.version`, `warning .*labeled as Sum, the first of 2`,
+		`warning .*be misread;\n +set schema.version`, `warning .*labeled as Sum, the first of 2`,
 	} {
 		if !regexp.MustCompile(want).MatchString(out) {
 			t.Errorf("want %s in\n%s", want, out)

@@ -1,0 +1,28 @@
+package main
+
+import (
+	"testing"
+	"time"
+
+	"outbox-relay/relay"
+)
+
+func TestWaitingDoesNotEndJustBeforeAHalt(t *testing.T) {
+	t.Parallel()
+	reading := relay.Status{Role: relay.RoleActive, Ready: true}
+	halted := relay.Status{Role: relay.RoleActive}
+	var watch startWatch
+	for second, step := range []struct {
+		status relay.Status
+		works  bool
+	}{
+		{reading, false}, {halted, false},
+		{reading, false}, {reading, false}, {reading, true},
+		{halted, false}, {relay.Status{Role: relay.RoleActive, Ready: true, CaughtUp: true}, true},
+		{halted, false}, {relay.Status{Role: relay.RoleStandby, Ready: true}, true},
+	} {
+		if got := watch.works([]relay.Status{step.status}, time.Unix(int64(second), 0)); got != step.works {
+			t.Errorf("second %d: works is %t", second, got)
+		}
+	}
+}
