@@ -59,7 +59,7 @@ func (m *healthMonitor) run(ctx context.Context, yield func()) {
 		if lease.Other || waiting != notWaiting {
 			// A standby with a checkpoint of its own would start elsewhere, and could skip rows.
 			cause, _ := r.takeoverReason()
-			shared := waiting == waitingForStore || r.o.SharedStore && cause != CauseCheckpoint
+			shared := waiting == waitingForStore && r.hasCheckpoint(ctx) || r.o.SharedStore && cause != CauseCheckpoint
 			failed := m.failure() != nil
 			passed := m.record(ctx, m.probe(ctx))
 			if !passed {
@@ -101,6 +101,9 @@ func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) err
 	}
 	misconfigured := m.ability.obstacle().Misconfigured // as a standby
 	cause := m.relay.Status().Cause
+	if cause == CauseHalted && m.relay.lacksLeadersFile() && m.registry != nil && m.registry.Offered(ctx) {
+		return errors.New("this instance does not have the checkpoint")
+	}
 	blocked := slices.Contains([]Cause{CauseKafka, CauseTopic, CauseStuck, CauseCheckpoint}, cause) ||
 		misconfigured && cause == CauseHalted
 	if !blocked || m.registry == nil || !m.registry.Offered(ctx) {

@@ -50,6 +50,24 @@ func (r *Relay) describeStandby(st *Status, lease LeaseState) {
 	if st.Reason == "" {
 		st.Cause, st.Reason = found.Cause, found.Reason
 	}
+	// A standby that shares the leader's file waits for that file, and not for the lease.
+	if st.Reason == "" && lease.Other && !r.o.SharedStore && r.o.Check != nil && r.o.OpenPoller == nil {
+		st.Warnings = append(st.Warnings, "the active instance does not use this standby's checkpoint file, "+
+			"so a takeover would repeat rows; "+shareCheckpoint)
+	}
+}
+
+const shareCheckpoint = "give both the same checkpoint.path on one host, or the same checkpoint.store, mysql or kafka"
+
+// lacksLeadersFile reports whether this instance stood by with a file store that has never had a checkpoint.
+func (r *Relay) lacksLeadersFile() bool {
+	cause, _ := r.takeoverReason()
+	return cause == CauseCheckpoint && !r.o.SharedStore
+}
+
+// hasCheckpoint reports whether a takeover now would have a position that skips no rows.
+func (r *Relay) hasCheckpoint(ctx context.Context) bool {
+	return r.o.PeekCheckpoint == nil || r.o.PeekCheckpoint(ctx) == nil
 }
 
 // takeoverReason returns why a standby has no position to take over from, if so.
@@ -59,7 +77,7 @@ func (r *Relay) takeoverReason() (Cause, string) {
 		return "", ""
 	case h.stoodBy.Load():
 		return CauseCheckpoint, "this standby does not have the active instance's checkpoint, so it would halt at a " +
-			"takeover; give both the same checkpoint.path on one host, or the same checkpoint.store, mysql or kafka"
+			"takeover; " + shareCheckpoint
 	}
 	return CauseStarting, "starting: looking for the active instance's checkpoint"
 }

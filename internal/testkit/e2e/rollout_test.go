@@ -120,6 +120,7 @@ func TestARolloutThatMendsAHaltCompletes(t *testing.T) {
 	leader := start(t, s, e2e.RelayOptions{})
 	insert(t, s, e2e.Row{Kind: "not a topic", Key: "halts"})
 	waitStatus(t, leader, "it halts", func(st relay.Status) bool { return st.Halted != "" })
+	commandSays(t, leader, 0, "warning  halted", "check")
 	next := startEdited(t, s, leader, "{aggregate_type}", "payment")
 	waitStandby(t, next)
 	stop(t, leader)
@@ -166,6 +167,27 @@ func TestAMisconfiguredStandbyTakesOverAndYieldsAtItsHalt(t *testing.T) {
 	if settled(t, bad).Ready {
 		t.Fatal("it is ready")
 	}
+	stop(t, leader)
+	insert(t, s, three...)
+	waitStatus(t, bad, "it takes over and halts", func(st relay.Status) bool { return st.Halted != "" })
+	waitMarked(t, s, start(t, s, e2e.RelayOptions{}))
+	judge(t, s, relaytest.Options{})
+}
+
+func TestAStandbyWithAFileOfItsOwnWarnsOrYields(t *testing.T) {
+	t.Parallel()
+	s := site(t, e2e.SiteOptions{MySQLStore: true})
+	leader := start(t, s, e2e.RelayOptions{})
+	waitMarked(t, s, leader)
+	ownFile := []string{"--set=checkpoint.store=file", "--set=checkpoint.path=" + s.Dir + "/own"}
+	repeating := start(t, s, e2e.RelayOptions{Args: ownFile})
+	waitStatus(t, repeating, "it warns", func(st relay.Status) bool {
+		return strings.Contains(strings.Join(st.Warnings, " "), "a takeover would repeat rows")
+	})
+	stop(t, repeating)
+
+	bad := start(t, s, e2e.RelayOptions{Args: append(ownFile, "--set=source.start=snapshot")})
+	waitStatus(t, bad, "it lacks the checkpoint", func(st relay.Status) bool { return st.Cause == relay.CauseCheckpoint })
 	stop(t, leader)
 	insert(t, s, three...)
 	waitStatus(t, bad, "it takes over and halts", func(st relay.Status) bool { return st.Halted != "" })
