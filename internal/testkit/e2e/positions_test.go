@@ -85,6 +85,11 @@ func TestEnablingGTIDsUnderLoad(t *testing.T) {
 			t.Error("duplicates under exactly-once")
 		}
 	}
+	// End with an outbox row: the note on later transactions without one needs format 6.
+	last := start(t, sites[0], e2e.RelayOptions{})
+	insert(t, sites[0], three...)
+	waitRelayed(t, sites[0], last)
+	stop(t, last)
 	stored, err := os.ReadFile(sites[0].CheckpointPath())
 	noError(t, err)
 	if !strings.Contains(string(stored), `"version": 5`) || regexp.MustCompile(`binlog\.\d+:`).Match(stored) {
