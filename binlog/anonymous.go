@@ -73,7 +73,7 @@ func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Se
 	others := s.Executed.Clone()
 	others.Remove(last)
 	files := 0
-	err = probe(ctx, c.login, s, func(c *Conn) error { return c.requestDump(0, others) }, func(ev *raw) bool {
+	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDump(0, others) }, func(ev *raw) bool {
 		if ev.Type == event.TypeFormatDescription {
 			files++
 		}
@@ -82,7 +82,7 @@ func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Se
 	if refused, ok := errors.AsType[*serverError](err); ok && refused.Code == codeSourceFatal {
 		return refused.says(textAnonymous), nil
 	}
-	return false, classify(err, s.Address, c.login.User)
+	return false, classify(err, s.Address, c.login().User)
 }
 
 // noteGTIDsOff handles an error of the server checks. After a purge, nothing else shows that GTIDs were off.

@@ -95,11 +95,11 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 	for _, f := range a.files {
 		known[f.File], earlier = f, append(earlier, f.File)
 	}
-	listed, err := binlogfile.List(ctx, c.login.BinlogDir, earlier)
+	listed, err := binlogfile.List(ctx, c.login().BinlogDir, earlier)
 	if err != nil {
 		return err
 	}
-	a.login, a.server = c.login, s
+	a.login, a.server = c.login(), s
 	a.files, a.kind, a.purged, a.generated = nil, kind, s.Purged, generatedBy(s.UUID)
 	if kind == gtid.KindMySQL {
 		a.group, _ = c.Query(ctx, queryTimeout, "SELECT @@global.group_replication_group_name") // only with the plugin
@@ -162,7 +162,7 @@ func (a *archive) readOldest(ctx context.Context, c *Conn, s *Server) error {
 	name := files[0].name
 	a.oldest = binlogfile.File{Name: name, Number: binlogNumber(name)}
 	a.newest = binlogNumber(files[len(files)-1].name)
-	err = probe(ctx, c.login, s, func(c *Conn) error { return c.requestDumpAt(0, name, fileStart) }, func(ev *raw) bool {
+	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, name, fileStart) }, func(ev *raw) bool {
 		a.oldest.ServerID, a.oldest.Created = ev.ServerID, ev.Timestamp
 		if ev.Type != event.TypeFormatDescription {
 			return true
@@ -171,7 +171,7 @@ func (a *archive) readOldest(ctx context.Context, c *Conn, s *Server) error {
 		a.rotated = err == nil && format.Created == 0
 		return false
 	})
-	return classify(err, s.Address, c.login.User)
+	return classify(err, s.Address, c.login().User)
 }
 
 // checkName returns why a file cannot be the one of its number in a position of file offsets, or nil.

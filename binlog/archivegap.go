@@ -22,7 +22,7 @@ func (r *Reader) purgedGap(
 	ctx context.Context, c *Conn, s *Server, read *gtid.Set,
 ) (*archivedFile, *SourceError, error) {
 	purged, a := PurgedGap(s, read), &r.archive
-	if purged == nil || c.login.BinlogDir == "" {
+	if purged == nil || c.login().BinlogDir == "" {
 		return nil, purged, nil
 	}
 	kind := c.positionKind(s)
@@ -54,7 +54,7 @@ func (r *Reader) purgedGap(
 		state.place.File = ""
 	}
 	e := purgedError(s, read, hole, a.explain(&state, after))
-	e.Hint = strings.Replace(e.Hint, hintArchive, "copy intact files into "+quote.Terminal(c.login.BinlogDir)+
+	e.Hint = strings.Replace(e.Hint, hintArchive, "copy intact files into "+quote.Terminal(c.login().BinlogDir)+
 		", and the relay continues by itself", 1)
 	return nil, e, nil
 }

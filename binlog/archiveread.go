@@ -32,7 +32,7 @@ var errArchiveEnded = errors.New("source.binlog_dir has no further transaction")
 // startArchive is startDump for a position whose next transactions the server has purged. It reports false if there
 // are none.
 func (r *Reader) startArchive(ctx context.Context, c *Conn, s *Server) (bool, error) {
-	if c.login.BinlogDir == "" {
+	if c.login().BinlogDir == "" {
 		return false, nil
 	}
 	f, purged, err := r.purgedGap(ctx, c, s, r.gtids.seen)

@@ -26,7 +26,7 @@ func (h *archiveStart) before(t time.Time) bool { return int64(h.created) < t.Un
 
 // archiveBefore returns Login.BinlogDir with only the files that precede the binlog of s, and the unreadable ones.
 func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unreadable []*archivedFile, err error) {
-	if a = new(archive); c.login.BinlogDir == "" || s.Purged.IsEmpty() {
+	if a = new(archive); c.login().BinlogDir == "" || s.Purged.IsEmpty() {
 		return a, nil, nil
 	}
 	if err = a.refresh(ctx, c, s, c.positionKind(s), gtid.Origin{}); binlogfile.Inaccessible(err) {
@@ -157,7 +157,7 @@ func (a *archive) reaching(ctx context.Context, next *archivedFile) (*archivedFi
 // readsThroughArchive reads Login.BinlogDir from a position until the server can continue, and returns the possible
 // loss or the error that a Reader would meet on the way.
 func (c *Conn) readsThroughArchive(ctx context.Context, s *Server, from *gtid.Set, place Place) (*loss.Loss, error) {
-	r, err := newScanner("check "+rand.Text(), c.login, from, nil)
+	r, err := newScanner("check "+rand.Text(), c.login(), from, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // coalescer batches socket reads during a backlog. The server writes one event at a time, a reader that skips unwatched
@@ -21,9 +23,7 @@ type coalescer struct {
 
 // newCoalescer returns a coalescer for conn. It waits only on plain TCP: a layer such as TLS may have buffered data.
 func newCoalescer(conn net.Conn) *coalescer {
-	if g, ok := conn.(*clearTextGuard); ok {
-		conn = g.Conn
-	}
+	conn = mysqlconn.Unguarded(conn)
 	c := &coalescer{lowWater: 1}
 	c.enough = func(fd uintptr) bool {
 		n, err := unix.IoctlGetInt(int(fd), unix.SIOCINQ)

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/testkit/sandbox"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -192,8 +194,11 @@ func TestOnlyTCPIsWaitedFor(t *testing.T) {
 	if c := newCoalescer(a); c.conn != nil {
 		t.Error("a pipe is waited for")
 	}
-	r, _ := pairOf(t)
-	if c := newCoalescer(&clearTextGuard{Conn: r}); c.conn == nil {
+	plain, err := Dial(t.Context(), Login{Address: sandbox.SharedMySQL(t).Addr(), User: "root"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c := newCoalescer(plain.Conn.Conn.Conn); c.conn == nil {
 		t.Error("a connection whose login was watched is not waited for")
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 )
 
@@ -134,7 +135,7 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 // policies allow. It returns the monitor for the dump, not yet started; a Reader that looks ahead has none.
 func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error) {
 	if r.columns.ahead != nil { // the Reader that started the scan checks the server
-		s, err := c.Server(c.login.At())
+		s, err := c.Server(c.login().At())
 		if err == nil {
 			err = r.chooseFlavor(ctx, c, s)
 		}
@@ -218,7 +219,7 @@ func (r *Reader) startDump(ctx context.Context, c *Conn, s *Server) error {
 	if r.dump.server != nil && r.dump.server.UUID != s.UUID {
 		r.log.Info("source is another server now", "server_uuid", s.UUID.String(), "before", r.dump.server.UUID.String())
 	}
-	if r.dump.server, r.dump.shown = s, s; c.login.BinlogDir != "" {
+	if r.dump.server, r.dump.shown = s, s; c.login().BinlogDir != "" {
 		shown := *s
 		shown.Purged, r.dump.shown = r.gtids.skipped.Clone(), &shown
 	}
@@ -243,7 +244,7 @@ func (r *Reader) prepareDump(c *Conn) error {
 
 // prepareDump sets the session variables of a dump in both spellings: servers before 8.0.26 know only the older one.
 func (c *Conn) prepareDump(heartbeat time.Duration, replicaUUID string) error {
-	if err := c.net.SetDeadline(time.Now().Add(defaultConnectTimeout)); err != nil {
+	if err := c.base().Socket().SetDeadline(time.Now().Add(mysqlconn.DefaultTimeout)); err != nil {
 		return err
 	}
 	statement := fmt.Sprintf("SET @source_binlog_checksum='CRC32', @master_binlog_checksum='CRC32', "+

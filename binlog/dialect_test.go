@@ -22,6 +22,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -135,7 +136,7 @@ func (b *dialectBench) compare(got []string) {
 // verifyScan reads the table one row per chunk, as a snapshot does.
 func (b *dialectBench) verifyScan() {
 	b.t.Helper()
-	c, err := binlog.Dial(b.ctx, b.login)
+	c, err := mysqlconn.Dial(b.ctx, b.login)
 	sandbox.Require(b.t, err)
 	defer c.Close()
 	sandbox.Require(b.t, rowscan.Prepare(b.ctx, c))

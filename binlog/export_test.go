@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 )
 
@@ -24,7 +25,7 @@ func SetMoveInterval(r *Reader, d time.Duration) { r.health.moveInterval = d }
 
 // HasMoved runs one round of an AddressWatch.
 func HasMoved(ctx context.Context, l Login, instance string) bool {
-	moved, _ := findInstance(ctx, l, instance)
+	moved, _ := mysqlconn.FindInstance(ctx, l, instance)
 	return moved
 }
 
@@ -69,9 +70,14 @@ func Events(tables ...TableName) (take func(whole []byte) error, steps func() in
 
 // SearchForRivals returns a function that runs one round of that search for the server that r reads now.
 func SearchForRivals(t *testing.T, r *Reader) func() *servercheck.Finding {
-	m, known := &monitor{health: &r.health, dump: &Conn{login: r.Status().Login}, ctx: t.Context()}, suspects{}
+	dump, err := Dial(t.Context(), r.Status().Login)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dump.logOut() // the search needs only its login
+	m, known := &monitor{health: &r.health, dump: dump, ctx: t.Context()}, suspects{}
 	return func() *servercheck.Finding {
-		ours, report, err := m.health.inspectAt(m.ctx, m.dump.login)
+		ours, report, err := m.health.inspectAt(m.ctx, m.dump.login())
 		if err != nil {
 			t.Fatal(err)
 		}

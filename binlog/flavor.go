@@ -33,7 +33,7 @@ func (c *Conn) positionKind(s *Server) gtid.Kind {
 	switch {
 	case c.mariaDB():
 		return gtid.KindMariaDB
-	case c.login.FilePositions && s.GTIDMode != gtidModeOn:
+	case c.login().FilePositions && s.GTIDMode != gtidModeOn:
 		return gtid.KindFile
 	}
 	return gtid.KindMySQL

@@ -108,5 +108,5 @@ func (c *Conn) requestDump(serverID uint32, without *gtid.Set) error {
 	if err := c.WritePacket(append(b, set...)); err != nil {
 		return fmt.Errorf("requesting the binlog: %w", err)
 	}
-	return c.net.SetDeadline(time.Time{}) // from here on the packet reader sets the deadlines
+	return c.base().Socket().SetDeadline(time.Time{}) // from here on the packet reader sets the deadlines
 }

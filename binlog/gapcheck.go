@@ -14,6 +14,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/loss"
 )
 
@@ -155,7 +156,8 @@ func (c *Conn) binlogs(ctx context.Context) ([]binlogFile, error) {
 // explainRemoved replaces the error of a server that cannot read a binlog with a halt, if its oldest files were removed
 // without PURGE. Only the operator knows that they are gone for good, so nothing can be skipped until they are purged.
 func (c *Conn) explainRemoved(ctx context.Context, err error) error {
-	if sent, ok := errors.AsType[*serverError](err); (!ok || sent.Code != codeSourceFatal) && !hasCode(err, codeNoFile) {
+	sent, ok := errors.AsType[*serverError](err)
+	if (!ok || sent.Code != codeSourceFatal) && !mysqlconn.HasCode(err, codeNoFile) {
 		return err
 	}
 	if e, ok := errors.AsType[*SourceError](err); ok && e.Reason != ReasonPurged && e.Reason != ReasonServerRefused {
@@ -168,7 +170,8 @@ func (c *Conn) explainRemoved(ctx context.Context, err error) error {
 	}
 	return &SourceError{
 		Reason: ReasonPurged, Retry: true,
-		Detail: fmt.Sprintf("the server at %s lists binlogs before %s, but cannot open them", c.login.At(), files[kept].name),
+		Detail: fmt.Sprintf("the server at %s lists binlogs before %s, but cannot open them",
+			c.login().At(), files[kept].name),
 		Hint: "put them back; if they were deleted, or copied to source.binlog_dir, run PURGE BINARY LOGS TO " +
 			quoted(files[kept].name) + " there, and the relay continues or says what it lacks",
 	}

@@ -61,7 +61,7 @@ func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *se
 		return reused, nil
 	}
 	own, others := suspectSpans(s, r.gtids.seen, last)
-	probe := commitProbe{ctx: ctx, login: c.login, server: s, span: own}
+	probe := commitProbe{ctx: ctx, login: c.login(), server: s, span: own}
 	differs := false
 	if s.Executed.Contains(last) && !purged {
 		micros, err := probe.commitTime(last.Number)

@@ -67,7 +67,7 @@ func (r *Reader) warnOfUpdate(t *event.Table) {
 // lookUpTable runs query on a new connection to the server being read.
 func (r *Reader) lookUpTable(table TableName, query func(*Conn) (bool, error)) (yes bool, err error) {
 	r.o.BeforeWait()
-	c, err := Dial(r.ctx, r.dump.conn.login)
+	c, err := Dial(r.ctx, r.dump.conn.login())
 	if err == nil {
 		defer c.Close()
 		yes, err = query(c)

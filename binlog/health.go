@@ -29,7 +29,7 @@ func (c *Conn) checkServer(s *Server, tables []TableName, primary bool) (*server
 		return nil, s.denied
 	}
 	o := checkOptions(tables, primary)
-	o.FilePositions = c.login.FilePositions
+	o.FilePositions = c.login().FilePositions
 	report, err := servercheck.Inspect(servercheck.On(c.Conn), o)
 	if err != nil {
 		return nil, fmt.Errorf("checking the server at %s: %w", s.Address, err)
@@ -98,7 +98,7 @@ type health struct {
 
 // inspect checks everything but the tables. It returns an error for a server that must not be read.
 func (h *health) inspect(c *Conn) (*Server, *servercheck.Report, error) {
-	s, err := c.Server(c.login.At())
+	s, err := c.Server(c.login().At())
 	if err != nil {
 		return nil, nil, err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 const (
@@ -27,7 +28,7 @@ const (
 	// namedBranches is how many branches a warning names.
 	namedBranches = 20
 	// queryTimeout bounds one small statement.
-	queryTimeout = defaultConnectTimeout
+	queryTimeout = mysqlconn.DefaultTimeout
 )
 
 // latest finds a first position, chiefly that of a start at latest.
@@ -158,7 +159,7 @@ func (f *latest) readTo(ctx context.Context, c *Conn, r *Reader, s *Server, set 
 			return err
 		}
 		if r.dump.server.UUID != s.UUID {
-			return errOtherServer
+			return mysqlconn.ErrOtherServer
 		}
 		for _, g := range tx.Ranges {
 			set.AddRange(g)

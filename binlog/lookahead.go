@@ -56,7 +56,7 @@ func (a *ahead) scan(from *gtid.Set) error {
 	defer cancel()
 	o := r.o
 	o.Name += " looking ahead" // its own replica UUID, or the server would end the relay's dump
-	o.Login, o.Addresses, o.ServerID = r.dump.conn.login, []string{r.dump.conn.login.Address}, 0
+	o.Login, o.Addresses, o.ServerID = r.dump.conn.login(), []string{r.dump.conn.login().Address}, 0
 	o.Start, o.Place, o.Columns = from, r.gtids.place, nil
 	o.IgnoreStatementWrites, o.SkipUnknownXA, o.Primary = true, true, false
 	o.BeforeWait, o.Linger, o.Allowed, o.Registerer, o.Logger = nil, 0, nil, nil, slog.New(slog.DiscardHandler)

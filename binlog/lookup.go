@@ -11,7 +11,9 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 const (
@@ -75,7 +77,7 @@ func (c *columnTracker) mustList() bool {
 // includes all tables that match a pattern. Its error is a failure of the server or the connection.
 func (c *columnTracker) lookUp(tables []TableName, from *gtid.Set) (lookupResults, error) {
 	c.r.o.BeforeWait()
-	login := c.r.dump.conn.login
+	login := c.r.dump.conn.login()
 	failed := func(err error) error { return fmt.Errorf("looking up columns on %s: %w", login.At(), err) }
 	conn, err := Dial(c.r.ctx, login)
 	if err != nil {
@@ -109,7 +111,7 @@ func (c *columnTracker) lookUp(tables []TableName, from *gtid.Set) (lookupResult
 // withMatching adds the unknown tables of patterns if they are due, and removes duplicates.
 func (c *columnTracker) withMatching(conn *Conn, tables []TableName) ([]TableName, error) {
 	if c.mustList() {
-		err := conn.eachTable(c.r.ctx, lookupTimeout, func(name TableName) {
+		err := catalog.EachTable(c.r.ctx, conn.base(), lookupTimeout, func(name TableName) {
 			if key := c.key(name); c.watches(key) && c.current(key) == nil {
 				tables = append(tables, key)
 			}
@@ -193,7 +195,7 @@ func (c *columnTracker) describe(conn *Conn, tables []TableName, results lookupR
 			spelled[i] = TableName{strings.ToLower(t.Schema), strings.ToLower(t.Name)}
 		}
 	}
-	described, err := conn.describeTables(c.r.ctx, lookupTimeout, spelled)
+	described, err := catalog.Layouts(c.r.ctx, conn.base(), lookupTimeout, spelled)
 	if err != nil {
 		return err
 	}
@@ -227,7 +229,7 @@ func (c *columnTracker) openTables(conn *Conn, tables []TableName, results looku
 		results[tables[0]].err = errTableDenied
 	case TableMissing(err):
 		results[tables[0]].err = errNoTable
-	case hasCode(err, codeTablespaceMissing, codeTablespaceDiscarded): // raised once the table's lock is held
+	case mysqlconn.HasCode(err, codeTablespaceMissing, codeTablespaceDiscarded): // raised once the table's lock is held
 	default:
 		return err
 	}

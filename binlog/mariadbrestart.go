@@ -52,7 +52,7 @@ func (f *mariaDBFlavor) afterTornFile(ctx context.Context, c *Conn, s *Server) (
 // unloggedAfter returns the gap that a Reader would find at the first transaction after Options.Start. Only that
 // transaction shows that a replica has earlier ones from a backup. Other errors are left to the comparison.
 func (c *Conn) unloggedAfter(ctx context.Context, s *Server, o Options) *gtid.Set {
-	l, none := c.login, new(gtid.Set)
+	l, none := c.login(), new(gtid.Set)
 	l.BinlogDir = ""
 	r, err := newSearch(l, o.Start)
 	if err != nil {

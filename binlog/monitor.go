@@ -12,6 +12,7 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/support/backoff"
 )
@@ -57,7 +58,7 @@ type monitor struct {
 
 func (m *monitor) start(ctx context.Context) {
 	m.ctx, m.cancel = context.WithCancelCause(ctx)
-	m.address = WatchAddress(m.ctx, m.dump.login, m.instance, m.health.moveInterval)
+	m.address = WatchAddress(m.ctx, m.dump.login(), m.instance, m.health.moveInterval)
 	m.done.Go(m.run)
 	if len(m.health.r.o.Addresses) > 1 {
 		m.done.Go(m.watchRivals)
@@ -77,7 +78,7 @@ func (m *monitor) stop() error {
 
 func (m *monitor) endDump(why error) {
 	m.cancel(why)
-	m.dump.net.Close()
+	m.dump.base().Socket().Close()
 }
 
 func (m *monitor) run() {
@@ -113,9 +114,9 @@ func (m *monitor) endDumpFor(err error) {
 	var readOnly *notPrimaryError
 	primary := m.health.r.o.Primary
 	switch {
-	case isPermanent(err), errors.As(err, &readOnly), errors.Is(err, errOtherServer):
+	case isPermanent(err), errors.As(err, &readOnly), errors.Is(err, mysqlconn.ErrOtherServer):
 		m.endDump(err)
-	case primary && (hasCode(err, mysql.ER_SERVER_SHUTDOWN) || isAbsent(err)):
+	case primary && (mysqlconn.HasCode(err, mysql.ER_SERVER_SHUTDOWN) || mysqlconn.Unreachable(err)):
 		m.endDump(fmt.Errorf("the server at %s is shutting down: %w", m.server.Address, err))
 	}
 }
@@ -128,7 +129,7 @@ func (m *monitor) use(f func(*Conn) error) (err error) {
 		return err
 	}
 	if m.conn == nil {
-		if m.conn, err = redial(m.ctx, m.dump.login, m.server); err != nil {
+		if m.conn, err = redial(m.ctx, m.dump.login(), m.server); err != nil {
 			return err
 		}
 	}
@@ -147,7 +148,7 @@ func (m *monitor) check(c *Conn) error {
 		return err
 	}
 	if !s.sameAs(m.server) {
-		return errOtherServer
+		return mysqlconn.ErrOtherServer
 	}
 	m.report, report.Findings = report, append(report.Findings, m.addressFindings()...)
 	m.latest.Store(s)
@@ -173,8 +174,8 @@ func (m *monitor) seekBetter() {
 	needed := gtid.Minus(read, m.health.r.servers.errantIn(read))
 	needed.Subtract(m.health.r.rowless.within(read))
 	for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
-		s, report, err := m.health.inspectAt(m.ctx, l)                  // also the dump's address, which may have moved
-		moved := l.Address == m.dump.login.Address && m.address.Moved() // perhaps to a copy with the same UUID
+		s, report, err := m.health.inspectAt(m.ctx, l)                    // also the dump's address, which may have moved
+		moved := l.Address == m.dump.login().Address && m.address.Moved() // perhaps to a copy with the same UUID
 		if err != nil || s.sameAs(m.server) && !moved || m.health.r.servers.tiedElsewhere(s, read) != nil {
 			continue
 		}
@@ -185,4 +186,23 @@ func (m *monitor) seekBetter() {
 			return
 		}
 	}
+}
+
+// addressFindings returns what the watch has found. A move makes the server stale, so that the Reader follows the
+// address if it can continue there.
+func (m *monitor) addressFindings() []servercheck.Finding {
+	if m.address.Moved() {
+		return []servercheck.Finding{{
+			Name: "moved", Severity: servercheck.Stale,
+			Detail: "the address now leads to another server, but the relay still reads the former one",
+			Remedy: "if the relay does not follow, run outbox-relay check to see what the new server lacks, " +
+				"and then restart",
+		}}
+	}
+	if warning := m.address.Warning(); warning != "" {
+		return []servercheck.Finding{{
+			Name: "login", Severity: servercheck.Warning, Detail: warning, Remedy: "test it with outbox-relay check",
+		}}
+	}
+	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 )
 
@@ -107,12 +108,12 @@ func (c *Conn) listedBinlogs(ctx context.Context) ([]binlogFile, error) {
 
 // explainDenial turns a refusal to show the binlogs into a *SourceError.
 func (c *Conn) explainDenial(err error) error {
-	if !hasCode(err, codeNoPrivilege) {
+	if !mysqlconn.HasCode(err, codeNoPrivilege) {
 		return err
 	}
 	return &SourceError{
-		Reason: ReasonPrivilege, Hint: grantHint("REPLICATION CLIENT", c.login.User), Retry: true,
-		Detail: fmt.Sprintf("user %q may not list the binlogs of the server at %s", c.login.User, c.login.At()),
+		Reason: ReasonPrivilege, Hint: grantHint("REPLICATION CLIENT", c.login().User), Retry: true,
+		Detail: fmt.Sprintf("user %q may not list the binlogs of the server at %s", c.login().User, c.login().At()),
 	}
 }
 

@@ -31,7 +31,7 @@ func (c *Conn) requestDumpAt(serverID uint32, file string, offset uint64) error 
 	if err := c.WritePacket(append(b, file...)); err != nil {
 		return fmt.Errorf("requesting the binlog: %w", err)
 	}
-	return c.net.SetDeadline(time.Time{})
+	return c.base().Socket().SetDeadline(time.Time{})
 }
 
 // probe reads a short dump of s on a connection of its own, until visit returns false or the binlog ends.
@@ -62,11 +62,11 @@ func probe(ctx context.Context, l Login, s *Server, request func(*Conn) error, v
 
 // fileCreated returns when a binlog file was begun, in seconds since 1970.
 func (c *Conn) fileCreated(ctx context.Context, s *Server, file string) (seconds uint32, err error) {
-	err = probe(ctx, c.login, s, func(c *Conn) error { return c.requestDumpAt(0, file, fileStart) }, func(ev *raw) bool {
+	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, fileStart) }, func(ev *raw) bool {
 		seconds = ev.Timestamp
 		return ev.Type != event.TypeFormatDescription
 	})
-	return seconds, classify(err, s.Address, c.login.User)
+	return seconds, classify(err, s.Address, c.login().User)
 }
 
 // peek reports whether an offset lies between transactions. If one of MySQL starts there and the server sends it, peek
@@ -74,7 +74,7 @@ func (c *Conn) fileCreated(ctx context.Context, s *Server, file string) (seconds
 func (c *Conn) peek(ctx context.Context, s *Server, file string, at uint64) (between bool, micros int64, err error) {
 	between = true // at the end of the binlog
 	started := false
-	err = probe(ctx, c.login, s, func(c *Conn) error { return c.requestDumpAt(0, file, at) }, func(ev *raw) bool {
+	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, at) }, func(ev *raw) bool {
 		if !started || ev.Type == event.TypeStartEncryption {
 			started = started || ev.Type == event.TypeFormatDescription
 			return true
@@ -97,5 +97,5 @@ func (c *Conn) peek(ctx context.Context, s *Server, file string, at uint64) (bet
 	if started && errors.Is(err, errCorrupt) {
 		return false, 0, nil
 	}
-	return between, micros, classify(err, s.Address, c.login.User)
+	return between, micros, classify(err, s.Address, c.login().User)
 }

@@ -92,7 +92,7 @@ func (r *Reader) reusedSinceTimed(
 		return reused, nil
 	}
 	for _, span := range s.ownSpans(t.Position, gtid.Minus(s.Executed, s.Purged)) {
-		probe := commitProbe{ctx: ctx, login: c.login, server: s, span: span, inSpan: true}
+		probe := commitProbe{ctx: ctx, login: c.login(), server: s, span: span, inSpan: true}
 		first, err := probe.firstAfter(t.Micros)
 		if err != nil {
 			return reused, err

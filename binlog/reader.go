@@ -14,14 +14,10 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
 )
-
-// TableName names a table as MySQL does, without quotes.
-type TableName struct{ Schema, Name string }
-
-func (t TableName) String() string { return t.Schema + "." + t.Name }
 
 // Options configure a Reader.
 type Options struct {
@@ -364,7 +360,7 @@ func (r *Reader) classifyRead(err error) error {
 	case errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("the server ended the stream: %w", err)
 	}
-	return classify(err, r.dump.conn.login.At(), r.o.Login.User)
+	return classify(err, r.dump.conn.login().At(), r.o.Login.User)
 }
 
 // unreadable returns the halt for bytes that failed on every attempt, which rules out damage in transit.
@@ -373,7 +369,7 @@ func (r *Reader) unreadable(err error) *SourceError {
 		Reason: ReasonCorrupt, GTID: r.openGTID(), Err: err,
 		Hint: "check the file with mysqlbinlog --verify-binlog-checksum, and read from a server with intact binlogs",
 		Detail: fmt.Sprintf("the binlog of %s cannot be read at %s:%d, %d times in a row",
-			r.dump.conn.login.At(), r.dump.file, r.dump.pos, r.retry.corrupt),
+			r.dump.conn.login().At(), r.dump.file, r.dump.pos, r.retry.corrupt),
 	}
 	var window *windowError
 	switch {
@@ -431,7 +427,7 @@ func (r *Reader) disconnect(err error) {
 	r.closeArchived()
 	if r.dump.monitor != nil {
 		if why := r.dump.monitor.stop(); why != nil && err != nil {
-			if err = why; !errors.Is(why, errOtherServer) { // that one can repeat at once, so it keeps the backoff
+			if err = why; !errors.Is(why, mysqlconn.ErrOtherServer) { // that one can repeat at once, so it keeps the backoff
 				r.retry.rotation.Restart()
 			}
 		}

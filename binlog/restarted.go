@@ -109,7 +109,7 @@ func (r *Reader) keptOwn(ctx context.Context, c *Conn, s *Server, read *gtid.Set
 		if !r.gtids.hasSample() || s.Purged.Contains(last) {
 			return false
 		}
-		probe := commitProbe{ctx: ctx, login: c.login, server: s, span: span, inSpan: true}
+		probe := commitProbe{ctx: ctx, login: c.login(), server: s, span: span, inSpan: true}
 		micros, err := probe.commitTime(span.Last)
 		if err != nil || micros == 0 || micros >= sample.Micros && last != sample.Last {
 			return false

@@ -43,7 +43,7 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 			return restoredBackup{}, err
 		}
 		latest = c.restoredBy(ctx, created)
-		if latest <= int64(created) && c.login.BinlogDir == "" {
+		if latest <= int64(created) && c.login().BinlogDir == "" {
 			return restoredBackup{}, nil
 		}
 		from.AddSet(c.oldestHead(ctx, s))

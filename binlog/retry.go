@@ -3,7 +3,6 @@ package binlog
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"outbox-relay/binlog/gtid"
@@ -109,7 +108,7 @@ func (s *retryState) passOver(server *Server, report *servercheck.Report) error 
 
 // inRotation reports false for an IP address that its host name no longer resolves to.
 func (s *retryState) inRotation(address string) bool {
-	return slices.ContainsFunc(s.rotation.round, func(l Login) bool { return l.At() == address })
+	return s.rotation.servers.Has(address)
 }
 
 // tryOthersFirst returns a transient error, whatever the problem is.

@@ -61,7 +61,7 @@ func (m *monitor) findRival(known suspects, ours *Server, report *servercheck.Re
 	}
 	o := &m.health.r.o
 	for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
-		if l.At() == m.dump.login.At() || !m.isRival(known, l, ours, report) {
+		if l.At() == m.dump.login().At() || !m.isRival(known, l, ours, report) {
 			continue
 		}
 		f := &servercheck.Finding{
@@ -125,7 +125,7 @@ func (m *monitor) searchByGTID(c *Conn, s *suspect, now *sighting) (err error) {
 		return nil
 	case s.missed == nil && s.searched != nil:
 		from := s.searched.theirs.Executed
-		s.missed, err = m.findRow(c.login, now.theirs, from, gtid.Minus(lacking, from), 0)
+		s.missed, err = m.findRow(c.login(), now.theirs, from, gtid.Minus(lacking, from), 0)
 		return err
 	}
 	s.missed = nil
@@ -142,7 +142,7 @@ func (m *monitor) searchByGTID(c *Conn, s *suspect, now *sighting) (err error) {
 		if err != nil {
 			return err
 		}
-		if s.missed, err = m.findRow(c.login, now.theirs, from, gtid.Minus(lacking, from), 0); err != nil {
+		if s.missed, err = m.findRow(c.login(), now.theirs, from, gtid.Minus(lacking, from), 0); err != nil {
 			return err
 		}
 		lacking = intersection(lacking, from)
@@ -174,7 +174,7 @@ func (m *monitor) searchByOrigin(c *Conn, s *suspect, now *sighting, alone bool)
 	}
 	arrived := false
 	if !alone {
-		err = m.search(m.dump.login, now.ours, s.searched.ours.Executed, func(r *Reader) bool {
+		err = m.search(m.dump.login(), now.ours, s.searched.ours.Executed, func(r *Reader) bool {
 			arrived = r.group.open && r.buf.event.ServerID == uint32(id)
 			return arrived
 		})
@@ -182,7 +182,7 @@ func (m *monitor) searchByOrigin(c *Conn, s *suspect, now *sighting, alone bool)
 	if arrived {
 		s.missed = nil
 	} else if err == nil && s.missed == nil {
-		s.missed, err = m.findRow(c.login, now.theirs, from, written, uint32(id))
+		s.missed, err = m.findRow(c.login(), now.theirs, from, written, uint32(id))
 	}
 	return err
 }

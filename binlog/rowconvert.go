@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/support/quote"
 )
@@ -56,7 +57,7 @@ func (r *Reader) conversionOf(t *event.Table) (*conversion, error) {
 		}
 		c.needed = c.needed || l.Role != ""
 	}
-	selected.Columns, selected.HasNames, selected.HasSigns = mariaDBColumns(c.layout), true, true
+	selected.Columns, selected.HasNames, selected.HasSigns = catalog.MariaDBColumns(c.layout), true, true
 	c.needed = c.needed || len(selected.Columns) != len(t.Columns)
 	if d.conversions == nil || len(d.conversions) >= 2*maxMatched {
 		d.conversions = map[*event.Table]*conversion{}

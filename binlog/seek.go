@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // Resolve returns the position that an operator means by a set, and makes s.Executed and s.Purged comparable with it.
@@ -235,7 +236,7 @@ func (c *Conn) scanFrom(ctx context.Context, s *Server, file string, done func(*
 
 // scanAfter is scanFrom for a position.
 func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done func(*Reader) bool) (*gtid.Set, error) {
-	r, err := newSearch(c.login, from)
+	r, err := newSearch(c.login(), from)
 	if err != nil {
 		return nil, err
 	}
@@ -262,7 +263,7 @@ func (r *Reader) scan(ctx context.Context, s *Server, done func(*Reader) bool) (
 	connect := func() error {
 		err := r.connect(ctx)
 		if err == nil && r.dump.server.UUID != s.UUID {
-			return errOtherServer
+			return mysqlconn.ErrOtherServer
 		}
 		return err
 	}

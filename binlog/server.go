@@ -90,7 +90,7 @@ func (c *Conn) Server(address string) (*Server, error) {
 	case !s.LogBin:
 	case c.mariaDB():
 		err = c.readMariaDBState(ctx, s)
-	case c.login.FilePositions:
+	case c.login().FilePositions:
 		if err = c.readBinlogState(ctx, s); err == nil && s.GTIDMode != gtidModeOn {
 			s.useOffsets()
 		}
@@ -109,7 +109,7 @@ func (c *Conn) readSettings(address string) (*Server, error) {
 	} else if c.mysql57() {
 		logging = "'NO_LOG', @@global.expire_logs_days * 86400"
 	}
-	if err := c.net.SetDeadline(time.Now().Add(queryTimeout)); err != nil {
+	if err := c.base().Socket().SetDeadline(time.Now().Add(queryTimeout)); err != nil {
 		return nil, err
 	}
 	r, err := c.Execute("SELECT @@version, @@version_comment, " + c.identitySQL() + ", @@global.log_bin, " +
@@ -150,7 +150,7 @@ func (c *Conn) Executed(ctx context.Context, timeout time.Duration) (*gtid.Set, 
 		return set, err
 	}
 	set, err := c.executedGTIDs(ctx, timeout)
-	if err != nil || !c.login.FilePositions {
+	if err != nil || !c.login().FilePositions {
 		return set, err
 	}
 	mode, err := c.Query(ctx, timeout, "SELECT @@global.gtid_mode")
@@ -186,37 +186,3 @@ func text(r *mysql.Result, column int) string {
 
 // namesColumns reports whether the server now writes column names to its binlog. Older events may lack them.
 func (s *Server) namesColumns() bool { return s.RowMetadata == "FULL" }
-
-// Rows runs a statement and returns all its rows as text, with "" for NULL. It waits at most timeout. The whole result
-// is held in memory, so it should be small.
-func (c *Conn) Rows(ctx context.Context, timeout time.Duration, statement string) ([][]string, error) {
-	if err := c.net.SetDeadline(time.Now().Add(timeout)); err != nil {
-		return nil, err
-	}
-	r, err := c.executeAroundDDL(ctx, statement)
-	if err != nil {
-		return nil, c.ended(ctx, err)
-	}
-	if r.Resultset == nil {
-		return nil, nil
-	}
-	rows := make([][]string, len(r.Values))
-	for i := range rows {
-		rows[i] = make([]string, len(r.Values[i]))
-		for j := range rows[i] {
-			if rows[i][j], err = r.GetString(i, j); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return rows, nil
-}
-
-// Query is like Rows, but returns only the first column of the first row, or "" if there is none.
-func (c *Conn) Query(ctx context.Context, timeout time.Duration, statement string) (string, error) {
-	rows, err := c.Rows(ctx, timeout, statement)
-	if err != nil || len(rows) == 0 || len(rows[0]) == 0 {
-		return "", err
-	}
-	return rows[0][0], nil
-}

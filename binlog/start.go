@@ -225,7 +225,7 @@ func (c *Conn) CanStart(ctx context.Context, s *Server, position *gtid.Set) erro
 	if gap.IsEmpty() {
 		return nil
 	}
-	if c.login.BinlogDir == "" {
+	if c.login().BinlogDir == "" {
 		return &SourceError{
 			Reason: ReasonPurged, Retry: true,
 			Detail: fmt.Sprintf("the server at %s has purged transactions that source.start lacks: %s", s.Address, gap),

@@ -23,7 +23,7 @@ func (r *Reader) unsent() error {
 	return &SourceError{
 		Reason: ReasonUnsent, Missing: missing,
 		Detail: fmt.Sprintf("the server at %s has executed transactions that it does not send, although the dump has "+
-			"reached %s:%d: %s", r.dump.conn.login.At(), r.dump.file, r.dump.pos, missing),
+			"reached %s:%d: %s", r.dump.conn.login().At(), r.dump.file, r.dump.pos, missing),
 		Hint: "point source.address at another server that has them",
 	}
 }

@@ -26,14 +26,6 @@ type watched struct {
 // maxMatched bounds watched.matched. At the limit it is cleared, and each table's next TABLE_MAP is parsed again.
 const maxMatched = 2000
 
-// IsPattern reports whether the name contains the wildcard %, which matches any run of characters.
-func (t TableName) IsPattern() bool { return wildcard.Is(t.Schema) || wildcard.Is(t.Name) }
-
-// Matches reports whether the pattern t matches a table. With fold, case is ignored.
-func (t TableName) Matches(schema, table []byte, fold bool) bool {
-	return wildcard.Match(t.Name, table, fold) && wildcard.Match(t.Schema, schema, fold)
-}
-
 type watchedTable struct {
 	name          TableName
 	schema, table []byte

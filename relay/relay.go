@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
@@ -84,8 +85,8 @@ func New(o Options) (*Relay, error) {
 		r.inherit(o.Previous)
 		r.o.Previous = nil
 	}
-	if lease, ok := r.o.Lease.(*mysqlLease); ok {
-		lease.announce(o.Tables)
+	if lock, ok := r.o.Lease.(*lease.Lock); ok {
+		lock.Announce(o.Tables)
 	}
 	r.halts = haltState{o: &r.o, relay: r, requested: make(chan struct{})}
 	r.health = newHealthMonitor(r)

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rowscan"
@@ -22,7 +23,7 @@ type Found struct {
 
 // Check looks at tables on a server without reading their rows. Its error is that of a server that cannot be asked.
 func Check(ctx context.Context, l binlog.Login, tables []Table) ([]Found, error) {
-	c, err := binlog.Dial(ctx, l)
+	c, err := mysqlconn.Dial(ctx, l)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +42,7 @@ func Check(ctx context.Context, l binlog.Login, tables []Table) ([]Found, error)
 	return all, nil
 }
 
-func check(ctx context.Context, c *binlog.Conn, t *Table, user string) (Found, error) {
+func check(ctx context.Context, c *mysqlconn.Conn, t *Table, user string) (Found, error) {
 	f := Found{Table: t.Name.String()}
 	p, err := t.plan(ctx, c, askTimeout)
 	switch {

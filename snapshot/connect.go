@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/rowscan"
 )
@@ -44,7 +45,7 @@ func (r *Reader) connect(ctx context.Context) error {
 		next := r.tour.Next(ctx)
 		r.login = &next
 	}
-	c, err := binlog.Dial(ctx, *r.login)
+	c, err := mysqlconn.Dial(ctx, *r.login)
 	if err != nil {
 		return err
 	}
@@ -64,8 +65,9 @@ func (r *Reader) connect(ctx context.Context) error {
 	return r.estimate(ctx)
 }
 
-func (r *Reader) checkServer(ctx context.Context, c *binlog.Conn) (*binlog.Server, error) {
-	s, err := c.Server(r.login.At())
+func (r *Reader) checkServer(ctx context.Context, c *mysqlconn.Conn) (*binlog.Server, error) {
+	source := (*binlog.Conn)(c)
+	s, err := source.Server(r.login.At())
 	if err != nil {
 		return nil, err
 	}
@@ -73,11 +75,11 @@ func (r *Reader) checkServer(ctx context.Context, c *binlog.Conn) (*binlog.Serve
 	for i := range names {
 		names[i] = r.o.Tables[i].Name
 	}
-	if err := r.rememberFilter(s, c.Delivers(s, names, r.o.Primary)); err != nil {
+	if err := r.rememberFilter(s, source.Delivers(s, names, r.o.Primary)); err != nil {
 		return nil, err
 	}
 	var diverged *binlog.SourceError
-	err = c.HasExecuted(ctx, s, r.o.Position)
+	err = source.HasExecuted(ctx, s, r.o.Position)
 	if err != nil && !(r.o.ContinueDiverged && errors.As(err, &diverged) && diverged.Reason == binlog.ReasonDiverged) {
 		return nil, err
 	}
@@ -101,11 +103,11 @@ func (r *Reader) rememberFilter(s *binlog.Server, err error) error {
 }
 
 // typeConn returns a second connection to the server that is being read; see rowscan.Query.
-func (r *Reader) typeConn(ctx context.Context) (_ *binlog.Conn, err error) {
+func (r *Reader) typeConn(ctx context.Context) (_ *mysqlconn.Conn, err error) {
 	if r.ask != nil {
 		return r.ask, nil
 	}
-	if r.ask, err = binlog.Dial(ctx, *r.login); err != nil {
+	if r.ask, err = mysqlconn.Dial(ctx, *r.login); err != nil {
 		return nil, err
 	}
 	return r.ask, rowscan.Prepare(ctx, r.ask)
@@ -116,7 +118,7 @@ func (r *Reader) disconnect(err error) {
 		r.chunk.watch.Stop()
 		r.chunk = nil
 	}
-	for _, c := range []**binlog.Conn{&r.conn, &r.ask} {
+	for _, c := range []**mysqlconn.Conn{&r.conn, &r.ask} {
 		if *c != nil {
 			(*c).Close()
 			*c = nil

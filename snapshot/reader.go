@@ -16,6 +16,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -61,13 +62,13 @@ type Reader struct {
 	at        *checkpoint.Snapshot // what the steps so far come to
 	tour      *binlog.Tour
 	login     *binlog.Login // of the server in use; nil after a failure
-	conn      *binlog.Conn
-	ask       *binlog.Conn  // for questions amid a chunk; nil before the first one
-	failures  int           // in a row
-	silent    int           // of them, those of a server that did not answer
-	connected bool          // once
-	hold      time.Duration // holdLimit, but in tests
-	filtered  []gtid.UUID   // servers that were seen filtering a table
+	conn      *mysqlconn.Conn
+	ask       *mysqlconn.Conn // for questions amid a chunk; nil before the first one
+	failures  int             // in a row
+	silent    int             // of them, those of a server that did not answer
+	connected bool            // once
+	hold      time.Duration   // holdLimit, but in tests
+	filtered  []gtid.UUID     // servers that were seen filtering a table
 	plan      *rowscan.Plan
 	chunk     *chunk
 	step      Step
@@ -202,7 +203,7 @@ func (r *Reader) next(ctx context.Context) (*Step, error) {
 		return &r.step, nil
 	}
 	// The transactions of a server that was asked before may be missing on this one: they are executed where they were read.
-	executed, err := r.conn.Executed(ctx, askTimeout)
+	executed, err := (*binlog.Conn)(r.conn).Executed(ctx, askTimeout)
 	if err != nil {
 		return nil, err
 	}

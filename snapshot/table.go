@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/rowscan"
 )
@@ -49,7 +50,7 @@ func (t *Table) filter() []string {
 
 // plan looks up the table's columns and key, and returns nil if it does not exist. Inside a transaction it takes the
 // metadata lock first, so the plan holds until the transaction ends. A table that cannot be read is a *Fault.
-func (t *Table) plan(ctx context.Context, c *binlog.Conn, lockTimeout time.Duration) (*rowscan.Plan, error) {
+func (t *Table) plan(ctx context.Context, c *mysqlconn.Conn, lockTimeout time.Duration) (*rowscan.Plan, error) {
 	_, err := c.Rows(ctx, lockTimeout, "SELECT 1 FROM "+sqlname.QuoteTable(t.Name)+" LIMIT 0")
 	if binlog.TableMissing(err) {
 		return nil, nil
@@ -70,7 +71,7 @@ func (t *Table) plan(ctx context.Context, c *binlog.Conn, lockTimeout time.Durat
 }
 
 // inCommitOrder reports whether the key roughly follows the inserts: it is AUTO_INCREMENT, or the user chose it.
-func (t *Table) inCommitOrder(ctx context.Context, c *binlog.Conn, p *rowscan.Plan) (bool, error) {
+func (t *Table) inCommitOrder(ctx context.Context, c *mysqlconn.Conn, p *rowscan.Plan) (bool, error) {
 	if t.OrderBy != "" {
 		return true, nil
 	}

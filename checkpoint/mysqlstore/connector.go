@@ -10,7 +10,7 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/redact"
 )
@@ -28,7 +28,7 @@ func (c *conn) close() {
 
 // dial logs in and applies the session settings that all connections of the relay share. timeout bounds each read and
 // write.
-func dial(ctx context.Context, l binlog.Login, timeout time.Duration) (*conn, error) {
+func dial(ctx context.Context, l mysqlconn.Login, timeout time.Duration) (*conn, error) {
 	cfg, err := driverConfig(ctx, l, timeout)
 	if err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func dial(ctx context.Context, l binlog.Login, timeout time.Duration) (*conn, er
 	return c, nil
 }
 
-func driverConfig(ctx context.Context, l binlog.Login, timeout time.Duration) (_ *mysql.Config, err error) {
+func driverConfig(ctx context.Context, l mysqlconn.Login, timeout time.Duration) (_ *mysql.Config, err error) {
 	cfg := mysql.NewConfig()
 	cfg.User = l.User
 	cfg.Net, cfg.Addr = l.Endpoint()

@@ -2,5 +2,5 @@ package mysqlstore
 
 import "time"
 
-// SetMoveInterval replaces binlog.MoveInterval. It is called before the store connects.
+// SetMoveInterval replaces mysqlconn.MoveInterval. It is called before the store connects.
 func SetMoveInterval(s *Store, d time.Duration) { s.moveInterval = d }

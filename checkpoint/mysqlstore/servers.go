@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"slices"
 
-	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/quote"
 )
@@ -16,7 +16,7 @@ import (
 // server is a connection to one server, and what the server reported when it was made.
 type server struct {
 	*conn
-	login binlog.Login
+	login mysqlconn.Login
 
 	version  string
 	instance string
@@ -42,7 +42,7 @@ func (v *server) betterThan(other *server) bool {
 }
 
 // dial connects to one server and reads the relay's row.
-func (s *Store) dial(ctx context.Context, login binlog.Login) (*server, error) {
+func (s *Store) dial(ctx context.Context, login mysqlconn.Login) (*server, error) {
 	c, err := dial(ctx, login, s.o.Timeout)
 	if err != nil {
 		return nil, fmt.Errorf("connecting to %s: %w", login.At(), err)
@@ -97,7 +97,7 @@ func (v *server) demoted(ctx context.Context) bool {
 // survey is the outcome of one round through the servers.
 type survey struct {
 	reached []*server
-	failed  []binlog.Login
+	failed  []mysqlconn.Login
 	errs    []error // of failed
 }
 
@@ -108,7 +108,7 @@ var errKeepLooking = errors.New("another server may have a newer checkpoint")
 func (s *Store) connect(ctx context.Context) (*survey, error) {
 	s.disconnect()
 	found := &survey{}
-	err := s.rotation.Try(ctx, func(login binlog.Login) error {
+	err := s.rotation.Try(ctx, func(login mysqlconn.Login) error {
 		v, err := s.dial(ctx, login)
 		if err != nil {
 			found.failed, found.errs = append(found.failed, login), append(found.errs, err)
@@ -117,7 +117,7 @@ func (s *Store) connect(ctx context.Context) (*survey, error) {
 		found.reached = append(found.reached, v)
 		if s.server == nil || v.betterThan(s.server) {
 			s.disconnect()
-			s.server, s.address = v, binlog.WatchAddress(context.WithoutCancel(ctx), login, v.instance, s.moveInterval)
+			s.server, s.address = v, mysqlconn.WatchAddress(context.WithoutCancel(ctx), login, v.instance, s.moveInterval)
 		} else {
 			v.close()
 		}

@@ -19,8 +19,8 @@ import (
 	"sync"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 )
 
@@ -55,9 +55,9 @@ type Store struct {
 	moveInterval time.Duration
 
 	mu       sync.Mutex
-	rotation *binlog.Tour
-	server   *server              // nil while disconnected
-	address  *binlog.AddressWatch // of server; on a former one the row would fence no other instance
+	rotation *mysqlconn.Rotation
+	server   *server                 // nil while disconnected
+	address  *mysqlconn.AddressWatch // of server; on a former one the row would fence no other instance
 	closed   bool
 	// known is set once the row was read successfully or found missing. Until then Save reads it first, so that it does
 	// not overwrite what Load would refuse.
@@ -77,11 +77,13 @@ func Open(o Options) (*Store, error) {
 		detail := fmt.Sprintf("a name in a table has %d bytes at most", maxName)
 		return nil, &checkpoint.Error{Op: "opening checkpoint", Err: checkpoint.ErrInvalid, Detail: detail}
 	}
-	login := binlog.Login{User: o.User, Password: o.Password, TLS: o.TLS, TLSOptional: o.TLSOptional, Program: o.Program}
+	login := mysqlconn.Login{
+		User: o.User, Password: o.Password, TLS: o.TLS, TLSOptional: o.TLSOptional, Program: o.Program,
+	}
 	o.Timeout = cmp.Or(o.Timeout, 10*time.Second)
 	table := sqlname.Quote(o.Schema) + "." + sqlname.Quote(o.Table)
-	rotation := binlog.NewTour(login, o.Addresses)
-	return &Store{o: o, table: table, moveInterval: binlog.MoveInterval, rotation: rotation}, nil
+	rotation := mysqlconn.NewRotation(login, o.Addresses)
+	return &Store{o: o, table: table, moveInterval: mysqlconn.MoveInterval, rotation: rotation}, nil
 }
 
 // maxName is the size of the table's key, in bytes.

@@ -23,8 +23,9 @@ import (
 	"outbox-relay/internal/command/replay"
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
-	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -210,7 +211,7 @@ func (h *History) withBinlog(cfg config.Config) *outboxread.Reader {
 func outboxReader(ctx context.Context, cfg *config.Config) (found *outboxread.Reader, err error) {
 	primaryOnly := cfg.Source.ReadFrom == config.ReadFromPrimary
 	err = onSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
-		role, err := mark.RoleOf(ctx, c)
+		role, err := primary.RoleOf(ctx, (*mysqlconn.Conn)(c))
 		if err != nil {
 			return err
 		}

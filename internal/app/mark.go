@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
@@ -48,8 +49,8 @@ func writesRows(rules mark.Rules) bool {
 	return slices.ContainsFunc(rules, func(r mark.Rule) bool { return r.Policy.Action != mark.None })
 }
 
-func primaryOf(cfg *config.Config) mark.Primary {
-	return mark.Primary{
+func primaryOf(cfg *config.Config) primary.Finder {
+	return primary.Finder{
 		Login: Login(cfg), Addresses: cfg.Source.Addresses, MayReplicate: cfg.DeclaredPrimary(),
 		MayBePromoted: cfg.Source.Polls(),
 	}

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
 	"outbox-relay/internal/command/scaffold"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // Propose inspects the tables on the first address of base that accepts a connection. Unless preview is nil, it
@@ -47,13 +48,13 @@ func presentPosition(ctx context.Context, cfg *config.Config) (*gtid.Set, error)
 		return nil, err
 	}
 	defer conn.Close()
-	return conn.Executed(ctx, 30*time.Second)
+	return (*binlog.Conn)(conn).Executed(ctx, 30*time.Second)
 }
 
-func dialFirst(ctx context.Context, cfg *config.Config) (_ *binlog.Conn, failures error) {
+func dialFirst(ctx context.Context, cfg *config.Config) (_ *mysqlconn.Conn, failures error) {
 	login := Login(cfg)
 	for _, login.Address = range cfg.Source.Addresses {
-		conn, err := binlog.Dial(ctx, login)
+		conn, err := mysqlconn.Dial(ctx, login)
 		if err == nil {
 			return conn, nil
 		}

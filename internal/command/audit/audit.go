@@ -16,6 +16,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
@@ -118,7 +119,7 @@ const quietFailures = 5
 // metMigration reports whether a pass may have failed only because a table was altered or dropped meanwhile.
 func metMigration(err error) bool {
 	return errors.Is(err, outboxread.ErrAltered) || mark.MetMigration(err) ||
-		binlog.TableMissing(err) || binlog.StatementWrong(err)
+		mysqlconn.TableMissing(err) || mysqlconn.StatementWrong(err)
 }
 
 func (a *Auditor) makePasses(ctx context.Context) {

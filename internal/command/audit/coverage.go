@@ -10,6 +10,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/relay"
@@ -34,7 +36,7 @@ type walkKey struct {
 
 // findKey chooses the key of a table. walked is the number of tables that have got one. A time will not do for polling:
 // clocks go back, and only the binlog shows the rows that a walk then misses.
-func findKey(ctx context.Context, c *binlog.Conn, t *outboxread.Table, polling bool, walked int) (walkKey, error) {
+func findKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table, polling bool, walked int) (walkKey, error) {
 	switch {
 	case polling && t.Policy.Action == mark.Delete:
 		return walkKey{why: "polling with delete leaves nothing to audit"}, nil
@@ -82,7 +84,7 @@ func findKey(ctx context.Context, c *binlog.Conn, t *outboxread.Table, polling b
 
 // describing returns the condition for a table's rows in information_schema.
 func describing(table binlog.TableName) string {
-	return "TABLE_SCHEMA = " + binlog.Literal(table.Schema) + " AND TABLE_NAME = " + binlog.Literal(table.Name)
+	return "TABLE_SCHEMA = " + sqlname.Literal(table.Schema) + " AND TABLE_NAME = " + sqlname.Literal(table.Name)
 }
 
 // coverage describes what the audit reads of a table.
@@ -113,7 +115,7 @@ type Finding struct {
 
 // Check returns what the audit would cover.
 func Check(ctx context.Context, rows *outboxread.Reader) (findings []Finding, err error) {
-	c, err := binlog.Dial(ctx, rows.Login)
+	c, err := mysqlconn.Dial(ctx, rows.Login)
 	if err != nil {
 		return nil, err
 	}

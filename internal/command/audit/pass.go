@@ -17,6 +17,7 @@ import (
 	"outbox-relay/binlog/value"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay"
@@ -39,7 +40,7 @@ type pass struct {
 
 	last    state // as the previous pass left it
 	rows    *outboxread.Reader
-	conn    *binlog.Conn
+	conn    *mysqlconn.Conn
 	window  *verify.Window
 	walks   []*walk
 	covered []relay.AuditTable
@@ -192,7 +193,7 @@ func (p *pass) connect(ctx context.Context) (err error) {
 	if p.rows, err = p.o.OpenRows(ctx); err != nil {
 		return err
 	}
-	p.conn, err = binlog.Dial(ctx, p.rows.Login)
+	p.conn, err = mysqlconn.Dial(ctx, p.rows.Login)
 	return err
 }
 

@@ -7,16 +7,16 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
 func TestAnErrorIsShownUntilAPassGetsFurther(t *testing.T) {
 	t.Parallel()
 	password := func(context.Context) (string, error) { return "relay", nil }
-	login := binlog.Login{Address: sandbox.SharedMySQL(t).Addr(), User: "relay", Password: password}
+	login := mysqlconn.Login{Address: sandbox.SharedMySQL(t).Addr(), User: "relay", Password: password}
 	a := New(&Options{Delay: time.Hour}, nil, noLosses)
 	a.state.Through = time.Now()
 	var shown []string

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 )
 
@@ -78,10 +78,10 @@ func (w *walk) selectFrom(what string) string {
 }
 
 // findEnd sets last and kind. It gives up the walk if that would carry the cursor past the rows that are still to come.
-func (w *walk) findEnd(ctx context.Context, c *binlog.Conn) (err error) {
+func (w *walk) findEnd(ctx context.Context, c *mysqlconn.Conn) (err error) {
 	if !w.serial {
 		w.kind, err = c.Query(ctx, statementTimeout, "SELECT DATA_TYPE FROM information_schema.COLUMNS WHERE "+
-			describing(w.table.Name)+" AND COLUMN_NAME = "+binlog.Literal(w.column))
+			describing(w.table.Name)+" AND COLUMN_NAME = "+sqlname.Literal(w.column))
 		if err != nil {
 			return err
 		}
@@ -107,7 +107,7 @@ func (w *walk) continues(c cursor) bool {
 }
 
 // stampAt returns the created_at of the last row up to an id, or "".
-func (w *walk) stampAt(ctx context.Context, c *binlog.Conn, id string) (string, error) {
+func (w *walk) stampAt(ctx context.Context, c *mysqlconn.Conn, id string) (string, error) {
 	if !w.dated || !keyValue.MatchString(id) {
 		return "", nil
 	}
@@ -120,7 +120,7 @@ func (w *walk) stampAt(ctx context.Context, c *binlog.Conn, id string) (string, 
 }
 
 // primaryKey returns the value of cursor.Key. It has the types that can change the text of a value.
-func (w *walk) primaryKey(ctx context.Context, c *binlog.Conn) (string, error) {
+func (w *walk) primaryKey(ctx context.Context, c *mysqlconn.Conn) (string, error) {
 	return c.Query(ctx, statementTimeout, fmt.Sprintf(`SELECT GROUP_CONCAT(COLUMN_NAME,
 IF(DATA_TYPE LIKE '%%int' OR DATA_TYPE LIKE '%%char', '', CONCAT(' ', COLUMN_TYPE)) ORDER BY SEQ_IN_INDEX)
 FROM (SELECT COLUMN_NAME, SEQ_IN_INDEX FROM information_schema.STATISTICS WHERE INDEX_NAME = 'PRIMARY' AND %s) k
@@ -132,7 +132,7 @@ JOIN (SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE FROM information_schema.COLUMNS
 func (w *walk) hasOtherKey() bool { return w.from != nil && w.from.Key != "" && w.from.Key != w.key }
 
 // reusesIDs reports whether a polled table may have new rows before its cursor, as after a TRUNCATE.
-func (w *walk) reusesIDs(ctx context.Context, c *binlog.Conn) (bool, error) {
+func (w *walk) reusesIDs(ctx context.Context, c *mysqlconn.Conn) (bool, error) {
 	if before := w.from.Stamp; before != "" {
 		stamp, err := w.stampAt(ctx, c, w.from.After)
 		if err != nil || stamp[:min(len(stamp), len(before))] > before { // the column may have got more digits
@@ -245,7 +245,7 @@ func (w *walk) read(ctx context.Context, rows *outboxread.Reader, visit func(*ou
 }
 
 // hasUncommitted reports whether the range of a walk along a time has more rows than are committed.
-func (w *walk) hasUncommitted(ctx context.Context, c *binlog.Conn) (bool, error) {
+func (w *walk) hasUncommitted(ctx context.Context, c *mysqlconn.Conn) (bool, error) {
 	var counts [2]uint64
 	for i, level := range []string{"COMMITTED", "UNCOMMITTED"} {
 		if _, err := c.Rows(ctx, statementTimeout, "SET TRANSACTION ISOLATION LEVEL READ "+level); err != nil {
@@ -262,11 +262,11 @@ func (w *walk) hasUncommitted(ctx context.Context, c *binlog.Conn) (bool, error)
 
 // findOccupied finds out which gaps have a row by now. It reads uncommitted rows: that tells an open transaction,
 // however long it takes, from one that was rolled back.
-func (w *walk) findOccupied(ctx context.Context, login binlog.Login) error {
+func (w *walk) findOccupied(ctx context.Context, login mysqlconn.Login) error {
 	if len(w.gaps.behind) == 0 {
 		return nil
 	}
-	c, err := binlog.Dial(ctx, login) // a proxy may have closed a connection that was idle for the delay
+	c, err := mysqlconn.Dial(ctx, login) // a proxy may have closed a connection that was idle for the delay
 	if err != nil {
 		return err
 	}

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
 )
@@ -69,7 +69,7 @@ type timeColumn struct {
 
 // findTimeColumn returns nil if the table has none.
 func findTimeColumn(
-	ctx context.Context, c *binlog.Conn, t *Table, columns []event.Column, s *Selection,
+	ctx context.Context, c *mysqlconn.Conn, t *Table, columns []event.Column, s *Selection,
 ) (*timeColumn, error) {
 	for _, name := range []string{cmp.Or(s.TimeColumn, t.CreatedAt), cmp.Or(s.TimeColumn, t.Timestamp)} {
 		i := mark.ColumnIndex(columns, name)
@@ -105,7 +105,7 @@ func (c *timeColumn) isInteger() bool {
 }
 
 // serverOffset returns the offset from UTC that the server's default time zone has at a time.
-func serverOffset(ctx context.Context, c *binlog.Conn, at time.Time) (time.Duration, error) {
+func serverOffset(ctx context.Context, c *mysqlconn.Conn, at time.Time) (time.Duration, error) {
 	text, err := c.Query(ctx, askTimeout, fmt.Sprintf(
 		"SELECT TIMESTAMPDIFF(SECOND, '%s', CONVERT_TZ('%[1]s', '+00:00', @@global.time_zone))",
 		at.UTC().Format(time.DateTime)))
@@ -121,7 +121,7 @@ func offsetAt(t time.Time, zone *time.Location) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-func (c *timeColumn) setRange(ctx context.Context, conn *binlog.Conn, s *Selection) (err error) {
+func (c *timeColumn) setRange(ctx context.Context, conn *mysqlconn.Conn, s *Selection) (err error) {
 	bound := func(t time.Time, open int64) int64 {
 		switch {
 		case t.IsZero() || err != nil:

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
 )
@@ -38,7 +38,7 @@ type marks struct {
 	text                           []byte
 }
 
-func findMarks(ctx context.Context, c *binlog.Conn, t *Table, columns []event.Column) (*marks, error) {
+func findMarks(ctx context.Context, c *mysqlconn.Conn, t *Table, columns []event.Column) (*marks, error) {
 	l, err := mark.NewLayout(t.Policy, columns)
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func findMarks(ctx context.Context, c *binlog.Conn, t *Table, columns []event.Co
 	facts, err := c.Rows(ctx, askTimeout, fmt.Sprintf("SELECT COLUMN_NAME, LOWER(EXTRA) LIKE '%%on update%%', "+
 		"DATA_TYPE <> 'enum' AND IFNULL(COLLATION_NAME REGEXP '_(bin|cs|ks)$', 1), GENERATION_EXPRESSION "+
 		"FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s ORDER BY ORDINAL_POSITION",
-		binlog.Literal(t.Name.Schema), binlog.Literal(t.Name.Name)))
+		sqlname.Literal(t.Name.Schema), sqlname.Literal(t.Name.Name)))
 	for _, column := range facts {
 		name, automatic, caseMatters := column[0], column[1] == "1", column[2] == "1"
 		if automatic {

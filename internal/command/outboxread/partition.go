@@ -11,7 +11,7 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/backoff"
 )
@@ -45,7 +45,7 @@ type Partition struct {
 
 // Partition looks up a partition by range of an AUTO_INCREMENT or time column, and finds out whether it is closed.
 func (r *Reader) Partition(ctx context.Context, t *Table, name string) (*Partition, error) {
-	c, err := binlog.Dial(ctx, r.Login)
+	c, err := mysqlconn.Dial(ctx, r.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -69,11 +69,11 @@ func (r *Reader) Partition(ctx context.Context, t *Table, name string) (*Partiti
 }
 
 func (p *Partition) ofTable() string {
-	return "TABLE_SCHEMA = " + binlog.Literal(p.table.Name.Schema) + " AND TABLE_NAME = " +
-		binlog.Literal(p.table.Name.Name)
+	return "TABLE_SCHEMA = " + sqlname.Literal(p.table.Name.Schema) + " AND TABLE_NAME = " +
+		sqlname.Literal(p.table.Name.Name)
 }
 
-func (p *Partition) find(ctx context.Context, c *binlog.Conn) error {
+func (p *Partition) find(ctx context.Context, c *mysqlconn.Conn) error {
 	rows, err := c.Rows(ctx, askTimeout, "SELECT DISTINCT PARTITION_ORDINAL_POSITION, PARTITION_NAME, PARTITION_METHOD, "+
 		"PARTITION_EXPRESSION, PARTITION_DESCRIPTION FROM information_schema.PARTITIONS WHERE "+p.ofTable()+
 		" AND PARTITION_NAME IS NOT NULL ORDER BY 1")
@@ -106,9 +106,9 @@ func (p *Partition) find(ctx context.Context, c *binlog.Conn) error {
 var errPartitioning = errors.New("--partition needs RANGE partitions by an AUTO_INCREMENT column or by a time column")
 
 // checkEnd says why new rows can still fall into the partition.
-func (p *Partition) checkEnd(ctx context.Context, c *binlog.Conn) (open string, err error) {
+func (p *Partition) checkEnd(ctx context.Context, c *mysqlconn.Conn) (open string, err error) {
 	kind, err := c.Query(ctx, askTimeout, "SELECT IF(EXTRA LIKE '%auto_increment%', 'serial', DATA_TYPE) "+
-		"FROM information_schema.COLUMNS WHERE "+p.ofTable()+" AND COLUMN_NAME = "+binlog.Literal(p.column))
+		"FROM information_schema.COLUMNS WHERE "+p.ofTable()+" AND COLUMN_NAME = "+sqlname.Literal(p.column))
 	if err != nil {
 		return "", err
 	}
@@ -143,7 +143,7 @@ func (p *Partition) checkEnd(ctx context.Context, c *binlog.Conn) (open string, 
 
 // awaitStatements waits for the writing statements that are running now. One of them may have drawn an id or a time
 // without having inserted its row.
-func awaitStatements(ctx context.Context, c *binlog.Conn) (open string, err error) {
+func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (open string, err error) {
 	const refresh = 250 * time.Millisecond // InnoDB keeps this list while it is read every 100 ms
 	var running [][]string
 	for i := range statementWait / refresh {
@@ -170,7 +170,7 @@ func awaitStatements(ctx context.Context, c *binlog.Conn) (open string, err erro
 }
 
 // checkCommitted compares an uncommitted read of the partition with a later committed one.
-func (p *Partition) checkCommitted(ctx context.Context, c *binlog.Conn) (open string, err error) {
+func (p *Partition) checkCommitted(ctx context.Context, c *mysqlconn.Conn) (open string, err error) {
 	var sums [2]string
 	for i, level := range []string{"READ UNCOMMITTED", "READ COMMITTED"} {
 		for _, statement := range []string{"COMMIT", "SET SESSION TRANSACTION ISOLATION LEVEL " + level} {

@@ -9,6 +9,7 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/backoff"
 )
@@ -86,7 +87,7 @@ func (r *Reader) OlderThanBinlog(ctx context.Context, s Selection, begin time.Ti
 
 // Denied reports whether the account lacks SELECT on a table, which hides it from the patterns of the rules.
 func (r *Reader) Denied(ctx context.Context, table binlog.TableName) (bool, error) {
-	c, err := binlog.Dial(ctx, r.Login)
+	c, err := mysqlconn.Dial(ctx, r.Login)
 	if err != nil {
 		return false, err
 	}

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/relay"
@@ -23,10 +24,10 @@ const askTimeout = 30 * time.Second
 
 // Reader reads one source. One goroutine uses it.
 type Reader struct {
-	Login    binlog.Login // of one server
-	Replica  bool         // it is not the primary
-	Tables   []Table      // that exist now
-	FoldCase bool         // it ignores the case of table names
+	Login    mysqlconn.Login // of one server
+	Replica  bool            // it is not the primary
+	Tables   []Table         // that exist now
+	FoldCase bool            // it ignores the case of table names
 	Router   *router.Router
 	Encoder  relay.Encoder // may be nil
 	RowLimit int64

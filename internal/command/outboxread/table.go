@@ -10,8 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
@@ -70,7 +71,7 @@ type tableScan struct {
 	how       Scan
 	visit     func(*Row) error
 
-	conn, typeConn *binlog.Conn
+	conn, typeConn *mysqlconn.Conn
 	plan           *rowscan.Plan
 	orderBy        string
 	query          rowscan.Query // with the conditions of the selection
@@ -83,7 +84,7 @@ type tableScan struct {
 }
 
 func (s *tableScan) close() {
-	for _, c := range []*binlog.Conn{s.conn, s.typeConn} {
+	for _, c := range []*mysqlconn.Conn{s.conn, s.typeConn} {
 		if c != nil {
 			c.Close()
 		}
@@ -91,11 +92,11 @@ func (s *tableScan) close() {
 }
 
 // connect opens *c unless it is open.
-func (s *tableScan) connect(ctx context.Context, c **binlog.Conn) (_ *binlog.Conn, err error) {
+func (s *tableScan) connect(ctx context.Context, c **mysqlconn.Conn) (_ *mysqlconn.Conn, err error) {
 	if *c != nil {
 		return *c, nil
 	}
-	if *c, err = binlog.Dial(ctx, s.reader.Login); err != nil {
+	if *c, err = mysqlconn.Dial(ctx, s.reader.Login); err != nil {
 		return nil, err
 	}
 	if _, err := (*c).Rows(ctx, askTimeout, "SET SESSION TRANSACTION READ ONLY"); err != nil {
@@ -130,7 +131,7 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	if err := s.begin(ctx); err != nil {
 		return err
 	}
-	columns, err := c.Columns(ctx, askTimeout, s.table.Name)
+	columns, err := catalog.Columns(ctx, c, askTimeout, s.table.Name)
 	if err != nil {
 		return err
 	}
@@ -160,7 +161,7 @@ func (s *tableScan) prepare(ctx context.Context) error {
 		s.query.Limit = min(s.query.Limit, how.Chunk)
 	}
 	if s.table.JSONTypes {
-		s.query.TypeConn = func(ctx context.Context) (*binlog.Conn, error) { return s.connect(ctx, &s.typeConn) }
+		s.query.TypeConn = func(ctx context.Context) (*mysqlconn.Conn, error) { return s.connect(ctx, &s.typeConn) }
 	}
 	if s.table.Policy.Action != mark.None {
 		if s.marks, err = findMarks(ctx, c, s.table, columns); err != nil {

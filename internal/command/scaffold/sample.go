@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
 )
@@ -18,7 +18,7 @@ const (
 )
 
 // sample reads the columns' definitions, and some values of those whose content decides something.
-func (t *table) sample(ctx context.Context, c *binlog.Conn) error {
+func (t *table) sample(ctx context.Context, c *mysqlconn.Conn) error {
 	t.defaults, t.indexed, t.changing = map[string]string{}, map[string]bool{}, map[string]bool{}
 	t.samples, t.starts = map[*event.Column][]string{}, map[*event.Column]string{}
 	described, err := c.Rows(ctx, statementTimeout, "SHOW COLUMNS FROM "+t.quotedName())

@@ -12,6 +12,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/router"
 )
@@ -60,7 +62,7 @@ func (p *Proposal) note(path, format string, args ...any) {
 // Propose completes base with a rule for each table and with the settings that the server needs. Of the tables that
 // match a pattern, it takes those that look like an outbox.
 func Propose(
-	ctx context.Context, c *binlog.Conn, base config.Config, names []binlog.TableName, routes Routes,
+	ctx context.Context, c *mysqlconn.Conn, base config.Config, names []binlog.TableName, routes Routes,
 ) (*Proposal, error) {
 	p := &Proposal{Config: base, notes: map[string][]string{}, routes: routes}
 	p.Config.Tables = nil
@@ -110,8 +112,8 @@ func (p *Proposal) chooseSource(server map[string]string) {
 	}
 }
 
-func (p *Proposal) addMatching(ctx context.Context, c *binlog.Conn, pattern binlog.TableName, foldCase bool) error {
-	names, err := c.MatchingTables(ctx, statementTimeout, pattern, foldCase)
+func (p *Proposal) addMatching(ctx context.Context, c *mysqlconn.Conn, pattern binlog.TableName, foldCase bool) error {
+	names, err := catalog.MatchingTables(ctx, c, statementTimeout, pattern, foldCase)
 	if err != nil {
 		return err
 	}
@@ -139,13 +141,13 @@ func (p *Proposal) addMatching(ctx context.Context, c *binlog.Conn, pattern binl
 }
 
 // add appends the rule of a table. An optional table gives errNoOutbox unless it looks like one.
-func (p *Proposal) add(ctx context.Context, c *binlog.Conn, name binlog.TableName, optional bool) error {
+func (p *Proposal) add(ctx context.Context, c *mysqlconn.Conn, name binlog.TableName, optional bool) error {
 	t := &table{rule: config.Table{Table: config.TableName{Schema: name.Schema, Table: name.Name}}, routes: p.routes}
 	if slices.ContainsFunc(p.Config.Tables, func(r config.Table) bool { return r.Table == t.rule.Table }) {
 		return nil
 	}
 	var err error
-	if t.columns, err = c.Columns(ctx, statementTimeout, name); err != nil {
+	if t.columns, err = catalog.Columns(ctx, c, statementTimeout, name); err != nil {
 		return err
 	}
 	switch {

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strconv"
 
-	"outbox-relay/binlog"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
 )
@@ -44,7 +44,7 @@ type backlog struct {
 
 // TakeOver starts the relay with a snapshot of the unsent rows, if there are any. Where it cannot select them, it adds
 // a step for the user. Call it after StartAt, so that every row is either counted or after the position.
-func (p *Proposal) TakeOver(ctx context.Context, c *binlog.Conn) error {
+func (p *Proposal) TakeOver(ctx context.Context, c *mysqlconn.Conn) error {
 	backlogs := make([]backlog, len(p.tables))
 	waiting, selectable := false, true
 	for i, t := range p.tables {
@@ -68,7 +68,7 @@ func (p *Proposal) TakeOver(ctx context.Context, c *binlog.Conn) error {
 	return nil
 }
 
-func (p *Proposal) countBacklog(ctx context.Context, c *binlog.Conn, t *table) (b backlog, err error) {
+func (p *Proposal) countBacklog(ctx context.Context, c *mysqlconn.Conn, t *table) (b backlog, err error) {
 	b = t.backlog()
 	b.rows, err = t.count(ctx, c, b.unsent)
 	if err != nil || b.failed == "" {
@@ -172,7 +172,7 @@ func statusIs(l *mark.Layout, status string) string {
 	return sqlname.Quote(l.Status.Name) + " = '" + status + "'"
 }
 
-func (t *table) count(ctx context.Context, c *binlog.Conn, where string) (rowCount, error) {
+func (t *table) count(ctx context.Context, c *mysqlconn.Conn, where string) (rowCount, error) {
 	rows, err := c.Rows(ctx, statementTimeout,
 		fmt.Sprintf("SELECT COUNT(*) FROM (SELECT 1 FROM %s WHERE %s LIMIT %d) t", t.quotedName(), where, maxCounted))
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rowscan"
@@ -46,7 +47,7 @@ func (t *table) unused() []*event.Column {
 
 // Preview returns comments with the shortened record of each table's newest row. They contain users' data. It changes
 // the session of c.
-func (p *Proposal) Preview(ctx context.Context, c *binlog.Conn) (comments string) {
+func (p *Proposal) Preview(ctx context.Context, c *mysqlconn.Conn) (comments string) {
 	err := rowscan.Prepare(ctx, c)
 	for _, t := range p.tables {
 		var lines []string
@@ -63,7 +64,7 @@ func (p *Proposal) Preview(ctx context.Context, c *binlog.Conn) (comments string
 	return comments
 }
 
-func (t *table) preview(ctx context.Context, c *binlog.Conn) (lines []string, _ error) {
+func (t *table) preview(ctx context.Context, c *mysqlconn.Conn) (lines []string, _ error) {
 	plan, err := rowscan.NewPlan(ctx, c, binlog.TableName{Schema: t.rule.Table.Schema, Name: t.rule.Table.Table}, "")
 	if errors.Is(err, rowscan.ErrNoKey) {
 		return nil, nil

@@ -98,3 +98,6 @@ func Display(name string) string {
 	}
 	return name
 }
+
+// Literal returns an SQL expression for s that means the same in every sql_mode.
+func Literal(s string) string { return fmt.Sprintf("CONVERT(x'%x' USING utf8mb4)", s) }

@@ -13,6 +13,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // ErrNoEffect is a write that succeeds and leaves its row as unfinished as it was.
@@ -72,7 +73,7 @@ func (w *writer) applyStepwise(ctx context.Context, t *Table, b *batch, group []
 	}
 	action := t.Policy.Action
 	err := StepOver(group, func(rows []*row) error { return write(action, rows...) }, func(r *row, err error) error {
-		switch errorCode(err) {
+		switch mysqlconn.Code(err) {
 		case codeCannotConvert:
 			r = withoutSums(t, b, r, func(c *event.Column, _ int64) bool { return summed(c) != quoted(c) })
 			err = write(action, r)

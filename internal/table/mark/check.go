@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/mysql/sqlname"
 )
 
@@ -19,8 +21,8 @@ type Finding struct {
 }
 
 // Check tests, without changing a row, whether the policy of each existing table can be carried out.
-func (rules Rules) Check(ctx context.Context, primary Primary) (findings []Finding, err error) {
-	w := newWriter(&Options{Rules: rules, Primary: primary})
+func (rules Rules) Check(ctx context.Context, finder primary.Finder) (findings []Finding, err error) {
+	w := newWriter(&Options{Rules: rules, Primary: finder})
 	defer w.close()
 	if err := w.connect(ctx); err != nil {
 		return nil, err
@@ -28,7 +30,7 @@ func (rules Rules) Check(ctx context.Context, primary Primary) (findings []Findi
 	tables, err := rules.Tables(ctx, w.session.Conn, w.session.FoldCase)
 	for _, name := range tables {
 		t, err := rules.Describe(ctx, w.session.Conn, name, w.session.FoldCase)
-		if binlog.TableMissing(err) {
+		if mysqlconn.TableMissing(err) {
 			continue
 		}
 		f := Finding{Table: name, Err: err}
@@ -71,7 +73,7 @@ func ageText(age time.Duration) string {
 }
 
 // Check is Rules.Check for one table.
-func (t *Table) Check(ctx context.Context, s *Session) (warnings []string, err error) {
+func (t *Table) Check(ctx context.Context, s *primary.Session) (warnings []string, err error) {
 	var statements []string
 	if t.Policy.Action == Mark {
 		statements = append(statements, t.update(t.SetPublished(), t.Published()+" AND "+never))
@@ -113,11 +115,11 @@ func (t *Table) update(set, where string) string {
 func (t *Table) advise(err error) error {
 	archive, archived := t.Policy.ArchiveOf(t.Name)
 	switch {
-	case binlog.TableDenied(err):
+	case mysqlconn.TableDenied(err):
 		return fmt.Errorf(`%w; "outbox-relay config grants" prints the privileges`, err)
-	case archived && binlog.TableMissing(err):
+	case archived && mysqlconn.TableMissing(err):
 		return fmt.Errorf("%w; run CREATE TABLE %s LIKE %s", err, sqlname.QuoteTable(archive), sqlname.QuoteTable(t.Name))
-	case archived && binlog.StatementWrong(err):
+	case archived && mysqlconn.StatementWrong(err):
 		return fmt.Errorf("%w; the archive %s needs every column of the table", err, archive)
 	}
 	return err

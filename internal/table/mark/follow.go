@@ -163,7 +163,7 @@ func (m *Marker) newFollower(skipGap bool, cancel func()) (*follower, error) {
 	}
 	m.cursor = &cursor{span: s, reader: reader, done: s.Marked, cancel: cancel}
 	w := newWriter(m.o)
-	w.primary = w.primary.forRowsOf(*m.login)
+	w.primary = w.primary.ForRowsOf(*m.login)
 	return &follower{
 		cursor: m.cursor, m: m, closed: s != m.ledger.open(), writer: w, router: rules,
 		tables: map[*event.Table]*followedTable{}, read: s.Marked.Clone(),

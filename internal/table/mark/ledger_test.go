@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 const server = "3e11fa47-71ca-11e1-9e33-c80aa9429562:"
@@ -83,7 +84,7 @@ func TestLedgerAcrossRestart(t *testing.T) {
 
 func TestOnlyStoredRowsOfTheServersHistoryAreDue(t *testing.T) {
 	m := must(New(options(), &checkpoint.Checkpoint{GTIDSet: set("1-10")}))
-	m.Connected(binlog.Login{}, set("11-12"))
+	m.Connected(mysqlconn.Login{}, set("11-12"))
 	m.Fail(server+"20#0", "bad", "bad")
 	must(m.State(set("1-20"), nil))
 	expectOutcomes(t, m, "13#0=untouched")

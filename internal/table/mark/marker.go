@@ -13,6 +13,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
@@ -20,7 +22,7 @@ import (
 // Options configure marking and retention.
 type Options struct {
 	Rules    Rules
-	Primary  Primary
+	Primary  primary.Finder
 	RowLimit int64 // largest row that is read whole, in bytes
 	// OpenReader opens a second binlog reader. It completes options that have only the server, the tables, the start
 	// and the policies. It is nil when polling, which marks its rows itself.
@@ -48,11 +50,11 @@ type Marker struct {
 	mu       sync.Mutex
 	ledger   *ledger
 	selected selection
-	login    *binlog.Login // of the server that the relay reads; nil before it has connected
-	cursor   *cursor       // nil while the binlog is not followed
-	dirty    bool          // the ledger has changed since State
-	oldest   time.Time     // commit time of the oldest transaction that may have unmarked rows; zero if unknown
-	warned   time.Time     // of abandoned rows
+	login    *mysqlconn.Login // of the server that the relay reads; nil before it has connected
+	cursor   *cursor          // nil while the binlog is not followed
+	dirty    bool             // the ledger has changed since State
+	oldest   time.Time        // commit time of the oldest transaction that may have unmarked rows; zero if unknown
+	warned   time.Time        // of abandoned rows
 
 	unaudited *gtid.GTID // the transaction at which the follower waits for the audit, or nil
 }
@@ -96,7 +98,7 @@ func (m *Marker) Run(ctx context.Context, allowed func() bool) {
 
 // Connected reports each new connection of the relay's reader, before its first row. gap is what the server has purged
 // and the relay has not published.
-func (m *Marker) Connected(login binlog.Login, gap *gtid.Set) {
+func (m *Marker) Connected(login mysqlconn.Login, gap *gtid.Set) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := m.ledger.open()

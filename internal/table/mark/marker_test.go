@@ -6,16 +6,16 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 func TestDrainGivesUpWhileMarkingIsNotAllowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		never := func() bool { return false }
 		m := must(New(options(), &checkpoint.Checkpoint{GTIDSet: &gtid.Set{}}))
-		m.Connected(binlog.Login{}, &gtid.Set{})
+		m.Connected(mysqlconn.Login{}, &gtid.Set{})
 		if err := m.Drain(t.Context(), never); err != nil {
 			t.Errorf("with nothing to mark: %v", err)
 		}

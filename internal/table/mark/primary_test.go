@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -12,9 +13,9 @@ func TestSolePrimaryWithALeftoverChannelIsPolled(t *testing.T) {
 	t.Parallel()
 	ctx, source, promoted := t.Context(), sandbox.SharedMySQL(t), sandbox.RunMySQL(t, sandbox.MySQLOptions{})
 	x := newOutbox(t, promoted, "id INT PRIMARY KEY", Policy{Action: Delete})
-	primary := x.o.Primary
-	primary.MayBePromoted = true
-	refused := func(p Primary, why string) {
+	finder := x.o.Primary
+	finder.MayBePromoted = true
+	refused := func(p primary.Finder, why string) {
 		t.Helper()
 		s, err := p.Open(ctx)
 		if s.Close(); err == nil || !strings.Contains(err.Error(), "is a replica") {
@@ -29,31 +30,31 @@ func TestSolePrimaryWithALeftoverChannelIsPolled(t *testing.T) {
 		start, change = "START SLAVE", "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_USER='no', MASTER_PORT="
 	}
 	if promoted.MariaDB() {
-		x.exec("GRANT SLAVE MONITOR ON *.* TO " + primary.Login.User)
+		x.exec("GRANT SLAVE MONITOR ON *.* TO " + finder.Login.User)
 	}
 	x.exec(change + port)
 
-	s := must(primary.Open(ctx))
+	s := must(finder.Open(ctx))
 	defer s.Close()
-	if err := s.Confirm(ctx); err != nil || !strings.Contains(primary.Doubt(ctx, s), "stopped replication channel") {
-		t.Errorf("the error is %v, and the doubt %q", err, primary.Doubt(ctx, s))
+	if err := s.Confirm(ctx); err != nil || !strings.Contains(finder.Doubt(ctx, s), "stopped replication channel") {
+		t.Errorf("the error is %v, and the doubt %q", err, finder.Doubt(ctx, s))
 	}
-	must(primary.Preferring(s.Login).Open(ctx)).Close()
-	several := primary
+	must(finder.Preferring(s.Login).Open(ctx)).Close()
+	several := finder
 	several.Addresses = []string{promoted.Addr(), source.Addr()} // the second refuses this account
 	refused(several, "another server may be the primary")
 	refused(x.o.Primary, "in binlog mode")
 
 	declared, former := x.o.Primary, x.o.Primary.Login
 	declared.MayReplicate, former.Address = true, source.Addr()
-	must(declared.forRowsOf(s.Login).Open(ctx)).Close()
-	if successor, err := declared.forRowsOf(former).Open(ctx); err == nil {
+	must(declared.ForRowsOf(s.Login).Open(ctx)).Close()
+	if successor, err := declared.ForRowsOf(former).Open(ctx); err == nil {
 		successor.Close()
 		t.Error("rows are marked on a replica that may not have them yet")
 	}
 
 	x.exec(start)
-	refused(primary, "the channel runs")
+	refused(finder, "the channel runs")
 	if err := s.Confirm(ctx); err == nil {
 		t.Error("the session goes on writing after the server has become a replica")
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 )
 
@@ -44,7 +45,7 @@ func (rules Rules) targets(tables []binlog.TableName, foldCase bool) (out []targ
 }
 
 // describeArchive returns the archive of t as a table whose rows expire by their published_at alone.
-func (t *Table) describeArchive(ctx context.Context, c *binlog.Conn, retention time.Duration) (*Table, error) {
+func (t *Table) describeArchive(ctx context.Context, c *mysqlconn.Conn, retention time.Duration) (*Table, error) {
 	if t.PublishedAt == nil {
 		return nil, errors.New("archive_retention needs a published_at column; " +
 			"add one or set after_publish.columns.published_at")
@@ -68,7 +69,7 @@ func (t *Table) describeArchive(ctx context.Context, c *binlog.Conn, retention t
 }
 
 // checkArchiveRetention tests, without changing a row, that rows can be deleted from the archive if they expire there.
-func (t *Table) checkArchiveRetention(ctx context.Context, c *binlog.Conn) error {
+func (t *Table) checkArchiveRetention(ctx context.Context, c *mysqlconn.Conn) error {
 	if t.Policy.ArchiveRetention == 0 {
 		return nil
 	}

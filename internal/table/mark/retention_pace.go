@@ -8,7 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/support/backoff"
 )
@@ -81,7 +82,7 @@ func (p *pace) rest(took time.Duration, rows, rate int) time.Duration {
 // replicaWatch observes the lag of the servers in source.address, in the background so that one that does not respond
 // holds nothing up. One goroutine calls its methods.
 type replicaWatch struct {
-	primary Primary
+	primary primary.Finder
 
 	cancel   func() // nil while it is stopped
 	watchers sync.WaitGroup
@@ -95,7 +96,7 @@ func (r *replicaWatch) start(ctx context.Context) {
 	}
 	ctx, r.cancel = context.WithCancel(ctx)
 	r.watchers.Go(func() {
-		servers := binlog.NewTour(r.primary.Login, r.primary.Addresses).Servers(ctx)
+		servers := mysqlconn.NewRotation(r.primary.Login, r.primary.Addresses).Servers(ctx)
 		if len(servers) == 1 {
 			return
 		}
@@ -118,8 +119,8 @@ func (r *replicaWatch) stop() {
 }
 
 // watch returns at the first error. A server that is down, or hides its status from the account, does not lag.
-func (r *replicaWatch) watch(ctx context.Context, server binlog.Login) {
-	c, err := binlog.Dial(ctx, server)
+func (r *replicaWatch) watch(ctx context.Context, server mysqlconn.Login) {
+	c, err := mysqlconn.Dial(ctx, server)
 	if err != nil {
 		return
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -190,7 +191,7 @@ func (s *sweep) scan(ctx context.Context) (b scannedBatch, err error) {
 
 // delete steps over the rows that the server refuses to delete, or that are locked. took is its longest statement.
 func (s *sweep) delete(ctx context.Context, rows []*row) (deleted int, took time.Duration, err error) {
-	locked := func(err error) bool { return errorCode(err) == mysql.ER_LOCK_WAIT_TIMEOUT }
+	locked := func(err error) bool { return mysqlconn.Code(err) == mysql.ER_LOCK_WAIT_TIMEOUT }
 	var waits []error
 	write := func(part []*row) error {
 		if len(waits) >= maxLockWaits {

@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )
@@ -113,7 +114,7 @@ type rowReader struct {
 	w *writer
 	t *Table
 
-	conn *binlog.Conn // set up for rowscan
+	conn *mysqlconn.Conn // set up for rowscan
 	plan *rowscan.Plan
 }
 
@@ -125,7 +126,7 @@ func (f *rowReader) close() {
 }
 
 func (f *rowReader) open(ctx context.Context) (err error) {
-	if f.conn, err = binlog.Dial(ctx, f.w.session.Login); err != nil {
+	if f.conn, err = mysqlconn.Dial(ctx, f.w.session.Login); err != nil {
 		return err
 	}
 	if err := rowscan.Prepare(ctx, f.conn); err != nil {

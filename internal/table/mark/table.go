@@ -10,6 +10,9 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/mysql/sqlname"
 )
 
@@ -34,12 +37,14 @@ type Table struct {
 }
 
 // Tables returns the tables of the rules that have an action, each once. It expands patterns.
-func (rules Rules) Tables(ctx context.Context, c *binlog.Conn, foldCase bool) (tables []binlog.TableName, err error) {
+func (rules Rules) Tables(
+	ctx context.Context, c *mysqlconn.Conn, foldCase bool,
+) (tables []binlog.TableName, err error) {
 	seen := map[binlog.TableName]bool{}
 	for _, r := range rules {
 		names := []binlog.TableName{r.Table}
 		if r.Table.IsPattern() {
-			if names, err = c.MatchingTables(ctx, statementTimeout, r.Table, foldCase); err != nil {
+			if names, err = catalog.MatchingTables(ctx, c, statementTimeout, r.Table, foldCase); err != nil {
 				return nil, err
 			}
 		}
@@ -52,8 +57,10 @@ func (rules Rules) Tables(ctx context.Context, c *binlog.Conn, foldCase bool) (t
 	return tables, nil
 }
 
-// Describe looks up a table and applies its policy. binlog.TableMissing recognizes the error for a dropped table.
-func (rules Rules) Describe(ctx context.Context, c *binlog.Conn, name binlog.TableName, foldCase bool) (*Table, error) {
+// Describe looks up a table and applies its policy. mysqlconn.TableMissing recognizes the error for a dropped table.
+func (rules Rules) Describe(
+	ctx context.Context, c *mysqlconn.Conn, name binlog.TableName, foldCase bool,
+) (*Table, error) {
 	t := &Table{Name: name, defaults: map[*event.Column]string{}}
 	t.Policy, _ = rules.PolicyOf(name, foldCase)
 	if archive, ok := t.Policy.ArchiveOf(name); ok {
@@ -67,7 +74,7 @@ func (rules Rules) Describe(ctx context.Context, c *binlog.Conn, name binlog.Tab
 	if err != nil {
 		return nil, err
 	}
-	if t.columns, err = c.Columns(ctx, statementTimeout, name); err != nil {
+	if t.columns, err = catalog.Columns(ctx, c, statementTimeout, name); err != nil {
 		return nil, err
 	}
 	if !slices.EqualFunc(shown, t.columns, func(s []string, c event.Column) bool { return s[0] == c.Name }) {
@@ -77,7 +84,7 @@ func (rules Rules) Describe(ctx context.Context, c *binlog.Conn, name binlog.Tab
 		return nil, err
 	}
 	// A statement that names the variable is unsafe to log: a replica would use its own.
-	zone, err := c.Query(ctx, statementTimeout, "SELECT @@global.time_zone FROM DUAL WHERE "+logsStatements)
+	zone, err := c.Query(ctx, statementTimeout, "SELECT @@global.time_zone FROM DUAL WHERE "+primary.LogsStatements)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +104,7 @@ func (rules Rules) Describe(ctx context.Context, c *binlog.Conn, name binlog.Tab
 	return t, nil
 }
 
-func (t *Table) findKey(ctx context.Context, c *binlog.Conn) error {
+func (t *Table) findKey(ctx context.Context, c *mysqlconn.Conn) error {
 	parts, err := c.Rows(ctx, statementTimeout,
 		"SHOW INDEX FROM "+sqlname.QuoteTable(t.Name)+" WHERE Key_name = 'PRIMARY'")
 	if err != nil {

@@ -13,6 +13,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -31,7 +33,9 @@ func newOutbox(t *testing.T, server *sandbox.MySQL, columns string, p Policy) *o
 	x.exec("CREATE TABLE o ("+columns+")", "CREATE USER "+user, "GRANT SELECT, INSERT, UPDATE, DELETE ON * TO "+user,
 		"GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO "+user)
 	x.o = options(Rule{Table: binlog.TableName{Schema: schema, Name: "o"}, Policy: p})
-	x.o.Primary = Primary{Login: binlog.Login{Address: server.Addr(), User: user}, Addresses: []string{server.Addr()}}
+	x.o.Primary = primary.Finder{
+		Login: mysqlconn.Login{Address: server.Addr(), User: user}, Addresses: []string{server.Addr()},
+	}
 	dir := t.TempDir()
 	x.o.OpenReader = func(o binlog.Options) (*binlog.Reader, error) {
 		o.Name, o.Memory, o.RowLimit, o.SpoolDir, o.SpoolLimit = user, 1<<20, 1<<20, dir, 1<<30

@@ -9,6 +9,8 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -29,9 +31,9 @@ const (
 // writer is a connection to the primary that is opened on demand. One goroutine uses it, with one context.
 type writer struct {
 	o       *Options
-	primary Primary
+	primary primary.Finder
 
-	session *Session
+	session *primary.Session
 	tables  map[binlog.TableName]*Table
 	sending chan struct{} // see Session
 
@@ -54,7 +56,7 @@ func (w *writer) close() {
 
 func (w *writer) connect(ctx context.Context) (err error) {
 	if w.session, err = w.primary.Open(ctx); err == nil {
-		w.session.sending = w.sending
+		w.session.Sending = w.sending
 	}
 	return err
 }
@@ -75,7 +77,7 @@ func (w *writer) do(ctx context.Context, work func() error) error {
 		}
 		w.close() // which rolls back
 		// A column can be dropped right after its table was described.
-		conflict := lockConflict(err) || MetMigration(err) || errorCode(err) == mysql.ER_BAD_FIELD_ERROR
+		conflict := lockConflict(err) || MetMigration(err) || mysqlconn.Code(err) == mysql.ER_BAD_FIELD_ERROR
 		if fresh && !conflict || attempt == lockAttempts {
 			return err
 		}
@@ -90,7 +92,7 @@ func (w *writer) withTable(ctx context.Context, name binlog.TableName, work func
 	var t *Table
 	err := w.do(ctx, func() (err error) {
 		if t = w.tables[name]; t == nil {
-			if t, err = w.o.Rules.Describe(ctx, w.session.Conn, name, w.session.FoldCase); binlog.TableMissing(err) {
+			if t, err = w.o.Rules.Describe(ctx, w.session.Conn, name, w.session.FoldCase); mysqlconn.TableMissing(err) {
 				return nil
 			} else if err != nil {
 				return err
@@ -124,7 +126,7 @@ func (w *writer) exec(ctx context.Context, statements ...string) (int, error) {
 }
 
 func lockConflict(err error) bool {
-	code := errorCode(err)
+	code := mysqlconn.Code(err)
 	return code == mysql.ER_LOCK_DEADLOCK || code == mysql.ER_LOCK_WAIT_TIMEOUT
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/labels"
@@ -100,7 +101,7 @@ func (b *Backlog) disconnect() {
 }
 
 func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err error) {
-	if b.conn != nil && time.Since(b.opened) > binlog.MoveInterval { // the address may lead to another server by now
+	if b.conn != nil && time.Since(b.opened) > mysqlconn.MoveInterval { // the address may lead to another server by now
 		_ = b.conn.Quit() // or the server logs an aborted connection
 		b.disconnect()
 	}

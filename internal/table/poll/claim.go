@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -33,7 +34,7 @@ type Claim struct {
 	id       rowscan.RowID
 	table    *table
 	layout   *layout
-	server   *binlog.Login // where it was claimed
+	server   *mysqlconn.Login // where it was claimed
 	key      recordKey
 	checksum string // the version that was published
 	taken    time.Time

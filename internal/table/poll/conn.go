@@ -8,8 +8,9 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
 )
@@ -18,16 +19,16 @@ const statementTimeout = 30 * time.Second
 
 // conn is a session on the primary. It is closed when the context of connect ends.
 type conn struct {
-	*mark.Session
+	*primary.Session
 
 	skipLocked bool
-	types      *binlog.Conn // see rowscan.Query; nil until it is needed
+	types      *mysqlconn.Conn // see rowscan.Query; nil until it is needed
 }
 
 // connect opens a session for writing.
 func (o *Options) connect(ctx context.Context) (*conn, error) { return connectTo(ctx, o.Primary) }
 
-func connectTo(ctx context.Context, primary mark.Primary) (*conn, error) {
+func connectTo(ctx context.Context, primary primary.Finder) (*conn, error) {
 	s, err := primary.Open(ctx)
 	if err != nil {
 		return nil, err
@@ -90,11 +91,11 @@ func (c *conn) abandon(err error) error {
 	return err
 }
 
-func (c *conn) typeConn(ctx context.Context) (_ *binlog.Conn, err error) {
+func (c *conn) typeConn(ctx context.Context) (_ *mysqlconn.Conn, err error) {
 	if c.types != nil {
 		return c.types, nil
 	}
-	if c.types, err = binlog.Dial(ctx, c.Login); err != nil {
+	if c.types, err = mysqlconn.Dial(ctx, c.Login); err != nil {
 		return nil, err
 	}
 	return c.types, rowscan.Prepare(ctx, c.types)

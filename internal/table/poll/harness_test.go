@@ -14,6 +14,8 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
@@ -52,7 +54,7 @@ func newFixture(t *testing.T, m *sandbox.MySQL, columns string) *fixture {
 	}
 	f.o = Options{
 		Name:     "test",
-		Primary:  mark.Primary{Login: binlog.Login{User: root.User, Password: password}, Addresses: []string{m.Addr()}},
+		Primary:  primary.Finder{Login: mysqlconn.Login{User: root.User, Password: password}, Addresses: []string{m.Addr()}},
 		Routes:   router.Options{Rules: f.settings.Rules},
 		Marking:  mark.Rules{{Table: name, Policy: mark.Policy{Action: mark.Mark}}},
 		Settings: func(binlog.TableName, bool) Settings { return f.settings },

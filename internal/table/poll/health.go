@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 const (
@@ -45,7 +46,7 @@ func newHealth(reg prometheus.Registerer) *health {
 	}
 }
 
-func (h *health) connected(l binlog.Login) {
+func (h *health) connected(l mysqlconn.Login) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.reader.Connected, h.reader.Address, h.reader.Login, h.reader.Since = true, l.At(), l, time.Now()

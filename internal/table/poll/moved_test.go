@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -48,7 +48,9 @@ func TestAnAddressThatMovedToWhereLoginsFailIsReported(t *testing.T) {
 	f.exec("CREATE USER " + user + " IDENTIFIED BY 'relay'")
 	defer f.exec("DROP USER " + user)
 	f.exec("GRANT ALL ON *.* TO " + user)
-	f.o.Primary.Login = binlog.Login{User: user, Password: func(context.Context) (string, error) { return "relay", nil }}
+	f.o.Primary.Login = mysqlconn.Login{
+		User: user, Password: func(context.Context) (string, error) { return "relay", nil },
+	}
 	f.o.Primary.Addresses, f.moveInterval = []string{address.Addr()}, 50*time.Millisecond
 	p, _ := f.start()
 	warns := func(text string) bool {

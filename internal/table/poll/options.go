@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
 )
@@ -18,7 +19,7 @@ type Options struct {
 	// Name is the relay's. Its leader takes over the claims of its predecessors without waiting for them to expire.
 	Name     string
 	Cluster  string // names the Kafka cluster, to tell pollers with different destinations apart
-	Primary  mark.Primary
+	Primary  primary.Finder
 	Routes   router.Options
 	Marking  mark.Rules
 	Settings func(table binlog.TableName, foldCase bool) Settings

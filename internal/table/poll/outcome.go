@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
@@ -112,7 +112,7 @@ func (w *writer) mark(ctx context.Context, batch []*Claim) error {
 	}
 	switch {
 	case errors.Is(err, errMoved):
-	case (binlog.TableMissing(err) || binlog.StatementWrong(err)) && w.altered(ctx, l):
+	case (mysqlconn.TableMissing(err) || mysqlconn.StatementWrong(err)) && w.altered(ctx, l):
 		batch[0].table.outdated.Store(true)
 	default:
 		return err
@@ -193,7 +193,7 @@ func (w *writer) altered(ctx context.Context, l *layout) bool {
 	}
 	defer c.close()
 	err = l.verify(ctx, c)
-	return errors.Is(err, errAltered) || binlog.TableMissing(err)
+	return errors.Is(err, errAltered) || mysqlconn.TableMissing(err)
 }
 
 func idsOf(claims []*Claim) []rowscan.RowID {

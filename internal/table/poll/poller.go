@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
@@ -43,7 +44,7 @@ type Poller struct {
 	moveInterval time.Duration
 
 	conn      *conn
-	address   *binlog.AddressWatch // of conn; nil without one
+	address   *mysqlconn.AddressWatch // of conn; nil without one
 	refreshed time.Time
 	tables    []*table
 	turn      int  // the table to try first
@@ -59,7 +60,7 @@ func New(o Options, hooks Hooks, reg prometheus.Registerer) (*Poller, error) {
 	}
 	h := newHealth(reg)
 	return &Poller{
-		writer: newWriter(&o, hooks.Failed, h), hooks: hooks, keys: keys, health: h, moveInterval: binlog.MoveInterval,
+		writer: newWriter(&o, hooks.Failed, h), hooks: hooks, keys: keys, health: h, moveInterval: mysqlconn.MoveInterval,
 	}, nil
 }
 
@@ -186,7 +187,7 @@ func (p *Poller) reconnect(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	p.address = binlog.WatchAddress(ctx, p.conn.Login, instance, p.moveInterval)
+	p.address = mysqlconn.WatchAddress(ctx, p.conn.Login, instance, p.moveInterval)
 	p.health.connected(p.conn.Login)
 	if p.failures == 0 {
 		p.o.Logger.Info("polling connected", "address", p.conn.Login.At(), "version", p.conn.GetServerVersion())

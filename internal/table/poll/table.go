@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )
@@ -68,7 +69,7 @@ func newTable(name binlog.TableName) *table {
 // open describes the table and verifies that it can be polled.
 func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Router) error {
 	l, err := o.describe(ctx, c, t.name)
-	if binlog.TableDenied(err) {
+	if mysqlconn.TableDenied(err) {
 		return fmt.Errorf(`%w; check the table's name, and the privileges that "outbox-relay config grants" prints`, err)
 	}
 	if err != nil {

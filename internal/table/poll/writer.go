@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/mark"
@@ -36,7 +36,7 @@ type writer struct {
 
 	// These belong to run.
 	conn       *conn
-	connFor    *binlog.Login // the Claim.server for which conn was opened
+	connFor    *mysqlconn.Login // the Claim.server for which conn was opened
 	refusals   mark.Refusals
 	remembered int // published rows that could be neither deleted nor marked
 
@@ -271,7 +271,7 @@ func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) er
 func batches(claims []*Claim, kind func(*Claim) string) (out [][]*Claim) {
 	type group struct {
 		layout *layout
-		server *binlog.Login
+		server *mysqlconn.Login
 		kind   string
 	}
 	open := map[group]int{}

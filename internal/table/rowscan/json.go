@@ -9,7 +9,6 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/jsonb"
 	"outbox-relay/binlog/value"
@@ -62,7 +61,7 @@ func (r *Rows) jsonTypes(ctx context.Context, col *event.Column, text []byte, pa
 		n := min(len(paths), pathsAtOnce)
 		var list []string
 		for _, p := range paths[:n] {
-			list = append(list, "JSON_TYPE(JSON_EXTRACT("+name+", "+binlog.Literal(p)+"))")
+			list = append(list, "JSON_TYPE(JSON_EXTRACT("+name+", "+sqlname.Literal(p)+"))")
 		}
 		paths = paths[n:]
 		rows, err := conn.Rows(ctx, responseTimeout, "SELECT "+strings.Join(list, ", ")+r.plan.from()+where(conditions))

@@ -10,7 +10,10 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // responseTimeout bounds a small statement, and the wait for each further row of a result.
@@ -26,7 +29,7 @@ func (e OrderError) Error() string { return string(e) }
 
 // Prepare sets up a connection for this package: values arrive in their columns' character sets, as in the binlog,
 // and users' conditions are evaluated with an empty sql_mode.
-func Prepare(ctx context.Context, c *binlog.Conn) error {
+func Prepare(ctx context.Context, c *mysqlconn.Conn) error {
 	if _, err := c.Rows(ctx, responseTimeout, "SET character_set_results = NULL, sql_mode = ''"); err != nil {
 		return fmt.Errorf("setting up the session: %w", err)
 	}
@@ -74,8 +77,8 @@ func equalColumns(a, b []event.Column) bool {
 
 // NewPlan looks up a table, and returns nil if it does not exist. Rows are sorted by the column orderBy, if it is not
 // empty, and then by the primary key or another unique key.
-func NewPlan(ctx context.Context, c *binlog.Conn, table binlog.TableName, orderBy string) (*Plan, error) {
-	columns, err := c.Columns(ctx, responseTimeout, table)
+func NewPlan(ctx context.Context, c *mysqlconn.Conn, table binlog.TableName, orderBy string) (*Plan, error) {
+	columns, err := catalog.Columns(ctx, c, responseTimeout, table)
 	if err != nil || len(columns) == 0 {
 		return nil, err
 	}
@@ -98,7 +101,7 @@ func NewPlan(ctx context.Context, c *binlog.Conn, table binlog.TableName, orderB
 	rows, err := c.Rows(ctx, responseTimeout, fmt.Sprintf(`SELECT INDEX_NAME, COLUMN_NAME, NULLABLE
 FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s AND NON_UNIQUE = 0
 ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX`,
-		binlog.Literal(table.Schema), binlog.Literal(table.Name)))
+		sqlname.Literal(table.Schema), sqlname.Literal(table.Name)))
 	if err != nil {
 		return nil, err
 	}
@@ -152,9 +155,9 @@ func firstKey(rows [][]string, columns []event.Column, find func(string) int) (s
 }
 
 // AutoIncrement reports whether the first column of the key is AUTO_INCREMENT.
-func (p *Plan) AutoIncrement(ctx context.Context, c *binlog.Conn) (bool, error) {
+func (p *Plan) AutoIncrement(ctx context.Context, c *mysqlconn.Conn) (bool, error) {
 	extra, err := c.Query(ctx, responseTimeout, fmt.Sprintf(
 		"SELECT EXTRA FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s AND COLUMN_NAME = %s",
-		binlog.Literal(p.table.Schema), binlog.Literal(p.table.Name), binlog.Literal(p.key[0].Name)))
+		sqlname.Literal(p.table.Schema), sqlname.Literal(p.table.Name), sqlname.Literal(p.key[0].Name)))
 	return strings.Contains(strings.ToLower(extra), "auto_increment"), err
 }

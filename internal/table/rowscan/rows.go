@@ -15,6 +15,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // Query says which rows to read.
@@ -25,7 +26,7 @@ type Query struct {
 	Timeout    time.Duration // until the first row
 	// TypeConn, if set, returns a second prepared connection to the same server, on which the types of ambiguous JSON
 	// values are looked up.
-	TypeConn func(context.Context) (*binlog.Conn, error)
+	TypeConn func(context.Context) (*mysqlconn.Conn, error)
 }
 
 // Rows is the result of a Query, in key order. Its connection is busy until Next returns false.
@@ -33,7 +34,7 @@ type Rows struct {
 	ctx    context.Context
 	plan   *Plan
 	query  Query
-	result *binlog.Result
+	result *mysqlconn.Result
 
 	texts [][]byte
 	cells []event.Cell
@@ -45,7 +46,7 @@ type Rows struct {
 const maxKeptImage = 1 << 20
 
 // Select starts a query on a connection that Prepare has set up. ctx also covers the calls of Next.
-func (p *Plan) Select(ctx context.Context, c *binlog.Conn, q Query) (*Rows, error) {
+func (p *Plan) Select(ctx context.Context, c *mysqlconn.Conn, q Query) (*Rows, error) {
 	result, err := c.Select(ctx, q.Timeout, responseTimeout, p.statement(q.Conditions, q.Limit, q.RowLimit))
 	if err != nil {
 		return nil, err

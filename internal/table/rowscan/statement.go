@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 )
 
@@ -53,16 +53,18 @@ func (p *Plan) order(direction string) string {
 }
 
 // LastKey returns the key of the table's last row, or nil if it is empty.
-func (p *Plan) LastKey(ctx context.Context, c *binlog.Conn, timeout time.Duration) (json.RawMessage, error) {
+func (p *Plan) LastKey(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration) (json.RawMessage, error) {
 	return p.selectKey(ctx, c, timeout, p.order(" DESC")+" LIMIT 1")
 }
 
 // EndKey returns the key of row number q.Limit among those that meet q.Conditions, or nil if there are fewer.
-func (p *Plan) EndKey(ctx context.Context, c *binlog.Conn, q Query) (json.RawMessage, error) {
+func (p *Plan) EndKey(ctx context.Context, c *mysqlconn.Conn, q Query) (json.RawMessage, error) {
 	return p.selectKey(ctx, c, q.Timeout, where(q.Conditions)+p.order("")+" LIMIT 1 OFFSET "+strconv.Itoa(q.Limit-1))
 }
 
-func (p *Plan) selectKey(ctx context.Context, c *binlog.Conn, timeout time.Duration, clauses string) ([]byte, error) {
+func (p *Plan) selectKey(
+	ctx context.Context, c *mysqlconn.Conn, timeout time.Duration, clauses string,
+) ([]byte, error) {
 	result, err := c.Select(ctx, timeout, responseTimeout, "SELECT "+p.keyList()+p.from()+clauses)
 	if err != nil {
 		return nil, err

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f"
@@ -18,6 +20,24 @@ var (
 	movedQualifier = regexp.MustCompile(`outbox-relay/((relay|internal)/kafka/(conn|txn)\.|internal/(table/)?)`)
 	typeChange     = regexp.MustCompile(`: changed from (.*) to (.*)`)
 )
+
+// movedToMySQL removes the paths of the types that internal/mysql implements. TestMovedTypes checks their contents.
+var movedToMySQL = strings.NewReplacer(
+	"outbox-relay/internal/mysql/mysqlconn.", "",
+	"outbox-relay/internal/mysql/catalog.", "",
+	"outbox-relay/internal/mysql/lease.", "Lease",
+	"outbox-relay/binlog.Login", "Login",
+	"outbox-relay/binlog.TableName", "TableName",
+)
+
+func TestMovedTypes(t *testing.T) {
+	t.Parallel()
+	for _, b := range []*build{latest, current} {
+		if got := runProgram(t, b, "moved", sandbox.SharedMySQL(t).Addr()); got != "0 <nil>\n" {
+			t.Errorf("%s: the bytes that Close sent, and its error: %s", b.name, got)
+		}
+	}
+}
 
 func TestExportedGoNames(t *testing.T) {
 	t.Parallel()
@@ -36,7 +56,7 @@ func TestExportedGoNames(t *testing.T) {
 			}
 			changes += compare("-allow-internal", before, "./internal/kafka/"+moved)
 		}
-		for change := range strings.Lines(movedQualifier.ReplaceAllString(changes, "")) {
+		for change := range strings.Lines(movedQualifier.ReplaceAllString(movedToMySQL.Replace(changes), "")) {
 			if m := typeChange.FindStringSubmatch(change); m != nil && m[1] == m[2] {
 				continue
 			}

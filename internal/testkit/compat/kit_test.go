@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -32,15 +30,6 @@ func TestKitTables(t *testing.T) {
 	}
 }
 
-// runWithKit builds a program of testdata with the kit of a release, and runs it.
-func runWithKit(t *testing.T, released *build, program string, args ...string) {
-	t.Helper()
-	// In testdata, the program is no package of the release for the other tests.
-	path := "./testdata/" + program
-	must(t, os.CopyFS(filepath.Join(released.dir, path), os.DirFS(path)))
-	run(t, released.dir, "go", append([]string{"run", "-trimpath", path}, args...)...)
-}
-
 func testKitTables(t *testing.T, released *build) {
 	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
 	name, topic := m.NewDatabase(t), k.NewTopic(t, 1, nil)
@@ -49,7 +38,7 @@ func testKitTables(t *testing.T, released *build) {
 			{Key: outbox.HeaderID, Value: []byte(key + "-1")}, {Key: outbox.HeaderType, Value: []byte("Placed")},
 		}})
 	}
-	runWithKit(t, released, "kitwriter", m.RootDSN(name), k.Addrs()[0], topic)
+	runProgram(t, released, "kitwriter", m.RootDSN(name), k.Addrs()[0], topic)
 
 	db := m.DB(t, name)
 	t.Run("outbox", func(t *testing.T) { continueOutbox(t, db) })
@@ -74,7 +63,7 @@ func TestKitVersionsAndParkedKeys(t *testing.T) {
 			Key: []byte(key), Value: []byte(version), Headers: []relaytest.Header{{Key: outbox.HeaderID, Value: []byte(id)}},
 		})
 	}
-	runWithKit(t, latest, "kitparker", m.RootDSN(name), k.Addrs()[0], topic)
+	runProgram(t, latest, "kitparker", m.RootDSN(name), k.Addrs()[0], topic)
 
 	var handled, listed string
 	c, err := inbox.New(inbox.Config{

@@ -99,6 +99,17 @@ func run(t *testing.T, dir, program string, args ...string) string {
 	return out
 }
 
+// runProgram builds a program of testdata with the packages of b, and returns its output.
+func runProgram(t *testing.T, b *build, program string, args ...string) string {
+	t.Helper()
+	dir, path := "", "./testdata/"+program
+	if b != current { // in testdata, the program is no package of the release for the other tests
+		dir = b.dir
+		must(t, os.CopyFS(filepath.Join(dir, path), os.DirFS(path)))
+	}
+	return run(t, dir, "go", append([]string{"run", "-trimpath", path}, args...)...)
+}
+
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {

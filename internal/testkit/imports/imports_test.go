@@ -29,6 +29,7 @@ var rules = []rule{
 	{name: "binlog", imports: []string{
 		"binlog/*", "internal/mysql/ddl", "internal/mysql/dml", "internal/mysql/sqltoken", "internal/mysql/mysqlsession",
 		"internal/mysql/servercheck", "internal/mysql/binlogfile", "internal/support/spool",
+		"internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
 	{name: "binlog/gtid", pure: true},
 	{name: "binlog/*", imports: []string{"binlog/*", "internal/mysql/dml"}, pure: true},
@@ -39,13 +40,18 @@ var rules = []rule{
 		"checkpoint", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
 	}},
 	{name: "checkpoint/mysqlstore", imports: []string{
-		"binlog", "binlog/gtid", "checkpoint", "internal/mysql/mysqlsession",
+		"binlog/gtid", "checkpoint", "internal/mysql/mysqlsession",
+		"internal/mysql/mysqlconn",
 	}},
 	{name: "checkpoint/*", imports: []string{"binlog/gtid", "checkpoint"}},
-	{name: "snapshot", imports: []string{"binlog", "binlog/*", "checkpoint", "internal/table/rowscan"}},
+	{name: "snapshot", imports: []string{
+		"binlog", "binlog/*", "checkpoint", "internal/table/rowscan",
+		"internal/mysql/mysqlconn",
+	}},
 	{name: "relay", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/table/mark", "internal/table/poll",
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
+		"internal/mysql/lease",
 	}},
 	{name: "relay/kafka", imports: []string{
 		"router", "relay/kafka/produce", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
@@ -89,13 +95,16 @@ var rules = []rule{
 	{name: "internal/table/mark", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "internal/table/rowscan", "internal/mysql/servercheck",
 		"internal/mysql/mysqlsession",
+		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/mysql/primary",
 	}},
 	{name: "internal/table/poll", imports: []string{
 		"binlog", "binlog/*", "router", "internal/table/mark", "internal/mysql/mysqlsession", "internal/table/rowscan",
+		"internal/mysql/mysqlconn", "internal/mysql/primary",
 	}},
 	{name: "internal/command/outboxread", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "relay", "internal/table/mark", "internal/table/rowscan",
 		"internal/mysql/sqltoken",
+		"internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
 	{name: "internal/command/replay", imports: []string{
 		"binlog", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/kafka/kafkaread",
@@ -108,10 +117,12 @@ var rules = []rule{
 	{name: "internal/command/audit", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/command/outboxread", "internal/command/verify",
 		"internal/table/mark", "internal/table/rowscan",
+		"internal/mysql/mysqlconn",
 	}},
 	{name: "internal/command/scaffold", imports: []string{
 		"binlog", "binlog/*", "config", "router", "internal/table/mark", "internal/mysql/mysqlsession",
 		"internal/table/rowscan",
+		"internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
 	{name: "internal/kafka/schemaregistry", imports: []string{"router", "internal/mysql/jsonpath"}},
 	{name: "internal/kafka/tracing", imports: []string{"binlog", "binlog/*", "config", "router", "relay/kafka"}},
@@ -131,10 +142,21 @@ var rules = []rule{
 	{name: "internal/support/spool"},
 	{name: "internal/kafka/txn", imports: []string{"internal/kafka/conn"}},
 	{name: "internal/kafka/kafkaread", imports: []string{"internal/kafka/conn"}},
-	{name: "internal/table/rowscan", imports: []string{"binlog", "binlog/*", "internal/mysql/mysqlsession"}},
+	{name: "internal/table/rowscan", imports: []string{
+		"binlog", "binlog/*", "internal/mysql/mysqlsession",
+		"internal/mysql/mysqlconn", "internal/mysql/catalog",
+	}},
 	{name: "internal/mysql/servercheck", imports: []string{"binlog/*", "internal/mysql/mysqlsession"}},
 	{name: "internal/mysql/binlogfile", imports: []string{"binlog/*", "internal/mysql/mysqlsession"}},
 	{name: "internal/mysql/mysqlsession"},
+	{name: "internal/mysql/mysqlconn", imports: []string{"internal/mysql/mysqlsession"}},
+	{name: "internal/mysql/catalog", imports: []string{
+		"binlog/*", "internal/mysql/mysqlconn", "internal/mysql/ddl", "internal/mysql/servercheck",
+	}},
+	{name: "internal/mysql/primary", imports: []string{
+		"internal/mysql/mysqlconn", "internal/mysql/mysqlsession", "internal/mysql/servercheck",
+	}},
+	{name: "internal/mysql/lease", imports: []string{"internal/mysql/mysqlconn", "internal/mysql/mysqlsession"}},
 	{name: "internal/mysql/ddl", imports: []string{
 		"binlog/*", "internal/mysql/dml", "internal/mysql/sqltoken",
 	}, pure: true},
@@ -200,16 +222,17 @@ func TestImports(t *testing.T) {
 func TestFaultsAreFound(t *testing.T) {
 	t.Parallel()
 	for name, p := range map[string]listed{
-		"upwards":             {"outbox-relay/router", []string{"outbox-relay/relay"}},
-		"across":              {"outbox-relay/relay/kafka", []string{"outbox-relay/binlog"}},
-		"a leaf":              {"outbox-relay/config", []string{"outbox-relay/router"}},
-		"I/O in a pure one":   {"outbox-relay/binlog/jsonb", []string{"net/http"}},
-		"a log in a pure one": {"outbox-relay/router", []string{"log/slog"}},
-		"tests in production": {"outbox-relay/cmd/outbox-relay", []string{"outbox-relay/relay/relaytest"}},
-		"tests in the wiring": {"outbox-relay/internal/app", []string{"outbox-relay/internal/testkit/e2e"}},
-		"records in cmd":      {"outbox-relay/cmd/outbox-relay", []string{"outbox-relay/relay/kafkasink"}},
-		"a second publisher":  {"outbox-relay/relay", []string{"github.com/IBM/sarama"}},
-		"a stranger":          {"outbox-relay/helpers", nil},
+		"upwards":                     {"outbox-relay/router", []string{"outbox-relay/relay"}},
+		"across":                      {"outbox-relay/relay/kafka", []string{"outbox-relay/binlog"}},
+		"the reader in the SQL layer": {"outbox-relay/internal/mysql/catalog", []string{"outbox-relay/binlog"}},
+		"a leaf":                      {"outbox-relay/config", []string{"outbox-relay/router"}},
+		"I/O in a pure one":           {"outbox-relay/binlog/jsonb", []string{"net/http"}},
+		"a log in a pure one":         {"outbox-relay/router", []string{"log/slog"}},
+		"tests in production":         {"outbox-relay/cmd/outbox-relay", []string{"outbox-relay/relay/relaytest"}},
+		"tests in the wiring":         {"outbox-relay/internal/app", []string{"outbox-relay/internal/testkit/e2e"}},
+		"records in cmd":              {"outbox-relay/cmd/outbox-relay", []string{"outbox-relay/relay/kafkasink"}},
+		"a second publisher":          {"outbox-relay/relay", []string{"github.com/IBM/sarama"}},
+		"a stranger":                  {"outbox-relay/helpers", nil},
 	} {
 		if len(faultsOf(p)) == 0 {
 			t.Errorf("%s: %s may not import %v, and nothing was found", name, p.ImportPath, p.Imports)

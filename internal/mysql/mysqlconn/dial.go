@@ -1,14 +1,11 @@
-package binlog
+package mysqlconn
 
 import (
-	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"strings"
@@ -55,54 +52,13 @@ func (l Login) At() string {
 	return l.Address + " (" + l.dialTo + ")"
 }
 
-// Endpoint returns the arguments for net.Dial. In a login from a Tour, the address may be one IP address of a name.
+// Endpoint returns the arguments for net.Dial. In a login from a Rotation, the address may be one IP address of a name.
 func (l Login) Endpoint() (networkName, address string) {
 	return network(l.Address), cmp.Or(l.dialTo, l.Address)
 }
 
-const defaultConnectTimeout = 10 * time.Second
-
-// Conn is an authenticated MySQL connection. It is not safe for concurrent use.
-type Conn struct {
-	*client.Conn
-	net   net.Conn // the TCP connection, below TLS
-	login Login
-	stop  func() bool
-	rows  *bufio.Reader // for Select; nil until its first call
-}
-
-// Close closes the socket immediately, which unblocks any call that waits on it.
-func (c *Conn) Close() error {
-	c.stop()
-	return c.net.Close()
-}
-
-// logOut is Close for a connection that is made periodically. The server would log each as aborted.
-func (c *Conn) logOut() {
-	_ = c.Quit()
-	c.Close()
-}
-
-// errEnded means that the server ended an idle session: by wait_timeout, KILL or shutdown.
-var errEnded = errors.New("the server ended the session")
-
-// Idle blocks for d, or returns an error as soon as the connection ends. No statement may be running.
-func (c *Conn) Idle(ctx context.Context, d time.Duration) error {
-	if err := c.net.SetReadDeadline(time.Now().Add(d)); err != nil {
-		return err
-	}
-	var b [1]byte
-	n, err := c.Read(b[:]) // bypasses go-mysql's buffer, which is empty between statements
-	switch {
-	case ctx.Err() != nil:
-		return ctx.Err()
-	case n > 0, errors.Is(err, io.EOF):
-		return errEnded
-	case errors.Is(err, os.ErrDeadlineExceeded):
-		return nil
-	}
-	return err
-}
+// DefaultTimeout bounds a login without Login.Timeout. It also suits a short query.
+const DefaultTimeout = 10 * time.Second
 
 // Dial connects, authenticates and pins the session settings. It blocks for at most l.Timeout (10 s by default), also
 // on a frozen server, and returns early when ctx ends. The connection is closed when ctx ends.
@@ -123,7 +79,7 @@ func isNoTLS(err error) bool { return strings.Contains(err.Error(), "does not su
 
 // dial makes one attempt, and records in connErr the password and TLS settings that it used.
 func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*Conn, error) {
-	timeout := cmp.Or(l.Timeout, defaultConnectTimeout)
+	timeout := cmp.Or(l.Timeout, DefaultTimeout)
 	var cfg *tls.Config
 	if secure && l.TLS != nil {
 		var err error
@@ -216,37 +172,6 @@ func (c *Conn) setUpSession() error {
 	}
 	return nil
 }
-
-// clearSwitch starts the AuthSwitchRequest packet that asks for the password in clear text.
-var clearSwitch = []byte("\xfemysql_clear_password\x00")
-
-// errClearText refuses to send a password that anyone on the network could read. go-mysql would send it.
-var errClearText = errors.New("the server asks for the password in clear text")
-
-// clearTextGuard watches a login without TLS for clearSwitch.
-type clearTextGuard struct {
-	net.Conn
-	loggedIn bool // the login is complete
-	received []byte
-}
-
-// Read implements net.Conn.
-func (g *clearTextGuard) Read(b []byte) (int, error) {
-	n, err := g.Conn.Read(b)
-	if g.loggedIn {
-		return n, err
-	}
-	g.received = append(g.received, b[:n]...)
-	if bytes.Contains(g.received, clearSwitch) {
-		return 0, errClearText
-	}
-	if len(g.received) > 1<<16 { // a login is short
-		g.received = g.received[len(g.received)-len(clearSwitch):]
-	}
-	return n, err
-}
-
-func (g *clearTextGuard) done() { g.loggedIn, g.received = true, nil }
 
 // pluginOf returns the authentication plugin that a go-mysql error names as unsupported.
 func pluginOf(err error) (string, bool) {

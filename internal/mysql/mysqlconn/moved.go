@@ -1,4 +1,4 @@
-package binlog
+package mysqlconn
 
 import (
 	"context"
@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"outbox-relay/internal/mysql/mysqlsession"
-	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
@@ -32,7 +31,7 @@ func WatchAddress(ctx context.Context, l Login, instance string, interval time.D
 	w := &AddressWatch{}
 	w.stop = async.Start(ctx, func(ctx context.Context) {
 		for failedBefore := false; backoff.Sleep(ctx, interval) == nil; {
-			moved, failure := findInstance(ctx, l, instance)
+			moved, failure := FindInstance(ctx, l, instance)
 			if w.moved.Store(moved); failure == nil || failedBefore { // a rotated secret may take a moment to arrive
 				w.failure.Store(failure)
 			}
@@ -56,56 +55,37 @@ func (w *AddressWatch) Warning() string {
 	return ""
 }
 
-// Instance identifies the connection's server. Unlike Server.UUID, it tells a server from its copy.
+// Instance identifies the connection's server. Unlike server_uuid, it tells a server from its copy.
 func (c *Conn) Instance(ctx context.Context) (string, error) {
-	return c.Query(ctx, queryTimeout, "SELECT "+mysqlsession.InstanceSQL(c.GetServerVersion()))
+	return c.Query(ctx, DefaultTimeout, "SELECT "+mysqlsession.InstanceSQL(c.GetServerVersion()))
 }
 
-// findInstance looks for a server at the address of l, and returns what it found instead. It usually logs in once.
-func findInstance(ctx context.Context, l Login, instance string) (moved bool, failure *ConnectError) {
+// FindInstance looks for a server at the address of l, and returns what it found instead. It usually logs in once.
+func FindInstance(ctx context.Context, l Login, instance string) (moved bool, failure *ConnectError) {
 	l.dialTo = ""
 	check := func(c *Conn) error {
 		found, err := c.Instance(ctx)
 		if err == nil && found != instance {
-			return errOtherServer
+			return ErrOtherServer
 		}
 		return err
 	}
 	for range moveRounds {
 		moved = false
-		for _, at := range NewTour(l, []string{l.Address}).Servers(ctx) {
-			c, err := dialUntil(ctx, at, check)
+		for _, at := range NewRotation(l, []string{l.Address}).Servers(ctx) {
+			c, err := DialUntil(ctx, at, check)
 			if err == nil {
-				c.logOut()
+				c.LogOut()
 				return false, nil
 			}
 			if e, ok := errors.AsType[*ConnectError](err); ok && (failure == nil || e.Lasting()) {
 				failure = e
 			}
-			moved = moved || errors.Is(err, errOtherServer)
+			moved = moved || errors.Is(err, ErrOtherServer)
 		}
 		if !moved {
 			break
 		}
 	}
 	return moved, failure
-}
-
-// addressFindings returns what the watch has found. A move makes the server stale, so that the Reader follows the
-// address if it can continue there.
-func (m *monitor) addressFindings() []servercheck.Finding {
-	if m.address.Moved() {
-		return []servercheck.Finding{{
-			Name: "moved", Severity: servercheck.Stale,
-			Detail: "the address now leads to another server, but the relay still reads the former one",
-			Remedy: "if the relay does not follow, run outbox-relay check to see what the new server lacks, " +
-				"and then restart",
-		}}
-	}
-	if warning := m.address.Warning(); warning != "" {
-		return []servercheck.Finding{{
-			Name: "login", Severity: servercheck.Warning, Detail: warning, Remedy: "test it with outbox-relay check",
-		}}
-	}
-	return nil
 }

@@ -1,4 +1,4 @@
-package binlog
+package mysqlconn
 
 import (
 	"context"
@@ -20,7 +20,7 @@ func (c *Conn) executeAroundDDL(ctx context.Context, statement string) (*mysql.R
 		if err == nil {
 			return result, nil
 		}
-		migrating := hasCode(err, mysql.ER_WARN_I_S_SKIPPED_TABLE, mysql.ER_TABLE_DEF_CHANGED)
+		migrating := HasCode(err, mysql.ER_WARN_I_S_SKIPPED_TABLE, mysql.ER_TABLE_DEF_CHANGED)
 		if !migrating || c.IsInTransaction() || attempt == ddlAttempts {
 			return nil, err
 		}

@@ -1,20 +1,21 @@
-package binlog
+package catalog
 
 import (
 	"context"
 	"fmt"
 	"time"
 
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 )
 
 // MatchingTables returns the tables that match a pattern now, sorted by name. It finds only tables on which the user
 // has a privilege. With fold, case is ignored. It blocks up to timeout.
-func (c *Conn) MatchingTables(
-	ctx context.Context, timeout time.Duration, pattern TableName, fold bool,
+func MatchingTables(
+	ctx context.Context, c *mysqlconn.Conn, timeout time.Duration, pattern TableName, fold bool,
 ) ([]TableName, error) {
 	var out []TableName
-	err := c.eachTable(ctx, timeout, func(t TableName) {
+	err := EachTable(ctx, c, timeout, func(t TableName) {
 		if pattern.Matches([]byte(t.Schema), []byte(t.Name), fold) {
 			out = append(out, t)
 		}
@@ -25,8 +26,8 @@ func (c *Conn) MatchingTables(
 	return out, nil
 }
 
-// eachTable visits the tables that the user can see, sorted by name.
-func (c *Conn) eachTable(ctx context.Context, timeout time.Duration, visit func(TableName)) error {
+// EachTable visits the tables that the user can see, sorted by name.
+func EachTable(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration, visit func(TableName)) error {
 	rows, err := c.Rows(ctx, timeout, "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES "+
 		"WHERE "+servercheck.BaseTables+" ORDER BY TABLE_SCHEMA, TABLE_NAME")
 	for _, r := range rows {

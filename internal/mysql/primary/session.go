@@ -1,4 +1,4 @@
-package mark
+package primary
 
 import (
 	"context"
@@ -9,28 +9,30 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/support/async"
 )
 
+const statementTimeout = 30 * time.Second
+
 // Session is the connection through which marking, polling and retention write. It asks for the server's role before
 // each commit, because read_only does not stop a privileged account. One goroutine uses it.
 type Session struct {
-	*binlog.Conn
+	*mysqlconn.Conn
 
-	Login    binlog.Login // reaches this very server
+	Login    mysqlconn.Login // reaches this very server
 	Role     mysqlsession.Role
 	FoldCase bool
+	Sending  chan struct{} // notified just before Write sends a statement; may be nil
 
-	promoted     bool // see Primary.MayBePromoted
+	promoted     bool // see Finder.MayBePromoted
 	minimalImage bool
-	sending      chan struct{} // notified just before Write sends a statement; may be nil
 }
 
 // Open starts a session on the primary. It ends with ctx.
-func (p Primary) Open(ctx context.Context) (*Session, error) {
+func (p Finder) Open(ctx context.Context) (*Session, error) {
 	s, err := p.find(ctx)
 	if err != nil {
 		return nil, err
@@ -42,11 +44,11 @@ func (p Primary) Open(ctx context.Context) (*Session, error) {
 	return s, nil
 }
 
-// logsStatements is true in a session whose writes reach the binlog as text.
-const logsStatements = "@@log_bin AND @@session.binlog_format = 'STATEMENT'"
+// LogsStatements is true in a session whose writes reach the binlog as text.
+const LogsStatements = "@@log_bin AND @@session.binlog_format = 'STATEMENT'"
 
 func (s *Session) setUp(ctx context.Context) error {
-	facts, err := s.Rows(ctx, statementTimeout, "SELECT @@lower_case_table_names <> 0, "+logsStatements)
+	facts, err := s.Rows(ctx, statementTimeout, "SELECT @@lower_case_table_names <> 0, "+LogsStatements)
 	if err != nil {
 		return err
 	}
@@ -117,7 +119,7 @@ func (s *Session) Write(ctx context.Context, statements ...string) (changed int,
 			return err
 		}
 		for i, statement := range statements {
-			async.Notify(s.sending)
+			async.Notify(s.Sending)
 			result, err := s.Execute(statement)
 			if err != nil {
 				return err

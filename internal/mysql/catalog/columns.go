@@ -1,4 +1,4 @@
-package binlog
+package catalog
 
 import (
 	"cmp"
@@ -10,23 +10,21 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/ddl"
-	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // Columns returns a table's current columns as a TABLE_MAP with full metadata would have them. There are none if the
 // table is missing or the user has no privilege on it. ENUM and SET members that information_schema cannot show are
 // left out. It waits at most timeout.
-func (c *Conn) Columns(ctx context.Context, timeout time.Duration, name TableName) ([]event.Column, error) {
-	described, err := c.describeTables(ctx, timeout, []TableName{name})
+func Columns(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration, name TableName) ([]event.Column, error) {
+	described, err := Layouts(ctx, c, timeout, []TableName{name})
 	if err != nil {
 		return nil, err
 	}
-	if c.mariaDB() {
-		return mariaDBColumns(described[0]), nil
+	if c.MariaDB() {
+		return MariaDBColumns(described[0]), nil
 	}
 	return described[0].Selected(), nil
 }
@@ -36,18 +34,18 @@ const columnFacts = `COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, IS_NULLABLE, COLUMN_KE
  IFNULL(NUMERIC_PRECISION, 0), IFNULL(NUMERIC_SCALE, 0), IFNULL(CHARACTER_OCTET_LENGTH, 0),
  IFNULL(DATETIME_PRECISION, 0), EXTRA`
 
-// isTable does not use Literal, whose collation would override the server's rules for comparing table names.
+// isTable does not use sqlname.Literal, whose collation would override the server's rules for comparing table names.
 func isTable(name TableName) string {
 	return fmt.Sprintf("TABLE_SCHEMA = _utf8mb4 x'%x' AND TABLE_NAME = _utf8mb4 x'%x'", name.Schema, name.Name)
 }
 
-// describeTables returns the layouts of several tables, nil for those that cannot be seen.
-func (c *Conn) describeTables(ctx context.Context, timeout time.Duration, names []TableName) ([]ddl.Layout, error) {
+// Layouts returns the layouts of several tables, nil for those that cannot be seen.
+func Layouts(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration, names []TableName) ([]ddl.Layout, error) {
 	described := make([]ddl.Layout, len(names))
-	if c.mariaDB() || c.mysql57() {
+	if c.MariaDB() || c.MySQL57() {
 		var err error
 		for i := 0; i < len(names) && err == nil; i++ {
-			described[i], err = c.describeAlone(ctx, timeout, names[i])
+			described[i], err = describeAlone(ctx, c, timeout, names[i])
 		}
 		return described, err
 	}
@@ -73,9 +71,9 @@ WHERE %s ORDER BY ORDINAL_POSITION`, columnFacts, strings.Join(indexes, " "), st
 }
 
 // describeAlone describes one table of MySQL 5.7 or MariaDB. A query for several would make them open every table.
-func (c *Conn) describeAlone(ctx context.Context, timeout time.Duration, name TableName) (ddl.Layout, error) {
+func describeAlone(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration, name TableName) (ddl.Layout, error) {
 	join := " t LEFT JOIN information_schema.COLLATIONS c ON c.COLLATION_NAME = t."
-	if c.mariaDB() { // its COLLATIONS has no ids for those that serve several character sets
+	if c.MariaDB() { // its COLLATIONS has no ids for those that serve several character sets
 		join = " t LEFT JOIN information_schema.COLLATION_CHARACTER_SET_APPLICABILITY ON FULL_COLLATION_NAME = t."
 	}
 	table, err := c.Rows(ctx, timeout, "SELECT TABLE_TYPE, IFNULL(ID, 0) FROM information_schema.TABLES"+join+
@@ -91,13 +89,13 @@ func (c *Conn) describeAlone(ctx context.Context, timeout time.Duration, name Ta
 	collation, _ := strconv.ParseUint(table[0][1], 10, 16) // 0 is unknown
 	var layout ddl.Layout
 	for _, r := range rows {
-		column := describeColumn(r, c.mariaDB())
+		column := describeColumn(r, c.MariaDB())
 		if column.TableCollation = uint16(collation); r[len(r)-1] == "ROW END" {
 			column.Role = ddl.RowEnd
 		}
 		layout = append(layout, column)
 	}
-	if c.mariaDB() {
+	if c.MariaDB() {
 		keys, err := c.Rows(ctx, timeout, "SELECT DISTINCT INDEX_NAME FROM information_schema.STATISTICS "+
 			"WHERE NON_UNIQUE = 0 AND INDEX_TYPE = 'HASH' AND "+isTable(name))
 		if err != nil {
@@ -221,35 +219,15 @@ func parseMembers(full string) (members []string, ok bool) {
 	return members, false
 }
 
-// Error codes for a missing privilege on a table.
-const (
-	codeDatabaseDenied = 1044 // ER_DBACCESS_DENIED_ERROR
-	codeTableDenied    = 1142 // ER_TABLEACCESS_DENIED_ERROR
-	codeColumnDenied   = 1143 // ER_COLUMNACCESS_DENIED_ERROR
-)
-
-// TableDenied reports whether the server refused a statement because the user lacks a privilege on its table.
-func TableDenied(err error) bool {
-	return hasCode(err, codeDatabaseDenied, codeTableDenied, codeColumnDenied)
+// MariaDBColumns returns the columns that SELECT shows on MariaDB. Its latin2_czech_cs prints differently from MySQL's,
+// so it gets the id that package value keeps for it.
+func MariaDBColumns(l ddl.Layout) []event.Column {
+	const czech, mariaDBCzech = 2, 1026
+	columns := l.Selected()
+	for i := range columns {
+		if columns[i].Collation == czech {
+			columns[i].Collation = mariaDBCzech
+		}
+	}
+	return columns
 }
-
-// TableMissing reports whether the server refused a statement because its table or database does not exist.
-func TableMissing(err error) bool { return hasCode(err, mysql.ER_NO_SUCH_TABLE, mysql.ER_BAD_DB_ERROR) }
-
-// StatementWrong reports whether the server refused a statement as invalid, so that retrying it cannot succeed.
-func StatementWrong(err error) bool {
-	return hasCode(err, mysql.ER_PARSE_ERROR, mysql.ER_BAD_FIELD_ERROR, mysql.ER_SP_DOES_NOT_EXIST,
-		mysql.ER_WRONG_FIELD_WITH_GROUP, mysql.ER_INVALID_GROUP_FUNC_USE, mysql.ER_OPERAND_COLUMNS,
-		mysql.ER_WRONG_PARAMCOUNT_TO_NATIVE_FCT)
-}
-
-func hasCode(err error, codes ...uint16) bool {
-	var my *mysql.MyError
-	return errors.As(err, &my) && slices.Contains(codes, my.Code)
-}
-
-// QuoteName quotes an SQL identifier.
-func QuoteName(name string) string { return sqlname.Quote(name) }
-
-// Literal returns an SQL expression for s that means the same in every sql_mode.
-func Literal(s string) string { return fmt.Sprintf("CONVERT(x'%x' USING utf8mb4)", s) }

@@ -1,20 +1,17 @@
-package mark
+package primary
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 )
 
-// Primary finds the server that the application writes to.
-type Primary struct {
-	Login     binlog.Login
+// Finder finds the server that the application writes to.
+type Finder struct {
+	Login     mysqlconn.Login
 	Addresses []string
 	// MayReplicate accepts a writable server that also replicates from another one, if there is no better one. Otherwise
 	// it counts as a replica, on which a write would be an errant transaction.
@@ -23,25 +20,25 @@ type Primary struct {
 	// server. A promotion often leaves such a channel behind.
 	MayBePromoted bool
 
-	first  []binlog.Login // tried before the addresses
-	rowsAt string         // see forRowsOf
+	first  []mysqlconn.Login // tried before the addresses
+	rowsAt string            // see ForRowsOf
 }
 
-// Preferring returns a Primary that tries one server before the addresses.
-func (p Primary) Preferring(server binlog.Login) Primary {
-	p.first = []binlog.Login{server}
+// Preferring returns a Finder that tries one server before the addresses.
+func (p Finder) Preferring(server mysqlconn.Login) Finder {
+	p.first = []mysqlconn.Login{server}
 	return p
 }
 
-// forRowsOf returns the Primary for rows that the relay has read on a server. MayReplicate then accepts only that one:
+// ForRowsOf returns the Finder for rows that the relay has read on a server. MayReplicate then accepts only that one:
 // a successor that is already writable may not have the rows yet.
-func (p Primary) forRowsOf(server binlog.Login) Primary {
+func (p Finder) ForRowsOf(server mysqlconn.Login) Finder {
 	p.rowsAt = server.At()
 	return p.Preferring(server)
 }
 
 // Dial connects to the primary, for reading. The connection ends with ctx.
-func (p Primary) Dial(ctx context.Context) (*binlog.Conn, error) {
+func (p Finder) Dial(ctx context.Context) (*mysqlconn.Conn, error) {
 	s, err := p.find(ctx)
 	if err != nil {
 		return nil, err
@@ -50,12 +47,12 @@ func (p Primary) Dial(ctx context.Context) (*binlog.Conn, error) {
 }
 
 // find returns a session that is not set up yet.
-func (p Primary) find(ctx context.Context) (*Session, error) {
+func (p Finder) find(ctx context.Context) (*Session, error) {
 	var reasons error
 	var fallback *Session
-	tour := binlog.NewTour(p.Login, p.Addresses).Servers(ctx)
-	sole := func(l binlog.Login) bool { return len(tour) == 1 && tour[0].At() == l.At() }
-	servers := slices.DeleteFunc(slices.Clone(tour), func(l binlog.Login) bool {
+	listed := mysqlconn.NewRotation(p.Login, p.Addresses).Servers(ctx)
+	sole := func(l mysqlconn.Login) bool { return len(listed) == 1 && listed[0].At() == l.At() }
+	servers := slices.DeleteFunc(slices.Clone(listed), func(l mysqlconn.Login) bool {
 		return len(p.first) > 0 && l.At() == p.first[0].At()
 	})
 	for _, login := range slices.Concat(p.first, servers) {
@@ -88,8 +85,8 @@ func (p Primary) find(ctx context.Context) (*Session, error) {
 }
 
 // Writable returns the reachable servers that are not read-only, in the order of the addresses.
-func (p Primary) Writable(ctx context.Context) (servers []binlog.Login) {
-	for _, login := range binlog.NewTour(p.Login, p.Addresses).Servers(ctx) {
+func (p Finder) Writable(ctx context.Context) (servers []mysqlconn.Login) {
+	for _, login := range mysqlconn.NewRotation(p.Login, p.Addresses).Servers(ctx) {
 		if s, err := dialRole(ctx, login); err == nil {
 			if s.Close(); s.Role != mysqlsession.ReadOnly {
 				servers = append(servers, login)
@@ -100,7 +97,7 @@ func (p Primary) Writable(ctx context.Context) (servers []binlog.Login) {
 }
 
 // Doubt returns why the server of a session may be a replica after all, with the remedy; "" if there is no reason.
-func (p Primary) Doubt(ctx context.Context, s *Session) string {
+func (p Finder) Doubt(ctx context.Context, s *Session) string {
 	switch {
 	case s.promoted:
 		return s.Warning()
@@ -114,8 +111,8 @@ func (p Primary) Doubt(ctx context.Context, s *Session) string {
 	return ""
 }
 
-func dialRole(ctx context.Context, login binlog.Login) (*Session, error) {
-	c, err := binlog.Dial(ctx, login)
+func dialRole(ctx context.Context, login mysqlconn.Login) (*Session, error) {
+	c, err := mysqlconn.Dial(ctx, login)
 	if err != nil {
 		return nil, err
 	}
@@ -128,28 +125,20 @@ func dialRole(ctx context.Context, login binlog.Login) (*Session, error) {
 }
 
 // RoleOf returns the present role of a connection's server.
-func RoleOf(ctx context.Context, c *binlog.Conn) (mysqlsession.Role, error) {
+func RoleOf(ctx context.Context, c *mysqlconn.Conn) (mysqlsession.Role, error) {
 	return mysqlsession.AskRole(c.GetServerVersion(), counter(ctx, c))
 }
 
-func counter(ctx context.Context, c *binlog.Conn) mysqlsession.Counter {
+func counter(ctx context.Context, c *mysqlconn.Conn) mysqlsession.Counter {
 	return func(statement string) (int, uint16, error) {
 		rows, err := c.Rows(ctx, statementTimeout, statement)
-		return len(rows), errorCode(err), err
+		return len(rows), mysqlconn.Code(err), err
 	}
 }
 
-func notPrimary(server binlog.Login, role mysqlsession.Role) error {
+func notPrimary(server mysqlconn.Login, role mysqlsession.Role) error {
 	if role == mysqlsession.ReadOnly {
 		return fmt.Errorf("%s is read-only", server.At())
 	}
 	return fmt.Errorf("%s is a replica (if the application writes to it, set source.read_from to primary)", server.At())
-}
-
-// errorCode returns the code of a server's error, or 0.
-func errorCode(err error) uint16 {
-	if e, ok := errors.AsType[*mysql.MyError](err); ok {
-		return e.Code
-	}
-	return 0
 }

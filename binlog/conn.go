@@ -1,0 +1,67 @@
+package binlog
+
+import (
+	"context"
+	"time"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
+)
+
+// Conn is an authenticated MySQL connection that can also examine the server's binlog. It is not safe for concurrent
+// use.
+type Conn mysqlconn.Conn
+
+// Dial connects, authenticates and pins the session settings. It blocks for at most l.Timeout (10 s by default), also
+// on a frozen server, and returns early when ctx ends. The connection is closed when ctx ends.
+func Dial(ctx context.Context, l Login) (*Conn, error) {
+	c, err := mysqlconn.Dial(ctx, l)
+	return (*Conn)(c), err
+}
+
+func (c *Conn) base() *mysqlconn.Conn { return (*mysqlconn.Conn)(c) }
+func (c *Conn) login() Login          { return c.base().Login() }
+func (c *Conn) logOut()               { c.base().LogOut() }
+func (c *Conn) mariaDB() bool         { return c.base().MariaDB() }
+func (c *Conn) mysql57() bool         { return c.base().MySQL57() }
+
+// Close closes the socket immediately, which unblocks any call that waits on it.
+func (c *Conn) Close() error { return c.base().Close() }
+
+// Idle blocks for d, or returns an error as soon as the connection ends. No statement may be running.
+func (c *Conn) Idle(ctx context.Context, d time.Duration) error { return c.base().Idle(ctx, d) }
+
+// Instance identifies the connection's server. Unlike Server.UUID, it tells a server from its copy.
+func (c *Conn) Instance(ctx context.Context) (string, error) { return c.base().Instance(ctx) }
+
+// Rows runs a statement and returns all its rows as text, with "" for NULL. It waits at most timeout. The whole result
+// is held in memory, so it should be small.
+func (c *Conn) Rows(ctx context.Context, timeout time.Duration, statement string) ([][]string, error) {
+	return c.base().Rows(ctx, timeout, statement)
+}
+
+// Query is like Rows, but returns only the first column of the first row, or "" if there is none.
+func (c *Conn) Query(ctx context.Context, timeout time.Duration, statement string) (string, error) {
+	return c.base().Query(ctx, timeout, statement)
+}
+
+// Select runs a query and returns its result. It waits at most first for the first response. The Result waits at most
+// timeout for each row.
+func (c *Conn) Select(ctx context.Context, first, timeout time.Duration, statement string) (*Result, error) {
+	return c.base().Select(ctx, first, timeout, statement)
+}
+
+// Columns returns a table's current columns as a TABLE_MAP with full metadata would have them. There are none if the
+// table is missing or the user has no privilege on it. It waits at most timeout.
+func (c *Conn) Columns(ctx context.Context, timeout time.Duration, name TableName) ([]event.Column, error) {
+	return catalog.Columns(ctx, c.base(), timeout, name)
+}
+
+// MatchingTables returns the tables that match a pattern now, sorted by name. It finds only tables on which the user
+// has a privilege. With fold, case is ignored. It blocks up to timeout.
+func (c *Conn) MatchingTables(
+	ctx context.Context, timeout time.Duration, pattern TableName, fold bool,
+) ([]TableName, error) {
+	return catalog.MatchingTables(ctx, c.base(), timeout, pattern, fold)
+}

@@ -1,0 +1,108 @@
+package binlog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"outbox-relay/internal/mysql/mysqlconn"
+)
+
+// Tour is the address rotation of a reader. It goes through the servers of an address list in order, round after round.
+// A host name is resolved once per round, and each of its IP addresses counts as a server. Not for concurrent use.
+type Tour struct {
+	servers   mysqlconn.Rotation
+	refusal   *SourceError // this round's first permanent error of a writable server
+	refusedAt time.Time    // since when every round has ended with a refusal
+}
+
+// refusalPatience is how long a writable server's permanent error is withheld while other servers may recover.
+const refusalPatience = 5 * time.Second
+
+// NewTour returns a Tour of the addresses, each of which replaces login.Address in turn.
+func NewTour(login Login, addresses []string) *Tour {
+	return &Tour{servers: *mysqlconn.NewRotation(login, addresses)}
+}
+
+// Next returns the login for the next server. At the start of a round it may block up to 2 s for each host name.
+func (t *Tour) Next(ctx context.Context) Login {
+	if fresh, _ := t.Fresh(); fresh {
+		t.refusal = nil
+	}
+	return t.servers.Next(ctx)
+}
+
+// Try starts a new round and calls use for each server until one call returns nil. If none does, it returns all the
+// errors, joined. It returns ctx.Err() once ctx ends.
+func (t *Tour) Try(ctx context.Context, use func(Login) error) error {
+	t.refusal = nil
+	err := t.servers.Try(ctx, use)
+	if err == nil {
+		t.Restart()
+	}
+	return err
+}
+
+// Fresh reports whether the next server starts a round, and how many rounds are complete by then.
+func (t *Tour) Fresh() (fresh bool, rounds int) { return t.servers.Fresh() }
+
+// Restart returns to the first address.
+func (t *Tour) Restart() {
+	t.servers.Restart()
+	t.refusedAt = time.Time{}
+}
+
+// All reports whether Next has returned every server.
+func (t *Tour) All() bool { return t.servers.All() }
+
+// Servers returns one login for each server of a round, without advancing the rotation.
+func (t *Tour) Servers(ctx context.Context) []Login { return t.servers.Servers(ctx) }
+
+// Worked records that the server that Next last returned is usable.
+func (t *Tour) Worked() {
+	t.servers.Worked()
+	t.refusal, t.refusedAt = nil, time.Time{}
+}
+
+// Failed records why the server that Next last returned is unusable, and whether that is permanent. At the end of a
+// round with only permanent errors it returns the first of them. If a writable server keeps failing permanently while
+// others may yet recover, it returns that error as a *SourceError with Unconfirmed. Otherwise it returns nil.
+func (t *Tour) Failed(err error, permanent bool) error {
+	if e, ok := errors.AsType[*SourceError](err); ok && e.writable && t.refusal == nil {
+		t.refusal = e
+	}
+	if err := t.servers.Failed(err, permanent); err != nil {
+		return err
+	}
+	if roundEnded, _ := t.Fresh(); roundEnded {
+		return t.unconfirmed()
+	}
+	return nil
+}
+
+// unconfirmed ends a round that had a transient error. A primary that is gone for good would keep every round open.
+func (t *Tour) unconfirmed() error {
+	transient := t.servers.Transient()
+	switch {
+	case t.refusal == nil || transient == nil:
+		t.refusedAt = time.Time{}
+	case t.refusedAt.IsZero():
+		t.refusedAt = time.Now()
+	case time.Since(t.refusedAt) >= refusalPatience:
+		e := *t.refusal
+		e.Retry, e.Unconfirmed = true, true
+		otherwise := e.Hint
+		if e.Reason == ReasonPurged {
+			otherwise = "remove that address from source.address and restart, because no snapshot is taken while " +
+				"it is listed; if the relay halts again, " + e.Hint
+		}
+		e.Hint = fmt.Sprintf("wait if another address will recover (%v); otherwise %s", transient, otherwise)
+		if replica, ok := errors.AsType[*notPrimaryError](transient); ok && e.Reason == ReasonPurged {
+			e.Hint = "if the read-only server at " + replica.address + " still has them, set source.read_from to any and " +
+				"restart, and undo that once the relay has caught up; otherwise " + otherwise
+		}
+		return &e
+	}
+	return nil
+}

@@ -1,0 +1,18 @@
+package catalog
+
+import (
+	"outbox-relay/binlog/wildcard"
+)
+
+// TableName names a table as MySQL does, without quotes.
+type TableName struct{ Schema, Name string }
+
+func (t TableName) String() string { return t.Schema + "." + t.Name }
+
+// IsPattern reports whether the name contains the wildcard %, which matches any run of characters.
+func (t TableName) IsPattern() bool { return wildcard.Is(t.Schema) || wildcard.Is(t.Name) }
+
+// Matches reports whether the pattern t matches a table. With fold, case is ignored.
+func (t TableName) Matches(schema, table []byte, fold bool) bool {
+	return wildcard.Match(t.Name, table, fold) && wildcard.Match(t.Schema, schema, fold)
+}

@@ -1,0 +1,301 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/async"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
+)
+
+// State is a moment of a lease.
+type State struct {
+	// Held is true while nobody else can hold the lease.
+	Held bool
+	// Term counts how often it was acquired. Between two terms another instance may have been active.
+	Term uint64
+	// Other is true when another instance was seen holding it.
+	Other bool
+	Err   error // why the last attempt failed
+}
+
+const (
+	// leaseTTL is the wait_timeout of the lock's session. A frozen holder loses the lock that long after its last ping.
+	leaseTTL = 10 * time.Second
+	// leaseMargin is how much earlier the holder itself stops believing in it.
+	leaseMargin = 2 * time.Second
+	leasePing   = 2 * time.Second
+	minRetry    = 100 * time.Millisecond
+)
+
+// Lock is a user-level lock (GET_LOCK) on the source. It belongs to a session, and the session of a frozen or
+// unreachable holder lives on. So the session has a short wait_timeout, and the holder relies on the lock for less
+// than that time after it sent its last successful ping.
+type Lock struct {
+	o        Options
+	rotation *mysqlconn.Rotation // through the servers; used by Run only
+	name     string
+	log      *slog.Logger
+
+	announcement atomic.Pointer[string] // the query that shows the holder's tables; may be nil
+
+	mu     sync.Mutex
+	state  State
+	until  time.Time
+	server mysqlconn.Login // where the lock was last acquired or seen held
+	// own are the latest connections of this instance, with their servers. A server may not know yet that one is gone,
+	// and may let it have the lock. Used by Run only.
+	own     []string
+	changed chan struct{}
+}
+
+// Options say where the lock of a relay is. All but Primary are required.
+type Options struct {
+	Name      string          // the relay's
+	Login     mysqlconn.Login // Address is replaced by each of Addresses in turn
+	Addresses []string        // tried in order, as those of the reader
+	// Primary holds the lock only on a writable server. There is one at a time, so all instances meet there. Otherwise
+	// the lock is on the first server that an instance reaches.
+	Primary bool
+	Logger  *slog.Logger
+}
+
+// Prefixes of the two lock names. They are equally long, because MySQL limits a name to 64 characters.
+const (
+	leaderLock  = "outbox-relay/"
+	standbyLock = "outbox-ready/"
+)
+
+// New returns the leader lease of a relay. It connects in Run.
+func New(o Options) *Lock { return newLock(o, leaderLock) }
+
+func newLock(o Options, prefix string) *Lock {
+	return &Lock{
+		o: o, rotation: mysqlconn.NewRotation(o.Login, o.Addresses), name: prefix + o.Name, log: o.Logger,
+		changed: make(chan struct{}),
+	}
+}
+
+// Offer holds the standby lock, or queues for it, until ctx ends. The lock follows the lease from server to server.
+func (l *Lock) Offer(ctx context.Context) {
+	for ctx.Err() == nil {
+		server := l.lastServer()
+		stop := async.Start(ctx, func(ctx context.Context) { l.offerOn(ctx, server) })
+		for changed := l.Changed(); ctx.Err() == nil && l.lastServer().At() == server.At(); changed = l.Changed() {
+			_ = async.Wait(ctx, changed)
+		}
+		stop()
+	}
+}
+
+func (l *Lock) offerOn(ctx context.Context, server mysqlconn.Login) {
+	o := l.o
+	if server.Address != "" { // unknown to a standby that has only waited for the checkpoint file
+		o.Login, o.Addresses = server, []string{server.Address}
+	}
+	o.Logger = slog.New(slog.DiscardHandler)
+	o.Login.Program += " standby"
+	lock := newLock(o, standbyLock)
+	for failures := 1; lock.Run(ctx) != nil; failures++ {
+		_ = backoff.Sleep(ctx, backoff.Delay(failures, time.Second, time.Minute))
+	}
+}
+
+// Offered reports whether the standby lock is held on the server where this instance acquired the lease.
+func (l *Lock) Offered(ctx context.Context) bool {
+	return isLocked(ctx, l.lastServer(), standbyLock+l.o.Name)
+}
+
+func (l *Lock) lastServer() mysqlconn.Login {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.server
+}
+
+func isLocked(ctx context.Context, server mysqlconn.Login, name string) bool {
+	if server.Address == "" {
+		return false
+	}
+	c, err := mysqlconn.Dial(ctx, server)
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	free, err := c.Query(ctx, leaseTTL, "SELECT IS_FREE_LOCK("+quote.SQL(name)+")")
+	return err == nil && free == "0"
+}
+
+// State returns the present state, without I/O.
+func (l *Lock) State() State {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := l.state
+	// By both clocks: the monotonic one stops while the machine sleeps, and the server does not.
+	now := time.Now()
+	s.Held = s.Held && now.Before(l.until) && now.Round(0).Before(l.until.Round(0))
+	return s
+}
+
+// Changed returns a channel that is closed at the next change of state.
+func (l *Lock) Changed() <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.changed
+}
+
+func (l *Lock) set(f func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	before := l.state
+	f()
+	if l.state != before {
+		close(l.changed)
+		l.changed = make(chan struct{})
+	}
+}
+
+// Run keeps the lock, or keeps trying to get it, until ctx ends. It returns early only with a permanent error, and
+// only before it has held the lock.
+func (l *Lock) Run(ctx context.Context) error {
+	// Wait where the successor has the lock, or else begin where a new instance would. Elsewhere both would hold one.
+	login := l.lastServer()
+	if !isLocked(ctx, login, l.name) {
+		l.rotation.Restart()
+		login = l.rotation.Next(ctx)
+	}
+	said := map[string]bool{} // what the log has since the lock was held last
+	for failures := 0; ; failures++ {
+		held, err := l.hold(ctx, login)
+		if ctx.Err() != nil {
+			l.set(func() { l.state = State{Term: l.state.Term} })
+			return nil
+		}
+		l.set(func() { l.state.Held, l.state.Err = false, err })
+		var c *mysqlconn.ConnectError
+		permanent := l.rotation.Failed(err, errors.As(err, &c) && c.Lasting())
+		if permanent != nil && l.State().Term == 0 {
+			return permanent
+		}
+		if held {
+			clear(said)
+			failures = 0 // stay on this server: a lock elsewhere would not stop a standby here
+		} else {
+			login = l.rotation.Next(ctx)
+		}
+		if text := err.Error(); !said[text] && len(said) < 100 {
+			said[text] = true
+			l.log.Warn("the leader lease is lost or unreachable; retrying", "err", err)
+		}
+		_ = backoff.Sleep(ctx, backoff.Delay(failures+1, minRetry, time.Second)) // the next attempt sees ctx end
+	}
+}
+
+// hold connects, waits for the lock and keeps it. It always returns an error, and whether it held the lock meanwhile.
+func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err error) {
+	c, err := mysqlconn.Dial(ctx, login)
+	if err != nil {
+		return false, err
+	}
+	defer c.Close()
+	expire := fmt.Sprintf("SET SESSION wait_timeout = %d", int(leaseTTL.Seconds()))
+	if _, err := c.Query(ctx, leaseTTL, expire); err != nil {
+		return false, fmt.Errorf("setting up the leader lease on %s: %w", login.At(), err)
+	}
+	id, err := c.Query(ctx, leaseTTL, "SELECT CONNECTION_ID()")
+	if err != nil {
+		return false, fmt.Errorf("setting up the leader lease on %s: %w", login.At(), err)
+	}
+	l.own = append(l.own, login.At()+" "+id)
+	if len(l.own) > 100 {
+		l.own = l.own[1:]
+	}
+	lock := quote.SQL(l.name)
+	for {
+		sent := time.Now()
+		got, err := c.Query(ctx, leaseTTL, l.unless("GET_LOCK("+lock+", 1)"))
+		if mysqlconn.HasCode(err, mysql.ER_UNKNOWN_ERROR) {
+			err = fmt.Errorf("%w; on Percona XtraDB Cluster, GET_LOCK needs pxc_strict_mode=PERMISSIVE", err)
+		}
+		if err != nil {
+			return false, fmt.Errorf("requesting the leader lease on %s: %w", login.At(), err)
+		}
+		if got == readOnly {
+			return false, fmt.Errorf(
+				"requesting the leader lease: the server at %s is read-only and source.read_from is primary", login.At())
+		}
+		if got == "1" {
+			l.set(func() {
+				l.until, l.server = sent.Add(leaseTTL-leaseMargin), login
+				l.state = State{Held: true, Term: l.state.Term + 1}
+			})
+			break
+		}
+		holder, err := c.Query(ctx, leaseTTL, "SELECT COALESCE(IS_USED_LOCK("+lock+"), 0)")
+		if err != nil {
+			return false, fmt.Errorf("requesting the leader lease on %s: %w", login.At(), err)
+		}
+		other := holder != "0" && !slices.Contains(l.own, login.At()+" "+holder)
+		l.set(func() { l.server, l.state = login, State{Term: l.state.Term, Other: other} })
+	}
+	return true, l.keep(ctx, c, login.At(), lock)
+}
+
+// Announce lets other instances see the holder's tables, so that another relay with the same name can say so.
+func (l *Lock) Announce(tables []string) {
+	l.announcement.Store(new(mysqlsession.AnnounceTablesSQL(l.o.Name, tables)))
+}
+
+func (l *Lock) keep(ctx context.Context, c *mysqlconn.Conn, address, lock string) error {
+	var announced *string
+	for {
+		if query := l.announcement.Load(); query != announced {
+			got, err := c.Query(ctx, leaseTTL, *query)
+			if err != nil && !errors.As(err, new(*mysql.MyError)) { // the lease does not depend on these locks
+				return fmt.Errorf("renewing the leader lease on %s: %w", address, err)
+			}
+			if got == "1" {
+				announced = query
+			}
+		}
+		// The server frees the lock as soon as the connection ends. Waiting for the next ping to notice that would leave
+		// two instances active.
+		if err := c.Idle(ctx, leasePing); err != nil {
+			return fmt.Errorf("renewing the leader lease on %s: %w", address, err)
+		}
+		sent := time.Now()
+		got, err := c.Query(ctx, leaseTTL, l.unless("IS_USED_LOCK("+lock+") = CONNECTION_ID()"))
+		if err != nil {
+			return fmt.Errorf("renewing the leader lease on %s: %w", address, err)
+		}
+		if got == readOnly {
+			return fmt.Errorf(
+				"releasing the leader lease: the server at %s has become read-only and source.read_from is primary", address)
+		}
+		if got != "1" {
+			return fmt.Errorf("the leader lease on %s is gone", address)
+		}
+		l.set(func() { l.until = sent.Add(leaseTTL - leaseMargin) })
+	}
+}
+
+// readOnly is the answer of a server that is not the primary where only that one counts.
+const readOnly = "read-only"
+
+// unless makes a statement of an expression, whose value is readOnly instead where the server may not be used.
+func (l *Lock) unless(expression string) string {
+	if !l.o.Primary {
+		return "SELECT " + expression
+	}
+	return "SELECT IF(" + mysqlsession.ReadOnlySQL + ", '" + readOnly + "', " + expression + ")"
+}

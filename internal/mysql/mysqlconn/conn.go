@@ -1,0 +1,103 @@
+package mysqlconn
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/client"
+
+	"outbox-relay/internal/mysql/mysqlsession"
+)
+
+// Conn is an authenticated MySQL connection. It is not safe for concurrent use.
+type Conn struct {
+	*client.Conn
+	net   net.Conn // the TCP connection, below TLS
+	login Login
+	stop  func() bool
+	rows  *bufio.Reader // for Select; nil until its first call
+}
+
+// Close closes the socket immediately, which unblocks any call that waits on it.
+func (c *Conn) Close() error {
+	c.stop()
+	return c.net.Close()
+}
+
+// LogOut is Close for a connection that is made periodically. The server would log each as aborted.
+func (c *Conn) LogOut() {
+	_ = c.Quit()
+	c.Close()
+}
+
+// errEnded means that the server ended an idle session: by wait_timeout, KILL or shutdown.
+var errEnded = errors.New("the server ended the session")
+
+// Idle blocks for d, or returns an error as soon as the connection ends. No statement may be running.
+func (c *Conn) Idle(ctx context.Context, d time.Duration) error {
+	if err := c.net.SetReadDeadline(time.Now().Add(d)); err != nil {
+		return err
+	}
+	var b [1]byte
+	n, err := c.Read(b[:]) // bypasses go-mysql's buffer, which is empty between statements
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case n > 0, errors.Is(err, io.EOF):
+		return errEnded
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return nil
+	}
+	return err
+}
+
+// Login returns the login that reaches this connection's server.
+func (c *Conn) Login() Login { return c.login }
+
+// Socket returns the connection below TLS. Any goroutine may close it or set its deadline.
+func (c *Conn) Socket() net.Conn { return c.net }
+
+// Rows runs a statement and returns all its rows as text, with "" for NULL. It waits at most timeout. The whole result
+// is held in memory, so it should be small.
+func (c *Conn) Rows(ctx context.Context, timeout time.Duration, statement string) ([][]string, error) {
+	if err := c.net.SetDeadline(time.Now().Add(timeout)); err != nil {
+		return nil, err
+	}
+	r, err := c.executeAroundDDL(ctx, statement)
+	if err != nil {
+		return nil, c.ended(ctx, err)
+	}
+	if r.Resultset == nil {
+		return nil, nil
+	}
+	rows := make([][]string, len(r.Values))
+	for i := range rows {
+		rows[i] = make([]string, len(r.Values[i]))
+		for j := range rows[i] {
+			if rows[i][j], err = r.GetString(i, j); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return rows, nil
+}
+
+// Query is like Rows, but returns only the first column of the first row, or "" if there is none.
+func (c *Conn) Query(ctx context.Context, timeout time.Duration, statement string) (string, error) {
+	rows, err := c.Rows(ctx, timeout, statement)
+	if err != nil || len(rows) == 0 || len(rows[0]) == 0 {
+		return "", err
+	}
+	return rows[0][0], nil
+}
+
+// MariaDB reports whether the server is MariaDB.
+func (c *Conn) MariaDB() bool { return mysqlsession.IsMariaDB(c.GetServerVersion()) }
+
+// MySQL57 reports whether the server is MySQL 5.7.
+func (c *Conn) MySQL57() bool { return mysqlsession.IsMySQL57(c.GetServerVersion()) }
