@@ -30,7 +30,8 @@ func appendINET6(dst []byte, b *[16]byte) []byte {
 	group := func(i int) uint64 { return uint64(b[2*i])<<8 | uint64(b[2*i+1]) }
 	gap, length := -1, 0 // the first of the longest runs of zero groups
 	for i, run := 0, 0; i < 8; i++ {
-		if run++; group(i) != 0 {
+		run++
+		if group(i) != 0 {
 			run = 0
 		} else if run > length {
 			gap, length = i+1-run, run

@@ -115,11 +115,13 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 	}
 	for _, file := range listed {
 		f := cmp.Or(known[file], &archivedFile{File: file})
-		if a.files = append(a.files, f); f.Err != nil {
+		a.files = append(a.files, f)
+		if f.Err != nil {
 			continue
 		}
 		f.needs, f.unproved = intersection(f.Before, s.Purged), nil
-		if f.count = f.needs.Count(); f.unlogged != nil {
+		f.count = f.needs.Count()
+		if f.unlogged != nil {
 			f.needs.AddSet(f.unlogged)
 		}
 		switch {
@@ -232,7 +234,8 @@ func (a *archive) next(g *gtidState, onlyOwn bool) *archivedFile {
 		if slices.ContainsFunc(newest, superseded) || !ready(f) {
 			continue
 		}
-		if newest = append(newest, f); !f.unread() {
+		newest = append(newest, f)
+		if !f.unread() {
 			continue
 		}
 		if start := a.backToPlace(f, g, ready); start != nil {

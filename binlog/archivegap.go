@@ -110,7 +110,8 @@ func (a *archive) explain(g *gtidState, after *archivedFile) string {
 		base, first = at.Tag, resumeNumber(g.seen)
 	}
 	if reached != nil {
-		if base, first = reached.Base, reached.Number; reached.end != nil && first != 0 {
+		base, first = reached.Base, reached.Number
+		if reached.end != nil && first != 0 {
 			first++
 		}
 	}

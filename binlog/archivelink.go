@@ -69,7 +69,8 @@ func (a *archive) noteEvent(scan *fileScan, ev *raw) {
 	default:
 		return
 	}
-	if scan.open = head.GTID; err != nil || !a.server.Executed.Contains(head.GTID) {
+	scan.open = head.GTID
+	if err != nil || !a.server.Executed.Contains(head.GTID) {
 		return
 	}
 	scan.precise = head.OriginalCommit != 0
@@ -236,14 +237,16 @@ func (a *archive) checkLinks(ctx context.Context, f *archivedFile, read *gtid.Se
 		}
 		have.AddSet(&at.contents.gtids)
 		next, refuted := a.link(at)
-		if f.foreign = refuted; refuted != nil || !have.ContainsSet(next.needs) { // a hole halts the Reader
+		f.foreign = refuted
+		if refuted != nil || !have.ContainsSet(next.needs) { // a hole halts the Reader
 			return nil
 		}
 		if !follows(next.File, at.File) {
 			f.unproved = unprovedLoss(f, at, next)
 			return nil
 		}
-		if at = next; at.File == &a.oldest || !have.ContainsSet(a.purged) {
+		at = next
+		if at.File == &a.oldest || !have.ContainsSet(a.purged) {
 			return nil
 		}
 	}
@@ -263,7 +266,8 @@ func (a *archive) checkLast(ctx context.Context, f *archivedFile) error {
 		if err := a.scanAll(ctx, last); err != nil {
 			return err
 		}
-		if refuted = a.contradiction(last, &a.oldest); refuted == nil {
+		refuted = a.contradiction(last, &a.oldest)
+		if refuted == nil {
 			return nil
 		}
 	}
@@ -293,7 +297,8 @@ func (a *archive) link(f *archivedFile) (next *archivedFile, refuted error) {
 		if g.Number != number {
 			continue
 		}
-		if refuted = a.contradiction(f, g.File); refuted == nil {
+		refuted = a.contradiction(f, g.File)
+		if refuted == nil {
 			return g, nil
 		}
 	}
@@ -312,7 +317,8 @@ func (a *archive) contradiction(f *archivedFile, later *binlogfile.File) error {
 		}
 	}
 	unlisted := gtid.Minus(intersection(&f.contents.gtids, a.generated), later.Before)
-	if unlisted.Subtract(gtid.Minus(a.purged, a.logged)); !unlisted.IsEmpty() {
+	unlisted.Subtract(gtid.Minus(a.purged, a.logged))
+	if !unlisted.IsEmpty() {
 		return foreignBecause("%s has %s, which do not precede %s", f.Name, unlisted, later.Name)
 	}
 	return nil

@@ -78,7 +78,9 @@ func (r *Reader) openArchived(ctx context.Context, f *archivedFile, s *Server) e
 		flavor.startAfter(flavor.withoutDeleted(f.Before))
 	}
 	r.dump.archive = &archiveDump{file: f, stream: archiveStream{ctx: ctx, file: file}, close: closeFile}
-	r.dump.file, r.dump.pos, r.archive.last = name, fileStart, f
+	r.dump.file = name
+	r.dump.pos = fileStart
+	r.archive.last = f
 	r.log.Info("reading a purged binlog from source.binlog_dir", "file", f.Name)
 	r.lose(f.unproved)
 	return nil
@@ -158,7 +160,8 @@ func (r *Reader) beginArchived(ev *raw) error {
 		d.passing, d.anonymous = true, true
 		return nil
 	}
-	if d.passing = id != (gtid.GTID{}) && !a.purged.Contains(id) && !r.group.open; d.passing {
+	d.passing = id != (gtid.GTID{}) && !a.purged.Contains(id) && !r.group.open
+	if d.passing {
 		if !d.warned && !r.dump.server.Executed.Contains(id) {
 			d.warned = true
 			r.log.Warn("leaving out archived transactions that the source has not executed",
@@ -278,6 +281,7 @@ func (r *Reader) endArchived(err error) error {
 		return err
 	}
 	r.count()
-	r.dump.pk, r.dump.lingered = r.dump.archive.stream.packets(r.dump.pk.buf, r.beforeRead), 0
+	r.dump.pk = r.dump.archive.stream.packets(r.dump.pk.buf, r.beforeRead)
+	r.dump.lingered = 0
 	return nil
 }

@@ -58,7 +58,8 @@ func (a *archive) noteReset(ctx context.Context) error {
 			before = max(before, f.Created)
 		}
 	}
-	if a.reissued = nil; before == 0 {
+	a.reissued = nil
+	if before == 0 {
 		return nil
 	}
 	a.reissued = intersection(a.logged, a.generated)

@@ -26,7 +26,8 @@ func (h *archiveStart) before(t time.Time) bool { return int64(h.created) < t.Un
 
 // archiveBefore returns Login.BinlogDir with only the files that precede the binlog of s, and the unreadable ones.
 func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unreadable []*archivedFile, err error) {
-	if a = new(archive); c.login().BinlogDir == "" || s.Purged.IsEmpty() {
+	a = new(archive)
+	if c.login().BinlogDir == "" || s.Purged.IsEmpty() {
 		return a, nil, nil
 	}
 	if err = a.refresh(ctx, c, s, c.positionKind(s), gtid.Origin{}); binlogfile.Inaccessible(err) {

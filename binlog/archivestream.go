@@ -84,6 +84,8 @@ func (s *archiveStream) startPacket(status int64) {
 	length := min(status+s.rest, maxPacket)
 	s.seq++
 	s.frame = [packetHead]byte{byte(length), byte(length >> 8), byte(length >> 16), s.seq}
-	s.unsent, s.packet, s.more = s.frame[:4+status], length-status, length == maxPacket
+	s.unsent = s.frame[:4+status]
+	s.packet = length - status
+	s.more = length == maxPacket
 	s.rest -= s.packet
 }

@@ -171,7 +171,8 @@ func parseSince(text string) (gtid.GTID, error) {
 func decodeColumns(raw json.RawMessage) ([]storedTable, error) {
 	var in compactColumns
 	var err error
-	if raw = bytes.TrimSpace(raw); bytes.HasPrefix(raw, []byte("{")) {
+	raw = bytes.TrimSpace(raw)
+	if bytes.HasPrefix(raw, []byte("{")) {
 		err = json.Unmarshal(raw, &in)
 	} else if len(raw) > 0 {
 		err = json.Unmarshal(raw, &in.Tables)

@@ -158,7 +158,8 @@ func (r *Reader) compare(
 		read.AddSet(regained)
 	}
 	file, purged, err := r.purgedGap(ctx, c, s, read)
-	if change.archived = file != nil; purged == nil {
+	change.archived = file != nil
+	if purged == nil {
 		r.metrics.gap.Set(float64(gtid.Minus(s.Purged, read).Count()))
 		if err == nil && change.lost == nil {
 			change.resetRows = r.restartedBinlog(ctx, c, s, report)

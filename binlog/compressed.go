@@ -94,7 +94,8 @@ func (d *deflated) Read(b []byte) (int, error) {
 		return 0, io.EOF
 	}
 	n, err := io.ReadFull(d.out, b[:min(len(b), d.left)])
-	if d.left -= n; err == nil && d.left == 0 {
+	d.left -= n
+	if err == nil && d.left == 0 {
 		if _, err = io.ReadFull(d.out, d.probe[:]); errors.Is(err, io.EOF) { // which verifies the checksum
 			return n, nil
 		} else if err == nil {
@@ -118,7 +119,9 @@ type inflatedEvent struct {
 }
 
 func (e *inflatedEvent) begin(ev *raw) {
-	e.packed, e.source, e.buf = *ev, ev.Big, e.buf[:0]
+	e.packed = *ev
+	e.source = ev.Big
+	e.buf = e.buf[:0]
 	if ev.Big == nil {
 		e.small.Reset(ev.Body)
 		e.source = &e.small
@@ -140,7 +143,10 @@ func (e *inflatedEvent) replace(ev *raw, t event.Type, limit int) error {
 	if err := e.data.open(e.source); err != nil {
 		return err
 	}
-	ev.Type, ev.Body, ev.Big, e.head = t, nil, e, e.buf
+	ev.Type = t
+	ev.Body = nil
+	ev.Big = e
+	e.head = e.buf
 	if e.Len() > limit {
 		return nil
 	}

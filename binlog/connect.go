@@ -97,12 +97,16 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 		defer c.Close()
 		return c.explainRemoved(ctx, err)
 	}
-	r.dump.conn, r.retry.everConnected, r.dump.streaming, r.dump.idle = c, true, false, Place{}
+	r.dump.conn = c
+	r.retry.everConnected = true
+	r.dump.streaming = false
+	r.dump.idle = Place{}
 	// A dump that may yet be refused or fail verification must not report CaughtUp before the server has responded.
 	_, refusedBefore := r.retry.refusals[s.Address]
 	r.dump.announced = refusedBefore || r.gtids.sample.Micros != 0
 	if d := r.dump.archive; d != nil {
-		if r.dump.pk = d.stream.packets(make([]byte, r.buf.size), r.beforeRead); m != nil {
+		r.dump.pk = d.stream.packets(make([]byte, r.buf.size), r.beforeRead)
+		if m != nil {
 			r.health.publish(m.server, m.report, m.tables...)
 			r.setStatus(func(s *Status) { s.Warnings = append(slices.Clip(s.Warnings), warningArchive) })
 		}
@@ -113,7 +117,8 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 	r.dump.pk.limit = min(firstReadTimeout<<min(r.retry.failures-1, 10), maxReadTimeout)
 	r.metrics.connects.Inc()
 	// A relay counts as ready once it is connected. If it then stopped without the columns, later DDL could hide them.
-	if r.columns.connected(); r.columns.lookupDue {
+	r.columns.connected()
+	if r.columns.lookupDue {
 		r.setStatus(func(s *Status) { s.LookingUpColumns = true })
 		r.columns.lookUpDue()
 		r.setStatus(func(s *Status) { s.LookingUpColumns = false })
@@ -124,8 +129,12 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 	}
 	r.metrics.connected.Set(1)
 	r.setStatus(func(s *Status) {
-		s.Connected, s.Searching, s.Since = true, true, time.Now()
-		s.Address, s.Login, s.ServerUUID = l.At(), l, r.dump.server.UUID
+		s.Connected = true
+		s.Searching = true
+		s.Since = time.Now()
+		s.Address = l.At()
+		s.Login = l
+		s.ServerUUID = r.dump.server.UUID
 	})
 	r.log.Info("source connected", "address", l.At(), "version", s.Version, "server_uuid", s.UUID.String())
 	return nil
@@ -197,7 +206,8 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 
 func (r *Reader) startMonitor(ctx context.Context, m *monitor) {
 	r.health.publish(m.server, m.report, m.tables...)
-	r.dump.monitor, r.dump.review = m, dumpReview{previous: m.server}
+	r.dump.monitor = m
+	r.dump.review = dumpReview{previous: m.server}
 	r.dump.gate = newFilterGate(m, r.o.BeforeWait)
 	if r.retry.left == m.server.UUID {
 		m.stayUntil = time.Now().Add(switchInterval)
@@ -219,7 +229,8 @@ func (r *Reader) startDump(ctx context.Context, c *Conn, s *Server) error {
 	if r.dump.server != nil && r.dump.server.UUID != s.UUID {
 		r.log.Info("source is another server now", "server_uuid", s.UUID.String(), "before", r.dump.server.UUID.String())
 	}
-	if r.dump.server, r.dump.shown = s, s; c.login().BinlogDir != "" {
+	r.dump.server, r.dump.shown = s, s
+	if c.login().BinlogDir != "" {
 		shown := *s
 		shown.Purged, r.dump.shown = r.gtids.skipped.Clone(), &shown
 	}

@@ -103,7 +103,8 @@ func (m *serverMemory) deletedDomains() *gtid.Set {
 func (m *serverMemory) setDeletedDomains(deleted *gtid.Set) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.Deleted = deleted; deleted.IsEmpty() {
+	m.Deleted = deleted
+	if deleted.IsEmpty() {
 		m.Deleted = nil
 	}
 }

@@ -153,7 +153,8 @@ func (f *fileFlavor) otherEvent(ev *raw) (err error) {
 	case ev.Type == event.TypePreviousGTIDs:
 		err = f.previousGTIDs(ev)
 	default:
-		if f.passTo(r.dump.pos - uint64(ev.Size)); !r.gtids.seen.Contains(f.next) && r.columns.ahead == nil {
+		f.passTo(r.dump.pos - uint64(ev.Size))
+		if !r.gtids.seen.Contains(f.next) && r.columns.ahead == nil {
 			err = r.incident(ev.Body, f.next.String(), "")
 		}
 	}
@@ -212,7 +213,8 @@ func (f *fileFlavor) previousGTIDs(ev *raw) (err error) {
 
 func (f *fileFlavor) review(s *Server) error {
 	r := f.r
-	if f.noteMode(s); f.canChangeOver() {
+	f.noteMode(s)
+	if f.canChangeOver() {
 		f.changeOver()
 		return nil
 	}
@@ -248,7 +250,9 @@ func (f *fileFlavor) changeOver() {
 	r.pending.add(gtid.Range{UUID: f.next.UUID, Tag: f.next.Tag, First: 1, Last: gtid.MaxNumber})
 	r.gtids.seen = partOf(r.gtids.seen, gtid.KindMySQL)
 	place := &r.gtids.place
-	place.Server, place.File, place.Position = r.dump.server.UUID, r.dump.file, r.dump.pos
+	place.Server = r.dump.server.UUID
+	place.File = r.dump.file
+	place.Position = r.dump.pos
 	if !r.gtids.hasSample() {
 		place.Last, place.Micros = gtid.GTID{}, 0
 	}

@@ -198,7 +198,9 @@ func (f *mariaDBFlavor) beginGroup(ev *raw) error {
 	if err := r.openGroup(ev, head.GTID); err != nil {
 		return err
 	}
-	g.begun, g.ddl, g.originalTime = !head.Standalone, head.DDL, ev.ServerID == r.dump.server.id
+	g.begun = !head.Standalone
+	g.ddl = head.DDL
+	g.originalTime = ev.ServerID == r.dump.server.id
 	i := f.indexOf(g.gtid.UUID)
 	if last := f.logged[i].Number; g.gtid.Number != last+1 {
 		if err := f.checkJump(last); err != nil {
@@ -218,7 +220,8 @@ func (f *mariaDBFlavor) checkJump(last int64) error {
 		if g.UUID != id.UUID {
 			continue
 		}
-		if newest = g.Last; g.First < id.Number {
+		newest = g.Last
+		if g.First < id.Number {
 			below = min(g.Last, id.Number-1)
 		}
 	}

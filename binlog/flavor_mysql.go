@@ -48,13 +48,15 @@ func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err err
 	r.lose(anonymous)
 	r.retry.gtidsOff = false
 	exclude := r.gtids.seen
-	if r.gtids.resending = r.gtids.startFile != ""; r.gtids.resending {
+	r.gtids.resending = r.gtids.startFile != ""
+	if r.gtids.resending {
 		if exclude, err = r.positionForFile(ctx, c, s, r.gtids.startFile); err != nil {
 			return err
 		}
 		r.gtids.startFile, r.gtids.unreadFile = "", ""
 	}
-	if r.gtids.sample = r.sampleOn(s); r.gtids.sample.Micros != 0 && !r.gtids.resending {
+	r.gtids.sample = r.sampleOn(s)
+	if r.gtids.sample.Micros != 0 && !r.gtids.resending {
 		exclude = r.gtids.seen.Clone()
 		exclude.Remove(r.gtids.sample.Last)
 	}

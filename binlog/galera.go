@@ -64,7 +64,9 @@ func ServersAfterMove(stored json.RawMessage, s *Server, position *gtid.Set) jso
 	if len(stored) > 0 && json.Unmarshal(stored, &facts) != nil {
 		return stored
 	}
-	facts.Node, facts.Timed, facts.Replicated = nil, nil, nil
+	facts.Node = nil
+	facts.Timed = nil
+	facts.Replicated = nil
 	facts.Rowless = nil
 	if s != nil && s.Executed.ContainsSet(position) {
 		facts.Timed = s.timeOf(position)

@@ -85,7 +85,8 @@ func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[
 				return
 			}
 			for _, e := range rows {
-				if pos = e[4]; !yield(e, nil) {
+				pos = e[4]
+				if !yield(e, nil) {
 					return
 				}
 			}
@@ -122,7 +123,8 @@ func (r *Reader) explainRefusal(ctx context.Context, c *Conn, refusal *SourceErr
 	if at := anonymousAt.FindStringSubmatch(e.Err.Error()); at != nil {
 		e.At, e.Missing = at[1]+":"+at[2], r.unreadThrough(ctx, c, at[1])
 		if r.gtids.seen.Kind() == gtid.KindFile {
-			e.Retry, e.Hint = true, "run SET GLOBAL gtid_mode = ON_PERMISSIVE, let the relay catch up, and set it to ON again"
+			e.Retry = true
+			e.Hint = "run SET GLOBAL gtid_mode = ON_PERMISSIVE, let the relay catch up, and set it to ON again"
 		}
 	} else if at := unreadableAt.FindStringSubmatch(e.Err.Error()); at != nil && e.Reason == ReasonServerRefused {
 		e.Missing = r.unreadThrough(ctx, c, at[1])

@@ -34,7 +34,10 @@ type tableMap struct {
 // begin starts a group. It drops any remains of a cut connection, since the server resends the whole group.
 func (g *group) begin(h *event.GTID, headerSeconds uint32) {
 	g.drop()
-	g.open, g.gtid, g.commitMicros, g.originalTime = true, h.GTID, int64(h.OriginalCommit), h.OriginalCommit != 0
+	g.open = true
+	g.gtid = h.GTID
+	g.commitMicros = int64(h.OriginalCommit)
+	g.originalTime = h.OriginalCommit != 0
 	if !g.originalTime {
 		g.commitMicros = commitTimeOf(h, headerSeconds)
 	}
@@ -49,7 +52,13 @@ func commitTimeOf(h *event.GTID, headerSeconds uint32) int64 {
 // drop forgets an unfinished group.
 func (g *group) drop() {
 	g.rows.reset()
-	g.open, g.known, g.begun, g.ddl, g.wide, g.own, g.others = false, false, false, false, false, false, false
+	g.open = false
+	g.known = false
+	g.begun = false
+	g.ddl = false
+	g.wide = false
+	g.own = false
+	g.others = false
 	g.endStatement()
 }
 

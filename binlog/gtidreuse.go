@@ -211,7 +211,8 @@ func readCommitTime(stream *packets, id gtid.GTID, origin bool) (micros int64, e
 			if origin {
 				return commitTimeOf(&head, ev.Timestamp), nil
 			}
-			if micros = int64(head.OriginalCommit); micros == 0 {
+			micros = int64(head.OriginalCommit)
+			if micros == 0 {
 				return 0, nil
 			}
 		case micros == 0, query && bytes.HasSuffix(ev.Body, []byte("\x00BEGIN")):

@@ -174,7 +174,10 @@ func (h *health) publish(s *Server, report *servercheck.Report, more ...serverch
 		}
 	}
 	h.r.setStatus(func(status *Status) {
-		before, status.Warnings, status.Stale, status.ReplicaDelay = status.Warnings, warnings, stale, report.Delay
+		before = status.Warnings
+		status.Warnings = warnings
+		status.Stale = stale
+		status.ReplicaDelay = report.Delay
 		status.Idle = rank(report) == servercheck.Idle
 		for label := range counts {
 			if !slices.Contains(h.labels, label) {

@@ -41,7 +41,9 @@ type laterAlter struct {
 // scan reads the binlog from a position up to the lookup, on its own connection. It ends early once no layout can be
 // proved.
 func (a *ahead) scan(from *gtid.Set) error {
-	a.absent, a.heirs, a.lost = maps.Clone(a.owner.absent), map[TableName]heir{}, map[TableName]error{}
+	a.absent = maps.Clone(a.owner.absent)
+	a.heirs = map[TableName]heir{}
+	a.lost = map[TableName]error{}
 	for name, result := range a.results {
 		if result.err == nil {
 			a.heirs[name] = heir{origin: name}
@@ -57,8 +59,12 @@ func (a *ahead) scan(from *gtid.Set) error {
 	o := r.o
 	o.Name += " looking ahead" // its own replica UUID, or the server would end the relay's dump
 	o.Login, o.Addresses, o.ServerID = r.dump.conn.login(), []string{r.dump.conn.login().Address}, 0
-	o.Start, o.Place, o.Columns = from, r.gtids.place, nil
-	o.IgnoreStatementWrites, o.SkipUnknownXA, o.Primary = true, true, false
+	o.Start = from
+	o.Place = r.gtids.place
+	o.Columns = nil
+	o.IgnoreStatementWrites = true
+	o.SkipUnknownXA = true
+	o.Primary = false
 	o.BeforeWait, o.Linger, o.Allowed, o.Registerer, o.Logger = nil, 0, nil, nil, slog.New(slog.DiscardHandler)
 	s, err := New(o)
 	if err != nil {
@@ -110,7 +116,8 @@ func (a *ahead) note(g gtid.GTID, effects []ddl.Effect) {
 			a.replace(g, e, name, h)
 		case e.Kind == ddl.Copy, e.Kind == ddl.Rename:
 			h = a.heirs[from]
-			if h.alters = slices.Clip(h.alters); e.Kind == ddl.Rename {
+			h.alters = slices.Clip(h.alters)
+			if e.Kind == ddl.Rename {
 				a.replace(g, e, from, heir{})
 			}
 			a.replace(g, e, name, h)
@@ -132,7 +139,8 @@ func (a *ahead) replace(g gtid.GTID, e ddl.Effect, name TableName, h heir) {
 	default:
 		a.lost[name] = fmt.Errorf("the table was dropped or replaced later, in transaction %s", g)
 	}
-	if a.heirs[name] = h; h.origin == (TableName{}) {
+	a.heirs[name] = h
+	if h.origin == (TableName{}) {
 		delete(a.heirs, name)
 	}
 }

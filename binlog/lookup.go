@@ -57,7 +57,9 @@ func (c *columnTracker) scheduleAll() {
 // lookUpDue runs the scheduled lookup. A failure is reported only when a row needs the columns.
 func (c *columnTracker) lookUpDue() {
 	due, template := c.due, c.template
-	c.due, c.template, c.lookupDue = nil, TableName{}, false
+	c.due = nil
+	c.template = TableName{}
+	c.lookupDue = false
 	unknown := slices.DeleteFunc(slices.Clone(due), func(t TableName) bool { return !c.incomplete(t) })
 	if len(unknown) > 0 || c.mustList() {
 		if _, err := c.lookUp(unknown, c.r.gtids.seen); err != nil {
@@ -99,7 +101,8 @@ func (c *columnTracker) lookUp(tables []TableName, from *gtid.Set) (lookupResult
 		}
 		tables = nil
 		for name, result := range found {
-			if results[name] = result; errors.Is(result.err, errLookupRacing) {
+			results[name] = result
+			if errors.Is(result.err, errLookupRacing) {
 				tables = append(tables, name)
 			}
 		}
@@ -201,7 +204,8 @@ func (c *columnTracker) describe(conn *Conn, tables []TableName, results lookupR
 	}
 	for i, name := range tables {
 		result := results[name]
-		if result.layout = described[i]; result.layout == nil && result.err == nil {
+		result.layout = described[i]
+		if result.layout == nil && result.err == nil {
 			result.err = errNoTable
 		}
 	}

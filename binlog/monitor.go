@@ -92,7 +92,8 @@ func (m *monitor) run() {
 			continue
 		}
 		err := m.use(m.check)
-		if m.endDumpFor(err); m.ctx.Err() != nil {
+		m.endDumpFor(err)
+		if m.ctx.Err() != nil {
 			return
 		}
 		if err == nil {

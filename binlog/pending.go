@@ -42,9 +42,12 @@ func (s *pendingStep) add(g gtid.Range) {
 
 // moveTo fills t and starts the next step.
 func (s *pendingStep) moveTo(t *Transaction) {
-	t.Ranges, s.ranges = append(t.Ranges[:0], s.ranges...), s.ranges[:0]
+	t.Ranges = append(t.Ranges[:0], s.ranges...)
+	s.ranges = s.ranges[:0]
 	t.Lost, s.lost = s.lost, nil
 	t.Own = s.own > 0 && s.own == s.count
-	t.Transactions, s.count, s.own = s.count, 0, 0
+	t.Transactions = s.count
+	s.count = 0
+	s.own = 0
 	t.CommitMicros = s.micros
 }

@@ -97,7 +97,8 @@ func (r *Reader) reusedSinceTimed(
 		if err != nil {
 			return reused, err
 		}
-		if span.First = first; first != 0 {
+		span.First = first
+		if first != 0 {
 			reused.AddRange(span)
 		}
 	}

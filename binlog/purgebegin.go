@@ -37,7 +37,8 @@ func (r *Reader) noteReplicated() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.offered == nil {
-		m.offered, m.offeredMicros = &replicatedTime{g.gtid.String(), g.commitMicros}, g.commitMicros
+		m.offered = &replicatedTime{g.gtid.String(), g.commitMicros}
+		m.offeredMicros = g.commitMicros
 	}
 }
 

@@ -441,7 +441,11 @@ func (r *Reader) disconnect(err error) {
 	r.group.drop()
 	r.metrics.connected.Set(0)
 	r.setStatus(func(s *Status) {
-		s.Connected, s.Searching, s.Stale, s.Idle, s.Since = false, false, "", false, time.Now()
+		s.Connected = false
+		s.Searching = false
+		s.Stale = ""
+		s.Idle = false
+		s.Since = time.Now()
 		s.failed(err)
 	})
 	if err != nil {

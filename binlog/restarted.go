@@ -123,7 +123,9 @@ func (r *Reader) passRestart(l *loss.Loss) {
 	r.lose(l)
 	r.servers.beforeReset = l.From
 	// These belong to the old binlog, so every reconnect would find the reset again.
-	r.gtids.place.File, r.gtids.place.Position, r.gtids.place.Micros = "", 0, 0
+	r.gtids.place.File = ""
+	r.gtids.place.Position = 0
+	r.gtids.place.Micros = 0
 	r.servers.mu.Lock()
 	defer r.servers.mu.Unlock()
 	r.servers.Timed = nil // so that the position is timed again, in the new binlog

@@ -38,10 +38,13 @@ func (v *dumpReview) review(s *Server, read *gtid.Set, file string, pos uint64) 
 	if !v.awaited.Executed.ContainsSet(read) && !read.ContainsSet(v.awaited.Purged) {
 		return errGTIDsPurged
 	}
-	if v.dry++; file != v.file || pos != v.pos || read.Equal(s.Executed) {
+	v.dry++
+	if file != v.file || pos != v.pos || read.Equal(s.Executed) {
 		v.dry = 0
 	}
-	v.previous, v.file, v.pos = s, file, pos
+	v.previous = s
+	v.file = file
+	v.pos = pos
 	if v.dry >= dryReviewsToReconnect {
 		return errDumpMismatch
 	}

@@ -16,7 +16,8 @@ const rewindSlack = time.Hour
 // that of s, or this host's. It usually reads an hour of the binlog and two more files.
 func (c *Conn) PositionBefore(ctx context.Context, s *Server, t time.Time) (*gtid.Set, error) {
 	asked := time.Now()
-	if c.ReadClock(ctx, s); s.clock != 0 {
+	c.ReadClock(ctx, s)
+	if s.clock != 0 {
 		t = t.Add(min(time.UnixMicro(s.clock).Sub(asked), 0))
 	}
 	position, err := c.seek(ctx, s, t, rewindSlack, func(r *Reader) bool {

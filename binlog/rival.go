@@ -229,8 +229,10 @@ func (m *monitor) search(l Login, s *Server, from *gtid.Set, done func(*Reader) 
 	}
 	defer r.Close()
 	o := &m.health.r.o
-	r.o.IgnoreStatementWrites, r.o.AllowStatementWrites = o.IgnoreStatementWrites, o.AllowStatementWrites
-	if r.watched = newWatched(o.Tables); o.Own != (TableName{}) {
+	r.o.IgnoreStatementWrites = o.IgnoreStatementWrites
+	r.o.AllowStatementWrites = o.AllowStatementWrites
+	r.watched = newWatched(o.Tables)
+	if o.Own != (TableName{}) {
 		r.own = newWatched([]TableName{o.Own})
 	}
 	return r.scan(m.ctx, s, done)

@@ -43,7 +43,8 @@ func (r *Reader) conversionOf(t *event.Table) (*conversion, error) {
 		}
 		c.needed = c.needed || col.Compressed
 	}
-	if c.layout = ddl.LayoutOf(selected.Columns); ddl.NeedsLayout(t) {
+	c.layout = ddl.LayoutOf(selected.Columns)
+	if ddl.NeedsLayout(t) {
 		layout, err := r.columns.layoutOf(&selected)
 		if err != nil {
 			return nil, err
@@ -53,11 +54,14 @@ func (r *Reader) conversionOf(t *event.Table) (*conversion, error) {
 	for i := range c.layout {
 		l := &c.layout[i]
 		if t.HasNames { // the binlog can show members that information_schema cannot
-			l.Members, l.Collation = t.Columns[i].Members, t.Columns[i].Collation
+			l.Members = t.Columns[i].Members
+			l.Collation = t.Columns[i].Collation
 		}
 		c.needed = c.needed || l.Role != ""
 	}
-	selected.Columns, selected.HasNames, selected.HasSigns = catalog.MariaDBColumns(c.layout), true, true
+	selected.Columns = catalog.MariaDBColumns(c.layout)
+	selected.HasNames = true
+	selected.HasSigns = true
 	c.needed = c.needed || len(selected.Columns) != len(t.Columns)
 	if d.conversions == nil || len(d.conversions) >= 2*maxMatched {
 		d.conversions = map[*event.Table]*conversion{}
@@ -90,7 +94,9 @@ type convertedValue struct {
 
 // begin prepares for an event.
 func (v *converter) begin(c *conversion, log *rowLog, limit int64) {
-	v.conversion, v.log, v.limit = c, log, int(limit)
+	v.conversion = c
+	v.log = log
+	v.limit = int(limit)
 	v.cells = slices.Grow(v.cells[:0], len(c.logged.Columns))[:len(c.logged.Columns)]
 }
 
@@ -115,7 +121,8 @@ func (v *converter) addSplit(s *event.Splitter) (err error) {
 
 // add converts the rows of an event and appends them to the log. split, if not nil, made the event.
 func (v *converter) add(t event.Type, body []byte, split *event.Splitter) error {
-	if v.kind = event.TypeWriteRowsV1; deletesRows(t) {
+	v.kind = event.TypeWriteRowsV1
+	if deletesRows(t) {
 		v.kind = event.TypeDeleteRowsV1
 	}
 	h, err := event.ParseRowsHeader(t, body)
@@ -183,11 +190,13 @@ func (v *converter) measure() (size int, err error) {
 			v.text = appendAddress(v.text, role, value.Raw)
 			value.Raw = v.text[from:]
 		case v.logged.Columns[i].Compressed && len(value.Raw) > 0:
-			if value.compressed = value.Raw[0] != 0; !value.compressed {
+			value.compressed = value.Raw[0] != 0
+			if !value.compressed {
 				value.Raw = value.Raw[1:]
 			}
 		}
-		if value.size = len(value.Raw); value.compressed {
+		value.size = len(value.Raw)
+		if value.compressed {
 			if err := v.open(value.Raw); err != nil {
 				return 0, err
 			}

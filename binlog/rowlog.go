@@ -97,7 +97,8 @@ type spoolSpace struct {
 
 // free subtracts n bytes from those in use.
 func (s *spoolSpace) free(n int64) {
-	if s.used -= n; s.reserve != nil {
+	s.used -= n
+	if s.reserve != nil {
 		s.reserve(s.used)
 	}
 }
@@ -392,10 +393,14 @@ func (r *logReader) next(e *entry) (bool, error) {
 
 func (r *logReader) fillEntry(e *entry, head, body []byte) {
 	e.table = r.log.tables[binary.LittleEndian.Uint16(head[4:])]
-	e.kind, e.body, e.tooLarge, e.present = head[6], body, 0, nil
+	e.kind = head[6]
+	e.body = body
+	e.tooLarge = 0
+	e.present = nil
 	if head[7]&entryTooLarge != 0 {
 		at := len(body) - 8
-		e.tooLarge, body = binary.LittleEndian.Uint64(body[at:]), body[:at]
+		e.tooLarge = binary.LittleEndian.Uint64(body[at:])
+		body = body[:at]
 		at -= (len(e.table.Columns) + 7) / 8
 		e.body, e.present = body[:at], body[at:]
 	}

@@ -37,7 +37,8 @@ func (r *Reader) tableMap(ev *raw) error {
 	} else {
 		r.group.others = true
 		var rule *TableName
-		if w, rule = r.watched.lookUp(schema, table); rule != nil {
+		w, rule = r.watched.lookUp(schema, table)
+		if rule != nil {
 			r.group.variants = append(r.group.variants, caseVariant{id, TableName{string(schema), string(table)}, *rule})
 		}
 		if w == nil {

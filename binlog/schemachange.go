@@ -19,7 +19,8 @@ const (
 // binlog_row_metadata=FULL, because the setting can change at any time.
 func (c *columnTracker) statement(ev *raw, q event.Query) {
 	s := c.r.loggedStatement(q)
-	s.Truncated, s.Temporary = ev.Big != nil, ev.Flags&flagThreadSpecific != 0
+	s.Truncated = ev.Big != nil
+	s.Temporary = ev.Flags&flagThreadSpecific != 0
 	effects := ddl.Effects(s)
 	if c.ahead != nil {
 		c.ahead.note(c.r.group.gtid, effects)
@@ -35,7 +36,8 @@ func (c *columnTracker) statement(ev *raw, q event.Query) {
 		}
 	}
 	for _, key := range changed {
-		if c.recall(key); c.incomplete(key) {
+		c.recall(key)
+		if c.incomplete(key) {
 			c.schedule(key)
 		}
 	}
@@ -71,8 +73,11 @@ func (c *columnTracker) apply(e ddl.Effect) TableName {
 			layout = e.Layout
 		}
 	case ddl.Copy:
-		if layout = c.current(from); layout == nil && c.watches(key) && !c.selfDescribing() {
-			c.template, c.due, c.lookupDue = from, []TableName{key}, true
+		layout = c.current(from)
+		if layout == nil && c.watches(key) && !c.selfDescribing() {
+			c.template = from
+			c.due = []TableName{key}
+			c.lookupDue = true
 		}
 	case ddl.Alter:
 		if e.Condition == ddl.Perhaps {

@@ -94,7 +94,8 @@ func (c *Conn) seek(
 	}
 	position, err := c.scanAfter(ctx, s, head.position, done)
 	for early := t.Add(-slack); err == nil && head.before(t) && (!passed || !head.before(early)); {
-		if t = time.Unix(int64(head.created), 0); passed {
+		t = time.Unix(int64(head.created), 0)
+		if passed {
 			t, passed = early, false
 		}
 		var earlier *gtid.Set

@@ -167,7 +167,8 @@ func (f *latest) servers(
 	memory.tieTo(s)
 	if f.o.Start == "latest" || s.Executed.ContainsSet(position) { // a typed position may lie ahead
 		c.ReadClock(ctx, s)
-		if memory.Timed = s.timeOf(position); memory.Timed != nil {
+		memory.Timed = s.timeOf(position)
+		if memory.Timed != nil {
 			memory.Timed.Ended = ended
 		}
 	}

@@ -259,7 +259,8 @@ func (r *Reader) endGroup() {
 		r.pending.own++
 	}
 	r.pending.micros = r.group.commitMicros
-	r.gtids.place.Last, r.gtids.place.Micros = r.group.gtid, r.group.commitMicros
+	r.gtids.place.Last = r.group.gtid
+	r.gtids.place.Micros = r.group.commitMicros
 	if !r.group.originalTime { // replicas disagree on the time, so it cannot reveal a reused GTID
 		r.gtids.place.Last, r.gtids.place.Micros = gtid.GTID{}, 0
 	}
@@ -269,7 +270,9 @@ func (r *Reader) endGroup() {
 // closeGroup ends a completely read group. A new connection continues after it.
 func (r *Reader) closeGroup() {
 	r.group.open = false
-	r.gtids.place.Server, r.gtids.place.File, r.gtids.place.Position = r.dump.server.UUID, r.dump.file, r.dump.pos
+	r.gtids.place.Server = r.dump.server.UUID
+	r.gtids.place.File = r.dump.file
+	r.gtids.place.Position = r.dump.pos
 	r.group.maps = r.group.maps[:0]
 	r.retry.corrupt = 0
 	r.clearFailures()
@@ -287,9 +290,13 @@ func (r *Reader) emitStep() *Transaction {
 func (r *Reader) takePending() *Transaction {
 	t := &r.tx
 	r.pending.moveTo(t)
-	t.GTID, t.GTIDText, t.HasRows = gtid.GTID{}, t.GTIDText[:0], false
+	t.GTID = gtid.GTID{}
+	t.GTIDText = t.GTIDText[:0]
+	t.HasRows = false
 	t.rows.stop()
-	t.File, t.Position, t.Last = r.dump.file, r.dump.pos, r.gtids.place.Last
+	t.File = r.dump.file
+	t.Position = r.dump.pos
+	t.Last = r.gtids.place.Last
 	t.CaughtUp = r.caughtUp()
 	r.count()
 	return t
@@ -308,7 +315,9 @@ func (r *Reader) count() {
 func (r *Reader) emitRows(rows *rowLog) *Transaction {
 	t := r.takePending()
 	r.rowless.reset()
-	t.GTID, t.HasRows, t.Own = r.group.gtid, true, false
+	t.GTID = r.group.gtid
+	t.HasRows = true
+	t.Own = false
 	t.GTIDText = t.GTID.AppendText(t.GTIDText)
 	t.rows.start(rows)
 	t.prepared = nil

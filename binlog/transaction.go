@@ -76,7 +76,9 @@ func (w *rowWalk) start(l *rowLog) {
 
 // stop ends the walk and drops its references, so that a large row does not stay in memory until the next one.
 func (w *rowWalk) stop() {
-	w.log.log, w.inside, w.entry = nil, false, entry{}
+	w.log.log = nil
+	w.inside = false
+	w.entry = entry{}
 	if cap(w.log.page) > keepBuffer {
 		w.log.page = nil
 	}

@@ -41,7 +41,8 @@ func (r *Reader) noteUnlogged(err error) {
 	if !ok || e.unlogged == nil {
 		return
 	}
-	if r.retry.unlogged[e.unlogged.server] = e.unlogged; e.unlogged.here {
+	r.retry.unlogged[e.unlogged.server] = e.unlogged
+	if e.unlogged.here {
 		r.loseUnlogged(e.unlogged)
 	}
 }

@@ -118,7 +118,8 @@ func divergedError(s *Server, report *servercheck.Report, read, lost *gtid.Set) 
 	case mayReassign(s, report, lost):
 		e.Hint, e.Unread = hintRewritten, rewrittenLoss(s)
 	case lost.ContainsSet(read):
-		e.Hint, e.Unread = hintUnrelated, &loss.Loss{
+		e.Hint = hintUnrelated
+		e.Unread = &loss.Loss{
 			Reason: loss.OtherServer,
 			Detail: "the relay continued on the server at " + s.Address + ", which shares no transaction with its position",
 		}

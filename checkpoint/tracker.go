@@ -274,7 +274,8 @@ func (t *Tracker) merge(to, from *entry) {
 		to.published = true
 		to.outstanding += from.outstanding
 	}
-	if to.progress = from.progress; !to.selected {
+	to.progress = from.progress
+	if !to.selected {
 		t.extra -= len(to.more) + len(from.more)
 		to.add(from.one)
 		for _, r := range from.more {
@@ -381,7 +382,9 @@ func (t *Tracker) Mark() (Mark, Position) {
 			continue
 		}
 		e.changeSet(p.Set)
-		p.Done, p.LastCommitMicros, p.Last = true, e.at.commitMicros, e.at.last
+		p.Done = true
+		p.LastCommitMicros = e.at.commitMicros
+		p.Last = e.at.last
 		p.BinlogFile, p.BinlogPosition = e.at.file, e.at.position
 		if !e.own {
 			p.Generation++

@@ -49,10 +49,12 @@ func parseDuration(text string) (time.Duration, error) {
 		if err != nil || !known || term[2] == "M" { // M may mean months
 			return 0, invalid
 		}
-		if total += n * float64(unit); total >= math.MaxInt64 {
+		total += n * float64(unit)
+		if total >= math.MaxInt64 {
 			return 0, fmt.Errorf("%q is too long", text)
 		}
-		if rest = rest[len(term[0]):]; rest == "" {
+		rest = rest[len(term[0]):]
+		if rest == "" {
 			return time.Duration(math.Round(total)), nil
 		}
 	}

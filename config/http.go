@@ -71,7 +71,8 @@ func LoadEndpoint(o Options) (endpoint *Config) {
 		endpoint = &Config{Name: cfg.Name, HTTP: cfg.HTTP}
 		return nil
 	}
-	if _, _ = load(o, nil); endpoint == nil {
+	_, _ = load(o, nil)
+	if endpoint == nil {
 		_, _ = load(o, endpointKeys)
 	}
 	return endpoint

@@ -151,7 +151,8 @@ func (s *jsonSchema) describe(example string) {
 			section := open[len(open)-1].schema
 			key = cmp.Or(section.Items, section).Properties[m[2]]
 		}
-		switch line = strings.TrimLeft(line, " #"); {
+		line = strings.TrimLeft(line, " #")
+		switch {
 		case key != nil:
 			key.Description = strings.TrimSpace(strings.Join(above, " ") + " " + m[3])
 			open, above = append(open, level{len(m[1]), key}), nil

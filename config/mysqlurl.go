@@ -55,7 +55,8 @@ func parseMySQLURL(text string) (*mysqlURL, error) {
 		options[folded(name)] = query.Get(name)
 	}
 	u.addresses = splitHosts(cmp.Or(options["socket"], options["unixsocket"], parts[2]), mysqlAddress)
-	u.user, u.password = cmp.Or(u.user, options["user"]), cmp.Or(u.password, options["password"])
+	u.user = cmp.Or(u.user, options["user"])
+	u.password = cmp.Or(u.password, options["password"])
 	u.tls, err = urlTLS(options)
 	return &u, err
 }
@@ -69,7 +70,9 @@ func urlTLS(options map[string]string) (TLS, error) {
 	t := TLS{CA: take("sslca"), Cert: take("sslcert"), Key: take("sslkey")}
 	mode := folded(cmp.Or(take("sslmode"), take("tls"), take("ssl")))
 	if accept := folded(take("sslaccept")); accept != "" { // Prisma's, where sslcert is the CA
-		mode, t.CA, t.Cert = accept, cmp.Or(t.CA, t.Cert), ""
+		mode = accept
+		t.CA = cmp.Or(t.CA, t.Cert)
+		t.Cert = ""
 	}
 	isOn := func(name string) bool { return booleans[folded(take(name))] }
 	use, require, identity := folded(take("usessl")), isOn("requiressl"), isOn("sslverifyidentity")
@@ -84,7 +87,8 @@ func urlTLS(options map[string]string) (TLS, error) {
 		t.Mode = TLSRequired
 	case mode != "":
 		modes := []string{TLSDisabled, TLSPreferred, TLSRequired, TLSVerifyCA, TLSVerifyIdentity}
-		if t.Mode = canonical(mode, modes); !slices.Contains(modes, t.Mode) {
+		t.Mode = canonical(mode, modes)
+		if !slices.Contains(modes, t.Mode) {
 			return t, unknown
 		}
 	case verify:

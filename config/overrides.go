@@ -94,7 +94,9 @@ func (c *collector) override(root, file map[string]any, path, value, from string
 		if at == "" && isSectionList(f.typ) {
 			root = file
 		}
-		at, t, names = join(at, name), f.typ, names[1:]
+		at = join(at, name)
+		t = f.typ
+		names = names[1:]
 		switch {
 		case t.Kind() == reflect.Map:
 			fault("write it there", at+" can only be set in the file")

@@ -95,7 +95,8 @@ func (c *collector) polling(cfg *Config) {
 			"%q is not a time zone", t.Poll.TimeZone)
 		switch first, seen := firstRule[t.Table]; {
 		case !seen:
-			if firstRule[t.Table] = i; t.Poll != (TablePolling{}) {
+			firstRule[t.Table] = i
+			if t.Poll != (TablePolling{}) {
 				c.notOverridden(cfg.Tables, i, path, func(other *Table) bool { return other.Poll == t.Poll })
 			}
 		case t.Poll == TablePolling{}:

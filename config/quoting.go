@@ -47,7 +47,8 @@ func yamlHint(text []byte, err error) string {
 func unquotedLine(text []byte, err error) string {
 	number := 0
 	for line := range bytes.Lines(text) {
-		if number++; !needsQuotes.Match(line) {
+		number++
+		if !needsQuotes.Match(line) {
 			continue
 		}
 		alone := yaml.Unmarshal(line, new(yaml.Node))

@@ -38,7 +38,9 @@ func (c *Config) Each() []*Config {
 	var all []*Config
 	for _, s := range c.Sources {
 		one := *c
-		one.Name, one.Source, one.Sources = c.nameOf(s), s.Source, nil
+		one.Name = c.nameOf(s)
+		one.Source = s.Source
+		one.Sources = nil
 		one.impliedPrimary = map[string]bool{"": c.impliedPrimary[s.Name]}
 		one.Limits.Buffer /= Size(len(c.Sources))
 		one.Tables = slices.Clone(c.Tables)

@@ -61,7 +61,8 @@ func (c *collector) visit(text string) bool {
 	if c.nodes >= maxNodes || c.full() {
 		return false
 	}
-	if c.nodes += 1 + len(text)/bytesPerNode; c.nodes >= maxNodes {
+	c.nodes += 1 + len(text)/bytesPerNode
+	if c.nodes >= maxNodes {
 		c.add("", "write it with fewer aliases", "the file has more than %d values", maxNodes)
 	}
 	return c.nodes < maxNodes

@@ -91,7 +91,9 @@ func (s *session) prepareAudit(c *checkpoint.Checkpoint) {
 			return open
 		},
 	})
-	s.tasks, s.saver.auditState, s.poison.skipped = append(s.tasks, s.auditor.Run), s.auditor.State, s.auditor.Skipped
+	s.tasks = append(s.tasks, s.auditor.Run)
+	s.saver.auditState = s.auditor.State
+	s.poison.skipped = s.auditor.Skipped
 }
 
 // doneWith implements AuditHooks.Done.
@@ -110,7 +112,8 @@ func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 		return false
 	}
 	var stored bool
-	if s.saved.update(func() { stored = s.saved.set.ContainsSet(transactions) }); !stored {
+	s.saved.update(func() { stored = s.saved.set.ContainsSet(transactions) })
+	if !stored {
 		s.progress.rotated.Store(true) // the relay's own transactions are not worth a save otherwise
 		async.Notify(s.saver.wanted)
 	}

@@ -75,7 +75,8 @@ func deadLetter(rec *router.Record, bad *Poison, topic, name string, now time.Ti
 	if rec.Partition != router.AnyPartition {
 		add(headerPartition, strconv.AppendInt(nil, int64(rec.Partition), 10))
 	}
-	if out.PartitionKey = rec.PartitionKey; rec.PartitionKey != nil {
+	out.PartitionKey = rec.PartitionKey
+	if rec.PartitionKey != nil {
 		add(router.PartitionKeyHeader, rec.PartitionKey)
 	}
 	if errors.As(bad.Err, &incomplete) && incomplete.Subject != "" {

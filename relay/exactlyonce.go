@@ -61,7 +61,9 @@ func (c *committer) advance(from *origin, rows int) {
 	if from.batch == nil && c.open.GTID != string(from.name) {
 		c.open.GTID = string(from.name)
 	}
-	c.batch, c.open.CommitMicros, c.open.Rows = from.batch, from.commitMicros, rows
+	c.batch = from.batch
+	c.open.CommitMicros = from.commitMicros
+	c.open.Rows = rows
 	c.enqueued++
 }
 
@@ -110,7 +112,8 @@ func (c *committer) cut(ctx context.Context) error {
 	if err := c.sink.Cut(next); err != nil {
 		return fmt.Errorf("adding the checkpoint to the transaction: %w", err)
 	}
-	c.pending, c.lastCut = &pendingCommit{mark, position, next}, c.enqueued
+	c.pending = &pendingCommit{mark, position, next}
+	c.lastCut = c.enqueued
 	return nil
 }
 

@@ -118,21 +118,29 @@ func (h *HaltError) status() HaltStatus {
 	)
 	switch p := h.Poison; {
 	case p != nil:
-		s.PoisonReason, s.GTID, s.Table, s.ID, s.Topic = p.Reason, p.GTID, p.Table, p.ID, p.Topic
+		s.PoisonReason = p.Reason
+		s.GTID = p.GTID
+		s.Table = p.Table
+		s.ID = p.ID
+		s.Topic = p.Topic
 		s.Remedy = p.remedy()
 	case errors.As(h.Source, &source):
-		s.Message, s.GTID, s.Remedy = strings.TrimSuffix(s.Message, "; "+source.Hint), source.GTID, source.Hint
+		s.Message = strings.TrimSuffix(s.Message, "; "+source.Hint)
+		s.GTID = source.GTID
+		s.Remedy = source.Hint
 		if s.Remedy == "" && source.Reason == binlog.ReasonPoll {
 			s.Remedy = "to see what to correct, run: outbox-relay check"
 		}
 	case errors.As(h.Source, &columns):
 		s.GTID, _ = cutPosition(columns.position)
-		s.Table, s.Remedy = columns.table, "correct the rules and restart; they must fit the columns of this row, "+
+		s.Table = columns.table
+		s.Remedy = "correct the rules and restart; they must fit the columns of this row, " +
 			"even if the table was altered since, until all such rows are published"
 	case errors.As(h.Source, &lost):
 		s.Remedy = lost.remedy()
 	}
-	if s.Remedy = cmp.Or(h.remedy, s.Remedy); h.relay != nil && errors.Is(h.relay.onlyCopy(), errOnlyCopy) {
+	s.Remedy = cmp.Or(h.remedy, s.Remedy)
+	if h.relay != nil && errors.Is(h.relay.onlyCopy(), errOnlyCopy) {
 		s.Remedy = strings.TrimSuffix(errOnlyCopy.Error()+"; only then "+s.Remedy, "; only then ")
 	}
 	if strings.HasPrefix(s.GTID, snapshot.PositionPrefix) || isPolled(s.GTID) {
@@ -249,7 +257,8 @@ func (s *haltState) set(h *HaltError) {
 	now := h.status()
 	s.mu.Lock()
 	before := s.current
-	if s.current = h; before == nil {
+	s.current = h
+	if before == nil {
 		s.since = time.Now().UTC()
 	}
 	s.mu.Unlock()

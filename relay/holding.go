@@ -103,7 +103,9 @@ func (s *session) openHolding() {
 		Origin: rowTopic, Describe: describeRefusal, Moved: s.moved,
 	})
 	h.report.Store(h.holder.Report())
-	s.holding, s.pump.sink, s.tasks = h, h, append(s.tasks, h.tend)
+	s.holding = h
+	s.pump.sink = h
+	s.tasks = append(s.tasks, h.tend)
 	s.amendStats = slices.Insert(s.amendStats, 0, h.amend)
 	if o.Encoder != nil && s.encoder != nil {
 		s.encoder.holding, s.tasks = h, append(s.tasks, h.frame)
@@ -180,7 +182,8 @@ func (h *holding) offer(ctx context.Context, rec *router.Record, seq uint64, bad
 		r.Refusal = describeRefusal(bad)
 	}
 	err := h.holder.Hold(r, time.Now())
-	if h.noteFull(err); err != nil {
+	h.noteFull(err)
+	if err != nil {
 		return errNoRoom
 	}
 	if r.Unframed() { // the sink has not woken tend
@@ -352,7 +355,8 @@ func (h *holding) release(next *hold.Next, bad *Poison) bool {
 				return err
 			}
 			var drop bool
-			if rec, drop = h.s.poison.apply(rejected, rec); drop {
+			rec, drop = h.s.poison.apply(rejected, rec)
+			if drop {
 				h.s.acked([]uint64{r.Seq})
 				return nil
 			} else if rec == nil {
@@ -448,7 +452,8 @@ func describeRefusal(err error) []byte {
 		return nil
 	}
 	r := refusal{*routed, "", []byte(routed.ID), []byte(routed.Position), []byte(routed.Topic), own.Size}
-	if r.Routed.Err = nil; routed.Err != nil {
+	r.Routed.Err = nil
+	if routed.Err != nil {
 		r.Cause = routed.Err.Error()
 	}
 	b, _ := json.Marshal(r)
@@ -458,7 +463,9 @@ func describeRefusal(err error) []byte {
 func readRefusal(b []byte) *Poison {
 	var r refusal
 	_ = json.Unmarshal(b, &r) // the spool has checked the bytes
-	r.Routed.ID, r.Routed.Position, r.Routed.Topic = string(r.ID), string(r.Position), string(r.Topic)
+	r.Routed.ID = string(r.ID)
+	r.Routed.Position = string(r.Position)
+	r.Routed.Topic = string(r.Topic)
 	if r.Cause != "" {
 		r.Routed.Err = errors.New(r.Cause)
 	}

@@ -36,7 +36,8 @@ func (s *session) openBinlog() error {
 		return err
 	}
 	in := &binlogInput{pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, held: s.held}
-	in.overlap, in.opened = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap), time.Now()
+	in.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)
+	in.opened = time.Now()
 	s.input, s.saver.source = in, source
 	if start.Snapshot.Reading() {
 		return s.openSnapshot(start, in)
@@ -148,7 +149,8 @@ func (p *binlogInput) transaction(ctx context.Context, tx *binlog.Transaction) e
 		if !ok {
 			break
 		}
-		if p.from.done = p.row.Number; p.row.Number < published {
+		p.from.done = p.row.Number
+		if p.row.Number < published {
 			continue
 		}
 		if _, err := p.publish(ctx, tx.CommitMicros); err != nil {

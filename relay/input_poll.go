@@ -34,7 +34,10 @@ func (s *session) openPolling() error {
 		return err
 	}
 	in := &pollInput{pump: s.pump, Poller: poller, claims: map[uint64]*poll.Claim{}, failures: map[string]string{}}
-	s.input, s.onAck, s.poison.failed, s.tasks = in, in.acked, in.failed, append(s.tasks, poller.Run)
+	s.input = in
+	s.onAck = in.acked
+	s.poison.failed = in.failed
+	s.tasks = append(s.tasks, poller.Run)
 	in.holding, in.avoiding = s.holding, &hold.Report{}
 	s.onMove, s.pending = in.moved, poller.Avoided
 	s.topicSkips.canFail = func() error { return in.claim.CanFail() }
@@ -154,7 +157,8 @@ func (p *pollInput) nextBatch(read, enqueue context.Context) error {
 	if !caughtUp {
 		return nil
 	}
-	if p.noteCaughtUp(); p.o.UntilCaughtUp {
+	p.noteCaughtUp()
+	if p.o.UntilCaughtUp {
 		if done, err := p.Finish(read); done || err != nil {
 			return cmp.Or(err, errCaughtUp)
 		}

@@ -150,7 +150,10 @@ func (s *snapshotSource) Next(ctx context.Context) (RowBatch, error) {
 		return nil, err
 	}
 	b := &s.batch
-	b.step, b.keys, b.offsets, b.end = step, b.keys[:0], append(b.offsets[:0], 0), nil
+	b.step = step
+	b.keys = b.keys[:0]
+	b.offsets = append(b.offsets[:0], 0)
+	b.end = nil
 	return b, nil
 }
 

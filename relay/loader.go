@@ -34,7 +34,9 @@ type history struct {
 // editable returns a copy of c whose position and lists may be changed.
 func editable(c *checkpoint.Checkpoint) *checkpoint.Checkpoint {
 	out := *c
-	out.GTIDSet, out.Begun, out.Skips = c.GTIDSet.Clone(), slices.Clone(c.Begun), slices.Clone(c.Skips)
+	out.GTIDSet = c.GTIDSet.Clone()
+	out.Begun = slices.Clone(c.Begun)
+	out.Skips = slices.Clone(c.Skips)
 	return &out
 }
 
@@ -58,7 +60,8 @@ const maxFencedClaims = 3
 
 // restarted takes over what a session that ran under the given lease term left for the next one.
 func (l *loader) restarted(again *restart, term uint64) {
-	l.purged, l.topicSkip = again.purged, cmp.Or(again.topicSkip, l.topicSkip)
+	l.purged = again.purged
+	l.topicSkip = cmp.Or(again.topicSkip, l.topicSkip)
 	if again.poison != nil {
 		l.known = again.poison
 	}
@@ -87,7 +90,8 @@ func (l *loader) newSession(ctx context.Context) (*session, error) {
 			}
 			continue
 		case errors.Is(err, checkpoint.ErrFenced):
-			if fenced++; fenced == maxFencedClaims {
+			fenced++
+			if fenced == maxFencedClaims {
 				return nil, errTakenOver
 			}
 			l.fencedTerm = term
@@ -179,7 +183,10 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	for _, found := range c.Losses {
 		r.logLoss(found)
 	}
-	l.purged, l.gap, l.covered, l.fencedTerm = nil, 0, covered, 0
+	l.purged = nil
+	l.gap = 0
+	l.covered = covered
+	l.fencedTerm = 0
 	r.history.followed.Store(false)
 	r.halts.clear()
 	l.topicSkipStored(s)
@@ -220,7 +227,8 @@ func (l *loader) firstCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, e
 		if err != nil {
 			return nil, err
 		}
-		if r.history.first = set; r.o.Omitted != nil {
+		r.history.first = set
+		if r.o.Omitted != nil {
 			r.history.omitted = r.o.Omitted(ctx)
 		}
 	}
@@ -282,7 +290,10 @@ func (l *loader) replaceGap(ctx context.Context, c *checkpoint.Checkpoint) (cove
 		"misses rows that were deleted or that snapshot.where excludes"
 	c.Losses = c.Losses.Add(unread, time.Now())
 	c.GTIDSet.AddSet(missing)
-	c.Columns, c.BinlogFile, c.BinlogPosition, c.Stalled = nil, "", 0, nil
+	c.Columns = nil
+	c.BinlogFile = ""
+	c.BinlogPosition = 0
+	c.Stalled = nil
 	// More can be purged while a snapshot runs. Without this, one that outlasts a binlog file would never be the last.
 	if l.covered != nil && l.covered.ContainsSet(missing) {
 		r.log.Warn("more binlogs were purged during the snapshot, which covers them", "count", l.gap)

@@ -91,7 +91,8 @@ func (s *lossState) loaded(stored loss.List) {
 func (s *lossState) saved(stored loss.List) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.stored = stored; stored.Equal(s.open) {
+	s.stored = stored
+	if stored.Equal(s.open) {
 		s.unsaved = nil
 	}
 }

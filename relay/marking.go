@@ -61,8 +61,13 @@ func (s *session) prepareMarking(c *checkpoint.Checkpoint) error {
 	marker, err := mark.New(o, c)
 	m := &marking{Marker: marker, s: s}
 	s.tasks = append(s.tasks, func(ctx context.Context) { marker.Run(ctx, s.mayMark) })
-	s.follower, s.saver.ledger, s.poison.failed, s.amendStats = m, marker, marker.Fail, append(s.amendStats, m.amend)
-	s.failures, s.poison.failedEvidently, s.marksFull = marker, marker.FailEvidently, marker.SnapshotFull
+	s.follower = m
+	s.saver.ledger = marker
+	s.poison.failed = marker.Fail
+	s.amendStats = append(s.amendStats, m.amend)
+	s.failures = marker
+	s.poison.failedEvidently = marker.FailEvidently
+	s.marksFull = marker.SnapshotFull
 	return err
 }
 

@@ -41,7 +41,8 @@ func (w *clusterWatch) check() string {
 	id := cmp.Or(w.current(), w.id)
 	if w.id != "" && id != w.id {
 		l := loss.OtherCluster(w.id, id)
-		if l.To = w.saved; w.rewinds {
+		l.To = w.saved
+		if w.rewinds {
 			l.Rewind = w.reached.Add(-mirrorLag)
 		}
 		w.lost(l)

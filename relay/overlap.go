@@ -57,7 +57,8 @@ func (o *overlap) passed(ranges []gtid.Range) *overlap {
 	for _, r := range ranges {
 		gained.AddRange(r)
 	}
-	if o.ended.Subtract(gained); !o.ended.IsEmpty() {
+	o.ended.Subtract(gained)
+	if !o.ended.IsEmpty() {
 		return o
 	}
 	o.log.Info("binlog caught up with the end of the snapshot; some rows may have been published twice", "rows", o.rows)

@@ -119,7 +119,8 @@ func (p *pausing) until(ctx context.Context, ok func() bool) error {
 func (r *Relay) Pause(ctx context.Context) (string, error) {
 	r.pausing.update(func() {
 		if r.pausing.since.IsZero() {
-			r.pausing.since, r.pausing.unsaved = time.Now().UTC().Truncate(time.Millisecond), true
+			r.pausing.since = time.Now().UTC().Truncate(time.Millisecond)
+			r.pausing.unsaved = true
 		}
 	})
 	if !r.active() {

@@ -142,7 +142,8 @@ func (p *pump) recovered() {
 
 // noteCaughtUp records that the input has reached its end, and reports whether that is the first time.
 func (p *pump) noteCaughtUp() (first bool) {
-	if first = !p.progress.caughtUp.Swap(true); first {
+	first = !p.progress.caughtUp.Swap(true)
+	if first {
 		p.log.Info("caught up with the source")
 	}
 	return first
@@ -219,7 +220,8 @@ func (p *pump) publish(ctx context.Context, micros int64) (enqueued bool, err er
 	}
 	var refused *Poison
 	if err != nil || outcome != router.Routed {
-		if refused, err = p.notRouted(outcome, err); refused == nil {
+		refused, err = p.notRouted(outcome, err)
+		if refused == nil {
 			return false, err
 		}
 	}
@@ -276,7 +278,8 @@ func (p *pump) enqueue(ctx context.Context, refused *Poison, skipped bool) (enqu
 		if !errors.As(err, &bad) {
 			return false, err
 		}
-		if rec, err = p.applyPolicy(bad, rec); rec == nil {
+		rec, err = p.applyPolicy(bad, rec)
+		if rec == nil {
 			p.progress.advanced(p.tracker.Acked([]uint64{seq})) // dropped or halted: the sink does not have it
 			return false, err
 		}
@@ -296,7 +299,8 @@ func (p *pump) notRouted(outcome router.Outcome, err error) (*Poison, error) {
 		return nil, fmt.Errorf("routing a row of transaction %s: %w", p.from.name, err)
 	}
 	poison := routedPoison(bad)
-	if poison.GTID, poison.Err = string(p.from.name), err; bad.Reason == router.ReasonRowTooLarge {
+	poison.GTID, poison.Err = string(p.from.name), err
+	if bad.Reason == router.ReasonRowTooLarge {
 		poison.Size = int64(p.row.Size)
 	}
 	if policy, _ := p.poison.policy(poison, p.rec.Rule); policy.Action == DeadLetterPoison {

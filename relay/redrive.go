@@ -83,7 +83,10 @@ func Redrive(rec *router.Record) (*router.Record, error) {
 		return nil, fmt.Errorf("its value of %d bytes did not fit the dead-letter topic; insert the row again", d.Size)
 	}
 	out := *rec
-	out.Topic, out.Table, out.Partition, out.Headers = d.Topic, d.Table, d.Partition, nil
+	out.Topic = d.Topic
+	out.Table = d.Table
+	out.Partition = d.Partition
+	out.Headers = nil
 	if d.Timestamp >= 0 {
 		out.TimestampMillis = d.Timestamp
 	}

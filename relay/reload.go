@@ -60,6 +60,7 @@ func (r *Relay) inherit(previous *Relay) {
 		r.o.Lease, r.started = previous.o.Lease, previous.started
 	}
 	previous.pausing.update(func() {
-		r.pausing.since, r.pausing.unsaved = previous.pausing.since, previous.pausing.unsaved
+		r.pausing.since = previous.pausing.since
+		r.pausing.unsaved = previous.pausing.unsaved
 	})
 }

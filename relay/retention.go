@@ -76,7 +76,8 @@ func (s *session) watchDistance(ctx context.Context) {
 	said := false
 	for wait := time.Second; backoff.Sleep(ctx, wait) == nil; {
 		k, err := s.distance(ctx)
-		if wait = distanceInterval; errors.Is(err, errNoDistance) {
+		wait = distanceInterval
+		if errors.Is(err, errNoDistance) {
 			wait = time.Second // nobody was asked
 		}
 		var refused *binlog.SourceError

@@ -102,7 +102,8 @@ func (s *saver) save(ctx context.Context) error {
 	if c == nil {
 		return err
 	}
-	if c.Stalled = progress.Stalled; p.Done {
+	c.Stalled = progress.Stalled
+	if p.Done {
 		c.SourceUUID = progress.Server // the position may be older than a failover
 	}
 	s.o.Points.hit(PointBeforeSave)
@@ -155,7 +156,9 @@ func (s *saver) build(
 		Origin: s.origin, Retired: retired,
 	}
 	if p.Done {
-		c.BinlogFile, c.BinlogPosition, c.Last = p.BinlogFile, p.BinlogPosition, nil
+		c.BinlogFile = p.BinlogFile
+		c.BinlogPosition = p.BinlogPosition
+		c.Last = nil
 		c.SourceUUID = s.source.Status().ServerUUID.String()
 		if p.Last.Number > 0 && p.LastCommitMicros > 0 {
 			c.Last = &checkpoint.Last{GTID: p.Last.String(), CommitMicros: p.LastCommitMicros}
@@ -184,7 +187,8 @@ func (s *saver) acked(seq uint64) bool {
 // stored records the outcome of saving c, and returns err. c must not change afterwards.
 func (s *saver) stored(p checkpoint.Position, c *checkpoint.Checkpoint, err error) error {
 	if err != nil {
-		if s.failures++; s.failures == 1 && s.source != nil { // the loader reports a failed first save
+		s.failures++
+		if s.failures == 1 && s.source != nil { // the loader reports a failed first save
 			s.log.Warn("cannot save the checkpoint; retrying", "err", Sentence(err))
 		}
 		s.saved.update(func() { s.saved.err = err })
@@ -194,12 +198,22 @@ func (s *saver) stored(p checkpoint.Position, c *checkpoint.Checkpoint, err erro
 	if s.failures > 0 {
 		s.log.Info("checkpoint saved again", "failures", s.failures)
 	}
-	s.dirty, s.failures, s.written = false, 0, time.Now()
-	s.generation, s.columns, s.servers, s.paused = p.Generation, c.Columns, c.Servers, c.Paused
+	s.dirty = false
+	s.failures = 0
+	s.written = time.Now()
+	s.generation = p.Generation
+	s.columns = c.Columns
+	s.servers = c.Servers
+	s.paused = c.Paused
 	s.audit = c.Audit
 	s.saved.update(func() {
-		s.saved.set, s.saved.at, s.saved.last, s.saved.err = p.Set, s.written, c.Last, nil
-		s.saved.file, s.saved.pos, s.saved.server = c.BinlogFile, c.BinlogPosition, c.SourceUUID
+		s.saved.set = p.Set
+		s.saved.at = s.written
+		s.saved.last = c.Last
+		s.saved.err = nil
+		s.saved.file = c.BinlogFile
+		s.saved.pos = c.BinlogPosition
+		s.saved.server = c.SourceUUID
 	})
 	if s.ledger != nil {
 		s.ledger.Stored(p.Set)

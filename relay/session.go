@@ -115,7 +115,8 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 
 // open creates the sink, the pump and the inputs.
 func (s *session) open(reg prometheus.Registerer) (err error) {
-	if s.reg = reg; s.auditor != nil {
+	s.reg = reg
+	if s.auditor != nil {
 		reg.MustRegister(s.auditor)
 	}
 	hooks := SinkHooks{Acked: s.acked, Judge: s.poison.apply, Poisoned: s.poisoned, Allowed: s.allowed, Lost: s.lost}
@@ -132,7 +133,8 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 		s.amendStats = slices.Insert(s.amendStats, 0, s.encoder.amend) // readiness shows the first stall
 	}
 	s.pump = newPump(s)
-	if s.openHolding(); s.o.Purged != nil {
+	s.openHolding()
+	if s.o.Purged != nil {
 		s.tasks = append(s.tasks, s.watchPurge)
 	}
 	if s.o.OpenPoller != nil {
@@ -271,7 +273,8 @@ func (s *session) acked(seqs []uint64) {
 func (s *session) poisoned(p *Poison) {
 	p.locate()
 	if h := s.holding; h != nil {
-		if h.poisoned.Store(true); p.Table == "" || s.held.Has(p.Topic) { // another topic's row stops no release
+		h.poisoned.Store(true)
+		if p.Table == "" || s.held.Has(p.Topic) { // another topic's row stops no release
 			h.halted.Store(true)
 		}
 	}
@@ -441,7 +444,8 @@ func (s *session) guard(ctx context.Context) {
 				return
 			}
 			if err != nil {
-				if failures++; failures == 1 {
+				failures++
+				if failures == 1 {
 					s.log.Warn("cannot load the checkpoint after regaining the lease; retrying", "err", Sentence(err))
 				}
 				_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, s.o.SaveInterval))

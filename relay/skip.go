@@ -108,7 +108,8 @@ func planSourceSkip(e *binlog.SourceError) skipPlan {
 		plan.position, plan.add = e.Missing.String(), e.Missing
 		plan.effect = "drop the outbox rows of these transactions"
 	case e.At != "":
-		plan.position, plan.effect = e.At, "drop the outbox rows of the transactions that have no GTID"
+		plan.position = e.At
+		plan.effect = "drop the outbox rows of the transactions that have no GTID"
 	default:
 		set, err := gtid.ParseSet(e.GTID)                     // two GTIDs for an XA transaction
 		if one, notOne := gtid.Parse(e.GTID); notOne == nil { // as a set, "0-1-42" would include all before it
@@ -128,7 +129,8 @@ func planSourceSkip(e *binlog.SourceError) skipPlan {
 
 // withUnread adds the possible loss. Only GTIDs that were lost in a failover can be skipped without one.
 func (p skipPlan) withUnread(e *binlog.SourceError) skipPlan {
-	switch p.unread = e.Unread; {
+	p.unread = e.Unread
+	switch {
 	case p.position == "", p.unread == nil && p.remove != nil:
 		return p
 	case p.unread == nil:
@@ -208,7 +210,9 @@ func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 		c.Columns = nil
 	}
 	if p.forgetFile {
-		c.BinlogFile, c.BinlogPosition, c.Last = "", 0, nil
+		c.BinlogFile = ""
+		c.BinlogPosition = 0
+		c.Last = nil
 	}
 }
 
@@ -244,7 +248,8 @@ func (s *haltState) requestSkip(position string, deadLetter bool) (*skipRequest,
 	case s.o.exitsOn(h):
 		return nil, errors.New("nothing was skipped: the relay is exiting; run the command again once it has")
 	case deadLetter:
-		plan.row.DeadLetter, plan.effect = true, "send this row to the dead-letter topic"
+		plan.row.DeadLetter = true
+		plan.effect = "send this row to the dead-letter topic"
 		if strings.HasSuffix(h.Poison.Reason, "too_large") {
 			plan.effect += ", without its value if that exceeds limits.row or the topic's limit; " +
 				"keep the row in MySQL, since redrive cannot restore the value"

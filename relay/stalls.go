@@ -111,7 +111,8 @@ func (s *session) describeStall(st *Status, blocked bool) {
 		if t.Denied && s.skippable(t) == nil && onlyCopy == nil {
 			one.SkipCommand = s.o.advice("outbox-relay skip --topic " + quote.Shell(name))
 		}
-		x.Topics, isolated = append(x.Topics, one), isolated || t.Isolated || t.SchemaErr != nil || !t.Stalled
+		x.Topics = append(x.Topics, one)
+		isolated = isolated || t.Isolated || t.SchemaErr != nil || !t.Stalled
 	}
 	slices.SortFunc(x.Topics, func(a, b StalledTopic) int {
 		return cmp.Or(topics[a.Topic].Oldest.Compare(topics[b.Topic].Oldest), cmp.Compare(a.Topic, b.Topic))
@@ -122,7 +123,8 @@ func (s *session) describeStall(st *Status, blocked bool) {
 	if retention := s.keeps.retention(); retention > 0 {
 		x.HeadroomSeconds = new(max(retention.Seconds()-st.LagSeconds, 0))
 	}
-	if x.Blocked = s.whyBlocked(st, isolated, blocked); onlyCopy != nil {
+	x.Blocked = s.whyBlocked(st, isolated, blocked)
+	if onlyCopy != nil {
 		x.Blocked = strings.TrimSuffix(x.Blocked, orRaise)
 		x.HeadroomSeconds, st.PurgeNear = new(0.0), onlyCopy.Error()
 	}

@@ -92,7 +92,8 @@ func (r *Relay) watchTables(ctx context.Context) {
 		if r.history.followed.Load() && !r.active() {
 			began := time.Now()
 			tables, err := r.o.PeekTables(ctx)
-			if wait = max(r.o.Heartbeat, 20*time.Since(began)); err != nil { // a checkpoint topic can be long
+			wait = max(r.o.Heartbeat, 20*time.Since(began))
+			if err != nil { // a checkpoint topic can be long
 				wait = min(wait, time.Minute)
 				continue
 			}

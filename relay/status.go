@@ -174,7 +174,8 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats) {
 	}
 	lag := s.lag(st, following, p)
 	if oldest, ok := s.held.Oldest(); ok {
-		lag, st.Sink.InFlightTransactions = max(lag, time.Since(oldest)), p.InFlight+1
+		lag = max(lag, time.Since(oldest))
+		st.Sink.InFlightTransactions = p.InFlight + 1
 	}
 	if s.progress.inSnapshot.Load() {
 		st.Snapshot = s.snapshot.describe(p.Snapshot)

@@ -184,7 +184,8 @@ func (s *session) takeTopicSkip(ctx context.Context, err error) error {
 		req.finish(fmt.Errorf("nothing was skipped: %w", refused))
 		return again
 	}
-	if again.topicSkip = req; s.o.OpenPoller != nil { // the next session counts the rows
+	again.topicSkip = req
+	if s.o.OpenPoller != nil { // the next session counts the rows
 		return again
 	}
 	_, read := s.tracker.Mark()

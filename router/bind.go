@@ -132,7 +132,10 @@ func (x *binder) bind(in *rule) boundRule {
 	for _, c := range in.when {
 		bound := x.condition(c)
 		if bound.excludesTable() { // so the table need not have the rule's columns
-			x.errs, x.doubts, out.when, out.recent.column = errs, doubts, []boundCondition{bound}, -1
+			x.errs = errs
+			x.doubts = doubts
+			out.when = []boundCondition{bound}
+			out.recent.column = -1
 			return out
 		}
 		out.when = append(out.when, bound)

@@ -26,7 +26,8 @@ func (w *writer) debezium(b *debezium.Bound) (key, val span) {
 	for i := range b.Headers() {
 		m := span{from: len(rec.buf)}
 		var name string
-		if name, rec.buf, m.null, fault = b.AppendHeader(rec.buf, i, w.cells); fault != nil {
+		name, rec.buf, m.null, fault = b.AppendHeader(rec.buf, i, w.cells)
+		if fault != nil {
 			w.rowFault(fault)
 			rec.buf = rec.buf[:m.from]
 			continue

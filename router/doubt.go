@@ -142,7 +142,8 @@ var integerBits = map[event.ColumnType]uint{
 // integerRange returns nil unless col is an integer or a BIT.
 func integerRange(col *event.Column) (low, high *big.Int) {
 	bits, one := integerBits[col.Type], big.NewInt(1)
-	switch low = new(big.Int); {
+	low = new(big.Int)
+	switch {
 	case col.Type == event.ColumnBit:
 		bits = uint(col.Meta)
 	case bits == 0:

@@ -63,7 +63,8 @@ func (x *binder) part(field string, p part) boundPart {
 	e := &expression{topic: p.written == topicVariable && field == subjectField, path: p.path, unquote: p.unquote}
 	out := boundPart{column: -1}
 	if !e.topic {
-		if out.column = x.column(field, p.column); p.plain() {
+		out.column = x.column(field, p.column)
+		if p.plain() {
 			return out
 		}
 		x.checkOperand(field, out.column, p)
@@ -104,9 +105,13 @@ func (w *writer) evaluate(field string, p *boundPart) (known, ok bool) {
 	case p.column >= 0:
 		rec.buf, known, ok = w.text(rec.buf, field, p.column)
 	case e != nil && e.topic:
-		rec.buf, known, ok = append(rec.buf, rec.Topic...), true, true
+		rec.buf = append(rec.buf, rec.Topic...)
+		known = true
+		ok = true
 	default:
-		rec.buf, known, ok = append(rec.buf, p.literal...), true, true
+		rec.buf = append(rec.buf, p.literal...)
+		known = true
+		ok = true
 	}
 	for i := 0; e != nil && ok && i < len(e.filters); i++ {
 		switch f := &e.filters[i]; {

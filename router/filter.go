@@ -53,18 +53,21 @@ func cutFilter(text string) (f filter, rest string, err error) {
 		return f, "", errUnclosed
 	}
 	name := strings.Trim(text[:end], " ")
-	if rest = text[end:]; rest[0] == ':' {
+	rest = text[end:]
+	if rest[0] == ':' {
 		name, rest = name+":", strings.TrimLeft(rest[1:], " ")
 	}
 	var known bool
-	switch f.kind, known = filterKinds[name]; {
+	f.kind, known = filterKinds[name]
+	switch {
 	case !known:
 		err = fmt.Errorf("unknown filter %q: use uuid, hex, base64, lower, upper, json, topic, or:COLUMN, "+
 			"uuid_swapped or replace:/REGEX/TEXT/", name)
 	case f.kind == filterReplace:
 		rest, err = f.cutReplacement(rest)
 	case f.kind == filterOr && strings.IndexAny(rest, `'"`) == 0:
-		if f.fallback.literal, rest, known = strings.Cut(rest[1:], rest[:1]); !known {
+		f.fallback.literal, rest, known = strings.Cut(rest[1:], rest[:1])
+		if !known {
 			err = errors.New("filter or: the quote is not closed")
 		}
 	case f.kind == filterOr:

@@ -268,7 +268,8 @@ func (w *writer) topic(rule *boundRule) {
 	}
 	w.setTopic("topic", text)
 	if at != nil {
-		at.raw, at.topic = append(at.raw[:0], w.cells[rule.recent.column].Raw...), w.rec.Topic
+		at.raw = append(at.raw[:0], w.cells[rule.recent.column].Raw...)
+		at.topic = w.rec.Topic
 	}
 }
 

@@ -18,7 +18,8 @@ func (w *writer) spread(h *boundHeader) {
 	from, headers := len(rec.buf), len(rec.Headers)
 	known, ok := w.evaluate(h.field, p)
 	text := rec.buf[from:]
-	if rec.buf = rec.buf[:from]; !known || !ok || len(text) == 0 {
+	rec.buf = rec.buf[:from]
+	if !known || !ok || len(text) == 0 {
 		return
 	}
 	var err error
@@ -36,7 +37,8 @@ func (w *writer) spread(h *boundHeader) {
 		err = errNotObject
 	}
 	if err != nil {
-		rec.Headers, rec.spans = rec.Headers[:headers], rec.spans[:headers]
+		rec.Headers = rec.Headers[:headers]
+		rec.spans = rec.spans[:headers]
 		w.fail(h.field, p.column, ReasonInvalidHeaders, "the column cannot be spread into headers", err)
 	}
 }

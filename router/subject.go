@@ -22,7 +22,8 @@ func (w *writer) subject(rule *boundRule) {
 	from := len(rec.buf)
 	_, ok := w.render(subjectField, &rule.subject)
 	name := rec.buf[from:]
-	if rec.buf = rec.buf[:from]; !ok {
+	rec.buf = rec.buf[:from]
+	if !ok {
 		return
 	}
 	if rec.Subject, ok = w.router.subjects.lookup(name); ok {

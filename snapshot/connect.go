@@ -131,7 +131,8 @@ func (r *Reader) disconnect(err error) {
 		*c = binlog.Status{Since: time.Now()}
 	}
 	if err != nil {
-		if c.LastError = err; c.FailingSince.IsZero() {
+		c.LastError = err
+		if c.FailingSince.IsZero() {
 			c.FailingSince = time.Now()
 		}
 	}

@@ -384,7 +384,8 @@ func (r *Reader) read(ctx context.Context, t *Table) error {
 		if c.end, err = r.plan.EndKey(ctx, r.conn, q); err != nil {
 			return r.refuse(t, err)
 		}
-		if c.last = c.end == nil; c.last {
+		c.last = c.end == nil
+		if c.last {
 			c.end = at.Until
 		}
 		if q.Conditions, err = r.plan.Between(at.After, c.end); err != nil {
@@ -404,7 +405,8 @@ func (r *Reader) read(ctx context.Context, t *Table) error {
 	r.failures, r.silent = 0, 0
 	r.tour.Worked()
 	r.mu.Lock()
-	r.status.Connection.LastError, r.status.Connection.FailingSince = nil, time.Time{}
+	r.status.Connection.LastError = nil
+	r.status.Connection.FailingSince = time.Time{}
 	r.mu.Unlock()
 	return nil
 }

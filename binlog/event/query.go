@@ -26,7 +26,8 @@ func ParseQuery(b []byte) (Query, error) {
 	q.ErrorCode = c.u16()
 	q.StatusVars = c.bytes(uint64(c.u16()))
 	q.Schema = c.bytes(schemaLen)
-	if c.u8(); c.bad {
+	c.u8()
+	if c.bad {
 		return Query{}, malformed(TypeQuery, "%d bytes are too few for its status block and database name", len(b))
 	}
 	q.Text = c.b

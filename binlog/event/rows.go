@@ -151,7 +151,12 @@ func (r *Rows) Reset(t *Table, h RowsHeader, b []byte) error {
 }
 
 // Forget drops the reference to the body, which would otherwise be kept until the next Reset.
-func (r *Rows) Forget() { r.rest, r.bits, r.after, r.blank = nil, [2][]byte{}, false, false }
+func (r *Rows) Forget() {
+	r.rest = nil
+	r.bits = [2][]byte{}
+	r.after = false
+	r.blank = false
+}
 
 // countBits counts the ones among the first n bits.
 func countBits(bitmap []byte, n int) int {

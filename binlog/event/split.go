@@ -58,7 +58,12 @@ func (s *Splitter) Reset(t *Table, typ Type, body io.Reader, size, limit uint64)
 		s.in = bufio.NewReaderSize(nil, splitBuffer)
 	}
 	s.in.Reset(io.LimitReader(body, int64(size)))
-	s.table, s.left, s.limit, s.count, s.size, s.large = t, size, limit, 0, 0, false
+	s.table = t
+	s.left = size
+	s.limit = limit
+	s.count = 0
+	s.size = 0
+	s.large = false
 	return s.readHead(typ)
 }
 
@@ -153,7 +158,8 @@ func (s *Splitter) row(dst []byte) ([]byte, error) {
 	if err := s.read(s.nulls); err != nil {
 		return dst, err
 	}
-	s.size, s.large = uint64(len(s.nulls)), s.limit < uint64(len(s.nulls))
+	s.size = uint64(len(s.nulls))
+	s.large = s.limit < uint64(len(s.nulls))
 	s.kept, s.values = sized(s.kept, len(s.present)), s.values[:0]
 	clear(s.kept)
 	start := len(dst)

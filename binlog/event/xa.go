@@ -98,11 +98,13 @@ func ParseXAStatement(text []byte) (XAStatement, error) {
 		return s, p.malformed("has no valid branch")
 	}
 	if s.Verb == XACommit && p.word("ONE") {
-		if s.OnePhase = p.word("PHASE"); !s.OnePhase {
+		s.OnePhase = p.word("PHASE")
+		if !s.OnePhase {
 			return s, p.malformed("ends in ONE without PHASE")
 		}
 	}
-	if p.skipSpace(); p.at < len(p.b) {
+	p.skipSpace()
+	if p.at < len(p.b) {
 		return s, p.malformed("has text after the branch")
 	}
 	return s, nil
@@ -172,7 +174,8 @@ func (p *xaParser) number() (uint32, bool) {
 	var v uint64
 	from := p.at
 	for ; p.at < len(p.b) && p.b[p.at] >= '0' && p.b[p.at] <= '9'; p.at++ {
-		if v = v*10 + uint64(p.b[p.at]-'0'); v > 1<<32-1 {
+		v = v*10 + uint64(p.b[p.at]-'0')
+		if v > 1<<32-1 {
 			return 0, false
 		}
 	}

@@ -103,7 +103,8 @@ func (s *Set) RemoveRange(r Range) {
 		return
 	}
 	e := &s.entries[i]
-	if e.runs = removeRun(e.runs, run{r.First, r.Last}); len(e.runs) == 0 {
+	e.runs = removeRun(e.runs, run{r.First, r.Last})
+	if len(e.runs) == 0 {
 		s.entries = slices.Delete(s.entries, i, i+1)
 	}
 }

@@ -48,7 +48,8 @@ func (e *encoder) document(dst []byte) ([]byte, error) {
 		return dst, err
 	}
 	e.out[at] = typ
-	if e.space(); e.at != len(e.text) {
+	e.space()
+	if e.at != len(e.text) {
 		return dst, e.syntaxError()
 	}
 	return e.out, nil
@@ -209,7 +210,8 @@ func (e *encoder) string() error {
 		if e.at >= len(e.text) {
 			break
 		}
-		if e.at++; e.text[e.at-1] == '"' {
+		e.at++
+		if e.text[e.at-1] == '"' {
 			return nil
 		}
 		if err := e.escape(); err != nil {

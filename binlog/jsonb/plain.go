@@ -51,7 +51,8 @@ objects:
 					break objects
 				}
 			case literal:
-				if v &= 0xff; int(v) >= len(literals) {
+				v &= 0xff
+				if int(v) >= len(literals) {
 					break objects
 				}
 				l := &literals[v]
@@ -153,7 +154,8 @@ objects:
 				if int(v) < s.entries || size-int(v) < 4 {
 					break objects
 				}
-				if v = le.Uint32(b[from : from+4 : from+4]); v >= 100_000_000 { // or negative
+				v = le.Uint32(b[from : from+4 : from+4])
+				if v >= 100_000_000 { // or negative
 					break objects
 				}
 			default:
@@ -198,13 +200,16 @@ objects:
 		if e&0xff != smallObject || following < end || following+s.end > len(b) || !s.matches(b[following:]) {
 			break objects
 		}
-		if size = int(le.Uint16(b[following+2 : following+4])); size < s.end || following+size > len(b) {
+		size = int(le.Uint16(b[following+2 : following+4]))
+		if size < s.end || following+size > len(b) {
 			break objects
 		}
 		*(*[4]byte)(buf[to : to+4 : to+4]) = s.between
 		to += s.betweenLen
 		spent += s.entries + s.spent
-		ref, entry, i = following, following+s.values, 0
+		ref = following
+		entry = following + s.values
+		i = 0
 		at += 3
 	}
 	return ref, i, at, to, spent

@@ -121,14 +121,17 @@ func (s *shapes) find(w *writer, b []byte) *shape {
 	slot := &s.slots[hash*0x9e3779b97f4a7c15>>58]
 	switch {
 	case slot.hash != hash:
-		slot.hash, slot.learned, slot.shape = hash, 0, nil
+		slot.hash = hash
+		slot.learned = 0
+		slot.shape = nil
 		return nil
 	case slot.shape.matches(b):
 	case slot.learned == shapeTries:
 		return nil
 	default:
 		slot.learned++
-		if slot.shape = newShape(w, b[:end], values, entries); slot.shape == nil {
+		slot.shape = newShape(w, b[:end], values, entries)
+		if slot.shape == nil {
 			slot.learned = shapeTries
 			return nil
 		}
@@ -152,7 +155,8 @@ func newShape(w *writer, b []byte, values, entries int) *shape {
 	for at := 0; at < len(b); at += 8 {
 		at := min(at, len(b)-8)
 		m := masked{at, binary.LittleEndian.Uint64(b[at:]), binary.LittleEndian.Uint64(mask[at:])}
-		if m.bits &= m.mask; m.mask != 0 {
+		m.bits &= m.mask
+		if m.mask != 0 {
 			s.words = append(s.words, m)
 		}
 	}

@@ -84,10 +84,12 @@ func (c *directory) read(v Value) error {
 		return errCut
 	}
 	count, size := c.uint(v.data), c.uint(v.data[c.wide:])
-	if c.values = uint64(2 * c.wide); c.object {
+	c.values = uint64(2 * c.wide)
+	if c.object {
 		c.values += count * uint64(c.wide+2)
 	}
-	if c.end = c.values + count*uint64(1+c.wide); c.end > size || size > uint64(len(v.data)) {
+	c.end = c.values + count*uint64(1+c.wide)
+	if c.end > size || size > uint64(len(v.data)) {
 		return errCut
 	}
 	c.data, c.count = v.data[:size], int(count)

@@ -191,7 +191,8 @@ func appendByTable[T []byte | string](t *table, dst []byte, s T) ([]byte, bool) 
 		r, n := rune(t.single[s[i]]), 1
 		if r == illFormed {
 			var b [4]byte
-			if r, n = t.multiByte(b[:copy(b[:], s[i:])]); n == 0 {
+			r, n = t.multiByte(b[:copy(b[:], s[i:])])
+			if n == 0 {
 				return dst, false
 			}
 		}

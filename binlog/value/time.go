@@ -125,7 +125,8 @@ func durationOf(col *event.Column, raw []byte) (d duration, err error) {
 		v = v<<8 | int64(b)
 	}
 	v -= 0x800000 << (8 * size)
-	if d.negative = v < 0; d.negative {
+	d.negative = v < 0
+	if d.negative {
 		v = -v
 	}
 	var low [3]byte
@@ -134,10 +135,13 @@ func durationOf(col *event.Column, raw []byte) (d duration, err error) {
 	}
 	var ok bool
 	d.micros, ok = fraction(low[:size], col.Meta)
-	if v >>= 8 * size; !ok || v>>22 != 0 {
+	v >>= 8 * size
+	if !ok || v>>22 != 0 {
 		return d, malformed(col, "time out of range")
 	}
-	d.hour, d.minute, d.second = uint32(v>>12), uint32(v>>6&63), uint32(v&63)
+	d.hour = uint32(v >> 12)
+	d.minute = uint32(v >> 6 & 63)
+	d.second = uint32(v & 63)
 	return d, nil
 }
 
@@ -232,7 +236,8 @@ func Int64(col *event.Column, raw []byte) (int64, error) {
 		if len(raw) != 1 {
 			return 0, malformed(col, "%d bytes", len(raw))
 		}
-		if u = uint64(raw[0]); u != 0 {
+		u = uint64(raw[0])
+		if u != 0 {
 			u += 1900
 		}
 	default:

@@ -80,7 +80,8 @@ func supportedCharset(col *event.Column) error {
 func unsupported(col *event.Column, reason string) error {
 	e := &UnsupportedError{Column: col.Name, Type: col.Type, Reason: reason}
 	if col.Collation != 0 {
-		if e.Charset = Charset(col.Collation); e.Charset == "" {
+		e.Charset = Charset(col.Collation)
+		if e.Charset == "" {
 			e.Charset = fmt.Sprintf("collation %d", col.Collation)
 		}
 	}

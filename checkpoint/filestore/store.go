@@ -131,7 +131,8 @@ func (s *Store) save(ctx context.Context, c *checkpoint.Checkpoint, overwrite bo
 	}
 	if !s.known && !overwrite {
 		stored, err := s.read()
-		if s.learn(stored, err); !s.known {
+		s.learn(stored, err)
+		if !s.known {
 			return err
 		}
 	}

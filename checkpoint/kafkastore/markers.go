@@ -30,7 +30,8 @@ func (s *Store) lastTransaction(ctx context.Context) (last txn.Last, err error) 
 	if err != nil || !last.DropsMarkers {
 		return last, err
 	}
-	if s.confirmed = s.confirmed && last.Own; s.confirmed || !last.Committed {
+	s.confirmed = s.confirmed && last.Own
+	if s.confirmed || !last.Committed {
 		return last, nil
 	}
 	err = s.cluster.retry(ctx, func() error {
@@ -51,7 +52,8 @@ func (s *Store) lastAfterFence(ctx context.Context, l *leader, last txn.Last) (*
 	case err != nil:
 	case latest.Pending(s.producer.ID):
 		var repaired bool
-		if repaired, err = s.repairCheckpoint(ctx); repaired {
+		repaired, err = s.repairCheckpoint(ctx)
+		if repaired {
 			latest, err = s.cluster.readAll(ctx, l)
 			if err == nil && latest.Pending(s.producer.ID) {
 				err = errors.New("the last checkpoint still has no commit marker")

@@ -133,7 +133,8 @@ func (s *Store) Load(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	s.cluster.disconnect() // to reach the cluster that a new publisher would reach
 	s.elsewhere = ""
 	if other := s.cluster.replaced(ctx); other != nil {
-		if s.elsewhere, s.known = other.Got, false; s.used {
+		s.elsewhere, s.known = other.Got, false
+		if s.used {
 			return nil, failed(ctx, op, &s.o, otherCluster(other.Want, other.Got))
 		}
 		s.move()
@@ -160,7 +161,9 @@ func (s *Store) move() {
 
 // load fences and reads. It sets known if a save may follow.
 func (s *Store) load(ctx context.Context, op string) (*checkpoint.Checkpoint, error) {
-	s.known, s.token, s.leader = false, 0, leader{}
+	s.known = false
+	s.token = 0
+	s.leader = leader{}
 	// Nobody is fenced in the wrong cluster, or by an instance that cannot use the topic.
 	err := s.cluster.retry(ctx, func() error {
 		l, err := s.cluster.lookUp(ctx)
@@ -183,12 +186,14 @@ func (s *Store) load(ctx context.Context, op string) (*checkpoint.Checkpoint, er
 		return nil, failed(ctx, op, &s.o, err)
 	}
 	l, err := s.cluster.find(ctx) // again: until the fence, another instance could have created the topic
-	if s.unread = errors.Is(err, errMissing); err != nil {
+	s.unread = errors.Is(err, errMissing)
+	if err != nil {
 		s.known = s.unread
 		return nil, failed(ctx, op, &s.o, err)
 	}
 	c, err := s.lastAfterFence(ctx, &l, last)
-	if s.known = err == nil || isEmpty(err); checked {
+	s.known = err == nil || isEmpty(err)
+	if checked {
 		s.leader = l
 	}
 	if err != nil {
@@ -249,7 +254,9 @@ func (s *Store) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
 	if err != nil {
 		return failed(ctx, op, &s.o, err)
 	}
-	s.token, s.used, s.firstStart = c.FencingToken, true, false
+	s.token = c.FencingToken
+	s.used = true
+	s.firstStart = false
 	return nil
 }
 

@@ -53,7 +53,11 @@ func (s *Store) withTimeout(ctx context.Context, step func(context.Context) erro
 }
 
 // begin switches to a new epoch, in which sequences start at 0.
-func (s *Store) begin(p txn.Producer) { s.producer, s.sequence, s.inDoubt = p, 0, false }
+func (s *Store) begin(p txn.Producer) {
+	s.producer = p
+	s.sequence = 0
+	s.inDoubt = false
+}
 
 // write commits one record; a nil value is a tombstone. A second attempt covers a connection that was closed while
 // idle and a leader or coordinator that moved.

@@ -111,7 +111,8 @@ func (s *Store) connect(ctx context.Context) (*survey, error) {
 	err := s.rotation.Try(ctx, func(login mysqlconn.Login) error {
 		v, err := s.dial(ctx, login)
 		if err != nil {
-			found.failed, found.errs = append(found.failed, login), append(found.errs, err)
+			found.failed = append(found.failed, login)
+			found.errs = append(found.errs, err)
 			return err
 		}
 		found.reached = append(found.reached, v)

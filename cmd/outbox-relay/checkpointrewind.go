@@ -16,7 +16,8 @@ import (
 // runRewind runs "checkpoint set --time".
 func (e *checkpointEdit) runRewind(text string) (err error) {
 	now := time.Now()
-	switch e.since, err = timearg.Parse(text, now); {
+	e.since, err = timearg.Parse(text, now)
+	switch {
 	case err != nil:
 		return usageError{fmt.Errorf("--time: %w", err)}
 	case e.since.After(now):

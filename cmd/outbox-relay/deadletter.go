@@ -212,7 +212,8 @@ func (d *deadLetters) list(ctx context.Context, q deadLetterQueue) error {
 				Publishable: e.Unpublishable == nil,
 			})
 		}
-		if rows++; rows == 1 {
+		rows++
+		if rows == 1 {
 			fmt.Fprintln(table, "OFFSET\tTIME\tREASON\tTABLE\tID\tKEY\tTOPIC\tSIZE\tPOSITION\tSTATE")
 		}
 		_, err := fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%q\t%.40q\t%s\t%d\t%s\t%s\n", e.Location,

@@ -65,7 +65,8 @@ func pinnedTLS(file string) (*tls.Config, error) {
 	}
 	var block *pem.Block
 	for block == nil || block.Type != "CERTIFICATE" {
-		if block, rest = pem.Decode(rest); block == nil {
+		block, rest = pem.Decode(rest)
+		if block == nil {
 			return nil, fmt.Errorf("http.tls.cert: %s holds no PEM certificate", file)
 		}
 	}

@@ -102,7 +102,8 @@ func tracedLines(row *verify.TracedRow) []string {
 	if row.Detail != "" {
 		status += ": " + row.Detail
 	}
-	if lines = append(lines, status); row.Record != nil {
+	lines = append(lines, status)
+	if row.Record != nil {
 		label := "record  "
 		if row.Status == verify.Compacted || row.Status == verify.Unknown {
 			label = "latest  " // of its key, and not this row's

@@ -35,14 +35,16 @@ func readConnector(file []byte) (*contents, error) {
 	}
 	var whole, inside contents
 	tree, structured, err := parse(text)
-	if whole.search(tree); structured {
+	whole.search(tree)
+	if structured {
 		if len(whole.connectors) > 0 {
 			return &whole, whole.err
 		}
 		inside.workers = whole.workers // as in a Compose file that also registers the connector
 	}
 	trees, insideErr := embedded(text)
-	if inside.search(trees); len(inside.connectors) > 0 || insideErr != nil {
+	inside.search(trees)
+	if len(inside.connectors) > 0 || insideErr != nil {
 		return &inside, cmp.Or(insideErr, inside.err)
 	}
 	if err == nil && len(whole.connectors) == 0 && bytes.Contains(text, []byte(classKey)) {

@@ -39,12 +39,14 @@ func embedded(text []byte) (trees []any, _ error) {
 		}
 		start := from + at[0]
 		object, length := unquotedObject(text[from:start], text[start:], at[3] > at[2])
-		if from = start + length; !bytes.Contains(object, []byte(classKey+`"`)) {
+		from = start + length
+		if !bytes.Contains(object, []byte(classKey+`"`)) {
 			continue
 		}
 		lines := bytes.Repeat([]byte("\n"), bytes.Count(text[:start], []byte("\n"))) // for the position of an error
 		tree, err := parseJSON(slices.Concat(lines, object))
-		if trees = append(trees, tree); err != nil {
+		trees = append(trees, tree)
+		if err != nil {
 			return nil, err
 		} else if len(trees) > maxEmbedded {
 			return nil, errTooManyEmbedded
@@ -74,7 +76,8 @@ func unquotedObject(before, text []byte, escaped bool) (_ []byte, length int) {
 		object = spliced.ReplaceAllString(apostrophes.Replace(string(text[:length])), "$${$1}")
 	default:
 		length = balanced(text)
-		if object = string(text[:length]); hereDocument.Match(before) {
+		object = string(text[:length])
+		if hereDocument.Match(before) {
 			object = shellEscapes.Replace(object)
 		}
 	}
@@ -97,7 +100,8 @@ func balanced(text []byte) int {
 		case c == '{' || c == '[':
 			depth++
 		case c == '}' || c == ']':
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return i + 1
 			}
 		}

@@ -47,7 +47,8 @@ func (s settings) copyFrom(other settings, from, to string) {
 // split cuts a comma-separated list.
 func split(list string) (items []string) {
 	for item := range strings.SplitSeq(list, ",") {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			items = append(items, item)
 		}
 	}
@@ -84,7 +85,8 @@ func plainText(file []byte) ([]byte, error) {
 // parse reads JSON with comments, YAML documents or Java properties into maps, lists and strings. Almost any text is
 // valid as properties, so structured reports whether it was one of the others.
 func parse(text []byte) (tree any, structured bool, err error) {
-	switch text = codeFence.ReplaceAll(text, nil); {
+	text = codeFence.ReplaceAll(text, nil)
+	switch {
 	case len(bytes.TrimSpace(text)) == 0:
 		err = errors.New("the file is empty")
 	case jsonStart.Match(text):
@@ -182,7 +184,8 @@ func parseProperties(text []byte) (any, error) {
 
 // settingName turns a variable of the container images, such as CONNECT_KEY_CONVERTER, into its setting.
 func settingName(key string) string {
-	if key = strings.TrimSpace(key); variable.MatchString(key) {
+	key = strings.TrimSpace(key)
+	if variable.MatchString(key) {
 		return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(key, "CONNECT_"), "_", "."))
 	}
 	return key

@@ -60,7 +60,8 @@ func (t *translator) readOffset(file []byte) (offset, error) {
 		return o, errors.New("the offset is from a snapshot that is not finished: let Debezium finish it, or start " +
 			"the relay at a GTID set of your own")
 	}
-	if o.GTIDs = strings.Join(strings.Fields(o.GTIDs), ""); o.GTIDs == "" && !binlogName.MatchString(o.File) {
+	o.GTIDs = strings.Join(strings.Fields(o.GTIDs), "")
+	if o.GTIDs == "" && !binlogName.MatchString(o.File) {
 		return o, errors.New("the offset has no gtids and no binlog file")
 	}
 	return o, nil

@@ -18,14 +18,16 @@ var (
 
 // use marks a setting as translated. Properties have no trailing comments, so Connect would take one for the value.
 func (t *translator) use(key string) {
-	if t.used[key] = true; trailingComment.MatchString(t.in[key]) {
+	t.used[key] = true
+	if trailingComment.MatchString(t.in[key]) {
 		t.lose(key, "the # and what follows are part of its value: move the comment to a line of its own")
 	}
 }
 
 // get returns a setting whose value the translation depends on, so a placeholder in it is a loss.
 func (t *translator) get(key string) string {
-	if t.use(key); placeholder.MatchString(t.in[key]) {
+	t.use(key)
+	if placeholder.MatchString(t.in[key]) {
 		t.lose(key, "the translation depends on this placeholder: replace it with its value and translate again")
 	}
 	return t.in[key]

@@ -131,7 +131,8 @@ func expand(re *syntax.Regexp) (all []string) {
 	case syntax.OpCharClass:
 		for bounds := range slices.Chunk(re.Rune, 2) {
 			for r := bounds[0]; r <= bounds[1]; r++ {
-				if all = append(all, string(r)); r == wildcard.Any || len(all) > maxTables {
+				all = append(all, string(r))
+				if r == wildcard.Any || len(all) > maxTables {
 					return nil
 				}
 			}
@@ -146,14 +147,16 @@ func expand(re *syntax.Regexp) (all []string) {
 	case syntax.OpCapture, syntax.OpAlternate:
 		for _, sub := range re.Sub {
 			more := expand(sub)
-			if all = append(all, more...); more == nil || len(all) > maxTables {
+			all = append(all, more...)
+			if more == nil || len(all) > maxTables {
 				return nil
 			}
 		}
 	case syntax.OpConcat:
 		all = []string{""}
 		for _, sub := range re.Sub {
-			if all = product(all, expand(sub)); all == nil || len(re.Sub) > longestName || len(all[0]) > longestName {
+			all = product(all, expand(sub))
+			if all == nil || len(re.Sub) > longestName || len(all[0]) > longestName {
 				return nil
 			}
 		}

@@ -188,7 +188,8 @@ func (t *translator) enabled(key string, byDefault bool) bool {
 
 // lose records a loss. A setting's first reason is kept.
 func (t *translator) lose(key, format string, args ...any) {
-	if t.used[key] = true; t.lost[key] == "" {
+	t.used[key] = true
+	if t.lost[key] == "" {
 		t.lost[key] = fmt.Sprintf(format, args...)
 	}
 }

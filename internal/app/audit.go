@@ -44,7 +44,8 @@ func wireAudit(o *relay.Options, cfg *config.Config, f RunOptions) {
 			}
 			h := History{cfg: cfg, own: own, rows: rows, cluster: cluster, progress: new(outboxread.Progress)}
 			v := h.Verifier(nil)
-			if v.Rows = rows; f.Source != "" { // any GTID that this server lacks is another source's
+			v.Rows = rows
+			if f.Source != "" { // any GTID that this server lacks is another source's
 				v.SharedIDs, v.OtherSources = true, func(context.Context) *gtid.Set { return nil }
 			}
 			return v, nil
@@ -84,7 +85,10 @@ func fingerprints(cfg *config.Config) map[string]audit.Fingerprint {
 			r.Debezium.RunID = ""
 		}
 		route := r
-		route.Value, route.Timestamp, route.TimeZone, route.Subject = "", "", "", ""
+		route.Value = ""
+		route.Timestamp = ""
+		route.TimeZone = ""
+		route.Subject = ""
 		route.Headers = slices.DeleteFunc(slices.Clone(r.Headers), func(h router.HeaderRule) bool {
 			return !idTemplate.MatchString(h.Value) && !slices.Contains([]string{"id", "idempotency_key"}, h.Name)
 		})

@@ -152,7 +152,8 @@ func withItem(items []preflight.Item, item preflight.Item) []preflight.Item {
 func checkPolling(ctx context.Context, cfg *config.Config) []preflight.Item {
 	server, findings, err := poll.Check(ctx, pollOptions(cfg, nil))
 	login := preflight.Item{Area: "source", Name: "login", State: preflight.OK}
-	if login.Detail = "user " + cfg.Source.User + " polls the primary at " + server; err != nil {
+	login.Detail = "user " + cfg.Source.User + " polls the primary at " + server
+	if err != nil {
 		login.State, login.Detail = preflight.Failed, err.Error()
 		login.Effect = loginEffect(err)
 	}

@@ -34,7 +34,8 @@ func (f RunOptions) CompleteAdvice(advice string) string {
 			run.Sink = SinkKafka // they have no --sink
 		}
 		b.WriteString(advice[:at[1]])
-		if advice = advice[at[1]:]; !strings.HasPrefix(advice, run.selectors()) {
+		advice = advice[at[1]:]
+		if !strings.HasPrefix(advice, run.selectors()) {
 			b.WriteString(run.selectors())
 		}
 	}

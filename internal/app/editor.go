@@ -182,7 +182,8 @@ func findPosition(
 			return err
 		}
 		c.ReadClock(ctx, s)
-		if position, found = resolved, s; s.ReadOnly {
+		position, found = resolved, s
+		if s.ReadOnly {
 			return errors.New("read-only")
 		}
 		return nil

@@ -59,10 +59,12 @@ func (f *failpoint) hit(at relay.Point) {
 	if step.point != at {
 		return
 	}
-	if step.left--; step.left > 0 {
+	step.left--
+	if step.left > 0 {
 		return
 	}
-	if f.steps = f.steps[1:]; len(f.steps) > 0 {
+	f.steps = f.steps[1:]
+	if len(f.steps) > 0 {
 		return
 	}
 	if !f.freeze {

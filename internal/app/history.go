@@ -60,7 +60,9 @@ func OpenHistory(ctx context.Context, cfg *config.Config, progress *outboxread.P
 // historyIdentity returns the configuration with which the binlog is read beside a relay.
 func historyIdentity(cfg *config.Config) *config.Config {
 	own := forDryRun(cfg)
-	own.Kafka.Linger, own.Source.OnGap, own.Source.OnDivergence = 0, config.PolicyHalt, config.PolicyHalt
+	own.Kafka.Linger = 0
+	own.Source.OnGap = config.PolicyHalt
+	own.Source.OnDivergence = config.PolicyHalt
 	own.Limits.SpoolDir = writableSpoolDir(cfg)
 	return own
 }
@@ -221,7 +223,8 @@ func outboxReader(ctx context.Context, cfg *config.Config) (found *outboxread.Re
 			if err != nil {
 				return err
 			}
-			if found, r.Replica = r, !primary && !primaryOnly; primary {
+			found, r.Replica = r, !primary && !primaryOnly
+			if primary {
 				return nil
 			}
 		}

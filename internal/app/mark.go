@@ -71,10 +71,13 @@ func wireMarking(o *relay.Options, cfg *config.Config) {
 	}
 	o.AfterPublish.OpenReader = func(r binlog.Options) (*binlog.Reader, error) {
 		r.Name = cfg.Name + "+mark" // a replica identity of its own
-		r.Heartbeat, r.AssumeColumns = cfg.Source.Heartbeat, cfg.Source.AssumeColumns
+		r.Heartbeat = cfg.Source.Heartbeat
+		r.AssumeColumns = cfg.Source.AssumeColumns
 		r.Primary = cfg.Source.ReadFrom == config.ReadFromPrimary
-		r.Memory, r.RowLimit = share(cfg, openShare), int64(cfg.Limits.Row)
-		r.SpoolDir, r.SpoolLimit = spoolDir(cfg), int64(cfg.Limits.Spool)
+		r.Memory = share(cfg, openShare)
+		r.RowLimit = int64(cfg.Limits.Row)
+		r.SpoolDir = spoolDir(cfg)
+		r.SpoolLimit = int64(cfg.Limits.Spool)
 		return binlog.New(r)
 	}
 }

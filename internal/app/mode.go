@@ -14,7 +14,8 @@ func wireMode(o *relay.Options, cfg, own *config.Config, f RunOptions) {
 		wirePolling(o, cfg)
 	} else {
 		wireBinlog(o, own, f)
-		o.PeekCheckpoint, o.SharedStore = f.peekCheckpoint(cfg), cfg.Checkpoint.Store != config.StoreFile
+		o.PeekCheckpoint = f.peekCheckpoint(cfg)
+		o.SharedStore = cfg.Checkpoint.Store != config.StoreFile
 	}
 	wireBacklog(o, cfg)
 	open := o.OpenStore

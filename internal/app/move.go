@@ -89,9 +89,11 @@ func (m *Move) Loss() *loss.Loss {
 	case m.history != nil:
 		l = *m.history
 	case m.Back():
-		l.Reason, l.Detail = loss.BinlogReset, "checkpoint set could not ask the server whether it was reset or replaced"
+		l.Reason = loss.BinlogReset
+		l.Detail = "checkpoint set could not ask the server whether it was reset or replaced"
 	case !m.Old.GTIDSet.IsEmpty() && gtid.Minus(m.Old.GTIDSet, m.To).Equal(m.Old.GTIDSet):
-		l.Reason, l.Detail = loss.OtherServer, "checkpoint set chose a position that shares nothing with the last one"
+		l.Reason = loss.OtherServer
+		l.Detail = "checkpoint set chose a position that shares nothing with the last one"
 	default:
 		l.Detail = "checkpoint set moved the position past unread transactions"
 	}

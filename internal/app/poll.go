@@ -62,7 +62,8 @@ func pollSettings(rules []config.Table) poll.Settings {
 func wirePolling(o *relay.Options, cfg *config.Config) {
 	log := o.Logger
 	options := pollOptions(cfg, log)
-	if options.ReadOnly = o.AfterPublish == nil; !options.ReadOnly {
+	options.ReadOnly = o.AfterPublish == nil
+	if !options.ReadOnly {
 		options.Marked = o.AfterPublish.Metrics
 	}
 	o.OpenPoller = func(hooks poll.Hooks, reg prometheus.Registerer) (*poll.Poller, error) {

@@ -37,7 +37,8 @@ type Runner struct {
 func (r *Runner) Open(reg prometheus.Registerer) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.metrics, r.flags.store = &relay.Registrations{Registerer: reg}, new(checkpoint.Store)
+	r.metrics = &relay.Registrations{Registerer: reg}
+	r.flags.store = new(checkpoint.Store)
 	return r.open()
 }
 
@@ -73,7 +74,8 @@ func (r *Runner) runOnce(ctx context.Context) (again bool, err error) {
 	replaced := make(chan struct{})
 	defer close(replaced)
 	r.mu.Lock()
-	if r.stop, r.replaced = stop, replaced; r.opened != r.cfg {
+	r.stop, r.replaced = stop, replaced
+	if r.opened != r.cfg {
 		stop(relay.ErrReload)
 	}
 	r.mu.Unlock()

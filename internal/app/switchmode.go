@@ -97,9 +97,12 @@ func (s ModeSwitch) checkTables(ctx context.Context, log *slog.Logger) error {
 // mark rows, so that one which is skipped during the switch is recorded as failed.
 func (s ModeSwitch) in(mode string) *config.Config {
 	cfg := *s.Config
-	cfg.Source.Mode, cfg.Source.ReadFrom, cfg.Tables = mode, config.ReadFromPrimary, slices.Clone(cfg.Tables)
+	cfg.Source.Mode = mode
+	cfg.Source.ReadFrom = config.ReadFromPrimary
+	cfg.Tables = slices.Clone(cfg.Tables)
 	if mode == config.ModePoll {
-		cfg.Kafka.Delivery, cfg.Source.Start = config.DeliveryAtLeastOnce, ""
+		cfg.Kafka.Delivery = config.DeliveryAtLeastOnce
+		cfg.Source.Start = ""
 	}
 	for i := range cfg.Tables {
 		if a := &cfg.Tables[i].AfterPublish; a.Action != config.ActionDelete {
@@ -196,7 +199,9 @@ func (s ModeSwitch) toBinlog(ctx context.Context) (string, error) {
 // catchUp runs the relay until it has caught up. In poll mode it returns the last poller.
 func (s ModeSwitch) catchUp(ctx context.Context, cfg *config.Config) (poller *poll.Poller, err error) {
 	f := s.Flags
-	f.Sink, f.UntilCaughtUp, f.NoStandby = SinkKafka, true, true
+	f.Sink = SinkKafka
+	f.UntilCaughtUp = true
+	f.NoStandby = true
 	if cfg.Source.Polls() != s.Config.Source.Polls() {
 		f.Flags += " --set source.mode=" + cfg.Source.Mode // for the command that a halt prints
 	}

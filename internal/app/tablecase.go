@@ -34,7 +34,8 @@ func MatchTableCase(ctx context.Context, cfg *config.Config) (warnings []config.
 		written := rule.Table
 		for _, name := range spellings(router.TableName{Schema: written.Schema, Name: written.Table}, known) {
 			rule.Table = config.TableName{Schema: name.Schema, Table: name.Name}
-			if rules = append(rules, rule); rule.Table != written {
+			rules = append(rules, rule)
+			if rule.Table != written {
 				warnings = append(warnings, cfg.Fault(fmt.Sprintf("tables[%d].table", i),
 					fmt.Sprintf("also matches %s, ignoring case", rule.Table), "prefer the server's spelling"))
 			}

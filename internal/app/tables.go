@@ -29,7 +29,9 @@ func snapshotTables(cfg *config.Config, names []string) (out []snapshot.Table) {
 		rules := slices.Concat(rulesCovering(cfg, n, false), rulesCovering(cfg, n, true))
 		if len(rules) > 0 {
 			s := rules[0].Snapshot
-			one.Where, one.OrderBy, one.Chunk = s.Where, s.OrderBy, s.Chunk
+			one.Where = s.Where
+			one.OrderBy = s.OrderBy
+			one.Chunk = s.Chunk
 		}
 		one.JSONTypes = slices.ContainsFunc(rules, needsJSONTypes)
 		out = append(out, one)
@@ -139,7 +141,8 @@ func matching(
 	var errs []error
 	for _, l := range servers {
 		tables, err := matchingOn(ctx, l, pattern, cfg.Source.ReadFrom == config.ReadFromPrimary)
-		if found = append(found, tables...); err != nil {
+		found = append(found, tables...)
+		if err != nil {
 			errs = append(errs, err)
 		}
 	}

@@ -73,7 +73,8 @@ func (m *Member) open() error {
 	r, err := m.o.Open(m.metrics)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.failed = err; err == nil {
+	m.failed = err
+	if err == nil {
 		m.relay = r
 	}
 	return err

@@ -103,7 +103,8 @@ func control(o Options, do func(Relay, context.Context) (string, error)) http.Ha
 		var wg sync.WaitGroup
 		for i, one := range chosen {
 			wg.Go(func() {
-				if lines[i], faults[i] = do(one, ctx); faults[i] != nil {
+				lines[i], faults[i] = do(one, ctx)
+				if faults[i] != nil {
 					lines[i] = quote.Terminal(faults[i].Error())
 				}
 				if o.Name != "" {

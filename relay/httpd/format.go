@@ -55,7 +55,8 @@ func quantity(n int, noun string) string {
 func size(bytes float64) string {
 	text := fmt.Sprintf("%.0f B", bytes)
 	for _, unit := range []string{"KiB", "MiB", "GiB", "TiB"} {
-		if bytes /= 1024; bytes >= 1 {
+		bytes /= 1024
+		if bytes >= 1 {
 			text = fmt.Sprintf("%.1f %s", bytes, unit)
 		}
 	}

@@ -203,7 +203,9 @@ func (s source) Headroom() tile {
 	totals := s.Trend.figures.totals
 	t := tile{Label: "Binlog headroom", Value: "unknown", Note: "not measured yet"}
 	if s.HaltReason == "purged" {
-		t.Value, t.Note, t.Tone = "none", "unread binlogs were purged", bad
+		t.Value = "none"
+		t.Note = "unread binlogs were purged"
+		t.Tone = bad
 	} else if retention := totals["binlog_retention_seconds"]; retention > 0 {
 		used := max(s.LagSeconds, totals["xa_oldest_age_seconds"], totals["checkpoint_age_seconds"])
 		t.Value, t.Note = duration(retention-used), "of "+duration(retention)+" retention"

@@ -73,7 +73,9 @@ func (b *batch) fits(body int, millis int64, limit int) bool {
 // add counts one more record and returns n bytes for its entry.
 func (b *batch) add(c *chunks, n, body int, millis int64) []byte {
 	if b.count == 0 {
-		b.base, b.latest, b.size = millis, millis, produce.BatchHeader
+		b.base = millis
+		b.latest = millis
+		b.size = produce.BatchHeader
 	}
 	b.size += produce.RecordSize(body, millis-b.base, int64(b.count))
 	b.latest = max(b.latest, millis)

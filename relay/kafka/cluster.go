@@ -147,7 +147,8 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 	if recreated {
 		t.formerID = t.id
 	}
-	if t.id = id; first {
+	t.id = id
+	if first {
 		p.takeEnds(t)
 	}
 	leaderless := false
@@ -254,7 +255,8 @@ func (p *Publisher) redistribute(t *topic, n int32) bool {
 	if slices.ContainsFunc(t.parts, func(part *partition) bool { return part.inFlight != nil }) {
 		return false
 	}
-	if p.recreated(t); p.txn != nil {
+	p.recreated(t)
+	if p.txn != nil {
 		return false
 	}
 	p.o.Logger.Warn("topic was re-created with another number of partitions",
@@ -288,7 +290,9 @@ func (p *Publisher) takeBack(t *topic) []*batch {
 			cursors = append(cursors, newCursor(part.queue))
 			old = append(old, part.queue...)
 		}
-		part.queue, part.pending, part.due = nil, 0, false
+		part.queue = nil
+		part.pending = 0
+		part.due = false
 	}
 	var out []*batch
 	for {

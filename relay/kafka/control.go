@@ -388,7 +388,9 @@ func (c *control) dial(ctx context.Context) error {
 		c.checkCluster(ctx, err)
 		return err
 	}
-	c.link, c.used, c.limit = l, false, controlLimit<<doublings
+	c.link = l
+	c.used = false
+	c.limit = controlLimit << doublings
 	return nil
 }
 

@@ -77,7 +77,9 @@ func OpenLetters(ctx context.Context, o Options, topic, group string) (*Letters,
 	conf.Net.Proxy.Enable = true
 	conf.Net.Proxy.Dialer = conn.Dialer(ctx, &s.conn)
 	l := &Letters{ctx: ctx, topic: topic, group: group, version: s.version}
-	l.done, l.read, l.notes = map[int32]int64{}, map[int32]int64{}, map[int32]string{}
+	l.done = map[int32]int64{}
+	l.read = map[int32]int64{}
+	l.notes = map[int32]string{}
 	if l.client, err = sarama.NewClient(s.Brokers, conf); err != nil {
 		return nil, s.conn.ExplainClient(conf, strings.Join(s.Brokers, ","), err)
 	}

@@ -23,7 +23,10 @@ func (f *fetcher) fetch() (messages []*sarama.ConsumerMessage, stable int64, err
 		return nil, 0, err
 	}
 	r := &f.reader
-	r.Topic, r.Partition, r.LeaderEpoch, r.Next = f.topic, f.partition, -1, f.next
+	r.Topic = f.topic
+	r.Partition = f.partition
+	r.LeaderEpoch = -1
+	r.Next = f.next
 	if messages, stable, err = r.Committed(broker.Fetch); err != nil {
 		_ = broker.Close()                    // a late response would be matched to the next request
 		_ = f.client.RefreshMetadata(f.topic) // the leader may have moved

@@ -171,7 +171,9 @@ func (p *Publisher) divertParked(part *partition) bool {
 func (p *Publisher) setAside(part *partition, found []int) {
 	b := part.queue[0]
 	if len(found) == b.count {
-		b.sealed, b.parked, b.poison = true, true, &PoisonError{}
+		b.sealed = true
+		b.parked = true
+		b.poison = &PoisonError{}
 		return
 	}
 	aside := &batch{openedAt: b.openedAt, txnNum: b.txnNum, sealed: true, parked: true, poison: &PoisonError{}}
@@ -241,7 +243,8 @@ func (k *parking) sent(letter *router.Record, n int) {
 		one = &parked{letters: letter.Topic}
 		k.keys[id] = one
 	}
-	if one.inFlight += n; one.inFlight == 0 && len(one.last) == 0 {
+	one.inFlight += n
+	if one.inFlight == 0 && len(one.last) == 0 {
 		delete(k.keys, id)
 	}
 }

@@ -33,7 +33,8 @@ func (r *retries) add(o *Parking, letter *router.Record) {
 	if publishable {
 		row.value = new(sha256.Sum256(letter.Value))
 	}
-	if r.rows = slices.DeleteFunc(r.rows, func(old retry) bool { return old.position == position }); position != "" {
+	r.rows = slices.DeleteFunc(r.rows, func(old retry) bool { return old.position == position })
+	if position != "" {
 		r.rows = append(r.rows, row)
 	}
 	r.closed = publishable || len(r.rows) == maxRetries

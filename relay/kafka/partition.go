@@ -121,9 +121,14 @@ func (t *partition) number(b *batch, current int64, epoch int16) bool {
 		if current == noProducer {
 			return false
 		}
-		t.pid, t.epoch, t.sequence = current, epoch, 0
+		t.pid = current
+		t.epoch = epoch
+		t.sequence = 0
 	}
-	b.pid, b.epoch, b.sequence, b.numbered = t.pid, t.epoch, t.sequence, true
+	b.pid = t.pid
+	b.epoch = t.epoch
+	b.sequence = t.sequence
+	b.numbered = true
 	t.sequence = (t.sequence + int32(b.count)) & sequenceMask
 	return true
 }

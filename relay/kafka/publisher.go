@@ -104,7 +104,9 @@ func New(o Options) (*Publisher, error) {
 		ended:    make(chan struct{}),
 	}
 	if s.Coordinator != nil {
-		p.txn, p.txnNum, p.sending = newTransaction(p, s.Coordinator), 1, 1
+		p.txn = newTransaction(p, s.Coordinator)
+		p.txnNum = 1
+		p.sending = 1
 	}
 	p.clock = newClock()
 	p.control = newControl(p)
@@ -128,7 +130,9 @@ func (p *Publisher) Run(ctx context.Context) error {
 		p.mu.Unlock()
 		return ErrClosed
 	}
-	p.running, p.ctx, p.stop = true, ctx, cancel
+	p.running = true
+	p.ctx = ctx
+	p.stop = cancel
 	p.collectLosses()
 	p.unlock()
 

@@ -60,7 +60,8 @@ func (t *topic) describeStall(respondedAt time.Time) stall.Topic {
 	s.Isolated = s.Denied || t.stall != "" && !respondedAt.Before(t.since) // a denial is a response
 	count := func(queue []*batch) {
 		for _, b := range queue {
-			if s.Records += b.count; s.Oldest.IsZero() || b.openedAt.Before(s.Oldest) {
+			s.Records += b.count
+			if s.Oldest.IsZero() || b.openedAt.Before(s.Oldest) {
 				s.Oldest = b.openedAt
 			}
 		}
@@ -78,7 +79,8 @@ func (t *topic) describeStall(respondedAt time.Time) stall.Topic {
 	}
 	count(t.unrouted)
 	all := t.stall != "" || len(s.Partitions) == len(t.parts)
-	if s.Rejected = s.Denied || all; all || !t.open() { // a topic that is not open routes nothing
+	s.Rejected = s.Denied || all
+	if all || !t.open() { // a topic that is not open routes nothing
 		s.Partitions = nil
 	}
 	return s
@@ -148,7 +150,8 @@ func (r *recall) queue(queue []*batch, sending bool) []*batch {
 		if head := queue[0]; !sending && !head.unknown && !head.numbered && (head.count > 1 || head.kept == 0) {
 			first := head.first()
 			probe := &batch{openedAt: head.openedAt, sealed: true, poison: head.poison, final: head.final}
-			probe.chunks, probe.kept = [][]byte{r.p.chunks.exact(len(first))}, min(head.kept, 1)
+			probe.chunks = [][]byte{r.p.chunks.exact(len(first))}
+			probe.kept = min(head.kept, 1)
 			copy(probe.add(&r.p.chunks, len(first), first.body(), first.millis()), first)
 			r.remove(head, 1)
 			queue[0] = probe
@@ -171,7 +174,8 @@ func (r *recall) remove(b *batch, skip int) {
 	p := r.p
 	p.countDone(b.count-skip, b.txnNum)
 	for e := range b.entries() {
-		if skip--; skip < 0 {
+		skip--
+		if skip < 0 {
 			rec := stall.Record{Record: e.record(r.topic.name, p.origins[e.origin()]), Seq: e.seq()}
 			if b.final { // any other check is made again
 				rec.Refusal = b.poison.Err
@@ -190,7 +194,8 @@ func (r *recall) renumber(b *batch) {
 	}
 	i := 0
 	for e := range b.entries() {
-		if i++; i > b.kept {
+		i++
+		if i > b.kept {
 			e.setSeq(r.keep(e.record(r.topic.name, r.p.origins[e.origin()]), e.seq()))
 		}
 	}

@@ -79,7 +79,8 @@ func (s *sender) withdrawOversized(r *request) bool {
 func (p *Publisher) closedOn(r *request) {
 	for _, part := range r.parts {
 		b := part.queue[0]
-		if b.closes++; b.closes < closesBeforeStall {
+		b.closes++
+		if b.closes < closesBeforeStall {
 			continue
 		}
 		p.failed(fmt.Errorf("broker %s keeps closing the connection on a request of %d bytes with %s; if that exceeds "+

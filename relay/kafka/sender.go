@@ -203,7 +203,8 @@ func (s *sender) pending() bool {
 		if len(s.requests) == 0 {
 			return true
 		}
-		if have += part.pending; have >= minPipelined {
+		have += part.pending
+		if have >= minPipelined {
 			return true
 		}
 	}
@@ -238,7 +239,9 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 	if s.lastErr != nil {
 		p.o.Logger.Info("connected to broker again", "broker", addr)
 	}
-	s.link, s.failures, s.lastErr = l, 0, nil
+	s.link = l
+	s.failures = 0
+	s.lastErr = nil
 	return l, nil
 }
 
@@ -357,7 +360,8 @@ func (r *request) nameTopics() {
 		r.version, _ = produce.VersionFor(r.version)
 	}
 	for i, b := range r.batches {
-		if b.topicID = ""; r.version >= produce.VersionByID {
+		b.topicID = ""
+		if r.version >= produce.VersionByID {
 			b.topicID = r.parts[i].topic.id
 		}
 	}

@@ -19,7 +19,8 @@ var errLeftBehind = errors.New("it makes no progress while other partitions do")
 
 // failedAgain counts a failure of a partition's first batch. A stall with a more specific reason stays.
 func (p *Publisher) failedAgain(part *partition, now time.Time) {
-	if part.failures++; part.failures == 1 {
+	part.failures++
+	if part.failures == 1 {
 		part.failingSince = now
 	}
 	persistent := part.failures >= failuresBeforeStall && now.Sub(part.failingSince) > stallAfter

@@ -107,7 +107,9 @@ func (p *Publisher) Stats() Stats {
 			if part.stall != "" {
 				stall.Partitions = append(stall.Partitions, part.index)
 				if stall.Reason == "" || part.since.Before(stall.Since) {
-					stall.Reason, stall.Since, stall.Err = part.stall, part.since, part.stallErr
+					stall.Reason = part.stall
+					stall.Since = part.since
+					stall.Err = part.stallErr
 				}
 			}
 		}

@@ -79,7 +79,9 @@ func (p *Publisher) worstAgeRatio(t *topic, now time.Time) float64 {
 func (t *topic) ageWarning() string {
 	setting, limit, effect := "retention.ms", t.limits.retention, "delete them before consumers read them"
 	if t.limits.before < limit {
-		setting, limit, effect = t.limits.beforeSetting, t.limits.before, "reject them"
+		setting = t.limits.beforeSetting
+		limit = t.limits.before
+		effect = "reject them"
 	}
 	return fmt.Sprintf("records for topic %s are older than half its %s (%v), so Kafka may %s; "+
 		"increase that setting, or set kafka.timestamp to publish", t.name, setting, limit, effect)

@@ -99,7 +99,11 @@ func (p *Publisher) Cut(rec *router.Record) error {
 	if t.records == 0 {
 		t.cutAt = time.Now()
 	}
-	t.records, t.bytes, t.flushed, t.signaled, t.committing = 0, 0, false, false, false
+	t.records = 0
+	t.bytes = 0
+	t.flushed = false
+	t.signaled = false
+	t.committing = false
 	p.flushAll()
 	return nil
 }

@@ -29,7 +29,10 @@ func New(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
 }
 
 func newSink(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
-	o.Acked, o.Allowed, o.Poisoned, o.Judge = hooks.Acked, hooks.Allowed, nil, nil
+	o.Acked = hooks.Acked
+	o.Allowed = hooks.Allowed
+	o.Poisoned = nil
+	o.Judge = nil
 	o.Lost = hooks.Lost
 	if hooks.Poisoned != nil {
 		o.Poisoned = func(e *kafka.PoisonError) { hooks.Poisoned(relayPoison(e)) }

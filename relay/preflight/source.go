@@ -37,7 +37,8 @@ func (p *plan) address(ctx context.Context, address string) []Item {
 		if usable(q.items) && !(p.Primary && q.server.ReadOnly) {
 			p.readable.Store(true)
 		}
-		items, reached = append(items, q.items...), reached || q.conn != nil
+		items = append(items, q.items...)
+		reached = reached || q.conn != nil
 	}
 	for i, item := range items {
 		if reached && item.Name == "login" && item.State == Failed { // such as the IPv6 address of localhost

@@ -56,7 +56,9 @@ func Consume(ctx context.Context, o ConsumeOptions, receive func(Message) error)
 		o.Config.ClientID = "relaytest"
 		o.Config.Metadata.Retry.Max = 0
 		o.Config.Metadata.AllowAutoTopicCreation = false
-		o.Config.Net.DialTimeout, o.Config.Net.ReadTimeout, o.Config.Net.WriteTimeout = netTimeout, netTimeout, netTimeout
+		o.Config.Net.DialTimeout = netTimeout
+		o.Config.Net.ReadTimeout = netTimeout
+		o.Config.Net.WriteTimeout = netTimeout
 	}
 	client, err := newClient(ctx, o)
 	if err != nil {
@@ -290,7 +292,9 @@ func (r *partitionReader) deliverBatch(batch *sarama.RecordBatch) error {
 			continue // the first batch may begin before the offset that was asked for
 		}
 		m.Millis = batch.FirstTimestamp.Add(record.TimestampDelta).UnixMilli()
-		m.Key, m.Value, m.Headers = record.Key, record.Value, m.Headers[:0]
+		m.Key = record.Key
+		m.Value = record.Value
+		m.Headers = m.Headers[:0]
 		for _, h := range record.Headers {
 			m.Headers = append(m.Headers, Header{Key: string(h.Key), Value: h.Value})
 		}

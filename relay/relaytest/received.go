@@ -160,7 +160,8 @@ func (v *Validator) checkOrder(r *rowState, part *partitionState, id []byte, m M
 			return
 		}
 		var known bool
-		if highest, known = k.elsewhere[m.Partition]; !known {
+		highest, known = k.elsewhere[m.Partition]
+		if !known {
 			highest = -1
 		}
 	}

@@ -92,7 +92,8 @@ func (s *Sink) Publish(_ context.Context, rec *router.Record, seq uint64) error 
 	if _, err := s.out.Write(s.text.Bytes()); err != nil {
 		return fmt.Errorf("printing a record: %w", err)
 	}
-	if s.pending = append(s.pending, seq); len(s.pending) < 1000 {
+	s.pending = append(s.pending, seq)
+	if len(s.pending) < 1000 {
 		return nil
 	}
 	return s.flush()

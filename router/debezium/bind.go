@@ -88,7 +88,8 @@ func (p *Preset) Bind(t *event.Table, f Finder, values *value.Printer) *Bound {
 	} else {
 		b.payload = x.payload(p.o.Payload)
 	}
-	if b.route = x.column("debezium.route", p.o.RouteBy); b.route.index >= 0 && !p.isString(&b.route) {
+	b.route = x.column("debezium.route", p.o.RouteBy)
+	if b.route.index >= 0 && !p.isString(&b.route) {
 		f.Unsuitable("debezium.route", b.route.index, errNoTopic)
 	}
 	for _, h := range p.headers {
@@ -103,13 +104,15 @@ func (p *Preset) Bind(t *event.Table, f Finder, values *value.Printer) *Bound {
 	}
 	if p.o.Timestamp != "" {
 		c := x.column("debezium.timestamp", p.o.Timestamp)
-		if b.timestamp = c.index; c.index >= 0 && c.kind != kindMillis && c.kind != kindMicros {
+		b.timestamp = c.index
+		if c.index >= 0 && c.kind != kindMillis && c.kind != kindMicros {
 			f.Unsuitable("debezium.timestamp", c.index, errNoTime)
 		}
 	}
 	if p.partition != "" && x.has(p.partition) {
 		c := x.column("debezium.additional", p.partition)
-		if b.partition = c.index; c.index >= 0 && c.kind != kindInt32 {
+		b.partition = c.index
+		if c.index >= 0 && c.kind != kindInt32 {
 			f.Unsuitable("debezium.additional", c.index, errNoNumber)
 		}
 	}
@@ -227,7 +230,8 @@ func (b *Bound) AppendHeader(dst []byte, i int, cells []event.Cell) (name string
 		h := &b.preset.context[i]
 		return h.name, append(dst, h.value...), false, nil
 	}
-	if i -= len(b.preset.context); i == 0 {
+	i -= len(b.preset.context)
+	if i == 0 {
 		out, null, fault = b.convert(dst, &b.id, b.preset.header, cells)
 		return "id", out, null, fault
 	}
@@ -289,7 +293,8 @@ func (b *Bound) AppendValue(dst []byte, cells []event.Cell) (out []byte, null bo
 func (b *Bound) wrap(dst, scratch []byte, payload *datum, cells []event.Cell) (out, _ []byte, fault *RowFault) {
 	converter := b.preset.value
 	if converter == asSchema {
-		if dst, scratch, fault = b.envelopeSchema(dst, scratch, payload, cells); fault != nil {
+		dst, scratch, fault = b.envelopeSchema(dst, scratch, payload, cells)
+		if fault != nil {
 			return dst, scratch, fault
 		}
 	}
@@ -305,7 +310,8 @@ func (b *Bound) wrap(dst, scratch []byte, payload *datum, cells []event.Cell) (o
 	for i := range b.envelope {
 		e := &b.envelope[i]
 		var d datum
-		if d, scratch, fault = b.read(scratch, &e.column, cells); fault != nil {
+		d, scratch, fault = b.read(scratch, &e.column, cells)
+		if fault != nil {
 			return dst, scratch, fault
 		}
 		switch {
@@ -368,7 +374,8 @@ func (b *Bound) Timestamp(cells []event.Cell) (millis int64, ok bool, fault *Row
 	case !isDate && col.Nullable:
 		return 0, false, nil
 	}
-	if millis = floorDiv(micros, 1000); col.Meta > 3 {
+	millis = floorDiv(micros, 1000)
+	if col.Meta > 3 {
 		millis = micros / 1000 // toward zero, as Debezium divides
 	}
 	if millis < 0 {

@@ -365,10 +365,14 @@ func instant(c *event.Column, raw []byte) (micros int64, isDate bool, err error)
 	switch {
 	case c.Type == event.ColumnDate && len(raw) == 3:
 		v := uint64(raw[0]) | uint64(raw[1])<<8 | uint64(raw[2])<<16
-		year, month, day = v>>9, v>>5&15, v&31
+		year = v >> 9
+		month = v >> 5 & 15
+		day = v & 31
 	case c.Type == event.ColumnDatetime && len(raw) >= 5:
 		v := uint64(raw[0]&0x7f)<<32 | uint64(binary.BigEndian.Uint32(raw[1:]))
-		year, month, day = v>>22/13, v>>22%13, v>>17&31
+		year = v >> 22 / 13
+		month = v >> 22 % 13
+		day = v >> 17 & 31
 	}
 	if micros, err = value.TimeMicros(c, raw); err == nil || errors.Is(err, value.ErrNoInstant) {
 		if year == 0 || month == 0 || day == 0 {

@@ -114,7 +114,8 @@ func (in *inference) items(name string, array *node) (s *schema, ok bool) {
 		if !ok {
 			return nil, false
 		}
-		if s = merge(s, one); !in.spend(s) {
+		s = merge(s, one)
+		if !in.spend(s) {
 			return nil, false
 		}
 	}

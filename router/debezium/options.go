@@ -106,7 +106,8 @@ func New(o Options) (*Preset, []Fault) {
 	choice("bigint_unsigned", &p.o.UnsignedBigint, "long", "precise")
 	choice("json_text", &p.o.JSONText, "debezium", "mysql")
 	p.ignoreMissing = p.o.AdditionalMissing == "ignore"
-	p.key, p.value = converters[p.o.KeyConverter], converters[p.o.ValueConverter]
+	p.key = converters[p.o.KeyConverter]
+	p.value = converters[p.o.ValueConverter]
 	p.header = converters[p.o.HeaderConverter]
 	p.placements(fault)
 	if p.value == asRaw && len(p.envelope) > 0 {
@@ -136,8 +137,11 @@ func New(o Options) (*Preset, []Fault) {
 
 func (p *Preset) setDefaults() {
 	o := &p.o
-	o.ID, o.Key, o.Payload = cmp.Or(o.ID, "id"), cmp.Or(o.Key, "aggregateid"), cmp.Or(o.Payload, "payload")
-	o.RouteBy, o.TopicRegex = cmp.Or(o.RouteBy, "aggregatetype"), cmp.Or(o.TopicRegex, defaultRegex)
+	o.ID = cmp.Or(o.ID, "id")
+	o.Key = cmp.Or(o.Key, "aggregateid")
+	o.Payload = cmp.Or(o.Payload, "payload")
+	o.RouteBy = cmp.Or(o.RouteBy, "aggregatetype")
+	o.TopicRegex = cmp.Or(o.TopicRegex, defaultRegex)
 	o.TopicReplacement = cmp.Or(o.TopicReplacement, "outbox.event.${routedByValue}")
 }
 

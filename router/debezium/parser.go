@@ -35,7 +35,8 @@ func (p *parser) expand(text []byte, keepNull bool) (root *node, s *schema) {
 		return nil, nil
 	}
 	*p = parser{text: text}
-	if root = p.value(0); root == nil {
+	root = p.value(0)
+	if root == nil {
 		return nil, nil
 	}
 	if root.kind == nodeArray {
@@ -72,7 +73,8 @@ func (p *parser) peek() byte {
 
 // value reads one value. It returns nil if the value is invalid.
 func (p *parser) value(depth int) *node {
-	if p.nodes++; p.nodes > maxNodes {
+	p.nodes++
+	if p.nodes > maxNodes {
 		return nil
 	}
 	p.skipSpace()
@@ -108,7 +110,8 @@ var words = []struct {
 func (p *parser) array(depth int) *node {
 	n := &node{kind: nodeArray}
 	p.at++
-	if p.skipSpace(); p.peek() == ']' {
+	p.skipSpace()
+	if p.peek() == ']' {
 		p.at++
 		return n
 	}
@@ -118,7 +121,8 @@ func (p *parser) array(depth int) *node {
 			return nil
 		}
 		n.members = append(n.members, m)
-		switch p.skipSpace(); p.peek() {
+		p.skipSpace()
+		switch p.peek() {
 		case ',':
 			p.at++
 		case ']':
@@ -134,7 +138,8 @@ func (p *parser) array(depth int) *node {
 func (p *parser) object(depth int) *node {
 	n := &node{kind: nodeObject}
 	p.at++
-	if p.skipSpace(); p.peek() == '}' {
+	p.skipSpace()
+	if p.peek() == '}' {
 		p.at++
 		return n
 	}
@@ -145,7 +150,8 @@ func (p *parser) object(depth int) *node {
 			return nil
 		}
 		name, ok := p.string()
-		if p.skipSpace(); !ok || len(name) > maxName || p.peek() != ':' {
+		p.skipSpace()
+		if !ok || len(name) > maxName || p.peek() != ':' {
 			return nil
 		}
 		p.at++
@@ -159,7 +165,8 @@ func (p *parser) object(depth int) *node {
 		} else {
 			n.members = append(n.members, m)
 		}
-		switch p.skipSpace(); p.peek() {
+		p.skipSpace()
+		switch p.peek() {
 		case ',':
 			p.at++
 		case '}':

@@ -120,7 +120,8 @@ func (p *pattern) group(text string) (n, length int, err error) {
 			return 0, 0, errors.New("${ without }")
 		}
 		name := text[1:end]
-		if n = p.first.SubexpIndex(name); name == "" || n < 0 {
+		n = p.first.SubexpIndex(name)
+		if name == "" || n < 0 {
 			return 0, 0, fmt.Errorf("the pattern has no group named %q", name)
 		}
 		return n, end + 1, nil

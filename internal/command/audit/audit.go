@@ -154,7 +154,8 @@ func (a *Auditor) makePasses(ctx context.Context) {
 func (a *Auditor) passEnded(err error) {
 	a.failedIn = a.stage
 	a.update(func() {
-		if a.err, a.waiting = err, ""; err != nil && a.state.Through.IsZero() {
+		a.err, a.waiting = err, ""
+		if err != nil && a.state.Through.IsZero() {
 			a.state.Unbegun = earliest(a.state.Unbegun, time.Now())
 		}
 	})

@@ -24,7 +24,8 @@ type doubts struct {
 
 // add counts rows. hold is set if deleting has to wait for the operator's decision about them.
 func (d *doubts) add(rows int64, why string, hold bool) {
-	if d.rows, d.why = d.rows+rows, cmp.Or(d.why, why); hold {
+	d.rows, d.why = d.rows+rows, cmp.Or(d.why, why)
+	if hold {
 		d.held = cmp.Or(d.held, why)
 	}
 }

@@ -105,11 +105,16 @@ func (p *pass) chooseGoal(ctx context.Context) error {
 	var goals []goal
 	p.update(func() { goals = slices.Clone(p.goals) })
 	goals = slices.DeleteFunc(goals, p.isOutdated)
-	if p.addGoal(p); p.stride >= len(goals) {
+	p.addGoal(p)
+	if p.stride >= len(goals) {
 		return nil
 	}
 	g := goals[p.stride]
-	p.behind, p.began, p.through, p.position, p.executed = true, g.At, g.Through, g.Position, g.Executed
+	p.behind = true
+	p.began = g.At
+	p.through = g.Through
+	p.position = g.Position
+	p.executed = g.Executed
 	for _, w := range p.walks {
 		end := g.Ends[w.table.Name.String()]
 		w.last, w.stamp = end.After, end.Stamp

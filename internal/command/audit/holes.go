@@ -43,7 +43,8 @@ func (g *gaps) subtract(id uint64) {
 	if id > h.from {
 		g.behind = append(g.behind, hole{from: h.from, to: id - 1, found: h.found})
 	}
-	if h.from = id + 1; id == h.to {
+	h.from = id + 1
+	if id == h.to {
 		g.ahead = g.ahead[1:]
 	}
 }

@@ -219,7 +219,8 @@ func (j *judgement) classify(f verify.Finding, drift verify.Drift, skipsAreCut b
 	default:
 		o.addMissing(f)
 	}
-	if o.rekeyed = o.rekeyed || f.Rekeyed; f.Unlogged && len(o.suspects) < maxSuspects {
+	o.rekeyed = o.rekeyed || f.Rekeyed
+	if f.Unlogged && len(o.suspects) < maxSuspects {
 		o.suspects[id] = true
 	}
 	return nil
@@ -233,10 +234,12 @@ func (o *outcome) addMissing(f verify.Finding) {
 		if f.Status == verify.Different {
 			why = "different in Kafka: " + f.Detail
 		}
-		i, o.byTable = len(o.byTable), append(o.byTable, tableLoss{table: f.Table, why: why})
+		i = len(o.byTable)
+		o.byTable = append(o.byTable, tableLoss{table: f.Table, why: why})
 	}
 	t := &o.byTable[i]
-	if t.rows++; len(t.ids) < namedIDs {
+	t.rows++
+	if len(t.ids) < namedIDs {
 		t.ids = append(t.ids, shownID(f))
 	}
 }
@@ -247,7 +250,8 @@ func (o *outcome) loss(from, to time.Time) loss.Loss {
 	l := loss.Loss{Reason: loss.Audit, From: earliest(from, o.oldest), To: to}
 	var parts []string
 	for _, t := range o.byTable {
-		if l.Tables = append(l.Tables, t.table); len(parts) == namedTables {
+		l.Tables = append(l.Tables, t.table)
+		if len(parts) == namedTables {
 			continue
 		}
 		text := t.table + " id " + strings.Join(t.ids, ", ")
@@ -277,7 +281,8 @@ func (j *judgement) repair(ctx context.Context, earlier bool) error {
 	}
 	o := j.found
 	absent := o.missing + max(o.unknown.rows-unknown, 0) // a record that Kafka has removed again makes its row unknown
-	switch o.repaired = repaired; {
+	o.repaired = repaired
+	switch {
 	case absent == 0 && !earlier:
 		for _, l := range j.findings() {
 			j.o.Logger.Info("the audit has found all rows of a possible loss", "id", l.ID)

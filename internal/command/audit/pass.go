@@ -78,7 +78,8 @@ func (p *pass) keyed(row *outboxread.Row) *outboxread.Row {
 		return row
 	}
 	named := *row
-	if named.ID, named.KeyAsID = nil, false; row.Column("id") >= 0 {
+	named.ID, named.KeyAsID = nil, false
+	if row.Column("id") >= 0 {
 		named.ID = slices.Concat(row.ID, []byte(keySeparator))
 	}
 	for _, name := range names {
@@ -179,7 +180,8 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if a.topics = p.window.Topics(); p.behind || len(a.offsets) > maxTopics {
+	a.topics = p.window.Topics()
+	if p.behind || len(a.offsets) > maxTopics {
 		clear(a.offsets)
 	}
 	if !p.behind { // otherwise later rows have records before next
@@ -218,7 +220,8 @@ func (p *pass) noteColumns(ctx context.Context) {
 
 // chooseRows finds the present end of the binlog, and then of each table.
 func (p *pass) chooseRows(ctx context.Context) (err error) {
-	if p.began = time.Now(); p.rows.Binlog != nil {
+	p.began = time.Now()
+	if p.rows.Binlog != nil {
 		if p.position, err = p.rows.Executed(ctx); err != nil {
 			return err
 		}
@@ -250,11 +253,13 @@ func (p *pass) chooseRows(ctx context.Context) (err error) {
 		if err != nil {
 			return fmt.Errorf("table %s: %w", t.Name, err)
 		}
-		if p.covered = append(p.covered, w.coverage(t.Name, p.rows)); w.column != "" {
+		p.covered = append(p.covered, w.coverage(t.Name, p.rows))
+		if w.column != "" {
 			p.walks = append(p.walks, w)
 		}
 	}
-	if p.through = p.began; p.rows.Replica {
+	p.through = p.began
+	if p.rows.Replica {
 		p.through = p.began.Add(-p.relay.ReplicaDelay())
 	}
 	if p.position != nil {
@@ -272,7 +277,8 @@ func (p *pass) add(row *outboxread.Row) error {
 	d, known := p.drifts[name]
 	if !known {
 		// If the ids may have begun again, a record with another value may be that of an earlier row.
-		if d = p.driftOf(name); (p.rows.Binlog == nil || p.last.Switched) && !p.appeared[router.TableName(name).String()] {
+		d = p.driftOf(name)
+		if (p.rows.Binlog == nil || p.last.Switched) && !p.appeared[router.TableName(name).String()] {
 			d.Drift = max(d.Drift, verify.OtherValue) // nothing shows what was published of a row that was updated
 		}
 		p.drifts[name] = d
@@ -438,7 +444,8 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 	} else if err != nil {
 		return err
 	}
-	if p.window.Updated = p.tail.Updated(); p.doubts.rows == 0 { // otherwise the binlog may be another
+	p.window.Updated = p.tail.Updated()
+	if p.doubts.rows == 0 { // otherwise the binlog may be another
 		p.window.Transactions = gtid.Minus(p.executed, p.last.Position)
 		p.window.Transactions.AddSet(&p.early)
 	}
@@ -461,7 +468,10 @@ func (p *pass) findLateRows(ctx context.Context) error {
 // commit records the outcome, and moves the progress past the rows.
 func (p *pass) commit(found *outcome) {
 	s, now := p.last, time.Now()
-	s.Through, s.Position, s.Columns, s.Switched = p.through, p.position, p.columns, false
+	s.Through = p.through
+	s.Position = p.position
+	s.Columns = p.columns
+	s.Switched = false
 	if !p.behind || p.began.After(p.created) { // rows after an earlier goal may have been published under other rules
 		s.Rules = p.o.Rules
 	}
@@ -470,7 +480,8 @@ func (p *pass) commit(found *outcome) {
 	for _, w := range p.walks {
 		name := router.TableName(w.table.Name).String()
 		holes, lost := keepHoles(sortedHoles(w.gaps.behind, found.pending[name]), room, now)
-		if room = max(room-len(holes), 0); lost > 0 {
+		room = max(room-len(holes), 0)
+		if lost > 0 {
 			p.doubts.add(lost, whyTooManyHoles, p.position == nil) // otherwise the binlog has them
 		}
 		failed := keepFailed(sortedHoles(p.failed[name], found.failed[name]), &failedRoom)
@@ -487,11 +498,14 @@ func (p *pass) commit(found *outcome) {
 	if !p.last.Through.IsZero() {
 		s.Passes++
 	}
-	if p.doubts.merge(found.unknown); p.doubts.rows > 0 {
+	p.doubts.merge(found.unknown)
+	if p.doubts.rows > 0 {
 		s.Unknown.add(p.doubts.rows, p.doubts.why, earliest(p.last.Through, p.doubts.oldest), now)
 		p.o.Logger.Warn("the audit could not check some rows", "rows", p.doubts.rows, "detail", p.doubts.why)
 	}
-	if p.doubts.held, s.forgotten = cmp.Or(p.doubts.held, s.forgotten), ""; p.doubts.held != "" && p.o.Deletes {
+	p.doubts.held = cmp.Or(p.doubts.held, s.forgotten)
+	s.forgotten = ""
+	if p.doubts.held != "" && p.o.Deletes {
 		p.relay.Lost(p.doubts.loss(p.last.Through, p.began))
 	}
 	if s.Since.IsZero() || p.doubts.rows+found.missing > 0 {
@@ -500,7 +514,9 @@ func (p *pass) commit(found *outcome) {
 	if !found.earlier {
 		s.Missing, s.RepairStopped = 0, ""
 	}
-	s.Checked, s.Missing, s.Repaired = s.Checked+found.checked, s.Missing+found.missing, s.Repaired+found.repaired
+	s.Checked = s.Checked + found.checked
+	s.Missing = s.Missing + found.missing
+	s.Repaired = s.Repaired + found.repaired
 	s.RepairStopped = cmp.Or(s.RepairStopped, found.repairStopped)
 	p.update(func() {
 		p.state, p.repairing = s, 0

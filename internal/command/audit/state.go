@@ -69,7 +69,8 @@ func (u unknown) current(now time.Time) unknown {
 }
 
 func (u *unknown) add(rows int64, why string, from, now time.Time) {
-	if *u = u.current(now); u.Rows == 0 {
+	*u = u.current(now)
+	if u.Rows == 0 {
 		u.Why = why
 	}
 	u.Rows, u.From, u.At = u.Rows+rows, earliest(u.From, from), now
@@ -91,7 +92,8 @@ func encodeState(s state, k *skips) json.RawMessage {
 	for _, table := range slices.Sorted(maps.Keys(s.Cursors)) {
 		open := slices.DeleteFunc(slices.Clone(s.Cursors[table].holes), func(h hole) bool { return !h.occupied })
 		n := min(len(open), room)
-		if room, out.LostHoles = room-n, out.LostHoles+int64(len(open)-n); n > 0 {
+		room, out.LostHoles = room-n, out.LostHoles+int64(len(open)-n)
+		if n > 0 {
 			out.Holes[table] = formatHoles(open[:n])
 		}
 	}
@@ -121,7 +123,8 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 	}
 	if in.LostHoles > 0 {
 		in.Unknown.add(in.LostHoles, whyTooManyHoles, in.Since, now)
-		if in.Since = in.Through; in.Position == nil { // otherwise the binlog has them
+		in.Since = in.Through
+		if in.Position == nil { // otherwise the binlog has them
 			in.forgotten = whyTooManyHoles
 		}
 	}
@@ -145,7 +148,10 @@ func SwitchMode(text json.RawMessage, position *gtid.Set) json.RawMessage {
 	if json.Unmarshal(text, &s) != nil || s.Through.IsZero() {
 		return text // the audit has not begun, or its next start reports the damage
 	}
-	s.Position, s.Columns, s.Switched, s.Goals = position, nil, true, nil
+	s.Position = position
+	s.Columns = nil
+	s.Switched = true
+	s.Goals = nil
 	for _, c := range s.Cursors {
 		if c != nil { // binlog mode does not publish these rows if they are set back to pending
 			c.Failed = ""

@@ -164,7 +164,8 @@ func (w *walk) bounds() (after, last uint64) {
 func (w *walk) ahead(now time.Time) (ranges []hole) {
 	after, last := w.bounds()
 	for _, h := range sortedHoles(w.from.holes, parseHoles(w.from.Failed)) {
-		if h.to = min(h.to, last); h.from <= h.to {
+		h.to = min(h.to, last)
+		if h.from <= h.to {
 			ranges = append(ranges, h)
 		}
 	}
@@ -206,7 +207,8 @@ func (w *walk) ranges() (conditions []string) {
 func (w *walk) each(
 	ctx context.Context, rows *outboxread.Reader, how outboxread.Scan, visit func(*outboxread.Row) error,
 ) error {
-	if how.Ranges = w.ranges(); len(how.Ranges) == 0 {
+	how.Ranges = w.ranges()
+	if len(how.Ranges) == 0 {
 		return nil
 	}
 	table := w.table
@@ -231,7 +233,8 @@ func (w *walk) read(ctx context.Context, rows *outboxread.Reader, visit func(*ou
 		}
 		text = row.AppendText(text[:0], column)
 		row.Serial, _ = strconv.ParseUint(string(text), 10, 64) // the range has no other values
-		if w.gaps.subtract(row.Serial); len(w.gaps.behind) >= limit {
+		w.gaps.subtract(row.Serial)
+		if len(w.gaps.behind) >= limit {
 			if err := w.findOccupied(ctx, rows.Login); err != nil {
 				return err
 			}

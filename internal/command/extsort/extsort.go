@@ -76,7 +76,9 @@ func (s *Sorter) Each(ctx context.Context, visit Visit) error {
 	if err := s.spill(ctx); err != nil {
 		return err
 	}
-	s.items, s.spare, s.data = nil, nil, nil
+	s.items = nil
+	s.spare = nil
+	s.data = nil
 	return s.merge(ctx, visit)
 }
 

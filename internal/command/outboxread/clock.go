@@ -90,7 +90,8 @@ func findTimeColumn(
 			if err != nil {
 				return nil, err
 			}
-			found.zone, found.local = time.FixedZone("", int(offset.Seconds())), true
+			found.zone = time.FixedZone("", int(offset.Seconds()))
+			found.local = true
 		}
 		return found, found.setRange(ctx, c, s)
 	}
@@ -197,7 +198,8 @@ func (c *timeColumn) dating() (d Dating) {
 	if c == nil {
 		return d
 	}
-	if d.Column, d.Backdated = c.Name, c.backdated; c.local {
+	d.Column, d.Backdated = c.Name, c.backdated
+	if c.local {
 		d.AssumedZone = time.Now().In(c.zone).Format("UTC-07:00")
 	}
 	return d

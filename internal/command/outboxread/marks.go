@@ -90,7 +90,8 @@ func findMarks(ctx context.Context, c *mysqlconn.Conn, t *Table, columns []event
 // state evaluates the conditions Published and Failed of a mark.Layout.
 func (m *marks) state(row *Row) State {
 	set := func(i int) bool { return i >= 0 && len(row.Cells[i].Raw) > 0 }
-	if m.text = m.text[:0]; set(m.status) {
+	m.text = m.text[:0]
+	if set(m.status) {
 		m.text, _ = value.Append(m.text, &row.Table.Columns[m.status], row.Cells[m.status].Raw)
 	}
 	is := func(status []byte) bool { return len(status) > 0 && m.equal(m.text, status) }

@@ -89,7 +89,9 @@ func (p *Partition) find(ctx context.Context, c *mysqlconn.Conn) error {
 	if m == nil || !strings.HasPrefix(rows[i][2], "RANGE") || slices.ContainsFunc(rows, unusual) {
 		return errPartitioning
 	}
-	p.function, p.column, p.end = m[1], m[2]+m[3], rows[i][4]
+	p.function = m[1]
+	p.column = m[2] + m[3]
+	p.end = rows[i][4]
 	expression := p.function + "(" + sqlname.Quote(p.column) + ")"
 	if i > 0 {
 		p.Bounds = append(p.Bounds, expression+" >= "+rows[i-1][4])
@@ -116,7 +118,8 @@ func (p *Partition) checkEnd(ctx context.Context, c *mysqlconn.Conn) (open strin
 	switch kind {
 	case "serial", "timestamp":
 	case "datetime", "date":
-		if offset = westmost; p.table.Policy.Zone != nil {
+		offset = westmost
+		if p.table.Policy.Zone != nil {
 			offset = offsetAt(time.Now(), p.table.Policy.Zone)
 		}
 	default:
@@ -127,7 +130,8 @@ func (p *Partition) checkEnd(ctx context.Context, c *mysqlconn.Conn) (open strin
 	}
 	passed := fmt.Sprintf("SELECT 1 FROM DUAL WHERE %s(UTC_TIMESTAMP() + INTERVAL %d SECOND) >= %s",
 		p.function, (offset-closingDelay)/time.Second, p.end)
-	switch open = "new rows can fall into it until an hour after its end"; {
+	open = "new rows can fall into it until an hour after its end"
+	switch {
 	case kind == "serial":
 		passed = fmt.Sprintf("SELECT 1 FROM %s WHERE %s >= %s LIMIT 1",
 			sqlname.QuoteTable(p.table.Name), sqlname.Quote(p.column), p.end)
@@ -162,7 +166,8 @@ func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (open string, err e
 				return !slices.ContainsFunc(running, func(b []string) bool { return slices.Equal(a, b) })
 			})
 		}
-		if running = now; len(running) == 0 {
+		running = now
+		if len(running) == 0 {
 			return "", nil
 		}
 	}

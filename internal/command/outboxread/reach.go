@@ -56,7 +56,8 @@ func (r *Reader) OlderThanBinlog(ctx context.Context, s Selection, begin time.Ti
 				return nil
 			}
 			unlogged[key(row)]++
-			if n++; n == candidates {
+			n++
+			if n == candidates {
 				return errEnough
 			}
 			return nil

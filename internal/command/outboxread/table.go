@@ -155,7 +155,8 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	}
 	s.widens = how.Backdated && counts && s.orderBy == "" && !s.selection.Since.IsZero() && s.selection.ID == ""
 	s.row.Ordered, s.id = counts || polledByNumber || s.orderBy != "", idColumn(columns, "")
-	s.row.AssumedZone, s.row.KeyAsID = s.time != nil && s.time.local, s.id < 0
+	s.row.AssumedZone = s.time != nil && s.time.local
+	s.row.KeyAsID = s.id < 0
 	s.query = rowscan.Query{Limit: snapshot.DefaultChunk, RowLimit: s.reader.RowLimit, Timeout: searchTimeout}
 	if how.Chunk > 0 {
 		s.query.Limit = min(s.query.Limit, how.Chunk)
@@ -274,18 +275,22 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
 		if ok, err := rows.Next(&row.Row); !ok {
 			return n, err
 		}
-		if n++; n == s.query.Limit {
+		n++
+		if n == s.query.Limit {
 			s.after = rows.AppendKey(nil)
 		}
 		if !s.selection.matchesID(row) {
 			continue
 		}
 		row.Position = rows.AppendPosition(append(row.Position[:0], snapshot.PositionPrefix...))
-		if row.ID = row.AppendText(row.ID[:0], s.id); s.id < 0 {
+		row.ID = row.AppendText(row.ID[:0], s.id)
+		if s.id < 0 {
 			row.ID = append(row.ID, row.Position[keyAt:]...)
 		}
-		if row.Micros = s.time.micros(row.Cells); s.selection.Timed() && s.selection.ID == "" {
-			if row.Doubt = s.time.doubt(row.Micros); s.how.Unpublished && s.time.excludes(row.Micros) {
+		row.Micros = s.time.micros(row.Cells)
+		if s.selection.Timed() && s.selection.ID == "" {
+			row.Doubt = s.time.doubt(row.Micros)
+			if s.how.Unpublished && s.time.excludes(row.Micros) {
 				row.Doubt = Outside
 			}
 		}

@@ -79,7 +79,8 @@ func (t *Tail) ReadThrough(end *gtid.Set, visit func(*Row) error) error {
 		began := time.Now()
 		if t.held == nil {
 			var err error
-			if t.held, err = t.source.Next(t.ctx); t.ctx.Err() != nil {
+			t.held, err = t.source.Next(t.ctx)
+			if t.ctx.Err() != nil {
 				return context.Cause(t.ctx)
 			} else if err != nil {
 				return err

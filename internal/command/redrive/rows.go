@@ -278,7 +278,8 @@ func (o *Outbox) candidates(
 	if err != nil {
 		return nil, nil, err
 	}
-	rows, searched = map[fingerprint][]candidate{}, map[string]bool{}
+	rows = map[fingerprint][]candidate{}
+	searched = map[string]bool{}
 	for _, table := range tables {
 		name := strings.ToLower(router.TableName(table).String())
 		if !wanted[name] {

@@ -140,7 +140,8 @@ func (r *Replayer) each(ctx context.Context, q Request, publish func(*router.Rec
 		case q.OnlyTopic != "" && rec.Topic != q.OnlyTopic:
 			return nil
 		case poison:
-			if result.Poison++; result.Poison <= maxPoisonListed {
+			result.Poison++
+			if result.Poison <= maxPoisonListed {
 				result.warn("left out: " + err.Error())
 			}
 			return nil
@@ -153,11 +154,13 @@ func (r *Replayer) each(ctx context.Context, q Request, publish func(*router.Rec
 		case !row.Ordered:
 			result.warn("table " + rec.Table + " is read in key order, which is not commit order; set snapshot.order_by")
 		}
-		if ownsTopic = ownsTopic || rec.Topic == q.Topic; rec.Topic != q.Topic {
+		ownsTopic = ownsTopic || rec.Topic == q.Topic
+		if rec.Topic != q.Topic {
 			rec.Topic, redirected = cmp.Or(q.Topic, rec.Topic), true
 		}
 		result.Records++
-		if result.Topics[rec.Topic]++; len(result.Topics) > maxTopics {
+		result.Topics[rec.Topic]++
+		if len(result.Topics) > maxTopics {
 			return fmt.Errorf("the rows have more than %d topics; select fewer rows", maxTopics)
 		}
 		return publish(&rec)
@@ -234,7 +237,8 @@ func (r *Replayer) readTable(
 		if byPublication && row.Doubt == outboxread.Undated && row.State != outboxread.Published {
 			return nil // polling has not published it, so it is in no range
 		}
-		if rows[row.Doubt]++; row.Doubt != outboxread.Certain {
+		rows[row.Doubt]++
+		if row.Doubt != outboxread.Certain {
 			return nil
 		}
 		return visit(row)

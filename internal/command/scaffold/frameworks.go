@@ -26,23 +26,30 @@ var frameworks = []framework{
 		t.note(`To replace a running connector, use "outbox-relay config from-debezium": its converters matter.`)
 	}},
 	{"Eventuate Tram", "id destination headers payload published", func(t *table) {
-		t.rule.Topic, t.rule.Key = "{destination}", "{headers->>$.PARTITION_ID|or:id}"
+		t.rule.Topic = "{destination}"
+		t.rule.Key = "{headers->>$.PARTITION_ID|or:id}"
 		t.rule.Value = `{{"payload":{payload|json},"headers":{headers}}}`
 	}},
 	{"Spring Modulith", "id listener_id event_type serialized_event", func(t *table) {
-		t.rule.Topic, t.rule.Value = "{EVENT_TYPE|topic}", "{SERIALIZED_EVENT}"
+		t.rule.Topic = "{EVENT_TYPE|topic}"
+		t.rule.Value = "{SERIALIZED_EVENT}"
 		t.guessKey()
 		t.header("id", t.id())
 		t.note(topicPerType)
 		t.note("An event has one row per listener. To publish it once, select one LISTENER_ID with when.")
 	}},
 	{"Laravel event sourcing", "id aggregate_uuid event_class event_properties meta_data", func(t *table) {
-		t.rule.Topic, t.rule.Key, t.rule.Value = "{event_class|topic|lower}", "{aggregate_uuid|or:id}", "{event_properties}"
+		t.rule.Topic = "{event_class|topic|lower}"
+		t.rule.Key = "{aggregate_uuid|or:id}"
+		t.rule.Value = "{event_properties}"
 		t.note(topicPerType)
 		t.spreadHeaders()
 	}},
 	{"Symfony Messenger", "id body headers queue_name available_at", func(t *table) {
-		t.rule.Topic, t.rule.Key, t.rule.Value, t.isQueue = "{queue_name|topic}", "{id}", "{body}", true
+		t.rule.Topic = "{queue_name|topic}"
+		t.rule.Key = "{id}"
+		t.rule.Value = "{body}"
+		t.isQueue = true
 		t.rule.Poll.TimeZone = "UTC"
 		t.spreadHeaders()
 		t.note("Workers may share this table. when on queue_name, with otherwise: ignore, leaves their queues alone.")
@@ -54,8 +61,13 @@ var frameworks = []framework{
 		t.note(`The records have no key. To keep them in order, add partition_key: "{@table}".`)
 	}},
 	{"Deimos", "id topic message key partition_key", func(t *table) {
-		t.rule.Topic, t.rule.Key, t.rule.Value, t.isQueue = "{topic}", "{key}", "{message}", true
-		t.rule.PartitionKey, t.rule.NullKey, t.rule.Tombstone = "{partition_key}", config.PolicyAllow, true
+		t.rule.Topic = "{topic}"
+		t.rule.Key = "{key}"
+		t.rule.Value = "{message}"
+		t.isQueue = true
+		t.rule.PartitionKey = "{partition_key}"
+		t.rule.NullKey = config.PolicyAllow
+		t.rule.Tombstone = true
 		t.note("Ruby's Kafka clients hash with CRC32 by default. To keep their partitions, set kafka.partitioner: crc32.")
 	}},
 }

@@ -119,7 +119,8 @@ func (t *table) guessKey() {
 	members := t.commonIDMembers()
 	switch {
 	case key != nil:
-		if t.rule.Key = "{" + readable(key) + "}"; key.Nullable {
+		t.rule.Key = "{" + readable(key) + "}"
+		if key.Nullable {
 			t.rule.NullKey = config.PolicyAllow
 		}
 	case id == nil:

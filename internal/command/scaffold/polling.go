@@ -138,5 +138,6 @@ func (t *table) chooseQueues() {
 		queues = []string{"outbox"}
 		t.ask("put the queues to publish and delete into when.%s; the sampled rows have %q", c.Name, seen)
 	}
-	t.rule.When, t.rule.Otherwise = map[string][]string{c.Name: queues}, config.PolicyIgnore
+	t.rule.When = map[string][]string{c.Name: queues}
+	t.rule.Otherwise = config.PolicyIgnore
 }

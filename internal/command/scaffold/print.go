@@ -47,7 +47,8 @@ func (p *Proposal) reduce(n, usual *yaml.Node, path string) bool {
 		var kept []*yaml.Node
 		for pair := range slices.Chunk(n.Content, 2) {
 			if key := pair[0]; p.reduce(pair[1], member(usual, key.Value), below(key.Value)) {
-				key.HeadComment, kept = p.comment(below(key.Value)), append(kept, pair...)
+				key.HeadComment = p.comment(below(key.Value))
+				kept = append(kept, pair...)
 			}
 		}
 		n.Content = kept
@@ -65,7 +66,8 @@ func (p *Proposal) reduce(n, usual *yaml.Node, path string) bool {
 		}
 	default:
 		differs := n.Value != usual.Value
-		if n.Value = strings.ReplaceAll(n.Value, "${env:", "$${env:"); differs && strings.HasSuffix(path, "password") {
+		n.Value = strings.ReplaceAll(n.Value, "${env:", "$${env:")
+		if differs && strings.HasSuffix(path, "password") {
 			variable := strings.ToUpper(strings.NewReplacer("source.", "mysql_", ".", "_").Replace(path))
 			*n = yaml.Node{Kind: yaml.ScalarNode, Value: "${env:" + variable + "}", LineComment: "export this variable"}
 		}

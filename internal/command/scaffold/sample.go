@@ -19,7 +19,9 @@ const (
 
 // sample reads the columns' definitions, and some values of those whose content decides something.
 func (t *table) sample(ctx context.Context, c *mysqlconn.Conn) error {
-	t.defaults, t.indexed, t.changing = map[string]string{}, map[string]bool{}, map[string]bool{}
+	t.defaults = map[string]string{}
+	t.indexed = map[string]bool{}
+	t.changing = map[string]bool{}
 	t.samples, t.starts = map[*event.Column][]string{}, map[*event.Column]string{}
 	described, err := c.Rows(ctx, statementTimeout, "SHOW COLUMNS FROM "+t.quotedName())
 	if err != nil {

@@ -170,7 +170,8 @@ func (p *Proposal) add(ctx context.Context, c *mysqlconn.Conn, name binlog.Table
 	}
 	p.notes[fmt.Sprintf("tables.%d", len(p.Config.Tables))] = t.notes
 	p.Config.Tables = append(p.Config.Tables, t.rule)
-	p.Steps, p.tables = append(p.Steps, t.steps...), append(p.tables, t)
+	p.Steps = append(p.Steps, t.steps...)
+	p.tables = append(p.tables, t)
 	return nil
 }
 

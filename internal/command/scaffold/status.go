@@ -61,7 +61,8 @@ func (t *table) chooseStatus() bool {
 	}
 	a, c := &t.rule.AfterPublish, columns[0]
 	values, sure := t.statusValues(c)
-	if a.Columns.Status, a.Values = c.Name, values; certain && sure && len(columns) == 1 && t.markError() == nil {
+	a.Columns.Status, a.Values = c.Name, values
+	if certain && sure && len(columns) == 1 && t.markError() == nil {
 		return true
 	}
 	var choices []string

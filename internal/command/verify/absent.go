@@ -10,7 +10,8 @@ import (
 // settleAbsent classifies a row of which there is no trace.
 func (j *joiner) settleAbsent(e *entry) error {
 	t := j.topics.list[e.topic]
-	if e.status, e.detail = j.whyAbsent(e, t); e.status == Expired {
+	e.status, e.detail = j.whyAbsent(e, t)
+	if e.status == Expired {
 		j.checkExpired(e)
 	}
 	if e.status != Missing || !t.Compacted || e.has(poison) {

@@ -37,7 +37,8 @@ type datedTables struct {
 func (c *coverage) addTable(name string, d outboxread.Dating) {
 	i := slices.IndexFunc(c.byDating, func(t datedTables) bool { return t.Dating == d })
 	if i < 0 {
-		i, c.byDating = len(c.byDating), append(c.byDating, datedTables{Dating: d})
+		i = len(c.byDating)
+		c.byDating = append(c.byDating, datedTables{Dating: d})
 	}
 	if !slices.Contains(c.byDating[i].names, name) {
 		c.byDating[i].names = append(c.byDating[i].names, name)
@@ -66,7 +67,8 @@ func (r *run) assumePolling(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.polled, r.Rows.Tables = &checkpoint.Checkpoint{GTIDSet: executed}, r.PolledTables
+	r.polled = &checkpoint.Checkpoint{GTIDSet: executed}
+	r.Rows.Tables = r.PolledTables
 	if r.request.From == FromBinlog {
 		r.request.From = FromBoth
 	}

@@ -68,7 +68,9 @@ func (h *hasher) entryOf(rec *router.Record) entry {
 			e.flags |= rowID
 		case name == "content-type" && bytes.HasPrefix(rec.Headers[i].Value, []byte("application/cloudevents+json")):
 			if idAndSource, timeless, ok := splitCloudEvent(rec.Value); ok {
-				id, e.value, unique = combine(id, hashOf(idAndSource)), timeless, true
+				id = combine(id, hashOf(idAndSource))
+				e.value = timeless
+				unique = true
 				e.flags |= rowID
 			}
 		}

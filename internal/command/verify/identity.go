@@ -151,7 +151,9 @@ func (j *joiner) partOf(o *owners, e *entry, end func(*group) error) (_ *group, 
 			o.spare.absorb(&unused)
 		}
 		err = end(&o.own)
-		o.own, o.owner, o.claimed = group{}, e.owner, false
+		o.own = group{}
+		o.owner = e.owner
+		o.claimed = false
 	}
 	switch {
 	case e.owner == 0 && e.isRow():

@@ -48,7 +48,8 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 	if report.Counts[InFlight] > 0 && r.request.ID == "" {
 		r.note(`rows in flight are not in Kafka yet; "outbox-relay status" says whether the relay is delivering`)
 	}
-	report.Notes, report.Incomplete = slices.Clone(r.notes), r.incomplete
+	report.Notes = slices.Clone(r.notes)
+	report.Incomplete = r.incomplete
 	if j.partly > 0 {
 		report.Notes = append(report.Notes, fmt.Sprintf("%d delivered rows were %s", j.partly, comparedInPart))
 	}
@@ -69,12 +70,14 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 	}
 	if e.has(doubtful) {
 		var counted bool
-		if status, detail, counted = j.withDoubt(e, status, detail); !counted {
+		status, detail, counted = j.withDoubt(e, status, detail)
+		if !counted {
 			return nil
 		}
 	}
 	j.counts[status]++
-	if e.status, e.detail = status, detail; e.repairable() && !j.request.Debezium {
+	e.status, e.detail = status, detail
+	if e.repairable() && !j.request.Debezium {
 		j.report.Repairable++
 	}
 	if !slices.Contains(j.request.List, status) {
@@ -102,7 +105,8 @@ func (g *evidence) keep(e *entry) {
 	case kindDeadLetter:
 		g.deadLetter = *e
 	case kindRecord:
-		if g.records++; g.records == 1 || e.at.offset < g.first.at.offset {
+		g.records++
+		if g.records == 1 || e.at.offset < g.first.at.offset {
 			g.first = *e
 		}
 		if e.at.offset >= g.last.at.offset {
@@ -120,7 +124,8 @@ func (g *evidence) absorb(other *evidence) {
 	}
 	if other.records > 0 {
 		g.keep(&other.last)
-		g.records, g.recent = g.records+other.records-1, g.recent+other.recent
+		g.records = g.records + other.records - 1
+		g.recent = g.recent + other.recent
 	}
 	if other.unused[kindDeadLetter] > 0 {
 		g.deadLetter = other.deadLetter
@@ -171,7 +176,8 @@ func (j *joiner) joinContents() error {
 			return j.matchContent(g, e)
 		}
 		if e.kind == kindOtherSource {
-			if g.foreign++; !j.topics.list[e.topic].Compacted {
+			g.foreign++
+			if !j.topics.list[e.topic].Compacted {
 				return nil
 			}
 			e.kind = kindRecord // it is no row's record, but it replaces the value of its key
@@ -179,7 +185,8 @@ func (j *joiner) joinContents() error {
 		}
 		repeated := e.origin == g.origin && e.origin != 0
 		g.origin = e.origin
-		if g.keep(e); !repeated {
+		g.keep(e)
+		if !repeated {
 			g.unused[e.kind]++
 			if e.kind == kindRecord && !e.has(earlier) {
 				g.recent++
@@ -206,8 +213,11 @@ func (j *joiner) matchContent(g *group, e *entry) error {
 	case j.window != nil && !e.has(logged):
 		g.unpaired, g.half = e.origin, e.kind
 	}
-	if g.delivered++; e.seq > g.last.seq {
-		g.last.table, g.last.seq, g.last.origin = e.table, e.seq, e.origin
+	g.delivered++
+	if e.seq > g.last.seq {
+		g.last.table = e.table
+		g.last.seq = e.seq
+		g.last.origin = e.origin
 		if g.last.commit == 0 {
 			g.last.millis = cmp.Or(e.millis, g.last.millis)
 		}
@@ -270,7 +280,8 @@ func (j *joiner) passRecord(g *group) error {
 	if g.records == 0 {
 		return nil
 	}
-	if g.last.copies = g.records; g.counted {
+	g.last.copies = g.records
+	if g.counted {
 		j.report.Duplicates += g.records - g.delivered
 	}
 	var err error
@@ -353,7 +364,8 @@ func (j *joiner) matchID(g *evidence, e *entry) error {
 	default:
 		e.detail = "the headers differ"
 	}
-	if e.status = Different; j.topics.list[e.topic].Compacted {
+	e.status = Different
+	if j.topics.list[e.topic].Compacted {
 		return j.addByKey(e)
 	}
 	return j.settle(e, Different, e.detail)

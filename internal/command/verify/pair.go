@@ -48,7 +48,8 @@ func (p *pairing) visit(e *entry) error {
 		p.paired = false
 		return p.replace(&p.row, e)
 	case sameContent && p.equal > 0:
-		if p.equal--; !p.paired {
+		p.equal--
+		if !p.paired {
 			p.merge(e)
 		}
 		return nil
@@ -102,7 +103,10 @@ func (p *pairing) merge(insert *entry) {
 	case row.has(ignored) && !insert.has(ignored) && !p.polls(): // an update excuses only polling
 		row.copyFrom(insert)
 	case t.commitOrder && row.content == insert.content:
-		row.kind, row.seq, row.millis, row.written = kindBinlogRow, insert.seq, insert.millis, insert.written
+		row.kind = kindBinlogRow
+		row.seq = insert.seq
+		row.millis = insert.millis
+		row.written = insert.written
 		row.flags = insert.flags | row.flags&(dropped|waiting|foreignStatus)
 	case row.has(doubtful) || row.millis == 0:
 		row.millis, row.written = insert.millis, insert.written

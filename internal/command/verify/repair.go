@@ -128,7 +128,8 @@ type keyGuard struct {
 // publish sends rec unless its key has a new record. If one arrives just ahead of rec, it is sent again after rec.
 func (g *keyGuard) publish(ctx context.Context, rec *router.Record, key uint64) error {
 	t := g.topics.list[g.topics.index[rec.Topic]]
-	if rec.Partition = g.Kafka.PartitionOf(rec, t.Partitions); rec.Partition < 0 || rec.Partition >= t.Partitions {
+	rec.Partition = g.Kafka.PartitionOf(rec, t.Partitions)
+	if rec.Partition < 0 || rec.Partition >= t.Partitions {
 		return nil // Kafka would reject it
 	}
 	if _, err := g.readTail(ctx, t, rec.Partition, key); err != nil || g.written[key] {

@@ -45,7 +45,8 @@ func (r *run) tableOf(name binlog.TableName) int32 {
 // eachTableRow visits the selected rows of the tables.
 func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) (err error) {
 	q := &r.request
-	how.NoTimeColumn, how.Backdated = q.From != FromTable, len(r.losses) > 0
+	how.NoTimeColumn = q.From != FromTable
+	how.Backdated = len(r.losses) > 0
 	how.Unpublished = r.polled != nil && r.readsBinlog() // only its table shows that a row of the binlog still waits
 	for i := range r.Rows.Tables {
 		t := &r.Rows.Tables[i]
@@ -61,7 +62,9 @@ func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(
 			return err
 		}
 		known := r.tables.list[r.tableOf(t.Name)]
-		known.read, known.ruleSetsTime, known.backdated = true, t.Timestamp != "", dating.Backdated
+		known.read = true
+		known.ruleSetsTime = t.Timestamp != ""
+		known.backdated = dating.Backdated
 		known.commitOrder = t.Policy.Deletes() || q.From == FromBoth
 		r.addTable(known.name, dating)
 		r.checkDeletes(t)
@@ -80,7 +83,8 @@ func (r *run) eachBinlogRow(ctx context.Context, visit func(*outboxread.Row) err
 	defer func() { r.Rows.Unread = nil }()
 	s := r.request.Selection
 	if r.binlogBegin, err = r.Rows.BinlogBegin(ctx); err == nil {
-		if r.binlogFrom = r.binlogBegin; s.Since.After(r.binlogFrom) {
+		r.binlogFrom = r.binlogBegin
+		if s.Since.After(r.binlogFrom) {
 			r.binlogFrom = s.Since
 		}
 		err = r.Rows.ReadBinlog(ctx, s, visit)
@@ -112,7 +116,9 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		}
 		e := &d.entry
 		r.rows++
-		e.seq, e.table, e.rowKey = r.rows, number, row.Serial
+		e.seq = r.rows
+		e.table = number
+		e.rowKey = row.Serial
 		e.flags |= r.window.looseness(&d)
 		r.identifyRow(e, row.Position)
 		if e.has(doubtful) || e.millis == 0 {
@@ -121,7 +127,8 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		if e.topic, err = r.topicOf(ctx, d.rec.Topic); err != nil {
 			return err
 		}
-		if r.noteCommit(e, row.Position); !e.has(ignored) {
+		r.noteCommit(e, row.Position)
+		if !e.has(ignored) {
 			e.partition = r.Kafka.PartitionOf(&d.rec, r.topics.list[e.topic].Partitions)
 		}
 		if !e.has(ignored | outside) {
@@ -178,7 +185,8 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 	var extra flags
 	leftOut := outcome == router.Ignored && row.State == outboxread.Foreign // marking did not give it that status
 	if len(row.Mutable) > 0 && outcome != 0 && !leftOut {
-		if extra = r.looseParts(row, d); extra&looseRoute != 0 && outcome != router.Routed {
+		extra = r.looseParts(row, d)
+		if extra&looseRoute != 0 && outcome != router.Routed {
 			// The rule may have matched before the row was marked: look for the record that it would have made.
 			d.rec, d.stable, outcome, err = d.stable, d.rec, router.Routed, nil
 		}
@@ -195,9 +203,13 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 	}
 	d.entry = r.hasher.entryOf(&d.rec)
 	d.position, d.origin = d.origin, combine(maphash.String(seed, d.rec.Table), maphash.Bytes(seed, d.rec.ID))
-	d.kind, d.id, d.millis, d.written = kindTableRow, row.ID, d.rec.TimestampMillis, row.Micros/1000
+	d.kind = kindTableRow
+	d.id = row.ID
+	d.millis = d.rec.TimestampMillis
+	d.written = row.Micros / 1000
 	if row.FromBinlog {
-		if d.kind = kindBinlogRow; len(d.id) == 0 {
+		d.kind = kindBinlogRow
+		if len(d.id) == 0 {
 			d.id = fmt.Appendf(nil, "%s#%d", row.Position, row.Number)
 		}
 	}
@@ -307,14 +319,17 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 		if d.has(poison) && !slices.ContainsFunc(c.Skips, skipped) {
 			r.checkHalt(&d)
 		}
-		d.kind, d.origin, d.id = kindInFlight, d.position, nil
+		d.kind = kindInFlight
+		d.origin = d.position
+		d.id = nil
 		return r.add(ctx, &d.entry)
 	})
 	if lag := scanned.Sub(time.UnixMicro(oldest)); lag > time.Minute {
 		r.note(`the relay's checkpoint is at least %v behind; see "outbox-relay status"`, lag.Round(time.Second))
 	}
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
-		r.noProgress, err = "the relay halts before it gets further ("+string(halt.Reason)+")", nil
+		r.noProgress = "the relay halts before it gets further (" + string(halt.Reason) + ")"
+		err = nil
 		r.unproved(`the relay cannot read the binlog after its checkpoint: %s; "outbox-relay status" shows the way out`,
 			halt.Detail)
 	}

@@ -88,7 +88,9 @@ func (t *Tally) Shortfall(ctx context.Context) (string, error) {
 	var rows, records, short int64
 	var last, example string
 	err := t.claims.each(ctx, func(e *entry) error {
-		rows, records, last = rows+e.seq, max(records, e.copies), e.detail
+		rows = rows + e.seq
+		records = max(records, e.copies)
+		last = e.detail
 		return nil
 	}, func() error {
 		if rows > records {

@@ -141,7 +141,8 @@ func (v *Verifier) offsetsSince(ctx context.Context, topic string, n int32, sinc
 	if since <= 0 {
 		since = sarama.OffsetOldest
 	}
-	if p.from, err = v.Cluster.Offset(ctx, topic, n, since); p.from < 0 || p.from > p.end {
+	p.from, err = v.Cluster.Offset(ctx, topic, n, since)
+	if p.from < 0 || p.from > p.end {
 		p.from = p.end
 	}
 	return p, err
@@ -168,7 +169,8 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 	err := r.Cluster.Read(ctx, t.name, n, from, end, func(m *sarama.ConsumerMessage) error {
 		r.Progress.Count()
 		fillRecord(&rec, m)
-		if p.records++; p.records == before+1 {
+		p.records++
+		if p.records == before+1 {
 			p.firstMillis = rec.TimestampMillis
 		}
 		what, detail := kindRecord, ""
@@ -183,7 +185,9 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 			if !ok || t.wasRedriven(n, m.Offset) {
 				return nil
 			}
-			what, detail, rec.Topic = kindDeadLetter, info.Reason, info.Topic
+			what = kindDeadLetter
+			detail = info.Reason
+			rec.Topic = info.Topic
 			if _, valid := r.topics.index[info.Topic]; !valid || info.Reason == string(router.ReasonInvalidTopic) {
 				rec.Topic = ""
 			}
@@ -191,14 +195,16 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 		e := r.hasher.entryOf(&rec)
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}
 		r.identifyRecord(&e, &rec)
-		if r.noteCommit(&e, transactionOf(&rec)); r.window != nil && e.commit == 0 && isReplayed(&rec) {
+		r.noteCommit(&e, transactionOf(&rec))
+		if r.window != nil && e.commit == 0 && isReplayed(&rec) {
 			e.millis = 0 // its time is that of the replay, and must not make it newer than a later row
 		}
 		return r.add(ctx, &e)
 	})
 	if errors.Is(err, kafkaread.ErrOpenTransaction) {
 		r.note("%v", err)
-		p.hidden, r.deadLettersHidden = true, r.deadLettersHidden || t.deadLetters
+		p.hidden = true
+		r.deadLettersHidden = r.deadLettersHidden || t.deadLetters
 	} else if err != nil {
 		return err
 	}
@@ -212,7 +218,11 @@ func isReplayed(rec *router.Record) bool {
 
 // fillRecord makes rec a view of m. It reuses the header names of the previous record.
 func fillRecord(rec *router.Record, m *sarama.ConsumerMessage) {
-	rec.Topic, rec.Key, rec.Value, rec.Partition, rec.Rule = m.Topic, m.Key, m.Value, m.Partition, router.NoRule
+	rec.Topic = m.Topic
+	rec.Key = m.Key
+	rec.Value = m.Value
+	rec.Partition = m.Partition
+	rec.Rule = router.NoRule
 	rec.TimestampMillis = max(m.Timestamp.UnixMilli(), 0)
 	rec.Headers = slices.Grow(rec.Headers[:0], len(m.Headers))[:len(m.Headers)]
 	for i, from := range m.Headers {

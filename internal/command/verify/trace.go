@@ -48,7 +48,8 @@ func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection) (*Trace, e
 	r := v.newRun(Request{Selection: s, From: FromAuto, List: Statuses()})
 	trace := &Trace{Rows: []TracedRow{}}
 	r.onRow = func(row *outboxread.Row, d *description) error {
-		if trace.Rows = append(trace.Rows, traced(row, d)); len(trace.Rows) > maxTraced {
+		trace.Rows = append(trace.Rows, traced(row, d))
+		if len(trace.Rows) > maxTraced {
 			return fmt.Errorf(`more than %d rows match; use "outbox-relay verify --where"`, maxTraced)
 		}
 		return nil
@@ -84,7 +85,8 @@ func traced(row *outboxread.Row, d *description) TracedRow {
 	for i, cell := range row.Cells {
 		c := Column{Name: row.Table.Columns[i].Name}
 		if text := row.AppendText(nil, i); cell.State != event.CellNull {
-			c.Value, c.Truncated = shown(text), len(text) > maxShown || cell.State != event.CellValue
+			c.Value = shown(text)
+			c.Truncated = len(text) > maxShown || cell.State != event.CellValue
 		}
 		t.Columns = append(t.Columns, c)
 	}
@@ -119,7 +121,8 @@ func (v *Verifier) searchTopics(ctx context.Context, s outboxread.Selection) (fo
 				return nil, err
 			}
 			err = v.Cluster.Read(ctx, name, n, p.from, p.end, func(m *sarama.ConsumerMessage) error {
-				if v.Progress.Count(); len(found) < maxTraced && slices.ContainsFunc(m.Headers, hasID) {
+				v.Progress.Count()
+				if len(found) < maxTraced && slices.ContainsFunc(m.Headers, hasID) {
 					found = append(found, Location{name, n, m.Offset})
 				}
 				return nil

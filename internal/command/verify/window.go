@@ -81,7 +81,8 @@ type Look struct {
 func (v *Verifier) NewWindow(ctx context.Context, moved bool) *Window {
 	r, polls := v.newRun(Request{List: []Status{Missing, Different, Unknown, Expired, InFlight}}), v.Rows.Binlog == nil
 	w := &Window{run: r, add: r.rowAdder(ctx), oldest: math.MaxInt64}
-	if r.window, r.entries = w, w.newSorter(); polls {
+	r.window, r.entries = w, w.newSorter()
+	if polls {
 		r.request.List = append(r.request.List, Skipped)
 	} else {
 		r.unpaired = w.newSorter()
@@ -118,7 +119,8 @@ func (w *Window) newSorter() *sorter {
 
 // Close releases the temporary files.
 func (w *Window) Close() {
-	if w.run.entries.Close(); w.run.unpaired != nil {
+	w.run.entries.Close()
+	if w.run.unpaired != nil {
 		w.run.unpaired.Close()
 	}
 }

@@ -41,7 +41,8 @@ func (e *OtherClusterError) Error() string {
 func (i *Identity) admit(id string) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.id = cmp.Or(i.id, id); id != "" && id != i.id {
+	i.id = cmp.Or(i.id, id)
+	if id != "" && id != i.id {
 		return &OtherClusterError{Want: i.id, Got: id}
 	}
 	return nil
@@ -73,7 +74,9 @@ func (i *Identity) Held() bool {
 func (i *Identity) Move(id string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.before, i.id, i.ends = cmp.Or(i.before, i.id), id, nil
+	i.before = cmp.Or(i.before, i.id)
+	i.id = id
+	i.ends = nil
 }
 
 // KeepEnds stores a topic's ends for the next publisher in this cluster.

@@ -245,7 +245,8 @@ func (h *Holder) Tend(now time.Time) {
 		closed := false
 		for i := range t.lanes {
 			l := &t.lanes[i]
-			if closed = closed || l.closed(); l.releasable() && !l.ready {
+			closed = closed || l.closed()
+			if l.releasable() && !l.ready {
 				l.ready, h.ready = true, append(h.ready, l)
 			}
 		}
@@ -356,7 +357,8 @@ func (h *Holder) Release(n *Next, send func(Record) error) error {
 		return err
 	}
 	h.spool.Pop(&l.queue, n.size)
-	if h.turn++; n.unframed {
+	h.turn++
+	if n.unframed {
 		l.unframed--
 	}
 	return nil
@@ -368,7 +370,8 @@ func (h *Holder) AwaitSchema(name string, cause error, now time.Time) (first boo
 	if t == nil {
 		return false
 	}
-	if first = t.schemaErr == nil; first {
+	first = t.schemaErr == nil
+	if first {
 		t.schemaSince = now
 	}
 	t.schemaErr, t.schemaFailures = cause, t.schemaFailures+1

@@ -103,7 +103,8 @@ func (l *Ledger) add(topic string, seq uint64, now time.Time) (uint64, bool) {
 	if !known {
 		free := slices.IndexFunc(l.topics, func(t ledgerTopic) bool { return t.records == 0 })
 		if free < 0 {
-			if free = len(l.topics); free > topicMask {
+			free = len(l.topics)
+			if free > topicMask {
 				return 0, false
 			}
 			l.topics = append(l.topics, ledgerTopic{})
@@ -168,10 +169,12 @@ func (l *Ledger) acked(seq uint64) {
 	}
 	p, t := l.pins[i], &l.topics[index]
 	l.weight -= int64(seq >> weightShift & weightMask)
-	if t.records--; t.records == 0 {
+	t.records--
+	if t.records == 0 {
 		delete(l.indexes, t.name)
 	}
-	if p.records[index]--; p.records[index] == 0 {
+	p.records[index]--
+	if p.records[index] == 0 {
 		delete(p.records, index)
 		l.changes++
 	}
@@ -256,7 +259,8 @@ func (l *Ledger) Forget(lost *gtid.Set) {
 	l.diverged, l.loaded = true, nil
 	l.changes++
 	for _, p := range l.pins {
-		if p.position.Set = gtid.Minus(p.position.Set, lost); lost.Contains(p.position.Last) {
+		p.position.Set = gtid.Minus(p.position.Set, lost)
+		if lost.Contains(p.position.Last) {
 			p.position.Last = gtid.GTID{}
 		}
 	}

@@ -29,7 +29,8 @@ func (r Record) encode(b []byte) []byte {
 		b = appendBytes(b, field)
 	}
 	for _, h := range r.Headers {
-		if b = appendString(b, h.Key); h.Null {
+		b = appendString(b, h.Key)
+		if h.Null {
 			h.Value = nil
 		}
 		b = appendBytes(b, h.Value)

@@ -46,9 +46,15 @@ func (h *Holder) Report() *Report {
 	oldest := h.o.Ledger.oldestByTopic()
 	for name, t := range h.topics {
 		x := r.Topics[name]
-		x.Name, x.count, x.SchemaErr, x.SchemaSince = name, t.count, t.schemaErr, t.schemaSince
+		x.Name = name
+		x.count = t.count
+		x.SchemaErr = t.schemaErr
+		x.SchemaSince = t.schemaSince
 		if t.schemaErr != nil {
-			x.Stalled, x.Rejected, x.Denied, x.SchemaRule = true, true, true, t.rule
+			x.Stalled = true
+			x.Rejected = true
+			x.Denied = true
+			x.SchemaRule = t.rule
 		}
 		if at, ok := oldest[name]; ok {
 			x.Oldest = at

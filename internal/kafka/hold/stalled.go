@@ -128,13 +128,15 @@ func (r *Replay) Published(id gtid.GTID, topic string) bool {
 // returns them.
 func (r *Replay) End() (unread *gtid.Set) {
 	l, found := r.ledger, *r.loaded
-	found.Through, found.Waiting = intersection(found.Through, r.read), slices.Clone(found.Waiting)
+	found.Through = intersection(found.Through, r.read)
+	found.Waiting = slices.Clone(found.Waiting)
 	for i, g := range found.Waiting {
 		if g.Through != nil {
 			found.Waiting[i].Through = intersection(g.Through, r.read)
 		}
 	}
-	if unread = gtid.Minus(r.loaded.Through, r.read); !unread.IsEmpty() {
+	unread = gtid.Minus(r.loaded.Through, r.read)
+	if !unread.IsEmpty() {
 		found.Last = nil
 	}
 	l.mu.Lock()

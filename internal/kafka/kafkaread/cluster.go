@@ -115,7 +115,8 @@ func (c *Cluster) Partitions(ctx context.Context, topic string) (int32, error) {
 
 // Describe looks up a topic.
 func (c *Cluster) Describe(ctx context.Context, name string) (t Topic, err error) {
-	if t.Partitions, err = c.Partitions(ctx, name); t.Partitions == 0 {
+	t.Partitions, err = c.Partitions(ctx, name)
+	if t.Partitions == 0 {
 		return t, err
 	}
 	settings := map[string]string{}

@@ -102,7 +102,8 @@ func (named namedTypes) compile(n *avro.SchemaNode, namespace string) (t *avroTy
 		for _, f := range t.fields {
 			size += 1 + f.size
 		}
-		if t.size = size; size > maxFields {
+		t.size = size
+		if size > maxFields {
 			return nil, fmt.Errorf("a record expands to more than %d fields", maxFields)
 		}
 	case atype.Array:

@@ -62,7 +62,8 @@ func (d *avroDefault) encode(t *avroType) ([]byte, bool) {
 		d.tried = true // so a default that contains itself is invalid
 		v, err := jsonschema.UnmarshalJSON(strings.NewReader(d.text))
 		w := avroWriter{budget: stepsPerByte*len(d.text) + maxFields, literal: true}
-		if d.valid = err == nil && w.value(t, v) == nil && len(w.out) <= maxDefault; d.valid {
+		d.valid = err == nil && w.value(t, v) == nil && len(w.out) <= maxDefault
+		if d.valid {
 			d.encoded = w.out
 		}
 	}

@@ -29,7 +29,8 @@ type avroWriter struct {
 }
 
 func (w *avroWriter) value(t *avroType, v any) *misfit {
-	if w.budget--; w.budget < 0 {
+	w.budget--
+	if w.budget < 0 {
 		return &misfit{problem: "fits too many branches of nested unions"}
 	}
 	object, isObject := v.(map[string]any)
@@ -167,7 +168,8 @@ func (t *avroType) native(v any) (any, bool) {
 	case kind == atype.Null:
 		return nil, v == nil
 	case isBytes && (logical == atype.Decimal || logical == atype.BigDecimal):
-		if text += string(number); !isBoundedNumber(text) {
+		text += string(number)
+		if !isBoundedNumber(text) {
 			return nil, false
 		}
 		return new(big.Rat).SetString(text)

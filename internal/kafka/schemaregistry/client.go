@@ -129,7 +129,8 @@ func (c *Client) dependencies(ctx context.Context, subject string, root *version
 			if slices.Contains(seen, r.Name) {
 				continue
 			}
-			if seen = append(seen, r.Name); len(seen) > maxReferences {
+			seen = append(seen, r.Name)
+			if len(seen) > maxReferences {
 				return fmt.Errorf("the schema has more than %d references", maxReferences)
 			}
 			r.Subject = inContextOf(parent, inContextOf(v.Subject, r.Subject)) // the parent may be an alias

@@ -63,7 +63,8 @@ func splitRepeats(pattern string, most int) (string, error) {
 	operand := 0     // where the last one starts
 	for _, m := range patternToken.FindAllStringSubmatch(pattern, -1) {
 		if m[1] == "" {
-			if operand = len(out); m[0] == "(" {
+			operand = len(out)
+			if m[0] == "(" {
 				groups = append(groups, operand)
 			} else if last := len(groups) - 1; m[0] == ")" && last >= 0 {
 				operand, groups = groups[last], groups[:last]
@@ -76,7 +77,8 @@ func splitRepeats(pattern string, most int) (string, error) {
 		x := string(out[operand:])
 		out = out[:operand]
 		for high = max(high, low); high > 0; low, high = max(low-most, 0), high-most {
-			if out = fmt.Appendf(out, "%s{%d,%d}", x, min(low, most), min(high, most)); len(out) > maxPattern {
+			out = fmt.Appendf(out, "%s{%d,%d}", x, min(low, most), min(high, most))
+			if len(out) > maxPattern {
 				return "", errLongPattern
 			}
 		}

@@ -32,7 +32,8 @@ func limitSteps(root *jsonschema.Schema) *stepBudget {
 
 func (b *stepBudget) counting(format *jsonschema.Format) *jsonschema.Format {
 	return &jsonschema.Format{Validate: func(v any) error {
-		if b.left--; b.left < 0 {
+		b.left--
+		if b.left < 0 {
 			return errTooManySteps
 		}
 		if format == nil {

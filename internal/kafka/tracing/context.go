@@ -83,7 +83,8 @@ func property(text []byte, name string) []byte {
 		} else {
 			text = nil
 		}
-		if line = trim(line); len(line) > len(name) && string(line[:len(name)]) == name {
+		line = trim(line)
+		if len(line) > len(name) && string(line[:len(name)]) == name {
 			if rest := trim(line[len(name):]); len(rest) > 0 && (rest[0] == '=' || rest[0] == ':') {
 				return trim(rest[1:])
 			}
@@ -99,13 +100,16 @@ func member(text []byte, name string) []byte {
 		if !found {
 			return nil
 		}
-		if text = rest; !bytes.HasSuffix(before, []byte(`"`)) || !bytes.HasPrefix(rest, []byte(`"`)) {
+		text = rest
+		if !bytes.HasSuffix(before, []byte(`"`)) || !bytes.HasPrefix(rest, []byte(`"`)) {
 			continue
 		}
-		if rest, found = bytes.CutPrefix(bytes.TrimSpace(rest[1:]), []byte(":")); !found {
+		rest, found = bytes.CutPrefix(bytes.TrimSpace(rest[1:]), []byte(":"))
+		if !found {
 			continue
 		}
-		if rest, found = bytes.CutPrefix(bytes.TrimSpace(rest), []byte(`"`)); found {
+		rest, found = bytes.CutPrefix(bytes.TrimSpace(rest), []byte(`"`))
+		if found {
 			return rest[:max(bytes.IndexByte(rest, '"'), 0)]
 		}
 	}

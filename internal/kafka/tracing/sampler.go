@@ -35,15 +35,18 @@ func (t *Tracer) Sampler() *Sampler { return &Sampler{tracer: t} }
 func (s *Sampler) Sample(row *binlog.Row, rec *router.Record, startMicros int64) []byte {
 	parent, carrier := header(rec.Headers, "traceparent"), []byte(nil)
 	if len(parent) == 0 {
-		if carrier = eventAttributes(rec.Value); carrier != nil {
+		carrier = eventAttributes(rec.Value)
+		if carrier != nil {
 			parent = member(carrier, "traceparent")
 		}
 	}
 	if len(parent) == 0 {
-		if carrier = s.columnText(row); carrier == nil {
+		carrier = s.columnText(row)
+		if carrier == nil {
 			return nil
 		}
-		if parent = columnParent(carrier); len(parent) == 0 {
+		parent = columnParent(carrier)
+		if len(parent) == 0 {
 			return nil
 		}
 	}

@@ -95,7 +95,8 @@ func getenv(name string) string { return strings.TrimSpace(os.Getenv(name)) }
 
 // variable returns an exporter's variable: the one for traces if it is set, and otherwise the general one.
 func variable(suffix string) (name, value string) {
-	if name = variablePrefix + "TRACES_" + suffix; getenv(name) == "" {
+	name = variablePrefix + "TRACES_" + suffix
+	if getenv(name) == "" {
 		name = variablePrefix + suffix
 	}
 	return name, getenv(name)

@@ -238,7 +238,9 @@ func (c *Coordinator) init(ctx context.Context, op string, as Producer, before r
 		return noProducer, err
 	}
 	c.mu.Lock()
-	c.producer, c.unanswered, c.open = p, false, false
+	c.producer = p
+	c.unanswered = false
+	c.open = false
 	c.mu.Unlock()
 	return p, nil
 }
@@ -357,7 +359,8 @@ func (c *Coordinator) do(ctx context.Context, op string, call request) error {
 				if v := classify(code); v != transient && (v != missing || failures >= missingAttempts) {
 					return &Error{Op: op, ID: c.o.ID, Err: code, kind: v}
 				}
-				if err = code; code == 15 || code == 16 { // COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR: it is another broker now
+				err = code
+				if code == 15 || code == 16 { // COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR: it is another broker now
 					c.drop()
 					c.addr = ""
 				}
@@ -370,7 +373,8 @@ func (c *Coordinator) do(ctx context.Context, op string, call request) error {
 			}
 			err = &Error{Op: op, ID: c.o.ID, Err: err}
 			c.setFault(err)
-			if failures++; failures == 2 { // one is usual: a moved coordinator, an idle connection that was closed
+			failures++
+			if failures == 2 { // one is usual: a moved coordinator, an idle connection that was closed
 				c.o.Logger.Warn("transaction coordinator request failed; retrying", "op", op, "err", err)
 			}
 			wait = backoff.Delay(failures+1, retryMin, retryMax)

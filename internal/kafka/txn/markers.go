@@ -188,7 +188,9 @@ func (c *Coordinator) advance(ctx context.Context, x *commit) (done bool, err er
 		}
 		c.o.Logger.Info("committing again, because the broker may have dropped commit markers",
 			"topics", changed.topics(), "partitions", len(changed))
-		x.step, x.epochs, x.again = adding, changed, true
+		x.step = adding
+		x.epochs = changed
+		x.again = true
 	}
 	return false, nil
 }

@@ -61,7 +61,8 @@ func List(ctx context.Context, dir string, earlier []*File) ([]*File, error) {
 		}
 		f := &File{Name: entry.Name(), path: filepath.Join(dir, entry.Name())}
 		f.Base, f.Number = SplitName(f.Name)
-		switch f.info, f.Err = os.Stat(f.path); {
+		f.info, f.Err = os.Stat(f.path)
+		switch {
 		case f.Err != nil:
 		case !f.info.Mode().IsRegular():
 			continue

@@ -158,12 +158,14 @@ func (r *Reader) readHead() error {
 		if err != nil {
 			return err
 		}
-		if r.head = append(r.head, whole); r.Head.MariaDB {
+		r.head = append(r.head, whole)
+		if r.Head.MariaDB {
 			r.Head.Before, err = parseGTIDList(body)
 		} else {
 			r.Head.Before, err = event.ParsePreviousGTIDs(body)
 		}
-		if r.logPos = h.LogPos; err != nil {
+		r.logPos = h.LogPos
+		if err != nil {
 			return r.damaged(err)
 		}
 		return nil
@@ -190,7 +192,8 @@ func (r *Reader) readFormat() error {
 	if err != nil {
 		return r.damaged(err)
 	}
-	if r.crc = format.Checksum == event.ChecksumCRC32; r.crc && !event.VerifyChecksum(whole) {
+	r.crc = format.Checksum == event.ChecksumCRC32
+	if r.crc && !event.VerifyChecksum(whole) {
 		return r.damaged("wrong checksum")
 	}
 	r.head = append(r.head, whole)
@@ -224,7 +227,8 @@ func parseGTIDList(b []byte) (*gtid.Set, error) {
 func (r *Reader) Next() (size int64, err error) {
 	for r.held = nil; r.left > 0; {
 		n, err := r.in.Discard(int(min(r.left, bufferSize)))
-		if r.offset, r.left = r.offset+int64(n), r.left-int64(n); err != nil {
+		r.offset, r.left = r.offset+int64(n), r.left-int64(n)
+		if err != nil {
 			return 0, r.failed(err)
 		}
 	}
@@ -341,7 +345,8 @@ func (r *Reader) readWhole(h event.Header) (whole, body []byte, err error) {
 
 func (r *Reader) fill(p []byte) error {
 	n, err := io.ReadFull(r.in, p)
-	if r.offset += int64(n); err != nil {
+	r.offset += int64(n)
+	if err != nil {
 		return r.failed(err)
 	}
 	return nil

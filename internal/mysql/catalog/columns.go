@@ -90,7 +90,8 @@ func describeAlone(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration
 	var layout ddl.Layout
 	for _, r := range rows {
 		column := describeColumn(r, c.MariaDB())
-		if column.TableCollation = uint16(collation); r[len(r)-1] == "ROW END" {
+		column.TableCollation = uint16(collation)
+		if r[len(r)-1] == "ROW END" {
 			column.Role = ddl.RowEnd
 		}
 		layout = append(layout, column)

@@ -69,7 +69,8 @@ func (a *Changes) Apply(before Layout) Layout {
 	if l == nil {
 		return nil
 	}
-	if l = a.addAndMove(l); l == nil {
+	l = a.addAndMove(l)
+	if l == nil {
 		return nil
 	}
 	a.deriveCharsets(l, before[0].TableCollation)
@@ -115,7 +116,8 @@ func (a *Changes) changeInPlace(before Layout) Layout {
 			l[i].Name = ""
 		case redefineColumn:
 			l[i] = c.column
-			l[i].PrimaryKey, l[i].Unplaced = before[i].PrimaryKey, before[i].Unplaced
+			l[i].PrimaryKey = before[i].PrimaryKey
+			l[i].Unplaced = before[i].Unplaced
 		case renameColumn:
 			l[i].Name = c.column.Name
 		case setVisibility:
@@ -143,11 +145,13 @@ func (a *Changes) addAndMove(l Layout) Layout {
 		case c.first:
 			at = 0
 		case c.after == "":
-			if at = slices.IndexFunc(l, func(c Column) bool { return c.Hidden }); at < 0 {
+			at = slices.IndexFunc(l, func(c Column) bool { return c.Hidden })
+			if at < 0 {
 				at = len(l)
 			}
 		default:
-			if at = l.index(c.after) + 1; at == 0 {
+			at = l.index(c.after) + 1
+			if at == 0 {
 				return nil
 			}
 			column.Unplaced = l[at-1].Unplaced
@@ -234,7 +238,8 @@ func (a *Changes) Undo(after Layout) Layout {
 			l[i].Invisible = !c.column.Invisible
 		}
 	}
-	if l = slices.DeleteFunc(l, unnamed); a.mariaDB && a.mayDropHashes() {
+	l = slices.DeleteFunc(l, unnamed)
+	if a.mariaDB && a.mayDropHashes() {
 		return l.WithHashes(anyHashes)
 	}
 	return l.WithHashes(after.Hashes())

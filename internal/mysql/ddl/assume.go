@@ -35,7 +35,8 @@ func ParseAssumption(text string) (Assumption, error) {
 		if p.Peek().Is("ENUM", "SET") {
 			p.dataType(&c, 0)
 		}
-		if c.Unsigned = p.Accept("UNSIGNED"); p.acceptCharset() {
+		c.Unsigned = p.Accept("UNSIGNED")
+		if p.acceptCharset() {
 			if p.Peek().Is(unknownCharset) {
 				placeholder = c.Name
 			}
@@ -43,7 +44,8 @@ func ParseAssumption(text string) (Assumption, error) {
 			p.require(c.Collation != 0)
 		}
 		if p.Peek().Is(string(UUID), string(INET4), string(INET6), string(RowEnd)) {
-			c.Role, c.Collation = Role(strings.ToLower(p.name())), event.CollationBinary
+			c.Role = Role(strings.ToLower(p.name()))
+			c.Collation = event.CollationBinary
 		}
 		c.Hidden = p.Accept("HIDDEN")
 		p.require(p.atClauseEnd() && c.Known != NameOnly && a.columns.index(c.Name) < 0)
@@ -62,7 +64,8 @@ func ParseAssumption(text string) (Assumption, error) {
 // Layout returns the assumed columns with the types of a table map.
 func (a Assumption) Layout(t *event.Table) (Layout, error) {
 	logged := len(t.Columns)
-	if t = a.columns.WithHashes(anyHashes).withoutHashes(t); len(a.columns) != len(t.Columns) {
+	t = a.columns.WithHashes(anyHashes).withoutHashes(t)
+	if len(a.columns) != len(t.Columns) {
 		return nil, fmt.Errorf("the binlog has %d columns where %d are assumed", len(t.Columns), len(a.columns))
 	}
 	for i, c := range a.columns {

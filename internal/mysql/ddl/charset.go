@@ -144,7 +144,8 @@ func (a *Changes) deriveCharsets(l Layout, inherited uint16) {
 		case k >= 0 && a.convert != "": // servers differ in which of the two wins
 			c.Collation = 0
 		case k >= 0:
-			c.Collation, c.CharsetOnly = a.clauses[k].charset.or(inherited), true
+			c.Collation = a.clauses[k].charset.or(inherited)
+			c.CharsetOnly = true
 		}
 	}
 }

@@ -30,7 +30,8 @@ func (p *parser) alterClause(target *Table) {
 	switch {
 	case p.Accept("DROP", "PERIOD", "FOR"), p.Accept("DROP", "PERIOD", "IF"):
 	case p.Accept("ADD"):
-		if p.columnPrefix(); p.Peek().Is("(") {
+		p.columnPrefix()
+		if p.Peek().Is("(") {
 			p.elements()
 		} else {
 			p.element()

@@ -80,11 +80,13 @@ func (p *parser) definition(a action, old string) {
 		case p.Peek().Is("VISIBLE", "INVISIBLE"):
 			c.column.Invisible = p.Next().Is("INVISIBLE")
 		case p.Accept("UNIQUE"):
-			if p.Accept("KEY"); p.mariaDB() {
+			p.Accept("KEY")
+			if p.mariaDB() {
 				p.changes.uniques = append(p.changes.uniques, uniqueKey{columns: []string{c.column.Name}})
 			}
 		case p.Accept("KEY"): // PRIMARY is optional
-			p.changes.key, p.changes.optionalKey = append(p.changes.key, c.column.Name), p.optional
+			p.changes.key = append(p.changes.key, c.column.Name)
+			p.changes.optionalKey = p.optional
 		case p.Accept("REFERENCES"), p.Accept("CONSTRAINT"), p.Accept("POLICY"), p.Accept("COMPRESSION_DICTIONARY"):
 			p.Table("") // this name may be "first" or "after"
 		case p.charsetAttribute(&c.charset):
@@ -131,7 +133,8 @@ func (p *parser) dataType(c *Column, mode sqltoken.Mode) {
 		t, c.Role, ok = MariaDBTypeOf(name)
 	}
 	p.require(ok)
-	c.Type, c.Unsigned = t, name == "serial" || t == event.ColumnYear
+	c.Type = t
+	c.Unsigned = name == "serial" || t == event.ColumnYear
 	switch {
 	case t == event.ColumnString && p.Peek().Is("VARYING", "VARCHAR"):
 		c.Type = event.ColumnVarchar

@@ -89,7 +89,8 @@ func (l Layout) index(name string) int {
 // Verify checks l against a table map without names, and returns it with the exact types of that map.
 func (l Layout) Verify(t *event.Table) (Layout, error) {
 	logged := len(t.Columns)
-	if t = l.withoutHashes(t); len(l) != len(t.Columns) {
+	t = l.withoutHashes(t)
+	if len(l) != len(t.Columns) {
 		return nil, fmt.Errorf("the binlog has %d columns where %d are known", len(t.Columns), len(l))
 	}
 	l, err := l.place(t)
@@ -206,7 +207,11 @@ func (l Layout) withTypes(t *event.Table) Layout {
 		if t.HasSigns {
 			c.Unsigned = m.Unsigned
 		}
-		c.Type, c.Meta, c.Nullable, c.Known, c.Unplaced = m.Type, m.Meta, m.Nullable, Exact, false
+		c.Type = m.Type
+		c.Meta = m.Meta
+		c.Nullable = m.Nullable
+		c.Known = Exact
+		c.Unplaced = false
 	}
 	return out
 }
@@ -215,7 +220,10 @@ func (l Layout) withTypes(t *event.Table) Layout {
 func (l Layout) Fill(t *event.Table) {
 	for i, c := range l {
 		m := &t.Columns[i]
-		m.Name, m.Members, m.PrimaryKey, m.Visible = c.Name, c.Members, c.PrimaryKey, !c.Invisible
+		m.Name = c.Name
+		m.Members = c.Members
+		m.PrimaryKey = c.PrimaryKey
+		m.Visible = !c.Invisible
 		m.Collation, m.Unsigned = c.Collation, c.Unsigned
 	}
 	t.HasNames, t.HasSigns = true, true

@@ -63,7 +63,9 @@ func (l Layout) Selected() []event.Column {
 	var out []event.Column
 	for _, c := range l {
 		if c.Role.Size() > 0 {
-			c.Type, c.Meta, c.Collation = event.ColumnVarchar, longestAddress, collationASCII
+			c.Type = event.ColumnVarchar
+			c.Meta = longestAddress
+			c.Collation = collationASCII
 		}
 		if !c.Hidden {
 			out = append(out, event.Column{
@@ -107,9 +109,11 @@ func (p *parser) mariaDB() bool { return p.changes.mariaDB }
 
 // skipWait consumes a lock timeout after a table's name.
 func (p *parser) skipWait() {
-	if p.Accept("NOWAIT"); p.Accept("WAIT") {
+	p.Accept("NOWAIT")
+	if p.Accept("WAIT") {
 		p.Accept("+")
-		if p.Next(); p.Accept(".") {
+		p.Next()
+		if p.Accept(".") {
 			p.Next()
 		}
 	}

@@ -141,7 +141,8 @@ func (p *parser) statement() []Effect {
 		p.badTable = p.failed
 		return []Effect{{Kind: DropSchema, Table: Table{Schema: schema}}}
 	case p.Accept("DROP", "INDEX"):
-		if p.dropIndex(); !p.changes.isEmpty() && p.Accept("ON") {
+		p.dropIndex()
+		if !p.changes.isEmpty() && p.Accept("ON") {
 			return []Effect{{Kind: Alter, Table: p.table(), Changes: &p.changes}}
 		}
 	case p.s.Truncated:

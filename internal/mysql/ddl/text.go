@@ -53,7 +53,8 @@ func decode(text []byte, collation uint16) []byte {
 		character, size := []byte(invalid), 1
 		for n := 1; n <= min(longestCharacter, len(text)); n++ {
 			if c, err := value.Append(nil, column, text[:n]); err == nil {
-				if size = n; !isASCII(c) || c[0] == '?' {
+				size = n
+				if !isASCII(c) || c[0] == '?' {
 					character = c
 				}
 				break

@@ -57,20 +57,25 @@ func (e *Evaluator) Binary(dst, doc []byte, p *Path) (_ []byte, found bool, err 
 	if e.subtree, err = v.Append(e.subtree[:0]); err != nil {
 		return dst, false, err
 	}
-	e.path, e.doc, e.printed = p, e.subtree, true
+	e.path = p
+	e.doc = e.subtree
+	e.printed = true
 	return e.evaluate(dst, legs)
 }
 
 // Text is Binary for a document in UTF-8. All of it must be valid, whatever the path selects.
 func (e *Evaluator) Text(dst, doc []byte, p *Path) (_ []byte, found bool, err error) {
-	e.path, e.doc, e.printed = p, doc, false
+	e.path = p
+	e.doc = doc
+	e.printed = false
 	return e.evaluate(dst, p.legs)
 }
 
 func (e *Evaluator) evaluate(dst []byte, legs []leg) (_ []byte, found bool, err error) {
 	defer e.release()
 	root, legs, end := e.follow(0, legs)
-	if _, end = next(e.doc, end); end != len(e.doc) {
+	_, end = next(e.doc, end)
+	if end != len(e.doc) {
 		return dst, false, errInvalid
 	}
 	if e.path.revisits {
@@ -147,7 +152,8 @@ func (e *Evaluator) firstVisit(v span, legsLeft int) bool {
 }
 
 func (e *Evaluator) match(v span) {
-	switch e.matches++; {
+	e.matches++
+	switch {
 	case !e.path.multiple:
 	case len(e.out) > maxMatches:
 		return
@@ -172,7 +178,8 @@ func (e *Evaluator) follow(from int, legs []leg) (v span, rest []leg, end int) {
 	}
 	_, from = next(e.doc, from)
 	s := scanner{members: legs[:n]}
-	if end = s.skip(e.doc, from); n == 0 {
+	end = s.skip(e.doc, from)
+	if n == 0 {
 		v = span{int32(from), int32(end)}
 	} else if s.target > 0 {
 		v = span{int32(s.target), int32(skipValue(e.doc, s.target))}

@@ -39,10 +39,12 @@ type leg struct {
 
 // bounds returns the indexes that the leg selects among n elements; none if first > last.
 func (l *leg) bounds(n int64) (first, last int64) {
-	if first = l.first; first < 0 {
+	first = l.first
+	if first < 0 {
 		first += n
 	}
-	if last = l.last; last < 0 {
+	last = l.last
+	if last < 0 {
 		last += n
 	}
 	return max(first, 0), min(last, n-1)
@@ -73,7 +75,8 @@ func Cut(text, stop string) (_ *Path, rest string, err error) {
 	}
 	p, descends := new(Path), false
 	for {
-		if rest = strings.TrimLeft(rest, blanks); !startsLeg(rest) {
+		rest = strings.TrimLeft(rest, blanks)
+		if !startsLeg(rest) {
 			return p, rest, nil
 		}
 		if len(p.legs) == maxDepth {

@@ -44,12 +44,14 @@ func (s *scanner) skip(b []byte, i int) int {
 	for depth := 0; ; i = skipSpace(b, i+1) {
 		if s.closing[depth] == '}' {
 			if !at(b, i, '"') {
-				if c, i = next(b, i); c != '"' {
+				c, i = next(b, i)
+				if c != '"' {
 					return invalid
 				}
 			}
 			from := i + 1
-			if i = skipPlain(b, from); at(b, i, '"') && at(b, i+1, ':') {
+			i = skipPlain(b, from)
+			if at(b, i, '"') && at(b, i+1, ':') {
 				if depth == s.searched && i-from == len(s.members[depth-1].name) &&
 					string(b[from:i]) == s.members[depth-1].name {
 					s.found(b, i+2)
@@ -59,19 +61,23 @@ func (s *scanner) skip(b []byte, i int) int {
 				i = s.skipName(b, from-1, depth)
 			}
 		}
-		switch c, i = next(b, i); {
+		c, i = next(b, i)
+		switch {
 		case c == '"':
-			if i = skipPlain(b, i+1); at(b, i, '"') {
+			i = skipPlain(b, i+1)
+			if at(b, i, '"') {
 				i++
 			} else {
 				i = skipString(b, i-1)
 			}
 		case c-'1' <= 8:
-			if i = skipDigits(b, i); !at(b, i, ',') {
+			i = skipDigits(b, i)
+			if !at(b, i, ',') {
 				i = skipFraction(b, i)
 			}
 		case c == '{', c == '[':
-			if depth++; depth > maxDepth {
+			depth++
+			if depth > maxDepth {
 				return invalid
 			}
 			s.closing[depth] = c + 2 // } or ]
@@ -89,7 +95,8 @@ func (s *scanner) skip(b []byte, i int) int {
 			i = skipNumber(b, i)
 		}
 		for depth > 0 && !at(b, i, ',') {
-			if c, i = next(b, i); c == s.closing[depth] {
+			c, i = next(b, i)
+			if c == s.closing[depth] {
 				i, depth, s.searched = i+1, depth-1, min(s.searched, depth-1)
 			} else if c != ',' {
 				return invalid
@@ -117,7 +124,8 @@ func (s *scanner) skipName(b []byte, from, depth int) int {
 // found notes that the value of the member being searched for follows.
 func (s *scanner) found(b []byte, i int) {
 	c, i := next(b, i)
-	if s.target = 0; s.searched == len(s.members) {
+	s.target = 0
+	if s.searched == len(s.members) {
 		s.target = i
 	} else if c == '{' {
 		s.searched++
@@ -156,13 +164,15 @@ func skipContainer(b []byte, i int, visit func(child)) int {
 				return invalid
 			}
 			name = span{int32(i), int32(skipString(b, i))}
-			if c, i = next(b, int(name.to)); c != ':' {
+			c, i = next(b, int(name.to))
+			if c != ':' {
 				return invalid
 			}
 			_, i = next(b, i+1)
 		}
 		from, to := i, skipValue(b, i)
-		if c, i = next(b, to); c != ',' && c != closing {
+		c, i = next(b, to)
+		if c != ',' && c != closing {
 			return invalid
 		}
 		visit(child{name, span{int32(from), int32(to)}})
@@ -196,7 +206,8 @@ func skipFraction(b []byte, i int) int {
 		i = skipDigits(b, i+1)
 	}
 	if at(b, i, 'e') || at(b, i, 'E') {
-		if i++; at(b, i, '+') || at(b, i, '-') {
+		i++
+		if at(b, i, '+') || at(b, i, '-') {
 			i++
 		}
 		i = skipDigits(b, i)
@@ -221,7 +232,8 @@ func skipPlain(b []byte, i int) int {
 	for ; i < len(b)-8; i += 8 {
 		// Flipping bit 1 turns a quote into 0x20, and leaves the control characters below that.
 		x := binary.LittleEndian.Uint64(b[i : i+8])
-		if x = ((x ^ ones*2 - ones*0x21) | (x ^ ones*'\\' - ones)) &^ x & high; x != 0 {
+		x = ((x ^ ones*2 - ones*0x21) | (x ^ ones*'\\' - ones)) &^ x & high
+		if x != 0 {
 			return i + bits.TrailingZeros64(x)>>3
 		}
 	}
@@ -257,13 +269,15 @@ func unescape(b []byte) (r rune, size int) {
 	if len(b) > 1 && shortEscapes[b[1]] != 0 {
 		return rune(shortEscapes[b[1]]), 2
 	}
-	if r = codeUnit(b); r == invalid {
+	r = codeUnit(b)
+	if r == invalid {
 		return 0, 0
 	}
 	if !utf16.IsSurrogate(r) {
 		return r, 6
 	}
-	if r = utf16.DecodeRune(r, codeUnit(b[6:])); r == utf8.RuneError {
+	r = utf16.DecodeRune(r, codeUnit(b[6:]))
+	if r == utf8.RuneError {
 		return 0, 0
 	}
 	return r, 12
@@ -310,7 +324,8 @@ func AppendUnquoted(dst, value []byte) []byte {
 			return append(dst, value...)
 		}
 		r, size := unescape(value[i:])
-		dst, value = utf8.AppendRune(append(dst, value[:i]...), r), value[i+max(size, 1):]
+		dst = utf8.AppendRune(append(dst, value[:i]...), r)
+		value = value[i+max(size, 1):]
 	}
 }
 

@@ -246,7 +246,10 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 			return false, fmt.Errorf("requesting the leader lease on %s: %w", login.At(), err)
 		}
 		other := holder != "0" && !slices.Contains(l.own, login.At()+" "+holder)
-		l.set(func() { l.server, l.state = login, State{Term: l.state.Term, Other: other} })
+		l.set(func() {
+			l.server = login
+			l.state = State{Term: l.state.Term, Other: other}
+		})
 	}
 	return true, l.keep(ctx, c, login.At(), lock)
 }

@@ -100,7 +100,8 @@ func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*C
 		}
 	}
 	connErr.password = password
-	connErr.encrypted, connErr.certificate = cfg != nil, cfg != nil && len(cfg.Certificates) > 0
+	connErr.encrypted = cfg != nil
+	connErr.certificate = cfg != nil && len(cfg.Certificates) > 0
 	c := &Conn{login: l, stop: func() bool { return true }}
 	deadline := time.Now().Add(timeout)
 	dial := l.Dial

@@ -32,7 +32,8 @@ func WatchAddress(ctx context.Context, l Login, instance string, interval time.D
 	w.stop = async.Start(ctx, func(ctx context.Context) {
 		for failedBefore := false; backoff.Sleep(ctx, interval) == nil; {
 			moved, failure := FindInstance(ctx, l, instance)
-			if w.moved.Store(moved); failure == nil || failedBefore { // a rotated secret may take a moment to arrive
+			w.moved.Store(moved)
+			if failure == nil || failedBefore { // a rotated secret may take a moment to arrive
 				w.failure.Store(failure)
 			}
 			failedBefore = failure != nil

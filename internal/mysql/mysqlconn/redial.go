@@ -31,7 +31,8 @@ func DialUntil(ctx context.Context, l Login, check func(*Conn) error) (*Conn, er
 		if err = check(c); err == nil {
 			return c, nil
 		}
-		if others = append(others, c); !errors.Is(err, ErrOtherServer) {
+		others = append(others, c)
+		if !errors.Is(err, ErrOtherServer) {
 			return nil, err
 		}
 	}

@@ -44,7 +44,9 @@ func (r *Rotation) Next(ctx context.Context) Login {
 			r.rounds++
 		}
 		r.round, r.at = r.Servers(ctx), 0
-		r.open, r.absent, r.permanent = false, false, nil
+		r.open = false
+		r.absent = false
+		r.permanent = nil
 	}
 	l := r.round[r.at]
 	r.at++
@@ -69,7 +71,8 @@ func (r *Rotation) Try(ctx context.Context, use func(Login) error) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		}
-		if errs = append(errs, err); r.at == len(r.round) {
+		errs = append(errs, err)
+		if r.at == len(r.round) {
 			return errors.Join(errs...)
 		}
 	}
@@ -85,7 +88,10 @@ func (r *Rotation) Fresh() (fresh bool, rounds int) {
 
 // Restart returns to the first address.
 func (r *Rotation) Restart() {
-	r.round, r.at, r.tried, r.rounds = nil, 0, 0, 0
+	r.round = nil
+	r.at = 0
+	r.tried = 0
+	r.rounds = 0
 }
 
 // Has reports whether the current round has a server of that name. See Login.At.

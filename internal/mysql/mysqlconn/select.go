@@ -158,7 +158,8 @@ func (r *Result) Next(cells [][]byte) (bool, error) {
 		if err != nil {
 			return false, fmt.Errorf("truncated result row: %w", err)
 		}
-		if cells[i] = value; isNull {
+		cells[i] = value
+		if isNull {
 			cells[i] = nil
 		}
 		body = body[n:]

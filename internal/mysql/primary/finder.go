@@ -88,7 +88,8 @@ func (p Finder) find(ctx context.Context) (*Session, error) {
 func (p Finder) Writable(ctx context.Context) (servers []mysqlconn.Login) {
 	for _, login := range mysqlconn.NewRotation(p.Login, p.Addresses).Servers(ctx) {
 		if s, err := dialRole(ctx, login); err == nil {
-			if s.Close(); s.Role != mysqlsession.ReadOnly {
+			s.Close()
+			if s.Role != mysqlsession.ReadOnly {
 				servers = append(servers, login)
 			}
 		}

@@ -83,7 +83,8 @@ func retentionOf(vars variables, query Query) (Retention, error) {
 	const external = ": MySQL purges nothing by age, but a managed service or a scheduled job may"
 	switch {
 	case azure && seconds == 0:
-		r.Known, r.Source = true, "binlog_expire_logs_seconds=0 on Azure"
+		r.Known = true
+		r.Source = "binlog_expire_logs_seconds=0 on Azure"
 	case !azure && vars["binlog_expire_logs_auto_purge"] == off:
 		r.Source = "binlog_expire_logs_auto_purge=OFF" + external
 	case seconds > 0:

@@ -65,7 +65,8 @@ func (r *Report) CheckTable(query Query, t Table) (f Finding, similar []string, 
 	if f, err = r.notListed(query, t); err != nil || f.Severity == Passed {
 		return f, nil, err
 	}
-	if similar, err = similarTables(query, t); len(similar) > 0 {
+	similar, err = similarTables(query, t)
+	if len(similar) > 0 {
 		f.Detail += " (similar names: " + strings.Join(similar, ", ") + ")"
 	}
 	return f, similar, err

@@ -76,7 +76,8 @@ func CutQuoted(text string) (name, rest string, err error) {
 			return "", "", errors.New("a backquote is not closed")
 		}
 		b.WriteString(part)
-		if text, found = strings.CutPrefix(after, "`"); !found {
+		text, found = strings.CutPrefix(after, "`")
+		if !found {
 			return b.String(), text, nil
 		}
 		b.WriteByte('`')

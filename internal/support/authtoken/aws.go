@@ -65,7 +65,8 @@ func (a *AWS) sign(
 	if err != nil {
 		return "", credentialsError(err)
 	}
-	if region = cmp.Or(region, sdk.region); region == "" {
+	region = cmp.Or(region, sdk.region)
+	if region == "" {
 		return "", &Error{"aws.region", errors.New("the AWS region of " + address + " is unknown")}
 	}
 	token, err := build(ctx, region, sdk.credentials)

@@ -94,7 +94,8 @@ func (o *OAuth) renewIfDue(ctx context.Context) <-chan struct{} {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		now := o.now()
-		if o.err, o.renew = err, now.Add(retryInterval); err == nil {
+		o.err, o.renew = err, now.Add(retryInterval)
+		if err == nil {
 			life := lifetime(token)
 			o.token, o.issued, o.renew, o.expires = token.AccessToken, now, now.Add(life/2), now.Add(life)
 		}

@@ -72,7 +72,8 @@ const (
 // Add returns the list with l, merged into a similar loss if there is one.
 func (s List) Add(l Loss, now time.Time) List {
 	l.To = cmp.Or(l.To, now).UTC().Add(time.Second - 1).Truncate(time.Second)
-	if l.From = l.From.UTC().Truncate(time.Second); l.From.After(l.To) { // the server's clock is ahead
+	l.From = l.From.UTC().Truncate(time.Second)
+	if l.From.After(l.To) { // the server's clock is ahead
 		l.To = l.From
 	}
 	if len(l.Detail) > maxDetail {
@@ -111,7 +112,9 @@ func (s List) closest() (i, j int, gap time.Duration) {
 		for a := range b {
 			between := max(s[a].From.Sub(s[b].To), s[b].From.Sub(s[a].To))
 			if s[a].Reason == s[b].Reason && (i == j || between < gap) {
-				i, j, gap = a, b, between
+				i = a
+				j = b
+				gap = between
 			}
 		}
 	}
@@ -136,7 +139,8 @@ func merge(a, b Loss) Loss {
 	a.Rewind = a.Rewind.UTC().Truncate(time.Second)
 	a.Tables, a.Topics = union(a.Tables, b.Tables), union(a.Topics, b.Topics)
 	end := a.To.Unix()
-	if a.Open = a.Open || b.Open; a.Open { // a later To adds no rows
+	a.Open = a.Open || b.Open
+	if a.Open { // a later To adds no rows
 		end = 0
 	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %d %q %q%s",

@@ -79,7 +79,9 @@ func (s *Spool) Close() {
 	if s.file != nil {
 		s.file.Close()
 	}
-	s.file, s.blocks, s.free = nil, 0, nil
+	s.file = nil
+	s.blocks = 0
+	s.free = nil
 	s.budget.resize(0)
 }
 
@@ -142,7 +144,8 @@ func (q *Queue) Len() int { return q.count }
 
 // Prepend moves the messages of front before those of q.
 func (q *Queue) Prepend(front *Queue) {
-	q.extents, q.count = append(front.extents, q.extents...), q.count+front.count
+	q.extents = append(front.extents, q.extents...)
+	q.count = q.count + front.count
 	*front = Queue{}
 }
 
@@ -188,7 +191,8 @@ func (s *Spool) write(q *Queue, b []byte) (err error) {
 		for _, e := range q.extents[before:] {
 			s.release(e)
 		}
-		if q.extents = q.extents[:before]; before > 0 {
+		q.extents = q.extents[:before]
+		if before > 0 {
 			q.extents[before-1].to = end
 		}
 	}
@@ -226,7 +230,8 @@ func (s *Spool) read(q *Queue, b []byte) error {
 		} else if _, err := s.file.ReadAt(b[:n], e.from); err != nil {
 			return fmt.Errorf("reading the spool file in %s: %w", s.dir, err)
 		}
-		if b = b[n:]; len(b) == 0 {
+		b = b[n:]
+		if len(b) == 0 {
 			return nil
 		}
 	}

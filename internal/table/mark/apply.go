@@ -135,9 +135,11 @@ func (w *writer) applyGroup(ctx context.Context, t *Table, b *batch, group []*ro
 		return false, nil
 	case failure != "":
 		unfinished = fmt.Sprintf(" AND (%s OR %s) IS NOT TRUE", t.Published(), t.Failed())
-		statements, counter = update(t.SetFailed(failure)), w.o.Metrics.Failed
+		statements = update(t.SetFailed(failure))
+		counter = w.o.Metrics.Failed
 	case action == Delete:
-		statements, counter = t.DeleteStatements(keyIn(b.Key, group)+" AND "+unchanged), w.o.Metrics.Deleted
+		statements = t.DeleteStatements(keyIn(b.Key, group) + " AND " + unchanged)
+		counter = w.o.Metrics.Deleted
 	default:
 		unfinished = fmt.Sprintf(" AND (%s) IS NOT TRUE", t.Published())
 		statements = update(t.SetPublished())

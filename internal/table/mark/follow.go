@@ -132,7 +132,8 @@ func (m *Marker) followOldest(ctx context.Context, skipGap bool) error {
 	}
 	m.restartFollower()
 	if err == nil {
-		m.ledger.Spans, m.dirty = slices.Delete(m.ledger.Spans, 0, 1), true
+		m.ledger.Spans = slices.Delete(m.ledger.Spans, 0, 1)
+		m.dirty = true
 	}
 	return cmp.Or(unreachable, err)
 }
@@ -283,7 +284,8 @@ func (f *follower) transaction(ctx context.Context, tx *binlog.Transaction) erro
 	if err := f.awaitAudit(ctx, tx.GTID); err != nil {
 		return err
 	}
-	if f.micros = tx.CommitMicros; f.rows == 0 {
+	f.micros = tx.CommitMicros
+	if f.rows == 0 {
 		f.m.mu.Lock()
 		f.m.oldest = time.UnixMicro(f.micros)
 		f.m.mu.Unlock()
@@ -334,7 +336,8 @@ func (f *follower) add(ctx context.Context, failure string) error {
 	r := f.id.identify(&f.row, b.Key)
 	r.Failure = failure
 	b.Rows, b.bytes = append(b.Rows, r), b.bytes+f.row.Size
-	if f.rows++; b.full() || f.rows >= 5*batchRows {
+	f.rows++
+	if b.full() || f.rows >= 5*batchRows {
 		return f.startWriting(ctx)
 	}
 	return nil
@@ -430,7 +433,8 @@ func (f *follower) take() func(context.Context) error {
 		}
 		f.m.mu.Lock()
 		defer f.m.mu.Unlock()
-		if f.done = read; !f.closed && micros >= f.span.Latest && f.span.doneAt(read) {
+		f.done = read
+		if !f.closed && micros >= f.span.Latest && f.span.doneAt(read) {
 			f.m.oldest = time.Time{}
 		}
 		return nil

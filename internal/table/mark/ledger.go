@@ -61,7 +61,8 @@ type selector struct {
 func (rules Rules) selectors() []selector {
 	out := make([]selector, len(rules))
 	for i, r := range rules {
-		if out[i].Table = router.TableName(r.Table).String(); len(r.When) > 0 {
+		out[i].Table = router.TableName(r.Table).String()
+		if len(r.When) > 0 {
 			out[i].When = r.When
 		}
 		if len(r.WhenNot) > 0 {
@@ -164,7 +165,8 @@ func (s *span) exclude(id gtid.GTID) {
 	if !ok {
 		r = gtid.Range{UUID: id.UUID, Tag: id.Tag, First: id.Number}
 	}
-	r.First, r.Last = min(r.First, id.Number), max(r.Last, id.Number)
+	r.First = min(r.First, id.Number)
+	r.Last = max(r.Last, id.Number)
 	s.overflow[origin], s.Excluded = r, s.Excluded.Clone()
 	s.Excluded.AddRange(r)
 }
@@ -197,7 +199,8 @@ func (s *span) advance(marked *gtid.Set, columns json.RawMessage) {
 
 func (s *span) dropFailures(drop func(id gtid.GTID, n int) bool) {
 	maps.DeleteFunc(s.Failed.value, func(position, _ string) bool { return drop(parsePosition(position)) })
-	if s.Failed.encoded = nil; len(s.Failed.value) == 0 {
+	s.Failed.encoded = nil
+	if len(s.Failed.value) == 0 {
 		s.Failed.value = nil
 	}
 }

@@ -96,7 +96,8 @@ type Rules []Rule
 func (rules Rules) PolicyOf(table binlog.TableName, foldCase bool) (_ Policy, watched bool) {
 	for i := range rules {
 		if r := &rules[i]; r.covers(table, foldCase) {
-			if watched = true; !r.excludes(table) {
+			watched = true
+			if !r.excludes(table) {
 				return r.Policy, true
 			}
 		}

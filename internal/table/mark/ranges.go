@@ -51,7 +51,8 @@ func (t *Table) keyRanges(key []string, rows []*row) string {
 			end++
 		}
 		run := sorted[:end]
-		if sorted = sorted[end:]; end >= minRun {
+		sorted = sorted[end:]
+		if end >= minRun {
 			ranges = append(ranges, fmt.Sprintf("%s BETWEEN %d AND %d", quoted(t.key[0]), run[0].n, run[end-2].n))
 			run = run[end-1:]
 		}

@@ -150,7 +150,8 @@ func (c *Cleaner) takeTurn(ctx context.Context, w *writer, to target, k *walk) {
 		}
 		return s.run(ctx)
 	})
-	if k.err = err; ctx.Err() == nil && (err != nil || !exists) {
+	k.err = err
+	if ctx.Err() == nil && (err != nil || !exists) {
 		*k = walk{err: err, ended: time.Now(), pace: k.pace} // the key may have changed
 	}
 	if err == nil && k.after == "" {

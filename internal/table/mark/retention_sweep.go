@@ -79,7 +79,9 @@ func (s *sweep) run(ctx context.Context) error {
 			s.c.complete[s.t.Name] = time.Now()
 		}
 		if !more || s.quick && s.young >= quickScanRows {
-			s.after, s.ended, s.last = "", time.Now(), s.found
+			s.after = ""
+			s.ended = time.Now()
+			s.last = s.found
 			return nil
 		}
 		if time.Since(began) >= s.c.turn {
@@ -95,9 +97,14 @@ func (s *sweep) begin() {
 	}
 	s.quick = time.Since(s.c.complete[name]) < between
 	if !s.quick || time.Since(s.startSince) >= revisitInterval {
-		s.start, s.skipped, s.startSince = "", keptRows{}, time.Now()
+		s.start = ""
+		s.skipped = keptRows{}
+		s.startSince = time.Now()
 	}
-	s.after, s.found, s.young, s.leading = cmp.Or(s.start, "TRUE"), s.skipped, 0, true
+	s.after = cmp.Or(s.start, "TRUE")
+	s.found = s.skipped
+	s.young = 0
+	s.leading = true
 }
 
 // scannedBatch is the result of one scan.
@@ -146,11 +153,14 @@ func (s *sweep) batch(ctx context.Context) (more bool, err error) {
 	if err := s.rest(ctx); err != nil || b.last == nil {
 		return false, err
 	}
-	if s.after, s.young = keyAfter(s.t.key, b.last.Key), s.young+b.young; len(b.expired) > 0 {
+	s.after = keyAfter(s.t.key, b.last.Key)
+	s.young = s.young + b.young
+	if len(b.expired) > 0 {
 		s.young = 0
 	}
 	const few = scanRows / 10
-	if s.leading = s.leading && b.young <= few; s.leading && s.found.total()-before.total() > few {
+	s.leading = s.leading && b.young <= few
+	if s.leading && s.found.total()-before.total() > few {
 		s.start, s.skipped = s.after, s.found
 	}
 	return true, nil
@@ -176,14 +186,16 @@ func (s *sweep) scan(ctx context.Context) (b scannedBatch, err error) {
 		case overdue < least:
 			b.young++
 		default:
-			b.expired, lags = append(b.expired, s.t.scanned(values)), append(lags, overdue)
+			b.expired = append(b.expired, s.t.scanned(values))
+			lags = append(lags, overdue)
 		}
 		if rate := s.t.Policy.RetentionRate; i == scanRows-1 || rate > 0 && len(b.expired) == rate {
 			b.last = s.t.scanned(values)
 			break
 		}
 	}
-	if slices.Sort(lags); len(lags) > 0 {
+	slices.Sort(lags)
+	if len(lags) > 0 {
 		b.lag = time.Duration(lags[len(lags)/2]) * time.Second
 	}
 	return b, nil

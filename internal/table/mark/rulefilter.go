@@ -30,7 +30,8 @@ func newRuleFilter(w *writer, t *Table) *ruleFilter {
 		if r := &w.o.Rules[i]; r.covers(t.Name, w.session.FoldCase) && !r.excludes(t.Name) {
 			s.Table = router.TableName(t.Name).String()
 			s.When, s.WhenNot = t.lasting(s.When), t.lasting(s.WhenNot)
-			f.selectors, f.takesAll = append(f.selectors, s), f.takesAll || len(s.When)+len(s.WhenNot) == 0
+			f.selectors = append(f.selectors, s)
+			f.takesAll = f.takesAll || len(s.When)+len(s.WhenNot) == 0
 		}
 	}
 	return f

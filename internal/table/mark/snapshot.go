@@ -49,9 +49,11 @@ func (m *Marker) Select(seq uint64, position []byte, r *binlog.Row) {
 	s := &m.selected
 	if s.empty == nil || s.empty.source != r.Table {
 		policy, _ := m.o.Rules.PolicyOf(nameOf(r.Table), r.Table.FoldCase)
-		s.empty, s.wanted = newBatch(r.Table, nil), policy.Action != None
+		s.empty = newBatch(r.Table, nil)
+		s.wanted = policy.Action != None
 	}
-	if s.staged = nil; s.wanted && s.overflowing {
+	s.staged = nil
+	if s.wanted && s.overflowing {
 		m.abandon(reasonOverflow, "position", string(position))
 	} else if s.wanted {
 		s.staged = &selectedRow{s.id.identify(r, s.empty.Key), s.empty, r.Size, seq, string(position) + "#0"}

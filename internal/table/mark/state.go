@@ -31,9 +31,10 @@ func (l *Layout) Unknown(others ...string) string {
 	values, test := known, "NOT IN"
 	if members := l.Status.Members; l.Status.Type == event.ColumnEnum && members != nil {
 		// The optimizer has no range for NOT IN on an ENUM. The empty value is that of an invalid INSERT.
-		values, test = slices.DeleteFunc(append([]string{""}, members...), func(member string) bool {
+		values = slices.DeleteFunc(append([]string{""}, members...), func(member string) bool {
 			return slices.ContainsFunc(known, func(status string) bool { return l.spell(status) == member })
-		}), "IN"
+		})
+		test = "IN"
 	}
 	if len(values) == 0 {
 		return "TRUE"

@@ -26,12 +26,14 @@ type failing struct {
 // run calls work again and again until ctx ends. The context of work also ends when it is no longer allowed.
 func (t *task) run(ctx context.Context, allowed func() bool, work func(context.Context) error) {
 	for delay := time.Duration(0); backoff.Sleep(ctx, delay) == nil; {
-		if delay = watchInterval; !allowed() {
+		delay = watchInterval
+		if !allowed() {
 			continue
 		}
 		permitted, stop := while(ctx, allowed)
 		err := work(permitted)
-		if delay = 0; err != nil && permitted.Err() == nil {
+		delay = 0
+		if err != nil && permitted.Err() == nil {
 			delay = backoff.Delay(t.failed(err), minRetry, maxRetry)
 		}
 		stop()

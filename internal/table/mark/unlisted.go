@@ -45,7 +45,8 @@ func (m *Marker) leaveUnlisted(position string) bool {
 	all := gtid.Range{UUID: id.UUID, Tag: id.Tag, First: id.Number, Last: id.Number}
 	for r := range s.Unlisted.Transactions.Ranges() {
 		if r.UUID == id.UUID && r.Tag == id.Tag {
-			all.First, all.Last = min(all.First, r.First), max(all.Last, r.Last)
+			all.First = min(all.First, r.First)
+			all.Last = max(all.Last, r.Last)
 		}
 	}
 	s.Unlisted.Transactions.AddRange(all)
@@ -58,7 +59,8 @@ func (u *unlisted) has(id gtid.GTID) bool { return u != nil && u.Transactions.Co
 // without returns u without some transactions, or nil if none is left. u may be nil.
 func (u *unlisted) without(transactions *gtid.Set) *unlisted {
 	if u != nil {
-		if u.Transactions.Subtract(transactions); u.Transactions.IsEmpty() {
+		u.Transactions.Subtract(transactions)
+		if u.Transactions.IsEmpty() {
 			return nil
 		}
 	}

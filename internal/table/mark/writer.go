@@ -91,7 +91,8 @@ func (w *writer) do(ctx context.Context, work func() error) error {
 func (w *writer) withTable(ctx context.Context, name binlog.TableName, work func(*Table) error) (bool, error) {
 	var t *Table
 	err := w.do(ctx, func() (err error) {
-		if t = w.tables[name]; t == nil {
+		t = w.tables[name]
+		if t == nil {
 			if t, err = w.o.Rules.Describe(ctx, w.session.Conn, name, w.session.FoldCase); mysqlconn.TableMissing(err) {
 				return nil
 			} else if err != nil {

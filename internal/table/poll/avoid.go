@@ -20,7 +20,9 @@ func (p *Poller) Avoid(match func(*router.Record) bool) {
 	p.keys.avoid, p.keys.avoided = match, nil
 	p.keys.forget()
 	for _, t := range p.tables { // only a whole scan has the rows of a key in order
-		t.queue, t.nextScan, t.caughtUp = nil, time.Time{}, false
+		t.queue = nil
+		t.nextScan = time.Time{}
+		t.caughtUp = false
 	}
 }
 
@@ -88,7 +90,8 @@ func (w *writer) disownAside() {
 func (w *writer) asideOf(t *table) (claims map[rowscan.RowID]*Claim, disowned map[recordKey]bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	claims, disowned = map[rowscan.RowID]*Claim{}, map[recordKey]bool{}
+	claims = map[rowscan.RowID]*Claim{}
+	disowned = map[recordKey]bool{}
 	for c := range w.aside {
 		if c.table != t {
 			continue

@@ -86,7 +86,8 @@ func (b *Backlog) Run(ctx context.Context, interval time.Duration) {
 		b.values.Store(&values)
 		rest := max(interval, min(backlogRest*time.Since(started), 12*interval))
 		if err != nil {
-			if b.disconnect(); !failing && ctx.Err() == nil {
+			b.disconnect()
+			if !failing && ctx.Err() == nil {
 				b.o.Logger.Warn("cannot measure the backlog; retrying", "err", err.Error())
 			}
 		}
@@ -139,7 +140,8 @@ func (b *Backlog) measureTable(
 			return err
 		}
 	}
-	if b.layouts[name] = l; l.index.name == "" {
+	b.layouts[name] = l
+	if l.index.name == "" {
 		return nil
 	}
 	label := b.labels.Of(name.Schema + "." + name.Name)

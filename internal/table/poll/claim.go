@@ -111,7 +111,8 @@ func (p *Poller) load(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row
 	fits := func() bool { return size <= 2*batchBytes || len(ids) == 1 }
 	found := make(map[rowscan.RowID]Row, len(ids))
 	err := t.layout.read(ctx, p.conn, ids, p.o.RowLimit, func(id rowscan.RowID, row *binlog.Row, from *rowscan.Rows) {
-		if size += from.Bytes() + cellBytes*len(row.Cells); !fits() {
+		size += from.Bytes() + cellBytes*len(row.Cells)
+		if !fits() {
 			return
 		}
 		kept := *row
@@ -126,7 +127,8 @@ func (p *Poller) load(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row
 	if err != nil {
 		return nil, err
 	}
-	if t.batchSize = max(1, min(batchRows, 2*t.batchSize, len(ids)*batchBytes/size)); !fits() {
+	t.batchSize = max(1, min(batchRows, 2*t.batchSize, len(ids)*batchBytes/size))
+	if !fits() {
 		return nil, errAgain
 	}
 	rows := make([]Row, 0, len(ids))

@@ -60,7 +60,8 @@ func (c *conn) close() {
 	if c == nil {
 		return
 	}
-	if c.Close(); c.types != nil {
+	c.Close()
+	if c.types != nil {
 		c.types.Close()
 	}
 }

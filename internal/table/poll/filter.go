@@ -28,13 +28,15 @@ func newFilter(s Settings, columns []event.Column) (f filter) {
 		for _, name := range slices.Sorted(maps.Keys(rule.When)) {
 			c := findColumn(columns, name)
 			if values, ok := literals(c, rule.When[name]); ok {
-				tests, tested = append(tests, quoted(c)+" IN ("+values+")"), append(tested, c.Name)
+				tests = append(tests, quoted(c)+" IN ("+values+")")
+				tested = append(tested, c.Name)
 			}
 		}
 		if len(tests) == 0 {
 			return filter{}
 		}
-		if rules = append(rules, strings.Join(tests, " AND ")); i == 0 {
+		rules = append(rules, strings.Join(tests, " AND "))
+		if i == 0 {
 			f.columns = tested
 		}
 		f.columns = slices.DeleteFunc(f.columns, func(name string) bool { return !slices.Contains(tested, name) })

@@ -63,7 +63,8 @@ func (h *health) disconnected() {
 func (h *health) readFailed(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.reader.LastError, h.reader.FailingSince = err, cmp.Or(h.reader.FailingSince, time.Now())
+	h.reader.LastError = err
+	h.reader.FailingSince = cmp.Or(h.reader.FailingSince, time.Now())
 }
 
 // polled records a successful poll and the state of the tables. A server warning may be empty.
@@ -71,7 +72,10 @@ func (h *health) polled(tables []*table, serverWarnings ...string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s, held := &h.reader, 0
-	s.LastError, s.FailingSince, s.Stale, s.Warnings = nil, time.Time{}, "", nil
+	s.LastError = nil
+	s.FailingSince = time.Time{}
+	s.Stale = ""
+	s.Warnings = nil
 	clear(h.avoided)
 	for _, t := range tables {
 		for topic, n := range t.avoided {
@@ -108,7 +112,8 @@ func (h *health) status() binlog.Status {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s := h.reader
-	if s.LastError = cmp.Or(s.LastError, h.writeErr); h.writeErr != nil && time.Since(h.writeSince) > writePatience {
+	s.LastError = cmp.Or(s.LastError, h.writeErr)
+	if h.writeErr != nil && time.Since(h.writeSince) > writePatience {
 		s.Stale = fmt.Sprintf("rows cannot be marked since %s: %v", h.writeSince.UTC().Format(time.RFC3339), h.writeErr)
 	}
 	return s

@@ -99,7 +99,8 @@ func (h History) rounds(ctx context.Context, c *conn, tables []*table, s scanner
 				continue
 			}
 			n, err := l.apply(ctx, c)
-			if marked += n; err != nil {
+			marked += n
+			if err != nil {
 				return marked, fmt.Errorf("marking the rows of %s: %w", l.Name, err)
 			}
 		}
@@ -135,7 +136,8 @@ func (h History) checkAllowed(ctx context.Context, c *conn, lists []listing) err
 		if l.more {
 			text = "at least " + text
 		}
-		refusal.tables, refusal.Deletes = append(refusal.tables, text), refusal.Deletes || l.Policy.Action == mark.Delete
+		refusal.tables = append(refusal.tables, text)
+		refusal.Deletes = refusal.Deletes || l.Policy.Action == mark.Delete
 	}
 	if len(refusal.tables) > 0 {
 		return &refusal

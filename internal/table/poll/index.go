@@ -74,7 +74,8 @@ func (l *layout) indexWarning() *Finding {
 	}
 	var columns []string
 	for _, name := range slices.Concat(l.stateColumns(), l.filter.columns, l.ordered.KeyNames()) {
-		if name = sqlname.Quote(name); !slices.Contains(columns, name) {
+		name = sqlname.Quote(name)
+		if !slices.Contains(columns, name) {
 			columns = append(columns, name)
 		}
 	}

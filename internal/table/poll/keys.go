@@ -102,7 +102,8 @@ func (f *keyFinder) fill(ctx context.Context, c *conn, t *table, rows []listed) 
 	wanted := map[rowscan.RowID]*listed{}
 	for i := range rows {
 		row := &rows[i]
-		if row.key = f.known[f.slot(t, row.id)]; row.key == unknownKey {
+		row.key = f.known[f.slot(t, row.id)]
+		if row.key == unknownKey {
 			ids, wanted[row.id] = append(ids, row.id), row
 		}
 	}

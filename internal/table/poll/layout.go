@@ -48,7 +48,8 @@ func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) 
 	if l.byID, err = rowscan.NewPlan(ctx, c.Conn, name, ""); err != nil || l.byID == nil {
 		return nil, cmp.Or(err, errAltered)
 	}
-	if l.ordered = l.byID; l.settings.OrderBy != "" {
+	l.ordered = l.byID
+	if l.settings.OrderBy != "" {
 		l.ordered, err = rowscan.NewPlan(ctx, c.Conn, name, l.settings.OrderBy)
 		if errors.As(err, new(rowscan.OrderError)) {
 			return nil, fmt.Errorf("it %w; correct poll.order_by", err)

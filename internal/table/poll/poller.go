@@ -78,11 +78,13 @@ func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 			p.health.polled(p.tables, p.conn.Warning(), p.address.Warning())
 			return rows, nil
 		}
-		if p.Close(); ctx.Err() != nil {
+		p.Close()
+		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
 		p.health.readFailed(err)
-		if p.failures++; errors.As(err, new(*binlog.SourceError)) {
+		p.failures++
+		if errors.As(err, new(*binlog.SourceError)) {
 			return nil, err
 		}
 		if p.failures%30 == firstWarning(err) {
@@ -112,7 +114,8 @@ func (p *Poller) next(ctx context.Context) ([]Row, error) {
 			p.idle = true
 			return nil, nil
 		}
-		if p.idle = false; t == nil {
+		p.idle = false
+		if t == nil {
 			if err := backoff.Sleep(ctx, wait); err != nil {
 				return nil, err
 			}
@@ -212,7 +215,8 @@ func (p *Poller) nextTable() (*table, time.Duration) {
 	for range p.tables {
 		p.turn %= len(p.tables)
 		t := p.tables[p.turn]
-		if wait = min(wait, t.nextScan.Sub(now)); wait <= 0 {
+		wait = min(wait, t.nextScan.Sub(now))
+		if wait <= 0 {
 			return t, 0
 		}
 		p.turn++
@@ -243,7 +247,8 @@ func (p *Poller) poll(ctx context.Context, t *table) (rows []Row, err error) {
 	for _, row := range rows {
 		t.claimed[row.Claim.id] = row.Claim
 	}
-	if p.track(rows); len(t.queue) == 0 {
+	p.track(rows)
+	if len(t.queue) == 0 {
 		t.finishQueue()
 	}
 	return rows, nil
@@ -283,7 +288,8 @@ func (p *Poller) survey(ctx context.Context, t *table) error {
 		if r != t.rival {
 			r.warn(p.o, t.name)
 		}
-		if t.rival, t.surveyed = r, time.Now(); alone {
+		t.rival, t.surveyed = r, time.Now()
+		if alone {
 			t.announced = p.conn
 		}
 	}
@@ -296,8 +302,10 @@ func (p *Poller) survey(ctx context.Context, t *table) error {
 		return err
 	}
 	warned := t.unknown != ""
-	if t.unknown, t.nextReport = "", began.Add(max(reportInterval, backlogRest*time.Since(began))); f != nil {
-		if t.unknown = f.String(); !warned {
+	t.unknown, t.nextReport = "", began.Add(max(reportInterval, backlogRest*time.Since(began)))
+	if f != nil {
+		t.unknown = f.String()
+		if !warned {
 			p.o.Logger.Warn("a polled table has rows in an unknown state", "reason", t.unknown)
 		}
 	}
@@ -306,7 +314,8 @@ func (p *Poller) survey(ctx context.Context, t *table) error {
 
 func (p *Poller) scan(ctx context.Context, t *table) error {
 	repeating := p.endRepeats(t)
-	if t.forgetMarked(); p.o.ReadOnly && len(t.claimed) >= scanRows {
+	t.forgetMarked()
+	if p.o.ReadOnly && len(t.claimed) >= scanRows {
 		t.floor = t.end
 		clear(t.claimed)
 	}

@@ -176,7 +176,8 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*Finding, error) {
 		f.Detail += ", but the records' timestamps take " + stamped + " for UTC"
 		f.Remedy = "set the rule's time_zone too"
 	default:
-		if f.Severity, f.Remedy = OK, ""; sampled {
+		f.Severity, f.Remedy = OK, ""
+		if sampled {
 			f.Detail += fmt.Sprintf("; by that, the last row is %s old", max(newest, 0))
 		}
 	}

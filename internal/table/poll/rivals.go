@@ -54,7 +54,8 @@ func (r rival) describe() (detail, remedy string) {
 func WarnOfOtherLeader(ctx context.Context, o Options) (seen bool) {
 	_ = o.eachLayout(ctx, func(c *conn, l *layout) error { // the standby's lease reports an unreachable source
 		r, err := l.findRival(ctx, &o, c)
-		if seen = seen || r.sameName; r.sameName {
+		seen = seen || r.sameName
+		if r.sameName {
 			r.warn(&o, l.Name)
 		}
 		return err

@@ -88,7 +88,9 @@ func (s *scanner) pages(ctx context.Context) error {
 
 func (s *scanner) reset() {
 	s.scanResult = scanResult{started: time.Now(), end: slices.Clone(s.table.floor), more: true, repeating: s.repeating}
-	s.blocked, s.avoided, s.samples = map[recordKey]struct{}{}, map[string]int{}, map[recordKey]rowscan.RowID{}
+	s.blocked = map[recordKey]struct{}{}
+	s.avoided = map[string]int{}
+	s.samples = map[recordKey]rowscan.RowID{}
 	for key := range s.repeating {
 		s.blocked[key] = struct{}{}
 	}
@@ -142,7 +144,8 @@ func (s *scanner) place(row *listed) {
 		s.queue = append(s.queue, row.id)
 		return
 	default:
-		if s.held++; row.key != nullKey {
+		s.held++
+		if row.key != nullKey {
 			s.blocked[row.key] = struct{}{}
 		}
 		if row.availability == elsewhere {
@@ -165,7 +168,8 @@ func (s *scanner) list(ctx context.Context) (rows []listed, err error) {
 	}
 	limit, room := s.want+len(t.claimed), s.want*idBytes
 	err = s.conn.each(ctx, l.firstUnpublished(values, after, limit), func(values [][]byte) error {
-		if limit--; room <= 0 {
+		limit--
+		if room <= 0 {
 			return nil
 		}
 		s.end = l.ordered.KeyOf(s.end[:0], values)

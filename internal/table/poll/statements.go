@@ -98,7 +98,8 @@ func (l *layout) firstUnpublished(values, conditions []string, limit int) string
 	var list, order, branches []string
 	for i, expression := range l.ordered.KeyExpressions() {
 		alias := fmt.Sprintf("`sort key %d`", i)
-		list, order = append(list, expression+" AS "+alias), append(order, alias)
+		list = append(list, expression+" AS "+alias)
+		order = append(order, alias)
 	}
 	head := "SELECT " + strings.Join(append(list, values...), ", ")
 	tail := fmt.Sprintf(" ORDER BY %s LIMIT %d", strings.Join(order, ", "), limit)

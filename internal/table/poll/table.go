@@ -89,7 +89,9 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 			return err
 		}
 	}
-	t.layout, t.queue, t.warning = l, nil, ""
+	t.layout = l
+	t.queue = nil
+	t.warning = ""
 	if f := l.indexWarning(); f != nil {
 		t.warning = fmt.Sprintf("table %s: %s; run %s", t.name, f.Detail, f.Command)
 	}
@@ -145,10 +147,13 @@ func (t *table) finishQueue() {
 		t.blockedBy, t.blockedSince = t.blocker, t.started
 	}
 	if !t.more && !t.cut && t.blocker == "" && !t.early && len(t.repeating) == 0 {
-		if t.avoidedSince = cmp.Or(t.avoidedSince, t.caughtUpAt); len(t.avoided) == 0 {
+		t.avoidedSince = cmp.Or(t.avoidedSince, t.caughtUpAt)
+		if len(t.avoided) == 0 {
 			t.avoidedSince = time.Time{}
 		}
-		t.caughtUp, t.caughtUpAt, t.heldThen = true, t.started, t.held
+		t.caughtUp = true
+		t.caughtUpAt = t.started
+		t.heldThen = t.held
 	}
 	t.nextScan = time.Now().Add(t.rest)
 }

@@ -66,10 +66,12 @@ func (l *layout) unknownFinding(ctx context.Context, c *conn) (*Finding, error) 
 	total := 0
 	for _, row := range rows {
 		value, n := fmt.Sprintf("%q", row[0]), 0
-		if _, _ = fmt.Sscan(row[2], &n); row[1] == "1" {
+		_, _ = fmt.Sscan(row[2], &n)
+		if row[1] == "1" {
 			value = "NULL"
 		}
-		values, total = append(values, fmt.Sprintf("%d with %s", n, value)), total+n
+		values = append(values, fmt.Sprintf("%d with %s", n, value))
+		total = total + n
 	}
 	if len(values) > unknownValues || total == unknownLimit {
 		values = append(slices.Clip(values[:min(len(values), unknownValues)]), "perhaps more")

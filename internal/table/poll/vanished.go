@@ -80,7 +80,9 @@ func (s *VanishedSearch) Read(ctx context.Context, reader *binlog.Reader, since,
 }
 
 func (s *VanishedSearch) reset() {
-	s.seed, s.young, s.older = maphash.MakeSeed(), map[uint64]moment{}, nil
+	s.seed = maphash.MakeSeed()
+	s.young = map[uint64]moment{}
+	s.older = nil
 }
 
 func (s *VanishedSearch) inserted(row *binlog.Row, now moment) {

@@ -139,11 +139,13 @@ func (w *writer) run(ctx context.Context) {
 				_ = backoff.Sleep(ctx, markDelay)
 			}
 			err := w.markSettled(writing)
-			if w.health.wrote(err); err == nil {
+			w.health.wrote(err)
+			if err == nil {
 				failures = 0
 				continue
 			}
-			if failures++; failures%30 == 1 {
+			failures++
+			if failures%30 == 1 {
 				w.o.Logger.Warn("cannot mark polled rows; retrying", "err", err.Error(), "attempts", failures)
 			}
 			async.Notify(w.work)
@@ -244,7 +246,8 @@ func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) er
 	if w.conn == nil || w.connFor != claim.server { // after a reconnect, the same address may be another server
 		w.conn.close()
 		w.conn, err = connectTo(ctx, w.o.Primary.Preferring(*claim.server))
-		if w.connFor = claim.server; err == nil && w.conn.Login.At() != claim.server.At() {
+		w.connFor = claim.server
+		if err == nil && w.conn.Login.At() != claim.server.At() {
 			w.connFor = nil
 			w.moved.Store(true)
 			return errMoved

@@ -95,7 +95,8 @@ type Encoder struct {
 
 // Begin starts a request and invalidates the previous one.
 func (e *Encoder) Begin(h Head) {
-	e.flexible, e.byID = h.Version >= versionFlexible, h.Version >= VersionByID
+	e.flexible = h.Version >= versionFlexible
+	e.byID = h.Version >= VersionByID
 	b := e.out[:0]
 	b = append(b, 0, 0, 0, 0) // length, set by End
 	b = binary.BigEndian.AppendUint16(b, apiKey)
@@ -180,7 +181,8 @@ func (e *Encoder) EndBatch() {
 		}
 		e.out = append(e.out, make([]byte, room+BatchHeader)...)
 		var smaller bool
-		if e.out, smaller = e.codecs.append(e.out, e.raw, codec); !smaller {
+		e.out, smaller = e.codecs.append(e.out, e.raw, codec)
+		if !smaller {
 			codec = sarama.CompressionNone
 		}
 	}
