@@ -47,7 +47,7 @@ func (s *Sink) stallCause(stall kafka.Stall) string {
 	case kafka.StallProducerID:
 		return fmt.Sprintf("is waiting for a producer id: %v", stall.Err)
 	case kafka.StallPoison:
-		return `is blocked by a poison record; see "outbox-relay status"`
+		return "is blocked by a poison record, at which the relay halts"
 	case kafka.StallFailing:
 		return fmt.Sprintf("cannot be written: %v; see the log of its leader", stall.Err)
 	case kafka.StallUnreachable:
