@@ -129,7 +129,7 @@ func (m *columnMemory) load(raw json.RawMessage, p *gtid.Set) error {
 	}
 	m.needed = len(tables) > 0
 	for _, t := range tables {
-		h := m.edit(TableName{t.Schema, t.Table})
+		h := m.edit(TableName{Schema: t.Schema, Name: t.Table})
 		for _, s := range t.Versions {
 			v := columnVersion{layout: cmp.Or(m.share(s.Columns), m.share(s.Derived)), lookedUp: true}
 			if s.Since != "" {

@@ -101,7 +101,7 @@ func (c *columnTracker) key(name TableName) TableName {
 			return t
 		}
 	}
-	return TableName{strings.ToLower(name.Schema), strings.ToLower(name.Name)}
+	return TableName{Schema: strings.ToLower(name.Schema), Name: strings.ToLower(name.Name)}
 }
 
 func (c *columnTracker) sameSchema(a, b string) bool {
@@ -153,7 +153,7 @@ func (c *columnTracker) incomplete(key TableName) bool {
 
 func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	c.need()
-	key := c.key(TableName{t.Schema, t.Name})
+	key := c.key(TableName{Schema: t.Schema, Name: t.Name})
 	known, g := c.current(key), c.r.group.gtid
 	for _, a := range slices.Backward(c.assumed[g]) {
 		if c.key(TableName(a.Table)) == key {

@@ -57,7 +57,7 @@ func (t *throttle) allows(table TableName, now time.Time) bool {
 // warnOfUpdate warns when a transaction updates a table after inserting into it, as an ORM does to fill in a
 // placeholder. Updates are not decoded, so this one may concern other rows.
 func (r *Reader) warnOfUpdate(t *event.Table) {
-	name := TableName{t.Schema, t.Name}
+	name := TableName{Schema: t.Schema, Name: t.Name}
 	if slices.Contains(r.group.rows.tables, t) && r.guard.updates.allows(name, time.Now()) {
 		r.log.Warn("UPDATE after INSERT in one transaction is not published; write the final values in the INSERT",
 			"table", name.String(), "gtid", r.openGTID())

@@ -195,7 +195,7 @@ func (c *columnTracker) describe(conn *Conn, tables []TableName, results lookupR
 	spelled := slices.Clone(tables)
 	if c.r.watched.fold {
 		for i, t := range tables {
-			spelled[i] = TableName{strings.ToLower(t.Schema), strings.ToLower(t.Name)}
+			spelled[i] = TableName{Schema: strings.ToLower(t.Schema), Name: strings.ToLower(t.Name)}
 		}
 	}
 	described, err := catalog.Layouts(c.r.ctx, conn.base(), lookupTimeout, spelled)

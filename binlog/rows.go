@@ -39,7 +39,8 @@ func (r *Reader) tableMap(ev *raw) error {
 		var rule *TableName
 		w, rule = r.watched.lookUp(schema, table)
 		if rule != nil {
-			r.group.variants = append(r.group.variants, caseVariant{id, TableName{string(schema), string(table)}, *rule})
+			name := TableName{Schema: string(schema), Name: string(table)}
+			r.group.variants = append(r.group.variants, caseVariant{id, name, *rule})
 		}
 		if w == nil {
 			m.retired = r.retired(schema, table)

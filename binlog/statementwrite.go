@@ -36,7 +36,7 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 	if whole && (st.InsertsNothing() || w.DeletesAll && state == event.SchemasUnknown && !r.watched.dialect.mariaDB) {
 		return nil
 	}
-	target := TableName{w.Schema, w.Table}
+	target := TableName{Schema: w.Schema, Name: w.Table}
 	risk := r.riskOf(st, w, schemas, whole)
 	if risk == "" {
 		plain, err := r.isPlainTable(target)

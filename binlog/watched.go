@@ -133,7 +133,7 @@ func (w *watched) match(schema, table []byte) *watchedTable {
 		if w.matched == nil || len(w.matched) >= maxMatched {
 			w.matched = map[string]*watchedTable{}
 		}
-		name := TableName{string(schema), string(table)}
+		name := TableName{Schema: string(schema), Name: string(table)}
 		t = &watchedTable{name: name, schema: []byte(name.Schema), table: []byte(name.Name)}
 		w.matched[string(w.key)] = t
 	}
