@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -95,6 +96,12 @@ func crashes(ctx context.Context, s *Site, o CrashOptions, load *Running) error 
 		r, err := s.Start(ctx, RelayOptions{Build: o.Build})
 		if err != nil {
 			return err
+		}
+		if kill%5 == 0 && !o.Servers { // on a busy machine, all lifetimes can end during the start
+			published := func(st relay.Status) bool { return !st.LastAckedAt.IsZero() }
+			if err := r.WaitStatus(ctx, "it has published", published); err != nil {
+				return fmt.Errorf("relay %d: %w", kill, err)
+			}
 		}
 		if err := live(ctx, r, lifetime(random)); err != nil {
 			return fmt.Errorf("relay %d: %w", kill, err)
