@@ -514,9 +514,9 @@ func (p *pass) commit(found *outcome) {
 	if !found.earlier {
 		s.Missing, s.RepairStopped = 0, ""
 	}
-	s.Checked = s.Checked + found.checked
-	s.Missing = s.Missing + found.missing
-	s.Repaired = s.Repaired + found.repaired
+	s.Checked += found.checked
+	s.Missing += found.missing
+	s.Repaired += found.repaired
 	s.RepairStopped = cmp.Or(s.RepairStopped, found.repairStopped)
 	p.update(func() {
 		p.state, p.repairing = s, 0

@@ -125,7 +125,7 @@ func (g *evidence) absorb(other *evidence) {
 	if other.records > 0 {
 		g.keep(&other.last)
 		g.records = g.records + other.records - 1
-		g.recent = g.recent + other.recent
+		g.recent += other.recent
 	}
 	if other.unused[kindDeadLetter] > 0 {
 		g.deadLetter = other.deadLetter

@@ -88,7 +88,7 @@ func (t *Tally) Shortfall(ctx context.Context) (string, error) {
 	var rows, records, short int64
 	var last, example string
 	err := t.claims.each(ctx, func(e *entry) error {
-		rows = rows + e.seq
+		rows += e.seq
 		records = max(records, e.copies)
 		last = e.detail
 		return nil

@@ -145,7 +145,7 @@ func (q *Queue) Len() int { return q.count }
 // Prepend moves the messages of front before those of q.
 func (q *Queue) Prepend(front *Queue) {
 	q.extents = append(front.extents, q.extents...)
-	q.count = q.count + front.count
+	q.count += front.count
 	*front = Queue{}
 }
 

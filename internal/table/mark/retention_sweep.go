@@ -154,7 +154,7 @@ func (s *sweep) batch(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 	s.after = keyAfter(s.t.key, b.last.Key)
-	s.young = s.young + b.young
+	s.young += b.young
 	if len(b.expired) > 0 {
 		s.young = 0
 	}

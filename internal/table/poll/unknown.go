@@ -71,7 +71,7 @@ func (l *layout) unknownFinding(ctx context.Context, c *conn) (*Finding, error) 
 			value = "NULL"
 		}
 		values = append(values, fmt.Sprintf("%d with %s", n, value))
-		total = total + n
+		total += n
 	}
 	if len(values) > unknownValues || total == unknownLimit {
 		values = append(slices.Clip(values[:min(len(values), unknownValues)]), "perhaps more")
