@@ -63,7 +63,7 @@ type Reader struct {
 	tour      *binlog.Tour
 	login     *binlog.Login // of the server in use; nil after a failure
 	conn      *mysqlconn.Conn
-	ask       *mysqlconn.Conn // for questions amid a chunk; nil before the first one
+	ask       *mysqlconn.Conn // for queries during a chunk; nil before the first one
 	failures  int             // in a row
 	silent    int             // of them, those of a server that did not answer
 	connected bool            // once
