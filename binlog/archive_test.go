@@ -139,11 +139,13 @@ func lastTransaction(file []byte) (offset int) {
 	return offset
 }
 
+//tier:long
 func TestPurgedBinlogsAreReadFromAnArchive(t *testing.T) {
 	t.Parallel()
 	readsArchives(t, "", sandbox.MySQLNoGTIDs, sandbox.MariaDB11)
 }
 
+//tier:slow
 func TestPurgedBinlogsOfOlderServersAreReadFromAnArchive(t *testing.T) {
 	t.Parallel()
 	readsArchives(t, sandbox.MySQL57, "5.7-nogtid", sandbox.MariaDB10)
@@ -410,6 +412,8 @@ func (h *purgedHistory) reportsAnIncidentAtTheEnd(t *testing.T) {
 }
 
 // An operator whose disk is full moves the files away, and the server still lists them.
+//
+//tier:slow
 func TestBinlogsThatWereMovedAwayLeadToAdviceThatWorks(t *testing.T) {
 	t.Parallel()
 	for _, flavor := range []sandbox.Flavor{"", sandbox.MySQLNoGTIDs, sandbox.MariaDB11} {
@@ -436,6 +440,8 @@ func TestBinlogsThatWereMovedAwayLeadToAdviceThatWorks(t *testing.T) {
 }
 
 // MariaDB leaves a half-written transaction in the file. The next file uses its GTID again.
+//
+//tier:slow
 func TestAnArchivedFileThatACrashHasTornIsRead(t *testing.T) {
 	t.Parallel()
 	m, dir := sandbox.RunMySQL(t, sandbox.MariaDB10.Options()), t.TempDir()
@@ -539,6 +545,8 @@ func asOneOfAReplica(t *testing.T, files ...[]byte) string {
 }
 
 // The old files have just the GTIDs that the server has purged since its reset.
+//
+//tier:long
 func TestAnOldArchiveThatFitsByGTIDIsNotTrusted(t *testing.T) {
 	t.Parallel()
 	for _, flavor := range []sandbox.Flavor{"", sandbox.MariaDB11} {
@@ -653,6 +661,8 @@ func TestAnOldArchiveThatFitsByGTIDIsNotTrusted(t *testing.T) {
 }
 
 // A server is set up first, and gets its backup later.
+//
+//tier:long
 func TestAStartAtATimeDoesNotPassALaterBackup(t *testing.T) {
 	t.Parallel()
 	for _, flavor := range []sandbox.Flavor{"", sandbox.MariaDB11} {
@@ -753,6 +763,8 @@ func TestAnArchiveReachesBackIntoARestoredBackup(t *testing.T) {
 }
 
 // The former primary's last file is cut off, and holds a transaction that the failover has lost.
+//
+//tier:slow
 func TestAnArchiveOfAFormerPrimaryLeadsToTheNewOne(t *testing.T) {
 	t.Parallel()
 	for _, flavor := range []sandbox.Flavor{"", sandbox.MariaDB11} {
@@ -809,6 +821,8 @@ func TestAnArchiveOfAFormerPrimaryLeadsToTheNewOne(t *testing.T) {
 }
 
 // The files end at their size limit, at a shutdown and at a crash, and one has no checksums.
+//
+//tier:slow
 func TestAnArchiveSpansRestarts(t *testing.T) {
 	t.Parallel()
 	for name, o := range map[string]sandbox.MySQLOptions{

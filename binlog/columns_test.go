@@ -121,6 +121,7 @@ func (b *bench) caughtUp() {
 	}
 }
 
+//tier:long
 func TestColumnsOfTheServerAreThoseOfTheBinlog(t *testing.T) {
 	t.Parallel()
 	for _, version := range []string{"8.0", "9.7"} {
@@ -196,6 +197,7 @@ func TestMembersThatTheServerCannotShowAreNotInvented(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestWithoutNamesInTheBinlogColumnsAreAskedOfTheServer(t *testing.T) {
 	t.Parallel()
 	b := minimal(t)
@@ -241,6 +243,7 @@ func before(name string) (statements []string, row string) {
 	return []string{"INSERT INTO o(aggregate_id) VALUES ('j')"}, "id=1 aggregate_id=j payload=NULL"
 }
 
+//tier:long
 func TestAnAlterWhileTheReaderWasAwayShiftsNoColumns(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -270,6 +273,7 @@ func TestAnAlterWhileTheReaderWasAwayShiftsNoColumns(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestAnAlterWhileTheReaderFollowsIsFollowed(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -286,6 +290,8 @@ func TestAnAlterWhileTheReaderFollowsIsFollowed(t *testing.T) {
 }
 
 // A statement is in the binlog a moment before the server shows its outcome: whoever asks in between must wait.
+//
+//tier:long
 func TestColumnsAreNotThoseOfTheMomentBeforeAnAlter(t *testing.T) {
 	t.Parallel()
 	b := minimal(t)
@@ -316,6 +322,7 @@ func TestColumnsAreNotThoseOfTheMomentBeforeAnAlter(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestColumnsThatCannotBeKnownHalt(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -355,6 +362,8 @@ func TestColumnsThatCannotBeKnownHalt(t *testing.T) {
 }
 
 // What names the table and cannot change its columns does not make them doubtful, however far the reader is behind.
+//
+//tier:long
 func TestHarmlessStatementsOnTheTableDoNotHalt(t *testing.T) {
 	t.Parallel()
 	b := minimal(t)
@@ -364,6 +373,7 @@ func TestHarmlessStatementsOnTheTableDoNotHalt(t *testing.T) {
 	b.caughtUpRows("id=1 aggregate_id=a payload=NULL", "id=1 aggregate_id=b payload=NULL", "id=2 aggregate_id=c payload=NULL")
 }
 
+//tier:long
 func TestRowMetadataIsSwitchedWhileReading(t *testing.T) {
 	t.Parallel()
 	b := minimal(t)
@@ -377,6 +387,8 @@ func TestRowMetadataIsSwitchedWhileReading(t *testing.T) {
 }
 
 // A prepared branch keeps its table from being altered, so the remembered columns fit its rows also when they are read again.
+//
+//tier:long
 func TestAPreparedBranchIsNamedAfterARestart(t *testing.T) {
 	t.Parallel()
 	b := minimal(t)
@@ -398,6 +410,8 @@ func TestDamagedMemoryOfColumnsIsRefused(t *testing.T) {
 }
 
 // The search of the binlog goes to the server that is being read. That it dies meanwhile is a failure of that server and of no other one.
+//
+//tier:long
 func TestAServerThatDiesDuringALookupDoesNotHoldUpTheReader(t *testing.T) {
 	t.Parallel()
 	b := minimal(t)
@@ -431,6 +445,7 @@ func TestAServerThatDiesDuringALookupDoesNotHoldUpTheReader(t *testing.T) {
 // alterNeedingLookup adds a column whose members only the server knows.
 const alterNeedingLookup = "ALTER TABLE o ADD x ENUM(x'41')"
 
+//tier:long
 func TestWhatWasHandedOnGoesOutBeforeALookup(t *testing.T) {
 	t.Parallel()
 	b := minimal(t)
@@ -458,6 +473,8 @@ func TestWhatWasHandedOnGoesOutBeforeALookup(t *testing.T) {
 
 // Jobs that rotate partitions and services that make sure at each start that their table is there write such statements again and again, with rows
 // in between.
+//
+//tier:long
 func TestRotatedPartitionsAndTablesMadeIfMissingDoNotHalt(t *testing.T) {
 	t.Parallel()
 	b := minimal(t)
@@ -469,6 +486,8 @@ func TestRotatedPartitionsAndTablesMadeIfMissingDoNotHalt(t *testing.T) {
 }
 
 // The types of the columns are those of before, so nothing but the statements tells.
+//
+//tier:long
 func TestATableMadeAnewBehindADroppedDatabaseShiftsNoColumns(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -482,6 +501,8 @@ func TestATableMadeAnewBehindADroppedDatabaseShiftsNoColumns(t *testing.T) {
 }
 
 // The place that the reader began at is far behind by the time of a later lookup.
+//
+//tier:long
 func TestALookupDoesNotReadAgainWhatLiesBehindTheFirstPlace(t *testing.T) {
 	t.Parallel()
 	b := minimal(t)

@@ -1,3 +1,5 @@
+//tier:long
+
 package binlog_test
 
 import (

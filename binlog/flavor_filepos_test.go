@@ -11,6 +11,7 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
+//tier:long
 func TestFilePositions(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLNoGTIDs.Options())

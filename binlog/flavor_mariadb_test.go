@@ -24,6 +24,8 @@ func insertAs(t *testing.T, m *sandbox.MySQL, ids ...string) {
 }
 
 // One server plays many: each case writes the binlog that a history of failovers would leave.
+//
+//tier:long
 func TestMariaDBHistories(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MariaDB10.Options())

@@ -35,6 +35,8 @@ func crashAndCut(t *testing.T, m *sandbox.MySQL, path string, size int64) {
 }
 
 // An operator removes a damaged binlog and its line in the server's index. A dump then passes it without an error.
+//
+//tier:slow
 func TestABinlogThatLeftTheIndexIsAPossibleLoss(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -78,6 +80,8 @@ func TestABinlogThatLeftTheIndexIsAPossibleLoss(t *testing.T) {
 }
 
 // Unlike MySQL, MariaDB leaves a half-written transaction in the file. The next file uses its GTID again.
+//
+//tier:slow
 func TestMariaDBCrashInsideATransaction(t *testing.T) {
 	t.Parallel()
 	const xidSize = 31
@@ -125,6 +129,8 @@ func TestMariaDBCrashInsideATransaction(t *testing.T) {
 }
 
 // Once log_slave_updates is on again, only a jump in the numbers shows what the replica did not log.
+//
+//tier:long
 func TestMariaDBReplicaThatDidNotLog(t *testing.T) {
 	t.Parallel()
 	primary, replica := sandbox.RunMySQL(t, sandbox.MariaDB10.Options()), sandbox.RunMySQL(t, sandbox.MariaDB10.Options())
@@ -163,6 +169,8 @@ func TestMariaDBReplicaThatDidNotLog(t *testing.T) {
 }
 
 // A file position also holds GTIDs, which the server assigns again if a crash has lost them.
+//
+//tier:long
 func TestCrashDuringTheSwitchToGTIDs(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{

@@ -98,6 +98,7 @@ func prepareBranch(t *testing.T, m *sandbox.MySQL, name string) (commit func()) 
 	return func() { run("XA COMMIT '%s'") }
 }
 
+//tier:long
 func TestPositionsOfEachFlavor(t *testing.T) {
 	t.Parallel()
 	servers := map[string]sandbox.MySQLOptions{"default": {}, "5.7 without GTIDs": {Version: "5.7", NoGTIDs: true}}

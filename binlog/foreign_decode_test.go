@@ -21,6 +21,8 @@ import (
 )
 
 // The test is not parallel, because it counts the allocations of the process.
+//
+//tier:long
 func TestUnwatchedEventsAllocateNothing(t *testing.T) { compareUnwatchedEvents(t, 1) }
 
 func BenchmarkUnwatchedEventsCostATwentieth(b *testing.B) {

@@ -1,3 +1,5 @@
+//tier:slow
+
 package binlog_test
 
 import (

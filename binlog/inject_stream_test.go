@@ -164,6 +164,7 @@ func xaPrepare(gtrid string, onePhase bool) []byte {
 	return append(b, gtrid...)
 }
 
+//tier:long
 func TestAConnectionLostAtAnyByteLosesAndDoublesNothing(t *testing.T) {
 	t.Parallel()
 	p, noise := strings.Repeat("p", 300), noise(600)

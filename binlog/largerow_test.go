@@ -62,6 +62,8 @@ func TestRowBeyondTheLimitComesWithItsShortValues(t *testing.T) {
 }
 
 // A row event holds several rows up to binlog_row_event_max_size; the limit is about rows.
+//
+//tier:long
 func TestRowsOfOneEventAreJudgedOneByOne(t *testing.T) {
 	t.Parallel()
 	for _, o := range []sandbox.MySQLOptions{
@@ -88,6 +90,8 @@ func largeServer(t *testing.T, version string) *sandbox.MySQL {
 }
 
 // Not parallel: allocations of other tests would count.
+//
+//tier:long
 func TestRowsOf100MBTakeNoMemory(t *testing.T) {
 	const limit = 16 << 20
 	b := newBench(t, largeServer(t, "9.7"), func(o *binlog.Options) { o.RowLimit, o.Memory = limit, 64<<10 })
@@ -108,6 +112,8 @@ func TestRowsOf100MBTakeNoMemory(t *testing.T) {
 
 // A few kilobytes of the binlog can stand for any number of bytes.
 // Not parallel: allocations of other tests would count.
+//
+//tier:slow
 func TestCompressedRowsOf100MBTakeNoMemory(t *testing.T) {
 	const limit = 1 << 20
 	b := newBench(t, largeServer(t, "8.0"), func(o *binlog.Options) { o.RowLimit = limit })

@@ -42,6 +42,7 @@ func wantReason(t *testing.T, err error, want binlog.Reason, words ...string) {
 	}
 }
 
+//tier:long
 func TestAFrozenServerDoesNotHoldUpTheEnd(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -102,6 +103,7 @@ func TestASilentLinkIsFoundAndReplaced(t *testing.T) {
 	equal(t, b.rows(1), "2 meanwhile NULL")
 }
 
+//tier:long
 func TestAKilledDumpThreadLosesNothing(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -140,6 +142,7 @@ func TestTheNewerReaderOfANameWins(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestAPurgedPositionIsNamed(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -196,6 +199,7 @@ func TestStatementFormatWritesOfAWatchedDatabaseStopTheReader(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestTwoSpellingsOfOneTableStopTheReaderWhereCaseDoesNotMatter(t *testing.T) {
 	t.Parallel()
 	twice := func(o *binlog.Options) {
@@ -223,6 +227,7 @@ func TestRowsOfACreateTableSelectInStatementFormatAreNotLostInSilence(t *testing
 	equal(t, b.rows(1), "1 k NULL")
 }
 
+//tier:long
 func TestACommitOfAnUnknownBranchStopsTheReader(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), nil)
@@ -323,6 +328,7 @@ func TestADamagedEventHeadDoesNotHalt(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestTaggedTransactionsAndLargeNumbers(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -350,6 +356,7 @@ func TestTaggedTransactionsAndLargeNumbers(t *testing.T) {
 	equal(t, b.rows(1), "4 again NULL")
 }
 
+//tier:long
 func TestServersThatCannotBeReadAreNamed(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -379,6 +386,7 @@ func TestAWrongPasswordIsOneSentence(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestAReaderWithNothingToReadSaysSoBeforeAHeartbeat(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), nil)

@@ -8,6 +8,8 @@ import (
 )
 
 // A step is the relay's own only if nothing but its checkpoint table was written.
+//
+//tier:long
 func TestStepsOfTheRelaysOwnCheckpointSaySo(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})

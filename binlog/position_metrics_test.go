@@ -44,6 +44,7 @@ func TestMetricsCountWhatTheServerLacks(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestMetricsCountWhatTheServerHasPurged(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -58,6 +59,7 @@ func TestMetricsCountWhatTheServerHasPurged(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestMetricsOfPreparedBranches(t *testing.T) {
 	t.Parallel()
 	reg := prometheus.NewRegistry()
@@ -110,6 +112,7 @@ func TestTruncatesOfWatchedTablesAreCounted(t *testing.T) {
 	t.Error("nothing was counted")
 }
 
+//tier:long
 func TestDistanceCountsTheBinlogsBeforeAPosition(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), nil)

@@ -74,6 +74,7 @@ func TestAResetIsNoticedBeforeAnythingWasRead(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestAnotherServerWithTheSameIDIsNoticedBeforeAnythingWasRead(t *testing.T) {
 	t.Parallel()
 	t.Run("MariaDB at the default server_id", func(t *testing.T) {

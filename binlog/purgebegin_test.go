@@ -10,6 +10,7 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
+//tier:long
 func TestAPurgeOnMariaDBHasAStartTime(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MariaDB11.Options())

@@ -172,6 +172,7 @@ func TestRowsOfATransactionComeInOrderAfterItsCommit(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestNothingOfARolledBackTransactionComes(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), nil)
@@ -183,6 +184,7 @@ func TestNothingOfARolledBackTransactionComes(t *testing.T) {
 	equal(t, got, "2 yes NULL", "5 end NULL")
 }
 
+//tier:long
 func TestAnXATransactionComesOnlyWithItsCommit(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), nil) // prepared branches would meet those of other tests on a shared one
@@ -199,6 +201,7 @@ func TestAnXATransactionComesOnlyWithItsCommit(t *testing.T) {
 	equal(t, b.rows(2), "1 one NULL", "4 single NULL")
 }
 
+//tier:long
 func TestPreparedBranchIsTheOnlyHoleOfThePosition(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -220,6 +223,7 @@ func TestPreparedBranchIsTheOnlyHoleOfThePosition(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestCompressedTransactions(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), nil)
@@ -235,6 +239,7 @@ func TestCompressedTransactions(t *testing.T) {
 	equal(t, got, "1 small NULL", "2 large", "4 between NULL", "3 xa NULL")
 }
 
+//tier:long
 func TestEventsBeyondThePacketSize(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--max-allowed-packet=64M"}})
@@ -269,6 +274,8 @@ func TestAnInsertThatNamesNoColumnIsARow(t *testing.T) {
 }
 
 // The row limit says nothing about table maps: one of a foreign table must not stop the reader, nor a long one of a watched table.
+//
+//tier:long
 func TestTableMapsMayBeLargerThanTheRowLimit(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, sandbox.SharedMySQL(t), func(o *binlog.Options) { o.RowLimit = 1 << 10 })

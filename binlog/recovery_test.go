@@ -153,6 +153,7 @@ func TestACutBeforeTheChecksumOfACompressedTransactionIsHealed(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestManyPreparedBranchesGoToTheSpool(t *testing.T) {
 	t.Parallel()
 	reg := prometheus.NewRegistry()
@@ -190,6 +191,7 @@ func gauge(t *testing.T, reg *prometheus.Registry, name string) float64 {
 	return 0
 }
 
+//tier:long
 func TestInterleavedSourcesGiveFewRanges(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -218,6 +220,7 @@ func TestInterleavedSourcesGiveFewRanges(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestABranchThatEndedUnseenStopsTheReaderWhenItsNameIsUsedAgain(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{}) // see above
@@ -236,6 +239,8 @@ func TestABranchThatEndedUnseenStopsTheReaderWhenItsNameIsUsedAgain(t *testing.T
 }
 
 // What is looked for behind the place of before begins with a transaction that is not known, so nothing of a large one is searched.
+//
+//tier:long
 func TestACutInALargeTransactionIsNoReasonToSearchIt(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--binlog-row-event-max-size=256"}})

@@ -43,6 +43,8 @@ func TestARewindAllowsForAServerWhoseClockIsBehind(t *testing.T) {
 }
 
 // Once a replica has logged one transaction of a server, its state claims all the earlier ones too.
+//
+//tier:slow
 func TestARewindDoesNotPassTheBackupOfAMariaDBReplica(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MariaDB11.Options())
@@ -115,6 +117,8 @@ func TestARewindDoesNotPassABackupThatFollowsOwnRows(t *testing.T) {
 }
 
 // Reading by GTID would pass the files from before the switch in silence, on the server and in an archive.
+//
+//tier:slow
 func TestNoSearchForATimeReachesBeforeTheSwitchToGTIDs(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLNoGTIDs.Options())

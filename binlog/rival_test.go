@@ -9,6 +9,8 @@ import (
 )
 
 // The application moves to a server that goes on replicating from the former primary.
+//
+//tier:slow
 func TestANewPrimaryThatStillReplicatesIsARival(t *testing.T) {
 	t.Parallel()
 	for name, o := range map[string]sandbox.MySQLOptions{

@@ -58,6 +58,8 @@ func pair(t *testing.T) (source, replica *sandbox.MySQL) {
 }
 
 // A name with three addresses: one that nothing listens at, a replica, and the primary. Then the roles change, and then the name's answer.
+//
+//tier:long
 func TestOfAllAddressesOfANameOnlyThePrimaryIsRead(t *testing.T) {
 	t.Parallel()
 	source, replica := pair(t)
@@ -129,6 +131,7 @@ func TestAWrongPasswordIsToldThoughAnAddressOfTheNameIsDown(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestAnIPv6AddressIsRead(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "[::1]:0")
@@ -147,6 +150,8 @@ func TestAnIPv6AddressIsRead(t *testing.T) {
 }
 
 // The first address names a server that cannot be read at all, the second one that can.
+//
+//tier:long
 func TestAFirstStartTriesEachServer(t *testing.T) {
 	t.Parallel()
 	off, m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--gtid-mode=OFF"}}), sandbox.SharedMySQL(t)

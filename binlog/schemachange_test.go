@@ -73,6 +73,8 @@ var migrations = []string{
 
 // After each migration one row is written with FULL metadata and one with MINIMAL. The table is gone before the reader
 // starts, so it can name the second row from the statements alone.
+//
+//tier:long
 func TestColumnsDerivedFromDDLEqualFullMetadata(t *testing.T) {
 	t.Parallel()
 	for _, version := range []string{"", "8.0.19"} {
@@ -160,6 +162,7 @@ func TestDDLThatCannotBeFollowedFallsBackToTheServer(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestDDLIsFollowedOnAServerThatIgnoresCase(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{FoldNames: true}), func(o *binlog.Options) {
@@ -178,6 +181,7 @@ func TestALookupTellsApartTablesThatDifferInCase(t *testing.T) {
 	b.caughtUpRows("id=1 aggregate_id=k payload=NULL")
 }
 
+//tier:long
 func TestDDLInASkippedGapShiftsNoColumns(t *testing.T) {
 	t.Parallel()
 	b := minimal(t)
@@ -198,6 +202,7 @@ func (b *bench) releasedMemory(versions string) json.RawMessage {
 	return fmt.Appendf(nil, `[{"schema":%q,"table":"o","versions":[%s]}]`, b.name, versions)
 }
 
+//tier:long
 func TestColumnsStoredByTheFirstReleaseStillOpen(t *testing.T) {
 	t.Parallel()
 	b := minimal(t)
@@ -212,6 +217,7 @@ func TestColumnsStoredByTheFirstReleaseStillOpen(t *testing.T) {
 	b.caughtUpRows("id=1 aggregate_id=k payload=NULL", "id=1 aggregate_id=k p=NULL")
 }
 
+//tier:long
 func TestManyEqualTablesNeedFewConnectionsAndOneStoredLayout(t *testing.T) {
 	t.Parallel()
 	const tables = 40
@@ -250,6 +256,7 @@ func TestManyEqualTablesNeedFewConnectionsAndOneStoredLayout(t *testing.T) {
 	b.caughtUpRows("id=2 aggregate_id=NULL payload=NULL")
 }
 
+//tier:long
 func TestLookAlikeTablesDoNotGrowTheCheckpoint(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), nil) // without the look-alikes of other tests

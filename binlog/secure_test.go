@@ -73,6 +73,8 @@ func afterExpiry(config func(string) (*tls.Config, error)) func(string) (*tls.Co
 }
 
 // S11: each way in works against a real server, and each wrong one is told in one sentence with what to do.
+//
+//tier:long
 func TestWaysIntoARealServer(t *testing.T) {
 	t.Parallel()
 	s := runSecured(t)
@@ -194,6 +196,8 @@ func TestWaysIntoARealServer(t *testing.T) {
 }
 
 // The server gets a certificate of a new authority, and the files of the reader follow later: it waits and goes on, nothing is lost.
+//
+//tier:long
 func TestCertificatesAreRenewedWhileTheReaderRuns(t *testing.T) {
 	t.Parallel()
 	s := runSecured(t)
@@ -232,6 +236,8 @@ func TestCertificatesAreRenewedWhileTheReaderRuns(t *testing.T) {
 }
 
 // Each plugin for passwords, with TLS and without, where the password crosses the wire encrypted with the server's key.
+//
+//tier:long
 func TestPluginsForPasswords(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "8.0"})
@@ -311,6 +317,8 @@ func TestPluginsThatAreRefused(t *testing.T) {
 }
 
 // Two names stand for one server, whose certificate has the second one alone. That name has two addresses, and the certificate is judged by the name.
+//
+//tier:long
 func TestTheNameOfTheCertificateIsFoundAmongSeveral(t *testing.T) {
 	t.Parallel()
 	ca := sandbox.NewAuthority(t, "ours")

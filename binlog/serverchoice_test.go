@@ -46,6 +46,7 @@ func (f *follower) canResume(m *sandbox.MySQL) error {
 	return c.CanResume(f.t.Context(), s, f.options)
 }
 
+//tier:long
 func TestChoosingBetweenAPrimaryAndItsReplica(t *testing.T) {
 	t.Parallel()
 	primary := appServer(t, sandbox.MySQLOptions{})
@@ -194,6 +195,8 @@ func TestChoosingBetweenAPrimaryAndItsReplica(t *testing.T) {
 }
 
 // The former server stays healthy, and the connections to it stay open.
+//
+//tier:slow
 func TestAnAddressMovesToAMariaDBWithTheSameServerID(t *testing.T) {
 	t.Parallel()
 	o := sandbox.MariaDB11.Options()

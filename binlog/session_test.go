@@ -9,6 +9,8 @@ import (
 )
 
 // The session settings name only variables that the oldest servers have.
+//
+//tier:long
 func TestOldServersAcceptTheSessionSettings(t *testing.T) {
 	t.Parallel()
 	for _, version := range []string{"5.7", "8.0.19"} {

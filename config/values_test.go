@@ -134,6 +134,7 @@ func TestSecretIsMaskedWhereverItIsPrinted(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestSecretRead(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "password")

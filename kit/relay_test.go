@@ -26,6 +26,7 @@ type system struct {
 	kafka *sandbox.Kafka
 }
 
+//tier:long
 func TestWithTheRelay(t *testing.T) {
 	s := system{kafka: sandbox.RunKafka(t, sandbox.KafkaOptions{})} // not shared: the manual's topics have fixed names
 	var err error

@@ -25,6 +25,8 @@ func goTest(t *testing.T, dir string, env []string, args ...string) {
 }
 
 // The recipes are a module of their own, so that this one does not depend on their libraries.
+//
+//tier:long
 func TestRecipes(t *testing.T) {
 	t.Parallel()
 	// Go may update a copy of its files, as it must whenever this module's requirements change.
@@ -44,6 +46,8 @@ func TestRecipes(t *testing.T) {
 }
 
 // TestOnOtherServers repeats the tests of the four packages.
+//
+//tier:slow
 func TestOnOtherServers(t *testing.T) {
 	brokers := "TEST_KAFKA_BROKERS=" + strings.Join(sandbox.SharedKafka(t).Addrs(), ",")
 	for _, flavor := range []sandbox.Flavor{"8.4", sandbox.MariaDB11} {
@@ -54,6 +58,7 @@ func TestOnOtherServers(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestMySQL57LacksOnlySagaDeadlines(t *testing.T) {
 	server := sandbox.MySQL57.Shared(t)
 	db := server.DB(t, server.NewDatabase(t))

@@ -100,6 +100,8 @@ func waitLease(t *testing.T, l relay.Lease, ok func(relay.LeaseState) bool) rela
 }
 
 // Only the server that takes writes keeps the lock, and it moves with that role.
+//
+//tier:long
 func TestTheLockOfReadersOfThePrimaryIsOnThePrimary(t *testing.T) {
 	t.Parallel()
 	blue, green := sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -130,6 +132,7 @@ func TestTheLockOfReadersOfThePrimaryIsOnThePrimary(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestAnInstanceThatYieldedMeetsTheNewLeaderOnItsServer(t *testing.T) {
 	t.Parallel()
 	a, b := sandbox.SharedMySQL(t), sandbox.RunMySQL(t, sandbox.MySQLOptions{})

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/snapshot"
 )
 
+//tier:long
 func TestRemovingAFilterDoesNotMakeTheTableComplete(t *testing.T) {
 	t.Parallel()
 	b := newBenchOn(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), "CREATE TABLE o (id INT PRIMARY KEY)",

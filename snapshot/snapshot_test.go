@@ -311,6 +311,8 @@ func TestATableWithoutKeyIsRefusedWithWhatToDo(t *testing.T) {
 }
 
 // Nothing uncommitted is read, whatever the server's isolation level is.
+//
+//tier:long
 func TestUncommittedRowsAreNotRead(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--transaction-isolation=READ-UNCOMMITTED"}})

@@ -90,6 +90,8 @@ func compareRow(t testing.TB, im image, want []text) {
 
 // TestValuesAsSelectShowsThem runs the scripts on a real server of each version and compares every value with the text of
 // SELECT. With UPDATE_GOLDEN=1 it writes the files of TestValuesOfFixture.
+//
+//tier:long
 func TestValuesAsSelectShowsThem(t *testing.T) {
 	t.Parallel()
 	for i, version := range []string{"9.7", "8.0"} {

@@ -17,6 +17,8 @@ import (
 
 // A broker that does not verify partitions accepts records for one that was never added to the transaction, and then
 // writes no marker to it. That leaves the same log as a coordinator that drops the marker.
+//
+//tier:long
 func TestLoadAfterLostMarkers(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Version: "4.3", Properties: map[string]string{

@@ -15,6 +15,8 @@ import (
 
 // TestAStartOnATopicOf100000Records has at its end, behind the last checkpoint: an aborted transaction, an open one of another program, and an open
 // one of an instance that died. A reader that stops at the last stable offset sees a part of it; one that believes all sees too much.
+//
+//tier:slow
 func TestAStartOnATopicOf100000Records(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)
@@ -126,6 +128,8 @@ func TestWhatIsLastInThePartition(t *testing.T) {
 func (w *writer) key() string { return w.id }
 
 // Records are deleted from the front, and batches at the end are gone by compaction: the offsets asked for are not there.
+//
+//tier:long
 func TestHolesInThePartition(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)

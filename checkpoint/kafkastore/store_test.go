@@ -177,6 +177,8 @@ func TestATopicThatCannotKeepACheckpoint(t *testing.T) {
 }
 
 // Exactly what the hints say is enough, and it heals without a new store.
+//
+//tier:long
 func TestRights(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Properties: map[string]string{
@@ -264,6 +266,8 @@ func grant(t *testing.T, k *sandbox.Kafka, command string) {
 }
 
 // The broker restarts between saves, and freezes in one. No store is opened anew, and no save that was acknowledged is missing.
+//
+//tier:slow
 func TestABrokerThatComesAndGoes(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{})
@@ -434,6 +438,8 @@ func TestATopicThatIsDeletedIsMadeAnew(t *testing.T) {
 }
 
 // After a week without a save the coordinator has forgotten the id.
+//
+//tier:long
 func TestAnIDThatTheCoordinatorForgot(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Properties: map[string]string{
@@ -472,6 +478,8 @@ func TestAnIDThatTheCoordinatorForgot(t *testing.T) {
 
 // The leader of the partition is killed again and again. What a save acknowledged is never missing, also right after the next leader took over, which does
 // not know at once how much is committed.
+//
+//tier:slow
 func TestTheLeaderDies(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Brokers: 3})

@@ -9,6 +9,8 @@ import (
 )
 
 // In each case exactly one purged transaction is missing from the checkpoint.
+//
+//tier:long
 func TestAPurgedTransactionIsNotMistakenForTheSave(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--binlog-transaction-compression=ON"}})

@@ -11,6 +11,8 @@ import (
 )
 
 // Each right that is missing is found before a save needs it, with nothing changed on the server.
+//
+//tier:long
 func TestRightsAreTriedWithoutChangingAnything(t *testing.T) {
 	t.Parallel()
 	for name, m := range map[string]*sandbox.MySQL{"newest": sandbox.SharedMySQL(t), "8.0": sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "8.0"})} {

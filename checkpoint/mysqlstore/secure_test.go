@@ -1,3 +1,5 @@
+//tier:long
+
 package mysqlstore_test
 
 import (

@@ -18,6 +18,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
+//tier:long
 func TestAStaleReplicaIsNotAFirstStart(t *testing.T) {
 	t.Parallel()
 	primary, replica := sandbox.SharedMySQL(t), sandbox.RunMySQL(t, sandbox.MySQLOptions{})

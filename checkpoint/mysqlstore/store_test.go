@@ -180,6 +180,8 @@ func TestATableOfAnotherProgramIsNamed(t *testing.T) {
 }
 
 // A server that went read-only is left for the next one, and the connection comes back after a restart.
+//
+//tier:long
 func TestServersThatComeAndGo(t *testing.T) {
 	t.Parallel()
 	first, second := sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.SharedMySQL(t)
@@ -223,6 +225,7 @@ func TestServersThatComeAndGo(t *testing.T) {
 	wantPassing(t, err, true)
 }
 
+//tier:long
 func TestAFrozenServerDoesNotHoldASave(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})

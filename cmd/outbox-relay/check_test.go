@@ -47,6 +47,7 @@ func TestCheckReportsAndEndsWithTheResult(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestARunNeedsReplicationSlaveAlone(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--binlog-row-metadata=FULL"}})

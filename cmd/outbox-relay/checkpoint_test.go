@@ -11,6 +11,7 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
+//tier:long
 func TestCheckpointCommands(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -179,6 +180,8 @@ func TestAStandbyGoesOnFromTheCheckpointInKafka(t *testing.T) {
 }
 
 // Kafka is away when a relay with its checkpoint there starts: it says so, is not ready, and goes on when Kafka comes.
+//
+//tier:slow
 func TestARelayWaitsForTheKafkaOfItsCheckpoint(t *testing.T) {
 	t.Parallel()
 	m := sandbox.SharedMySQL(t)

@@ -98,6 +98,7 @@ func TestARewindRepeatsTheRowsSinceATimeAndSkipsNone(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestAMoveToAnotherStoreKeepsPossibleLossesAndAddsNone(t *testing.T) {
 	t.Parallel()
 	for _, flavor := range []sandbox.Flavor{"", sandbox.MySQLNoGTIDs, sandbox.MariaDB11} {
@@ -117,6 +118,8 @@ func TestAMoveToAnotherStoreKeepsPossibleLossesAndAddsNone(t *testing.T) {
 }
 
 // After a reset the same numbers name other transactions, so a smaller position is not an earlier one.
+//
+//tier:slow
 func TestAMoveBackInAnotherHistoryIsAPossibleLoss(t *testing.T) {
 	t.Parallel()
 	for _, flavor := range []sandbox.Flavor{"", sandbox.MySQLNoGTIDs, sandbox.MariaDB11} {
@@ -166,6 +169,7 @@ func (s *rewindSite) archiveAndPurge() string {
 	return archive
 }
 
+//tier:slow
 func TestAMoveBackThatCannotBeComparedIsNotSilent(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})

@@ -12,6 +12,8 @@ import (
 )
 
 // The test selects files with Docker's own pattern matcher, so it needs no container engine.
+//
+//tier:long
 func TestTheDockerContextCompiles(t *testing.T) {
 	t.Parallel()
 	root, dir := os.DirFS("../.."), t.TempDir()

@@ -63,6 +63,8 @@ var drills = []drill{
 }
 
 // Each drill ends in a halt with its reason, in every place where a person looks, with nothing published; under the policy for it the relay goes on.
+//
+//tier:long
 func TestDrills(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})

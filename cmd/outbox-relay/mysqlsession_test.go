@@ -43,6 +43,7 @@ func (s printingSite) catchUp(more ...string) string {
 	return s.exits(0, s.runArgs(append(more, "--until-caught-up")...)...)
 }
 
+//tier:long
 func TestServerSettingsDoNotLoseRows(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -99,6 +100,7 @@ func TestAUnixSocketServesEveryConnection(t *testing.T) {
 	holds(t, s.catchUp("--set=source.tls.mode=disabled"), []string{`"new"`})
 }
 
+//tier:long
 func TestPurgingTheRelaysOwnSaveDoesNotHalt(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})

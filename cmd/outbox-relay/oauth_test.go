@@ -19,6 +19,8 @@ import (
 
 // TestOAuthLoginIsRenewed publishes through a listener that requires a client certificate and ends each session when
 // its token expires.
+//
+//tier:long
 func TestOAuthLoginIsRenewed(t *testing.T) {
 	t.Parallel()
 	const lifetime = 6 * time.Second

@@ -16,6 +16,8 @@ import (
 
 // TestTranslationPublishesWhatDebeziumDoes gives the same files to Kafka Connect and to from-debezium. One connector
 // has two routers. The other takes its converters from the worker, and misspells the case of its table.
+//
+//tier:slow
 func TestTranslationPublishesWhatDebeziumDoes(t *testing.T) {
 	t.Parallel()
 	const rows, router = 12, "io.debezium.transforms.outbox.EventRouter"

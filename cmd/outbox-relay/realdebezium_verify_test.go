@@ -10,6 +10,8 @@ import (
 )
 
 // The command of the migration steps runs beside Kafka Connect, before the relay has ever run.
+//
+//tier:slow
 func TestVerifyBesideRealDebezium(t *testing.T) {
 	t.Parallel()
 	const rows, text = 20, "org.apache.kafka.connect.storage.StringConverter"

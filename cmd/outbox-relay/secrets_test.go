@@ -182,6 +182,8 @@ func gossipMySQL(t *testing.T) string {
 }
 
 // A relay that is refused everywhere, by servers that repeat what they were told, shows no secret at its most talkative.
+//
+//tier:long
 func TestARunningRelayShowsNoSecret(t *testing.T) {
 	t.Parallel()
 	m := sandbox.SharedMySQL(t)

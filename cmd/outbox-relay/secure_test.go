@@ -15,6 +15,8 @@ import (
 
 // A relay whose source and brokers demand certificates and logins publishes; a password that is changed at the brokers is told in one sentence, and
 // heals when its file follows, without a restart.
+//
+//tier:long
 func TestARelayAmidCertificatesAndLogins(t *testing.T) {
 	t.Parallel()
 	ca := sandbox.NewAuthority(t, "ours")

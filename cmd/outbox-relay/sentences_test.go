@@ -218,6 +218,7 @@ func TestSentencesOfARefusedLogin(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestSentencesOfAServerWithoutBinlogAndTLS(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--skip-log-bin", "--tls-version="}})
@@ -227,6 +228,7 @@ func TestSentencesOfAServerWithoutBinlogAndTLS(t *testing.T) {
 		": log_bin=OFF: the server writes no binlog; start it with --log-bin"}}.expect(t, s)
 }
 
+//tier:long
 func TestSentencesOfAServerWithOtherSettings(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -323,6 +325,7 @@ func serverUUID(t *testing.T, m *sandbox.MySQL) string {
 	return uuid
 }
 
+//tier:long
 func TestSentencesAboutRowsAndTopics(t *testing.T) {
 	t.Parallel()
 	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)

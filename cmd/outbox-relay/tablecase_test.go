@@ -8,6 +8,7 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
+//tier:long
 func TestIgnoreTableCaseSurvivesAStartWithoutMySQL(t *testing.T) {
 	t.Parallel()
 	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/relay"
 )
 
+//tier:long
 func TestACheckpointLeftOnAServerIsNotAFirstStart(t *testing.T) {
 	t.Parallel()
 	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)

@@ -189,6 +189,7 @@ func TestActionWithoutCompensationIsNeverAbandoned(t *testing.T) {
 	f.settle(saga.Compensated, "A B -B")
 }
 
+//tier:long
 func TestLostRepeatedAndConcurrentMessagesLeaveAllOrNothing(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -259,6 +260,7 @@ func TestInvalidInput(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestFailedOrBlockedRecoveryDoesNotStarveOthers(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

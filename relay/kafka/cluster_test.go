@@ -52,6 +52,8 @@ func (h *harness) during(topic string, name string, f func()) {
 
 // K3, K13, K14: what a cluster of three goes through. Brokers are killed, frozen, stopped and restarted one after the other while records
 // flow; the log has each record once and in order.
+//
+//tier:slow
 func TestClusterFaults(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Brokers: 3})
@@ -95,6 +97,8 @@ func TestClusterFaults(t *testing.T) {
 }
 
 // Replicas that are missing: the partition waits, and neighbours on the same broker are not held up by it.
+//
+//tier:long
 func TestTooFewReplicasHoldUpOnlyTheirPartition(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Brokers: 3})
@@ -206,6 +210,8 @@ func keysBesides(t *testing.T, k *sandbox.Kafka, topic string, broker int32) (ke
 }
 
 // Connections are cut in the middle of requests and answers, delayed, frozen and refused by proxies before real brokers.
+//
+//tier:long
 func TestNetworkFaultsBeforeRealBrokers(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Proxied: true})

@@ -273,6 +273,8 @@ func TestStartStopStress(t *testing.T) {
 }
 
 // Without anything to send the state still tells whether Kafka is there.
+//
+//tier:long
 func TestNoticesTheLossOfAnIdleCluster(t *testing.T) {
 	t.Parallel()
 	cluster, brokers := fake(t, kfake.SeedTopics(1, "t"))

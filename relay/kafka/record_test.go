@@ -151,6 +151,8 @@ func TestBatchesFillTheLimitOfTheTopic(t *testing.T) {
 }
 
 // K20: a broker that throttles makes it slower and gives no error, and does not hold up the end.
+//
+//tier:long
 func TestThrottlingIsNoError(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)

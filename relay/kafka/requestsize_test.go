@@ -65,6 +65,7 @@ func TestRecordThatFitsOnlyCompressedIsPublished(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestBrokerWithASmallRequestLimit(t *testing.T) {
 	t.Parallel()
 	const limit = 1046528

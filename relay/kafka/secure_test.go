@@ -70,6 +70,8 @@ func login(mechanism, user, secret string) kafka.SASL {
 }
 
 // TestARealBrokerThatDemandsCertificatesAndLogins has one broker for all of them.
+//
+//tier:long
 func TestARealBrokerThatDemandsCertificatesAndLogins(t *testing.T) {
 	t.Parallel()
 	g := runGuarded(t)

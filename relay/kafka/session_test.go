@@ -42,6 +42,8 @@ func expiring(t *testing.T, lifetime time.Duration, before func(), opts ...kfake
 }
 
 // Logins are renewed many times a second while records flow, and connections end in the midst of it: each record is in the log once and in order.
+//
+//tier:long
 func TestExactOrderWhileLoginsAreRenewed(t *testing.T) {
 	t.Parallel()
 	for name, one := range map[string]int{"calm": 0, "encrypted": 0, "connections end": 40} {
@@ -140,6 +142,8 @@ func connected() (client, server net.Conn, err error) {
 }
 
 // A broker freezes while a login is renewed before a request.
+//
+//tier:long
 func TestBrokerThatFreezesDuringALoginIsLeft(t *testing.T) {
 	t.Parallel()
 	_, brokers, _ := expiring(t, time.Second, func() {}, kfake.NumBrokers(1), kfake.SeedTopics(3, "t"))
@@ -317,6 +321,8 @@ func TestEndOfAnIdleConnectionIsNoNews(t *testing.T) {
 }
 
 // A broker freezes while a request is written that its socket buffers do not take: the connection is ended, and all goes on over another one.
+//
+//tier:long
 func TestBrokerThatStopsReadingIsLeft(t *testing.T) {
 	t.Parallel()
 	cluster, brokers := fake(t, kfake.NumBrokers(1))

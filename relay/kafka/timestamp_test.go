@@ -36,6 +36,7 @@ func (h *harness) sendAged(topic string, rule int32, age time.Duration) int64 {
 	return r.TimestampMillis
 }
 
+//tier:long
 func TestExplicitTimestampBoundOverridesTheDeprecatedOne(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Version: "3.9"})

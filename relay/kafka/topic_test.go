@@ -174,6 +174,8 @@ func TestAdoptsMorePartitionsWithoutReordering(t *testing.T) {
 }
 
 // New partitions get nothing while a record is on its way to an old one: a reader that takes both would see a key out of order.
+//
+//tier:long
 func TestNewPartitionsWaitForTheOldOnes(t *testing.T) {
 	t.Parallel()
 	cluster, brokers := fake(t, kfake.SeedTopics(2, "t"))

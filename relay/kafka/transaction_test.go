@@ -216,6 +216,8 @@ func TestWindowIsDue(t *testing.T) {
 
 // Whoever is fenced, by a second owner of its id or by the time-out of its transaction, ends with the error that tells which, and nothing of its open window
 // is ever visible.
+//
+//tier:long
 func TestLostTransactionEndsThePublisher(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Properties: map[string]string{"transaction.abort.timed.out.transaction.cleanup.interval.ms": "100"}})
@@ -530,6 +532,8 @@ func TestWindowsGoOnBehindACommitWithoutAnAnswer(t *testing.T) {
 }
 
 // An id that its coordinator has forgotten after long idleness is told from one that another instance has taken.
+//
+//tier:long
 func TestAnIDThatTheCoordinatorForgotIsNoTakeover(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Properties: map[string]string{

@@ -112,6 +112,8 @@ func TestLargeRecordOverASlowLineIsAcknowledged(t *testing.T) {
 }
 
 // A full batch that takes longer than an answer may is getting on, and is not begun again and again.
+//
+//tier:long
 func TestFullBatchesOverASlowLineAreAcknowledged(t *testing.T) {
 	t.Parallel()
 	_, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "t"))
@@ -133,6 +135,8 @@ func TestFullBatchesOverASlowLineAreAcknowledged(t *testing.T) {
 }
 
 // A proxy that takes a whole batch at once and passes it on slowly hides how it gets on: the batch has to get through all the same.
+//
+//tier:long
 func TestFullBatchesThroughASlowProxyAreAcknowledged(t *testing.T) {
 	t.Parallel()
 	_, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "t"))
@@ -175,6 +179,8 @@ func TestFullBatchesThroughASlowProxyAreAcknowledged(t *testing.T) {
 }
 
 // Many topics and partitions share requests, and records have many headers, long keys of them, empty and missing values: each arrives as it was.
+//
+//tier:long
 func TestRequestsOfManyTopicsAndPartitions(t *testing.T) {
 	t.Parallel()
 	for _, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {

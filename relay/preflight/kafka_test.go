@@ -140,6 +140,8 @@ func TestKafkaCommandsKeepNamesAsSingleShellWords(t *testing.T) {
 }
 
 // TestAClusterThatDemandsALogin: SASL on the clients' listener and an authorizer that lets a user only see.
+//
+//tier:long
 func TestAClusterThatDemandsALogin(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Properties: map[string]string{

@@ -191,6 +191,8 @@ func TestAServerThatSuits(t *testing.T) {
 }
 
 // While the binlog names no columns, a run has to read them.
+//
+//tier:long
 func TestTheRightToReadTablesIsNeededWithoutNamesInTheBinlog(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--binlog-row-metadata=MINIMAL"}})
@@ -203,6 +205,7 @@ func TestTheRightToReadTablesIsNeededWithoutNamesInTheBinlog(t *testing.T) {
 	expect(t, run(t, o), "source", "table app.o", preflight.OK)
 }
 
+//tier:long
 func TestExactlyTheGrantsThatARunNeeds(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--binlog-row-metadata=FULL"}})

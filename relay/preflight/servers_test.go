@@ -14,6 +14,8 @@ import (
 )
 
 // The oldest supported server has the older names of statements, columns and variables.
+//
+//tier:long
 func TestCheckDoesNotPassAServerThatMissesRows(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "8.0.19", Args: []string{"--binlog-row-metadata=FULL"}})

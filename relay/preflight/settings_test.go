@@ -11,6 +11,7 @@ import (
 	"outbox-relay/relay/preflight"
 )
 
+//tier:long
 func TestSettingsThatDoNotSuit(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{
@@ -34,6 +35,7 @@ func TestSettingsThatDoNotSuit(t *testing.T) {
 	expect(t, r, "source", "table app.o", preflight.OK)
 }
 
+//tier:long
 func TestAServerWithoutBinlog(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--skip-log-bin", "--lower-case-table-names=0"}})
@@ -42,6 +44,7 @@ func TestAServerWithoutBinlog(t *testing.T) {
 	expect(t, run(t, o), "source", "log_bin", preflight.Failed, "OFF: the server writes no binlog", "start it with --log-bin")
 }
 
+//tier:slow
 func TestCheckWarnsOfAResetThatOnlyTheFileNumbersShow(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -62,6 +65,7 @@ func TestCheckWarnsOfAResetThatOnlyTheFileNumbersShow(t *testing.T) {
 	expect(t, run(t, o), "source", "binlog reset", preflight.Warning, "will record a possible loss", "was reset")
 }
 
+//tier:slow
 func TestCheckWarnsOfARestoreInTheBinlogOfAReplica(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -78,6 +82,7 @@ func TestCheckWarnsOfARestoreInTheBinlogOfAReplica(t *testing.T) {
 	expect(t, run(t, o), "source", "own transactions", preflight.Warning, "rows again", "sql_log_bin=0")
 }
 
+//tier:long
 func TestCheckSaysHowToMoveToAMariaDBWithTheSameServerID(t *testing.T) {
 	t.Parallel()
 	server := sandbox.MariaDB10.Options()
@@ -93,6 +98,7 @@ func TestCheckSaysHowToMoveToAMariaDBWithTheSameServerID(t *testing.T) {
 		"the right one")
 }
 
+//tier:long
 func TestPositionsOnTheServer(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})

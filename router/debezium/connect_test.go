@@ -118,6 +118,8 @@ func recordText(m relaytest.Message, timed bool) string {
 }
 
 // The sandbox's Debezium, which is newer than the one that was recorded, must publish the golden messages again.
+//
+//tier:slow
 func TestRealDebeziumPublishesTheGoldenMessages(t *testing.T) {
 	t.Parallel()
 	m, k, dir := sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "9.7"}), sandbox.SharedKafka(t), t.TempDir()

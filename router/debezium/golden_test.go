@@ -291,6 +291,7 @@ func optionsOf(t *testing.T, in map[string]string) *debezium.Options {
 	return o
 }
 
+//tier:long
 func TestGoldenMessages(t *testing.T) {
 	t.Parallel()
 	golden := readGolden(t)

@@ -17,6 +17,8 @@ func digitsOf(text string) string {
 }
 
 // Decimals of few digits, their neighbours and random bits: the text reads back equal and no shorter one does.
+//
+//tier:long
 func TestDoublesAreShortestAndReadBack(t *testing.T) {
 	t.Parallel()
 	check := func(f float64) {

@@ -106,6 +106,7 @@ func (f *fixture) discard(offsets ...int) error {
 	return err
 }
 
+//tier:long
 func TestStatesFollowAModelUnderRandomCommands(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(1, 2))

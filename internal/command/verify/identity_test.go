@@ -1,3 +1,5 @@
+//tier:long
+
 package verify_test
 
 import (
@@ -73,6 +75,7 @@ func TestARecordOutlastsTheKeyInItsPosition(t *testing.T) {
 	s.verify(0, "2 delivered")
 }
 
+//tier:slow
 func TestASnapshotsRecordCountsForItsRowOrADeletedOne(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, setup{rule: equalRule + ", snapshot: {order_by: id}"})
@@ -86,6 +89,7 @@ func TestASnapshotsRecordCountsForItsRowOrADeletedOne(t *testing.T) {
 	s.verify(1, "1 delivered, 3:missing", "--from", "table")
 }
 
+//tier:slow
 func TestAnEarlierTransactionsRecordDoesNotHideARowAboutAnOldEvent(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, setup{rule: equalRule + ", timestamp: at"})

@@ -1,3 +1,5 @@
+//tier:long
+
 package verify_test
 
 import (
@@ -28,6 +30,7 @@ func TestARuleSettlesAStatusThatMustNeverBeSent(t *testing.T) {
 	s.prints(1, "which polling changes", "check")
 }
 
+//tier:slow
 func TestTheAdviceOnARuleThatMarkingChangesWorksInPollMode(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, setup{

@@ -1,3 +1,5 @@
+//tier:long
+
 package verify_test
 
 import (
@@ -43,6 +45,7 @@ func TestAPossibleLossNamesRowsWhoseEventIsOlder(t *testing.T) {
 	s.verify(1, "1 delivered, 2:missing", "--since", "3d", "--from", "table")
 }
 
+//tier:slow
 func TestTheRecordOfAnEarlierEqualRowDoesNotHideALostOne(t *testing.T) {
 	t.Parallel()
 	const rule = `topic: $TOPIC, preset: none, key: "{aggregate_id}", value: same, timestamp: created_at`
@@ -55,6 +58,7 @@ func TestTheRecordOfAnEarlierEqualRowDoesNotHideALostOne(t *testing.T) {
 	s.equal("records", s.contents(s.topic), "a=same a=same")
 }
 
+//tier:slow
 func TestTheRecordOfADeletedEqualRowDoesNotHideALostOne(t *testing.T) {
 	t.Parallel()
 	const rule = `topic: $TOPIC, preset: none, key: "{aggregate_id}", value: same, timestamp: created_at`
@@ -117,6 +121,7 @@ func TestRetentionDoesNotKeepALostRowFromItsRepair(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestALostRowAboutAnOldEventIsNotTakenForExpired(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, setup{
@@ -139,6 +144,7 @@ func TestALostRowAboutAnOldEventIsNotTakenForExpired(t *testing.T) {
 	s.prints(6, "no column says when they were written", "verify", "--from", "table")
 }
 
+//tier:slow
 func TestAPossibleLossNamesRowsWhoseTimeIsInAnotherZone(t *testing.T) {
 	t.Parallel()
 	for column, rule := range map[string]string{"TIMESTAMP": "", "DATETIME": ", timestamp: created_at"} {
@@ -188,6 +194,7 @@ func TestTheRecordOfAnotherTablesRowDoesNotHideALostOne(t *testing.T) {
 	s.verify(1, "0 delivered, 1:missing", "--since", "1m", "--from", "table")
 }
 
+//tier:slow
 func TestALostRowIsNotMatchedByItsIDAlone(t *testing.T) {
 	t.Parallel()
 	rule := strings.Replace(idRule, "{payload}", "{payload} {status}", 1) + ", after_publish: {action: mark}"
@@ -205,6 +212,7 @@ func TestALostRowIsNotMatchedByItsIDAlone(t *testing.T) {
 	s.equal("records", s.contents(s.topic), "a=1 PENDING a=2 PENDING")
 }
 
+//tier:slow
 func TestARedrivenDeadLetterDoesNotHideALostRecord(t *testing.T) {
 	t.Parallel()
 	s := started(t, setup{

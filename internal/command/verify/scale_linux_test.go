@@ -1,3 +1,5 @@
+//tier:long
+
 //go:build !race
 
 package verify_test
@@ -23,6 +25,7 @@ func rowsOr(otherwise int) int {
 	return otherwise
 }
 
+//tier:core
 func TestFindsExactlyTheDamagedRowsUnderLoad(t *testing.T) {
 	t.Parallel()
 	s, ctx, rows := &system{T: t}, t.Context(), rowsOr(60_000)

@@ -1,3 +1,5 @@
+//tier:long
+
 package verify_test
 
 import (
@@ -289,6 +291,8 @@ func TestPollModeWithoutABinlog(t *testing.T) {
 }
 
 // A polling relay has no position, which must not make every row of the binlog seem to be in flight.
+//
+//tier:slow
 func TestTheBinlogShowsAPolledRowThatWasDeletedAndIsMissing(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, setup{source: ", mode: poll"})
@@ -308,6 +312,8 @@ func TestTheBinlogShowsAPolledRowThatWasDeletedAndIsMissing(t *testing.T) {
 }
 
 // The binlog selects rows by their commit, and a table by their own time. A repair would publish a delayed row early.
+//
+//tier:slow
 func TestAPolledRowIsNotMissingBecauseItsOwnTimeIsOutsideTheRange(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, setup{source: ", mode: poll"})
@@ -323,6 +329,8 @@ func TestAPolledRowIsNotMissingBecauseItsOwnTimeIsOutsideTheRange(t *testing.T) 
 }
 
 // switch-mode asks for this comparison before it marks pending rows unsent, and source.mode may be changed by then.
+//
+//tier:slow
 func TestARowThatBinlogModeHasPassedIsNotInFlightForPolling(t *testing.T) {
 	t.Parallel()
 	s := started(t, setup{})

@@ -136,6 +136,7 @@ func testCommitAndAbort(t *testing.T, k *sandbox.Kafka) {
 	}
 }
 
+//tier:long
 func TestAbortDoesNotFenceItsCallerWithoutTransactionsV2(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{FormatArgs: []string{"--feature", "transaction.version=1"}})
@@ -172,6 +173,8 @@ func TestFencedOwnerCanDoNothing(t *testing.T) {
 }
 
 // The codes of a transaction that was open for too long are those of a fenced one; the id is still ours.
+//
+//tier:long
 func TestTimedOutTransactionIsAbortedAndTheIDKept(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Properties: map[string]string{"transaction.abort.timed.out.transaction.cleanup.interval.ms": "100"}})

@@ -6,6 +6,7 @@ import (
 	"testing"
 )
 
+//tier:long
 func TestMariaDBSettingsThatHideWrites(t *testing.T) {
 	node := variables{"wsrep_on": on, "wsrep_gtid_mode": on, "wsrep_gtid_domain_id": "9", "gtid_domain_id": "1"}
 	with := func(name, value string) variables {

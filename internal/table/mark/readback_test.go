@@ -37,6 +37,7 @@ func TestRetentionKeepsAnUnauditedRowWithAnOldTime(t *testing.T) {
 	x.expect("GROUP_CONCAT(id ORDER BY id) FROM o", "2,4")
 }
 
+//tier:slow
 func TestDaylightSavingTimeReleasesNoUnauditedRow(t *testing.T) {
 	t.Parallel()
 	// The zone has gone from UTC to UTC+1 a minute ago.

@@ -234,6 +234,7 @@ func TestRetentionPaceFollowsBacklogAndLoad(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestRetentionBacksOffWhileAReplicaLags(t *testing.T) {
 	t.Parallel()
 	primary, replica := sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.RunMySQL(t, sandbox.MySQLOptions{})

@@ -119,6 +119,7 @@ func TestKeysOfAllKinds(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestOwnColumnsMinimalImagesAndServerTimeZone(t *testing.T) {
 	t.Parallel()
 	server := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--default-time-zone=+09:00"}})

@@ -8,6 +8,7 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
+//tier:long
 func TestWriterRestsWhileTheServerIsBusy(t *testing.T) {
 	t.Parallel()
 	// Its own server, because Threads_running is global.

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
+//tier:long
 func TestHistoryIsMarkedInRoundsAfterEachDrain(t *testing.T) {
 	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
 		f := newFixture(t, m, leased)

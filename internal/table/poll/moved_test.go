@@ -12,6 +12,8 @@ import (
 )
 
 // The former server stays writable, and the connections to it stay open.
+//
+//tier:long
 func TestAnAddressThatMovedIsFollowed(t *testing.T) {
 	t.Parallel()
 	former, next := sandbox.MySQLNoBinlog.Shared(t), sandbox.MySQL57.Shared(t)
@@ -40,6 +42,7 @@ func TestAnAddressThatMovedIsFollowed(t *testing.T) {
 	f.equal(f.value("status"), "PUBLISHED")
 }
 
+//tier:slow
 func TestAnAddressThatMovedToWhereLoginsFailIsReported(t *testing.T) {
 	t.Parallel()
 	former, next := sandbox.MySQLNoBinlog.Shared(t), sandbox.MySQL57.Shared(t)

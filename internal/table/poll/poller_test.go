@@ -14,6 +14,7 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
+//tier:long
 func TestOpenInsertsNeitherBlockNorGetLost(t *testing.T) {
 	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
 		for _, c := range []struct {
@@ -42,6 +43,7 @@ func TestOpenInsertsNeitherBlockNorGetLost(t *testing.T) {
 	})
 }
 
+//tier:long
 func TestUnavailableRowHoldsBackOnlyItsKey(t *testing.T) {
 	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
 		f := newFixture(t, m, leased+", available_at TIMESTAMP NULL")
@@ -71,6 +73,7 @@ func TestUnavailableRowHoldsBackOnlyItsKey(t *testing.T) {
 	})
 }
 
+//tier:long
 func TestClaimLocksNoGap(t *testing.T) {
 	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
 		f := newFixture(t, m, leased)
@@ -89,6 +92,7 @@ func TestClaimLocksNoGap(t *testing.T) {
 	})
 }
 
+//tier:long
 func TestLongBlockedKeyDoesNotStarveOthers(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, sandbox.SharedMySQL(t), leased+", available_at DATETIME")
@@ -129,6 +133,7 @@ func TestIgnoredRowsAreNeitherTouchedNorScanned(t *testing.T) {
 	f.readsAtMost(p.conn, 50, func() { f.must(p.scan(f.ctx, p.tables[0])) })
 }
 
+//tier:long
 func TestPublishedRowsAreNotScanned(t *testing.T) {
 	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
 		f := newFixture(t, m, leased+", created_at DATETIME DEFAULT NOW()")
@@ -147,6 +152,7 @@ func TestPublishedRowsAreNotScanned(t *testing.T) {
 	})
 }
 
+//tier:long
 func TestCountingFailedRowsDoesNotScanTheBacklog(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, sandbox.MySQLNoBinlog.Shared(t),
@@ -245,6 +251,7 @@ func TestLargeRowsShrinkTheBatch(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestCompositeKeyInAnotherOrder(t *testing.T) {
 	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
 		f := newFixture(t, m, "id BINARY(2), k VARCHAR(9), body TEXT, seq INT, PRIMARY KEY (k, id)"+status)
@@ -348,6 +355,7 @@ func (f *fixture) finding(topic string) Finding {
 	return Finding{}
 }
 
+//tier:long
 func TestServerWithLocalTimeStatementLogAndRestart(t *testing.T) {
 	t.Parallel()
 	args := []string{"--default-time-zone=+09:00", "--binlog-format=STATEMENT"}

@@ -22,6 +22,8 @@ func TestMain(m *testing.M) {
 }
 
 // One small backlog on real servers goes through everything that a benchmark does but the judging.
+//
+//tier:slow
 func TestContestantsAndReadersOnRealServers(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Minute)

@@ -143,6 +143,8 @@ func (v *values) run(s *site) {
 }
 
 // TestThePageListsTheTable sees that README.md and the table name the same cases.
+//
+//tier:core
 func TestThePageListsTheTable(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("README.md")

@@ -76,6 +76,7 @@ func (v *version) close() {
 	}
 }
 
+//tier:long
 func TestMain(m *testing.M) {
 	code := m.Run()
 	for _, v := range versions {

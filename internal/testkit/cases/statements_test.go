@@ -19,6 +19,7 @@ func asStatements(sql ...string) []string {
 	return slices.Concat([]string{"SET binlog_format = STATEMENT"}, sql, []string{"SET binlog_format = ROW"})
 }
 
+//tier:slow
 func TestPtTableChecksumDoesNotHaltARunningRelay(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, versions[1], false)

@@ -125,6 +125,7 @@ func TestARenamedRelayKeepsItsCheckpointPath(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestOnKubernetes(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)

@@ -9,7 +9,6 @@ import (
 	"outbox-relay/relay"
 )
 
-//tier:long
 func TestAuditKeepsTheColumnsOverARestartInItsFirstPass(t *testing.T) {
 	t.Parallel()
 	s := newAuditSite(t, e2e.SiteOptions{}, false)

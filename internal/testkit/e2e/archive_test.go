@@ -179,6 +179,7 @@ func TestAnArchiveServesCheckMarkingVerifyAndReplay(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestAnOldArchiveHidesNoLaterRowFromVerify(t *testing.T) {
 	t.Parallel()
 	m, dir := sandbox.RunMySQL(t, sandbox.MariaDB11.Options()), t.TempDir()

@@ -48,6 +48,8 @@ func (c *auditCost) String() string {
 
 // TestAuditBenchmark compares a relay with and without the audit, and passes over a small and a large table. It
 // reports figures, and asserts only that the rows were verified and that a pass reads no old rows.
+//
+//tier:slow
 func TestAuditBenchmark(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})

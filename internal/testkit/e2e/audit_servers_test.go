@@ -1,3 +1,5 @@
+//tier:slow
+
 package e2e_test
 
 import (

@@ -311,6 +311,7 @@ func TestAuditFindsALostRowThatCommitsLate(t *testing.T) {
 
 const randomIDs = "ALTER TABLE orders_outbox MODIFY id VARCHAR(36) NOT NULL DEFAULT (UUID())"
 
+//tier:slow
 func TestAuditWalksATimeColumn(t *testing.T) {
 	t.Parallel()
 	s := newAuditSite(t, e2e.SiteOptions{}, false)
@@ -348,6 +349,8 @@ func TestAuditWalksATimeColumn(t *testing.T) {
 }
 
 // A row whose created_at is before that of an earlier one would never be read.
+//
+//tier:slow
 func TestAuditKeepsThePolledRowsOfATableWithoutASerialKey(t *testing.T) {
 	t.Parallel()
 	s := newAuditSite(t, e2e.SiteOptions{}, true)
@@ -373,6 +376,7 @@ func TestAuditKeepsThePolledRowsOfATableWithoutASerialKey(t *testing.T) {
 	s.await(count, "0")
 }
 
+//tier:slow
 func TestAuditStopsARepairThatDoesNotLast(t *testing.T) {
 	t.Parallel()
 	s := newAuditSite(t, e2e.SiteOptions{NoTopics: true}, false)

@@ -9,6 +9,8 @@ import (
 )
 
 // The short portion of the crash campaign, with a fixed seed and transactions of several rows.
+//
+//tier:core
 func TestCrashCampaign(t *testing.T) {
 	t.Parallel()
 	res, err := e2e.Crash(testContext(t), e2e.CrashOptions{
@@ -28,6 +30,8 @@ func TestCrashCampaign(t *testing.T) {
 }
 
 // The short portion of the fault campaign, with a fixed seed and freezes just longer than the relay's patience.
+//
+//tier:slow
 func TestFaultCampaign(t *testing.T) {
 	t.Parallel()
 	o := e2e.FaultsOptions{
@@ -45,6 +49,8 @@ func TestFaultCampaign(t *testing.T) {
 }
 
 // The short portion of the snapshot campaign, with a fixed seed, in each way of delivery and with disturbances of MySQL.
+//
+//tier:slow
 func TestSnapshotCampaign(t *testing.T) {
 	t.Parallel()
 	for name, o := range map[string]e2e.SnapshotOptions{"at least once": {Servers: true}, "exactly once": {ExactlyOnce: true}} {

@@ -124,6 +124,8 @@ func insertMany(t *testing.T, s *e2e.Site, rows int) {
 }
 
 // A relay that was paused for longer than the transaction time-out finds its window aborted, and publishes it again under the same name.
+//
+//tier:slow
 func TestExactlyOnceAfterAPauseBeyondTheTransactionTimeout(t *testing.T) {
 	t.Parallel()
 	s := site(t, e2e.SiteOptions{ExactlyOnce: true, TransactionTimeout: time.Second, Kafka: sandbox.RunKafka(t, e2e.ExactlyOnceKafka)})
@@ -182,6 +184,8 @@ func TestExactlyOnceTakeover(t *testing.T) {
 
 // A record that its topic refuses halts: all before it is committed, nothing behind it, and the row is published once it fits. It is refused at once, or when
 // what is before it in its partition is in the log: then the window is given up, and the next session halts before the row.
+//
+//tier:core
 func TestExactlyOnceHaltsBeforeAPoisonRecord(t *testing.T) {
 	t.Parallel()
 	for name, again := range map[string]int{"refused at once": 0, "refused behind others": 1} {
@@ -228,6 +232,8 @@ func TestExactlyOnceHaltsBeforeAPoisonRecord(t *testing.T) {
 }
 
 // The short portion of the crash campaign under exactly-once, with a fixed seed and pauses.
+//
+//tier:slow
 func TestExactlyOnceCrashCampaign(t *testing.T) {
 	t.Parallel()
 	res, err := e2e.Crash(testContext(t), e2e.CrashOptions{

@@ -8,6 +8,8 @@ import (
 )
 
 // The short portion of the failover campaign, with a fixed seed: one promotion of each kind but the kill without loss.
+//
+//tier:slow
 func TestFailoverCampaign(t *testing.T) {
 	t.Parallel()
 	o := e2e.FailoverOptions{

@@ -11,6 +11,8 @@ import (
 
 // The short portion of the campaign with two relays, with a fixed seed, for each place of the checkpoint: faults after which the other one takes over
 // at once.
+//
+//tier:slow
 func TestHandoverCampaign(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -17,6 +17,7 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
+//tier:long
 func TestMain(m *testing.M) {
 	if os.Getenv(roleVariable) != "" {
 		if err := roleStartRelay(); err != nil {

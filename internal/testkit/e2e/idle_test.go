@@ -11,6 +11,8 @@ import (
 )
 
 // The outbox is idle and the server is busy: the checkpoint follows the transactions of others, so that binlogs can be purged.
+//
+//tier:slow
 func TestIdleOutboxOnABusyServer(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--sync-binlog=0", "--innodb-flush-log-at-trx-commit=0"}})

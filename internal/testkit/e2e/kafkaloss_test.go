@@ -81,6 +81,8 @@ func (s *markerSite) await(what string, ok func() bool) {
 }
 
 // Kafka 4.3 drops the commit marker of a partition that has no leader. The next abort there would remove the row.
+//
+//tier:slow
 func TestRowsCommittedDuringALeaderOutageAreNotLost(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Version: "4.3", Brokers: 3})

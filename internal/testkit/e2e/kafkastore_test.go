@@ -209,6 +209,7 @@ func TestDeletedCheckpointTopicIsRecreatedByTheStore(t *testing.T) {
 	judgeOnce(t, s)
 }
 
+//tier:slow
 func TestTransactionsFitTheirTimeoutUnderAQuota(t *testing.T) {
 	t.Parallel()
 	const quota, timeout, rows, rowBytes = 400 << 10, 12, 1000, 10_000

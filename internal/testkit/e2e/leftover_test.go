@@ -6,7 +6,6 @@ import (
 	"outbox-relay/internal/testkit/e2e"
 )
 
-//tier:long
 func TestCheckWarnsOfRowsFromBeforeMarkingWasTurnedOn(t *testing.T) {
 	t.Parallel()
 	s := newMarkSite(t, e2e.SiteOptions{})

@@ -58,6 +58,7 @@ func wantAllRowsOnce(t *testing.T, s *e2e.Site, r *e2e.Relay) {
 	}
 }
 
+//tier:core
 func TestBackToBackAltersUnderLoadDoNotHalt(t *testing.T) {
 	t.Parallel()
 	s, r := migrationSite(t)

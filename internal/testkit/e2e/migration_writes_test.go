@@ -22,8 +22,6 @@ import (
 var tableMigrations = flag.Int("table-migrations", 60, "migrations in TestRandomMigrationsOfATableThatTheRelayWrites")
 
 // Polling or marking, retention and the audit all work on the table while it is altered.
-//
-//tier:long
 func TestRandomMigrationsOfATableThatTheRelayWrites(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"poll", "binlog"} {
@@ -94,7 +92,6 @@ func (s markSite) migrateAtRandom(count int) {
 	}
 }
 
-//tier:long
 func TestRecreatingTheDatabaseLeavesNoRowUnchecked(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"poll", "binlog"} {

@@ -34,6 +34,7 @@ var moveStores = map[string]e2e.SiteOptions{
 	"file": {}, "mysql": {MySQLStore: true}, "kafka": {KafkaStore: true}, "exactly-once": {ExactlyOnce: true},
 }
 
+//tier:slow
 func TestMoveByReplication(t *testing.T) {
 	t.Parallel()
 	for _, store := range []string{"file", "mysql"} {
@@ -78,6 +79,7 @@ func TestMoveByReplication(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestMoveByDumpAndRestore(t *testing.T) {
 	t.Parallel()
 	for _, store := range []string{"file", "mysql"} {
@@ -119,6 +121,8 @@ func TestMoveByDumpAndRestore(t *testing.T) {
 }
 
 // A dump that keeps the GTIDs needs no new position, but only if the relay has read all of them.
+//
+//tier:slow
 func TestMoveByADumpWithGTIDs(t *testing.T) {
 	t.Parallel()
 	old, next := sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -139,6 +143,7 @@ func TestMoveByADumpWithGTIDs(t *testing.T) {
 	m.account(0, sandbox.SharedKafka(t).Addrs())
 }
 
+//tier:slow
 func TestMoveToANewKafka(t *testing.T) {
 	t.Parallel()
 	old, next := sandbox.SharedKafka(t), sandbox.RunKafka(t, sandbox.KafkaOptions{})
@@ -186,6 +191,8 @@ func TestMoveToANewKafka(t *testing.T) {
 }
 
 // The rows that the audit has not read back may be missing from the old cluster, and are deleted once it passes them.
+//
+//tier:slow
 func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 	t.Parallel()
 	next := sandbox.RunKafka(t, sandbox.KafkaOptions{})
@@ -323,6 +330,8 @@ func (m *moveOperator) keysIn(brokers []string) (keys string) {
 }
 
 // This is the short one of the moves: its mirror is a fake broker.
+//
+//tier:slow
 func TestAMirrorThatLagsGetsTheRowsInOrder(t *testing.T) {
 	t.Parallel()
 	m := newMoveOperator(t, e2e.SiteOptions{})
@@ -335,6 +344,8 @@ func TestAMirrorThatLagsGetsTheRowsInOrder(t *testing.T) {
 }
 
 // One table marks its rows, and has some that were never published or have expired. The other deletes them.
+//
+//tier:slow
 func TestAMirrorOfPolledRowsGetsThosePublishedSinceTheTime(t *testing.T) {
 	t.Parallel()
 	m := prepareMoveOperator(t, e2e.SiteOptions{Partitions: 1})

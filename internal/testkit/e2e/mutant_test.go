@@ -34,6 +34,7 @@ type mutant struct {
 	count     int
 }
 
+//tier:slow
 func TestMutantsAreCaught(t *testing.T) {
 	t.Parallel()
 	// A server of its own: the GTIDs of these tests follow one another.

@@ -29,6 +29,8 @@ type pollBench struct {
 
 // TestPollingBenchmark compares poll mode with a textbook worker and with binlog mode. It reports times, and asserts
 // only that the rows arrive and that memory is bounded.
+//
+//tier:slow
 func TestPollingBenchmark(t *testing.T) {
 	t.Parallel()
 	b := pollBench{t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.SharedKafka(t)}

@@ -171,6 +171,7 @@ func TestPollingKeepsKeysParkedAcrossRestarts(t *testing.T) {
 	expectDeliveries(t, s.Site, map[string]int{"good": 1})
 }
 
+//tier:slow
 func TestPollingOutlastsKafkaAndAFrozenLeader(t *testing.T) {
 	t.Parallel()
 	s := newPollSite(t, e2e.SiteOptions{NoTopics: true})
@@ -195,6 +196,7 @@ func TestPollingOutlastsKafkaAndAFrozenLeader(t *testing.T) {
 	judge(t, s.Site, relaytest.Options{})
 }
 
+//tier:slow
 func TestBrokerOutageUsesUpNoAttempts(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{})

@@ -98,6 +98,8 @@ func TestEnablingGTIDsUnderLoad(t *testing.T) {
 }
 
 // The promotions take turns: planned, after a kill that loses published transactions, and while the relay is stopped.
+//
+//tier:slow
 func TestMariaDBPromotions(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()

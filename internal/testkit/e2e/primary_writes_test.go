@@ -198,6 +198,8 @@ func (p *writePair) reconcile(mode string) {
 }
 
 // WRITE_FAILOVERS sets the number of switchovers, and of kills.
+//
+//tier:slow
 func TestWritesFollowThePrimary(t *testing.T) {
 	t.Parallel()
 	rounds, _ := strconv.Atoi(os.Getenv("WRITE_FAILOVERS"))

@@ -22,6 +22,8 @@ var (
 
 // TestRetentionUnderLoad compares retention and marking with bare SQL on an idle server. Then it reports the size of
 // the table and the application's commit latency under a steady load.
+//
+//tier:slow
 func TestRetentionUnderLoad(t *testing.T) {
 	t.Parallel()
 	// These are MySQL's defaults. With the sandbox's smaller sizes, commits wait for page flushes.

@@ -8,7 +8,6 @@ import (
 	"outbox-relay/relay"
 )
 
-//tier:long
 func TestRetentionKeepsTheOnlyCopyDuringALossInKafka(t *testing.T) {
 	t.Parallel()
 	s := newMarkSite(t, e2e.SiteOptions{})

@@ -1,5 +1,3 @@
-//tier:long
-
 package e2e_test
 
 import (

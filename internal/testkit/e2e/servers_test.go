@@ -15,6 +15,7 @@ import (
 
 // These tests are the lines of the crash table in which a server dies. The relay lives on, so no row may come twice.
 
+//tier:core
 func TestMySQLDiesBetweenRowsOfATransaction(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -116,6 +117,8 @@ func TestKafkaDiesWithBatchesInFlight(t *testing.T) {
 }
 
 // An XA branch is prepared, read, passed by a checkpoint and by restarts of the relay and of MySQL, and then committed or rolled back.
+//
+//tier:core
 func TestXAPreparedRestartedAndCommitted(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})

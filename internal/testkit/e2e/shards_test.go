@@ -15,6 +15,8 @@ import (
 
 // A short campaign: one of three servers freezes and dies, and the rows of the others arrive as before. Times are not judged tightly here: what waits
 // for the dead server waits for seconds.
+//
+//tier:slow
 func TestASourceThatIsDownDisturbsNoOther(t *testing.T) {
 	t.Parallel()
 	res, err := e2e.RunShards(testContext(t), e2e.ShardsRun{

@@ -45,6 +45,7 @@ func judgeSnapshot(t *testing.T, s *e2e.Site, ends int) *relaytest.Report {
 	return report
 }
 
+//tier:core
 func TestAStartBySnapshotPublishesTheRowsThatExistAndThenTheBinlog(t *testing.T) {
 	t.Parallel()
 	for name, o := range map[string]e2e.SiteOptions{

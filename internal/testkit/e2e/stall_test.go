@@ -306,6 +306,8 @@ func TestSkipTopicDoesNotFailAPublishedRow(t *testing.T) {
 }
 
 // More rows fail than the checkpoint can list, and none can be marked while the other topic stalls.
+//
+//tier:slow
 func TestManySkippedRowsBehindAStallAreAllMarked(t *testing.T) {
 	t.Parallel()
 	// Each save compresses the list while the pump waits, so saves must be rare on a slow machine.

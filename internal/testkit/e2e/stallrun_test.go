@@ -61,6 +61,8 @@ func writeThirds(tb testing.TB, s *e2e.Site, rate int, third func() string) (sto
 }
 
 // TestStallSurvivesKills kills a relay that marks rows, while one missing topic after another stalls and catches up.
+//
+//tier:slow
 func TestStallSurvivesKills(t *testing.T) {
 	t.Parallel()
 	const killsPerStall = 5

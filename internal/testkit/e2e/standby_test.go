@@ -22,6 +22,8 @@ func waitStandby(t *testing.T, r *e2e.Relay) {
 const takeover = 5 * time.Second
 
 // Both relays have the checkpoint file, as two on one host.
+//
+//tier:core
 func TestStandbyTakesOverAfterAKill(t *testing.T) {
 	t.Parallel()
 	s := site(t, e2e.SiteOptions{})

@@ -18,6 +18,7 @@ const (
 	slack    = time.Second
 )
 
+//tier:core
 func TestSIGTERMUnderLoadLosesAndRepeatsNothing(t *testing.T) {
 	t.Parallel()
 	s := site(t, e2e.SiteOptions{})

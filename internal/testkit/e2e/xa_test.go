@@ -8,6 +8,8 @@ import (
 )
 
 // The short portion of the XA campaign, with a fixed seed: one phase with ends of the relay and of MySQL, one with ends of the relay.
+//
+//tier:slow
 func TestXACampaign(t *testing.T) {
 	t.Parallel()
 	res, err := e2e.XA(testContext(t), e2e.XAOptions{

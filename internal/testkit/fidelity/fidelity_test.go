@@ -13,6 +13,8 @@ import (
 )
 
 // TestRandomRowsAreWhatSelectPrints compares a fixed portion; the command compares as much as one likes.
+//
+//tier:long
 func TestRandomRowsAreWhatSelectPrints(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 9*time.Minute)
 	defer cancel()
@@ -38,6 +40,7 @@ func TestRandomRowsAreWhatSelectPrints(t *testing.T) {
 	}
 }
 
+//tier:long
 func TestRandomRowsOfOtherFlavors(t *testing.T) {
 	t.Parallel()
 	for _, flavor := range []sandbox.Flavor{sandbox.MySQL57, sandbox.MariaDB11} {

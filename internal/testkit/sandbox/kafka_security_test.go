@@ -10,6 +10,8 @@ import (
 )
 
 // TestListenersThatDemandCertificatesAndLogins: clients that are not the relay's come in as they should, and no others.
+//
+//tier:slow
 func TestListenersThatDemandCertificatesAndLogins(t *testing.T) {
 	t.Parallel()
 	ca := sandbox.NewAuthority(t, "sandbox")

@@ -71,6 +71,7 @@ func readable(addrs []string, topic string) bool {
 	return err == nil
 }
 
+//tier:slow
 func TestKafkaVerbs(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
@@ -166,6 +167,7 @@ func topicConfig(t *testing.T, k *sandbox.Kafka, topic string, names ...string) 
 	return got
 }
 
+//tier:slow
 func TestKafkaOfThreeBrokersLivesOnWithoutOne(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
@@ -246,6 +248,7 @@ func inSync(t *testing.T, k *sandbox.Kafka, topic string) int {
 	return len(m[0].Partitions[0].Isr)
 }
 
+//tier:slow
 func TestKafkaClientsPassThroughTheProxies(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Proxied: true})
@@ -277,6 +280,7 @@ func TestKafkaClientsPassThroughTheProxies(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestKafkaFormatArgsAndStartError(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{
@@ -323,6 +327,7 @@ func TestSharedKafkaTakesRecords(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestKafkaClientListenerTakesALogin(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Properties: map[string]string{

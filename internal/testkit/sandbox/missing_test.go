@@ -114,6 +114,7 @@ func TestMariaDBOnThePathIsNoMySQL(t *testing.T) {
 	wantMissing(t, err, "MariaDB")
 }
 
+//tier:slow
 func TestUnknownMySQLSourceIsAnError(t *testing.T) {
 	t.Setenv("OUTBOX_RELAY_SANDBOX_MYSQL", "docker")
 	_, err := sandbox.StartMySQL(t.Context(), sandbox.MySQLOptions{})
@@ -131,6 +132,7 @@ func fakeProgram(t *testing.T, name, script string) {
 	}
 }
 
+//tier:slow
 func TestMySQLFromThePath(t *testing.T) {
 	// Debian's unpacked server, behind a script, stands for an installed one.
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})

@@ -86,6 +86,7 @@ func grants(t *testing.T, db *sql.DB) string {
 	return strings.Join(all, "\n")
 }
 
+//tier:slow
 func TestMySQLVerbs(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
@@ -166,6 +167,7 @@ func TestMySQLVerbs(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestMySQLStopOfAPausedServer(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -180,6 +182,7 @@ func TestMySQLStopOfAPausedServer(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestMySQLStopKillsWhenTheTimeIsUp(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
@@ -196,6 +199,7 @@ func TestMySQLStopKillsWhenTheTimeIsUp(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestMySQLStartErrorShowsTheLog(t *testing.T) {
 	t.Parallel()
 	m, err := sandbox.StartMySQL(testContext(t), sandbox.MySQLOptions{Args: []string{"--no-such-option=1"}})
@@ -208,6 +212,7 @@ func TestMySQLStartErrorShowsTheLog(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestManyMySQLsSideBySide(t *testing.T) {
 	t.Parallel()
 	servers := make(chan *sandbox.MySQL, 3)
@@ -277,6 +282,7 @@ func TestMySQLThroughAProxy(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestMySQL80(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

@@ -6,6 +6,7 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
+//tier:slow
 func TestACloneFollowsAndIsPromoted(t *testing.T) {
 	t.Parallel()
 	source, replica := sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.RunMySQL(t, sandbox.MySQLOptions{})

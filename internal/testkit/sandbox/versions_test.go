@@ -1,3 +1,5 @@
+//tier:slow
+
 package sandbox_test
 
 import (

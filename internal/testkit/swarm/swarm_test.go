@@ -18,6 +18,7 @@ func quick(p plan) bool {
 		!slices.ContainsFunc(p.steps, func(step string) bool { return slices.Contains(slow, step) })
 }
 
+//tier:long
 func TestOnRealServers(t *testing.T) {
 	binary, err := sandbox.Relay(t.Context(), sandbox.Build{NoPGO: true})
 	sandbox.Require(t, err)

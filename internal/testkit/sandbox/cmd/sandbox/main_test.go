@@ -1,3 +1,5 @@
+//tier:slow
+
 package main_test
 
 import (
