@@ -6,17 +6,8 @@ SHELL := /bin/bash
 
 GO        ?= go
 FUZZTIME  ?= 20s
-KILLS     ?= 200
-ROUNDS    ?= 20
-MINUTES   ?= 30
 DELIVERY  ?= at-least-once
-STORE     ?= mysql
-TRANSACTIONS ?= 1000
-PROMOTIONS ?= 50
-ROWS      ?= 200000
-DOCUMENTS ?= 100000
 SEED      ?= 1
-PAUSES    ?= 0
 BENCH     ?= all
 PREFIX    ?= $(if $(filter 0,$(shell id -u)),/usr/local,$(HOME)/.local)
 GORELEASER ?= $(or $(shell command -v goreleaser),$(GO) run github.com/goreleaser/goreleaser/v2@v2.11.2)
@@ -31,13 +22,15 @@ export GOFLAGS     := -trimpath $(shell $(GO) env GOFLAGS)
 
 # Profile-guided optimization compiles every dependency a second time, so only the shipped binary, the benchmarks and
 # the fault-injection runs use it.
-demo test test-long test-slow test-full test-deploy test-relays compat race lint fuzz letters orders scenarios \
-  order-kills bench-orders test-release test-collector: export GOFLAGS := -pgo=off $(GOFLAGS)
+demo test test-long test-slow test-full test-deploy test-relays compat race lint fuzz orders scenarios \
+  test-release test-collector: export GOFLAGS := -pgo=off $(GOFLAGS)
 
 # "make lint" runs go vet. Most tests wait for servers, so three run at once; more than that makes them time out.
 GOTEST    = $(GO) test -p 2 -parallel 3 -vet=off -timeout 60m $(TESTFLAGS)
 PACKAGES  = $$($(GO) list -e ./... | grep -vE '/(testkit/compat|testkit/deploytest|examples/orders)$$')
 E2E       = $(GO) test ./internal/testkit/e2e -count=1 -timeout 1h -v
+CAMPAIGN  = $(GO) run ./internal/testkit/e2e/cmd/campaign
+MYSQL_FLAG = $(if $(MYSQL),-mysql $(MYSQL))
 SELECT    = "$(CURDIR)/.ci/select-tests"
 
 # Tools are built once into the cache that also keeps the servers.
@@ -50,9 +43,9 @@ RACE      ?= ./binlog ./checkpoint/... ./relay/... ./internal/kafka/... ./intern
   ./internal/testkit/demo ./internal/table/... ./kit/...
 
 .PHONY: help
-help: ## List the targets
-	@echo "Targets (settings in brackets):"
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+help:
+	@awk -F ':.*## ' '/^##@/ { print gap substr($$0, 5) ":"; gap = "\n" } \
+	  /^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' Makefile
 
 # Without apt-get the servers cannot be fetched. Say so before anything is compiled.
 .PHONY: need-mysql need-servers
@@ -64,13 +57,151 @@ need-servers: need-mysql
 	@command -v apt-get >/dev/null || { java -version && command -v mvn; } >/dev/null 2>&1 || \
 	  { echo "Install Java 17 or newer and Maven, and put java and mvn on PATH: Kafka needs them."; exit 1; } >&2
 
-.PHONY: demo
-demo: need-mysql ## Run the relay between real MySQL and Kafka, kill it under load, and verify every row
-	@$(GO) run ./internal/testkit/demo
+##@ Every day
 
 .PHONY: build
 build: ## Build bin/outbox-relay, a static binary
 	@$(GO) build -ldflags '$(LDFLAGS)' -o bin/outbox-relay ./cmd/outbox-relay
+
+.PHONY: test
+test: need-servers ## Run the unit tests and the core scenarios on real servers [TESTFLAGS=-v]
+	@$(GOTEST) -exec '$(SELECT) core' $(PACKAGES)
+
+.PHONY: lint
+lint: $(LINTER) ## Check formatting, line length, go vet, golangci-lint and the import rules
+	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); \
+	  if [ -n "$$unformatted" ]; then echo "not formatted by gofmt:"; echo "$$unformatted"; exit 1; fi
+	.ci/long-lines
+	.ci/select-tests check
+	$(GO) vet ./...
+	$(LINTER) run --timeout 1h ./...
+	cd tools && $(LINTER) run --timeout 1h ./...
+	$(GO) test -count=1 -vet=off ./internal/testkit/imports
+
+$(LINTER):
+	@echo "building golangci-lint $(LINT) into $(@D) (once, takes minutes)"
+	@mkdir -p $(@D)
+	@GOBIN=$(@D)/build-$(LINT) $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT)
+	@mv $(@D)/build-$(LINT)/golangci-lint $@ && rmdir $(@D)/build-$(LINT)
+
+.PHONY: clean
+clean: ## Remove what the build made; the cache of servers and tools stays
+	rm -rf bin dist
+
+##@ See it work
+
+.PHONY: demo
+demo: need-mysql ## Run the relay between real MySQL and Kafka, kill it under load, and verify every row
+	@$(GO) run ./internal/testkit/demo
+
+.PHONY: orders
+orders: need-servers ## Run the reference order system and its interactive page [PORT=8080]
+	@$(GO) build -o bin/orders ./examples/orders
+	@exec bin/orders -port $(or $(PORT),0)
+
+##@ More tests
+
+.PHONY: test-long
+test-long: need-servers ## Run the longer tests, which CI runs after "make test"
+	$(GOTEST) -exec '$(SELECT) long' $$($(SELECT) packages long)
+
+.PHONY: test-slow
+test-slow: need-servers ## Run the tests that are too slow for CI, and the others under the race detector
+	$(GOTEST) -count=1 -parallel 2 -exec '$(SELECT) slow' $$($(SELECT) packages slow)
+	$(MAKE) race
+	$(MAKE) race TIER=long
+
+.PHONY: test-full
+test-full: need-servers ## Run all tests of the relay and the kit
+	@$(GOTEST) -count=1 $(PACKAGES)
+
+.PHONY: test-deploy
+test-deploy: need-servers ## Test the status page, alerts, dashboard, Helm chart and packages
+	$(GOTEST) -count=1 -exec '$(SELECT) core' ./internal/testkit/deploytest
+
+.PHONY: test-collector
+test-collector: need-servers ## Check the spans through the OpenTelemetry Collector's receiver
+	$(GO) -C internal/testkit/otlptest/collector build -o "$(CURDIR)/bin/test/collector" .
+	$(E2E) -run '^TestSpansPassTheCollector$$' -collector "$(CURDIR)/bin/test/collector"
+
+.PHONY: test-relays
+test-relays: ## Build the relays that tests run, for E2E_RELAY and E2E_RELAY_FAILPOINTS, in bin/test
+	$(GO) build -ldflags -w -o bin/test/outbox-relay ./cmd/outbox-relay
+	$(GO) build -ldflags -w -tags failpoints -o bin/test/outbox-relay-failpoints ./cmd/outbox-relay
+
+.PHONY: compat
+compat: ## Check that each release's API, flags, keys, metrics and stored formats still work
+	$(GO) test -count=1 -vet=off -timeout 30m ./internal/testkit/compat
+
+.PHONY: race
+race: ## Run the packages with goroutines under the race detector [RACE="./relay/..." TIER=core|long|slow]
+	CGO_ENABLED=1 $(GOTEST) -race -exec '$(SELECT) $(or $(TIER),core)' $(RACE)
+
+.PHONY: matrix
+matrix: need-servers ## Run the core scenarios across server versions and topologies [CELLS=8.4/single/3.9 SEED=1]
+	$(CAMPAIGN) matrix -seed $(SEED) $(CELLS)
+
+.PHONY: scenarios
+scenarios: need-servers ## Run the order system's scenarios, mutations and page test [BACKLOG=100000]
+	$(GO) test ./examples/orders -count=1 -vet=off -timeout 1h -v -backlog $(or $(BACKLOG),100000)
+
+.PHONY: fuzz
+fuzz: ## Run each fuzz target for a while [FUZZTIME=20s]
+	@for package in $$($(GO) list ./...); do \
+	  dir=$$($(GO) list -f '{{.Dir}}' $$package); \
+	  for target in $$(grep -hoE '^func Fuzz[A-Za-z0-9_]*' $$dir/*_test.go 2>/dev/null | sed 's/^func //' | sort -u); do \
+	    echo "$$package $$target"; \
+	    $(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 10x $$package || exit 1; \
+	  done; \
+	done
+
+##@ Long runs
+
+.PHONY: crash
+crash: ## Kill the relay at random under load [KILLS=200 SEED=1 DELIVERY=exactly-once PAUSES=20]
+	$(CAMPAIGN) crash -kills $(or $(KILLS),200) -seed $(SEED) -delivery $(DELIVERY) -pauses $(or $(PAUSES),0)
+
+.PHONY: chaos
+chaos: ## Inject random faults everywhere, on three brokers [MINUTES=30 SEED=1 DELIVERY=exactly-once STANDBY=1 AUDIT=1]
+	$(CAMPAIGN) chaos -minutes $(or $(MINUTES),30) -seed $(SEED) -delivery $(DELIVERY) $(if $(STANDBY),-standby) \
+	  $(if $(AUDIT),-audit)
+
+.PHONY: failover
+failover: ## Move the MySQL primary, planned and by kill -9 [PROMOTIONS=50 SEED=1 MYSQL=8.0 READ_FROM=any]
+	$(CAMPAIGN) failover -promotions $(or $(PROMOTIONS),50) -seed $(SEED) $(MYSQL_FLAG) \
+	  $(if $(filter any,$(READ_FROM)),-any)
+
+.PHONY: swarm
+swarm: MINUTES = 5
+swarm: need-servers ## Hunt for silent loss with random restores, purges and promotions [SEED=1 MINUTES=5 AUDIT=1 WORKERS=1 RUNS=1 PLAN='stop purge']
+	$(GO) run ./internal/testkit/swarm -seed $(SEED) -minutes $(MINUTES) -audit=$(or $(AUDIT),0) \
+	  -workers $(or $(WORKERS),1) -runs $(or $(RUNS),0) -plan '$(PLAN)'
+
+.PHONY: fidelity
+fidelity: ## Compare random rows of random tables with what SELECT prints [ROWS=200000 DOCUMENTS=100000 SEED=1 MYSQL=8.0 METADATA=MINIMAL]
+	$(GO) run ./internal/testkit/fidelity -rows $(or $(ROWS),200000) -documents $(or $(DOCUMENTS),100000) \
+	  -seed $(SEED) $(MYSQL_FLAG) $(if $(METADATA),-metadata $(METADATA))
+
+.PHONY: bench
+bench: ## Compare with Debezium and a plain relay [BENCH=drain-mixed QUICK=1 BENCH_OUT=file.json]
+	$(GO) run ./internal/testkit/bench $(if $(QUICK),-quick) $(if $(BENCH_OUT),-out $(abspath $(BENCH_OUT))) $(BENCH)
+
+include internal/testkit/stress.mk
+STRESS := $(patsubst stress.%,%,$(filter stress.%,$(.VARIABLES)))
+
+.PHONY: stress
+stress: $(filter $(STRESS),$(NAME)) ## Run one test at its full size, or list those tests [NAME=mark-crash]
+ifeq ($(filter $(STRESS),$(NAME)),)
+	@awk '/^##@/ { print gap substr($$0, 5) ":"; gap = "\n" } /^## / { about = substr($$0, 4) } \
+	  /^stress\./ { printf "  %-17s %s\n", substr($$1, 8), about }' internal/testkit/stress.mk
+	@$(if $(NAME),echo "NAME must be one of the names above." >&2; exit 1)
+endif
+
+.PHONY: $(STRESS)
+$(STRESS): need-servers
+	$(stress.$@)
+
+##@ Releases
 
 # The manual page and the completions, laid out as under /usr/share.
 .PHONY: share
@@ -113,6 +244,13 @@ image: inventory ## Build the amd64 and arm64 image as bin/outbox-relay-image.ta
 	  done; \
 	  bin/release/tool image bin/release bin/outbox-relay-image.tar
 
+.PHONY: profile
+profile: ## Regenerate cmd/outbox-relay/default.pgo for profile-guided optimization
+	@dir=$$(mktemp -d); trap 'rm -rf "$$dir"' EXIT; \
+	  for w in mixed single sparse large small partitions compressed; do $(GO) run ./internal/testkit/bench drain -workload $$w -only relay -rounds 3 -no-verify -cpuprofile "$$dir" || exit 1; done; \
+	  $(GO) run ./internal/testkit/bench json-path -rounds 3 -cpuprofile "$$dir"; \
+	  $(GO) tool pprof -proto -output cmd/outbox-relay/default.pgo "$$dir"/*-[0-9].pprof
+
 .PHONY: vulncheck
 vulncheck: ## Look for known vulnerabilities that the code can reach [VULNDB=https://vuln.go.dev]
 	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(if $(VULNDB),-db '$(VULNDB)') ./cmd/... ./kit/...
@@ -121,262 +259,3 @@ vulncheck: ## Look for known vulnerabilities that the code can reach [VULNDB=htt
 test-release: need-servers ## Build a release twice and compare; run its image under chroot, as root [TARGETS=linux_amd64]
 	$(GO) test -count=1 -vet=off -timeout 3h -v ./internal/testkit/deploytest -run '^TestRelease$$' \
 	  -release '$(or $(TARGETS),all)'
-
-.PHONY: test
-test: need-servers ## Run the unit tests and the core scenarios on real servers [TESTFLAGS=-v]
-	@$(GOTEST) -exec '$(SELECT) core' $(PACKAGES)
-
-.PHONY: test-relays
-test-relays: ## Build the relays that tests run, for E2E_RELAY and E2E_RELAY_FAILPOINTS, in bin/test
-	$(GO) build -ldflags -w -o bin/test/outbox-relay ./cmd/outbox-relay
-	$(GO) build -ldflags -w -tags failpoints -o bin/test/outbox-relay-failpoints ./cmd/outbox-relay
-
-.PHONY: test-long
-test-long: need-servers ## Run the longer tests, which CI runs after "make test"
-	$(GOTEST) -exec '$(SELECT) long' $$($(SELECT) packages long)
-
-.PHONY: test-slow
-test-slow: need-servers ## Run the tests that are too slow for CI, and the others under the race detector
-	$(GOTEST) -count=1 -parallel 2 -exec '$(SELECT) slow' $$($(SELECT) packages slow)
-	$(MAKE) race
-	$(MAKE) race TIER=long
-
-.PHONY: test-full
-test-full: need-servers ## Run all tests of the relay and the kit
-	@$(GOTEST) -count=1 $(PACKAGES)
-
-.PHONY: test-deploy
-test-deploy: need-servers ## Test the status page, alerts, dashboard, Helm chart and packages
-	$(GOTEST) -count=1 -exec '$(SELECT) core' ./internal/testkit/deploytest
-
-.PHONY: compat
-compat: ## Check that each release's API, flags, keys, metrics and stored formats still work
-	$(GO) test -count=1 -vet=off -timeout 30m ./internal/testkit/compat
-
-.PHONY: matrix
-matrix: need-servers ## Run the core scenarios across server versions and topologies [CELLS=8.4/single/3.9 SEED=1]
-	$(GO) run ./internal/testkit/e2e/cmd/campaign matrix -seed $(SEED) $(CELLS)
-
-.PHONY: orders
-orders: need-servers ## Run the reference order system and its interactive page [PORT=8080]
-	@$(GO) build -o bin/orders ./examples/orders
-	@exec bin/orders -port $(or $(PORT),0)
-
-.PHONY: scenarios
-scenarios: need-servers ## Run the order system's scenarios, mutations and page test [BACKLOG=100000]
-	$(GO) test ./examples/orders -count=1 -vet=off -timeout 1h -v -backlog $(or $(BACKLOG),100000)
-
-.PHONY: order-kills
-order-kills: KILLS = 100
-order-kills: need-servers ## Place orders while killing random processes [ORDERS=5000 KILLS=100 SEED=1]
-	$(GO) test ./examples/orders -count=1 -timeout 2h -v -run '^TestRandomKills$$' \
-	  -orders $(or $(ORDERS),5000) -kills $(KILLS) -seed $(SEED)
-
-.PHONY: bench-orders
-bench-orders: need-servers ## Measure sagas per second and their latency
-	$(GO) test ./examples/orders -timeout 1h -run '^$$' -bench Sagas -benchtime 1x
-
-.PHONY: bench-inbox
-bench-inbox: need-servers ## Compare the kit's inbox with a hand-written consumer
-	$(GO) test ./kit/inbox -run '^$$' -bench Inbox -benchtime 200x
-
-.PHONY: race
-race: ## Run the packages with goroutines under the race detector [RACE="./relay/..." TIER=core|long|slow]
-	CGO_ENABLED=1 $(GOTEST) -race -exec '$(SELECT) $(or $(TIER),core)' $(RACE)
-
-.PHONY: lint
-lint: $(LINTER) ## Check formatting, line length, go vet, golangci-lint and the import rules
-	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); \
-	  if [ -n "$$unformatted" ]; then echo "not formatted by gofmt:"; echo "$$unformatted"; exit 1; fi
-	.ci/long-lines
-	.ci/select-tests check
-	$(GO) vet ./...
-	$(LINTER) run --timeout 1h ./...
-	cd tools && $(LINTER) run --timeout 1h ./...
-	$(GO) test -count=1 -vet=off ./internal/testkit/imports
-
-$(LINTER):
-	@echo "building golangci-lint $(LINT) into $(@D) (once, takes minutes)"
-	@mkdir -p $(@D)
-	@GOBIN=$(@D)/build-$(LINT) $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT)
-	@mv $(@D)/build-$(LINT)/golangci-lint $@ && rmdir $(@D)/build-$(LINT)
-
-.PHONY: fuzz
-fuzz: ## Run each fuzz target for a while [FUZZTIME=20s]
-	@for package in $$($(GO) list ./...); do \
-	  dir=$$($(GO) list -f '{{.Dir}}' $$package); \
-	  for target in $$(grep -hoE '^func Fuzz[A-Za-z0-9_]*' $$dir/*_test.go 2>/dev/null | sed 's/^func //' | sort -u); do \
-	    echo "$$package $$target"; \
-	    $(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 10x $$package || exit 1; \
-	  done; \
-	done
-
-.PHONY: crash
-crash: ## Kill the relay at random under load [KILLS=200 SEED=1 DELIVERY=exactly-once PAUSES=20]
-	$(GO) run ./internal/testkit/e2e/cmd/campaign crash -kills $(KILLS) -seed $(SEED) -delivery $(DELIVERY) -pauses $(PAUSES)
-
-.PHONY: faults
-faults: ## Kill, freeze and disconnect the servers under load [ROUNDS=20 SEED=1]
-	$(GO) run ./internal/testkit/e2e/cmd/campaign faults -rounds $(ROUNDS) -seed $(SEED)
-
-.PHONY: snapshot
-snapshot: ROWS = 5000000
-snapshot: KILLS = 20
-snapshot: ## Kill the relay during a snapshot [ROWS=5000000 KILLS=20 SEED=1 DELIVERY=exactly-once SERVERS=1]
-	$(GO) run ./internal/testkit/e2e/cmd/campaign snapshot -rows $(ROWS) -kills $(KILLS) -rate 500 -seed $(SEED) -delivery $(DELIVERY) $(if $(SERVERS),-servers)
-
-.PHONY: chaos
-chaos: ## Inject random faults everywhere, on three brokers [MINUTES=30 SEED=1 DELIVERY=exactly-once STANDBY=1 AUDIT=1]
-	$(GO) run ./internal/testkit/e2e/cmd/campaign chaos -minutes $(MINUTES) -seed $(SEED) -delivery $(DELIVERY) $(if $(STANDBY),-standby) \
-	  $(if $(AUDIT),-audit)
-
-.PHONY: handover
-handover: ## Fail over between two relays [ROUNDS=100 SEED=1 DELIVERY=exactly-once STORE=kafka]
-	$(GO) run ./internal/testkit/e2e/cmd/campaign handover -rounds $(if $(filter file,$(origin ROUNDS)),100,$(ROUNDS)) -seed $(SEED) -delivery $(DELIVERY) -store $(STORE)
-
-.PHONY: watchdog
-watchdog: ## Check that outages, a pause and a halt never trip the watchdog [OUTAGE=600]
-	$(E2E) -run '^TestWaitingNeverTripsTheWatchdog$$' -watchdog-outage $(or $(OUTAGE),600)s
-
-.PHONY: leader-outages
-leader-outages: ## Commit 30 times under exactly-once while a partition has no leader, with relay stops between
-	$(E2E) -run '^TestRowsCommittedDuringALeaderOutageAreNotLost$$' -leader-outages 30
-
-.PHONY: random-tables
-random-tables: ## Run init, check and the relay on 500 random tables on each of three servers [SEED=1]
-	$(E2E) -run '^TestRandomTables$$' -random-tables 500 -random-table-seed $(SEED)
-
-.PHONY: write-failover
-write-failover: ## Switch over and kill the primary while one relay polls and one marks [ROUNDS=20]
-	WRITE_FAILOVERS=$(ROUNDS) $(E2E) -run '^TestWritesFollowThePrimary$$'
-
-.PHONY: shards
-shards: ## Read many servers while one freezes and dies [SOURCES=20 SECONDS=60]
-	$(GO) run ./internal/testkit/e2e/cmd/campaign shards -sources $(or $(SOURCES),20) -seconds $(or $(SECONDS),60) $(if $(MYSQL),-mysql $(MYSQL))
-
-.PHONY: failover
-failover: ## Move the MySQL primary, planned and by kill -9 [PROMOTIONS=50 SEED=1 MYSQL=8.0 READ_FROM=any]
-	$(GO) run ./internal/testkit/e2e/cmd/campaign failover -promotions $(PROMOTIONS) -seed $(SEED) $(if $(MYSQL),-mysql $(MYSQL)) $(if $(filter any,$(READ_FROM)),-any)
-
-.PHONY: freeze
-freeze: ## Freeze servers, stall links and stop Kafka [ROUNDS=50 SEED=1 OUTAGE=300 MYSQL=8.0]
-	$(GO) run ./internal/testkit/e2e/cmd/campaign freeze -rounds $(if $(filter file,$(origin ROUNDS)),50,$(ROUNDS)) -seed $(SEED) -outage $(or $(OUTAGE),300)s $(if $(MYSQL),-mysql $(MYSQL))
-
-.PHONY: letters
-letters: ## Publish 10,000 rows with 100 of each kind of poison under each policy, and again after 20 kills
-	LETTERS_OF_EACH=100 $(GO) test -count 1 -v -run 'EveryKindOfPoison|ParkedKeysArePublishedAgain' ./internal/testkit/e2e
-
-.PHONY: migrations
-migrations: ## Run 1,000 random schema migrations while rows flow, and 200 each under polling and marking [SEED=1]
-	$(E2E) -run '^TestRandomMigrations' \
-	  -migrations 1000 -table-migrations 200 -migration-seed $(SEED)
-
-.PHONY: mark-crash
-mark-crash: KILLS = 100
-mark-crash: ## Kill a relay that marks rows, and one that deletes them [KILLS=100]
-	$(E2E) -run '^TestMarkSurvivesKills$$/^(mark|delete)$$' -mark-kills $(KILLS)
-
-.PHONY: stall-crash
-stall-crash: KILLS = 50
-stall-crash: ## Kill a relay that marks rows while topics stall and catch up [KILLS=50]
-	$(E2E) -run '^TestStallSurvivesKills$$' -stall-kills $(KILLS)
-
-.PHONY: bench-stall
-bench-stall: ## Measure the other topics during a stall [CASE=one|many|leaderless DURATION=600 RATE=2000]
-	$(E2E) -timeout 2h -run '^$$' -bench '^BenchmarkStall$$/$(CASE)' -benchtime 1x \
-	  -stall-seconds $(or $(DURATION),600) -stall-rate $(or $(RATE),2000)
-
-.PHONY: archive-crash
-archive-crash: ROWS = 100000
-archive-crash: KILLS = 10
-archive-crash: ## Kill a relay that reads purged binlogs from an archive, on three kinds of server [ROWS=100000 KILLS=10]
-	$(E2E) -run '^TestAnArchiveSurvivesKills$$' -archive-rows $(ROWS) -archive-kills $(KILLS) \
-	  -archive-servers 8.4,8.4-nogtid,mariadb-11.8
-
-.PHONY: poll-crash
-poll-crash: KILLS = 100
-poll-crash: ## Kill a polling relay under load [KILLS=100]
-	$(E2E) -run '^TestPollingSurvivesKills$$' -poll-kills $(KILLS)
-
-.PHONY: failover-mariadb
-failover-mariadb: PROMOTIONS = 20
-failover-mariadb: ## Promote MariaDB replicas, planned and by kill -9 [PROMOTIONS=20]
-	$(E2E) -run '^TestMariaDBPromotions$$' -promotions $(PROMOTIONS)
-
-.PHONY: bench-flavors
-bench-flavors: ## Compare CPU per row and memory across kinds of server
-	$(E2E) -run '^$$' -bench '^BenchmarkFlavors$$' -benchtime 5x
-
-.PHONY: test-collector
-test-collector: need-servers ## Check the spans through the OpenTelemetry Collector's receiver
-	$(GO) -C internal/testkit/otlptest/collector build -o "$(CURDIR)/bin/test/collector" .
-	$(E2E) -run '^TestSpansPassTheCollector$$' -collector "$(CURDIR)/bin/test/collector"
-
-.PHONY: bench-tracing
-bench-tracing: ROUNDS = 12
-bench-tracing: ## Compare CPU per row with tracing off and on [ROWS=200000 ROUNDS=12]
-	$(E2E) -run '^$$' -bench '^BenchmarkTracing$$' -benchtime $(ROUNDS)x -tracing-rows $(ROWS)
-
-.PHONY: reloads
-reloads: ## Reload changed rules 50 times under load, with each checkpoint store
-	$(E2E) -run '^TestReloadsUnderLoad' -reloads 50
-
-.PHONY: bench-poll
-bench-poll: ## Compare poll mode with a textbook worker and with binlog mode
-	$(E2E) -run '^TestPollingBenchmark$$' -poll-rows 1000000
-
-.PHONY: bench-audit
-bench-audit: ## Compare a relay with and without the audit, and a pass on a small and a large table [DELAY=1m ROWS=5000000]
-	$(E2E) -run '^TestAuditBenchmark$$' -audit-delay $(or $(DELAY),1m) \
-	  -audit-rows $(if $(filter file,$(origin ROWS)),5000000,$(ROWS))
-
-.PHONY: bench-retention
-bench-retention: ## Compare retention and marking with bare SQL, and run them under load [ROWS=200000 DURATION=180 MYSQLD=--option]
-	$(E2E) -run '^TestRetentionUnderLoad$$' -retention-rows $(ROWS) -retention-seconds $(or $(DURATION),180) \
-	  -retention-mysqld='$(MYSQLD)'
-
-.PHONY: verify-million
-verify-million: ## Find 20 damaged rows among a million, under load
-	VERIFY_ROWS=1000000 $(GO) test ./internal/command/verify -count=1 -timeout 1h -v -run UnderLoad
-
-.PHONY: bench-verify
-bench-verify: ## Compare verify with a snapshot, and measure its memory at ten million rows
-	VERIFY_ROWS=1000000 $(GO) test ./internal/command/verify -count=1 -timeout 1h -v -run SpeedAndMemory
-
-.PHONY: bench-tables
-bench-tables: ## Measure connections, checkpoint size and memory with 2,000 tables
-	$(E2E) -run '^TestFootprintOfManyTables$$' -tables 2000
-
-.PHONY: xa
-xa: ## Run XA transactions across relay and MySQL restarts [TRANSACTIONS=1000 SEED=1 MYSQL=8.0]
-	$(GO) run ./internal/testkit/e2e/cmd/campaign xa -transactions $(TRANSACTIONS) -seed $(SEED) $(if $(MYSQL),-mysql $(MYSQL))
-
-.PHONY: swarm
-swarm: MINUTES = 5
-swarm: need-servers ## Hunt for silent loss with random restores, purges and promotions [SEED=1 MINUTES=5 AUDIT=1 WORKERS=1 RUNS=1 PLAN='stop purge']
-	$(GO) run ./internal/testkit/swarm -seed $(SEED) -minutes $(MINUTES) -audit=$(or $(AUDIT),0) \
-	  -workers $(or $(WORKERS),1) -runs $(or $(RUNS),0) -plan '$(PLAN)'
-
-.PHONY: moves
-moves: need-servers ## Follow docs/run/moving.md under load, and compare with real Debezium
-	$(GOTEST) -count=1 -p 1 -parallel 1 -v -run '^TestMove(By|To)|RealDebezium' \
-	  ./internal/testkit/e2e ./cmd/outbox-relay ./router/debezium
-
-.PHONY: fidelity
-fidelity: ## Compare random rows of random tables with what SELECT prints [ROWS=200000 DOCUMENTS=100000 SEED=1 MYSQL=8.0 METADATA=MINIMAL]
-	$(GO) run ./internal/testkit/fidelity -rows $(ROWS) -documents $(DOCUMENTS) -seed $(SEED) $(if $(MYSQL),-mysql $(MYSQL)) $(if $(METADATA),-metadata $(METADATA))
-
-.PHONY: bench
-bench: ## Compare with Debezium and a plain relay [BENCH=drain-mixed QUICK=1 BENCH_OUT=file.json]
-	$(GO) run ./internal/testkit/bench $(if $(QUICK),-quick) $(if $(BENCH_OUT),-out $(abspath $(BENCH_OUT))) $(BENCH)
-
-.PHONY: profile
-profile: ## Regenerate cmd/outbox-relay/default.pgo for profile-guided optimization
-	@dir=$$(mktemp -d); trap 'rm -rf "$$dir"' EXIT; \
-	  for w in mixed single sparse large small partitions compressed; do $(GO) run ./internal/testkit/bench drain -workload $$w -only relay -rounds 3 -no-verify -cpuprofile "$$dir" || exit 1; done; \
-	  $(GO) run ./internal/testkit/bench json-path -rounds 3 -cpuprofile "$$dir"; \
-	  $(GO) tool pprof -proto -output cmd/outbox-relay/default.pgo "$$dir"/*-[0-9].pprof
-
-.PHONY: clean
-clean: ## Remove what the build made; the cache of servers and tools stays
-	rm -rf bin dist
