@@ -60,9 +60,7 @@ func check(ctx context.Context, c *mysqlconn.Conn, t *Table, user string) (Found
 		return f, err
 	}
 	f.Exists, f.Key = true, p.KeyNames()
-	if f.Ordered, err = t.inCommitOrder(ctx, c, p); err != nil {
-		return f, err
-	}
+	f.Ordered = t.inCommitOrder(p)
 	// Run the real statement for no rows, so that the server checks the user's condition.
 	rows, err := p.Select(ctx, c, rowscan.Query{Conditions: append(t.filter(), "FALSE"), Timeout: askTimeout})
 	if err == nil {

@@ -263,9 +263,7 @@ func (r *Reader) survey(ctx context.Context) (*checkpoint.Snapshot, error) {
 			r.log.Info("snapshot found no rows", "table", t.Table)
 			at = at.Finished(i)
 		} else {
-			if err := r.announce(ctx, c, p); err != nil {
-				return nil, err
-			}
+			r.announce(c, p)
 			t.Key, t.Until = p.KeyNames(), last
 			at = at.Set(i, t)
 			i++
@@ -278,21 +276,16 @@ func (r *Reader) survey(ctx context.Context) (*checkpoint.Snapshot, error) {
 }
 
 // announce logs the order in which a table will be read.
-func (r *Reader) announce(ctx context.Context, t *Table, p *rowscan.Plan) error {
-	ordered, err := t.inCommitOrder(ctx, r.conn, p)
-	if err != nil {
-		return err
-	}
+func (r *Reader) announce(t *Table, p *rowscan.Plan) {
 	r.mu.Lock()
 	estimated := r.status.counted[t.id()]
 	r.mu.Unlock()
 	r.log.Info("snapshot of a table starts",
 		"table", t.Name.String(), "key", strings.Join(p.KeyNames(), ", "), "rows_estimated", estimated)
-	if !ordered {
+	if !t.inCommitOrder(p) {
 		r.log.Warn("the snapshot's key is not AUTO_INCREMENT, so rows are not in commit order; set snapshot.order_by",
 			"table", t.Name.String(), "key", p.KeyNames()[0])
 	}
-	return nil
 }
 
 // openTable begins a transaction and looks at a table, which cannot be altered from then on until the end of the transaction. It gives nil without the table.

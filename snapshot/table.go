@@ -71,9 +71,6 @@ func (t *Table) plan(ctx context.Context, c *mysqlconn.Conn, lockTimeout time.Du
 }
 
 // inCommitOrder reports whether the key roughly follows the inserts: it is AUTO_INCREMENT, or the user chose it.
-func (t *Table) inCommitOrder(ctx context.Context, c *mysqlconn.Conn, p *rowscan.Plan) (bool, error) {
-	if t.OrderBy != "" {
-		return true, nil
-	}
-	return p.AutoIncrement(ctx, c)
+func (t *Table) inCommitOrder(p *rowscan.Plan) bool {
+	return t.OrderBy != "" || p.AutoIncrement()
 }

@@ -9,6 +9,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
@@ -74,10 +76,13 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 		q.unreadable(label, name, err)
 		return
 	}
-	t, engine, err := q.describe(ctx, name)
+	described, engine, err := q.describe(ctx, name)
 	if err != nil {
 		q.add(Unknown, label, "its columns cannot be read: %v", err)
 		return
+	}
+	t := &event.Table{
+		Schema: name.Schema, Name: name.Name, Columns: described.EventColumns(), HasNames: true, HasSigns: true,
 	}
 	binding, err := rules.Bind(t)
 	if err != nil {
@@ -91,7 +96,7 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 		}
 		q.add(state, "rules of "+name.String(), "%s", d).with(Tolerated)
 	}
-	q.zeroPadding(ctx, label, name)
+	q.zeroPadding(label, described)
 	q.delay(name, t)
 	if !engine.transactional {
 		q.add(Warning, label, "its engine %s has no transactions: rolled-back rows are published too", engine.name).
@@ -191,16 +196,14 @@ func (q *source) snapshot(ctx context.Context) {
 }
 
 // zeroPadding warns of columns that SELECT pads with zeros. The binlog has only their numbers.
-func (q *source) zeroPadding(ctx context.Context, label string, name router.TableName) {
-	rows, err := q.ask(ctx, fmt.Sprintf(`SELECT COLUMN_NAME, COLUMN_TYPE FROM information_schema.COLUMNS
- WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s AND (COLUMN_TYPE LIKE '%%zerofill%%' AND DATA_TYPE NOT IN ('enum', 'set')
- OR DATA_TYPE IN ('float', 'double') AND NUMERIC_SCALE IS NOT NULL)`,
-		binlog.Literal(name.Schema), binlog.Literal(name.Name)))
-	if err != nil {
-		return // the item of the table itself says so
-	}
-	for _, r := range rows {
-		q.add(Warning, label, "column %s is %s: its number is published without the zeros that SELECT adds", r[0], r[1]).
+func (q *source) zeroPadding(label string, t *catalog.Table) {
+	for _, c := range t.Columns {
+		fixedScale := strings.HasPrefix(c.FullType, "float(") || strings.HasPrefix(c.FullType, "double(")
+		if !c.Zerofill && !fixedScale {
+			continue
+		}
+		q.add(Warning, label, "column %s is %s: its number is published without the zeros that SELECT adds",
+			c.Name, c.FullType).
 			do("if a rule uses it, change it to DECIMAL or an integer without ZEROFILL")
 	}
 }
@@ -265,8 +268,8 @@ type tableEngine struct {
 	transactional bool
 }
 
-// describe builds from information_schema the table that a TABLE_MAP with full metadata would describe.
-func (q *source) describe(ctx context.Context, name router.TableName) (*event.Table, tableEngine, error) {
+// describe looks up a table's definition and engine.
+func (q *source) describe(ctx context.Context, name router.TableName) (*catalog.Table, tableEngine, error) {
 	var engine tableEngine
 	where := fmt.Sprintf("TABLE_SCHEMA = %s AND TABLE_NAME = %s", binlog.Literal(name.Schema), binlog.Literal(name.Name))
 	rows, err := q.ask(ctx, "SELECT ENGINE, (SELECT TRANSACTIONS FROM information_schema.ENGINES e "+
@@ -278,10 +281,6 @@ func (q *source) describe(ctx context.Context, name router.TableName) (*event.Ta
 		return nil, engine, errors.New("information_schema does not list the table")
 	}
 	engine = tableEngine{name: rows[0][0], transactional: rows[0][1] == "YES"}
-	columns, err := q.conn.Columns(ctx, statementTimeout, binlog.TableName{Schema: name.Schema, Name: name.Name})
-	if err != nil {
-		return nil, engine, err
-	}
-	t := &event.Table{Schema: name.Schema, Name: name.Name, Columns: columns, HasNames: true, HasSigns: true}
-	return t, engine, nil
+	t, err := catalog.Describe(ctx, (*mysqlconn.Conn)(q.conn), statementTimeout, catalog.TableName(name))
+	return t, engine, err
 }

@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
@@ -52,34 +53,38 @@ func findKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table, pollin
 	case plan == nil:
 		return walkKey{why: "it does not exist, or the account lacks SELECT on it", absent: true}, nil
 	}
-	ofTable := describing(t.Name)
-	indexed, err := c.Rows(ctx, statementTimeout,
-		"SELECT COLUMN_NAME FROM information_schema.STATISTICS WHERE SEQ_IN_INDEX = 1 AND "+ofTable)
-	if err != nil {
-		return walkKey{}, err
-	}
-	candidates, err := c.Rows(ctx, statementTimeout, "SELECT COLUMN_NAME, LOWER(EXTRA) LIKE '%auto_increment%' "+
-		"FROM information_schema.COLUMNS WHERE DATA_TYPE IN ('tinyint', 'smallint', 'mediumint', 'int', 'bigint', "+
-		"'datetime', 'timestamp') AND LOWER(EXTRA) NOT LIKE '%on update%' AND "+ofTable+" ORDER BY 2 DESC")
-	createdAt := func(row []string) bool { return strings.EqualFold(row[0], t.CreatedAt) }
+	return chooseKey(plan, t.CreatedAt, polling), nil
+}
+
+// chooseKey prefers an AUTO_INCREMENT column to the column createdAt. Either must begin an index.
+func chooseKey(plan *rowscan.Plan, createdAt string, polling bool) walkKey {
+	t := plan.Described()
 	var others []string
-	isID := func(column string) bool { return strings.EqualFold(column, "id") }
-	if !slices.ContainsFunc(candidates, func(row []string) bool { return isID(row[0]) && row[1] == "1" }) {
-		others = slices.DeleteFunc(plan.KeyNames(), isID)
+	if id := t.Column("id"); !walkable(id) || !id.AutoIncrement {
+		others = slices.DeleteFunc(plan.KeyNames(), func(name string) bool { return strings.EqualFold(name, "id") })
 	}
-	dated := slices.ContainsFunc(candidates, createdAt)
-	for _, row := range candidates {
-		key := walkKey{column: row[0], serial: row[1] == "1", dated: dated, others: others}
-		if (key.serial || !polling && createdAt(row)) &&
-			slices.ContainsFunc(indexed, func(first []string) bool { return strings.EqualFold(first[0], key.column) }) {
-			return key, nil
+	created := t.Column(createdAt)
+	dated := walkable(created)
+	for _, c := range t.Columns {
+		if c.AutoIncrement && walkable(&c) && t.BeginsIndex(c.Name) {
+			return walkKey{column: c.Name, serial: true, dated: dated, others: others}
 		}
 	}
-	why := "it has neither an AUTO_INCREMENT key nor an index that begins with " + t.CreatedAt
-	if polling {
-		why = "it has no AUTO_INCREMENT key"
+	switch {
+	case polling:
+		return walkKey{why: "it has no AUTO_INCREMENT key", others: others}
+	case dated && t.BeginsIndex(created.Name):
+		return walkKey{column: created.Name, dated: true, others: others}
 	}
-	return walkKey{why: why, others: others}, err
+	why := "it has neither an AUTO_INCREMENT key nor an index that begins with " + createdAt
+	return walkKey{why: why, others: others}
+}
+
+var walkableTypes = []string{"tinyint", "smallint", "mediumint", "int", "bigint", "datetime", "timestamp"}
+
+// walkable reports whether a column exists, and holds integers or times that the server does not update.
+func walkable(c *catalog.Column) bool {
+	return c != nil && !c.OnUpdate && slices.Contains(walkableTypes, c.DataType)
 }
 
 // describing returns the condition for a table's rows in information_schema.

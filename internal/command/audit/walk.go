@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 )
@@ -80,10 +81,13 @@ func (w *walk) selectFrom(what string) string {
 // findEnd sets last and kind. It gives up the walk if that would carry the cursor past the rows that are still to come.
 func (w *walk) findEnd(ctx context.Context, c *mysqlconn.Conn) (err error) {
 	if !w.serial {
-		w.kind, err = c.Query(ctx, statementTimeout, "SELECT DATA_TYPE FROM information_schema.COLUMNS WHERE "+
-			describing(w.table.Name)+" AND COLUMN_NAME = "+sqlname.Literal(w.column))
+		// The type may have changed since an earlier pass chose the key.
+		described, err := catalog.Describe(ctx, c, statementTimeout, w.table.Name)
 		if err != nil {
 			return err
+		}
+		if column := described.Column(w.column); column != nil {
+			w.kind = column.DataType
 		}
 	}
 	w.last, err = c.Query(ctx, statementTimeout, w.selectFrom("MAX("+sqlname.Quote(w.column)+")"))
@@ -121,11 +125,21 @@ func (w *walk) stampAt(ctx context.Context, c *mysqlconn.Conn, id string) (strin
 
 // primaryKey returns the value of cursor.Key. It has the types that can change the text of a value.
 func (w *walk) primaryKey(ctx context.Context, c *mysqlconn.Conn) (string, error) {
-	return c.Query(ctx, statementTimeout, fmt.Sprintf(`SELECT GROUP_CONCAT(COLUMN_NAME,
-IF(DATA_TYPE LIKE '%%int' OR DATA_TYPE LIKE '%%char', '', CONCAT(' ', COLUMN_TYPE)) ORDER BY SEQ_IN_INDEX)
-FROM (SELECT COLUMN_NAME, SEQ_IN_INDEX FROM information_schema.STATISTICS WHERE INDEX_NAME = 'PRIMARY' AND %s) k
-JOIN (SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE FROM information_schema.COLUMNS WHERE %[1]s) c USING (COLUMN_NAME)`,
-		describing(w.table.Name)))
+	described, err := catalog.Find(ctx, c, statementTimeout, w.table.Name)
+	if described == nil {
+		return "", err
+	}
+	var parts []string
+	for _, name := range described.PrimaryKey() {
+		switch column := described.Column(name); {
+		case column == nil: // the account has no privilege on it
+		case strings.HasSuffix(column.DataType, "int"), strings.HasSuffix(column.DataType, "char"):
+			parts = append(parts, name)
+		default:
+			parts = append(parts, name+" "+column.FullType)
+		}
+	}
+	return strings.Join(parts, ","), nil
 }
 
 // hasOtherKey reports whether the positions of the new rows may be those of an earlier primary key.

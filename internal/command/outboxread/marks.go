@@ -2,15 +2,14 @@ package outboxread
 
 import (
 	"bytes"
-	"context"
-	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
-	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
 )
@@ -38,7 +37,15 @@ type marks struct {
 	text                           []byte
 }
 
-func findMarks(ctx context.Context, c *mysqlconn.Conn, t *Table, columns []event.Column) (*marks, error) {
+var caseSensitive = regexp.MustCompile(`_(bin|cs|ks)$`)
+
+// caseMatters reports whether a column's values must be compared byte for byte.
+func caseMatters(c *catalog.Column) bool {
+	return c.DataType != "enum" && (c.CollationName == "" || caseSensitive.MatchString(c.CollationName))
+}
+
+func findMarks(t *Table, described *catalog.Table) (*marks, error) {
+	columns := described.EventColumns()
 	l, err := mark.NewLayout(t.Policy, columns)
 	if err != nil {
 		return nil, err
@@ -57,34 +64,30 @@ func findMarks(ctx context.Context, c *mysqlconn.Conn, t *Table, columns []event
 	}
 	if l.Status != nil {
 		m.statusName = l.Status.Name
+		if caseMatters(&described.Columns[m.status]) {
+			m.equal = bytes.Equal
+		}
 	}
 	m.mutable = []int{m.status, m.publishedAt, m.lastError, index(l.Attempts)}
-	facts, err := c.Rows(ctx, askTimeout, fmt.Sprintf("SELECT COLUMN_NAME, LOWER(EXTRA) LIKE '%%on update%%', "+
-		"DATA_TYPE <> 'enum' AND IFNULL(COLLATION_NAME REGEXP '_(bin|cs|ks)$', 1), GENERATION_EXPRESSION "+
-		"FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s ORDER BY ORDINAL_POSITION",
-		sqlname.Literal(t.Name.Schema), sqlname.Literal(t.Name.Name)))
-	for _, column := range facts {
-		name, automatic, caseMatters := column[0], column[1] == "1", column[2] == "1"
-		if automatic {
-			m.mutable = append(m.mutable, mark.ColumnIndex(columns, name))
-		}
-		if caseMatters && name == m.statusName {
-			m.equal = bytes.Equal
+	for i, column := range described.Columns {
+		if column.OnUpdate {
+			m.mutable = append(m.mutable, i)
 		}
 	}
 	for _, name := range t.ClaimColumns {
 		m.mutable = append(m.mutable, mark.ColumnIndex(columns, name))
 	}
 	m.mutable = slices.DeleteFunc(m.mutable, func(i int) bool { return i < 0 })
-	for _, column := range facts { // a generated column follows the generated ones that it reads
-		reads := func(i int) bool {
-			return strings.Contains(strings.ToLower(column[3]), strings.ToLower(sqlname.Quote(columns[i].Name)))
+	for i, column := range described.Columns { // a generated column follows the generated ones that it reads
+		expression := strings.ToLower(column.Expression)
+		reads := func(other int) bool {
+			return strings.Contains(expression, strings.ToLower(sqlname.Quote(columns[other].Name)))
 		}
-		if i := mark.ColumnIndex(columns, column[0]); i >= 0 && slices.ContainsFunc(m.mutable, reads) {
+		if slices.ContainsFunc(m.mutable, reads) {
 			m.mutable = append(m.mutable, i)
 		}
 	}
-	return m, err
+	return m, nil
 }
 
 // state evaluates the conditions Published and Failed of a mark.Layout.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/backoff"
@@ -109,15 +110,18 @@ var errPartitioning = errors.New("--partition needs RANGE partitions by an AUTO_
 
 // checkEnd says why new rows can still fall into the partition.
 func (p *Partition) checkEnd(ctx context.Context, c *mysqlconn.Conn) (open string, err error) {
-	kind, err := c.Query(ctx, askTimeout, "SELECT IF(EXTRA LIKE '%auto_increment%', 'serial', DATA_TYPE) "+
-		"FROM information_schema.COLUMNS WHERE "+p.ofTable()+" AND COLUMN_NAME = "+sqlname.Literal(p.column))
+	described, err := catalog.Describe(ctx, c, askTimeout, p.table.Name)
 	if err != nil {
 		return "", err
 	}
+	column := described.Column(p.column)
+	if column == nil {
+		return "", errPartitioning
+	}
 	offset := time.Duration(0)
-	switch kind {
-	case "serial", "timestamp":
-	case "datetime", "date":
+	switch {
+	case column.AutoIncrement, column.DataType == "timestamp":
+	case column.DataType == "datetime", column.DataType == "date":
 		offset = westmost
 		if p.table.Policy.Zone != nil {
 			offset = offsetAt(time.Now(), p.table.Policy.Zone)
@@ -132,11 +136,11 @@ func (p *Partition) checkEnd(ctx context.Context, c *mysqlconn.Conn) (open strin
 		p.function, (offset-closingDelay)/time.Second, p.end)
 	open = "new rows can fall into it until an hour after its end"
 	switch {
-	case kind == "serial":
+	case column.AutoIncrement:
 		passed = fmt.Sprintf("SELECT 1 FROM %s WHERE %s >= %s LIMIT 1",
 			sqlname.QuoteTable(p.table.Name), sqlname.Quote(p.column), p.end)
 		open = "new rows can fall into it, because no later partition has a row yet"
-	case kind != "timestamp" && p.table.Policy.Zone == nil:
+	case column.DataType != "timestamp" && p.table.Policy.Zone == nil:
 		open += " in every time zone, or in that of poll.time_zone if you set it"
 	}
 	if rows, err := c.Rows(ctx, askTimeout, passed); err != nil || len(rows) > 0 {

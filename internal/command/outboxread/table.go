@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
@@ -131,10 +130,8 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	if err := s.begin(ctx); err != nil {
 		return err
 	}
-	columns, err := catalog.Columns(ctx, c, askTimeout, s.table.Name)
-	if err != nil {
-		return err
-	}
+	described := s.plan.Described()
+	columns := described.EventColumns()
 	if s.time, err = findTimeColumn(ctx, c, s.table, columns, &s.selection); err != nil {
 		return err
 	}
@@ -142,14 +139,11 @@ func (s *tableScan) prepare(ctx context.Context) error {
 		s.time.backdated = s.selection.TimeColumn == "" && !strings.EqualFold(s.time.Name, s.table.CreatedAt)
 		s.time.shifted = !s.time.local && !s.time.stated
 	}
-	counts, err := s.plan.AutoIncrement(ctx, c)
-	if err != nil {
-		return err
-	}
+	counts := s.plan.AutoIncrement()
 	polledByNumber := how.InOrder && s.polledByNumber(columns)
 	if how.InOrder && !counts && !polledByNumber && s.orderBy == "" && s.time != nil {
 		s.orderBy = s.time.Name
-		if s.plan, err = rowscan.NewPlan(ctx, c, s.table.Name, s.orderBy); err != nil {
+		if s.plan, err = rowscan.PlanOf(described, s.orderBy); err != nil {
 			return err
 		}
 	}
@@ -165,7 +159,7 @@ func (s *tableScan) prepare(ctx context.Context) error {
 		s.query.TypeConn = func(ctx context.Context) (*mysqlconn.Conn, error) { return s.connect(ctx, &s.typeConn) }
 	}
 	if s.table.Policy.Action != mark.None {
-		if s.marks, err = findMarks(ctx, c, s.table, columns); err != nil {
+		if s.marks, err = findMarks(s.table, described); err != nil {
 			return err
 		}
 	}

@@ -63,7 +63,7 @@ func (t *table) chooseOutcomeColumns() {
 	columns := &t.rule.AfterPublish.Columns
 	statuses, _ := t.statusColumns()
 	times := t.all(func(c *event.Column) bool {
-		empty := c.Nullable && t.defaults[c.Name] == "" && !t.changing[c.Name] // in a new row
+		empty := c.Nullable && t.facts(c).Default == "" && !t.facts(c).OnUpdate // in a new row
 		return isTime(c) && hasWord(c, sentWords) && !c.PrimaryKey && (empty || len(statuses) > 0)
 	})
 	if len(times) > 0 {
@@ -97,7 +97,7 @@ func (t *table) markLayout() (*mark.Layout, error) {
 // createdAt returns the column with the time of the insert, or nil.
 func (t *table) createdAt() *event.Column {
 	for word := range strings.FieldsSeq(createdWords) {
-		times := t.all(func(c *event.Column) bool { return isTime(c) && hasWord(c, word) && !t.changing[c.Name] })
+		times := t.all(func(c *event.Column) bool { return isTime(c) && hasWord(c, word) && !t.facts(c).OnUpdate })
 		if len(times) > 0 {
 			return times[0]
 		}

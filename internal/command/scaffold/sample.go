@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
-	"outbox-relay/internal/table/mark"
 )
 
 const (
@@ -17,26 +17,10 @@ const (
 	sampledStatuses = 1000 // at each end of the table
 )
 
-// sample reads the columns' definitions, and some values of those whose content decides something.
+// sample reads some values of the columns whose content decides something.
 func (t *table) sample(ctx context.Context, c *mysqlconn.Conn) error {
-	t.defaults = map[string]string{}
-	t.indexed = map[string]bool{}
-	t.changing = map[string]bool{}
 	t.samples, t.starts = map[*event.Column][]string{}, map[*event.Column]string{}
-	described, err := c.Rows(ctx, statementTimeout, "SHOW COLUMNS FROM "+t.quotedName())
-	if err != nil {
-		return err
-	}
-	for _, row := range described {
-		name, extra := row[0], strings.ToLower(row[5])
-		t.indexed[name], t.changing[name] = row[3] != "", strings.Contains(extra, "on update")
-		if column := t.only(func(c *event.Column) bool { return c.Name == name }); column != nil {
-			t.defaults[name] = mark.PlainDefault(column, row[4])
-		}
-		if strings.Contains(extra, "auto_increment") {
-			t.autoIncrement = name
-		}
-	}
+	var err error
 	read := func(column *event.Column, expression, order string, limit int) (values []string) {
 		if err != nil {
 			return nil
@@ -75,10 +59,26 @@ func (t *table) sample(ctx context.Context, c *mysqlconn.Conn) error {
 	return err
 }
 
+// describe looks up the columns. There are none if the table cannot be seen.
+func (t *table) describe(ctx context.Context, c *mysqlconn.Conn, name catalog.TableName) error {
+	described, err := catalog.Find(ctx, c, statementTimeout, name)
+	if described == nil {
+		return err
+	}
+	t.described = described
+	t.columns = described.EventColumns()
+	for _, column := range described.Columns {
+		if column.AutoIncrement {
+			t.autoIncrement = column.Name
+		}
+	}
+	return nil
+}
+
 // newestFirst returns an ORDER BY that an index serves, or "". With a random key and no time, the order is arbitrary.
 func (t *table) newestFirst() string {
 	column := t.autoIncrement
-	if created := t.createdAt(); column == "" && created != nil && t.indexed[created.Name] {
+	if created := t.createdAt(); column == "" && created != nil && t.facts(created).Indexed {
 		column = created.Name
 	} else if key := t.only(isKey); column == "" && key != nil {
 		column = key.Name

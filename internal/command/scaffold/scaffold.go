@@ -146,8 +146,7 @@ func (p *Proposal) add(ctx context.Context, c *mysqlconn.Conn, name binlog.Table
 	if slices.ContainsFunc(p.Config.Tables, func(r config.Table) bool { return r.Table == t.rule.Table }) {
 		return nil
 	}
-	var err error
-	if t.columns, err = catalog.Columns(ctx, c, statementTimeout, name); err != nil {
+	if err := t.describe(ctx, c, name); err != nil {
 		return err
 	}
 	switch {

@@ -71,7 +71,7 @@ func (t *table) chooseStatus() bool {
 		if len(c.Members) > 0 {
 			choice += fmt.Sprintf(", members %.300s", fmt.Sprintf("%q", c.Members))
 		}
-		if d := t.defaults[c.Name]; d != "" {
+		if d := t.facts(c).Default; d != "" {
 			choice += fmt.Sprintf(", default %.40q", d)
 		}
 		choices = append(choices, choice+")")
@@ -84,7 +84,7 @@ func (t *table) chooseStatus() bool {
 
 // statusValues returns false unless it can account for the column's default and every sampled value.
 func (t *table) statusValues(c *event.Column) (v config.StatusValues, sure bool) {
-	sampled, initial := t.samples[c], t.defaults[c.Name]
+	sampled, initial := t.samples[c], t.facts(c).Default
 	if isNumber(c) {
 		startsAtZero := initial == "0" || initial == "" && (!c.Nullable || slices.Contains(sampled, "0"))
 		other := func(s string) bool { return s != "0" && s != "1" }

@@ -10,19 +10,18 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/sqlname"
 )
 
 // table is what is known of one table, and the rule that is being built for it.
 type table struct {
-	columns  []event.Column
-	defaults map[string]string          // by column name
-	samples  map[*event.Column][]string // some values that are not empty; of a status, distinct ones
-	starts   map[*event.Column]string   // the first characters of sampled values, if the table has rows
+	described *catalog.Table
+	columns   []event.Column
+	samples   map[*event.Column][]string // some values that are not empty; of a status, distinct ones
+	starts    map[*event.Column]string   // the first characters of sampled values, if the table has rows
 
-	autoIncrement string          // the name of that column, if there is one
-	indexed       map[string]bool // the columns that begin an index
-	changing      map[string]bool // the columns with ON UPDATE
+	autoIncrement string // the name of that column, if there is one
 
 	rule    config.Table
 	routes  Routes
@@ -30,6 +29,9 @@ type table struct {
 	steps   []string // what the user must still do
 	isQueue bool     // its framework deletes the rows that it has sent
 }
+
+// facts returns the definition of one of the table's columns.
+func (t *table) facts(c *event.Column) *catalog.Column { return t.described.Column(c.Name) }
 
 // ask adds a step for the user, so that init exits with 1.
 func (t *table) ask(format string, args ...any) {

@@ -5,13 +5,13 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 )
-
-var errAltered = errors.New("the table is being altered")
 
 // MetMigration reports whether err means only that a table was altered at the same moment. It is retryable.
 func MetMigration(err error) bool {
 	code := mysqlconn.Code(err)
-	return code == mysql.ER_WARN_I_S_SKIPPED_TABLE || code == mysql.ER_TABLE_DEF_CHANGED || errors.Is(err, errAltered)
+	return code == mysql.ER_WARN_I_S_SKIPPED_TABLE || code == mysql.ER_TABLE_DEF_CHANGED ||
+		errors.Is(err, catalog.ErrAltered)
 }

@@ -1,9 +1,7 @@
 package mark
 
 import (
-	"encoding/hex"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -80,31 +78,13 @@ func holdsInteger(c *event.Column, text string) bool {
 	return err == nil
 }
 
-// quotedDefault matches the DEFAULT of a TEXT, and an expression that is one string, as SHOW COLUMNS prints them.
-var quotedDefault = regexp.MustCompile(`^(?:_\w+\\)?'(.*?)\\?'$`)
-
-// hexDefault matches the DEFAULT of a binary column, as MySQL 8 and MariaDB print it.
-var hexDefault = regexp.MustCompile(`^(?:0x|x')((?:[[:xdigit:]]{2})*)'?$`)
-
-// PlainDefault returns the value of a Default of SHOW COLUMNS.
-func PlainDefault(c *event.Column, shown string) string {
-	if m := hexDefault.FindStringSubmatch(shown); m != nil && isBinary(c) {
-		value, _ := hex.DecodeString(m[1]) // the pattern has checked it
-		return string(value)
-	}
-	if m := quotedDefault.FindStringSubmatch(shown); m != nil {
-		return m[1]
-	}
-	if bits, ok := strings.CutPrefix(shown, "b'"); ok {
-		if n, err := strconv.ParseUint(strings.TrimSuffix(bits, "'"), 2, 64); err == nil {
-			return strconv.FormatUint(n, 10)
-		}
-	}
-	return shown
-}
-
 // Default returns the DEFAULT of one of the Layout's columns; "" if it has none.
-func (t *Table) Default(c *event.Column) string { return t.defaults[c] }
+func (t *Table) Default(c *event.Column) string {
+	if c == nil {
+		return ""
+	}
+	return t.Described.Column(c.Name).Default
+}
 
 // CheckNewRows returns an error if the server itself can make an unpublished row look published.
 func (t *Table) CheckNewRows() error {

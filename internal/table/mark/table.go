@@ -23,15 +23,15 @@ const statementTimeout = 30 * time.Second
 type Table struct {
 	*Layout
 
-	Name   binlog.TableName
-	Policy Policy
+	Name      binlog.TableName
+	Policy    Policy
+	Described *catalog.Table
 
 	columns       []event.Column
 	key           []*event.Column // the primary key, in index order
 	autoIncrement bool            // of the key's first column
 	stored        []*event.Column // all but the generated columns
 	stable        []*event.Column // those that tell a row from a later one with the same key
-	defaults      map[*event.Column]string
 
 	verified time.Time // when the marker last saw a write to this table have its effect
 }
@@ -61,7 +61,7 @@ func (rules Rules) Tables(
 func (rules Rules) Describe(
 	ctx context.Context, c *mysqlconn.Conn, name binlog.TableName, foldCase bool,
 ) (*Table, error) {
-	t := &Table{Name: name, defaults: map[*event.Column]string{}}
+	t := &Table{Name: name}
 	t.Policy, _ = rules.PolicyOf(name, foldCase)
 	if archive, ok := t.Policy.ArchiveOf(name); ok {
 		if _, watched := rules.PolicyOf(archive, foldCase); watched {
@@ -69,17 +69,12 @@ func (rules Rules) Describe(
 				"set after_publish.archive to a name that no rule matches", archive)
 		}
 	}
-	// Unlike information_schema, SHOW tells a missing table from a missing privilege.
-	shown, err := c.Rows(ctx, statementTimeout, "SHOW COLUMNS FROM "+sqlname.QuoteTable(name))
+	described, err := catalog.Describe(ctx, c, statementTimeout, name)
 	if err != nil {
 		return nil, err
 	}
-	if t.columns, err = catalog.Columns(ctx, c, statementTimeout, name); err != nil {
-		return nil, err
-	}
-	if !slices.EqualFunc(shown, t.columns, func(s []string, c event.Column) bool { return s[0] == c.Name }) {
-		return nil, errAltered
-	}
+	t.Described = described
+	t.columns = described.EventColumns()
 	if t.Layout, err = NewLayout(t.Policy, t.columns); err != nil {
 		return nil, err
 	}
@@ -91,12 +86,11 @@ func (rules Rules) Describe(
 	if zone != "" {
 		t.serverZone = textLiteral(zone)
 	}
-	if err := t.findKey(ctx, c); err != nil {
+	if err := t.findKey(); err != nil {
 		return nil, err
 	}
-	for i, row := range shown {
-		t.defaults[&t.columns[i]] = PlainDefault(&t.columns[i], row[4])
-		t.classify(&t.columns[i], strings.ToLower(row[1]), strings.ToLower(row[5]))
+	for i := range t.columns {
+		t.classify(&t.columns[i], &described.Columns[i])
 	}
 	if err := t.CheckNewRows(); err != nil && t.Policy.Action == Mark {
 		return nil, err
@@ -104,42 +98,38 @@ func (rules Rules) Describe(
 	return t, nil
 }
 
-func (t *Table) findKey(ctx context.Context, c *mysqlconn.Conn) error {
-	parts, err := c.Rows(ctx, statementTimeout,
-		"SHOW INDEX FROM "+sqlname.QuoteTable(t.Name)+" WHERE Key_name = 'PRIMARY'")
-	if err != nil {
-		return err
-	}
+func (t *Table) findKey() error {
+	parts := t.Described.PrimaryKey()
 	if len(parts) == 0 {
 		return errors.New("after_publish needs a primary key; add one")
 	}
 	for _, part := range parts {
-		i := ColumnIndex(t.columns, part[4])
+		i := ColumnIndex(t.columns, part)
 		if i < 0 || t.columns[i].Type == event.ColumnFloat || t.columns[i].Type == event.ColumnGeometry {
-			return fmt.Errorf("after_publish cannot find rows by column %q; choose another primary key", part[4])
+			return fmt.Errorf("after_publish cannot find rows by column %q; choose another primary key", part)
 		}
 		t.key = append(t.key, &t.columns[i])
 	}
 	return nil
 }
 
-// classify adds a column to the lists that it belongs in, by the Type and Extra of SHOW COLUMNS.
-func (t *Table) classify(c *event.Column, sqlType, extra string) {
-	if strings.Contains(extra, " generated") {
+// classify adds a column to the lists that it belongs in.
+func (t *Table) classify(c *event.Column, facts *catalog.Column) {
+	if facts.Generated {
 		return
 	}
 	t.stored = append(t.stored, c)
 	switch {
-	case strings.Contains(extra, "on update"):
+	case facts.OnUpdate:
 		t.touched = append(t.touched, c)
 	case c == t.Status, c == t.PublishedAt, c == t.Attempts, c == t.LastError:
 	case strings.EqualFold(c.Name, "locked_by"), strings.EqualFold(c.Name, "locked_until"):
-	case strings.Contains(sqlType, "zerofill"): // the binlog does not say so
+	case facts.Zerofill: // the binlog does not say so
 	default:
 		t.stable = append(t.stable, c)
 	}
 	if c == t.key[0] {
-		t.autoIncrement = strings.Contains(extra, "auto_increment")
+		t.autoIncrement = facts.AutoIncrement
 	}
 }
 

@@ -125,7 +125,7 @@ func (l *layout) review(ctx context.Context, o *Options, c *conn) (findings []Fi
 	} else if detail != "" {
 		add(Warning, "pollers", detail, remedy)
 	}
-	if f := l.defaultFinding(ctx, c); f != nil {
+	if f := l.defaultFinding(); f != nil {
 		findings = append(findings, *f)
 	}
 	more, err := collect(ctx, c, l.unknownFinding, l.failedFinding, l.zoneFinding, l.orderFinding)
@@ -172,7 +172,7 @@ func CheckBacklog(ctx context.Context, o Options) (findings []Finding) {
 // the switch.
 func CheckSwitch(ctx context.Context, o Options) error {
 	return o.eachLayout(ctx, func(c *conn, l *layout) error {
-		if l.checkPollable(ctx, c) != nil {
+		if l.checkPollable() != nil {
 			return nil
 		}
 		findings, err := collect(ctx, c, l.unknownFinding, l.failedFinding, l.zoneFinding, l.orderFinding)

@@ -2,13 +2,11 @@ package poll
 
 import (
 	"cmp"
-	"context"
 	"maps"
 	"slices"
 	"strings"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/sqlname"
 )
 
@@ -28,19 +26,11 @@ func (l *layout) stateColumns() []string {
 	return nil
 }
 
-func (l *layout) findIndex(ctx context.Context, c *conn) (index, error) {
-	usable := " /*!80000 WHERE Visible = 'YES' */"
-	if mysqlsession.IsMariaDB(c.GetServerVersion()) {
-		usable = " WHERE `Ignored` = 'NO'"
-	}
-	parts, err := c.Rows(ctx, statementTimeout, "SHOW INDEX FROM "+sqlname.QuoteTable(l.Name)+usable)
-	if err != nil {
-		return index{}, err
-	}
+func (l *layout) findIndex() index {
 	indexes := map[string][]string{}
-	for _, part := range parts {
-		if name, column, kind := part[2], part[4], part[10]; kind == "BTREE" {
-			indexes[name] = append(indexes[name], column)
+	for _, x := range l.Described.Indexes {
+		if x.Visible && x.BTree {
+			indexes[x.Name] = x.Columns
 		}
 	}
 	state := l.stateColumns()
@@ -53,7 +43,7 @@ func (l *layout) findIndex(ctx context.Context, c *conn) (index, error) {
 			best, most = index{name: name, filtered: n > len(state)}, n
 		}
 	}
-	return best, nil
+	return best
 }
 
 func containsAll(set, items []string) bool {

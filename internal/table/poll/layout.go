@@ -45,24 +45,24 @@ func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) 
 	if l.Table, err = o.Marking.Describe(ctx, c.Conn, name, c.FoldCase); err != nil {
 		return nil, err
 	}
-	if l.byID, err = rowscan.NewPlan(ctx, c.Conn, name, ""); err != nil || l.byID == nil {
-		return nil, cmp.Or(err, errAltered)
+	if l.byID, err = rowscan.PlanOf(l.Described, ""); err != nil {
+		return nil, err
 	}
 	l.ordered = l.byID
 	if l.settings.OrderBy != "" {
-		l.ordered, err = rowscan.NewPlan(ctx, c.Conn, name, l.settings.OrderBy)
+		l.ordered, err = rowscan.PlanOf(l.Described, l.settings.OrderBy)
 		if errors.As(err, new(rowscan.OrderError)) {
 			return nil, fmt.Errorf("it %w; correct poll.order_by", err)
 		}
-		if err != nil || l.ordered == nil {
-			return nil, cmp.Or(err, errAltered)
+		if err != nil {
+			return nil, err
 		}
 	}
 	l.byID.Layout().FoldCase = c.FoldCase
 	l.findColumns()
 	l.filter = newFilter(l.settings, l.byID.Layout().Columns)
-	l.index, err = l.findIndex(ctx, c)
-	return l, err
+	l.index = l.findIndex()
+	return l, nil
 }
 
 var nextID = regexp.MustCompile(` AUTO_INCREMENT=\d+`)
@@ -125,7 +125,7 @@ func (l *layout) findColumns() {
 }
 
 // checkPollable returns why polling would miss rows, or could not mark them.
-func (l *layout) checkPollable(ctx context.Context, c *conn) error {
+func (l *layout) checkPollable() error {
 	if l.misfit != nil {
 		return l.misfit
 	}
@@ -151,11 +151,11 @@ func (l *layout) checkPollable(ctx context.Context, c *conn) error {
 			}
 		}
 	}
-	return l.checkDefaults(ctx, c)
+	return l.checkDefaults()
 }
 
 // checkDefaults returns why new rows would not be pending.
-func (l *layout) checkDefaults(ctx context.Context, c *conn) error {
+func (l *layout) checkDefaults() error {
 	if err := l.CheckNewRows(); err != nil {
 		return err
 	}
@@ -170,7 +170,7 @@ func (l *layout) checkDefaults(ctx context.Context, c *conn) error {
 			fmt.Sprintf("the DEFAULT of column %q makes new rows look failed, so they would never be polled", failed.Name),
 			"remove it, or correct after_publish.columns or after_publish.values")
 	case l.Status == nil, l.Policy.Values.Pending != "":
-	case !l.Holds(l.Values.Pending), initial != "" && !l.isPending(ctx, c, initial):
+	case !l.Holds(l.Values.Pending), initial != "" && !l.isPending(initial):
 		return mark.Misfit(fmt.Sprintf("new rows do not get %q in column %q, so they would never be polled",
 			l.Values.Pending, l.Status.Name), "set after_publish.values.pending")
 	}
@@ -178,12 +178,11 @@ func (l *layout) checkDefaults(ctx context.Context, c *conn) error {
 }
 
 // isPending reports whether the status column's collation takes a value for the pending one.
-func (l *layout) isPending(ctx context.Context, c *conn, status string) bool {
+func (l *layout) isPending(status string) bool {
 	if status == l.Values.Pending {
 		return true
 	}
-	collation, _ := c.Query(ctx, statementTimeout,
-		fmt.Sprintf("SELECT COLLATION(MAX(%s)) FROM %s WHERE FALSE", quoted(l.Status), sqlname.QuoteTable(l.Name)))
+	collation := l.Described.Column(l.Status.Name).CollationName
 	return strings.HasSuffix(collation, "_ci") && strings.EqualFold(status, l.Values.Pending)
 }
 

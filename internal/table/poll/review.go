@@ -35,7 +35,7 @@ func (l *layout) sample(expressions ...string) string {
 }
 
 // defaultFinding warns of a status that a row gets if its INSERT names none. It is nil if that is the pending one.
-func (l *layout) defaultFinding(ctx context.Context, c *conn) *Finding {
+func (l *layout) defaultFinding() *Finding {
 	if l.Status == nil {
 		return nil
 	}
@@ -44,7 +44,7 @@ func (l *layout) defaultFinding(ctx context.Context, c *conn) *Finding {
 		strings.EqualFold(members[0], l.Values.Published) { // the implicit default of an ENUM
 		initial = members[0]
 	}
-	if initial == "" || l.isPending(ctx, c, initial) {
+	if initial == "" || l.isPending(initial) {
 		return nil
 	}
 	return &Finding{
@@ -87,17 +87,14 @@ func (l *layout) orderFinding(ctx context.Context, c *conn) (*Finding, error) {
 		Table: l.Name, Topic: topicOrder, Severity: Warning,
 		Remedy: "set poll.order_by to an AUTO_INCREMENT column, or to a time with six fractional digits that never changes",
 	}
-	sequential, err := l.byID.AutoIncrement(ctx, c.Conn) // then the key breaks ties rightly
 	switch {
-	case err != nil:
-		return nil, err
 	case l.Touches(column.Name):
 		f.Detail = column.Name + " has ON UPDATE, so any UPDATE moves a row after the later rows of its key"
 	case slices.ContainsFunc([]*event.Column{
 		l.Status, l.PublishedAt, l.Attempts, l.LastError, l.lockedBy, l.lockedUntil,
 	}, is):
 		f.Detail = "the relay writes " + column.Name + ", so it does not show the order in which rows were written"
-	case sequential:
+	case l.byID.AutoIncrement(): // the key breaks ties rightly
 		return nil, nil
 	case l.settings.OrderBy == "":
 		f.Detail = strings.Join(keys, ", ") +
@@ -122,8 +119,8 @@ func (l *layout) isCoarseTime(ctx context.Context, c *conn, column *event.Column
 	case event.ColumnDate, event.ColumnYear:
 		return true, nil
 	case event.ColumnLong, event.ColumnLongLong:
-		if counts, err := l.ordered.AutoIncrement(ctx, c.Conn); counts || err != nil {
-			return false, err
+		if l.ordered.AutoIncrement() {
+			return false, nil
 		}
 		recent, err := c.Query(ctx, statementTimeout, "SELECT MAX(v) / UNIX_TIMESTAMP() BETWEEN 0.8 AND 1.1 OR "+
 			"MAX(v) / UNIX_TIMESTAMP() BETWEEN 800 AND 1100 FROM "+l.sample(quoted(column)+" AS v"))

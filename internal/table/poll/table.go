@@ -75,7 +75,7 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 	if err != nil {
 		return err
 	}
-	if err := l.checkPollable(ctx, c); err != nil {
+	if err := l.checkPollable(); err != nil {
 		return err
 	}
 	if t.binding, err = rules.Bind(l.byID.Layout()); err != nil {

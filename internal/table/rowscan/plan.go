@@ -12,8 +12,6 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/mysql/mysqlsession"
-	"outbox-relay/internal/mysql/sqlname"
 )
 
 // responseTimeout bounds a small statement, and the wait for each further row of a result.
@@ -44,7 +42,7 @@ type Plan struct {
 	large  []int       // columns whose values may be large
 	index  string      // of the key; empty with orderBy, which may have none
 
-	mysql57 bool
+	described *catalog.Table
 }
 
 // KeyNames returns the columns of the key.
@@ -75,21 +73,24 @@ func equalColumns(a, b []event.Column) bool {
 	})
 }
 
-// NewPlan looks up a table, and returns nil if it does not exist. Rows are sorted by the column orderBy, if it is not
-// empty, and then by the primary key or another unique key.
+// NewPlan looks up a table and returns its PlanOf, or nil if it does not exist.
 func NewPlan(ctx context.Context, c *mysqlconn.Conn, table binlog.TableName, orderBy string) (*Plan, error) {
-	columns, err := catalog.Columns(ctx, c, responseTimeout, table)
-	if err != nil || len(columns) == 0 {
+	described, err := catalog.Find(ctx, c, responseTimeout, table)
+	if described == nil {
 		return nil, err
 	}
-	p := &Plan{mysql57: mysqlsession.IsMySQL57(c.GetServerVersion()), table: &event.Table{
-		Schema: table.Schema, Name: table.Name, Columns: columns, HasNames: true, HasSigns: true,
+	return PlanOf(described, orderBy)
+}
+
+// PlanOf chooses how a table is read. Rows are sorted by the column orderBy, if it is not empty, and then by the
+// primary key or another unique key.
+func PlanOf(t *catalog.Table, orderBy string) (*Plan, error) {
+	columns := t.EventColumns()
+	p := &Plan{described: t, table: &event.Table{
+		Schema: t.Name.Schema, Name: t.Name.Name, Columns: columns, HasNames: true, HasSigns: true,
 	}}
-	find := func(name string) int {
-		return slices.IndexFunc(columns, func(c event.Column) bool { return strings.EqualFold(c.Name, name) })
-	}
 	if orderBy != "" {
-		i := find(orderBy)
+		i := columnIndex(columns, orderBy)
 		if i < 0 {
 			return nil, OrderError(fmt.Sprintf("has no column %q", orderBy))
 		}
@@ -98,14 +99,7 @@ func NewPlan(ctx context.Context, c *mysqlconn.Conn, table binlog.TableName, ord
 			return nil, OrderError(fmt.Sprintf("cannot be sorted by %s column %q", columns[i].Type, columns[i].Name))
 		}
 	}
-	rows, err := c.Rows(ctx, responseTimeout, fmt.Sprintf(`SELECT INDEX_NAME, COLUMN_NAME, NULLABLE
-FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s AND NON_UNIQUE = 0
-ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX`,
-		sqlname.Literal(table.Schema), sqlname.Literal(table.Name)))
-	if err != nil {
-		return nil, err
-	}
-	index, key := firstKey(rows, columns, find)
+	index, key := firstKey(t.Indexes, columns)
 	if len(key) == 0 {
 		return nil, ErrNoKey
 	}
@@ -132,32 +126,41 @@ ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX`,
 }
 
 // firstKey returns the first index whose columns can serve as a key: the primary one if there is.
-func firstKey(rows [][]string, columns []event.Column, find func(string) int) (string, []keyColumn) {
-	for from := 0; from < len(rows); {
-		to := from
-		var key []keyColumn
-		ok := true
-		for ; to < len(rows) && rows[to][0] == rows[from][0]; to++ {
-			i := find(rows[to][1]) // none for an expression
-			if ok = ok && i >= 0 && rows[to][2] != "YES"; !ok {
-				continue
-			}
-			k := keyColumn{&columns[i], i}
-			ok = k.usable()
-			key = append(key, k)
+func firstKey(indexes []catalog.Index, columns []event.Column) (string, []keyColumn) {
+	for _, index := range indexes {
+		if key := asKey(index, columns); key != nil {
+			return index.Name, key
 		}
-		if ok {
-			return rows[from][0], key
-		}
-		from = to
 	}
 	return "", nil
 }
 
-// AutoIncrement reports whether the first column of the key is AUTO_INCREMENT.
-func (p *Plan) AutoIncrement(ctx context.Context, c *mysqlconn.Conn) (bool, error) {
-	extra, err := c.Query(ctx, responseTimeout, fmt.Sprintf(
-		"SELECT EXTRA FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s AND COLUMN_NAME = %s",
-		sqlname.Literal(p.table.Schema), sqlname.Literal(p.table.Name), sqlname.Literal(p.key[0].Name)))
-	return strings.Contains(strings.ToLower(extra), "auto_increment"), err
+// asKey returns the columns of an index, or nil if they cannot serve as a key.
+func asKey(index catalog.Index, columns []event.Column) []keyColumn {
+	if !index.Unique {
+		return nil
+	}
+	var key []keyColumn
+	for _, name := range index.Columns {
+		i := columnIndex(columns, name) // none for an expression
+		if i < 0 {
+			return nil
+		}
+		k := keyColumn{&columns[i], i}
+		if k.Nullable || !k.usable() {
+			return nil
+		}
+		key = append(key, k)
+	}
+	return key
 }
+
+func columnIndex(columns []event.Column, name string) int {
+	return slices.IndexFunc(columns, func(c event.Column) bool { return strings.EqualFold(c.Name, name) })
+}
+
+// Described returns the definition from which the plan was made.
+func (p *Plan) Described() *catalog.Table { return p.described }
+
+// AutoIncrement reports whether the first column of the key is AUTO_INCREMENT.
+func (p *Plan) AutoIncrement() bool { return p.described.Columns[p.key[0].index].AutoIncrement }

@@ -110,7 +110,7 @@ func (p *Plan) statement(conditions []string, limit int, rowLimit int64) string 
 // sizeOf is the size of a value in a row image, without its length. For JSON on MySQL 5.7, which may lack
 // JSON_STORAGE_SIZE, it is the size of the text.
 func (p *Plan) sizeOf(c *event.Column) string {
-	if c.Type == event.ColumnJSON && !p.mysql57 {
+	if c.Type == event.ColumnJSON && !p.described.MySQL57 {
 		return "JSON_STORAGE_SIZE(" + sqlname.Quote(c.Name) + ")"
 	}
 	return "OCTET_LENGTH(" + sqlname.Quote(c.Name) + ")"

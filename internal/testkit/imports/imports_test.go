@@ -69,6 +69,7 @@ var rules = []rule{
 	{name: "relay/preflight", imports: []string{
 		"snapshot", "binlog", "binlog/*", "router", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
 		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile", "internal/kafka/conn",
+		"internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
 	{name: "relay/relaytest"},
 	{name: "examples/orders/internal/shop", imports: []string{"kit/*", "examples/*"}},
@@ -117,7 +118,7 @@ var rules = []rule{
 	{name: "internal/command/audit", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/command/outboxread", "internal/command/verify",
 		"internal/table/mark", "internal/table/rowscan",
-		"internal/mysql/mysqlconn",
+		"internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
 	{name: "internal/command/scaffold", imports: []string{
 		"binlog", "binlog/*", "config", "router", "internal/table/mark", "internal/mysql/mysqlsession",
