@@ -4,8 +4,6 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/filestore"
@@ -206,20 +203,8 @@ func (p *process) peak() int {
 	return peak - mapped<<10
 }
 
-var listening = regexp.MustCompile(`msg="outbox-relay starts".* http=(\S+)`)
-
 // get asks the process over HTTP; empty while it does not answer.
 func (p *process) get(path string) string {
-	m := listening.FindStringSubmatch(p.log.String())
-	if m == nil {
-		return ""
-	}
-	c := http.Client{Timeout: 5 * time.Second}
-	resp, err := c.Get("http://" + m[1] + path)
-	if err != nil {
-		return ""
-	}
-	defer resp.Body.Close()
-	b, _ := io.ReadAll(resp.Body)
-	return string(b)
+	_, body, _ := sandbox.FindEndpoint(p.log.String()).Get(p.Context(), path)
+	return string(body)
 }

@@ -67,7 +67,7 @@ func pages(ctx context.Context, sc *screen, d *daemon) error {
 	if err != nil {
 		return err
 	}
-	metrics, _, err := d.get(ctx, "/metrics")
+	_, metrics, err := d.address.Get(ctx, "/metrics")
 	if err != nil {
 		return fmt.Errorf("asking the relay for its metrics: %w", err)
 	}
@@ -79,7 +79,8 @@ func pages(ctx context.Context, sc *screen, d *daemon) error {
 			}
 		}
 	}
-	sc.print("  "+d.url("/status"), sc.paint(dim, "    "+string(excerpt)), "  "+d.url("/metrics"), sc.paint(dim, strings.Join(shown, "\n")),
-		"  "+d.url("/readyz")+"  and  "+d.url("/healthz"))
+	sc.print("  "+d.address.URL("/status"), sc.paint(dim, "    "+string(excerpt)),
+		"  "+d.address.URL("/metrics"), sc.paint(dim, strings.Join(shown, "\n")),
+		"  "+d.address.URL("/readyz")+"  and  "+d.address.URL("/healthz"))
 	return nil
 }

@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
@@ -20,8 +18,8 @@ import (
 // daemon is what all runs of the relay have in common.
 type daemon struct {
 	binary  string
-	dir     string // configuration, checkpoint, log
-	address string // of its HTTP server
+	dir     string           // configuration, checkpoint, log
+	address sandbox.Endpoint // of its HTTP server
 }
 
 // newDaemon writes the configuration into dir.
@@ -40,7 +38,7 @@ func newDaemon(ctx context.Context, s *screen, binary, dir string, c *cluster) (
 	if d.address, err = freeAddress(); err != nil {
 		return nil, err
 	}
-	text := configuration(c, d.address, filepath.Join(dir, "demo.checkpoint"))
+	text := configuration(c, string(d.address), filepath.Join(dir, "demo.checkpoint"))
 	s.print("", s.paint(dim, indent(text)), "")
 	return d, os.WriteFile(d.config(), []byte(text), 0o600)
 }
@@ -65,14 +63,14 @@ func indent(text string) string {
 }
 
 // freeAddress gives the relay's usual port on this machine, or another one where that is taken.
-func freeAddress() (string, error) {
+func freeAddress() (sandbox.Endpoint, error) {
 	for _, address := range []string{"127.0.0.1:9733", "127.0.0.1:0"} {
 		l, err := net.Listen("tcp", address)
 		if err != nil {
 			continue
 		}
 		defer l.Close()
-		return l.Addr().String(), nil
+		return sandbox.Endpoint(l.Addr().String()), nil
 	}
 	return "", errors.New("no free port on 127.0.0.1")
 }
@@ -86,7 +84,7 @@ func (d *daemon) start(ctx context.Context) (*sandbox.Process, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	err = relay.Await(ctx, func(ctx context.Context) error {
-		body, code, err := d.get(ctx, "/readyz")
+		code, body, err := d.address.Get(ctx, "/readyz")
 		if err == nil && code != http.StatusOK {
 			return fmt.Errorf("/readyz returned %d: %s", code, body)
 		}
@@ -127,22 +125,6 @@ func (d *daemon) logTail() string {
 	return strings.Join(lines[max(0, len(lines)-20):], "\n")
 }
 
-func (d *daemon) url(path string) string { return "http://" + d.address + path }
-
-func (d *daemon) get(ctx context.Context, path string) (body []byte, code int, err error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, d.url(path), http.NoBody)
-	if err != nil {
-		return nil, 0, err
-	}
-	answer, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return nil, 0, err
-	}
-	defer answer.Body.Close()
-	body, err = io.ReadAll(answer.Body)
-	return body, answer.StatusCode, err
-}
-
 // status is the part of /status that the demo needs or shows, with the names that the relay gives.
 type status struct {
 	Role       string  `json:"role"`
@@ -170,11 +152,7 @@ type status struct {
 
 func (d *daemon) status(ctx context.Context) (status, error) {
 	var st status
-	body, _, err := d.get(ctx, "/status")
-	if err == nil {
-		err = json.Unmarshal(body, &st)
-	}
-	if err != nil {
+	if err := d.address.Status(ctx, &st); err != nil {
 		return status{}, fmt.Errorf("asking the relay for its status: %w", err)
 	}
 	return st, nil

@@ -40,7 +40,7 @@ type ChaosOptions struct {
 	// Only are the names of the faults to choose from; empty means all.
 	Only []string
 	// Progress gets a line for each round.
-	Progress func(string)
+	Progress Progress
 }
 
 // ChaosKafka is the cluster that a campaign needs: proxies before its brokers, and small heaps so that three fit beside the rest.
@@ -51,13 +51,12 @@ var chaosLoad = Load{Rate: 60, Keys: 300, MaxRows: 200, Skewed: true, LargeEvery
 
 // chaosRun is a campaign under way.
 type chaosRun struct {
+	runner
 	o        ChaosOptions
-	site     *Site
+	res      ChaosResult
 	source   *sandbox.Proxy // before MySQL
-	crew     *crew
 	timeline *timeline
 	sampler  *sampler
-	load     *Running
 	faults   []chaosFault
 	audit    *chaosAuditor // nil without ChaosOptions.Audit
 
@@ -72,30 +71,33 @@ type chaosCount struct{ made, refused int }
 // Chaos disturbs everything at random, one or two faults at a time, while the relay publishes under load, and judges every row. The same seed
 // gives the same faults in the same order. When the campaign fails, its error or the result name a folder with all that is known of it.
 func Chaos(ctx context.Context, o ChaosOptions) (*ChaosResult, error) {
-	r, err := newChaos(ctx, o)
+	r, err := newChaos(o)
 	if err != nil {
 		return nil, err
 	}
+	if r.source, err = sandbox.NewProxy(o.MySQL.Addr()); err != nil {
+		return nil, err
+	}
 	defer r.source.Close()
-	defer r.site.Close()
-	res, err := r.run(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("seed %d: %w\nwhat is known of it is in %s", o.Seed, err, r.record(ctx, err.Error(), false))
+	site := SiteOptions{
+		MySQL: o.MySQL, Kafka: o.Kafka, Label: "chaos", Source: r.source.Addr(), MySQLStore: o.MySQLStore,
+		ExactlyOnce: o.ExactlyOnce,
 	}
-	if err := res.Err(); err != nil {
-		res.Folder = r.record(ctx, res.String()+"\n"+err.Error(), true)
+	if o.Audit {
+		if r.audit, err = newChaosAuditor(ctx, r, &site); err != nil {
+			return nil, err
+		}
 	}
-	return res, nil
+	return &r.res, r.run(ctx, &r.res.Outcome, scenario{
+		site: site, seed: o.Seed, load: &r.o.Load,
+		start: r.start, disturb: r.rounds, drain: r.drain, verify: r.verify, failed: r.record,
+	})
 }
 
-func newChaos(ctx context.Context, o ChaosOptions) (*chaosRun, error) {
-	if o.Progress == nil {
-		o.Progress = func(string) {}
-	}
+func newChaos(o ChaosOptions) (*chaosRun, error) {
 	if o.Load == (Load{}) {
 		o.Load = chaosLoad
 	}
-	o.Load.Seed = o.Seed
 	r := &chaosRun{o: o, timeline: &timeline{begin: time.Now()}, counts: map[string]*chaosCount{}}
 	faults := slices.Clone(chaosFaults)
 	if o.Audit {
@@ -115,84 +117,41 @@ func newChaos(ctx context.Context, o ChaosOptions) (*chaosRun, error) {
 	if o.Duration <= 0 && o.Rounds <= 0 {
 		return nil, errors.New("a campaign without an end")
 	}
-	var err error
-	if r.source, err = sandbox.NewProxy(o.MySQL.Addr()); err != nil {
-		return nil, err
-	}
-	so := SiteOptions{
-		MySQL: o.MySQL, Kafka: o.Kafka, Label: "chaos", Source: r.source.Addr(), MySQLStore: o.MySQLStore,
-		ExactlyOnce: o.ExactlyOnce,
-	}
-	if o.Audit {
-		if r.audit, err = newChaosAuditor(ctx, r, &so); err != nil {
-			return nil, errors.Join(err, r.source.Close())
-		}
-	}
-	if r.site, err = NewSite(ctx, so); err != nil {
-		return nil, errors.Join(err, r.source.Close())
-	}
-	// Brokers tell when they appended to the topic that grows: its keys move, and times tell their order over partitions.
-	value := "LogAppendTime"
-	entry := map[string]sarama.IncrementalAlterConfigsEntry{"message.timestamp.type": {Operation: sarama.IncrementalAlterConfigsOperationSet, Value: &value}}
-	err = r.persist(ctx, func(admin sarama.ClusterAdmin) error {
-		return admin.IncrementalAlterConfig(sarama.TopicResource, r.growing(), entry, false)
-	})
-	if err = errors.Join(err, r.audit.createTable(ctx)); err != nil {
-		return nil, errors.Join(err, r.site.Close(), r.source.Close())
-	}
 	return r, nil
 }
 
-func (r *chaosRun) run(ctx context.Context) (*ChaosResult, error) {
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
+func (r *chaosRun) start(ctx context.Context) error {
+	// Brokers tell when they appended to the topic that grows: its keys move, and times tell their order over partitions.
+	value := "LogAppendTime"
+	entry := map[string]sarama.IncrementalAlterConfigsEntry{"message.timestamp.type": {Operation: sarama.IncrementalAlterConfigsOperationSet, Value: &value}}
+	err := r.persist(ctx, func(admin sarama.ClusterAdmin) error {
+		return admin.IncrementalAlterConfig(sarama.TopicResource, r.growing(), entry, false)
+	})
+	if err = errors.Join(err, r.audit.createTable(ctx)); err != nil {
+		return err
+	}
 	size := 1
 	if r.o.Standby {
 		size = 2
 	}
-	var err error
-	if r.crew, err = newCrew(ctx, r.site, func(int) RelayOptions { return RelayOptions{Build: r.o.Build} }, size, r.o.Seed, fail); err != nil {
-		return nil, err
+	err = r.startCrew(ctx, size, r.o.Seed, func(int) RelayOptions { return RelayOptions{Build: r.o.Build} })
+	if err != nil {
+		return err
 	}
 	if err := r.audit.start(ctx); err != nil {
-		return nil, err
+		return err
 	}
-	if r.load, err = r.site.StartLoad(r.o.Load); err != nil {
-		return nil, err
-	}
-	defer r.load.Stop()
 	r.sampler = &sampler{run: r}
-	watching, stopWatching := context.WithCancel(ctx)
-	defer stopWatching()
-	var watchers sync.WaitGroup
-	watchers.Go(func() { r.timeline.watch(watching, r.crew) }) // both end with stopWatching
-	watchers.Go(func() { r.sampler.watch(watching) })
+	r.watch(ctx, r.sampler.watch)
+	r.watch(ctx, func(ctx context.Context) { r.timeline.watch(ctx, r.crew) })
+	return nil
+}
 
-	if err = r.rounds(ctx); err == nil {
-		r.load.Stop()
-		if err = r.settle(ctx); err == nil {
-			err = r.audit.finish(ctx)
-		}
+func (r *chaosRun) drain(ctx context.Context) error {
+	if err := r.settle(ctx); err != nil {
+		return err
 	}
-	stopWatching()
-	watchers.Wait()
-	if cause := context.Cause(ctx); cause != nil {
-		err = cause
-	}
-	if stats := r.load.Stop(); err == nil {
-		err = stats.Err
-	}
-	if err != nil {
-		r.crew.abort()
-		return nil, err
-	}
-	if err := r.crew.stopAll(ctx); err != nil {
-		return nil, err
-	}
-	if err := r.site.Check(); err != nil {
-		return nil, err
-	}
-	return r.judge(ctx)
+	return r.audit.finish(ctx)
 }
 
 // rounds makes faults until the campaign's end.
@@ -221,7 +180,7 @@ func (r *chaosRun) rounds(ctx context.Context) error {
 			}
 			line += fmt.Sprintf(", all published and in sync %.1f s later", time.Since(begin).Seconds())
 		}
-		r.o.Progress(line)
+		r.o.Progress.printf("%s", line)
 		if err := pause(ctx, rest); err != nil {
 			return err
 		}
@@ -297,7 +256,7 @@ func (r *chaosRun) stored(ctx context.Context) (*gtid.Set, error) {
 	if r.o.ExactlyOnce {
 		st, err := relay.Status(ctx)
 		if err == nil && st.Checkpoint.GTIDSet == "" {
-			err = ErrNotYet
+			err = errors.New("the relay has no checkpoint yet")
 		}
 		if err != nil {
 			return nil, err

@@ -35,8 +35,6 @@ type ChaosAudit struct {
 // Err is nil if the audit verified every row and raised no alarm.
 func (a *ChaosAudit) Err() error {
 	switch {
-	case a == nil:
-		return nil
 	case len(a.Alarms) > 0:
 		return fmt.Errorf("the audit raised %d false alarms or doubts: %s", len(a.Alarms), a.Alarms[0])
 	case !a.Status.Verified || a.Status.Checked < a.Rows:
@@ -48,9 +46,6 @@ func (a *ChaosAudit) Err() error {
 }
 
 func (a *ChaosAudit) rows() [][2]string {
-	if a == nil {
-		return nil
-	}
 	return [][2]string{
 		{"audit", fmt.Sprintf("%s; %d checks of %d rows", a.Status.Summary, a.Status.Checked, a.Rows)},
 		{"  false alarms", fmt.Sprint(len(a.Alarms))},

@@ -108,22 +108,13 @@ func (c *crew) kill(i int) {
 	c.mu.Unlock()
 }
 
-// stopTime bounds an orderly stop, whose own limits are far below.
-const stopTime = 2 * time.Minute
-
 // stop ends a relay by SIGTERM and demands the code 0.
 func (c *crew) stop(ctx context.Context, i int) error {
-	ctx, cancel := context.WithTimeout(ctx, stopTime)
-	defer cancel()
 	r := c.at(i, true)
 	c.mu.Lock()
 	c.stops++
 	c.mu.Unlock()
-	code, took, err := r.Stop(ctx)
-	if err == nil && code != 0 {
-		err = fmt.Errorf("a relay stopped with code %d after %v; the end of its log:\n%s", code, took, r.LogTail(20))
-	}
-	return err
+	return r.stopCleanly(ctx)
 }
 
 // ends is how often a relay was ended, and so how often a partition may be replayed.

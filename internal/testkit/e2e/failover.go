@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -14,7 +13,6 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/testkit/sandbox"
-	status "outbox-relay/relay"
 )
 
 // FailoverOptions configure [Failover]. Servers and Kafka are required.
@@ -31,7 +29,7 @@ type FailoverOptions struct {
 	// Any runs the relay with source.read_from: any, else with primary.
 	Any bool
 	// Progress gets a line for each promotion.
-	Progress func(string)
+	Progress Progress
 }
 
 // promotion is one change of the primary.
@@ -65,10 +63,10 @@ const (
 
 // failoverRun is a campaign under way.
 type failoverRun struct {
+	runner
 	o          FailoverOptions
-	site       *Site
+	res        FailoverResult
 	writes     *sandbox.Proxy // the address that the order service knows
-	relay      *Relay
 	random     *rand.Rand
 	returns    *rand.Rand // decides whether an old primary comes back
 	primary    int
@@ -81,13 +79,9 @@ const epochRows = 1_000_000
 // Failover moves the primary between two servers under load while a relay that knows both reads, half the time by an orderly switch and half by a kill
 // under asynchronous replication, and judges every row. The same seed gives the same promotions.
 func Failover(ctx context.Context, o FailoverOptions) (*FailoverResult, error) {
-	if o.Progress == nil {
-		o.Progress = func(string) {}
-	}
 	if o.Load == (Load{}) {
 		o.Load = Load{Rate: 100, MaxRows: 4}
 	}
-	o.Load.Seed = o.Seed
 	r := &failoverRun{o: o, random: rand.New(rand.NewPCG(o.Seed, 5)), returns: rand.New(rand.NewPCG(o.Seed, 7))}
 	var err error
 	if r.writes, err = sandbox.NewProxy(o.Servers[0].Addr()); err != nil {
@@ -98,56 +92,21 @@ func Failover(ctx context.Context, o FailoverOptions) (*FailoverResult, error) {
 	if o.Any {
 		from = ""
 	}
-	r.site, err = NewSite(ctx, SiteOptions{
+	site := SiteOptions{
 		MySQL: o.Servers[0], Kafka: o.Kafka, Label: "failover", Sources: []string{o.Servers[0].Addr(), o.Servers[1].Addr()},
 		SourceConfig: ", on_divergence: continue" + from, Writes: r.writes.Addr(), AppendTime: true,
+	}
+	return &r.res, r.run(ctx, &r.res.Outcome, scenario{
+		site: site, build: o.Build, seed: o.Seed, load: &o.Load,
+		start: r.start, disturb: r.promote, drain: r.caughtUp, verify: r.verify,
 	})
-	if err != nil {
-		return nil, err
-	}
-	defer r.site.Close()
-	res, err := r.run(ctx)
-	if err == nil {
-		err = r.site.Check()
-	}
-	if err != nil {
-		return nil, fmt.Errorf("seed %d: %w\n%s", o.Seed, err, r.site.LogTails())
-	}
-	if err := res.Err(); err != nil {
-		r.site.Keep()
-		res.Folder = r.site.Dir
-	}
-	return res, nil
 }
 
-func (r *failoverRun) run(ctx context.Context) (*FailoverResult, error) {
+func (r *failoverRun) start(ctx context.Context) error {
 	if err := r.rebuild(ctx, 1, 0); err != nil {
-		return nil, err
+		return err
 	}
-	var err error
-	if r.relay, err = r.site.Start(ctx, RelayOptions{Build: r.o.Build}); err != nil {
-		return nil, err
-	}
-	if err := r.relay.WaitStatus(ctx, "the relay is connected", func(s status.Status) bool { return s.Source.Connected }); err != nil {
-		return nil, err
-	}
-	load, err := r.site.StartLoad(r.o.Load)
-	if err != nil {
-		return nil, err
-	}
-	err = r.promote(ctx)
-	stats := load.Stop()
-	if err = errors.Join(err, stats.Err); err != nil {
-		return nil, err
-	}
-	if err := r.site.WaitRelayed(ctx, r.relay); err != nil {
-		return nil, err
-	}
-	code, _, err := r.relay.Stop(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return r.judge(ctx, stats, code)
+	return r.startConnected(ctx)
 }
 
 // promote changes the primary again and again.
@@ -162,7 +121,8 @@ func (r *failoverRun) promote(ctx context.Context) error {
 		if err := r.change(ctx, p); err != nil {
 			return fmt.Errorf("promotion %d, %s: %w", n+1, kind, err)
 		}
-		r.o.Progress(fmt.Sprintf("promotion %d: %s, %d transactions lost, whole again after %.1f s", n+1, kind, p.lost.Count(), time.Since(begin).Seconds()))
+		r.o.Progress.printf("promotion %d: %s, %d transactions lost, whole again after %.1f s",
+			n+1, kind, p.lost.Count(), time.Since(begin).Seconds())
 	}
 	return nil
 }
@@ -218,7 +178,8 @@ func (r *failoverRun) change(ctx context.Context, p *promotion) error {
 		return fmt.Errorf("the relay did not recover: %w", err)
 	}
 	if took := time.Since(p.answers); took > slowRecovery {
-		r.o.Progress(fmt.Sprintf("%.1f s until all was published and saved; the end of the relay's log:\n%s", took.Seconds(), r.relay.LogTail(12)))
+		r.o.Progress.printf("%.1f s until all was published and saved; the end of the relay's log:\n%s",
+			took.Seconds(), r.relay.LogTail(12))
 	}
 	if p.kind == crashLagging && r.returns.IntN(2) == 0 {
 		if err := r.comesBack(ctx, old, p); err != nil {
@@ -338,10 +299,7 @@ func (r *failoverRun) comesBack(ctx context.Context, old int, p *promotion) erro
 	if err := r.site.KillSessions(ctx); err != nil {
 		return err
 	}
-	if err := r.site.Insert(ctx, Row{Kind: "order", Key: p.marker + "-again"}); err != nil {
-		return err
-	}
-	if err := r.site.WaitRelayed(ctx, r.relay); err != nil {
+	if err := r.recovered(ctx, p.marker+"-again"); err != nil {
 		return err
 	}
 	return r.o.Servers[old].Kill()

@@ -3,7 +3,6 @@ package e2e
 import (
 	"bufio"
 	"context"
-	"errors"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -16,74 +15,65 @@ import (
 
 // FailoverResult is the account of a failover campaign.
 type FailoverResult struct {
-	Seed     uint64
-	Version  string // of MySQL
-	ReadFrom string
-	Load     LoadStats
-	Report   *relaytest.Report // of the rows that the last primary has
-	Connects int               // "source connected" in the log
-	StopCode int
+	Outcome // its report is of the rows that the last primary has
 	// Kinds are how many promotions there were of each kind.
 	Planned, Crashed, WithLoss, Late, Back int
 	// Lost counts transactions that the old primaries had and the new ones lacked, Published those of them that had been published, Reported what
 	// the relay said that it gave up.
 	Lost, Published, Reported int
-	// Wrong are promotions in which what was published and lost differs from what the relay reported.
-	Wrong []string
+	// Wrong counts promotions in which what was published and lost differs from what the relay reported.
+	Wrong int
 	// Recoveries are the times from the new primary's first answer to the first row committed on it in Kafka.
 	Recoveries []time.Duration
-	// Folder keeps the logs of a campaign that failed.
-	Folder string
 }
 
 // gaveUp is the line of the relay's log with what on_divergence: continue gave up.
 var gaveUp = regexp.MustCompile(`^time=(\S+) .*source\.on_divergence: continue.* transactions=(\S+)`)
 
-// judge compares what the last primary has with what a consumer receives. What it lacks has to be what the relay said.
-func (r *failoverRun) judge(ctx context.Context, load LoadStats, code int) (*FailoverResult, error) {
-	res := &FailoverResult{
-		Seed: r.o.Seed, Version: r.o.Servers[0].Version(), ReadFrom: "primary", Load: load, StopCode: code, Connects: strings.Count(r.relay.Log(), `msg="source connected"`),
-	}
-	if r.o.Any {
-		res.ReadFrom = "any"
-	}
+// verify compares the last primary with the topics. What the primary lacks has to be what the relay reported.
+func (r *failoverRun) verify(ctx context.Context) error {
 	if err := r.reported(); err != nil {
-		return nil, err
+		return err
 	}
 	have := map[string]bool{}
-	for _, table := range []string{"orders_outbox", "shipments_outbox"} {
+	for _, table := range outboxTables {
 		if err := r.ids(ctx, table, have); err != nil {
-			return nil, err
+			return err
 		}
-	}
-	v := relaytest.NewValidator(relaytest.Options{})
-	if err := r.site.ReadOracle(ctx, v); err != nil {
-		return nil, err
 	}
 	for _, p := range r.promotions {
 		p.published = new(gtid.Set)
 	}
-	err := r.site.Consume(ctx, func(m relaytest.Message) error {
-		id := headerOf(m, "id")
-		if have[id] {
-			r.recovered(m)
-			v.Received(m)
-			return nil
+	gone := func(m relaytest.Message) bool { return !have[headerOf(m, "id")] }
+	err := r.compare(ctx, comparison{ignore: gone, inspect: func(m relaytest.Message) error {
+		if gone(m) {
+			return r.phantom(m, headerOf(m, "id"))
 		}
-		return r.phantom(m, id)
-	})
+		r.arrived(m)
+		return nil
+	}})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	res.Report = v.Report()
 	for n, p := range r.promotions {
-		res.count(n+1, p)
+		r.res.count(n+1, p)
 	}
-	return res, nil
+	if m := median(r.res.Recoveries); m > wantedRecovery {
+		r.out.failf("the median of the recoveries is %v", m)
+	}
+	readFrom := "primary"
+	if r.o.Any {
+		readFrom = "any"
+	}
+	r.out.figure("MySQL", "%s", r.o.Servers[0].Version())
+	r.out.figure("source.read_from", "%s", readFrom)
+	r.out.figure("connections to a source", "%d", r.countLogged(sourceConnected))
+	r.res.addFigures()
+	return nil
 }
 
-// recovered notes when the first row of a promotion arrived.
-func (r *failoverRun) recovered(m relaytest.Message) {
+// arrived notes when the first row of a promotion arrived.
+func (r *failoverRun) arrived(m relaytest.Message) {
 	for _, p := range r.promotions {
 		if string(m.Key) == p.marker {
 			p.took = max(time.UnixMilli(m.Appended).Sub(p.answers), 1)
@@ -180,7 +170,8 @@ func (r *FailoverResult) count(n int, p *promotion) {
 	r.Published += int(p.published.Count())
 	r.Reported += int(p.reported.Count())
 	wrong := func(format string, args ...any) {
-		r.Wrong = append(r.Wrong, fmt.Sprintf("promotion %d, %s: ", n, p.kind)+fmt.Sprintf(format, args...))
+		r.Wrong++
+		r.failf("promotion %d, %s: %s", n, p.kind, fmt.Sprintf(format, args...))
 	}
 	switch {
 	case p.took == 0:
@@ -196,47 +187,13 @@ func (r *FailoverResult) count(n int, p *promotion) {
 // wantedRecovery is the median that is asked for.
 const wantedRecovery = 3 * time.Second
 
-// Err is nil when the promise was kept in every promotion.
-func (r *FailoverResult) Err() error {
-	errs := []error{r.Report.Err()}
-	if r.Report.Duplicates > 0 {
-		errs = append(errs, fmt.Errorf("%d duplicates without a restart", r.Report.Duplicates))
-	}
-	if r.StopCode != 0 {
-		errs = append(errs, fmt.Errorf("the relay stopped with code %d", r.StopCode))
-	}
-	if m := median(r.Recoveries); m > wantedRecovery {
-		errs = append(errs, fmt.Errorf("the median of the recoveries is %v", m))
-	}
-	for _, w := range r.Wrong {
-		errs = append(errs, errors.New(w))
-	}
-	return errors.Join(errs...)
-}
-
-// String is the table of figures.
-func (r *FailoverResult) String() string {
-	m := median(r.Recoveries) // sorts
-	at := func(percent int) time.Duration {
-		return r.Recoveries[min(len(r.Recoveries)*percent/100, len(r.Recoveries)-1)]
-	}
-	rows := [][2]string{
-		{"MySQL", r.Version},
-		{"source.read_from", r.ReadFrom},
-		{"seed", fmt.Sprint(r.Seed)},
-		{"promotions, planned", fmt.Sprint(r.Planned)},
-		{"promotions after kill -9 of the primary", fmt.Sprintf("%d, %d of them with a loss, %d to a replica that had not applied all, %d whose old primary came back as it was", r.Crashed, r.WithLoss, r.Late, r.Back)},
-		{"committed transactions", fmt.Sprintf("%d in %.0f s, %d rolled back, %d of unknown end", r.Load.Transactions, r.Load.Elapsed.Seconds(), r.Load.RolledBack, r.Load.Unknown)},
-		{"rows on the last primary", fmt.Sprintf("%d of %d keys", r.Report.Committed, r.Report.Keys)},
-		{"received", fmt.Sprintf("%d of these", r.Report.Received)},
-		{"lost", fmt.Sprint(r.Report.Count(relaytest.Lost))},
-		{"out of order", fmt.Sprint(r.Report.Count(relaytest.OutOfOrder))},
-		{"duplicates", fmt.Sprint(r.Report.Duplicates)},
-		{"transactions lost by the servers", fmt.Sprint(r.Lost)},
-		{"of these, published before", fmt.Sprint(r.Published)},
-		{"reported by the relay", fmt.Sprintf("%d, other than these in %d promotions", r.Reported, len(r.Wrong))},
-		{"connections to a source", fmt.Sprint(r.Connects)},
-		{"recovery", fmt.Sprintf("median %.2f s, 90 %% below %.2f s, longest %.2f s", m.Seconds(), at(90).Seconds(), at(100).Seconds())},
-	}
-	return table(rows) + "recovery: from the first answer of the new primary to the first row committed on it, in Kafka\n"
+func (r *FailoverResult) addFigures() {
+	r.figure("promotions, planned", "%d", r.Planned)
+	r.figure("promotions after kill -9 of the primary",
+		"%d, %d of them with a loss, %d to a replica that had not applied all, "+
+			"%d whose old primary came back as it was",
+		r.Crashed, r.WithLoss, r.Late, r.Back)
+	r.figure("transactions lost by the servers", "%d", r.Lost)
+	r.figure("of these, published before", "%d", r.Published)
+	r.figure("from a new primary to its first row in Kafka", "%s", spread(r.Recoveries))
 }

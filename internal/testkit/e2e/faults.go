@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"outbox-relay/internal/testkit/sandbox"
-	status "outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -28,17 +27,15 @@ type FaultsOptions struct {
 	// Freeze is how long a server is frozen. 0 means 10 s.
 	Freeze time.Duration
 	// Progress gets a line for each round.
-	Progress func(string)
+	Progress Progress
 }
 
 // FaultResult is the account of one kind of fault: one relay process lived through all its rounds.
 type FaultResult struct {
+	Outcome
 	Name       string
 	Rounds     int
-	Load       LoadStats
-	Report     *relaytest.Report
 	Recoveries []time.Duration // from the end of the fault until all of before was published and saved
-	StopCode   int             // of the SIGTERM at the end
 	Connects   int             // "source connected" in the log
 }
 
@@ -54,8 +51,10 @@ type fault struct {
 
 // faultRun is what a fault acts on.
 type faultRun struct {
+	runner
 	o      FaultsOptions
-	site   *Site
+	fault  fault
+	res    *FaultResult
 	kafka  *sandbox.Kafka
 	proxy  *sandbox.Proxy // before MySQL
 	random *rand.Rand
@@ -73,9 +72,6 @@ var faults = []fault{
 
 // Faults makes each fault Rounds times under load. The relay has to live through all of it, without a restart and so without a duplicate.
 func Faults(ctx context.Context, o FaultsOptions) (FaultsResult, error) {
-	if o.Progress == nil {
-		o.Progress = func(string) {}
-	}
 	if o.Freeze == 0 {
 		o.Freeze = 10 * time.Second
 	}
@@ -89,7 +85,7 @@ func Faults(ctx context.Context, o FaultsOptions) (FaultsResult, error) {
 			return all, fmt.Errorf("%s: %w", f.name, err)
 		}
 		all = append(all, r)
-		o.Progress(f.name + ": " + r.Report.String())
+		o.Progress.printf("%s: %v", f.name, r.Report)
 	}
 	if len(all) == 0 {
 		return nil, fmt.Errorf("there is no fault %q", o.Only)
@@ -111,89 +107,43 @@ func makeFaults(ctx context.Context, o FaultsOptions, f fault) (*FaultResult, er
 		return nil, err
 	}
 	defer proxy.Close()
-	site, err := NewSite(ctx, SiteOptions{MySQL: o.MySQL, Kafka: kafka, Label: "faults", Source: proxy.Addr()})
-	if err != nil {
-		return nil, err
-	}
-	defer site.Close()
-	run := &faultRun{o: o, site: site, kafka: kafka, proxy: proxy, random: rand.New(rand.NewPCG(o.Seed, 1))}
 	res := &FaultResult{Name: f.name, Rounds: o.Rounds}
-	if err := run.all(ctx, f, res); err != nil {
-		return nil, fmt.Errorf("%w\n%s", err, site.LogTails())
-	}
-	return res, nil
+	r := &faultRun{o: o, fault: f, res: res, kafka: kafka, proxy: proxy, random: rand.New(rand.NewPCG(o.Seed, 1))}
+	return res, r.run(ctx, &res.Outcome, scenario{
+		site:  SiteOptions{MySQL: o.MySQL, Kafka: kafka, Label: "faults", Source: proxy.Addr()},
+		build: o.Build, seed: o.Seed, load: &o.Load,
+		start: r.startConnected, disturb: r.rounds, drain: r.caughtUp, verify: r.verify,
+	})
 }
-
-// recoveryTime bounds how long a relay may need after a fault. It is wide: how long it took is reported.
-const recoveryTime = 2 * time.Minute
 
 // slowRecovery is a time that wants an explanation.
 const slowRecovery = 5 * time.Second
 
-func (r *faultRun) all(ctx context.Context, f fault, res *FaultResult) error {
-	relay, err := r.site.Start(ctx, RelayOptions{Build: r.o.Build})
-	if err != nil {
-		return err
-	}
-	err = relay.WaitStatus(ctx, "the relay is connected", func(s status.Status) bool { return s.Source.Connected })
-	if err != nil {
-		return err
-	}
-	r.o.Load.Seed = r.o.Seed
-	load, err := r.site.StartLoad(r.o.Load)
-	if err != nil {
-		return err
-	}
-	err = r.rounds(ctx, f, relay, res)
-	res.Load = load.Stop()
-	if err = errors.Join(err, res.Load.Err); err != nil {
-		return err
-	}
-	wait, cancel := context.WithTimeout(ctx, recoveryTime)
-	defer cancel()
-	if err := r.site.WaitRelayed(wait, relay); err != nil {
-		return err
-	}
-	if res.StopCode, _, err = relay.Stop(wait); err != nil {
-		return err
-	}
-	if err := r.site.Check(); err != nil {
-		return err
-	}
-	res.Connects = strings.Count(relay.Log(), `msg="source connected"`)
-	res.Report, err = r.site.Judge(ctx, relaytest.Options{})
-	return err
+func (r *faultRun) verify(ctx context.Context) error {
+	r.res.Connects = r.countLogged(sourceConnected)
+	return r.compare(ctx, comparison{})
 }
 
-func (r *faultRun) rounds(ctx context.Context, f fault, relay *Relay, res *FaultResult) error {
+func (r *faultRun) rounds(ctx context.Context) error {
 	for r.round = 1; r.round <= r.o.Rounds; r.round++ {
 		if err := pause(ctx, time.Duration(r.random.IntN(1000))*time.Millisecond); err != nil {
 			return err
 		}
-		if err := f.make(ctx, r); err != nil {
+		if err := r.fault.make(ctx, r); err != nil {
 			return fmt.Errorf("round %d: %w", r.round, err)
 		}
 		begin := time.Now()
-		if err := r.recovered(ctx, relay); err != nil {
+		if err := r.recovered(ctx, "after-the-fault"); err != nil {
 			return fmt.Errorf("round %d: the relay did not recover: %w", r.round, err)
 		}
-		res.Recoveries = append(res.Recoveries, time.Since(begin))
-		r.o.Progress(fmt.Sprintf("%s: round %d, recovered in %.1f s", f.name, r.round, time.Since(begin).Seconds()))
+		r.res.Recoveries = append(r.res.Recoveries, time.Since(begin))
+		r.o.Progress.printf("%s: round %d, recovered in %.1f s",
+			r.fault.name, r.round, time.Since(begin).Seconds())
 		if time.Since(begin) > slowRecovery {
-			r.o.Progress("that is slow; the end of the relay's log:\n" + relay.LogTail(10))
+			r.o.Progress.printf("that is slow; the end of the relay's log:\n%s", r.relay.LogTail(10))
 		}
 	}
 	return nil
-}
-
-// recovered waits until a transaction of after the fault, and with it all before, is published and saved.
-func (r *faultRun) recovered(ctx context.Context, relay *Relay) error {
-	ctx, cancel := context.WithTimeout(ctx, recoveryTime)
-	defer cancel()
-	if err := r.site.Insert(ctx, Row{Kind: "order", Key: "after-the-fault"}); err != nil {
-		return err
-	}
-	return r.site.WaitRelayed(ctx, relay)
 }
 
 func pause(ctx context.Context, d time.Duration) error {
@@ -287,14 +237,8 @@ func freezeBroker(ctx context.Context, r *faultRun) error {
 func (r FaultsResult) Err() error {
 	var errs []error
 	for _, f := range r {
-		if err := f.Report.Err(); err != nil {
+		if err := f.Err(); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", f.Name, err))
-		}
-		if f.Report.Duplicates > 0 {
-			errs = append(errs, fmt.Errorf("%s: %d duplicates without a restart", f.Name, f.Report.Duplicates))
-		}
-		if f.StopCode != 0 {
-			errs = append(errs, fmt.Errorf("%s: the relay stopped with code %d", f.Name, f.StopCode))
 		}
 	}
 	return errors.Join(errs...)

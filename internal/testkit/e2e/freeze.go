@@ -7,12 +7,12 @@ import (
 	"math/rand/v2"
 	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"outbox-relay/internal/testkit/sandbox"
-	status "outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -30,7 +30,7 @@ type FreezeOptions struct {
 	Longest time.Duration
 	Seed    uint64
 	// Progress gets a line for each round.
-	Progress func(string)
+	Progress Progress
 }
 
 // FreezeResult is the account of a freeze campaign.
@@ -60,14 +60,14 @@ const (
 
 // freezeSite is one relay and what is frozen under it.
 type freezeSite struct {
+	runner
+	o            FreezeOptions
 	name         string
-	server       *sandbox.MySQL
-	site         *Site
-	proxy        *sandbox.Proxy
-	relay        *Relay
-	load         *Running
 	freeze, thaw func() error
+	lengths      <-chan time.Duration // of the rounds that no site has taken yet
 	rounds       []*freezeRound
+	connects     int
+	ends         []time.Time // of connections
 }
 
 // freezeRound is one freeze.
@@ -80,9 +80,6 @@ type freezeRound struct {
 // Freeze stops servers and stalls links for a random time between a second and Longest, again and again and several at a time, while relays publish under
 // load, and judges every row. What lasts has to be noticed, and everything has to heal.
 func Freeze(ctx context.Context, o FreezeOptions) (*FreezeResult, error) {
-	if o.Progress == nil {
-		o.Progress = func(string) {}
-	}
 	if o.Longest == 0 {
 		o.Longest = time.Minute
 	}
@@ -94,96 +91,70 @@ func Freeze(ctx context.Context, o FreezeOptions) (*FreezeResult, error) {
 	}
 	close(lengths)
 
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var sites []*freezeSite
-	defer func() {
-		for _, s := range sites {
-			s.close()
-		}
-	}()
-	for i := range 2 * len(o.Servers) {
-		s, err := newFreezeSite(ctx, o, i)
-		if s != nil {
-			sites = append(sites, s)
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
-	errs := make([]error, len(sites))
-	var work sync.WaitGroup
-	for i, s := range sites {
-		work.Go(func() { // ends with the lengths
-			if errs[i] = s.run(ctx, o, lengths); errs[i] != nil {
-				errs[i] = fmt.Errorf("%s: %w\n%s", s.name, errs[i], s.site.LogTails())
-				cancel()
+	sites := make([]*freezeSite, 2*len(o.Servers))
+	group, ctx := errgroup.WithContext(ctx)
+	var starting sync.WaitGroup
+	starting.Add(len(sites))
+	for i := range sites {
+		s := &freezeSite{o: o, lengths: lengths}
+		sites[i] = s
+		group.Go(func() error {
+			if err := s.runAs(ctx, i, &starting); err != nil {
+				return fmt.Errorf("%s: %w", s.name, err)
 			}
+			return nil
 		})
 	}
-	work.Wait()
-	if err := errors.Join(errs...); err != nil {
+	if err := group.Wait(); err != nil {
 		return nil, err
 	}
 	for i, s := range sites {
-		if err := s.judge(ctx, res, i < len(o.Servers)); err != nil {
-			return nil, fmt.Errorf("%s: %w", s.name, err)
-		}
+		res.add(s, i < len(o.Servers))
 	}
 	return res, nil
 }
 
-// newFreezeSite makes the site of a number: those of frozen servers come first.
-func newFreezeSite(ctx context.Context, o FreezeOptions, number int) (*freezeSite, error) {
-	s := &freezeSite{}
-	so := SiteOptions{Kafka: o.Kafka, AppendTime: true}
-	if number < len(o.Servers) {
-		m := o.Servers[number]
-		s.name, s.freeze, s.thaw = fmt.Sprintf("server %d", number+1), m.Pause, m.Resume
-		so.MySQL, so.Label = m, "freeze"
+// runAs runs the site of a number: those of frozen servers come first.
+func (s *freezeSite) runAs(ctx context.Context, number int, starting *sync.WaitGroup) error {
+	started := sync.OnceFunc(starting.Done)
+	defer started()
+	site := SiteOptions{Kafka: s.o.Kafka, Label: "freeze", AppendTime: true}
+	if number < len(s.o.Servers) {
+		s.name = fmt.Sprintf("server %d", number+1)
+		site.MySQL = s.o.Servers[number]
+		s.freeze, s.thaw = site.MySQL.Pause, site.MySQL.Resume
 	} else {
-		var err error
-		if s.proxy, err = sandbox.NewProxy(o.Links.Addr()); err != nil {
-			return nil, err
+		s.name = fmt.Sprintf("link %d", number+1-len(s.o.Servers))
+		proxy, err := sandbox.NewProxy(s.o.Links.Addr())
+		if err != nil {
+			return err
 		}
-		s.name = fmt.Sprintf("link %d", number+1-len(o.Servers))
-		s.freeze, s.thaw = func() error { s.proxy.Freeze(); return nil }, func() error { s.proxy.Thaw(); return nil }
-		so.MySQL, so.Label, so.Source = o.Links, "stall", s.proxy.Addr()
+		defer proxy.Close()
+		site.MySQL = s.o.Links
+		site.Source = proxy.Addr()
+		s.freeze = func() error {
+			proxy.Freeze()
+			return nil
+		}
+		s.thaw = func() error {
+			proxy.Thaw()
+			return nil
+		}
 	}
-	s.server = so.MySQL
-	var err error
-	if s.site, err = NewSite(ctx, so); err != nil {
-		return s, err
+	disturb := func(ctx context.Context) error {
+		started()
+		starting.Wait() // or the first site could take all rounds
+		return s.takeRounds(ctx)
 	}
-	if s.relay, err = s.site.Start(ctx, RelayOptions{Build: o.Build}); err != nil {
-		return s, err
-	}
-	err = s.relay.WaitStatus(ctx, "the relay is connected", func(st status.Status) bool { return st.Source.Connected && st.Role == status.RoleActive })
-	if err != nil {
-		return s, err
-	}
-	s.load, err = s.site.StartLoad(Load{Rate: 20, Workers: 4, MaxRows: 3, Seed: o.Seed + uint64(number)})
-	return s, err
+	return s.run(ctx, new(Outcome), scenario{
+		site: site, build: s.o.Build, seed: s.o.Seed + uint64(number), load: &Load{Rate: 20, Workers: 4, MaxRows: 3},
+		start: s.startConnected, disturb: disturb, drain: s.caughtUp, verify: s.verify,
+	})
 }
 
-func (s *freezeSite) close() {
-	if s.thaw != nil {
-		_ = s.thaw() // it may be thawed already
-	}
-	if s.load != nil {
-		s.load.Stop()
-	}
-	if s.site != nil {
-		s.site.Close()
-	}
-	if s.proxy != nil {
-		s.proxy.Close()
-	}
-}
-
-func (s *freezeSite) run(ctx context.Context, o FreezeOptions, lengths <-chan time.Duration) error {
-	random := rand.New(rand.NewPCG(o.Seed, uint64(len(s.name))))
-	for length := range lengths {
+func (s *freezeSite) takeRounds(ctx context.Context) error {
+	random := rand.New(rand.NewPCG(s.o.Seed, uint64(len(s.name))))
+	for length := range s.lengths {
 		if err := pause(ctx, within(random, 100*time.Millisecond, 2*time.Second)); err != nil {
 			return err
 		}
@@ -193,73 +164,52 @@ func (s *freezeSite) run(ctx context.Context, o FreezeOptions, lengths <-chan ti
 			return err
 		}
 		r.end = time.Now()
-		limited, cancel := context.WithTimeout(ctx, recoveryTime)
-		err := s.site.Insert(limited, Row{Kind: "order", Key: r.marker})
-		if err == nil {
-			err = s.site.WaitRelayed(limited, s.relay)
-		}
-		cancel()
-		if err != nil {
+		if err := s.recovered(ctx, r.marker); err != nil {
 			return fmt.Errorf("after %.1f s: the relay did not recover: %w", length.Seconds(), err)
 		}
-		o.Progress(fmt.Sprintf("%s: %.1f s, all published and saved %.1f s later", s.name, length.Seconds(), time.Since(r.end).Seconds()))
+		s.o.Progress.printf("%s: %.1f s, all published and saved %.1f s later",
+			s.name, length.Seconds(), time.Since(r.end).Seconds())
 	}
-	if err := s.load.Stop().Err; err != nil {
-		return err
-	}
-	if err := s.site.WaitRelayed(ctx, s.relay); err != nil {
-		return err
-	}
-	code, _, err := s.relay.Stop(ctx)
-	if err == nil && code != 0 {
-		err = fmt.Errorf("the relay stopped with code %d", code)
-	}
-	return errors.Join(err, s.site.Check())
+	return nil
 }
 
 // lostAt is the line of the relay's log that tells the end of a connection.
 var lostAt = regexp.MustCompile(`(?m)^time=(\S+) .*msg="source connection lost"`)
 
-func (s *freezeSite) judge(ctx context.Context, res *FreezeResult, server bool) error {
-	v := relaytest.NewValidator(relaytest.Options{})
-	if err := s.site.ReadOracle(ctx, v); err != nil {
-		return err
+func (s *freezeSite) verify(ctx context.Context) error {
+	s.connects = s.countLogged(sourceConnected)
+	for _, m := range lostAt.FindAllStringSubmatch(s.relay.Log(), -1) {
+		at, err := time.Parse(time.RFC3339Nano, m[1])
+		if err != nil {
+			return err
+		}
+		s.ends = append(s.ends, at)
 	}
-	err := s.site.Consume(ctx, func(m relaytest.Message) error {
+	return s.compare(ctx, comparison{inspect: func(m relaytest.Message) error {
 		for _, r := range s.rounds {
 			if string(m.Key) == r.marker {
 				r.recovered = time.UnixMilli(m.Appended)
 			}
 		}
-		v.Received(m)
 		return nil
-	})
-	if err != nil {
-		return err
+	}})
+}
+
+// add counts a site that has finished.
+func (r *FreezeResult) add(s *freezeSite, server bool) {
+	report := s.out.Report
+	r.Rows += report.Committed
+	r.Received += report.Received
+	r.Lost += report.Count(relaytest.Lost)
+	r.OutOfOrder += report.Count(relaytest.OutOfOrder)
+	r.Duplicates += report.Duplicates
+	r.Connects += s.connects
+	if err := s.out.Err(); err != nil {
+		r.Errs = append(r.Errs, fmt.Errorf("%s: %w", s.name, err))
 	}
-	report := v.Report()
-	res.Rows += report.Committed
-	res.Received += report.Received
-	res.Lost += report.Count(relaytest.Lost)
-	res.OutOfOrder += report.Count(relaytest.OutOfOrder)
-	res.Duplicates += report.Duplicates
-	if err := report.Err(); err != nil {
-		res.Errs = append(res.Errs, fmt.Errorf("%s: %w", s.name, err))
+	for _, f := range s.rounds {
+		r.round(s.name, f, s.ends, server)
 	}
-	log := s.relay.Log()
-	res.Connects += strings.Count(log, `msg="source connected"`)
-	var ends []time.Time
-	for _, m := range lostAt.FindAllStringSubmatch(log, -1) {
-		at, err := time.Parse(time.RFC3339Nano, m[1])
-		if err != nil {
-			return err
-		}
-		ends = append(ends, at)
-	}
-	for _, r := range s.rounds {
-		res.round(s.name, r, ends, server)
-	}
-	return nil
 }
 
 // round counts a freeze. Ends are those of connections.
@@ -292,22 +242,11 @@ func (r *FreezeResult) round(name string, f *freezeRound, ends []time.Time, serv
 
 // Err is nil when the promise was kept and everything was noticed in time.
 func (r *FreezeResult) Err() error {
-	errs := slices.Clone(r.Errs)
-	if r.Duplicates > 0 {
-		errs = append(errs, fmt.Errorf("%d duplicates without a restart", r.Duplicates))
-	}
-	return errors.Join(errs...)
+	return errors.Join(r.Errs...)
 }
 
 // String is the table of figures.
 func (r *FreezeResult) String() string {
-	spread := func(times []time.Duration) string {
-		if len(times) == 0 {
-			return "none"
-		}
-		m := median(times) // sorts
-		return fmt.Sprintf("median %.1f s, 90 %% below %.1f s, longest %.1f s", m.Seconds(), times[len(times)*9/10].Seconds(), times[len(times)-1].Seconds())
-	}
 	return table([][2]string{
 		{"freezes of MySQL, stalls of links", fmt.Sprintf("%d, %d, in all %.0f s", r.Freezes, r.Stalls, r.Total.Seconds())},
 		{"seed", fmt.Sprint(r.Seed)},

@@ -2,11 +2,9 @@ package e2e
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"time"
 
 	"outbox-relay/binlog/gtid"
@@ -32,7 +30,7 @@ type HandoverOptions struct {
 	// Longest bounds how long a fault lasts. 0 means 30 s.
 	Longest time.Duration
 	// Progress gets a line for each round.
-	Progress func(string)
+	Progress Progress
 }
 
 // HandoverKafka is a broker with a way of its own for each of the two relays.
@@ -122,13 +120,11 @@ func link(do, undo func(*sandbox.Proxy), links ...func(ways) *sandbox.Proxy) fun
 
 // handoverRun is a campaign under way.
 type handoverRun struct {
+	runner
 	o     HandoverOptions
-	site  *Site
 	ways  [2]ways
-	crew  *crew
-	load  *Running
-	watch *twoActive
-	res   *HandoverResult
+	roles twoActive
+	res   HandoverResult
 	// token is the fencing token that the checkpoint had at the end of the round before: one for each session.
 	token uint64
 	// aborted is how many sessions had lost their transaction by then.
@@ -138,101 +134,42 @@ type handoverRun struct {
 // Handover disturbs one of two relays of a name at a time, under load, and judges every row and every change of roles. The relays share a store and
 // reach the servers by ways of their own.
 func Handover(ctx context.Context, o HandoverOptions) (*HandoverResult, error) {
-	if o.Progress == nil {
-		o.Progress = func(string) {}
-	}
 	if o.Load == (Load{}) {
 		o.Load = Load{Rate: 100, MaxRows: 20, Skewed: true}
 	}
 	if o.Longest == 0 {
 		o.Longest = 30 * time.Second
 	}
-	o.Load.Seed = o.Seed
-	r := &handoverRun{o: o, res: &HandoverResult{Seed: o.Seed, Rounds: o.Rounds, ExactlyOnce: o.ExactlyOnce, begin: time.Now()}}
-	defer r.close()
-	if err := r.run(ctx); err != nil {
-		if r.site != nil {
-			r.site.Keep()
-			err = fmt.Errorf("seed %d: %w\nlogs are in %s", o.Seed, err, r.site.Dir)
-		}
-		return nil, err
-	}
-	if r.res.Err() != nil {
-		r.site.Keep()
-		r.res.Folder = r.site.Dir
-	}
-	return r.res, nil
-}
-
-func (r *handoverRun) close() {
-	if r.site != nil {
-		_ = r.site.Close() // what it cannot remove is in the temporary folder
-	}
-	for _, w := range r.ways {
-		if w.mysql != nil {
-			_ = w.mysql.Close()
-		}
-	}
-}
-
-func (r *handoverRun) open(ctx context.Context, fail context.CancelCauseFunc) (err error) {
-	broker := r.o.Kafka.Broker(1)
+	r := &handoverRun{o: o}
 	for i, name := range wayNames {
-		if r.ways[i].mysql, err = sandbox.NewProxy(r.o.MySQL.Addr()); err != nil {
-			return err
+		proxy, err := sandbox.NewProxy(o.MySQL.Addr())
+		if err != nil {
+			return nil, err
 		}
-		r.ways[i].kafka = broker.ListenerProxy(name)
+		defer proxy.Close()
+		r.ways[i] = ways{mysql: proxy, kafka: o.Kafka.Broker(1).ListenerProxy(name)}
 	}
-	so := SiteOptions{
-		MySQL: r.o.MySQL, Kafka: r.o.Kafka, Label: "handover", ExactlyOnce: r.o.ExactlyOnce, KafkaStore: r.o.KafkaStore,
+	site := SiteOptions{
+		MySQL: o.MySQL, Kafka: o.Kafka, Label: "handover",
+		ExactlyOnce: o.ExactlyOnce, KafkaStore: o.KafkaStore, MySQLStore: !o.ExactlyOnce && !o.KafkaStore,
 	}
-	so.MySQLStore = !r.o.ExactlyOnce && !r.o.KafkaStore
-	if r.site, err = NewSite(ctx, so); err != nil {
-		return err
-	}
-	options := func(i int) RelayOptions {
-		return RelayOptions{Build: r.o.Build, Source: r.ways[i].mysql.Addr(), Brokers: r.o.Kafka.ListenerAddrs(wayNames[i])}
-	}
-	r.crew, err = newCrew(ctx, r.site, options, 2, r.o.Seed, fail)
-	return err
+	return &r.res, r.run(ctx, &r.res.Outcome, scenario{
+		site: site, seed: o.Seed, load: &o.Load,
+		start: r.start, disturb: r.rounds, drain: r.settle, verify: r.verify,
+	})
 }
 
-func (r *handoverRun) run(ctx context.Context) error {
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	err := r.open(ctx, fail)
+func (r *handoverRun) start(ctx context.Context) error {
+	err := r.startCrew(ctx, 2, r.o.Seed, func(i int) RelayOptions {
+		brokers := r.o.Kafka.ListenerAddrs(wayNames[i])
+		return RelayOptions{Build: r.o.Build, Source: r.ways[i].mysql.Addr(), Brokers: brokers}
+	})
 	if err != nil {
 		return err
 	}
-	if r.load, err = r.site.StartLoad(r.o.Load); err != nil {
-		return err
-	}
-	defer r.load.Stop()
-	r.watch = watchRoles(ctx, r.crew)
-	defer r.watch.stop()
-	err = r.rounds(ctx)
-	stats := r.load.Stop()
-	if err == nil {
-		err = r.settle(ctx)
-	}
-	r.watch.stop()
-	if cause := context.Cause(ctx); cause != nil {
-		err = cause
-	}
-	if err = errors.Join(err, stats.Err); err != nil {
-		r.crew.abort()
-		return err
-	}
-	if err := r.crew.stopAll(ctx); err != nil {
-		return err
-	}
-	if err := r.last(ctx); err != nil {
-		return err
-	}
-	if err := r.site.Check(); err != nil {
-		return err
-	}
-	return r.judge(ctx)
+	r.roles.crew = r.crew
+	r.watch(ctx, r.roles.watch)
+	return nil
 }
 
 func (r *handoverRun) rounds(ctx context.Context) error {
@@ -256,7 +193,7 @@ func (r *handoverRun) rounds(ctx context.Context) error {
 			return fmt.Errorf("round %d, %s: %w", round, f.name, err)
 		}
 		r.res.Handovers = append(r.res.Handovers, x)
-		r.o.Progress(fmt.Sprintf("round %d: %v", round, x))
+		r.o.Progress.printf("round %d: %v", round, x)
 		if err := pause(ctx, rest); err != nil {
 			return err
 		}
@@ -311,18 +248,10 @@ func (r *handoverRun) disturb(ctx context.Context, f handoverFault, onStandby bo
 		return x, err
 	}
 	token, err := r.sessions()
-	lost := r.lost()
+	lost := r.countLogged(startedOver)
 	x.Sessions, x.Lost = int(token-r.token), lost-r.aborted
 	r.token, r.aborted = token, lost
 	return x, err
-}
-
-// lost is how often a session lost its transaction and began again, in the same instance.
-func (r *handoverRun) lost() (n int) {
-	for _, relay := range r.site.all() {
-		n += strings.Count(relay.Log(), `msg="starting over from the last checkpoint`)
-	}
-	return n
 }
 
 // sessions is how many sessions there were: each stores a token of its own.
@@ -388,20 +317,20 @@ func (r *handoverRun) settle(ctx context.Context) error {
 	return err
 }
 
-func (r *handoverRun) judge(ctx context.Context) error {
-	res := r.res
-	res.Load, res.Elapsed = r.load.Stats(), time.Since(res.begin)
-	res.Both, res.Overlaps, res.Polls = r.watch.both, r.watch.overlaps, r.watch.polls
-	token, err := r.sessions()
+func (r *handoverRun) verify(ctx context.Context) error {
+	if err := r.last(ctx); err != nil {
+		return err
+	}
+	sessions, err := r.sessions()
 	if err != nil {
 		return err
 	}
-	res.Sessions = int(token)
-	res.Aborted = r.lost()
-	o := relaytest.Options{ByProducer: true, Restarts: res.Sessions - 1, Examples: 20}
-	if r.o.ExactlyOnce {
-		o = relaytest.Options{Examples: 20}
-	}
-	res.Report, err = r.site.Judge(ctx, o)
-	return err
+	r.res.checkRoles(r.roles.overlaps)
+	r.res.addFigures()
+	r.out.figure("sessions", "%d, %d of them since a transaction was lost", sessions, r.countLogged(startedOver))
+	r.out.figure("looks at both roles",
+		"%d; both believed in the lock %d times; both called themselves active for %.1f s",
+		r.roles.polls, len(r.roles.overlaps), r.roles.both.Seconds())
+	rules := relaytest.Options{ByProducer: !r.o.ExactlyOnce, Restarts: r.replays(int(sessions) - 1), Examples: 20}
+	return r.compare(ctx, comparison{rules: rules})
 }

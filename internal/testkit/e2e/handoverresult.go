@@ -1,33 +1,15 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
-
-	"outbox-relay/relay/relaytest"
 )
 
 // HandoverResult is the account of a campaign with two relays.
 type HandoverResult struct {
-	Seed        uint64
-	Rounds      int
-	ExactlyOnce bool
-	Elapsed     time.Duration
-	Handovers   []Disturbance
-	Load        LoadStats
-	Report      *relaytest.Report
-	// Sessions of both relays in all, and those of them that began again since their transaction was lost.
-	Sessions, Aborted int
-	// Polls of both roles, times at which both believed in the lock, and how long both called themselves active.
-	Polls    int
-	Overlaps []overlap
-	Both     time.Duration
-	// Folder holds the logs of a campaign that broke the promise.
-	Folder string
-
-	begin time.Time
+	Outcome
+	Handovers []Disturbance
 }
 
 // Disturbance is one fault of one relay.
@@ -35,15 +17,17 @@ type Disturbance struct {
 	Fault     string
 	OnStandby bool
 	Lasted    time.Duration
-	// Takeover tells whether the other relay published meanwhile, Took how long after the fault its first row was acknowledged.
+	// Takeover tells whether the other relay published meanwhile, Took how long after the fault its first row was
+	// acknowledged.
 	Takeover bool
 	Took     time.Duration
 	// Leased is how long after the fault the other relay was first seen with the lease, or 0.
 	Leased time.Duration
 	// Healed is how long after the end of the fault both were whole, and all was published and saved.
 	Healed time.Duration
-	// Sessions that began: 1 for a change of roles, and 1 for each transaction that was Lost: under exactly-once one that comes back from a freeze asks
-	// whether its transaction has timed out, and by that the broker aborts the one that its successor has open.
+	// Sessions that began: 1 for a change of roles, and 1 for each transaction that was Lost: under exactly-once one
+	// that comes back from a freeze asks whether its transaction has timed out, and by that the broker aborts the one
+	// that its successor has open.
 	Sessions, Lost int
 }
 
@@ -56,7 +40,8 @@ func (x Disturbance) String() string {
 		took = fmt.Sprintf(", the other had the lease after %.2f s and published after %.2f s",
 			x.Leased.Seconds(), x.Took.Seconds())
 	}
-	return fmt.Sprintf("%s of the %s for %.1f s%s, %d new sessions (%d since a transaction was lost), whole %.1f s later", x.Fault, of, x.Lasted.Seconds(), took, x.Sessions, x.Lost, x.Healed.Seconds())
+	return fmt.Sprintf("%s of the %s for %.1f s%s, %d new sessions (%d since a transaction was lost), whole %.1f s later",
+		x.Fault, of, x.Lasted.Seconds(), took, x.Sessions, x.Lost, x.Healed.Seconds())
 }
 
 // leaseExpiry is the earliest that the lease of a silent relay expires: its 10 s less the 2 s between pings. A kill
@@ -70,18 +55,15 @@ const (
 	enoughKills  = 5
 )
 
-// longOverlap is how long both may believe in the activity lock: one learns that its connection is gone a moment after the server does.
+// longOverlap is how long both may believe in the activity lock: one learns that its connection is gone a moment
+// after the server does.
 const longOverlap = time.Second
 
-// Err is nil when the promise was kept and the relays did not fight.
-func (r *HandoverResult) Err() error {
-	errs := []error{r.Report.Err()}
-	if r.ExactlyOnce && r.Report.Duplicates > 0 {
-		errs = append(errs, fmt.Errorf("%d duplicates under exactly-once", r.Report.Duplicates))
-	}
-	for _, o := range r.Overlaps {
+// checkRoles asserts that the relays did not fight, and took over in time.
+func (r *HandoverResult) checkRoles(overlaps []overlap) {
+	for _, o := range overlaps {
 		if o.to.Sub(o.from) >= longOverlap {
-			errs = append(errs, fmt.Errorf("two relays believed in the activity lock: %v", o))
+			r.failf("two relays believed in the activity lock: %v", o)
 		}
 	}
 	for i, x := range r.Handovers {
@@ -90,19 +72,15 @@ func (r *HandoverResult) Err() error {
 			allowed = 0
 		}
 		if x.Sessions-x.Lost > allowed || x.Lost > 1 {
-			errs = append(errs, fmt.Errorf("round %d: %v", i+1, x))
+			r.failf("round %d: %v", i+1, x)
 		}
 		if x.Fault == "kill" && !x.OnStandby && x.Leased >= leaseExpiry {
-			errs = append(errs, fmt.Errorf("round %d: the standby got the lease only %v after the kill", i+1, x.Leased))
+			r.failf("round %d: the standby got the lease only %v after the kill", i+1, x.Leased)
 		}
 	}
 	if kills := r.took("kill"); len(kills) >= enoughKills && kills[len(kills)/2] >= killTakeover {
-		errs = append(errs, fmt.Errorf("half of the %d hand-overs after a kill took %v or longer", len(kills), kills[len(kills)/2]))
+		r.failf("half of the %d hand-overs after a kill took %v or longer", len(kills), kills[len(kills)/2])
 	}
-	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("seed %d broke the promise: %w\nlogs are in %s", r.Seed, err, r.Folder)
-	}
-	return nil
 }
 
 // took gives the sorted times of take-overs after a fault.
@@ -116,13 +94,8 @@ func (r *HandoverResult) took(fault string) (all []time.Duration) {
 	return all
 }
 
-// String is the table of figures.
-func (r *HandoverResult) String() string {
-	rows := [][2]string{
-		{"seed", fmt.Sprint(r.Seed)},
-		{"length", fmt.Sprintf("%.0f s", r.Elapsed.Seconds())},
-		{"rounds", fmt.Sprint(len(r.Handovers))},
-	}
+func (r *HandoverResult) addFigures() {
+	r.figure("rounds", "%d", len(r.Handovers))
 	for _, f := range handoverFaults {
 		active, standby := 0, 0
 		for _, x := range r.Handovers {
@@ -139,24 +112,12 @@ func (r *HandoverResult) String() string {
 		}
 		text := fmt.Sprintf("%d of the active, %d of the standby", active, standby)
 		if t := r.took(f.name); len(t) > 0 {
-			text += fmt.Sprintf("; %d taken over, first row after %.2f .. %.2f .. %.2f s", len(t), t[0].Seconds(), t[len(t)/2].Seconds(), t[len(t)-1].Seconds())
+			text += fmt.Sprintf("; %d taken over, first row after %.2f .. %.2f .. %.2f s",
+				len(t), t[0].Seconds(), t[len(t)/2].Seconds(), t[len(t)-1].Seconds())
 		}
-		rows = append(rows, [2]string{"  " + f.name, text})
+		r.figure("  "+f.name, "%s", text)
 	}
-	rows = append(rows, [][2]string{
-		{"sessions", fmt.Sprintf("%d, %d of them since a transaction was lost", r.Sessions, r.Aborted)},
-		{"looks at both roles", fmt.Sprintf("%d; both believed in the lock %d times; both called themselves active for %.1f s", r.Polls, len(r.Overlaps), r.Both.Seconds())},
-		{"committed transactions", fmt.Sprintf("%d in %.0f s, %d rolled back", r.Load.Transactions, r.Load.Elapsed.Seconds(), r.Load.RolledBack)},
-		{"committed rows", fmt.Sprintf("%d of %d keys in %d partitions", r.Report.Committed, r.Report.Keys, r.Report.Partitions)},
-		{"received", fmt.Sprint(r.Report.Received)},
-		{"lost", fmt.Sprint(r.Report.Count(relaytest.Lost))},
-		{"out of order", fmt.Sprint(r.Report.Count(relaytest.OutOfOrder))},
-		{"keys on two partitions", fmt.Sprint(r.Report.Count(relaytest.TwoPartitions))},
-		{"not committed but received", fmt.Sprint(r.Report.Count(relaytest.Phantom))},
-		{"duplicates", fmt.Sprintf("%d, at most %d replays of a partition", r.Report.Duplicates, r.Report.Replays)},
-		{"duplicates that are no replayed suffix", fmt.Sprint(r.Report.Count(relaytest.Replay))},
-	}...)
-	return table(rows) + "first row: least .. median .. most, from the fault until a row of the other relay was acknowledged\n"
+	r.figure("  first row", "least .. median .. most, from the fault until a row of the other relay was acknowledged")
 }
 
 // Takeovers is how often the other relay took over.

@@ -42,56 +42,40 @@ type MarkCrashOptions struct {
 	Seed       uint64
 }
 
-// MarkCrashResult is the reconciliation of a MarkCrash run.
-type MarkCrashResult struct {
-	Kills     int
-	Load      LoadStats
-	Late      int // transactions that stayed open while later ones committed
-	Poison    int // rows that had to be skipped
-	Verified  int // rows that were marked or deleted by the last kill
-	Early     int // rows that were marked or deleted at some kill, but not in Kafka
-	NotFailed int // poison rows that are gone or not FAILED at the end
-	Report    *relaytest.Report
-}
-
 // MarkCrash kills a relay that marks or deletes rows, under a load with late commits, rollbacks and poison rows. After
 // each kill it compares the finished rows with Kafka. It returns once a last relay has left no row unfinished.
-func MarkCrash(ctx context.Context, o MarkCrashOptions) (*MarkCrashResult, error) {
+func MarkCrash(ctx context.Context, o MarkCrashOptions) (*Outcome, error) {
 	o.Site.Label, o.Site.SaveInterval = "mark", 100*time.Millisecond
 	o.Site.Config += "\npoison: {policy: skip}"
-	s, err := NewSite(ctx, o.Site)
-	if err != nil {
-		return nil, err
-	}
-	defer s.Close()
-	run := &markCrash{
-		Site: s, result: MarkCrashResult{Kills: o.Kills}, seed: o.Seed, finished: "o.status = 'PUBLISHED'",
-		relay: RelayOptions{RuleConfig: ", after_publish: {action: " + o.Action + "}" + o.RuleConfig},
+	m := &markCrash{
+		o: o, finished: "o.status = 'PUBLISHED'",
+		marking: RelayOptions{RuleConfig: ", after_publish: {action: " + o.Action + "}" + o.RuleConfig},
 	}
 	if o.Action == "delete" {
-		run.finished = "o.id IS NULL"
+		m.finished = "o.id IS NULL"
 	}
-	for _, step := range []func(context.Context) error{run.prepare, run.killUnderLoad, run.catchUp, run.reconcile} {
-		if err := step(ctx); err != nil {
-			return nil, fmt.Errorf("%w\n%s", err, s.LogTails())
-		}
-	}
-	return &run.result, nil
+	out := new(Outcome)
+	return out, m.run(ctx, out, scenario{
+		site: o.Site, seed: o.Seed, load: &Load{Rate: 100, MaxRows: 3, Workers: 4},
+		start: m.prepare, disturb: m.disturb, drain: m.drain, verify: m.verify,
+	})
 }
 
 type markCrash struct {
-	*Site
-
-	relay    RelayOptions
-	seed     uint64
+	runner
+	o        MarkCrashOptions
+	marking  RelayOptions
 	finished string // the condition of a row that was marked or deleted, for ids
-	result   MarkCrashResult
+
+	late     int // transactions that stayed open while later ones committed
+	verified int // rows that were marked or deleted by the last kill
+	early    int // rows that were marked or deleted at some kill, but not in Kafka
 }
 
 // prepare makes a trigger copy each row to <table>_all, which the relay leaves alone.
 func (m *markCrash) prepare(ctx context.Context) error {
 	for _, table := range outboxTables {
-		err := m.ExecMany(ctx, fmt.Sprintf(`CREATE TABLE %s_all LIKE %[1]s;
+		err := m.site.ExecMany(ctx, fmt.Sprintf(`CREATE TABLE %s_all LIKE %[1]s;
 CREATE TRIGGER %[1]s_copy AFTER INSERT ON %[1]s FOR EACH ROW INSERT INTO %[1]s_all VALUES
   (NEW.id, NEW.aggregate_type, NEW.aggregate_id, NEW.event_type, NEW.payload, NEW.idempotency_key, NEW.created_at)`,
 			table))
@@ -99,27 +83,22 @@ CREATE TRIGGER %[1]s_copy AFTER INSERT ON %[1]s FOR EACH ROW INSERT INTO %[1]s_a
 			return err
 		}
 	}
-	return m.AddStatusColumns(ctx)
+	return m.site.AddStatusColumns(ctx)
 }
 
-func (m *markCrash) killUnderLoad(ctx context.Context) error {
-	load, err := m.StartLoad(Load{Seed: m.seed, Rate: 100, MaxRows: 3, Workers: 4})
-	if err != nil {
-		return err
-	}
+func (m *markCrash) disturb(ctx context.Context) error {
 	writing, stop := context.WithCancel(ctx)
 	late := make(chan error, 1)
 	go func() { late <- m.commitLate(ctx, writing) }()
-	err = m.kill(ctx)
+	err := m.kill(ctx)
 	stop()
-	m.result.Load = load.Stop()
-	return errors.Join(err, <-late, m.result.Load.Err)
+	return errors.Join(err, <-late)
 }
 
 // commitLate writes transactions that stay open for a while, each with a poison row, until writing ends.
 func (m *markCrash) commitLate(ctx, writing context.Context) error {
-	for random := rand.New(rand.NewPCG(m.seed, 3)); writing.Err() == nil; m.result.Late++ {
-		err := m.ExecMany(ctx, fmt.Sprintf("BEGIN; %s; %s; DO SLEEP(%.3f); COMMIT",
+	for random := rand.New(rand.NewPCG(m.o.Seed, 3)); writing.Err() == nil; m.late++ {
+		err := m.site.ExecMany(ctx, fmt.Sprintf("BEGIN; %s; %s; DO SLEEP(%.3f); COMMIT",
 			InsertStatement(Row{"order", "late"}), InsertStatement(Row{PoisonKind, "poison"}), random.Float64()/2))
 		if err != nil {
 			return err
@@ -129,9 +108,9 @@ func (m *markCrash) commitLate(ctx, writing context.Context) error {
 }
 
 func (m *markCrash) kill(ctx context.Context) error {
-	random := rand.New(rand.NewPCG(m.seed, 0))
-	for n := range m.result.Kills {
-		r, err := m.Start(ctx, m.relay)
+	random := rand.New(rand.NewPCG(m.o.Seed, 0))
+	for n := range m.o.Kills {
+		r, err := m.site.Start(ctx, m.marking)
 		if err != nil {
 			return err
 		}
@@ -148,19 +127,15 @@ func (m *markCrash) kill(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		m.result.Verified = len(finished)
-		err = m.Consume(ctx, func(message relaytest.Message) error {
-			for _, h := range message.Headers {
-				if h.Key == "id" {
-					delete(finished, string(h.Value))
-				}
-			}
+		m.verified = len(finished)
+		err = m.site.Consume(ctx, func(message relaytest.Message) error {
+			delete(finished, headerOf(message, "id"))
 			return nil
 		})
 		if err != nil {
 			return err
 		}
-		m.result.Early += len(finished)
+		m.early += len(finished)
 	}
 	return nil
 }
@@ -169,8 +144,8 @@ func (m *markCrash) kill(ctx context.Context) error {
 func (m *markCrash) awaitProgress(ctx context.Context, r *Relay) error {
 	for {
 		// The requests fail until the relay listens.
-		marked, _ := r.Metric(ctx, `outbox_relay_marked_rows_total{source="`+m.Name+`",status="published"}`)
-		deleted, _ := r.Metric(ctx, `outbox_relay_deleted_rows_total{source="`+m.Name+`"}`)
+		marked, _ := r.Metric(ctx, `outbox_relay_marked_rows_total{source="`+m.site.Name+`",status="published"}`)
+		deleted, _ := r.Metric(ctx, `outbox_relay_deleted_rows_total{source="`+m.site.Name+`"}`)
 		if marked+deleted > 0 {
 			return nil
 		}
@@ -185,7 +160,7 @@ func (m *markCrash) ids(ctx context.Context, condition string) (map[string]bool,
 	from := func(table string) string {
 		return fmt.Sprintf("SELECT a.id FROM %s_all a LEFT JOIN %[1]s o ON o.id = a.id WHERE %s", table, condition)
 	}
-	rows, err := m.DB.QueryContext(ctx, from(outboxTables[0])+" UNION ALL "+from(outboxTables[1]))
+	rows, err := m.site.DB.QueryContext(ctx, from(outboxTables[0])+" UNION ALL "+from(outboxTables[1]))
 	if err != nil {
 		return nil, err
 	}
@@ -203,8 +178,8 @@ func (m *markCrash) ids(ctx context.Context, condition string) (map[string]bool,
 
 const isPoison = "a.aggregate_type = '" + PoisonKind + "'"
 
-func (m *markCrash) catchUp(ctx context.Context) error {
-	r, err := m.Start(ctx, m.relay)
+func (m *markCrash) drain(ctx context.Context) error {
+	r, err := m.site.Start(ctx, m.marking)
 	if err != nil {
 		return err
 	}
@@ -221,7 +196,7 @@ func (m *markCrash) catchUp(ctx context.Context) error {
 	}
 }
 
-func (m *markCrash) reconcile(ctx context.Context) error {
+func (m *markCrash) verify(ctx context.Context) error {
 	poison, err := m.ids(ctx, isPoison)
 	if err != nil {
 		return err
@@ -230,47 +205,29 @@ func (m *markCrash) reconcile(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.result.Poison, m.result.NotFailed = len(poison), len(notFailed)
-	o := relaytest.Options{Restarts: m.result.Kills}
-	// Polling repeats the latest rows of each key, which need not be those of each partition.
-	o.LateRequests = strings.Contains(m.o.SourceConfig, "mode: poll")
-	if m.o.ExactlyOnce {
-		o.Restarts = 0
+	if m.early+len(notFailed) > 0 {
+		m.out.failf("%d rows were finished before Kafka had them; %d poison rows are not FAILED",
+			m.early, len(notFailed))
 	}
-	v := relaytest.NewValidator(o)
+	m.out.figure("kills of the relay (SIGKILL)", "%d", m.o.Kills)
+	m.out.figure("late commits", "%d", m.late)
+	m.out.figure("marked or deleted before Kafka had them", "%d of %d", m.early, m.verified)
+	m.out.figure("poison rows not FAILED", "%d of %d", len(notFailed), len(poison))
+	rules := relaytest.Options{Restarts: m.replays(m.o.Kills)}
+	// Polling repeats the latest rows of each key, which need not be those of each partition.
+	rules.LateRequests = strings.Contains(m.o.Site.SourceConfig, "mode: poll")
+	return m.compare(ctx, comparison{rules: rules, rows: m.readCopies})
+}
+
+// readCopies reads the rows as they were inserted, without the poison rows.
+func (m *markCrash) readCopies(ctx context.Context, v *relaytest.Validator) error {
 	for _, table := range outboxTables {
 		q := relaytest.OutboxQuery{
-			Table: table + "_all", TopicPrefix: m.Name + ".", Where: "aggregate_type <> '" + PoisonKind + "'",
+			Table: table + "_all", TopicPrefix: m.site.Name + ".", Where: "aggregate_type <> '" + PoisonKind + "'",
 		}
-		if _, err := relaytest.ReadOutbox(ctx, m.DB, q, v); err != nil {
+		if _, err := relaytest.ReadOutbox(ctx, m.site.DB, q, v); err != nil {
 			return err
 		}
 	}
-	err = m.Consume(ctx, func(message relaytest.Message) error {
-		v.Received(message)
-		return nil
-	})
-	m.result.Report = v.Report()
-	return errors.Join(err, m.Check())
-}
-
-// Err is nil if nothing was lost, reordered or marked wrongly.
-func (r *MarkCrashResult) Err() error {
-	if r.Early+r.NotFailed > 0 {
-		return fmt.Errorf("%d rows were finished before Kafka had them; %d poison rows are not FAILED", r.Early, r.NotFailed)
-	}
-	return r.Report.Err()
-}
-
-func (r *MarkCrashResult) String() string {
-	return table([][2]string{
-		{"kills of the relay (SIGKILL)", fmt.Sprint(r.Kills)},
-		{"committed rows", fmt.Sprint(r.Report.Committed)},
-		{"late commits, rollbacks", fmt.Sprintf("%d, %d", r.Late, r.Load.RolledBack)},
-		{"lost", fmt.Sprint(r.Report.Count(relaytest.Lost))},
-		{"out of order", fmt.Sprint(r.Report.Count(relaytest.OutOfOrder))},
-		{"duplicates", fmt.Sprint(r.Report.Duplicates)},
-		{"marked or deleted before Kafka had them", fmt.Sprintf("%d of %d", r.Early, r.Verified)},
-		{"poison rows not FAILED", fmt.Sprintf("%d of %d", r.NotFailed, r.Poison)},
-	})
+	return nil
 }

@@ -72,13 +72,10 @@ type cellRun struct {
 	gate  sync.RWMutex // of all lanes' loads
 }
 
-// lane is one relay with its own tables, topics and load.
+// lane is one relay with its own tables, topics and load. It ends as a crash run does.
 type lane struct {
-	site   *Site
-	relay  *Relay
-	load   *Running
-	result CrashResult
-	err    error // a lane that has failed takes no further steps
+	crashRun
+	err error // a lane that has failed takes no further steps
 }
 
 // Run starts the cell's servers and takes a relay of each mode through the core scenarios under load. It returns an
@@ -108,7 +105,8 @@ func (c Cell) Run(ctx context.Context, o CellOptions) (MatrixResult, error) {
 		if err != nil {
 			return nil, err
 		}
-		l := &lane{site: site, result: CrashResult{Exactly: mode.ExactlyOnce}}
+		l := new(lane)
+		l.runner = runner{site: site, out: new(Outcome)}
 		defer l.close()
 		r.lanes = append(r.lanes, l)
 	}
@@ -128,7 +126,7 @@ func (r *cellRun) scenarios(ctx context.Context) error {
 	for range r.Rounds - 1 {
 		r.each(ctx, "relay kills", r.killAtRandom)
 		r.each(ctx, "relay start", func(ctx context.Context, l *lane) error {
-			if err := l.start(ctx); err != nil {
+			if err := l.startRelay(ctx); err != nil {
 				return err
 			}
 			return delivers(ctx, l)
@@ -155,7 +153,7 @@ func (r *cellRun) scenarios(ctx context.Context) error {
 	}
 	r.each(ctx, "relay start while Kafka is down", func(ctx context.Context, l *lane) error {
 		l.kill()
-		return errors.Join(l.site.Insert(ctx, Row{Kind: "order", Key: "waiting"}), l.start(ctx))
+		return errors.Join(l.site.Insert(ctx, Row{Kind: "order", Key: "waiting"}), l.startRelay(ctx))
 	})
 	if err := r.startKafka(ctx); err != nil {
 		return err
@@ -163,11 +161,10 @@ func (r *cellRun) scenarios(ctx context.Context) error {
 	r.each(ctx, "Kafka's return", delivers)
 	r.each(ctx, "verification", func(ctx context.Context, l *lane) error {
 		l.kill()
-		l.result.Load = l.load.Stop()
-		if err := errors.Join(l.result.Load.Err, l.site.finish(ctx, Build{}, &l.result)); err != nil {
+		if err := l.finish(ctx, l.drain, l.verify); err != nil {
 			return err
 		}
-		return l.result.Err()
+		return l.out.Err()
 	})
 	return ctx.Err()
 }
@@ -210,7 +207,7 @@ func (r *cellRun) firstStart(ctx context.Context, l *lane) error {
 		return err
 	}
 	l.site.First = "snapshot"
-	if err := l.start(ctx); err != nil {
+	if err := l.startRelay(ctx); err != nil {
 		return err
 	}
 	err := l.relay.WaitStatus(ctx, "the snapshot has ended", func(s relay.Status) bool {
@@ -230,8 +227,8 @@ func (r *cellRun) firstStart(ctx context.Context, l *lane) error {
 func (r *cellRun) killAtRandom(ctx context.Context, l *lane) error {
 	l.kill()
 	kills := cmp.Or(r.Kills, 3)
-	l.result.Kills += kills
-	seed := r.Seed + uint64(slices.Index(r.lanes, l))<<32 + uint64(l.result.Kills)<<40
+	l.kills += kills
+	seed := r.Seed + uint64(slices.Index(r.lanes, l))<<32 + uint64(l.kills)<<40
 	return crashes(ctx, l.site, CrashOptions{Kills: kills, Seed: seed, Progress: r.Progress}, l.load)
 }
 
@@ -245,7 +242,7 @@ func (r *cellRun) migrate(ctx context.Context, l *lane) error {
 	err := l.site.o.MySQL.Exec(ctx, append([]string{
 		"USE " + l.site.Database(), insert, "ALTER TABLE orders_outbox ADD COLUMN tenant VARCHAR(64) AFTER id",
 	}, after...)...)
-	if err := errors.Join(err, l.start(ctx)); err != nil {
+	if err := errors.Join(err, l.startRelay(ctx)); err != nil {
 		return err
 	}
 	return delivers(ctx, l)
@@ -266,29 +263,20 @@ func delivers(ctx context.Context, l *lane) error {
 	})
 }
 
-func (l *lane) start(ctx context.Context) (err error) {
-	l.relay, err = l.site.Start(ctx, RelayOptions{})
-	return err
-}
-
 func (l *lane) kill() {
 	l.relay.Kill()
-	l.result.Kills++
+	l.kills++
 }
 
 func (l *lane) close() {
-	if l.load != nil {
-		l.load.Stop()
-	}
+	_ = l.stopLoad() // finish has reported the error, unless the lane failed before
 	l.site.Close()
 }
 
 // row sums up the lane and keeps its logs if it failed. Only one relay ever runs, so every takeover is false.
 func (l *lane) row(servers Cell) MatrixRow {
-	row := MatrixRow{Servers: servers, Mode: l.site.o.Label, Report: l.result.Report, Err: l.err}
-	for _, r := range l.site.all() {
-		row.Takeovers += strings.Count(r.Log(), takenOver)
-	}
+	row := MatrixRow{Servers: servers, Mode: l.site.o.Label, Report: l.out.Report, Err: l.err}
+	row.Takeovers = l.countLogged(takenOver)
 	if row.Takeovers > 0 {
 		row.Err = errors.Join(row.Err, fmt.Errorf("%d false takeovers", row.Takeovers))
 	}

@@ -6,12 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -195,69 +193,58 @@ func (r *Relay) Stop(ctx context.Context) (code int, took time.Duration, err err
 	return r.ExitCode(), time.Since(begin), err
 }
 
+// stopTime bounds an orderly stop, whose own limits are far below.
+const stopTime = 2 * time.Minute
+
+// stopCleanly is Stop that demands exit code 0.
+func (r *Relay) stopCleanly(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, stopTime)
+	defer cancel()
+	code, took, err := r.Stop(ctx)
+	if err == nil && code != 0 {
+		return fmt.Errorf("a relay stopped with code %d after %v; the end of its log:\n%s", code, took, r.LogTail(20))
+	}
+	return err
+}
+
 // Freeze stops the process (SIGSTOP) as a paused virtual machine is; Thaw lets it go on.
 func (r *Relay) Freeze() { r.Signal(syscall.SIGSTOP) }
 
 // Thaw ends Freeze.
 func (r *Relay) Thaw() { r.Signal(syscall.SIGCONT) }
 
-var httpAddress = regexp.MustCompile(`msg="outbox-relay start\w*".* http=(\S+)`)
+func (r *Relay) endpoint() sandbox.Endpoint { return sandbox.FindEndpoint(r.Log()) }
 
-// ErrNotYet is returned while the relay has not said where it listens.
-var ErrNotYet = errors.New("the relay has not started yet")
-
-// HTTPAddr returns the host:port of the relay's HTTP server, or ErrNotYet.
+// HTTPAddr returns the host:port of the relay's HTTP server, or sandbox.ErrNoEndpoint.
 func (r *Relay) HTTPAddr() (string, error) {
-	m := httpAddress.FindStringSubmatch(r.Log())
-	if m == nil {
-		return "", ErrNotYet
+	address := r.endpoint()
+	if address == "" {
+		return "", sandbox.ErrNoEndpoint
 	}
-	return m[1], nil
+	return string(address), nil
 }
 
 // Status asks the relay for its status.
 func (r *Relay) Status(ctx context.Context) (relay.Status, error) {
 	var st relay.Status
-	_, body, err := r.ask(ctx, http.MethodGet, "/status")
-	if err != nil {
-		return st, err
-	}
-	return st, json.Unmarshal(body, &st)
+	err := r.endpoint().Status(ctx, &st)
+	return st, err
 }
 
 // Overview asks a relay with several sources for its status.
 func (r *Relay) Overview(ctx context.Context) (v relay.Overview, err error) {
-	_, body, err := r.ask(ctx, http.MethodGet, "/status")
-	if err != nil {
-		return v, err
-	}
-	return v, json.Unmarshal(body, &v)
+	err = r.endpoint().Status(ctx, &v)
+	return v, err
 }
 
 // WaitOverview polls the status of a relay with several sources until ok. It fails when the relay ends.
 func (r *Relay) WaitOverview(ctx context.Context, what string, ok func(relay.Overview) bool) error {
-	var last relay.Overview
-	err := sandbox.Poll(ctx, func() (bool, error) {
-		if !r.Running() {
-			return false, fmt.Errorf("the relay ended with code %d", r.ExitCode())
-		}
-		v, err := r.Overview(ctx)
-		if err != nil {
-			return false, nil
-		}
-		last = v
-		return ok(v), nil
-	})
-	if err != nil {
-		text, _ := json.Marshal(last)
-		return fmt.Errorf("waiting until %s: %w; the last status was %s", what, err, text)
-	}
-	return nil
+	return waitStatus(ctx, r, what, ok)
 }
 
 // Metric asks the relay for one metric, by its name and labels as the relay writes them.
 func (r *Relay) Metric(ctx context.Context, name string) (float64, error) {
-	_, body, err := r.ask(ctx, http.MethodGet, "/metrics")
+	_, body, err := r.endpoint().Get(ctx, "/metrics")
 	if err != nil {
 		return 0, err
 	}
@@ -271,40 +258,23 @@ func (r *Relay) Metric(ctx context.Context, name string) (float64, error) {
 
 // Control posts to a path as outbox-relay pause and resume do, and gives the answer.
 func (r *Relay) Control(ctx context.Context, path string) (code int, text string, err error) {
-	code, body, err := r.ask(ctx, http.MethodPost, path)
+	code, body, err := r.endpoint().Do(ctx, http.MethodPost, path, http.Header{httpd.ControlHeader: {"1"}})
 	return code, strings.TrimSpace(string(body)), err
-}
-
-// ask sends a request to the relay's HTTP server.
-func (r *Relay) ask(ctx context.Context, method, path string) (code int, body []byte, err error) {
-	addr, err := r.HTTPAddr()
-	if err != nil {
-		return 0, nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, method, "http://"+addr+path, nil)
-	if err != nil {
-		return 0, nil, err
-	}
-	req.Header.Set(httpd.ControlHeader, "1")
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return 0, nil, err
-	}
-	defer resp.Body.Close()
-	body, err = io.ReadAll(resp.Body)
-	return resp.StatusCode, body, err
 }
 
 // WaitStatus polls the status, which has no event to wait on, until ok. It fails when the relay ends.
 func (r *Relay) WaitStatus(ctx context.Context, what string, ok func(relay.Status) bool) error {
-	var last relay.Status
+	return waitStatus(ctx, r, what, ok)
+}
+
+func waitStatus[S relay.Status | relay.Overview](ctx context.Context, r *Relay, what string, ok func(S) bool) error {
+	var last S
 	err := sandbox.Poll(ctx, func() (bool, error) {
 		if !r.Running() {
 			return false, fmt.Errorf("the relay ended with code %d", r.ExitCode())
 		}
-		st, err := r.Status(ctx)
+		var st S
+		err := r.endpoint().Status(ctx, &st)
 		if err != nil {
 			return false, nil
 		}

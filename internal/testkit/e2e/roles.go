@@ -10,32 +10,19 @@ import (
 
 // twoActive looks all the time whether two relays hold the activity lock at once.
 type twoActive struct {
-	crew   *crew
-	cancel context.CancelFunc
-	done   chan struct{}
+	crew *crew
 
-	// To be read after stop.
+	// To be read after watch has returned.
 	polls    int
 	overlaps []overlap     // times for which both believed in the lock
 	both     time.Duration // how long both called themselves active: one that cannot reach the lock does, and sends nothing
 }
 
-// watchRoles begins to look. It ends with stop or ctx.
-func watchRoles(ctx context.Context, c *crew) *twoActive {
-	w := &twoActive{crew: c, done: make(chan struct{})}
-	ctx, w.cancel = context.WithCancel(ctx)
-	go func() { // ends with stop or ctx
-		defer close(w.done)
-		for pause(ctx, 20*time.Millisecond) == nil {
-			w.look(ctx)
-		}
-	}()
-	return w
-}
-
-func (w *twoActive) stop() {
-	w.cancel()
-	<-w.done
+// watch looks until ctx ends.
+func (w *twoActive) watch(ctx context.Context) {
+	for pause(ctx, 20*time.Millisecond) == nil {
+		w.look(ctx)
+	}
 }
 
 // look asks one, the other, and the first one again: what it held before and after it held meanwhile.

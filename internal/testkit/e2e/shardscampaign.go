@@ -23,23 +23,21 @@ type ShardsRun struct {
 	Length  time.Duration // of each part: before the fault, the fault
 	Rate    int           // transactions per second and source
 	// Progress gets a line now and then.
-	Progress func(string)
+	Progress Progress
 }
 
 // ShardsResult is the account of [RunShards].
 type ShardsResult struct {
-	Sources, Rows int
+	Outcome
+	Rows int
 	// Before and During are of all sources but the one that is down.
 	Before, During Quantiles
 	// RSS is the most memory that the relay has had at once, in bytes. CPU is processor time by time, under load and idle.
 	RSS               int
 	LoadCPU, IdleCPU  float64
 	CatchUp           time.Duration // from the start of the server that was down to its rows relayed and saved
-	Report            *relaytest.Report
-	StopTook          time.Duration
-	StopCode          int
-	ServerRSS         int // of the largest server, in bytes
-	LimitRSS          int // what RSS may be
+	ServerRSS         int           // of the largest server, in bytes
+	LimitRSS          int           // what RSS may be
 	LimitDuringBefore float64
 }
 
@@ -63,9 +61,6 @@ func (q Quantiles) String() string {
 
 // RunShards has one relay read many servers under load. One server is frozen for half of Length and killed for the other half; then it comes back.
 func RunShards(ctx context.Context, o ShardsRun) (res *ShardsResult, err error) {
-	if o.Progress == nil {
-		o.Progress = func(string) {}
-	}
 	s, err := NewShards(ctx, ShardsOptions{Kafka: o.Kafka, Sources: o.Sources, Version: o.Version, Progress: o.Progress})
 	if err != nil {
 		return nil, err
@@ -84,7 +79,7 @@ func RunShards(ctx context.Context, o ShardsRun) (res *ShardsResult, err error) 
 	if err := r.WaitOverview(ctx, "all sources are ready", ready); err != nil {
 		return nil, err
 	}
-	res = &ShardsResult{Sources: o.Sources, LimitRSS: 128 << 20, LimitDuringBefore: 1.5}
+	res = &ShardsResult{LimitRSS: 128 << 20, LimitDuringBefore: 1.5}
 	if err := s.disturb(ctx, o, r, res); err != nil {
 		return nil, err
 	}
@@ -97,14 +92,27 @@ func RunShards(ctx context.Context, o ShardsRun) (res *ShardsResult, err error) 
 	if res.RSS, err = sandbox.PeakMemory(r.Pid()); err != nil {
 		return nil, err
 	}
-	if res.StopCode, res.StopTook, err = r.Stop(ctx); err != nil {
+	stopTook, err := timed(func() error { return r.stopCleanly(ctx) })
+	if err != nil {
 		return nil, err
 	}
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
-	res.Report, err = s.Judge(ctx, relaytest.Options{})
-	return res, err
+	report, err := s.Judge(ctx, relaytest.Options{})
+	if err != nil {
+		return nil, err
+	}
+	res.setReport(report, 0)
+	res.figure("sources", "%d, with %d commits", o.Sources, res.Rows)
+	res.figure("the others, all up", "%v", res.Before)
+	res.figure("the others, one down", "%v", res.During)
+	res.figure("relay, peak memory", "%.1f MiB", float64(res.RSS)/(1<<20))
+	res.figure("relay, processor time", "%.1f %% of a core under load, %.2f %% idle", 100*res.LoadCPU, 100*res.IdleCPU)
+	res.figure("catching up at the end", "%.1f s", res.CatchUp.Seconds())
+	res.figure("stop", "%v", stopTook.Round(time.Millisecond))
+	res.figure("servers", "%d MiB at most each", res.ServerRSS>>20)
+	return res, nil
 }
 
 // disturb is the load and the fault; when it ends, all servers run and nothing writes.
@@ -132,7 +140,7 @@ func (s *Shards) disturb(ctx context.Context, o ShardsRun, r *Relay, res *Shards
 		return err
 	}
 	took.take("")
-	o.Progress("all run")
+	o.Progress.printf("all run")
 	var err error
 	if res.LoadCPU, err = cpuWhile(r.Pid(), func() error { return pause(ctx, o.Length) }); err != nil {
 		return err
@@ -145,14 +153,14 @@ func (s *Shards) disturb(ctx context.Context, o ShardsRun, r *Relay, res *Shards
 		}
 		res.ServerRSS = max(res.ServerRSS, rss)
 	}
-	o.Progress(victim.Name + " is frozen")
+	o.Progress.printf("%s is frozen", victim.Name)
 	if err := victim.Pause(); err != nil {
 		return err
 	}
 	if err := pause(ctx, o.Length/2); err != nil {
 		return err
 	}
-	o.Progress(victim.Name + " is killed")
+	o.Progress.printf("%s is killed", victim.Name)
 	if err := victim.Kill(); err != nil {
 		return err
 	}
@@ -167,7 +175,7 @@ func (s *Shards) disturb(ctx context.Context, o ShardsRun, r *Relay, res *Shards
 	if st, ok := SourceOf(v, victim.Name); !ok || v.Ready || st.Ready && o.Length > 20*time.Second {
 		return fmt.Errorf("with %s down the relay says ready %t, and of it %+v", victim.Name, v.Ready, st)
 	}
-	o.Progress(victim.Name + " comes back")
+	o.Progress.printf("%s comes back", victim.Name)
 	if err := victim.Start(ctx); err != nil {
 		return err
 	}
@@ -218,34 +226,12 @@ func cpuOf(pid int) (time.Duration, error) {
 
 // Err is nil if the promise was kept and the sources did not disturb each other.
 func (res *ShardsResult) Err() error {
-	var errs []error
-	if err := res.Report.Err(); err != nil {
-		errs = append(errs, err)
-	}
-	if res.Report.Duplicates != 0 {
-		errs = append(errs, fmt.Errorf("%d rows came twice without a restart of the relay", res.Report.Duplicates))
-	}
+	errs := []error{res.Outcome.Err()}
 	if limit := time.Duration(float64(res.Before.P99) * res.LimitDuringBefore); res.During.P99 > limit {
 		errs = append(errs, fmt.Errorf("with one source down the others' p99 was %v, more than %.1f times the %v of before", res.During.P99, res.LimitDuringBefore, res.Before.P99))
 	}
 	if res.RSS > res.LimitRSS {
 		errs = append(errs, fmt.Errorf("the relay had %d MiB at once, more than %d", res.RSS>>20, res.LimitRSS>>20))
 	}
-	if res.StopCode != 0 {
-		errs = append(errs, fmt.Errorf("the relay ended with code %d", res.StopCode))
-	}
 	return errors.Join(errs...)
-}
-
-func (res *ShardsResult) String() string {
-	return fmt.Sprintf(`%d sources, %d rows committed
-the others, all up     %v
-the others, one down   %v
-relay, peak memory     %.1f MiB
-relay, processor time  %.1f %% of a core under load, %.2f %% idle
-one that was down      caught up %v after the end of the load
-stop                   code %d after %v
-servers                %d MiB at most each
-%v
-`, res.Sources, res.Rows, res.Before, res.During, float64(res.RSS)/(1<<20), 100*res.LoadCPU, 100*res.IdleCPU, res.CatchUp.Round(time.Millisecond), res.StopCode, res.StopTook.Round(time.Millisecond), res.ServerRSS>>20, res.Report)
 }

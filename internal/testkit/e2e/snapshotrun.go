@@ -26,72 +26,64 @@ type SnapshotOptions struct {
 	Servers     bool
 	ExactlyOnce bool
 	MySQLStore  bool
-	Progress    func(string)
+	Progress    Progress
 }
 
 // SnapshotResult is the account of a snapshot campaign.
 type SnapshotResult struct {
-	Rows, Kills int
-	Servers     int // kills and freezes of MySQL
-	Seed        uint64
-	Load        LoadStats
-	Report      *relaytest.Report
-	Took        time.Duration // of the snapshot, with all kills
-	Read        int64         // rows read by relays that had begun to read, and in which time
-	Reading     time.Duration
-	Selected    int64 // rows of the snapshot that counts: those of the checkpoint at its end
-	Peak        int   // most memory of a relay, in bytes; 0 where it cannot be told
-	Overlap     int   // rows that came from the binlog too, at most
-	Exactly     bool
-	StopCode    int
+	Outcome
+	Servers  int           // kills and freezes of MySQL
+	Took     time.Duration // of the snapshot, with all kills
+	Read     int64         // rows read by relays that had begun to read, and in which time
+	Reading  time.Duration
+	Selected int64 // rows of the snapshot that counts: those of the checkpoint at its end
+	Peak     int   // most memory of a relay, in bytes; 0 where it cannot be told
+	Overlap  int   // rows that came from the binlog too, at most
 }
 
-// Snapshot starts a relay by a snapshot of rows that exist while others are written, kills it at random moments of the snapshot, and judges the whole.
+// Snapshot starts a relay by a snapshot of rows that exist while others are written, kills it at random moments of
+// the snapshot, and judges the whole.
 func Snapshot(ctx context.Context, o SnapshotOptions) (*SnapshotResult, error) {
-	if o.Progress == nil {
-		o.Progress = func(string) {}
-	}
-	s, err := NewSite(ctx, SiteOptions{
+	s := &snapshotRun{o: o}
+	site := SiteOptions{
 		MySQL: o.MySQL, Kafka: o.Kafka, Label: "snap", ExactlyOnce: o.ExactlyOnce, MySQLStore: o.MySQLStore,
+	}
+	return &s.res, s.run(ctx, &s.res.Outcome, scenario{
+		site: site, build: o.Build, seed: o.Seed, load: &o.Load,
+		start: s.fill, disturb: s.kill, drain: s.drain, verify: s.verify,
 	})
-	if err != nil {
-		return nil, err
-	}
-	defer s.Close()
-	if err := s.Fill(ctx, o.Rows, 1000); err != nil {
-		return nil, err
-	}
-	o.Progress(fmt.Sprintf("%d rows exist", o.Rows))
-	s.First = "snapshot"
-	o.Load.Seed = o.Seed
-	load, err := s.StartLoad(o.Load)
-	if err != nil {
-		return nil, err
-	}
-	res := &SnapshotResult{Rows: o.Rows, Kills: o.Kills, Seed: o.Seed, Exactly: o.ExactlyOnce}
-	err = s.snapshotKills(ctx, o, res)
-	res.Load = load.Stop()
-	if err = errors.Join(err, res.Load.Err); err == nil {
-		err = s.snapshotEnd(ctx, res)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%w\n%s", err, s.LogTails())
-	}
-	return res, nil
 }
 
-// snapshotKills runs relays until the snapshot has ended, and kills all but the last. It stops that one.
-func (s *Site) snapshotKills(ctx context.Context, o SnapshotOptions, res *SnapshotResult) error {
+type snapshotRun struct {
+	runner
+	o   SnapshotOptions
+	res SnapshotResult
+}
+
+func (s *snapshotRun) fill(ctx context.Context) error {
+	if err := s.site.Fill(ctx, s.o.Rows, 1000); err != nil {
+		return err
+	}
+	s.o.Progress.printf("%d rows exist", s.o.Rows)
+	s.site.First = "snapshot"
+	return nil
+}
+
+// kill runs relays until the snapshot has ended, and kills all but the last.
+func (s *snapshotRun) kill(ctx context.Context) error {
+	o := s.o
+	res := &s.res
 	random := rand.New(rand.NewPCG(o.Seed, 3))
 	begin := time.Now()
 	for life := 0; ; life++ {
-		r, err := s.Start(ctx, RelayOptions{Build: o.Build})
+		err := s.startRelay(ctx)
 		if err != nil {
 			return err
 		}
+		r := s.relay
 		left := o.Kills - life
 		if left <= 0 {
-			if err := s.snapshotLife(ctx, r, res, -1); err != nil {
+			if err := snapshotLife(ctx, r, res, -1); err != nil {
 				return err
 			}
 			res.Took = time.Since(begin)
@@ -109,7 +101,7 @@ func (s *Site) snapshotKills(ctx context.Context, o SnapshotOptions, res *Snapsh
 		} else {
 			// So many rows more that some are left for each kill to come.
 			share := int64(o.Rows) * 3 / 4 / int64(o.Kills)
-			err = s.snapshotLife(ctx, r, res, 1+random.Int64N(2*share+1))
+			err = snapshotLife(ctx, r, res, 1+random.Int64N(2*share+1))
 		}
 		if err != nil {
 			return fmt.Errorf("relay %d: %w", life+1, err)
@@ -130,8 +122,9 @@ func disturb(ctx context.Context, m *sandbox.MySQL, kill bool) error {
 	return errors.Join(pause(ctx, 2*time.Second), m.Resume())
 }
 
-// snapshotLife lets a relay read so many rows more, or to the end of the snapshot where that comes before, or is meant with -1.
-func (s *Site) snapshotLife(ctx context.Context, r *Relay, res *SnapshotResult, rows int64) error {
+// snapshotLife lets a relay read so many rows more, or to the end of the snapshot where that comes before, or is
+// meant with -1.
+func snapshotLife(ctx context.Context, r *Relay, res *SnapshotResult, rows int64) error {
 	var first, last int64 = -1, -1
 	var since, until time.Time
 	defer func() {
@@ -159,22 +152,20 @@ func (s *Site) snapshotLife(ctx context.Context, r *Relay, res *SnapshotResult, 
 	})
 }
 
-// snapshotEnd waits for what is left, stops the last relay and judges.
-func (s *Site) snapshotEnd(ctx context.Context, res *SnapshotResult) error {
-	all := s.all()
-	r := all[len(all)-1]
-	if err := s.Insert(ctx, Row{Kind: "order", Key: "the-end"}); err != nil {
+func (s *snapshotRun) drain(ctx context.Context) error {
+	if err := s.site.Insert(ctx, Row{Kind: "order", Key: "the-end"}); err != nil {
 		return err
 	}
-	if err := s.WaitRelayed(ctx, r); err != nil {
+	if err := s.site.WaitRelayed(ctx, s.relay); err != nil {
 		return err
 	}
-	res.Peak = max(res.Peak, peakOf(r))
-	var err error
-	if res.StopCode, _, err = r.Stop(ctx); err != nil {
-		return err
-	}
-	for _, r := range all {
+	s.res.Peak = max(s.res.Peak, peakOf(s.relay))
+	return nil
+}
+
+func (s *snapshotRun) verify(ctx context.Context) error {
+	res := &s.res
+	for _, r := range s.site.all() {
 		for line := range strings.SplitSeq(r.Log(), "\n") {
 			if _, rest, found := strings.Cut(line, `may have been published twice" rows=`); found {
 				_, _ = fmt.Sscan(rest, &res.Overlap)
@@ -185,12 +176,20 @@ func (s *Site) snapshotEnd(ctx context.Context, res *SnapshotResult) error {
 			}
 		}
 	}
-	if err := s.Check(); err != nil {
+	// What was committed between the first position and the reading of its row comes a second time, from the binlog.
+	rules := relaytest.Options{Restarts: s.o.Kills + 1, LateRequests: true}
+	if err := s.compare(ctx, comparison{rules: rules}); err != nil {
 		return err
 	}
-	// What was committed between the first position and the reading of its row comes a second time, from the binlog.
-	res.Report, err = s.Judge(ctx, relaytest.Options{Restarts: res.Kills + 1, LateRequests: true})
-	return err
+	if s.o.ExactlyOnce && res.Report.Duplicates > res.Overlap { // no kill may repeat a row
+		res.failf("%d duplicates under exactly-once, where the binlog can have repeated %d rows",
+			res.Report.Duplicates, res.Overlap)
+	}
+	if res.Peak > memoryLimit {
+		res.failf("a relay had %.1f MiB", float64(res.Peak)/(1<<20))
+	}
+	res.addFigures(s.o)
+	return nil
 }
 
 // peakOf returns the peak memory of a relay in bytes, or 0 if it is unknown.
@@ -202,39 +201,13 @@ func peakOf(r *Relay) int {
 // memoryLimit is how much memory a relay may have during a snapshot.
 const memoryLimit = 64 << 20
 
-// Err is nil when the campaign kept the promise.
-func (r *SnapshotResult) Err() error {
-	var errs []error
-	if r.StopCode != 0 {
-		errs = append(errs, fmt.Errorf("the last relay stopped with code %d", r.StopCode))
-	}
-	if r.Exactly && r.Report.Duplicates > r.Overlap { // no kill may repeat a row
-		errs = append(errs, fmt.Errorf("%d duplicates under exactly-once, where the binlog can have repeated %d rows", r.Report.Duplicates, r.Overlap))
-	}
-	if r.Peak > memoryLimit {
-		errs = append(errs, fmt.Errorf("a relay had %.1f MiB", float64(r.Peak)/(1<<20)))
-	}
-	return errors.Join(append(errs, r.Report.Err())...)
-}
-
-// String is the table of figures.
-func (r *SnapshotResult) String() string {
-	return table([][2]string{
-		{"rows that existed", fmt.Sprint(r.Rows)},
-		{"kills of the relay (SIGKILL)", fmt.Sprint(r.Kills)},
-		{"kills and freezes of MySQL", fmt.Sprint(r.Servers)},
-		{"seed", fmt.Sprint(r.Seed)},
-		{"committed transactions meanwhile", fmt.Sprintf("%d in %.0f s, %.0f per second, %d rolled back", r.Load.Transactions, r.Load.Elapsed.Seconds(), r.Load.PerSecond(), r.Load.RolledBack)},
-		{"snapshot", fmt.Sprintf("%d rows, %.1f s with all kills", r.Selected, r.Took.Seconds())},
-		{"rows per second while reading", fmt.Sprintf("%.0f (%d rows read, also again)", float64(r.Read)/r.Reading.Seconds(), r.Read)},
-		{"peak memory of a relay (VmHWM)", fmt.Sprintf("%.1f MiB", float64(r.Peak)/(1<<20))},
-		{"committed rows", fmt.Sprintf("%d of %d keys in %d partitions", r.Report.Committed, r.Report.Keys, r.Report.Partitions)},
-		{"received", fmt.Sprint(r.Report.Received)},
-		{"lost", fmt.Sprint(r.Report.Count(relaytest.Lost))},
-		{"out of order", fmt.Sprint(r.Report.Count(relaytest.OutOfOrder))},
-		{"keys on two partitions", fmt.Sprint(r.Report.Count(relaytest.TwoPartitions))},
-		{"not committed but received", fmt.Sprint(r.Report.Count(relaytest.Phantom))},
-		{"duplicates", fmt.Sprint(r.Report.Duplicates)},
-		{"of them, at most, from the binlog after the snapshot", fmt.Sprint(r.Overlap)},
-	})
+func (r *SnapshotResult) addFigures(o SnapshotOptions) {
+	r.figure("rows that existed", "%d", o.Rows)
+	r.figure("kills of the relay (SIGKILL)", "%d", o.Kills)
+	r.figure("kills and freezes of MySQL", "%d", r.Servers)
+	r.figure("snapshot", "%d rows, %.1f s with all kills", r.Selected, r.Took.Seconds())
+	r.figure("rows per second while reading", "%.0f (%d rows read, also again)",
+		float64(r.Read)/r.Reading.Seconds(), r.Read)
+	r.figure("peak memory of a relay (VmHWM)", "%.1f MiB", float64(r.Peak)/(1<<20))
+	r.figure("duplicates from the binlog, at most", "%d", r.Overlap)
 }

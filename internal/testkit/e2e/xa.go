@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
-	"time"
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/testkit/sandbox"
@@ -25,12 +24,12 @@ type XAOptions struct {
 	// Gentle never kills the relay: it is only stopped by SIGTERM, so that no duplicate is allowed.
 	Gentle bool
 	// Progress gets a line for each disturbance.
-	Progress func(string)
+	Progress Progress
 }
 
 // XAResult is the account of an XA campaign.
 type XAResult struct {
-	Seed    uint64
+	Outcome
 	Load    XAStats
 	Stops   int // relays ended by SIGTERM
 	Kills   int // relays ended by SIGKILL
@@ -40,60 +39,56 @@ type XAResult struct {
 	Held int
 	// RolledBackReceived counts messages of rows that were rolled back.
 	RolledBackReceived int
-	Report             *relaytest.Report
-	CatchUp            time.Duration // from the end of the load to everything relayed and saved
-	Codes              []int         // of the SIGTERMs
 }
 
-// XA runs XA transactions of all shapes while the relay and MySQL are ended in order and by force, and judges what a consumer received: the
-// committed rows in the order of their XA COMMITs, none of the others, and duplicates only where a relay was killed.
+// XA runs XA transactions of all shapes while the relay and MySQL are ended in order and by force, and judges what a
+// consumer received: the committed rows in the order of their XA COMMITs, none of the others, and duplicates only
+// where a relay was killed.
 func XA(ctx context.Context, o XAOptions) (*XAResult, error) {
-	if o.Progress == nil {
-		o.Progress = func(string) {}
-	}
+	c := &xaCampaign{o: o, random: rand.New(rand.NewPCG(o.Seed, 3))}
 	// Little memory, so that branches are spooled.
-	s, err := NewSite(ctx, SiteOptions{MySQL: o.MySQL, Kafka: o.Kafka, Label: "xa", Config: "limits: {buffer: 2MiB}"})
-	if err != nil {
-		return nil, err
-	}
-	defer s.Close()
-	load, err := s.newXALoad(ctx, o.Transactions, o.Seed)
-	if err != nil {
-		return nil, err
-	}
-	defer load.close()
-	c := &xaCampaign{o: o, site: s, load: load, res: &XAResult{Seed: o.Seed}, random: rand.New(rand.NewPCG(o.Seed, 3))}
-	if err := c.run(ctx); err != nil {
-		return nil, fmt.Errorf("%w\n%s", err, s.LogTails())
-	}
-	return c.res, nil
+	site := SiteOptions{MySQL: o.MySQL, Kafka: o.Kafka, Label: "xa", Config: "limits: {buffer: 2MiB}"}
+	return &c.res, c.run(ctx, &c.res.Outcome, scenario{
+		site: site, build: o.Build, seed: o.Seed,
+		start: c.start, disturb: c.disturbUnderLoad, drain: c.drain, verify: c.verify, cleanup: c.cleanup,
+	})
 }
 
 type xaCampaign struct {
+	runner
 	o      XAOptions
-	site   *Site
-	load   *xaLoad
-	relay  *Relay
-	res    *XAResult
+	xa     *xaLoad // in place of the runner's load
+	res    XAResult
 	random *rand.Rand
 }
 
-func (c *xaCampaign) run(ctx context.Context) error {
-	var err error
-	if c.relay, err = c.site.Start(ctx, RelayOptions{Build: c.o.Build}); err != nil {
+func (c *xaCampaign) start(ctx context.Context) (err error) {
+	c.xa, err = c.site.newXALoad(ctx, c.o.Transactions, c.o.Seed)
+	if err != nil {
 		return err
 	}
+	return c.startRelay(ctx)
+}
+
+// cleanup rolls back prepared branches, which would block DROP DATABASE.
+func (c *xaCampaign) cleanup() {
+	if c.xa != nil {
+		c.xa.close()
+	}
+}
+
+func (c *xaCampaign) disturbUnderLoad(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	loaded := make(chan error, 1)
 	go func() { // ends with its transactions or with ctx
-		err := c.load.run(ctx)
+		err := c.xa.run(ctx)
 		if err != nil {
 			cancel()
 		}
 		loaded <- err
 	}()
-	err = c.disturb(ctx)
+	err := c.disturb(ctx)
 	if err != nil {
 		cancel()
 	}
@@ -101,10 +96,7 @@ func (c *xaCampaign) run(ctx context.Context) error {
 	if err == nil || failed != nil && !errors.Is(failed, context.Canceled) {
 		err = failed // the cause, where one has ended the other
 	}
-	if err != nil {
-		return err
-	}
-	return c.finish(ctx)
+	return err
 }
 
 // disturbance is one way to disturb.
@@ -116,7 +108,7 @@ type disturbance struct {
 // disturb makes the disturbances of all phases, spread over each.
 func (c *xaCampaign) disturb(ctx context.Context) error {
 	first := 0
-	for _, p := range c.load.phases {
+	for _, p := range c.xa.phases {
 		deck := c.deck(p)
 		for i, d := range deck {
 			due := int64(first + (p.last-first)*(i+1)/(len(deck)+1))
@@ -127,17 +119,18 @@ func (c *xaCampaign) disturb(ctx context.Context) error {
 				if strings.Contains(c.relay.Log(), "msg=halted") {
 					return false, errors.New("the relay has halted")
 				}
-				return c.load.ended.Load() >= due, nil
+				return c.xa.ended.Load() >= due, nil
 			})
 			if err != nil {
 				return err
 			}
-			held := int(c.load.pending.Load())
+			held := int(c.xa.pending.Load())
 			c.res.Held += held
 			if err := d.make(ctx); err != nil {
 				return err
 			}
-			c.o.Progress(fmt.Sprintf("%s with %d branches prepared; %d XA transactions have ended", d.name, held, c.load.ended.Load()))
+			c.o.Progress.printf("%s with %d branches prepared; %d XA transactions have ended",
+				d.name, held, c.xa.ended.Load())
 		}
 		close(p.disturbed)
 		first = p.last
@@ -160,15 +153,6 @@ func (c *xaCampaign) deck(p *xaPhase) []disturbance {
 
 func (c *xaCampaign) stopRelay(ctx context.Context) error {
 	c.res.Stops++
-	if err := c.stop(ctx); err != nil {
-		return err
-	}
-	var err error
-	c.relay, err = c.site.Start(ctx, RelayOptions{Build: c.o.Build})
-	return err
-}
-
-func (c *xaCampaign) stop(ctx context.Context) error {
 	// A process that has hardly begun knows no signal yet.
 	err := sandbox.Poll(ctx, func() (bool, error) {
 		return !c.relay.Running() || strings.Contains(c.relay.Log(), "outbox-relay starts"), nil
@@ -176,47 +160,44 @@ func (c *xaCampaign) stop(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	code, _, err := c.relay.Stop(ctx)
-	c.res.Codes = append(c.res.Codes, code)
-	return err
+	if err := c.relay.stopCleanly(ctx); err != nil {
+		return err
+	}
+	return c.startRelay(ctx)
 }
 
 func (c *xaCampaign) killRelay(ctx context.Context) error {
 	c.res.Kills++
 	c.relay.Kill()
-	var err error
-	c.relay, err = c.site.Start(ctx, RelayOptions{Build: c.o.Build})
-	return err
+	return c.startRelay(ctx)
 }
 
 func (c *xaCampaign) restartMySQL(ctx context.Context) error {
 	c.res.Server++
-	defer c.load.endMySQL()()
+	defer c.xa.endMySQL()()
 	return c.o.MySQL.Restart(ctx)
 }
 
 func (c *xaCampaign) killMySQL(ctx context.Context) error {
 	c.res.Crashes++
-	defer c.load.endMySQL()()
+	defer c.xa.endMySQL()()
 	if err := c.o.MySQL.Kill(); err != nil {
 		return err
 	}
 	return c.o.MySQL.Start(ctx)
 }
 
-// finish writes a marker into each topic behind everything else, waits until the checkpoint has it and with it all before, and judges. What was
-// rolled back and came anyway would have come by then.
-func (c *xaCampaign) finish(ctx context.Context) error {
-	begin := time.Now()
+// drain writes a last marker to each topic and waits for it. A rolled-back row would have arrived by then.
+func (c *xaCampaign) drain(ctx context.Context) error {
 	left, err := recoverXA(ctx, c.site.DB)
 	if err != nil {
 		return err
 	}
 	for _, xid := range left {
-		if _, back := c.load.forgotten[xid]; !back { // MySQL remembers some after another restart
+		if _, back := c.xa.forgotten[xid]; !back { // MySQL remembers some after another restart
 			return fmt.Errorf("branch %s is still prepared", xid)
 		}
-		delete(c.load.forgotten, xid)
+		delete(c.xa.forgotten, xid)
 		if _, err := c.site.DB.ExecContext(ctx, "XA ROLLBACK "+xid); err != nil {
 			return err
 		}
@@ -226,22 +207,12 @@ func (c *xaCampaign) finish(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := c.relayed(ctx); err != nil {
-		return err
-	}
-	c.res.CatchUp = time.Since(begin)
-	if err := c.stop(ctx); err != nil {
-		return err
-	}
-	if err := c.site.Check(); err != nil {
-		return err
-	}
-	c.res.Load = c.load.stats()
-	return c.judge(ctx)
+	return c.relayed(ctx)
 }
 
-// relayed waits until the stored checkpoint contains the markers, which are the last that was executed. It then lacks the PREPAREs of the branches
-// that MySQL has forgotten and nothing else: no end of them is in the binlog, so the relay holds their rows.
+// relayed waits until the stored checkpoint contains the markers, which are the last that was executed. It then
+// lacks the PREPAREs of the branches that MySQL has forgotten and nothing else: no end of them is in the binlog, so
+// the relay holds their rows.
 func (c *xaCampaign) relayed(ctx context.Context) error {
 	executed, err := c.site.Executed(ctx)
 	if err != nil {
@@ -260,23 +231,23 @@ func (c *xaCampaign) relayed(ctx context.Context) error {
 		return err
 	}
 	missing := gtid.Minus(executed, stored.GTIDSet)
-	if n := int(missing.Count()); n != len(c.load.forgotten) {
-		return fmt.Errorf("the checkpoint lacks %s, and MySQL has forgotten %d branches", missing, len(c.load.forgotten))
+	if n := int(missing.Count()); n != len(c.xa.forgotten) {
+		return fmt.Errorf("the checkpoint lacks %s, and MySQL has forgotten %d branches", missing, len(c.xa.forgotten))
 	}
 	return nil
 }
 
 const xaMarker = "the-end"
 
-// judge compares the tables with the topics. The order of a key's rows is that in which their transactions ended, which ids do not tell.
-func (c *xaCampaign) judge(ctx context.Context) error {
-	if err := c.load.writeOrder(ctx); err != nil {
+// readRows reads each key's rows in commit order, which the ids do not show.
+func (c *xaCampaign) readRows(ctx context.Context, v *relaytest.Validator) error {
+	if err := c.xa.writeOrder(ctx); err != nil {
 		return err
 	}
-	v := relaytest.NewValidator(relaytest.Options{Restarts: c.res.Kills})
 	rows := 0
 	for _, table := range []string{"orders_outbox", "shipments_outbox"} {
-		n, err := relaytest.ReadOutbox(ctx, c.site.DB, relaytest.OutboxQuery{Table: table + " o", TopicPrefix: c.site.Name + ".", Order: orderOfCommits}, v)
+		q := relaytest.OutboxQuery{Table: table + " o", TopicPrefix: c.site.Name + ".", Order: orderOfCommits}
+		n, err := relaytest.ReadOutbox(ctx, c.site.DB, q, v)
 		if err != nil {
 			return err
 		}
@@ -285,59 +256,44 @@ func (c *xaCampaign) judge(ctx context.Context) error {
 	if want := c.res.Load.Rows + len(kinds); rows != want {
 		return fmt.Errorf("the tables have %d rows, and %d were committed: the campaign's own account is wrong", rows, want)
 	}
-	err := c.site.Consume(ctx, func(m relaytest.Message) error {
-		v.Received(m)
-		for _, h := range m.Headers {
-			if _, rolledBack := c.load.rolledBack[string(h.Value)]; rolledBack && h.Key == "idempotency_key" {
-				c.res.RolledBackReceived++
-			}
+	return nil
+}
+
+func (c *xaCampaign) verify(ctx context.Context) error {
+	c.res.Load = c.xa.stats()
+	rules := relaytest.Options{Restarts: c.res.Kills}
+	err := c.compare(ctx, comparison{rules: rules, rows: c.readRows, inspect: func(m relaytest.Message) error {
+		if _, rolledBack := c.xa.rolledBack[headerOf(m, "idempotency_key")]; rolledBack {
+			c.res.RolledBackReceived++
 		}
 		return nil
-	})
-	c.res.Report = v.Report()
+	}})
+	if c.res.RolledBackReceived > 0 {
+		c.out.failf("%d messages of rows that were rolled back", c.res.RolledBackReceived)
+	}
+	c.res.addFigures()
 	return err
 }
 
-// Err is nil when the campaign kept the promise.
-func (r *XAResult) Err() error {
-	var errs []error
-	for _, code := range r.Codes {
-		if code != 0 {
-			errs = append(errs, fmt.Errorf("a relay stopped with code %d", code))
-		}
-	}
-	if r.RolledBackReceived > 0 {
-		errs = append(errs, fmt.Errorf("%d messages of rows that were rolled back", r.RolledBackReceived))
-	}
-	return errors.Join(append(errs, r.Report.Err())...)
-}
-
-// String is the table of figures.
-func (r *XAResult) String() string {
+func (r *XAResult) addFigures() {
 	l := r.Load
 	var ends []string
 	for i, name := range xaEnds {
 		ends = append(ends, fmt.Sprintf("%d %s", l.Ends[i], name))
 	}
-	return table([][2]string{
-		{"seed", fmt.Sprint(r.Seed)},
-		{"XA transactions", fmt.Sprintf("%d in %.0f s: %s", l.Transactions, l.Elapsed.Seconds(), strings.Join(ends, ", "))},
-		{"of them", fmt.Sprintf("%d without outbox rows, %d over compressed binlog, %d with a row beyond the memory of open transactions, %d not detached at PREPARE", l.Foreign, l.Compressed, l.Large, l.Attached)},
-		{"names", fmt.Sprintf("%d that were used before, %d of 64 + 64 bytes, %d without bqual", l.Again, l.Longest, l.NoBqual)},
-		{"most branches prepared at once", fmt.Sprint(l.Most)},
-		{"ordinary transactions in between", fmt.Sprint(l.Ordinary)},
-		{"binlogs flushed", fmt.Sprint(l.Flushes)},
-		{"relay stopped (SIGTERM), killed (SIGKILL)", fmt.Sprintf("%d, %d", r.Stops, r.Kills)},
-		{"MySQL restarted, killed", fmt.Sprintf("%d, %d; %d prepared branches were forgotten by it", r.Server, r.Crashes, l.Forgotten)},
-		{"branches prepared at these moments", fmt.Sprintf("%.1f on average", float64(r.Held)/float64(max(1, r.Stops+r.Kills+r.Server+r.Crashes)))},
-		{"committed rows", fmt.Sprintf("%d of %d keys in %d partitions", r.Report.Committed, r.Report.Keys, r.Report.Partitions)},
-		{"received", fmt.Sprint(r.Report.Received)},
-		{"lost", fmt.Sprint(r.Report.Count(relaytest.Lost))},
-		{"out of the order of commits", fmt.Sprint(r.Report.Count(relaytest.OutOfOrder))},
-		{"rolled-back rows written, received", fmt.Sprintf("%d, %d", l.RolledBackRows, r.RolledBackReceived)},
-		{"not committed but received", fmt.Sprint(r.Report.Count(relaytest.Phantom))},
-		{"duplicates", fmt.Sprintf("%d, %.1f per SIGKILL of the relay", r.Report.Duplicates, float64(r.Report.Duplicates)/float64(max(1, r.Kills)))},
-		{"duplicates that are no replayed suffix", fmt.Sprint(r.Report.Count(relaytest.Replay))},
-		{"catching up at the end", fmt.Sprintf("%.1f s", r.CatchUp.Seconds())},
-	})
+	r.figure("XA transactions", "%d in %.0f s: %s", l.Transactions, l.Elapsed.Seconds(), strings.Join(ends, ", "))
+	r.figure("of them",
+		"%d without outbox rows, %d over compressed binlog, "+
+			"%d with a row beyond the memory of open transactions, %d not detached at PREPARE",
+		l.Foreign, l.Compressed, l.Large, l.Attached)
+	r.figure("names", "%d that were used before, %d of 64 + 64 bytes, %d without bqual", l.Again, l.Longest, l.NoBqual)
+	r.figure("most branches prepared at once", "%d", l.Most)
+	r.figure("ordinary transactions in between", "%d", l.Ordinary)
+	r.figure("binlogs flushed", "%d", l.Flushes)
+	r.figure("relay stopped (SIGTERM), killed (SIGKILL)", "%d, %d", r.Stops, r.Kills)
+	r.figure("MySQL restarted, killed", "%d, %d; %d prepared branches were forgotten by it",
+		r.Server, r.Crashes, l.Forgotten)
+	r.figure("branches prepared at these moments", "%.1f on average",
+		float64(r.Held)/float64(max(1, r.Stops+r.Kills+r.Server+r.Crashes)))
+	r.figure("rolled-back rows written, received", "%d, %d", l.RolledBackRows, r.RolledBackReceived)
 }

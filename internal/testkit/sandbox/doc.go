@@ -9,7 +9,8 @@
 //
 // Tests and test programs also use it to build the relay (Relay), to start any long-running
 // program (StartProcess, RunProcess), to wait for a state (Poll, Within, Eventually) and
-// to bound a time (Stopwatch).
+// to bound a time (Stopwatch). FindEndpoint finds a relay's HTTP address in its log, and
+// Endpoint.Status reads its status.
 //
 // For tests (tb is a *testing.T, B or F; any fault is tb.Fatalf):
 //

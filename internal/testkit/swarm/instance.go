@@ -4,14 +4,10 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"time"
 
@@ -54,8 +50,8 @@ type instance struct {
 	dir, name string
 	starts    int
 	started   time.Time
-	address   string   // of its HTTP server; empty until the log has it
-	tables    []string // that the process has rules for
+	address   sandbox.Endpoint // of its HTTP server; empty until the log has it
+	tables    []string         // that the process has rules for
 }
 
 func (in *instance) running() bool { return in.Process != nil && in.Running() }
@@ -74,7 +70,7 @@ func (in *instance) command(ctx context.Context, line string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "sh", "-c", "exec "+line)
 	cmd.Dir, cmd.Env = in.dir, []string{"PATH=" + in.dir, "GOMAXPROCS=2"}
 	if in.running() && in.address != "" {
-		cmd.Env = append(cmd.Env, "OUTBOX_RELAY__HTTP__ADDRESS="+in.address)
+		cmd.Env = append(cmd.Env, "OUTBOX_RELAY__HTTP__ADDRESS="+string(in.address))
 	}
 	return cmd
 }
@@ -85,34 +81,19 @@ func (in *instance) start(tables []string) {
 	in.Process = get(sandbox.StartProcess("the relay", in.command(context.Background(), "outbox-relay run"), in.logFile()))
 }
 
-var httpAddress = regexp.MustCompile(`msg="outbox-relay start\w*".* http=(\S+)\s`)
-
-func (in *instance) get(ctx context.Context, path string) ([]byte, error) {
+// endpoint is empty while the relay does not listen.
+func (in *instance) endpoint() sandbox.Endpoint {
+	if !in.running() {
+		return ""
+	}
 	if in.address == "" {
-		if match := httpAddress.FindStringSubmatch(in.log()); match != nil {
-			in.address = match[1]
-		}
+		in.address = sandbox.FindEndpoint(in.log())
 	}
-	if in.address == "" || !in.running() {
-		return nil, errors.New("the relay does not listen")
-	}
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	response, err := http.DefaultClient.Do(get(http.NewRequestWithContext(ctx, http.MethodGet,
-		"http://"+in.address+path, nil)))
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-	return io.ReadAll(response.Body)
+	return in.address
 }
 
 func (in *instance) status(ctx context.Context) (st status) {
-	body, err := in.get(ctx, "/status")
-	if err == nil {
-		err = json.Unmarshal(body, &st)
-	}
-	if err != nil {
+	if err := in.endpoint().Status(ctx, &st); err != nil {
 		return status{Cause: "silent", Reason: err.Error()}
 	}
 	return st
@@ -120,7 +101,7 @@ func (in *instance) status(ctx context.Context) (st status) {
 
 // reloads returns the lines of /metrics that count reloads.
 func (in *instance) reloads(ctx context.Context, result string) string {
-	body, _ := in.get(ctx, "/metrics") // no lines then
+	_, body, _ := in.endpoint().Get(ctx, "/metrics") // no lines then
 	_, rest, _ := strings.Cut(string(body), `outbox_relay_config_reloads_total{result="`+result+`"} `)
 	count, _, _ := strings.Cut(rest, "\n")
 	return count

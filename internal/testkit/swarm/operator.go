@@ -167,7 +167,7 @@ func (r *run) supervise(in *instance, earlier int) (exits int) {
 // giveUp ends the run with a fault, once the servers have shown that they work.
 func (r *run) giveUp(what string, st status) {
 	for _, in := range r.instances {
-		body, err := in.get(r.ctx, "/status")
+		_, body, err := in.endpoint().Get(r.ctx, "/status")
 		r.note("the status of %s: %s, %v", in.name, body, err)
 	}
 	r.write()

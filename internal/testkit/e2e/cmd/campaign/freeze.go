@@ -46,7 +46,7 @@ func freeze(ctx context.Context, args []string) error {
 		kafkas = append(kafkas, k)
 	}
 	drills := make(chan error, 1)
-	var far, out *e2e.DrillResult
+	var far, out *e2e.Outcome
 	go func() { // ends with the drills
 		var err error
 		o := e2e.DrillOptions{MySQL: servers[frozen+1], Kafka: kafkas[1], Seed: *seed, Progress: say}
@@ -66,7 +66,7 @@ func freeze(ctx context.Context, args []string) error {
 	if err := <-drills; err != nil {
 		return err
 	}
-	fmt.Print(out.String() + far.String())
+	fmt.Print("\n", out, "\n", far)
 	for _, err := range []error{res.Err(), out.Err(), far.Err()} {
 		if err != nil {
 			return err
