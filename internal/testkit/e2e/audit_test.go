@@ -317,7 +317,13 @@ func TestAuditWalksATimeColumn(t *testing.T) {
 	s := newAuditSite(t, e2e.SiteOptions{}, false)
 	s.exec(randomIDs)
 	s.run(auditRepairs)
-	commandSays(t, s.relay, 0, "only the rows in the binlog, because it has neither an AUTO_INCREMENT key", "check")
+	checked, err := s.relay.Command(t.Context(), "check")
+	sandbox.Require(t, err)
+	const coverage = "only the rows in the binlog, because it has neither an AUTO_INCREMENT key"
+	unwrapped := strings.Join(strings.Fields(checked.Stdout), " ")
+	if checked.Code != 0 || !strings.Contains(unwrapped, coverage) {
+		t.Errorf("check: %+v; want code 0 and %q", checked, coverage)
+	}
 	s.expectVerified(0)
 	s.exec("ALTER TABLE orders_outbox ADD KEY (created_at)")
 	s.audited()
