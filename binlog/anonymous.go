@@ -7,10 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/loss"
 )
 
@@ -109,7 +108,7 @@ func (r *Reader) passedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss
 		passed, err = c.anonymousBeside(ctx, s, r.gtids.seen, place.Last)
 	}
 	denied, ok := errors.AsType[*SourceError](err)
-	if ok && denied.Reason == ReasonPrivilege || errors.As(err, new(*mysql.MyError)) {
+	if ok && denied.Reason == ReasonPrivilege || mysqlconn.Refused(err) {
 		err = nil // the server will not show its files, so they cannot be checked
 	}
 	if err != nil {

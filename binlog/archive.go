@@ -119,7 +119,7 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 		if f.Err != nil {
 			continue
 		}
-		f.needs, f.unproved = intersection(f.Before, s.Purged), nil
+		f.needs, f.unproved = gtid.Intersect(f.Before, s.Purged), nil
 		f.count = f.needs.Count()
 		if f.unlogged != nil {
 			f.needs.AddSet(f.unlogged)

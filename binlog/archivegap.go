@@ -48,7 +48,7 @@ func (r *Reader) purgedGap(
 	}
 	hole, after := purged.Missing, a.firstAfter(read)
 	if after != nil {
-		hole = intersection(hole, a.positionBefore(after, s))
+		hole = gtid.Intersect(hole, a.positionBefore(after, s))
 	}
 	if state.place.Server != s.UUID {
 		state.place.File = ""

@@ -143,7 +143,7 @@ func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set
 	if err := a.scanAll(ctx, f); err != nil {
 		return err
 	}
-	supplied := gtid.Minus(intersection(&f.contents.gtids, a.logged), read)
+	supplied := gtid.Minus(gtid.Intersect(&f.contents.gtids, a.logged), read)
 	if supplied.IsEmpty() {
 		return nil
 	}
@@ -162,7 +162,7 @@ func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set
 		return nil
 	}
 	// A former primary's file may end before the next begins. If they overlap, checkCommitTime compares precise times.
-	overlaps := !next.needs.ContainsSet(intersection(&f.contents.gtids, a.server.Executed))
+	overlaps := !next.needs.ContainsSet(gtid.Intersect(&f.contents.gtids, a.server.Executed))
 	if !own && !generated && (!overlaps || f.contents.precise && next.File != &a.oldest) {
 		return nil
 	}
@@ -316,7 +316,7 @@ func (a *archive) contradiction(f *archivedFile, later *binlogfile.File) error {
 			return nil
 		}
 	}
-	unlisted := gtid.Minus(intersection(&f.contents.gtids, a.generated), later.Before)
+	unlisted := gtid.Minus(gtid.Intersect(&f.contents.gtids, a.generated), later.Before)
 	unlisted.Subtract(gtid.Minus(a.purged, a.logged))
 	if !unlisted.IsEmpty() {
 		return foreignBecause("%s has %s, which do not precede %s", f.Name, unlisted, later.Name)
@@ -336,7 +336,7 @@ func unprovedLoss(f, last, next *archivedFile) *loss.Loss {
 // passedUnproved returns the possible loss if a position has passed a file that may not be of the server's history.
 func (a *archive) passedUnproved(position *gtid.Set) *loss.Loss {
 	f := a.find(func(f *archivedFile) bool {
-		return f.unproved != nil && position.ContainsSet(intersection(&f.contents.gtids, a.purged))
+		return f.unproved != nil && position.ContainsSet(gtid.Intersect(&f.contents.gtids, a.purged))
 	})
 	if f == nil {
 		return nil

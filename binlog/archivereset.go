@@ -39,7 +39,7 @@ func (a *archive) noteReset(ctx context.Context) error {
 		earlier = append(earlier, f)
 		if start, err := a.start(ctx, f); err != nil {
 			return err
-		} else if intersection(start, a.generated).IsEmpty() { // another server may have the same server_id
+		} else if gtid.Intersect(start, a.generated).IsEmpty() { // another server may have the same server_id
 			continue
 		}
 		own, begun[f.Number] = append(own, f), max(begun[f.Number], f.Created)
@@ -62,10 +62,10 @@ func (a *archive) noteReset(ctx context.Context) error {
 	if before == 0 {
 		return nil
 	}
-	a.reissued = intersection(a.logged, a.generated)
+	a.reissued = gtid.Intersect(a.logged, a.generated)
 	for _, f := range earlier {
 		f.stale = f.Created <= before || f.Number >= a.oldest.Number
-		if f.stale && !intersection(f.Before, a.reissued).IsEmpty() {
+		if f.stale && !gtid.Intersect(f.Before, a.reissued).IsEmpty() {
 			f.foreign = errBeforeReset
 		}
 	}
@@ -102,16 +102,16 @@ func (a *archive) noteBackup(ctx context.Context, s *Server) error {
 		if err != nil {
 			return err
 		}
-		starts[f] = intersection(start, s.Executed)
+		starts[f] = gtid.Intersect(start, s.Executed)
 		for g := range restored.Ranges() {
-			if !intersection(starts[f], setOf(g)).IsEmpty() {
+			if !gtid.Intersect(starts[f], setOf(g)).IsEmpty() {
 				donors[f.ServerID] = true
 				a.unarchived.Subtract(setOf(g))
 			}
 		}
 	}
 	for f, start := range starts {
-		if !intersection(start, restored).IsEmpty() ||
+		if !gtid.Intersect(start, restored).IsEmpty() ||
 			start.IsEmpty() && (f.ServerID != a.oldest.ServerID || donors[f.ServerID]) {
 			continue
 		}

@@ -104,7 +104,7 @@ func (a *archive) purgedBelow(set *gtid.Set) *gtid.Set {
 		}
 		last = source
 	}
-	return intersection(below, a.purged)
+	return gtid.Intersect(below, a.purged)
 }
 
 // purgedInDomainBefore returns the purged transactions that lead up to a GTID of MariaDB. They are its own server's,

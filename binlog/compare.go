@@ -199,7 +199,7 @@ func (r *Reader) divergence(
 	if err != nil {
 		return nil, err
 	}
-	switch lacked := intersection(read, r.retry.lacked[serverAt{s.UUID, s.Address}]); {
+	switch lacked := gtid.Intersect(read, r.retry.lacked[serverAt{s.UUID, s.Address}]); {
 	case !reused.IsEmpty(), !missing.ContainsSet(lacked):
 		reused.AddSet(missing)
 		reused.AddSet(lacked)

@@ -22,11 +22,10 @@ func Dial(ctx context.Context, l Login) (*Conn, error) {
 
 func (c *Conn) base() *mysqlconn.Conn { return (*mysqlconn.Conn)(c) }
 func (c *Conn) login() Login          { return c.base().Login() }
-func (c *Conn) logOut()               { c.base().LogOut() }
 func (c *Conn) mariaDB() bool         { return c.base().MariaDB() }
 func (c *Conn) mysql57() bool         { return c.base().MySQL57() }
 
-// Close closes the socket immediately, which unblocks any call that waits on it.
+// Close closes the socket immediately, which unblocks any call that waits on it. Between statements it logs out.
 func (c *Conn) Close() error { return c.base().Close() }
 
 // Idle blocks for d, or returns an error as soon as the connection ends. No statement may be running.

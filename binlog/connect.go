@@ -266,7 +266,7 @@ func (c *Conn) prepareDump(heartbeat time.Duration, replicaUUID string) error {
 	} else if replicaUUID != "" {
 		statement += fmt.Sprintf(", @replica_uuid='%[1]s', @slave_uuid='%[1]s'", replicaUUID)
 	}
-	if _, err := c.Execute(statement); err != nil {
+	if _, err := c.base().Execute(statement); err != nil {
 		return fmt.Errorf("setting up the dump session: %w", err)
 	}
 	return nil

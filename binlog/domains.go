@@ -26,7 +26,7 @@ func absentDomains(set, state *gtid.Set) *gtid.Set {
 func sameEntries(list, other *gtid.Set) *gtid.Set {
 	same := new(gtid.Set)
 	for g := range list.Ranges() {
-		if entry := setOf(g); intersection(generatedBy(g.UUID), other).Equal(entry) {
+		if entry := setOf(g); gtid.Intersect(generatedBy(g.UUID), other).Equal(entry) {
 			same.AddSet(entry)
 		}
 	}
@@ -74,7 +74,7 @@ func (f *mariaDBFlavor) alignDomains(s *Server) error {
 func (f *mariaDBFlavor) deletedPart(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
 	seen, place := f.r.gtids.seen, f.r.gtids.place
 	absent := absentDomains(seen, s.Executed)
-	deleted := intersection(absent, s.deleted)
+	deleted := gtid.Intersect(absent, s.deleted)
 	if s.deleted != nil {
 		unread := gtid.Minus(gtid.Minus(s.deleted, seen), sameEntries(s.deleted, f.r.servers.deletedDomains()))
 		if place.Server != s.UUID || place.File == "" || binlogNumber(place.File) >= binlogNumber(s.oldestFile) {

@@ -74,7 +74,7 @@ func SearchForRivals(t *testing.T, r *Reader) func() *servercheck.Finding {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dump.logOut() // the search needs only its login
+	dump.Close() // the search needs only its login
 	m, known := &monitor{health: &r.health, dump: dump, ctx: t.Context()}, suspects{}
 	return func() *servercheck.Finding {
 		ours, report, err := m.health.inspectAt(m.ctx, m.dump.login())

@@ -59,7 +59,7 @@ func (g *filterGate) check(c *Conn) error {
 	if err != nil {
 		return err
 	}
-	findings, err := g.report.RecheckFilters(servercheck.On(c.Conn))
+	findings, err := g.report.RecheckFilters(servercheck.On(c.base()))
 	if err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func (f *mariaDBFlavor) replaced(
 ) (*gtid.Set, error) {
 	f.filtered = report.Filtered()
 	lost, err := f.r.reusedGTIDs(ctx, c, s, report)
-	lost.AddSet(intersection(f.r.gtids.seen, f.mismatches[s.UUID].lost))
+	lost.AddSet(gtid.Intersect(f.r.gtids.seen, f.mismatches[s.UUID].lost))
 	return lost, err
 }
 
@@ -299,7 +299,7 @@ func (f *mariaDBFlavor) beforePosition() bool {
 	read := gtid.Minus(f.r.gtids.seen, f.r.dump.server.Purged)
 	if f.r.dump.archive != nil { // all of it is purged, so only the file shows which servers it may hold
 		for _, g := range f.logged {
-			read.AddSet(intersection(f.r.gtids.seen, generatedBy(g.UUID)))
+			read.AddSet(gtid.Intersect(f.r.gtids.seen, generatedBy(g.UUID)))
 		}
 	}
 	for _, g := range newestByDomain(read) {

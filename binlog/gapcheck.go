@@ -10,8 +10,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -47,7 +45,7 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 	for file, pos := place.File, place.Position; file != ""; file, pos = c.fileAfter(ctx, file), fileStart {
 		empty := pos <= fileStart
 		for e, err := range c.events(ctx, file, pos) {
-			if errors.As(err, new(*mysql.MyError)) {
+			if mysqlconn.Refused(err) {
 				return "", nil // the file is gone or has no event at this offset, so nothing can be checked
 			}
 			if err != nil {

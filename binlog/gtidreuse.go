@@ -80,13 +80,13 @@ func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *se
 		case err != nil:
 			return reused, err
 		case i == 0 && first == 0 && differs: // the times do not show where the histories diverge
-			return intersection(setOf(append(others, own)...), r.gtids.seen), nil
+			return gtid.Intersect(setOf(append(others, own)...), r.gtids.seen), nil
 		case first != 0:
 			span.First = first
 			reused.AddRange(span)
 		}
 	}
-	return intersection(reused, r.gtids.seen), nil
+	return gtid.Intersect(reused, r.gtids.seen), nil
 }
 
 // suspectSpans returns the newest transactions that were read and that the server can still send: up to last in its

@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // guardState belongs to the checks for outbox rows that the Reader would otherwise miss silently. The zero value is
@@ -67,11 +68,10 @@ func (r *Reader) warnOfUpdate(t *event.Table) {
 // lookUpTable runs query on a new connection to the server being read.
 func (r *Reader) lookUpTable(table TableName, query func(*Conn) (bool, error)) (yes bool, err error) {
 	r.o.BeforeWait()
-	c, err := Dial(r.ctx, r.dump.conn.login())
-	if err == nil {
-		defer c.Close()
-		yes, err = query(c)
-	}
+	err = mysqlconn.With(r.ctx, r.dump.conn.login(), func(c *mysqlconn.Conn) (err error) {
+		yes, err = query((*Conn)(c))
+		return err
+	})
 	if err != nil {
 		return false, fmt.Errorf("looking up table %q: %w", table, err)
 	}

@@ -30,7 +30,7 @@ func (c *Conn) checkServer(s *Server, tables []TableName, primary bool) (*server
 	}
 	o := checkOptions(tables, primary)
 	o.FilePositions = c.login().FilePositions
-	report, err := servercheck.Inspect(servercheck.On(c.Conn), o)
+	report, err := servercheck.Inspect(servercheck.On(c.base()), o)
 	if err != nil {
 		return nil, fmt.Errorf("checking the server at %s: %w", s.Address, err)
 	}
@@ -106,7 +106,7 @@ func (h *health) inspect(c *Conn) (*Server, *servercheck.Report, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := report.CheckRetention(servercheck.On(c.Conn)); err != nil {
+	if err := report.CheckRetention(servercheck.On(c.base())); err != nil {
 		return nil, nil, fmt.Errorf("checking the server at %s: %w", s.Address, err)
 	}
 	err = h.reject(s, report.Findings, report.Replica() || report.Galera())
@@ -130,7 +130,7 @@ func (h *health) reject(s *Server, findings []servercheck.Finding, replica bool)
 func (h *health) inspectTables(c *Conn, s *Server, report *servercheck.Report) ([]servercheck.Finding, error) {
 	var findings []servercheck.Finding
 	for _, t := range h.r.o.Tables {
-		f, _, err := report.CheckTable(servercheck.On(c.Conn), servercheck.Table(t))
+		f, _, err := report.CheckTable(servercheck.On(c.base()), servercheck.Table(t))
 		if err != nil {
 			return nil, fmt.Errorf("looking for table %s at %s: %w", servercheck.Table(t), s.Address, err)
 		}
@@ -206,6 +206,6 @@ func (h *health) inspectAt(ctx context.Context, l Login) (*Server, *servercheck.
 	if err != nil {
 		return nil, nil, err
 	}
-	defer c.logOut()
+	defer c.Close()
 	return h.inspect(c)
 }

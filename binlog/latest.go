@@ -11,8 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -194,8 +192,7 @@ func recoverSQL(mariaDB bool) string {
 // prepared lists the XA branches that are prepared on the server.
 func prepared(ctx context.Context, c *Conn) ([]event.XABranch, error) {
 	rows, err := c.Rows(ctx, queryTimeout, recoverSQL(c.mariaDB()))
-	var my *mysql.MyError
-	if errors.As(err, &my) && (my.Code == codeXARecover || my.Code == codeNoPrivilege) {
+	if mysqlconn.HasCode(err, codeXARecover, codeNoPrivilege) {
 		return nil, errNoXARecover
 	}
 	if err != nil {

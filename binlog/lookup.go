@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
@@ -219,9 +217,8 @@ func (c *columnTracker) openTables(conn *Conn, tables []TableName, results looku
 		selects = append(selects, "(SELECT 1 FROM "+QuoteName(t.Schema)+"."+QuoteName(t.Name)+" LIMIT 0)")
 	}
 	_, err := conn.Rows(c.r.ctx, lookupTimeout, strings.Join(selects, " UNION ALL "))
-	var refusal *mysql.MyError
 	switch {
-	case !errors.As(err, &refusal):
+	case !mysqlconn.Refused(err):
 		return err
 	case len(tables) > 1:
 		for one := range slices.Chunk(tables, 1) {

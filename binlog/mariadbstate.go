@@ -15,7 +15,7 @@ import (
 // readMariaDBState completes s.
 func (c *Conn) readMariaDBState(ctx context.Context, s *Server) (err error) {
 	_, s.id = s.UUID.Domain()
-	if s.mariaDB, err = servercheck.InspectMariaDB(servercheck.On(c.Conn)); err != nil {
+	if s.mariaDB, err = servercheck.InspectMariaDB(servercheck.On(c.base())); err != nil {
 		return err
 	}
 	if s.Executed, s.Purged, err = c.mariaDBExecuted(ctx, queryTimeout); err != nil {
@@ -111,7 +111,7 @@ func (s *Server) withPredecessors(position *gtid.Set) *gtid.Set {
 	if position.Kind() != gtid.KindMariaDB || s.numbersAlone() { // there they are another node's local transactions
 		return executed
 	}
-	shared, all := newestByDomain(intersection(position, executed)), executed.Clone()
+	shared, all := newestByDomain(gtid.Intersect(position, executed)), executed.Clone()
 	for g := range gtid.Minus(position, executed).Ranges() {
 		if g.First == 1 && g.Last < shared[domainOf(g.UUID)].Number {
 			all.AddRange(g)

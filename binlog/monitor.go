@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
@@ -117,7 +115,7 @@ func (m *monitor) endDumpFor(err error) {
 	switch {
 	case isPermanent(err), errors.As(err, &readOnly), errors.Is(err, mysqlconn.ErrOtherServer):
 		m.endDump(err)
-	case primary && (mysqlconn.HasCode(err, mysql.ER_SERVER_SHUTDOWN) || mysqlconn.Unreachable(err)):
+	case primary && (mysqlconn.HasCode(err, mysqlconn.CodeShutdown) || mysqlconn.Unreachable(err)):
 		m.endDump(fmt.Errorf("the server at %s is shutting down: %w", m.server.Address, err))
 	}
 }

@@ -27,8 +27,7 @@ func (c *Conn) requestDumpAt(serverID uint32, file string, offset uint64) error 
 	b = binary.LittleEndian.AppendUint32(b, uint32(offset))
 	b = binary.LittleEndian.AppendUint16(b, flags)
 	b = binary.LittleEndian.AppendUint32(b, serverID)
-	c.ResetSequence()
-	if err := c.WritePacket(append(b, file...)); err != nil {
+	if err := c.base().Send(append(b, file...)); err != nil {
 		return fmt.Errorf("requesting the binlog: %w", err)
 	}
 	return c.base().Socket().SetDeadline(time.Time{})

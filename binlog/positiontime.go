@@ -41,7 +41,7 @@ func (s *Server) timeOf(position *gtid.Set) *positionTime {
 // ownSpans returns the newest range of each sequence that s generates, among the GTIDs that are in both sets.
 func (s *Server) ownSpans(a, b *gtid.Set) map[gtidSource]gtid.Range {
 	spans := map[gtidSource]gtid.Range{}
-	for g := range intersection(a, b).Ranges() {
+	for g := range gtid.Intersect(a, b).Ranges() {
 		if s.generates(g.UUID) {
 			spans[gtidSource{g.UUID, g.Tag}] = g
 		}

@@ -223,7 +223,7 @@ func newReader(o Options) (*Reader, error) {
 	if err := r.servers.load(o.Servers, checkOptions(o.Tables, o.Primary)); err != nil {
 		return nil, fmt.Errorf("binlog: %w", err)
 	}
-	r.rowless.set = intersection(o.Start, r.servers.Rowless)
+	r.rowless.set = gtid.Intersect(o.Start, r.servers.Rowless)
 	if o.Own != (TableName{}) {
 		r.own = newWatched([]TableName{o.Own})
 	}

@@ -28,7 +28,7 @@ func Distance(ctx context.Context, l Login, file string, pos uint64) (Kept, erro
 	if err != nil {
 		return Kept{}, err
 	}
-	defer c.logOut()
+	defer c.Close()
 	return c.Kept(ctx, l, file, pos)
 }
 
@@ -59,7 +59,7 @@ func (c *Conn) Kept(ctx context.Context, l Login, file string, pos uint64) (Kept
 		}
 		k.Purged = purged == "1"
 	}
-	retention, err := servercheck.ReadRetention(servercheck.On(c.Conn))
+	retention, err := servercheck.ReadRetention(servercheck.On(c.base()))
 	if err != nil {
 		return k, fmt.Errorf("the server at %s: %w", l.At(), err)
 	}

@@ -87,7 +87,7 @@ func (m *monitor) isRival(known suspects, l Login, ours *Server, report *serverc
 	if err != nil {
 		return false
 	}
-	defer c.logOut()
+	defer c.Close()
 	theirs, err := c.Server(l.At())
 	if err != nil || theirs.sameAs(ours) {
 		return false
@@ -145,7 +145,7 @@ func (m *monitor) searchByGTID(c *Conn, s *suspect, now *sighting) (err error) {
 		if s.missed, err = m.findRow(c.login(), now.theirs, from, gtid.Minus(lacking, from), 0); err != nil {
 			return err
 		}
-		lacking = intersection(lacking, from)
+		lacking = gtid.Intersect(lacking, from)
 	}
 	return nil
 }

@@ -66,7 +66,7 @@ func (t *rowlessTail) reset() {
 func (t *rowlessTail) storedAt(position *gtid.Set) *gtid.Set {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if part := intersection(position, t.set); !part.IsEmpty() {
+	if part := gtid.Intersect(position, t.set); !part.IsEmpty() {
 		return part
 	}
 	return nil
@@ -76,8 +76,8 @@ func (t *rowlessTail) storedAt(position *gtid.Set) *gtid.Set {
 func (t *rowlessTail) within(set *gtid.Set) *gtid.Set {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	part := intersection(set, t.set)
-	part.AddSet(intersection(set, t.saves))
+	part := gtid.Intersect(set, t.set)
+	part.AddSet(gtid.Intersect(set, t.saves))
 	return part
 }
 
@@ -87,5 +87,5 @@ func (t *rowlessTail) excuses(s *Server, diverged *SourceError) bool {
 	if lost == nil || lost.IsEmpty() || diverged.Unread != nil {
 		return false
 	}
-	return intersection(lost, s.Executed).IsEmpty() && t.within(lost).Equal(lost)
+	return gtid.Intersect(lost, s.Executed).IsEmpty() && t.within(lost).Equal(lost)
 }

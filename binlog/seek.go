@@ -41,7 +41,7 @@ func (c *Conn) Resolve(ctx context.Context, s *Server, typed *gtid.Set) (*gtid.S
 func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Set, id gtid.GTID) error {
 	unnamed := new(gtid.Set)
 	for g := range s.Executed.Ranges() {
-		if domainOf(g.UUID) == domainOf(id.UUID) && intersection(position, generatedBy(g.UUID)).IsEmpty() {
+		if domainOf(g.UUID) == domainOf(id.UUID) && gtid.Intersect(position, generatedBy(g.UUID)).IsEmpty() {
 			unnamed.AddRange(g)
 		}
 	}
@@ -59,7 +59,7 @@ func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Se
 	if err != nil {
 		return err
 	}
-	for g := range intersection(before, unnamed).Ranges() {
+	for g := range gtid.Intersect(before, unnamed).Ranges() {
 		if g.Last < id.Number || kept && !s.Purged.Contains(gtid.GTID{UUID: g.UUID, Number: g.Last}) {
 			position.AddRange(g)
 		}

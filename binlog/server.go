@@ -8,9 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
 )
@@ -50,7 +49,7 @@ func Inspect(ctx context.Context, l Login) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer c.logOut()
+	defer c.Close()
 	return c.Server(l.Address)
 }
 
@@ -112,33 +111,33 @@ func (c *Conn) readSettings(address string) (*Server, error) {
 	if err := c.base().Socket().SetDeadline(time.Now().Add(queryTimeout)); err != nil {
 		return nil, err
 	}
-	r, err := c.Execute("SELECT @@version, @@version_comment, " + c.identitySQL() + ", @@global.log_bin, " +
+	r, err := c.base().Execute("SELECT @@version, @@version_comment, " + c.identitySQL() + ", @@global.log_bin, " +
 		"@@global.binlog_format, @@global.binlog_row_image, " + mode + ", @@global.lower_case_table_names, " +
 		sets + ", " + mysqlsession.ReadOnlySQL)
 	if err != nil {
 		return nil, fmt.Errorf("reading the state of %s: %w", address, err)
 	}
 	s := &Server{Address: address}
-	s.Version, s.VersionComment = text(r, 0), text(r, 1)
-	if s.UUID, err = gtid.ParseUUID(text(r, 2)); err != nil {
+	s.Version, s.VersionComment = mysqlconn.Text(r, 0), mysqlconn.Text(r, 1)
+	if s.UUID, err = gtid.ParseUUID(mysqlconn.Text(r, 2)); err != nil {
 		return nil, fmt.Errorf("server_uuid of %s: %w", address, err)
 	}
-	s.LogBin = text(r, 3) == "1"
-	s.Format, s.RowImage, s.GTIDMode = text(r, 4), text(r, 5), text(r, 6)
-	s.FoldCase = text(r, 7) != "0"
-	if s.Executed, err = gtid.ParseSet(text(r, 8)); err != nil {
+	s.LogBin = mysqlconn.Text(r, 3) == "1"
+	s.Format, s.RowImage, s.GTIDMode = mysqlconn.Text(r, 4), mysqlconn.Text(r, 5), mysqlconn.Text(r, 6)
+	s.FoldCase = mysqlconn.Text(r, 7) != "0"
+	if s.Executed, err = gtid.ParseSet(mysqlconn.Text(r, 8)); err != nil {
 		return nil, fmt.Errorf("gtid_executed of %s: %w", address, err)
 	}
-	if s.Purged, err = gtid.ParseSet(text(r, 9)); err != nil {
+	if s.Purged, err = gtid.ParseSet(mysqlconn.Text(r, 9)); err != nil {
 		return nil, fmt.Errorf("gtid_purged of %s: %w", address, err)
 	}
-	s.ReadOnly = text(r, 10) != "0"
+	s.ReadOnly = mysqlconn.Text(r, 10) != "0"
 	s.purgedGTIDs = s.Purged
-	r, err = c.Execute("SELECT " + logging)
+	r, err = c.base().Execute("SELECT " + logging)
 	if err != nil {
 		return nil, fmt.Errorf("reading the binlog settings of %s: %w", address, err)
 	}
-	s.RowMetadata = text(r, 0)
+	s.RowMetadata = mysqlconn.Text(r, 0)
 	s.ExpireSeconds, _ = r.GetInt(0, 1)
 	return s, nil
 }
@@ -177,11 +176,6 @@ func (c *Conn) executedGTIDs(ctx context.Context, timeout time.Duration) (*gtid.
 		return nil, fmt.Errorf("gtid_executed: %w", err)
 	}
 	return set, nil
-}
-
-func text(r *mysql.Result, column int) string {
-	s, _ := r.GetString(0, column)
-	return s
 }
 
 // namesColumns reports whether the server now writes column names to its binlog. Older events may lack them.

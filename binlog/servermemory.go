@@ -110,22 +110,14 @@ func (r *Reader) Servers(p *gtid.Set) (json.RawMessage, error) {
 func (m *serverMemory) errantIn(set *gtid.Set) *gtid.Set {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return intersection(set, m.Errant)
+	return gtid.Intersect(set, m.Errant)
 }
 
 // forgottenIn returns the forgotten transactions of a set.
 func (m *serverMemory) forgottenIn(set *gtid.Set) *gtid.Set {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return intersection(set, m.Forgotten)
-}
-
-// intersection treats a nil b as empty.
-func intersection(a, b *gtid.Set) *gtid.Set {
-	if b == nil {
-		return new(gtid.Set)
-	}
-	return gtid.Minus(a, gtid.Minus(a, b))
+	return gtid.Intersect(set, m.Forgotten)
 }
 
 // moveTo updates Forgotten for a dump of s. read is the position before the change.

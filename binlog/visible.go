@@ -46,7 +46,7 @@ func (f *latest) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
 			rounds++
 		}
 		before = ongoing
-		visible := (ongoing == 0 || rounds >= commitRounds) && intersection(owned, committing).IsEmpty()
+		visible := (ongoing == 0 || rounds >= commitRounds) && gtid.Intersect(owned, committing).IsEmpty()
 		if n := status["binlog_snapshot_file"]; c.mariaDB() {
 			visible = n > binlogNumber(file) || n == binlogNumber(file) && status["binlog_snapshot_position"] >= offset
 		}

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/support/resume"
 )
 
 // saver builds a session's checkpoints and stores them.
@@ -311,15 +312,7 @@ func (s *savedState) status() CheckpointStatus {
 
 // place returns the stored binlog coordinates, for a new source.
 func (s *savedState) place() binlog.Place {
-	server, err := gtid.ParseUUID(s.server)
-	if err != nil {
-		return binlog.Place{}
-	}
-	p := binlog.Place{Server: server, File: s.file, Position: s.pos}
-	if s.last != nil {
-		if p.Last, err = gtid.Parse(s.last.GTID); err == nil {
-			p.Micros = s.last.CommitMicros
-		}
-	}
-	return p
+	return resume.Place(&checkpoint.Checkpoint{
+		SourceUUID: s.server, BinlogFile: s.file, BinlogPosition: s.pos, Last: s.last,
+	})
 }

@@ -102,28 +102,16 @@ func (r *Reader) rememberFilter(s *binlog.Server, err error) error {
 	return err
 }
 
-// typeConn returns a second connection to the server that is being read; see rowscan.Query.
-func (r *Reader) typeConn(ctx context.Context) (_ *mysqlconn.Conn, err error) {
-	if r.ask != nil {
-		return r.ask, nil
-	}
-	if r.ask, err = mysqlconn.Dial(ctx, *r.login); err != nil {
-		return nil, err
-	}
-	return r.ask, rowscan.Prepare(ctx, r.ask)
-}
-
 func (r *Reader) disconnect(err error) {
 	if r.chunk != nil {
 		r.chunk.watch.Stop()
 		r.chunk = nil
 	}
-	for _, c := range []**mysqlconn.Conn{&r.conn, &r.ask} {
-		if *c != nil {
-			(*c).Close()
-			*c = nil
-		}
+	if r.conn != nil {
+		r.conn.Close()
+		r.conn = nil
 	}
+	r.types.Close()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c := &r.status.Connection

@@ -63,12 +63,12 @@ type Reader struct {
 	tour      *binlog.Tour
 	login     *binlog.Login // of the server in use; nil after a failure
 	conn      *mysqlconn.Conn
-	ask       *mysqlconn.Conn // for queries during a chunk; nil before the first one
-	failures  int             // in a row
-	silent    int             // of them, those of a server that did not answer
-	connected bool            // once
-	hold      time.Duration   // holdLimit, but in tests
-	filtered  []gtid.UUID     // servers that were seen filtering a table
+	types     rowscan.TypeConn
+	failures  int           // in a row
+	silent    int           // of them, those of a server that did not answer
+	connected bool          // once
+	hold      time.Duration // holdLimit, but in tests
+	filtered  []gtid.UUID   // servers that were seen filtering a table
 	plan      *rowscan.Plan
 	chunk     *chunk
 	step      Step
@@ -367,7 +367,7 @@ func (r *Reader) read(ctx context.Context, t *Table) error {
 	c := &chunk{size: cmp.Or(max(t.Chunk, 0), DefaultChunk)}
 	q := rowscan.Query{Limit: c.size, RowLimit: r.o.RowLimit, Timeout: r.patience()}
 	if t.JSONTypes {
-		q.TypeConn = r.typeConn
+		q.TypeConn = &r.types
 	}
 	var err error
 	if q.Conditions, err = r.plan.Between(at.After, at.Until); err != nil {

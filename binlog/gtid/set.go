@@ -135,6 +135,14 @@ func Minus(a, b *Set) *Set {
 	return d
 }
 
+// Intersect returns a new set of the transactions that are in both a and b. A nil b is empty.
+func Intersect(a, b *Set) *Set {
+	if b == nil {
+		return new(Set)
+	}
+	return Minus(a, Minus(a, b))
+}
+
 // Contains reports whether g is in the set.
 func (s *Set) Contains(g GTID) bool {
 	i, found := s.find(g.UUID, g.Tag)

@@ -151,8 +151,8 @@ func executedOn(ctx context.Context, sources []*config.Config) *gtid.Set {
 	defer cancel()
 	all := new(gtid.Set)
 	for _, cfg := range sources {
-		err := binlog.NewTour(Login(cfg), cfg.Source.Addresses).Try(ctx, func(l binlog.Login) error {
-			s, err := binlog.Inspect(ctx, l)
+		err := onSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
+			s, err := c.Server(l.Address)
 			if err == nil && s.Executed != nil && s.Executed.Kind() != gtid.KindFile {
 				all.AddSet(s.Executed)
 			}

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/resume"
 )
 
 // SetByOperator is the Instance of a checkpoint that no relay has saved since an operator set it.
@@ -45,15 +46,8 @@ func (m *Move) Compare(ctx context.Context) error {
 	if m.Old == nil || m.Old.Polling {
 		return nil
 	}
-	o := binlog.Options{Start: m.Old.GTIDSet, Servers: m.Old.Servers}
-	if id, err := gtid.ParseUUID(m.Old.SourceUUID); err == nil {
-		o.Place = binlog.Place{Server: id, File: m.Old.BinlogFile, Position: m.Old.BinlogPosition}
-	}
-	if m.Old.Last != nil {
-		if last, err := gtid.Parse(m.Old.Last.GTID); err == nil {
-			o.Place.Last, o.Place.Micros = last, m.Old.Last.CommitMicros
-		}
-	}
+	o := binlog.Options{Start: m.Old.GTIDSet, Servers: m.Old.Servers, Place: resume.Place(m.Old)}
+	o.Place.Last, o.Place.Micros = resume.Last(m.Old) // also if the checkpoint names no server
 	one := *m.Config
 	one.Source.Addresses = []string{m.Server.Address}
 	err := onSource(ctx, &one, func(c *binlog.Conn, l binlog.Login) error {

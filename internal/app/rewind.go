@@ -50,7 +50,7 @@ func (r Rewind) From(old *checkpoint.Checkpoint) (*gtid.Set, error) {
 		return nil, errors.New("this relay has been polling, so it has no position to rewind")
 	}
 	from := old.GTIDSet
-	both := gtid.Minus(from, gtid.Minus(from, r.position))
+	both := gtid.Intersect(from, r.position)
 	switch origin := from.Origin(); {
 	case from.IsEmpty():
 		return from, nil

@@ -16,6 +16,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/filestore"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -32,14 +33,14 @@ func Login(cfg *config.Config) binlog.Login {
 
 // onSource calls f with a connection to each server of the source in turn, until it succeeds.
 func onSource(ctx context.Context, cfg *config.Config, f func(*binlog.Conn, binlog.Login) error) error {
-	return binlog.NewTour(Login(cfg), cfg.Source.Addresses).Try(ctx, func(l binlog.Login) error {
-		c, err := binlog.Dial(ctx, l)
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		return f(c, l)
+	return sourceRotation(cfg).First(ctx, func(c *mysqlconn.Conn) error {
+		return f((*binlog.Conn)(c), c.Login())
 	})
+}
+
+// sourceRotation returns a new rotation of the source's servers.
+func sourceRotation(cfg *config.Config) *mysqlconn.Rotation {
+	return mysqlconn.NewRotation(Login(cfg), cfg.Source.Addresses)
 }
 
 // passwordKey returns the key that the source's password comes from.

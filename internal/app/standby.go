@@ -13,6 +13,7 @@ import (
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
@@ -111,8 +112,8 @@ func checkName(ctx context.Context, cfg *config.Config, stored *checkpoint.Check
 	if stored != nil {
 		tables = append(tables, stored.Tables...)
 	}
-	taken := slices.ContainsFunc(binlog.NewTour(Login(cfg), cfg.Source.Addresses).Servers(ctx), func(l binlog.Login) bool {
-		c, err := binlog.Dial(ctx, l)
+	taken := slices.ContainsFunc(sourceRotation(cfg).Servers(ctx), func(l binlog.Login) bool {
+		c, err := mysqlconn.Dial(ctx, l)
 		if err != nil { // the checks of the source report it
 			return false
 		}

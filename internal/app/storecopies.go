@@ -5,6 +5,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/relay/preflight"
 )
@@ -24,7 +25,7 @@ func withMissingCopies(ctx context.Context, items []preflight.Item, cfg *config.
 		" WHERE name = " + binlog.Literal(o.Name)
 	login := Login(cfg)
 	for _, login.Address = range o.Addresses {
-		c, err := binlog.Dial(ctx, login)
+		c, err := mysqlconn.Dial(ctx, login)
 		if err != nil { // the checks of the source report it
 			continue
 		}

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
@@ -137,11 +138,14 @@ func tablesNow(ctx context.Context, cfg *config.Config, login binlog.Login, name
 func matching(
 	ctx context.Context, cfg *config.Config, login binlog.Login, pattern router.TableName,
 ) (found []binlog.TableName, err error) {
-	servers := binlog.NewTour(login, cfg.Source.Addresses).Servers(ctx)
+	servers := mysqlconn.NewRotation(login, cfg.Source.Addresses).Servers(ctx)
 	var errs []error
 	for _, l := range servers {
-		tables, err := matchingOn(ctx, l, pattern, cfg.Source.ReadFrom == config.ReadFromPrimary)
-		found = append(found, tables...)
+		err := mysqlconn.With(ctx, l, func(c *mysqlconn.Conn) error {
+			tables, err := matchingOn(ctx, c, pattern, cfg.Source.ReadFrom == config.ReadFromPrimary)
+			found = append(found, tables...)
+			return err
+		})
 		if err != nil {
 			errs = append(errs, err)
 		}
@@ -152,12 +156,11 @@ func matching(
 	return found, ctx.Err()
 }
 
-func matchingOn(ctx context.Context, l binlog.Login, p router.TableName, primary bool) ([]binlog.TableName, error) {
-	c, err := binlog.Dial(ctx, l)
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close()
+func matchingOn(
+	ctx context.Context, conn *mysqlconn.Conn, p router.TableName, primary bool,
+) ([]binlog.TableName, error) {
+	c := (*binlog.Conn)(conn)
+	l := conn.Login()
 	s, err := c.Server(l.At())
 	if err != nil {
 		return nil, err
@@ -176,7 +179,7 @@ func snapshotFaults(ctx context.Context, cfg *config.Config, login binlog.Login,
 	}
 	var found []snapshot.Found
 	// If no server responds, the snapshot waits for one and checks the tables then.
-	_ = binlog.NewTour(login, cfg.Source.Addresses).Try(ctx, func(l binlog.Login) (err error) {
+	_ = mysqlconn.NewRotation(login, cfg.Source.Addresses).Try(ctx, func(l binlog.Login) (err error) {
 		found, err = snapshot.Check(ctx, l, snapshotTables(cfg, names))
 		return err
 	})

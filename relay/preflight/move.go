@@ -7,6 +7,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 )
 
@@ -79,7 +80,8 @@ func (p *plan) nextPrimary(ctx context.Context, address string) []Item {
 		return q.items
 	}
 	defer c.Close()
-	report, err := servercheck.Inspect(servercheck.On(c.Conn), servercheck.Options{Tables: p.watched(), Primary: true})
+	query := servercheck.On((*mysqlconn.Conn)(c))
+	report, err := servercheck.Inspect(query, servercheck.Options{Tables: p.watched(), Primary: true})
 	if err != nil {
 		q.add(Unknown, servercheck.ReplicationFilter, "cannot check it: %v", err)
 		return q.items

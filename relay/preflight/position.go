@@ -8,9 +8,9 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/support/resume"
 	"outbox-relay/internal/support/timearg"
 )
 
@@ -57,7 +57,7 @@ func (q *source) position(ctx context.Context, retention servercheck.Retention) 
 		}
 		return
 	}
-	if err := q.canResume(ctx, c.GTIDSet, lastRead(c), c.Servers); err != nil {
+	if err := q.canResume(ctx, c.GTIDSet, resume.Place(c), c.Servers); err != nil {
 		q.cannotResume(name, c, err)
 		return
 	}
@@ -76,21 +76,6 @@ func (q *source) position(ctx context.Context, retention servercheck.Retention) 
 		q.add(OK, name, "%d transactions behind the server, all of them in its binlogs", behind)
 	}
 	q.headroom(ctx, behind, retention)
-}
-
-// lastRead returns where a checkpoint's last transaction was read, as a relay passes it to its reader.
-func lastRead(c *checkpoint.Checkpoint) binlog.Place {
-	server, err := gtid.ParseUUID(c.SourceUUID)
-	if err != nil {
-		return binlog.Place{}
-	}
-	p := binlog.Place{Server: server, File: c.BinlogFile, Position: c.BinlogPosition}
-	if c.Last != nil {
-		if p.Last, err = gtid.Parse(c.Last.GTID); err == nil {
-			p.Micros = c.Last.CommitMicros
-		}
-	}
-	return p
 }
 
 // headroom reports how much binlog can be purged before the checkpoint is, if it was taken on this server.

@@ -7,10 +7,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/support/loss"
@@ -56,7 +55,7 @@ func (q *source) check(ctx context.Context) {
 		return
 	}
 	defer c.Close()
-	q.conn, q.query = c, servercheck.On(c.Conn)
+	q.conn, q.query = c, servercheck.On((*mysqlconn.Conn)(c))
 	if err := q.inspect(ctx); err != nil {
 		q.add(OK, "login", "user %q", q.login.User)
 		q.fail("server", err)
@@ -86,19 +85,19 @@ func (q *source) mayReplicate(ctx context.Context) error {
 	}
 	// No statement of MariaDB needs just this privilege, so ask for a binlog that does not exist. Server id 0 displaces
 	// no replica.
-	c, err := binlog.Dial(ctx, q.login)
+	c, err := mysqlconn.Dial(ctx, q.login)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+	const comBinlogDump = "\x12"
 	const header, offset, noWait, serverID = "\x00\x00\x00\x00", "\x04\x00\x00\x00", "\x01\x00", "\x00\x00\x00\x00"
-	request := append(append([]byte(header), mysql.COM_BINLOG_DUMP), offset+noWait+serverID+"outbox-relay-check"...)
-	c.ResetSequence()
-	if err := errors.Join(c.SetDeadline(time.Now().Add(statementTimeout)), c.WritePacket(request)); err != nil {
+	request := []byte(header + comBinlogDump + offset + noWait + serverID + "outbox-relay-check")
+	if err := errors.Join(c.SetDeadline(time.Now().Add(statementTimeout)), c.Send(request)); err != nil {
 		return err
 	}
 	_, err = c.ReadOKPacket()
-	if my, ok := errors.AsType[*mysql.MyError](err); ok && my.Code == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG {
+	if mysqlconn.HasCode(err, mysqlconn.CodeDumpFailed) {
 		return nil
 	}
 	return err
@@ -168,12 +167,10 @@ func (q *source) stateOf(f servercheck.Finding) State {
 }
 
 func (q *source) privilege(name string, err error, lacking State, effect string) {
-	var my *mysql.MyError
 	switch {
 	case err == nil:
 		q.add(OK, name, "granted")
-	case errors.As(err, &my) && (my.Code == mysql.ER_SPECIFIC_ACCESS_DENIED_ERROR ||
-		my.Code == mysql.ER_ACCESS_DENIED_ERROR || my.Code == mysql.ER_XAER_RMERR):
+	case mysqlconn.HasCode(err, mysqlconn.CodeNoPrivilege, mysqlconn.CodeAccessDenied, mysqlconn.CodeXAFailed):
 		q.add(lacking, name, "the user lacks this privilege: %s", effect).
 			do("grant it", fmt.Sprintf("GRANT %s ON *.* TO %s;", name, q.report.Account))
 	default:
@@ -211,7 +208,7 @@ func (q *source) lease(ctx context.Context) {
 	const name = "activity lock"
 	// The lock has a name of its own, so that it disturbs no relay. Closing the connection releases it.
 	if _, err := q.query("SELECT GET_LOCK('outbox-relay check " + rand.Text() + "', 0)"); err != nil {
-		if !errors.As(err, new(*mysql.MyError)) {
+		if !mysqlconn.Refused(err) {
 			q.fail(name, err)
 			return
 		}

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
@@ -160,7 +158,7 @@ func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (open string, err e
 		}
 		now, err := c.Rows(ctx, askTimeout, "SELECT trx_mysql_thread_id, trx_id FROM information_schema.INNODB_TRX "+
 			"WHERE trx_query IS NOT NULL AND trx_tables_locked > 0")
-		if e, ok := errors.AsType[*mysql.MyError](err); ok && e.Code == mysql.ER_SPECIFIC_ACCESS_DENIED_ERROR {
+		if mysqlconn.HasCode(err, mysqlconn.CodeNoPrivilege) {
 			return "a running INSERT may still add a row, and the account cannot see those; grant it PROCESS", nil
 		} else if err != nil {
 			return "", err

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
@@ -94,8 +92,8 @@ func (r *Reader) Denied(ctx context.Context, table binlog.TableName) (bool, erro
 	}
 	defer c.Close()
 	_, err = c.Rows(ctx, askTimeout, fmt.Sprintf("SELECT 1 FROM %s LIMIT 0", sqlname.QuoteTable(table)))
-	if refusal, ok := errors.AsType[*mysql.MyError](err); ok {
-		return refusal.Code == mysql.ER_TABLEACCESS_DENIED_ERROR || refusal.Code == mysql.ER_DBACCESS_DENIED_ERROR, nil
+	if mysqlconn.Refused(err) {
+		return mysqlconn.HasCode(err, mysqlconn.CodeTableDenied, mysqlconn.CodeDatabaseDenied), nil
 	}
 	return false, err
 }

@@ -70,38 +70,40 @@ type tableScan struct {
 	how       Scan
 	visit     func(*Row) error
 
-	conn, typeConn *mysqlconn.Conn
-	plan           *rowscan.Plan
-	orderBy        string
-	query          rowscan.Query // with the conditions of the selection
-	time           *timeColumn
-	id             int
-	marks          *marks          // nil if the relay leaves rows alone
-	after          json.RawMessage // key of the last row that was read
-	widens         bool            // the first row with a time ends the range's lower bound; see Scan.Backdated
-	row            Row
+	conn    *mysqlconn.Conn
+	types   rowscan.TypeConn
+	plan    *rowscan.Plan
+	orderBy string
+	query   rowscan.Query // with the conditions of the selection
+	time    *timeColumn
+	id      int
+	marks   *marks          // nil if the relay leaves rows alone
+	after   json.RawMessage // key of the last row that was read
+	widens  bool            // the first row with a time ends the range's lower bound; see Scan.Backdated
+	row     Row
 }
 
 func (s *tableScan) close() {
-	for _, c := range []*mysqlconn.Conn{s.conn, s.typeConn} {
-		if c != nil {
-			c.Close()
-		}
+	if s.conn != nil {
+		s.conn.Close()
 	}
+	s.types.Close()
 }
 
-// connect opens *c unless it is open.
-func (s *tableScan) connect(ctx context.Context, c **mysqlconn.Conn) (_ *mysqlconn.Conn, err error) {
-	if *c != nil {
-		return *c, nil
+// connect opens s.conn unless it is open.
+func (s *tableScan) connect(ctx context.Context) (*mysqlconn.Conn, error) {
+	if s.conn != nil {
+		return s.conn, nil
 	}
-	if *c, err = mysqlconn.Dial(ctx, s.reader.Login); err != nil {
+	c, err := mysqlconn.Dial(ctx, s.reader.Login)
+	if err != nil {
 		return nil, err
 	}
-	if _, err := (*c).Rows(ctx, askTimeout, "SET SESSION TRANSACTION READ ONLY"); err != nil {
+	s.conn = c
+	if _, err := c.Rows(ctx, askTimeout, "SET SESSION TRANSACTION READ ONLY"); err != nil {
 		return nil, err
 	}
-	return *c, rowscan.Prepare(ctx, *c)
+	return c, rowscan.Prepare(ctx, c)
 }
 
 // begin starts the next transaction, during which the table cannot be altered.
@@ -122,7 +124,7 @@ func (s *tableScan) begin(ctx context.Context) error {
 
 func (s *tableScan) prepare(ctx context.Context) error {
 	how := s.how
-	c, err := s.connect(ctx, &s.conn)
+	c, err := s.connect(ctx)
 	if err != nil {
 		return err
 	}
@@ -156,7 +158,7 @@ func (s *tableScan) prepare(ctx context.Context) error {
 		s.query.Limit = min(s.query.Limit, how.Chunk)
 	}
 	if s.table.JSONTypes {
-		s.query.TypeConn = func(ctx context.Context) (*mysqlconn.Conn, error) { return s.connect(ctx, &s.typeConn) }
+		s.query.TypeConn = &s.types
 	}
 	if s.table.Policy.Action != mark.None {
 		if s.marks, err = findMarks(s.table, described); err != nil {

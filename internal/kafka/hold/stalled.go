@@ -57,7 +57,7 @@ func compact(groups []checkpoint.WaitingTopics, position *gtid.Set) (out []check
 	for similar := range slices.Chunk(groups, max(1, (len(groups)+maxGroups-1)/maxGroups)) {
 		merged := similar[0]
 		for _, g := range similar[1:] {
-			merged.Topics, merged.Through = append(merged.Topics, g.Topics...), intersection(merged.Through, g.Through)
+			merged.Topics, merged.Through = append(merged.Topics, g.Topics...), gtid.Intersect(merged.Through, g.Through)
 		}
 		if position.ContainsSet(merged.Through) {
 			merged.Through = nil
@@ -128,11 +128,11 @@ func (r *Replay) Published(id gtid.GTID, topic string) bool {
 // returns them.
 func (r *Replay) End() (unread *gtid.Set) {
 	l, found := r.ledger, *r.loaded
-	found.Through = intersection(found.Through, r.read)
+	found.Through = gtid.Intersect(found.Through, r.read)
 	found.Waiting = slices.Clone(found.Waiting)
 	for i, g := range found.Waiting {
 		if g.Through != nil {
-			found.Waiting[i].Through = intersection(g.Through, r.read)
+			found.Waiting[i].Through = gtid.Intersect(g.Through, r.read)
 		}
 	}
 	unread = gtid.Minus(r.loaded.Through, r.read)
@@ -150,8 +150,6 @@ func (r *Replay) End() (unread *gtid.Set) {
 
 // Topics returns the waiting topics, sorted.
 func (r *Replay) Topics() []string { return slices.Sorted(maps.Keys(r.waiting)) }
-
-func intersection(a, b *gtid.Set) *gtid.Set { return gtid.Minus(a, gtid.Minus(a, b)) }
 
 func union(a, b *gtid.Set) *gtid.Set {
 	out := a.Clone()

@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/async"
@@ -224,7 +222,7 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 	for {
 		sent := time.Now()
 		got, err := c.Query(ctx, leaseTTL, l.unless("GET_LOCK("+lock+", 1)"))
-		if mysqlconn.HasCode(err, mysql.ER_UNKNOWN_ERROR) {
+		if mysqlconn.HasCode(err, mysqlconn.CodeUnknown) {
 			err = fmt.Errorf("%w; on Percona XtraDB Cluster, GET_LOCK needs pxc_strict_mode=PERMISSIVE", err)
 		}
 		if err != nil {
@@ -264,7 +262,7 @@ func (l *Lock) keep(ctx context.Context, c *mysqlconn.Conn, address, lock string
 	for {
 		if query := l.announcement.Load(); query != announced {
 			got, err := c.Query(ctx, leaseTTL, *query)
-			if err != nil && !errors.As(err, new(*mysql.MyError)) { // the lease does not depend on these locks
+			if err != nil && !mysqlconn.Refused(err) { // the lease does not depend on these locks
 				return fmt.Errorf("renewing the leader lease on %s: %w", address, err)
 			}
 			if got == "1" {

@@ -20,8 +20,7 @@ func (c *Conn) executeAroundDDL(ctx context.Context, statement string) (*mysql.R
 		if err == nil {
 			return result, nil
 		}
-		migrating := HasCode(err, mysql.ER_WARN_I_S_SKIPPED_TABLE, mysql.ER_TABLE_DEF_CHANGED)
-		if !migrating || c.IsInTransaction() || attempt == ddlAttempts {
+		if !ConcurrentDDL(err) || c.IsInTransaction() || attempt == ddlAttempts {
 			return nil, err
 		}
 		if err := backoff.Sleep(ctx, backoff.Delay(attempt, 10*time.Millisecond, 500*time.Millisecond)); err != nil {

@@ -7,9 +7,12 @@ import (
 	"io"
 	"net"
 	"os"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-mysql-org/go-mysql/client"
+	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/internal/mysql/mysqlsession"
 )
@@ -21,18 +24,30 @@ type Conn struct {
 	login Login
 	stop  func() bool
 	rows  *bufio.Reader // for Select; nil until its first call
+
+	ready     atomic.Bool // the server has sent its whole response, and waits for a command
+	loggedOut sync.Once
 }
 
-// Close closes the socket immediately, which unblocks any call that waits on it.
-func (c *Conn) Close() error {
-	c.stop()
-	return c.net.Close()
+// Execute runs a statement within the connection's present deadline.
+func (c *Conn) Execute(statement string) (*mysql.Result, error) {
+	c.ready.Store(false)
+	result, err := c.Conn.Execute(statement)
+	c.ready.Store(err == nil || Refused(err))
+	return result, err
 }
 
-// LogOut is Close for a connection that is made periodically. The server would log each as aborted.
-func (c *Conn) LogOut() {
-	_ = c.Quit()
-	c.Close()
+// Text returns a column of the first row of a result of Execute, or "" if there is none.
+func Text(r *mysql.Result, column int) string {
+	s, _ := r.GetString(0, column)
+	return s
+}
+
+// Send starts a command whose response the caller reads. The first four bytes of packet are room for its header.
+func (c *Conn) Send(packet []byte) error {
+	c.ready.Store(false)
+	c.ResetSequence()
+	return c.WritePacket(packet)
 }
 
 // errEnded means that the server ended an idle session: by wait_timeout, KILL or shutdown.

@@ -75,6 +75,16 @@ func Dial(ctx context.Context, l Login) (*Conn, error) {
 	return c, nil
 }
 
+// With calls use with a new connection, and logs out afterwards. It returns the error of Dial or of use.
+func With(ctx context.Context, l Login, use func(*Conn) error) error {
+	c, err := Dial(ctx, l)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return use(c)
+}
+
 func isNoTLS(err error) bool { return strings.Contains(err.Error(), "does not support TLS") }
 
 // dial makes one attempt, and records in connErr the password and TLS settings that it used.
@@ -115,7 +125,7 @@ func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*C
 			return nil, err
 		}
 		c.net = nc
-		c.stop = context.AfterFunc(ctx, func() { nc.Close() }) // may run at any time, so nc must not be reassigned
+		c.stop = context.AfterFunc(ctx, func() { _ = c.hangUp() }) // may run at any time, so c.net must not be reassigned
 		// go-mysql's context covers only the dial. Without a deadline, a frozen server would block the login forever.
 		if cfg != nil {
 			below := &tlsfault.LoginConn{Conn: nc}

@@ -76,7 +76,7 @@ func FindInstance(ctx context.Context, l Login, instance string) (moved bool, fa
 		for _, at := range NewRotation(l, []string{l.Address}).Servers(ctx) {
 			c, err := DialUntil(ctx, at, check)
 			if err == nil {
-				c.LogOut()
+				c.Close()
 				return false, nil
 			}
 			if e, ok := errors.AsType[*ConnectError](err); ok && (failure == nil || e.Lasting()) {

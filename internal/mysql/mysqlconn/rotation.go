@@ -78,6 +78,11 @@ func (r *Rotation) Try(ctx context.Context, use func(Login) error) error {
 	}
 }
 
+// First is like Try, but calls use with a connection to each server, as With does.
+func (r *Rotation) First(ctx context.Context, use func(*Conn) error) error {
+	return r.Try(ctx, func(l Login) error { return With(ctx, l, use) })
+}
+
 // Fresh reports whether the next server starts a round, and how many rounds are complete by then.
 func (r *Rotation) Fresh() (fresh bool, rounds int) {
 	if r.at == len(r.round) && r.at > 0 {

@@ -43,8 +43,7 @@ func (c *Conn) Select(ctx context.Context, first, timeout time.Duration, stateme
 	if strings.Contains(capabilities, "|CLIENT_QUERY_ATTRIBUTES|") {
 		packet = append(packet, 0, 1)
 	}
-	c.ResetSequence()
-	if err := c.WritePacket(append(packet, statement...)); err != nil {
+	if err := c.Send(append(packet, statement...)); err != nil {
 		return nil, c.ended(ctx, err)
 	}
 	if c.rows == nil {
@@ -72,6 +71,7 @@ func (r *Result) begin(noEOF bool) error {
 		return err
 	}
 	if len(body) > 0 && body[0] == mysql.ERR_HEADER {
+		r.finish()
 		return errorPacket(body)
 	}
 	if len(body) == 0 {
@@ -92,6 +92,12 @@ func (r *Result) begin(noEOF bool) error {
 		}
 	}
 	return nil
+}
+
+// finish records that the response has been read to its end.
+func (r *Result) finish() {
+	r.done = true
+	r.c.ready.Store(true)
 }
 
 var errNoResult = errors.New("the server's response is not a result set")
@@ -144,10 +150,10 @@ func (r *Result) Next(cells [][]byte) (bool, error) {
 	}
 	switch {
 	case len(body) > 0 && body[0] == mysql.ERR_HEADER:
-		r.done = true
+		r.finish()
 		return false, errorPacket(body)
 	case len(body) > 0 && body[0] == mysql.EOF_HEADER && len(body) < mysql.MaxPayloadLen:
-		r.done = true // a row that starts with this byte has a value of at least 2^24 bytes
+		r.finish() // a row that starts with this byte has a value of at least 2^24 bytes
 		return false, nil
 	}
 	for i := range cells {

@@ -18,18 +18,26 @@ const (
 // Counter runs a statement and returns the number of its rows. With an error of the server it returns the code.
 type Counter func(statement string) (rows int, code uint16, err error)
 
+// ReplicaStatusSQL returns the statement that lists all replication channels of a server of the given version. older
+// is for a server that cannot parse it: MySQL before 8.0.22.
+func ReplicaStatusSQL(version string) (statement, older string) {
+	older = "SHOW SLAVE STATUS"
+	switch {
+	case IsMariaDB(version): // where the other statements omit named connections
+		return "SHOW ALL SLAVES STATUS", older
+	case IsMySQL57(version):
+		return older, older
+	}
+	return "SHOW REPLICA STATUS", older
+}
+
 // AskRole returns the present role of a server of the given version.
 func AskRole(version string, count Counter) (Role, error) {
 	const codeSyntax, codeDenied = 1064, 1227
-	statement := "SHOW REPLICA STATUS"
-	if IsMariaDB(version) { // where that shows only the unnamed connection
-		statement = "SHOW ALL SLAVES STATUS"
-	} else if IsMySQL57(version) {
-		statement = "SHOW SLAVE STATUS"
-	}
+	statement, older := ReplicaStatusSQL(version)
 	n, code, err := count(statement)
-	if code == codeSyntax { // before MySQL 8.0.22
-		n, code, err = count("SHOW SLAVE STATUS")
+	if code == codeSyntax {
+		n, code, err = count(older)
 	}
 	role := Primary
 	switch {

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
@@ -82,11 +80,7 @@ func (s *Session) Confirm(ctx context.Context) error {
 
 // channelsStopped reports whether the server is known to run no replication thread.
 func (s *Session) channelsStopped() bool {
-	statement := "SHOW REPLICA STATUS"
-	if mysqlsession.IsMariaDB(s.GetServerVersion()) {
-		statement = "SHOW ALL SLAVES STATUS"
-	}
-	channels, err := servercheck.On(s.Conn.Conn).Either(statement, "SHOW SLAVE STATUS")
+	channels, err := servercheck.Channels(s.Conn)
 	return err == nil && !slices.ContainsFunc(channels, func(c servercheck.Row) bool {
 		return c["Replica_IO_Running"] != "No" || c["Replica_SQL_Running"] != "No"
 	})
@@ -163,7 +157,7 @@ func (s *Session) Transaction(ctx context.Context, f func() error, before ...str
 			return nil
 		}
 	}
-	if errors.Is(err, mysql.ErrBadConn) || s.Exec(ctx, "ROLLBACK", restore) != nil {
+	if mysqlconn.Broken(err) || s.Exec(ctx, "ROLLBACK", restore) != nil {
 		s.Close()
 	}
 	return err

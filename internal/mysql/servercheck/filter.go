@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // filter holds the rules by which a server drops row events, as comma-separated lists.
@@ -114,7 +116,7 @@ func (f filter) rewritesAway(t Table) bool {
 
 func (r *Report) checkBinlogFilter(query Query) error {
 	rows, err := query.Either("SHOW BINARY LOG STATUS", "SHOW MASTER STATUS")
-	if err != nil && !denied(err) { // checkChannels reports the privilege
+	if err != nil && !mysqlconn.Denied(err) { // checkChannels reports the privilege
 		return fmt.Errorf("reading the binlog filters: %w", err)
 	}
 	for _, row := range rows {

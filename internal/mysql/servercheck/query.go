@@ -1,16 +1,12 @@
 package servercheck
 
 import (
-	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/client"
-	"github.com/go-mysql-org/go-mysql/mysql"
-
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/quote"
 )
@@ -24,7 +20,7 @@ type Query func(statement string) ([]Row, error)
 const queryTimeout = 10 * time.Second
 
 // On returns the Query of a connection. Each statement has ten seconds.
-func On(c *client.Conn) Query {
+func On(c *mysqlconn.Conn) Query {
 	return func(statement string) ([]Row, error) {
 		if err := c.SetDeadline(time.Now().Add(queryTimeout)); err != nil {
 			return nil, err
@@ -52,20 +48,15 @@ var currentName = strings.NewReplacer("Slave", "Replica", "slave", "replica", "M
 // Either runs a statement, or its older form if the server cannot parse it.
 func (query Query) Either(current, older string) ([]Row, error) {
 	rows, err := query(current)
-	if hasCode(err, mysql.ER_PARSE_ERROR) {
+	if mysqlconn.HasCode(err, mysqlconn.CodeSyntax) {
 		return query(older)
 	}
 	return rows, err
 }
 
-func hasCode(err error, codes ...uint16) bool {
-	var refused *mysql.MyError
-	return errors.As(err, &refused) && slices.Contains(codes, refused.Code)
-}
-
-func denied(err error) bool {
-	return hasCode(err, mysql.ER_SPECIFIC_ACCESS_DENIED_ERROR, mysql.ER_ACCESS_DENIED_ERROR,
-		mysql.ER_DBACCESS_DENIED_ERROR, mysql.ER_TABLEACCESS_DENIED_ERROR, mysql.ER_COLUMNACCESS_DENIED_ERROR)
+// Channels returns the status of each replication channel of a connection's server.
+func Channels(c *mysqlconn.Conn) ([]Row, error) {
+	return On(c).Either(mysqlsession.ReplicaStatusSQL(c.GetServerVersion()))
 }
 
 // variables are global variables by name. Those that the server does not have are absent.

@@ -6,10 +6,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/wildcard"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -32,11 +32,7 @@ func (c channel) clause() string {
 }
 
 func (r *Report) readChannels(query Query) (channels []channel, visible bool, err error) {
-	statement := "SHOW REPLICA STATUS"
-	if r.vars.mariaDB() { // where that shows only the unnamed connection
-		statement = "SHOW ALL SLAVES STATUS"
-	}
-	rows, err := query.Either(statement, "SHOW SLAVE STATUS")
+	rows, err := query.Either(mysqlsession.ReplicaStatusSQL(r.vars["version"]))
 	if err != nil {
 		return nil, false, fmt.Errorf("reading the replication status: %w", err)
 	}
@@ -52,7 +48,7 @@ func (r *Report) checkChannels(query Query) (err error) {
 		privilege, hidden = "SLAVE MONITOR", " and replica delay"
 	}
 	r.channels, r.visible, err = r.readChannels(query)
-	if denied(err) {
+	if mysqlconn.Denied(err) {
 		r.add(Warning, privilege, "the user lacks "+privilege+", so filters, stopped replication"+hidden+
 			" cannot be seen", "grant it", "GRANT "+privilege+" ON *.* TO "+r.Account+";")
 		return nil
@@ -137,13 +133,13 @@ func (r *Report) checkGroup(query Query) error {
 	// Unlike performance_schema, this function needs no privilege. It fails unless the member is online in a majority.
 	_, err := query("SELECT group_replication_get_communication_protocol()")
 	switch {
-	case hasCode(err, mysql.ER_CANT_INITIALIZE_UDF):
+	case mysqlconn.HasCode(err, mysqlconn.CodeFunctionFailed):
 		if len(r.channels) == 0 {
 			r.add(r.unlessPrimary(Stale), "replication", "the server is not an online member of its replication group",
 				usePrimary+r.ifPrimary()+", or rejoin the group", "START GROUP_REPLICATION;")
 		}
 		return nil
-	case hasCode(err, mysql.ER_NO_DB_ERROR, mysql.ER_SP_DOES_NOT_EXIST): // before 8.0.16
+	case mysqlconn.HasCode(err, mysqlconn.CodeNoDefaultDatabase, mysqlconn.CodeNoFunction): // before 8.0.16
 	case err != nil:
 		return fmt.Errorf("reading the Group Replication state: %w", err)
 	}
@@ -153,7 +149,7 @@ func (r *Report) checkGroup(query Query) error {
 	const workers = "performance_schema.replication_applier_status_by_worker"
 	rows, err := query("SELECT TIMESTAMPDIFF(SECOND, APPLYING_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP, NOW(6)) AS delay " +
 		"FROM " + workers + " WHERE CHANNEL_NAME = 'group_replication_applier' AND APPLYING_TRANSACTION <> ''")
-	if denied(err) {
+	if mysqlconn.Denied(err) {
 		r.add(Warning, "replica delay", "the delay of this group member cannot be seen, so it is not counted as lag",
 			"set source.read_from to primary, or grant access", "GRANT SELECT ON "+workers+" TO "+r.Account+";")
 		return nil

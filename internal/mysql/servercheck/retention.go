@@ -8,7 +8,7 @@ import (
 
 	"outbox-relay/internal/mysql/mysqlsession"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // Retention is how long a server keeps a binlog file after closing it.
@@ -103,11 +103,11 @@ const day = 24 * time.Hour
 
 func rdsRetention(query Query) (Retention, error) {
 	rows, err := query("SELECT value FROM " + RDSConfiguration + " WHERE name = 'binlog retention hours'")
-	if err != nil && !denied(err) && !hasCode(err, mysql.ER_NO_SUCH_TABLE) {
+	if err != nil && !mysqlconn.Denied(err) && !mysqlconn.HasCode(err, mysqlconn.CodeNoTable) {
 		return Retention{}, fmt.Errorf("reading the RDS binlog retention: %w", err)
 	}
 	if len(rows) == 0 {
-		return Retention{rds: true, Denied: denied(err), Source: "RDS keeps no binlogs by default, and the user " +
+		return Retention{rds: true, Denied: mysqlconn.Denied(err), Source: "RDS keeps no binlogs by default, and the user " +
 			"cannot read mysql.rds_configuration; CALL mysql.rds_show_configuration shows the setting"}, nil
 	}
 	hours, _ := strconv.Atoi(rows[0]["value"]) // NULL means none

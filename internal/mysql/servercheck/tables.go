@@ -5,9 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog/wildcard"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/quote"
 )
@@ -86,9 +85,9 @@ func (r *Report) notListed(query Query, t Table) (Finding, error) {
 	}
 	_, err := query("SELECT 1 FROM " + t.GrantTarget() + " LIMIT 0")
 	switch {
-	case denied(err):
+	case mysqlconn.Denied(err):
 		return hidden, nil
-	case hasCode(err, mysql.ER_NO_SUCH_TABLE, mysql.ER_BAD_DB_ERROR, mysql.ER_WRONG_TABLE_NAME, mysql.ER_WRONG_DB_NAME):
+	case mysqlconn.TableMissing(err), mysqlconn.HasCode(err, mysqlconn.CodeBadTableName, mysqlconn.CodeBadDatabaseName):
 		return Finding{
 			Name: TableMissing, Severity: Warning, Detail: fmt.Sprintf("there is no such table as %s", t),
 			Remedy: "correct the name in the configuration, or create the table",

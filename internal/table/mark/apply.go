@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -74,15 +72,15 @@ func (w *writer) applyStepwise(ctx context.Context, t *Table, b *batch, group []
 	action := t.Policy.Action
 	err := StepOver(group, func(rows []*row) error { return write(action, rows...) }, func(r *row, err error) error {
 		switch mysqlconn.Code(err) {
-		case codeCannotConvert:
+		case mysqlconn.CodeCannotConvert:
 			r = withoutSums(t, b, r, func(c *event.Column, _ int64) bool { return summed(c) != quoted(c) })
 			err = write(action, r)
-		case mysql.ER_WARN_ALLOWED_PACKET_OVERFLOWED:
+		case mysqlconn.CodePacketOverflow:
 			if r, err = w.withoutUnprintable(ctx, t, b, r); err == nil {
 				err = write(action, r)
 			}
 		}
-		if !RowRefused(err) || action != Delete || r.Failure != "" {
+		if !mysqlconn.RowRefused(err) || action != Delete || r.Failure != "" {
 			return err
 		}
 		if t.RecordsSuccess() {

@@ -70,7 +70,7 @@ func (m *Marker) advance(position *gtid.Set) {
 	if c.span != m.ledger.open() {
 		position = c.span.Published
 	}
-	marked := intersection(c.done, position)
+	marked := gtid.Intersect(c.done, position)
 	if c.span.Marked.ContainsSet(marked) {
 		return
 	}
@@ -273,7 +273,7 @@ func (f *follower) passRowless(tx *binlog.Transaction) {
 	f.m.mu.Lock()
 	defer f.m.mu.Unlock()
 	if !f.span.Published.Contains(tx.GTID) {
-		f.read.AddSet(intersection(step, f.span.Published))
+		f.read.AddSet(gtid.Intersect(step, f.span.Published))
 	}
 }
 

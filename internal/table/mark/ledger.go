@@ -222,8 +222,6 @@ func begunRows(begun []checkpoint.Begun, id gtid.GTID) int {
 	return 0
 }
 
-func intersection(a, b *gtid.Set) *gtid.Set { return gtid.Minus(a, gtid.Minus(a, b)) }
-
 func union(a, b *gtid.Set) *gtid.Set {
 	out := a.Clone()
 	out.AddSet(b)

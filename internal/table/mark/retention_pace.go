@@ -128,7 +128,7 @@ func (r *replicaWatch) watch(ctx context.Context, server mysqlconn.Login) {
 	var counted int32
 	defer func() { r.lagging.Add(-counted) }()
 	for delay := time.Duration(0); backoff.Sleep(ctx, delay) == nil; delay = replicaInterval {
-		channels, err := servercheck.On(c.Conn).Either("SHOW REPLICA STATUS", "SHOW SLAVE STATUS")
+		channels, err := servercheck.Channels(c)
 		if err != nil {
 			return
 		}

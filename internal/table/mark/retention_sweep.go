@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 )
@@ -203,7 +201,7 @@ func (s *sweep) scan(ctx context.Context) (b scannedBatch, err error) {
 
 // delete steps over the rows that the server refuses to delete, or that are locked. took is its longest statement.
 func (s *sweep) delete(ctx context.Context, rows []*row) (deleted int, took time.Duration, err error) {
-	locked := func(err error) bool { return mysqlconn.Code(err) == mysql.ER_LOCK_WAIT_TIMEOUT }
+	locked := func(err error) bool { return mysqlconn.HasCode(err, mysqlconn.CodeLockWaitTimeout) }
 	var waits []error
 	write := func(part []*row) error {
 		if len(waits) >= maxLockWaits {
@@ -220,7 +218,7 @@ func (s *sweep) delete(ctx context.Context, rows []*row) (deleted int, took time
 		case locked(err):
 			waits, s.rested = append(waits, err), time.Now() // waiting is no work
 			return err
-		case err != nil && !RowRefused(err):
+		case err != nil && !mysqlconn.RowRefused(err):
 			return err
 		}
 		deleted, s.unrested, took = deleted+n, s.unrested+n, max(took, time.Since(began))
@@ -229,7 +227,7 @@ func (s *sweep) delete(ctx context.Context, rows []*row) (deleted int, took time
 		}
 		return err
 	}
-	err = bisect(rows, func(err error) bool { return RowRefused(err) || locked(err) }, write, s.refuse)
+	err = bisect(rows, func(err error) bool { return mysqlconn.RowRefused(err) || locked(err) }, write, s.refuse)
 	return deleted, took, err
 }
 

@@ -100,7 +100,7 @@ func (u *unlisted) continueSkips(c *checkpoint.Checkpoint) {
 	for _, old := range u.Skips {
 		same := func(s checkpoint.TopicSkip) bool { return s.Topic == old.Topic && s.Through.Equal(old.Through) }
 		if !slices.ContainsFunc(c.TopicSkips, same) {
-			old.Through = intersection(old.Through, c.GTIDSet)
+			old.Through = gtid.Intersect(old.Through, c.GTIDSet)
 			skips = append(skips, old)
 		}
 	}

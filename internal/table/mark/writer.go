@@ -6,8 +6,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/primary"
@@ -77,7 +75,7 @@ func (w *writer) do(ctx context.Context, work func() error) error {
 		}
 		w.close() // which rolls back
 		// A column can be dropped right after its table was described.
-		conflict := lockConflict(err) || MetMigration(err) || mysqlconn.Code(err) == mysql.ER_BAD_FIELD_ERROR
+		conflict := mysqlconn.LockConflict(err) || MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeNoColumn)
 		if fresh && !conflict || attempt == lockAttempts {
 			return err
 		}
@@ -120,15 +118,10 @@ func (w *writer) query(ctx context.Context, statement string) ([][]string, error
 
 func (w *writer) exec(ctx context.Context, statements ...string) (int, error) {
 	n, err := w.session.Write(ctx, statements...)
-	if lockConflict(err) {
+	if mysqlconn.LockConflict(err) {
 		w.blocked = time.Now()
 	}
 	return n, err
-}
-
-func lockConflict(err error) bool {
-	code := mysqlconn.Code(err)
-	return code == mysql.ER_LOCK_DEADLOCK || code == mysql.ER_LOCK_WAIT_TIMEOUT
 }
 
 // rest waits factor times as long as the work since began took, so a slow server gets fewer statements. It waits

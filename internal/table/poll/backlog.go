@@ -3,7 +3,6 @@ package poll
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
@@ -123,7 +121,7 @@ func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err e
 	b.layouts = map[binlog.TableName]*layout{}
 	for _, name := range names {
 		if failed := b.measureTable(ctx, name, known[name], values); failed != nil {
-			if err = cmp.Or(err, fmt.Errorf("table %s: %w", name, failed)); errors.Is(failed, mysql.ErrBadConn) {
+			if err = cmp.Or(err, fmt.Errorf("table %s: %w", name, failed)); mysqlconn.Broken(failed) {
 				break
 			}
 		}

@@ -61,7 +61,7 @@ func (p *Poller) claim(ctx context.Context, t *table) (rows []Row, err error) {
 		t.queue = t.queue[len(ids):]
 		return rows, nil
 	case errors.Is(err, errAgain):
-	case c.skipLocked || !lockConflict(err):
+	case c.skipLocked || !mysqlconn.LockConflict(err):
 		return nil, err
 	case len(ids) > 1: // without SKIP LOCKED, only smaller claims can find the locked row
 		t.batchSize = 1

@@ -2,11 +2,7 @@ package poll
 
 import (
 	"context"
-	"errors"
-	"slices"
 	"time"
-
-	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
@@ -22,7 +18,7 @@ type conn struct {
 	*primary.Session
 
 	skipLocked bool
-	types      *mysqlconn.Conn // see rowscan.Query; nil until it is needed
+	types      rowscan.TypeConn
 }
 
 // connect opens a session for writing.
@@ -61,9 +57,7 @@ func (c *conn) close() {
 		return
 	}
 	c.Close()
-	if c.types != nil {
-		c.types.Close()
-	}
+	c.types.Close()
 }
 
 // each visits the rows of a query. The values are valid during the call.
@@ -86,36 +80,14 @@ func (c *conn) each(ctx context.Context, query string, visit func(values [][]byt
 
 // abandon closes the connection if err may have left a result half read. It returns err.
 func (c *conn) abandon(err error) error {
-	if err != nil && !errors.As(err, new(*mysql.MyError)) {
+	if err != nil && !mysqlconn.Refused(err) {
 		c.close()
 	}
 	return err
 }
 
-func (c *conn) typeConn(ctx context.Context) (_ *mysqlconn.Conn, err error) {
-	if c.types != nil {
-		return c.types, nil
-	}
-	if c.types, err = mysqlconn.Dial(ctx, c.Login); err != nil {
-		return nil, err
-	}
-	return c.types, rowscan.Prepare(ctx, c.types)
-}
-
 // transient reports whether the connection or the server's state caused err, rather than the table.
 func (c *conn) transient(ctx context.Context, err error) bool {
-	return lockConflict(err) || mark.MetMigration(err) || hasCode(err, mysql.ER_QUERY_INTERRUPTED) ||
-		errors.Is(err, mysql.ErrBadConn) || c.Confirm(ctx) != nil
-}
-
-// timedOut reports whether the server ended a query because of mysqlsession.LimitQueries.
-func timedOut(err error) bool { return hasCode(err, 3024, 1969) } // of MySQL and of MariaDB
-
-func lockConflict(err error) bool {
-	return hasCode(err, mysql.ER_LOCK_WAIT_TIMEOUT, mysql.ER_LOCK_DEADLOCK)
-}
-
-func hasCode(err error, codes ...uint16) bool {
-	refusal, ok := errors.AsType[*mysql.MyError](err)
-	return ok && slices.Contains(codes, refusal.Code)
+	return mysqlconn.LockConflict(err) || mark.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeInterrupted) ||
+		mysqlconn.Broken(err) || c.Confirm(ctx) != nil
 }

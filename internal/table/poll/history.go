@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
@@ -203,7 +204,7 @@ func (l listing) apply(ctx context.Context, c *conn) (marked int, _ error) {
 			return l.finish(ctx, c, ids, l.outcomeOf(""))
 		}
 		err := c.Transaction(ctx, write)
-		for failures := 1; lockConflict(err) && failures < attempts; failures++ {
+		for failures := 1; mysqlconn.LockConflict(err) && failures < attempts; failures++ {
 			_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, maxRetry))
 			err = c.Transaction(ctx, write)
 		}

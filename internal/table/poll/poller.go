@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
@@ -96,7 +95,7 @@ func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 
 // firstWarning returns after how many failures in a row err is logged. Migrations routinely cause one or two.
 func firstWarning(err error) int {
-	if mark.MetMigration(err) || hasCode(err, mysql.ER_LOCK_DEADLOCK) {
+	if mark.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeDeadlock) {
 		return 5
 	}
 	return 1
@@ -298,7 +297,7 @@ func (p *Poller) survey(ctx context.Context, t *table) error {
 		return nil
 	}
 	f, err := t.layout.unknownFinding(ctx, p.conn)
-	if err != nil && !timedOut(err) {
+	if err != nil && !mysqlconn.TimedOut(err) {
 		return err
 	}
 	warned := t.unknown != ""

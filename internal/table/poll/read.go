@@ -21,7 +21,7 @@ func (l *layout) read(
 		Conditions: []string{l.byID.Among(ids)}, Limit: len(ids), RowLimit: rowLimit, Timeout: statementTimeout,
 	}
 	if l.settings.LookUpTypes {
-		q.TypeConn = c.typeConn
+		q.TypeConn = &c.types
 	}
 	rows, err := l.byID.Select(ctx, c.Conn, q)
 	if err != nil {

@@ -262,7 +262,7 @@ func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) er
 	if err == nil {
 		return nil
 	}
-	if !mark.RowRefused(err) {
+	if !mysqlconn.RowRefused(err) {
 		w.conn.close()
 		w.conn = nil
 	}

@@ -2,16 +2,14 @@ package rowscan
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/jsonb"
 	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 )
 
@@ -40,7 +38,7 @@ func (r *Rows) appendImage(dst []byte, i int) ([]byte, error) {
 // jsonTypes looks up the types of values in a JSON column of the current row. It returns none if the document has
 // changed since the row was selected.
 func (r *Rows) jsonTypes(ctx context.Context, col *event.Column, text []byte, paths []string) ([]string, error) {
-	conn, err := r.query.TypeConn(ctx)
+	conn, err := r.query.TypeConn.open(ctx, r.conn.Login())
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +63,7 @@ func (r *Rows) jsonTypes(ctx context.Context, col *event.Column, text []byte, pa
 		}
 		paths = paths[n:]
 		rows, err := conn.Rows(ctx, responseTimeout, "SELECT "+strings.Join(list, ", ")+r.plan.from()+where(conditions))
-		if my, ok := errors.AsType[*mysql.MyError](err); ok && my.Code == codeInvalidPath {
+		if mysqlconn.HasCode(err, codeInvalidPath) {
 			return nil, nil // MySQL 5.7 has no path to an empty key; the text must do
 		}
 		if err != nil {

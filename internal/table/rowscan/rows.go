@@ -24,9 +24,7 @@ type Query struct {
 	Limit      int           // rows
 	RowLimit   int64         // bytes; a larger row comes without its large values
 	Timeout    time.Duration // until the first row
-	// TypeConn, if set, returns a second prepared connection to the same server, on which the types of ambiguous JSON
-	// values are looked up.
-	TypeConn func(context.Context) (*mysqlconn.Conn, error)
+	TypeConn   *TypeConn     // if set, the types of ambiguous JSON values are looked up
 }
 
 // Rows is the result of a Query, in key order. Its connection is busy until Next returns false.
@@ -34,6 +32,7 @@ type Rows struct {
 	ctx    context.Context
 	plan   *Plan
 	query  Query
+	conn   *mysqlconn.Conn
 	result *mysqlconn.Result
 
 	texts [][]byte
@@ -55,7 +54,7 @@ func (p *Plan) Select(ctx context.Context, c *mysqlconn.Conn, q Query) (*Rows, e
 		return nil, fmt.Errorf("the server returned %d of %d columns", result.Columns(), len(p.table.Columns))
 	}
 	return &Rows{
-		ctx: ctx, plan: p, query: q, result: result,
+		ctx: ctx, plan: p, query: q, conn: c, result: result,
 		texts: make([][]byte, result.Columns()), cells: make([]event.Cell, len(p.table.Columns)),
 	}, nil
 }

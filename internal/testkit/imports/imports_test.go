@@ -51,7 +51,7 @@ var rules = []rule{
 	{name: "relay", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/table/mark", "internal/table/poll",
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
-		"internal/mysql/lease",
+		"internal/mysql/lease", "internal/support/resume",
 	}},
 	{name: "relay/kafka", imports: []string{
 		"router", "relay/kafka/produce", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
@@ -69,7 +69,7 @@ var rules = []rule{
 	{name: "relay/preflight", imports: []string{
 		"snapshot", "binlog", "binlog/*", "router", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
 		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile", "internal/kafka/conn",
-		"internal/mysql/mysqlconn", "internal/mysql/catalog",
+		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/support/resume",
 	}},
 	{name: "relay/relaytest"},
 	{name: "examples/orders/internal/shop", imports: []string{"kit/*", "examples/*"}},
@@ -133,6 +133,7 @@ var rules = []rule{
 	{name: "internal/support/systemd", imports: []string{"relay"}},
 	{name: "internal/mysql/jsonpath", imports: []string{"binlog/*"}, pure: true},
 	{name: "internal/command/extsort", imports: []string{"internal/support/spool"}},
+	{name: "internal/support/resume", imports: []string{"binlog", "binlog/gtid", "checkpoint"}, pure: true},
 	{name: "internal/support/textfile"},
 	{name: "internal/support/timearg", pure: true},
 	{name: "internal/kafka/conn"},
@@ -147,7 +148,9 @@ var rules = []rule{
 		"binlog", "binlog/*", "internal/mysql/mysqlsession",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
-	{name: "internal/mysql/servercheck", imports: []string{"binlog/*", "internal/mysql/mysqlsession"}},
+	{name: "internal/mysql/servercheck", imports: []string{
+		"binlog/*", "internal/mysql/mysqlsession", "internal/mysql/mysqlconn",
+	}},
 	{name: "internal/mysql/binlogfile", imports: []string{"binlog/*", "internal/mysql/mysqlsession"}},
 	{name: "internal/mysql/mysqlsession"},
 	{name: "internal/mysql/mysqlconn", imports: []string{"internal/mysql/mysqlsession"}},
@@ -195,11 +198,13 @@ var impure = []string{
 
 // onlyIn are libraries that production packages use in one place.
 var onlyIn = map[string][]string{
-	"github.com/IBM/sarama":             {"relay/kafka", "relay/kafka/*", "checkpoint/kafkastore", "kit/inbox"},
-	"github.com/go-mysql-org/go-mysql/": {"binlog", "relay", "relay/preflight"}, // the handshake; never its reader
-	"github.com/spf13/cobra":            {"cmd/*"},
-	"github.com/knadh/koanf/":           {"config"},
+	"github.com/IBM/sarama":   {"relay/kafka", "relay/kafka/*", "checkpoint/kafkastore", "kit/inbox"},
+	"github.com/spf13/cobra":  {"cmd/*"},
+	"github.com/knadh/koanf/": {"config"},
 }
+
+// goMySQL is the MySQL driver. In production only mysqlconn imports it, with no exception for internal packages.
+const goMySQL = "github.com/go-mysql-org/go-mysql/"
 
 type listed struct {
 	ImportPath string
@@ -233,6 +238,7 @@ func TestFaultsAreFound(t *testing.T) {
 		"tests in the wiring":         {"outbox-relay/internal/app", []string{"outbox-relay/internal/testkit/e2e"}},
 		"records in cmd":              {"outbox-relay/cmd/outbox-relay", []string{"outbox-relay/relay/kafkasink"}},
 		"a second publisher":          {"outbox-relay/relay", []string{"github.com/IBM/sarama"}},
+		"a second MySQL client":       {"outbox-relay/internal/table/poll", []string{goMySQL + "mysql"}},
 		"a stranger":                  {"outbox-relay/helpers", nil},
 	} {
 		if len(faultsOf(p)) == 0 {
@@ -282,6 +288,9 @@ func faultsOf(p listed) (faults []string) {
 		}
 		if rules[at].pure && anyFits(impure, imported) {
 			faults = append(faults, fmt.Sprintf("%s imports %s, and has to do without I/O, log and metrics", name, imported))
+		}
+		if strings.HasPrefix(imported, goMySQL) && name != "internal/mysql/mysqlconn" && !fits("internal/testkit/*", name) {
+			faults = append(faults, fmt.Sprintf("%s imports %s; use internal/mysql/mysqlconn", name, imported))
 		}
 		for library, places := range onlyIn {
 			if strings.HasPrefix(imported, library) && !anyFits(append(places, "internal/*", "relay/relaytest"), name) &&
