@@ -95,7 +95,7 @@ func (r *Reader) noteGTIDsOff(s *Server, err error) {
 // that was read, as a restored one may have, or nil.
 func (r *Reader) passedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss.Loss, error) {
 	place := r.gtids.place
-	if place.Micros == 0 || r.columns.ahead != nil || c.positionKind(s) != gtid.KindMySQL {
+	if place.Micros == 0 || r.searching || c.positionKind(s) != gtid.KindMySQL {
 		return nil, nil
 	}
 	if place.Server == s.UUID && (place.File == "" || !c.hasPurged(ctx, place.File)) {

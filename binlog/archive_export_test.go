@@ -36,7 +36,7 @@ func ReadArchived(ctx context.Context, data []byte, start *gtid.Set) error {
 		return nil
 	}
 	defer file.Close()
-	r, err := newScanner("fuzz", Login{}, start, nil)
+	r, err := newScanner(scanOptions(Login{}, start), scanTargets{})
 	if err != nil {
 		return err
 	}

@@ -39,7 +39,7 @@ func (r *Reader) startArchive(ctx context.Context, c *Conn, s *Server) (bool, er
 	switch {
 	case err != nil:
 		return false, err
-	case purged != nil && r.columns.ahead != nil:
+	case purged != nil && r.searching:
 		return false, purged
 	case purged != nil: // a policy has skipped the hole before this one, and the next attempt applies it again
 		return false, errors.New(purged.Detail)
@@ -153,7 +153,7 @@ func (r *Reader) beginArchived(ev *raw) error {
 		return errBeforeReset
 	}
 	// No skip can name a transaction without a GTID. A scan cannot report a loss, so it halts there.
-	if ev.Type == event.TypeAnonymousGTID && a.kind == gtid.KindMySQL && r.columns.ahead == nil && !r.group.open {
+	if ev.Type == event.TypeAnonymousGTID && a.kind == gtid.KindMySQL && !r.searching && !r.group.open {
 		if !d.anonymous {
 			r.lose(anonymousLoss(r.dump.server, r.lastCommit()))
 		}
@@ -193,7 +193,7 @@ func (r *Reader) loseFiltered(d *archiveDump) {
 // no GTID, so the next connect would join the server behind it.
 func (r *Reader) archivedIncident(ev *raw) (*Transaction, error) {
 	a := &r.archive
-	if a.kind != gtid.KindMariaDB || r.group.open || r.columns.ahead != nil || !r.gtids.seen.ContainsSet(a.purged) {
+	if a.kind != gtid.KindMariaDB || r.group.open || r.searching || !r.gtids.seen.ContainsSet(a.purged) {
 		return r.handle(ev)
 	}
 	detail := "the server reports lost events in an incident at " + r.coordinates()

@@ -2,7 +2,6 @@ package binlog
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"slices"
 	"time"
@@ -158,12 +157,13 @@ func (a *archive) reaching(ctx context.Context, next *archivedFile) (*archivedFi
 // readsThroughArchive reads Login.BinlogDir from a position until the server can continue, and returns the possible
 // loss or the error that a Reader would meet on the way.
 func (c *Conn) readsThroughArchive(ctx context.Context, s *Server, from *gtid.Set, place Place) (*loss.Loss, error) {
-	r, err := newScanner("check "+rand.Text(), c.login(), from, nil)
+	o := scanOptions(c.login(), from)
+	o.Place = place
+	r, err := newScanner(o, scanTargets{})
 	if err != nil {
 		return nil, err
 	}
 	defer r.Close()
-	r.gtids.place = place
 	for !r.gtids.seen.ContainsSet(s.Purged) {
 		if _, err := r.Next(ctx); err != nil {
 			return nil, fmt.Errorf("reading source.binlog_dir: %w", err)

@@ -24,7 +24,7 @@ type columnTracker struct {
 	shadows []TableName                    // unwatched tables that are tracked, least recently changed first
 	absent  tableSet                       // tables that were dropped or renamed while the Reader ran
 	warned  bool                           // that the binlog has no column names
-	ahead   *ahead                         // set in a Reader that only scans the binlog for another
+	ahead   *ahead                         // nil except in a scanner that collects DDL
 
 	lookupDue bool        // lookUpDue should run before the next transaction
 	due       []TableName // the tables for it
@@ -51,7 +51,7 @@ func (c *columnTracker) open(r *Reader) error {
 
 // connected is called when a dump has started.
 func (c *columnTracker) connected() {
-	if c.ahead != nil {
+	if c.r.searching {
 		return
 	}
 	c.respell(c.key)

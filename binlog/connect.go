@@ -39,7 +39,7 @@ func (r *Reader) connect(ctx context.Context) error {
 	}
 	clear(r.retry.fallbacks)
 	for {
-		if r.columns.ahead != nil && r.retry.failures >= aheadAttempts {
+		if r.searching && r.retry.failures >= scanAttempts {
 			return r.Status().LastError
 		}
 		if err := r.pause(ctx); err != nil {
@@ -141,9 +141,9 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 }
 
 // accept decides whether the server can be read from the Reader's position, and adjusts the position as far as the
-// policies allow. It returns the monitor for the dump, not yet started; a Reader that looks ahead has none.
+// policies allow. It returns the monitor for the dump, not yet started; a scanner has none.
 func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error) {
-	if r.columns.ahead != nil { // the Reader that started the scan checks the server
+	if r.searching { // the Reader that started the scan checks the server
 		s, err := c.Server(c.login().At())
 		if err == nil {
 			err = r.chooseFlavor(ctx, c, s)

@@ -58,7 +58,7 @@ func (f *mariaDBFlavor) alignDomains(s *Server) error {
 		f.deleted.AddSet(s.deleted)
 	}
 	// No position would do: one with these numbers is ahead of the server, and one without them has a gap.
-	if ahead := gtid.Minus(s.Purged, s.Executed); !ahead.IsEmpty() && f.r.columns.ahead == nil {
+	if ahead := gtid.Minus(s.Purged, s.Executed); !ahead.IsEmpty() && !f.r.searching {
 		return &SourceError{
 			Reason: ReasonGTIDOrder, Retry: true,
 			Detail: fmt.Sprintf("the sequence numbers of the server at %s went back: it will assign %s again, "+

@@ -154,7 +154,7 @@ func (f *fileFlavor) otherEvent(ev *raw) (err error) {
 		err = f.previousGTIDs(ev)
 	default:
 		f.passTo(r.dump.pos - uint64(ev.Size))
-		if !r.gtids.seen.Contains(f.next) && r.columns.ahead == nil {
+		if !r.gtids.seen.Contains(f.next) && !r.searching {
 			err = r.incident(ev.Body, f.next.String(), "")
 		}
 	}

@@ -38,7 +38,7 @@ func (f *mariaDBFlavor) align(ctx context.Context, c *Conn, s *Server) error {
 	if err := f.alignDomains(s); err != nil {
 		return err
 	}
-	if f.r.columns.ahead == nil {
+	if !f.r.searching {
 		if err := f.checkNode(ctx, c, s); err != nil {
 			return err
 		}
@@ -276,7 +276,7 @@ func (f *mariaDBFlavor) otherEvent(ev *raw) error {
 		return ev.skip()
 	case r.group.open:
 		return r.incident(ev.Body, r.openGTID(), "")
-	case f.beforePosition(), r.columns.ahead != nil:
+	case f.beforePosition(), r.searching:
 		return nil
 	case place.File == "" && place.Server == r.dump.server.UUID:
 		r.log.Warn("skipping an incident event at the position that the operator set", "at", r.coordinates())

@@ -29,7 +29,7 @@ func (g *gtidState) hasSample() bool { return g.place.Micros != 0 && g.seen.Cont
 // sampleOn returns the place whose Last the dump should send again, or the zero Place.
 func (r *Reader) sampleOn(s *Server) Place {
 	p := r.gtids.place
-	if r.columns.ahead != nil || !r.gtids.hasSample() || s.UUID.Kind() != gtid.KindMySQL ||
+	if r.searching || !r.gtids.hasSample() || s.UUID.Kind() != gtid.KindMySQL ||
 		p.Last.UUID != s.UUID || !s.Executed.Contains(p.Last) || s.Purged.Contains(p.Last) {
 		return Place{}
 	}

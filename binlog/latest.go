@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
@@ -94,7 +93,10 @@ func quietMoment(ctx context.Context, c *Conn) (set *gtid.Set, quiet bool, err e
 // readAfter reads the binlog after set until all branches prepared in set have ended or the deadline passes. It adds
 // what it read to set, except the PREPAREs that are pending then, and returns set.
 func (f *latest) readAfter(ctx context.Context, c *Conn, s *Server, set *gtid.Set) (*gtid.Set, error) {
-	r, err := newScanner(f.o.Name+" first position", f.login, set, f.o.Logger)
+	o := scanOptions(f.login, set)
+	o.Name = f.o.Name + " first position"
+	o.Logger = f.o.Logger
+	r, err := newScanner(o, scanTargets{})
 	if err != nil {
 		return nil, err
 	}
@@ -132,21 +134,8 @@ func (f *latest) readAfter(ctx context.Context, c *Conn, s *Server, set *gtid.Se
 	}
 }
 
-// newScanner returns a Reader that keeps no rows and needs no columns. Its name must not be that of a relay, whose dump
-// it would end.
-func newScanner(name string, l Login, from *gtid.Set, log *slog.Logger) (*Reader, error) {
-	r, err := newReader(Options{
-		Name: name, Login: l, Addresses: []string{l.Address}, Start: from, Logger: log,
-		IgnoreStatementWrites: true, SkipUnknownXA: true, RowLimit: maxTableMap,
-	})
-	if err == nil {
-		r.columns.ahead = &ahead{}
-	}
-	return r, err
-}
-
 // readTo reads everything executed so far, and adds the ranges of each step to set.
-func (f *latest) readTo(ctx context.Context, c *Conn, r *Reader, s *Server, set *gtid.Set) error {
+func (f *latest) readTo(ctx context.Context, c *Conn, r scanner, s *Server, set *gtid.Set) error {
 	executed, err := c.Executed(ctx, queryTimeout)
 	if err != nil {
 		return err

@@ -11,10 +11,7 @@ import (
 	"outbox-relay/internal/mysql/ddl"
 )
 
-// aheadAttempts is how many failures in a row end a scan. It uses one server, and the relay may have others.
-const aheadAttempts = 3
-
-// ahead collects the DDL between a reader's position and a lookup. The zero value collects nothing.
+// ahead collects the DDL between a reader's position and a lookup.
 type ahead struct {
 	owner         *columnTracker
 	results       lookupResults
@@ -24,8 +21,6 @@ type ahead struct {
 	// and its copies under their present names.
 	heirs map[TableName]heir
 	lost  map[TableName]error // why a table of results stopped being its own heir
-
-	inserted bool // an INSERT into a watched table has been read
 }
 
 type heir struct {
@@ -66,12 +61,11 @@ func (a *ahead) scan(from *gtid.Set) error {
 	o.SkipUnknownXA = true
 	o.Primary = false
 	o.BeforeWait, o.Linger, o.Allowed, o.Registerer, o.Logger = nil, 0, nil, nil, slog.New(slog.DiscardHandler)
-	s, err := New(o)
+	s, err := newScanner(o, scanTargets{ddl: a})
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	s.watched, s.columns.ahead = watched{}, a
 	for len(a.heirs) > 0 && !s.gtids.seen.ContainsSet(a.after) {
 		if tx, err := s.Next(ctx); err != nil || tx.CaughtUp {
 			return err
@@ -93,9 +87,9 @@ func (a *ahead) conclude() {
 	}
 }
 
-// note records the effects of transaction g.
+// note records the effects of transaction g. a may be nil.
 func (a *ahead) note(g gtid.GTID, effects []ddl.Effect) {
-	if len(a.heirs) == 0 || !a.after.Contains(g) {
+	if a == nil || len(a.heirs) == 0 || !a.after.Contains(g) {
 		return
 	}
 	for _, e := range effects {

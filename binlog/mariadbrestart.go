@@ -54,13 +54,14 @@ func (f *mariaDBFlavor) afterTornFile(ctx context.Context, c *Conn, s *Server) (
 func (c *Conn) unloggedAfter(ctx context.Context, s *Server, o Options) *gtid.Set {
 	l, none := c.login(), new(gtid.Set)
 	l.BinlogDir = ""
-	r, err := newSearch(l, o.Start)
+	search := scanOptions(l, o.Start)
+	search.Place = o.Place
+	r, err := newScanner(search, scanTargets{})
 	if err != nil {
 		return none
 	}
 	defer r.Close()
-	r.gtids.place = o.Place
-	_ = r.scan(ctx, s, func(r *Reader) bool { return r.group.open && !r.group.known })
+	_ = r.scan(ctx, s, func(at scanPoint) bool { return at.open && !at.resent })
 	if f, ok := r.flavor.(*mariaDBFlavor); ok {
 		return cmp.Or(f.mismatches[s.UUID].gap, none)
 	}
@@ -87,5 +88,5 @@ func (f *mariaDBFlavor) followsUnlogged(id gtid.GTID, previous int64) bool {
 		}
 	}
 	firstSinceStartup := previous == 0 || slices.Contains(f.atStartup, gtid.GTID{UUID: id.UUID, Number: previous})
-	return newest == 0 || firstSinceStartup && newest+1 < id.Number && !f.filtered && f.r.columns.ahead == nil
+	return newest == 0 || firstSinceStartup && newest+1 < id.Number && !f.filtered && !f.r.searching
 }

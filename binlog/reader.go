@@ -100,6 +100,9 @@ type Reader struct {
 
 	own watched // the table of Options.Own
 
+	searching bool // the Reader is a scanner
+	inserted  bool // see scanPoint.inserted
+
 	columns columnTracker
 
 	flavor  flavor
@@ -325,7 +328,7 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 		r.describeUnread(err)
 		r.disconnect(err)
 		r.noteSpoolFailure(err)
-		if isPermanent(err) && (r.columns.ahead != nil || !r.retry.noteRefusal(r.dump.server.Address, err)) {
+		if isPermanent(err) && (r.searching || !r.retry.noteRefusal(r.dump.server.Address, err)) {
 			return nil, err
 		}
 	}

@@ -53,17 +53,18 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 	}
 	unseen := newestBySource(gtid.Minus(s.Executed, from))
 	read, wrote := 0, false
-	_, err = c.scanAfter(ctx, s, from, func(r *Reader) bool {
-		ev, source := &r.buf.event, gtidSource{r.group.gtid.UUID, r.group.gtid.Tag}
+	_, err = c.scanAfter(ctx, s, from, func(at scanPoint) bool {
+		source := gtidSource{at.gtid.UUID, at.gtid.Tag}
 		follows := false
-		if r.group.open && unseen[source] != 0 {
+		if at.open && unseen[source] != 0 {
 			delete(unseen, source)
-			follows = b.continuedBy(r.group.gtid, r.gtids.seen)
+			follows = b.continuedBy(at.gtid, at.position)
 		}
-		if follows || !wrote && isApplicationWrite(ev) {
-			wrote, b.until = true, r.group.commitMicros/1e6-1 // so that a start in that second is accepted
+		if follows || !wrote && isApplicationWrite(at.event) {
+			wrote, b.until = true, at.commitMicros/1e6-1 // so that a start in that second is accepted
 		}
-		restored, read = restored || follows, read+int(ev.Size)
+		restored = restored || follows
+		read += int(at.event.Size)
 		return follows || (wrote || !restored) && (len(unseen) == 0 || read > setupBytes)
 	})
 	if !restored && (err == nil || errors.Is(err, errPositionNotLogged)) || errors.As(err, new(*SourceError)) {

@@ -19,7 +19,7 @@ func (r *Reader) retired(schema, table []byte) *RetiredTable {
 
 // noteRetired reports an insert if the table with that id is retired.
 func (r *Reader) noteRetired(id uint64) {
-	if r.group.known || r.columns.ahead != nil {
+	if r.group.known || r.searching {
 		return
 	}
 	for _, m := range r.group.maps {

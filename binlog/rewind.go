@@ -20,9 +20,9 @@ func (c *Conn) PositionBefore(ctx context.Context, s *Server, t time.Time) (*gti
 	if s.clock != 0 {
 		t = t.Add(min(time.UnixMicro(s.clock).Sub(asked), 0))
 	}
-	position, err := c.seek(ctx, s, t, rewindSlack, func(r *Reader) bool {
-		micros := max(r.group.commitMicros, int64(r.gtids.head.ImmediateCommit))
-		return r.group.open && (micros >= t.UnixMicro() || micros == t.Unix()*1e6) // some servers log whole seconds
+	position, err := c.seek(ctx, s, t, rewindSlack, func(at scanPoint) bool {
+		micros := max(at.commitMicros, at.immediateMicros)
+		return at.open && (micros >= t.UnixMicro() || micros == t.Unix()*1e6) // some servers log whole seconds
 	})
 	if err != nil || !position.ContainsSet(s.Purged) {
 		return position, err
@@ -34,5 +34,5 @@ func (c *Conn) PositionBefore(ctx context.Context, s *Server, t time.Time) (*gti
 	if err != nil || kept {
 		return position, err
 	}
-	return c.scanFrom(ctx, s, oldest, func(*Reader) bool { return true }) // it logged all of them since t
+	return c.scanFrom(ctx, s, oldest, func(scanPoint) bool { return true }) // it logged all of them since t
 }

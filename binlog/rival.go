@@ -174,8 +174,8 @@ func (m *monitor) searchByOrigin(c *Conn, s *suspect, now *sighting, alone bool)
 	}
 	arrived := false
 	if !alone {
-		err = m.search(m.dump.login(), now.ours, s.searched.ours.Executed, func(r *Reader) bool {
-			arrived = r.group.open && r.buf.event.ServerID == uint32(id)
+		err = m.search(m.dump.login(), now.ours, s.searched.ours.Executed, func(at scanPoint) bool {
+			arrived = at.open && at.event.ServerID == uint32(id)
 			return arrived
 		})
 	}
@@ -204,14 +204,12 @@ func (m *monitor) findRow(l Login, s *Server, from, among *gtid.Set, origin uint
 	if among.IsEmpty() {
 		return nil, nil
 	}
-	err := m.search(l, s, from, func(r *Reader) bool {
-		a, g := r.columns.ahead, r.group.gtid
-		if a.inserted && among.Contains(g) && (origin == 0 || origin == r.buf.event.ServerID) {
+	err := m.search(l, s, from, func(at scanPoint) bool {
+		if at.inserted && among.Contains(at.gtid) && (origin == 0 || origin == at.event.ServerID) {
 			found = new(gtid.Set)
-			found.Add(g)
+			found.Add(at.gtid)
 		}
-		a.inserted = false
-		return found != nil || !r.group.open && r.gtids.seen.ContainsSet(among)
+		return found != nil || !at.open && at.position.ContainsSet(among)
 	})
 	if isPermanent(err) {
 		return among, nil
@@ -220,21 +218,19 @@ func (m *monitor) findRow(l Login, s *Server, from, among *gtid.Set, origin uint
 }
 
 // search is scanAfter with the watched tables. It skips what the server has purged.
-func (m *monitor) search(l Login, s *Server, from *gtid.Set, done func(*Reader) bool) error {
+func (m *monitor) search(l Login, s *Server, from *gtid.Set, done func(scanPoint) bool) error {
 	from, l.BinlogDir = from.Clone(), ""
 	from.AddSet(s.Purged)
-	r, err := newSearch(l, from)
+	relay := &m.health.r.o
+	o := scanOptions(l, from)
+	o.IgnoreStatementWrites = relay.IgnoreStatementWrites
+	o.AllowStatementWrites = relay.AllowStatementWrites
+	o.Own = relay.Own
+	r, err := newScanner(o, scanTargets{inserts: relay.Tables})
 	if err != nil {
 		return err
 	}
 	defer r.Close()
-	o := &m.health.r.o
-	r.o.IgnoreStatementWrites = o.IgnoreStatementWrites
-	r.o.AllowStatementWrites = o.AllowStatementWrites
-	r.watched = newWatched(o.Tables)
-	if o.Own != (TableName{}) {
-		r.own = newWatched([]TableName{o.Own})
-	}
 	return r.scan(m.ctx, s, done)
 }
 

@@ -101,8 +101,9 @@ func (r *Reader) rows(ev *raw) error {
 	if !known && id != event.DummyTableID {
 		return r.unexpectedEvent("%s for table id %d without a table map", ev.Type, id)
 	}
-	if a := r.columns.ahead; a != nil && table != nil { // a search keeps no rows
-		a.inserted, table = a.inserted || ev.inserts(), nil
+	if r.searching && table != nil { // a search keeps no rows
+		r.inserted = r.inserted || ev.inserts()
+		table = nil
 	}
 	if table != nil && !table.HasNames && !table.MariaDB && (ev.inserts() || r.o.Deletes) {
 		if err := r.columns.name(table); err != nil {

@@ -22,7 +22,7 @@ func (c *columnTracker) statement(ev *raw, q event.Query) {
 	s.Truncated = ev.Big != nil
 	s.Temporary = ev.Flags&flagThreadSpecific != 0
 	effects := ddl.Effects(s)
-	if c.ahead != nil {
+	if c.r.searching {
 		c.ahead.note(c.r.group.gtid, effects)
 		return
 	}

@@ -2,14 +2,12 @@ package binlog
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"sort"
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // Resolve returns the position that an operator means by a set, and makes s.Executed and s.Purged comparable with it.
@@ -55,7 +53,7 @@ func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Se
 	if err != nil {
 		return err
 	}
-	before, err := c.scanFrom(ctx, s, file, func(r *Reader) bool { return r.gtids.seen.Contains(id) })
+	before, err := c.scanFrom(ctx, s, file, func(at scanPoint) bool { return at.position.Contains(id) })
 	if err != nil {
 		return err
 	}
@@ -70,9 +68,9 @@ func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Se
 // PositionAt returns the position before the first transaction that committed at t or later. It usually reads up to
 // one binlog file. If that time is purged, the error is a *SourceError.
 func (c *Conn) PositionAt(ctx context.Context, s *Server, t time.Time) (*gtid.Set, error) {
-	return c.seek(ctx, s, t, 0, func(r *Reader) bool {
-		micros := r.group.commitMicros
-		return r.group.open && (micros >= t.UnixMicro() || micros == t.Unix()*1e6) // some servers log whole seconds
+	return c.seek(ctx, s, t, 0, func(at scanPoint) bool {
+		micros := at.commitMicros
+		return at.open && (micros >= t.UnixMicro() || micros == t.Unix()*1e6) // some servers log whole seconds
 	})
 }
 
@@ -80,16 +78,16 @@ func (c *Conn) PositionAt(ctx context.Context, s *Server, t time.Time) (*gtid.Se
 // that filled the one before, which can be much too early. So seek goes back until it has passed a transaction, in a
 // scan that starts at least slack before t.
 func (c *Conn) seek(
-	ctx context.Context, s *Server, t time.Time, slack time.Duration, reached func(*Reader) bool,
+	ctx context.Context, s *Server, t time.Time, slack time.Duration, reached func(scanPoint) bool,
 ) (*gtid.Set, error) {
 	head, err := c.headReaching(ctx, s, t)
 	if err != nil {
 		return nil, err
 	}
 	passed := false
-	done := func(r *Reader) bool {
-		stop := reached(r)
-		passed = passed || r.group.open && !stop
+	done := func(at scanPoint) bool {
+		stop := reached(at)
+		passed = passed || at.open && !stop
 		return stop
 	}
 	position, err := c.scanAfter(ctx, s, head.position, done)
@@ -226,7 +224,7 @@ func (c *Conn) positionBefore(ctx context.Context, kind gtid.Kind, file string) 
 
 // scanFrom reads events from the start of a file until done or the end of the binlog. It returns the position after the
 // last complete transaction, without the XA branches that are prepared then.
-func (c *Conn) scanFrom(ctx context.Context, s *Server, file string, done func(*Reader) bool) (*gtid.Set, error) {
+func (c *Conn) scanFrom(ctx context.Context, s *Server, file string, done func(scanPoint) bool) (*gtid.Set, error) {
 	position, err := c.positionBefore(ctx, c.positionKind(s), file)
 	if err != nil {
 		return nil, err
@@ -236,8 +234,8 @@ func (c *Conn) scanFrom(ctx context.Context, s *Server, file string, done func(*
 }
 
 // scanAfter is scanFrom for a position.
-func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done func(*Reader) bool) (*gtid.Set, error) {
-	r, err := newSearch(c.login(), from)
+func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done func(scanPoint) bool) (*gtid.Set, error) {
+	r, err := newScanner(scanOptions(c.login(), from), scanTargets{})
 	if err != nil {
 		return nil, err
 	}
@@ -252,44 +250,4 @@ func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done fu
 		}
 	}
 	return r.committed(), nil
-}
-
-func newSearch(l Login, from *gtid.Set) (*Reader, error) {
-	return newScanner("search "+rand.Text(), l, from, nil)
-}
-
-// scan handles the events of s until done or the end of the binlog. It calls done before each event and after the last.
-func (r *Reader) scan(ctx context.Context, s *Server, done func(*Reader) bool) (err error) {
-	r.ctx = ctx
-	connect := func() error {
-		err := r.connect(ctx)
-		if err == nil && r.dump.server.UUID != s.UUID {
-			return mysqlconn.ErrOtherServer
-		}
-		return err
-	}
-	if err := connect(); err != nil {
-		return err
-	}
-	for ev := &r.buf.event; !done(r) && (r.group.open || !r.gtids.seen.ContainsSet(r.dump.server.Executed)); {
-		if r.dump.archive != nil {
-			_, err = r.archivedEvent()
-		} else if err = r.dump.pk.next(ev); err == nil {
-			r.dump.advance(&ev.Header)
-			_, err = r.handle(ev)
-		}
-		if err == nil {
-			continue
-		}
-		hole := r.dump.archive != nil && errors.Is(err, errPositionNotLogged) // another file may fill it
-		err = r.classifyRead(err)
-		if hole || errors.Is(err, errTornFile) || errors.Is(err, errArchiveEnded) {
-			r.disconnect(err)
-			err = connect()
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

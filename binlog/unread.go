@@ -15,7 +15,7 @@ import (
 
 // lose reports that the Reader passes rows unread. A Reader that only scans passes none.
 func (r *Reader) lose(l *loss.Loss) {
-	if l != nil && r.columns.ahead == nil {
+	if l != nil && !r.searching {
 		r.rowless.doubtful = true
 		r.o.Lost(*l)
 	}

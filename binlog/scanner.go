@@ -1,0 +1,102 @@
+package binlog
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
+)
+
+// scanAttempts is how many failures in a row end a scan. It uses one server, and the relay may have others.
+const scanAttempts = 3
+
+// scanner is a Reader that only searches the binlog. It keeps no rows, needs no columns and reports no loss. It leaves
+// the server checks to its caller.
+type scanner struct{ *Reader }
+
+// scanTargets are what a scanner looks for besides transactions.
+type scanTargets struct {
+	inserts []TableName // tables or patterns; see scanPoint.inserted
+	ddl     *ahead      // collects schema changes; may be nil
+}
+
+// scanPoint is the state of a scan between two events. Its pointers are valid until the next event.
+type scanPoint struct {
+	position *gtid.Set // after the last complete transaction
+	event    *raw      // the last one read
+	inserted bool      // that event inserted into a table of scanTargets.inserts
+
+	// These describe the latest transaction.
+	open            bool // its end has not been read
+	resent          bool // the position had it already
+	gtid            gtid.GTID
+	commitMicros    int64
+	immediateMicros int64 // its commit time on this server, or 0
+}
+
+// scanOptions returns the usual options for a scan of one server after a position.
+func scanOptions(l Login, from *gtid.Set) Options {
+	return Options{
+		Name: "search " + rand.Text(), Login: l, Addresses: []string{l.Address}, Start: from,
+		IgnoreStatementWrites: true, SkipUnknownXA: true, RowLimit: maxTableMap,
+	}
+}
+
+// newScanner does not connect. o.Name must not be that of a relay, whose dump the scanner would end.
+func newScanner(o Options, targets scanTargets) (scanner, error) {
+	r, err := newReader(o)
+	if err != nil {
+		return scanner{}, err
+	}
+	r.searching = true
+	r.watched = newWatched(targets.inserts)
+	r.columns.ahead = targets.ddl
+	return scanner{r}, nil
+}
+
+func (r scanner) point() scanPoint {
+	return scanPoint{
+		position: r.gtids.seen, event: &r.buf.event, inserted: r.inserted,
+		open: r.group.open, resent: r.group.known, gtid: r.group.gtid,
+		commitMicros: r.group.commitMicros, immediateMicros: int64(r.gtids.head.ImmediateCommit),
+	}
+}
+
+// scan handles the events of s until done or the end of the binlog. It calls done before each event and after the last.
+func (r scanner) scan(ctx context.Context, s *Server, done func(scanPoint) bool) (err error) {
+	r.ctx = ctx
+	connect := func() error {
+		err := r.connect(ctx)
+		if err == nil && r.dump.server.UUID != s.UUID {
+			return mysqlconn.ErrOtherServer
+		}
+		return err
+	}
+	if err := connect(); err != nil {
+		return err
+	}
+	for ev := &r.buf.event; !done(r.point()) && (r.group.open || !r.gtids.seen.ContainsSet(r.dump.server.Executed)); {
+		r.inserted = false
+		if r.dump.archive != nil {
+			_, err = r.archivedEvent()
+		} else if err = r.dump.pk.next(ev); err == nil {
+			r.dump.advance(&ev.Header)
+			_, err = r.handle(ev)
+		}
+		if err == nil {
+			continue
+		}
+		hole := r.dump.archive != nil && errors.Is(err, errPositionNotLogged) // another file may fill it
+		err = r.classifyRead(err)
+		if hole || errors.Is(err, errTornFile) || errors.Is(err, errArchiveEnded) {
+			r.disconnect(err)
+			err = connect()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
