@@ -4,6 +4,9 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 )
@@ -52,3 +55,26 @@ var DeadLetter = deadLetter
 
 // Acceptable makes a dead letter of one that its topic refuses.
 var Acceptable = acceptable
+
+// OpenPump opens a session without running it. It returns the publish method of its pump, set to a transaction's row.
+func OpenPump(o Options, transaction string, row binlog.Row) (func(context.Context, int64) (bool, error), error) {
+	r, err := New(o)
+	if err != nil {
+		return nil, err
+	}
+	s, err := newSession(r, nil, &checkpoint.Checkpoint{GTIDSet: &gtid.Set{}}, 1)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.open(prometheus.NewRegistry()); err != nil {
+		return nil, err
+	}
+	id, err := gtid.Parse(transaction)
+	if err != nil {
+		return nil, err
+	}
+	ranges := []gtid.Range{{UUID: id.UUID, First: id.Number, Last: id.Number}}
+	s.pump.from = origin{seq: s.tracker.Begin(checkpoint.Transaction{Ranges: ranges}), name: []byte(transaction)}
+	s.pump.row = row
+	return s.pump.publish, nil
+}
