@@ -10,7 +10,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/checkpoint"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/mark"
@@ -76,13 +75,10 @@ type AuditHooks struct {
 	Save func()
 }
 
-// prepareAudit attaches the audit to the session, if it has one. It must precede prepareMarking and the first save.
-func (s *session) prepareAudit(c *checkpoint.Checkpoint) {
-	if s.o.NewAuditor == nil {
-		return
-	}
-	losses, save := &s.saver.history.losses, func() { async.Notify(s.saver.wanted) }
-	s.auditor = s.o.NewAuditor(c.Audit, AuditHooks{
+func (s *session) auditHooks() AuditHooks {
+	losses := &s.saver.history.losses
+	save := func() { async.Notify(s.saver.wanted) }
+	return AuditHooks{
 		Allowed: s.mayMark, Done: s.doneWith, Lost: s.lost, Save: save,
 		ReplicaDelay: func() time.Duration { return s.currentInput().Status().ReplicaDelay },
 		Settled:      func(id string) { losses.dismiss(id); save() },
@@ -90,17 +86,14 @@ func (s *session) prepareAudit(c *checkpoint.Checkpoint) {
 			open, _ := losses.lists()
 			return open
 		},
-	})
-	s.tasks = append(s.tasks, s.auditor.Run)
-	s.saver.auditState = s.auditor.State
-	s.poison.skipped = s.auditor.Skipped
+	}
 }
 
 // doneWith implements AuditHooks.Done.
 func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 	p := s.tracker.Position()
 	if transactions == nil {
-		oldest, held := s.held.Oldest() // after p: the ledger has a row before the tracker passes it
+		oldest, held := s.stalls.held.Oldest() // after p: the ledger has a row before the tracker passes it
 		return s.progress.caughtUpAt.Load() >= at.UnixMicro() && (!held || !oldest.Before(at)) &&
 			(p.InFlight == 0 || p.OldestCommitMicros >= at.UnixMicro())
 	}

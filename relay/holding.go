@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,8 +61,7 @@ var (
 type holding struct {
 	Sink
 
-	s       *session
-	stalls  stall.Sink
+	s       *stalls
 	ledger  *hold.Ledger
 	budget  *spool.Budget
 	expired context.Context // makes the sink refuse instead of blocking
@@ -81,52 +79,20 @@ type holding struct {
 	unflushed  bool // tend has released records since it last flushed the sink
 }
 
-// openHolding puts a holding between the pump and the sink, if the session can have one.
-func (s *session) openHolding() {
-	sink, ok := s.sink.(isolating)
-	if ok {
-		s.stalls = sink.Isolator()
-		s.topicSkips.sink = s.stalls
-	}
+func newHolding(s *stalls, sink Sink) *holding {
 	o := s.o.Isolation
-	if !ok || o == nil || s.committer != nil {
-		return
-	}
 	expired, cancel := context.WithCancel(context.Background())
 	cancel()
 	h := &holding{
-		Sink: s.sink, s: s, stalls: s.stalls, ledger: s.held, budget: spool.NewBudget(o.Spool), expired: expired,
+		Sink: sink, s: s, ledger: s.held, budget: spool.NewBudget(o.Spool), expired: expired,
 		wake: make(chan struct{}, 1), wakeFramer: make(chan struct{}, 1),
 	}
 	h.holder = hold.New(hold.Options{
-		Limits: o.Limits, Sink: s.stalls, Ledger: s.held, Budget: h.budget, DeadLetterTopics: o.DeadLetterTopics,
+		Limits: o.Limits, Sink: s.sink, Ledger: s.held, Budget: h.budget, DeadLetterTopics: o.DeadLetterTopics,
 		Origin: rowTopic, Describe: describeRefusal, Moved: s.moved,
 	})
 	h.report.Store(h.holder.Report())
-	s.holding = h
-	s.pump.sink = h
-	s.tasks = append(s.tasks, h.tend)
-	s.amendStats = slices.Insert(s.amendStats, 0, h.amend)
-	if o.Encoder != nil && s.encoder != nil {
-		s.encoder.holding, s.tasks = h, append(s.tasks, h.frame)
-	}
-}
-
-// shareSpool makes a source wait while stalled topics take the space that a transaction needs. h may be nil.
-func (h *holding) shareSpool(hooks SourceHooks) SourceHooks {
-	if allowed := hooks.Allowed; h != nil {
-		hooks.ReserveSpool = h.budget.Reserve
-		hooks.Allowed = func() bool { return allowed() && !h.budget.Refused() }
-	}
-	return hooks
-}
-
-// moved lets the tracker pass a record that the ledger has taken over.
-func (s *session) moved(from, to uint64) {
-	if s.onMove != nil {
-		s.onMove(from, to)
-	}
-	s.progress.advanced(s.tracker.Acked([]uint64{from}))
+	return h
 }
 
 // rowTopic returns the topic of the row that a record or dead letter was made of, or "" if it has no valid one.
@@ -222,7 +188,7 @@ func (h *holding) tend(ctx context.Context) {
 			tick.Stop()
 			select {
 			case <-ctx.Done():
-			case <-h.stalls.Stalling():
+			case <-h.s.sink.Stalling():
 			case <-h.wake:
 			}
 			tick.Reset(tendInterval)
@@ -337,7 +303,7 @@ func (h *holding) next(framing bool) *hold.Next {
 	}
 	next, err := h.holder.Next(framing, time.Now())
 	if err != nil { // the source still has its records
-		h.s.end(&restart{cause: err})
+		h.s.session.end(&restart{cause: err})
 	}
 	return next
 }
@@ -357,11 +323,11 @@ func (h *holding) release(next *hold.Next, bad *Poison) bool {
 			var drop bool
 			rec, drop = h.s.poison.apply(rejected, rec)
 			if drop {
-				h.s.acked([]uint64{r.Seq})
+				h.s.session.acked([]uint64{r.Seq})
 				return nil
 			} else if rec == nil {
 				h.halted.Store(true)
-				h.s.poisoned(rejected)
+				h.s.session.poisoned(rejected)
 				return errLaneHalted
 			}
 		}
@@ -382,11 +348,8 @@ func (h *holding) trim() ([]uint64, error) {
 	return seqs, nil
 }
 
-// acked returns the sequence numbers that belong to the tracker. h may be nil.
+// acked returns the sequence numbers that belong to the tracker.
 func (h *holding) acked(seqs []uint64) []uint64 {
-	if h == nil {
-		return seqs
-	}
 	rest := h.ledger.Acked(seqs)
 	if len(rest) < len(seqs) {
 		async.Notify(h.wake)
@@ -425,13 +388,6 @@ func (h *holding) othersDone() bool {
 		}
 	}
 	return h.s.tracker.Position().Records == 0 && h.ledger.Released() == 0
-}
-
-// close frees the spool once the session's goroutines have ended. h may be nil.
-func (h *holding) close() {
-	if h != nil {
-		h.holder.Close()
-	}
 }
 
 // refusal is a Poison in the spool. Only what the router or the encoder found gets there, or a sink's check that holds

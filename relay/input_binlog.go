@@ -28,14 +28,16 @@ type binlogInput struct {
 // openBinlog creates the input of binlog mode, and before it that of an unfinished snapshot.
 func (s *session) openBinlog() error {
 	start := s.tracker.Position()
-	source, err := s.o.OpenSource(start.Set, s.holding.shareSpool(SourceHooks{
+	source, err := s.o.OpenSource(start.Set, s.stalls.shareSpool(SourceHooks{
 		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,
 		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.lost, Retired: s.saver.retired.forSource(),
 	}), s.reg)
 	if err != nil {
 		return err
 	}
-	in := &binlogInput{pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, held: s.held}
+	in := &binlogInput{
+		pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, held: s.stalls.held,
+	}
 	in.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)
 	in.opened = time.Now()
 	s.input, s.saver.source = in, source

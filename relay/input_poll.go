@@ -38,9 +38,10 @@ func (s *session) openPolling() error {
 	s.onAck = in.acked
 	s.poison.failed = in.failed
 	s.tasks = append(s.tasks, poller.Run)
-	in.holding, in.avoiding = s.holding, &hold.Report{}
-	s.onMove, s.pending = in.moved, poller.Avoided
-	s.topicSkips.canFail = func() error { return in.claim.CanFail() }
+	in.holding, in.avoiding = s.stalls.holding, &hold.Report{}
+	s.stalls.onMove = in.moved
+	s.stalls.pending = poller.Avoided
+	s.stalls.skips.canFail = func() error { return in.claim.CanFail() }
 	return nil
 }
 

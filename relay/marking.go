@@ -33,13 +33,8 @@ type marking struct {
 	server *binlog.Server // of the connection that the marker knows
 }
 
-// prepareMarking attaches retention and marking to the session, if it has them. It must precede the first save.
-func (s *session) prepareMarking(c *checkpoint.Checkpoint) error {
-	if s.o.AfterPublish == nil {
-		return nil
-	}
-	o := new(*s.o.AfterPublish)
-	o.Audit = s.auditor
+// attachMarking attaches the retention and the marker of after_publish. It completes o and keeps it.
+func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error {
 	cleaner := mark.NewCleaner(o)
 	mayClean := func() bool { return s.mayMark() && !s.lossHoldsRetention() }
 	s.tasks = append(s.tasks, func(ctx context.Context) { cleaner.Run(ctx, mayClean) })
@@ -53,7 +48,7 @@ func (s *session) prepareMarking(c *checkpoint.Checkpoint) error {
 		return nil
 	}
 	if i := s.o.Isolation; i != nil && i.Router != nil {
-		o.Evident, o.Fingerprint = s.evidentFailures, i.Rules
+		o.Evident, o.Fingerprint = s.stalls.evidentFailures, i.Rules
 		if build, ok := debug.ReadBuildInfo(); ok { // another version may reject other rows
 			o.Fingerprint += " " + build.Main.Version
 		}
@@ -65,9 +60,9 @@ func (s *session) prepareMarking(c *checkpoint.Checkpoint) error {
 	s.saver.ledger = marker
 	s.poison.failed = marker.Fail
 	s.amendStats = append(s.amendStats, m.amend)
-	s.failures = marker
+	s.stalls.failures = marker
 	s.poison.failedEvidently = marker.FailEvidently
-	s.marksFull = marker.SnapshotFull
+	s.stalls.marksFull = marker.SnapshotFull
 	return err
 }
 
@@ -168,7 +163,7 @@ func (m *marking) forget(ctx context.Context, lost *gtid.Set) error {
 	s.saver.mu.Lock()
 	defer s.saver.mu.Unlock()
 	m.Forget(lost)
-	s.held.Forget(lost)
+	s.stalls.held.Forget(lost)
 	s.progress.advanced(s.tracker.Forget(lost))
 	return nil
 }

@@ -28,28 +28,28 @@ func (r *Relay) CanRestart(ctx context.Context) error {
 	if s == nil || s.o.Purged == nil {
 		return nil
 	}
-	s.askPurged(ctx)
-	return s.onlyCopy()
+	s.stalls.askPurged(ctx)
+	return s.stalls.onlyCopy()
 }
 
 // onlyCopy is CanRestart by the source's last response. It does not block.
 func (r *Relay) onlyCopy() error {
 	if s := r.currentSession(); s != nil {
-		return s.onlyCopy()
+		return s.stalls.onlyCopy()
 	}
 	return nil
 }
 
 // watchPurge follows the source's purges during stalls, until ctx ends.
-func (s *session) watchPurge(ctx context.Context) {
+func (s *stalls) watchPurge(ctx context.Context) {
 	for backoff.Sleep(ctx, distanceInterval) == nil {
 		s.askPurged(ctx)
 	}
 }
 
 // askPurged does nothing unless rows wait. If the source does not respond, its last response stays.
-func (s *session) askPurged(ctx context.Context) {
-	src := s.currentInput().Status()
+func (s *stalls) askPurged(ctx context.Context) {
+	src := s.session.source()
 	login, _ := s.keeps.lastServer(src)
 	if login.Address == "" { // halted since the start
 		login = src.Login
@@ -60,14 +60,12 @@ func (s *session) askPurged(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, purgeTimeout)
 	defer cancel()
 	if purged, err := s.o.Purged(ctx, login, s.nextStart()); err == nil {
-		s.keeps.mu.Lock()
-		defer s.keeps.mu.Unlock()
-		s.keeps.purged = purged
+		s.purged.Store(purged)
 	}
 }
 
 // nextStart returns where the next session would begin.
-func (s *session) nextStart() *gtid.Set {
+func (s *stalls) nextStart() *gtid.Set {
 	s.saved.mu.Lock()
 	defer s.saved.mu.Unlock()
 	return s.saved.set
@@ -75,16 +73,14 @@ func (s *session) nextStart() *gtid.Set {
 
 // flightWaits reports whether a stalled topic holds up the transactions in flight. They wait there, and not in the
 // spool, under exactly-once and while no broker responds.
-func (s *session) flightWaits() bool {
+func (s *stalls) flightWaits() bool {
 	p := s.tracker.Position()
-	return (s.committer != nil || p.InFlight > 0 && !p.Snapshot.Reading()) && len(s.waitingTopics()) > 0
+	return (s.exactlyOnce || p.InFlight > 0 && !p.Snapshot.Reading()) && len(s.waitingTopics()) > 0
 }
 
 // onlyCopy returns an error if the source has purged a transaction that a stall keeps the checkpoint from passing.
-func (s *session) onlyCopy() error {
-	s.keeps.mu.Lock()
-	purged := s.keeps.purged
-	s.keeps.mu.Unlock()
+func (s *stalls) onlyCopy() error {
+	purged := s.purged.Load()
 	if purged == nil {
 		return nil
 	}

@@ -21,10 +21,7 @@ type stalledSink struct {
 
 func (s stalledSink) Stalls() []stall.Topic { return s.topics }
 
-// connectedInput is connected to a server.
-type connectedInput struct{ input }
-
-func (connectedInput) Status() binlog.Status {
+func connectedSource() binlog.Status {
 	return binlog.Status{Connected: true, Login: binlog.Login{Address: "db1:3306"}}
 }
 
@@ -50,11 +47,12 @@ func TestRowsInFlightCanBeTheOnlyCopy(t *testing.T) {
 			tracker.Published(tracker.Begin(checkpoint.Transaction{Ranges: committedAt(11, 100).Ranges}), 1)
 		}
 		purged := func(context.Context, binlog.Login, *gtid.Set) (*gtid.Set, error) { return c.purged, nil }
-		r := &Relay{session: &session{
-			o: &Options{Purged: purged}, tracker: tracker,
-			progress: newProgress(tracker), held: hold.NewLedger(tracker, "", nil),
-			saved: &savedState{set: readThrough(10)}, input: connectedInput{}, stalls: stalledSink{topics: c.stalled},
-		}}
+		s := &stalls{
+			o: &Options{Purged: purged}, tracker: tracker, held: hold.NewLedger(tracker, "", nil),
+			saved: &savedState{set: readThrough(10)}, keeps: &keptState{},
+			session: stallHooks{source: connectedSource}, sink: stalledSink{topics: c.stalled},
+		}
+		r := &Relay{session: &session{o: s.o, stalls: s}}
 		if err := r.CanRestart(t.Context()); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}

@@ -70,12 +70,12 @@ type origin struct {
 // errCaughtUp ends the pump under UntilCaughtUp.
 var errCaughtUp = errors.New("caught up")
 
-func newPump(s *session) *pump {
+func newPump(s *session, sink Sink) *pump {
 	return &pump{
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, halts: s.halts,
-		pulse: &s.pulses.pump, doubts: &s.doubts, sink: s.sink, committer: s.committer, encoder: s.encoder,
+		pulse: &s.pulses.pump, doubts: &s.doubts, sink: sink, committer: s.committer, encoder: s.encoder,
 		tracker: s.tracker, progress: s.progress, poison: s.poison, known: s.known,
-		rereading: newRereading(s), skips: &s.topicSkips,
+		rereading: newRereading(s.stalls), skips: &s.stalls.skips,
 		bindings: map[*event.Table]*router.Binding{},
 	}
 }

@@ -229,13 +229,14 @@ func (r *Relay) runSession(ctx context.Context, s *session) error {
 	if err := s.open(reg); err != nil {
 		return err
 	}
-	defer s.holding.close()
+	defer s.stalls.close()
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	s.stop = stop
 	r.setSession(s)
 	defer r.setSession(nil)
-	err := s.takeTopicSkip(ctx, s.run(running))
+	err := s.run(running)
+	err = s.stalls.takeTopicSkip(ctx, err, s.pump.unfinished)
 	if !s.allowed() {
 		return err
 	}

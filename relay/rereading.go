@@ -40,30 +40,28 @@ func (l *loader) keepStalled(c *checkpoint.Checkpoint) {
 	}
 }
 
-// rememberStall keeps a session from being ready until its position has passed the rows that were waiting in the
-// loaded checkpoint, which may be nil. Until it has read them, the sink knows of no stall.
-func (s *session) rememberStall(loaded *checkpoint.Checkpoint) {
-	if loaded == nil || loaded.Stalled == nil || len(loaded.Stalled.Waiting) == 0 {
+// amendEarlier keeps a session from being ready until its position has passed the rows that were waiting in the
+// loaded checkpoint. Until it has read them, the sink knows of no stall.
+func (s *stalls) amendEarlier(stats *SinkStats) {
+	stalled := s.earlier
+	if stalled == nil || len(stalled.Waiting) == 0 {
 		return
 	}
-	stalled := loaded.Stalled
-	s.amendStats = append(s.amendStats, func(stats *SinkStats) {
-		p := s.held.Position()
-		if len(stats.Stalled) == 0 && !p.Set.ContainsSet(stalled.Through) && p.LastCommitMicros <= stalled.LatestMicros {
-			stats.Stalled = []string{"the rows that were waiting for stalled topics are not all published yet"}
-		}
-	})
+	p := s.held.Position()
+	if len(stats.Stalled) == 0 && !p.Set.ContainsSet(stalled.Through) && p.LastCommitMicros <= stalled.LatestMicros {
+		stats.Stalled = []string{"the rows that were waiting for stalled topics are not all published yet"}
+	}
 }
 
 // newRereading returns nil unless the session has rows to leave out.
-func newRereading(s *session) *rereading {
+func newRereading(s *stalls) *rereading {
 	replay := s.held.Replay()
 	if replay == nil {
 		return nil
 	}
 	topics := replay.Topics()
 	s.log.Info("reading the binlog again for the rows of stalled topics", "topics", topics[:min(len(topics), 20)])
-	return &rereading{replay: replay, failures: s.failures, skips: s.topicSkips.stored, log: s.log, lost: s.lost}
+	return &rereading{replay: replay, failures: s.failures, skips: s.skips.stored, log: s.log, lost: s.session.lost}
 }
 
 // begin precedes a step of the source. It returns r, or nil once no more rows are to be left out.

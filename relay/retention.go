@@ -4,13 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
-	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -22,12 +24,18 @@ const purgeShare = 2
 
 // keptState is what the source keeps of its binlog, as far as it was asked.
 type keptState struct {
+	o       *Options
+	log     *slog.Logger
+	saved   *savedState
+	tracker *checkpoint.Tracker
+	held    *hold.Ledger
+	source  func() binlog.Status
+
 	mu     sync.Mutex
 	kept   binlog.Kept
 	known  bool         // kept is of this session
 	login  binlog.Login // of the server that was connected last
 	server string       // its UUID
-	purged *gtid.Set    // by that server, as of the last question during a stall; may be nil
 }
 
 // retention returns how long the source keeps its binlogs, or 0 if that is unknown.
@@ -50,8 +58,8 @@ func (k *keptState) lastServer(src binlog.Status) (login binlog.Login, uuid stri
 // watchDistance asks how much binlog the source keeps before the stored position. It goes on while the session is
 // halted or paused, when it matters most. The metrics are absent while they are unknown, for example without the
 // privilege to list binlogs.
-func (s *session) watchDistance(ctx context.Context) {
-	if s.o.Distance == nil {
+func (k *keptState) watchDistance(ctx context.Context, reg prometheus.Registerer) {
+	if k.o.Distance == nil {
 		return
 	}
 	distance := prometheus.NewGauge(prometheus.GaugeOpts{
@@ -67,80 +75,80 @@ func (s *session) watchDistance(ctx context.Context) {
 		g.Set(v)
 		switch {
 		case want && !shown[g]:
-			shown[g] = s.reg.Register(g) == nil
+			shown[g] = reg.Register(g) == nil
 		case !want && shown[g]:
-			s.reg.Unregister(g)
+			reg.Unregister(g)
 			shown[g] = false
 		}
 	}
 	said := false
 	for wait := time.Second; backoff.Sleep(ctx, wait) == nil; {
-		k, err := s.distance(ctx)
+		kept, err := k.distance(ctx)
 		wait = distanceInterval
 		if errors.Is(err, errNoDistance) {
 			wait = time.Second // nobody was asked
 		}
 		var refused *binlog.SourceError
 		if errors.As(err, &refused) && !said {
-			s.log.Warn("cannot read the binlog retention headroom", "err", err)
+			k.log.Warn("cannot read the binlog retention headroom", "err", err)
 			said = true
 		}
-		show(distance, float64(k.Before), err == nil)
-		show(retention, k.Retention.Seconds(), err == nil && k.Retention > 0)
+		show(distance, float64(kept.Before), err == nil)
+		show(retention, kept.Retention.Seconds(), err == nil && kept.Retention > 0)
 	}
 }
 
 var errNoDistance = errors.New("not known")
 
-func (s *session) distance(ctx context.Context) (binlog.Kept, error) {
-	s.saved.mu.Lock()
-	file, pos, server := s.saved.file, s.saved.pos, s.saved.server
-	s.saved.mu.Unlock()
-	src := s.currentInput().Status()
+func (k *keptState) distance(ctx context.Context) (binlog.Kept, error) {
+	k.saved.mu.Lock()
+	file, pos, server := k.saved.file, k.saved.pos, k.saved.server
+	k.saved.mu.Unlock()
+	src := k.source()
 	// A first position has no coordinates, and a stall can keep it for long. Any others show the retention.
-	_, stalled := s.held.Oldest()
+	_, stalled := k.held.Oldest()
 	borrowed := stalled && file == ""
 	if borrowed {
-		p := s.tracker.Position()
+		p := k.tracker.Position()
 		file, pos, server = p.BinlogFile, p.BinlogPosition, src.ServerUUID.String()
 	}
-	login, at := s.keeps.lastServer(src)
+	login, at := k.lastServer(src)
 	if login.Address == "" { // paused since the start: a purge comes nearer all the same
 		login, at = src.Login, server
 	}
 	if file == "" || login.Address == "" || at != server { // after a failover the next save tells the position there
 		return binlog.Kept{}, errNoDistance
 	}
-	k, err := s.o.Distance(ctx, login, file, pos)
+	kept, err := k.o.Distance(ctx, login, file, pos)
 	if borrowed {
-		k.Before = 0
+		kept.Before = 0
 	}
 	if err == nil {
-		s.keeps.mu.Lock()
-		s.keeps.kept, s.keeps.known = k, true
-		s.keeps.mu.Unlock()
+		k.mu.Lock()
+		k.kept, k.known = kept, true
+		k.mu.Unlock()
 	}
-	return k, err
+	return kept, err
 }
 
 // purgeNear says why the binlogs that a restart needs may soon be purged, or returns "". lag is the age of the
 // position.
-func (s *session) purgeNear(lag time.Duration) string {
-	s.keeps.mu.Lock()
-	defer s.keeps.mu.Unlock()
-	k := s.keeps.kept
-	if !s.keeps.known {
+func (k *keptState) purgeNear(lag time.Duration) string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	kept := k.kept
+	if !k.known {
 		return ""
 	}
 	const do = "; let the relay catch up (see outbox-relay status), or raise the retention: " +
 		"binlog_expire_logs_seconds, or binlog retention hours on RDS, or expire_logs_days on MySQL 5.7"
 	switch {
-	case k.Retention > 0 && lag > k.Retention/purgeShare:
+	case kept.Retention > 0 && lag > kept.Retention/purgeShare:
 		return fmt.Sprintf("the source keeps binlogs for %v and the position is %v old: what it needs may be purged in %v",
-			k.Retention, lag.Round(time.Second), max(0, k.Retention-lag).Round(time.Second)) + do
-	case k.Oldest && k.Purged && lag > 3*s.o.Heartbeat: // one that follows may pass through the oldest one
+			kept.Retention, lag.Round(time.Second), max(0, kept.Retention-lag).Round(time.Second)) + do
+	case kept.Oldest && kept.Purged && lag > 3*k.o.Heartbeat: // one that follows may pass through the oldest one
 		return fmt.Sprintf("the position is in the oldest binlog that the source keeps, %d bytes from its beginning: "+
-			"the next purge loses it", k.Before) + do
+			"the next purge loses it", kept.Before) + do
 	}
 	return ""
 }

@@ -15,7 +15,6 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
-	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
@@ -31,11 +30,12 @@ type session struct {
 	lost    func(loss.Loss)
 
 	tracker  *checkpoint.Tracker
-	held     *hold.Ledger // of the records that wait for stalled topics, which the tracker has passed
 	progress *progress
 	saver    *saver
 	saved    *savedState // the saver's
 	poison   *poisonHandler
+	stalls   *stalls
+	keeps    *keptState
 	known    *knownPoison // where the pump must halt, or nil
 	gap      uint64       // for SourceHooks.Gap
 
@@ -45,14 +45,8 @@ type session struct {
 	amendStats []func(*SinkStats)      // add their errors to those of the sink
 	follower   follower                // may be nil
 	auditor    Auditor                 // may be nil
-	failures   failureMemory           // may be nil
-	onMove     func(from, to uint64)   // sees a record get a sequence number of held; may be nil
-	pending    func() map[string]int   // rows of stalled topics that stay in their tables; may be nil
-	marksFull  func() bool             // reports whether a snapshot waits for its rows to be marked; may be nil
 
-	topicSkips topicSkips
-	topicSkip  atomic.Pointer[topicSkipRequest] // requested while the session runs
-	stop       context.CancelFunc               // stops the session cleanly
+	stop context.CancelFunc // stops the session cleanly
 
 	// Set by open.
 	reg       prometheus.Registerer
@@ -60,8 +54,6 @@ type session struct {
 	input     input          // the binlog or polling
 	snapshot  *snapshotInput // is read first; may be nil
 	sink      Sink
-	stalls    stall.Sink       // nil unless the sink is isolating
-	holding   *holding         // nil unless stalled topics are isolated
 	committer *committer       // nil unless the sink is Transactional
 	encoder   *retryingEncoder // nil without Options.Encoder
 
@@ -73,8 +65,6 @@ type session struct {
 	ended       context.Context // its cause is a *HaltError, a *restart, errTakenOver or a component's error
 	setEnded    context.CancelCauseFunc
 	interrupted chan error // the first restart or takeover; it also ends a session that has already halted
-
-	keeps keptState
 }
 
 // newSession prepares a session that continues from c under the given lease term. It does no I/O.
@@ -92,12 +82,25 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		interrupted: make(chan error, 1),
 	}
 	s.poison.failed, s.poison.skipped = func(_, _, _ string) {}, func(string) {}
-	s.topicSkips.stored = c.TopicSkips
-	s.held = hold.NewLedger(tracker, r.o.fingerprint(), c.Stalled)
+	held := hold.NewLedger(tracker, r.o.fingerprint(), c.Stalled)
+	source := func() binlog.Status { return s.currentInput().Status() }
+	s.keeps = &keptState{o: s.o, log: s.log, saved: s.saved, tracker: tracker, held: held, source: source}
+	s.stalls = &stalls{
+		o: s.o, log: s.log, pausing: s.pausing, tracker: tracker, progress: s.progress, saved: s.saved,
+		poison: s.poison, keeps: s.keeps, held: held, skips: topicSkips{stored: c.TopicSkips},
+		session: stallHooks{
+			acked: s.acked, poisoned: s.poisoned, lost: s.lost, end: s.end,
+			allowed: s.allowed, lastSave: s.lastSave, source: source,
+		},
+	}
+	if loaded := r.history.last.Load(); loaded != nil {
+		s.stalls.earlier = loaded.Stalled
+	}
+	s.amendStats = append(s.amendStats, s.stalls.amend) // first, because readiness shows the first stall
 	s.ended, s.setEnded = context.WithCancelCause(context.Background())
 	s.saver = &saver{
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, history: r.history,
-		pulse: &s.pulses.saver, cluster: newClusterWatch(r, c), held: s.held, topicSkips: &s.topicSkips,
+		pulse: &s.pulses.saver, cluster: newClusterWatch(r, c), held: held, topicSkips: &s.stalls.skips,
 		retired: newRetiredTables(c, r.lost), origin: c.Origin,
 		store: store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
 		token: c.FencingToken + 1, columns: c.Columns, servers: c.Servers, dirty: true, wanted: make(chan struct{}, 1),
@@ -108,9 +111,23 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	})
 	s.pausing.loaded(c.Paused)
 	s.confirmed.Store(term)
-	s.rememberStall(r.history.last.Load())
-	s.prepareAudit(c)
-	return s, s.prepareMarking(c)
+	return s, s.attachAuditAndMarking(c)
+}
+
+// attachAuditAndMarking attaches what follows published rows, if the options ask for it.
+func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
+	if s.o.NewAuditor != nil {
+		s.auditor = s.o.NewAuditor(c.Audit, s.auditHooks())
+		s.tasks = append(s.tasks, s.auditor.Run)
+		s.saver.auditState = s.auditor.State
+		s.poison.skipped = s.auditor.Skipped
+	}
+	if s.o.AfterPublish == nil {
+		return nil
+	}
+	o := *s.o.AfterPublish
+	o.Audit = s.auditor
+	return s.attachMarking(&o, c)
 }
 
 // open creates the sink, the pump and the inputs.
@@ -130,13 +147,9 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 	if s.o.Encoder != nil {
 		s.encoder = &retryingEncoder{encoder: s.o.Encoder, flush: s.sink.Flush, log: s.log}
 		defer s.encoder.register(reg)
-		s.amendStats = slices.Insert(s.amendStats, 0, s.encoder.amend) // readiness shows the first stall
 	}
-	s.pump = newPump(s)
-	s.openHolding()
-	if s.o.Purged != nil {
-		s.tasks = append(s.tasks, s.watchPurge)
-	}
+	s.pump = newPump(s, s.stalls.open(s.sink, s.encoder))
+	s.tasks = append(s.tasks, s.stalls.run, func(ctx context.Context) { s.keeps.watchDistance(ctx, reg) })
 	if s.o.OpenPoller != nil {
 		return s.openPolling()
 	}
@@ -183,7 +196,7 @@ func (s *session) run(ctx context.Context) error {
 			s.end(fmt.Errorf("publishing: %w", err))
 		}
 	})
-	for _, task := range append(s.tasks, s.keepSaving, s.guard, s.watchDistance, s.o.Monitor) {
+	for _, task := range append(s.tasks, s.keepSaving, s.guard, s.o.Monitor) {
 		if task != nil {
 			wg.Go(func() { task(work) })
 		}
@@ -267,17 +280,12 @@ func (s *session) acked(seqs []uint64) {
 	if s.onAck != nil {
 		s.onAck(seqs)
 	}
-	s.progress.acked(s.holding.acked(seqs))
+	s.progress.acked(s.stalls.acked(seqs))
 }
 
 func (s *session) poisoned(p *Poison) {
 	p.locate()
-	if h := s.holding; h != nil {
-		h.poisoned.Store(true)
-		if p.Table == "" || s.held.Has(p.Topic) { // another topic's row stops no release
-			h.halted.Store(true)
-		}
-	}
+	s.stalls.poisoned(p)
 	if s.committer == nil || p.GTID == "" { // without a row, another session would get no further
 		s.end(&HaltError{Poison: p})
 		return
@@ -335,15 +343,15 @@ func (s *session) save(ctx context.Context) error {
 // isolated topics.
 func (s *session) drain(ctx context.Context, patient bool) {
 	s.sink.Flush()
-	drain := s.sink.Drain
+	var err error
 	if s.committer != nil {
-		drain = s.committer.commit
-	} else if s.holding != nil {
-		drain = func(ctx context.Context) error { return s.holding.drain(ctx, patient) }
+		err = s.committer.commit(ctx)
+	} else {
+		err = s.stalls.drain(ctx, s.sink, patient)
 	}
-	switch err := drain(ctx); {
+	switch {
 	case err == nil || s.hasEnded():
-	case s.onlyCopy() != nil:
+	case s.stalls.onlyCopy() != nil:
 		s.log.Warn("stopping with unacknowledged records, and their binlog is purged; keep the rows in their tables, "+
 			"and follow the advice of the next start", "records", s.sink.Stats().Records)
 	default:
@@ -401,7 +409,7 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 	source, ok := errors.AsType[*binlog.SourceError](h.Source)
 	s.drain(ctx, ok && !slices.Contains(dmlReasons, source.Reason))
 	if !exits && s.awaitSkip(ctx) {
-		if s.committer == nil && s.tracker.Position().Records == 0 && s.held.Passed(s.pump.from.seq) {
+		if s.committer == nil && s.tracker.Position().Records == 0 && s.stalls.held.Passed(s.pump.from.seq) {
 			s.halts.pendingSkip().published = s.pump.unfinished
 		}
 		return &restart{cause: errSkipRequested}

@@ -142,8 +142,8 @@ func widenSkip(skip *checkpoint.TopicSkip, c *checkpoint.Checkpoint) {
 }
 
 // evidentFailures implements mark.Options.Evident. It classifies a row as pump.publish does.
-func (s *session) evidentFailures(stored []checkpoint.TopicSkip) mark.Classifier {
-	routes, skips := s.o.Isolation.Router, topicSkips{stored: stored, sink: s.stalls}
+func (s *stalls) evidentFailures(stored []checkpoint.TopicSkip) mark.Classifier {
+	routes, skips := s.o.Isolation.Router, topicSkips{stored: stored, sink: s.sink}
 	var rec router.Record
 	var table *event.Table
 	var binding *router.Binding

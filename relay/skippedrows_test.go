@@ -125,11 +125,11 @@ func TestARejectedRowThatASkipSparesStaysFailed(t *testing.T) {
 		"rows are spared":   {readThrough(30), gtid.Minus(readThrough(50), readThrough(30))},
 	} {
 		forgotten, claim := &retried{}, &checkpoint.Stalled{Through: readThrough(50), LatestMicros: 100}
-		s := &session{
+		s := &stalls{
 			log: slog.New(slog.DiscardHandler), failures: forgotten,
 			held: hold.NewLedger(checkpoint.NewTracker(readThrough(10)), "", claim),
 		}
-		s.topicSkips.stored = []checkpoint.TopicSkip{{Topic: "t", Through: readThrough(30), Listed: c.listed}}
+		s.skips.stored = []checkpoint.TopicSkip{{Topic: "t", Through: readThrough(30), Listed: c.listed}}
 		if newRereading(s).begin(committedAt(51, 101)) != nil || !forgotten.Equal(c.want) {
 			t.Errorf("%s: forgot the failures of %s, want %s", name, &forgotten.Set, c.want)
 		}

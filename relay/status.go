@@ -167,13 +167,13 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats) {
 	}
 	following := src.Connected && src.Stale == "" && st.Halt == nil
 	st.CaughtUp = following && caughtUp && src.ReplicaDelay <= 3*s.o.Heartbeat
-	blocked := following && !caughtUp && s.bufferFull(sink.OldestAge)
+	blocked := following && !caughtUp && s.stalls.bufferFull(sink.OldestAge)
 	if blocked {
 		st.Warnings = append(st.Warnings, "reading has stopped for all topics, because the in-flight buffer is full; "+
 			"it continues once the waiting records are acknowledged")
 	}
 	lag := s.lag(st, following, p)
-	if oldest, ok := s.held.Oldest(); ok {
+	if oldest, ok := s.stalls.held.Oldest(); ok {
 		lag = max(lag, time.Since(oldest))
 		st.Sink.InFlightTransactions = p.InFlight + 1
 	}
@@ -182,8 +182,8 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats) {
 		lag = time.Since(st.Snapshot.StartedAt) // the binlog since then is unread
 	}
 	st.LagSeconds = max(lag, src.ReplicaDelay, 0).Seconds()
-	st.PurgeNear = s.purgeNear(max(lag, 0))
-	s.describeStall(st, blocked)
+	st.PurgeNear = s.keeps.purgeNear(max(lag, 0))
+	s.stalls.describe(st, blocked)
 	if ack := s.progress.lastAck.Load(); ack > 0 {
 		st.LastAckedAt = time.UnixMicro(ack).UTC()
 	}

@@ -32,7 +32,7 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 	if s == nil {
 		return "", errors.New("nothing was skipped: this instance is not active; run the command on the one that is")
 	}
-	if _, err := s.rowsToSkip(topic); err != nil {
+	if _, err := s.stalls.rowsToSkip(topic); err != nil {
 		return "", fmt.Errorf("nothing was skipped: %w", err)
 	}
 	if reason := s.saved.status().Error; reason != "" {
@@ -42,13 +42,14 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 		return "", fmt.Errorf("nothing was skipped: %w", err)
 	}
 	if deadLetter {
-		if missing := r.o.missingTopic(ctx, &Poison{Err: &router.Poison{Rule: s.ruleOf(topic)}}); missing != "" {
+		rule := s.stalls.ruleOf(topic)
+		if missing := r.o.missingTopic(ctx, &Poison{Err: &router.Poison{Rule: rule}}); missing != "" {
 			return "", missingDeadLetterTopic(missing)
 		}
 	}
 	req := &topicSkipRequest{done: make(chan struct{})}
 	req.Topic, req.DeadLetter, req.Rules = topic, deadLetter, r.o.fingerprint()
-	if !s.topicSkip.CompareAndSwap(nil, req) {
+	if !s.stalls.request.CompareAndSwap(nil, req) {
 		return "", errors.New("nothing was skipped: another skip is being stored, or the relay is stopping; try again")
 	}
 	s.stop()
@@ -68,14 +69,14 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 }
 
 // rowsToSkip returns the number of rows that wait for a topic, or why they cannot be skipped.
-func (s *session) rowsToSkip(topic string) (int, error) {
+func (s *stalls) rowsToSkip(topic string) (int, error) {
 	t := s.waitingTopics()[topic]
 	t.Name = topic
 	return t.Records, s.skippable(t)
 }
 
 // ruleOf returns the rule of a row that waits for a topic or its schema, or router.NoRule.
-func (s *session) ruleOf(topic string) int {
+func (s *stalls) ruleOf(topic string) int {
 	if w := s.encoder.waiting(); w != nil && w.topic == topic {
 		return int(w.rule)
 	}
@@ -83,8 +84,8 @@ func (s *session) ruleOf(topic string) int {
 		return int(t.SchemaRule)
 	}
 	rule := int(router.NoRule)
-	if s.stalls != nil {
-		s.stalls.Unacknowledged(func(rec *router.Record) {
+	if s.sink != nil {
+		s.sink.Unacknowledged(func(rec *router.Record) {
 			if rec.Topic == topic {
 				rule = int(rec.Rule)
 			}
@@ -94,7 +95,7 @@ func (s *session) ruleOf(topic string) int {
 }
 
 // skippable returns why the waiting rows of a topic cannot be skipped, or nil.
-func (s *session) skippable(t hold.TopicReport) error {
+func (s *stalls) skippable(t hold.TopicReport) error {
 	switch o := s.o.Isolation; {
 	case !t.Stalled:
 		return fmt.Errorf("topic %q is not stalled; see outbox-relay status", t.Name)
@@ -159,9 +160,9 @@ func (r *topicSkipRequest) outcome() string {
 }
 
 // takeTopicSkip follows the end of a session. If SkipTopic has stopped it, it returns a restart that carries the skip,
-// and otherwise err.
-func (s *session) takeTopicSkip(ctx context.Context, err error) error {
-	req := s.topicSkip.Swap(&topicSkipRequest{}) // which refuses later ones
+// and otherwise err. unfinished is the transaction in which the pump ended.
+func (s *stalls) takeTopicSkip(ctx context.Context, err error, unfinished checkpoint.Begun) error {
+	req := s.request.Swap(&topicSkipRequest{}) // which refuses later ones
 	if req == nil {
 		return err
 	}
@@ -191,10 +192,10 @@ func (s *session) takeTopicSkip(ctx context.Context, err error) error {
 	_, read := s.tracker.Mark()
 	req.rows.Store(int64(rows))
 	req.Through, req.LatestMicros, req.Snapshot = read.Set, s.held.Latest(), s.progress.inSnapshot.Load()
-	if id, err := gtid.Parse(s.pump.unfinished.GTID); err == nil {
-		req.unfinished = s.pump.unfinished.GTID
+	if id, err := gtid.Parse(unfinished.GTID); err == nil {
+		req.unfinished = unfinished.GTID
 		req.Through.Add(id)
-		addUnread(&req.TopicSkip, s.pump.unfinished)
+		addUnread(&req.TopicSkip, unfinished)
 	}
 	req.Listed = req.Through
 	if s.held.Progress("").Position.Snapshot.Reading() { // it has been read to its end, and some rows wait
@@ -205,12 +206,12 @@ func (s *session) takeTopicSkip(ctx context.Context, err error) error {
 
 // listWaiting notes in a skip where the waiting rows begin, once the session has ended with the given error. The next
 // one leaves out the earlier rows, so the stored checkpoint must have their failures.
-func (s *session) listWaiting(skip *checkpoint.TopicSkip, ended error) error {
-	if ended != nil || !s.allowed() || s.lastSave() != nil {
+func (s *stalls) listWaiting(skip *checkpoint.TopicSkip, ended error) error {
+	if ended != nil || !s.session.allowed() || s.session.lastSave() != nil {
 		return errors.New("the checkpoint could not be saved; see outbox-relay status, and run the command again")
 	}
 	skip.Partitions = s.waitingTopics()[skip.Topic].Count
-	err := s.holding.holder.Unpublished(skip.Topic, func(rec *router.Record) { addUnpublished(skip, s.stalls, rec) })
+	err := s.holding.holder.Unpublished(skip.Topic, func(rec *router.Record) { addUnpublished(skip, s.sink, rec) })
 	if err != nil {
 		return fmt.Errorf("%w; run the command again", err)
 	}
@@ -248,7 +249,7 @@ func (l *loader) topicSkipStored(s *session) {
 	s.metrics.skips.WithLabelValues(reasonTopicSkipped).Inc()
 	s.log.Warn("the operator skipped the waiting rows of a topic", "topic", r.Topic, "dead_letter", r.DeadLetter)
 	if r.Through == nil {
-		s.topicSkips.polled = r
+		s.stalls.skips.polled = r
 	} else {
 		r.finish(nil)
 	}

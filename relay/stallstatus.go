@@ -1,0 +1,227 @@
+package relay
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/support/spool"
+)
+
+// StallStatus describes the topics whose rows are waiting.
+type StallStatus struct {
+	Topics []StalledTopic `json:"topics"` // the longest wait first
+	// OthersFlow reports whether the other topics are being published. If not, Blocked says why.
+	OthersFlow bool   `json:"others_flow"`
+	Blocked    string `json:"blocked,omitempty"`
+	// RoomBytes is how much more the spool can take before the other topics stop. It is nil where there is no spool.
+	RoomBytes *int64 `json:"room_bytes,omitempty"`
+	// HeadroomSeconds is how long the source will keep the binlog of the waiting rows, or nil if that is unknown.
+	HeadroomSeconds *float64 `json:"binlog_headroom_seconds,omitempty"`
+}
+
+// StalledTopic is a topic whose rows are waiting.
+type StalledTopic struct {
+	Topic         string  `json:"topic"`
+	Partitions    []int32 `json:"partitions,omitempty"` // the stalled ones, unless all are
+	Rows          int     `json:"rows"`                 // that have been read and are waiting
+	OldestSeconds float64 `json:"oldest_seconds"`
+	// Recovered is set once the stall has ended, while its rows are being published.
+	Recovered bool `json:"recovered,omitempty"`
+	// SkipCommand gives up the waiting rows. It is empty if a broker is the cause.
+	SkipCommand string `json:"skip_command,omitempty"`
+}
+
+// waitingTopics returns the topics that are stalled or have held rows. Safe for concurrent use.
+func (s *stalls) waitingTopics() map[string]hold.TopicReport {
+	topics := map[string]hold.TopicReport{}
+	if s.holding != nil {
+		maps.Copy(topics, s.holding.report.Load().Topics)
+	} else if s.sink != nil {
+		for _, t := range s.sink.Stalls() {
+			topics[t.Name] = hold.TopicReport{Topic: t, Stalled: true}
+		}
+	}
+	if w := s.encoder.waiting(); w != nil {
+		t := topics[w.topic]
+		t.Topic = stall.Topic{Name: w.topic, Rejected: true, Records: t.Records + 1, Oldest: cmp.Or(t.Oldest, w.since)}
+		t.Stalled, t.Denied = true, true
+		topics[w.topic] = t
+	}
+	if s.pending != nil {
+		for name, rows := range s.pending() {
+			if t, ok := topics[name]; ok {
+				t.Records += rows
+				topics[name] = t
+			}
+		}
+	}
+	return topics
+}
+
+// amend adds the held records and the waits for a schema to stats. Safe for concurrent use.
+func (h *holding) amend(stats *SinkStats) {
+	report := h.report.Load()
+	stats.Records += report.Spooled
+	if oldest, ok := h.ledger.Oldest(); ok {
+		stats.Records, stats.OldestAge = max(stats.Records, 1), max(stats.OldestAge, time.Since(oldest))
+	}
+	for _, name := range slices.Sorted(maps.Keys(report.Topics)) {
+		if t := report.Topics[name]; t.SchemaErr != nil {
+			stats.LastError = schemaMessage(name, t.SchemaSince, t.SchemaErr)
+			stats.Stalled = append(stats.Stalled, stats.LastError)
+		}
+	}
+}
+
+// awaitsAnySchema reports whether a topic is waiting for its schema. h may be nil.
+func (h *holding) awaitsAnySchema() bool {
+	return h != nil && slices.ContainsFunc(slices.Collect(maps.Values(h.report.Load().Topics)),
+		func(t hold.TopicReport) bool { return t.SchemaErr != nil })
+}
+
+// bufferFull reports whether the pump has long been waiting for the in-flight buffer. oldest is SinkStats.OldestAge.
+func (s *stalls) bufferFull(oldest time.Duration) bool {
+	h := s.holding
+	return s.progress.blocked(oldest) &&
+		(h == nil || h.waiting.Load() && h.full.Load() == nil || s.tracker.InFlight() >= s.o.MaxInFlight)
+}
+
+// describe sets st.Stall. blocked says that the pump waits for the sink.
+func (s *stalls) describe(st *Status, blocked bool) {
+	topics := s.waitingTopics()
+	if len(topics) == 0 {
+		return
+	}
+	x, isolated, onlyCopy := &StallStatus{}, false, s.onlyCopy()
+	for name, t := range topics {
+		one := StalledTopic{Topic: name, Partitions: t.Partitions, Rows: t.Records, Recovered: !t.Stalled}
+		if !t.Oldest.IsZero() {
+			one.OldestSeconds = max(time.Since(t.Oldest), 0).Seconds()
+		}
+		if t.Denied && s.skippable(t) == nil && onlyCopy == nil {
+			one.SkipCommand = s.o.advice("outbox-relay skip --topic " + quote.Shell(name))
+		}
+		x.Topics = append(x.Topics, one)
+		isolated = isolated || t.Isolated || t.SchemaErr != nil || !t.Stalled
+	}
+	slices.SortFunc(x.Topics, func(a, b StalledTopic) int {
+		return cmp.Or(topics[a.Topic].Oldest.Compare(topics[b.Topic].Oldest), cmp.Compare(a.Topic, b.Topic))
+	})
+	if h := s.holding; h != nil && s.pending == nil {
+		x.RoomBytes = new(h.report.Load().Room)
+	}
+	if retention := s.keeps.retention(); retention > 0 {
+		x.HeadroomSeconds = new(max(retention.Seconds()-st.LagSeconds, 0))
+	}
+	x.Blocked = s.whyBlocked(st, isolated, blocked)
+	if onlyCopy != nil {
+		x.Blocked = strings.TrimSuffix(x.Blocked, orRaise)
+		x.HeadroomSeconds, st.PurgeNear = new(0.0), onlyCopy.Error()
+	}
+	x.OthersFlow, st.Stall = x.Blocked == "", x
+	if h := s.holding; h != nil && (h.full.Load() != nil || h.budget.Refused()) {
+		st.CaughtUp = false
+		st.Warnings = append(st.Warnings, "reading has stopped for all topics, because "+x.Blocked)
+	} else if h != nil && h.report.Load().Err != nil {
+		st.Warnings = append(st.Warnings, "all topics will soon wait, because "+spoolAdvice(h.report.Load().Err))
+	}
+}
+
+// whyBlocked returns why the other topics are not being published, or "".
+func (s *stalls) whyBlocked(st *Status, isolated, blocked bool) string {
+	var full *error
+	if s.holding != nil {
+		full = s.holding.full.Load()
+	}
+	switch {
+	case full != nil:
+		return spoolAdvice(*full)
+	case s.holding != nil && s.holding.budget.Refused():
+		return "the next transaction does not fit into limits.spool beside the waiting rows; " + endStallOrRaise
+	case st.Halt != nil:
+		return "the relay is halted"
+	case !st.PausedSince.IsZero():
+		return "the relay is paused"
+	case s.exactlyOnce:
+		return "under exactly-once delivery, a Kafka transaction commits for all topics or for none"
+	case s.encoder.waiting() != nil:
+		return "the next row is waiting for its schema"
+	case !isolated:
+		return "no broker responds"
+	case blocked:
+		return "the in-flight buffer is full"
+	case !st.Source.Connected:
+		return "the source is not connected"
+	case st.Snapshot != nil && s.marksFull != nil && s.marksFull():
+		return "the snapshot waits for its rows to be marked, and marking waits for the stall to end"
+	case s.progress.quiet() > max(stuckAfter, 3*s.o.Heartbeat): // whatever the cause
+		return "nothing is being published, and reading has not reached the end"
+	}
+	return ""
+}
+
+const (
+	orRaise         = ", or raise limits.spool and restart"
+	endStallOrRaise = "end the stall" + orRaise
+)
+
+func spoolAdvice(err error) string {
+	switch {
+	case errors.Is(err, spool.ErrFull):
+		return "the waiting rows fill half of limits.spool, or what open transactions leave of it; " + endStallOrRaise
+	case errors.Is(err, hold.ErrTopics):
+		return err.Error()
+	}
+	return fmt.Sprintf("the spool cannot be written: %v; end the stall, or repair limits.spool_dir", err)
+}
+
+// stallCollector exports Status.Stall.
+type stallCollector struct{ status func() Status }
+
+var (
+	stalledRowsDesc = prometheus.NewDesc("outbox_relay_stalled_rows",
+		"Rows that have been read and wait for a stalled topic.", []string{"topic"}, nil)
+	stalledAgeDesc = prometheus.NewDesc("outbox_relay_stalled_age_seconds",
+		"Age of the oldest row that waits for a stalled topic.", []string{"topic"}, nil)
+	stallRoomDesc = prometheus.NewDesc("outbox_relay_stall_room_bytes",
+		"Spool space left for the rows of stalled topics; absent unless rows wait there.", nil, nil)
+	stallBlocksDesc = prometheus.NewDesc("outbox_relay_stall_blocks_others",
+		"1 while a topic is stalled and the other topics are not being published.", nil, nil)
+)
+
+// maxStalledLabels bounds the topics that have a series. The one that has waited longest is always among them.
+const maxStalledLabels = 1000
+
+func (stallCollector) Describe(ch chan<- *prometheus.Desc) {
+	for _, desc := range []*prometheus.Desc{stalledRowsDesc, stalledAgeDesc, stallRoomDesc, stallBlocksDesc} {
+		ch <- desc
+	}
+}
+
+func (c stallCollector) Collect(ch chan<- prometheus.Metric) {
+	gauge := func(desc *prometheus.Desc, value float64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
+	}
+	x, blocks := cmp.Or(c.status().Stall, &StallStatus{OthersFlow: true}), 1.0
+	if x.OthersFlow {
+		blocks = 0
+	}
+	gauge(stallBlocksDesc, blocks)
+	if x.RoomBytes != nil {
+		gauge(stallRoomDesc, float64(*x.RoomBytes))
+	}
+	for _, t := range x.Topics[:min(len(x.Topics), maxStalledLabels)] {
+		gauge(stalledRowsDesc, float64(t.Rows), t.Topic)
+		gauge(stalledAgeDesc, t.OldestSeconds, t.Topic)
+	}
+}
