@@ -194,6 +194,7 @@ stress: $(filter $(STRESS),$(NAME)) ## Run one test at its full size, or list th
 ifeq ($(filter $(STRESS),$(NAME)),)
 	@awk '/^##@/ { print gap substr($$0, 5) ":"; gap = "\n" } /^## / { about = substr($$0, 4) } \
 	  /^stress\./ { printf "  %-17s %s\n", substr($$1, 8), about }' internal/testkit/stress.mk
+	@echo; echo "Run one with: make stress NAME=mark-crash"
 	@$(if $(NAME),echo "NAME must be one of the names above." >&2; exit 1)
 endif
 
