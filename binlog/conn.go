@@ -25,8 +25,11 @@ func (c *Conn) login() Login          { return c.base().Login() }
 func (c *Conn) mariaDB() bool         { return c.base().MariaDB() }
 func (c *Conn) mysql57() bool         { return c.base().MySQL57() }
 
-// Close closes the socket immediately, which unblocks any call that waits on it. Between statements it logs out.
-func (c *Conn) Close() error { return c.base().Close() }
+// Close closes the socket immediately, which unblocks any call that waits on it.
+func (c *Conn) Close() error { return c.base().Abort() }
+
+// logOut is like Close, but between commands the server counts no aborted client.
+func (c *Conn) logOut() { c.base().Close() }
 
 // Idle blocks for d, or returns an error as soon as the connection ends. No statement may be running.
 func (c *Conn) Idle(ctx context.Context, d time.Duration) error { return c.base().Idle(ctx, d) }

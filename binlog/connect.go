@@ -94,7 +94,7 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 		err = r.startDump(ctx, c, s)
 	}
 	if err != nil {
-		defer c.Close()
+		defer c.logOut()
 		return c.explainRemoved(ctx, err)
 	}
 	r.dump.conn = c

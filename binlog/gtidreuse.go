@@ -173,7 +173,7 @@ func (p *commitProbe) commitTime(n int64) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	defer c.Close()
+	defer c.logOut()
 	others := p.server.Executed.Clone()
 	others.Remove(id)
 	// Without a server id and a replica UUID, the dump displaces no other and ends at the end of the binlog.

@@ -206,6 +206,6 @@ func (h *health) inspectAt(ctx context.Context, l Login) (*Server, *servercheck.
 	if err != nil {
 		return nil, nil, err
 	}
-	defer c.Close()
+	defer c.logOut()
 	return h.inspect(c)
 }

@@ -83,7 +83,7 @@ func (c *columnTracker) lookUp(tables []TableName, from *gtid.Set) (lookupResult
 	if err != nil {
 		return nil, failed(err)
 	}
-	defer conn.Close()
+	defer conn.logOut()
 	if tables, err = c.withMatching(conn, tables); err != nil {
 		return nil, failed(err)
 	}

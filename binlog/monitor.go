@@ -133,7 +133,7 @@ func (m *monitor) use(f func(*Conn) error) (err error) {
 		}
 	}
 	if err = f(m.conn); err != nil {
-		m.conn.Close()
+		m.conn.logOut()
 		m.conn = nil
 	}
 	return err

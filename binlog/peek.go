@@ -39,7 +39,7 @@ func probe(ctx context.Context, l Login, s *Server, request func(*Conn) error, v
 	if err != nil {
 		return err
 	}
-	defer c.Close()
+	defer c.logOut()
 	if err := c.prepareDump(time.Second, ""); err != nil {
 		return err
 	}

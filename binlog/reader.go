@@ -426,7 +426,7 @@ func (r *Reader) disconnect(err error) {
 	if r.dump.conn == nil {
 		return
 	}
-	r.dump.conn.Close()
+	r.dump.conn.logOut()
 	r.closeArchived()
 	if r.dump.monitor != nil {
 		if why := r.dump.monitor.stop(); why != nil && err != nil {

@@ -28,7 +28,7 @@ func Distance(ctx context.Context, l Login, file string, pos uint64) (Kept, erro
 	if err != nil {
 		return Kept{}, err
 	}
-	defer c.Close()
+	defer c.logOut()
 	return c.Kept(ctx, l, file, pos)
 }
 

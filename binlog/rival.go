@@ -87,7 +87,7 @@ func (m *monitor) isRival(known suspects, l Login, ours *Server, report *serverc
 	if err != nil {
 		return false
 	}
-	defer c.Close()
+	defer c.logOut()
 	theirs, err := c.Server(l.At())
 	if err != nil || theirs.sameAs(ours) {
 		return false

@@ -49,7 +49,7 @@ func Inspect(ctx context.Context, l Login) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer c.Close()
+	defer c.logOut()
 	return c.Server(l.Address)
 }
 

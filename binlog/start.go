@@ -117,7 +117,7 @@ func (f *latest) first(ctx context.Context, choice *startChoice) (*gtid.Set, err
 	if err != nil {
 		return nil, err
 	}
-	defer c.Close()
+	defer c.logOut()
 	s, err := c.Server(f.login.At())
 	if err != nil {
 		return nil, err

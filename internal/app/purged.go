@@ -8,6 +8,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // purgeWatch implements relay.Options.Purged. It is safe for concurrent use.
@@ -44,7 +45,7 @@ func (w *purgeWatch) unarchived(
 	if err != nil {
 		return nil, err
 	}
-	defer c.Close()
+	defer (*mysqlconn.Conn)(c).Close()
 	err = c.CanResume(ctx, s, binlog.Options{Start: from})
 	if err == nil || ctx.Err() != nil {
 		w.sound.Store(needed)

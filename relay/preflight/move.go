@@ -79,7 +79,7 @@ func (p *plan) nextPrimary(ctx context.Context, address string) []Item {
 		q.add(Warning, "login", "the relay cannot poll this server if it becomes the primary: %v", err)
 		return q.items
 	}
-	defer c.Close()
+	defer (*mysqlconn.Conn)(c).Close()
 	query := servercheck.On((*mysqlconn.Conn)(c))
 	report, err := servercheck.Inspect(query, servercheck.Options{Tables: p.watched(), Primary: true})
 	if err != nil {

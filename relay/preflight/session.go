@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -22,7 +23,7 @@ func (p *plan) pollingSession(ctx context.Context, address string) []Item {
 	if err != nil {
 		return nil
 	}
-	defer c.Close()
+	defer (*mysqlconn.Conn)(c).Close()
 	q := &source{section: section{area: "source " + address}, plan: p, login: login, conn: c}
 	q.clock(ctx)
 	q.connectionLimit(ctx)

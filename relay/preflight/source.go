@@ -54,7 +54,7 @@ func (q *source) check(ctx context.Context) {
 		q.add(Unknown, "settings", "not checked: there is no connection")
 		return
 	}
-	defer c.Close()
+	defer (*mysqlconn.Conn)(c).Close()
 	q.conn, q.query = c, servercheck.On((*mysqlconn.Conn)(c))
 	if err := q.inspect(ctx); err != nil {
 		q.add(OK, "login", "user %q", q.login.User)

@@ -22,7 +22,7 @@ func (r *Reader) BinlogBegin(ctx context.Context) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
-	defer c.Close()
+	defer (*mysqlconn.Conn)(c).Close()
 	s, err := c.Server(r.Login.At())
 	if err != nil {
 		return time.Time{}, err
