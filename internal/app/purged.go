@@ -41,12 +41,12 @@ func (w *purgeWatch) unarchived(
 	if err != nil || w.sound.Load() == needed {
 		return gone, err
 	}
-	c, err := binlog.Dial(ctx, l)
+	c, err := mysqlconn.Dial(ctx, l)
 	if err != nil {
 		return nil, err
 	}
-	defer (*mysqlconn.Conn)(c).Close()
-	err = c.CanResume(ctx, s, binlog.Options{Start: from})
+	defer c.Close()
+	err = (*binlog.Conn)(c).CanResume(ctx, s, binlog.Options{Start: from})
 	if err == nil || ctx.Err() != nil {
 		w.sound.Store(needed)
 	} else if hole, ok := errors.AsType[*binlog.SourceError](err); ok && hole.Missing != nil {

@@ -74,13 +74,13 @@ func (p *plan) nextPrimary(ctx context.Context, address string) []Item {
 	}
 	q, login := section{area: "source " + address}, p.Login
 	login.Address = address
-	c, err := binlog.Dial(ctx, login)
+	c, err := mysqlconn.Dial(ctx, login)
 	if err != nil {
 		q.add(Warning, "login", "the relay cannot poll this server if it becomes the primary: %v", err)
 		return q.items
 	}
-	defer (*mysqlconn.Conn)(c).Close()
-	query := servercheck.On((*mysqlconn.Conn)(c))
+	defer c.Close()
+	query := servercheck.On(c)
 	report, err := servercheck.Inspect(query, servercheck.Options{Tables: p.watched(), Primary: true})
 	if err != nil {
 		q.add(Unknown, servercheck.ReplicationFilter, "cannot check it: %v", err)

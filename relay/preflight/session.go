@@ -19,12 +19,12 @@ const maxClockSkew = 5 * time.Second
 func (p *plan) pollingSession(ctx context.Context, address string) []Item {
 	login := p.Login
 	login.Address = address
-	c, err := binlog.Dial(ctx, login)
+	c, err := mysqlconn.Dial(ctx, login)
 	if err != nil {
 		return nil
 	}
-	defer (*mysqlconn.Conn)(c).Close()
-	q := &source{section: section{area: "source " + address}, plan: p, login: login, conn: c}
+	defer c.Close()
+	q := &source{section: section{area: "source " + address}, plan: p, login: login, conn: (*binlog.Conn)(c)}
 	q.clock(ctx)
 	q.connectionLimit(ctx)
 	return q.items

@@ -48,14 +48,14 @@ func (p *plan) address(ctx context.Context, address string) []Item {
 }
 
 func (q *source) check(ctx context.Context) {
-	c, err := binlog.Dial(ctx, q.login)
+	c, err := mysqlconn.Dial(ctx, q.login)
 	if err != nil {
 		q.add(Failed, "login", "%v", err).with(q.plan.sourceEffect(err))
 		q.add(Unknown, "settings", "not checked: there is no connection")
 		return
 	}
-	defer (*mysqlconn.Conn)(c).Close()
-	q.conn, q.query = c, servercheck.On((*mysqlconn.Conn)(c))
+	defer c.Close()
+	q.conn, q.query = (*binlog.Conn)(c), servercheck.On(c)
 	if err := q.inspect(ctx); err != nil {
 		q.add(OK, "login", "user %q", q.login.User)
 		q.fail("server", err)

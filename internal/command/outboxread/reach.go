@@ -18,11 +18,12 @@ const CommitDelay = time.Second
 
 // BinlogBegin returns the time at which the server's oldest binlog file was begun.
 func (r *Reader) BinlogBegin(ctx context.Context) (time.Time, error) {
-	c, err := binlog.Dial(ctx, r.Login)
+	conn, err := mysqlconn.Dial(ctx, r.Login)
 	if err != nil {
 		return time.Time{}, err
 	}
-	defer (*mysqlconn.Conn)(c).Close()
+	defer conn.Close()
+	c := (*binlog.Conn)(conn)
 	s, err := c.Server(r.Login.At())
 	if err != nil {
 		return time.Time{}, err
