@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/router"
 )
 
@@ -68,15 +69,11 @@ func Check(ctx context.Context, o Options) (server string, findings []Finding, e
 			found, err = t.layout.review(ctx, &o, c)
 		}
 		if err != nil {
-			found = []Finding{{Table: name, Topic: "table", Severity: Failed, Detail: err.Error()}}
-		}
-		if errors.As(err, new(*router.ColumnError)) {
-			found[0].Remedy = "correct the rule, or let outbox-relay init write one for these columns"
-		}
-		findings = append(findings, found...)
-		if err != nil {
+			findings = append(findings,
+				Finding{Table: name, Topic: "table", Severity: Failed, Detail: err.Error(), Remedy: remedyFor(err)})
 			continue
 		}
+		findings = append(findings, found...)
 		for _, doubt := range t.binding.Doubts() {
 			f := Finding{Table: name, Topic: "rules of", Severity: Warning, Detail: doubt.String()}
 			if doubt.Certain {
@@ -86,6 +83,19 @@ func Check(ctx context.Context, o Options) (server string, findings []Finding, e
 		}
 	}
 	return c.Login.At() + " (" + c.GetServerVersion() + ")", findings, nil
+}
+
+// remedyFor returns what to do about a table that cannot be polled, or "" if only the error can say.
+func remedyFor(err error) string {
+	switch {
+	case errors.As(err, new(*router.ColumnError)):
+		return "correct the rule, or let outbox-relay init write one for these columns"
+	case mysqlconn.TableMissing(err):
+		return "correct the name in the configuration, or create the table"
+	case mysqlconn.Denied(err):
+		return "correct the name in the configuration, or run the statements that outbox-relay config grants prints"
+	}
+	return ""
 }
 
 // review describes how a table that can be polled will be.

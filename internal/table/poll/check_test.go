@@ -1,0 +1,14 @@
+package poll
+
+import (
+	"testing"
+
+	"outbox-relay/internal/testkit/sandbox"
+)
+
+func TestCheckSaysWhatToDoAboutAMissingTable(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, sandbox.SharedMySQL(t), leased)
+	f.exec("DROP TABLE outbox")
+	f.equal(f.finding("table").Remedy, "correct the name in the configuration, or create the table")
+}
