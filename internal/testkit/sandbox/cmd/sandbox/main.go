@@ -40,6 +40,10 @@ func run(args []string, stdin io.Reader, stdout, stderr io.Writer) error {
 	var mysqlArgs, properties list
 	flags := flag.NewFlagSet("sandbox", flag.ContinueOnError)
 	flags.SetOutput(stderr)
+	flags.Usage = func() {
+		fmt.Fprintln(stderr, "sandbox starts MySQL and Kafka. It stops them at Ctrl-C, or when standard input closes.")
+		flags.PrintDefaults()
+	}
 	withMySQL := flags.Bool("mysql", true, "start MySQL")
 	withKafka := flags.Bool("kafka", true, "start Kafka")
 	brokers := flags.Int("brokers", 1, "Kafka brokers: 1 or 3")
