@@ -23,6 +23,8 @@ type StallStatus struct {
 	// OthersFlow reports whether the other topics are being published. If not, Blocked says why.
 	OthersFlow bool   `json:"others_flow"`
 	Blocked    string `json:"blocked,omitempty"`
+	// MarkingWaits reports whether after_publish waits for the stall to end, even for the rows of other topics.
+	MarkingWaits bool `json:"marking_waits,omitempty"`
 	// RoomBytes is how much more the spool can take before the other topics stop. It is nil where there is no spool.
 	RoomBytes *int64 `json:"room_bytes,omitempty"`
 	// HeadroomSeconds is how long the source will keep the binlog of the waiting rows, or nil if that is unknown.
@@ -123,6 +125,7 @@ func (s *stalls) describe(st *Status, blocked bool) {
 	if retention := s.keeps.retention(); retention > 0 {
 		x.HeadroomSeconds = new(max(retention.Seconds()-st.LagSeconds, 0))
 	}
+	x.MarkingWaits = s.marksFull != nil
 	x.Blocked = s.whyBlocked(st, isolated, blocked)
 	if onlyCopy != nil {
 		x.Blocked = strings.TrimSuffix(x.Blocked, orRaise)

@@ -231,6 +231,9 @@ func printStall(line func(string, string, ...any), x *relay.StallStatus) {
 	} else {
 		line("others", "the other topics have stopped, because %s", x.Blocked)
 	}
+	if x.MarkingWaits {
+		line("marking", "newer rows of all topics stay pending until the stall ends, even if they are published")
+	}
 	if x.RoomBytes != nil {
 		line("room", "%.1f MiB left in the spool", float64(*x.RoomBytes)/(1<<20))
 	}

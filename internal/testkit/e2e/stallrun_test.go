@@ -91,6 +91,9 @@ func TestStallSurvivesKills(t *testing.T) {
 		r := s.start("action: mark")
 		if kill%killsPerStall != 3 { // the others may die while they read the binlog again
 			waitOthersStored(t, s.Site, r)
+			waitStatus(t, r, "the status says that marking waits", func(st relay.Status) bool {
+				return st.Stall != nil && st.Stall.MarkingWaits
+			})
 		}
 		if kill%killsPerStall == 1 {
 			endStall()
