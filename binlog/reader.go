@@ -254,7 +254,8 @@ func (r *Reader) Source() (s *Server, file string, pos uint64) {
 	return r.dump.shown, r.dump.file, r.dump.pos
 }
 
-// Updates returns the number of UPDATE events of watched tables so far. Only the caller of Next may call it.
+// Updates returns the number of UPDATE events and schema changes of watched tables so far. Only the caller of Next may
+// call it.
 func (r *Reader) Updates() uint64 { return r.updates }
 
 // Columns returns the Options.Columns for a Reader that starts at position p, or nil if the binlog names the columns. p

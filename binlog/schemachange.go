@@ -36,6 +36,7 @@ func (c *columnTracker) statement(ev *raw, q event.Query) {
 		}
 	}
 	for _, key := range changed {
+		c.r.updates++ // it may have rewritten the rows
 		c.recall(key)
 		if c.incomplete(key) {
 			c.schedule(key)

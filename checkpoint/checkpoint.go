@@ -105,4 +105,7 @@ type Checkpoint struct {
 	Origin string
 	// Retired are the tables and patterns that lost their rules at a takeover, and have had no row since.
 	Retired []string
+	// RuleHistory says which rules applied to earlier rows, in the relay's own encoding. It seldom changes, and may be
+	// empty.
+	RuleHistory string
 }

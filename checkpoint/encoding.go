@@ -32,6 +32,7 @@ type envelope struct {
 	KafkaCluster string   `json:"kafka_cluster,omitempty"`
 	Origin       string   `json:"origin,omitempty"`
 	Retired      []string `json:"retired_tables,omitempty"`
+	RuleHistory  string   `json:"rule_history,omitempty"`
 }
 
 // content is the inner object.
@@ -61,6 +62,7 @@ type content struct {
 	Time           time.Time       `json:"time"`
 	Origin         string          `json:"-"`
 	Retired        []string        `json:"-"`
+	RuleHistory    string          `json:"-"`
 }
 
 // Marshal encodes c as indented JSON for a store. Its error is an *Error with
@@ -83,7 +85,7 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 	}
 	out, err := json.MarshalIndent(envelope{
 		Format: format, Version: c.version(), Checksum: checksum(compact), Content: compact,
-		KafkaCluster: c.KafkaCluster, Origin: c.Origin, Retired: c.Retired,
+		KafkaCluster: c.KafkaCluster, Origin: c.Origin, Retired: c.Retired, RuleHistory: c.RuleHistory,
 	}, "", "  ")
 	if err != nil {
 		return nil, invalid(err.Error())
@@ -176,6 +178,7 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 	c.KafkaCluster = env.KafkaCluster
 	c.Origin = env.Origin
 	c.Retired = env.Retired
+	c.RuleHistory = env.RuleHistory
 	return c, nil
 }
 

@@ -73,13 +73,16 @@ type AuditHooks struct {
 	Settled func(id string)
 	// Save asks for a checkpoint, because State has changed.
 	Save func()
+	// RuleHistory is that of the session's first checkpoint.
+	RuleHistory string
 }
 
-func (s *session) auditHooks() AuditHooks {
+func (s *session) auditHooks(ruleHistory string) AuditHooks {
 	losses := &s.saver.history.losses
 	save := func() { async.Notify(s.saver.wanted) }
 	return AuditHooks{
 		Allowed: s.mayMark, Done: s.doneWith, Lost: s.lost, Save: save,
+		RuleHistory:  ruleHistory,
 		ReplicaDelay: func() time.Duration { return s.currentInput().Status().ReplicaDelay },
 		Settled:      func(id string) { losses.dismiss(id); save() },
 		Losses: func() loss.List {

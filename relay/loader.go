@@ -165,6 +165,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	}
 	l.keepStalled(c)
 	l.planTopicSkip(c)
+	c.RuleHistory = r.o.RuleHistory.Continue(ctx, c, time.Now())
 	l.token = c.FencingToken + 1
 	s, err := newSession(r, l.store, c, term)
 	if err != nil {

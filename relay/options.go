@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
 )
@@ -124,6 +125,9 @@ type Options struct {
 	CheckInterval time.Duration
 	// Origin is the Checkpoint.Origin of a first start.
 	Origin string
+	// RuleHistory, which is built from a configuration, keeps Checkpoint.RuleHistory. If it is nil, checkpoints lose that
+	// field.
+	RuleHistory *rulehistory.Options
 }
 
 // complete validates the options and fills in the defaults.

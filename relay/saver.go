@@ -14,6 +14,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/support/resume"
+	"outbox-relay/internal/table/rulehistory"
 )
 
 // saver builds a session's checkpoints and stores them.
@@ -27,6 +28,7 @@ type saver struct {
 	cluster *clusterWatch
 	retired *retiredTables
 	origin  string
+	rules   *rulehistory.Recorder // may be nil
 
 	store      checkpoint.Store
 	source     Source // nil during the session's first save
@@ -165,6 +167,7 @@ func (s *saver) build(
 			c.Last = &checkpoint.Last{GTID: p.Last.String(), CommitMicros: p.LastCommitMicros}
 		}
 	}
+	c.RuleHistory = s.rules.State(c)
 	if x := p.Snapshot; x.Reading() || x != nil && !p.Set.ContainsSet(x.Ended) {
 		c.Snapshot = x
 	}

@@ -101,12 +101,13 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	s.saver = &saver{
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, history: r.history,
 		pulse: &s.pulses.saver, cluster: newClusterWatch(r, c), held: held, topicSkips: &s.stalls.skips,
-		retired: newRetiredTables(c, r.lost), origin: c.Origin,
+		retired: newRetiredTables(c, r.lost), origin: c.Origin, rules: r.o.RuleHistory.NewRecorder(c),
 		store: store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
 		token: c.FencingToken + 1, columns: c.Columns, servers: c.Servers, dirty: true, wanted: make(chan struct{}, 1),
 	}
 	tracker.Snapshot(c.Snapshot)
 	tracker.Observe(func(commitMicros int64) {
+		s.saver.rules.Published(commitMicros)
 		s.metrics.publishSeconds.Observe(float64(max(s.progress.lastAck.Load()-commitMicros, 0)) / 1e6)
 	})
 	s.pausing.loaded(c.Paused)
@@ -117,7 +118,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 // attachAuditAndMarking attaches what follows published rows, if the options ask for it.
 func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
 	if s.o.NewAuditor != nil {
-		s.auditor = s.o.NewAuditor(c.Audit, s.auditHooks())
+		s.auditor = s.o.NewAuditor(c.Audit, s.auditHooks(c.RuleHistory))
 		s.tasks = append(s.tasks, s.auditor.Run)
 		s.saver.auditState = s.auditor.State
 		s.poison.skipped = s.auditor.Skipped

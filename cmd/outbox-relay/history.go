@@ -32,6 +32,7 @@ type history struct {
 
 	source, since, until, table string
 	asJSON, yes, debezium       bool
+	removedTables               bool // also read those that a possible loss names
 	selection                   outboxread.Selection
 	sources                     []*config.Config // all of the configuration, whatever --source says
 	progress                    outboxread.Progress
@@ -108,6 +109,8 @@ func (h *history) each(c *cobra.Command, do func(context.Context, *app.History) 
 		}
 		if h.debezium { // it uses no stored position, so a server without GTIDs needs no setting
 			one.Source.Position = config.PositionFile
+		} else if h.removedTables {
+			one = app.WithRemovedTables(ctx, one)
 		}
 		source, err := app.OpenHistory(ctx, one, &h.progress)
 		if err == nil {

@@ -23,7 +23,7 @@ type tracing struct {
 }
 
 func (a *cli) traceCommand() *cobra.Command {
-	t := &tracing{history: history{cli: a}}
+	t := &tracing{history: history{cli: a, removedTables: true}}
 	c := &cobra.Command{
 		Use: "trace ID", Short: "Show where one outbox row went",
 		Long: `Show a row, its rule, and the topic, partition and offset of its record, or why there is none. A row that is

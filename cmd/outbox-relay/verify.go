@@ -26,15 +26,19 @@ type verification struct {
 	from, partition string
 	tally           verify.Tally
 	repair, all     bool
+	strict          bool
 	wrong, unproved bool
 }
 
 func (a *cli) verifyCommand() *cobra.Command {
-	v := &verification{history: history{cli: a}}
+	v := &verification{history: history{cli: a, removedTables: true}}
 	c := &cobra.Command{
 		Use: "verify", Short: "Compare outbox rows with Kafka", Args: noArgs,
 		Long: `Compare outbox rows with the records in Kafka, and list by id those that are missing, different or unknown.
 Duplicates are counted, as are rows that are in flight, ignored, dead-lettered, skipped, expired or compacted.
+
+A row is compared under the rules of its time. If it is not in Kafka, and is from before the first start or older than
+the stored rules, it is counted apart. --repair publishes it only with --strict.
 
 It covers the tables and, for deleted rows, the binlog, and says how far back that goes. With --partition, exit code 0
 means that the partition is safe to drop: Kafka has its rows, and no more can arrive.
@@ -67,6 +71,8 @@ Exit codes: 0 nothing is missing or different, 1 something is or the command fai
 	c.Flags().StringVar(&v.partition, "partition", "", "only this partition of the table; exit 0 if it is safe to drop")
 	c.Flags().BoolVar(&v.all, "all", false, "list every row that is not delivered")
 	c.Flags().BoolVar(&v.repair, "repair", false, "publish missing and different rows; needs a selection of rows")
+	c.Flags().BoolVar(&v.strict, "strict", false,
+		"count an absent row as missing even if you skipped it or it is from before the relay's history")
 	c.Flags().BoolVar(&v.debezium, "debezium", false, "compare with Debezium's records before a migration; needs --until")
 	return c
 }
@@ -129,7 +135,8 @@ type shownReport struct {
 func (v *verification) verify(ctx context.Context, source *app.History) error {
 	q := verify.Request{
 		Selection: v.selection, From: verify.From(v.from), Partition: v.partition, Debezium: v.debezium,
-		List: []verify.Status{verify.Missing, verify.Different, verify.Unknown},
+		List:   []verify.Status{verify.Missing, verify.Different, verify.Unknown, verify.BeforeHistory},
+		Strict: v.strict,
 	}
 	if v.partition != "" {
 		q.List = append(q.List, verify.Skipped, verify.DeadLettered)

@@ -90,7 +90,7 @@ func fingerprints(cfg *config.Config) map[string]audit.Fingerprint {
 		route.TimeZone = ""
 		route.Subject = ""
 		route.Headers = slices.DeleteFunc(slices.Clone(r.Headers), func(h router.HeaderRule) bool {
-			return !idTemplate.MatchString(h.Value) && !slices.Contains([]string{"id", "idempotency_key"}, h.Name)
+			return !carriesID(h.Name, h.Value)
 		})
 		if len(route.Headers) == 0 {
 			route.Headers = nil

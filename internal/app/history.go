@@ -26,6 +26,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/primary"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -114,6 +115,8 @@ func (h *History) Verifier(sources []*config.Config) *verify.Verifier {
 		OpenDeadLetters: func(ctx context.Context, topic string) (*redrive.Queue, error) {
 			return OpenDeadLetters(ctx, cfg, topic)
 		},
+		Rules:         storedRules(cfg),
+		Compile:       func(rules rulehistory.Rules) *verify.RuleSet { return h.compileEarlier(rules, visible) },
 		SkipsPoison:   func(rule int) bool { return poisonOfRule(cfg, rule).Policy == config.PolicySkip },
 		HaltsOnPoison: func(rule int) bool { return poisonOfRule(cfg, rule).Policy == config.PolicyHalt },
 		IDHeaders:     idHeaders(cfg), SharedIDs: len(sources) > 1 || len(h.rows.Tables) > 1, TempDir: spoolDir(h.own),

@@ -123,6 +123,7 @@ func (m *Move) Checkpoint() *checkpoint.Checkpoint {
 		Losses:       old.Losses,
 		KafkaCluster: old.KafkaCluster, Origin: old.Origin, Retired: old.Retired,
 		Audit:        old.Audit,
+		RuleHistory:  old.RuleHistory,
 		FencingToken: old.FencingToken + 1, // an instance that was frozen during a save must not undo this
 	}
 	if l := m.Loss(); l != nil {

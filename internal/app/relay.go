@@ -166,6 +166,7 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 	o.Omitted = func(ctx context.Context) *loss.Loss { return omittedAtStart(ctx, cfg) }
 	wireMarking(o, cfg)
 	o.Isolation = isolation(cfg)
+	o.RuleHistory = ruleHistory(cfg)
 	o.OpenStore = func() (_ checkpoint.Store, err error) {
 		*store, err = OpenStore(cfg, log)
 		return *store, err

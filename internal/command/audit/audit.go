@@ -21,6 +21,7 @@ import (
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
 )
 
@@ -57,6 +58,7 @@ type Auditor struct {
 	o       *Options
 	relay   relay.AuditHooks
 	created time.Time
+	history *rulehistory.History // may be nil
 
 	// These belong to Run.
 	tail     *outboxread.Tail // at the state's position, or nil
@@ -90,6 +92,7 @@ type Auditor struct {
 // New continues from the state in a checkpoint, which may be empty. It does no I/O.
 func New(o *Options, stored json.RawMessage, hooks relay.AuditHooks) *Auditor {
 	a := &Auditor{o: o, relay: hooks, created: time.Now(), offsets: verify.Offsets{}}
+	a.history = rulehistory.Decode(hooks.RuleHistory)
 	a.state, a.skips = decodeState(stored, o.Rules, a.created)
 	a.goals, a.state.Goals = a.state.Goals, nil
 	a.replaced, a.state.Replaced = a.state.Replaced, time.Time{}

@@ -13,8 +13,8 @@ import (
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
-	"outbox-relay/router"
 )
 
 const server = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
@@ -160,32 +160,26 @@ func TestStoredProgressIsBoundedAndSaysWhatItForgot(t *testing.T) {
 	}
 }
 
-func TestRowsDriftUnderEveryRuleSinceTheLastPass(t *testing.T) {
+func TestAnyChangeSinceTheLastPassBringsInTheEarlierRules(t *testing.T) {
 	t.Parallel()
 	type rules = map[string]Fingerprint
 	first := rules{"a.b": {"r", "c", all}}
-	for name, c := range map[string]struct {
-		later   []rules
-		table   string
-		drift   verify.Drift
-		watched bool
-	}{
-		"unchanged":             {[]rules{first}, "b", verify.Exact, true},
-		"a header":              {[]rules{{"a.b": {"r", "d", all}}}, "b", verify.OtherContent, true},
-		"a topic, and back":     {[]rules{{"a.b": {"s", "d", all}}, first}, "b", verify.OtherRoute, true},
-		"a further rule":        {[]rules{{"a.b": {"s", "d", []string{"some", "all"}}}}, "b", verify.OtherRoute, true},
-		"a condition, and back": {[]rules{{"a.b": {"s", "d", []string{"some"}}}, first}, "b", verify.OtherMatch, true},
-		"beside a new table":    {[]rules{{"a.b": {"r", "c", all}, "a.n": {"s", "d", all}}}, "b", verify.Exact, true},
-		"the new table":         {[]rules{{"a.b": {"r", "c", all}, "a.n": {"s", "d", all}}}, "n", verify.OtherRoute, false},
-		"a new pattern":         {[]rules{{"a.b": {"r", "c", all}, "a.%": {"s", "d", all}}}, "b", verify.OtherRoute, true},
+	for name, later := range map[string][]rules{
+		"unchanged":         {first},
+		"a header":          {{"a.b": {"r", "d", all}}},
+		"a topic, and back": {{"a.b": {"s", "d", all}}, first},
+		"removed, and back": {{"a.c": {"r", "c", all}}, first},
+		"a new pattern":     {{"a.b": {"r", "c", all}, "a.%": {"s", "d", all}}},
 	} {
-		common := first
-		for _, today := range c.later {
-			common = commonRules(common, today)
+		a := New(&Options{Rules: first}, nil, noLosses)
+		a.state.Rules = first
+		for _, today := range later {
+			a = New(&Options{Rules: today}, a.State(), noLosses)
 		}
-		drift, watched := driftOf(router.TableName{Schema: "a", Name: c.table}, common, c.later[len(c.later)-1])
-		if drift != c.drift || watched != c.watched {
-			t.Errorf("%s: drift %d, watched %t", name, drift, watched)
+		a.history = &rulehistory.History{Periods: make([]rulehistory.Period, 1)}
+		p := &pass{Auditor: a, last: a.state}
+		if got := p.earlierRules(); (got == nil) != (name == "unchanged") {
+			t.Errorf("%s: the history is %v", name, got)
 		}
 	}
 }
@@ -222,14 +216,12 @@ func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 	id, _ := gtid.Parse(server + ":7")
 	for name, c := range map[string]struct {
 		status        verify.Status
-		drift         verify.Drift
 		deletes, held bool
 	}{
-		"expired":                  {verify.Expired, verify.Exact, true, true},
-		"unknown":                  {verify.Unknown, verify.OtherValue, true, true},
-		"expired, another header":  {verify.Expired, verify.OtherContent, true, true},
-		"absent, another topic":    {verify.Unknown, verify.OtherRoute, true, true},
-		"expired, nothing deletes": {verify.Expired, verify.Exact, false, false},
+		"expired":                  {verify.Expired, true, true},
+		"unknown":                  {verify.Unknown, true, true},
+		"its rules are not stored": {verify.BeforeHistory, true, true},
+		"expired, nothing deletes": {verify.Expired, false, false},
 	} {
 		var losses loss.List
 		o := &Options{Deletes: c.deletes, Advise: strings.Clone, Logger: slog.New(slog.DiscardHandler)}
@@ -241,7 +233,7 @@ func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 		p.last.Through = p.began.Add(-time.Minute)
 		p.position, _ = gtid.ParseSet(server + ":1-7")
 		var found outcome
-		found.unknown.addFinding(verify.Finding{Status: c.status, Table: "a.b", ID: "3"}, c.drift)
+		found.unknown.addFinding(verify.Finding{Status: c.status, Table: "a.b", ID: "3"})
 		p.through = p.began
 		p.commit(&found)
 
@@ -265,7 +257,7 @@ func TestTheCommandForUnknownRowsReachesTheOldest(t *testing.T) {
 		p := &pass{Auditor: a, last: a.state, rows: new(outboxread.Reader)}
 		p.last.Through = now
 		var found outcome
-		found.unknown.addFinding(verify.Finding{Status: verify.Unknown, Time: now, Written: written}, verify.Exact)
+		found.unknown.addFinding(verify.Finding{Status: verify.Unknown, Time: now, Written: written})
 		p.commit(&found)
 		if got := strings.Join(a.Status().Warnings, " "); !strings.HasSuffix(got, written.Format(time.RFC3339)) {
 			t.Errorf("for a row of %v: %s", written, got)
@@ -350,7 +342,7 @@ func TestARowThatMayHaveBeenUpdatedInAnUnreadBinlogIsNotDifferent(t *testing.T) 
 	for status, missing := range map[verify.Status]int64{verify.Different: 0, verify.Missing: 1} {
 		j := &judgement{pass: &pass{rows: new(outboxread.Reader)}, found: &outcome{suspects: map[rowID]bool{}}}
 		j.binlogUnread("purged")
-		err := j.classify(verify.Finding{Status: status, Unlogged: true}, verify.Exact, false)
+		err := j.classify(verify.Finding{Status: status, Unlogged: true}, false)
 		if err != nil || j.found.missing != missing || j.found.unknown.rows != 1-missing {
 			t.Errorf("for a row that is %s: %+v, %v", status, j.found, err)
 		}
@@ -412,17 +404,11 @@ func TestANewTableIsAuditedFromItsFirstSightDespiteARestart(t *testing.T) {
 	a.state.Rules = rules{"a.b": {"r", "c", all}}
 	p := &pass{Auditor: a, last: a.state}
 	p.storeNewCursors([]*walk{{walkKey: walkKey{column: "id"}, table: table, last: "7"}})
-	for want, today := range map[verify.Drift]rules{
-		verify.OtherValue: added, // an absent row is missing
-		verify.OtherRoute: {"a.b": {"r", "c", all}, "a.n": {"t", "e", all}},
-	} {
+	for _, today := range []rules{added, {"a.b": {"r", "c", all}, "a.n": {"t", "e", all}}} {
 		restarted := New(&Options{Rules: today}, a.State(), noLosses)
 		p = &pass{Auditor: restarted, last: restarted.state}
 		if c := p.last.Cursors["a.n"]; c == nil || c.After != "7" || p.isNew(table) {
 			t.Fatalf("the cursor is %+v", c)
-		}
-		if got := p.driftOf(table.Name); got != (tableDrift{Drift: want}) {
-			t.Errorf("got %+v, want drift %d", got, want)
 		}
 	}
 }
@@ -474,7 +460,7 @@ func TestARowThatIsCommittedDuringAPassIsLeftToTheNext(t *testing.T) {
 		id := rowID{f.Table, f.ID}
 		o := &outcome{checked: 1, pending: map[string][]hole{}, suspects: map[rowID]bool{}}
 		j := &judgement{pass: new(pass), found: o, later: map[rowID]bool{id: c.later}, updated: c.updated}
-		err := j.classify(f, verify.Exact, false)
+		err := j.classify(f, false)
 		if err != nil || int(o.checked) != c.checked || int(o.missing) != c.missing || len(o.pending["a.b"]) != c.pending {
 			t.Errorf("%s: %+v, %v", name, o, err)
 		}
@@ -491,7 +477,7 @@ func TestTheCommandOfALossReachesARowDatedJustBeforeItsPass(t *testing.T) {
 	f := verify.Finding{Table: "a.b", Written: now.Add(-5 * time.Second)}
 	var found outcome
 	found.addMissing(f)
-	found.unknown.addFinding(f, verify.Exact)
+	found.unknown.addFinding(f)
 	for _, l := range []loss.Loss{found.loss(now, now), found.unknown.loss(now, now)} {
 		if !l.From.Equal(f.Written) {
 			t.Errorf("the loss %s begins %v after its row", l.Reason, l.From.Sub(f.Written))

@@ -30,11 +30,8 @@ func (d *doubts) add(rows int64, why string, hold bool) {
 	}
 }
 
-// addFinding counts a row that is neither delivered nor missing. drift is that of its table.
-func (d *doubts) addFinding(f verify.Finding, drift verify.Drift) {
-	if f.Status == verify.Unknown && drift >= verify.OtherContent {
-		f.Detail = "it may have been published under the previous rules"
-	}
+// addFinding counts a row that is neither delivered nor missing.
+func (d *doubts) addFinding(f verify.Finding) {
 	d.oldest = earliest(d.oldest, f.Written)
 	d.add(1, fmt.Sprintf("%s id %s: %s", f.Table, shownID(f), f.Detail), true)
 }

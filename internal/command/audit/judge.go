@@ -157,11 +157,7 @@ func (j *judgement) count(ctx context.Context) error {
 	j.found = &outcome{
 		checked: j.report.Rows, pending: map[string][]hole{}, failed: map[string][]hole{}, suspects: map[rowID]bool{},
 	}
-	drifts := map[string]verify.Drift{}
-	for name, d := range j.drifts {
-		drifts[router.TableName(name).String()] = d.Drift
-	}
-	return j.report.Each(ctx, func(f verify.Finding) error { return j.classify(j.dated(f), drifts[f.Table], skipsAreCut) })
+	return j.report.Each(ctx, func(f verify.Finding) error { return j.classify(j.dated(f), skipsAreCut) })
 }
 
 // dated lets the command of a loss reach a polled row that has no time, and may be far older than the pass: it was
@@ -182,7 +178,7 @@ func (p *pass) dated(f verify.Finding) verify.Finding {
 }
 
 // classify adds a row that is not delivered to the outcome.
-func (j *judgement) classify(f verify.Finding, drift verify.Drift, skipsAreCut bool) error {
+func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 	o, id := j.found, rowID{f.Table, f.ID}
 	later := f.Unlogged && j.later[id] // the next pass reads the row again, to compare it with its INSERT
 	switch {
@@ -203,19 +199,19 @@ func (j *judgement) classify(f verify.Finding, drift verify.Drift, skipsAreCut b
 		j.update(j.dropGoals) // the row may have been skipped, with an INSERT after this goal
 		return f.Denied
 	case f.Status != verify.Missing && f.Status != verify.Different:
-		o.unknown.addFinding(f, drift)
+		o.unknown.addFinding(f)
 	case j.appeared[f.Table]: // it may have been renamed, with rows that were published long ago
 		f.Detail = "its table is new to the audit or reuses its ids, and it has no recent record"
-		o.unknown.addFinding(f, drift)
+		o.unknown.addFinding(f)
 	case j.altered[f.Table]:
 		f.Detail = "its table has just got another id or primary key, so its record may count for its other version"
-		o.unknown.addFinding(f, drift)
+		o.unknown.addFinding(f)
 	case skipsAreCut:
 		f.Detail = "it is not in Kafka, and the audit cannot tell whether the relay has skipped it"
-		o.unknown.addFinding(f, drift)
+		o.unknown.addFinding(f)
 	case j.partial && f.Unlogged && f.Status == verify.Different:
 		f.Detail += ", but it may have been updated"
-		o.unknown.addFinding(f, drift)
+		o.unknown.addFinding(f)
 	default:
 		o.addMissing(f)
 	}

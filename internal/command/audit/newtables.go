@@ -4,14 +4,13 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strconv"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/command/outboxread"
-	"outbox-relay/internal/command/verify"
 	"outbox-relay/router"
 )
 
-// beginNewTables stores the present end of each table that has got its first rule. If that waited for the end of a
+// beginNewTables stores the end of each table that has got its first rule. If that waited for the end of a
 // pass, the rows until then would never be audited.
 func (p *pass) beginNewTables(ctx context.Context) error {
 	if !slices.ContainsFunc(p.rows.Tables, p.isNew) {
@@ -26,7 +25,7 @@ func (p *pass) beginNewTables(ctx context.Context) error {
 }
 
 func (p *pass) isNew(t outboxread.Table) bool {
-	return p.last.Cursors[t.Name.String()] == nil && !p.driftOf(t.Name).watched
+	return p.last.Cursors[t.Name.String()] == nil && !p.hadRules(t.Name)
 }
 
 // findStart sets where a walk begins. A polled table is read from its beginning if it has appeared or reuses its ids.
@@ -57,7 +56,7 @@ func (p *pass) findStart(ctx context.Context, w *walk) (err error) {
 // first rows.
 func (p *pass) hasAppeared(t outboxread.Table) bool {
 	name, known := t.Name.String(), p.last.Unwalked
-	return p.driftOf(t.Name).watched && p.last.Cursors[name] == nil &&
+	return p.hadRules(t.Name) && p.last.Cursors[name] == nil &&
 		!slices.Contains(known, name) && len(known) < maxWalked
 }
 
@@ -79,26 +78,13 @@ func (p *pass) storeNewCursors(walks []*walk) {
 			continue
 		}
 		c := w.end()
-		c.Rules = map[string]Fingerprint{}
-		for name, f := range p.o.Rules {
-			if covers(name, router.TableName(w.table.Name)) {
-				c.Rules[name] = f
-			}
+		then, known := p.earlierRules().ContentAtStart(router.TableName(w.table.Name))
+		if known && then.Column == w.column { // the end when the rule took effect
+			c.After, c.Stamp = strconv.FormatUint(then.Last, 10), ""
 		}
 		cursors[w.table.Name.String()] = c
 	}
 	p.last.Cursors = cursors
 	p.update(func() { p.state.Cursors = cursors })
 	p.relay.Save()
-}
-
-// driftOf compares a table's rules with those of the last pass or, for a new table, of its cursor. The binlog does not
-// show where a table became watched, so the rows of a new one are compared without their INSERTs, by id and key.
-func (p *pass) driftOf(name binlog.TableName) (d tableDrift) {
-	d.Drift, d.watched = driftOf(router.TableName(name), p.last.Rules, p.o.Rules)
-	if c := p.last.Cursors[name.String()]; c != nil && !d.watched {
-		drift, _ := driftOf(router.TableName(name), c.Rules, p.o.Rules)
-		d.Drift = max(drift, verify.OtherValue)
-	}
-	return d
 }

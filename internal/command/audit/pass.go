@@ -44,7 +44,6 @@ type pass struct {
 	window  *verify.Window
 	walks   []*walk
 	covered []relay.AuditTable
-	drifts  map[binlog.TableName]tableDrift
 
 	appeared map[string]bool // tables that are read from their beginning
 
@@ -60,12 +59,6 @@ type pass struct {
 	unbuilt map[rowID]error   // rows whose schema cannot be loaded, which is harmless only if they were skipped
 	failed  map[string][]hole // such rows of polled tables, by table
 	doubts  doubts
-}
-
-type tableDrift struct {
-	verify.Drift
-
-	watched bool
 }
 
 type rowID struct{ table, id string }
@@ -112,7 +105,7 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(tailCtx) // closes the connections
 	defer cancel()
 	p := &pass{
-		Auditor: a, drifts: map[binlog.TableName]tableDrift{}, skipped: map[rowID]bool{}, unbuilt: map[rowID]error{},
+		Auditor: a, skipped: map[rowID]bool{}, unbuilt: map[rowID]error{},
 		failed: map[string][]hole{}, pairs: pairs{idColumns: map[string][]string{}, altered: map[string]bool{}},
 	}
 	a.update(func() { p.last = a.state })
@@ -146,7 +139,8 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	if err := p.chooseGoal(ctx); err != nil {
 		return err
 	}
-	p.window = v.NewWindow(ctx, p.last.Switched || slices.ContainsFunc(p.walks, (*walk).hasOtherKey))
+	moved := p.last.Switched || slices.ContainsFunc(p.walks, (*walk).hasOtherKey)
+	p.window = v.NewWindow(ctx, moved, p.earlierRules())
 	defer p.window.Close()
 	p.window.Switched = p.last.Switched
 	for _, step := range []func(context.Context) error{p.readTables, p.awaitRelay} {
@@ -271,25 +265,17 @@ func (p *pass) chooseRows(ctx context.Context) (err error) {
 	return nil
 }
 
-// add passes a row on to the comparison, unless its table may not have been watched when it was written.
+// add passes a row on to the comparison.
 func (p *pass) add(row *outboxread.Row) error {
 	name := p.rows.TableOf(row)
-	d, known := p.drifts[name]
-	if !known {
-		// If the ids may have begun again, a record with another value may be that of an earlier row.
-		d = p.driftOf(name)
-		if (p.rows.Binlog == nil || p.last.Switched) && !p.appeared[router.TableName(name).String()] {
-			d.Drift = max(d.Drift, verify.OtherValue) // nothing shows what was published of a row that was updated
-		}
-		p.drifts[name] = d
-	}
-	if !d.watched && row.FromBinlog { // a walk begins after the table has got its rule
-		return nil
-	}
+	// Nothing shows what was published of a polled row that was updated. But if the ids may have begun again, a record
+	// with another value may be that of an earlier row.
+	maybeUpdated := (p.rows.Binlog == nil || p.last.Switched) &&
+		(len(p.appeared) == 0 || !p.appeared[router.TableName(name).String()])
 	if p.rows.Binlog != nil {
 		p.notePair(row)
 	}
-	err := p.window.Add(p.keyed(p.withoutFailure(row)), d.Drift)
+	err := p.window.Add(p.keyed(p.withoutFailure(row)), maybeUpdated)
 	unfit := errors.Is(err, verify.ErrUnfit)
 	if !unfit && !errors.Is(err, verify.ErrNoSchema) {
 		return err

@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/command/verify"
-	"outbox-relay/router"
 )
 
 const (
@@ -118,7 +116,7 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 		if c == nil {
 			delete(in.Cursors, table)
 		} else {
-			c.holes, c.Rules = parseHoles(in.Holes[table]), commonRules(c.Rules, rules)
+			c.holes = parseHoles(in.Holes[table])
 		}
 	}
 	if in.LostHoles > 0 {
@@ -195,59 +193,9 @@ func (k *skips) drop(position *gtid.Set, began time.Time) {
 	}
 }
 
-// Fingerprint identifies the rules of a table or pattern. A part is empty if it has changed.
-type Fingerprint struct {
-	Route   string `json:"route"`   // of what decides whether a row has a record, and its topic, key and id
-	Content string `json:"content"` // of everything
-	// Matches has the conditions of each rule. It is empty if one of them is gone.
-	Matches []string `json:"matches,omitempty"`
-}
-
-// commonRules returns what the stored rules have in common with today's. Those that are new to it stay out.
-func commonRules(stored, today map[string]Fingerprint) map[string]Fingerprint {
-	common := map[string]Fingerprint{}
-	for name, f := range stored {
-		if f.Route != today[name].Route {
-			f.Route = ""
-		}
-		if f.Content != today[name].Content {
-			f.Content = ""
-		}
-		now := today[name].Matches
-		if len(f.Matches) == 0 || slices.ContainsFunc(f.Matches, func(m string) bool { return !slices.Contains(now, m) }) {
-			now = nil
-		}
-		f.Matches = now
-		common[name] = f
-	}
-	return common
-}
-
-// driftOf says how the rules of a table have changed since its unaudited rows began, and whether it had any then.
-func driftOf(table router.TableName, common, today map[string]Fingerprint) (drift verify.Drift, watched bool) {
-	for name, f := range common {
-		switch {
-		case !covers(name, table):
-			continue
-		case f.Route == "" && len(f.Matches) == 0:
-			drift = verify.OtherMatch
-		case f.Route == "":
-			drift = max(drift, verify.OtherRoute)
-		case f.Content == "":
-			drift = max(drift, verify.OtherContent)
-		}
-		watched = true
-	}
-	for name := range today {
-		if _, old := common[name]; !old && covers(name, table) {
-			drift = max(drift, verify.OtherRoute)
-		}
-	}
-	return drift, watched
-}
-
-// covers reports whether the table or pattern of a rule includes a table.
-func covers(rule string, table router.TableName) bool {
-	name, err := router.ParseTableName(rule)
-	return err == nil && name.Covers(table, true)
+// Through returns the time up to which a value of Checkpoint.Audit has checked the rows, or zero.
+func Through(text json.RawMessage) time.Time {
+	var s state
+	_ = json.Unmarshal(text, &s) // the audit reports damage
+	return s.Through
 }

@@ -36,9 +36,8 @@ type cursor struct {
 	Stamp  string `json:"stamp,omitempty"`
 	Key    string `json:"key,omitempty"`
 	Failed string `json:"failed,omitempty"`
-	// Rules are as in state, for a table that has got its first rule since the last pass.
-	Rules map[string]Fingerprint `json:"rules,omitempty"`
-	holes []hole                 // in ascending order
+
+	holes []hole // in ascending order
 }
 
 // unread returns the SQL condition for the rows after the cursor and in its newest holes.

@@ -111,6 +111,8 @@ type Row struct {
 	State        State
 	Mutable      []int  // columns that the relay may have changed since the INSERT
 	StatusColumn string // the name of one of them; empty if there is none
+
+	publishedAt *timeColumn // nil if there is none
 }
 
 // TableOf returns the name that a row's table has in Tables. A row of the binlog has the spelling of its rule.
@@ -134,6 +136,14 @@ func (r *Reader) RoutedName(table binlog.TableName) binlog.TableName {
 		}
 	}
 	return table
+}
+
+// WithRules returns a copy of r that builds records with other rules.
+func (r *Reader) WithRules(rules *router.Router, encoder relay.Encoder) *Reader {
+	other := *r
+	other.Router, other.Encoder = rules, encoder
+	other.bindings = nil
+	return &other
 }
 
 // Route fills rec as [router.Router.Route] does, taking micros for the commit time.

@@ -164,6 +164,12 @@ func (s *tableScan) prepare(ctx context.Context) error {
 		if s.marks, err = findMarks(s.table, described); err != nil {
 			return err
 		}
+		if i := s.marks.publishedAt; i >= 0 {
+			marked := Table{CreatedAt: columns[i].Name, Policy: s.table.Policy}
+			if s.row.publishedAt, err = findTimeColumn(ctx, c, &marked, columns, &Selection{}); err != nil {
+				return err
+			}
+		}
 	}
 	s.query.Conditions, err = s.conditions(columns)
 	return err

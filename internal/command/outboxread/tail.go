@@ -118,7 +118,7 @@ func (t *Tail) Position() (*gtid.Set, json.RawMessage, error) {
 	return position, columns, err
 }
 
-// Updated reports whether an outbox row was updated in what was read since the last call.
+// Updated reports whether an outbox row was updated, or its table altered, in what was read since the last call.
 func (t *Tail) Updated() bool {
 	counter, ok := t.source.(interface{ Updates() uint64 })
 	if !ok {

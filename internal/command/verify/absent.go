@@ -42,6 +42,8 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 		return Unknown, "it is not in Kafka, and with its status the relay will not poll it; see after_publish.values"
 	case e.has(looseRoute):
 		return Unknown, "its rule, topic or key depends on a column that marking changes; try " + j.binlogFlags()
+	case t.former && t.denied != nil:
+		return Unknown, "the topic of its time cannot be read: " + t.denied.Error()
 	case t.hides(e), j.deadLettersHidden:
 		return Unknown, "an open Kafka transaction may hide its record"
 	case e.has(restamped) && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.guessed }):

@@ -134,7 +134,7 @@ func (j *joiner) matchKey(g *keyGroup, e *entry) error {
 		e.detail += "; to repair it, set poll.time_zone, which shows whether its key's value is older"
 	}
 	older := new(*e)
-	older.id = slices.Clone(e.id)
+	older.id, older.forms = slices.Clone(e.id), slices.Clone(e.forms)
 	if g.newest == nil {
 		g.newest = older
 		return nil

@@ -33,7 +33,7 @@ func TestTheLastCommitOfAKeyReplacesTheOthers(t *testing.T) {
 		"an older row, replayed": {10, 5000, "", kindRecord, false, Unknown},
 	} {
 		v := &Verifier{Rows: new(outboxread.Reader), Progress: new(outboxread.Progress), TempDir: t.TempDir()}
-		r, now := v.NewWindow(t.Context(), false).run, time.Now().Unix()*1000
+		r, now := v.NewWindow(t.Context(), false, nil).run, time.Now().Unix()*1000
 		r.tables.add("a.b", &table{})
 		r.topics.add("t", &topic{
 			Topic: kafkaread.Topic{Partitions: 1, Compacted: true}, partitions: []partition{{end: 9, records: 1}},

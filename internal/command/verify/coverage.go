@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
 
@@ -87,6 +88,7 @@ func (r *run) loadLosses(ctx context.Context) error {
 		}
 		return ctx.Err()
 	}
+	r.useHistory(rulehistory.Decode(c.RuleHistory))
 	q := &r.request
 	for _, l := range c.Losses {
 		selected := q.Table == router.TableName{} || q.Table.IsPattern() || namesTable(l, q.Table)

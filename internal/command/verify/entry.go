@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 
 	"outbox-relay/internal/command/extsort"
+	"outbox-relay/internal/table/rulehistory"
 )
 
 // kind is what an entry stands for. Each join sees the evidence about a row before the row.
@@ -20,7 +21,7 @@ const (
 	kindTableRow
 )
 
-type flags uint32
+type flags uint64
 
 const (
 	hasID         flags = 1 << iota // identity includes an id
@@ -48,12 +49,23 @@ const (
 	backdated // the row's time is before the range, but it may have been written later
 	rekeyed   // a row of a table whose topic or key is not that of its INSERT
 
-	looseMatch // a rule may have matched the row although it is ignored now
-	ambiguous  // a record with the row's id and key, but another value, may be of another table or source
-	unplaced   // the row's record has no id, and no position that only this row can have
-	earlier    // a record of a transaction before the range
-	restamped  // marking has changed the row's timestamp, and no column shows how old its record can be
-	outside    // the row's time is not in the range, so it counts only with an INSERT that is
+	ambiguous // a record with the row's id and key, but another value, may be of another table or source
+	unplaced  // the row's record has no id, and no position that only this row can have
+	earlier   // a record of a transaction before the range
+	restamped // marking has changed the row's timestamp, and no column shows how old its record can be
+	outside   // the row's time is not in the range, so it counts only with an INSERT that is
+
+	emptyKey       // the row's key is null or empty
+	earlierRules   // the form is not that of today's rules
+	unbuilt        // the row has no form for the rules of its time
+	eraProved      // see rulehistory.Place
+	skippedByHand  // by an operator
+	maybeLeftOut   // some of the rules that may be of the row's time leave it out
+	maybeElsewhere // some of them choose another topic
+
+	// ofForm are the flags that depend on the rules.
+	ofForm = hasID | nullValue | ignored | poison | looseHeaders | looseValue | looseRoute | noRepair | rowID | uniqueID |
+		ambiguous | unplaced | emptyKey | earlierRules
 
 	doubtful = undated | otherZone | backdated | outside
 )
@@ -79,6 +91,13 @@ type entry struct {
 	at             location
 	id             []byte // valid while the entry is visited
 	detail         string
+
+	// The rest is set only for rows.
+	periods rulehistory.PeriodSet // whose rules yield this form
+	due     rulehistory.PeriodSet // as in rulehistory.Place
+	era     rulehistory.Era
+	columns int32  // how many the row has
+	forms   []byte // its other forms; valid while the entry is visited
 }
 
 type location struct {
@@ -103,6 +122,12 @@ func (e *entry) encode(b []byte) []byte {
 	} {
 		b = binary.AppendVarint(b, n)
 	}
+	if e.isRow() {
+		for _, n := range [...]int64{int64(e.periods), int64(e.due), int64(e.era), int64(e.columns), int64(len(e.forms))} {
+			b = binary.AppendVarint(b, n)
+		}
+		b = append(b, e.forms...)
+	}
 	return append(append(b, e.id...), e.detail...)
 }
 
@@ -121,6 +146,13 @@ func (e *entry) decode(b []byte) {
 	e.rowKey, e.commit, e.server = uint64(next()), next(), next()
 	e.at = location{int32(next()), int32(next()), next()}
 	size := next()
+	e.forms = nil
+	if e.isRow() {
+		e.periods, e.due = rulehistory.PeriodSet(next()), rulehistory.PeriodSet(next())
+		e.era, e.columns = rulehistory.Era(next()), int32(next())
+		packed := next()
+		e.forms, b = b[:packed], b[packed:]
+	}
 	e.id, e.detail = b[:size], string(b[size:])
 }
 

@@ -3,6 +3,7 @@ package verify
 import (
 	"bytes"
 	"cmp"
+	"hash/maphash"
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/router"
@@ -78,10 +79,18 @@ func (r *run) identifyRecord(e *entry, rec *router.Record) {
 	case e.owner != 0:
 		e.origin = e.owner
 		r.markOwned(e)
+		r.identifyByOwner(e, rec.Topic)
 	case !e.has(uniqueID) && r.origins.ofOtherSource(rec), r.mayRepeat(e) && r.ofOtherRow(e, position):
 		e.kind = kindOtherSource
 	case len(r.losses) > 0 && !e.has(hasID):
 		e.flags |= earlier.when(r.committedBeforeRange(e, position))
+	}
+}
+
+// identifyByOwner lets the audit find the record of a polled row whose key has changed since.
+func (r *run) identifyByOwner(e *entry, topic string) {
+	if e.owner != 0 && r.window != nil && r.Rows.Binlog == nil {
+		e.identity = combine(maphash.String(seed, topic), e.owner)
 	}
 }
 

@@ -45,6 +45,7 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 		report.Rows += n
 	}
 	r.checkPartition(report.Counts)
+	r.noteExcused(report.Counts)
 	if report.Counts[InFlight] > 0 && r.request.ID == "" {
 		r.note(`rows in flight are not in Kafka yet; "outbox-relay status" says whether the relay is delivering`)
 	}
@@ -68,6 +69,9 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 	if status != Delivered && status != InFlight && status != Ignored && status != DeadLettered {
 		j.report.absent++
 	}
+	if status == Missing || status == Different || status == Unknown {
+		status, detail = j.excuse(e, status, detail)
+	}
 	if e.has(doubtful) {
 		var counted bool
 		status, detail, counted = j.withDoubt(e, status, detail)
@@ -77,6 +81,9 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 	}
 	j.counts[status]++
 	e.status, e.detail = status, detail
+	if len(e.forms) > 0 && (status == Missing || status == Different) {
+		j.prepareRepair(e)
+	}
 	if e.repairable() && !j.request.Debezium {
 		j.report.Repairable++
 	}
@@ -171,7 +178,15 @@ type group struct {
 }
 
 func (j *joiner) joinContents() error {
-	return j.eachPart(j.entries, func(g *group, e *entry) error {
+	entries := j.entries
+	if j.past.varied {
+		entries = j.newSmallSorter()
+		defer entries.Close()
+		if err := j.chooseForms(j.ctx, entries); err != nil {
+			return err
+		}
+	}
+	return j.eachPart(entries, func(g *group, e *entry) error {
 		if e.isRow() {
 			return j.matchContent(g, e)
 		}
@@ -201,8 +216,8 @@ func (j *joiner) joinContents() error {
 
 func (j *joiner) matchContent(g *group, e *entry) error {
 	switch {
-	case e.has(ignored) && e.has(looseMatch):
-		return j.settle(e, Unknown, "no rule matches any more")
+	case e.has(ignored) && e.has(earlierRules):
+		return j.settle(e, Ignored, "no rule of its time matched, and otherwise was ignore")
 	case e.has(ignored):
 		return j.settle(e, Ignored, "no rule matches, and otherwise is ignore")
 	case g.unpaired != 0 && e.origin == g.unpaired && e.kind != g.half && e.has(hasID) && !e.has(logged):
@@ -343,6 +358,9 @@ func (j *joiner) matchID(g *evidence, e *entry) error {
 	switch {
 	case j.request.Debezium:
 		e.detail = debeziumDifference(e, record)
+	case j.isEarlierForm(e, record) && g.use(kindRecord):
+		_, err := j.deliver(e, record, "it was published in an earlier form")
+		return err
 	case record.key != e.key && !e.has(looseRoute):
 		e.detail = "the key differs"
 	case e.has(ambiguous) && !otherSchema && record.value != e.value:

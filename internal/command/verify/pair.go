@@ -1,6 +1,10 @@
 package verify
 
-import "context"
+import (
+	"context"
+
+	"outbox-relay/internal/table/rulehistory"
+)
 
 // A row that is still in its table comes from the table and from the binlog. Pairing makes one entry of the two, so
 // that the row is counted and repaired once. The table's version stands for it, since the row may have been updated.
@@ -62,7 +66,7 @@ func (p *pairing) visit(e *entry) error {
 func (p *pairing) end() error {
 	switch {
 	case p.row.seq == 0 || p.paired || p.insert.seq == 0:
-	case p.window != nil && !p.window.Updated && p.row.key != p.insert.key:
+	case p.window != nil && !p.window.Updated && p.row.key != p.insert.key && p.row.periods == p.insert.periods:
 		p.row.flags |= rekeyed // no UPDATE explains that, so both are compared
 	case p.request.Until.IsZero() || !p.row.has(doubtful): // otherwise it need not be the one inserted in the range
 		p.merge(&p.insert)
@@ -83,12 +87,28 @@ func (p *pairing) replace(held, next *entry) (err error) {
 	return err
 }
 
-// copyFrom makes e a copy of other that keeps e's memory for the id.
+// copyFrom makes e a copy of other that keeps e's memory.
 func (e *entry) copyFrom(other *entry) {
-	id := e.id[:0]
+	id, forms := e.id[:0], e.forms[:0]
 	*e = *other
-	e.id = id
+	e.id, e.forms = id, forms
 	e.id = append(e.id, other.id...)
+	e.forms = append(e.forms, other.forms...)
+}
+
+// mergePast gives a row the place of its INSERT in the history. After a migration, Kafka may have either of the two.
+func (p *pairing) mergePast(insert *entry) {
+	row := &p.row
+	if !p.polls() && insert.era != rulehistory.BeforeSnapshot {
+		row.due, row.era = insert.due, insert.era
+	}
+	row.flags |= insert.flags & skippedByHand
+	migrated := row.columns != insert.columns || row.has(emptyKey) && !insert.has(emptyKey)
+	if row.has(unbuilt) || migrated && row.value == insert.value && row.content != insert.content {
+		row.forms = append(appendForm(row.forms, insert), insert.forms...)
+		row.flags &^= unbuilt
+		p.past.varied = true
+	}
 }
 
 // merge gives the row what its INSERT knows better.
@@ -96,6 +116,9 @@ func (p *pairing) merge(insert *entry) {
 	row, t := &p.row, p.tables.list[p.row.table]
 	p.paired, insert.owner = true, row.owner
 	t.writtenBy(row, insert.millis)
+	if p.window == nil {
+		p.mergePast(insert)
+	}
 	switch {
 	case p.window != nil: // the audit checks what was inserted, whatever became of it
 		insert.flags |= row.flags & dropped

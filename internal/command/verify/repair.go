@@ -93,7 +93,7 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 		if err := limit.Wait(ctx); err != nil {
 			return err
 		}
-		if ok, err := r.run.Rows.Record(ctx, row, &d.rec); !ok {
+		if ok, err := d.rules.Record(ctx, row, &d.rec); !ok {
 			return err
 		}
 		if _, compacted := guard.written[d.key]; compacted {

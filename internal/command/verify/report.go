@@ -22,11 +22,13 @@ const (
 	Skipped
 	Expired
 	Compacted
+	BeforeStart
+	BeforeHistory
 )
 
 var statusNames = [...]string{
 	"delivered", "missing", "different", "unknown", "in_flight", "ignored", "dead_lettered", "skipped", "expired",
-	"compacted",
+	"compacted", "before_start", "before_history",
 }
 
 // Statuses returns all statuses.
@@ -111,8 +113,11 @@ func (r *Report) Each(ctx context.Context, visit func(Finding) error) error {
 func (r *run) finding(e *entry) Finding {
 	f := Finding{
 		Status: e.status, Table: r.tables.list[e.table].name, ID: string(e.id), Topic: r.topics.list[e.topic].name,
-		Detail: e.detail, Copies: e.copies, Denied: r.topics.list[e.topic].denied,
+		Detail: e.detail, Copies: e.copies,
 		Serial: e.rowKey, Unlogged: e.kind == kindTableRow && !e.has(logged|rekeyed), Rekeyed: e.has(rekeyed),
+	}
+	if t := r.topics.list[e.topic]; !t.former {
+		f.Denied = t.denied
 	}
 	if e.millis > 0 {
 		f.Time = time.UnixMilli(e.millis).UTC()

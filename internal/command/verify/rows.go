@@ -16,6 +16,7 @@ import (
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
 
@@ -106,7 +107,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 	var d description
 	var of *event.Table
 	var number int32
-	return func(row *outboxread.Row) (err error) {
+	return func(row *outboxread.Row) error {
 		r.Progress.Count()
 		if err := r.describe(ctx, row, &d); err != nil {
 			return err
@@ -119,20 +120,14 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		e.seq = r.rows
 		e.table = number
 		e.rowKey = row.Serial
-		e.flags |= r.window.looseness(&d)
-		r.identifyRow(e, row.Position)
 		if e.has(doubtful) || e.millis == 0 {
 			r.tables.list[number].undated = true
 		}
-		if e.topic, err = r.topicOf(ctx, d.rec.Topic); err != nil {
+		if err := r.address(ctx, row, &d.form); err != nil {
 			return err
 		}
-		r.noteCommit(e, row.Position)
-		if !e.has(ignored) {
-			e.partition = r.Kafka.PartitionOf(&d.rec, r.topics.list[e.topic].Partitions)
-		}
-		if !e.has(ignored | outside) {
-			r.oldest = min(r.oldest, e.millis)
+		if err := r.packForms(ctx, row, &d); err != nil {
+			return err
 		}
 		if e.has(waiting) && !e.has(ignored) {
 			r.checkHalt(&d)
@@ -153,6 +148,30 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 	}
 }
 
+// address completes a form with where its record should be, and has that part of Kafka read.
+func (r *run) address(ctx context.Context, row *outboxread.Row, f *form) (err error) {
+	e := &f.entry
+	e.flags |= r.window.looseness(f)
+	r.identifyRow(e, row.Position)
+	if f.position != 0 {
+		r.identifyByOwner(e, f.rec.Topic)
+	}
+	if e.topic, err = r.topicOf(ctx, f.rec.Topic, e.has(earlierRules)); err != nil {
+		return err
+	}
+	r.noteCommit(e, row.Position)
+	if !e.has(ignored) {
+		e.partition = r.Kafka.PartitionOf(&f.rec, r.topics.list[e.topic].Partitions)
+	}
+	if !e.has(ignored | outside) {
+		r.oldest = min(r.oldest, e.millis)
+	}
+	if w := r.window; w != nil && e.has(earlierRules) && !e.has(dropped) && e.millis > 0 {
+		w.oldest = min(w.oldest, e.millis)
+	}
+	return nil
+}
+
 func (r *run) addRows(ctx context.Context) error {
 	add := r.rowAdder(ctx)
 	err := r.eachTableRow(ctx, outboxread.Scan{}, add)
@@ -164,24 +183,51 @@ func (r *run) addRows(ctx context.Context) error {
 
 // checkHalt notes the first row in flight that the relay cannot pass.
 func (r *run) checkHalt(d *description) {
-	if !r.halts && d.has(poison) && r.HaltsOnPoison(int(d.rec.Rule)) {
+	if !r.halts && d.has(poison) && !d.has(earlierRules) && r.HaltsOnPoison(int(d.rec.Rule)) {
 		r.halts = true
 		r.unproved(`the relay halts at %s id %s, a %s; it and the rows after it wait for you, see "outbox-relay status"`,
 			d.rec.Table, d.id, d.detail)
 	}
 }
 
-// description is a row's record and entry, with buffers for the next row.
+// description is a row's forms, with buffers for the next row.
 type description struct {
+	form
+
+	others []form
+	packed []byte
+}
+
+// form is a row's record and entry under one version of the rules.
+type form struct {
 	entry
 	rec, stable router.Record
 	position    uint64 // hash of the position header
 	matched     bool   // by a rule
 	masked      outboxread.Row
+	rules       *outboxread.Reader // that has built it
 }
 
-func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description) error {
-	outcome, err := r.Rows.Route(row, row.Micros, &d.rec)
+// setRow sets what no rule changes.
+func (f *form) setRow(row *outboxread.Row) {
+	f.kind = kindTableRow
+	f.id = row.ID
+	f.written = row.Micros / 1000
+	f.columns = int32(len(row.Cells))
+	if row.FromBinlog {
+		f.kind = kindBinlogRow
+		if len(f.id) == 0 {
+			f.id = fmt.Appendf(nil, "%s#%d", row.Position, row.Number)
+		}
+	}
+}
+
+// build fills d with the form that some rules give a row.
+func (r *run) build(
+	ctx context.Context, rules *outboxread.Reader, skipsPoison func(rule int) bool, row *outboxread.Row, d *form,
+) error {
+	d.rules = rules
+	outcome, err := rules.Route(row, row.Micros, &d.rec)
 	var extra flags
 	leftOut := outcome == router.Ignored && row.State == outboxread.Foreign // marking did not give it that status
 	if len(row.Mutable) > 0 && outcome != 0 && !leftOut {
@@ -193,7 +239,7 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 	}
 	framed := outcome == router.Routed && d.rec.Subject != ""
 	if framed {
-		if err = r.Rows.Encode(ctx, &d.rec); err != nil {
+		if err = rules.Encode(ctx, &d.rec); err != nil {
 			extra |= looseValue // it may have fitted an earlier schema
 		}
 	}
@@ -203,16 +249,8 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 	}
 	d.entry = r.hasher.entryOf(&d.rec)
 	d.position, d.origin = d.origin, combine(maphash.String(seed, d.rec.Table), maphash.Bytes(seed, d.rec.ID))
-	d.kind = kindTableRow
-	d.id = row.ID
+	d.setRow(row)
 	d.millis = d.rec.TimestampMillis
-	d.written = row.Micros / 1000
-	if row.FromBinlog {
-		d.kind = kindBinlogRow
-		if len(d.id) == 0 {
-			d.id = fmt.Appendf(nil, "%s#%d", row.Position, row.Number)
-		}
-	}
 	d.matched = outcome == router.Routed || outcome == router.Rejected
 	if !framed {
 		d.schema = 0
@@ -223,9 +261,9 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 		d.detail = outline(&d.rec)
 	}
 	d.flags |= extra | poison.when(isPoison) | ignored.when(outcome == router.Ignored) | ordered.when(row.Ordered) |
-		dropped.when(row.State == outboxread.Failed || isPoison && r.SkipsPoison(int(d.rec.Rule))) |
+		dropped.when(row.State == outboxread.Failed || isPoison && skipsPoison(int(d.rec.Rule))) |
 		waiting.when(r.polls() && r.noProgress == "" && !row.FromBinlog && row.State == outboxread.Unmarked) |
-		unmarked.when(!row.FromBinlog && row.State == outboxread.Unmarked) |
+		unmarked.when(!row.FromBinlog && row.State == outboxread.Unmarked) | emptyKey.when(len(d.rec.Key) == 0) |
 		foreignStatus.when(row.State == outboxread.Foreign) | assumedZone.when(row.AssumedZone) |
 		undated.when(row.Doubt == outboxread.Undated) | otherZone.when(row.Doubt == outboxread.OtherZone) |
 		backdated.when(row.Doubt == outboxread.Backdated) | outside.when(row.Doubt == outboxread.Outside)
@@ -240,7 +278,7 @@ func (f flags) when(set bool) flags {
 }
 
 // looseParts finds the parts of d.rec that depend on columns which marking changes, by routing the row without them.
-func (r *run) looseParts(row *outboxread.Row, d *description) flags {
+func (r *run) looseParts(row *outboxread.Row, d *form) flags {
 	d.masked.Cells = append(d.masked.Cells[:0], row.Cells...)
 	cells := d.masked.Cells
 	for _, i := range row.Mutable {
@@ -248,7 +286,7 @@ func (r *run) looseParts(row *outboxread.Row, d *description) flags {
 	}
 	d.masked = *row
 	d.masked.Cells = cells
-	_, err := r.Rows.Route(&d.masked, row.Micros, &d.stable)
+	_, err := d.rules.Route(&d.masked, row.Micros, &d.stable)
 	bad, ok := errors.AsType[*router.Poison](err)
 	if !ok || bad.Reason != router.ReasonMissingColumn {
 		return 0
@@ -278,6 +316,7 @@ func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
 		r.note("cannot read the relay's checkpoint, which tells rows in flight from missing ones: %v", err)
 		return nil
 	}
+	r.checkRulesKept(rulehistory.Decode(c.RuleHistory))
 	for _, t := range r.tables.list {
 		same := func(s checkpoint.SnapshotTable) bool { return strings.EqualFold(s.Table, t.name) }
 		t.inSnapshot = c.Snapshot.Reading() && slices.ContainsFunc(c.Snapshot.Tables, same)

@@ -26,9 +26,10 @@ type topic struct {
 
 	name        string // empty for rows without a topic
 	deadLetters bool
+	former      bool // only earlier rules name it
 	partitions  []partition
 	redriven    map[int32][]offsetRange // dead letters by partition, in order
-	denied      error                   // why a Window may not read it
+	denied      error                   // why it may not be read; only for a Window or a former topic
 }
 
 type partition struct {
@@ -59,18 +60,19 @@ func (t *topic) hides(e *entry) bool {
 }
 
 // topicOf returns the number of a topic, which is then read.
-func (r *run) topicOf(ctx context.Context, name string) (_ int32, err error) {
+func (r *run) topicOf(ctx context.Context, name string, former bool) (_ int32, err error) {
 	if i, ok := r.topics.index[name]; ok {
+		r.topics.list[i].former = r.topics.list[i].former && former
 		return i, nil
 	}
 	if len(r.topics.list) >= maxTopics {
 		return 0, fmt.Errorf("the rows have more than %d topics; select fewer rows", maxTopics)
 	}
-	t := &topic{name: name}
+	t := &topic{name: name, former: former}
 	if name != "" {
 		t.Topic, err = r.Cluster.Describe(ctx, name)
 	}
-	if r.window != nil && kafkaread.Denied(err) {
+	if (r.window != nil || former) && kafkaread.Denied(err) {
 		err = nil // addTopics asks again
 	}
 	return r.topics.add(name, t), err
@@ -98,6 +100,8 @@ func (r *run) addTopics(ctx context.Context, offsets partitionRange) error {
 	}
 	for i, t := range r.topics.list {
 		switch err := r.addTopic(ctx, int32(i), offsets); {
+		case t.former && kafkaread.Denied(err):
+			*t = topic{name: t.name, former: true, denied: err}
 		case r.window != nil && !t.deadLetters && kafkaread.Denied(err): // all of its rows may have been skipped
 			*t = topic{name: t.name, denied: err}
 		case err != nil:

@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
 
@@ -47,8 +48,10 @@ type Column struct {
 func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection) (*Trace, error) {
 	r := v.newRun(Request{Selection: s, From: FromAuto, List: Statuses()})
 	trace := &Trace{Rows: []TracedRow{}}
+	var rules []map[rulehistory.PeriodSet]tracedRule // of each row, by form
 	r.onRow = func(row *outboxread.Row, d *description) error {
-		trace.Rows = append(trace.Rows, traced(row, d))
+		trace.Rows = append(trace.Rows, traced(row))
+		rules = append(rules, tracedRules(d))
 		if len(trace.Rows) > maxTraced {
 			return fmt.Errorf(`more than %d rows match; use "outbox-relay verify --where"`, maxTraced)
 		}
@@ -65,22 +68,43 @@ func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection) (*Trace, e
 		return trace, err
 	}
 	return trace, report.findings.each(ctx, func(e *entry) error {
-		trace.Rows[e.seq-1].Finding = r.finding(e)
+		row, rule := &trace.Rows[e.seq-1], rules[e.seq-1][e.periods]
+		row.Finding = r.finding(e)
+		row.Rule, row.Key = rule.name, rule.key
 		return nil
 	}, nil)
 }
 
-func traced(row *outboxread.Row, d *description) TracedRow {
-	shown := func(text []byte) *string { return new(string(text[:min(len(text), maxShown)])) }
+// tracedRule is the part of a TracedRow that depends on its form.
+type tracedRule struct {
+	name string
+	key  *string
+}
+
+func tracedRules(d *description) map[rulehistory.PeriodSet]tracedRule {
+	rules := map[rulehistory.PeriodSet]tracedRule{}
+	for _, f := range append([]form{d.form}, d.others...) {
+		var rule tracedRule
+		if f.matched {
+			rule.name = fmt.Sprintf("tables[%d]", f.rec.Rule)
+		}
+		if f.matched && f.has(earlierRules) {
+			rule.name += " of an earlier configuration"
+		}
+		if f.rec.Key != nil {
+			rule.key = shown(f.rec.Key)
+		}
+		rules[f.periods] = rule
+	}
+	return rules
+}
+
+func shown(text []byte) *string { return new(string(text[:min(len(text), maxShown)])) }
+
+func traced(row *outboxread.Row) TracedRow {
 	t := TracedRow{From: FromTable}
 	if row.FromBinlog {
 		t.From = FromBinlog
-	}
-	if d.matched {
-		t.Rule = fmt.Sprintf("tables[%d]", d.rec.Rule)
-	}
-	if d.rec.Key != nil {
-		t.Key = shown(d.rec.Key)
 	}
 	for i, cell := range row.Cells {
 		c := Column{Name: row.Table.Columns[i].Name}

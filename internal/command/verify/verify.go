@@ -25,6 +25,7 @@ import (
 	"outbox-relay/internal/command/redrive"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay/kafka"
 )
 
@@ -43,6 +44,9 @@ type Verifier struct {
 	OpenDeadLetters func(ctx context.Context, topic string) (*redrive.Queue, error)
 	// SkipsPoison reports whether a rule drops poison rows, and HaltsOnPoison whether it halts the relay for them.
 	SkipsPoison, HaltsOnPoison func(rule int) bool
+	// Rules are today's, as a history has them. Compile builds earlier ones.
+	Rules   rulehistory.Rules
+	Compile func(rulehistory.Rules) *RuleSet
 	// IDHeaders are the headers that may carry a row's id.
 	IDHeaders []string
 	// SharedIDs is set if other tables or sources may publish the same id to a topic.
@@ -79,6 +83,8 @@ type Request struct {
 	List []Status
 	// Debezium compares with the records that Debezium has published, and with their partitions. It reads no checkpoint.
 	Debezium bool
+	// Strict accepts nothing in the relay's history as a reason for a row's absence, except the rules of its time.
+	Strict bool
 }
 
 // Verify compares the selected rows with Kafka. The caller closes the report.
@@ -109,6 +115,7 @@ type run struct {
 	tables   names[table]
 	losses   loss.List // that overlap the selection
 	origins  *origins
+	past     past
 	polled   *checkpoint.Checkpoint                    // see assumePolling
 	bounds   map[*outboxread.Table][]string            // of the partition
 	rows     int64                                     // read so far

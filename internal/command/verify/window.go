@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/command/extsort"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
 
@@ -30,7 +31,7 @@ var (
 // Window compares rows that the caller supplies with the newest records of their topics. The relay must be done with
 // the rows. If a row comes both from its table and from the binlog, its INSERT is compared. One goroutine uses it.
 type Window struct {
-	// Updated says that the binlog has UPDATEs, which may explain a row whose key is not that of its INSERT.
+	// Updated says that the binlog has UPDATEs or DDL, which may explain a row whose key is not that of its INSERT.
 	Updated bool
 	// Switched says that rows may have been published in the other source.mode.
 	Switched bool
@@ -46,18 +47,6 @@ type Window struct {
 	// unplaced is set if positions do not tell the rows apart: they have moved, or other sources have the same.
 	unplaced bool
 }
-
-// Drift says how far a row's record may be from the one that today's rules and values yield.
-type Drift uint8
-
-// The degrees of drift.
-const (
-	Exact        Drift = iota
-	OtherValue         // the row is matched by its id and key
-	OtherContent       // likewise, and without an id an absent row is Unknown
-	OtherRoute         // the row is matched by its id, and an absent one is Unknown
-	OtherMatch         // likewise, and an ignored row is Unknown, because a rule may have matched it
-)
 
 // Offsets has an offset for each partition of some topics.
 type Offsets map[string][]int64
@@ -77,9 +66,12 @@ type Look struct {
 }
 
 // NewWindow returns an empty Window, which works until ctx ends. The caller closes it. moved says that rows may have
-// been published with other positions: in the other source.mode, or polled under another primary key.
-func (v *Verifier) NewWindow(ctx context.Context, moved bool) *Window {
-	r, polls := v.newRun(Request{List: []Status{Missing, Different, Unknown, Expired, InFlight}}), v.Rows.Binlog == nil
+// been published with other positions: in the other source.mode, or polled under another primary key. history is
+// nil if today's rules apply to all rows.
+func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehistory.History) *Window {
+	r := v.newRun(Request{List: []Status{Missing, Different, Unknown, Expired, InFlight, BeforeHistory}})
+	r.useHistory(history)
+	polls := v.Rows.Binlog == nil
 	w := &Window{run: r, add: r.rowAdder(ctx), oldest: math.MaxInt64}
 	r.window, r.entries = w, w.newSorter()
 	if polls {
@@ -125,10 +117,10 @@ func (w *Window) Close() {
 	}
 }
 
-// Add adds a row. All rows come before the first Compare.
-func (w *Window) Add(row *outboxread.Row, drift Drift) error {
-	w.loose = looseValue.when(drift >= OtherValue) | looseHeaders.when(drift >= OtherContent) |
-		looseRoute.when(drift >= OtherRoute) | looseMatch.when(drift >= OtherMatch)
+// Add adds a row. One that may have been updated since it was published is matched by its id and key. All rows come
+// before the first Compare.
+func (w *Window) Add(row *outboxread.Row, maybeUpdated bool) error {
+	w.loose = looseValue.when(maybeUpdated)
 	described := w.run.rows
 	err := w.add(row)
 	if err == nil || w.run.rows > described {
@@ -140,8 +132,8 @@ func (w *Window) Add(row *outboxread.Row, drift Drift) error {
 	return fmt.Errorf("%w: %w", ErrNoSchema, err)
 }
 
-// looseness returns the flags for d, the row that is being added. w may be nil.
-func (w *Window) looseness(d *description) flags {
+// looseness returns the flags for d, a form of the row that is being added. w may be nil.
+func (w *Window) looseness(d *form) flags {
 	if w == nil {
 		return 0
 	}

@@ -256,7 +256,7 @@ func TestAuditOfARuleInAnotherCaseThanTheServers(t *testing.T) {
 	}
 }
 
-func TestAuditKeepsRowsOfThePreviousRules(t *testing.T) {
+func TestAuditReleasesRowsOfThePreviousRules(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ rule, key string }{
 		"another topic":     {"<other>, when: {k: [k]}", "k"},
@@ -273,10 +273,7 @@ func TestAuditKeepsRowsOfThePreviousRules(t *testing.T) {
 			waitRelayed(t, s.Site, s.relay)
 			stop(t, s.relay)
 			s.run()
-			s.expectFound(0, 1)
-			p := onlyLoss(t, s.relay, loss.Unaudited)
-			s.expect("SELECT COUNT(*) FROM plain_1", "1")
-			s.command(s.relay, "dismiss", p.ID)
+			s.expectVerified(1)
 			s.await("SELECT COUNT(*) FROM plain_1", "0")
 		})
 	}
@@ -506,7 +503,7 @@ func TestAuditNeedsARecordForEachTableAfterARuleChange(t *testing.T) {
 	waitRelayed(t, s.Site, s.relay)
 	stop(t, s.relay)
 	s.run("--set=tables.3.value=new {v}")
-	s.expectFound(0, 1)
+	s.expectFound(1, 0)
 }
 
 func TestAuditDoesNotTakeOneDeadLetterForTwoRows(t *testing.T) {

@@ -52,6 +52,7 @@ var rules = []rule{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/table/mark", "internal/table/poll",
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
 		"internal/mysql/lease", "internal/support/resume",
+		"internal/table/rulehistory",
 	}},
 	{name: "relay/kafka", imports: []string{
 		"router", "relay/kafka/produce", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
@@ -98,6 +99,7 @@ var rules = []rule{
 		"internal/mysql/mysqlsession",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/mysql/primary",
 	}},
+	{name: "internal/table/rulehistory", imports: []string{"binlog/gtid", "checkpoint", "router"}, pure: true},
 	{name: "internal/table/poll", imports: []string{
 		"binlog", "binlog/*", "router", "internal/table/mark", "internal/mysql/mysqlsession", "internal/table/rowscan",
 		"internal/mysql/mysqlconn", "internal/mysql/primary",
@@ -106,6 +108,7 @@ var rules = []rule{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "relay", "internal/table/mark", "internal/table/rowscan",
 		"internal/mysql/sqltoken",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
+		"internal/table/rulehistory",
 	}},
 	{name: "internal/command/replay", imports: []string{
 		"binlog", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/kafka/kafkaread",
@@ -114,11 +117,13 @@ var rules = []rule{
 	{name: "internal/command/verify", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/command/extsort", "internal/kafka/kafkaread",
 		"internal/command/outboxread", "internal/command/redrive", "internal/command/replay",
+		"internal/table/rulehistory",
 	}},
 	{name: "internal/command/audit", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/command/outboxread", "internal/command/verify",
 		"internal/table/mark", "internal/table/rowscan",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
+		"internal/table/rulehistory",
 	}},
 	{name: "internal/command/scaffold", imports: []string{
 		"binlog", "binlog/*", "config", "router", "internal/table/mark", "internal/mysql/mysqlsession",

@@ -1,0 +1,188 @@
+package app
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"time"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/command/audit"
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/router"
+)
+
+// A start looks at so many new tables, for so long. The rows of the others are placed by their times alone.
+const (
+	maxContents     = 100
+	contentsTimeout = 3 * time.Second
+)
+
+// ruleHistory returns relay.Options.RuleHistory.
+func ruleHistory(cfg *config.Config) *rulehistory.Options {
+	return &rulehistory.Options{
+		Rules: storedRules(cfg), Polls: cfg.Source.Polls(), Audited: audit.Through,
+		Snapshots: func(table string, firstStart bool) bool {
+			return !cfg.Source.Polls() && slices.ContainsFunc(cfg.Tables, func(t config.Table) bool {
+				if firstStart {
+					t.From = cfg.Source.Start
+				}
+				return t.From == config.StartSnapshot && t.Snapshot.Where == "" && nameOf(t.Table) == table
+			})
+		},
+		Contents: func(ctx context.Context, tables []string) map[string]rulehistory.Content {
+			return contentsOf(ctx, cfg, tables)
+		},
+	}
+}
+
+// contentsOf implements rulehistory.Options.Contents.
+func contentsOf(ctx context.Context, cfg *config.Config, tables []string) map[string]rulehistory.Content {
+	ctx, cancel := context.WithTimeout(ctx, contentsTimeout)
+	defer cancel()
+	rows, err := outboxReader(ctx, cfg)
+	if err != nil {
+		return nil
+	}
+	c, err := mysqlconn.Dial(ctx, rows.Login)
+	if err != nil {
+		return nil
+	}
+	defer c.Close()
+	contents := map[string]rulehistory.Content{}
+	for _, t := range rows.Tables {
+		name := router.TableName(t.Name).String()
+		if len(contents) == maxContents || !router.Watches(tables, name) {
+			continue
+		}
+		if content, err := t.Content(ctx, c); err == nil || mysqlconn.TableMissing(err) {
+			contents[name] = content
+		}
+	}
+	return contents
+}
+
+// storedRules returns what decides the records of each rule, as the JSON of a config.Table.
+func storedRules(cfg *config.Config) (rules rulehistory.Rules) {
+	for _, t := range cfg.Tables {
+		var settings map[string]any
+		text, _ := json.Marshal(t) // it holds only plain values
+		_ = json.Unmarshal(text, &settings)
+		for _, key := range []string{"Table", "From", "Snapshot", "Poll", "AfterPublish"} {
+			delete(settings, key)
+		}
+		dropEmpty(settings)
+		text, _ = json.Marshal(settings)
+		rules = append(rules, rulehistory.Rule{Table: nameOf(t.Table), Settings: text})
+	}
+	return rules
+}
+
+// dropEmpty removes the members with zero values, so that a new setting does not look like a change.
+func dropEmpty(object map[string]any) {
+	maps.DeleteFunc(object, func(_ string, member any) bool {
+		switch member := member.(type) {
+		case map[string]any:
+			dropEmpty(member)
+			return len(member) == 0
+		case []any:
+			return len(member) == 0
+		case bool:
+			return !member
+		}
+		return member == nil || member == ""
+	})
+}
+
+// restoredRules reverses storedRules. It returns nil if a rule cannot be read.
+func restoredRules(rules rulehistory.Rules) (tables []config.Table) {
+	for _, rule := range rules {
+		var t config.Table
+		if json.Unmarshal(rule.Settings, &t) != nil || t.Table.UnmarshalText([]byte(rule.Table)) != nil {
+			return nil
+		}
+		tables = append(tables, t)
+	}
+	return tables
+}
+
+// compileEarlier implements verify.Verifier.Compile. visible are the topics that the account can see.
+func (h *History) compileEarlier(rules rulehistory.Rules, visible []string) *verify.RuleSet {
+	cfg := *h.cfg
+	cfg.Tables = restoredRules(rules)
+	bare := cfg
+	bare.Tables = nil
+	for _, t := range cfg.Tables {
+		bare.Tables = append(bare.Tables, routingOf(t))
+	}
+	return &verify.RuleSet{
+		Whole: h.readerFor(&cfg), Routing: h.readerFor(&bare), IDHeaders: idHeaders(&cfg),
+		DeadLetterTopics: poisonTopics(&cfg, func(p config.Poison) bool { return slices.Contains(visible, p.Topic) }),
+		SkipsPoison:      func(rule int) bool { return poisonOfRule(&cfg, rule).Policy == config.PolicySkip },
+	}
+}
+
+// readerFor returns a reader that builds the records of other rules, or nil if they do not compile.
+func (h *History) readerFor(cfg *config.Config) *outboxread.Reader {
+	rules, err := router.New(router.Options{Rules: Rules(cfg), FoldCase: h.rows.FoldCase || cfg.Source.IgnoreTableCase})
+	if err != nil {
+		return nil
+	}
+	return h.withBinlog(*h.own).WithRules(rules, Encoder(cfg))
+}
+
+// routingOf reduces a rule to what finds its records: the conditions, the topic, the key and the id.
+func routingOf(t config.Table) config.Table {
+	t.Headers = slices.DeleteFunc(slices.Clone(t.Headers), func(h config.Header) bool {
+		return !carriesID(h.Name, h.Value)
+	})
+	t.Schema = config.ValueSchema{}
+	t.Debezium.Additional = nil
+	t.CloudEvents.Extensions = nil
+	if t.Preset != config.PresetDebezium {
+		t.Value = "0"
+		t.Tombstone = false
+		t.Timestamp = ""
+		t.TimeZone = ""
+	}
+	return t
+}
+
+// carriesID reports whether a header identifies its row.
+func carriesID(name, template string) bool {
+	return idTemplate.MatchString(template) || name == "id" || name == "idempotency_key"
+}
+
+// WithRemovedTables returns cfg with the last rules of the tables that it lacks and that a possible loss names, so that
+// verify can check their rows.
+func WithRemovedTables(ctx context.Context, cfg *config.Config) *config.Config {
+	c, err := ReadCheckpoint(ctx, cfg)
+	if err != nil { // verify reports that
+		return cfg
+	}
+	history := rulehistory.Decode(c.RuleHistory)
+	wider := *cfg
+	for _, l := range c.Losses {
+		for _, table := range l.Tables {
+			name, err := router.ParseTableName(table)
+			if err != nil || len(rulesCovering(&wider, name, true)) > 0 || isUnreadable(ctx, cfg, name) {
+				continue
+			}
+			for _, t := range restoredRules(history.LastRules(name)) {
+				t.Table = config.TableName{Schema: name.Schema, Table: name.Name}
+				wider.Tables = append(slices.Clip(wider.Tables), t)
+			}
+		}
+	}
+	return &wider
+}
+
+// isUnreadable reports whether a table is gone, or hidden from the account.
+func isUnreadable(ctx context.Context, cfg *config.Config, table router.TableName) bool {
+	found, _ := matching(ctx, cfg, Login(cfg), table) // after an error there are none
+	return len(found) == 0
+}

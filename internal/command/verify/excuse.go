@@ -1,0 +1,102 @@
+package verify
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/rulehistory"
+)
+
+// excuse returns the status of a row that is missing, different or unknown, if the relay's history explains that.
+func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string) {
+	if j.request.Strict || j.mayBeLost(e, e.has(eraProved|skippedByHand) || e.isLogged()) {
+		return status, detail
+	}
+	const orStrict = "; --strict counts it as missing"
+	t := j.topics.list[e.topic]
+	deleted := e.has(earlierRules) && t.former && t.name != "" && t.Partitions == 0
+	switch {
+	case e.has(skippedByHand) && status != Different:
+		return Skipped, `an operator has dropped it with "outbox-relay skip"`
+	case e.era == rulehistory.BeforeStart, e.era == rulehistory.BeforeSnapshot:
+		return BeforeStart, "it was written before the relay began to publish its table"
+	case e.era == rulehistory.BeforeMove:
+		return BeforeStart, "it is from before the move to this Kafka cluster"
+	case status == Unknown:
+	case e.era == rulehistory.AroundStart:
+		return Unknown, "it is " + status.String() + ", but may be from before the relay began to publish its table " +
+			"to this cluster" + orStrict
+	case e.rulesUnknown() && (status == Different || !j.hadItsTopic(e)):
+		return BeforeHistory, "it is " + status.String() + " under the known rules, but those of its time are not stored"
+	case e.has(unbuilt):
+		return Unknown, "its table has lost a column that the rules of its time need" + orStrict
+	case status == Different:
+	case e.has(maybeLeftOut) && j.window == nil:
+		return Unknown, "it is not in Kafka, and only the binlog shows whether the rules of its time left it out" + orStrict
+	case deleted && e.has(maybeElsewhere):
+		return Unknown, "it is not in Kafka, and may have gone to a topic that has been deleted" + orStrict
+	case deleted:
+		return Expired, "the topic of its time has been deleted"
+	}
+	return status, detail
+}
+
+func (e *entry) rulesUnknown() bool {
+	return e.era == rulehistory.BeforeResuming || e.era == rulehistory.BeforeHorizon
+}
+
+// hadItsTopic reports whether a row from before an upgrade would have been found by its id, because its topic was
+// already in use. A Window has a history only if the rules are known to have changed.
+func (j *joiner) hadItsTopic(e *entry) bool {
+	older := func(p partition) bool { return p.records > 0 && p.firstMillis <= e.millis }
+	return e.era == rulehistory.BeforeResuming && j.window == nil && e.has(hasID) && (e.has(uniqueID) || !j.SharedIDs) &&
+		slices.ContainsFunc(j.topics.list[e.topic].partitions, older)
+}
+
+// isEarlierForm reports whether a record with a row's id differs only as forgotten rules or a migration explain. To
+// change the type of a column, some tools drop it and add it again.
+func (j *joiner) isEarlierForm(e, record *entry) bool {
+	sameValue := record.value == e.value
+	switch {
+	case j.request.Strict, j.mayBeLost(e, false):
+		return false
+	case e.rulesUnknown() && (sameValue && record.key == e.key || j.window != nil):
+		return true
+	}
+	polled := j.window != nil && j.polls() && e.has(looseValue) && e.has(uniqueID)
+	return sameValue && record.key != e.key && e.kind == kindTableRow && (polled || e.has(emptyKey))
+}
+
+// mayBeLost reports whether an open possible loss covers a row. Unless exact is set, it allows for a row whose time is
+// hours off. The audit's own losses never need that, because they begin at the times of their rows.
+func (r *run) mayBeLost(e *entry, exact bool) bool {
+	return slices.ContainsFunc(r.losses, func(l loss.Loss) bool {
+		millis := cmp.Or(e.written, e.millis)
+		switch {
+		case !namesTable(l, r.tables.list[e.table].parsed):
+			return false
+		case millis == 0:
+			return l.Reason != loss.Audit || e.era != rulehistory.BeforeStart
+		case exact || l.Reason == loss.Audit:
+			return !time.UnixMilli(millis).Before(l.From) && !l.EndedBefore(time.UnixMilli(millis-timeRounding))
+		}
+		return r.concerns(e)(l)
+	})
+}
+
+// noteExcused says what became of the rows that the history does not cover.
+func (r *run) noteExcused(counts map[Status]int64) {
+	const remedy = "; --strict counts them as missing, so that --repair publishes them"
+	if n := counts[BeforeHistory]; n > 0 {
+		r.unproved("%d rows are older than the stored rules, and may have been published in another form"+remedy, n)
+	}
+	switch n := counts[BeforeStart]; {
+	case n == 0, r.request.ID != "":
+	case r.request.Partition != "":
+		r.unproved("%d rows of the partition were never published to this cluster by the relay"+remedy, n)
+	default:
+		r.note("%d rows are from before the relay began to publish their table to this cluster"+remedy, n)
+	}
+}

@@ -1,0 +1,223 @@
+package rulehistory
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/router"
+)
+
+const (
+	// keptChanges is how many changes are remembered, unless the audit needs more.
+	keptChanges = 16
+	// maxPeriods fits a PeriodSet.
+	maxPeriods = 63
+	keptSkips  = 32
+	// transactionMillis is how long before its commit a row is taken to be written.
+	transactionMillis = 1000
+)
+
+// Options describe the relay that keeps a history.
+type Options struct {
+	Rules Rules
+	Polls bool
+	// Snapshots reports whether all existing rows of a table or pattern are published when it gets its rules.
+	Snapshots func(table string, firstStart bool) bool
+	// Contents describes the tables that match some names. It leaves out those that it cannot read in a few seconds.
+	Contents func(ctx context.Context, tables []string) map[string]Content
+	// Audited returns the time through which a Checkpoint.Audit has checked the rows, or zero.
+	Audited func(json.RawMessage) time.Time
+}
+
+// Continue returns the RuleHistory of a session that is about to claim c. Without Options it is empty.
+func (o *Options) Continue(ctx context.Context, c *checkpoint.Checkpoint, now time.Time) string {
+	if o == nil {
+		return ""
+	}
+	here := Boundary{At: now.UnixMilli()}
+	if !o.Polls {
+		here.Position = c.GTIDSet
+		here.Begun = c.Begun
+	}
+	firstStart := c.Time.IsZero()
+	var kept, added []string
+	for _, table := range o.Rules.tables() {
+		if !firstStart && (slices.Contains(c.Tables, table) || router.Watches(c.Tables, table)) {
+			kept = append(kept, table)
+		} else {
+			added = append(added, table)
+		}
+	}
+	h := Decode(c.RuleHistory)
+	if h == nil {
+		h = &History{Periods: []Period{{Rules: o.Rules}}}
+		if len(kept) > 0 {
+			s := o.start(ctx, here, kept)
+			s.Resumed = true
+			h.Starts = append(h.Starts, s)
+		}
+	}
+	if len(added) > 0 {
+		s := o.start(ctx, here, added)
+		s.Snapshots = slices.DeleteFunc(slices.Clone(added), func(t string) bool { return !o.Snapshots(t, firstStart) })
+		h.Starts = append(h.Starts, s)
+	}
+	if present := &h.Periods[len(h.Periods)-1]; !present.Rules.Equal(o.Rules) {
+		if c.Last != nil {
+			here.Passed = c.Last.CommitTime().UnixMilli()
+		}
+		present.End = &here
+		h.Periods = append(h.Periods, Period{Rules: o.Rules})
+	}
+	h.forget(o.Audited(c.Audit))
+	if !o.Polls { // otherwise the table marks the row as failed
+		h.addSkips(c, here.At)
+	}
+	return h.encode()
+}
+
+func (o *Options) start(ctx context.Context, here Boundary, tables []string) Start {
+	here.Passed = here.At
+	return Start{Boundary: here, Tables: tables, Polled: o.Polls, Contents: o.Contents(ctx, tables)}
+}
+
+// forget drops the oldest periods, and the starts that only they needed.
+func (h *History) forget(audited time.Time) {
+	for len(h.Periods) > keptChanges+1 {
+		end := h.Periods[0].End
+		if !audited.IsZero() && end.At >= audited.UnixMilli() && len(h.Periods) <= maxPeriods {
+			break
+		}
+		h.Horizon, h.Periods = end, h.Periods[1:]
+	}
+	if h.Horizon == nil {
+		return
+	}
+	var begun []string
+	isFirst := func(table string) bool {
+		name, _ := router.ParseTableName(table) // it is a rule's
+		return !slices.Contains(begun, table) && len(h.LastRules(name)) > 0
+	}
+	var kept []Start
+	for _, s := range h.Starts {
+		if s.At > h.Horizon.At || len(kept) == 0 || slices.ContainsFunc(s.Tables, isFirst) {
+			kept = append(kept, s)
+			begun = append(begun, s.Tables...)
+		}
+	}
+	h.Starts = kept
+}
+
+// addSkips remembers the skips that a checkpoint has only until it has passed their rows.
+func (h *History) addSkips(c *checkpoint.Checkpoint, now int64) {
+	for _, s := range c.Skips {
+		same := func(old Skip) bool { return old.Position == s.Position }
+		if !s.DeadLetter && !slices.ContainsFunc(h.Skips, same) {
+			h.Skips = append(h.Skips, Skip{Position: s.Position, Table: s.Table, ID: s.ID, At: now})
+		}
+	}
+	for _, s := range c.TopicSkips {
+		waiting := gtid.Minus(s.Through, c.GTIDSet)
+		same := func(old Skip) bool {
+			return old.Topic == s.Topic && old.Transactions != nil && old.Transactions.ContainsSet(waiting)
+		}
+		if !s.DeadLetter && !slices.ContainsFunc(h.Skips, same) {
+			h.Skips = append(h.Skips, Skip{Topic: s.Topic, Transactions: waiting, At: now})
+		}
+	}
+	h.Skips = h.Skips[max(len(h.Skips)-keptSkips, 0):]
+}
+
+// Recorder keeps a history up to date during a session. A nil Recorder keeps none.
+type Recorder struct {
+	history *History
+	encoded string
+	polls   bool
+
+	cluster string       // of the previous checkpoint
+	reached Boundary     // likewise
+	oldest  atomic.Int64 // the earliest commit time that the session has published; 0 for none
+}
+
+// NewRecorder continues from a checkpoint that has the result of Continue.
+func (o *Options) NewRecorder(c *checkpoint.Checkpoint) *Recorder {
+	h := Decode(c.RuleHistory)
+	if o == nil || h == nil {
+		return nil
+	}
+	r := &Recorder{history: h, encoded: c.RuleHistory, polls: o.Polls}
+	r.remember(c)
+	return r
+}
+
+func (r *Recorder) remember(c *checkpoint.Checkpoint) {
+	r.cluster = c.KafkaCluster
+	r.reached = Boundary{Passed: c.Time.UnixMilli(), At: c.Time.UnixMilli()}
+	if !r.polls {
+		r.reached.Position = c.GTIDSet.Clone()
+	}
+}
+
+// Published reports the commit time of a transaction, before a checkpoint passes it. Its calls must not overlap each
+// other, but may overlap State.
+func (r *Recorder) Published(commitMicros int64) {
+	if r == nil || commitMicros <= 0 {
+		return
+	}
+	if oldest := r.oldest.Load(); oldest == 0 || commitMicros < oldest {
+		r.oldest.Store(commitMicros)
+	}
+}
+
+// State returns the RuleHistory for the next checkpoint.
+func (r *Recorder) State(c *checkpoint.Checkpoint) string {
+	if r == nil {
+		return ""
+	}
+	changed := r.cluster != "" && c.KafkaCluster != r.cluster
+	if changed {
+		r.history.Move = &Start{Boundary: r.reached, Polled: r.polls}
+	}
+	r.remember(c)
+	if !r.polls {
+		changed = r.history.rewind(c.GTIDSet) || changed
+		changed = r.history.dateStarts(r.oldest.Load()/1000) || changed
+	}
+	if changed {
+		r.encoded = r.history.encode()
+	}
+	return r.encoded
+}
+
+// rewind moves the boundaries that are ahead of a position back to it, since the present rules apply from there.
+func (h *History) rewind(position *gtid.Set) (changed bool) {
+	for _, b := range h.boundaries() {
+		if b.Position == nil || position.ContainsSet(b.Position) {
+			continue
+		}
+		changed = true
+		b.Begun = nil
+		b.Position = gtid.Minus(b.Position, gtid.Minus(b.Position, position))
+		if b.Position.IsEmpty() {
+			b.Position = nil
+		}
+	}
+	return changed
+}
+
+// dateStarts moves the times of the starts before a commit that was published. A position can be far older than the
+// run that starts from it.
+func (h *History) dateStarts(commit int64) (changed bool) {
+	for _, s := range h.starts() {
+		if commit > 0 && commit < s.At {
+			s.Passed, s.At = commit-transactionMillis, commit
+			changed = true
+		}
+	}
+	return changed
+}
