@@ -33,6 +33,8 @@ type envelope struct {
 	Origin       string   `json:"origin,omitempty"`
 	Retired      []string `json:"retired_tables,omitempty"`
 	RuleHistory  string   `json:"rule_history,omitempty"`
+
+	LossRows map[string][]loss.Rows `json:"possible_loss_rows,omitempty"` // by the id of their loss
 }
 
 // content is the inner object.
@@ -86,6 +88,7 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 	out, err := json.MarshalIndent(envelope{
 		Format: format, Version: c.version(), Checksum: checksum(compact), Content: compact,
 		KafkaCluster: c.KafkaCluster, Origin: c.Origin, Retired: c.Retired, RuleHistory: c.RuleHistory,
+		LossRows: c.Losses.RowsByID(),
 	}, "", "  ")
 	if err != nil {
 		return nil, invalid(err.Error())
@@ -174,6 +177,9 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 	}
 	if in.Name != name {
 		return nil, refuse(ErrForeign, hintForeign, "it belongs to the relay %q, this one is %q", in.Name, name)
+	}
+	for i, l := range c.Losses {
+		c.Losses[i].Rows = env.LossRows[l.ID]
 	}
 	c.KafkaCluster = env.KafkaCluster
 	c.Origin = env.Origin

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,6 +18,7 @@ import (
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/timearg"
 	"outbox-relay/router"
 )
@@ -31,6 +34,7 @@ type history struct {
 	*cli
 
 	source, since, until, table string
+	ids, key                    string
 	asJSON, yes, debezium       bool
 	removedTables               bool // also read those that a possible loss names
 	selection                   outboxread.Selection
@@ -50,6 +54,8 @@ func (h *history) rangeFlags(c *cobra.Command) {
 	c.Flags().StringVar(&h.since, "since", "", "only rows from this time on: "+timearg.Forms)
 	c.Flags().StringVar(&h.until, "until", "", "only rows before this time")
 	c.Flags().StringVar(&h.selection.Where, "where", "", "only rows of the table that meet this SQL condition")
+	c.Flags().StringVar(&h.ids, "ids", "", "only the rows with these ids, such as 4,7..9")
+	c.Flags().StringVar(&h.key, "key", "", "the columns of --ids, such as region/seq for eu/17 (default id)")
 	c.Flags().BoolVar(&h.yes, "yes", false, "publish without asking")
 }
 
@@ -71,6 +77,9 @@ func (h *history) parseSelection(c *cobra.Command) (err error) {
 	if err == nil && h.table != "" {
 		s.Table, err = router.ParseTableName(h.table)
 	}
+	if err == nil && h.ids+h.key != "" {
+		s.Named, err = h.parseIDs()
+	}
 	switch {
 	case err != nil:
 		return err
@@ -82,6 +91,30 @@ func (h *history) parseSelection(c *cobra.Command) (err error) {
 		return outboxread.CheckWhere(s.Where)
 	}
 	return nil
+}
+
+// parseIDs returns the rows that --ids and --key name.
+func (h *history) parseIDs() (*outboxread.Named, error) {
+	switch {
+	case h.ids == "":
+		return nil, errors.New("--key needs --ids")
+	case h.selection.Where+h.until != "":
+		return nil, errors.New("--ids names the rows; leave out --where and --until")
+	}
+	ids, err := loss.ParseIDs(h.ids)
+	if err != nil {
+		return nil, fmt.Errorf("--ids: %w", err)
+	}
+	rows := loss.Rows{IDs: ids}
+	if h.key != "" {
+		rows.Key = loss.Values(strings.ReplaceAll(h.key, ",", "/"))
+	}
+	misfits := func(id string) bool { return len(loss.Values(id)) != max(len(rows.Key), 1) }
+	if slices.ContainsFunc(ids.Texts, misfits) || len(ids.Spans) > 0 && len(rows.Key) > 1 {
+		return nil, errors.New("--ids needs one value for each column of --key, as in --key region/seq --ids eu/17; " +
+			"write a slash within a value as %2F")
+	}
+	return outboxread.NewNamed(rows), nil
 }
 
 // each calls do for every selected source, also after one has failed.

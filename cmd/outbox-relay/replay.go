@@ -21,6 +21,7 @@ type replaying struct {
 	history
 
 	request replay.Request
+	from    string
 	dryRun  bool
 }
 
@@ -49,6 +50,7 @@ Exit codes: 0 published, 1 failed or rows were left out, 64 usage, 78 configurat
 	r.rangeFlags(c)
 	c.Flags().StringVar(&r.request.Topic, "topic", "", "publish to this topic instead of the rules' topics")
 	c.Flags().StringVar(&r.request.OnlyTopic, "only-topic", "", "only rows that their rule sends to this topic")
+	c.Flags().StringVar(&r.from, "from", "auto", "where to read rows: auto or table")
 	c.Flags().IntVar(&r.request.Rate, "rate", 0, "at most this many records per second; 0 for no limit")
 	c.Flags().BoolVar(&r.dryRun, "dry-run", false, "count what would be published and change nothing")
 	return c
@@ -56,8 +58,10 @@ Exit codes: 0 published, 1 failed or rows were left out, 64 usage, 78 configurat
 
 func (r *replaying) checkFlags() error {
 	switch {
-	case r.since == "" && r.selection.Where == "":
-		return errors.New("replay needs --since or --where")
+	case r.since+r.selection.Where+r.ids == "":
+		return errors.New("replay needs --since, --ids or --where")
+	case r.from != "auto" && r.from != "table":
+		return fmt.Errorf("--from is auto or table, not %q", r.from)
 	case r.request.Rate < 0:
 		return errors.New("--rate must not be negative")
 	case r.request.Topic != "":
@@ -76,6 +80,7 @@ type shownReplay struct {
 
 func (r *replaying) replay(ctx context.Context, source *app.History) error {
 	r.request.Selection = r.selection
+	r.request.FromTable = r.from == "table" || r.since == ""
 	replayer, err := source.Replayer(r.request.Topic)
 	if err != nil {
 		return err

@@ -24,6 +24,7 @@ type verification struct {
 	history
 
 	from, partition string
+	loss            string
 	tally           verify.Tally
 	repair, all     bool
 	strict          bool
@@ -52,7 +53,7 @@ published, including the partitions.
 Exit codes: 0 nothing is missing or different, 1 something is or the command failed, 6 some rows could not be checked,
 64 usage, 78 configuration.`,
 		Example: `  outbox-relay verify --since 2h
-  outbox-relay verify --where 'id BETWEEN 4700 AND 4800' --repair
+  outbox-relay verify --ids 4700..4800 --repair
   outbox-relay verify --table app.outbox_events --partition p1`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if err := v.checkFlags(); err != nil {
@@ -69,6 +70,7 @@ Exit codes: 0 nothing is missing or different, 1 something is or the command fai
 	v.rangeFlags(c)
 	c.Flags().StringVar(&v.from, "from", string(verify.FromAuto), "where to read rows: auto, table, binlog or both")
 	c.Flags().StringVar(&v.partition, "partition", "", "only this partition of the table; exit 0 if it is safe to drop")
+	c.Flags().StringVar(&v.loss, "loss", "", "only the rows of the possible loss with this id")
 	c.Flags().BoolVar(&v.all, "all", false, "list every row that is not delivered")
 	c.Flags().BoolVar(&v.repair, "repair", false, "publish missing and different rows; needs a selection of rows")
 	c.Flags().BoolVar(&v.strict, "strict", false,
@@ -91,10 +93,19 @@ func (v *verification) checkFlags() error {
 		return errors.New("--where cannot select rows of the binlog; leave out --from")
 	case v.partition != "" && (from.NeedsBinlog() || v.since+v.until+v.selection.Where != ""):
 		return errors.New("--partition checks the whole partition; leave out --since, --until, --where and --from")
-	case v.repair && v.since+v.selection.Where+v.partition == "":
-		return errors.New("--repair needs a range: add --since or --where")
+	case v.partition != "" && v.ids != "":
+		return errors.New("--partition checks the whole partition; leave out --ids")
+	case v.loss != "" && v.since+v.until+v.selection.Where+v.ids+v.partition+v.table != "":
+		return errors.New("--loss names the rows; leave out --since, --until, --where, --ids, --table and --partition")
+	case v.repair && !v.selectsRows():
+		return errors.New("--repair needs a range: add --since, --ids or --where")
 	}
 	return nil
+}
+
+// selectsRows reports whether the flags narrow the rows enough for a repair.
+func (v *verification) selectsRows() bool {
+	return v.since+v.selection.Where+v.partition+v.ids+v.loss != ""
 }
 
 // conclude returns the result of all sources.
@@ -147,6 +158,12 @@ func (v *verification) verify(ctx context.Context, source *app.History) error {
 	shown := shownReport{shownRange: v.shownRange(source)}
 	compare := func() (*verify.Report, error) { return source.Verifier(v.sources).Verify(ctx, q) }
 	var err error
+	if v.loss != "" {
+		q.Selection, err = source.Verifier(v.sources).SelectLoss(ctx, q.Selection, v.loss)
+		if err != nil {
+			return err
+		}
+	}
 	if shown.Report, err = withProgress(&v.history, compare); err != nil {
 		return err
 	}
@@ -216,8 +233,12 @@ func (v *verification) printReport(ctx context.Context, r *verify.Report, scope 
 	for _, note := range r.Notes {
 		printEscaped(out, "note: "+note)
 	}
-	if r.Repairable > 0 && !v.repair {
-		fmt.Fprintln(out, "To publish the missing and different rows, add --repair, with --since or --where.")
+	switch {
+	case r.Repairable == 0 || v.repair:
+	case v.selectsRows():
+		fmt.Fprintln(out, "To publish the missing and different rows, add --repair.")
+	default:
+		fmt.Fprintln(out, "To publish the missing and different rows, add --repair, with --since, --ids or --where.")
 	}
 	return cmp.Or(err, out.Flush())
 }

@@ -11,8 +11,9 @@ import (
 const shellWord = `(?:\$'(?:[^'\\]|\\.)*'|'[^']*'|\\'|[\w.,:/@%+=-])+`
 
 var advisedCommand = regexp.MustCompile(
-	`outbox-relay (?:checkpoint reset|(?:checkpoint set(?: --time)?|run --assume-columns|verify --since|dismiss|` +
-		`skip --topic) ` + shellWord + `|verify\b|check\b)`)
+	`outbox-relay (?:checkpoint reset|(?:checkpoint set(?: --time)?|run --assume-columns|dismiss|` +
+		`skip --topic) ` + shellWord + `|(?:verify|replay)(?: --(?:since|table|key|ids|loss) ` + shellWord + `)+|` +
+		`verify\b|check\b)`)
 
 // CompleteAdvice adds the flags that select this run to the commands in advice. The packages that write advice do not
 // know the command line. A command that already has f.Flags stays as it is.
@@ -30,7 +31,8 @@ func (f RunOptions) CompleteAdvice(advice string) string {
 				run.Flags += " --dry-run"
 			}
 		}
-		if verb := strings.Fields(advice[at[0]:at[1]])[1]; verb == "verify" || verb == "dismiss" || verb == "check" {
+		switch verb := strings.Fields(advice[at[0]:at[1]])[1]; verb {
+		case "verify", "replay", "dismiss", "check":
 			run.Sink = SinkKafka // they have no --sink
 		}
 		b.WriteString(advice[:at[1]])

@@ -37,6 +37,7 @@ const (
 type outcome struct {
 	checked, missing, repaired int64
 
+	keys          map[binlog.TableName]walkKey
 	unknown       doubts
 	byTable       []tableLoss
 	oldest        time.Time         // of the missing rows that have a time
@@ -52,7 +53,8 @@ type outcome struct {
 type tableLoss struct {
 	table, why string
 	rows       int64
-	ids        []string
+	ids        []string // the first, for the message
+	naming     *naming
 }
 
 // judgement is the last step of a pass.
@@ -156,6 +158,7 @@ func (j *judgement) count(ctx context.Context) error {
 	j.update(func() { skipsAreCut = !j.skips.overflow.IsZero() || j.partial && len(j.skips.positions) > 0 })
 	j.found = &outcome{
 		checked: j.report.Rows, pending: map[string][]hole{}, failed: map[string][]hole{}, suspects: map[rowID]bool{},
+		keys: j.keys,
 	}
 	return j.report.Each(ctx, func(f verify.Finding) error { return j.classify(j.dated(f), skipsAreCut) })
 }
@@ -231,10 +234,11 @@ func (o *outcome) addMissing(f verify.Finding) {
 			why = "different in Kafka: " + f.Detail
 		}
 		i = len(o.byTable)
-		o.byTable = append(o.byTable, tableLoss{table: f.Table, why: why})
+		o.byTable = append(o.byTable, tableLoss{table: f.Table, why: why, naming: newNaming(f.Table, o.keys)})
 	}
 	t := &o.byTable[i]
 	t.rows++
+	t.naming.add(f)
 	if len(t.ids) < namedIDs {
 		t.ids = append(t.ids, shownID(f))
 	}
@@ -247,6 +251,7 @@ func (o *outcome) loss(from, to time.Time) loss.Loss {
 	var parts []string
 	for _, t := range o.byTable {
 		l.Tables = append(l.Tables, t.table)
+		l.Rows = append(l.Rows, t.naming.rows())
 		if len(parts) == namedTables {
 			continue
 		}

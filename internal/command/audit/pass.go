@@ -28,7 +28,8 @@ const (
 	// keysMemory is how long the audit relies on the indexes that it has looked up.
 	keysMemory   = 10 * time.Minute
 	visibleDelay = 100 * time.Millisecond
-	keySeparator = "\x00"
+	// In the result of keyed, keySeparator follows the id, and valueSeparator is between the other values.
+	keySeparator, valueSeparator = "\x00", "\x1f"
 	// columnsTimeout is how long noteColumns may hold a pass up.
 	columnsTimeout = 15 * time.Second
 )
@@ -76,7 +77,7 @@ func (p *pass) keyed(row *outboxread.Row) *outboxread.Row {
 		named.ID = slices.Concat(row.ID, []byte(keySeparator))
 	}
 	for _, name := range names {
-		named.ID = append(row.AppendText(named.ID, row.Column(name)), ',')
+		named.ID = append(row.AppendText(named.ID, row.Column(name)), valueSeparator...)
 	}
 	named.ID = named.ID[:len(named.ID)-1]
 	return &named
@@ -85,7 +86,7 @@ func (p *pass) keyed(row *outboxread.Row) *outboxread.Row {
 // shownID returns the id of a row without what keyed has added to it.
 func shownID(f verify.Finding) string {
 	id, _, _ := strings.Cut(f.ID, keySeparator)
-	return fmt.Sprintf("%.64s", id)
+	return fmt.Sprintf("%.64s", strings.ReplaceAll(id, valueSeparator, ","))
 }
 
 func (p *pass) idOf(row *outboxread.Row) rowID {

@@ -97,7 +97,8 @@ func visitRows(tx *binlog.Transaction, s *Selection, row *Row, visit func(*Row) 
 		if ok, err := tx.NextRow(&row.Row); !ok {
 			return err
 		}
-		if !s.Covers(binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}) || !s.matchesID(row) {
+		table := binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
+		if !s.Covers(table) || !s.matchesID(row) || !s.Names(row) {
 			continue
 		}
 		row.ID = row.AppendText(row.ID[:0], idColumn(row.Table.Columns, ""))

@@ -6,12 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"outbox-relay/binlog/event"
-	"outbox-relay/binlog/value"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/rowid"
 )
 
 // idColumn returns the named column, by default id or else a primary key of one column; -1 if there is none.
@@ -29,30 +27,15 @@ func idColumn(columns []event.Column, name string) int {
 	return -1
 }
 
-func isBinary(c *event.Column) bool {
-	return c.Type.IsCharacter() && c.Collation == event.CollationBinary
-}
-
 // Column returns the index of the named column, or -1.
 func (r *Row) Column(name string) int { return mark.ColumnIndex(r.Table.Columns, name) }
 
-// AppendText appends a column's value as text: 16 bytes as a UUID, and other bytes in hexadecimal. It appends
-// nothing for column -1 or a cell without a value.
+// AppendText is rowid.AppendText for a column of r. It appends nothing for column -1.
 func (r *Row) AppendText(dst []byte, column int) []byte {
-	if column < 0 || r.Cells[column].State != event.CellValue {
+	if column < 0 {
 		return dst
 	}
-	c, raw := &r.Table.Columns[column], r.Cells[column].Raw
-	text, err := value.Append(dst, c, raw)
-	switch {
-	case err != nil:
-		return hex.AppendEncode(dst, raw)
-	case !isBinary(c):
-		return text
-	case len(text)-len(dst) == len(uuid.UUID{}):
-		return append(dst, uuid.UUID(text[len(dst):]).String()...)
-	}
-	return append(dst, hex.EncodeToString(text[len(dst):])...)
+	return rowid.AppendText(dst, &r.Table.Columns[column], r.Cells[column])
 }
 
 func hexDigits(id string) string {
@@ -65,13 +48,13 @@ func (s *Selection) matchesID(row *Row) bool {
 	}
 	i := idColumn(row.Table.Columns, s.IDColumn)
 	text := string(row.AppendText(nil, i))
-	return text == s.ID || text != "" && isBinary(&row.Table.Columns[i]) && hexDigits(text) == hexDigits(s.ID)
+	return text == s.ID || text != "" && rowid.IsBinary(&row.Table.Columns[i]) && hexDigits(text) == hexDigits(s.ID)
 }
 
 // idCondition lets the server find an id by index. It may match more than matchesID does.
 func idCondition(c *event.Column, id string) string {
 	name := sqlname.Quote(c.Name)
-	if raw, err := hex.DecodeString(hexDigits(id)); err == nil && isBinary(c) {
+	if raw, err := hex.DecodeString(hexDigits(id)); err == nil && rowid.IsBinary(c) {
 		return fmt.Sprintf("%s = x'%x'", name, raw)
 	}
 	return fmt.Sprintf("%s = _utf8mb4 x'%x'", name, id)

@@ -84,6 +84,7 @@ type Selection struct {
 	Table        router.TableName // or a pattern
 	// ID selects rows by the text of IDColumn, which is by default id, or else the primary key.
 	ID, IDColumn string
+	Named        *Named // may be nil
 }
 
 // Timed reports whether s has a time range.
@@ -91,6 +92,9 @@ func (s *Selection) Timed() bool { return !s.Since.IsZero() || !s.Until.IsZero()
 
 // Covers reports whether s includes rows of a table.
 func (s *Selection) Covers(table binlog.TableName) bool {
+	if s.Named != nil && s.Named.of(table) == nil {
+		return false
+	}
 	return s.Table == router.TableName{} || s.Table.Covers(router.TableName(table), false)
 }
 

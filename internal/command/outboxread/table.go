@@ -53,6 +53,10 @@ func (r *Reader) ReadTable(
 ) (Dating, error) {
 	scan := tableScan{reader: r, table: t, selection: s, how: how, visit: visit}
 	defer scan.close()
+	if named := s.Named.of(t.Name); named != nil && !named.IDs.IsZero() {
+		scan.named = named
+		scan.selection.Since, scan.selection.Until = time.Time{}, time.Time{}
+	}
 	err := scan.prepare(ctx)
 	if err == nil {
 		err = scan.run(ctx)
@@ -67,6 +71,7 @@ type tableScan struct {
 	reader    *Reader
 	table     *Table
 	selection Selection
+	named     *namedRows // nil unless the selection lists ids of the table
 	how       Scan
 	visit     func(*Row) error
 
@@ -192,6 +197,8 @@ func (s *tableScan) timeCondition() string {
 func (s *tableScan) conditions(columns []event.Column) (out []string, err error) {
 	want := &s.selection
 	switch {
+	case s.named != nil:
+		return s.named.conditions(columns)
 	case want.ID != "":
 		i := idColumn(columns, want.IDColumn)
 		if i < 0 {
@@ -218,7 +225,7 @@ func (s *tableScan) run(ctx context.Context) error {
 		return err
 	}
 	// A condition that matches little must not hold one transaction open for the whole table.
-	for len(s.query.Conditions)+len(s.how.Bounds) > 0 && s.selection.ID == "" {
+	for len(s.query.Conditions)+len(s.how.Bounds) > 0 && s.selection.ID == "" && s.named == nil {
 		rest, err := s.plan.Between(s.after, last)
 		if err != nil {
 			return err
@@ -290,6 +297,9 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
 			row.ID = append(row.ID, row.Position[keyAt:]...)
 		}
 		row.Micros = s.time.micros(row.Cells)
+		if !s.selection.Names(row) {
+			continue
+		}
 		if s.selection.Timed() && s.selection.ID == "" {
 			row.Doubt = s.time.doubt(row.Micros)
 			if s.how.Unpublished && s.time.excludes(row.Micros) {
@@ -322,3 +332,6 @@ func (s *tableScan) widen(rows *rowscan.Rows) error {
 
 // ErrAltered ends the reading of a table whose columns or keys have changed. It is retryable.
 var ErrAltered = errors.New("it was altered while it was read; run the command again")
+
+// ErrNoKey means that a table cannot be read, because it has no primary key.
+var ErrNoKey = rowscan.ErrNoKey

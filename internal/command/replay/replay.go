@@ -29,6 +29,7 @@ const (
 type Request struct {
 	outboxread.Selection
 
+	FromTable bool   // reads the tables even for a time range, and so accepts that deleted rows are left out
 	OnlyTopic string // leaves out rows whose rule names another topic
 	Topic     string // receives all records, instead of the rules' topics
 	Rate      int    // records per second; 0 for no limit
@@ -125,13 +126,15 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 
 func (r *Replayer) each(ctx context.Context, q Request, publish func(*router.Record) error) (Result, error) {
 	result := Result{From: "binlog", Topics: map[string]int64{}}
-	if q.Where != "" || r.Rows.Binlog == nil {
+	if q.FromTable || q.Where != "" || r.Rows.Binlog == nil {
 		result.From = "table"
 	}
 	var rec router.Record
+	var found int64
 	var ownsTopic, redirected bool
 	err := r.read(ctx, q, &result, func(row *outboxread.Row) error {
 		r.Progress.Count()
+		found++
 		routed, err := r.Rows.Record(ctx, row, &rec)
 		_, poison := errors.AsType[*router.Poison](err)
 		switch {
@@ -165,6 +168,9 @@ func (r *Replayer) each(ctx context.Context, q Request, publish func(*router.Rec
 		}
 		return publish(&rec)
 	})
+	if absent := q.Named.Count() - found; absent > 0 {
+		result.leaveOut(fmt.Sprintf("%d of the ids match no row of the %s", absent, result.From))
+	}
 	if ownsTopic && redirected && err == nil { // the operator has probably taken --topic for a filter
 		err = fmt.Errorf("--topic would mix rows of other topics into %s; to replay only its own, use --only-topic", q.Topic)
 	}
@@ -196,7 +202,7 @@ func explainBinlog(err error) error {
 	} else if !errors.Is(err, outboxread.ErrPurged) {
 		return err
 	}
-	return fmt.Errorf("%w; choose a later time, or add --where TRUE to replay the rows that are still in the table", err)
+	return fmt.Errorf("%w; choose a later time, or add --from table to replay the rows that are still in the table", err)
 }
 
 func (r *Replayer) read(ctx context.Context, q Request, result *Result, visit func(*outboxread.Row) error) error {
@@ -224,9 +230,9 @@ func (r *Replayer) readTable(
 ) error {
 	const deleted = "rows that after_publish has deleted are not replayed from the table"
 	switch {
-	case !t.MayHaveDeleted(q.Since):
-	case q.Where == "":
-		result.leaveOut(deleted + "; read them with --set source.mode=binlog, or add --where TRUE to accept that")
+	case !t.MayHaveDeleted(q.Since), q.Named != nil:
+	case q.Where == "" && !q.FromTable:
+		result.leaveOut(deleted + "; read them with --set source.mode=binlog, or add --from table to accept that")
 	default:
 		result.warn(deleted)
 	}

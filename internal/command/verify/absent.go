@@ -33,6 +33,8 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 		return InFlight, cmp.Or(e.detail, notMarked)
 	case j.tables.list[e.table].inSnapshot:
 		return InFlight, "the snapshot of its table has not ended"
+	case e.has(dropped) && !e.has(poison) && j.insists():
+		return Missing, "it is not in Kafka, and has the failed status"
 	case e.has(dropped) && !e.has(poison) && j.doubtsFailure(e):
 		return Unknown, "it is not in Kafka, and has the failed status; unless the relay has skipped it, it may be " +
 			`lost, and "outbox-relay replay --where" publishes it`
@@ -55,6 +57,8 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	// Without a start, a loss would have a repair repeat all that has ever expired.
 	bounded := func(l loss.Loss) bool { return l.From.Unix() > 0 && concerns(l) }
 	switch status, detail := j.retentionLoss(e, t); {
+	case status != Missing && !t.Compacted && !e.has(poison) && j.insists():
+		return Missing, "it is not in Kafka, which has deleted old records, so it may also have expired"
 	case status != Missing && !t.Compacted && !e.has(poison) && slices.ContainsFunc(j.losses, bounded):
 		return Missing, "it is part of a possible loss; Kafka has deleted old records, so it may also have expired"
 	case status != Missing && slices.ContainsFunc(j.losses, concerns):

@@ -141,7 +141,7 @@ func (r *run) withoutRule(l loss.Loss) []string {
 // earlier than its commit.
 func (r *run) tableRange() outboxread.Selection {
 	s := r.request.Selection
-	if !s.Since.IsZero() && len(r.losses) > 0 {
+	if !s.Since.IsZero() && len(r.losses) > 0 && s.Named == nil {
 		s.Since = s.Since.Add(-lookBack)
 	}
 	return s
@@ -149,7 +149,7 @@ func (r *run) tableRange() outboxread.Selection {
 
 // checkDeletes notes rows that the relay has deleted from a table, if the binlog is not read.
 func (r *run) checkDeletes(t *outboxread.Table) {
-	if r.readsBinlog() || !t.MayHaveDeleted(r.request.Since) || r.request.Partition != "" {
+	if r.readsBinlog() || r.named || !t.MayHaveDeleted(r.request.Since) || r.request.Partition != "" {
 		return
 	}
 	const text = "rows that after_publish has deleted are not checked, because the binlog is not read"
@@ -184,6 +184,8 @@ func (r *run) checkReach(ctx context.Context) error {
 		unread := l.Reason == loss.Purged && !archived || r.unreadable || r.binlogBegin.IsZero() ||
 			l.From.Before(r.binlogBegin) && q.Since.Before(r.binlogBegin)
 		switch tables := r.withoutRule(l); {
+		case r.named: // checkNamed notices those that were out of reach
+			r.note("possible loss %s (%s) is open"+ending, l.ID, l.Reason)
 		case len(tables) > 0:
 			r.unproved("possible loss %s (%s) is not checked, because no rule covers %s; unless that is meant, add the "+
 				"rule with from: snapshot and run this again"+ending, l.ID, l.Reason, strings.Join(tables, ", "))
@@ -283,6 +285,8 @@ func (r *run) selectedRows(d outboxread.Dating) string {
 		parts = append(parts, "that match --where")
 	}
 	switch {
+	case r.named:
+		return "the named rows"
 	case !s.Timed():
 	case d.Column == "":
 		parts = append(parts, "of any age, since it has no time column")

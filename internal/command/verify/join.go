@@ -45,6 +45,7 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 		report.Rows += n
 	}
 	r.checkPartition(report.Counts)
+	r.checkNamed(report.Rows)
 	r.noteExcused(report.Counts)
 	if report.Counts[InFlight] > 0 && r.request.ID == "" {
 		r.note(`rows in flight are not in Kafka yet; "outbox-relay status" says whether the relay is delivering`)

@@ -42,7 +42,13 @@ type rowVersion struct {
 // an error, but the others are published. Request.List must include Missing and Different. The Cluster must stay
 // connected after ctx ends.
 func (r *Report) Repair(ctx context.Context) (repaired int64, err error) {
-	rows := Rows{Binlog: r.run.eachBinlogRow, Tables: r.run.eachTableRow}
+	rows := Rows{Binlog: r.run.withEquals(r.run.eachBinlogRow)}
+	rows.Tables = func(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
+		read := func(ctx context.Context, visit func(*outboxread.Row) error) error {
+			return r.run.eachTableRow(ctx, how, visit)
+		}
+		return r.run.withEquals(read)(ctx, visit)
+	}
 	return r.RepairFrom(ctx, context.WithoutCancel(ctx), rows, rate.Inf)
 }
 

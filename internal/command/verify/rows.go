@@ -46,7 +46,7 @@ func (r *run) tableOf(name binlog.TableName) int32 {
 // eachTableRow visits the selected rows of the tables.
 func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) (err error) {
 	q := &r.request
-	how.NoTimeColumn = q.From != FromTable
+	how.NoTimeColumn = q.From != FromTable || r.named
 	how.Backdated = len(r.losses) > 0
 	how.Unpublished = r.polled != nil && r.readsBinlog() // only its table shows that a row of the binlog still waits
 	for i := range r.Rows.Tables {
@@ -59,6 +59,9 @@ func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(
 		}
 		r.Progress.Begin("reading table " + t.Name.String())
 		dating, err := r.Rows.ReadTable(ctx, t, r.tableRange(), how, visit)
+		if r.named && errors.Is(err, outboxread.ErrNoKey) && (r.readsBinlog() || q.Named == nil) {
+			continue
+		}
 		if err != nil {
 			return err
 		}
@@ -135,6 +138,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 				r.note(`rows have been pending for more than a minute; unless they are delayed, see "outbox-relay status"`)
 			}
 		}
+		r.noteNamed(e)
 		if r.onRow != nil {
 			if err := r.onRow(row, &d); err != nil {
 				return err
@@ -172,13 +176,13 @@ func (r *run) address(ctx context.Context, row *outboxread.Row, f *form) (err er
 	return nil
 }
 
-func (r *run) addRows(ctx context.Context) error {
-	add := r.rowAdder(ctx)
-	err := r.eachTableRow(ctx, outboxread.Scan{}, add)
+// eachRow visits the selected rows of the tables, and then those of the binlog.
+func (r *run) eachRow(ctx context.Context, visit func(*outboxread.Row) error) error {
+	err := r.eachTableRow(ctx, outboxread.Scan{}, visit)
 	if err != nil || !r.readsBinlog() || r.request.ID != "" && r.rows > 0 {
 		return err
 	}
-	return r.eachBinlogRow(ctx, add)
+	return r.eachBinlogRow(ctx, visit)
 }
 
 // checkHalt notes the first row in flight that the relay cannot pass.

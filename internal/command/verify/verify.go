@@ -123,6 +123,9 @@ type run struct {
 	onRow    func(*outboxread.Row, *description) error // for Trace
 	window   *Window                                   // nil unless the caller supplies the rows
 
+	named      bool            // the request lists its rows
+	repeatable map[uint64]bool // contents of named rows; see withEquals
+
 	keyWidths    map[string]int      // columns in the key of each table; 0 until a row has an owner
 	firstCommits map[gtid.GTID]int64 // of the binlog's rows, by server; only during a possible loss
 
@@ -138,6 +141,7 @@ func (v *Verifier) newRun(q Request) *run {
 	r := &run{
 		Verifier: v, request: q, began: time.Now(), hasher: hasher{idHeaders: v.IDHeaders, sharedIDs: v.SharedIDs},
 		entries: newSorter(v.TempDir), oldest: math.MaxInt64, bounds: map[*outboxread.Table][]string{},
+		named: q.Named != nil, repeatable: map[uint64]bool{},
 		keyWidths: map[string]int{}, firstCommits: map[gtid.GTID]int64{},
 	}
 	for _, t := range v.Rows.Tables {
@@ -161,7 +165,7 @@ func (r *run) compare(ctx context.Context) (*Report, error) {
 		r.unpaired = newSorter(r.TempDir)
 		defer r.unpaired.Close()
 	}
-	if err := r.addRows(ctx); err != nil {
+	if err := r.withEquals(r.eachRow)(ctx, r.rowAdder(ctx)); err != nil {
 		return nil, err
 	}
 	scanned := time.Now()

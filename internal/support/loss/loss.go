@@ -51,6 +51,8 @@ type Loss struct {
 	Topics []string `json:"topics,omitempty"`
 	// Rewind, if set, is a commit time from which the relay could publish the newest of the rows again, in order.
 	Rewind time.Time `json:"rewind,omitzero"`
+	// Rows, if set, names all of the rows. A checkpoint stores it apart, where older relays ignore it.
+	Rows []Rows `json:"-"`
 }
 
 // OtherCluster returns the loss of a change from one Kafka cluster to another.
@@ -84,6 +86,7 @@ func (s List) Add(l Loss, now time.Time) List {
 	for {
 		i, j, gap := out.closest()
 		if i == j || gap > mergeGap && len(out) <= maxLosses {
+			out.boundRows()
 			return out
 		}
 		out[i] = merge(out[i], out[j])
@@ -143,8 +146,12 @@ func merge(a, b Loss) Loss {
 	if a.Open { // a later To adds no rows
 		end = 0
 	}
-	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %d %q %q%s",
-		a.Reason, a.From.Unix(), end, a.Tables, a.Topics, a.RewindCommand()))
+	a.Rows = mergeRows(a.Rows, b.Rows)
+	text := fmt.Appendf(nil, "%s %d %d %q %q%s", a.Reason, a.From.Unix(), end, a.Tables, a.Topics, a.RewindCommand())
+	for _, rows := range a.Rows {
+		text = append(text, rows.flags()...)
+	}
+	sum := sha256.Sum256(text)
 	a.ID = fmt.Sprintf("%x", sum[:4])
 	return a
 }
@@ -188,5 +195,15 @@ func (l Loss) RewindCommand() string {
 
 // VerifyCommand returns the command that looks for the missing rows, without the flags that select a relay.
 func (l Loss) VerifyCommand() string {
-	return "outbox-relay verify --since " + cmp.Or(l.From, time.Unix(0, 0).UTC()).Format(time.RFC3339)
+	command := "outbox-relay verify --since " + l.Since().Format(time.RFC3339)
+	switch {
+	case len(l.Rows) == 0:
+		return command
+	case len(l.Rows) == 1 && !l.Rows[0].Wide && len(l.Rows[0].flags()) <= maxPrintedFlags:
+		return command + l.Rows[0].flags()
+	}
+	return "outbox-relay verify --loss " + l.ID
 }
+
+// Since returns From, or a time before all rows if that is unknown.
+func (l Loss) Since() time.Time { return cmp.Or(l.From, time.Unix(0, 0).UTC()) }

@@ -149,6 +149,7 @@ var rules = []rule{
 	{name: "internal/support/spool"},
 	{name: "internal/kafka/txn", imports: []string{"internal/kafka/conn"}},
 	{name: "internal/kafka/kafkaread", imports: []string{"internal/kafka/conn"}},
+	{name: "internal/table/rowid", imports: []string{"binlog/*"}},
 	{name: "internal/table/rowscan", imports: []string{
 		"binlog", "binlog/*", "internal/mysql/mysqlsession",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
@@ -189,7 +190,7 @@ var rules = []rule{
 var utilities = []string{
 	"internal/support/backoff", "internal/support/quote", "internal/mysql/sqlname", "internal/support/tlsfault",
 	"internal/support/redact", "internal/support/labels", "internal/support/textfile", "internal/support/timearg",
-	"internal/support/loss", "internal/support/async",
+	"internal/support/loss", "internal/support/async", "internal/table/rowid",
 }
 
 // notForProduction are packages that only tests, the demo and other programs of this repository use.

@@ -1,0 +1,81 @@
+package verify
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/loss"
+)
+
+// saveWait is how long a possible loss may take to get from the status into the checkpoint.
+const saveWait = 3 * time.Second
+
+// SelectLoss returns s narrowed to the rows of an open possible loss.
+func (v *Verifier) SelectLoss(ctx context.Context, s outboxread.Selection, id string) (outboxread.Selection, error) {
+	for deadline := time.Now().Add(saveWait); time.Now().Before(deadline); {
+		c, err := v.Checkpoint(ctx)
+		if err != nil {
+			return s, fmt.Errorf("reading the possible losses: %w", err)
+		}
+		if i := slices.IndexFunc(c.Losses, func(l loss.Loss) bool { return l.ID == id }); i >= 0 {
+			l := c.Losses[i]
+			s.Since = l.Since()
+			if len(l.Rows) > 0 {
+				s.Named = outboxread.NewNamed(l.Rows...)
+			}
+			return s, nil
+		}
+		if err := backoff.Sleep(ctx, saveWait/10); err != nil {
+			return s, err
+		}
+	}
+	return s, fmt.Errorf(`no possible loss has the id %q; an id changes when its loss grows, so see "outbox-relay status"`,
+		id)
+}
+
+// insists reports whether the operator wants the named rows in Kafka, whatever may explain their absence.
+func (r *run) insists() bool { return r.named && r.request.Strict }
+
+// noteNamed notes a named row whose record may equal that of another row.
+func (r *run) noteNamed(e *entry) {
+	if r.request.Named != nil && !e.has(uniqueID|ignored) && r.mayRepeat(e) {
+		r.repeatable[e.content] = true
+	}
+}
+
+// rowReader visits the rows of the request.
+type rowReader func(context.Context, func(*outboxread.Row) error) error
+
+// withEquals extends read to the rows in the time range whose records equal those of named rows. Only their number
+// shows that a record is missing.
+func (r *run) withEquals(read rowReader) rowReader {
+	return func(ctx context.Context, visit func(*outboxread.Row) error) error {
+		if err := read(ctx, visit); err != nil || len(r.repeatable) == 0 {
+			return err
+		}
+		named := r.request.Selection
+		defer func() { r.request.Selection = named }()
+		r.request.Selection = outboxread.Selection{Since: named.Since, Until: named.Until}
+		var d description
+		return read(ctx, func(row *outboxread.Row) error {
+			if named.Names(row) {
+				return nil
+			}
+			if err := r.describe(ctx, row, &d); err != nil || !r.repeatable[d.content] {
+				return err
+			}
+			return visit(row)
+		})
+	}
+}
+
+// checkNamed notes the ids that select nothing.
+func (r *run) checkNamed(found int64) {
+	if absent := r.request.Named.Count() - found; absent > 0 {
+		r.unproved("%d of the ids match no row that was read", absent)
+	}
+}
