@@ -37,7 +37,7 @@ checkpoint.store selects where it is kept: in a file, a MySQL table or a Kafka t
 	show.Flags().BoolVar(&asJSON, "json", false, "print it as JSON")
 	show.Flags().Var(&sink, "sink", "whose checkpoint: kafka or stdout (default kafka, or stdout if only that exists)")
 	sourceFlag(show, &source, "all if not given")
-	c.AddCommand(show, a.checkpointSetCommand(), a.checkpointResetCommand())
+	c.AddCommand(show, a.checkpointSetCommand(), a.checkpointMoveCommand(), a.checkpointResetCommand())
 	return c
 }
 

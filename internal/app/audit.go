@@ -16,6 +16,7 @@ import (
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
@@ -36,7 +37,11 @@ func wireAudit(o *relay.Options, cfg *config.Config, f RunOptions) {
 		Deletes: slices.ContainsFunc(MarkRules(cfg), func(r mark.Rule) bool {
 			return r.Policy.Retention > 0 || r.Policy.Action == mark.Delete && !cfg.Source.Polls()
 		}),
-		OpenRows: func(ctx context.Context) (*outboxread.Reader, error) { return auditRows(ctx, cfg, *own) },
+		OpenRows: func(ctx context.Context, retired rulehistory.Rules) (*outboxread.Reader, error) {
+			wider, reader := withRetiredTables(ctx, cfg, retired), *own
+			reader.Tables = wider.Tables
+			return auditRows(ctx, wider, reader)
+		},
 		OpenVerifier: func(ctx context.Context, rows *outboxread.Reader) (*verify.Verifier, error) {
 			cluster, err := kafkaread.Connect(ctx, cfg.Kafka.Brokers, kafkaConn(cfg))
 			if err != nil {
@@ -44,7 +49,7 @@ func wireAudit(o *relay.Options, cfg *config.Config, f RunOptions) {
 			}
 			h := History{cfg: cfg, own: own, rows: rows, cluster: cluster, progress: new(outboxread.Progress)}
 			v := h.Verifier(nil)
-			v.Rows = rows
+			v.Rows = h.withoutRetiredRules(rows)
 			if f.Source != "" { // any GTID that this server lacks is another source's
 				v.SharedIDs, v.OtherSources = true, func(context.Context) *gtid.Set { return nil }
 			}

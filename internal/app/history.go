@@ -122,8 +122,11 @@ func (h *History) Verifier(sources []*config.Config) *verify.Verifier {
 		IDHeaders:     idHeaders(cfg), SharedIDs: len(sources) > 1 || len(h.rows.Tables) > 1, TempDir: spoolDir(h.own),
 	}
 	polling := ModeSwitch{Config: cfg}.in(config.ModePoll)
+	foldCase := h.rows.FoldCase || cfg.Source.IgnoreTableCase
 	for _, t := range h.rows.Tables {
-		v.PolledTables = append(v.PolledTables, outboxTable(polling, t.Name, h.rows.FoldCase || cfg.Source.IgnoreTableCase))
+		if len(rulesCovering(cfg, router.TableName(t.Name), foldCase)) > 0 { // the audit reads retired tables too
+			v.PolledTables = append(v.PolledTables, outboxTable(polling, t.Name, foldCase))
+		}
 	}
 	if v.Rows.Binlog != nil && own.Source.BinlogDir != "" {
 		for _, dir := range []string{own.Source.BinlogDir, ""} {

@@ -12,7 +12,8 @@ func withClusterWarning(items []preflight.Item, c *checkpoint.Checkpoint, id str
 	if c == nil || c.KafkaCluster == "" || id == "" || id == c.KafkaCluster {
 		return items
 	}
-	remedy := "if the move is meant, first redrive any dead letters, and let consumers finish the old cluster"
+	remedy := "if the move is meant, first redrive any dead letters, and let consumers finish the old cluster; " +
+		"stop the relay, and run outbox-relay checkpoint move --from kafka.brokers=OLD"
 	if !c.Polling {
 		remedy += "; if this is a mirror that lags, rewind first with outbox-relay checkpoint set --time TIME"
 	}

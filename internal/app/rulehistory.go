@@ -66,15 +66,17 @@ func contentsOf(ctx context.Context, cfg *config.Config, tables []string) map[st
 	return contents
 }
 
-// storedRules returns what decides the records of each rule, as the JSON of a config.Table.
+// storedRules returns what decides the records of each rule and how its table is read, as the JSON of a config.Table.
 func storedRules(cfg *config.Config) (rules rulehistory.Rules) {
 	for _, t := range cfg.Tables {
 		var settings map[string]any
 		text, _ := json.Marshal(t) // it holds only plain values
 		_ = json.Unmarshal(text, &settings)
-		for _, key := range []string{"Table", "From", "Snapshot", "Poll", "AfterPublish"} {
+		for _, key := range []string{"Table", "From", "Snapshot"} {
 			delete(settings, key)
 		}
+		marks, _ := settings["AfterPublish"].(map[string]any)
+		maps.DeleteFunc(marks, func(key string, _ any) bool { return key != "Action" && key != "Columns" && key != "Values" })
 		dropEmpty(settings)
 		text, _ = json.Marshal(settings)
 		rules = append(rules, rulehistory.Rule{Table: nameOf(t.Table), Settings: text})
@@ -179,6 +181,36 @@ func WithRemovedTables(ctx context.Context, cfg *config.Config) *config.Config {
 		}
 	}
 	return &wider
+}
+
+// withRetiredTables returns cfg with some earlier rules, for those of their tables that still exist and have no other.
+func withRetiredTables(ctx context.Context, cfg *config.Config, retired rulehistory.Rules) *config.Config {
+	wider := *cfg
+	for _, t := range restoredRules(retired) {
+		pattern := router.TableName{Schema: t.Table.Schema, Name: t.Table.Table}
+		found, _ := matching(ctx, cfg, Login(cfg), pattern) // after an error there are none
+		for i, name := range found {
+			repeated := slices.Index(found, name) < i // by another server
+			if !repeated && len(rulesCovering(cfg, router.TableName(name), true)) == 0 {
+				t.Table = config.TableName{Schema: name.Schema, Table: name.Name}
+				wider.Tables = append(slices.Clip(wider.Tables), t)
+			}
+		}
+	}
+	if len(wider.Tables) == len(cfg.Tables) || len(RuleFaults(&wider)) > 0 {
+		return cfg
+	}
+	return &wider
+}
+
+// withoutRetiredRules returns a reader of the same tables that builds records only with today's rules.
+func (h *History) withoutRetiredRules(rows *outboxread.Reader) *outboxread.Reader {
+	retired := func(table router.TableName) bool { return len(rulesCovering(h.cfg, table, true)) == 0 }
+	if !slices.ContainsFunc(rows.Router.Tables(), retired) {
+		return rows
+	}
+	today := h.readerFor(h.cfg)
+	return rows.WithRules(today.Router, today.Encoder)
 }
 
 // isUnreadable reports whether a table is gone, or hidden from the account.

@@ -44,8 +44,8 @@ type Options struct {
 	Rules map[string]Fingerprint
 	// Deletes is set if after_publish removes rows.
 	Deletes bool
-	// OpenRows finds the server and its tables.
-	OpenRows func(context.Context) (*outboxread.Reader, error)
+	// OpenRows finds the server and its tables, including those of some retired rules.
+	OpenRows func(context.Context, rulehistory.Rules) (*outboxread.Reader, error)
 	// OpenVerifier connects to Kafka. The caller closes the Cluster.
 	OpenVerifier func(context.Context, *outboxread.Reader) (*verify.Verifier, error)
 	// Advise adds the flags that select this relay to the commands in a message.

@@ -105,7 +105,7 @@ func (p *pass) noteUnreadTables() {
 			}
 		case p.last.Switched:
 			p.doubts.add(1, "the last rows of table "+name+" before switch-mode", true)
-		case p.keys[t.Name].absent: // its rows are gone, and if it comes back it is read from its beginning
+		case p.keys[t.Name].absent: // see keepAwayCursors
 		case p.position == nil && p.last.Cursors[name] != nil:
 			p.doubts.add(1, "table "+name+", which can no longer be read along the same column", true)
 		}

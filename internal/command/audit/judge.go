@@ -132,7 +132,7 @@ func (j *judgement) lookAgain(ctx context.Context, after time.Duration) error {
 	if err := backoff.Sleep(ctx, after); err != nil {
 		return err
 	}
-	return j.look(ctx, verify.Look{From: j.offsets, Since: j.last.Through.Add(-secondMargin), Wide: true})
+	return j.look(ctx, verify.Look{From: j.offsets, Since: j.recordsSince().Add(-secondMargin), Wide: true})
 }
 
 // readAhead excuses the rows that were committed or updated while the tables were read.
@@ -196,6 +196,9 @@ func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 		o.pending[f.Table] = addPending(o.pending[f.Table], f.Serial)
 		return nil
 	case later, f.Rekeyed && j.updated:
+		o.checked--
+		return nil
+	case len(j.retired) > 0 && j.isRetired(f.Table) && f.Status != verify.Missing: // its topic may be gone too
 		o.checked--
 		return nil
 	case f.Denied != nil:

@@ -20,6 +20,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -43,6 +44,7 @@ type pass struct {
 	rows    *outboxread.Reader
 	conn    *mysqlconn.Conn
 	window  *verify.Window
+	retired rulehistory.Rules // see retiredRules
 	walks   []*walk
 	covered []relay.AuditTable
 
@@ -110,6 +112,10 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 		failed: map[string][]hole{}, pairs: pairs{idColumns: map[string][]string{}, altered: map[string]bool{}},
 	}
 	a.update(func() { p.last = a.state })
+	p.retired = p.retiredRules()
+	if len(p.retired) > 0 {
+		defer a.closeTail() // it reads their tables too
+	}
 	a.enter(reachingMySQL)
 	if err := p.connect(ctx); err != nil {
 		return err
@@ -187,7 +193,7 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 }
 
 func (p *pass) connect(ctx context.Context) (err error) {
-	if p.rows, err = p.o.OpenRows(ctx); err != nil {
+	if p.rows, err = p.o.OpenRows(ctx, p.retired); err != nil {
 		return err
 	}
 	p.conn, err = mysqlconn.Dial(ctx, p.rows.Login)
@@ -390,7 +396,7 @@ func (p *pass) awaitExecuted(ctx context.Context) error {
 // checkServerHas returns an error if the source is known to lack some transactions. After a failover that has lost
 // them, the relay would never be done with them.
 func (p *pass) checkServerHas(ctx context.Context, transactions *gtid.Set) error {
-	rows, err := p.o.OpenRows(ctx)
+	rows, err := p.o.OpenRows(ctx, nil)
 	if err != nil {
 		return nil
 	}
@@ -479,6 +485,7 @@ func (p *pass) commit(found *outcome) {
 		c.Failed, c.holes = formatHoles(failed), holes
 		s.Cursors[w.table.Name.String()] = c
 	}
+	p.keepAwayCursors(s.Cursors, now)
 	s.Unwalked, s.Unbegun = p.unwalked(), time.Time{}
 	p.noteLateBeginning()
 	p.noteUnreadTables()

@@ -38,18 +38,21 @@ func commonRules(stored, today map[string]Fingerprint) map[string]Fingerprint {
 	return common
 }
 
-// earlierRules returns the history of the unaudited rows, or nil if they were all published under today's rules.
+// earlierRules returns the history of the unaudited rows, or nil if today's rules and cluster apply to them all.
 func (p *pass) earlierRules() *rulehistory.History {
 	same := func(a, b Fingerprint) bool { return a.Route == b.Route && a.Content == b.Content }
-	if maps.EqualFunc(p.last.Rules, p.o.Rules, same) {
+	recent := p.history.Since(p.last.Through)
+	if recent == nil || recent.Move == nil && len(p.retired) == 0 && maps.EqualFunc(p.last.Rules, p.o.Rules, same) {
 		return nil
 	}
-	return p.history.Since(p.last.Through)
+	return recent
 }
 
 // hadRules reports whether a table had rules at the last pass.
-func (p *pass) hadRules(table binlog.TableName) bool {
-	for rule := range p.last.Rules {
+func (p *pass) hadRules(table binlog.TableName) bool { return anyCovers(p.last.Rules, table) }
+
+func anyCovers(rules map[string]Fingerprint, table binlog.TableName) bool {
+	for rule := range rules {
 		name, err := router.ParseTableName(rule)
 		if err == nil && name.Covers(router.TableName(table), true) {
 			return true

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -25,7 +26,9 @@ func TestAnErrorIsShownUntilAPassGetsFurther(t *testing.T) {
 		return nil, errors.New("no Kafka")
 	}
 	for _, err := range []error{errors.New("no MySQL"), nil, nil} {
-		a.o.OpenRows = func(context.Context) (*outboxread.Reader, error) { return &outboxread.Reader{Login: login}, err }
+		a.o.OpenRows = func(context.Context, rulehistory.Rules) (*outboxread.Reader, error) {
+			return &outboxread.Reader{Login: login}, err
+		}
 		a.passEnded(a.pass(t.Context()))
 		if a.stage.retryLimit() != maxReconnect {
 			t.Errorf("%q is retried after up to %v", a.err, a.stage.retryLimit())

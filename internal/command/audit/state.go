@@ -192,10 +192,3 @@ func (k *skips) drop(position *gtid.Set, began time.Time) {
 		k.overflow = time.Time{}
 	}
 }
-
-// Through returns the time up to which a value of Checkpoint.Audit has checked the rows, or zero.
-func Through(text json.RawMessage) time.Time {
-	var s state
-	_ = json.Unmarshal(text, &s) // the audit reports damage
-	return s.Through
-}

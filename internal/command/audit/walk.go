@@ -36,6 +36,8 @@ type cursor struct {
 	Stamp  string `json:"stamp,omitempty"`
 	Key    string `json:"key,omitempty"`
 	Failed string `json:"failed,omitempty"`
+	// Away is when a polled table was last read, if it has not existed since.
+	Away time.Time `json:"away,omitzero"`
 
 	holes []hole // in ascending order
 }

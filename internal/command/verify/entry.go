@@ -60,12 +60,13 @@ const (
 	unbuilt        // the row has no form for the rules of its time
 	eraProved      // see rulehistory.Place
 	skippedByHand  // by an operator
+	oversized      // Kafka would reject its record, and its rule skips such rows
 	maybeLeftOut   // some of the rules that may be of the row's time leave it out
 	maybeElsewhere // some of them choose another topic
 
 	// ofForm are the flags that depend on the rules.
 	ofForm = hasID | nullValue | ignored | poison | looseHeaders | looseValue | looseRoute | noRepair | rowID | uniqueID |
-		ambiguous | unplaced | emptyKey | earlierRules
+		ambiguous | unplaced | emptyKey | earlierRules | oversized
 
 	doubtful = undated | otherZone | backdated | outside
 )

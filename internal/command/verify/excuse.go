@@ -5,8 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/router"
 )
 
 // excuse returns the status of a row that is missing, different or unknown, if the relay's history explains that.
@@ -20,6 +22,9 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 	switch {
 	case e.has(skippedByHand) && status != Different:
 		return Skipped, `an operator has dropped it with "outbox-relay skip"`
+	case e.has(oversized) && status == Missing:
+		return Skipped, "it is too large for its topic, and the poison policy of its time is skip"
+	case e.era == rulehistory.BeforeSnapshot && j.ranBefore(e):
 	case e.era == rulehistory.BeforeStart, e.era == rulehistory.BeforeSnapshot:
 		return BeforeStart, "it was written before the relay began to publish its table"
 	case e.era == rulehistory.BeforeMove:
@@ -28,7 +33,7 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 	case e.era == rulehistory.AroundStart:
 		return Unknown, "it is " + status.String() + ", but may be from before the relay began to publish its table " +
 			"to this cluster" + orStrict
-	case e.rulesUnknown() && (status == Different || !j.hadItsTopic(e)):
+	case e.rulesUnknown():
 		return BeforeHistory, "it is " + status.String() + " under the known rules, but those of its time are not stored"
 	case e.has(unbuilt):
 		return Unknown, "its table has lost a column that the rules of its time need" + orStrict
@@ -47,20 +52,38 @@ func (e *entry) rulesUnknown() bool {
 	return e.era == rulehistory.BeforeResuming || e.era == rulehistory.BeforeHorizon
 }
 
-// hadItsTopic reports whether a row from before an upgrade would have been found by its id, because its topic was
-// already in use. A Window has a history only if the rules are known to have changed.
-func (j *joiner) hadItsTopic(e *entry) bool {
-	older := func(p partition) bool { return p.records > 0 && p.firstMillis <= e.millis }
-	return e.era == rulehistory.BeforeResuming && j.window == nil && e.has(hasID) && (e.has(uniqueID) || !j.SharedIDs) &&
-		slices.ContainsFunc(j.topics.list[e.topic].partitions, older)
+// ranBefore reports whether what looks like a first start after a row has only replaced a lost checkpoint: the row's
+// topic has an earlier record from the binlog.
+func (j *joiner) ranBefore(e *entry) bool {
+	since := j.topics.list[e.topic].streamedSince
+	return since > 0 && since <= e.millis && j.past.byTable[j.tables.list[e.table].parsed].FromFirstStart()
 }
 
-// isEarlierForm reports whether a record with a row's id differs only as forgotten rules or a migration explain. To
-// change the type of a column, some tools drop it and add it again.
+// noteStreamed keeps t.streamedSince.
+func (t *topic) noteStreamed(rec *router.Record) {
+	if t.streamedSince > 0 && rec.TimestampMillis >= t.streamedSince || isReplayed(rec) {
+		return
+	}
+	if _, err := gtid.Parse(string(transactionOf(rec))); err == nil {
+		t.streamedSince = rec.TimestampMillis
+	}
+}
+
+// exceedsLimit reports whether a record is too large for its topic or for a request, unless it compresses well.
+func (r *run) exceedsLimit(rec *router.Record, t *topic) bool {
+	const batchFraming, headerFraming = 80, 4 // bytes, rounded up
+	size := batchFraming + len(rec.Key) + len(rec.Value)
+	for _, h := range rec.Headers {
+		size += headerFraming + len(h.Key) + len(h.Value)
+	}
+	return t.MaxMessage > 0 && size > t.MaxMessage || r.Kafka.MaxRequestSize > 0 && size > r.Kafka.MaxRequestSize
+}
+
+// isEarlierForm reports whether a record with a row's id differs only as forgotten rules or a migration explain.
 func (j *joiner) isEarlierForm(e, record *entry) bool {
 	sameValue := record.value == e.value
 	switch {
-	case j.request.Strict, j.mayBeLost(e, false):
+	case j.mayBeLost(e, false):
 		return false
 	case e.rulesUnknown() && (sameValue && record.key == e.key || j.window != nil):
 		return true

@@ -50,6 +50,8 @@ type past struct {
 	byTable map[router.TableName]*tablePast
 	varied  bool // a row has several forms
 
+	beforeSnapshot bool // a row is of that era
+
 	layout      *event.Table // of the previous row, with its table's past
 	table       *tablePast
 	position    string // of the previous INSERT, with its transaction
@@ -127,6 +129,10 @@ func (p *past) timeOf(row *outboxread.Row) rulehistory.Row {
 func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description) error {
 	d.others = d.others[:0]
 	err := r.build(ctx, r.Rows, r.SkipsPoison, row, &d.form)
+	if r.past.history != nil && errors.Is(err, router.ErrNotWatched) { // only earlier rules cover its table
+		d.setUnbuilt(row, ignored)
+		err = nil
+	}
 	waits := r.polls() && !row.FromBinlog && row.State == outboxread.Unmarked
 	if r.past.history == nil || waits {
 		return err
@@ -147,6 +153,7 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 	switch {
 	case err == nil:
 		d.periods = t.versions[0].periods
+		d.skipping &= d.periods
 	case isUnfit(err):
 		d.setUnbuilt(row, poison)
 	default:
@@ -160,6 +167,7 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 		}
 		d.flags |= unbuilt
 	}
+	r.past.beforeSnapshot = r.past.beforeSnapshot || place.Era == rulehistory.BeforeSnapshot
 	d.due, d.era = place.Due, place.Era
 	d.flags |= eraProved.when(place.Proved) | skippedByHand.when(skipped)
 	return nil
@@ -191,9 +199,11 @@ func (r *run) addEarlierForms(
 		built |= v.periods
 		if same := d.formLike(f); same != nil {
 			same.periods |= v.periods
+			same.skipping |= v.periods & f.skipping
 			continue
 		}
 		f.periods = v.periods
+		f.skipping &= v.periods
 		f.flags |= earlierRules
 		if d.periods == 0 || d.has(ignored) && !f.has(ignored) {
 			d.form, *f = *f, d.form
@@ -244,6 +254,7 @@ func (r *run) packForms(ctx context.Context, row *outboxread.Row, d *description
 	d.packed = d.packed[:0]
 	for i := range d.others {
 		f := &d.others[i]
+		f.due = d.due
 		if err := r.address(ctx, row, f); err != nil {
 			return err
 		}

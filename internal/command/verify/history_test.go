@@ -83,7 +83,7 @@ func TestARowThatEarlierRulesIgnoredIsNotMissing(t *testing.T) {
 	s.relay()
 	s.insertUnlogged(3, "a")
 	s.verify(1, "1 delivered, 1:ignored, 3:missing", "--from=table")
-	s.verify(1, "1 delivered, 3:missing, 1:ignored", "--since=1h")
+	s.verify(1, "1 delivered, 1:ignored, 3:missing", "--since=1h")
 }
 
 func TestRowsFromBeforeTheFirstStartAreRepairedOnlyOnRequest(t *testing.T) {
@@ -126,4 +126,36 @@ func TestARecreatedKeyColumnMakesNoRowDifferent(t *testing.T) {
 	s.verify(0, "1 delivered", "--from", "table")
 	s.sql("ALTER TABLE outbox ADD idempotency_key VARCHAR(20) DEFAULT 'none'")
 	s.verify(0, "1 delivered", "--since", "1h")
+}
+
+func TestRowsFromBeforeAnUpgradeAreRepairedOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{rule: defaultRule + ", when_not: {aggregate_id: [b]}, otherwise: ignore"})
+	s.insert(1, "a")
+	s.insert(2, "b")
+	s.relay()
+	s.editCheckpoint(func(c *checkpoint.Checkpoint) { c.RuleHistory = "" })
+	s.rule = defaultRule + sourceHeader
+	s.relay()
+	s.verify(6, "1 delivered, 2:before_history", repairing()...)
+	s.equal("records", s.contents(s.topic), "a=1")
+	s.verify(0, "1 delivered, 2:missing", repairing("--strict")...)
+	s.equal("records", s.contents(s.topic), "a=1 b=2")
+}
+
+func TestATooLargeRowThatThePolicySkippedIsNotMissing(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{rule: defaultRule + ", poison: {policy: skip}"})
+	s.topic = s.broker.NewTopic(t, 1, map[string]string{"max.message.bytes": "1000"})
+	s.relay()
+	const large = "INSERT INTO outbox (id, aggregate_id, payload) " +
+		"VALUES (%d, 'a', JSON_QUOTE(TO_BASE64(RANDOM_BYTES(1024))))"
+	s.sql(fmt.Sprintf(large, 1))
+	s.insertUnlogged(2, "small")
+	s.relay()
+	s.verify(1, "0 delivered, 1:skipped, 2:missing", "--from=table")
+	s.rule = defaultRule
+	s.relay()
+	s.unlogged(fmt.Sprintf(large, 3))
+	s.verify(1, "0 delivered, 1:skipped, 2:missing, 3:missing", "--from=table")
 }

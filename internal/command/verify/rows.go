@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -129,6 +130,9 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		if err := r.address(ctx, row, &d.form); err != nil {
 			return err
 		}
+		if r.mayHaveLostTopic(row, &d.form) {
+			r.addOtherTopics(row, &d)
+		}
 		if err := r.packForms(ctx, row, &d); err != nil {
 			return err
 		}
@@ -163,6 +167,7 @@ func (r *run) address(ctx context.Context, row *outboxread.Row, f *form) (err er
 	if e.topic, err = r.topicOf(ctx, f.rec.Topic, e.has(earlierRules)); err != nil {
 		return err
 	}
+	e.flags |= oversized.when(f.skipping&e.due != 0 && r.exceedsLimit(&f.rec, r.topics.list[e.topic]))
 	r.noteCommit(e, row.Position)
 	if !e.has(ignored) {
 		e.partition = r.Kafka.PartitionOf(&f.rec, r.topics.list[e.topic].Partitions)
@@ -206,8 +211,9 @@ type description struct {
 type form struct {
 	entry
 	rec, stable router.Record
-	position    uint64 // hash of the position header
-	matched     bool   // by a rule
+	position    uint64                // hash of the position header
+	matched     bool                  // by a rule
+	skipping    rulehistory.PeriodSet // in which its rule skips poison rows
 	masked      outboxread.Row
 	rules       *outboxread.Reader // that has built it
 }
@@ -256,6 +262,10 @@ func (r *run) build(
 	d.setRow(row)
 	d.millis = d.rec.TimestampMillis
 	d.matched = outcome == router.Routed || outcome == router.Rejected
+	d.skipping = 0
+	if r.window == nil && d.matched && skipsPoison(int(d.rec.Rule)) { // the relay reports its skips to the audit
+		d.skipping = math.MaxUint64
+	}
 	if !framed {
 		d.schema = 0
 	}

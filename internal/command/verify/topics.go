@@ -30,6 +30,8 @@ type topic struct {
 	partitions  []partition
 	redriven    map[int32][]offsetRange // dead letters by partition, in order
 	denied      error                   // why it may not be read; only for a Window or a former topic
+
+	streamedSince int64 // the earliest timestamp of a record from the binlog; 0 if there is none, or no need for it
 }
 
 type partition struct {
@@ -199,6 +201,9 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 		e := r.hasher.entryOf(&rec)
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}
 		r.identifyRecord(&e, &rec)
+		if r.past.beforeSnapshot && e.kind == kindRecord {
+			t.noteStreamed(&rec)
+		}
 		r.noteCommit(&e, transactionOf(&rec))
 		if r.window != nil && e.commit == 0 && isReplayed(&rec) {
 			e.millis = 0 // its time is that of the replay, and must not make it newer than a later row

@@ -126,6 +126,7 @@ type run struct {
 	named      bool            // the request lists its rows
 	repeatable map[uint64]bool // contents of named rows; see withEquals
 
+	ruleTopics   map[ruleID][]string // see topicsOfRule
 	keyWidths    map[string]int      // columns in the key of each table; 0 until a row has an owner
 	firstCommits map[gtid.GTID]int64 // of the binlog's rows, by server; only during a possible loss
 
@@ -142,7 +143,7 @@ func (v *Verifier) newRun(q Request) *run {
 		Verifier: v, request: q, began: time.Now(), hasher: hasher{idHeaders: v.IDHeaders, sharedIDs: v.SharedIDs},
 		entries: newSorter(v.TempDir), oldest: math.MaxInt64, bounds: map[*outboxread.Table][]string{},
 		named: q.Named != nil, repeatable: map[uint64]bool{},
-		keyWidths: map[string]int{}, firstCommits: map[gtid.GTID]int64{},
+		keyWidths: map[string]int{}, firstCommits: map[gtid.GTID]int64{}, ruleTopics: map[ruleID][]string{},
 	}
 	for _, t := range v.Rows.Tables {
 		r.keyWidths[t.Name.String()] = 0

@@ -93,6 +93,7 @@ type Topic struct {
 	Retention  time.Duration // 0 if records do not expire with age
 	SizeLimit  bool          // records expire when a partition is full
 	Compacted  bool
+	MaxMessage int // bytes of a compressed batch; 0 if unknown
 	// TombstoneRetention is how long compaction keeps a null value.
 	TombstoneRetention time.Duration
 }
@@ -141,6 +142,7 @@ func (c *Cluster) Describe(ctx context.Context, name string) (t Topic, err error
 		n, _ := strconv.ParseInt(settings[name], 10, 43) // saturates within a Duration
 		return max(n, 0)
 	}
+	t.MaxMessage = int(number("max.message.bytes"))
 	t.Compacted = strings.Contains(settings["cleanup.policy"], "compact")
 	t.TombstoneRetention = time.Duration(number("delete.retention.ms")) * time.Millisecond
 	if strings.Contains(settings["cleanup.policy"], "delete") {

@@ -95,6 +95,8 @@ type Start struct {
 	// Resumed is set if the relay had run before without keeping a history, as an earlier release does.
 	Resumed bool `json:"resumed,omitempty"`
 	Polled  bool `json:"polled,omitempty"`
+	// Planned is set for a Move that an operator has announced. The audit's rows before it were checked then.
+	Planned bool `json:"planned,omitempty"`
 	// Contents describes the tables then, as far as they could be read.
 	Contents map[string]Content `json:"contents,omitempty"`
 }
@@ -136,6 +138,9 @@ func (h *History) Since(t time.Time) *History {
 	if h.Horizon != nil && h.Horizon.At >= t.UnixMilli() {
 		recent.Horizon = h.Horizon
 	}
+	if h.Move != nil && h.Move.Planned && h.Move.At >= oldest {
+		recent.Move = h.Move
+	}
 	for _, s := range h.Starts {
 		if s.At < oldest {
 			s = Start{Tables: s.Tables} // all rows are after it
@@ -143,6 +148,23 @@ func (h *History) Since(t time.Time) *History {
 		recent.Starts = append(recent.Starts, s)
 	}
 	return recent
+}
+
+// RetiredSince returns the last rules of the tables and patterns that have lost them after a time. h may be nil.
+func (h *History) RetiredSince(t time.Time) (retired Rules) {
+	if h == nil {
+		return nil
+	}
+	var seen []string
+	for _, p := range slices.Backward(h.Periods) {
+		for _, rule := range p.Rules {
+			if p.End != nil && p.End.At >= t.UnixMilli() && !slices.Contains(seen, rule.Table) {
+				retired = append(retired, rule)
+			}
+		}
+		seen = append(seen, p.Rules.tables()...)
+	}
+	return retired
 }
 
 // LastRules returns the newest rules that a table or pattern has had, if any. h may be nil.

@@ -161,6 +161,11 @@ func (h *History) Table(name router.TableName) *Table {
 	return t
 }
 
+// FromFirstStart reports whether the table has had rules since the history began.
+func (t *Table) FromFirstStart() bool {
+	return len(t.starts) > 0 && t.starts[0].Start == &t.history.Starts[0]
+}
+
 // Locate returns the place of a row.
 func (t *Table) Locate(row *Row) (p Place) {
 	passed := false
@@ -194,7 +199,7 @@ func (t *Table) eraOf(row *Row, watched bool) (_ Era, proved bool) {
 	}
 	if move := t.history.Move; move != nil {
 		found, proved := move.locate(t.name, row)
-		if found == before {
+		if found == before || found == either && move.Planned && row.Written != 0 {
 			return BeforeMove, proved
 		}
 		if found == either {
@@ -209,7 +214,8 @@ func (t *Table) eraOf(row *Row, watched bool) (_ Era, proved bool) {
 
 func (t *Table) eraByStarts(row *Row, watched bool) (_ Era, proved bool) {
 	for _, s := range t.starts {
-		switch found, proved := s.locate(t.name, row); {
+		found, proved := s.locate(t.name, row)
+		switch {
 		case found == after && !watched: // the table had lost its rules
 		case found == after, s.snapshot && !row.Logged:
 			return Recorded, false

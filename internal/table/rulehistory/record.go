@@ -39,11 +39,7 @@ func (o *Options) Continue(ctx context.Context, c *checkpoint.Checkpoint, now ti
 	if o == nil {
 		return ""
 	}
-	here := Boundary{At: now.UnixMilli()}
-	if !o.Polls {
-		here.Position = c.GTIDSet
-		here.Begun = c.Begun
-	}
+	here := o.boundary(c, now)
 	firstStart := c.Time.IsZero()
 	var kept, added []string
 	for _, table := range o.Rules.tables() {
@@ -79,6 +75,24 @@ func (o *Options) Continue(ctx context.Context, c *checkpoint.Checkpoint, now ti
 		h.addSkips(c, here.At)
 	}
 	return h.encode()
+}
+
+// Moved returns the RuleHistory of c after a planned move to another Kafka cluster.
+func (o *Options) Moved(ctx context.Context, c *checkpoint.Checkpoint, now time.Time) string {
+	h := Decode(c.RuleHistory)
+	if h == nil {
+		h = Decode(o.Continue(ctx, c, now))
+	}
+	h.Move = new(o.start(ctx, o.boundary(c, now), o.Rules.tables()))
+	h.Move.Planned = true
+	return h.encode()
+}
+
+func (o *Options) boundary(c *checkpoint.Checkpoint, now time.Time) Boundary {
+	if o.Polls {
+		return Boundary{At: now.UnixMilli()}
+	}
+	return Boundary{At: now.UnixMilli(), Position: c.GTIDSet, Begun: c.Begun}
 }
 
 func (o *Options) start(ctx context.Context, here Boundary, tables []string) Start {
@@ -211,10 +225,10 @@ func (h *History) rewind(position *gtid.Set) (changed bool) {
 }
 
 // dateStarts moves the times of the starts before a commit that was published. A position can be far older than the
-// run that starts from it.
+// run that starts from it. A planned move has checked the rows up to its own time.
 func (h *History) dateStarts(commit int64) (changed bool) {
 	for _, s := range h.starts() {
-		if commit > 0 && commit < s.At {
+		if commit > 0 && commit < s.At && !s.Planned {
 			s.Passed, s.At = commit-transactionMillis, commit
 			changed = true
 		}

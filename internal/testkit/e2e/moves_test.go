@@ -151,13 +151,27 @@ func TestMoveToANewKafka(t *testing.T) {
 		t.Run("planned/"+store, func(t *testing.T) {
 			m := newMoveOperator(t, o)
 			m.createTopics(next)
-			m.names = []string{"new-kafka:9092", next.Addrs()[0]}
+			m.names = []string{"new-kafka:9092", next.Addrs()[0], "old-kafka:9092", old.Addrs()[0]}
 			m.steps["# Set kafka.brokers to the new"] = func() { m.useBrokers(next.Addrs()[0]) }
-			if o.KafkaStore || o.ExactlyOnce {
-				m.edit(`start: ".*?", `, "") // as check advises after the first start
-				m.follow("A new Kafka cluster", 1)
-			} else {
-				m.follow("A new Kafka cluster", 0)
+			m.edit(`start: ".*?", `, "") // as check advises after the first start
+			m.follow("A new Kafka cluster", 0)
+			m.account(0, old.Addrs(), next.Addrs())
+		})
+		t.Run("planned and audited/"+store, func(t *testing.T) {
+			audited := o
+			audited.Config = "audit: {enabled: true, delay: 2s}"
+			m := newMoveOperator(t, audited)
+			m.createTopics(next)
+			m.names = []string{"new-kafka:9092", next.Addrs()[0], "old-kafka:9092", old.Addrs()[0]}
+			m.steps["# Set kafka.brokers to the new"] = func() { m.useBrokers(next.Addrs()[0]) }
+			m.follow("A new Kafka cluster", 0)
+			moved := time.Now()
+			m.await("the audit has passed the move", func() bool {
+				a := m.status().Audit
+				return a != nil && a.Through.After(moved)
+			})
+			if a := m.status().Audit; !a.Verified {
+				t.Error(a.Summary)
 			}
 			m.account(0, old.Addrs(), next.Addrs())
 		})
@@ -173,7 +187,7 @@ func TestMoveToANewKafka(t *testing.T) {
 				a := m.status().Audit
 				return a != nil && a.Through.After(loaded.Add(2*time.Second))
 			})
-			m.follow("A new Kafka cluster", 2)
+			m.follow("When the old cluster is gone", 0)
 			m.account(1, old.Addrs(), next.Addrs())
 		})
 		t.Run("mirror/"+store, func(t *testing.T) {
@@ -272,7 +286,7 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 					}
 				}
 			}
-			m.follow("A new Kafka cluster", 2)
+			m.follow("When the old cluster is gone", 0)
 			insert("later")
 			awaitDeleted()
 			if keys := m.keysIn(next.Addrs()); unaudited && !strings.Contains(keys, "unaudited") {
@@ -286,7 +300,7 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 // so only the time keeps the move from passing those rows.
 func TestTheTimeOfAMovePrecedesUnauditedAndUnpublishedRows(t *testing.T) {
 	t.Parallel()
-	block := (&moveOperator{t: t}).block("A new Kafka cluster", 2)
+	block := (&moveOperator{t: t}).block("When the old cluster is gone", 0)
 	lines := block[strings.Index(block, "AUDITED="):strings.Index(block, "systemctl stop")]
 	for _, c := range []struct{ unaudited, lag time.Duration }{
 		{time.Minute, 0}, {time.Minute, 24 * time.Hour}, {24 * time.Hour, 24 * time.Hour},

@@ -3,6 +3,7 @@
 package e2e_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -42,6 +43,9 @@ func TestAuditIsQuietAboutRowsFromBeforeAChange(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s, topic := newPlainSite(t, e2e.SiteOptions{}, c.polls, serialKey, idHeader)
+			s.run()
+			s.audited() // it now knows the columns
+			stop(t, s.relay)
 			s.run(auditWaits)
 			s.exec("INSERT INTO plain_1 (k, v) VALUES ('k', 'published')")
 			sandbox.Eventually(t, "the row is published", func() bool { return len(committedMessages(t, topic)) > 0 })
@@ -100,4 +104,59 @@ func TestThePrintedVerifyChecksARemovedTable(t *testing.T) {
 	if out, code := runAdvised(t, command+" --repair --yes"); code != 0 || len(committedMessages(t, topic)) != 2 {
 		t.Errorf("the repair exits %d:\n%s", code, out)
 	}
+}
+
+func TestAuditChecksTheLastRowsOfARetiredTable(t *testing.T) {
+	inBothModes(t, func(t *testing.T, polls bool) {
+		s, topic := newPlainSite(t, e2e.SiteOptions{}, polls, serialKey, idHeader)
+		s.run(auditWaits)
+		s.exec(fmt.Sprintf(plainRow, 1, "published") + fmt.Sprintf(lostRow, 1, "lost"))
+		sandbox.Eventually(t, "the row is published", func() bool { return len(committedMessages(t, topic)) > 0 })
+		stop(t, s.relay)
+		s.exec(fmt.Sprintf(plainRow, 1, "afterwards"))
+		s.options.Config = strings.Replace(configOf(t, s.relay), "  - {table: "+s.Database()+".plain_", "#", 1)
+		s.run()
+		s.expectFound(1, 0)
+		p := onlyLoss(t, s.relay, loss.Audit)
+		out, code := runAdvised(t, p.Repair+" --yes")
+		if code != 0 || !strings.Contains(out, "plain_1 id 2 ") || len(committedMessages(t, topic)) != 2 {
+			t.Errorf("%s exits %d:\n%s", p.Repair, code, out)
+		}
+	})
+}
+
+func TestAuditContinuesInAPolledTableThatWasRenamedAndBack(t *testing.T) {
+	t.Parallel()
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, true, serialKey, idHeader)
+	s.exec(fmt.Sprintf(lostRow, 1, "long ago"))
+	s.run()
+	s.exec(fmt.Sprintf(plainRow, 1, "published"))
+	s.await("SELECT status FROM plain_1 WHERE id = 2", "PUBLISHED")
+	s.exec("RENAME TABLE plain_1 TO away")
+	s.audited()
+	s.exec("RENAME TABLE away TO plain_1")
+	s.expectVerified(1)
+	s.exec(fmt.Sprintf(lostRow, 1, "lost"))
+	s.expectFound(1, 0)
+}
+
+func TestARecreatedTopicColumnIsNoLoss(t *testing.T) {
+	inBothModes(t, func(t *testing.T, polls bool) {
+		s := newAuditSite(t, e2e.SiteOptions{}, polls)
+		s.options.RuleConfig = ", after_publish: {action: mark}"
+		s.run()
+		s.audited()
+		for n, nullable := range []string{"NOT NULL", "NULL"} {
+			stop(t, s.relay)
+			s.run(auditWaits)
+			s.add("order", "published")
+			s.await("SELECT COUNT(*) FROM orders_outbox WHERE status <> 'PUBLISHED'", "0")
+			stop(t, s.relay)
+			s.exec("ALTER TABLE orders_outbox DROP aggregate_type; " +
+				"ALTER TABLE orders_outbox ADD aggregate_type VARCHAR(99) " + nullable)
+			s.run()
+			s.expectVerified(int64(n + 1))
+			s.command(s.relay, "verify", "--from=table")
+		}
+	})
 }

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/app"
+)
+
+// checkpointMove holds the flags of checkpoint move.
+type checkpointMove struct {
+	cli *cli
+
+	source   string
+	fromFile string
+	fromSets []string
+}
+
+func (a *cli) checkpointMoveCommand() *cobra.Command {
+	m := &checkpointMove{cli: a}
+	c := &cobra.Command{
+		Use: "move", Short: "Continue in another store or Kafka cluster", Args: noArgs,
+		Long: `Take the checkpoint along after you have changed checkpoint.store or kafka.brokers. Stop the relay first.
+No row is repeated or left out, and no possible loss is recorded.
+
+Earlier records stay in the old cluster, which must still respond. With the audit, the command first looks there for the
+rows that are not audited yet. For a mirror that lags, use "outbox-relay checkpoint set --time" instead.`,
+		Example: `  outbox-relay checkpoint move --from kafka.brokers=old-kafka:9092
+  outbox-relay checkpoint move --from checkpoint.store=file
+  outbox-relay checkpoint move --from-config old.yaml`,
+		RunE: func(*cobra.Command, []string) error { return m.run() },
+	}
+	c.Flags().StringArrayVar(&m.fromSets, "from", nil, "a setting as it was before, as `KEY=VALUE`; repeatable")
+	c.Flags().StringVar(&m.fromFile, "from-config", "", "the configuration `FILE` as it was before")
+	sourceFlag(c, &m.source, "required if there are several")
+	return c
+}
+
+func (m *checkpointMove) run() (err error) {
+	if m.fromFile == "" && len(m.fromSets) == 0 {
+		return usageError{errors.New("checkpoint move needs the old settings: pass --from KEY=VALUE or --from-config FILE")}
+	}
+	var move app.Relocation
+	if move.To, err = m.cli.loadOne(m.source); err != nil {
+		return err
+	}
+	old, err := config.Load(config.Options{
+		File: cmp.Or(m.fromFile, m.cli.file), Env: os.Environ(), Sets: slices.Concat(m.cli.sets, m.fromSets),
+		Check: app.RuleFaults,
+	})
+	if err != nil {
+		return err
+	}
+	m.cli.matchTableCase(m.cli.command, old)
+	if move.From, err = chooseOne(old, m.source); err != nil {
+		return err
+	}
+	if move.Sources, err = chosen(old, ""); err != nil {
+		return err
+	}
+	ctx, stop := interruptible()
+	defer stop()
+	done, err := move.Run(ctx)
+	if err != nil {
+		return fmt.Errorf("cannot move the checkpoint: %w", err)
+	}
+	printEscaped(m.cli.out, done...)
+	return nil
+}

@@ -1,0 +1,61 @@
+package audit
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/router"
+)
+
+// awayMemory is how long the cursor of a polled table outlasts the table, which a migration may rename and bring back.
+const awayMemory = 24 * time.Hour
+
+// retiredRules returns the last rules of the tables that have lost them since the previous pass. This pass audits their
+// last rows, unless reading keeps failing: the operator may be taking them apart.
+func (p *pass) retiredRules() rulehistory.Rules {
+	var failing bool
+	p.update(func() { failing = p.err != nil && p.failedIn == reading })
+	if failing || p.last.Through.IsZero() {
+		return nil
+	}
+	return p.history.RetiredSince(p.last.Through)
+}
+
+// isRetired reports whether none of today's rules covers a table.
+func (p *pass) isRetired(table string) bool {
+	name, err := router.ParseTableName(table)
+	return err == nil && !anyCovers(p.o.Rules, binlog.TableName(name))
+}
+
+// keepAwayCursors adds the cursors of the polled tables that do not exist now.
+func (p *pass) keepAwayCursors(cursors map[string]*cursor, now time.Time) {
+	if p.position != nil { // the binlog has the rows of a table that comes back
+		return
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.last.Cursors)) {
+		exists := func(t outboxread.Table) bool { return t.Name.String() == name && !p.keys[t.Name].absent }
+		if cursors[name] != nil || slices.ContainsFunc(p.rows.Tables, exists) || p.isRetired(name) {
+			continue
+		}
+		c := *p.last.Cursors[name]
+		c.Away = earliest(c.Away, p.last.Through)
+		if now.Sub(c.Away) < awayMemory && len(cursors) < maxWalked {
+			cursors[name] = &c
+		}
+	}
+}
+
+// recordsSince returns a time before the rows of the pass were published.
+func (p *pass) recordsSince() time.Time {
+	since := p.last.Through
+	for _, w := range p.walks {
+		if w.from != nil {
+			since = earliest(since, w.from.Away)
+		}
+	}
+	return since
+}
