@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -174,7 +175,8 @@ func (p *commitProbe) commitTime(n int64) (int64, error) {
 		return 0, err
 	}
 	defer c.logOut()
-	others := p.server.Executed.Clone()
+	padding := p.padding(id)
+	others := gtid.Minus(p.server.Executed, padding)
 	others.Remove(id)
 	// Without a server id and a replica UUID, the dump displaces no other and ends at the end of the binlog.
 	if err := c.prepareDump(time.Second, ""); err != nil {
@@ -185,7 +187,7 @@ func (p *commitProbe) commitTime(n int64) (int64, error) {
 	}
 	stream := newPackets(c.Conn.Conn.Conn, probeBuffer, func() {})
 	stream.limit = firstReadTimeout
-	micros, err := readCommitTime(stream, id, id.UUID == p.server.UUID)
+	micros, err := readCommitTime(stream, id, padding, id.UUID == p.server.UUID)
 	var refused *serverError
 	if err == nil || errors.Is(err, io.EOF) && !stream.failed || errors.As(err, &refused) && refused.says(textAnonymous) {
 		return micros, nil
@@ -193,9 +195,22 @@ func (p *commitProbe) commitTime(n int64) (int64, error) {
 	return 0, fmt.Errorf("verifying transaction %s at %s: %w", id, p.server.Address, err)
 }
 
-// readCommitTime reads a dump whose first transaction should be id. Each server stamps a group's view changes and
-// injected empty transactions with its own time, so those count only on the server that generated the GTID.
-func readCommitTime(stream *packets, id gtid.GTID, origin bool) (micros int64, err error) {
+// padding returns transactions to request along with id, enough to fill the server's send buffer. Alone, id would stay
+// in that buffer while the server skips the whole backlog after it.
+func (p *commitProbe) padding(id gtid.GTID) *gtid.Set {
+	const transactions = 256
+	next := single(id)
+	next.Last += min(transactions, math.MaxInt64-1-id.Number)
+	padding := gtid.Intersect(setOf(next), p.server.Executed)
+	padding.Subtract(p.server.Purged)
+	padding.Remove(id)
+	return padding
+}
+
+// readCommitTime reads a dump whose first transaction, apart from the padding, should be id. Each server stamps a
+// group's view changes and injected empty transactions with its own time, so those count only on the server that
+// generated the GTID.
+func readCommitTime(stream *packets, id gtid.GTID, padding *gtid.Set, origin bool) (micros int64, err error) {
 	var ev raw
 	var head event.GTID
 	var tags event.Tags
@@ -205,8 +220,14 @@ func readCommitTime(stream *packets, id gtid.GTID, origin bool) (micros int64, e
 		}
 		switch query := ev.Type == event.TypeQuery; {
 		case micros == 0 && (ev.Type == event.TypeGTID || ev.Type == event.TypeGTIDTagged):
-			if err := head.Parse(ev.Type, ev.Body, &tags); err != nil || head.GTID != id {
+			if err := head.Parse(ev.Type, ev.Body, &tags); err != nil {
 				return 0, err
+			}
+			if padding.Contains(head.GTID) { // a replica may commit out of order
+				break
+			}
+			if head.GTID != id {
+				return 0, nil
 			}
 			if origin {
 				return commitTimeOf(&head, ev.Timestamp), nil

@@ -65,6 +65,31 @@ func TestGTIDsThatAreGivenTwiceHalt(t *testing.T) {
 	})
 }
 
+// A probe also requests the transactions with the next numbers, which a replica may have logged first.
+func TestAReusedGTIDIsFoundAfterHigherNumbers(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), nil)
+	replicate := func(number int) {
+		b.exec(fmt.Sprintf("SET gtid_next = 'aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa:%d'", number),
+			"INSERT INTO o(aggregate_id) VALUES ('a')", "SET gtid_next = AUTOMATIC")
+	}
+	position := b.executed()
+	replicate(2)
+	replicate(1)
+	place, _ := b.placed(position)
+	b.reader.Close()
+	replicate(3)
+
+	b.open(position, func(o *binlog.Options) { o.Place = place })
+	equal(t, b.rows(1), "3 a NULL")
+	b.reader.Close()
+
+	place.Micros-- // as if another transaction had been read under that GTID
+	b.open(position, func(o *binlog.Options) { o.Place = place })
+	_, err := rowsUntilError(b, position)
+	wantReason(t, err, binlog.ReasonDiverged, "reused their GTIDs")
+}
+
 // The last transaction comes again with every dump, and is not given twice, whatever it was.
 func TestTheLastTransactionIsComparedNotGiven(t *testing.T) {
 	t.Parallel()
