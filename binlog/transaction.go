@@ -95,7 +95,9 @@ func (t *Transaction) NextRow(r *Row) (bool, error) {
 		if w.inside {
 			from := w.rows.Offset()
 			if w.rows.Next(w.cells) {
-				*r = Row{Table: w.entry.table, Cells: w.cells, Number: w.number, Size: w.rows.Offset() - from}
+				*r = Row{} // filled in place, which is faster than copying a literal
+				r.Table, r.Cells = w.entry.table, w.cells
+				r.Number, r.Size = w.number, w.rows.Offset()-from
 				w.number++
 				return true, nil
 			}

@@ -18,7 +18,7 @@ import (
 
 func TestInstructionsOfAPublishedRow(t *testing.T) {
 	t.Parallel()
-	instructions.Check(t, instructions.Bound{Benchmark: "BenchmarkPublish", Most: 4300})
+	instructions.Check(t, instructions.Bound{Benchmark: "BenchmarkPublish", Most: 3200})
 }
 
 // isolatingSink makes the session check each record for a stall, as it does with Kafka.

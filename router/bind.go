@@ -44,6 +44,7 @@ type boundRule struct {
 type boundTemplate struct {
 	parts  []boundPart
 	single bool // one column and nothing else
+	bare   bool // single, and without a path or a filter
 }
 
 type boundHeader struct {
@@ -189,6 +190,7 @@ func (x *binder) template(field string, in template) boundTemplate {
 	for _, p := range in.parts {
 		out.parts = append(out.parts, x.part(field, p))
 	}
+	out.bare = out.single && out.parts[0].column >= 0 && out.parts[0].expression == nil
 	return out
 }
 

@@ -36,7 +36,6 @@ type Record struct {
 	buf     []byte // all but the value
 	value   []byte // separate, so that later appends do not copy a large value
 	scratch []byte // one column while a filter, a JSON path or a spread reads it
-	spans   []span // of Headers, with the same indexes
 }
 
 // OrderingKey returns the key that chooses the partition, and whose records keep their order: PartitionKey, or Key.
@@ -71,7 +70,7 @@ const NoRule int32 = -1
 // AnyPartition in [Record.Partition] leaves the choice to the partitioner.
 const AnyPartition int32 = -1
 
-// span is a range of a Record's buffer. Appending may move the buffer, so slices are cut only when it is complete.
+// span is a range of a Record's buffer.
 type span struct {
 	from, to int
 	null     bool
@@ -86,8 +85,14 @@ func (rec *Record) reset(table string) {
 	if cap(scratch) > keepBuffer {
 		scratch = nil
 	}
-	*rec = Record{Headers: rec.Headers[:0], Partition: AnyPartition, Table: table, buf: emptied(rec.buf),
-		value: emptied(rec.value), scratch: scratch, spans: rec.spans[:0]}
+	headers := rec.Headers[:0]
+	buf, value := emptied(rec.buf), emptied(rec.value)
+	*rec = Record{} // a literal with these fields would be built on the stack and copied
+	rec.Headers = headers
+	rec.Partition = AnyPartition
+	rec.Table = table
+	rec.buf, rec.value = buf, value
+	rec.scratch = scratch
 }
 
 func emptied(buf []byte) []byte {
@@ -105,7 +110,8 @@ func (rec *Record) Release() {
 	}
 }
 
-// cut returns the range m of a complete buffer, without spare capacity. An empty range is not nil.
+// cut returns the range m of a buffer, without spare capacity. An empty range is not nil. If the buffer grows later,
+// the result keeps the earlier array.
 func cut(buf []byte, m span) []byte {
 	if m.null {
 		return nil

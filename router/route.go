@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/binlog/value"
+	"outbox-relay/binlog/value/scalar"
 )
 
 // Meta is what Route needs besides the row's cells.
@@ -198,13 +198,15 @@ func (w *writer) fill(rule *boundRule, position []byte, n int) {
 	at := span{from: len(rec.buf)}
 	rec.buf = append(rec.buf, position...)
 	rec.buf = append(rec.buf, '#')
-	rec.buf = strconv.AppendInt(rec.buf, int64(n), 10)
+	rec.buf = scalar.AppendInt(rec.buf, int64(n))
 	at.to = len(rec.buf)
 	hidden := rule.rule.debezium != nil && !rule.rule.debezium.PositionHeader()
 	if !hidden {
 		w.addHeader(PositionHeader, at)
 	}
-	id := w.id()
+	if rec.ID == nil {
+		rec.ID = w.id()
+	}
 	if rule.debezium == nil {
 		rec.TimestampMillis = w.timestamp(rule)
 		rec.Partition = w.partition(rule)
@@ -212,18 +214,14 @@ func (w *writer) fill(rule *boundRule, position []byte, n int) {
 	if len(rule.subject.parts) > 0 && !val.null {
 		w.subject(rule)
 	}
-	if len(rule.partitionKey.parts) > 0 { // last, since the buffer must not move after a cut
+	if len(rule.partitionKey.parts) > 0 {
 		m, _ := w.render("partition_key", &rule.partitionKey)
 		rec.PartitionKey = cut(rec.buf, m)
 	}
 
-	rec.Key, rec.Value, rec.ID = cut(rec.buf, key), cut(rec.value, val), cut(rec.buf, id)
+	rec.Key, rec.Value = cut(rec.buf, key), cut(rec.value, val)
 	if hidden {
 		rec.Position = cut(rec.buf, at)
-	}
-	for i := range rec.Headers {
-		rec.Headers[i].Value = cut(rec.buf, rec.spans[i])
-		rec.Headers[i].Null = rec.spans[i].null
 	}
 }
 
@@ -316,6 +314,10 @@ func (w *writer) part(field string, t *boundTemplate, allowNull bool, reason Rea
 func (w *writer) render(field string, t *boundTemplate) (m span, ok bool) {
 	rec := w.rec
 	m.from = len(rec.buf)
+	if t.bare && w.appendValue(t.parts[0].column) {
+		m.to = len(rec.buf)
+		return m, true
+	}
 	for i := range t.parts {
 		p := &t.parts[i]
 		known, ok := w.evaluate(field, p)
@@ -337,33 +339,47 @@ func (w *writer) render(field string, t *boundTemplate) (m span, ok bool) {
 	return m, true
 }
 
+// appendValue is the fast path for a bare column. If that is NULL or poison, it does nothing and returns false.
+func (w *writer) appendValue(column int) bool {
+	cell := &w.cells[column]
+	if cell.State != event.CellValue {
+		return false
+	}
+	var err error
+	w.rec.buf, err = w.router.values.Append(w.rec.buf, &w.binding.table.Columns[column], cell.Raw)
+	return err == nil
+}
+
 // header adds one header, or all headers of a spread column. A header that fails is omitted.
 func (w *writer) header(h *boundHeader) {
 	if h.spread {
 		w.spread(h)
 		return
 	}
-	if m, ok := w.render(h.field, &h.value); ok {
-		w.addHeader(h.name, m)
+	m, ok := w.render(h.field, &h.value)
+	if !ok {
+		return
+	}
+	w.addHeader(h.name, m)
+	if h.value.bare && h.value.parts[0].column == w.binding.id {
+		w.rec.ID = cut(w.rec.buf, m)
 	}
 }
 
 func (w *writer) addHeader(name string, m span) {
-	w.rec.Headers = append(w.rec.Headers, Header{Key: name})
-	w.rec.spans = append(w.rec.spans, m)
+	rec := w.rec
+	rec.Headers = append(rec.Headers, Header{})
+	h := &rec.Headers[len(rec.Headers)-1] // filled in place, which is faster than copying a literal
+	h.Key = name
+	h.Value = cut(rec.buf, m)
+	h.Null = m.null
 }
 
 // id renders the id column for messages. It is not published, so a missing id is not an error.
-func (w *writer) id() span {
-	column := w.binding.id
-	if column < 0 || w.cells[column].State != event.CellValue {
-		return span{null: true}
-	}
+func (w *writer) id() []byte {
 	from := len(w.rec.buf)
-	buf, err := value.Append(w.rec.buf, &w.binding.table.Columns[column], w.cells[column].Raw)
-	if err != nil {
-		return span{null: true}
+	if w.binding.id < 0 || !w.appendValue(w.binding.id) {
+		return nil
 	}
-	w.rec.buf = buf
-	return span{from: from, to: len(buf)}
+	return slices.Clip(w.rec.buf[from:])
 }

@@ -38,7 +38,6 @@ func (w *writer) spread(h *boundHeader) {
 	}
 	if err != nil {
 		rec.Headers = rec.Headers[:headers]
-		rec.spans = rec.spans[:headers]
 		w.fail(h.field, p.column, ReasonInvalidHeaders, "the column cannot be spread into headers", err)
 	}
 }

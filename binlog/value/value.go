@@ -139,21 +139,42 @@ func Append(dst []byte, col *event.Column, raw []byte) ([]byte, error) {
 	return dst, Supported(col)
 }
 
-// Printer prints many values as Append does, and JSON documents faster. The zero value is ready to use. It is not safe
+// Printer prints many values as Append does, and the usual types faster. The zero value is ready to use. It is not safe
 // for concurrent use.
 type Printer struct{ JSON jsonb.Printer }
 
 // Append is like the function [Append].
 func (p *Printer) Append(dst []byte, col *event.Column, raw []byte) ([]byte, error) {
-	if col.Type == event.ColumnJSON {
-		if col.MySQL57 {
-			out, err := p.JSON.Append57(dst, raw)
-			return out, documentError(col, err)
-		}
-		out, err := p.JSON.Append(dst, raw)
+	switch {
+	case col.Type == event.ColumnVarchar && charsetOf(col.Collation) == charsetUTF8MB4 && isShortASCII(raw):
+		return append(dst, raw...), nil
+	case col.Type == event.ColumnLongLong && col.Unsigned && len(raw) == 8:
+		return scalar.AppendUint(dst, binary.LittleEndian.Uint64(raw)), nil
+	case col.Type != event.ColumnJSON:
+		return Append(dst, col, raw)
+	case col.MySQL57:
+		out, err := p.JSON.Append57(dst, raw)
 		return out, documentError(col, err)
 	}
-	return Append(dst, col, raw)
+	out, err := p.JSON.Append(dst, raw)
+	return out, documentError(col, err)
+}
+
+// isShortASCII reports whether s has 4 to 64 bytes, all ASCII, as most keys and headers do. Its loads overlap, where
+// utf8.Valid would take the last bytes one by one.
+func isShortASCII(s []byte) bool {
+	le := binary.LittleEndian
+	switch {
+	case len(s) < 4 || len(s) > 64:
+		return false
+	case len(s) < 8:
+		return (le.Uint32(s)|le.Uint32(s[len(s)-4:]))&0x80808080 == 0
+	}
+	all := le.Uint64(s[len(s)-8:])
+	for ; len(s) > 8; s = s[8:] {
+		all |= le.Uint64(s)
+	}
+	return all&0x8080808080808080 == 0
 }
 
 func documentError(col *event.Column, err error) error {

@@ -93,26 +93,24 @@ func (s shape) put(dst []byte, rec *router.Record, seq uint64, origin uint32) {
 	le.PutUint64(dst[16:], uint64(rec.TimestampMillis))
 	le.PutUint32(dst[24:], origin)
 	le.PutUint32(dst[28:], uint32(s.body))
-	n := entryFixed
-	n += putBytes(dst[n:], rec.Key, rec.Key == nil)
-	n += putBytes(dst[n:], rec.Value, rec.Value == nil)
-	n += putLength(dst[n:], len(rec.Headers))
+	b := appendBytes(dst[:entryFixed], rec.Key, rec.Key == nil)
+	b = appendBytes(b, rec.Value, rec.Value == nil)
+	b = appendLength(b, len(rec.Headers))
 	for i := range rec.Headers {
 		h := &rec.Headers[i]
-		n += putLength(dst[n:], len(h.Key))
-		n += copy(dst[n:], h.Key)
-		n += putBytes(dst[n:], h.Value, h.Null || h.Value == nil)
+		b = append(appendLength(b, len(h.Key)), h.Key...)
+		b = appendBytes(b, h.Value, h.Null || h.Value == nil)
 	}
-	n += binary.PutUvarint(dst[n:], uint64(s.id))
+	b = binary.AppendUvarint(b, uint64(s.id))
 	if s.id == 1 {
-		n += putBytes(dst[n:], rec.ID, false)
+		b = appendBytes(b, rec.ID, false)
 	}
-	n += putBytes(dst[n:], rec.Position, rec.Position == nil)
+	b = appendBytes(b, rec.Position, rec.Position == nil)
 	if rec.PartitionKey != nil || rec.Trace != nil {
-		n += putBytes(dst[n:], rec.PartitionKey, rec.PartitionKey == nil)
+		b = appendBytes(b, rec.PartitionKey, rec.PartitionKey == nil)
 	}
 	if rec.Trace != nil {
-		putBytes(dst[n:], rec.Trace, false)
+		appendBytes(b, rec.Trace, false)
 		le.PutUint32(dst[24:], origin|tracedBit)
 	}
 }
@@ -230,30 +228,22 @@ func (e entry) names() (id, position string) {
 	return id, position
 }
 
-func putBytes(dst, b []byte, null bool) int {
+func appendBytes(dst, b []byte, null bool) []byte {
 	if null {
-		dst[0] = 1 // -1
-		return 1
+		return append(dst, 1) // -1
 	}
-	n := putLength(dst, len(b))
-	return n + copy(dst[n:], b)
+	return append(appendLength(dst, len(b)), b...)
 }
 
-// putLength is binary.PutVarint with a fast path for short keys and headers.
-func putLength(dst []byte, n int) int {
-	if n < 1<<6 {
-		dst[0] = byte(n << 1)
-		return 1
-	}
-	return binary.PutVarint(dst, int64(n))
-}
+// appendLength appends a non-negative zigzag varint.
+func appendLength(dst []byte, n int) []byte { return binary.AppendUvarint(dst, uint64(n)<<1) }
 
 // bytesSize returns the wire size of a bytes field: a zigzag length, -1 for null, and the bytes.
 func bytesSize(n int, null bool) int {
 	if null {
 		return 1
 	}
-	return produce.VarintSize(int64(n)) + n
+	return uvarintSize(uint64(n)<<1) + n
 }
 
 func uvarintSize(v uint64) int {
