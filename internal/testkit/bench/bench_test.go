@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -97,7 +98,7 @@ func TestDrainJudgesEachTarget(t *testing.T) {
 // What a compiled Debezium does is shown beside the relay; start and memory are judged as everywhere.
 func TestALongBacklogIsShownAndNotJudgedByItsRatios(t *testing.T) {
 	t.Parallel()
-	long, err := workloadNamed("mixed-long")
+	long, err := workloadNamed("large-long")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,6 +113,32 @@ func TestALongBacklogIsShownAndNotJudgedByItsRatios(t *testing.T) {
 	}
 	if got := strings.Join(judged, ", "); got != "s, start to first record, MiB peak RSS" {
 		t.Errorf("judged are %s", got)
+	}
+}
+
+func TestTheHeadlineIsJudgedByRatios(t *testing.T) {
+	t.Parallel()
+	results := map[string][]drainRun{
+		"relay":          {run(100_000, 3, time.Second, 32<<20)},
+		"audited":        {run(100_000, 12, time.Second, 1)},
+		"debezium-tuned": {run(10_000, 50, time.Second, 1)},
+		"0.3.0":          {run(100_000, 4, 3*time.Second, 1)},
+		"0.2.0":          {run(100_000, 5, 2*time.Second, 1)},
+	}
+	names := []string{"relay", "audited", "debezium-tuned", "0.3.0", "0.2.0"}
+	var got []string
+	for _, c := range drainTable(workload{Name: headline, PerTx: 1, Long: true}, names, results, true).Checks {
+		got = append(got, c.String())
+	}
+	want := []string{
+		"rows/s: 10 × debezium-tuned (≥ 11)",
+		"µs CPU per row: 0.75 × 0.3.0 (≤ 0.8)",
+		"µs CPU per row, audited: 4 × relay (≤ 3)",
+		"s, start to first record: 0.5 × 0.2.0 (≤ 1.2)",
+		"MiB peak RSS: 32 MiB (≤ 64)",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -17,6 +17,15 @@ type contestant struct {
 	silent   bool // it publishes nothing and prints how many seconds it took
 	// start starts one run; topic is the prefix that the aggregate type follows.
 	start func(ctx context.Context, s *servers, topic string) (*child, error)
+	// prepare, if not nil, is called for each run before the backlog is written.
+	prepare func(ctx context.Context, s *servers, topic string) error
+	// finish, if not nil, waits for the work that follows the last record, and stops the process.
+	finish func(ctx context.Context, c *child, rows int64) error
+}
+
+func (c contestant) named(name string) contestant {
+	c.name = name
+	return c
 }
 
 // theBaseline runs this program itself as the simple relay.
@@ -28,7 +37,7 @@ func theBaseline(self, compression string) contestant {
 }
 
 // theRelay runs the real program until it has caught up, from the position before the backlog.
-func theRelay(program, profileDir string, sets []string) contestant {
+func theRelay(program, profileDir string, sets []string, env ...string) contestant {
 	return contestant{name: "relay", start: func(ctx context.Context, s *servers, topic string) (*child, error) {
 		dir := filepath.Join(s.dir, topic)
 		if err := os.Mkdir(dir, 0o755); err != nil {
@@ -38,16 +47,21 @@ func theRelay(program, profileDir string, sets []string) contestant {
 		if err != nil {
 			return nil, err
 		}
-		var env []string
-		if profileDir != "" {
-			env = append(env, profileVariable+"="+filepath.Join(profileDir, strings.TrimSuffix(topic, ".")+".pprof"))
-		}
 		args := []string{"run", "--until-caught-up", "--no-standby", "--config", config}
 		for _, set := range sets {
 			args = append(args, "--set", set)
 		}
-		return startChild(ctx, "relay", s.Pids, env, nil, program, args...)
+		return startChild(ctx, "relay", s.Pids, append(profileEnv(profileDir, topic), env...), nil, program, args...)
 	}}
+}
+
+// profileEnv returns the environment in which a relay writes the profile of a run to dir. dir may be empty.
+func profileEnv(dir, topic string) []string {
+	path := os.DevNull
+	if dir != "" {
+		path = filepath.Join(dir, strings.TrimSuffix(topic, ".")+".pprof")
+	}
+	return []string{profileVariable + "=" + path}
 }
 
 // writeConfig writes a configuration with as little in it as a user needs; everything else is the default.

@@ -51,7 +51,7 @@ func decodeCommand(ctx context.Context, g global, args []string) (tables []*tabl
 		return tables, nil
 	}
 	for _, w := range []workload{{Name: "small", Rows: 2000, PerTx: 10, JSON: 290}, {Name: "large", Rows: 500, PerTx: 1, JSON: 10_000}} {
-		if err := s.backlog(ctx, w, false); err != nil {
+		if err := s.backlog(ctx, w, nil); err != nil {
 			return tables, err
 		}
 		c, err := captureEvents(s, w.Rows)

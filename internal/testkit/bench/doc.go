@@ -2,7 +2,9 @@
 // internal/testkit/sandbox. Its targets are ratios, because absolute figures depend on the host and its load.
 //
 //	drain         drains a backlog with the relay, with a simple relay built on go-mysql and sarama, and with Debezium,
-//	              default and tuned; the upper limits are a packet counter and a producer of prepared records
+//	              default and tuned; the upper limits are a packet counter and a producer of prepared records.
+//	              -only adds audited, production (the audit, TLS and the MySQL store) and two-processors, and -release
+//	              an earlier release
 //	latency       measures commit-to-consumer time and CPU under a steady load; the lower limit is a writer that
 //	              publishes right after its commit
 //	idle          measures the cost of following an idle server
@@ -13,6 +15,7 @@
 //	scale         varies one property of the backlog at a time, and fits a cost model
 //	json-path     compares a key from a JSON path with a key column
 //	all           runs all of the above
+//	profile       writes the CPU profiles that "make profile" merges
 //	serve         keeps the servers and rows of drain for repeated runs of drain -state
 //	docs          rewrites the figures in README.md and docs/performance.md
 //

@@ -124,13 +124,17 @@ func (t *table) againstDebezium(figure string) (ours, theirs float64, ok bool) {
 
 // summary returns the table that compares the relay with Debezium on the long mixed backlog.
 func (r *report) summary() (string, error) {
-	const headline = "drain-mixed-long"
-	i := slices.IndexFunc(r.Tables, func(t *table) bool { return t.Name == headline })
+	i := slices.IndexFunc(r.Tables, func(t *table) bool { return t.Name == "drain-"+headline })
 	if i < 0 {
-		return "", fmt.Errorf("the run lacks %s", headline)
+		return "", fmt.Errorf("the run lacks drain-%s", headline)
 	}
 	var b strings.Builder
-	b.WriteString("| Backlog of 2,000,000 rows | Relay | Debezium | Difference |\n|---|--:|--:|---|\n")
+	head, rule := "| Backlog of 2,000,000 rows | Relay | Debezium | Difference |", "|---|--:|--:|---|"
+	if slices.Contains(r.Tables[i].Contestants, "production") {
+		head += " Relay with TLS, the audit and the MySQL store |"
+		rule += "--:|"
+	}
+	b.WriteString(head + "\n" + rule + "\n")
 	for _, line := range []struct {
 		what, figure string
 		decimals     int
@@ -149,8 +153,12 @@ func (r *report) summary() (string, error) {
 		if ratio < 1 {
 			ratio, word = 1/ratio, line.less
 		}
-		fmt.Fprintf(&b, "| %s | %.*f | %.*f | %s× %s |\n",
+		fmt.Fprintf(&b, "| %s | %.*f | %.*f | %s× %s |",
 			line.what, line.decimals, ours, line.decimals, theirs, roundRatio(ratio), word)
+		if production, ok := r.Tables[i].median(line.figure, "production"); ok {
+			fmt.Fprintf(&b, " %.*f |", line.decimals, production)
+		}
+		b.WriteString("\n")
 	}
 	return b.String(), nil
 }

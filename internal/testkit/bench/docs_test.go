@@ -7,9 +7,10 @@ import (
 )
 
 func smallReport() *report {
-	t := &table{Name: "drain-mixed-long", Contestants: []string{"relay", "debezium-tuned"}}
+	t := &table{Name: "drain-mixed-long", Contestants: []string{"relay", "production", "debezium-tuned"}}
 	rates := map[string][]float64{"relay": {150_000, 160_000, 155_000}, "debezium-tuned": {20_000}}
-	costs := map[string][]float64{"relay": {3}, "debezium-tuned": {56}}
+	rates["production"] = []float64{120_000}
+	costs := map[string][]float64{"relay": {3}, "production": {9}, "debezium-tuned": {56}}
 	t.add(figureRate, 0, func(c string) []float64 { return rates[c] })
 	t.add(figureCPU, 2, func(c string) []float64 { return costs[c] })
 	return &report{Tables: []*table{t}}
@@ -23,8 +24,10 @@ func TestBlocksOfAPageAreFilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := "# Title\n" + blockBegin + "summary -->\n" +
-		"| Backlog of 2,000,000 rows | Relay | Debezium | Difference |\n|---|--:|--:|---|\n" +
-		"| Rows per second | 155000 | 20000 | 7.8× faster |\n| CPU per row, µs | 3.0 | 56.0 | 19× less CPU |\n" +
+		"| Backlog of 2,000,000 rows | Relay | Debezium | Difference | Relay with TLS, the audit and the MySQL store |\n" +
+		"|---|--:|--:|---|--:|\n" +
+		"| Rows per second | 155000 | 20000 | 7.8× faster | 120000 |\n" +
+		"| CPU per row, µs | 3.0 | 56.0 | 19× less CPU | 9.0 |\n" +
 		blockEnd + "text\n"
 	if _, err := new(report).fill(page); err == nil {
 		t.Error("a run without the headline workload filled the summary")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -8,6 +9,7 @@ import (
 	"io"
 	"math"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -25,6 +27,18 @@ const (
 	wantLess    = 1.0 / 6  // CPU per row, against the baseline
 	wantStart   = 0.3      // seconds from the start to the first record
 	wantPeakMiB = 64
+)
+
+// Targets of the headline workload, and against earlier releases.
+const (
+	headline     = "mixed-long"
+	wantHeadline = 11.0 // rate against Debezium tuned
+	wantAudited  = 3.0  // CPU with the audit, against the relay without it
+
+	cpuRelease       = "0.3.0"
+	wantReleaseCPU   = 0.8
+	startRelease     = "0.2.0"
+	wantReleaseStart = 1.2
 )
 
 // Figures of a drain.
@@ -62,7 +76,7 @@ func (r drainRun) rate() float64 {
 	return float64(r.Rows) / r.Last.Seconds()
 }
 
-// cpuPerRow is in microseconds, from the first to the last record.
+// cpuPerRow is in microseconds, from the first record to the last, or to the end of the audit.
 func (r drainRun) cpuPerRow() float64 {
 	if r.Last == 0 {
 		return r.allPerRow()
@@ -98,6 +112,7 @@ type drainFlags struct {
 	rows        int
 	rounds      int
 	slow        int // rounds of Debezium
+	auditRounds int
 	only        string
 	state       string
 	cpuprofile  string
@@ -105,6 +120,8 @@ type drainFlags struct {
 	noVerify    bool
 	program     string
 	sets        list
+	releases    list  // NAME=PROGRAM
+	id          int64 // keeps the topics of races on the same servers apart; see prefix
 }
 
 // list collects a flag that may be given several times.
@@ -120,7 +137,9 @@ func drainCommand(ctx context.Context, g global, args []string) ([]*table, error
 	flags.IntVar(&f.rows, "rows", 0, "outbox rows (default: the workload's own, 300000 for mixed)")
 	flags.IntVar(&f.rounds, "rounds", g.rounds(3), "rounds, of one run of each contestant and some more of the first, after runs of that one that only warm Kafka up")
 	flags.IntVar(&f.slow, "debezium-rounds", g.rounds(2), "measured runs of Debezium tuned, and with its defaults in the first workload")
-	flags.StringVar(&f.only, "only", "", "contestants, with commas between them (default: all, or all but Debezium with -state; relay and debezium-tuned in long workloads)")
+	flags.IntVar(&f.auditRounds, "audit-rounds", g.rounds(2), "measured runs of audited and production")
+	flags.StringVar(&f.only, "only", "", "contestants, with commas between them (default: depends on the workload)")
+	flags.Var(&f.releases, "release", "an earlier release to compare with, as in 0.3.0=PROGRAM; may be repeated")
 	flags.StringVar(&f.state, "state", "", "use the servers and rows of a running `bench serve -state FILE`")
 	flags.StringVar(&f.cpuprofile, "cpuprofile", "", "folder for CPU profiles of the relay, one per run")
 	flags.StringVar(&f.compression, "compression", "", "compression of all (default: each one's own default, lz4 for the relay and none for others)")
@@ -129,6 +148,9 @@ func drainCommand(ctx context.Context, g global, args []string) ([]*table, error
 	flags.Var(&f.sets, "set", "configuration of the relay, as in -set kafka.linger=5ms; may be repeated")
 	if err := flags.Parse(args); err != nil {
 		return nil, err
+	}
+	if f.workload == headline && f.only == "" {
+		f.only = "relay,audited,production,debezium-tuned"
 	}
 	if w, err := workloadNamed(f.workload); err == nil && w.Long && f.only == "" {
 		f.only = "relay,debezium-tuned"
@@ -144,6 +166,9 @@ func drainCommand(ctx context.Context, g global, args []string) ([]*table, error
 	t, err := f.drain(ctx, s)
 	if err != nil {
 		return nil, err
+	}
+	if f.cpuprofile != "" { // profiling costs CPU and memory
+		t.Checks = nil
 	}
 	return []*table{t}, nil
 }
@@ -182,11 +207,7 @@ func (f *drainFlags) drain(ctx context.Context, s *servers) (*table, error) {
 	if err != nil {
 		return nil, err
 	}
-	var names []string
-	for _, c := range contestants {
-		names = append(names, c.name)
-	}
-	return drainTable(s.Workload, names, results, !f.noVerify), nil
+	return drainTable(s.Workload, namesOf(contestants), results, !f.noVerify), nil
 }
 
 func (f *drainFlags) servers(ctx context.Context, b *broker) (*servers, error) {
@@ -204,16 +225,49 @@ func (f *drainFlags) servers(ctx context.Context, b *broker) (*servers, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.backlog(ctx, w, f.wants("debezium") || f.wants("debezium-tuned")); err != nil {
+	if err := s.backlog(ctx, w, f.storeStarts); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
 }
 
+// storeStarts lets the contestants that resume from stored state store it.
+func (f *drainFlags) storeStarts(ctx context.Context, s *servers) error {
+	if f.only == "none" {
+		return nil
+	}
+	contestants, err := f.contestants(ctx, s)
+	if err != nil {
+		return err
+	}
+	if f.wants("debezium") || f.wants("debezium-tuned") {
+		if err := s.storeDebeziumStart(ctx); err != nil {
+			return err
+		}
+	}
+	for _, c := range contestants {
+		for run := 1; c.prepare != nil && run <= f.roundsOf(c); run++ {
+			if err := c.prepare(ctx, s, f.prefix(c, run)); err != nil {
+				return fmt.Errorf("preparing %s: %w", c.name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// prefix returns what the topic of a measured run starts with.
+func (f *drainFlags) prefix(c contestant, run int) string {
+	f.id = cmp.Or(f.id, time.Now().UnixMilli())
+	return fmt.Sprintf("%s-%d-%d.", c.name, f.id, run)
+}
+
+// onRequest are the contestants that take part only if -only names them.
+var onRequest = []string{"audited", "production", "two-processors"}
+
 // wants tells whether a contestant takes part.
 func (f *drainFlags) wants(name string) bool {
 	if f.only == "" {
-		return f.state == "" || !strings.HasPrefix(name, "debezium")
+		return !slices.Contains(onRequest, name) && (f.state == "" || !strings.HasPrefix(name, "debezium"))
 	}
 	return slices.Contains(strings.Split(f.only, ","), name)
 }
@@ -237,9 +291,10 @@ func (f *drainFlags) prepareRelay(ctx context.Context, s *servers) (err error) {
 func (f *drainFlags) contestants(ctx context.Context, s *servers) ([]contestant, error) {
 	theirs, ours := "none", "lz4"
 	var debezium []string
+	sets := slices.Clone(f.sets)
 	if f.compression != "" {
 		theirs, ours = f.compression, f.compression
-		f.sets = append(f.sets, "kafka.compression="+f.compression)
+		sets = append(sets, "kafka.compression="+f.compression)
 		debezium = []string{"producer.override.compression.type=" + f.compression}
 	}
 	if err := f.prepareRelay(ctx, s); err != nil {
@@ -249,36 +304,56 @@ func (f *drainFlags) contestants(ctx context.Context, s *servers) ([]contestant,
 	if err != nil {
 		return nil, err
 	}
+	audited := auditedRelay{program: f.program, profileDir: f.cpuprofile, sets: sets}
+	production := audited
+	production.production = true
 	all := []contestant{
-		theRelay(f.program, f.cpuprofile, f.sets), theBaseline(self, theirs),
+		theRelay(f.program, f.cpuprofile, sets), theRelay(f.program, "", sets, "GOMAXPROCS=2").named("two-processors"),
+		audited.contestant("audited"), production.contestant("production"), theBaseline(self, theirs),
 		theDebezium("debezium", debezium...), theDebezium("debezium-tuned", slices.Concat(tuned, debezium)...),
 		thePackets(self), theProducer(self, ours),
 	}
-	known := f.only == ""
-	all = slices.DeleteFunc(all, func(c contestant) bool {
-		known = known || f.wants(c.name)
-		return !f.wants(c.name)
-	})
-	if !known {
-		return nil, fmt.Errorf("-only %s: want some of relay, baseline, debezium, debezium-tuned, packets, producer", f.only)
+	names := namesOf(all)
+	for name := range strings.SplitSeq(f.only, ",") {
+		if f.only != "" && !slices.Contains(names, name) {
+			return nil, fmt.Errorf("-only %s: want some of %s", f.only, strings.Join(names, ", "))
+		}
+	}
+	if (f.wants("audited") || f.wants("production")) && (f.state != "" || !f.wants("relay")) {
+		return nil, errors.New("audited and production need relay in -only, and cannot be used with -state")
+	}
+	all = slices.DeleteFunc(all, func(c contestant) bool { return !f.wants(c.name) })
+	for i, release := range f.releases {
+		name, program, _ := strings.Cut(release, "=")
+		if _, err := exec.LookPath(program); err != nil {
+			return nil, fmt.Errorf("-release %s: want NAME=PROGRAM: %w", release, err)
+		}
+		all = slices.Insert(all, 1+i, theRelay(program, "", sets).named(name))
 	}
 	return all, nil
 }
 
+func namesOf(contestants []contestant) (names []string) {
+	for _, c := range contestants {
+		names = append(names, c.name)
+	}
+	return names
+}
+
 // race lets the contestants drain in turn, each on servers that are warm and have come to rest.
 func (f *drainFlags) race(ctx context.Context, s *servers, contestants []contestant, want truth) (map[string][]drainRun, error) {
-	id := time.Now().UnixMilli() // topics of runs on the same servers have names of their own
+	defer func() { f.id = 0 }()
 	results := map[string][]drainRun{}
 	warm := contestants[0]
 	if warm.limit {
 		warm = theRelay(f.program, "", f.sets)
 	}
-	if err := f.warmUp(ctx, s, warm, id, want); err != nil {
+	if err := f.warmUp(ctx, s, warm, want); err != nil {
 		return nil, err
 	}
-	for round := 1; round <= max(f.rounds, f.slow); round++ {
+	for round := 1; round <= max(f.rounds, f.slow, f.auditRounds); round++ {
 		for _, c := range turns(contestants, func(c contestant) bool { return round <= f.roundsOf(c) }) {
-			prefix := fmt.Sprintf("%s-%d-%d.", c.name, id, len(results[c.name])+1)
+			prefix := f.prefix(c, len(results[c.name])+1)
 			r, err := f.drainOnce(ctx, s, c, prefix, want)
 			if err != nil {
 				return nil, err
@@ -304,7 +379,7 @@ func turns(contestants []contestant, takesPart func(contestant) bool) (order []c
 		if !takesPart(c) {
 			continue
 		}
-		if n := len(order); n > 0 && n%3 == 0 {
+		if n := len(order); n > 0 && n%3 == 0 && order[0].prepare == nil {
 			order = append(order, order[0])
 		}
 		order = append(order, c)
@@ -315,6 +390,8 @@ func turns(contestants []contestant, takesPart func(contestant) bool) (order []c
 // roundsOf is how often a contestant is measured. Debezium at its defaults is compared in the first workload; elsewhere one run shows where it stands.
 func (f *drainFlags) roundsOf(c contestant) int {
 	switch {
+	case c.prepare != nil:
+		return f.auditRounds
 	case !c.debezium:
 		return f.rounds
 	case f.workload != "mixed" && c.name == "debezium":
@@ -325,19 +402,19 @@ func (f *drainFlags) roundsOf(c contestant) int {
 
 // warmUp drains until the broker has compiled what it needs. A Java program does that while it is used, and on two cores its compiler takes half of one from whoever is
 // measured meanwhile: 8 s of processor time in all. The topic of the last run holds what the limit of publishing sends.
-func (f *drainFlags) warmUp(ctx context.Context, s *servers, c contestant, id int64, want truth) error {
+func (f *drainFlags) warmUp(ctx context.Context, s *servers, c contestant, want truth) error {
 	const most, little = 20, 0.05 // runs, cores
 	say("warming up")
 	unchecked := *f
 	unchecked.noVerify = true
 	for run := 1; ; run++ {
-		prefix := fmt.Sprintf("%s-%d-warm-%d.", c.name, id, run)
+		prefix := f.prefix(c, run) + "warm."
 		begun, before := time.Now(), s.compiled()
 		if _, err := unchecked.drainOnce(ctx, s, c, prefix, want); err != nil {
 			return err
 		}
 		cores := (s.compiled() - before).Seconds() / time.Since(begun).Seconds()
-		if cores < little || run == most {
+		if cores < little || run == most || f.cpuprofile != "" { // a profile needs no warm broker
 			say(fmt.Sprintf("the broker is warm after %d runs: its compiler kept %.2f cores busy", run, cores))
 			s.records = prefix + aggregateType
 			return nil
@@ -374,8 +451,10 @@ func (f *drainFlags) drainOnce(ctx context.Context, s *servers, c contestant, pr
 		return r, err
 	}
 	defer w.close()
-	if err := s.rest(ctx); err != nil {
-		return r, err
+	if f.cpuprofile == "" {
+		if err := s.rest(ctx); err != nil {
+			return r, err
+		}
 	}
 	p, err := c.start(ctx, s, prefix)
 	if err != nil {
@@ -383,8 +462,11 @@ func (f *drainFlags) drainOnce(ctx context.Context, s *servers, c contestant, pr
 	}
 	var watchErr error
 	r.progress, watchErr = w.watch(p, want.Rows)
-	if c.debezium {
+	if c.debezium || watchErr != nil {
 		p.kill()
+	} else if c.finish != nil {
+		watchErr = c.finish(ctx, p, want.Rows)
+		r.CPULast = p.used()
 	}
 	if r.usage, err = p.wait(); err != nil {
 		return r, err
@@ -437,6 +519,8 @@ func drainTable(w workload, contestants []string, results map[string][]drainRun,
 	switch w.Name {
 	case "mixed":
 		t.judge(figureRate, t.ratio(figureRate, tunedName, wantMixed, false), limit)
+	case headline:
+		t.judge(figureRate, t.ratio(figureRate, tunedName, wantHeadline, false))
 	case "sparse":
 		t.judge(figureRate, t.ratio(figureRate, "packets", wantSparse, false))
 	case "single":
@@ -448,7 +532,13 @@ func drainTable(w workload, contestants []string, results map[string][]drainRun,
 		t.judge(figureCPU, t.ratio(figureCPU, tunedName, wantCPU, true))
 		t.judge(figureCPU, t.ratio(figureCPU, "baseline", wantLess, true))
 	}
-	t.judge(figureFirst, t.limit(figureFirst, "s", wantStart))
+	t.judge(figureCPU, t.ratio(figureCPU, cpuRelease, wantReleaseCPU, true))
+	t.judge(figureCPU+", audited", t.ratioOf("audited", figureCPU, "relay", wantAudited, true))
+	start := t.ratio(figureFirst, startRelease, wantReleaseStart, true)
+	if start == nil {
+		start = t.limit(figureFirst, "s", wantStart)
+	}
+	t.judge(figureFirst, start)
 	t.judge(figurePeak, t.limit(figurePeak, "MiB", wantPeakMiB))
 	return t
 }

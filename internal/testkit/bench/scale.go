@@ -143,7 +143,7 @@ func (f *drainFlags) point(ctx context.Context, s *servers, p point, w workload)
 		}
 	}
 	w.Rows /= len(s.peers) + 1
-	if err := s.backlog(ctx, w, false); err != nil {
+	if err := s.backlog(ctx, w, nil); err != nil {
 		return nil, err
 	}
 	want, err := s.truth(ctx)

@@ -35,13 +35,14 @@ type servers struct {
 
 // State names running servers and the backlog on them.
 type State struct {
-	MySQL    string // host:port
-	RootDSN  string
-	Brokers  []string
-	Pids     []int // of MySQL and Kafka
-	DataDir  string
-	Start    string // GTID set before the backlog
-	Workload workload
+	MySQL     string // host:port
+	RootDSN   string
+	Brokers   []string
+	TLSBroker string // host:port of the same broker with TLS
+	Pids      []int  // of MySQL and Kafka
+	DataDir   string
+	Start     string // GTID set before the backlog
+	Workload  workload
 }
 
 // bulkArgs let MySQL write a backlog fast. They change nothing about how it sends a binlog.
@@ -58,23 +59,38 @@ var (
 func say(text string) { fmt.Fprintln(os.Stderr, "bench: "+text) }
 
 // broker is the Kafka of all benchmarks of a run: it takes minutes until it is warm.
-type broker struct{ kafka *sandbox.Kafka }
+type broker struct {
+	kafka *sandbox.Kafka
+	dir   string // of its certificate
+}
+
+const tlsListener = "TLS"
 
 // start starts it the first time.
 func (b *broker) start(ctx context.Context) (err error) {
-	if b.kafka == nil {
-		o := sandbox.KafkaOptions{Benchmark: true, Properties: brokerProperties, Progress: say}
-		b.kafka, err = sandbox.StartKafka(ctx, o)
+	if b.kafka != nil {
+		return nil
 	}
+	if b.dir, err = os.MkdirTemp("", "outbox-relay-bench-*"); err != nil {
+		return err
+	}
+	certificate := &sandbox.Certificate{Bundle: filepath.Join(b.dir, "broker.pem")}
+	if err := writeCertificate(certificate.Bundle); err != nil {
+		return err
+	}
+	b.kafka, err = sandbox.StartKafka(ctx, sandbox.KafkaOptions{
+		Benchmark: true, Properties: brokerProperties, Progress: say,
+		Listeners: map[string]sandbox.KafkaListener{tlsListener: {Certificate: certificate}},
+	})
 	return err
 }
 
 // Close ends it, if it was started.
-func (b *broker) Close() error {
-	if b.kafka == nil {
-		return nil
+func (b *broker) Close() (err error) {
+	if b.kafka != nil {
+		err = b.kafka.Close()
 	}
-	return b.kafka.Close()
+	return errors.Join(err, os.RemoveAll(b.dir))
 }
 
 // startServers starts MySQL for measurements, which the caller closes; Kafka is b's, none if that is nil.
@@ -96,6 +112,7 @@ func startServers(ctx context.Context, b *broker, mysqlArgs ...string) (*servers
 		return nil, errors.Join(err, s.Close())
 	}
 	s.Brokers, s.Pids = b.kafka.Addrs(), append(s.Pids, b.kafka.Broker(1).Pid())
+	s.TLSBroker = b.kafka.ListenerAddrs(tlsListener)[0]
 	return s, nil
 }
 
@@ -210,8 +227,8 @@ func (s *servers) open() (*sql.DB, error) {
 	return db, nil
 }
 
-// backlog creates the tables and writes the workload; Start is the position before it. With debezium set, Debezium can start there too.
-func (s *servers) backlog(ctx context.Context, w workload, debezium bool) error {
+// backlog creates the tables, calls prepare unless it is nil, and writes the workload. Start is the position before it.
+func (s *servers) backlog(ctx context.Context, w workload, prepare func(context.Context, *servers) error) error {
 	db, err := s.open()
 	if err != nil {
 		return err
@@ -223,8 +240,9 @@ func (s *servers) backlog(ctx context.Context, w workload, debezium bool) error 
 	if err := s.moreTables(ctx, db, w); err != nil {
 		return err
 	}
-	if debezium {
-		if err := s.storeDebeziumStart(ctx); err != nil {
+	s.Workload = w
+	if prepare != nil {
+		if err := prepare(ctx, s); err != nil {
 			return err
 		}
 	}
@@ -234,13 +252,12 @@ func (s *servers) backlog(ctx context.Context, w workload, debezium bool) error 
 	if s.Start, err = executed(ctx, db); err != nil {
 		return err
 	}
-	s.Workload = w
 	say("writing " + w.String())
 	if err := w.write(ctx, s.open); err != nil {
 		return err
 	}
 	for _, p := range s.peers {
-		if err := p.backlog(ctx, w, false); err != nil {
+		if err := p.backlog(ctx, w, nil); err != nil {
 			return err
 		}
 	}

@@ -38,7 +38,9 @@ func TestContestantsAndReadersOnRealServers(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if err := s.backlog(ctx, workload{Name: "tiny", Rows: 505, PerTx: 10, Foreign: 3, JSON: 290, Partitions: 4}, false); err != nil {
+	f := &drainFlags{rounds: 1, auditRounds: 1, only: "relay,production,baseline,packets,producer"}
+	tiny := workload{Name: "tiny", Rows: 505, PerTx: 10, Foreign: 3, JSON: 290, Partitions: 4}
+	if err := s.backlog(ctx, tiny, f.storeStarts); err != nil {
 		t.Fatal(err)
 	}
 	want, err := s.truth(ctx)
@@ -48,7 +50,7 @@ func TestContestantsAndReadersOnRealServers(t *testing.T) {
 	if want.Rows != 505 {
 		t.Fatalf("%d rows were written, want 505", want.Rows)
 	}
-	t.Run("drain", func(t *testing.T) { drainAll(ctx, t, s) })
+	t.Run("drain", func(t *testing.T) { drainAll(ctx, t, s, f) })
 	t.Run("a topic that lacks rows is found out", func(t *testing.T) {
 		if err := s.createTopic("empty", 1); err != nil {
 			t.Fatal(err)
@@ -62,13 +64,12 @@ func TestContestantsAndReadersOnRealServers(t *testing.T) {
 }
 
 // Debezium is left out: it takes a quarter of a minute to start.
-func drainAll(ctx context.Context, t *testing.T, s *servers) {
-	f := drainFlags{rounds: 1, only: "relay,baseline,packets,producer"}
+func drainAll(ctx context.Context, t *testing.T, s *servers, f *drainFlags) {
 	table, err := f.drain(ctx, s)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, c := range []string{"relay", "baseline", "producer"} {
+	for _, c := range []string{"relay", "production", "baseline", "producer"} {
 		if peak, ok := table.median(figurePeak, c); !ok || peak < 5 {
 			t.Errorf("the peak memory of %s is %v MiB", c, peak)
 		}

@@ -114,7 +114,12 @@ func (t *table) median(name, contestant string) (float64, bool) {
 
 // ratio bounds a figure of the first contestant against that of another one. Without either there is nothing to bound.
 func (t *table) ratio(name, other string, want float64, atMost bool) []bound {
-	r, ok1 := t.median(name, t.Contestants[0])
+	return t.ratioOf(t.Contestants[0], name, other, want, atMost)
+}
+
+// ratioOf is ratio for any contestant.
+func (t *table) ratioOf(contestant, name, other string, want float64, atMost bool) []bound {
+	r, ok1 := t.median(name, contestant)
 	o, ok2 := t.median(name, other)
 	if !ok1 || !ok2 || o == 0 {
 		return nil
