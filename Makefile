@@ -248,8 +248,7 @@ image: inventory ## Build the amd64 and arm64 image as bin/outbox-relay-image.ta
 .PHONY: profile
 profile: ## Regenerate cmd/outbox-relay/default.pgo for profile-guided optimization
 	@dir=$$(mktemp -d); trap 'rm -rf "$$dir"' EXIT; \
-	  for w in mixed single sparse large small partitions compressed; do $(GO) run ./internal/testkit/bench drain -workload $$w -only relay -rounds 3 -no-verify -cpuprofile "$$dir" || exit 1; done; \
-	  $(GO) run ./internal/testkit/bench json-path -rounds 3 -cpuprofile "$$dir"; \
+	  $(GO) run ./internal/testkit/bench profile "$$dir" && \
 	  $(GO) tool pprof -proto -output cmd/outbox-relay/default.pgo "$$dir"/*-[0-9].pprof
 
 .PHONY: vulncheck
