@@ -19,8 +19,10 @@ import (
 // AuditStatus says how far rows have been read back from Kafka.
 type AuditStatus struct {
 	Summary string `json:"summary"` // such as "verified through 10:42:07, 0 missing"
-	// Verified is set if a pass has ended, all tables are covered, and no row is missing or unknown.
+	// Verified is set if a pass has ended, all tables were read, and no row is missing or unknown.
 	Verified bool `json:"verified"`
+	// Clean is like Verified, but accepts tables of which only the binlog is read.
+	Clean bool `json:"clean"`
 	// Through is the commit time up to which rows were checked; zero before the first pass has ended. None of those
 	// committed after Since is missing or unknown.
 	Since      time.Time `json:"since,omitzero"`
@@ -44,6 +46,8 @@ type AuditTable struct {
 	Table    string `json:"table"`
 	Covered  bool   `json:"covered"`
 	Coverage string `json:"coverage"`
+	// BinlogOnly is set if the table itself is not read, so that a row which bypasses the binlog goes unnoticed.
+	BinlogOnly bool `json:"binlog_only,omitempty"`
 }
 
 // Auditor reads the rows of one session back from Kafka. Only Run blocks, and all methods are safe for concurrent use.

@@ -9,11 +9,9 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/table/rowid"
 	"outbox-relay/router"
 )
-
-// repairCommand publishes the rows that are in the outbox tables and not in Kafka, after listing them and asking.
-const repairCommand = "outbox-relay verify --where TRUE --repair"
 
 // topicTimeout bounds the question whether the dead-letter topic exists.
 const topicTimeout = 3 * time.Second
@@ -31,7 +29,6 @@ func (p *Poison) remedy() string {
 
 // ruleRemedy returns the remedy for a row that its rule cannot turn into a record.
 func ruleRemedy(p *router.Poison) string {
-	const fromTable = "to publish this row from its table, skip it and then run: " + repairCommand
 	rule := fmt.Sprintf("tables[%d]", p.Rule)
 	field := rule + "." + p.Field
 	fallback := "give the column a fallback such as |or:'none' in " + field
@@ -39,9 +36,9 @@ func ruleRemedy(p *router.Poison) string {
 	case p.Reason == router.ReasonUnmatched:
 		return "add a rule for " + p.Table + " that matches the row, such as a last one without conditions, and restart"
 	case p.Reason == router.ReasonMissingColumn:
-		return "make the writer use binlog_row_image=FULL; " + fromTable
+		return "make the writer use binlog_row_image=FULL"
 	case p.Reason == router.ReasonUndecodable:
-		return "if --assume-columns gave the column a wrong CHARSET, correct that and restart; otherwise, " + fromTable
+		return "if --assume-columns gave the column a wrong CHARSET, correct that and restart"
 	case p.Reason == router.ReasonNullKey:
 		return "set " + rule + ".null_key to allow (such rows are not ordered), or " + fallback + ", and restart"
 	case p.Reason == router.ReasonNullValue:
@@ -52,6 +49,15 @@ func ruleRemedy(p *router.Poison) string {
 		return "make the name valid with the filter |topic or |replace in " + field + " and restart"
 	}
 	return "add a rule before " + rule + " that selects this row with when and has another " + p.Field + ", and restart"
+}
+
+// tableRemedy returns the way to publish a row that only its table has whole.
+func tableRemedy(table string, row *binlog.Row) string {
+	rows, ok := rowid.Of(table, row.Table.Columns, row.Cells)
+	if !ok {
+		return "the binlog has no key of this row, so to publish it, skip it and insert it again"
+	}
+	return "to publish this row from its table, skip it and then run: " + rows.RepairCommand()
 }
 
 // topicRemedy returns the remedy for a record that the sink rejected.
@@ -74,15 +80,18 @@ func topicRemedy(p *Poison) string {
 // remedyFor returns the remedy of h with this run's flags. Where rows cannot come from the binlog, it adds the way to
 // publish them from their tables.
 func (o *Options) remedyFor(h *HaltError) string {
-	const repair = ", to publish the missing rows that are still in the outbox tables, run: " + repairCommand
+	const (
+		repair     = ", to publish the missing rows that are still in the outbox tables, run: "
+		fromTables = " --from table --repair"
+	)
 	remedy := h.status().Remedy
 	source, ok := errors.AsType[*binlog.SourceError](h.Source)
 	switch {
 	case !ok, o.SinkType == "stdout", strings.Contains(remedy, "outbox-relay verify"):
 	case source.Unread != nil && h.command != "" && !slices.Contains(mendableReasons, source.Reason):
-		remedy += "; after a skip" + repair
+		remedy += "; after a skip" + repair + source.Unread.VerifyCommand() + fromTables
 	case h.command == "" && !h.atStart && slices.Contains(unloggedReasons, source.Reason):
-		remedy += "; once the relay is ready" + repair
+		remedy += "; once the relay is ready" + repair + "outbox-relay verify --loss unlogged" + fromTables
 	}
 	return o.advice(remedy)
 }

@@ -303,6 +303,9 @@ func (p *pump) notRouted(outcome router.Outcome, err error) (*Poison, error) {
 	if bad.Reason == router.ReasonRowTooLarge {
 		poison.Size = int64(p.row.Size)
 	}
+	if bad.Reason == router.ReasonMissingColumn || bad.Reason == router.ReasonUndecodable {
+		poison.Hint = ruleRemedy(bad) + "; " + tableRemedy(bad.Table, &p.row)
+	}
 	if policy, _ := p.poison.policy(poison, p.rec.Rule); policy.Action == DeadLetterPoison {
 		return poison, nil // the sink keeps the dead letter in the order of its key
 	}

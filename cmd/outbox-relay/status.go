@@ -260,7 +260,7 @@ func printWarnings(line func(string, string, ...any), s *relay.Status) {
 	}
 	for _, warning := range s.Warnings {
 		if !slices.ContainsFunc(s.PossibleLosses, func(l relay.PossibleLoss) bool { return l.Warning() == warning }) {
-			printMessage(line, "warning", warning)
+			printWarning(line, warning)
 		}
 	}
 	if s.ReloadError != "" {
@@ -275,7 +275,7 @@ func printAudit(line func(string, string, ...any), a *relay.AuditStatus) {
 	line("audit", "%s", a.Summary)
 	const most = 5
 	for _, t := range a.Tables[:min(len(a.Tables), most)] {
-		line("", "%s: %s", t.Table, t.Coverage)
+		printMessage(line, "", t.Table+": "+t.Coverage)
 	}
 	if len(a.Tables) > most {
 		line("", "outbox-relay check lists all tables")

@@ -265,6 +265,8 @@ func (s source) Audited() *tile {
 		t.Value, t.Tone = "failing", warn
 	case a.Through.IsZero():
 		t.Value = "starting"
+	case !a.Verified && a.Clean:
+		t.Value = "checked"
 	case !a.Verified:
 		t.Value, t.Tone = "partial", warn
 	}

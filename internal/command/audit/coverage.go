@@ -77,6 +77,9 @@ func chooseKey(plan *rowscan.Plan, createdAt string, polling bool) walkKey {
 		return walkKey{column: created.Name, dated: true, others: others}
 	}
 	why := "it has neither an AUTO_INCREMENT key nor an index that begins with " + createdAt
+	if created == nil {
+		why = "it has neither an AUTO_INCREMENT key nor an indexed time column that poll.created_at names"
+	}
 	return walkKey{why: why, others: others}
 }
 
@@ -101,6 +104,7 @@ func (k walkKey) coverage(table binlog.TableName, rows *outboxread.Reader) relay
 	case k.column != "":
 		t.Coverage = "the table along " + k.column
 	case rows.Binlog != nil:
+		t.BinlogOnly = true
 		t.Coverage = "only the rows in the binlog, because " + k.why
 	default:
 		t.Covered, t.Coverage = false, "not covered, because "+k.why

@@ -39,10 +39,15 @@ func (a *Auditor) Status() relay.AuditStatus {
 		st.Missing = max(s.Missing+repairing, 1)
 	}
 	blind := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return t.Covered })
-	covered := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.Covered })
-	st.Tables = slices.Concat(blind, covered)[:min(len(tables), maxShownTables)]
-	st.Verified = s.Passes > 0 && len(covered) > 0 && len(blind) == 0 && st.Unknown == 0 && len(holds) == 0
+	unread := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.BinlogOnly })
+	read := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.Covered || t.BinlogOnly })
+	st.Tables = slices.Concat(blind, unread, read)[:min(len(tables), maxShownTables)]
+	st.Clean = s.Passes > 0 && len(tables) > 0 && len(blind) == 0 && st.Unknown == 0 && len(holds) == 0
+	st.Verified = st.Clean && len(unread) == 0
 	st.Summary = summary(&st, len(blind), now)
+	if len(unread) > 0 {
+		st.Summary += fmt.Sprintf(", tables seen only in the binlog: %d", len(unread))
+	}
 
 	held := ""
 	if a.o.Deletes {

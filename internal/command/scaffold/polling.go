@@ -10,8 +10,7 @@ import (
 )
 
 const (
-	delayNames   = "available_at scheduled_at deliver_at"
-	createdWords = "created create creation occurred inserted publication timestamp"
+	delayNames = "available_at scheduled_at deliver_at"
 	// unusedColumn as the name of a column leaves the usual one alone.
 	unusedColumn = "none"
 )
@@ -92,17 +91,6 @@ func (t *table) markLayout() (*mark.Layout, error) {
 	a := t.rule.AfterPublish
 	policy := mark.Policy{Action: mark.Mark, Columns: mark.Columns(a.Columns), Values: mark.Values(a.Values)}
 	return mark.NewLayout(policy, t.columns)
-}
-
-// createdAt returns the column with the time of the insert, or nil.
-func (t *table) createdAt() *event.Column {
-	for word := range strings.FieldsSeq(createdWords) {
-		times := t.all(func(c *event.Column) bool { return isTime(c) && hasWord(c, word) && !t.facts(c).OnUpdate })
-		if len(times) > 0 {
-			return times[0]
-		}
-	}
-	return nil
 }
 
 func isTime(c *event.Column) bool {

@@ -162,6 +162,7 @@ func (p *Proposal) add(ctx context.Context, c *mysqlconn.Conn, name binlog.Table
 		return err
 	}
 	t.doubtUUIDs()
+	t.chooseTimeColumn(p.Config.Source.Polls())
 	if p.Config.Source.Polls() {
 		t.choosePolling()
 	} else if delay := t.find(delayNames); delay != nil {

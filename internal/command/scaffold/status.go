@@ -20,6 +20,7 @@ const (
 	pendingValues = "pending new created ready scheduled unpublished unsent unprocessed notsent init initial " +
 		"waiting queued"
 	publishedValues = sentWords + " done succeeded success"
+	claimedValues   = "processing sending publishing dispatching inprogress inflight claimed locked"
 	failedValues    = "failed error"
 	finalValues     = "cancelled canceled skipped ignored expired dead discarded rejected archived processing"
 
@@ -105,13 +106,19 @@ func (t *table) statusValues(c *event.Column) (v config.StatusValues, sure bool)
 	}
 	const finished = publishedValues + " " + failedValues + " " + finalValues
 	rival := slices.ContainsFunc(pending, func(s string) bool { return s != "" && s != v.Pending })
-	unknown := func(s string) bool { return s != v.Pending && !among(s, finished) }
+	claimed := matching(claimedValues)[0]
+	takenOver := func(s string) bool { return s != "" && s == claimed && s != v.Pending }
+	unknown := func(s string) bool { return s != v.Pending && !takenOver(s) && !among(s, finished) }
 	if v.Pending == "" || among(v.Pending, finished) || rival && !among(initial, pendingValues) ||
 		slices.ContainsFunc(sampled, unknown) {
 		return v, false
 	}
+	if takenOver(claimed) && claimed != "PROCESSING" {
+		t.rule.Poll.Processing = claimed
+		t.note("Rows that the old sender has left as %s are published too.", claimed)
+	}
 	others := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(known))), func(s string) bool {
-		return s == v.Pending || s == v.Published || s == v.Failed || among(s, "processing")
+		return s == v.Pending || s == v.Published || s == v.Failed || takenOver(s)
 	})
 	if len(others) > 0 {
 		t.note("Rows whose %s is %.300s are not published.", c.Name, fmt.Sprintf("%q", others))

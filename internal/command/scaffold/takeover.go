@@ -161,7 +161,7 @@ func (t *table) backlog() backlog {
 
 // isClaimed reports whether a status means that the old sender has taken the row, and may not have sent it.
 func isClaimed(status string) bool {
-	return among(status, "processing sending publishing dispatching inprogress inflight claimed locked retry retrying")
+	return among(status, claimedValues+" retry retrying")
 }
 
 // statusIs is Layout.StatusIs with a readable literal, where that needs no escapes.

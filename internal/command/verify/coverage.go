@@ -267,6 +267,8 @@ func (r *run) covered() (lines []string) {
 		lines = append(lines, line+", "+r.selectedRows(t.Dating))
 	}
 	switch {
+	case !r.binlogFrom.IsZero() && len(lines) == 0:
+		lines = append(lines, "the binlog since "+formatTime(r.binlogFrom)+", including deleted rows; no table was read")
 	case !r.binlogFrom.IsZero():
 		lines = append(lines, "the binlog since "+formatTime(r.binlogFrom)+", including deleted rows")
 	case q.Partition == "":

@@ -100,6 +100,8 @@ func (r *run) mayBeLost(e *entry, exact bool) bool {
 		switch {
 		case !namesTable(l, r.tables.list[e.table].parsed):
 			return false
+		case l.Reason == loss.Skipped && !l.From.IsZero() && e.era == rulehistory.BeforeStart && e.has(eraProved):
+			return false // the relay can skip only what comes after its start
 		case millis == 0:
 			return l.Reason != loss.Audit || e.era != rulehistory.BeforeStart
 		case exact || l.Reason == loss.Audit:

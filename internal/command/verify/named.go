@@ -9,20 +9,20 @@ import (
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/rulehistory"
 )
 
 // saveWait is how long a possible loss may take to get from the status into the checkpoint.
 const saveWait = 3 * time.Second
 
-// SelectLoss returns s narrowed to the rows of an open possible loss.
+// SelectLoss returns s narrowed to the rows of an open possible loss; see loss.List.Select.
 func (v *Verifier) SelectLoss(ctx context.Context, s outboxread.Selection, id string) (outboxread.Selection, error) {
 	for deadline := time.Now().Add(saveWait); time.Now().Before(deadline); {
 		c, err := v.Checkpoint(ctx)
 		if err != nil {
 			return s, fmt.Errorf("reading the possible losses: %w", err)
 		}
-		if i := slices.IndexFunc(c.Losses, func(l loss.Loss) bool { return l.ID == id }); i >= 0 {
-			l := c.Losses[i]
+		if l, found := c.Losses.Select(id); found {
 			s.Since = l.Since()
 			if len(l.Rows) > 0 {
 				s.Named = outboxread.NewNamed(l.Rows...)
@@ -37,8 +37,11 @@ func (v *Verifier) SelectLoss(ctx context.Context, s outboxread.Selection, id st
 		id)
 }
 
-// insists reports whether the operator wants the named rows in Kafka, whatever may explain their absence.
-func (r *run) insists() bool { return r.named && r.request.Strict }
+// insists reports whether a named row is missing even if it has the failed status or its record may have expired.
+func (r *run) insists() bool {
+	foundMissing := func(l loss.Loss) bool { return l.Reason == loss.Audit }
+	return r.named && (r.request.Strict || slices.ContainsFunc(r.losses, foundMissing))
+}
 
 // noteNamed notes a named row whose record may equal that of another row.
 func (r *run) noteNamed(e *entry) {
@@ -65,7 +68,8 @@ func (r *run) withEquals(read rowReader) rowReader {
 			if named.Names(row) {
 				return nil
 			}
-			if err := r.describe(ctx, row, &d); err != nil || !r.repeatable[d.content] {
+			err := r.describe(ctx, row, &d)
+			if err != nil || !r.repeatable[d.content] || d.era == rulehistory.BeforeStart {
 				return err
 			}
 			return visit(row)

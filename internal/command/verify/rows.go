@@ -47,7 +47,7 @@ func (r *run) tableOf(name binlog.TableName) int32 {
 // eachTableRow visits the selected rows of the tables.
 func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) (err error) {
 	q := &r.request
-	how.NoTimeColumn = q.From != FromTable || r.named
+	how.NoTimeColumn = q.From != FromTable || r.named || len(r.losses) > 0
 	how.Backdated = len(r.losses) > 0
 	how.Unpublished = r.polled != nil && r.readsBinlog() // only its table shows that a row of the binlog still waits
 	for i := range r.Rows.Tables {
@@ -71,7 +71,9 @@ func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(
 		known.ruleSetsTime = t.Timestamp != ""
 		known.backdated = dating.Backdated
 		known.commitOrder = t.Policy.Deletes() || q.From == FromBoth
-		r.addTable(known.name, dating)
+		if !r.named || q.Named != nil { // otherwise it was only searched for equal rows
+			r.addTable(known.name, dating)
+		}
 		r.checkDeletes(t)
 	}
 	return nil

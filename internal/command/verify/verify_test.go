@@ -378,8 +378,8 @@ func TestAPurgedBinlogProvesNothing(t *testing.T) {
 	s.purgeBinlogs()
 	s.verify(6, "1 delivered, 2:unknown", "--since", "1h")
 	s.prints(6, "does not go back", "verify", "--since", "1h", "--from", "binlog")
-	s.prints(1, "--where TRUE", "replay", "--since", "1h", "--yes")
-	s.prints(0, "records published: 2", "replay", "--since", "1h", "--where", "TRUE", "--yes")
+	s.prints(1, "--from table", "replay", "--since", "1h", "--yes")
+	s.prints(0, "records published: 2", "replay", "--since", "1h", "--from", "table", "--yes")
 }
 
 func TestATableWithBinaryIDsAndNoTimeColumn(t *testing.T) {

@@ -104,6 +104,20 @@ func (s List) Has(id string) bool {
 	return slices.ContainsFunc(s, func(l Loss) bool { return l.ID == id })
 }
 
+// Select returns the loss with an id, or one that covers all losses of a reason.
+func (s List) Select(idOrReason string) (selected Loss, found bool) {
+	for _, l := range s {
+		switch {
+		case l.ID != idOrReason && string(l.Reason) != idOrReason:
+		case found:
+			selected = merge(selected, l)
+		default:
+			selected, found = l, true
+		}
+	}
+	return selected, found
+}
+
 // Equal reports whether both lists hold the same losses.
 func (s List) Equal(other List) bool {
 	return slices.EqualFunc(s, other, func(a, b Loss) bool { return a.ID == b.ID })
@@ -206,4 +220,4 @@ func (l Loss) VerifyCommand() string {
 }
 
 // Since returns From, or a time before all rows if that is unknown.
-func (l Loss) Since() time.Time { return cmp.Or(l.From, time.Unix(0, 0).UTC()) }
+func (l Loss) Since() time.Time { return cmp.Or(l.From, time.Unix(0, 0)).UTC() }

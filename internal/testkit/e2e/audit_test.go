@@ -324,7 +324,7 @@ func TestAuditWalksATimeColumn(t *testing.T) {
 	if checked.Code != 0 || !strings.Contains(unwrapped, coverage) {
 		t.Errorf("check: %+v; want code 0 and %q", checked, coverage)
 	}
-	s.expectVerified(0)
+	s.expectFound(0, 0)
 	s.exec("ALTER TABLE orders_outbox ADD KEY (created_at)")
 	s.audited()
 	s.add("order", "first")

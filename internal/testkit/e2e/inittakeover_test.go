@@ -94,3 +94,11 @@ func TestInitNoticesSwappedUUIDs(t *testing.T) {
 	wantProposed(t, question, "uuid_swapped")
 	s.wantRecords(t, strings.Replace(file, "|uuid}", "|uuid_swapped}", 1), "o "+id+" x id=1")
 }
+
+func TestInitPollsTheRowsThatTheOldSenderHadClaimed(t *testing.T) {
+	t.Parallel()
+	s := newLayoutSite(t, sandbox.SharedMySQL(t))
+	columns := routedOutbox + "payload CHAR(1) DEFAULT 'x', status CHAR(12) DEFAULT 'NEW'"
+	args := s.initTable(t, "o", columns, "status='SENT'", "status='SENDING'")
+	s.wantRecords(t, s.run(t, 0, append(args, pollMode)...), "t 7 x id=2")
+}

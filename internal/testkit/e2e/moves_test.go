@@ -234,7 +234,7 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 			if name == "poll" {
 				m.edit(`start: ".*?", `, "mode: poll, ")
 				// As replay advises, since this retention is shorter than the rewind.
-				replay := strings.TrimSpace(m.block(movePolled, 0)) + " --where TRUE"
+				replay := strings.TrimSpace(m.block(movePolled, 0)) + " --from table"
 				m.names = append(m.names, "outbox-relay verify", ":", moveRewind, replay)
 			}
 			m.start()

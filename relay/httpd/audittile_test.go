@@ -1,0 +1,17 @@
+package httpd
+
+import (
+	"testing"
+	"time"
+
+	"outbox-relay/relay"
+)
+
+func TestAnAuditOfTheBinlogAloneIsNeitherVerifiedNorAWarning(t *testing.T) {
+	t.Parallel()
+	var s source
+	s.Audit = &relay.AuditStatus{Through: time.Now(), Clean: true}
+	if got := s.Audited(); got.Value != "checked" || got.Tone != "" {
+		t.Errorf("the tile is %+v", got)
+	}
+}
