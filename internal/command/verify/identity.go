@@ -113,6 +113,9 @@ func (r *run) ofOtherRow(e *entry, position []byte) bool {
 		g, err := gtid.Parse(string(position))
 		return err == nil && !w.Transactions.Contains(g)
 	}
+	if len(position) > 0 && r.onlyOwnRecord(e) {
+		return true
+	}
 	return len(r.losses) > 0 && e.millis < min(r.oldest-timeRounding, r.tableRange().Since.UnixMilli())
 }
 

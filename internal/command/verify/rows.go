@@ -144,7 +144,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 				r.note(`rows have been pending for more than a minute; unless they are delayed, see "outbox-relay status"`)
 			}
 		}
-		r.noteNamed(e)
+		r.noteNamed(&d)
 		if r.onRow != nil {
 			if err := r.onRow(row, &d); err != nil {
 				return err

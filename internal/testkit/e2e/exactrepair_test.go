@@ -139,6 +139,7 @@ func TestAHaltsRepairPublishesOnlyItsRows(t *testing.T) {
 			s.exec("ALTER TABLE plain_1 ALTER v SET DEFAULT 'halted'; INSERT INTO plain_2 (k, v) VALUES ('k', 'halted')")
 			s.startAfterOldRows()
 			s.run(auditWaits)
+			s.exec(fmt.Sprintf(plainRow, 1, "halted")) // an equal row that is delivered
 			s.exec("SET " + c.session + "; INSERT INTO plain_1 SET k = 'k'" + c.columns)
 			var halt *relay.HaltStatus
 			waitStatus(t, s.relay, "a halt", func(st relay.Status) bool {
@@ -148,7 +149,7 @@ func TestAHaltsRepairPublishesOnlyItsRows(t *testing.T) {
 			s.command(s.relay, "skip", halt.Position)
 			waitStatus(t, s.relay, "the halt ends", func(st relay.Status) bool { return st.Halt == nil })
 			waitRelayed(t, s.Site, s.relay)
-			expectRepairOf(t, repairIn(t, halt.Remedy), topic, map[string]int{"halted": 1})
+			expectRepairOf(t, repairIn(t, halt.Remedy), topic, map[string]int{"halted": 2})
 		})
 	}
 }
