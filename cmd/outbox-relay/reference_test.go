@@ -54,7 +54,7 @@ func TestConfigurationReference(t *testing.T) {
 func TestCommandReference(t *testing.T) {
 	t.Parallel()
 	sharedCodes := regexp.MustCompile(`,\s(64 usage|78 configuration)`)
-	sharedFlags := regexp.MustCompile(`(?m)^ +--(source|since|until|where|table|time-column) .*\n(?: {20,}.*\n)*`)
+	sharedFlags := regexp.MustCompile(`(?m)^ +--(source|since|until|where|table|time-column|ids|key) .*\n(?: {20,}.*\n)*`)
 	var b strings.Builder
 	each((&cli{out: io.Discard, err: io.Discard}).rootCommand(), func(c *cobra.Command) {
 		if c.HasSubCommands() {
