@@ -70,7 +70,7 @@ Exit codes: 0 nothing is missing or different, 1 something is or the command fai
 	v.rangeFlags(c)
 	c.Flags().StringVar(&v.from, "from", string(verify.FromAuto), "where to read rows: auto, table, binlog or both")
 	c.Flags().StringVar(&v.partition, "partition", "", "only this partition of the table; exit 0 if it is safe to drop")
-	c.Flags().StringVar(&v.loss, "loss", "", "only the rows of the possible loss with this id, or of those with this reason")
+	c.Flags().StringVar(&v.loss, "loss", "", "only the rows of the possible losses with this id or reason")
 	c.Flags().BoolVar(&v.all, "all", false, "list every row that is not delivered")
 	c.Flags().BoolVar(&v.repair, "repair", false, "publish missing and different rows; needs a selection of rows")
 	c.Flags().BoolVar(&v.strict, "strict", false,
