@@ -70,6 +70,9 @@ stress.reloads = $(E2E) -run '^TestReloadsUnderLoad' -reloads 50
 ## Change the rules at random under the audit, with and without lost rows [CHANGES=100 SEED=1]
 stress.rule-changes = $(E2E) -run '^TestRandomRuleChanges' -rule-changes $(or $(CHANGES),100) -rule-change-seed $(SEED)
 
+## Check that one process does not grow under load, reloads and server restarts [MINUTES=45]
+stress.soak = $(GO) run ./internal/testkit/swarm -soak -minutes $(or $(MINUTES),45)
+
 ## Follow docs/run/moving.md under load, and compare with real Debezium
 stress.moves = $(GOTEST) -count=1 -p 1 -parallel 1 -v -run '^TestMove(By|To)|RealDebezium' \
   ./internal/testkit/e2e ./cmd/outbox-relay ./router/debezium

@@ -18,7 +18,7 @@ type campaign struct {
 	execute               func(*servers, plan) result
 	seed                  uint64
 	runs, workers         int
-	audit                 bool
+	draw                  func(seed uint64) plan
 	plans                 []plan // if there are any, nothing is drawn
 	searching, shortening time.Duration
 
@@ -84,7 +84,7 @@ func (c *campaign) next(end time.Time) (name string, p plan, ok bool) {
 	case len(c.plans) > 0, c.runs > 0 && n == c.runs, time.Now().After(end):
 		return "", p, false
 	default:
-		name, p = fmt.Sprint("seed ", c.seed+uint64(n)), draw(c.seed+uint64(n), c.audit)
+		name, p = fmt.Sprint("seed ", c.seed+uint64(n)), c.draw(c.seed+uint64(n))
 	}
 	c.started++
 	return name, p, true
@@ -93,7 +93,8 @@ func (c *campaign) next(end time.Time) (name string, p plan, ok bool) {
 func (c *campaign) record(name string, p plan, r result, took time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, step := range p.steps[:r.steps] {
+	for i := range r.steps {
+		step := p.steps[i%len(p.steps)] // a soak repeats its plan
 		if step != "settle" {
 			c.actions[step]++
 		}
@@ -107,7 +108,7 @@ func (c *campaign) record(name string, p plan, r result, took time.Duration) {
 	if len(r.faults) > 0 {
 		c.faulty++
 	}
-	p.steps = p.steps[:r.steps]
+	p = p.prefix(r.steps)
 	for _, f := range r.faults {
 		fmt.Fprintf(c.out, "  FAULT: %s: %s\n", f.kind, f.detail)
 		known := cmp.Or(c.findings[f.kind], &finding{fault: f, plan: p})
@@ -134,7 +135,7 @@ func (c *campaign) shorten(s *servers, f *finding, end time.Time) {
 		r := c.execute(s, p)
 		os.RemoveAll(r.dir)
 		if i := slices.IndexFunc(r.faults, func(g fault) bool { return g.kind == f.kind }); i >= 0 {
-			p.steps = p.steps[:r.steps]
+			p = p.prefix(r.steps)
 			f.fault, f.plan, queue = r.faults[i], p, p.simpler()
 			f.replays++
 		}

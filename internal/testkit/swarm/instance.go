@@ -23,6 +23,8 @@ type status struct {
 	CaughtUp    bool      `json:"caught_up"`
 	Snapshot    *struct{} `json:"snapshot"`
 	LastAckedAt time.Time `json:"last_acknowledged_at"`
+	Warnings    []string  `json:"warnings"`
+	ReloadError string    `json:"reload_error"`
 	Halted      string    `json:"halted"`
 	Halt        struct {
 		Reason   string `json:"reason"`

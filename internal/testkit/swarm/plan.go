@@ -34,8 +34,16 @@ var options = []option{
 
 // plan is everything that decides a run, apart from timing.
 type plan struct {
-	setup map[string]string
-	steps []string // names of actions
+	setup   map[string]string
+	steps   []string // names of actions
+	routine bool     // its options and actions are the routine ones
+}
+
+func (p plan) options() []option {
+	if p.routine {
+		return routineOptions
+	}
+	return options
 }
 
 func (p plan) is(option, value string) bool { return p.setup[option] == value }
@@ -51,10 +59,23 @@ func (p plan) with(option, value string) plan {
 	return p
 }
 
+// prefix returns the plan of the first n steps, and of the upgrade that they may need.
+func (p plan) prefix(n int) plan {
+	short := p
+	short.steps = p.steps[:min(n, len(p.steps))]
+	if n < len(p.steps) && p.steps[n] == "upgrade" {
+		short.steps = p.steps[:n+1]
+	}
+	return short
+}
+
 // String returns the text that parsePlan reads: the options that are not at their defaults, and then the steps.
 func (p plan) String() string {
 	var words []string
-	for _, o := range options {
+	if p.routine {
+		words = append(words, routineWord)
+	}
+	for _, o := range p.options() {
 		if !p.is(o.name, o.values[0]) {
 			words = append(words, o.name+"="+p.setup[o.name])
 		}
@@ -64,6 +85,8 @@ func (p plan) String() string {
 
 func (p plan) check() error {
 	switch {
+	case p.routine:
+		return p.checkRoutine()
 	case p.is("delivery", "exactly-once") && (!p.is("store", "kafka") || p.is("mode", "poll")):
 		return errors.New("exactly-once needs store=kafka and mode=binlog")
 	case p.is("mode", "poll") && p.is("after", "none"):
@@ -83,7 +106,9 @@ func (p plan) check() error {
 }
 
 func parsePlan(text string) (plan, error) {
-	p := plan{setup: map[string]string{}}
+	text, routine := strings.CutPrefix(strings.TrimSpace(text)+" ", routineWord+" ")
+	p := plan{routine: routine, setup: map[string]string{}}
+	options := p.options()
 	for _, o := range options {
 		p.setup[o.name] = o.values[0]
 	}
@@ -156,10 +181,12 @@ func draw(seed uint64, audit bool) plan {
 func (p plan) simpler() (plans []plan) {
 	for size := len(p.steps) / 2; size > 0; size /= 2 {
 		for end := len(p.steps); end >= size; end -= size {
-			plans = append(plans, plan{p.setup, slices.Delete(slices.Clone(p.steps), end-size, end)})
+			shorter := p
+			shorter.steps = slices.Delete(slices.Clone(p.steps), end-size, end)
+			plans = append(plans, shorter)
 		}
 	}
-	for _, o := range options {
+	for _, o := range p.options() {
 		if !p.is(o.name, o.values[0]) {
 			plans = append(plans, p.with(o.name, o.values[0]))
 		}
