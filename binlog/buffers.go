@@ -12,6 +12,7 @@ type buffers struct {
 	scratch  []byte
 	rowsHead [rowsHeadSize]byte // of a large row event
 	splitter event.Splitter
+	updates  updateBuffers
 }
 
 func (b *buffers) newLog() *rowLog { return &rowLog{mem: &b.mem, spool: &b.spool} }

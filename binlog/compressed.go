@@ -183,15 +183,19 @@ func (e *inflatedEvent) query(ev *raw, limit int) error {
 	return e.replace(ev, event.TypeQuery, limit)
 }
 
-// rows inflates a WRITE_ROWS_COMPRESSED, in which only the row images are compressed. Before and after the call,
+// rows inflates a compressed row event, in which only the row images are compressed. Before and after the call,
 // bigHead holds the start of an event that is not in memory.
 func (e *inflatedEvent) rows(ev *raw, columns int, bigHead []byte, limit int) error {
 	e.begin(ev)
 	if ev.Big != nil {
 		e.buf = append(e.buf, bigHead...)
 	}
+	bitmaps := (columns + 7) / 8
+	if ev.Type == event.TypeUpdateRowsCompressed {
+		bitmaps *= 2
+	}
 	var count [3]byte
-	if err := e.takePlain(rowsHeadSize - len(e.buf) + len(appendCount(count[:0], columns)) + (columns+7)/8); err != nil {
+	if err := e.takePlain(rowsHeadSize - len(e.buf) + len(appendCount(count[:0], columns)) + bitmaps); err != nil {
 		return err
 	}
 	if err := e.replace(ev, event.TypeWriteRowsV1, limit); err != nil || ev.Big == nil {

@@ -22,6 +22,7 @@ type group struct {
 	maps         []tableMap
 	variants     []caseVariant // among maps
 	rows         *rowLog
+	updates      UpdateWatch // nil until it updates a watched table
 }
 
 // tableMap is one TABLE_MAP of the current statement. table is nil for an unwatched table.
@@ -52,6 +53,7 @@ func commitTimeOf(h *event.GTID, headerSeconds uint32) int64 {
 // drop forgets an unfinished group.
 func (g *group) drop() {
 	g.rows.reset()
+	g.updates = nil
 	g.open = false
 	g.known = false
 	g.begun = false
@@ -80,4 +82,5 @@ type branch struct {
 	prepared []gtid.Range // its PREPARE, which stays out of the caller's position until the end
 	micros   int64        // Unix time of the PREPARE
 	rows     *rowLog      // nil if it has none
+	updates  UpdateWatch  // likewise
 }

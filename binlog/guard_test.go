@@ -1,13 +1,9 @@
 package binlog_test
 
 import (
-	"bytes"
 	"errors"
 	"log/slog"
-	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
@@ -39,28 +35,6 @@ func readerOfStream(t *testing.T, s *stream, log *slog.Logger) *binlog.Reader {
 	}
 	t.Cleanup(func() { r.Close() })
 	return r
-}
-
-func TestWarningOfUpdatedPlaceholdersComesOnceAMinute(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		s := newStream()
-		for n := range int64(3) {
-			s.gtid(n+1).query("BEGIN").tableMap(tableO, "o").insertMore(tableO, 1, "a", "p").
-				event(event.TypeUpdateRows, rowsHead(tableO, event.RowsStatementEnd)).xid()
-		}
-		var log bytes.Buffer
-		r := readerOfStream(t, s, slog.New(slog.NewTextHandler(&log, nil)))
-		nextRows(t, r)
-		nextRows(t, r)
-		time.Sleep(time.Minute)
-		nextRows(t, r)
-		r.Close()
-		got := log.String()
-		if strings.Count(got, "UPDATE after INSERT") != 2 || !strings.Contains(got, "gtid="+fakeGTID(3).String()) {
-			t.Errorf("want warnings for the first and the third transaction:\n%s", got)
-		}
-	})
 }
 
 // A server that was upgraded in place still has binlog files written by 5.7.

@@ -28,24 +28,20 @@ func (r *Reader) conversionOf(t *event.Table) (*conversion, error) {
 	if c := d.conversions[t]; c != nil {
 		return c, nil
 	}
-	selected := *t
-	selected.Columns = slices.Clone(t.Columns)
-	c := &conversion{logged: t, selected: &selected}
+	selected := uncompressed(t)
+	c := &conversion{logged: t, selected: selected}
 	for i, col := range t.Columns {
-		switch {
-		case col.Type == event.ColumnOldTime, col.Type == event.ColumnOldDatetime, col.Type == event.ColumnOldTimestamp:
+		if col.Type == event.ColumnOldTime || col.Type == event.ColumnOldDatetime || col.Type == event.ColumnOldTimestamp {
 			return nil, r.stop(ReasonColumnsUnknown,
 				fmt.Sprintf("column %d of %s has the time format of MariaDB 5.3, whose length is not in the binlog",
 					i+1, quote.Terminal(t.Schema+"."+t.Name)),
 				"with mysql56_temporal_format=ON, run ALTER TABLE ... FORCE; "+hintInsertAgain, nil)
-		case col.Compressed && col.Type == event.ColumnVarchar:
-			selected.Columns[i].Meta-- // the header byte
 		}
 		c.needed = c.needed || col.Compressed
 	}
 	c.layout = ddl.LayoutOf(selected.Columns)
 	if ddl.NeedsLayout(t) {
-		layout, err := r.columns.layoutOf(&selected)
+		layout, err := r.columns.layoutOf(selected)
 		if err != nil {
 			return nil, err
 		}
@@ -68,6 +64,18 @@ func (r *Reader) conversionOf(t *event.Table) (*conversion, error) {
 	}
 	d.conversions[t] = c
 	return c, nil
+}
+
+// uncompressed returns a copy of t in which the COMPRESSED columns have their declared lengths.
+func uncompressed(t *event.Table) *event.Table {
+	out := *t
+	out.Columns = slices.Clone(t.Columns)
+	for i, col := range t.Columns {
+		if col.Compressed && col.Type == event.ColumnVarchar {
+			out.Columns[i].Meta-- // the header byte
+		}
+	}
+	return &out
 }
 
 // converter applies conversions. The zero value is ready, and reuses its memory.
@@ -135,7 +143,7 @@ func (v *converter) add(t event.Type, body []byte, split *event.Splitter) error 
 			atLeast = int(split.Size())
 			markDropped(v.cells, split.Present())
 		}
-		if !v.isHistory() {
+		if !v.isHistory(v.cells) {
 			err = v.addRow(atLeast)
 		}
 	}
@@ -147,9 +155,9 @@ func (v *converter) add(t event.Type, body []byte, split *event.Splitter) error 
 
 // isHistory reports whether the row is the old version that an UPDATE inserts under system versioning. A current row
 // ends at the largest TIMESTAMP, which is in 2038 or, from MariaDB 11.5, in 2106.
-func (v *converter) isHistory() bool {
-	for i := range v.layout {
-		if raw := v.cells[i].Raw; v.layout[i].Role == ddl.RowEnd && len(raw) >= 4 {
+func (c *conversion) isHistory(cells []event.Cell) bool {
+	for i := range c.layout {
+		if raw := cells[i].Raw; c.layout[i].Role == ddl.RowEnd && len(raw) >= 4 {
 			return binary.BigEndian.Uint32(raw)|1<<31 != 1<<32-1
 		}
 	}

@@ -173,11 +173,7 @@ func (r *Reader) keepRows(ev *raw, table *event.Table, bigHead []byte) error {
 	default:
 		r.metrics.ignored.WithLabelValues(r.metrics.tables.Of(table.Schema+"."+table.Name), "update").Inc()
 		r.updates++
-		if c := r.watched.dialect.conversions[table]; c != nil {
-			table = c.selected
-		}
-		r.warnOfUpdate(table)
-		return ev.skip()
+		return r.watchUpdate(ev, table, bigHead)
 	}
 	size := int64(len(ev.Body))
 	body := io.Reader(nil) // the whole body of a streamed event

@@ -45,6 +45,7 @@ func (r *Reader) query(ev *raw) (*Transaction, error) {
 		return r.commit(g.rows), nil
 	case event.StatementRollback:
 		g.rows.reset()
+		g.updates = nil
 		return r.commit(g.rows), nil
 	case event.StatementCreateTransaction:
 		r.columns.statement(ev, q)

@@ -238,6 +238,9 @@ func (r *Reader) commit(rows *rowLog) *Transaction {
 	if g.wide {
 		r.pending.add(r.addRest())
 	}
+	if g.updates != nil {
+		r.takeUpdates().Commit(g.gtid)
+	}
 	r.endGroup()
 	if rows.entries == 0 {
 		return nil

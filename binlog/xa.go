@@ -58,7 +58,7 @@ func (r *Reader) xaPrepare(body []byte) (*Transaction, error) {
 		r.xa.touched[p.Branch] = struct{}{}
 	}
 	g := &r.group
-	b := &branch{micros: g.commitMicros}
+	b := &branch{micros: g.commitMicros, updates: r.takeUpdates()}
 	changed := b.micros
 	if old := r.xa.branches[p.Branch]; old != nil {
 		changed = min(changed, old.micros)
@@ -142,6 +142,9 @@ func (r *Reader) xaStatement(text []byte) (*Transaction, error) {
 	r.countBranches(b.micros)
 	for _, p := range b.prepared {
 		r.pending.add(p)
+	}
+	if x.Verb == event.XACommit {
+		r.group.updates = b.updates
 	}
 	if b.rows == nil {
 		return r.commit(r.group.rows), nil

@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/updated"
 )
 
 // Begun is a partially published transaction.
@@ -108,4 +109,6 @@ type Checkpoint struct {
 	// RuleHistory says which rules applied to earlier rows, in the relay's own encoding. It seldom changes, and may be
 	// empty.
 	RuleHistory string
+	// Updated lists the rows whose event was written with an UPDATE, until they are published or dismissed.
+	Updated updated.List
 }

@@ -12,6 +12,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/updated"
 )
 
 // Version is the newest version of the encoding. A new field or meaning needs a new version, because an older relay
@@ -29,10 +30,11 @@ type envelope struct {
 	Checksum string          `json:"checksum"`
 	Content  json.RawMessage `json:"checkpoint"`
 	// The rest is outside Content, where older relays ignore it, so it needs no version.
-	KafkaCluster string   `json:"kafka_cluster,omitempty"`
-	Origin       string   `json:"origin,omitempty"`
-	Retired      []string `json:"retired_tables,omitempty"`
-	RuleHistory  string   `json:"rule_history,omitempty"`
+	KafkaCluster string       `json:"kafka_cluster,omitempty"`
+	Origin       string       `json:"origin,omitempty"`
+	Retired      []string     `json:"retired_tables,omitempty"`
+	RuleHistory  string       `json:"rule_history,omitempty"`
+	Updated      updated.List `json:"updated_rows,omitempty"`
 
 	LossRows map[string][]loss.Rows `json:"possible_loss_rows,omitempty"` // by the id of their loss
 }
@@ -65,6 +67,7 @@ type content struct {
 	Origin         string          `json:"-"`
 	Retired        []string        `json:"-"`
 	RuleHistory    string          `json:"-"`
+	Updated        updated.List    `json:"-"`
 }
 
 // Marshal encodes c as indented JSON for a store. Its error is an *Error with
@@ -89,6 +92,7 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 		Format: format, Version: c.version(), Checksum: checksum(compact), Content: compact,
 		KafkaCluster: c.KafkaCluster, Origin: c.Origin, Retired: c.Retired, RuleHistory: c.RuleHistory,
 		LossRows: c.Losses.RowsByID(),
+		Updated:  c.Updated,
 	}, "", "  ")
 	if err != nil {
 		return nil, invalid(err.Error())
@@ -185,6 +189,7 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 	c.Origin = env.Origin
 	c.Retired = env.Retired
 	c.RuleHistory = env.RuleHistory
+	c.Updated = env.Updated
 	return c, nil
 }
 

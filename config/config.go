@@ -170,6 +170,8 @@ type Table struct {
 	Tombstone bool `yaml:"tombstone"`
 	// NullKey is poison or allow.
 	NullKey string `yaml:"null_key" oneof:"poison allow"`
+	// OnUpdate is warn or ignore, for an event that the binlog shows as an UPDATE. Empty means warn.
+	OnUpdate string `yaml:"on_update,omitempty" oneof:"warn ignore"`
 	// From is latest, snapshot or, if not given, empty.
 	From string `yaml:"from" oneof:"latest snapshot"`
 	// Snapshot says how the rows that exist are read; equal in all rules of one table.

@@ -149,6 +149,8 @@ tables:
     # tombstone: false
     # A row with a NULL key: poison, or allow (such rows are not ordered).
     # null_key: poison
+    # An event that the binlog shows as an UPDATE, which is not published: warn (and keep the row), or ignore.
+    # on_update: warn
     # Required when you add a table to a relay that has a checkpoint: latest, or snapshot (existing rows first).
     # from: latest
     # snapshot:

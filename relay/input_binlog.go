@@ -8,6 +8,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/table/rowdiff"
 )
 
 // binlogInput reads the transactions of a Source. Each is one tracker entry.
@@ -19,6 +20,7 @@ type binlogInput struct {
 	partial  partials
 	overlap  *overlap // with the last snapshot, or nil
 	held     *hold.Ledger
+	updates  *updatedRows
 	file     string // binlog of the previous transaction
 
 	opened        time.Time
@@ -31,12 +33,14 @@ func (s *session) openBinlog() error {
 	source, err := s.o.OpenSource(start.Set, s.stalls.shareSpool(SourceHooks{
 		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,
 		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.lost, Retired: s.saver.retired.forSource(),
+		WatchUpdates: rowdiff.New(s.o.Updates, s.o.Router, s.saver.updates.add).Watch,
 	}), s.reg)
 	if err != nil {
 		return err
 	}
 	in := &binlogInput{
 		pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, held: s.stalls.held,
+		updates: s.saver.updates,
 	}
 	in.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)
 	in.opened = time.Now()
@@ -156,6 +160,7 @@ func (p *binlogInput) transaction(ctx context.Context, tx *binlog.Transaction) e
 			continue
 		}
 		if _, err := p.publish(ctx, tx.CommitMicros); err != nil {
+			p.updates.advise(err, &p.row)
 			p.unfinished = checkpoint.Begun{GTID: string(tx.GTIDText), Rows: p.from.done, CommitMicros: p.from.commitMicros}
 			return err
 		}

@@ -155,12 +155,15 @@ type Dismisser interface {
 	Dismiss(ctx context.Context, id string) (string, error)
 }
 
-// Dismiss removes the possible loss with that id. It blocks until the checkpoint no longer holds it, or until ctx ends.
-// Safe for concurrent use.
+// Dismiss removes the possible loss or the UpdatedRows with that id. It blocks until the checkpoint no longer holds it,
+// or until ctx ends. Safe for concurrent use.
 func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 	losses := &r.history.losses
 	if !r.active() {
 		return "", errors.New("nothing was dismissed: this instance is not active; run the command on the one that is")
+	}
+	if r.hasUpdates(id) {
+		return r.dismissUpdates(ctx, id)
 	}
 	if !losses.dismiss(id) {
 		return "", fmt.Errorf("nothing was dismissed: no possible loss has the id %q; an id changes when its loss "+
@@ -172,8 +175,7 @@ func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 			return "dismissed " + quote.Terminal(id), nil
 		}
 		if backoff.Sleep(ctx, 10*time.Millisecond) != nil {
-			return "", errors.New("the dismissal is not stored yet, so a restart would forget it: " +
-				cmp.Or(r.Status().Checkpoint.Error, "the save has not finished"))
+			return "", r.dismissalNotStored()
 		}
 	}
 }

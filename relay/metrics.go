@@ -22,6 +22,7 @@ type metrics struct {
 	poison       *prometheus.CounterVec // reason
 	deadLetters  *prometheus.CounterVec // reason
 	skips        *prometheus.CounterVec // reason
+	updates      *prometheus.CounterVec // table, reason
 	saves        prometheus.Counter
 	saveFailures prometheus.Counter
 	// publishSeconds counts a transaction once all its records, and all transactions before it, are acknowledged.
@@ -46,6 +47,8 @@ func newMetrics(r *Relay, reg prometheus.Registerer) *metrics {
 		skips:        counters("outbox_relay_skips_total", "Halts ended with the skip command.", "reason"),
 		saves:        counter("outbox_relay_checkpoint_saves_total", "Checkpoints stored durably."),
 		saveFailures: counter("outbox_relay_checkpoint_failures_total", "Failed checkpoint saves."),
+		updates: counters("outbox_relay_unpublished_updates_total",
+			"Updates of outbox rows that look like events, and are not published.", "table", "reason"),
 		overlap: counter("outbox_relay_snapshot_overlap_rows_total",
 			"Upper bound on the binlog rows that a snapshot also published."),
 		publishSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
@@ -75,6 +78,8 @@ func registerStatusGauges(reg prometheus.Registerer, status func() Status) {
 		}
 		return 0
 	}
+	gauge("outbox_relay_updated_rows", "Rows with an unpublished UPDATE, until they are replayed or dismissed.", nil,
+		func(s Status) float64 { return float64(s.countUpdated()) })
 	gauge("outbox_relay_lag_seconds",
 		"Age of the oldest unacknowledged transaction, or the replica's delay; 0 only while known to be caught up.",
 		nil, func(s Status) float64 { return s.LagSeconds })

@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/rowdiff"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
@@ -128,6 +129,8 @@ type Options struct {
 	// RuleHistory, which is built from a configuration, keeps Checkpoint.RuleHistory. If it is nil, checkpoints lose that
 	// field.
 	RuleHistory *rulehistory.Options
+	// Updates, which is built from a configuration, says which updates of rows are warned of. It may be zero.
+	Updates rowdiff.Options
 }
 
 // complete validates the options and fills in the defaults.

@@ -27,6 +27,7 @@ type saver struct {
 	pulse   *pulse
 	cluster *clusterWatch
 	retired *retiredTables
+	updates *updatedRows
 	origin  string
 	rules   *rulehistory.Recorder // may be nil
 
@@ -142,6 +143,8 @@ func (s *saver) build(
 		audit = s.auditState() // after p for its skipped rows, and before the losses that it has found
 	}
 	losses, storedLosses := s.history.losses.lists() // after p, so that it has every loss before that position
+	updates := s.updates.list()                      // likewise
+	force = force || !updates.Equal(s.history.storedUpdates())
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
 		losses.Equal(storedLosses) && bytes.Equal(audit, s.audit)
 	force = force || s.failures > 0 // a failed save may have been stored
@@ -156,7 +159,7 @@ func (s *saver) build(
 		GTIDSet: p.Set, Begun: s.partial.after(p.Set), Skips: s.skips.after(p), TopicSkips: s.topicSkips.after(p),
 		Columns: columns, Servers: servers, Paused: paused, Losses: losses, KafkaCluster: cluster, Audit: audit,
 		BinlogFile: s.saved.file, BinlogPosition: s.saved.pos, SourceUUID: s.saved.server, Last: s.saved.last,
-		Origin: s.origin, Retired: retired,
+		Origin: s.origin, Retired: retired, Updated: updates,
 	}
 	if p.Done {
 		c.BinlogFile = p.BinlogFile
@@ -210,6 +213,7 @@ func (s *saver) stored(p checkpoint.Position, c *checkpoint.Checkpoint, err erro
 	s.servers = c.Servers
 	s.paused = c.Paused
 	s.audit = c.Audit
+	s.history.last.Store(c) // before the audit can pass the position
 	s.saved.update(func() {
 		s.saved.set = p.Set
 		s.saved.at = s.written
@@ -222,7 +226,6 @@ func (s *saver) stored(p checkpoint.Position, c *checkpoint.Checkpoint, err erro
 	if s.ledger != nil {
 		s.ledger.Stored(p.Set)
 	}
-	s.history.last.Store(c)
 	s.cluster.stored(c)
 	s.history.losses.saved(c.Losses)
 	s.pausing.saved(c.Paused)

@@ -102,7 +102,8 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, history: r.history,
 		pulse: &s.pulses.saver, cluster: newClusterWatch(r, c), held: held, topicSkips: &s.stalls.skips,
 		retired: newRetiredTables(c, r.lost), origin: c.Origin, rules: r.o.RuleHistory.NewRecorder(c),
-		store: store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
+		updates: newUpdatedRows(r, c.Updated),
+		store:   store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
 		token: c.FencingToken + 1, columns: c.Columns, servers: c.Servers, dirty: true, wanted: make(chan struct{}, 1),
 	}
 	tracker.Snapshot(c.Snapshot)
@@ -128,6 +129,7 @@ func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
 	}
 	o := *s.o.AfterPublish
 	o.Audit = s.auditor
+	o.Updated = s.saver.updates.list
 	return s.attachMarking(&o, c)
 }
 

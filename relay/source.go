@@ -35,6 +35,8 @@ type SourceHooks struct {
 	ReserveSpool func(size int64) bool
 	// Retired is binlog.Options.Retired.
 	Retired []binlog.RetiredTable
+	// WatchUpdates is binlog.Options.WatchUpdates. Only the goroutine that calls Next may use it.
+	WatchUpdates func() binlog.UpdateWatch
 }
 
 // serverMemory is implemented by a Source that keeps facts about individual servers in the checkpoint.

@@ -40,6 +40,8 @@ type Status struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// PossibleLosses are among the Warnings too.
 	PossibleLosses []PossibleLoss `json:"possible_losses,omitempty"`
+	// UpdatedRows are among the Warnings too.
+	UpdatedRows []UpdatedRows `json:"updated_rows,omitempty"`
 	// Audit is nil unless the relay is active and audits.
 	Audit *AuditStatus `json:"audit,omitempty"`
 	// Stall describes the topics whose rows are waiting; nil if there are none.
@@ -137,6 +139,7 @@ func (r *Relay) Status() Status {
 		}
 		s.describe(&st, src, sink)
 		s.describeAudit(&st)
+		r.describeUpdates(&st)
 		st.Cause, st.Reason = s.readiness(&st, in, src, sink, r.health.failure())
 	}
 	if r.o.OpenPoller != nil {

@@ -113,6 +113,8 @@ type shownCheckpoint struct {
 	Snapshot *checkpoint.Snapshot `json:"snapshot,omitempty"`
 	// PossibleLosses record that rows may be missing from Kafka.
 	PossibleLosses []relay.PossibleLoss `json:"possible_losses,omitempty"`
+	// UpdatedRows have an UPDATE that is not published.
+	UpdatedRows []relay.UpdatedRows `json:"updated_rows,omitempty"`
 }
 
 func (a *cli) showCheckpoints(source string, sink sinkChoice, asJSON bool) error {
@@ -145,6 +147,9 @@ func (a *cli) showCheckpoints(source string, sink sinkChoice, asJSON bool) error
 		}
 		for _, l := range c.Losses {
 			shown.PossibleLosses = append(shown.PossibleLosses, relay.DescribeLoss(l, a.adviceFor(cfg, one).CompleteAdvice))
+		}
+		for _, n := range c.Updated {
+			shown.UpdatedRows = append(shown.UpdatedRows, relay.DescribeUpdated(&n, a.adviceFor(cfg, one).CompleteAdvice))
 		}
 		all = append(all, shown)
 	}
@@ -211,6 +216,9 @@ func printStored(w io.Writer, s *shownCheckpoint, now time.Time) error {
 	}
 	for _, p := range s.PossibleLosses {
 		line("warning", "%s", p.Warning())
+	}
+	for _, u := range s.UpdatedRows {
+		line("warning", "%s", u.Warning())
 	}
 	line("saved", "%s, %s ago, by %s (fencing token %d)", s.Time.Format(time.RFC3339), now.Sub(s.Time).Round(time.Second), s.Instance, s.FencingToken)
 	return t.Flush()

@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/support/updated"
 	"outbox-relay/relay"
 )
 
@@ -20,6 +21,7 @@ func (a *cli) dismissCommand() *cobra.Command {
 		Use: "dismiss ID", Short: "Remove the record of a possible loss", Example: "  outbox-relay dismiss 9f2c41d7",
 		Long: `Remove the record of a possible loss, once you have published the missing rows or accepted their loss.
 outbox-relay status lists the records, each with its ID and the verify command that looks for its rows.
+It also removes a warning about updated rows, except for the rows that were updated after status printed the ID.
 
 It changes the relay that runs on this machine (http.address). If no relay of this name is running anywhere, it changes
 the checkpoint itself.
@@ -45,7 +47,8 @@ func (a *cli) dismiss(ctx context.Context, id, source string) error {
 		return err
 	case len(candidates) > 1:
 		owners := slices.DeleteFunc(running.Sources, func(s relay.Status) bool {
-			return !slices.ContainsFunc(s.PossibleLosses, func(p relay.PossibleLoss) bool { return p.ID == id })
+			return !slices.ContainsFunc(s.PossibleLosses, func(p relay.PossibleLoss) bool { return p.ID == id }) &&
+				!slices.ContainsFunc(s.UpdatedRows, func(u relay.UpdatedRows) bool { return updated.SameNotice(u.ID, id) })
 		})
 		if len(owners) != 1 {
 			return fmt.Errorf("nothing was dismissed: %d sources have a possible loss with the id %q; "+

@@ -23,6 +23,7 @@ type replaying struct {
 	request replay.Request
 	from    string
 	dryRun  bool
+	updated bool
 }
 
 func (a *cli) replayCommand() *cobra.Command {
@@ -35,6 +36,9 @@ A time range reads the binlog, so it covers deleted rows. With --where, and in p
 
 It counts the rows, asks, and then writes to Kafka. It changes neither the checkpoint nor any row, and is safe while a
 relay runs. Consumers get duplicates, mixed with new records.
+
+--updated publishes the current values of the rows that status names as updated. It then applies after_publish to them,
+and removes the warning.
 
 Exit codes: 0 published, 1 failed or rows were left out, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay replay --since 2h --dry-run
@@ -53,12 +57,15 @@ Exit codes: 0 published, 1 failed or rows were left out, 64 usage, 78 configurat
 	c.Flags().StringVar(&r.from, "from", "auto", "where to read rows: auto or table")
 	c.Flags().IntVar(&r.request.Rate, "rate", 0, "at most this many records per second; 0 for no limit")
 	c.Flags().BoolVar(&r.dryRun, "dry-run", false, "count what would be published and change nothing")
+	c.Flags().BoolVar(&r.updated, "updated", false, "only the rows whose UPDATE was not published; see status")
 	return c
 }
 
 func (r *replaying) checkFlags() error {
 	switch {
-	case r.since+r.selection.Where+r.ids == "":
+	case r.updated && r.since+r.until+r.selection.Where+r.ids+r.request.Topic+r.request.OnlyTopic != "":
+		return errors.New("--updated cannot be combined with --since, --until, --ids, --where, --topic or --only-topic")
+	case r.since+r.selection.Where+r.ids == "" && !r.updated:
 		return errors.New("replay needs --since, --ids or --where")
 	case r.from != "auto" && r.from != "table":
 		return fmt.Errorf("--from is auto or table, not %q", r.from)
@@ -85,6 +92,14 @@ func (r *replaying) replay(ctx context.Context, source *app.History) error {
 	if err != nil {
 		return err
 	}
+	var updated *app.UpdatedRows
+	if r.updated {
+		if updated, err = source.UpdatedRows(ctx, r.selection); err != nil {
+			return err
+		}
+		r.request.Named = updated.Named()
+		replayer.Publishing = updated.Add
+	}
 	plan, err := withProgress(&r.history, func() (replay.Result, error) { return replayer.Plan(ctx, r.request) })
 	if err != nil {
 		return err
@@ -102,11 +117,15 @@ func (r *replaying) replay(ctx context.Context, source *app.History) error {
 		shown.Warnings = plan.Warnings
 	}
 	fmt.Fprintln(text, "records published:", shown.Published)
+	acknowledged := err == nil && !r.dryRun
 	if err == nil && shown.Poison > 0 && !r.dryRun {
 		err = fmt.Errorf("poison rows were left out (%d); all other rows are published", shown.Poison)
 	}
 	if err == nil && shown.Incomplete && !r.dryRun {
 		err = errors.New("rows that may be in the range were left out, as the warnings say; all other rows are published")
+	}
+	if r.updated && acknowledged {
+		err = r.settleUpdated(ctx, source.Name(), updated, err)
 	}
 	if r.asJSON {
 		return cmp.Or(err, writeLine(r.out, shown))

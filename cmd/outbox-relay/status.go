@@ -247,7 +247,9 @@ func printStall(line func(string, string, ...any), x *relay.StallStatus) {
 }
 
 func printWarnings(line func(string, string, ...any), s *relay.Status) {
+	printed := map[string]bool{}
 	for _, l := range s.PossibleLosses {
+		printed[l.Warning()] = true
 		printMessage(line, "warning", fmt.Sprintf("possible loss %s (%s): %s", l.ID, l.Reason, l.Message))
 		if l.Repeat != "" {
 			line("  on a mirror", "stop the relay, and repeat the last hour in order: %s", l.Repeat)
@@ -258,8 +260,20 @@ func printWarnings(line func(string, string, ...any), s *relay.Status) {
 		}
 		line("  afterwards", "%s", l.Dismiss)
 	}
+	for _, u := range s.UpdatedRows {
+		printed[u.Warning()] = true
+		printMessage(line, "warning", u.Message)
+		if u.Publish != "" {
+			line("  publish", "%s", u.Publish)
+		}
+		if u.Verify != "" {
+			line("  find rows", "%s", u.Verify)
+		}
+		line("  give up", "%s", u.Dismiss)
+		line("  silence", "set on_update: ignore in the table's rule")
+	}
 	for _, warning := range s.Warnings {
-		if !slices.ContainsFunc(s.PossibleLosses, func(l relay.PossibleLoss) bool { return l.Warning() == warning }) {
+		if !printed[warning] {
 			printWarning(line, warning)
 		}
 	}

@@ -121,6 +121,7 @@ func (m *Move) Checkpoint() *checkpoint.Checkpoint {
 		Tables: old.Tables, SourceUUID: old.SourceUUID, Paused: old.Paused, Marking: old.Marking,
 		Servers:      binlog.ServersAfterMove(old.Servers, m.Server, m.To),
 		Losses:       old.Losses,
+		Updated:      old.Updated,
 		KafkaCluster: old.KafkaCluster, Origin: old.Origin, Retired: old.Retired,
 		Audit:        old.Audit,
 		RuleHistory:  old.RuleHistory,

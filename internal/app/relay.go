@@ -111,6 +111,7 @@ func RelayOptions(
 		ExitOnHalt:    cfg.OnHalt == config.OnHaltExit || f.DryRun,
 		Logger:        log,
 		Registerer:    reg,
+		Updates:       updateOptions(cfg),
 		Points:        points,
 	}
 	o.SkipCommand = f.skipCommand(o.ExitOnHalt || o.UntilCaughtUp)

@@ -179,6 +179,7 @@ func openSource(
 		BeforeWait:            hooks.BeforeWait,
 		Lost:                  hooks.Lost,
 		Retired:               hooks.Retired,
+		WatchUpdates:          hooks.WatchUpdates,
 		Linger:                cfg.Kafka.Linger,
 		Allowed:               hooks.Allowed,
 		Logger:                log,

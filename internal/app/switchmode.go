@@ -239,7 +239,7 @@ func (s ModeSwitch) save(ctx context.Context, position *gtid.Set) error {
 	}
 	return editor.Save(ctx, &checkpoint.Checkpoint{
 		Name: old.Name, Tables: old.Tables, GTIDSet: cmp.Or(position, new(gtid.Set)), Polling: position == nil,
-		Losses: old.Losses, Audit: audit.SwitchMode(old.Audit, position), RuleHistory: old.RuleHistory,
+		Losses: old.Losses, Updated: old.Updated, Audit: audit.SwitchMode(old.Audit, position), RuleHistory: old.RuleHistory,
 		FencingToken: old.FencingToken + 1, Instance: "switch-mode", Time: time.Now(), KafkaCluster: old.KafkaCluster,
 	})
 }

@@ -42,6 +42,8 @@ type Replayer struct {
 	Kafka    kafka.Options
 	Progress *outboxread.Progress
 	Polls    func(context.Context) bool // whether the relay's checkpoint is that of poll mode
+	// Publishing, if not nil, sees each row that Run publishes, before Kafka has it.
+	Publishing func(*outboxread.Row)
 }
 
 // Result counts the rows of a replay.
@@ -74,7 +76,7 @@ func (r *Result) leaveOut(warning string) {
 func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 	r.Progress.Begin("counting rows")
 	q.Rate = 0
-	plan, err := r.each(ctx, q, func(*router.Record) error { return nil })
+	plan, err := r.each(ctx, q, func(*outboxread.Row, *router.Record) error { return nil })
 	if err == nil && plan.From == "binlog" {
 		if r.Polls(ctx) {
 			plan.warn(outboxread.NotAsPolled)
@@ -109,7 +111,10 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 	}
 	// The burst makes up for timers that fire late.
 	limit := rate.NewLimiter(cmp.Or(rate.Limit(q.Rate), rate.Inf), max(q.Rate/100, 1))
-	result, err := r.each(ctx, q, func(rec *router.Record) error {
+	result, err := r.each(ctx, q, func(row *outboxread.Row, rec *router.Record) error {
+		if r.Publishing != nil {
+			r.Publishing(row)
+		}
 		if !limit.Allow() {
 			p.sink.Flush()
 			if err := limit.Wait(ctx); err != nil {
@@ -124,7 +129,9 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 	return result, err
 }
 
-func (r *Replayer) each(ctx context.Context, q Request, publish func(*router.Record) error) (Result, error) {
+func (r *Replayer) each(
+	ctx context.Context, q Request, publish func(*outboxread.Row, *router.Record) error,
+) (Result, error) {
 	result := Result{From: "binlog", Topics: map[string]int64{}}
 	if q.FromTable || q.Where != "" || r.Rows.Binlog == nil {
 		result.From = "table"
@@ -166,7 +173,7 @@ func (r *Replayer) each(ctx context.Context, q Request, publish func(*router.Rec
 		if len(result.Topics) > maxTopics {
 			return fmt.Errorf("the rows have more than %d topics; select fewer rows", maxTopics)
 		}
-		return publish(&rec)
+		return publish(row, &rec)
 	})
 	if absent := q.Named.Count() - found; absent > 0 {
 		result.leaveOut(fmt.Sprintf("%d of the ids match no row of the %s", absent, result.From))

@@ -136,6 +136,7 @@ func (w *writer) applyGroup(ctx context.Context, t *Table, b *batch, group []*ro
 		statements = update(t.SetFailed(failure))
 		counter = w.o.Metrics.Failed
 	case action == Delete:
+		unchanged += t.exceptListed(w.o.updatedIn(t)) // the checksums protect unlisted rows
 		statements = t.DeleteStatements(keyIn(b.Key, group) + " AND " + unchanged)
 		counter = w.o.Metrics.Deleted
 	default:

@@ -17,6 +17,7 @@ import (
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/updated"
 )
 
 // Options configure marking and retention.
@@ -30,6 +31,8 @@ type Options struct {
 	Metrics    *Metrics
 	Logger     *slog.Logger
 	Audit      ReadBack // nil without the audit
+	// Updated returns the rows that must not be deleted, because an UPDATE of them is not published. It may be nil.
+	Updated func() updated.List
 	// Evident returns what finds the failures of Marker.FailEvidently again, given the skips of their time. It may be
 	// nil. Fingerprint changes with everything else that they depend on.
 	Evident     func([]checkpoint.TopicSkip) Classifier

@@ -168,7 +168,7 @@ func (s *sweep) scan(ctx context.Context) (b scannedBatch, err error) {
 	if err := s.w.readOffset(ctx, s.t, scanRows); err != nil {
 		return b, err
 	}
-	found, err := s.w.query(ctx, s.t.scanAges(s.remaining()))
+	found, err := s.w.query(ctx, s.t.scanAges(s.remaining()+s.exceptUpdated()))
 	if err != nil {
 		return b, err
 	}

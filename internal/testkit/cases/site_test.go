@@ -253,7 +253,11 @@ func (s *site) selected(table string, columns ...string) [][]string {
 
 func (s *site) executed() *gtid.Set {
 	s.Helper()
-	set, err := gtid.ParseSet(s.value("SELECT @@global.gtid_executed"))
+	variable := "gtid_executed"
+	if s.mysql.MariaDB() {
+		variable = "gtid_binlog_pos"
+	}
+	set, err := gtid.ParseSet(s.value("SELECT @@global." + variable))
 	if err != nil {
 		s.Fatal(err)
 	}

@@ -124,18 +124,3 @@ func TestSkippedXACommitIsLogged(t *testing.T) {
 		s.wantWarnings(1, "X'61'", "gtid="+commit+"\n")
 	})
 }
-
-func TestPlaceholderUpdatedInItsTransactionWarns(t *testing.T) {
-	t.Parallel()
-	onEachVersion(t, false, func(s *site) {
-		s.exec(outboxTable)
-		s.begin(nil, nil)
-		s.exec(insertRow("o", "a"), "UPDATE o SET payload = '2'") // as when published rows are marked
-		s.wantRecords("a 1")
-		s.wantWarnings(0, "UPDATE")
-		s.exec("BEGIN", insertRow("o", "placeholder"), "UPDATE o SET aggregate_id = 'secret'", "COMMIT")
-		s.wantRecords("placeholder 1")
-		s.wantWarnings(1, "UPDATE after INSERT", "table={db}.o ", "gtid="+s.metas[0].gtid)
-		s.wantWarnings(0, "secret")
-	})
-}

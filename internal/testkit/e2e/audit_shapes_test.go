@@ -224,7 +224,7 @@ func TestAuditAcceptsAnUpdateInATableWithoutAnIDColumn(t *testing.T) {
 	t.Parallel()
 	s, _ := newPlainSite(t, e2e.SiteOptions{}, false, "n INT AUTO_INCREMENT, day INT DEFAULT 5, PRIMARY KEY (n, day)", "")
 	s.run()
-	s.exec("BEGIN;" + fmt.Sprintf(plainRow, 1, "first") + "UPDATE plain_1 SET v = 'second'; COMMIT")
+	s.exec(fmt.Sprintf(plainRow, 1, "first") + "UPDATE plain_1 SET v = 'second'")
 	s.expectVerified(1)
 	s.exec(fmt.Sprintf(lostRow, 1, "lost"))
 	s.expectFound(1, 0)

@@ -52,7 +52,7 @@ var rules = []rule{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/table/mark", "internal/table/poll",
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
 		"internal/mysql/lease", "internal/support/resume",
-		"internal/table/rulehistory",
+		"internal/table/rulehistory", "internal/table/rowdiff",
 	}},
 	{name: "relay/kafka", imports: []string{
 		"router", "relay/kafka/produce", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
@@ -100,6 +100,7 @@ var rules = []rule{
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/mysql/primary",
 	}},
 	{name: "internal/table/rulehistory", imports: []string{"binlog/gtid", "checkpoint", "router"}, pure: true},
+	{name: "internal/table/rowdiff", imports: []string{"binlog", "binlog/*", "router", "internal/table/mark"}, pure: true},
 	{name: "internal/table/poll", imports: []string{
 		"binlog", "binlog/*", "router", "internal/table/mark", "internal/mysql/mysqlsession", "internal/table/rowscan",
 		"internal/mysql/mysqlconn", "internal/mysql/primary",
@@ -180,6 +181,7 @@ var rules = []rule{
 	{name: "internal/support/redact", pure: true},
 	{name: "internal/support/labels", pure: true},
 	{name: "internal/support/loss", pure: true},
+	{name: "internal/support/updated", pure: true},
 	{name: "internal/testkit/imports"},
 	{name: "internal/testkit/sandbox"},
 	{name: "internal/testkit/fakemysql", imports: []string{"binlog/*"}},
@@ -188,6 +190,7 @@ var rules = []rule{
 
 // utilities are leaf packages that any package of the daemon may import.
 var utilities = []string{
+	"internal/support/updated",
 	"internal/support/backoff", "internal/support/quote", "internal/mysql/sqlname", "internal/support/tlsfault",
 	"internal/support/redact", "internal/support/labels", "internal/support/textfile", "internal/support/timearg",
 	"internal/support/loss", "internal/support/async", "internal/table/rowid",

@@ -1,0 +1,154 @@
+package binlog
+
+import (
+	"errors"
+	"iter"
+	"slices"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/ddl"
+)
+
+// UpdateWatch sees the rows that one transaction updates in watched tables. It is called from Reader.Next, and is
+// dropped without notice if the transaction does not commit.
+type UpdateWatch interface {
+	// Add receives a row's images, as event.Updates has them. They are valid during the call, which may change them.
+	// inserts says that the transaction has inserted into t. Add returns true to ask for an early Compare.
+	Add(t *event.Table, before, after []event.Cell, inserts bool) (full bool)
+	// Compare receives the rows that the transaction has inserted so far. It is called at least after the last Add.
+	Compare(inserted iter.Seq[*Row])
+	// Commit is called before Next returns the transaction.
+	Commit(gtid.GTID)
+}
+
+// updateBuffers are reused from one UPDATE event to the next.
+type updateBuffers struct {
+	rows          event.Updates
+	before, after selectedImage
+	inserts       Transaction
+	inserted      Row
+}
+
+// watchUpdate passes the rows of an UPDATE event to the group's watch. No update is published, so one that cannot be
+// decoded is no reason to halt.
+func (r *Reader) watchUpdate(ev *raw, logged *event.Table, bigHead []byte) error {
+	if r.o.WatchUpdates == nil {
+		return ev.skip()
+	}
+	table, c := r.describeUpdated(logged)
+	if table == nil {
+		return ev.skip()
+	}
+	if ev.Type == event.TypeUpdateRowsCompressed {
+		if err := r.watched.dialect.inflated.rows(ev, len(logged.Columns), bigHead, r.buf.size); err != nil {
+			return err
+		}
+		ev.Type = event.TypeUpdateRowsV1
+	}
+	g, b := &r.group, &r.buf.updates
+	if ev.Big == nil {
+		b.rows.Reset(logged, ev.Type, ev.Body[rowsHeadSize:])
+	} else {
+		b.rows.ResetStream(logged, ev.Type, ev.Big, ev.Big.Len())
+	}
+	if g.updates == nil {
+		g.updates = r.o.WatchUpdates()
+	}
+	inserts := slices.Contains(g.rows.tables, table)
+	for b.rows.Next() {
+		before, after := b.rows.Before, b.rows.After
+		if c != nil && c.needed {
+			if c.isHistory(after) { // a DELETE under system versioning
+				continue
+			}
+			before, after = b.before.convert(c, before), b.after.convert(c, after)
+		}
+		if g.updates.Add(table, before, after, inserts) {
+			g.updates.Compare(r.insertedRows)
+		}
+	}
+	if err := b.rows.Err(); err != nil && !errors.Is(err, event.ErrMalformed) {
+		return err
+	}
+	return ev.skip()
+}
+
+// describeUpdated returns a table as its inserted rows have it, with the conversion on MariaDB. It returns nil if that
+// would need a lookup.
+func (r *Reader) describeUpdated(t *event.Table) (*event.Table, *conversion) {
+	if !t.MariaDB {
+		if !t.HasNames && (!r.columns.knows(t) || r.columns.name(t) != nil) {
+			return nil, nil
+		}
+		return t, nil
+	}
+	if r.watched.dialect.conversions[t] == nil && ddl.NeedsLayout(t) && !r.columns.knows(uncompressed(t)) {
+		return nil, nil
+	}
+	c, err := r.conversionOf(t)
+	if err != nil {
+		return nil, nil
+	}
+	return c.selected, c
+}
+
+// knows reports whether the remembered layout fits a table map.
+func (c *columnTracker) knows(t *event.Table) bool {
+	_, mismatch := c.current(c.key(TableName{Schema: t.Schema, Name: t.Name})).Verify(t)
+	return mismatch == nil
+}
+
+// insertedRows yields the rows of the open group. It stops at an error, which the caller of Next will meet too.
+func (r *Reader) insertedRows(yield func(*Row) bool) {
+	tx, row := &r.buf.updates.inserts, &r.buf.updates.inserted
+	tx.GTID = r.group.gtid
+	tx.rows.start(r.group.rows)
+	defer tx.rows.stop()
+	for {
+		ok, _ := tx.NextRow(row)
+		if !ok || !tx.RowDeleted() && !yield(row) {
+			return
+		}
+	}
+}
+
+// takeUpdates returns the watch of a group that has no more rows, or nil.
+func (r *Reader) takeUpdates() UpdateWatch {
+	watch := r.group.updates
+	r.group.updates = nil
+	if watch != nil {
+		watch.Compare(r.insertedRows)
+	}
+	return watch
+}
+
+// selectedImage is an image of an updated row on MariaDB, with the columns of conversion.selected.
+type selectedImage struct {
+	cells []event.Cell
+	text  []byte
+}
+
+// convert does not inflate values, since their compressed bytes show whether they have changed.
+func (s *selectedImage) convert(c *conversion, logged []event.Cell) []event.Cell {
+	s.cells, s.text = s.cells[:0], s.text[:0]
+	for i := range c.layout {
+		cell, role := logged[i], c.layout[i].Role
+		switch {
+		case c.layout[i].Hidden:
+			continue
+		case cell.State != event.CellValue:
+		case role.Size() > 0:
+			from := len(s.text)
+			s.text = appendAddress(s.text, role, cell.Raw)
+			cell.Raw = s.text[from:]
+		case !c.logged.Columns[i].Compressed || len(cell.Raw) == 0:
+		case cell.Raw[0] == 0:
+			cell.Raw = cell.Raw[1:]
+		default:
+			cell.State = event.CellDropped
+		}
+		s.cells = append(s.cells, cell)
+	}
+	return s.cells
+}

@@ -1,0 +1,32 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"outbox-relay/internal/app"
+)
+
+// settleUpdated follows replay --updated once Kafka has its records. leftOut says why some rows have none, or is nil.
+func (r *replaying) settleUpdated(ctx context.Context, source string, rows *app.UpdatedRows, leftOut error) error {
+	const advice = `the warning stays; remove it with the dismiss command that "outbox-relay status" prints`
+	if err := rows.Finish(ctx); err != nil {
+		return errors.Join(leftOut, fmt.Errorf("cannot mark or delete the published rows: %w; %s", err, advice))
+	}
+	if leftOut != nil {
+		return fmt.Errorf("%w; %s", leftOut, advice)
+	}
+	if len(r.sources) == 1 {
+		source = r.source
+	}
+	quiet := *r.cli
+	quiet.out = io.Discard
+	for _, n := range rows.Notices {
+		if err := quiet.dismiss(ctx, n.ListedID(), source); err != nil {
+			return fmt.Errorf("the rows are published, but %w; %s", err, advice)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,109 @@
+// Package rowdiff finds the UPDATEs of outbox rows that stand for an event. DESIGN.md has the rules.
+package rowdiff
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/table/mark"
+	"outbox-relay/router"
+)
+
+// maxTables bounds the cache of tables.
+const maxTables = 2000
+
+// Options describe the rules, in the router's order. The zero value suits rules without after_publish and on_update.
+type Options struct {
+	Rules  mark.Rules
+	Silent map[int]bool // the rules with on_update: ignore
+}
+
+// Silences reports whether a table has rules, and all of them ignore updates.
+func (o *Options) Silences(table router.TableName, foldCase bool) bool {
+	silent := false
+	for i := range o.Rules {
+		if o.Rules[i:i+1].LeavesOut(binlog.TableName(table), foldCase) {
+			continue
+		}
+		if !o.Silent[i] {
+			return false
+		}
+		silent = true
+	}
+	return silent
+}
+
+// Detector classifies updates. It and its watches belong to the goroutine that uses the router.
+type Detector struct {
+	o      Options
+	routes *router.Router
+	report func(gtid.GTID, []updated.Finding)
+	tables map[*event.Table]*table
+
+	inserted, final router.Record
+}
+
+// New returns a Detector that calls report for each committed transaction with findings.
+func New(o Options, routes *router.Router, report func(gtid.GTID, []updated.Finding)) *Detector {
+	return &Detector{o: o, routes: routes, report: report, tables: map[*event.Table]*table{}}
+}
+
+// Watch implements binlog.Options.WatchUpdates.
+func (d *Detector) Watch() binlog.UpdateWatch { return &watch{d: d} }
+
+// tableOf returns nil for a table whose updates are ignored, or whose columns do not fit the rules.
+func (d *Detector) tableOf(t *event.Table) *table {
+	known, ok := d.tables[t]
+	if ok {
+		return known
+	}
+	if len(d.tables) >= maxTables {
+		clear(d.tables)
+	}
+	name := router.TableName{Schema: t.Schema, Name: t.Name}
+	binding, err := d.routes.Bind(t)
+	if err == nil && !d.o.Silences(name, t.FoldCase) {
+		policy, _ := d.o.Rules.PolicyOf(binlog.TableName(name), t.FoldCase)
+		known = newTable(t, binding, policy)
+	}
+	d.tables[t] = known
+	return known
+}
+
+// wanted reports whether the rules may publish a row, and ask to be warned of its updates.
+func (d *Detector) wanted(t *table, cells []event.Cell) bool {
+	defer d.final.Release()
+	outcome, _ := d.routes.Route(t.binding, cells, router.Meta{}, 0, &d.final)
+	return outcome != router.Ignored && !d.o.Silent[int(d.final.Rule)]
+}
+
+// sameRecord reports whether two versions of a row are published alike. A changed value that the binlog does not have
+// whole makes the row poison if the rule needs it, which is a difference too.
+func (d *Detector) sameRecord(t *table, inserted, final []event.Cell) bool {
+	a, b := &d.inserted, &d.final
+	defer a.Release()
+	defer b.Release()
+	return d.route(t, inserted, a) == d.route(t, final, b) &&
+		a.Topic == b.Topic && a.Subject == b.Subject &&
+		a.Partition == b.Partition && a.TimestampMillis == b.TimestampMillis &&
+		sameBytes(a.Key, b.Key) && sameBytes(a.PartitionKey, b.PartitionKey) && sameBytes(a.Value, b.Value) &&
+		slices.EqualFunc(a.Headers, b.Headers, func(x, y router.Header) bool {
+			return x.Key == y.Key && sameBytes(x.Value, y.Value)
+		})
+}
+
+// route fills rec, and returns why the row is poison, or "".
+func (d *Detector) route(t *table, cells []event.Cell, rec *router.Record) router.Reason {
+	_, err := d.routes.Route(t.binding, cells, router.Meta{}, 0, rec)
+	if poison, ok := errors.AsType[*router.Poison](err); ok {
+		return poison.Reason
+	}
+	return ""
+}
+
+func sameBytes(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
