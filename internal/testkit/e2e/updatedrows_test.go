@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"outbox-relay/internal/testkit/e2e"
-	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 )
 
