@@ -152,6 +152,7 @@ func (r *Relay) describeUpdates(st *Status) {
 	}
 	if a := st.Audit; a != nil && len(st.UpdatedRows) > 0 {
 		a.Verified = false
+		a.Clean = false
 		a.Summary = strings.Replace(a.Summary, "verified through", "checked through", 1)
 		a.Summary += fmt.Sprintf(", %d updated and not published", st.countUpdated())
 	}

@@ -25,7 +25,8 @@ func (r *replaying) settleUpdated(ctx context.Context, source string, rows *app.
 	quiet.out = io.Discard
 	for _, n := range rows.Notices {
 		if err := quiet.dismiss(ctx, n.ListedID(), source); err != nil {
-			return fmt.Errorf("the rows are published, but %w; %s", err, advice)
+			// Not an error: a job that is retried would publish the rows again.
+			printEscaped(r.err, fmt.Sprintf("warning: the rows are published, but %v; %s", err, advice))
 		}
 	}
 	return nil

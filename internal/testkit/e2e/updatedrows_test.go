@@ -25,7 +25,7 @@ func (s *auditSite) expectUpdated(ids ...string) relay.UpdatedRows {
 	if len(st.UpdatedRows) != 1 || !slices.Equal(st.UpdatedRows[0].FirstIDs, ids) {
 		s.t.Fatalf("want rows %q named; the audit says %q, with the warnings %q", ids, st.Audit.Summary, st.Warnings)
 	}
-	if st.Audit.Verified || strings.Contains(st.Audit.Summary, "verified") || len(st.PossibleLosses) > 0 || !st.Ready {
+	if st.Audit.Clean || strings.Contains(st.Audit.Summary, "verified") || len(st.PossibleLosses) > 0 || !st.Ready {
 		s.t.Errorf("the audit says %q, with the warnings %q; ready: %v", st.Audit.Summary, st.Warnings, st.Ready)
 	}
 	return st.UpdatedRows[0]
@@ -37,8 +37,13 @@ func (s *auditSite) awaitPlain(rows int, where string) {
 	s.await("SELECT COUNT(*) FROM plain_1 WHERE "+where, fmt.Sprint(rows))
 }
 
-func followAdvice(t *testing.T, command string) {
+// follow runs a printed command, with the port that the system has chosen for the relay.
+func (s *auditSite) follow(command string) {
+	t := s.t
 	t.Helper()
+	if address, err := s.relay.HTTPAddr(); err == nil && s.relay.Running() {
+		command += " --set http.address=" + address
+	}
 	if out, code := runAdvised(t, command); code != 0 {
 		t.Fatalf("%s exits %d:\n%s", command, code, out)
 	}
@@ -71,9 +76,9 @@ func TestUpdatedPlaceholderIsNotCalledVerified(t *testing.T) {
 	named := s.expectUpdated("2")
 	commandSays(t, s.relay, 0, named.Publish, "status")
 	commandSays(t, s.relay, 64, "cannot be combined", "replay", "--updated", "--topic=other")
-	followAdvice(t, named.Publish+" --dry-run")
+	s.follow(named.Publish+" --dry-run")
 	for range 2 {
-		followAdvice(t, named.Publish+" --yes")
+		s.follow(named.Publish+" --yes")
 		expectPlainValues(t, topic, "plain", "{}", "final")
 	}
 	s.expectVerified(2)
@@ -84,6 +89,7 @@ func TestUpdatedNullPlaceholderGetsAdviceThatPublishesIt(t *testing.T) {
 	for _, once := range []bool{false, true} {
 		s, topic := newPlainSite(t, e2e.SiteOptions{ExactlyOnce: once}, false, serialKey, idHeader+marksRows)
 		r := start(t, s.Site, e2e.RelayOptions{Args: []string{"--set=audit.enabled=false"}})
+		s.relay = r
 		s.exec(fmt.Sprintf(placeholderRow, "NULL"))
 		var halt *relay.HaltStatus
 		waitStatus(t, r, "it halts", func(st relay.Status) bool {
@@ -94,9 +100,9 @@ func TestUpdatedNullPlaceholderGetsAdviceThatPublishesIt(t *testing.T) {
 		if !ok || strings.Contains(halt.Remedy, "tombstone") {
 			t.Fatalf("the remedy loses the event: %s", halt.Remedy)
 		}
-		followAdvice(t, halt.Command)
+		s.follow(halt.Command)
 		waitRelayed(t, s.Site, r)
-		followAdvice(t, publish+" --yes")
+		s.follow(publish+" --yes")
 		expectPlainValues(t, topic, "final")
 		s.awaitPlain(1, "status = 'PUBLISHED'")
 		waitStatus(t, r, "the warning is gone", func(st relay.Status) bool { return st.Ready && st.UpdatedRows == nil })
@@ -123,7 +129,7 @@ func TestUpdatedByAnUpsertDoesNotStayPendingUnnamed(t *testing.T) {
 			t.Errorf("%s is %v, %v", metric, n, err)
 		}
 	}
-	followAdvice(t, named.Publish+" --yes")
+	s.follow(named.Publish+" --yes")
 	expectPlainValues(t, topic, "first", "second")
 	s.awaitPlain(1, "status = 'PUBLISHED'")
 	s.expectVerified(1)
@@ -139,7 +145,7 @@ func TestUpdatedByAReplaceWithAUUIDIsNamed(t *testing.T) {
 	s.exec("REPLACE INTO plain_1 (id, k, v) VALUES (UUID_TO_BIN('" + id + "'), 'k', 'second')")
 	named := s.expectUpdated(id)
 	stop(t, s.relay)
-	followAdvice(t, named.Publish+" --yes")
+	s.follow(named.Publish+" --yes")
 	expectPlainValues(t, topic, "first", "second")
 	s.run()
 	if st := s.audited(); st.UpdatedRows != nil {
@@ -159,13 +165,13 @@ func TestUpdatedRowsOutliveRetentionUntilDismissedOrSilenced(t *testing.T) {
 	s.awaitPlain(0, "v = 'later'")
 	s.awaitPlain(2, "v = 'final'")
 
-	followAdvice(t, first.Dismiss)
+	s.follow(first.Dismiss)
 	s.awaitPlain(0, "id = 1")
 	s.expectUpdated("2")
 	s.awaitPlain(1, "id = 2")
 
 	stop(t, s.relay)
-	s.run("--set=tables.1.on_update=ignore")
+	s.run("--set=tables.3.on_update=ignore")
 	s.exec(fmt.Sprintf(placeholderRow, "'{}'"))
 	s.awaitPlain(0, "id = 2")
 	s.expectVerified(4)
@@ -181,7 +187,7 @@ func TestUpdatedRowIsDeletedOnlyOnceItIsPublished(t *testing.T) {
 	s.exec("BEGIN; INSERT INTO plain_1 (n, k, v) VALUES (1, 'k', 'a'), (2, 'k', 'b'); " +
 		"UPDATE plain_1 SET price = 7 WHERE n = 1; COMMIT")
 	s.awaitPlain(0, "n = 2")
-	followAdvice(t, s.expectUpdated("652775/1").Publish+" --yes")
+	s.follow(s.expectUpdated("652775/1").Publish+" --yes")
 	expectPlainValues(t, topic, "a", "b", "a")
 	s.awaitPlain(0, "TRUE")
 }
