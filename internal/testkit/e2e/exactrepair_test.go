@@ -112,7 +112,7 @@ func repairIn(t *testing.T, text string) string {
 
 func TestAnEqualRowOrAFailedStatusDoesNotHideANamedRow(t *testing.T) {
 	t.Parallel()
-	s, topic := newPlainSite(t, e2e.SiteOptions{}, false, serialKey, ", after_publish: {action: mark}")
+	s, topic := newPlainSite(t, e2e.SiteOptions{}, false, serialKey+indexedTime, ", after_publish: {action: mark}")
 	s.run()
 	s.exec(fmt.Sprintf(plainRow, 1, "same"))
 	s.expectVerified(1)
