@@ -71,9 +71,32 @@ func compareTimes(a, b *entry) int {
 type keyGroup struct {
 	evidence
 
-	tombstone *entry // the newest row with a null value and no record
-	newest    *entry // the only row that a repair may publish
-	spread    bool   // its records are in several partitions
+	tombstone *entry  // the newest row with a null value and no record
+	newest    *entry  // the only row that a repair may publish
+	lasts     []entry // its last record in each partition; there are several once new partitions have moved the key
+}
+
+func (g *keyGroup) addRecord(e *entry) {
+	g.keep(e)
+	i := slices.IndexFunc(g.lasts, func(last entry) bool { return last.at.partition == e.at.partition })
+	if i < 0 {
+		g.lasts = append(g.lasts, *e)
+	} else if e.at.offset >= g.lasts[i].at.offset {
+		g.lasts[i] = *e
+	}
+}
+
+// replacement returns a newer record of a missing row's key in a partition with an offset gap, or nil. That need not
+// be the partition that the key has today.
+func (j *joiner) replacement(g *keyGroup, e *entry) *entry {
+	partitions := j.topics.list[e.topic].partitions
+	for i := range g.lasts {
+		last := &g.lasts[i]
+		if last.at.topic == e.topic && partitions[last.at.partition].hasGap() && j.compareAge(e, last) < 0 {
+			return last
+		}
+	}
+	return nil
 }
 
 // joinKeys classifies the missing and different rows of compacted topics.
@@ -84,8 +107,7 @@ func (j *joiner) joinKeys() error {
 		case e.isRow():
 			return j.matchKey(&g, e)
 		case e.kind == kindRecord:
-			g.spread = g.spread || g.records > 0 && e.at.partition != g.last.at.partition
-			g.keep(e)
+			g.addRecord(e)
 		case g.tombstone == nil || j.compareAge(e, g.tombstone) > 0:
 			g.tombstone = new(*e)
 		}
@@ -94,15 +116,19 @@ func (j *joiner) joinKeys() error {
 		if e := g.newest; e != nil {
 			err = j.settle(e, e.status, e.detail)
 		}
-		g = keyGroup{}
+		g = keyGroup{lasts: g.lasts[:0]}
 		return err
 	})
 }
 
 func (j *joiner) matchKey(g *keyGroup, e *entry) error {
+	if newer := j.replacement(g, e); newer != nil && e.status == Missing {
+		e.foundAt(newer)
+		return j.settle(e, Compacted, "its key has a newer record")
+	}
 	t := j.topics.list[e.topic]
 	age := 1
-	if g.spread {
+	if len(g.lasts) > 1 {
 		age = 0
 	} else if g.records > 0 && !(e.has(located) && e.at == g.last.at) {
 		age = j.compareAge(e, &g.last)
@@ -117,10 +143,7 @@ func (j *joiner) matchKey(g *keyGroup, e *entry) error {
 	case age <= 0 && t.intact(e):
 		e.flags |= noRepair
 		return j.settle(e, Missing, e.detail+"; a repair leaves it out, because its key may have a newer value")
-	case age < 0:
-		e.foundAt(&g.last)
-		return j.settle(e, Compacted, "its key has a newer record")
-	case age == 0:
+	case age <= 0:
 		e.foundAt(&g.last)
 		return j.settle(e, Unknown, "the topic is compacted, and its key has a record that may be newer")
 	case g.records == 0 && e.status == Missing && t.mayHaveLostKey(e, time.Now()):
@@ -158,8 +181,10 @@ func (j *joiner) dependsOnZone(row, record *entry) bool {
 
 // intact reports whether a row's partition has a record at every offset, so that compaction has removed none.
 func (t *topic) intact(e *entry) bool {
-	return !slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.records < p.end-p.base })
+	return !slices.ContainsFunc(t.candidates(e), partition.hasGap)
 }
+
+func (p partition) hasGap() bool { return p.records < p.end-p.base }
 
 // mayHaveLostKey reports whether compaction can have removed a row's record and a tombstone after it.
 func (t *topic) mayHaveLostKey(e *entry, now time.Time) bool {
