@@ -62,7 +62,14 @@ func vanishedError(found *poll.Vanished) error {
 func checkVanishedRows(ctx context.Context, cfg *config.Config) []preflight.Item {
 	// The application's own worker may still be running, and delete each row as soon as it is published.
 	lasting := func(*event.Table) bool { return false }
-	found, _ := findVanished(ctx, cfg, time.Now().Add(-checkLookBack), checkPatience, lasting)
+	// If the primary refuses the account, a search of all addresses would wait for a replica to become writable.
+	writable := primaryOf(cfg).Writable(ctx)
+	if len(writable) == 0 {
+		return nil
+	}
+	onPrimary := *cfg
+	onPrimary.Source.Addresses = []string{writable[0].Address}
+	found, _ := findVanished(ctx, &onPrimary, time.Now().Add(-checkLookBack), checkPatience, lasting)
 	if found.Rows == 0 {
 		return nil
 	}
