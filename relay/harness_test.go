@@ -346,7 +346,8 @@ func (s *source) Status() binlog.Status {
 	if status := s.status.Load(); status != nil {
 		return *status
 	}
-	return binlog.Status{Connected: !s.away.Load(), Address: s.at, Login: binlog.Login{Address: s.at}, Since: time.Now()}
+	since := time.Now().Add(-time.Second)
+	return binlog.Status{Connected: !s.away.Load(), Address: s.at, Login: binlog.Login{Address: s.at}, Since: since}
 }
 
 func (s *source) Source() (*binlog.Server, string, uint64) { return nil, "", 0 }

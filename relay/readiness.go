@@ -68,6 +68,9 @@ func activeReason(o *Options, st *Status, src binlog.Status, sink SinkStats, pro
 	// No leader is connected for a missing topic either, but then the brokers still respond.
 	unconnected := sink.Connected != nil && len(sink.Connected) == 0 &&
 		(len(sink.Stalled) == 0 || time.Since(sink.LastAnswer) > patience)
+	unsaved := time.Since(st.Checkpoint.SavedAt) > 3*o.SaveInterval+time.Second && !waitsForQuota(st, sink)
+	// Nothing is saved without the leader lease, so an outage of the source shows there first.
+	leaseLost := unsaved && st.LeaseErr != ""
 	switch {
 	case st.Halted != "":
 		return CauseHalted, st.Halted
@@ -76,7 +79,7 @@ func activeReason(o *Options, st *Status, src binlog.Status, sink SinkStats, pro
 	case src.LookingUpColumns:
 		return CauseStarting, "starting: looking up the outbox tables' columns, " +
 			"and reading ahead in the binlog for schema changes"
-	case !src.Connected && time.Since(src.Since) > patience:
+	case !src.Connected && (time.Since(src.Since) > patience || leaseLost):
 		return CauseSource, fmt.Sprintf("not connected to the source since %s: %s",
 			clock(src.Since), cmp.Or(st.Source.LastError, "still connecting"))
 	case overdue(src.FailingSince):
@@ -98,8 +101,10 @@ func activeReason(o *Options, st *Status, src binlog.Status, sink SinkStats, pro
 	case sink.Records > 0 && sink.OldestAge > stuckAfter && time.Since(st.LastAckedAt) > stuckAfter:
 		return CauseStuck, strings.TrimSuffix(fmt.Sprintf("%d records in flight without progress for %.0f s: %s",
 			sink.Records, sink.OldestAge.Seconds(), sink.LastError), ": ")
-	case time.Since(st.Checkpoint.SavedAt) > 3*o.SaveInterval+time.Second && !waitsForQuota(st, sink):
-		return CauseCheckpoint, cmp.Or(st.Checkpoint.Error, st.LeaseErr, "the checkpoint was not saved for three intervals")
+	case leaseLost: // a server that shuts down ends its binlog dumps last
+		return CauseSource, st.LeaseErr
+	case unsaved:
+		return CauseCheckpoint, cmp.Or(st.Checkpoint.Error, "the checkpoint was not saved for three intervals")
 	case st.LastAckedAt.IsZero(): // it has not published since it failed its probe as a standby
 		return probeReason(probe)
 	}
@@ -114,7 +119,11 @@ const shortSnapshot = 5 * time.Second
 // status of in.
 func (s *session) readiness(st *Status, in input, src binlog.Status, sink SinkStats, probe error) (Cause, string) {
 	if s.snapshot == nil {
-		return activeReason(s.o, st, src, sink, probe)
+		cause, reason := activeReason(s.o, st, src, sink, probe)
+		if reason == "" && s.awaitsFirstRow(st, src) {
+			return CauseStarting, "starting: reading the first rows"
+		}
+		return cause, reason
 	}
 	if in == s.input {
 		if s.snapshot.wasReady.Load() && src.Address == "" && src.LastError == nil {
@@ -131,6 +140,12 @@ func (s *session) readiness(st *Status, in input, src binlog.Status, sink SinkSt
 	}
 	s.snapshot.wasReady.Store(true)
 	return "", ""
+}
+
+// awaitsFirstRow reports whether the session has just connected, and has neither published a row nor found that there
+// is none. A relay that restarts into a halt must not look ready in between.
+func (s *session) awaitsFirstRow(st *Status, src binlog.Status) bool {
+	return src.Connected && time.Since(src.Since) < settleTime && st.LastAckedAt.IsZero() && !s.progress.caughtUp.Load()
 }
 
 // withAdvice adds a remedy to a sink's error unless it has one, which would follow a semicolon.

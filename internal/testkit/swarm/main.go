@@ -1,6 +1,6 @@
 // Swarm hunts for silent loss. Each run draws a set-up and a sequence of things that people do to servers, performs
-// them under load, follows the relay's advice at each halt, and compares the committed rows with Kafka. With -routine it
-// hunts for false alarms instead; routine.go is the start of that.
+// them under load, follows the relay's advice at each halt, and compares the committed rows with Kafka. With -routine
+// it hunts for false alarms instead; routine.go is the start of that.
 //
 // It knows the relay only as a binary, so E2E_RELAY can name a release. README.md explains the output and how to add
 // an action.
