@@ -184,6 +184,7 @@ func (l *layout) oldestAge(ctx context.Context, c *conn) (time.Duration, error) 
 	if column := l.availableAt; column != nil {
 		conditions = []string{"(" + quoted(column) + " > " + l.now(column, 0) + ") IS NOT TRUE"}
 	}
+	conditions = append(conditions, notIgnored(l.settings, l.byID.Layout().Columns)) // those stay pending for good
 	var known []float64
 	err := c.each(ctx, l.firstUnpublished(ages, conditions, 1), func(values [][]byte) error {
 		for _, text := range values[len(values)-len(ages):] {

@@ -1,6 +1,7 @@
 package poll
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -9,6 +10,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/router"
 )
 
 // filter lets the server leave out rows that the rules ignore. It may pass more rows than the rules match, for example
@@ -43,6 +45,43 @@ func newFilter(s Settings, columns []event.Column) (f filter) {
 	}
 	f.condition = "(" + strings.Join(rules, " OR ") + ")"
 	return f
+}
+
+// notIgnored returns a condition that leaves out the rows which the rules certainly ignore. Unlike the filter it
+// covers when_not and NULL, for which no index helps.
+func notIgnored(s Settings, columns []event.Column) string {
+	if !s.Ignores || len(s.Rules) == 0 {
+		return "TRUE"
+	}
+	var rules []string
+	for _, rule := range s.Rules {
+		tests := slices.Concat([]string{"TRUE"},
+			exactTests(columns, rule.When, "IS TRUE"), exactTests(columns, rule.WhenNot, "IS NOT TRUE"))
+		rules = append(rules, strings.Join(tests, " AND "))
+	}
+	return "(" + strings.Join(rules, " OR ") + ")"
+}
+
+// exactTests returns those of a rule's conditions that the server can test as the router does, byte for byte.
+func exactTests(columns []event.Column, conditions map[string][]string, outcome string) (tests []string) {
+	for _, name := range slices.Sorted(maps.Keys(conditions)) {
+		c := findColumn(columns, name)
+		values := slices.DeleteFunc(slices.Clone(conditions[name]), func(v string) bool { return v == router.Null })
+		list, ok := literals(c, values)
+		if !ok {
+			continue
+		}
+		value := quoted(c)
+		if !slices.Contains(integerTypes, c.Type) {
+			value = "CAST(CONVERT(" + value + " USING utf8mb4) AS BINARY)"
+		}
+		test := value + " IN (" + cmp.Or(list, "NULL") + ")"
+		if len(values) < len(conditions[name]) {
+			test += " OR " + quoted(c) + " IS NULL"
+		}
+		tests = append(tests, "("+test+") "+outcome)
+	}
+	return tests
 }
 
 var (
