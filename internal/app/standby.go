@@ -53,12 +53,15 @@ func wireStandby(o *relay.Options, cfg *config.Config, f RunOptions) {
 	}
 	o.PeekTables = func(ctx context.Context) (_ []string, err error) {
 		c := checked.Load()
-		if cfg.Checkpoint.Store != config.StoreKafka {
+		// The Kafka store is costly to read, but a warning must end once the leader has dropped the table too.
+		warns := c != nil && slices.ContainsFunc(c.Tables, func(t string) bool { return !router.Watches(o.Tables, t) })
+		if cfg.Checkpoint.Store != config.StoreKafka || warns {
 			c, err = ReadCheckpoint(ctx, cfg)
 		}
 		if c == nil {
 			return nil, err
 		}
+		checked.Store(c)
 		return c.Tables, nil
 	}
 }
