@@ -43,7 +43,7 @@ const hintNewPosition = "start over with source.start: snapshot after outbox-rel
 	"which publishes the rows that are still in the outbox tables, and " + hintFindDeleted
 
 // hintFindDeleted follows the advice to start with a snapshot, which does not read the binlogs before it.
-const hintFindDeleted = "then run outbox-relay verify to find deleted rows that a binlog still has"
+const hintFindDeleted = "then run outbox-relay verify --strict to find deleted rows that a binlog still has"
 
 // checkKind refuses a position that means nothing on s. File offsets stay valid when the server is switched to GTIDs.
 func (c *Conn) checkKind(s *Server, position *gtid.Set) error {

@@ -204,10 +204,11 @@ func TestAnOldArchiveHidesNoLaterRowFromVerify(t *testing.T) {
 	r := start(t, s, e2e.RelayOptions{})
 	waitRelayed(t, s, r)
 
-	commandSays(t, r, 1, "binlog.000002 is missing", "verify", "--since", since)
-	commandSays(t, r, 6, "published 1 of 1", "verify", "--since", since, "--repair", "--yes",
+	// All these rows are from before the first start.
+	commandSays(t, r, 1, "binlog.000002 is missing", "verify", "--strict", "--since", since)
+	commandSays(t, r, 6, "published 1 of 1", "verify", "--strict", "--since", since, "--repair", "--yes",
 		"--set", "source.binlog_dir="+filepath.Join(dir, "removed"))
-	commandSays(t, r, 6, "published 1 of 1", "verify", "--since", since, "--repair", "--yes")
+	commandSays(t, r, 6, "published 1 of 1", "verify", "--strict", "--since", since, "--repair", "--yes")
 	if got, _ := deliveries(t, s); got["after the hole"] != 1 || got["on the server"] != 1 {
 		t.Errorf("after the repairs Kafka has %v", got)
 	}
