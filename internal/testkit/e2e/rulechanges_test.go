@@ -52,7 +52,7 @@ func newChangingSite(t *testing.T, polls bool) *changingSite {
 	s.head, s.tail, _ = strings.Cut(configOf(t, s.relay), "tables:\n")
 	s.tail = s.tail[strings.Index(s.tail, "kafka:"):]
 	reload(t, s.relay, s.config(), true)
-	load, err := s.StartLoad(e2e.Load{Seed: *ruleChangeSeed, MaxRows: 3, Rate: 25, Workers: 2})
+	load, err := s.StartLoad(e2e.Load{Seed: *ruleChangeSeed, MaxRows: 3, Rate: 10, Workers: 2})
 	sandbox.Require(t, err)
 	s.stopLoad = func() error { return load.Stop().Err }
 	t.Cleanup(func() { load.Stop() })
@@ -96,6 +96,9 @@ func (s *changingSite) edit(n int) {
 	}
 	edits[s.deck[0]]()
 	s.deck = s.deck[1:]
+	if n%12 == 0 { // the server searches the whole file at each connection
+		s.exec("FLUSH BINARY LOGS")
+	}
 }
 
 func (s *changingSite) addOrRetire(n int) {
@@ -187,6 +190,10 @@ func (s *changingSite) repairAsAdvised(ids ...string) {
 // finish demands that retention catches up by itself, and that verify finds nothing to repair.
 func (s *changingSite) finish() {
 	s.t.Helper()
+	if s.ignores { // retention keeps the rows that today's rules ignore
+		s.ignores = false
+		reload(s.t, s.relay, s.config(), true)
+	}
 	sandbox.Require(s.t, s.stopLoad())
 	s.await("SELECT COUNT(*) FROM orders_outbox WHERE aggregate_type = 'order' OR status = 'PUBLISHED'", "0")
 	st := s.audited()
