@@ -56,7 +56,7 @@ spec:
           args: [run, --config, /etc/outbox-relay/outbox-relay.yaml]
           ports: [{name: http, containerPort: 9733}]
           livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5}
+          readinessProbe: {httpGet: {path: "/readyz?for=pod", port: http}, periodSeconds: 5}
           resources:
             requests: {cpu: 100m, memory: 96Mi}
             limits: {memory: 256Mi}

@@ -49,7 +49,7 @@ spec:
           ports: [{name: http, containerPort: 9733}]
           # Alive as long as the process answers: a halt waits for a person and must not be restarted away.
           livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5}
+          readinessProbe: {httpGet: {path: "/readyz?for=pod", port: http}, periodSeconds: 5}
           resources:
             requests: {cpu: 100m, memory: 96Mi}
             limits: {memory: 256Mi}   # limits.buffer, 16 MiB unless set, and the program's own

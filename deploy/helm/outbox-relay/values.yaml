@@ -13,6 +13,10 @@ imagePullSecrets: []
 config:
   log: {format: json}
 
+# Divides config.sources among Deployments, such as {a: [shard1, shard2], b: [shard3]}. Each source must be in one group,
+# and config.checkpoint.store must be mysql or kafka. replicas, resources and config.limits apply to each group.
+groups: {}
+
 # 2 adds a standby, which needs config.checkpoint.store: mysql or kafka unless the relay polls.
 replicas: 1
 # Overrides the default: Recreate for one replica, and a rolling update without a gap for more.
@@ -37,6 +41,8 @@ storage:
 # The relay is STOPPED for as long as this is set.
 job:
   args: []
+  # With groups, the one to stop and to run the command in. The others keep publishing.
+  group: ""
 
 port: 9733
 service:

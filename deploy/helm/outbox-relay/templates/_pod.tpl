@@ -24,6 +24,11 @@ volumes:
   - name: config
     configMap:
       name: {{ include "outbox-relay.name" . }}
+  {{- if .group }}
+  - name: all-groups
+    configMap:
+      name: {{ include "outbox-relay.name" (omit . "group") }}
+  {{- end }}
   - name: state
     {{- if include "outbox-relay.persistent" . }}
     persistentVolumeClaim:
@@ -68,6 +73,9 @@ resources: {{ toJson .Values.resources }}
 securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 volumeMounts:
   - {name: config, mountPath: /etc/outbox-relay, readOnly: true}
+  {{- if .group }}
+  - {name: all-groups, mountPath: /etc/all-groups, readOnly: true}
+  {{- end }}
   - {name: state, mountPath: /var/lib/outbox-relay}
   - {name: tmp, mountPath: /tmp}
   {{- range $i, $name := .Values.existingSecrets }}

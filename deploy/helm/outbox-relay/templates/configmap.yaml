@@ -6,8 +6,16 @@
     {{- fail "the new store lacks the checkpoint; move it with a Job that runs checkpoint set (see docs/run/deploy.md)" }}
   {{- end }}
 {{- end }}
+{{- /* With groups, this one has all sources, for commands such as verify. */}}
+{{- include "outbox-relay.configMap" . }}
+{{- if include "outbox-relay.grouped" . }}
+  {{- include "outbox-relay.eachGroup" (list . "outbox-relay.configMap") }}
+{{- end }}
+
+{{- define "outbox-relay.configMap" }}
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "outbox-relay.metadata" . | nindent 2 }}
 data:
   outbox-relay.yaml: | {{- include "outbox-relay.config" . | nindent 4 }}
+{{- end }}

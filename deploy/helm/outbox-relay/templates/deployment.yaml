@@ -1,8 +1,11 @@
+{{- include "outbox-relay.eachGroup" (list . "outbox-relay.deployment") }}
+
+{{- define "outbox-relay.deployment" }}
 apiVersion: apps/v1
 kind: Deployment
 metadata: {{- include "outbox-relay.metadata" . | nindent 2 }}
 spec:
-  replicas: {{ if .Values.job.args }}0{{ else }}{{ .Values.replicas }}{{ end }}
+  replicas: {{ if include "outbox-relay.stopped" . }}0{{ else }}{{ .Values.replicas }}{{ end }}
   {{- if .Values.strategy }}
   strategy: {{ toJson .Values.strategy }}
   {{- else if gt (int .Values.replicas) 1 }}
@@ -33,8 +36,9 @@ spec:
             httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
             periodSeconds: 10
             timeoutSeconds: 5
+          # A source that is down or paused does not fail this probe.
           readinessProbe:
-            httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
+            httpGet: {path: "/readyz?for=pod", port: http, scheme: {{ $scheme }}}
             periodSeconds: 5
             timeoutSeconds: 5
         {{- if not (include "outbox-relay.nativeSidecars" .) }}
@@ -42,3 +46,4 @@ spec:
         - {{ toJson . }}
         {{- end }}
         {{- end }}
+{{- end }}

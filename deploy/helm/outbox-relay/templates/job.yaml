@@ -1,11 +1,14 @@
-{{- if .Values.job.args }}
+{{- include "outbox-relay.eachGroup" (list . "outbox-relay.job") }}
+
+{{- define "outbox-relay.job" }}
+{{- if include "outbox-relay.stopped" . }}
 {{- if and .Values.extraContainers (not (include "outbox-relay.nativeSidecars" .)) }}
   {{- fail "before Kubernetes 1.29 a Job with extraContainers never ends; run the command without them" }}
 {{- end }}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ include "outbox-relay.name" . }}-job
+  name: {{ include "outbox-relay.name" (omit . "group") }}-job
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "outbox-relay.labels" . | nindent 4 }}
   annotations:
@@ -29,4 +32,5 @@ spec:
         - name: command
           args: {{ toJson .Values.job.args }}
           {{- include "outbox-relay.container" . | nindent 10 }}
+{{- end }}
 {{- end }}

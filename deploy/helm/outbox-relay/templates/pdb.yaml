@@ -1,3 +1,6 @@
+{{- include "outbox-relay.eachGroup" (list . "outbox-relay.pdb") }}
+
+{{- define "outbox-relay.pdb" }}
 {{- if and .Values.podDisruptionBudget.enabled (gt (int .Values.replicas) 1) }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -8,4 +11,5 @@ spec:
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "outbox-relay.selector" . | nindent 6 }}
+{{- end }}
 {{- end }}

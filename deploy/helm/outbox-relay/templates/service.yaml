@@ -1,3 +1,6 @@
+{{- include "outbox-relay.eachGroup" (list . "outbox-relay.service") }}
+
+{{- define "outbox-relay.service" }}
 {{- if .Values.service.enabled }}
 apiVersion: v1
 kind: Service
@@ -11,4 +14,5 @@ spec:
     - name: {{ include "outbox-relay.scheme" . }}
       port: {{ .Values.port }}
       targetPort: http
+{{- end }}
 {{- end }}
