@@ -59,7 +59,7 @@ func TestTheManifests(t *testing.T) {
 			for _, c := range m.Spec.Template.Spec.Containers {
 				containers++
 				known(t, file, c.Args)
-				if c.LivenessProbe.HTTPGet.Path != "/healthz" || c.ReadinessProbe.HTTPGet.Path != "/readyz" {
+				if c.LivenessProbe.HTTPGet.Path != "/healthz" || c.ReadinessProbe.HTTPGet.Path != "/readyz?for=pod" {
 					t.Errorf("%s: the probes ask %s and %s", file, c.LivenessProbe.HTTPGet.Path, c.ReadinessProbe.HTTPGet.Path)
 				}
 				if slices.Contains(c.Args, "--no-standby") {

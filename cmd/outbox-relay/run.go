@@ -127,6 +127,9 @@ func (a *cli) run(f app.RunOptions, timeout timeLimit, load func() (*config.Conf
 		}
 		members, h.Relays = append(members, m), append(h.Relays, m)
 	}
+	probe := app.NewPodProbe(reloader)
+	h.PodReady = probe.Ready
+	go probe.Run(ctx)
 	address := "none"
 	if !f.DryRun {
 		server, err := httpd.Listen(h)

@@ -21,6 +21,7 @@ import (
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
 	"outbox-relay/internal/kafka/tracing"
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay"
 	"outbox-relay/relay/stdout"
@@ -58,7 +59,8 @@ type RunOptions struct {
 	Source        string // the value of --source in printed commands; empty with only one source
 	Flags         string // --config and --set for printed commands, quoted, each after a space
 
-	store *checkpoint.Store // the open store, which outlives a reload; nil if there are no reloads
+	store  *checkpoint.Store // the open store, which outlives a reload; nil if there are no reloads
+	member *lease.Member     // the lease among those of the process; may be nil
 
 	tracer *tracing.Tracer // set by StartTracing; may be nil
 }
@@ -94,13 +96,17 @@ func RelayOptions(
 		return relay.Options{}, err
 	}
 	own := f.identity(cfg)
+	lock := lease.New(leaseOptions(own, Login(own), log))
+	if f.member != nil {
+		lock.Join(f.member)
+	}
 	host, _ := os.Hostname()
 	o := relay.Options{
 		Name:          cfg.Name,
 		Instance:      fmt.Sprintf("%s/%d", host, os.Getpid()),
 		Router:        rules,
 		Encoder:       Encoder(cfg),
-		Lease:         relay.NewMySQLLease(leaseOptions(own, Login(own), log)),
+		Lease:         lock,
 		PoisonPolicy:  func(rule int) relay.PoisonPolicy { return poisonPolicy(cfg, rule) },
 		SaveInterval:  cfg.Checkpoint.Interval,
 		Heartbeat:     cfg.Source.Heartbeat,

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 )
@@ -37,6 +38,7 @@ type Reloader struct {
 	log     *slog.Logger
 	level   *slog.LevelVar
 	runners []*Runner
+	leases  lease.Group
 
 	reloads *prometheus.CounterVec
 	failure atomic.Pointer[string] // why the last reload failed; nil if it did not
@@ -67,6 +69,7 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 
 // Add returns the runner of one source. Call it for each of Config.Each in order, before the first Reload.
 func (r *Reloader) Add(one *config.Config, f RunOptions, log *slog.Logger) *Runner {
+	f.member = r.leases.Add(f.identity(one).Name)
 	runner := &Runner{
 		cfg: one, flags: f, log: log, reloadError: &r.failure, reverted: func(err error) { r.failed(log, err) },
 	}
@@ -125,18 +128,26 @@ func (r *Reloader) plan(ctx context.Context, cfg *config.Config) (map[*Runner]*c
 	ctx, cancel := context.WithTimeout(ctx, reloadCheckTimeout)
 	defer cancel()
 	changed := map[*Runner]*config.Config{}
-	var g errgroup.Group
 	for i, one := range cfg.Each() {
 		if runner := r.runners[i]; slices.ContainsFunc(config.Changes(runner.config(), one), ruleKeys.MatchString) {
 			changed[runner] = one
-			runner.log.Info("checking the new rules")
-			g.Go(func() error {
-				if err := runner.checkRules(ctx, one); err != nil {
-					return fmt.Errorf("relay %s: %w", one.Name, err)
-				}
-				return nil
-			})
 		}
+	}
+	checkedElsewhere := sourcesCheckedElsewhere(changed)
+	var g errgroup.Group
+	for runner, one := range changed {
+		runner.log.Info("checking the new rules")
+		g.Go(func() (err error) {
+			if checkedElsewhere[runner] {
+				err = runner.canReloadWhileDown()
+			} else {
+				err = runner.checkRules(ctx, one)
+			}
+			if err != nil {
+				return fmt.Errorf("relay %s: %w", one.Name, err)
+			}
+			return nil
+		})
 	}
 	return changed, g.Wait()
 }

@@ -12,6 +12,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/relay"
 )
 
@@ -112,6 +113,14 @@ func (r *Runner) config() *config.Config {
 	defer r.mu.Unlock()
 	return r.cfg
 }
+
+func (r *Runner) options() RunOptions {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.flags
+}
+
+func (r *Runner) reach() lease.Reach { return r.flags.member.Reach() }
 
 func (r *Runner) current() *relay.Relay {
 	r.mu.Lock()

@@ -73,6 +73,10 @@ stress.rule-changes = $(E2E) -run '^TestRandomRuleChanges' -rule-changes $(or $(
 ## Check that one process does not grow under load, reloads and server restarts [MINUTES=45]
 stress.soak = $(GO) run ./internal/testkit/swarm -soak -minutes $(or $(MINUTES),45)
 
+## Roll out, evict, kill, add and move shards on a Kubernetes control plane, also while one is down
+stress.kubernetes = $(GO) test -pgo=off ./internal/testkit/deploytest -count=1 -timeout 1h -v \
+  -run '^TestShardsOnKubernetes$$' -all-operations
+
 ## Follow docs/run/moving.md under load, and compare with real Debezium
 stress.moves = $(GOTEST) -count=1 -p 1 -parallel 1 -v -run '^TestMove(By|To)|RealDebezium' \
   ./internal/testkit/e2e ./cmd/outbox-relay ./router/debezium

@@ -35,6 +35,8 @@ type Options struct {
 	Token func() (string, error)
 	// TLS, if set, makes the server speak HTTPS.
 	TLS *tls.Config
+	// PodReady, if set, decides /readyz?for=pod from the statuses of Relays. Its error is shown without the token.
+	PodReady func([]relay.Status) error
 	// Logger receives the callers of the POST routes; may be nil.
 	Logger *slog.Logger
 }
@@ -125,7 +127,7 @@ func overview(o Options) relay.Overview {
 	return v
 }
 
-// serveReady gives the role or the reason; of several relays one line each, and 200 only when all are ready.
+// serveReady writes each relay's role or reason. The status is 200 if all are ready, or if the pod's probe passes.
 // A reason can name a row, so a caller without the token gets only the cause.
 func serveReady(w http.ResponseWriter, r *http.Request, o Options) {
 	v, trusted := overview(o), authenticate(o, r) == nil
@@ -145,8 +147,16 @@ func serveReady(w http.ResponseWriter, r *http.Request, o Options) {
 		}
 		lines = append(lines, line)
 	}
+	ready := v.Ready
+	if o.PodReady != nil && r.URL.Query().Get("for") == "pod" {
+		err := o.PodReady(v.Sources)
+		ready = err == nil
+		if err != nil {
+			lines = append(lines, err.Error())
+		}
+	}
 	code := http.StatusOK
-	if !v.Ready {
+	if !ready {
 		code = http.StatusServiceUnavailable
 	}
 	plain(w, code, strings.Join(lines, "\n"))

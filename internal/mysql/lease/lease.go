@@ -45,6 +45,7 @@ type Lock struct {
 	rotation *mysqlconn.Rotation // through the servers; used by Run only
 	name     string
 	log      *slog.Logger
+	member   *Member
 
 	announcement atomic.Pointer[string] // the query that shows the holder's tables; may be nil
 
@@ -81,7 +82,7 @@ func New(o Options) *Lock { return newLock(o, leaderLock) }
 func newLock(o Options, prefix string) *Lock {
 	return &Lock{
 		o: o, rotation: mysqlconn.NewRotation(o.Login, o.Addresses), name: prefix + o.Name, log: o.Logger,
-		changed: make(chan struct{}),
+		member: new(Group).Add(o.Name), changed: make(chan struct{}),
 	}
 }
 
@@ -157,6 +158,7 @@ func (l *Lock) set(f func()) {
 	defer l.mu.Unlock()
 	before := l.state
 	f()
+	l.member.record(l.state)
 	if l.state != before {
 		close(l.changed)
 		l.changed = make(chan struct{})
@@ -219,6 +221,7 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 		l.own = l.own[1:]
 	}
 	lock := quote.SQL(l.name)
+	group := newAnnouncer(c, l.member)
 	for {
 		sent := time.Now()
 		got, err := c.Query(ctx, leaseTTL, l.unless("GET_LOCK("+lock+", 1)"))
@@ -248,8 +251,11 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 			l.server = login
 			l.state = State{Term: l.state.Term, Other: other}
 		})
+		if err := group.update(ctx); err != nil {
+			return false, fmt.Errorf("requesting the leader lease on %s: %w", login.At(), err)
+		}
 	}
-	return true, l.keep(ctx, c, login.At(), lock)
+	return true, l.keep(ctx, c, group, login.At(), lock)
 }
 
 // Announce lets other instances see the holder's tables, so that another relay with the same name can say so.
@@ -257,7 +263,7 @@ func (l *Lock) Announce(tables []string) {
 	l.announcement.Store(new(mysqlsession.AnnounceTablesSQL(l.o.Name, tables)))
 }
 
-func (l *Lock) keep(ctx context.Context, c *mysqlconn.Conn, address, lock string) error {
+func (l *Lock) keep(ctx context.Context, c *mysqlconn.Conn, group *announcer, address, lock string) error {
 	var announced *string
 	for {
 		if query := l.announcement.Load(); query != announced {
@@ -268,6 +274,9 @@ func (l *Lock) keep(ctx context.Context, c *mysqlconn.Conn, address, lock string
 			if got == "1" {
 				announced = query
 			}
+		}
+		if err := group.update(ctx); err != nil {
+			return fmt.Errorf("renewing the leader lease on %s: %w", address, err)
 		}
 		// The server frees the lock as soon as the connection ends. Waiting for the next ping to notice that would leave
 		// two instances active.

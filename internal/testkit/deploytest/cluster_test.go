@@ -16,13 +16,16 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-// cluster is a real Kubernetes control plane on loopback. It has no node, so the tests set the status of pods.
+// cluster is a real Kubernetes control plane on loopback. It has no kubelet, so the tests set the status of pods.
 type cluster struct {
 	url, token, kubeconfig string
 	client                 *http.Client
 }
 
-const core = "/api/v1/namespaces/default/"
+const (
+	core        = "/api/v1/namespaces/default/"
+	deployments = "/apis/apps/v1/namespaces/default/deployments"
+)
 
 // startCluster runs a cluster until the test ends.
 func startCluster(t *testing.T) *cluster {
@@ -61,7 +64,8 @@ users: [{name: test, user: {token: %q}}]
 		"--service-cluster-ip-range=10.0.0.0/24", "--service-account-issuer", c.url,
 		"--service-account-key-file", dir+"/apiserver.key", "--service-account-signing-key-file", dir+"/apiserver.key")
 	run(serves(core+"serviceaccounts/default"), "kube-controller-manager", "--kubeconfig", c.kubeconfig,
-		"--secure-port=0", "--leader-elect=false", "--controllers=statefulset,deployment,replicaset,job,serviceaccount")
+		"--secure-port=0", "--leader-elect=false",
+		"--controllers=statefulset,deployment,replicaset,job,serviceaccount,disruption,garbagecollector")
 	c.must(t, http.MethodPatch, "/api/v1/namespaces/default",
 		`{"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}}`)
 	return c
@@ -118,12 +122,19 @@ spec:
 
 type pod struct {
 	Metadata struct {
-		Name, UID string
-		Labels    map[string]string
+		Name, UID         string
+		DeletionTimestamp string
+		Labels            map[string]string
 	}
 	Status struct{ Phase string }
 	Spec   struct {
+		NodeName   string
 		Containers []struct {
+			Image          string
+			ReadinessProbe struct {
+				HTTPGet                         struct{ Path string }
+				PeriodSeconds, FailureThreshold int
+			}
 			Args         []string
 			VolumeMounts []struct{ Name, MountPath string }
 		}
@@ -184,12 +195,13 @@ func (c *cluster) expectRollout(t *testing.T, instance string, replicas int, cha
 func (c *cluster) command(t *testing.T, p pod, claims string) *exec.Cmd {
 	t.Helper()
 	folders := map[string]string{}
+	var configs []string
 	for _, v := range p.Spec.Volumes {
 		dir := t.TempDir()
 		switch {
 		case v.ConfigMap.Name != "":
 			for key, text := range get[struct{ Data map[string]string }](t, c, core+"configmaps/"+v.ConfigMap.Name).Data {
-				write(t, dir+"/"+key, text)
+				configs = append(configs, write(t, dir+"/"+key, text))
 			}
 		case v.Secret.SecretName != "":
 			for key, text := range get[struct{ Data map[string][]byte }](t, c, core+"secrets/"+v.Secret.SecretName).Data {
@@ -206,8 +218,13 @@ func (c *cluster) command(t *testing.T, p pod, claims string) *exec.Cmd {
 		mounts = append(mounts, m.MountPath, folders[m.Name])
 	}
 	move := strings.NewReplacer(mounts...).Replace
-	config := move("/etc/outbox-relay/outbox-relay.yaml")
-	cmd := exec.Command(relayBinary(t), p.Spec.Containers[0].Args...)
-	cmd.Env = []string{"OUTBOX_RELAY__CONFIG_FILE=" + write(t, config, move(read(t, config)))}
+	for _, config := range configs {
+		write(t, config, move(read(t, config)))
+	}
+	cmd := exec.Command(relayBinary(t))
+	for _, arg := range p.Spec.Containers[0].Args {
+		cmd.Args = append(cmd.Args, move(arg))
+	}
+	cmd.Env = []string{"OUTBOX_RELAY__CONFIG_FILE=" + move("/etc/outbox-relay/outbox-relay.yaml")}
 	return cmd
 }

@@ -112,7 +112,7 @@ func TestTheChartsProbesAndScrapesFollowTLS(t *testing.T) {
 	t.Parallel()
 	const tls = "--set=config.http.tls.cert=/c.pem,config.http.tls.key=/k.pem"
 	contains(t, output(t, render(t, tls, monitoring, "--set=podMonitor.tlsConfig.serverName=orders")),
-		"/healthz, port: http, scheme: HTTPS}", "/readyz, port: http, scheme: HTTPS}",
+		"/healthz, port: http, scheme: HTTPS}", `/readyz?for=pod", port: http, scheme: HTTPS}`,
 		"scheme: https", `tlsConfig: {"serverName":"orders"}`)
 	refusal, _ := render(t, tls, monitoring).CombinedOutput()
 	contains(t, string(refusal), "set podMonitor.tlsConfig")

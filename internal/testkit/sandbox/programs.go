@@ -17,6 +17,7 @@ var condaPackages = map[string]string{
 	"helm":                    "kubernetes-helm=4.2.0",
 	"kube-apiserver":          "kubernetes-server=1.34.3",
 	"kube-controller-manager": "kubernetes-server=1.34.3",
+	"kube-scheduler":          "kubernetes-server=1.34.3",
 }
 
 // Program returns the path of a deployment tool, such as helm or promtool, which is fetched into the cache on first
