@@ -141,7 +141,9 @@ func TestABadRolloutFailsThePodsProbe(t *testing.T) {
 			[]string{s.servers[0].Addr(), closed, s.servers[1].Addr(), sandbox.ReserveAddr(t)}, []string{closed},
 		},
 		"broker": {[]string{s.kafka.Addrs()[0], closed}, []string{unable}},
-		"store":  {[]string{"store: mysql", "store: mysql, address: " + closed}, []string{unable}},
+		"store": {
+			[]string{"store: mysql", "store: mysql, user: relay, password: relay, address: " + closed}, []string{unable},
+		},
 		"column": {[]string{s.table, s.table + `, key: "{tenant}"`}, []string{unable}},
 	} {
 		t.Run(name, func(t *testing.T) {
