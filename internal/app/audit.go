@@ -42,18 +42,17 @@ func wireAudit(o *relay.Options, cfg *config.Config, f RunOptions) {
 			reader.Tables = wider.Tables
 			return auditRows(ctx, wider, reader)
 		},
-		OpenVerifier: func(ctx context.Context, rows *outboxread.Reader) (*verify.Verifier, error) {
-			cluster, err := kafkaread.Connect(ctx, cfg.Kafka.Brokers, kafkaConn(cfg))
-			if err != nil {
-				return nil, err
-			}
+		OpenKafka: func(ctx context.Context) (*kafkaread.Cluster, error) {
+			return kafkaread.Connect(ctx, cfg.Kafka.Brokers, kafkaConn(cfg))
+		},
+		NewVerifier: func(rows *outboxread.Reader, cluster *kafkaread.Cluster) *verify.Verifier {
 			h := History{cfg: cfg, own: own, rows: rows, cluster: cluster, progress: new(outboxread.Progress)}
 			v := h.Verifier(nil)
 			v.Rows = h.withoutRetiredRules(rows)
 			if f.Source != "" { // any GTID that this server lacks is another source's
 				v.SharedIDs, v.OtherSources = true, func(context.Context) *gtid.Set { return nil }
 			}
-			return v, nil
+			return v
 		},
 		Advise: f.CompleteAdvice, Logger: o.Logger,
 	}
@@ -62,9 +61,9 @@ func wireAudit(o *relay.Options, cfg *config.Config, f RunOptions) {
 	}
 }
 
-// auditRows returns a reader of the tables that opens the binlog as own says.
+// auditRows returns a reader of the tables that opens the binlog as own says. Its connection ends with ctx.
 func auditRows(ctx context.Context, cfg *config.Config, own config.Config) (*outboxread.Reader, error) {
-	rows, err := outboxReader(ctx, cfg)
+	rows, err := connectedReader(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -132,6 +131,7 @@ func checkAudit(ctx context.Context, cfg *config.Config) (items []preflight.Item
 	var findings []audit.Finding
 	rows, err := auditRows(ctx, cfg, *cfg)
 	if err == nil {
+		rows.Conn.Close()
 		findings, err = audit.Check(ctx, rows)
 	}
 	if err != nil {

@@ -216,19 +216,43 @@ func (h *History) withBinlog(cfg config.Config) *outboxread.Reader {
 }
 
 // outboxReader reads the primary or, if there is none and source.read_from allows it, the first replica.
-func outboxReader(ctx context.Context, cfg *config.Config) (found *outboxread.Reader, err error) {
+func outboxReader(ctx context.Context, cfg *config.Config) (*outboxread.Reader, error) {
+	rows, err := connectedReader(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	rows.Conn.Close()
+	rows.Conn = nil
+	return rows, nil
+}
+
+// connectedReader is outboxReader, but leaves the reader its connection until ctx ends.
+func connectedReader(ctx context.Context, cfg *config.Config) (found *outboxread.Reader, err error) {
 	primaryOnly := cfg.Source.ReadFrom == config.ReadFromPrimary
-	err = onSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
-		role, err := primary.RoleOf(ctx, (*mysqlconn.Conn)(c))
+	err = sourceRotation(cfg).Try(ctx, func(l mysqlconn.Login) error {
+		c, err := mysqlconn.Dial(ctx, l)
+		if err != nil {
+			return err
+		}
+		defer func() {
+			if found == nil || found.Conn != c {
+				c.Close()
+			}
+		}()
+		role, err := primary.RoleOf(ctx, c)
 		if err != nil {
 			return err
 		}
 		primary := role >= mysqlsession.Writable
 		if primary || found == nil && (!primaryOnly || role == mysqlsession.Replica) {
-			r, err := outboxReaderOn(ctx, cfg, c, l)
+			r, err := outboxReaderOn(ctx, cfg, (*binlog.Conn)(c), l)
 			if err != nil {
 				return err
 			}
+			if found != nil {
+				found.Conn.Close()
+			}
+			r.Conn = c
 			found, r.Replica = r, !primary && !primaryOnly
 			if primary {
 				return nil

@@ -94,6 +94,8 @@ stress.verify-million = VERIFY_ROWS=1000000 $(GO) test ./internal/command/verify
 ## Compare a relay with and without the audit, and a small table with a large [DELAY=1m ROWS=5000000]
 stress.bench-audit = $(E2E) -run '^TestAuditBenchmark$$' -audit-delay $(or $(DELAY),1m) \
   -audit-rows $(or $(ROWS),5000000)
+## Compare one audited source with many that share a topic [SOURCES=20]
+stress.bench-audit-sources = $(E2E) -run '^TestAuditedSourcesBenchmark$$' -audit-sources $(or $(SOURCES),20)
 
 ## Compare CPU per row and memory across kinds of server
 stress.bench-flavors = $(E2E) -run '^$$' -bench '^BenchmarkFlavors$$' -benchtime 5x

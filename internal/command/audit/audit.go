@@ -16,6 +16,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
@@ -44,10 +45,12 @@ type Options struct {
 	Rules map[string]Fingerprint
 	// Deletes is set if after_publish removes rows.
 	Deletes bool
-	// OpenRows finds the server and its tables, including those of some retired rules.
+	// OpenRows finds the server and its tables, including those of some retired rules. The reader may have a
+	// connection, which ends with the context.
 	OpenRows func(context.Context, rulehistory.Rules) (*outboxread.Reader, error)
-	// OpenVerifier connects to Kafka. The caller closes the Cluster.
-	OpenVerifier func(context.Context, *outboxread.Reader) (*verify.Verifier, error)
+	// OpenKafka connects to Kafka. The caller closes the Cluster.
+	OpenKafka   func(context.Context) (*kafkaread.Cluster, error)
+	NewVerifier func(*outboxread.Reader, *kafkaread.Cluster) *verify.Verifier
 	// Advise adds the flags that select this relay to the commands in a message.
 	Advise func(string) string
 	Logger *slog.Logger
@@ -66,6 +69,7 @@ type Auditor struct {
 	offsets  verify.Offsets   // before which no unaudited row has a record
 	topics   []string         // of the last pass
 	inserts  inserts
+	kafka    kafkaLink
 	keys     map[binlog.TableName]walkKey
 	keysTime time.Time // when keys was emptied
 	stride   int       // how many goals the next pass goes past
@@ -126,6 +130,8 @@ func metMigration(err error) bool {
 }
 
 func (a *Auditor) makePasses(ctx context.Context) {
+	defer verify.ShareMemory()()
+	defer a.kafka.close()
 	defer a.closeTail()
 	defer async.Start(ctx, a.noteGoals)()
 	var warned time.Time
@@ -144,6 +150,7 @@ func (a *Auditor) makePasses(ctx context.Context) {
 			continue
 		}
 		a.closeTail()
+		a.kafka.close()
 		a.keys, a.stride = nil, 0
 		failures++
 		if !quiet && time.Since(warned) > warnInterval {
@@ -169,13 +176,6 @@ func (a *Auditor) closeTail() {
 		a.tail.Close()
 		a.tail = nil
 	}
-}
-
-// outlast returns a context that ends repairGrace after ctx.
-func outlast(ctx context.Context) context.Context {
-	lasting, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	context.AfterFunc(ctx, func() { time.AfterFunc(repairGrace, cancel) })
-	return lasting
 }
 
 func await(ctx context.Context, ok func() bool) error {

@@ -133,11 +133,10 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	}
 	p.noteColumns(ctx)
 	a.enter(reachingKafka)
-	v, err := a.o.OpenVerifier(outlast(ctx), p.rows)
-	if err != nil {
+	if err := a.kafka.open(tailCtx, a.o.OpenKafka); err != nil {
 		return err
 	}
-	defer v.Cluster.Close()
+	v := a.o.NewVerifier(p.rows, a.kafka.cluster)
 	next, err := v.Ends(ctx, a.topics)
 	if err != nil {
 		return err
@@ -181,6 +180,9 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	if found.missing > 0 { // the addresses may lead to another cluster by now
+		a.kafka.close()
+	}
 	a.topics = p.window.Topics()
 	if p.behind || len(a.offsets) > maxTopics {
 		clear(a.offsets)
@@ -190,14 +192,6 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	}
 	p.commit(found)
 	return nil
-}
-
-func (p *pass) connect(ctx context.Context) (err error) {
-	if p.rows, err = p.o.OpenRows(ctx, p.retired); err != nil {
-		return err
-	}
-	p.conn, err = mysqlconn.Dial(ctx, p.rows.Login)
-	return err
 }
 
 // noteColumns stores the columns that the tables have at the stored position. If that waited for the end of a pass, a
@@ -320,6 +314,8 @@ func (p *pass) withoutFailure(row *outboxread.Row) *outboxread.Row {
 }
 
 func (p *pass) readTables(ctx context.Context) error {
+	var session outboxread.Session
+	defer session.Close()
 	ended := time.Now()
 	for _, w := range p.walks {
 		if !w.serial && len(w.ranges()) > 0 { // more rows may come in the same second
@@ -330,7 +326,7 @@ func (p *pass) readTables(ctx context.Context) error {
 				return err
 			}
 		}
-		err := w.read(ctx, p.rows, p.add)
+		err := w.read(ctx, p.rows, &session, p.add)
 		if errors.Is(err, value.ErrMalformed) { // it would fail for ever
 			p.doubts.add(1, "a table: "+err.Error(), true)
 			w.gaps = gaps{}
@@ -396,6 +392,8 @@ func (p *pass) awaitExecuted(ctx context.Context) error {
 // checkServerHas returns an error if the source is known to lack some transactions. After a failover that has lost
 // them, the relay would never be done with them.
 func (p *pass) checkServerHas(ctx context.Context, transactions *gtid.Set) error {
+	ctx, cancel := context.WithCancel(ctx) // closes the connection
+	defer cancel()
 	rows, err := p.o.OpenRows(ctx, nil)
 	if err != nil {
 		return nil

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/command/outboxread"
-	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/testkit/sandbox"
@@ -21,7 +21,7 @@ func TestAnErrorIsShownUntilAPassGetsFurther(t *testing.T) {
 	a := New(&Options{Delay: time.Hour}, nil, noLosses)
 	a.state.Through = time.Now()
 	var shown []string
-	a.o.OpenVerifier = func(context.Context, *outboxread.Reader) (*verify.Verifier, error) {
+	a.o.OpenKafka = func(context.Context) (*kafkaread.Cluster, error) {
 		shown = append(shown, a.Status().Error)
 		return nil, errors.New("no Kafka")
 	}

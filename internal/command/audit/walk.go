@@ -233,13 +233,15 @@ func (w *walk) each(
 }
 
 // read is each for the first time. It notes the ids that have no row.
-func (w *walk) read(ctx context.Context, rows *outboxread.Reader, visit func(*outboxread.Row) error) error {
+func (w *walk) read(
+	ctx context.Context, rows *outboxread.Reader, session *outboxread.Session, visit func(*outboxread.Row) error,
+) error {
 	if w.serial && w.from != nil {
 		w.gaps.ahead = w.ahead(time.Now())
 	}
 	var text []byte
 	column, limit := -1, maxGaps
-	err := w.each(ctx, rows, outboxread.Scan{}, func(row *outboxread.Row) error {
+	err := w.each(ctx, rows, outboxread.Scan{Session: session}, func(row *outboxread.Row) error {
 		if !w.serial {
 			return visit(row)
 		}

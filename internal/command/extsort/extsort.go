@@ -19,9 +19,10 @@ import (
 )
 
 const (
-	itemBytes  = 48 // of an item while it is sorted, without its data
-	headBytes  = 20 // of an item on disk, without its data
-	readBuffer = 16 << 10
+	itemBytes = 48 // of an item while it is sorted, without its data
+	headBytes = 20 // of an item on disk, without its data
+	// The runs of a merge divide the memory among their buffers, within these bounds.
+	minBuffer, maxBuffer = 1 << 10, 32 << 10
 	// maxRuns bounds the read buffers of a merge. More runs are first merged into one.
 	maxRuns = 1024
 )
@@ -127,7 +128,7 @@ func (s *Sorter) spill(ctx context.Context) error {
 	err := s.writeRun(ctx, s.eachInMemory)
 	s.items, s.data = s.items[:0], s.data[:0]
 	if err == nil && len(s.ends) >= maxRuns {
-		old := Sorter{file: s.file, ends: s.ends}
+		old := Sorter{memory: s.memory, file: s.file, ends: s.ends}
 		defer old.Close()
 		s.file, s.ends = nil, nil
 		err = s.writeRun(ctx, old.merge)
@@ -144,7 +145,7 @@ func (s *Sorter) writeRun(ctx context.Context, each func(context.Context, Visit)
 			return err
 		}
 	}
-	w := bufio.NewWriterSize(s.file, 256<<10)
+	w := bufio.NewWriterSize(s.file, maxBuffer)
 	err = each(ctx, func(key Key, data []byte) error {
 		b := binary.LittleEndian.AppendUint64(w.AvailableBuffer(), key.Group)
 		b = binary.LittleEndian.AppendUint64(b, key.Rank)
@@ -161,13 +162,14 @@ func (s *Sorter) writeRun(ctx context.Context, each func(context.Context, Visit)
 }
 
 func (s *Sorter) merge(ctx context.Context, visit Visit) error {
+	buffer := min(max(s.memory/max(len(s.ends), 1), minBuffer), maxBuffer)
 	var open runs
 	var from int64
 	for _, end := range s.ends {
 		if end == from {
 			continue
 		}
-		r := &run{in: bufio.NewReaderSize(io.NewSectionReader(s.file, from, end-from), readBuffer)}
+		r := &run{in: bufio.NewReaderSize(io.NewSectionReader(s.file, from, end-from), buffer)}
 		if err := r.next(); err != nil {
 			return err
 		}

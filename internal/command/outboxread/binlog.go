@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay"
@@ -110,6 +111,13 @@ func visitRows(tx *binlog.Transaction, s *Selection, row *Row, visit func(*Row) 
 
 // Executed returns the transactions that the server has committed.
 func (r *Reader) Executed(ctx context.Context) (*gtid.Set, error) {
+	if r.Conn != nil {
+		executed, err := (*binlog.Conn)(r.Conn).Executed(ctx, mysqlconn.DefaultTimeout)
+		if err == nil {
+			return executed, nil
+		}
+		r.Conn.Close() // a proxy may have dropped it while it was idle
+	}
 	s, err := binlog.Inspect(ctx, r.Login)
 	if err != nil {
 		return nil, err

@@ -33,6 +33,9 @@ type Reader struct {
 	RowLimit int64
 	Binlog   *Binlog // nil in poll mode
 
+	// Conn, if set, is a connection to the server that saves Executed a login.
+	Conn *mysqlconn.Conn
+
 	// Unread, if set, is called for transactions whose rows the binlog does not show, such as statement-format writes.
 	Unread func(loss.Loss)
 

@@ -26,6 +26,8 @@ const (
 
 // Scan says how ReadTable proceeds.
 type Scan struct {
+	// Session, if set, has the connection of the previous scan, and keeps it for the next.
+	Session *Session
 	// InOrder sorts by the time column if neither the key nor snapshot.order_by follows the inserts. A numeric
 	// key by which the rows were polled keeps its order.
 	InOrder bool
@@ -57,9 +59,13 @@ func (r *Reader) ReadTable(
 		scan.named = named
 		scan.selection.Since, scan.selection.Until = time.Time{}, time.Time{}
 	}
+	scan.conn = how.Session.take(ctx)
 	err := scan.prepare(ctx)
 	if err == nil {
 		err = scan.run(ctx)
+	}
+	if err == nil && how.Session.keep(ctx, scan.conn) {
+		scan.conn = nil
 	}
 	if err != nil {
 		err = fmt.Errorf("table %s: %w", t.Name, err)

@@ -130,8 +130,6 @@ func (r *run) chooseForms(ctx context.Context, out *sorter) error {
 	})
 }
 
-func (r *run) newSmallSorter() *sorter { return &sorter{Sorter: extsort.New(r.TempDir, windowMemory)} }
-
 func (c *chooser) pass(e *entry) error { return c.out.add(c.ctx, e.content, e.rank(e.origin), e) }
 
 func (c *chooser) addProbes(e *entry) error {

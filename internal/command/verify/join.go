@@ -26,12 +26,12 @@ type joiner struct {
 func (r *run) join(ctx context.Context) (*Report, error) {
 	r.Progress.Begin("comparing rows")
 	report := &Report{
-		run: r, findings: newSorter(r.TempDir), claims: newSorter(r.TempDir), Counts: map[Status]int64{},
+		run: r, findings: r.newSorter(), claims: r.newSorter(), Counts: map[Status]int64{},
 		Covered: r.covered(), BinlogSince: r.binlogFrom.UTC(),
 	}
 	notes, incomplete := r.notes, r.incomplete
 	defer func() { r.notes, r.incomplete = notes, incomplete }() // a second join starts from the same state
-	j := joiner{run: r, ctx: ctx, byID: newSorter(r.TempDir), byKey: newSorter(r.TempDir), report: report}
+	j := joiner{run: r, ctx: ctx, byID: r.newSorter(), byKey: r.newSorter(), report: report}
 	defer j.byID.Close()
 	defer j.byKey.Close()
 	for _, join := range []func() error{j.joinContents, j.joinIDs, j.joinKeys} {
@@ -239,7 +239,7 @@ func (j *joiner) matchContent(g *group, e *entry) error {
 		}
 		g.last.flags = e.flags&(ordered|hasID) | e.stream()
 	}
-	if j.OtherSources != nil && !e.has(uniqueID) && g.example == "" {
+	if j.window == nil && j.OtherSources != nil && !e.has(uniqueID) && g.example == "" {
 		g.example = fmt.Sprintf("%s id %s", j.tables.list[e.table].name, e.id)
 	}
 	e.copies = g.records

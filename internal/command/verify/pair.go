@@ -11,6 +11,9 @@ import (
 
 // addRow passes a row on to pairing, or straight to the join if only one kind of row is read.
 func (r *run) addRow(ctx context.Context, e *entry, identity uint64) error {
+	if r.window != nil {
+		r.window.filter.add(e)
+	}
 	if r.unpaired == nil {
 		return r.add(ctx, e)
 	}
@@ -36,6 +39,7 @@ func (r *run) pairRows(ctx context.Context) error {
 		return nil
 	}
 	r.Progress.Begin("pairing the rows of the tables and of the binlog")
+	defer r.unpaired.Close()
 	p := pairing{run: r, ctx: ctx}
 	return r.unpaired.each(ctx, p.visit, p.end)
 }

@@ -2,7 +2,6 @@ package verify
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -82,13 +81,13 @@ func (r *run) topicOf(ctx context.Context, name string, former bool) (_ int32, e
 
 // addRecentRecords reads the topics from shortly before the oldest row to their current ends.
 func (r *run) addRecentRecords(ctx context.Context) error {
-	return r.addTopics(ctx, func(topic string, n int32) (partition, error) {
-		return r.offsetsSince(ctx, topic, n, r.oldest-lookBack.Milliseconds())
+	return r.addTopics(ctx, func(t *topic) ([]partition, error) {
+		return r.offsetsSince(ctx, t.name, t.Partitions, r.oldest-lookBack.Milliseconds())
 	})
 }
 
-// partitionRange returns the part of a partition that is to be read.
-type partitionRange func(topic string, n int32) (partition, error)
+// partitionRange returns the part of each partition that is to be read.
+type partitionRange func(*topic) ([]partition, error)
 
 // addTopics reads the part of each partition that offsets returns.
 func (r *run) addTopics(ctx context.Context, offsets partitionRange) error {
@@ -125,59 +124,89 @@ func (r *run) addTopic(ctx context.Context, number int32, offsets partitionRange
 		return err
 	}
 	r.Progress.Begin("reading topic " + t.name)
-	t.partitions, t.denied = nil, nil
-	for n := range t.Partitions {
-		p, err := offsets(t.name, n)
-		if err != nil {
-			return err
-		}
-		t.partitions = append(t.partitions, p)
-		if err := r.addRecords(ctx, number, n, p.from, p.end); err != nil {
-			return err
-		}
+	t.denied = nil
+	if t.partitions, err = offsets(t); err != nil {
+		return err
 	}
-	return nil
+	return r.addRecords(ctx, number, func(p partition) (from, end int64) { return p.from, p.end })
 }
 
-// offsetsSince returns the offsets from a time in milliseconds, if it is positive, to the end of a partition.
-func (v *Verifier) offsetsSince(ctx context.Context, topic string, n int32, since int64) (p partition, err error) {
-	if p.end, err = v.Cluster.Offset(ctx, topic, n, sarama.OffsetNewest); err != nil {
-		return p, err
+// offsetsSince returns the offsets from a time in milliseconds, if it is positive, to the ends of n partitions.
+func (v *Verifier) offsetsSince(ctx context.Context, topic string, n int32, since int64) ([]partition, error) {
+	ends, err := v.Cluster.Offsets(ctx, topic, n, sarama.OffsetNewest)
+	if err != nil {
+		return nil, err
 	}
 	if since <= 0 {
 		since = sarama.OffsetOldest
 	}
-	p.from, err = v.Cluster.Offset(ctx, topic, n, since)
-	if p.from < 0 || p.from > p.end {
-		p.from = p.end
+	firsts, err := v.Cluster.Offsets(ctx, topic, n, since)
+	if err != nil {
+		return nil, err
 	}
-	return p, err
+	parts := make([]partition, n)
+	for i, from := range firsts {
+		if from < 0 || from > ends[i] {
+			from = ends[i]
+		}
+		parts[i] = partition{from: from, end: ends[i]}
+	}
+	return parts, nil
 }
 
 // addOlderRecords reads what addRecentRecords left out.
 func (r *run) addOlderRecords(ctx context.Context) error {
 	for i, t := range r.topics.list {
 		r.Progress.Begin("reading older records of topic " + t.name)
-		for n, p := range t.partitions {
-			if err := r.addRecords(ctx, int32(i), int32(n), p.start, p.from); err != nil {
-				return err
-			}
+		err := r.addRecords(ctx, int32(i), func(p partition) (from, end int64) { return p.start, p.from })
+		if err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) error {
+// addRecords reads a part of each partition of a topic.
+func (r *run) addRecords(ctx context.Context, topic int32, part func(partition) (from, end int64)) error {
 	t := r.topics.list[topic]
-	p := &t.partitions[n]
-	before := p.records
+	ranges := make([]kafkaread.Range, len(t.partitions))
+	for n, p := range t.partitions {
+		ranges[n].From, ranges[n].End = part(p)
+	}
+	hidden, err := r.Cluster.ReadAll(ctx, t.name, ranges, r.recordAdder(ctx, topic))
+	if err != nil {
+		return err
+	}
+	// Records may have expired during the read.
+	starts, err := r.Cluster.Offsets(ctx, t.name, int32(len(ranges)), sarama.OffsetOldest)
+	if err != nil {
+		return err
+	}
+	for n, start := range starts {
+		t.partitions[n].start = start
+		if hidden[n] != nil {
+			r.note("%v", hidden[n])
+			t.partitions[n].hidden = true
+			r.deadLettersHidden = r.deadLettersHidden || t.deadLetters
+		}
+	}
+	return nil
+}
+
+// recordAdder returns the function that adds the records of one read to the comparison.
+func (r *run) recordAdder(ctx context.Context, topic int32) func(*sarama.ConsumerMessage) error {
+	t := r.topics.list[topic]
+	seen := make([]bool, len(t.partitions))
+	filtered := r.window != nil && !t.Compacted && !t.deadLetters // under compaction, any record can replace a row's
 	var rec router.Record
-	err := r.Cluster.Read(ctx, t.name, n, from, end, func(m *sarama.ConsumerMessage) error {
+	return func(m *sarama.ConsumerMessage) error {
 		r.Progress.Count()
 		fillRecord(&rec, m)
-		p.records++
-		if p.records == before+1 {
-			p.firstMillis = rec.TimestampMillis
+		n := m.Partition
+		t.partitions[n].records++
+		if !seen[n] {
+			seen[n] = true
+			t.partitions[n].firstMillis = rec.TimestampMillis
 		}
 		what, detail := kindRecord, ""
 		if r.request.Debezium {
@@ -204,21 +233,15 @@ func (r *run) addRecords(ctx context.Context, topic, n int32, from, end int64) e
 		if r.past.beforeSnapshot && e.kind == kindRecord {
 			t.noteStreamed(&rec)
 		}
+		if filtered && !r.window.filter.mayMatch(&e) {
+			return nil
+		}
 		r.noteCommit(&e, transactionOf(&rec))
 		if r.window != nil && e.commit == 0 && isReplayed(&rec) {
 			e.millis = 0 // its time is that of the replay, and must not make it newer than a later row
 		}
 		return r.add(ctx, &e)
-	})
-	if errors.Is(err, kafkaread.ErrOpenTransaction) {
-		r.note("%v", err)
-		p.hidden = true
-		r.deadLettersHidden = r.deadLettersHidden || t.deadLetters
-	} else if err != nil {
-		return err
 	}
-	p.start, err = r.Cluster.Offset(ctx, t.name, n, sarama.OffsetOldest) // records may have expired during the read
-	return err
 }
 
 func isReplayed(rec *router.Record) bool {

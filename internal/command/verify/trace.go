@@ -139,11 +139,12 @@ func (v *Verifier) searchTopics(ctx context.Context, s outboxread.Selection) (fo
 		if err != nil {
 			return nil, err
 		}
+		parts, err := v.offsetsSince(ctx, name, partitions, s.Since.UnixMilli())
+		if err != nil {
+			return nil, err
+		}
 		for n := range partitions {
-			p, err := v.offsetsSince(ctx, name, n, s.Since.UnixMilli())
-			if err != nil {
-				return nil, err
-			}
+			p := parts[n]
 			err = v.Cluster.Read(ctx, name, n, p.from, p.end, func(m *sarama.ConsumerMessage) error {
 				v.Progress.Count()
 				if len(found) < maxTraced && slices.ContainsFunc(m.Headers, hasID) {

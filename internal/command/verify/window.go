@@ -12,15 +12,11 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/command/extsort"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
-
-// windowMemory is the buffer of a Window's large sorters, which share their process with a relay.
-const windowMemory = 2 << 20
 
 // The reasons why a row's record cannot be built.
 var (
@@ -44,6 +40,7 @@ type Window struct {
 	loose  flags // of the row that is being added
 	oldest int64 // the earliest timestamp that a record of the rows is known to have
 	looked bool
+	filter rowFilter
 	// unplaced is set if positions do not tell the rows apart: they have moved, or other sources have the same.
 	unplaced bool
 }
@@ -73,11 +70,11 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 	r.useHistory(history)
 	polls := v.Rows.Binlog == nil
 	w := &Window{run: r, add: r.rowAdder(ctx), oldest: math.MaxInt64}
-	r.window, r.entries = w, w.newSorter()
+	r.window, r.entries = w, r.newSmallSorter()
 	if polls {
 		r.request.List = append(r.request.List, Skipped)
 	} else {
-		r.unpaired = w.newSorter()
+		r.unpaired = r.newSmallSorter()
 	}
 	w.unplaced = moved || polls && v.OtherSources != nil
 	timestamps, created := map[string]bool{}, "" // the columns that rules take them from, and created_at
@@ -103,10 +100,6 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 		return nil
 	}
 	return w
-}
-
-func (w *Window) newSorter() *sorter {
-	return &sorter{Sorter: extsort.New(w.run.TempDir, windowMemory)}
 }
 
 // Close releases the temporary files.
@@ -174,11 +167,8 @@ func (v *Verifier) Ends(ctx context.Context, topics []string) (Offsets, error) {
 		} else if err != nil {
 			return nil, err
 		}
-		ends[name] = make([]int64, partitions)
-		for n := range partitions {
-			if ends[name][n], err = v.Cluster.Offset(ctx, name, n, sarama.OffsetNewest); err != nil {
-				return nil, err
-			}
+		if ends[name], err = v.Cluster.Offsets(ctx, name, partitions, sarama.OffsetNewest); err != nil {
+			return nil, err
 		}
 	}
 	return ends, nil
@@ -195,31 +185,20 @@ func (o Offsets) of(topic string, n int32) (offset int64, known bool) {
 // different, unknown, expired or in flight, and in poll mode those that were skipped. The caller closes it.
 func (w *Window) Compare(ctx context.Context, look Look) (*Report, error) {
 	r := w.run
+	if !w.looked { // before the turn, which must not wait for one source's server
+		if err := r.loadOrigins(ctx, r.began); err != nil {
+			return nil, err
+		}
+	}
+	release, err := takeTurn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	if err := w.prepare(ctx); err != nil {
 		return nil, err
 	}
-	err := r.addTopics(ctx, func(topic string, n int32) (partition, error) {
-		p, err := r.offsetsSince(ctx, topic, n, min(w.oldest, look.Since.UnixMilli()))
-		compacted := r.topics.list[r.topics.index[topic]].Compacted
-		if compacted { // a time leads past the records that compaction has removed, and their gap must show
-			p.from = max(p.from-1, 0)
-		}
-		from, known := look.From.of(topic, n)
-		if known && from <= p.end && (!look.Wide || from < p.from) {
-			p.from = from
-		}
-		p.guessed = look.Wide && !known && p.from > 0
-		if to, known := look.To.of(topic, n); known && p.from <= to {
-			p.end = min(p.end, to)
-		}
-		if err == nil && !look.Until.IsZero() && (!look.Wide || !compacted) {
-			var later partition
-			later, err = r.offsetsSince(ctx, topic, n, look.Until.UnixMilli())
-			p.end = max(p.from, min(p.end, later.from))
-		}
-		p.base = p.from
-		return p, err
-	})
+	err = r.addTopics(ctx, func(t *topic) ([]partition, error) { return w.partsToRead(ctx, t, look) })
 	if err != nil {
 		return nil, err
 	}
@@ -237,19 +216,47 @@ func (w *Window) Compare(ctx context.Context, look Look) (*Report, error) {
 	return r.join(ctx)
 }
 
+// partsToRead returns the part of each partition that a look covers.
+func (w *Window) partsToRead(ctx context.Context, t *topic, look Look) ([]partition, error) {
+	parts, err := w.run.offsetsSince(ctx, t.name, t.Partitions, min(w.oldest, look.Since.UnixMilli()))
+	var later []partition
+	if err == nil && !look.Until.IsZero() && (!look.Wide || !t.Compacted) {
+		later, err = w.run.offsetsSince(ctx, t.name, t.Partitions, look.Until.UnixMilli())
+	}
+	if err != nil {
+		return nil, err
+	}
+	for n := range t.Partitions {
+		p := &parts[n]
+		if t.Compacted { // a time leads past the records that compaction has removed, and their gap must show
+			p.from = max(p.from-1, 0)
+		}
+		from, known := look.From.of(t.name, n)
+		if known && from <= p.end && (!look.Wide || from < p.from) {
+			p.from = from
+		}
+		p.guessed = look.Wide && !known && p.from > 0
+		if to, known := look.To.of(t.name, n); known && p.from <= to {
+			p.end = min(p.end, to)
+		}
+		if later != nil {
+			p.end = max(p.from, min(p.end, later[n].from))
+		}
+		p.base = p.from
+	}
+	return parts, nil
+}
+
 // prepare pairs the rows before the first look, and drops the records of the previous look before the others.
 func (w *Window) prepare(ctx context.Context) error {
 	r := w.run
 	if !w.looked {
 		w.looked = true
-		if err := r.pairRows(ctx); err != nil {
-			return err
-		}
-		return r.loadOrigins(ctx, r.began)
+		return r.pairRows(ctx)
 	}
 	old := r.entries
 	defer old.Close()
-	r.entries = w.newSorter()
+	r.entries = r.newSmallSorter()
 	return old.each(ctx, func(e *entry) error {
 		if !e.isRow() {
 			return nil

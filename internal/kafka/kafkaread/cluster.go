@@ -48,6 +48,9 @@ func Connect(ctx context.Context, brokers []string, o conn.Options) (*Cluster, e
 // Close closes the connections.
 func (c *Cluster) Close() error { return c.client.Close() }
 
+// Refresh looks up the brokers and all topics again.
+func (c *Cluster) Refresh() error { return c.client.RefreshMetadata() }
+
 // Topics lists the topics that the user may see.
 func (c *Cluster) Topics() ([]string, error) { return c.client.Topics() }
 
@@ -165,19 +168,32 @@ func (c *Cluster) Offset(ctx context.Context, topic string, partition int32, mil
 func (c *Cluster) Read(
 	ctx context.Context, topic string, partition int32, from, end int64, visit func(*sarama.ConsumerMessage) error,
 ) error {
+	fetch := func(ctx context.Context, out chan<- []*sarama.ConsumerMessage) error {
+		r := &Reader{Topic: topic, Partition: partition, LeaderEpoch: -1, Next: from, limit: scanBytes}
+		return c.fetchUntil(ctx, r, end, out)
+	}
+	return visitFetched(ctx, fetch, func(m *sarama.ConsumerMessage) error {
+		if m.Offset >= end {
+			return nil
+		}
+		return visit(m)
+	})
+}
+
+// visitFetched visits the records of one fetch while the next one runs.
+func visitFetched(
+	ctx context.Context, fetch func(context.Context, chan<- []*sarama.ConsumerMessage) error,
+	visit func(*sarama.ConsumerMessage) error,
+) error {
 	group, ctx := errgroup.WithContext(ctx)
-	fetched := make(chan []*sarama.ConsumerMessage) // the next fetch runs while these are visited
+	fetched := make(chan []*sarama.ConsumerMessage)
 	group.Go(func() error {
 		defer close(fetched)
-		r := &Reader{Topic: topic, Partition: partition, LeaderEpoch: -1, Next: from, limit: scanBytes}
-		return c.fetchUntil(ctx, r, end, fetched)
+		return fetch(ctx, fetched)
 	})
 	group.Go(func() error {
 		for messages := range fetched {
 			for _, m := range messages {
-				if m.Offset >= end {
-					break
-				}
 				if err := visit(m); err != nil {
 					return err
 				}

@@ -39,15 +39,19 @@ type Reader struct {
 	size  int32 // above the limit after a batch did not fit
 }
 
+func newFetch(maxBytes int32, isolation sarama.IsolationLevel) *sarama.FetchRequest {
+	return &sarama.FetchRequest{
+		Version: fetchVersion, MaxWaitTime: int32(fetchWait.Milliseconds()), MinBytes: 1, MaxBytes: maxBytes,
+		Isolation: isolation, SessionEpoch: -1,
+	}
+}
+
 // read fetches once, passes each complete new batch to visit and advances Next. A batch may begin below Next.
 func (r *Reader) read(
 	fetch Fetch, isolation sarama.IsolationLevel, visit func(*sarama.FetchResponseBlock, *sarama.RecordBatch),
 ) (*sarama.FetchResponseBlock, error) {
 	r.size = max(r.size, cmp.Or(r.limit, fetchBytes))
-	req := &sarama.FetchRequest{
-		Version: fetchVersion, MaxWaitTime: int32(fetchWait.Milliseconds()), MinBytes: 1, MaxBytes: r.size,
-		Isolation: isolation, SessionEpoch: -1,
-	}
+	req := newFetch(r.size, isolation)
 	req.AddBlock(r.Topic, r.Partition, r.Next, r.size, r.LeaderEpoch)
 	resp, err := fetch(req)
 	if err != nil {

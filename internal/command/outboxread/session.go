@@ -1,0 +1,43 @@
+package outboxread
+
+import (
+	"context"
+
+	"outbox-relay/internal/mysql/mysqlconn"
+)
+
+// Session lets consecutive scans of one server share a connection. The zero value is ready. The caller closes it.
+type Session struct{ idle *mysqlconn.Conn }
+
+// Close logs out.
+func (s *Session) Close() {
+	if s.idle != nil {
+		s.idle.Close()
+		s.idle = nil
+	}
+}
+
+// take returns the connection of the previous scan if it still works, or nil. s may be nil.
+func (s *Session) take(ctx context.Context) *mysqlconn.Conn {
+	if s == nil || s.idle == nil {
+		return nil
+	}
+	if _, err := s.idle.Rows(ctx, mysqlconn.DefaultTimeout, "SELECT 1"); err != nil {
+		s.Close()
+	}
+	c := s.idle
+	s.idle = nil
+	return c
+}
+
+// keep ends the transaction of a finished scan, and reports whether s now owns its connection. s may be nil.
+func (s *Session) keep(ctx context.Context, c *mysqlconn.Conn) bool {
+	if s == nil {
+		return false
+	}
+	if _, err := c.Rows(ctx, askTimeout, "COMMIT AND NO CHAIN"); err != nil {
+		return false
+	}
+	s.idle = c
+	return true
+}

@@ -1,0 +1,39 @@
+package verify
+
+// filterWords makes a rowFilter 128 KiB.
+const filterWords = 1 << 14
+
+// rowFilter is a Bloom filter of the hashes by which rows are joined with records. It never rejects a record that a row
+// needs. The more rows it has, the fewer others it rejects. The zero value is empty.
+type rowFilter struct {
+	words []uint64
+	forms []entry
+}
+
+func filterBits(hash uint64) (word, mask uint64) {
+	return hash % filterWords, 1<<(hash>>58) | 1<<(hash>>52&63)
+}
+
+// add adds a row in all its forms.
+func (f *rowFilter) add(row *entry) {
+	if f.words == nil {
+		f.words = make([]uint64, filterWords)
+	}
+	f.forms = row.appendForms(f.forms[:0])
+	for i := range f.forms {
+		for _, hash := range [...]uint64{f.forms[i].content, f.forms[i].identity} {
+			word, mask := filterBits(hash)
+			f.words[word] |= mask
+		}
+	}
+}
+
+// mayMatch reports whether a row may have the content or the identity of a record.
+func (f *rowFilter) mayMatch(record *entry) bool {
+	return f.words != nil && (f.has(record.content) || f.has(record.identity))
+}
+
+func (f *rowFilter) has(hash uint64) bool {
+	word, mask := filterBits(hash)
+	return f.words[word]&mask == mask
+}
