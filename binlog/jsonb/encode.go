@@ -92,7 +92,9 @@ func (e *encoder) count() error {
 		index int
 		first int // where the first element would begin
 	}
-	var stack []open
+	const usualContainers = 16
+	stack := make([]open, 0, usualContainers)
+	e.counts = make([]uint32, 0, usualContainers)
 	for i := 0; i < len(e.text); i++ {
 		switch c := e.text[i]; c {
 		case '"':
@@ -127,10 +129,12 @@ func (e *encoder) count() error {
 }
 
 func (e *encoder) space() {
-	for e.at < len(e.text) && strings.IndexByte(" \n\t\r", e.text[e.at]) >= 0 {
+	for e.at < len(e.text) && isSpace(e.text[e.at]) {
 		e.at++
 	}
 }
+
+func isSpace(c byte) bool { return c <= ' ' && (c == ' ' || c == '\n' || c == '\t' || c == '\r') }
 
 // take skips white space and consumes c if it is next.
 func (e *encoder) take(c byte) bool {
@@ -290,7 +294,8 @@ func (e *encoder) number() (byte, error) {
 	if err == nil {
 		var buf [32]byte
 		if exponent || string(scalar.AppendDouble(buf[:0], f, ".0")) == string(text) {
-			if !exponent && string(appendPlainJavaDouble(nil, f)) != string(text) && e.nextType() == "DECIMAL" {
+			typed := e.collect || len(e.types) > 0
+			if typed && !exponent && string(appendPlainJavaDouble(nil, f)) != string(text) && e.nextType() == "DECIMAL" {
 				return e.decimal(text)
 			}
 			e.out = binary.LittleEndian.AppendUint64(e.out, math.Float64bits(f))
