@@ -3,7 +3,9 @@ package e2e_test
 import (
 	"flag"
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,13 +71,12 @@ func auditedBacklogs(t *testing.T, sources int) time.Duration {
 	r := startShards(t, s)
 	await(r, "the audits have begun", func(a *relay.AuditStatus) bool { return !a.Since.IsZero() })
 	stop(t, r)
-	var inserts []string
-	for range transactions {
-		inserts = append(inserts, fmt.Sprintf(`
-INSERT INTO app.orders_outbox (aggregate_type, aggregate_id, event_type, payload, idempotency_key)
-WITH RECURSIVE numbers(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < %d)
-SELECT 'order', n, 'Filled', JSON_OBJECT('n', n, 'note', REPEAT(UUID(), 7)), UUID() FROM numbers`, rowsOfEach))
+	var rows []string
+	for n := range rowsOfEach {
+		rows = append(rows, fmt.Sprintf("('order', %d, 'Filled', JSON_OBJECT('note', REPEAT(UUID(), 7)), UUID())", n))
 	}
+	insert := "INSERT INTO app.orders_outbox (aggregate_type, aggregate_id, event_type, payload, idempotency_key) VALUES "
+	inserts := slices.Repeat([]string{insert + strings.Join(rows, ", ")}, transactions)
 	for i := range sources {
 		sandbox.Require(t, s.Shard(i).Exec(t.Context(), inserts...))
 	}
