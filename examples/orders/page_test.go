@@ -34,7 +34,7 @@ func TestPage(t *testing.T) {
 	b.Shows("#status", "Passed")
 	b.Shows("dd", "8|9|8|4|0")
 	b.Eval(`document.querySelector("#trace td:nth-child(2) button").click()`)
-	b.Shows("tr.followed td:nth-child(6)", "order, offset committed\norder, offset committed")
+	b.Shows("tr.followed td:nth-child(7)", "order, offset committed\norder, offset committed")
 	b.Shows("#diagram .followed b", "Kafka|order|MySQL: order|outbox-relay")
 	b.Screenshot("relay-crash")
 
@@ -48,7 +48,7 @@ func TestPage(t *testing.T) {
 	b.WaitText("#alerts", "OrdersCompensationFailed on order")
 	b.WaitText("#orders .bad", `^COMPENSATION_FAILED\|ChargePayment: COMPENSATION_FAILED \(declined by`)
 	b.WaitText("#trace .bad", "SagaReply: undo ChargePayment rejected\ndeclined by the payment provider")
-	b.WaitText("#trace td:nth-child(5)", `^outbox.event.order / \d @ \d+\|outbox.event.inventory /`)
+	b.WaitText("#trace td:nth-child(6)", `^outbox.event.order / \d @ \d+\|outbox.event.inventory /`)
 	b.Shows("#diagram .faulty b", "provider")
 	b.Screenshot("refund-fails")
 	b.Emulate(420, 2000, "light")
@@ -62,6 +62,39 @@ func TestPage(t *testing.T) {
 	b.Shows("#status", "Passed")
 	b.Shows("#trace td:nth-child(4)", "none|inventory|payment|shipping")
 	b.Screenshot("phantom-event")
+
+	showsLifeOfRows(b)
+	showsGroups(b)
+	for id, name := range map[string]string{"relay": "orders", "poller": "shipping"} {
+		b.Open("http://" + listener.Addr().String())
+		b.WaitFor("#node-" + id + ".up a[href='relays/" + id + "']")
+		b.Open("http://" + listener.Addr().String() + "/relays/" + id)
+		b.WaitText("title", name)
+	}
+}
+
+func showsLifeOfRows(b *browser.Browser) {
+	const rowStates = "#trace td:nth-child(5)"
+	for _, state := range []string{`PENDING$`, `\|PUBLISHED\|`, `^deleted\|`} {
+		press(b, "#step", "row-life")
+		b.WaitText(rowStates, state)
+	}
+	b.Screenshot("row-life")
+	press(b, "#run", "dead-worker")
+	b.Shows("#status", "Passed")
+	b.Shows("#diagram .down b", "worker")
+	b.WaitText(rowStates, "PUBLISHED\nclaimed by worker, relay")
+	b.Screenshot("dead-worker")
+}
+
+func showsGroups(b *browser.Browser) {
+	press(b, "#step", "rebalance")
+	b.Shows("#groups td:nth-child(3)", "8|8|8|4 + 4")
+	b.Screenshot("rebalance")
+	press(b, "#step", "retry-topic")
+	press(b, "#step", "retry-topic")
+	b.Shows("#groups td:last-child", "0|0|0|0|0|1")
+	b.Screenshot("retry-topic")
 }
 
 // press chooses a scenario, clicks a button and waits for the result.

@@ -27,7 +27,7 @@ func TestScenarios(t *testing.T) {
 }
 
 func TestAbandonedScenariosDoNotDisturbTheNext(t *testing.T) {
-	for _, name := range []string{"two-phase-commit", "phantom-event", "redrive", "relay-crash"} {
+	for _, name := range []string{"two-phase-commit", "phantom-event", "redrive", "relay-crash", "dead-worker"} {
 		must(t, newRun(t).Do(t.Context(), steps(t, name)[0]))
 	}
 	must(t, newRun(t).Do(t.Context(), steps(t, "payment-declined")...))

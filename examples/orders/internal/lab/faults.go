@@ -27,10 +27,14 @@ func kill(role shop.Role) action {
 	return func(_ context.Context, r *Run) error { return r.kill(role) }
 }
 
-func stopRelay(_ context.Context, r *Run) error {
-	r.process(relay).end(syscall.SIGTERM)
-	return nil
+func stop(role shop.Role) action {
+	return func(_ context.Context, r *Run) error {
+		r.process(role).end(syscall.SIGTERM)
+		return nil
+	}
 }
+
+var stopRelay = stop(relay)
 
 // died waits until a process has killed itself.
 func died(role shop.Role) action {
@@ -105,20 +109,29 @@ func rollBackPrepared(ctx context.Context, r *Run) error {
 	return err
 }
 
-// writeBacklog commits parcel scans to inventory's outbox, for 1,000 parcels in turn.
-func writeBacklog(ctx context.Context, r *Run) error {
-	writer := outbox.Writer{Source: string(shop.Inventory), Table: "shop_inventory.outbox_events"}
-	for written := 0; written < r.Backlog; written += 1000 {
-		batch := make([]outbox.Event, min(1000, r.Backlog-written))
+// parcels is how many parcels are scanned in turn.
+const parcels = 1000
+
+// writeScans commits n parcel scans to a service's outbox, in one transaction.
+func writeScans(from shop.Role, n int) action {
+	writer := outbox.Writer{Source: string(from), Table: from.Database() + ".outbox_events"}
+	return func(ctx context.Context, r *Run) error {
+		batch := make([]outbox.Event, n)
 		for i := range batch {
-			parcel := fmt.Sprintf("parcel-%d", i)
+			parcel := fmt.Sprintf("parcel-%d", r.scans%parcels)
 			batch[i] = outbox.Event{
 				AggregateType: string(shop.Shipping), AggregateID: parcel, Type: "ParcelScanned",
-				Payload: map[string]string{"id": parcel}, IdempotencyKey: fmt.Sprintf("%s-%08d", r.key, written+i),
+				Payload: map[string]string{"id": parcel}, IdempotencyKey: fmt.Sprintf("%s-%08d", r.key, r.scans),
 			}
+			r.scans++
 		}
-		err := outbox.Runner{}.Run(ctx, r.db, func(tx *sql.Tx) error { return writer.Insert(ctx, tx, batch...) })
-		if err != nil {
+		return outbox.Runner{}.Run(ctx, r.db, func(tx *sql.Tx) error { return writer.Insert(ctx, tx, batch...) })
+	}
+}
+
+func writeBacklog(ctx context.Context, r *Run) error {
+	for r.scans < r.Backlog {
+		if err := writeScans(shop.Inventory, min(parcels, r.Backlog-r.scans))(ctx, r); err != nil {
 			return err
 		}
 	}

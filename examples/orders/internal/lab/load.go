@@ -19,7 +19,7 @@ type Load struct {
 	Orders   int
 	InFlight int // the most orders that may be unfinished at once
 	// Kills are spread evenly over the orders. Of every 50, one hits MySQL and one Kafka; the others hit a random
-	// service, the provider or the relay.
+	// service, the provider or a relay.
 	Kills int
 	// Mixed adds orders that fail at each step, choreographed ones and queued ones.
 	Mixed bool

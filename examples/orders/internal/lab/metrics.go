@@ -35,7 +35,10 @@ func markMetrics(ctx context.Context, r *Run) (err error) {
 	return nil
 }
 
-const duplicates = `orders_messages_total{outcome="duplicate"}`
+const (
+	applied    = `orders_messages_total{outcome="applied"}`
+	duplicates = `orders_messages_total{outcome="duplicate"}`
+)
 
 // counted waits until a counter has risen by at least n during the run.
 func counted(role shop.Role, series string, n float64) action {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"outbox-relay/examples/orders/internal/loopback"
@@ -22,16 +23,21 @@ const ServiceVariable = "ORDERS_SERVICE"
 // The parts of the system that are not the shop's own.
 const (
 	relay    shop.Role = "relay"
+	poller   shop.Role = "poller" // the relay in poll mode
 	broker   shop.Role = "kafka"
 	database shop.Role = "mysql"
 )
+
+const secondShipping shop.Role = "shipping-2"
 
 // afterAck is the failpoint at which Kafka has a record and the relay's checkpoint does not.
 const afterAck shop.Fault = "acked:1"
 
 var (
 	shopRoles  = append([]shop.Role{shop.Provider}, shop.Services...)
-	childRoles = append([]shop.Role{relay}, shopRoles...)
+	childRoles = append([]shop.Role{relay, poller}, shopRoles...)
+	// guestRoles run only in the scenarios that start them.
+	guestRoles = []shop.Role{shop.Worker, shop.Reports, secondShipping}
 )
 
 type process struct {
@@ -77,9 +83,9 @@ func (s *System) start(ctx context.Context, role shop.Role, fault shop.Fault) er
 		return s.kafka.Start(ctx)
 	case database:
 		return s.mysql.Start(ctx)
-	case relay:
-		s.process(relay).end(syscall.SIGTERM) // saves the checkpoint, so nothing is published again
-		cmd := exec.Command(s.relayBinary, "run", "--config", s.relayConfigPath())
+	case relay, poller:
+		s.process(role).end(syscall.SIGTERM) // saves the checkpoint, so nothing is published again
+		cmd := exec.Command(s.relayBinary, "run", "--config", s.configPath(role))
 		cmd.Env = []string{"OUTBOX_RELAY_FAILPOINT=" + string(fault), "OTEL_BSP_SCHEDULE_DELAY=100"}
 		return s.spawn(role, fault, cmd)
 	}
@@ -93,11 +99,34 @@ func (s *System) start(ctx context.Context, role shop.Role, fault shop.Fault) er
 	return nil
 }
 
-func (s *System) spawnService(role shop.Role, fault shop.Fault) error {
-	config, err := json.Marshal(shop.Config{
+func (s *System) removeGuests() {
+	for _, role := range guestRoles {
+		s.process(role).end(syscall.SIGTERM)
+		s.mu.Lock()
+		delete(s.processes, role)
+		s.mu.Unlock()
+	}
+}
+
+func (s *System) serviceConfig(role shop.Role, fault shop.Fault) shop.Config {
+	c := shop.Config{
 		Role: role, Fault: fault, CollectorURL: s.collector.server.URL,
 		DSN: s.mysql.RootDSN(role.Database()), Brokers: s.kafka.Addrs(), ProviderURL: s.URL(shop.Provider),
-	})
+	}
+	switch role {
+	case secondShipping:
+		c = s.serviceConfig(shop.Shipping, fault)
+		c.Temporary = true
+	case shop.Worker:
+		c.DSN = s.mysql.RootDSN(shop.Shipping.Database())
+	case shop.Reports:
+		c.Report = s.latest.report()
+	}
+	return c
+}
+
+func (s *System) spawnService(role shop.Role, fault shop.Fault) error {
+	config, err := json.Marshal(s.serviceConfig(role, fault))
 	if err != nil {
 		return err
 	}
@@ -137,11 +166,16 @@ func (s *System) spawn(role shop.Role, fault shop.Fault, cmd *exec.Cmd) error {
 	return nil
 }
 
-// Running reports which processes are up.
+// Running reports which processes are up. It has only the guests of the latest run.
 func (s *System) Running() map[string]bool {
 	running := map[string]bool{string(broker): s.brokerRunning()}
 	for _, role := range childRoles {
 		running[string(role)] = s.process(role).running()
+	}
+	for _, role := range guestRoles {
+		if p := s.process(role); p != nil {
+			running[string(role)] = p.running()
+		}
 	}
 	return running
 }
@@ -149,7 +183,7 @@ func (s *System) Running() map[string]bool {
 // Faults returns the fault of each running process that has one.
 func (s *System) Faults() map[shop.Role]shop.Fault {
 	faults := map[shop.Role]shop.Fault{}
-	for _, role := range childRoles {
+	for _, role := range slices.Concat(childRoles, guestRoles) {
 		if p := s.process(role); p.running() && p.fault != "" {
 			faults[role] = p.fault
 		}

@@ -23,8 +23,9 @@ type Run struct {
 	began        string // by MySQL's clock, in UTC
 	key          string // the Idempotency-Key of the scenario's order
 
-	// Only steps use this, so Trace can run beside a step.
+	// Only steps use these, so Trace can run beside a step.
 	firstMetrics map[shop.Role]map[string]float64
+	scans        int // written so far
 }
 
 // action does or checks one thing.
@@ -88,7 +89,7 @@ func (s *System) NewRun(ctx context.Context) (*Run, error) {
 		return nil, err
 	}
 	if s.latest != nil {
-		if err := all(rollBackPrepared, drained, redrive, settled)(ctx, s.latest); err != nil {
+		if err := all(rollBackPrepared, endLeases, drained, redrive, settled, allPolled)(ctx, s.latest); err != nil {
 			return nil, fmt.Errorf("finishing the previous scenario: %w", err)
 		}
 	}
@@ -107,6 +108,8 @@ var (
 	// drained waits until every event is processed or a dead letter. The offsets are checked twice: a record may have
 	// no outbox row, and an outbox row may not have been published at the first check.
 	drained = eventually(offsetsCommitted, eventsHandled, offsetsCommitted)
+	// allPolled keeps the claims of one run out of the next.
+	allPolled = eventually(rows(0, polledOutbox+" WHERE status <> 'PUBLISHED'"))
 	// settled waits until nothing more will happen.
 	settled = eventually(rows(0, "order_queue"), drained, rows(0, "saga_instances WHERE deadline IS NOT NULL"), drained)
 )

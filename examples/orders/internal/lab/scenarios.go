@@ -17,7 +17,8 @@ type Scenario struct {
 
 // Scenarios returns all scenarios. They can run in any order.
 func Scenarios() []Scenario {
-	return slices.Concat(requests, deliveries, failures, outages, variants, safeguards, contrasts)
+	return slices.Concat(
+		requests, lifecycles, deliveries, consumerGroups, failures, outages, variants, safeguards, contrasts)
 }
 
 // Find returns the scenario with a name.
@@ -60,20 +61,20 @@ var requests = []Scenario{
 			kill(shop.Shipping), restart(shop.Payment), eventually(records(6), lag(1)), sagaIs(saga.Running)),
 		step("Shipping starts. Its reply completes the saga and confirms the order.", restart(shop.Shipping), completes),
 	}},
-	{"repeated-request", "A: The request is repeated", []Step{
+	{"repeated-request", "The request is repeated", []Step{
 		step("Five requests with one Idempotency-Key arrive together. They create one order.",
 			concurrently(5, place(good)), rows(1, "new_orders")),
 		step("A later repeat gets the stored response.", replayed("/orders", good, http.StatusCreated)),
 		step("The same key with another body gets 422.", post("/orders", badCard, http.StatusUnprocessableEntity)),
 		confirmed,
 	}},
-	{"crash-before-commit", "B: The API dies before COMMIT", []Step{
+	{"crash-before-commit", "The API dies before COMMIT", []Step{
 		step("The API writes the order and its event, and is killed. Neither exists.",
 			postFatal("/orders", good, shop.BeforeCommit), rows(0, "new_orders"), delivered(0, 0)),
 		step("The API restarts. The client repeats the request with the same key.", restart(shop.Orders), place(good)),
 		confirmed,
 	}},
-	{"crash-before-reply", "C: The API dies before replying", []Step{
+	{"crash-before-reply", "The API dies before replying", []Step{
 		step("The API commits and is killed. The client sees an error, but the event is published.",
 			stopRelay, postFatal("/orders", good, shop.BeforeReply), rows(1, "new_orders"),
 			restart(relay), eventually(records(1))),
@@ -84,13 +85,13 @@ var requests = []Scenario{
 }
 
 var deliveries = []Scenario{
-	{"broker-down", "D: The broker is down", []Step{
+	{"broker-down", "The broker is down", []Step{
 		step("Kafka is killed. The API still takes an order, and the event waits in the outbox.",
 			kill(broker), place(good), rows(1, "events"), rows(0, "processed")),
 		step("Kafka restarts. The relay and the consumers reconnect, and the order is confirmed.",
 			restart(broker), endsAs(shipped), rows(8, "events"), rows(8, "processed")),
 	}},
-	{"relay-crash", "E: The relay dies after the ack", []Step{
+	{"relay-crash", "The relay dies after the ack", []Step{
 		step("Kafka acknowledges OrderCreated. The relay is killed before it saves its checkpoint.",
 			stopRelay, place(good), kill(shop.Orders), // so that no second event can be in flight
 			inject(relay, afterAck), died(relay), restart(shop.Orders), records(1), eventually(offsetsCommitted)),
@@ -99,7 +100,7 @@ var deliveries = []Scenario{
 		step("Eight events took nine deliveries. Each effect happened once.", endsAs(shipped), delivered(8, 1)),
 	}},
 	// Choreographed, because a saga's barrier would hide a broken inbox.
-	{"duplicate-delivery", "F: An event is delivered again", []Step{
+	{"duplicate-delivery", "An event is delivered again", []Step{
 		step("While one worker handles OrderCreated, two more get copies. They wait on its inbox row, then skip theirs.",
 			stocktake(nil, place(choreographed(good)), blocked(1, "stock"), copyOrderCreated(2), blocked(2, "inbox_events")),
 			endsAs(shipped), delivered(4, 2)),
@@ -109,25 +110,25 @@ var deliveries = []Scenario{
 }
 
 var failures = []Scenario{
-	{"no-stock", "G: There is no stock", []Step{
+	{"no-stock", "There is no stock", []Step{
 		step("A customer orders a book and a piano. There are no pianos.", place(noStock)),
 		step("The saga fails with nothing to undo, and the order is cancelled.",
 			endsAs(refused), sagaIs(saga.Failed), delivered(4, 0), rows(0, "charges"), copies("2 CANCELLED"),
 			reports(shop.Cancelled, "out of stock: piano")),
 	}},
-	{"payment-declined", "H: The payment is declined", []Step{
+	{"payment-declined", "The payment is declined", []Step{
 		step("The stock is reserved, but the provider declines the card.",
 			place(badCard), eventually(rows(1, "charges WHERE state = 'DECLINED'"))),
 		step("The saga releases the stock and cancels the order.",
 			endsAs(released), sagaIs(saga.Compensated), delivered(8, 0)),
 	}},
-	{"shipment-fails", "I: The shipment fails", []Step{
+	{"shipment-fails", "The shipment fails", []Step{
 		step("The stock is reserved and the card is charged. Shipping is stopped so that you can watch.",
 			kill(shop.Shipping), place(badAddress), eventually(records(6)), ordersWith(1, "ReserveStock ChargePayment")),
 		step("Shipping refuses the address. The saga refunds, releases the stock and cancels, in that order.",
 			restart(shop.Shipping), endsAs(refunded), sagaIs(saga.Compensated), delivered(12, 0), copies("2 CANCELLED")),
 	}},
-	{"refund-fails", "J: The refund fails too", []Step{
+	{"refund-fails", "The refund fails too", []Step{
 		step("The shipment fails and the provider refuses the refund. The customer is still charged.",
 			inject(shop.Provider, shop.RefuseRefunds), place(badAddress), eventually(sagaIs(saga.CompensationFailed)),
 			rows(1, "charges WHERE state = 'CHARGED'"), ordersWith(1, "ReserveStock ChargePayment")),
@@ -137,7 +138,7 @@ var failures = []Scenario{
 			restart(shop.Provider), endsAs(refunded), sagaIs(saga.Compensated),
 			alert(shop.Orders, "OrdersCompensationFailed", false)),
 	}},
-	{"deadlock", "K: Two transactions deadlock", []Step{
+	{"deadlock", "Two transactions deadlock", []Step{
 		step("Inventory locks book, then lamp. A stocktake locks lamp, then book. MySQL rolls inventory back.",
 			stocktake([]string{"book"}, place(good), blocked(1, "stock")),
 			counted(shop.Inventory, "orders_deadlocks_total", 1)),
@@ -146,14 +147,14 @@ var failures = []Scenario{
 }
 
 var outages = []Scenario{
-	{"provider-hangs", "L: The provider hangs", []Step{
+	{"provider-hangs", "The provider hangs", []Step{
 		step("The provider takes the money and never responds. The call times out, and so does its retry.",
 			inject(shop.Provider, shop.Hang), place(good), counted(shop.Payment, "orders_provider_timeouts_total", 2),
 			eventually(rows(1, "charges WHERE state = 'CHARGED'"), lag(1)), ordersWith(1, "ReserveStock")),
 		step("The provider recovers and recognizes the idempotency key. The customer pays once.",
 			restart(shop.Provider), completes),
 	}},
-	{"provider-down", "M: The provider is down", []Step{
+	{"provider-down", "The provider is down", []Step{
 		step("The provider is killed. After five failed calls the circuit breaker opens, and the command waits.",
 			kill(shop.Provider), place(good), alert(shop.Payment, "OrdersProviderBreakerOpen", true),
 			counted(shop.Payment, "orders_provider_errors_total", 5), eventually(lag(1)), rows(0, "charges")),
@@ -161,7 +162,7 @@ var outages = []Scenario{
 			restart(shop.Provider), alert(shop.Payment, "OrdersProviderBreakerOpen", false)),
 		confirmed,
 	}},
-	{"backlog", "N: A backlog of 100,000", []Step{
+	{"backlog", "A backlog of 100,000", []Step{
 		step("The relay and shipping are down while the warehouse writes 100,000 parcel scans.",
 			stopRelay, kill(shop.Shipping), writeBacklog, records(0)),
 		step("The relay starts and moves the backlog to Kafka.", restart(relay), eventually(withBacklog(records))),

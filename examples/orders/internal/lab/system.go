@@ -6,11 +6,9 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"syscall"
@@ -25,7 +23,7 @@ const partitions = 8
 
 // System is the servers and the processes. It performs one Run at a time; Running and URL are always safe to call.
 type System struct {
-	// Dir holds the processes' logs and the relay's configuration, until Close.
+	// Dir holds the processes' logs and the relays' configurations, until Close.
 	Dir string
 	// ShopBinary is the program of the next run's services. It starts as this executable.
 	ShopBinary string
@@ -74,13 +72,13 @@ func Start(ctx context.Context, progress func(string)) (_ *System, err error) {
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	for _, role := range shopRoles {
+	for _, role := range slices.Concat(shopRoles, guestRoles) {
 		if s.proxies[role], err = sandbox.NewProxy(""); err != nil {
 			return nil, err
 		}
 		s.own(s.proxies[role])
 	}
-	if err := s.configureRelay(ctx); err != nil {
+	if err := s.configureRelays(ctx); err != nil {
 		return nil, err
 	}
 	if _, err := s.NewRun(ctx); err != nil {
@@ -91,7 +89,7 @@ func Start(ctx context.Context, progress func(string)) (_ *System, err error) {
 
 // Close ends all processes and deletes their data.
 func (s *System) Close() error {
-	for _, role := range childRoles {
+	for _, role := range slices.Concat(childRoles, guestRoles) {
 		s.process(role).end(syscall.SIGKILL)
 	}
 	err := os.RemoveAll(s.Dir)
@@ -123,7 +121,7 @@ func (s *System) startMySQL(ctx context.Context, progress func(string)) (err err
 		return err
 	}
 	s.own(s.mysql)
-	for _, role := range shopRoles {
+	for _, role := range append([]shop.Role{shop.Reports}, shopRoles...) {
 		if err := s.mysql.Exec(ctx, "CREATE DATABASE "+role.Database()); err != nil {
 			return err
 		}
@@ -152,38 +150,19 @@ func (s *System) startKafka(ctx context.Context, progress func(string)) (err err
 			return err
 		}
 	}
-	return nil
+	return s.kafka.CreateTopic(ctx, shop.RetryTopic, partitions, 1, nil)
 }
 
-func (s *System) relayConfigPath() string { return filepath.Join(s.Dir, "relay.yaml") }
-
-func (s *System) configureRelay(ctx context.Context) error {
-	var executed string
-	if err := s.db.QueryRowContext(ctx, "SELECT @@gtid_executed").Scan(&executed); err != nil {
-		return err
-	}
-	config := fmt.Sprintf(`name: orders
-source: {address: %q, user: relay, password: relay, start: %q}
-kafka: {brokers: [%q]}
-checkpoint: {path: %q}
-http: {address: "127.0.0.1:0"}
-tracing: {endpoint: %q}
-tables:
-%s
-`, s.mysql.Addr(), executed, s.kafka.Addrs()[0], filepath.Join(s.Dir, "checkpoint"), s.collector.server.URL,
-		perService(`  - {table: shop_$service.outbox_events, headers: [{name: "*", value: "{headers}"}]}`, "\n"))
-	return os.WriteFile(s.relayConfigPath(), []byte(config), 0o600)
-}
-
-// heal starts whatever is down, faulty or of another binary.
+// heal starts whatever is down, faulty or of another binary, and stops the guests.
 func (s *System) heal(ctx context.Context) error {
 	if !s.brokerRunning() {
 		if err := s.start(ctx, broker, ""); err != nil {
 			return err
 		}
 	}
+	s.removeGuests()
 	for _, role := range childRoles {
-		if p := s.process(role); !p.running() || p.fault != "" || role != relay && p.Cmd.Path != s.ShopBinary {
+		if p := s.process(role); !p.running() || p.fault != "" || !isRelay(role) && p.Cmd.Path != s.ShopBinary {
 			if err := s.start(ctx, role, ""); err != nil {
 				return err
 			}

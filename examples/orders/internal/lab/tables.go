@@ -24,6 +24,7 @@ const union = " UNION ALL "
 var views = `WITH
 	new_orders AS (SELECT * FROM $(shop_order.orders)),
 	charges AS (SELECT * FROM $(shop_provider.charges)),
+	claims AS (SELECT * FROM $(shop_shipping.claims)),
 	effects AS (` + perService("SELECT * FROM $(shop_$service.ledger)", union) + `),
 	dead_letters AS (` + perService("SELECT id FROM shop_$service.inbox_dead_letters", union) + `),
 	events AS (` + perService("SELECT id FROM $(shop_$service.outbox_events)", union) + `),

@@ -60,33 +60,44 @@ func (s *System) offsets() (ends, committed offsets, err error) {
 	defer conn.Close()
 	ends, committed = offsets{}, offsets{}
 	for _, service := range shop.Services {
-		topic := service.Topic()
-		groupRequest := &sarama.OffsetFetchRequest{Version: 1, ConsumerGroup: string(service)}
-		endRequest := &sarama.OffsetRequest{Version: 1}
-		for n := range int32(partitions) {
-			groupRequest.AddPartition(topic, n)
-			endRequest.AddBlock(topic, n, sarama.OffsetNewest, 1)
-		}
-		groupResponse, err := conn.FetchOffset(groupRequest)
+		err := eachOffset(conn, string(service), service.Topic(), func(n int32, end, done int64) {
+			ends[partition{service, n}] = end
+			committed[partition{service, n}] = done
+		})
 		if err != nil {
 			return nil, nil, err
-		}
-		endResponse, err := conn.GetAvailableOffsets(endRequest)
-		if err != nil {
-			return nil, nil, err
-		}
-		for n := range int32(partitions) {
-			group, end := groupResponse.GetBlock(topic, n), endResponse.GetBlock(topic, n)
-			if group == nil || end == nil {
-				return nil, nil, sarama.ErrIncompleteResponse
-			}
-			if code := cmp.Or(group.Err, end.Err); !errors.Is(code, sarama.ErrNoError) {
-				return nil, nil, code
-			}
-			ends[partition{service, n}], committed[partition{service, n}] = end.Offset, max(group.Offset, 0)
 		}
 	}
 	return ends, committed, nil
+}
+
+// eachOffset visits the partitions of a topic, with the offsets that the named group has committed.
+func eachOffset(conn *sarama.Broker, name, topic string, visit func(n int32, end, committed int64)) error {
+	groupRequest := &sarama.OffsetFetchRequest{Version: 1, ConsumerGroup: name}
+	endRequest := &sarama.OffsetRequest{Version: 1}
+	for n := range int32(partitions) {
+		groupRequest.AddPartition(topic, n)
+		endRequest.AddBlock(topic, n, sarama.OffsetNewest, 1)
+	}
+	groupResponse, err := conn.FetchOffset(groupRequest)
+	if err != nil {
+		return err
+	}
+	endResponse, err := conn.GetAvailableOffsets(endRequest)
+	if err != nil {
+		return err
+	}
+	for n := range int32(partitions) {
+		group, end := groupResponse.GetBlock(topic, n), endResponse.GetBlock(topic, n)
+		if group == nil || end == nil {
+			return sarama.ErrIncompleteResponse
+		}
+		if code := cmp.Or(group.Err, end.Err); !errors.Is(code, sarama.ErrNoError) {
+			return code
+		}
+		visit(n, end.Offset, max(group.Offset, 0))
+	}
+	return nil
 }
 
 // firstRecords returns the run's records, up to one fetch of 32 KiB from each partition.

@@ -1,10 +1,13 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"slices"
+	"strconv"
+	"strings"
 
 	"outbox-relay/examples/orders/internal/shop"
 	"outbox-relay/kit/outbox"
@@ -18,6 +21,7 @@ type Trace struct {
 	Orders    []OrderTrace `json:"orders"`
 	Events    []EventTrace `json:"events"`
 	Spans     []Span       `json:"spans"`
+	Groups    []GroupTrace `json:"groups"`
 }
 
 // Counts are totals over all services.
@@ -45,7 +49,8 @@ type EventTrace struct {
 	Type       string     `json:"type"`
 	Refusal    string     `json:"refusal"` // why a reply says no
 	Topic      string     `json:"topic"`
-	From       shop.Role  `json:"from"` // empty if no outbox has the event
+	From       shop.Role  `json:"from"` // empty if the event was never in an outbox
+	Row        string     `json:"row"`  // its status and who has claimed it, if its outbox has those; or "deleted"
 	To         shop.Role  `json:"to"`
 	Records    []Delivery `json:"records"`
 	Processed  bool       `json:"processed"`
@@ -66,7 +71,7 @@ func (r *Run) Trace(ctx context.Context) (*Trace, error) {
 	if err == nil {
 		found, err = r.firstRecords(ends)
 	}
-	t := &Trace{KafkaDown: err != nil, Spans: r.spans()}
+	t := &Trace{KafkaDown: err != nil, Spans: r.spans(), Groups: r.traceGroups()}
 	c := &t.Counts
 	c.Deliveries = max(ends.total()-r.firstOffsets.total(), 0)
 	err = r.scan(ctx, `SELECT (SELECT COUNT(*) FROM events), (SELECT COUNT(*) FROM processed),
@@ -75,11 +80,15 @@ func (r *Run) Trace(ctx context.Context) (*Trace, error) {
 	if err := errors.Join(err, r.traceOrders(ctx, t), r.traceEvents(ctx, t)); err != nil {
 		return nil, err
 	}
+	listed := map[shop.Role]int{}
+	for _, e := range t.Events {
+		listed[e.From]++
+	}
 	for _, record := range found {
 		id := record.header(outbox.HeaderID)
 		i := slices.IndexFunc(t.Events, func(e EventTrace) bool { return e.ID == id })
-		if i < 0 && record.header("outbox-relay-position") == "" {
-			e, err := r.tracePhantom(ctx, record)
+		if i < 0 && listed[shop.Role(record.header(outbox.HeaderSource))] < tracedEvents {
+			e, err := r.traceRowless(ctx, record)
 			if err != nil {
 				return nil, err
 			}
@@ -106,21 +115,37 @@ func (r *Run) traceOrders(ctx context.Context, t *Trace) error {
 		func() { t.Orders = append(t.Orders, o) }, &o.ID, &o.Status, &o.Saga, &o.Steps, &o.Effects)
 }
 
+// tracedEvents is how many rows of each outbox a Trace has.
+const tracedEvents = 30
+
+// rowStates has the SQL for EventTrace.Row.
+var rowStates = map[shop.Role]string{
+	shop.Payment: "status",
+	shop.Shipping: `CONCAT_WS('\nclaimed by ', status,
+		(SELECT GROUP_CONCAT(owner ORDER BY c.id SEPARATOR ', ') FROM claims c WHERE row_id = outbox_events.id))`,
+}
+
 func (r *Run) traceEvents(ctx context.Context, t *Trace) error {
 	var e EventTrace
 	var payload []byte
 	letters := perService("SELECT event_id, last_error FROM shop_$service.inbox_dead_letters", union)
-	query := perService(`(SELECT idempotency_key, aggregate_id, event_type, '$service', aggregate_type, `+inInbox+`,
-		payload, COALESCE((SELECT MIN(LEFT(last_error, 80)) FROM (`+letters+`) letters
+	template := `(SELECT idempotency_key, aggregate_id, event_type, '$service', aggregate_type, ` + inInbox + `,
+		payload, COALESCE((SELECT MIN(LEFT(last_error, 80)) FROM (` + letters + `) letters
 			WHERE event_id = idempotency_key), ''),
-		created_at FROM $(shop_$service.outbox_events) ORDER BY id LIMIT 30)`, union) + " ORDER BY created_at"
+		$row, created_at FROM $(shop_$service.outbox_events) ORDER BY id LIMIT ` + strconv.Itoa(tracedEvents) + ")"
+	var parts []string
+	for _, role := range shop.Services {
+		names := strings.NewReplacer("$service", string(role), "$row", cmp.Or(rowStates[role], "''"))
+		parts = append(parts, names.Replace(template))
+	}
+	query := strings.Join(parts, union) + " ORDER BY created_at"
 	return r.each(ctx, r.expand(query), func() {
 		e.Topic, e.Refusal = e.To.Topic(), ""
 		if e.Type == saga.ReplyType {
 			e.Type, e.Refusal = describeReply(payload)
 		}
 		t.Events = append(t.Events, e)
-	}, &e.ID, &e.Order, &e.Type, &e.From, &e.To, &e.Processed, &payload, &e.DeadLetter, new(any))
+	}, &e.ID, &e.Order, &e.Type, &e.From, &e.To, &e.Processed, &payload, &e.DeadLetter, &e.Row, new(any))
 }
 
 func describeReply(payload []byte) (text, refusal string) {
@@ -139,11 +164,18 @@ func describeReply(payload []byte) (text, refusal string) {
 	return saga.ReplyType + ": " + reply.Action + " rejected", reply.Reason
 }
 
-// tracePhantom describes a record that did not come from the relay.
-func (r *Run) tracePhantom(ctx context.Context, record storedRecord) (EventTrace, error) {
+// traceRowless describes a record whose outbox row was deleted, or never existed.
+func (r *Run) traceRowless(ctx context.Context, record storedRecord) (EventTrace, error) {
 	e := EventTrace{
 		ID: record.header(outbox.HeaderID), Type: record.header(outbox.HeaderType),
 		Order: string(record.Key), To: record.service, Topic: record.service.Topic(),
+	}
+	if record.header("outbox-relay-position") != "" {
+		e.From = shop.Role(record.header(outbox.HeaderSource))
+		e.Row = "deleted"
+	}
+	if e.Type == saga.ReplyType {
+		e.Type, e.Refusal = describeReply(record.Value)
 	}
 	err := r.db.QueryRowContext(ctx,
 		"SELECT COUNT(*) FROM "+e.To.Database()+".inbox_events WHERE consumer = ? AND source = ? AND event_id = ?",

@@ -49,6 +49,7 @@ func Serve(ctx context.Context, listener net.Listener, system *lab.System) error
 	mux.HandleFunc("GET /api/scenarios", func(w http.ResponseWriter, _ *http.Request) { respond(w, lab.Scenarios()) })
 	mux.HandleFunc("GET /api/state", s.state)
 	mux.HandleFunc("GET /api/alerts", s.alerts)
+	mux.HandleFunc("GET /relays/{name}", s.relayPage)
 	mux.HandleFunc("POST /api/scenarios/{name}/step", s.advance(false))
 	mux.HandleFunc("POST /api/scenarios/{name}/run", s.advance(true))
 	return loopback.Serve(ctx, listener, mux)
@@ -84,6 +85,15 @@ func (s *server) alerts(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	respond(w, alerts)
+}
+
+func (s *server) relayPage(w http.ResponseWriter, r *http.Request) {
+	url, ok := s.system.RelayPage(shop.Role(r.PathValue("name")))
+	if !ok {
+		http.Error(w, "This relay is not running. Continue the scenario, then reload.", http.StatusNotFound)
+		return
+	}
+	http.Redirect(w, r, url, http.StatusFound)
 }
 
 // advance continues the named scenario, or starts it if the latest run is over or belongs to another.

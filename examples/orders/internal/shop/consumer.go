@@ -14,15 +14,24 @@ import (
 )
 
 func (s *service) setUpConsumer() error {
+	config := s.consumerConfig(s.dispatch)
+	if s.Role == Shipping { // it keeps copies of orders
+		config.ParkKeys, config.Version = true, orderVersion
+	}
+	return s.consume(config)
+}
+
+func (s *service) consumerConfig(handler inbox.Handler) inbox.Config {
 	kafka := sarama.NewConfig()
-	// A static member gets its partitions back right after a crash. A second instance would need an id of its own.
-	kafka.Consumer.Group.InstanceId = string(s.Role) + "-1"
+	if !s.Temporary { // a static member gets its partitions back right after a crash
+		kafka.Consumer.Group.InstanceId = string(s.Role) + "-1"
+	}
 	kafka.Consumer.Group.Session.Timeout = 45 * time.Second
 	kafka.Consumer.Offsets.AutoCommit.Interval = 200 * time.Millisecond
 	kafka.Consumer.MaxWaitTime = 100 * time.Millisecond // commits share a connection with fetches
-	config := inbox.Config{
+	return inbox.Config{
 		Name: string(s.Role), DB: s.db, Brokers: s.Brokers, Topics: []string{s.Role.Topic()},
-		Kafka: kafka, Runner: s.runner, Handler: s.traceMessages(s.dispatch), Backoff: 40 * time.Millisecond,
+		Kafka: kafka, Runner: s.runner, Handler: s.traceMessages(handler), Backoff: 40 * time.Millisecond,
 		Observe: func(_ *inbox.Message, outcome inbox.Outcome, _ error) {
 			s.metrics.messages.WithLabelValues(string(outcome)).Inc()
 			if outcome == inbox.Applied {
@@ -30,9 +39,9 @@ func (s *service) setUpConsumer() error {
 			}
 		},
 	}
-	if s.Role == Shipping { // it keeps copies of orders
-		config.ParkKeys, config.Version = true, orderVersion
-	}
+}
+
+func (s *service) consume(config inbox.Config) error {
 	consumer, err := inbox.New(config)
 	if err != nil {
 		return err

@@ -17,21 +17,31 @@ import (
 //go:embed schema
 var schema embed.FS
 
+// scripts add to the tables that all services have.
+var scripts = map[Role][]string{
+	Orders:    {"order"},
+	Inventory: {"inventory"},
+	Payment:   {"marks"},
+	Shipping:  {"shipping", "marks", "leases"},
+}
+
 // CreateTables fills the empty database of a role.
 func CreateTables(ctx context.Context, db *sql.DB, role Role) error {
-	var err error
 	switch role {
 	case Provider:
 		return runScript(ctx, db, "provider")
-	case Orders:
-		err = errors.Join(runScript(ctx, db, "order"), idempotency.CreateTables(ctx, db))
-	case Inventory:
-		err = runScript(ctx, db, "inventory")
-	case Shipping:
-		err = runScript(ctx, db, "shipping")
+	case Reports:
+		return errors.Join(runScript(ctx, db, "reports"), inbox.CreateTables(ctx, db))
 	}
-	return errors.Join(err, runScript(ctx, db, "ledger"),
+	err := errors.Join(runScript(ctx, db, "ledger"),
 		outbox.CreateTables(ctx, db), inbox.CreateTables(ctx, db), saga.CreateTables(ctx, db))
+	if role == Orders {
+		err = errors.Join(err, idempotency.CreateTables(ctx, db))
+	}
+	for _, name := range scripts[role] {
+		err = errors.Join(err, runScript(ctx, db, name))
+	}
+	return err
 }
 
 func runScript(ctx context.Context, db *sql.DB, name string) error {

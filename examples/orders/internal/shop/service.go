@@ -29,6 +29,8 @@ const (
 	Payment   Role = "payment"
 	Shipping  Role = "shipping"
 	Provider  Role = "provider"
+	Reports   Role = "reports" // a second consumer of payment's topic
+	Worker    Role = "worker"  // polls shipping's outbox
 )
 
 // Services are the roles that have an inbox and an outbox.
@@ -48,6 +50,8 @@ type Config struct {
 	ProviderURL  string
 	CollectorURL string // receives spans over OTLP/HTTP
 	Fault        Fault
+	Temporary    bool   // an additional instance, which leaves its group when it stops
+	Report       string // the consumer group of Reports
 }
 
 type service struct {
@@ -107,6 +111,11 @@ func (s *service) setUp() error {
 		s.setUpShipping()
 	case Provider:
 		s.setUpProvider()
+		return nil
+	case Reports:
+		return s.setUpReports()
+	case Worker:
+		s.workers = append(s.workers, s.runWorker)
 		return nil
 	default:
 		return fmt.Errorf("unknown role %q", s.Role)

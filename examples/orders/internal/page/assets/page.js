@@ -51,15 +51,21 @@ function renderSteps(scenario, { done = 0, busy, error }) {
   for (const id of ["run", "step", "scenario"]) $(id).disabled = Boolean(state.busy);
 }
 
+function publisher(event) {
+  if (event.from !== "shipping") return "relay";
+  return event.row.endsWith("worker") ? "worker" : "poller";
+}
+
 function renderDiagram(events) {
   const path = events.filter((e) => e.id === followed || e.order === followed).flatMap((e) => [
     ...(e.from ? [e.from, `${e.from}-db`] : []),
-    ...(e.records ? ["kafka", e.from && "relay"] : []),
+    ...(e.records ? ["kafka", e.from && publisher(e)] : []),
     ...(e.processed ? [e.to, `${e.to}-db`] : []),
   ]);
   for (const node of document.querySelectorAll("#diagram .node")) {
     const name = node.id.replace("node-", "");
     const fault = state.faults?.[name];
+    node.hidden = node.classList.contains("guest") && !(name in state.running);
     node.dataset.fault = fault ?? "";
     node.classList.toggle("faulty", Boolean(fault));
     node.classList.toggle("up", state.running[name] === true && !fault);
@@ -80,9 +86,14 @@ function renderTrace(trace) {
     row([o.id], [
       o.status, marked(o.saga || "–", o.saga.includes("FAILED")), steps(o.steps || "–"), o.effects || "–",
     ])));
+  fill("groups", (trace.groups ?? []).map((g) => row([], [
+    g.name, g.topic, g.members?.join(" + ") || "–", g.committed.toLocaleString("en"),
+    marked((g.end - g.committed).toLocaleString("en"), g.end > g.committed),
+  ])));
   fill("trace", (trace.events ?? []).map((e) => row([e.order, e.id], [
     marked(e.refusal ? `${e.type}\n${e.refusal}` : e.type, e.refusal),
     e.from || "none",
+    e.row || "–",
     lines(e.records?.map((r) => `${e.topic} / ${r.partition} @ ${r.offset}`)),
     lines(e.records?.map((r) => `${e.to}, offset ${r.committed ? "committed" : "pending"}`)),
     e.deadLetter ? marked(`dead letter: ${e.deadLetter}`, true) : e.processed ? "✓ once" : "–",
