@@ -235,6 +235,20 @@ groups:
         annotations:
           summary: "the relay {{ $labels.source }} wrote dead letters ({{ $labels.reason }})"
           runbook: docs/runbook.md#outboxrelaydeadletters
+      - alert: OutboxRelayDeadLettersWaiting
+        expr: max by (namespace, source, topic) (outbox_relay_oldest_dead_letter_seconds) > 3600
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "dead letters of the relay {{ $labels.source }} in {{ $labels.topic }} are over an hour old"
+          runbook: docs/runbook.md#outboxrelaydeadletterswaiting
+      - alert: OutboxRelayRowsUpdated
+        expr: max by (namespace, source) (outbox_relay_updated_rows) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} rows of the relay {{ $labels.source }} have an UPDATE that is not published"
+          runbook: docs/runbook.md#outboxrelayrowsupdated
       - alert: OutboxRelayKeysParked
         expr: max by (namespace, source) (outbox_relay_parked_keys) > 0
         for: 15m

@@ -19,8 +19,8 @@ const (
 
 var errUpdateCutOff = fmt.Errorf("%w: an update is cut off", ErrMalformed)
 
-// Updates iterates over the rows of an UPDATE_ROWS or PARTIAL_UPDATE_ROWS event of any size. The zero value is ready for
-// Reset. Reusing it for events in memory does not allocate.
+// Updates iterates over the rows of an UPDATE_ROWS or PARTIAL_UPDATE_ROWS event of any size. The zero value is ready
+// for Reset. Reusing it for events in memory does not allocate.
 type Updates struct {
 	// Before and After are the images of the current row. A JSON column that was changed in part, and a large value of a
 	// streamed event, are CellDropped, with a Raw that only serves Cell.Equal.

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"outbox-relay/config"
@@ -71,18 +72,51 @@ func parkingTopics(cfg *config.Config) []string {
 func FindDeadLetterTopics(ctx context.Context, cfg *config.Config) ([]string, error) {
 	topics := poisonTopics(cfg, func(config.Poison) bool { return true })
 	if len(topics) > 1 {
-		existing, err := kafka.ListTopics(ctx, KafkaOptions(cfg))
-		if err != nil {
+		var err error
+		if topics, err = usedPoisonTopics(ctx, cfg); err != nil {
 			return nil, err
 		}
-		topics = poisonTopics(cfg, func(p config.Poison) bool {
-			return p.Policy == config.PolicyDeadLetter || slices.Contains(existing, p.Topic)
-		})
 	}
 	if len(topics) == 0 {
 		topics = []string{cfg.Poison.Topic}
 	}
 	return topics, nil
+}
+
+// usedPoisonTopics returns the topics of the dead_letter policies, and those of the others that exist.
+func usedPoisonTopics(ctx context.Context, cfg *config.Config) ([]string, error) {
+	existing, err := kafka.ListTopics(ctx, KafkaOptions(cfg))
+	if err != nil {
+		return nil, err
+	}
+	return poisonTopics(cfg, func(p config.Poison) bool {
+		return p.Policy == config.PolicyDeadLetter || slices.Contains(existing, p.Topic)
+	}), nil
+}
+
+// deadLetterHeartbeats is the interval at which dead letters are counted, in units of source.heartbeat.
+const deadLetterHeartbeats = 6
+
+// wireDeadLetterBacklog adds the metrics of waiting dead letters to Options.Monitor. A skip starts a new session, which
+// looks for the topics again.
+func wireDeadLetterBacklog(o *relay.Options, cfg *config.Config) {
+	if o.Registerer == nil {
+		return
+	}
+	backlog := &redrive.Backlog{
+		Kafka: KafkaOptions(cfg), Relay: cfg.Name, Logger: o.Logger,
+		Topics: func(ctx context.Context) ([]string, error) { return usedPoisonTopics(ctx, cfg) },
+	}
+	o.Registerer.MustRegister(backlog)
+	other := o.Monitor
+	o.Monitor = func(ctx context.Context) {
+		var wg sync.WaitGroup
+		wg.Go(func() { backlog.Run(ctx, deadLetterHeartbeats*cfg.Source.Heartbeat) })
+		if other != nil {
+			other(ctx)
+		}
+		wg.Wait()
+	}
 }
 
 // RedriveGroup returns the consumer group that holds the state of the relay's dead letters.

@@ -18,6 +18,9 @@ func wireMode(o *relay.Options, cfg, own *config.Config, f RunOptions) {
 		o.SharedStore = cfg.Checkpoint.Store != config.StoreFile
 	}
 	wireBacklog(o, cfg)
+	if f.Sink != SinkStdout {
+		wireDeadLetterBacklog(o, cfg)
+	}
 	open := o.OpenStore
 	o.OpenStore = func() (checkpoint.Store, error) {
 		store, err := open()

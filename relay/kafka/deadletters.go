@@ -127,23 +127,62 @@ func (l *Letters) partitions() ([]int32, error) {
 	return partitions, nil
 }
 
+// LetterCursor is how far [Letters.Follow] has read a partition. The zero value is at its start.
+type LetterCursor struct {
+	place        Place
+	oldest, next int64
+}
+
+// Follow is like Read for the dead letters of one partition that come after c, and advances c. place is the partition's
+// result of Places. It restarts at the oldest dead letter if earlier ones have expired or changed their state.
+func (l *Letters) Follow(
+	ctx context.Context, partition int32, place Place, c *LetterCursor, receive func(Letter) error,
+) (restarted bool, err error) {
+	oldest, end, err := l.bounds(partition)
+	if err != nil {
+		return false, err
+	}
+	restarted = c.place != place || c.oldest != oldest || c.next > end
+	if restarted {
+		*c = LetterCursor{place: place, oldest: oldest, next: oldest}
+	}
+	l.done[partition] = place.Offset
+	if err := l.readRange(ctx, partition, c.next, end, Reading{}, receive); err != nil {
+		return restarted, err
+	}
+	c.next = l.read[partition]
+	return restarted, nil
+}
+
+func (l *Letters) bounds(partition int32) (oldest, end int64, err error) {
+	oldest, err = l.client.GetOffset(l.topic, partition, sarama.OffsetOldest)
+	if err == nil {
+		end, err = l.client.GetOffset(l.topic, partition, sarama.OffsetNewest)
+	}
+	if err != nil {
+		return 0, 0, fmt.Errorf("listing the offsets of topic %s, partition %d: %w", l.topic, partition, err)
+	}
+	return oldest, end, nil
+}
+
 func (l *Letters) readPartition(ctx context.Context, partition int32, what Reading, receive func(Letter) error) error {
-	fail := func(op string, err error) error {
-		return fmt.Errorf("%s of topic %s, partition %d: %w", op, l.topic, partition, err)
-	}
-	oldest, err := l.client.GetOffset(l.topic, partition, sarama.OffsetOldest)
+	from, end, err := l.bounds(partition)
 	if err != nil {
-		return fail("listing the offsets", err)
+		return err
 	}
-	end, err := l.client.GetOffset(l.topic, partition, sarama.OffsetNewest)
-	if err != nil {
-		return fail("listing the offsets", err)
+	if !what.All {
+		from = max(from, l.done[partition])
+	}
+	return l.readRange(ctx, partition, from, end, what, receive)
+}
+
+func (l *Letters) readRange(
+	ctx context.Context, partition int32, from, end int64, what Reading, receive func(Letter) error,
+) error {
+	fail := func(err error) error {
+		return fmt.Errorf("reading the dead letters of topic %s, partition %d: %w", l.topic, partition, err)
 	}
 	done := l.done[partition]
-	from := max(oldest, done)
-	if what.All {
-		from = oldest
-	}
 	log := fetcher{client: l.client, topic: l.topic, partition: partition, next: from}
 	deadline := time.Now().Add(lettersIdle)
 	for log.next < end {
@@ -153,7 +192,7 @@ func (l *Letters) readPartition(ctx context.Context, partition int32, what Readi
 		before := log.next
 		messages, stable, err := log.fetch()
 		if err != nil {
-			return fail("reading the dead letters", err)
+			return fail(err)
 		}
 		if !what.Whole {
 			end = min(end, stable)
@@ -171,7 +210,7 @@ func (l *Letters) readPartition(ctx context.Context, partition int32, what Readi
 			if log.next >= stable {
 				why = "an open transaction hides the records after it"
 			}
-			return fail("reading the dead letters", errors.New(why))
+			return fail(errors.New(why))
 		}
 	}
 	l.read[partition] = log.next

@@ -38,6 +38,10 @@ func (q *Queue) loadDiscards(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	return q.parseDiscards(places)
+}
+
+func (q *Queue) parseDiscards(places map[int32]kafka.Place) error {
 	q.discards = map[int32]discards{}
 	for partition, place := range places {
 		var d discards

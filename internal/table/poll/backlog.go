@@ -139,6 +139,7 @@ func (b *Backlog) measureTable(
 		}
 	}
 	b.layouts[name] = l
+	l.index = l.backlogIndex()
 	if l.index.name == "" {
 		return nil
 	}

@@ -163,6 +163,7 @@ func collect(
 func CheckBacklog(ctx context.Context, o Options) (findings []Finding) {
 	_ = o.eachLayout(ctx, func(c *conn, l *layout) error {
 		reviews := []func(context.Context, *conn) (*Finding, error){l.zoneFinding}
+		l.index = l.backlogIndex()
 		if l.index.name != "" {
 			reviews = append(reviews, l.unknownFinding, l.failedFinding)
 		} else {

@@ -14,6 +14,8 @@ import (
 type index struct {
 	name     string // empty if there is none
 	filtered bool   // it also leaves out the rows that the rules ignore
+	// byTime, if not nil, is the column by which it sorts them instead. Such an index serves only the backlog metrics.
+	byTime *event.Column
 }
 
 // stateColumn returns the column that tells pending rows from published ones, or nil.
@@ -46,6 +48,25 @@ func (l *layout) findIndex() index {
 	return best
 }
 
+// backlogIndex returns the index from which the backlog is measured.
+func (l *layout) backlogIndex() index {
+	if l.index.name != "" {
+		return l.index
+	}
+	for _, c := range []*event.Column{l.createdAt, l.availableAt} {
+		if c == nil {
+			continue
+		}
+		leading := append(l.stateColumns(), c.Name)
+		for _, x := range l.Described.Indexes {
+			if x.Visible && x.BTree && slices.Equal(x.Columns[:min(len(leading), len(x.Columns))], leading) {
+				return index{name: x.Name, byTime: c}
+			}
+		}
+	}
+	return index{}
+}
+
 func containsAll(set, items []string) bool {
 	return !slices.ContainsFunc(items, func(item string) bool { return !slices.Contains(set, item) })
 }
@@ -55,8 +76,10 @@ func (l *layout) indexWarning() *Finding {
 	f := &Finding{Table: l.Name, Topic: "index", Severity: Warning}
 	switch {
 	case l.index.name == "":
-		f.Detail = "no index leads to its pending rows in order, so a poll may read the whole table " +
-			"and there are no backlog metrics"
+		f.Detail = "no index leads to its pending rows in order, so a poll may read the whole table"
+		if l.backlogIndex().name == "" {
+			f.Detail += " and there are no backlog metrics"
+		}
 	case len(l.filter.columns) > 0 && !l.index.filtered:
 		f.Detail = "no index leaves out the rows that the rules ignore, so each search for pending rows reads them"
 	default:

@@ -96,7 +96,14 @@ func (l *layout) search(conditions ...string) string {
 // Each status has its own branch, which reads the index in order; status IN (...) would sort the whole backlog.
 func (l *layout) firstUnpublished(values, conditions []string, limit int) string {
 	var list, order, branches []string
-	for i, expression := range l.ordered.KeyExpressions() {
+	key := l.ordered.KeyExpressions()
+	if c := l.index.byTime; c != nil {
+		key = []string{quoted(c)}
+		if c == l.createdAt { // a row without it has no age, and would sort first
+			conditions = append(slices.Clip(conditions), quoted(c)+" IS NOT NULL")
+		}
+	}
+	for i, expression := range key {
 		alias := fmt.Sprintf("`sort key %d`", i)
 		list = append(list, expression+" AS "+alias)
 		order = append(order, alias)
