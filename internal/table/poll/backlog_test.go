@@ -11,10 +11,10 @@ import (
 func TestBacklogNeedsOnlyAnIndexOnStatusAndTime(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, sandbox.MySQLNoBinlog.Shared(t),
-		plain+", status VARCHAR(16) DEFAULT 'PUBLISHED', created_at TIMESTAMP NULL, KEY (status, created_at)")
-	f.exec("INSERT INTO outbox (created_at) VALUES (NOW() - INTERVAL 9 DAY)")
+		plain+", status VARCHAR(16) DEFAULT 'PENDING', created_at TIMESTAMP NULL, KEY (status, created_at)")
+	f.exec("INSERT INTO outbox (status, created_at) VALUES ('PUBLISHED', NOW() - INTERVAL 9 DAY)")
 	for range 12 {
-		f.exec("INSERT INTO outbox (created_at) SELECT created_at FROM outbox")
+		f.exec("INSERT INTO outbox (status, created_at) SELECT status, created_at FROM outbox")
 	}
 	f.exec("INSERT INTO outbox (status, created_at) VALUES ('PENDING', NOW()), ('PENDING', NULL), " +
 		"('PENDING', NOW() - INTERVAL 2 HOUR), ('PROCESSING', NOW()), ('FAILED', NOW() - INTERVAL 1 DAY)")

@@ -22,7 +22,7 @@ var consumerGroups = []Scenario{
 			writeScans(shop.Inventory, 50), stop(secondShipping), eventually(writeScans(shop.Inventory, 5), assigned(8)),
 			drained, withEvents(scansApplied)),
 	}},
-	{"second-group", "A second group reads from the start", []Step{
+	{"second-group", "A new group reads from offset 0", []Step{
 		step("An order is confirmed. Payment has committed all its offsets.", place(good), completes, reported("")),
 		step("A report reads payment's topic in a new group, from offset 0. It counts each event since the shop began.",
 			restart(shop.Reports), reportIsComplete, reported("ChargePayment")),

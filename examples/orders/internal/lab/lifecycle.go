@@ -20,7 +20,7 @@ const (
 )
 
 var lifecycles = []Scenario{
-	{"row-life", "A row is pending, published, then deleted", []Step{
+	{"row-life", "The life of a row", []Step{
 		step("Payment charges a card while the relay is stopped. Its reply is a PENDING row.",
 			kill(shop.Payment), place(good), eventually(records(4), lag(1)), stopRelay, restart(shop.Payment),
 			eventually(inStatus(1, markedOutbox, "PENDING"), lag(0)), records(4)),
@@ -31,7 +31,7 @@ var lifecycles = []Scenario{
 			restart(relay), // or the next pass could be a minute away
 			eventually(rows(0, "$("+markedOutbox+")")), rows(7, "events"), rows(8, "processed"), records(8), lag(0)),
 	}},
-	{"second-worker", "A second worker polls beside the relay", []Step{
+	{"second-worker", "A worker polls beside the relay", []Step{
 		step("A hand-written worker polls shipping's outbox too. Parcel scans arrive until each has claimed some.",
 			restart(shop.Worker), shareScans),
 		step("No row was claimed twice. Each scan has one record and one effect.",
@@ -40,7 +40,7 @@ var lifecycles = []Scenario{
 	}},
 	{"dead-worker", "A polling worker dies with its rows", []Step{
 		step("The polling relay is stopped, and shipping writes 15 scans. A worker claims 10 and is killed.",
-			stop(poller), inject(shop.Worker, shop.AfterLease), writeScans(shop.Shipping, 15), died(shop.Worker),
+			stop(poller), writeScans(shop.Shipping, 15), startDoomedWorker, died(shop.Worker),
 			inStatus(shop.WorkerBatch, polledOutbox, "PROCESSING"), records(0)),
 		step("The relay publishes the other 5, and leaves the leased rows alone.",
 			restart(poller), eventually(inStatus(5, polledOutbox, "PUBLISHED"), lag(0)), records(5), rows(0, claimedTwice)),
@@ -50,6 +50,11 @@ var lifecycles = []Scenario{
 }
 
 var endLeases = execute("UPDATE " + polledOutbox + " SET locked_until = NOW(6) WHERE locked_by LIKE 'worker-%'")
+
+// startDoomedWorker does not wait for a health check, because the worker dies at its first claim.
+func startDoomedWorker(_ context.Context, r *Run) error {
+	return r.spawnService(shop.Worker, shop.AfterLease)
+}
 
 func execute(statement string) action {
 	return func(ctx context.Context, r *Run) error { return r.mysql.Exec(ctx, statement) }

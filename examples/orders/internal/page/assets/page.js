@@ -86,6 +86,7 @@ function renderTrace(trace) {
     row([o.id], [
       o.status, marked(o.saga || "–", o.saga.includes("FAILED")), steps(o.steps || "–"), o.effects || "–",
     ])));
+  $("groups").parentNode.hidden = !trace.groups || !["reports", "shipping-2"].some((name) => name in state.running);
   fill("groups", (trace.groups ?? []).map((g) => row([], [
     g.name, g.topic, g.members?.join(" + ") || "–", g.committed.toLocaleString("en"),
     marked((g.end - g.committed).toLocaleString("en"), g.end > g.committed),
@@ -96,7 +97,7 @@ function renderTrace(trace) {
     e.row || "–",
     lines(e.records?.map((r) => `${e.topic} / ${r.partition} @ ${r.offset}`)),
     lines(e.records?.map((r) => `${e.to}, offset ${r.committed ? "committed" : "pending"}`)),
-    e.deadLetter ? marked(`dead letter: ${e.deadLetter}`, true) : e.processed ? "✓ once" : "–",
+    e.deadLetter ? marked(`dead letter: ${e.deadLetter}`, true) : e.processed ? "✓\u00a0once" : "–",
   ])));
   fill("spans", (trace.spans ?? []).slice(0, 40).map((s) => row([], [
     s.service, marked(s.failed ? `${s.name} (failed)` : s.name, s.failed), s.parent || "–",
