@@ -181,5 +181,8 @@ func (c *collector) complete(cfg *Config, tree map[string]any) {
 	for i := range cfg.Tables {
 		t := &cfg.Tables[i]
 		t.Otherwise = cmp.Or(otherwise[t.Table], PolicyPoison)
+		if t.OnUpdate == "warn" { // the default stays empty, so that older releases accept a printed configuration
+			t.OnUpdate = ""
+		}
 	}
 }
