@@ -71,7 +71,7 @@ func (r *Run) Trace(ctx context.Context) (*Trace, error) {
 	if err == nil {
 		found, err = r.firstRecords(ends)
 	}
-	t := &Trace{KafkaDown: err != nil, Spans: r.spans(), Groups: r.traceGroups()}
+	t := &Trace{KafkaDown: err != nil, Spans: r.spans()}
 	c := &t.Counts
 	c.Deliveries = max(ends.total()-r.firstOffsets.total(), 0)
 	err = r.scan(ctx, `SELECT (SELECT COUNT(*) FROM events), (SELECT COUNT(*) FROM processed),
@@ -99,6 +99,7 @@ func (r *Run) Trace(ctx context.Context) (*Trace, error) {
 				Delivery{record.number, record.offset, record.offset < committed[record.partition]})
 		}
 	}
+	t.Groups = r.traceGroups()
 	return t, nil
 }
 
