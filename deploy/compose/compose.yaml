@@ -1,12 +1,14 @@
-# A local playground with fixed passwords, published on loopback only. See docs/run/deploy.md.
+# A local playground with fixed passwords, on the loopback ports of "make dev". See docs/build/local.md.
 name: outbox-relay
 services:
   mysql:
     image: mysql:8.4
     command: [--gtid-mode=ON, --enforce-gtid-consistency=ON]
-    environment: {MYSQL_ROOT_PASSWORD: playground}
+    environment: {MYSQL_ROOT_PASSWORD: playground, MYSQL_DATABASE: shop}
+    ports: ["127.0.0.1:${DEV_MYSQL_PORT:-13306}:3306"]
     volumes:
       - ./shop.sql:/docker-entrypoint-initdb.d/shop.sql:ro
+      - ../../examples/schema.sql:/docker-entrypoint-initdb.d/examples.sql:ro
       - mysql:/var/lib/mysql
     healthcheck:
       # Over TCP, which is off until shop.sql has run.
@@ -16,12 +18,14 @@ services:
 
   kafka:
     image: apache/kafka:4.0.0
+    ports: ["127.0.0.1:${DEV_KAFKA_PORT:-13092}:13092"]
     environment:
       KAFKA_NODE_ID: 1
       KAFKA_PROCESS_ROLES: broker,controller
-      KAFKA_LISTENERS: PLAINTEXT://:9092,CONTROLLER://localhost:9093
-      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka:9092
-      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
+      # Containers use PLAINTEXT, and programs on the host use HOST.
+      KAFKA_LISTENERS: PLAINTEXT://:9092,HOST://:13092,CONTROLLER://localhost:9093
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka:9092,HOST://127.0.0.1:${DEV_KAFKA_PORT:-13092}
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,HOST:PLAINTEXT,CONTROLLER:PLAINTEXT
       KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
       KAFKA_CONTROLLER_QUORUM_VOTERS: 1@localhost:9093
       KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: 1
@@ -38,7 +42,7 @@ services:
     depends_on:
       mysql: {condition: service_healthy}
       kafka: {condition: service_started}
-    ports: ["127.0.0.1:9733:9733"]
+    ports: ["127.0.0.1:${DEV_HTTP_PORT:-9733}:9733"]
     volumes:
       - ./outbox-relay.yaml:/etc/outbox-relay/outbox-relay.yaml:ro
       - relay:/var/lib/outbox-relay

@@ -6,6 +6,7 @@ source:
   start: snapshot
 tables:
   - table: shop.outbox_events
+    headers: [{name: "*", value: "{headers}"}]
     after_publish: {action: mark, retention: 10m}
 kafka:
   brokers: [kafka:9092]
