@@ -22,12 +22,12 @@ export GOFLAGS     := -trimpath $(shell $(GO) env GOFLAGS)
 
 # Profile-guided optimization compiles every dependency a second time, so only the shipped binary, the benchmarks and
 # the fault-injection runs use it.
-demo test test-long test-slow test-full test-deploy test-relays compat race lint fuzz orders scenarios \
+dev demo examples test test-long test-slow test-full test-deploy test-relays compat race lint fuzz orders scenarios \
   test-release test-collector: export GOFLAGS := -pgo=off $(GOFLAGS)
 
 # "make lint" runs go vet. Most tests wait for servers, so three run at once; more than that makes them time out.
 GOTEST    = $(GO) test -p 2 -parallel 3 -vet=off -timeout 60m $(TESTFLAGS)
-PACKAGES  = $$($(GO) list -e ./... | grep -vE '/(testkit/compat|testkit/deploytest|examples/orders)$$')
+PACKAGES  = $$($(GO) list -e ./... | grep -vE '/(testkit/compat|testkit/deploytest|testkit/languages|examples/orders)$$')
 E2E       = $(GO) test ./internal/testkit/e2e -count=1 -timeout 1h -v
 CAMPAIGN  = $(GO) run ./internal/testkit/e2e/cmd/campaign
 MYSQL_FLAG = $(if $(MYSQL),-mysql $(MYSQL))
@@ -90,6 +90,11 @@ clean: ## Remove what the build made; the cache of servers and tools stays
 
 ##@ See it work
 
+.PHONY: dev
+dev: need-servers ## Run MySQL, Kafka and the relay, and print each record [DEV_MYSQL_PORT=13306 DEV_KAFKA_PORT=13092 DEV_HTTP_PORT=9733]
+	@$(GO) build -ldflags -w -o bin/demo ./internal/testkit/demo
+	@exec bin/demo -dev
+
 .PHONY: demo
 demo: need-mysql ## Run the relay between real MySQL and Kafka, kill it under load, and verify every row
 	@$(GO) run ./internal/testkit/demo
@@ -144,6 +149,17 @@ matrix: need-servers ## Run the core scenarios across server versions and topolo
 .PHONY: scenarios
 scenarios: need-servers ## Run the order system's scenarios, mutations and page test [BACKLOG=100000]
 	$(GO) test ./examples/orders -count=1 -vet=off -timeout 1h -v -backlog $(or $(BACKLOG),100000)
+
+.PHONY: examples
+examples: need-servers ## Lint the Java, Python and Node examples, and run them through crashes
+	@for tool in javac mvn python3 npm; do command -v $$tool >/dev/null || \
+	  { echo "$$tool is not on PATH. The examples need JDK 17, Maven, Python 3.11 and Node.js 20.19.4, or newer."; \
+	    exit 1; } >&2; done
+	cd examples/java && mvn -q -B compile checkstyle:check
+	cd examples/python && python3 -m venv .venv && .venv/bin/pip install -q -r requirements-dev.txt
+	cd examples/python && .venv/bin/ruff check && .venv/bin/ruff format --check && .venv/bin/mypy
+	cd examples/node && npm ci --no-audit --no-fund --loglevel error && npm run -s lint && npm run -s typecheck
+	$(GOTEST) -count=1 -v ./internal/testkit/languages -built
 
 .PHONY: fuzz
 fuzz: ## Run each fuzz target for a while [FUZZTIME=20s]

@@ -2,6 +2,8 @@ module outbox-relay
 
 go 1.26.0
 
+ignore node_modules
+
 require (
 	github.com/IBM/sarama v1.61.1
 	github.com/aws/aws-msk-iam-sasl-signer-go v1.0.4

@@ -35,6 +35,9 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
       - run: git config --global --add safe.directory '*'
       - run: .ci/install
       - run: ${{ matrix.command }}

@@ -56,8 +56,11 @@ func TestQuickStart(t *testing.T) {
 	t.Parallel()
 	blocks := codeBlocks(readPage(t, "README.md"), "sh")
 	makeTargets, install, quickStart := blocks[0], blocks[1], strings.Join(blocks[2:], "")
+	// CI runs the tutorial's commands in TestTutorial.
+	inCI := readPage(t, ".ci/run") + codeBlocks(readPage(t, "docs/start/tutorial.md"), "sh")[0]
 	for line := range strings.Lines(makeTargets) {
-		if command := strings.Join(strings.Fields(line)[:2], " "); !strings.Contains(readPage(t, ".ci/run"), command) {
+		command := strings.Join(strings.Fields(line)[:2], " ")
+		if !strings.Contains(inCI, command) {
 			t.Errorf("CI does not run %q", command)
 		}
 	}

@@ -22,7 +22,7 @@ var (
 // sourceFiles returns the repository's files that have one of the extensions, without build output and test data.
 func sourceFiles(t *testing.T, extensions ...string) (names []string) {
 	t.Helper()
-	skipped := []string{".git", "bin", "dist", "node_modules", "testdata"}
+	skipped := []string{".git", ".pytest_cache", ".venv", "bin", "dist", "node_modules", "testdata"}
 	err := fs.WalkDir(os.DirFS(repository), ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:

@@ -30,7 +30,7 @@ GRANT SELECT, UPDATE, DELETE ON shop.outbox_events TO outbox_relay;
 CREATE USER shop IDENTIFIED BY 'playground';
 GRANT ALL ON `shop%`.* TO shop;
 
--- Stands in for an application. To stop it: DROP EVENT shop.place_orders;
+-- Stands in for an application. "make dev" leaves it out. To stop it: DROP EVENT shop.place_orders;
 CREATE EVENT place_orders ON SCHEDULE EVERY 1 SECOND DO
   INSERT INTO outbox_events (aggregate_type, aggregate_id, event_type, payload, idempotency_key, headers) VALUES
     ('order', UUID(), 'OrderPlaced', '{"total": 99}', UUID(), '{"source": "shop"}'),

@@ -24,23 +24,26 @@ type daemon struct {
 
 // newDaemon writes the configuration into dir.
 func newDaemon(ctx context.Context, s *screen, binary, dir string, c *cluster) (*daemon, error) {
-	d := &daemon{binary: binary, dir: dir}
-	var err error
-	if binary == "" {
-		s.note("building the relay")
-		if d.binary, err = sandbox.Relay(ctx, sandbox.Build{NoPGO: true}); err != nil {
-			return nil, err
-		}
-	}
-	if d.binary, err = filepath.Abs(d.binary); err != nil {
+	binary, err := findRelay(ctx, s, binary)
+	if err != nil {
 		return nil, err
 	}
+	d := &daemon{binary: binary, dir: dir}
 	if d.address, err = freeAddress(); err != nil {
 		return nil, err
 	}
 	text := configuration(c, string(d.address), filepath.Join(dir, "demo.checkpoint"))
 	s.print("", s.paint(dim, indent(text)), "")
 	return d, os.WriteFile(d.config(), []byte(text), 0o600)
+}
+
+// findRelay returns the absolute path of binary, or builds the relay if binary is empty.
+func findRelay(ctx context.Context, s *screen, binary string) (string, error) {
+	if binary != "" {
+		return filepath.Abs(binary)
+	}
+	s.note("building the relay")
+	return sandbox.Relay(ctx, sandbox.Build{NoPGO: true})
 }
 
 func (d *daemon) config() string { return filepath.Join(d.dir, "outbox-relay.yaml") }
@@ -81,7 +84,7 @@ func (d *daemon) start(ctx context.Context) (*sandbox.Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	err = relay.Await(ctx, func(ctx context.Context) error {
 		code, body, err := d.address.Get(ctx, "/readyz")

@@ -26,8 +26,16 @@ const partitions = 3
 // topics of the aggregate types that the order service writes.
 var topics = []string{"outbox.event.order", "outbox.event.payment"}
 
+// clusterOptions are what differs between the demo and the local stack.
+type clusterOptions struct {
+	schema       string // statements that create the database shop, each ending its line with a semicolon
+	ports        ports
+	allowStandIn bool // on a machine that cannot run Kafka
+}
+
 // cluster is the two servers.
 type cluster struct {
+	options clusterOptions
 	mysql   *sandbox.MySQL
 	db      *sql.DB // of the database shop
 	brokers []string
@@ -38,8 +46,8 @@ type cluster struct {
 }
 
 // startCluster fetches both servers where the cache lacks them, starts them and makes the table and the topics.
-func startCluster(ctx context.Context, s *screen) (*cluster, error) {
-	c := &cluster{}
+func startCluster(ctx context.Context, s *screen, o clusterOptions) (*cluster, error) {
+	c := &cluster{options: o}
 	stop := showFetching(s)
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() error { return c.startMySQL(groupCtx, s) })
@@ -72,19 +80,18 @@ func (c *cluster) closeLater(f func() error) {
 }
 
 func (c *cluster) startMySQL(ctx context.Context, s *screen) error {
-	m, err := sandbox.StartMySQL(ctx, sandbox.MySQLOptions{Progress: func(line string) { s.note("MySQL: %s", line) }})
+	m, err := sandbox.StartMySQL(ctx, sandbox.MySQLOptions{
+		Port:     c.options.ports.mysql,
+		Progress: func(line string) { s.note("MySQL: %s", line) },
+	})
 	if err != nil {
 		return err
 	}
 	c.mysql = m
 	c.closeLater(m.Close)
-	for statement := range strings.SplitSeq(schema, ";\n") {
-		if strings.TrimSpace(statement) == "" {
-			continue
-		}
-		if err := m.Exec(ctx, statement); err != nil {
-			return fmt.Errorf("making the tables: %w", err)
-		}
+	statements := strings.Split(strings.TrimSpace(c.options.schema), ";\n")
+	if err := m.Exec(ctx, statements...); err != nil {
+		return fmt.Errorf("making the tables: %w", err)
 	}
 	if c.db, err = m.Open("shop"); err != nil {
 		return err
@@ -95,9 +102,12 @@ func (c *cluster) startMySQL(ctx context.Context, s *screen) error {
 }
 
 func (c *cluster) startKafka(ctx context.Context, s *screen) error {
-	k, err := sandbox.StartKafka(ctx, sandbox.KafkaOptions{Progress: func(line string) { s.note("Kafka: %s", line) }})
+	k, err := sandbox.StartKafka(ctx, sandbox.KafkaOptions{
+		Port:     c.options.ports.kafka,
+		Progress: func(line string) { s.note("Kafka: %s", line) },
+	})
 	var missing *sandbox.MissingError
-	if errors.As(err, &missing) {
+	if c.options.allowStandIn && errors.As(err, &missing) {
 		return c.startStandIn(s, missing)
 	}
 	if err != nil {
@@ -133,7 +143,6 @@ func showFetching(s *screen) (stop func()) {
 	before := cacheSize()
 	go func() { // ends with stop
 		defer close(gone)
-		begun := time.Now()
 		tick := time.NewTicker(5 * time.Second)
 		defer tick.Stop()
 		for {
@@ -141,7 +150,11 @@ func showFetching(s *screen) (stop func()) {
 			case <-ended:
 				return
 			case <-tick.C:
-				s.note("… %.0f s, %d MB fetched and unpacked", time.Since(begun).Seconds(), max(0, cacheSize()-before)/1e6)
+				if fetched := (cacheSize() - before) / 1e6; fetched > 0 {
+					s.note("… %d MB fetched and unpacked", fetched)
+				} else {
+					s.note("… waiting for the servers")
+				}
 			}
 		}
 	}()

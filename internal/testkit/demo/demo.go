@@ -33,7 +33,7 @@ func (d *demo) run(ctx context.Context) (kept bool, err error) {
 	s := d.screen
 	s.print(s.paint(bold, "outbox-relay: rows of a MySQL outbox table become Kafka records, in order and without loss"))
 	s.stage("A real MySQL and a real Kafka on this machine (fetched once, kept in a cache folder)")
-	servers, err := startCluster(ctx, s)
+	servers, err := startCluster(ctx, s, clusterOptions{schema: schema, allowStandIn: true})
 	if err != nil {
 		return false, err
 	}

@@ -31,6 +31,7 @@ func run(args []string, out io.Writer) int {
 	flags.DurationVar(&d.dead, "dead", 2*time.Second, "how long the relay is dead")
 	flags.BoolVar(&d.stay, "stay", d.screen.terminal && os.Getenv("CI") == "",
 		"keep everything running after the verification, until Ctrl-C")
+	dev := flags.Bool("dev", false, "only start the servers and the relay, and print each record until Ctrl-C")
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			return exitOK
@@ -44,6 +45,15 @@ func run(args []string, out io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the program at once; package sandbox then clears up
+	if *dev {
+		err := runStack(ctx, d.screen, d.binary)
+		if err != nil && !errors.Is(err, context.Canceled) {
+			fmt.Fprintln(os.Stderr, "make dev: "+err.Error())
+			return exitFailure
+		}
+		d.screen.print("", "Everything is stopped, and its data is deleted.")
+		return exitOK
+	}
 	kept, err := d.run(ctx)
 	switch {
 	case errors.Is(err, context.Canceled):

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -93,24 +94,47 @@ func (t *tape) counts() (received, distinct int) {
 	return t.received, len(t.distinct)
 }
 
-// lines shows a record: where it is and its key, then its headers, then its payload.
+// lines shows a record, after the number of those that were skipped.
 func (t *tape) lines(m relaytest.Message, again bool) []string {
 	var lines []string
 	if t.skipped > 0 {
 		lines = append(lines, t.screen.paint(dim, fmt.Sprintf("           … and %s more", number(t.skipped))))
 	}
-	place := fmt.Sprintf("%s partition %d offset %d  key %s", m.Topic, m.Partition, m.Offset, m.Key)
+	remark := ""
 	if again {
-		place += "  (again: a duplicate after the restart)"
+		remark = "  (again: a duplicate after the restart)"
 	}
-	var headers []string
-	for _, h := range m.Headers {
-		headers = append(headers, h.Key+"="+string(h.Value))
+	return append(lines, recordLines(t.screen, m, remark)...)
+}
+
+// recordLines shows a record: where it is and its key, then its headers, then its payload. The relay's own headers are
+// long, so each starts a line.
+func recordLines(s *screen, m relaytest.Message, remark string) []string {
+	title := fmt.Sprintf("%s partition %d offset %d  key %s", m.Topic, m.Partition, m.Offset, printable(m.Key))
+	lines := []string{s.paint(green, "  ▸ ") + title + remark}
+	const label = "      headers"
+	headers := []string{label}
+	for i, h := range m.Headers {
+		own := strings.HasPrefix(h.Key, "outbox-relay-") || strings.HasPrefix(h.Key, "dead-letter-")
+		if own && i > 0 {
+			headers = append(headers, strings.Repeat(" ", len(label)))
+		}
+		headers[len(headers)-1] += "  " + printable([]byte(h.Key)) + "=" + printable(h.Value)
 	}
-	last := max(0, len(headers)-1) // the position, which is long
-	return append(lines,
-		t.screen.paint(green, "  ▸ ")+place,
-		t.screen.paint(dim, t.screen.fit("      headers  "+strings.Join(headers[:last], "  "))),
-		t.screen.paint(dim, t.screen.fit("               "+strings.Join(headers[last:], "  "))),
-		t.screen.fit("      payload  "+string(m.Value)))
+	for _, line := range headers {
+		lines = append(lines, s.paint(dim, s.fit(line)))
+	}
+	return append(lines, s.fit("      payload  "+printable(m.Value)))
+}
+
+// printable returns a key or a value as one line that is safe for a terminal. It shortens a long one.
+func printable(value []byte) string {
+	const limit = 4000
+	switch {
+	case value == nil:
+		return "(null)"
+	case len(value) > limit:
+		return fmt.Sprintf("%s… (%s bytes)", quote.Terminal(string(value[:limit])), number(len(value)))
+	}
+	return quote.Terminal(string(value))
 }

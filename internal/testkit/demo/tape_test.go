@@ -92,3 +92,19 @@ func TestNumber(t *testing.T) {
 		}
 	}
 }
+
+func TestARecordCannotControlOrFloodTheTerminal(t *testing.T) {
+	t.Parallel()
+	lines := recordLines(&screen{}, relaytest.Message{
+		Topic:   "orders",
+		Key:     []byte("a\nb"),
+		Headers: []relaytest.Header{{Key: "\x1b[2J"}},
+		Value:   bytes.Repeat([]byte("x"), 1e6),
+	}, "")
+	want := `  ▸ orders partition 0 offset 0  key a\nb
+      headers  \x1b[2J=(null)
+      payload  ` + strings.Repeat("x", 4000) + "… (1,000,000 bytes)"
+	if got := strings.Join(lines, "\n"); got != want {
+		t.Errorf("got %.5000s", got)
+	}
+}

@@ -19,7 +19,8 @@ func TestTheComposeFileIsValidAndStaysOnLoopback(t *testing.T) {
 		Services map[string]struct {
 			Volumes []struct{ Type, Source string }
 			Ports   []struct {
-				HostIP string `json:"host_ip"`
+				HostIP    string `json:"host_ip"`
+				Published string
 			}
 		}
 	}
@@ -28,6 +29,12 @@ func TestTheComposeFileIsValidAndStaysOnLoopback(t *testing.T) {
 	must(t, json.Unmarshal([]byte(text), &project))
 	if len(project.Services) != 5 {
 		t.Fatalf("got %s", text)
+	}
+	for name, want := range map[string]string{"mysql": "13306", "kafka": "13092", "relay": "9733"} {
+		ports := project.Services[name].Ports
+		if len(ports) != 1 || ports[0].Published != want {
+			t.Errorf("%s is published on %v, but make dev uses port %s", name, ports, want)
+		}
 	}
 	for name, service := range project.Services {
 		for _, v := range service.Volumes {
@@ -43,21 +50,28 @@ func TestTheComposeFileIsValidAndStaysOnLoopback(t *testing.T) {
 	}
 }
 
+// "make dev" and the examples' tests read the same file.
+func TestComposeHasTheRecommendedTable(t *testing.T) {
+	t.Parallel()
+	contains(t, read(t, deploy+"compose/shop.sql"), output(t, exec.Command(relayBinary(t), "schema")))
+}
+
 // MySQL, the relay and Prometheus run as processes, from the files that compose mounts.
 func TestPrometheusFillsTheDashboardAndNoticesADeadRelay(t *testing.T) {
 	t.Parallel()
 	program, dir := sandbox.Program(t, "prometheus"), t.TempDir()
 	m, other := sandbox.RunMySQL(t, sandbox.MySQLOptions{}), newOutbox(t)
-	client := exec.Command(m.Tool(t, "mysql"))
-	client.Stdin = strings.NewReader(read(t, deploy+"compose/shop.sql"))
+	must(t, m.Exec(t.Context(), "CREATE DATABASE shop")) // as MYSQL_DATABASE does
+	client := exec.Command(m.Tool(t, "mysql"), "shop")
+	client.Stdin = strings.NewReader(read(t, deploy+"../examples/schema.sql") + read(t, deploy+"compose/shop.sql"))
 	output(t, client)
 	config := replace(t, read(t, deploy+"compose/outbox-relay.yaml"),
 		"mysql:3306", m.Addr(), "kafka:9092", other.kafka.Addrs()[0])
 	shop := exec.Command(relayBinary(t), "run", "--config", write(t, dir+"/relay.yaml", config))
 	targets := fmt.Sprintf("%q, %q",
 		runRelay(t, shop), runRelay(t, exec.Command(relayBinary(t), "run", "--config", other.config(t))))
-	must(t, m.Exec(t.Context(), "INSERT INTO shop.outbox_events (aggregate_type, aggregate_id, event_type, payload) "+
-		"VALUES ('not a topic', 1, 'Placed', '{}')"))
+	must(t, m.Exec(t.Context(), "INSERT INTO shop.outbox_events SET aggregate_type = 'not a topic', "+
+		"aggregate_id = 1, event_type = 'Placed', payload = '{}', idempotency_key = UUID()"))
 
 	addr := sandbox.ReserveAddr(t)
 	config = replace(t, read(t, deploy+"compose/prometheus.yaml"), `"relay:9733"`, targets, "5s", "2s",

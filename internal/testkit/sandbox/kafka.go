@@ -21,6 +21,8 @@ type KafkaOptions struct {
 	// Brokers is the number of nodes, each broker and controller: 1 (also for 0) or 3. With
 	// three, topics have three replicas of which two must be in sync.
 	Brokers int
+	// Port is the first broker's port for clients on 127.0.0.1, or 0 for any free one.
+	Port int
 	// Properties are added to each broker's configuration and override the sandbox's own.
 	// The clients' listener is called CLIENT: TLS or SASL for it is set by
 	// listener.security.protocol.map and listener.name.client.* properties.
@@ -113,8 +115,12 @@ func (k *Kafka) makeBrokers() error {
 		if err := os.Mkdir(b.dir, 0o755); err != nil {
 			return err
 		}
-		for range 3 + len(k.options.Listeners) {
-			p, err := reservePort()
+		numbers := make([]int, 3+len(k.options.Listeners))
+		if id == 1 {
+			numbers[0] = k.options.Port
+		}
+		for _, number := range numbers {
+			p, err := choosePort(number)
 			if err != nil {
 				return err
 			}

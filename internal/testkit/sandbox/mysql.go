@@ -27,6 +27,8 @@ type MySQLOptions struct {
 	// Version is "9.7", "8.4", "8.0" (8.0.33), "8.0.19", "5.7", "mariadb-10.11" or "mariadb-11.8"; empty for the
 	// default server.
 	Version string
+	// Port is the port on 127.0.0.1, or 0 for any free one.
+	Port int
 	// NoGTIDs leaves MySQL's gtid_mode OFF. NoBinlog turns the binlog off.
 	NoGTIDs, NoBinlog bool
 	// Args are added to mysqld's command line and override the sandbox's own, for example
@@ -83,7 +85,7 @@ func StartMySQL(ctx context.Context, o MySQLOptions) (*MySQL, error) {
 			return nil, err
 		}
 	}
-	if m.port, err = reservePort(); err != nil {
+	if m.port, err = choosePort(o.Port); err != nil {
 		return nil, err
 	}
 	if m.dir, err = newFolder("mysql"); err != nil {

@@ -58,6 +58,17 @@ func reservePort() (port, error) {
 	return port{}, fmt.Errorf("no free port between %d and %d", firstPort, lastPort)
 }
 
+// choosePort returns the port with that number if it is free, or reserves any port if the number is 0.
+func choosePort(number int) (port, error) {
+	if number == 0 {
+		return reservePort()
+	}
+	if !canBind(number) {
+		return port{}, fmt.Errorf("cannot listen on port %d of 127.0.0.1", number)
+	}
+	return port{number: number, release: func() {}}, nil
+}
+
 // canBind tries a port without listening on it. A listener would outlive its Close in a child that a parallel test has
 // just forked: the port would accept connections, and its server could not bind it.
 func canBind(number int) bool {

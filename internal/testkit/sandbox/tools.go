@@ -16,7 +16,7 @@ import (
 // which a test can put on PATH. A tool that is not available is handled as by Require.
 func (m *MySQL) Tool(tb TB, name string) string {
 	tb.Helper()
-	find := mysqlClient
+	find := MySQLClient
 	if strings.HasPrefix(name, "pt-") {
 		find = perconaTool
 	}
@@ -31,8 +31,8 @@ func (m *MySQL) Tool(tb TB, name string) string {
 	return script(tb, name, argv)
 }
 
-// mysqlClient returns the command line of an installed client program, or of the one in the distribution's packages.
-func mysqlClient(ctx context.Context, name string) ([]string, error) {
+// MySQLClient returns the command line of an installed client program, or of the one in the distribution's packages.
+func MySQLClient(ctx context.Context, name string) ([]string, error) {
 	if path, err := exec.LookPath(name); err == nil {
 		if out, err := runTool(ctx, exec.Command(path, "--version")); err == nil && !strings.Contains(out, "MariaDB") {
 			return []string{path, "--no-defaults"}, nil
@@ -94,22 +94,27 @@ func KafkaTool(tb TB, name string) string {
 	return script(tb, name, argv)
 }
 
-// script writes an executable that runs argv followed by its own arguments. It is removed when the test ends.
+// script is WriteScript in a new folder, which is removed when the test ends.
 func script(tb TB, name string, argv []string) string {
 	tb.Helper()
 	dir, err := newFolder("tool")
 	Require(tb, err)
 	tb.Cleanup(func() { _ = removeFolder(dir) })
+	path := filepath.Join(dir, name)
+	Require(tb, WriteScript(path, argv))
+	return path
+}
+
+// WriteScript writes an executable that runs argv followed by its own arguments.
+func WriteScript(path string, argv []string) error {
 	words := make([]string, len(argv))
 	for i, arg := range argv {
 		words[i] = quote.Shell(arg)
 	}
 	// A child writes the file. Were it open here while a parallel test forks, running it could fail with ETXTBSY.
-	path := filepath.Join(dir, name)
 	write := exec.Command("/bin/sh", "-c", `cat >"$0" && chmod 700 "$0"`, path)
 	write.Stdin = strings.NewReader("#!/bin/sh\nexec " + strings.Join(words, " ") + " \"$@\"\n")
-	Require(tb, write.Run())
-	return path
+	return write.Run()
 }
 
 // glob returns the paths below root that match the patterns, in the patterns' order.
