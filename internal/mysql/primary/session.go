@@ -27,6 +27,12 @@ type Session struct {
 
 	promoted     bool // see Finder.MayBePromoted
 	minimalImage bool
+	confirmedAt  time.Time // of the last Confirm that passed
+
+	implicitBegin bool
+	inTransaction bool
+	shortTimeout  bool   // wait_timeout is that of a transaction
+	endPause      func() // nil unless a Pause has work to do
 }
 
 // Open starts a session on the primary. It ends with ctx.
@@ -74,6 +80,9 @@ func (s *Session) Confirm(ctx context.Context) error {
 	role, err := s.Role.AskAgain(s.GetServerVersion(), counter(ctx, s.Conn))
 	if err == nil && (role < min(s.Role, mysqlsession.Writable) || s.promoted && !s.channelsStopped()) {
 		return fmt.Errorf("the primary has changed: %w", notPrimary(s.Login, role))
+	}
+	if err == nil {
+		s.confirmedAt = time.Now()
 	}
 	return err
 }
@@ -126,7 +135,7 @@ func (s *Session) Write(ctx context.Context, statements ...string) (changed int,
 		return nil
 	}
 	switch {
-	case s.IsInTransaction():
+	case s.inTransaction:
 		err = run()
 	case len(statements) > 1:
 		err = s.Transaction(ctx, run)
@@ -139,28 +148,6 @@ func (s *Session) Write(ctx context.Context, statements ...string) (changed int,
 		return 0, err
 	}
 	return changed, nil
-}
-
-// Transaction commits if f returns nil and the server is still the primary. Should this process freeze meanwhile, the
-// server ends the session and frees its locks about when the leader lease expires. before precedes the BEGIN.
-func (s *Session) Transaction(ctx context.Context, f func() error, before ...string) error {
-	if err := s.Exec(ctx, slices.Concat([]string{"SET wait_timeout = 10"}, before, []string{"BEGIN"})...); err != nil {
-		return err
-	}
-	const restore = "SET wait_timeout = 28800"
-	err := f()
-	if err == nil {
-		err = s.Confirm(ctx)
-	}
-	if err == nil {
-		if err = s.Exec(ctx, "COMMIT", restore); err == nil {
-			return nil
-		}
-	}
-	if mysqlconn.Broken(err) || s.Exec(ctx, "ROLLBACK", restore) != nil {
-		s.Close()
-	}
-	return err
 }
 
 // UseImage applies a table's minimal_row_image to the writes that follow.

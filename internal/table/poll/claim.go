@@ -49,9 +49,9 @@ var errAgain = errors.New("the claim must be repeated")
 func (p *Poller) claim(ctx context.Context, t *table) (rows []Row, err error) {
 	c, l, ids := p.conn, t.layout, t.queue[:min(t.batchSize, len(t.queue))]
 	if p.o.ReadOnly {
-		rows, err = p.load(ctx, t, ids)
+		rows, err = p.load(ctx, t, ids, rowscan.Query{})
 	} else if err = c.UseImage(ctx, l.Policy.MinimalRowImage); err == nil {
-		err = c.Transaction(ctx, func() (err error) {
+		err = c.Batch(ctx, func() (err error) {
 			rows, err = p.take(ctx, t, ids)
 			return err
 		})
@@ -74,43 +74,50 @@ func (p *Poller) claim(ctx context.Context, t *table) (rows []Row, err error) {
 // take locks, reads and leases all the rows, or returns errAgain.
 func (p *Poller) take(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row, error) {
 	c, l := p.conn, t.layout
-	free := fmt.Sprintf("%s AND %s = %c FOR UPDATE", l.unpublishedAmong(ids), l.availability(p.token), due)
+	q := rowscan.Query{
+		Conditions: []string{l.isUnpublished(), fmt.Sprintf("%s = %c", l.availability(p.token), due)},
+		Lock:       "FOR UPDATE",
+	}
 	if c.skipLocked {
-		free += " SKIP LOCKED"
+		q.Lock += " SKIP LOCKED"
 	}
-	checksum := "''" // writing the lease changes it
-	if !l.leases() {
-		checksum = l.checksum()
+	if !l.leases() { // writing a lease changes the checksum
+		q.Extra = l.checksum()
 	}
-	locked, err := l.selectVersions(ctx, c, checksum, free)
+	rows, err := p.load(ctx, t, ids, q)
 	if err != nil {
 		return nil, err
 	}
-	if t.contend(ids, locked) {
+	if t.contend(ids, rows) {
 		return nil, errAgain
 	}
-	rows, err := p.load(ctx, t, ids)
-	if err == nil && l.leases() {
-		locked, err = l.writeLease(ctx, c, ids, l.setClaimed(p.token, p.o.Lease))
+	if l.leases() {
+		leased, err := l.writeLease(ctx, c, ids, l.setClaimed(p.token, p.o.Lease))
+		if err != nil {
+			return nil, err
+		}
+		for _, row := range rows {
+			row.Claim.checksum = leased[row.Claim.id]
+		}
 	}
 	for i := range rows {
-		claim := rows[i].Claim
-		claim.checksum, claim.key = locked[claim.id], p.keys.keyOf(t.binding, &rows[i].Row, nil)
+		rows[i].Claim.key = p.keys.keyOf(t.binding, &rows[i].Row, nil)
 	}
-	if err == nil && !p.hooks.Allowed() { // after a freeze, these may be the rows of the next leader
-		err = errAgain
+	if !p.hooks.Allowed() { // after a freeze, these may be the rows of the next leader
+		return nil, errAgain
 	}
-	return rows, err
+	return rows, nil
 }
 
 // load copies rows into memory, in the order of ids, and fits the table's batch size to theirs. It returns errAgain if
-// they are too large for one batch.
-func (p *Poller) load(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row, error) {
+// they are too large for one batch. q.Extra, if set, selects their checksums.
+func (p *Poller) load(ctx context.Context, t *table, ids []rowscan.RowID, q rowscan.Query) ([]Row, error) {
 	const cellBytes = 32
 	size, now := 1, time.Now()
 	fits := func() bool { return size <= 2*batchBytes || len(ids) == 1 }
 	found := make(map[rowscan.RowID]Row, len(ids))
-	err := t.layout.read(ctx, p.conn, ids, p.o.RowLimit, func(id rowscan.RowID, row *binlog.Row, from *rowscan.Rows) {
+	q.RowLimit = p.o.RowLimit
+	err := t.layout.read(ctx, p.conn, ids, q, func(id rowscan.RowID, row *binlog.Row, from *rowscan.Rows) {
 		size += from.Bytes() + cellBytes*len(row.Cells)
 		if !fits() {
 			return
@@ -119,10 +126,14 @@ func (p *Poller) load(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row
 		if len(ids) > 1 { // no other row will overwrite a single one, which may be large
 			kept = cloneRow(kept, from.Bytes())
 		}
-		found[id] = Row{kept, &Claim{
+		claim := &Claim{
 			Position: from.AppendPosition([]byte(PositionPrefix)), Since: t.caughtUpAt,
 			id: id, table: t, layout: t.layout, server: &p.conn.Login, taken: now,
-		}}
+		}
+		if q.Extra != "" {
+			claim.checksum = from.Extra()
+		}
+		found[id] = Row{kept, claim}
 	})
 	if err != nil {
 		return nil, err

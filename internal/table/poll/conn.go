@@ -60,6 +60,20 @@ func (c *conn) close() {
 	c.types.Close()
 }
 
+// pause is Session.Pause, and may be called on nil.
+func (c *conn) pause(ctx context.Context) {
+	if c != nil {
+		c.Pause(ctx)
+	}
+}
+
+// resume is Session.Resume, and may be called on nil.
+func (c *conn) resume() {
+	if c != nil {
+		c.Resume()
+	}
+}
+
 // each visits the rows of a query. The values are valid during the call.
 func (c *conn) each(ctx context.Context, query string, visit func(values [][]byte) error) error {
 	result, err := c.Select(ctx, statementTimeout, statementTimeout, query)

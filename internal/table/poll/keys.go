@@ -70,7 +70,8 @@ func (f *keyFinder) forget() { f.expires = time.Time{} }
 func (f *keyFinder) unchanged(ctx context.Context, c *conn, t *table, rows map[recordKey]rowscan.RowID) (bool, error) {
 	same := 0
 	for ids := range slices.Chunk(slices.Collect(maps.Values(rows)), batchRows) {
-		err := t.layout.read(ctx, c, ids, f.rowLimit, func(id rowscan.RowID, row *binlog.Row, _ *rowscan.Rows) {
+		q := rowscan.Query{RowLimit: f.rowLimit}
+		err := t.layout.read(ctx, c, ids, q, func(id rowscan.RowID, row *binlog.Row, _ *rowscan.Rows) {
 			if rows[f.keyOf(t.binding, row, f.avoid)] == id {
 				same++
 			}
@@ -110,7 +111,8 @@ func (f *keyFinder) fill(ctx context.Context, c *conn, t *table, rows []listed) 
 	if len(ids) == 0 {
 		return nil
 	}
-	return t.layout.read(ctx, c, ids, f.rowLimit, func(id rowscan.RowID, row *binlog.Row, _ *rowscan.Rows) {
+	q := rowscan.Query{RowLimit: f.rowLimit}
+	return t.layout.read(ctx, c, ids, q, func(id rowscan.RowID, row *binlog.Row, _ *rowscan.Rows) {
 		if entry := wanted[id]; entry != nil {
 			entry.key = f.keyOf(t.binding, row, f.avoid)
 		}

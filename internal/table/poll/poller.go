@@ -75,6 +75,7 @@ func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 		if err == nil {
 			p.failures = 0
 			p.health.polled(p.tables, p.conn.Warning(), p.address.Warning())
+			p.conn.pause(ctx)
 			return rows, nil
 		}
 		p.Close()
@@ -115,6 +116,7 @@ func (p *Poller) next(ctx context.Context) ([]Row, error) {
 		}
 		p.idle = false
 		if t == nil {
+			p.conn.pause(ctx)
 			if err := backoff.Sleep(ctx, wait); err != nil {
 				return nil, err
 			}
@@ -139,7 +141,10 @@ func (p *Poller) next(ctx context.Context) ([]Row, error) {
 
 // prepare waits for room in flight, and brings the connection and the list of tables up to date.
 func (p *Poller) prepare(ctx context.Context) (err error) {
-	if err := p.awaitInFlight(ctx, maxInFlight-batchRows); err != nil {
+	p.conn.pause(ctx)
+	err = p.awaitInFlight(ctx, maxInFlight-batchRows)
+	p.conn.resume()
+	if err != nil {
 		return err
 	}
 	if !p.hooks.Allowed() {

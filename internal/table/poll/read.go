@@ -13,13 +13,14 @@ import (
 const batchRows = 500
 
 // read visits those of the rows that exist, one at a time. It then returns errAltered if what it decoded may be wrong.
+// q has the row limit, and may add conditions, an expression and a lock.
 func (l *layout) read(
-	ctx context.Context, c *conn, ids []rowscan.RowID, rowLimit int64,
+	ctx context.Context, c *conn, ids []rowscan.RowID, q rowscan.Query,
 	visit func(rowscan.RowID, *binlog.Row, *rowscan.Rows),
 ) error {
-	q := rowscan.Query{
-		Conditions: []string{l.byID.Among(ids)}, Limit: len(ids), RowLimit: rowLimit, Timeout: statementTimeout,
-	}
+	q.Conditions = append([]string{l.byID.Among(ids)}, q.Conditions...)
+	q.Limit = len(ids)
+	q.Timeout = statementTimeout
 	if l.settings.LookUpTypes {
 		q.TypeConn = &c.types
 	}
@@ -35,7 +36,9 @@ func (l *layout) read(
 			id, err = rows.RowID()
 		}
 		if err != nil {
-			c.close()
+			if !rows.Ended() {
+				c.close()
+			}
 			return err
 		}
 		if !ok {

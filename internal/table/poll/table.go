@@ -126,11 +126,15 @@ func (t *table) scanned(r scanResult, interval time.Duration) {
 }
 
 // contend ends the queue before the first of its leading ids that was not obtained, and reports whether there is one.
-func (t *table) contend(ids []rowscan.RowID, obtained versions) (cut bool) {
+func (t *table) contend(ids []rowscan.RowID, obtained []Row) (cut bool) {
 	for i, id := range ids {
-		if _, ok := obtained[id]; !ok {
-			t.queue, t.contended[id], t.cut, cut = t.queue[:min(i, len(t.queue))], true, true, true
+		if len(obtained) > 0 && obtained[0].Claim.id == id { // both are in the same order
+			obtained = obtained[1:]
+			continue
 		}
+		t.queue = t.queue[:min(i, len(t.queue))]
+		t.contended[id] = true
+		t.cut, cut = true, true
 	}
 	return cut
 }

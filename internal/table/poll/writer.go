@@ -243,6 +243,8 @@ func ignoreMoved(err error) error {
 
 // transaction runs f on the server where a row was claimed. It returns errMoved if another one is the primary now.
 func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) error) (err error) {
+	w.conn.resume()
+	defer func() { w.conn.pause(ctx) }()
 	if w.conn == nil || w.connFor != claim.server { // after a reconnect, the same address may be another server
 		w.conn.close()
 		w.conn, err = connectTo(ctx, w.o.Primary.Preferring(*claim.server))
@@ -252,12 +254,15 @@ func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) er
 			w.moved.Store(true)
 			return errMoved
 		}
+		if err == nil {
+			err = w.conn.BeginImplicitly(ctx)
+		}
 	}
 	if err == nil {
 		err = w.conn.UseImage(ctx, claim.layout.Policy.MinimalRowImage)
 	}
 	if err == nil {
-		err = w.conn.Transaction(ctx, func() error { return f(w.conn) })
+		err = w.conn.Batch(ctx, func() error { return f(w.conn) })
 	}
 	if err == nil {
 		return nil

@@ -60,22 +60,3 @@ func (p *Plan) rowID(text func(i int) []byte) (RowID, error) {
 	}
 	return RowID(strings.Join(conditions, " AND ")), nil
 }
-
-// Among returns the condition for the given rows, of which there must be at least one.
-func (p *Plan) Among(ids []RowID) string {
-	var b strings.Builder
-	separator := " OR "
-	if len(p.key) == 1 {
-		separator = ","
-		b.WriteString(sqlname.Quote(p.key[0].Name) + " IN ")
-	}
-	b.WriteByte('(')
-	for i, id := range ids {
-		if i > 0 {
-			b.WriteString(separator)
-		}
-		b.WriteString(string(id))
-	}
-	b.WriteByte(')')
-	return b.String()
-}

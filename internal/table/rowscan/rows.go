@@ -25,6 +25,8 @@ type Query struct {
 	RowLimit   int64         // bytes; a larger row comes without its large values
 	Timeout    time.Duration // until the first row
 	TypeConn   *TypeConn     // if set, the types of ambiguous JSON values are looked up
+	Extra      string        // an expression to select too, if any; see Rows.Extra
+	Lock       string        // such as FOR UPDATE, if any
 }
 
 // Rows is the result of a Query, in key order. Its connection is busy until Next returns false.
@@ -34,6 +36,7 @@ type Rows struct {
 	query  Query
 	conn   *mysqlconn.Conn
 	result *mysqlconn.Result
+	ended  bool
 
 	texts [][]byte
 	cells []event.Cell
@@ -46,7 +49,7 @@ const maxKeptImage = 1 << 20
 
 // Select starts a query on a connection that Prepare has set up. ctx also covers the calls of Next.
 func (p *Plan) Select(ctx context.Context, c *mysqlconn.Conn, q Query) (*Rows, error) {
-	result, err := c.Select(ctx, q.Timeout, responseTimeout, p.statement(q.Conditions, q.Limit, q.RowLimit))
+	result, err := c.Select(ctx, q.Timeout, responseTimeout, p.statement(q))
 	if err != nil {
 		return nil, err
 	}
@@ -60,12 +63,13 @@ func (p *Plan) Select(ctx context.Context, c *mysqlconn.Conn, q Query) (*Rows, e
 }
 
 // Next reads a row, which is valid until the next call, and returns false after the last one. A value that cannot be
-// converted is an error of package value. After any error the connection can only be closed.
+// converted is an error of package value. After an error the connection can only be closed, unless Ended is true.
 //
 // The server returns no text for a JSON value that prints larger than max_allowed_packet. Its cell is dropped, and the
 // row has a Limit even if its Size is within it.
 func (r *Rows) Next(row *binlog.Row) (bool, error) {
 	if ok, err := r.result.Next(r.texts); err != nil || !ok {
+		r.ended = err == nil || mysqlconn.Refused(err)
 		return false, err
 	}
 	err := r.convert(row)
@@ -119,6 +123,12 @@ func (r *Rows) convert(row *binlog.Row) error {
 	*row = binlog.Row{Table: t, Cells: r.cells, Size: size, Limit: limit}
 	return nil
 }
+
+// Ended reports whether the server has ended the result, after its last row or with an error.
+func (r *Rows) Ended() bool { return r.ended }
+
+// Extra returns the current row's value of Query.Extra.
+func (r *Rows) Extra() string { return string(r.texts[len(r.texts)-1]) }
 
 // Bytes returns the size of the current row's values in memory.
 func (r *Rows) Bytes() int { return len(r.image) }

@@ -82,7 +82,7 @@ func (p *Plan) selectKey(
 
 // statement selects all columns. If values may be large, two more follow: their total size and, for a row over the
 // limit, the size of each (-1 for NULL). The server leaves out the values of such a row that exceed event.KeptValue.
-func (p *Plan) statement(conditions []string, limit int, rowLimit int64) string {
+func (p *Plan) statement(q Query) string {
 	var sum, each []string
 	for _, i := range p.large {
 		c := &p.table.Columns[i]
@@ -95,16 +95,19 @@ func (p *Plan) statement(conditions []string, limit int, rowLimit int64) string 
 		c := &p.table.Columns[i]
 		one := selected(c)
 		if slices.Contains(p.large, i) {
-			one = fmt.Sprintf("IF(%s > %d AND %s > %d, NULL, %s)", all, rowLimit, p.sizeOf(c), event.KeptValue, one)
+			one = fmt.Sprintf("IF(%s > %d AND %s > %d, NULL, %s)", all, q.RowLimit, p.sizeOf(c), event.KeptValue, one)
 		}
 		list = append(list, one)
 	}
 	if len(p.large) > 0 {
 		list = append(list, all,
-			fmt.Sprintf("IF(%s > %d, CONCAT_WS(',', %s), NULL)", all, rowLimit, strings.Join(each, ", ")))
+			fmt.Sprintf("IF(%s > %d, CONCAT_WS(',', %s), NULL)", all, q.RowLimit, strings.Join(each, ", ")))
 	}
-	return "SELECT " + strings.Join(list, ", ") + p.from() + where(conditions) + p.order("") +
-		" LIMIT " + strconv.Itoa(limit)
+	if q.Extra != "" {
+		list = append(list, q.Extra)
+	}
+	tail := strings.TrimSpace(strconv.Itoa(q.Limit) + " " + q.Lock)
+	return "SELECT " + strings.Join(list, ", ") + p.from() + where(q.Conditions) + p.order("") + " LIMIT " + tail
 }
 
 // sizeOf is the size of a value in a row image, without its length. For JSON on MySQL 5.7, which may lack

@@ -53,6 +53,47 @@ func TestPollingBenchmark(t *testing.T) {
 	b.steady("poll", period, polls)
 }
 
+// TestPollingCostBenchmark compares MySQL's processor time under polling with that of bare UPDATEs of 500 rows.
+//
+//tier:slow
+func TestPollingCostBenchmark(t *testing.T) {
+	b := pollBench{t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.SharedKafka(t)}
+	rows := *pollRows / 10
+	cost := func(work func(markSite)) float64 {
+		s := b.site(rows)
+		_, cpu := b.measure(func() { work(s) })
+		s.awaitAllPublished()
+		s.exec("DROP TABLE orders_outbox, shipments_outbox")
+		return cpu
+	}
+	poll := func(rule string) func(markSite) {
+		return func(s markSite) {
+			r := start(t, s.Site, e2e.RelayOptions{RuleConfig: rule, Args: []string{pollMode, "--until-caught-up"}})
+			_, err := r.WaitExit(testContext(t))
+			b.must(err)
+		}
+	}
+	var bare, leased, unleased float64
+	for range 3 {
+		bare += cost(b.markWithSQL)
+		leased += cost(poll(""))
+		unleased += cost(poll(", poll: {locked_by: none, locked_until: none}"))
+	}
+	t.Logf("MySQL's CPU against bare UPDATEs: %.2fx with row leases, %.2fx without", leased/bare, unleased/bare)
+}
+
+func (b pollBench) markWithSQL(s markSite) {
+	for _, table := range []string{"orders_outbox", "shipments_outbox"} {
+		ids := strings.Fields(s.value(
+			"SELECT /*+ SET_VAR(group_concat_max_len = 50000000) */ IFNULL(GROUP_CONCAT(id SEPARATOR ' '), '') FROM " + table))
+		for batch := range slices.Chunk(ids, 500) {
+			_, err := s.DB.ExecContext(b.t.Context(), "UPDATE "+table+" SET status = 'PUBLISHED', published_at = NOW(6) "+
+				"WHERE id IN ("+strings.Join(batch, ",")+")")
+			b.must(err)
+		}
+	}
+}
+
 func (b pollBench) must(err error) {
 	b.t.Helper()
 	if err != nil {
