@@ -34,8 +34,7 @@ type monitor struct {
 	health   *health
 	dump     *Conn
 	server   *Server
-	instance string // of the dump
-	address  *AddressWatch
+	instance string          // of the dump
 	ctx      context.Context // its cause is why the monitor ended the dump
 	cancel   context.CancelCauseFunc
 	done     sync.WaitGroup
@@ -44,10 +43,13 @@ type monitor struct {
 	position atomic.Pointer[gtid.Set]            // what the Reader had read at its last review
 	rival    atomic.Pointer[servercheck.Finding] // from watchRivals, or nil
 
-	mu   sync.Mutex
-	conn *Conn // nil until needed
+	mu     sync.Mutex
+	conn   *Conn // nil until needed
+	usedAt time.Time
 
 	// Owned by run.
+	address   *AddressWatch // nil while the checks are borrowed
+	stateAt   time.Time     // no state that the Reader has got was requested later
 	report    *servercheck.Report
 	tables    []servercheck.Finding
 	tablesDue time.Time
@@ -56,7 +58,7 @@ type monitor struct {
 
 func (m *monitor) start(ctx context.Context) {
 	m.ctx, m.cancel = context.WithCancelCause(ctx)
-	m.address = WatchAddress(m.ctx, m.dump.login(), m.instance, m.health.moveInterval)
+	m.stateAt = time.Now()
 	m.done.Go(m.run)
 	if len(m.health.r.o.Addresses) > 1 {
 		m.done.Go(m.watchRivals)
@@ -67,14 +69,23 @@ func (m *monitor) start(ctx context.Context) {
 func (m *monitor) stop() error {
 	m.cancel(nil) // also closes conn
 	m.done.Wait()
-	m.address.Stop()
+	m.withdrawCheck()
+	m.stopWatchingAddress()
 	if why := context.Cause(m.ctx); !errors.Is(why, context.Canceled) {
 		return why
 	}
 	return nil
 }
 
+func (m *monitor) stopWatchingAddress() {
+	if m.address != nil {
+		m.address.Stop()
+		m.address = nil
+	}
+}
+
 func (m *monitor) endDump(why error) {
+	m.withdrawCheck()
 	m.cancel(why)
 	m.dump.base().Socket().Close()
 }
@@ -83,6 +94,14 @@ func (m *monitor) run() {
 	o := &m.health.r.o
 	period := int(min(max(o.Heartbeat, roleInterval), maxCheckInterval) / roleInterval)
 	for tick, failures := 1, 0; backoff.Sleep(m.ctx, roleInterval) == nil; tick++ {
+		if m.borrowCheck() {
+			m.stopWatchingAddress()
+			m.disconnectUnused()
+			continue
+		}
+		if m.address == nil {
+			m.address = WatchAddress(m.ctx, m.dump.login(), m.instance, m.health.moveInterval)
+		}
 		if tick%period != 0 {
 			if o.Primary {
 				m.endDumpFor(m.use(m.checkRole))
@@ -132,17 +151,31 @@ func (m *monitor) use(f func(*Conn) error) (err error) {
 			return err
 		}
 	}
+	m.usedAt = time.Now()
 	if err = f(m.conn); err != nil {
 		m.conn.logOut()
 		m.conn = nil
+		m.withdrawCheck()
 	}
 	return err
+}
+
+// disconnectUnused closes the connection before the server or a proxy finds it idle.
+func (m *monitor) disconnectUnused() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.conn != nil && time.Since(m.usedAt) > maxCheckInterval {
+		m.conn.logOut()
+		m.conn = nil
+	}
 }
 
 func (m *monitor) checkRole(c *Conn) error { return c.checkRole(m.ctx, m.server, m.health.r.o.Primary) }
 
 func (m *monitor) check(c *Conn) error {
+	began := time.Now()
 	s, report, err := m.health.inspect(c)
+	m.stateAt = time.Now()
 	if err != nil {
 		return err
 	}
@@ -150,6 +183,7 @@ func (m *monitor) check(c *Conn) error {
 		return mysqlconn.ErrOtherServer
 	}
 	m.report, report.Findings = report, append(report.Findings, m.addressFindings()...)
+	m.shareCheck(began, s)
 	m.latest.Store(s)
 	if began := time.Now(); began.After(m.tablesDue) {
 		tables, err := m.health.inspectTables(c, s, report)
