@@ -134,6 +134,7 @@ func (r *shardedRelease) upgrade(t *testing.T) {
 		"image": tree{"tag": r.tag},
 		"config": tree{
 			"name":    r.load.name,
+			"source":  tree{"start": "earliest"}, // a snapshot under load repeats the rows of its first moment
 			"sources": sources,
 			"tables":  []tree{{"table": r.load.table}},
 			"kafka":   tree{"brokers": r.load.kafka.Addrs()},
