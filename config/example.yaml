@@ -252,7 +252,8 @@ checkpoint:
   # auth: password
   # A compacted topic with one partition.
   # topic: outbox-relay.{name}.checkpoint
-  # The longest time between saves while there is progress.
+  # The longest time between saves while there is progress. To spare the binlog, the mysql store waits up to 10s while
+  # a crash would repeat fewer than 20 records, unless this is below 1s.
   # interval: 1s
 
 # What to do with a row that can never be published. See docs/fix/halts.md.

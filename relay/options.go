@@ -70,6 +70,9 @@ type Options struct {
 	// Probe checks, without writing or fencing, that this instance could publish. A standby is ready only while it
 	// succeeds. An active instance whose probe fails yields to such a standby. If nil, neither happens.
 	Probe func(ctx context.Context) error
+	// TrickleSaveInterval, if longer than SaveInterval, replaces it while the position keeps moving but a crash would
+	// repeat fewer than 20 records. It suits a store in which saves are costly.
+	TrickleSaveInterval time.Duration
 	// SharedStore says that instances on all hosts use the same checkpoint. Otherwise the active instance yields only
 	// to a standby that is waiting for its store.
 	SharedStore bool

@@ -68,7 +68,7 @@ func activeReason(o *Options, st *Status, src binlog.Status, sink SinkStats, pro
 	// No leader is connected for a missing topic either, but then the brokers still respond.
 	unconnected := sink.Connected != nil && len(sink.Connected) == 0 &&
 		(len(sink.Stalled) == 0 || time.Since(sink.LastAnswer) > patience)
-	unsaved := time.Since(st.Checkpoint.SavedAt) > 3*o.SaveInterval+time.Second && !waitsForQuota(st, sink)
+	unsaved := time.Since(st.Checkpoint.SavedAt) > longestUnsaved(o, st) && !waitsForQuota(st, sink)
 	// Nothing is saved without the leader lease, so an outage of the source shows there first.
 	leaseLost := unsaved && st.LeaseErr != ""
 	switch {
@@ -109,6 +109,15 @@ func activeReason(o *Options, st *Status, src binlog.Status, sink SinkStats, pro
 		return probeReason(probe)
 	}
 	return "", ""
+}
+
+// longestUnsaved returns the age at which the stored checkpoint makes the relay not ready.
+func longestUnsaved(o *Options, st *Status) time.Duration {
+	limit := 3*o.SaveInterval + time.Second
+	if st.Checkpoint.Error == "" && st.LeaseErr == "" {
+		limit += o.TrickleSaveInterval
+	}
+	return limit
 }
 
 // shortSnapshot is how long a snapshot counts as part of the start.

@@ -42,6 +42,7 @@ type saver struct {
 	saved      *savedState
 	ledger     ledger        // may be nil
 	wanted     chan struct{} // asks for a save before the interval is over
+	trickle    trickle
 
 	auditState func() json.RawMessage // may be nil
 
@@ -99,6 +100,7 @@ func (s *saver) save(ctx context.Context) error {
 	if s.source != nil {
 		server = s.source.Status().ServerUUID.String()
 	}
+	s.trickle.unsaved.Store(0)
 	progress := s.held.Progress(server)
 	p := progress.Position
 	s.dirty = s.dirty || refresh && !s.saved.set.Equal(p.Set)

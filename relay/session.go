@@ -284,6 +284,7 @@ func (s *session) acked(seqs []uint64) {
 		s.onAck(seqs)
 	}
 	s.progress.acked(s.stalls.acked(seqs))
+	s.saver.trickle.unsaved.Add(int64(len(seqs)))
 }
 
 func (s *session) poisoned(p *Poison) {
@@ -309,6 +310,9 @@ func (s *session) keepSaving(ctx context.Context) {
 		case <-s.committer.due():
 		case <-s.saver.wanted:
 		case <-t.C:
+			if s.saver.mayPostpone() {
+				continue
+			}
 		}
 		if !s.allowed() {
 			continue

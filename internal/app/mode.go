@@ -2,6 +2,7 @@ package app
 
 import (
 	"context"
+	"time"
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
@@ -16,6 +17,7 @@ func wireMode(o *relay.Options, cfg, own *config.Config, f RunOptions) {
 		wireBinlog(o, own, f)
 		o.PeekCheckpoint = f.peekCheckpoint(cfg)
 		o.SharedStore = cfg.Checkpoint.Store != config.StoreFile
+		o.TrickleSaveInterval = trickleSaveInterval(cfg)
 	}
 	wireBacklog(o, cfg)
 	if f.Sink != SinkStdout {
@@ -68,4 +70,13 @@ func (f RunOptions) checkMode(cfg *config.Config, c *checkpoint.Checkpoint) erro
 	}
 	return ConfigError("this relay has been reading the binlog, and polling would publish its unmarked rows again; " +
 		"set source.mode to binlog, or stop all its instances and run: outbox-relay switch-mode poll" + f.selectors())
+}
+
+// trickleSaveInterval spares the binlog, to which each save in the MySQL store adds several kilobytes. A user who has
+// shortened checkpoint.interval gets every save.
+func trickleSaveInterval(cfg *config.Config) time.Duration {
+	if cfg.Checkpoint.Store != config.StoreMySQL || cfg.Checkpoint.Interval < time.Second {
+		return 0
+	}
+	return 10 * time.Second
 }
