@@ -85,6 +85,9 @@ func (k *keptState) watchDistance(ctx context.Context, reg prometheus.Registerer
 	for wait := time.Second; backoff.Sleep(ctx, wait) == nil; {
 		kept, err := k.distance(ctx)
 		wait = distanceInterval
+		if err == nil && k.source().Connected { // a relay that reads is far from a purge
+			wait *= 4
+		}
 		if errors.Is(err, errNoDistance) {
 			wait = time.Second // nobody was asked
 		}

@@ -9,9 +9,11 @@
 package mysqlstore
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -109,6 +111,29 @@ func (s *Store) Load(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	return c, nil
 }
 
+// Peek is Load for a caller that only watches the checkpoint. It keeps its connection while that leads to the row.
+func (s *Store) Peek(ctx context.Context) (*checkpoint.Checkpoint, error) {
+	if c := s.readAgain(ctx); c != nil {
+		return c, nil
+	}
+	return s.Load(ctx)
+}
+
+// readAgain returns the checkpoint from the present connection, or nil if anything is wrong.
+func (s *Store) readAgain(ctx context.Context) *checkpoint.Checkpoint {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.server == nil || s.address.Moved() || s.address.Warning() != "" {
+		return nil
+	}
+	stored, err := s.readRow(ctx, s.server)
+	if err != nil || stored == nil {
+		return nil
+	}
+	c, _ := checkpoint.Unmarshal(stored.data, s.o.Name) // Load reports the error
+	return c
+}
+
 // load chooses a server again, since the one in use may have become a replica.
 func (s *Store) load(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	found, err := s.connect(ctx)
@@ -147,7 +172,7 @@ func (s *Store) save(ctx context.Context, c *checkpoint.Checkpoint, overwrite bo
 		detail := fmt.Sprintf("it belongs to relay %q, the store to %q", c.Name, s.o.Name)
 		return &checkpoint.Error{Op: op, Path: s.path(), Err: checkpoint.ErrInvalid, Detail: detail}
 	}
-	data, err := checkpoint.Marshal(c)
+	data, err := marshalCompact(c)
 	if err != nil {
 		return s.failed(ctx, op, err)
 	}
@@ -163,6 +188,17 @@ func (s *Store) save(ctx context.Context, c *checkpoint.Checkpoint, overwrite bo
 		return s.failed(ctx, op, err)
 	}
 	return nil
+}
+
+// marshalCompact leaves out the indentation, because the binlog gets the old and the new row of each save.
+func marshalCompact(c *checkpoint.Checkpoint) ([]byte, error) {
+	data, err := checkpoint.Marshal(c)
+	if err != nil {
+		return nil, err
+	}
+	var compact bytes.Buffer
+	err = json.Compact(&compact, data)
+	return compact.Bytes(), err
 }
 
 // Probe checks that a server is writable and that the account has the store's privileges. It changes nothing.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"outbox-relay/binlog"
@@ -22,16 +21,13 @@ import (
 	"outbox-relay/router"
 )
 
-// How often a ready standby repeats its checks. With the Kafka store, each time reads the whole checkpoint topic.
-const (
-	standbyInterval      = time.Minute
-	kafkaStandbyInterval = 5 * time.Minute
-)
+// standbyInterval is how often a ready standby repeats its checks and renews its connections.
+const standbyInterval = 5 * time.Minute
 
 // wireStandby sets the options with which a standby finds out whether it could publish.
 func wireStandby(o *relay.Options, cfg *config.Config, f RunOptions) {
-	var checked atomic.Pointer[checkpoint.Checkpoint]
-	o.Probe = standbyProbe(cfg, o.Router)
+	store := &storeWatch{cfg: cfg}
+	o.Probe = standbyProbe(cfg, o.Router, store)
 	o.Check = func(ctx context.Context) relay.Obstacle {
 		report, stored, err := checkRequirements(ctx, cfg, f)
 		switch {
@@ -41,27 +37,23 @@ func wireStandby(o *relay.Options, cfg *config.Config, f RunOptions) {
 			return relay.Obstacle{Cause: relay.CauseStarting, Reason: f.CompleteAdvice(
 				"the checks of this standby timed out; to see which server is slow, run: outbox-relay check")}
 		}
-		checked.Store(stored)
+		store.last.Store(stored)
 		return obstacleOf(report)
 	}
 	o.CheckInterval = standbyInterval
-	if cfg.Checkpoint.Store == config.StoreKafka {
-		o.CheckInterval = kafkaStandbyInterval
-	}
 	if cfg.Source.Polls() {
 		return
 	}
 	o.PeekTables = func(ctx context.Context) (_ []string, err error) {
-		c := checked.Load()
-		// The Kafka store is costly to read, but a warning must end once the leader has dropped the table too.
+		c := store.last.Load()
+		// The probe does not read the Kafka store, but a warning must end once the leader has dropped the table too.
 		warns := c != nil && slices.ContainsFunc(c.Tables, func(t string) bool { return !router.Watches(o.Tables, t) })
-		if cfg.Checkpoint.Store != config.StoreKafka || warns {
-			c, err = ReadCheckpoint(ctx, cfg)
+		if warns {
+			c, err = store.read(ctx)
 		}
 		if c == nil {
 			return nil, err
 		}
-		checked.Store(c)
 		return c.Tables, nil
 	}
 }
@@ -139,7 +131,7 @@ func checkName(ctx context.Context, cfg *config.Config, stored *checkpoint.Check
 
 // standbyProbe returns a check that this instance can use Kafka and the checkpoint store. It writes and fences nothing.
 // While the cluster stays the same, most calls cost Kafka one request on a kept connection. Calls must not overlap.
-func standbyProbe(cfg *config.Config, rules *router.Router) func(context.Context) error {
+func standbyProbe(cfg *config.Config, rules *router.Router, store *storeWatch) func(context.Context) error {
 	var topics []string
 	for _, use := range rules.Topics() {
 		if use.Topic != "" {
@@ -162,7 +154,7 @@ func standbyProbe(cfg *config.Config, rules *router.Router) func(context.Context
 		if cfg.Checkpoint.Store == config.StoreKafka {
 			return nil
 		}
-		if _, err := ReadCheckpoint(ctx, cfg); !errors.Is(err, checkpoint.ErrNotFound) {
+		if _, err := store.read(ctx); !errors.Is(err, checkpoint.ErrNotFound) {
 			return err
 		}
 		return nil

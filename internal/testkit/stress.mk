@@ -107,7 +107,10 @@ stress.bench-inbox = $(GO) test ./kit/inbox -run '^$$' -bench Inbox -benchtime 2
 stress.bench-orders = $(GO) test -pgo=off ./examples/orders -timeout 1h -run '^$$' -bench Sagas -benchtime 1x
 
 ## Compare poll mode with a textbook worker and with binlog mode
-stress.bench-poll = $(E2E) -run '^TestPollingBenchmark$$' -poll-rows 1000000
+stress.bench-poll = $(E2E) -run '^TestPolling(Cost)?Benchmark$$' -poll-rows 1000000
+
+## Count what an idle pair and a trickle of rows cost the servers
+stress.server-cost = $(E2E) -run 'IsALightGuest$$|CostsTheServerLittle$$'
 
 ## Compare retention and marking with bare SQL [ROWS=200000 DURATION=180 MYSQLD=--option]
 stress.bench-retention = $(E2E) -run '^TestRetentionUnderLoad$$' -retention-rows $(or $(ROWS),200000) \

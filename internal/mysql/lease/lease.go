@@ -222,9 +222,9 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 	}
 	lock := quote.SQL(l.name)
 	group := newAnnouncer(c, l.member)
-	for {
+	for wait := time.Second; ; wait = l.longestWait() {
 		sent := time.Now()
-		got, err := c.Query(ctx, leaseTTL, l.unless("GET_LOCK("+lock+", 1)"))
+		got, err := c.Query(ctx, leaseTTL, l.unless(requestSQL(lock, wait)))
 		if mysqlconn.HasCode(err, mysqlconn.CodeUnknown) {
 			err = fmt.Errorf("%w; on Percona XtraDB Cluster, GET_LOCK needs pxc_strict_mode=PERMISSIVE", err)
 		}
@@ -235,18 +235,14 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 			return false, fmt.Errorf(
 				"requesting the leader lease: the server at %s is read-only and source.read_from is primary", login.At())
 		}
-		if got == "1" {
+		if got == acquired {
 			l.set(func() {
 				l.until, l.server = sent.Add(leaseTTL-leaseMargin), login
 				l.state = State{Held: true, Term: l.state.Term + 1}
 			})
 			break
 		}
-		holder, err := c.Query(ctx, leaseTTL, "SELECT COALESCE(IS_USED_LOCK("+lock+"), 0)")
-		if err != nil {
-			return false, fmt.Errorf("requesting the leader lease on %s: %w", login.At(), err)
-		}
-		other := holder != "0" && !slices.Contains(l.own, login.At()+" "+holder)
+		other := got != "0" && !slices.Contains(l.own, login.At()+" "+got)
 		l.set(func() {
 			l.server = login
 			l.state = State{Term: l.state.Term, Other: other}
@@ -256,6 +252,22 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 		}
 	}
 	return true, l.keep(ctx, c, group, login.At(), lock)
+}
+
+// acquired is the result of a request that has got the lock.
+const acquired = "acquired"
+
+// requestSQL returns an expression that waits for a lock. Its value is acquired, the holder's connection id, or 0.
+func requestSQL(lock string, wait time.Duration) string {
+	return fmt.Sprintf("IF(GET_LOCK(%s, %.0f), '%s', COALESCE(IS_USED_LOCK(%[1]s), 0))", lock, wait.Seconds(), acquired)
+}
+
+// longestWait bounds one request. A lock that becomes free is granted at once, but a demotion shows only at the next.
+func (l *Lock) longestWait() time.Duration {
+	if l.o.Primary {
+		return time.Second
+	}
+	return leasePing
 }
 
 // Announce lets other instances see the holder's tables, so that another relay with the same name can say so.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -25,6 +26,10 @@ const (
 	countLimit = 100_000
 	// backlogRest is how many times as long as a measurement took the next one waits.
 	backlogRest = 20
+	// steadyRest is how many intervals a measurement waits once that many in a row have found no change.
+	steadyRest = 3
+	// backlogConnLife is how long a connection is used. The address may lead to another server by then.
+	backlogConnLife = 5 * time.Minute
 )
 
 var (
@@ -78,11 +83,19 @@ func (b *Backlog) Collect(ch chan<- prometheus.Metric) {
 func (b *Backlog) Run(ctx context.Context, interval time.Duration) {
 	defer b.values.Store(nil)
 	defer b.disconnect()
+	unchanged := 0
 	for failing := false; ctx.Err() == nil; {
 		started, values := time.Now(), map[series]float64{}
 		err := b.measure(ctx, values)
-		b.values.Store(&values)
+		before := b.values.Swap(&values)
+		unchanged++
+		if before == nil || err != nil || !maps.Equal(*before, values) {
+			unchanged = 0
+		}
 		rest := max(interval, min(backlogRest*time.Since(started), 12*interval))
+		if unchanged >= steadyRest {
+			rest = max(rest, steadyRest*interval)
+		}
 		if err != nil {
 			b.disconnect()
 			if !failing && ctx.Err() == nil {
@@ -100,8 +113,7 @@ func (b *Backlog) disconnect() {
 }
 
 func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err error) {
-	if b.conn != nil && time.Since(b.opened) > mysqlconn.MoveInterval { // the address may lead to another server by now
-		_ = b.conn.Quit() // or the server logs an aborted connection
+	if b.conn != nil && time.Since(b.opened) > backlogConnLife {
 		b.disconnect()
 	}
 	if b.conn == nil {

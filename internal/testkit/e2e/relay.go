@@ -32,7 +32,9 @@ type Build = sandbox.Build
 
 // RelayOptions say how to start a relay. The zero value is a plain `run` of the binary that users run.
 type RelayOptions struct {
-	Build Build
+	// OnlyOrders leaves shipments_outbox unwatched.
+	OnlyOrders bool
+	Build      Build
 	// Failpoint is the moment at which a build with failpoints kills itself: "acked:1,before-save:1".
 	Failpoint string
 	// Args are added to the command line behind run.
@@ -162,7 +164,9 @@ func (s *Site) config(o RelayOptions) string {
 	}
 	rule("orders_outbox", "order", ", when: {aggregate_type: [order]}")
 	rule("orders_outbox", "{aggregate_type}", "")
-	rule("shipments_outbox", "shipment", "")
+	if !o.OnlyOrders {
+		rule("shipments_outbox", "shipment", "")
+	}
 	b.WriteString(strings.ReplaceAll(s.o.Rules, "<database>", database))
 	fmt.Fprintf(&b, "kafka: {brokers: [%s]", `"`+strings.Join(o.Brokers, `", "`)+`"`)
 	b.WriteString(s.o.KafkaConfig)

@@ -1,0 +1,58 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/checkpoint/mysqlstore"
+	"outbox-relay/config"
+)
+
+// storeWatch reads a standby's checkpoint again and again. With the MySQL store it keeps a connection, which closes
+// itself once the reads stop.
+type storeWatch struct {
+	cfg  *config.Config
+	last atomic.Pointer[checkpoint.Checkpoint] // nil if none was found
+
+	mu     sync.Mutex
+	store  *mysqlstore.Store
+	opened time.Time
+	closer *time.Timer
+}
+
+func (w *storeWatch) read(ctx context.Context) (c *checkpoint.Checkpoint, err error) {
+	if w.cfg.Checkpoint.Store == config.StoreMySQL {
+		c, err = w.peek(ctx)
+	} else {
+		c, err = ReadCheckpoint(ctx, w.cfg)
+	}
+	if err == nil || errors.Is(err, checkpoint.ErrNotFound) {
+		w.last.Store(c)
+	}
+	return c, err
+}
+
+func (w *storeWatch) peek(ctx context.Context) (*checkpoint.Checkpoint, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	// From time to time choose the server again, since it may have become a replica.
+	if w.store != nil && (!w.closer.Stop() || time.Since(w.opened) > standbyInterval) {
+		w.store.Close()
+		w.store = nil
+	}
+	if w.store == nil {
+		store, err := mysqlstore.Open(mysqlOptions(w.cfg))
+		if err != nil {
+			return nil, err
+		}
+		w.store, w.opened = store, time.Now()
+	}
+	store := w.store
+	c, err := store.Peek(ctx)
+	w.closer = time.AfterFunc(3*w.cfg.Source.Heartbeat, func() { store.Close() })
+	return c, err
+}
