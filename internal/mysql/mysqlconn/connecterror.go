@@ -67,6 +67,10 @@ func (e *ConnectError) Error() string {
 		return fmt.Sprintf("connecting to %s: %s; check %s", server, setting, setting.key)
 	case errors.As(e.Err, &my):
 		return server + " " + e.refusal(my)
+	case errors.Is(e.Err, errVTGate):
+		return fmt.Sprintf("%s is Vitess's vtgate, through which neither mode works; to read the tablets, list each "+
+			"shard's mysqld under sources, and name the tables vt_KEYSPACE.TABLE; see docs/reference/servers.md#vitess",
+			server)
 	case errors.Is(e.Err, errLoginResponse):
 		return fmt.Sprintf("%s takes no password for user %q without encryption; set %s to required or stricter",
 			server, e.User, tlsMode)
@@ -158,6 +162,8 @@ func (e *ConnectError) Lasting() bool {
 		return false
 	case errors.As(e.Err, &dns):
 		return dns.IsNotFound
+	case errors.Is(e.Err, errVTGate):
+		return true
 	}
 	_, secured := tlsfault.Find(e.Err, "", "", false)
 	_, named := pluginOf(e.Err)

@@ -175,6 +175,9 @@ func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*C
 // setUpSession applies mysqlsession.Settings and ends a transaction that init_connect left open.
 func (c *Conn) setUpSession() error {
 	_, err := c.Execute(mysqlsession.Settings)
+	if c.isVTGate(err) {
+		return errVTGate
+	}
 	if err == nil && c.IsInTransaction() {
 		_, err = c.Execute("COMMIT")
 	}
