@@ -1,7 +1,6 @@
 package config
 
 import (
-	"fmt"
 	"time"
 
 	"outbox-relay/binlog/wildcard"
@@ -57,26 +56,26 @@ type StatusValues struct {
 	Failed string `yaml:"failed,omitempty"`
 }
 
-// afterPublish checks each table's after_publish and copies it from the table's first rule to its others. implied is
-// the action of a table that names none, or empty.
-func (c *collector) afterPublish(tables []Table, implied string) {
+// afterPublish checks each table's after_publish and copies it from the table's first rule to its others.
+func (c *collector) afterPublish(l ruleList) {
+	tables := l.rules
 	firstRule := map[TableName]int{}
 	for i := range tables {
-		a, path := &tables[i].AfterPublish, fmt.Sprintf("tables[%d].after_publish", i)
+		a, path := &tables[i].AfterPublish, l.at(i)+".after_publish"
 		given := *a != AfterPublish{}
-		if a.Action == "" {
-			a.Action = implied
+		if a.Action == "" && l.polls {
+			a.Action = ActionMark
 		}
 		if first, again := firstRule[tables[i].Table]; again {
 			c.check(!given || *a == tables[first].AfterPublish, path,
-				fmt.Sprintf("write it under tables[%d] alone, the first rule of the table", first),
+				"write it under "+l.at(first)+" alone, the first rule of the table",
 				"differs from that of another rule")
 			*a = tables[first].AfterPublish
 			continue
 		}
 		firstRule[tables[i].Table] = i
 		if given {
-			c.notOverridden(tables, i, path, func(t *Table) bool { return t.AfterPublish == *a })
+			c.notOverridden(l, i, path, func(t *Table) bool { return t.AfterPublish == *a })
 		}
 		if c.faulty(path+".action") || c.faulty(path+".retention") || c.faulty(path+".archive_retention") {
 			continue
@@ -104,13 +103,13 @@ func (c *collector) afterPublish(tables []Table, implied string) {
 }
 
 // notOverridden refuses a table-wide setting of rule i if an earlier pattern covers its table and does not agree.
-func (c *collector) notOverridden(tables []Table, i int, path string, agrees func(*Table) bool) {
-	name := tables[i].Table
+func (c *collector) notOverridden(l ruleList, i int, path string, agrees func(*Table) bool) {
+	name := l.rules[i].Table
 	for j := range i {
 		// The server may ignore case.
-		if p := tables[j].Table; p.IsPattern() && !agrees(&tables[j]) &&
+		if p := l.rules[j].Table; p.IsPattern() && !agrees(&l.rules[j]) &&
 			wildcard.Match(p.Schema, name.Schema, true) && wildcard.Match(p.Table, name.Table, true) {
-			c.check(false, path, fmt.Sprintf("move this rule before tables[%d], or give both the same setting", j),
+			c.check(false, path, "move this rule before "+l.at(j)+", or give both the same setting",
 				"differs from that of the earlier pattern %s, which also matches this table", p)
 			return
 		}

@@ -60,8 +60,9 @@ type Config struct {
 	// Sources are several servers, each read by a relay of its own (see Each);
 	// empty for one.
 	Sources []NamedSource `yaml:"sources,omitempty"`
-	Tables  []Table       `yaml:"tables"`
-	Kafka   Kafka         `yaml:"kafka"`
+	// Tables are the rules of every source that has none of its own.
+	Tables []Table `yaml:"tables"`
+	Kafka  Kafka   `yaml:"kafka"`
 	// SchemaRegistry serves the rules that have a Schema.
 	SchemaRegistry SchemaRegistry `yaml:"schema_registry,omitempty"`
 	// Checkpoint says where the position is kept.
@@ -85,6 +86,10 @@ type Config struct {
 	origins map[string]string
 	// impliedPrimary has the sources whose ReadFrom is primary only because they poll, by name; "" is Source.
 	impliedPrimary map[string]bool
+	// rulesPath is the key path of Tables if they are an entry's own, and empty otherwise.
+	rulesPath string
+	// former is the result of BeforeSources.
+	former *Config
 }
 
 // Source is the MySQL server to read from.
@@ -349,6 +354,10 @@ func Default() *Config {
 // Fault returns a fault about the value at a key path such as "tables[0].topic",
 // with the place where that value, or the nearest section around it, was
 // written. It serves checks that other packages make on a loaded Config.
+// For a result of Each, "tables" stands for the list that its rules come from.
 func (c *Config) Fault(path, message, hint string) Fault {
+	if c.rulesPath != "" && below(path, "tables") {
+		path = c.rulesPath + path[len("tables"):]
+	}
 	return Fault{Path: path, Message: message, Hint: hint, Origin: origin(c.origins, path)}
 }

@@ -69,10 +69,14 @@ source:
   #   lease: 30s                                # how long a claim lasts unless it is renewed
 
 # Several servers in one process, such as shards. Each entry has a name and the keys of source. source then holds the
-# shared settings, without address and server_id. See docs/run/deploy.md.
+# shared settings, without address and server_id. See docs/run/sources.md.
 # sources:
 #   - {name: shard1, address: db1:3306}
 #   - {name: shard2, address: [db2:3306, db2b:3306], start: earliest}
+#   - name: billing
+#     address: db3:3306
+#     tables: [{table: billing.outbox}]         # this source's rules, instead of the top-level tables
+#     relay_name: billing-relay                 # continues the relay of this name; default: both names, with a dash
 
 # One entry per rule. See docs/build/rules.md.
 tables:

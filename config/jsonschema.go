@@ -41,6 +41,7 @@ func JSONSchema() []byte {
 		section.describeLike(top["source"])
 	}
 	top["tables"].Items.Properties["poison"].describeLike(top["poison"])
+	top["sources"].Items.Properties["tables"].Items = top["tables"].Items
 	text, err := json.MarshalIndent(root, "", "  ")
 	if err != nil {
 		panic(fmt.Sprintf("config: printing the schema: %v", err)) // it holds only plain values

@@ -23,12 +23,14 @@ func TestJSONSchemaAgreesWithLoad(t *testing.T) {
 	valid := map[string]bool{
 		everything: true, string(config.Example()): true, string(config.Print(load(t, everything, config.Options{}))): true,
 	}
+	valid[services+"    relay_name: orders\n    "+sharedRule] = true
 	for typed := range sameMeaning {
 		valid[typed] = true
 	}
 	for _, text := range []string{
 		"nmae: a", "log: {level: loud}", "kafka: {linger: 30}", "limits: {row: lots}", "tables: {table: a.b}",
 		"tables: [{tpoic: a}]", "tables: [{key: {id}}]", "poison: {park_keys: maybe}", "limits: {topics: 1.5}",
+		"sources: [{tables: [{tpoic: a}]}]",
 	} {
 		valid[text] = false
 	}

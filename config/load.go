@@ -115,6 +115,12 @@ func (c *collector) unreadable() bool {
 	return len(c.found) > 0 && c.found[0].Path == "" && c.found[0].Origin == ""
 }
 
+// These match an environment variable and a --set that give a part of a rule.
+var (
+	ruleVariable = regexp.MustCompile(`^` + EnvPrefix + `(SOURCES__(\d+__)?)?TABLES`)
+	ruleSet      = regexp.MustCompile(`^(sources[][.\d]+)?tables`)
+)
+
 // readFile finds and reads the file.
 func (c *collector) readFile(o Options) (path string, text []byte) {
 	candidates := o.Search
@@ -140,7 +146,7 @@ func (c *collector) readFile(o Options) (path string, text []byte) {
 	if anyHasPrefix(o.Env, EnvPrefix) {
 		hint += "; to run without a file, set " + EnvPrefix + "TABLES=schema.table"
 	}
-	if !anyHasPrefix(o.Env, EnvPrefix+"TABLES") && !anyHasPrefix(o.Sets, "tables") {
+	if !slices.ContainsFunc(o.Env, ruleVariable.MatchString) && !slices.ContainsFunc(o.Sets, ruleSet.MatchString) {
 		c.add("", hint, "no file found")
 	}
 	return "", nil
@@ -155,34 +161,10 @@ func (c *collector) complete(cfg *Config, tree map[string]any) {
 	if len(cfg.Sources) == 0 {
 		defer cfg.fillName()
 	}
-	rules, _ := tree["tables"].([]any)
-	otherwise := map[TableName]string{}
-	for i := range cfg.Tables {
-		t := &cfg.Tables[i]
-		rule, _ := rules[i].(map[string]any)
-		own, _ := rule["poison"].(map[string]any)
-		if _, ok := own["policy"]; !ok {
-			t.Poison.Policy = cfg.Poison.Policy
-		}
-		if _, ok := own["topic"]; !ok {
-			t.Poison.Topic = cfg.Poison.Topic
-		}
-		if _, ok := own["park_keys"]; !ok {
-			t.Poison.ParkKeys = cfg.Poison.ParkKeys && t.Poison.Policy == PolicyDeadLetter
-		}
-		if t.Otherwise == "" {
-			continue
-		}
-		if first, ok := otherwise[t.Table]; ok && first != t.Otherwise {
-			c.add(fmt.Sprintf("tables[%d].otherwise", i), "set it once", "%s already has otherwise: %s", t.Table, first)
-		}
-		otherwise[t.Table] = t.Otherwise
-	}
-	for i := range cfg.Tables {
-		t := &cfg.Tables[i]
-		t.Otherwise = cmp.Or(otherwise[t.Table], PolicyPoison)
-		if t.OnUpdate == "warn" { // the default stays empty, so that older releases accept a printed configuration
-			t.OnUpdate = ""
-		}
+	c.completeRules(cfg.sharedRules(), tree, cfg.Poison)
+	entries, _ := tree["sources"].([]any)
+	for i := range cfg.Sources {
+		entry, _ := entries[i].(map[string]any)
+		c.completeRules(cfg.ownRules(i), entry, cfg.Poison)
 	}
 }

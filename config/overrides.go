@@ -77,7 +77,7 @@ func (c *collector) override(root, file map[string]any, path, value, from string
 		c.found = append(c.found, Fault{Path: path, Message: message, Origin: from, Hint: hint})
 	}
 	names := strings.Split(indexBrackets.Replace(path), ".")
-	if path == "tables" {
+	if ruleSet.MatchString(path) && names[len(names)-1] == "tables" {
 		names = append(names, "table")
 	}
 	for t, at := reflect.TypeFor[Config](), ""; ; {

@@ -58,20 +58,12 @@ type TablePolling struct {
 	TimeZone string `yaml:"time_zone"`
 }
 
-// impliedAction returns the after_publish action of a table that names none.
-func (c *Config) impliedAction() string {
-	if c.polls() {
-		return ActionMark
-	}
-	return ""
-}
-
 func (c *Config) polls() bool {
 	return len(c.Sources) == 0 && c.Source.Polls() ||
 		slices.ContainsFunc(c.Sources, func(s NamedSource) bool { return s.Polls() })
 }
 
-// polling checks the keys of poll mode, and copies each table's from its first rule to the others.
+// polling checks the keys of poll mode outside the rules.
 func (c *collector) polling(cfg *Config) {
 	c.pollTiming(cfg.Source.Poll, "source.poll")
 	polls := cfg.polls()
@@ -85,10 +77,14 @@ func (c *collector) polling(cfg *Config) {
 	c.check(!polls || cfg.Kafka.Delivery != DeliveryExactlyOnce, "kafka.delivery",
 		"use at-least-once, or source.mode: binlog",
 		"poll mode cannot deliver exactly once, because marking a row is not part of the Kafka transaction")
+}
+
+// tablePolling checks the rules' keys of poll mode, and copies each table's from its first rule to the others.
+func (c *collector) tablePolling(l ruleList) {
 	firstRule := map[TableName]int{}
-	for i := range cfg.Tables {
-		t, path := &cfg.Tables[i], fmt.Sprintf("tables[%d].poll", i)
-		c.check(!polls || t.AfterPublish.Action != ActionNone, fmt.Sprintf("tables[%d].after_publish.action", i),
+	for i := range l.rules {
+		t, path := &l.rules[i], l.at(i)+".poll"
+		c.check(!l.polls || t.AfterPublish.Action != ActionNone, l.at(i)+".after_publish.action",
 			"use mark or delete", "poll mode would publish the same rows for ever")
 		_, err := time.LoadLocation(t.Poll.TimeZone)
 		c.check(err == nil, path+".time_zone", "use a name such as UTC or Europe/Berlin",
@@ -97,13 +93,13 @@ func (c *collector) polling(cfg *Config) {
 		case !seen:
 			firstRule[t.Table] = i
 			if t.Poll != (TablePolling{}) {
-				c.notOverridden(cfg.Tables, i, path, func(other *Table) bool { return other.Poll == t.Poll })
+				c.notOverridden(l, i, path, func(other *Table) bool { return other.Poll == t.Poll })
 			}
 		case t.Poll == TablePolling{}:
-			t.Poll = cfg.Tables[first].Poll
+			t.Poll = l.rules[first].Poll
 		default:
-			c.check(t.Poll == cfg.Tables[first].Poll, path,
-				fmt.Sprintf("write it only under tables[%d], the table's first rule", first), "differs from that of another rule")
+			c.check(t.Poll == l.rules[first].Poll, path,
+				"write it only under "+l.at(first)+", the table's first rule", "differs from that of another rule")
 		}
 	}
 }

@@ -44,7 +44,8 @@ func (c *collector) warnOfOtherReference(text, path string) {
 	for _, m := range otherReference.FindAllStringSubmatch(text, -1) {
 		name := m[1]
 		// In a rule, ${name} is a group of a regular expression, or a dollar sign before a column.
-		if name == "env" || below(path, "tables") && !strings.HasSuffix(path, ".table") && name != strings.ToUpper(name) {
+		inTemplate := inRules.MatchString(path) && !strings.HasSuffix(path, ".table")
+		if name == "env" || inTemplate && name != strings.ToUpper(name) {
 			continue
 		}
 		partOfSecret := strings.HasSuffix(path, "password") && m[0] != text

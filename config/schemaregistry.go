@@ -1,7 +1,6 @@
 package config
 
 import (
-	"fmt"
 	"net/url"
 	"strconv"
 )
@@ -36,10 +35,12 @@ type ValueSchema struct {
 func (c *collector) schemaRegistry(cfg *Config) {
 	r := &cfg.SchemaRegistry
 	needed := r.User != "" || !r.Password.Empty()
-	for i := range cfg.Tables {
-		if s := cfg.Tables[i].Schema; s != (ValueSchema{}) {
-			c.valueSchema(s, fmt.Sprintf("tables[%d].schema", i))
-			needed = true
+	for _, list := range cfg.ruleLists() {
+		for i := range list.rules {
+			if s := list.rules[i].Schema; s != (ValueSchema{}) {
+				c.valueSchema(s, list.at(i)+".schema")
+				needed = true
+			}
 		}
 	}
 	const path, example = "schema_registry", "such as https://registry:8081"

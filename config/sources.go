@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -13,9 +14,15 @@ import (
 type NamedSource struct {
 	// Name is the part of the relay's name that is its own: the relay of this
 	// source is called <Config.Name>-<Name>.
-	Name   string `yaml:"name"`
-	Source `yaml:",inline"`
+	Name string `yaml:"name"`
+	// RelayName replaces <Config.Name>-<Name>, so that the entry continues a relay that has run under another name.
+	RelayName string `yaml:"relay_name,omitempty"`
+	Source    `yaml:",inline"`
+	// Tables replace Config.Tables for this source, unless they are nil.
+	Tables []Table `yaml:"tables,omitempty"`
 }
+
+func (s NamedSource) sharesRules() bool { return s.Tables == nil }
 
 // defaultSource is an entry of sources before its keys are read.
 func defaultSource(shared Source, given any) NamedSource {
@@ -29,31 +36,63 @@ func defaultSource(shared Source, given any) NamedSource {
 }
 
 // Each gives the configuration of each relay of the process, in order: itself
-// where there is one source. With Sources, each has the Name, the Source, the
+// where there is one source. With Sources, each has the Name, the Source, the Tables, the
 // checkpoint and the share of Limits.Buffer of its own; they share the rest.
 func (c *Config) Each() []*Config {
 	if len(c.Sources) == 0 {
 		return []*Config{c}
 	}
 	var all []*Config
-	for _, s := range c.Sources {
-		one := *c
-		one.Name = c.nameOf(s)
-		one.Source = s.Source
-		one.Sources = nil
-		one.impliedPrimary = map[string]bool{"": c.impliedPrimary[s.Name]}
-		one.Limits.Buffer /= Size(len(c.Sources))
-		one.Tables = slices.Clone(c.Tables)
-		if !strings.Contains(one.Checkpoint.Path, namePlace) {
-			one.Checkpoint.Path += "." + namePlace
+	continued := c.continued()
+	for i, s := range c.Sources {
+		one := c.relayOf(i, c.nameOf(s))
+		if s.RelayName == "" && !continued {
+			one.former = c.relayOf(i, c.Name)
 		}
-		one.fillName()
-		all = append(all, &one)
+		all = append(all, one)
 	}
 	return all
 }
 
-func (c *Config) nameOf(s NamedSource) string { return c.Name + "-" + s.Name }
+// BeforeSources returns what a result of Each would have been as the only source of its configuration. It is nil if
+// there are no Sources, or if a RelayName settles whether this entry continues that relay.
+func (c *Config) BeforeSources() *Config { return c.former }
+
+// continued reports whether an entry continues the relay that c described before it had Sources.
+func (c *Config) continued() bool {
+	return slices.ContainsFunc(c.Sources, func(s NamedSource) bool { return s.RelayName == c.Name })
+}
+
+// relayOf returns the configuration of an entry's relay. Under c.Name it has the checkpoint of a single source.
+func (c *Config) relayOf(entry int, name string) *Config {
+	s := c.Sources[entry]
+	one := *c
+	one.Name = name
+	one.Source = s.Source
+	one.Sources = nil
+	one.impliedPrimary = map[string]bool{"": c.impliedPrimary[s.Name]}
+	one.Limits.Buffer /= Size(len(c.Sources))
+	if !s.sharesRules() {
+		one.Tables = s.Tables
+		one.rulesPath = c.ownRules(entry).path
+	}
+	one.Tables = slices.Clone(one.Tables)
+	if name != c.Name {
+		one.Checkpoint.Path = withNamePlace(one.Checkpoint.Path)
+		one.Checkpoint.Topic = withNamePlace(one.Checkpoint.Topic)
+	}
+	one.fillName()
+	return &one
+}
+
+func withNamePlace(location string) string {
+	if strings.Contains(location, namePlace) {
+		return location
+	}
+	return location + "." + namePlace
+}
+
+func (c *Config) nameOf(s NamedSource) string { return cmp.Or(s.RelayName, c.Name+"-"+s.Name) }
 
 // namePlace stands for the relay's name.
 const namePlace = "{name}"
@@ -97,13 +136,14 @@ func (c *collector) sources(cfg *Config) {
 		if s.Name == "" {
 			c.missing(path+".name", "a short name that stays, such as shard1: the checkpoint belongs to it")
 		} else {
-			name := cfg.nameOf(*s)
+			name := cfg.Name + "-" + s.Name
 			c.check(namePattern.MatchString(name), path+".name", "use A-Z a-z 0-9 . _ - and at most 48 with the relay's name and a dash before it",
 				"%q is not a valid relay name", name)
 			first, twice := names[s.Name]
 			c.check(!twice, path+".name", "use a unique name", "sources[%d] is called %q too", first, s.Name)
 			names[s.Name] = i
 		}
+		c.relayName(cfg, i)
 		sameDir := slices.IndexFunc(cfg.Sources[:i], func(earlier NamedSource) bool {
 			return s.BinlogDir != cfg.Source.BinlogDir && earlier.BinlogDir != "" &&
 				filepath.Clean(earlier.BinlogDir) == filepath.Clean(s.BinlogDir)
@@ -114,6 +154,22 @@ func (c *collector) sources(cfg *Config) {
 	}
 	n := Size(len(cfg.Sources))
 	c.check(cfg.Limits.Buffer/n >= leastBuffer, "limits.buffer", fmt.Sprintf("set at least %s", leastBuffer*n), "is shared by %d sources, and %s is too little for each", n, cfg.Limits.Buffer/n)
-	c.check(cfg.Checkpoint.Store != StoreKafka || strings.Contains(cfg.Checkpoint.Topic, namePlace), "checkpoint.topic",
-		"write "+namePlace+" in it", "would be shared by several relays")
+	// A topic without the name may hold the checkpoint of a single source, so the entries must say whose that is.
+	settled := cfg.continued() || !slices.ContainsFunc(cfg.Sources, func(s NamedSource) bool { return s.RelayName == "" })
+	c.check(cfg.Checkpoint.Store != StoreKafka || strings.Contains(cfg.Checkpoint.Topic, namePlace) || settled,
+		"checkpoint.topic", "write "+namePlace+" in it if this relay is new; if it has run with one source, keep the "+
+			"topic and add relay_name: "+cfg.Name+" to that source's entry", "would be shared by several relays")
+}
+
+// relayName checks the relay_name of an entry. --source takes both kinds of name, so it must differ from all others.
+func (c *collector) relayName(cfg *Config, entry int) {
+	name, path := cfg.Sources[entry].RelayName, fmt.Sprintf("sources[%d].relay_name", entry)
+	if name == "" {
+		return
+	}
+	c.check(namePattern.MatchString(name), path, "use 1 to 48 of A-Z a-z 0-9 . _ -", "%q is not a valid relay name", name)
+	for i, other := range cfg.Sources {
+		taken := other.Name == name || strings.EqualFold(cfg.nameOf(other), name) // MySQL's lock names ignore case
+		c.check(i == entry || !taken, path, "only one entry can continue a relay", "sources[%d] is called %q too", i, name)
+	}
 }

@@ -69,7 +69,7 @@ func (c *collector) visit(text string) bool {
 }
 
 // condition matches the path of a column's values under when or when_not.
-var condition = regexp.MustCompile(`^tables\[\d+\]\.when(_not)?\.`)
+var condition = regexp.MustCompile(inRules.String() + `\.when(_not)?\.`)
 
 // null reads YAML's null. It means that a key is not set, except as a value in a condition.
 func (c *collector) null(n *yaml.Node, t reflect.Type, path string) any {

@@ -12,23 +12,11 @@ import (
 func (c *collector) validate(cfg *Config) {
 	c.name(cfg)
 	c.sources(cfg)
-	c.require(len(cfg.Tables) > 0, "tables", "name at least one outbox table")
-	seen := map[TableName]int{}
-	for i := range cfg.Tables {
-		path := fmt.Sprintf("tables[%d]", i)
-		c.table(&cfg.Tables[i], path)
-		first, again := seen[cfg.Tables[i].Table]
-		if !again {
-			seen[cfg.Tables[i].Table] = i
-			continue
-		}
-		if _, given := c.origins[path+".snapshot"]; !given {
-			cfg.Tables[i].Snapshot = cfg.Tables[first].Snapshot
-		}
-		c.check(cfg.Tables[i].Snapshot == cfg.Tables[first].Snapshot, path+".snapshot", fmt.Sprintf("write it under tables[%d] alone, the first rule of the table", first), "differs from that of another rule")
+	c.requireRules(cfg)
+	for _, list := range cfg.ruleLists() {
+		c.rules(list)
 	}
 	c.polling(cfg)
-	c.afterPublish(cfg.Tables, cfg.impliedAction())
 	c.kafka(&cfg.Kafka)
 	c.schemaRegistry(cfg)
 	c.checkpoint(&cfg.Checkpoint, cfg.Kafka.Delivery)

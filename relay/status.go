@@ -50,6 +50,8 @@ type Status struct {
 	ReloadError string `json:"reload_error,omitempty"`
 	// Misconfigured says that a standby could not publish even with all servers up.
 	Misconfigured bool `json:"misconfigured,omitempty"`
+	// Entry is the name of the relay's entry in sources, or empty. The program that runs the relay sets it.
+	Entry string `json:"entry,omitempty"`
 }
 
 // Overview is what a process with several relays says: the body of its /status.

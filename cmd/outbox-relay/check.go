@@ -43,11 +43,13 @@ func (a *cli) check(source string, asJSON bool) error {
 	defer stop()
 	var reports []checkReport
 	failed := false
+	overlaps, _ := app.CheckOverlaps(ctx, cfg.Each()) // app.Check reports a source that does not respond
 	for i, one := range asked {
 		report, err := app.Check(ctx, one, a.adviceFor(cfg, one))
 		if err != nil {
 			return err
 		}
+		report.Items = append(report.Items, overlaps[one.Name]...)
 		if i == 0 { // the sources share one server
 			report.Items = append(report.Items, checkHTTP(cfg)...)
 		}

@@ -13,6 +13,12 @@ import (
 // method is how it wants passwords; with caching_sha2_password it has no key to encrypt them with.
 func fakeMySQL(t *testing.T, version, method string) string {
 	t.Helper()
+	return serveMySQL(t, version, method, fakeAnswers{version: version})
+}
+
+// serveMySQL is fakeMySQL with other responses.
+func serveMySQL(t *testing.T, version, method string, answers server.Handler) string {
+	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +37,7 @@ func fakeMySQL(t *testing.T, version, method string) string {
 			}
 			go func() { // ends with the connection
 				defer c.Close()
-				conn, err := s.NewCustomizedConn(c, users, fakeAnswers{version: version})
+				conn, err := s.NewCustomizedConn(c, users, answers)
 				for err == nil {
 					err = conn.HandleCommand()
 				}

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -91,10 +91,13 @@ func parseTableNames(args []string) (tables []binlog.TableName, _ error) {
 	return tables, nil
 }
 
+// ruleSetting matches a --set of a rule.
+var ruleSetting = regexp.MustCompile(`^(sources[][.\d]+)?tables`)
+
 // loadWithoutRules loads the settings that init starts from. It ignores the default files, one of which the shell
 // may just have emptied for the output.
 func (a *cli) loadWithoutRules(name, mysql, brokers, source string) (*config.Config, error) {
-	if slices.ContainsFunc(a.sets, func(set string) bool { return strings.HasPrefix(set, "tables") }) {
+	if slices.ContainsFunc(a.sets, ruleSetting.MatchString) {
 		return nil, usageError{errors.New("init writes the rules itself: edit its output instead of using --set tables")}
 	}
 	o := config.Options{File: a.file, Search: []string{}, Env: os.Environ(), Sets: []string{"tables.0.table=any.table"}}

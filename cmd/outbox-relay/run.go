@@ -20,6 +20,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/systemd"
 	"outbox-relay/relay"
 	"outbox-relay/relay/fleet"
@@ -148,6 +149,7 @@ func (a *cli) run(f app.RunOptions, timeout timeLimit, load func() (*config.Conf
 	}
 	go systemd.Notify(ctx, members, log)
 	log.Info("outbox-relay starts", "name", cfg.Name, "version", v, "commit", c, "http", address, "sources", len(each))
+	defer async.Start(ctx, reloader.WatchOverlaps)()
 	defer onSignal(ctx, hangups, func(ctx context.Context) { reloader.Reload(ctx, load) })()
 	if err = runWithin(ctx, timeout, members); errors.Is(err, relay.ErrFrozen) {
 		exitAfter(time.Second, log) // what follows may be frozen too

@@ -107,7 +107,7 @@ func only(v *relay.Overview, name string) error {
 		return nil
 	}
 	for _, s := range v.Sources {
-		if s.Name == name || s.Name == v.Name+"-"+name {
+		if s.Name == name || s.Entry == name || s.Name == v.Name+"-"+name {
 			v.Sources = []relay.Status{s}
 			return nil
 		}

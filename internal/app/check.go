@@ -67,6 +67,9 @@ func checkRequirements(
 		}
 		absent = errors.Is(err, checkpoint.ErrNotFound)
 		if absent && !cfg.Source.Polls() {
+			if err := f.checkGrowth(ctx, cfg); err != nil {
+				return nil, err
+			}
 			if err := f.checkOtherStores(ctx, cfg, otherStoresTimeout); err != nil {
 				return nil, err
 			}

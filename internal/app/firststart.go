@@ -28,6 +28,9 @@ func (f RunOptions) firstStart(
 	if err != nil {
 		return nil, err
 	}
+	if err := f.checkGrowth(ctx, cfg); err != nil {
+		return nil, err
+	}
 	if err := f.checkOtherStores(ctx, cfg, otherStoresTimeout); err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ import (
 
 var (
 	// ruleKeys are the keys for which a reload replaces the relay.
-	ruleKeys = regexp.MustCompile(`^(tables|poison)\b`)
+	ruleKeys = regexp.MustCompile(`^(tables|poison|sources\[\d+\]\.tables)\b`)
 	// harmlessKeys change without that. source.start is often removed after the first start.
 	harmlessKeys = regexp.MustCompile(`^(log\.level|source\.start|sources\[\d+\]\.start)$`)
 	ruleIndex    = regexp.MustCompile(`tables\[\d+\]`)
@@ -38,6 +38,7 @@ type Reloader struct {
 	log     *slog.Logger
 	level   *slog.LevelVar
 	runners []*Runner
+	changed chan struct{} // wakes WatchOverlaps after a reload
 	leases  lease.Group
 
 	reloads *prometheus.CounterVec
@@ -47,7 +48,7 @@ type Reloader struct {
 // NewReloader returns the reloader of a process that starts with cfg. level is the level of log.
 func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg prometheus.Registerer) *Reloader {
 	r := &Reloader{
-		first: cfg, log: log, level: level,
+		first: cfg, log: log, level: level, changed: make(chan struct{}, 1),
 		reloads: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "outbox_relay_config_reloads_total", Help: "Reloads of the configuration, by result: success or failure.",
 		}, []string{"result"}),
@@ -72,6 +73,9 @@ func (r *Reloader) Add(one *config.Config, f RunOptions, log *slog.Logger) *Runn
 	f.member = r.leases.Add(f.identity(one).Name)
 	runner := &Runner{
 		cfg: one, flags: f, log: log, reloadError: &r.failure, reverted: func(err error) { r.failed(log, err) },
+	}
+	if entries := r.first.Sources; len(entries) > 0 {
+		runner.entry = entries[len(r.runners)].Name
 	}
 	r.runners = append(r.runners, runner)
 	return runner
@@ -102,6 +106,10 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 		}
 	}
 	wg.Wait()
+	select {
+	case r.changed <- struct{}{}:
+	default:
+	}
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(cfg.Log.Level)) // checked by config
 	r.level.Set(min(level, r.level.Level()))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"sync"
 
 	"github.com/google/uuid"
@@ -84,12 +85,17 @@ var runID = sync.OnceValue(func() string { return uuid.Must(uuid.NewV7()).String
 // RuleFaults compiles the rules and returns the errors in their templates, and those of the tracing settings.
 func RuleFaults(cfg *config.Config) []config.Fault {
 	out := tracingFaults(cfg)
-	var faults router.Faults
-	if _, err := router.New(routes(cfg.Each()[0])); len(cfg.Tables) == 0 || !errors.As(err, &faults) {
-		return out
-	}
-	for _, f := range faults {
-		out = append(out, cfg.Fault(fmt.Sprintf("tables[%d].%s", f.Rule, f.Field), f.Text, ""))
+	for _, one := range cfg.Each() {
+		var faults router.Faults
+		if _, err := router.New(routes(one)); len(one.Tables) == 0 || !errors.As(err, &faults) {
+			continue
+		}
+		for _, f := range faults {
+			fault := one.Fault(fmt.Sprintf("tables[%d].%s", f.Rule, f.Field), f.Text, "")
+			if !slices.Contains(out, fault) { // sources may share the rule
+				out = append(out, fault)
+			}
+		}
 	}
 	return out
 }

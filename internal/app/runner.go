@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -19,11 +20,13 @@ import (
 // Runner runs the relay of one source, and replaces it when the rules change. Open and Run belong to one goroutine.
 // The other methods are safe for concurrent use after the first Open.
 type Runner struct {
+	entry       string // its name in sources, or empty
 	flags       RunOptions
 	log         *slog.Logger
 	metrics     *relay.Registrations
-	reverted    func(error)             // reports that reloaded rules could not start
-	reloadError *atomic.Pointer[string] // why the process's last reload failed; holds nil if it did not
+	reverted    func(error)              // reports that reloaded rules could not start
+	reloadError *atomic.Pointer[string]  // why the process's last reload failed; holds nil if it did not
+	overlaps    atomic.Pointer[[]string] // warnings about tables that other sources read too
 
 	mu       sync.Mutex
 	cfg      *config.Config
@@ -128,9 +131,13 @@ func (r *Runner) current() *relay.Relay {
 	return r.relay
 }
 
-// Status is relay.Relay.Status, with the outcome of the last reload.
+// Status is relay.Relay.Status, with the outcome of the last reload and the overlaps with other sources.
 func (r *Runner) Status() relay.Status {
 	s := r.current().Status()
+	s.Entry = r.entry
+	if warnings := r.overlaps.Load(); warnings != nil {
+		s.Warnings = slices.Concat(s.Warnings, *warnings)
+	}
 	if reason := r.reloadError.Load(); reason != nil {
 		s.ReloadError, s.LastError = *reason, cmp.Or(s.LastError, "the last reload failed: "+*reason)
 	}

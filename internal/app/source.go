@@ -124,10 +124,14 @@ func CheckStart(cfg *config.Config) error {
 }
 
 func errNoStart(cfg *config.Config) error {
-	return ConfigError(fmt.Sprintf("there is no checkpoint at %s and source.start is not set; "+
+	var grown string
+	if former := cfg.BeforeSources(); former != nil {
+		grown = "if this was the only source of " + former.Name + ", " + relayNameAdvice(cfg, former.Name) + "; "
+	}
+	return ConfigError(fmt.Sprintf("there is no checkpoint at %s and source.start is not set; %s"+
 		"if this relay has run before, restore its checkpoint or store its position with outbox-relay checkpoint set; "+
 		"otherwise set source.start to snapshot (all rows), earliest, a position, a time or latest (new rows only)",
-		StoreLocation(cfg)))
+		StoreLocation(cfg), grown))
 }
 
 // ownTable returns the checkpoint table if it is on the source. Otherwise a table of that name is not the relay's.

@@ -28,9 +28,19 @@ func MatchTableCase(ctx context.Context, cfg *config.Config) (warnings []config.
 		}
 	}
 	lookups.Wait()
-	known := slices.Concat(found...)
+	for i, s := range cfg.Sources {
+		if s.Tables != nil {
+			warnings = append(warnings, respell(&cfg.Sources[i].Tables, found[i], each[i])...)
+			found[i] = nil
+		}
+	}
+	return append(warnings, respell(&cfg.Tables, slices.Concat(found...), cfg)...)
+}
+
+// respell gives a list of rules the spellings of the known tables. cfg locates the list for the warnings.
+func respell(list *[]config.Table, known []router.TableName, cfg *config.Config) (warnings []config.Fault) {
 	var rules []config.Table
-	for i, rule := range cfg.Tables {
+	for i, rule := range *list {
 		written := rule.Table
 		for _, name := range spellings(router.TableName{Schema: written.Schema, Name: written.Table}, known) {
 			rule.Table = config.TableName{Schema: name.Schema, Table: name.Name}
@@ -41,7 +51,7 @@ func MatchTableCase(ctx context.Context, cfg *config.Config) (warnings []config.
 			}
 		}
 	}
-	cfg.Tables = rules
+	*list = rules
 	return warnings
 }
 

@@ -171,7 +171,7 @@ func choose(o Options, r *http.Request) ([]Relay, error) {
 	var names []string
 	for _, one := range o.Relays {
 		s := one.Status()
-		if s.Name == name || o.Name != "" && s.Name == o.Name+"-"+name {
+		if s.Name == name || s.Entry == name || o.Name != "" && s.Name == o.Name+"-"+name {
 			return []Relay{one}, nil
 		}
 		names = append(names, s.Name)

@@ -1,0 +1,107 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/router"
+)
+
+// checkGrowth refuses the first start of an entry of sources whose tables were published before the configuration had
+// sources. A copy of the checkpoint would not do: the lease, dead letters and parked keys belong to the old name too.
+func (f RunOptions) checkGrowth(ctx context.Context, cfg *config.Config) error {
+	former := cfg.BeforeSources()
+	if former == nil || f.Sink == SinkStdout {
+		return nil
+	}
+	store, c, err := f.formerCheckpoint(ctx, former)
+	if c == nil || !tablesOverlap(c.Tables, namesOf(cfg)) {
+		return err
+	}
+	refusal := &checkpoint.Error{Op: "loading checkpoint", Path: absoluteLocation(cfg)}
+	same, err := wasReadFor(ctx, cfg, c)
+	if err != nil {
+		refusal.Err = fmt.Errorf("cannot compare the source with the checkpoint of %s: %w", former.Name, err)
+		refusal.Passing = true
+		return refusal
+	}
+	if !same {
+		return nil
+	}
+	refusal.Err = ConfigError(fmt.Sprintf("there is none, but the relay %s has one for this server, "+
+		"and a new start would repeat or skip rows", former.Name))
+	refusal.Hint = "to continue from it, " + relayNameAdvice(cfg, former.Name)
+	if from := store.Checkpoint.Store; from != cfg.Checkpoint.Store {
+		refusal.Hint += ", and keep checkpoint.store: " + from + " until you move it with outbox-relay checkpoint move"
+	}
+	refusal.Hint += "; only if this is a new shard, such as a copy of that server, add relay_name: " + cfg.Name
+	return refusal
+}
+
+// relayNameAdvice says how the entry of cfg continues the relay that its configuration is named after.
+func relayNameAdvice(cfg *config.Config, former string) string {
+	return "add relay_name: " + former + " to the entry " + strings.TrimPrefix(cfg.Name, former+"-") + " of sources"
+}
+
+// formerCheckpoint returns the checkpoint of former in any store and the configuration that leads to it, or nil.
+func (f RunOptions) formerCheckpoint(
+	ctx context.Context, former *config.Config,
+) (*config.Config, *checkpoint.Checkpoint, error) {
+	c, err := ReadCheckpoint(ctx, former)
+	failure, _ := errors.AsType[*checkpoint.Error](err)
+	switch {
+	case err == nil:
+		return former, c, nil
+	case kafkaread.Denied(err): // an account that never had that relay has no ACL for it
+	case failure != nil && failure.Passing:
+		return nil, nil, err
+	}
+	store, c := f.newestElsewhere(ctx, former, otherStoresTimeout)
+	return store, c, ctx.Err()
+}
+
+// tablesOverlap reports whether a table or pattern of one list covers one of the other.
+func tablesOverlap(a, b []string) bool {
+	return slices.ContainsFunc(a, func(table string) bool { return router.Watches(b, table) }) ||
+		slices.ContainsFunc(b, func(table string) bool { return router.Watches(a, table) })
+}
+
+// wasReadFor reports whether c is a position on a server of the source. It fails if none responds.
+func wasReadFor(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoint) (bool, error) {
+	responded := false
+	err := onSource(ctx, cfg, func(conn *binlog.Conn, l binlog.Login) error {
+		server, err := conn.Server(l.Address)
+		if err != nil || hasHistoryOf(server, c) {
+			return err
+		}
+		responded = true
+		return errors.New("another server")
+	})
+	if err != nil && responded {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// hasHistoryOf reports whether c was saved for this server, or for one whose transactions it has replicated.
+func hasHistoryOf(server *binlog.Server, c *checkpoint.Checkpoint) bool {
+	named := c.SourceUUID != "" && c.SourceUUID != gtid.UUID{}.String()
+	switch {
+	case named && c.SourceUUID == server.UUID.String():
+		return true
+	case server.Executed == nil, named && mysqlsession.IsMariaDB(server.Version): // unrelated servers share domains
+		return false
+	}
+	unknown := c.GTIDSet.Clone()
+	unknown.Subtract(server.Executed)
+	return !unknown.Equal(c.GTIDSet)
+}
