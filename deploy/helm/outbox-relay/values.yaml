@@ -9,6 +9,7 @@ image:
 imagePullSecrets: []
 
 # The relay's configuration; see "outbox-relay config example". name, source, tables and kafka are required.
+# An entry of sources may have its own tables instead.
 # The chart sets http.address, and has defaults for checkpoint.path and limits.spool_dir. A change replaces the pods.
 config:
   log: {format: json}

@@ -34,7 +34,11 @@
 
 {{/* Takes a configuration, and fails if a key or a connection string holds a secret. ${env:NAME} holds none. */}}
 {{- define "outbox-relay.refuseSecrets" -}}
-{{- $json := omit . "tables" | toRawJson | replace `\\` "_" | replace `\"` "_" }}
+{{- $sections := list (omit . "tables" "sources") }}
+{{- range .sources }}
+  {{- $sections = append $sections (omit . "tables") }}
+{{- end }}
+{{- $json := $sections | toRawJson | replace `\\` "_" | replace `\"` "_" }}
 {{- $json = regexReplaceAll `\$\{env:[\w.-]+(:-)?\}` $json "" }}
 {{- $secret := regexMatch `"(\w*password|client_secret)":("[^"]|[^"n])` $json }}
 {{- /* A receiver's token can be the whole login. */}}

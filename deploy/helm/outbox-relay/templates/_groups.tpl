@@ -44,10 +44,16 @@ only its sources in .Values.config. Without groups, it renders the template once
   {{- fail "a checkpoint file cannot move between groups; set config.checkpoint.store to mysql or kafka" }}
 {{- end }}
 {{- $groupOf := dict }}
+{{- $relays := dict }}
 {{- range .Values.config.sources }}
   {{- if hasKey $groupOf (toString .name) }}
     {{- fail (printf "config.sources has two entries named %v; give each its own name" .name) }}
   {{- end }}
+  {{- $relay := .relay_name | default (printf "%v-%v" $.Values.config.name .name) | toString }}
+  {{- if hasKey $relays $relay }}
+    {{- fail (printf "config.sources has two entries with the relay name %s; remove relay_name from one" $relay) }}
+  {{- end }}
+  {{- $_ := set $relays $relay true }}
   {{- $_ := set $groupOf (toString .name) "" }}
 {{- end }}
 {{- range $group, $names := .Values.groups }}
