@@ -196,12 +196,11 @@ func limitMemory(cfg *config.Config) {
 		base = 20 << 20 // code, stacks, connection buffers and one request per broker being encoded
 		more = 2 << 20  // of each further source: connections and their buffers
 
-		audits    = 2 << 20 // the rows and records that all audits sort and compare
-		eachAudit = 3 << 19 // its binlog reader and connections
+		moreAudit = 1700 << 10 // of each further audit: its binlog reader and connections
 	)
 	limit := base + int64(cfg.Limits.Buffer) + more*int64(max(len(cfg.Sources)-1, 0))
 	if cfg.Audit.Enabled {
-		limit += audits + eachAudit*int64(max(len(cfg.Sources), 1))
+		limit += moreAudit * int64(max(len(cfg.Sources)-1, 0))
 	}
 	if cfg.Tracing.Enabled {
 		limit += app.TracingMemory
