@@ -23,7 +23,7 @@ var errUpdateCutOff = fmt.Errorf("%w: an update is cut off", ErrMalformed)
 // for Reset. Reusing it for events in memory does not allocate.
 type Updates struct {
 	// Before and After are the images of the current row. A JSON column that was changed in part, and a large value of a
-	// streamed event, are CellDropped, with a Raw that only serves Cell.Equal.
+	// streamed event, are CellDropped, with a Raw that only serves Cell.SameBytes.
 	Before, After []Cell
 
 	table       *Table
@@ -40,8 +40,8 @@ type Updates struct {
 	err      error
 }
 
-// Equal reports whether two cells of one column are known to hold the same bytes.
-func (c Cell) Equal(other Cell) bool {
+// SameBytes reports whether two cells of one column are known to hold the same bytes.
+func (c Cell) SameBytes(other Cell) bool {
 	switch {
 	case c.State == other.State:
 		return c.State != CellAbsent && bytes.Equal(c.Raw, other.Raw)
@@ -49,7 +49,7 @@ func (c Cell) Equal(other Cell) bool {
 		sum := sha256.Sum256(c.Raw)
 		return bytes.Equal(sum[:], other.Raw)
 	case c.State == CellDropped && other.State == CellValue:
-		return other.Equal(c)
+		return other.SameBytes(c)
 	}
 	return false
 }

@@ -58,7 +58,7 @@ func newTable(source *event.Table, binding *router.Binding, policy mark.Policy) 
 
 // mayChange reports whether an update sets a column to a value that it is not known to have had.
 func mayChange(before, after event.Cell) bool {
-	return after.State != event.CellAbsent && !before.Equal(after)
+	return after.State != event.CellAbsent && !before.SameBytes(after)
 }
 
 func (t *table) changesKey(before, after []event.Cell) bool {
