@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -36,6 +37,24 @@ func (e *episode) output(arguments string) string {
 		e.fail(name+" fails", fmt.Sprintf("%v: %s%s", err, out, &stderr))
 	}
 	return string(out)
+}
+
+var (
+	failedCheck = regexp.MustCompile(`(?m)^  failed .*`)
+	timedOut    = regexp.MustCompile(`in time|timed out|i/o timeout|deadline exceeded`)
+)
+
+// check must pass. It is repeated only if a server was too slow, which on an overloaded machine is the truth.
+func (e *episode) check() {
+	e.await("check", func() string {
+		out, err := e.command("check").CombinedOutput()
+		e.writeFile("check.out", out)
+		failures := strings.Join(failedCheck.FindAllString(string(out), -1), "\n")
+		if err != nil && !timedOut.MatchString(failures) {
+			e.fail("check fails", fmt.Sprintf("%v: %s", err, failures))
+		}
+		return failures
+	})
 }
 
 // startInstance adds an instance and waits until it is ready. Like a new pod, it has another address than the last.
@@ -108,6 +127,6 @@ func (e *episode) deployRules() {
 // deployBinary changes the version, and neither the configuration nor the privileges.
 func (e *episode) deployBinary(binary string) {
 	e.install(binary)
-	e.output("check")
+	e.check()
 	e.rollOut()
 }

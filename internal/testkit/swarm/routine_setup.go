@@ -172,7 +172,7 @@ func (e *episode) prepare() {
 	e.createTopics(e.application.aggregates...)
 	e.grantMySQL()
 	e.grantKafka()
-	e.output("check")
+	e.check()
 }
 
 func topicOf(rule section, aggregate string) string {
