@@ -88,6 +88,9 @@ func (e *episode) addTable() {
 	rule := productionRule(e.createOutbox(table))
 	if e.plan.is("mode", "binlog") {
 		rule["from"] = "snapshot"
+		if e.plan.is("shape", "uuid") { // as check advises
+			rule["snapshot"] = section{"order_by": "created_at"}
+		}
 	}
 	e.application.hold(func() { e.application.tables = append(e.application.tables, table) })
 	e.rules = append(e.rules, rule)

@@ -58,6 +58,9 @@ func (r alertRule) scaled() alertRule {
 		return fmt.Sprint(scaleDuration(seconds+"s", recoveryTime).Seconds())
 	})
 	r.Expr = promDuration.ReplaceAllStringFunc(r.Expr, func(window string) string {
+		if strings.HasPrefix(r.Expr, "absent_over_time(") { // this window is a delay
+			return scaleDuration(window, recoveryTime).String()
+		}
 		return scaleDuration(window, time.Second).String()
 	})
 	switch {

@@ -19,7 +19,7 @@ import (
 )
 
 const prometheusConfig = `
-global: {scrape_interval: 1s, evaluation_interval: 1s}
+global: {scrape_interval: 3s, evaluation_interval: 1s}
 rule_files: [alerts.yaml]
 scrape_configs:
   - {job_name: outbox-relay, static_configs: [{targets: %s}]}

@@ -164,11 +164,15 @@ func productionRule(printed section) section {
 	return rule
 }
 
-// prepare writes the configuration, creates its topics and privileges, and runs check.
-func (e *episode) prepare() {
+func (e *episode) writeConfig() {
 	e.config["tables"] = e.rules
 	e.writeFile("outbox-relay.yaml", get(yaml.Marshal(e.config)))
 	e.Logf("rules: %s", get(json.Marshal(e.rules)))
+}
+
+// prepare writes the configuration, creates its topics and privileges, and runs check.
+func (e *episode) prepare() {
+	e.writeConfig()
 	e.createTopics(e.application.aggregates...)
 	e.grantMySQL()
 	e.grantKafka()

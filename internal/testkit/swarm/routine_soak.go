@@ -16,6 +16,9 @@ import (
 const soakPlan = "routine large-transaction change-key change-value restart-mysql change-key rotate-passwords " +
 	"change-value restart-kafka change-key migrate change-value expire-records"
 
+// ruleChanges fill the checkpoint's history of rules, so that it is at its limit before the peaks are compared.
+const ruleChanges = 64
+
 // maxGrowth bounds a late peak, as a multiple of the early one.
 const maxGrowth = 1.2
 
@@ -81,8 +84,13 @@ func executeSoak(b binaries, p plan, length time.Duration, out io.Writer) result
 		in := e.instances[0]
 		db := e.primary.DB(e, "")
 		used := &peaks{began: time.Now(), length: length, ninths: map[resource][9]float64{}}
-		stop := repeat(200*time.Millisecond, func() { e.sample(in, db, used) })
+		stop := repeat(500*time.Millisecond, func() { e.sample(in, db, used) })
 		defer stop()
+		for range ruleChanges {
+			e.rules[0]["key"] = e.newName("v") + "-{aggregate_id}"
+			e.writeConfig()
+			e.reload()
+		}
 		for time.Since(used.began) < length {
 			e.perform(p.steps[e.steps%len(p.steps)])
 			if e.steps%len(p.steps) == 0 { // a file in use lasts too briefly to be sampled, so count those that stay
