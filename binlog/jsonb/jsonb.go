@@ -93,6 +93,9 @@ func appendText(dst, doc []byte, known *shapes) ([]byte, error) {
 
 // document appends a document to dst. On an error it returns dst unchanged.
 func (w *writer) document(dst, doc []byte) ([]byte, error) {
+	if text, ok := VerbatimText(doc); ok && !w.debezium {
+		return append(dst, text...), nil
+	}
 	if err := w.value(doc[0], doc[1:], MaxDepth); err != nil {
 		return dst, err
 	}

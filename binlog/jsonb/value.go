@@ -13,6 +13,7 @@ func Root(doc []byte) Value {
 	if len(doc) == 0 {
 		return Value{literal, nullLiteral}
 	}
+	doc = parsed(doc)
 	return Value{doc[0], doc[1:]}
 }
 

@@ -168,6 +168,7 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	if how.Chunk > 0 {
 		s.query.Limit = min(s.query.Limit, how.Chunk)
 	}
+	s.query.VerbatimJSON = !s.table.JSONTypes
 	if s.table.JSONTypes {
 		s.query.TypeConn = &s.types
 	}

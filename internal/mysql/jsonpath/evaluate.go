@@ -36,6 +36,9 @@ type Evaluator struct {
 
 // Binary appends the result of p on the value of a JSON column. found is false where MySQL returns NULL.
 func (e *Evaluator) Binary(dst, doc []byte, p *Path) (_ []byte, found bool, err error) {
+	if text, ok := jsonb.VerbatimText(doc); ok {
+		return e.evaluatePrinted(dst, text, p, p.legs)
+	}
 	v, legs := jsonb.Root(doc), p.legs
 	for ; len(legs) > 0 && legs[0].kind <= legElement; legs = legs[1:] {
 		switch l := &legs[0]; {
@@ -57,8 +60,13 @@ func (e *Evaluator) Binary(dst, doc []byte, p *Path) (_ []byte, found bool, err 
 	if e.subtree, err = v.Append(e.subtree[:0]); err != nil {
 		return dst, false, err
 	}
+	return e.evaluatePrinted(dst, e.subtree, p, legs)
+}
+
+// evaluatePrinted applies the last legs of p to text as MySQL prints it.
+func (e *Evaluator) evaluatePrinted(dst, text []byte, p *Path, legs []leg) (_ []byte, found bool, err error) {
 	e.path = p
-	e.doc = e.subtree
+	e.doc = text
 	e.printed = true
 	return e.evaluate(dst, legs)
 }

@@ -119,6 +119,9 @@ func compareRows(t *testing.T, e *jsonpath.Evaluator, rows *sql.Rows, path *json
 		if got != want {
 			t.Fatalf("path %q on %s:\n got %v\nwant %v", pathText, text, got, want)
 		}
+		if verbatim := bothArrows(e.Binary(nil, jsonb.Verbatim(nil, printed), path)); verbatim != want[1] {
+			t.Fatalf("path %q on verbatim %s:\n got %v\nwant %v", pathText, printed, verbatim, want[1])
+		}
 		if got[0][0].Valid {
 			n++
 		}

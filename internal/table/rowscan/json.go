@@ -21,6 +21,9 @@ const codeInvalidPath = 3143 // ER_INVALID_JSON_PATH
 // appendImage appends column i of the current row in the form of a binlog row image.
 func (r *Rows) appendImage(dst []byte, i int) ([]byte, error) {
 	col, text := &r.plan.table.Columns[i], r.texts[i]
+	if col.Type == event.ColumnJSON && r.query.VerbatimJSON {
+		return jsonb.Verbatim(dst, text), nil
+	}
 	if col.Type != event.ColumnJSON || r.query.TypeConn == nil {
 		return value.AppendImage(dst, col, text)
 	}

@@ -27,6 +27,8 @@ type Query struct {
 	TypeConn   *TypeConn     // if set, the types of ambiguous JSON values are looked up
 	Extra      string        // an expression to select too, if any; see Rows.Extra
 	Lock       string        // such as FOR UPDATE, if any
+	// VerbatimJSON leaves documents unparsed; see jsonb.Verbatim. It overrides TypeConn.
+	VerbatimJSON bool
 }
 
 // Rows is the result of a Query, in key order. Its connection is busy until Next returns false.
