@@ -29,7 +29,7 @@ func (t *table) choosePolling() {
 		t.ask("rows would be published before their %s, which is no DATETIME, TIMESTAMP or INT of Unix seconds", c.Name)
 	}
 	if t.find("lockedby") != nil && t.find("lockeduntil") != nil {
-		t.note("If no other worker polls this table, save nearly half of MySQL's work by turning row leases off:")
+		t.note("If no other worker polls this table, save about 40%% of MySQL's work by turning row leases off:")
 		t.note("set poll.locked_by and poll.locked_until to none.")
 	}
 	a := &t.rule.AfterPublish

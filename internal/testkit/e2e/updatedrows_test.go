@@ -76,9 +76,9 @@ func TestUpdatedPlaceholderIsNotCalledVerified(t *testing.T) {
 	named := s.expectUpdated("2")
 	commandSays(t, s.relay, 0, named.Publish, "status")
 	commandSays(t, s.relay, 64, "cannot be combined", "replay", "--updated", "--topic=other")
-	s.follow(named.Publish+" --dry-run")
+	s.follow(named.Publish + " --dry-run")
 	for range 2 {
-		s.follow(named.Publish+" --yes")
+		s.follow(named.Publish + " --yes")
 		expectPlainValues(t, topic, "plain", "{}", "final")
 	}
 	s.expectVerified(2)
@@ -102,7 +102,7 @@ func TestUpdatedNullPlaceholderGetsAdviceThatPublishesIt(t *testing.T) {
 		}
 		s.follow(halt.Command)
 		waitRelayed(t, s.Site, r)
-		s.follow(publish+" --yes")
+		s.follow(publish + " --yes")
 		expectPlainValues(t, topic, "final")
 		s.awaitPlain(1, "status = 'PUBLISHED'")
 		waitStatus(t, r, "the warning is gone", func(st relay.Status) bool { return st.Ready && st.UpdatedRows == nil })
@@ -129,7 +129,7 @@ func TestUpdatedByAnUpsertDoesNotStayPendingUnnamed(t *testing.T) {
 			t.Errorf("%s is %v, %v", metric, n, err)
 		}
 	}
-	s.follow(named.Publish+" --yes")
+	s.follow(named.Publish + " --yes")
 	expectPlainValues(t, topic, "first", "second")
 	s.awaitPlain(1, "status = 'PUBLISHED'")
 	s.expectVerified(1)
@@ -145,7 +145,7 @@ func TestUpdatedByAReplaceWithAUUIDIsNamed(t *testing.T) {
 	s.exec("REPLACE INTO plain_1 (id, k, v) VALUES (UUID_TO_BIN('" + id + "'), 'k', 'second')")
 	named := s.expectUpdated(id)
 	stop(t, s.relay)
-	s.follow(named.Publish+" --yes")
+	s.follow(named.Publish + " --yes")
 	expectPlainValues(t, topic, "first", "second")
 	s.run()
 	if st := s.audited(); st.UpdatedRows != nil {
@@ -187,7 +187,7 @@ func TestUpdatedRowIsDeletedOnlyOnceItIsPublished(t *testing.T) {
 	s.exec("BEGIN; INSERT INTO plain_1 (n, k, v) VALUES (1, 'k', 'a'), (2, 'k', 'b'); " +
 		"UPDATE plain_1 SET price = 7 WHERE n = 1; COMMIT")
 	s.awaitPlain(0, "n = 2")
-	s.follow(s.expectUpdated("652775/1").Publish+" --yes")
+	s.follow(s.expectUpdated("652775/1").Publish + " --yes")
 	expectPlainValues(t, topic, "a", "b", "a")
 	s.awaitPlain(0, "TRUE")
 }
