@@ -21,8 +21,12 @@ import (
 	"outbox-relay/router"
 )
 
-// standbyInterval is how often a ready standby repeats its checks and renews its connections.
-const standbyInterval = 5 * time.Minute
+const (
+	// standbyInterval is how often a ready standby repeats its checks, which use new connections.
+	standbyInterval = 5 * time.Minute
+	// kafkaWatchLife is how long its probe keeps a connection to Kafka.
+	kafkaWatchLife = 30 * time.Minute
+)
 
 // wireStandby sets the options with which a standby finds out whether it could publish.
 func wireStandby(o *relay.Options, cfg *config.Config, f RunOptions) {
@@ -149,7 +153,7 @@ func standbyProbe(cfg *config.Config, rules *router.Router, store *storeWatch) f
 			if err := probeKafka(ctx, cfg, topics); err != nil {
 				return err
 			}
-			watch = conn.StartWatch(ctx, kafkaConn(cfg), watched, standbyInterval)
+			watch = conn.StartWatch(ctx, kafkaConn(cfg), watched, kafkaWatchLife)
 		}
 		if cfg.Checkpoint.Store == config.StoreKafka {
 			return nil
