@@ -21,8 +21,7 @@ func (r *replaying) settleUpdated(ctx context.Context, source string, rows *app.
 	if len(r.sources) == 1 {
 		source = r.source
 	}
-	quiet := *r.cli
-	quiet.out = io.Discard
+	quiet := cli{out: io.Discard, err: r.err, file: r.file, sets: r.sets, command: r.command}
 	for _, n := range rows.Notices {
 		if err := quiet.dismiss(ctx, n.ListedID(), source); err != nil {
 			// Not an error: a job that is retried would publish the rows again.

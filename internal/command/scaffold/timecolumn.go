@@ -11,7 +11,8 @@ const (
 	// createdWords suggest the time of the insert, the surest first.
 	createdWords = "created create creation createdat createdon createddate createdtime createtime createdate " +
 		"creationtime creationdate datecreated ctime inserted insert insertion insertedat added enqueued queued " +
-		"recorded stored written occurred occured occurredat occurredon raised publication timestamp"
+		"recorded stored written occurred occurredat occurredon raised publication timestamp " +
+		"occured" //nolint:misspell // a usual spelling in column names
 	// A name that consists of timeWords, such as event_time, says no more than that it is the row's time.
 	timeWords = "time timestamp stamp date datetime ts dt at on utc gmt event eventtime message msg ms millis epoch unix"
 	// laterWords name a time that is not that of the insert.

@@ -15,7 +15,7 @@ func TestAFailoverDoesNotLookLikeAServerThatIsDown(t *testing.T) {
 	m := new(Group).Add("orders-a")
 	began := time.Now()
 	for _, step := range []struct {
-		second    time.Duration
+		second    int
 		announced bool
 		want      Reach
 	}{
@@ -27,7 +27,7 @@ func TestAFailoverDoesNotLookLikeAServerThatIsDown(t *testing.T) {
 		{19, true, HeldElsewhere},
 	} {
 		m.record(State{Err: syscall.ECONNREFUSED})
-		m.recordAnnouncement(step.announced, began.Add(step.second*time.Second))
+		m.recordAnnouncement(step.announced, began.Add(time.Duration(step.second)*time.Second))
 		if got := m.Reach(); got != step.want {
 			t.Fatalf("at second %d: got %d, want %d", step.second, got, step.want)
 		}

@@ -93,7 +93,7 @@ func (s *server) relayPage(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "This relay is not running. Continue the scenario, then reload.", http.StatusNotFound)
 		return
 	}
-	http.Redirect(w, r, url, http.StatusFound)
+	http.Redirect(w, r, url, http.StatusFound) //nolint:gosec // the address of one of our own relays
 }
 
 // advance continues the named scenario, or starts it if the latest run is over or belongs to another.
