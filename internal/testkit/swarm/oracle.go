@@ -122,6 +122,11 @@ func (l possibleLoss) mayComeLate() bool {
 
 func (l possibleLoss) ofAudit() bool { return l.Reason == "audit" || l.Reason == "unaudited" }
 
+// namesRows reports whether its command selects rows by id, and not a period.
+func (l possibleLoss) namesRows() bool {
+	return strings.Contains(l.Verify, " --ids ") || strings.Contains(l.Verify, " --loss ")
+}
+
 func (l possibleLoss) covers(r row) bool {
 	names := func(list []string) bool {
 		return len(list) == 0 || slices.ContainsFunc(list, func(name string) bool {
@@ -173,6 +178,12 @@ func (e *evidence) takenByKafka(r row) []*harm {
 	return slices.DeleteFunc(slices.Clone(e.harms), func(h *harm) bool { return h.topicsOf == nil || !h.reaches(r) })
 }
 
+// auditMustNotice reports whether the audit looked for a row only after Kafka had lost it.
+func (e *evidence) auditMustNotice(r row, h *harm) bool {
+	began := r.began.Add(-passSlack)
+	return e.audited && !e.forgetful && began.After(h.unaudited) && began.After(e.unknown)
+}
+
 // present returns the numbers of the rows that Kafka has at the end.
 func (e *evidence) present() map[int]bool {
 	present := map[int]bool{}
@@ -209,8 +220,8 @@ func (e *evidence) lostRows() (faults []fault) {
 // explain returns the kind of fault that a missing row is unless a possible loss covers it, or "" if it is none.
 func (e *evidence) explain(r row) string {
 	if taken := e.takenByKafka(r); len(taken) > 0 {
-		h, began := taken[0], r.began.Add(-passSlack)
-		if h.witnessed || e.audited && !e.forgetful && began.After(h.unaudited) && began.After(e.unknown) {
+		h := taken[0]
+		if h.witnessed || e.auditMustNotice(r, h) {
 			return "Kafka's loss goes unnoticed" + afterAction + h.action
 		}
 		return ""
@@ -345,6 +356,10 @@ func (e *evidence) harmed(t time.Time) bool {
 func (e *evidence) unrepaired(l possibleLoss) []fault {
 	present := e.present()
 	for _, r := range e.rows {
+		taken := e.takenByKafka(r)
+		if l.namesRows() && len(taken) > 0 && !e.auditMustNotice(r, taken[0]) {
+			continue // it may have been in Kafka when the audit looked
+		}
 		if r.exists() && r.ended.Before(e.end) && l.covers(r) && !present[r.number] {
 			return []fault{{"the repair of the possible loss " + l.Reason + " leaves a row missing",
 				fmt.Sprintf("row %d of %s (%s); %s", r.number, r.table, clock(r.ended), l.Message)}}

@@ -143,3 +143,25 @@ func TestARepairMustBringBackEveryRowOfItsLoss(t *testing.T) {
 		t.Error("the repaired row is a fault")
 	}
 }
+
+func TestARepairByIDLeavesOnlyRowsThatKafkaLostAfterTheirAudit(t *testing.T) {
+	for name, c := range map[string]struct {
+		command   string
+		unaudited time.Time
+		faults    int
+	}{
+		"by id, audited before": {"verify --ids 2", minute(3), 0},
+		"by id, audited after":  {"verify --ids 2", minute(0), 1},
+		"by period":             {"verify --since 1h", minute(3), 1},
+	} {
+		e := evidence{
+			end: minute(5), audited: true,
+			rows:  []row{{lane: lane{"orders", "k"}, number: 1, began: minute(2), ended: minute(2)}},
+			harms: []*harm{{until: minute(4), topicsOf: tables, unaudited: c.unaudited}},
+		}
+		got := e.unrepaired(possibleLoss{To: minute(4), Verify: c.command})
+		if len(got) != c.faults {
+			t.Errorf("%s: got %v, want %d faults", name, got, c.faults)
+		}
+	}
+}
