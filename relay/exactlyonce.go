@@ -137,7 +137,7 @@ func (c *committer) finish(ctx context.Context) error {
 	x := c.pending
 	err := c.sink.Commit(ctx)
 	c.points.hit(PointAfterSave)
-	if err := c.saver.stored(x.position, x.checkpoint, err); err != nil {
+	if err := c.saver.stored(ctx, x.position, x.checkpoint, err); err != nil {
 		return err
 	}
 	c.pending = nil

@@ -56,6 +56,7 @@ type saver struct {
 	paused     time.Time       // as stored
 	written    time.Time
 	failures   int
+	uncertain  bool // the last save failed or was canceled, and may have been stored
 }
 
 // ledger keeps Checkpoint.Marking.
@@ -115,7 +116,7 @@ func (s *saver) save(ctx context.Context) error {
 	s.o.Points.hit(PointBeforeSave)
 	err = s.store.Save(ctx, c)
 	s.o.Points.hit(PointAfterSave)
-	return s.stored(p, c, err)
+	return s.stored(ctx, p, c, err)
 }
 
 // build returns the checkpoint at p. Without force it returns nil if the stored one is up to date. acked reports
@@ -149,7 +150,7 @@ func (s *saver) build(
 	force = force || !updates.Equal(s.history.storedUpdates())
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
 		losses.Equal(storedLosses) && bytes.Equal(audit, s.audit)
-	force = force || s.failures > 0 // a failed save may have been stored
+	force = force || s.uncertain
 	if same && !force && p.Generation == s.generation && !s.ledgerChanged() {
 		s.saved.update(func() { s.saved.at, s.saved.err = time.Now(), nil })
 		s.pausing.saved(paused) // a resume may have undone a pause before its save
@@ -185,7 +186,7 @@ func (s *saver) build(
 }
 
 func (s *saver) ledgerChanged() bool {
-	return s.ledger != nil && (s.failures > 0 || s.ledger.Changed())
+	return s.ledger != nil && (s.uncertain || s.ledger.Changed())
 }
 
 func (s *saver) acked(seq uint64) bool {
@@ -194,7 +195,11 @@ func (s *saver) acked(seq uint64) bool {
 }
 
 // stored records the outcome of saving c, and returns err. c must not change afterwards.
-func (s *saver) stored(p checkpoint.Position, c *checkpoint.Checkpoint, err error) error {
+func (s *saver) stored(ctx context.Context, p checkpoint.Position, c *checkpoint.Checkpoint, err error) error {
+	s.uncertain = err != nil
+	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
+		return err // the session is ending, which says nothing about the store
+	}
 	if err != nil {
 		s.failures++
 		if s.failures == 1 && s.source != nil { // the loader reports a failed first save
