@@ -30,7 +30,11 @@ func (a *cli) checkpointMoveCommand() *cobra.Command {
 No row is repeated or left out, and no possible loss is recorded.
 
 Earlier records stay in the old cluster, which must still respond. With the audit, the command first looks there for the
-rows that are not audited yet. For a mirror that lags, use "outbox-relay checkpoint set --time" instead.`,
+rows that are not audited yet. For a mirror that lags, use "outbox-relay checkpoint set --time" instead.
+
+It writes the checkpoint to the new store, and publishes nothing.
+
+Exit codes: 0 moved, 1 failed or refused, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay checkpoint move --from kafka.brokers=old-kafka:9092
   outbox-relay checkpoint move --from checkpoint.store=file
   outbox-relay checkpoint move --from-config old.yaml`,

@@ -113,12 +113,29 @@ rm outbox-relay.checkpoint*
 	shell(dir, "CHECKOUT='"+checkout+"'\n"+codeBlocks(kit, "sh")[0]+catchUp)
 }
 
+// checkChartValues checks that the Helm chart knows the keys of a sample.
+func checkChartValues(t *testing.T, page, sample string) {
+	t.Helper()
+	var known, used map[string]any
+	sandbox.Require(t, yaml.Unmarshal([]byte(readPage(t, "deploy/helm/outbox-relay/values.yaml")), &known))
+	sandbox.Require(t, yaml.Unmarshal([]byte(sample), &used))
+	for key := range used {
+		if _, ok := known[key]; !ok {
+			t.Errorf("%s: the chart has no value %s", page, key)
+		}
+	}
+}
+
 // A sample may leave out the required keys.
 func TestConfigurationSamplesLoad(t *testing.T) {
 	t.Parallel()
 	samples := 0
 	for _, name := range pages(t) {
 		for _, sample := range codeBlocks(readPage(t, name), "yaml") {
+			if strings.HasPrefix(sample, "# values.yaml\n") {
+				checkChartValues(t, name, sample)
+				continue
+			}
 			samples++
 			tree := map[string]any{"tables": []any{map[string]any{"table": "app.outbox_events"}}}
 			if err := yaml.Unmarshal([]byte(sample), &tree); err != nil {
