@@ -46,6 +46,7 @@ RACE      ?= ./binlog ./checkpoint/... ./relay/... ./internal/kafka/... ./intern
 help:
 	@awk -F ':.*## ' '/^##@/ { print gap substr($$0, 5) ":"; gap = "\n" } \
 	  /^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' Makefile
+	@printf '\nCONTRIBUTING.md says where a setting, a check or a column type goes.\n'
 
 # Without apt-get the servers cannot be fetched. Say so before anything is compiled.
 .PHONY: need-mysql need-servers
