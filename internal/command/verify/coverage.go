@@ -154,7 +154,8 @@ func (r *run) checkDeletes(t *outboxread.Table) {
 	}
 	const text = "rows that after_publish has deleted are not checked, because the binlog is not read"
 	switch {
-	case r.request.From == FromTable:
+	case r.request.ID != "" && r.rows > 0: // trace has found its row
+	case r.request.ID != "", r.request.From == FromTable:
 		r.note(text)
 	case r.Rows.Binlog == nil && r.request.Where == "":
 		r.unproved(text + "; read it with --set source.mode=binlog, select younger rows with --since, " +

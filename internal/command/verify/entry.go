@@ -92,6 +92,7 @@ type entry struct {
 	at             location
 	id             []byte // valid while the entry is visited
 	detail         string
+	normalized     uint64 // of a record's value; see normalizer
 
 	// The rest is set only for rows.
 	periods rulehistory.PeriodSet // whose rules yield this form
@@ -128,6 +129,8 @@ func (e *entry) encode(b []byte) []byte {
 			b = binary.AppendVarint(b, n)
 		}
 		b = append(b, e.forms...)
+	} else {
+		b = binary.AppendVarint(b, int64(e.normalized))
 	}
 	return append(append(b, e.id...), e.detail...)
 }
@@ -153,6 +156,8 @@ func (e *entry) decode(b []byte) {
 		e.era, e.columns = rulehistory.Era(next()), int32(next())
 		packed := next()
 		e.forms, b = b[:packed], b[packed:]
+	} else {
+		e.normalized = uint64(next())
 	}
 	e.id, e.detail = b[:size], string(b[size:])
 }

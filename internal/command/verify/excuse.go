@@ -2,6 +2,7 @@ package verify
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -85,6 +86,8 @@ func (j *joiner) isEarlierForm(e, record *entry) bool {
 	switch {
 	case j.mayBeLost(e, false):
 		return false
+	case !sameValue && record.normalized == e.value && record.key == e.key:
+		return true
 	case e.rulesUnknown() && (sameValue && record.key == e.key || j.window != nil):
 		return true
 	}
@@ -113,15 +116,22 @@ func (r *run) mayBeLost(e *entry, exact bool) bool {
 
 // noteExcused says what became of the rows that the history does not cover.
 func (r *run) noteExcused(counts map[Status]int64) {
-	const remedy = "; --strict counts them as missing, so that --repair publishes them"
+	const remedy = "; --strict counts such rows as missing, so that --repair publishes them"
 	if n := counts[BeforeHistory]; n > 0 {
-		r.unproved("%d rows are older than the stored rules, and may have been published in another form"+remedy, n)
+		r.unproved("%s older than the stored rules, and may have been published in another form"+remedy, rowsAre(n))
 	}
 	switch n := counts[BeforeStart]; {
 	case n == 0, r.request.ID != "":
 	case r.request.Partition != "":
 		r.unproved("%d rows of the partition were never published to this cluster by the relay"+remedy, n)
 	default:
-		r.note("%d rows are from before the relay began to publish their table to this cluster"+remedy, n)
+		r.note("%s from before the relay began to publish the table to this cluster"+remedy, rowsAre(n))
 	}
+}
+
+func rowsAre(n int64) string {
+	if n == 1 {
+		return "1 row is"
+	}
+	return fmt.Sprintf("%d rows are", n)
 }

@@ -199,6 +199,7 @@ func (r *run) recordAdder(ctx context.Context, topic int32) func(*sarama.Consume
 	seen := make([]bool, len(t.partitions))
 	filtered := r.window != nil && !t.Compacted && !t.deadLetters // under compaction, any record can replace a row's
 	var rec router.Record
+	var values normalizer
 	return func(m *sarama.ConsumerMessage) error {
 		r.Progress.Count()
 		fillRecord(&rec, m)
@@ -235,6 +236,9 @@ func (r *run) recordAdder(ctx context.Context, topic int32) func(*sarama.Consume
 		}
 		if filtered && !r.window.filter.mayMatch(&e) {
 			return nil
+		}
+		if r.window == nil && e.has(hasID) { // the audit compares a row's INSERT, or only its id and key
+			e.normalized = values.hash(rec.Value)
 		}
 		r.noteCommit(&e, transactionOf(&rec))
 		if r.window != nil && e.commit == 0 && isReplayed(&rec) {

@@ -118,13 +118,13 @@ var rules = []rule{
 	{name: "internal/command/verify", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/command/extsort", "internal/kafka/kafkaread",
 		"internal/command/outboxread", "internal/command/redrive", "internal/command/replay",
-		"internal/table/rulehistory",
+		"internal/mysql/jsonpath", "internal/table/rulehistory",
 	}},
 	{name: "internal/command/audit", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/command/outboxread", "internal/command/verify",
 		"internal/table/mark", "internal/table/rowscan",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
-		"internal/table/rulehistory",
+		"internal/kafka/kafkaread", "internal/table/rulehistory",
 	}},
 	{name: "internal/command/scaffold", imports: []string{
 		"binlog", "binlog/*", "config", "router", "internal/table/mark", "internal/mysql/mysqlsession",

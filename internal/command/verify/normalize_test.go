@@ -1,0 +1,24 @@
+//tier:long
+
+package verify_test
+
+import "testing"
+
+func TestAMigrationFromTextToJSONMakesNoRowDifferent(t *testing.T) {
+	t.Parallel()
+	for name, source := range map[string]string{"binlog": "", "poll": ", mode: poll"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSystem(t, setup{source: source})
+			s.sql("ALTER TABLE outbox MODIFY payload TEXT")
+			s.relay()
+			s.sql(`INSERT INTO outbox (aggregate_id, payload) VALUES ('a', '{"total":9.90,"id":[1,2]}'),
+				('b', '{\n  "url": "\\/caf\\u00e9"\n}'), ('c', '{"text":"a b"}')`)
+			s.relay()
+			s.sql("ALTER TABLE outbox MODIFY payload JSON")
+			s.verify(0, "3 delivered", repairing()...)
+			s.sql(`UPDATE outbox SET payload = '{"text":"ab"}' WHERE id = 3`)
+			s.verify(1, "2 delivered, 3:different")
+		})
+	}
+}
