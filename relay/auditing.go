@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/updated"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
 )
@@ -75,6 +76,8 @@ type AuditHooks struct {
 	Lost         func(loss.Loss)
 	// Settled removes a possible loss whose rows are all in Kafka.
 	Settled func(id string)
+	// Updated returns the rows that the relay names because of an UPDATE. It may be nil.
+	Updated func() updated.List
 	// Save asks for a checkpoint, because State has changed.
 	Save func()
 	// RuleHistory is that of the session's first checkpoint.
@@ -87,6 +90,7 @@ func (s *session) auditHooks(ruleHistory string) AuditHooks {
 	return AuditHooks{
 		Allowed: s.mayMark, Done: s.doneWith, Lost: s.lost, Save: save,
 		RuleHistory:  ruleHistory,
+		Updated:      func() updated.List { return s.saver.updates.list() },
 		ReplicaDelay: func() time.Duration { return s.currentInput().Status().ReplicaDelay },
 		Settled:      func(id string) { losses.dismiss(id); save() },
 		Losses: func() loss.List {

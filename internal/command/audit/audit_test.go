@@ -340,7 +340,8 @@ func TestRowsFromBeforeTheAuditCouldFirstRunAreKept(t *testing.T) {
 func TestARowThatMayHaveBeenUpdatedInAnUnreadBinlogIsNotDifferent(t *testing.T) {
 	t.Parallel()
 	for status, missing := range map[verify.Status]int64{verify.Different: 0, verify.Missing: 1} {
-		j := &judgement{pass: &pass{rows: new(outboxread.Reader)}, found: &outcome{suspects: map[rowID]bool{}}}
+		p := &pass{Auditor: New(new(Options), nil, noLosses), rows: new(outboxread.Reader)}
+		j := &judgement{pass: p, found: &outcome{suspects: map[rowID]bool{}}}
 		j.binlogUnread("purged")
 		err := j.classify(verify.Finding{Status: status, Unlogged: true}, false)
 		if err != nil || j.found.missing != missing || j.found.unknown.rows != 1-missing {
@@ -459,7 +460,8 @@ func TestARowThatIsCommittedDuringAPassIsLeftToTheNext(t *testing.T) {
 		f.Status, f.Table, f.ID = verify.Missing, "a.b", "7"
 		id := rowID{f.Table, f.ID}
 		o := &outcome{checked: 1, pending: map[string][]hole{}, suspects: map[rowID]bool{}}
-		j := &judgement{pass: new(pass), found: o, later: map[rowID]bool{id: c.later}, updated: c.updated}
+		p := &pass{Auditor: New(new(Options), nil, noLosses)}
+		j := &judgement{pass: p, found: o, later: map[rowID]bool{id: c.later}, updated: c.updated}
 		err := j.classify(f, false)
 		if err != nil || int(o.checked) != c.checked || int(o.missing) != c.missing || len(o.pending["a.b"]) != c.pending {
 			t.Errorf("%s: %+v, %v", name, o, err)

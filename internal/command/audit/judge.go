@@ -195,7 +195,7 @@ func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 		o.checked--
 		o.pending[f.Table] = addPending(o.pending[f.Table], f.Serial)
 		return nil
-	case later, f.Rekeyed && j.updated:
+	case later, f.Rekeyed && j.updated, j.namedAsUpdated(f):
 		o.checked--
 		return nil
 	case len(j.retired) > 0 && j.isRetired(f.Table) && f.Status != verify.Missing: // its topic may be gone too
@@ -226,6 +226,20 @@ func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 		o.suspects[id] = true
 	}
 	return nil
+}
+
+// namedAsUpdated reports whether the relay already warns of a row that has no INSERT, as after a REPLACE. The command
+// of a possible loss would publish it a second time. An audit that repairs leaves no such row to the operator.
+func (j *judgement) namedAsUpdated(f verify.Finding) bool {
+	if !f.Unlogged || f.Status != verify.Missing || j.o.Repair || j.relay.Updated == nil {
+		return false
+	}
+	notice := j.relay.Updated().Of(f.Table)
+	if notice == nil || notice.Table != f.Table {
+		return false
+	}
+	key, values := newNaming(f.Table, j.keys).split(f.ID)
+	return slices.Equal(key, notice.Key) && notice.IDs[loss.ID(values...)] > 0
 }
 
 func (o *outcome) addMissing(f verify.Finding) {
