@@ -147,8 +147,9 @@ func (s ModeSwitch) refusePending(unmarked *poll.UnmarkedError) error {
 	if s.Config.Audit.Enabled && slices.ContainsFunc(MarkRules(s.Config), deletes) {
 		held = " Published rows also stay pending until the audit has read them back."
 	}
-	return fmt.Errorf(`%w; the mode is unchanged.%s Compare them with "outbox-relay verify", then repeat with %s, `+
-		"or with --pending=publish to have polling send them, after newer rows of their keys", unmarked, held, choice)
+	return fmt.Errorf(`%w; the mode is unchanged.%s Compare them with "outbox-relay verify --strict", `+
+		"then repeat with %s, or with --pending=publish to have polling send them, after newer rows of their keys",
+		unmarked, held, choice)
 }
 
 // drainBinlog publishes everything that is committed by now.

@@ -40,6 +40,6 @@ func (k *keptRows) undatedWarning(table binlog.TableName) string {
 		return ""
 	}
 	return fmt.Sprintf("table %s: keeping %d rows whose time of publishing is NULL, zero, in the future or long "+
-		"before their creation, the first with %s; run outbox-relay verify before you correct them",
+		"before their creation, the first with %s; run outbox-relay verify --strict before you correct them",
 		table, k.undated.rows, k.undated.first)
 }

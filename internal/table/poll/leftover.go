@@ -15,7 +15,8 @@ func CheckLeftovers(ctx context.Context, o Options, age time.Duration) (findings
 				Table: l.Name, Topic: "old rows of", Severity: Warning,
 				Detail: fmt.Sprintf("at least %d rows are pending; any from before after_publish was set stay pending, "+
 					"and retention keeps them", n),
-				Remedy: `once "outbox-relay verify" finds them in Kafka, mark or delete them; see docs/run/cleanup.md`,
+				Remedy: `once "outbox-relay verify --strict" finds them in Kafka, mark or delete them; ` +
+					"see docs/run/cleanup.md",
 			})
 		}
 		return nil

@@ -321,6 +321,16 @@ func TestSwitchModeLeavesPendingRowsToTheOperator(t *testing.T) {
 	}
 }
 
+func TestSwitchModeAdvisesAVerifyThatFindsRowsFromBeforeTheStart(t *testing.T) {
+	t.Parallel()
+	s := newMarkSite(t, e2e.SiteOptions{})
+	s.add("order", "early")
+	s.First = "latest"
+	r := s.drain(0, "action: mark")
+	expectCommand(t, r, 1, `"outbox-relay verify --strict"`, "switch-mode", "poll")
+	expectCommand(t, r, 1, "orders_outbox id 1 ", "verify", "--strict")
+}
+
 func TestSwitchModeWithoutACheckpoint(t *testing.T) {
 	t.Parallel()
 	s := newMarkSite(t, e2e.SiteOptions{})
