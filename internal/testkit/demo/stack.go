@@ -104,7 +104,8 @@ func stackSchema() (string, error) {
 		return "", err
 	}
 	outbox, _, _ := strings.Cut(string(shop), "-- Stands in for an application.")
-	return outbox + string(examples), nil
+	// The sandbox's own account would keep a reader from creating the one in the manual's examples.
+	return "DROP USER 'relay'@'%';\n" + outbox + string(examples), nil
 }
 
 // writeStackFiles writes the relay's configuration, an empty log, and scripts that run the relay and a MySQL client.

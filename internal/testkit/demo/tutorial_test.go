@@ -48,6 +48,9 @@ func TestTutorial(t *testing.T) {
 		}
 	}
 
+	// A reader can create the account that the manual's examples use.
+	r.enter(`./mysql --user=root --password= -e "CREATE USER relay"`)
+
 	// The commands that the stack prints work too.
 	printed := func(pattern string) string { return regexp.MustCompile(pattern).FindString(r.output.String()) }
 	r.enter(`sed -i.old 's/headers: .*/topic: edited/' outbox-relay.yaml`)
