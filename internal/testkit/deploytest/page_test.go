@@ -15,6 +15,18 @@ import (
 
 var screenshots = flag.String("screenshots", "", "write screenshots of the status page to this folder")
 
+// linesOfALongFigure lays out six tiles, as with marking and the audit, and counts the lines of the widest duration.
+const linesOfALongFigure = `(() => {
+	const tiles = document.querySelector(".tiles"), original = [...tiles.children];
+	tiles.replaceChildren(...Array.from({length: 6}, () => original[0].cloneNode(true)));
+	const figure = tiles.querySelector("strong"), text = document.createRange();
+	figure.textContent = "23 h 59 min";
+	text.selectNodeContents(figure);
+	const lines = text.getClientRects().length;
+	tiles.replaceChildren(...original);
+	return lines;
+})()`
+
 func TestPage(t *testing.T) {
 	t.Parallel()
 	b := browser.Start(t, *screenshots)
@@ -51,6 +63,9 @@ kafka: {brokers: [%q]}
 		t.Errorf("%s charts show the backlog", got)
 	}
 	b.Screenshot("healthy")
+	if got := b.Eval("%s", linesOfALongFigure); got != "1" {
+		t.Errorf("a figure takes %s lines in one of six tiles", got)
+	}
 
 	const id = "<em>4711</em>"
 	must(t, eu.Exec(t.Context(), "INSERT INTO "+o.table+" VALUES ('"+id+`', 'order', NULL, 'Placed', '"private"')`))
