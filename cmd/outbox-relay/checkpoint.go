@@ -21,7 +21,7 @@ import (
 
 func (a *cli) checkpointCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "checkpoint", Short: "Show, set or remove the stored position",
+		Use: "checkpoint", Short: "Show, set, move or remove the stored position",
 		Long: `The checkpoint is the set of transactions (GTIDs) that need not be read again.
 checkpoint.store selects where it is kept: in a file, a MySQL table or a Kafka topic.`,
 		Args: noArgs, RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
