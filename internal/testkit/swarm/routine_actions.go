@@ -288,7 +288,7 @@ func (e *episode) rotateCertificates() {
 }
 
 func (e *episode) writeLargeTransaction() {
-	e.application.hold(func() { must(e.application.write(transaction{event: usualEvent, padding: 400 << 10})) })
+	e.application.hold(func() { must(e.application.write(transaction{event: usualEvent, padding: 900 << 10})) })
 }
 
 // idle writes nothing until retention has emptied the tables, which takes longer than three heartbeats.

@@ -40,7 +40,7 @@ func (e *episode) output(arguments string) string {
 }
 
 var (
-	failedCheck = regexp.MustCompile(`(?m)^  failed .*`)
+	failedCheck = regexp.MustCompile(`(?m)^  failed .*(\n {16}.*)*`) // with its wrapped lines
 	timedOut    = regexp.MustCompile(`in time|timed out|i/o timeout|deadline exceeded`)
 )
 

@@ -79,7 +79,7 @@ func (p *peaks) judge(out io.Writer) (faults []fault) {
 func executeSoak(b binaries, p plan, length time.Duration, out io.Writer) result {
 	var growth []fault
 	res := runEpisode(b, p, length+episodeLimit, func(e *episode) {
-		e.config["limits"].(section)["buffer"] = "1MiB" // the large transaction goes to disk
+		e.config["limits"].(section)["buffer"] = "8MiB" // the large transaction goes to disk
 		e.goLive(1)
 		in := e.instances[0]
 		db := e.primary.DB(e, "")
