@@ -205,7 +205,11 @@ func limitMemory(cfg *config.Config) {
 	if cfg.Tracing.Enabled {
 		limit += app.TracingMemory
 	}
-	if os.Getenv("GOMEMLIMIT") == "" {
+	switch {
+	case os.Getenv("GOMEMLIMIT") != "":
+	case cfg.Audit.Enabled:
+		keepRoomForGarbage(limit)
+	default:
 		debug.SetMemoryLimit(limit)
 	}
 }
