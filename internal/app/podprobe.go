@@ -108,6 +108,8 @@ func (s *probedSource) classify(st *relay.Status, reach lease.Reach) sourceState
 		return s.classifyLeader(st)
 	case s.worked:
 		return sourceAble
+	case st.Cause == relay.CauseSource: // such as read-only; the leader holds the lease on the same server
+		return sourceExcused
 	}
 	return sourceUnable
 }
@@ -135,8 +137,18 @@ func (s *probedSource) classifyLeader(st *relay.Status) sourceState {
 		return sourceUnable
 	case st.Cause == relay.CausePaused:
 		return sourceAble
+	case s.worked, s.last == sourceExcused: // after a takeover, the last leader's announcement can linger
+		return sourceExcused
 	}
-	return sourceExcused
+	// An address that leads to a replica looks like a primary that is read-only for a while.
+	switch s.runner.options().member.Holders() {
+	case lease.OneHolder:
+		return sourceExcused
+	case lease.SeveralHolders:
+		return sourceCutOff
+	default:
+		return s.last
+	}
 }
 
 const (

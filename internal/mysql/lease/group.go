@@ -38,6 +38,15 @@ const (
 	Down                       // unreachable, and no other process has announced the lease
 )
 
+// Holders says how many processes hold a lease that this one holds. There can be one on each server of a source.
+type Holders uint8
+
+const (
+	UnknownHolders Holders = iota // no other server of the group was asked yet
+	OneHolder
+	SeveralHolders
+)
+
 // How long nobody must announce a lease before its server counts as down. A new holder needs a ping to announce it, and
 // a failover from a frozen one takes leaseTTL.
 const (
@@ -50,10 +59,11 @@ type Member struct {
 	group *Group
 	name  string
 
-	mu     sync.Mutex
-	held   bool
-	reach  Reach
-	downAt time.Time // when it counts as down, unless announced; zero until another server was asked
+	mu      sync.Mutex
+	held    bool
+	holders Holders
+	reach   Reach
+	downAt  time.Time // when it counts as down, unless announced; zero until another server was asked
 }
 
 // Join makes the lock report to m, and announce the other leases of its group. Call it before Run.
@@ -63,6 +73,23 @@ func (l *Lock) Join(m *Member) { l.member = m }
 func (m *Member) Reach() Reach {
 	reach, _ := m.state()
 	return reach
+}
+
+// Holders returns the outcome of the last attempt to announce the lease, without I/O.
+func (m *Member) Holders() Holders {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.holders
+}
+
+// recordHolders notes whether another process had announced the lease already.
+func (m *Member) recordHolders(taken bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.holders = OneHolder
+	if taken {
+		m.holders = SeveralHolders
+	}
 }
 
 func (m *Member) state() (reach Reach, held bool) {
@@ -151,6 +178,9 @@ func (a *announcer) updateOne(ctx context.Context, other *Member) error {
 	case held && !a.announced[other]:
 		got, err := a.conn.Query(ctx, leaseTTL, "SELECT GET_LOCK("+a.lockOf(other)+", 0)")
 		a.announced[other] = got == "1"
+		if err == nil {
+			other.recordHolders(got == "0")
+		}
 		return err
 	case !held && a.announced[other]:
 		_, err := a.conn.Query(ctx, leaseTTL, "SELECT RELEASE_LOCK("+a.lockOf(other)+")")

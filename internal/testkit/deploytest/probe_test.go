@@ -126,6 +126,42 @@ func TestAShardThatIsDownLeavesPodsReady(t *testing.T) {
 	s.expectRelayed(t)
 }
 
+func TestAReadOnlyShardLeavesPodsReady(t *testing.T) {
+	t.Parallel()
+	s := newTwoShards(t)
+	old, _ := s.start(t)
+	old.waitPasses(t)
+	must(t, s.servers[0].Exec(t.Context(), "SET GLOBAL super_read_only = ON"))
+	old.passesUntil(t, 0, notReady)
+
+	next, _ := s.start(t)
+	next.waitPasses(t)
+	must(t, old.Stop(t.Context()))
+	next.passesUntil(t, 0, func(st relay.Status) bool { return st.LeaseHeld })
+	must(t, next.Stop(t.Context()))
+
+	alone, _ := s.start(t)
+	alone.waitPasses(t)
+	must(t, s.servers[0].Exec(t.Context(), "SET GLOBAL read_only = OFF"))
+	alone.passesUntil(t, 0, isReady)
+	s.expectRelayed(t)
+}
+
+func TestAReplicasAddressFailsThePodsProbe(t *testing.T) {
+	t.Parallel()
+	s := newTwoShards(t)
+	old, _ := s.start(t)
+	old.waitPasses(t)
+	replica := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	must(t, replica.Follow(t.Context(), s.servers[0]))
+	sandbox.Eventually(t, "the checkpoint table on the replica", func() bool {
+		return replica.Exec(t.Context(), "SELECT 1 FROM outbox_relay.checkpoints") == nil
+	})
+	next, _ := s.start(t, s.servers[0].Addr(), replica.Addr())
+	next.failsUntil(t, s.name+"-b standby", "another instance reaches")
+	s.expectRelayed(t)
+}
+
 func TestABadRolloutFailsThePodsProbe(t *testing.T) {
 	t.Parallel()
 	s := newTwoShards(t)
