@@ -75,7 +75,7 @@ func activeReason(o *Options, st *Status, src binlog.Status, sink SinkStats, pro
 	case st.Halted != "":
 		return CauseHalted, st.Halted
 	case !st.PausedSince.IsZero():
-		return CausePaused, fmt.Sprintf("paused since %s; to continue, run: outbox-relay resume", clock(st.PausedSince))
+		return CausePaused, o.advice("paused since " + clock(st.PausedSince) + "; to continue, run: outbox-relay resume")
 	case src.LookingUpColumns:
 		return CauseStarting, "starting: looking up the outbox tables' columns, " +
 			"and reading ahead in the binlog for schema changes"

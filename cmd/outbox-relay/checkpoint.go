@@ -115,6 +115,8 @@ type shownCheckpoint struct {
 	PossibleLosses []relay.PossibleLoss `json:"possible_losses,omitempty"`
 	// UpdatedRows have an UPDATE that is not published.
 	UpdatedRows []relay.UpdatedRows `json:"updated_rows,omitempty"`
+
+	resumeCommand string
 }
 
 func (a *cli) showCheckpoints(source string, sink sinkChoice, asJSON bool) error {
@@ -141,6 +143,7 @@ func (a *cli) showCheckpoints(source string, sink sinkChoice, asJSON bool) error
 			Paused: c.Paused, FencingToken: c.FencingToken, Instance: c.Instance, Time: c.Time,
 			Begun: c.Begun, Skips: c.Skips, Snapshot: c.Snapshot, Polling: c.Polling, KafkaCluster: c.KafkaCluster,
 			Stalled: c.Stalled, TopicSkips: c.TopicSkips,
+			resumeCommand: a.adviceFor(cfg, one).CompleteAdvice("outbox-relay resume"),
 		}
 		if kind := c.GTIDSet.Kind(); kind != gtid.KindMySQL {
 			shown.Kind, shown.Transactions = kind, 0
@@ -212,7 +215,7 @@ func printStored(w io.Writer, s *shownCheckpoint, now time.Time) error {
 		line("kafka", "cluster %s", s.KafkaCluster)
 	}
 	if !s.Paused.IsZero() {
-		line("paused", "since %s; continue with outbox-relay resume", s.Paused.Format(time.RFC3339))
+		line("paused", "since %s; continue with %s", s.Paused.Format(time.RFC3339), s.resumeCommand)
 	}
 	for _, p := range s.PossibleLosses {
 		line("warning", "%s", p.Warning())

@@ -150,6 +150,8 @@ func (h *history) each(c *cobra.Command, do func(context.Context, *app.History) 
 			// The tables of a source may all be dropped, or hidden from the account, while its binlog has their rows.
 			if found := source.Covers(h.selection); found || h.table == "" && len(relays) > 1 {
 				covered, err = covered || found, do(ctx, source)
+			} else if len(relays) > 1 && !h.asJSON {
+				fmt.Fprintln(h.out, "none of its tables matches --table")
 			}
 			source.Close()
 		}

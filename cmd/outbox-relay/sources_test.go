@@ -133,6 +133,9 @@ func TestEachSourceHasItsOwnTables(t *testing.T) {
 	s.exits(0, "status", "--wait=2m")
 	holds(t, s.exits(0, "status", "--source=b"), []string{"own-tables"})
 	s.exits(0, "pause", "--source=b")
+	resume := []string{"outbox-relay resume", "--source own-tables"}
+	holds(t, unwrapped(s.exits(1, "status", "--source=b")), resume)
+	holds(t, s.exits(0, "checkpoint", "show", "--source=b"), resume)
 	s.exits(0, "resume", "--source=b")
 	for _, reload := range []struct{ key, log string }{
 		{"{unclosed", "sources[1].tables[0].key"},
@@ -147,7 +150,8 @@ func TestEachSourceHasItsOwnTables(t *testing.T) {
 	billing.insert("refund")
 	s.catchUp("--sink=kafka")
 	s.exits(0, "verify", "--since=1h")
-	s.exits(0, "replay", "--table="+billing.table, "--ids=1", "--yes")
+	report = s.exits(0, "replay", "--table="+billing.table, "--ids=1", "--yes")
+	wantCount(t, report, "none of its tables matches --table", 1)
 	s.wantPublished("order")
 	billing.wantPublished("invoice", "new-refund", "new-invoice")
 }

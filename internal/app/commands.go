@@ -13,7 +13,7 @@ const shellWord = `(?:\$'(?:[^'\\]|\\.)*'|'[^']*'|\\'|[\w.,:/@%+=-])+`
 var advisedCommand = regexp.MustCompile(
 	`outbox-relay (?:checkpoint reset|(?:checkpoint set(?: --time)?|run --assume-columns|dismiss|` +
 		`skip --topic) ` + shellWord + `|(?:verify|replay)(?: --(?:since|table|key|ids|loss) ` + shellWord + `)+|` +
-		`verify\b|check\b)`)
+		`verify\b|check\b|resume\b)`)
 
 // CompleteAdvice adds the flags that select this run to the commands in advice. The packages that write advice do not
 // know the command line. A command that already has f.Flags stays as it is.
@@ -32,7 +32,7 @@ func (f RunOptions) CompleteAdvice(advice string) string {
 			}
 		}
 		switch verb := strings.Fields(advice[at[0]:at[1]])[1]; verb {
-		case "verify", "replay", "dismiss", "check":
+		case "verify", "replay", "dismiss", "check", "resume":
 			run.Sink = SinkKafka // they have no --sink
 		}
 		b.WriteString(advice[:at[1]])

@@ -30,7 +30,7 @@ func (t *table) choosePolling() {
 	}
 	if t.find("lockedby") != nil && t.find("lockeduntil") != nil {
 		t.note("If no other worker polls this table, save about 40%% of MySQL's work by turning row leases off:")
-		t.note("set poll.locked_by and poll.locked_until to none.")
+		t.note("add poll: {locked_by: none, locked_until: none} to this rule.")
 	}
 	a := &t.rule.AfterPublish
 	if t.isQueue {
