@@ -45,7 +45,7 @@ It covers the tables and, for deleted rows, the binlog, and says how far back th
 means that the partition is safe to drop: Kafka has its rows, and no more can arrive.
 
 It reads the tables, the checkpoint, the binlog and the topics, and is safe while a relay runs. Only --repair writes:
-it publishes the missing and different rows, out of order, and then compares again.
+it publishes the missing and different rows, out of order, marks them if after_publish marks, and compares again.
 
 With --debezium it needs no checkpoint. It compares what the relay would publish up to --until with what Debezium has
 published, including the partitions.
@@ -203,6 +203,9 @@ func (v *verification) repairRows(ctx context.Context, r *verify.Report) (*int64
 	n, err := withProgress(&v.history, func() (int64, error) { return r.Repair(ctx) })
 	if !v.asJSON {
 		fmt.Fprintf(v.out, "published %d of %d\n", n, r.Repairable)
+	}
+	if r.MarkErr != nil {
+		printEscaped(v.err, "warning: cannot mark the repaired rows as published, so mark them yourself: "+r.MarkErr.Error())
 	}
 	return &n, err
 }

@@ -115,6 +115,7 @@ func (h *History) Verifier(sources []*config.Config) *verify.Verifier {
 		OpenDeadLetters: func(ctx context.Context, topic string) (*redrive.Queue, error) {
 			return OpenDeadLetters(ctx, cfg, topic)
 		},
+		Marking:       commandMarking(cfg),
 		Rules:         storedRules(cfg),
 		Compile:       func(rules rulehistory.Rules) *verify.RuleSet { return h.compileEarlier(rules, visible) },
 		SkipsPoison:   func(rule int) bool { return poisonOfRule(cfg, rule).Policy == config.PolicySkip },

@@ -2,6 +2,7 @@ package app
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -53,6 +54,14 @@ func primaryOf(cfg *config.Config) primary.Finder {
 	return primary.Finder{
 		Login: Login(cfg), Addresses: cfg.Source.Addresses, MayReplicate: cfg.DeclaredPrimary(),
 		MayBePromoted: cfg.Source.Polls(),
+	}
+}
+
+// commandMarking returns the options for work outside the relay's own marking. It is neither counted nor logged.
+func commandMarking(cfg *config.Config) *mark.Options {
+	return &mark.Options{
+		Rules: MarkRules(cfg), Primary: primaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
+		Metrics: mark.NewMetrics(nil), Logger: slog.New(slog.DiscardHandler),
 	}
 }
 
@@ -130,4 +139,16 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 		age = time.Since(c.Last.CommitTime()) + markingDelay + 2*cfg.Audit.Delay
 	}
 	return pollItems("after_publish", poll.CheckLeftovers(ctx, pollOptions(cfg, nil), age))
+}
+
+// checkUnmatched returns the warnings about expired rows that no rule matches.
+func checkUnmatched(ctx context.Context, cfg *config.Config) (items []preflight.Item) {
+	found, _ := mark.FindUnmatched(ctx, commandMarking(cfg)) // other checks report a table that cannot be read
+	for _, f := range found {
+		items = append(items, preflight.Item{
+			Area: "after_publish", Name: "kept rows of " + f.Table.String(), State: preflight.Warning,
+			Detail: f.Detail, Remedy: f.Remedy,
+		})
+	}
+	return items
 }

@@ -3,7 +3,6 @@ package app
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"slices"
 
 	"outbox-relay/binlog"
@@ -65,9 +64,7 @@ func (u *UpdatedRows) Add(row *outboxread.Row) {
 
 // Finish applies after_publish to the rows of Add, unless they have changed again. Kafka must have acknowledged them.
 func (u *UpdatedRows) Finish(ctx context.Context) error {
-	rows := mark.NewFailedRows(&mark.Options{
-		Rules: u.rules, Primary: primaryOf(u.h.cfg), Metrics: mark.NewMetrics(nil), Logger: slog.New(slog.DiscardHandler),
-	}, false)
+	rows := mark.NewFailedRows(commandMarking(u.h.cfg), false)
 	defer rows.Close()
 	_, err := rows.Finish(ctx, u.published.Rows)
 	return err

@@ -291,6 +291,9 @@ func (j *judgement) repair(ctx context.Context, earlier bool) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+	if j.report.MarkErr != nil {
+		j.o.Logger.Warn("cannot mark the repaired rows as published", "err", j.report.MarkErr.Error())
+	}
 	if repaired > 0 {
 		j.o.Logger.Warn("the audit has published missing rows, out of order", "rows", repaired)
 		if err := j.lookAgain(ctx, j.o.Delay); err != nil {

@@ -94,6 +94,9 @@ func (p *Publisher) awaitStall() error {
 // Mark returns this Publisher's value of Header.
 func (p *Publisher) Mark() []byte { return p.mark.Value }
 
+// Sent returns the number of records that Publish has accepted.
+func (p *Publisher) Sent() int64 { return p.sent }
+
 // Acked returns the number of acknowledged records.
 func (p *Publisher) Acked() int64 { return p.acked.Load() - p.skipped.Load() }
 

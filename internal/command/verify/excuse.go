@@ -22,7 +22,8 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 	deleted := e.has(earlierRules) && t.former && t.name != "" && t.Partitions == 0
 	switch {
 	case e.has(skippedByHand) && status != Different:
-		return Skipped, `an operator has dropped it with "outbox-relay skip"`
+		return Skipped, `an operator has dropped it with "outbox-relay skip"; once it is corrected, ` +
+			"verify publishes it with --ids, --strict and --repair"
 	case e.has(oversized) && status == Missing:
 		return Skipped, "it is too large for its topic, and the poison policy of its time is skip"
 	case e.era == rulehistory.BeforeSnapshot && j.ranBefore(e):
@@ -86,10 +87,11 @@ func (j *joiner) isEarlierForm(e, record *entry) bool {
 	switch {
 	case j.mayBeLost(e, false):
 		return false
-	case !sameValue && record.normalized == e.value && record.key == e.key:
-		return true
 	case e.rulesUnknown() && (sameValue && record.key == e.key || j.window != nil):
 		return true
+	case !sameValue && record.key == e.key:
+		j.valuesDiffer = j.valuesDiffer || !e.has(looseValue) && e.schema == 0
+		return j.normalizes && record.normalized == e.value
 	}
 	polled := j.window != nil && j.polls() && e.has(looseValue) && e.has(uniqueID)
 	return sameValue && record.key != e.key && e.kind == kindTableRow && (polled || e.has(emptyKey))

@@ -1,6 +1,22 @@
 package verify
 
-import "outbox-relay/internal/mysql/jsonpath"
+import (
+	"context"
+
+	"outbox-relay/internal/mysql/jsonpath"
+)
+
+// compareNormalizing compares without parsing any record. If values differ, it compares again with a normalizer.
+func compareNormalizing(ctx context.Context, newRun func() *run) (*Report, error) {
+	report, err := newRun().compare(ctx)
+	if err != nil || !report.run.valuesDiffer {
+		return report, err
+	}
+	report.Close()
+	r := newRun()
+	r.normalizes = true
+	return r.compare(ctx)
+}
 
 // maxNormalized bounds the memory of a normalizer.
 const maxNormalized = 1 << 20

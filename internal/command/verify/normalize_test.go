@@ -17,6 +17,7 @@ func TestAMigrationFromTextToJSONMakesNoRowDifferent(t *testing.T) {
 			s.relay()
 			s.sql("ALTER TABLE outbox MODIFY payload JSON")
 			s.verify(0, "3 delivered", repairing()...)
+			s.prints(0, "delivered", "trace", "1")
 			s.sql(`UPDATE outbox SET payload = '{"text":"ab"}' WHERE id = 3`)
 			s.verify(1, "2 delivered, 3:different")
 		})

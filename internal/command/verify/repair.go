@@ -12,6 +12,7 @@ import (
 
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/replay"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
 )
 
@@ -40,7 +41,7 @@ type rowVersion struct {
 // Repair reads the repairable rows again, publishes them, and returns how many Kafka acknowledged. It leaves out rows
 // that have changed since, and rows whose key has got a record in a compacted topic. A row that Kafka rejects is
 // an error, but the others are published. Request.List must include Missing and Different. The Cluster must stay
-// connected after ctx ends.
+// connected after ctx ends. A repair that succeeds marks its rows, or sets MarkErr.
 func (r *Report) Repair(ctx context.Context) (repaired int64, err error) {
 	rows := Rows{Binlog: r.run.withEquals(r.run.eachBinlogRow)}
 	rows.Tables = func(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
@@ -87,6 +88,8 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 	}
 	defer p.Close()
 	guard.publisher, p.SkipsRejected = p, true
+	sent := mark.NewRepaired(r.run.Marking, r.run.Rows.FoldCase)
+	defer sent.Close()
 	var d description
 	publish := func(row *outboxread.Row) error {
 		r.run.Progress.Count()
@@ -102,10 +105,16 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 		if ok, err := d.rules.Record(ctx, row, &d.rec); !ok {
 			return err
 		}
+		before := p.Sent()
 		if _, compacted := guard.written[d.key]; compacted {
-			return guard.publish(lasting, &d.rec, d.key)
+			err = guard.publish(lasting, &d.rec, d.key)
+		} else {
+			err = p.Publish(&d.rec)
 		}
-		return p.Publish(&d.rec)
+		if p.Sent() > before && row.State != outboxread.Published && !r.run.polls() {
+			sent.Add(ctx, r.run.Rows.TableOf(row), &row.Row)
+		}
+		return err
 	}
 	if kinds[kindBinlogRow] { // first, because deleted rows are usually the older ones
 		err = rows.Binlog(ctx, publish)
@@ -114,6 +123,9 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 		err = rows.Tables(ctx, how, publish)
 	}
 	err = cmp.Or(err, p.Drain(), p.Rejected())
+	if err == nil {
+		r.MarkErr = sent.Mark(ctx)
+	}
 	return p.Acked() - guard.restored, err
 }
 

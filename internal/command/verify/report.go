@@ -92,6 +92,8 @@ type Report struct {
 	Covered []string `json:"covered"`
 	// BinlogSince is the time from which the binlog was read; zero if it was not.
 	BinlogSince time.Time `json:"binlog_since,omitzero"`
+	// MarkErr is why a repair could not mark the rows that it has published.
+	MarkErr error `json:"-"`
 
 	run      *run
 	absent   int64   // rows whose status rests on not finding a record

@@ -237,7 +237,7 @@ func (r *run) recordAdder(ctx context.Context, topic int32) func(*sarama.Consume
 		if filtered && !r.window.filter.mayMatch(&e) {
 			return nil
 		}
-		if r.window == nil && e.has(hasID) { // the audit compares a row's INSERT, or only its id and key
+		if r.normalizes && e.has(hasID) {
 			e.normalized = values.hash(rec.Value)
 		}
 		r.noteCommit(&e, transactionOf(&rec))

@@ -46,10 +46,9 @@ type Column struct {
 
 // Trace follows the rows with s.ID. It searches the tables, then the binlog, then the rules' topics.
 func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection) (*Trace, error) {
-	r := v.newRun(Request{Selection: s, From: FromAuto, List: Statuses()})
-	trace := &Trace{Rows: []TracedRow{}}
+	trace := new(Trace)
 	var rules []map[rulehistory.PeriodSet]tracedRule // of each row, by form
-	r.onRow = func(row *outboxread.Row, d *description) error {
+	onRow := func(row *outboxread.Row, d *description) error {
 		trace.Rows = append(trace.Rows, traced(row))
 		rules = append(rules, tracedRules(d))
 		if len(trace.Rows) > maxTraced {
@@ -57,7 +56,12 @@ func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection) (*Trace, e
 		}
 		return nil
 	}
-	report, err := r.compare(ctx)
+	report, err := compareNormalizing(ctx, func() *run {
+		trace.Rows, rules = []TracedRow{}, nil
+		r := v.newRun(Request{Selection: s, From: FromAuto, List: Statuses()})
+		r.onRow = onRow
+		return r
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +73,7 @@ func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection) (*Trace, e
 	}
 	return trace, report.findings.each(ctx, func(e *entry) error {
 		row, rule := &trace.Rows[e.seq-1], rules[e.seq-1][e.periods]
-		row.Finding = r.finding(e)
+		row.Finding = report.run.finding(e)
 		row.Rule, row.Key = rule.name, rule.key
 		return nil
 	}, nil)

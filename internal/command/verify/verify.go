@@ -25,6 +25,7 @@ import (
 	"outbox-relay/internal/command/redrive"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay/kafka"
 )
@@ -38,6 +39,8 @@ type Verifier struct {
 	Checkpoint func(context.Context) (*checkpoint.Checkpoint, error)
 	// PolledTables are Rows.Tables as poll mode treats them. They replace those if the checkpoint is a polling relay's.
 	PolledTables []outboxread.Table
+	// Marking is for the rows that a repair publishes. It may be nil.
+	Marking *mark.Options
 	// DeadLetterTopics need not exist.
 	DeadLetterTopics []string
 	// OpenDeadLetters opens one of them. It may be nil.
@@ -98,7 +101,7 @@ func (v *Verifier) Verify(ctx context.Context, q Request) (*Report, error) {
 	if q.Partition != "" {
 		q.From = FromTable
 	}
-	return v.newRun(q).compare(ctx)
+	return compareNormalizing(ctx, func() *run { return v.newRun(q) })
 }
 
 // run is one comparison.
@@ -122,6 +125,9 @@ type run struct {
 	oldest   int64                                     // time of the oldest row, in milliseconds; 0 if one has no time
 	onRow    func(*outboxread.Row, *description) error // for Trace
 	window   *Window                                   // nil unless the caller supplies the rows
+
+	normalizes   bool // the values of records; see compareNormalizing
+	valuesDiffer bool // between a row and a record with its id and key
 
 	named      bool            // the request lists its rows
 	repeatable map[uint64]bool // contents of named rows; see withEquals

@@ -21,6 +21,7 @@ type ruleFilter struct {
 
 	selectors []selector
 	takesAll  bool
+	unmatched int // rows that matching has read and left out
 }
 
 // newRuleFilter leaves out the conditions on columns that marking changes. They held when the row was published.
@@ -104,6 +105,8 @@ func (f *ruleFilter) matching(ctx context.Context, rows []*row, unreadable func(
 		}
 		if slices.ContainsFunc(tests, func(test func(*binlog.Row) bool) bool { return test(r) }) {
 			matched = append(matched, id.identify(r, key))
+		} else {
+			f.unmatched++
 		}
 		return nil
 	}, unreadable)

@@ -81,6 +81,7 @@ func TestVerifyKnowsARowThatAnOperatorSkipped(t *testing.T) {
 		commandSays(t, r, 0, "an operator has dropped it", "verify", "--all", "--since=5m", "--from", from)
 	}
 	commandSays(t, r, 1, "large id 1", "verify", "--from=table", "--strict")
+	commandSays(t, r, 0, "--ids, --strict and --repair", "verify", "--all", "--from=table")
 }
 
 func TestThePrintedVerifyChecksARemovedTable(t *testing.T) {

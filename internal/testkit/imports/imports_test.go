@@ -118,7 +118,7 @@ var rules = []rule{
 	{name: "internal/command/verify", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/command/extsort", "internal/kafka/kafkaread",
 		"internal/command/outboxread", "internal/command/redrive", "internal/command/replay",
-		"internal/mysql/jsonpath", "internal/table/rulehistory",
+		"internal/mysql/jsonpath", "internal/table/mark", "internal/table/rulehistory",
 	}},
 	{name: "internal/command/audit", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/command/outboxread", "internal/command/verify",
