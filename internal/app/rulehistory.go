@@ -19,7 +19,7 @@ import (
 // A start looks at so many new tables, for so long. The rows of the others are placed by their times alone.
 const (
 	maxContents     = 100
-	contentsTimeout = 3 * time.Second
+	contentsTimeout = 12 * time.Second
 )
 
 // ruleHistory returns relay.Options.RuleHistory.
