@@ -29,7 +29,7 @@ type kafkaLink struct {
 
 // open leaves the link with current metadata. ctx must outlive the pass.
 func (l *kafkaLink) open(ctx context.Context, connect func(context.Context) (*kafkaread.Cluster, error)) error {
-	if l.cluster != nil && l.cluster.Refresh() == nil {
+	if l.cluster != nil && l.cluster.Refresh(ctx) == nil {
 		return nil
 	}
 	l.close()

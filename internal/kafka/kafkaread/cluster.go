@@ -26,7 +26,10 @@ const (
 var ErrOpenTransaction = errors.New("an open Kafka transaction hides the records after it")
 
 // Cluster reads topics without a consumer group, and creates none. Its methods block for the network.
-type Cluster struct{ client sarama.Client }
+type Cluster struct {
+	client sarama.Client
+	o      conn.Options
+}
 
 // Connect opens a Cluster, whose connections end with ctx.
 func Connect(ctx context.Context, brokers []string, o conn.Options) (*Cluster, error) {
@@ -42,14 +45,26 @@ func Connect(ctx context.Context, brokers []string, o conn.Options) (*Cluster, e
 	if err != nil {
 		return nil, o.ExplainClient(conf, strings.Join(brokers, ","), err)
 	}
-	return &Cluster{client}, nil
+	return &Cluster{client: client, o: o}, nil
 }
 
 // Close closes the connections.
 func (c *Cluster) Close() error { return c.client.Close() }
 
-// Refresh looks up the brokers and all topics again.
-func (c *Cluster) Refresh() error { return c.client.RefreshMetadata() }
+var errNewPassword = errors.New("the password has changed")
+
+// Refresh looks up the brokers and all topics again. It fails once the password has changed, because further
+// connections of this Cluster would log in with the old one.
+func (c *Cluster) Refresh(ctx context.Context) error {
+	now, err := c.o.Sarama(ctx, patience)
+	if err != nil {
+		return err
+	}
+	if now.Net.SASL.Password != c.client.Config().Net.SASL.Password {
+		return errNewPassword
+	}
+	return c.client.RefreshMetadata()
+}
 
 // Topics lists the topics that the user may see.
 func (c *Cluster) Topics() ([]string, error) { return c.client.Topics() }
