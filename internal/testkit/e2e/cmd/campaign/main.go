@@ -136,6 +136,11 @@ func run(ctx context.Context, args []string) error {
 			MySQL: m, Kafka: k, Build: build, Rounds: *rounds, Seed: *seed, ExactlyOnce: exactly, KafkaStore: *store == "kafka",
 			Progress: say,
 		}
+		flags.Visit(func(f *flag.Flag) {
+			if f.Name == "rate" { // otherwise it has a lighter load of its own
+				o.Load = load
+			}
+		})
 		if *only != "" {
 			o.Only = strings.Split(*only, ",")
 		}
