@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -235,14 +236,15 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 			return false, fmt.Errorf(
 				"requesting the leader lease: the server at %s is read-only and source.read_from is primary", login.At())
 		}
-		if got == acquired {
+		if got == "1" {
 			l.set(func() {
 				l.until, l.server = sent.Add(leaseTTL-leaseMargin), login
 				l.state = State{Held: true, Term: l.state.Term + 1}
 			})
 			break
 		}
-		other := got != "0" && !slices.Contains(l.own, login.At()+" "+got)
+		holder := strings.TrimPrefix(got, heldBy)
+		other := holder != "0" && !slices.Contains(l.own, login.At()+" "+holder)
 		l.set(func() {
 			l.server = login
 			l.state = State{Term: l.state.Term, Other: other}
@@ -254,12 +256,13 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 	return true, l.keep(ctx, c, group, login.At(), lock)
 }
 
-// acquired is the result of a request that has got the lock.
-const acquired = "acquired"
+// heldBy precedes the connection id of a lock's holder, or 0 if it has just left.
+const heldBy = "held by "
 
-// requestSQL returns an expression that waits for a lock. Its value is acquired, the holder's connection id, or 0.
+// requestSQL returns an expression that waits for a lock. Its value is 1, or begins with heldBy.
 func requestSQL(lock string, wait time.Duration) string {
-	return fmt.Sprintf("IF(GET_LOCK(%s, %.0f), '%s', COALESCE(IS_USED_LOCK(%[1]s), 0))", lock, wait.Seconds(), acquired)
+	holder := fmt.Sprintf("CONCAT('%s', COALESCE(IS_USED_LOCK(%s), 0))", heldBy, lock)
+	return fmt.Sprintf("IF(GET_LOCK(%s, %.0f), '1', %s)", lock, wait.Seconds(), holder)
 }
 
 // longestWait bounds one request. A lock that becomes free is granted at once, but a demotion shows only at the next.
