@@ -106,8 +106,8 @@ stress.bench-inbox = $(GO) test ./kit/inbox -run '^$$' -bench Inbox -benchtime 2
 ## Measure the shop's sagas per second and their latency
 stress.bench-orders = $(GO) test -pgo=off ./examples/orders -timeout 1h -run '^$$' -bench Sagas -benchtime 1x
 
-## Compare poll mode with a textbook worker and with binlog mode
-stress.bench-poll = $(E2E) -run '^TestPolling(Cost)?Benchmark$$' -poll-rows 1000000
+## Compare poll mode with a textbook worker, binlog mode and plain SQL [ROWS=400000]
+stress.bench-poll = $(E2E) -run '^TestPolling(Cost)?Benchmark$$' -poll-rows $(or $(ROWS),400000)
 
 ## Count what an idle pair and a trickle of rows cost the servers
 stress.server-cost = $(E2E) -run 'IsALightGuest$$|CostsTheServerLittle$$'
