@@ -44,22 +44,18 @@ func ruleHistory(cfg *config.Config) *rulehistory.Options {
 func contentsOf(ctx context.Context, cfg *config.Config, tables []string) map[string]rulehistory.Content {
 	ctx, cancel := context.WithTimeout(ctx, contentsTimeout)
 	defer cancel()
-	rows, err := outboxReader(ctx, cfg)
+	rows, err := connectedReader(ctx, cfg)
 	if err != nil {
 		return nil
 	}
-	c, err := mysqlconn.Dial(ctx, rows.Login)
-	if err != nil {
-		return nil
-	}
-	defer c.Close()
+	defer rows.Conn.Close()
 	contents := map[string]rulehistory.Content{}
 	for _, t := range rows.Tables {
 		name := router.TableName(t.Name).String()
 		if len(contents) == maxContents || !router.Watches(tables, name) {
 			continue
 		}
-		if content, err := t.Content(ctx, c); err == nil || mysqlconn.TableMissing(err) {
+		if content, err := t.Content(ctx, rows.Conn); err == nil || mysqlconn.TableMissing(err) {
 			contents[name] = content
 		}
 	}
