@@ -5,8 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"math"
-	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -14,7 +12,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
-	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/backoff"
@@ -117,7 +114,7 @@ func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err e
 		b.disconnect()
 	}
 	if b.conn == nil {
-		if b.conn, err = b.o.connect(ctx); err != nil {
+		if b.conn, err = b.o.connectReader(ctx); err != nil {
 			return err
 		}
 		b.opened = time.Now()
@@ -166,8 +163,9 @@ func (b *Backlog) measureTable(
 		}
 		values[series{desc, label}] += float64(n)
 	}
-	age, err := l.oldestAge(ctx, b.conn)
-	if s := (series{oldestDesc, label}); err == nil && cmp.Or(l.availableAt, l.createdAt) != nil {
+	age, known, err := b.o.oldestAge(ctx, b.conn, l)
+	if known {
+		s := series{oldestDesc, label}
 		values[s] = max(values[s], age.Seconds())
 	}
 	return err
@@ -181,34 +179,4 @@ func (l *layout) count(ctx context.Context, c *conn, condition, among string) (i
 		return 0, err
 	}
 	return strconv.Atoi(text)
-}
-
-// oldestAge returns for how long the first unpublished row that is not delayed has been due; 0 if that is unknown.
-func (l *layout) oldestAge(ctx context.Context, c *conn) (time.Duration, error) {
-	var ages, conditions []string
-	for _, column := range []*event.Column{l.availableAt, l.createdAt} {
-		if column != nil {
-			ages = append(ages, l.age(column))
-		}
-	}
-	if len(ages) == 0 {
-		return 0, nil
-	}
-	if column := l.availableAt; column != nil {
-		conditions = []string{"(" + quoted(column) + " > " + l.now(column, 0) + ") IS NOT TRUE"}
-	}
-	conditions = append(conditions, notIgnored(l.settings, l.byID.Layout().Columns)) // those stay pending for good
-	var known []float64
-	err := c.each(ctx, l.firstUnpublished(ages, conditions, 1), func(values [][]byte) error {
-		for _, text := range values[len(values)-len(ages):] {
-			if seconds, err := strconv.ParseFloat(string(text), 64); err == nil {
-				known = append(known, min(max(seconds, 0), math.MaxInt32))
-			}
-		}
-		return nil
-	})
-	if len(known) == 0 {
-		return 0, err
-	}
-	return time.Duration(slices.Min(known) * float64(time.Second)), err
 }

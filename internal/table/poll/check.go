@@ -203,7 +203,7 @@ func CheckSwitch(ctx context.Context, o Options) error {
 
 // eachLayout visits the tables that can be described, until visit returns an error.
 func (o *Options) eachLayout(ctx context.Context, visit func(*conn, *layout) error) error {
-	c, err := o.connect(ctx)
+	c, err := o.connectReader(ctx)
 	if err != nil {
 		return err
 	}

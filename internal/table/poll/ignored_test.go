@@ -11,9 +11,10 @@ import (
 func TestIgnoredRowsAreNotTheOldestPendingOnes(t *testing.T) {
 	type conditions = map[string][]string
 	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
-		f := newFixture(t, m, plain+status+", kind VARCHAR(9) CHARSET latin1, n INT, created_at TIMESTAMP NULL")
+		f := newFixture(t, m, plain+status+", kind VARCHAR(9) CHARSET latin1, n INT, doc JSON, created_at TIMESTAMP NULL")
 		f.exec("INSERT INTO outbox (kind, n, created_at) VALUES ('test', 1, NOW() - INTERVAL 4 HOUR), " +
 			"(NULL, 1, NOW() - INTERVAL 3 HOUR), ('TEST', 1, NOW() - INTERVAL 2 HOUR), ('a', 2, NOW() - INTERVAL 1 HOUR)")
+		f.exec("UPDATE outbox SET doc = JSON_OBJECT('kind', kind)")
 		f.settings.Ignores = true
 		rule := &f.settings.Rules[0]
 		rule.Otherwise = "ignore"
@@ -26,6 +27,9 @@ func TestIgnoredRowsAreNotTheOldestPendingOnes(t *testing.T) {
 			{nil, conditions{"kind": {"test", router.Null}}, "2"},
 			{nil, conditions{"n": {"1"}}, "1"},
 			{conditions{"kind": {router.Null}}, nil, "3"},
+			{nil, conditions{"kind|lower": {"test", router.Null}}, "1"},
+			{conditions{"doc->>$.kind": {"TEST"}}, nil, "2"},
+			{conditions{"doc->>$.kind": {"other"}}, nil, "0"},
 		} {
 			rule.When, rule.WhenNot = c.when, c.whenNot
 			b, values := NewBacklog(f.o), map[series]float64{}

@@ -269,7 +269,7 @@ func (p *Poller) open(ctx context.Context, t *table) error {
 	if !t.started.IsZero() {
 		return nil
 	}
-	age, err := t.layout.oldestAge(ctx, p.conn) // so that a restart does not reset the lag
+	age, _, err := p.o.oldestAge(ctx, p.conn, t.layout) // so that a restart does not reset the lag
 	t.caughtUpAt = time.Now().Add(-age)
 	return err
 }
