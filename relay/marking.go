@@ -35,6 +35,9 @@ type marking struct {
 
 // attachMarking attaches the retention and the marker of after_publish. It completes o and keeps it.
 func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error {
+	if o.ReadHistory != nil {
+		o.Earlier = o.ReadHistory(c)
+	}
 	cleaner := mark.NewCleaner(o)
 	mayClean := func() bool { return s.mayMark() && !s.lossHoldsRetention() }
 	s.tasks = append(s.tasks, func(ctx context.Context) { cleaner.Run(ctx, mayClean) })

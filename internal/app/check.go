@@ -30,7 +30,7 @@ func Check(ctx context.Context, cfg *config.Config, f RunOptions) (*preflight.Re
 		report.Items = withMissingCopies(ctx, report.Items, cfg)
 	}
 	if passed("after_publish", "table") {
-		report.Items = slices.Concat(report.Items, checkLeftovers(ctx, cfg), checkUnmatched(ctx, cfg))
+		report.Items = slices.Concat(report.Items, checkLeftovers(ctx, cfg), checkUnmatched(ctx, cfg, stored))
 	}
 	if passed("source", "login") {
 		report.Items = append(report.Items, checkHeadersColumn(ctx, cfg)...)

@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 )
@@ -34,6 +36,25 @@ func MarkRules(cfg *config.Config) mark.Rules {
 		}
 	}
 	return rules
+}
+
+// earlierMarkRules returns the rules with action: mark that a checkpoint remembers. Its last ones count until it was
+// saved, because a command may have been given newer ones.
+func earlierMarkRules(c *checkpoint.Checkpoint) (earlier []mark.EarlierRules) {
+	history := rulehistory.Decode(c.RuleHistory)
+	if history == nil {
+		return nil
+	}
+	for _, period := range history.Periods {
+		until := c.Time
+		if period.End != nil {
+			until = time.UnixMilli(period.End.At)
+		}
+		rules := MarkRules(&config.Config{Tables: restoredRules(period.Rules)})
+		rules = slices.DeleteFunc(rules, func(r mark.Rule) bool { return r.Policy.Action != mark.Mark })
+		earlier = append(earlier, mark.EarlierRules{Rules: rules, Until: until})
+	}
+	return earlier
 }
 
 // zoneOf returns the time zone of a table's DATETIME values, or nil for the server's.
@@ -73,7 +94,7 @@ func wireMarking(o *relay.Options, cfg *config.Config) {
 	}
 	o.AfterPublish = &mark.Options{
 		Rules: rules, Primary: primaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
-		Metrics: mark.NewMetrics(o.Registerer), Logger: o.Logger,
+		Metrics: mark.NewMetrics(o.Registerer), Logger: o.Logger, ReadHistory: earlierMarkRules,
 	}
 	if cfg.Source.Mode == config.ModePoll {
 		return
@@ -141,9 +162,13 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 	return pollItems("after_publish", poll.CheckLeftovers(ctx, pollOptions(cfg, nil), age))
 }
 
-// checkUnmatched returns the warnings about expired rows that no rule matches.
-func checkUnmatched(ctx context.Context, cfg *config.Config) (items []preflight.Item) {
-	found, _ := mark.FindUnmatched(ctx, commandMarking(cfg)) // other checks report a table that cannot be read
+// checkUnmatched returns the warnings about expired rows that no rule matches. stored may be nil.
+func checkUnmatched(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) (items []preflight.Item) {
+	o := commandMarking(cfg)
+	if stored != nil {
+		o.Earlier = earlierMarkRules(stored)
+	}
+	found, _ := mark.FindUnmatched(ctx, o) // other checks report a table that cannot be read
 	for _, f := range found {
 		items = append(items, preflight.Item{
 			Area: "after_publish", Name: "kept rows of " + f.Table.String(), State: preflight.Warning,

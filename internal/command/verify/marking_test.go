@@ -13,7 +13,7 @@ import (
 const retainingRule = defaultRule + ", after_publish: {action: mark, retention: 1d}"
 
 func retaining(t *testing.T, o setup) *system {
-	o.rule = retainingRule
+	o.rule = retainingRule + o.rule
 	s := newSystem(t, o)
 	s.sql("ALTER TABLE outbox ADD published_at DATETIME(6)")
 	s.relay()
@@ -62,9 +62,11 @@ func TestTheAuditsRepairMarksItsRows(t *testing.T) {
 	s.equal("records", s.contents(s.topic), "a=1 b=2")
 }
 
-func TestCheckReportsExpiredRowsThatANewConditionIgnores(t *testing.T) {
+const onlyA = ", when: {aggregate_id: [a]}, otherwise: ignore"
+
+func TestCheckReportsExpiredRowsOfAnotherProgram(t *testing.T) {
 	t.Parallel()
-	s := retaining(t, setup{})
+	s := retaining(t, setup{rule: onlyA})
 	advice := func() string {
 		out, _ := s.run(0, "check")
 		return regexp.MustCompile(`(?s)DELETE\s+FROM.*?LIMIT\s+\d+`).FindString(out)
@@ -72,7 +74,7 @@ func TestCheckReportsExpiredRowsThatANewConditionIgnores(t *testing.T) {
 	s.insert(1, "a")
 	s.insert(2, "b")
 	s.relay()
-	s.rule += ", when: {aggregate_id: [a]}, otherwise: ignore"
+	s.sql("UPDATE outbox SET status = 'PUBLISHED', published_at = NOW() WHERE aggregate_id = 'b'")
 	s.insert(3, "b")
 	s.equal("advice before the rows expire", advice(), "")
 
@@ -81,4 +83,23 @@ func TestCheckReportsExpiredRowsThatANewConditionIgnores(t *testing.T) {
 	s.sql(strings.Replace(advice(), "CONDITION", "aggregate_id <> 'a'", 1))
 	s.equal("statuses", s.statusList(), "PUBLISHED,PENDING")
 	s.equal("advice afterwards", advice(), "")
+}
+
+func TestANewConditionLeavesNoPublishedRowBehind(t *testing.T) {
+	t.Parallel()
+	s := retaining(t, setup{})
+	s.insert(1, "a")
+	s.insert(2, "b")
+	s.relay()
+	s.rule += onlyA
+	s.insert(3, "b")
+	s.sql("UPDATE outbox SET published_at = published_at - INTERVAL 2 DAY")
+	if out, _ := s.run(0, "check"); strings.Contains(out, "kept rows") {
+		t.Errorf("check warns:\n%s", out)
+	}
+
+	cmd := s.command("run")
+	cmd.Stderr = s.Output()
+	defer sandbox.RunProcess(s, cmd).Stop(s.Context())
+	sandbox.Eventually(t, "only the ignored row is left", func() bool { return s.statusList() == "PENDING" })
 }

@@ -33,6 +33,9 @@ type Options struct {
 	Audit      ReadBack // nil without the audit
 	// Updated returns the rows that must not be deleted, because an UPDATE of them is not published. It may be nil.
 	Updated func() updated.List
+	// Earlier lets retention delete the rows of earlier rules. A session sets it with ReadHistory, if that is not nil.
+	Earlier     []EarlierRules
+	ReadHistory func(*checkpoint.Checkpoint) []EarlierRules
 	// Evident returns what finds the failures of Marker.FailEvidently again, given the skips of their time. It may be
 	// nil. Fingerprint changes with everything else that they depend on.
 	Evident     func([]checkpoint.TopicSkip) Classifier

@@ -52,6 +52,11 @@ func (t *Table) scanAges(after string) string {
 	return t.scan(age, t.Published(), after)
 }
 
+// publishedAge returns the expression for the seconds since a row was marked.
+func (t *Table) publishedAge() string {
+	return fmt.Sprintf("TIMESTAMPDIFF(SECOND, %s, %s)", quoted(t.PublishedAt), t.Now(t.PublishedAt))
+}
+
 // overdue returns for one result of scanAges how many seconds ago the row expired, and whether it has a valid time.
 func (t *Table) overdue(values []string) (seconds int64, dated bool) {
 	age, err := strconv.ParseInt(values[len(t.key)], 10, 64)

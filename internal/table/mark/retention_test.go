@@ -95,6 +95,24 @@ func TestRetentionDeletesUnderARuleOnMarkedColumns(t *testing.T) {
 	}
 }
 
+func TestRetentionDeletesWhatEarlierRulesPublished(t *testing.T) {
+	t.Parallel()
+	type conditions = map[string][]string
+	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows, Policy{Action: Mark, Retention: time.Hour})
+	today := &x.o.Rules[0]
+	today.When = conditions{"kind": {"ours"}}
+	x.o.Earlier = []EarlierRules{
+		{Rules{{Table: today.Table, WhenNot: conditions{"dropped_column": {"x"}}}}, time.Now().Add(-4 * time.Hour)},
+		{Rules{{Table: today.Table, WhenNot: conditions{"kind": {"theirs"}}}}, time.Now().Add(-3 * time.Hour)},
+	}
+	x.exec("INSERT INTO o (id, kind) VALUES (1, 'ours'), (2, 'moved'), (3, 'theirs'), (4, 'ours'), (5, 'moved')",
+		"UPDATE o SET status = 'PUBLISHED', published_at = NOW() - INTERVAL IF(id <= 3, 5, 2) HOUR")
+	if got := x.cleanAndReport(); got.unmatched != 2 {
+		t.Errorf("the gauges are %+v", got)
+	}
+	x.expect("GROUP_CONCAT(id ORDER BY id) FROM o", "3,5")
+}
+
 func TestRowsWithoutATimeDoNotHideExpiredRows(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t),

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strconv"
+	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
@@ -14,28 +16,56 @@ import (
 	"outbox-relay/router"
 )
 
-// ruleFilter keeps retention away from rows that no rule matches, which another program may have marked as published.
+// lateMarks is how long after a change of rules a row that the earlier ones published is taken to be marked.
+const lateMarks = time.Minute
+
+// EarlierRules are those that marked rows until a change. Their policies do not matter.
+type EarlierRules struct {
+	Rules Rules
+	Until time.Time
+}
+
+// ruleFilter keeps retention away from rows that another program may have marked as published: those that match neither
+// today's rules nor the rules of their time.
 // Conditions cannot all be written in SQL, so it reads the rows and asks a router.
 type ruleFilter struct {
 	rowReader
 
-	selectors []selector
+	selectors []datedSelector
 	takesAll  bool
 	unmatched int // rows that matching has read and left out
 }
 
-// newRuleFilter leaves out the conditions on columns that marking changes. They held when the row was published.
+// datedSelector applies to the rows that were marked until a time, which is zero for today's rules.
+type datedSelector struct {
+	selector
+
+	until time.Time
+}
+
 func newRuleFilter(w *writer, t *Table) *ruleFilter {
 	f := &ruleFilter{rowReader: rowReader{w: w, t: t}}
-	for i, s := range w.o.Rules.selectors() {
-		if r := &w.o.Rules[i]; r.covers(t.Name, w.session.FoldCase) && !r.excludes(t.Name) {
-			s.Table = router.TableName(t.Name).String()
-			s.When, s.WhenNot = t.lasting(s.When), t.lasting(s.WhenNot)
-			f.selectors = append(f.selectors, s)
-			f.takesAll = f.takesAll || len(s.When)+len(s.WhenNot) == 0
+	f.add(w.o.Rules, time.Time{})
+	f.takesAll = slices.ContainsFunc(f.selectors, func(s datedSelector) bool { return len(s.When)+len(s.WhenNot) == 0 })
+	if !f.takesAll && t.PublishedAt != nil {
+		f.extra = t.publishedAge()
+		for _, earlier := range w.o.Earlier {
+			f.add(earlier.Rules, earlier.Until.Add(lateMarks))
 		}
 	}
 	return f
+}
+
+// add leaves out the conditions on columns that marking changes. They held when the row was published.
+func (f *ruleFilter) add(rules Rules, until time.Time) {
+	t := f.t
+	for i, s := range rules.selectors() {
+		if r := &rules[i]; r.covers(t.Name, f.w.session.FoldCase) && !r.excludes(t.Name) {
+			s.Table = router.TableName(t.Name).String()
+			s.When, s.WhenNot = t.lasting(s.When), t.lasting(s.WhenNot)
+			f.selectors = append(f.selectors, datedSelector{s, until})
+		}
+	}
 }
 
 // changedByMarking returns the indexes of the columns that marking writes.
@@ -95,28 +125,43 @@ func (f *ruleFilter) matching(ctx context.Context, rows []*row, unreadable func(
 		id      identifier
 	)
 	key := f.t.keyNames()
-	err := f.read(ctx, rows, func(r *binlog.Row, _ *rowscan.Rows) error {
+	err := f.read(ctx, rows, func(r *binlog.Row, from *rowscan.Rows) error {
 		for _, s := range f.selectors[len(tests):] {
 			test, err := s.bind(r.Table)
 			if err != nil {
-				return err
+				if s.until.IsZero() {
+					return err
+				}
+				test = func(*binlog.Row) bool { return false } // a column of an earlier rule was dropped
 			}
 			tests = append(tests, test)
 		}
-		if slices.ContainsFunc(tests, func(test func(*binlog.Row) bool) bool { return test(r) }) {
-			matched = append(matched, id.identify(r, key))
-		} else {
-			f.unmatched++
+		for i, s := range f.selectors {
+			if s.appliesTo(from) && tests[i](r) {
+				matched = append(matched, id.identify(r, key))
+				return nil
+			}
 		}
+		f.unmatched++
 		return nil
 	}, unreadable)
 	return matched, err
 }
 
+// appliesTo reports whether the current row, whose extra value is publishedAge, was marked in the selector's time.
+func (s datedSelector) appliesTo(rows *rowscan.Rows) bool {
+	if s.until.IsZero() {
+		return true
+	}
+	age, err := strconv.ParseFloat(rows.Extra(), 64)
+	return err == nil && age >= time.Since(s.until).Seconds()
+}
+
 // rowReader reads whole rows of a table by their keys, on a connection that it opens on demand.
 type rowReader struct {
-	w *writer
-	t *Table
+	w     *writer
+	t     *Table
+	extra string // see rowscan.Query
 
 	conn *mysqlconn.Conn // set up for rowscan
 	plan *rowscan.Plan
@@ -158,7 +203,7 @@ func (f *rowReader) read(
 		}
 		result, err := f.plan.Select(ctx, f.conn, rowscan.Query{
 			Conditions: []string{keyIn(f.t.keyNames(), rows)},
-			Limit:      len(rows), RowLimit: f.w.o.RowLimit, Timeout: statementTimeout,
+			Limit:      len(rows), RowLimit: f.w.o.RowLimit, Timeout: statementTimeout, Extra: f.extra,
 		})
 		if err != nil {
 			return err
