@@ -165,8 +165,14 @@ func (p *Proposal) add(ctx context.Context, c *mysqlconn.Conn, name binlog.Table
 	t.chooseTimeColumn(p.Config.Source.Polls())
 	if p.Config.Source.Polls() {
 		t.choosePolling()
-	} else if delay := t.find(delayNames); delay != nil {
-		t.note("Rows are published at once. To wait for %s, run init with --set source.mode=poll.", delay.Name)
+	} else {
+		// A snapshot may come later. verify reads in this order too, which is slow without an index.
+		if order := t.snapshotOrder(); order != nil && t.facts(order).Indexed {
+			t.rule.Snapshot.OrderBy = order.Name
+		}
+		if delay := t.find(delayNames); delay != nil {
+			t.note("Rows are published at once. To wait for %s, run init with --set source.mode=poll.", delay.Name)
+		}
 	}
 	p.notes[fmt.Sprintf("tables.%d", len(p.Config.Tables))] = t.notes
 	p.Config.Tables = append(p.Config.Tables, t.rule)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"outbox-relay/binlog/event"
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
@@ -34,9 +35,8 @@ func (n rowCount) String() string {
 
 // backlog describes the rows that a table's previous sender may have left.
 type backlog struct {
-	unsent  string // their condition in SQL
-	failed  string // the condition of rows that the sender gave up, if it records that
-	orderBy string
+	unsent  string   // their condition in SQL
+	failed  string   // the condition of rows that the sender gave up, if it records that
 	known   bool     // unsent selects no row that was sent
 	unclear bool     // the table has a status that init does not understand
 	rows    rowCount // that meet unsent
@@ -87,7 +87,9 @@ func (p *Proposal) applyBacklog(i int, b backlog) {
 	switch {
 	case p.Config.Source.Start == config.StartSnapshot:
 		snapshot := &p.Config.Tables[i].Snapshot
-		snapshot.OrderBy = b.orderBy
+		if order := t.snapshotOrder(); order != nil {
+			snapshot.OrderBy = order.Name
+		}
 		if b.unsent != everyRow {
 			snapshot.Where = b.unsent
 		}
@@ -109,14 +111,20 @@ func (p *Proposal) ask(t *table, format string, args ...any) {
 	p.Steps = append(p.Steps, t.step(format, args...))
 }
 
+// snapshotOrder returns the column by which polling would sort, if a snapshot can do so too, or nil.
+func (t *table) snapshotOrder() *event.Column {
+	trial := *t // keeps the settings and notes of polling out of the proposal
+	trial.chooseOrder()
+	if order := t.find(trial.rule.Poll.OrderBy); order != nil && !order.Nullable {
+		return order
+	}
+	return nil
+}
+
 // backlog tells unsent rows from the others as polling would. It does not count them.
 func (t *table) backlog() backlog {
 	trial := *t // keeps the settings and notes of polling out of the proposal
-	trial.chooseOrder()
 	b := backlog{unsent: everyRow, known: t.isQueue}
-	if order := t.find(trial.rule.Poll.OrderBy); order != nil && !order.Nullable {
-		b.orderBy = order.Name
-	}
 	if t.isQueue {
 		return b
 	}

@@ -76,6 +76,13 @@ func TestInitOrdersPooledIDsByTime(t *testing.T) {
 	s.wantRecords(t, s.run(t, 0, append(args, pollMode)...), want)
 }
 
+func TestInitOrdersALaterSnapshotOfAnEmptyTable(t *testing.T) {
+	t.Parallel()
+	s := newLayoutSite(t, sandbox.SharedMySQL(t))
+	args := s.initTable(t, "o", "id CHAR(36) PRIMARY KEY, payload TEXT, created_at DATETIME NOT NULL, KEY (created_at)")
+	wantProposed(t, s.run(t, 0, args...), "order_by: created_at")
+}
+
 func TestInitAsksWhichIDIsTheKey(t *testing.T) {
 	t.Parallel()
 	s := newLayoutSite(t, sandbox.SharedMySQL(t))

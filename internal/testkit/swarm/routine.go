@@ -95,7 +95,7 @@ func (e *episode) finish() {
 	e.application.hold(func() {
 		e.awaitDelivery()
 		e.awaitAudit()
-		e.awaitNoRows("retention", "TRUE")
+		e.awaitNoRows("retention", publishable)
 	})
 	e.awaitQuiet()
 	e.plantLoss()

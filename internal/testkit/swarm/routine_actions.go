@@ -88,9 +88,6 @@ func (e *episode) addTable() {
 	rule := productionRule(e.createOutbox(table))
 	if e.plan.is("mode", "binlog") {
 		rule["from"] = "snapshot"
-		if e.plan.is("shape", "uuid") { // as check advises
-			rule["snapshot"] = section{"order_by": "created_at"}
-		}
 	}
 	e.application.hold(func() { e.application.tables = append(e.application.tables, table) })
 	e.rules = append(e.rules, rule)
@@ -164,7 +161,8 @@ func (e *episode) expireBinlogs() {
 
 // letRowsAge stands in for the days before anything expires: the rows so far are marked and audited.
 func (e *episode) letRowsAge() {
-	e.awaitNoRows("marking", fmt.Sprintf("status <> 'PUBLISHED' AND created_at < FROM_UNIXTIME(%d)", time.Now().Unix()))
+	e.awaitNoRows("marking", fmt.Sprintf("%s AND status <> 'PUBLISHED' AND created_at < FROM_UNIXTIME(%d)",
+		publishable, time.Now().Unix()))
 	e.awaitAudit()
 }
 
@@ -293,5 +291,5 @@ func (e *episode) writeLargeTransaction() {
 
 // idle writes nothing until retention has emptied the tables, which takes longer than three heartbeats.
 func (e *episode) idle() {
-	e.application.hold(func() { e.awaitNoRows("retention", "TRUE") })
+	e.application.hold(func() { e.awaitNoRows("retention", publishable) })
 }

@@ -149,10 +149,13 @@ func (e *episode) awaitAudit() {
 	})
 }
 
-// awaitNoRows waits until no row of the steady load meets an SQL condition.
+// publishable is the SQL condition of all rows but those that the rules have ignored.
+const publishable = "(event_type = '" + usualEvent + "' OR status = 'PUBLISHED')"
+
+// awaitNoRows waits until no row meets an SQL condition.
 func (e *episode) awaitNoRows(what, condition string) {
 	for _, table := range e.application.tables {
-		statement := fmt.Sprintf("SELECT COUNT(*) FROM %s WHERE event_type = '%s' AND %s", table, usualEvent, condition)
+		statement := fmt.Sprintf("SELECT COUNT(*) FROM %s WHERE %s", table, condition)
 		e.await(what, func() string {
 			count := get(selectAll(e.ctx, e.application.db, statement))[0][0].String
 			return unless(count == "0", count+" rows are left in "+table)
