@@ -146,7 +146,13 @@ func TestOnKubernetes(t *testing.T) {
 		refusal, _ := r.upgrade(t, move).CombinedOutput()
 		contains(t, string(refusal), "the new store lacks the checkpoint")
 		output(t, r.upgrade(t, move, "--dry-run=server", `--set-json=job.args=["checkpoint", "set", "POSITION"]`))
-		r.expectJob(t)
+		moved := r.runJob(t, `["checkpoint", "move", "--from", "checkpoint.store=file"]`, move)
+		contains(t, moved, "the checkpoint is copied to table outbox_relay.checkpoints")
+		shown := r.runJob(t, `["checkpoint", "show", "--json"]`, move)
+		if !strings.Contains(shown, "gtid_set") || strings.Contains(shown, `"reason"`) {
+			t.Errorf("want a checkpoint without a possible loss, got %s", shown)
+		}
+		contains(t, r.runJob(t, `["checkpoint", "reset", "--offline"]`), "checkpoint set") // which would undo it
 		output(t, helm(t, c.kubeconfig, "uninstall", r.name))
 		claim := c.must(t, http.MethodGet, core+"persistentvolumeclaims/single-relay", "")
 		if strings.Contains(string(claim), "deletionTimestamp") {
@@ -230,9 +236,9 @@ func (c *cluster) install(t *testing.T, example string, replicas int, o outbox, 
 	return r
 }
 
-// expectJob expects that a Job stops the relay and reaches its checkpoint, and that the next upgrade starts the relay.
-func (r release) expectJob(t *testing.T) {
-	upgrade := r.upgrade(t, `--set-json=job.args=["checkpoint", "reset", "--offline"]`)
+// runJob returns the output of a Job. It expects that the relay stops for it, and starts with the next upgrade.
+func (r release) runJob(t *testing.T, args string, flags ...string) string {
+	upgrade := r.upgrade(t, append(flags, "--set-json=job.args="+args)...)
 	upgrade.Stderr = t.Output()
 	must(t, upgrade.Start())
 	only := func(component string) (p pod) {
@@ -246,9 +252,10 @@ func (r release) expectJob(t *testing.T) {
 		return p
 	}
 	job := only("job")
-	contains(t, output(t, r.command(t, job, r.claims)), "checkpoint set") // the command that would undo it
+	out := output(t, r.command(t, job, r.claims))
 	r.setStatus(t, job, "Succeeded", "False")
 	must(t, upgrade.Wait())
-	output(t, r.upgrade(t))
+	output(t, r.upgrade(t, flags...))
 	only("relay")
+	return out
 }

@@ -27,6 +27,11 @@
 {{- end }}
 {{- end }}
 
+{{/* Not empty if the Job moves the checkpoint out of its file, and so still needs the persistent volume. */}}
+{{- define "outbox-relay.leavesFile" -}}
+{{ if regexMatch `(?i)\bmove\b.* --from[ =]checkpoint\.store=file\b` (join " " .Values.job.args) }}true{{ end }}
+{{- end }}
+
 {{/* http or https. */}}
 {{- define "outbox-relay.scheme" -}}
 {{ if ((.Values.config.http).tls).cert }}https{{ else }}http{{ end }}
@@ -71,7 +76,7 @@
   {{- end }}
 {{- end }}
 {{- include "outbox-relay.refuseSecrets" $config }}
-{{- if include "outbox-relay.fileStore" $config }}
+{{- if or (include "outbox-relay.fileStore" $config) (include "outbox-relay.leavesFile" .) }}
   {{- /* The path is fixed, so that a renamed relay finds the old checkpoint and refuses to start afresh. */}}
   {{- $config = merge $config (dict "checkpoint" (dict "path" (print $dir "/outbox-relay.checkpoint"))) }}
   {{- if ne (dir $config.checkpoint.path) $dir }}

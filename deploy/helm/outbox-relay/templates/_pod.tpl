@@ -30,7 +30,7 @@ volumes:
       name: {{ include "outbox-relay.name" (omit . "group") }}
   {{- end }}
   - name: state
-    {{- if include "outbox-relay.persistent" . }}
+    {{- if or (include "outbox-relay.persistent" .) (include "outbox-relay.leavesFile" .) }}
     persistentVolumeClaim:
       claimName: {{ .Values.storage.existingClaim | default (include "outbox-relay.name" .) | quote }}
     {{- else }}

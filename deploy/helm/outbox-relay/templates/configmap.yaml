@@ -1,9 +1,10 @@
 {{- /* Another store unmounts the volume, so the relay could not notice that it leaves a checkpoint behind. */}}
 {{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (include "outbox-relay.name" .) }}
-{{- if and $installed (not (include "outbox-relay.persistent" .)) (not (has "set" .Values.job.args)) }}
+{{- $moving := or (include "outbox-relay.leavesFile" .) (has "set" .Values.job.args) }}
+{{- if and $installed (not (include "outbox-relay.persistent" .)) (not $moving) }}
   {{- $old := dig "data" "outbox-relay.yaml" "" $installed | fromYaml }}
   {{- if include "outbox-relay.positionFile" $old }}
-    {{- fail "the new store lacks the checkpoint; move it with a Job that runs checkpoint set (see docs/run/deploy.md)" }}
+    {{- fail "the new store lacks the checkpoint; run checkpoint move as a Job (see docs/run/deploy.md)" }}
   {{- end }}
 {{- end }}
 {{- /* With groups, this one has all sources, for commands such as verify. */}}
