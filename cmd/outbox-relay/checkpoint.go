@@ -31,7 +31,7 @@ checkpoint.store selects where it is kept: in a file, a MySQL table or a Kafka t
 	var sink sinkChoice
 	show := &cobra.Command{
 		Use: "show", Short: "Show the stored position", Args: noArgs,
-		Long: "Show the stored position. It works whether or not a relay runs; a running one may be up to checkpoint.interval ahead.",
+		Long: "Show the stored position. It works whether or not a relay runs; a running one may be some seconds ahead.",
 		RunE: func(*cobra.Command, []string) error { return a.showCheckpoints(source, sink, asJSON) },
 	}
 	show.Flags().BoolVar(&asJSON, "json", false, "print it as JSON")
