@@ -98,6 +98,11 @@ func (p *Publisher) learn(resp *sarama.MetadataResponse, now time.Time) {
 }
 
 func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time) {
+	gone := m.Err == sarama.ErrUnknownTopicOrPartition || m.Err == sarama.ErrTopicAuthorizationFailed
+	if gone && t.idle() { // if another record comes, the broker's refusal of it leads here again
+		p.scheduleRefresh(t, refreshIdle)
+		return
+	}
 	switch m.Err {
 	case sarama.ErrNoError, sarama.ErrLeaderNotAvailable, sarama.ErrReplicaNotAvailable:
 	case sarama.ErrUnknownTopicOrPartition:

@@ -26,12 +26,13 @@ func (t *topic) beingCreated(now time.Time) bool { return now.Before(t.createdBy
 
 // create creates the topics that a metadata response reports as missing, if the options allow it. A failed attempt is
 // repeated at the topic's next refresh. The checkpoint topic is left to its store, which knows the settings it needs.
+// An idle topic stays deleted.
 func (c *control) create(ctx context.Context, meta *sarama.MetadataResponse) error {
 	p := c.p
 	var missing []string
 	p.mu.Lock()
 	for _, m := range meta.Topics {
-		if t := p.topics[m.Name]; t != nil && !t.own && m.Err == sarama.ErrUnknownTopicOrPartition {
+		if t := p.topics[m.Name]; t != nil && !t.own && !t.idle() && m.Err == sarama.ErrUnknownTopicOrPartition {
 			missing = append(missing, m.Name)
 		}
 	}

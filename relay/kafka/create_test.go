@@ -2,12 +2,14 @@ package kafka_test
 
 import (
 	"log/slog"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
 )
@@ -70,5 +72,59 @@ func TestCreatingATopicIsNoStall(t *testing.T) {
 		if err := h.p.Stats().LastError; err != nil {
 			t.Errorf("%+v: the last error is %v", create, err)
 		}
+	}
+}
+
+func TestADeletedTopicIsLeftAloneUntilItsNextRecord(t *testing.T) {
+	t.Parallel()
+	k := sandbox.SharedKafka(t)
+	for name, create := range map[string]kafka.CreateTopics{
+		"by the relay":  {Enabled: true, Partitions: 1, ReplicationFactor: 1},
+		"by the broker": {ByBroker: true},
+		"by nobody":     {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var log lockedBuffer
+			var losses atomic.Int32
+			h := start(t, k.Addrs(), func(o *kafka.Options) {
+				o.CreateTopics = create
+				o.Logger = slog.New(slog.NewTextHandler(&log, nil))
+				o.Lost = func(loss.Loss) { losses.Add(1) }
+			})
+			obsolete := k.NewTopic(t, 1, nil)
+			h.publish(obsolete, 1, 1)
+			h.drain(patience)
+			exists := func() bool {
+				in, err := kafka.Inspect(t.Context(), kafka.Options{Brokers: k.Addrs()}, []string{obsolete})
+				return err != nil || in.Topics[0].Exists
+			}
+			admin, err := k.Admin()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = admin.Close() }()
+			if err := admin.DeleteTopic(obsolete); err != nil {
+				t.Fatal(err)
+			}
+			sandbox.Eventually(t, "the topic is gone", func() bool { return !exists() })
+
+			for range 3 {
+				before := h.p.AskedAt(obsolete)
+				h.p.Refresh(obsolete)
+				sandbox.Eventually(t, "a refresh", func() bool { return h.p.AskedAt(obsolete).After(before) })
+			}
+			if exists() || losses.Load() > 0 || log.count("stalled") > 0 {
+				t.Fatalf("exists: %t, possible losses: %d, stalls: %d", exists(), losses.Load(), log.count("stalled"))
+			}
+
+			h.publish(obsolete, 1, 1)
+			if !create.Enabled && !create.ByBroker {
+				h.awaitStall(kafka.StallMissing)
+				return
+			}
+			h.drain(patience)
+			sandbox.Eventually(t, "a possible loss", func() bool { return losses.Load() > 0 })
+		})
 	}
 }

@@ -109,6 +109,13 @@ func (p *Publisher) Refresh(topic string) {
 	p.scheduleRefresh(p.topics[topic], 0)
 }
 
+// AskedAt returns when a topic's metadata was last requested.
+func (p *Publisher) AskedAt(topic string) time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.topics[topic].askedAt
+}
+
 // KnownPartitions is how many partitions the last metadata named.
 func (p *Publisher) KnownPartitions(topic string) int {
 	p.mu.Lock()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"outbox-relay/router"
@@ -102,6 +103,12 @@ func (t *topic) count(b *batch, later bool) {
 // open reports whether a record may go straight to its partition.
 func (t *topic) open() bool {
 	return len(t.parts) > 0 && t.grown == 0 && len(t.unrouted) == 0 && !t.limitsAt.IsZero()
+}
+
+// idle reports whether the topic has been in use, and nothing waits for it now. It may be obsolete.
+func (t *topic) idle() bool {
+	return !t.own && len(t.parts) > 0 && t.routed == 0 && len(t.unrouted) == 0 && t.records == 0 &&
+		!slices.ContainsFunc(t.parts, func(part *partition) bool { return part.markerWait })
 }
 
 // fresh reports whether the metadata and limits are recent enough to reject a record.
