@@ -208,7 +208,7 @@ func addedTables(ctx context.Context, cfg *config.Config, added []string) (read 
 		case "":
 			return nil, ConfigError(fmt.Sprintf("table %s is new to this relay, whose checkpoint already exists; "+
 				"set from on its rule: snapshot (recommended) publishes all its rows; latest omits those written before "+
-				"the checkpoint, such as while its name was misspelled", name))
+				"the checkpoint, such as while its name was misspelled or since it was renamed", name))
 		case config.StartSnapshot:
 			read = append(read, name)
 		}

@@ -90,7 +90,8 @@ func (r *Report) notListed(query Query, t Table) (Finding, error) {
 	case mysqlconn.TableMissing(err), mysqlconn.HasCode(err, mysqlconn.CodeBadTableName, mysqlconn.CodeBadDatabaseName):
 		return Finding{
 			Name: TableMissing, Severity: Warning, Detail: fmt.Sprintf("there is no such table as %s", t),
-			Remedy: "correct the name in the configuration, or create the table",
+			Remedy: "correct the name in the configuration, or create the table; " +
+				"after a rename, only from: snapshot publishes the rows written since",
 		}, nil
 	}
 	return Finding{}, err
