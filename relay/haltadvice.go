@@ -36,7 +36,7 @@ func ruleRemedy(p *router.Poison) string {
 	case p.Reason == router.ReasonUnmatched:
 		return "add a rule for " + p.Table + " that matches the row, such as a last one without conditions, and restart"
 	case p.Reason == router.ReasonMissingColumn:
-		return "make the writer use binlog_row_image=FULL"
+		return "make the writer use binlog_row_image=FULL (for many rows, see docs/fix/halts.md#rows-without-all-columns)"
 	case p.Reason == router.ReasonUndecodable:
 		return "if --assume-columns gave the column a wrong CHARSET, correct that and restart"
 	case p.Reason == router.ReasonNullKey:

@@ -277,8 +277,8 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 			which = fmt.Sprintf("the rows of the first %d", len(reported))
 		}
 		// Not --unpublishable, which would also give up those that arrive in the meantime.
-		return fmt.Errorf("%d dead letters cannot be published and stay pending; insert %s again, then run: %s %s",
-			result.Unpublishable, which, q.discard, strings.Join(reported, " "))
+		return fmt.Errorf("%d dead letters cannot be published and stay pending; insert %s again "+
+			"in place of the old ones, then run: %s %s", result.Unpublishable, which, q.discard, strings.Join(reported, " "))
 	}
 	return err
 }

@@ -103,3 +103,16 @@ func TestANewConditionLeavesNoPublishedRowBehind(t *testing.T) {
 	defer sandbox.RunProcess(s, cmd).Stop(s.Context())
 	sandbox.Eventually(t, "only the ignored row is left", func() bool { return s.statusList() == "PENDING" })
 }
+
+func TestReplayPublishesRowsThatTheBinlogHasInPart(t *testing.T) {
+	t.Parallel()
+	s := retaining(t, setup{})
+	s.sql("SET binlog_row_image = MINIMAL")
+	s.insert(1, "a")
+	s.insert(2, "a")
+	s.run(4, "run", "--until-caught-up")
+	s.run(0, "run", "--until-caught-up", "--set", "poison.policy=skip")
+	s.run(0, "replay", "--since", "2h", "--from", "table", "--yes")
+	s.equal("records", s.contents(s.topic), "a=1 a=2")
+	s.equal("statuses", s.statusList(), "FAILED,FAILED")
+}
