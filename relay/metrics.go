@@ -135,6 +135,9 @@ type Registrations struct {
 
 // Register registers c.
 func (s *Registrations) Register(c prometheus.Collector) error {
+	if !reflect.ValueOf(c).Comparable() { // an outer Registrations could not recognize it, and would keep it for good
+		c = &struct{ prometheus.Collector }{c}
+	}
 	err := s.Registerer.Register(c)
 	if err == nil {
 		s.mu.Lock()
