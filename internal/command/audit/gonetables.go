@@ -1,8 +1,10 @@
 package audit
 
 import (
+	"context"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"outbox-relay/binlog"
@@ -31,14 +33,39 @@ func (p *pass) isRetired(table string) bool {
 	return err == nil && !anyCovers(p.o.Rules, binlog.TableName(name))
 }
 
+func (p *pass) exists(table string) bool {
+	return slices.ContainsFunc(p.rows.Tables, func(t outboxread.Table) bool {
+		return t.Name.String() == table && !p.keys[t.Name].absent
+	})
+}
+
+// followRename lets a polled table that has appeared continue from the cursor of one that is gone. The proof is that
+// it has that cursor's row. Its earlier rows were audited under the former name.
+func (p *pass) followRename(ctx context.Context, w *walk) error {
+	for name, c := range p.last.Cursors {
+		after, _ := strconv.ParseUint(c.After, 10, 64)
+		reached, last := w.bounds()
+		if c.Stamp == "" || c.Key != w.key || !w.continues(*c) || after <= reached || after > last || p.exists(name) {
+			continue
+		}
+		stamp, err := w.stampAt(ctx, p.conn, c.After)
+		if err != nil {
+			return err
+		}
+		if stamp == c.Stamp {
+			w.from, w.renamed = c, true
+		}
+	}
+	return nil
+}
+
 // keepAwayCursors adds the cursors of the polled tables that do not exist now.
 func (p *pass) keepAwayCursors(cursors map[string]*cursor, now time.Time) {
 	if p.position != nil { // the binlog has the rows of a table that comes back
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.last.Cursors)) {
-		exists := func(t outboxread.Table) bool { return t.Name.String() == name && !p.keys[t.Name].absent }
-		if cursors[name] != nil || slices.ContainsFunc(p.rows.Tables, exists) || p.isRetired(name) {
+		if cursors[name] != nil || p.exists(name) || p.isRetired(name) {
 			continue
 		}
 		c := *p.last.Cursors[name]

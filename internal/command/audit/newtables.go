@@ -46,10 +46,12 @@ func (p *pass) findStart(ctx context.Context, w *walk) (err error) {
 	if w.from != nil {
 		whole, err = w.reusesIDs(ctx, p.conn)
 	}
-	if whole {
-		w.from, p.appeared[router.TableName(w.table.Name).String()] = &cursor{Column: w.column}, true
+	if !whole || err != nil {
+		return err
 	}
-	return err
+	p.appeared[router.TableName(w.table.Name).String()] = true
+	w.from = &cursor{Column: w.column}
+	return p.followRename(ctx, w)
 }
 
 // hasAppeared reports whether a polled table has come under an existing rule since the last pass. No binlog has its

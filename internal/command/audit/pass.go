@@ -145,7 +145,7 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	if err := p.chooseGoal(ctx); err != nil {
 		return err
 	}
-	moved := p.last.Switched || slices.ContainsFunc(p.walks, (*walk).hasOtherKey)
+	moved := p.last.Switched || slices.ContainsFunc(p.walks, func(w *walk) bool { return w.renamed || w.hasOtherKey() })
 	p.window = v.NewWindow(ctx, moved, p.earlierRules())
 	defer p.window.Close()
 	p.window.Switched = p.last.Switched

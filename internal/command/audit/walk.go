@@ -73,6 +73,8 @@ type walk struct {
 	key   string  // likewise
 	kind  string  // cursor.Type
 	gaps  gaps
+
+	renamed bool // from is the cursor of its former name
 }
 
 func (w *walk) selectFrom(what string) string {

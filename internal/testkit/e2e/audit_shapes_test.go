@@ -116,6 +116,25 @@ func TestAuditReadsANewPolledTableFromItsBeginning(t *testing.T) {
 	s.expectFound(0, 1)
 }
 
+func TestAuditFollowsARenamedPolledTable(t *testing.T) {
+	t.Parallel()
+	s, _ := newPlainSite(t, e2e.SiteOptions{}, true, serialKey+", created_at DATETIME(6) DEFAULT NOW(6)", idHeader)
+	s.run()
+	s.exec(fmt.Sprintf(plainRow, 1, "audited"))
+	s.expectVerified(1)
+	stop(t, s.relay)
+	s.run(auditWaits)
+	s.exec(fmt.Sprintf(plainRow, 1, "only published"))
+	s.await("SELECT COUNT(*) FROM plain_1 WHERE status = 'PUBLISHED'", "2")
+	stop(t, s.relay)
+
+	s.exec("RENAME TABLE plain_1 TO plain_3")
+	s.run()
+	s.expectVerified(2)
+	s.exec(fmt.Sprintf(lostRow, 3, "lost"))
+	s.expectFound(1, 0)
+}
+
 func TestAuditReadsAPolledTableAgainAfterATruncate(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ key, refill string }{
