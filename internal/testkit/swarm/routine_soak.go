@@ -107,13 +107,12 @@ func executeSoak(b binaries, p plan, length time.Duration, out io.Writer) result
 
 // sample measures what it can: MySQL may be restarting.
 func (e *episode) sample(in *instance, db *sql.DB, used *peaks) {
-	_, metrics, _ := in.address.Get(e.ctx, "/metrics")
-	for line := range strings.Lines(string(metrics)) {
-		name, text, _ := strings.Cut(strings.TrimSpace(line), " ")
-		value, err := strconv.ParseFloat(text, 64)
-		if r := resourceMetrics[name]; r != "" && err == nil {
-			used.add(r, value)
+	first, second := e.scrape(in), e.scrape(in)
+	for r, value := range first {
+		if r == goroutines { // a scrape counts its own workers, of which it can start one for each collector
+			value = min(value, second[r])
 		}
+		used.add(r, value)
 	}
 	used.add(connections, float64(countDescriptors(in, "socket:")))
 	var size float64
@@ -121,6 +120,20 @@ func (e *episode) sample(in *instance, db *sql.DB, used *peaks) {
 	if err == nil {
 		used.add(checkpointBytes, size)
 	}
+}
+
+// scrape returns the resources that are in the metrics.
+func (e *episode) scrape(in *instance) map[resource]float64 {
+	values := map[resource]float64{}
+	_, metrics, _ := in.address.Get(e.ctx, "/metrics")
+	for line := range strings.Lines(string(metrics)) {
+		name, text, _ := strings.Cut(strings.TrimSpace(line), " ")
+		value, err := strconv.ParseFloat(text, 64)
+		if r := resourceMetrics[name]; r != "" && err == nil {
+			values[r] = value
+		}
+	}
+	return values
 }
 
 // countTemporaryFiles includes those that are open and have no name any more.
