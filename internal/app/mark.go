@@ -45,6 +45,7 @@ func earlierMarkRules(c *checkpoint.Checkpoint) (earlier []mark.EarlierRules) {
 	if history == nil {
 		return nil
 	}
+	since := history.Began()
 	for _, period := range history.Periods {
 		until := c.Time
 		if period.End != nil {
@@ -52,7 +53,8 @@ func earlierMarkRules(c *checkpoint.Checkpoint) (earlier []mark.EarlierRules) {
 		}
 		rules := MarkRules(&config.Config{Tables: restoredRules(period.Rules)})
 		rules = slices.DeleteFunc(rules, func(r mark.Rule) bool { return r.Policy.Action != mark.Mark })
-		earlier = append(earlier, mark.EarlierRules{Rules: rules, Until: until})
+		earlier = append(earlier, mark.EarlierRules{Rules: rules, Since: since, Until: until})
+		since = until
 	}
 	return earlier
 }

@@ -13,7 +13,7 @@ import (
 const retainingRule = defaultRule + ", after_publish: {action: mark, retention: 1d}"
 
 func retaining(t *testing.T, o setup) *system {
-	o.rule = retainingRule + o.rule
+	o.rule = retainingRule
 	s := newSystem(t, o)
 	s.sql("ALTER TABLE outbox ADD published_at DATETIME(6)")
 	s.relay()
@@ -64,9 +64,9 @@ func TestTheAuditsRepairMarksItsRows(t *testing.T) {
 
 const onlyA = ", when: {aggregate_id: [a]}, otherwise: ignore"
 
-func TestCheckReportsExpiredRowsOfAnotherProgram(t *testing.T) {
+func TestCheckReportsUnmatchedRowsFromBeforeTheFirstStart(t *testing.T) {
 	t.Parallel()
-	s := retaining(t, setup{rule: onlyA})
+	s := retaining(t, setup{})
 	advice := func() string {
 		out, _ := s.run(0, "check")
 		return regexp.MustCompile(`(?s)DELETE\s+FROM.*?LIMIT\s+\d+`).FindString(out)
@@ -74,7 +74,7 @@ func TestCheckReportsExpiredRowsOfAnotherProgram(t *testing.T) {
 	s.insert(1, "a")
 	s.insert(2, "b")
 	s.relay()
-	s.sql("UPDATE outbox SET status = 'PUBLISHED', published_at = NOW() WHERE aggregate_id = 'b'")
+	s.rule += onlyA
 	s.insert(3, "b")
 	s.equal("advice before the rows expire", advice(), "")
 
@@ -91,9 +91,9 @@ func TestANewConditionLeavesNoPublishedRowBehind(t *testing.T) {
 	s.insert(1, "a")
 	s.insert(2, "b")
 	s.relay()
-	s.rule += onlyA
+	s.rule = strings.Replace(s.rule, "retention: 1d", "retention: 1s", 1) + onlyA
 	s.insert(3, "b")
-	s.sql("UPDATE outbox SET published_at = published_at - INTERVAL 2 DAY")
+	s.sql("UPDATE outbox SET published_at = published_at - INTERVAL 2 SECOND")
 	if out, _ := s.run(0, "check"); strings.Contains(out, "kept rows") {
 		t.Errorf("check warns:\n%s", out)
 	}

@@ -101,16 +101,18 @@ func TestRetentionDeletesWhatEarlierRulesPublished(t *testing.T) {
 	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows, Policy{Action: Mark, Retention: time.Hour})
 	today := &x.o.Rules[0]
 	today.When = conditions{"kind": {"ours"}}
+	hoursAgo := func(n int) time.Time { return time.Now().Add(time.Duration(-n) * time.Hour) }
 	x.o.Earlier = []EarlierRules{
-		{Rules{{Table: today.Table, WhenNot: conditions{"dropped_column": {"x"}}}}, time.Now().Add(-4 * time.Hour)},
-		{Rules{{Table: today.Table, WhenNot: conditions{"kind": {"theirs"}}}}, time.Now().Add(-3 * time.Hour)},
+		{Rules{{Table: today.Table, WhenNot: conditions{"dropped_column": {"x"}}}}, time.Time{}, hoursAgo(6)},
+		{Rules{{Table: today.Table, WhenNot: conditions{"kind": {"theirs"}}}}, hoursAgo(6), hoursAgo(3)},
 	}
 	x.exec("INSERT INTO o (id, kind) VALUES (1, 'ours'), (2, 'moved'), (3, 'theirs'), (4, 'ours'), (5, 'moved')",
-		"UPDATE o SET status = 'PUBLISHED', published_at = NOW() - INTERVAL IF(id <= 3, 5, 2) HOUR")
-	if got := x.cleanAndReport(); got.unmatched != 2 {
+		"UPDATE o SET status = 'PUBLISHED', published_at = NOW() - INTERVAL IF(id <= 3, 5, 2) HOUR",
+		"INSERT INTO o VALUES (6, 'moved', 'PUBLISHED', NOW() - INTERVAL 7 HOUR)")
+	if got := x.cleanAndReport(); got.unmatched != 3 {
 		t.Errorf("the gauges are %+v", got)
 	}
-	x.expect("GROUP_CONCAT(id ORDER BY id) FROM o", "3,5")
+	x.expect("GROUP_CONCAT(id ORDER BY id) FROM o", "3,5,6")
 }
 
 func TestRowsWithoutATimeDoNotHideExpiredRows(t *testing.T) {

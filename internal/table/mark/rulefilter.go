@@ -16,18 +16,19 @@ import (
 	"outbox-relay/router"
 )
 
-// lateMarks is how long after a change of rules a row that the earlier ones published is taken to be marked.
-const lateMarks = time.Minute
+// markSlack widens the time of earlier rules, since marks come late and clocks differ.
+const markSlack = time.Minute
 
 // EarlierRules are those that marked rows until a change. Their policies do not matter.
 type EarlierRules struct {
 	Rules Rules
+	Since time.Time // zero if they were in use before the history began
 	Until time.Time
 }
 
 // ruleFilter keeps retention away from rows that another program may have marked as published: those that match neither
-// today's rules nor the rules of their time.
-// Conditions cannot all be written in SQL, so it reads the rows and asks a router.
+// today's rules nor the rules of their time. Conditions cannot all be written in SQL, so it reads the rows and asks a
+// router.
 type ruleFilter struct {
 	rowReader
 
@@ -36,34 +37,34 @@ type ruleFilter struct {
 	unmatched int // rows that matching has read and left out
 }
 
-// datedSelector applies to the rows that were marked until a time, which is zero for today's rules.
+// datedSelector applies to the rows that were marked between two times, which are zero for today's rules.
 type datedSelector struct {
 	selector
 
-	until time.Time
+	since, until time.Time
 }
 
 func newRuleFilter(w *writer, t *Table) *ruleFilter {
 	f := &ruleFilter{rowReader: rowReader{w: w, t: t}}
-	f.add(w.o.Rules, time.Time{})
+	f.add(w.o.Rules, time.Time{}, time.Time{})
 	f.takesAll = slices.ContainsFunc(f.selectors, func(s datedSelector) bool { return len(s.When)+len(s.WhenNot) == 0 })
 	if !f.takesAll && t.PublishedAt != nil {
 		f.extra = t.publishedAge()
 		for _, earlier := range w.o.Earlier {
-			f.add(earlier.Rules, earlier.Until.Add(lateMarks))
+			f.add(earlier.Rules, earlier.Since.Add(-markSlack), earlier.Until.Add(markSlack))
 		}
 	}
 	return f
 }
 
 // add leaves out the conditions on columns that marking changes. They held when the row was published.
-func (f *ruleFilter) add(rules Rules, until time.Time) {
+func (f *ruleFilter) add(rules Rules, since, until time.Time) {
 	t := f.t
 	for i, s := range rules.selectors() {
 		if r := &rules[i]; r.covers(t.Name, f.w.session.FoldCase) && !r.excludes(t.Name) {
 			s.Table = router.TableName(t.Name).String()
 			s.When, s.WhenNot = t.lasting(s.When), t.lasting(s.WhenNot)
-			f.selectors = append(f.selectors, datedSelector{s, until})
+			f.selectors = append(f.selectors, datedSelector{s, since, until})
 		}
 	}
 }
@@ -154,7 +155,7 @@ func (s datedSelector) appliesTo(rows *rowscan.Rows) bool {
 		return true
 	}
 	age, err := strconv.ParseFloat(rows.Extra(), 64)
-	return err == nil && age >= time.Since(s.until).Seconds()
+	return err == nil && age >= time.Since(s.until).Seconds() && age <= time.Since(s.since).Seconds()
 }
 
 // rowReader reads whole rows of a table by their keys, on a connection that it opens on demand.

@@ -150,6 +150,17 @@ func (h *History) Since(t time.Time) *History {
 	return recent
 }
 
+// Began returns when the first of Periods began. It is zero if the relay had run before without keeping a history.
+func (h *History) Began() time.Time {
+	switch {
+	case h.Horizon != nil:
+		return time.UnixMilli(h.Horizon.At)
+	case len(h.Starts) == 0 || h.Starts[0].Resumed:
+		return time.Time{}
+	}
+	return time.UnixMilli(h.Starts[0].At)
+}
+
 // RetiredSince returns the last rules of the tables and patterns that have lost them after a time. h may be nil.
 func (h *History) RetiredSince(t time.Time) (retired Rules) {
 	if h == nil {
