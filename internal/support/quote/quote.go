@@ -12,7 +12,19 @@ import (
 // Terminal returns s with control characters, line breaks, direction overrides and invalid UTF-8 written as Go
 // escapes. Other text is unchanged, so applying it twice is harmless.
 func Terminal(s string) string {
+	if isPrintableASCII(s) {
+		return s
+	}
 	return escape(s, func(char string) string { return strings.Trim(strconv.Quote(char), `"`) })
+}
+
+func isPrintableASCII(s string) bool {
+	for i := range len(s) {
+		if s[i] < ' ' || s[i] > '~' {
+			return false
+		}
+	}
+	return true
 }
 
 // escape replaces each character that a terminal would not show as text.

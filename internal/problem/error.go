@@ -1,0 +1,60 @@
+package problem
+
+import (
+	"errors"
+	"strings"
+)
+
+// Adviser is an error that has steps. Its message either ends with their Line after a semicolon, or leaves them out.
+type Adviser interface {
+	error
+	Advice() Steps
+}
+
+// Error is an error with steps.
+type Error struct {
+	Err   error
+	Steps Steps
+}
+
+// Wrap returns err with steps.
+func Wrap(err error, steps ...Step) error { return &Error{Err: err, Steps: steps} }
+
+func (e *Error) Error() string { return Problem{What: e.Err.Error(), Steps: e.Steps}.Line() }
+
+func (e *Error) Unwrap() error { return e.Err }
+
+// Advice implements Adviser.
+func (e *Error) Advice() Steps { return e.Steps }
+
+// From returns err as a problem. The steps are those of the outermost Adviser that has any.
+func From(code Code, err error) Problem {
+	p := Problem{Code: code, What: err.Error()}
+	for len(p.Steps) == 0 {
+		adviser, ok := errors.AsType[Adviser](err)
+		if !ok {
+			return p
+		}
+		p.Steps, err = adviser.Advice(), errors.Unwrap(adviser)
+	}
+	// fmt.Errorf has copied the steps into the message of each wrapper.
+	p.What = strings.Replace(p.What, "; "+p.Steps.Line(), "", 1)
+	return p
+}
+
+// Kept has the steps from which the released Hint field of an error was written. It keeps that error comparable.
+type Kept struct{ steps *Steps }
+
+// Keep writes the steps to hint.
+func Keep(hint *string, steps Steps) Kept {
+	*hint = steps.Line()
+	return Kept{&steps}
+}
+
+// Or returns the kept steps, or hint as a step if it was not written from them.
+func (k Kept) Or(hint string) Steps {
+	if k.steps == nil || k.steps.Line() != hint {
+		return Hint(hint)
+	}
+	return *k.steps
+}

@@ -1,0 +1,59 @@
+package problem
+
+import (
+	"slices"
+
+	"outbox-relay/internal/support/quote"
+)
+
+// fixTexts lead up to the fix command, for the codes whose problems it can end without giving up rows.
+var fixTexts = map[Code]string{
+	BinlogPurged: "unless a backup has those binlogs, continue and publish the rows from their tables with",
+	PossibleLoss: "to publish the rows that Kafka lacks and close this, run",
+	DeadLetters:  "remove their causes, and then run",
+	RowsSkipped:  "correct the rows, their rule or their topic, and then run",
+	RowsUpdated:  "to publish the current values and close this, run",
+	RowsFilled:   "if it filled in placeholders, publish the current values with",
+	RowsPending:  "to mark those that Kafka has, and publish the others, run",
+	AuditUnknown: "to check the rows again and close this, run",
+}
+
+// Restart is the step after a change that the relay does not notice.
+var Restart = Do("then restart").Restarting()
+
+// topicReasons are the reasons of the poison rows that a change of their topic can make publishable.
+var topicReasons = []string{"too_large", "invalid_timestamp", "invalid_partition", "refused"}
+
+// WithFix returns p, which must have its id, with the fix command among its steps if that can end it. complete adds
+// the flags of the run.
+func (p Problem) WithFix(complete func(command string) string) Problem {
+	command := "outbox-relay fix " + quote.Shell(p.ID)
+	text, fixable := fixTexts[p.Code]
+	switch skips := p.Steps.Has(GiveUp); {
+	case p.Code == PoisonRow && skips:
+		step := Run(GiveUp, "or, to drop it and close this, run", complete(command+" --give-up")).Restarting()
+		p.Steps = append(slices.Clip(p.Steps), step)
+		if slices.Contains(topicReasons, p.Reason) {
+			p.Steps = slices.DeleteFunc(p.Steps, func(s Step) bool { return s == Restart })
+			p.Steps = p.Steps.beforeGivingUp(
+				Run(Fix, "after a change of the topic, try the row again with", complete(command)).Restarting())
+		}
+	case p.Code == ServerCopied && skips:
+		p.Steps = p.Steps.beforeGivingUp(Run(Publish,
+			"if it replaces the original, continue and publish the rows from their tables with", complete(command)).Restarting())
+	case p.Code == DeadLetters && len(p.Steps) > 0 && p.Steps[0].Kind == Fix: // that removes a cause
+		step := Run(Fix, "remove any other causes, and then run", complete(command))
+		p.Steps = slices.Insert(slices.Clone(p.Steps), 1, step)
+	case !fixable, p.Code == BinlogPurged && !skips, p.Code == AuditUnknown && p.Reason != "":
+	default:
+		step := Run(Fix, text, complete(command))
+		step.Restarts = p.Code == BinlogPurged
+		p.Steps = slices.Concat(Steps{step}, p.Steps)
+	}
+	return p
+}
+
+// beforeGivingUp returns the steps with one more. They must have one that gives up.
+func (s Steps) beforeGivingUp(step Step) Steps {
+	return slices.Insert(slices.Clone(s), slices.IndexFunc(s, func(s Step) bool { return s.Kind == GiveUp }), step)
+}

@@ -1,0 +1,85 @@
+package problem
+
+import (
+	"strings"
+
+	"outbox-relay/internal/support/quote"
+)
+
+// Flags lead a printed command to the configuration and the checkpoint of one run. The packages that write steps do not
+// know the command line.
+type Flags struct {
+	Config string // --config and --set, quoted, each after a space
+	Source string // the value of --source; empty with only one source
+	Stdout bool   // the run has --sink stdout
+	DryRun bool
+}
+
+// Verb says which of the flags a command takes, besides --config and --set.
+type Verb struct {
+	Source, Sink bool
+	// Overrides is set if the command may have a --set of its own, which must come last to win.
+	Overrides bool
+}
+
+// Verbs has the commands that steps may contain. A test compares it with the real commands.
+var Verbs = map[string]Verb{
+	"check":               {Source: true},
+	"checkpoint move":     {Source: true},
+	"checkpoint reset":    {Source: true, Sink: true, Overrides: true},
+	"checkpoint set":      {Source: true, Sink: true},
+	"checkpoint show":     {Source: true, Sink: true},
+	"config grants":       {Source: true},
+	"config print":        {},
+	"dead-letter discard": {Source: true},
+	"dead-letter list":    {Source: true},
+	"dead-letter redrive": {Source: true},
+	"dismiss":             {Source: true},
+	"fix":                 {Source: true},
+	"init":                {Source: true},
+	"pause":               {Source: true},
+	"replay":              {Source: true},
+	"resume":              {Source: true},
+	"run":                 {Sink: true},
+	"skip":                {Source: true, Sink: true},
+	"status":              {Source: true},
+	"switch-mode":         {Source: true},
+	"trace":               {Source: true},
+	"verify":              {Source: true},
+}
+
+// Complete adds the flags to one whole command, if it is one of Verbs. Call it once for each command.
+func (f Flags) Complete(command string) string {
+	name, ok := verbOf(command)
+	if !ok {
+		return command
+	}
+	verb, flags := Verbs[name], f.Config
+	if f.Source != "" && verb.Source {
+		flags += " --source " + quote.Shell(f.Source)
+	}
+	switch {
+	case f.DryRun && name == "run":
+		flags += " --dry-run"
+	case f.Stdout && !f.DryRun && verb.Sink:
+		flags += " --sink stdout"
+	}
+	if start := "outbox-relay " + name; verb.Overrides {
+		return start + flags + command[len(start):]
+	}
+	return command + flags
+}
+
+func verbOf(command string) (string, bool) {
+	words := strings.SplitN(command, " ", 4)
+	if words[0] != "outbox-relay" {
+		return "", false
+	}
+	for end := min(len(words), 3); end > 1; end-- {
+		name := strings.Join(words[1:end], " ")
+		if _, ok := Verbs[name]; ok {
+			return name, true
+		}
+	}
+	return "", false
+}

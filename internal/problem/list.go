@@ -1,0 +1,93 @@
+package problem
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+)
+
+// List returns the list of the relay with that name: each cause once, those that block first, each with an id. A
+// problem that another explains becomes an effect of that one, and so do its rows. The result is never nil.
+func List(relay string, found []Problem) []Problem {
+	found = slices.Clone(found)
+	slices.SortStableFunc(found, func(a, b Problem) int { return cmp.Compare(rank(a.Code), rank(b.Code)) })
+	list := []Problem{}
+	first := map[Code]int{}    // where the first problem of a code went in list
+	tables := map[string]int{} // likewise for a failing table, on which several kinds of work usually fail for one cause
+	for _, p := range found {
+		at, explained := causeOf(p, first)
+		switch same, listed := tables[p.Subject]; {
+		case explained:
+			list[at].absorb(p)
+		case listed && p.Code == TableFailing:
+			at = same
+			list[at].Blocks = list[at].Blocks || p.Blocks
+			list[at].Effects = slices.Concat(list[at].Effects, p.Effects)
+		default:
+			at, list = len(list), append(list, p)
+			if p.Code == TableFailing || p.Code == TableRenamed {
+				tables[p.Subject] = at
+			}
+		}
+		if _, seen := first[p.Code]; !seen {
+			first[p.Code] = at
+		}
+	}
+	list = slices.DeleteFunc(list, func(p Problem) bool { return p.Latent })
+	identify(relay, list)
+	slices.SortStableFunc(list, func(a, b Problem) int { return cmp.Compare(a.urgency(), b.urgency()) })
+	return list
+}
+
+// urgency is lowest for the problem to read first. Nothing may be restarted before an only copy is safe.
+func (p *Problem) urgency() int {
+	if p.Blocks || p.Code == OnlyCopy {
+		return 0
+	}
+	return 1
+}
+
+func rank(code Code) int {
+	if i := slices.Index(Codes, code); i >= 0 {
+		return i
+	}
+	return len(Codes)
+}
+
+// causeOf returns the index of the most urgent problem that explains p. A cause is more urgent than its effects.
+func causeOf(p Problem, first map[Code]int) (at int, found bool) {
+	for _, code := range p.Follows {
+		if i, ok := first[code]; ok && (!found || i < at) {
+			at, found = i, true
+		}
+	}
+	return at, found
+}
+
+func (p *Problem) absorb(effect Problem) {
+	if effect.Latent {
+		return
+	}
+	p.Latent = false
+	p.Blocks = p.Blocks || effect.Blocks
+	p.Rows.Count += effect.Rows.Count
+	if text := cmp.Or(effect.AsEffect, effect.What); text != Implied && !slices.Contains(p.Effects, text) {
+		p.Effects = append(slices.Clip(p.Effects), text)
+	}
+}
+
+// identify gives an id to each problem that has none of its own.
+func identify(relay string, list []Problem) {
+	seen := map[string]int{}
+	for i := range list {
+		p := &list[i]
+		if p.ID != "" {
+			continue
+		}
+		key := fmt.Sprintf("%q %q %q %q %q", relay, p.Code, p.Reason, p.Topic, p.Subject)
+		sum := sha256.Sum256(fmt.Append(nil, key, seen[key]))
+		p.ID = fmt.Sprintf("%x", sum[:4])
+		seen[key]++
+	}
+}

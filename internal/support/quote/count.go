@@ -1,0 +1,23 @@
+package quote
+
+import "fmt"
+
+type integer interface {
+	~int | ~int32 | ~int64 | ~uint64
+}
+
+// Count returns n with the singular or the plural of noun, as in "1 row" and "2 rows".
+func Count[N integer](n N, noun string) string { return Counted(n, noun, noun+"s") }
+
+// Counted returns n with the words that agree with it, as in "1 row is" and "2 rows are".
+func Counted[N integer](n N, one, many string) string {
+	return fmt.Sprintf("%d %s", n, Plural(n, one, many))
+}
+
+// Plural returns one if n is 1, and otherwise many.
+func Plural[N integer](n N, one, many string) string {
+	if n == 1 {
+		return one
+	}
+	return many
+}
