@@ -22,8 +22,8 @@ export GOFLAGS     := -trimpath $(shell $(GO) env GOFLAGS)
 
 # Profile-guided optimization compiles every dependency a second time, so only the shipped binary, the benchmarks and
 # the fault-injection runs use it.
-dev demo examples test test-long test-slow test-full test-deploy test-relays compat race lint fuzz orders scenarios \
-  test-release test-collector: export GOFLAGS := -pgo=off $(GOFLAGS)
+dev demo examples unit test test-long test-slow test-full test-deploy test-relays compat race lint fuzz orders scenarios \
+  test-release test-systemd test-collector: export GOFLAGS := -pgo=off $(GOFLAGS)
 
 # "make lint" runs go vet. Most tests wait for servers, so three run at once; more than that makes them time out.
 GOTEST    = $(GO) test -p 2 -parallel 3 -vet=off -timeout 60m $(TESTFLAGS)
@@ -63,6 +63,11 @@ need-servers: need-mysql
 .PHONY: build
 build: ## Build bin/outbox-relay, a static binary
 	@$(GO) build -ldflags '$(LDFLAGS)' -o bin/outbox-relay ./cmd/outbox-relay
+
+# The longest of these tests wait for timeouts of fake servers, so more run at once than there are processors.
+.PHONY: unit
+unit: ## Run every test that needs no server [TESTFLAGS=-v]
+	@$(GO) test -short -parallel 8 -vet=off $(TESTFLAGS) ./...
 
 .PHONY: test
 test: need-servers ## Run the unit tests and the core scenarios on real servers [TESTFLAGS=-v]
@@ -125,6 +130,10 @@ test-full: need-servers ## Run all tests of the relay and the kit
 test-deploy: need-servers ## Test the status page, alerts, dashboard, Helm chart and packages
 	$(GOTEST) -count=1 -exec '$(SELECT) core' ./internal/testkit/deploytest
 
+.PHONY: test-systemd
+test-systemd: need-servers ## Install, run, reload and upgrade the deb under systemd in a container, as root
+	$(GOTEST) -count=1 -v ./internal/testkit/deploytest -run '^TestTheDebUnderSystemd$$' -systemd
+
 .PHONY: test-collector
 test-collector: need-servers ## Check the spans through the OpenTelemetry Collector's receiver
 	$(GO) -C internal/testkit/otlptest/collector build -o "$(CURDIR)/bin/test/collector" .
@@ -136,8 +145,8 @@ test-relays: ## Build the relays that tests run, for E2E_RELAY and E2E_RELAY_FAI
 	$(GO) build -ldflags -w -tags failpoints -o bin/test/outbox-relay-failpoints ./cmd/outbox-relay
 
 .PHONY: compat
-compat: ## Check that each release's API, flags, keys, metrics and stored formats still work
-	$(GO) test -count=1 -vet=off -timeout 30m ./internal/testkit/compat
+compat: ## Check that each release's API, flags, keys, metrics and stored formats still work [TESTFLAGS=-release=99215fc]
+	$(GO) test -count=1 -vet=off -timeout 30m -exec '$(SELECT) core' ./internal/testkit/compat $(TESTFLAGS)
 
 .PHONY: race
 race: ## Run the packages with goroutines under the race detector [RACE="./relay/..." TIER=core|long|slow]

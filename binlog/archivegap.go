@@ -54,8 +54,8 @@ func (r *Reader) purgedGap(
 		state.place.File = ""
 	}
 	e := purgedError(s, read, hole, a.explain(&state, after))
-	e.Hint = strings.Replace(e.Hint, hintArchive, "copy intact files into "+quote.Terminal(c.login().BinlogDir)+
-		", and the relay continues by itself", 1)
+	copyFiles := "copy intact files into " + quote.Terminal(c.login().BinlogDir) + ", and the relay continues by itself"
+	_ = e.advise(gapRemedy(copyFiles, hole), e.Advice()[1:])
 	return nil, e, nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/binlogfile"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
 )
 
@@ -94,8 +95,9 @@ func (r *Reader) closeArchived() {
 }
 
 // warningArchive is in Status.Warnings while the archive is read. It is no finding, because no row is at risk.
-const warningArchive = "the source has purged unread binlogs, so the relay is reading their copies in " +
-	"source.binlog_dir; keep the files until it has caught up"
+var warningArchive = problem.New(problem.SourceWarning,
+	"the source has purged unread binlogs, so the relay is reading their copies in source.binlog_dir",
+	problem.Do("keep the files until it has caught up"))
 
 // readArchive is read for an archive. It is a loop of its own, so that a dump pays nothing for the checks.
 func (r *Reader) readArchive() (*Transaction, error) {

@@ -120,8 +120,8 @@ func (h *columnHistory) encode() []storedVersion {
 	return out
 }
 
-// load initializes the memory at position p from a result of stored.
-func (m *columnMemory) load(raw json.RawMessage, p *gtid.Set) error {
+// load initializes the memory from a result of stored, at the position that start returns for each table.
+func (m *columnMemory) load(raw json.RawMessage, start func(TableName) *gtid.Set) error {
 	m.tables, m.layouts = map[TableName]*columnHistory{}, map[string]*sharedLayout{}
 	tables, err := decodeColumns(raw)
 	if err != nil {
@@ -129,7 +129,8 @@ func (m *columnMemory) load(raw json.RawMessage, p *gtid.Set) error {
 	}
 	m.needed = len(tables) > 0
 	for _, t := range tables {
-		h := m.edit(TableName{Schema: t.Schema, Name: t.Table})
+		name := TableName{Schema: t.Schema, Name: t.Table}
+		h, p := m.edit(name), start(name)
 		for _, s := range t.Versions {
 			v := columnVersion{layout: cmp.Or(m.share(s.Columns), m.share(s.Derived)), lookedUp: true}
 			if s.Since != "" {

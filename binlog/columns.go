@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -24,6 +25,7 @@ type columnTracker struct {
 	shadows []TableName                    // unwatched tables that are tracked, least recently changed first
 	absent  tableSet                       // tables that were dropped or renamed while the Reader ran
 	warned  bool                           // that the binlog has no column names
+	former  map[TableName]TableName        // during a lookup, the names that its tables had at its start, if others
 	ahead   *ahead                         // nil except in a scanner that collects DDL
 
 	lookupDue bool        // lookUpDue should run before the next transaction
@@ -43,7 +45,12 @@ func (c *columnTracker) open(r *Reader) error {
 		}
 		c.assumed[g] = append(c.assumed[g], a)
 	}
-	if err := c.load(r.o.Columns, r.o.Start); err != nil {
+	for _, again := range r.o.CatchUps {
+		if c.watches(again.Table) {
+			r.catchUps = append(r.catchUps, again)
+		}
+	}
+	if err := c.load(r.o.Columns, r.startFor); err != nil {
 		return fmt.Errorf("cannot read the columns remembered in the checkpoint: %w", err)
 	}
 	return nil
@@ -175,6 +182,9 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 		return nil, err
 	}
 	found := results[key]
+	if c.r.o.RenamedTo != nil && (errors.Is(found.err, errNoTable) || errors.Is(found.err, errTableDenied)) {
+		found = cmp.Or(c.lookUpRenamed(key, from), found)
+	}
 	if found.err == nil && len(found.layout) == len(known) { // the table may have gained a long unique key
 		if layout, err := known.WithHashes(found.layout.Hashes()).Verify(t); err == nil {
 			c.refine(key, layout, true)
@@ -187,8 +197,8 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 		// The binlog is missing DDL, so it cannot prove that today's columns were those of the row.
 		err = fmt.Errorf("%w, so the table was changed outside the binlog", mismatch)
 	case errors.Is(found.err, errTableDenied):
-		return nil, c.halt(t, found.err, fmt.Sprintf("run GRANT SELECT ON %s.%s TO %s@'%%' and restart the relay",
-			QuoteName(t.Schema), QuoteName(t.Name), quote.SQL(c.r.o.Login.User)))
+		return nil, c.halt(t, found.err, problem.Do(fmt.Sprintf("run GRANT SELECT ON %s.%s TO %s@'%%' and restart the relay",
+			QuoteName(t.Schema), QuoteName(t.Name), quote.SQL(c.r.o.Login.User))))
 	case found.err != nil:
 		err = found.err
 	case err == nil:
@@ -203,6 +213,21 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	return nil, c.halt(t, err, c.assumeHint(t, known))
 }
 
+// lookUpRenamed looks a table up under the name that it has got since a position. It returns nil if that fails.
+func (c *columnTracker) lookUpRenamed(key TableName, from *gtid.Set) *lookupResult {
+	now := c.key(c.r.o.RenamedTo(key))
+	if now == key {
+		return nil
+	}
+	c.former = map[TableName]TableName{now: key}
+	defer func() { c.former = nil }()
+	results, err := c.lookUp([]TableName{now}, from)
+	if err != nil || results[now].err != nil {
+		return nil
+	}
+	return results[now]
+}
+
 func (c *columnTracker) assume(key TableName, t *event.Table, a ddl.Assumption) (ddl.Layout, error) {
 	layout, err := a.Layout(t)
 	if err != nil {
@@ -213,19 +238,21 @@ func (c *columnTracker) assume(key TableName, t *event.Table, a ddl.Assumption) 
 	return layout, nil
 }
 
-func (c *columnTracker) assumeHint(t *event.Table, similar ddl.Layout) string {
+func (c *columnTracker) assumeHint(t *event.Table, similar ddl.Layout) problem.Step {
 	guess, complete := ddl.Suggest(t, similar), ""
 	if guess.LacksCharsets() {
 		complete = "replace each CHARSET unknown with the character set that the column had then, "
 	}
-	return "to publish the rows, check this guess at the columns they were written with, " + complete +
-		"and restart with: outbox-relay run --assume-columns " + quote.Shell(c.r.openGTID()+" "+guess.String())
+	return problem.Run(problem.Fix,
+		"to publish the rows, check this guess at the columns they were written with, "+complete+"and restart with",
+		"outbox-relay run --assume-columns "+quote.Shell(c.r.openGTID()+" "+guess.String())).Restarting()
 }
 
-func (c *columnTracker) halt(t *event.Table, cause error, hint string) error {
+func (c *columnTracker) halt(t *event.Table, cause error, remedy problem.Step) error {
 	detail := "cannot name the columns of a row of " + quote.Terminal(t.Schema+"."+t.Name)
 	if d := &c.r.watched.dialect; !d.mariaDB && !d.mysql57 {
 		detail += " written with binlog_row_metadata=MINIMAL"
 	}
-	return c.r.stop(ReasonColumnsUnknown, detail, hint, cause)
+	halt := &SourceError{Reason: ReasonColumnsUnknown, GTID: c.r.openGTID(), Detail: detail, Err: cause}
+	return halt.advise(problem.Steps{remedy})
 }

@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
 )
@@ -167,6 +168,7 @@ func (r *Reader) compare(
 		return change, err
 	}
 	r.metrics.gap.Set(float64(purged.Missing.Count()))
+	r.nameCopy(purged, s, report)
 	purged.Unread.From = r.purgeBegin(ctx, c, s, purged.Missing)
 	purged.Unread.To = c.latestCommit(ctx, s, purged.Missing)
 	switch {
@@ -214,7 +216,7 @@ func (r *Reader) divergence(
 		r.retry.lacked[serverAt{s.UUID, s.Address}] = diverged.Lost
 	}
 	if diverged.Unread == nil && r.onceHad(ctx, c, s, read, missing) {
-		diverged.Hint, diverged.Unread = hintRewritten, rewrittenLoss(s)
+		diverged.advise(stepsRewritten).Unread = rewrittenLoss(s)
 	}
 	if diverged.Unread != nil {
 		diverged.Unread.From = r.lastCommit()
@@ -395,14 +397,12 @@ func PurgedGap(s *Server, read *gtid.Set) *SourceError {
 // the position omits until the branch ends. files says why the archive lacks the gap, or is empty.
 func purgedError(s *Server, read, gap *gtid.Set, files string) *SourceError {
 	e := &SourceError{
-		Reason: ReasonPurged, Hint: hintPurged, Missing: gap, Retry: true,
+		Reason: ReasonPurged, Missing: gap, Retry: true,
 		Detail: fmt.Sprintf("the server at %s has purged binlogs that the relay has not read; missing are %s",
 			s.Address, gap),
 		Unread: &loss.Loss{Reason: loss.Purged, Detail: fmt.Sprintf("the server at %s purged %s unread", s.Address, gap)},
 	}
-	if gap.Kind() == gtid.KindFile { // no other server has these offsets
-		e.Hint = hintArchive + "; " + hintGapTables
-	}
+	steps := append(gapRemedy(textArchive, gap), stepGapTables)
 	if files != "" {
 		e.Detail += "; " + files
 		e.Unread.Detail += "; " + files
@@ -410,9 +410,10 @@ func purgedError(s *Server, read, gap *gtid.Set, files string) *SourceError {
 	if holes := holesIn(read, gap); !holes.IsEmpty() {
 		e.Detail += fmt.Sprintf("; %s lie between transactions that were read, "+
 			"so they are most likely PREPAREs of XA branches that were pending", holes)
-		e.Hint += "; " + recoverSQL(s.UUID.Kind() == gtid.KindMariaDB) + " lists the branches that are still pending"
+		steps = append(steps,
+			problem.Do(recoverSQL(s.UUID.Kind() == gtid.KindMariaDB)+" lists the branches that are still pending"))
 	}
-	return e
+	return e.advise(steps)
 }
 
 // gtidSource names one sequence of transaction numbers.

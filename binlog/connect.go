@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
 )
 
 // ReplicaUUID derives a relay's replica UUID (version 5) from its name. When a dump starts, the server ends any older
@@ -108,7 +109,10 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 		r.dump.pk = d.stream.packets(make([]byte, r.buf.size), r.beforeRead)
 		if m != nil {
 			r.health.publish(m.server, m.report, m.tables...)
-			r.setStatus(func(s *Status) { s.Warnings = append(slices.Clip(s.Warnings), warningArchive) })
+			r.setStatus(func(s *Status) {
+				s.Problems = append(slices.Clip(s.Problems), warningArchive)
+				s.Warnings = problem.Lines(s.Problems)
+			})
 		}
 	} else if r.dump.pk = newPackets(c.Conn.Conn.Conn, r.buf.size, r.beforeRead); m != nil {
 		r.startMonitor(ctx, m)

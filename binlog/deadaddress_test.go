@@ -9,6 +9,8 @@ import (
 	"time"
 )
 
+const hintPurged = "copy the files from a backup"
+
 // purgedBesideADeadAddress returns the end of a round in which the first address refuses connections, and has done so
 // for long, and the second is a writable server with a gap.
 func purgedBesideADeadAddress(t *testing.T, addresses ...string) *SourceError {

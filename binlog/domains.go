@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/problem"
 )
 
 // MariaDB's DELETE_DOMAIN_ID removes a domain whose transactions are all purged from the server's state. Older files
@@ -59,12 +60,12 @@ func (f *mariaDBFlavor) alignDomains(s *Server) error {
 	}
 	// No position would do: one with these numbers is ahead of the server, and one without them has a gap.
 	if ahead := gtid.Minus(s.Purged, s.Executed); !ahead.IsEmpty() && !f.r.searching {
-		return &SourceError{
+		halt := &SourceError{
 			Reason: ReasonGTIDOrder, Retry: true,
 			Detail: fmt.Sprintf("the sequence numbers of the server at %s went back: it will assign %s again, "+
 				"which its oldest binlog lists as used", s.Address, ahead),
-			Hint: "run FLUSH BINARY LOGS and purge the older files; then " + hintNewPosition,
 		}
+		return halt.advise(problem.Hint("run FLUSH BINARY LOGS and purge the older files"), stepsNewPosition.After("then "))
 	}
 	return nil
 }

@@ -3,9 +3,11 @@ package binlog
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
 )
@@ -64,10 +66,22 @@ type SourceError struct {
 	// Unconfirmed is set if another address is unavailable and may yet be the better one. Show the error and keep
 	// retrying, but apply no policy to it.
 	Unconfirmed bool
+	// Copy is set with ReasonPurged if the position was saved on another server, of which this one may be a copy.
+	Copy bool
 
 	writable bool          // the server takes writes, so waiting for another one may be in vain
 	unlogged *unloggedRows // what the server leaves out of its binlog, or nil
+	kept     problem.Kept
 }
+
+// advise sets Hint from steps, and returns e.
+func (e *SourceError) advise(steps ...problem.Steps) *SourceError {
+	e.kept = problem.Keep(&e.Hint, slices.Concat(steps...))
+	return e
+}
+
+// Advice returns Hint as steps.
+func (e *SourceError) Advice() problem.Steps { return e.kept.Or(e.Hint) }
 
 func (e *SourceError) Unwrap() error { return e.Err }
 
@@ -101,12 +115,7 @@ func (e *serverError) Error() string { return fmt.Sprintf("server error %d: %s",
 const (
 	hintNewer     = "use a relay that knows this server version"
 	hintAnonymous = "keep the server at gtid_mode=ON; " + hintInsertAgain
-	hintPurged    = hintArchive + ", or add a server that still has them to source.address; " + hintGapTables
-	hintArchive   = "to lose nothing, copy the files from a backup into a directory, set source.binlog_dir and restart"
-	hintGapTables = "otherwise only the rows that are still in the outbox tables can be published: " +
-		"skip, and then run the verify command that the status shows with --repair; or, to publish them all again, " +
-		"set source.on_gap to snapshot (first remove any snapshot.where that would leave them out)"
-	hintDiverged = "the server lost them in a failover or is the wrong one: point source.address at the right one"
+	hintDiverged  = "the server lost them in a failover or is the wrong one: point source.address at the right one"
 )
 
 const (
@@ -146,7 +155,8 @@ func classify(err error, address, user string) error {
 	case s.says("with the same server_uuid/server_id"):
 		return ErrFenced
 	case s.says("purged required binary logs"), s.says("has purged binary logs containing GTIDs"): // 8.0 and 5.7
-		return refused(ReasonPurged, "has purged binlogs that the checkpoint still needs", hintPurged)
+		return refused(ReasonPurged, "has purged binlogs that the checkpoint still needs", "").
+			advise(gapRemedy(textArchive, new(gtid.Set)), problem.Steps{stepGapTables})
 	case s.says("has more GTIDs than the"):
 		e := refused(ReasonDiverged, "lacks transactions that the relay has read", hintDiverged)
 		e.Retry = false // the server is about to reuse these GTIDs

@@ -29,6 +29,22 @@ func HasMoved(ctx context.Context, l Login, instance string) bool {
 	return moved
 }
 
+// LiesBetweenTransactions probes an offset as a start from a file position does.
+func LiesBetweenTransactions(ctx context.Context, o Options, file string, offset uint64) (bool, error) {
+	o.Login.Address = o.Addresses[0]
+	c, err := Dial(ctx, o.Login)
+	if err != nil {
+		return false, err
+	}
+	defer c.logOut()
+	s, err := c.Server(o.Login.Address)
+	if err != nil {
+		return false, err
+	}
+	between, _, err := c.peek(ctx, s, file, offset)
+	return between, err
+}
+
 // Held gives the bytes that open transactions hold in memory and on disk.
 func Held(r *Reader) (memory, disk int64) { return r.buf.mem.used, r.buf.spool.used }
 

@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
 )
 
 // flavor is how a kind of server names its transactions and resumes a dump. No method is called per row.
@@ -39,24 +40,19 @@ func (c *Conn) positionKind(s *Server) gtid.Kind {
 	return gtid.KindMySQL
 }
 
-const hintNewPosition = "start over with source.start: snapshot after outbox-relay checkpoint reset, " +
-	"which publishes the rows that are still in the outbox tables, and " + hintFindDeleted
-
-// hintFindDeleted follows the advice to start with a snapshot, which does not read the binlogs before it.
-const hintFindDeleted = "then run outbox-relay verify --strict to find deleted rows that a binlog still has"
-
 // checkKind refuses a position that means nothing on s. File offsets stay valid when the server is switched to GTIDs.
 func (c *Conn) checkKind(s *Server, position *gtid.Set) error {
 	have, want := position.Kind(), c.positionKind(s)
 	if position.IsEmpty() || have == want || have == gtid.KindFile && want == gtid.KindMySQL {
 		return nil
 	}
-	return &SourceError{
+	halt := &SourceError{
 		Reason: ReasonPositionKind, Retry: true,
 		Detail: fmt.Sprintf("the position %s is of kind %s, but the server at %s needs one of kind %s",
 			position, have, s.Address, want),
-		Hint: "use the server and the gtid_mode that it was taken with, or " + hintNewPosition,
 	}
+	return halt.advise(problem.Hint("use the server and the gtid_mode that it was taken with"),
+		stepsNewPosition.After("or "))
 }
 
 // chooseFlavor prepares the Reader for a connection to s.

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
 )
 
 // mariaDBFlavor reads MariaDB. The server's own search takes one GTID per domain and silently skips whatever is logged
@@ -226,13 +227,14 @@ func (f *mariaDBFlavor) checkJump(last int64) error {
 		}
 	}
 	if id.Number <= last && newest <= last {
-		return &SourceError{
+		halt := &SourceError{
 			Reason: ReasonGTIDOrder,
 			Detail: fmt.Sprintf("transaction %s at %s follows %s-%d, so no position can tell it from those already read",
 				id, r.coordinates(), id.UUID, last),
-			Hint: "give each server its own server_id, set gtid_strict_mode=ON and run FLUSH BINARY LOGS; then " +
-				hintNewPosition,
 		}
+		return halt.advise(
+			problem.Hint("give each server its own server_id, set gtid_strict_mode=ON and run FLUSH BINARY LOGS"),
+			stepsNewPosition.After("then "))
 	}
 	f.jumped = gtid.Range{UUID: id.UUID, First: below + 1, Last: id.Number - 1}
 	r.group.wide = f.jumped.First <= f.jumped.Last

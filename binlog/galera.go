@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
 )
 
 // By default each node of a MariaDB Galera cluster numbers the transactions in its binlog on its own, so one GTID can
@@ -92,12 +93,15 @@ func (f *mariaDBFlavor) checkNode(ctx context.Context, c *Conn, s *Server) error
 	default:
 		return nil
 	}
-	return &SourceError{
+	halt := &SourceError{
 		Reason: ReasonOtherServer, Retry: true,
 		Detail: fmt.Sprintf("the position %s was read on %s, and its numbers may name other transactions at %s, "+
 			"because Galera nodes share their GTIDs only under wsrep_gtid_mode=ON", seen, origin, s.Address),
-		Hint: "bring the first server back; if it is gone, stop the relay, run outbox-relay checkpoint reset, and set " +
-			"source.start to a time before the relay stopped publishing, or to snapshot; to allow such moves, " +
-			servercheck.ShareGTIDs,
 	}
+	return halt.advise(problem.Steps{
+		problem.Do("bring the first server back"),
+		problem.Run(problem.Fix, "if it is gone, stop the relay, set source.start to a time before the relay stopped "+
+			"publishing, or to snapshot, and run", "outbox-relay checkpoint reset").Restarting(),
+		problem.Do("to allow such moves, " + servercheck.ShareGTIDs),
+	})
 }

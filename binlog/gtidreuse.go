@@ -117,7 +117,7 @@ func sameOrigin(a, b gtid.UUID) bool {
 func reusedError(s *Server, report *servercheck.Report, place Place, read, lost *gtid.Set) *SourceError {
 	e := divergedError(s, report, read, lost)
 	if place.Micros != 0 {
-		e.Hint, e.Unread = hintRewritten, rewrittenLoss(s)
+		e.advise(stepsRewritten).Unread = rewrittenLoss(s)
 		e.Detail = fmt.Sprintf("the server at %s has lost transactions that the relay has read and reused their GTIDs: "+
 			"%s (and earlier ones, if it took new writes before %s)", s.Address, lost,
 			time.UnixMicro(place.Micros).UTC().Format(time.RFC3339Nano))

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 )
 
 // notPrimaryError is a read-only server where only the primary may be read. It is transient.
@@ -75,7 +77,26 @@ func unusable(s *Server, findings []servercheck.Finding) error {
 	if f.Severity < servercheck.Unusable {
 		return nil
 	}
-	return &SourceError{Reason: checkReasons[f.Name], Detail: findingAt(s, f), Hint: f.Hint(), Retry: true}
+	return (&SourceError{Reason: checkReasons[f.Name], Detail: findingAt(s, f), Retry: true}).advise(f.Steps())
+}
+
+// Names of the findings that an outage of the server causes.
+const (
+	findingLogin     = "login"
+	findingUnchecked = "checks"
+)
+
+// warningAt returns a finding about the server that is being read.
+func warningAt(s *Server, f servercheck.Finding) problem.Problem {
+	p := problem.Problem{Code: problem.SourceWarning, Reason: f.Name, What: findingAt(s, f), Steps: f.Steps()}
+	switch f.Name {
+	case servercheck.TableMissing, servercheck.TableHidden:
+		p.Subject = f.Detail
+		p = p.Following([]problem.Code{problem.TableRenamed}, f.Detail)
+	case findingLogin, findingUnchecked:
+		p = p.Following([]problem.Code{problem.MySQLUnavailable}, "the server cannot be checked")
+	}
+	return p
 }
 
 func findingAt(s *Server, f servercheck.Finding) string {
@@ -160,22 +181,24 @@ func (h *health) noteLogged(w *watched) {
 
 // publish shows the findings about the server being read in the status and the metrics, and logs the changes.
 func (h *health) publish(s *Server, report *servercheck.Report, more ...servercheck.Finding) {
-	var warnings, before, labels []string
+	var before, labels []string
+	var problems []problem.Problem
 	stale, counts := "", map[string]float64{}
 	for _, f := range slices.Concat(report.Findings, more) {
 		if f.Severity < servercheck.Warning {
 			continue
 		}
-		text := findingAt(s, f) + "; " + f.Hint()
-		warnings = append(warnings, text)
+		p := warningAt(s, f)
+		problems = append(problems, p)
 		counts[strings.ToLower(strings.ReplaceAll(f.Name, " ", "_"))]++
 		if f.Severity == servercheck.Stale || f.Severity == servercheck.Idle {
-			stale = text
+			stale = quote.Terminal(p.Line())
 		}
 	}
+	warnings := problem.Lines(problems)
 	h.r.setStatus(func(status *Status) {
 		before = status.Warnings
-		status.Warnings = warnings
+		status.Warnings, status.Problems = warnings, problems
 		status.Stale = stale
 		status.ReplicaDelay = report.Delay
 		status.Idle = rank(report) == servercheck.Idle

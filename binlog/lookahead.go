@@ -1,6 +1,7 @@
 package binlog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -41,7 +42,7 @@ func (a *ahead) scan(from *gtid.Set) error {
 	a.lost = map[TableName]error{}
 	for name, result := range a.results {
 		if result.err == nil {
-			a.heirs[name] = heir{origin: name}
+			a.heirs[cmp.Or(a.owner.former[name], name)] = heir{origin: name}
 		}
 	}
 	defer a.conclude()

@@ -59,8 +59,9 @@ func (c *columnTracker) lookUpDue() {
 	c.template = TableName{}
 	c.lookupDue = false
 	unknown := slices.DeleteFunc(slices.Clone(due), func(t TableName) bool { return !c.incomplete(t) })
+	unknown, from := c.r.afterCatchUps(unknown)
 	if len(unknown) > 0 || c.mustList() {
-		if _, err := c.lookUp(unknown, c.r.gtids.seen); err != nil {
+		if _, err := c.lookUp(unknown, from); err != nil {
 			c.r.log.Debug("cannot look up columns yet", "err", err)
 		}
 	}

@@ -119,7 +119,7 @@ func (m *monitor) run() {
 			m.seekBetter()
 		} else if failures++; failures == failedChecksToWarn {
 			m.health.publish(m.server, m.report, append(slices.Clone(m.tables), servercheck.Finding{
-				Name: "checks", Severity: servercheck.Warning, Detail: "the periodic checks fail: " + err.Error(),
+				Name: findingUnchecked, Severity: servercheck.Warning, Detail: "the periodic checks fail: " + err.Error(),
 				Remedy: "make sure that the user can open another connection to this server",
 			})...)
 		}
@@ -227,14 +227,15 @@ func (m *monitor) addressFindings() []servercheck.Finding {
 	if m.address.Moved() {
 		return []servercheck.Finding{{
 			Name: "moved", Severity: servercheck.Stale,
-			Detail: "the address now leads to another server, but the relay still reads the former one",
-			Remedy: "if the relay does not follow, run outbox-relay check to see what the new server lacks, " +
-				"and then restart",
+			Detail:   "the address now leads to another server, but the relay still reads the former one",
+			Remedy:   "if the relay does not follow, restart it once the new server passes",
+			Commands: []string{"outbox-relay check"},
 		}}
 	}
 	if warning := m.address.Warning(); warning != "" {
 		return []servercheck.Finding{{
-			Name: "login", Severity: servercheck.Warning, Detail: warning, Remedy: "test it with outbox-relay check",
+			Name: findingLogin, Severity: servercheck.Warning, Detail: warning,
+			Remedy: "test it with", Commands: []string{"outbox-relay check"},
 		}}
 	}
 	return nil

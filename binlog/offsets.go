@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
 )
 
 // fileStart is the offset of the first event of a binlog file.
@@ -132,23 +133,25 @@ func (b *binlogState) numbered(n uint64) (binlogFile, bool) {
 }
 
 func resetError(s *Server, position *gtid.Set, evidence string) *SourceError {
-	return &SourceError{
+	halt := &SourceError{
 		Reason: ReasonBinlogReset,
 		Detail: fmt.Sprintf("the position %s is not one of the binlog at %s: %s", position, s.Address, evidence),
-		Hint:   "correct the position if you typed it; if the binlog was reset or restored, " + hintNewPosition,
 	}
+	return halt.advise(problem.Hint("correct the position if you typed it"),
+		stepsNewPosition.After("if the binlog was reset or restored, "))
 }
 
 // hasOffsets is HasExecuted for a position of file offsets.
 func (c *Conn) hasOffsets(ctx context.Context, s *Server, position *gtid.Set) error {
 	origin := position.Origin()
 	if origin.File != 0 && origin.Server != s.UUID {
-		return &SourceError{
+		halt := &SourceError{
 			Reason: ReasonOtherServer, Retry: true,
 			Detail: fmt.Sprintf("the position %s belongs to server %s, but the one at %s is %s",
 				position, origin.Server, s.Address, s.UUID),
-			Hint: "point source.address at the first server; if that is gone, " + hintNewPosition,
 		}
+		return halt.advise(problem.Hint("point source.address at the first server"),
+			stepsNewPosition.After("if that is gone, "))
 	}
 	if err := c.readBinlogState(ctx, s); err != nil {
 		return err
@@ -196,12 +199,12 @@ func (c *Conn) sameFile(ctx context.Context, s *Server, position *gtid.Set, file
 				}
 				lost.AddSet(gtid.Minus(gtid.Minus(partOf(position, gtid.KindMySQL), kept), s.purgedGTIDs))
 			}
-			return &SourceError{
+			halt := &SourceError{
 				Reason: ReasonDiverged, Lost: lost, Unread: rewrittenLoss(s),
 				Detail: fmt.Sprintf("the server at %s lacks transactions that the relay has read: %s", s.Address, lost),
-				Hint: "it lost them in a crash (sync_binlog=1 prevents that) or a restore, and rows that the relay had not " +
-					"read may be gone from its binlog too: " + hintFindUnread,
 			}
+			return halt.advise(stepsFindUnread.After("it lost them in a crash (sync_binlog=1 prevents that) or a restore, " +
+				"and rows that the relay had not read may be gone from its binlog too: "))
 		}
 	}
 	return nil

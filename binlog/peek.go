@@ -78,6 +78,9 @@ func (c *Conn) peek(ctx context.Context, s *Server, file string, at uint64) (bet
 			started = started || ev.Type == event.TypeFormatDescription
 			return true
 		}
+		if ev.Type == event.TypeIgnorable || !ev.Type.Known() && ev.Flags&event.FlagIgnorable != 0 {
+			return true // the stream skips it too, inside a transaction or between two
+		}
 		switch ev.Type {
 		case event.TypeGTID, event.TypeGTIDTagged, event.TypeAnonymousGTID:
 			head, err := event.ParseGTID(ev.Type, ev.Body, nil)

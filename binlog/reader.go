@@ -15,6 +15,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
 )
@@ -51,6 +52,15 @@ type Options struct {
 
 	// Retired are unwatched tables whose inserts are reported.
 	Retired []RetiredTable
+
+	// SchemaChanged, if not nil, reports each DDL statement on any table, before Next returns it. It must not block.
+	// Tables may then be empty.
+	SchemaChanged func(SchemaChange)
+	// CatchUps limit what is read of some transactions. Those of unwatched tables are ignored.
+	CatchUps []CatchUp
+	// RenamedTo, if not nil, returns the name that a table has got since, or else its argument. The columns of a table
+	// that is gone are looked up under that name.
+	RenamedTo func(TableName) TableName
 
 	// HaltOnCaseVariant halts at any insert into an unwatched table that Tables would match if case were ignored.
 	HaltOnCaseVariant bool
@@ -106,7 +116,8 @@ type Reader struct {
 	searching bool // the Reader is a scanner
 	inserted  bool // see scanPoint.inserted
 
-	columns columnTracker
+	columns  columnTracker
+	catchUps []CatchUp // of watched tables
 
 	flavor  flavor
 	retry   retryState
@@ -147,6 +158,8 @@ type Status struct {
 
 	// Warnings are the problems that the latest server checks found, each with its remedy. Do not modify the slice.
 	Warnings []string
+	// Problems are what Warnings were written from. Do not modify the slice.
+	Problems []problem.Problem
 	// Stale says why the server receives no new transactions, such as stopped replication; empty if it does. The
 	// server is still read because no better one is available, but reaching the end of its binlog proves nothing.
 	Stale string
@@ -180,7 +193,7 @@ const (
 
 // New validates the options and returns a Reader. It does not connect.
 func New(o Options) (*Reader, error) {
-	if len(o.Addresses) == 0 || len(o.Tables) == 0 || o.Start == nil {
+	if len(o.Addresses) == 0 || len(o.Tables) == 0 && o.SchemaChanged == nil || o.Start == nil {
 		return nil, errors.New("binlog: addresses, tables and start are required")
 	}
 	return newReader(o)

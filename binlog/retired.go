@@ -1,5 +1,7 @@
 package binlog
 
+import "slices"
+
 // RetiredTable is a table or pattern that is no longer watched, and should get no more rows.
 type RetiredTable struct {
 	Name TableName
@@ -7,10 +9,20 @@ type RetiredTable struct {
 	Passed func()
 }
 
+// retire implements SchemaChange.Retire.
+func (r *Reader) retire(table RetiredTable) {
+	if !slices.ContainsFunc(r.o.Retired, func(t RetiredTable) bool { return t.Name == table.Name }) {
+		r.o.Retired = append(slices.Clip(r.o.Retired), table)
+	}
+}
+
 // retired returns the entry of Options.Retired for an unwatched table, or nil.
 func (r *Reader) retired(schema, table []byte) *RetiredTable {
 	for i := range r.o.Retired {
 		if t := &r.o.Retired[i]; t.Name.Matches(schema, table, r.watched.fold) {
+			if r.catchUps != nil && r.readBefore(t.Name) { // its rule has published these rows
+				return nil
+			}
 			return t
 		}
 	}

@@ -44,6 +44,8 @@ func (r *Reader) tableMap(ev *raw) error {
 		}
 		if w == nil {
 			m.retired = r.retired(schema, table)
+		} else if r.catchUps != nil && r.readBefore(w.name) {
+			w = nil
 		}
 	}
 	if w != nil && ev.Big != nil {

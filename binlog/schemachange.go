@@ -1,9 +1,11 @@
 package binlog
 
 import (
+	"encoding/json"
 	"slices"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/ddl"
 )
 
@@ -14,6 +16,20 @@ const (
 	// spareShadows is how many more unwatched tables than watched ones are tracked at most.
 	spareShadows = 8
 )
+
+// SchemaChange is a DDL statement in the binlog.
+type SchemaChange struct {
+	GTID         gtid.GTID
+	CommitMicros int64
+	// Read has the transactions that were read, including this one.
+	Read     *gtid.Set
+	FoldCase bool // the server ignores the case of table names
+	Effects  []ddl.Effect
+	// Renamed has the known layouts of the tables that the statement has renamed, by their new names.
+	Renamed map[TableName]json.RawMessage
+	// Retire adds a table to Options.Retired. It is valid until Options.SchemaChanged returns.
+	Retire func(RetiredTable)
+}
 
 // statement applies a statement of the open transaction to the remembered layouts. It also does so under
 // binlog_row_metadata=FULL, because the setting can change at any time.
@@ -27,10 +43,13 @@ func (c *columnTracker) statement(ev *raw, q event.Query) {
 		return
 	}
 	var changed []TableName
+	var happened []ddl.Effect
 	for _, e := range effects {
-		if !c.happened(e, c.current(c.key(TableName(e.Table))) != nil, &c.absent) {
+		table := c.key(TableName(e.Table))
+		if c.r.readBefore(table) || !c.happened(e, c.current(table) != nil, &c.absent) {
 			continue
 		}
+		happened = append(happened, e)
 		if key := c.apply(e); key.Name != "" && c.watches(key) {
 			changed = append(changed, key)
 		}
@@ -43,6 +62,26 @@ func (c *columnTracker) statement(ev *raw, q event.Query) {
 		}
 	}
 	c.trimShadows()
+	c.r.reportSchemaChange(happened)
+}
+
+func (r *Reader) reportSchemaChange(effects []ddl.Effect) {
+	if r.o.SchemaChanged == nil || len(effects) == 0 {
+		return
+	}
+	read := r.gtids.seen.Clone()
+	read.Add(r.group.gtid)
+	renamed := map[TableName]json.RawMessage{}
+	for _, e := range effects {
+		table := TableName(e.Table)
+		if layout := r.columns.current(r.columns.key(table)); e.Kind == ddl.Rename && layout != nil {
+			renamed[table], _ = json.Marshal(layout) // strings, numbers and booleans cannot fail
+		}
+	}
+	r.o.SchemaChanged(SchemaChange{
+		GTID: r.group.gtid, CommitMicros: r.group.commitMicros, Read: read, FoldCase: r.watched.fold, Effects: effects,
+		Renamed: renamed, Retire: r.retire,
+	})
 }
 
 // happened decides an effect's condition, and updates the tables that are known not to exist. exists means that the

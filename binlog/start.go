@@ -8,11 +8,11 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -141,7 +141,8 @@ func (f *latest) first(ctx context.Context, choice *startChoice) (*gtid.Set, err
 	}
 	if s.Format != "ROW" {
 		f.o.Logger.Warn("taking the start position although binlog_format is not ROW; each write that is logged as a "+
-			"statement from now on may halt the relay", "hint", "if there are many, fix the format and then "+hintNewPosition)
+			"statement from now on may halt the relay",
+			"hint", stepsNewPosition.After("if there are many, fix the format and then ").Line())
 	}
 	set, ended := s.Executed, int64(0)
 	if !unlisted {
@@ -220,18 +221,20 @@ func (f *latest) find(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error
 // CanStart returns a *SourceError if a first start at a position needs purged transactions, and Login.BinlogDir has
 // none of them. If it has some, a Reader publishes those and halts at the hole.
 func (c *Conn) CanStart(ctx context.Context, s *Server, position *gtid.Set) error {
-	const orSnapshot = "otherwise set source.start to snapshot to publish the rows that are still in the outbox " +
-		"tables, and " + hintFindDeleted
+	orSnapshot := problem.Steps{
+		problem.Do("otherwise set source.start to snapshot to publish the rows that are still in the outbox tables"),
+		stepFindDeleted,
+	}
 	gap := gtid.Minus(s.Purged, position)
 	if gap.IsEmpty() {
 		return nil
 	}
 	if c.login().BinlogDir == "" {
-		return &SourceError{
+		halt := &SourceError{
 			Reason: ReasonPurged, Retry: true,
 			Detail: fmt.Sprintf("the server at %s has purged transactions that source.start lacks: %s", s.Address, gap),
-			Hint:   hintArchive + "; " + orSnapshot,
 		}
+		return halt.advise(problem.Hint(textArchive), orSnapshot)
 	}
 	_, err := c.readsThroughArchive(ctx, s, position, Place{})
 	hole, ok := errors.AsType[*SourceError](err)
@@ -241,6 +244,9 @@ func (c *Conn) CanStart(ctx context.Context, s *Server, position *gtid.Set) erro
 	if hole.Reason == ReasonPurged && hole.Missing != nil && !hole.Missing.ContainsSet(gap) {
 		return nil
 	}
-	hole.Hint = strings.Replace(hole.Hint, hintGapTables, orSnapshot, 1) // skip and source.on_gap need a checkpoint
+	steps := hole.Advice()
+	if i := slices.Index(steps, stepGapTables); i >= 0 { // skip and source.on_gap need a checkpoint
+		_ = hole.advise(steps[:i], orSnapshot, steps[i+1:])
+	}
 	return hole
 }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 )
 
 // Tour is the address rotation of a reader. It goes through the servers of an address list in order, round after round.
@@ -92,16 +94,19 @@ func (t *Tour) unconfirmed() error {
 	case time.Since(t.refusedAt) >= refusalPatience:
 		e := *t.refusal
 		e.Retry, e.Unconfirmed = true, true
-		otherwise := e.Hint
+		otherwise := e.Advice()
 		if e.Reason == ReasonPurged {
-			otherwise = "remove that address from source.address and restart, because no snapshot is taken while " +
-				"it is listed; if the relay halts again, " + e.Hint
+			otherwise = slices.Concat(
+				problem.Hint("remove that address from source.address and restart, because no snapshot is taken while "+
+					"it is listed"),
+				otherwise.After("if the relay halts again, "))
 		}
-		e.Hint = fmt.Sprintf("wait if another address will recover (%v); otherwise %s", transient, otherwise)
+		first := fmt.Sprintf("wait if another address will recover (%v)", transient)
 		if replica, ok := errors.AsType[*notPrimaryError](transient); ok && e.Reason == ReasonPurged {
-			e.Hint = "if the read-only server at " + replica.address + " still has them, set source.read_from to any and " +
-				"restart, and undo that once the relay has caught up; otherwise " + otherwise
+			first = "if the read-only server at " + replica.address + " still has them, set source.read_from to any and " +
+				"restart, and undo that once the relay has caught up"
 		}
+		_ = e.advise(problem.Hint(first), otherwise.After("otherwise "))
 		return &e
 	}
 	return nil

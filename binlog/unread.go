@@ -97,16 +97,6 @@ func (r *Reader) describeUnread(err error) {
 	}
 }
 
-const (
-	hintFindUnread = "skip, and then find those rows with outbox-relay verify; or " + hintNewPosition
-	hintRewritten  = "if its binlog was reset or restored, rows that the relay had not read may be gone from it: " +
-		"point source.address at the right one, if a server has the original transactions; otherwise " + hintFindUnread
-	hintUnrelated = "it shares no transaction with the checkpoint, so it is another server, or its binlog was reset: " +
-		"point source.address at the right one; if the database has moved here, stop the relay and run " +
-		"outbox-relay checkpoint set POSITION with this server's position at the move; that leaves out the rows that " +
-		"were unread at the move, as a skip does, so find them with outbox-relay verify, or " + hintNewPosition
-)
-
 // divergedError describes a server that lacks the lost part of what was read, or has other transactions in its place.
 // A replica that was promoted too early still has all its own rows in its binlog. Any other server may not.
 func divergedError(s *Server, report *servercheck.Report, read, lost *gtid.Set) *SourceError {
@@ -116,9 +106,9 @@ func divergedError(s *Server, report *servercheck.Report, read, lost *gtid.Set) 
 	}
 	switch {
 	case mayReassign(s, report, lost):
-		e.Hint, e.Unread = hintRewritten, rewrittenLoss(s)
+		e.advise(stepsRewritten).Unread = rewrittenLoss(s)
 	case lost.ContainsSet(read):
-		e.Hint = hintUnrelated
+		_ = e.advise(stepsUnrelated)
 		e.Unread = &loss.Loss{
 			Reason: loss.OtherServer,
 			Detail: "the relay continued on the server at " + s.Address + ", which shares no transaction with its position",

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"iter"
 	"slices"
+	"time"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
@@ -54,6 +55,9 @@ func (r *Reader) watchUpdate(ev *raw, logged *event.Table, bigHead []byte) error
 	}
 	if g.updates == nil {
 		g.updates = r.o.WatchUpdates()
+	}
+	if timed, ok := g.updates.(interface{ At(time.Time) }); ok {
+		timed.At(time.Unix(int64(ev.Timestamp), 0))
 	}
 	inserts := slices.Contains(g.rows.tables, table)
 	for b.rows.Next() {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/updated"
 )
@@ -111,4 +112,12 @@ type Checkpoint struct {
 	RuleHistory string
 	// Updated lists the rows whose event was written with an UPDATE, until they are published or dismissed.
 	Updated updated.List
+	// Skipped lists the rows that the poison policy or an operator has skipped, until they are dismissed.
+	Skipped updated.List
+	// Filled lists the young rows whose record a later transaction has changed, until they are published or dismissed.
+	Filled updated.List
+	// Incidents name a lost checkpoint or a restored server, until they are dismissed.
+	Incidents problem.Stored
+	// TopicIDs identifies the topics that have acknowledged records, in the relay's own encoding. It may be empty.
+	TopicIDs string
 }

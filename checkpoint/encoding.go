@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/updated"
 )
@@ -35,8 +36,13 @@ type envelope struct {
 	Retired      []string     `json:"retired_tables,omitempty"`
 	RuleHistory  string       `json:"rule_history,omitempty"`
 	Updated      updated.List `json:"updated_rows,omitempty"`
+	Skipped      updated.List `json:"skipped_rows,omitempty"`
 
 	LossRows map[string][]loss.Rows `json:"possible_loss_rows,omitempty"` // by the id of their loss
+
+	Filled    updated.List   `json:"filled_rows,omitempty"`
+	Incidents problem.Stored `json:"incidents,omitempty"`
+	TopicIDs  string         `json:"topic_ids,omitempty"`
 }
 
 // content is the inner object.
@@ -68,6 +74,10 @@ type content struct {
 	Retired        []string        `json:"-"`
 	RuleHistory    string          `json:"-"`
 	Updated        updated.List    `json:"-"`
+	Skipped        updated.List    `json:"-"`
+	Filled         updated.List    `json:"-"`
+	Incidents      problem.Stored  `json:"-"`
+	TopicIDs       string          `json:"-"`
 }
 
 // Marshal encodes c as indented JSON for a store. Its error is an *Error with
@@ -92,7 +102,8 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 		Format: format, Version: c.version(), Checksum: checksum(compact), Content: compact,
 		KafkaCluster: c.KafkaCluster, Origin: c.Origin, Retired: c.Retired, RuleHistory: c.RuleHistory,
 		LossRows: c.Losses.RowsByID(),
-		Updated:  c.Updated,
+		Updated:  c.Updated, Skipped: c.Skipped,
+		Filled: c.Filled, Incidents: c.Incidents, TopicIDs: c.TopicIDs,
 	}, "", "  ")
 	if err != nil {
 		return nil, invalid(err.Error())
@@ -156,8 +167,6 @@ func checksum(compact []byte) string {
 }
 
 const (
-	hintDamaged = "restore it from a backup, or publish everything in the binlogs again with: " +
-		"outbox-relay checkpoint set ''"
 	hintForeign = "give every relay a checkpoint of its own, or restore the name that this one had"
 	hintVersion = "run the version of the relay that wrote it, or a newer one"
 )
@@ -173,11 +182,11 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 	decoder := json.NewDecoder(bytes.NewReader(env.Content))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&in); err != nil {
-		return nil, refuse(ErrDamaged, hintDamaged, "%v", err)
+		return nil, damaged("%v", err)
 	}
 	c, err := in.checkpoint()
 	if err != nil {
-		return nil, refuse(ErrDamaged, hintDamaged, "%v", err)
+		return nil, damaged("%v", err)
 	}
 	if in.Name != name {
 		return nil, refuse(ErrForeign, hintForeign, "it belongs to the relay %q, this one is %q", in.Name, name)
@@ -189,7 +198,8 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 	c.Origin = env.Origin
 	c.Retired = env.Retired
 	c.RuleHistory = env.RuleHistory
-	c.Updated = env.Updated
+	c.Updated, c.Skipped = env.Updated, env.Skipped
+	c.Filled, c.Incidents, c.TopicIDs = env.Filled, env.Incidents, env.TopicIDs
 	return c, nil
 }
 
@@ -198,9 +208,9 @@ func openEnvelope(data []byte) (envelope, error) {
 	var env envelope
 	switch {
 	case len(data) == 0:
-		return env, refuse(ErrDamaged, hintDamaged, "it is empty")
+		return env, damaged("it is empty")
 	case len(bytes.Trim(data, "\x00")) == 0:
-		return env, refuse(ErrDamaged, hintDamaged, "it holds nothing but zero bytes, as a machine crash can leave it")
+		return env, damaged("it holds nothing but zero bytes, as a machine crash can leave it")
 	case data[0] != '{':
 		return env, refuse(ErrForeign, hintForeign, "it is not a JSON object")
 	}
@@ -208,29 +218,33 @@ func openEnvelope(data []byte) (envelope, error) {
 	err := decoder.Decode(&env)
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		return env, refuse(ErrDamaged, hintDamaged, "it is cut off after %d bytes", len(data))
+		return env, damaged("it is cut off after %d bytes", len(data))
 	case err != nil:
-		return env, refuse(ErrDamaged, hintDamaged, "%v", err)
+		return env, damaged("%v", err)
 	case env.Format != format:
 		return env, refuse(ErrForeign, hintForeign, "it is JSON, but not a checkpoint")
 	case env.Version > Version:
 		return env, refuse(ErrVersion, hintVersion, "it has version %d, this relay knows up to %d", env.Version, Version)
 	case env.Version < 1:
-		return env, refuse(ErrDamaged, hintDamaged, "it has version %d", env.Version)
+		return env, damaged("it has version %d", env.Version)
 	case len(bytes.TrimSpace(data[decoder.InputOffset():])) > 0:
-		return env, refuse(ErrDamaged, hintDamaged, "something follows the checkpoint")
+		return env, damaged("something follows the checkpoint")
 	}
 	var compact bytes.Buffer
 	if err := json.Compact(&compact, env.Content); err != nil {
-		return env, refuse(ErrDamaged, hintDamaged, "it has no content")
+		return env, damaged("it has no content")
 	}
 	if got := checksum(compact.Bytes()); got != env.Checksum {
-		return env, refuse(ErrDamaged, hintDamaged, "its checksum does not match: it was changed by hand, or written in part")
+		return env, damaged("its checksum does not match: it was changed by hand, or written in part")
 	}
 	env.Content = compact.Bytes()
 	return env, nil
 }
 
-func refuse(reason error, hint, format string, args ...any) error {
+func damaged(format string, args ...any) error {
+	return refuse(ErrDamaged, "", format, args...).Advise(problem.Republish("restore it from a backup, or "))
+}
+
+func refuse(reason error, hint, format string, args ...any) *Error {
 	return &Error{Op: "reading checkpoint", Err: reason, Hint: hint, Detail: fmt.Sprintf(format, args...)}
 }

@@ -1,6 +1,10 @@
 package checkpoint
 
-import "errors"
+import (
+	"errors"
+
+	"outbox-relay/internal/problem"
+)
 
 // The causes of an *Error that callers distinguish with errors.Is.
 var (
@@ -40,9 +44,22 @@ type Error struct {
 	Err error
 	// Passing is set if the error is transient, as with an unreachable server, so a retry may succeed.
 	Passing bool
+	// Denied is set if the account lacks a privilege, so a retry succeeds once that is granted.
+	Denied bool
 	// Hint says what an operator can do; may be empty. It is left out of the message, so that it can be shown separately.
 	Hint string
+
+	kept problem.Kept
 }
+
+// Advise sets Hint from steps, whose commands then stay apart from their text. It returns e.
+func (e *Error) Advise(steps ...problem.Step) *Error {
+	e.kept = problem.Keep(&e.Hint, steps)
+	return e
+}
+
+// Advice returns Hint as steps.
+func (e *Error) Advice() problem.Steps { return e.kept.Or(e.Hint) }
 
 // Error returns the message, without the hint.
 func (e *Error) Error() string {

@@ -33,6 +33,10 @@ type Debezium struct {
 	BigintUnsigned string `yaml:"bigint_unsigned" oneof:"long precise"`
 	JSONText       string `yaml:"json_text" oneof:"debezium mysql"`
 	PositionHeader bool   `yaml:"position_header"`
+	// TimePrecision and DecimalHandling are the connector's time.precision.mode and decimal.handling.mode. Unless they
+	// are empty or its defaults, a rule cannot publish a column that they would change.
+	TimePrecision   string `json:",omitempty" yaml:"time_precision,omitempty"`
+	DecimalHandling string `json:",omitempty" yaml:"decimal_handling,omitempty"`
 }
 
 // defaultTable is a rule before its keys are read.

@@ -131,6 +131,8 @@ tables:
     #   topic_prefix: orders                    # topic.prefix; defaults to the relay's name
     #   binary: bytes                           # binary.handling.mode: bytes, base64, base64-url-safe or hex
     #   bigint_unsigned: long                   # bigint.unsigned.handling.mode: long or precise
+    #   time_precision: ""                      # time.precision.mode, if not the default: time columns are refused
+    #   decimal_handling: ""                    # decimal.handling.mode, likewise for DECIMAL columns
     #   json_text: debezium                     # or mysql: JSON columns as SELECT prints them
     #   position_header: true                   # adds the outbox-relay-position header
     # Options of the cloudevents preset. See docs/build/formats.md.
@@ -239,6 +241,8 @@ kafka:
 #   url: https://registry:8081
 #   user: relay                      # for basic authentication
 #   password_file: /run/secrets/outbox-relay-registry   # or password or password_command
+#   auth: basic                      # or bearer, which sends the password as a token and needs no user
+#   token_url: https://login.example.com/token   # for bearer; with token_ca, scopes and token_parameters as for Kafka
 #   tls: {mode: verify-identity}     # ca, cert and key are as under source
 
 # See docs/reference/checkpoints.md.

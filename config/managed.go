@@ -96,14 +96,18 @@ func (c *collector) oauth(s *SASL) {
 			"kafka.sasl.extensions."+shownKey(name), "use a name of letters, not auth, and a value of printable ASCII",
 			"is not a valid SASL extension")
 	}
-	const at = "kafka.sasl.token_url"
+	c.tokenEndpoint("kafka.sasl", s.User, o)
+}
+
+func (c *collector) tokenEndpoint(path, user string, o *OAuth) {
+	at := path + ".token_url"
 	if o.TokenURL == "" {
 		if o.TokenCA != "" || len(o.Scopes)+len(o.TokenParameters) > 0 {
 			c.missing(at, "scopes, token_ca and token_parameters need it")
 		}
 		return
 	}
-	c.require(s.User != "", "kafka.sasl.user", "the OAuth client's ID")
+	c.require(user != "", path+".user", "the OAuth client's ID")
 	switch u, err := url.Parse(o.TokenURL); {
 	case err != nil, u.Scheme != "https" && u.Scheme != "http", u.Host == "", u.User != nil:
 		c.check(false, at, "write https://host/path, without user and password", "is not a valid URL")

@@ -12,9 +12,13 @@ const Null = "\x00NULL"
 type SchemaRegistry struct {
 	// URL is the base of the API; empty without a registry.
 	URL string `yaml:"url"`
-	// User and Password are for basic authentication.
+	// Auth is basic (also if empty) or bearer.
+	Auth string `yaml:"auth,omitempty" oneof:"basic bearer"`
+	// User and Password are for basic authentication. With bearer, Password is the token, or with OAuth.TokenURL they
+	// are the client's ID and secret.
 	User     string `yaml:"user"`
 	Password Secret `yaml:",inline"`
+	OAuth    OAuth  `yaml:",inline"`
 	// TLS applies to an https URL. An empty mode means verify-identity.
 	TLS TLS `yaml:"tls"`
 }
@@ -56,7 +60,7 @@ func (c *collector) schemaRegistry(cfg *Config) {
 		return
 	}
 	c.check(u.User == nil, path+".url", "move them to user and password", "contains credentials")
-	c.check(r.User != "" || r.Password.Empty(), path+".user", "basic authentication needs one", "missing")
+	c.registryLogin(r)
 	c.secret(path, &r.Password)
 	c.tls(path+".tls", &r.TLS)
 	if u.Scheme == "https" {
@@ -65,6 +69,19 @@ func (c *collector) schemaRegistry(cfg *Config) {
 	} else {
 		c.check(r.TLS == TLS{} || r.TLS.Mode == TLSDisabled, path+".tls", "use an https URL", "contradicts the http URL")
 	}
+}
+
+func (c *collector) registryLogin(r *SchemaRegistry) {
+	const path = "schema_registry"
+	c.check(len(r.OAuth.Extensions) == 0, path+".extensions", "drop it", "is only for Kafka")
+	c.tokenEndpoint(path, r.User, &r.OAuth)
+	if r.Auth != "bearer" {
+		c.check(r.OAuth.TokenURL == "", path+".token_url", "set auth: bearer", "has no effect")
+		c.check(r.User != "" || r.Password.Empty(), path+".user", "basic authentication needs one", "missing")
+		return
+	}
+	c.require(!r.Password.Empty(), path+".password", "or password_file or password_command: the token or client secret")
+	c.check(r.User == "" || r.OAuth.TokenURL != "", path+".user", "drop it, or set token_url", "has no effect")
 }
 
 func (c *collector) valueSchema(s ValueSchema, path string) {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
+
+	"outbox-relay/internal/problem"
 )
 
 // Obstacle is why a standby would not publish after a takeover. The zero value means that it would.
@@ -12,6 +14,8 @@ type Obstacle struct {
 	Reason string
 	// Misconfigured is false if the standby only waits for a server.
 	Misconfigured bool
+	// Problem has the parts of Reason, with the flags of the run. It may be nil.
+	Problem *problem.Problem
 }
 
 const (

@@ -1,26 +1,32 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/updated"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
 
 // AuditStatus says how far rows have been read back from Kafka.
 type AuditStatus struct {
 	Summary string `json:"summary"` // such as "verified through 10:42:07, 0 missing"
-	// Verified is set if a pass has ended, all tables were read, and no row is missing or unknown.
+	// Verified is set if a pass has ended, all tables were read, and no row is missing, unknown or updated. Dead letters
+	// and skipped rows are accounted for: they are in Status.Problems.
 	Verified bool `json:"verified"`
 	// Clean is like Verified, but accepts tables of which only the binlog is read.
 	Clean bool `json:"clean"`
@@ -40,6 +46,43 @@ type AuditStatus struct {
 	Tables  []AuditTable `json:"tables,omitempty"` // at most 100, those that are not covered first
 	// Warnings appear in Status.Warnings.
 	Warnings []string `json:"-"`
+	// Problems are what Warnings were written from.
+	Problems []problem.Problem `json:"-"`
+	// Qualified begins Summary while other problems keep rows from Kafka, so it does not read as all clear.
+	Qualified string `json:"-"`
+}
+
+// qualify makes a say that rows are not in Kafka, if the list has such rows.
+func (a *AuditStatus) qualify(list []problem.Problem) {
+	var updates, others int64
+	var doubted bool
+	for _, p := range list {
+		switch p.Code {
+		case problem.RowsFilled: // only a guess, so the audit stays clean
+			updates += p.Rows.Count
+		case problem.RowsUpdated:
+			updates += p.Rows.Count
+			a.Verified, a.Clean = false, false
+		case problem.PossibleLoss:
+			doubted = doubted || p.Reason != string(loss.Audit)
+		default:
+			others += p.Rows.Count
+			doubted = doubted || p.Code == problem.BinlogPurged || p.Code == problem.ServerCopied ||
+				p.Code == problem.TableRenamed
+		}
+	}
+	var clauses []string
+	if updates > 0 {
+		clauses = append(clauses, fmt.Sprintf("%d updated and not published", updates))
+	}
+	if others > 0 {
+		clauses = append(clauses, quote.Count(others, "row")+" not in Kafka")
+	} else if doubted {
+		clauses = append(clauses, "rows may be missing")
+	}
+	if len(clauses) > 0 {
+		a.Summary = cmp.Or(a.Qualified, "checked") + ", " + strings.Join(clauses, ", ")
+	}
 }
 
 // AuditTable says where the audit finds the rows of a table.
@@ -82,14 +125,25 @@ type AuditHooks struct {
 	Save func()
 	// RuleHistory is that of the session's first checkpoint.
 	RuleHistory string
+	// Renames returns the renames that the session knows. It may be nil.
+	Renames func() rulehistory.Renames
+	// Forgotten, if not nil, has the GTIDs that a skip has just removed from the position. They may now be those of
+	// other transactions.
+	Forgotten *gtid.Set
 }
 
 func (s *session) auditHooks(ruleHistory string) AuditHooks {
 	losses := &s.saver.history.losses
 	save := func() { async.Notify(s.saver.wanted) }
+	var forgotten *gtid.Set
+	if skip := s.halts.pendingSkip(); skip != nil {
+		forgotten = skip.plan.remove
+	}
 	return AuditHooks{
 		Allowed: s.mayMark, Done: s.doneWith, Lost: s.lost, Save: save,
 		RuleHistory:  ruleHistory,
+		Forgotten:    forgotten,
+		Renames:      s.saver.rules.Renames,
 		Updated:      func() updated.List { return s.saver.updates.list() },
 		ReplicaDelay: func() time.Duration { return s.currentInput().Status().ReplicaDelay },
 		Settled:      func(id string) { losses.dismiss(id); save() },
@@ -125,10 +179,10 @@ func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 }
 
 // describeAudit adds the state of the audit to st.
-func (s *session) describeAudit(st *Status) {
+func (s *session) describeAudit(st *Status, found *findings) {
 	if s.auditor != nil {
 		st.Audit = new(s.auditor.Status())
-		st.Warnings = slices.Concat(st.Warnings, st.Audit.Warnings)
+		found.warn(st, problem.OfLines(st.Audit.Warnings, st.Audit.Problems, problem.AuditFailing)...)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/router"
 )
 
@@ -41,8 +42,12 @@ func (d *doubts) add(text string, certain bool) (added bool) {
 	return true
 }
 
-func (d *doubts) certain() []string {
+func (d *doubts) certain() []problem.Problem {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Clone(d.warnings)
+	var found []problem.Problem
+	for _, text := range d.warnings {
+		found = append(found, problem.Problem{Code: problem.RuleWarning, What: text, Subject: text})
+	}
+	return found
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
@@ -43,9 +44,13 @@ type schemaWait struct {
 	err   error
 }
 
-func schemaMessage(topic string, since time.Time, err error) string {
-	return quote.Terminal(fmt.Sprintf("since %s: topic %s is waiting for its schema: %v",
-		since.UTC().Format(time.RFC3339), topic, err))
+// awaitSchema adds a topic that waits for its schema.
+func (s *SinkStats) awaitSchema(topic string, since time.Time, err error) {
+	p := problem.From(problem.TopicStalled, err).
+		After(fmt.Sprintf("since %s: topic %s is waiting for its schema: ", since.UTC().Format(time.RFC3339), topic))
+	p.Reason, p.Topic, p.Since = "schema", topic, since.UTC()
+	s.stall(p)
+	s.LastError, s.LastErr = quote.Terminal(p.Line()), nil
 }
 
 // waiting returns nil unless the pump waits for a schema, or has ended while it did. s may be nil.
@@ -106,7 +111,6 @@ func retryEncoding(err error) bool {
 // amend adds the stall to stats. Safe for concurrent use.
 func (s *retryingEncoder) amend(stats *SinkStats) {
 	if w := s.stall.Load(); w != nil {
-		stats.LastError = schemaMessage(w.topic, w.since, w.err)
-		stats.Stalled = append(stats.Stalled, stats.LastError)
+		stats.awaitSchema(w.topic, w.since, w.err)
 	}
 }

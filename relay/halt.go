@@ -1,16 +1,17 @@
 package relay
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
@@ -22,13 +23,13 @@ type HaltError struct {
 	Poison *Poison
 	Source error // a *binlog.SourceError, columns that do not fit the rules, or a lost checkpoint
 
-	commitMicros int64  // of the halted row's transaction; 0 if unknown
-	atStart      bool   // no session is running
-	retrying     bool   // the relay checks periodically whether the cause is gone
-	command      string // ends the halt
-	remedy       string // with the flags of the run in its commands
-	noDeadLetter bool   // the dead-letter topic does not exist
-	relay        *Relay // which waits in this halt; nil if it exits
+	commitMicros int64          // of the halted row's transaction; 0 if unknown
+	atStart      bool           // no session is running
+	retrying     bool           // the relay checks periodically whether the cause is gone
+	command      string         // ends the halt
+	remedy       *problem.Steps // with the flags of the run in its commands; nil until the halt is set
+	noDeadLetter bool           // the dead-letter topic does not exist
+	relay        *Relay         // which waits in this halt; nil if it exits
 }
 
 // HaltStatus describes a halt in /status.
@@ -76,16 +77,13 @@ func (h *HaltError) Error() string {
 	}
 	text += s.Message
 	if s.Remedy != "" {
-		text += "; " + strings.TrimSuffix(s.Remedy, ";")
+		text += "; " + s.Remedy
 	}
 	if s.Retrying {
-		text += "; the relay keeps retrying"
+		text = problem.Join(text, "the relay keeps retrying")
 	}
 	if s.Command != "" {
-		if h.Poison != nil && !h.noDeadLetter {
-			s.Effect += " (or, with --dead-letter, send it to poison.topic)"
-		}
-		text += "; to " + s.Effect + ", run: " + s.Command
+		text = problem.Join(text, h.skipStep().Line())
 	}
 	return quote.Terminal(text)
 }
@@ -104,17 +102,105 @@ func (h *HaltError) Reason() string {
 	return "columns"
 }
 
+// cause returns what happened and the steps that lose nothing, without the flags of the run.
+func (h *HaltError) cause() problem.Problem {
+	if p := h.Poison; p != nil {
+		found := problem.New(problem.PoisonRow, p.Error(), p.remedy()...)
+		found.Reason, found.Topic, found.Subject = p.Reason, p.Topic, p.Position
+		if p.Table != "" {
+			found.Rows = problem.Rows{Count: 1, Table: p.Table}
+		}
+		if p.ID != "" {
+			found.Rows.FirstIDs = []string{p.ID}
+		}
+		return found
+	}
+	if h.Source == nil {
+		return problem.New(problem.Halted, "the cause is unknown")
+	}
+	found := problem.From(problem.Halted, h.Source)
+	found.Reason = h.Reason()
+	var (
+		source  *binlog.SourceError
+		columns *columnsError
+		lost    *lostCheckpoint
+	)
+	switch {
+	case errors.As(h.Source, &source):
+		found.Subject = source.GTID
+		if source.Reason == binlog.ReasonPurged {
+			found.Code, found.Subject = problem.BinlogPurged, planSourceSkip(source).position
+		}
+		if source.Copy {
+			found.Code = problem.ServerCopied
+		}
+		if source.Unread != nil {
+			found.Rows = problem.Rows{From: source.Unread.From, To: source.Unread.To}
+			found.ID = source.Unread.ExpectedID() // of the possible loss that a skip makes of this halt
+		}
+		if len(found.Steps) == 0 && source.Reason == binlog.ReasonPoll {
+			found.Steps = problem.Steps{problem.Run(problem.Fix, "to see what to correct, run", "outbox-relay check")}
+		}
+	case errors.As(h.Source, &columns):
+		found.Subject, found.Rows = columns.position, problem.Rows{Count: 1, Table: columns.table}
+		found.Steps = problem.Hint("correct the rules and restart; they must fit the columns of this row, " +
+			"even if the table was altered since, until all such rows are published")
+	case errors.As(h.Source, &lost):
+		found.Steps = lost.remedy()
+	}
+	return found
+}
+
+// advised is cause, with the steps of remedyFor once the halt is set.
+func (h *HaltError) advised() problem.Problem {
+	p := h.cause()
+	if h.remedy != nil {
+		p.Steps = *h.remedy
+	}
+	return p
+}
+
+// skipStep returns the step with the command that ends the halt.
+func (h *HaltError) skipStep() problem.Step {
+	plan := planSkip(h)
+	if h.Poison != nil && !h.noDeadLetter {
+		plan.effect += " (or, with --dead-letter, send it to poison.topic)"
+	}
+	return problem.Run(plan.kind(), "to "+plan.effect+", run", h.command).Restarting()
+}
+
+// problem returns the halt for the list, with the flags of the run.
+func (h *HaltError) problem(since time.Time) problem.Problem {
+	p := h.advised()
+	p.Blocks, p.Since, p.Steps = true, since, slices.Clone(p.Steps)
+	if gtid := h.status().GTID; gtid != "" && h.Poison != nil {
+		p = p.After("halted at transaction " + gtid + ": ")
+	}
+	if h.retrying {
+		p.Effects = []string{"the relay keeps retrying"}
+	}
+	for i := range p.Steps {
+		p.Steps[i].Restarts = p.Steps[i].Restarts || !h.retrying
+	}
+	if h.command != "" {
+		p.Steps = append(p.Steps, h.skipStep())
+	}
+	return p
+}
+
 // status returns all fields but Since.
 func (h *HaltError) status() HaltStatus {
-	plan := planSkip(h)
+	plan, found := planSkip(h), h.advised()
+	if h.relay != nil && errors.Is(h.relay.onlyCopy(), errOnlyCopy) {
+		found.Steps = slices.Concat(problem.Hint(errOnlyCopy.Error()), found.Steps.After("only then "))
+	}
 	s := HaltStatus{
-		Reason: h.Reason(), Message: fmt.Sprint(h.Unwrap()), Retrying: h.retrying,
+		Reason: h.Reason(), Message: found.What, Remedy: found.Steps.Line(), Retrying: h.retrying,
 		Position: plan.position, Command: h.command, Effect: plan.effect,
 	}
 	var (
 		source  *binlog.SourceError
 		columns *columnsError
-		lost    *lostCheckpoint
 	)
 	switch p := h.Poison; {
 	case p != nil:
@@ -123,25 +209,11 @@ func (h *HaltError) status() HaltStatus {
 		s.Table = p.Table
 		s.ID = p.ID
 		s.Topic = p.Topic
-		s.Remedy = p.remedy()
 	case errors.As(h.Source, &source):
-		s.Message = strings.TrimSuffix(s.Message, "; "+source.Hint)
 		s.GTID = source.GTID
-		s.Remedy = source.Hint
-		if s.Remedy == "" && source.Reason == binlog.ReasonPoll {
-			s.Remedy = "to see what to correct, run: outbox-relay check"
-		}
 	case errors.As(h.Source, &columns):
 		s.GTID, _ = cutPosition(columns.position)
 		s.Table = columns.table
-		s.Remedy = "correct the rules and restart; they must fit the columns of this row, " +
-			"even if the table was altered since, until all such rows are published"
-	case errors.As(h.Source, &lost):
-		s.Remedy = lost.remedy()
-	}
-	s.Remedy = cmp.Or(h.remedy, s.Remedy)
-	if h.relay != nil && errors.Is(h.relay.onlyCopy(), errOnlyCopy) {
-		s.Remedy = strings.TrimSuffix(errOnlyCopy.Error()+"; only then "+s.Remedy, "; only then ")
 	}
 	if strings.HasPrefix(s.GTID, snapshot.PositionPrefix) || isPolled(s.GTID) {
 		s.GTID = ""
@@ -200,15 +272,15 @@ func (e *lostCheckpoint) Error() string {
 	return fmt.Sprintf("%v; the last stored position was '%s'", e.cause, e.last.GTIDSet)
 }
 
-func (e *lostCheckpoint) remedy() string {
+func (e *lostCheckpoint) remedy() problem.Steps {
 	if e.stoodBy {
-		return "copy that instance's checkpoint here, or stop this instance and start that one; " +
-			"a restart without the checkpoint applies source.start, which can skip rows"
+		return problem.Hint("copy that instance's checkpoint here, or stop this instance and start that one; " +
+			"a restart without the checkpoint applies source.start, which can skip rows")
 	}
 	if e.last == nil {
-		return storeHint(e.cause)
+		return problem.From(problem.Halted, e.cause).Steps
 	}
-	return "bring back the original store; a restart without it applies source.start, which can skip rows"
+	return problem.Hint("bring back the original store; a restart without it applies source.start, which can skip rows")
 }
 
 // Sentence returns the text of err, followed by the checkpoint store's advice if there is any.
@@ -218,7 +290,7 @@ func Sentence(err error) string {
 	}
 	var h *HaltError
 	if hint := storeHint(err); hint != "" && (!errors.As(err, &h) || storeHint(h) == "") {
-		return err.Error() + "; " + hint
+		return problem.Join(err.Error(), hint)
 	}
 	return err.Error()
 }
@@ -247,9 +319,10 @@ type haltState struct {
 // for topicTimeout and purgeTimeout.
 func (s *haltState) set(h *HaltError) {
 	h.command = s.o.commandFor(h)
-	h.remedy, h.noDeadLetter = s.o.remedyFor(h), s.o.missingTopic(context.Background(), h.Poison) != ""
+	h.remedy, h.noDeadLetter = new(s.o.remedyFor(h)), s.o.missingTopic(context.Background(), h.Poison) != ""
 	if !s.o.exitsOn(h) {
 		h.relay = s.relay
+		s.relay.widenUnread(h)
 		if current, _ := s.get(); current == nil { // the advice is logged once, so ask now what is purged
 			_ = s.relay.CanRestart(context.Background())
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/rowid"
 	"outbox-relay/router"
 )
@@ -17,14 +18,14 @@ import (
 const topicTimeout = 3 * time.Second
 
 // remedy returns the change that publishes the row.
-func (p *Poison) remedy() string {
+func (p *Poison) remedy() problem.Steps {
 	if p.Hint != "" {
-		return p.Hint
+		return p.kept.Or(p.Hint)
 	}
 	if routed, ok := errors.AsType[*router.Poison](p.Err); ok {
-		return ruleRemedy(routed)
+		return problem.Hint(ruleRemedy(routed))
 	}
-	return topicRemedy(p)
+	return problem.Hint(topicRemedy(p))
 }
 
 // ruleRemedy returns the remedy for a row that its rule cannot turn into a record.
@@ -52,12 +53,12 @@ func ruleRemedy(p *router.Poison) string {
 }
 
 // tableRemedy returns the way to publish a row that only its table has whole.
-func tableRemedy(table string, row *binlog.Row) string {
+func tableRemedy(table string, row *binlog.Row) problem.Step {
 	rows, ok := rowid.Of(table, row.Table.Columns, row.Cells)
 	if !ok {
-		return "the binlog has no key of this row, so to publish it, skip it and insert it again"
+		return problem.Do("the binlog has no key of this row, so to publish it, skip it and insert it again")
 	}
-	return "to publish this row from its table, skip it and then run: " + rows.RepairCommand()
+	return problem.Run(problem.Publish, "to publish this row from its table, skip it and then run", rows.RepairCommand())
 }
 
 // topicRemedy returns the remedy for a record that the sink rejected.
@@ -79,21 +80,22 @@ func topicRemedy(p *Poison) string {
 
 // remedyFor returns the remedy of h with this run's flags. Where rows cannot come from the binlog, it adds the way to
 // publish them from their tables.
-func (o *Options) remedyFor(h *HaltError) string {
+func (o *Options) remedyFor(h *HaltError) problem.Steps {
 	const (
-		repair     = ", to publish the missing rows that are still in the outbox tables, run: "
+		repair     = ", to publish the missing rows that are still in the outbox tables, run"
 		fromTables = " --from table --repair"
 	)
-	remedy := h.status().Remedy
+	steps := slices.Clip(h.cause().Steps)
 	source, ok := errors.AsType[*binlog.SourceError](h.Source)
 	switch {
-	case !ok, o.SinkType == "stdout", strings.Contains(remedy, "outbox-relay verify"):
+	case !ok, o.SinkType == "stdout", steps.Has(problem.Find):
 	case source.Unread != nil && h.command != "" && !slices.Contains(mendableReasons, source.Reason):
-		remedy += "; after a skip" + repair + source.Unread.VerifyCommand() + fromTables
+		steps = append(steps, problem.Run(problem.Publish, "after a skip"+repair, source.Unread.VerifyCommand()+fromTables))
 	case h.command == "" && !h.atStart && slices.Contains(unloggedReasons, source.Reason):
-		remedy += "; once the relay is ready" + repair + "outbox-relay verify --loss unlogged" + fromTables
+		steps = append(steps, problem.Run(problem.Publish, "once the relay is ready"+repair,
+			"outbox-relay verify --loss unlogged"+fromTables))
 	}
-	return o.advice(remedy)
+	return steps.Completed(o.advice)
 }
 
 var (

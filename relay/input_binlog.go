@@ -32,8 +32,10 @@ func (s *session) openBinlog() error {
 	start := s.tracker.Position()
 	source, err := s.o.OpenSource(start.Set, s.stalls.shareSpool(SourceHooks{
 		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,
-		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.lost, Retired: s.saver.retired.forSource(),
-		WatchUpdates: rowdiff.New(s.o.Updates, s.o.Router, s.saver.updates.add).Watch,
+		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.lost,
+		Retired:       append(s.saver.retired.forSource(), s.straysForSource()...),
+		WatchUpdates:  rowdiff.New(s.o.Updates, s.o.Router, s.saver.updates.add).Watch,
+		SchemaChanged: s.noteRenames, CatchUps: s.saver.rules.Renames().CatchUps(false),
 	}), s.reg)
 	if err != nil {
 		return err

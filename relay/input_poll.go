@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"cmp"
 	"context"
 	"strings"
 	"sync"
@@ -149,6 +148,7 @@ func (p *pollInput) nextBatch(read, enqueue context.Context) error {
 	p.row.Cells = nil // it may be large
 	p.sink.Flush()
 	p.progress.caughtUpAt.Store(caughtUpAt.UnixMicro())
+	p.progress.tableWaits.Store(max(p.WaitingSince().UnixMicro(), 0))
 	if skip := p.skips.polled; skip.open() && p.Passed() { // every row that was waiting has been claimed
 		if err := p.Settled(read); err != nil {
 			return err
@@ -160,8 +160,10 @@ func (p *pollInput) nextBatch(read, enqueue context.Context) error {
 	}
 	p.noteCaughtUp()
 	if p.o.UntilCaughtUp {
-		if done, err := p.Finish(read); done || err != nil {
-			return cmp.Or(err, errCaughtUp)
+		if done, err := p.Finish(read); err != nil {
+			return p.awaitRetry(read, err)
+		} else if done {
+			return errCaughtUp
 		}
 	}
 	return nil

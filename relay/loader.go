@@ -47,6 +47,7 @@ type loader struct {
 	store checkpoint.Store
 
 	token      uint64              // the last one saved or attempted; 0 before the first attempt
+	claimed    bool                // one of those saves has succeeded
 	fencedTerm uint64              // lease term in which this instance was fenced; 0 if it was not
 	known      *knownPoison        // where the next session halts
 	purged     *binlog.SourceError // if set, the next session begins with a snapshot
@@ -95,7 +96,7 @@ func (l *loader) newSession(ctx context.Context) (*session, error) {
 				return nil, errTakenOver
 			}
 			l.fencedTerm = term
-		case errors.As(err, &storeErr) && storeErr.Passing:
+		case errors.As(err, &storeErr) && (storeErr.Passing || storeErr.Denied && l.isEstablished()):
 			if !logged {
 				r.log.Warn("cannot use the checkpoint store; retrying", "err", Sentence(err))
 				logged = true
@@ -109,6 +110,9 @@ func (l *loader) newSession(ctx context.Context) (*session, error) {
 		}
 	}
 }
+
+// isEstablished reports whether this process has led or stood by. A denial is then a change, and no wrong setup.
+func (l *loader) isEstablished() bool { return l.claimed || l.relay.history.followed.Load() }
 
 // halt shows why no session can start. It returns nil when it is time to try again.
 func (l *loader) halt(ctx context.Context, h *HaltError, failures int) error {
@@ -155,6 +159,12 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		skip.apply(c)
 		l.known = nil
 	}
+	l.review(ctx, c, r.history.last.Load() == nil)
+	if h := r.o.RuleHistory; h != nil && h.FollowRenames != nil {
+		if err := h.FollowRenames(ctx, c); err != nil {
+			return nil, err
+		}
+	}
 	l.retireTables(c)
 	if err := l.planSnapshot(ctx, c); err != nil {
 		return nil, err
@@ -184,6 +194,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	for _, found := range c.Losses {
 		r.logLoss(found)
 	}
+	l.claimed = true
 	l.purged = nil
 	l.gap = 0
 	l.covered = covered

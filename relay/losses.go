@@ -5,11 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/binlog"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
@@ -30,15 +33,44 @@ type PossibleLoss struct {
 
 // Warning returns the line for Status.Warnings.
 func (p PossibleLoss) Warning() string {
-	next := "to find them, run: " + p.Verify
-	switch {
-	case p.Repair != "":
-		next = "to publish them, run: " + p.Repair
-	case p.Repeat != "":
-		next = "on a mirror that lags by less than an hour, stop the relay and repeat them in order with: " +
-			p.Repeat + "; " + next
+	return fmt.Sprintf("possible loss %s: %s; %s", p.ID, p.Message, p.steps(false).Line())
+}
+
+// Problem returns the loss for the list of problems.
+func (p PossibleLoss) Problem() problem.Problem {
+	found := problem.Problem{
+		ID: p.ID, Code: problem.PossibleLoss, Reason: string(p.Reason), What: p.Message, Steps: p.steps(true),
+		Rows: problem.Rows{From: p.From, To: p.To},
 	}
-	return fmt.Sprintf("possible loss %s: %s; %s; when that is settled, run: %s", p.ID, p.Message, next, p.Dismiss)
+	for _, rows := range p.Rows {
+		if p.Reason == loss.Audit && !rows.Wide { // the audit has looked for these
+			found.Rows.Count += rows.IDs.Count()
+		}
+	}
+	if len(p.Tables) == 1 {
+		found.Rows.Table = p.Tables[0]
+	}
+	if p.Open {
+		found.Rows.To = time.Time{}
+	}
+	return found
+}
+
+// steps leaves out the repair that follows a search, unless all are wanted.
+func (p PossibleLoss) steps(all bool) (steps problem.Steps) {
+	if p.Repeat != "" {
+		steps = append(steps, problem.Run(problem.Publish,
+			"on a mirror that lags by less than an hour, stop the relay and repeat them in order with", p.Repeat).Restarting())
+	}
+	if p.Repair != "" {
+		steps = append(steps, problem.Run(problem.Publish, "to publish them, run", p.Repair))
+	} else {
+		steps = append(steps, problem.Run(problem.Find, "to find them, run", p.Verify))
+	}
+	if p.Repair == "" && all {
+		steps = append(steps, problem.Run(problem.Publish, "to publish them, out of order, run", p.Verify+" --repair"))
+	}
+	return append(steps, problem.Run(problem.Finish, "when that is settled, run", p.Dismiss))
 }
 
 // DescribeLoss returns l with its commands. complete, if not nil, adds flags to them.
@@ -126,7 +158,7 @@ func (r *Relay) lost(l loss.Loss) {
 // withUnaudited widens a loss of binlogs to the rows that the audit has not read back. Those were in the same binlogs,
 // so the audit can no longer notice that Kafka has lost them.
 func (s *session) withUnaudited(l loss.Loss) loss.Loss {
-	if s.auditor == nil || l.Reason != loss.Purged && l.Reason != loss.BinlogReset && l.Reason != loss.OtherServer {
+	if s.auditor == nil || !l.OfBinlogs() {
 		return l
 	}
 	audit := s.auditor.Status()
@@ -136,18 +168,41 @@ func (s *session) withUnaudited(l loss.Loss) loss.Loss {
 	return l
 }
 
+// widenUnread gives a halt the period, and so the id, of the possible loss that a skip would record.
+func (r *Relay) widenUnread(h *HaltError) {
+	e, ok := errors.AsType[*binlog.SourceError](h.Source)
+	if s := r.currentSession(); ok && e.Unread != nil && s != nil {
+		e.Unread = new(s.withUnaudited(*e.Unread))
+	}
+}
+
 func (r *Relay) logLoss(l loss.Loss) {
 	warning := DescribeLoss(l, r.o.CompleteAdvice).Warning()
 	r.log.Warn("rows may be missing from Kafka", "reason", string(l.Reason), "id", l.ID, "detail", warning)
 }
 
 // describeLosses adds the possible losses to st.
-func (r *Relay) describeLosses(st *Status) {
+func (r *Relay) describeLosses(st *Status, found *findings) {
 	open, _ := r.history.losses.lists()
 	for _, l := range open {
 		p := DescribeLoss(l, r.o.CompleteAdvice)
 		st.PossibleLosses, st.Warnings = append(st.PossibleLosses, p), append(st.Warnings, p.Warning())
+		if !slices.ContainsFunc(open, func(cause loss.Loss) bool { return cause.Explains(l) }) {
+			found.addComplete(p.problemWithEffects(open))
+		}
 	}
+}
+
+// problemWithEffects is Problem with those of the open losses that p explains.
+func (p PossibleLoss) problemWithEffects(open loss.List) problem.Problem {
+	found := p.Problem()
+	for _, l := range open {
+		if p.Explains(l) {
+			found.Effects = append(found.Effects, quote.Terminal(l.Detail))
+			found.Rows.Count += PossibleLoss{Loss: l}.Problem().Rows.Count
+		}
+	}
+	return found
 }
 
 // Dismisser is a relay whose possible losses can be dismissed. *Relay implements it.
@@ -155,15 +210,27 @@ type Dismisser interface {
 	Dismiss(ctx context.Context, id string) (string, error)
 }
 
-// Dismiss removes the possible loss or the UpdatedRows with that id. It blocks until the checkpoint no longer holds it,
-// or until ctx ends. Safe for concurrent use.
+// Dismiss removes the possible loss, the updated rows or the skipped rows with that id. It blocks until the checkpoint
+// no longer holds it, or until ctx ends. Safe for concurrent use.
 func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 	losses := &r.history.losses
 	if !r.active() {
 		return "", errors.New("nothing was dismissed: this instance is not active; run the command on the one that is")
 	}
-	if r.hasUpdates(id) {
-		return r.dismissUpdates(ctx, id)
+	if r.hasNotice(id) {
+		return r.dismissNotice(ctx, id)
+	}
+	if c := r.counterOf(id); c != nil {
+		return r.dismissCounted(ctx, c, id)
+	}
+	if audit := r.unknownRows(); audit != nil {
+		if audit.DismissUnknown(id) {
+			return "dismissed " + quote.Terminal(id), nil
+		}
+		if open, _ := losses.lists(); open.Has(id) {
+			l, _ := open.Select(id)
+			audit.LossDismissed(l)
+		}
 	}
 	if !losses.dismiss(id) {
 		return "", fmt.Errorf("nothing was dismissed: no possible loss has the id %q; an id changes when its loss "+

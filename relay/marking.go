@@ -3,7 +3,6 @@ package relay
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"runtime/debug"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
@@ -42,20 +42,29 @@ func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error
 	mayClean := func() bool { return s.mayMark() && !s.lossHoldsRetention() }
 	s.tasks = append(s.tasks, func(ctx context.Context) { cleaner.Run(ctx, mayClean) })
 	s.amendStats = append(s.amendStats, func(stats *SinkStats) {
-		addWarning(stats, "cannot apply after_publish.retention", cleaner.Err())
+		if err := cleaner.Err(); err != nil {
+			stats.warn(problem.From(problem.RetentionFailing, err).After("cannot apply after_publish.retention: ").
+				Following([]problem.Code{problem.MySQLUnavailable}, "retention deletes no rows"))
+		}
+		for _, p := range cleaner.Problems() {
+			stats.warn(p)
+		}
 		if cleaner.HasWork() && s.lossHoldsRetention() {
-			addWarning(stats, "after_publish.retention waits", errKafkaMayLackRows)
+			stats.warn(retentionWaits)
 		}
 	})
 	if o.OpenReader == nil { // a poller marks its rows itself
 		return nil
 	}
 	if i := s.o.Isolation; i != nil && i.Router != nil {
-		o.Evident, o.Fingerprint = s.stalls.evidentFailures, i.Rules
+		o.Evident = func(skips []checkpoint.TopicSkip) mark.Classifier { return s.stalls.evidentFailures(skips, o.Renames) }
+		o.Fingerprint = i.Rules
 		if build, ok := debug.ReadBuildInfo(); ok { // another version may reject other rows
 			o.Fingerprint += " " + build.Main.Version
 		}
 	}
+	o.CatchUps = s.saver.rules.Renames().CatchUps(true)
+	o.Renames = sessionRenames{s}
 	marker, err := mark.New(o, c)
 	m := &marking{Marker: marker, s: s}
 	s.tasks = append(s.tasks, func(ctx context.Context) { marker.Run(ctx, s.mayMark) })
@@ -71,7 +80,10 @@ func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error
 
 func (s *session) mayMark() bool { return s.allowed() && s.pausing.paused().IsZero() }
 
-var errKafkaMayLackRows = errors.New("rows may be missing from Kafka; repair the possible loss, then dismiss it")
+var retentionWaits = problem.New(problem.RetentionFailing,
+	"after_publish.retention waits: rows may be missing from Kafka",
+	problem.Do("repair the possible loss, then dismiss it"),
+).Following([]problem.Code{problem.PossibleLoss}, "retention deletes no rows until this is dismissed")
 
 // lossHoldsRetention reports whether a table may have the only copy of a published row. An audit holds such rows
 // itself.
@@ -99,21 +111,25 @@ func (m *marking) finish(ctx, work context.Context) error {
 	return nil
 }
 
-func addWarning(stats *SinkStats, what string, err error) {
-	if err != nil {
-		stats.Warnings = append(slices.Clip(stats.Warnings), what+": "+Sentence(err))
-	}
-}
-
 // amend adds the errors of marking to stats.
 func (m *marking) amend(stats *SinkStats) {
+	failing := func(what string, err error) problem.Problem {
+		return problem.From(problem.MarkingFailing, err).After(what+": ").Following(
+			[]problem.Code{problem.MySQLUnavailable, problem.MarkingFailing}, "published rows are not marked or deleted yet")
+	}
 	ofBinlog, ofSnapshot := m.Errors()
-	addWarning(stats, "cannot mark or delete published rows", cmp.Or(ofBinlog, ofSnapshot))
-	if errors.Is(ofBinlog, mark.ErrNoEffect) {
-		stats.Stalled = append(stats.Stalled, "published rows cannot be marked: "+Sentence(ofBinlog))
+	if err := cmp.Or(ofBinlog, ofSnapshot); err != nil {
+		stats.warn(failing("cannot mark or delete published rows", err))
+	}
+	for _, p := range m.Problems() {
+		stats.warn(p)
+	}
+	if err := m.Ineffective(); err != nil {
+		stats.stall(failing("published rows cannot be marked", err).
+			Following([]problem.Code{problem.TableFailing}, problem.Implied))
 	}
 	if ofSnapshot != nil && m.s.progress.inSnapshot.Load() && m.SnapshotFull() {
-		stats.Stalled = append(stats.Stalled, "the snapshot is waiting for its rows to be marked: "+Sentence(ofSnapshot))
+		stats.stall(failing("the snapshot is waiting for its rows to be marked", ofSnapshot))
 	}
 }
 

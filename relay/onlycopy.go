@@ -6,16 +6,18 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 )
 
 // These mean that a new session could not read the waiting rows again.
 var (
-	errOnlyCopy = errors.New("the source has purged the binlog of rows that wait for stalled topics, so a restart, " +
-		"reload or skip would lose them; first let those topics take them, even if you delete a topic afterwards")
-	errOnlyCopyHalted = errors.New("the source has purged the binlog of rows that wait for stalled topics, and one of " +
-		"them has halted the relay, so no skip can save the others; keep them in their tables, restart, and follow " +
-		"the advice for purged binlogs")
+	errOnlyCopy = problem.Wrap(errors.New("the source has purged the binlog of rows that wait for stalled topics, "+
+		"so a restart, reload or skip would lose them"),
+		problem.Do("first let those topics take them, even if you delete a topic afterwards"))
+	errOnlyCopyHalted = problem.Wrap(errors.New("the source has purged the binlog of rows that wait for stalled topics, "+
+		"and one of them has halted the relay, so no skip can save the others"),
+		problem.Do("keep them in their tables, restart, and follow the advice for purged binlogs"))
 )
 
 // purgeTimeout bounds the question what the source has purged.

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/poll"
@@ -78,7 +79,7 @@ type Options struct {
 	SharedStore bool
 	// SkipCommand adds flags to the skip command that a halt prints, or returns "" to print none. It may be nil.
 	SkipCommand func(command string) string
-	// CompleteAdvice adds flags to the other commands in a message. It may be nil.
+	// CompleteAdvice adds flags to one of the other commands that the relay prints. It may be nil.
 	CompleteAdvice func(advice string) string
 	// PeekCheckpoint returns the error that loading the checkpoint would, without locking or fencing. If it is set, a
 	// standby without a checkpoint is not ready, and halts at a takeover instead of calling FirstPosition.
@@ -108,6 +109,14 @@ type Options struct {
 	FirstServers func() json.RawMessage
 	// Omitted returns the possible loss that starting at FirstPosition means, or nil. It may be nil.
 	Omitted func(ctx context.Context) *loss.Loss
+	// Review, which is built from a configuration, returns the problem of a start from c if Kafka is ahead of it, or
+	// nil. first says that the store had no checkpoint. It may block for seconds, and may be nil.
+	Review func(ctx context.Context, c *checkpoint.Checkpoint, first bool) *problem.Problem
+	// TopicIDs, which is built from a configuration, keeps Checkpoint.TopicIDs for the sink. It may be nil.
+	TopicIDs interface {
+		Load(state string)
+		State() string
+	}
 	// PeekTables returns the stored checkpoint's tables, without locking or fencing. If it is set, a standby warns of
 	// those that its rules lack.
 	PeekTables func(ctx context.Context) ([]string, error)
@@ -134,6 +143,18 @@ type Options struct {
 	RuleHistory *rulehistory.Options
 	// Updates, which is built from a configuration, says which updates of rows are warned of. It may be zero.
 	Updates rowdiff.Options
+	// DeadLetters, which is built from a configuration, lists the dead letters that wait. It may be nil.
+	DeadLetters DeadLetterBacklog
+	// PendingRows, which is built from a configuration, lists the rows that marking has left. It may be nil.
+	PendingRows pendingRows
+}
+
+// DeadLetterBacklog knows the dead letters that are neither redriven nor discarded. Its methods are safe for concurrent
+// use and do not block.
+type DeadLetterBacklog interface {
+	// Added reports that a dead letter is about to be published to a topic.
+	Added(topic string)
+	Problems() []problem.Problem
 }
 
 // complete validates the options and fills in the defaults.
@@ -166,9 +187,10 @@ func (o *Options) exitsOn(h *HaltError) bool {
 	return o.UntilCaughtUp || o.ExitOnHalt && !mustStay
 }
 
-func (o *Options) advice(text string) string {
-	if o.CompleteAdvice == nil {
-		return text
+// advice returns one whole command with the flags of the run.
+func (o *Options) advice(command string) string {
+	if o.CompleteAdvice == nil || command == "" {
+		return command
 	}
-	return o.CompleteAdvice(text)
+	return o.CompleteAdvice(command)
 }

@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -12,10 +13,11 @@ func TestAMySQLShutdownIsNotBlamedOnTheCheckpoint(t *testing.T) {
 	const shutdown = "Server shutdown in progress"
 	o := &Options{SaveInterval: time.Second, Heartbeat: time.Minute}
 	for _, connected := range []bool{false, true} {
-		st := &Status{LastAckedAt: time.Now(), LeaseErr: shutdown, Source: SourceStatus{LastError: shutdown}}
+		st := &Status{LastAckedAt: time.Now(), LeaseErr: shutdown}
 		st.Checkpoint = CheckpointStatus{SavedAt: time.Now().Add(-5 * time.Second), Error: "saving: connection refused"}
-		src := binlog.Status{Connected: connected, Address: "db1:3306", Since: time.Now()}
-		cause, reason := activeReason(o, st, src, SinkStats{}, nil)
+		src := binlog.Status{Connected: connected, Address: "db1:3306", Since: time.Now(), LastError: errors.New(shutdown)}
+		e := evidence{src: src, lease: src.LastError, store: errors.New(st.Checkpoint.Error)}
+		cause, reason := firstReason(o, st, activeBlockers(o, st, e))
 		if cause != CauseSource || !strings.Contains(reason, shutdown) {
 			t.Errorf("connected %t: the cause is %q: %s", connected, cause, reason)
 		}

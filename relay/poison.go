@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/problem"
 	"outbox-relay/router"
 )
 
@@ -22,7 +23,12 @@ type Poison struct {
 	Size     int64 // of the whole row in bytes if its value was too large to keep; otherwise 0
 	Err      error
 	Hint     string // a remedy that loses nothing; if empty, one is derived from Reason and Err
+
+	kept problem.Kept
 }
+
+// Advise sets Hint from steps, whose commands then stay apart from their text.
+func (p *Poison) Advise(steps ...problem.Step) { p.kept = problem.Keep(&p.Hint, steps) }
 
 // reasonParked marks a good record that follows a dead letter of its key.
 const reasonParked = "parked"
@@ -128,6 +134,8 @@ type poisonHandler struct {
 	failedEvidently func(position, reason, message string)
 	// skipped reports such a row to the audit, unless a dead letter explains its absence. Rules can change.
 	skipped func(position string)
+	// dropped lists a row that no topic gets.
+	dropped func(*Poison)
 }
 
 // policy returns the rule's policy, or what the operator chose for this row.
@@ -181,9 +189,13 @@ func (h *poisonHandler) apply(bad *Poison, rec *router.Record) (instead *router.
 	}
 	if !deadLettering {
 		h.o.Logger.Warn("poison record skipped", attrs...)
+		h.dropped(bad)
 		return nil, true
 	}
 	h.metrics.deadLetters.WithLabelValues(bad.Reason).Inc()
+	if h.o.DeadLetters != nil {
+		h.o.DeadLetters.Added(policy.Topic)
+	}
 	if bad.Reason != reasonParked {
 		h.o.Logger.Warn("poison record becomes a dead letter", append(attrs, "dead_letter_topic", policy.Topic)...)
 	}

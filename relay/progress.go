@@ -20,6 +20,7 @@ type progress struct {
 	enqueuing  atomic.Bool  // the pump is passing a transaction to the sink
 	unread     atomic.Bool  // a transaction has come since caughtUpAt, or may have
 	lastAge    atomic.Int64 // age in µs of the transaction that was read at caughtUpAt; 0 for a heartbeat
+	tableWaits atomic.Int64 // Unix µs since when rows may wait in a table that cannot be polled; 0 without one
 	caughtUpAt atomic.Int64 // Unix µs when the source last had nothing more to send; 0 if never
 	polledAt   atomic.Int64 // Unix µs of the last poll; at first, when the session began
 	lastAck    atomic.Int64 // Unix µs of the last acknowledgement

@@ -12,7 +12,9 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
 
@@ -37,9 +39,11 @@ type pump struct {
 	known     *knownPoison
 	rereading *rereading // nil unless rows are to be left out after a stall
 	skips     *topicSkips
+	rules     *rulehistory.Recorder // may be nil
 
 	bindings map[*event.Table]*router.Binding
-	table    boundTable // of the previous row
+	table    boundTable   // of the previous row
+	searched *event.Table // the last one whose columns were looked for in the unread binlog
 	from     origin
 	row      binlog.Row
 	rec      router.Record
@@ -75,7 +79,7 @@ func newPump(s *session, sink Sink) *pump {
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, halts: s.halts,
 		pulse: &s.pulses.pump, doubts: &s.doubts, sink: sink, committer: s.committer, encoder: s.encoder,
 		tracker: s.tracker, progress: s.progress, poison: s.poison, known: s.known,
-		rereading: newRereading(s.stalls), skips: &s.stalls.skips,
+		rereading: newRereading(s.stalls), skips: &s.stalls.skips, rules: s.saver.rules,
 		bindings: map[*event.Table]*router.Binding{},
 	}
 }
@@ -196,7 +200,7 @@ func (p *pump) publish(ctx context.Context, micros int64) (enqueued bool, err er
 		return false, &HaltError{Poison: p.known.poison, commitMicros: p.from.commitMicros}
 	}
 	if p.row.Table != p.table.table {
-		if err := p.bind(p.row.Table); err != nil {
+		if err := p.bind(ctx, p.row.Table); err != nil {
 			return false, p.notBound(err)
 		}
 	}
@@ -304,7 +308,7 @@ func (p *pump) notRouted(outcome router.Outcome, err error) (*Poison, error) {
 		poison.Size = int64(p.row.Size)
 	}
 	if bad.Reason == router.ReasonMissingColumn || bad.Reason == router.ReasonUndecodable {
-		poison.Hint = ruleRemedy(bad) + "; " + tableRemedy(bad.Table, &p.row)
+		poison.Advise(problem.Do(ruleRemedy(bad)), tableRemedy(bad.Table, &p.row))
 	}
 	if policy, _ := p.poison.policy(poison, p.rec.Rule); policy.Action == DeadLetterPoison {
 		return poison, nil // the sink keeps the dead letter in the order of its key
@@ -324,10 +328,10 @@ func (p *pump) applyPolicy(bad *Poison, rec *router.Record) (*router.Record, err
 }
 
 // bind matches a table's columns to the rules. A source returns the same *Table while its definition is unchanged.
-func (p *pump) bind(t *event.Table) (err error) {
+func (p *pump) bind(ctx context.Context, t *event.Table) (err error) {
 	b, ok := p.bindings[t]
 	if !ok {
-		if b, err = p.o.Router.Bind(t); err != nil {
+		if b, err = p.bindRenamed(ctx, t); err != nil {
 			return err
 		}
 		if len(p.bindings) > 1000 {
@@ -345,6 +349,9 @@ func (p *pump) bind(t *event.Table) (err error) {
 
 // notBound halts at a row whose columns do not fit the rules, unless the operator has skipped it.
 func (p *pump) notBound(err error) error {
+	if errors.Is(err, context.Canceled) {
+		return err
+	}
 	e := &columnsError{position: fmt.Sprintf("%s#%d", p.from.name, p.row.Number), table: tableName(p.row.Table), err: err}
 	if p.poison.skips.find(e.position, e.table, "") != nil {
 		p.poison.failed(e.position, "skipped", "skipped: "+err.Error())

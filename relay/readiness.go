@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"strings"
+	"slices"
 	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 )
 
 // Cause classifies why a relay is not ready.
@@ -31,84 +33,206 @@ const (
 // stuckAfter is how long records may wait without any acknowledgement before the relay is not ready.
 const stuckAfter = 30 * time.Second
 
-// idleReason returns why an instance without a session is not ready. A standby that could take over is ready.
-func idleReason(st *Status, lease LeaseState, waiting bool, probe error) (Cause, string) {
+// evidence is what readiness and the list of problems are made from, besides the Status.
+type evidence struct {
+	src                 binlog.Status
+	sink                SinkStats
+	probe, lease, store error
+}
+
+// blocker is one reason why an instance is not ready. A start is one too, but no problem, and has no code.
+type blocker struct {
+	problem.Problem
+
+	cause Cause
+}
+
+func blocking(cause Cause, p problem.Problem) blocker {
+	p.Blocks = !p.Latent
+	return blocker{p, cause}
+}
+
+func starting(what string) blocker { return blocker{problem.Problem{What: what}, CauseStarting} }
+
+// firstReason returns Status.Cause and Status.Reason.
+func firstReason(o *Options, st *Status, blockers []blocker) (Cause, string) {
+	if st.Halted != "" {
+		return CauseHalted, st.Halted
+	}
+	for _, b := range blockers {
+		if !b.Latent {
+			return b.cause, b.Completed(o.advice).Line()
+		}
+	}
+	return "", ""
+}
+
+// idleBlockers returns why an instance without a session is not ready. A standby that could take over is ready.
+func idleBlockers(st *Status, lease LeaseState, waiting bool, e evidence) []blocker {
 	switch {
 	case st.Halted != "":
-		return CauseHalted, st.Halted
+		return nil
 	case waiting, lease.Other:
-		return probeReason(probe)
+		found := probeBlockers(e.probe)
+		for i := range found {
+			found[i].Blocks = false // another instance publishes
+		}
+		return found
 	case lease.Err != nil:
-		return CauseLock, st.LeaseErr
-	case st.Checkpoint.Error != "":
-		return CauseCheckpoint, st.Checkpoint.Error
+		return []blocker{blocking(CauseLock, problem.From(problem.MySQLUnavailable, lease.Err))}
+	case e.store != nil:
+		return []blocker{blocking(CauseCheckpoint, problem.From(problem.CheckpointFailing, e.store))}
 	case lease.Held:
-		return CauseStarting, "starting: loading the checkpoint or finding the start position"
+		return []blocker{starting("starting: loading the checkpoint or finding the start position")}
 	}
-	return CauseStarting, "starting: requesting the leader lease from the source"
+	return []blocker{starting("starting: requesting the leader lease from the source")}
 }
 
-func probeReason(err error) (Cause, string) {
+func probeBlockers(err error) []blocker {
 	switch {
 	case err == nil:
-		return "", ""
+		return nil
 	case errors.Is(err, errNotProbed):
-		return CauseStarting, err.Error()
+		return []blocker{starting(err.Error())}
 	case errors.As(err, new(*checkpoint.Error)):
-		return CauseCheckpoint, Sentence(err)
+		return []blocker{blocking(CauseCheckpoint, problem.From(problem.CheckpointFailing, err))}
 	}
-	return CauseKafka, "Kafka cannot be used: " + err.Error()
+	return []blocker{blocking(CauseKafka, problem.From(problem.KafkaUnavailable, err).After("Kafka cannot be used: "))}
 }
 
-// activeReason returns the first reason why an active instance is not ready.
-func activeReason(o *Options, st *Status, src binlog.Status, sink SinkStats, probe error) (Cause, string) {
-	patience := 3 * o.Heartbeat
-	overdue := func(t time.Time) bool { return !t.IsZero() && time.Since(t) > patience }
-	clock := func(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+// activeBlockers returns the reasons why an active instance is not ready, apart from a halt.
+func activeBlockers(o *Options, st *Status, e evidence) (found []blocker) {
+	unsaved := time.Since(st.Checkpoint.SavedAt) > longestUnsaved(o, st) && !waitsForQuota(st, e.sink)
+	// Nothing is saved without the leader lease, so an outage of the source shows there first.
+	leaseLost := unsaved && e.lease != nil
+	reading := st.Halted == "" && st.PausedSince.IsZero()
+	if !st.PausedSince.IsZero() {
+		paused := problem.New(problem.Paused, "paused since "+clock(st.PausedSince),
+			problem.Run(problem.Fix, "to continue, run", "outbox-relay resume"))
+		paused.Since = st.PausedSince
+		found = append(found, blocking(CausePaused, paused))
+	}
+	if reading {
+		found = append(found, sourceBlockers(3*o.Heartbeat, e, leaseLost)...)
+	}
+	found = append(found, sinkBlockers(3*o.Heartbeat, st, e.sink)...)
+	switch {
+	case leaseLost: // a server that shuts down ends its binlog dumps last
+		found = append(found, blocking(CauseSource, problem.From(problem.MySQLUnavailable, e.lease).
+			Following([]problem.Code{problem.MySQLUnavailable}, "the checkpoint is not saved")))
+	case unsaved && (reading || e.store != nil):
+		found = append(found, blocking(CauseCheckpoint, unsavedProblem(e.store)))
+	case reading && st.LastAckedAt.IsZero() && !slices.ContainsFunc(found, func(b blocker) bool { return !b.Latent }):
+		found = append(found, probeBlockers(e.probe)...) // it has not published since it failed its probe as a standby
+	}
+	return found
+}
+
+func clock(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+func overdue(t time.Time, patience time.Duration) bool {
+	return !t.IsZero() && time.Since(t) > patience
+}
+
+// failure returns err as a problem, or text if there is no error.
+func failure(code problem.Code, err error, text string) problem.Problem {
+	if err == nil {
+		return problem.New(code, text)
+	}
+	return problem.From(code, err)
+}
+
+func sourceBlockers(patience time.Duration, e evidence, leaseLost bool) []blocker {
+	src := e.src
+	down := failure(problem.MySQLUnavailable, src.LastError, "still connecting")
+	disconnected := down.After("not connected to the source since " + clock(src.Since) + ": ")
+	disconnected.Since = src.Since.UTC()
+	switch {
+	case src.LookingUpColumns:
+		return []blocker{starting("starting: looking up the outbox tables' columns, " +
+			"and reading ahead in the binlog for schema changes")}
+	case !src.Connected && (time.Since(src.Since) > patience || leaseLost):
+		return []blocker{blocking(CauseSource, disconnected)}
+	case overdue(src.FailingSince, patience):
+		down.Since = src.FailingSince.UTC()
+		return []blocker{blocking(CauseSource,
+			down.After("every connection to the source has failed since "+clock(src.FailingSince)+": "))}
+	case !src.Connected && src.Address == "":
+		return []blocker{starting("starting: connecting to the source")}
+	case src.Stale != "":
+		stale := problem.OfLines([]string{src.Stale}, src.Problems, problem.SourceStale)[0]
+		stale.Code = problem.SourceStale
+		return []blocker{blocking(CauseSource, stale)}
+	case !src.Connected && src.LastError != nil:
+		disconnected.Latent = true
+		return []blocker{blocking(CauseSource, disconnected)}
+	}
+	return nil
+}
+
+func sinkBlockers(patience time.Duration, st *Status, sink SinkStats) (found []blocker) {
+	if p, down := kafkaOutage(patience, st, sink); down {
+		found = append(found, blocking(CauseKafka, p))
+	}
+	for _, p := range problem.OfLines(sink.Stalled, sink.Problems, problem.TopicStalled) {
+		if p.Follows == nil {
+			p = p.Following([]problem.Code{problem.KafkaUnavailable}, "nothing is being published")
+		}
+		found = append(found, blocking(CauseTopic, p))
+	}
+	if sink.Records > 0 && sink.OldestAge > stuckAfter && time.Since(st.LastAckedAt) > stuckAfter {
+		stuck := failure(problem.PublishingStuck, sink.LastErr, sink.LastError)
+		if stuck.What != "" {
+			stuck = stuck.After(": ")
+		}
+		stuck = stuck.After(fmt.Sprintf("%s in flight without progress for %.0f s",
+			quote.Count(sink.Records, "record"), sink.OldestAge.Seconds()))
+		found = append(found, blocking(CauseStuck, stuck.Following(problem.Stops, problem.Implied)))
+	}
+	return found
+}
+
+// kafkaOutage returns false while the brokers respond.
+func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.Problem, down bool) {
+	lastError := func(otherwise string) problem.Problem {
+		p := failure(problem.KafkaUnavailable, sink.LastErr, cmp.Or(sink.LastError, otherwise))
+		if len(p.Steps) == 0 {
+			p.Steps = problem.Hint("check kafka.brokers and that the brokers run")
+		}
+		p.Since = sink.LastAnswer.UTC()
+		return p
+	}
 	// No leader is connected for a missing topic either, but then the brokers still respond.
 	unconnected := sink.Connected != nil && len(sink.Connected) == 0 &&
 		(len(sink.Stalled) == 0 || time.Since(sink.LastAnswer) > patience)
-	unsaved := time.Since(st.Checkpoint.SavedAt) > longestUnsaved(o, st) && !waitsForQuota(st, sink)
-	// Nothing is saved without the leader lease, so an outage of the source shows there first.
-	leaseLost := unsaved && st.LeaseErr != ""
 	switch {
-	case st.Halted != "":
-		return CauseHalted, st.Halted
-	case !st.PausedSince.IsZero():
-		return CausePaused, o.advice("paused since " + clock(st.PausedSince) + "; to continue, run: outbox-relay resume")
-	case src.LookingUpColumns:
-		return CauseStarting, "starting: looking up the outbox tables' columns, " +
-			"and reading ahead in the binlog for schema changes"
-	case !src.Connected && (time.Since(src.Since) > patience || leaseLost):
-		return CauseSource, fmt.Sprintf("not connected to the source since %s: %s",
-			clock(src.Since), cmp.Or(st.Source.LastError, "still connecting"))
-	case overdue(src.FailingSince):
-		return CauseSource, fmt.Sprintf("every connection to the source has failed since %s: %s",
-			clock(src.FailingSince), st.Source.LastError)
-	case !src.Connected && src.Address == "":
-		return CauseStarting, "starting: connecting to the source"
-	case src.Stale != "":
-		return CauseSource, src.Stale
 	case unconnected && sink.Records > 0 && sink.OldestAge > patience:
-		return CauseKafka, "Kafka cannot be reached: " + withAdvice(cmp.Or(sink.LastError, "no broker is connected"))
-	case overdue(sink.LastAnswer):
-		return CauseKafka, fmt.Sprintf("Kafka has not responded since %s: %s",
-			clock(sink.LastAnswer), withAdvice(cmp.Or(sink.LastError, "requests time out")))
-	case sink.Unreachable != "" && overdue(st.StartedAt):
-		return CauseKafka, "Kafka cannot be used: " + sink.Unreachable
-	case len(sink.Stalled) > 0:
-		return CauseTopic, sink.Stalled[0]
-	case sink.Records > 0 && sink.OldestAge > stuckAfter && time.Since(st.LastAckedAt) > stuckAfter:
-		return CauseStuck, strings.TrimSuffix(fmt.Sprintf("%d records in flight without progress for %.0f s: %s",
-			sink.Records, sink.OldestAge.Seconds(), sink.LastError), ": ")
-	case leaseLost: // a server that shuts down ends its binlog dumps last
-		return CauseSource, st.LeaseErr
-	case unsaved:
-		return CauseCheckpoint, cmp.Or(st.Checkpoint.Error, "the checkpoint was not saved for three intervals")
-	case st.LastAckedAt.IsZero(): // it has not published since it failed its probe as a standby
-		return probeReason(probe)
+		return lastError("no broker is connected").After("Kafka cannot be reached: "), true
+	case overdue(sink.LastAnswer, patience):
+		return lastError("requests time out").After("Kafka has not responded since " + clock(sink.LastAnswer) + ": "), true
+	case sink.Unreachable != "":
+		p = failure(problem.KafkaUnavailable, sink.UnreachableErr, sink.Unreachable).After("Kafka cannot be used: ")
+		p.Latent = !overdue(st.StartedAt, patience)
+		return p, true
+	case sink.Silent:
+		p = lastError("").After("Kafka cannot be reached: ")
+		p.Latent = true
+		return p, true
 	}
-	return "", ""
+	return p, false
+}
+
+// unsavedProblem describes a checkpoint that is too old. An outage explains it, unless the store's error is permanent.
+func unsavedProblem(err error) problem.Problem {
+	p := failure(problem.CheckpointFailing, err, "the checkpoint was not saved for three intervals")
+	stored, isStores := errors.AsType[*checkpoint.Error](err)
+	switch {
+	case err == nil:
+		return p.Following(problem.Stops, "the checkpoint is not saved")
+	case !isStores || stored.Passing:
+		return p.Following(problem.Outages, "the checkpoint is not saved")
+	}
+	return p
 }
 
 // longestUnsaved returns the age at which the stored checkpoint makes the relay not ready.
@@ -123,44 +247,31 @@ func longestUnsaved(o *Options, st *Status) time.Duration {
 // shortSnapshot is how long a snapshot counts as part of the start.
 const shortSnapshot = 5 * time.Second
 
-// readiness is activeReason, except that a snapshot and the binlog after it make the relay ready once. After a short
-// snapshot, that is when the binlog's columns are known. A longer one stays ready while they are looked up. src is the
-// status of in.
-func (s *session) readiness(st *Status, in input, src binlog.Status, sink SinkStats, probe error) (Cause, string) {
-	if s.snapshot == nil {
-		cause, reason := activeReason(s.o, st, src, sink, probe)
-		if reason == "" && s.awaitsFirstRow(st, src) {
-			return CauseStarting, "starting: reading the first rows"
-		}
-		return cause, reason
+// blockers is activeBlockers, except that a snapshot and the binlog after it make the relay ready once. After a short
+// snapshot, that is when the binlog's columns are known. A longer one stays ready while they are looked up. e.src is
+// the status of in.
+func (s *session) blockers(st *Status, in input, e evidence) []blocker {
+	if s.snapshot != nil && in == s.input && s.snapshot.wasReady.Load() && e.src.Address == "" && e.src.LastError == nil {
+		e.src.Connected, e.src.LookingUpColumns = true, false
 	}
-	if in == s.input {
-		if s.snapshot.wasReady.Load() && src.Address == "" && src.LastError == nil {
-			src.Connected, src.LookingUpColumns = true, false
-		}
-		return activeReason(s.o, st, src, sink, probe)
+	found := activeBlockers(s.o, st, e)
+	if _, reason := firstReason(s.o, st, found); reason != "" {
+		return found
 	}
-	cause, reason := activeReason(s.o, st, src, sink, probe)
 	switch {
-	case reason != "":
-		return cause, reason
+	case s.snapshot == nil && s.awaitsFirstRow(st, e.src):
+		return append(found, starting("starting: reading the first rows"))
+	case s.snapshot == nil, in == s.input:
 	case time.Since(s.snapshot.started).Abs() < shortSnapshot && !s.snapshot.wasReady.Load():
-		return CauseStarting, "starting: publishing the existing rows"
+		return append(found, starting("starting: publishing the existing rows"))
+	default:
+		s.snapshot.wasReady.Store(true)
 	}
-	s.snapshot.wasReady.Store(true)
-	return "", ""
+	return found
 }
 
 // awaitsFirstRow reports whether the session has just connected, and has neither published a row nor found that there
 // is none. A relay that restarts into a halt must not look ready in between.
 func (s *session) awaitsFirstRow(st *Status, src binlog.Status) bool {
 	return src.Connected && time.Since(src.Since) < settleTime && st.LastAckedAt.IsZero() && !s.progress.caughtUp.Load()
-}
-
-// withAdvice adds a remedy to a sink's error unless it has one, which would follow a semicolon.
-func withAdvice(text string) string {
-	if strings.Contains(text, "; ") {
-		return text
-	}
-	return text + "; check kafka.brokers and that the brokers run"
 }

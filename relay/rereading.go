@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/router"
 )
@@ -49,7 +50,8 @@ func (s *stalls) amendEarlier(stats *SinkStats) {
 	}
 	p := s.held.Position()
 	if len(stats.Stalled) == 0 && !p.Set.ContainsSet(stalled.Through) && p.LastCommitMicros <= stalled.LatestMicros {
-		stats.Stalled = []string{"the rows that were waiting for stalled topics are not all published yet"}
+		stats.stall(problem.New(problem.TopicStalled,
+			"the rows that were waiting for stalled topics are not all published yet"))
 	}
 }
 

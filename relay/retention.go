@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -134,24 +135,22 @@ func (k *keptState) distance(ctx context.Context) (binlog.Kept, error) {
 	return kept, err
 }
 
-// purgeNear says why the binlogs that a restart needs may soon be purged, or returns "". lag is the age of the
+// purgeNear says why the binlogs that a restart needs may soon be purged, or returns false. lag is the age of the
 // position.
-func (k *keptState) purgeNear(lag time.Duration) string {
+func (k *keptState) purgeNear(lag time.Duration) (problem.Problem, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	kept := k.kept
-	if !k.known {
-		return ""
-	}
-	const do = "; let the relay catch up (see outbox-relay status), or raise the retention: " +
-		"binlog_expire_logs_seconds, or binlog retention hours on RDS, or expire_logs_days on MySQL 5.7"
-	switch {
+	p := problem.New(problem.PurgeNear, "", problem.Do("let the relay catch up, or raise the retention: "+
+		"binlog_expire_logs_seconds, or binlog retention hours on RDS, or expire_logs_days on MySQL 5.7"))
+	switch kept := k.kept; {
+	case !k.known:
 	case kept.Retention > 0 && lag > kept.Retention/purgeShare:
-		return fmt.Sprintf("the source keeps binlogs for %v and the position is %v old: what it needs may be purged in %v",
-			kept.Retention, lag.Round(time.Second), max(0, kept.Retention-lag).Round(time.Second)) + do
+		p.What = fmt.Sprintf("the source keeps binlogs for %v and the position is %v old: what it needs may be purged in %v",
+			kept.Retention, lag.Round(time.Second), max(0, kept.Retention-lag).Round(time.Second))
 	case kept.Oldest && kept.Purged && lag > 3*k.o.Heartbeat: // one that follows may pass through the oldest one
-		return fmt.Sprintf("the position is in the oldest binlog that the source keeps, %d bytes from its beginning: "+
-			"the next purge loses it", kept.Before) + do
+		p.What = fmt.Sprintf("the position is in the oldest binlog that the source keeps, %d bytes from its beginning: "+
+			"the next purge loses it", kept.Before)
 	}
-	return ""
+	return p.Following([]problem.Code{problem.OnlyCopy, problem.BinlogPurged}, "more binlogs may soon be purged"),
+		p.What != ""
 }

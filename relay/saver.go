@@ -28,8 +28,11 @@ type saver struct {
 	cluster *clusterWatch
 	retired *retiredTables
 	updates *updatedRows
+	dropped *notices // for Checkpoint.Skipped
 	origin  string
 	rules   *rulehistory.Recorder // may be nil
+
+	incidents *incidents
 
 	store      checkpoint.Store
 	source     Source // nil during the session's first save
@@ -145,12 +148,15 @@ func (s *saver) build(
 	if s.auditState != nil {
 		audit = s.auditState() // after p for its skipped rows, and before the losses that it has found
 	}
-	losses, storedLosses := s.history.losses.lists() // after p, so that it has every loss before that position
-	updates := s.updates.list()                      // likewise
-	force = force || !updates.Equal(s.history.storedUpdates())
+	losses, storedLosses := s.history.losses.lists()       // after p, so that it has every loss before that position
+	updates, dropped := s.updates.list(), s.dropped.list() // likewise
+	storedUpdates, storedDropped := s.history.storedNotices()
+	force = force || !updates.Equal(storedUpdates) || !dropped.Equal(storedDropped)
+	listed, topicIDs := named{s.incidents.list(), s.updates.filledList()}, s.topicIDs()
+	force = force || !listed.equal(namedIn(s.history.last.Load())) || topicIDs != s.history.storedTopicIDs()
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
 		losses.Equal(storedLosses) && bytes.Equal(audit, s.audit)
-	force = force || s.uncertain
+	force = force || s.uncertain || s.rules.Changed()
 	if same && !force && p.Generation == s.generation && !s.ledgerChanged() {
 		s.saved.update(func() { s.saved.at, s.saved.err = time.Now(), nil })
 		s.pausing.saved(paused) // a resume may have undone a pause before its save
@@ -162,7 +168,8 @@ func (s *saver) build(
 		GTIDSet: p.Set, Begun: s.partial.after(p.Set), Skips: s.skips.after(p), TopicSkips: s.topicSkips.after(p),
 		Columns: columns, Servers: servers, Paused: paused, Losses: losses, KafkaCluster: cluster, Audit: audit,
 		BinlogFile: s.saved.file, BinlogPosition: s.saved.pos, SourceUUID: s.saved.server, Last: s.saved.last,
-		Origin: s.origin, Retired: retired, Updated: updates,
+		Origin: s.origin, Retired: retired, Updated: updates, Skipped: dropped,
+		Filled: listed.filled, Incidents: listed.incidents, TopicIDs: topicIDs,
 	}
 	if p.Done {
 		c.BinlogFile = p.BinlogFile
@@ -220,6 +227,7 @@ func (s *saver) stored(ctx context.Context, p checkpoint.Position, c *checkpoint
 	s.servers = c.Servers
 	s.paused = c.Paused
 	s.audit = c.Audit
+	s.trickle.bytes = len(c.Columns) + len(c.Marking) + len(c.Audit)
 	s.history.last.Store(c) // before the audit can pass the position
 	s.saved.update(func() {
 		s.saved.set = p.Set
@@ -273,7 +281,7 @@ func (s *saver) settle() {
 	defer cancel()
 	err := s.verifyToken(ctx)
 	s.dirty = s.dirty || s.ledgerChanged() || !s.saved.set.Equal(s.progress.tracker.Position().Set) ||
-		s.cluster.check() != s.history.storedCluster()
+		s.cluster.check() != s.history.storedCluster() || s.topicIDs() != s.history.storedTopicIDs()
 	if err == nil && s.dirty {
 		ctx, cancel := context.WithTimeout(context.Background(), s.o.DrainTimeout)
 		defer cancel()
@@ -313,6 +321,13 @@ func (s *savedState) update(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f()
+}
+
+// failure returns the error of the last save.
+func (s *savedState) failure() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.err
 }
 
 func (s *savedState) status() CheckpointStatus {

@@ -102,10 +102,15 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, history: r.history,
 		pulse: &s.pulses.saver, cluster: newClusterWatch(r, c), held: held, topicSkips: &s.stalls.skips,
 		retired: newRetiredTables(c, r.lost), origin: c.Origin, rules: r.o.RuleHistory.NewRecorder(c),
-		updates: newUpdatedRows(r, c.Updated),
-		store:   store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
+		updates: newUpdatedRows(r, c), dropped: &notices{merged: c.Skipped, maxIDs: maxSkippedIDs},
+		store: store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
 		token: c.FencingToken + 1, columns: c.Columns, servers: c.Servers, dirty: true, wanted: make(chan struct{}, 1),
 	}
+	s.saver.incidents = &incidents{open: c.Incidents}
+	if r.o.TopicIDs != nil {
+		r.o.TopicIDs.Load(c.TopicIDs)
+	}
+	s.poison.dropped = s.saver.dropped.noteDropped
 	tracker.Snapshot(c.Snapshot)
 	tracker.Observe(func(commitMicros int64) {
 		s.saver.rules.Published(commitMicros)

@@ -3,10 +3,13 @@ package relay
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
@@ -70,6 +73,25 @@ type SinkStats struct {
 	Warnings []string
 	// Throttled is set while a quota slows the sink, so that its commits may be late.
 	Throttled bool
+
+	// The rest is optional. Problems are what Stalled and Warnings were written from, and LastErr and UnreachableErr are
+	// what LastError and Unreachable were.
+	Problems                []problem.Problem
+	LastErr, UnreachableErr error
+	// Silent is set while no server is connected, and the latest attempt has failed.
+	Silent bool
+}
+
+// stall adds p to Stalled.
+func (s *SinkStats) stall(p problem.Problem) {
+	s.Problems = append(slices.Clip(s.Problems), p)
+	s.Stalled = append(slices.Clip(s.Stalled), quote.Terminal(p.Line()))
+}
+
+// warn adds p to Warnings.
+func (s *SinkStats) warn(p problem.Problem) {
+	s.Problems = append(slices.Clip(s.Problems), p)
+	s.Warnings = append(slices.Clip(s.Warnings), quote.Terminal(p.Line()))
 }
 
 // SinkHooks connect a sink to its session. All are safe for concurrent use and none blocks.

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
 )
@@ -38,9 +39,7 @@ func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (str
 	if err != nil {
 		return "", err
 	}
-	select {
-	case <-req.done:
-	case <-ctx.Done():
+	if !req.await(ctx) {
 		s := r.Status()
 		why := cmp.Or(s.Checkpoint.Error, s.LeaseErr, strings.Join(s.Sink.Stalled, "; "), s.Sink.LastError)
 		return "", errors.New("the skip is accepted but not stored yet, so a restart would forget it: " +
@@ -71,6 +70,16 @@ type skipPlan struct {
 	// forgetFile is set if the source would otherwise find the same gap again, from the stored binlog coordinates or
 	// by asking for the last transaction once more.
 	forgetFile bool
+	// retry is set if the halted row is only to be tried again.
+	retry bool
+}
+
+// kind says whether the skip may abandon rows.
+func (p skipPlan) kind() problem.Kind {
+	if p.row != nil || p.add != nil || p.unread != nil {
+		return problem.GiveUp
+	}
+	return problem.Fix
 }
 
 func planSkip(h *HaltError) skipPlan {
@@ -176,11 +185,22 @@ type skipRequest struct {
 	plan       skipPlan
 	deadLetter bool
 	at         time.Time // when it was accepted
+	lossID     string    // for plan.unread; empty to derive it
 	// published counts the acknowledged rows of the halted transaction, if known. Used by Run's goroutine only.
 	published checkpoint.Begun
 
 	done chan struct{} // closed once the skip is stored or has failed
 	err  error
+}
+
+// await reports whether the request is done before ctx ends.
+func (r *skipRequest) await(ctx context.Context) bool {
+	select {
+	case <-r.done:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // apply changes c. Applying it twice has no further effect.
@@ -193,7 +213,7 @@ func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 	if r.published.Rows > 0 {
 		setPartial(c, r.published)
 	}
-	if p.row == nil {
+	if p.row == nil && !p.retry {
 		c.Stalled = nil
 	}
 	if p.add != nil {
@@ -204,7 +224,7 @@ func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 		c.Last = nil
 	}
 	if p.unread != nil {
-		c.Losses = c.Losses.Add(*p.unread, r.at)
+		c.Losses = c.Losses.AddAs(r.lossID, *p.unread, r.at)
 	}
 	if p.forgetColumns {
 		c.Columns = nil
@@ -219,6 +239,10 @@ func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 // record counts and logs a stored skip.
 func (r *skipRequest) record(log *slog.Logger, m *metrics) {
 	h := r.halt.status()
+	if r.plan.retry {
+		log.Info("trying the halted row again", "position", h.Position, "table", h.Table, "id", h.ID)
+		return
+	}
 	m.skips.WithLabelValues(h.Reason).Inc()
 	log.Warn("halt skipped by the operator",
 		"reason", h.Reason, "position", h.Position, "table", h.Table, "id", h.ID, "effect", r.plan.effect)
@@ -230,7 +254,7 @@ func (s *haltState) requestSkip(position string, deadLetter bool) (*skipRequest,
 	defer s.mu.Unlock()
 	h := s.current
 	switch {
-	case s.skip != nil && s.skip.plan.position == position && s.skip.deadLetter == deadLetter:
+	case s.skip != nil && !s.skip.plan.retry && s.skip.plan.position == position && s.skip.deadLetter == deadLetter:
 		return s.skip, nil
 	case s.skip != nil:
 		return nil, errors.New("nothing was skipped: another skip is being stored; see outbox-relay status")
@@ -255,9 +279,17 @@ func (s *haltState) requestSkip(position string, deadLetter bool) (*skipRequest,
 				"keep the row in MySQL, since redrive cannot restore the value"
 		}
 	}
-	s.skip = &skipRequest{halt: h, plan: plan, deadLetter: deadLetter, at: time.Now(), done: make(chan struct{})}
+	return s.accept(plan, deadLetter), nil
+}
+
+// accept makes a plan for the current halt pending. The caller holds mu.
+func (s *haltState) accept(plan skipPlan, deadLetter bool) *skipRequest {
+	s.skip = &skipRequest{halt: s.current, plan: plan, deadLetter: deadLetter, at: time.Now(), done: make(chan struct{})}
+	if plan.unread != nil && plan.unread.Reason == loss.Purged {
+		s.skip.lossID = problem.List(s.o.Name, []problem.Problem{s.current.cause()})[0].ID
+	}
 	close(s.requested)
-	return s.skip, nil
+	return s.skip
 }
 
 // skipRequested returns a channel that is closed once a skip is pending.

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
 )
@@ -34,7 +35,7 @@ func (s *topicSkips) empty() bool { return len(s.stored) == 0 && s.polled == nil
 func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoint.TopicSkip, spared bool) {
 	if r := s.polled; r.open() && r.Topic == rec.Topic {
 		if err := s.canFail(); err != nil {
-			r.finish(fmt.Errorf("skipped %d rows and no more: %w", r.rows.Load(), err))
+			r.finish(fmt.Errorf("skipped %s and no more: %w", quote.Count(r.rows.Load(), "row"), err))
 			return nil, false
 		}
 		r.rows.Add(1)
@@ -142,7 +143,7 @@ func widenSkip(skip *checkpoint.TopicSkip, c *checkpoint.Checkpoint) {
 }
 
 // evidentFailures implements mark.Options.Evident. It classifies a row as pump.publish does.
-func (s *stalls) evidentFailures(stored []checkpoint.TopicSkip) mark.Classifier {
+func (s *stalls) evidentFailures(stored []checkpoint.TopicSkip, renames mark.Renames) mark.Classifier {
 	routes, skips := s.o.Isolation.Router, topicSkips{stored: stored, sink: s.sink}
 	var rec router.Record
 	var table *event.Table
@@ -150,7 +151,7 @@ func (s *stalls) evidentFailures(stored []checkpoint.TopicSkip) mark.Classifier 
 	return func(tx *binlog.Transaction, row *binlog.Row) (string, error) {
 		if row.Table != table {
 			table = row.Table
-			binding, _ = routes.Bind(table) // the pump has halted at such rows, and they were skipped
+			binding, _ = renames.Bind(routes, table) // the pump has halted at such rows, and they were skipped
 		}
 		if binding == nil {
 			return "", nil

@@ -35,6 +35,14 @@ type SourceHooks struct {
 	ReserveSpool func(size int64) bool
 	// Retired is binlog.Options.Retired.
 	Retired []binlog.RetiredTable
+	// SchemaChanged, CatchUps and RenamedTo are those of binlog.Options.
+	SchemaChanged func(binlog.SchemaChange)
+	CatchUps      []binlog.CatchUp
+	RenamedTo     func(binlog.TableName) binlog.TableName
+	// Former are tables to watch besides those of the rules, which have had these names.
+	Former []binlog.TableName
+	// Only, if it is set and has a rule, is watched instead of all others.
+	Only binlog.TableName
 	// WatchUpdates is binlog.Options.WatchUpdates. Only the goroutine that calls Next may use it.
 	WatchUpdates func() binlog.UpdateWatch
 }

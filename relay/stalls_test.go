@@ -13,8 +13,8 @@ func TestOtherTopicsDoNotCountAsFlowingWhileNothingMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &stalls{o: &Options{Heartbeat: time.Second}, progress: newProgress(checkpoint.NewTracker(readThrough(1)))}
 		expect := func(when string, flowing bool) {
-			if why := s.whyBlocked(&Status{Source: SourceStatus{Connected: true}}, true, false); (why == "") != flowing {
-				t.Errorf("%s: blocked by %q", when, why)
+			if why := s.whyBlocked(&Status{Source: SourceStatus{Connected: true}}, true, false); (why.What == "") != flowing {
+				t.Errorf("%s: blocked by %q", when, why.What)
 			}
 		}
 		expect("at the start", true)

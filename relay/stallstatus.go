@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/spool"
 )
@@ -79,8 +79,7 @@ func (h *holding) amend(stats *SinkStats) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(report.Topics)) {
 		if t := report.Topics[name]; t.SchemaErr != nil {
-			stats.LastError = schemaMessage(name, t.SchemaSince, t.SchemaErr)
-			stats.Stalled = append(stats.Stalled, stats.LastError)
+			stats.awaitSchema(name, t.SchemaSince, t.SchemaErr)
 		}
 	}
 }
@@ -99,12 +98,12 @@ func (s *stalls) bufferFull(oldest time.Duration) bool {
 }
 
 // describe sets st.Stall. blocked says that the pump waits for the sink.
-func (s *stalls) describe(st *Status, blocked bool) {
+func (s *stalls) describe(st *Status, blocked bool, found *findings) {
 	topics := s.waitingTopics()
 	if len(topics) == 0 {
 		return
 	}
-	x, isolated, onlyCopy := &StallStatus{}, false, s.onlyCopy()
+	x, isolated, onlyCopy := &StallStatus{}, false, found.onlyCopy
 	for name, t := range topics {
 		one := StalledTopic{Topic: name, Partitions: t.Partitions, Rows: t.Records, Recovered: !t.Stalled}
 		if !t.Oldest.IsZero() {
@@ -126,66 +125,78 @@ func (s *stalls) describe(st *Status, blocked bool) {
 		x.HeadroomSeconds = new(max(retention.Seconds()-st.LagSeconds, 0))
 	}
 	x.MarkingWaits = s.marksFull != nil
-	x.Blocked = s.whyBlocked(st, isolated, blocked)
+	why := found.safe(s.whyBlocked(st, isolated, blocked))
+	x.Blocked = why.Line()
 	if onlyCopy != nil {
-		x.Blocked = strings.TrimSuffix(x.Blocked, orRaise)
 		x.HeadroomSeconds, st.PurgeNear = new(0.0), onlyCopy.Error()
+		found.add(problem.From(problem.OnlyCopy, onlyCopy))
 	}
 	x.OthersFlow, st.Stall = x.Blocked == "", x
 	if h := s.holding; h != nil && (h.full.Load() != nil || h.budget.Refused()) {
 		st.CaughtUp = false
-		st.Warnings = append(st.Warnings, "reading has stopped for all topics, because "+x.Blocked)
+		found.warnOfStall(st, why.After("reading has stopped for all topics, because "))
 	} else if h != nil && h.report.Load().Err != nil {
-		st.Warnings = append(st.Warnings, "all topics will soon wait, because "+spoolAdvice(h.report.Load().Err))
+		found.warnOfStall(st, spoolProblem(h.report.Load().Err).After("all topics will soon wait, because "))
+	} else if isolated {
+		found.stallEffect = othersText(x)
 	}
 }
 
-// whyBlocked returns why the other topics are not being published, or "".
-func (s *stalls) whyBlocked(st *Status, isolated, blocked bool) string {
+func othersText(x *StallStatus) string {
+	if x.OthersFlow {
+		return "the other topics are flowing"
+	}
+	return "the other topics have stopped, because " + x.Blocked
+}
+
+// whyBlocked returns why the other topics are not being published. What is empty if they are.
+func (s *stalls) whyBlocked(st *Status, isolated, blocked bool) problem.Problem {
 	var full *error
 	if s.holding != nil {
 		full = s.holding.full.Load()
 	}
+	why := problem.Problem{Code: problem.PublishingStuck}
 	switch {
 	case full != nil:
-		return spoolAdvice(*full)
+		return spoolProblem(*full)
 	case s.holding != nil && s.holding.budget.Refused():
-		return "the next transaction does not fit into limits.spool beside the waiting rows; " + endStallOrRaise
+		why.What, why.Steps = "the next transaction does not fit into limits.spool beside the waiting rows", endStallOrRaise
 	case st.Halt != nil:
-		return "the relay is halted"
+		why.What = "the relay is halted"
 	case !st.PausedSince.IsZero():
-		return "the relay is paused"
+		why.What = "the relay is paused"
 	case s.exactlyOnce:
-		return "under exactly-once delivery, a Kafka transaction commits for all topics or for none"
+		why.What = "under exactly-once delivery, a Kafka transaction commits for all topics or for none"
 	case s.encoder.waiting() != nil:
-		return "the next row is waiting for its schema"
+		why.What = "the next row is waiting for its schema"
 	case !isolated:
-		return "no broker responds"
+		why.What = "no broker responds"
 	case blocked:
-		return "the in-flight buffer is full"
+		why.What = "the in-flight buffer is full"
 	case !st.Source.Connected:
-		return "the source is not connected"
+		why.What = "the source is not connected"
 	case st.Snapshot != nil && s.marksFull != nil && s.marksFull():
-		return "the snapshot waits for its rows to be marked, and marking waits for the stall to end"
+		why.What = "the snapshot waits for its rows to be marked, and marking waits for the stall to end"
 	case s.progress.quiet() > max(stuckAfter, 3*s.o.Heartbeat): // whatever the cause
-		return "nothing is being published, and reading has not reached the end"
+		why.What = "nothing is being published, and reading has not reached the end"
 	}
-	return ""
+	return why
 }
 
-const (
-	orRaise         = ", or raise limits.spool and restart"
-	endStallOrRaise = "end the stall" + orRaise
-)
+var endStallOrRaise = problem.Steps{
+	problem.Do("end the stall"), problem.Do("or raise limits.spool and restart").Restarting(),
+}
 
-func spoolAdvice(err error) string {
+func spoolProblem(err error) problem.Problem {
 	switch {
 	case errors.Is(err, spool.ErrFull):
-		return "the waiting rows fill half of limits.spool, or what open transactions leave of it; " + endStallOrRaise
+		return problem.New(problem.PublishingStuck,
+			"the waiting rows fill half of limits.spool, or what open transactions leave of it", endStallOrRaise...)
 	case errors.Is(err, hold.ErrTopics):
-		return err.Error()
+		return problem.From(problem.PublishingStuck, err)
 	}
-	return fmt.Sprintf("the spool cannot be written: %v; end the stall, or repair limits.spool_dir", err)
+	return problem.New(problem.PublishingStuck, fmt.Sprintf("the spool cannot be written: %v", err),
+		problem.Do("end the stall"), problem.Do("or repair limits.spool_dir"))
 }
 
 // stallCollector exports Status.Stall.

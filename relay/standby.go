@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -8,8 +9,8 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
@@ -41,7 +42,7 @@ func (r *Relay) watchLeader(ctx context.Context) {
 }
 
 // describeStandby adds to the probe's result what else would keep a standby from publishing.
-func (r *Relay) describeStandby(st *Status, lease LeaseState) {
+func (r *Relay) describeStandby(st *Status, lease LeaseState, list *findings) {
 	found := r.health.ability.obstacle()
 	if cause, reason := r.takeoverReason(); reason != "" && lease.Other && found.Cause != CauseName {
 		found = Obstacle{Cause: cause, Reason: reason, Misconfigured: found.Misconfigured || cause == CauseCheckpoint}
@@ -49,11 +50,16 @@ func (r *Relay) describeStandby(st *Status, lease LeaseState) {
 	st.Misconfigured = found.Misconfigured
 	if st.Reason == "" {
 		st.Cause, st.Reason = found.Cause, found.Reason
+		if found.Reason != "" && found.Cause != CauseStarting {
+			p := *cmp.Or(found.Problem, &problem.Problem{What: found.Reason})
+			p.Code, p.Reason = problem.StandbyUnfit, string(found.Cause)
+			list.addComplete(p)
+		}
 	}
 	// A standby that shares the leader's file waits for that file, and not for the lease.
 	if st.Reason == "" && lease.Other && !r.o.SharedStore && r.o.Check != nil && r.o.OpenPoller == nil {
-		st.Warnings = append(st.Warnings, "the active instance does not use this standby's checkpoint file, "+
-			"so a takeover would repeat rows; "+shareCheckpoint)
+		list.warn(st, problem.New(problem.StandbyUnfit, "the active instance does not use this standby's checkpoint file, "+
+			"so a takeover would repeat rows", problem.Do(shareCheckpoint)))
 	}
 }
 
@@ -111,14 +117,18 @@ func (r *Relay) watchTables(ctx context.Context) {
 }
 
 // standbyWarnings says what a takeover would miss.
-func (r *Relay) standbyWarnings() []string {
+func (r *Relay) standbyWarnings() []problem.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.unwatched) == 0 {
 		return nil
 	}
-	return []string{"the active instance watches " + quote.Terminal(strings.Join(r.unwatched, ", ")) + ", and this " +
-		"standby has no such rule, so a takeover would pass those rows; unless that is meant, add the rule and reload"}
+	return []problem.Problem{{
+		Code: problem.StandbyUnfit, Reason: "tables",
+		What: "the active instance watches " + strings.Join(r.unwatched, ", ") + ", and this standby has no such rule, " +
+			"so a takeover would skip those rows",
+		Steps: problem.Hint("unless that is meant, add the rule and reload"),
+	}}
 }
 
 // unwatched returns those of a checkpoint's tables that no rule covers.

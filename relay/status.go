@@ -2,19 +2,24 @@ package relay
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 )
 
 // Status is what a relay says of itself: the body of /status, the base of /readyz and of the gauges.
 type Status struct {
-	Name       string           `json:"name"`
-	Instance   string           `json:"instance"`
-	Role       Role             `json:"role"`
-	Ready      bool             `json:"ready"`
+	Name     string `json:"name"`
+	Instance string `json:"instance"`
+	Role     Role   `json:"role"`
+	Ready    bool   `json:"ready"`
+	// Problems has everything that needs an operator, each cause once. It is nil, and not empty, while none is known
+	// but the dead letters are not counted yet. It is also nil from a relay before 0.5.0.
+	Problems []problem.Problem `json:"problems"`
+
 	Cause      Cause            `json:"cause,omitempty"`  // the kind of Reason
 	Reason     string           `json:"reason,omitempty"` // why it is not ready, a sentence
 	StartedAt  time.Time        `json:"started_at"`
@@ -105,6 +110,8 @@ type CheckpointStatus struct {
 	Position   uint64    `json:"binlog_position,omitempty"`
 	SavedAt    time.Time `json:"saved_at,omitzero"`
 	Error      string    `json:"error,omitempty"`
+	// Location is the absolute path, the table or the topic. The program that runs the relay sets it.
+	Location string `json:"location,omitempty"`
 }
 
 // Status returns the current state. Safe for concurrent use; it takes only short locks.
@@ -120,44 +127,60 @@ func (r *Relay) Status() Status {
 		Name: r.o.Name, Instance: r.o.Instance, Role: RoleStandby, StartedAt: r.started,
 		PausedSince: r.pausing.paused(), LeaseHeld: lease.Held, LeaseErr: Sentence(lease.Err),
 	}
+	found := &findings{o: &r.o, onlyCopy: r.onlyCopy()}
 	if h, since := r.halts.get(); h != nil {
 		halt := h.status()
 		halt.Since = since
 		st.Halt, st.Halted, st.HaltReason = &halt, h.Error(), halt.Reason
+		found.addComplete(h.problem(since))
 	}
 	if s == nil {
-		st.Checkpoint.Error = r.o.advice(Sentence(storeErr))
+		if storeErr != nil {
+			st.Checkpoint.Error = problem.From(problem.CheckpointFailing, storeErr).Completed(r.o.advice).Line()
+		}
 		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, Sentence(r.health.failure()))
-		st.Warnings = r.standbyWarnings()
-		st.Cause, st.Reason = idleReason(&st, lease, waiting != notWaiting, r.health.result())
+		found.warn(&st, r.standbyWarnings()...)
+		found.block(&st, idleBlockers(&st, lease, waiting != notWaiting, evidence{probe: r.health.result(), store: storeErr}))
 		if st.Halted == "" && (lease.Other || waiting != notWaiting) {
-			r.describeStandby(&st, lease)
+			r.describeStandby(&st, lease, found)
 		}
 	} else {
 		in := s.currentInput()
-		src, sink := in.Status(), r.sinkStats(s)
-		if !src.Connected && !lease.Held && lease.Err != nil {
-			src.LastError = lease.Err // nothing is read without the lease
+		e := evidence{src: in.Status(), sink: r.sinkStats(s), probe: r.health.failure(), lease: lease.Err}
+		if !e.src.Connected && !lease.Held && lease.Err != nil {
+			e.src.LastError = lease.Err // nothing is read without the lease
 		}
-		s.describe(&st, src, sink)
-		s.describeAudit(&st)
-		r.describeUpdates(&st)
-		st.Cause, st.Reason = s.readiness(&st, in, src, sink, r.health.failure())
+		st.Checkpoint, e.store = s.saved.status(), s.saved.failure()
+		s.describe(&st, e.src, e.sink, found)
+		s.describeAudit(&st, found)
+		r.describeUpdates(&st, found)
+		r.describeDropped(found)
+		s.describeStrays(found)
+		found.add(DescribeIncidents(r.history.last.Load())...)
+		found.block(&st, s.blockers(&st, in, e))
 	}
 	if r.o.OpenPoller != nil {
 		st.Source.Mode, st.Source.ServerUUID = "poll", ""
 	}
-	r.describeLosses(&st)
+	r.describeLosses(&st, found)
 	st.Ready, st.Sink.Type = st.Reason == "", r.o.SinkType
+	found.finish(&st)
 	return st
 }
 
 // describe fills in the fields that only an active instance has.
-func (s *session) describe(st *Status, src binlog.Status, sink SinkStats) {
+func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found *findings) {
 	caughtUp := s.progress.atEnd(3 * s.o.Heartbeat) // first, so that p has everything that was read by then
 	p := s.tracker.Position()
-	st.Role, st.Checkpoint, st.Warnings = RoleActive, s.saved.status(), slices.Concat(src.Warnings, sink.Warnings)
-	st.Warnings = append(st.Warnings, s.doubts.certain()...)
+	st.Role = RoleActive
+	for _, w := range problem.OfLines(src.Warnings, src.Problems, problem.SourceWarning) {
+		if quote.Terminal(w.Line()) == src.Stale {
+			w = w.Following([]problem.Code{problem.SourceStale, problem.MySQLUnavailable}, problem.Implied)
+		}
+		found.warn(st, w)
+	}
+	found.warn(st, problem.OfLines(sink.Warnings, sink.Problems, problem.Other)...)
+	found.warn(st, s.doubts.certain()...)
 	st.Source = SourceStatus{
 		Connected: src.Connected, Searching: src.Searching, Address: src.Address, Since: src.Since,
 		LastError: Sentence(src.LastError), ReplicaDelaySeconds: src.ReplicaDelay.Seconds(),
@@ -174,26 +197,36 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats) {
 	st.CaughtUp = following && caughtUp && src.ReplicaDelay <= 3*s.o.Heartbeat
 	blocked := following && !caughtUp && s.stalls.bufferFull(sink.OldestAge)
 	if blocked {
-		st.Warnings = append(st.Warnings, "reading has stopped for all topics, because the in-flight buffer is full; "+
-			"it continues once the waiting records are acknowledged")
+		found.warn(st, bufferFull)
 	}
 	lag := s.lag(st, following, p)
 	if oldest, ok := s.stalls.held.Oldest(); ok {
 		lag = max(lag, time.Since(oldest))
 		st.Sink.InFlightTransactions = p.InFlight + 1
 	}
+	if since := s.progress.tableWaits.Load(); since > 0 {
+		lag, st.CaughtUp = max(lag, time.Since(time.UnixMicro(since))), false
+	}
 	if s.progress.inSnapshot.Load() {
 		st.Snapshot = s.snapshot.describe(p.Snapshot)
 		lag = time.Since(st.Snapshot.StartedAt) // the binlog since then is unread
 	}
 	st.LagSeconds = max(lag, src.ReplicaDelay, 0).Seconds()
-	st.PurgeNear = s.keeps.purgeNear(max(lag, 0))
-	s.stalls.describe(st, blocked)
+	if near, ok := s.keeps.purgeNear(max(lag, 0)); ok {
+		st.PurgeNear = near.Line()
+		found.add(near)
+	}
+	s.stalls.describe(st, blocked, found)
 	if ack := s.progress.lastAck.Load(); ack > 0 {
 		st.LastAckedAt = time.UnixMicro(ack).UTC()
 	}
 	st.LastError = cmp.Or(st.Halted, st.Checkpoint.Error, st.Source.LastError, st.Sink.LastError, st.LeaseErr)
 }
+
+const textBufferFull = "reading has stopped for all topics, because the in-flight buffer is full"
+
+var bufferFull = problem.New(problem.PublishingStuck,
+	textBufferFull+"; it continues once the waiting records are acknowledged").Following(problem.Stops, textBufferFull)
 
 // lag returns the age of the oldest unacknowledged transaction. Without one, it is 0 only while the source is known to
 // have nothing more. Otherwise it counts from the last acknowledged commit, or from when the relay was last caught up.

@@ -60,7 +60,8 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 			return "", errors.New("the skip is accepted but not stored yet, so a restart would forget it: " +
 				cmp.Or(r.Status().Checkpoint.Error, "see outbox-relay status"))
 		}
-		req.finish(fmt.Errorf("skipped only %d rows in the time allowed; run the command again", req.rows.Load()))
+		req.finish(fmt.Errorf("skipped only %s in the time allowed; run the command again",
+			quote.Count(req.rows.Load(), "row")))
 	}
 	if req.err != nil {
 		return "", req.err
@@ -143,7 +144,7 @@ func (r *topicSkipRequest) open() bool {
 }
 
 func (r *topicSkipRequest) outcome() string {
-	text := fmt.Sprintf("skipped %d waiting rows of topic %s", r.rows.Load(), r.Topic)
+	text := fmt.Sprintf("skipped %s of topic %s", quote.Count(r.rows.Load(), "waiting row"), r.Topic)
 	if r.rows.Load() == 1 {
 		text = "skipped 1 waiting row of topic " + r.Topic
 	}

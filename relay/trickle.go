@@ -8,6 +8,8 @@ import (
 const (
 	// trickleRecords is how many published records make the next save due.
 	trickleRecords = 20
+	// A large checkpoint needs more: one for each trickleBytes.
+	trickleBytes = 250
 	// trickleEnd is for how many intervals the position must stand still to end a trickle.
 	trickleEnd = 3
 )
@@ -15,6 +17,7 @@ const (
 // trickle recognizes a position that keeps moving while few records are published. Saves are worth little then.
 type trickle struct {
 	unsaved    atomic.Int64 // records that were acknowledged since the last save began
+	bytes      int          // of the last save, in the parts that grow with the number of tables
 	generation uint64       // of the position at the last interval
 	still      int          // intervals for which it has not moved
 }
@@ -26,7 +29,7 @@ func (t *trickle) lasts(generation uint64) bool {
 		t.generation = generation
 		t.still = 0
 	}
-	return t.still < trickleEnd && t.unsaved.Load() < trickleRecords
+	return t.still < trickleEnd && t.unsaved.Load() < int64(max(trickleRecords, t.bytes/trickleBytes))
 }
 
 // mayPostpone reports whether this interval's save can be left out. See Options.TrickleSaveInterval.

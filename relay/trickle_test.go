@@ -24,3 +24,13 @@ func TestATrickleEndsWithManyRecordsOrAStillPosition(t *testing.T) {
 		}
 	}
 }
+
+func TestALargeCheckpointWaitsForMoreRecords(t *testing.T) {
+	tr := trickle{bytes: 50_000}
+	for unsaved, want := range map[int64]bool{199: true, 200: false} {
+		tr.unsaved.Store(unsaved)
+		if got := tr.lasts(uint64(unsaved)); got != want {
+			t.Errorf("%d records: got %t", unsaved, got)
+		}
+	}
+}

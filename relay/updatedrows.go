@@ -1,20 +1,16 @@
 package relay
 
 import (
-	"cmp"
-	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/quote"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/updated"
 	"outbox-relay/internal/table/rowid"
 	"outbox-relay/router"
@@ -47,60 +43,66 @@ func DescribeUpdated(n *updated.Notice, complete func(string) string) UpdatedRow
 }
 
 // Warning returns the line for Status.Warnings.
-func (u UpdatedRows) Warning() string {
-	text := u.Message
+func (u UpdatedRows) Warning() string { return u.Problem().Line() }
+
+// Problem returns the rows for the list of problems.
+func (u UpdatedRows) Problem() problem.Problem {
+	p := problem.Problem{
+		ID: u.ID, Code: problem.RowsUpdated, What: u.Message, Since: u.Since,
+		Rows: problem.Rows{Count: u.Rows, Table: u.Table, FirstIDs: u.FirstIDs},
+	}
 	if u.Publish != "" {
-		text += "; to publish the current values, run: " + u.Publish
+		p.Steps = append(p.Steps, problem.Run(problem.Publish, "to publish the current values, run", u.Publish))
 	}
 	if u.Verify != "" {
-		text += "; to find the rows whose ids are not stored, run: " + u.Verify
+		p.Steps = append(p.Steps, problem.Run(problem.Find, "to find the rows whose ids are not stored, run", u.Verify))
 	}
-	return text + "; to do without them, set the rule's on_update to ignore, or run: " + u.Dismiss
+	p.Steps = append(p.Steps,
+		problem.Run(problem.GiveUp, "to do without them, set the rule's on_update to ignore, or run", u.Dismiss))
+	return p
 }
 
-// updatedRows keeps Checkpoint.Updated during a session. What it has not stored, the next session finds again. Safe for
-// concurrent use.
+// updatedRows keeps Checkpoint.Updated during a session. Safe for concurrent use.
 type updatedRows struct {
+	notices
+
+	filled  notices // for Checkpoint.Filled
 	log     *slog.Logger
 	metrics *metrics
-
-	mu      sync.Mutex
-	notices updated.List
-	recent  []updated.Finding // added to notices in batches, since that copies them
-	logged  time.Time
+	logged  atomic.Int64 // Unix time of the last warning
 }
 
-func newUpdatedRows(r *Relay, stored updated.List) *updatedRows {
+func newUpdatedRows(r *Relay, c *checkpoint.Checkpoint) *updatedRows {
 	silenced := func(n updated.Notice) bool {
 		table, err := router.ParseTableName(n.Table)
 		return err == nil && r.o.Updates.Silences(table, true)
 	}
-	return &updatedRows{log: r.log, metrics: r.metrics, notices: slices.DeleteFunc(slices.Clone(stored), silenced)}
+	return &updatedRows{
+		notices: notices{merged: slices.DeleteFunc(slices.Clone(c.Updated), silenced), maxIDs: updated.MaxRows},
+		filled:  notices{merged: slices.DeleteFunc(slices.Clone(c.Filled), silenced), maxIDs: updated.MaxRows},
+		log:     r.log, metrics: r.metrics,
+	}
 }
 
 // add records the findings of a transaction, before any checkpoint can pass it.
-func (u *updatedRows) add(id gtid.GTID, found []updated.Finding) {
-	for _, f := range found {
+func (u *updatedRows) add(id gtid.GTID, all []updated.Finding) {
+	var found []updated.Finding
+	for _, f := range all {
+		if f.Reason == updated.FilledLater { // only a guess, so no metric or log warns of it
+			u.filled.note(f)
+			continue
+		}
+		found = append(found, f)
 		u.metrics.updates.WithLabelValues(u.metrics.tables.Of(f.Table), string(f.Reason)).Add(float64(f.Rows))
 	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.recent = append(u.recent, found...)
-	if len(u.recent) >= updated.MaxRows {
-		u.merge()
+	if len(found) == 0 {
+		return
 	}
-	if time.Since(u.logged) >= time.Minute {
-		u.logged = time.Now()
+	u.note(found...)
+	if now := time.Now(); now.Sub(time.Unix(u.logged.Load(), 0)) >= time.Minute {
+		u.logged.Store(now.Unix())
 		u.log.Warn("an UPDATE of an outbox row is not published; see outbox-relay status",
 			"table", found[0].Table, "id", found[0].ID, "reason", string(found[0].Reason), "gtid", id.String())
-	}
-}
-
-// merge needs mu.
-func (u *updatedRows) merge() {
-	if len(u.recent) > 0 {
-		u.notices = u.notices.With(u.recent, time.Now())
-		u.recent = nil
 	}
 }
 
@@ -109,16 +111,15 @@ func (u *updatedRows) list() updated.List {
 	if u == nil {
 		return nil
 	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.merge()
-	return u.notices
+	return u.notices.list()
 }
 
-func (u *updatedRows) dismiss(id string) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.notices, _ = u.notices.Without(id)
+// filledList is list for Checkpoint.Filled.
+func (u *updatedRows) filledList() updated.List {
+	if u == nil {
+		return nil
+	}
+	return u.filled.list()
 }
 
 // advise replaces the remedy if err is a halt at a placeholder, since no rule can publish the final values.
@@ -130,31 +131,20 @@ func (u *updatedRows) advise(err error, row *binlog.Row) {
 	table := router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}.String()
 	named, _ := rowid.Of(table, row.Table.Columns, row.Cells)
 	if n := u.list().Of(table); n != nil && n.IDs[named.IDs.String()] > 0 {
-		halt.Poison.Hint = "an UPDATE has changed this row since its INSERT; to publish its final values, skip it and " +
-			"then run: " + updated.PublishCommand(table)
+		halt.Poison.Advise(problem.Run(problem.Publish,
+			"an UPDATE has changed this row since its INSERT; to publish its final values, skip it and then run",
+			updated.PublishCommand(table)))
 	}
-}
-
-// storedUpdates returns the notices that commands find in the checkpoint.
-func (h *history) storedUpdates() updated.List {
-	if c := h.last.Load(); c != nil {
-		return c.Updated
-	}
-	return nil
 }
 
 // describeUpdates adds the stored notices to st. It must follow describeAudit, which never passes the checkpoint.
-func (r *Relay) describeUpdates(st *Status) {
-	for _, n := range r.history.storedUpdates() {
+func (r *Relay) describeUpdates(st *Status, found *findings) {
+	stored, _ := r.history.storedNotices()
+	for _, n := range stored {
 		u := DescribeUpdated(&n, r.o.advice)
 		st.UpdatedRows = append(st.UpdatedRows, u)
 		st.Warnings = append(st.Warnings, u.Warning())
-	}
-	if a := st.Audit; a != nil && len(st.UpdatedRows) > 0 {
-		a.Verified = false
-		a.Clean = false
-		a.Summary = strings.Replace(a.Summary, "verified through", "checked through", 1)
-		a.Summary += fmt.Sprintf(", %d updated and not published", st.countUpdated())
+		found.addComplete(u.Problem())
 	}
 }
 
@@ -163,29 +153,4 @@ func (st *Status) countUpdated() (rows int64) {
 		rows += u.Rows
 	}
 	return rows
-}
-
-// hasUpdates reports whether the stored checkpoint has updated rows that id would dismiss.
-func (r *Relay) hasUpdates(id string) bool {
-	_, found := r.history.storedUpdates().Without(id)
-	return found
-}
-
-// dismissUpdates is Dismiss for the id of UpdatedRows.
-func (r *Relay) dismissUpdates(ctx context.Context, id string) (string, error) {
-	for r.hasUpdates(id) {
-		if s := r.currentSession(); s != nil {
-			s.saver.updates.dismiss(id)
-		}
-		r.saveSoon()
-		if backoff.Sleep(ctx, 100*time.Millisecond) != nil {
-			return "", r.dismissalNotStored()
-		}
-	}
-	return "dismissed " + quote.Terminal(id), nil
-}
-
-func (r *Relay) dismissalNotStored() error {
-	return errors.New("the dismissal is not stored yet, so a restart would forget it: " +
-		cmp.Or(r.Status().Checkpoint.Error, "the save has not finished"))
 }

@@ -21,7 +21,11 @@ type Binding struct {
 	ignore bool
 	policy string
 	doubts []Doubt
+	read   []int // the columns that the rules use
 }
+
+// Reads reports whether the rules use a column, for a condition or for the record.
+func (b *Binding) Reads(column int) bool { return column == b.id || slices.Contains(b.read, column) }
 
 // boundRule is a rule with column indexes in place of names.
 type boundRule struct {
@@ -85,7 +89,7 @@ func (r *Router) Bind(t *event.Table) (*Binding, error) {
 	if len(x.errs) > 0 {
 		return nil, errors.Join(x.errs...)
 	}
-	b.doubts = x.doubts
+	b.doubts, b.read = x.doubts, x.read
 	return b, nil
 }
 
@@ -123,6 +127,7 @@ type binder struct {
 	rule   int
 	errs   []error
 	doubts []Doubt
+	read   []int
 	values *value.Printer
 }
 
@@ -223,6 +228,7 @@ func (x *binder) column(field, name string) int {
 		x.Unsuitable(field, i, err)
 		return -1
 	}
+	x.read = append(x.read, i)
 	return i
 }
 

@@ -8,11 +8,9 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
-
-const hintReplay = "restore it from a backup, or publish everything in the binlogs again with: " +
-	"outbox-relay checkpoint set ''"
 
 func (s *Store) backupPath() string { return s.path + ".backup" }
 
@@ -32,22 +30,21 @@ func (s *Store) explainMissing() error {
 	case err != nil:
 		return err
 	}
-	return &checkpoint.Error{
-		Err: checkpoint.ErrLost, Detail: "its backup exists, so this is not a first start",
-		Hint: s.restoreHint(hintReplay),
-	}
+	lost := &checkpoint.Error{Err: checkpoint.ErrLost, Detail: "its backup exists, so this is not a first start"}
+	return s.adviseRestore(lost.Advise(problem.Republish("restore it from a backup, or ")))
 }
 
-// restoreHint returns the command that restores the backup, or fallback if this relay has no intact backup.
-func (s *Store) restoreHint(fallback string) string {
+// adviseRestore replaces the advice of e with the command that restores the backup, if this relay has an intact one.
+func (s *Store) adviseRestore(e *checkpoint.Error) *checkpoint.Error {
 	data, err := OS{}.ReadFile(s.backupPath())
 	if err != nil {
-		return fallback
+		return e
 	}
 	c, err := checkpoint.Unmarshal(data, s.name)
 	if err != nil {
-		return fallback
+		return e
 	}
-	return fmt.Sprintf("restore the last good checkpoint, saved at %s, with: cp -- %s %s",
-		c.Time.Format(time.RFC3339), quote.Shell(s.backupPath()), quote.Shell(s.path))
+	return e.Advise(problem.Run(problem.Fix,
+		fmt.Sprintf("restore the last good checkpoint, saved at %s, with", c.Time.Format(time.RFC3339)),
+		"cp -- "+quote.Shell(s.backupPath())+" "+quote.Shell(s.path)))
 }

@@ -253,7 +253,7 @@ func (s *Store) read() (*checkpoint.Checkpoint, error) {
 	// Other JSON may be another relay's or a newer version's, and must not be overwritten.
 	var refused *checkpoint.Error
 	if errors.As(err, &refused) && (errors.Is(err, checkpoint.ErrDamaged) || !json.Valid(data)) {
-		refused.Hint = s.restoreHint(refused.Hint)
+		_ = s.adviseRestore(refused)
 	}
 	if err != nil {
 		return nil, s.failed(op, err)

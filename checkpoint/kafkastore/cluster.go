@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -113,8 +112,8 @@ func (c *cluster) atAny(ctx context.Context, request func(*sarama.Broker) error)
 // at runs a request on one broker. An error closes the connection: a late response would be matched to the next
 // request.
 func (c *cluster) at(ctx context.Context, addr string, request func(*sarama.Broker) error) error {
-	l := c.links[addr]
-	if l == nil {
+	l, used := c.links[addr]
+	if !used {
 		var err error
 		if l, err = conn.DialWithin(ctx, c.life, &c.o.Conn, addr, readTimeout); err != nil {
 			return errors.Join(ctx.Err(), err)
@@ -128,6 +127,9 @@ func (c *cluster) at(ctx context.Context, addr string, request func(*sarama.Brok
 	}
 	if err != nil {
 		c.drop(addr)
+	}
+	if used && conn.RenewalRefused(err) {
+		return c.at(ctx, addr, request)
 	}
 	return err
 }
@@ -145,5 +147,3 @@ func (c *cluster) retry(ctx context.Context, attempt func() error) error {
 		}
 	}
 }
-
-func (o *Options) brokers() string { return strings.Join(o.Brokers, ",") }

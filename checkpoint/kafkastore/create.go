@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/problem"
 )
 
 const segmentBytes = 16 << 20
@@ -74,10 +77,11 @@ func (c *cluster) create(ctx context.Context, validateOnly bool) error {
 	case err == nil, errors.Is(err, sarama.ErrTopicAlreadyExists):
 	case errors.Is(err, sarama.ErrTopicAuthorizationFailed), errors.Is(err, sarama.ErrClusterAuthorizationFailed):
 		return unfit("the topic does not exist, and the user may not create it",
-			"create it with "+CreateCommand(c.o.brokers(), c.o.Topic)+" or grant the ACL with "+c.o.allowCommands()[0])
+			problem.Run(problem.Fix, "create it with", createCommand(c.o.commands(), c.o.Topic)),
+			problem.Run(problem.Fix, "or grant the ACL with", c.o.commands().Allow(admin.CheckpointTopic(c.o.Topic))))
 	case refusesTopic(err):
 		return unfit(fmt.Sprintf("the topic does not exist, and the cluster refuses to create it: %v", err),
-			"create it: "+minimalCreateCommand(c.o.brokers(), c.o.Topic))
+			problem.Run(problem.Fix, "create it", c.o.commands().CreateTopic(c.o.Topic, Partitions, 0, compacted)))
 	default:
 		return fmt.Errorf("creating the topic: %w", err)
 	}

@@ -8,7 +8,9 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/txn"
+	"outbox-relay/internal/problem"
 )
 
 var (
@@ -18,30 +20,25 @@ var (
 	errAppeared = errors.New("the topic was reported missing but contains a checkpoint, which must be loaded first")
 )
 
-// restoreHint replaces a checkpoint without skipping rows.
-const restoreHint = "publish everything in the binlogs again with: outbox-relay checkpoint set ''"
-
 // unfit reports a topic that an operator must change.
-func unfit(detail, hint string) error {
-	return &checkpoint.Error{Err: checkpoint.ErrUnfit, Detail: detail, Hint: hint}
+func unfit(detail string, steps ...problem.Step) error {
+	return (&checkpoint.Error{Err: checkpoint.ErrUnfit, Detail: detail}).Advise(steps...)
+}
+
+func lost(detail string, steps ...problem.Step) error {
+	return (&checkpoint.Error{Err: checkpoint.ErrLost, Detail: detail}).Advise(steps...)
 }
 
 func otherCluster(before, now string) error {
-	return &checkpoint.Error{
-		Err:    checkpoint.ErrLost,
-		Detail: fmt.Sprintf("it is in Kafka cluster %q, but the address now leads to cluster %q", before, now),
-		Hint: "point kafka.brokers at the original cluster; to move to the new one, stop the relay and, before " +
-			"starting it again, " + restoreHint,
-	}
+	return lost(fmt.Sprintf("it is in Kafka cluster %q, but the address now leads to cluster %q", before, now),
+		problem.Do("point kafka.brokers at the original cluster"),
+		problem.Republish("to move to the new one, stop the relay and, before starting it again, "))
 }
 
 func truncated(o *Options, start int64) error {
-	return &checkpoint.Error{
-		Err:    checkpoint.ErrLost,
-		Detail: fmt.Sprintf("the topic starts at offset %d, so records were deleted, probably by retention", start),
-		Hint: "make the topic compacted (" + CompactCommand(o.brokers(), o.Topic) + "), then stop the relay and " +
-			restoreHint,
-	}
+	return lost(fmt.Sprintf("the topic starts at offset %d, so records were deleted, probably by retention", start),
+		problem.Run(problem.Fix, "make the topic compacted with", o.commands().AlterTopic(o.Topic, compacted)),
+		problem.Republish("then stop the relay and "))
 }
 
 // transient reports whether repeating a request soon may succeed.
@@ -86,15 +83,16 @@ func failed(ctx context.Context, op string, o *Options, err error) error {
 	if !errors.As(err, &code) {
 		return e
 	}
-	allow := o.allowCommands()
 	switch code {
 	case sarama.ErrTopicAuthorizationFailed:
-		e.Hint = "the user may not use the topic: run " + allow[0]
+		_ = e.Advise(problem.Run(problem.Fix, "allow the user to use the topic with",
+			o.commands().Allow(admin.CheckpointTopic(o.Topic))))
 	case sarama.ErrTransactionalIDAuthorizationFailed:
-		e.Hint = fmt.Sprintf("the user may not use the transactional.id %s: run %s", o.Name, allow[1])
+		_ = e.Advise(problem.Run(problem.Fix, "allow the user to use the transactional.id "+o.Name+" with",
+			o.commands().Allow(admin.Transactions(o.Name))))
 	case sarama.ErrMessageSizeTooLarge, sarama.ErrMessageSetSizeTooLarge:
-		e.Hint = "the checkpoint is too large for the topic; raise its max.message.bytes: " +
-			alterCommand(o.brokers(), o.Topic, "max.message.bytes=8388608")
+		_ = e.Advise(problem.Run(problem.Fix, "the checkpoint is too large for the topic; raise its max.message.bytes",
+			o.commands().AlterTopic(o.Topic, "max.message.bytes=8388608")))
 	case sarama.ErrUnsupportedCompressionType, sarama.ErrUnsupportedForMessageFormat, sarama.ErrInvalidMessage,
 		sarama.ErrInvalidRecord:
 		if o.codec != sarama.CompressionNone {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/IBM/sarama"
 
@@ -17,8 +18,7 @@ type Inspection struct {
 	Exists bool
 	// Topic, a *checkpoint.Error, is why the topic cannot hold the checkpoint or cannot be created.
 	Topic error
-	// ID, a *checkpoint.Error, is why the transactional.id cannot be used. Only the Describe ACL is checked: checking
-	// Write would fence the active relay.
+	// ID, a *checkpoint.Error, is why the transactional.id cannot be used.
 	ID error
 	// Policy is why the topic's cleanup.policy cannot be read. The store works, but the checkpoint might expire.
 	Policy error
@@ -54,6 +54,8 @@ func Inspect(ctx context.Context, o Options) (*Inspection, error) {
 	}
 	if err := c.retry(ctx, func() error { return c.findCoordinator(ctx) }); err != nil {
 		in.ID = failed(ctx, op, &o, fmt.Errorf("finding the transaction coordinator: %w", err))
+	} else if c.writeDenied(ctx) {
+		in.ID = failed(ctx, op, &o, sarama.ErrTransactionalIDAuthorizationFailed)
 	} else if o.RowTopics != nil {
 		last, err := describe(ctx, &o)
 		if err != nil {
@@ -85,4 +87,16 @@ func (c *cluster) findCoordinator(ctx context.Context) error {
 		return resp.Err
 	}
 	return err
+}
+
+// writeDenied reports whether the user is known to lack Write on the transactional.id. It asks to abort the transaction
+// of a producer that does not exist. A broker checks the ACL, and then rejects the request.
+func (c *cluster) writeDenied(ctx context.Context) (denied bool) {
+	req := &sarama.EndTxnRequest{Version: 1, TransactionalID: c.o.Name, ProducerID: math.MaxInt64}
+	_ = c.atAny(ctx, func(b *sarama.Broker) error { // without a response it is unknown
+		resp, err := b.EndTxn(req)
+		denied = err == nil && resp.Err == sarama.ErrTransactionalIDAuthorizationFailed
+		return err
+	})
+	return denied
 }

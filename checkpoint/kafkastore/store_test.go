@@ -193,16 +193,21 @@ func TestRights(t *testing.T) {
 	o.Conn.SASL = conn.SASL{Mechanism: "plain", User: "relay", Secret: func(context.Context) (string, error) { return "relay", nil }}
 	s := open(t, o)
 	allow := kafkastore.AllowCommands(o.Brokers[0], "relay", o.Topic, o.Name)
+	for i := range allow {
+		allow[i] = withSettings(allow[i], "--add")
+	}
 	_, err := s.Load(t.Context())
-	wantHint(t, err, nil, "may not use the topic", allow[0])
+	wantHint(t, err, nil, "allow the user to use the topic", allow[0])
 	grant(t, k, strings.ReplaceAll(allow[0], " --operation Create", ""))
 	_, err = s.Load(t.Context())
-	wantHint(t, err, nil, "may not use the transactional.id "+o.Name, allow[1])
+	wantHint(t, err, nil, "allow the user to use the transactional.id "+o.Name, allow[1])
 	grant(t, k, allow[1])
 	if _, err = s.Load(t.Context()); !errors.Is(err, checkpoint.ErrNotFound) {
 		t.Errorf("got %v", err)
 	}
-	wantHint(t, s.Save(t.Context(), numbered(o.Name, 1)), checkpoint.ErrUnfit, "does not exist, and the user may not create it", kafkastore.CreateCommand(o.Brokers[0], o.Topic), allow[0])
+	wantHint(t, s.Save(t.Context(), numbered(o.Name, 1)), checkpoint.ErrUnfit,
+		"does not exist, and the user may not create it",
+		withSettings(kafkastore.CreateCommand(o.Brokers[0], o.Topic), "--create"), allow[0])
 	grant(t, k, allow[0])
 	for n := range uint64(3) {
 		if err := s.Save(t.Context(), numbered(o.Name, n)); err != nil {
@@ -215,6 +220,11 @@ func TestRights(t *testing.T) {
 	o.Timeout = time.Millisecond
 	_, err = open(t, o).Load(t.Context())
 	wantHint(t, err, nil, "Authentication failed")
+}
+
+// withSettings returns the command for a secured cluster.
+func withSettings(command, verb string) string {
+	return strings.Replace(command, verb, "--command-config admin.properties "+verb, 1)
 }
 
 // grant does what a kafka-acls.sh command would, and waits until the broker has the ACLs from the controller.

@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -61,8 +62,9 @@ func (c *cluster) lookUp(ctx context.Context) (leader, error) {
 	}
 	if n := len(t.Partitions); n > Partitions {
 		return leader{}, unfit(fmt.Sprintf("the topic has %d partitions and must have one", n),
-			"set checkpoint.topic to a new topic ("+CreateCommand(c.o.brokers(), c.o.Topic+".new")+
-				"); if this relay has run before, "+restoreHint)
+			problem.Run(problem.Fix, "set checkpoint.topic to a new topic, made with",
+				createCommand(c.o.commands(), c.o.Topic+".new")),
+			problem.Republish("if this relay has run before, "))
 	}
 	operations := int32(unknownOperations)
 	if meta.Version >= 8 {
@@ -140,8 +142,9 @@ func (c *cluster) checkPolicy(ctx context.Context, l leader) error {
 				return nil
 			default:
 				return unfit("the topic has cleanup.policy="+quote.Terminal(e.Value)+", so the checkpoint can expire",
-					"run "+CompactCommand(c.o.brokers(), c.o.Topic)+"; if the cluster cannot change that setting, "+
-						"set checkpoint.topic to a new topic and, if this relay has run before, "+restoreHint)
+					problem.Run(problem.Fix, "run", c.o.commands().AlterTopic(c.o.Topic, compacted)),
+					problem.Republish("if the cluster cannot change that setting, "+
+						"set checkpoint.topic to a new topic and, if this relay has run before, "))
 			}
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/tlsfault"
 )
@@ -67,6 +68,9 @@ func (s *Store) failed(ctx context.Context, op string, err error) error {
 	if !errors.As(err, &e) {
 		e = &checkpoint.Error{Err: err}
 		e.Hint, e.Passing = s.classify(err)
+		if code(err) == codeDatabaseDenied || code(err) == codeTableDenied {
+			e.Advise(s.grantSteps()...).Denied = true
+		}
 	}
 	e.Op, e.Path = op, s.path()
 	return e
@@ -86,14 +90,22 @@ func (s *Store) classify(err error) (hint string, transient bool) {
 	case codeTLSRequired:
 		return "the server accepts encrypted connections only: set tls.mode to required or stricter", false
 	case codeDatabaseDenied, codeTableDenied:
-		create := strings.NewReplacer("\n  ", " ", "\n)", " )").Replace(CreateTable(s.o.Schema, s.o.Table))
-		return fmt.Sprintf("run GRANT SELECT, INSERT, UPDATE, DELETE, CREATE ON %s.* TO %s@'%%'; "+
-			"or leave out CREATE and create the table yourself: %s;",
-			sqlname.Quote(s.o.Schema), quote.SQL(s.o.User), create), false
+		return s.grantSteps().Line(), false
 	case codeNoColumn:
 		return "the table belongs to another program: set checkpoint.table to another name", false
 	}
 	return "", true // such as a lock wait, a shutdown, a killed query or a full disk
+}
+
+// grantSteps returns the steps for an account that lacks a privilege on the store's table.
+func (s *Store) grantSteps() problem.Steps {
+	grant := fmt.Sprintf("GRANT SELECT, INSERT, UPDATE, DELETE, CREATE ON %s.* TO %s@'%%';",
+		sqlname.Quote(s.o.Schema), quote.SQL(s.o.User))
+	create := strings.NewReplacer("\n  ", " ", "\n)", " )").Replace(CreateTable(s.o.Schema, s.o.Table))
+	return problem.Steps{
+		problem.Run(problem.Fix, "run", grant),
+		problem.Run(problem.Fix, "or leave out CREATE and create the table yourself", create+";"),
+	}
 }
 
 // connectHint returns the remedy for a failed connection. The settings that it names are those of checkpoint.address

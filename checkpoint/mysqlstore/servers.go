@@ -10,6 +10,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -149,12 +150,13 @@ func (f *survey) explainMissing(best *server) error {
 	}
 	for _, v := range f.reached {
 		if v.row != nil {
-			return &checkpoint.Error{
+			lost := &checkpoint.Error{
 				Err:     checkpoint.ErrLost,
 				Detail:  fmt.Sprintf("the writable server %s has none, but %s has one", best.login.At(), v.login.At()),
-				Hint:    "to continue from that copy, run: outbox-relay checkpoint set " + quote.Shell(v.row.gtidSet),
 				Passing: true, // replication may be about to apply a save or a reset
 			}
+			return lost.Advise(problem.Run(problem.Fix, "to continue from that copy, run",
+				"outbox-relay checkpoint set "+quote.Shell(v.row.gtidSet)).Restarting())
 		}
 	}
 	for i, login := range f.failed {

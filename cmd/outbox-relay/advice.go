@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 
@@ -32,7 +31,7 @@ func (a *cli) configFlags(cfg *config.Config) (flags string, secret []string) {
 			flags += " --set " + quote.Shell(set)
 		}
 	}
-	if k := cfg.Checkpoint; named && k.Store == config.StoreFile && !filepath.IsAbs(k.Path) {
+	if k := cfg.Checkpoint; named && hasRelativeFile(cfg) || a.anchored == cfg {
 		flags += " --set " + quote.Shell("checkpoint.path="+app.Absolute(k.Path)) // for pasting in another directory
 	}
 	return flags, secret
@@ -53,7 +52,7 @@ func completeHint(err error, f app.RunOptions) error {
 		if !strings.HasSuffix(e.Path, ".stdout") { // a stdout run also reads the Kafka run's checkpoint
 			f.Sink = app.SinkKafka
 		}
-		e.Hint = f.CompleteAdvice(e.Hint)
+		_ = e.Advise(e.Advice().Completed(f.CompleteAdvice)...)
 	}
 	return err
 }

@@ -18,7 +18,7 @@ func TestStatusSaysThatAStdoutRunDoesNotPublish(t *testing.T) {
 	t.Parallel()
 	s := newPrintSite(t, "file")
 	s.awaitReadyz(s.start("run", "--sink=stdout"), 200, "active")
-	holds(t, s.exits(0, "status"), []string{"sink         stdout\n", "nothing reaches Kafka"})
+	holds(t, s.exits(0, "status"), []string{"nothing reaches Kafka", "sink         stdout\n"})
 }
 
 func TestAPastedSkipOfAnOversizedRowReportsTheLostValue(t *testing.T) {
@@ -37,19 +37,19 @@ func TestAPastedSkipOfAnOversizedRowReportsTheLostValue(t *testing.T) {
 		wantCount(t, status, part, 1)
 	}
 	wantCount(t, status, "password", 0)
-	_, command, _ := strings.Cut(status, "\n             outbox-relay ")
-	command, _, _ = strings.Cut(command, "\n")
+	_, command, _ := strings.Cut(status, "\n             outbox-relay skip ")
+	command, _, _ = strings.Cut("skip "+command, "\n")
 	holds(t, away.exits(0, append(strings.Fields(command), "--dead-letter")...), []string{"without its value"})
 	r.awaitLog(`WARN msg="the dead letter does not keep`)
 }
 
-func TestAColumnsHaltSaysThatTheRowIsOlderThanTheRename(t *testing.T) {
+func TestAColumnsHaltSaysThatTheRowIsOlderThanTheColumn(t *testing.T) {
 	t.Parallel()
 	s, m := newPrintSite(t, "file"), sandbox.SharedMySQL(t)
 	mysqlExec(t, m, "ALTER TABLE "+s.table+" RENAME COLUMN payload TO body")
 	s.catchUp("--sink=kafka")
 	s.insert("old")
-	mysqlExec(t, m, "ALTER TABLE "+s.table+" RENAME COLUMN body TO payload")
+	mysqlExec(t, m, "ALTER TABLE "+s.table+" ADD payload JSON")
 	holds(t, s.exits(4, "run"), []string{"when it was written", "must fit the columns of this row"})
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/preflight"
 )
@@ -50,6 +51,7 @@ func (a *cli) check(source string, asJSON bool) error {
 			return err
 		}
 		report.Items = append(report.Items, overlaps[one.Name]...)
+		report.Items = append(report.Items, app.CheckSiblings(ctx, one, cfg.Each())...)
 		if i == 0 { // the sources share one server
 			report.Items = append(report.Items, checkHTTP(cfg)...)
 		}
@@ -92,10 +94,12 @@ func checkRunning(cfg *config.Config, name string, f app.RunOptions) []preflight
 	if err != nil || only(v, name) != nil || v.Sources[0].Halt == nil {
 		return nil
 	}
-	return []preflight.Item{{
+	items := []preflight.Item{{
 		Area: "running relay", Name: "halted", State: preflight.Warning, Detail: v.Sources[0].Halt.Message,
-		Remedy: f.CompleteAdvice("for the ways to continue, run: outbox-relay status"),
+		Steps: problem.Steps{problem.Run(problem.Fix, "for the ways to continue, run", "outbox-relay status")},
 	}}
+	f.CompleteItems(items)
+	return items
 }
 
 // checkReport is the JSON of the report of one source.
@@ -143,12 +147,28 @@ func printReport(w io.Writer, r *preflight.Report, coloured bool) error {
 		for _, more := range detail[1:] {
 			line("", "%s", more)
 		}
-		printMessage(line, "fix", oneLine(item.Remedy), item.Commands...)
+		printRemedy(line, &item)
 	}
 	fmt.Fprintf(&b, "\n%d ok, %d warnings, %d failed, %d unknown\n", r.Count(preflight.OK), r.Count(preflight.Warning),
 		r.Count(preflight.Failed), r.Count(preflight.Unknown))
 	_, err := io.WriteString(w, b.String())
 	return err
+}
+
+// printRemedy prints each command of an item on a line of its own, below the text that leads up to it.
+func printRemedy(line lineFunc, item *preflight.Item) {
+	if len(item.Steps) == 0 {
+		printMessage(line, "fix", oneLine(item.Remedy), item.Commands...)
+	}
+	label := "fix"
+	for _, step := range item.Steps {
+		if step.Command == "" {
+			printMessage(line, label, oneLine(step.Text))
+		} else {
+			printMessage(line, label, oneLine(step.Text), step.Command)
+		}
+		label = ""
+	}
 }
 
 func oneLine(s string) string { return strings.ReplaceAll(s, "\n", "; ") }

@@ -112,7 +112,8 @@ func TestStatusAsksTheRunningRelay(t *testing.T) {
 	if code := c.wait(); code != 1 {
 		t.Errorf("exit code %d for a halted relay", code)
 	}
-	holds(t, c.out.String(), []string{"ready        no: halted at transaction ", "\ngive up ", "  outbox-relay skip "})
+	holds(t, c.out.String(),
+		[]string{"halted at transaction ", "\n  give up ", "  outbox-relay skip ", "ready        no\n"})
 	if code := waiting.stop(); code != 0 {
 		t.Errorf("exit code %d after SIGTERM", code)
 	}

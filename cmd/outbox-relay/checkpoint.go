@@ -15,6 +15,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
@@ -115,6 +116,7 @@ type shownCheckpoint struct {
 	PossibleLosses []relay.PossibleLoss `json:"possible_losses,omitempty"`
 	// UpdatedRows have an UPDATE that is not published.
 	UpdatedRows []relay.UpdatedRows `json:"updated_rows,omitempty"`
+	Problems    []problem.Problem   `json:"problems,omitempty"`
 
 	resumeCommand string
 }
@@ -148,12 +150,7 @@ func (a *cli) showCheckpoints(source string, sink sinkChoice, asJSON bool) error
 		if kind := c.GTIDSet.Kind(); kind != gtid.KindMySQL {
 			shown.Kind, shown.Transactions = kind, 0
 		}
-		for _, l := range c.Losses {
-			shown.PossibleLosses = append(shown.PossibleLosses, relay.DescribeLoss(l, a.adviceFor(cfg, one).CompleteAdvice))
-		}
-		for _, n := range c.Updated {
-			shown.UpdatedRows = append(shown.UpdatedRows, relay.DescribeUpdated(&n, a.adviceFor(cfg, one).CompleteAdvice))
-		}
+		shown.addProblems(c, a.adviceFor(cfg, one).CompleteAdvice)
 		all = append(all, shown)
 	}
 	switch {
@@ -173,7 +170,30 @@ func (a *cli) showCheckpoints(source string, sink sinkChoice, asJSON bool) error
 	return errors.Join(errs...)
 }
 
+// addProblems adds what c stores about rows that Kafka may lack. complete adds flags to a command.
+func (s *shownCheckpoint) addProblems(c *checkpoint.Checkpoint, complete func(string) string) {
+	for _, l := range c.Losses {
+		p := relay.DescribeLoss(l, complete)
+		s.PossibleLosses, s.Problems = append(s.PossibleLosses, p), append(s.Problems, p.Problem())
+	}
+	for _, p := range relay.DescribeIncidents(c) {
+		s.Problems = append(s.Problems, p.Completed(complete))
+	}
+	for _, n := range c.Skipped {
+		s.Problems = append(s.Problems, relay.DescribeSkipped(&n).Completed(complete))
+	}
+	for _, n := range c.Updated {
+		u := relay.DescribeUpdated(&n, complete)
+		s.UpdatedRows, s.Problems = append(s.UpdatedRows, u), append(s.Problems, u.Problem())
+	}
+}
+
 func printStored(w io.Writer, s *shownCheckpoint, now time.Time) error {
+	var problems strings.Builder
+	printProblems(&problems, s.Problems)
+	if _, err := io.WriteString(w, problems.String()); err != nil {
+		return err
+	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(t, "%s\t%s\n", name, quote.Terminal(fmt.Sprintf(format, args...)))
@@ -217,12 +237,6 @@ func printStored(w io.Writer, s *shownCheckpoint, now time.Time) error {
 	if !s.Paused.IsZero() {
 		line("paused", "since %s; continue with %s", s.Paused.Format(time.RFC3339), s.resumeCommand)
 	}
-	for _, p := range s.PossibleLosses {
-		line("warning", "%s", p.Warning())
-	}
-	for _, u := range s.UpdatedRows {
-		line("warning", "%s", u.Warning())
-	}
 	line("saved", "%s, %s ago, by %s (fencing token %d)", s.Time.Format(time.RFC3339), now.Sub(s.Time).Round(time.Second), s.Instance, s.FencingToken)
 	return t.Flush()
 }
@@ -233,19 +247,20 @@ func printSnapshot(line func(string, string, ...any), x *checkpoint.Snapshot) {
 	case x == nil:
 		return
 	case x.Reading():
-		line("snapshot", "started %s, %d rows published, %d tables left; the binlog follows",
-			x.Started.Format(time.RFC3339), x.Rows(), len(x.Tables))
+		line("snapshot", "started %s, %s published, %s left; the binlog follows",
+			x.Started.Format(time.RFC3339), quote.Count(x.Rows(), "row"), quote.Count(len(x.Tables), "table"))
 	default:
-		line("snapshot", "ended, %d rows published; the binlog is not yet past its end", x.Rows())
+		line("snapshot", "ended, %s published; the binlog is not yet past its end", quote.Count(x.Rows(), "row"))
 	}
 	for _, t := range x.Done {
-		line("", "%s, %d rows, complete", t.Table, t.Rows)
+		line("", "%s, %s, complete", t.Table, quote.Count(t.Rows, "row"))
 	}
 	for _, t := range x.Tables {
 		if len(t.After) == 0 {
 			line("", "%s, not started", t.Table)
 			continue
 		}
-		line("", "%s, %d rows, by %s up to %s of %s", t.Table, t.Rows, strings.Join(t.Key, ", "), t.After, t.Until)
+		line("", "%s, %s, by %s up to %s of %s", t.Table,
+			quote.Count(t.Rows, "row"), strings.Join(t.Key, ", "), t.After, t.Until)
 	}
 }

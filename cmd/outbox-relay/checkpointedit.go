@@ -41,6 +41,7 @@ type checkpointEdit struct {
 	server    *binlog.Server // on which to was resolved; nil if offline or after serverErr
 	serverErr error
 	move      *app.Move // nil for a reset
+	successor string    // where the checkpoint that a reset removes has moved to, or empty
 
 	// Without --sink, the checkpoint of stdout runs is removed, so that they start from the changed one.
 	dropStdout bool
@@ -54,11 +55,11 @@ func (a *cli) checkpointSetCommand() *cobra.Command {
 	e := &checkpointEdit{cli: a}
 	var since string
 	c := e.withFlags(&cobra.Command{
-		Use: "set GTIDSET | --time TIME", Short: "Set the stored position",
-		Long: `Replace the stored position, also a damaged one. The next run continues after the transactions in GTIDSET.
-On MariaDB that is a position such as 0-1-42, and with source.position: file one such as binlog.000003:1234.
+		Use: "set POSITION | --time TIME", Short: "Set the stored position",
+		Long: `Replace the stored position, also a damaged one. The next run continues after POSITION.
+That is a GTID set, on MariaDB one such as 0-1-42, and with source.position: file one such as binlog.000003:1234.
 Transactions that you add are never published. Those that you remove are published again.
-It records a possible loss unless the previous checkpoint and the source prove that no unpublished row is passed.
+It records a possible loss unless the previous checkpoint and the source prove that no unpublished row is skipped.
 Remembered column layouts are dropped. To get past a halt, use "outbox-relay skip" instead.
 
 With --time it rewinds, so that the rows committed since then are published again, in order. It never moves forward.
@@ -144,6 +145,7 @@ func (e *checkpointEdit) run() (err error) {
 	if err := e.planMove(ctx); err != nil {
 		return fmt.Errorf("nothing was changed: cannot compare the previous position with the source: %w", err)
 	}
+	e.findSuccessor(ctx)
 	if e.sink == "" {
 		e.oldStdout, err = app.ReadCheckpoint(ctx, app.ForStdout(e.cfg))
 		e.dropStdout = isStored(err) // an account that may not read it has made no stdout run
@@ -158,6 +160,27 @@ func (e *checkpointEdit) run() (err error) {
 		return e.apply(ctx, editor, stdoutEditor)
 	}
 	return nil
+}
+
+// findSuccessor notices a reset of the old store after a move: --set leads away from the configured store, and that
+// one has a checkpoint which is no older.
+func (e *checkpointEdit) findSuccessor(ctx context.Context) {
+	if e.to != nil || e.old == nil || e.sink == "stdout" {
+		return
+	}
+	plain := cli{out: io.Discard, err: io.Discard, file: e.cli.file, command: e.cli.command}
+	for _, set := range e.cli.sets {
+		if !strings.HasPrefix(set, "checkpoint.") && !strings.HasPrefix(set, "kafka.") {
+			plain.sets = append(plain.sets, set)
+		}
+	}
+	cfg, err := plain.loadOne(e.source)
+	if err != nil || app.StoreLocation(cfg) == app.StoreLocation(e.cfg) {
+		return
+	}
+	if c, err := app.ReadCheckpoint(ctx, cfg); err == nil && !c.Time.Before(e.old.Time) {
+		e.successor = app.StoreLocation(cfg)
+	}
 }
 
 // resolve completes the new position from the source, and refuses one that no relay could continue from.
@@ -235,6 +258,9 @@ func (e *checkpointEdit) headline(verb string) string {
 	if e.to != nil {
 		return subject + " set"
 	}
+	if e.successor != "" {
+		return subject + " removed; the relay continues from the one in " + e.successor
+	}
 	if e.cfg.Source.Polls() {
 		return subject + " removed; the next run publishes every pending row"
 	}
@@ -257,6 +283,9 @@ func (e *checkpointEdit) effects() []string {
 	if e.dropStdout {
 		lines = append(lines, "stdout runs lose their own checkpoint and follow this change")
 	}
+	if e.successor != "" {
+		return lines
+	}
 	inSnapshot := e.old != nil && e.old.Snapshot.Reading()
 	if e.to == nil {
 		if !e.cfg.Source.Polls() {
@@ -277,7 +306,7 @@ func (e *checkpointEdit) effects() []string {
 		if set.Kind() != gtid.KindMySQL { // its numbers do not count transactions
 			lines = append(lines, what+": "+set.String())
 		} else if !set.IsEmpty() {
-			lines = append(lines, fmt.Sprintf("%s: %s: %s", what, quantity(set.Count(), "transaction"), set))
+			lines = append(lines, fmt.Sprintf("%s: %s: %s", what, quote.Count(set.Count(), "transaction"), set))
 		}
 	}
 	switch {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -60,6 +61,11 @@ func (m *checkpointMove) run() (err error) {
 	})
 	if err != nil {
 		return err
+	}
+	if !slices.ContainsFunc(m.fromSets, func(set string) bool { return strings.HasPrefix(set, "checkpoint.path=") }) {
+		if err := m.cli.anchorToService(old); err != nil {
+			return err
+		}
 	}
 	m.cli.matchTableCase(m.cli.command, old)
 	if move.From, err = chooseOne(old, m.source); err != nil {

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/command/redrive"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -256,20 +257,22 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 		}
 		fmt.Fprintf(d.out, "cannot publish %s: %s\n", e, quote.Terminal(e.Unpublishable.Error()))
 	})
-	fmt.Fprintf(d.out, "%d dead letters %s, %d cannot be published\n", result.Published, verb, result.Unpublishable)
+	fmt.Fprintf(d.out, "%s %s, %d cannot be published\n",
+		quote.Count(result.Published, "dead letter"), verb, result.Unpublishable)
 	for _, warning := range result.Warnings {
 		fmt.Fprintln(d.err, "warning:", warning)
 	}
 	if !d.dryRun && ctx.Err() == nil && (err == nil || result.Published > 0) {
 		d.markRedriven(ctx, q)
+		d.recount(ctx, q.cfg.Name, problem.DeadLetters)
 	}
 	if rejected, ok := errors.AsType[*redrive.RejectedError](err); ok {
 		return fmt.Errorf("%w; fix the cause and run redrive again, or give up this row with: %s %s",
 			err, q.discard, rejected.Location)
 	}
 	if missing, ok := errors.AsType[*redrive.MissingTopicError](err); ok {
-		return fmt.Errorf("%w; create the topics and run redrive again, or give up %d rows with: %s %s",
-			err, len(missing.Locations), q.discard, strings.Join(missing.Locations, " "))
+		return fmt.Errorf("%w; create the topics and run redrive again, or give up %s with: %s %s",
+			err, quote.Count(len(missing.Locations), "row"), q.discard, strings.Join(missing.Locations, " "))
 	}
 	if err == nil && result.Unpublishable > 0 && !d.dryRun {
 		which := "their rows"
@@ -277,36 +280,40 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 			which = fmt.Sprintf("the rows of the first %d", len(reported))
 		}
 		// Not --unpublishable, which would also give up those that arrive in the meantime.
-		return fmt.Errorf("%d dead letters cannot be published and stay pending; insert %s again "+
-			"in place of the old ones, then run: %s %s", result.Unpublishable, which, q.discard, strings.Join(reported, " "))
+		return fmt.Errorf("%s cannot be published and %s pending; insert %s again "+
+			"in place of the old ones, then run: %s %s", quote.Count(result.Unpublishable, "dead letter"),
+			quote.Plural(result.Unpublishable, "stays", "stay"), which, q.discard, strings.Join(reported, " "))
 	}
 	return err
 }
 
 // markRedriven only warns of errors, because the records are published.
-func (d *deadLetters) markRedriven(ctx context.Context, q deadLetterQueue) {
+func (d *deadLetters) markRedriven(ctx context.Context, q deadLetterQueue) (rows int64) {
 	marked, err := app.MarkRedriven(ctx, q.cfg, q.Queue)
 	if marked.Rows > 0 {
-		fmt.Fprintf(d.out, "%d rows marked as published or deleted\n", marked.Rows)
+		fmt.Fprintf(d.out, "%s marked as published or deleted\n", quote.Count(marked.Rows, "row"))
 	}
 	if err != nil {
 		fmt.Fprintf(d.err, "warning: cannot mark the rows of published dead letters: %s; run redrive again to mark them\n",
 			quote.Terminal(err.Error()))
 	} else if marked.Unmatched > 0 {
-		fmt.Fprintf(d.err, "warning: %d published dead letters match no failed row; their rows were changed or deleted, "+
+		fmt.Fprintf(d.err, "warning: %s no failed row; their rows were changed or deleted, "+
 			"their records hold the commit time or a column that marking changes, "+
-			"or the relay has yet to mark them as failed; in that case run redrive again later\n", marked.Unmatched)
+			"or the relay has yet to mark them as failed; in that case run redrive again later\n",
+			quote.Counted(marked.Unmatched, "published dead letter matches", "published dead letters match"))
 	}
 	if marked.Ambiguous > 0 {
-		fmt.Fprintf(d.err, "warning: %d rows stay failed: an equal record was published, "+
-			"but it has no id header and may be that of another row\n", marked.Ambiguous)
+		fmt.Fprintf(d.err, "warning: %s failed: an equal record was published, "+
+			"but it has no id header and may be that of another row\n",
+			quote.Counted(marked.Ambiguous, "row stays", "rows stay"))
 	}
 	if marked.Unproven > 0 {
-		fmt.Fprintf(d.err, "warning: %d rows stay failed: their dead letters are before the offset of group %s, "+
+		fmt.Fprintf(d.err, "warning: %s failed: their dead letters are before the offset of group %s, "+
 			"but an older release or another tool moved it, or Kafka has removed dead letters; look for each row's "+
 			"record in its topic, insert the missing rows again, then delete the failed rows\n",
-			marked.Unproven, quote.Terminal(app.RedriveGroup(q.cfg)))
+			quote.Counted(marked.Unproven, "row stays", "rows stay"), quote.Terminal(app.RedriveGroup(q.cfg)))
 	}
+	return int64(marked.Rows)
 }
 
 func (d *deadLetters) discard(ctx context.Context, q deadLetterQueue) error {
@@ -315,9 +322,12 @@ func (d *deadLetters) discard(ctx context.Context, q deadLetterQueue) error {
 		verb = "would be discarded"
 	}
 	names, err := q.Discard(ctx, d.selection, d.dryRun)
+	if !d.dryRun && len(names) > 0 {
+		d.recount(ctx, q.cfg.Name, problem.DeadLetters)
+	}
 	for _, name := range names {
 		fmt.Fprintln(d.out, name, verb)
 	}
-	fmt.Fprintf(d.out, "%d dead letters %s\n", len(names), verb)
+	fmt.Fprintf(d.out, "%s %s\n", quote.Count(len(names), "dead letter"), verb)
 	return err
 }

@@ -47,6 +47,9 @@ func TestTheManifests(t *testing.T) {
 		t.Fatalf("%v, %v", files, err)
 	}
 	for _, file := range files {
+		version := regexp.MustCompile(`appVersion: "(.*)"`).FindStringSubmatch(
+			readPage(t, "deploy/helm/outbox-relay/Chart.yaml"))[1]
+		holds(t, fileText(t, file), []string{"image: outbox-relay:" + version + " "})
 		configurations, containers := 0, 0
 		for _, m := range manifests(t, file) {
 			if text, ok := m.Data["outbox-relay.yaml"]; ok {

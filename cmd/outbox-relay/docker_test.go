@@ -9,6 +9,8 @@ import (
 
 	"github.com/moby/patternmatcher"
 	"github.com/moby/patternmatcher/ignorefile"
+
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // The test selects files with Docker's own pattern matcher, so it needs no container engine.
@@ -16,6 +18,7 @@ import (
 //tier:long
 func TestTheDockerContextCompiles(t *testing.T) {
 	t.Parallel()
+	sandbox.SkipIfShort(t)
 	root, dir := os.DirFS("../.."), t.TempDir()
 	file, err := root.Open(".dockerignore")
 	if err != nil {

@@ -92,6 +92,12 @@ func TestQuickStart(t *testing.T) {
 	wantCount(t, out, "\nready        yes\n", 2)
 	wantCount(t, out, "\nwarning ", 0)
 
+	// The command for another relay also checks this one.
+	tryWatch := strings.NewReplacer("$ ", "", "...", "Change-me-1", "shop.outbox", "app.outbox_events",
+		"reader@db1", "outbox_relay@"+m.Addr(), "k1:9092", k.Addrs()[0])
+	out = shell(dir, tryWatch.Replace(codeBlocks(readPage(t, "README.md"), "console")[0]))
+	holds(t, out, []string{"delivered  2\nmissing    0\n"})
+
 	// A lost checkpoint loses no row.
 	dir = filepath.Join(dir, "orders-relay")
 	const catchUp = "export MYSQL_PASSWORD=Change-me-1\noutbox-relay run --until-caught-up --timeout 2m\n"

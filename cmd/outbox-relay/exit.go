@@ -2,10 +2,10 @@ package main
 
 import (
 	"errors"
-	"strings"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 	"outbox-relay/router"
@@ -19,6 +19,7 @@ const (
 	exitPoison        = 4
 	exitActive        = 5
 	exitUnproved      = 6
+	exitOpen          = 7
 	exitUsage         = 64
 	exitConfiguration = 78
 )
@@ -41,7 +42,7 @@ func message(err error) string {
 	if errors.Is(err, relay.ErrActive) {
 		text += "; stop that one, or leave out --no-standby to take over when it ends"
 	}
-	return quote.Terminal(strings.ReplaceAll(text, "\n", "; "))
+	return quote.Terminal(problem.OneLine(text))
 }
 
 func exitCode(err error) int {
@@ -63,6 +64,8 @@ func exitCode(err error) int {
 		return exitActive
 	case errors.Is(err, errUnproved):
 		return exitUnproved
+	case errors.Is(err, errProblemsRemain):
+		return exitOpen
 	case errors.As(err, &usage):
 		return exitUsage
 	case errors.As(err, &faults), errors.As(err, &rules), errors.As(err, &conf), errors.Is(err, relay.ErrTables):

@@ -25,11 +25,12 @@ func TestTranslatedConnectorGoesOnWhereItStopped(t *testing.T) {
 		"database.hostname": %q, "database.port": %q, "database.user": "relay", "database.password": "relay", "table.include.list": "%s.outbox",
 		"transforms": "outbox", "transforms.outbox.type": "io.debezium.transforms.outbox.EventRouter", "transforms.outbox.table.fields.additional.placement": "type:header:eventType",
 		"key.converter": "org.apache.kafka.connect.storage.StringConverter", "value.converter": "org.apache.kafka.connect.storage.StringConverter",
-		"producer.override.bootstrap.servers": %q, "time.precision.mode": "connect"}}`, relayName(t), host, port, db, nothingListens))
+		"producer.override.bootstrap.servers": %q, "time.precision.mode": "connect",
+		"decimal.handling.mode": "string"}}`, relayName(t), host, port, db, nothingListens))
 	offset := s.write("offset.json", fmt.Sprintf(`{"gtids": %q, "file": "binlog.000001", "pos": 4, "event": 2, "row": 1}`, executed))
 
 	c := s.start("config", "from-debezium", connector, "--offset", offset)
-	if code := c.wait(); code != 1 || c.last() != "not translated: time.precision.mode: times in headers, envelopes and keys have the form of adaptive_time_microseconds here" {
+	if code := c.wait(); code != 0 || !strings.Contains(c.err.String(), "note: time.precision.mode has no equivalent") {
 		t.Fatalf("exit code %d: %s", code, c.err.String())
 	}
 	s.write("translated.yaml", c.out.String())
@@ -46,6 +47,14 @@ func TestTranslatedConnectorGoesOnWhereItStopped(t *testing.T) {
 	holds(t, c.out.String(), []string{"outbox.event.Order", "__debezium.context.connectorLogicalName", "shop", `"id","after"`, "eventType", "Paid", "outbox-relay-position", `{\"n\":1.5}`})
 	if strings.Contains(c.out.String(), "before") {
 		t.Errorf("a row that Debezium has published came again: %s", c.out.String())
+	}
+
+	// The modes matter only once a column that they change is published.
+	for columnType, key := range map[string]string{"DATETIME": "time_precision", "DECIMAL(6,2)": "decimal_handling"} {
+		mysqlExec(t, m, "DELETE FROM "+db+".outbox", "ALTER TABLE "+db+".outbox MODIFY type "+columnType)
+		out := s.exits(1, "check", "--config", "translated.yaml", "--set", "source.password=relay",
+			"--set", "source.password_file=", "--set", "kafka.brokers="+nothingListens)
+		holds(t, out, []string{"failed   table " + db + ".outbox", "remove debezium." + key})
 	}
 
 	for _, bad := range [][]string{{"config", "from-debezium"}, {"config", "from-debezium", "a", "b"}} {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -9,7 +8,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/relay/preflight"
 )
 
@@ -20,7 +19,8 @@ func (a *cli) grantsCommand() *cobra.Command {
 		Use:   "grants",
 		Short: "Print the MySQL privileges and Kafka ACLs that this configuration needs",
 		Long: `Print the SQL that creates the MySQL account, and the commands that add the Kafka ACLs. They grant only
-what this configuration needs. Fill in the password yourself. The command connects to nothing.
+what this configuration needs, and optional grants come last. With IAM it prints policies, and for Confluent Cloud the
+commands of its CLI. Fill in what is in <> yourself. The command connects to nothing.
 
 Exit codes: 0 printed, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay config grants
@@ -36,7 +36,7 @@ Exit codes: 0 printed, 64 usage, 78 configuration.`,
 				r.add(one)
 			}
 			if onlyMySQL {
-				r.Kafka = nil
+				r.Kafka, r.KafkaCommands = nil, nil
 			}
 			if onlyKafka {
 				r.MySQL = nil
@@ -60,6 +60,15 @@ Exit codes: 0 printed, 64 usage, 78 configuration.`,
 type rights struct {
 	MySQL []account       `json:"mysql,omitempty"`
 	Kafka []preflight.ACL `json:"kafka,omitempty"`
+	// KafkaCommands grant the ACLs on this kind of cluster.
+	KafkaCommands []kafkaGrant `json:"kafka_commands,omitempty"`
+}
+
+// kafkaGrant is a shell command for the cluster's administrator.
+type kafkaGrant struct {
+	Command  string `json:"command"`
+	Why      string `json:"why"`
+	Optional bool   `json:"optional,omitempty"`
 }
 
 // account is one in MySQL. Where the checkpoint is on another server than the source there are two.
@@ -67,7 +76,8 @@ type account struct {
 	Relay   string            `json:"relay"`
 	Server  []string          `json:"server"`
 	User    string            `json:"user"`
-	Require string            `json:"require,omitempty"` // SSL or X509
+	Require string            `json:"require,omitempty"`    // SSL or X509
+	Policy  string            `json:"iam_policy,omitempty"` // the command that lets an IAM role log in
 	Grants  []preflight.Grant `json:"grants"`
 	MariaDB []preflight.Grant `json:"mariadb_grants,omitempty"` // apart, because MySQL refuses them
 }
@@ -78,6 +88,7 @@ func (r *rights) add(cfg *config.Config) {
 		Relay: cfg.Name, Server: cfg.Source.Addresses, User: cfg.Source.User, Require: requireOf(cfg.Source.TLS),
 		Grants: app.SourceGrants(cfg), MariaDB: app.MariaDBGrants(cfg),
 	}
+	source.allowIAM(cfg.Source.Auth, "source")
 	k := cfg.Checkpoint
 	switch {
 	case k.Store != config.StoreMySQL:
@@ -86,18 +97,44 @@ func (r *rights) add(cfg *config.Config) {
 		source.Grants = append(source.Grants, preflight.CheckpointGrant(k.Table.Schema))
 		r.MySQL = append(r.MySQL, source)
 	default:
-		r.MySQL = append(r.MySQL, source, account{Relay: cfg.Name, Server: k.Addresses, User: k.User, Require: requireOf(k.TLS), Grants: []preflight.Grant{preflight.CheckpointGrant(k.Table.Schema)}})
+		store := account{
+			Relay: cfg.Name, Server: k.Addresses, User: k.User, Require: requireOf(k.TLS),
+			Grants: []preflight.Grant{preflight.CheckpointGrant(k.Table.Schema)},
+		}
+		store.allowIAM(k.Auth, "checkpoint")
+		r.MySQL = append(r.MySQL, source, store)
 	}
-	o := preflight.Options{
-		Rules: app.Rules(cfg), Kafka: app.KafkaOptions(cfg), Audit: cfg.Audit.Enabled,
-		DeadLetterTopics: app.DeadLetterTopics(cfg), CheckpointTopic: app.CheckpointTopic(cfg),
-	}
-	for _, a := range preflight.ACLs(o, app.RedriveGroup(cfg)) {
-		same := func(b preflight.ACL) bool { return b.Resource == a.Resource && b.Name == a.Name }
+	r.addKafka(cfg)
+}
+
+func (r *rights) addKafka(cfg *config.Config) {
+	commands := app.KafkaCommands(cfg)
+	for _, a := range app.KafkaACLs(cfg) {
+		same := func(b preflight.ACL) bool {
+			return b.Resource == a.Resource && b.Name == a.Name && b.Prefixed == a.Prefixed &&
+				slices.Equal(b.Operations, a.Operations)
+		}
 		if !slices.ContainsFunc(r.Kafka, same) {
 			r.Kafka = append(r.Kafka, a)
 		}
+		g := kafkaGrant{Command: commands.Allow(admin.ACL(a)), Why: a.Why, Optional: admin.ACL(a).Optional()}
+		if commands.IAM {
+			g.Why = "the policy of the relay " + cfg.Name
+		}
+		if !slices.ContainsFunc(r.KafkaCommands, func(other kafkaGrant) bool { return other.Command == g.Command }) {
+			r.KafkaCommands = append(r.KafkaCommands, g)
+		}
 	}
+}
+
+// allowIAM sets the policy if the account logs in with IAM. use tells the policies of one relay apart.
+func (a *account) allowIAM(auth, use string) {
+	if auth != config.AuthAWSIAM {
+		return
+	}
+	user := admin.ARN("rds-db", strings.Join(a.Server, ",")) + "dbuser:<resource-id>/" + a.User
+	a.Policy = admin.PutPolicy("outbox-relay-"+use+"-"+a.Relay,
+		admin.Statement{Action: []string{"rds-db:connect"}, Resource: user})
 }
 
 // requireOf is what the account should demand of its connections, as far as the configuration gives it.
@@ -105,42 +142,8 @@ func requireOf(t config.TLS) string {
 	switch {
 	case t.Mode == config.TLSDisabled || t.Mode == config.TLSPreferred:
 		return ""
-	case t.Cert != "":
+	case t.Cert != "" || t.Keystore != "":
 		return "X509"
 	}
 	return "SSL"
-}
-
-func (r *rights) text(cfg *config.Config) string {
-	var b strings.Builder
-	for _, a := range r.MySQL {
-		name := quote.SQL(a.User) + "@'%'"
-		servers := quote.Terminal(strings.Join(a.Server, ", "))
-		fmt.Fprintf(&b, "-- MySQL at %s: the account of the relay %s.\n", servers, a.Relay)
-		fmt.Fprintf(&b,
-			"CREATE USER IF NOT EXISTS %s IDENTIFIED /*!80000 WITH caching_sha2_password */ BY '<password>'", name)
-		if a.Require != "" {
-			b.WriteString(" REQUIRE " + a.Require)
-		}
-		b.WriteString(";\n")
-		why := ""
-		for _, g := range slices.Concat(a.Grants, a.MariaDB) {
-			if g.Why != why {
-				why = g.Why
-				fmt.Fprintf(&b, "-- %s\n", why)
-			}
-			b.WriteString(g.SQL(name) + "\n")
-		}
-	}
-	if len(r.MySQL) > 0 && len(r.Kafka) > 0 {
-		b.WriteString("\n")
-	}
-	if len(r.Kafka) > 0 {
-		fmt.Fprintf(&b, "# Kafka at %s: the user of the relay %s. Brokers without an authorizer need no ACLs.\n",
-			quote.Terminal(strings.Join(cfg.Kafka.Brokers, ", ")), cfg.Name)
-	}
-	for _, a := range r.Kafka {
-		fmt.Fprintf(&b, "# %s\n%s\n", a.Why, a.Command(strings.Join(cfg.Kafka.Brokers, ","), cfg.Kafka.SASL.User))
-	}
-	return b.String()
 }

@@ -37,7 +37,7 @@ var guides = map[string]guide{
 	"pause": {
 		`  outbox-relay pause
   outbox-relay pause --source shard1`,
-		"changes the running relay and its checkpoint. Rows wait in the binlog until resume.",
+		"changes the running relay and its checkpoint.",
 	},
 	"resume": {
 		`  outbox-relay resume

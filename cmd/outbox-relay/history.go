@@ -126,10 +126,7 @@ func (h *history) each(c *cobra.Command, do func(context.Context, *app.History) 
 	if err != nil {
 		return err
 	}
-	if os.Getenv("GOMEMLIMIT") == "" {
-		defer debug.SetMemoryLimit(debug.SetMemoryLimit(historyMemory))
-		defer debug.SetGCPercent(debug.SetGCPercent(400)) // decoding records makes much garbage
-	}
+	defer limitHistoryMemory()()
 	ctx, stop := interruptible()
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
@@ -167,6 +164,19 @@ func (h *history) each(c *cobra.Command, do func(context.Context, *app.History) 
 		return err
 	}
 	return errors.New(`no table matches the rules and --table; see "outbox-relay check"`)
+}
+
+// limitHistoryMemory sets the garbage collector's target, and returns the function that restores it.
+func limitHistoryMemory() (restore func()) {
+	if os.Getenv("GOMEMLIMIT") != "" {
+		return func() {}
+	}
+	limit := debug.SetMemoryLimit(historyMemory)
+	percent := debug.SetGCPercent(400) // decoding records makes much garbage
+	return func() {
+		debug.SetGCPercent(percent)
+		debug.SetMemoryLimit(limit)
+	}
 }
 
 // withProgress prints the progress to standard error while work runs.

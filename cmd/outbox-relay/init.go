@@ -23,8 +23,11 @@ func (a *cli) initCommand() *cobra.Command {
 		Use:   "init DATABASE.TABLE...",
 		Short: "Print a configuration for existing outbox tables",
 		Long: `Inspect existing tables and print a configuration for them. The outbox tables of common frameworks are
-recognized; other rules are guessed from the column names. A pattern such as 'shop.%' takes the matching tables that
-look like an outbox. Polling or file positions are chosen if the server needs them.
+recognized; other rules are guessed from the column names. Polling or file positions are chosen if the server needs
+them.
+
+A pattern such as 'tenant_%.outbox' stays in the rule, and so covers later tables, if all its tables get the same rule.
+Otherwise, and for 'shop.%', init lists those that look like an outbox, and warns that later ones are not published.
 
 The relay is named after the table. Rows that the table shows as unsent are published first. If they cannot be
 selected, init reports their number and exits 1. With --set source.start=... the start is your choice.
@@ -38,24 +41,33 @@ shows the record that the newest row would become.
 Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is named, and the result is still printed),
 64 usage, 78 configuration.`,
 		Example: `  outbox-relay init shop.outbox --mysql mysql://relay@db1 --brokers k1:9092 > outbox-relay.yaml
-  outbox-relay init 'shop.%' --mysql mysql://relay@db1 --set source.mode=poll`,
+  outbox-relay init 'tenant_%.outbox' --mysql mysql://relay@db1 --set source.mode=poll`,
 		RunE: func(c *cobra.Command, args []string) error {
 			tables, err := parseTableNames(args)
 			if err != nil {
 				return usageError{err}
 			}
+			if slices.ContainsFunc(a.sets, ruleSetting.MatchString) {
+				return usageError{errors.New("init writes the rules itself: edit its output instead of using --set tables")}
+			}
 			base, err := a.loadWithoutRules(app.ProposeName(tables), mysql, brokers, source)
 			if err != nil {
 				return err
 			}
-			text, todo, err := app.Propose(c.Context(), base, tables, firstTerminal(a.out, a.err))
+			proposed, err := app.Propose(c.Context(), base, tables, firstTerminal(a.out, a.err))
 			if err != nil {
 				return err
 			}
-			if _, err := a.out.Write(text); err != nil || len(todo) == 0 {
+			if _, err := a.out.Write(proposed.File); err != nil {
 				return err
 			}
-			for _, line := range todo {
+			for _, line := range proposed.Notices {
+				fmt.Fprintln(a.err, "warning:", quote.Terminal(line))
+			}
+			if len(proposed.Steps) == 0 {
+				return nil
+			}
+			for _, line := range proposed.Steps {
 				fmt.Fprintln(a.err, "not ready:", quote.Terminal(line))
 			}
 			return errReported
@@ -94,17 +106,14 @@ func parseTableNames(args []string) (tables []binlog.TableName, _ error) {
 // ruleSetting matches a --set of a rule.
 var ruleSetting = regexp.MustCompile(`^(sources[][.\d]+)?tables`)
 
-// loadWithoutRules loads the settings that init starts from. It ignores the default files, one of which the shell
-// may just have emptied for the output.
+// loadWithoutRules loads the settings that init and watch start from. It ignores the default files, one of which the
+// shell may just have emptied for the output of init.
 func (a *cli) loadWithoutRules(name, mysql, brokers, source string) (*config.Config, error) {
-	if slices.ContainsFunc(a.sets, ruleSetting.MatchString) {
-		return nil, usageError{errors.New("init writes the rules itself: edit its output instead of using --set tables")}
-	}
 	o := config.Options{File: a.file, Search: []string{}, Env: os.Environ(), Sets: []string{"tables.0.table=any.table"}}
 	if a.file == "" && os.Getenv(config.EnvPrefix+"CONFIG_FILE") == "" {
 		o.Env = slices.Insert(o.Env, 0, config.EnvPrefix+"KAFKA__BROKERS=localhost:9092")
 		if mysql == "" && len(a.sets) == 0 && os.Getenv(config.EnvPrefix+"SOURCE__ADDRESS") == "" {
-			return nil, usageError{errors.New("init needs the server: pass --mysql mysql://USER@HOST")}
+			return nil, usageError{fmt.Errorf("%s needs the server: pass --mysql mysql://USER@HOST", a.command.Name())}
 		}
 	}
 	if mysql != "" {

@@ -40,15 +40,17 @@ func sourceFiles(t *testing.T, extensions ...string) (names []string) {
 	return names
 }
 
-// resolves reports whether the file exists and, if there is an anchor, has exactly one heading for it.
+// resolves reports whether the file exists and, if there is an anchor, has exactly one heading or `<a id>`
+// for it.
 func resolves(t *testing.T, name, anchor string) bool {
 	t.Helper()
 	_, err := os.Stat(path.Join(repository, name))
 	if err != nil || anchor == "" {
 		return err == nil
 	}
-	headings := 0
-	for _, m := range pageHeading.FindAllStringSubmatch(fencedCode.ReplaceAllString(readPage(t, name), ""), -1) {
+	text := fencedCode.ReplaceAllString(readPage(t, name), "")
+	headings := strings.Count(text, `<a id="`+anchor+`">`)
+	for _, m := range pageHeading.FindAllStringSubmatch(text, -1) {
 		if strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-") == anchor {
 			headings++
 		}
@@ -75,6 +77,28 @@ func TestPagesNamedInMessagesAndAlertsExist(t *testing.T) {
 		for _, m := range namedPage.FindAllStringSubmatch(readPage(t, name), -1) {
 			if !resolves(t, m[1], m[2]) {
 				t.Errorf("%s names %s, which does not exist", name, m[0])
+			}
+		}
+	}
+}
+
+// Earlier releases and users' own runbooks link to these sections, some of which are on other pages now.
+func TestReleasedAnchorsResolve(t *testing.T) {
+	t.Parallel()
+	released := map[string]string{
+		"docs/fix/halts.md": `halts-stalls-and-poison halts reasons fixes-that-lose-nothing the-binlog-may-lack-rows
+			the-position-does-not-fit-the-server what-skip-does when-the-relay-exits-at-a-halt a-missing-checkpoint
+			fields-in-status a-stalled-topic skip-the-waiting-rows how-long-it-can-last
+			what-a-stall-means-for-other-topics other-modes poison-rows list-redrive-and-discard poison-reasons
+			failed-rows rows-without-all-columns parked-keys format`,
+		"docs/fix/missing-rows.md": `missing-rows possible-losses reasons recover-from-a-purge verify-trace-and-replay
+			selecting-rows verify repair what-is-covered before-you-repair trace replay cost binlog-backups
+			keep-a-backup when-a-file-is-unusable`,
+	}
+	for page, anchors := range released {
+		for anchor := range strings.FieldsSeq(anchors) {
+			if !resolves(t, page, anchor) {
+				t.Errorf("%s has lost the anchor %s", page, anchor)
 			}
 		}
 	}

@@ -13,8 +13,8 @@ import (
 func (a *cli) pauseCommand() *cobra.Command {
 	return a.controlCommand("pause", "Stop publishing until resume",
 		`Pause the relay that runs on this machine (http.address). It finishes the current transaction, saves the
-checkpoint and closes its binlog connection. Rows wait in the binlog, so binlog retention must outlast the pause. The
-relay stays active but is not ready, and its lag grows.
+checkpoint and closes its binlog connection. Rows wait in the binlog, whose retention must outlast the pause, or in
+poll mode in their tables. The relay stays active but is not ready, and its lag grows.
 
 The pause is stored in the checkpoint, so it survives a restart and a failover. A paused standby pauses if it takes
 over. checkpoint set keeps a pause; checkpoint reset ends it.`)

@@ -24,6 +24,8 @@ type replaying struct {
 	from    string
 	dryRun  bool
 	updated bool
+
+	published int64 // by the last source
 }
 
 func (a *cli) replayCommand() *cobra.Command {
@@ -34,8 +36,8 @@ func (a *cli) replayCommand() *cobra.Command {
 			replay.Header + `.
 A time range reads the binlog, so it covers deleted rows. With --where, and in poll mode, rows come from the table.
 
-It counts the rows, asks, and then writes to Kafka. It changes neither the checkpoint nor any row, and is safe while a
-relay runs. Consumers get duplicates, mixed with new records.
+It counts the rows, asks, and then writes to Kafka. Without --updated it changes neither the checkpoint nor any row.
+It is safe while a relay runs. Consumers get duplicates, mixed with new records.
 
 --updated publishes the current values of the rows that status names as updated. It then applies after_publish to them,
 and removes the warning.
@@ -116,6 +118,7 @@ func (r *replaying) replay(ctx context.Context, source *app.History) error {
 		shown.Result, err = withProgress(&r.history, func() (replay.Result, error) { return replayer.Run(ctx, r.request) })
 		shown.Warnings = plan.Warnings
 	}
+	r.published = shown.Published
 	fmt.Fprintln(text, "records published:", shown.Published)
 	acknowledged := err == nil && !r.dryRun
 	if err == nil && shown.Poison > 0 && !r.dryRun {

@@ -23,6 +23,9 @@ type cli struct {
 	level    slog.LevelVar
 	jsonLog  bool // log.format is json, as far as the configuration could be read
 	dryRun   bool // run --dry-run, which needs no broker
+
+	checked  *config.Config // of the last load, also if that failed; may be nil
+	anchored *config.Config // whose checkpoint.path was found in another directory; may be nil
 }
 
 // execute runs the command line and returns the exit code and the error that is still to be printed.
@@ -31,6 +34,9 @@ func execute(args []string, out, errOut io.Writer) (int, error) {
 	root := a.rootCommand()
 	root.SetArgs(args)
 	err := root.Execute()
+	if failed := a.returnFiles(); err == nil {
+		err = failed
+	}
 	if errors.Is(err, errReported) {
 		return exitFailure, nil
 	}
@@ -51,7 +57,8 @@ polls the tables, and resumes after a crash with nothing lost.
 
 Start with:  outbox-relay init DATABASE.TABLE --mysql mysql://USER@HOST > outbox-relay.yaml
 or:          outbox-relay config example > outbox-relay.yaml
-then:        outbox-relay check && outbox-relay run`,
+then:        outbox-relay check && outbox-relay run
+In trouble:  outbox-relay status, then outbox-relay fix`,
 		SilenceErrors: true, SilenceUsage: true, Version: versionLine(),
 		PersistentPreRun: func(c *cobra.Command, _ []string) { a.command = c },
 		Args: func(_ *cobra.Command, args []string) error {
@@ -68,8 +75,9 @@ then:        outbox-relay check && outbox-relay run`,
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	root.PersistentFlags().StringVar(&a.file, "config", "", "configuration file (default ./outbox-relay.yaml, then /etc/outbox-relay/outbox-relay.yaml)")
 	root.PersistentFlags().StringArrayVar(&a.sets, "set", nil, "set one key, as in --set kafka.linger=5ms; may be repeated")
+	addGroup(root, "When something is wrong", a.statusCommand(), a.fixCommand())
 	addGroup(root, "Set up", a.tableSchemaCommand(), a.initCommand(), a.configCommand(), a.checkCommand())
-	addGroup(root, "Run", a.runCommand(), a.statusCommand(), a.pauseCommand(), a.resumeCommand(), a.switchModeCommand())
+	addGroup(root, "Run", a.runCommand(), a.pauseCommand(), a.resumeCommand(), a.switchModeCommand(), reloadUnitCommand())
 	addGroup(root, "Find rows", a.verifyCommand(), a.traceCommand())
 	addGroup(root, "Repair",
 		a.replayCommand(), a.deadLetterCommand(), a.checkpointCommand(), a.skipCommand(), a.dismissCommand())
@@ -113,9 +121,13 @@ func (a *cli) loadChecked(check func(*config.Config) []config.Fault) (*config.Co
 		File: a.file, Env: os.Environ(), Sets: a.sets, Warn: a.warnOfConfig, WithoutKafka: a.dryRun,
 		Check: func(cfg *config.Config) []config.Fault {
 			a.jsonLog = cfg.Log.Format == "json" // also known when other keys are wrong
+			a.checked = cfg
 			return check(cfg)
 		},
 	})
+	if err == nil {
+		err = a.locateCheckpoint(cfg)
+	}
 	if err == nil {
 		a.matchTableCase(a.command, cfg)
 	}

@@ -20,6 +20,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/report"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/systemd"
 	"outbox-relay/relay"
@@ -94,8 +95,8 @@ func (a *cli) run(f app.RunOptions, timeout timeLimit, load func() (*config.Conf
 	if !f.DryRun { // a dry run ends with its terminal
 		signal.Notify(hangups, syscall.SIGHUP)
 	}
-	cfg, err := load()
-	if err != nil {
+	cfg, err := a.loadForStart(f, load)
+	if cfg == nil || err != nil {
 		return err
 	}
 	log := a.logger(cfg)
@@ -150,7 +151,13 @@ func (a *cli) run(f app.RunOptions, timeout timeLimit, load func() (*config.Conf
 	go systemd.Notify(ctx, members, log)
 	log.Info("outbox-relay starts", "name", cfg.Name, "version", v, "commit", c, "http", address, "sources", len(each))
 	defer async.Start(ctx, reloader.WatchOverlaps)()
-	defer onSignal(ctx, hangups, func(ctx context.Context) { reloader.Reload(ctx, load) })()
+	defer onSignal(ctx, hangups, func(ctx context.Context) { _ = reloader.Reload(ctx, load) })() // it logs a failure
+	defer async.Start(ctx, func(ctx context.Context) {
+		reload := func(ctx context.Context) error { return reloader.Reload(ctx, load) }
+		if err := systemd.ServeReloads(ctx, reload); err != nil {
+			log.Warn("cannot serve systemctl reload", "err", err)
+		}
+	})()
 	if err = runWithin(ctx, timeout, members); errors.Is(err, relay.ErrFrozen) {
 		exitAfter(time.Second, log) // what follows may be frozen too
 	}
@@ -183,11 +190,13 @@ func member(
 	named := prometheus.WrapRegistererWith(prometheus.Labels{"source": one.Name}, reg)
 	named.MustRegister(buildInfo())
 	runner := reloader.Add(one, f, log)
-	return fleet.New(fleet.Options{
+	m, err := fleet.New(fleet.Options{
 		Name: one.Name, Registerer: named, Logger: log,
 		Exit: !several || cfg.OnHalt == config.OnHaltExit || f.DryRun || f.UntilCaughtUp,
 		Open: func(reg prometheus.Registerer) (fleet.Runner, error) { return runner, runner.Open(reg) },
 	})
+	named.MustRegister(&report.Gauge{Status: m.Status})
+	return m, err
 }
 
 // limitMemory sets the garbage collector's limit from what the configuration allows to be held, unless the environment sets it.

@@ -5,14 +5,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/report"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
 
@@ -22,10 +22,10 @@ func (a *cli) statusCommand() *cobra.Command {
 	var wait timeLimit
 	c := &cobra.Command{
 		Use:   "status",
-		Short: "Show the state of the running relay",
-		Long: `Show the role, readiness, lag, warnings, checkpoint and last error of the relay that runs on this machine
-(http.address). For a halt or a possible loss it prints the commands that deal with it. It also works while the
-configuration file is invalid. With --live it serves as a container's health check.
+		Short: "List the problems and the state of the running relay",
+		Long: `List the problems of the relay that runs on this machine (http.address), each with the steps that end it.
+Then show its role, readiness, lag and checkpoint. It also works while the configuration file is invalid. With --live it
+serves as a container's health check.
 
 Exit codes: 0 every source is ready (publishing, or a healthy standby), 1 not ready or not running, 64 usage,
 78 configuration.`,
@@ -92,6 +92,7 @@ func (a *cli) status(cfg *config.Config, source string, asJSON bool) error {
 			fmt.Fprintln(a.out)
 		}
 		if !asJSON && err == nil {
+			a.directToConfig(cfg, v.Sources[i].Problems)
 			err = printStatus(a.out, &v.Sources[i], time.Now())
 		}
 	}
@@ -115,35 +116,31 @@ func only(v *relay.Overview, name string) error {
 	return fmt.Errorf("the running relay has no source %s; restart it with this configuration", name)
 }
 
-// printStatus prints one fact per line. Text from rows and servers is escaped.
+// printStatus prints the problems, and then one fact per line. Text from rows and servers is escaped.
 func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 	var b strings.Builder
+	list := report.List(s)
+	fmt.Fprintf(&b, "%s: %s\n\n", quote.Terminal(s.Name), report.Headline(s, list))
+	printProblems(&b, list)
 	line := labelled(&b, 0, 12)
 	line("relay", "%s (%s), up %s", s.Name, s.Instance, ago(now, s.StartedAt))
 	line("role", "%s", s.Role)
 	switch {
 	case s.Ready:
 		line("ready", "yes")
-	case s.Halt != nil:
-		printHalt(line, s)
-	default:
+	case s.Cause == relay.CauseStarting:
 		printMessage(line, "ready", "no: "+s.Reason)
+	default:
+		line("ready", "no")
 	}
 	if s.Sink.Type != "" {
 		line("sink", "%s", s.Sink.Type)
 	}
-	if app.Sink(s.Sink.Type) == app.SinkStdout {
-		line("warning", "this run only prints records: nothing reaches Kafka, and a Kafka run cannot use its http.address")
-	}
-	printWarnings(line, s)
 	if s.Role == relay.RoleActive {
 		polling := s.Source.Mode == "poll"
 		line("lag", "%.1f s, %s", s.LagSeconds, progressText(s))
 		if delay := s.Source.ReplicaDelaySeconds; delay > 0 {
 			line("replica", "%.0f s behind its own source", delay)
-		}
-		if s.PurgeNear != "" {
-			printMessage(line, "purge near", s.PurgeNear)
 		}
 		switch src := s.Source; {
 		case src.Searching:
@@ -160,126 +157,26 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 		if x := s.Snapshot; x != nil {
 			line("snapshot", "%s", snapshotText(x))
 		}
-		inFlight := fmt.Sprintf("%s, %d bytes", quantity(s.Sink.InFlightRecords, "record"), s.Sink.InFlightBytes)
+		inFlight := fmt.Sprintf("%s, %d bytes", quote.Count(s.Sink.InFlightRecords, "record"), s.Sink.InFlightBytes)
 		if !polling {
-			inFlight += ", " + quantity(s.Sink.InFlightTransactions, "transaction")
+			inFlight += ", " + quote.Count(s.Sink.InFlightTransactions, "transaction")
 		}
 		line("in flight", "%s", inFlight)
 		if n := s.Sink.ParkedKeys; n > 0 {
-			line("parked", "%d keys, until outbox-relay dead-letter redrive publishes their dead letters", n)
-		}
-		for _, one := range s.Sink.Stalled {
-			printMessage(line, "stalled", one)
+			line("parked", "%s, until the dead letters are redriven", quote.Count(n, "key"))
 		}
 		printAudit(line, s.Audit)
-		printStall(line, s.Stall)
 		if !polling {
 			printCheckpoint(line, s, now)
 		}
 	}
 	if s.LastError == "" {
 		line("last error", "none")
-	} else if s.LastError != s.Halted && (s.ReloadError == "" || !strings.HasSuffix(s.LastError, s.ReloadError)) {
-		printMessage(line, "last error", s.LastError)
+	} else {
+		printMessage(line, "last error", report.OtherError(s, list))
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
-}
-
-// printHalt prints the cause, the fix, and last the choice that gives rows up.
-func printHalt(line lineFunc, s *relay.Status) {
-	h := s.Halt
-	if h.GTID != "" {
-		line("ready", "no: halted at transaction %s", h.GTID)
-	} else {
-		line("ready", "no: halted (%s)", h.Reason)
-	}
-	printMessage(line, "cause", h.Message)
-	printMessage(line, "fix", h.Remedy)
-	if h.Retrying {
-		line("", "the relay keeps retrying")
-	}
-	if h.Command == "" {
-		return
-	}
-	label, effect := "or", h.Effect
-	if strings.HasPrefix(effect, "drop") || strings.Contains(effect, "possible loss") {
-		label = "give up"
-	}
-	if strings.Contains(s.Halted, "with --dead-letter") {
-		effect += " (or, with --dead-letter, send it to poison.topic)"
-	}
-	printMessage(line, label, "to "+effect+", run:", h.Command)
-}
-
-func printStall(line func(string, string, ...any), x *relay.StallStatus) {
-	if x == nil {
-		return
-	}
-	seconds := func(s float64) time.Duration { return (time.Duration(s) * time.Second).Round(time.Second) }
-	for _, t := range x.Topics {
-		note := ""
-		if t.Recovered {
-			note = "; the stall has ended"
-		} else if len(t.Partitions) > 0 {
-			note = fmt.Sprintf("; partitions %v", t.Partitions)
-		}
-		line("waiting", "%s: %s, the oldest for %s%s", t.Topic, quantity(t.Rows, "row"), seconds(t.OldestSeconds), note)
-	}
-	if x.OthersFlow {
-		line("others", "the other topics are flowing")
-	} else {
-		line("others", "the other topics have stopped, because %s", x.Blocked)
-	}
-	if x.MarkingWaits {
-		line("marking", "newer rows of all topics stay pending until the stall ends, even if they are published")
-	}
-	if x.RoomBytes != nil {
-		line("room", "%.1f MiB left in the spool", float64(*x.RoomBytes)/(1<<20))
-	}
-	if x.HeadroomSeconds != nil {
-		line("headroom", "the source keeps the waiting rows' binlog for another %s", seconds(*x.HeadroomSeconds))
-	}
-	if i := slices.IndexFunc(x.Topics, func(t relay.StalledTopic) bool { return t.SkipCommand != "" }); i >= 0 {
-		printMessage(line, "give up", "if a topic will never exist, drop its waiting rows (or add --dead-letter) with:",
-			x.Topics[i].SkipCommand)
-	}
-}
-
-func printWarnings(line func(string, string, ...any), s *relay.Status) {
-	printed := map[string]bool{}
-	for _, l := range s.PossibleLosses {
-		printed[l.Warning()] = true
-		printMessage(line, "warning", fmt.Sprintf("possible loss %s (%s): %s", l.ID, l.Reason, l.Message))
-		if l.Repeat != "" {
-			line("  on a mirror", "stop the relay, and repeat the last hour in order: %s", l.Repeat)
-		}
-		line("  find rows", "%s", l.Verify)
-		if l.Repair != "" {
-			line("  publish", "%s", l.Repair)
-		}
-		line("  afterwards", "%s", l.Dismiss)
-	}
-	for _, u := range s.UpdatedRows {
-		printed[u.Warning()] = true
-		printMessage(line, "warning", u.Message)
-		if u.Publish != "" {
-			line("  publish", "%s", u.Publish)
-		}
-		if u.Verify != "" {
-			line("  find rows", "%s", u.Verify)
-		}
-		line("  give up", "%s", u.Dismiss)
-		line("  silence", "set on_update: ignore in the table's rule")
-	}
-	for _, warning := range s.Warnings {
-		if !printed[warning] {
-			printWarning(line, warning)
-		}
-	}
-	if s.ReloadError != "" {
-		line("reload", "failed, so the previous configuration is still running: %s", s.ReloadError)
-	}
 }
 
 func printAudit(line func(string, string, ...any), a *relay.AuditStatus) {
@@ -292,7 +189,7 @@ func printAudit(line func(string, string, ...any), a *relay.AuditStatus) {
 		printMessage(line, "", t.Table+": "+t.Coverage)
 	}
 	if len(a.Tables) > most {
-		line("", "outbox-relay check lists all tables")
+		line("", "and %s; check lists all", quote.Count(len(a.Tables)-most, "more table"))
 	}
 }
 
@@ -316,12 +213,12 @@ func progressText(s *relay.Status) string {
 }
 
 func snapshotText(x *relay.SnapshotStatus) string {
-	text := fmt.Sprintf("%d rows read", x.Rows)
+	text := quote.Count(x.Rows, "row") + " read"
 	if x.Table != "" {
 		text += fmt.Sprintf(", reading %s, tables left: %d", x.Table, x.TablesLeft)
 	}
 	if x.Remaining >= 0 {
-		text += fmt.Sprintf(", about %d rows to come", x.Remaining)
+		text += ", about " + quote.Count(x.Remaining, "row") + " to come"
 	}
 	if x.Rate > 0 {
 		text += fmt.Sprintf(" at %.0f per second", x.Rate)
@@ -342,14 +239,6 @@ func printCheckpoint(line func(string, string, ...any), s *relay.Status, now tim
 	default:
 		line("", "a restart continues here; later rows may be waiting")
 	}
-}
-
-// quantity returns n with the singular or plural of noun.
-func quantity[N int | uint64](n N, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fmt.Sprintf("%d %s", n, noun)
 }
 
 // ago is the time since then, rounded for people.

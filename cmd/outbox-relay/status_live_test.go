@@ -53,7 +53,7 @@ func TestStatusIsNotCaughtUpWhileAFullBufferLeavesRowsUnread(t *testing.T) {
 	s.awaitPage("/status", `"cause": "topic"`)
 	holds(t, s.awaitPage("/status", "reading has stopped for all topics"), []string{`"caught_up": false`})
 	s.prints(1, "status", "reading has stopped", "rows may be waiting", "!all read", "!up to date",
-		"the other topics have stopped, because the waiting rows fill half of limits.spool", "skip --topic "+missing)
+		"stopped for all topics, because the waiting rows fill half of limits.spool", "skip --topic "+missing)
 	s.prints(0, "status --live", "alive")
 	_, page := s.get("/")
 	holds(t, page, []string{"<pre>kafka-topics.sh --bootstrap-server", missing + ` <span class="state bad">stalled`})
@@ -75,20 +75,20 @@ func TestStatusShowsAFailedReloadAlsoWhileTheFileIsInvalid(t *testing.T) {
 		}
 	}
 	for _, c := range []struct{ added, reason string }{
-		{"\nlimits: {row: 2MiB}", "need a restart: limits.row"},
+		{"\nlimits: {row: 2MiB}", "these keys need a restart:"},
 		{"\nlimitz: 1", "limitz"},
 		{"\nlog: [\n", "line "},
 	} {
 		reload(c.added)
 		holds(t, s.awaitPage("/status", c.reason), []string{`"last_error": "the last reload failed`, `"reload_error"`})
-		s.prints(0, "status", "reload       failed", c.reason, "!last error   none")
-		holds(t, s.awaitPage("/", c.reason), []string{"The last reload failed"})
+		s.prints(0, "status", "the last reload failed", c.reason, "!last error   none")
+		holds(t, s.awaitPage("/", c.reason), []string{"the last reload failed"})
 	}
 	s.prints(0, "pause", "paused", "could not restart")
 	s.prints(0, "resume", "resumed")
 	reload("")
 	running.awaitLog("configuration reloaded")
-	s.prints(0, "status", "last error   none", "!reload  ")
+	s.prints(0, "status", "last error   none", "!reload failed")
 
 	running.stop()
 	s.write("outbox-relay.yaml", string(valid)+"\nlog: [\n")

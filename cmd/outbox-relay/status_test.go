@@ -13,7 +13,7 @@ func TestStatusEscapesControlCharacters(t *testing.T) {
 	t.Parallel()
 	const text = "a\x1b[2J\r\nready        yes"
 	s := &relay.Status{
-		Name: "orders", Role: relay.RoleActive, Reason: text, LastError: text,
+		Name: "orders", Role: relay.RoleActive, Reason: "not ready: " + text, Warnings: []string{text},
 		Snapshot: &relay.SnapshotStatus{Table: text}, Sink: relay.SinkStatus{Stalled: []string{text}},
 	}
 	var out strings.Builder
@@ -36,7 +36,7 @@ func TestStatusPrintsWarningsReplicaDelayAndTheCommandOfAHalt(t *testing.T) {
 		t.Fatal(err)
 	}
 	holds(t, out.String(), []string{
-		"             outbox-relay skip x#1\n", "warning      table app.o does not exist\n", "90 s behind",
+		"             outbox-relay skip x#1\n", "     table app.o does not exist\n", "90 s behind",
 	})
 }
 

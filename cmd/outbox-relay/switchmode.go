@@ -12,6 +12,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/timearg"
 )
 
@@ -81,7 +82,7 @@ func (a *cli) switchMode(mode, source, pending string, deletesStopped time.Time)
 	result, err := app.ModeSwitch{
 		Config: cfg, Flags: a.adviceFor(whole, cfg), Pending: pending, DeletesStopped: deletesStopped,
 		Log:      slog.New(slog.NewTextHandler(a.err, &slog.HandlerOptions{Level: slog.LevelWarn})),
-		Progress: func(marked int) { fmt.Fprintf(a.err, "%s done; draining the binlog\n", quantity(marked, "row")) },
+		Progress: func(marked int) { fmt.Fprintf(a.err, "%s done; draining the binlog\n", quote.Count(marked, "row")) },
 	}.Run(ctx, mode)
 	if err == nil {
 		printEscaped(a.out, result)

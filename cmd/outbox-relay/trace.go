@@ -4,12 +4,17 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/timearg"
+	"outbox-relay/router"
 )
 
 // maxIDBytes is the size of InnoDB's longest key.
@@ -29,10 +34,14 @@ func (a *cli) traceCommand() *cobra.Command {
 		Long: `Show a row, its rule, and the topic, partition and offset of its record, or why there is none. A row that is
 in no table is searched in the binlog, and then by its id header in Kafka. Write a binary id as a UUID or in hex.
 
+ID is the row's id. For the events of an aggregate, name its column with --column. For each consumer group of the topic
+that the Kafka user may Describe, it shows whether the committed offset has passed the record, and the lag.
+
 It only reads, and is safe while a relay runs. The output contains the row's values.
 
 Exit codes: 0 the row is in Kafka, 1 it is not or the command failed, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay trace 4711
+  outbox-relay trace 42 --column aggregate_id
   outbox-relay trace order-17-created --column idempotency_key`,
 		RunE: func(c *cobra.Command, args []string) error {
 			if len(args) != 1 || args[0] == "" || len(args[0]) > maxIDBytes {
@@ -76,12 +85,73 @@ func (t *tracing) trace(ctx context.Context, source *app.History) error {
 	}
 	for _, at := range trace.Records {
 		lines = append(lines, "a record with this id in a header is in "+at.String())
+		lines = append(lines, consumerLines(at.Consumers)...)
 	}
 	for _, note := range trace.Notes {
 		lines = append(lines, "note: "+note)
 	}
-	printEscaped(t.out, lines...)
+	printEscaped(t.out, append(lines, t.aggregateLines(source)...)...)
 	return nil
+}
+
+// aggregateLines are for those who meant the id of an aggregate, and not that of a row.
+func (t *tracing) aggregateLines(source *app.History) (lines []string) {
+	if t.selection.IDColumn != "" {
+		return nil
+	}
+	id := t.selection.ID
+	flags, _ := t.configFlags(t.checked)
+	if len(t.sources) > 1 {
+		flags += " --source " + quote.Shell(source.Name())
+	}
+	if t.since != "" {
+		flags += " --since " + quote.Shell(t.since)
+	}
+	columns := source.KeyColumns(t.selection)
+	delete(columns, "id")
+	for _, column := range slices.Sorted(maps.Keys(columns)) {
+		lines = append(lines, fmt.Sprintf("note: %s was taken for a row's id. For the events whose %s is %[1]s:", id, column))
+		for _, table := range t.tablesToName(source, columns[column]) {
+			own := "--column " + quote.Shell(column) + table + flags
+			if strings.HasPrefix(id, "-") {
+				lines = append(lines, "  outbox-relay trace "+own+" -- "+quote.Shell(id))
+			} else {
+				lines = append(lines, "  outbox-relay trace "+quote.Shell(id)+" "+own)
+			}
+		}
+	}
+	return lines
+}
+
+// tablesToName returns the --table of each command that searches the tables of some rules. A table that lacks the
+// column would fail a command without one.
+func (t *tracing) tablesToName(source *app.History, rules []router.TableName) (flags []string) {
+	if t.table != "" {
+		return []string{" --table " + quote.Shell(t.table)}
+	}
+	if source.AllCoveredBy(rules) {
+		return []string{""}
+	}
+	for _, name := range rules {
+		flags = append(flags, " --table "+quote.Shell(name.String()))
+	}
+	return flags
+}
+
+func consumerLines(consumers []verify.Consumer) (lines []string) {
+	for _, c := range consumers {
+		progress := "has not passed it: no committed offset in this partition"
+		if c.Passed {
+			progress = fmt.Sprintf("has passed it: committed offset %d, lag %d", *c.Committed, *c.Lag)
+		} else if c.Committed != nil {
+			progress = fmt.Sprintf("has not passed it: committed offset %d, lag %d", *c.Committed, *c.Lag)
+		}
+		if c.Stopped {
+			progress += "; it has no members now"
+		}
+		lines = append(lines, "group   "+c.Group+" "+progress)
+	}
+	return lines
 }
 
 func tracedLines(row *verify.TracedRow) []string {
@@ -113,5 +183,5 @@ func tracedLines(row *verify.TracedRow) []string {
 	if row.Copies > 1 {
 		lines = append(lines, fmt.Sprintf("copies  %d", row.Copies))
 	}
-	return lines
+	return append(lines, consumerLines(row.Consumers)...)
 }

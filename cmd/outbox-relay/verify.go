@@ -14,10 +14,20 @@ import (
 
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/problem"
 )
 
 // errUnproved ends a verify that found nothing wrong but could not check everything.
 var errUnproved = errors.New("nothing was found missing or different, but some rows could not be checked")
+
+// deletedUnchecked is errUnproved after a repair that has published all that it could find.
+type deletedUnchecked struct{}
+
+func (deletedUnchecked) Error() string {
+	return "Kafka now has the selected rows that the tables have; rows that were deleted earlier cannot be checked"
+}
+
+func (deletedUnchecked) Unwrap() error { return errUnproved }
 
 // verification holds the flags and the outcome of verify.
 type verification struct {
@@ -25,10 +35,12 @@ type verification struct {
 
 	from, partition string
 	loss            string
+	noted           []string // before the repair
 	tally           verify.Tally
 	repair, all     bool
 	strict          bool
 	wrong, unproved bool
+	onlyDeleted     bool // a repair has left no doubt but that about deleted rows
 }
 
 func (a *cli) verifyCommand() *cobra.Command {
@@ -38,14 +50,16 @@ func (a *cli) verifyCommand() *cobra.Command {
 		Long: `Compare outbox rows with the records in Kafka, and list by id those that are missing, different or unknown.
 Duplicates are counted, as are rows that are in flight, ignored, dead-lettered, skipped, expired or compacted.
 
-A row is compared under the rules of its time. If it is not in Kafka, and is from before the first start or older than
-the stored rules, it is counted apart. --repair publishes it only with --strict.
+A row is compared under the rules that applied when it was published. If it is not in Kafka, and is from before the
+first start or older than the stored rules, it is reported as before_start or before_history. --repair publishes it only
+with --strict. The same holds for a row that was skipped, or that an earlier rule ignored.
 
 It covers the tables and, for deleted rows, the binlog, and says how far back that goes. With --partition, exit code 0
 means that the partition is safe to drop: Kafka has its rows, and no more can arrive.
 
 It reads the tables, the checkpoint, the binlog and the topics, and is safe while a relay runs. Only --repair writes:
-it publishes the missing and different rows, out of order, marks them if after_publish marks, and compares again.
+it publishes the missing and different rows, out of order, and compares again. If after_publish marks, it marks every
+selected row that Kafka has.
 
 With --debezium it needs no checkpoint. It compares what the relay would publish up to --until with what Debezium has
 published, including the partitions.
@@ -128,6 +142,8 @@ func (v *verification) conclude() error {
 	switch {
 	case v.wrong:
 		return errReported
+	case v.unproved && v.onlyDeleted && len(v.sources) == 1:
+		return deletedUnchecked{}
 	case v.unproved:
 		return errUnproved
 	}
@@ -147,7 +163,7 @@ func (v *verification) verify(ctx context.Context, source *app.History) error {
 	q := verify.Request{
 		Selection: v.selection, From: verify.From(v.from), Partition: v.partition, Debezium: v.debezium,
 		List:   []verify.Status{verify.Missing, verify.Different, verify.Unknown, verify.BeforeHistory},
-		Strict: v.strict,
+		Strict: v.strict, Marks: v.repair,
 	}
 	if v.partition != "" {
 		q.List = append(q.List, verify.Skipped, verify.DeadLettered)
@@ -155,6 +171,7 @@ func (v *verification) verify(ctx context.Context, source *app.History) error {
 	if v.all {
 		q.List = slices.DeleteFunc(verify.Statuses(), func(s verify.Status) bool { return s == verify.Delivered })
 	}
+	v.noted = nil
 	shown := shownReport{shownRange: v.shownRange(source)}
 	compare := func() (*verify.Report, error) { return source.Verifier(v.sources).Verify(ctx, q) }
 	var err error
@@ -179,6 +196,9 @@ func (v *verification) verify(ctx context.Context, source *app.History) error {
 		}
 	}
 	last := cmp.Or(shown.AfterRepair, shown.Report)
+	if err == nil && v.repair {
+		v.settle(ctx, source, last, shown.Repaired)
+	}
 	v.wrong = v.wrong || last.Counts[verify.Missing]+last.Counts[verify.Different] > 0
 	v.unproved = v.unproved || last.Counts[verify.Unknown] > 0 || last.Incomplete
 	err = cmp.Or(err, v.tally.Add(ctx, last))
@@ -186,6 +206,32 @@ func (v *verification) verify(ctx context.Context, source *app.History) error {
 		return cmp.Or(err, v.printJSON(ctx, shown))
 	}
 	return err
+}
+
+// settle follows a repair: it marks the delivered rows and ends the problems about them. published is nil if there was
+// nothing to publish, so that the operator was not asked.
+func (v *verification) settle(ctx context.Context, source *app.History, r *verify.Report, published *int64) {
+	if published == nil && !v.yes {
+		if r.Markable() == 0 || !stdinIsTerminal() {
+			return
+		}
+		fmt.Fprintf(v.err, "Delivered rows to mark as published: %d.\n", r.Markable())
+		if !confirm(ctx, v.err) {
+			return
+		}
+	}
+	n, err := withProgress(&v.history, func() (int64, error) { return r.MarkDelivered(ctx) })
+	if err != nil {
+		printEscaped(v.err, "warning: cannot mark the delivered rows as published: "+err.Error())
+	}
+	if n > 0 && !v.asJSON {
+		fmt.Fprintf(v.out, "delivered rows marked as published: %d\n", n)
+	}
+	v.settleSkipped(ctx, source)
+	v.recount(ctx, source.Name(), problem.RowsPending)
+	if published != nil && r.Incomplete && r.Counts[verify.Unknown] == 0 && len(r.Doubts) == 0 {
+		v.onlyDeleted = true
+	}
 }
 
 // repairRows returns nil if the repair did not begin.
@@ -205,7 +251,7 @@ func (v *verification) repairRows(ctx context.Context, r *verify.Report) (*int64
 		fmt.Fprintf(v.out, "published %d of %d\n", n, r.Repairable)
 	}
 	if r.MarkErr != nil {
-		printEscaped(v.err, "warning: cannot mark the repaired rows as published, so mark them yourself: "+r.MarkErr.Error())
+		printEscaped(v.err, "warning: cannot mark the repaired rows as published, so run this again: "+r.MarkErr.Error())
 	}
 	return &n, err
 }
@@ -234,8 +280,11 @@ func (v *verification) printReport(ctx context.Context, r *verify.Report, scope 
 		printEscaped(out, "covered: "+line)
 	}
 	for _, note := range r.Notes {
-		printEscaped(out, "note: "+note)
+		if !slices.Contains(v.noted, note) {
+			printEscaped(out, "note: "+note)
+		}
 	}
+	v.noted = r.Notes
 	switch {
 	case r.Repairable == 0 || v.repair:
 	case v.selectsRows():

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/problem"
 	"outbox-relay/relay"
 	"outbox-relay/relay/fleet"
 )
@@ -122,5 +123,5 @@ func waitReasons(members []*fleet.Member) string {
 		}
 		reasons = append(reasons, s.Name+": "+reason)
 	}
-	return strings.Join(reasons, "; ")
+	return problem.Join(reasons...)
 }

@@ -100,8 +100,6 @@ var defaults = map[string]struct {
 	values []string
 	loss   string
 }{
-	"time.precision.mode":         {[]string{"adaptive_time_microseconds"}, "times in headers, envelopes and keys have the form of adaptive_time_microseconds here"},
-	"decimal.handling.mode":       {[]string{"precise"}, "decimals in headers, envelopes and keys have the form of precise here"},
 	"field.name.adjustment.mode":  {[]string{"none"}, "names of fields are not changed here"},
 	"schema.name.adjustment.mode": {[]string{"none"}, "names of schemas are not changed here"},
 

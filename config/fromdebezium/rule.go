@@ -31,6 +31,8 @@ func (t *translator) rules(routers []*router, in Input) {
 		{"context_headers", strconv.FormatBool(t.enabled(context, !t.legacy())), context},
 		{"binary", t.word(binary), binary},
 		{"bigint_unsigned", t.word(bigint), bigint},
+		t.mode("time_precision", "time.precision.mode", "adaptive_time_microseconds", "DATE, TIME or DATETIME"),
+		t.mode("decimal_handling", "decimal.handling.mode", "precise", "DECIMAL"),
 	}
 	t.assign(t.tables(), routers)
 	t.line("\ntables:")
@@ -45,6 +47,17 @@ func (t *translator) rules(routers []*router, in Input) {
 			t.rule(one, options)
 		}
 	}
+}
+
+// mode carries over a setting that matters only if a column of some types is published, which the file cannot show.
+func (t *translator) mode(key, from, usual, types string) option {
+	value := t.word(from)
+	if value == "" || value == usual {
+		return option{key, "", from}
+	}
+	t.note(from + " has no equivalent, and matters only if a " + types + " column is in the records. " +
+		`"outbox-relay check" fails if one is.`)
+	return option{key, value, from}
 }
 
 func (t *translator) rule(one table, options []option) {

@@ -156,18 +156,31 @@ func TestLossesAreNamed(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ line, want, inFile string }{
 		{"value.converter=io.confluent.connect.avro.AvroConverter", "value.converter: the converter io.confluent.connect.avro.AvroConverter is not known here", "value_converter: io.confluent.connect.avro.AvroConverter"},
-		{"time.precision.mode=connect", "time.precision.mode: times in headers, envelopes and keys have the form of adaptive_time_microseconds here", "# NOT TRANSLATED"},
-		{"decimal.handling.mode=string", "decimal.handling.mode: decimals in headers", ""},
 		{"transforms=unwrap,outbox\ntransforms.unwrap.type=io.debezium.transforms.ExtractNewRecordState\ntransforms.unwrap.drop=x", "transforms.unwrap.type: the transformation io.debezium.transforms.ExtractNewRecordState does not run here", ""},
 		{"transforms.outbox.table.field.event.schema.version=v", "transforms.outbox.table.field.event.schema.version: this option of the router is not known here", ""},
 		{"column.mask.with.12.chars=a.b.c", "column.mask.with.12.chars: columns are published as they are", ""},
 		{"gtid.source.includes=x", "gtid.source.includes: the transactions of all servers are read", ""},
-		{"made.up=1", "made.up: the setting is not known here", ""},
+		{"made.up=1", "made.up: the setting is not known here", "# NOT TRANSLATED"},
 	} {
 		yaml, losses, err := translate(t, least(c.line), "")
 		if err != nil || len(losses) != 1 || !strings.HasPrefix(losses[0], c.want) || !strings.Contains(yaml, c.inFile) || !strings.Contains(yaml, "#   "+losses[0]) {
 			t.Errorf("%s: %v, %v, want %s\n%s", c.line, losses, err, c.want, yaml)
 		}
+	}
+}
+
+func TestModesOfColumnTypesAreLeftToCheck(t *testing.T) {
+	t.Parallel()
+	yaml, losses, err := translate(t, least("time.precision.mode=connect\ndecimal.handling.mode=String"), "")
+	if err != nil || len(losses) > 0 {
+		t.Fatal(losses, err)
+	}
+	c, err := load(t, yaml)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if d := c.Tables[0].Debezium; d.TimePrecision != "connect" || d.DecimalHandling != "string" {
+		t.Errorf("%+v", d)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"outbox-relay/examples/orders/internal/lab"
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 var (
@@ -42,6 +43,7 @@ func must(tb testing.TB, err error) {
 
 func system(tb testing.TB) *lab.System {
 	tb.Helper()
+	sandbox.SkipIfShort(tb)
 	if shared == nil {
 		var err error
 		shared, err = lab.Start(context.Background(), func(line string) { fmt.Println(line) })

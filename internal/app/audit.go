@@ -14,7 +14,10 @@ import (
 	"outbox-relay/internal/command/audit"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
@@ -54,7 +57,7 @@ func wireAudit(o *relay.Options, cfg *config.Config, f RunOptions) {
 			}
 			return v
 		},
-		Advise: f.CompleteAdvice, Logger: o.Logger,
+		Logger: o.Logger, Grants: deniedGrants(cfg),
 	}
 	o.NewAuditor = func(state json.RawMessage, hooks relay.AuditHooks) relay.Auditor {
 		return audit.New(options, state, hooks)
@@ -120,64 +123,64 @@ func patternsBefore(cfg *config.Config, rule int) (patterns []string) {
 	return patterns
 }
 
-// checkAudit returns the findings of check about the audit.
-func checkAudit(ctx context.Context, cfg *config.Config) (items []preflight.Item) {
+// checkAudit returns the findings of check about the audit. It does not repeat what the earlier items say of Kafka.
+func checkAudit(ctx context.Context, cfg *config.Config, earlier []preflight.Item) []preflight.Item {
 	if !cfg.Audit.Enabled {
 		return nil
 	}
-	add := func(name string, state preflight.State, detail, remedy string) {
-		items = append(items, preflight.Item{Area: "audit", Name: name, State: state, Detail: detail, Remedy: remedy})
-	}
-	var findings []audit.Finding
+	var results []checks.Result
 	rows, err := auditRows(ctx, cfg, *cfg)
 	if err == nil {
 		rows.Conn.Close()
-		findings, err = audit.Check(ctx, rows)
+		results, err = audit.Check(ctx, rows)
 	}
 	if err != nil {
-		add("coverage", preflight.Unknown, relay.Sentence(err), "")
-		return items
+		return []preflight.Item{areaAudit.item(checks.New(checks.Unknown, "coverage", "", relay.Sentence(err)))}
 	}
-	for _, f := range findings {
-		if f.Whole {
-			add("coverage of "+f.Table, preflight.OK, f.Coverage, "")
-		} else {
-			add("coverage of "+f.Table, preflight.Warning, f.Coverage, "see docs/run/monitor.md")
-		}
+	kafkaFailed := func(i preflight.Item) bool { return i.ID.Part == checks.Kafka && i.State == preflight.Failed }
+	if slices.ContainsFunc(earlier, kafkaFailed) {
+		reading := checks.New(checks.Unknown, "reading", "", "not checked until the checks of Kafka pass")
+		return areaAudit.items(append(results, reading))
 	}
-	switch n, err := readableTopics(ctx, cfg, rows.Router); {
-	case kafkaread.Denied(err):
-		add("reading", preflight.Failed, err.Error(), "outbox-relay config grants prints the ACLs")
-	case err != nil:
-		add("reading", preflight.Unknown, relay.Sentence(err), "")
-	default:
-		add("reading", preflight.OK, fmt.Sprintf("the rules' existing topics can be read (%d)", n), "")
-	}
-	return items
+	return areaAudit.items(append(results, checkReading(ctx, cfg, rows.Router)))
 }
 
-// readableTopics fetches from each topic that a rule can name, and counts them.
-func readableTopics(ctx context.Context, cfg *config.Config, rules *router.Router) (n int, err error) {
+// checkReading checks that the audit may read the rules' topics.
+func checkReading(ctx context.Context, cfg *config.Config, rules *router.Router) checks.Result {
+	const name = "reading"
+	switch topics, err := readableTopics(ctx, cfg, rules); {
+	case kafkaread.Denied(err) && len(topics) > 0:
+		return checks.New(checks.Failed, name, "", err.Error(),
+			problem.Run(problem.Fix, "allow it with", KafkaCommands(cfg).AllowTopic(topics[len(topics)-1], admin.Read)))
+	case err != nil:
+		return checks.New(checks.Unknown, name, "", relay.Sentence(err))
+	default:
+		return checks.New(checks.OK, name, "", fmt.Sprintf("the rules' existing topics can be read (%d)", len(topics)))
+	}
+}
+
+// readableTopics makes the audit's requests for each topic that a rule can name. It returns those that it has tried.
+func readableTopics(ctx context.Context, cfg *config.Config, rules *router.Router) (tried []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	cluster, err := kafkaread.Connect(ctx, cfg.Kafka.Brokers, kafkaConn(cfg))
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	defer cluster.Close()
 	topics, err := cluster.Topics()
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	for _, name := range topics {
 		// A template without a prefix also matches the topics of other applications.
 		named := func(u router.TopicUse) bool { return u.Matches(name) && (u.Topic != "" || !u.Matches("~"+name)) }
 		if slices.ContainsFunc(rules.Topics(), named) {
+			tried = append(tried, name)
 			if err := cluster.CanRead(ctx, name); err != nil {
-				return n, err
+				return tried, err
 			}
-			n++
 		}
 	}
-	return n, nil
+	return tried, nil
 }

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
@@ -17,22 +18,26 @@ import (
 
 // Check looks at everything that the relay of a configuration needs.
 func Check(ctx context.Context, cfg *config.Config, f RunOptions) (*preflight.Report, error) {
-	report, stored, err := checkRequirements(ctx, cfg, f)
+	report, stored, err := requirements(ctx, cfg, f)
+	if err == nil {
+		cfg, report, err = f.checkRenamed(ctx, cfg, report, stored)
+	}
 	if err != nil {
 		return nil, err
 	}
-	passed := func(area, name string) bool {
+	passed := func(part checks.Part, name string) bool {
 		return slices.ContainsFunc(report.Items, func(i preflight.Item) bool {
-			return strings.HasPrefix(i.Area, area) && strings.HasPrefix(i.Name, name) && i.State == preflight.OK
+			return i.ID.Is(part, name) && i.State == preflight.OK
 		})
 	}
 	if stored != nil {
 		report.Items = withMissingCopies(ctx, report.Items, cfg)
 	}
-	if passed("after_publish", "table") {
+	if passed(checks.Marking, checks.Table) {
 		report.Items = slices.Concat(report.Items, checkLeftovers(ctx, cfg), checkUnmatched(ctx, cfg, stored))
 	}
-	if passed("source", "login") {
+	if passed(checks.Source, checks.Login) {
+		report.Items = f.withReview(ctx, report.Items, cfg, stored)
 		report.Items = append(report.Items, checkHeadersColumn(ctx, cfg)...)
 		if cfg.Source.Polls() {
 			for _, item := range checkVanishedRows(ctx, cfg) {
@@ -41,13 +46,61 @@ func Check(ctx context.Context, cfg *config.Config, f RunOptions) (*preflight.Re
 		}
 	}
 	report.Items = slices.Concat(withStartWarning(report.Items, cfg),
-		checkBacklog(ctx, cfg), checkTracing(ctx, cfg), checkAudit(ctx, cfg))
+		checkBacklog(ctx, cfg), checkTracing(ctx, cfg), checkAudit(ctx, cfg, report.Items))
+	f.CompleteItems(report.Items)
 	return report, nil
+}
+
+// CompleteItems adds the flags that select this run to the commands of the items' steps, and writes their Remedy and
+// Commands. Call it once for each item.
+func (f RunOptions) CompleteItems(items []preflight.Item) {
+	for i := range items {
+		if item := &items[i]; len(item.Steps) > 0 {
+			item.Steps = item.Steps.Completed(f.CompleteAdvice)
+			item.Remedy, item.Commands = checks.Advice(item.Steps)
+		}
+	}
 }
 
 // checkRequirements is the part of Check on which publishing depends, and which a standby repeats. It also returns the
 // stored checkpoint, or nil.
 func checkRequirements(
+	ctx context.Context, cfg *config.Config, f RunOptions,
+) (*preflight.Report, *checkpoint.Checkpoint, error) {
+	report, stored, err := requirements(ctx, cfg, f)
+	if err == nil {
+		_, report, err = f.checkRenamed(ctx, cfg, report, stored)
+	}
+	if err == nil {
+		f.CompleteItems(report.Items)
+	}
+	return report, stored, err
+}
+
+// checkRenamed replaces a report of requirements if rules have followed their tables to other names. It also returns
+// the configuration that the report is about. stored may be nil.
+func (f RunOptions) checkRenamed(
+	ctx context.Context, cfg *config.Config, report *preflight.Report, stored *checkpoint.Checkpoint,
+) (*config.Config, *preflight.Report, error) {
+	if stored == nil || !slices.ContainsFunc(report.Items, comparesTable) { // the search would wait for the source
+		return cfg, report, nil
+	}
+	plan := planRenames(ctx, cfg, stored, nil)
+	renamed := plan.asChecked(cfg)
+	if renamed != cfg {
+		var err error
+		if report, _, err = requirements(ctx, renamed, f); err != nil {
+			return nil, nil, err
+		}
+	}
+	if plan.next != nil {
+		report.Items = withNextNameGrants(ctx, report.Items, cfg, *plan.next)
+	}
+	return renamed, report, nil
+}
+
+// requirements is checkRequirements without CompleteItems.
+func requirements(
 	ctx context.Context, cfg *config.Config, f RunOptions,
 ) (*preflight.Report, *checkpoint.Checkpoint, error) {
 	login := Login(cfg)
@@ -74,9 +127,6 @@ func checkRequirements(
 				return nil, err
 			}
 		}
-		if e, ok := errors.AsType[*checkpoint.Error](err); ok {
-			e.Hint = f.CompleteAdvice(e.Hint)
-		}
 		return c, err
 	}
 	var polling func(context.Context) []preflight.Item
@@ -95,6 +145,7 @@ func checkRequirements(
 		CheckpointTopic: CheckpointTopic(cfg), ProbeCheckpoint: probeCheckpoint(cfg),
 		PassGap:          cfg.Source.OnGap == config.PolicySkip || cfg.Source.OnGap == config.PolicySnapshot,
 		ContinueDiverged: cfg.Source.OnDivergence == config.PolicyContinue, Origin: originOf(cfg),
+		Audit:   cfg.Audit.Enabled,
 		Polling: polling, DelayColumn: func(t router.TableName) string { return delayColumn(cfg, t) },
 	})
 	if err != nil {
@@ -107,13 +158,13 @@ func checkRequirements(
 	if stored != nil && cfg.Source.Polls() {
 		added := slices.DeleteFunc(namesOf(cfg), func(t string) bool { return router.Watches(stored.Tables, t) })
 		if err := checkPolledTables(cfg, added); err != nil {
-			report.Items = withItem(report.Items,
-				preflight.Item{Area: "checkpoint", Name: "new table", State: preflight.Failed, Detail: err.Error()})
+			report.Items = withItem(report.Items, areaCheckpoint.item(checks.Failure("new table", "", err)))
 		}
 	}
 	marking := withoutRepeats(checkMarking(ctx, cfg), report.Items)
 	report.Items = slices.Concat(report.Items, checkRegistry(ctx, cfg), marking)
 	tolerateUnused(report.Items, cfg)
+	spellOutGrants(ctx, cfg, report.Items)
 	return report, stored, nil
 }
 
@@ -121,7 +172,8 @@ func checkRequirements(
 func withoutRepeats(items, earlier []preflight.Item) []preflight.Item {
 	return slices.DeleteFunc(items, func(item preflight.Item) bool {
 		return slices.ContainsFunc(earlier, func(e preflight.Item) bool {
-			return e.State == preflight.Failed && e.Name == item.Name && e.Detail == item.Detail
+			return e.State == preflight.Failed && e.ID.Name == item.ID.Name && e.ID.Subject == item.ID.Subject &&
+				e.Detail == item.Detail
 		})
 	})
 }
@@ -131,12 +183,12 @@ func withoutRepeats(items, earlier []preflight.Item) []preflight.Item {
 func tolerateUnused(items []preflight.Item, cfg *config.Config) {
 	found := map[string]bool{}
 	for i, item := range items {
-		name := strings.ToLower(item.Name)
+		table := strings.ToLower(item.ID.Subject)
 		switch {
-		case strings.HasPrefix(item.Area, "source"):
-			found[name] = found[name] || item.State == preflight.OK || item.Effect != preflight.Tolerated
-		case item.Area == "after_publish" && strings.HasPrefix(name, "table ") && !found[name],
-			item.Area == "spool" && cfg.Limits.SpoolDir == "":
+		case item.ID.Is(checks.Source, checks.Table):
+			found[table] = found[table] || item.State == preflight.OK || item.Effect != preflight.Tolerated
+		case item.ID.Is(checks.Marking, checks.Table) && !found[table],
+			item.ID.Part == checks.Spool && cfg.Limits.SpoolDir == "":
 			items[i].Effect = preflight.Tolerated
 		}
 	}
@@ -153,14 +205,12 @@ func withItem(items []preflight.Item, item preflight.Item) []preflight.Item {
 
 // checkPolling returns the items of the source in poll mode.
 func checkPolling(ctx context.Context, cfg *config.Config) []preflight.Item {
-	server, findings, err := poll.Check(ctx, pollOptions(cfg, nil))
-	login := preflight.Item{Area: "source", Name: "login", State: preflight.OK}
-	login.Detail = "user " + cfg.Source.User + " polls the primary at " + server
+	server, results, err := poll.Check(ctx, pollOptions(cfg, nil))
 	if err != nil {
-		login.State, login.Detail = preflight.Failed, err.Error()
-		login.Effect = loginEffect(err)
+		return []preflight.Item{areaSource.unreachable(checks.Login, err)}
 	}
-	return append([]preflight.Item{login}, pollItems(login.Area, findings)...)
+	login := checks.New(checks.OK, checks.Login, "", "user "+cfg.Source.User+" polls the primary at "+server)
+	return areaSource.items(slices.Insert(results, 0, login))
 }
 
 // delayColumn returns the name of the column with which poll mode would delay a table's rows.
@@ -173,25 +223,5 @@ func checkBacklog(ctx context.Context, cfg *config.Config) []preflight.Item {
 	if cfg.Source.Polls() || !writesRows(MarkRules(cfg)) {
 		return nil
 	}
-	return pollItems("backlog metrics", poll.CheckBacklog(ctx, pollOptions(cfg, nil)))
-}
-
-func pollItems(area string, findings []poll.Finding) (items []preflight.Item) {
-	for _, f := range findings {
-		item := preflight.Item{
-			Area: area, Name: f.Topic + " " + f.Table.String(), State: preflight.State(f.Severity),
-			Detail: f.Detail, Remedy: f.Remedy,
-		}
-		if f.Table.Name == "" {
-			item.Name = f.Topic
-		}
-		if f.Topic == "rules of" { // a running relay only warns of them
-			item.Effect = preflight.Tolerated
-		}
-		if f.Command != "" {
-			item.Commands = []string{f.Command}
-		}
-		items = append(items, item)
-	}
-	return items
+	return areaBacklog.items(poll.CheckBacklog(ctx, pollOptions(cfg, nil)))
 }

@@ -5,8 +5,11 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,6 +17,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
+	"outbox-relay/internal/support/authtoken"
 	"outbox-relay/internal/testkit/fakemysql"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -130,5 +134,27 @@ func TestClientIDAndExtensionsReachTheConnection(t *testing.T) {
 	renewed, err := c.Net.SASL.TokenProvider.Token()
 	if err != nil || c.ClientID != "billing" || first.Extensions["pool"] != "a" || renewed.Extensions["pool"] != "a" {
 		t.Errorf("client %s sends %v, then %v (%v)", c.ClientID, first.Extensions, renewed, err)
+	}
+}
+
+// MSK refuses to renew a login under another session name, and the SDK would make one up at each refresh.
+func TestAWebIdentityKeepsItsSessionName(t *testing.T) {
+	dummyAWS(t)
+	var session atomic.Value
+	sts := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		session.Store(r.FormValue("RoleSessionName"))
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	defer sts.Close()
+	t.Setenv("AWS_ENDPOINT_URL_STS", sts.URL)
+	t.Setenv("AWS_ACCESS_KEY_ID", "")
+	t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/relay")
+	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", os.DevNull)
+	for own, want := range map[string]string{"": "outbox-relay", "chosen": "chosen"} {
+		t.Setenv("AWS_ROLE_SESSION_NAME", own)
+		_, err := authtoken.NewAWS(config.AWS{Region: "eu-west-1"}).MSK(t.Context(), "127.0.0.1:9098")
+		if got := session.Load(); got != want {
+			t.Errorf("the session is called %v, want %s: %v", got, want, err)
+		}
 	}
 }

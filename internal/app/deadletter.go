@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"outbox-relay/config"
@@ -97,26 +96,22 @@ func usedPoisonTopics(ctx context.Context, cfg *config.Config) ([]string, error)
 // deadLetterHeartbeats is the interval at which dead letters are counted, in units of source.heartbeat.
 const deadLetterHeartbeats = 6
 
-// wireDeadLetterBacklog adds the metrics of waiting dead letters to Options.Monitor. A skip starts a new session, which
+// wireDeadLetterBacklog adds the count of waiting dead letters to Options.Monitor. A skip starts a new session, which
 // looks for the topics again.
 func wireDeadLetterBacklog(o *relay.Options, cfg *config.Config) {
 	if o.Registerer == nil {
 		return
 	}
 	backlog := &redrive.Backlog{
-		Kafka: KafkaOptions(cfg), Relay: cfg.Name, Logger: o.Logger,
+		Kafka: KafkaOptions(cfg), Relay: cfg.Name, Logger: o.Logger, Commands: KafkaCommands(cfg),
 		Topics: func(ctx context.Context) ([]string, error) { return usedPoisonTopics(ctx, cfg) },
+		Parks:  func(topic string) bool { return slices.Contains(parkingTopics(cfg), topic) },
 	}
 	o.Registerer.MustRegister(backlog)
-	other := o.Monitor
-	o.Monitor = func(ctx context.Context) {
-		var wg sync.WaitGroup
-		wg.Go(func() { backlog.Run(ctx, deadLetterHeartbeats*cfg.Source.Heartbeat) })
-		if other != nil {
-			other(ctx)
-		}
-		wg.Wait()
-	}
+	o.DeadLetters = backlog
+	addMonitor(o, func(ctx context.Context) {
+		backlog.Run(ctx, cfg.Source.Heartbeat, deadLetterHeartbeats*cfg.Source.Heartbeat)
+	})
 }
 
 // RedriveGroup returns the consumer group that holds the state of the relay's dead letters.

@@ -194,7 +194,7 @@ func findPosition(
 	return position, found, nil
 }
 
-// DismissStopped removes a possible loss or updated rows from the checkpoint of a relay that is not running.
+// DismissStopped removes a possible loss, updated rows or skipped rows from a stopped relay's checkpoint.
 func DismissStopped(ctx context.Context, cfg *config.Config, id string) error {
 	editor, err := OpenEditor(ctx, cfg, false)
 	if err != nil {
@@ -205,12 +205,15 @@ func DismissStopped(ctx context.Context, cfg *config.Config, id string) error {
 	if err != nil {
 		return err
 	}
-	rest, found := c.Updated.Without(id)
-	if !found && !c.Losses.Has(id) {
+	updates, isUpdate := c.Updated.Without(id)
+	skipped, isSkipped := c.Skipped.Without(id)
+	filled, isFilled := c.Filled.Without(id)
+	if !isUpdate && !isSkipped && !isFilled && !c.Incidents.Has(id) && !c.Losses.Has(id) {
 		return fmt.Errorf("nothing was dismissed: no possible loss has the id %q; see outbox-relay checkpoint show", id)
 	}
 	c.Losses = c.Losses.Without(id)
-	c.Updated = rest
+	c.Updated, c.Skipped = updates, skipped
+	c.Filled, c.Incidents = filled, c.Incidents.Without(id)
 	c.FencingToken++ // an instance that was frozen during a save must not undo this
 	return editor.Save(ctx, c)
 }

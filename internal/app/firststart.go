@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/timearg"
 )
@@ -67,12 +68,12 @@ func (f RunOptions) checkOtherStores(ctx context.Context, cfg *config.Config, ti
 	if c == nil {
 		return nil
 	}
-	return &checkpoint.Error{
+	refusal := &checkpoint.Error{
 		Op: "loading checkpoint", Path: absoluteLocation(cfg),
 		Err: ConfigError(fmt.Sprintf("there is none, but this relay has one in %s, and source.start: %s would "+
 			"skip the rows written since", absoluteLocation(store), cfg.Source.Start)),
-		Hint: f.CompleteAdvice(moveAdvice(store, cfg, c)),
 	}
+	return refusal.Advise(moveAdvice(store, cfg)...)
 }
 
 // newestElsewhere returns the newest checkpoint of the other stores and the configuration that leads to it, or nil.
@@ -117,24 +118,26 @@ func (f RunOptions) otherStores(cfg *config.Config) (others []*config.Config) {
 	return others
 }
 
-// moveAdvice says how to give up c, which is in the store of from, and last how to continue from it.
-func moveAdvice(from, to *config.Config, c *checkpoint.Checkpoint) string {
+// moveAdvice says how to give up the checkpoint in the store of from, and last how to continue from it.
+func moveAdvice(from, to *config.Config) problem.Steps {
 	location := absoluteLocation(from)
 	remove := "outbox-relay checkpoint reset --set checkpoint.store=" + from.Checkpoint.Store
-	switch {
-	case from.Checkpoint.Store == config.StoreFile:
+	move := "outbox-relay checkpoint move --from checkpoint.store=" + from.Checkpoint.Store
+	if from.Checkpoint.Store == config.StoreFile {
 		remove = "rm -f " + quote.Shell(location) + " " + quote.Shell(location+".backup")
-	case to.Kafka.Delivery == config.DeliveryExactlyOnce:
+		move += " --from " + quote.Shell("checkpoint.path="+location)
+	} else if to.Kafka.Delivery == config.DeliveryExactlyOnce {
 		remove += " --set kafka.delivery=at-least-once"
 	}
-	advice := "to start afresh without those rows, remove it (" + remove + "); "
-	switch {
-	case from.Checkpoint.Store == to.Checkpoint.Store:
-		return advice + "to continue from it, make checkpoint.path absolute, or run in " + Absolute(filepath.Dir(to.File))
-	case c.Snapshot.Reading():
-		return advice + "to move it, first finish its snapshot with checkpoint.store: " + from.Checkpoint.Store
+	if to.Kafka.Delivery == config.DeliveryExactlyOnce {
+		move += " --from kafka.delivery=at-least-once"
 	}
-	return advice + "to move it, run: outbox-relay checkpoint set " + quote.Shell(c.GTIDSet.String())
+	steps := problem.Steps{problem.Run(problem.GiveUp, "to start afresh without those rows, remove it with", remove)}
+	if from.Checkpoint.Store == to.Checkpoint.Store {
+		return append(steps,
+			problem.Do("to continue from it, make checkpoint.path absolute, or run in "+Absolute(filepath.Dir(to.File))))
+	}
+	return append(steps, problem.Run(problem.Fix, "to move it, run", move))
 }
 
 // peekCheckpoint returns relay.Options.PeekCheckpoint. It is nil if source.start repeats the binlog.

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/table/mark"
@@ -36,30 +37,49 @@ func SourceGrants(cfg *config.Config) (grants []preflight.Grant) {
 		add("REPLICATION CLIENT", "*.*", tellsReplica)
 	}
 	for _, r := range rules {
-		table := servercheck.Table(r.Table).GrantTarget()
-		switch {
-		case cfg.Source.Polls():
-			add("SELECT, UPDATE", table, "to poll, claim and mark rows")
-		case r.Policy.Action == mark.None:
-			continue
-		default:
-			add("UPDATE", table, "to mark rows as published or failed (after_publish)")
-		}
-		if r.Policy.Deletes() {
-			add("DELETE", table, "to delete published rows (after_publish)")
-		}
-		if archive, ok := r.Policy.ArchiveOf(r.Table); ok {
-			add("INSERT", servercheck.Table(archive).GrantTarget(), "to archive published rows (after_publish.archive)")
-			if r.Policy.ArchiveRetention > 0 {
-				add("SELECT, DELETE", servercheck.Table(archive).GrantTarget(),
-					"to delete archived rows (after_publish.archive_retention)")
-			}
-		}
-		if r.Policy.MinimalRowImage {
-			add("SESSION_VARIABLES_ADMIN", "*.*", "for after_publish.minimal_row_image; MySQL 5.7 needs SUPER instead")
+		for _, g := range writeGrants(cfg, r.Table, r.Policy) {
+			add(g.Privileges, g.On, g.Why)
 		}
 	}
 	return grants
+}
+
+// writeGrants returns the privileges that polling, marking and deleting need for a table or a pattern.
+func writeGrants(cfg *config.Config, name binlog.TableName, policy mark.Policy) (grants []preflight.Grant) {
+	add := func(privileges, on, why string) {
+		grants = append(grants, preflight.Grant{Privileges: privileges, On: on, Why: why})
+	}
+	table := servercheck.Table(name).GrantTarget()
+	switch {
+	case cfg.Source.Polls():
+		add("SELECT, UPDATE", table, "to poll, claim and mark rows")
+	case policy.Action == mark.None:
+		return nil
+	default:
+		add("UPDATE", table, "to mark rows as published or failed (after_publish)")
+	}
+	if policy.Deletes() {
+		add("DELETE", table, "to delete published rows (after_publish)")
+	}
+	if archive, ok := policy.ArchiveOf(name); ok {
+		add("INSERT", servercheck.Table(archive).GrantTarget(), "to archive published rows (after_publish.archive)")
+		if policy.ArchiveRetention > 0 {
+			add("SELECT, DELETE", servercheck.Table(archive).GrantTarget(),
+				"to delete archived rows (after_publish.archive_retention)")
+		}
+	}
+	if policy.MinimalRowImage {
+		add("SESSION_VARIABLES_ADMIN", "*.*", "for after_publish.minimal_row_image; MySQL 5.7 needs SUPER instead, "+
+			"and the administrator of Cloud SQL cannot grant it")
+	}
+	return grants
+}
+
+// OptionalGrant reports whether a privilege serves only what the relay can do without, and may be one that the
+// administrator of a managed server cannot give.
+func OptionalGrant(g preflight.Grant) bool {
+	return g.On == servercheck.RDSConfiguration ||
+		slices.Contains([]string{"XA_RECOVER_ADMIN", "SESSION_VARIABLES_ADMIN", "BINLOG ADMIN"}, g.Privileges)
 }
 
 // isRDS reports whether an address is an endpoint of RDS or Aurora. Behind another name, check prints the grant.
@@ -89,6 +109,10 @@ func sourceConnections(cfg *config.Config) int {
 	return need
 }
 
+var minimalImageOnMariaDB = preflight.Grant{
+	Privileges: "BINLOG ADMIN", On: "*.*", Why: "on MariaDB, for after_publish.minimal_row_image",
+}
+
 // MariaDBGrants returns the privileges that only MariaDB has, and needs besides SourceGrants.
 func MariaDBGrants(cfg *config.Config) (grants []preflight.Grant) {
 	add := func(privileges, why string) {
@@ -100,7 +124,7 @@ func MariaDBGrants(cfg *config.Config) (grants []preflight.Grant) {
 		add("SLAVE MONITOR", tellsReplica)
 	}
 	if slices.ContainsFunc(MarkRules(cfg), func(r mark.Rule) bool { return r.Policy.MinimalRowImage }) {
-		add("BINLOG ADMIN", "for after_publish.minimal_row_image")
+		grants = append(grants, minimalImageOnMariaDB)
 	}
 	return grants
 }

@@ -50,7 +50,7 @@ func newKafkaSink(
 
 func kafkaConn(cfg *config.Config) conn.Options {
 	k := KafkaOptions(cfg)
-	return conn.Options{ClientID: k.ClientID, TLS: k.TLS, SASL: k.SASL, Bootstrap: k.Brokers}
+	return conn.Options{ClientID: k.ClientID, TLS: k.TLS, SASL: k.SASL, Bootstrap: k.Brokers, Relay: k.Relay}
 }
 
 // KafkaOptions returns the publisher's options without callbacks.
@@ -59,6 +59,7 @@ func KafkaOptions(cfg *config.Config) kafka.Options {
 	o := kafka.Options{
 		Brokers: k.Brokers, ClientID: cmp.Or(k.ClientID, "outbox-relay-"+cfg.Name),
 		SASL:        kafkaLogin(&k),
+		Relay:       adminRelay(cfg),
 		Compression: k.Compression, Partitioner: k.Partitioner, MaxRequestSize: int(k.MaxRequestSize),
 		Idle: cfg.Source.Heartbeat, Window: share(cfg, windowShare), TopicsLimit: cfg.Limits.Topics,
 		CreateTopics: kafka.CreateTopics{

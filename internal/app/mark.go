@@ -84,7 +84,7 @@ func primaryOf(cfg *config.Config) primary.Finder {
 func commandMarking(cfg *config.Config) *mark.Options {
 	return &mark.Options{
 		Rules: MarkRules(cfg), Primary: primaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
-		Metrics: mark.NewMetrics(nil), Logger: slog.New(slog.DiscardHandler),
+		Metrics: mark.NewMetrics(nil), Logger: slog.New(slog.DiscardHandler), Grants: deniedGrants(cfg),
 	}
 }
 
@@ -96,7 +96,8 @@ func wireMarking(o *relay.Options, cfg *config.Config) {
 	}
 	o.AfterPublish = &mark.Options{
 		Rules: rules, Primary: primaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
-		Metrics: mark.NewMetrics(o.Registerer), Logger: o.Logger, ReadHistory: earlierMarkRules,
+		Metrics: mark.NewMetrics(o.Registerer), Logger: o.Logger, ReadHistory: earlierMarkRules, Routes: new(routes(cfg)),
+		Grants: deniedGrants(cfg),
 	}
 	if cfg.Source.Mode == config.ModePoll {
 		return
@@ -120,26 +121,11 @@ func checkMarking(ctx context.Context, cfg *config.Config) (items []preflight.It
 	if !writesRows(rules) {
 		return nil
 	}
-	add := func(name string, state preflight.State, detail string) {
-		items = append(items, preflight.Item{Area: "after_publish", Name: name, State: state, Detail: detail})
-	}
-	findings, err := rules.Check(ctx, primaryOf(cfg))
+	results, err := rules.Check(ctx, primaryOf(cfg))
 	if err != nil {
-		add("primary", preflight.Failed, err.Error())
-		items[0].Effect = loginEffect(err)
+		items = append(items, areaMarking.unreachable("primary", err))
 	}
-	for _, f := range findings {
-		name := "table " + f.Table.String()
-		if f.Err != nil {
-			add(name, preflight.Failed, f.Err.Error())
-			continue
-		}
-		add(name, preflight.OK, f.Effect)
-		for _, warning := range f.Warnings {
-			add(name, preflight.Warning, warning)
-		}
-	}
-	return items
+	return append(items, areaMarking.items(results)...)
 }
 
 // markingDelay is how far marking may be behind the checkpoint before check warns, apart from the audit's delay.
@@ -161,21 +147,15 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 		}
 		age = time.Since(c.Last.CommitTime()) + markingDelay + 2*cfg.Audit.Delay
 	}
-	return pollItems("after_publish", poll.CheckLeftovers(ctx, pollOptions(cfg, nil), age))
+	return areaMarking.items(poll.CheckLeftovers(ctx, pollOptions(cfg, nil), age))
 }
 
 // checkUnmatched returns the warnings about expired rows that no rule matches. stored may be nil.
-func checkUnmatched(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) (items []preflight.Item) {
+func checkUnmatched(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) []preflight.Item {
 	o := commandMarking(cfg)
 	if stored != nil {
 		o.Earlier = earlierMarkRules(stored)
 	}
 	found, _ := mark.FindUnmatched(ctx, o) // other checks report a table that cannot be read
-	for _, f := range found {
-		items = append(items, preflight.Item{
-			Area: "after_publish", Name: "kept rows of " + f.Table.String(), State: preflight.Warning,
-			Detail: f.Detail, Remedy: f.Remedy,
-		})
-	}
-	return items
+	return areaMarking.items(found)
 }

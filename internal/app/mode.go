@@ -60,16 +60,15 @@ func (s modeStore) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
 
 // checkMode returns a ConfigError if c was saved in the other mode.
 func (f RunOptions) checkMode(cfg *config.Config, c *checkpoint.Checkpoint) error {
-	f.Sink = SinkKafka // the switch is that of the Kafka run
 	switch {
 	case c.Polling == cfg.Source.Polls():
 		return nil
 	case c.Polling:
 		return ConfigError("this relay has been polling, so it has no binlog position; set source.mode to poll, " +
-			"or stop all its instances and run: outbox-relay switch-mode binlog" + f.selectors())
+			"or stop all its instances and run: " + f.CompleteAdvice("outbox-relay switch-mode binlog"))
 	}
 	return ConfigError("this relay has been reading the binlog, and polling would publish its unmarked rows again; " +
-		"set source.mode to binlog, or stop all its instances and run: outbox-relay switch-mode poll" + f.selectors())
+		"set source.mode to binlog, or stop all its instances and run: " + f.CompleteAdvice("outbox-relay switch-mode poll"))
 }
 
 // trickleSaveInterval spares the binlog, to which each save in the MySQL store adds several kilobytes. A user who has

@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/relay/preflight"
 )
 
@@ -12,14 +14,14 @@ func withClusterWarning(items []preflight.Item, c *checkpoint.Checkpoint, id str
 	if c == nil || c.KafkaCluster == "" || id == "" || id == c.KafkaCluster {
 		return items
 	}
-	remedy := "if the move is meant, first redrive any dead letters, and let consumers finish the old cluster; " +
-		"stop the relay, and run outbox-relay checkpoint move --from kafka.brokers=OLD"
+	steps := problem.Steps{problem.Run(problem.Fix,
+		"if the move is meant, first redrive any dead letters, and let consumers finish the old cluster; "+
+			"stop the relay, and run", "outbox-relay checkpoint move --from kafka.brokers=<old>")}
 	if !c.Polling {
-		remedy += "; if this is a mirror that lags, rewind first with outbox-relay checkpoint set --time TIME"
+		steps = append(steps, problem.Run(problem.Publish, "if this is a mirror that lags, rewind first with",
+			"outbox-relay checkpoint set --time <time>"))
 	}
-	return withItem(items, preflight.Item{
-		Area: "kafka", Name: "cluster", State: preflight.Warning, Remedy: remedy,
-		Detail: fmt.Sprintf("this is cluster %q, but earlier rows went to %q: a run records a possible loss",
-			id, c.KafkaCluster),
-	})
+	what := fmt.Sprintf("this is cluster %q, but earlier rows went to %q: a run records a possible loss",
+		id, c.KafkaCluster)
+	return withItem(items, areaKafka.item(checks.New(checks.Warning, "cluster", "", what, steps...)))
 }

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/problem"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
@@ -144,13 +145,16 @@ func (r *Reloader) WatchOverlaps(ctx context.Context) {
 
 // setOverlaps replaces the runner's warnings, and logs the new ones.
 func (r *Runner) setOverlaps(items []preflight.Item) {
-	var warnings []string
+	var found []problem.Problem
 	for _, item := range items {
-		warnings = append(warnings, item.Detail+"; "+item.Remedy)
+		found = append(found, problem.Problem{
+			Code: problem.RuleWarning, Reason: "overlap", What: item.Detail, Subject: item.Detail,
+			Steps: problem.Hint(item.Remedy),
+		})
 	}
-	known := r.overlaps.Swap(&warnings)
-	for _, warning := range warnings {
-		if known == nil || !slices.Contains(*known, warning) {
+	known := r.overlaps.Swap(&found)
+	for _, warning := range problem.Lines(found) {
+		if known == nil || !slices.Contains(problem.Lines(*known), warning) {
 			r.log.Warn("two sources read the same table", "detail", warning)
 		}
 	}

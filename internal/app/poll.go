@@ -28,7 +28,7 @@ const (
 // pollOptions returns the options of the poller, the backlog monitor and their checks, without Marked.
 func pollOptions(cfg *config.Config, log *slog.Logger) poll.Options {
 	return poll.Options{
-		Name: cfg.Name, Routes: routes(cfg), Marking: MarkRules(cfg), Logger: log,
+		Name: cfg.Name, Routes: routes(cfg), Marking: MarkRules(cfg), Logger: log, Grants: deniedGrants(cfg),
 		Primary: primaryOf(cfg), Cluster: fmt.Sprint(slices.Sorted(slices.Values(cfg.Kafka.Brokers))),
 		Settings: func(table binlog.TableName, foldCase bool) poll.Settings {
 			return pollSettings(rulesCovering(cfg, router.TableName(table), foldCase))
@@ -104,6 +104,9 @@ func wireBacklog(o *relay.Options, cfg *config.Config) {
 	backlog := poll.NewBacklog(pollOptions(cfg, o.Logger))
 	o.Registerer.MustRegister(backlog)
 	o.Monitor = func(ctx context.Context) { backlog.Run(ctx, cfg.Source.Heartbeat) }
+	if !cfg.Source.Polls() {
+		o.PendingRows = stalePending{backlog, MarkRules(cfg), markingDelay + 2*cfg.Audit.Delay}
+	}
 }
 
 // checkPolledTables returns a ConfigError if a table that is new to the checkpoint asks to omit its earlier rows.

@@ -22,6 +22,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/kafka/tracing"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay"
 	"outbox-relay/relay/stdout"
@@ -129,6 +130,9 @@ func RelayOptions(
 		wireStdout(&o, cfg, own, f)
 	} else {
 		wireKafka(&o, cfg, cmp.Or(f.store, new(checkpoint.Store)), f.tracer)
+		o.Review = func(ctx context.Context, c *checkpoint.Checkpoint, first bool) *problem.Problem {
+			return f.review(ctx, cfg, c, first)
+		}
 		wireStandby(&o, cfg, f)
 		wireAudit(&o, cfg, f)
 	}
@@ -169,6 +173,7 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 		o.Trace = tracer.Sampler().Sample
 	}
 	o.WatchSink, o.KafkaCluster = true, clusterOf(cfg).ID
+	o.TopicIDs = &clusterOf(cfg).Topics
 	o.MissingPoisonTopic = func(ctx context.Context, rule int) string { return missingPoisonTopic(ctx, cfg, rule) }
 	o.Omitted = func(ctx context.Context) *loss.Loss { return omittedAtStart(ctx, cfg) }
 	wireMarking(o, cfg)

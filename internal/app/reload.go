@@ -17,6 +17,8 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 )
@@ -41,8 +43,9 @@ type Reloader struct {
 	changed chan struct{} // wakes WatchOverlaps after a reload
 	leases  lease.Group
 
-	reloads *prometheus.CounterVec
-	failure atomic.Pointer[string] // why the last reload failed; nil if it did not
+	reloads   *prometheus.CounterVec
+	reloading sync.Mutex
+	failure   atomic.Pointer[problem.Problem] // why the last reload failed; nil if it did not
 }
 
 // NewReloader returns the reloader of a process that starts with cfg. level is the level of log.
@@ -74,6 +77,9 @@ func (r *Reloader) Add(one *config.Config, f RunOptions, log *slog.Logger) *Runn
 	runner := &Runner{
 		cfg: one, flags: f, log: log, reloadError: &r.failure, reverted: func(err error) { r.failed(log, err) },
 	}
+	if f.Sink == SinkKafka {
+		runner.location = absoluteLocation(one)
+	}
 	if entries := r.first.Sources; len(entries) > 0 {
 		runner.entry = entries[len(r.runners)].Name
 	}
@@ -81,20 +87,22 @@ func (r *Reloader) Add(one *config.Config, f RunOptions, log *slog.Logger) *Runn
 	return runner
 }
 
-// Reload applies the configuration that load returns, or changes nothing. It logs and counts the result. Calls must
-// not overlap.
-func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, error)) {
+// Reload applies the configuration that load returns, or changes nothing. It logs, counts and returns the result.
+// Calls wait for each other.
+func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, error)) error {
+	r.reloading.Lock()
+	defer r.reloading.Unlock()
 	cfg, err := load()
 	var changed map[*Runner]*config.Config
 	if err == nil {
 		changed, err = r.plan(ctx, cfg)
 	}
 	if ctx.Err() != nil {
-		return
+		return ctx.Err()
 	}
 	if err != nil {
 		r.failed(r.log, err)
-		return
+		return err
 	}
 	r.failure.Store(nil) // first, because a runner may still revert
 	var wg sync.WaitGroup
@@ -116,11 +124,17 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 	r.log.Info("configuration reloaded", "rules_changed", len(changed) > 0, "log_level", cfg.Log.Level)
 	r.level.Set(level)
 	r.reloads.WithLabelValues("success").Inc()
+	if failure := r.failure.Load(); failure != nil {
+		return errors.New(failure.Line())
+	}
+	return nil
 }
 
 func (r *Reloader) failed(log *slog.Logger, err error) {
 	log.Error("reload failed; the previous configuration keeps running", "err", relay.Sentence(err))
-	r.failure.Store(new(strings.Join(strings.Fields(relay.Sentence(err)), " ")))
+	failure := problem.From(problem.ReloadFailed, err)
+	failure.What = strings.Join(strings.Fields(failure.What), " ")
+	r.failure.Store(&failure)
 	r.reloads.WithLabelValues("failure").Inc()
 }
 
@@ -130,8 +144,8 @@ func (r *Reloader) plan(ctx context.Context, cfg *config.Config) (map[*Runner]*c
 		return ruleKeys.MatchString(key) || harmlessKeys.MatchString(key)
 	})
 	if len(fixed) > 0 {
-		return nil, fmt.Errorf("these keys need a restart: %s; restart the relay, or change them back and reload",
-			strings.Join(fixed, ", "))
+		return nil, problem.Wrap(fmt.Errorf("these keys need a restart: %s", strings.Join(fixed, ", ")),
+			problem.Do("restart the relay, or change them back and reload"))
 	}
 	ctx, cancel := context.WithTimeout(ctx, reloadCheckTimeout)
 	defer cancel()
@@ -182,25 +196,28 @@ func (r *Runner) retryHalt(ctx context.Context) {
 // canRestart returns an error if replacing the relay now could lose or repeat rows.
 func (r *Runner) canRestart(ctx context.Context) error {
 	if reason := r.Status().Checkpoint.Error; reason != "" {
-		return fmt.Errorf("it cannot save its checkpoint: %s; reload when it can", reason)
+		return problem.Wrap(fmt.Errorf("it cannot save its checkpoint: %s", reason), problem.Do("reload when it can"))
 	}
 	return r.current().CanRestart(ctx)
 }
 
 func kafkaUnusable(i preflight.Item) bool {
-	return i.Area == "kafka" && (i.Name == "topics" || i.Name == "brokers") && i.State != preflight.OK
+	return (i.ID.Is(checks.Kafka, checks.Topics) || i.ID.Is(checks.Kafka, checks.Brokers)) && i.State != preflight.OK
+}
+
+// comparesTable reports whether an item comes from comparing the rules with the source's tables.
+func comparesTable(i preflight.Item) bool {
+	return i.ID.Is(checks.Source, checks.Table) || i.ID.Is(checks.Source, checks.Tables)
 }
 
 // sameFinding reports whether two checks found the same. A finding about a rule may have moved to another index. The
 // details of other findings hold figures that change.
 func sameFinding(a, b preflight.Item) bool {
-	text := func(i preflight.Item) string {
-		if strings.HasPrefix(i.Name, "table") {
-			return ruleIndex.ReplaceAllString(i.Name+" "+i.Detail, "")
-		}
-		return i.Name
+	if a.ID != b.ID || a.State != b.State || a.Area != b.Area { // the area tells servers apart
+		return false
 	}
-	return a.State == b.State && a.Area == b.Area && text(a) == text(b)
+	aboutRule := comparesTable(a) || a.ID.Is(checks.Marking, checks.Table) || a.ID.Is(checks.Registry, checks.Schema)
+	return !aboutRule || ruleIndex.ReplaceAllString(a.Detail, "") == ruleIndex.ReplaceAllString(b.Detail, "")
 }
 
 // checkRules returns the failures that the check command finds with cfg but not with the running configuration.
@@ -212,12 +229,14 @@ func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(report.Items, func(i preflight.Item) bool { return strings.HasPrefix(i.Name, "table") }) {
-		return errors.New("cannot compare the rules with the tables; reload when MySQL responds")
+	if !slices.ContainsFunc(report.Items, comparesTable) {
+		return problem.Wrap(errors.New("cannot compare the rules with the tables"),
+			problem.Do("reload when MySQL responds"))
 	}
 	// The topics would be unchecked, and the rows in flight could be published under both sets of rules.
 	if r.flags.Sink == SinkKafka && slices.ContainsFunc(report.Items, kafkaUnusable) {
-		return errors.New("cannot compare the rules with the topics; reload when Kafka responds")
+		return problem.Wrap(errors.New("cannot compare the rules with the topics"),
+			problem.Do("reload when Kafka responds"))
 	}
 	if report.Count(preflight.Failed) == 0 {
 		return ctx.Err()
@@ -234,7 +253,7 @@ func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 		}
 	}
 	if len(failures) > 0 {
-		return errors.New(strings.Join(failures, "; "))
+		return errors.New(problem.Join(failures...))
 	}
 	return ctx.Err()
 }

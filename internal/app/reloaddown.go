@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/problem"
 )
 
 // derivedKeys differ between sources with the same rules, because their defaults contain the relay's name.
@@ -40,7 +41,8 @@ func sameRules(a, b *config.Config) bool {
 func (r *Runner) canReloadWhileDown() error {
 	st := r.Status()
 	if st.Sink.InFlightRecords > 0 || st.Sink.InFlightTransactions > 0 || st.Stall != nil {
-		return errors.New("its server is down, and some of its rows are not published yet; reload when MySQL responds")
+		return problem.Wrap(errors.New("its server is down, and some of its rows are not published yet"),
+			problem.Do("reload when MySQL responds"))
 	}
 	r.log.Warn("the server is down; relying on another source's check of the same rules")
 	return nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
 	"outbox-relay/internal/command/audit"
 	"outbox-relay/internal/command/outboxread"
@@ -36,6 +37,12 @@ func ruleHistory(cfg *config.Config) *rulehistory.Options {
 		},
 		Contents: func(ctx context.Context, tables []string) map[string]rulehistory.Content {
 			return contentsOf(ctx, cfg, tables)
+		},
+		Unread: func(ctx context.Context, start *gtid.Set, watched []string) rulehistory.Renames {
+			if cfg.Source.Polls() {
+				return rulehistory.Renames{}
+			}
+			return unreadRenames(ctx, cfg, start, watched, nil)
 		},
 	}
 }

@@ -14,23 +14,28 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/report"
 	"outbox-relay/relay"
 )
 
 // Runner runs the relay of one source, and replaces it when the rules change. Open and Run belong to one goroutine.
 // The other methods are safe for concurrent use after the first Open.
 type Runner struct {
+	location    string // of its checkpoint; empty unless it publishes to Kafka
 	entry       string // its name in sources, or empty
 	flags       RunOptions
 	log         *slog.Logger
 	metrics     *relay.Registrations
-	reverted    func(error)              // reports that reloaded rules could not start
-	reloadError *atomic.Pointer[string]  // why the process's last reload failed; holds nil if it did not
-	overlaps    atomic.Pointer[[]string] // warnings about tables that other sources read too
+	reverted    func(error)                       // reports that reloaded rules could not start
+	reloadError *atomic.Pointer[problem.Problem]  // why the process's last reload failed; holds nil if it did not
+	overlaps    atomic.Pointer[[]problem.Problem] // warnings about tables that other sources read too
+	tables      atomic.Int64                      // how many the rules match
 
 	mu       sync.Mutex
 	cfg      *config.Config
 	fallback *config.Config // the one before the last reload, or nil
+	awaited  newNames       // the tables that relay reads under their old names
 	relay    *relay.Relay
 	opened   *config.Config          // of relay
 	stop     context.CancelCauseFunc // ends the running relay; nil if none runs
@@ -49,11 +54,16 @@ func (r *Runner) Open(reg prometheus.Registerer) error {
 // open replaces the relay, which must not be running. mu is held.
 func (r *Runner) open() error {
 	r.metrics.UnregisterAll()
-	o, err := RelayOptions(r.cfg, r.flags, r.log, r.metrics)
+	if r.opened != r.cfg {
+		r.awaited = nil
+	}
+	o, err := RelayOptions(r.awaited.withOldNames(r.cfg), r.flags, r.log, r.metrics)
 	if err != nil {
 		return err
 	}
 	o.Previous = r.relay
+	r.wireRenames(&o)
+	r.wireTableCount(&o)
 	next, err := relay.New(o)
 	if err == nil {
 		r.relay, r.opened = next, r.cfg
@@ -134,12 +144,23 @@ func (r *Runner) current() *relay.Relay {
 // Status is relay.Relay.Status, with the outcome of the last reload and the overlaps with other sources.
 func (r *Runner) Status() relay.Status {
 	s := r.current().Status()
-	s.Entry = r.entry
-	if warnings := r.overlaps.Load(); warnings != nil {
-		s.Warnings = slices.Concat(s.Warnings, *warnings)
+	s.Entry, s.Checkpoint.Location = r.entry, r.location
+	own := report.List(&s)
+	more := r.tooManyTables()
+	if overlaps := r.overlaps.Load(); overlaps != nil {
+		more = append(more, *overlaps...)
 	}
-	if reason := r.reloadError.Load(); reason != nil {
-		s.ReloadError, s.LastError = *reason, cmp.Or(s.LastError, "the last reload failed: "+*reason)
+	if len(more) > 0 {
+		s.Warnings = slices.Concat(s.Warnings, problem.Lines(more))
+	}
+	more = append(more, r.awaitedRenames()...)
+	if failure := r.reloadError.Load(); failure != nil {
+		reason := failure.Line()
+		s.ReloadError, s.LastError = reason, cmp.Or(s.LastError, "the last reload failed: "+reason)
+		more = append(more, report.ReloadFailed(failure.What, failure.Steps...))
+	}
+	if len(more) > 0 {
+		s.Problems = problem.List(s.Name, slices.Concat(own, more))
 	}
 	return s
 }
@@ -153,6 +174,11 @@ func (r *Runner) Resume(ctx context.Context) (string, error) { return r.current(
 // Skip is relay.Relay.Skip.
 func (r *Runner) Skip(ctx context.Context, position string, deadLetter bool) (string, error) {
 	return r.current().Skip(ctx, position, deadLetter)
+}
+
+// Retry is relay.Relay.Retry.
+func (r *Runner) Retry(ctx context.Context, position string) (string, error) {
+	return r.current().Retry(ctx, position)
 }
 
 // SkipTopic is relay.Relay.SkipTopic.

@@ -14,31 +14,36 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 )
 
+// Proposed is the result of init.
+type Proposed struct {
+	File    []byte
+	Steps   []string // what the user must do before the file works
+	Notices []string // where it covers less than the user asked for
+}
+
 // Propose inspects the tables on the first address of base that accepts a connection. Unless preview is nil, it
 // receives comments that show a row of each table as a record.
-func Propose(
-	ctx context.Context, base *config.Config, tables []binlog.TableName, preview io.Writer,
-) (file []byte, todo []string, _ error) {
+func Propose(ctx context.Context, base *config.Config, tables []binlog.TableName, preview io.Writer) (Proposed, error) {
 	conn, err := dialFirst(ctx, base)
 	if err != nil {
-		return nil, nil, err
+		return Proposed{}, err
 	}
 	defer conn.Close()
 	p, err := scaffold.Propose(ctx, conn, *base, tables, Rules)
 	if err != nil {
-		return nil, nil, err
+		return Proposed{}, err
 	}
 	if s := p.Config.Source; !s.Polls() && s.Start == "" {
 		p.StartAt(presentPosition(ctx, &p.Config))
 		if err := p.TakeOver(ctx, conn); err != nil {
-			return nil, nil, err
+			return Proposed{}, err
 		}
 	}
 	if preview != nil {
 		fmt.Fprint(preview, p.Preview(ctx, conn))
 	}
-	file, err = p.YAML()
-	return file, p.Steps, err
+	file, err := p.YAML()
+	return Proposed{File: file, Steps: p.Steps, Notices: p.Notices}, err
 }
 
 // presentPosition has its own connection, because the kind of position is a setting of the login.

@@ -9,6 +9,8 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/kafka/schemaregistry"
+	"outbox-relay/internal/support/authtoken"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
@@ -27,7 +29,16 @@ func hasSchema(t config.Table) bool { return t.Schema.Format != "" }
 func registryClient(cfg *config.Config) *schemaregistry.Client {
 	r := cfg.SchemaRegistry
 	r.TLS.Mode = cmp.Or(r.TLS.Mode, config.TLSVerifyIdentity)
-	return &schemaregistry.Client{URL: r.URL, User: r.User, Password: r.Password.Read, TLS: r.TLS.Config}
+	c := &schemaregistry.Client{
+		URL: r.URL, User: r.User, Password: r.Password.Read, Bearer: r.Auth == "bearer", TLS: r.TLS.Config,
+	}
+	if r.OAuth.TokenURL != "" {
+		s := config.SASL{User: r.User, Password: r.Password, OAuth: r.OAuth}
+		settings := fmt.Sprintf("%q", []any{s.OAuth, s.User, s.Password.Value, s.Password.File, s.Password.Command})
+		tokens := sharedSource(settings, authtoken.NewOAuth(s))
+		c.Password, c.OnRefused = tokens.Token, tokens.Refused
+	}
+	return c
 }
 
 func schemaEncoder(cfg *config.Config) *schemaregistry.Encoder {
@@ -70,35 +81,35 @@ func checkRegistry(ctx context.Context, cfg *config.Config) (items []preflight.I
 	if err != nil || !slices.ContainsFunc(cfg.Tables, hasSchema) { // loading the configuration reports bad rules
 		return nil
 	}
-	add := func(state preflight.State, name, format string, args ...any) {
-		detail := fmt.Sprintf(format, args...)
-		items = append(items, preflight.Item{Area: "schema registry", Name: name, State: state, Detail: detail})
-	}
 	if err := registryClient(cfg).Ping(ctx); err != nil {
-		add(preflight.Failed, "connection", "%v", err)
-		items[0].Effect = preflight.Outage
-		return items
+		down := areaRegistry.item(checks.New(checks.Failed, "connection", "", err.Error()))
+		down.Effect = preflight.Outage
+		return []preflight.Item{down}
 	}
-	add(preflight.OK, "connection", "%s", cfg.SchemaRegistry.URL)
+	items = append(items, areaRegistry.item(checks.New(checks.OK, "connection", "", cfg.SchemaRegistry.URL)))
 	encoder := schemaEncoder(cfg)
 	for _, use := range rules.Topics() {
 		if !hasSchema(cfg.Tables[use.Rule]) {
 			continue
 		}
-		name := fmt.Sprintf("tables[%d].schema", use.Rule)
+		add := func(state checks.State, format string, args ...any) {
+			item := areaRegistry.item(checks.New(state, checks.Schema, "", fmt.Sprintf(format, args...)))
+			item.Name = fmt.Sprintf("tables[%d].schema", use.Rule) // not in the id, because a rule can move
+			items = append(items, item)
+		}
 		settings := cfg.Tables[use.Rule].Schema
 		if settings.Format == string(schemaregistry.AvroBinary) && cmp.Or(settings.Version, "latest") == "latest" {
-			add(preflight.Warning, name, "bytes that an older version wrote would get the latest version's id, and be "+
+			add(checks.Warning, "bytes that an older version wrote would get the latest version's id, and be "+
 				"misread; set schema.version to the version that the application writes")
 		}
 		if use.Subject == "" {
-			add(preflight.Warning, name, "its subject depends on the row; a row whose subject is missing stalls the relay")
+			add(checks.Warning, "its subject depends on the row; a row whose subject is missing stalls the relay")
 		} else if s, err := encoder.Load(ctx, use.Rule, use.Subject); err != nil {
-			add(preflight.Failed, name, "%v", err)
+			add(checks.Failed, "%v", err)
 		} else {
-			add(preflight.OK, name, "subject %q, version %d, id %d", use.Subject, s.Version, s.ID)
+			add(checks.OK, "subject %q, version %d, id %d", use.Subject, s.Version, s.ID)
 			if settings.Message == "" && len(s.Messages) > 1 {
-				add(preflight.Warning, name, "values are labeled as %s, the first of %d messages; set schema.message",
+				add(checks.Warning, "values are labeled as %s, the first of %d messages; set schema.message",
 					s.Messages[0], len(s.Messages))
 			}
 		}

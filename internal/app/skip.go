@@ -22,7 +22,7 @@ func (f RunOptions) skipCommand(exitsOnHalt bool) func(string) string {
 		if exitsOnHalt {
 			command += " --stopped"
 		}
-		return command + f.selectors()
+		return f.CompleteAdvice(command)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -151,6 +152,14 @@ func openSource(
 	for _, t := range rules.Tables() {
 		watched = append(watched, binlog.TableName(t))
 	}
+	for _, t := range hooks.Former {
+		if len(rulesCovering(cfg, router.TableName(t), true)) == 0 && !slices.Contains(watched, t) {
+			watched = append(watched, t)
+		}
+	}
+	if only := router.TableName(hooks.Only); only.Name != "" && len(rulesCovering(cfg, only, false)) > 0 {
+		watched = []binlog.TableName{hooks.Only}
+	}
 	for _, t := range cfg.Source.AllowStatementWrites {
 		allowed = append(allowed, binlog.TableName{Schema: t.Schema, Name: t.Table})
 	}
@@ -183,6 +192,9 @@ func openSource(
 		BeforeWait:            hooks.BeforeWait,
 		Lost:                  hooks.Lost,
 		Retired:               hooks.Retired,
+		SchemaChanged:         hooks.SchemaChanged,
+		CatchUps:              hooks.CatchUps,
+		RenamedTo:             hooks.RenamedTo,
 		WatchUpdates:          hooks.WatchUpdates,
 		Linger:                cfg.Kafka.Linger,
 		Allowed:               hooks.Allowed,

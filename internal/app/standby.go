@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -14,6 +15,8 @@ import (
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
@@ -38,8 +41,8 @@ func wireStandby(o *relay.Options, cfg *config.Config, f RunOptions) {
 		case err != nil:
 			return relay.Obstacle{Cause: relay.CauseConfig, Reason: err.Error(), Misconfigured: true}
 		case ctx.Err() != nil:
-			return relay.Obstacle{Cause: relay.CauseStarting, Reason: f.CompleteAdvice(
-				"the checks of this standby timed out; to see which server is slow, run: outbox-relay check")}
+			return relay.Obstacle{Cause: relay.CauseStarting, Reason: "the checks of this standby timed out; " +
+				"to see which server is slow, run: " + f.CompleteAdvice("outbox-relay check")}
 		}
 		store.last.Store(stored)
 		return obstacleOf(report)
@@ -71,15 +74,19 @@ func obstacleOf(report *preflight.Report) relay.Obstacle {
 	found := relay.Obstacle{
 		Reason:        quote.Terminal("this instance could not publish: " + describeItem(item)),
 		Misconfigured: item.Effect == preflight.Blocks,
+		Problem: &problem.Problem{
+			Subject: item.ID.Label(), Steps: stepsOfItem(item),
+			What: strings.ReplaceAll("this instance could not publish: "+item.Area+": "+item.Name+": "+item.Detail, "\n", "; "),
+		},
 	}
 	switch {
-	case item.Area == areaRelay:
+	case item.ID.Part == checks.Relay:
 		found.Cause = relay.CauseName
 	case found.Misconfigured:
 		found.Cause = relay.CauseConfig
-	case item.Area == "kafka", item.Area == "schema registry":
+	case item.ID.Part == checks.Kafka, item.ID.Part == checks.Registry:
 		found.Cause = relay.CauseKafka
-	case item.Area == "checkpoint":
+	case item.ID.Part == checks.Checkpoint:
 		found.Cause = relay.CauseCheckpoint
 	default:
 		found.Cause = relay.CauseSource
@@ -87,10 +94,25 @@ func obstacleOf(report *preflight.Report) relay.Obstacle {
 	return found
 }
 
+// stepsOfItem returns the remedy of an item with its commands.
+func stepsOfItem(i *preflight.Item) problem.Steps {
+	if len(i.Steps) > 0 {
+		return i.Steps
+	}
+	if len(i.Commands) == 0 {
+		return problem.Hint(i.Remedy)
+	}
+	steps := problem.Steps{problem.Run(problem.Fix, cmp.Or(i.Remedy, "run"), i.Commands[0])}
+	for _, command := range i.Commands[1:] {
+		steps = append(steps, problem.Run(problem.Fix, "and", command))
+	}
+	return steps
+}
+
 // describeItem returns an item and its remedy on one line.
 func describeItem(i *preflight.Item) string {
-	text := strings.TrimSuffix(i.Area+": "+i.Name+": "+i.Detail+"; "+i.Remedy, "; ")
-	return strings.ReplaceAll(text, "\n", "; ")
+	text := strings.TrimSuffix(i.Area+": "+i.Name+": "+i.Detail+"; "+cmp.Or(i.Steps.Line(), i.Remedy), "; ")
+	return problem.OneLine(text)
 }
 
 // loginEffect classifies a failure to reach the primary.
@@ -100,9 +122,6 @@ func loginEffect(err error) preflight.Effect {
 	}
 	return preflight.Outage
 }
-
-// areaRelay is the area of checkName's item.
-const areaRelay = "relay"
 
 // checkName fails if the active relay of this name has neither the tables of cfg nor those of its checkpoint, which
 // may be nil.
@@ -127,10 +146,8 @@ func checkName(ctx context.Context, cfg *config.Config, stored *checkpoint.Check
 	if stored != nil && !stored.Polling {
 		remedy += ", with a new checkpoint and source.start: " + quote.Shell(stored.GTIDSet.String())
 	}
-	return []preflight.Item{{
-		Area: areaRelay, Name: "name", State: preflight.Failed, Remedy: remedy,
-		Detail: "another relay is active under the name " + cfg.Name + ", with other tables and another checkpoint",
-	}}
+	what := "another relay is active under the name " + cfg.Name + ", with other tables and another checkpoint"
+	return []preflight.Item{areaRelay.item(checks.New(checks.Failed, "name", "", what, problem.Do(remedy)))}
 }
 
 // standbyProbe returns a check that this instance can use Kafka and the checkpoint store. It writes and fences nothing.
@@ -143,8 +160,11 @@ func standbyProbe(cfg *config.Config, rules *router.Router, store *storeWatch) f
 		}
 	}
 	watched := topics
-	if cfg.Checkpoint.Store == config.StoreKafka || len(topics) == 0 { // an empty list would mean all topics
+	switch {
+	case cfg.Checkpoint.Store == config.StoreKafka:
 		watched = append(slices.Clone(topics), cfg.Checkpoint.Topic)
+	case len(topics) == 0: // an empty list would mean all topics, and a denied name would fill the broker's audit log
+		watched = []string{permittedTopic(cfg)}
 	}
 	var watch *conn.Watch
 	return func(ctx context.Context) error {

@@ -61,6 +61,9 @@ func probeCheckpoint(cfg *config.Config) func(context.Context) error {
 	}
 }
 
+// AbsoluteLocation is StoreLocation with the absolute path of a file.
+func AbsoluteLocation(cfg *config.Config) string { return absoluteLocation(cfg) }
+
 // StoreLocation names where the checkpoint is.
 func StoreLocation(cfg *config.Config) string {
 	switch cfg.Checkpoint.Store {

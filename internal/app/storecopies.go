@@ -7,6 +7,8 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/relay/preflight"
 )
 
@@ -17,9 +19,9 @@ func withMissingCopies(ctx context.Context, items []preflight.Item, cfg *config.
 	if cfg.Checkpoint.Store != config.StoreMySQL || !o.OnSource || len(o.Addresses) == 1 {
 		return items
 	}
-	state := preflight.Warning
+	state := checks.Warning
 	if cfg.Source.ReadFrom == config.ReadFromPrimary { // the server is listed only because it may be promoted
-		state = preflight.Failed
+		state = checks.Failed
 	}
 	query := "SELECT COUNT(*) FROM " + sqlname.Quote(o.Schema) + "." + sqlname.Quote(o.Table) +
 		" WHERE name = " + binlog.Literal(o.Name)
@@ -33,18 +35,14 @@ func withMissingCopies(ctx context.Context, items []preflight.Item, cfg *config.
 		c.Close()
 		switch {
 		case rows == "0", binlog.TableMissing(err), binlog.TableDenied(err):
-			items = withItem(items, preflight.Item{
-				Area: "checkpoint", Name: "copy", State: state,
-				Detail: "the server at " + login.Address + " has no copy of the checkpoint that the relay can read, " +
-					"so the relay halts if it becomes the primary",
-				Remedy: "copy and replicate " + StoreLocation(cfg) + " there, with the privileges of outbox-relay config grants",
-			})
+			what := "the server at " + login.Address + " has no copy of the checkpoint that the relay can read, " +
+				"so the relay halts if it becomes the primary"
+			items = withItem(items, areaCheckpoint.item(checks.New(state, "copy", "", what,
+				problem.Do("copy and replicate "+StoreLocation(cfg)+" there"), problem.Grants())))
 		case err != nil:
-			items = withItem(items, preflight.Item{
-				Area: "checkpoint", Name: "copy", State: preflight.Warning,
-				Detail: "cannot read the copy of the checkpoint at " + login.Address + ": " + err.Error(),
-				Remedy: "run outbox-relay check again",
-			})
+			what := "cannot read the copy of the checkpoint at " + login.Address + ": " + err.Error()
+			items = withItem(items, areaCheckpoint.item(checks.New(checks.Warning, "copy", "", what,
+				problem.Run(problem.Find, "try again with", "outbox-relay check"))))
 		}
 	}
 	return items

@@ -15,6 +15,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/command/audit"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
@@ -187,8 +188,9 @@ func (s ModeSwitch) toBinlog(ctx context.Context) (string, error) {
 			return "", err
 		}
 		if n := poller.Held(); n > 0 {
-			return "", fmt.Errorf("%d rows are delayed, and binlog mode would never publish them, so the mode is "+
-				"unchanged; wait until they are due, or set poll.available_at to none to publish them now", n)
+			return "", fmt.Errorf("%s delayed, and binlog mode would never publish them, so the mode is "+
+				"unchanged; wait until they are due, or set poll.available_at to none to publish them now",
+				quote.Counted(n, "row is", "rows are"))
 		}
 	}
 	if err := s.checkTables(ctx, slog.New(slog.DiscardHandler)); err != nil { // for rows written meanwhile
@@ -240,7 +242,9 @@ func (s ModeSwitch) save(ctx context.Context, position *gtid.Set) error {
 	}
 	return editor.Save(ctx, &checkpoint.Checkpoint{
 		Name: old.Name, Tables: old.Tables, GTIDSet: cmp.Or(position, new(gtid.Set)), Polling: position == nil,
-		Losses: old.Losses, Updated: old.Updated, Audit: audit.SwitchMode(old.Audit, position), RuleHistory: old.RuleHistory,
+		Losses: old.Losses, Updated: old.Updated, Skipped: old.Skipped,
+		Filled: old.Filled, Incidents: old.Incidents, TopicIDs: old.TopicIDs,
+		Audit: audit.SwitchMode(old.Audit, position), RuleHistory: old.RuleHistory,
 		FencingToken: old.FencingToken + 1, Instance: "switch-mode", Time: time.Now(), KafkaCluster: old.KafkaCluster,
 	})
 }

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
@@ -190,7 +190,7 @@ func snapshotFaults(ctx context.Context, cfg *config.Config, login binlog.Login,
 		}
 	}
 	if len(texts) > 0 {
-		return ConfigError("cannot take the snapshot: " + strings.Join(texts, "; "))
+		return ConfigError("cannot take the snapshot: " + problem.Join(texts...))
 	}
 	return nil
 }
@@ -208,7 +208,7 @@ func addedTables(ctx context.Context, cfg *config.Config, added []string) (read 
 		case "":
 			return nil, ConfigError(fmt.Sprintf("table %s is new to this relay, whose checkpoint already exists; "+
 				"set from on its rule: snapshot (recommended) publishes all its rows; latest omits those written before "+
-				"the checkpoint, such as while its name was misspelled or since it was renamed", name))
+				"the checkpoint, such as while its name was misspelled", name))
 		case config.StartSnapshot:
 			read = append(read, name)
 		}

@@ -10,6 +10,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay/preflight"
@@ -73,11 +75,10 @@ func checkVanishedRows(ctx context.Context, cfg *config.Config) []preflight.Item
 	if found.Rows == 0 {
 		return nil
 	}
-	return []preflight.Item{{
-		Area: "source", Name: "deletes " + found.Table.String(), State: preflight.Warning, Detail: found.String(),
-		Remedy: "remove that DELETE and let after_publish delete the rows, or use binlog mode; to publish the rows that " +
-			`polling has missed, run "outbox-relay replay --set source.mode=binlog" with --since`,
-	}}
+	return []preflight.Item{areaSource.item(checks.New(checks.Warning, "deletes", found.Table.String(), found.String(),
+		problem.Do("remove that DELETE and let after_publish delete the rows, or use binlog mode"),
+		problem.Run(problem.Publish, "to publish the rows that polling has missed, run",
+			"outbox-relay replay --set source.mode=binlog --since <time>")))}
 }
 
 // findVanished reads ever older parts of the binlog, until one has such rows or patience ends. The latter is an error

@@ -26,6 +26,12 @@ stress.xa = $(CAMPAIGN) xa -transactions $(or $(TRANSACTIONS),1000) -seed $(SEED
 ## Kill a relay that marks rows, and one that deletes them [KILLS=100]
 stress.mark-crash = $(E2E) -run '^TestMarkSurvivesKills$$/^(mark|delete)$$' -mark-kills $(or $(KILLS),100)
 
+## Kill fix while it publishes lost rows under load [KILLS=20]
+stress.fix-crash = $(E2E) -run '^TestFixSurvivesKills$$' -fix-kills $(or $(KILLS),20)
+
+## Compare the CPU time and memory of fix for 100,000 and 1,000,000 rows
+stress.bench-fix = $(E2E) -run '^TestTheCostOfFix$$' -fix-digits 6
+
 ## Kill a polling relay under load [KILLS=100]
 stress.poll-crash = $(E2E) -run '^TestPollingSurvivesKills$$' -poll-kills $(or $(KILLS),100)
 
@@ -89,7 +95,15 @@ stress.random-tables = $(E2E) -run '^TestRandomTables$$' -random-tables 500 -ran
 ## Have verify find 20 damaged rows among a million, under load
 stress.verify-million = VERIFY_ROWS=1000000 $(GO) test ./internal/command/verify -count=1 -timeout 1h -v -run UnderLoad
 
+## Check Debezium and two polling workers with watch, under load with restarts [ROWS=100000 RELAY=Debezium|Worker]
+stress.watch = $(GO) test -pgo=off ./cmd/outbox-relay -count=1 -timeout 1h -v -parallel 1 \
+  -run '^TestWatchBesideAReal$(RELAY)' -watch-rows $(or $(ROWS),100000)
+
 ##@ Measurements
+
+## Compare the CPU and memory of watch for some rows and for ten times as many [ROWS=100000]
+stress.bench-watch = $(GO) test -pgo=off ./cmd/outbox-relay -count=1 -timeout 1h -v \
+  -run '^TestWatchGrowsLinearly$$' -watch-rows $(or $(ROWS),100000)
 
 ## Compare a relay with and without the audit, and a small table with a large [DELAY=1m ROWS=5000000]
 stress.bench-audit = $(E2E) -run '^TestAuditBenchmark$$' -audit-delay $(or $(DELAY),1m) \
@@ -111,6 +125,10 @@ stress.bench-poll = $(E2E) -run '^TestPolling(Cost)?Benchmark$$' -poll-rows $(or
 
 ## Count what an idle pair and a trickle of rows cost the servers
 stress.server-cost = $(E2E) -run 'IsALightGuest$$|CostsTheServerLittle$$'
+
+## Measure what many tenants cost, in both modes [TENANTS=1,100,1000 DURATION=60]
+stress.bench-tenants = $(E2E) -run '^TestCostOfTenants$$' -tenants $(if $(TENANTS),$(TENANTS),1,100,1000) \
+  -tenant-seconds $(or $(DURATION),60)
 
 ## Compare retention and marking with bare SQL [ROWS=200000 DURATION=180 MYSQLD=--option]
 stress.bench-retention = $(E2E) -run '^TestRetentionUnderLoad$$' -retention-rows $(or $(ROWS),200000) \

@@ -8,11 +8,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
 )
@@ -155,6 +157,10 @@ func (m *Member) Status() relay.Status {
 	if failed != nil {
 		s.Ready, s.Cause, s.Reason = false, CauseFailed, "restarting after an error: "+relay.Sentence(failed)
 		s.LastError = relay.Sentence(failed)
+		restarting := problem.From(problem.SourceFailed, failed).After("restarting after an error: ")
+		restarting.Blocks = true
+		others := slices.DeleteFunc(slices.Clone(s.Problems), func(p problem.Problem) bool { return p.Blocks })
+		s.Problems = problem.List(s.Name, append(others, restarting))
 	}
 	return s
 }
@@ -177,6 +183,17 @@ func (m *Member) Skip(ctx context.Context, position string, deadLetter bool) (st
 			return "", errors.ErrUnsupported
 		}
 		return s.Skip(ctx, position, deadLetter)
+	})
+}
+
+// Retry tries the halted row of the running relay again; see relay.Relay.Retry.
+func (m *Member) Retry(ctx context.Context, position string) (string, error) {
+	return m.control(func(r Runner) (string, error) {
+		retrier, ok := r.(relay.Retrier)
+		if !ok {
+			return "", errors.ErrUnsupported
+		}
+		return retrier.Retry(ctx, position)
 	})
 }
 

@@ -68,6 +68,21 @@ func serveSkip(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 	serveStored(w, r, func(ctx context.Context) (string, error) { return skipper.Skip(ctx, position, deadLetter) })
 }
 
+// serveRetry tries the halted row of one relay again.
+func serveRetry(w http.ResponseWriter, r *http.Request, chosen []Relay) {
+	position := r.URL.Query().Get("position")
+	if position == "" || len(chosen) != 1 {
+		plain(w, http.StatusBadRequest, "/retry needs position, and source if there are several")
+		return
+	}
+	retrier, ok := chosen[0].(relay.Retrier)
+	if !ok {
+		plain(w, http.StatusNotImplemented, "this relay cannot retry")
+		return
+	}
+	serveStored(w, r, func(ctx context.Context) (string, error) { return retrier.Retry(ctx, position) })
+}
+
 // serveDismiss removes a possible loss of one relay.
 func serveDismiss(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 	id := r.URL.Query().Get("id")

@@ -112,6 +112,7 @@ func handler(o Options, h *history) http.Handler {
 	mux.Handle("POST /pause", control(o, Relay.Pause))
 	mux.Handle("POST /resume", control(o, Relay.Resume))
 	mux.Handle("POST /skip", guarded(o, serveSkip))
+	mux.Handle("POST /retry", guarded(o, serveRetry))
 	mux.Handle("POST /dismiss", guarded(o, serveDismiss))
 	return mux
 }

@@ -185,7 +185,7 @@ func TestAReadyRelayShowsFailedRowsAndAFailedReload(t *testing.T) {
 		_, body := ask(t, http.MethodGet, start(t, s,
 			gauge("pending_rows", source, 0), gauge("failed_rows", source, failures), gauge("poison_total", source, failures)))
 		for _, text := range []string{
-			"The last reload failed", "limitz", `warn"><h2>Pending rows`, `warn"><h2>Poison rows</h2><strong>1<`,
+			"the last reload failed", "limitz", `warn"><h2>Pending rows`, `warn"><h2>Poison rows</h2><strong>1<`,
 		} {
 			if got := strings.Count(body, text); got != failures {
 				t.Errorf("with %d failures, the page has %q %d times", failures, text, got)
@@ -311,6 +311,8 @@ func TestOnlyProgramsOnThisMachineMayPause(t *testing.T) {
 		{"/skip?position=x", nil, 403, "the header Outbox-Relay-Control: 1 is missing"},
 		{"/skip?position=x", []string{httpd.ControlHeader, "1", "Origin", "null"}, 403, "a browser may not do this"},
 		{"/skip?position=x", []string{httpd.ControlHeader, "1", "Via", "proxy"}, 403, "through a proxy"},
+		{"/retry?position=x", nil, 403, "the header Outbox-Relay-Control: 1 is missing"},
+		{"/retry", []string{httpd.ControlHeader, "1"}, 400, "needs position"},
 		{"/skip", []string{httpd.ControlHeader, "1"}, 400, "needs position"},
 		{"/skip?position=x&dead_letter=yes", []string{httpd.ControlHeader, "1"}, 400, "true or false"},
 		{"/skip?position=x", []string{httpd.ControlHeader, "1"}, 501, "cannot skip"},

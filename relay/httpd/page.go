@@ -2,6 +2,7 @@ package httpd
 
 import (
 	"bytes"
+	"cmp"
 	"embed"
 	"html/template"
 	"maps"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay"
 )
 
 //go:embed assets templates
@@ -18,8 +20,7 @@ var files embed.FS
 
 var templates = sync.OnceValue(func() *template.Template {
 	return template.Must(template.New("").Funcs(template.FuncMap{
-		"number": number, "duration": duration, "size": size, "visible": quote.Terminal, "advice": newAdvice,
-		"count": func(n int) string { return number(float64(n)) },
+		"number": number, "duration": duration, "size": size, "visible": quote.Terminal,
 		"since": func(t time.Time) string { return duration(time.Since(t).Seconds()) },
 	}).ParseFS(files, "templates/*.html"))
 })
@@ -33,17 +34,14 @@ type page struct {
 	Sources        []source
 }
 
-// ReloadError is that of the process, so every source has the same.
-func (p page) ReloadError() string { return p.Sources[0].ReloadError }
-
 // Topics returns the rows of the topics table: first the stalled topics, then those with the most records.
 func (p page) Topics() []topicRow {
 	var rows []topicRow
 	stalled := map[string]bool{}
 	for _, s := range p.Sources {
-		for _, text := range s.Sink.Stalled {
-			if m := stalledTopic.FindStringSubmatch(text); m != nil {
-				stalled[m[1]] = true
+		for _, t := range cmp.Or(s.Stall, &relay.StallStatus{}).Topics {
+			if !t.Recovered {
+				stalled[t.Topic] = true
 			}
 		}
 	}

@@ -3,17 +3,15 @@ package httpd
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
-	"strings"
 
+	"outbox-relay/internal/report"
 	"outbox-relay/relay"
 )
 
 // How much the page shows. /status and /metrics have the rest.
 const (
 	longestPosition = 2000
-	mostNotices     = 5
 	mostTopics      = 20
 )
 
@@ -41,23 +39,6 @@ type tile struct {
 	Tone               tone
 }
 
-var (
-	// stalledTopic finds the topic in an entry of SinkStatus.Stalled.
-	stalledTopic = regexp.MustCompile(`^since \S+ topic (\S+) `)
-	// endsInCommand splits a message whose last clause is a command.
-	endsInCommand = regexp.MustCompile(`^(.* (?:with|run):) ((?:kafka-\w+\.sh|outbox-relay) [^;]*)$`)
-)
-
-// advice is a message, and the command that it ends in, if any.
-type advice struct{ Text, Command string }
-
-func newAdvice(message string) advice {
-	if m := endsInCommand.FindStringSubmatch(message); m != nil {
-		return advice{m[1], m[2]}
-	}
-	return advice{Text: message}
-}
-
 // source is one relay as the templates see it.
 type source struct {
 	relay.Status
@@ -80,18 +61,20 @@ func (s source) State() state {
 		return state{idle, "Starting"}
 	case !s.Ready:
 		return state{bad, "Not ready"}
-	case !s.Active():
+	case !s.Active() && len(s.list()) == 0:
 		return state{idle, "Standing by"}
 	case len(s.PossibleLosses) > 0:
 		return state{warn, "Possible loss"}
 	case behind(s.Status):
 		return state{warn, "Catching up"}
+	case len(s.list()) > 0:
+		return state{warn, "Needs attention"}
 	}
 	return state{good, "Ready"}
 }
 
 func overallState(sources []source) state {
-	notReady, lossy, catchingUp, active := 0, 0, 0, 0
+	var notReady, lossy, catchingUp, troubled, active int
 	for _, s := range sources {
 		switch {
 		case !s.Ready:
@@ -100,6 +83,8 @@ func overallState(sources []source) state {
 			lossy++
 		case behind(s.Status):
 			catchingUp++
+		case len(s.list()) > 0:
+			troubled++
 		case s.Active():
 			active++
 		}
@@ -111,68 +96,16 @@ func overallState(sources []source) state {
 		return state{warn, "Possible loss"}
 	case catchingUp > 0:
 		return state{warn, fmt.Sprintf("%d of %d sources are catching up", catchingUp, len(sources))}
+	case troubled > 0:
+		return state{warn, "Needs attention"}
 	case active == 0:
 		return state{idle, "Standing by"}
 	}
 	return state{good, "Ready"}
 }
 
-// Notices returns what needs attention, apart from the reason for not being ready and the possible losses.
-func (s source) Notices() []string {
-	all := slices.Concat([]string{s.PurgeNear}, s.Warnings, s.Sink.Stalled)
-	if s.Sink.Type == "stdout" {
-		all = append(all, "this run only prints records: nothing reaches Kafka")
-	}
-	all = slices.DeleteFunc(all, func(text string) bool { return strings.Contains(s.Reason, text) })
-	for _, l := range s.PossibleLosses {
-		all = slices.DeleteFunc(all, func(text string) bool { return text == l.Warning() })
-	}
-	if more := len(all) - mostNotices; more > 0 {
-		return append(all[:mostNotices], fmt.Sprintf("and %d more; see /status", more))
-	}
-	return all
-}
-
-// WaitingTopics returns the rows of the table of stalled topics. MoreWaitingTopics counts the rest.
-func (s source) WaitingTopics() []relay.StalledTopic {
-	return s.Stall.Topics[:min(len(s.Stall.Topics), mostTopics)]
-}
-
-func (s source) MoreWaitingTopics() int { return len(s.Stall.Topics) - len(s.WaitingTopics()) }
-
-// StallLimits says what ends the other topics' flow if the stall lasts.
-func (s source) StallLimits() string {
-	var parts []string
-	if room := s.Stall.RoomBytes; room != nil {
-		parts = append(parts, "The spool has room for "+size(float64(*room))+" more.")
-	}
-	if left := s.Stall.HeadroomSeconds; left != nil {
-		parts = append(parts, "The source keeps the waiting rows' binlog for another "+duration(*left)+".")
-	}
-	return strings.Join(parts, " ")
-}
-
-// TopicSkipCommand returns the command that gives up the rows that have waited longest, or "".
-func (s source) TopicSkipCommand() string {
-	for _, t := range s.WaitingTopics() {
-		if t.SkipCommand != "" {
-			return t.SkipCommand
-		}
-	}
-	return ""
-}
-
-// OtherError returns the last error unless the page shows it already.
-func (s source) OtherError() string {
-	if strings.Contains(s.Reason, s.LastError) || slices.Contains(s.Sink.Stalled, s.LastError) ||
-		s.ReloadError != "" && strings.HasSuffix(s.LastError, s.ReloadError) {
-		return ""
-	}
-	return s.LastError
-}
-
-// OffersDeadLetter reports whether the halt's own message offers to dead-letter the row.
-func (s source) OffersDeadLetter() bool { return strings.Contains(s.Halted, "with --dead-letter") }
+// OtherError returns the last error unless a problem stands for it.
+func (s source) OtherError() string { return report.OtherError(&s.Status, s.list()) }
 
 // UpToDate reports whether the checkpoint covers everything but the last moments.
 func (s source) UpToDate() bool { return s.Ready && !behind(s.Status) }
@@ -265,6 +198,8 @@ func (s source) Audited() *tile {
 		t.Value, t.Tone = "failing", warn
 	case a.Through.IsZero():
 		t.Value = "starting"
+	case report.Undelivered(s.list()):
+		t.Value, t.Tone = "partial", warn
 	case !a.Verified && a.Clean:
 		t.Value = "checked"
 	case !a.Verified:

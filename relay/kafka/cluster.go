@@ -142,6 +142,9 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 	if recreated {
 		p.recreated(t)
 	}
+	if recreated && p.replacedSinceWritten(t, id) { // only an earlier process had written it
+		p.deleted(t)
+	}
 	t.metaAt = now
 	t.absent = false
 	if !p.resize(t, int32(len(m.Partitions)), recreated) {

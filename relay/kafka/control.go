@@ -10,10 +10,11 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/quote"
 )
 
 const (
@@ -297,7 +298,7 @@ func (c *control) initProducer(ctx context.Context) error {
 		p.noProducerID = p.o.withoutID(c.addr, err)
 		return requestError("a producer id", err)
 	}
-	p.noProducerID = ""
+	p.noProducerID = nil
 	p.producer = resp.ProducerID
 	for _, t := range p.topics {
 		for _, part := range t.parts {
@@ -307,29 +308,36 @@ func (c *control) initProducer(ctx context.Context) error {
 	return nil
 }
 
-// withoutID returns the message that explains why there is no producer id.
-func (s *settings) withoutID(addr string, err error) string {
+// withoutID returns the error that explains why there is no producer id.
+func (s *settings) withoutID(addr string, err error) error {
 	var connect *conn.Error
 	switch {
 	case errors.As(err, &connect):
-		return connect.Error()
+		return connect
 	case errors.Is(err, sarama.ErrClusterAuthorizationFailed):
-		return fmt.Sprintf("the Kafka broker at %s denies this user a producer id; allow it with: %s",
-			addr, AllowProducerCommand(s.Brokers, s.SASL.User))
+		return problem.Wrap(fmt.Errorf("the Kafka broker at %s denies this user a producer id", addr), s.allowID()...)
 	}
-	return fmt.Sprintf("the Kafka broker at %s returned no producer id: %v; wait until it has started, or see its log",
-		addr, err)
+	return problem.Wrap(fmt.Errorf("the Kafka broker at %s returned no producer id: %v", addr, err),
+		problem.Do("wait until it has started, or see its log"))
 }
 
 // AllowProducerCommand returns the shell command that lets a user obtain a producer id. The Write ACL on any topic
 // implies that permission.
 func AllowProducerCommand(brokers []string, user string) string {
-	principal := "User:<user>"
-	if user != "" {
-		principal = quote.Shell("User:" + user)
+	return admin.Commands{Brokers: strings.Join(brokers, ","), User: user}.Allow(admin.ProducerID())
+}
+
+// allowID returns the steps for a user who is denied a producer id. That usually means no Write on any topic.
+func (s *settings) allowID() problem.Steps {
+	commands := s.conn.Commands(s.Brokers)
+	needed := commands.Needed()
+	if len(needed) == 0 || commands.IAM {
+		return problem.Steps{problem.Run(problem.Fix, "allow it with", commands.Allow(admin.ProducerID()))}
 	}
-	return fmt.Sprintf("kafka-acls.sh --bootstrap-server %s --add --allow-principal %s "+
-		"--operation IdempotentWrite --cluster", quote.Shell(strings.Join(brokers, ",")), principal)
+	return problem.Steps{
+		problem.Run(problem.Fix, "allow it to publish with", commands.Allow(needed[0])),
+		problem.Run(problem.Fix, "if that is not enough, as before Kafka 2.8, add", commands.Allow(admin.ProducerID())),
+	}
 }
 
 // initRequest returns an InitProducerId request of the newest version that the configured protocol allows.
@@ -356,6 +364,10 @@ func (c *control) call(ctx context.Context, f func(*sarama.Broker) error) error 
 	limit := time.AfterFunc(c.limit, c.link.Cut)
 	err := f(c.link.Broker)
 	limit.Stop() // if it has fired, the next call dials again
+	if c.used && conn.RenewalRefused(err) {
+		c.drop()
+		return c.call(ctx, f)
+	}
 	if err != nil {
 		if time.Since(began) >= controlRead {
 			c.timeouts[c.addr]++

@@ -10,6 +10,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/kafka/permission"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -152,12 +153,8 @@ func inspectProducer(ctx context.Context, s *settings, l *conn.Link) (refused, f
 	return refused, nil
 }
 
-// writeOperation is the WRITE bit of a topic's authorized operations (KIP-430). noOperations means that the broker does
-// not report them.
-const (
-	writeOperation = 1 << 4
-	noOperations   = -1 << 31
-)
+// writeOperation is the WRITE bit of a topic's authorized operations (KIP-430).
+const writeOperation = 1 << 4
 
 func inspectTopic(name string, m *sarama.TopicMetadata) TopicInspection {
 	t := TopicInspection{Name: name}
@@ -184,7 +181,7 @@ func inspectTopic(name string, m *sarama.TopicMetadata) TopicInspection {
 			t.Leaderless++
 		}
 	}
-	if m.Version >= 8 && m.TopicAuthorizedOperations != noOperations {
+	if permission.Reported(m.TopicAuthorizedOperations) {
 		t.Write = PermissionDenied
 		if m.TopicAuthorizedOperations&writeOperation != 0 {
 			t.Write = PermissionGranted

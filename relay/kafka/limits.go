@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/admin"
 )
 
 const (
@@ -44,7 +46,8 @@ type limits struct {
 var defaultLimits = limits{maxMessage: defaultMaxMessage - unknownMargin}
 
 func (l *limits) errTooLarge() error {
-	return fmt.Errorf("the topic accepts %d bytes after compression (max.message.bytes)", l.maxMessage)
+	err := fmt.Errorf("the topic accepts %d bytes after compression (max.message.bytes)", l.maxMessage)
+	return admin.TopicLimitError{Err: err}
 }
 
 // readLimits reads the configuration of the topics in a metadata response whose limits are unknown or stale. Publishing

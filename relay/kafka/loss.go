@@ -88,13 +88,18 @@ func (p *Publisher) keepEnds() {
 // takeEnds continues from the offsets of an earlier publisher, at a topic's first metadata.
 func (p *Publisher) takeEnds(t *topic) {
 	ends := p.o.Cluster.TakeEnds(t.name)
-	if ends.TopicID != "" && t.id != "" && ends.TopicID != t.id {
+	if ends.TopicID != "" && t.id != "" && ends.TopicID != t.id || p.replacedSinceWritten(t, t.id) {
 		p.deleted(t)
 		return
 	}
 	for i := range min(len(ends.Offsets), len(t.parts)) {
 		t.parts[i].nextOffset = ends.Offsets[i]
 	}
+}
+
+// replacedSinceWritten reports whether the topic had another id when it was written, perhaps by an earlier process.
+func (p *Publisher) replacedSinceWritten(t *topic, id string) bool {
+	return p.o.Cluster.Topics.Replaced(p.o.Cluster.ID(), t.name, id)
 }
 
 // acknowledged reports whether the topic is known to have acknowledged records.
@@ -104,13 +109,14 @@ func (t *topic) acknowledged() bool {
 
 // deleted notes that a topic's acknowledged records are gone with it.
 func (p *Publisher) deleted(t *topic) {
+	p.o.Cluster.Topics.Forget(t.name)
 	p.possibleLoss(loss.KafkaTruncated, fmt.Sprintf("topic %s was deleted and created again", t.name), t.name)
 }
 
 // truncated notes that a partition has lost acknowledged records.
 func (p *Publisher) truncated(part *partition, evidence string) {
 	t := part.topic
-	part.nextOffset = 0
+	part.nextOffset, part.gap = 0, false
 	if t.own { // an older checkpoint only repeats rows
 		return
 	}
@@ -139,12 +145,17 @@ func (p *Publisher) recreated(t *topic) {
 // wait for metadata: it was sent by name and may have reached a new topic with another number of partitions. If not,
 // the broker recognises the resend as a duplicate.
 func (p *Publisher) acceptOffset(part *partition, b *batch, offset int64) bool {
+	back := offset >= 0 && offset < part.nextOffset
+	if part.gap && part.nextOffset > 0 && offset != part.nextOffset && !back {
+		p.truncated(part, lacksBatch) // other producers may have written over the gap
+	}
+	part.gap = false
 	if offset < 0 {
 		return true
 	}
 	t := part.topic
-	back := offset < part.nextOffset
 	first := offset == 0 && !part.written && p.respondedAt.Sub(t.metaAt) > recentMetadata
+	unnoted := !part.written || part.nextOffset == 0 || back
 	part.written = true
 	if back {
 		p.truncated(part, fmt.Sprintf("its end went back from offset %d to %d", part.nextOffset, offset))
@@ -157,6 +168,9 @@ func (p *Publisher) acceptOffset(part *partition, b *batch, offset int64) bool {
 		t.outdatedAt = time.Now()
 		p.scheduleRefresh(t, 0)
 		return false
+	}
+	if unnoted && !t.own {
+		p.o.Cluster.Topics.Wrote(p.o.Cluster.ID(), t.name, t.id)
 	}
 	part.nextOffset = offset + int64(b.count)
 	return true

@@ -122,7 +122,17 @@ func TestRetiredBrokerIsNotDialed(t *testing.T) {
 
 func TestTruncatedPartitionIsAPossibleLoss(t *testing.T) {
 	t.Parallel()
-	for name, code := range map[string]int16{"the offset goes back": 0, "code 45": kerr.OutOfOrderSequenceNumber.Code} {
+	type response struct {
+		code   int16
+		offset int64
+	}
+	gap := response{code: kerr.OutOfOrderSequenceNumber.Code}
+	for name, responses := range map[string][]response{
+		"the offset goes back":                {{offset: 4}},
+		"code 45, and the offset goes back":   {gap, {offset: 4}},
+		"code 45, and others have written":    {gap, {offset: 9}},
+		"code 45 for a forgotten producer id": {gap, {offset: 5}},
+	} {
 		for _, version := range []int16{10, 13} {
 			t.Run(fmt.Sprint(name, ", Produce ", version), func(t *testing.T) {
 				t.Parallel()
@@ -131,10 +141,17 @@ func TestTruncatedPartitionIsAPossibleLoss(t *testing.T) {
 				h.publish("t", 1, 5)
 				h.drain(patience)
 				h.wantLoss("")
+				left := responses
 				cluster.ControlKey(kmsg.Produce.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+					next := left[0]
+					if left = left[1:]; len(left) > 0 {
+						cluster.KeepControl()
+					} else {
+						cluster.DropControl()
+					}
 					asked, resp := req.(*kmsg.ProduceRequest).Topics[0], req.ResponseKind().(*kmsg.ProduceResponse)
 					p := kmsg.NewProduceResponseTopicPartition()
-					p.ErrorCode, p.BaseOffset = code, 4
+					p.ErrorCode, p.BaseOffset = next.code, next.offset
 					resp.Topics = []kmsg.ProduceResponseTopic{
 						{Topic: asked.Topic, TopicID: asked.TopicID, Partitions: []kmsg.ProduceResponseTopicPartition{p}},
 					}
@@ -142,7 +159,11 @@ func TestTruncatedPartitionIsAPossibleLoss(t *testing.T) {
 				})
 				h.publish("t", 1, 1)
 				h.drain(patience)
-				h.wantLoss(loss.KafkaTruncated, "t")
+				if responses[len(responses)-1].offset == 5 { // right after the acknowledged records
+					h.wantLoss("")
+				} else {
+					h.wantLoss(loss.KafkaTruncated, "t")
+				}
 			})
 		}
 	}
@@ -197,7 +218,11 @@ func TestRecreatedTopicAbortsTheTransaction(t *testing.T) {
 			}
 			mustDo(t, commitTo(0), cluster.DeleteTopic("t"), cluster.CreateTopic("t", 3, nil))
 			x.p.Age("t", time.Minute)
-			if err := commitTo(next); !errors.Is(err, txn.ErrAborted) || !lost.Load() {
+			err := commitTo(next)
+			if err != nil {
+				<-x.ended // Commit can return before the loss is reported, but Run cannot
+			}
+			if !errors.Is(err, txn.ErrAborted) || !lost.Load() {
 				t.Errorf("the commit returns %v; possible loss: %v", err, lost.Load())
 			}
 		})

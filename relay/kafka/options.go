@@ -15,6 +15,7 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/txn"
 	"outbox-relay/internal/support/loss"
@@ -104,6 +105,8 @@ type Options struct {
 	Registerer prometheus.Registerer
 	// TopicsLimit is how many topics get a metric label of their own; later ones count as "other". Default 1000.
 	TopicsLimit int
+	// Relay is set by outbox-relay itself, so that advised commands fit its whole configuration. It may be left zero.
+	Relay admin.Relay
 	// Dialer opens connections to brokers; nil is TCP. It must end when ctx does.
 	Dialer func(ctx context.Context, network, address string) (net.Conn, error)
 }
@@ -202,7 +205,7 @@ func (o Options) settings() (*settings, error) {
 	}
 	s.conn = conn.Options{
 		ClientID: s.ClientID, Version: s.version, TLS: s.TLS, SASL: s.SASL, Dialer: s.Dialer, Cluster: s.Cluster,
-		Bootstrap: s.Brokers,
+		Bootstrap: s.Brokers, Relay: s.Relay,
 	}
 	return s, errors.Join(errs...)
 }

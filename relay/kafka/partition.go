@@ -61,6 +61,7 @@ type partition struct {
 
 	failingSince time.Time // time of the first of them
 	ackedAt      time.Time
+	gap          bool  // the leader did not know the last acknowledged batch; the next offset or settleGaps decides
 	written      bool  // a broker has reported an offset
 	nextOffset   int64 // after the last acknowledged record; 0 if unknown
 	// markerWait is set while a commit waits for the partition to have a leader.

@@ -8,7 +8,9 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/problem"
 )
 
 // probeTopic keeps a metadata request small: one that names no topic returns all of them. It need not exist.
@@ -36,7 +38,8 @@ func Probe(ctx context.Context, o Options, topics []string) error {
 	leaders := map[int32]bool{}
 	for _, t := range meta.Topics {
 		if slices.Contains(topics, t.Name) && inspectTopic(t.Name, t).Write == PermissionDenied {
-			return fmt.Errorf(`topic %s is not writable by this user; "outbox-relay grants" prints the ACLs`, t.Name)
+			return problem.Wrap(fmt.Errorf("topic %s is not writable by this user", t.Name),
+				problem.Run(problem.Fix, "allow it with", s.conn.Commands(s.Brokers).AllowTopic(t.Name, admin.Write)))
 		}
 		for _, p := range t.Partitions {
 			if p.Leader >= 0 {

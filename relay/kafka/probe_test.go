@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/relay/kafka"
 )
 
@@ -38,7 +40,13 @@ func TestProbeFindsWhatWouldStopPublishingAndOnlyReads(t *testing.T) {
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
-	for topic, want := range map[string]string{"near": "<nil>", "far": brokers[2], "denied": "not writable"} {
+	// A standby shows this error. Its command is that of config grants, which may cover more than the topic.
+	needed := admin.ACL{Resource: admin.Topic, Name: "den", Prefixed: true, Operations: []string{admin.Write, admin.Read}}
+	o.Relay.Needs = func() []admin.ACL { return []admin.ACL{needed} }
+	grant := admin.Commands{Brokers: strings.Join(o.Brokers, ","), User: "ANONYMOUS"}.Allow(needed)
+	for topic, want := range map[string]string{
+		"near": "<nil>", "far": brokers[2], "denied": "not writable by this user; allow it with: " + grant,
+	} {
 		if err := kafka.Probe(t.Context(), o, []string{topic}); !containsAll(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", topic, err, want)
 		}

@@ -28,8 +28,8 @@ type Publisher struct {
 	numbers      map[origin]uint32
 	recentOrigin uint32 // of the last record
 
-	watching     bool   // the clock is checking requests in flight
-	noProducerID string // why there is no producer id
+	watching     bool  // the clock is checking requests in flight
+	noProducerID error // why there is no producer id
 
 	producer    int64 // id for partitions that have none; noProducer if one must be requested
 	epoch       int16 // for partitions that have none; above 0 in transactions only
@@ -154,6 +154,9 @@ func (p *Publisher) Run(ctx context.Context) error {
 	p.await(900 * time.Millisecond)
 	p.mu.Lock()
 	p.collectLosses()
+	if p.txn != nil {
+		p.reportGaps()
+	}
 	p.keepEnds()
 	p.unlock()
 	p.metrics.unregister()

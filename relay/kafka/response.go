@@ -8,6 +8,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
@@ -43,7 +44,7 @@ func (p *Publisher) complete(r *request, resp *sarama.ProduceResponse, err error
 	if err != nil {
 		p.lost(s, r.link, err)
 		s.closed = r.link
-		if oldest && !r.late && !p.closed {
+		if oldest && !r.late && !p.closed && !conn.RenewalRefused(err) {
 			p.closedOn(r)
 		}
 	}
@@ -77,6 +78,10 @@ func (p *Publisher) complete(r *request, resp *sarama.ProduceResponse, err error
 // lost drops a connection after an error. It cannot be reused, because a request may be partly written.
 func (p *Publisher) lost(s *sender, l *conn.Link, err error) {
 	l.Cut()
+	if conn.RenewalRefused(err) { // if the next login is refused too, that is reported
+		s.notify()
+		return
+	}
 	p.failed(err)
 	p.metrics.errors[classTransient].Inc()
 	if s.link == l && s.lastErr == nil && !p.closed {
@@ -169,9 +174,8 @@ func (p *Publisher) handleResult(part *partition, a *sarama.ProduceResponseBlock
 		}
 		p.retryLater(part, v.class)
 	case classProducerState:
-		// Only one batch is in flight, so the broker has lost the one before, which it acknowledged.
 		if a.Err == sarama.ErrOutOfOrderSequenceNumber && b.sequence > 0 && part.nextOffset > 0 {
-			p.truncated(part, "its leader lacks the last acknowledged batch")
+			part.gap = true
 			p.scheduleRefresh(part.topic, 0)
 		}
 		if p.txn != nil {
@@ -205,7 +209,7 @@ func (p *Publisher) responseError(a *sarama.ProduceResponseBlock, b *batch) erro
 	}
 	switch a.Err {
 	case sarama.ErrMessageSizeTooLarge:
-		return fmt.Errorf("%w (the topic's max.message.bytes)", err)
+		return admin.TopicLimitError{Err: fmt.Errorf("%w (the topic's max.message.bytes)", err)}
 	case sarama.ErrMessageSetSizeTooLarge:
 		return fmt.Errorf("%w (the topic's segment.bytes)", err)
 	case sarama.ErrPolicyViolation:

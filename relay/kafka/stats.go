@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/problem"
 )
 
 // Stats is the state of a [Publisher] at one moment, for /readyz and /status.
@@ -44,6 +46,9 @@ type Stats struct {
 	// leader does not count.
 	LastError   error
 	LastErrorAt time.Time
+	// Problems are what Warnings were written from, and NoProducerIDErr is what NoProducerID was.
+	Problems        []problem.Problem
+	NoProducerIDErr error
 }
 
 // Stall describes a stalled topic.
@@ -65,8 +70,11 @@ func (p *Publisher) Stats() Stats {
 	now := time.Now()
 	s := Stats{
 		InFlightRecords: p.outstanding + p.txn.uncommitted(), InFlightBytes: p.chunks.used + p.chunks.aside,
-		HeldRecords:  p.held,
-		NoProducerID: p.noProducerID, LastAnswer: p.respondedAt, LastError: p.lastErr, LastErrorAt: p.lastErrAt,
+		HeldRecords:     p.held,
+		NoProducerIDErr: p.noProducerID, LastAnswer: p.respondedAt, LastError: p.lastErr, LastErrorAt: p.lastErrAt,
+	}
+	if p.noProducerID != nil {
+		s.NoProducerID = p.noProducerID.Error()
 	}
 	if s.InFlightRecords > 0 {
 		s.OldestAge = p.txn.oldest(now)
@@ -78,7 +86,7 @@ func (p *Publisher) Stats() Stats {
 	}
 	if now.Before(p.throttledUntil) {
 		s.Throttled = true
-		s.Warnings = append(s.Warnings, quotaWarning)
+		s.Problems = append(s.Problems, quotaWarning)
 	}
 	if p.parking != nil {
 		s.ParkedKeys = len(p.parking.keys)
@@ -87,7 +95,7 @@ func (p *Publisher) Stats() Stats {
 		ratio := p.worstAgeRatio(t, now)
 		s.AgeRatio = max(s.AgeRatio, ratio)
 		if ratio >= ageWarningRatio {
-			s.Warnings = append(s.Warnings, t.ageWarning())
+			s.Problems = append(s.Problems, t.ageWarning())
 		}
 		waiting := len(t.unrouted) > 0
 		if waiting {
@@ -118,8 +126,8 @@ func (p *Publisher) Stats() Stats {
 			continue
 		case t.stall != "":
 			stall = Stall{Topic: t.name, Reason: t.stall, Since: t.since, Err: t.stallErr}
-		case stall.Reason == "" && p.noProducerID != "":
-			stall.Reason, stall.Since, stall.Err = StallProducerID, p.lastErrAt, errors.New(p.noProducerID)
+		case stall.Reason == "" && p.noProducerID != nil:
+			stall.Reason, stall.Since, stall.Err = StallProducerID, p.lastErrAt, p.noProducerID
 		}
 		if stall.Reason != "" {
 			s.Stalled = append(s.Stalled, stall)
@@ -133,7 +141,8 @@ func (p *Publisher) Stats() Stats {
 		}
 	}
 	slices.Sort(s.Connected)
-	slices.Sort(s.Warnings)
+	slices.SortFunc(s.Problems, func(a, b problem.Problem) int { return strings.Compare(a.What, b.What) })
+	s.Warnings = problem.Lines(s.Problems)
 	slices.SortFunc(s.Stalled, func(a, b Stall) int { return strings.Compare(a.Topic, b.Topic) })
 	if len(s.Stalled) == 0 && s.OldestAge < now.Sub(s.LastErrorAt) && leaderMoved(s.LastError) {
 		s.LastError, s.LastErrorAt = nil, time.Time{} // its records are acknowledged

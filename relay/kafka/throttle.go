@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/problem"
 )
 
 const (
@@ -15,10 +16,12 @@ const (
 	shortThrottle = 500 * time.Millisecond
 	// throttleMemory is how long after a pause the publisher still counts as throttled.
 	throttleMemory = 30 * time.Second
-
-	quotaWarning = "a Kafka quota slows publishing; " +
-		"raise producer_byte_rate or request_percentage for the relay's user or client id"
 )
+
+var quotaWarning = problem.Problem{
+	Code: problem.KafkaWarning, Reason: "quota", What: "a Kafka quota slows publishing",
+	Steps: problem.Hint("raise producer_byte_rate or request_percentage for the relay's user or client id"),
+}
 
 // throttle pauses a sender as its broker requests.
 func (p *Publisher) throttle(s *sender, l *conn.Link, pause time.Duration) {

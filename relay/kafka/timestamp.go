@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/relay/kafka/produce"
 )
 
@@ -61,7 +62,7 @@ func (p *Publisher) noteAge(t *topic, b *batch, now time.Time) {
 	t.peakAge, t.peakAgeAt = ratio, now
 	if ratio >= ageWarningRatio && peak < ageWarningRatio {
 		p.o.Logger.Warn("records are near or past their topic's age limit", "topic", t.name,
-			"age", now.Sub(time.UnixMilli(b.base)).Round(time.Second), "reason", t.ageWarning())
+			"age", now.Sub(time.UnixMilli(b.base)).Round(time.Second), "reason", t.ageWarning().Line())
 	}
 }
 
@@ -76,13 +77,17 @@ func (p *Publisher) worstAgeRatio(t *topic, now time.Time) float64 {
 	return ratio
 }
 
-func (t *topic) ageWarning() string {
+func (t *topic) ageWarning() problem.Problem {
 	setting, limit, effect := "retention.ms", t.limits.retention, "delete them before consumers read them"
 	if t.limits.before < limit {
 		setting = t.limits.beforeSetting
 		limit = t.limits.before
 		effect = "reject them"
 	}
-	return fmt.Sprintf("records for topic %s are older than half its %s (%v), so Kafka may %s; "+
-		"increase that setting, or set kafka.timestamp to publish", t.name, setting, limit, effect)
+	return problem.Problem{
+		Code: problem.KafkaWarning, Reason: "record_age", Topic: t.name,
+		What: fmt.Sprintf("records for topic %s are older than half its %s (%v), so Kafka may %s",
+			t.name, setting, limit, effect),
+		Steps: problem.Steps{problem.Do("increase that setting, or set kafka.timestamp to publish").Restarting()},
+	}
 }

@@ -290,11 +290,11 @@ func (t *transaction) begin(ctx context.Context) bool {
 		producer, err := t.coordinator.Abort(ctx)
 		p.mu.Lock()
 		if err == nil {
-			p.producer, p.epoch, p.noProducerID = producer.ID, producer.Epoch, ""
+			p.producer, p.epoch, p.noProducerID = producer.ID, producer.Epoch, nil
 			p.unlock()
 			return true
 		}
-		p.noProducerID = err.Error()
+		p.noProducerID = err
 		refused := t.refused(ctx, err)
 		p.unlock()
 		if !refused || !t.pause(ctx, failures) {
@@ -356,6 +356,7 @@ func (t *transaction) work(ctx context.Context) bool {
 		}
 		p.unlock()
 		if lost != nil {
+			p.settleGaps(ctx)
 			t.abort(ctx, lost)
 			return false
 		}

@@ -6,6 +6,10 @@ import (
 	"context"
 	"errors"
 
+	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
@@ -29,17 +33,18 @@ func New(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
 }
 
 func newSink(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
+	s := new(Sink)
 	o.Acked = hooks.Acked
 	o.Allowed = hooks.Allowed
 	o.Poisoned = nil
 	o.Judge = nil
 	o.Lost = hooks.Lost
 	if hooks.Poisoned != nil {
-		o.Poisoned = func(e *kafka.PoisonError) { hooks.Poisoned(relayPoison(e)) }
+		o.Poisoned = func(e *kafka.PoisonError) { hooks.Poisoned(s.relayPoison(e)) }
 	}
 	if hooks.Judge != nil {
 		o.Judge = func(e *kafka.PoisonError, rec *router.Record) kafka.Judgement {
-			instead, drop := hooks.Judge(relayPoison(e), rec)
+			instead, drop := hooks.Judge(s.relayPoison(e), rec)
 			return kafka.Judgement{Instead: instead, Drop: drop}
 		}
 	}
@@ -47,7 +52,8 @@ func newSink(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Sink{publisher: p, options: o}, nil
+	s.publisher, s.options = p, o
+	return s, nil
 }
 
 // Run implements [relay.Sink].
@@ -56,14 +62,14 @@ func (s *Sink) Run(ctx context.Context) error { return sinkError(s.publisher.Run
 // Publish implements [relay.Sink].
 func (s *Sink) Publish(ctx context.Context, rec *router.Record, seq uint64) error {
 	if err := s.publisher.Publish(ctx, rec, seq); err != nil {
-		return recordError(err)
+		return s.recordError(err)
 	}
 	return nil
 }
 
 // Refuse implements [relay.Sink].
 func (s *Sink) Refuse(ctx context.Context, rec *router.Record, seq uint64, p *relay.Poison) error {
-	return recordError(s.publisher.Refuse(ctx, rec, seq, p.Reason, p))
+	return s.recordError(s.publisher.Refuse(ctx, rec, seq, p.Reason, p))
 }
 
 // Flush implements [relay.Sink].
@@ -79,34 +85,49 @@ func (s *Sink) Stats() relay.SinkStats {
 		Records: in.InFlightRecords, Bytes: in.InFlightBytes, OldestAge: in.OldestAge, ParkedKeys: in.ParkedKeys,
 		Connected:   append([]string{}, in.Connected...), // nil would mean a sink without brokers
 		Unreachable: in.NoProducerID, LastAnswer: in.LastAnswer, Warnings: in.Warnings, Throttled: in.Throttled,
+		Problems: in.Problems, LastErr: in.LastError, UnreachableErr: in.NoProducerIDErr,
 	}
 	if in.LastError != nil {
 		out.LastError = in.LastError.Error()
+		out.Silent = len(in.Connected) == 0 && in.LastErrorAt.After(in.LastAnswer) &&
+			errors.As(in.LastError, new(*conn.Error))
 	}
 	for _, stall := range in.Stalled {
-		out.Stalled = append(out.Stalled, s.stallMessage(stall))
+		p := s.stallProblem(stall)
+		out.Problems, out.Stalled = append(out.Problems, p), append(out.Stalled, quote.Terminal(p.Line()))
 	}
 	return out
 }
 
 // recordError translates an error of Publish or Refuse. A closed publisher's error is never about the record at hand,
 // even if it wraps the rejection of a checkpoint.
-func recordError(err error) error {
+func (s *Sink) recordError(err error) error {
 	if bad, ok := errors.AsType[*kafka.PoisonError](err); ok && !errors.Is(err, kafka.ErrClosed) {
-		return relayPoison(bad)
+		return s.relayPoison(bad)
 	}
 	return sinkError(err)
 }
 
 // relayPoison translates a rejection. For a record that came through Refuse it returns the relay's own Poison.
-func relayPoison(e *kafka.PoisonError) *relay.Poison {
+func (s *Sink) relayPoison(e *kafka.PoisonError) *relay.Poison {
 	tooManyParked := errors.Is(e, kafka.ErrParkedKeys)
 	if own, ok := errors.AsType[*relay.Poison](e.Err); ok && !tooManyParked {
 		return own
 	}
 	p := &relay.Poison{Reason: e.Reason, Table: e.Table, ID: e.ID, Position: e.Position, Topic: e.Topic, Err: e}
 	if tooManyParked {
-		p.Hint = `run "outbox-relay dead-letter redrive" or increase limits.parked_keys, then restart`
+		p.Advise(problem.Run(problem.Publish, "increase limits.parked_keys, or run", "outbox-relay dead-letter redrive"),
+			problem.Restart)
+	} else if errors.As(e, new(admin.TopicLimitError)) {
+		p.Advise(problem.Run(problem.Fix, "raise max.message.bytes of topic "+e.Topic+" with",
+			s.commands().AllowSize(e.Topic, e.Size)),
+			problem.Restart)
 	}
 	return p
+}
+
+// commands returns the writer of an administrator's commands. It may read the client's certificate.
+func (s *Sink) commands() admin.Commands {
+	o := &s.options
+	return (&conn.Options{TLS: o.TLS, SASL: o.SASL, Relay: o.Relay}).Commands(o.Brokers)
 }

@@ -2,56 +2,79 @@ package kafkasink
 
 import (
 	"fmt"
-	"strings"
+	"slices"
 	"time"
 
+	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/kafka/stall"
-	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/problem"
 	"outbox-relay/relay/kafka"
-	"outbox-relay/relay/preflight"
 )
 
 // Isolator lets the relay keep stalled topics out of the way of the others.
 func (s *Sink) Isolator() stall.Sink { return s.publisher.Isolator() }
 
-// stallMessage says since when a topic is stalled, why, and what to do.
-func (s *Sink) stallMessage(stall kafka.Stall) string {
+// stallProblem says since when a topic is stalled, why, and what to do.
+func (s *Sink) stallProblem(stall kafka.Stall) problem.Problem {
 	where := stall.Topic
 	if n := len(stall.Partitions); n > 0 {
 		where += fmt.Sprintf(" (%d of its partitions)", n)
 	}
-	since := stall.Since.UTC().Format(time.RFC3339)
-	return quote.Terminal(fmt.Sprintf("since %s: topic %s %s", since, where, s.stallCause(stall)))
+	p := s.stallCause(stall).After(fmt.Sprintf("since %s: topic %s ", stall.Since.UTC().Format(time.RFC3339), where))
+	p.Reason, p.Topic, p.Since = stall.Reason, stall.Topic, stall.Since.UTC()
+	if stall.Reason == kafka.StallPoison {
+		return p.Following(problem.Halts, "later rows of topic "+stall.Topic+" wait")
+	}
+	return p
 }
 
-func (s *Sink) stallCause(stall kafka.Stall) string {
+// stallCause continues a message that has named the topic.
+func (s *Sink) stallCause(stall kafka.Stall) problem.Problem {
 	o := &s.options
-	brokers := strings.Join(o.Brokers, ",")
-	create := preflight.CreateTopicCommand(brokers, stall.Topic, int(o.CreateTopics.Partitions), 0)
+	commands := s.commands()
+	create := problem.Run(problem.Fix, "create it with",
+		commands.CreateTopic(stall.Topic, int(o.CreateTopics.Partitions), 0))
+	stalled := func(what string, steps ...problem.Step) problem.Problem {
+		return problem.New(problem.TopicStalled, what, steps...)
+	}
+	because := func(what string, steps ...problem.Step) problem.Problem {
+		if stall.Err == nil {
+			return stalled(what, steps...)
+		}
+		p := problem.From(problem.TopicStalled, stall.Err).After(what + ": ")
+		p.Steps = slices.Concat(p.Steps, steps)
+		return p
+	}
 	switch stall.Reason {
 	case kafka.StallMissing:
 		if o.CreateTopics.ByBroker && !o.CreateTopics.Enabled {
-			return "does not exist and the broker has not created it (auto.create.topics.enable); create it with: " + create
+			return stalled("does not exist and the broker has not created it (auto.create.topics.enable)", create)
 		}
-		return "does not exist; create it with: " + create
+		return stalled("does not exist", create)
 	case kafka.StallCreation:
-		return fmt.Sprintf("cannot be created: %v; correct kafka.create_topics (-1 uses the broker's default), "+
-			"or create it with: %s", stall.Err, create)
+		create.Text = "or " + create.Text
+		if kafkaread.Denied(stall.Err) {
+			return because("cannot be created",
+				problem.Run(problem.Fix, "allow it with", commands.AllowTopic(stall.Topic, admin.Create)), create)
+		}
+		return because("cannot be created",
+			problem.Do("correct kafka.create_topics (-1 uses the broker's default)").Restarting(), create)
 	case kafka.StallNotAuthorized:
-		return "is not writable by this user; allow it with: " +
-			preflight.AllowWriteCommand(brokers, o.SASL.User, stall.Topic)
+		return stalled("is not writable by this user",
+			problem.Run(problem.Fix, "allow it with", commands.AllowTopic(stall.Topic, admin.Write)))
 	case kafka.StallNoLeader:
-		return "has no leader; start the brokers that hold its replicas"
+		return stalled("has no leader", problem.Do("start the brokers that hold its replicas"))
 	case kafka.StallReplicas:
-		return "has fewer in-sync replicas than min.insync.replicas; start the missing brokers"
+		return stalled("has fewer in-sync replicas than min.insync.replicas", problem.Do("start the missing brokers"))
 	case kafka.StallProducerID:
-		return fmt.Sprintf("is waiting for a producer id: %v", stall.Err)
+		return because("is waiting for a producer id")
 	case kafka.StallPoison:
-		return "is blocked by a poison record, at which the relay halts"
+		return stalled("is blocked by a poison record, at which the relay halts")
 	case kafka.StallFailing:
-		return fmt.Sprintf("cannot be written: %v; see the log of its leader", stall.Err)
+		return because("cannot be written", problem.Do("see the log of its leader"))
 	case kafka.StallUnreachable:
-		return fmt.Sprintf("cannot be written on its leader: %v", stall.Err)
+		return because("cannot be written on its leader")
 	}
-	return fmt.Sprintf("is rejecting records: %v", stall.Err)
+	return because("is rejecting records")
 }

@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +12,11 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
-	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/kafka/permission"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
@@ -19,21 +24,32 @@ import (
 // kafkaTimeout bounds all Kafka checks. They open several connections, which takes a while on a slow link.
 const kafkaTimeout = time.Minute
 
-// brokerDefaultMessage is the default max.message.bytes.
-const brokerDefaultMessage = 1<<20 + 12
+const (
+	// brokerDefaultMessage is the default max.message.bytes of Apache Kafka.
+	brokerDefaultMessage = 1<<20 + 12
+	// usualMessage is the least limit that passes for a default. Redpanda's is 1 MiB.
+	usualMessage = 1_000_000
+)
 
 // cluster checks the brokers and topics.
 type cluster struct {
 	section
-	plan    *plan
-	brokers string // for commands
-	count   int    // of brokers in the cluster
+	plan     *plan
+	commands admin.Commands
+	count    int // of brokers in the cluster
+
+	asker          *permission.Asker // nil after askerErr
+	askerErr       error
+	denied         map[string]permission.Denied // by topic
+	saidUnwritable bool                         // an item has failed for the lack of Write
 }
 
 func (p *plan) kafka(ctx context.Context) []Item {
 	ctx, cancel := context.WithTimeout(ctx, kafkaTimeout)
 	defer cancel()
-	k := &cluster{section: section{area: "kafka"}, plan: p, brokers: strings.Join(p.Kafka.Brokers, ",")}
+	client := p.kafkaClient()
+	k := &cluster{plan: p, commands: client.Commands(p.Kafka.Brokers), denied: map[string]permission.Denied{}}
+	k.section = section{area: "kafka", part: checks.Kafka}
 	uses := p.topics()
 	names := fixedTopics(uses)
 	ofRows := len(names)
@@ -46,23 +62,59 @@ func (p *plan) kafka(ctx context.Context) []Item {
 	if s := p.CheckpointTopic; s != nil && !slices.Contains(names, s.Topic) {
 		asked = append(slices.Clone(names), s.Topic)
 	}
-	if in, ok := k.inspect(ctx, asked); ok {
-		k.cluster(in)
-		for i := range in.Topics {
-			from := len(k.items)
-			if i < len(names) {
-				k.topic(&in.Topics[i])
-			}
-			if i >= ofRows { // only a poison row needs a dead-letter topic
-				tolerate(k.items[from:])
-			}
-		}
-		if p.CheckpointTopic != nil {
-			k.checkpointTopic(ctx, &in.Topics[slices.Index(asked, p.CheckpointTopic.Topic)])
-		}
-		k.patterns(ctx, uses, asked)
+	in, ok := k.inspect(ctx, asked)
+	if !ok {
+		return k.items
 	}
+	k.cluster(in)
+	client.Bootstrap = usableSeeds(in)
+	if k.asker, k.askerErr = permission.Connect(ctx, client); k.askerErr == nil {
+		defer k.asker.Close()
+	} else {
+		k.add(Unknown, "ACLs", "cannot be checked: %v", k.askerErr)
+	}
+	k.askAbout(asked)
+	for i := range names {
+		if i < ofRows {
+			k.topic(&in.Topics[i], k.rowNeeds())
+			continue
+		}
+		from := len(k.items)
+		k.topic(&in.Topics[i], deadLetterNeeds)
+		tolerate(k.items[from:]) // only a poison row needs a dead-letter topic
+	}
+	if p.CheckpointTopic != nil {
+		k.checkpointTopic(ctx, &in.Topics[slices.Index(asked, p.CheckpointTopic.Topic)])
+	}
+	k.patterns(ctx, uses, asked, names[:ofRows])
+	k.groups()
+	k.producerID(in.ProducerID)
 	return k.items
+}
+
+// kafkaClient returns the publisher's connection settings.
+func (p *plan) kafkaClient() conn.Options {
+	o := p.Kafka
+	if o.Relay.Needs == nil {
+		o.Relay.Needs = func() (needs []admin.ACL) {
+			for _, a := range ACLs(p.Options, "") {
+				needs = append(needs, admin.ACL(a))
+			}
+			return needs
+		}
+	}
+	return conn.Options{
+		ClientID: cmp.Or(o.ClientID, "outbox-relay"), TLS: o.TLS, SASL: o.SASL, Dialer: o.Dialer, Relay: o.Relay,
+	}
+}
+
+func usableSeeds(in *kafka.Inspection) (addresses []string) {
+	for _, seed := range in.Seeds {
+		if seed.Err == nil {
+			addresses = append(addresses, seed.Addr)
+		}
+	}
+	return addresses
 }
 
 // checkpointTopic checks the topic that holds the checkpoint, and the transactional.id that writes it.
@@ -73,35 +125,42 @@ func (k *cluster) checkpointTopic(ctx context.Context, t *kafka.TopicInspection)
 		k.add(Unknown, label, "cannot be checked: %v", err)
 		return
 	}
+	allow := k.commands.Allow(admin.CheckpointTopic(t.Name))
+	lacked := lackedOf(k.denied[t.Name], admin.Read, admin.Write)
 	switch {
 	case in.Topic != nil:
 		item := k.add(Failed, label, "%v", in.Topic).with(storeEffect(in.Topic))
-		var fault *checkpoint.Error
-		if errors.As(in.Topic, &fault) && fault.Hint != "" {
-			item.do(fault.Hint)
+		if fault, ok := errors.AsType[*checkpoint.Error](in.Topic); ok {
+			item.advise(fault.Advice()...)
 		}
+	case lacked != "":
+		k.add(Failed, label, "the user lacks %s on it", lacked).do(k.grant(), allow)
+	case !in.Exists && k.denied[t.Name].Has(admin.DescribeConfigs):
+		k.add(Warning, label, "the relay creates it, but needs DescribeConfigs to see that it stays compacted").
+			do(k.grant(), allow)
 	case !in.Exists:
 		k.add(OK, label, "it does not exist yet: the relay creates it, compacted and with one partition")
 	default:
 		k.durability(label, t)
 	}
-	allow := kafkastore.AllowCommands(k.brokers, k.plan.Kafka.SASL.User, t.Name, k.plan.Name)
 	if in.Policy != nil {
 		k.add(Warning, label, "cannot read cleanup.policy; unless it is compact, the checkpoint can expire: %v", in.Policy).
 			do("make sure that the topic is compacted, and grant DescribeConfigs if the cluster supports it",
-				kafkastore.CompactCommand(k.brokers, t.Name), allow[0])
+				k.alter(t.Name, "cleanup.policy", "compact"), allow)
 	}
 	label = "transactional.id " + k.plan.Name
 	if in.ID != nil {
-		k.add(Failed, label, "%v", in.ID).with(storeEffect(in.ID)).do("grant the ACL", allow[1])
+		k.add(Failed, label, "%v", in.ID).with(storeEffect(in.ID)).
+			do(k.grant(), k.commands.Allow(admin.Transactions(k.plan.Name)))
 		return
 	}
-	k.add(OK, label, "Describe is allowed; Write is checked when the relay starts")
+	k.add(OK, label, "it has a coordinator, and the user is not denied it")
 	const defect = "Kafka 4.3.0 and later can drop the commit markers of a partition that has no leader (KAFKA-20734)"
 	switch {
 	case in.Unconfirmed:
 		k.add(Warning, "exactly-once", "%s, and without DescribeTransactions the relay cannot always tell", defect).
-			do("keep a leader for every partition, and look for missing rows after an outage", "outbox-relay verify")
+			advise(problem.Run(problem.Fix, "keep a leader for every partition, and look for missing rows after an outage",
+				"outbox-relay verify"))
 	case in.DropsMarkers:
 		k.add(OK, "exactly-once", "%s: the relay confirms each commit, and repeats it if needed", defect)
 	}
@@ -130,7 +189,7 @@ func fixedTopics(uses []router.TopicUse) []string {
 func (k *cluster) inspect(ctx context.Context, names []string) (*kafka.Inspection, bool) {
 	in, err := kafka.Inspect(ctx, k.plan.Kafka, names)
 	if in == nil {
-		k.add(Failed, "brokers", "%v", err).do("correct the kafka section of the configuration")
+		k.add(Failed, checks.Brokers, "%v", err).do("correct the kafka section of the configuration")
 		return nil, false
 	}
 	bad := 0
@@ -149,11 +208,11 @@ func (k *cluster) inspect(ctx context.Context, names []string) (*kafka.Inspectio
 		}
 	}
 	if bad == len(in.Seeds) {
-		k.add(Unknown, "topics", "not checked: no broker is usable")
+		k.add(Unknown, checks.Topics, "not checked: no broker is usable")
 		return in, false
 	}
 	if err != nil {
-		k.add(Failed, "brokers", "%s", kafka.Explain(k.plan.Kafka, k.brokers, err)).with(brokerEffect(err))
+		k.add(Failed, checks.Brokers, "%s", kafka.Explain(k.plan.Kafka, k.commands.Brokers, err)).with(brokerEffect(err))
 		return in, false
 	}
 	return in, true
@@ -171,24 +230,36 @@ func (k *cluster) cluster(in *kafka.Inspection) {
 			with(Tolerated) // it may lead no partition; a standby probes the leaders
 	}
 	if reached == k.count {
-		k.add(OK, "brokers", "all %d are reachable", k.count)
+		k.add(OK, checks.Brokers, "all %d are reachable", k.count)
 	}
-	if in.ProducerID != nil {
-		k.add(Failed, "producer id", "cannot get a producer ID: %v", in.ProducerID).with(Outage).
-			do("grant Write on a topic or IdempotentWrite on the cluster, or wait for the brokers to start",
-				kafka.AllowProducerCommand(k.plan.Kafka.Brokers, k.plan.Kafka.SASL.User))
-		return
-	}
-	k.add(OK, "producer id", "available")
 }
 
-func (k *cluster) topic(t *kafka.TopicInspection) {
-	label := "topic " + t.Name
+// producerID reports why there is no producer id. Call it after the topics, whose ACLs imply the one for it.
+func (k *cluster) producerID(err error) {
+	const name = "producer id"
 	switch {
-	case t.Write == kafka.PermissionDenied:
-		k.add(Failed, label, "the user may not write to it").
-			do("grant the ACL", AllowWriteCommand(k.brokers, k.plan.Kafka.SASL.User, t.Name))
+	case err == nil:
+		k.add(OK, name, "available")
+	case k.saidUnwritable && permission.ClusterDenied(err):
+		k.add(Unknown, name, "denied, as it is to any user who may write to no topic")
+	case permission.ClusterDenied(err):
+		k.add(Failed, name, "cannot get a producer ID: %v", err).with(Outage).
+			do(k.grant(), k.commands.Allow(admin.ProducerID()))
+	default:
+		k.add(Failed, name, "cannot get a producer ID: %v", err).with(Outage).
+			do("wait for the brokers to start; a cluster without idempotent producers is not supported")
+	}
+}
+
+// topic checks one topic, and the needs of its kind besides Write.
+func (k *cluster) topic(t *kafka.TopicInspection, needs []need) {
+	label := "topic " + t.Name
+	if t.Write == kafka.PermissionDenied || k.denied[t.Name].Has(admin.Write) {
+		k.unwritable(Failed, label, t.Name, "the user may not write to it")
 		return
+	}
+	defer k.lacks(label, needs, []string{t.Name}, it)
+	switch {
 	case t.Err != nil:
 		k.add(Unknown, label, "cannot be checked: %v", t.Err)
 		return
@@ -201,13 +272,16 @@ func (k *cluster) topic(t *kafka.TopicInspection) {
 		return
 	}
 	k.durability(label, t)
+	if k.denied[t.Name].Has(admin.DescribeConfigs) { // an item of its own says so
+		return
+	}
 	if t.ConfigErr != nil {
 		k.add(Unknown, label, "its configuration cannot be read: %v", t.ConfigErr).
 			do("grant DescribeConfigs if the cluster supports it, so that the relay knows the topic's limits",
-				AllowWriteCommand(k.brokers, k.plan.Kafka.SASL.User, t.Name))
+				k.commands.AllowTopic(t.Name, admin.DescribeConfigs))
 		return
 	}
-	if t.MaxMessageBytes < brokerDefaultMessage && int64(t.MaxMessageBytes) < k.plan.RowLimit {
+	if t.MaxMessageBytes > 0 && t.MaxMessageBytes < usualMessage && int64(t.MaxMessageBytes) < k.plan.RowLimit {
 		k.add(Warning, label, "it accepts records up to %s (max.message.bytes), but limits.row allows rows up to %s: "+
 			"a row that is still too large after compression falls under poison.policy",
 			size(int64(t.MaxMessageBytes)), size(k.plan.RowLimit)).
@@ -227,15 +301,21 @@ func (k *cluster) durability(label string, t *kafka.TopicInspection) {
 	rf, isr := t.ReplicationFactor, t.MinInSync
 	found := fmt.Sprintf("%d partitions, replication factor %d", t.Partitions, rf)
 	if isr > 0 {
-		found += fmt.Sprintf(", min.insync.replicas %d, records up to %s", isr, size(int64(t.MaxMessageBytes)))
+		found += fmt.Sprintf(", min.insync.replicas %d", isr)
+	}
+	if t.MaxMessageBytes > 0 {
+		found += ", records up to " + size(int64(t.MaxMessageBytes))
 	}
 	switch {
+	case rf == 0: // as on Azure Event Hubs
+		k.add(Unknown, label, "%d partitions; the brokers list no replicas, so its durability is the service's",
+			t.Partitions)
 	case isr > rf:
 		k.add(Failed, label, "%s: no record can ever be acknowledged", found).
 			do("lower min.insync.replicas", k.alter(t.Name, "min.insync.replicas", max(rf-1, 1)))
 	case rf == 1:
 		k.add(Warning, label, "%s: one disk failure loses records, and one broker outage stalls publishing", found).
-			do(addReplicas)
+			do(addReplicas + "; this matters only on brokers with local disks")
 	case rf == 2 && isr > 0: // neither value of min.insync.replicas is good
 		k.add(Warning, label, "%s: with two replicas, either a record is acknowledged with one copy, "+
 			"or one broker outage stalls the topic", found).do(addReplicas)
@@ -255,15 +335,14 @@ func (k *cluster) durability(label string, t *kafka.TopicInspection) {
 }
 
 func (k *cluster) alter(topic, key string, value any) string {
-	return fmt.Sprintf(
-		"kafka-configs.sh --bootstrap-server %s --alter --entity-type topics --entity-name %s --add-config %s=%v",
-		quote.Shell(k.brokers), quote.Shell(topic), key, value)
+	return k.commands.AlterTopic(topic, fmt.Sprintf("%s=%v", key, value))
 }
 
 func (k *cluster) missing(label, topic string) {
 	c := k.plan.Kafka.CreateTopics
-	create := CreateTopicCommand(k.brokers, topic, 6, min(3, k.count))
+	create := k.commands.CreateTopic(topic, 6, min(3, k.count))
 	switch {
+	case k.mayNotCreate(Failed, label, topic, "it does not exist, and the user may not create it"):
 	case !c.Enabled && c.ByBroker:
 		k.add(Warning, label, "it does not exist yet: the broker creates it if auto.create.topics.enable is on").
 			do("otherwise create it", create)
@@ -290,126 +369,4 @@ func countOrDefault(n int) string {
 		return "-1 (the broker's default)"
 	}
 	return strconv.Itoa(n)
-}
-
-// patterns checks the existing topics of the rules whose topic names come from rows.
-func (k *cluster) patterns(ctx context.Context, uses []router.TopicUse, done []string) {
-	var existing []string
-	var err error
-	asked := false
-	seen := map[string]bool{}
-	for _, name := range done {
-		seen[name] = true
-	}
-	said := map[string]bool{}
-	for _, u := range uses {
-		if u.Topic != "" || said[u.Template] {
-			continue
-		}
-		said[u.Template] = true
-		label := "topics " + u.Template
-		if !asked {
-			asked = true
-			existing, err = kafka.ListTopics(ctx, k.plan.Kafka)
-		}
-		if err != nil {
-			k.add(Unknown, label, "the topics of the cluster cannot be listed: %v", err)
-			continue
-		}
-		var fresh []string
-		matching := 0
-		for _, name := range existing {
-			if !u.Matches(name) {
-				continue
-			}
-			matching++
-			if !seen[name] {
-				seen[name] = true
-				fresh = append(fresh, name)
-			}
-		}
-		k.pattern(ctx, label, matching, fresh)
-	}
-}
-
-// maxMatching bounds how many topics of a pattern are checked individually.
-const maxMatching = 50
-
-func (k *cluster) pattern(ctx context.Context, label string, matching int, fresh []string) {
-	created := k.plan.Kafka.CreateTopics.Enabled
-	tooFewBrokers := created && int(k.plan.Kafka.CreateTopics.ReplicationFactor) > k.count
-	switch {
-	case tooFewBrokers && matching == 0:
-		k.cannotCreate(Failed, label, "no topic matches yet, and one")
-	case tooFewBrokers:
-		k.cannotCreate(Warning, label, fmt.Sprintf("%d topics of the cluster match, but another", matching))
-	case matching > 0:
-		k.add(OK, label, "%d topics of the cluster match", matching)
-	case created:
-		k.add(OK, label, "no topic matches yet: the relay creates them")
-	case k.plan.Kafka.CreateTopics.ByBroker:
-		k.add(OK, label, "no topic matches yet: the broker creates them if auto.create.topics.enable is on")
-	default:
-		k.add(Warning, label, "names come from rows, and no topic matches yet: a row waits until its topic exists").
-			do("create a topic for each value, or let the relay do it (kafka.create_topics)",
-				CreateTopicCommand(k.brokers, "<topic>", 6, min(3, k.count)))
-	}
-	if len(fresh) == 0 {
-		return
-	}
-	if len(fresh) > maxMatching {
-		k.add(Unknown, label, "%d of them were not checked", len(fresh)-maxMatching)
-		fresh = fresh[:maxMatching]
-	}
-	in, err := kafka.Inspect(ctx, k.plan.Kafka, fresh)
-	if in == nil || err != nil || len(in.Topics) == 0 {
-		k.add(Unknown, label, "cannot be checked: %v", errors.Join(err, ctx.Err()))
-		return
-	}
-	var items []Item
-	anyUsable := false
-	for i := range in.Topics {
-		one := *k
-		one.items = nil
-		one.topic(&in.Topics[i])
-		items = append(items, one.items...)
-		anyUsable = anyUsable || usable(one.items)
-	}
-	if anyUsable { // the others may belong to another service
-		tolerate(items)
-	}
-	k.items = append(k.items, mergeRepeats(label, items)...)
-}
-
-// mergeRepeats turns a warning that several topics share into one item, with the commands for all of them.
-func mergeRepeats(label string, items []Item) (merged []Item) {
-	const mostNamed = 3
-	groups := map[string][]Item{}
-	for _, item := range items {
-		groups[item.Detail] = append(groups[item.Detail], item)
-	}
-	for _, item := range items {
-		group := groups[item.Detail]
-		if len(group) == 1 || item.State == OK || item.State == Failed {
-			merged = append(merged, item)
-			continue
-		}
-		if item.Name != group[0].Name {
-			continue
-		}
-		var names, commands []string
-		for _, one := range group {
-			names = append(names, strings.TrimPrefix(one.Name, "topic "))
-			commands = append(commands, one.Commands...)
-		}
-		list := strings.Join(names[:min(len(names), mostNamed)], ", ")
-		if len(names) > mostNamed {
-			list += fmt.Sprintf(" and %d more", len(names)-mostNamed)
-		}
-		item.Name = label
-		item.Detail = "each of " + list + ": " + item.Detail
-		item.Commands = commands
-		merged = append(merged, item)
-	}
-	return merged
 }

@@ -174,5 +174,6 @@ func TestAClusterThatDemandsALogin(t *testing.T) {
 	o.CheckpointTopic = &kafkastore.Options{Name: "test", Topic: "place", Brokers: []string{at}, Conn: conn.Options{SASL: o.Kafka.SASL}}
 	r = run(t, o)
 	expect(t, r, "kafka", "checkpoint topic place", preflight.Failed, "not authorized", "--allow-principal User:relay --operation Read --operation Write", "--topic place")
-	expect(t, r, "kafka", "transactional.id test", preflight.Failed, "--allow-principal User:relay", "--operation Write --operation Describe --transactional-id test")
+	expect(t, r, "kafka", "transactional.id test", preflight.Failed, "--allow-principal User:relay",
+		"--operation Write --transactional-id test")
 }

@@ -15,13 +15,15 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
 // local checks the checkpoint and the spool.
 func (p *plan) local(ctx context.Context) []Item {
-	s := &section{area: "checkpoint"}
+	s := &section{area: "checkpoint", part: checks.Checkpoint}
 	p.checkpoint(s)
 	p.probe(ctx, s)
 	p.newTables(s)
@@ -31,7 +33,7 @@ func (p *plan) local(ctx context.Context) []Item {
 	if p.Polling != nil {
 		return s.items
 	}
-	sp := &section{area: "spool"}
+	sp := &section{area: "spool", part: checks.Spool}
 	p.spool(sp)
 	return slices.Concat(s.items, sp.items, tolerate(p.archive(ctx))) // the position fails if it needs the archive
 }
@@ -51,8 +53,11 @@ func (p *plan) file(s *section) {
 	}
 }
 
-const takeAlong = "if this relay has run before, as on another server or cluster, store its position with " +
-	"outbox-relay checkpoint set"
+// setPosition is the command that stores a position.
+const setPosition = "outbox-relay checkpoint set <position>"
+
+var takeAlong = problem.Run(problem.Fix,
+	"if this relay has run before, as on another server or cluster, store its position with", setPosition)
 
 func (p *plan) checkpoint(s *section) {
 	c, err := p.ReadCheckpoint()
@@ -69,8 +74,9 @@ func (p *plan) checkpoint(s *section) {
 		if start, err := gtid.ParseSet(p.Start); err == nil && p.Start != "" && !beganThere && !start.ContainsSet(c.GTIDSet) {
 			s.add(Warning, "source.start",
 				"the checkpoint has passed transactions that this position lacks, and overrides it").
-				do("to publish the rows after it, as after a trial on other topics, stop the relay and pass it to " +
-					"outbox-relay checkpoint set; otherwise remove source.start")
+				advise(problem.Run(problem.Publish,
+					"to publish the rows after it, as after a trial on other topics, stop the relay and run",
+					"outbox-relay checkpoint set "+quote.Shell(p.Start)), problem.Do("otherwise remove source.start"))
 		}
 	case errors.Is(err, checkpoint.ErrNotFound) && p.Polling != nil && p.Start != "":
 		s.add(Warning, "position", "source.start does not apply to poll mode, which publishes every pending row").
@@ -79,17 +85,18 @@ func (p *plan) checkpoint(s *section) {
 		s.add(OK, "position", "none is needed in poll mode; %s will hold pauses and skips", place)
 	case errors.Is(err, checkpoint.ErrNotFound) && p.Start == "":
 		s.add(Failed, "position", "there is no checkpoint at %s and source.start is not set", place).
-			do(takeAlong + "; otherwise set source.start to latest, earliest, snapshot, a position or a time")
+			advise(takeAlong, problem.Do("otherwise set source.start to latest, earliest, snapshot, a position or a time"))
 	case errors.Is(err, checkpoint.ErrNotFound) && p.CheckpointPath == "": // it stays behind in a move
-		s.add(OK, "position", "none yet at %s: the first run starts at %s; %s", place, p.Start, takeAlong)
+		s.add(OK, "position", "none yet at %s: the first run starts at %s", place, p.Start).advise(takeAlong)
 	case errors.Is(err, checkpoint.ErrNotFound):
 		s.add(OK, "position", "none yet at %s: the first run starts at %s", place, p.Start)
 	case errors.As(err, &fault):
 		p.damaged = true
-		s.add(Failed, "position", "%v", err).with(storeEffect(err)).do(fault.Hint)
+		s.add(Failed, "position", "%v", err).with(storeEffect(err)).advise(fault.Advice()...)
 	default:
 		p.damaged = true
-		s.add(Failed, "position", "%v", err)
+		found := problem.From("", err)
+		s.add(Failed, "position", "%s", found.What).advise(found.Steps...)
 	}
 }
 
@@ -105,7 +112,8 @@ func (p *plan) probe(ctx context.Context, s *section) {
 	case err == nil:
 		s.add(OK, name, "the checkpoint can be saved at %s", p.CheckpointPlace)
 	case errors.As(err, &fault):
-		s.add(Failed, name, "the checkpoint cannot be saved: %v", err).with(storeEffect(err)).do(fault.Hint)
+		s.add(Failed, name, "the checkpoint cannot be saved: %v", err).with(storeEffect(err)).
+			advise(fault.Advice()...)
 	default:
 		s.add(Unknown, name, "%v", err)
 	}
@@ -132,7 +140,7 @@ func (p *plan) newTables(s *section) {
 			said[name] = true
 			s.add(Failed, "new table", "table %s is new to this relay, whose checkpoint already exists", name).
 				do(rename + fmt.Sprintf("set from on tables[%d]: snapshot publishes all its rows; latest omits those written "+
-					"before the checkpoint, such as while its name was misspelled or since it was renamed", i))
+					"before the checkpoint, such as while its name was misspelled", i))
 		}
 	}
 }

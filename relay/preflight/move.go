@@ -3,45 +3,54 @@ package preflight
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 )
 
 // cannotResume adds the item for a checkpoint from which this server cannot continue. A halt's advice is for a move
 // that has happened. If the relay has not read this server yet, the steps that lose nothing come first.
 func (q *source) cannotResume(name string, c *checkpoint.Checkpoint, err error) {
-	const steps = "stop the application's writes, let the relay catch up on the old server and stop it, copy the " +
-		"data, run outbox-relay checkpoint set POSITION with this server's position after the copy, and only then " +
-		"write here; "
+	move := problem.Steps{
+		problem.Run(problem.Fix, "stop the application's writes, let the relay catch up on the old server and stop it, "+
+			"copy the data, and store this server's position after the copy with", setPosition),
+		problem.Do("only then write here"),
+	}
 	halt, ok := errors.AsType[*binlog.SourceError](err)
+	fail := func(steps ...problem.Steps) {
+		q.add(Failed, name, "%s", halt.Detail).advise(slices.Concat(steps...)...)
+	}
 	known := c.SourceUUID == "" || c.SourceUUID == q.server.UUID.String()
 	switch {
 	case known && ok && halt.Reason == binlog.ReasonPurged: // the checkpoint cannot pass rows that wait for Kafka
-		q.add(Failed, name, "%s", halt.Detail).do("do not stop a relay that is still publishing or has waiting rows, " +
-			"even if it has halted, since it may hold the only copy of these rows; " + halt.Hint)
+		fail(problem.Hint("do not stop a relay that is still publishing or has waiting rows, "+
+			"even if it has halted, since it may hold the only copy of these rows"), halt.Advice())
 	case known && ok && halt.Reason == binlog.ReasonDiverged && q.mariaDB(): // it has no UUID
-		q.add(Failed, name, "%s", halt.Detail).
-			do("if this is a new server with the same server_id, and has taken no writes yet: " + steps + halt.Hint)
+		fail(move.After("if this is a new server with the same server_id, and has taken no writes yet: "),
+			halt.Advice())
 	case known:
 		q.fail(name, err)
 	case !ok:
 		q.add(Failed, name, "%v", err).do("before you move to this server, let it catch up, and check again; " +
 			"if it never does, it may be from a dump without GTIDs, so fill it again from one that has them")
+	case halt.Copy && !onlyOf(q.server.UUID, halt.Missing): // the steps for a move would lead a copy to its original
+		fail(halt.Advice())
 	case halt.Reason == binlog.ReasonPurged && halt.Missing != nil:
-		remedy := "before you move to this server, let the relay catch up on the old one, and check again; "
+		remedy := "before you move to this server, let the relay catch up on the old one, and check again"
 		if onlyOf(q.server.UUID, halt.Missing) {
 			remedy = "these are this server's own transactions; if the application has never written here, as when " +
-				"they are from an upgrade, they have no outbox rows: move, and run the skip command that the relay prints; "
+				"they are from an upgrade, they have no outbox rows: move, and run the skip command that the relay prints"
 		}
-		q.add(Failed, name, "%s", halt.Detail).do(remedy + "otherwise " + halt.Hint)
+		fail(problem.Hint(remedy), halt.Advice().After("otherwise "))
 	case halt.Reason == binlog.ReasonOtherServer, halt.Reason == binlog.ReasonPositionKind,
 		halt.Reason == binlog.ReasonDiverged && halt.Lost != nil && halt.Lost.ContainsSet(c.GTIDSet):
-		q.add(Failed, name, "%s", halt.Detail).
-			do("to move to this server: " + steps + "if it has taken writes already: " + halt.Hint)
+		fail(move.After("to move to this server: "), halt.Advice().After("if it has taken writes already: "))
 	default:
 		q.fail(name, err)
 	}
@@ -72,11 +81,11 @@ func (p *plan) nextPrimary(ctx context.Context, address string) []Item {
 	if len(p.Addresses) == 1 {
 		return nil
 	}
-	q, login := section{area: "source " + address}, p.Login
+	q, login := sourceSection(address), p.Login
 	login.Address = address
 	c, err := mysqlconn.Dial(ctx, login)
 	if err != nil {
-		q.add(Warning, "login", "the relay cannot poll this server if it becomes the primary: %v", err)
+		q.add(Warning, checks.Login, "the relay cannot poll this server if it becomes the primary: %v", err)
 		return q.items
 	}
 	defer c.Close()

@@ -10,6 +10,8 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/resume"
 	"outbox-relay/internal/support/timearg"
 )
@@ -31,6 +33,9 @@ func (q *source) retention() servercheck.Retention {
 	case r.Age < servercheck.RecommendedRetention:
 		q.add(Warning, name, "%s (%s): a relay that is down for longer loses rows", span(r.Age), r.Source).
 			do(remedy, statement)
+	case r.Unless != "":
+		q.add(Unknown, name, "%s (%s), but %s", span(r.Age), r.Source, r.Unless).
+			do("make sure that accelerated logs are off, or use source.mode: poll, which needs no binlog")
 	default:
 		q.add(OK, name, "%s", span(r.Age))
 	}
@@ -73,7 +78,7 @@ func (q *source) position(ctx context.Context, retention servercheck.Retention) 
 	case behind == 1:
 		q.add(OK, name, "1 transaction behind the server, and it is in its binlogs")
 	default:
-		q.add(OK, name, "%d transactions behind the server, all of them in its binlogs", behind)
+		q.add(OK, name, "%s behind the server, all of them in its binlogs", quote.Count(behind, "transaction"))
 	}
 	q.headroom(ctx, behind, retention)
 }
@@ -133,7 +138,7 @@ func (q *source) start(ctx context.Context) {
 	if set, err = q.conn.Resolve(ctx, q.server, set); err == nil && binlog.PurgedGap(q.server, set) != nil {
 		err = q.canResume(ctx, set, binlog.Place{}, nil)
 		if hole, ok := errors.AsType[*binlog.SourceError](err); ok {
-			hole.Hint = "the relay will start, publish up to there and halt; " + hole.Hint
+			err = problem.Wrap(hole, hole.Advice().After("the relay will start, publish up to there and halt; ")...)
 			err = cmp.Or(q.conn.CanStart(ctx, q.server, set), err) // a refused start has other advice
 		}
 	} else if err == nil {

@@ -1,6 +1,11 @@
 package preflight
 
-import "fmt"
+import (
+	"fmt"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
+)
 
 // State is the result of checking a precondition.
 type State string
@@ -27,6 +32,10 @@ type Item struct {
 	Commands []string `json:"commands,omitempty"`
 	// Effect qualifies the state Failed.
 	Effect Effect `json:"-"`
+	// ID identifies the check. Area and Name are only for display.
+	ID checks.ID `json:"-"`
+	// Steps, if there are any, are what Remedy and Commands were written from.
+	Steps problem.Steps `json:"-"`
 }
 
 // Report lists the findings: the sources first, then Kafka, the checkpoint and the spool.
@@ -45,18 +54,37 @@ func (r *Report) Count(s State) int {
 	return n
 }
 
+// sourceSection returns the section of one server.
+func sourceSection(address string) section {
+	return section{area: "source " + address, part: checks.Source}
+}
+
 // section collects the items of one area.
 type section struct {
 	area  string
+	part  checks.Part
 	items []Item
 }
 
 func (s *section) add(state State, name, format string, args ...any) *Item {
-	s.items = append(s.items, Item{Area: s.area, Name: name, State: state, Detail: fmt.Sprintf(format, args...)})
+	return s.addFor(checks.ID{Name: name}, state, format, args...)
+}
+
+// addFor is add for a check with a subject.
+func (s *section) addFor(id checks.ID, state State, format string, args ...any) *Item {
+	id.Part = s.part
+	s.items = append(s.items,
+		Item{ID: id, Area: s.area, Name: id.Label(), State: state, Detail: fmt.Sprintf(format, args...)})
 	return &s.items[len(s.items)-1]
 }
 
-// do sets the remedy of an item.
+// advise sets the remedy of an item from steps.
+func (i *Item) advise(steps ...problem.Step) {
+	i.Steps = steps
+	i.Remedy, i.Commands = checks.Advice(steps)
+}
+
+// do sets a remedy that is one instruction, and its SQL statements or Kafka commands.
 func (i *Item) do(remedy string, commands ...string) {
-	i.Remedy, i.Commands = remedy, commands
+	i.Remedy, i.Commands, i.Steps = remedy, commands, nil
 }

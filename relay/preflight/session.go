@@ -15,7 +15,8 @@ import (
 // maxClockSkew is the largest difference between the server's clock and this host's that passes.
 const maxClockSkew = 5 * time.Second
 
-// pollingSession checks the clock and the connection limit in poll mode. Other checks report a failed login.
+// pollingSession checks the clock, the connection limit and hidden tables in poll mode. Other checks report a failed
+// login.
 func (p *plan) pollingSession(ctx context.Context, address string) []Item {
 	login := p.Login
 	login.Address = address
@@ -24,9 +25,10 @@ func (p *plan) pollingSession(ctx context.Context, address string) []Item {
 		return nil
 	}
 	defer c.Close()
-	q := &source{section: section{area: "source " + address}, plan: p, login: login, conn: (*binlog.Conn)(c)}
+	q := &source{section: sourceSection(address), plan: p, login: login, conn: (*binlog.Conn)(c)}
 	q.clock(ctx)
 	q.connectionLimit(ctx)
+	q.polledPatterns(ctx)
 	return q.items
 }
 

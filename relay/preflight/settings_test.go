@@ -94,7 +94,7 @@ func TestCheckSaysHowToMoveToAMariaDBWithTheSameServerID(t *testing.T) {
 	o := options(t)
 	o.Addresses = []string{m.Addr()}
 	o.ReadCheckpoint = stored(&checkpoint.Checkpoint{Name: "test", GTIDSet: read, SourceUUID: "0-1"}, nil)
-	expect(t, run(t, o), "source", "position", preflight.Failed, "same server_id", "checkpoint set POSITION",
+	expect(t, run(t, o), "source", "position", preflight.Failed, "same server_id", "checkpoint set <position>",
 		"the right one")
 }
 

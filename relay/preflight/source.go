@@ -12,6 +12,8 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/support/loss"
 )
 
@@ -31,7 +33,7 @@ func (p *plan) address(ctx context.Context, address string) []Item {
 	var items []Item
 	reached := false
 	for _, login := range binlog.NewTour(p.Login, []string{address}).Servers(ctx) {
-		q := &source{section: section{area: "source " + login.At()}, plan: p, login: login}
+		q := &source{section: sourceSection(login.At()), plan: p, login: login}
 		q.check(ctx)
 		if usable(q.items) && !(p.Primary && q.server.ReadOnly) {
 			p.readable.Store(true)
@@ -40,7 +42,7 @@ func (p *plan) address(ctx context.Context, address string) []Item {
 		reached = reached || q.conn != nil
 	}
 	for i, item := range items {
-		if reached && item.Name == "login" && item.State == Failed { // such as the IPv6 address of localhost
+		if reached && item.ID.Name == checks.Login && item.State == Failed { // such as the IPv6 address of localhost
 			items[i].State = Warning
 		}
 	}
@@ -50,14 +52,18 @@ func (p *plan) address(ctx context.Context, address string) []Item {
 func (q *source) check(ctx context.Context) {
 	c, err := mysqlconn.Dial(ctx, q.login)
 	if err != nil {
-		q.add(Failed, "login", "%v", err).with(q.plan.sourceEffect(err))
+		item := q.add(Failed, checks.Login, "%v", err).with(q.plan.sourceEffect(err))
+		if p := problem.From("", err); len(p.Steps) > 0 && p.Steps[0].Command != "" {
+			item.Detail = p.What
+			item.advise(p.Steps...)
+		}
 		q.add(Unknown, "settings", "not checked: there is no connection")
 		return
 	}
 	defer c.Close()
 	q.conn, q.query = (*binlog.Conn)(c), servercheck.On(c)
 	if err := q.inspect(ctx); err != nil {
-		q.add(OK, "login", "user %q", q.login.User)
+		q.add(OK, checks.Login, "user %q", q.login.User)
 		q.fail("server", err)
 		return
 	}
@@ -121,7 +127,7 @@ func (q *source) one(ctx context.Context, statement string) string {
 func (q *source) fail(name string, err error) {
 	var halt *binlog.SourceError
 	if errors.As(err, &halt) {
-		q.add(Failed, name, "%s", halt.Detail).do(halt.Hint)
+		q.add(Failed, name, "%s", halt.Detail).advise(problem.From("", err).Steps...)
 		return
 	}
 	q.add(Failed, name, "%v", err).with(q.plan.sourceEffect(err))
@@ -142,7 +148,7 @@ func (q *source) inspect(ctx context.Context) (err error) {
 	if v := q.one(ctx, "SHOW SESSION STATUS LIKE 'Ssl_version'"); v != "" {
 		secure = "with " + v
 	}
-	q.add(OK, "login", "%s %s", q.report.Account, secure)
+	q.add(OK, checks.Login, "%s %s", q.report.Account, secure)
 	if q.mariaDB() {
 		q.add(OK, "server", "%s", q.server.Version)
 	} else {
@@ -230,15 +236,16 @@ func (q *source) canResume(ctx context.Context, start *gtid.Set, place binlog.Pl
 	}
 	o.Lost = func(l loss.Loss) {
 		name := "binlog reset"
-		remedy := "stop whatever deletes outbox rows, run the relay, and then find the unread ones with outbox-relay verify"
+		step := problem.Run(problem.Find,
+			"stop whatever deletes outbox rows, run the relay, and then find the unread ones with", "outbox-relay verify")
 		switch l.Reason {
 		case loss.Skipped:
 			name = "transactions without GTIDs"
 		case loss.Purged:
 			name = "archived binlogs"
-			remedy = "copy the server's own binlogs there, up to its oldest one, and remove any from before a reset"
+			step = problem.Do("copy the server's own binlogs there, up to its oldest one, and remove any from before a reset")
 		}
-		q.add(Warning, name, "the relay will record a possible loss: %s", l.Detail).do(remedy)
+		q.add(Warning, name, "the relay will record a possible loss: %s", l.Detail).advise(step)
 	}
 	return q.conn.CanResume(ctx, q.server, o)
 }

@@ -12,6 +12,8 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
 )
@@ -20,7 +22,7 @@ import (
 func (q *source) tables(ctx context.Context) {
 	rules, err := router.New(router.Options{Rules: q.plan.Rules, FoldCase: q.server.FoldCase})
 	if err != nil {
-		q.add(Unknown, "tables", "the rules cannot be compiled: %v", err)
+		q.add(Unknown, checks.Tables, "the rules cannot be compiled: %v", err)
 		return
 	}
 	seen := map[router.TableName]bool{}
@@ -37,14 +39,17 @@ func (q *source) tables(ctx context.Context) {
 // pattern checks the tables that match a pattern now, except those already seen.
 func (q *source) pattern(ctx context.Context, rules *router.Router, name router.TableName,
 	seen map[router.TableName]bool) {
-	label := "tables " + name.String()
+	id := checks.ID{Name: checks.Tables, Subject: name.String()}
 	found, err := q.conn.MatchingTables(ctx, statementTimeout, binlog.TableName(name), q.server.FoldCase)
 	if err != nil {
-		q.add(Unknown, label, "%v", err)
+		q.addFor(id, Unknown, "%v", err)
 		return
 	}
+	hidden := q.hiddenPattern(id, name, len(found))
 	if len(found) == 0 {
-		q.exists(label, name)
+		if !hidden {
+			q.exists(id, name)
+		}
 		return
 	}
 	const most = 20
@@ -55,7 +60,7 @@ func (q *source) pattern(ctx context.Context, rules *router.Router, name router.
 	if len(found) > most {
 		names = append(names, "...")
 	}
-	q.add(OK, label, "%d match now: %s", len(found), strings.Join(names, ", "))
+	q.addFor(id, OK, "%d match now: %s", len(found), strings.Join(names, ", "))
 	for _, t := range found {
 		if one := (router.TableName{Schema: t.Schema, Name: t.Name}); !seen[one] {
 			seen[one] = true
@@ -65,20 +70,20 @@ func (q *source) pattern(ctx context.Context, rules *router.Router, name router.
 }
 
 func (q *source) table(ctx context.Context, rules *router.Router, name router.TableName) {
-	label := "table " + name.String()
+	id := checks.ID{Name: checks.Table, Subject: name.String()}
 	if q.server.FoldCase {
 		name = router.TableName{Schema: strings.ToLower(name.Schema), Name: strings.ToLower(name.Name)}
 	}
-	if !q.exists(label, name) {
+	if !q.exists(id, name) {
 		return
 	}
 	if _, err := q.query("SELECT 1 FROM " + tableGrant(name).On + " LIMIT 0"); err != nil {
-		q.unreadable(label, name, err)
+		q.unreadable(id, name, err)
 		return
 	}
 	described, engine, err := q.describe(ctx, name)
 	if err != nil {
-		q.add(Unknown, label, "its columns cannot be read: %v", err)
+		q.addFor(id, Unknown, "its columns cannot be read: %v", err)
 		return
 	}
 	t := &event.Table{
@@ -86,7 +91,7 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 	}
 	binding, err := rules.Bind(t)
 	if err != nil {
-		q.misfit(label, name, err)
+		q.misfit(id, name, err)
 		return
 	}
 	for _, d := range binding.Doubts() {
@@ -96,27 +101,27 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 		}
 		q.add(state, "rules of "+name.String(), "%s", d).with(Tolerated)
 	}
-	q.zeroPadding(label, described)
+	q.zeroPadding(id, described)
 	q.delay(name, t)
 	if !engine.transactional {
-		q.add(Warning, label, "its engine %s has no transactions: rolled-back rows are published too", engine.name).
+		q.addFor(id, Warning, "its engine %s has no transactions: rolled-back rows are published too", engine.name).
 			do("use InnoDB", "ALTER TABLE "+binlog.QuoteName(name.Schema)+"."+binlog.QuoteName(name.Name)+" ENGINE=InnoDB;")
 		return
 	}
-	q.add(OK, label, "%d columns fit the rules, engine %s", len(t.Columns), engine.name)
+	q.addFor(id, OK, "%d columns fit the rules, engine %s", len(t.Columns), engine.name)
 }
 
 // presetColumns are those that the default rule needs.
 var presetColumns = []string{"id", "aggregate_type", "aggregate_id", "event_type", "payload"}
 
 // misfit adds the errors of Router.Bind. A table of another layout gets one item for all the preset's columns.
-func (q *source) misfit(label string, name router.TableName, err error) {
+func (q *source) misfit(id checks.ID, name router.TableName, err error) {
 	var missing, present []string
 	for _, one := range separate(err) {
 		column, ok := errors.AsType[*router.ColumnError](one)
 		switch {
 		case !ok || !slices.Contains(presetColumns, column.Column):
-			q.add(Failed, label, "%v", one).do("correct the rule or the table")
+			q.addFor(id, Failed, "%v", one).do("correct the rule or the table")
 		case !slices.Contains(missing, column.Column):
 			missing = append(missing, column.Column)
 			present = column.Columns
@@ -125,12 +130,12 @@ func (q *source) misfit(label string, name router.TableName, err error) {
 	if len(missing) == 0 {
 		return
 	}
-	remedy := "let outbox-relay init write a rule for these columns"
+	steps := problem.Steps{checks.Init(name.String())}
 	if slices.Contains(present, "aggregatetype") && slices.Contains(present, "aggregateid") {
-		remedy = "this is Debezium's layout: set preset: debezium on the rule, or " + remedy
+		steps = steps.After("this is Debezium's layout: set preset: debezium on the rule, or ")
 	}
-	q.add(Failed, label, "table %s has no column %s, which its rule needs; its columns are %s",
-		name, strings.Join(missing, " or "), strings.Join(present, ", ")).do(remedy)
+	q.addFor(id, Failed, "table %s has no column %s, which its rule needs; its columns are %s",
+		name, strings.Join(missing, " or "), strings.Join(present, ", ")).advise(steps...)
 }
 
 // snapshotEffect tolerates a table that a snapshot could not read, unless the next start would take one.
@@ -196,26 +201,26 @@ func (q *source) snapshot(ctx context.Context) {
 }
 
 // zeroPadding warns of columns that SELECT pads with zeros. The binlog has only their numbers.
-func (q *source) zeroPadding(label string, t *catalog.Table) {
+func (q *source) zeroPadding(id checks.ID, t *catalog.Table) {
 	for _, c := range t.Columns {
 		fixedScale := strings.HasPrefix(c.FullType, "float(") || strings.HasPrefix(c.FullType, "double(")
 		if !c.Zerofill && !fixedScale {
 			continue
 		}
-		q.add(Warning, label, "column %s is %s: its number is published without the zeros that SELECT adds",
+		q.addFor(id, Warning, "column %s is %s: its number is published without the zeros that SELECT adds",
 			c.Name, c.FullType).
 			do("if a rule uses it, change it to DECIMAL or an integer without ZEROFILL")
 	}
 }
 
 // exists reports whether the table, or a table of the pattern, is there. If not, it adds the item that says so.
-func (q *source) exists(label string, name router.TableName) bool {
+func (q *source) exists(id checks.ID, name router.TableName) bool {
 	f, similar, err := q.report.CheckTable(q.query, servercheck.Table(name))
 	state := Failed
 	effect := Tolerated // a relay only warns of a table that it cannot find yet
 	switch {
 	case err != nil:
-		q.add(Unknown, label, "cannot check it: %v", err)
+		q.addFor(id, Unknown, "cannot check it: %v", err)
 		return false
 	case f.Severity == servercheck.Passed:
 		return true
@@ -231,7 +236,7 @@ func (q *source) exists(label string, name router.TableName) bool {
 			state = Warning
 		}
 	}
-	q.add(state, label, "%s", f.Detail).with(effect).do(f.Remedy, f.Commands...)
+	q.addFor(id, state, "%s", f.Detail).with(effect).do(f.Remedy, f.Commands...)
 	return false
 }
 
@@ -243,13 +248,13 @@ func (q *source) withoutSelect() (State, string) {
 	return Unknown, "its columns cannot be compared with the rules"
 }
 
-func (q *source) unreadable(label string, name router.TableName, err error) {
+func (q *source) unreadable(id checks.ID, name router.TableName, err error) {
 	if !binlog.TableDenied(err) {
-		q.add(Unknown, label, "cannot read it: %v", err)
+		q.addFor(id, Unknown, "cannot read it: %v", err)
 		return
 	}
 	state, effect := q.withoutSelect()
-	q.add(state, label, "user %q may not read it; %s", q.login.User, effect).
+	q.addFor(id, state, "user %q may not read it; %s", q.login.User, effect).
 		do("grant access", tableGrant(name).SQL(q.report.Account))
 }
 

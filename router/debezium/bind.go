@@ -2,6 +2,7 @@ package debezium
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -151,7 +152,29 @@ func (x *binder) converted(field, name string, by converter) column {
 	if c.index >= 0 && by == asText && x.preset.isBytes(&c) {
 		x.finder.Unsuitable(field, c.index, errObjectName)
 	}
+	if c.index >= 0 {
+		if err := x.preset.otherMode(c.kind); err != nil {
+			x.finder.Unsuitable(field, c.index, err)
+		}
+	}
 	return c
+}
+
+// otherMode returns an error if the connector renders a kind of column in a mode that the preset lacks.
+func (p *Preset) otherMode(k kind) error {
+	var key, mode, usual string
+	switch k {
+	case kindDate, kindTime, kindMillis, kindMicros:
+		key, mode, usual = "time_precision", p.o.TimePrecision, "adaptive_time_microseconds"
+	case kindDecimal, kindUnsigned:
+		key, mode, usual = "decimal_handling", p.o.DecimalHandling, "precise"
+	default:
+	}
+	if mode == "" || mode == usual {
+		return nil
+	}
+	return fmt.Errorf("the connector writes it in the mode %s, and the relay only in %s: once the consumers can read "+
+		"that, remove debezium.%s", mode, usual, key)
 }
 
 func (x *binder) payload(name string) column {

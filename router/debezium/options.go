@@ -48,6 +48,9 @@ type Options struct {
 	JSONText string
 	// NoPositionHeader omits the relay's own header. Package router applies it.
 	NoPositionHeader bool
+	// TimePrecision and DecimalHandling are the connector's time.precision.mode and decimal.handling.mode. Only its
+	// defaults are rendered, so with another value Bind refuses the columns that would differ.
+	TimePrecision, DecimalHandling string `json:",omitempty"`
 }
 
 // Fault is one error in the options.

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"outbox-relay/binlog"
@@ -23,6 +24,7 @@ import (
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/internal/table/trouble"
 	"outbox-relay/relay"
 )
 
@@ -51,9 +53,9 @@ type Options struct {
 	// OpenKafka connects to Kafka. The caller closes the Cluster.
 	OpenKafka   func(context.Context) (*kafkaread.Cluster, error)
 	NewVerifier func(*outboxread.Reader, *kafkaread.Cluster) *verify.Verifier
-	// Advise adds the flags that select this relay to the commands in a message.
-	Advise func(string) string
-	Logger *slog.Logger
+	Logger      *slog.Logger
+	// Grants is for a table that may not be read. It may be nil.
+	Grants trouble.Grants
 }
 
 // Auditor implements relay.Auditor.
@@ -71,14 +73,19 @@ type Auditor struct {
 	inserts  inserts
 	kafka    kafkaLink
 	keys     map[binlog.TableName]walkKey
-	keysTime time.Time // when keys was emptied
-	stride   int       // how many goals the next pass goes past
-	stage    stage     // of the pass that is under way, or has just ended
-	failedIn stage     // of err
+	failures int   // of passes in a row
+	stride   int   // how many goals the next pass goes past
+	stage    stage // of the pass that is under way, or has just ended
+	failedIn stage // of err
+
+	failing trouble.Tables // that the last pass has left out
+	silent  bool           // another Auditor logs them
 
 	columnsNoted bool // noteColumns has run for the state's position or an earlier one
 
 	choosing sync.Mutex // keeps the ends of the goals in the order of their times
+
+	dismissed atomic.Pointer[dismissal]
 
 	mu        sync.Mutex
 	state     state
@@ -89,6 +96,7 @@ type Auditor struct {
 	tables    []relay.AuditTable
 	foldCase  bool   // as in outboxread.Reader
 	waiting   string // for what
+	cleared   int64  // rows that needed no join, since the start
 	repairing int64  // missing rows of the pass that is under way
 	err       error  // of the last pass, until another gets further
 }
@@ -98,6 +106,9 @@ func New(o *Options, stored json.RawMessage, hooks relay.AuditHooks) *Auditor {
 	a := &Auditor{o: o, relay: hooks, created: time.Now(), offsets: verify.Offsets{}}
 	a.history = rulehistory.Decode(hooks.RuleHistory)
 	a.state, a.skips = decodeState(stored, o.Rules, a.created)
+	if hooks.Forgotten != nil && a.state.Position != nil { // or it would pass over the new history's first rows
+		a.state.Position, a.state.Columns = gtid.Minus(a.state.Position, hooks.Forgotten), nil
+	}
 	a.goals, a.state.Goals = a.state.Goals, nil
 	a.replaced, a.state.Replaced = a.state.Replaced, time.Time{}
 	return a
@@ -135,29 +146,29 @@ func (a *Auditor) makePasses(ctx context.Context) {
 	defer a.closeTail()
 	defer async.Start(ctx, a.noteGoals)()
 	var warned time.Time
-	for failures := 0; ; {
+	for a.failures = 0; ; {
 		err := a.pass(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		quiet := failures < quietFailures && metMigration(err)
+		quiet := a.failures < quietFailures && metMigration(err)
 		if !quiet {
 			a.passEnded(err)
 		}
 		if err == nil {
-			failures, a.stride = 0, min(2*a.stride+1, maxGoals)
+			a.failures, a.stride = 0, min(2*a.stride+1, maxGoals)
 			warned = time.Time{}
 			continue
 		}
 		a.closeTail()
 		a.kafka.close()
 		a.keys, a.stride = nil, 0
-		failures++
+		a.failures++
 		if !quiet && time.Since(warned) > warnInterval {
 			warned = time.Now()
 			a.o.Logger.Warn("the audit cannot run; retrying", "err", relay.Sentence(err))
 		}
-		_ = backoff.Sleep(ctx, backoff.Delay(failures, watchInterval, min(a.o.Delay, a.stage.retryLimit())))
+		_ = backoff.Sleep(ctx, backoff.Delay(a.failures, watchInterval, min(a.o.Delay, a.stage.retryLimit())))
 	}
 }
 
@@ -203,6 +214,7 @@ func (a *Auditor) State() json.RawMessage {
 	defer a.mu.Unlock()
 	if a.encoded == nil {
 		s := a.state
+		s.Unknown = a.undismissed(s.Unknown, time.Now())
 		s.Goals, s.Replaced = storable(a.goals), a.replaced
 		a.encoded = encodeState(s, &a.skips)
 	}
@@ -244,8 +256,11 @@ func (a *Auditor) noteHistory() time.Time {
 // Releases implements mark.ReadBack.
 func (a *Auditor) Releases(id gtid.GTID) bool {
 	a.mu.Lock()
-	position, through := a.state.Position, a.state.Through
+	position, through, again := a.state.Position, a.state.Through, a.state.CatchUp
 	a.mu.Unlock()
+	if again != nil && again.Contains(id) {
+		return false
+	}
 	return position != nil && position.Contains(id) && !a.noteHistory().After(through) &&
 		len(a.holds()) == 0 // a pass reports before it advances
 }
@@ -254,7 +269,11 @@ func (a *Auditor) Releases(id gtid.GTID) bool {
 func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 	a.mu.Lock()
 	through := a.state.Through
-	blind := (a.state.Position == nil || a.state.Switched) && a.cursorOf(table) == nil
+	c := a.cursorOf(table)
+	blind := c == nil && (a.state.Position == nil || a.state.Switched || a.failing.Has(table))
+	if c != nil {
+		through = earliest(through, c.Away)
+	}
 	a.mu.Unlock()
 	if blind || len(a.holds()) > 0 {
 		return time.Time{}
@@ -276,8 +295,11 @@ func (a *Auditor) Unread(table binlog.TableName) string {
 // cursorOf returns nil unless a table is walked. Retention has the spelling of its rule. The caller holds mu.
 func (a *Auditor) cursorOf(table binlog.TableName) *cursor {
 	wanted := table.String()
+	if c := a.state.Cursors[wanted]; c != nil || !a.foldCase {
+		return c
+	}
 	for name, c := range a.state.Cursors {
-		if name == wanted || a.foldCase && strings.EqualFold(name, wanted) {
+		if strings.EqualFold(name, wanted) {
 			return c
 		}
 	}

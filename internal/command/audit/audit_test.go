@@ -154,9 +154,13 @@ func TestStoredProgressIsBoundedAndSaysWhatItForgot(t *testing.T) {
 	}
 	text := encodeState(state{Cursors: map[string]*cursor{"a.b": c}}, &k)
 	s, restored := decodeState(text, nil, now)
-	if len(text) > 8<<10 || len(s.Cursors["a.b"].holes) != maxStoredHoles || s.Unknown.Rows != 10_000-maxStoredHoles ||
-		restored.overflow.IsZero() {
-		t.Errorf("%d bytes restore %d holes, %+v and %+v", len(text), len(s.Cursors["a.b"].holes), s.Unknown, restored)
+	if c := s.Cursors["a.b"]; len(text) > 8<<10 || len(c.holes) != maxStoredHoles || c.Rest != "1001+18998" ||
+		s.Unknown.Rows != 0 || restored.overflow.IsZero() {
+		t.Errorf("%d bytes restore %d holes, %q, %+v and %+v", len(text), len(c.holes), c.Rest, s.Unknown, restored)
+	}
+	text = encodeState(state{Position: new(gtid.Set), Cursors: map[string]*cursor{"a.b": c}}, &k)
+	if s, _ = decodeState(text, nil, now); s.Unknown.Rows != 10_000-maxStoredHoles {
+		t.Errorf("in binlog mode, the unknown rows are %+v", s.Unknown)
 	}
 }
 
@@ -198,7 +202,7 @@ func TestNothingUnprovedIsShownAsVerified(t *testing.T) {
 		"not covered: 1":       {func(a *Auditor, _ *loss.List) { a.tables[0].Covered, a.state.Cursors = false, nil }, false},
 	} {
 		var losses loss.List
-		o := &Options{Advise: func(text string) string { return text }}
+		o := &Options{}
 		a := New(o, nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
 		a.state = state{Through: through, Passes: 1, Cursors: map[string]*cursor{table.String(): {}}}
 		a.tables = []relay.AuditTable{{Table: table.String(), Covered: true}}
@@ -224,7 +228,7 @@ func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 		"expired, nothing deletes": {verify.Expired, false, false},
 	} {
 		var losses loss.List
-		o := &Options{Deletes: c.deletes, Advise: strings.Clone, Logger: slog.New(slog.DiscardHandler)}
+		o := &Options{Deletes: c.deletes, Logger: slog.New(slog.DiscardHandler)}
 		a := New(o, nil, relay.AuditHooks{
 			Losses: func() loss.List { return losses }, Save: func() {},
 			Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
@@ -250,7 +254,7 @@ func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 
 func TestTheCommandForUnknownRowsReachesTheOldest(t *testing.T) {
 	t.Parallel()
-	o := &Options{Advise: strings.Clone, Logger: slog.New(slog.DiscardHandler)}
+	o := &Options{Logger: slog.New(slog.DiscardHandler)}
 	a := New(o, nil, relay.AuditHooks{Losses: func() loss.List { return nil }, Save: func() {}})
 	now := time.Now().UTC()
 	for _, written := range []time.Time{now.Add(-time.Minute), now.Add(-time.Hour)} {
@@ -319,7 +323,7 @@ func TestRowsFromBeforeTheAuditCouldFirstRunAreKept(t *testing.T) {
 	t.Parallel()
 	for failing, kept := range map[time.Duration]bool{time.Second: false, time.Hour: true} {
 		var losses loss.List
-		o := &Options{Delay: time.Minute, Deletes: true, Advise: strings.Clone, Logger: slog.New(slog.DiscardHandler)}
+		o := &Options{Delay: time.Minute, Deletes: true, Logger: slog.New(slog.DiscardHandler)}
 		a := New(o, nil, relay.AuditHooks{
 			Losses: func() loss.List { return losses }, Save: func() {},
 			Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
@@ -369,7 +373,7 @@ func TestAPolledTableThatWasUnreadableForAPassIsNotVerified(t *testing.T) {
 	t.Parallel()
 	var losses loss.List
 	table := outboxread.Table{Name: binlog.TableName{Schema: "a", Name: "b"}}
-	o := &Options{Deletes: true, Advise: strings.Clone, Logger: slog.New(slog.DiscardHandler)}
+	o := &Options{Deletes: true, Logger: slog.New(slog.DiscardHandler)}
 	a := New(o, nil, relay.AuditHooks{
 		Losses: func() loss.List { return losses }, Save: func() {},
 		Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },

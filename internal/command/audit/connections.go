@@ -6,18 +6,25 @@ import (
 
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/mysqlsession"
 )
 
 // connect finds the source's server. Each pass logs in again, because an open connection would stay with the former
 // server after its address has moved, and would show no new rows.
 func (p *pass) connect(ctx context.Context) (err error) {
+	p.listed = time.Now()
 	if p.rows, err = p.o.OpenRows(ctx, p.retired); err != nil {
 		return err
 	}
+	p.learnRenames()
 	if p.rows.Conn == nil {
 		p.rows.Conn, err = mysqlconn.Dial(ctx, p.rows.Login)
 	}
 	p.conn = p.rows.Conn
+	if err == nil && len(p.rows.Tables) > 1 {
+		p.rows.LockWait = lockWait
+		_, err = p.conn.Rows(ctx, statementTimeout, mysqlsession.LimitLockWaits(lockWait))
+	}
 	return err
 }
 

@@ -12,7 +12,8 @@ import (
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/relay"
@@ -33,6 +34,7 @@ type walkKey struct {
 	absent bool   // neither is there a table that can be read
 	// others are the columns that tell rows with the same id apart.
 	others []string
+	found  time.Time // when it was looked up
 }
 
 // findKey chooses the key of a table. walked is the number of tables that have got one. A time will not do for polling:
@@ -90,11 +92,6 @@ func walkable(c *catalog.Column) bool {
 	return c != nil && !c.OnUpdate && slices.Contains(walkableTypes, c.DataType)
 }
 
-// describing returns the condition for a table's rows in information_schema.
-func describing(table binlog.TableName) string {
-	return "TABLE_SCHEMA = " + sqlname.Literal(table.Schema) + " AND TABLE_NAME = " + sqlname.Literal(table.Name)
-}
-
 // coverage describes what the audit reads of a table.
 func (k walkKey) coverage(table binlog.TableName, rows *outboxread.Reader) relay.AuditTable {
 	t := relay.AuditTable{Table: table.String(), Covered: true}
@@ -115,15 +112,8 @@ func (k walkKey) coverage(table binlog.TableName, rows *outboxread.Reader) relay
 	return t
 }
 
-// Finding is what the audit would cover of one table.
-type Finding struct {
-	relay.AuditTable
-
-	Whole bool // the table itself is read, on the primary
-}
-
-// Check returns what the audit would cover.
-func Check(ctx context.Context, rows *outboxread.Reader) (findings []Finding, err error) {
+// Check returns what the audit would cover. It warns unless the table itself is read, on the primary.
+func Check(ctx context.Context, rows *outboxread.Reader) (results []checks.Result, err error) {
 	c, err := mysqlconn.Dial(ctx, rows.Login)
 	if err != nil {
 		return nil, err
@@ -139,7 +129,11 @@ func Check(ctx context.Context, rows *outboxread.Reader) (findings []Finding, er
 		if key.column != "" {
 			walked++
 		}
-		findings = append(findings, Finding{key.coverage(t.Name, rows), key.column != "" && !rows.Replica})
+		r := checks.New(checks.OK, "coverage of", t.Name.String(), key.coverage(t.Name, rows).Coverage)
+		if key.column == "" || rows.Replica {
+			r.State, r.Steps = checks.Warning, problem.Hint("see docs/run/monitor.md")
+		}
+		results = append(results, r)
 	}
-	return findings, nil
+	return results, nil
 }

@@ -105,16 +105,19 @@ func (p *pass) noteUnreadTables() {
 			}
 		case p.last.Switched:
 			p.doubts.add(1, "the last rows of table "+name+" before switch-mode", true)
-		case p.keys[t.Name].absent: // see keepAwayCursors
+		case p.keys[t.Name].absent, p.leftOut[t.Name]: // see keepAwayCursors and keepLeftOut
 		case p.position == nil && p.last.Cursors[name] != nil:
 			p.doubts.add(1, "table "+name+", which can no longer be read along the same column", true)
 		}
 	}
 }
 
-// continued returns the tables that the pass reads from where the last one ended.
+// continued returns the tables that this pass, or a later one, reads from where the last one ended.
 func (p *pass) continued() map[binlog.TableName]bool {
 	read := map[binlog.TableName]bool{}
+	for table := range p.leftOut {
+		read[table] = p.last.Cursors[table.String()] != nil && !p.last.Switched
+	}
 	for _, w := range p.walks {
 		read[w.table.Name] = w.from != nil
 	}

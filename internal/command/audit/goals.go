@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/support/backoff"
 )
@@ -54,7 +55,7 @@ func storable(goals []goal) []goal {
 
 // noteGoals adds a goal whenever the passes have added none for two delays, until ctx ends.
 func (a *Auditor) noteGoals(ctx context.Context) {
-	own := &Auditor{o: a.o, relay: a.relay} // the keys of a belong to the passes
+	own := &Auditor{o: a.o, relay: a.relay, silent: true} // the keys of a belong to the passes
 	for backoff.Sleep(ctx, max(a.o.Delay, watchInterval)) == nil {
 		a.mu.Lock()
 		p, newest := &pass{Auditor: own, last: a.state}, a.state.Through
@@ -79,6 +80,7 @@ func (a *Auditor) noteGoal(ctx context.Context, p *pass) error {
 	if err := p.chooseRows(ctx); err != nil {
 		return err
 	}
+	p.failing.Keep(func(table binlog.TableName) bool { return p.leftOut[table] })
 	if !slices.ContainsFunc(p.walks, func(w *walk) bool { return p.isNew(w.table) }) { // it would precede the cursor
 		a.addGoal(p)
 	}

@@ -59,9 +59,22 @@ func (p *pass) followRename(ctx context.Context, w *walk) error {
 	return nil
 }
 
-// keepAwayCursors adds the cursors of the polled tables that do not exist now.
+// keepRenamedCursors adds the cursors of the tables that the binlog has renamed away, and whose rules may follow.
+func (p *pass) keepRenamedCursors(cursors map[string]*cursor) {
+	for _, t := range p.rows.Tables {
+		name := t.Name.String()
+		// A pass that is behind does not wait for the relay to read the rename.
+		renamed := p.behind || p.rows.Renames.RenamedTo(t.Name) != t.Name
+		if renamed && p.keys[t.Name].absent && p.last.Cursors[name] != nil {
+			cursors[name] = p.awayCursor(t.Name)
+		}
+	}
+}
+
+// keepAwayCursors adds the cursors of the tables that do not exist now.
 func (p *pass) keepAwayCursors(cursors map[string]*cursor, now time.Time) {
 	if p.position != nil { // the binlog has the rows of a table that comes back
+		p.keepRenamedCursors(cursors)
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.last.Cursors)) {

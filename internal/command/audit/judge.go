@@ -14,6 +14,7 @@ import (
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
@@ -35,12 +36,13 @@ const (
 
 // outcome is what a pass has found.
 type outcome struct {
-	checked, missing, repaired int64
+	checked, cleared, missing, repaired int64
 
 	keys          map[binlog.TableName]walkKey
 	unknown       doubts
 	byTable       []tableLoss
 	oldest        time.Time         // of the missing rows that have a time
+	oldestAbsent  time.Time         // likewise of those and the unknown ones, if they have no INSERT
 	pending       map[string][]hole // rows that the next pass reads again, by table
 	failed        map[string][]hole // likewise, those that polling has marked as failed
 	suspects      map[rowID]bool    // rows that are not delivered, and whose INSERT may be after the pass
@@ -65,6 +67,7 @@ type judgement struct {
 	found   *outcome
 	later   map[rowID]bool // rows whose INSERT the next pass compares
 	updated bool           // the binlog has an UPDATE after the pass
+	absent  map[rowID]bool // the only rows without a record since their own times; nil if that is unknown
 }
 
 // judge compares the rows with Kafka, reports those that are missing, and repairs them if it may.
@@ -77,6 +80,9 @@ func (p *pass) judge(ctx context.Context, ends verify.Offsets) (*outcome, error)
 	}
 	if err == nil && j.found.missing > 0 {
 		err = j.lookAgain(ctx, secondLookDelay)
+	}
+	if err == nil {
+		err = j.lookAtOwnTimes(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -125,7 +131,7 @@ func (j *judgement) lookFirst(ctx context.Context, ends verify.Offsets) error {
 			return err
 		}
 	}
-	return j.look(ctx, verify.Look{From: j.offsets, Since: since, To: ends})
+	return j.look(ctx, j.firstLook(ends))
 }
 
 func (j *judgement) lookAgain(ctx context.Context, after time.Duration) error {
@@ -134,6 +140,36 @@ func (j *judgement) lookAgain(ctx context.Context, after time.Duration) error {
 	}
 	return j.look(ctx, verify.Look{From: j.offsets, Since: j.recordsSince().Add(-secondMargin), Wide: true})
 }
+
+// lookAtOwnTimes excuses old rows that Kafka has had since they were written, such as those of a restored table. It
+// decides nothing else: over so long a time, Kafka's retention would make a missing row look expired.
+func (j *judgement) lookAtOwnTimes(ctx context.Context) error {
+	since := j.found.oldestAbsent
+	if since.IsZero() || !since.Before(j.recordsSince().Add(firstMargin-secondMargin)) {
+		return nil
+	}
+	err := j.look(ctx, verify.Look{From: j.offsets, Since: since.Add(-secondMargin), Wide: true})
+	if err != nil || j.found.missing+j.found.unknown.rows == 0 {
+		return err
+	}
+	absent := map[rowID]bool{}
+	err = j.report.Each(ctx, func(f verify.Finding) error {
+		if len(absent) <= maxSuspects && (f.Status != verify.Expired || !j.isInRest(f)) {
+			absent[rowID{f.Table, f.ID}] = true
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if len(absent) <= maxSuspects {
+		j.absent = absent
+	}
+	return j.lookAgain(ctx, 0)
+}
+
+// isDelivered reports whether lookAtOwnTimes has found a row.
+func (j *judgement) isDelivered(id rowID) bool { return j.absent != nil && !j.absent[id] }
 
 // readAhead excuses the rows that were committed or updated while the tables were read.
 func (j *judgement) readAhead(ctx context.Context) error {
@@ -158,7 +194,7 @@ func (j *judgement) count(ctx context.Context) error {
 	j.update(func() { skipsAreCut = !j.skips.overflow.IsZero() || j.partial && len(j.skips.positions) > 0 })
 	j.found = &outcome{
 		checked: j.report.Rows, pending: map[string][]hole{}, failed: map[string][]hole{}, suspects: map[rowID]bool{},
-		keys: j.keys,
+		keys: j.keys, cleared: j.report.Cleared,
 	}
 	return j.report.Each(ctx, func(f verify.Finding) error { return j.classify(j.dated(f), skipsAreCut) })
 }
@@ -185,7 +221,7 @@ func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 	o, id := j.found, rowID{f.Table, f.ID}
 	later := f.Unlogged && j.later[id] // the next pass reads the row again, to compare it with its INSERT
 	switch {
-	case j.skipped[id]:
+	case j.skipped[id], j.isDelivered(id):
 		return nil
 	case f.Status == verify.Skipped:
 		o.checked--
@@ -209,6 +245,9 @@ func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 	case j.appeared[f.Table]: // it may have been renamed, with rows that were published long ago
 		f.Detail = "its table is new to the audit or reuses its ids, and it has no recent record"
 		o.unknown.addFinding(f)
+	case f.Written.Unix() <= 0 && j.isInRest(f):
+		f.Detail = "it has neither a time nor a recent record, and may have been audited before a restart"
+		o.unknown.addFinding(f)
 	case j.altered[f.Table]:
 		f.Detail = "its table has just got another id or primary key, so its record may count for its other version"
 		o.unknown.addFinding(f)
@@ -220,6 +259,9 @@ func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 		o.unknown.addFinding(f)
 	default:
 		o.addMissing(f)
+	}
+	if f.Written.Unix() > 0 && (f.Unlogged || j.position == nil) {
+		o.oldestAbsent = earliest(o.oldestAbsent, f.Written)
 	}
 	o.rekeyed = o.rekeyed || f.Rekeyed
 	if f.Unlogged && len(o.suspects) < maxSuspects {
@@ -313,7 +355,8 @@ func (j *judgement) repair(ctx context.Context, earlier bool) error {
 	case err != nil:
 		o.repairStopped = err.Error()
 	case repaired > 0:
-		o.repairStopped = fmt.Sprintf("%d rows are still missing after %d were published", absent, repaired)
+		o.repairStopped = fmt.Sprintf("%s still missing after %d were published",
+			quote.Counted(absent, "row is", "rows are"), repaired)
 	default:
 		o.repairStopped = "it cannot publish the missing rows by itself; run the verify command of the possible loss"
 	}
@@ -323,7 +366,7 @@ func (j *judgement) repair(ctx context.Context, earlier bool) error {
 // unexcused leaves out the rows that the report lists although they are not missing.
 func (j *judgement) unexcused(visit func(*outboxread.Row) error) func(*outboxread.Row) error {
 	return func(row *outboxread.Row) error {
-		if id := j.idOf(row); j.skipped[id] || j.later[id] {
+		if id := j.idOf(row); j.skipped[id] || j.later[id] || j.isDelivered(id) {
 			return nil
 		}
 		return visit(row)

@@ -31,7 +31,7 @@ func (p *pass) isNew(t outboxread.Table) bool {
 // findStart sets where a walk begins. A polled table is read from its beginning if it has appeared or reuses its ids.
 func (p *pass) findStart(ctx context.Context, w *walk) (err error) {
 	if c := p.last.Cursors[w.table.Name.String()]; c != nil && w.continues(*c) {
-		w.from = c
+		w.from, w.renamed = c, c.Renamed
 	}
 	if p.rows.Binlog != nil {
 		return nil

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"hash/maphash"
 	"slices"
 
 	"outbox-relay/binlog/event"
@@ -17,11 +18,22 @@ const maxInserts = 5000
 // inserts has the first rows of the newest transactions that were read from the binlog, with their positions. On
 // MariaDB and without GTIDs, the binlog has a transaction while its commit still waits for the disk or a replica. Its
 // rows then come in a later pass.
-type inserts struct{ newer, older map[rowID]string }
+type inserts struct{ newer, older map[uint64]string } // by pass.hashOf
 
-func (i *inserts) add(id rowID, position string) {
+var rowSeed = maphash.MakeSeed()
+
+// hashOf is idOf as a hash, which is cheap enough for every row. The row must have the pass's layout.
+func (p *pass) hashOf(row *outboxread.Row) uint64 {
+	id := p.keyed(row).ID
+	if len(id) == 0 {
+		id = []byte(positionOf(row))
+	}
+	return p.tableHash ^ maphash.Bytes(rowSeed, id)
+}
+
+func (i *inserts) add(id uint64, position string) {
 	if i.newer == nil || len(i.newer) >= maxInserts {
-		i.newer, i.older = map[rowID]string{}, i.newer
+		i.newer, i.older = map[uint64]string{}, i.newer
 	}
 	i.newer[id] = position
 }
@@ -30,6 +42,7 @@ func (i *inserts) add(id rowID, position string) {
 type pairs struct {
 	early     gtid.Set            // transactions whose INSERTs an earlier pass has read, and whose rows this one has
 	layout    *event.Table        // of the previous row
+	tableHash uint64              // of its table
 	idColumns map[string][]string // by table
 	altered   map[string]bool     // tables whose idColumns have changed
 }
@@ -42,12 +55,12 @@ func (p *pass) notePair(row *outboxread.Row) {
 	}
 	if row.FromBinlog {
 		if other || row.Number == 0 {
-			p.inserts.add(p.idOf(row), string(row.Position))
+			p.inserts.add(p.hashOf(row), string(row.Position))
 		}
 		return
 	}
-	id := p.idOf(row)
-	for _, positions := range []map[rowID]string{p.inserts.newer, p.inserts.older} {
+	id := p.hashOf(row)
+	for _, positions := range [...]map[uint64]string{p.inserts.newer, p.inserts.older} {
 		if position, ok := positions[id]; ok {
 			if transaction, err := transactionOf(position); err == nil {
 				p.early.Add(transaction)
@@ -67,4 +80,5 @@ func (p *pass) noteLayout(row *outboxread.Row) {
 		p.altered[table] = true
 	}
 	p.layout, p.idColumns[table] = row.Table, columns
+	p.tableHash = maphash.String(rowSeed, table)
 }

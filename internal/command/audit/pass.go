@@ -48,15 +48,20 @@ type pass struct {
 	walks   []*walk
 	covered []relay.AuditTable
 
-	appeared map[string]bool // tables that are read from their beginning
+	appeared map[string]bool             // tables that are read from their beginning
+	leftOut  map[binlog.TableName]bool   // tables that cannot be read
+	returned map[binlog.TableName]bool   // see noteReturned
+	rests    map[binlog.TableName][]hole // see cursor.Rest
 
 	behind   bool      // the pass ends at an earlier goal
+	listed   time.Time // just before its tables were listed
 	began    time.Time // when its ends were noted
 	through  time.Time // as in goal
 	position *gtid.Set // the end of this pass in the binlog; nil in poll mode
 	columns  json.RawMessage
 	executed *gtid.Set // has every transaction whose rows were read, once awaitPresent has returned
 	partial  bool      // a part of the binlog is unknown, and with it INSERTs, UPDATEs and which rows were skipped
+	unfit    bool      // a row's columns did not fit the rules
 
 	skipped map[rowID]bool    // on purpose
 	unbuilt map[rowID]error   // rows whose schema cannot be loaded, which is harmless only if they were skipped
@@ -148,12 +153,18 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	moved := p.last.Switched || slices.ContainsFunc(p.walks, func(w *walk) bool { return w.renamed || w.hasOtherKey() })
 	p.window = v.NewWindow(ctx, moved, p.earlierRules())
 	defer p.window.Close()
-	p.window.Switched = p.last.Switched
-	for _, step := range []func(context.Context) error{p.readTables, p.awaitRelay} {
+	p.window.Switched, p.window.Expected = p.last.Switched, a.topics
+	p.noteReturned()
+	p.noteRests()
+	for _, step := range []func(context.Context) error{p.yieldToBacklog, p.readTables, p.awaitRelay} {
 		if err := step(ctx); err != nil {
 			return err
 		}
 	}
+	if err := p.relearnRenames(ctx); err != nil {
+		return err
+	}
+	v.Rows.Renames = p.rows.Renames
 	if err := p.readBinlog(tailCtx); err != nil {
 		return err
 	}
@@ -229,24 +240,23 @@ func (p *pass) chooseRows(ctx context.Context) (err error) {
 			}
 		}
 	}
-	if p.keys == nil || time.Since(p.keysTime) > keysMemory {
-		p.keys, p.keysTime = map[binlog.TableName]walkKey{}, time.Now()
-	}
-	p.appeared = map[string]bool{}
+	known := p.keys
+	p.keys = map[binlog.TableName]walkKey{}
 	for _, t := range p.rows.Tables {
-		w := &walk{table: t, walkKey: p.keys[t.Name]}
-		if w.column == "" {
-			w.walkKey, err = findKey(ctx, p.conn, &t, p.rows.Binlog == nil, len(p.walks))
-			p.keys[t.Name] = w.walkKey
-		}
-		if err == nil && w.column != "" {
-			err = w.findEnd(ctx, p.conn)
-		}
-		if err == nil && w.column != "" {
-			err = p.findStart(ctx, w)
-		}
-		if err != nil {
-			return fmt.Errorf("table %s: %w", t.Name, err)
+		p.keys[t.Name] = known[t.Name]
+	}
+	p.appeared, p.leftOut = map[string]bool{}, map[binlog.TableName]bool{}
+	idle := p.idleWalks(ctx)
+	for _, t := range p.rows.Tables {
+		w := idle[t.Name]
+		if w == nil {
+			if w, err = p.chooseWalk(ctx, t); err != nil {
+				if err := p.leaveOut(ctx, t.Name, ofTable(t.Name, err)); err != nil {
+					return err
+				}
+				p.covered = append(p.covered, relay.AuditTable{Table: t.Name.String(), Covered: true, Coverage: unreadable})
+				continue
+			}
 		}
 		p.covered = append(p.covered, w.coverage(t.Name, p.rows))
 		if w.column != "" {
@@ -254,8 +264,11 @@ func (p *pass) chooseRows(ctx context.Context) (err error) {
 		}
 	}
 	p.through = p.began
+	if p.position == nil && !p.last.Through.IsZero() { // no binlog shows the rows of a table that has appeared since
+		p.through = p.listed
+	}
 	if p.rows.Replica {
-		p.through = p.began.Add(-p.relay.ReplicaDelay())
+		p.through = p.through.Add(-p.relay.ReplicaDelay())
 	}
 	if p.position != nil {
 		if p.executed, err = p.rows.Executed(ctx); err != nil {
@@ -266,12 +279,39 @@ func (p *pass) chooseRows(ctx context.Context) (err error) {
 	return nil
 }
 
+const (
+	unreadable      = "its new rows wait until it can be read"
+	purgedUnaudited = "it was purged before the audit had read it, so rows that were deleted since cannot be checked"
+)
+
+// chooseWalk finds the key of a table, and its rows since the last pass. Without a key the walk has no column.
+func (p *pass) chooseWalk(ctx context.Context, t outboxread.Table) (w *walk, err error) {
+	w = &walk{table: t, walkKey: p.keys[t.Name]}
+	if w.column == "" || time.Since(w.found) > keysMemory || p.failing.Has(t.Name) {
+		if w.walkKey, err = findKey(ctx, p.conn, &t, p.rows.Binlog == nil, len(p.walks)); err != nil {
+			return nil, err
+		}
+		w.found = time.Now()
+		p.keys[t.Name] = w.walkKey
+	}
+	if w.column != "" {
+		err = w.findEnd(ctx, p.conn)
+	}
+	if err == nil && w.column != "" {
+		err = p.findStart(ctx, w)
+	}
+	return w, err
+}
+
 // add passes a row on to the comparison.
 func (p *pass) add(row *outboxread.Row) error {
+	if p.wasAudited(row) || p.isReturned(row) && row.State == outboxread.Failed {
+		return nil
+	}
 	name := p.rows.TableOf(row)
 	// Nothing shows what was published of a polled row that was updated. But if the ids may have begun again, a record
 	// with another value may be that of an earlier row.
-	maybeUpdated := (p.rows.Binlog == nil || p.last.Switched) &&
+	maybeUpdated := (p.rows.Binlog == nil || p.last.Switched || p.isReturned(row)) &&
 		(len(p.appeared) == 0 || !p.appeared[router.TableName(name).String()])
 	if p.rows.Binlog != nil {
 		p.notePair(row)
@@ -288,7 +328,10 @@ func (p *pass) add(row *outboxread.Row) error {
 	case row.State == outboxread.Failed && p.rows.Binlog == nil:
 		p.failed[id.table] = addFailed(p.failed[id.table], row.Serial)
 	case p.skipped[id], row.State == outboxread.Failed:
+	case unfit && p.rows.Binlog == nil: // polling waits for the rule too
+		return err
 	case unfit, skipsAreCut:
+		p.unfit = p.unfit || unfit
 		p.doubts.add(1, fmt.Sprintf("a row of %s: %v", name, err), true)
 	case len(p.unbuilt) < skips:
 		p.unbuilt[id] = err
@@ -317,24 +360,32 @@ func (p *pass) readTables(ctx context.Context) error {
 	var session outboxread.Session
 	defer session.Close()
 	ended := time.Now()
-	for _, w := range p.walks {
+	narrow := p.comparesInserts()
+	add := func(row *outboxread.Row) error {
+		switch err := p.add(row); {
+		case err == nil, errors.Is(err, verify.ErrUnfit): // that is the table's own
+			return err
+		default:
+			return rowError{err}
+		}
+	}
+	return p.eachWalk(ctx, func(w *walk) error {
 		if !w.serial && len(w.ranges()) > 0 { // more rows may come in the same second
 			if err := backoff.Sleep(ctx, time.Second-time.Since(ended)); err != nil {
 				return err
 			}
 			if err := p.awaitCommits(ctx, w); err != nil {
-				return err
+				return ofTable(w.table.Name, err)
 			}
 		}
-		err := w.read(ctx, p.rows, &session, p.add)
+		err := w.read(ctx, p.rows, outboxread.Scan{Session: &session, Narrow: narrow, Also: w.others}, add)
 		if errors.Is(err, value.ErrMalformed) { // it would fail for ever
 			p.doubts.add(1, "a table: "+err.Error(), true)
 			w.gaps = gaps{}
-		} else if err != nil {
-			return err
+			return nil
 		}
-	}
-	return nil
+		return err
+	})
 }
 
 // awaitCommits waits while an open transaction has rows in the range of a walk along a time. Unlike ids, times leave no
@@ -375,6 +426,9 @@ func (p *pass) awaitExecuted(ctx context.Context) error {
 	var unaudited *gtid.Set
 	if p.position != nil {
 		unaudited = gtid.Minus(p.executed, cmp.Or(p.last.Position, p.position))
+		if p.last.CatchUp != nil {
+			unaudited.AddSet(gtid.Intersect(p.last.CatchUp, p.executed))
+		}
 	}
 	p.setWaiting("the relay to publish the rows")
 	defer p.setWaiting("")
@@ -419,7 +473,12 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 	}
 	var skipped map[string]bool
 	p.update(func() { skipped = maps.Clone(p.skips.positions) })
-	p.tail.Unread = func(l loss.Loss) { p.binlogUnread(l.Detail) }
+	p.tail.Unread = func(l loss.Loss) {
+		if l.Reason == loss.Purged { // its own text is about the relay's reader
+			l.Detail = purgedUnaudited
+		}
+		p.binlogUnread(l.Detail)
+	}
 	err = p.tail.ReadThrough(p.position, func(row *outboxread.Row) error {
 		if len(skipped) > 0 && skipped[positionOf(row)] {
 			p.skipped[p.idOf(row)] = true
@@ -427,7 +486,11 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 		return p.add(row)
 	})
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok { // the relay has been led past it
-		p.binlogUnread(halt.Detail)
+		why := halt.Detail
+		if halt.Reason == binlog.ReasonPurged {
+			why = purgedUnaudited
+		}
+		p.binlogUnread(why)
 		p.window.Updated = true
 		p.columnsNoted = false
 		p.closeTail()
@@ -446,14 +509,12 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 
 // findLateRows looks for rows that have appeared behind the walks since they were read.
 func (p *pass) findLateRows(ctx context.Context) error {
-	for _, w := range p.walks {
-		if w.serial {
-			if err := w.findOccupied(ctx, p.rows.Login); err != nil {
-				return err
-			}
+	return p.eachWalk(ctx, func(w *walk) error {
+		if !w.serial {
+			return nil
 		}
-	}
-	return nil
+		return ofTable(w.table.Name, w.findOccupied(ctx, p.rows.Login))
+	})
 }
 
 // commit records the outcome, and moves the progress past the rows.
@@ -463,6 +524,7 @@ func (p *pass) commit(found *outcome) {
 	s.Position = p.position
 	s.Columns = p.columns
 	s.Switched = false
+	s.CatchUp = nil
 	if !p.behind || p.began.After(p.created) { // rows after an earlier goal may have been published under other rules
 		s.Rules = p.o.Rules
 	}
@@ -483,6 +545,7 @@ func (p *pass) commit(found *outcome) {
 		c.Failed, c.holes = formatHoles(failed), holes
 		s.Cursors[w.table.Name.String()] = c
 	}
+	p.keepLeftOut(s.Cursors)
 	p.keepAwayCursors(s.Cursors, now)
 	s.Unwalked, s.Unbegun = p.unwalked(), time.Time{}
 	p.noteLateBeginning()
@@ -491,13 +554,15 @@ func (p *pass) commit(found *outcome) {
 		s.Passes++
 	}
 	p.doubts.merge(found.unknown)
-	if p.doubts.rows > 0 {
+	s.Unknown = p.undismissed(s.Unknown, now)
+	settled := p.dismissedPeriod(earliest(p.last.Through, p.doubts.oldest), s.Through)
+	if p.doubts.rows > 0 && !settled {
 		s.Unknown.add(p.doubts.rows, p.doubts.why, earliest(p.last.Through, p.doubts.oldest), now)
 		p.o.Logger.Warn("the audit could not check some rows", "rows", p.doubts.rows, "detail", p.doubts.why)
 	}
 	p.doubts.held = cmp.Or(p.doubts.held, s.forgotten)
 	s.forgotten = ""
-	if p.doubts.held != "" && p.o.Deletes {
+	if p.doubts.held != "" && p.o.Deletes && !settled {
 		p.relay.Lost(p.doubts.loss(p.last.Through, p.began))
 	}
 	if s.Since.IsZero() || p.doubts.rows+found.missing > 0 {
@@ -512,6 +577,7 @@ func (p *pass) commit(found *outcome) {
 	s.RepairStopped = cmp.Or(s.RepairStopped, found.repairStopped)
 	p.update(func() {
 		p.state, p.repairing = s, 0
+		p.cleared += found.cleared
 		p.skips.drop(s.Position, p.began)
 		p.dropGoals()
 	})

@@ -32,6 +32,8 @@ type state struct {
 	Cursors  map[string]*cursor `json:"tables,omitempty"`
 	// Switched is set if the unaudited rows may have been published in the other mode.
 	Switched bool `json:"switched,omitempty"`
+	// CatchUp has the transactions that the relay reads again for a renamed table. Position may have passed them.
+	CatchUp *gtid.Set `json:"catch_up,omitempty"`
 	// Unwalked are the polled tables that exist and have no cursor.
 	Unwalked []string `json:"unwalked,omitempty"`
 	// Rules has what the rules have in common under which the unaudited rows were published.
@@ -80,12 +82,14 @@ type storedState struct {
 
 	Holes       map[string]string `json:"holes,omitempty"`      // by table
 	LostHoles   int64             `json:"lost_holes,omitempty"` // that did not fit
+	HasRests    bool              `json:"rests,omitempty"`      // the cursors cover LostHoles; 0.4.0 ignores that
 	Skips       string            `json:"skips,omitempty"`      // positions, separated by spaces
 	SkipsAreCut bool              `json:"skips_are_cut,omitempty"`
 }
 
 func encodeState(s state, k *skips) json.RawMessage {
 	out := storedState{state: s, Holes: map[string]string{}, SkipsAreCut: !k.overflow.IsZero()}
+	out.Cursors = maps.Clone(s.Cursors)
 	room := maxStoredHoles
 	for _, table := range slices.Sorted(maps.Keys(s.Cursors)) {
 		open := slices.DeleteFunc(slices.Clone(s.Cursors[table].holes), func(h hole) bool { return !h.occupied })
@@ -93,6 +97,10 @@ func encodeState(s state, k *skips) json.RawMessage {
 		room, out.LostHoles = room-n, out.LostHoles+int64(len(open)-n)
 		if n > 0 {
 			out.Holes[table] = formatHoles(open[:n])
+		}
+		if s.Position == nil && (n < len(open) || s.Cursors[table].Rest != "") {
+			out.Cursors[table], out.HasRests = s.Cursors[table].withRest(open[n:]), true
+			out.LostHoles = max(out.LostHoles, 1)
 		}
 	}
 	if len(k.positions) > maxStoredSkips {
@@ -119,7 +127,7 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 			c.holes = parseHoles(in.Holes[table])
 		}
 	}
-	if in.LostHoles > 0 {
+	if in.LostHoles > 0 && !in.HasRests {
 		in.Unknown.add(in.LostHoles, whyTooManyHoles, in.Since, now)
 		in.Since = in.Through
 		if in.Position == nil { // otherwise the binlog has them
@@ -148,6 +156,7 @@ func SwitchMode(text json.RawMessage, position *gtid.Set) json.RawMessage {
 	}
 	s.Position = position
 	s.Columns = nil
+	s.CatchUp = nil
 	s.Switched = true
 	s.Goals = nil
 	for _, c := range s.Cursors {

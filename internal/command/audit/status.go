@@ -8,6 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
@@ -23,11 +25,12 @@ const (
 func (a *Auditor) Status() relay.AuditStatus {
 	a.mu.Lock()
 	s, tables, waiting, err, repairing := a.state, a.tables, a.waiting, a.err, a.repairing
+	through := a.auditedThrough()
 	a.mu.Unlock()
 	// A pass records and settles its losses before it changes the state, so they must be read after it.
 	open, holds, now := len(a.findings()) > 0, a.holds(), time.Now()
 
-	unknown, lag := s.Unknown.current(now), max(now.Sub(cmp.Or(s.Through, a.created)), 0)
+	unknown, lag := a.undismissed(s.Unknown, now), max(now.Sub(cmp.Or(through, a.created)), 0)
 	st := relay.AuditStatus{
 		Since: s.Since.UTC(), LagSeconds: lag.Seconds(), Checked: s.Checked, Repaired: s.Repaired, Unknown: unknown.Rows,
 		Error: relay.Sentence(err),
@@ -42,55 +45,80 @@ func (a *Auditor) Status() relay.AuditStatus {
 	unread := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.BinlogOnly })
 	read := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.Covered || t.BinlogOnly })
 	st.Tables = slices.Concat(blind, unread, read)[:min(len(tables), maxShownTables)]
-	st.Clean = s.Passes > 0 && len(tables) > 0 && len(blind) == 0 && st.Unknown == 0 && len(holds) == 0
+	st.Clean = s.Passes > 0 && len(tables) > 0 && len(blind) == 0 && st.Unknown == 0 && len(holds) == 0 &&
+		a.failing.Len() == 0
 	st.Verified = st.Clean && len(unread) == 0
-	st.Summary = summary(&st, len(blind), now)
-	if len(unread) > 0 {
-		st.Summary += fmt.Sprintf(", tables seen only in the binlog: %d", len(unread))
-	}
+	st.Summary = summary(&st, st.Verified, len(blind), len(unread), now, !st.Through.IsZero() || st.Missing > 0)
+	st.Qualified = summary(&st, false, len(blind), len(unread), now, st.Missing > 0)
 
 	held := ""
 	if a.o.Deletes {
 		held = "; published rows are not deleted meanwhile"
 	}
-	warn := func(format string, args ...any) {
-		st.Warnings = append(st.Warnings, quote.Terminal(fmt.Sprintf(format, args...)))
-	}
+	warn := func(p problem.Problem) { st.Problems = append(st.Problems, p) }
 	if err != nil {
-		warn("the audit cannot run: %s%s", st.Error, held)
-	} else if lag > 3*a.o.Delay+behindAfter {
-		warn("the audit is %v behind, and waits for %s%s", lag.Round(time.Second), cmp.Or(waiting, "its pass to end"), held)
+		failing := problem.From(problem.AuditFailing, err).After("the audit cannot run: ")
+		failing.What += held
+		causes := problem.Outages
+		if mysqlconn.Denied(err) { // marking reads the table too
+			causes = append(slices.Clip(causes), problem.TableFailing)
+		}
+		warn(failing.Following(causes, "the audit waits"+held))
+	} else if lag := now.Sub(cmp.Or(s.Through, a.created)); lag > 3*a.o.Delay+behindAfter {
+		warn(problem.New(problem.AuditFailing, fmt.Sprintf("the audit is %v behind, and waits for %s%s",
+			lag.Round(time.Second), cmp.Or(waiting, "its pass to end"), held)).Following(problem.Stops, "the audit waits"+held))
 	}
+	st.Problems = append(st.Problems, a.failing.Problems("cannot audit", "its new rows are not audited"+held)...)
 	if len(blind) > 0 && a.o.Deletes {
-		warn("table %s is %s; retention keeps the rows of such a table", blind[0].Table, blind[0].Coverage)
+		warn(problem.Problem{
+			Code: problem.AuditUnknown, Reason: "not_covered",
+			What: fmt.Sprintf("table %s is %s; retention keeps the rows of such a table", blind[0].Table, blind[0].Coverage),
+		})
 	}
+	ofLoss := []problem.Code{problem.PossibleLoss}
 	if len(holds) > 0 && a.o.Deletes {
-		warn("published rows are not deleted until possible loss %s is dismissed", holds[0].ID)
+		warn(problem.New(problem.RetentionFailing,
+			"published rows are not deleted until possible loss "+holds[0].ID+" is dismissed").Following(ofLoss, ""))
 	}
 	if open && s.RepairStopped != "" {
-		warn("the audit repairs nothing more until its possible losses are dismissed: %s", s.RepairStopped)
+		warn(problem.New(problem.AuditFailing,
+			"the audit repairs nothing more until its possible losses are dismissed: "+s.RepairStopped).Following(ofLoss, ""))
 	}
 	if unknown.Rows > 0 {
-		warn("the audit could not check at least %d rows (%s); to look for them, run: %s",
-			unknown.Rows, unknown.Why, a.o.Advise(loss.Loss{From: unknown.From.UTC()}.VerifyCommand()))
+		p := unknownProblem(unknown.Rows, unknown.Why, unknown.From.UTC())
+		p.ID = unknown.id()
+		if slices.ContainsFunc(a.relay.Losses(), func(l loss.Loss) bool { return a.explains(l, unknown) }) {
+			p = p.Following(ofLoss, "")
+		}
+		warn(p)
 	}
+	st.Warnings = problem.Lines(st.Problems)
 	return st
 }
 
-func summary(st *relay.AuditStatus, blind int, now time.Time) string {
+func unknownProblem(rows int64, why string, from time.Time) problem.Problem {
+	return problem.Problem{
+		Code: problem.AuditUnknown, Rows: problem.Rows{From: from},
+		What:  fmt.Sprintf("the audit could not check at least %s (%s)", quote.Count(rows, "row"), why),
+		Steps: problem.Steps{problem.Run(problem.Find, "to look for them, run", loss.Loss{From: from}.VerifyCommand())},
+	}
+}
+
+// summary counts the missing rows only if withMissing is set.
+func summary(st *relay.AuditStatus, verified bool, blind, unread int, now time.Time, withMissing bool) string {
 	layout := time.TimeOnly
 	if now.Sub(st.Through) > 12*time.Hour {
 		layout = time.DateTime
 	}
 	text := "checked"
-	if st.Verified {
+	if verified {
 		text = "verified"
 	}
 	text += " through " + st.Through.Format(layout+" UTC")
 	if st.Through.IsZero() || blind == len(st.Tables) && blind > 0 {
 		text = "nothing verified yet"
 	}
-	if !st.Through.IsZero() || st.Missing > 0 {
+	if withMissing {
 		text += fmt.Sprintf(", %d missing", st.Missing)
 	}
 	if st.Unknown > 0 {
@@ -98,6 +126,9 @@ func summary(st *relay.AuditStatus, blind int, now time.Time) string {
 	}
 	if blind > 0 {
 		text += fmt.Sprintf(", tables not covered: %d", blind)
+	}
+	if unread > 0 {
+		text += fmt.Sprintf(", tables seen only in the binlog: %d", unread)
 	}
 	return text
 }
@@ -108,6 +139,7 @@ func describe(name, help string) *prometheus.Desc {
 
 var (
 	checkedDesc  = describe("checked_rows_total", "Rows that the audit has looked for in Kafka.")
+	clearedDesc  = describe("digest_rows_total", "Checked rows that their digests have cleared without a join.")
 	repairedDesc = describe("repaired_rows_total", "Missing and different rows that the audit has published.")
 	missingDesc  = describe("missing_rows", "Missing and different rows of the audit's open possible losses.")
 	unknownDesc  = describe("unknown_rows", "Rows that the audit could not check, until a day has passed without one.")
@@ -121,7 +153,11 @@ func (a *Auditor) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeByCo
 // Collect implements prometheus.Collector.
 func (a *Auditor) Collect(ch chan<- prometheus.Metric) {
 	st := a.Status()
+	a.mu.Lock()
+	cleared := a.cleared
+	a.mu.Unlock()
 	ch <- prometheus.MustNewConstMetric(checkedDesc, prometheus.CounterValue, float64(st.Checked))
+	ch <- prometheus.MustNewConstMetric(clearedDesc, prometheus.CounterValue, float64(cleared))
 	ch <- prometheus.MustNewConstMetric(repairedDesc, prometheus.CounterValue, float64(st.Repaired))
 	ch <- prometheus.MustNewConstMetric(missingDesc, prometheus.GaugeValue, float64(st.Missing))
 	ch <- prometheus.MustNewConstMetric(unknownDesc, prometheus.GaugeValue, float64(st.Unknown))

@@ -9,9 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/sqlname"
 )
 
@@ -36,8 +38,15 @@ type cursor struct {
 	Stamp  string `json:"stamp,omitempty"`
 	Key    string `json:"key,omitempty"`
 	Failed string `json:"failed,omitempty"`
-	// Away is when a polled table was last read, if it has not existed since.
-	Away time.Time `json:"away,omitzero"`
+	// Rest is a range with more pending rows than a checkpoint can list.
+	Rest string `json:"rest,omitempty"`
+	// Away is when a table was last read, if it has failed since, or has not existed since. AwayFrom is
+	// the audit's position then, and Skipped has the ids of the rows that the relay has skipped since.
+	Away     time.Time `json:"away,omitzero"`
+	AwayFrom *gtid.Set `json:"away_from,omitempty"`
+	Skipped  []string  `json:"skipped,omitempty"`
+	// Renamed is set if the table was polled under another name at the last pass.
+	Renamed bool `json:"renamed,omitempty"`
 
 	holes []hole // in ascending order
 }
@@ -48,7 +57,7 @@ func (c *cursor) unread() string {
 	if keyValue.MatchString(c.After) {
 		after = literal(c.After)
 	}
-	if holes := c.holes[max(len(c.holes)-holesAtOnce, 0):]; len(holes) > 0 {
+	if holes := sortedHoles(c.holes[max(len(c.holes)-holesAtOnce, 0):], parseHoles(c.Rest)); len(holes) > 0 {
 		after += " OR " + among(column, holes)
 	}
 	return column + " > " + after
@@ -161,12 +170,7 @@ func (w *walk) reusesIDs(ctx context.Context, c *mysqlconn.Conn) (bool, error) {
 		return false, nil
 	}
 	// Deleting the newest rows leaves the counter where it is.
-	if _, err := c.Rows(ctx, statementTimeout, "/*!80003 SET SESSION information_schema_stats_expiry = 0 */"); err != nil {
-		return false, err
-	}
-	text, err := c.Query(ctx, statementTimeout,
-		"SELECT IFNULL(MIN(AUTO_INCREMENT), 0) FROM information_schema.TABLES WHERE "+describing(w.table.Name))
-	next, _ := strconv.ParseUint(text, 10, 64)
+	next, err := catalog.NextID(ctx, c, statementTimeout, w.table.Name)
 	return next <= after, err
 }
 
@@ -180,7 +184,7 @@ func (w *walk) bounds() (after, last uint64) {
 // ahead returns the ids that may have new rows. If the greatest id has gone down, the later ones are new again.
 func (w *walk) ahead(now time.Time) (ranges []hole) {
 	after, last := w.bounds()
-	for _, h := range sortedHoles(w.from.holes, parseHoles(w.from.Failed)) {
+	for _, h := range w.from.reread() {
 		h.to = min(h.to, last)
 		if h.from <= h.to {
 			ranges = append(ranges, h)
@@ -236,14 +240,14 @@ func (w *walk) each(
 
 // read is each for the first time. It notes the ids that have no row.
 func (w *walk) read(
-	ctx context.Context, rows *outboxread.Reader, session *outboxread.Session, visit func(*outboxread.Row) error,
+	ctx context.Context, rows *outboxread.Reader, how outboxread.Scan, visit func(*outboxread.Row) error,
 ) error {
 	if w.serial && w.from != nil {
 		w.gaps.ahead = w.ahead(time.Now())
 	}
 	var text []byte
 	column, limit := -1, maxGaps
-	err := w.each(ctx, rows, outboxread.Scan{Session: session}, func(row *outboxread.Row) error {
+	err := w.each(ctx, rows, how, func(row *outboxread.Row) error {
 		if !w.serial {
 			return visit(row)
 		}
@@ -293,8 +297,12 @@ func (w *walk) findOccupied(ctx context.Context, login mysqlconn.Login) error {
 		return err
 	}
 	defer c.Close()
-	if _, err := c.Rows(ctx, statementTimeout, "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED"); err != nil {
-		return err
+	for _, setting := range []string{
+		"SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED", mysqlsession.LimitLockWaits(statementTimeout / 3),
+	} {
+		if _, err := c.Rows(ctx, statementTimeout, setting); err != nil {
+			return err
+		}
 	}
 	column, cells := sqlname.Quote(w.column), make([][]byte, 1)
 	for holes := range slices.Chunk(w.gaps.behind, holesAtOnce) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"outbox-relay/binlog"
@@ -13,6 +14,7 @@ import (
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay"
+	"outbox-relay/router"
 )
 
 // clockSlack is how far the binlog is read after a range, because commit times are not strictly ordered.
@@ -50,13 +52,23 @@ func (r *Reader) ReadAfter(ctx context.Context, c *checkpoint.Checkpoint, s Sele
 	return r.advance(ctx, &own, s, visit)
 }
 
+// openBinlog opens a source that also reads the tables under their former names.
+func (r *Reader) openBinlog(start *gtid.Set, hooks relay.SourceHooks) (relay.Source, error) {
+	hooks.Former, hooks.RenamedTo = r.Renames.FormerNames(), r.Renames.RenamedTo
+	return r.Binlog.Open(start, hooks)
+}
+
 // advance is ReadAfter, and replaces c.GTIDSet with the position that it has reached.
 func (r *Reader) advance(ctx context.Context, c *checkpoint.Checkpoint, s Selection, visit func(*Row) error) error {
 	end, err := r.Executed(ctx)
 	if err != nil {
 		return err
 	}
-	source, err := r.Binlog.Open(c.GTIDSet, relay.SourceHooks{Columns: c.Columns, Servers: c.Servers, Lost: r.Unread})
+	hooks := relay.SourceHooks{Columns: c.Columns, Servers: c.Servers, Lost: r.Unread}
+	if !s.Table.IsPattern() && len(r.Renames.Tables) == 0 { // the rows of a dropped tenant may be unreadable
+		hooks.Only = binlog.TableName(s.Table)
+	}
+	source, err := r.openBinlog(c.GTIDSet, hooks)
 	if err != nil {
 		return err
 	}
@@ -77,7 +89,7 @@ func (r *Reader) advance(ctx context.Context, c *checkpoint.Checkpoint, s Select
 		at := time.UnixMicro(tx.CommitMicros)
 		begun := !at.Before(s.Since) || at.Equal(s.Since.Truncate(time.Second)) // some servers log whole seconds
 		if tx.HasRows && begun && (s.Until.IsZero() || at.Before(s.Until)) {
-			if err := visitRows(tx, &s, &row, visit); err != nil {
+			if err := r.visitRows(tx, &s, &row, visit); err != nil {
 				return err
 			}
 		}
@@ -92,13 +104,17 @@ func (r *Reader) advance(ctx context.Context, c *checkpoint.Checkpoint, s Select
 	return nil
 }
 
-func visitRows(tx *binlog.Transaction, s *Selection, row *Row, visit func(*Row) error) error {
+func (r *Reader) visitRows(tx *binlog.Transaction, s *Selection, row *Row, visit func(*Row) error) error {
 	row.Position, row.Micros = tx.GTIDText, tx.CommitMicros
+	former := r.Renames.FormerNames()
 	for {
 		if ok, err := tx.NextRow(&row.Row); !ok {
 			return err
 		}
-		table := binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
+		table := r.nameNow(row)
+		if slices.Contains(former, table) && !r.hasRules(router.TableName(table)) {
+			continue // another table has taken the name
+		}
 		if !s.Covers(table) || !s.matchesID(row) || !s.Names(row) {
 			continue
 		}

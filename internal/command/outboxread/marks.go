@@ -47,6 +47,11 @@ func caseMatters(c *catalog.Column) bool {
 func findMarks(t *Table, described *catalog.Table) (*marks, error) {
 	columns := described.EventColumns()
 	l, err := mark.NewLayout(t.Policy, columns)
+	if err != nil { // marking reports it, and comparing needs none of its columns
+		lenient := t.Policy
+		lenient.Action, lenient.Retention = mark.Delete, 0
+		l, err = mark.NewLayout(lenient, columns)
+	}
 	if err != nil {
 		return nil, err
 	}

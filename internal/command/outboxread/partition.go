@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -117,8 +118,9 @@ func (p *Partition) checkEnd(ctx context.Context, c *mysqlconn.Conn) (open strin
 		return "", errPartitioning
 	}
 	offset := time.Duration(0)
+	unix := !column.AutoIncrement && p.isUnixTime(column)
 	switch {
-	case column.AutoIncrement, column.DataType == "timestamp":
+	case column.AutoIncrement, column.DataType == "timestamp", unix:
 	case column.DataType == "datetime", column.DataType == "date":
 		offset = westmost
 		if p.table.Policy.Zone != nil {
@@ -138,6 +140,10 @@ func (p *Partition) checkEnd(ctx context.Context, c *mysqlconn.Conn) (open strin
 		passed = fmt.Sprintf("SELECT 1 FROM %s WHERE %s >= %s LIMIT 1",
 			sqlname.QuoteTable(p.table.Name), sqlname.Quote(p.column), p.end)
 		open = "new rows can fall into it, because no later partition has a row yet"
+	case unix:
+		end, _ := strconv.ParseInt(p.end, 10, 64)
+		passed = fmt.Sprintf("SELECT 1 FROM DUAL WHERE UNIX_TIMESTAMP() - %d > %d",
+			closingDelay/time.Second, unixMicros(max(end, 0))/1e6)
 	case column.DataType != "timestamp" && p.table.Policy.Zone == nil:
 		open += " in every time zone, or in that of poll.time_zone if you set it"
 	}
@@ -145,6 +151,12 @@ func (p *Partition) checkEnd(ctx context.Context, c *mysqlconn.Conn) (open strin
 		return "", err
 	}
 	return open, nil
+}
+
+// isUnixTime reports whether the partitions are by an integer that is the table's time column, as for a time range.
+func (p *Partition) isUnixTime(c *catalog.Column) bool {
+	isTime := strings.EqualFold(c.Name, p.table.CreatedAt) || strings.EqualFold(c.Name, p.table.Timestamp)
+	return isTime && p.function == "" && (c.DataType == "int" || c.DataType == "bigint")
 }
 
 // awaitStatements waits for the writing statements that are running now. One of them may have drawn an id or a time

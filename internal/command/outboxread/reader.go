@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -33,11 +35,17 @@ type Reader struct {
 	RowLimit int64
 	Binlog   *Binlog // nil in poll mode
 
+	// LockWait, if set, bounds how long ReadTable waits for a locked table.
+	LockWait time.Duration
+
 	// Conn, if set, is a connection to the server that saves Executed a login.
 	Conn *mysqlconn.Conn
 
 	// Unread, if set, is called for transactions whose rows the binlog does not show, such as statement-format writes.
 	Unread func(loss.Loss)
+
+	// Renames let rows of the binlog be read under the names that their tables and columns have now.
+	Renames rulehistory.Renames
 
 	bindings map[*event.Table]*router.Binding
 }
@@ -124,12 +132,26 @@ type Row struct {
 
 // TableOf returns the name that a row's table has in Tables. A row of the binlog has the spelling of its rule.
 func (r *Reader) TableOf(row *Row) binlog.TableName {
+	name := r.nameNow(row)
 	for i := 0; r.FoldCase && row.FromBinlog && i < len(r.Tables); i++ {
-		if t := r.Tables[i].Name; strings.EqualFold(t.Name, row.Table.Name) && strings.EqualFold(t.Schema, row.Table.Schema) {
+		if t := r.Tables[i].Name; strings.EqualFold(t.Name, name.Name) && strings.EqualFold(t.Schema, name.Schema) {
 			return t
 		}
 	}
-	return binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
+	return name
+}
+
+// nameNow returns the name of a row's table, or the one that it has got since if that has rules.
+func (r *Reader) nameNow(row *Row) binlog.TableName {
+	name := router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
+	if now := r.Renames.NameNow(name, row.Micros); row.FromBinlog && now != name && r.hasRules(now) {
+		name = now
+	}
+	return binlog.TableName(name)
+}
+
+func (r *Reader) hasRules(table router.TableName) bool {
+	return slices.ContainsFunc(r.Router.Tables(), func(rule router.TableName) bool { return rule.Covers(table, true) })
 }
 
 // RoutedName returns the name that the rules see for a table. In binlog mode that is the spelling of a rule which names
@@ -155,22 +177,43 @@ func (r *Reader) WithRules(rules *router.Router, encoder relay.Encoder) *Reader 
 
 // Route fills rec as [router.Router.Route] does, taking micros for the commit time.
 func (r *Reader) Route(row *Row, micros int64, rec *router.Record) (router.Outcome, error) {
-	b, ok := r.bindings[row.Table]
-	if !ok {
-		table := *row.Table
-		name := r.RoutedName(binlog.TableName{Schema: table.Schema, Name: table.Name})
-		table.Schema, table.Name = name.Schema, name.Name
-		var err error
-		if b, err = r.Router.Bind(&table); err != nil {
-			return 0, err
-		}
-		if r.bindings == nil || len(r.bindings) > 1000 {
-			r.bindings = map[*event.Table]*router.Binding{}
-		}
-		r.bindings[row.Table] = b
+	b, err := r.bindingOf(row)
+	if err != nil {
+		return 0, err
 	}
 	meta := router.Meta{Position: row.Position, CommitMicros: micros, Size: int64(row.Size), Limit: row.Limit}
 	return r.Router.Route(b, row.Cells, meta, row.Number, rec)
+}
+
+// ReadsMutable reports whether the rules use a column of a row that the relay may have changed.
+func (r *Reader) ReadsMutable(row *Row) bool {
+	if len(row.Mutable) == 0 {
+		return false
+	}
+	b, err := r.bindingOf(row)
+	return err == nil && slices.ContainsFunc(row.Mutable, b.Reads)
+}
+
+func (r *Reader) bindingOf(row *Row) (*router.Binding, error) {
+	if b, ok := r.bindings[row.Table]; ok {
+		return b, nil
+	}
+	table := *row.Table
+	name := binlog.TableName{Schema: table.Schema, Name: table.Name}
+	if !r.hasRules(router.TableName(name)) {
+		name = r.nameNow(row)
+	}
+	name = r.RoutedName(name)
+	table.Schema, table.Name = name.Schema, name.Name
+	b, err := r.Renames.Bind(r.Router, &table)
+	if err != nil {
+		return nil, err
+	}
+	if r.bindings == nil || len(r.bindings) > 1000 {
+		r.bindings = map[*event.Table]*router.Binding{}
+	}
+	r.bindings[row.Table] = b
+	return b, nil
 }
 
 // Encode frames a routed record for Schema Registry, if its rule asks for that. The error may be a *router.Poison.

@@ -12,6 +12,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
@@ -46,6 +47,10 @@ type Scan struct {
 	Bounds []string
 	// Ranges, if any, are SQL conditions on the indexed column Table.OrderBy. Only they are read, one after the other.
 	Ranges []string
+	// Narrow reads only the columns that the Reader's rules and the fields of a Row need, and those in Also. A row that
+	// exceeds the row limit only because of the others may then seem to be within it.
+	Narrow bool
+	Also   []string
 }
 
 // ReadTable visits the selected rows of a table, up to its current last key, in short read-only transactions. With a
@@ -114,7 +119,11 @@ func (s *tableScan) connect(ctx context.Context) (*mysqlconn.Conn, error) {
 	if _, err := c.Rows(ctx, askTimeout, "SET SESSION TRANSACTION READ ONLY"); err != nil {
 		return nil, err
 	}
-	return c, rowscan.Prepare(ctx, c)
+	if err := rowscan.Prepare(ctx, c); err != nil || s.reader.LockWait == 0 {
+		return c, err
+	}
+	_, err = c.Rows(ctx, askTimeout, mysqlsession.LimitLockWaits(s.reader.LockWait))
+	return c, err
 }
 
 // begin starts the next transaction, during which the table cannot be altered.
@@ -183,8 +192,31 @@ func (s *tableScan) prepare(ctx context.Context) error {
 			}
 		}
 	}
+	if how.Narrow {
+		s.narrow()
+	}
 	s.query.Conditions, err = s.conditions(columns)
 	return err
+}
+
+// narrow applies Scan.Narrow.
+func (s *tableScan) narrow() {
+	s.row.Table = s.plan.Layout()
+	rules, err := s.reader.bindingOf(&s.row)
+	if err != nil { // routing a row reports it
+		return
+	}
+	needed := []int{s.id}
+	for _, name := range s.how.Also {
+		needed = append(needed, s.row.Column(name))
+	}
+	if s.time != nil {
+		needed = append(needed, s.time.index)
+	}
+	if m := s.marks; m != nil {
+		needed = append(needed, m.status, m.publishedAt, m.lastError)
+	}
+	s.query.Wants = func(column int) bool { return rules.Reads(column) || slices.Contains(needed, column) }
 }
 
 // polledByNumber reports whether the relay polls the table by a numeric id, as from a sequence.

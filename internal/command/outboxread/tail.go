@@ -27,6 +27,7 @@ type Tail struct {
 	// Unread is called for transactions whose rows the binlog does not show.
 	Unread func(loss.Loss)
 
+	reader  *Reader
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	source  relay.Source
@@ -40,8 +41,8 @@ type Tail struct {
 
 // OpenTail returns a Tail that begins after a position and works until ctx ends. columns are as Tail.Position returns.
 func (r *Reader) OpenTail(ctx context.Context, start *gtid.Set, columns json.RawMessage) (_ *Tail, err error) {
-	t := &Tail{read: start.Clone(), Unread: func(loss.Loss) {}, searching: time.Now().Add(searchLimit)}
-	t.source, err = r.Binlog.Open(start, relay.SourceHooks{Columns: columns, Lost: func(l loss.Loss) { t.Unread(l) }})
+	t := &Tail{reader: r, read: start.Clone(), Unread: func(loss.Loss) {}, searching: time.Now().Add(searchLimit)}
+	t.source, err = r.openBinlog(start, relay.SourceHooks{Columns: columns, Lost: func(l loss.Loss) { t.Unread(l) }})
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +93,7 @@ func (t *Tail) ReadThrough(end *gtid.Set, visit func(*Row) error) error {
 			if !end.Contains(tx.GTID) {
 				return nil
 			}
-			if err := visitRows(tx, &Selection{}, &row, visit); err != nil {
+			if err := t.reader.visitRows(tx, &Selection{}, &row, visit); err != nil {
 				return err
 			}
 		}

@@ -5,12 +5,16 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/IBM/sarama"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay/kafka"
 )
@@ -27,15 +31,34 @@ var (
 
 // waiting describes some pending dead letters.
 type waiting struct {
-	count  int
-	oldest time.Time
+	count         int
+	unpublishable int
+	oldest        time.Time
+	first         []Entry // at most shownLetters
+	largest       *Entry  // of those that were too large for their topics; may be nil
 }
 
 func (w *waiting) add(more waiting) {
 	if w.count == 0 || more.count > 0 && more.oldest.Before(w.oldest) {
 		w.oldest = more.oldest
 	}
+	if w.largest == nil || more.largest != nil && more.largest.Size > w.largest.Size {
+		w.largest = more.largest
+	}
 	w.count += more.count
+	w.unpublishable += more.unpublishable
+	w.first = append(slices.Clip(w.first), more.first[:min(len(more.first), shownLetters-len(w.first))]...)
+}
+
+func waitingOf(e *Entry) waiting {
+	w := waiting{count: 1, oldest: e.Time, first: []Entry{*e}}
+	if e.Unpublishable != nil {
+		w.unpublishable = 1
+	}
+	if e.Reason == kafka.ReasonTooLarge && e.Hash != "" { // a row beyond limits.row has no hash
+		w.largest = e
+	}
+	return w
 }
 
 // tally is the pending dead letters of a partition, as far as it was read.
@@ -45,15 +68,27 @@ type tally struct {
 	read kafka.LetterCursor
 }
 
-// Backlog exports the number and age of a relay's pending dead letters. What it cannot measure is absent.
+// Backlog lists a relay's pending dead letters, and exports their number and age. A metric that it cannot measure is
+// absent. It implements relay.DeadLetterBacklog.
 type Backlog struct {
 	Kafka kafka.Options
 	Relay string
-	// Topics returns the topics to measure. Each Run calls it after its first interval, until it succeeds.
+	// Commands writes those that change a topic.
+	Commands admin.Commands
+	// Topics returns the topics to measure. Run calls it until it succeeds, and again for a dead letter if there was none.
 	Topics func(context.Context) ([]string, error)
+	// Parks reports whether later rows of a key follow its dead letter to that topic.
+	Parks  func(topic string) bool
 	Logger *slog.Logger
 
+	counting sync.Mutex  // keeps an older count from replacing a newer one
+	counted  atomic.Bool // all topics, since Run began
+
 	shown atomic.Pointer[map[string]waiting]
+	known atomic.Pointer[map[string]waiting] // like shown, but with the last count of a topic that cannot be read
+	// added is when the relay last made a dead letter that no count may have seen, in Unix nanoseconds; or 0.
+	added   atomic.Int64
+	addedTo atomic.Pointer[string] // its topic
 }
 
 // Describe implements prometheus.Collector.
@@ -78,49 +113,111 @@ func (b *Backlog) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// Run measures at most once per interval until ctx ends, or returns early if there is no topic. It may then be called
-// again.
-func (b *Backlog) Run(ctx context.Context, interval time.Duration) {
+// Added implements relay.DeadLetterBacklog.
+func (b *Backlog) Added(topic string) {
+	b.addedTo.Store(&topic)
+	b.added.Store(time.Now().UnixNano())
+}
+
+// Counted reports whether Problems includes the dead letters from before this call of Run.
+func (b *Backlog) Counted() bool { return b.counted.Load() }
+
+// Run measures until ctx ends, and may then be called again. It measures at once and then once per interval, or once
+// per soon until it first succeeds, after a dead letter, and while some are waiting.
+func (b *Backlog) Run(ctx context.Context, soon, interval time.Duration) {
+	defer b.counted.Store(false)
 	defer b.shown.Store(nil)
-	tallies := map[string]map[int32]*tally{}
-	for _, topic := range b.awaitTopics(ctx, interval) {
-		tallies[topic] = map[int32]*tally{}
-	}
-	for failing := false; len(tallies) > 0 && ctx.Err() == nil; {
-		started := time.Now()
-		err := b.measure(ctx, tallies)
+	var tallies map[string]map[int32]*tally
+	first := true
+	for failing, wait := false, time.Duration(0); b.sleep(ctx, wait) == nil; {
+		started, added := time.Now(), b.added.Load()
+		if tallies == nil || len(tallies) == 0 && added != 0 {
+			tallies = b.findTopics(ctx)
+		}
+		count, err := b.measure(ctx, tallies)
 		if err != nil && !failing && ctx.Err() == nil {
 			b.Logger.Warn("cannot count the waiting dead letters; retrying", "err", err.Error())
 		}
 		failing = err != nil
-		_ = backoff.Sleep(ctx, max(interval, backlogRest*min(time.Since(started), interval)))
+		if tallies != nil && !failing {
+			b.counted.Store(true)
+		}
+		// A dead letter is added before Kafka has it. Without one, it may have been redriven already.
+		if count > 0 || tallies != nil && err == nil && started.Sub(time.Unix(0, added)) > interval {
+			b.added.CompareAndSwap(added, 0)
+		}
+		if wait = interval; count > 0 || b.added.Load() != 0 || !b.Counted() {
+			wait = soon
+		}
+		if first { // it has read whole topics, so its duration says nothing of the next
+			first = false
+			continue
+		}
+		rest := backlogRest * min(time.Since(started), interval)
+		if backoff.Sleep(ctx, rest) != nil {
+			return
+		}
+		wait -= rest
 	}
 }
 
-func (b *Backlog) awaitTopics(ctx context.Context, interval time.Duration) []string {
-	for backoff.Sleep(ctx, interval) == nil {
-		if topics, err := b.Topics(ctx); err == nil { // the publisher reports an outage
-			return topics
+// Recount counts at once, after a command has published or discarded dead letters. Safe beside Run.
+func (b *Backlog) Recount(ctx context.Context) {
+	added := b.added.Load()
+	if tallies := b.findTopics(ctx); tallies != nil {
+		if _, err := b.measure(ctx, tallies); err == nil {
+			b.added.CompareAndSwap(added, 0)
 		}
 	}
-	return nil
 }
 
-func (b *Backlog) measure(ctx context.Context, tallies map[string]map[int32]*tally) (failed error) {
-	shown := map[string]waiting{}
+// sleep ends early once there is a dead letter that no count has seen.
+func (b *Backlog) sleep(ctx context.Context, wait time.Duration) error {
+	const step = time.Second
+	for ; wait > 0; wait -= step {
+		if err := backoff.Sleep(ctx, min(wait, step)); err != nil || b.added.Load() != 0 {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// findTopics returns nil after an error. The publisher reports an outage.
+func (b *Backlog) findTopics(ctx context.Context) map[string]map[int32]*tally {
+	topics, err := b.Topics(ctx)
+	if err != nil {
+		return nil
+	}
+	tallies := map[string]map[int32]*tally{}
+	for _, topic := range topics {
+		tallies[topic] = map[int32]*tally{}
+	}
+	return tallies
+}
+
+// measure returns the number of waiting dead letters in the topics that it can read.
+func (b *Backlog) measure(ctx context.Context, tallies map[string]map[int32]*tally) (count int, failed error) {
+	b.counting.Lock()
+	defer b.counting.Unlock()
+	shown, known := map[string]waiting{}, map[string]waiting{}
+	if before := b.known.Load(); before != nil {
+		maps.Copy(known, *before)
+	}
 	for topic, partitions := range tallies {
 		total, err := b.count(ctx, topic, partitions)
 		if err != nil {
 			clear(partitions) // one may be half counted
 		}
 		if err == nil || errors.Is(err, sarama.ErrUnknownTopicOrPartition) { // the first dead letter may create it
-			shown[topic] = total
+			shown[topic], known[topic] = total, total
+			count += total.count
 		} else {
 			failed = cmp.Or(failed, err)
 		}
 	}
 	b.shown.Store(&shown)
-	return failed
+	b.known.Store(&known)
+	return count, failed
 }
 
 // count brings the tallies of a topic up to date.
@@ -145,7 +242,7 @@ func (b *Backlog) count(ctx context.Context, topic string, partitions map[int32]
 		var found waiting
 		restarted, err := q.topic.Follow(ctx, partition, place, &t.read, func(message kafka.Letter) error {
 			if e, _ := q.classify(message); e != nil && e.State == Pending {
-				found.add(waiting{1, e.Time})
+				found.add(waitingOf(e))
 			}
 			return nil
 		})

@@ -27,7 +27,7 @@ func TestBacklogCountsOnlyWaitingDeadLetters(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(b)
 	var running sync.WaitGroup
-	running.Go(func() { b.Run(t.Context(), 10*time.Millisecond) })
+	running.Go(func() { b.Run(t.Context(), 10*time.Millisecond, 10*time.Millisecond) })
 	t.Cleanup(running.Wait)
 	await := func(what string, want float64) (age float64) {
 		t.Helper()

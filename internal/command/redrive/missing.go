@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/kafka"
 )
 
@@ -20,7 +21,8 @@ type MissingTopicError struct {
 }
 
 func (e *MissingTopicError) Error() string {
-	return fmt.Sprintf("%d dead letters stay pending: the topics %q do not exist, or ACLs hide them", e.Count, e.Topics)
+	return fmt.Sprintf("%s pending: the topics %q do not exist, or ACLs hide them",
+		quote.Counted(e.Count, "dead letter stays", "dead letters stay"), e.Topics)
 }
 
 // missingTopics finds the dead letters that a run steps over. The zero value finds none.

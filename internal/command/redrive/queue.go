@@ -84,6 +84,9 @@ type Entry struct {
 	Unpublishable error
 }
 
+// Parked reports whether it is a dead letter only because an earlier row of its key is one.
+func (e *Entry) Parked() bool { return e.Reason == kafka.ReasonParked }
+
 // String names the dead letter on one line that is safe to print.
 func (e *Entry) String() string {
 	return quote.Terminal(fmt.Sprintf("%s (row %q of %s at %s)", e.Location, e.ID, e.Table, e.Position))

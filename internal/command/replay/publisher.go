@@ -102,13 +102,7 @@ func (p *Publisher) Acked() int64 { return p.acked.Load() - p.skipped.Load() }
 
 // Publish enqueues a copy of rec with Header. It blocks while the in-flight buffer is full.
 func (p *Publisher) Publish(rec *router.Record) error {
-	p.headers = append(p.headers[:0], rec.Headers...)
-	p.headers = slices.DeleteFunc(p.headers, func(h router.Header) bool { return h.Key == Header })
-	at := len(p.headers)
-	if at > 0 && p.headers[at-1].Key == router.PositionHeader {
-		at-- // the position stays last
-	}
-	p.headers = slices.Insert(p.headers, at, p.mark)
+	p.headers = withMark(append(p.headers[:0], rec.Headers...), p.mark)
 	marked := *rec
 	marked.Headers = p.headers
 	err := p.sink.Publish(p.ctx, &marked, uint64(p.sent+1))
@@ -120,6 +114,16 @@ func (p *Publisher) Publish(rec *router.Record) error {
 		p.sent++
 	}
 	return cmp.Or(context.Cause(p.ctx), err)
+}
+
+// withMark puts mark into headers, in place of that of an earlier replay.
+func withMark(headers []router.Header, mark router.Header) []router.Header {
+	headers = slices.DeleteFunc(headers, func(h router.Header) bool { return h.Key == Header })
+	at := len(headers)
+	if at > 0 && headers[at-1].Key == router.PositionHeader {
+		at-- // the position stays last
+	}
+	return slices.Insert(headers, at, mark)
 }
 
 // Drain waits until every record is acknowledged.

@@ -15,14 +15,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/kafka/kafkaread"
-	"outbox-relay/internal/support/loss"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
-)
-
-const (
-	maxTopics       = 10_000
-	maxPoisonListed = 20
 )
 
 // Request says what to replay.
@@ -87,19 +81,28 @@ func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 		return plan, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(plan.Topics)) {
-		switch t, err := r.Cluster.Describe(ctx, name); {
-		case err != nil && t.Partitions == 0:
+		t, err := r.Cluster.Describe(ctx, name)
+		if err := r.reviewTopic(&plan, name, t, err); err != nil {
 			return plan, err
-		case err != nil:
-			plan.warn("cannot tell whether the topic is compacted: " + err.Error())
-		case t.Partitions == 0 && !r.Kafka.CreateTopics.Enabled && !r.Kafka.CreateTopics.ByBroker:
-			return plan, fmt.Errorf("topic %s does not exist; create it, or set kafka.create_topics.enabled", name)
-		case t.Compacted:
-			plan.warn("topic " + name + " is compacted: replayed rows replace newer values of their keys; " +
-				`"outbox-relay verify --repair" does not`)
 		}
 	}
 	return plan, nil
+}
+
+// reviewTopic takes the result of describing a topic. It returns an error if the replay could not write to it.
+func (r *Replayer) reviewTopic(plan *Result, name string, t kafkaread.Topic, err error) error {
+	switch {
+	case err != nil && t.Partitions == 0:
+		return err
+	case err != nil:
+		plan.warn("cannot tell whether the topic is compacted: " + err.Error())
+	case t.Partitions == 0 && !r.Kafka.CreateTopics.Enabled && !r.Kafka.CreateTopics.ByBroker:
+		return fmt.Errorf("topic %s does not exist; create it, or set kafka.create_topics.enabled", name)
+	case t.Compacted:
+		plan.warn("topic " + name + " is compacted: replayed rows replace newer values of their keys; " +
+			`"outbox-relay verify --repair" does not`)
+	}
+	return nil
 }
 
 // Run publishes the rows. The result is valid with an error too.
@@ -132,56 +135,19 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 func (r *Replayer) each(
 	ctx context.Context, q Request, publish func(*outboxread.Row, *router.Record) error,
 ) (Result, error) {
-	result := Result{From: "binlog", Topics: map[string]int64{}}
-	if q.FromTable || q.Where != "" || r.Rows.Binlog == nil {
-		result.From = "table"
-	}
+	s := newSelector(q, r.Rows.Binlog == nil)
 	var rec router.Record
-	var found int64
-	var ownsTopic, redirected bool
-	err := r.read(ctx, q, &result, func(row *outboxread.Row) error {
+	err := r.read(ctx, s, func(row *outboxread.Row) error {
 		r.Progress.Count()
-		found++
 		routed, err := r.Rows.Record(ctx, row, &rec)
-		_, poison := errors.AsType[*router.Poison](err)
-		switch {
-		case err != nil && !poison:
+		taken, err := s.take(row, &rec, routed, err)
+		if !taken {
 			return err
-		case q.OnlyTopic != "" && rec.Topic != q.OnlyTopic:
-			return nil
-		case poison:
-			result.Poison++
-			if result.Poison <= maxPoisonListed {
-				result.warn("left out: " + err.Error())
-			}
-			return nil
-		case !routed:
-			result.Ignored++
-			return nil
-		case r.Rows.Binlog == nil && (row.State == outboxread.Unmarked || row.State == outboxread.Foreign):
-			result.warn("rows that the relay has not marked are left out, since they may be delayed or withdrawn")
-			return nil
-		case !row.Ordered:
-			result.warn("table " + rec.Table + " is read in key order, which is not commit order; set snapshot.order_by")
-		}
-		ownsTopic = ownsTopic || rec.Topic == q.Topic
-		if rec.Topic != q.Topic {
-			rec.Topic, redirected = cmp.Or(q.Topic, rec.Topic), true
-		}
-		result.Records++
-		result.Topics[rec.Topic]++
-		if len(result.Topics) > maxTopics {
-			return fmt.Errorf("the rows have more than %d topics; select fewer rows", maxTopics)
 		}
 		return publish(row, &rec)
 	})
-	if absent := q.Named.Count() - found; absent > 0 {
-		result.leaveOut(fmt.Sprintf("%d of the ids match no row of the %s", absent, result.From))
-	}
-	if ownsTopic && redirected && err == nil { // the operator has probably taken --topic for a filter
-		err = fmt.Errorf("--topic would mix rows of other topics into %s; to replay only its own, use --only-topic", q.Topic)
-	}
-	return result, err
+	mixed := s.finish()
+	return s.result, cmp.Or(err, mixed)
 }
 
 // checkReach fails if the tables have a history that the binlog lacks, although nothing was purged.
@@ -212,19 +178,15 @@ func explainBinlog(err error) error {
 	return fmt.Errorf("%w; choose a later time, or add --from table to replay the rows that are still in the table", err)
 }
 
-func (r *Replayer) read(ctx context.Context, q Request, result *Result, visit func(*outboxread.Row) error) error {
-	if result.From == "binlog" {
-		r.Rows.Unread = func(l loss.Loss) {
-			if !result.Incomplete {
-				result.leaveOut("rows that the binlog does not show are left out: " + l.Detail)
-			}
-		}
+func (r *Replayer) read(ctx context.Context, s *selector, visit func(*outboxread.Row) error) error {
+	if s.result.From == "binlog" {
+		r.Rows.Unread = s.unread
 		defer func() { r.Rows.Unread = nil }()
-		return explainBinlog(r.Rows.ReadBinlog(ctx, q.Selection, visit))
+		return explainBinlog(r.Rows.ReadBinlog(ctx, s.Selection, visit))
 	}
 	for i := range r.Rows.Tables {
-		if t := &r.Rows.Tables[i]; q.Covers(t.Name) {
-			if err := r.readTable(ctx, t, q, result, visit); err != nil {
+		if t := &r.Rows.Tables[i]; s.Covers(t.Name) {
+			if err := r.readTable(ctx, t, s, visit); err != nil {
 				return err
 			}
 		}
@@ -233,42 +195,16 @@ func (r *Replayer) read(ctx context.Context, q Request, result *Result, visit fu
 }
 
 func (r *Replayer) readTable(
-	ctx context.Context, t *outboxread.Table, q Request, result *Result, visit func(*outboxread.Row) error,
+	ctx context.Context, t *outboxread.Table, s *selector, visit func(*outboxread.Row) error,
 ) error {
-	const deleted = "rows that after_publish has deleted are not replayed from the table"
-	switch {
-	case !t.MayHaveDeleted(q.Since), q.Named != nil:
-	case q.Where == "" && !q.FromTable:
-		result.leaveOut(deleted + "; read them with --set source.mode=binlog, or add --from table to accept that")
-	default:
-		result.warn(deleted)
-	}
-	rows := map[outboxread.Doubt]int64{}
-	how := outboxread.Scan{InOrder: true, Chunk: q.Rate}
-	byPublication := r.Rows.Binlog == nil && t.MarksTimeIn(q.TimeColumn)
-	dating, err := r.Rows.ReadTable(ctx, t, q.Selection, how, func(row *outboxread.Row) error {
-		if byPublication && row.Doubt == outboxread.Undated && row.State != outboxread.Published {
-			return nil // polling has not published it, so it is in no range
-		}
-		rows[row.Doubt]++
-		if row.Doubt != outboxread.Certain {
+	s.beginTable(t)
+	how := outboxread.Scan{InOrder: true, Chunk: s.Rate}
+	dating, err := r.Rows.ReadTable(ctx, t, s.Selection, how, func(row *outboxread.Row) error {
+		if !s.inRange(t, row) {
 			return nil
 		}
 		return visit(row)
 	})
-	if n := rows[outboxread.Undated]; n > 0 {
-		result.Undated += n
-		result.leaveOut(fmt.Sprintf("%d rows of table %s have no %s and are left out; select them with --where alone",
-			n, t.Name, dating.Column))
-	}
-	if rows[outboxread.OtherZone] > 0 {
-		zone := fmt.Sprintf("%s is read in the server's time zone (%s), and other rows are in the range in another zone; "+
-			"set poll.time_zone", dating.Column, dating.AssumedZone)
-		// Marking writes its column in that zone, so an empty range is no sign of a wrong one.
-		if rows[outboxread.Certain] == 0 && !t.MarksTimeIn(dating.Column) {
-			result.leaveOut(zone)
-		}
-		result.warn(zone)
-	}
+	s.endTable(t, dating)
 	return err
 }

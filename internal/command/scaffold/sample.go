@@ -59,12 +59,66 @@ func (t *table) sample(ctx context.Context, c *mysqlconn.Conn) error {
 	return err
 }
 
+// shareSamples keeps chance from giving different rules to tables of one definition, such as a busy tenant's and a new
+// one's. A table without rows takes the samples of one that has rows, and each learns the statuses of the others.
+func shareSamples(tables []*table) {
+	for rest := slices.Clone(tables); len(rest) > 0; {
+		differs := func(t *table) bool { return !t.sameDefinition(rest[0]) }
+		twins := slices.DeleteFunc(slices.Clone(rest), differs)
+		rest = slices.DeleteFunc(rest, twins[0].sameDefinition)
+		if filled := slices.IndexFunc(twins, (*table).hasRows); filled >= 0 {
+			for _, t := range twins {
+				if !t.hasRows() {
+					t.copySamples(twins[filled])
+				}
+			}
+		}
+		statuses, _ := twins[0].statusColumns()
+		for _, status := range statuses {
+			var values []string
+			for _, t := range twins {
+				values = append(values, t.samples[t.column(status.Name)]...)
+			}
+			values = slices.Compact(slices.Sorted(slices.Values(values)))
+			for _, t := range twins {
+				t.samples[t.column(status.Name)] = values
+			}
+		}
+	}
+}
+
+func (t *table) hasRows() bool { return len(t.starts) > 0 }
+
+func (t *table) sameDefinition(other *table) bool {
+	return slices.EqualFunc(t.described.Columns, other.described.Columns, func(a, b catalog.Column) bool {
+		return a.Name == b.Name && a.FullType == b.FullType && a.Default == b.Default
+	})
+}
+
+func (t *table) copySamples(from *table) {
+	for c, values := range from.samples {
+		t.samples[t.column(c.Name)] = values
+	}
+	for c, starts := range from.starts {
+		t.starts[t.column(c.Name)] = starts
+	}
+}
+
+// column returns the column with exactly this name, or nil.
+func (t *table) column(name string) *event.Column {
+	return t.only(func(c *event.Column) bool { return c.Name == name })
+}
+
 // describe looks up the columns. There are none if the table cannot be seen.
 func (t *table) describe(ctx context.Context, c *mysqlconn.Conn, name catalog.TableName) error {
 	described, err := catalog.Find(ctx, c, statementTimeout, name)
-	if described == nil {
-		return err
+	if described != nil {
+		t.define(described)
 	}
+	return err
+}
+
+func (t *table) define(described *catalog.Table) {
 	t.described = described
 	t.columns = described.EventColumns()
 	for _, column := range described.Columns {
@@ -72,7 +126,6 @@ func (t *table) describe(ctx context.Context, c *mysqlconn.Conn, name catalog.Ta
 			t.autoIncrement = column.Name
 		}
 	}
-	return nil
 }
 
 // newestFirst returns an ORDER BY that an index serves, or "". With a random key and no time, the order is arbitrary.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"outbox-relay/binlog"
@@ -31,11 +30,15 @@ type Proposal struct {
 	Config config.Config
 	// Steps lists what the user must do before the configuration works.
 	Steps []string
+	// Notices names the patterns that became lists, whose later tables are not published.
+	Notices []string
 
 	notes map[string][]string // by key path, such as source or tables.0
 
-	routes Routes
-	tables []*table
+	routes   Routes
+	tables   []*table
+	patterns []*pattern
+	foldCase bool // the server ignores the case of table names
 }
 
 // Routes converts the tables of a configuration to rules, as the relay does.
@@ -60,22 +63,15 @@ func (p *Proposal) note(path, format string, args ...any) {
 }
 
 // Propose completes base with a rule for each table and with the settings that the server needs. Of the tables that
-// match a pattern, it takes those that look like an outbox.
+// match a pattern, it takes those that look like an outbox. If all get the same rule, that rule keeps the pattern.
 func Propose(
 	ctx context.Context, c *mysqlconn.Conn, base config.Config, names []binlog.TableName, routes Routes,
 ) (*Proposal, error) {
 	p := &Proposal{Config: base, notes: map[string][]string{}, routes: routes}
-	p.Config.Tables = nil
-	rows, err := c.Rows(ctx, statementTimeout, "SHOW GLOBAL VARIABLES WHERE Variable_name IN "+
-		"('version', 'log_bin', 'binlog_format', 'gtid_mode', 'lower_case_table_names')")
+	err := p.readServer(ctx, c)
 	if err != nil {
-		return nil, fmt.Errorf("reading the server's settings: %w", err)
+		return nil, err
 	}
-	server := map[string]string{}
-	for _, row := range rows {
-		server[row[0]] = row[1]
-	}
-	p.chooseSource(server)
 	if topics := &p.Config.Kafka.CreateTopics; !topics.Enabled && !topics.ByBroker {
 		topics.Enabled, topics.ReplicationFactor = true, -1
 		p.note("kafka.create_topics", "Remove this if you create the topics yourself. -1 is the broker's default.")
@@ -84,15 +80,49 @@ func Propose(
 	p.note("audit", "Reads new rows back from Kafka, and names missing ones. It needs Read on the topics.")
 	for _, name := range names {
 		if name.IsPattern() {
-			err = p.addMatching(ctx, c, name, server["lower_case_table_names"] != "0")
+			err = p.addMatching(ctx, c, name)
 		} else {
-			err = p.add(ctx, c, name, false)
+			_, err = p.add(ctx, c, name, false)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("table %s: %w", name, err)
 		}
 	}
+	if err := p.chooseRules(); err != nil {
+		return nil, err
+	}
 	return p, nil
+}
+
+// readServer adapts the source to the server's settings.
+func (p *Proposal) readServer(ctx context.Context, c *mysqlconn.Conn) error {
+	rows, err := c.Rows(ctx, statementTimeout, "SHOW GLOBAL VARIABLES WHERE Variable_name IN "+
+		"('version', 'log_bin', 'binlog_format', 'gtid_mode', 'lower_case_table_names')")
+	if err != nil {
+		return fmt.Errorf("reading the server's settings: %w", err)
+	}
+	server := map[string]string{}
+	for _, row := range rows {
+		server[row[0]] = row[1]
+	}
+	p.foldCase = server["lower_case_table_names"] != "0"
+	p.chooseSource(server)
+	return nil
+}
+
+// chooseRules decides the rules of the tables that were added. It does no I/O.
+func (p *Proposal) chooseRules() error {
+	for _, m := range p.patterns {
+		shareSamples(m.tables)
+	}
+	for _, t := range p.tables {
+		if err := t.choose(p.Config.Source.Polls()); err != nil {
+			return fmt.Errorf("table %s: %w", t.rule.Table, err)
+		}
+		p.Steps = append(p.Steps, t.steps...)
+	}
+	p.writeRules()
+	return nil
 }
 
 func (p *Proposal) chooseSource(server map[string]string) {
@@ -112,72 +142,70 @@ func (p *Proposal) chooseSource(server map[string]string) {
 	}
 }
 
-func (p *Proposal) addMatching(ctx context.Context, c *mysqlconn.Conn, pattern binlog.TableName, foldCase bool) error {
-	names, err := catalog.MatchingTables(ctx, c, statementTimeout, pattern, foldCase)
+func (p *Proposal) addMatching(ctx context.Context, c *mysqlconn.Conn, name binlog.TableName) error {
+	names, err := catalog.MatchingTables(ctx, c, statementTimeout, name, p.foldCase)
 	if err != nil {
 		return err
 	}
 	if len(names) > maxTables {
 		return fmt.Errorf("more than %d tables match; name one, and put the pattern into its rule", maxTables)
 	}
-	var others []string
+	m := &pattern{name: router.TableName(name)}
 	for _, name := range names {
-		if err := p.add(ctx, c, name, true); errors.Is(err, errNoOutbox) {
-			others = append(others, name.String())
-		} else if err != nil {
+		switch t, err := p.add(ctx, c, name, true); {
+		case errors.Is(err, errNoOutbox):
+			m.others = append(m.others, name.String())
+		case err != nil:
 			return fmt.Errorf("%s: %w", name, err)
+		default:
+			m.tables = append(m.tables, t)
 		}
 	}
-	if len(others) == len(names) {
+	if len(m.tables) == 0 {
 		return fmt.Errorf("none of the %d matching tables looks like an outbox; name the table itself", len(names))
 	}
-	if len(others) > maxListed {
-		others = append(others[:maxListed], fmt.Sprintf("and %d more", len(others)-maxListed))
-	}
-	if len(others) > 0 {
-		p.note("tables", "Left out, but init takes a table that you name: %s", strings.Join(others, ", "))
-	}
+	p.patterns = append(p.patterns, m)
 	return nil
 }
 
-// add appends the rule of a table. An optional table gives errNoOutbox unless it looks like one.
-func (p *Proposal) add(ctx context.Context, c *mysqlconn.Conn, name binlog.TableName, optional bool) error {
+// add describes and samples a table, unless it has that table. An optional one returns errNoOutbox unless it looks like
+// an outbox.
+func (p *Proposal) add(ctx context.Context, c *mysqlconn.Conn, name binlog.TableName, optional bool) (*table, error) {
 	t := &table{rule: config.Table{Table: config.TableName{Schema: name.Schema, Table: name.Name}}, routes: p.routes}
-	if slices.ContainsFunc(p.Config.Tables, func(r config.Table) bool { return r.Table == t.rule.Table }) {
-		return nil
+	if i := slices.IndexFunc(p.tables, func(other *table) bool { return other.rule.Table == t.rule.Table }); i >= 0 {
+		return p.tables[i], nil
 	}
 	if err := t.describe(ctx, c, name); err != nil {
-		return err
+		return nil, err
 	}
 	switch {
 	case optional && !t.looksLikeOutbox():
-		return errNoOutbox
+		return nil, errNoOutbox
 	case len(t.columns) == 0:
-		return errors.New("it does not exist, or this user has no SELECT privilege on it")
+		return nil, errors.New("it does not exist, or this user has no SELECT privilege on it")
 	}
-	if err := t.sample(ctx, c); err != nil {
-		return err
-	}
+	p.tables = append(p.tables, t)
+	return t, t.sample(ctx, c)
+}
+
+// choose decides the table's rule from its columns and samples.
+func (t *table) choose(polls bool) error {
 	if err := t.chooseRule(); err != nil {
 		return err
 	}
 	t.doubtUUIDs()
-	t.chooseTimeColumn(p.Config.Source.Polls())
-	if p.Config.Source.Polls() {
+	t.chooseTimeColumn(polls)
+	if polls {
 		t.choosePolling()
-	} else {
-		// A snapshot may come later. verify reads in this order too, which is slow without an index.
-		if order := t.snapshotOrder(); order != nil && t.facts(order).Indexed {
-			t.rule.Snapshot.OrderBy = order.Name
-		}
-		if delay := t.find(delayNames); delay != nil {
-			t.note("Rows are published at once. To wait for %s, run init with --set source.mode=poll.", delay.Name)
-		}
+		return nil
 	}
-	p.notes[fmt.Sprintf("tables.%d", len(p.Config.Tables))] = t.notes
-	p.Config.Tables = append(p.Config.Tables, t.rule)
-	p.Steps = append(p.Steps, t.steps...)
-	p.tables = append(p.tables, t)
+	// A snapshot may come later. verify reads in this order too, which is slow without an index.
+	if order := t.snapshotOrder(); order != nil && t.facts(order).Indexed {
+		t.rule.Snapshot.OrderBy = order.Name
+	}
+	if delay := t.find(delayNames); delay != nil {
+		t.note("Rows are published at once. To wait for %s, run init with --set source.mode=poll.", delay.Name)
+	}
 	return nil
 }
 

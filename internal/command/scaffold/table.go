@@ -28,6 +28,9 @@ type table struct {
 	notes   []string
 	steps   []string // what the user must still do
 	isQueue bool     // its framework deletes the rows that it has sent
+
+	snapshotRows rowCount // existing rows that the first start publishes
+	omittedRows  rowCount // existing rows that it leaves out, although they may be unsent
 }
 
 // facts returns the definition of one of the table's columns.

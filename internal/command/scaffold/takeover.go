@@ -1,6 +1,7 @@
 package scaffold
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -11,6 +12,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/mark"
 )
 
@@ -20,33 +22,34 @@ const (
 	chooseRows = "set source.start to snapshot, and select the rows to publish with each rule's snapshot.where"
 )
 
-// rowCount is a number of rows, up to maxCounted.
+// rowCount is a number of rows. Counting stops at maxCounted in each table.
 type rowCount int
 
 func (n rowCount) String() string {
-	switch n {
-	case 1:
+	switch {
+	case n == 1:
 		return "1 row"
-	case maxCounted:
+	case n >= maxCounted:
 		return fmt.Sprintf("at least %d rows", int(n))
 	}
-	return fmt.Sprintf("%d rows", int(n))
+	return quote.Count(int(n), "row")
 }
 
 // backlog describes the rows that a table's previous sender may have left.
 type backlog struct {
 	unsent  string   // their condition in SQL
 	failed  string   // the condition of rows that the sender gave up, if it records that
+	sent    string   // the condition of rows that it has marked as sent, if it does
 	known   bool     // unsent selects no row that was sent
 	unclear bool     // the table has a status that init does not understand
 	rows    rowCount // that meet unsent
+	marks   string   // the after_publish that marks rows as the sender did, unless the default does
 }
 
 // TakeOver starts the relay with a snapshot of the unsent rows, if there are any. Where it cannot select them, it adds
 // a step for the user. Call it after StartAt, so that every row is either counted or after the position.
 func (p *Proposal) TakeOver(ctx context.Context, c *mysqlconn.Conn) error {
 	backlogs := make([]backlog, len(p.tables))
-	waiting, selectable := false, true
 	for i, t := range p.tables {
 		b, err := p.countBacklog(ctx, c, t)
 		if err != nil {
@@ -54,8 +57,17 @@ func (p *Proposal) TakeOver(ctx context.Context, c *mysqlconn.Conn) error {
 				t.rule.Table, err)
 		}
 		backlogs[i] = b
+	}
+	p.takeOver(backlogs)
+	return nil
+}
+
+// takeOver decides from the counted backlog of each table.
+func (p *Proposal) takeOver(backlogs []backlog) {
+	waiting, selectable := false, true
+	for i, b := range backlogs {
 		waiting = waiting || b.known && b.rows > 0
-		selectable = selectable && (b.known || b.rows == 0) && len(t.all(isKey)) > 0
+		selectable = selectable && (b.known || b.rows == 0) && len(p.tables[i].all(isKey)) > 0
 	}
 	if waiting && selectable {
 		delete(p.notes, "source.start")
@@ -63,9 +75,9 @@ func (p *Proposal) TakeOver(ctx context.Context, c *mysqlconn.Conn) error {
 		p.Config.Source.Start = config.StartSnapshot
 	}
 	for i, b := range backlogs {
-		p.applyBacklog(i, b)
+		p.applyBacklog(p.tables[i], b)
 	}
-	return nil
+	p.writeRules()
 }
 
 func (p *Proposal) countBacklog(ctx context.Context, c *mysqlconn.Conn, t *table) (b backlog, err error) {
@@ -82,28 +94,30 @@ func (p *Proposal) countBacklog(ctx context.Context, c *mysqlconn.Conn, t *table
 	return b, err
 }
 
-func (p *Proposal) applyBacklog(i int, b backlog) {
-	t, path := p.tables[i], fmt.Sprintf("tables.%d", i)
+func (p *Proposal) applyBacklog(t *table, b backlog) {
 	switch {
 	case p.Config.Source.Start == config.StartSnapshot:
-		snapshot := &p.Config.Tables[i].Snapshot
+		snapshot := &t.rule.Snapshot
 		if order := t.snapshotOrder(); order != nil {
 			snapshot.OrderBy = order.Name
 		}
 		if b.unsent != everyRow {
 			snapshot.Where = b.unsent
 		}
-		p.note(path, "The snapshot would now publish %s.", b.rows)
+		t.snapshotRows = b.rows
 	case b.rows == 0:
 	case b.known:
 		p.ask(t, "%s unsent (%s) would never be published; %s", b.rows, b.unsent, chooseRows)
 	case b.unclear:
 		p.ask(t, "it has %s, and their status does not show which were sent; if any are unsent, %s", b.rows, chooseRows)
 	default:
-		p.note(path, "Not published: %s from before init. No column shows whether a row was sent.", b.rows)
+		t.omittedRows = b.rows
 	}
 	if b.unsent != everyRow {
-		p.note(path, "Published rows stay pending in the table. To mark them, add after_publish: docs/run/cleanup.md")
+		t.note("Published rows stay pending in the table. To mark them, add after_publish: docs/run/cleanup.md")
+	}
+	if b.marks != "" {
+		t.note("To mark them as the old sender did: %s", b.marks)
 	}
 }
 
@@ -148,12 +162,12 @@ func (t *table) backlog() backlog {
 		return b
 	}
 	layout.LastError = nil // a pending row with an error is still unsent
-	b.unsent, b.known = layout.Pending(), true
+	b.unsent, b.sent, b.known = layout.Pending(), layout.Published(), true
 	if layout.Status == nil {
 		b.unsent += " OR NOT (" + layout.Published() + ")" // some applications write a zero time for NULL
 		return b
 	}
-	b.unsent = statusIs(layout, layout.Values.Pending)
+	b.unsent, b.sent = statusIs(layout, layout.Values.Pending), statusIs(layout, layout.Values.Published)
 	statuses := slices.Concat(layout.Status.Members, t.samples[layout.Status])
 	slices.Sort(statuses)
 	for _, status := range slices.Compact(statuses) {
@@ -161,10 +175,25 @@ func (t *table) backlog() backlog {
 			b.unsent += " OR " + statusIs(layout, status)
 		}
 	}
+	b.marks = marksSetting(layout)
 	if trial.rule.AfterPublish.Values.Failed != "" {
 		b.failed = statusIs(layout, layout.Values.Failed)
 	}
 	return b
+}
+
+// marksSetting returns backlog.marks for a layout with a status column.
+func marksSetting(l *mark.Layout) string {
+	if l.Status.Name == "status" && l.Values.Pending == "PENDING" && l.Values.Published == "PUBLISHED" {
+		return ""
+	}
+	publishedAt := unusedColumn
+	if l.PublishedAt != nil {
+		publishedAt = l.PublishedAt.Name
+	}
+	return fmt.Sprintf("after_publish: {action: mark, columns: {status: %q, published_at: %q}, "+
+		"values: {pending: %q, published: %q, failed: %q}}",
+		l.Status.Name, publishedAt, l.Values.Pending, l.Values.Published, cmp.Or(l.Values.Failed, "none"))
 }
 
 // isClaimed reports whether a status means that the old sender has taken the row, and may not have sent it.

@@ -45,7 +45,7 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	case e.has(looseRoute):
 		return Unknown, "its rule, topic or key depends on a column that marking changes; try " + j.binlogFlags()
 	case t.former && t.denied != nil:
-		return Unknown, "the topic of its time cannot be read: " + t.denied.Error()
+		return Unknown, "its former topic cannot be read: " + t.denied.Error()
 	case t.hides(e), j.deadLettersHidden:
 		return Unknown, "an open Kafka transaction may hide its record"
 	case e.has(restamped) && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.guessed }):

@@ -39,10 +39,12 @@ func takeTurn(ctx context.Context) (release func(), err error) {
 	}
 }
 
-func (r *run) newSmallSorter() *sorter {
-	share := sharedMemory / max(int(sharers.Load()), 1)
-	return &sorter{Sorter: extsort.New(r.TempDir, min(max(share, leastMemory), windowMemory))}
+// smallMemory returns the buffer of one of a Window's sorters, or of its digests.
+func smallMemory() int {
+	return min(max(sharedMemory/max(int(sharers.Load()), 1), leastMemory), windowMemory)
 }
+
+func (r *run) newSmallSorter() *sorter { return &sorter{Sorter: extsort.New(r.TempDir, smallMemory())} }
 
 // newSorter returns a large sorter, unless the run shares its process with a relay.
 func (r *run) newSorter() *sorter {

@@ -174,7 +174,7 @@ func (c *chooser) matchProbes() error {
 func (c *chooser) choose(e *entry, found []likeness) {
 	c.forms = e.appendForms(c.forms[:0])
 	// A row's own time is too weak to show that it was left out on purpose, if it may be part of a loss.
-	if !e.isLogged() && !c.polls() && c.mayBeLost(e, false) {
+	if c.request.Strict || !e.isLogged() && !c.polls() && c.mayBeLost(e, false) {
 		e.due |= configured
 	}
 	best := 0

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
@@ -48,6 +49,14 @@ func (c *coverage) addTable(name string, d outboxread.Dating) {
 
 // unproved notes why some rows could not be examined.
 func (r *run) unproved(format string, args ...any) {
+	r.deletedUnproved(format, args...)
+	if text := fmt.Sprintf(format, args...); !slices.Contains(r.doubts, text) {
+		r.doubts = append(r.doubts, text)
+	}
+}
+
+// deletedUnproved is unproved for rows that are in neither a table nor a binlog that can be read.
+func (r *run) deletedUnproved(format string, args ...any) {
 	r.note(format, args...)
 	r.incomplete = true
 }
@@ -182,8 +191,12 @@ func (r *run) checkReach(ctx context.Context) error {
 	for _, l := range r.losses {
 		const ending = `; once that is settled, run "outbox-relay dismiss %[1]s"`
 		archived := !r.binlogFrom.After(l.From) && !l.To.After(archivedUntil.Add(time.Second))
+		begin := r.binlogBegin
+		if l.Reason == loss.BinlogReset { // it has whole seconds, and the reset may have taken rows of its first one
+			begin = begin.Add(time.Second)
+		}
 		unread := l.Reason == loss.Purged && !archived || r.unreadable || r.binlogBegin.IsZero() ||
-			l.From.Before(r.binlogBegin) && q.Since.Before(r.binlogBegin)
+			l.From.Before(begin) && q.Since.Before(begin)
 		switch tables := r.withoutRule(l); {
 		case r.named: // checkNamed notices those that were out of reach
 			r.note("possible loss %s (%s) is open"+ending, l.ID, l.Reason)
@@ -194,10 +207,11 @@ func (r *run) checkReach(ctx context.Context) error {
 			r.note("possible loss %s (%s) is open; any of its rows that you have deleted are not checked"+ending,
 				l.ID, l.Reason)
 		case r.Rows.Binlog == nil && !tablesOnly:
-			r.unproved("possible loss %s (%s) may include deleted rows, which poll mode cannot check"+ending, l.ID, l.Reason)
+			r.deletedUnproved("possible loss %s (%s) may include deleted rows, which poll mode cannot check"+ending,
+				l.ID, l.Reason)
 		case unread && !tablesOnly:
-			r.unproved("possible loss %s (%s) is not all in the binlog that was read, so its deleted rows are not checked"+
-				ending, l.ID, l.Reason)
+			r.deletedUnproved("possible loss %s (%s) is not all in the binlog that was read, so its deleted rows "+
+				"are not checked"+ending, l.ID, l.Reason)
 		default:
 			r.note("possible loss %s (%s) is open"+ending, l.ID, l.Reason)
 		}
@@ -227,7 +241,7 @@ func (r *run) checkHistory(row *entry, recordMillis int64) {
 }
 
 func (r *run) binlogTooShort() {
-	r.unproved("%v, so rows that were deleted before %s are not checked; use a later --since%s",
+	r.deletedUnproved("%v, so rows that were deleted before %s are not checked; use a later --since%s",
 		outboxread.ErrPurged, formatTime(r.binlogBegin), r.orTables())
 }
 
@@ -335,12 +349,14 @@ func (r *run) checkPartition(counts map[Status]int64) {
 		return
 	}
 	if n := counts[InFlight]; n > 0 {
-		r.unproved("%d rows of the partition are still in flight", n)
+		r.unproved("%s still in flight", quote.Counted(n, "row of the partition is", "rows of the partition are"))
 	}
 	if n := counts[Skipped] + counts[DeadLettered]; n > 0 {
-		r.unproved("%d rows of the partition have failed; publish them, or delete them if you do not need them", n)
+		r.unproved("%s failed; publish them, or delete them if you do not need them",
+			quote.Counted(n, "row of the partition has", "rows of the partition have"))
 	}
 	if n := counts[Ignored]; n > 0 {
-		r.note("%d rows of the partition match no rule, and would be dropped without being published", n)
+		r.note("%s no rule, and would be dropped without being published",
+			quote.Counted(n, "row of the partition matches", "rows of the partition match"))
 	}
 }

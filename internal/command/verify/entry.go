@@ -63,6 +63,7 @@ const (
 	oversized      // Kafka would reject its record, and its rule skips such rows
 	maybeLeftOut   // some of the rules that may be of the row's time leave it out
 	maybeElsewhere // some of them choose another topic
+	failed         // the row has the failed status
 
 	// ofForm are the flags that depend on the rules.
 	ofForm = hasID | nullValue | ignored | poison | looseHeaders | looseValue | looseRoute | noRepair | rowID | uniqueID |
@@ -92,7 +93,7 @@ type entry struct {
 	at             location
 	id             []byte // valid while the entry is visited
 	detail         string
-	normalized     uint64 // of a record's value; see normalizer
+	normalized     uint64 // of the value; see normalizer
 
 	// The rest is set only for rows.
 	periods rulehistory.PeriodSet // whose rules yield this form
@@ -129,9 +130,8 @@ func (e *entry) encode(b []byte) []byte {
 			b = binary.AppendVarint(b, n)
 		}
 		b = append(b, e.forms...)
-	} else {
-		b = binary.AppendVarint(b, int64(e.normalized))
 	}
+	b = binary.AppendVarint(b, int64(e.normalized))
 	return append(append(b, e.id...), e.detail...)
 }
 
@@ -156,9 +156,8 @@ func (e *entry) decode(b []byte) {
 		e.era, e.columns = rulehistory.Era(next()), int32(next())
 		packed := next()
 		e.forms, b = b[:packed], b[packed:]
-	} else {
-		e.normalized = uint64(next())
 	}
+	e.normalized = uint64(next())
 	e.id, e.detail = b[:size], string(b[size:])
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
@@ -25,7 +26,7 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 		return Skipped, `an operator has dropped it with "outbox-relay skip"; once it is corrected, ` +
 			"verify publishes it with --ids, --strict and --repair"
 	case e.has(oversized) && status == Missing:
-		return Skipped, "it is too large for its topic, and the poison policy of its time is skip"
+		return Skipped, "it is too large for its topic, and the poison policy was skip"
 	case e.era == rulehistory.BeforeSnapshot && j.ranBefore(e):
 	case e.era == rulehistory.BeforeStart, e.era == rulehistory.BeforeSnapshot:
 		return BeforeStart, "it was written before the relay began to publish its table"
@@ -36,16 +37,16 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 		return Unknown, "it is " + status.String() + ", but may be from before the relay began to publish its table " +
 			"to this cluster" + orStrict
 	case e.rulesUnknown():
-		return BeforeHistory, "it is " + status.String() + " under the known rules, but those of its time are not stored"
+		return BeforeHistory, "it is " + status.String() + " under the known rules, but its earlier ones are not stored"
 	case e.has(unbuilt):
-		return Unknown, "its table has lost a column that the rules of its time need" + orStrict
+		return Unknown, "its table has lost a column that its earlier rules need" + orStrict
 	case status == Different:
 	case e.has(maybeLeftOut) && j.window == nil:
-		return Unknown, "it is not in Kafka, and only the binlog shows whether the rules of its time left it out" + orStrict
+		return Unknown, "it is not in Kafka, and only the binlog shows whether the earlier rules left it out" + orStrict
 	case deleted && e.has(maybeElsewhere):
 		return Unknown, "it is not in Kafka, and may have gone to a topic that has been deleted" + orStrict
 	case deleted:
-		return Expired, "the topic of its time has been deleted"
+		return Expired, "its former topic has been deleted"
 	}
 	return status, detail
 }
@@ -91,10 +92,17 @@ func (j *joiner) isEarlierForm(e, record *entry) bool {
 		return true
 	case !sameValue && record.key == e.key:
 		j.valuesDiffer = j.valuesDiffer || !e.has(looseValue) && e.schema == 0
-		return j.normalizes && record.normalized == e.value
+		return j.normalizes && record.normalized != 0 && record.normalized == e.normalized
 	}
 	polled := j.window != nil && j.polls() && e.has(looseValue) && e.has(uniqueID)
 	return sameValue && record.key != e.key && e.kind == kindTableRow && (polled || e.has(emptyKey))
+}
+
+// isOfFormerRelay reports whether a record with a row's id differs because the row is from before a takeover.
+func isOfFormerRelay(e, record *entry) bool {
+	before := e.era == rulehistory.BeforeStart || e.era == rulehistory.BeforeSnapshot ||
+		e.era == rulehistory.AroundStart && record.origin == 0 // it has no position header
+	return before && (record.key == e.key || record.value == e.value)
 }
 
 // mayBeLost reports whether an open possible loss covers a row. Unless exact is set, it allows for a row whose time is
@@ -125,7 +133,8 @@ func (r *run) noteExcused(counts map[Status]int64) {
 	switch n := counts[BeforeStart]; {
 	case n == 0, r.request.ID != "":
 	case r.request.Partition != "":
-		r.unproved("%d rows of the partition were never published to this cluster by the relay"+remedy, n)
+		r.unproved("%s never published to this cluster by the relay"+remedy,
+			quote.Counted(n, "row of the partition was", "rows of the partition were"))
 	default:
 		r.note("%s from before the relay began to publish the table to this cluster"+remedy, rowsAre(n))
 	}

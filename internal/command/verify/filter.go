@@ -3,11 +3,15 @@ package verify
 // filterWords makes a rowFilter 128 KiB.
 const filterWords = 1 << 14
 
+// filterRows is how many rows fill a rowFilter so far that it costs more than it saves.
+const filterRows = filterWords * 16
+
 // rowFilter is a Bloom filter of the hashes by which rows are joined with records. It never rejects a record that a row
 // needs. The more rows it has, the fewer others it rejects. The zero value is empty.
 type rowFilter struct {
 	words []uint64
 	forms []entry
+	rows  int
 }
 
 func filterBits(hash uint64) (word, mask uint64) {
@@ -16,21 +20,33 @@ func filterBits(hash uint64) (word, mask uint64) {
 
 // add adds a row in all its forms.
 func (f *rowFilter) add(row *entry) {
+	f.rows++
+	if f.rows > filterRows {
+		return
+	}
 	if f.words == nil {
 		f.words = make([]uint64, filterWords)
 	}
+	if len(row.forms) == 0 {
+		f.addForm(row)
+		return
+	}
 	f.forms = row.appendForms(f.forms[:0])
 	for i := range f.forms {
-		for _, hash := range [...]uint64{f.forms[i].content, f.forms[i].identity} {
-			word, mask := filterBits(hash)
-			f.words[word] |= mask
-		}
+		f.addForm(&f.forms[i])
+	}
+}
+
+func (f *rowFilter) addForm(e *entry) {
+	for _, hash := range [...]uint64{e.content, e.identity} {
+		word, mask := filterBits(hash)
+		f.words[word] |= mask
 	}
 }
 
 // mayMatch reports whether a row may have the content or the identity of a record.
 func (f *rowFilter) mayMatch(record *entry) bool {
-	return f.words != nil && (f.has(record.content) || f.has(record.identity))
+	return f.rows > filterRows || f.words != nil && (f.has(record.content) || f.has(record.identity))
 }
 
 func (f *rowFilter) has(hash uint64) bool {

@@ -11,6 +11,18 @@ import (
 	"outbox-relay/router"
 )
 
+func TestAFullFilterRejectsNoRecordOfARow(t *testing.T) {
+	t.Parallel()
+	var f rowFilter
+	for n := range uint64(filterRows + 100) {
+		row := entry{fingerprint: fingerprint{content: combine(n, 1), identity: combine(n, 2)}}
+		f.add(&row)
+		if !f.mayMatch(&row) {
+			t.Fatalf("the record of row %d is rejected", n)
+		}
+	}
+}
+
 func TestAWindowSortsForeignRecordsOnlyUnderCompaction(t *testing.T) {
 	t.Parallel()
 	const rows, records = 100, 10_000
@@ -26,6 +38,7 @@ func TestAWindowSortsForeignRecordsOnlyUnderCompaction(t *testing.T) {
 		}
 		w := v.NewWindow(t.Context(), false, nil)
 		t.Cleanup(w.Close)
+		w.run.digests = nil // they would keep the rows and their records from the sorter
 		shared := &topic{name: "t", partitions: make([]partition, 1)}
 		shared.Compacted = compacted
 		for id := range rows {

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"hash/maphash"
 	"math"
+	"math/bits"
+	"math/rand/v2"
 	"slices"
 	"strings"
 
@@ -27,7 +29,15 @@ type fingerprint struct {
 // seed differs in each process, so a collision of 64-bit hashes does not repeat.
 var seed = maphash.MakeSeed()
 
-func combine(a, b uint64) uint64 { return maphash.Comparable(seed, [2]uint64{a, b}) }
+// secrets are the seed of combine.
+var secrets = [4]uint64{rand.Uint64(), rand.Uint64(), rand.Uint64(), rand.Uint64()}
+
+// combine hashes two numbers with two multiplications, which is several times as fast as package maphash.
+func combine(a, b uint64) uint64 {
+	high, low := bits.Mul64(a^secrets[0], b^secrets[1])
+	high, low = bits.Mul64(high^secrets[2], low^secrets[3])
+	return high ^ low
+}
 
 // hashOf tells null from empty.
 func hashOf(b []byte) uint64 {
@@ -42,6 +52,52 @@ type hasher struct {
 	sharedIDs bool
 	// contextHeaders includes Debezium's context headers, apart from the one that changes at each start.
 	contextHeaders bool
+
+	names []headerName // of the previous record's headers
+}
+
+// headerName has a name, with what need not be found out again for each record.
+type headerName struct {
+	text string
+	hash uint64 // 0 for none
+	role role
+}
+
+// role is what a header means to a fingerprint.
+type role uint8
+
+const (
+	plainHeader role = iota
+	positionHeader
+	varyingHeader // between the deliveries of one row
+	uniqueHeader
+	idHeader
+	typeHeader
+)
+
+func (h *hasher) roleOf(name string) role {
+	switch {
+	case name == router.PositionHeader:
+		return positionHeader
+	case name == replay.Header, name == "ce_time", strings.HasPrefix(name, "dead-letter-"),
+		name == "__debezium.context.runId", strings.HasPrefix(name, "__debezium.context.") && !h.contextHeaders:
+		return varyingHeader
+	case name == "idempotency_key", name == "ce_source":
+		return uniqueHeader
+	case slices.Contains(h.idHeaders, name):
+		return idHeader
+	case name == "content-type":
+		return typeHeader
+	}
+	return plainHeader
+}
+
+// remember makes n the name with that text.
+func (h *hasher) remember(n *headerName, text string) *headerName {
+	if n.hash == 0 || n.text != text {
+		*n = headerName{text: strings.Clone(text), hash: maphash.String(seed, text), role: h.roleOf(text)}
+	}
+	return n
 }
 
 // entryOf fingerprints a record, which may be a dead letter with its original topic.
@@ -50,23 +106,26 @@ func (h *hasher) entryOf(rec *router.Record) entry {
 	var headers, id uint64
 	unique := false // the id does not repeat in other tables
 	topic := maphash.String(seed, rec.Topic)
+	if more := len(rec.Headers) - len(h.names); more > 0 {
+		h.names = append(h.names, make([]headerName, more)...)
+	}
 	e.key, e.value = combine(topic, hashOf(rec.Key)), hashOf(rec.Value)
 	for i := range rec.Headers {
-		name, value := rec.Headers[i].Key, hashOf(rec.Headers[i].Value)
+		header := &rec.Headers[i]
+		n, value := h.remember(&h.names[i], header.Key), hashOf(header.Value)
 		switch {
-		case name == router.PositionHeader:
+		case n.role == positionHeader:
 			e.origin = value
 			continue
-		case name == replay.Header, name == "ce_time", strings.HasPrefix(name, "dead-letter-"),
-			name == "__debezium.context.runId", strings.HasPrefix(name, "__debezium.context.") && !h.contextHeaders:
+		case n.role == varyingHeader:
 			continue
-		case rec.Headers[i].Null:
-		case name == "idempotency_key", name == "ce_source":
+		case header.Null:
+		case n.role == uniqueHeader:
 			id, unique = combine(id, value), true
-		case slices.Contains(h.idHeaders, name):
-			id, e.serial = combine(id, value), serialOf(rec.Headers[i].Value)
+		case n.role == idHeader:
+			id, e.serial = combine(id, value), serialOf(header.Value)
 			e.flags |= rowID
-		case name == "content-type" && bytes.HasPrefix(rec.Headers[i].Value, []byte("application/cloudevents+json")):
+		case n.role == typeHeader && bytes.HasPrefix(header.Value, []byte("application/cloudevents+json")):
 			if idAndSource, timeless, ok := splitCloudEvent(rec.Value); ok {
 				id = combine(id, hashOf(idAndSource))
 				e.value = timeless
@@ -74,7 +133,7 @@ func (h *hasher) entryOf(rec *router.Record) entry {
 				e.flags |= rowID
 			}
 		}
-		headers = combine(headers^maphash.String(seed, name), value)
+		headers = combine(headers^n.hash, value)
 	}
 	e.content, e.identity = combine(combine(e.key, e.value), headers), combine(e.key, id)
 	if id != 0 {

@@ -64,12 +64,18 @@ func (r *run) useHistory(h *rulehistory.History) {
 		return
 	}
 	r.Verifier = new(*r.Verifier)
+	r.Rows.Renames = h.Renames
 	r.past = past{history: h, sets: make([]*RuleSet, len(h.Periods)), byTable: map[router.TableName]*tablePast{}}
 	for i, p := range h.Periods {
 		if p.Rules.Equal(r.Rules) {
 			continue
 		}
 		set := r.Compile(p.Rules)
+		for _, rows := range []*outboxread.Reader{set.Whole, set.Routing} {
+			if rows != nil {
+				rows.Renames = h.Renames
+			}
+		}
 		r.past.sets[i] = set
 		r.IDHeaders = union(r.IDHeaders, set.IDHeaders)
 		r.DeadLetterTopics = union(r.DeadLetterTopics, set.DeadLetterTopics)

@@ -43,7 +43,10 @@ func (r *run) identifyRow(e *entry, position []byte) {
 	if e.kind == kindTableRow {
 		key := keyIn(position)
 		e.owner = r.ownerOf(e, key)
-		if table, width := splitKey(key); e.owner != 0 && r.keyWidths[string(table)] != width {
+		if e.owner == 0 {
+			return
+		}
+		if table, width := splitKey(key); r.keyWidths[string(table)] != width {
 			r.keyWidths[string(table)] = width
 		}
 		return

@@ -29,8 +29,9 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 		run: r, findings: r.newSorter(), claims: r.newSorter(), Counts: map[Status]int64{},
 		Covered: r.covered(), BinlogSince: r.binlogFrom.UTC(),
 	}
-	notes, incomplete := r.notes, r.incomplete
-	defer func() { r.notes, r.incomplete = notes, incomplete }() // a second join starts from the same state
+	notes, doubts, incomplete := r.notes, r.doubts, r.incomplete
+	// A second join starts from the same state.
+	defer func() { r.notes, r.doubts, r.incomplete = notes, doubts, incomplete }()
 	j := joiner{run: r, ctx: ctx, byID: r.newSorter(), byKey: r.newSorter(), report: report}
 	defer j.byID.Close()
 	defer j.byKey.Close()
@@ -51,6 +52,7 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 		r.note(`rows in flight are not in Kafka yet; "outbox-relay status" says whether the relay is delivering`)
 	}
 	report.Notes = slices.Clone(r.notes)
+	report.Doubts = slices.Clone(r.doubts)
 	report.Incomplete = r.incomplete
 	if j.partly > 0 {
 		report.Notes = append(report.Notes, fmt.Sprintf("%d delivered rows were %s", j.partly, comparedInPart))
@@ -79,6 +81,10 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 		if !counted {
 			return nil
 		}
+	}
+	j.noteUnmarked(e, status)
+	if j.request.OnlyUnmarked && !e.has(unmarked) {
+		return nil
 	}
 	j.counts[status]++
 	e.status, e.detail = status, detail
@@ -156,7 +162,7 @@ func take(n *int64) bool {
 // explain settles a row that is a dead letter or in flight, and otherwise calls next.
 func (j *joiner) explain(g *evidence, e *entry, next func(*entry) error) error {
 	switch {
-	case g.use(kindDeadLetter):
+	case !j.request.PastDeadLetters && g.use(kindDeadLetter):
 		e.foundAt(&g.deadLetter)
 		return j.settle(e, DeadLettered, g.deadLetter.detail+`; see "outbox-relay dead-letter list"`)
 	case g.use(kindInFlight):
@@ -218,7 +224,7 @@ func (j *joiner) joinContents() error {
 func (j *joiner) matchContent(g *group, e *entry) error {
 	switch {
 	case e.has(ignored) && e.has(earlierRules):
-		return j.settle(e, Ignored, "no rule of its time matched, and otherwise was ignore")
+		return j.settle(e, Ignored, "no rule matched it then, and otherwise was ignore")
 	case e.has(ignored):
 		return j.settle(e, Ignored, "no rule matches, and otherwise is ignore")
 	case g.unpaired != 0 && e.origin == g.unpaired && e.kind != g.half && e.has(hasID) && !e.has(logged):
@@ -382,6 +388,10 @@ func (j *joiner) matchID(g *evidence, e *entry) error {
 		e.detail = "the value differs"
 	default:
 		e.detail = "the headers differ"
+	}
+	if j.request.ID != "" && isOfFormerRelay(e, record) {
+		_, err := j.deliver(e, record, "it was published before this relay took over, and "+e.detail)
+		return err
 	}
 	e.status = Different
 	if j.topics.list[e.topic].Compacted {

@@ -3,6 +3,7 @@
 package verify_test
 
 import (
+	"encoding/json"
 	"strings"
 	"testing"
 	"time"
@@ -263,4 +264,18 @@ func TestALossSince1970DoesNotRepeatAllExpiredRows(t *testing.T) {
 		c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Audit, From: time.Unix(0, 0)}, time.Now())
 	})
 	s.verify(6, "0 delivered, 1:unknown", "--from", "table")
+}
+
+func TestABinlogDoesNotCoverTheSecondOfItsReset(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{})
+	out, _ := s.run(0, "verify", "--json")
+	var report struct {
+		Begin time.Time `json:"binlog_since"`
+	}
+	s.must(json.Unmarshal([]byte(out), &report))
+	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
+		c.Losses = c.Losses.Add(loss.Loss{Reason: loss.BinlogReset, From: report.Begin}, time.Now())
+	})
+	s.prints(6, "is not all in the binlog", "verify", "--since", report.Begin.Format(time.RFC3339))
 }

@@ -1,7 +1,9 @@
 package verify
 
 import (
+	"bytes"
 	"context"
+	"strings"
 
 	"outbox-relay/internal/mysql/jsonpath"
 )
@@ -22,7 +24,8 @@ func compareNormalizing(ctx context.Context, newRun func() *run) (*Report, error
 const maxNormalized = 1 << 20
 
 // normalizer recognizes the record of a row whose text column has since become JSON. MySQL then changes the spaces,
-// the escapes and the order of the members. The zero value is ready.
+// the escapes and the order of the members. It also recognizes a record from before an upgrade of MySQL 5.7. The zero
+// value is ready.
 type normalizer struct {
 	evaluator jsonpath.Evaluator
 	whole     jsonpath.Path
@@ -39,5 +42,31 @@ func (n *normalizer) hash(value []byte) uint64 {
 		return 0
 	}
 	n.text = text
-	return hashOf(text)
+	return hashOfNumbers(text)
+}
+
+// hashOfNumbers returns the hash of a JSON text without the ".0" that ends a number. MySQL 5.7 does not print it, and
+// its successors do.
+func hashOfNumbers(text []byte) uint64 {
+	if len(text) > 2*maxNormalized || !bytes.Contains(text, []byte(".0")) {
+		return hashOf(text)
+	}
+	out := make([]byte, 0, len(text))
+	quoted, escaped := false, false
+	for i := 0; i < len(text); i++ {
+		c := text[i]
+		switch {
+		case escaped:
+			escaped = false
+		case quoted:
+			quoted, escaped = c != '"', c == '\\'
+		case c == '"':
+			quoted = true
+		case bytes.HasPrefix(text[i:], []byte(".0")) && (i+2 == len(text) || strings.IndexByte(",]}", text[i+2]) >= 0):
+			i++
+			continue
+		}
+		out = append(out, c)
+	}
+	return hashOf(out)
 }

@@ -23,3 +23,16 @@ func TestAMigrationFromTextToJSONMakesNoRowDifferent(t *testing.T) {
 		})
 	}
 }
+
+// The column stands in for a JSON column of MySQL 5.7, which prints 99.0 as 99.
+func TestAnUpgradeOfMySQL57MakesNoRowDifferent(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, setup{})
+	s.sql("ALTER TABLE outbox MODIFY payload TEXT")
+	s.relay()
+	s.sql(`INSERT INTO outbox (aggregate_id, payload) VALUES ('a', '{"total": 99}'), ('b', '["1,", 2]')`)
+	s.relay()
+	s.sql("ALTER TABLE outbox MODIFY payload JSON")
+	s.sql(`UPDATE outbox SET payload = IF(id = 1, '{"total": 99.0}', '["1.0,", 2]')`)
+	s.verify(1, "1 delivered, 2:different")
+}

@@ -9,11 +9,19 @@ import (
 // A row that is still in its table comes from the table and from the binlog. Pairing makes one entry of the two, so
 // that the row is counted and repaired once. The table's version stands for it, since the row may have been updated.
 
-// addRow passes a row on to pairing, or straight to the join if only one kind of row is read.
+// addRow adds a row to the comparison. identity is what it shares with its INSERT.
 func (r *run) addRow(ctx context.Context, e *entry, identity uint64) error {
 	if r.window != nil {
 		r.window.filter.add(e)
 	}
+	if taken, err := r.digests.takeRow(e, identity); taken || err != nil {
+		return err
+	}
+	return r.joinRow(ctx, e, identity)
+}
+
+// joinRow passes a row on to pairing, or straight to the join if only one kind of row is read.
+func (r *run) joinRow(ctx context.Context, e *entry, identity uint64) error {
 	if r.unpaired == nil {
 		return r.add(ctx, e)
 	}

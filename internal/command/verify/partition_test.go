@@ -74,14 +74,14 @@ func TestPartitionRecipe(t *testing.T) {
 			s.must(err)
 			s.rotate(6, "an open transaction has written rows to it", "p10000000")
 			s.must(late.Commit())
-			s.rotate(6, "1 rows of the partition are still in flight", "p10000000")
+			s.rotate(6, "1 row of the partition is still in flight", "p10000000")
 			s.relay()
 
 			s.unlogged(insert(4, 4), "UPDATE outbox_events SET status = 'PUBLISHED' WHERE id = 4")
 			s.rotate(1, "partition p10000000 is NOT safe to drop", "p10000000")
 			s.run(0, "verify", "--partition", "p10000000", "--repair", "--yes")
 			s.unlogged(insert(5, 5), "UPDATE outbox_events SET status = 'FAILED' WHERE id = 5")
-			s.prints(6, "1 rows of the partition have failed", "verify", "--partition", "p10000000",
+			s.prints(6, "1 row of the partition has failed", "verify", "--partition", "p10000000",
 				"--set", "tables[0].after_publish.action=mark")
 			s.unlogged("DELETE FROM outbox_events WHERE id = 5")
 			s.rotate(0, "partition p10000000 is safe to drop", "p20000000")

@@ -18,7 +18,7 @@ import (
 
 const (
 	// maxRepair bounds the memory of a repair.
-	maxRepair = 100_000
+	maxRepair = 2_000_000
 	// guardedChunk keeps MySQL transactions short while each row waits for Kafka.
 	guardedChunk = 1000
 )
@@ -33,10 +33,7 @@ func (r *Report) CheckRepair() error {
 }
 
 // rowVersion identifies a row with the content that it had in the comparison.
-type rowVersion struct {
-	content, origin uint64
-	kind            kind
-}
+func (e *entry) rowVersion() uint64 { return combine(combine(e.content, e.origin), uint64(e.kind)) }
 
 // Repair reads the repairable rows again, publishes them, and returns how many Kafka acknowledged. It leaves out rows
 // that have changed since, and rows whose key has got a record in a compacted topic. A row that Kafka rejects is
@@ -66,12 +63,12 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 	if err := r.CheckRepair(); err != nil || r.Repairable == 0 {
 		return 0, err
 	}
-	wanted, kinds := map[rowVersion]int{}, map[kind]bool{}
+	wanted, kinds := hashes{list: make([]uint64, 0, r.Repairable)}, map[kind]bool{}
 	guard := keyGuard{run: r.run, written: map[uint64]bool{}}
 	how, limit := outboxread.Scan{InOrder: true}, rate.NewLimiter(perSecond, guardedChunk/10)
 	err = r.findings.each(ctx, func(e *entry) error {
 		if e.repairable() {
-			wanted[rowVersion{e.content, e.origin, e.kind}]++
+			wanted.add(e.rowVersion())
 			kinds[e.kind] = true
 			if r.run.topics.list[e.topic].Compacted {
 				guard.written[e.key], how.Chunk = false, guardedChunk
@@ -90,15 +87,22 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 	guard.publisher, p.SkipsRejected = p, true
 	sent := mark.NewRepaired(r.run.Marking, r.run.Rows.FoldCase)
 	defer sent.Close()
+	markSent := func() error {
+		err := p.Drain()
+		if err == nil && p.Rejected() == nil && r.MarkErr == nil {
+			r.MarkErr = sent.Mark(ctx)
+		}
+		sent.Forget()
+		r.Marked = sent.Marked()
+		return err
+	}
 	var d description
 	publish := func(row *outboxread.Row) error {
 		r.run.Progress.Count()
 		err := cmp.Or(ctx.Err(), r.run.describe(ctx, row, &d))
-		version := rowVersion{d.content, d.origin, d.kind}
-		if err != nil || wanted[version] == 0 {
+		if err != nil || !wanted.take(d.rowVersion()) {
 			return err
 		}
-		wanted[version]--
 		if err := limit.Wait(ctx); err != nil {
 			return err
 		}
@@ -111,8 +115,11 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 		} else {
 			err = p.Publish(&d.rec)
 		}
-		if p.Sent() > before && row.State != outboxread.Published && !r.run.polls() {
+		if p.Sent() > before && r.run.needsMark(row) {
 			sent.Add(ctx, r.run.Rows.TableOf(row), &row.Row)
+		}
+		if err == nil && sent.Waiting() >= markBatch {
+			err = markSent()
 		}
 		return err
 	}
@@ -122,10 +129,10 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 	if err == nil && kinds[kindTableRow] {
 		err = rows.Tables(ctx, how, publish)
 	}
-	err = cmp.Or(err, p.Drain(), p.Rejected())
 	if err == nil {
-		r.MarkErr = sent.Mark(ctx)
+		err = markSent()
 	}
+	err = cmp.Or(err, p.Drain(), p.Rejected())
 	return p.Acked() - guard.restored, err
 }
 

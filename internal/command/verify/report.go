@@ -94,6 +94,15 @@ type Report struct {
 	BinlogSince time.Time `json:"binlog_since,omitzero"`
 	// MarkErr is why a repair could not mark the rows that it has published.
 	MarkErr error `json:"-"`
+	// Marked counts the rows that a repair has marked.
+	Marked int64 `json:"-"`
+	// Doubts are the Notes that make the report Incomplete, apart from those about deleted rows that no binlog has.
+	Doubts []string `json:"-"`
+
+	// Cleared counts the delivered rows of a Window that needed no join.
+	Cleared int64 `json:"-"`
+
+	unmarked unmarkedRows
 
 	run      *run
 	absent   int64   // rows whose status rests on not finding a record

@@ -20,8 +20,8 @@ func TestAResetHaltsARunToTheEndAndItsAdviceFindsDeletedRows(t *testing.T) {
 	s.insert(1, "a")
 	s.insert(2, "a")
 	s.sql("DELETE FROM outbox WHERE id = 1")
-	s.prints(3, "then run outbox-relay verify --config", "run", "--until-caught-up")
-	s.prints(3, " --strict to find deleted rows", "run", "--until-caught-up")
+	s.prints(3, "to find deleted rows that a binlog still has, run: outbox-relay verify --strict --config ",
+		"run", "--until-caught-up")
 	s.run(0, "checkpoint", "reset")
 	s.run(0, "run", "--until-caught-up", "--set", "source.start=snapshot")
 	s.verify(1, "2 delivered, 1:missing", "--strict")

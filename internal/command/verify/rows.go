@@ -242,7 +242,7 @@ func (r *run) build(
 	outcome, err := rules.Route(row, row.Micros, &d.rec)
 	var extra flags
 	leftOut := outcome == router.Ignored && row.State == outboxread.Foreign // marking did not give it that status
-	if len(row.Mutable) > 0 && outcome != 0 && !leftOut {
+	if outcome != 0 && !leftOut && rules.ReadsMutable(row) {
 		extra = r.looseParts(row, d)
 		if extra&looseRoute != 0 && outcome != router.Routed {
 			// The rule may have matched before the row was marked: look for the record that it would have made.
@@ -260,6 +260,9 @@ func (r *run) build(
 		return err
 	}
 	d.entry = r.hasher.entryOf(&d.rec)
+	if r.normalizes {
+		d.normalized = hashOfNumbers(d.rec.Value)
+	}
 	d.position, d.origin = d.origin, combine(maphash.String(seed, d.rec.Table), maphash.Bytes(seed, d.rec.ID))
 	d.setRow(row)
 	d.millis = d.rec.TimestampMillis
@@ -280,6 +283,7 @@ func (r *run) build(
 		dropped.when(row.State == outboxread.Failed || isPoison && skipsPoison(int(d.rec.Rule))) |
 		waiting.when(r.polls() && r.noProgress == "" && !row.FromBinlog && row.State == outboxread.Unmarked) |
 		unmarked.when(!row.FromBinlog && row.State == outboxread.Unmarked) | emptyKey.when(len(d.rec.Key) == 0) |
+		failed.when(row.State == outboxread.Failed) |
 		foreignStatus.when(row.State == outboxread.Foreign) | assumedZone.when(row.AssumedZone) |
 		undated.when(row.Doubt == outboxread.Undated) | otherZone.when(row.Doubt == outboxread.OtherZone) |
 		backdated.when(row.Doubt == outboxread.Backdated) | outside.when(row.Doubt == outboxread.Outside)

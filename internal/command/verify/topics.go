@@ -11,6 +11,7 @@ import (
 	"outbox-relay/internal/command/redrive"
 	"outbox-relay/internal/command/replay"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
@@ -71,7 +72,10 @@ func (r *run) topicOf(ctx context.Context, name string, former bool) (_ int32, e
 	}
 	t := &topic{name: name, former: former}
 	if name != "" {
-		t.Topic, err = r.Cluster.Describe(ctx, name)
+		if r.described == nil {
+			r.described = r.Cluster.DescribeAll(ctx, r.window.expected())
+		}
+		t.Topic, err = r.described(name)
 	}
 	if (r.window != nil || former) && kafkaread.Denied(err) {
 		err = nil // addTopics asks again
@@ -81,16 +85,25 @@ func (r *run) topicOf(ctx context.Context, name string, former bool) (_ int32, e
 
 // addRecentRecords reads the topics from shortly before the oldest row to their current ends.
 func (r *run) addRecentRecords(ctx context.Context) error {
-	return r.addTopics(ctx, func(t *topic) ([]partition, error) {
-		return r.offsetsSince(ctx, t.name, t.Partitions, r.oldest-lookBack.Milliseconds())
+	return r.addTopics(ctx, func(topics []*topic) partitionRange {
+		since := r.offsetsSince(ctx, partitionCounts(topics), r.oldest-lookBack.Milliseconds())
+		return func(t *topic) ([]partition, error) { return since(t.name) }
 	})
 }
 
 // partitionRange returns the part of each partition that is to be read.
 type partitionRange func(*topic) ([]partition, error)
 
-// addTopics reads the part of each partition that offsets returns.
-func (r *run) addTopics(ctx context.Context, offsets partitionRange) error {
+func partitionCounts(topics []*topic) map[string]int32 {
+	counts := make(map[string]int32, len(topics))
+	for _, t := range topics {
+		counts[t.name] = t.Partitions
+	}
+	return counts
+}
+
+// addTopics reads the parts that ranges chooses. The topics share the requests of each step.
+func (r *run) addTopics(ctx context.Context, ranges func([]*topic) partitionRange) error {
 	if r.rows == 0 {
 		return nil
 	}
@@ -99,107 +112,152 @@ func (r *run) addTopics(ctx context.Context, offsets partitionRange) error {
 			r.topics.add(name, &topic{name: name, deadLetters: true})
 		}
 	}
-	for i, t := range r.topics.list {
-		switch err := r.addTopic(ctx, int32(i), offsets); {
+	topics, err := r.describeTopics(ctx)
+	if err != nil {
+		return err
+	}
+	rangeOf := ranges(topics)
+	topics, err = r.eachAllowed(topics, func(t *topic) (err error) {
+		t.partitions, err = rangeOf(t)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	chosen := func(p partition) kafkaread.Range { return kafkaread.Range{From: p.from, End: p.end} }
+	return r.addRecords(ctx, topics, chosen)
+}
+
+// describeTopics looks all topics up again, since the relay may have created some. It returns those that it may see.
+func (r *run) describeTopics(ctx context.Context) ([]*topic, error) {
+	var names []string
+	for _, t := range r.topics.list {
+		if t.name != "" && !t.deadLetters {
+			names = append(names, t.name)
+		}
+	}
+	described := r.Cluster.DescribeAll(ctx, names)
+	return r.eachAllowed(r.topics.list, func(t *topic) (err error) {
+		t.denied = nil
+		if t.deadLetters {
+			t.Partitions, err = r.Cluster.Partitions(ctx, t.name)
+			r.loadRedriven(ctx, t)
+		} else if t.name != "" {
+			t.Topic, err = described(t.name)
+		}
+		return err
+	})
+}
+
+// eachAllowed takes one step for each topic. It returns them without those that are denied and can be done without.
+func (r *run) eachAllowed(topics []*topic, step func(*topic) error) (allowed []*topic, err error) {
+	for _, t := range topics {
+		switch err := step(t); {
 		case t.former && kafkaread.Denied(err):
 			*t = topic{name: t.name, former: true, denied: err}
 		case r.window != nil && !t.deadLetters && kafkaread.Denied(err): // all of its rows may have been skipped
 			*t = topic{name: t.name, denied: err}
 		case err != nil:
-			return err
+			return nil, err
+		default:
+			allowed = append(allowed, t)
 		}
 	}
-	return nil
+	return allowed, nil
 }
 
-func (r *run) addTopic(ctx context.Context, number int32, offsets partitionRange) (err error) {
-	t := r.topics.list[number]
-	if t.deadLetters {
-		t.Partitions, err = r.Cluster.Partitions(ctx, t.name)
-		r.loadRedriven(ctx, t)
-	} else if t.name != "" {
-		t.Topic, err = r.Cluster.Describe(ctx, t.name) // the relay may have created it since
-	}
-	if err != nil {
-		return err
-	}
-	r.Progress.Begin("reading topic " + t.name)
-	t.denied = nil
-	if t.partitions, err = offsets(t); err != nil {
-		return err
-	}
-	return r.addRecords(ctx, number, func(p partition) (from, end int64) { return p.from, p.end })
-}
-
-// offsetsSince returns the offsets from a time in milliseconds, if it is positive, to the ends of n partitions.
-func (v *Verifier) offsetsSince(ctx context.Context, topic string, n int32, since int64) ([]partition, error) {
-	ends, err := v.Cluster.Offsets(ctx, topic, n, sarama.OffsetNewest)
-	if err != nil {
-		return nil, err
-	}
+// offsetsSince looks up the offsets from a time in milliseconds, if it is positive, to the ends of some topics.
+func (v *Verifier) offsetsSince(
+	ctx context.Context, partitions map[string]int32, since int64,
+) kafkaread.Lookup[[]partition] {
 	if since <= 0 {
 		since = sarama.OffsetOldest
 	}
-	firsts, err := v.Cluster.Offsets(ctx, topic, n, since)
-	if err != nil {
-		return nil, err
-	}
-	parts := make([]partition, n)
-	for i, from := range firsts {
-		if from < 0 || from > ends[i] {
-			from = ends[i]
+	endsOf := v.Cluster.OffsetsOfAll(ctx, partitions, sarama.OffsetNewest)
+	firstsOf := v.Cluster.OffsetsOfAll(ctx, partitions, since)
+	return func(topic string) ([]partition, error) {
+		ends, err := endsOf(topic)
+		if err != nil {
+			return nil, err
 		}
-		parts[i] = partition{from: from, end: ends[i]}
+		firsts, err := firstsOf(topic)
+		if err != nil {
+			return nil, err
+		}
+		parts := make([]partition, len(ends))
+		for i, from := range firsts {
+			if from < 0 || from > ends[i] {
+				from = ends[i]
+			}
+			parts[i] = partition{from: from, end: ends[i]}
+		}
+		return parts, nil
 	}
-	return parts, nil
 }
 
 // addOlderRecords reads what addRecentRecords left out.
 func (r *run) addOlderRecords(ctx context.Context) error {
-	for i, t := range r.topics.list {
-		r.Progress.Begin("reading older records of topic " + t.name)
-		err := r.addRecords(ctx, int32(i), func(p partition) (from, end int64) { return p.start, p.from })
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	older := func(p partition) kafkaread.Range { return kafkaread.Range{From: p.start, End: p.from} }
+	return r.addRecords(ctx, r.topics.list, older)
 }
 
-// addRecords reads a part of each partition of a topic.
-func (r *run) addRecords(ctx context.Context, topic int32, part func(partition) (from, end int64)) error {
-	t := r.topics.list[topic]
-	ranges := make([]kafkaread.Range, len(t.partitions))
-	for n, p := range t.partitions {
-		ranges[n].From, ranges[n].End = part(p)
+// addRecords reads a part of each partition of some topics.
+func (r *run) addRecords(ctx context.Context, topics []*topic, part func(partition) kafkaread.Range) error {
+	r.Progress.Begin("reading " + quote.Count(len(topics), "topic"))
+	ranges, adders := map[string][]kafkaread.Range{}, map[string]kafkaread.Visit{}
+	for _, t := range topics {
+		adders[t.name] = r.recordAdder(ctx, r.topics.index[t.name])
+		for _, p := range t.partitions {
+			ranges[t.name] = append(ranges[t.name], part(p))
+		}
 	}
-	hidden, err := r.Cluster.ReadAll(ctx, t.name, ranges, r.recordAdder(ctx, topic))
+	var name string
+	var add kafkaread.Visit
+	finish, err := r.Cluster.ReadTopics(ctx, ranges, func(m *sarama.ConsumerMessage) error {
+		if m.Topic != name {
+			name, add = m.Topic, adders[m.Topic]
+		}
+		return add(m)
+	})
 	if err != nil {
 		return err
 	}
-	// Records may have expired during the read.
-	starts, err := r.Cluster.Offsets(ctx, t.name, int32(len(ranges)), sarama.OffsetOldest)
+	topics, err = r.eachAllowed(topics, func(t *topic) error {
+		hidden, err := finish(t.name)
+		r.noteHidden(t, hidden)
+		return err
+	})
 	if err != nil {
 		return err
 	}
-	for n, start := range starts {
-		t.partitions[n].start = start
-		if hidden[n] != nil {
-			r.note("%v", hidden[n])
+	startsOf := r.Cluster.OffsetsOfAll(ctx, partitionCounts(topics), sarama.OffsetOldest) // some may have expired since
+	_, err = r.eachAllowed(topics, func(t *topic) error {
+		starts, err := startsOf(t.name)
+		for n, start := range starts {
+			t.partitions[n].start = start
+		}
+		return err
+	})
+	return err
+}
+
+// noteHidden notes the partitions that an open transaction has kept from being read.
+func (r *run) noteHidden(t *topic, hidden []error) {
+	for n, err := range hidden {
+		if err != nil {
+			r.note("%v", err)
 			t.partitions[n].hidden = true
 			r.deadLettersHidden = r.deadLettersHidden || t.deadLetters
 		}
 	}
-	return nil
 }
 
 // recordAdder returns the function that adds the records of one read to the comparison.
-func (r *run) recordAdder(ctx context.Context, topic int32) func(*sarama.ConsumerMessage) error {
+func (r *run) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 	t := r.topics.list[topic]
 	seen := make([]bool, len(t.partitions))
 	filtered := r.window != nil && !t.Compacted && !t.deadLetters // under compaction, any record can replace a row's
 	var rec router.Record
-	var values normalizer
 	return func(m *sarama.ConsumerMessage) error {
 		r.Progress.Count()
 		fillRecord(&rec, m)
@@ -238,11 +296,14 @@ func (r *run) recordAdder(ctx context.Context, topic int32) func(*sarama.Consume
 			return nil
 		}
 		if r.normalizes && e.has(hasID) {
-			e.normalized = values.hash(rec.Value)
+			e.normalized = r.values.hash(rec.Value)
 		}
 		r.noteCommit(&e, transactionOf(&rec))
 		if r.window != nil && e.commit == 0 && isReplayed(&rec) {
 			e.millis = 0 // its time is that of the replay, and must not make it newer than a later row
+		}
+		if taken, err := r.digests.takeRecord(&e); taken || err != nil {
+			return err
 		}
 		return r.add(ctx, &e)
 	}

@@ -23,8 +23,8 @@ const (
 type Trace struct {
 	Rows []TracedRow `json:"rows"`
 	// Records carry the id in a header. They are searched only if no row has it.
-	Records []Location `json:"records,omitempty"`
-	Notes   []string   `json:"notes,omitempty"`
+	Records []TracedRecord `json:"records,omitempty"`
+	Notes   []string       `json:"notes,omitempty"`
 }
 
 // TracedRow is a row and what has become of it.
@@ -35,6 +35,15 @@ type TracedRow struct {
 	Columns []Column `json:"columns"`
 	Rule    string   `json:"rule,omitempty"` // such as tables[0]
 	Key     *string  `json:"key"`
+
+	Consumers []Consumer `json:"consumers,omitempty"`
+}
+
+// TracedRecord is a record whose row is gone.
+type TracedRecord struct {
+	Location
+
+	Consumers []Consumer `json:"consumers,omitempty"`
 }
 
 // Column is one value of a row.
@@ -44,8 +53,17 @@ type Column struct {
 	Truncated bool    `json:"truncated,omitempty"`
 }
 
-// Trace follows the rows with s.ID. It searches the tables, then the binlog, then the rules' topics.
+// Trace follows the rows with s.ID. It searches the tables, then the binlog, then the rules' topics. It
+// goes on to the consumer groups of each record.
 func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection) (*Trace, error) {
+	trace, err := v.traceToKafka(ctx, s)
+	if err == nil {
+		v.addConsumers(ctx, trace)
+	}
+	return trace, err
+}
+
+func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection) (*Trace, error) {
 	trace := new(Trace)
 	var rules []map[rulehistory.PeriodSet]tracedRule // of each row, by form
 	onRow := func(row *outboxread.Row, d *description) error {
@@ -121,7 +139,7 @@ func traced(row *outboxread.Row) TracedRow {
 	return t
 }
 
-func (v *Verifier) searchTopics(ctx context.Context, s outboxread.Selection) (found []Location, err error) {
+func (v *Verifier) searchTopics(ctx context.Context, s outboxread.Selection) (found []TracedRecord, err error) {
 	topics, err := v.Cluster.Topics()
 	if err != nil {
 		return nil, err
@@ -143,7 +161,7 @@ func (v *Verifier) searchTopics(ctx context.Context, s outboxread.Selection) (fo
 		if err != nil {
 			return nil, err
 		}
-		parts, err := v.offsetsSince(ctx, name, partitions, s.Since.UnixMilli())
+		parts, err := v.offsetsSince(ctx, map[string]int32{name: partitions}, s.Since.UnixMilli())(name)
 		if err != nil {
 			return nil, err
 		}
@@ -152,7 +170,7 @@ func (v *Verifier) searchTopics(ctx context.Context, s outboxread.Selection) (fo
 			err = v.Cluster.Read(ctx, name, n, p.from, p.end, func(m *sarama.ConsumerMessage) error {
 				v.Progress.Count()
 				if len(found) < maxTraced && slices.ContainsFunc(m.Headers, hasID) {
-					found = append(found, Location{name, n, m.Offset})
+					found = append(found, TracedRecord{Location: Location{name, n, m.Offset}})
 				}
 				return nil
 			})

@@ -86,8 +86,14 @@ type Request struct {
 	List []Status
 	// Debezium compares with the records that Debezium has published, and with their partitions. It reads no checkpoint.
 	Debezium bool
-	// Strict accepts nothing in the relay's history as a reason for a row's absence, except the rules of its time.
+	// Strict accepts nothing in the relay's history as a reason for a row's absence, not even an earlier rule.
 	Strict bool
+	// Marks prepares Report.MarkDelivered.
+	Marks bool
+	// OnlyUnmarked reports only the pending rows of the tables.
+	OnlyUnmarked bool
+	// PastDeadLetters takes a row for missing although it has a dead letter.
+	PastDeadLetters bool
 }
 
 // Verify compares the selected rows with Kafka. The caller closes the report.
@@ -126,6 +132,10 @@ type run struct {
 	onRow    func(*outboxread.Row, *description) error // for Trace
 	window   *Window                                   // nil unless the caller supplies the rows
 
+	digests   *digests                          // nil unless it is a Window that has yet to look at Kafka
+	described kafkaread.Lookup[kafkaread.Topic] // for topicOf
+	values    normalizer
+
 	normalizes   bool // the values of records; see compareNormalizing
 	valuesDiffer bool // between a row and a record with its id and key
 
@@ -142,6 +152,7 @@ type run struct {
 	unreadable        bool   // the binlog has transactions whose rows it does not show
 	incomplete        bool   // some selected rows could not be examined
 	notes             []string
+	doubts            []string // see Report.Doubts
 }
 
 func (v *Verifier) newRun(q Request) *run {

@@ -34,13 +34,17 @@ type Window struct {
 	// Transactions has those of all rows. In binlog mode, a record without an id counts only if it is not from another,
 	// and proves nothing if this is nil.
 	Transactions *gtid.Set
+	// Expected are topics that the rows probably have. They are looked up together.
+	Expected []string
 
 	run    *run
 	add    func(*outboxread.Row) error
 	loose  flags // of the row that is being added
 	oldest int64 // the earliest timestamp that a record of the rows is known to have
 	looked bool
-	filter rowFilter
+	// cleared counts the rows that the first look has cleared by their digests. No later look compares them.
+	cleared int64
+	filter  rowFilter
 	// unplaced is set if positions do not tell the rows apart: they have moved, or other sources have the same.
 	unplaced bool
 }
@@ -70,7 +74,7 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 	r.useHistory(history)
 	polls := v.Rows.Binlog == nil
 	w := &Window{run: r, add: r.rowAdder(ctx), oldest: math.MaxInt64}
-	r.window, r.entries = w, r.newSmallSorter()
+	r.window, r.entries, r.digests = w, r.newSmallSorter(), r.newDigests()
 	if polls {
 		r.request.List = append(r.request.List, Skipped)
 	} else {
@@ -105,6 +109,7 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 // Close releases the temporary files.
 func (w *Window) Close() {
 	w.run.entries.Close()
+	w.run.digests.close()
 	if w.run.unpaired != nil {
 		w.run.unpaired.Close()
 	}
@@ -134,6 +139,15 @@ func (w *Window) looseness(d *form) flags {
 		(unplaced | looseHeaders).when(!d.has(hasID) && (w.unplaced || d.position == 0))
 }
 
+// expected returns the topics to look up together. w may be nil.
+func (w *Window) expected() []string {
+	if w == nil {
+		return nil
+	}
+	isOfDeadLetters := func(name string) bool { return slices.Contains(w.run.DeadLetterTopics, name) }
+	return slices.DeleteFunc(slices.Clone(w.Expected), isOfDeadLetters) // their settings may be denied
+}
+
 // sharesID reports whether a row of another table or source can have the id and key of a row. w may be nil.
 func (w *Window) sharesID(e *entry) bool {
 	return w != nil && w.run.SharedIDs && e.has(looseValue) && !e.has(uniqueID)
@@ -159,15 +173,18 @@ func (w *Window) Topics() (names []string) {
 
 // Ends returns the present ends of some topics, apart from those that the account may not see.
 func (v *Verifier) Ends(ctx context.Context, topics []string) (Offsets, error) {
-	ends := Offsets{}
+	counts, partitionsOf := map[string]int32{}, v.Cluster.PartitionsOfAll(ctx, topics)
 	for _, name := range topics {
-		partitions, err := v.Cluster.Partitions(ctx, name)
-		if kafkaread.Denied(err) {
-			continue
-		} else if err != nil {
+		if n, err := partitionsOf(name); err == nil {
+			counts[name] = n
+		} else if !kafkaread.Denied(err) {
 			return nil, err
 		}
-		if ends[name], err = v.Cluster.Offsets(ctx, name, partitions, sarama.OffsetNewest); err != nil {
+	}
+	ends, endsOf := Offsets{}, v.Cluster.OffsetsOfAll(ctx, counts, sarama.OffsetNewest)
+	for name := range counts {
+		var err error
+		if ends[name], err = endsOf(name); err != nil {
 			return nil, err
 		}
 	}
@@ -195,11 +212,14 @@ func (w *Window) Compare(ctx context.Context, look Look) (*Report, error) {
 		return nil, err
 	}
 	defer release()
-	if err := w.prepare(ctx); err != nil {
+	if err := w.dropRecords(ctx); err != nil {
 		return nil, err
 	}
-	err = r.addTopics(ctx, func(t *topic) ([]partition, error) { return w.partsToRead(ctx, t, look) })
+	err = r.addTopics(ctx, func(topics []*topic) partitionRange { return w.partsToRead(ctx, topics, look) })
 	if err != nil {
+		return nil, err
+	}
+	if err := w.endFirstLook(ctx); err != nil {
 		return nil, err
 	}
 	for _, t := range r.topics.list {
@@ -213,19 +233,38 @@ func (w *Window) Compare(ctx context.Context, look Look) (*Report, error) {
 			}
 		}
 	}
-	return r.join(ctx)
-}
-
-// partsToRead returns the part of each partition that a look covers.
-func (w *Window) partsToRead(ctx context.Context, t *topic, look Look) ([]partition, error) {
-	parts, err := w.run.offsetsSince(ctx, t.name, t.Partitions, min(w.oldest, look.Since.UnixMilli()))
-	var later []partition
-	if err == nil && !look.Until.IsZero() && (!look.Wide || !t.Compacted) {
-		later, err = w.run.offsetsSince(ctx, t.name, t.Partitions, look.Until.UnixMilli())
-	}
+	report, err := r.join(ctx)
 	if err != nil {
 		return nil, err
 	}
+	report.Cleared = w.cleared
+	report.Rows += w.cleared
+	report.Counts[Delivered] += w.cleared
+	return report, nil
+}
+
+// partsToRead returns the part of each partition that a look covers.
+func (w *Window) partsToRead(ctx context.Context, topics []*topic, look Look) partitionRange {
+	since := w.run.offsetsSince(ctx, partitionCounts(topics), min(w.oldest, look.Since.UnixMilli()))
+	var until kafkaread.Lookup[[]partition]
+	if !look.Until.IsZero() {
+		until = w.run.offsetsSince(ctx, partitionCounts(topics), look.Until.UnixMilli())
+	}
+	return func(t *topic) ([]partition, error) {
+		parts, err := since(t.name)
+		var later []partition
+		if err == nil && until != nil && (!look.Wide || !t.Compacted) {
+			later, err = until(t.name)
+		}
+		if err != nil {
+			return nil, err
+		}
+		return look.narrow(t, parts, later), nil
+	}
+}
+
+// narrow applies the look's offsets to the parts since its time. later are those since Until, or nil.
+func (look *Look) narrow(t *topic, parts, later []partition) []partition {
 	for n := range t.Partitions {
 		p := &parts[n]
 		if t.Compacted { // a time leads past the records that compaction has removed, and their gap must show
@@ -244,16 +283,31 @@ func (w *Window) partsToRead(ctx context.Context, t *topic, look Look) ([]partit
 		}
 		p.base = p.from
 	}
-	return parts, nil
+	return parts
 }
 
-// prepare pairs the rows before the first look, and drops the records of the previous look before the others.
-func (w *Window) prepare(ctx context.Context) error {
-	r := w.run
-	if !w.looked {
-		w.looked = true
-		return r.pairRows(ctx)
+// endFirstLook clears rows by their digests, and pairs the others.
+func (w *Window) endFirstLook(ctx context.Context) (err error) {
+	if w.looked {
+		return nil
 	}
+	r := w.run
+	w.looked = true
+	w.cleared, err = r.digests.sift(ctx)
+	r.digests.close()
+	r.digests = nil
+	if err != nil {
+		return err
+	}
+	return r.pairRows(ctx)
+}
+
+// dropRecords drops those of the previous look.
+func (w *Window) dropRecords(ctx context.Context) error {
+	if !w.looked {
+		return nil
+	}
+	r := w.run
 	old := r.entries
 	defer old.Close()
 	r.entries = r.newSmallSorter()

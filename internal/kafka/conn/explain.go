@@ -1,6 +1,7 @@
 package conn
 
 import (
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/redact"
 	"outbox-relay/internal/support/tlsfault"
 )
@@ -27,11 +29,14 @@ type Error struct {
 	Cause string
 	Err   error
 
-	text string
+	what, remedy string
 }
 
 // Error returns the message.
-func (e *Error) Error() string { return e.text }
+func (e *Error) Error() string { return e.what + "; " + e.remedy }
+
+// Advice implements problem.Adviser.
+func (e *Error) Advice() problem.Steps { return problem.Hint(e.remedy) }
 
 // Unwrap returns the cause. Its text can hold what a broker said, which can hold secrets.
 func (e *Error) Unwrap() error { return e.Err }
@@ -46,15 +51,18 @@ func (o *Options) Explain(l *Link, addr string, err error) *Error {
 	if l == nil {
 		l = &Link{}
 	}
-	cause, text := explain(o, l, addr, l.Redact(err))
-	if o.advertised(addr) && slices.Contains([]string{"refused", "timeout", "dns", "foreign", "other"}, cause) {
-		what := text[:strings.LastIndex(text, "; ")] // without the advice
-		text = what + "; the cluster advertises this address: start that broker, or correct its advertised.listeners"
+	e := explain(o, l, addr, l.Redact(err))
+	if o.advertised(addr) && slices.Contains([]string{"refused", "timeout", "dns", "foreign", "other"}, e.Cause) {
+		e.remedy = "the cluster advertises this address: start that broker, or correct its advertised.listeners"
 	}
-	if cause == "login" && o.SASL.OnRefused != nil {
+	if e.Cause == "login" && o.SASL.OnRefused != nil {
 		o.SASL.OnRefused()
 	}
-	return &Error{Addr: addr, Cause: cause, Err: err, text: text}
+	e.Addr, e.Err = addr, err
+	if e.Cause == CauseBusy {
+		e.Err = errBusy
+	}
+	return e
 }
 
 // advertised reports whether addr is known to come from a broker. addr may also list the configured addresses.
@@ -93,8 +101,12 @@ func Cause(err error) string {
 	return "other"
 }
 
+func explained(cause, what, remedy string) *Error {
+	return &Error{Cause: cause, what: what, remedy: remedy}
+}
+
 // explain returns the cause and the message.
-func explain(o *Options, l *Link, addr string, err error) (cause, text string) {
+func explain(o *Options, l *Link, addr string, err error) *Error {
 	at := "the Kafka broker at " + addr
 	var setting *settingError
 	var dns *net.DNSError
@@ -102,54 +114,55 @@ func explain(o *Options, l *Link, addr string, err error) (cause, text string) {
 	var other *OtherClusterError
 	switch {
 	case errors.As(err, &other):
-		return "other_cluster", fmt.Sprintf("%s %s; start that cluster's brokers, or correct kafka.brokers and the "+
-			"brokers' advertised.listeners", at, other)
+		return explained("other_cluster", fmt.Sprintf("%s %s", at, other),
+			"start that cluster's brokers, or correct kafka.brokers and the brokers' advertised.listeners")
 	case errors.As(err, &setting):
-		return "setting", fmt.Sprintf("connecting to %s: %s; check %s", at, setting, setting.key)
+		return explained("setting", fmt.Sprintf("connecting to %s: %s", at, setting), "check "+setting.key)
 	case errors.As(err, &dns):
-		return "dns", fmt.Sprintf("Kafka host %q cannot be found: %s; "+
-			"check kafka.brokers and the brokers' advertised.listeners", dns.Name, dns.Err)
+		return explained("dns", fmt.Sprintf("Kafka host %q cannot be found: %s", dns.Name, dns.Err),
+			"check kafka.brokers and the brokers' advertised.listeners")
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return "refused", fmt.Sprintf("nothing listens at the Kafka address %s (connection refused); "+
-			"start the broker or correct kafka.brokers", addr)
+		return explained("refused", "nothing listens at the Kafka address "+addr+" (connection refused)",
+			"start the broker or correct kafka.brokers")
 	case errors.As(err, &foreign) && foreign.tls():
-		return "tls_wanted", at + " uses TLS on this port but kafka.tls.mode is disabled; " +
-			"set kafka.tls.mode to verify-identity, or use its port without TLS"
+		return explained("tls_wanted", at+" uses TLS on this port but kafka.tls.mode is disabled",
+			"set kafka.tls.mode to verify-identity, or use its port without TLS")
 	case errors.As(err, &foreign):
-		return "foreign", fmt.Sprintf("the server at %s is not a Kafka broker: %s; correct kafka.brokers", addr, foreign)
+		return explained("foreign", fmt.Sprintf("the server at %s is not a Kafka broker: %s", addr, foreign),
+			"correct kafka.brokers")
 	}
-	if cause, text, ok := explainTLS(l, at, err); ok {
-		return cause, text
+	if e := explainTLS(l, at, err); e != nil {
+		return e
 	}
-	if cause, text, ok := explainLogin(o, l, at, err); ok {
-		return cause, text
+	if e := explainLogin(o, l, at, err); e != nil {
+		return e
 	}
 	return explainEnd(o, l, at, err)
 }
 
-// explainTLS explains what goes wrong with certificates.
-func explainTLS(l *Link, at string, err error) (cause, text string, ok bool) {
+// explainTLS explains what goes wrong with certificates, or returns nil.
+func explainTLS(l *Link, at string, err error) *Error {
 	own := l.ownCertificate()
 	if f, ok := tlsfault.Find(err, "kafka.tls", "kafka.brokers and the brokers' advertised.listeners", own); ok {
 		if f.Client() {
-			return f.Kind, fmt.Sprintf("%s %s; %s", at, f.What, f.Do), true
+			return explained(f.Kind, at+" "+f.What, f.Do)
 		}
-		return f.Kind, fmt.Sprintf("the certificate of %s %s; %s", at, f.What, f.Do), true
+		return explained(f.Kind, "the certificate of "+at+" "+f.What, f.Do)
 	}
 	var handshake *handshakeError
 	switch {
-	case l.Dead() && errors.Is(err, ErrCut):
-		return "", "", false // too slow, whatever came of it then
+	case l.Dead() && errors.Is(err, ErrCut), errors.Is(err, context.DeadlineExceeded):
+		return nil // too slow, whatever came of it then
 	case errors.As(err, &handshake) && (isClosed(err) || isRecord(err)):
-		return "no_tls", at + " has no TLS on this port but kafka.tls.mode requires it; " +
-			"use its TLS port, or set kafka.tls.mode to disabled", true
+		return explained("no_tls", at+" has no TLS on this port but kafka.tls.mode requires it",
+			"use its TLS port, or set kafka.tls.mode to disabled")
 	case errors.As(err, &handshake):
-		return "tls", fmt.Sprintf("%s: %s; check kafka.tls and the broker's ssl settings", at, handshake), true
+		return explained("tls", fmt.Sprintf("%s: %s", at, handshake), "check kafka.tls and the broker's ssl settings")
 	case isClosed(err) && l.wantedCertificate() && !own:
 		f := tlsfault.Missing("kafka.tls")
-		return f.Kind, fmt.Sprintf("%s %s; %s", at, f.What, f.Do), true
+		return explained(f.Kind, at+" "+f.What, f.Do)
 	}
-	return "", "", false
+	return nil
 }
 
 // isRecord reports whether the other side's bytes are not TLS.
@@ -157,44 +170,49 @@ func isRecord(err error) bool {
 	return strings.Contains(err.Error(), "first record does not look like a TLS handshake")
 }
 
-// explainLogin explains what brokers say to a login.
-func explainLogin(o *Options, l *Link, at string, err error) (cause, text string, ok bool) {
+// explainLogin explains what brokers say to a login, or returns nil.
+func explainLogin(o *Options, l *Link, at string, err error) *Error {
 	var refused *serverError
 	switch {
+	case isBusy(err):
+		return explained(CauseBusy, at+" gets more new connections than it accepts: "+said(err),
+			"wait, or use larger brokers; with IAM, a kafka.t3.small of Amazon MSK accepts 4 a second")
 	case errors.Is(err, sarama.ErrSASLAuthenticationFailed) && o.SASL.Mechanism == oauthBearer:
-		return "login", fmt.Sprintf("%s refuses the token of kafka.sasl%s: %s; "+
-			"check the token's source", at, l.expiry(time.Now()), said(err)), true
+		return explained("login",
+			fmt.Sprintf("%s refuses the token of kafka.sasl%s: %s", at, l.expiry(time.Now()), said(err)),
+			"check the token's source")
 	case errors.Is(err, sarama.ErrSASLAuthenticationFailed), errors.As(err, &refused):
-		return "login", fmt.Sprintf("%s refuses the login of user %q by %s: %s; "+
-			"check kafka.sasl.user and kafka.sasl.password, and that the user exists for this mechanism",
-			at, o.SASL.User, o.SASL.Mechanism, said(err)), true
+		return explained("login",
+			fmt.Sprintf("%s refuses the login of user %q by %s: %s", at, o.SASL.User, o.SASL.Mechanism, said(err)),
+			"check kafka.sasl.user and kafka.sasl.password, and that the user exists for this mechanism")
 	case errors.Is(err, sarama.ErrUnsupportedSASLMechanism):
-		return "mechanism", fmt.Sprintf("%s does not offer the mechanism %s on this port; "+
-			"set kafka.sasl.mechanism to one of its sasl.enabled.mechanisms", at, o.SASL.Mechanism), true
+		return explained("mechanism", fmt.Sprintf("%s does not offer the mechanism %s on this port", at, o.SASL.Mechanism),
+			"set kafka.sasl.mechanism to one of its sasl.enabled.mechanisms")
 	case errors.Is(err, sarama.ErrIllegalSASLState) && o.SASL.Mechanism != "":
-		return "no_login", at + " has no SASL on this port; use its SASL port, or remove kafka.sasl", true
+		return explained("no_login", at+" has no SASL on this port", "use its SASL port, or remove kafka.sasl")
 	}
-	return "", "", false
+	return nil
 }
 
 // explainEnd explains what little is told by a connection that ends.
-func explainEnd(o *Options, l *Link, at string, err error) (cause, text string) {
+func explainEnd(o *Options, l *Link, at string, err error) *Error {
 	var timeout net.Error
 	switch {
 	case errors.Is(err, ErrCut), errors.Is(err, os.ErrDeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
-		return "timeout", at + " does not answer in time; " +
-			"check that it runs and that the port is a client listener matching kafka.tls.mode"
+		return explained("timeout", at+" does not answer in time",
+			"check that it runs and that the port is a client listener matching kafka.tls.mode")
 	case isClosed(err) && o.SASL.Mechanism == "" && l.answered:
-		return "login_wanted", at + " requires a login on this port, or closed the connection for another reason; " +
-			"set kafka.sasl, or see the broker's log"
+		return explained("login_wanted", at+" requires a login on this port, or closed the connection for another reason",
+			"set kafka.sasl, or see the broker's log")
 	case isClosed(err) && l.encrypted():
-		return "closed", at + " closes the connection; check its log and that kafka.brokers names a client listener"
+		return explained("closed", at+" closes the connection",
+			"check its log and that kafka.brokers names a client listener")
 	case isClosed(err):
-		return "closed", at + " closes the connection: " +
-			"it may require TLS (kafka.tls) or a login (kafka.sasl), or not be Kafka; " +
-			"check its listeners"
+		return explained("closed",
+			at+" closes the connection: it may require TLS (kafka.tls) or a login (kafka.sasl), or not be Kafka",
+			"check its listeners")
 	}
-	return "other", fmt.Sprintf("%s cannot be used: %v; check kafka.brokers and that it runs", at, err)
+	return explained("other", fmt.Sprintf("%s cannot be used: %v", at, err), "check kafka.brokers and that it runs")
 }
 
 // said is the broker's own word of an error.
@@ -211,7 +229,8 @@ func said(err error) string {
 
 // isClosed reports whether the other side ended the connection.
 func isClosed(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // ownCertificate reports whether the client has a certificate to show.

@@ -17,6 +17,9 @@ import (
 // one, and [Dial] then refuses brokers of other clusters: a retired broker's address can be given to any of them.
 // The zero value is ready, and safe for concurrent use.
 type Identity struct {
+	// Topics are the topics that the relay has written.
+	Topics TopicIDs
+
 	mu     sync.Mutex
 	id     string
 	before string // the id before the moves that TakeMove has not returned yet

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/admin"
 )
 
 // ErrCut is the error of a connection that was cut while it was opened.
@@ -32,6 +34,8 @@ type Options struct {
 	Cluster *Identity
 	// Bootstrap, if set, are the configured addresses. Errors then say that any other one was advertised by a broker.
 	Bootstrap []string
+	// Relay is for the commands that errors advise.
+	Relay admin.Relay
 }
 
 // Link is one connection to a broker: a sarama.Broker of our own and the net.Conn below it. Closing that net.Conn ends
@@ -56,8 +60,12 @@ type Link struct {
 
 // Dial blocks until a new link is usable. The link is cut when ctx ends. read is the timeout of one response; like the
 // timeouts of Dial itself, it grows for an address that has timed out. opened, if not nil, receives the link early so
-// that the caller can cut it. The error is an [Error].
+// that the caller can cut it. A broker that limits new connections is tried again. The error is an [Error].
 func Dial(ctx context.Context, o *Options, addr string, read time.Duration, opened func(*Link)) (*Link, error) {
+	return WhileBusy(ctx, func() (*Link, error) { return dialOnce(ctx, o, addr, read, opened) })
+}
+
+func dialOnce(ctx context.Context, o *Options, addr string, read time.Duration, opened func(*Link)) (*Link, error) {
 	l := &Link{Broker: sarama.NewBroker(addr)}
 	limits := timeoutsFor(addr)
 	conf, err := o.Sarama(ctx, limits.scale(read))
@@ -134,10 +142,12 @@ func (l *Link) identify(o *Options, timeout time.Duration) error {
 
 // DialWithin is Dial for a link that outlives the call: ctx bounds connecting, and the link is cut when life ends.
 func DialWithin(ctx, life context.Context, o *Options, addr string, read time.Duration) (*Link, error) {
-	stop := func() bool { return true }
-	l, err := Dial(life, o, addr, read, func(l *Link) { stop = context.AfterFunc(ctx, l.Cut) })
-	stop()
-	return l, err
+	return WhileBusy(ctx, func() (*Link, error) {
+		stop := func() bool { return true }
+		l, err := dialOnce(life, o, addr, read, func(l *Link) { stop = context.AfterFunc(ctx, l.Cut) })
+		stop()
+		return l, err
+	})
 }
 
 func (l *Link) open(ctx context.Context, o *Options, network, addr string) (*socket, error) {

@@ -12,7 +12,8 @@ import (
 // watchRead is the timeout of a Watch's requests.
 const watchRead = 2 * time.Second
 
-// Watch notices, over one connection, a change of the brokers or of some topics' leaders and ACLs. It is not safe for
+// Watch notices, over one connection, a change of the brokers or of some topics' leaders and visibility. It does not
+// ask for authorized operations: Amazon MSK would log a denial for each that the user lacks. It is not safe for
 // concurrent use.
 type Watch struct {
 	link   *Link
@@ -56,9 +57,7 @@ func (w *Watch) Unchanged() bool {
 
 // describe returns the metadata in a form that can be compared, or nil after an error.
 func (w *Watch) describe() (facts []string) {
-	request := sarama.NewMetadataRequest(sarama.V3_7_0_0, w.topics)
-	request.IncludeTopicAuthorizedOperations = true
-	meta, err := w.link.Broker.GetMetadata(request)
+	meta, err := w.link.Broker.GetMetadata(sarama.NewMetadataRequest(sarama.V3_7_0_0, w.topics))
 	if err != nil {
 		return nil
 	}
@@ -66,7 +65,7 @@ func (w *Watch) describe() (facts []string) {
 		facts = append(facts, b.Addr())
 	}
 	for _, t := range meta.Topics {
-		facts = append(facts, fmt.Sprintf("%s %d %d", t.Name, t.Err, t.TopicAuthorizedOperations))
+		facts = append(facts, fmt.Sprintf("%s %d", t.Name, t.Err))
 		for _, p := range t.Partitions {
 			facts = append(facts, fmt.Sprintf("%s/%d %d", t.Name, p.ID, p.Leader))
 		}

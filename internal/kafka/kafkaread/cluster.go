@@ -4,14 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/IBM/sarama"
 	"golang.org/x/sync/errgroup"
 
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -27,8 +29,13 @@ var ErrOpenTransaction = errors.New("an open Kafka transaction hides the records
 
 // Cluster reads topics without a consumer group, and creates none. Its methods block for the network.
 type Cluster struct {
-	client sarama.Client
-	o      conn.Options
+	client  sarama.Client
+	o       conn.Options
+	brokers []string
+	life    context.Context // of the connections
+
+	mu    sync.Mutex
+	links map[string]*conn.Link // idle ones, by address; see roundTrip
 }
 
 // Connect opens a Cluster, whose connections end with ctx.
@@ -41,15 +48,38 @@ func Connect(ctx context.Context, brokers []string, o conn.Options) (*Cluster, e
 	conf.Metadata.AllowAutoTopicCreation = false
 	conf.Metadata.Retry.Max = 0 // sarama would wait for each topic that does not exist
 	conf.Net.Proxy.Dialer = conn.Dialer(ctx, &o)
-	client, err := sarama.NewClient(brokers, conf)
+	client, err := conn.WhileBusy(ctx, func() (sarama.Client, error) {
+		client, err := sarama.NewClient(brokers, conf)
+		if err != nil {
+			return nil, explain(ctx, &o, conf, brokers, err)
+		}
+		return client, nil
+	})
 	if err != nil {
-		return nil, o.ExplainClient(conf, strings.Join(brokers, ","), err)
+		return nil, err
 	}
-	return &Cluster{client: client, o: o}, nil
+	return &Cluster{client: client, o: o, brokers: brokers, life: ctx, links: map[string]*conn.Link{}}, nil
+}
+
+// explain returns why sarama's client could not connect. The client can lose the cause, which a link of our own shows.
+func explain(ctx context.Context, o *conn.Options, conf *sarama.Config, brokers []string, err error) error {
+	explained := o.ExplainClient(conf, strings.Join(brokers, ","), err)
+	if explained.Cause != "other" || len(brokers) == 0 {
+		return explained
+	}
+	link, err := conn.Dial(ctx, o, brokers[0], patience, nil)
+	if err != nil {
+		return err
+	}
+	link.Close()
+	return explained
 }
 
 // Close closes the connections.
-func (c *Cluster) Close() error { return c.client.Close() }
+func (c *Cluster) Close() error {
+	c.closeLinks()
+	return c.client.Close()
+}
 
 var errNewPassword = errors.New("the password has changed")
 
@@ -69,6 +99,24 @@ func (c *Cluster) Refresh(ctx context.Context) error {
 // Topics lists the topics that the user may see.
 func (c *Cluster) Topics() ([]string, error) { return c.client.Topics() }
 
+// deniedError is about a topic that the user may not read. Its text leaves the command to lists that show steps.
+type deniedError struct {
+	topic string
+	cause error
+	allow string // the command
+}
+
+func (e *deniedError) Error() string {
+	return fmt.Sprintf("topic %s: %v; allow Describe, DescribeConfigs and Read on it", e.topic, e.cause)
+}
+
+func (e *deniedError) Unwrap() error { return e.cause }
+
+// Advice implements problem.Adviser.
+func (e *deniedError) Advice() problem.Steps {
+	return problem.Steps{problem.Run(problem.Fix, "allow it with", e.allow)}
+}
+
 // retry repeats a request about a topic, for example while its leader moves.
 func (c *Cluster) retry(ctx context.Context, topic string, request func() error) error {
 	deadline := time.Now().Add(patience)
@@ -81,7 +129,7 @@ func (c *Cluster) retry(ctx context.Context, topic string, request func() error)
 		case err == nil:
 			return nil
 		case errors.Is(err, sarama.ErrTopicAuthorizationFailed):
-			return fmt.Errorf("topic %s: %w; allow Describe, DescribeConfigs and Read on it", topic, err)
+			return &deniedError{topic: topic, cause: err, allow: c.o.Commands(c.brokers).AllowTopic(topic, admin.Read)}
 		case errors.Is(err, sarama.ErrOffsetOutOfRange), time.Now().After(deadline):
 			return fmt.Errorf("topic %s: %w", topic, err)
 		}
@@ -138,11 +186,8 @@ func (c *Cluster) Describe(ctx context.Context, name string) (t Topic, err error
 	if t.Partitions == 0 {
 		return t, err
 	}
-	settings := map[string]string{}
 	err = c.onLeader(ctx, name, 0, func(b *sarama.Broker) error {
-		resp, err := b.DescribeConfigs(&sarama.DescribeConfigsRequest{
-			Version: 2, Resources: []*sarama.ConfigResource{{Type: sarama.TopicResource, Name: name}},
-		})
+		resp, err := b.DescribeConfigs(describeConfigs(name))
 		switch {
 		case err != nil:
 			return err
@@ -151,21 +196,9 @@ func (c *Cluster) Describe(ctx context.Context, name string) (t Topic, err error
 		case resp.Resources[0].ErrorCode != 0:
 			return sarama.KError(resp.Resources[0].ErrorCode)
 		}
-		for _, setting := range resp.Resources[0].Configs {
-			settings[setting.Name] = setting.Value
-		}
+		t = topicOf(t.Partitions, resp.Resources[0])
 		return nil
 	})
-	number := func(name string) int64 {
-		n, _ := strconv.ParseInt(settings[name], 10, 43) // saturates within a Duration
-		return max(n, 0)
-	}
-	t.MaxMessage = int(number("max.message.bytes"))
-	t.Compacted = strings.Contains(settings["cleanup.policy"], "compact")
-	t.TombstoneRetention = time.Duration(number("delete.retention.ms")) * time.Millisecond
-	if strings.Contains(settings["cleanup.policy"], "delete") {
-		t.Retention, t.SizeLimit = time.Duration(number("retention.ms"))*time.Millisecond, number("retention.bytes") > 0
-	}
 	return t, err
 }
 

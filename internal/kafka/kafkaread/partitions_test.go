@@ -1,6 +1,8 @@
 package kafkaread_test
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -76,6 +78,61 @@ func TestPartitionsShareTheRequestsToTheirBroker(t *testing.T) {
 	expectMiddleRecords(t, cluster)
 	if lists.Load() != brokers || fetches.Load() != brokers {
 		t.Errorf("%d ListOffsets and %d Fetch requests to %d brokers", lists.Load(), fetches.Load(), brokers)
+	}
+}
+
+func TestTopicsShareTheRequestsToTheirBroker(t *testing.T) {
+	t.Parallel()
+	var names []string
+	for n := range 80 {
+		names = append(names, fmt.Sprint("t", n))
+	}
+	fake, err := kfake.NewCluster(kfake.NumBrokers(brokers), kfake.SeedTopics(2, names...))
+	sandbox.Require(t, err)
+	defer fake.Close()
+	producer, err := kgo.NewClient(kgo.SeedBrokers(fake.ListenAddrs()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	sandbox.Require(t, err)
+	var records []*kgo.Record
+	counts, ranges := map[string]int32{}, map[string][]kafkaread.Range{}
+	for _, name := range names {
+		records = append(records, &kgo.Record{Topic: name}, &kgo.Record{Topic: name, Partition: 1})
+		counts[name], ranges[name] = 2, []kafkaread.Range{{End: 1}, {End: 1}}
+	}
+	sandbox.Require(t, producer.ProduceSync(t.Context(), records...).FirstErr())
+	producer.Close()
+	cluster, err := kafkaread.Connect(t.Context(), fake.ListenAddrs(), conn.Options{ClientID: "test"})
+	sandbox.Require(t, err)
+	defer cluster.Close()
+
+	var requests atomic.Int32
+	for _, key := range []kmsg.Key{kmsg.Metadata, kmsg.DescribeConfigs, kmsg.ListOffsets, kmsg.Fetch} {
+		fake.ControlKey(key.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			requests.Add(1)
+			return nil, nil, false
+		})
+	}
+	read := 0
+	described := cluster.DescribeAll(t.Context(), names)
+	endsOf := cluster.OffsetsOfAll(t.Context(), counts, sarama.OffsetNewest)
+	finish, err := cluster.ReadTopics(t.Context(), ranges, func(*sarama.ConsumerMessage) error {
+		read++
+		return nil
+	})
+	sandbox.Require(t, err)
+	for _, name := range names {
+		topic, describeErr := described(name)
+		ends, endsErr := endsOf(name)
+		_, readErr := finish(name)
+		if err := errors.Join(describeErr, endsErr, readErr); err != nil || topic.Partitions != 2 || slices.Min(ends) != 1 {
+			t.Errorf("topic %s: %+v, ends %v, %v", name, topic, ends, err)
+		}
+	}
+	if read != len(records) || requests.Load() != 1+3*brokers {
+		t.Errorf("%d records in %d requests", read, requests.Load())
+	}
+	described = cluster.DescribeAll(t.Context(), []string{"t0", "absent"})
+	if topic, err := described("absent"); err != nil || topic.Partitions != 0 {
+		t.Errorf("a topic that does not exist: %+v, %v", topic, err)
 	}
 }
 

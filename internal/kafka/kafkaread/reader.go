@@ -8,7 +8,6 @@ package kafkaread
 
 import (
 	"cmp"
-	"encoding/binary"
 	"fmt"
 	"reflect"
 	"time"
@@ -99,8 +98,5 @@ func afterEmptyBatches(block *sarama.FetchResponseBlock) int64 {
 	return 0
 }
 
-// commits reports whether a control batch is a commit marker. Its key is a version and a type (KIP-98).
-func commits(b *sarama.RecordBatch) bool {
-	const commit = 1
-	return len(b.Records) > 0 && len(b.Records[0].Key) >= 4 && binary.BigEndian.Uint16(b.Records[0].Key[2:]) == commit
-}
+// commits reports whether a control batch is a commit marker.
+func commits(b *sarama.RecordBatch) bool { return len(b.Records) > 0 && isCommitKey(b.Records[0].Key) }

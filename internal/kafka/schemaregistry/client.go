@@ -32,6 +32,9 @@ type Client struct {
 	Password func(context.Context) (string, error)
 	TLS      func(host string) (*tls.Config, error) // needed for https
 
+	Bearer    bool   // Password returns a token, and User is not sent
+	OnRefused func() // called when the registry rejects the credentials; may be nil
+
 	busy      error // returned without a request until busyUntil, as the registry asked
 	busyUntil time.Time
 }
@@ -184,13 +187,19 @@ func (c *Client) refusal(resp *http.Response) error {
 	reason := fmt.Sprintf("HTTP %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 	if body.Message != "" {
 		_, password, _ := resp.Request.BasicAuth()
-		encoded := strings.TrimPrefix(resp.Request.Header.Get("Authorization"), "Basic ")
+		_, encoded, _ := strings.Cut(resp.Request.Header.Get("Authorization"), " ")
 		reason += fmt.Sprintf(" %.200q", redact.Text(redact.Text(body.Message, password, c.User), encoded, ""))
 	}
 	switch resp.StatusCode {
 	case http.StatusNotFound:
 		return errNotFound
 	case http.StatusUnauthorized:
+		if c.OnRefused != nil {
+			c.OnRefused()
+		}
+		if c.Bearer {
+			return fmt.Errorf("the registry refuses the token (%s); check the login in schema_registry", reason)
+		}
 		return fmt.Errorf("the registry refuses access (%s); check schema_registry.user and its password", reason)
 	case http.StatusForbidden:
 		return fmt.Errorf("the registry refuses access (%s); check the privileges of schema_registry.user", reason)
@@ -213,7 +222,13 @@ func (c *Client) send(ctx context.Context, path string) (*http.Response, error) 
 		return nil, err
 	}
 	req.Header.Set("Accept", "application/vnd.schemaregistry.v1+json, application/json")
-	if c.User != "" {
+	if c.Bearer {
+		token, err := c.Password(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("no token for schema_registry: %w", err)
+		}
+		req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(token))
+	} else if c.User != "" {
 		password, err := c.Password(ctx)
 		if err != nil {
 			return nil, err

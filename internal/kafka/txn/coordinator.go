@@ -416,7 +416,8 @@ func (c *Coordinator) sleep(ctx context.Context, d time.Duration) error {
 
 // attempt calls the coordinator once, finding and dialing it before if need be. The end of ctx cuts the connection.
 func (c *Coordinator) attempt(ctx context.Context, call request) (sarama.KError, error) {
-	if c.link == nil || c.link.Dead() {
+	fresh := c.link == nil || c.link.Dead()
+	if fresh {
 		if err := c.connect(ctx); err != nil {
 			return 0, err
 		}
@@ -425,6 +426,10 @@ func (c *Coordinator) attempt(ctx context.Context, call request) (sarama.KError,
 	stop := context.AfterFunc(ctx, l.Cut)
 	defer stop()
 	code, err := call(l.Broker)
+	if conn.RenewalRefused(err) && !fresh {
+		c.drop()
+		return c.attempt(ctx, call)
+	}
 	if err != nil {
 		err = fmt.Errorf("broker %s: %w", c.addr, err)
 	}

@@ -1,6 +1,8 @@
 package catalog
 
 import (
+	"cmp"
+
 	"outbox-relay/binlog/wildcard"
 )
 
@@ -15,4 +17,9 @@ func (t TableName) IsPattern() bool { return wildcard.Is(t.Schema) || wildcard.I
 // Matches reports whether the pattern t matches a table. With fold, case is ignored.
 func (t TableName) Matches(schema, table []byte, fold bool) bool {
 	return wildcard.Match(t.Name, table, fold) && wildcard.Match(t.Schema, schema, fold)
+}
+
+// Compare orders tables by their database, and then by their name.
+func (t TableName) Compare(other TableName) int {
+	return cmp.Or(cmp.Compare(t.Schema, other.Schema), cmp.Compare(t.Name, other.Name))
 }

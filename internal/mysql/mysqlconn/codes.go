@@ -49,6 +49,13 @@ func ConcurrentDDL(err error) bool {
 	return HasCode(err, mysql.ER_WARN_I_S_SKIPPED_TABLE, mysql.ER_TABLE_DEF_CHANGED)
 }
 
+// ServerUnfit reports whether the server refused a login or a statement because of its own state, whatever the table:
+// it is full, read-only or shutting down.
+func ServerUnfit(err error) bool {
+	return HasCode(err, CodeAccessDenied, CodeShutdown, mysql.ER_CON_COUNT_ERROR, mysql.ER_TOO_MANY_USER_CONNECTIONS,
+		mysql.ER_USER_LIMIT_REACHED, mysql.ER_OPTION_PREVENTS_STATEMENT, mysql.ER_READ_ONLY_MODE, mysql.ER_DISK_FULL)
+}
+
 // TimedOut reports whether the server ended a query because of mysqlsession.LimitQueries.
 func TimedOut(err error) bool { return HasCode(err, 3024, 1969) } // of MySQL and of MariaDB
 

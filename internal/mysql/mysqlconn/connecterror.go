@@ -12,6 +12,8 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/redact"
 	"outbox-relay/internal/support/tlsfault"
 )
@@ -43,6 +45,7 @@ func (e *settingError) Error() string { return e.what + " cannot be read: " + e.
 const (
 	codeHostBlocked     = 1129 // ER_HOST_IS_BLOCKED
 	codeHostNotAllowed  = 1130 // ER_HOST_NOT_PRIVILEGED
+	codePluginNotLoaded = 1524 // ER_PLUGIN_IS_NOT_LOADED
 	codeOfflineMode     = 3032 // ER_SERVER_OFFLINE_MODE
 	codePasswordExpired = 1862 // ER_MUST_CHANGE_PASSWORD_LOGIN
 	codeAccountLocked   = 3118 // ER_ACCOUNT_HAS_BEEN_LOCKED
@@ -50,90 +53,107 @@ const (
 )
 
 func (e *ConnectError) Error() string {
+	what, _ := e.explain()
+	return what + "; " + e.Advice().Line()
+}
+
+// Advice implements problem.Adviser.
+func (e *ConnectError) Advice() problem.Steps {
+	_, remedy := e.explain()
+	if HasCode(e.Err, codePluginNotLoaded) {
+		return problem.Steps{problem.Run(problem.Fix, remedy,
+			"ALTER USER "+quote.SQL(e.User)+"@'%' IDENTIFIED WITH caching_sha2_password BY '<password>';")}
+	}
+	return problem.Hint(remedy)
+}
+
+func (e *ConnectError) explain() (what, remedy string) {
 	var my *mysql.MyError
 	var dns *net.DNSError
 	var setting *settingError
 	const address, tlsMode = "source.address", "source.tls.mode"
 	server := "MySQL at " + e.Address
 	plugin, named := pluginOf(e.Err)
-	problem, isTLS := tlsfault.Find(e.Err, "source.tls", address, e.certificate)
+	found, isTLS := tlsfault.Find(e.Err, "source.tls", address, e.certificate)
 	inHandshake := e.encrypted && strings.Contains(e.Err.Error(), "writeAuthHandshake") // go-mysql starts TLS there
 	switch {
-	case isTLS && problem.Client():
-		return fmt.Sprintf("%s %s; %s", server, problem.What, problem.Do)
+	case isTLS && found.Client():
+		return server + " " + found.What, found.Do
 	case isTLS:
-		return fmt.Sprintf("the certificate of %s %s; %s", server, problem.What, problem.Do)
+		return "the certificate of " + server + " " + found.What, found.Do
 	case errors.As(e.Err, &setting):
-		return fmt.Sprintf("connecting to %s: %s; check %s", server, setting, setting.key)
+		return fmt.Sprintf("connecting to %s: %s", server, setting), "check " + setting.key
 	case errors.As(e.Err, &my):
-		return server + " " + e.refusal(my)
+		what, remedy = e.refusal(my)
+		return server + " " + what, remedy
 	case errors.Is(e.Err, errVTGate):
-		return fmt.Sprintf("%s is Vitess's vtgate, through which neither mode works; to read the tablets, list each "+
-			"shard's mysqld under sources, and name the tables vt_KEYSPACE.TABLE; see docs/reference/servers.md#vitess",
-			server)
+		return server + " is Vitess's vtgate, through which neither mode works",
+			"to read the tablets, list each shard's mysqld under sources, and name the tables vt_KEYSPACE.TABLE; " +
+				"see docs/reference/servers.md#vitess"
 	case errors.Is(e.Err, errLoginResponse):
-		return fmt.Sprintf("%s takes no password for user %q without encryption; set %s to required or stricter",
-			server, e.User, tlsMode)
+		return fmt.Sprintf("%s takes no password for user %q without encryption", server, e.User),
+			"set " + tlsMode + " to required or stricter"
 	case isClearText(e.Err):
-		return fmt.Sprintf("%s asks for the password of user %q in clear text, on a connection without TLS; "+
-			"set %s to verify-identity, or create the account with caching_sha2_password", server, e.User, tlsMode)
+		return fmt.Sprintf("%s asks for the password of user %q in clear text, on a connection without TLS", server, e.User),
+			"set " + tlsMode + " to verify-identity, or create the account with caching_sha2_password"
 	case named:
-		return fmt.Sprintf("%s requires the unsupported plugin %s for user %q; "+
-			"create an account with CREATE USER ... IDENTIFIED WITH caching_sha2_password", server, plugin, e.User)
+		return fmt.Sprintf("%s requires the unsupported plugin %s for user %q", server, plugin, e.User),
+			"create an account with CREATE USER ... IDENTIFIED WITH caching_sha2_password"
 	case errors.As(e.Err, &dns):
-		return fmt.Sprintf("MySQL host %q cannot be found: %s; check %s", dns.Name, dns.Err, address)
+		return fmt.Sprintf("MySQL host %q cannot be found: %s", dns.Name, dns.Err), "check " + address
 	case errors.Is(e.Err, fs.ErrNotExist):
-		return fmt.Sprintf("the MySQL socket %q does not exist; start the server or correct %s", e.Address, address)
+		return fmt.Sprintf("the MySQL socket %q does not exist", e.Address), "start the server or correct " + address
 	case errors.Is(e.Err, syscall.ECONNREFUSED):
-		return fmt.Sprintf("nothing listens at the MySQL address %s (connection refused); "+
-			"start the server or correct %s", e.Address, address)
+		return fmt.Sprintf("nothing listens at the MySQL address %s (connection refused)", e.Address),
+			"start the server or correct " + address
 	case isNoTLS(e.Err):
-		return fmt.Sprintf("%s offers no TLS but %s demands it; "+
-			"enable TLS on the server or set %[2]s to preferred or disabled", server, tlsMode)
+		return server + " offers no TLS but " + tlsMode + " demands it",
+			"enable TLS on the server or set " + tlsMode + " to preferred or disabled"
 	case isTimeout(e.Err):
-		return fmt.Sprintf("%s does not answer in time; check the server, any firewall, and %s", server, address)
+		return server + " does not answer in time", "check the server, any firewall, and " + address
 	case inHandshake && (e.mysql57 || strings.Contains(e.Err.Error(), "protocol version")):
-		return fmt.Sprintf("%s fails the TLS handshake: %v; if it lacks TLS 1.2, as old builds of MySQL 5.7 do, "+
-			"upgrade it or set %s to disabled", server, e.Err, tlsMode)
+		return fmt.Sprintf("%s fails the TLS handshake: %v", server, e.Err),
+			"if it lacks TLS 1.2, as old builds of MySQL 5.7 do, upgrade it or set " + tlsMode + " to disabled"
 	case inHandshake && strings.Contains(e.Err.Error(), "tls: "):
-		return fmt.Sprintf("%s fails the TLS handshake: %v; check its tls_version and ssl_cipher", server, e.Err)
+		return fmt.Sprintf("%s fails the TLS handshake: %v", server, e.Err), "check its tls_version and ssl_cipher"
 	case inHandshake, errors.Is(e.Err, mysql.ErrBadConn):
-		return fmt.Sprintf("%s ends the connection during the login; check its error log, init_connect and %s",
-			server, address)
+		return server + " ends the connection during the login", "check its error log, init_connect and " + address
 	}
-	return fmt.Sprintf("%s cannot be reached: %v; check %s and that the server is running", server, e.Err, address)
+	return fmt.Sprintf("%s cannot be reached: %v", server, e.Err), "check " + address + " and that the server is running"
 }
 
 // refusal describes the server's error response to the login.
-func (e *ConnectError) refusal(my *mysql.MyError) string {
+func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 	message, refuses := redact.Text(my.Message, e.password, e.User), fmt.Sprintf("refuses user %q: ", e.User)
 	switch my.Code {
 	case mysql.ER_ACCESS_DENIED_ERROR:
 		if strings.Contains(e.password, "X-Amz-Signature=") { // an IAM token
-			return refuses + message + "; check that the IAM policy allows rds-db:connect for this user and region, " +
+			return refuses + message, "check that the IAM policy allows rds-db:connect for this user and region, " +
 				"and that the account is IDENTIFIED WITH AWSAuthenticationPlugin"
 		}
-		return refuses + message + "; check source.user and " + cmp.Or(e.passwordKey, "source.password") +
-			", and " + e.requirements()
+		return refuses + message,
+			"check source.user and " + cmp.Or(e.passwordKey, "source.password") + ", and " + e.requirements()
+	case codePluginNotLoaded: // 8.4 turns mysql_native_password off, and can respond so for an unknown user too
+		return refuses + message, "check source.user, and move the account to the default plugin with"
 	case codeAccountLocked:
-		return refuses + "the account is locked; unlock it with ALTER USER ... ACCOUNT UNLOCK"
+		return refuses + "the account is locked", "unlock it with ALTER USER ... ACCOUNT UNLOCK"
 	case codePasswordExpired:
-		return refuses + "the password has expired; set a new one with ALTER USER ... IDENTIFIED BY"
+		return refuses + "the password has expired", "set a new one with ALTER USER ... IDENTIFIED BY"
 	case codeTLSRequired:
-		return "accepts encrypted connections only; set source.tls.mode to required or stricter"
+		return "accepts encrypted connections only", "set source.tls.mode to required or stricter"
 	case codeHostNotAllowed:
-		return "has no account for this host: " + message + "; create one with CREATE USER"
+		return "has no account for this host: " + message, "create one with CREATE USER"
 	case codeHostBlocked:
-		return "blocks this host after many failed connections; " +
+		return "blocks this host after many failed connections",
 			"unblock it with TRUNCATE TABLE performance_schema.host_cache"
 	case codeOfflineMode:
-		return "is in offline mode; run SET GLOBAL offline_mode = OFF when maintenance is over"
+		return "is in offline mode", "run SET GLOBAL offline_mode = OFF when maintenance is over"
 	case mysql.ER_USER_LIMIT_REACHED, mysql.ER_TOO_MANY_USER_CONNECTIONS:
-		return refuses + message + "; raise that limit with ALTER USER ... WITH"
+		return refuses + message, "raise that limit with ALTER USER ... WITH"
 	case mysql.ER_CON_COUNT_ERROR:
-		return "has no connection left (max_connections); close some or raise the limit"
+		return "has no connection left (max_connections)", "close some or raise the limit"
 	}
-	return fmt.Sprintf("refuses the connection: error %d: %s; see the server's error log", my.Code, message)
+	return fmt.Sprintf("refuses the connection: error %d: %s", my.Code, message), "see the server's error log"
 }
 
 // requirements names what an account can require besides the password. The server does not say which check failed.
@@ -156,7 +176,8 @@ func (e *ConnectError) Lasting() bool {
 	switch {
 	case errors.As(e.Err, &my):
 		switch my.Code {
-		case mysql.ER_ACCESS_DENIED_ERROR, codeAccountLocked, codePasswordExpired, codeTLSRequired, codeHostNotAllowed:
+		case mysql.ER_ACCESS_DENIED_ERROR, codeAccountLocked, codePasswordExpired, codeTLSRequired, codeHostNotAllowed,
+			codePluginNotLoaded:
 			return true
 		}
 		return false

@@ -70,3 +70,8 @@ func LimitQueries(d time.Duration) string {
 	return fmt.Sprintf("SET /*!50708 max_execution_time = %d */ /*M! max_statement_time = %g */",
 		d.Milliseconds(), d.Seconds())
 }
+
+// LimitLockWaits returns the statement that bounds each wait for a locked table. d is in whole seconds.
+func LimitLockWaits(d time.Duration) string {
+	return fmt.Sprintf("SET lock_wait_timeout = %d", d/time.Second)
+}

@@ -73,7 +73,8 @@ func readVariables(query Query) (variables, error) {
  'binlog_expire_logs_auto_purge', 'binlog_space_limit', 'aurora_version', 'aad_auth_only', 'sync_binlog', 'port',
  'gtid_domain_id', 'wsrep_gtid_mode', 'wsrep_gtid_domain_id', 'wsrep_node_name', 'wsrep_forced_binlog_format',
  'binlog_storage_engine', 'replicate_events_marked_for_skip', 'replicate_do_db', 'replicate_ignore_db',
- 'replicate_do_table', 'replicate_ignore_table', 'replicate_wild_do_table', 'replicate_wild_ignore_table')`)
+ 'replicate_do_table', 'replicate_ignore_table', 'replicate_wild_do_table', 'replicate_wild_ignore_table',
+ 'azure_server_name', 'partial_revokes')`)
 	if err != nil {
 		return nil, fmt.Errorf("reading the global variables: %w", err)
 	}
@@ -102,6 +103,9 @@ func (v variables) spell(statement string) string {
 	}
 	return strings.NewReplacer(" REPLICA", " SLAVE", "replica_", "slave_").Replace(statement)
 }
+
+// MariaDB reports whether the server is MariaDB.
+func (r *Report) MariaDB() bool { return r.vars.mariaDB() }
 
 // Persist returns a SET PERSIST statement in the form that this server takes.
 func (r *Report) Persist(statement string) string { return persist(statement, r.vars.persists()) }

@@ -23,6 +23,8 @@ type Retention struct {
 	SizeLimit int64
 	// Denied is set on RDS if the account may not read the setting.
 	Denied bool
+	// Unless says when the server ignores Age, which its variables do not show. It is empty for most servers.
+	Unless string
 
 	rds, inDays, noPersist bool
 }
@@ -79,7 +81,10 @@ func retentionOf(vars variables, query Query) (Retention, error) {
 	r := Retention{SizeLimit: vars.number("binlog_space_limit"), noPersist: !vars.persists()}
 	r.inDays = mysqlsession.IsMySQL57(vars["version"])
 	seconds, days := vars.number("binlog_expire_logs_seconds"), vars.number("expire_logs_days")
-	azure := strings.Contains(vars["version"], "azure") || vars["aad_auth_only"] != ""
+	azure := strings.Contains(vars["version"], "azure") || vars["aad_auth_only"] != "" || vars["azure_server_name"] != ""
+	if azure {
+		r.Unless = "Azure ignores this setting while accelerated logs are on"
+	}
 	const external = ": MySQL purges nothing by age, but a managed service or a scheduled job may"
 	switch {
 	case azure && seconds == 0:
@@ -126,5 +131,9 @@ func (r Retention) Extend(age time.Duration) (remedy, statement string) {
 	if r.inDays { // the server refuses to have both set
 		name, value = "expire_logs_days", strconv.Itoa(int(age/day))
 	}
-	return SetVariable(name, value), persist(fmt.Sprintf("SET PERSIST %s = %s;", name, value), !r.noPersist)
+	remedy = SetVariable(name, value)
+	if r.Unless != "" {
+		remedy += "; " + r.Unless
+	}
+	return remedy, persist(fmt.Sprintf("SET PERSIST %s = %s;", name, value), !r.noPersist)
 }

@@ -8,6 +8,8 @@ package servercheck
 import (
 	"strings"
 	"time"
+
+	"outbox-relay/internal/problem"
 )
 
 // Severity says what the relay does about a Finding. A higher value is worse, and the relay reads the server whose
@@ -52,12 +54,12 @@ const (
 	View              = "view"
 )
 
-// Hint returns the remedy with its commands.
-func (f Finding) Hint() string {
-	if len(f.Commands) == 0 {
-		return f.Remedy
+// Steps returns the remedy with its commands.
+func (f Finding) Steps() problem.Steps {
+	if f.Remedy == "" {
+		return nil
 	}
-	return f.Remedy + ": " + strings.Join(f.Commands, " ")
+	return problem.Steps{problem.Run(problem.Fix, f.Remedy, strings.Join(f.Commands, " "))}
 }
 
 // Worst returns the first of the most severe findings.
@@ -98,9 +100,9 @@ type Report struct {
 	applying bool // a Galera node may have transactions of its cluster to come
 }
 
-// Inspect checks a server's settings, filters and replication. An error means that the server did not respond.
-func Inspect(query Query, o Options) (*Report, error) {
-	r := &Report{options: o}
+// InspectAccount returns a report without findings. It has only what a GRANT depends on.
+func InspectAccount(query Query) (*Report, error) {
+	r := &Report{}
 	var err error
 	if r.vars, err = readVariables(query); err != nil {
 		return nil, err
@@ -108,6 +110,16 @@ func Inspect(query Query, o Options) (*Report, error) {
 	if r.Account, err = readAccount(query); err != nil {
 		return nil, err
 	}
+	return r, nil
+}
+
+// Inspect checks a server's settings, filters and replication. An error means that the server did not respond.
+func Inspect(query Query, o Options) (*Report, error) {
+	r, err := InspectAccount(query)
+	if err != nil {
+		return nil, err
+	}
+	r.options = o
 	r.Group = strings.ToLower(r.vars["group_replication_group_name"])
 	r.options.Primary = o.Primary && !r.readOnly()
 	r.checkSettings()

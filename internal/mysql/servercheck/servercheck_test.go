@@ -105,6 +105,7 @@ func TestManagedServersDoNotKeepBinlogsForEver(t *testing.T) {
 		"RDS one day":   {rds, []Row{{"value": "24"}}, true, day, "'binlog retention hours', 72"},
 		"RDS hidden":    {rds, nil, false, 0, "rds_set_configuration"},
 		"Azure default": {variables{"version": "8.0.40-azure", seconds: "0"}, nil, true, 0, seconds},
+		"Azure by name": {variables{"azure_server_name": "db", seconds: "0"}, nil, true, 0, seconds},
 		"no auto purge": {variables{"binlog_expire_logs_auto_purge": off, seconds: "60"}, nil, false, 0, seconds},
 	} {
 		got, err := ReadRetention(func(statement string) (rows []Row, err error) {
@@ -119,7 +120,10 @@ func TestManagedServersDoNotKeepBinlogsForEver(t *testing.T) {
 			}
 			return c.config, nil
 		})
-		_, remedy := got.Extend(3 * day)
+		advice, remedy := got.Extend(3 * day)
+		if strings.Contains(advice, "accelerated logs") != strings.HasPrefix(name, "Azure") {
+			t.Errorf("%s: the advice is %q", name, advice)
+		}
 		if err != nil || got.Known != c.known || got.Age != c.age || !strings.Contains(remedy, c.remedy) {
 			t.Errorf("%s: got %+v, %q, %v", name, got, remedy, err)
 		}

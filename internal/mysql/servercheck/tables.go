@@ -33,6 +33,29 @@ func (t Table) GrantTarget() string {
 
 var likeEscapes = strings.NewReplacer(`\`, `\\`, "_", `\_`)
 
+// PartialRevokes says why a grant on a pattern can have no effect.
+const PartialRevokes = "with partial_revokes=ON, the server takes a pattern in a GRANT for one database's name"
+
+// IgnoresPatternGrant reports whether a grant on the table's GrantTarget would not cover it.
+func (r *Report) IgnoresPatternGrant(t Table) bool {
+	return wildcard.Is(t.Schema) && r.vars["partial_revokes"] == on
+}
+
+// GrantWithoutPattern returns the remedy and the statements for a server that IgnoresPatternGrant.
+func (r *Report) GrantWithoutPattern() (remedy string, statements []string) {
+	return "grant SELECT on each database by name, or on all but the system's", []string{
+		"GRANT SELECT ON *.* TO " + r.Account + ";", "REVOKE SELECT ON mysql.* FROM " + r.Account + ";",
+	}
+}
+
+// PatternDenied reports whether the account could not read a new table of the pattern. It asks for one that does not
+// exist: the server checks the privileges first.
+func PatternDenied(query Query, t Table) bool {
+	fill := strings.NewReplacer(string(wildcard.Any), "probe0").Replace
+	_, err := query("SELECT 1 FROM " + sqlname.Quote(fill(t.Schema)) + "." + sqlname.Quote(fill(t.Name)) + " LIMIT 0")
+	return mysqlconn.TableDenied(err)
+}
+
 // Names of the findings for a table that was not found.
 const (
 	TableMissing = "table missing" // it does not exist
@@ -81,6 +104,10 @@ func (r *Report) notListed(query Query, t Table) (Finding, error) {
 	}
 	if t.isPattern() {
 		hidden.Detail = fmt.Sprintf("no table that the user may see matches %s", t)
+		if r.IgnoresPatternGrant(t) {
+			hidden.Detail += "; " + PartialRevokes
+			hidden.Remedy, hidden.Commands = r.GrantWithoutPattern()
+		}
 		return hidden, nil
 	}
 	_, err := query("SELECT 1 FROM " + t.GrantTarget() + " LIMIT 0")
@@ -91,7 +118,7 @@ func (r *Report) notListed(query Query, t Table) (Finding, error) {
 		return Finding{
 			Name: TableMissing, Severity: Warning, Detail: fmt.Sprintf("there is no such table as %s", t),
 			Remedy: "correct the name in the configuration, or create the table; " +
-				"after a rename, only from: snapshot publishes the rows written since",
+				"after a rename, give the rule the new name and reload",
 		}, nil
 	}
 	return Finding{}, err

@@ -14,6 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/credentials/processcreds"
+	"github.com/aws/aws-sdk-go-v2/credentials/stscreds"
 	"github.com/aws/aws-sdk-go-v2/feature/rds/auth"
 	"github.com/aws/smithy-go/logging"
 
@@ -105,6 +106,10 @@ func checkFileSizes() error {
 	return nil
 }
 
+// roleSession names a web identity's session, unless the user has. The SDK would make up a new name at each refresh,
+// and MSK refuses to renew a login under another name.
+const roleSession = "outbox-relay"
+
 // load keeps credentials that expire, which the SDK renews. Others are read each time, so their file can be rotated.
 func (a *AWS) load(ctx context.Context, region string) (identity, error) {
 	if kept, found := a.renewing.Load(region); found {
@@ -116,6 +121,9 @@ func (a *AWS) load(ctx context.Context, region string) (identity, error) {
 	sdk, err := awsconfig.LoadDefaultConfig(ctx,
 		awsconfig.WithRegion(region), awsconfig.WithSharedConfigProfile(a.settings.Profile),
 		awsconfig.WithLogger(logging.Nop{}),
+		awsconfig.WithWebIdentityRoleCredentialOptions(func(o *stscreds.WebIdentityRoleOptions) {
+			o.RoleSessionName = cmp.Or(o.RoleSessionName, roleSession)
+		}),
 		awsconfig.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) { o.ExpiryWindow = 2 * time.Minute }))
 	if err != nil {
 		return identity{}, err

@@ -94,6 +94,24 @@ func (s List) Add(l Loss, now time.Time) List {
 	}
 }
 
+// AddAs is Add for a loss that operators already know by an id. The loss that covers it has that id until it grows.
+func (s List) AddAs(id string, l Loss, now time.Time) List {
+	out := s.Add(l, now)
+	i := slices.IndexFunc(out, func(changed Loss) bool { return changed.Reason == l.Reason && !s.Has(changed.ID) })
+	if i >= 0 && id != "" && !out.Has(id) {
+		out[i].ID = id
+	}
+	return out
+}
+
+// ExpectedID returns the id that Add gives l if it merges it with no other, or "" if that depends on the time.
+func (l Loss) ExpectedID() string {
+	if l.To.IsZero() {
+		return ""
+	}
+	return List{}.Add(l, l.To)[0].ID
+}
+
 // Without returns the list without the loss of that id.
 func (s List) Without(id string) List {
 	return slices.DeleteFunc(slices.Clone(s), func(l Loss) bool { return l.ID == id })
@@ -221,3 +239,14 @@ func (l Loss) VerifyCommand() string {
 
 // Since returns From, or a time before all rows if that is unknown.
 func (l Loss) Since() time.Time { return cmp.Or(l.From, time.Unix(0, 0)).UTC() }
+
+// Explains reports whether other is what the audit has found of l, a loss of binlogs.
+func (l Loss) Explains(other Loss) bool {
+	return l.OfBinlogs() && (other.Reason == Audit || other.Reason == Unaudited) &&
+		!other.From.Before(l.From) && !other.From.After(l.To)
+}
+
+// OfBinlogs reports whether binlogs are gone, for the audit as well as for the relay.
+func (l Loss) OfBinlogs() bool {
+	return l.Reason == Purged || l.Reason == BinlogReset || l.Reason == OtherServer
+}

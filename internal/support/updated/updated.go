@@ -1,4 +1,5 @@
-// Package updated lists the outbox rows whose event the binlog shows as an UPDATE, which is not published.
+// Package updated lists the outbox rows whose event the binlog shows as an UPDATE, which is not published. Skipped rows
+// are listed in the same way, with their poison reasons.
 package updated
 
 import (
@@ -30,6 +31,8 @@ const (
 	NewKey       Reason = "new_key"
 	Placeholder  Reason = "placeholder"
 	PendingAgain Reason = "pending_again"
+	// FilledLater is a guess, so its rows have a list of their own.
+	FilledLater Reason = "filled_later"
 )
 
 var reasonTexts = map[Reason]string{
@@ -99,24 +102,25 @@ func (n *Notice) FirstIDs() []string {
 	return first
 }
 
-// Message says what happened, and to which rows.
-func (n *Notice) Message() string {
-	rows := fmt.Sprintf("%d rows", n.Count())
-	if n.Count() == 1 {
-		rows = "1 row"
-	}
-	rows += " of " + cmp.Or(n.Table, "other tables")
+// Named returns the count, the table and the first ids.
+func (n *Notice) Named() string {
+	rows := quote.Count(n.Count(), "row") + " of " + cmp.Or(n.Table, "other tables")
 	if ids := n.FirstIDs(); len(ids) > 0 {
 		if n.Count() > int64(len(ids)) {
 			ids = append(ids, "...")
 		}
 		rows += fmt.Sprintf(" (%s %s)", cmp.Or(strings.Join(n.Key, "/"), "id"), strings.Join(ids, ", "))
 	}
+	return rows
+}
+
+// Message says what happened to updated rows, and to which.
+func (n *Notice) Message() string {
 	var reasons []string
 	for _, r := range n.Reasons {
 		reasons = append(reasons, cmp.Or(reasonTexts[r], string(r)))
 	}
-	text := fmt.Sprintf("an UPDATE of %s was not published; it %s", rows, strings.Join(reasons, ", or "))
+	text := fmt.Sprintf("an UPDATE of %s was not published; it %s", n.Named(), strings.Join(reasons, ", or "))
 	if n.Unlisted > 0 {
 		text += fmt.Sprintf("; the ids of %d are not stored, so retention keeps all rows", n.Unlisted)
 	}
@@ -173,7 +177,10 @@ func (l List) clone() List {
 }
 
 // With returns the list with more findings.
-func (l List) With(found []Finding, now time.Time) List {
+func (l List) With(found []Finding, now time.Time) List { return l.WithAtMost(MaxRows, found, now) }
+
+// WithAtMost is With for a list that keeps fewer ids.
+func (l List) WithAtMost(maxIDs int, found []Finding, now time.Time) List {
 	l = l.clone()
 	var rows, size int
 	for _, n := range l {
@@ -190,7 +197,7 @@ func (l List) With(found []Finding, now time.Time) List {
 			l = append(l, Notice{Table: f.Table, Since: now.UTC(), Key: f.Key, IDs: map[string]int64{}})
 		}
 		n := &l[l.index(f.Table)]
-		if n.add(f, rows < MaxRows && size+len(f.ID) <= maxBytes) {
+		if n.add(f, rows < maxIDs && size+len(f.ID) <= maxBytes) {
 			rows++
 			size += len(f.ID)
 		}

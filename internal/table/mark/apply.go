@@ -29,11 +29,14 @@ func (r *Refusals) Warn(log *slog.Logger, table binlog.TableName, key string, ca
 	}
 }
 
-// apply writes the outcomes of a batch. It is idempotent. It reports whether it left rows alone because they, or their
-// table, are no longer what was published.
-func (w *writer) apply(ctx context.Context, b *batch) (changed bool, err error) {
+// apply writes the outcomes of a batch. It is idempotent. It reports whether it left rows alone because they are no
+// longer what was published. It also reports whether it found their table.
+func (w *writer) apply(ctx context.Context, b *batch) (changed, exists bool, err error) {
 	began := time.Now()
 	write := func(t *Table) error {
+		if len(b.Rows) == 0 {
+			return nil
+		}
 		changed = slices.ContainsFunc(t.keyNames(), func(name string) bool { return nameIndex(b.Key, name) < 0 })
 		if changed {
 			return nil
@@ -50,15 +53,15 @@ func (w *writer) apply(ctx context.Context, b *batch) (changed bool, err error) 
 		}
 		return nil
 	}
-	exists, err := w.withTable(ctx, b.Table, write)
+	exists, err = w.withTable(ctx, b.Table, write)
 	if err == nil && changed { // perhaps only a column's type has changed
 		delete(w.tables, b.Table)
 		exists, err = w.withTable(ctx, b.Table, write)
 	}
 	if err != nil {
-		return false, err
+		return false, false, err
 	}
-	return changed || !exists, w.rest(ctx, began, 0)
+	return changed && exists, exists, w.rest(ctx, began, 0)
 }
 
 // applyStepwise is applyGroup, except that one row does not stop the others if the server cannot print its values or

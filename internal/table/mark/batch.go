@@ -6,11 +6,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/router"
 )
 
 // A batch has at most so many rows, and ends with the row that exceeds so many bytes.
@@ -26,8 +28,9 @@ type batch struct {
 	Columns []summedColumn   `json:"columns"`
 	Rows    []*row           `json:"rows"`
 
-	source *event.Table
-	bytes  int
+	source    *event.Table
+	bytes     int
+	committed time.Time // the first row, if it is from the binlog
 }
 
 // summedColumn is a column as it was when the rows were read.
@@ -60,6 +63,38 @@ func newBatch(t *event.Table, key []string) *batch {
 		}
 	}
 	return b
+}
+
+// compareRecordOnly leaves out of b's checksums the columns that no record is made from. A migration may fill those at
+// any time, and a row with the same key and record is as good as the published one.
+func (o *Options) compareRecordOnly(b *batch) {
+	if o.Routes == nil {
+		return
+	}
+	routes, err := router.New(*o.Routes)
+	if err != nil {
+		return
+	}
+	binding, err := o.bind(routes, b.source)
+	if err != nil {
+		return
+	}
+	for i := range b.Columns {
+		if !binding.Reads(i) && !b.source.Columns[i].PrimaryKey {
+			b.Columns[i].Form = ""
+		}
+	}
+}
+
+// printedBy returns the columns of a row as the server of t prints them. MySQL 5.7 has another text for some JSON
+// numbers, and the row may be from before an upgrade.
+func printedBy(t *Table, source *event.Table) *event.Table {
+	printed := *source
+	printed.Columns = slices.Clone(source.Columns)
+	for i := range printed.Columns {
+		printed.Columns[i].MySQL57 = t.Described.MySQL57
+	}
+	return &printed
 }
 
 func nameOf(t *event.Table) binlog.TableName { return binlog.TableName{Schema: t.Schema, Name: t.Name} }

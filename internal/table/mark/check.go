@@ -5,43 +5,45 @@ import (
 	"fmt"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 )
 
-// Finding is the result of checking one table.
-type Finding struct {
-	Table    binlog.TableName
-	Err      error    // why its policy cannot be carried out; the rest is then empty
-	Effect   string   // what happens to its rows
-	Warnings []string // what works, but perhaps not as expected
-}
-
 // Check tests, without changing a row, whether the policy of each existing table can be carried out.
-func (rules Rules) Check(ctx context.Context, finder primary.Finder) (findings []Finding, err error) {
+func (rules Rules) Check(ctx context.Context, finder primary.Finder) (results []checks.Result, err error) {
 	w := newWriter(&Options{Rules: rules, Primary: finder})
 	defer w.close()
 	if err := w.connect(ctx); err != nil {
 		return nil, err
 	}
 	tables, err := rules.Tables(ctx, w.session.Conn, w.session.FoldCase)
-	for _, name := range tables {
+	for i, name := range tables {
 		t, err := rules.Describe(ctx, w.session.Conn, name, w.session.FoldCase)
 		if mysqlconn.TableMissing(err) {
 			continue
 		}
-		f := Finding{Table: name, Err: err}
+		var warnings []string
 		if err == nil {
-			if f.Warnings, f.Err = t.Check(ctx, w.session); f.Err == nil {
-				f.Effect = t.effect()
-			}
+			warnings, err = t.Check(ctx, w.session)
 		}
-		findings = append(findings, f)
+		if err != nil {
+			results = append(results, checks.Failure(checks.Table, name.String(), err))
+			continue
+		}
+		effect := t.effect()
+		if i < costedTables {
+			effect += t.binlogCost(ctx, w.session.Conn)
+		}
+		results = append(results, checks.New(checks.OK, checks.Table, name.String(), effect))
+		for _, warning := range warnings {
+			results = append(results, checks.New(checks.Warning, checks.Table, name.String(), warning))
+		}
 	}
-	return findings, err
+	return results, err
 }
 
 func (t *Table) effect() string {
@@ -99,7 +101,7 @@ func (t *Table) Check(ctx context.Context, s *primary.Session) (warnings []strin
 	}
 	if t.Policy.MinimalRowImage {
 		if err := s.UseImage(ctx, true); err != nil {
-			return nil, err
+			return nil, t.advise(err)
 		}
 		warnings = append(warnings, "with minimal_row_image, other binlog readers see only the key and the changed "+
 			"columns of the relay's UPDATEs and DELETEs; unset it if one of them needs whole rows")
@@ -115,10 +117,11 @@ func (t *Table) update(set, where string) string {
 func (t *Table) advise(err error) error {
 	archive, archived := t.Policy.ArchiveOf(t.Name)
 	switch {
-	case mysqlconn.TableDenied(err):
-		return fmt.Errorf(`%w; "outbox-relay config grants" prints the privileges`, err)
+	case mysqlconn.Denied(err):
+		return problem.Wrap(err, problem.Grants())
 	case archived && mysqlconn.TableMissing(err):
-		return fmt.Errorf("%w; run CREATE TABLE %s LIKE %s", err, sqlname.QuoteTable(archive), sqlname.QuoteTable(t.Name))
+		create := "CREATE TABLE " + sqlname.QuoteTable(archive) + " LIKE " + sqlname.QuoteTable(t.Name) + ";"
+		return problem.Wrap(err, problem.Run(problem.Fix, "create the archive with", create))
 	case archived && mysqlconn.StatementWrong(err):
 		return fmt.Errorf("%w; the archive %s needs every column of the table", err, archive)
 	}

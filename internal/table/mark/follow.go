@@ -42,6 +42,10 @@ type follower struct {
 	tables  map[*event.Table]*followedTable
 	evident Classifier // nil before the first unlisted failure
 
+	// What span.Passed and span.Waiting were at the start.
+	passed   *gtid.Set
+	unpassed []binlog.TableName
+
 	read    *gtid.Set // done, plus the transactions whose rows are in batches
 	micros  int64     // commit time of the last transaction with rows
 	batches []*batch
@@ -59,6 +63,8 @@ type follower struct {
 type followedTable struct {
 	binding *router.Binding // nil if the columns do not fit the rules
 	key     []string
+	columns []summedColumn
+	printed *event.Table // the columns as the server that is written to prints them
 }
 
 // advance moves the follower's progress into the ledger, as far as the relay's position. mu must be held.
@@ -70,13 +76,18 @@ func (m *Marker) advance(position *gtid.Set) {
 	if c.span != m.ledger.open() {
 		position = c.span.Published
 	}
-	marked := gtid.Intersect(c.done, position)
-	if c.span.Marked.ContainsSet(marked) {
-		return
-	}
-	marked.AddSet(c.span.Marked)
-	if columns, err := c.reader.Columns(marked); err == nil {
+	done, waiting := m.finished()
+	marked := gtid.Intersect(done, position)
+	if !c.span.Marked.ContainsSet(marked) {
+		marked.AddSet(c.span.Marked)
+		columns, err := c.reader.Columns(marked)
+		if err != nil {
+			return
+		}
 		c.span.advance(marked, columns)
+		m.dirty = true
+	}
+	if (c.span.Passed != nil || waiting != nil) && c.span.pass(gtid.Intersect(c.done, position), waiting) {
 		m.dirty = true
 	}
 }
@@ -87,6 +98,9 @@ func (m *Marker) restartFollower() {
 		m.advance(m.ledger.open().Published)
 		m.cursor.cancel()
 		m.cursor = nil
+	}
+	for _, t := range m.waiting {
+		t.dropRows()
 	}
 	async.Notify(m.wakeFollower)
 }
@@ -130,9 +144,13 @@ func (m *Marker) followOldest(ctx context.Context, skipGap bool) error {
 	if m.cursor == nil { // restarted
 		return nil
 	}
+	_, waiting := m.finished()
 	m.restartFollower()
-	if err == nil {
-		m.ledger.Spans = slices.Delete(m.ledger.Spans, 0, 1)
+	if err == nil && waiting != nil {
+		f.span.Passed, f.span.Waiting = f.span.Published, waiting
+		m.dirty = true
+	} else if err == nil {
+		m.ledger.Spans = slices.DeleteFunc(m.ledger.Spans, func(s *span) bool { return s == f.span })
 		m.dirty = true
 	}
 	return cmp.Or(unreachable, err)
@@ -145,13 +163,18 @@ func (m *Marker) newFollower(skipGap bool, cancel func()) (*follower, error) {
 	if m.login == nil {
 		return nil, nil
 	}
-	s := m.ledger.Spans[0]
+	for _, t := range m.waiting {
+		t.from = nil
+		t.dropRows()
+	}
+	s := m.nextSpan()
 	rules, err := selectingRouter(s.Selectors)
 	if err != nil {
 		return nil, err
 	}
 	o := binlog.Options{
 		Login: *m.login, Addresses: []string{m.login.Address}, Start: s.Marked, Columns: s.Columns, Servers: m.servers,
+		CatchUps: m.o.CatchUps,
 		// The relay has already applied the configured policies.
 		IgnoreStatementWrites: true, SkipUnknownXA: true, ContinueDiverged: true, SkipGap: skipGap,
 	}
@@ -167,7 +190,7 @@ func (m *Marker) newFollower(skipGap bool, cancel func()) (*follower, error) {
 	w.primary = w.primary.ForRowsOf(*m.login)
 	return &follower{
 		cursor: m.cursor, m: m, closed: s != m.ledger.open(), writer: w, router: rules,
-		tables: map[*event.Table]*followedTable{}, read: s.Marked.Clone(),
+		tables: map[*event.Table]*followedTable{}, read: s.Marked.Clone(), passed: s.Passed, unpassed: s.Waiting,
 	}, nil
 }
 
@@ -290,9 +313,13 @@ func (f *follower) transaction(ctx context.Context, tx *binlog.Transaction) erro
 		f.m.oldest = time.UnixMicro(f.micros)
 		f.m.mu.Unlock()
 	}
+	again := f.passed != nil && f.passed.Contains(tx.GTID)
 	for {
 		if ok, err := tx.NextRow(&f.row); !ok {
 			return err
+		}
+		if again && !slices.Contains(f.unpassed, nameOf(f.row.Table)) {
+			continue
 		}
 		failure, due, err := f.outcome(tx)
 		if err == nil && due {
@@ -327,13 +354,16 @@ func (f *follower) add(ctx context.Context, failure string) error {
 	}
 	i := slices.IndexFunc(f.batches, func(b *batch) bool { return b.source == f.row.Table })
 	if i < 0 {
-		i, f.batches = len(f.batches), append(f.batches, newBatch(f.row.Table, t.key))
+		i, f.batches = len(f.batches), append(f.batches, f.newBatch(f.row.Table, t.key))
+		f.batches[i].Columns = t.columns
 	}
 	if f.rows == 0 {
 		f.began = time.Now()
 	}
 	b := f.batches[i]
-	r := f.id.identify(&f.row, b.Key)
+	printed := f.row
+	printed.Table = t.printed
+	r := f.id.identify(&printed, b.Key)
 	r.Failure = failure
 	b.Rows, b.bytes = append(b.Rows, r), b.bytes+f.row.Size
 	f.rows++
@@ -341,6 +371,10 @@ func (f *follower) add(ctx context.Context, failure string) error {
 		return f.startWriting(ctx)
 	}
 	return nil
+}
+
+func (f *follower) newBatch(source *event.Table, key []string) *batch {
+	return &batch{Table: nameOf(source), Key: key, source: source, committed: time.UnixMicro(f.micros)}
 }
 
 func (f *follower) matches(t *followedTable) bool {
@@ -351,24 +385,35 @@ func (f *follower) matches(t *followedTable) bool {
 	return outcome == router.Routed
 }
 
-// table returns nil for a table without an action.
+// table returns nil for a table without an action, and for one that waits and has yet to be described.
 func (f *follower) table(ctx context.Context, source *event.Table) (*followedTable, error) {
 	t, known := f.tables[source]
 	if known {
 		return t, nil
 	}
 	name := nameOf(source)
-	if policy, _ := f.m.o.Rules.PolicyOf(name, source.FoldCase); policy.Action != None {
+	if policy := f.m.o.policyOf(name, source.FoldCase); policy.Action != None {
 		if err := f.written(); err != nil {
 			return nil, err
 		}
-		t = &followedTable{}
-		t.binding, _ = f.router.Bind(source) // the relay has halted at such rows, and they were skipped
-		delete(f.writer.tables, name)        // its columns have changed
+		if f.leaveWaiting(f.newBatch(source, nil), nil) {
+			return nil, nil
+		}
+		all := newBatch(source, nil)
+		if !f.closed { // the rules of an earlier span may have read other columns
+			f.m.o.compareRecordOnly(all)
+		}
+		t = &followedTable{key: all.Key, columns: all.Columns, printed: source}
+		t.binding, _ = f.m.o.bind(f.router, source) // the relay has halted at such rows, and they were skipped
+		delete(f.writer.tables, name)               // its columns have changed
 		_, err := f.writer.withTable(ctx, name, func(now *Table) error {
-			t.key = now.keyNames()
+			t.key, t.printed = now.keyNames(), printedBy(now, source)
 			return nil
 		})
+		if f.writer.isTableError(ctx, err) {
+			f.leaveWaiting(f.newBatch(source, nil), err)
+			return nil, nil
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -424,7 +469,7 @@ func (f *follower) take() func(context.Context) error {
 	f.batches, f.rows = nil, 0
 	return func(ctx context.Context) error {
 		for _, b := range batches {
-			if err := f.m.write(ctx, f.writer, b); err != nil {
+			if err := f.write(ctx, b); err != nil {
 				return err
 			}
 		}

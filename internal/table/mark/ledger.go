@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/router"
@@ -47,6 +48,10 @@ type span struct {
 	Excluded *gtid.Set `json:"excluded"`
 	// Unlisted is nil unless Failed leaves out evident failures.
 	Unlisted *unlisted `json:"unlisted,omitempty"`
+	// Passed is ahead of Marked while tables cannot be marked, and otherwise nil. Only the rows of Waiting are unfinished
+	// in it. A release that ignores both writes the other rows again, which changes nothing.
+	Passed  *gtid.Set          `json:"passed,omitempty"`
+	Waiting []binlog.TableName `json:"waiting,omitempty"`
 
 	overflow map[gtid.GTID]gtid.Range // the newest part of Excluded, for each GTID without its number
 }
@@ -73,7 +78,7 @@ func (rules Rules) selectors() []selector {
 }
 
 // loadLedger continues the ledger of c. If c was moved or the rules have changed, it starts a new span.
-func loadLedger(c *checkpoint.Checkpoint, selectors []selector) (*ledger, error) {
+func loadLedger(c *checkpoint.Checkpoint, selectors []selector, catchUps ...binlog.CatchUp) (*ledger, error) {
 	l := &ledger{}
 	if len(c.Marking) > 0 {
 		if err := json.Unmarshal(c.Marking, l); err != nil {
@@ -93,7 +98,11 @@ func loadLedger(c *checkpoint.Checkpoint, selectors []selector) (*ledger, error)
 			s.Begun = nil
 			return l, nil
 		}
-		l.forget(gtid.Minus(s.Published, c.GTIDSet))
+		lost := gtid.Minus(s.Published, c.GTIDSet)
+		for _, again := range catchUps { // their rows stay published
+			lost.Subtract(again.Passed)
+		}
+		l.forget(lost)
 	}
 	l.Spans = slices.DeleteFunc(l.Spans, func(s *span) bool { return s.doneAt(s.Marked) && len(s.Begun) == 0 })
 	start := c.GTIDSet.Clone()
@@ -123,6 +132,9 @@ func (l *ledger) open() *span { return l.Spans[len(l.Spans)-1] }
 func (l *ledger) forget(lost *gtid.Set) {
 	for _, s := range l.Spans {
 		s.Published, s.Marked = gtid.Minus(s.Published, lost), gtid.Minus(s.Marked, lost)
+		if s.Passed != nil {
+			s.Passed = gtid.Minus(s.Passed, lost)
+		}
 		s.dropFailures(func(id gtid.GTID, _ int) bool { return lost.Contains(id) })
 	}
 }
@@ -195,6 +207,21 @@ func (s *span) advance(marked *gtid.Set, columns json.RawMessage) {
 	s.Marked, s.Columns, s.Excluded = marked, columns, gtid.Minus(s.Excluded, marked)
 	s.Unlisted = s.Unlisted.without(marked)
 	s.dropFailures(func(id gtid.GTID, _ int) bool { return marked.Contains(id) })
+}
+
+// pass records that a follower has done some transactions, except for the rows of some tables. It reports whether that
+// is news.
+func (s *span) pass(done *gtid.Set, except []binlog.TableName) bool {
+	if s.Passed != nil && !done.ContainsSet(s.Passed) { // it is reading them again
+		return false
+	}
+	if len(except) == 0 {
+		done = nil
+	}
+	slices.SortFunc(except, binlog.TableName.Compare)
+	news := !slices.Equal(except, s.Waiting) || done != nil && !done.Equal(s.Passed)
+	s.Passed, s.Waiting = done, except
+	return news
 }
 
 func (s *span) dropFailures(drop func(id gtid.GTID, n int) bool) {

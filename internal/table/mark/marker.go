@@ -18,6 +18,8 @@ import (
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/table/trouble"
+	"outbox-relay/router"
 )
 
 // Options configure marking and retention.
@@ -25,12 +27,15 @@ type Options struct {
 	Rules    Rules
 	Primary  primary.Finder
 	RowLimit int64 // largest row that is read whole, in bytes
+	// Routes say which columns a record is made from. With nil, a row is compared in all its columns.
+	Routes *router.Options
 	// OpenReader opens a second binlog reader. It completes options that have only the server, the tables, the start
 	// and the policies. It is nil when polling, which marks its rows itself.
 	OpenReader func(binlog.Options) (*binlog.Reader, error)
 	Metrics    *Metrics
 	Logger     *slog.Logger
-	Audit      ReadBack // nil without the audit
+	Grants     trouble.Grants // may be nil
+	Audit      ReadBack       // nil without the audit
 	// Updated returns the rows that must not be deleted, because an UPDATE of them is not published. It may be nil.
 	Updated func() updated.List
 	// Earlier lets retention delete the rows of earlier rules. A session sets it with ReadHistory, if that is not nil.
@@ -40,6 +45,9 @@ type Options struct {
 	// nil. Fingerprint changes with everything else that they depend on.
 	Evident     func([]checkpoint.TopicSkip) Classifier
 	Fingerprint string
+	// CatchUps are those of the relay's reader, also the finished ones.
+	CatchUps []binlog.CatchUp
+	Renames  Renames // may be nil
 }
 
 // Marker marks or deletes the rows that one session of a relay publishes, and those that earlier ones left. Its
@@ -49,32 +57,39 @@ type Marker struct {
 	servers json.RawMessage        // for binlog.Options
 	skips   []checkpoint.TopicSkip // that the session applies
 
-	following, selecting task
-	wakeFollower         chan struct{}
-	wakeSelected         chan struct{}
+	following, selecting, retrying task
+
+	wakeFollower chan struct{}
+	wakeSelected chan struct{}
+	wakeWaiting  chan struct{}
+	unmarked     trouble.Tables // the errors of waiting
 
 	mu       sync.Mutex
 	ledger   *ledger
 	selected selection
+	waiting  map[binlog.TableName]*waitingTable
 	login    *mysqlconn.Login // of the server that the relay reads; nil before it has connected
 	cursor   *cursor          // nil while the binlog is not followed
 	dirty    bool             // the ledger has changed since State
 	oldest   time.Time        // commit time of the oldest transaction that may have unmarked rows; zero if unknown
 	warned   time.Time        // of abandoned rows
 
+	vanished map[binlog.TableName]time.Time // when tables with rows to mark were first found gone
+
 	unaudited *gtid.GTID // the transaction at which the follower waits for the audit, or nil
 }
 
 // New continues from a loaded checkpoint. It does no I/O.
 func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
-	l, err := loadLedger(c, o.Rules.selectors())
+	l, err := loadLedger(c, o.Rules.selectors(), o.CatchUps...)
 	if err != nil {
 		return nil, err
 	}
 	m := &Marker{
 		o: o, servers: c.Servers, skips: c.TopicSkips, ledger: l, selected: selection{ready: l.Selected.value},
-		following: task{o: o}, selecting: task{o: o},
-		wakeFollower: make(chan struct{}, 1), wakeSelected: make(chan struct{}, 1),
+		following: task{o: o}, selecting: task{o: o}, retrying: task{o: o},
+		wakeFollower: make(chan struct{}, 1), wakeSelected: make(chan struct{}, 1), wakeWaiting: make(chan struct{}, 1),
+		waiting: map[binlog.TableName]*waitingTable{}, vanished: map[binlog.TableName]time.Time{},
 	}
 	for _, s := range l.Spans {
 		if s.loadUnlisted(o.Fingerprint) {
@@ -98,6 +113,7 @@ func (m *Marker) Run(ctx context.Context, allowed func() bool) {
 	defer m.o.Metrics.marker.Store(nil)
 	var wg sync.WaitGroup
 	wg.Go(func() { m.following.run(ctx, allowed, m.follow) })
+	wg.Go(func() { m.retrying.run(ctx, allowed, m.retryWaiting) })
 	m.selecting.run(ctx, allowed, m.markSelected)
 	wg.Wait()
 }
@@ -192,17 +208,18 @@ func (m *Marker) Stored(position *gtid.Set) {
 }
 
 // Crowded reports whether publishing should wait for marking to catch up, because failed rows are piling up. It never
-// has to while marking fails or waits for the audit.
+// has to while marking fails, for any table, or waits for the audit.
 func (m *Marker) Crowded() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.ledger.failures() >= maxFailures/2 && m.following.err(1) == nil && m.behind() && !m.heldByAudit()
+	return m.ledger.failures() >= maxFailures/2 && m.following.err(1) == nil && len(m.waiting) == 0 &&
+		m.behind() && !m.heldByAudit()
 }
 
-// behind reports whether the stored checkpoint has binlog rows that may be unmarked. mu must be held.
+// behind reports whether the stored checkpoint has binlog rows that the follower has yet to pass. mu must be held.
 func (m *Marker) behind() bool {
 	s := m.ledger.open()
-	return len(m.ledger.Spans) > 1 || !s.doneAt(s.Marked) && (m.cursor == nil || !s.doneAt(m.cursor.done))
+	return m.nextSpan() != s || !s.doneAt(s.Marked) && (m.cursor == nil || !s.doneAt(m.cursor.done))
 }
 
 // Drain waits until all rows of the stored checkpoint are marked. It leaves those that wait for the audit, and gives
@@ -212,11 +229,15 @@ func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
 	for lastAllowed := time.Now(); ; {
 		m.mu.Lock()
 		done := len(m.selected.ready) == 0 && (m.login == nil || !m.behind() || m.heldByAudit())
+		waiting := len(m.waiting) > 0
 		m.mu.Unlock()
-		if done {
+		if done && !waiting {
 			return nil
 		}
-		if err := cmp.Or(m.following.err(attempts), m.selecting.err(attempts)); err != nil {
+		if err := cmp.Or(m.following.err(attempts), m.selecting.err(attempts), m.retrying.err(attempts)); err != nil {
+			return err
+		}
+		if err := m.unmarked.Err(attempts); done && err != nil {
 			return err
 		}
 		if allowed() {
@@ -231,7 +252,18 @@ func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
 }
 
 // Errors returns why the rows of the binlog, and those of a snapshot, cannot be marked at present.
-func (m *Marker) Errors() (ofBinlog, ofSnapshot error) { return m.following.err(1), m.selecting.err(1) }
+// Problems has the errors of single tables.
+func (m *Marker) Errors() (ofBinlog, ofSnapshot error) {
+	return cmp.Or(m.following.err(1), m.retrying.err(1)), m.selecting.err(1)
+}
+
+// Ineffective returns the errors of the waiting tables if one of them is ErrNoEffect, or else nil.
+func (m *Marker) Ineffective() error {
+	if err := m.unmarked.Err(1); errors.Is(err, ErrNoEffect) {
+		return err
+	}
+	return nil
+}
 
 // lag returns the age of the oldest transaction that waits. m may be nil.
 func (m *Marker) lag() time.Duration {
@@ -240,21 +272,25 @@ func (m *Marker) lag() time.Duration {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.oldest.IsZero() || !m.behind() {
-		return 0
+	var lag time.Duration
+	if !m.oldest.IsZero() && m.behind() {
+		lag = max(lag, time.Since(m.oldest))
 	}
-	return max(time.Since(m.oldest), 0)
+	for _, t := range m.waiting {
+		lag = max(lag, time.Since(t.oldest))
+	}
+	return lag
 }
 
-// write applies a batch.
-func (m *Marker) write(ctx context.Context, w *writer, b *batch) error {
-	changed, err := w.apply(ctx, b)
+// write applies a batch, and reports whether it found the table.
+func (m *Marker) write(ctx context.Context, w *writer, b *batch) (exists bool, _ error) {
+	changed, exists, err := w.apply(ctx, b)
 	if changed {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.abandon(reasonChanged, "table", b.Table.String())
 	}
-	return err
+	return exists, err
 }
 
 // abandon counts rows that will not be marked, and logs it at most once a minute. mu must be held.

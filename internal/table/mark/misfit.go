@@ -1,11 +1,10 @@
 package mark
 
-// MisfitError means that the columns of a table do not fit its settings.
-type MisfitError struct {
-	Cause, Remedy string
-}
+import (
+	"errors"
 
-// Misfit returns a *MisfitError.
-func Misfit(cause, remedy string) error { return &MisfitError{Cause: cause, Remedy: remedy} }
+	"outbox-relay/internal/problem"
+)
 
-func (e *MisfitError) Error() string { return e.Cause + "; " + e.Remedy }
+// Misfit returns the error of a table whose columns do not fit its settings.
+func Misfit(cause, remedy string) error { return problem.Wrap(errors.New(cause), problem.Do(remedy)) }

@@ -108,7 +108,7 @@ func (f *FailedRows) Finish(ctx context.Context, rows []RowVersion) (finished in
 		b.Rows, b.bytes = append(b.Rows, r.row), b.bytes+r.size
 	}
 	for _, b := range all {
-		if _, err := f.w.apply(ctx, b); err != nil {
+		if _, _, err := f.w.apply(ctx, b); err != nil {
 			return finished, err
 		}
 		left := len(b.Rows)

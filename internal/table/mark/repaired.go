@@ -17,6 +17,7 @@ type Repaired struct {
 	layouts map[*event.Table]*batch // nil for a table that is not marked
 	id      identifier
 	rows    []RowVersion
+	marked  int64
 	err     error
 }
 
@@ -62,8 +63,33 @@ func (r *Repaired) Mark(ctx context.Context) error {
 	if r == nil {
 		return nil
 	}
-	_, err := r.finisher.Finish(ctx, r.rows)
+	n, err := r.finisher.Finish(ctx, r.rows)
+	r.marked += int64(n)
+	r.Forget()
 	return cmp.Or(r.err, err)
+}
+
+// Forget drops the rows that wait for Mark.
+func (r *Repaired) Forget() {
+	if r != nil {
+		r.rows = nil
+	}
+}
+
+// Waiting returns how many rows wait for Mark.
+func (r *Repaired) Waiting() int {
+	if r == nil {
+		return 0
+	}
+	return len(r.rows)
+}
+
+// Marked returns how many rows were marked.
+func (r *Repaired) Marked() int64 {
+	if r == nil {
+		return 0
+	}
+	return r.marked
 }
 
 // Close closes the connection.

@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/trouble"
 )
 
 const (
@@ -31,6 +33,8 @@ type Cleaner struct {
 
 	complete map[binlog.TableName]time.Time // when each table was last scanned to its end
 	walks    map[binlog.TableName]*walk
+	rota     Rota
+	failing  trouble.Tables
 	replicas replicaWatch
 }
 
@@ -66,17 +70,24 @@ func (c *Cleaner) Run(ctx context.Context, allowed func() bool) {
 	})
 }
 
-// Err returns why the last pass failed or had to keep rows, or nil. Any goroutine may call it.
+// Problems returns the tables that cannot be cleaned. Any goroutine may call it.
+func (c *Cleaner) Problems() []problem.Problem {
+	return c.failing.Problems("cannot apply after_publish.retention to", "its expired rows are not deleted")
+}
+
+// Err returns why the last pass failed or had to keep rows, apart from Problems, or nil. Any goroutine may call it.
 func (c *Cleaner) Err() error {
 	err, undated := c.task.err(1), c.undated.Load()
 	switch {
 	case undated == nil:
 		return err
 	case err == nil:
-		return errors.New(*undated)
+		return problem.Wrap(errors.New(*undated), verifyUndated)
 	}
-	return fmt.Errorf("%w; %s", err, *undated)
+	return problem.Wrap(fmt.Errorf("%w; %s", err, *undated), verifyUndated)
 }
+
+var verifyUndated = problem.Run(problem.Find, "before you correct them, run", "outbox-relay verify --strict")
 
 // pass cleans the tables of rules, and their archives, until none has expired rows left.
 func (c *Cleaner) pass(ctx context.Context, rules Rules) error {
@@ -92,7 +103,7 @@ func (c *Cleaner) pass(ctx context.Context, rules Rules) error {
 			c.task.succeeded()
 		}
 		if !unfinished {
-			return err
+			return cmp.Or(err, c.failing.Err(1))
 		}
 	}
 }
@@ -111,6 +122,11 @@ func (c *Cleaner) round(ctx context.Context, rules Rules, first bool) (unfinishe
 		return false, err
 	}
 	c.forget(targets)
+	names := make([]binlog.TableName, len(targets))
+	for i, to := range targets {
+		names[i] = to.name
+	}
+	resting := c.rota.Resting(names)
 	var undated string
 	for _, to := range targets {
 		k := c.walks[to.name]
@@ -118,8 +134,10 @@ func (c *Cleaner) round(ctx context.Context, rules Rules, first bool) (unfinishe
 			k = &walk{}
 			c.walks[to.name] = k
 		}
-		if first || k.after != "" || time.Since(k.ended) >= c.interval {
+		if !resting[to.name] && (first || k.after != "" || time.Since(k.ended) >= c.interval) {
+			k.deleted = 0
 			c.takeTurn(ctx, w, to, k)
+			c.rota.Visited(to.name, k.deleted == 0 && k.after == "" && k.err == nil && !c.failing.Has(to.name))
 		}
 		if ctx.Err() != nil {
 			return false, ctx.Err()
@@ -150,12 +168,23 @@ func (c *Cleaner) takeTurn(ctx context.Context, w *writer, to target, k *walk) {
 		}
 		return s.run(ctx)
 	})
-	k.err = err
 	if ctx.Err() == nil && (err != nil || !exists) {
-		*k = walk{err: err, ended: time.Now(), pace: k.pace} // the key may have changed
+		*k = walk{ended: time.Now(), pace: k.pace} // the key may have changed
 	}
-	if err == nil && k.after == "" {
-		c.o.Metrics.retention.setLag(to.name, 0)
+	k.err = nil
+	switch {
+	case err == nil:
+		c.failing.Recovered(to.name)
+		if k.after == "" {
+			c.o.Metrics.retention.setLag(to.name, 0)
+		}
+	case w.isTableError(ctx, err):
+		c.o.Metrics.Failures.Inc()
+		if c.failing.Failed(to.name, err) {
+			c.o.Logger.Warn("cannot apply retention to a table; retrying", "table", to.name.String(), "err", err.Error())
+		}
+	default:
+		k.err = err
 	}
 }
 
@@ -168,6 +197,7 @@ func (c *Cleaner) forget(targets []target) {
 	for name := range gone {
 		delete(c.walks, name)
 		delete(c.complete, name)
+		c.failing.Recovered(name)
 		c.o.Metrics.retention.forget(name)
 	}
 }

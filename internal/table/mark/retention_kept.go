@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/support/quote"
 )
 
 // keptRows are the published rows of a table that retention has stepped over.
@@ -32,14 +33,14 @@ func (k *keptRows) refusal(table binlog.TableName) error {
 	if k.refused.rows == 0 {
 		return nil
 	}
-	return fmt.Errorf("table %s: stepped over %d expired rows, the first with %s", table, k.refused.rows, k.refused.first)
+	return fmt.Errorf("table %s: stepped over %s, the first with %s", table,
+		quote.Count(k.refused.rows, "expired row"), k.refused.first)
 }
 
 func (k *keptRows) undatedWarning(table binlog.TableName) string {
 	if k.undated.rows == 0 {
 		return ""
 	}
-	return fmt.Sprintf("table %s: keeping %d rows whose time of publishing is NULL, zero, in the future or long "+
-		"before their creation, the first with %s; run outbox-relay verify --strict before you correct them",
-		table, k.undated.rows, k.undated.first)
+	return fmt.Sprintf("table %s: keeping %s whose time of publishing is NULL, zero, in the future or long "+
+		"before their creation, the first with %s", table, quote.Count(k.undated.rows, "row"), k.undated.first)
 }

@@ -37,10 +37,12 @@ type walk struct {
 	skipped    keptRows
 	startSince time.Time
 
+	deleted int // in the last turn
+
 	pace  pace
 	ended time.Time // of the last walk
 	last  keptRows  // what that one found
-	err   error     // of the last turn
+	err   error     // of the last turn, unless it was the table's own
 }
 
 // kept returns the rows that stay, as far as they are known.
@@ -142,6 +144,7 @@ func (s *sweep) batch(ctx context.Context) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	s.deleted += deleted
 	// Rows wait for up to one interval anyway, and a few old ones are no backlog.
 	behind := b.lag > s.c.interval+s.c.interval/10 && deleted >= scanRows/20
 	if behind && b.last != nil {

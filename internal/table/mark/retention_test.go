@@ -1,12 +1,14 @@
 package mark
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -17,11 +19,11 @@ func (x *outbox) cleanAndReport(texts ...string) tableGauges {
 	x.t.Helper()
 	c := NewCleaner(x.o)
 	_ = c.pass(x.t.Context(), x.o.Rules)
-	if err := c.Err(); len(texts) == 0 && err != nil {
+	if err := cmp.Or(c.Err(), c.failing.Err(1)); len(texts) == 0 && err != nil {
 		x.t.Fatal(err)
 	}
 	for _, text := range texts {
-		if got := fmt.Sprint(c.Err()); !strings.Contains(got, text) {
+		if got := fmt.Sprint(cmp.Or(c.Err(), c.failing.Err(1))); !strings.Contains(got, text) {
 			x.t.Errorf("the warning is %q, want %q in it", got, text)
 		}
 	}
@@ -61,7 +63,7 @@ func TestRetentionKeepsRowsWithoutAValidTime(t *testing.T) {
 				x.exec("UPDATE IGNORE o SET status = 'PUBLISHED'")
 			}
 			want := strings.Count(c.kept, ",") + 1
-			if got := x.cleanAndReport(fmt.Sprintf("keeping %d rows", want), "`id` = 1;"); got.undated != want {
+			if got := x.cleanAndReport("keeping "+quote.Count(want, "row"), "`id` = 1;"); got.undated != want {
 				t.Errorf("the gauges are %+v", got)
 			}
 			x.expect("GROUP_CONCAT(id ORDER BY id) FROM o", c.kept)

@@ -5,18 +5,14 @@ import (
 	"fmt"
 	"slices"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 )
 
-// Unmatched describes a table's expired rows that retention keeps, because no rule matches them.
-type Unmatched struct {
-	Table          binlog.TableName
-	Detail, Remedy string
-}
-
-// FindUnmatched looks at the first published rows of each table, which is where kept rows gather. It changes nothing.
-func FindUnmatched(ctx context.Context, o *Options) (found []Unmatched, err error) {
+// FindUnmatched warns of expired rows that retention keeps, because no rule matches them. It looks at the first
+// published rows of each table, which is where kept rows gather. It changes nothing.
+func FindUnmatched(ctx context.Context, o *Options) (found []checks.Result, err error) {
 	mayKeep := func(r Rule) bool { return r.Policy.Retention > 0 && len(r.When)+len(r.WhenNot) > 0 }
 	if !slices.ContainsFunc(o.Rules, mayKeep) {
 		return nil, nil
@@ -63,16 +59,14 @@ func (w *writer) countUnmatched(ctx context.Context, t *Table) (int, error) {
 	return filter.unmatched, err
 }
 
-func (t *Table) unmatched(rows int) Unmatched {
+func (t *Table) unmatched(rows int) checks.Result {
 	step := "delete them"
 	if archive, ok := t.Policy.ArchiveOf(t.Name); ok {
 		step = "copy them to " + archive.String() + " and delete them"
 	}
-	return Unmatched{
-		Table:  t.Name,
-		Detail: fmt.Sprintf("retention keeps published rows that match no rule (at least %d)", rows),
-		Remedy: fmt.Sprintf("unless another relay or program owns them, %s: repeat DELETE FROM %s WHERE %s AND "+
-			"(CONDITION) LIMIT 10000, where CONDITION selects the rows that the rules ignore",
-			step, sqlname.QuoteTable(t.Name), t.Published()),
-	}
+	remedy := fmt.Sprintf("unless another relay or program owns them, %s: repeat DELETE FROM %s WHERE %s AND "+
+		"(CONDITION) LIMIT 10000, where CONDITION selects the rows that the rules ignore",
+		step, sqlname.QuoteTable(t.Name), t.Published())
+	return checks.New(checks.Warning, "kept rows of", t.Name.String(),
+		fmt.Sprintf("retention keeps published rows that match no rule (at least %d)", rows), problem.Do(remedy))
 }

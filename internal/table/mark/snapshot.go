@@ -1,6 +1,7 @@
 package mark
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -50,6 +51,7 @@ func (m *Marker) Select(seq uint64, position []byte, r *binlog.Row) {
 	if s.empty == nil || s.empty.source != r.Table {
 		policy, _ := m.o.Rules.PolicyOf(nameOf(r.Table), r.Table.FoldCase)
 		s.empty = newBatch(r.Table, nil)
+		m.o.compareRecordOnly(s.empty)
 		s.wanted = policy.Action != None
 	}
 	s.staged = nil
@@ -138,7 +140,8 @@ func (s *selection) seal(acked func(seq uint64) bool) []*batch {
 
 func (s *selection) release() { s.ready, s.sealed = append(s.ready, s.sealed...), nil }
 
-// markSelected writes the batches of stored checkpoints until an error occurs.
+// markSelected writes the batches of stored checkpoints until an error occurs. The error of a table ends it only after
+// the batches of the other tables.
 func (m *Marker) markSelected(ctx context.Context) error {
 	w := newWriter(m.o)
 	defer w.close()
@@ -149,15 +152,28 @@ func (m *Marker) markSelected(ctx context.Context) error {
 			w.close()
 		}
 		m.mu.Unlock()
+		var firstErr error
+		failed := map[binlog.TableName]bool{}
 		for _, b := range ready {
-			if err := m.write(ctx, w, b); err != nil {
+			if failed[b.Table] {
+				continue
+			}
+			if _, err := m.write(ctx, w, b); w.isTableError(ctx, err) {
+				firstErr, failed[b.Table] = cmp.Or(firstErr, err), true
+				continue
+			} else if err != nil {
 				return err
 			}
-			m.selecting.succeeded()
+			if firstErr == nil {
+				m.selecting.succeeded()
+			}
 			m.mu.Lock()
-			m.selected.ready = slices.Delete(m.selected.ready, 0, 1)
+			m.selected.ready = slices.DeleteFunc(m.selected.ready, func(other *batch) bool { return other == b })
 			m.dirty = m.dirty || len(m.selected.ready) == 0
 			m.mu.Unlock()
+		}
+		if firstErr != nil {
+			return firstErr
 		}
 		if err := async.Wait(ctx, m.wakeSelected); err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -29,7 +30,7 @@ func TestCheckRefusesAStatusThatCannotBeWritten(t *testing.T) {
 	} {
 		x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY, status "+column,
 			Policy{Action: Mark, Values: Values{Published: published}})
-		if found := must(x.o.Rules.Check(t.Context(), x.o.Primary)); found[0].Err == nil {
+		if found := must(x.o.Rules.Check(t.Context(), x.o.Primary)); found[0].State != checks.Failed {
 			t.Errorf("%s passes with %s", column, published)
 		}
 	}

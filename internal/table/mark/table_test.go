@@ -65,10 +65,15 @@ func (x *outbox) expect(expression, want string) {
 // markAll runs a marker as if all rows so far had been published.
 func (x *outbox) markAll() {
 	x.t.Helper()
+	x.markThrough(must(binlog.Inspect(x.t.Context(), x.o.Primary.Login)).Executed)
+}
+
+func (x *outbox) markThrough(published *gtid.Set) {
+	x.t.Helper()
 	m := must(New(x.o, x.start))
 	m.Connected(x.o.Primary.Login, &gtid.Set{})
 	m.Read(time.Now().Add(time.Hour).UnixMicro())
-	save(m, must(binlog.Inspect(x.t.Context(), x.o.Primary.Login)).Executed)
+	save(m, published)
 	ctx, cancel := context.WithTimeout(x.t.Context(), 3*time.Minute)
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/trouble"
 )
 
 const (
@@ -89,9 +90,10 @@ func (w *writer) do(ctx context.Context, work func() error) error {
 func (w *writer) withTable(ctx context.Context, name binlog.TableName, work func(*Table) error) (bool, error) {
 	var t *Table
 	err := w.do(ctx, func() (err error) {
+		defer func() { err = w.o.Grants.Advise(w.session.Conn, err, name) }()
 		t = w.tables[name]
 		if t == nil {
-			if t, err = w.o.Rules.Describe(ctx, w.session.Conn, name, w.session.FoldCase); mysqlconn.TableMissing(err) {
+			if t, err = w.describe(ctx, name); mysqlconn.TableMissing(err) {
 				return nil
 			} else if err != nil {
 				return err
@@ -110,6 +112,11 @@ func (w *writer) withTable(ctx context.Context, name binlog.TableName, work func
 		return false, fmt.Errorf("table %s: %w", name, err)
 	}
 	return t != nil, nil
+}
+
+// isTableError reports whether an error of withTable is the table's own, because the server still works.
+func (w *writer) isTableError(ctx context.Context, err error) bool {
+	return trouble.OfTable(err) && w.do(ctx, func() error { return w.session.Confirm(ctx) }) == nil
 }
 
 func (w *writer) query(ctx context.Context, statement string) ([][]string, error) {

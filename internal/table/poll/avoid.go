@@ -112,7 +112,7 @@ func (w *writer) Settled(ctx context.Context) error { return w.awaitInFlight(ctx
 
 // Passed reports whether each table has been scanned to its end, even if rows were locked or held back.
 func (p *Poller) Passed() bool {
-	return !slices.ContainsFunc(p.tables, func(t *table) bool { return !t.passed })
+	return !slices.ContainsFunc(p.tables, func(t *table) bool { return !t.passed && !t.vacant })
 }
 
 // CanFail returns an error if the row could not be marked as failed.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/labels"
+	"outbox-relay/internal/table/mark"
 )
 
 const (
@@ -25,6 +27,8 @@ const (
 	backlogRest = 20
 	// steadyRest is how many intervals a measurement waits once that many in a row have found no change.
 	steadyRest = 3
+	// maxLayouts is the number of tables beyond which the idle ones are described again at each turn, to save memory.
+	maxLayouts = 50
 	// backlogConnLife is how long a connection is used. The address may lead to another server by then.
 	backlogConnLife = 5 * time.Minute
 )
@@ -51,9 +55,14 @@ type Backlog struct {
 	labels labels.Bounded
 	values atomic.Pointer[map[series]float64]
 
-	conn    *conn
-	opened  time.Time // when conn was
-	layouts map[binlog.TableName]*layout
+	mu     sync.Mutex
+	first  map[string]firstPending // by table
+	behind time.Time               // when the relay was last known not to be caught up
+
+	conn   *conn
+	opened time.Time // when conn was
+	tables map[binlog.TableName]*measured
+	rota   mark.Rota
 }
 
 // NewBacklog returns a collector that is empty until Run.
@@ -79,12 +88,14 @@ func (b *Backlog) Collect(ch chan<- prometheus.Metric) {
 // Run measures at most once per interval until ctx ends. It may then be called again.
 func (b *Backlog) Run(ctx context.Context, interval time.Duration) {
 	defer b.values.Store(nil)
+	defer func() { b.noteFirst(nil, time.Now()) }()
 	defer b.disconnect()
 	unchanged := 0
 	for failing := false; ctx.Err() == nil; {
 		started, values := time.Now(), map[series]float64{}
 		err := b.measure(ctx, values)
 		before := b.values.Swap(&values)
+		b.noteFirst(values, time.Now())
 		unchanged++
 		if before == nil || err != nil || !maps.Equal(*before, values) {
 			unchanged = 0
@@ -126,33 +137,57 @@ func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err e
 		return err
 	}
 	names, err := b.o.tables(ctx, b.conn)
-	known := b.layouts
-	b.layouts = map[binlog.TableName]*layout{}
+	known, resting := b.tables, b.rota.Resting(names)
+	b.tables = map[binlog.TableName]*measured{}
 	for _, name := range names {
-		if failed := b.measureTable(ctx, name, known[name], values); failed != nil {
-			if err = cmp.Or(err, fmt.Errorf("table %s: %w", name, failed)); mysqlconn.Broken(failed) {
-				break
+		m := cmp.Or(known[name], &measured{})
+		if !resting[name] {
+			failed := b.measureTable(ctx, name, m)
+			b.rota.Visited(name, failed == nil && m.values[pendingDesc] == 0)
+			if failed != nil {
+				if err = cmp.Or(err, fmt.Errorf("table %s: %w", name, failed)); mysqlconn.Broken(failed) {
+					break
+				}
 			}
 		}
+		if len(names) > maxLayouts && m.values[pendingDesc] == 0 {
+			m.layout = nil
+		}
+		b.tables[name] = m
+		m.addTo(values, b.labels.Of(name.Schema+"."+name.Name))
 	}
 	return err
 }
 
-// measureTable adds a table to values. l is its last layout, or nil.
-func (b *Backlog) measureTable(
-	ctx context.Context, name binlog.TableName, l *layout, values map[series]float64,
-) (err error) {
-	if l == nil || l.verify(ctx, b.conn) != nil {
-		if l, err = b.o.describe(ctx, b.conn, name); err != nil {
+// measured is what was last seen of a table.
+type measured struct {
+	layout *layout // may be nil
+	values map[*prometheus.Desc]float64
+}
+
+func (m *measured) addTo(values map[series]float64, label string) {
+	for desc, value := range m.values {
+		if s := (series{desc, label}); desc == oldestDesc {
+			values[s] = max(values[s], value)
+		} else {
+			values[s] += value
+		}
+	}
+}
+
+// measureTable replaces the values of m.
+func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *measured) (err error) {
+	m.values = map[*prometheus.Desc]float64{}
+	if m.layout == nil || m.layout.verify(ctx, b.conn) != nil {
+		if m.layout, err = b.o.describe(ctx, b.conn, name); err != nil {
 			return err
 		}
 	}
-	b.layouts[name] = l
+	l := m.layout
 	l.index = l.backlogIndex()
 	if l.index.name == "" {
 		return nil
 	}
-	label := b.labels.Of(name.Schema + "." + name.Name)
 	for desc, rows := range map[*prometheus.Desc]struct{ condition, among string }{
 		pendingDesc: {"TRUE", l.isUnpublished()}, failedDesc: {l.Failed(), l.MayHaveFailed()},
 		unknownDesc: {"TRUE", l.isUnknown()},
@@ -161,12 +196,11 @@ func (b *Backlog) measureTable(
 		if err != nil {
 			return err
 		}
-		values[series{desc, label}] += float64(n)
+		m.values[desc] = float64(n)
 	}
 	age, known, err := b.o.oldestAge(ctx, b.conn, l)
 	if known {
-		s := series{oldestDesc, label}
-		values[s] = max(values[s], age.Seconds())
+		m.values[oldestDesc] = age.Seconds()
 	}
 	return err
 }

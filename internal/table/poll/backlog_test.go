@@ -27,8 +27,8 @@ func TestBacklogNeedsOnlyAnIndexOnStatusAndTime(t *testing.T) {
 	hours := value(series{oldestDesc, name}) / 3600
 	f.equal([]int{value(series{pendingDesc, name}), value(series{failedDesc, name}), hours}, "[4 1 2]")
 	for _, finding := range CheckBacklog(f.ctx, f.o) {
-		if strings.Contains(finding.Detail, "no backlog metrics") {
-			t.Error(finding.Detail)
+		if strings.Contains(finding.What, "no backlog metrics") {
+			t.Error(finding.What)
 		}
 	}
 }

@@ -9,33 +9,26 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
-// Severity grades a Finding, in the words of the check command.
-type Severity string
-
-// The severities.
-const (
-	OK      Severity = "ok"
-	Warning Severity = "warning"
-	Failed  Severity = "failed"
-)
-
-// Finding is one result of a check.
-type Finding struct {
-	Table                   binlog.TableName
-	Topic                   string
-	Severity                Severity
-	Detail, Remedy, Command string
+// result returns the result of a check of the table. remedy may be empty.
+func (l *layout) result(state checks.State, name, what, remedy string) *checks.Result {
+	return new(checks.New(state, name, l.Name.String(), what, problem.Hint(remedy)...))
 }
 
-func (f *Finding) String() string {
-	return fmt.Sprintf("table %s: %s; %s", f.Table, f.Detail, f.Remedy)
+// tableWarning returns a result for a place that does not show its table.
+func tableWarning(r *checks.Result) problem.Problem {
+	p := r.Problem
+	p.Code, p.What = problem.SourceWarning, "table "+r.Subject+": "+r.What
+	return p
 }
 
 // Check reports, without changing a row, whether and how each table can be polled, and on which server.
-func Check(ctx context.Context, o Options) (server string, findings []Finding, err error) {
+func Check(ctx context.Context, o Options) (server string, findings []checks.Result, err error) {
 	rules, err := router.New(o.Routes)
 	if err != nil {
 		return "", nil, err
@@ -50,34 +43,31 @@ func Check(ctx context.Context, o Options) (server string, findings []Finding, e
 		return "", nil, err
 	}
 	if doubt := o.Primary.Doubt(ctx, c.Session); doubt != "" {
-		findings = append(findings, Finding{Topic: "primary", Severity: Warning, Detail: doubt})
+		findings = append(findings, checks.New(checks.Warning, "primary", "", doubt))
 	}
 	for _, rule := range o.Marking {
 		matches := func(t binlog.TableName) bool { return rule.Table.Matches([]byte(t.Schema), []byte(t.Name), c.FoldCase) }
 		if !slices.ContainsFunc(names, matches) {
-			findings = append(findings, Finding{
-				Table: rule.Table, Topic: "tables", Severity: Warning,
-				Detail: "no table matches", Remedy: "check the pattern and the user's privileges",
-			})
+			findings = append(findings, checks.New(checks.Warning, checks.Tables, rule.Table.String(), "no table matches",
+				problem.Do("check the pattern and the user's privileges")))
 		}
 	}
 	for _, name := range names {
 		t := newTable(name)
-		var found []Finding
+		var found []checks.Result
 		err := t.open(ctx, &o, c, rules)
 		if err == nil {
 			found, err = t.layout.review(ctx, &o, c)
 		}
 		if err != nil {
-			findings = append(findings,
-				Finding{Table: name, Topic: "table", Severity: Failed, Detail: err.Error(), Remedy: remedyFor(err)})
+			findings = append(findings, unpollable(name, err))
 			continue
 		}
 		findings = append(findings, found...)
 		for _, doubt := range t.binding.Doubts() {
-			f := Finding{Table: name, Topic: "rules of", Severity: Warning, Detail: doubt.String()}
+			f := checks.New(checks.Warning, "rules of", name.String(), doubt.String())
 			if doubt.Certain {
-				f.Severity = Failed
+				f.State, f.Tolerated = checks.Failed, true // a running relay only warns of it
 			}
 			findings = append(findings, f)
 		}
@@ -85,37 +75,39 @@ func Check(ctx context.Context, o Options) (server string, findings []Finding, e
 	return c.Login.At() + " (" + c.GetServerVersion() + ")", findings, nil
 }
 
-// remedyFor returns what to do about a table that cannot be polled, or "" if only the error can say.
-func remedyFor(err error) string {
+// unpollable returns the result for a table that cannot be polled.
+func unpollable(name binlog.TableName, err error) checks.Result {
+	r := checks.Failure(checks.Table, name.String(), err)
 	switch {
+	case len(r.Steps) > 0:
 	case errors.As(err, new(*router.ColumnError)):
-		return "correct the rule, or let outbox-relay init write one for these columns"
+		r.Steps = problem.Steps{checks.Init(name.String())}.After("correct the rule, or ")
 	case mysqlconn.TableMissing(err):
-		return "correct the name in the configuration, or create the table"
+		r.Steps = problem.Hint("correct the name in the configuration, or create the table")
 	case mysqlconn.Denied(err):
-		return "correct the name in the configuration, or run the statements that outbox-relay config grants prints"
+		r.Steps = problem.Steps{problem.Do("check the table's name"), problem.Grants()}
 	}
-	return ""
+	return r
 }
 
 // review describes how a table that can be polled will be.
-func (l *layout) review(ctx context.Context, o *Options, c *conn) (findings []Finding, err error) {
-	add := func(severity Severity, topic, detail, remedy string) {
-		findings = append(findings, Finding{Table: l.Name, Topic: topic, Severity: severity, Detail: detail, Remedy: remedy})
+func (l *layout) review(ctx context.Context, o *Options, c *conn) (findings []checks.Result, err error) {
+	add := func(state checks.State, name, what, remedy string) {
+		findings = append(findings, *l.result(state, name, what, remedy))
 	}
 	order, claims := strings.Join(l.ordered.KeyNames(), ", "), "without lease columns, so no other worker may poll it"
 	if l.leases() {
 		claims = "with leases in " + l.lockedBy.Name + " and " + l.lockedUntil.Name
 	}
-	add(OK, "table", "its columns fit the rules; polled in the order of "+order+", "+claims, "")
+	add(checks.OK, checks.Table, "its columns fit the rules; polled in the order of "+order+", "+claims, "")
 	if f := l.indexWarning(); f != nil {
 		findings = append(findings, *f)
 	} else if n, err := l.count(ctx, c, "TRUE", l.isUnpublished()); err != nil {
 		return nil, err
 	} else if n < countLimit {
-		add(OK, "backlog", fmt.Sprintf("%d pending rows will be published", n), "")
+		add(checks.OK, "backlog", fmt.Sprintf("%s will be published", quote.Count(n, "pending row")), "")
 	} else {
-		add(Warning, "backlog", fmt.Sprintf("%d or more pending rows will be published", n),
+		add(checks.Warning, "backlog", fmt.Sprintf("%d or more pending rows will be published", n),
 			"if they were published before, mark them first")
 	}
 	if column := l.availableAt; column != nil {
@@ -124,16 +116,16 @@ func (l *layout) review(ctx context.Context, o *Options, c *conn) (findings []Fi
 			return nil, err
 		}
 		now, _, _ = strings.Cut(now, ".")
-		add(OK, "delay", fmt.Sprintf("rows wait until %s; the time in that column is now %s", column.Name, now), "")
+		add(checks.OK, "delay", fmt.Sprintf("rows wait until %s; the time in that column is now %s", column.Name, now), "")
 	}
 	r, err := l.findRival(ctx, o, c)
 	if err != nil {
 		return nil, err
 	}
 	if detail, remedy := r.describe(); r.splits() {
-		add(Failed, "pollers", detail, remedy)
+		add(checks.Failed, "pollers", detail, remedy)
 	} else if detail != "" {
-		add(Warning, "pollers", detail, remedy)
+		add(checks.Warning, "pollers", detail, remedy)
 	}
 	if f := l.defaultFinding(); f != nil {
 		findings = append(findings, *f)
@@ -144,8 +136,8 @@ func (l *layout) review(ctx context.Context, o *Options, c *conn) (findings []Fi
 
 // collect returns the findings of several reviews.
 func collect(
-	ctx context.Context, c *conn, reviews ...func(context.Context, *conn) (*Finding, error),
-) (findings []Finding, _ error) {
+	ctx context.Context, c *conn, reviews ...func(context.Context, *conn) (*checks.Result, error),
+) (findings []checks.Result, _ error) {
 	for _, review := range reviews {
 		f, err := review(ctx, c)
 		if err != nil {
@@ -160,19 +152,20 @@ func collect(
 
 // CheckBacklog returns the warnings that matter in binlog mode too: missing indexes, unknown and failed rows, and the
 // time zone. It leaves errors to the check of marking.
-func CheckBacklog(ctx context.Context, o Options) (findings []Finding) {
+func CheckBacklog(ctx context.Context, o Options) (findings []checks.Result) {
 	_ = o.eachLayout(ctx, func(c *conn, l *layout) error {
-		reviews := []func(context.Context, *conn) (*Finding, error){l.zoneFinding}
+		reviews := []func(context.Context, *conn) (*checks.Result, error){l.zoneFinding}
 		l.index = l.backlogIndex()
 		if l.index.name != "" {
 			reviews = append(reviews, l.unknownFinding, l.failedFinding)
 		} else {
 			f := l.indexWarning()
-			f.Detail = "no index leads to its pending rows in order, so there are no backlog metrics"
+			f.What = "no index leads to its pending rows in order, so there are no backlog metrics"
 			findings = append(findings, *f)
 		}
 		more, _ := collect(ctx, c, reviews...)
-		findings = append(findings, slices.DeleteFunc(more, func(f Finding) bool { return f.Severity == OK })...)
+		passed := func(f checks.Result) bool { return f.State == checks.OK }
+		findings = append(findings, slices.DeleteFunc(more, passed)...)
 		return nil
 	})
 	return findings
@@ -189,12 +182,12 @@ func CheckSwitch(ctx context.Context, o Options) error {
 		findings, err := collect(ctx, c, l.unknownFinding, l.failedFinding, l.zoneFinding, l.orderFinding)
 		for _, f := range findings {
 			switch {
-			case f.Topic == topicStatuses:
-				return errors.New(f.String())
-			case f.Topic == topicFailed:
-				o.Logger.Warn("a table has failed rows", "reason", f.String())
-			case f.Severity != OK:
-				o.Logger.Warn("a table may not be polled as intended", "reason", f.String())
+			case f.Reason == topicStatuses:
+				return errors.New(tableWarning(&f).Line())
+			case f.Reason == topicFailed:
+				o.Logger.Warn("a table has failed rows", "reason", tableWarning(&f).Line())
+			case f.State != checks.OK:
+				o.Logger.Warn("a table may not be polled as intended", "reason", tableWarning(&f).Line())
 			}
 		}
 		return err

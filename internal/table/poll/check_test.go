@@ -10,5 +10,5 @@ func TestCheckSaysWhatToDoAboutAMissingTable(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, sandbox.SharedMySQL(t), leased)
 	f.exec("DROP TABLE outbox")
-	f.equal(f.finding("table").Remedy, "correct the name in the configuration, or create the table")
+	f.equal(f.finding("table").Steps.Line(), "correct the name in the configuration, or create the table")
 }

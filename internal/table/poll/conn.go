@@ -7,7 +7,6 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/primary"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -18,6 +17,7 @@ type conn struct {
 	*primary.Session
 
 	skipLocked bool
+	shared     bool // see shareAmong
 	types      rowscan.TypeConn
 }
 
@@ -100,8 +100,11 @@ func (c *conn) abandon(err error) error {
 	return err
 }
 
-// transient reports whether the connection or the server's state caused err, rather than the table.
-func (c *conn) transient(ctx context.Context, err error) bool {
-	return mysqlconn.LockConflict(err) || mark.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeInterrupted) ||
-		mysqlconn.Broken(err) || c.Confirm(ctx) != nil
+// shareAmong shortens the wait for a locked table if the connection serves several. The others wait as long.
+func (c *conn) shareAmong(ctx context.Context, tables int) error {
+	if c.shared || tables < 2 {
+		return nil
+	}
+	c.shared = true
+	return c.Exec(ctx, mysqlsession.LimitLockWaits(time.Second))
 }

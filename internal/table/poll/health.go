@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 )
 
 const (
@@ -68,34 +69,36 @@ func (h *health) readFailed(err error) {
 }
 
 // polled records a successful poll and the state of the tables. A server warning may be empty.
-func (h *health) polled(tables []*table, serverWarnings ...string) {
+func (h *health) polled(tables []*table, troubles []problem.Problem, serverWarnings ...string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s, held := &h.reader, 0
 	s.LastError = nil
 	s.FailingSince = time.Time{}
 	s.Stale = ""
-	s.Warnings = nil
+	s.Problems = troubles
 	clear(h.avoided)
 	for _, t := range tables {
 		for topic, n := range t.avoided {
 			h.avoided[topic] += n
 		}
 		s.Stale, held = cmp.Or(s.Stale, t.stall()), held+t.held
-		for _, warning := range [...]string{t.unknown, t.warning} {
-			if warning != "" && len(s.Warnings) < maxWarnings {
-				s.Warnings = append(s.Warnings, warning)
+		for _, warning := range [...]*problem.Problem{t.unknown, t.warning} {
+			if warning != nil && len(s.Problems) < maxWarnings {
+				s.Problems = append(s.Problems, *warning)
 			}
 		}
 	}
 	if len(tables) == 0 {
-		s.Warnings = []string{"no table matches the rules; check their patterns and the user's privileges"}
+		s.Problems = append(s.Problems, problem.New(problem.SourceWarning, "no table matches the rules",
+			problem.Do("check their patterns and the user's privileges")))
 	}
 	for _, warning := range serverWarnings {
 		if warning != "" {
-			s.Warnings = append(s.Warnings, warning)
+			s.Problems = append(s.Problems, problem.New(problem.SourceWarning, warning))
 		}
 	}
+	s.Warnings = problem.Lines(s.Problems)
 	h.held.Set(float64(held))
 }
 

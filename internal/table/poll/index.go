@@ -8,6 +8,8 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 )
 
 // index is the one that leads to a table's pending rows in order.
@@ -72,16 +74,16 @@ func containsAll(set, items []string) bool {
 }
 
 // indexWarning returns what a missing index costs, or nil.
-func (l *layout) indexWarning() *Finding {
-	f := &Finding{Table: l.Name, Topic: "index", Severity: Warning}
+func (l *layout) indexWarning() *checks.Result {
+	f := l.result(checks.Warning, "index", "", "")
 	switch {
 	case l.index.name == "":
-		f.Detail = "no index leads to its pending rows in order, so a poll may read the whole table"
+		f.What = "no index leads to its pending rows in order, so a poll may read the whole table"
 		if l.backlogIndex().name == "" {
-			f.Detail += " and there are no backlog metrics"
+			f.What += " and there are no backlog metrics"
 		}
 	case len(l.filter.columns) > 0 && !l.index.filtered:
-		f.Detail = "no index leaves out the rows that the rules ignore, so each search for pending rows reads them"
+		f.What = "no index leaves out the rows that the rules ignore, so each search for pending rows reads them"
 	default:
 		return nil
 	}
@@ -92,7 +94,7 @@ func (l *layout) indexWarning() *Finding {
 			columns = append(columns, name)
 		}
 	}
-	f.Remedy = "add one"
-	f.Command = "ALTER TABLE " + sqlname.QuoteTable(l.Name) + " ADD INDEX (" + strings.Join(columns, ", ") + ");"
+	command := "ALTER TABLE " + sqlname.QuoteTable(l.Name) + " ADD INDEX (" + strings.Join(columns, ", ") + ");"
+	f.Steps = problem.Steps{problem.Run(problem.Fix, "add one", command)}
 	return f
 }

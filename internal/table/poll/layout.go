@@ -17,7 +17,7 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
-// layout is a table as it is defined now. It is immutable once describe has returned it.
+// layout is a table as it is defined now. It is immutable once a row has been claimed with it.
 type layout struct {
 	*mark.Table
 
@@ -32,6 +32,7 @@ type layout struct {
 	processing string // the status of a claimed row; empty if the table has none
 	filter     filter
 	index      index
+	irrelevant []string // the columns that checksum leaves out
 }
 
 // errAltered means that a layout is out of date.

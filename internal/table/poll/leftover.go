@@ -4,20 +4,22 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/support/quote"
 )
 
 // CheckLeftovers warns of the tables that have had a pending row for at least age. Binlog mode marks only the rows that
 // it publishes, so those from before after_publish was set stay pending. It leaves errors to the check of marking.
-func CheckLeftovers(ctx context.Context, o Options, age time.Duration) (findings []Finding) {
+func CheckLeftovers(ctx context.Context, o Options, age time.Duration) (findings []checks.Result) {
 	_ = o.eachLayout(ctx, func(c *conn, l *layout) error {
 		if n := o.leftovers(ctx, c, l, age); n > 0 {
-			findings = append(findings, Finding{
-				Table: l.Name, Topic: "old rows of", Severity: Warning,
-				Detail: fmt.Sprintf("at least %d rows are pending; any from before after_publish was set stay pending, "+
-					"and retention keeps them", n),
-				Remedy: `once "outbox-relay verify --strict" finds them in Kafka, mark or delete them; ` +
-					"see docs/run/cleanup.md",
-			})
+			what := fmt.Sprintf("at least %s pending; any from before after_publish was set stay pending, "+
+				"and retention keeps them", quote.Counted(n, "row is", "rows are"))
+			findings = append(findings, checks.New(checks.Warning, "old rows of", l.Name.String(), what,
+				problem.Run(problem.Find, "look for them in Kafka with", "outbox-relay verify --strict"),
+				problem.Run(problem.Fix, "once the relay runs, mark those that Kafka has with", "outbox-relay fix")))
 		}
 		return nil
 	})

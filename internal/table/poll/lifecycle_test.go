@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
@@ -31,14 +32,18 @@ func (f *fixture) refusal(p *Poller) error {
 
 func TestRowRewrittenInFlightIsPublishedAgain(t *testing.T) {
 	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
-		for _, c := range []struct{ columns, change string }{
-			{leased, "body = 'y', status = 'PENDING'"},
-			{leased, "body = 'y'"},
-			{leased, "status = 'PENDING'"},
-			{plain + status + ", a INT DEFAULT 1, b INT", "a = NULL, b = 1"},
-			{plain + status + ", a FLOAT DEFAULT 1", "a = 1.000001"},
+		for _, c := range []struct{ columns, change, headers string }{
+			{leased, "body = 'y', status = 'PENDING'", ""},
+			{leased, "body = 'y'", ""},
+			{leased, "status = 'PENDING'", ""},
+			{plain + status + ", a INT DEFAULT 1, b INT", "a = NULL, b = 1", "a b"},
+			{plain + status + ", a FLOAT DEFAULT 1", "a = 1.000001", "a"},
 		} {
 			f := newFixture(t, m, c.columns)
+			rule := &f.o.Routes.Rules[0]
+			for name := range strings.FieldsSeq(c.headers) {
+				rule.Headers = append(rule.Headers, router.HeaderRule{Name: name, Value: "{" + name + "}"})
+			}
 			f.o.Marking[0].Policy.Action = mark.Delete
 			f.exec(insertion("a", "b"))
 			p, _ := f.start()
@@ -78,8 +83,8 @@ func TestTriggerThatCountsUpdatesCausesNoRepeat(t *testing.T) {
 
 func TestKeyDoesNotEndOnARepeatedRow(t *testing.T) {
 	t.Parallel()
-	for _, change := range []string{"UPDATE outbox SET note = 1 WHERE id = 1", "ALTER TABLE outbox DROP note"} {
-		f := newFixture(t, sandbox.SharedMySQL(t), plain+status+", note INT")
+	for _, change := range []string{"UPDATE outbox SET body = 'y' WHERE id = 1", "ALTER TABLE outbox DROP created_at"} {
+		f := newFixture(t, sandbox.SharedMySQL(t), plain+status+", created_at DATETIME")
 		f.exec(insertion("a", "a"))
 		p, _ := f.start()
 		rows := f.claim(p)
@@ -158,12 +163,12 @@ func TestRowsThatReplaceWaitingOnesAreNotOvertaken(t *testing.T) {
 
 func TestKeyDoesNotEndOnARowThatWaitedThroughAnAlter(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, sandbox.SharedMySQL(t), plain+status+", note INT")
+	f := newFixture(t, sandbox.SharedMySQL(t), plain+status+", created_at DATETIME")
 	p, err := New(f.o, Hooks{Allowed: func() bool { return true }}, nil)
 	f.must(err)
 	f.exec(insertion("a"))
 	waited := f.claim(p)[0]
-	f.exec("ALTER TABLE outbox DROP note")
+	f.exec("ALTER TABLE outbox DROP created_at")
 	f.exec(insertion("other", "a"))
 	later := f.claim(p)
 	for _, row := range []Row{later[0], waited, later[1]} {
@@ -171,6 +176,23 @@ func TestKeyDoesNotEndOnARowThatWaitedThroughAnAlter(t *testing.T) {
 	}
 	f.must(p.markSettled(f.ctx))
 	f.equal(claimedIDs(f.claim(p)), "[1 3]")
+}
+
+func TestAMigrationOfAnUnusedColumnRepeatsNoRow(t *testing.T) {
+	t.Parallel()
+	for _, columns := range []string{plain + status, leased} {
+		f := newFixture(t, sandbox.SharedMySQL(t), columns+", note INT")
+		p, _ := f.start()
+		for _, migration := range []string{
+			"UPDATE outbox SET note = 1", "ALTER TABLE outbox CHANGE note remark INT", "ALTER TABLE outbox DROP remark",
+		} {
+			f.exec(insertion("a"))
+			rows := f.claim(p)
+			f.exec(migration)
+			f.settle(p, rows)
+			f.equal(f.value("SUM(status <> 'PUBLISHED')"), "0")
+		}
+	}
 }
 
 func claimedIDs(rows []Row) (ids []string) {
@@ -217,9 +239,9 @@ func TestRowsInAnUnknownStateAreReported(t *testing.T) {
 			f := newFixture(t, m, plain+", "+c.column+", KEY ("+name+")")
 			into := "INSERT INTO outbox (" + name + ") VALUES "
 			f.exec(into + strings.Repeat("("+c.finished+"), ", 999) + "(" + c.finished + ")")
-			f.equal(f.finding("statuses").Detail, "")
+			f.equal(f.finding("statuses").What, "")
 			f.exec(into + c.odd)
-			f.contains(f.finding("statuses").Detail, c.want)
+			f.contains(f.finding("statuses").What, c.want)
 			p, _ := f.start()
 			f.publishes(p, "")
 			f.contains(p.Status().Warnings, c.want)
@@ -276,16 +298,16 @@ func TestSecondPollerDoesNotSplitATable(t *testing.T) {
 	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
 		for _, c := range []struct {
 			name, topic, firstTakes, secondTakes string
-			want                                 Severity
+			want                                 checks.State
 		}{
 			{"test", "t", "", "", ""},
-			{"test", "staging", "", "", Warning},
-			{"other", "t", "", "", Warning},
-			{"other", "staging", "", "", Failed},
-			{"other", "staging", "a", "", Failed},
-			{"other", "staging", "", "a", Failed},
-			{"other", "staging", "a", "a", Failed},
-			{"other", "staging", "a", "b", Warning},
+			{"test", "staging", "", "", checks.Warning},
+			{"other", "t", "", "", checks.Warning},
+			{"other", "staging", "", "", checks.Failed},
+			{"other", "staging", "a", "", checks.Failed},
+			{"other", "staging", "", "a", checks.Failed},
+			{"other", "staging", "a", "a", checks.Failed},
+			{"other", "staging", "a", "b", checks.Warning},
 		} {
 			f := newFixture(t, m, leased)
 			rule := f.settings.Rules[0]
@@ -302,8 +324,8 @@ func TestSecondPollerDoesNotSplitATable(t *testing.T) {
 			f.o.Name = c.name
 			takes(c.topic, c.secondTakes)
 			second, _ := f.start()
-			severity, err := f.finding("pollers").Severity, f.refusal(second)
-			if severity != c.want || errors.As(err, new(*binlog.SourceError)) != (c.want == Failed) {
+			severity, err := f.finding("pollers").State, f.refusal(second)
+			if severity != c.want || errors.As(err, new(*binlog.SourceError)) != (c.want == checks.Failed) {
 				t.Fatalf("%+v: check says %q, and the poller %v", c, severity, err)
 			}
 			first.Close()
@@ -328,7 +350,7 @@ func TestCheckNamesAnOrderColumnThatCannotGiveTheOrder(t *testing.T) {
 		f := newFixture(t, sandbox.SharedMySQL(t), "id CHAR(36) PRIMARY KEY, k TEXT, body TEXT, "+c.column+status)
 		f.settings.OrderBy, _, _ = strings.Cut(c.column, " ")
 		f.exec("INSERT INTO outbox SET id = UUID(), " + f.settings.OrderBy + " = " + c.value)
-		if got := f.finding("order").Detail; !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+		if got := f.finding("order").What; !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%s: got %q, want %q", c.column, got, c.want)
 		}
 	}
@@ -346,7 +368,7 @@ func TestCheckNoticesAnotherTimeZone(t *testing.T) {
 		f.o.Marking[0].Policy.Zone = time.UTC
 		f.exec("INSERT INTO outbox (created_at, published_at) VALUES (" + times + ")")
 		found := f.finding("time zone")
-		f.contains(string(found.Severity)+" "+found.Detail, want)
+		f.contains(string(found.State)+" "+found.What, want)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/trouble"
 	"outbox-relay/router"
 )
 
@@ -32,6 +33,7 @@ type Options struct {
 
 	Marked *mark.Metrics
 	Logger *slog.Logger
+	Grants trouble.Grants // may be nil
 }
 
 // Settings are those of one table. An empty column name means the usual one if the table has it, and "none" no column.

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
+	"outbox-relay/router"
 )
 
 // versions holds the checksums of unpublished rows. A row is finished only while it has the one that it was read with.
@@ -23,7 +24,7 @@ func (l *layout) checksum() string {
 	for _, c := range l.byID.Layout().Columns {
 		value := quoted(&c)
 		switch {
-		case l.lockedUntil != nil && c.Name == l.lockedUntil.Name:
+		case l.lockedUntil != nil && c.Name == l.lockedUntil.Name, slices.Contains(l.irrelevant, c.Name):
 			continue
 		case c.Type == event.ColumnFloat: // its text has six digits
 			value += " * 1e0"
@@ -31,6 +32,19 @@ func (l *layout) checksum() string {
 		parts = append(parts, "IFNULL(CRC32("+value+"), -1)")
 	}
 	return "CONCAT_WS(" + strings.Join(parts, ", ") + ")"
+}
+
+// irrelevantColumns returns those that neither a record nor polling depends on. A migration may fill, rename or drop
+// them while rows are in flight.
+func (l *layout) irrelevantColumns(b *router.Binding) (names []string) {
+	polled := []*event.Column{l.Status, l.lockedBy, l.availableAt, l.createdAt}
+	for i, c := range l.byID.Layout().Columns {
+		same := func(other *event.Column) bool { return other != nil && other.Name == c.Name }
+		if !b.Reads(i) && !c.PrimaryKey && !slices.ContainsFunc(polled, same) {
+			names = append(names, c.Name)
+		}
+	}
+	return names
 }
 
 // selectVersions returns the value of an expression for each row that a WHERE clause selects.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -14,7 +13,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/mark"
-	"outbox-relay/router"
+	"outbox-relay/internal/table/trouble"
 )
 
 const (
@@ -46,6 +45,7 @@ type Poller struct {
 	address   *mysqlconn.AddressWatch // of conn; nil without one
 	refreshed time.Time
 	tables    []*table
+	unpolled  trouble.Tables
 	turn      int  // the table to try first
 	idle      bool // the caller knows that there is nothing to do
 	failures  int  // in a row
@@ -67,14 +67,14 @@ func New(o Options, hooks Hooks, reg prometheus.Registerer) (*Poller, error) {
 func (p *Poller) Run(ctx context.Context) { p.run(ctx) }
 
 // Next blocks until it has claimed rows, which the caller must publish in order and then Settle. It returns no rows
-// each time that it runs out of work. A table that cannot be polled is a retryable *binlog.SourceError; other errors
-// are retried until ctx ends. The end of ctx also closes the connection.
+// each time that it runs out of work. A table that cannot be polled waits. If none can be, that is a retryable
+// *binlog.SourceError; other errors are retried until ctx ends. The end of ctx also closes the connection.
 func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 	for {
 		rows, err := p.next(ctx)
 		if err == nil {
 			p.failures = 0
-			p.health.polled(p.tables, p.conn.Warning(), p.address.Warning())
+			p.health.polled(p.tables, p.troubles(), p.conn.Warning(), p.address.Warning())
 			p.conn.pause(ctx)
 			return rows, nil
 		}
@@ -131,7 +131,10 @@ func (p *Poller) next(ctx context.Context) ([]Row, error) {
 			}
 			continue
 		}
-		t.unfit = nil
+		t.unfit, t.halt, t.vacant = nil, nil, false
+		if p.unpolled.Recovered(t.name) {
+			p.o.Logger.Info("polling a table again", "table", t.name.String())
+		}
 		p.turn++
 		if len(rows) > 0 {
 			return rows, nil
@@ -177,13 +180,15 @@ func (p *Poller) prepare(ctx context.Context) (err error) {
 		known[t.name] = t
 	}
 	p.tables, p.refreshed = nil, time.Now()
+	p.tableCount.Store(int64(len(names)))
+	p.unpolled.Keep(func(name binlog.TableName) bool { return slices.Contains(names, name) })
 	for _, name := range names {
 		if known[name] == nil {
 			known[name] = newTable(name)
 		}
 		p.tables = append(p.tables, known[name])
 	}
-	return nil
+	return p.conn.shareAmong(ctx, len(names))
 }
 
 func (p *Poller) reconnect(ctx context.Context) (err error) {
@@ -219,6 +224,9 @@ func (p *Poller) nextTable() (*table, time.Duration) {
 	for range p.tables {
 		p.turn %= len(p.tables)
 		t := p.tables[p.turn]
+		if !t.nextScan.After(now) && p.unmarked.Has(t.name) {
+			t.nextScan, t.caughtUp = now.Add(p.o.Interval), false
+		}
 		wait = min(wait, t.nextScan.Sub(now))
 		if wait <= 0 {
 			return t, 0
@@ -259,12 +267,12 @@ func (p *Poller) poll(ctx context.Context, t *table) (rows []Row, err error) {
 }
 
 func (p *Poller) open(ctx context.Context, t *table) error {
-	warned := t.warning
+	warned := t.warning != nil
 	if err := t.open(ctx, p.o, p.conn, p.keys.router); err != nil {
 		return err
 	}
-	if t.warning != "" && t.warning != warned {
-		p.o.Logger.Warn("a polled table lacks an index", "reason", t.warning)
+	if t.warning != nil && !warned {
+		p.o.Logger.Warn("a polled table lacks an index", "reason", t.warning.Line())
 	}
 	if !t.started.IsZero() {
 		return nil
@@ -305,12 +313,12 @@ func (p *Poller) survey(ctx context.Context, t *table) error {
 	if err != nil && !mysqlconn.TimedOut(err) {
 		return err
 	}
-	warned := t.unknown != ""
-	t.unknown, t.nextReport = "", began.Add(max(reportInterval, backlogRest*time.Since(began)))
+	warned := t.unknown != nil
+	t.unknown, t.nextReport = nil, began.Add(max(reportInterval, backlogRest*time.Since(began)))
 	if f != nil {
-		t.unknown = f.String()
+		t.unknown = new(tableWarning(f))
 		if !warned {
-			p.o.Logger.Warn("a polled table has rows in an unknown state", "reason", t.unknown)
+			p.o.Logger.Warn("a polled table has rows in an unknown state", "reason", t.unknown.Line())
 		}
 	}
 	return nil
@@ -338,46 +346,34 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 	return nil
 }
 
-// classify returns nil if the table deserves another attempt at once, a *binlog.SourceError if it cannot be polled,
-// and otherwise err. fresh says that the attempt began by describing the table.
-func (p *Poller) classify(ctx context.Context, t *table, err error, fresh bool) error {
-	t.layout = nil
-	switch {
-	case fresh && undecodable(err):
-	case p.conn.transient(ctx, err):
-		return fmt.Errorf("polling %s: %w", t.name, err)
-	case !fresh, errors.Is(err, errAltered), !t.failsAgain(ctx, p.conn):
-		p.refreshed = time.Time{} // it may have matched a pattern and been dropped
-		return nil
-	}
-	halt := &binlog.SourceError{
-		Reason: binlog.ReasonPoll, Detail: "cannot poll table " + t.name.String(), Err: err, Retry: true,
-	}
-	var misfit *mark.MisfitError
-	switch {
-	case errors.As(err, &misfit):
-		halt.Err, halt.Hint = errors.New(misfit.Cause), misfit.Remedy
-	case errors.As(err, new(*router.ColumnError)):
-		halt.Hint = "correct the rule or the table"
-	}
-	return halt
-}
-
 // CaughtUp returns a time by which every row that was due has been claimed, and whether each table has been polled to
-// its end at least once.
+// its end at least once. It leaves out the tables that fail; see WaitingSince.
 func (p *Poller) CaughtUp() (at time.Time, once bool) {
-	at = time.Now()
+	at, once = time.Now(), true
+	anyWaits := p.unpolled.Len()+p.unmarked.Len() > 0
 	for _, t := range p.tables {
+		if anyWaits && p.waits(t) {
+			continue
+		}
+		once = once && t.caughtUp
 		if claimed := cmp.Or(t.avoidedSince, t.caughtUpAt); claimed.Before(at) {
 			at = claimed
 		}
 	}
-	return at, !slices.ContainsFunc(p.tables, func(t *table) bool { return !t.caughtUp })
+	return at, once
 }
 
-// Finish waits until every claimed row is marked. It returns false if rows must be published again, or are avoided.
+// Finish waits until every claimed row is marked. It returns false if rows must be published again, are avoided, or
+// wait for a lock. For a table that cannot be polled it returns a *binlog.SourceError.
 func (p *Poller) Finish(ctx context.Context) (bool, error) {
 	err := p.Drain(ctx)
+	if waiting := p.waiting(); len(waiting) > 0 {
+		return false, cmp.Or(err, waiting[0].halt)
+	}
+	// A table whose marks have just succeeded may have further rows.
+	if _, caughtUp := p.CaughtUp(); !caughtUp {
+		return false, err
+	}
 	repeats := slices.ContainsFunc(p.tables, func(t *table) bool { return len(p.repeatingKeys(t)) > 0 })
 	return !repeats && p.keys.avoid == nil, err
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -126,7 +127,7 @@ func TestIgnoredRowsAreNeitherTouchedNorScanned(t *testing.T) {
 	rule := &f.settings.Rules[0]
 	rule.When, rule.Otherwise, f.settings.Ignores = map[string][]string{"k": {"mine"}}, "ignore", true
 	f.exec(insertion(append(slices.Repeat([]string{"theirs"}, 5000), "MINE", "mine")...))
-	f.exec(f.finding("index").Command)
+	f.exec(f.finding("index").Steps[0].Command)
 	p, _ := f.start()
 	f.publishes(p, "5002")
 	f.equal(f.value("SUM(status = 'PENDING' AND locked_by IS NULL)"), "5001")
@@ -255,10 +256,10 @@ func TestLargeRowsShrinkTheBatch(t *testing.T) {
 func TestCompositeKeyInAnotherOrder(t *testing.T) {
 	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
 		f := newFixture(t, m, "id BINARY(2), k VARCHAR(9), body TEXT, seq INT, PRIMARY KEY (k, id)"+status)
-		f.equal(f.finding("order").Severity, "warning")
+		f.equal(f.finding("order").State, "warning")
 		f.settings.OrderBy = "seq"
-		f.exec(f.finding("index").Command)
-		f.equal(f.finding("index").Detail, "")
+		f.exec(f.finding("index").Steps[0].Command)
+		f.equal(f.finding("index").What, "")
 		f.exec(`INSERT INTO outbox (id, k, seq) VALUES (x'0100', 'é', 3), (x'ff27', 'é', 1), (x'0100', 'it''s', 2)`)
 		p, _ := f.start()
 		f.publishes(p, "%C3%A9,ff27 it%27s,01 %C3%A9,01")
@@ -335,7 +336,7 @@ func TestUnfitTableHaltsUntilItIsFixed(t *testing.T) {
 		}
 		halt, ok := errors.AsType[*binlog.SourceError](err)
 		if found := f.finding("table"); !ok || !halt.Retry || !strings.Contains(err.Error(), c.message) ||
-			found.Severity != Failed {
+			found.State != checks.Failed {
 			t.Fatalf("want %q; got %v and %+v", c.message, err, found)
 		}
 		f.exec("ALTER TABLE outbox " + c.fix)
@@ -344,15 +345,15 @@ func TestUnfitTableHaltsUntilItIsFixed(t *testing.T) {
 	}
 }
 
-// finding returns what Check says on a topic, if anything.
-func (f *fixture) finding(topic string) Finding {
+// finding returns what Check says in the named check, if anything.
+func (f *fixture) finding(name string) checks.Result {
 	f.Helper()
 	_, findings, err := Check(f.ctx, f.o)
 	f.must(err)
-	if i := slices.IndexFunc(findings, func(x Finding) bool { return x.Topic == topic }); i >= 0 {
+	if i := slices.IndexFunc(findings, func(x checks.Result) bool { return x.Reason == name }); i >= 0 {
 		return findings[i]
 	}
-	return Finding{}
+	return checks.Result{}
 }
 
 //tier:long

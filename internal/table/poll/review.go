@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
 )
 
-// The topics of findings that say whether the relay reads a table as its application means it.
+// The names of the checks that say whether the relay reads a table as its application means it.
 const (
 	topicStatuses = "statuses"
 	topicFailed   = "failed rows"
@@ -35,7 +37,7 @@ func (l *layout) sample(expressions ...string) string {
 }
 
 // defaultFinding warns of a status that a row gets if its INSERT names none. It is nil if that is the pending one.
-func (l *layout) defaultFinding() *Finding {
+func (l *layout) defaultFinding() *checks.Result {
 	if l.Status == nil {
 		return nil
 	}
@@ -47,15 +49,13 @@ func (l *layout) defaultFinding() *Finding {
 	if initial == "" || l.isPending(initial) {
 		return nil
 	}
-	return &Finding{
-		Table: l.Name, Topic: topicStatuses, Severity: Warning,
-		Detail: fmt.Sprintf("a row that is inserted without %q gets %q, and is not polled", l.Status.Name, initial),
-		Remedy: fmt.Sprintf("make %q the column's DEFAULT", l.Values.Pending),
-	}
+	return l.result(checks.Warning, topicStatuses,
+		fmt.Sprintf("a row that is inserted without %q gets %q, and is not polled", l.Status.Name, initial),
+		fmt.Sprintf("make %q the column's DEFAULT", l.Values.Pending))
 }
 
 // failedFinding counts the failed rows. It is nil without any, or without an index that finds them.
-func (l *layout) failedFinding(ctx context.Context, c *conn) (*Finding, error) {
+func (l *layout) failedFinding(ctx context.Context, c *conn) (*checks.Result, error) {
 	if !l.RecordsFailure() || l.index.name == "" {
 		return nil, nil
 	}
@@ -70,41 +70,37 @@ func (l *layout) failedFinding(ctx context.Context, c *conn) (*Finding, error) {
 	if l.Values.Failed == "" {
 		reset = "clear its " + l.LastError.Name
 	}
-	return &Finding{
-		Table: l.Name, Topic: topicFailed, Severity: Warning,
-		Detail: "some rows are marked as failed, and the relay never retries them: " + count,
-		Remedy: "to send one, fix its cause and redrive its dead letter; without one, " + reset +
-			" in poll mode, or insert it again in binlog mode; see docs/fix/halts.md",
-	}, nil
+	return l.result(checks.Warning, topicFailed,
+		"some rows are marked as failed, and the relay never retries them: "+count,
+		"to send one, fix its cause and redrive its dead letter; without one, "+reset+
+			" in poll mode, or insert it again in binlog mode; see docs/fix/halts.md"), nil
 }
 
 // orderFinding says why rows may not be polled in the order in which they were written. It is nil without a reason.
-func (l *layout) orderFinding(ctx context.Context, c *conn) (*Finding, error) {
+func (l *layout) orderFinding(ctx context.Context, c *conn) (*checks.Result, error) {
 	keys := l.ordered.KeyNames()
 	column := findColumn(l.byID.Layout().Columns, keys[0])
 	is := func(other *event.Column) bool { return other != nil && other.Name == column.Name }
-	f := &Finding{
-		Table: l.Name, Topic: topicOrder, Severity: Warning,
-		Remedy: "set poll.order_by to an AUTO_INCREMENT column, or to a time with six fractional digits that never changes",
-	}
+	f := l.result(checks.Warning, topicOrder, "",
+		"set poll.order_by to an AUTO_INCREMENT column, or to a time with six fractional digits that never changes")
 	switch {
 	case l.Touches(column.Name):
-		f.Detail = column.Name + " has ON UPDATE, so any UPDATE moves a row after the later rows of its key"
+		f.What = column.Name + " has ON UPDATE, so any UPDATE moves a row after the later rows of its key"
 	case slices.ContainsFunc([]*event.Column{
 		l.Status, l.PublishedAt, l.Attempts, l.LastError, l.lockedBy, l.lockedUntil,
 	}, is):
-		f.Detail = "the relay writes " + column.Name + ", so it does not show the order in which rows were written"
+		f.What = "the relay writes " + column.Name + ", so it does not show the order in which rows were written"
 	case l.byID.AutoIncrement(): // the key breaks ties rightly
 		return nil, nil
 	case l.settings.OrderBy == "":
-		f.Detail = strings.Join(keys, ", ") +
+		f.What = strings.Join(keys, ", ") +
 			" is not AUTO_INCREMENT, so its order may not be the one in which rows were written"
 	default:
 		coarse, err := l.isCoarseTime(ctx, c, column, is(l.createdAt) || is(l.availableAt))
 		if !coarse {
 			return nil, err
 		}
-		f.Detail = fmt.Sprintf("%s is too coarse: rows with the same time are polled in the order of %s, "+
+		f.What = fmt.Sprintf("%s is too coarse: rows with the same time are polled in the order of %s, "+
 			"which may not be the one in which they were written", column.Name, strings.Join(l.byID.KeyNames(), ", "))
 	}
 	return f, nil
@@ -130,7 +126,7 @@ func (l *layout) isCoarseTime(ctx context.Context, c *conn, column *event.Column
 }
 
 // zoneFinding compares the times of the last rows with the table's time zone. It is nil if no DATETIME matters.
-func (l *layout) zoneFinding(ctx context.Context, c *conn) (*Finding, error) {
+func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, error) {
 	columns := []*event.Column{l.createdAt, l.PublishedAt, l.availableAt, l.lockedUntil}
 	at := slices.IndexFunc(columns, func(c *event.Column) bool { return c != nil && c.Type == event.ColumnDatetime })
 	if at < 0 {
@@ -156,26 +152,23 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*Finding, error) {
 	if l.Policy.Zone != nil {
 		zone = l.Policy.Zone.String()
 	}
-	f := &Finding{
-		Table: l.Name, Topic: topicZone, Severity: Warning,
-		Detail: fmt.Sprintf("DATETIME values are read and written in %s (UTC%s)",
-			zone, time.Now().In(time.FixedZone("", int(offset.Seconds()))).Format("-07:00")),
-		Remedy: "set poll.time_zone to the zone in which the application writes them",
-	}
+	what := fmt.Sprintf("DATETIME values are read and written in %s (UTC%s)",
+		zone, time.Now().In(time.FixedZone("", int(offset.Seconds()))).Format("-07:00"))
+	f := l.result(checks.Warning, topicZone, what, "set poll.time_zone to the zone in which the application writes them")
 	switch stamped := l.stampedInUTC(); {
 	case newest < -zoneSlack && newest > -zoneSpan:
-		f.Detail += fmt.Sprintf(", but the last rows are dated %s in the future", -newest.Round(time.Minute))
+		f.What += fmt.Sprintf(", but the last rows are dated %s in the future", -newest.Round(time.Minute))
 	case early > zoneSlack && early < zoneSpan:
-		f.Detail += fmt.Sprintf(", but a row was published %s before it was created", early.Round(time.Minute))
+		f.What += fmt.Sprintf(", but a row was published %s before it was created", early.Round(time.Minute))
 	case offset != 0 && l.Policy.Zone == nil && sampled && newest > zoneSlack:
-		f.Detail += ", and no recent row shows that the application uses it too"
+		f.What += ", and no recent row shows that the application uses it too"
 	case offset != 0 && l.Policy.Zone != nil && stamped != "":
-		f.Detail += ", but the records' timestamps take " + stamped + " for UTC"
-		f.Remedy = "set the rule's time_zone too"
+		f.What += ", but the records' timestamps take " + stamped + " for UTC"
+		f.Steps = problem.Hint("set the rule's time_zone too")
 	default:
-		f.Severity, f.Remedy = OK, ""
+		f.State, f.Steps = checks.OK, nil
 		if sampled {
-			f.Detail += fmt.Sprintf("; by that, the last row is %s old", max(newest, 0))
+			f.What += fmt.Sprintf("; by that, the last row is %s old", max(newest, 0))
 		}
 	}
 	return f, nil

@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )
@@ -31,16 +32,18 @@ type table struct {
 	name     binlog.TableName
 	layout   *layout // nil until it is described
 	binding  *router.Binding
-	warning  string
+	warning  *problem.Problem   // about its index, or nil
 	unfit    *string            // its definition after the last attempt, if that failed; see failsAgain
+	halt     error              // why it cannot be polled; nil if it can, or is only locked
+	vacant   bool               // it cannot be polled, but has no rows
 	outdated atomic.Bool        // the writer's statements no longer fit
 	repeats  map[recordKey]bool // see writer.repeat; guarded by writer.mu
 
-	announced  *conn     // holds all the table's locks
-	surveyed   time.Time // when they were last requested
-	rival      rival     // as last seen
-	unknown    string    // describes the rows in an unknown state
-	nextReport time.Time // of them
+	announced  *conn            // holds all the table's locks
+	surveyed   time.Time        // when they were last requested
+	rival      rival            // as last seen
+	unknown    *problem.Problem // the rows in an unknown state, or nil
+	nextReport time.Time        // of them
 
 	claimed   map[rowscan.RowID]*Claim
 	contended map[rowscan.RowID]bool // could not be claimed since a queue was last finished
@@ -70,7 +73,7 @@ func newTable(name binlog.TableName) *table {
 func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Router) error {
 	l, err := o.describe(ctx, c, t.name)
 	if mysqlconn.TableDenied(err) {
-		return fmt.Errorf(`%w; check the table's name, and the privileges that "outbox-relay config grants" prints`, err)
+		return problem.Wrap(err, problem.Do("check the table's name"), problem.Grants())
 	}
 	if err != nil {
 		return err
@@ -89,11 +92,12 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 			return err
 		}
 	}
+	l.irrelevant = l.irrelevantColumns(t.binding)
 	t.layout = l
 	t.queue = nil
-	t.warning = ""
+	t.warning = nil
 	if f := l.indexWarning(); f != nil {
-		t.warning = fmt.Sprintf("table %s: %s; run %s", t.name, f.Detail, f.Command)
+		t.warning = new(tableWarning(f))
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/router"
 )
 
@@ -51,7 +52,7 @@ func (l *layout) ignoredStatuses() (common []string) {
 func (l *layout) isUnknown() string { return l.Unknown(append(l.ignoredStatuses(), l.processing)...) }
 
 // unknownFinding describes the rows in an unknown state. It is nil without any.
-func (l *layout) unknownFinding(ctx context.Context, c *conn) (*Finding, error) {
+func (l *layout) unknownFinding(ctx context.Context, c *conn) (*checks.Result, error) {
 	column := l.stateColumn()
 	if column == nil {
 		return nil, nil
@@ -76,17 +77,14 @@ func (l *layout) unknownFinding(ctx context.Context, c *conn) (*Finding, error) 
 	if len(values) > unknownValues || total == unknownLimit {
 		values = append(slices.Clip(values[:min(len(values), unknownValues)]), "perhaps more")
 	}
-	f := &Finding{
-		Table: l.Name, Topic: topicStatuses, Severity: Warning,
-		Detail: fmt.Sprintf("some rows are neither pending nor finished by column %q, so polling never publishes them: %s",
-			column.Name, strings.Join(values, ", ")),
-		Remedy: "set it to NULL in the rows that must be sent, and have the application write NULL",
-	}
+	what := fmt.Sprintf("some rows are neither pending nor finished by column %q, so polling never publishes them: %s",
+		column.Name, strings.Join(values, ", "))
+	remedy := "set it to NULL in the rows that must be sent, and have the application write NULL"
 	if l.Status != nil {
-		f.Remedy = fmt.Sprintf("name the application's statuses in after_publish.values and poll.processing, "+
+		remedy = fmt.Sprintf("name the application's statuses in after_publish.values and poll.processing, "+
 			"or set the rows that must be sent to %q; if a status means that a row must never be sent, "+
 			`add "when_not: {%s: [THAT_STATUS]}" and "otherwise: ignore" to each rule of the table`,
 			l.Values.Pending, column.Name)
 	}
-	return f, nil
+	return l.result(checks.Warning, topicStatuses, what, remedy), nil
 }

@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/trouble"
 )
 
 const (
@@ -34,6 +35,9 @@ type writer struct {
 	health *health
 	moved  atomic.Bool // Next may be connected to a former primary
 
+	tableCount atomic.Int64   // how many tables are polled
+	unmarked   trouble.Tables // those whose settled claims are set aside, because their marks fail
+
 	// These belong to run.
 	conn       *conn
 	connFor    *mysqlconn.Login // the Claim.server for which conn was opened
@@ -42,7 +46,7 @@ type writer struct {
 
 	mu       sync.Mutex
 	inFlight map[*Claim]struct{}
-	aside    map[*Claim]struct{} // the part of inFlight that waits for stalled topics
+	aside    map[*Claim]struct{} // the part of inFlight that waits for stalled topics or for unmarked
 	settled  []*Claim            // in the order of their acknowledgements
 	work     chan struct{}
 	room     chan struct{}
@@ -128,8 +132,14 @@ func (w *writer) run(ctx context.Context) {
 	renewal := time.NewTicker(w.o.Lease / 4)
 	defer renewal.Stop()
 	for failures := 0; ctx.Err() == nil; {
+		var retry <-chan time.Time
+		if w.unmarked.Len() > 0 {
+			retry = time.After(minRetry)
+		}
 		select {
 		case <-ctx.Done():
+		case <-retry:
+			async.Notify(w.work)
 		case <-renewal.C:
 			if err := w.renew(writing); err != nil {
 				w.o.Logger.Warn("cannot renew the leases of claimed rows; retrying", "err", err.Error())
@@ -154,7 +164,7 @@ func (w *writer) run(ctx context.Context) {
 	}
 	err := w.markSettled(writing)
 	if err == nil {
-		err = w.release(writing)
+		err = cmp.Or(w.release(writing), w.unmarked.Err(1))
 	}
 	if err != nil {
 		w.o.Logger.Warn("stopping with claimed rows; the next run publishes them again", "err", err.Error())
@@ -163,16 +173,28 @@ func (w *writer) run(ctx context.Context) {
 
 // markSettled marks failed rows first and the others in order. So a crash repeats the latest rows of each key.
 func (w *writer) markSettled(ctx context.Context) error {
-	w.mu.Lock()
-	claims := slices.Clone(w.settled)
-	w.mu.Unlock()
+	defer w.reviewUnmarked()
+	claims := w.settledToMark()
 	slices.SortStableFunc(claims, func(a, b *Claim) int {
 		// By age, so that a claim from before a reconnect or an ALTER is in an earlier batch than any from after it.
 		return cmp.Or(strings.Compare(b.failure, a.failure), a.taken.Compare(b.taken))
 	})
+	failed := map[*table]bool{}
 	for _, batch := range batches(claims, func(c *Claim) string { return c.failure }) {
+		t := batch[0].table
+		if failed[t] {
+			continue
+		}
 		if err := w.mark(ctx, batch); err != nil {
-			return err
+			if !w.leaveUnmarked(t, err) {
+				return err
+			}
+			failed[t] = true
+		}
+	}
+	for _, c := range claims {
+		if !failed[c.table] && w.unmarked.Recovered(c.table.name) {
+			w.o.Logger.Info("marking the rows of a table again", "table", c.table.name.String())
 		}
 	}
 	return nil
@@ -218,13 +240,13 @@ func (w *writer) unlease(ctx context.Context, c *conn, batch []*Claim) error {
 	return c.Exec(ctx, l.update(where, l.Assign(l.setReleased()...)))
 }
 
-// leased returns the leased rows that have been in flight for at least age.
+// leased returns the leased rows that have been in flight for at least age, in the tables that can be written.
 func (w *writer) leased(age time.Duration) [][]*Claim {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var claims []*Claim
 	for c := range w.inFlight {
-		if c.layout.leases() && time.Since(c.taken) >= age {
+		if c.layout.leases() && time.Since(c.taken) >= age && !w.unmarked.Has(c.table.name) {
 			claims = append(claims, c)
 		}
 	}
@@ -259,13 +281,24 @@ func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) er
 		}
 	}
 	if err == nil {
+		err = w.conn.shareAmong(ctx, int(w.tableCount.Load()))
+	}
+	if err == nil {
 		err = w.conn.UseImage(ctx, claim.layout.Policy.MinimalRowImage)
 	}
 	if err == nil {
-		err = w.conn.Batch(ctx, func() error { return f(w.conn) })
+		err = w.conn.Batch(ctx, func() error {
+			if err := f(w.conn); err != nil {
+				return tableError{err}
+			}
+			return nil
+		})
 	}
 	if err == nil {
 		return nil
+	}
+	if w.conn != nil {
+		err = w.o.Grants.Advise(w.conn.Conn, err, claim.layout.Name)
 	}
 	if !mysqlconn.RowRefused(err) {
 		w.conn.close()

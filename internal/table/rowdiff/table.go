@@ -2,6 +2,7 @@ package rowdiff
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"slices"
 
@@ -20,9 +21,10 @@ type table struct {
 	key     []int // the primary key, or else the column id; may be empty
 	id      int   // the column id if it is part of key, or -1
 
-	marked      bool // the relay marks or deletes its rows
-	status      int  // the column, or -1
-	publishedAt int  // the column if it stands in for a status, or -1
+	marked      bool  // the relay marks or deletes its rows
+	status      int   // the column, or -1
+	publishedAt int   // the column if it stands in for a status, or -1
+	marks       []int // the columns that record an outcome
 	values      mark.Values
 	printer     value.Printer
 	text        []byte
@@ -44,6 +46,12 @@ func newTable(source *event.Table, binding *router.Binding, policy mark.Policy) 
 	}
 	if slices.Contains(t.key, id) {
 		t.id = id
+	}
+	marks := policy.Columns
+	for _, name := range []string{
+		cmp.Or(marks.Status, "status"), cmp.Or(marks.Attempts, "attempts"), cmp.Or(marks.LastError, "last_error"),
+	} {
+		t.marks = append(t.marks, mark.ColumnIndex(t.Columns, name))
 	}
 	switch layout, err := mark.NewLayout(policy, t.Columns); {
 	case err != nil: // marking reports it

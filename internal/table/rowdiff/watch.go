@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"iter"
 	"slices"
+	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
@@ -24,6 +25,7 @@ const (
 type watch struct {
 	d     *Detector
 	found []updated.Finding
+	now   time.Time // of the latest statement
 
 	changes    []*change
 	byIdentity map[string]*change
@@ -47,17 +49,19 @@ func (w *watch) Add(source *event.Table, before, after []event.Cell, inserts boo
 		w.note(w.finding(t, updated.NewKey, complete(after, before)))
 		return false
 	}
-	var pending *updated.Finding
+	var ifOlder *updated.Finding
 	if t.returnsToPending(before, after) {
-		pending = w.finding(t, updated.PendingAgain, complete(after, before))
+		ifOlder = w.finding(t, updated.PendingAgain, complete(after, before))
+	} else {
+		ifOlder = w.filledLater(t, before, after)
 	}
 	if !inserts {
-		w.note(pending)
+		w.note(ifOlder)
 		return false
 	}
 	c := w.changeOf(t, before)
-	if pending != nil {
-		c.ifOlder = pending
+	if ifOlder != nil && (c.ifOlder == nil || ifOlder.Reason == updated.PendingAgain) {
+		c.ifOlder = ifOlder
 	}
 	for i, cell := range after {
 		if mayChange(before[i], cell) {
@@ -109,7 +113,7 @@ func (w *watch) Compare(inserted iter.Seq[*binlog.Row]) {
 	for _, c := range w.changes {
 		w.note(c.ifOlder)
 	}
-	*w = watch{d: w.d, found: w.found}
+	*w = watch{d: w.d, found: w.found, now: w.now}
 }
 
 func (w *watch) compareRow(row *binlog.Row) {

@@ -29,6 +29,9 @@ type Query struct {
 	Lock       string        // such as FOR UPDATE, if any
 	// VerbatimJSON leaves documents unparsed; see jsonb.Verbatim. It overrides TypeConn.
 	VerbatimJSON bool
+	// Wants, if set, chooses the columns to read besides the key. The cells of the others are absent, and count for a
+	// row's size only if their type is a large one.
+	Wants func(column int) bool
 }
 
 // Rows is the result of a Query, in key order. Its connection is busy until Next returns false.
@@ -40,7 +43,10 @@ type Rows struct {
 	result *mysqlconn.Result
 	ended  bool
 
-	texts [][]byte
+	columns  []int    // that are selected
+	received [][]byte // their values, and then the sizes and Query.Extra
+
+	texts [][]byte // by column of the table
 	cells []event.Cell
 	image []byte // what the cells point to
 	ends  []int  // of the columns in image
@@ -51,17 +57,29 @@ const maxKeptImage = 1 << 20
 
 // Select starts a query on a connection that Prepare has set up. ctx also covers the calls of Next.
 func (p *Plan) Select(ctx context.Context, c *mysqlconn.Conn, q Query) (*Rows, error) {
-	result, err := c.Select(ctx, q.Timeout, responseTimeout, p.statement(q))
+	columns := p.wanted(q)
+	result, err := c.Select(ctx, q.Timeout, responseTimeout, p.statement(q, columns))
 	if err != nil {
 		return nil, err
 	}
-	if result.Columns() < len(p.table.Columns) {
-		return nil, fmt.Errorf("the server returned %d of %d columns", result.Columns(), len(p.table.Columns))
+	if result.Columns() < len(columns) {
+		return nil, fmt.Errorf("the server returned %d of %d columns", result.Columns(), len(columns))
 	}
 	return &Rows{
 		ctx: ctx, plan: p, query: q, conn: c, result: result,
-		texts: make([][]byte, result.Columns()), cells: make([]event.Cell, len(p.table.Columns)),
+		columns: columns, received: make([][]byte, result.Columns()), texts: make([][]byte, len(p.table.Columns)),
+		cells: slices.Repeat([]event.Cell{{State: event.CellAbsent}}, len(p.table.Columns)),
 	}, nil
+}
+
+// wanted returns the columns that a query reads.
+func (p *Plan) wanted(q Query) (columns []int) {
+	for i := range p.table.Columns {
+		if q.Wants == nil || q.Wants(i) || slices.ContainsFunc(p.key, func(k keyColumn) bool { return k.index == i }) {
+			columns = append(columns, i)
+		}
+	}
+	return columns
 }
 
 // Next reads a row, which is valid until the next call, and returns false after the last one. A value that cannot be
@@ -70,9 +88,12 @@ func (p *Plan) Select(ctx context.Context, c *mysqlconn.Conn, q Query) (*Rows, e
 // The server returns no text for a JSON value that prints larger than max_allowed_packet. Its cell is dropped, and the
 // row has a Limit even if its Size is within it.
 func (r *Rows) Next(row *binlog.Row) (bool, error) {
-	if ok, err := r.result.Next(r.texts); err != nil || !ok {
+	if ok, err := r.result.Next(r.received); err != nil || !ok {
 		r.ended = err == nil || mysqlconn.Refused(err)
 		return false, err
+	}
+	for n, i := range r.columns {
+		r.texts[i] = r.received[n]
 	}
 	err := r.convert(row)
 	return err == nil, err
@@ -88,7 +109,7 @@ func (r *Rows) convert(row *binlog.Row) error {
 	// Cells point into image, which may move while it grows: they are cut when it is complete.
 	r.image, r.ends = r.image[:0], r.ends[:0]
 	unprintable := false
-	for i := range t.Columns {
+	for _, i := range r.columns {
 		col := &t.Columns[i]
 		r.cells[i] = event.Cell{State: event.CellNull}
 		if col.Type == event.ColumnJSON && r.texts[i] != nil && len(r.texts[i]) == 0 {
@@ -109,11 +130,11 @@ func (r *Rows) convert(row *binlog.Row) error {
 		r.ends = append(r.ends, len(r.image))
 	}
 	from := 0
-	for i := range r.cells {
+	for n, i := range r.columns {
 		if r.cells[i].State == event.CellValue {
-			r.cells[i].Raw = r.image[from:r.ends[i]:r.ends[i]]
+			r.cells[i].Raw = r.image[from:r.ends[n]:r.ends[n]]
 		}
-		from = r.ends[i]
+		from = r.ends[n]
 	}
 	limit, size, err := r.applyRowLimit(size)
 	if err != nil {
@@ -130,7 +151,7 @@ func (r *Rows) convert(row *binlog.Row) error {
 func (r *Rows) Ended() bool { return r.ended }
 
 // Extra returns the current row's value of Query.Extra.
-func (r *Rows) Extra() string { return string(r.texts[len(r.texts)-1]) }
+func (r *Rows) Extra() string { return string(r.received[len(r.received)-1]) }
 
 // Bytes returns the size of the current row's values in memory.
 func (r *Rows) Bytes() int { return len(r.image) }
@@ -156,16 +177,18 @@ func (r *Rows) applyRowLimit(size int) (limit int64, total int, err error) {
 	if len(r.plan.large) == 0 {
 		return r.shorten(size), size, nil
 	}
-	all, err := strconv.Atoi(string(r.texts[len(columns)]))
+	all, err := strconv.Atoi(string(r.received[len(r.columns)]))
 	if err != nil {
 		return 0, 0, fmt.Errorf("the size of a row: %w", err)
 	}
 	size += all
-	if lengths := r.texts[len(columns)+1]; lengths != nil {
+	if lengths := r.received[len(r.columns)+1]; lengths != nil {
 		for i, text := range strings.Split(string(lengths), ",") {
 			if n, err := strconv.Atoi(text); err == nil && n > event.KeptValue {
 				column := r.plan.large[i]
-				r.cells[column] = event.Cell{State: event.CellDropped}
+				if r.cells[column].State != event.CellAbsent {
+					r.cells[column] = event.Cell{State: event.CellDropped}
+				}
 				size += columns[column].LengthBytes()
 			}
 		}

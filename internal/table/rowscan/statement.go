@@ -80,9 +80,9 @@ func (p *Plan) selectKey(
 	}
 }
 
-// statement selects all columns. If values may be large, two more follow: their total size and, for a row over the
+// statement selects some columns. If values may be large, two more follow: their total size and, for a row over the
 // limit, the size of each (-1 for NULL). The server leaves out the values of such a row that exceed event.KeptValue.
-func (p *Plan) statement(q Query) string {
+func (p *Plan) statement(q Query, columns []int) string {
 	var sum, each []string
 	for _, i := range p.large {
 		c := &p.table.Columns[i]
@@ -91,7 +91,7 @@ func (p *Plan) statement(q Query) string {
 	}
 	all := strings.Join(sum, "+")
 	var list []string
-	for i := range p.table.Columns {
+	for _, i := range columns {
 		c := &p.table.Columns[i]
 		one := selected(c)
 		if slices.Contains(p.large, i) {

@@ -21,8 +21,9 @@ type History struct {
 	Horizon *Boundary `json:"horizon,omitempty"`
 	Starts  []Start   `json:"starts,omitempty"`
 	// Move is the last change to another Kafka cluster, or nil. It applies to all tables.
-	Move  *Start `json:"move,omitempty"`
-	Skips []Skip `json:"skips,omitempty"`
+	Move    *Start  `json:"move,omitempty"`
+	Skips   []Skip  `json:"skips,omitempty"`
+	Renames Renames `json:"renames,omitzero"`
 }
 
 // Period is a time during which the rules did not change.
@@ -131,7 +132,7 @@ func (h *History) Since(t time.Time) *History {
 		return nil
 	}
 	oldest := t.Add(-clockSlack).UnixMilli()
-	recent := &History{Periods: h.Periods}
+	recent := &History{Periods: h.Periods, Renames: h.Renames}
 	for recent.Periods[0].End != nil && recent.Periods[0].End.At < oldest {
 		recent.Periods = recent.Periods[1:]
 	}

@@ -4,9 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/router"
@@ -32,6 +34,16 @@ type Options struct {
 	Contents func(ctx context.Context, tables []string) map[string]Content
 	// Audited returns the time through which a Checkpoint.Audit has checked the rows, or zero.
 	Audited func(json.RawMessage) time.Time
+
+	// Unread returns the renames of some tables and patterns that the binlog has after a position, as far as it can be
+	// read. It blocks until the source responds. It may be nil, like the fields below.
+	Unread func(ctx context.Context, start *gtid.Set, watched []string) Renames
+	// FollowRenames calls Follow for the rules that have followed their tables, before a session claims c.
+	FollowRenames func(ctx context.Context, c *checkpoint.Checkpoint) error
+	// Awaited maps the old names that the rules still use to those that their tables are about to get.
+	Awaited map[router.TableName]router.TableName
+	// Passed is told the renames before each save. It must not block.
+	Passed func(Renames, *checkpoint.Checkpoint)
 }
 
 // Continue returns the RuleHistory of a session that is about to claim c. Without Options it is empty.
@@ -156,6 +168,13 @@ type Recorder struct {
 	cluster string       // of the previous checkpoint
 	reached Boundary     // likewise
 	oldest  atomic.Int64 // the earliest commit time that the session has published; 0 for none
+
+	passed  func(Renames, *checkpoint.Checkpoint) // may be nil
+	awaited map[router.TableName]router.TableName
+
+	mu      sync.Mutex
+	renames Renames
+	renamed bool // renames differs from history.Renames
 }
 
 // NewRecorder continues from a checkpoint that has the result of Continue.
@@ -164,7 +183,9 @@ func (o *Options) NewRecorder(c *checkpoint.Checkpoint) *Recorder {
 	if o == nil || h == nil {
 		return nil
 	}
-	r := &Recorder{history: h, encoded: c.RuleHistory, polls: o.Polls}
+	r := &Recorder{
+		history: h, encoded: c.RuleHistory, polls: o.Polls, passed: o.Passed, awaited: o.Awaited, renames: h.Renames,
+	}
 	r.remember(c)
 	return r
 }
@@ -188,6 +209,45 @@ func (r *Recorder) Published(commitMicros int64) {
 	}
 }
 
+// Note is Renames.Note. Safe for concurrent use.
+func (r *Recorder) Note(s binlog.SchemaChange, watched []string, resume *gtid.Set) {
+	if r == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.renamed = r.renames.Note(s, watched, resume) || r.renamed
+	r.renamed = r.renames.NoteReplacements(s, r.awaited, resume) || r.renamed
+}
+
+// Foresee adds the renames of columns that are still unread. Safe for concurrent use.
+func (r *Recorder) Foresee(columns []ColumnRename) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, c := range columns {
+		r.renamed = r.renames.addColumn(c) || r.renamed
+	}
+}
+
+// Renames returns the renames so far. Safe for concurrent use.
+func (r *Recorder) Renames() Renames {
+	if r == nil {
+		return Renames{}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.renames
+}
+
+// storeRenames updates the history's renames for a checkpoint at a position.
+func (r *Recorder) storeRenames(position *gtid.Set) (changed bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	changed = r.renames.reach(position) || r.renamed
+	r.history.Renames, r.renamed = r.renames, false
+	return changed
+}
+
 // State returns the RuleHistory for the next checkpoint.
 func (r *Recorder) State(c *checkpoint.Checkpoint) string {
 	if r == nil {
@@ -201,6 +261,10 @@ func (r *Recorder) State(c *checkpoint.Checkpoint) string {
 	if !r.polls {
 		changed = r.history.rewind(c.GTIDSet) || changed
 		changed = r.history.dateStarts(r.oldest.Load()/1000) || changed
+		changed = r.storeRenames(c.GTIDSet) || changed
+	}
+	if r.passed != nil {
+		r.passed(r.history.Renames, c)
 	}
 	if changed {
 		r.encoded = r.history.encode()

@@ -32,7 +32,7 @@ var movedToMySQL = strings.NewReplacer(
 
 func TestMovedTypes(t *testing.T) {
 	t.Parallel()
-	for _, b := range []*build{latest, current} {
+	for _, b := range append(since(t, third), current) {
 		if got := runProgram(t, b, "moved", sandbox.SharedMySQL(t).Addr()); got != "0 <nil>\n" {
 			t.Errorf("%s: the bytes that Close sent, and its error: %s", b.name, got)
 		}

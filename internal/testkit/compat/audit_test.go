@@ -16,6 +16,15 @@ var auditOn = []string{"--set=audit.enabled=true", "--set=audit.delay=1s"}
 // The audit continues across an upgrade, a rollback and another upgrade, with no step between them.
 func TestUpgradeAndRollbackWithTheAudit(t *testing.T) {
 	t.Parallel()
+	for _, released := range since(t, third) {
+		t.Run(released.name, func(t *testing.T) {
+			t.Parallel()
+			testUpgradeAndRollbackWithTheAudit(t, released)
+		})
+	}
+}
+
+func testUpgradeAndRollbackWithTheAudit(t *testing.T, released *build) {
 	for _, c := range []struct{ mode, store string }{
 		{"binlog", config.StoreFile}, {"binlog", config.StoreMySQL}, {"binlog", config.StoreKafka},
 		{"poll", config.StoreMySQL},
@@ -24,7 +33,7 @@ func TestUpgradeAndRollbackWithTheAudit(t *testing.T) {
 			t.Parallel()
 			s := newMarkingSite(t, c.mode)
 			sets := append([]string{"--set=checkpoint.store=" + c.store}, auditOn...)
-			for i, b := range []*build{latest, current, latest, current} {
+			for i, b := range []*build{released, current, released, current} {
 				address, stop := s.start(b, sets...)
 				s.awaitAudited(address, i)
 				s.insert(fmt.Sprintf(`('a', 'Placed', '%d')`, i+1))
@@ -42,8 +51,17 @@ func TestUpgradeAndRollbackWithTheAudit(t *testing.T) {
 // Each build names a row that is not in the binlog. The other one keeps that possible loss, and can dismiss it.
 func TestAuditAndPossibleLosses(t *testing.T) {
 	t.Parallel()
-	other := map[*build]*build{latest: current, current: latest}
-	wantKept(t, []*build{latest}, 20, func(b *build, facts surface) {
+	for _, released := range since(t, third) {
+		t.Run(released.name, func(t *testing.T) {
+			t.Parallel()
+			testAuditAndPossibleLosses(t, released)
+		})
+	}
+}
+
+func testAuditAndPossibleLosses(t *testing.T, released *build) {
+	other := map[*build]*build{released: current, current: released}
+	wantKept(t, []*build{released}, 20, func(b *build, facts surface) {
 		s := newMarkingSite(t, "binlog")
 		address, stop := s.start(b, auditOn...)
 		s.awaitAudited(address, 0)

@@ -10,6 +10,7 @@ import (
 // The checkpoint names the Kafka cluster, and 0.2.0 opens it all the same. It drops the name at its first save.
 func TestRollbackWithTheKafkaCluster(t *testing.T) {
 	t.Parallel()
+	need(t, second)
 	for _, kind := range stores {
 		t.Run(kind, func(t *testing.T) {
 			s, store := newSite(t), "--set=checkpoint.store="+kind
@@ -30,6 +31,7 @@ func TestRollbackWithTheKafkaCluster(t *testing.T) {
 // Polling has no position, so nothing else makes it save.
 func TestPollingStoresTheKafkaCluster(t *testing.T) {
 	t.Parallel()
+	need(t, second)
 	s := newMarkingSite(t, "poll")
 	_, stop := s.start(current)
 	s.insert(`('a', 'Placed', '1')`)

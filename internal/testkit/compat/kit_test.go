@@ -25,7 +25,7 @@ import (
 // The release's kit creates and fills the tables. This kit continues with them, without a migration.
 func TestKitTables(t *testing.T) {
 	t.Parallel()
-	for _, released := range []*build{second, latest} { // one by one, because they share a consumer group
+	for _, released := range since(t, second) { // one by one, because they share a consumer group
 		t.Run(released.name, func(t *testing.T) { testKitTables(t, released) })
 	}
 }
@@ -55,6 +55,12 @@ func testKitTables(t *testing.T, released *build) {
 // The release applies version 5 of one key, and parks the second event of another after a dead letter.
 func TestKitVersionsAndParkedKeys(t *testing.T) {
 	t.Parallel()
+	for _, released := range since(t, third) { // one by one, because they share a consumer group
+		t.Run(released.name, func(t *testing.T) { testKitVersionsAndParkedKeys(t, released) })
+	}
+}
+
+func testKitVersionsAndParkedKeys(t *testing.T, released *build) {
 	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
 	name, topic := m.NewDatabase(t), k.NewTopic(t, 1, nil)
 	for _, id := range []string{"good-5", "bad-1", "bad-2"} {
@@ -63,7 +69,7 @@ func TestKitVersionsAndParkedKeys(t *testing.T) {
 			Key: []byte(key), Value: []byte(version), Headers: []relaytest.Header{{Key: outbox.HeaderID, Value: []byte(id)}},
 		})
 	}
-	runProgram(t, latest, "kitparker", m.RootDSN(name), k.Addrs()[0], topic)
+	runProgram(t, released, "kitparker", m.RootDSN(name), k.Addrs()[0], topic)
 
 	var handled, listed string
 	c, err := inbox.New(inbox.Config{

@@ -3,6 +3,7 @@ package compat
 import (
 	"bytes"
 	"context"
+	"flag"
 	"fmt"
 	"maps"
 	"os"
@@ -23,13 +24,32 @@ var (
 	// first has no kit, polling, marking or verify.
 	first = &build{name: "ad8ce14"}
 	// second has no audit, stalls or possible losses.
-	second   = &build{name: "cc894eb"}
-	latest   = &build{name: "41f3059"}
-	releases = []*build{first, second, latest}
-	current  = &build{name: "current", dir: "../../.."}
+	second = &build{name: "cc894eb"}
+	// third has no rule history or updated rows.
+	third   = &build{name: "41f3059"}
+	latest  = &build{name: "99215fc"}
+	history = []*build{first, second, third, latest}
+	current = &build{name: "current", dir: "../../.."}
+
+	// releases are those of history that this run builds and tests.
+	releases    = history
+	onlyRelease = flag.String("release", "", "test only the release with this commit, such as "+latest.name)
 )
 
 func TestMain(m *testing.M) {
+	flag.Parse()
+	if testing.Short() {
+		fmt.Println("skipped:", sandbox.ErrShort)
+		return
+	}
+	if *onlyRelease != "" {
+		i := slices.IndexFunc(history, func(b *build) bool { return b.name == *onlyRelease })
+		if i < 0 {
+			fmt.Fprintf(os.Stderr, "%q is not a release; the latest is %s\n", *onlyRelease, latest.name)
+			os.Exit(2)
+		}
+		releases = history[i : i+1]
+	}
 	dir, err := os.MkdirTemp("", "outbox-relay-compat-")
 	if err == nil {
 		defer os.RemoveAll(dir)
@@ -61,6 +81,38 @@ func prepare(dir string) (err error) {
 		}
 	}
 	return nil
+}
+
+// since returns the releases of this run from oldest on. It skips the test if there is none.
+func since(t *testing.T, oldest *build) []*build {
+	t.Helper()
+	for i, b := range releases {
+		if slices.Index(history, b) >= slices.Index(history, oldest) {
+			return slices.Clone(releases[i:])
+		}
+	}
+	t.Skipf("the test needs release %s or a later one", oldest.name)
+	return nil
+}
+
+// need skips the test if this run leaves out that release.
+func need(t *testing.T, released *build) {
+	t.Helper()
+	if !slices.Contains(releases, released) {
+		t.Skipf("the test needs release %s", released.name)
+	}
+}
+
+// eachDirection runs a parallel subtest for the upgrade from each release since oldest, and for the rollback to it.
+func eachDirection(t *testing.T, oldest *build, test func(t *testing.T, from, to *build)) {
+	for _, released := range since(t, oldest) {
+		for _, c := range []struct{ from, to *build }{{released, current}, {current, released}} {
+			t.Run(c.from.name+" to "+c.to.name, func(t *testing.T) {
+				t.Parallel()
+				test(t, c.from, c.to)
+			})
+		}
+	}
 }
 
 // eachRelease runs a parallel subtest for each release.

@@ -9,9 +9,10 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-// The release drops the history of the rules. The next upgrade is no first start, and repeats none of the earlier rows.
+// 0.3.0 drops the history of the rules. The next upgrade is no first start, and repeats none of the earlier rows.
 func TestARuleChangeDuringARollbackRepeatsNoRow(t *testing.T) {
 	t.Parallel()
+	need(t, third)
 	for _, mode := range []string{"binlog", "poll"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
@@ -23,7 +24,7 @@ func TestARuleChangeDuringARollbackRepeatsNoRow(t *testing.T) {
 				*build
 
 				topic string
-			}{{current, first}, {current, second}, {latest, second}, {latest, last}, {current, last}} {
+			}{{current, first}, {current, second}, {third, second}, {third, last}, {current, last}} {
 				address, stop := s.start(step.build, append([]string{step.topic}, auditOn...)...)
 				s.awaitAudited(address, i)
 				s.insert(fmt.Sprintf(`('a', 'Placed', '%d')`, i+1))

@@ -45,6 +45,13 @@ func TestRunningRelay(t *testing.T) {
 		sandbox.Eventually(t, "the retention check", func() bool {
 			return strings.Contains(metrics(), "binlog_retention_seconds{")
 		})
+		if b == current || b == latest {
+			sandbox.Eventually(t, "the count of dead letters", func() bool {
+				return strings.Contains(metrics(), "outbox_relay_waiting_dead_letters{")
+			})
+			code, _ := request(t, "GET", address, "/readyz?for=pod")
+			facts.add("route", "GET /readyz?for=pod", code)
+		}
 		for _, route := range []string{
 			"GET /", "GET /healthz", "GET /metrics", "GET /status", "POST /pause", "GET /readyz", "POST /resume",
 			"POST /skip",
@@ -88,7 +95,7 @@ func TestMarkingPollingAndVerify(t *testing.T) {
 	for _, mode := range []string{"binlog", "poll"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
-			wantKept(t, []*build{second, latest}, 120, func(b *build, facts surface) {
+			wantKept(t, since(t, second), 120, func(b *build, facts surface) {
 				s := newMarkingSite(t, mode)
 				run(t, s.dir, b.binary, "run", "--until-caught-up") // so that no row goes through the snapshot
 				address, stop := s.start(b)
@@ -152,6 +159,20 @@ func TestRecordBytes(t *testing.T) {
 // start runs the relay and returns its HTTP address.
 func (s *site) start(b *build, args ...string) (address string, stop func()) {
 	s.t.Helper()
+	address, signal := s.startProcess(b, args)
+	return address, func() { must(s.t, signal(os.Interrupt)) }
+}
+
+// startToKill is start for a relay that ends with SIGKILL.
+func (s *site) startToKill(b *build, args ...string) (address string, kill func()) {
+	s.t.Helper()
+	address, signal := s.startProcess(b, args)
+	return address, func() { _ = signal(os.Kill) } // the error is that it was killed
+}
+
+// startProcess returns a function that signals the relay and waits for its end.
+func (s *site) startProcess(b *build, args []string) (address string, signal func(os.Signal) error) {
+	s.t.Helper()
 	log, err := os.Create(filepath.Join(s.dir, "log"))
 	must(s.t, err)
 	defer log.Close()
@@ -165,7 +186,7 @@ func (s *site) start(b *build, args ...string) (address string, stop func()) {
 		}
 		return address != ""
 	})
-	return address, func() { must(s.t, errors.Join(cmd.Process.Signal(os.Interrupt), relay.Wait())) }
+	return address, func(sig os.Signal) error { return errors.Join(cmd.Process.Signal(sig), relay.Wait()) }
 }
 
 func request(t *testing.T, method, address, path string) (int, string) {

@@ -29,7 +29,7 @@ var stores = []string{config.StoreFile, config.StoreMySQL, config.StoreKafka}
 func TestCheckpointVersions(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/checkpoint-v*.json")
-	if err != nil || len(files) < 15 {
+	if err != nil || len(files) < 17 {
 		t.Fatalf("found %d checkpoints: %v", len(files), err)
 	}
 	s := newSite(t)
@@ -73,7 +73,7 @@ func TestUpgrade(t *testing.T) {
 
 // A relay that uses no new feature and has no possible loss must store nothing that these releases refuse.
 func TestRollback(t *testing.T) {
-	for _, released := range []*build{second, latest} {
+	for _, released := range since(t, second) {
 		t.Run(released.name, func(t *testing.T) { testTakeOver(t, current, released) })
 	}
 }
@@ -81,6 +81,7 @@ func TestRollback(t *testing.T) {
 // 0.2.0 must refuse a checkpoint with a possible loss, which it would forget.
 func TestRollbackKeepsAPossibleLoss(t *testing.T) {
 	t.Parallel()
+	need(t, second)
 	s := newSite(t)
 	c := &checkpoint.Checkpoint{Name: "orders", GTIDSet: new(gtid.Set)}
 	c.Losses = c.Losses.Add(loss.Loss{Reason: loss.Purged}, time.Now())
@@ -148,8 +149,9 @@ func TestDeadLetters(t *testing.T) {
 	command := func(b *build, args string) string {
 		return run(t, s.dir, b.binary, strings.Fields("dead-letter --set=name=billing "+args)...)
 	}
-	sent := []relaytest.Message{letters[0], letters[1], letters[0], letters[1]}
-	for i, b := range []*build{first, second, latest, current} {
+	var sent []relaytest.Message
+	for i, b := range slices.Concat(releases, []*build{current}) {
+		sent = append(sent, letters[i%2])
 		produce(t, s.dead, sent[i])
 		command(b, "redrive")
 	}

@@ -8,6 +8,7 @@ import (
 
 func TestARollbackContinuesFromACheckpointWithUpdatedRows(t *testing.T) {
 	t.Parallel()
+	need(t, third)
 	s := newMarkingSite(t, "binlog")
 	s.insert(`('a', 'Placed', '1')`)
 	address, stop := s.start(current)
@@ -16,7 +17,7 @@ func TestARollbackContinuesFromACheckpointWithUpdatedRows(t *testing.T) {
 	s.awaitStatus(address, "the warning", func(status relay.Status) bool { return len(status.UpdatedRows) == 1 })
 	stop()
 	s.insert(`('a', 'Placed', '2')`)
-	_, stop = s.start(latest)
+	_, stop = s.start(third)
 	s.awaitMarked()
 	stop()
 	s.wantRecords("a=1 a=2")

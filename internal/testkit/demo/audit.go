@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"os/exec"
 	"strings"
 	"time"
 
@@ -40,7 +41,13 @@ func (p *play) hideRow(ctx context.Context) error {
 	}
 	found, _, _ := strings.Cut(st.PossibleLosses[0].Message, ";")
 	s.note("%.1f s later, %s", time.Since(begun).Seconds(), s.paint(red, found))
-	s.note("this would publish it: %s", st.PossibleLosses[0].Repair)
+	fix := exec.CommandContext(ctx, p.daemon.binary, "fix", "--yes", "--config", p.daemon.config())
+	out, err := fix.CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("fix has not published row %d: %w: %s", id, err, out)
+	}
+	s.note("outbox-relay status lists that problem, and outbox-relay fix ends it:")
+	s.print(s.paint(dim, indent(string(out))))
 	return nil
 }
 

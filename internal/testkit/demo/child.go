@@ -149,7 +149,6 @@ type status struct {
 	} `json:"audit"`
 	PossibleLosses []struct {
 		Message string `json:"message"`
-		Repair  string `json:"repair_command"`
 	} `json:"possible_losses,omitempty"`
 }
 

@@ -33,7 +33,11 @@ func TestARenamedMarkingColumnGetsItsFixOnce(t *testing.T) {
 	t.Parallel()
 	const fix = "correct after_publish.columns.published_at"
 	s := newPollSite(t, e2e.SiteOptions{})
-	r := s.start("action: mark, columns: {published_at: published_at}", "--set=on_halt=wait")
+	r := start(t, s.Site, e2e.RelayOptions{
+		OnlyOrders: true, // with a table that works, the relay would not halt
+		RuleConfig: ", after_publish: {action: mark, columns: {published_at: published_at}}",
+		Args:       []string{"--set=on_halt=wait"},
+	})
 	s.add("order", "before")
 	s.awaitAllPublished()
 	s.exec("ALTER TABLE orders_outbox CHANGE published_at sent_at DATETIME(6) NULL")

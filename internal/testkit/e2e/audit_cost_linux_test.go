@@ -42,6 +42,26 @@ func TestAnIdleAuditLogsInOncePerPass(t *testing.T) {
 	}
 }
 
+//tier:long
+func TestTheAuditDoesNotFetchAColumnThatNoRuleUses(t *testing.T) {
+	t.Parallel()
+	s := newAuditSite(t, e2e.SiteOptions{MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{})}, false)
+	s.exec("ALTER TABLE orders_outbox ADD unused INT NOT NULL DEFAULT 7 FIRST")
+	s.exec("SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON")
+	s.run(auditRepairs)
+	s.add("order", "first")
+	s.expectVerified(1)
+	reads := func(column string) string {
+		return s.value("SELECT COUNT(*) FROM mysql.general_log " +
+			"WHERE argument LIKE 'SELECT %`" + column + "`%' AND argument NOT LIKE '%general_log%'")
+	}
+	if used, unused := reads("event_type"), reads("unused"); used == "0" || unused != "0" {
+		t.Errorf("%s statements select a column of the rule, and %s the unused one", used, unused)
+	}
+	s.addUnlogged("lost")
+	s.expectRepair(s.idOf("lost"))
+}
+
 // TestAuditedSourcesBenchmark compares one audited source with many on one topic. It reports figures, and asserts only
 // that the rows were verified.
 //

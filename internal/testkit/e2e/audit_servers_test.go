@@ -3,12 +3,15 @@
 package e2e_test
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
@@ -190,5 +193,31 @@ func TestAuditNeedsNoIdleConnection(t *testing.T) {
 	})
 	if strings.Contains(s.relay.Log(), "the audit cannot run") {
 		t.Error("a pass has failed")
+	}
+}
+
+//tier:slow
+func TestTheAuditFindsALostRowUnderAReusedGTID(t *testing.T) {
+	t.Parallel()
+	s := newFixSite(t, e2e.SiteOptions{MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{})}, false, "")
+	stop(t, s.relay)
+	before := s.value("SELECT @@gtid_executed")
+	s.exec("RESET BINARY LOGS AND GTIDS")
+	waiting := s.options
+	waiting.Args = append(slices.Clip(waiting.Args), auditWaits)
+	s.relay = start(t, s.Site, waiting)
+	s.command(s.relay, "skip", haltedAt(t, s.relay))
+	s.command(s.relay, "dismiss", s.listed(problem.PossibleLoss).ID)
+
+	s.exec(fmt.Sprintf(plainRow, 1, "b") + "DELETE FROM plain_1 WHERE v = 'b'") // only the binlog has it
+	for s.value("SELECT GTID_SUBSET('"+before+"', @@gtid_executed)") == "0" {
+		s.exec("CREATE TABLE filler (id INT); DROP TABLE filler")
+	}
+	waitRelayed(t, s.Site, s.relay)
+	stop(t, s.relay)
+	s.recreateTopic()
+	s.run()
+	if st := s.audited(); st.Audit.Missing != 1 {
+		t.Errorf("the audit has passed over the row: %+v", st.Audit)
 	}
 }

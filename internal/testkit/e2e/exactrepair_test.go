@@ -98,12 +98,13 @@ func (s *auditSite) printedRepair() string {
 	s.t.Helper()
 	status, err := s.relay.Command(s.t.Context(), "status")
 	sandbox.Require(s.t, err)
-	return repairIn(s.t, status.Stdout)
+	_, problem, _ := strings.Cut(status.Stdout, "the audit found")
+	return repairIn(s.t, problem)
 }
 
 func repairIn(t *testing.T, text string) string {
 	t.Helper()
-	command := regexp.MustCompile(`outbox-relay verify [^;\n]*--repair`).FindString(text)
+	command := regexp.MustCompile(`outbox-relay verify [^;\n]*--repair[^;\n]*`).FindString(text)
 	if command == "" {
 		t.Fatalf("no repair in: %s", text)
 	}

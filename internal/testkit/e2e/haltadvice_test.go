@@ -224,8 +224,8 @@ var rowHalts = []haltCase{
 	}},
 	{
 		reason: "columns", advice: "skip", missing: "during",
-		cause: runsSQL("ALTER TABLE orders_outbox RENAME COLUMN payload TO body",
-			outboxRowWith("payload", "body"), "ALTER TABLE orders_outbox RENAME COLUMN body TO payload"),
+		cause: runsSQL(slices.Concat(renamedUnseen("payload", "body"),
+			[]string{outboxRowWith("payload", "body")}, renamedUnseen("body", "payload"))...),
 		follow: (*haltDrill).skip,
 	},
 	{
@@ -248,6 +248,14 @@ var rowHalts = []haltCase{
 			return n > 0
 		})
 	}},
+}
+
+// renamedUnseen renames a column while its table has no rule, so that the relay does not follow it.
+func renamedUnseen(from, to string) []string {
+	return []string{
+		"RENAME TABLE orders_outbox TO aside", "ALTER TABLE aside RENAME COLUMN " + from + " TO " + to,
+		"RENAME TABLE aside TO orders_outbox",
+	}
 }
 
 func wrongKeyColumn(d *haltDrill) {
@@ -284,18 +292,19 @@ var accountHalts = []haltCase{
 		},
 	},
 	{
-		reason: "poll", advice: "check",
+		reason: "poll", advice: "config grants",
 		prepare: func(d *haltDrill) {
 			sandbox.Require(d.t, d.AddStatusColumns(testContext(d.t)))
 			d.sql("GRANT UPDATE ON orders_outbox TO "+d.Database(), "GRANT UPDATE ON shipments_outbox TO "+d.Database())
 			d.First = ""
 			d.set("source.mode=poll")
 		},
-		cause: func(d *haltDrill) { d.sql("REVOKE UPDATE ON orders_outbox FROM "+d.Database(), "during") },
+		cause: func(d *haltDrill) { // with a table that works, the relay would not halt
+			d.sql("REVOKE UPDATE ON orders_outbox FROM "+d.Database(),
+				"REVOKE UPDATE ON shipments_outbox FROM "+d.Database(), "during")
+		},
 		follow: func(d *haltDrill) {
-			check := d.command("check")
-			d.text, _ = d.shell(check)
-			d.text = d.run(strings.Replace(check, "outbox-relay check", d.command("config grants"), 1))
+			d.text = d.run(d.command("config grants"))
 			d.runStatements()
 		},
 	},

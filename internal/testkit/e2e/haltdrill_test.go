@@ -166,7 +166,7 @@ func (d *haltDrill) skip() {
 // startOver takes the snapshot that the halt describes.
 func (d *haltDrill) startOver() {
 	d.t.Helper()
-	d.told("start over with source.start: snapshot after outbox-relay checkpoint reset")
+	d.told("start over with source.start: snapshot")
 	d.stop()
 	d.run(d.command("checkpoint reset"))
 	d.restart("source.start=snapshot")

@@ -119,7 +119,7 @@ func TestInitPreviewsTheNewestRow(t *testing.T) {
 	}})
 	sandbox.Require(t, err)
 	var preview strings.Builder
-	_, _, err = app.Propose(testContext(t), base, []binlog.TableName{{Schema: s.Database(), Name: "o"}}, &preview)
+	_, err = app.Propose(testContext(t), base, []binlog.TableName{{Schema: s.Database(), Name: "o"}}, &preview)
 	sandbox.Require(t, err)
 	want := "#   topic: t\n#   key: 7\n#   value: a\\nb" + strings.Repeat("c", 77) + "...\n#   header id: 2\n"
 	if !strings.HasSuffix(preview.String(), want) {

@@ -15,5 +15,5 @@ func TestCheckWarnsOfRowsFromBeforeMarkingWasTurnedOn(t *testing.T) {
 	s.add("order", "new")
 	r := s.drain(0, "action: mark")
 	s.expect(rowStatuses, "old=PENDING new=PUBLISHED")
-	expectCommand(t, r, 0, "at least 1 rows are pending", "check")
+	expectCommand(t, r, 0, "at least 1 row is pending", "check")
 }

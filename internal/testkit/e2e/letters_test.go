@@ -578,7 +578,7 @@ func TestMoreKeysThanMayBeParkedHaltTheRelay(t *testing.T) {
 		r := start(t, l.site, e2e.RelayOptions{Args: []string{"--set", "limits.parked_keys=" + limit}})
 		var st relay.Status
 		waitStatus(t, r, "it halts", func(s relay.Status) bool { st = s; return s.Halted != "" })
-		for _, part := range append(parts, `run "outbox-relay dead-letter redrive" or increase limits.parked_keys`) {
+		for _, part := range append(parts, `increase limits.parked_keys, or run: outbox-relay dead-letter redrive --config`) {
 			if !strings.Contains(st.Halted, part) {
 				t.Errorf("the halt says %q and lacks %q", st.Halted, part)
 			}

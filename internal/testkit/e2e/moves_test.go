@@ -133,7 +133,7 @@ func TestMoveByADumpWithGTIDs(t *testing.T) {
 	m.run(0, old.Tool(t, "mysqldump")+" --single-transaction --databases "+m.Database()+" | "+next.Tool(t, "mysql"))
 	m.run(0, "outbox-relay config grants --mysql | sed 's/<password>/relay/' | "+next.Tool(t, "mysql"))
 	check := "outbox-relay check --set source.address=" + next.Addr()
-	m.prints(1, check, "let the relay catch up on the old one")
+	m.prints(1, check, "before a planned move, let the original's relay catch up first")
 	m.run(0, "outbox-relay run --until-caught-up")
 	m.run(0, check)
 	m.edit(moveAddress, fmt.Sprintf("address: [%q]", next.Addr()))

@@ -368,7 +368,7 @@ INSERT INTO messenger_messages (body, headers, queue_name, created_at, available
 	const left = "SELECT GROUP_CONCAT(body ORDER BY id) FROM messenger_messages"
 	r := s.drain(0, "action: mark", pollMode)
 	s.expect(left, "later,mail")
-	expectCommand(t, r, 1, "are delayed", "switch-mode", "binlog")
+	expectCommand(t, r, 1, "1 row is delayed", "switch-mode", "binlog")
 	s.exec("UPDATE messenger_messages SET available_at = UTC_TIMESTAMP()")
 	s.drain(0, "action: mark", pollMode)
 	s.expect(left, "mail")

@@ -64,7 +64,7 @@ func TestLatestOnATableWithRowsIsAPossibleLoss(t *testing.T) {
 			commandSays(t, r, 1, "missing", "verify")
 			stop(t, r)
 			commandSays(t, r, 0, "", "checkpoint", "set", checkpointOf(t, r).GTIDSet.String(), "--yes")
-			commandSays(t, r, 0, "possible loss "+p.ID, "checkpoint", "show")
+			commandSays(t, r, 0, "dismiss "+p.ID, "checkpoint", "show")
 
 			if name != "mysql" { // that one is dismissed while the relay is stopped
 				r = start(t, s, latest)

@@ -68,7 +68,7 @@ func TestRedriveDeletesNoRowWhenTheMetadataOutlivesItsOffset(t *testing.T) {
 	s.redrive(0, "run redrive again to mark them", "--set=source.password=wrong")
 	metadata := s.offsetMetadata()
 	s.commitOffset(1, metadata) // the control: nothing has changed
-	s.redrive(0, "1 rows marked")
+	s.redrive(0, "1 row marked")
 
 	// A truncation leaves the same state: the offset and its metadata, with another message before the offset.
 	t.Run("truncated", func(t *testing.T) {
@@ -78,7 +78,7 @@ func TestRedriveDeletesNoRowWhenTheMetadataOutlivesItsOffset(t *testing.T) {
 		s.await(redrivenStatuses, "FAILED")
 		s.commitOffset(1, metadata)
 		expectCommand(t, s.relay, 0, "does not fit what redrive has stored", "dead-letter", "list")
-		s.redrive(0, "1 rows stay failed")
+		s.redrive(0, "1 row stays failed")
 		s.expect(redrivenIDs, "1")
 	})
 	t.Run("moved", func(t *testing.T) {
@@ -86,12 +86,12 @@ func TestRedriveDeletesNoRowWhenTheMetadataOutlivesItsOffset(t *testing.T) {
 		s := newRedrivenSite(t, false, redrivenColumns, redrivenDelete)
 		s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('b', REPEAT('2', 5000))")
 		s.await(redrivenStatuses, "FAILED FAILED")
-		expectCommand(t, s.relay, 0, "1 dead letters discarded", "dead-letter", "discard", "0:0")
+		expectCommand(t, s.relay, 0, "1 dead letter discarded", "dead-letter", "discard", "0:0")
 		s.commitOffset(2, s.offsetMetadata())
 		s.exec("INSERT INTO o (k, v) VALUES ('c', REPEAT('3', 5000))")
 		s.await(redrivenStatuses, "FAILED FAILED FAILED")
-		s.redrive(0, "1 rows marked")
-		s.redrive(0, "1 rows stay failed") // the new metadata does not cover the gap
+		s.redrive(0, "1 row marked")
+		s.redrive(0, "1 row stays failed") // the new metadata does not cover the gap
 		s.expect(redrivenIDs, "1,2")
 	})
 }
@@ -102,7 +102,7 @@ func TestRedriveDeletesNoRowThatAnOffsetResetPassed(t *testing.T) {
 	s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('b', REPEAT('2', 5000)), ('c', REPEAT('3', 5000))")
 	s.await(redrivenStatuses, "FAILED FAILED FAILED")
 	s.resetOffset(1)
-	expectCommand(t, s.relay, 0, "1 dead letters discarded", "dead-letter", "discard", "0:1")
+	expectCommand(t, s.relay, 0, "1 dead letter discarded", "dead-letter", "discard", "0:1")
 	s.redrive(0, "run redrive again to mark them", "--set=source.password=wrong")
 	s.redrive(0, "0 dead letters published")
 	if got := s.values(); got != "3" {

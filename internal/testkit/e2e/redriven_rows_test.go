@@ -88,7 +88,7 @@ func TestRedrivenRowBecomesPublished(t *testing.T) {
 			s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('a', '2'), ('a', '3'), ('a', '4')")
 			s.await(redrivenStatuses, "FAILED FAILED FAILED FAILED")
 			s.exec("UPDATE o SET v = 'rewritten' WHERE id = 3")
-			expectCommand(t, s.relay, 0, "1 dead letters discarded", "dead-letter", "discard", "0:3")
+			expectCommand(t, s.relay, 0, "1 dead letter discarded", "dead-letter", "discard", "0:3")
 			s.redrive(0, "3 dead letters would be published", "--dry-run")
 			s.redrive(0, "run redrive again to mark them", "--set=source.password=wrong")
 			s.expect(redrivenStatuses, "FAILED FAILED FAILED FAILED")
@@ -113,7 +113,7 @@ func TestRedriveMarksRowsWhoseValueHoldsTheCommitTime(t *testing.T) {
 	s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('a', '2')")
 	s.await(redrivenStatuses, "FAILED FAILED")
 	s.exec("UPDATE o SET v = 'rewritten' WHERE id = 2")
-	s.redrive(0, "1 rows marked")
+	s.redrive(0, "1 row marked")
 	s.expect(redrivenStatuses, "PUBLISHED FAILED")
 }
 
@@ -122,8 +122,8 @@ func TestRedriveLeavesRowsThatItCannotTellApart(t *testing.T) {
 	s := newRedrivenSite(t, false, redrivenColumns, redrivenMark)
 	s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('a', '2'), ('a', '2'), ('a', '3'), ('a', '3')")
 	s.await(redrivenStatuses, "FAILED FAILED FAILED FAILED FAILED")
-	expectCommand(t, s.relay, 0, "1 dead letters discarded", "dead-letter", "discard", "0:2")
-	s.redrive(0, "1 published dead letters match no failed row")
+	expectCommand(t, s.relay, 0, "1 dead letter discarded", "dead-letter", "discard", "0:2")
+	s.redrive(0, "1 published dead letter matches no failed row")
 	s.expect(redrivenStatuses, "PUBLISHED FAILED FAILED PUBLISHED PUBLISHED")
 }
 
@@ -132,10 +132,10 @@ func TestRedriveLeavesASkippedRowThatEqualsAnEarlierDeadLetter(t *testing.T) {
 	s := newRedrivenSite(t, false, redrivenColumns, redrivenMark)
 	s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000))")
 	s.await(redrivenStatuses, "FAILED")
-	s.redrive(0, "1 rows marked")
+	s.redrive(0, "1 row marked")
 	s.exec("SET sql_log_bin = 0; INSERT INTO o (k, v, status) VALUES ('a', REPEAT('1', 5000), 'FAILED');" +
 		"SET sql_log_bin = 1")
-	s.redrive(0, "1 rows stay failed")
+	s.redrive(0, "1 row stays failed")
 	s.expect(redrivenStatuses, "PUBLISHED FAILED")
 }
 
@@ -146,7 +146,7 @@ func TestRedriveComparesATimeThatTheRowHolds(t *testing.T) {
 	s.exec("INSERT INTO o (k, v) VALUES " + row + ", " + row)
 	s.await(redrivenStatuses, "FAILED FAILED")
 	s.exec("UPDATE o SET v = REPLACE(v, '2020', '2021') WHERE id = 2")
-	s.redrive(0, "1 rows marked")
+	s.redrive(0, "1 row marked")
 	s.expect(redrivenStatuses, "PUBLISHED FAILED")
 }
 
@@ -175,7 +175,7 @@ func TestRedriveMarksRowsOfATableWithoutAFailedStatus(t *testing.T) {
 	s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('b', NULL), ('c', '3')")
 	const published = "SELECT GROUP_CONCAT(id ORDER BY id) FROM o WHERE published_at IS NOT NULL"
 	s.await(published, "3")
-	s.redrive(1, "1 rows marked")
+	s.redrive(1, "1 row marked")
 	s.expect(published, "1,3")
 }
 
@@ -221,7 +221,11 @@ func TestRedriveDeletesNoRowThatKafkaHasInAnotherVersion(t *testing.T) {
 			s.exec("INSERT INTO o (k, v) VALUES ('a', REPEAT('1', 5000)), ('a', '2')")
 			s.await(redrivenStatuses, "FAILED FAILED")
 			s.exec(c.change)
-			s.redrive(0, "published dead letters match no failed row")
+			unmatched := "1 published dead letter matches no failed row"
+			if c.left == "1,2" {
+				unmatched = "2 published dead letters match no failed row"
+			}
+			s.redrive(0, unmatched)
 			s.expect("SELECT GROUP_CONCAT(id ORDER BY id) FROM o", c.left)
 		})
 	}

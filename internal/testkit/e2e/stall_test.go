@@ -327,8 +327,9 @@ func TestManySkippedRowsBehindAStallAreAllMarked(t *testing.T) {
 
 	s.createKind("late", 1)
 	s.createKind("typo", 1)
-	s.start("action: mark")
+	r = s.start("action: mark")
 	s.add("order", "last")
+	waitRelayed(t, s.Site, r) // on a busy machine, that alone can take as long as one wait may
 	s.await(statusCounts, "3003 PUBLISHED,57001 FAILED")
 	if early := s.markedEarly([]string{"order", "late", "typo"}); early > 0 {
 		t.Errorf("%d marked rows are not in Kafka", early)

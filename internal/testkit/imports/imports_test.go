@@ -56,21 +56,22 @@ var rules = []rule{
 	}},
 	{name: "relay/kafka", imports: []string{
 		"router", "relay/kafka/produce", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
-		"internal/kafka/stall",
+		"internal/kafka/stall", "internal/kafka/permission",
 	}},
 	{name: "relay/kafka/produce"},
 	{name: "relay/kafka/*", imports: []string{"internal/kafka/conn", "internal/kafka/txn"}},
 	{name: "relay/kafkasink", imports: []string{
-		"router", "relay", "relay/kafka", "relay/preflight", "checkpoint", "checkpoint/kafkastore", "internal/kafka/conn",
-		"internal/kafka/txn", "internal/kafka/stall",
+		"router", "relay", "relay/kafka", "checkpoint", "checkpoint/kafkastore", "internal/kafka/conn",
+		"internal/kafka/txn", "internal/kafka/stall", "internal/kafka/kafkaread",
 	}},
 	{name: "relay/stdout", imports: []string{"router"}},
 	{name: "relay/fleet", imports: []string{"relay"}},
-	{name: "relay/httpd", imports: []string{"relay"}},
+	{name: "relay/httpd", imports: []string{"relay", "internal/report"}},
+	{name: "internal/report", imports: []string{"relay"}},
 	{name: "relay/preflight", imports: []string{
 		"snapshot", "binlog", "binlog/*", "router", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
 		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile", "internal/kafka/conn",
-		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/support/resume",
+		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/support/resume", "internal/kafka/permission",
 	}},
 	{name: "relay/relaytest"},
 	{name: "examples/orders/internal/shop", imports: []string{"kit/*", "examples/*"}},
@@ -85,7 +86,8 @@ var rules = []rule{
 	{name: "cmd/*", imports: []string{
 		"binlog", "binlog/gtid", "router", "checkpoint", "checkpoint/*", "config", "config/*", "relay", "relay/fleet",
 		"relay/httpd", "relay/preflight", "internal/app", "internal/command/redrive", "internal/command/outboxread",
-		"internal/command/replay", "internal/command/verify", "internal/support/systemd",
+		"internal/command/replay", "internal/command/verify", "internal/support/systemd", "internal/report",
+		"internal/command/watch",
 	}},
 	{name: "internal/app", imports: []string{
 		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*", "config",
@@ -99,7 +101,9 @@ var rules = []rule{
 		"internal/mysql/mysqlsession",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/mysql/primary",
 	}},
-	{name: "internal/table/rulehistory", imports: []string{"binlog/gtid", "checkpoint", "router"}, pure: true},
+	{name: "internal/table/rulehistory", imports: []string{
+		"binlog", "binlog/*", "checkpoint", "router", "internal/mysql/ddl",
+	}, pure: true},
 	{name: "internal/table/rowdiff", imports: []string{"binlog", "binlog/*", "router", "internal/table/mark"}, pure: true},
 	{name: "internal/table/poll", imports: []string{
 		"binlog", "binlog/*", "router", "internal/table/mark", "internal/mysql/mysqlsession", "internal/table/rowscan",
@@ -107,7 +111,7 @@ var rules = []rule{
 	}},
 	{name: "internal/command/outboxread", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "relay", "internal/table/mark", "internal/table/rowscan",
-		"internal/mysql/sqltoken",
+		"internal/mysql/sqltoken", "internal/mysql/mysqlsession",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
 		"internal/table/rulehistory",
 	}},
@@ -118,13 +122,17 @@ var rules = []rule{
 	{name: "internal/command/verify", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/command/extsort", "internal/kafka/kafkaread",
 		"internal/command/outboxread", "internal/command/redrive", "internal/command/replay",
-		"internal/mysql/jsonpath", "internal/table/mark", "internal/table/rulehistory",
+		"internal/mysql/jsonpath", "internal/table/mark", "internal/table/rulehistory", "internal/command/sieve",
 	}},
 	{name: "internal/command/audit", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/command/outboxread", "internal/command/verify",
-		"internal/table/mark", "internal/table/rowscan",
+		"internal/table/mark", "internal/table/rowscan", "internal/mysql/mysqlsession",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
 		"internal/kafka/kafkaread", "internal/table/rulehistory",
+	}},
+	{name: "internal/command/watch", imports: []string{
+		"binlog", "binlog/*", "internal/command/extsort", "internal/command/outboxread", "internal/kafka/kafkaread",
+		"internal/mysql/jsonpath", "internal/mysql/mysqlconn",
 	}},
 	{name: "internal/command/scaffold", imports: []string{
 		"binlog", "binlog/*", "config", "router", "internal/table/mark", "internal/mysql/mysqlsession",
@@ -138,11 +146,14 @@ var rules = []rule{
 	}},
 	{name: "internal/support/systemd", imports: []string{"relay"}},
 	{name: "internal/mysql/jsonpath", imports: []string{"binlog/*"}, pure: true},
+	{name: "internal/command/sieve", imports: []string{"internal/support/spool"}},
 	{name: "internal/command/extsort", imports: []string{"internal/support/spool"}},
 	{name: "internal/support/resume", imports: []string{"binlog", "binlog/gtid", "checkpoint"}, pure: true},
 	{name: "internal/support/textfile"},
 	{name: "internal/support/timearg", pure: true},
 	{name: "internal/kafka/conn"},
+	{name: "internal/kafka/admin", pure: true},
+	{name: "internal/kafka/permission", imports: []string{"internal/kafka/conn"}},
 	{name: "internal/kafka/stall", imports: []string{"router"}, pure: true},
 	{name: "internal/kafka/hold", imports: []string{
 		"binlog/gtid", "checkpoint", "router", "internal/kafka/stall", "internal/support/spool",
@@ -150,6 +161,7 @@ var rules = []rule{
 	{name: "internal/support/spool"},
 	{name: "internal/kafka/txn", imports: []string{"internal/kafka/conn"}},
 	{name: "internal/kafka/kafkaread", imports: []string{"internal/kafka/conn"}},
+	{name: "internal/table/trouble", imports: []string{"internal/mysql/mysqlconn", "internal/mysql/catalog"}},
 	{name: "internal/table/rowid", imports: []string{"binlog/*"}},
 	{name: "internal/table/rowscan", imports: []string{
 		"binlog", "binlog/*", "internal/mysql/mysqlsession",
@@ -174,6 +186,8 @@ var rules = []rule{
 	{name: "internal/mysql/dml", imports: []string{"internal/mysql/sqltoken"}, pure: true},
 	{name: "internal/mysql/sqltoken", pure: true},
 	{name: "internal/mysql/sqlname", pure: true},
+	{name: "internal/problem", pure: true},
+	{name: "internal/support/checks", pure: true},
 	{name: "internal/support/quote", pure: true},
 	{name: "internal/support/async"},
 	{name: "internal/support/backoff"},
@@ -190,10 +204,11 @@ var rules = []rule{
 
 // utilities are leaf packages that any package of the daemon may import.
 var utilities = []string{
-	"internal/support/updated",
+	"internal/problem", "internal/support/checks", "internal/support/updated",
 	"internal/support/backoff", "internal/support/quote", "internal/mysql/sqlname", "internal/support/tlsfault",
 	"internal/support/redact", "internal/support/labels", "internal/support/textfile", "internal/support/timearg",
-	"internal/support/loss", "internal/support/async", "internal/table/rowid",
+	"internal/support/loss", "internal/support/async", "internal/table/rowid", "internal/table/trouble",
+	"internal/kafka/admin",
 }
 
 // notForProduction are packages that only tests, the demo and other programs of this repository use.

@@ -4,6 +4,7 @@ package kittest
 import (
 	"context"
 	"database/sql"
+	"flag"
 	"fmt"
 	"slices"
 	"strings"
@@ -112,6 +113,22 @@ func Go(tb testing.TB, run func(context.Context) error) (stop func()) {
 	}
 	tb.Cleanup(stop)
 	return stop
+}
+
+// Main is the TestMain of a package whose examples need a server. An Example cannot skip itself, so under -short Main
+// adds them all to -skip.
+func Main(m *testing.M) {
+	flag.Parse()
+	if testing.Short() {
+		pattern := "^Example"
+		if given := flag.Lookup("test.skip").Value.String(); given != "" {
+			pattern += "|" + given
+		}
+		if err := flag.Set("test.skip", pattern); err != nil {
+			panic(err)
+		}
+	}
+	m.Run()
 }
 
 // ExampleDB is DB for an Example, which has no testing.T. It panics on errors.

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"outbox-relay/internal/testkit/sandbox"
@@ -69,12 +70,24 @@ func invoiceThroughCrashes(t *testing.T, s *shop, e example, consumerDir string)
 	await(t, consumer, "an invoice waits for the lock", func() bool {
 		return s.count("performance_schema.processlist WHERE db = DATABASE() AND state LIKE '%metadata lock'") > 0
 	})
+	if g := s.traceGroup(); g.Passed || g.Stopped || g.Lag != nil && *g.Lag == 0 {
+		t.Errorf("trace shows %+v before the consumer has committed", g)
+	}
 	consumer.Kill()
 	_, err = lock.ExecContext(t.Context(), "UNLOCK TABLES")
 	sandbox.Require(t, err)
 
 	records := s.records()
-	s.awaitOffsets(start(t, shell(consumerDir, e.consumer, s.env...)), records)
+	consumer = start(t, shell(consumerDir, e.consumer, s.env...))
+	s.awaitOffsets(consumer, records)
+	if g := s.traceGroup(); !g.Passed || g.Stopped || *g.Lag != 0 {
+		t.Errorf("trace shows %+v after the consumer has committed", g)
+	}
+	sandbox.Require(t, consumer.Cmd.Process.Signal(syscall.SIGTERM))
+	sandbox.Eventually(t, "trace shows that the group has stopped", func() bool {
+		g := s.traceGroup()
+		return g.Stopped && g.Passed
+	})
 	if records <= committed {
 		t.Errorf("%d records: the killed relay repeated none", records)
 	}

@@ -2,6 +2,7 @@ package languages
 
 import (
 	"database/sql"
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
 )
@@ -80,6 +82,23 @@ func (s *shop) count(from string) (n int) {
 	s.t.Helper()
 	sandbox.Require(s.t, s.db.QueryRow("SELECT COUNT(*) FROM "+from).Scan(&n))
 	return n
+}
+
+// traceGroup returns what trace shows of the consumer, for the last event.
+func (s *shop) traceGroup() verify.Consumer {
+	s.t.Helper()
+	var id string
+	sandbox.Require(s.t, s.db.QueryRow("SELECT MAX(id) FROM outbox_events").Scan(&id))
+	out, err := s.relay("trace", id, "--json").Output()
+	sandbox.Require(s.t, err)
+	var trace struct {
+		Rows []struct{ Consumers []verify.Consumer }
+	}
+	sandbox.Require(s.t, json.Unmarshal(out, &trace))
+	if len(trace.Rows) != 1 || len(trace.Rows[0].Consumers) != 1 || trace.Rows[0].Consumers[0].Group != s.name {
+		s.t.Fatalf("trace does not show group %s alone: %s", s.name, out)
+	}
+	return trace.Rows[0].Consumers[0]
 }
 
 // records returns the number of records in the topic.

@@ -29,6 +29,9 @@ var relays = struct {
 //
 // Unless b.Race is set, E2E_RELAY names a binary to use instead, and E2E_RELAY_FAILPOINTS does so for b.Failpoints.
 func Relay(ctx context.Context, b Build) (string, error) {
+	if short() {
+		return "", ErrShort
+	}
 	variable, args := "E2E_RELAY", []string(nil)
 	if b.Failpoints {
 		variable, args = "E2E_RELAY_FAILPOINTS", []string{"-tags=failpoints"}
@@ -61,6 +64,9 @@ func Relay(ctx context.Context, b Build) (string, error) {
 
 // GoBuild compiles a main package of the working directory's module to path.
 func GoBuild(ctx context.Context, path, pkg string, flags ...string) error {
+	if short() {
+		return ErrShort
+	}
 	cmd := exec.Command("go", "build", "-o", path)
 	cmd.Args = append(append(cmd.Args, flags...), pkg)
 	if _, err := runTool(ctx, cmd); err != nil {

@@ -29,6 +29,8 @@
 //	path := m.Tool(tb, "mysqldump")                  // the real program, connected to m
 //	path := sandbox.KafkaTool(tb, "kafka-topics.sh")
 //
+// Under `go test -short` the functions that need a server or a fetched tool skip the test (SkipIfShort).
+//
 // The same without a test, with contexts and errors: StartMySQL, StartKafka, NewProxy,
 // m.Open, m.Exec, m.DSN, k.Addrs, k.CreateTopic, k.Leader, k.WaitInSync, k.Admin.
 //

@@ -61,6 +61,9 @@ type Kafka struct {
 // StartKafka fetches Kafka if it is not in the cache, makes a cluster and waits until each
 // broker lists all of them. The caller must Close it. ctx bounds only this call.
 func StartKafka(ctx context.Context, o KafkaOptions) (*Kafka, error) {
+	if short() {
+		return nil, ErrShort
+	}
 	if o.Progress == nil {
 		o.Progress = func(string) {}
 	}

@@ -25,6 +25,7 @@ func onlyPrograms(t *testing.T, names ...string) {
 			t.Fatal(err)
 		}
 	}
+	setShort(t, false) // without programs, nothing can be fetched or started
 	t.Setenv("PATH", dir)
 	t.Setenv("OUTBOX_RELAY_SANDBOX_MYSQL", "")
 	t.Setenv("OUTBOX_RELAY_CACHE", t.TempDir())
@@ -116,6 +117,7 @@ func TestMariaDBOnThePathIsNoMySQL(t *testing.T) {
 
 //tier:slow
 func TestUnknownMySQLSourceIsAnError(t *testing.T) {
+	onlyPrograms(t)
 	t.Setenv("OUTBOX_RELAY_SANDBOX_MYSQL", "docker")
 	_, err := sandbox.StartMySQL(t.Context(), sandbox.MySQLOptions{})
 	if err == nil || !strings.Contains(err.Error(), "docker") {

@@ -202,6 +202,7 @@ func TestMySQLStopKillsWhenTheTimeIsUp(t *testing.T) {
 //tier:slow
 func TestMySQLStartErrorShowsTheLog(t *testing.T) {
 	t.Parallel()
+	sandbox.SkipIfShort(t)
 	m, err := sandbox.StartMySQL(testContext(t), sandbox.MySQLOptions{Args: []string{"--no-such-option=1"}})
 	if err == nil {
 		m.Close()
@@ -215,6 +216,7 @@ func TestMySQLStartErrorShowsTheLog(t *testing.T) {
 //tier:slow
 func TestManyMySQLsSideBySide(t *testing.T) {
 	t.Parallel()
+	sandbox.SkipIfShort(t)
 	servers := make(chan *sandbox.MySQL, 3)
 	for range cap(servers) {
 		go func() { // ends when the server has started
@@ -285,9 +287,6 @@ func TestMySQLThroughAProxy(t *testing.T) {
 //tier:slow
 func TestMySQL80(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("fetches 550 MB on first use")
-	}
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "8.0"})
 	got := value(t, m.DB(t, ""), "SELECT CONCAT_WS(' ', LEFT(VERSION(), 4), @@gtid_mode, @@binlog_row_metadata)")
 	if got != "8.0. ON MINIMAL" {

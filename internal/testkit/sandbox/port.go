@@ -31,11 +31,10 @@ func (p port) addr() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(
 // reservePort finds a port nobody listens on and keeps a file lock on its number until
 // release, so that the number stays the server's own while the server is down.
 func reservePort() (port, error) {
-	cache, err := CacheDir()
+	dir, err := portLocks()
 	if err != nil {
 		return port{}, err
 	}
-	dir := filepath.Join(cache, "ports")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return port{}, err
 	}
@@ -56,6 +55,15 @@ func reservePort() (port, error) {
 		unlock()
 	}
 	return port{}, fmt.Errorf("no free port between %d and %d", firstPort, lastPort)
+}
+
+// portLocks returns the folder of the ports' lock files. Under -short nothing is written to the cache.
+func portLocks() (string, error) {
+	if short() {
+		return filepath.Join(os.TempDir(), fmt.Sprintf("outbox-relay-ports-%d", os.Getuid())), nil
+	}
+	cache, err := CacheDir()
+	return filepath.Join(cache, "ports"), err
 }
 
 // choosePort returns the port with that number if it is free, or reserves any port if the number is 0.

@@ -25,14 +25,16 @@ type TB interface {
 
 // Require ends the test unless err is nil. A *MissingError, which reports an optional server or tool that this machine
 // cannot provide, skips the test; if TEST_REQUIRE_TOOLS is set, as it is in CI, it fails the test like any other error.
+// ErrShort always skips it.
 func Require(tb TB, err error) {
 	tb.Helper()
 	if err == nil {
 		return
 	}
 	var missing *MissingError
+	optional := errors.As(err, &missing) && os.Getenv("TEST_REQUIRE_TOOLS") == ""
 	skipper, ok := tb.(interface{ Skip(args ...any) })
-	if ok && errors.As(err, &missing) && os.Getenv("TEST_REQUIRE_TOOLS") == "" {
+	if ok && (optional || errors.Is(err, ErrShort)) {
 		skipper.Skip(err)
 		return
 	}
@@ -42,6 +44,7 @@ func Require(tb TB, err error) {
 // RunGroup starts a Group Replication cluster and closes it when the test ends.
 func RunGroup(tb TB, members int, o MySQLOptions) *Group {
 	tb.Helper()
+	SkipIfShort(tb)
 	g, err := StartGroup(context.Background(), members, o)
 	Require(tb, err)
 	tb.Cleanup(func() {
@@ -56,6 +59,7 @@ func RunGroup(tb TB, members int, o MySQLOptions) *Group {
 // end of its log is shown if the test failed.
 func RunMySQL(tb TB, o MySQLOptions) *MySQL {
 	tb.Helper()
+	SkipIfShort(tb)
 	if o.Progress == nil {
 		o.Progress = func(s string) { tb.Logf("sandbox: %s", s) }
 	}
@@ -81,6 +85,7 @@ func RunMySQL(tb TB, o MySQLOptions) *MySQL {
 // end of the brokers' logs is shown if the test failed.
 func RunKafka(tb TB, o KafkaOptions) *Kafka {
 	tb.Helper()
+	SkipIfShort(tb)
 	if o.Progress == nil {
 		o.Progress = func(s string) { tb.Logf("sandbox: %s", s) }
 	}
@@ -122,6 +127,7 @@ func RunProxy(tb TB, target string) *Proxy {
 // all rights.
 func SharedMySQL(tb TB) *MySQL {
 	tb.Helper()
+	SkipIfShort(tb)
 	m, err := sharedMySQL()
 	if err != nil {
 		tb.Fatalf("sandbox: the shared MySQL: %v", err)
@@ -157,6 +163,7 @@ var sharedMySQL = sync.OnceValues(func() (*MySQL, error) {
 // their own (NewTopic). If TEST_KAFKA_BROKERS (comma-separated) is set, that cluster is used.
 func SharedKafka(tb TB) *Kafka {
 	tb.Helper()
+	SkipIfShort(tb)
 	k, err := sharedKafka()
 	if err != nil {
 		tb.Fatalf("sandbox: the shared Kafka: %v", err)

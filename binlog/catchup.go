@@ -1,0 +1,80 @@
+package binlog
+
+import (
+	"encoding/json"
+	"slices"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/ddl"
+)
+
+// CatchUp describes transactions that are read again for one table, which had no rule when they were first read.
+type CatchUp struct {
+	Table TableName
+	// Passed are the transactions that are read again. The Reader skips the rows and the DDL of other tables in them.
+	Passed *gtid.Set
+	// Unread are those of Passed in which it reads Table.
+	Unread *gtid.Set
+}
+
+// ColumnsForCatchUp changes a result of Reader.Columns at a position, for a table that is read again from its rename.
+// layout is from SchemaChange.Renamed. Without it the table's columns are looked up.
+func ColumnsForCatchUp(
+	columns json.RawMessage, position *gtid.Set, table TableName, layout json.RawMessage,
+) json.RawMessage {
+	var m columnMemory
+	if m.load(columns, func(TableName) *gtid.Set { return position }) != nil {
+		return columns // the Reader reports that
+	}
+	m.forget(table)
+	var then ddl.Layout
+	if json.Unmarshal(layout, &then) == nil {
+		m.refine(table, then, true)
+	}
+	changed, _ := m.encode() // it holds only plain values
+	return changed
+}
+
+// startFor returns the position after which the Reader follows the DDL of a table.
+func (r *Reader) startFor(table TableName) *gtid.Set {
+	if len(r.catchUps) == 0 {
+		return r.o.Start
+	}
+	var skipped gtid.Set
+	for _, c := range r.catchUps {
+		skipped.AddSet(c.Passed)
+	}
+	for _, c := range r.catchUps {
+		if c.Table == table {
+			skipped.Subtract(c.Unread)
+		}
+	}
+	start := r.o.Start.Clone()
+	start.AddSet(&skipped)
+	return start
+}
+
+// afterCatchUps returns the position from which the Reader follows the DDL of all tables, and removes from tables those
+// that it follows sooner.
+func (r *Reader) afterCatchUps(tables []TableName) ([]TableName, *gtid.Set) {
+	position := r.gtids.seen
+	for _, c := range r.catchUps {
+		if !r.gtids.seen.ContainsSet(c.Passed) {
+			position = position.Clone()
+			position.AddSet(c.Passed)
+			tables = slices.DeleteFunc(tables, func(t TableName) bool { return t == c.Table })
+		}
+	}
+	return tables, position
+}
+
+// readBefore reports whether an earlier Reader has dealt with a table's part of the open transaction.
+func (r *Reader) readBefore(table TableName) (passed bool) {
+	for _, c := range r.catchUps {
+		if c.Table == table && c.Unread.Contains(r.group.gtid) {
+			return false
+		}
+		passed = passed || c.Passed.Contains(r.group.gtid)
+	}
+	return passed
+}

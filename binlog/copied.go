@@ -1,0 +1,32 @@
+package binlog
+
+import (
+	"fmt"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
+)
+
+// stepsCopy must not mention the server that has the binlogs: for a staging copy, that is production.
+var stepsCopy = problem.Steps{
+	problem.Run(problem.Fix, "for a copy, such as staging, make sure that kafka.brokers is not the original's, "+
+		"set source.start to snapshot or latest, stop the relay and start afresh with",
+		"outbox-relay checkpoint reset").Restarting(),
+	problem.Do("before a planned move, let the original's relay catch up first"),
+	problem.Do("if this server replaces the original, Kafka may have events that it lacks; " + textArchive),
+}
+
+// nameCopy rewords a purge on a server that the checkpoint has not read and that follows no other. A copy of a database
+// has the checkpoint and none of the binlogs. The reason stays, so that source.on_gap and a skip apply as before.
+func (r *Reader) nameCopy(purged *SourceError, s *Server, report *servercheck.Report) {
+	saved := r.gtids.place.Server
+	follows := report.Replica() || report.Group != "" || report.Galera()
+	if purged.Missing == nil || saved == (gtid.UUID{}) || saved == s.UUID || follows {
+		return
+	}
+	purged.Copy = true
+	purged.Detail = fmt.Sprintf("the checkpoint was saved on another server (%s), so this is a copy, a restore or a "+
+		"new primary: %s", saved, purged.Detail)
+	_ = purged.advise(stepsCopy, problem.Steps{stepGapTables})
+}

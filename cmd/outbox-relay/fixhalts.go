@@ -1,0 +1,238 @@
+package main
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/app"
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/relay"
+)
+
+// fixHalt tries a poison row again, or skips a halt under --give-up. Every other way out needs a restart.
+func (in *incident) fixHalt(ctx context.Context) error {
+	switch {
+	case !in.skippable():
+		return in.needsOperator()
+	case in.problem.Code == problem.PoisonRow && !in.giveUp:
+		return in.retryRow(ctx)
+	case !in.giveUp:
+		return in.needsOperator()
+	}
+	if err := in.agree(ctx, "%s", in.status.Halt.Effect); err != nil {
+		return err
+	}
+	before := in.status
+	if err := in.skipHalt(ctx); err != nil {
+		return err
+	}
+	in.result.GaveUp = true
+	if p, found := in.newLoss(before); found {
+		in.problem = p
+		return in.repairLoss(ctx)
+	}
+	if in.problem.Code != problem.PoisonRow {
+		return nil
+	}
+	// The row is now listed as skipped, unless it has joined earlier ones, which nobody has given up.
+	rows := in.problem.Rows
+	isRow := func(p problem.Problem) bool {
+		return p.Code == problem.RowsSkipped && p.Rows.Table == rows.Table && p.Rows.Count == 1 &&
+			!slices.ContainsFunc(before.Problems, func(old problem.Problem) bool { return old.ID == p.ID })
+	}
+	for deadline := time.Now().Add(in.settling()); time.Now().Before(deadline); {
+		if p, found := findProblem(in.status, isRow); found {
+			return in.dismiss(ctx, p.ID)
+		}
+		if err := in.refresh(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// retryRow returns nil once the relay has published the row of its halt.
+func (in *incident) retryRow(ctx context.Context) error {
+	halt := *in.status.Halt
+	if err := in.agree(ctx, "try the row again, with the rules that the relay is running"); err != nil {
+		return err
+	}
+	query := url.Values{"position": {halt.Position}, "source": {in.cfg.Name}}
+	if err := in.quiet().control(in.whole.HTTP, "retry", query, skipTimeout); err != nil {
+		return err
+	}
+	in.progress.Begin("waiting for Kafka to take the row")
+	if _, err := withProgress(&in.history, func() (struct{}, error) {
+		return struct{}{}, in.awaitPassing(ctx, &halt)
+	}); err != nil {
+		return err
+	}
+	if p, again := findProblem(in.status, func(p problem.Problem) bool { return p.ID == in.problem.ID }); again {
+		return staysOpen("the row still cannot be published", p.Steps...)
+	}
+	return nil
+}
+
+// awaitPassing returns nil once the relay has passed the row of a halt, or has halted again.
+func (in *incident) awaitPassing(ctx context.Context, halt *relay.HaltStatus) error {
+	row := &haltedRow{incident: in, halt: halt}
+	defer row.close()
+	for unblocked := time.Now(); ; {
+		if err := in.refresh(ctx); err != nil || in.status.Halt != nil {
+			return err
+		}
+		// The row's partition stops a moment before the relay halts.
+		if p, blocked := findProblem(in.status, func(p problem.Problem) bool { return p.Blocks }); blocked {
+			if time.Since(unblocked) > in.settling() {
+				return staysOpen("the row is not known to be published: "+p.What, p.Steps...)
+			}
+			continue
+		}
+		if passed, err := row.passed(ctx); err != nil || passed {
+			return err
+		}
+		unblocked = time.Now()
+	}
+}
+
+// haltedRow follows the row of a halt after its retry.
+type haltedRow struct {
+	*incident
+
+	halt    *relay.HaltStatus
+	opened  *app.History // nil until the row is looked up
+	lookups int
+}
+
+func (h *haltedRow) close() {
+	if h.opened != nil {
+		h.opened.Close()
+	}
+}
+
+func (h *haltedRow) passed(ctx context.Context) (bool, error) {
+	wanted, notOne := gtid.Parse(h.halt.GTID)
+	if stored, err := gtid.ParseSet(h.status.Checkpoint.GTIDSet); err == nil && notOne == nil {
+		return stored.Contains(wanted), nil
+	}
+	waits, err := h.waits(ctx)
+	return !waits, err
+}
+
+// waits reports whether a row that was read from its table is still on its way. If a lookup shows that, it pauses,
+// longer each time.
+func (h *haltedRow) waits(ctx context.Context) (_ bool, err error) {
+	if h.halt.ID == "" { // it cannot be looked up
+		return !h.status.CaughtUp || h.status.Sink.InFlightRecords > 0 || h.status.Snapshot != nil, nil
+	}
+	if h.opened == nil {
+		if h.opened, err = app.OpenHistory(ctx, h.cfg, new(outboxread.Progress)); err != nil {
+			return false, err
+		}
+	}
+	rows := loss.Rows{Table: h.halt.Table, IDs: loss.NewIDs(loss.ID(h.halt.ID))}
+	r, err := h.opened.Verifier(h.sources).Verify(ctx, namedRequest(rows))
+	if err != nil {
+		return false, err
+	}
+	r.Close()
+	if r.Counts[verify.InFlight] == 0 {
+		return false, nil
+	}
+	h.lookups++
+	return true, backoff.Sleep(ctx, backoff.Delay(h.lookups, statusPause, 2*time.Second))
+}
+
+// settling is how long the relay may take to store what it has just done.
+func (in *incident) settling() time.Duration { return 2*in.cfg.Checkpoint.Interval + time.Second }
+
+// fixPurge continues after purged binlogs, and publishes their rows from the tables.
+func (in *incident) fixPurge(ctx context.Context) error {
+	if !in.skippable() {
+		return in.needsOperator()
+	}
+	in.say("A backup of the binlogs is the better way, because it has deleted rows too: see source.binlog_dir.")
+	err := in.agree(ctx, "continue after the gap, and then publish those of its rows that are still in the tables")
+	if err != nil {
+		return err
+	}
+	before := in.status
+	if err := in.skipHalt(ctx); err != nil {
+		return err
+	}
+	p, found := in.newLoss(before)
+	if !found {
+		return nil
+	}
+	in.problem = p
+	return in.repairLoss(ctx)
+}
+
+// fixCopy takes another server for the replacement of the original. Only the operator knows that it is not a copy.
+func (in *incident) fixCopy(ctx context.Context) error {
+	if !in.named() {
+		return in.needsOperator()
+	}
+	in.say("This is for a server that replaces the original. A copy must not publish to the original's Kafka; "+
+		"kafka.brokers is %s.", strings.Join(in.cfg.Kafka.Brokers, ","))
+	return in.fixPurge(ctx)
+}
+
+// skippable is false too while a skip would lose the only copy of waiting rows.
+func (in *incident) skippable() bool {
+	_, onlyCopy := findProblem(in.status, func(p problem.Problem) bool { return p.Code == problem.OnlyCopy })
+	return in.status.Halt != nil && in.status.Halt.Position != "" && !onlyCopy
+}
+
+// skipHalt returns once the relay has gone on, or has met another problem that stops it.
+func (in *incident) skipHalt(ctx context.Context) error {
+	position := in.status.Halt.Position
+	if err := in.quiet().skip(position, skipFlags{source: in.cfg.Name, sink: "kafka"}); err != nil {
+		return err
+	}
+	in.progress.Begin("waiting for the relay to continue")
+	_, err := withProgress(&in.history, func() (struct{}, error) {
+		for {
+			if err := in.refresh(ctx); err != nil {
+				return struct{}{}, err
+			}
+			st := in.status
+			passed := st.Halt == nil || st.Halt.Position != position
+			if passed && st.Cause != relay.CauseStarting {
+				return struct{}{}, nil
+			}
+		}
+	})
+	return err
+}
+
+// refresh asks for the status again, after a short pause.
+func (in *incident) refresh(ctx context.Context) error {
+	if err := backoff.Sleep(ctx, statusPause); err != nil {
+		return err
+	}
+	st, err := in.statusOf(in.cfg)
+	if err == nil {
+		in.status = st
+	}
+	return err
+}
+
+// newLoss returns the possible loss that a skip has recorded.
+func (in *incident) newLoss(before *relay.Status) (problem.Problem, bool) {
+	for _, l := range in.status.PossibleLosses {
+		known := slices.ContainsFunc(before.PossibleLosses, func(old relay.PossibleLoss) bool { return old.ID == l.ID })
+		if !known && l.Reason != loss.Audit && l.Reason != loss.Unaudited {
+			return l.Problem(), true
+		}
+	}
+	return problem.Problem{}, false
+}

@@ -1,0 +1,279 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"outbox-relay/internal/app"
+	"outbox-relay/internal/command/redrive"
+	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/quote"
+)
+
+// maxLookedUp is how many dead letters are looked up in their tables at once. Kafka has room for that many discards.
+const maxLookedUp = 300
+
+// pendingLetters are the pending dead letters of a topic.
+type pendingLetters struct {
+	publishable, unpublishable int
+	first                      []redrive.Entry // at most maxLookedUp
+}
+
+func (p pendingLetters) count() int { return p.publishable + p.unpublishable }
+
+func listPending(ctx context.Context, q *redrive.Queue) (p pendingLetters, err error) {
+	err = q.List(ctx, func(e *redrive.Entry) error {
+		switch {
+		case e.State != redrive.Pending:
+			return nil
+		case e.Unpublishable == nil:
+			p.publishable++
+		default:
+			p.unpublishable++
+		}
+		if len(p.first) < maxLookedUp {
+			p.first = append(p.first, *e)
+		}
+		return nil
+	})
+	return p, err
+}
+
+// rowsOf returns the rows of those dead letters that name theirs.
+func rowsOf(letters []redrive.Entry) (rows []loss.Rows) {
+	ids := map[string][]string{}
+	for _, e := range letters {
+		if e.ID != "" {
+			ids[e.Table] = append(ids[e.Table], loss.ID(e.ID))
+		}
+	}
+	for _, table := range slices.Sorted(maps.Keys(ids)) {
+		rows = append(rows, loss.Rows{Table: table, IDs: loss.NewIDs(ids[table]...)})
+	}
+	return rows
+}
+
+func (in *incident) fixDeadLetters(ctx context.Context) error {
+	topics := []string{in.problem.Topic}
+	if in.problem.Topic == "" { // the relay has not counted them yet
+		var err error
+		if topics, err = app.FindDeadLetterTopics(ctx, in.cfg); err != nil {
+			return err
+		}
+	}
+	var errs []error
+	for _, topic := range topics {
+		errs = append(errs, in.fixLettersOf(ctx, topic))
+	}
+	if !in.dryRun {
+		in.quiet().recount(ctx, in.cfg.Name, problem.DeadLetters)
+	}
+	return errors.Join(errs...)
+}
+
+func (in *incident) fixLettersOf(ctx context.Context, topic string) error {
+	q, err := app.OpenDeadLetters(ctx, in.cfg, topic)
+	if err != nil {
+		return err
+	}
+	defer q.Close()
+	pending, err := in.discardDelivered(ctx, q)
+	if err != nil {
+		return err
+	}
+	if pending, err = in.publishBeforeParked(ctx, q, pending); err != nil {
+		return err
+	}
+	var doubt string
+	if pending.publishable > 0 {
+		if doubt, err = in.redrive(ctx, deadLetterQueue{Queue: q, cfg: in.cfg, topic: topic}, pending); err != nil {
+			return err
+		}
+		if pending, err = listPending(ctx, q); err != nil {
+			return err
+		}
+	}
+	for pending.count() > 0 {
+		before := pending.count()
+		if pending, err = in.endFirstLetters(ctx, q, pending, doubt); err != nil {
+			return err
+		}
+		if pending.count() >= before {
+			return staysOpen("new dead letters keep coming", in.step(problem.Publish, "remove their cause, and run", ""))
+		}
+	}
+	return nil
+}
+
+// aheadOfParked returns the dead letters that redrive would let a parked one overtake, and the earlier ones of their
+// keys.
+func aheadOfParked(letters []redrive.Entry) (ahead []redrive.Entry) {
+	parked, needed := map[[2]string]bool{}, map[[2]string]bool{} // by topic and key
+	for _, e := range slices.Backward(letters) {
+		key := [2]string{e.Topic, e.Key}
+		needed[key] = needed[key] || e.Unpublishable != nil && parked[key]
+		parked[key] = parked[key] || e.Parked()
+		if needed[key] {
+			ahead = append(ahead, e)
+		}
+	}
+	return ahead
+}
+
+// publishBeforeParked keeps the order of parked keys. Their rows without a complete record come first, from the tables.
+func (in *incident) publishBeforeParked(
+	ctx context.Context, q *redrive.Queue, pending pendingLetters,
+) (left pendingLetters, err error) {
+	rows := rowsOf(aheadOfParked(pending.first))
+	if len(rows) == 0 {
+		return pending, nil
+	}
+	doubt, err := in.repairLetters(ctx, rows)
+	if err != nil {
+		return pending, err
+	}
+	if left, err = in.discardDelivered(ctx, q); err != nil || doubt == "" || in.giveUp {
+		return left, err
+	}
+	return left, staysOpen(doubt+"; later rows of its key wait for it", in.letterSteps(true)...)
+}
+
+// repairLetters publishes the rows of dead letters from their tables.
+func (in *incident) repairLetters(ctx context.Context, rows []loss.Rows) (doubt string, err error) {
+	request := namedRequest(rows...)
+	request.PastDeadLetters = true
+	return in.repair(ctx, request)
+}
+
+// letterSteps begins with those that the problem lists before fix. fromTable says that the rows are read again.
+func (in *incident) letterSteps(fromTable bool) problem.Steps {
+	again := in.step(problem.Publish, "correct the row, its rule or its topic, and run", "")
+	if !fromTable {
+		again.Text = "correct its topic, or correct the row and publish it with replay; then run"
+	}
+	listed := in.problem.Steps
+	causes := max(slices.IndexFunc(listed, func(s problem.Step) bool { return s.Kind != problem.Fix })-1, 0)
+	return append(slices.Clone(listed[:causes]), again, in.giveUpStep("to do without the rows, run"))
+}
+
+// endFirstLetters publishes the rows of pending.first from their tables, which alone have them whole, or gives them
+// up. It returns the dead letters that are left. doubt says why Kafka takes none of them, or is empty.
+func (in *incident) endFirstLetters(
+	ctx context.Context, q *redrive.Queue, pending pendingLetters, doubt string,
+) (left pendingLetters, err error) {
+	fromTable := doubt == ""
+	if rows := rowsOf(pending.first); fromTable && len(rows) > 0 {
+		if doubt, err = in.repairLetters(ctx, rows); err != nil {
+			return pending, err
+		}
+		if left, err = in.discardDelivered(ctx, q); err != nil || left.count() < pending.count() {
+			return left, err
+		}
+	}
+	if !in.giveUp {
+		return pending, staysOpen(cmp.Or(doubt, "its dead letters have no complete record, and their rows were not found"),
+			in.letterSteps(fromTable)...)
+	}
+	if err := in.agree(ctx, "give up %s", quote.Count(len(pending.first), "dead letter")); err != nil {
+		return pending, err
+	}
+	in.result.GaveUp = true
+	if err := discardLetters(ctx, q, pending.first); err != nil {
+		return pending, err
+	}
+	return listPending(ctx, q)
+}
+
+// redrive returns why some dead letters cannot be published yet, or "".
+func (in *incident) redrive(ctx context.Context, q deadLetterQueue, pending pendingLetters) (doubt string, err error) {
+	err = in.agree(ctx, "publish %s, after newer rows of their keys", quote.Count(pending.publishable, "dead letter"))
+	if err != nil {
+		return "", err
+	}
+	in.progress.Begin("publishing dead letters")
+	result, err := withProgress(&in.history, func() (redrive.Result, error) {
+		return q.Redrive(ctx, func(*redrive.Entry) {})
+	})
+	in.result.Published += int64(result.Published)
+	in.say("Published %s.", quote.Count(result.Published, "dead letter"))
+	if result.Published > 0 && ctx.Err() == nil {
+		in.result.Marked += (&deadLetters{cli: in.quiet()}).markRedriven(ctx, q)
+	}
+	if errors.As(err, new(*redrive.RejectedError)) || errors.As(err, new(*redrive.MissingTopicError)) {
+		return err.Error(), nil
+	}
+	return "", err
+}
+
+// discardDelivered ends the dead letters whose rows are in their own topics, as after a repair, or after Kafka has
+// forgotten the progress of redrive. It returns the others.
+func (in *incident) discardDelivered(ctx context.Context, q *redrive.Queue) (pendingLetters, error) {
+	pending, err := listPending(ctx, q)
+	for more := err == nil; more; {
+		before := pending.count()
+		pending, err = in.discardFirstDelivered(ctx, q, pending)
+		more = err == nil && before > maxLookedUp && pending.count() < before
+	}
+	return pending, err
+}
+
+func (in *incident) discardFirstDelivered(
+	ctx context.Context, q *redrive.Queue, pending pendingLetters,
+) (pendingLetters, error) {
+	rows := rowsOf(pending.first)
+	if len(rows) == 0 {
+		return pending, nil
+	}
+	source, err := app.OpenHistory(ctx, in.cfg, &in.progress)
+	if err != nil {
+		return pending, err
+	}
+	defer source.Close()
+	request := namedRequest(rows...)
+	request.List, request.Marks = verify.Statuses(), true
+	r, err := withProgress(&in.history, func() (*verify.Report, error) {
+		return source.Verifier(in.sources).Verify(ctx, request)
+	})
+	if err != nil {
+		return pending, err
+	}
+	defer r.Close()
+	delivered := map[[2]string]bool{} // by table and id, which several rows may share
+	err = r.Each(ctx, func(f verify.Finding) error {
+		all, seen := delivered[[2]string{f.Table, f.ID}]
+		delivered[[2]string{f.Table, f.ID}] = (all || !seen) && f.Status == verify.Delivered
+		return nil
+	})
+	done := slices.DeleteFunc(slices.Clone(pending.first), func(e redrive.Entry) bool {
+		return !delivered[[2]string{e.Table, e.ID}]
+	})
+	if err != nil || len(done) == 0 {
+		return pending, err
+	}
+	if len(in.result.Plan) == 0 {
+		if err := in.agree(ctx, "end %s whose rows Kafka has", quote.Count(len(done), "dead letter")); err != nil {
+			return pending, err
+		}
+	}
+	if err := in.mark(ctx, r); err != nil {
+		return pending, err
+	}
+	if err := discardLetters(ctx, q, done); err != nil {
+		return pending, err
+	}
+	return listPending(ctx, q)
+}
+
+func discardLetters(ctx context.Context, q *redrive.Queue, letters []redrive.Entry) error {
+	var s redrive.Selection
+	for _, e := range letters {
+		s.Locations = append(s.Locations, e.Location)
+	}
+	_, err := q.Discard(ctx, s, false)
+	return err
+}

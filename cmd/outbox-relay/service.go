@@ -1,0 +1,71 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/app"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/systemd"
+)
+
+// filePatience is how long a start waits for secrets and certificates, which an agent may write a moment later.
+const filePatience = 10 * time.Second
+
+// reloadUnitCommand is the unit's ExecReload.
+func reloadUnitCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "reload-unit", Short: "Reload the relay of this systemd unit, and fail if it refuses", Args: noArgs,
+		Long: `This is the ExecReload of the systemd unit. Run "systemctl reload outbox-relay" instead.
+
+It reloads the unit's relay as SIGHUP does, and waits for the result. Safe at any time.
+
+Exit codes: 0 reloaded, 1 refused or failed, 64 usage.`,
+		Example: "  outbox-relay reload-unit",
+		RunE:    func(*cobra.Command, []string) error { return systemd.RequestReload() },
+	}
+}
+
+// loadForStart is load, but waits for files that are the only thing wrong. It returns neither result after a signal.
+func (a *cli) loadForStart(f app.RunOptions, load func() (*config.Config, error)) (*config.Config, error) {
+	cfg, err := load()
+	if f.DryRun || f.UntilCaughtUp || !a.lacksOnlyFiles(f, err) {
+		return cfg, err
+	}
+	stopped, stop := interruptible()
+	defer stop()
+	log := a.logger(a.checked)
+	log.LogAttrs(stopped, slog.LevelWarn, "waiting for files", slog.Any("err", err))
+	ctx, cancel := context.WithTimeout(stopped, filePatience)
+	defer cancel()
+	for len(a.checked.FileFaults(f.Sink == app.SinkKafka)) > 0 {
+		if backoff.Sleep(ctx, 250*time.Millisecond) != nil {
+			break
+		}
+	}
+	if stopped.Err() != nil {
+		return nil, nil
+	}
+	cfg, err = load()
+	if a.lacksOnlyFiles(f, err) && os.Getenv("NOTIFY_SOCKET") != "" {
+		return nil, errors.New(err.Error()) // exits with 1, after which the unit starts the relay again
+	}
+	return cfg, err
+}
+
+// lacksOnlyFiles reports whether err, from the last load, is only about the files that the configuration names.
+func (a *cli) lacksOnlyFiles(f app.RunOptions, err error) bool {
+	faults, ok := errors.AsType[*config.Faults](err)
+	if !ok || a.checked == nil {
+		return false
+	}
+	files := a.checked.FileFaults(f.Sink == app.SinkKafka)
+	return !slices.ContainsFunc(faults.List, func(one config.Fault) bool { return !slices.Contains(files, one) })
+}

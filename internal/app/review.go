@@ -1,0 +1,163 @@
+package app
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/checks"
+	"outbox-relay/relay/preflight"
+	"outbox-relay/router"
+)
+
+// This file notices that Kafka is ahead of the checkpoint, because that was lost or its server was restored. An error
+// proves nothing, and stops no start.
+
+const (
+	// reviewTimeout is how long that may delay a first start, or a start on another server.
+	reviewTimeout = 10 * time.Second
+	// glanceDepth is how many records of each partition are read, with room for those of other sources.
+	glanceDepth = 20
+)
+
+// review implements relay.Options.Review.
+func (f RunOptions) review(
+	ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoint, first bool,
+) *problem.Problem {
+	if cfg.Source.Polls() || first && startSkips(cfg) || !first && c.SourceUUID == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
+	defer cancel()
+	var server *binlog.Server
+	_ = onSource(ctx, cfg, func(conn *binlog.Conn, l binlog.Login) (err error) {
+		if server, err = conn.Server(l.At()); err == nil && server.ReadOnly {
+			return errors.New("a replica may lag, so another server is better")
+		}
+		return err
+	})
+	switch {
+	case server == nil:
+		return nil
+	case server.UUID.Kind() == gtid.KindMariaDB && f.Source != "":
+		return nil // shards may share a topic, a domain and a server id
+	case first:
+		return lostCheckpoint(ctx, cfg, server, c.GTIDSet)
+	case server.ReadOnly || server.UUID.String() == c.SourceUUID:
+		return nil
+	}
+	return restoredServer(ctx, cfg, server, c)
+}
+
+// lostCheckpoint returns the problem of a first start at a position after which Kafka has rows already, or nil.
+func lostCheckpoint(ctx context.Context, cfg *config.Config, s *binlog.Server, start *gtid.Set) *problem.Problem {
+	snapshot := cfg.Source.Start == config.StartSnapshot
+	var records []lastRecord // one of each topic
+	err := readLastRecords(ctx, cfg, glanceDepth, func(r lastRecord) {
+		if !s.Executed.Contains(r.gtid) || !snapshot && start.Contains(r.gtid) {
+			return
+		}
+		if n := len(records); n > 0 && records[n-1].topic == r.topic {
+			records = records[:n-1]
+		}
+		records = append(records, r)
+	})
+	evidence, undecided := "", errors.Is(err, sarama.ErrTopicAuthorizationFailed)
+	if len(records) > 0 {
+		search, cancel := context.WithTimeout(ctx, reviewTimeout/2)
+		defer cancel()
+		own, err := ownRecord(search, cfg, s.Executed, records)
+		if own != nil {
+			evidence = fmt.Sprintf("topic %s has the row at %s", own.topic, own.position)
+		}
+		undecided = undecided || err != nil || len(records) > maxCandidates
+	}
+	if evidence == "" && undecided { // another publisher may have set marks
+		evidence = markedRows(ctx, cfg, s)
+	}
+	if evidence == "" {
+		return nil
+	}
+	repeated := "the rows since source.start"
+	if snapshot {
+		repeated = "all rows of the tables"
+	}
+	what := fmt.Sprintf("the checkpoint in %s was lost or reset, since %s; without it %s are published again, "+
+		"marked or not", StoreLocation(cfg), evidence, repeated)
+	return incident(problem.CheckpointLost, what, time.Now().String(),
+		problem.Do("consumers must drop the repeats; to avoid those still to come, stop the relay and bring back "+
+			"the checkpoint").Restarting())
+}
+
+// markedRows says which table has rows that are marked as published, or returns "".
+func markedRows(ctx context.Context, cfg *config.Config, s *binlog.Server) (evidence string) {
+	rules := MarkRules(cfg)
+	_ = onSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) error {
+		names, err := rules.Tables(ctx, (*mysqlconn.Conn)(c), s.FoldCase)
+		for _, name := range names {
+			t, err := rules.Describe(ctx, (*mysqlconn.Conn)(c), name, s.FoldCase)
+			if err != nil {
+				continue
+			}
+			query := fmt.Sprintf("SELECT EXISTS (SELECT 1 FROM %s WHERE %s)", sqlname.QuoteTable(name), t.Published())
+			if has, _ := c.Query(ctx, reviewTimeout, query); has == "1" {
+				evidence = router.TableName(name).String() + " has rows that are marked as published " +
+					"(unless another publisher marked them)"
+				return nil
+			}
+		}
+		return err
+	})
+	return evidence
+}
+
+// incident returns a problem for Checkpoint.Incidents. Its id follows from subject.
+func incident(code problem.Code, what, subject string, steps ...problem.Step) *problem.Problem {
+	p := problem.New(code, what, steps...)
+	sum := sha256.Sum256(fmt.Append(nil, code, subject))
+	p.ID, p.Since = fmt.Sprintf("%x", sum[:4]), time.Now().UTC()
+	return &p
+}
+
+// withReview adds a warning if the next start would list a lost checkpoint or a restored server. stored may be nil.
+func (f RunOptions) withReview(
+	ctx context.Context, items []preflight.Item, cfg *config.Config, stored *checkpoint.Checkpoint,
+) []preflight.Item {
+	name, first := "restored server", stored == nil
+	if first {
+		if cfg.Source.Polls() || startSkips(cfg) || cfg.Source.Start == "" {
+			return items
+		}
+		if _, err := ReadCheckpoint(ctx, cfg); !errors.Is(err, checkpoint.ErrNotFound) {
+			return items
+		}
+		name, stored = "lost checkpoint", &checkpoint.Checkpoint{GTIDSet: new(gtid.Set)}
+	}
+	found := f.review(ctx, cfg, stored, first)
+	if found != nil && first && cfg.Source.Start != config.StartSnapshot { // only now is the search worth its time
+		search, cancel := context.WithTimeout(ctx, readTimeout)
+		defer cancel()
+		start, err := firstPosition(search, cfg, new(json.RawMessage), slog.New(slog.DiscardHandler))
+		if err != nil {
+			return items
+		}
+		found = f.review(ctx, cfg, &checkpoint.Checkpoint{GTIDSet: start}, true)
+	}
+	if found == nil {
+		return items
+	}
+	return withItem(items, areaCheckpoint.item(checks.New(checks.Warning, name, "", found.What, found.Steps...)))
+}

@@ -1,0 +1,78 @@
+package redrive
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
+)
+
+// shownLetters is how many dead letters a problem names.
+const shownLetters = 5
+
+// Problems implements relay.DeadLetterBacklog. It returns one problem for each topic with waiting dead letters.
+func (b *Backlog) Problems() (problems []problem.Problem) {
+	if known := b.known.Load(); known != nil {
+		for _, topic := range slices.Sorted(maps.Keys(*known)) {
+			if w := (*known)[topic]; w.count > 0 {
+				p := w.problem(topic, b.Parks != nil && b.Parks(topic))
+				p.Steps = append(b.roomFor(w.largest), p.Steps...)
+				problems = append(problems, p)
+			}
+		}
+	}
+	if topic := b.addedTo.Load(); len(problems) == 0 && topic != nil && b.added.Load() != 0 {
+		return []problem.Problem{{
+			Code: problem.DeadLetters, What: "at least 1 row has become a dead letter, and is not counted yet",
+			Topic: *topic, Rows: problem.Rows{Count: 1},
+			Steps: problem.Steps{problem.Run(problem.Find, "to see it, run", "outbox-relay dead-letter list")},
+		}}
+	}
+	return problems
+}
+
+// roomFor returns the step that lets a dead letter's own topic take it. e may be nil.
+func (b *Backlog) roomFor(e *Entry) problem.Steps {
+	const keyAndHeaders = 64 << 10
+	if e == nil {
+		return nil
+	}
+	return problem.Steps{problem.Run(problem.Fix, "raise max.message.bytes of topic "+e.Topic+" with",
+		b.Commands.AllowSize(e.Topic, int(e.Size)+keyAndHeaders))}
+}
+
+func (w *waiting) problem(topic string, parks bool) problem.Problem {
+	p := problem.Problem{
+		Code: problem.DeadLetters, Topic: topic, Since: w.oldest.UTC(), Rows: problem.Rows{Count: int64(w.count)},
+	}
+	var named []string
+	for _, e := range w.first {
+		name := e.Table
+		if e.ID != "" {
+			name += " id " + e.ID
+			p.Rows.FirstIDs = append(p.Rows.FirstIDs, e.ID)
+		}
+		named = append(named, fmt.Sprintf("%s (%s)", name, e.Reason))
+	}
+	if w.count > len(named) {
+		named = append(named, "...")
+	}
+	p.What = fmt.Sprintf("%s %s in topic %s: %s", quote.Count(w.count, "row"),
+		quote.Plural(w.count, "is a dead letter", "are dead letters"), topic, strings.Join(named, ", "))
+	if parks {
+		p.Effects = []string{"later rows of their keys become dead letters too"}
+	}
+	command := func(verb string) string { return "outbox-relay dead-letter " + verb + " --topic " + quote.Shell(topic) }
+	p.Steps = problem.Steps{problem.Run(problem.Find, "to see the causes, run", command("list"))}
+	if w.unpublishable == 0 { // otherwise redrive would let later rows of a key overtake
+		p.Steps = append(p.Steps, problem.Run(problem.Publish, "remove each cause, and then run", command("redrive")))
+		return p
+	}
+	p.Steps = append(p.Steps, problem.Run(problem.GiveUp,
+		fmt.Sprintf("to do without the %s that only fix can publish, run", quote.Count(w.unpublishable, "row")),
+		command("discard --unpublishable")))
+	return p
+}

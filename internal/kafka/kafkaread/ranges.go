@@ -1,0 +1,152 @@
+package kafkaread
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/conn"
+)
+
+// Range is the offsets with From <= offset < End.
+type Range struct{ From, End int64 }
+
+// Visit receives a record, which is valid during the call.
+type Visit func(*sarama.ConsumerMessage) error
+
+// ReadAll is Read for a range of each partition of a topic. The partitions of a broker share their requests, so only
+// the records of each one are in order. hidden has an ErrOpenTransaction for each partition that was read in part.
+func (c *Cluster) ReadAll(ctx context.Context, topic string, ranges []Range, visit Visit) (hidden []error, err error) {
+	finish, err := c.ReadTopics(ctx, map[string][]Range{topic: ranges}, visit)
+	if err != nil {
+		return nil, err
+	}
+	return finish(topic)
+}
+
+// cursor is the unread part of a partition.
+type cursor struct {
+	partitionOf
+	Range
+}
+
+func (u *cursor) done() bool { return u.From >= u.End }
+
+// ReadTopics is ReadAll with requests that the topics share too. Its error is that of visit. The caller passes each
+// topic to finish, which reads what needs retries or patience, and returns the results of ReadAll.
+func (c *Cluster) ReadTopics(
+	ctx context.Context, ranges map[string][]Range, visit Visit,
+) (finish Lookup[[]error], err error) {
+	cursors := make(map[string][]cursor, len(ranges))
+	led := map[string][]*cursor{} // by the leader's address
+	for topic, parts := range ranges {
+		cursors[topic] = make([]cursor, len(parts))
+		for n, part := range parts {
+			u := &cursors[topic][n]
+			if *u = (cursor{partitionOf{topic, int32(n)}, part}); u.done() {
+				continue
+			}
+			if leader, err := c.client.Leader(topic, u.number); err == nil {
+				led[leader.Addr()] = append(led[leader.Addr()], u)
+			}
+		}
+	}
+	f := fetcher{clientID: c.o.ClientID, visit: visit}
+	defer f.close()
+	for address, its := range led {
+		if err := c.fetchTogether(ctx, &f, address, its); err != nil {
+			return nil, err
+		}
+	}
+	return func(topic string) ([]error, error) { return c.readRest(ctx, cursors[topic], visit) }, nil
+}
+
+// fetchTogether advances the cursors of one broker, for as long as any of them makes progress.
+func (c *Cluster) fetchTogether(ctx context.Context, f *fetcher, address string, cursors []*cursor) error {
+	for len(cursors) > 0 && ctx.Err() == nil {
+		response, err := c.roundTrip(ctx, f, address, cursors)
+		if err != nil {
+			return ctx.Err() // readRest has the retries, and explains an error that lasts
+		}
+		if moved, err := f.readResponse(response, cursors); err != nil || !moved {
+			return err
+		}
+		cursors = slices.DeleteFunc(cursors, (*cursor).done)
+	}
+	return ctx.Err()
+}
+
+// roundTrip fetches over a connection of its own, because sarama would decode the response.
+func (c *Cluster) roundTrip(ctx context.Context, f *fetcher, address string, cursors []*cursor) ([]byte, error) {
+	for link := c.takeLink(address); ; link = nil {
+		var err error
+		kept := link != nil // the broker may have closed it since
+		if !kept {
+			if link, err = conn.DialWithin(ctx, c.life, &c.o, address, patience); err != nil {
+				return nil, err
+			}
+		}
+		stop := context.AfterFunc(ctx, link.Cut)
+		response, err := f.fetch(link.Conn(), cursors)
+		if stop() && err == nil {
+			c.keepLink(address, link)
+			return response, nil
+		}
+		link.Close()
+		if !kept || ctx.Err() != nil {
+			return nil, errors.Join(err, ctx.Err())
+		}
+	}
+}
+
+// takeLink returns an idle connection to a broker, or nil.
+func (c *Cluster) takeLink(address string) *conn.Link {
+	c.mu.Lock()
+	link := c.links[address]
+	delete(c.links, address)
+	c.mu.Unlock()
+	if link != nil && !link.LogInAt().IsZero() && time.Now().After(link.LogInAt()) && link.LogIn() != nil {
+		link.Close()
+		return nil
+	}
+	return link
+}
+
+func (c *Cluster) keepLink(address string, link *conn.Link) {
+	c.mu.Lock()
+	other := c.links[address]
+	c.links[address] = link
+	c.mu.Unlock()
+	if other != nil {
+		other.Close()
+	}
+}
+
+func (c *Cluster) closeLinks() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, link := range c.links {
+		link.Close()
+	}
+	clear(c.links)
+}
+
+// readRest reads each partition by itself.
+func (c *Cluster) readRest(ctx context.Context, cursors []cursor, visit Visit) (hidden []error, err error) {
+	hidden = make([]error, len(cursors))
+	for n, u := range cursors {
+		if u.done() {
+			continue
+		}
+		err := c.Read(ctx, u.topic, u.number, u.From, u.End, visit)
+		if errors.Is(err, ErrOpenTransaction) {
+			hidden[n] = err
+		} else if err != nil {
+			return hidden, err
+		}
+	}
+	return hidden, ctx.Err()
+}

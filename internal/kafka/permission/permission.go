@@ -1,0 +1,132 @@
+// Package permission asks a broker what the user may do. It creates and publishes nothing.
+package permission
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/conn"
+)
+
+const timeout = 10 * time.Second
+
+// Denied are the operations that a broker says the user lacks on a resource. It is empty if the broker does not say.
+type Denied []string
+
+// Has reports whether the operation is known to be denied.
+func (d Denied) Has(operation string) bool { return slices.Contains(d, operation) }
+
+// operations are those that the relay may need, with their bits in a broker's authorized operations (KIP-430).
+var operations = []struct {
+	name string
+	bit  sarama.AclOperation
+}{
+	{admin.Write, sarama.AclOperationWrite}, {admin.DescribeConfigs, sarama.AclOperationDescribeConfigs},
+	{admin.Create, sarama.AclOperationCreate}, {admin.Read, sarama.AclOperationRead},
+}
+
+// Reported reports whether a broker has filled in the authorized operations of a resource that it has described. They
+// include Describe then.
+func Reported(authorized int32) bool { return authorized&(1<<sarama.AclOperationDescribe) != 0 }
+
+// deniedBy returns the operations that are not among the authorized ones.
+func deniedBy(authorized int32) (denied Denied) {
+	for _, operation := range operations {
+		if authorized&(1<<operation.bit) == 0 {
+			denied = append(denied, operation.name)
+		}
+	}
+	return denied
+}
+
+// Asker has one connection. Its methods block for the network, and must not overlap.
+type Asker struct {
+	link *conn.Link
+}
+
+// Connect uses the first of o.Bootstrap that responds. The connection ends with ctx.
+func Connect(ctx context.Context, o conn.Options) (*Asker, error) {
+	o.Version = sarama.V3_7_0_0
+	var failures []error
+	for _, addr := range o.Bootstrap {
+		link, err := conn.Dial(ctx, &o, addr, timeout, nil)
+		if err == nil {
+			return &Asker{link}, nil
+		}
+		failures = append(failures, err)
+	}
+	return nil, errors.Join(failures...)
+}
+
+// Close closes the connection.
+func (a *Asker) Close() { a.link.Close() }
+
+// Visible returns the sorted names of the topics that the user may see, without internal ones.
+func (a *Asker) Visible() ([]string, error) {
+	meta, err := a.link.Broker.GetMetadata(sarama.NewMetadataRequest(sarama.V3_7_0_0, nil))
+	if err != nil {
+		return nil, a.link.Redact(err)
+	}
+	var names []string
+	for _, t := range meta.Topics {
+		if !t.IsInternal {
+			names = append(names, t.Name)
+		}
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+// Topics returns what is denied on each topic. They need not exist: a broker checks the ACLs first. names must not be
+// empty.
+func (a *Asker) Topics(names []string) (map[string]Denied, error) {
+	req := sarama.NewMetadataRequest(sarama.V3_7_0_0, names)
+	req.IncludeTopicAuthorizedOperations = true
+	meta, err := a.link.Broker.GetMetadata(req)
+	if err != nil {
+		return nil, a.link.Redact(err)
+	}
+	denied := make(map[string]Denied, len(names))
+	for _, t := range meta.Topics {
+		switch {
+		case t.Err == sarama.ErrTopicAuthorizationFailed:
+			denied[t.Name] = deniedBy(0)
+		case Reported(t.TopicAuthorizedOperations):
+			denied[t.Name] = deniedBy(t.TopicAuthorizedOperations)
+		}
+	}
+	return denied, nil
+}
+
+// CreationDenied reports whether the user is known to lack Create, on the topic and on the cluster. The broker only
+// validates the request.
+func (a *Asker) CreationDenied(topic string) bool {
+	details := map[string]*sarama.TopicDetail{topic: {NumPartitions: 1, ReplicationFactor: 1}}
+	resp, err := a.link.Broker.CreateTopics(sarama.NewCreateTopicsRequest(sarama.V3_7_0_0, details, timeout/2, true))
+	if err != nil || resp.TopicErrors[topic] == nil {
+		return false
+	}
+	code := resp.TopicErrors[topic].Err
+	return code == sarama.ErrTopicAuthorizationFailed || code == sarama.ErrClusterAuthorizationFailed
+}
+
+// GroupDenied reports whether the user is known to lack Read on a consumer group.
+func (a *Asker) GroupDenied(group string) bool {
+	resp, err := a.link.Broker.DescribeGroups(&sarama.DescribeGroupsRequest{
+		Version: 3, Groups: []string{group}, IncludeAuthorizedOperations: true,
+	})
+	if err != nil || len(resp.Groups) != 1 {
+		return false
+	}
+	g := resp.Groups[0]
+	return g.Err == sarama.ErrGroupAuthorizationFailed ||
+		Reported(g.AuthorizedOperations) && deniedBy(g.AuthorizedOperations).Has(admin.Read)
+}
+
+// ClusterDenied reports whether err is for the lack of an ACL on the cluster.
+func ClusterDenied(err error) bool { return errors.Is(err, sarama.ErrClusterAuthorizationFailed) }

@@ -1,0 +1,16 @@
+package mysqlconn
+
+import (
+	"testing"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+)
+
+func TestPluginThatIsNotLoadedHasItsStatement(t *testing.T) {
+	t.Parallel()
+	err := &ConnectError{User: "relay", Err: &mysql.MyError{Code: 1524, Message: "Plugin is not loaded"}}
+	const want = "ALTER USER 'relay'@'%' IDENTIFIED WITH caching_sha2_password BY '<password>';"
+	if steps := err.Advice(); len(steps) != 1 || steps[0].Command != want || !err.Lasting() {
+		t.Errorf("got %+v", steps)
+	}
+}

@@ -1,0 +1,165 @@
+// Package report turns a relay's Status into what the terminal, the page and the gauge show first.
+package report
+
+import (
+	"cmp"
+	"slices"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay"
+)
+
+// List returns the problems of s. For a relay that has no list, it makes one from the released fields.
+func List(s *relay.Status) []problem.Problem {
+	if s.Problems != nil {
+		return s.Problems
+	}
+	return problem.List(s.Name, fromReleasedFields(s))
+}
+
+// Headline says in two short sentences whether the relay publishes, and what is wrong.
+func Headline(s *relay.Status, list []problem.Problem) string {
+	if len(list) == 0 && s.Problems == nil {
+		return activity(s, list) + ". Dead letters are not counted yet."
+	}
+	if len(list) == 0 && s.Role == relay.RoleStandby {
+		return activity(s, list) + ". No problems here; ask the active instance about rows."
+	}
+	if len(list) == 0 {
+		return activity(s, list) + ". No problems."
+	}
+	text := activity(s, list) + ". " + quote.Count(len(list), "problem")
+	rows, exact := countRows(list)
+	if rows == 0 {
+		return text + "."
+	}
+	atLeast := ""
+	if !exact {
+		atLeast = "at least "
+	}
+	return text + ": " + atLeast + quote.Count(rows, "row") + quote.Plural(rows, " is", " are") + " not in Kafka."
+}
+
+// countRows returns how many rows Kafka lacks at least. An updated row may be among those of another problem too, as
+// when someone corrects a row that waits for its topic.
+func countRows(list []problem.Problem) (rows int64, exact bool) {
+	var updated, others int64
+	for _, p := range list {
+		if p.Code == problem.RowsUpdated || p.Code == problem.RowsFilled {
+			updated += p.Rows.Count
+		} else {
+			others += p.Rows.Count
+		}
+	}
+	return max(updated, others), min(updated, others) == 0 && !slices.ContainsFunc(list, mayHideRows)
+}
+
+func isOutage(p problem.Problem) bool { return slices.Contains(problem.Outages, p.Code) }
+
+func mayHideRows(p problem.Problem) bool { return p.Blocks || p.Code == problem.PossibleLoss }
+
+func activity(s *relay.Status, list []problem.Problem) string {
+	switch {
+	case s.Halt != nil || s.Halted != "":
+		return "halted"
+	case s.Cause == relay.CauseStarting:
+		return "starting"
+	case s.Role != relay.RoleActive && s.Ready:
+		return "standing by"
+	case s.Role != relay.RoleActive:
+		return "not active, and not ready"
+	case s.Cause == relay.CausePaused:
+		return "paused"
+	case s.Ready && slices.ContainsFunc(list, isOutage): // too short yet to end the readiness
+		return "reconnecting"
+	case s.Ready && s.Sink.Type == "stdout":
+		return "printing"
+	case s.Ready:
+		return "publishing"
+	case s.Cause == relay.CauseTopic && s.Stall != nil && s.Stall.OthersFlow:
+		return "publishing, except to stalled topics"
+	case s.Cause == relay.CauseCheckpoint:
+		return "not saving its position"
+	}
+	return "not publishing"
+}
+
+// Undelivered reports whether the list names rows that Kafka lacks or may lack.
+func Undelivered(list []problem.Problem) bool {
+	return slices.ContainsFunc(list, func(p problem.Problem) bool {
+		return p.Rows.Count > 0 || p.Code == problem.PossibleLoss || p.Code == problem.BinlogPurged
+	})
+}
+
+// OtherError returns s.LastError, or "" while a problem stands for it.
+func OtherError(s *relay.Status, list []problem.Problem) string {
+	if slices.ContainsFunc(list, func(p problem.Problem) bool { return p.Blocks || p.Code == problem.ReloadFailed }) {
+		return ""
+	}
+	return s.LastError
+}
+
+// ReloadFailed returns the problem of a Status.ReloadError. steps are the reload's own advice, if it has any.
+func ReloadFailed(reason string, steps ...problem.Step) problem.Problem {
+	if len(steps) == 0 {
+		steps = problem.Hint("correct the cause and reload; do not restart while the file is invalid")
+	}
+	return problem.New(problem.ReloadFailed,
+		"the last reload failed, so the previous configuration is still running: "+reason, steps...)
+}
+
+var codesOfCauses = map[relay.Cause]problem.Code{
+	relay.CauseLock: problem.MySQLUnavailable, relay.CauseSource: problem.MySQLUnavailable,
+	relay.CauseHalted: problem.Halted, relay.CausePaused: problem.Paused,
+	relay.CauseKafka: problem.KafkaUnavailable, relay.CauseTopic: problem.TopicStalled,
+	relay.CauseStuck: problem.PublishingStuck, relay.CauseCheckpoint: problem.CheckpointFailing,
+	relay.CauseConfig: problem.StandbyUnfit, relay.CauseName: problem.StandbyUnfit,
+}
+
+// fromReleasedFields keeps advice inside the text where those fields do.
+func fromReleasedFields(s *relay.Status) (found []problem.Problem) {
+	switch {
+	case s.Halt != nil:
+		found = append(found, ofHalt(s.Halt))
+	case s.Reason != "" && s.Cause != relay.CauseStarting && !slices.Contains(s.Sink.Stalled, s.Reason):
+		found = append(found,
+			problem.Problem{Code: cmp.Or(codesOfCauses[s.Cause], problem.Other), What: s.Reason, Blocks: true})
+	}
+	for _, text := range s.Sink.Stalled {
+		stalled := problem.Problem{Code: problem.TopicStalled, What: text, Blocks: true}
+		found = append(found, stalled.Following([]problem.Code{problem.KafkaUnavailable}, "nothing is being published"))
+	}
+	shown := map[string]bool{}
+	for _, l := range s.PossibleLosses {
+		found, shown[l.Warning()] = append(found, l.Problem()), true
+	}
+	for _, u := range s.UpdatedRows {
+		found, shown[u.Warning()] = append(found, u.Problem()), true
+	}
+	for _, text := range s.Warnings {
+		if !shown[text] {
+			found = append(found, problem.New(problem.Other, text))
+		}
+	}
+	if s.PurgeNear != "" {
+		found = append(found, problem.New(problem.PurgeNear, s.PurgeNear))
+	}
+	if s.ReloadError != "" {
+		found = append(found, ReloadFailed(s.ReloadError))
+	}
+	if n := s.Sink.ParkedKeys; n > 0 {
+		found = append(found, problem.New(problem.DeadLetters, "dead letters hold back "+quote.Count(n, "parked key")))
+	}
+	return found
+}
+
+func ofHalt(h *relay.HaltStatus) problem.Problem {
+	p := problem.Problem{
+		Code: problem.Halted, Reason: h.Reason, What: h.Message, Blocks: true, Since: h.Since, Steps: problem.Hint(h.Remedy),
+	}
+	if h.Command != "" { // the released fields do not say whether it abandons rows
+		p.Steps = append(p.Steps, problem.Run(problem.GiveUp, "to "+h.Effect+", run", h.Command))
+	}
+	return p
+}

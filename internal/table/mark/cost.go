@@ -1,0 +1,52 @@
+package mark
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/sqlname"
+)
+
+const (
+	// costedTables is of how many tables a check says what their marks cost.
+	costedTables = 20
+	sampledRows  = 100
+	// largeRow is the size from which minimal_row_image is worth offering.
+	largeRow = 500
+)
+
+// binlogCost says what a mark adds to the binlog, as a clause that continues a sentence. It returns "" if whole rows
+// are not logged, or their size is unknown.
+func (t *Table) binlogCost(ctx context.Context, c *mysqlconn.Conn) string {
+	if t.Policy.MinimalRowImage || t.Policy.Action != Mark {
+		return ""
+	}
+	sizes := join(t.stored, " + ", func(c *event.Column) string {
+		return "IFNULL(OCTET_LENGTH(" + sqlname.Quote(c.Name) + "), 0)"
+	})
+	newest := list(t.key, func(c *event.Column) string { return sqlname.Quote(c.Name) + " DESC" })
+	rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf(
+		"SELECT ROUND(AVG(size)), @@log_bin AND @@binlog_row_image = 'FULL' AND @@binlog_format = 'ROW', @@version "+
+			"FROM (SELECT %s size FROM %s ORDER BY %s LIMIT %d) sample", sizes, t.byKey(), newest, sampledRows))
+	if err != nil || len(rows) != 1 || rows[0][1] != "1" {
+		return ""
+	}
+	size, _ := strconv.Atoi(rows[0][0]) // 0 for an empty table
+	return costText(size, rows[0][2])
+}
+
+func costText(size int, version string) string {
+	if size == 0 {
+		return ""
+	}
+	text := fmt.Sprintf("; a mark logs its row twice, which adds about %.1f kB to the binlog", float64(2*size)/1000)
+	const cloudSQL = "-google" // it does not give the privilege
+	if size >= largeRow && !strings.Contains(version, cloudSQL) {
+		text += " (after_publish.minimal_row_image: true avoids nearly all of that, if the binlog's other readers accept it)"
+	}
+	return text
+}

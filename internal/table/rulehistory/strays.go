@@ -1,0 +1,78 @@
+package rulehistory
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+
+	"outbox-relay/router"
+)
+
+// Strays are the renames that have taken tables away from their rules.
+type Strays []TableRename
+
+// Strays returns the renames whose old name is among the watched tables and patterns, and whose new name is not.
+func (r Renames) Strays(watched []string) (strays Strays) {
+	for _, t := range r.Tables {
+		if t.Read != nil && !t.Replaced && t.leaves(watched) {
+			strays = append(strays, t)
+		}
+	}
+	return strays
+}
+
+func (t *TableRename) leaves(watched []string) bool {
+	return ruleOf(watched, t.From, t.FoldCase) != "" && ruleOf(watched, t.To, t.FoldCase) == ""
+}
+
+// WithRows returns those whose new rows wait for a rule. A table that was only put aside has none.
+func (s Strays) WithRows() Strays {
+	return slices.DeleteFunc(slices.Clone(s), func(t TableRename) bool { return !t.Written || t.Dismissed })
+}
+
+// ID returns the id of their problem. It changes when a table joins them.
+func (s Strays) ID() string {
+	sum := sha256.New()
+	for _, t := range s {
+		sum.Write([]byte(t.GTID + t.To.String()))
+	}
+	return hex.EncodeToString(sum.Sum(nil)[:4])
+}
+
+// NoteInsert records that a table has got a row while it waits for a rule. Safe for concurrent use.
+func (r *Recorder) NoteInsert(table router.TableName) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i, t := range r.renames.Tables {
+		if t.Read != nil && !t.Written && t.To == table {
+			r.edit(i).Written = true
+		}
+	}
+}
+
+// Dismiss records that the rows of some strays are not wanted. Safe for concurrent use.
+func (r *Recorder) Dismiss(strays Strays) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, t := range strays {
+		if i := r.renames.Waiting(t.From, t.To); i >= 0 {
+			r.edit(i).Dismissed = true
+		}
+	}
+}
+
+// edit returns a rename that the caller may change. mu is held.
+func (r *Recorder) edit(i int) *TableRename {
+	r.renames.Tables, r.renamed = slices.Clone(r.renames.Tables), true
+	return &r.renames.Tables[i]
+}
+
+// Changed reports whether the renames differ from those of the last State. Safe for concurrent use.
+func (r *Recorder) Changed() bool {
+	if r == nil {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.renamed
+}

@@ -1,0 +1,527 @@
+//tier:long
+
+package e2e_test
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/testkit/e2e"
+	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/relay"
+)
+
+var fixKills = flag.Int("fix-kills", 3, "how often TestFixSurvivesKills kills fix")
+
+const (
+	marks     = ", after_publish: {action: mark}"
+	exitOpen  = 7
+	addPoison = "INSERT INTO plain_1 (k, v) VALUES (NULL, 'b')"
+	correct   = "UPDATE plain_1 SET k = 'k' WHERE k IS NULL"
+	addOld    = "INSERT INTO plain_1 (k, v, created_at) VALUES ('held', 'b', NOW() - INTERVAL 1 HOUR)"
+	fixKey    = serialKey + ", created_at TIMESTAMP(3) DEFAULT NOW(3), KEY (status, id)"
+)
+
+// fixSite has a running relay that has published the row "a".
+type fixSite struct {
+	*auditSite
+
+	topic string
+}
+
+func newFixSite(t *testing.T, o e2e.SiteOptions, polls bool, settings string) fixSite {
+	t.Helper()
+	if strings.Contains(settings, "<dead>") {
+		settings = strings.ReplaceAll(settings, "<dead>", sandbox.SharedKafka(t).NewTopic(t, 1, nil))
+	}
+	s, topic := newPlainSite(t, o, polls, fixKey, idHeader+settings)
+	s.options.Args = []string{"--set=source.heartbeat=1s"}
+	s.run()
+	s.exec(fmt.Sprintf(plainRow, 1, "a"))
+	s.audited()
+	return fixSite{s, topic}
+}
+
+func (s fixSite) listed(code problem.Code) (p problem.Problem) {
+	s.t.Helper()
+	waitStatus(s.t, s.relay, "the list has "+string(code), func(st relay.Status) bool {
+		i := slices.IndexFunc(st.Problems, func(p problem.Problem) bool {
+			return p.Code == code && (code != problem.DeadLetters || p.Topic != "")
+		})
+		if i >= 0 {
+			p = st.Problems[i]
+		}
+		return i >= 0
+	})
+	return p
+}
+
+func (s fixSite) fix(code int, says string, args ...string) {
+	s.t.Helper()
+	commandSays(s.t, s.relay, code, says, append([]string{"fix"}, args...)...)
+}
+
+func (s fixSite) values() (all []string) {
+	for _, m := range committedMessages(s.t, s.topic) {
+		all = append(all, string(m.Value))
+	}
+	return all
+}
+
+// expectEnd demands that the list is empty at once, and that Kafka has each value once.
+func (s fixSite) expectEnd(values string) {
+	s.t.Helper()
+	if st, err := s.relay.Status(s.t.Context()); err != nil || len(st.Problems) > 0 {
+		s.t.Errorf("still listed: %+v, %v", st.Problems, err)
+	}
+	if got := strings.Join(s.values(), ""); got != values {
+		s.t.Errorf("Kafka has %q, want %q", got, values)
+	}
+	delivered := "'" + strings.Join(strings.Split(values, ""), "', '") + "'"
+	s.await("SELECT COUNT(*) FROM plain_1 WHERE status <> 'PUBLISHED' AND v IN ("+delivered+")", "0")
+}
+
+// restartWith replaces a part of the configuration.
+func (s fixSite) restartWith(old, with string) {
+	s.t.Helper()
+	config, err := s.relay.Config()
+	sandbox.Require(s.t, err)
+	stop(s.t, s.relay)
+	s.options.Config = strings.ReplaceAll(config, old, with)
+	s.run()
+}
+
+func (s fixSite) deleteTopic() {
+	withKafkaAdmin(s.t, s.kafka, func(admin sarama.ClusterAdmin) error { return admin.DeleteTopic(s.topic) })
+}
+
+func (s fixSite) recreateTopic() {
+	s.deleteTopic()
+	sandbox.Eventually(s.t, "the topic is back", func() bool {
+		return s.kafka.CreateTopic(s.t.Context(), s.topic, 1, 0, nil) == nil
+	})
+}
+
+func (s fixSite) deleteRecords() {
+	withKafkaAdmin(s.t, s.kafka, func(admin sarama.ClusterAdmin) error {
+		return admin.DeleteRecords(s.topic, map[int32]int64{0: -1})
+	})
+}
+
+func TestFixEndsEveryIncident(t *testing.T) {
+	t.Parallel()
+	const (
+		skips   = marks + ", poison: {policy: skip}"
+		letters = marks + ", poison: {policy: dead_letter, topic: <dead>}"
+		held    = ", when_not: {k: [held]}, otherwise: ignore"
+	)
+	exec := func(statements string) func(fixSite) { return func(s fixSite) { s.exec(statements) } }
+	lose, poison := exec(fmt.Sprintf(lostRow, 1, "b")), exec(addPoison)
+	limit := func(bytes int) func(fixSite) { return func(s fixSite) { setLimit(s.t, s.kafka, s.topic, bytes) } }
+	tooLarge := func(s fixSite) {
+		limit(80)(s)
+		s.exec(fmt.Sprintf(plainRow, 1, "b"))
+	}
+	for name, c := range map[string]struct {
+		polls          bool
+		settings       string
+		cause, outside func(fixSite)
+		code           problem.Code
+		bare, giveUp   bool
+		want           string
+	}{
+		"a row that bypassed the binlog": {
+			settings: marks, cause: exec("SET sql_log_bin = 0;" + fmt.Sprintf(plainRow, 1, "b")),
+			code: problem.PossibleLoss, bare: true, want: "ab",
+		},
+		"a row that another worker marked": {
+			polls: true, settings: marks, cause: lose, code: problem.PossibleLoss, bare: true, want: "ab",
+		},
+		"a lost row that is gone": {
+			settings: marks, cause: lose, outside: exec("DELETE FROM plain_1 WHERE v = 'b'"),
+			code: problem.PossibleLoss, giveUp: true, want: "a",
+		},
+		"a halt that is given up": {
+			settings: marks, cause: poison, code: problem.PoisonRow, giveUp: true, want: "a",
+		},
+		"a halt at a large row": {
+			settings: marks, cause: tooLarge, outside: limit(1 << 20), code: problem.PoisonRow, bare: true, want: "ab",
+		},
+		"a halt at a large row in poll mode": {
+			polls: true, settings: marks, cause: tooLarge, outside: limit(1 << 20), code: problem.PoisonRow, want: "ab",
+		},
+		"a large dead letter": {
+			settings: letters, cause: tooLarge, outside: limit(1 << 20), code: problem.DeadLetters, want: "ab",
+		},
+		"a skipped row": {
+			settings: skips, cause: poison, outside: exec(correct), code: problem.RowsSkipped, want: "ab",
+		},
+		"a skipped row in poll mode": {
+			polls: true, settings: skips, cause: poison, outside: exec(correct), code: problem.RowsSkipped, want: "ab",
+		},
+		"a row that an earlier rule skipped": {
+			settings: skips, cause: poison, outside: func(s fixSite) { s.restartWith(`"{k}"`, `"{k|or:'none'}"`) },
+			code: problem.RowsSkipped, want: "ab",
+		},
+		"a skipped row that is given up": {
+			settings: skips, cause: poison, code: problem.RowsSkipped, giveUp: true, want: "a",
+		},
+		"a dead letter": {
+			settings: letters, cause: poison, outside: exec(correct), code: problem.DeadLetters, bare: true, want: "ab",
+		},
+		"a dead letter in poll mode": {
+			polls: true, settings: letters, cause: poison, outside: exec(correct), code: problem.DeadLetters, want: "ab",
+		},
+		"a dead letter that is given up": {
+			settings: letters, cause: poison, code: problem.DeadLetters, giveUp: true, want: "a",
+		},
+		"a placeholder": {
+			settings: marks, code: problem.RowsUpdated, want: "a-b",
+			cause: exec("BEGIN;" + fmt.Sprintf(plainRow, 1, "-") + "UPDATE plain_1 SET v = 'b' WHERE id = 2; COMMIT"),
+		},
+		"marking that is turned on later": {
+			settings: ", after_publish: {action: none}", code: problem.RowsPending, bare: true, want: "a",
+			cause: func(s fixSite) {
+				s.exec("UPDATE plain_1 SET created_at = NOW() - INTERVAL 1 HOUR")
+				s.restartWith("action: none", "action: mark")
+			},
+		},
+		"a lifted condition": {
+			settings: marks + held, code: problem.RowsPending, want: "ab",
+			cause: func(s fixSite) {
+				s.exec(addOld)
+				s.audited()
+				s.restartWith(held, "")
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newFixSite(t, e2e.SiteOptions{}, c.polls, c.settings)
+			c.cause(s)
+			p := s.listed(c.code)
+			if !slices.ContainsFunc(p.Steps, func(step problem.Step) bool {
+				return strings.HasPrefix(step.Command, "outbox-relay fix "+p.ID)
+			}) {
+				t.Errorf("no step runs fix: %+v", p.Steps)
+			}
+			if c.code == problem.RowsSkipped || c.code == problem.DeadLetters {
+				s.await("SELECT status FROM plain_1 WHERE id = 2", "FAILED")
+				s.audited()
+			}
+			if c.code == problem.PoisonRow && !c.giveUp {
+				s.fix(exitOpen, "still cannot be published", p.ID, "--yes")
+			}
+			if c.outside != nil {
+				c.outside(s)
+			}
+			switch {
+			case c.giveUp:
+				s.fix(exitOpen, "--give-up", p.ID, "--yes")
+				s.fix(0, `"gave_up":true`, p.ID, "--yes", "--give-up", "--json")
+			case c.bare:
+				s.fix(64, "add --yes")
+				s.fix(0, "is closed", "--yes")
+			default:
+				s.fix(exitOpen, "dry run", p.ID, "--dry-run")
+				s.fix(0, "is closed", p.ID, "--yes")
+			}
+			s.expectEnd(c.want)
+		})
+	}
+}
+
+func TestFixLeavesAHaltOpenWhileSomethingElseBlocksItsRow(t *testing.T) {
+	t.Parallel()
+	s := newFixSite(t, e2e.SiteOptions{}, false, marks)
+	setLimit(t, s.kafka, s.topic, 80)
+	s.exec(fmt.Sprintf(plainRow, 1, "b"))
+	id := s.listed(problem.PoisonRow).ID
+	s.deleteTopic()
+	s.fix(exitOpen, id+" stays open: the row is not known to be published", id, "--yes")
+}
+
+func TestUnknownRowsEndWithTheirRepair(t *testing.T) {
+	t.Parallel()
+	s := newFixSite(t, e2e.SiteOptions{}, false, ", after_publish: {action: mark, retention: 7d}")
+	stop(t, s.relay)
+	s.run(auditWaits)
+	s.exec(fmt.Sprintf(plainRow, 1, "b"))
+	waitRelayed(t, s.Site, s.relay)
+	stop(t, s.relay)
+	s.deleteRecords()
+	s.run()
+	s.awaitAudit("cannot check the row", func(a *relay.AuditStatus) bool { return a.Unknown > 0 })
+	s.fix(0, "is closed", onlyProblem(t, s.relay, problem.PossibleLoss).ID, "--yes")
+	if st := s.audited(); len(st.Warnings)+len(st.Problems) > 0 || !slices.Contains(s.values(), "b") {
+		t.Errorf("Kafka has %q; warnings: %q", s.values(), st.Warnings)
+	}
+}
+
+func TestFixKeepsTheOrderOfAParkedKey(t *testing.T) {
+	t.Parallel()
+	dead := sandbox.SharedKafka(t).NewTopic(t, 1, map[string]string{"max.message.bytes": "3000"})
+	s := newFixSite(t, e2e.SiteOptions{}, false, marks+", poison: {policy: dead_letter, park_keys: true, topic: "+dead+"}")
+	setLimit(t, s.kafka, s.topic, 3000)
+	large := "b" + noise[:8000] // its dead letter loses the value
+	s.exec("ALTER TABLE plain_1 MODIFY v TEXT")
+	s.exec(fmt.Sprintf(plainRow, 1, large) + fmt.Sprintf(plainRow, 1, "c") + fmt.Sprintf(plainRow, 1, "d"))
+	s.await("SELECT COUNT(*) FROM plain_1 WHERE status = 'FAILED'", "3")
+	waitStatus(t, s.relay, "the first step raises the topic's limit", func(st relay.Status) bool {
+		return len(st.Problems) > 0 && strings.Contains(st.Problems[0].Steps[0].Command, "max.message.bytes=1048576")
+	})
+	id := s.listed(problem.DeadLetters).ID
+	s.fix(exitOpen, "later rows of its key wait", id, "--yes")
+	s.fix(exitOpen, "max.message.bytes=1048576", id, "--yes")
+	setLimit(t, s.kafka, s.topic, 1<<20)
+	s.fix(0, "is closed", id, "--yes")
+	if got := s.values(); !slices.Equal(got, []string{"a", large, "c", "d"}) {
+		t.Errorf("Kafka has %.1s", got)
+	}
+}
+
+//tier:slow
+func TestFixEndsWhatTheAuditHasFoundOfAPurge(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	s := newFixSite(t, e2e.SiteOptions{MySQL: m}, false, marks)
+	stop(t, s.relay)
+	s.exec(fmt.Sprintf(plainRow, 1, "b") + "FLUSH BINARY LOGS")
+	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
+	s.relay = start(t, s.Site, s.options)
+	id := s.listed(problem.BinlogPurged).ID
+	s.command(s.relay, "skip", haltedAt(t, s.relay))
+	waitStatus(t, s.relay, "the audit finds the row", func(st relay.Status) bool { return len(st.PossibleLosses) == 2 })
+	s.audited()
+	s.fix(0, "is closed", id, "--yes", "--give-up")
+	s.expectEnd("ab")
+}
+
+//tier:slow
+func TestAPurgeKeepsItsIDAsAPossibleLoss(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	s := newFixSite(t, e2e.SiteOptions{MySQL: m}, false, marks)
+	purge := func() { sandbox.Require(t, m.PurgeAllBut(t.Context(), 1)) }
+	withoutEnd := func() { // no file shows when the purged transactions ended
+		executed := s.value("SELECT @@gtid_executed")
+		s.exec("RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '" + executed + "'")
+	}
+	for _, lose := range []func(){withoutEnd, purge} { // the second loss merges with the first
+		stop(t, s.relay)
+		s.exec(fmt.Sprintf(plainRow, 1, "x") + "DELETE FROM plain_1; FLUSH BINARY LOGS")
+		lose()
+		s.relay = start(t, s.Site, s.options)
+		id := s.listed(problem.BinlogPurged).ID
+		s.fix(exitOpen, id+" stays open", id, "--yes")
+	}
+}
+
+//tier:slow
+func TestFixClosesARecreatedTopicOnlyOnProof(t *testing.T) {
+	t.Parallel()
+	const deletion = "DELETE FROM plain_1 WHERE v = 'a'"
+	for name, c := range map[string]struct {
+		polls, proved bool
+		change, want  string
+	}{
+		"a deleted row in the binlog": {change: deletion, proved: true, want: "ab"},
+		"a copy of the table": {
+			change: "DO SLEEP(1); DROP TABLE plain_2; CREATE TABLE plain_2 LIKE plain_1", want: "ab",
+		},
+		"ids without a gap":    {polls: true, change: "DO 0", proved: true, want: "12ab"},
+		"ids with a gap":       {polls: true, change: deletion, want: "12b"},
+		"ids that begin again": {polls: true, change: "TRUNCATE plain_1", want: "2b"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			plain, topic := newPlainSite(t, e2e.SiteOptions{}, c.polls, fixKey, idHeader+marks)
+			s := fixSite{plain, topic}
+			if c.polls {
+				s.add("order", "first")
+				s.options.OnlyOrders = true // the ids of shipments do not begin at 1
+				s.exec(fmt.Sprintf(plainRow, 1, "1") + fmt.Sprintf(plainRow, 2, "2"))
+			}
+			s.run()
+			s.exec(fmt.Sprintf(plainRow, 1, "a"))
+			s.audited()
+			stop(t, s.relay)
+			s.exec(c.change)
+			s.recreateTopic()
+			s.run()
+			s.exec(fmt.Sprintf(plainRow, 1, "b"))
+			s.audited()
+			if id := s.listed(problem.PossibleLoss).ID; c.proved {
+				s.fix(0, "is closed", id, "--yes")
+			} else {
+				s.fix(exitOpen, "deleted rows cannot be checked", id, "--yes")
+			}
+			if got := strings.Join(slices.Sorted(slices.Values(s.values())), ""); got != c.want {
+				t.Errorf("Kafka has %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+//tier:slow
+func TestAPurgeWithANewTenantIsOneProblem(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	s := newFixSite(t, e2e.SiteOptions{MySQL: m}, false, ", after_publish: {action: mark, retention: 7d}")
+	stop(t, s.relay)
+	s.exec(fmt.Sprintf(plainRow, 1, "b") + "CREATE TABLE plain_3 LIKE plain_1;" + fmt.Sprintf(plainRow, 3, "c") +
+		"FLUSH BINARY LOGS")
+	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
+	s.relay = start(t, s.Site, s.options)
+	id := s.listed(problem.BinlogPurged).ID
+	s.command(s.relay, "skip", haltedAt(t, s.relay))
+	onlyProblem(t, s.relay, problem.PossibleLoss, "the audit found", "the audit could not check")
+	s.fix(exitOpen, "deleted rows cannot be checked", id, "--yes")
+	if p := onlyProblem(t, s.relay, problem.PossibleLoss); p.Rows.Count != 0 {
+		t.Errorf("published rows are still counted: %+v", p)
+	}
+	s.fix(0, "is closed", id, "--yes", "--give-up")
+	s.expectEnd("abc")
+}
+
+func TestFixEndsMorePoisonRowsThanItHasIDsFor(t *testing.T) {
+	t.Parallel()
+	const rows = 350
+	for policy, code := range map[string]problem.Code{"dead_letter": problem.DeadLetters, "skip": problem.RowsSkipped} {
+		t.Run(policy, func(t *testing.T) {
+			t.Parallel()
+			s := newFixSite(t, e2e.SiteOptions{}, false, marks+", poison: {policy: "+policy+", topic: <dead>}")
+			s.exec(fmt.Sprintf(`INSERT INTO plain_1 (v) WITH RECURSIVE numbers(n) AS
+(SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < %d) SELECT 'b' FROM numbers`, rows))
+			s.await("SELECT COUNT(*) FROM plain_1 WHERE status = 'FAILED'", fmt.Sprint(rows))
+			s.audited()
+			s.exec(correct)
+			s.fix(0, "is closed", s.listed(code).ID, "--yes")
+			s.expectEnd("a" + strings.Repeat("b", rows))
+		})
+	}
+}
+
+//tier:slow
+func TestFixEndsAPurge(t *testing.T) {
+	t.Parallel()
+	deleted := fmt.Sprintf(plainRow, 1, "x") + "DELETE FROM plain_1 WHERE v = 'x';"
+	for name, c := range map[string]struct{ before, after string }{
+		"ids without a gap":       {},
+		"a deleted row":           {before: deleted},
+		"a deleted last row":      {after: deleted},
+		"a table that is emptied": {after: "TRUNCATE plain_2;"},
+		"a table that begins again": {
+			after: "TRUNCATE orders_outbox;" + e2e.InsertStatement(goodRow("new")) + ";",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+			s := newFixSite(t, e2e.SiteOptions{MySQL: m}, false, marks)
+			s.add("order", "first")
+			s.add("shipment", "first")
+			s.exec(fmt.Sprintf(plainRow, 2, "-"))
+			s.audited()
+			s.exec("UPDATE plain_1 SET created_at = NOW() - INTERVAL 3 DAY;" +
+				"UPDATE plain_2 SET created_at = NOW() - INTERVAL 1 MINUTE;" + // its first row is in the range
+				"UPDATE orders_outbox SET created_at = NOW() - INTERVAL 1 MINUTE;" +
+				"UPDATE shipments_outbox SET created_at = NOW() - INTERVAL 3 DAY")
+			waitRelayed(t, s.Site, s.relay)
+			stop(t, s.relay)
+			s.exec(c.before + fmt.Sprintf(plainRow, 1, "b") + c.after + "FLUSH BINARY LOGS")
+			sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
+			s.relay = start(t, s.Site, s.options)
+			id := s.listed(problem.BinlogPurged).ID
+			if c.before+c.after == "" {
+				s.fix(0, id+" is closed", id, "--yes")
+			} else {
+				s.fix(exitOpen, id+" stays open: Kafka has the rows that the tables have, but deleted", id, "--yes")
+				s.fix(0, "is closed", id, "--yes", "--give-up")
+			}
+			s.audited()
+			s.expectEnd("a-b")
+		})
+	}
+}
+
+//tier:slow
+func TestFixTakesEachSourceInTurn(t *testing.T) {
+	t.Parallel()
+	s := newShards(t, 2, fmt.Sprintf("audit: {enabled: true, delay: %s}", *auditDelay))
+	r := startShards(t, s)
+	all := func(ok func(relay.Status) bool) func(relay.Overview) bool {
+		return func(v relay.Overview) bool { return ok(v.Sources[0]) && ok(v.Sources[1]) }
+	}
+	waitOverview(t, r, "the audits have begun", all(func(st relay.Status) bool {
+		return st.Audit != nil && !st.Audit.Since.IsZero()
+	}))
+	for i := range 2 {
+		write(t, s.Shard(i), 1)
+		sandbox.Require(t, s.Shard(i).Exec(t.Context(), "SET sql_log_bin = 0", `INSERT INTO app.orders_outbox
+(aggregate_type, aggregate_id, event_type, payload, idempotency_key) VALUES ('order', 'k', 'Lost', '{}', UUID())`))
+	}
+	waitOverview(t, r, "each has a loss", all(func(st relay.Status) bool { return len(st.PossibleLosses) == 1 }))
+	commandSays(t, r, 0, `"source":"shards-shard2"`, "fix", "--yes", "--json")
+	waitOverview(t, r, "the lists are empty", all(func(st relay.Status) bool { return len(st.Problems) == 0 }))
+	if got := len(committedMessages(t, s.Topic)); got != 4 {
+		t.Errorf("Kafka has %d records of 4 rows", got)
+	}
+}
+
+func TestFixSurvivesKills(t *testing.T) {
+	t.Parallel()
+	const lost = 900
+	s := newFixSite(t, e2e.SiteOptions{}, false, marks)
+	s.exec(fmt.Sprintf(`SET sql_log_bin = 0; INSERT INTO plain_1 (k, v) WITH RECURSIVE numbers(n) AS
+(SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < %d) SELECT n %% 7, CONCAT('lost', n) FROM numbers`, lost))
+	s.listed(problem.PossibleLoss)
+	s.audited()
+
+	holder, err := s.DB.Conn(t.Context())
+	sandbox.Require(t, err)
+	defer holder.Close()
+	const lock = "CONCAT('outbox-fix/', LEFT(SHA2(?, 256), 32))"
+	_, err = holder.ExecContext(t.Context(), "DO GET_LOCK("+lock+", 0)", s.Name)
+	sandbox.Require(t, err)
+	s.fix(1, "another fix", "--yes")
+	_, err = holder.ExecContext(t.Context(), "DO RELEASE_LOCK("+lock+")", s.Name)
+	sandbox.Require(t, err)
+
+	began := time.Now()
+	s.fix(64, "add --yes")
+	planning := time.Since(began)
+	if got := s.values(); len(got) != 1 {
+		t.Fatalf("fix has published without consent: %d records", len(got))
+	}
+	load, stopLoad := context.WithCancel(t.Context())
+	loaded := make(chan struct{})
+	go func() {
+		defer close(loaded)
+		s.keepInserting(load, map[string]bool{})
+	}()
+	random := rand.New(rand.NewPCG(1, 0))
+	for range *fixKills {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(random.Int64N(int64(2*planning))))
+		_, _ = s.relay.Command(ctx, "fix", "--yes") // killed at the deadline
+		cancel()
+	}
+	s.fix(0, "", "--yes")
+	stopLoad()
+	<-loaded
+	values := s.values()
+	if distinct := len(slices.Compact(slices.Sorted(slices.Values(values)))); distinct != lost+1 {
+		t.Errorf("Kafka has %d of %d rows", distinct, lost+1)
+	}
+	t.Logf("%d kills repeated %d records", *fixKills, len(values)-lost-1)
+	s.expect("SELECT COUNT(*) FROM plain_1 WHERE status <> 'PUBLISHED'", "0")
+	noProblem(t, s.relay)
+}

@@ -1,0 +1,106 @@
+package kafka
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/conn"
+)
+
+// This file decides what it means that a leader does not know the last acknowledged batch. Apache Kafka has lost it
+// then, but other brokers may only have forgotten an idle producer.
+
+const (
+	lacksBatch = "its leader lacks the last acknowledged batch"
+	// gapTimeout is how long a failed transaction waits for the leaders to show their batches.
+	gapTimeout = 2 * time.Second
+)
+
+// gaps returns the partitions whose gap is not decided.
+func (p *Publisher) gaps() (parts []*partition) {
+	for _, t := range p.topics {
+		for _, part := range t.parts {
+			if part.gap && part.nextOffset > 0 {
+				parts = append(parts, part)
+			}
+		}
+	}
+	return parts
+}
+
+// reportGaps takes each gap that is not decided for a loss.
+func (p *Publisher) reportGaps() {
+	for _, part := range p.gaps() {
+		p.truncated(part, lacksBatch)
+	}
+}
+
+// settleGaps decides the gaps of a failed transaction, which has no next batch whose offset would do so. The next
+// publisher may be another instance's, so this one asks the leaders. It takes the lock, and blocks for the network.
+func (p *Publisher) settleGaps(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, gapTimeout)
+	defer cancel()
+	p.mu.Lock()
+	defer p.unlock()
+	for _, part := range p.gaps() {
+		if part.sender == nil || part.topic.own {
+			continue
+		}
+		leader := part.sender.node.addr
+		last := ackedRecord{topic: part.topic.name, partition: part.index, offset: part.nextOffset - 1, producer: part.pid}
+		p.unlock()
+		survived := last.survived(ctx, &p.o.conn, leader)
+		p.mu.Lock()
+		part.gap = part.gap && !survived
+	}
+	p.reportGaps()
+}
+
+// ackedRecord is a record that a broker has acknowledged.
+type ackedRecord struct {
+	topic     string
+	partition int32
+	offset    int64
+	producer  int64
+}
+
+// survived reports whether the leader shows that the record was not truncated: it has expired, or is still there.
+func (r ackedRecord) survived(ctx context.Context, o *conn.Options, leader string) bool {
+	l, err := conn.Dial(ctx, o, leader, gapTimeout, nil)
+	if err != nil {
+		return false
+	}
+	defer l.Cut()
+	defer context.AfterFunc(ctx, l.Cut)()
+	return r.expired(l.Broker) || r.stored(l.Broker)
+}
+
+func (r ackedRecord) expired(leader *sarama.Broker) bool {
+	req := &sarama.OffsetRequest{Version: 1}
+	req.AddBlock(r.topic, r.partition, sarama.OffsetOldest, 1)
+	resp, err := leader.GetAvailableOffsets(req)
+	if err != nil {
+		return false
+	}
+	oldest := resp.GetBlock(r.topic, r.partition)
+	return oldest != nil && oldest.Err == sarama.ErrNoError && oldest.Offset > r.offset
+}
+
+// stored needs the Read ACL. A marker has the producer's id too, and may have taken the offset after a truncation.
+func (r ackedRecord) stored(leader *sarama.Broker) bool {
+	const oneBatch = 1 // a broker sends the first batch whole, whatever the limit
+	req := &sarama.FetchRequest{Version: 4, MaxBytes: oneBatch, Isolation: sarama.ReadUncommitted}
+	req.AddBlock(r.topic, r.partition, r.offset, oneBatch, -1)
+	resp, err := leader.Fetch(req)
+	if err != nil {
+		return false
+	}
+	block := resp.GetBlock(r.topic, r.partition)
+	return block != nil && slices.ContainsFunc(block.RecordsSet, func(records *sarama.Records) bool {
+		b := records.RecordBatch
+		return b != nil && !b.Control && b.ProducerID == r.producer && b.LastOffset() == r.offset
+	})
+}

@@ -1,0 +1,57 @@
+package preflight
+
+import (
+	"context"
+	"strings"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/support/checks"
+	"outbox-relay/router"
+)
+
+// hiddenPattern adds an item, and returns true, if the server would hide tables of a pattern from the user. Grants on
+// single tables are valid, so it fails only if the user sees none.
+func (q *source) hiddenPattern(id checks.ID, name router.TableName, visible int) bool {
+	t := servercheck.Table(name)
+	ignored := q.report.IgnoresPatternGrant(t)
+	if visible > 0 && !ignored || !servercheck.PatternDenied(q.query, t) {
+		return false
+	}
+	state, detail := Failed, "the user lacks SELECT on the tables that match, so the server hides them"
+	switch {
+	case visible > 0:
+		state, detail = Warning, "the user could not read a table in a new database"
+	case q.plan.Polling == nil && q.server.RowMetadata == "FULL": // the binlog has all that publishing needs
+		state = Warning
+	}
+	if _, similar, _ := q.report.CheckTable(q.query, t); len(similar) > 0 { // the pattern may be misspelled instead
+		detail += " (similar names: " + strings.Join(similar, ", ") + ")"
+	}
+	remedy, statements := "grant access", []string{tableGrant(name).SQL(q.report.Account)}
+	if ignored {
+		detail += "; " + servercheck.PartialRevokes
+		remedy, statements = q.report.GrantWithoutPattern()
+	}
+	q.addFor(id, state, "%s", detail).with(Tolerated).do(remedy, statements...)
+	return true
+}
+
+// polledPatterns is hiddenPattern for each pattern in poll mode. Other checks report a server that does not respond.
+func (q *source) polledPatterns(ctx context.Context) {
+	q.query = servercheck.On((*mysqlconn.Conn)(q.conn))
+	for _, t := range q.plan.watched() {
+		name := router.TableName(t)
+		if !name.IsPattern() {
+			continue
+		}
+		found, err := q.conn.MatchingTables(ctx, statementTimeout, binlog.TableName(t), true)
+		if err == nil && q.report == nil {
+			q.report, err = servercheck.Inspect(q.query, servercheck.Options{})
+		}
+		if err == nil {
+			q.hiddenPattern(checks.ID{Name: checks.Tables, Subject: name.String()}, name, len(found))
+		}
+	}
+}

@@ -1,0 +1,180 @@
+package preflight
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/relay/kafka"
+	"outbox-relay/router"
+)
+
+// patterns checks the rules whose topic names come from rows. done are the topics that have their own items, and rows
+// those among them that take rows.
+func (k *cluster) patterns(ctx context.Context, uses []router.TopicUse, done, rows []string) {
+	uses = slices.DeleteFunc(slices.Clone(uses), func(u router.TopicUse) bool { return u.Topic != "" })
+	if len(uses) == 0 {
+		return
+	}
+	var visible []string
+	err := k.askerErr
+	if err == nil {
+		visible, err = k.asker.Visible()
+	}
+	seen := map[string]bool{}
+	for _, name := range done {
+		seen[name] = true
+	}
+	said := map[[2]string]bool{}
+	for _, u := range uses {
+		// A broker hides the topics that the user may not see, but says by name whether it would allow one.
+		probe := prefixOf(u) + admin.ProbeSuffix
+		if said[[2]string{u.Template, probe}] {
+			continue
+		}
+		said[[2]string{u.Template, probe}] = true
+		label := "topics " + u.Template
+		if err != nil {
+			k.add(Unknown, label, "the topics of the cluster cannot be listed: %v", err)
+			continue
+		}
+		matching := slices.DeleteFunc(slices.Clone(visible), func(name string) bool {
+			return !u.Matches(name) || slices.Contains(done, name) && !slices.Contains(rows, name)
+		})
+		if !k.patternAllowed(label, probe, matching) {
+			continue
+		}
+		var fresh []string
+		for _, name := range matching {
+			if !seen[name] {
+				seen[name] = true
+				fresh = append(fresh, name)
+			}
+		}
+		k.pattern(label, probe, len(matching))
+		k.matchingTopics(ctx, label, fresh)
+	}
+}
+
+// patternAllowed checks the ACLs for a template, and reports whether any row could be published. ACLs for single topics
+// are valid, so the topics that the user can write decide. Only if there is none does the probe.
+func (k *cluster) patternAllowed(label, probe string, matching []string) bool {
+	k.askAbout(append(slices.Clone(matching), probe))
+	writable := slices.DeleteFunc(slices.Clone(matching), func(name string) bool {
+		return k.denied[name].Has(admin.Write)
+	})
+	switch {
+	case len(writable) > 0:
+		k.lacks(label, k.rowNeeds(), writable, func(topic string) string { return "topic " + topic })
+	case k.denied[probe].Has(admin.Write):
+		k.unwritable(Failed, label, probe,
+			"the user may not write to any of them (it lacks Write), and Kafka hides those that it may not see")
+		return false
+	default:
+		k.lacks(label, k.rowNeeds(), []string{probe}, func(string) string { return "them" })
+	}
+	return true
+}
+
+// pattern says whether the topics of a template exist, or will be created.
+func (k *cluster) pattern(label, probe string, matching int) {
+	created := k.plan.Kafka.CreateTopics.Enabled
+	tooFewBrokers := created && int(k.plan.Kafka.CreateTopics.ReplicationFactor) > k.count
+	found := fmt.Sprintf("%d topics of the cluster match", matching)
+	switch {
+	case tooFewBrokers && matching == 0:
+		k.cannotCreate(Failed, label, "no topic matches yet, and one")
+	case tooFewBrokers:
+		k.cannotCreate(Warning, label, found+", but another")
+	case k.denied[probe].Has(admin.Write):
+		k.add(OK, label, "%s; the ACLs name single topics, so a row for another one stalls", found)
+	case matching == 0 && k.mayNotCreate(Failed, label, probe, "no topic matches yet, and the user may not create one"):
+	case matching > 0 && k.mayNotCreate(Warning, label, probe, found+", but the user may not create another"):
+	case matching > 0:
+		k.add(OK, label, "%s", found)
+	case created:
+		k.add(OK, label, "no topic matches yet: the relay creates them")
+	case k.plan.Kafka.CreateTopics.ByBroker:
+		k.add(OK, label, "no topic matches yet: the broker creates them if auto.create.topics.enable is on")
+	default:
+		k.add(Warning, label, "names come from rows, and no topic matches yet: a row waits until its topic exists").
+			do("create a topic for each value, or let the relay do it (kafka.create_topics)",
+				k.commands.CreateTopic("<topic>", 6, min(3, k.count)))
+	}
+}
+
+// maxMatching bounds how many topics of a pattern are checked individually.
+const maxMatching = 50
+
+// matchingTopics checks the existing topics of a template.
+func (k *cluster) matchingTopics(ctx context.Context, label string, fresh []string) {
+	if len(fresh) == 0 {
+		return
+	}
+	if len(fresh) > maxMatching {
+		k.add(Unknown, label, "%d of them were not checked", len(fresh)-maxMatching)
+		fresh = fresh[:maxMatching]
+	}
+	in, err := kafka.Inspect(ctx, k.plan.Kafka, fresh)
+	if in == nil || err != nil || len(in.Topics) == 0 {
+		k.add(Unknown, label, "cannot be checked: %v", errors.Join(err, ctx.Err()))
+		return
+	}
+	var items []Item
+	anyUsable := false
+	for i := range in.Topics {
+		one := *k
+		one.items = nil
+		if t := &in.Topics[i]; k.denied[t.Name].Has(admin.Write) { // it may belong to another service
+			one.unwritable(Warning, "topic "+t.Name, t.Name, "the user may not write to it, so a row for it would stall")
+		} else {
+			one.topic(t, nil)
+			anyUsable = anyUsable || usable(one.items)
+		}
+		items = append(items, one.items...)
+	}
+	if anyUsable { // the others may belong to another service
+		tolerate(items)
+	}
+	k.items = append(k.items, mergeRepeats(label, items)...)
+}
+
+// mergeRepeats turns a warning that several topics share into one item, with the commands for all of them.
+func mergeRepeats(label string, items []Item) (merged []Item) {
+	const mostNamed = 3
+	groups := map[string][]Item{}
+	for _, item := range items {
+		groups[item.Detail] = append(groups[item.Detail], item)
+	}
+	for _, item := range items {
+		group := groups[item.Detail]
+		if len(group) == 1 || item.State == OK || item.State == Failed {
+			merged = append(merged, item)
+			continue
+		}
+		if item.Name != group[0].Name {
+			continue
+		}
+		var names, commands []string
+		for _, one := range group {
+			names = append(names, strings.TrimPrefix(one.Name, "topic "))
+			for _, command := range one.Commands {
+				if !slices.Contains(commands, command) {
+					commands = append(commands, command)
+				}
+			}
+		}
+		list := strings.Join(names[:min(len(names), mostNamed)], ", ")
+		if len(names) > mostNamed {
+			list += fmt.Sprintf(" and %d more", len(names)-mostNamed)
+		}
+		item.Name = label
+		item.Detail = "each of " + list + ": " + item.Detail
+		item.Commands = commands
+		merged = append(merged, item)
+	}
+	return merged
+}

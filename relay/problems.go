@@ -1,0 +1,163 @@
+package relay
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
+)
+
+// findings collects the problems of one Status.
+type findings struct {
+	o *Options
+	// onlyCopy is the result of Relay.onlyCopy, taken once so that all parts of the Status agree.
+	onlyCopy error
+	problems []problem.Problem
+
+	// What a stall means for the other topics, and the steps that would give them room.
+	stallEffect string
+	stallSteps  problem.Steps
+}
+
+// safe drops the steps that would lose rows now.
+func (f *findings) safe(p problem.Problem) problem.Problem {
+	if errors.Is(f.onlyCopy, errOnlyCopy) {
+		p.Steps = p.Steps.WithoutRestarts()
+	}
+	return p
+}
+
+// addComplete adds a problem whose commands have their flags.
+func (f *findings) addComplete(p problem.Problem) { f.problems = append(f.problems, f.safe(p)) }
+
+func (f *findings) add(problems ...problem.Problem) {
+	for _, p := range problems {
+		f.addComplete(p.Completed(f.o.advice))
+	}
+}
+
+// warn adds problems that are among st.Warnings too.
+func (f *findings) warn(st *Status, problems ...problem.Problem) {
+	before := len(f.problems)
+	f.add(problems...)
+	st.Warnings = append(st.Warnings, problem.Lines(f.problems[before:])...)
+}
+
+// warnOfStall adds a warning that the list shows as a part of the longest stall.
+func (f *findings) warnOfStall(st *Status, p problem.Problem) {
+	p = f.safe(p)
+	st.Warnings = append(st.Warnings, quote.Terminal(p.Line()))
+	f.stallEffect, f.stallSteps = p.What, p.Steps
+}
+
+// block sets the readiness of st, and adds its problems before the others of their code.
+func (f *findings) block(st *Status, blockers []blocker) {
+	st.Cause, st.Reason = firstReason(f.o, st, blockers)
+	others := f.problems
+	f.problems = nil
+	for _, b := range blockers {
+		if b.Code != "" {
+			f.add(b.Problem)
+		}
+	}
+	f.problems = append(f.problems, others...)
+}
+
+var stdoutOnly = problem.New(problem.StdoutOnly,
+	"this run only prints records: nothing reaches Kafka, and a Kafka run cannot use its http.address")
+
+// finish sets st.Problems. It must be the last change of st.
+func (f *findings) finish(st *Status) {
+	if f.o.SinkType == "stdout" {
+		f.add(stdoutOnly)
+	}
+	uncounted := f.lettersUncounted(st) // before their problems are read
+	if f.o.DeadLetters != nil && st.Role == RoleActive {
+		f.add(f.o.DeadLetters.Problems()...)
+	}
+	if f.o.PendingRows != nil && st.Role == RoleActive {
+		f.add(f.o.PendingRows.Problems(st.Ready && st.Snapshot == nil && st.LagSeconds < time.Minute.Seconds())...)
+	}
+	if st.Stall != nil {
+		f.countWaiting(st.Stall)
+	}
+	st.Problems = problem.List(st.Name, f.problems)
+	for i, p := range st.Problems {
+		st.Problems[i] = p.WithFix(f.o.advice)
+	}
+	if st.Stall != nil {
+		f.explainStall(st.Stall, st.Problems)
+	}
+	if st.Audit != nil {
+		st.Audit.qualify(st.Problems)
+	}
+	if uncounted && len(st.Problems) == 0 {
+		st.Problems = nil
+	}
+}
+
+// lettersUncounted reports whether dead letters of an earlier run may be absent from the list. A standby lists none.
+func (f *findings) lettersUncounted(st *Status) bool {
+	backlog, counts := f.o.DeadLetters.(interface{ Counted() bool })
+	return counts && !backlog.Counted() && (st.Role == RoleActive || st.Cause == CauseStarting)
+}
+
+// countWaiting adds to each stalled topic its rows, and the way to give them up.
+func (f *findings) countWaiting(x *StallStatus) {
+	topics := make(map[string]StalledTopic, len(x.Topics))
+	for _, t := range x.Topics {
+		topics[t.Topic] = t
+	}
+	for i := range f.problems {
+		p := &f.problems[i]
+		t, waits := topics[p.Topic]
+		if p.Code != problem.TopicStalled || !waits || slices.Contains(p.Follows, problem.PoisonRow) {
+			continue
+		}
+		delete(topics, p.Topic) // it may also wait for its schema
+		p.Rows.Count = int64(t.Rows)
+		p.Effects = []string{fmt.Sprintf("%s %s, the oldest for %v",
+			quote.Count(t.Rows, "row"), quote.Plural(t.Rows, "waits", "wait"), wholeSeconds(t.OldestSeconds))}
+		if t.SkipCommand != "" {
+			p.Steps = append(slices.Clip(p.Steps), problem.Run(problem.GiveUp,
+				"if the topic will never take them, drop its waiting rows (or add --dead-letter) with", t.SkipCommand).Restarting())
+		}
+	}
+}
+
+// explainStall adds what holds for all stalled topics to the first problem that keeps rows waiting.
+func (f *findings) explainStall(x *StallStatus, list []problem.Problem) {
+	i := slices.IndexFunc(list, func(p problem.Problem) bool {
+		return p.Code == problem.TopicStalled || p.Code == problem.KafkaUnavailable
+	})
+	if i < 0 {
+		return
+	}
+	p := &list[i]
+	if f.stallEffect != "" {
+		p.Effects = append(p.Effects, f.stallEffect)
+	}
+	if x.MarkingWaits && x.OthersFlow {
+		p.Effects = append(p.Effects,
+			"newer rows of all topics stay pending until the stall ends, even if they are published")
+	}
+	if x.RoomBytes != nil && x.OthersFlow {
+		p.Effects = append(p.Effects, fmt.Sprintf("%.1f MiB are left in the spool", float64(*x.RoomBytes)/(1<<20)))
+	}
+	if x.HeadroomSeconds != nil && f.onlyCopy == nil {
+		p.Effects = append(p.Effects,
+			fmt.Sprintf("the source keeps the waiting rows' binlog for another %v", wholeSeconds(*x.HeadroomSeconds)))
+	}
+	last := len(p.Steps)
+	if p.Steps.Has(problem.GiveUp) {
+		last--
+	}
+	if len(f.stallSteps) > 1 { // the first is to end the stall
+		p.Steps = slices.Insert(slices.Clone(p.Steps), last, f.stallSteps[1:]...)
+	}
+}
+
+func wholeSeconds(s float64) time.Duration { return time.Duration(s) * time.Second }

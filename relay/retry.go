@@ -1,0 +1,48 @@
+package relay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"outbox-relay/internal/support/quote"
+)
+
+// Retrier is a relay that can try a halted row again. *Relay implements it.
+type Retrier interface {
+	Retry(ctx context.Context, position string) (string, error)
+}
+
+// Retry tries the poison row of the current halt again, as a restart would. It gives up nothing: if Kafka still
+// rejects the row, the relay halts again. position must be the one that the halt names. Safe for concurrent use.
+func (r *Relay) Retry(ctx context.Context, position string) (string, error) {
+	if err := r.CanRestart(ctx); err != nil {
+		return "", fmt.Errorf("nothing was tried: %w", err)
+	}
+	req, err := r.halts.requestRetry(position)
+	if err != nil {
+		return "", err
+	}
+	if !req.await(ctx) {
+		return "", errors.New("the row will be tried again once earlier records are published")
+	}
+	if req.err != nil {
+		return "", req.err
+	}
+	return "trying " + quote.Terminal(position) + " again", nil
+}
+
+// requestRetry ends the halted session as a skip does, with a plan that leaves nothing out.
+func (s *haltState) requestRetry(position string) (*skipRequest, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch h := s.current; {
+	case s.skip != nil && s.skip.plan.retry:
+		return s.skip, nil
+	case s.skip != nil:
+		return nil, errors.New("nothing was tried: a skip is being stored; see outbox-relay status")
+	case h == nil || h.Poison == nil || h.Poison.Position != position || s.o.exitsOn(h):
+		return nil, fmt.Errorf("nothing was tried: this instance is not halted at row %q; see outbox-relay status", position)
+	}
+	return s.accept(skipPlan{retry: true}, false), nil
+}
