@@ -25,6 +25,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/command/watch"
 	"outbox-relay/relay/fleet"
 )
 
@@ -163,6 +164,7 @@ func TestMetricReference(t *testing.T) {
 		t.Fatal(err)
 	}
 	stop()
+	watch.NewMetrics(catalog, "app.outbox")
 
 	rows := slices.Sorted(maps.Values(catalog.rows))
 	wantGenerated(t, "docs/reference/metrics.md",

@@ -78,7 +78,7 @@ In trouble:  outbox-relay status, then outbox-relay fix`,
 	addGroup(root, "When something is wrong", a.statusCommand(), a.fixCommand())
 	addGroup(root, "Set up", a.tableSchemaCommand(), a.initCommand(), a.configCommand(), a.checkCommand())
 	addGroup(root, "Run", a.runCommand(), a.pauseCommand(), a.resumeCommand(), a.switchModeCommand(), reloadUnitCommand())
-	addGroup(root, "Find rows", a.verifyCommand(), a.traceCommand())
+	addGroup(root, "Find rows", a.verifyCommand(), a.traceCommand(), a.watchCommand())
 	addGroup(root, "Repair",
 		a.replayCommand(), a.deadLetterCommand(), a.checkpointCommand(), a.skipCommand(), a.dismissCommand())
 	root.AddCommand(a.versionCommand(), a.manCommand())

@@ -1,0 +1,80 @@
+//tier:long
+
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"outbox-relay/internal/testkit/sandbox"
+)
+
+func TestTraceGoesOnToTheConsumers(t *testing.T) {
+	t.Parallel()
+	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
+	table, topic := m.NewDatabase(t)+".o", k.NewTopic(t, 1, nil)
+	mysqlExec(t, m, "CREATE TABLE "+table+" "+outboxColumns,
+		"INSERT INTO "+table+" VALUES (1, 'order', '2', 'Made', '1'), (2, 'order', '7', 'Made', '2')")
+	s := newSite(t, fmt.Sprintf("source: {address: %q, user: relay, password: relay, start: snapshot}\n"+
+		"kafka: {brokers: [%q]}\ntables: [{table: %s, topic: %s}]\n", m.Addr(), k.Addrs()[0], table, topic))
+	s.exits(0, "run", "--until-caught-up")
+	holds(t, s.exits(0, "trace", "2"), []string{
+		"id 2, from the table", "note: no consumer group", "note: 2 was taken for a row's id",
+		"\n  outbox-relay trace 2 --column aggregate_id\n",
+	})
+	holds(t, s.exits(0, "trace", "2", "--column", "aggregate_id"), []string{"id 1, from the table"})
+
+	consumer, err := kgo.NewClient(kgo.SeedBrokers(k.Addrs()...), kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic),
+		kgo.DisableAutoCommit())
+	sandbox.Require(t, err)
+	defer consumer.Close()
+	var records []*kgo.Record
+	for len(records) == 0 {
+		records = consumer.PollRecords(t.Context(), 1).Records()
+	}
+	await := func(id, progress string) {
+		t.Helper()
+		sandbox.Eventually(t, progress, func() bool {
+			return strings.Contains(s.exits(0, "trace", id), "\ngroup   "+topic+" "+progress+"\n")
+		})
+	}
+	await("1", "has not passed it: no committed offset in this partition")
+	sandbox.Require(t, consumer.CommitRecords(t.Context(), records[0]))
+	await("1", "has passed it: committed offset 1, lag 1")
+	consumer.LeaveGroup()
+	await("2", "has not passed it: committed offset 1, lag 1; it has no members now")
+
+	// This group uses the protocol of Kafka 4.
+	newer, err := kgo.NewClient(kgo.SeedBrokers(k.Addrs()...), kgo.ConsumerGroup(topic+"-newer"),
+		kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.ServerSideBalancer())
+	sandbox.Require(t, err)
+	defer newer.Close()
+	sandbox.Require(t, newer.PollRecords(t.Context(), 1).Err())
+	holds(t, s.exits(0, "trace", "1"), []string{
+		"-newer has not passed it: no committed offset in this partition\n", "note: a committed offset is no proof",
+	})
+}
+
+func TestTraceFollowsARecordOfTheFormerRelay(t *testing.T) {
+	s := sharedWatchSite(t, watchedColumns)
+	s.insert(1, 2)
+	key, _ := watchedEvent(1)
+	s.send(s.message(1, key, "in an envelope"))
+	consumer, err := kgo.NewClient(kgo.SeedBrokers(s.k.Addrs()...), kgo.ConsumerGroup(s.topic), kgo.ConsumeTopics(s.topic))
+	sandbox.Require(t, err)
+	defer consumer.Close()
+	sandbox.Require(t, consumer.CommitRecords(t.Context(), consumer.PollFetches(t.Context()).Records()...))
+
+	own := newSite(t, fmt.Sprintf(`source: {address: %q, user: relay, password: relay, start: %q}
+kafka: {brokers: [%q]}
+tables:
+  - {table: %s, topic: %s, preset: none, key: "{aggregate_id}", value: "{payload}",
+     headers: [{name: id, value: "{id}"}]}
+`, s.m.Addr(), query(t, s.m, "SELECT @@gtid_executed"), s.k.Addrs()[0], s.table, s.topic))
+	own.exits(0, "run", "--until-caught-up")
+	holds(t, own.exits(0, "trace", "1"), []string{"before this relay took over", "group   " + s.topic + " has passed it"})
+	holds(t, own.exits(1, "trace", "2"), []string{"before the relay began to publish its table"})
+}

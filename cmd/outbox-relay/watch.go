@@ -1,0 +1,217 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/spf13/cobra"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/app"
+	"outbox-relay/internal/command/watch"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/timearg"
+	"outbox-relay/router"
+)
+
+// Between two rounds, watch pauses for watchPause or --late, whichever is shorter. After a long round it pauses for
+// longer, up to longestWatchPause, to spare the servers.
+const watchPause, longestWatchPause = 15 * time.Second, 5 * time.Minute
+
+// watching holds the flags of watch.
+type watching struct {
+	history
+
+	mysql, brokers, listen string
+	id, idColumn, zone     string
+	all                    bool
+	watched                app.WatchedTable
+	request                watch.Request
+}
+
+func (a *cli) watchCommand() *cobra.Command {
+	w := &watching{history: history{cli: a}}
+	c := &cobra.Command{
+		Use: "watch DATABASE.TABLE", Short: "Check another relay, such as Debezium or your own worker",
+		Long: `Compare an outbox table with the topics to which another relay publishes it. Name the events that are
+missing, late, repeated or out of order, and show the delay. Rows and records are matched by the event's id, which is
+found by sampling both. The period is the last 24 hours, unless you pass --since.
+
+No configuration file is needed. The password is read from MYSQL_PASSWORD. Set TLS and SASL as for a relay, with --set,
+the environment or an explicit --config.
+
+It only reads: it takes no lease and joins no group. It needs SELECT on the table, and Describe and Read on the topics.
+With REPLICATION SLAVE and REPLICATION CLIENT it also checks order and deleted rows.
+
+Exit codes: 0 nothing is missing or out of order, 1 something is or the command failed, 6 some rows have yet to arrive
+or could not be checked, 64 usage, 78 configuration. With --follow, a signal ends it with 0.`,
+		Example: `  outbox-relay watch shop.outbox --mysql mysql://reader@db1 --brokers k1:9092 --topics 'outbox.event.*'
+  outbox-relay watch shop.outbox --mysql mysql://reader@db1 --topics orders --id 'value:$.eventId' --since 7d
+  outbox-relay watch shop.outbox --config connections.yaml --topics orders,bills --follow --listen :9734`,
+		Args: oneArg("watch takes one table, such as shop.outbox"),
+		RunE: func(c *cobra.Command, args []string) error {
+			if err := w.parse(c, args[0]); err != nil {
+				return usageError{err}
+			}
+			return w.run()
+		},
+	}
+	f, q := c.Flags(), &w.request
+	f.StringVar(&w.mysql, "mysql", "", "the server, as mysql://USER@HOST[:PORT] or a DSN")
+	f.StringVar(&w.brokers, "brokers", "", "the Kafka brokers, with commas (default localhost:9092)")
+	f.StringSliceVar(&q.Topics, "topics", nil, "all topics that get the table's rows, with commas; * matches anything")
+	f.StringVar(&w.since, "since", "24h", "only rows from this time on: "+timearg.Forms)
+	f.StringVar(&w.until, "until", "", "only rows before this time")
+	f.DurationVar(&q.Late, "late", time.Minute, "how long a row may take to reach Kafka")
+	f.StringVar(&w.id, "id", "", "where a record has the event's id: header:NAME, key, key:$.PATH or value:$.PATH")
+	f.StringVar(&w.idColumn, "id-column", "", "where a row has it: COLUMN or COLUMN:$.PATH")
+	f.StringVar(&w.watched.Pending, "pending", "", "the SQL condition of rows that the relay has yet to send")
+	f.StringVar(&w.watched.TimeColumn, "time-column", "", "the column that says when a row was written")
+	f.StringVar(&w.zone, "time-zone", "", "the zone of that column, if it is a DATETIME (default the server's)")
+	f.BoolVar(&q.Follow, "follow", false, "go on with new rows, and serve metrics")
+	f.StringVar(&w.listen, "listen", "localhost:9734", "the address of /metrics with --follow")
+	f.BoolVar(&w.all, "all", false, fmt.Sprintf("name every event, and not only the first %d of each kind", namedOfAKind))
+	f.BoolVar(&w.asJSON, "json", false, "print a JSON object with all findings; with --follow, one for each comparison")
+	sourceFlag(c, &w.source, "needed if --config has several")
+	return c
+}
+
+func (w *watching) parse(c *cobra.Command, table string) error {
+	name, err := router.ParseTableName(table)
+	if err != nil {
+		return err
+	}
+	w.watched.Name = binlog.TableName(name)
+	w.selection.Where = w.watched.Pending
+	if err := w.parseSelection(c); err != nil {
+		return errors.New(strings.ReplaceAll(err.Error(), "--where", "--pending"))
+	}
+	q := &w.request
+	q.Since, q.Until, q.Progress = w.selection.Since, w.selection.Until, &w.progress
+	q.ID.Column = watch.ParseColumn(w.idColumn)
+	if w.id != "" {
+		if q.ID.Record, err = watch.ParseRecordField(w.id); err != nil {
+			return fmt.Errorf("--id: %w", err)
+		}
+	}
+	if w.zone != "" {
+		if w.watched.Zone, err = time.LoadLocation(w.zone); err != nil {
+			return fmt.Errorf("--time-zone takes a name such as UTC or Europe/Berlin: %w", err)
+		}
+	}
+	for i, topic := range q.Topics {
+		q.Topics[i] = strings.TrimSpace(topic)
+		if _, err := path.Match(topic, ""); err != nil {
+			return fmt.Errorf("--topics takes names, or patterns such as 'outbox.event.*', not %.200q", topic)
+		}
+	}
+	switch {
+	case name.IsPattern():
+		return errors.New("watch takes one table, not a pattern; run it for each")
+	case len(q.Topics) == 0:
+		return errors.New("watch needs the relay's topics: pass, for example, --topics 'outbox.event.*'")
+	case q.Late <= 0:
+		return errors.New("--late must be more than 0")
+	case q.Follow && w.until != "":
+		return errors.New("--follow has no end; leave out --until")
+	case !q.Follow && c.Flags().Changed("listen"):
+		return errors.New("--listen needs --follow")
+	}
+	return nil
+}
+
+func (w *watching) run() error {
+	base, err := w.loadWithoutRules("watch", w.mysql, w.brokers, w.source)
+	if err != nil {
+		return err
+	}
+	defer limitHistoryMemory()()
+	ctx, stop := interruptible()
+	defer stop()
+	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	if w.request.Follow {
+		server, err := w.serveMetrics(ctx)
+		if err != nil {
+			return err
+		}
+		defer server.Close()
+	}
+	watcher, err := withProgress(&w.history, func() (*watch.Watcher, error) {
+		return app.OpenWatch(ctx, base, w.watched, w.request)
+	})
+	if err != nil {
+		return err
+	}
+	defer watcher.Close()
+	out := &watchPrinter{watching: w, watcher: watcher}
+	out.printChoices()
+	if w.request.Follow {
+		return w.follow(ctx, watcher, out)
+	}
+	report, err := withProgress(&w.history, func() (*watch.Report, error) { return watcher.Round(ctx) })
+	if err != nil {
+		return err
+	}
+	defer report.Close()
+	switch err := out.print(ctx, report); {
+	case err != nil:
+		return err
+	case report.Wrong():
+		return errReported
+	case !report.Proved():
+		return watchUnproved{}
+	}
+	return nil
+}
+
+// watchUnproved is errUnproved in the words of watch.
+type watchUnproved struct{}
+
+func (watchUnproved) Error() string {
+	return "nothing was found missing or out of order, but some rows have yet to arrive or could not be checked"
+}
+
+func (watchUnproved) Unwrap() error { return errUnproved }
+
+// follow compares until ctx ends. It outlasts the errors of both servers.
+func (w *watching) follow(ctx context.Context, watcher *watch.Watcher, out *watchPrinter) error {
+	for ctx.Err() == nil {
+		began := time.Now()
+		pause := min(watchPause, w.request.Late)
+		report, err := watcher.Round(ctx)
+		if err == nil {
+			err = out.print(ctx, report)
+			report.Close()
+			if err != nil && ctx.Err() == nil {
+				return err
+			}
+			pause = max(pause, min(3*time.Since(began), longestWatchPause))
+		} else if ctx.Err() == nil {
+			printEscaped(w.err, "warning: the comparison failed, and will be tried again: "+message(err))
+		}
+		_ = backoff.Sleep(ctx, pause) // the loop ends with ctx
+	}
+	return nil
+}
+
+func (w *watching) serveMetrics(ctx context.Context) (*http.Server, error) {
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", w.listen)
+	if err != nil {
+		return nil, fmt.Errorf("cannot serve metrics: %w; choose another --listen", err)
+	}
+	registry, mux := prometheus.NewRegistry(), http.NewServeMux()
+	w.request.Metrics = watch.NewMetrics(registry, w.watched.Name.String())
+	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute}
+	go func() { _ = server.Serve(listener) }() // ends with Close
+	printEscaped(w.err, "metrics are at http://"+listener.Addr().String()+"/metrics")
+	return server, nil
+}

@@ -1,0 +1,176 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/internal/command/watch"
+	"outbox-relay/internal/support/quote"
+)
+
+// namedOfAKind is how many findings of each kind the text names without --all.
+const namedOfAKind = 20
+
+// watchPrinter prints the reports of watch.
+type watchPrinter struct {
+	*watching
+
+	watcher *watch.Watcher
+	counts  *watch.Counts // of the last report
+	notes   []string      // that were printed
+}
+
+// printChoices says what watch has found out by itself.
+func (p *watchPrinter) printChoices() {
+	if p.asJSON {
+		return
+	}
+	id, table := p.watcher.Matching.ID, p.watcher.Table
+	period := shownRange{Since: p.request.Since, Until: p.request.Until}
+	lines := []string{
+		fmt.Sprintf("table      %s%s", p.watched.Name, period.text()),
+		fmt.Sprintf("event id   column %s is the records' %s", id.Column, id.Record),
+	}
+	if table.TimeColumn != "" {
+		lines = append(lines, "row time   "+table.TimeColumn)
+	}
+	if table.Pending != "" {
+		lines = append(lines, "pending    "+table.Pending)
+	}
+	printEscaped(p.out, lines...)
+}
+
+func (p *watchPrinter) print(ctx context.Context, r *watch.Report) error {
+	if p.asJSON {
+		return p.printJSON(ctx, r)
+	}
+	if p.counts == nil {
+		printEscaped(p.out, "topics     "+strings.Join(r.Topics, ", "), "")
+	}
+	found, err := p.printFindings(ctx, r)
+	if err != nil {
+		return err
+	}
+	switch c := r.Counts; {
+	case !p.request.Follow:
+		if found {
+			printEscaped(p.out, "")
+		}
+		printEscaped(p.out, watchSummary(r)...)
+	case p.counts == nil || *p.counts != c:
+		printEscaped(p.out, fmt.Sprintf("%s  %d delivered, %d missing, %d late, %d repeated, %d reordered, %d unknown",
+			time.Now().Format(time.RFC3339), c.Delivered, c.Missing, c.Late, c.Repeated, c.Reordered, c.Unknown))
+	}
+	for _, note := range r.Notes {
+		if !slices.Contains(p.notes, note) {
+			printEscaped(p.out, "note: "+note)
+		}
+	}
+	p.counts, p.notes = new(r.Counts), r.Notes
+	return nil
+}
+
+func (p *watchPrinter) printFindings(ctx context.Context, r *watch.Report) (found bool, err error) {
+	var kind watch.Kind
+	n := 0
+	endKind := func() {
+		if n > namedOfAKind && !p.all {
+			printEscaped(p.out, fmt.Sprintf("%-10s and %d more; --all names them", kind, n-namedOfAKind))
+		}
+	}
+	err = r.Each(ctx, func(f *watch.Finding) error {
+		if f.Kind != kind {
+			endKind()
+			kind, n = f.Kind, 0
+		}
+		n++
+		if n <= namedOfAKind || p.all {
+			printEscaped(p.out, watchFinding(f))
+		}
+		return nil
+	})
+	endKind()
+	return n > 0, err
+}
+
+func watchFinding(f *watch.Finding) string {
+	line := fmt.Sprintf("%-10s %s", f.Kind, f.ID)
+	if !f.Time.IsZero() {
+		line += " of " + f.Time.Format(time.RFC3339)
+	}
+	if f.Record != nil {
+		line += ", in " + f.Record.String()
+	}
+	return line + ": " + f.Detail
+}
+
+func watchSummary(r *watch.Report) []string {
+	c := r.Counts
+	late, reordered := fmt.Sprint(c.Late), fmt.Sprint(c.Reordered)
+	if c.Waiting > 0 {
+		late += ", of which " + quote.Counted(c.Waiting, "has", "have") + " yet to arrive"
+	}
+	if !r.Binlog {
+		reordered = "not checked"
+	}
+	lines := []string{
+		fmt.Sprint("rows       ", c.Rows),
+		fmt.Sprint("delivered  ", c.Delivered),
+		fmt.Sprint("missing    ", c.Missing),
+		"late       " + late,
+		fmt.Sprint("repeated   ", c.Repeated),
+		"reordered  " + reordered,
+	}
+	if c.Unknown > 0 {
+		lines = append(lines, fmt.Sprint("unknown    ", c.Unknown))
+	}
+	if c.TooNew > 0 {
+		lines = append(lines, fmt.Sprint("too new    ", c.TooNew))
+	}
+	if d := r.Delay; d != nil {
+		text := func(seconds float64) time.Duration {
+			return time.Duration(seconds * float64(time.Second)).Round(time.Millisecond)
+		}
+		lines = append(lines,
+			fmt.Sprintf("delay      p50 %s, p90 %s, p99 %s, max %s", text(d.P50), text(d.P90), text(d.P99), text(d.Max)))
+	}
+	return lines
+}
+
+// printJSON prints one line. The findings may be too many for memory, so it writes them one by one.
+func (p *watchPrinter) printJSON(ctx context.Context, r *watch.Report) error {
+	head, err := json.Marshal(struct {
+		Table      string     `json:"table"`
+		Since      time.Time  `json:"since"`
+		Until      time.Time  `json:"until,omitzero"`
+		ID         watch.Pair `json:"id"`
+		TimeColumn string     `json:"time_column,omitempty"`
+		Pending    string     `json:"pending,omitempty"`
+		*watch.Report
+	}{
+		p.watched.Name.String(), p.request.Since, p.request.Until, p.watcher.Matching.ID, p.watcher.Table.TimeColumn,
+		p.watcher.Table.Pending, r,
+	})
+	if err != nil {
+		return err
+	}
+	out := bufio.NewWriter(p.out)
+	fmt.Fprintf(out, `%s,"findings":[`, head[:len(head)-1])
+	separator := ""
+	err = r.Each(ctx, func(f *watch.Finding) error {
+		finding, err := json.Marshal(f)
+		fmt.Fprintf(out, "%s%s", separator, finding)
+		separator = ","
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(out, "]}")
+	return out.Flush()
+}

@@ -1,0 +1,268 @@
+package watch
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"outbox-relay/internal/support/quote"
+)
+
+const (
+	// clockSlack is how much later than its record's timestamp a row's time may be.
+	clockSlack = 2 * time.Second
+	// A delivered row is remembered until the relay is rememberRows further, so that a repeat of it is noticed.
+	rememberRows = 10 * time.Minute
+	// A record is remembered for rememberRecords, so that it is found if its row is read later.
+	rememberRecords = time.Hour
+	namelessBits    = 1 << 23
+)
+
+// judge classifies the events of a ledger. It reads from no server.
+type judge struct {
+	*Options
+
+	ledger *ledger
+	topics *topics
+	routes *routes
+	survey survey
+
+	pending   string // the SQL condition of rows that are not yet sent; empty if the table does not show that
+	heldScan  int64  // when the held rows were last read
+	tableOnly bool   // the binlog is not read
+	keepsRows bool   // the relay neither marks nor deletes rows
+	sharedIDs bool   // the topics have different events with one id
+	nameless  []byte // a bit for the content of each record without an id; nil if there was none
+
+	strangers int64 // ids of the period's records that no row has, in the last round
+
+	totals Counts // of the rows that need no more attention
+	delays histogram
+}
+
+// addNameless notes a record without an id.
+func (j *judge) addNameless(content uint64) {
+	if j.nameless == nil {
+		j.nameless = make([]byte, namelessBits/8)
+	}
+	j.nameless[content%namelessBits/8] |= 1 << (content % 8)
+	j.totals.RecordsWithoutID++
+}
+
+func (j *judge) mayBeNameless(r *row) bool {
+	return j.nameless != nil && (r.content == 0 || j.nameless[r.content%namelessBits/8]&(1<<(r.content%8)) != 0)
+}
+
+// verdict is one pass over the ledger.
+type verdict struct {
+	*judge
+
+	began    int64 // when the round began
+	report   *Report
+	order    *orderCheck
+	next     *ledger // nil unless another round follows
+	waiting  Counts  // of the rows that have no record
+	earliest int64   // when the first of the late ones was due
+}
+
+// conclude classifies all events. If another round follows, it keeps those that it needs.
+func (j *judge) conclude(ctx context.Context, began time.Time) (*Report, error) {
+	v := verdict{judge: j, began: began.UnixMicro(), report: newReport(j.TempDir), order: newOrderCheck(j.TempDir)}
+	defer v.order.close()
+	j.strangers = 0
+	before := j.totals
+	if j.Follow {
+		v.next = newLedger(j.TempDir)
+	}
+	err := j.ledger.each(ctx, j.heldScan, func(e *event) error {
+		keep, err := v.classify(ctx, e)
+		if err != nil || !keep || v.next == nil {
+			return err
+		}
+		return v.next.keep(ctx, e)
+	})
+	if err == nil {
+		err = v.order.each(ctx, func(late, early ordered) error {
+			j.totals.Reordered++
+			return v.find(ctx, Reordered, &row{id: late.id, at: late.at}, &late.record, fmt.Sprintf(
+				"it arrived after %s at offset %d, which has the same key and was committed later",
+				early.id, early.record.offset))
+		})
+	}
+	if v.next != nil {
+		if err == nil {
+			j.ledger, v.next = v.next, j.ledger
+		}
+		v.next.close()
+	}
+	if err != nil { // the next round counts the same events
+		j.totals = before
+		v.report.Close()
+		return nil, err
+	}
+	v.report.Counts = j.totals.plus(v.waiting)
+	v.report.Delay = j.delays.percentiles()
+	if v.waiting.Waiting > 0 {
+		v.report.LongestWait = (time.Duration(j.survey.at-v.earliest)*time.Microsecond + j.Late).Seconds()
+	}
+	return v.report, nil
+}
+
+// classify counts and reports an event, and returns whether the next round needs it.
+func (v *verdict) classify(ctx context.Context, e *event) (keep bool, err error) {
+	if !e.hasRow {
+		v.strangers += int64(count(len(e.records) > 0 && v.inPeriod(e.records[0].at)))
+		return slices.ContainsFunc(e.records, func(r record) bool {
+			return r.seen >= v.began || min(r.at, r.seen) > v.began-rememberRecords.Microseconds()
+		}), nil
+	}
+	r := &e.row
+	if r.is(outside) {
+		return r.is(scanned), nil
+	}
+	recent := r.is(scanned) || r.due > v.survey.furthest.at-rememberRows.Microseconds() && r.at != 0
+	own := v.recordsOf(e)
+	if len(own) == 0 || r.is(reused) && len(own) == 1 && r.counted == 0 {
+		kind, err := v.absent(ctx, e, len(own))
+		if kind == Unknown && !recent && v.next != nil {
+			v.waiting.Unknown--
+			v.totals.Unknown++
+			return false, err
+		}
+		return true, err
+	}
+	// A row that has overtaken this one may have been committed after this round read the binlog.
+	if v.next != nil && r.counted == 0 && min(own[0].at, own[0].seen) >= v.began {
+		v.waiting.TooNew++
+		return true, nil
+	}
+	return recent, v.delivered(ctx, r, own)
+}
+
+func (v *verdict) delivered(ctx context.Context, r *row, own []record) error {
+	first, fresh := own[0], r.counted == 0
+	if fresh {
+		v.totals.Delivered++
+		if err := v.measure(ctx, r, first); err != nil {
+			return err
+		}
+	}
+	indistinct := r.is(reused) || v.sharedIDs && r.content == 0
+	if len(own) > 1 && r.counted < 2 && !indistinct {
+		v.totals.Repeated++
+		detail := fmt.Sprintf("it has %s, one more in %s", quote.Count(len(own), "record"), v.topics.locate(own[1]))
+		if err := v.find(ctx, Repeated, r, &first, detail); err != nil {
+			return err
+		}
+	}
+	r.counted = uint64(len(own))
+	// If records were removed, the first that remains may be a repeat.
+	topic := v.topics.partitions[first.partition].topic
+	if !r.is(logged) || first.key == 0 || indistinct || topic.mayHaveRemoved(r) {
+		return nil
+	}
+	return v.order.add(ctx, r, first, fresh)
+}
+
+// measure counts the delay of a row's first record.
+func (v *verdict) measure(ctx context.Context, r *row, first record) error {
+	var delay time.Duration
+	if r.at != 0 && first.at > 0 {
+		delay = time.Duration(max(first.at-r.at, 0)) * time.Microsecond
+		v.delays.add(delay)
+		if v.Metrics != nil {
+			v.Metrics.delay.Observe(delay.Seconds())
+		}
+	}
+	switch {
+	case delay > v.Late:
+		v.totals.Late++
+		return v.find(ctx, Late, r, &first, "it arrived after "+delay.Round(time.Millisecond).String())
+	case r.told != none:
+		v.totals.Late++
+		return v.find(ctx, Late, r, &first, "it has arrived")
+	}
+	return nil
+}
+
+// absent counts a row that lacks a record, and reports it unless an earlier round has said the same.
+func (v *verdict) absent(ctx context.Context, e *event, records int) (Kind, error) {
+	r := &e.row
+	kind, detail := v.explain(e, records)
+	switch kind {
+	case Missing:
+		v.waiting.Missing++
+	case Unknown:
+		v.waiting.Unknown++
+	case Late:
+		if v.waiting.Waiting == 0 || r.due < v.earliest {
+			v.earliest = r.due
+		}
+		v.waiting.Late++
+		v.waiting.Waiting++
+	default:
+		v.waiting.TooNew++
+	}
+	if kind == r.told {
+		return kind, nil
+	}
+	r.told = kind
+	return kind, v.find(ctx, kind, r, nil, detail)
+}
+
+// explain says why a row lacks a record. The kind is none if the row is too new to tell.
+func (j *judge) explain(e *event, records int) (_ Kind, detail string) {
+	r := &e.row
+	topics := j.routes.topicsOf(r.route, j.topics.list)
+	switch {
+	case r.told == Missing, r.told == Unknown:
+		return r.told, ""
+	case r.is(nameless):
+		return Unknown, "the row has no id"
+	case r.due > j.survey.at:
+		return r.told, ""
+	case e.held && !j.keepsRows:
+		return Late, "it still waits in the table"
+	case slices.ContainsFunc(topics, func(t *topic) bool { return t.mayHaveRemoved(r) }):
+		return Unknown, "retention or compaction has removed records of its time"
+	case slices.ContainsFunc(topics, func(t *topic) bool { return t.mayHide(r) }):
+		return Late, "an open Kafka transaction hides records"
+	case j.pending == "" && !j.survey.passed(r, j.Late):
+		return Late, "the relay has not gone past it, so it may be behind or stopped"
+	case records > 0:
+		return Unknown, "several rows had this id, and it has one record"
+	case len(topics) == 0:
+		return Unknown, fmt.Sprintf("these topics have no row whose %s is %q; add its topic to --topics",
+			j.Table.RouteColumn, j.routes.list[r.route].value)
+	case j.mayBeNameless(r):
+		return Unknown, "its record may be one of those without an id"
+	case r.at != 0 && r.at < j.survey.oldest && r.due < j.topics.earliest:
+		return Unknown, "it is older than the first record, so the relay may have begun after it"
+	case j.pending != "":
+		return Missing, "it has no record, and no longer waits in the table"
+	}
+	return Missing, "it has no record, although later rows have one"
+}
+
+// mayHide reports whether a row's record may follow an open transaction.
+func (t *topic) mayHide(r *row) bool {
+	return slices.ContainsFunc(t.partitions, func(p *partition) bool {
+		return p.scan.Hidden && !p.furthest.follows(r)
+	})
+}
+
+func (t *topic) mayHaveRemoved(r *row) bool {
+	return t.removed != 0 && (r.at <= t.removed+clockSlack.Microseconds() || r.is(unproven))
+}
+
+func (v *verdict) find(ctx context.Context, kind Kind, r *row, first *record, detail string) error {
+	f := Finding{Kind: kind, ID: r.id, Detail: detail}
+	if r.at != 0 {
+		f.Time = time.UnixMicro(r.at).UTC()
+	}
+	if first != nil {
+		f.Record = new(v.topics.locate(*first))
+	}
+	return v.report.add(ctx, &f)
+}
