@@ -2,6 +2,9 @@
 # its namespace.
 #
 # A counter with labels first appears at 1, which increase() misses. "X > 0 unless X offset 10m" covers that.
+#
+# alertmanager.yaml mutes the tickets that follow from an outage's page. Those that subtract ALERTS start over when
+# that page ends, so that a relay which is catching up sends no second notification.
 groups:
   - name: outbox-relay
     rules:
@@ -15,12 +18,15 @@ groups:
         annotations:
           summary: "no instance of the relay {{ $labels.source }} responds"
           runbook: docs/runbook.md#outboxrelaydown
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydown
       - alert: OutboxRelayNoMetrics
         expr: absent_over_time(outbox_relay_ready[10m])
+        for: 5m # a new Prometheus evaluates this before its first scrape
         labels: {severity: page}
         annotations:
           summary: "no relay was scraped for 10 minutes"
           runbook: docs/runbook.md#outboxrelaynometrics
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaynometrics
       - alert: OutboxRelayRestarting
         expr: |
           group by (namespace, source, instance) (
@@ -30,6 +36,7 @@ groups:
         annotations:
           summary: "the relay {{ $labels.source }} keeps restarting"
           runbook: docs/runbook.md#outboxrelayrestarting
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrestarting
       - alert: OutboxRelayNobodyActive
         expr: sum by (namespace, source) (outbox_relay_role{role="active"}) == 0
         for: 1m
@@ -37,6 +44,7 @@ groups:
         annotations:
           summary: "no instance of the relay {{ $labels.source }} is active"
           runbook: docs/runbook.md#outboxrelaynobodyactive
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaynobodyactive
       - alert: OutboxRelaySeveralActive
         expr: sum by (namespace, source) (outbox_relay_role{role="active"}) > 1
         for: 5m
@@ -44,6 +52,7 @@ groups:
         annotations:
           summary: "{{ $value }} instances of the relay {{ $labels.source }} are active"
           runbook: docs/runbook.md#outboxrelayseveralactive
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayseveralactive
       - alert: OutboxRelayStandbyLost
         expr: |
           sum by (namespace, source) (outbox_relay_role{role="standby"}) == 0
@@ -53,12 +62,14 @@ groups:
         annotations:
           summary: "the relay {{ $labels.source }} has lost its standby"
           runbook: docs/runbook.md#outboxrelaystandbylost
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaystandbylost
       - alert: OutboxRelayHalted
         expr: max by (namespace, source, reason) (outbox_relay_halted) == 1
         labels: {severity: page}
         annotations:
           summary: "the relay {{ $labels.source }} is halted ({{ $labels.reason }})"
           runbook: docs/runbook.md#outboxrelayhalted
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayhalted
       - alert: OutboxRelayNotPublishing
         expr: |
           group by (namespace, source) (outbox_relay_ready == 0
@@ -71,13 +82,23 @@ groups:
         annotations:
           summary: "the relay {{ $labels.source }} cannot use MySQL, Kafka or its checkpoint store"
           runbook: docs/runbook.md#outboxrelaynotpublishing
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaynotpublishing
       - alert: OutboxRelayNotReady
-        expr: min by (namespace, source, instance) (outbox_relay_ready unless outbox_relay_paused == 1) == 0
+        # A standby can notice an outage before the active instance, so this waits for a page that is pending.
+        expr: |
+          min by (namespace, source, instance) (outbox_relay_ready unless outbox_relay_paused == 1) == 0
+          unless on (namespace, source)
+            ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing|TopicStalled)", alertstate="pending"}
+          unless on (namespace, source) (
+            ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"} offset 1m
+            unless ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
+          )
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "an instance of the relay {{ $labels.source }} is not ready"
           runbook: docs/runbook.md#outboxrelaynotready
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaynotready
       - alert: OutboxRelayPaused
         expr: max by (namespace, source) (outbox_relay_paused) == 1
         for: 1h
@@ -85,6 +106,7 @@ groups:
         annotations:
           summary: "the relay {{ $labels.source }} has been paused for an hour"
           runbook: docs/runbook.md#outboxrelaypaused
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypaused
       - alert: OutboxRelayReloadFailed
         expr: |
           group by (namespace, source, instance) (
@@ -95,6 +117,7 @@ groups:
         annotations:
           summary: "an instance of the relay {{ $labels.source }} could not reload its configuration"
           runbook: docs/runbook.md#outboxrelayreloadfailed
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayreloadfailed
 
       # Behind
       - alert: OutboxRelayBehind
@@ -103,11 +126,16 @@ groups:
             outbox_relay_lag_seconds and ignoring (role) outbox_relay_role{role="active"} == 1
             unless outbox_relay_paused == 1
           ) > 60
+          unless on (namespace, source) (
+            ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"} offset 1m
+            unless ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
+          )
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "the relay {{ $labels.source }} is {{ $value | humanizeDuration }} behind"
           runbook: docs/runbook.md#outboxrelaybehind
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaybehind
       - alert: OutboxRelayTopicStalled
         expr: max by (namespace, source) (outbox_relay_stalled_topics > 0 or outbox_relay_schema_registry_stalled > 0)
         for: 5m
@@ -127,25 +155,32 @@ groups:
             {{- $left := `outbox_relay_binlog_retention_seconds - outbox_relay_lag_seconds` }}
             {{- range printf `(%s) %s` $left $of | query }} Binlog headroom: {{ .Value | humanizeDuration }}.{{ end }}
           runbook: docs/runbook.md#outboxrelaytopicstalled
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytopicstalled
       - alert: OutboxRelayPurgeNear
         expr: max by (namespace, source) (outbox_relay_purge_near) == 1
         labels: {severity: page}
         annotations:
           summary: "the source may soon purge binlogs that the relay {{ $labels.source }} still needs"
           runbook: docs/runbook.md#outboxrelaypurgenear
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypurgenear
       - alert: OutboxRelayCheckpointStale
-        expr: max by (namespace, source) (outbox_relay_checkpoint_age_seconds) > 60
+        # It would fire before the page of an outage, so it yields to a pending one too.
+        expr: |
+          max by (namespace, source) (outbox_relay_checkpoint_age_seconds) > 60
+          unless on (namespace, source) ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "the relay {{ $labels.source }} has not saved its checkpoint for {{ $value | humanizeDuration }}"
           runbook: docs/runbook.md#outboxrelaycheckpointstale
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaycheckpointstale
       - alert: OutboxRelayXAStuck
         expr: max by (namespace, source) (outbox_relay_xa_oldest_age_seconds) > 3600
         labels: {severity: ticket}
         annotations:
           summary: "the relay {{ $labels.source }} has waited {{ $value | humanizeDuration }} for an XA transaction"
           runbook: docs/runbook.md#outboxrelayxastuck
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayxastuck
       - alert: OutboxRelayMarkingBehind
         expr: |
           group by (namespace, source) (
@@ -155,11 +190,16 @@ groups:
             )
             or increase(outbox_relay_mark_failures_total[5m]) > 0
           )
+          unless on (namespace, source) (
+            ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"} offset 1m
+            unless ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
+          )
         for: 15m
         labels: {severity: ticket}
         annotations:
           summary: "the relay {{ $labels.source }} cannot keep up with marking or deleting published rows"
           runbook: docs/runbook.md#outboxrelaymarkingbehind
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaymarkingbehind
       - alert: OutboxRelayRowsPending
         expr: max by (namespace, source, table) (outbox_relay_oldest_pending_seconds) > 3600
         for: 5m
@@ -167,6 +207,7 @@ groups:
         annotations:
           summary: "a row of {{ $labels.table }} has been pending for {{ $value | humanizeDuration }}"
           runbook: docs/runbook.md#outboxrelayrowspending
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowspending
       - alert: OutboxRelayUnknownRows
         expr: max by (namespace, source, table) (outbox_relay_unknown_rows) > 0
         for: 15m
@@ -174,6 +215,7 @@ groups:
         annotations:
           summary: "{{ $value }} rows of {{ $labels.table }} are in a state that the relay does not know"
           runbook: docs/runbook.md#outboxrelayunknownrows
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayunknownrows
       - alert: OutboxRelayRetentionBehind
         expr: max by (namespace, source, table) (outbox_relay_retention_lag_seconds) > 3600
         for: 1h
@@ -181,6 +223,7 @@ groups:
         annotations:
           summary: "retention of {{ $labels.table }} is {{ $value | humanizeDuration }} behind"
           runbook: docs/runbook.md#outboxrelayretentionbehind
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayretentionbehind
       - alert: OutboxRelayRetentionKeepsRows
         expr: sum by (namespace, source, table) (outbox_relay_retention_kept_rows{reason!="unmatched"}) > 0
         for: 1h
@@ -188,29 +231,41 @@ groups:
         annotations:
           summary: "retention cannot delete {{ $value }} rows of {{ $labels.table }}"
           runbook: docs/runbook.md#outboxrelayretentionkeepsrows
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayretentionkeepsrows
 
       # Dropping rows
       - alert: OutboxRelayPossibleLoss
-        expr: max by (namespace, source, reason) (outbox_relay_possible_losses) > 0
+        # Only the active instance knows the losses, so the alert keeps firing while there is none.
+        expr: |
+          max by (namespace, source, reason) (outbox_relay_possible_losses) > 0
+          or max by (namespace, source, reason) (ALERTS{alertname="OutboxRelayPossibleLoss"})
+            and on (namespace, source) sum by (namespace, source) (outbox_relay_role{role="active"}) == 0
         labels: {severity: page}
         annotations:
           summary: "rows of the relay {{ $labels.source }} may be missing from Kafka ({{ $labels.reason }})"
           runbook: docs/runbook.md#outboxrelaypossibleloss
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypossibleloss
       - alert: OutboxRelayAuditBehind
         expr: |
           max by (namespace, source) (outbox_relay_audit_lag_seconds - 3 * outbox_relay_audit_delay_seconds) > 300
           unless on (namespace, source) outbox_relay_paused == 1
+          unless on (namespace, source) (
+            ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"} offset 1m
+            unless ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
+          )
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "the relay {{ $labels.source }} does not read its rows back from Kafka"
           runbook: docs/runbook.md#outboxrelayauditbehind
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayauditbehind
       - alert: OutboxRelayAuditUnknown
         expr: max by (namespace, source) (outbox_relay_audit_unknown_rows) > 0
         labels: {severity: ticket}
         annotations:
           summary: "the audit of the relay {{ $labels.source }} could not check {{ $value }} rows"
           runbook: docs/runbook.md#outboxrelayauditunknown
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayauditunknown
       - alert: OutboxRelayPoisonRows
         expr: |
           group by (namespace, source, reason) (
@@ -224,6 +279,7 @@ groups:
         annotations:
           summary: "the relay {{ $labels.source }} dropped rows that it can never publish ({{ $labels.reason }})"
           runbook: docs/runbook.md#outboxrelaypoisonrows
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypoisonrows
       - alert: OutboxRelayDeadLetters
         expr: |
           group by (namespace, source, reason) (
@@ -235,6 +291,7 @@ groups:
         annotations:
           summary: "the relay {{ $labels.source }} wrote dead letters ({{ $labels.reason }})"
           runbook: docs/runbook.md#outboxrelaydeadletters
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydeadletters
       - alert: OutboxRelayDeadLettersWaiting
         expr: max by (namespace, source, topic) (outbox_relay_oldest_dead_letter_seconds) > 3600
         for: 15m
@@ -242,6 +299,7 @@ groups:
         annotations:
           summary: "dead letters of the relay {{ $labels.source }} in {{ $labels.topic }} are over an hour old"
           runbook: docs/runbook.md#outboxrelaydeadletterswaiting
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydeadletterswaiting
       - alert: OutboxRelayRowsUpdated
         expr: max by (namespace, source) (outbox_relay_updated_rows) > 0
         for: 15m
@@ -249,6 +307,15 @@ groups:
         annotations:
           summary: "{{ $value }} rows of the relay {{ $labels.source }} have an UPDATE that is not published"
           runbook: docs/runbook.md#outboxrelayrowsupdated
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowsupdated
+      - alert: OutboxRelayTableRenamed
+        expr: max by (namespace, source) (outbox_relay_problems{code="table_renamed"}) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "a renamed table of the relay {{ $labels.source }} has new rows and no rule"
+          runbook: docs/runbook.md#outboxrelaytablerenamed
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytablerenamed
       - alert: OutboxRelayKeysParked
         expr: max by (namespace, source) (outbox_relay_parked_keys) > 0
         for: 15m
@@ -256,6 +323,7 @@ groups:
         annotations:
           summary: "the relay {{ $labels.source }} dead-letters every row of {{ $value }} keys"
           runbook: docs/runbook.md#outboxrelaykeysparked
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaykeysparked
       - alert: OutboxRelayRowsFailed
         expr: max by (namespace, source, table) (outbox_relay_failed_rows) > 0
         for: 5m
@@ -263,6 +331,7 @@ groups:
         annotations:
           summary: "{{ $value }} rows of {{ $labels.table }} are marked as failed"
           runbook: docs/runbook.md#outboxrelayrowsfailed
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowsfailed
       - alert: OutboxRelayHaltSkipped
         expr: |
           group by (namespace, source, reason) (
@@ -274,6 +343,7 @@ groups:
         annotations:
           summary: "an operator skipped a halt of the relay {{ $labels.source }} ({{ $labels.reason }})"
           runbook: docs/runbook.md#outboxrelayhaltskipped
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayhaltskipped
       - alert: OutboxRelayTransactionsDropped
         expr: |
           group by (namespace, source) (
@@ -290,6 +360,7 @@ groups:
         annotations:
           summary: "the relay {{ $labels.source }} gave up transactions that may have had outbox rows"
           runbook: docs/runbook.md#outboxrelaytransactionsdropped
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytransactionsdropped
       - alert: OutboxRelayMarkingAbandoned
         expr: |
           group by (namespace, source, reason) (
@@ -301,6 +372,7 @@ groups:
         annotations:
           summary: "the relay {{ $labels.source }} left rows unmarked for good ({{ $labels.reason }})"
           runbook: docs/runbook.md#outboxrelaymarkingabandoned
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaymarkingabandoned
       - alert: OutboxRelaySourceWarning
         expr: max by (namespace, source, check) (outbox_relay_source_warnings) > 0
         for: 5m
@@ -308,9 +380,26 @@ groups:
         annotations:
           summary: "the relay {{ $labels.source }} may miss or reorder rows ({{ $labels.check }})"
           runbook: docs/runbook.md#outboxrelaysourcewarning
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaysourcewarning
       - alert: OutboxRelayRecordsNearExpiry
         expr: max by (namespace, source) (outbox_relay_record_age_ratio) >= 0.5
         labels: {severity: page}
         annotations:
           summary: "records of the relay {{ $labels.source }} are near their topic's retention or timestamp limit"
           runbook: docs/runbook.md#outboxrelayrecordsnearexpiry
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrecordsnearexpiry
+      # Another relay, which "outbox-relay watch --follow" checks. This alert needs none of the others.
+      - alert: OutboxRelayWatch
+        expr: |
+          group by (namespace, table) (
+            outbox_relay_watch_missing_rows > 0
+            or increase(outbox_relay_watch_reordered_rows_total[15m]) > 0
+            or outbox_relay_watch_longest_wait_seconds > 900
+            or outbox_relay_watch_check_age_seconds > 900
+          )
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "events of {{ $labels.table }} are missing, reordered or long overdue, or cannot be checked"
+          runbook: docs/runbook.md#outboxrelaywatch
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaywatch

@@ -70,7 +70,10 @@ func (r release) writeImage(dir, out string) error {
 		return err
 	}
 	tag := strings.ReplaceAll(strings.TrimPrefix(r.version, "v"), "+", "_")
-	name := layout.WithAnnotations(map[string]string{"org.opencontainers.image.ref.name": tag})
+	name := layout.WithAnnotations(map[string]string{
+		"org.opencontainers.image.ref.name": project + ":" + tag,
+		"io.containerd.image.name":          "docker.io/library/" + project + ":" + tag, // the same name in full
+	})
 	if err := store.AppendIndex(index, name); err != nil {
 		return err
 	}

@@ -33,6 +33,8 @@ extraContainers: []
 
 # Holds spooled transactions (config.limits.spool is 10GiB). With the file store and one replica it is a
 # PersistentVolumeClaim that holds the checkpoint, and "helm uninstall" keeps it. Otherwise it is an emptyDir.
+# The kubelet does not see the spool's deleted files, so size neither bounds nor reserves room in an emptyDir. To
+# reserve it, set resources.requests.ephemeral-storage. config.limits.spool is the bound.
 storage:
   size: 12Gi
   className: ""

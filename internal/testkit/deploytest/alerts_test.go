@@ -47,11 +47,16 @@ func incidents() []incident {
 		change("StandbyLost", standby+`,pod="b"`, gone, "_x30 1x2 stale"),
 		change("NotPublishing NotReady", "ready", zero, "1x66 0x3"),
 		{"NotReady", series{`ready pod="b"`: zero, active + `,pod="b"`: zero}, series{`ready pod="b"`: one}},
+		{ // the standby notices an outage a minute before the active instance
+			"NotPublishing NotReady", series{`ready pod="b"`: "1x49 0x20", "ready": "1x50 0x19"},
+			series{`ready pod="b"`: "1x64 0x5", "ready": "1x65 0x4"},
+		},
 		{"Halted NotReady", series{"halted": one, "ready": zero}, series{"halted": gone}},
 		{"Paused", series{"paused": one, "ready": zero}, series{"paused": "0x20 1x49", "ready": "1x20 0x49"}},
 		{"Behind", series{"lag_seconds": "61x70"}, series{"lag_seconds": "0x20 0+60x49", "paused": "0x20 1x49"}},
 		{"TopicStalled NotReady", series{"stalled_topics": one, "ready": zero}, series{"stalled_topics": zero}},
 		change("PossibleLoss", `possible_losses reason="purged"`, "_x69 1", gone),
+		{"PossibleLoss NobodyActive", series{`possible_losses reason="purged"`: gone, active: "1x50 0x19"}, nil},
 		{"Halted", series{"poison_total": "_x65 1x5", `halted reason="poison"`: "_x65 1x5"}, nil},
 		{"DeadLetters", series{"poison_total": "_x65 1x5", "dead_letters_total": "_x65 1x5"}, nil},
 		{"DeadLetters PoisonRows", series{"poison_total": "_x65 2x5", "dead_letters_total": "_x65 1x5"}, nil},
@@ -83,6 +88,7 @@ func incidents() []incident {
 		change("DeadLettersWaiting", "oldest_dead_letter_seconds", "600+60x70", "3600x70"),
 		change("DeadLettersWaiting", "oldest_dead_letter_seconds", "7200x70", "7200x68 0x1"),
 		change("RowsUpdated", "updated_rows", one, "0x60 1x9"),
+		change("TableRenamed", `problems code="table_renamed"`, one, "0x60 1x9"),
 		change("KeysParked", "parked_keys", one, "0x60 1x9"),
 		change("RowsFailed", "failed_rows", one, zero),
 		change("SourceWarning", "source_warnings", one, "0x66 1x3"),
@@ -145,6 +151,7 @@ func TestEachAlertFiresAndStaysQuiet(t *testing.T) {
 			ruleTest(map[string]series{"orders": c.firing, "billing": nil}, c.alerts, "orders"),
 			ruleTest(map[string]series{"orders": c.quiet, "billing": nil}, "", ""))
 	}
+	tested = append(tested, "Watch") // it has no source, and a test of its own
 	testRules(t, deploy+"prometheus-rules.yaml", tests...)
 
 	var file struct {
@@ -152,7 +159,10 @@ func TestEachAlertFiresAndStaysQuiet(t *testing.T) {
 			Rules []struct {
 				Alert       string
 				Labels      struct{ Severity string }
-				Annotations struct{ Runbook string }
+				Annotations struct {
+					Runbook string
+					URL     string `yaml:"runbook_url"`
+				}
 			}
 		}
 	}
@@ -166,11 +176,28 @@ func TestEachAlertFiresAndStaysQuiet(t *testing.T) {
 		if slices.Contains(pages, strings.TrimPrefix(r.Alert, "OutboxRelay")) && r.Labels.Severity != "page" {
 			t.Errorf("%s means that delivery has stopped or rows are lost, but does not page", r.Alert)
 		}
+		if !strings.HasSuffix(r.Annotations.URL, "/runbook.md#"+strings.ToLower(r.Alert)) {
+			t.Errorf("%s has the runbook_url %q", r.Alert, r.Annotations.URL)
+		}
 		link := "docs/runbook.md#" + strings.ToLower(r.Alert)
 		if r.Annotations.Runbook != link || !strings.Contains(runbook, "\n### "+r.Alert+"\n") {
 			t.Errorf("%s has no runbook section", r.Alert)
 		}
 	}
+}
+
+func TestTheAlertOfWatch(t *testing.T) {
+	t.Parallel()
+	var tests []tree
+	for metric, values := range map[string][2]string{
+		"watch_missing_rows": {one, "1x60 0x9"}, "watch_reordered_rows_total": {"0x64 1x5", "0x20 1x49"},
+		"watch_longest_wait_seconds": {"901x70", "900x70"}, "watch_check_age_seconds": {"0+60x70", "15x70"},
+	} {
+		tests = append(tests,
+			ruleTest(map[string]series{"orders": {metric: values[0]}}, "Watch", ""),
+			ruleTest(map[string]series{"orders": {metric: values[1]}}, "", ""))
+	}
+	testRules(t, deploy+"prometheus-rules.yaml", tests...)
 }
 
 func TestTheStallAlertNamesItsTopics(t *testing.T) {
@@ -187,6 +214,7 @@ func TestTheStallAlertNamesItsTopics(t *testing.T) {
 		"exp_labels": tree{"source": "orders", "severity": "page"},
 		"exp_annotations": tree{
 			"summary": "the relay orders cannot publish to a topic", "runbook": "docs/runbook.md#outboxrelaytopicstalled",
+			"runbook_url": "file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytopicstalled",
 			"description": "oder has waited 10m 0s, with 12 rows.\n" +
 				"The other topics are flowing. Room: 1MiB. Binlog headroom: 2h 0m 0s.",
 		},

@@ -1,6 +1,7 @@
 package deploytest
 
 import (
+	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
@@ -225,8 +226,11 @@ func (c *cluster) install(t *testing.T, example string, replicas int, o outbox, 
 		var relays []*exec.Cmd
 		for _, p := range pods {
 			cmd := c.command(t, p, r.claims)
-			runRelay(t, cmd)
-			relays = append(relays, cmd)
+			cmd.Env = append(cmd.Env, "OUTBOX_RELAY__AUDIT__DELAY=1s")
+			address := runRelay(t, cmd)
+			if relays = append(relays, cmd); example == "single" {
+				o.expectFixInPod(t, cmd, address)
+			}
 		}
 		for _, cmd := range relays { // the standby takes over
 			o.expectRelayed(t)
@@ -234,6 +238,24 @@ func (c *cluster) install(t *testing.T, example string, replicas int, o outbox, 
 		}
 	})
 	return r
+}
+
+// expectFixInPod loses a row, and repairs it as kubectl exec would: with only the environment of the running relay.
+func (o outbox) expectFixInPod(t *testing.T, running *exec.Cmd, address string) {
+	t.Helper()
+	await := func(part string) {
+		sandbox.Eventually(t, "/status to have "+part, func() bool {
+			text, _ := body(http.Get("http://" + address + "/status"))
+			return strings.Contains(string(text), part)
+		})
+	}
+	await("verified through")
+	must(t, o.servers[0].Exec(t.Context(), "SET sql_log_bin = 0",
+		fmt.Sprintf(`INSERT INTO %s VALUES (NULL, '%s', 'lost', 'Placed', '{}')`, o.table, o.name)))
+	await(`"possible_loss"`)
+	fix := exec.CommandContext(t.Context(), running.Path, "fix", "--yes")
+	fix.Dir, fix.Env = t.TempDir(), running.Env
+	contains(t, output(t, fix), "Published 1 row.", "is closed")
 }
 
 // runJob returns the output of a Job. It expects that the relay stops for it, and starts with the next upgrade.

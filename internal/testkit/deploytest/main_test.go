@@ -102,7 +102,7 @@ func responds(url string) func(context.Context) error {
 func relayBinary(t *testing.T) string {
 	t.Helper()
 	path, err := sandbox.Relay(t.Context(), sandbox.Build{})
-	must(t, err)
+	sandbox.Require(t, err)
 	return path
 }
 

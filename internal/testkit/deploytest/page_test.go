@@ -70,7 +70,7 @@ kafka: {brokers: [%q]}
 	const id = "<em>4711</em>"
 	must(t, eu.Exec(t.Context(), "INSERT INTO "+o.table+" VALUES ('"+id+`', 'order', NULL, 'Placed', '"private"')`))
 	expectHalt := func() {
-		b.WaitFor(".halt pre")
+		b.WaitFor(".poison_row pre")
 		text := b.Text("body")
 		if strings.Count(text, id) != 1 || strings.Count(text, " skip ") != 1 || strings.Contains(text, `"private"`) {
 			t.Errorf("want the row's id and the command once, and no payload:\n%s", text)
@@ -101,15 +101,17 @@ kafka: {brokers: [%q]}
 		output(t, sh)
 	}
 	paste(b.Eval("getSelection().toString()"))
-	b.WaitText("header .state, .halt", "^Possible loss$")
+	b.WaitText("header .state, .poison_row", "^Possible loss$")
 	b.Emulate(390, 1400, "light")
 	if b.Eval("document.documentElement.scrollWidth > innerWidth") == "true" {
 		t.Error("a possible loss is too wide for a phone")
 	}
 	b.Screenshot("loss")
 	b.Emulate(1400, 1000, "light")
-	paste(b.Text(".loss pre.minor"))
-	b.WaitText("header .state, .loss", "^Ready$")
+	paste(b.Text(".possible_loss pre.minor"))
+	b.WaitText("header .state, .possible_loss", "^Needs attention$")
+	paste(b.Text(".rows_skipped pre.minor"))
+	b.WaitText("header .state, .rows_skipped", "^Ready$")
 
 	b.WaitText("#topics td:nth-child(3)", "^3,601$") // the skip began a new session
 

@@ -28,6 +28,7 @@ type clone struct {
 }
 
 func newClone(t *testing.T) clone {
+	sandbox.SkipIfShort(t)
 	if _, err := os.Stat(repository + "/.git"); err != nil {
 		sandbox.Require(t, &sandbox.MissingError{Need: "the git history", For: "the release test"})
 	}
@@ -138,6 +139,12 @@ func TestInstalledBinariesRelay(t *testing.T) {
 		expectInventory(t, root+"/"+name+"/outbox-relay", root+"/"+name)
 		contains(t, read(t, root+"/"+name+"/deploy/helm/outbox-relay/prometheus-rules.yaml"), "OutboxRelayDown")
 
+		write(t, c.dir+"/bin/release/linux-amd64", "")
+		write(t, c.dir+"/bin/release/linux-arm64", "")
+		c.run(t, "env", "VERSION=v1.2.3", "SOURCE_DATE=2000-01-01T00:00:00Z", "bin/release/tool", "image", "bin/release",
+			"bin/image.tar")
+		contains(t, c.run(t, "tar", "-xOf", "bin/image.tar", "index.json"), `"outbox-relay:1.2.3"`)
+
 		write(t, root+"/var/lib/dpkg/status", "")
 		must(t, os.Mkdir(root+"/var/lib/dpkg/updates", 0o755))
 		c.run(t, "dpkg", "--root="+root, "--log="+os.DevNull, "--force-not-root,script-chrootless,bad-path",
@@ -186,13 +193,18 @@ func expectUnitRuns(t *testing.T, root string) {
 	argv := strings.Fields(replace(t, unit["ExecStart"], installed, config))
 	cmd := exec.Command(root+"/usr/bin/"+argv[0], argv[1:]...)
 	cmd.Env = []string{"NOTIFY_SOCKET=" + socket.LocalAddr().String(), "WATCHDOG_USEC=" + unit["WatchdogSec"] + "000000"}
+	runtimeDir, err := os.MkdirTemp("", "run") //nolint:usetesting // t.TempDir is too long for a socket
+	must(t, err)
+	defer os.RemoveAll(runtimeDir)
+	cmd.Env = append(cmd.Env, "RUNTIME_DIRECTORY="+runtimeDir)
 	addr := runRelay(t, cmd)
 	expect("READY=1")
 	expect("WATCHDOG=1\nSTATUS=active")
 	reload := func() *exec.Cmd {
-		script := replace(t, unit["ExecReload"], "${MAINPID}", strconv.Itoa(cmd.Process.Pid), installed, config)
-		sh := exec.Command("/bin/sh", "-c", script)
-		sh.Env = []string{"PATH=" + root + "/usr/bin"}
+		sh := exec.Command("/bin/sh", "-c", unit["ExecReload"])
+		sh.Env = []string{
+			"PATH=" + root + "/usr/bin", "RUNTIME_DIRECTORY=" + runtimeDir, "MAINPID=" + strconv.Itoa(cmd.Process.Pid),
+		}
 		return sh
 	}
 	output(t, reload())

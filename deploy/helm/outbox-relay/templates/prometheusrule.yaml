@@ -7,7 +7,9 @@
 {{- $text := regexReplaceAll `\b(outbox_relay|process)_\w+` (.Files.Get "prometheus-rules.yaml") $scoped }}
 {{- $text = replace `"}{` `", ` $text }}
 {{- with .Values.prometheusRule.runbookURL }}
-  {{- $text = replace "runbook: docs/runbook.md" (print "runbook_url: " .) $text }}
+  {{- $text = replace "file:///usr/share/doc/outbox-relay/runbook.md" . $text }}
+{{- else }}
+  {{- $text = regexReplaceAll ` *runbook_url: .*\n` $text "" }}
 {{- end }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

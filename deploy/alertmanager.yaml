@@ -1,0 +1,16 @@
+# Add these inhibit_rules to your Alertmanager's configuration, so that one outage sends one notification. They mute
+# only the tickets that follow from a page of the same relay. No page is ever muted.
+inhibit_rules:
+  - source_matchers: ['alertname =~ "OutboxRelay(NobodyActive|NotPublishing|Halted|TopicStalled)"']
+    target_matchers:
+      - alertname =~ "OutboxRelay(NotReady|Behind|CheckpointStale|AuditBehind|MarkingBehind|RowsPending)"
+    equal: [namespace, source]
+
+# An example. Keep a group_wait, so that a ticket waits for a page that fires at about the same time.
+route:
+  receiver: team
+  group_by: [alertname, namespace, source]
+  group_wait: 30s
+  group_interval: 5m
+receivers:
+  - name: team
