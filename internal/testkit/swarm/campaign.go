@@ -30,6 +30,7 @@ type campaign struct {
 	broken   int                 // runs that ended in a harness failure
 	halts    int
 	losses   int
+	fixes    []string
 	rows     int
 }
 
@@ -99,6 +100,7 @@ func (c *campaign) record(name string, p plan, r result, took time.Duration) {
 			c.actions[step]++
 		}
 	}
+	c.fixes = append(c.fixes, r.fixes...)
 	c.halts, c.losses, c.rows = c.halts+r.halts, c.losses+r.losses, c.rows+r.rows
 	fmt.Fprintf(c.out, "%s (%.0f s): %s\n", name, took.Seconds(), p)
 	if r.broken != nil {
@@ -162,6 +164,13 @@ func (c *campaign) report(kinds []string) (exitCode int) {
 	}
 	fmt.Fprintf(c.out, "\nactions: %s\n%d rows, %d halts followed, %d possible losses\n",
 		strings.Join(counts, ", "), c.rows, c.halts, c.losses)
+	fixes := map[string]int{}
+	for _, outcome := range c.fixes {
+		fixes[outcome]++
+	}
+	for _, outcome := range slices.Sorted(maps.Keys(fixes)) {
+		fmt.Fprintf(c.out, "fix for %s (%d)\n", outcome, fixes[outcome])
+	}
 	fmt.Fprintf(c.out, "%d runs, %d actions, %d kinds of fault in %d runs, %d harness failures\n",
 		c.started, total, len(kinds), c.faulty, c.broken)
 	switch {

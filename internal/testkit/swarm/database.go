@@ -110,7 +110,7 @@ type backup struct {
 	position   string // the executed GTIDs
 }
 
-func dump(ctx context.Context, m *sandbox.MySQL) (b backup) {
+func dump(ctx context.Context, m *sandbox.MySQL, more ...string) (b backup) {
 	db := get(m.Open(""))
 	defer db.Close()
 	db.SetMaxOpenConns(1)
@@ -120,8 +120,8 @@ func dump(ctx context.Context, m *sandbox.MySQL) (b backup) {
 		variable = "gtid_binlog_state"
 	}
 	b.position = get(selectAll(ctx, db, "SELECT @@global."+variable))[0][0].String
-	const tables = "SELECT table_schema, table_name FROM information_schema.tables " +
-		"WHERE table_schema IN ('app', 'outbox_relay')"
+	tables := "SELECT table_schema, table_name FROM information_schema.tables " +
+		"WHERE table_schema IN ('" + strings.Join(append([]string{"app", "outbox_relay"}, more...), "', '") + "')"
 	for _, t := range get(selectAll(ctx, db, tables)) {
 		schema, table := t[0].String, t[0].String+"."+t[1].String
 		b.statements = append(b.statements, "CREATE DATABASE IF NOT EXISTS "+schema, "USE "+schema,

@@ -34,6 +34,12 @@ type status struct {
 	Checkpoint struct {
 		SavedAt time.Time `json:"saved_at"`
 	} `json:"checkpoint"`
+	Problems []struct {
+		Blocks bool `json:"blocks_publishing"`
+		Steps  []struct {
+			Command string `json:"command"`
+		} `json:"steps"`
+	} `json:"problems"`
 	Losses []possibleLoss `json:"possible_losses"`
 	Audit  struct {
 		Since   time.Time `json:"since"`
@@ -44,6 +50,18 @@ type status struct {
 
 // audited returns the commit time up to which the audit is done; zero if it does not run.
 func (st status) audited() time.Time { return cmp.Or(st.Audit.Through, st.Audit.Since) }
+
+// listedFix returns the fix command that a halt lists without --give-up, or "".
+func (st status) listedFix() string {
+	for _, p := range st.Problems {
+		for _, step := range p.Steps {
+			if p.Blocks && strings.HasPrefix(step.Command, "outbox-relay fix ") && !strings.Contains(step.Command, "--give-up") {
+				return step.Command
+			}
+		}
+	}
+	return ""
+}
 
 // instance is a relay that can be started many times.
 type instance struct {

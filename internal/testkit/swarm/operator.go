@@ -213,11 +213,11 @@ func (r *run) noteAudit(in *instance, st status) {
 	}
 }
 
-// exitUnproved is verify's exit code if it could not examine all rows, such as deleted ones.
-const exitUnproved = 6
+// exitOpen is the exit code of fix if the problem stays open, as when it could not examine deleted rows.
+const exitOpen = 7
 
-// repair runs the printed commands of each possible loss. Kafka must then have the rows that verify could examine, and
-// the loss must go away.
+// repair runs fix for each possible loss. Kafka must then have the rows that it could examine, and the loss must go
+// away. It gives up only what fix says cannot be checked.
 func (r *run) repair() {
 	in := r.active()
 	if in == nil {
@@ -225,16 +225,66 @@ func (r *run) repair() {
 	}
 	rowsStay := !r.plan.is("shape", "transient") && !r.plan.is("after", "delete")
 	for _, l := range r.remaining {
-		if code := r.shell(in, l.Verify+" --repair --yes"); code != 0 && (code != exitUnproved || !rowsStay) {
+		listed := func() bool {
+			return slices.ContainsFunc(in.status(r.ctx).Losses, func(k possibleLoss) bool { return k.ID == l.ID })
+		}
+		if !listed() { // an earlier fix has ended it, or it has grown
 			continue
 		}
+		command := "outbox-relay fix " + l.ID
+		code := r.fix(in, command, l.Reason)
 		r.readRecords()
-		r.faults = append(r.faults, r.unrepaired(l)...)
-		same := func(k possibleLoss) bool { return k.ID == l.ID }
-		if r.shell(in, l.Dismiss) == 0 && slices.ContainsFunc(in.status(r.ctx).Losses, same) {
-			r.report(fault{"a dismissed possible loss stays", l.Message})
+		missing := r.unrepaired(l)
+		if code == 0 || code == exitOpen && rowsStay {
+			r.faults = append(r.faults, missing...)
+		}
+		if code == exitOpen {
+			why := "rows are gone"
+			if len(missing) == 0 {
+				why = r.plan.whyUncheckable()
+			}
+			if why == "" {
+				r.report(fault{"fix needs --give-up without a cause for the possible loss " + l.Reason, l.Message})
+			}
+			code = r.fix(in, command+" --give-up", l.Reason+", "+cmp.Or(why, "no cause"))
+		}
+		if listed() {
+			r.report(fault{fmt.Sprintf("fix exits %d and leaves the possible loss %s", code, l.Reason), l.Message})
 		}
 	}
+}
+
+// hidesRows are the actions after which no binlog is known to have every row that a table has had.
+var hidesRows = []string{
+	"purge", "purge-read", "purge-archived", "reset", "reset-overtake", "reset-purge", "reset-keep-gtids", "restore",
+	"restore-overtake", "switch-over", "fail-over", "fail-back", "move", "set-statement", "lose-checkpoint",
+	"add-column", "drop-column", "swap-table", "reload-one", "replace-cluster", "empty-disk",
+}
+
+// whyUncheckable says why fix may be unable to rule out deleted rows, or returns "". The ids prove nothing, because the
+// application rolls back.
+func (p plan) whyUncheckable() string {
+	i := slices.IndexFunc(p.steps, func(step string) bool { return slices.Contains(hidesRows, step) })
+	switch {
+	case p.is("mode", "poll"):
+		return "no binlog is read"
+	case i >= 0:
+		return "no proof after " + p.steps[i]
+	case p.is("history", "no"):
+		return "the tables are older than the binlog"
+	}
+	return ""
+}
+
+// fix runs a fix command for the possible loss with that reason, or for a halt, and counts its outcome.
+func (r *run) fix(in *instance, command, reason string) (code int) {
+	code = r.shell(in, command+" --yes")
+	outcome := fmt.Sprint("exit ", code)
+	if strings.Contains(command, "--give-up") {
+		outcome = "given up"
+	}
+	r.fixes = append(r.fixes, cmp.Or(reason, "halt")+": "+outcome)
+	return code
 }
 
 var (
@@ -252,6 +302,8 @@ func (r *run) follow(in *instance, st status) bool {
 		assumed, _ := source["assume_columns"].([]string)
 		r.set("source", "assume_columns", append(assumed, printedColumns.FindStringSubmatch(text)[1]))
 		r.stop(r.instances...)
+	case st.listedFix() != "":
+		r.fix(in, st.listedFix(), "")
 	case strings.Contains(command, " skip "):
 		r.shell(in, command)
 	case command != "":
@@ -266,7 +318,7 @@ func (r *run) follow(in *instance, st status) bool {
 	case strings.Contains(text, "outbox-relay checkpoint set ''"):
 		r.stop(r.instances...)
 		r.shell(in, "outbox-relay checkpoint set ''")
-	case strings.Contains(text, "source.start: snapshot after outbox-relay checkpoint reset"):
+	case strings.Contains(text, "start over with source.start: snapshot"):
 		r.stop(r.instances...)
 		r.shell(in, "outbox-relay checkpoint reset")
 		r.set("source", "start", "snapshot")

@@ -110,7 +110,6 @@ type possibleLoss struct {
 	Tables  []string  `json:"tables"`
 	Topics  []string  `json:"topics"`
 	Verify  string    `json:"verify_command"`
-	Dismiss string    `json:"dismiss_command"`
 
 	seen time.Time // when the swarm first did
 }

@@ -28,15 +28,21 @@ var routineActions = map[string]func(*episode){
 	"add-table":        (*episode).addTable,
 	"retire-table":     (*episode).retireTable,
 
-	"migrate":        (*episode).migrate,
-	"rename-column":  (*episode).renameColumn,
-	"rename-table":   (*episode).renameTable,
-	"copy-and-swap":  (*episode).copyAndSwap,
-	"clean-up":       (*episode).cleanUp,
-	"backup":         (*episode).backUp,
-	"expire-binlogs": (*episode).expireBinlogs,
-	"restart-mysql":  (*episode).restartMySQL,
-	"switch-over":    (*episode).switchOver,
+	"migrate":          (*episode).migrate,
+	"rename-column":    (*episode).renameColumn,
+	"rename-table":     (*episode).renameTable,
+	"rule-then-rename": (*episode).changeRuleThenRename,
+	"tenants":          (*episode).runTenants,
+	"copy-and-swap":    (*episode).copyAndSwap,
+	"clean-up":         (*episode).cleanUp,
+	"backup":           (*episode).backUp,
+	"expire-binlogs":   (*episode).expireBinlogs,
+	"restart-mysql":    (*episode).restartMySQL,
+	"switch-over":      (*episode).switchOver,
+
+	"erase-at-once":     (*episode).eraseAtOnce,
+	"erase-later":       (*episode).eraseLater,
+	"backfill-payloads": (*episode).backfillPayloads,
 
 	"add-topic":      (*episode).addTopic,
 	"add-partitions": (*episode).addPartitions,
@@ -132,43 +138,6 @@ func (e *episode) migrate() {
 		"DROP INDEX `ix_"+name+"` ON `"+mainTable+"`",
 		alterMainTable+"DROP COLUMN `"+name+"`",
 		"INSERT INTO migrations VALUES ('"+name+"')")
-}
-
-// renameColumn replaces a published column by another. In between, the rule reads both.
-func (e *episode) renameColumn() {
-	e.addHeader()
-	e.awaitQuiet()
-	headers := e.rules[0]["headers"].([]any)
-	header := headers[len(headers)-1].(section)
-	before, after := header["name"].(string), e.newName("account")
-	publish := func(value string) {
-		e.awaitQuiet()
-		header["value"] = value
-		e.deployRules()
-	}
-	e.exec(alterMainTable + "ADD " + after + " VARCHAR(20) NULL")
-	publish("{" + after + "|or:" + before + "}")
-	e.exec(alterMainTable + "ALTER " + after + " SET DEFAULT 'main'")
-	publish("{" + after + "}")
-	e.exec(alterMainTable + "DROP " + before)
-}
-
-// renameTable renames the newest table under a pattern that matches both names.
-func (e *episode) renameTable() {
-	last := e.newestTable()
-	rule := e.rules[last]
-	before := e.application.tables[last]
-	after := "new_" + before
-	rule["table"] = "app.%" + before
-	if e.plan.is("mode", "binlog") {
-		rule["from"] = "latest"
-	}
-	e.deployRules()
-	e.application.hold(func() {
-		e.awaitNoRows("marking", publishable+" AND status <> 'PUBLISHED'")
-		e.exec("RENAME TABLE app." + before + " TO app." + after)
-		e.application.tables[last] = after
-	})
 }
 
 func (e *episode) copyAndSwap() {

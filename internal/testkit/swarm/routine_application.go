@@ -132,7 +132,10 @@ func (a *application) attempt(t transaction) error {
 }
 
 func insertInto(table string, tuples ...string) string {
-	return "INSERT INTO app." + table + " (id, aggregate_type, aggregate_id, event_type, payload, idempotency_key) " +
+	if !strings.Contains(table, ".") {
+		table = "app." + table
+	}
+	return "INSERT INTO " + table + " (id, aggregate_type, aggregate_id, event_type, payload, idempotency_key) " +
 		"VALUES " + strings.Join(tuples, ", ")
 }
 

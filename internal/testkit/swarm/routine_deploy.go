@@ -117,6 +117,10 @@ func (e *episode) reload() {
 // deployRules puts changed rules into effect.
 func (e *episode) deployRules() {
 	e.prepare()
+	e.applyRules()
+}
+
+func (e *episode) applyRules() {
 	if e.plan.is("deploy", "reload") {
 		e.reload()
 	} else {

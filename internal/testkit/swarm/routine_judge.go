@@ -94,20 +94,11 @@ func (e *episode) awaitQuiet() {
 	since := time.Now()
 	e.awaitDelivery()
 	e.await("quiet", func() string {
-		return cmp.Or(e.unready(), e.warning(), e.prometheus.unsettled(since, len(e.instances), e.alertOfRelease()))
+		return cmp.Or(e.unready(), e.warning(), e.prometheus.unsettled(since, len(e.instances)))
 	})
 	for _, in := range e.instances {
 		e.inspectLog(in)
 	}
-}
-
-// alertOfRelease returns the ticket that 0.3.0 raises for ignored rows, while that release runs. The upgrade that
-// follows must end it.
-func (e *episode) alertOfRelease() string {
-	if e.action == "rollback" && len(e.ignoredEvents) > 0 {
-		return "OutboxRelayRowsPending"
-	}
-	return ""
 }
 
 func (e *episode) unready() string {

@@ -101,11 +101,10 @@ func (p *prometheus) pages() []labels {
 }
 
 // unsettled returns "" if the alerts have seen a scrape of each instance after since, and none is pending or firing.
-// It leaves out the alert that is named expected, if any.
-func (p *prometheus) unsettled(since time.Time, instances int, expected string) string {
+func (p *prometheus) unsettled(since time.Time, instances int) string {
 	if len(p.query(fmt.Sprintf("swarm_evaluated > %d / 1000", since.UnixMilli()))) < instances {
 		return "the alerts have not seen a new scrape"
 	}
-	alerts := p.query(fmt.Sprintf("ALERTS{alertname!=%q} or swarm_outage == 1", expected))
+	alerts := p.query("ALERTS or swarm_outage == 1")
 	return unless(len(alerts) == 0, fmt.Sprint(alerts))
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // lastRelease is the commit that routine plans upgrade from and roll back to.
-const lastRelease = "41f3059"
+const lastRelease = "99215fc"
 
 // binaries are the paths of the relay under test and of lastRelease.
 type binaries struct{ current, release string }

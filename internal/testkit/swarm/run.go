@@ -26,6 +26,8 @@ type result struct {
 	dir    string  // has the logs, unless all went well
 
 	steps, rows, halts, losses int
+
+	fixes []string // the outcome of each call of fix
 }
 
 // run is one execution of a plan. All but the load runs on one goroutine. So that actions stay short, a harness
@@ -49,6 +51,7 @@ type run struct {
 	action   string
 	began    time.Time // when the action did
 	faults   []fault
+	fixes    []string  // as in result
 	settled  time.Time // every row that was committed before has been dealt with
 	verified time.Time // how far the stored checkpoint had the audit at the last settle, at least
 	stopped  time.Time // when an instance was last stopped or killed
@@ -127,6 +130,7 @@ func execute(binary string, s *servers, p plan) (res result) {
 	r.load.Unlock()
 	res.catch(r.tearDown)
 	res.faults = append(res.faults, r.faults...)
+	res.fixes = r.fixes
 	res.rows, res.halts, res.losses = len(r.load.rows), len(r.halts), len(r.losses)
 	if res.broken != nil {
 		res.broken = fmt.Errorf("step %d (%s): %w", res.steps, r.action, res.broken)

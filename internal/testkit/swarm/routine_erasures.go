@@ -1,0 +1,39 @@
+package main
+
+import (
+	"fmt"
+	"time"
+)
+
+// The actions of this file change the payloads of published rows. They keep each row's number, since polling and
+// snapshots may read it again.
+
+// eraseAtOnce removes personal data from rows that are seconds old.
+func (e *episode) eraseAtOnce() {
+	e.changePayloads(0, "JSON_REMOVE(payload, '$.text')", "aggregate_id LIKE '%-0'")
+}
+
+// eraseLater removes it from rows that are a month old.
+func (e *episode) eraseLater() {
+	e.changePayloads(30*24*time.Hour, "JSON_REMOVE(payload, '$.text')", "aggregate_id LIKE '%-0'")
+}
+
+// backfillPayloads adds a field to every payload.
+func (e *episode) backfillPayloads() {
+	e.changePayloads(0, "JSON_SET(payload, '$."+e.newName("field")+"', 1)", "TRUE")
+}
+
+// changePayloads updates published rows, after it has made some older by age. Retention must then delete them.
+func (e *episode) changePayloads(age time.Duration, payload, where string) {
+	event := e.newName("Signed")
+	written := "event_type = '" + event + "'"
+	e.application.hold(func() { must(e.application.write(transaction{event: event})) })
+	e.awaitNoRows("marking", written+" AND status <> 'PUBLISHED'")
+	if age > 0 {
+		e.exec(fmt.Sprintf("UPDATE app.%s SET created_at = created_at - INTERVAL %.0f SECOND WHERE %s",
+			mainTable, age.Seconds(), written))
+		where += " AND " + written
+	}
+	e.exec(fmt.Sprintf("UPDATE app.%s SET payload = %s WHERE status = 'PUBLISHED' AND %s", mainTable, payload, where))
+	e.awaitNoRows("retention", written)
+}
