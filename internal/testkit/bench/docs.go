@@ -103,8 +103,8 @@ func (r *report) block(name string) (string, error) {
 	return "", fmt.Errorf("unknown block of figures: %s", name)
 }
 
-// againstDebezium returns the relay's figure and that of Debezium's better configuration. Only for the rate is more
-// better.
+// againstDebezium returns the figure of the recommended setup and that of Debezium's better configuration. Only for
+// the rate is more better.
 func (t *table) againstDebezium(figure string) (ours, theirs float64, ok bool) {
 	var both []float64
 	for _, contestant := range []string{"debezium", "debezium-tuned"} {
@@ -112,7 +112,7 @@ func (t *table) againstDebezium(figure string) (ours, theirs float64, ok bool) {
 			both = append(both, value)
 		}
 	}
-	ours, ok = t.median(figure, "relay")
+	ours, ok = t.median(figure, "production")
 	switch {
 	case !ok || len(both) == 0:
 		return 0, 0, false
@@ -129,12 +129,8 @@ func (r *report) summary() (string, error) {
 		return "", fmt.Errorf("the run lacks drain-%s", headline)
 	}
 	var b strings.Builder
-	head, rule := "| Backlog of 2,000,000 rows | Relay | Debezium | Difference |", "|---|--:|--:|---|"
-	if slices.Contains(r.Tables[i].Contestants, "production") {
-		head += " Relay with TLS, the audit and the MySQL store |"
-		rule += "--:|"
-	}
-	b.WriteString(head + "\n" + rule + "\n")
+	b.WriteString("| Backlog of 2,000,000 rows | Recommended setup | Debezium | Difference | Plain relay |\n" +
+		"|---|--:|--:|---|--:|\n")
 	for _, line := range []struct {
 		what, figure string
 		decimals     int
@@ -142,6 +138,7 @@ func (r *report) summary() (string, error) {
 	}{
 		{"Rows per second", figureRate, 0, "faster", "slower"},
 		{"CPU per row, µs", figureCPU, 1, "more CPU", "less CPU"},
+		{"CPU of MySQL and Kafka per row, µs", figureServers, 1, "more CPU", "less CPU"},
 		{"Peak memory, MiB", figurePeak, 0, "more memory", "less memory"},
 		{"Start to first record, s", figureFirst, 2, "later", "sooner"},
 	} {
@@ -155,8 +152,8 @@ func (r *report) summary() (string, error) {
 		}
 		fmt.Fprintf(&b, "| %s | %.*f | %.*f | %s× %s |",
 			line.what, line.decimals, ours, line.decimals, theirs, roundRatio(ratio), word)
-		if production, ok := r.Tables[i].median(line.figure, "production"); ok {
-			fmt.Fprintf(&b, " %.*f |", line.decimals, production)
+		if plain, ok := r.Tables[i].median(line.figure, "relay"); ok {
+			fmt.Fprintf(&b, " %.*f |", line.decimals, plain)
 		}
 		b.WriteString("\n")
 	}

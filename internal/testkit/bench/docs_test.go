@@ -24,10 +24,10 @@ func TestBlocksOfAPageAreFilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := "# Title\n" + blockBegin + "summary -->\n" +
-		"| Backlog of 2,000,000 rows | Relay | Debezium | Difference | Relay with TLS, the audit and the MySQL store |\n" +
+		"| Backlog of 2,000,000 rows | Recommended setup | Debezium | Difference | Plain relay |\n" +
 		"|---|--:|--:|---|--:|\n" +
-		"| Rows per second | 155000 | 20000 | 7.8× faster | 120000 |\n" +
-		"| CPU per row, µs | 3.0 | 56.0 | 19× less CPU | 9.0 |\n" +
+		"| Rows per second | 120000 | 20000 | 6.0× faster | 155000 |\n" +
+		"| CPU per row, µs | 9.0 | 56.0 | 6.2× less CPU | 3.0 |\n" +
 		blockEnd + "text\n"
 	if _, err := new(report).fill(page); err == nil {
 		t.Error("a run without the headline workload filled the summary")
@@ -47,9 +47,9 @@ func TestBlocksOfAPageAreFilled(t *testing.T) {
 
 func TestRatiosUseDebeziumsBetterConfiguration(t *testing.T) {
 	t.Parallel()
-	values := map[string][]float64{"relay": {100}, "debezium": {20}, "debezium-tuned": {10}}
+	values := map[string][]float64{"production": {100}, "debezium": {20}, "debezium-tuned": {10}}
 	for figure, want := range map[string]float64{figureRate: 20, figureCPU: 10} {
-		drain := &table{Contestants: []string{"relay", "debezium", "debezium-tuned"}}
+		drain := &table{Contestants: []string{"production", "debezium", "debezium-tuned"}}
 		drain.add(figure, 0, func(c string) []float64 { return values[c] })
 		if _, got, _ := drain.againstDebezium(figure); got != want {
 			t.Errorf("%s: compared with %v, want %v", figure, got, want)

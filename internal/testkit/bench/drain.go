@@ -34,12 +34,17 @@ const (
 	headline     = "mixed-long"
 	wantHeadline = 11.0 // rate against Debezium tuned
 	wantAudited  = 3.0  // CPU with the audit, against the relay without it
+	// With TLS, the audit and the MySQL store, against Debezium tuned.
+	wantProductionRate, wantProductionCPU = 7.0, 1.0 / 5
 
 	cpuRelease       = "0.3.0"
 	wantReleaseCPU   = 0.8
 	startRelease     = "0.2.0"
 	wantReleaseStart = 1.2
 )
+
+// auditedTargets replace wantAudited for the workloads that exist to measure the audit.
+var auditedTargets = map[string]float64{"4kb": 2.5, "varied": 3.5}
 
 // Figures of a drain.
 const (
@@ -151,6 +156,9 @@ func drainCommand(ctx context.Context, g global, args []string) ([]*table, error
 	}
 	if f.workload == headline && f.only == "" {
 		f.only = "relay,audited,production,debezium-tuned"
+	}
+	if auditedTargets[f.workload] > 0 && f.only == "" {
+		f.only = "relay,audited"
 	}
 	if w, err := workloadNamed(f.workload); err == nil && w.Long && f.only == "" {
 		f.only = "relay,debezium-tuned"
@@ -521,6 +529,8 @@ func drainTable(w workload, contestants []string, results map[string][]drainRun,
 		t.judge(figureRate, t.ratio(figureRate, tunedName, wantMixed, false), limit)
 	case headline:
 		t.judge(figureRate, t.ratio(figureRate, tunedName, wantHeadline, false))
+		t.judge(figureRate+", production", t.ratioOf("production", figureRate, tunedName, wantProductionRate, false))
+		t.judge(figureCPU+", production", t.ratioOf("production", figureCPU, tunedName, wantProductionCPU, true))
 	case "sparse":
 		t.judge(figureRate, t.ratio(figureRate, "packets", wantSparse, false))
 	case "single":
@@ -533,7 +543,8 @@ func drainTable(w workload, contestants []string, results map[string][]drainRun,
 		t.judge(figureCPU, t.ratio(figureCPU, "baseline", wantLess, true))
 	}
 	t.judge(figureCPU, t.ratio(figureCPU, cpuRelease, wantReleaseCPU, true))
-	t.judge(figureCPU+", audited", t.ratioOf("audited", figureCPU, "relay", wantAudited, true))
+	audited := cmp.Or(auditedTargets[w.Name], wantAudited)
+	t.judge(figureCPU+", audited", t.ratioOf("audited", figureCPU, "relay", audited, true))
 	start := t.ratio(figureFirst, startRelease, wantReleaseStart, true)
 	if start == nil {
 		start = t.limit(figureFirst, "s", wantStart)

@@ -95,6 +95,10 @@ func exactlyOnceTable(w workload, drains map[string][]drainRun, latencies map[st
 		return func(c string) []float64 { return figures(drains[c], figure) }
 	}
 	t.add("rows/s, start to exit", 0, of(func(r drainRun) float64 { return float64(r.Rows) / r.Wall.Seconds() }))
+	t.add(figureRate, 0, of(drainRun.steady))
+	t.add(figureFirst, 3, of(drainRun.first))
+	t.add("s, last record to exit", 3, of(func(r drainRun) float64 { return (r.Wall - r.Last).Seconds() }))
+	t.add(figureServers, 2, of(drainRun.serversPerRow))
 	t.add(figureAll, 2, of(drainRun.allPerRow))
 	t.add(figurePeak, 1, of(drainRun.peak))
 	latencyFigures(t, latencies)

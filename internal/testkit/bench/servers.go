@@ -240,6 +240,12 @@ func (s *servers) backlog(ctx context.Context, w workload, prepare func(context.
 	if err := s.moreTables(ctx, db, w); err != nil {
 		return err
 	}
+	if w.UUIDs {
+		const withUUIDs = " MODIFY id CHAR(36) NOT NULL, ADD seq BIGINT UNSIGNED AUTO_INCREMENT UNIQUE"
+		if _, err := db.ExecContext(ctx, "ALTER TABLE "+database+"."+outboxName(0)+withUUIDs); err != nil {
+			return err
+		}
+	}
 	s.Workload = w
 	if prepare != nil {
 		if err := prepare(ctx, s); err != nil {

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // TestMain is also the entry of the child processes that the commands start: they start this program itself.
@@ -26,6 +28,7 @@ func TestMain(m *testing.M) {
 //tier:slow
 func TestContestantsAndReadersOnRealServers(t *testing.T) {
 	t.Parallel()
+	sandbox.SkipIfShort(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Minute)
 	defer cancel()
 	b := &broker{}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -22,8 +23,17 @@ func kafkaConfig() *sarama.Config {
 	return c
 }
 
-// createTopic creates an empty topic of one contestant's round.
-func (s *servers) createTopic(name string, partitions int) error {
+// createTopic creates the empty topics of one contestant's round, from the name of the first.
+func (s *servers) createTopic(first string, partitions int) error {
+	for _, name := range s.Workload.topicsOf(first) {
+		if err := s.createOne(name, partitions); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *servers) createOne(name string, partitions int) error {
 	admin, err := sarama.NewClusterAdmin(s.Brokers, kafkaConfig())
 	if err != nil {
 		return fmt.Errorf("connecting to Kafka: %w", err)
@@ -53,13 +63,18 @@ func led(partitions []*sarama.PartitionMetadata) bool {
 	return true
 }
 
-func (s *servers) deleteTopic(name string) error {
+func (s *servers) deleteTopic(first string) error {
 	admin, err := sarama.NewClusterAdmin(s.Brokers, kafkaConfig())
 	if err != nil {
 		return fmt.Errorf("connecting to Kafka: %w", err)
 	}
 	defer admin.Close()
-	return admin.DeleteTopic(name)
+	for _, name := range s.Workload.topicsOf(first) {
+		if err := admin.DeleteTopic(name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // progress is what a topic showed to a consumer, as time since the start of the process that fills it.
@@ -79,13 +94,15 @@ type sample struct {
 // watcher looks at a topic that is being filled, over a connection of its own to the only broker.
 type watcher struct {
 	broker     *sarama.Broker
-	topic      string
+	topic      string   // the first
+	topics     []string // all
 	partitions int32
 }
 
 // newWatcher connects and waits until the topic can be read, so that the watching itself starts at once.
 func newWatcher(ctx context.Context, s *servers, topic string, partitions int) (*watcher, error) {
 	w := &watcher{broker: sarama.NewBroker(s.Brokers[0]), topic: topic, partitions: int32(partitions)}
+	w.topics = s.Workload.topicsOf(topic)
 	if err := w.broker.Open(kafkaConfig()); err != nil {
 		return nil, err
 	}
@@ -167,23 +184,27 @@ func (w *watcher) awaitSome() (bool, error) {
 // records sums the high watermarks of the partitions.
 func (w *watcher) records() (int64, error) {
 	r := &sarama.OffsetRequest{Version: 1}
-	for p := range w.partitions {
-		r.AddBlock(w.topic, p, sarama.OffsetNewest, 1)
+	for _, topic := range w.topics {
+		for p := range w.partitions {
+			r.AddBlock(topic, p, sarama.OffsetNewest, 1)
+		}
 	}
 	answer, err := w.broker.GetAvailableOffsets(r)
 	if err != nil {
 		return 0, fmt.Errorf("asking for the offsets of %s: %w", w.topic, err)
 	}
 	var n int64
-	for p := range w.partitions {
-		b := answer.GetBlock(w.topic, p)
-		if b == nil {
-			return 0, fmt.Errorf("no offset of %s[%d]", w.topic, p)
+	for _, topic := range w.topics {
+		for p := range w.partitions {
+			b := answer.GetBlock(topic, p)
+			if b == nil {
+				return 0, fmt.Errorf("no offset of %s[%d]", topic, p)
+			}
+			if b.Err != sarama.ErrNoError {
+				return 0, b.Err
+			}
+			n += b.Offset
 		}
-		if b.Err != sarama.ErrNoError {
-			return 0, b.Err
-		}
-		n += b.Offset
 	}
 	return n, nil
 }
@@ -228,9 +249,14 @@ func (s *servers) truth(ctx context.Context) (t truth, err error) {
 		return t, err
 	}
 	defer db.Close()
+	id := "id"
+	if s.Workload.UUIDs {
+		id = fmt.Sprintf("CAST(CONV(RIGHT(id, %d), 16, 10) AS UNSIGNED)", uuidDigits)
+	}
 	for i := range max(s.Workload.Tables, 1) {
 		var one truth
-		if err := db.QueryRowContext(ctx, "SELECT COUNT(*), COALESCE(SUM(id), 0) FROM "+database+"."+outboxName(i)).Scan(&one.Rows, &one.IDs); err != nil {
+		query := "SELECT COUNT(*), COALESCE(SUM(" + id + "), 0) FROM " + database + "." + outboxName(i)
+		if err := db.QueryRowContext(ctx, query).Scan(&one.Rows, &one.IDs); err != nil {
 			return t, err
 		}
 		t = t.and(one)
@@ -252,7 +278,8 @@ func (s *servers) verify(ctx context.Context, topic string, want truth) error {
 	seen := make(map[uint64]struct{}, want.Rows)
 	keys := map[string]int32{}
 	var got truth
-	err := relaytest.Consume(ctx, relaytest.ConsumeOptions{Brokers: s.Brokers, Topics: []string{topic}}, func(m relaytest.Message) error {
+	from := relaytest.ConsumeOptions{Brokers: s.Brokers, Topics: s.Workload.topicsOf(topic)}
+	err := relaytest.Consume(ctx, from, func(m relaytest.Message) error {
 		got.Rows++
 		id, err := idOf(m)
 		if err != nil {
@@ -280,7 +307,9 @@ func (s *servers) verify(ctx context.Context, topic string, want truth) error {
 
 func idOf(m relaytest.Message) (uint64, error) {
 	for _, h := range m.Headers {
-		if h.Key == "id" {
+		if h.Key == "id" && bytes.IndexByte(h.Value, '-') > 0 {
+			return strconv.ParseUint(string(h.Value[len(h.Value)-uuidDigits:]), 16, 64)
+		} else if h.Key == "id" {
 			return strconv.ParseUint(string(h.Value), 10, 64)
 		}
 	}

@@ -40,7 +40,10 @@ type workload struct {
 	JSON       int  // bytes of a payload, about
 	Keys       int  // different ones, 0 for aggregates; of one key all rows go to one partition
 	Tables     int  // outbox tables that take transactions in turn, 0 for one
-	Partitions int  // of the topic
+	Partitions int  // of each topic
+	Topics     int  // that take rows in turn, 0 for one
+	UUIDs      bool // the primary key is a UUID, and an AUTO_INCREMENT column is beside it
+	Rollbacks  int  // percent of the transactions that are rolled back once before they commit
 	Compressed bool // transactions are compressed in the binlog
 	Long       bool // so many rows that the JVM of Debezium has compiled what it needs long before the end: the relay beside it, at its fastest
 }
@@ -54,6 +57,11 @@ var workloads = []workload{
 	{Name: "one-key", Rows: 200_000, PerTx: 10, Foreign: 10, JSON: 290, Keys: 1, Partitions: 4},
 	{Name: "partitions", Rows: 400_000, PerTx: 10, Foreign: 10, JSON: 290, Partitions: 64},
 	{Name: "compressed", Rows: 200_000, PerTx: 10, Foreign: 10, JSON: 290, Partitions: 4, Compressed: true},
+	{Name: "4kb", Rows: 40_000, PerTx: 10, Foreign: 10, JSON: 4000, Partitions: 4},
+	{
+		Name: "varied", Rows: 300_000, PerTx: 10, Foreign: 10, JSON: 290, Partitions: 4,
+		Topics: 20, UUIDs: true, Rollbacks: 1,
+	},
 	{Name: "mixed-long", Rows: 2_000_000, PerTx: 10, Foreign: 10, JSON: 290, Partitions: 4, Long: true},
 	{Name: "large-long", Rows: 80_000, PerTx: 10, JSON: 10_000, Partitions: 4, Long: true},
 }
@@ -83,6 +91,9 @@ func (w workload) String() string {
 	if w.Keys == 1 {
 		keys = " of one key"
 	}
+	if w.UUIDs {
+		keys = fmt.Sprintf(" with UUIDs, %d topics and %d%% rollbacks,", w.Topics, w.Rollbacks)
+	}
 	return fmt.Sprintf("%s: %d outbox rows%s of about %d bytes of JSON in %d%s transactions "+
 		"of %d outbox and %d unwatched rows, %d partitions",
 		w.Name, w.Rows, keys, w.JSON, w.transactions(), compressed, w.PerTx, w.Foreign, w.Partitions)
@@ -96,6 +107,23 @@ func outboxName(i int) string {
 		return "outbox_events"
 	}
 	return fmt.Sprintf("outbox_events_%d", i)
+}
+
+// topicsOf returns all topics of a run, from the name of the first.
+func (w workload) topicsOf(first string) []string {
+	topics := []string{first}
+	for i := 1; i < w.Topics; i++ {
+		topics = append(topics, first+strconv.Itoa(i))
+	}
+	return topics
+}
+
+// uuidDigits is how many hexadecimal digits at the end of a UUID number its row.
+const uuidDigits = 12
+
+// uuidOf returns the UUID of row n. Their order is not that of the rows.
+func uuidOf(n int) string {
+	return fmt.Sprintf("%08x-0000-4000-8000-%0*x", uint32(n)*2654435761, uuidDigits, n+1)
 }
 
 // tables is what a rule calls the outbox tables.
@@ -142,7 +170,11 @@ func (w workload) write(ctx context.Context, open func() (*sql.DB, error)) error
 				if n >= w.transactions() {
 					return nil
 				}
-				if _, err := db.ExecContext(ctx, w.transaction(n)); err != nil {
+				statements := w.transaction(n)
+				if n%100 < w.Rollbacks {
+					statements = strings.TrimSuffix(statements, "COMMIT") + "ROLLBACK;" + statements
+				}
+				if _, err := db.ExecContext(ctx, statements); err != nil {
 					return fmt.Errorf("writing transaction %d: %w", n, err)
 				}
 			}
@@ -161,7 +193,11 @@ func (w workload) transaction(n int) string {
 	if w.Foreign > 0 {
 		b.WriteString(w.foreignInsert(n) + ";")
 	}
-	b.WriteString("INSERT INTO " + database + "." + outboxName(n%max(w.Tables, 1)) + " (aggregate_type, aggregate_id, event_type, payload, idempotency_key) VALUES ")
+	columns, types := "aggregate_type, aggregate_id, event_type, payload, idempotency_key", w.topicsOf(aggregateType)
+	if w.UUIDs {
+		columns += ", id"
+	}
+	b.WriteString("INSERT INTO " + database + "." + outboxName(n%max(w.Tables, 1)) + " (" + columns + ") VALUES ")
 	first := n * w.PerTx
 	keys := w.Keys
 	if keys == 0 {
@@ -171,9 +207,13 @@ func (w workload) transaction(n int) string {
 		if i > first {
 			b.WriteByte(',')
 		}
-		fmt.Fprintf(&b, "('%s',%d,'OrderCreated','", aggregateType, i*7919%keys)
+		fmt.Fprintf(&b, "('%s',%d,'OrderCreated','", types[i%len(types)], i*7919%keys)
 		writeJSON(&b, i, w.JSON)
-		fmt.Fprintf(&b, "','order-created-%08d')", i)
+		fmt.Fprintf(&b, "','order-created-%08d'", i)
+		if w.UUIDs {
+			b.WriteString(",'" + uuidOf(i) + "'")
+		}
+		b.WriteByte(')')
 	}
 	b.WriteString(";COMMIT")
 	return b.String()
