@@ -149,8 +149,8 @@ func printReport(w io.Writer, r *preflight.Report, coloured bool) error {
 		}
 		printRemedy(line, &item)
 	}
-	fmt.Fprintf(&b, "\n%d ok, %d warnings, %d failed, %d unknown\n", r.Count(preflight.OK), r.Count(preflight.Warning),
-		r.Count(preflight.Failed), r.Count(preflight.Unknown))
+	fmt.Fprintf(&b, "\n%d ok, %s, %d failed, %d unknown\n", r.Count(preflight.OK),
+		quote.Count(r.Count(preflight.Warning), "warning"), r.Count(preflight.Failed), r.Count(preflight.Unknown))
 	_, err := io.WriteString(w, b.String())
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"outbox-relay/internal/report"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
 
@@ -91,11 +92,11 @@ func overallState(sources []source) state {
 	}
 	switch {
 	case notReady > 0:
-		return state{bad, fmt.Sprintf("%d of %d sources are not ready", notReady, len(sources))}
+		return state{bad, someSources(notReady, len(sources)) + " not ready"}
 	case lossy > 0:
 		return state{warn, "Possible loss"}
 	case catchingUp > 0:
-		return state{warn, fmt.Sprintf("%d of %d sources are catching up", catchingUp, len(sources))}
+		return state{warn, someSources(catchingUp, len(sources)) + " catching up"}
 	case troubled > 0:
 		return state{warn, "Needs attention"}
 	case active == 0:
@@ -237,4 +238,9 @@ func (t trend) Topics() []topic {
 		rest.add(one)
 	}
 	return append(all[:mostTopics], rest)
+}
+
+// someSources begins a sentence about n of the sources.
+func someSources(n, all int) string {
+	return fmt.Sprintf("%d of %d sources %s", n, all, quote.Plural(n, "is", "are"))
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
@@ -141,7 +142,7 @@ func (t *topic) clock(millis int64) time.Time {
 func (t *topic) check(key []byte, body int, millis int64, want int32, now time.Time) (reason string, err error) {
 	l := &t.limits
 	if want != router.AnyPartition && int(want) >= len(t.parts) {
-		return ReasonInvalidPartition, fmt.Errorf("the topic has %d partitions", len(t.parts))
+		return ReasonInvalidPartition, fmt.Errorf("the topic has %s", quote.Count(len(t.parts), "partition"))
 	}
 	if !l.known {
 		return "", nil // the broker decides

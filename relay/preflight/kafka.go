@@ -17,6 +17,7 @@ import (
 	"outbox-relay/internal/kafka/permission"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
@@ -230,7 +231,7 @@ func (k *cluster) cluster(in *kafka.Inspection) {
 			with(Tolerated) // it may lead no partition; a standby probes the leaders
 	}
 	if reached == k.count {
-		k.add(OK, checks.Brokers, "all %d are reachable", k.count)
+		k.add(OK, checks.Brokers, "%s reachable", quote.Counted(k.count, "broker is", "brokers are"))
 	}
 }
 
@@ -267,7 +268,8 @@ func (k *cluster) topic(t *kafka.TopicInspection, needs []need) {
 		k.missing(label, t.Name)
 		return
 	case t.Leaderless > 0:
-		k.add(Failed, label, "%d of its %d partitions have no leader", t.Leaderless, t.Partitions).with(Outage).
+		k.add(Failed, label, "it has no leader for %d of its %s", t.Leaderless,
+			quote.Count(t.Partitions, "partition")).with(Outage).
 			do("start the brokers that hold their replicas")
 		return
 	}
@@ -299,7 +301,8 @@ func (k *cluster) topic(t *kafka.TopicInspection, needs []need) {
 func (k *cluster) durability(label string, t *kafka.TopicInspection) {
 	const addReplicas = "in production, use three replicas (kafka-reassign-partitions.sh) and min.insync.replicas=2"
 	rf, isr := t.ReplicationFactor, t.MinInSync
-	found := fmt.Sprintf("%d partitions, replication factor %d", t.Partitions, rf)
+	partitions := quote.Count(t.Partitions, "partition")
+	found := fmt.Sprintf("%s, replication factor %d", partitions, rf)
 	if isr > 0 {
 		found += fmt.Sprintf(", min.insync.replicas %d", isr)
 	}
@@ -308,8 +311,7 @@ func (k *cluster) durability(label string, t *kafka.TopicInspection) {
 	}
 	switch {
 	case rf == 0: // as on Azure Event Hubs
-		k.add(Unknown, label, "%d partitions; the brokers list no replicas, so its durability is the service's",
-			t.Partitions)
+		k.add(Unknown, label, "%s; the brokers list no replicas, so its durability is the service's", partitions)
 	case isr > rf:
 		k.add(Failed, label, "%s: no record can ever be acknowledged", found).
 			do("lower min.insync.replicas", k.alter(t.Name, "min.insync.replicas", max(rf-1, 1)))
@@ -358,8 +360,8 @@ func (k *cluster) missing(label, topic string) {
 
 // cannotCreate adds the item for a replication factor above the number of brokers.
 func (k *cluster) cannotCreate(state State, label, subject string) {
-	k.add(state, label, "%s cannot be created with kafka.create_topics.replication_factor %d on %d brokers",
-		subject, k.plan.Kafka.CreateTopics.ReplicationFactor, k.count).
+	k.add(state, label, "%s cannot be created with kafka.create_topics.replication_factor %d on %s",
+		subject, k.plan.Kafka.CreateTopics.ReplicationFactor, quote.Count(k.count, "broker")).
 		do(fmt.Sprintf("set kafka.create_topics.replication_factor to %d, or to -1 for the broker's default",
 			min(3, k.count)))
 }

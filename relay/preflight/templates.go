@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
@@ -83,7 +84,7 @@ func (k *cluster) patternAllowed(label, probe string, matching []string) bool {
 func (k *cluster) pattern(label, probe string, matching int) {
 	created := k.plan.Kafka.CreateTopics.Enabled
 	tooFewBrokers := created && int(k.plan.Kafka.CreateTopics.ReplicationFactor) > k.count
-	found := fmt.Sprintf("%d topics of the cluster match", matching)
+	found := quote.Counted(matching, "topic of the cluster matches", "topics of the cluster match")
 	switch {
 	case tooFewBrokers && matching == 0:
 		k.cannotCreate(Failed, label, "no topic matches yet, and one")
