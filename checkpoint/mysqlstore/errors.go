@@ -101,7 +101,8 @@ func (s *Store) classify(err error) (hint string, transient bool) {
 func (s *Store) grantSteps() problem.Steps {
 	grant := fmt.Sprintf("GRANT SELECT, INSERT, UPDATE, DELETE, CREATE ON %s.* TO %s@'%%';",
 		sqlname.Quote(s.o.Schema), quote.SQL(s.o.User))
-	create := strings.NewReplacer("\n  ", " ", "\n)", " )").Replace(CreateTable(s.o.Schema, s.o.Table))
+	create := "CREATE DATABASE IF NOT EXISTS " + sqlname.Quote(s.o.Schema) + "; " +
+		strings.NewReplacer("\n  ", " ", "\n)", " )").Replace(CreateTable(s.o.Schema, s.o.Table))
 	return problem.Steps{
 		problem.Run(problem.Fix, "run", grant),
 		problem.Run(problem.Fix, "or leave out CREATE and create the table yourself", create+";"),

@@ -169,6 +169,26 @@ func TestPrivileges(t *testing.T) {
 	}
 }
 
+func TestTheAdvisedCreateWorksWithoutTheDatabase(t *testing.T) {
+	t.Parallel()
+	m := sandbox.SharedMySQL(t)
+	schema := fresh()
+	user := "u" + schema
+	must(t, m.Exec(t.Context(), "CREATE USER "+user+" IDENTIFIED BY 'secret'"))
+	t.Cleanup(func() { m.Exec(context.Background(), "DROP USER "+user) })
+	o := options(m, schema)
+	o.User, o.Password = user, func(context.Context) (string, error) { return "secret", nil }
+	s := open(t, o)
+	var denied *checkpoint.Error
+	if err := s.Save(t.Context(), storetest.Checkpoint(1)); !errors.As(err, &denied) {
+		t.Fatal(err)
+	}
+	_, create, _ := strings.Cut(denied.Hint, "yourself: ")
+	must(t, m.Exec(t.Context(), strings.Split(create, "; ")...))
+	must(t, m.Exec(t.Context(), "GRANT SELECT, INSERT, UPDATE, DELETE ON "+schema+".* TO "+user))
+	must(t, s.Save(t.Context(), storetest.Checkpoint(1)))
+}
+
 func TestATableOfAnotherProgramIsNamed(t *testing.T) {
 	t.Parallel()
 	m := sandbox.SharedMySQL(t)
