@@ -67,6 +67,43 @@ func (s *site) advice(args ...string) (ok bool, commands []string) {
 	return report.OK, commands
 }
 
+//tier:long
+func TestCheckWarnsThatTheNextTenantWouldBeHidden(t *testing.T) {
+	t.Parallel()
+	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
+	for _, mode := range []string{"poll", "binlog"} {
+		db := m.NewDatabase(t)
+		user := "u" + db[len(db)-8:]
+		mysqlExec(t, m, "CREATE TABLE "+db+".o "+outboxColumns,
+			"ALTER TABLE "+db+".o ADD status VARCHAR(16) NOT NULL DEFAULT 'PENDING', ADD published_at DATETIME(6)",
+			"CREATE USER "+user+" IDENTIFIED BY 'relay'", "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO "+user)
+		s := newSite(t, fmt.Sprintf("source: {address: %q, user: %s, password: relay, mode: %s}\nkafka: {brokers: [%q]}\n"+
+			"tables: [{table: '%s%%.o', topic: %s, after_publish: {action: mark}}]\n",
+			m.Addr(), user, mode, k.Addrs()[0], db, k.NewTopic(t, 1, nil)))
+		var start []string
+		if mode == "binlog" {
+			start = []string{"--set", "source.start=snapshot"}
+		}
+		blind := s.start("init", db+"%.o", "--mysql", "mysql://"+user+":relay@"+m.Addr())
+		blind.wait()
+		holds(t, blind.err.String(), []string{"no table matches, or this user has no SELECT"})
+
+		mysqlExec(t, m, "GRANT SELECT, UPDATE ON "+db+".o TO "+user)
+		ok, commands := s.advice(start...)
+		if !ok || len(commands) == 0 {
+			t.Fatalf("%s: with a grant on one table, check passes (%t) and advises %q", mode, ok, commands)
+		}
+		mysqlExec(t, m, commands...)
+		mysqlExec(t, m, "CREATE DATABASE "+db+"b", "CREATE TABLE "+db+"b.o LIKE "+db+".o")
+		ok, commands = s.advice(start...)
+		if !ok || len(commands) > 0 {
+			t.Errorf("%s: with the next tenant, check passes (%t) and advises %q", mode, ok, commands)
+		}
+		holds(t, s.exits(0, append([]string{"check"}, start...)...), []string{"table " + db + "b.o"})
+		mysqlExec(t, m, "DROP DATABASE "+db+"b", "DROP USER "+user)
+	}
+}
+
 //tier:slow
 func TestWhatCheckPrintsLeadsToAWorkingPair(t *testing.T) {
 	t.Parallel()

@@ -20,17 +20,21 @@ import (
 	"outbox-relay/router"
 )
 
-// spellOutGrants gives each item of a table that refers to "config grants" the statements for that table.
+// spellOutGrants adds the statements for a table or a pattern to each of its items that refers to "config grants".
 func spellOutGrants(ctx context.Context, cfg *config.Config, items []preflight.Item) {
 	inspect := sync.OnceValue(func() *servercheck.Report { return inspectSource(ctx, cfg) })
 	for i := range items {
 		item := &items[i]
 		at := slices.Index(item.Steps, problem.Grants())
 		table, err := router.ParseTableName(item.ID.Subject)
-		if at < 0 || item.ID.Name != checks.Table || err != nil || inspect() == nil {
+		ofTables := item.ID.Name == checks.Table || item.ID.Name == checks.Tables
+		if at < 0 || !ofTables || err != nil || inspect() == nil {
 			continue
 		}
-		item.Steps = slices.Concat(item.Steps[:at], grantSteps(cfg, inspect(), table), item.Steps[at:])
+		more := slices.DeleteFunc(grantSteps(cfg, inspect(), table), func(step problem.Step) bool {
+			return slices.Contains(item.Commands, step.Command)
+		})
+		item.Steps = slices.Concat(item.Steps[:at], more, item.Steps[at:])
 	}
 }
 

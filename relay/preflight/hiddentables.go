@@ -7,34 +7,39 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/checks"
 	"outbox-relay/router"
 )
 
 // hiddenPattern adds an item, and returns true, if the server would hide tables of a pattern from the user. Grants on
-// single tables are valid, so it fails only if the user sees none.
+// single tables are valid, so it fails only if the user sees none. Otherwise it warns, because nothing can report a
+// table that the server hides later.
 func (q *source) hiddenPattern(id checks.ID, name router.TableName, visible int) bool {
 	t := servercheck.Table(name)
-	ignored := q.report.IgnoresPatternGrant(t)
-	if visible > 0 && !ignored || !servercheck.PatternDenied(q.query, t) {
+	if !servercheck.PatternDenied(q.query, t) {
 		return false
 	}
 	state, detail := Failed, "the user lacks SELECT on the tables that match, so the server hides them"
 	switch {
 	case visible > 0:
-		state, detail = Warning, "the user could not read a table in a new database"
+		state, detail = Warning, "the user's privileges do not cover new tables that match"
+		if q.plan.Polling != nil {
+			detail += ", so their rows would stay pending unnoticed"
+		}
 	case q.plan.Polling == nil && q.server.RowMetadata == "FULL": // the binlog has all that publishing needs
 		state = Warning
 	}
 	if _, similar, _ := q.report.CheckTable(q.query, t); len(similar) > 0 { // the pattern may be misspelled instead
 		detail += " (similar names: " + strings.Join(similar, ", ") + ")"
 	}
-	remedy, statements := "grant access", []string{tableGrant(name).SQL(q.report.Account)}
-	if ignored {
-		detail += "; " + servercheck.PartialRevokes
-		remedy, statements = q.report.GrantWithoutPattern()
+	if q.report.IgnoresPatternGrant(t) {
+		remedy, statements := q.report.GrantWithoutPattern()
+		q.addFor(id, state, "%s; %s", detail, servercheck.PartialRevokes).with(Tolerated).do(remedy, statements...)
+		return true
 	}
-	q.addFor(id, state, "%s", detail).with(Tolerated).do(remedy, statements...)
+	item := q.addFor(id, state, "%s", detail).with(Tolerated)
+	item.advise(problem.Run(problem.Fix, "grant access", tableGrant(name).SQL(q.report.Account)), problem.Grants())
 	return true
 }
 

@@ -147,6 +147,9 @@ func (p *Proposal) addMatching(ctx context.Context, c *mysqlconn.Conn, name binl
 	if err != nil {
 		return err
 	}
+	if len(names) == 0 {
+		return errors.New("no table matches, or this user has no SELECT privilege on those that do")
+	}
 	if len(names) > maxTables {
 		return fmt.Errorf("more than %d tables match; name one, and put the pattern into its rule", maxTables)
 	}
