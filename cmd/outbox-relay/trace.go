@@ -87,6 +87,9 @@ func (t *tracing) trace(ctx context.Context, source *app.History) error {
 		lines = append(lines, "a record with this id in a header is in "+at.String())
 		lines = append(lines, consumerLines(at.Consumers)...)
 	}
+	if len(trace.Rows)+len(trace.Records) == 0 && t.selection.IDColumn == "" {
+		lines = append(lines, "note: no other column was searched; if this is an event's id, name its column with --column")
+	}
 	for _, note := range trace.Notes {
 		lines = append(lines, "note: "+note)
 	}

@@ -26,6 +26,7 @@ func TestTraceGoesOnToTheConsumers(t *testing.T) {
 		"\n  outbox-relay trace 2 --column aggregate_id\n",
 	})
 	holds(t, s.exits(0, "trace", "2", "--column", "aggregate_id"), []string{"id 1, from the table"})
+	holds(t, s.exits(1, "trace", "an-event-id"), []string{"no row has id an-event-id", "name its column with --column"})
 
 	consumer, err := kgo.NewClient(kgo.SeedBrokers(k.Addrs()...), kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic),
 		kgo.DisableAutoCommit())

@@ -25,5 +25,9 @@ func (p *Progress) String() string {
 	if step == nil {
 		return "connecting"
 	}
-	return fmt.Sprintf("%s: %d so far", *step, p.count.Load())
+	count := p.count.Load()
+	if count == 0 { // some steps only wait
+		return *step
+	}
+	return fmt.Sprintf("%s: %d so far", *step, count)
 }

@@ -54,7 +54,8 @@ func (v *Verifier) addConsumers(ctx context.Context, trace *Trace) {
 		trace.Notes = append(trace.Notes, "a committed offset is no proof that the event had its effect; "+
 			"groups that this user may not Describe are left out")
 	} else if len(topics) > 0 && len(trace.Notes) == notes {
-		trace.Notes = append(trace.Notes, "no consumer group that this user may Describe reads the topic")
+		trace.Notes = append(trace.Notes, "no consumer group that this user may Describe reads the topic; "+
+			"outbox-relay config grants prints that ACL as optional")
 	}
 }
 

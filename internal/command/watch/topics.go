@@ -77,7 +77,8 @@ func (t *topics) discover(ctx context.Context) error {
 			}
 		}
 		if len(matching) == before {
-			return fmt.Errorf("no topic matches %.200q, or the Kafka user may not Describe it; correct --topics", pattern)
+			return fmt.Errorf("no topic matches %.200q, or the Kafka user may not Describe it; "+
+				"correct --topics, or allow Describe and Read on it", pattern)
 		}
 	}
 	partitionsOf := t.cluster.PartitionsOfAll(ctx, matching)
