@@ -167,10 +167,10 @@ func (r *run) checkDeletes(t *outboxread.Table) {
 	case r.request.ID != "", r.request.From == FromTable:
 		r.note(text)
 	case r.Rows.Binlog == nil && r.request.Where == "":
-		r.unproved(text + "; read it with --set source.mode=binlog, select younger rows with --since, " +
+		r.deletedUnproved(text + "; read it with --set source.mode=binlog, select younger rows with --since, " +
 			"or accept that with --from table")
 	default:
-		r.unproved(text + "; select younger rows with --since, or accept that with --from table")
+		r.deletedUnproved(text + "; select younger rows with --since, or accept that with --from table")
 	}
 }
 

@@ -3,6 +3,7 @@
 package e2e_test
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -24,6 +25,7 @@ var fixKills = flag.Int("fix-kills", 3, "how often TestFixSurvivesKills kills fi
 
 const (
 	marks     = ", after_publish: {action: mark}"
+	retains   = ", after_publish: {action: mark, retention: 7d}"
 	exitOpen  = 7
 	addPoison = "INSERT INTO plain_1 (k, v) VALUES (NULL, 'b')"
 	correct   = "UPDATE plain_1 SET k = 'k' WHERE k IS NULL"
@@ -331,8 +333,8 @@ func TestFixClosesARecreatedTopicOnlyOnProof(t *testing.T) {
 	t.Parallel()
 	const deletion = "DELETE FROM plain_1 WHERE v = 'a'"
 	for name, c := range map[string]struct {
-		polls, proved bool
-		change, want  string
+		polls, proved          bool
+		settings, change, want string
 	}{
 		"a deleted row in the binlog": {change: deletion, proved: true, want: "ab"},
 		"a copy of the table": {
@@ -341,10 +343,14 @@ func TestFixClosesARecreatedTopicOnlyOnProof(t *testing.T) {
 		"ids without a gap":    {polls: true, change: "DO 0", proved: true, want: "12ab"},
 		"ids with a gap":       {polls: true, change: deletion, want: "12b"},
 		"ids that begin again": {polls: true, change: "TRUNCATE plain_1", want: "2b"},
+		"retention that has deleted nothing": {
+			polls: true, settings: retains, change: "DO 0", proved: true, want: "12ab",
+		},
+		"retention and a gap": {polls: true, settings: retains, change: deletion, want: "12b"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			plain, topic := newPlainSite(t, e2e.SiteOptions{}, c.polls, fixKey, idHeader+marks)
+			plain, topic := newPlainSite(t, e2e.SiteOptions{}, c.polls, fixKey, idHeader+cmp.Or(c.settings, marks))
 			s := fixSite{plain, topic}
 			if c.polls {
 				s.add("order", "first")
