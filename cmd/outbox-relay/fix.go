@@ -212,6 +212,8 @@ type incident struct {
 	status  *relay.Status
 	problem problem.Problem
 	result  fixResult
+	// hasPoison is set once a repair has left rows that it cannot publish.
+	hasPoison bool
 }
 
 // fixResult is the JSON of fix.
@@ -305,6 +307,10 @@ func (in *incident) giveUpStep(text string) problem.Step {
 	return in.step(problem.GiveUp, text, " --give-up")
 }
 
+func (in *incident) correctStep() problem.Step {
+	return in.step(problem.Publish, "correct the row, its rule or its topic, and run", "")
+}
+
 // needsOperator leaves the problem to its listed steps.
 func (in *incident) needsOperator() error {
 	return staysOpen("it needs a step that fix does not take", in.problem.Steps...)
@@ -346,10 +352,12 @@ func (in *incident) dismiss(ctx context.Context, id string) error {
 func (in *incident) conclude(ctx context.Context, doubt string) error {
 	var err error
 	switch {
+	case doubt != "" && !in.giveUp && in.hasPoison:
+		return staysOpen(doubt, in.correctStep(), in.giveUpStep("to do without the rows, run"))
 	case doubt != "" && !in.giveUp:
 		return staysOpen(doubt, in.giveUpStep("to accept that, run"))
 	case doubt != "":
-		err = in.agree(ctx, "give up, although %s", doubt)
+		err = in.agree(ctx, "give up and close the problem (%s)", doubt)
 	case len(in.result.Plan) == 0:
 		err = in.agree(ctx, "close the problem, since Kafka has its rows")
 	}

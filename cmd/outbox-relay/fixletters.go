@@ -152,7 +152,7 @@ func (in *incident) repairLetters(ctx context.Context, rows []loss.Rows) (doubt 
 
 // letterSteps begins with those that the problem lists before fix. fromTable says that the rows are read again.
 func (in *incident) letterSteps(fromTable bool) problem.Steps {
-	again := in.step(problem.Publish, "correct the row, its rule or its topic, and run", "")
+	again := in.correctStep()
 	if !fromTable {
 		again.Text = "correct its topic, or correct the row and publish it with replay; then run"
 	}

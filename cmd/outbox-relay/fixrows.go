@@ -252,6 +252,9 @@ func (in *incident) repairIn(ctx context.Context, source *app.History, q verify.
 	if err := in.mark(ctx, r); err != nil {
 		return "", err
 	}
+	if rejected != nil || r.Counts[verify.Missing] > 0 || q.Strict && r.Counts[verify.Skipped] > 0 {
+		in.hasPoison = true
+	}
 	if rejected != nil {
 		return "Kafka rejects a row: " + rejected.Error(), nil
 	}
