@@ -12,10 +12,15 @@ import (
 	"outbox-relay/internal/support/updated"
 )
 
-// This file lists the rows that the poison policy or an operator has skipped.
+// This file lists the rows that the poison policy or an operator has skipped, or whose dead letters have expired.
 
 // maxSkippedIDs is low, because a policy may skip rows every day and each save stores the ids.
 const maxSkippedIDs = 100
+
+// expiringLetters is a DeadLetterBacklog that notices when Kafka deletes a pending dead letter.
+type expiringLetters interface {
+	OnExpired(note func(...updated.Finding))
+}
 
 // noteDropped records a skipped row.
 func (n *notices) noteDropped(bad *Poison) {

@@ -111,6 +111,9 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		r.o.TopicIDs.Load(c.TopicIDs)
 	}
 	s.poison.dropped = s.saver.dropped.noteDropped
+	if letters, ok := r.o.DeadLetters.(expiringLetters); ok {
+		letters.OnExpired(s.saver.dropped.note)
+	}
 	tracker.Snapshot(c.Snapshot)
 	tracker.Observe(func(commitMicros int64) {
 		s.saver.rules.Published(commitMicros)

@@ -16,6 +16,7 @@ import (
 
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/updated"
 	"outbox-relay/relay/kafka"
 )
 
@@ -65,7 +66,9 @@ func waitingOf(e *Entry) waiting {
 type tally struct {
 	waiting
 
-	read kafka.LetterCursor
+	read  kafka.LetterCursor
+	place kafka.Place // at that time
+	rows  pendingRows
 }
 
 // Backlog lists a relay's pending dead letters, and exports their number and age. A metric that it cannot measure is
@@ -89,6 +92,8 @@ type Backlog struct {
 	// added is when the relay last made a dead letter that no count may have seen, in Unix nanoseconds; or 0.
 	added   atomic.Int64
 	addedTo atomic.Pointer[string] // its topic
+
+	expired atomic.Pointer[func(...updated.Finding)]
 }
 
 // Describe implements prometheus.Collector.
@@ -205,10 +210,14 @@ func (b *Backlog) measure(ctx context.Context, tallies map[string]map[int32]*tal
 	}
 	for topic, partitions := range tallies {
 		total, err := b.count(ctx, topic, partitions)
-		if err != nil {
-			clear(partitions) // one may be half counted
+		absent := errors.Is(err, sarama.ErrUnknownTopicOrPartition)
+		if absent {
+			for _, t := range partitions {
+				b.reportExpired(t.rows.without(pendingRows{}))
+			}
+			clear(partitions)
 		}
-		if err == nil || errors.Is(err, sarama.ErrUnknownTopicOrPartition) { // the first dead letter may create it
+		if err == nil || absent { // the first dead letter may create it
 			shown[topic], known[topic] = total, total
 			count += total.count
 		} else {
@@ -239,21 +248,40 @@ func (b *Backlog) count(ctx context.Context, topic string, partitions map[int32]
 	for partition, place := range places {
 		t := cmp.Or(partitions[partition], &tally{})
 		partitions[partition] = t
-		var found waiting
-		restarted, err := q.topic.Follow(ctx, partition, place, &t.read, func(message kafka.Letter) error {
-			if e, _ := q.classify(message); e != nil && e.State == Pending {
-				found.add(waitingOf(e))
-			}
-			return nil
-		})
-		if err != nil {
+		if err := b.update(ctx, q, partition, place, t); err != nil {
 			return total, err
 		}
-		if restarted {
-			t.waiting = waiting{}
-		}
-		t.add(found)
 		total.add(t.waiting)
 	}
 	return total, nil
+}
+
+// update brings the tally of a partition up to date. After an error it is unchanged.
+func (b *Backlog) update(ctx context.Context, q *Queue, partition int32, place kafka.Place, t *tally) error {
+	var found waiting
+	var rows, seenBefore pendingRows
+	read := t.read
+	restarted, err := q.topic.Follow(ctx, partition, place, &read, func(message kafka.Letter) error {
+		if e, _ := q.classify(message); e != nil && e.State == Pending {
+			found.add(waitingOf(e))
+			rows.add(e)
+			if t.rows.mayHave(e) {
+				seenBefore.add(e)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if restarted {
+		if place == t.place || place.Offset < 0 { // nothing was redriven or discarded
+			b.reportExpired(t.rows.without(seenBefore))
+		}
+		*t = tally{}
+	}
+	t.read, t.place = read, place
+	t.add(found)
+	t.rows.merge(rows)
+	return nil
 }

@@ -72,7 +72,7 @@ func (w *waiting) problem(topic string, parks bool) problem.Problem {
 		return p
 	}
 	p.Steps = append(p.Steps, problem.Run(problem.GiveUp,
-		fmt.Sprintf("to do without the %s that only fix can publish, run", quote.Count(w.unpublishable, "row")),
+		fmt.Sprintf("to drop the %s without a complete record, run", quote.Count(w.unpublishable, "dead letter")),
 		command("discard --unpublishable")))
 	return p
 }

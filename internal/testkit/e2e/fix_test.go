@@ -269,6 +269,34 @@ func TestUnknownRowsEndWithTheirRepair(t *testing.T) {
 	}
 }
 
+func TestRowsOfExpiredDeadLettersStayListed(t *testing.T) {
+	t.Parallel()
+	for name, lose := range map[string]func(fixSite){
+		"retention": fixSite.deleteRecords, "a deleted topic": fixSite.deleteTopic,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dead := sandbox.SharedKafka(t).NewTopic(t, 1, nil)
+			s := newFixSite(t, e2e.SiteOptions{}, false, marks+", poison: {policy: dead_letter, topic: "+dead+"}")
+			s.exec(addPoison)
+			waitStatus(t, s.relay, "the dead letter is counted", func(st relay.Status) bool {
+				return len(st.Problems) == 1 && len(st.Problems[0].Rows.FirstIDs) == 1
+			})
+			s.await("SELECT status FROM plain_1 WHERE id = 2", "FAILED")
+			s.audited()
+			lose(fixSite{s.auditSite, dead})
+			p := s.listed(problem.RowsSkipped)
+			if p.Rows.Count != 1 || !slices.Equal(p.Rows.FirstIDs, []string{"2"}) {
+				t.Errorf("the list has %+v", p)
+			}
+			s.fix(exitOpen, "correct the row", p.ID, "--yes")
+			s.exec(correct)
+			s.fix(0, "is closed", p.ID, "--yes")
+			s.expectEnd("ab")
+		})
+	}
+}
+
 func TestFixKeepsTheOrderOfAParkedKey(t *testing.T) {
 	t.Parallel()
 	dead := sandbox.SharedKafka(t).NewTopic(t, 1, map[string]string{"max.message.bytes": "3000"})
