@@ -147,6 +147,7 @@ func requirements(
 		ContinueDiverged: cfg.Source.OnDivergence == config.PolicyContinue, Origin: originOf(cfg),
 		Audit:   cfg.Audit.Enabled,
 		Polling: polling, DelayColumn: func(t router.TableName) string { return delayColumn(cfg, t) },
+		BindRenamed: bindRenamed,
 	})
 	if err != nil {
 		return nil, nil, err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
@@ -101,6 +102,11 @@ func (p renamePlan) addStrays(cfg *config.Config, c *checkpoint.Checkpoint, know
 			p.passed[t.From] = t.To
 		}
 	}
+}
+
+// bindRenamed implements preflight.Options.BindRenamed.
+func bindRenamed(c *checkpoint.Checkpoint, rules *router.Router, t *event.Table) (*router.Binding, error) {
+	return rulehistory.RenamesOf(rulehistory.Decode(c.RuleHistory)).Bind(rules, t)
 }
 
 // mayAwait reports whether a rule can run with the old name. It would halt at a table that differs only in case.

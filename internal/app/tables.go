@@ -14,6 +14,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
 )
@@ -206,9 +207,10 @@ func addedTables(ctx context.Context, cfg *config.Config, added []string) (read 
 		}
 		switch from {
 		case "":
+			table, _ := router.ParseTableName(name) // it is from a valid rule
 			return nil, ConfigError(fmt.Sprintf("table %s is new to this relay, whose checkpoint already exists; "+
 				"set from on its rule: snapshot (recommended) publishes all its rows; latest omits those written before "+
-				"the checkpoint, such as while its name was misspelled", name))
+				"the checkpoint, such as while its name was misspelled", name) + checks.RenamedInto(table.IsPattern()))
 		case config.StartSnapshot:
 			read = append(read, name)
 		}

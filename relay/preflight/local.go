@@ -140,7 +140,7 @@ func (p *plan) newTables(s *section) {
 			said[name] = true
 			s.add(Failed, "new table", "table %s is new to this relay, whose checkpoint already exists", name).
 				do(rename + fmt.Sprintf("set from on tables[%d]: snapshot publishes all its rows; latest omits those written "+
-					"before the checkpoint, such as while its name was misspelled", i))
+					"before the checkpoint, such as while its name was misspelled", i) + checks.RenamedInto(name.IsPattern()))
 		}
 	}
 }

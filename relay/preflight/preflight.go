@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/internal/mysql/servercheck"
@@ -64,6 +65,8 @@ type Options struct {
 	Polling func(context.Context) []Item
 	// DelayColumn returns the column with which poll mode would delay a table's rows. It may be nil.
 	DelayColumn func(table router.TableName) string
+	// BindRenamed is Router.Bind with the renames of columns that a checkpoint has recorded. It may be nil.
+	BindRenamed func(*checkpoint.Checkpoint, *router.Router, *event.Table) (*router.Binding, error)
 	// Audit says that the relay also reads the topics.
 	Audit bool
 	// Connections is how many connections the relay and a standby may need on one server. 0 omits that check.

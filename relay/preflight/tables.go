@@ -14,6 +14,7 @@ import (
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
 )
@@ -32,6 +33,34 @@ func (q *source) tables(ctx context.Context) {
 		} else {
 			seen[name] = true
 			q.table(ctx, rules, name)
+		}
+	}
+	q.removedPatterns(ctx, rules)
+}
+
+// removedPatterns warns of the tables that the checkpoint's patterns match and the rules do not. That is how tenants
+// lose rows while their tables are renamed one by one.
+func (q *source) removedPatterns(ctx context.Context, rules *router.Router) {
+	if q.plan.stored == nil {
+		return
+	}
+	watched := rules.Tables()
+	hasRule := func(t binlog.TableName) bool {
+		return slices.ContainsFunc(watched, func(rule router.TableName) bool {
+			return rule.Covers(router.TableName(t), q.server.FoldCase)
+		})
+	}
+	for _, text := range q.plan.stored.Tables {
+		pattern, err := router.ParseTableName(text)
+		if err != nil || !pattern.IsPattern() || slices.Contains(watched, pattern) {
+			continue
+		}
+		found, err := q.conn.MatchingTables(ctx, statementTimeout, binlog.TableName(pattern), q.server.FoldCase)
+		left := slices.DeleteFunc(found, hasRule)
+		if err == nil && len(left) > 0 {
+			q.add(Warning, "removed rule "+text, "it leaves %s without a rule, such as %s: new rows there are not published",
+				quote.Counted(len(left), "table", "tables"), router.TableName(left[0])).
+				do("if those tables are still written to, or have yet to be renamed, keep that rule")
 		}
 	}
 }
@@ -89,7 +118,7 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 	t := &event.Table{
 		Schema: name.Schema, Name: name.Name, Columns: described.EventColumns(), HasNames: true, HasSigns: true,
 	}
-	binding, err := rules.Bind(t)
+	binding, err := q.bind(id, rules, t)
 	if err != nil {
 		q.misfit(id, name, err)
 		return
@@ -109,6 +138,22 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 		return
 	}
 	q.addFor(id, OK, "%d columns fit the rules, engine %s", len(t.Columns), engine.name)
+}
+
+// bind fits the rules to a table as the relay does. It warns if that needs another name of a renamed column.
+func (q *source) bind(id checks.ID, rules *router.Router, t *event.Table) (*router.Binding, error) {
+	binding, err := rules.Bind(t)
+	missing, ok := errors.AsType[*router.ColumnError](err)
+	if !ok || q.plan.stored == nil || q.plan.BindRenamed == nil {
+		return binding, err
+	}
+	binding, unfit := q.plan.BindRenamed(q.plan.stored, rules, t)
+	if unfit != nil {
+		return nil, err
+	}
+	q.addFor(id, Warning, "it has the rule's column %s under another name; the relay follows that rename", missing.Column).
+		do("finish the migration, and use the column's new name in the rule")
+	return binding, nil
 }
 
 // presetColumns are those that the default rule needs.

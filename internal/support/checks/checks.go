@@ -95,3 +95,12 @@ func Advice(steps problem.Steps) (remedy string, commands []string) {
 func Init(table string) problem.Step {
 	return problem.Run(problem.Fix, "let init write a rule for these columns", "outbox-relay init "+quote.Shell(table))
 }
+
+// RenamedInto returns the end of the advice for a new rule without from. Only a pattern needs it, since the rule of a
+// single table follows a rename by itself.
+func RenamedInto(pattern bool) string {
+	if !pattern {
+		return ""
+	}
+	return "; if tables are renamed into this pattern, set latest, and keep their old rule until the last is renamed"
+}

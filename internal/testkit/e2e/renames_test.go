@@ -401,3 +401,34 @@ func TestADroppedTenantDoesNotKeepVerifyFromAnotherTable(t *testing.T) {
 	s.expect("a", "b", "c")
 	commandSays(t, s.relay, 0, "", "verify", "--since", "1h", "--table", s.Database()+".first")
 }
+
+func TestCheckPassesWhileAColumnIsRenamedInOneTenantAfterAnother(t *testing.T) {
+	t.Parallel()
+	s := newRenameSite(t, e2e.SiteOptions{}, false, "first%")
+	s.exec("CREATE TABLE first2 LIKE first; ALTER TABLE first2 AUTO_INCREMENT = 500; " +
+		"ALTER TABLE first RENAME COLUMN v TO body; INSERT INTO first (k, body) VALUES ('k', 'b')")
+	s.await("SELECT status FROM first WHERE body = 'b'", "PUBLISHED") // so the checkpoint has the rename
+	commandSays(t, s.relay, 0, "column v under another name", "check")
+	s.reload(`"{v}"`, `"{body}"`)
+	s.write("first2", "c")
+	s.expect("a", "b", "c")
+	s.expectAllWell("first2")
+}
+
+func TestANewPatternIsRefusedWithAdviceForRenamedTables(t *testing.T) {
+	t.Parallel()
+	s := newRenameSite(t, e2e.SiteOptions{}, false, "first%")
+	applied, err := s.relay.Reload(t.Context(), s.edited(".first%,", ".second%,"))
+	if applied || err != nil || !strings.Contains(s.relay.Log(), "keep their old rule") {
+		t.Fatalf("the reload returned %v, %v\n%s", applied, err, s.relay.LogTail(5))
+	}
+}
+
+func TestCheckWarnsOfTablesThatAReplacedPatternLeavesWithoutARule(t *testing.T) {
+	t.Parallel()
+	s := newRenameSite(t, e2e.SiteOptions{}, false, "first%")
+	s.exec("CREATE TABLE first2 LIKE first; RENAME TABLE first TO second")
+	pattern := "tables.3.table=" + s.Database() + ".second%" // after the three rules of every site
+	commandSays(t, s.relay, 0, "1 table without a rule, such as "+s.Database()+".first2",
+		"check", "--set", pattern, "--set", "tables.3.from=latest")
+}
