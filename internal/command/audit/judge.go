@@ -47,6 +47,7 @@ type outcome struct {
 	failed        map[string][]hole // likewise, those that polling has marked as failed
 	suspects      map[rowID]bool    // rows that are not delivered, and whose INSERT may be after the pass
 	rekeyed       bool              // a row that is not delivered has another key than its INSERT
+	appeared      bool              // a table that is read from its beginning has a row that is not delivered
 	earlier       bool              // an earlier pass has an open possible loss
 	repairStopped string
 }
@@ -78,7 +79,7 @@ func (p *pass) judge(ctx context.Context, ends verify.Offsets) (*outcome, error)
 	if err == nil && p.tail != nil && (len(j.found.suspects) > 0 || j.found.rekeyed) {
 		err = j.readAhead(ctx)
 	}
-	if err == nil && j.found.missing > 0 {
+	if err == nil && (j.found.missing > 0 || j.found.appeared) {
 		err = j.lookAgain(ctx, secondLookDelay)
 	}
 	if err == nil {
@@ -245,6 +246,7 @@ func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 	case j.appeared[f.Table]: // it may have been renamed, with rows that were published long ago
 		f.Detail = "its table is new to the audit or reuses its ids, and it has no recent record"
 		o.unknown.addFinding(f)
+		o.appeared = true
 	case f.Written.Unix() <= 0 && j.isInRest(f):
 		f.Detail = "it has neither a time nor a recent record, and may have been audited before a restart"
 		o.unknown.addFinding(f)

@@ -432,3 +432,24 @@ func TestCheckWarnsOfTablesThatAReplacedPatternLeavesWithoutARule(t *testing.T) 
 	commandSays(t, s.relay, 0, "1 table without a rule, such as "+s.Database()+".first2",
 		"check", "--set", pattern, "--set", "tables.3.from=latest")
 }
+
+func TestAPolledTableThatIsRenamedAfterItsPatternChangedIsVerified(t *testing.T) {
+	t.Parallel()
+	const bothIDs = `, headers: [{name: id, value: "{id}"}, {name: idempotency_key, value: "{v}"}]`
+	s := newRenameSite(t, e2e.SiteOptions{}, true, "first%")
+	s.await("SELECT status FROM first", "PUBLISHED")
+	s.reload(idHeader, bothIDs) // one id alone would not show that a record of the old name is this row's
+	s.audited()
+	s.exec("DELETE FROM first")
+	s.write("first", "b")
+	s.await("SELECT status FROM first", "PUBLISHED")
+	s.reload(".first%,", ".second%,")
+	s.write("other", "x")
+	s.expect("a", "b", "x")
+	s.audited()
+	s.audited() // the audit has forgotten the table, and its offset is after b
+	s.exec("RENAME TABLE first TO second")
+	s.write("second", "c")
+	s.expect("a", "b", "x", "c")
+	s.expectAllWell("second")
+}
