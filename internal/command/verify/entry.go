@@ -63,7 +63,7 @@ const (
 	oversized      // Kafka would reject its record, and its rule skips such rows
 	maybeLeftOut   // some of the rules that may be of the row's time leave it out
 	maybeElsewhere // some of them choose another topic
-	failed         // the row has the failed status
+	markable       // Request.Marks would mark the row in its table, once Kafka has it
 
 	// ofForm are the flags that depend on the rules.
 	ofForm = hasID | nullValue | ignored | poison | looseHeaders | looseValue | looseRoute | noRepair | rowID | uniqueID |

@@ -63,14 +63,14 @@ type unmarkedRows struct {
 
 func rowHash(table int32, id []byte) uint64 { return combine(uint64(table), maphash.Bytes(seed, id)) }
 
-// noteUnmarked takes a row with its final status. A polling relay marks its pending rows itself.
+// noteUnmarked takes a row with its final status.
 func (j *joiner) noteUnmarked(e *entry, status Status) {
 	u := &j.report.unmarked
 	if !j.request.Marks || j.Marking == nil {
 		return
 	}
 	u.short = u.short || !e.has(hasID) && status != Delivered && status != InFlight && status != Ignored
-	if e.kind != kindTableRow || !e.has(failed) && (!e.has(unmarked) || j.polls()) {
+	if !e.has(markable) {
 		return
 	}
 	policy, _ := j.Marking.Rules.PolicyOf(binlog.TableName(j.tables.list[e.table].parsed), j.Rows.FoldCase)
@@ -123,7 +123,7 @@ func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
 	return rows.Marked(), err
 }
 
-// needsMark reports whether a command marks a row once Kafka has it.
+// needsMark reports whether a command marks a row once Kafka has it. A polling relay marks its pending rows itself.
 func (r *run) needsMark(row *outboxread.Row) bool {
 	return row.State == outboxread.Failed || row.State != outboxread.Published && !r.polls()
 }

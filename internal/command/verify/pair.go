@@ -127,6 +127,7 @@ func (p *pairing) mergePast(insert *entry) {
 func (p *pairing) merge(insert *entry) {
 	row, t := &p.row, p.tables.list[p.row.table]
 	p.paired, insert.owner = true, row.owner
+	insert.flags |= row.flags & markable // only the table shows that
 	t.writtenBy(row, insert.millis)
 	if p.window == nil {
 		p.mergePast(insert)
