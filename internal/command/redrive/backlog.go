@@ -69,6 +69,8 @@ type tally struct {
 	read  kafka.LetterCursor
 	place kafka.Place // at that time
 	rows  pendingRows
+
+	renewed time.Time // when place was last stored again; zero if it was not
 }
 
 // Backlog lists a relay's pending dead letters, and exports their number and age. A metric that it cannot measure is
@@ -84,8 +86,9 @@ type Backlog struct {
 	Parks  func(topic string) bool
 	Logger *slog.Logger
 
-	counting sync.Mutex  // keeps an older count from replacing a newer one
-	counted  atomic.Bool // all topics, since Run began
+	counting sync.Mutex   // keeps an older count from replacing a newer one
+	counted  atomic.Bool  // all topics, since Run began
+	renewal  atomic.Int64 // how often the progress of redrive is stored again, as a time.Duration
 
 	shown atomic.Pointer[map[string]waiting]
 	known atomic.Pointer[map[string]waiting] // like shown, but with the last count of a topic that cannot be read
@@ -128,10 +131,12 @@ func (b *Backlog) Added(topic string) {
 func (b *Backlog) Counted() bool { return b.counted.Load() }
 
 // Run measures until ctx ends, and may then be called again. It measures at once and then once per interval, or once
-// per soon until it first succeeds, after a dead letter, and while some are waiting.
+// per soon until it first succeeds, after a dead letter, and while some are waiting. It also keeps Kafka from forgetting
+// the progress of redrive.
 func (b *Backlog) Run(ctx context.Context, soon, interval time.Duration) {
 	defer b.counted.Store(false)
 	defer b.shown.Store(nil)
+	b.renewal.Store(int64(renewalIntervals * interval))
 	var tallies map[string]map[int32]*tally
 	first := true
 	for failing, wait := false, time.Duration(0); b.sleep(ctx, wait) == nil; {
@@ -248,8 +253,12 @@ func (b *Backlog) count(ctx context.Context, topic string, partitions map[int32]
 	for partition, place := range places {
 		t := cmp.Or(partitions[partition], &tally{})
 		partitions[partition] = t
+		unchanged := place == t.place
 		if err := b.update(ctx, q, partition, place, t); err != nil {
 			return total, err
+		}
+		if unchanged {
+			b.renew(ctx, q.topic, partition, t)
 		}
 		total.add(t.waiting)
 	}

@@ -34,7 +34,11 @@ type fixture struct {
 
 func newFixture(t *testing.T, kinds string) *fixture {
 	t.Helper()
-	k := sandbox.SharedKafka(t)
+	return newFixtureOn(t, sandbox.SharedKafka(t), kinds)
+}
+
+func newFixtureOn(t *testing.T, k *sandbox.Kafka, kinds string) *fixture {
+	t.Helper()
 	topic := k.NewTopic(t, 1, nil)
 	f := &fixture{t: t, target: k.NewTopic(t, 1, nil)}
 	f.o = redrive.Options{Kafka: kafka.Options{Brokers: k.Addrs()}, Relay: topic, Topic: topic}
