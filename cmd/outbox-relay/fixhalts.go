@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 	"slices"
@@ -17,13 +18,14 @@ import (
 	"outbox-relay/relay"
 )
 
-// fixHalt tries a poison row again, or skips a halt under --give-up. Every other way out needs a restart.
+// fixHalt publishes a poison row that can now be published, or skips a halt under --give-up. Every other way out needs
+// a restart.
 func (in *incident) fixHalt(ctx context.Context) error {
 	switch {
 	case !in.skippable():
 		return in.needsOperator()
 	case in.problem.Code == problem.PoisonRow && !in.giveUp:
-		return in.retryRow(ctx)
+		return in.fixPoison(ctx)
 	case !in.giveUp:
 		return in.needsOperator()
 	}
@@ -59,6 +61,66 @@ func (in *incident) fixHalt(ctx context.Context) error {
 	return nil
 }
 
+// fixPoison publishes a row that was corrected in its table, whose INSERT stays poison. It tries any other row again.
+func (in *incident) fixPoison(ctx context.Context) error {
+	halt := *in.status.Halt
+	if halt.GTID == "" || halt.ID == "" { // a row from a table is read again, and one without an id cannot be found
+		return in.retryRow(ctx)
+	}
+	source, err := app.OpenHistory(ctx, in.cfg, &in.progress)
+	if err != nil { // a retry needs none of its privileges
+		return in.retryRow(ctx)
+	}
+	defer source.Close()
+	if !in.isCorrected(ctx, source, &halt) {
+		return in.retryRow(ctx)
+	}
+	return in.publishCorrected(ctx, source, &halt)
+}
+
+// isCorrected is false too if the row cannot be looked up.
+func (in *incident) isCorrected(ctx context.Context, source *app.History, halt *relay.HaltStatus) bool {
+	r, err := withProgress(&in.history, func() (*verify.Report, error) {
+		return source.Verifier(in.sources).Verify(ctx, requestOf(halt))
+	})
+	if err != nil {
+		return false
+	}
+	defer r.Close()
+	return r.Corrected(halt.Table, halt.ID)
+}
+
+// publishCorrected skips the INSERT of a halt, and publishes its row from the table. If it is interrupted in between,
+// the row is listed as skipped.
+func (in *incident) publishCorrected(ctx context.Context, source *app.History, halt *relay.HaltStatus) error {
+	err := in.agree(ctx, "continue after the inserted values, and then publish the corrected row from its table")
+	if err == nil {
+		err = in.skipHalt(ctx)
+	}
+	if err == nil {
+		err = in.awaitRow(ctx, halt)
+	}
+	if err != nil {
+		return err
+	}
+	doubt, err := in.repairIn(ctx, source, requestOf(halt))
+	if err != nil {
+		return err
+	}
+	if in.result.Published == 0 || doubt != "" {
+		see := in.adviceFor(in.whole, in.cfg).CompleteAdvice("outbox-relay status")
+		return staysOpen(cmp.Or(doubt, "the row is skipped, but not yet published"),
+			problem.Run(problem.Find, "it is now listed as a skipped row; see", see))
+	}
+	in.settleSkipped(ctx, source)
+	return nil
+}
+
+// requestOf compares the row of a halt.
+func requestOf(halt *relay.HaltStatus) verify.Request {
+	return namedRequest(loss.Rows{Table: halt.Table, IDs: loss.NewIDs(loss.ID(halt.ID))})
+}
+
 // retryRow returns nil once the relay has published the row of its halt.
 func (in *incident) retryRow(ctx context.Context) error {
 	halt := *in.status.Halt
@@ -69,16 +131,20 @@ func (in *incident) retryRow(ctx context.Context) error {
 	if err := in.quiet().control(in.whole.HTTP, "retry", query, skipTimeout); err != nil {
 		return err
 	}
-	in.progress.Begin("waiting for Kafka to take the row")
-	if _, err := withProgress(&in.history, func() (struct{}, error) {
-		return struct{}{}, in.awaitPassing(ctx, &halt)
-	}); err != nil {
+	if err := in.awaitRow(ctx, &halt); err != nil {
 		return err
 	}
 	if p, again := findProblem(in.status, func(p problem.Problem) bool { return p.ID == in.problem.ID }); again {
 		return staysOpen("the row still cannot be published", p.Steps...)
 	}
 	return nil
+}
+
+// awaitRow is awaitPassing with a display of progress.
+func (in *incident) awaitRow(ctx context.Context, halt *relay.HaltStatus) error {
+	in.progress.Begin("waiting for the relay to pass the row")
+	_, err := withProgress(&in.history, func() (struct{}, error) { return struct{}{}, in.awaitPassing(ctx, halt) })
+	return err
 }
 
 // awaitPassing returns nil once the relay has passed the row of a halt, or has halted again.
@@ -138,8 +204,7 @@ func (h *haltedRow) waits(ctx context.Context) (_ bool, err error) {
 			return false, err
 		}
 	}
-	rows := loss.Rows{Table: h.halt.Table, IDs: loss.NewIDs(loss.ID(h.halt.ID))}
-	r, err := h.opened.Verifier(h.sources).Verify(ctx, namedRequest(rows))
+	r, err := h.opened.Verifier(h.sources).Verify(ctx, requestOf(h.halt))
 	if err != nil {
 		return false, err
 	}

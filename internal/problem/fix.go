@@ -37,6 +37,9 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 			p.Steps = slices.DeleteFunc(p.Steps, func(s Step) bool { return s == Restart })
 			p.Steps = p.Steps.beforeGivingUp(
 				Run(Fix, "after a change of the topic, try the row again with", complete(command)).Restarting())
+		} else if len(p.Rows.FirstIDs) > 0 {
+			p.Steps = p.Steps.beforeGivingUp(
+				Run(Fix, "or correct the row in its table, and run", complete(command)).Restarting())
 		}
 	case p.Code == ServerCopied && skips:
 		p.Steps = p.Steps.beforeGivingUp(Run(Publish,

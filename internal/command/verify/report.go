@@ -116,6 +116,12 @@ func (r *Report) Close() {
 	r.claims.Close()
 }
 
+// Corrected reports whether the relay halts at the INSERT of a row that its table now has in a publishable form. The
+// request must have selected only that row.
+func (r *Report) Corrected(table, id string) bool {
+	return r.run.haltsAt == [2]string{table, id} && r.Rows > 0 && !r.run.unroutable
+}
+
 // Each visits the rows that have a status of Request.List, in the order in which they were read.
 func (r *Report) Each(ctx context.Context, visit func(Finding) error) error {
 	return r.findings.each(ctx, func(e *entry) error { return visit(r.run.finding(e)) }, nil)

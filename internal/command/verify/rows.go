@@ -144,6 +144,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 				r.note(`rows have been pending for more than a minute; unless they are delayed, see "outbox-relay status"`)
 			}
 		}
+		r.unroutable = r.unroutable || e.has(poison|ignored)
 		r.noteNamed(&d)
 		if r.onRow != nil {
 			if err := r.onRow(row, &d); err != nil {
@@ -195,7 +196,7 @@ func (r *run) eachRow(ctx context.Context, visit func(*outboxread.Row) error) er
 // checkHalt notes the first row in flight that the relay cannot pass.
 func (r *run) checkHalt(d *description) {
 	if !r.halts && d.has(poison) && !d.has(earlierRules) && r.HaltsOnPoison(int(d.rec.Rule)) {
-		r.halts = true
+		r.halts, r.haltsAt = true, [2]string{d.rec.Table, string(d.id)}
 		r.unproved(`the relay halts at %s id %s, a %s; it and the rows after it wait for you, see "outbox-relay status"`,
 			d.rec.Table, d.id, d.detail)
 	}

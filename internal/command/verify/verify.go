@@ -146,11 +146,13 @@ type run struct {
 	keyWidths    map[string]int      // columns in the key of each table; 0 until a row has an owner
 	firstCommits map[gtid.GTID]int64 // of the binlog's rows, by server; only during a possible loss
 
-	deadLettersHidden bool   // by an open transaction
-	noProgress        string // why it is not known whether the relay will publish a row
-	halts             bool   // the relay cannot pass a row in flight
-	unreadable        bool   // the binlog has transactions whose rows it does not show
-	incomplete        bool   // some selected rows could not be examined
+	deadLettersHidden bool      // by an open transaction
+	noProgress        string    // why it is not known whether the relay will publish a row
+	halts             bool      // the relay cannot pass a row in flight
+	haltsAt           [2]string // the table and id of that row, if it is poison
+	unroutable        bool      // a selected row is poison or ignored
+	unreadable        bool      // the binlog has transactions whose rows it does not show
+	incomplete        bool      // some selected rows could not be examined
 	notes             []string
 	doubts            []string // see Report.Doubts
 }

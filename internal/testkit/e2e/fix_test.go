@@ -155,6 +155,12 @@ func TestFixEndsEveryIncident(t *testing.T) {
 		"a halt that is given up": {
 			settings: marks, cause: poison, code: problem.PoisonRow, giveUp: true, want: "a",
 		},
+		"a halt at a row that is corrected": {
+			settings: marks, cause: poison, outside: exec(correct), code: problem.PoisonRow, bare: true, want: "ab",
+		},
+		"a halt at a row that is corrected in poll mode": {
+			polls: true, settings: marks, cause: poison, outside: exec(correct), code: problem.PoisonRow, want: "ab",
+		},
 		"a halt at a large row": {
 			settings: marks, cause: tooLarge, outside: limit(1 << 20), code: problem.PoisonRow, bare: true, want: "ab",
 		},
