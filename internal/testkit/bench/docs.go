@@ -94,8 +94,8 @@ func (r *report) block(name string) (string, error) {
 		if r.Quick {
 			quick = " (a quick run: one round, a third of the rows)"
 		}
-		return wrap(fmt.Sprintf("Measured on %s at commit `%s`%s: %d cores of %s, %s GiB, Linux %s; %s.",
-			r.Date, r.Commit, quick, r.Host.Cores, r.Host.Processor, digits(r.Host.MemoryGiB), r.Host.Kernel,
+		return wrap(fmt.Sprintf("Measured on %s%s: %d cores of %s, %s GiB, Linux %s; %s.",
+			r.Date, quick, r.Host.Cores, r.Host.Processor, digits(r.Host.MemoryGiB), r.Host.Kernel,
 			strings.Join(r.Versions, ", "))), nil
 	case "summary":
 		return r.summary()
