@@ -3,8 +3,8 @@
 #
 # A counter with labels first appears at 1, which increase() misses. "X > 0 unless X offset 10m" covers that.
 #
-# alertmanager.yaml mutes the tickets that follow from an outage's page. Those that subtract ALERTS start over when
-# that page ends, so that a relay which is catching up sends no second notification.
+# Tickets that subtract ALERTS yield to the page of an outage, and start over when it ends. Muting them would not do:
+# Alertmanager can send one between the page's end and its own. alertmanager.yaml mutes the other tickets of a page.
 groups:
   - name: outbox-relay
     rules:
@@ -84,15 +84,11 @@ groups:
           runbook: docs/runbook.md#outboxrelaynotpublishing
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaynotpublishing
       - alert: OutboxRelayNotReady
-        # A standby can notice an outage before the active instance, so this waits for a page that is pending.
+        # A standby can notice an outage before the active instance, so this yields to a pending page too.
         expr: |
           min by (namespace, source, instance) (outbox_relay_ready unless outbox_relay_paused == 1) == 0
-          unless on (namespace, source)
-            ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing|TopicStalled)", alertstate="pending"}
-          unless on (namespace, source) (
-            ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"} offset 1m
-            unless ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
-          )
+          unless on (namespace, source) ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
+          unless on (namespace, source) ALERTS{alertname="OutboxRelayTopicStalled", alertstate="pending"}
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -126,10 +122,8 @@ groups:
             outbox_relay_lag_seconds and ignoring (role) outbox_relay_role{role="active"} == 1
             unless outbox_relay_paused == 1
           ) > 60
-          unless on (namespace, source) (
-            ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"} offset 1m
-            unless ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
-          )
+          unless on (namespace, source)
+            ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"}
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -190,10 +184,8 @@ groups:
             )
             or increase(outbox_relay_mark_failures_total[5m]) > 0
           )
-          unless on (namespace, source) (
-            ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"} offset 1m
-            unless ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
-          )
+          unless on (namespace, source)
+            ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"}
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -249,10 +241,8 @@ groups:
         expr: |
           max by (namespace, source) (outbox_relay_audit_lag_seconds - 3 * outbox_relay_audit_delay_seconds) > 300
           unless on (namespace, source) outbox_relay_paused == 1
-          unless on (namespace, source) (
-            ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"} offset 1m
-            unless ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
-          )
+          unless on (namespace, source)
+            ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"}
         for: 5m
         labels: {severity: ticket}
         annotations:

@@ -38,6 +38,14 @@ func change(alerts, metric, firing, quiet string) incident {
 	return incident{alerts, series{metric: firing}, series{metric: quiet}}
 }
 
+// outage has the lags of a relay that has published nothing since minute 30.
+func outage(ready string) series {
+	const lag = "0x30 60+60x39"
+	return series{
+		"ready": ready, "lag_seconds": lag, "mark_lag_seconds": lag, "audit_lag_seconds": lag, "audit_delay_seconds": "60x70",
+	}
+}
+
 func incidents() []incident {
 	all := []incident{
 		change("Down", "ready", gone, "1x68 stale"),
@@ -45,10 +53,13 @@ func incidents() []incident {
 		change("NobodyActive", active, zero, "1x69 0"),
 		change("SeveralActive", active+`,pod="b"`, one, "0x67 1x2"),
 		change("StandbyLost", standby+`,pod="b"`, gone, "_x30 1x2 stale"),
-		change("NotPublishing NotReady", "ready", zero, "1x66 0x3"),
+		change("NotPublishing", "ready", zero, "1x66 0x3"),
+		{ // what follows from an outage is quiet during it, and while the relay catches up
+			"NotPublishing", outage("1x30 0x39"), outage("1x30 0x35 1x3"),
+		},
 		{"NotReady", series{`ready pod="b"`: zero, active + `,pod="b"`: zero}, series{`ready pod="b"`: one}},
 		{ // the standby notices an outage a minute before the active instance
-			"NotPublishing NotReady", series{`ready pod="b"`: "1x49 0x20", "ready": "1x50 0x19"},
+			"NotPublishing", series{`ready pod="b"`: "1x49 0x20", "ready": "1x50 0x19"},
 			series{`ready pod="b"`: "1x64 0x5", "ready": "1x65 0x4"},
 		},
 		{"Halted NotReady", series{"halted": one, "ready": zero}, series{"halted": gone}},

@@ -88,12 +88,12 @@ func TestAnOutageSendsOneNotification(t *testing.T) {
 		return exec.Command(relayBinary(t), append(args, "--config", config, "--set=checkpoint.store=mysql",
 			"--set=source.heartbeat=500ms", "--set=audit.enabled=true", "--set=audit.delay=1s")...)
 	}
-	insert := func() {
-		must(t, m.Exec(t.Context(), fmt.Sprintf(`INSERT INTO %s VALUES (NULL, '%s', 'k', 'E', '{}')`, o.table, o.name)))
+	insert := func(kind string) {
+		must(t, m.Exec(t.Context(), fmt.Sprintf(`INSERT INTO %s VALUES (NULL, '%s', 'k', 'E', '{}')`, o.table, kind)))
 	}
 	unused := "--set=http.address=" + sandbox.ReserveAddr(t)
 	output(t, relay("run", "--until-caught-up", unused))
-	insert()
+	insert(o.name)
 	var executed string
 	must(t, m.DB(t, "").QueryRow("SELECT @@gtid_executed").Scan(&executed))
 	contains(t, output(t, relay("checkpoint", "set", executed, unused)), "records a possible loss")
@@ -109,17 +109,24 @@ func TestAnOutageSendsOneNotification(t *testing.T) {
 			t.Fatalf("got %q, want %q", sent(), want)
 		}
 	}
+	expectNoTicket := func() {
+		t.Helper()
+		if sandbox.Within(5*time.Minute/speedup, func() bool { return len(sent()) > len(want) }) {
+			t.Fatalf("the tickets are not muted: %q", sent())
+		}
+	}
 	expect("PossibleLoss firing")
 	must(t, m.Kill())
 	expect("NotPublishing firing")
-	if sandbox.Within(5*time.Minute/speedup, func() bool { return len(sent()) > len(want) }) {
-		t.Fatalf("the tickets are not muted: %q", sent())
-	}
+	expectNoTicket()
 	must(t, m.Start(t.Context()))
 	expect("NotPublishing resolved")
 	must(t, k.Kill())
-	insert()
+	insert(o.name)
 	expect("NotPublishing firing")
 	must(t, k.Start(t.Context()))
 	expect("NotPublishing resolved")
+	insert("no topic has this name")
+	expect("Halted firing")
+	expectNoTicket()
 }
