@@ -35,7 +35,7 @@ func TestTopicsOfTheRules(t *testing.T) {
 		router.Rule{Table: "app.f", Topic: pattern[:len(pattern)-4] + "{event_type}"}, router.Rule{Table: "app.g", Topic: "none-of-{event_type}"})
 	o.Kafka = kafka.Options{Brokers: []string{at, nothingListens}}
 	r := run(t, o)
-	expect(t, r, "kafka", "brokers", preflight.OK, "all 1")
+	expect(t, r, "kafka", "brokers", preflight.OK, "1 broker is reachable")
 	expect(t, r, "kafka", "broker "+nothingListens, preflight.Warning, "nothing listens")
 	expect(t, r, "kafka", "producer id", preflight.OK)
 	expect(t, r, "kafka", "topic "+ordinary, preflight.Warning, "3 partitions, replication factor 1, min.insync.replicas 1")
