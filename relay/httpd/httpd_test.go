@@ -364,7 +364,9 @@ func TestSeveralRelaysAreAList(t *testing.T) {
 		t.Errorf("got %+v, %v", v, err)
 	}
 	_, body = ask(t, http.MethodGet, url+"/")
-	for _, want := range []string{"1 of 2 sources is not ready", `href="?source=orders-a"`, "topic &lt;orders&gt; does not exist"} {
+	for _, want := range []string{
+		"1 of 2 sources is not ready", `href="?source=orders-a"`, "topic &lt;orders&gt; does not exist",
+	} {
 		if !strings.Contains(body, want) {
 			t.Errorf("the page lacks %q", want)
 		}

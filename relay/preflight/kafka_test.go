@@ -45,7 +45,8 @@ func TestTopicsOfTheRules(t *testing.T) {
 	expect(t, r, "kafka", "topic "+compacted, preflight.Warning, "it is compacted", "cleanup.policy=delete")
 	expect(t, r, "kafka", "topic "+impossible, preflight.Failed, "no record can ever be acknowledged", "min.insync.replicas=1")
 	expect(t, r, "kafka", "topic missing-topic", preflight.Failed, "does not exist", "kafka-topics.sh --bootstrap-server "+at+","+nothingListens+" --create --topic missing-topic --partitions 6 --replication-factor 1")
-	expect(t, r, "kafka", "topics "+pattern[:len(pattern)-4]+"{event_type}", preflight.OK, "1 topic of the cluster matches")
+	expect(t, r, "kafka", "topics "+pattern[:len(pattern)-4]+"{event_type}", preflight.OK,
+		"1 topic of the cluster matches")
 	expect(t, r, "kafka", "topic "+pattern, preflight.Warning, "1 partition,")
 	expect(t, r, "kafka", "topics none-of-{event_type}", preflight.Warning, "no topic matches yet",
 		"--create --topic '<topic>'")
@@ -55,7 +56,8 @@ func TestTopicsOfTheRules(t *testing.T) {
 	expect(t, r, "kafka", "topic missing-topic", preflight.OK, "the relay creates it with 2 partitions, replication factor 1")
 	expect(t, r, "kafka", "topics none-of-{event_type}", preflight.OK, "the relay creates them")
 	o.Kafka.CreateTopics.ReplicationFactor = 3
-	expect(t, run(t, o), "kafka", "topic missing-topic", preflight.Failed, "replication_factor 3 on 1 broker", "set kafka.create_topics.replication_factor to 1")
+	expect(t, run(t, o), "kafka", "topic missing-topic", preflight.Failed,
+		"replication_factor 3 on 1 broker", "set kafka.create_topics.replication_factor to 1")
 	o.Kafka.CreateTopics.ReplicationFactor = -1
 	expect(t, run(t, o), "kafka", "topic missing-topic", preflight.OK, "the broker's default")
 	o.Kafka.CreateTopics = kafka.CreateTopics{ByBroker: true}

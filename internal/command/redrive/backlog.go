@@ -131,8 +131,8 @@ func (b *Backlog) Added(topic string) {
 func (b *Backlog) Counted() bool { return b.counted.Load() }
 
 // Run measures until ctx ends, and may then be called again. It measures at once and then once per interval, or once
-// per soon until it first succeeds, after a dead letter, and while some are waiting. It also keeps Kafka from forgetting
-// the progress of redrive.
+// per soon until it first succeeds, after a dead letter, and while some are waiting. It also keeps Kafka from
+// forgetting the progress of redrive.
 func (b *Backlog) Run(ctx context.Context, soon, interval time.Duration) {
 	defer b.counted.Store(false)
 	defer b.shown.Store(nil)

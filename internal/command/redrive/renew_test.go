@@ -39,7 +39,7 @@ func TestRedrivenDeadLettersDoNotComeBack(t *testing.T) {
 	var running sync.WaitGroup
 	running.Go(func() { b.Run(t.Context(), 100*time.Millisecond, 100*time.Millisecond) })
 	t.Cleanup(running.Wait)
-	sandbox.Eventually(t, "Kafka forgets the newer offset of the control", func() bool { return place(control).Offset < 0 })
+	sandbox.Eventually(t, "Kafka forgets the control, which is newer", func() bool { return place(control).Offset < 0 })
 	if got := place(watched); got != stored || got.Note == "" {
 		t.Errorf("the progress is %+v, want %+v with its discard", got, stored)
 	}
