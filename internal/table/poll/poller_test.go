@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -159,11 +160,12 @@ func TestCountingFailedRowsDoesNotScanTheBacklog(t *testing.T) {
 	f := newFixture(t, sandbox.MySQLNoBinlog.Shared(t),
 		plain+", published_at DATETIME, last_error TEXT, KEY (published_at)")
 	f.exec("INSERT INTO outbox (last_error) VALUES ('too_large')")
+	b, values := NewBacklog(f.o), map[series]float64{}
+	f.must(b.measure(f.ctx, map[series]float64{}))
+	f.must(b.conn.Exec(f.ctx, mysqlsession.LimitQueries(time.Minute))) // for an overloaded machine
 	for rows := 1; rows <= countLimit; rows *= 2 {
 		f.exec("INSERT INTO outbox (k) SELECT k FROM outbox")
 	}
-	b, values := NewBacklog(f.o), map[series]float64{}
-	f.must(b.measure(f.ctx, map[series]float64{}))
 	f.readsAtMost(b.conn, 2*countLimit+100, func() { f.must(b.measure(f.ctx, values)) })
 	name := f.o.Marking[0].Table.String()
 	f.equal([]float64{values[series{pendingDesc, name}], values[series{failedDesc, name}]}, "[100000 1]")
