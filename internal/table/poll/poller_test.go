@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/testkit/sandbox"
 )
