@@ -70,7 +70,7 @@ type tally struct {
 	place kafka.Place // at that time
 	rows  pendingRows
 
-	renewed time.Time // when place was last stored again; zero if it was not
+	renewed time.Time // when its renewal was last due; zero before the first
 }
 
 // Backlog lists a relay's pending dead letters, and exports their number and age. A metric that it cannot measure is
@@ -287,7 +287,7 @@ func (b *Backlog) update(ctx context.Context, q *Queue, partition int32, place k
 		if place == t.place || place.Offset < 0 { // nothing was redriven or discarded
 			b.reportExpired(t.rows.without(seenBefore))
 		}
-		*t = tally{}
+		*t = tally{renewed: t.renewed}
 	}
 	t.read, t.place = read, place
 	t.add(found)

@@ -16,10 +16,13 @@ const renewalIntervals = 120
 // Kafka cannot compare and set an offset. So call it only for a place that two counts have seen. It reads the place
 // again right before it writes. If it still undoes a command's step, those dead letters are only listed again.
 func (b *Backlog) renew(ctx context.Context, letters *kafka.Letters, partition int32, t *tally) {
-	if t.place.Offset < 0 || t.place.Closing || time.Since(t.renewed) < time.Duration(b.renewal.Load()) {
+	if t.place.Closing || time.Since(t.renewed) < time.Duration(b.renewal.Load()) {
 		return
 	}
 	t.renewed = time.Now()
+	if t.place.Offset < 0 {
+		return
+	}
 	places, err := letters.Places(ctx)
 	if err == nil && places[partition] == t.place {
 		err = letters.Annotate(partition, t.place.Offset, t.place.Note)
