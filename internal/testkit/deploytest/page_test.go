@@ -93,7 +93,8 @@ kafka: {brokers: [%q]}
 	b.Screenshot("sources")
 
 	// The command stays selected through an update, and works when it is pasted.
-	b.Eval(`getSelection().selectAllChildren(document.querySelector("pre")); document.title = "stale"`)
+	const skip = `[...document.querySelectorAll("pre")].find(p => p.textContent.includes(" skip "))`
+	b.Eval(`getSelection().selectAllChildren(%s); document.title = "stale"`, skip)
 	b.WaitText("title", "orders")
 	paste := func(command string) {
 		sh := exec.Command("/bin/sh", "-c", command)
