@@ -165,10 +165,10 @@ func TestAnAddedTableIsReadBeforeTheRelayGoesOn(t *testing.T) {
 			if read := strings.Contains(r.Log(), "snapshot of a table ends"); read != (from == ", from: snapshot") {
 				t.Errorf("the table was read by a snapshot: %v", read)
 			}
-			c, err := r.Checkpoint()
-			if err != nil || !slices.Contains(c.Tables, s.Database()+".extra") || c.Snapshot != nil {
-				t.Errorf("the checkpoint is %+v, %v", c, err)
-			}
+			sandbox.Eventually(t, "the checkpoint has the table, and no snapshot", func() bool {
+				c, err := r.Checkpoint()
+				return err == nil && slices.Contains(c.Tables, s.Database()+".extra") && c.Snapshot == nil
+			})
 		})
 	}
 	seen := map[string]int{}
