@@ -8,6 +8,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -87,6 +88,9 @@ func TestRecoversFromOneAnswerOfEachCode(t *testing.T) {
 			}
 			if n := errorsCounted(t, registry, class); n < 2 {
 				t.Errorf("%v errors of class %s counted", n, class)
+			}
+			if err := h.p.Stats().LastError; err != nil && strings.Contains(err.Error(), "how did this happen") {
+				t.Errorf("the last error explains nothing: %v", err)
 			}
 		})
 	}

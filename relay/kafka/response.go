@@ -199,7 +199,7 @@ func (p *Publisher) handleResult(part *partition, a *sarama.ProduceResponseBlock
 
 // responseError returns a batch's error code, with the broker's message and the setting that probably caused it.
 func (p *Publisher) responseError(a *sarama.ProduceResponseBlock, b *batch) error {
-	var err error = a.Err
+	var err error = conn.CodeError(a.Err)
 	message := a.ErrorMessage
 	if e := a.RecordErrors; b.count == 1 && len(e) > 0 && e[0].BatchIndexErrorMessage != nil {
 		message = e[0].BatchIndexErrorMessage

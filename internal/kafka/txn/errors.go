@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/conn"
 )
 
 var (
@@ -38,22 +40,9 @@ type Error struct {
 func (e *Error) Error() string {
 	cause := fmt.Sprint(e.Err)
 	if code, ok := errors.AsType[sarama.KError](e.Err); ok {
-		cause = strings.Replace(cause, code.Error(), describeCode(code), 1)
+		cause = strings.Replace(cause, code.Error(), conn.CodeError(code).Error(), 1)
 	}
 	return fmt.Sprintf("%s for the transactional.id %s: %s", e.Op, e.ID, cause)
-}
-
-// describeCode also has words for the codes that sarama calls unknown.
-func describeCode(code sarama.KError) string {
-	switch {
-	case code == 90:
-		return "another instance has taken over, or the transaction timed out (PRODUCER_FENCED)"
-	case code == 105:
-		return "the coordinator does not know this id (TRANSACTIONAL_ID_NOT_FOUND)"
-	case strings.HasPrefix(code.Error(), "Unknown error"):
-		return fmt.Sprintf("Kafka error code %d", int16(code))
-	}
-	return code.Error()
 }
 
 // Unwrap gives the cause.
