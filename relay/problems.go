@@ -99,7 +99,7 @@ func (f *findings) finish(st *Status) {
 	}
 }
 
-// lettersUncounted reports whether dead letters of an earlier run may be absent from the list. A standby lists none.
+// lettersUncounted reports whether dead letters from before the start may be unlisted. A standby lists none.
 func (f *findings) lettersUncounted(st *Status) bool {
 	backlog, counts := f.o.DeadLetters.(interface{ Counted() bool })
 	return counts && !backlog.Counted() && (st.Role == RoleActive || st.Cause == CauseStarting)

@@ -14,7 +14,7 @@ func TestRedriveDeletesNoLaterRowThatReusesAnID(t *testing.T) {
 	_, _, err := s.relay.Stop(testContext(t))
 	sandbox.Require(t, err)
 	s.redrive(0, "run redrive again to mark them", "--set=source.password=wrong")
-	s.redrive(0, "1 row marked") // the control: a dead letter of an earlier run finishes its own row
+	s.redrive(0, "1 row marked") // the control: a dead letter that is already redriven marks its own row
 	s.exec("INSERT INTO o (id, k, v) VALUES (1, 'a', REPEAT('1', 5000))")
 	s.redrive(0, "0 dead letters published")
 	s.expect(redrivenIDs, "1")
