@@ -45,7 +45,7 @@ source:
   start: snapshot
   # Which servers to read: any, or primary (only a writable server).
   # read_from: any
-  # Copies of binlog files (plain, gzip or zstd) to read if the server has purged them. See docs/fix/missing-rows.md.
+  # Copies of binlog files (plain, gzip or zstd) to read if the server has purged them. See docs/run/binlog-backups.md.
   # binlog_dir: /var/backups/binlogs
   # If unread binlogs are purged and not there: halt, snapshot (publish the existing rows), or skip (lose those rows).
   # on_gap: halt
@@ -264,7 +264,7 @@ checkpoint:
   # a crash would repeat fewer than 20 records, unless this is below 1s.
   # interval: 1s
 
-# What to do with a row that can never be published. See docs/fix/halts.md.
+# What to do with a row that can never be published. See docs/fix/poison-rows.md.
 poison:
   # policy: halt                 # halt, skip or dead_letter
   # topic: outbox.dead-letter

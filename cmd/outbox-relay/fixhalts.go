@@ -142,7 +142,7 @@ func (in *incident) retryRow(ctx context.Context) error {
 
 // awaitRow is awaitPassing with a display of progress.
 func (in *incident) awaitRow(ctx context.Context, halt *relay.HaltStatus) error {
-	in.progress.Begin("waiting for the relay to pass the row")
+	in.progress.Begin("waiting for the relay to continue")
 	_, err := withProgress(&in.history, func() (struct{}, error) { return struct{}{}, in.awaitPassing(ctx, halt) })
 	return err
 }

@@ -33,7 +33,7 @@ Any other POSITION is refused.
 
 A row position (GTID#N, snapshot:TABLE:KEY#0 or poll:TABLE:KEY#0) drops that row alone, not its transaction. With
 --dead-letter the row goes to poison.topic instead. Where the rows cannot be known, the halt names a GTID or a GTID set.
-A skip that may pass unread rows says so, and is recorded as a possible loss: see outbox-relay status.
+A skip that may drop unread rows says so, and is recorded as a possible loss: see outbox-relay status.
 A dead letter has no value if the row exceeds limits.row or the size limit of poison.topic.
 
 With --topic it gives up the rows that are waiting for a stalled topic, and prints how many. Later rows wait again.

@@ -75,7 +75,7 @@ or could not be checked, 64 usage, 78 configuration. With --follow, a signal end
 	f.StringVar(&w.idColumn, "id-column", "", "where a row has it: COLUMN or COLUMN:$.PATH")
 	f.StringVar(&w.watched.Pending, "pending", "", "the SQL condition of rows that the relay has yet to send")
 	f.StringVar(&w.watched.TimeColumn, "time-column", "", "the column that says when a row was written")
-	f.StringVar(&w.zone, "time-zone", "", "the zone of that column, if it is a DATETIME (default the server's)")
+	f.StringVar(&w.zone, "time-zone", "", "the zone of --time-column, if it is a DATETIME (default the server's)")
 	f.BoolVar(&q.Follow, "follow", false, "go on with new rows, and serve metrics")
 	f.StringVar(&w.listen, "listen", "localhost:9734", "the address of /metrics with --follow")
 	f.BoolVar(&w.all, "all", false, fmt.Sprintf("name every event, and not only the first %d of each kind", namedOfAKind))

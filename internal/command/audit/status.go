@@ -140,7 +140,7 @@ func describe(name, help string) *prometheus.Desc {
 var (
 	checkedDesc = describe("checked_rows_total", "Rows that the audit has looked for in Kafka.")
 	clearedDesc = describe("digest_rows_total",
-		"Checked rows that their digests have cleared without a join. Unlike the checked rows, it restarts at 0.")
+		"Checked rows that the audit has verified by digest alone. Unlike the checked rows, it restarts at 0.")
 	repairedDesc = describe("repaired_rows_total", "Missing and different rows that the audit has published.")
 	missingDesc  = describe("missing_rows", "Missing and different rows of the audit's open possible losses.")
 	unknownDesc  = describe("unknown_rows", "Rows that the audit could not check, until a day has passed without one.")
