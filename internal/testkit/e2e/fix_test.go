@@ -303,6 +303,7 @@ func TestRowsOfExpiredDeadLettersStayListed(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestFixKeepsTheOrderOfAParkedKey(t *testing.T) {
 	t.Parallel()
 	dead := sandbox.SharedKafka(t).NewTopic(t, 1, map[string]string{"max.message.bytes": "3000"})
@@ -517,6 +518,7 @@ func TestFixTakesEachSourceInTurn(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestFixSurvivesKills(t *testing.T) {
 	t.Parallel()
 	const lost = 900
