@@ -33,6 +33,8 @@ func site(t *testing.T, o e2e.SiteOptions) *e2e.Site {
 	t.Helper()
 	if o.MySQL == nil {
 		o.MySQL = sandbox.SharedMySQL(t)
+		// MySQL finds a GTID by reading its file from the start, so each connect would read the rows of earlier tests.
+		sandbox.Require(t, o.MySQL.Exec(t.Context(), "FLUSH BINARY LOGS"))
 	}
 	if o.Kafka == nil {
 		o.Kafka = sandbox.SharedKafka(t)
