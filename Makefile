@@ -118,13 +118,13 @@ test-long: need-servers ## Run the longer tests, which CI runs after "make test"
 
 .PHONY: test-slow
 test-slow: need-servers ## Run the tests that are too slow for CI, and the others under the race detector
-	$(GOTEST) -count=1 -parallel 2 -exec '$(SELECT) slow' $$($(SELECT) packages slow)
+	$(GOTEST) -count=1 -parallel 2 -timeout 2h -exec '$(SELECT) slow' $$($(SELECT) packages slow)
 	$(MAKE) race
 	$(MAKE) race TIER=long
 
 .PHONY: test-full
 test-full: need-servers ## Run all tests of the relay and the kit
-	@$(GOTEST) -count=1 $(PACKAGES)
+	@$(GOTEST) -count=1 -timeout 2h $(PACKAGES)
 
 .PHONY: test-deploy
 test-deploy: need-servers ## Test the status page, alerts, dashboard, Helm chart and packages

@@ -67,6 +67,8 @@ func TestExactlyOnceAcrossACrashAtEachStep(t *testing.T) {
 }
 
 // A transaction of MySQL that is larger than several windows is cut in pieces; killed between two of them and inside one, its rows are not sent again.
+//
+//tier:slow
 func TestExactlyOnceInsideALargeTransaction(t *testing.T) {
 	t.Parallel()
 	for _, failpoint := range []string{"txn-committed:2", "txn-complete:3", "txn-committed:1,txn-acknowledged:5"} {

@@ -132,6 +132,7 @@ func inBothDeliveries(t *testing.T, test func(t *testing.T, exactlyOnce bool)) {
 	}
 }
 
+//tier:slow
 func TestMarkSurvivesKills(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"mark", "delete", "delete-exactly-once"} {

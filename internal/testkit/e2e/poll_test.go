@@ -244,6 +244,7 @@ UPDATE orders_outbox SET status = 'PROCESSING', locked_by = 'worker', locked_unt
 	expectDeliveries(t, s.Site, map[string]int{"crashed": 1, "busy": 1, "new": 1})
 }
 
+//tier:slow
 func TestSwitchModeUnderLoad(t *testing.T) {
 	t.Parallel()
 	for name, o := range map[string]e2e.SiteOptions{"file": {}, "mysql": {MySQLStore: true}, "kafka": {KafkaStore: true}} {

@@ -64,6 +64,8 @@ func (f *tableField) count(what string) {
 // TestRandomTables runs init, check and the relay on random tables, and changes rows in flight. A table is refused with
 // its cause, or each row ends published, deliberately left or reported. None is deleted or marked unpublished. To
 // repeat one table, pass the same flags and its name to -run.
+//
+//tier:slow
 func TestRandomTables(t *testing.T) {
 	t.Parallel()
 	for stream, flavor := range []sandbox.Flavor{"8.4", sandbox.MySQL57, sandbox.MariaDB11} {

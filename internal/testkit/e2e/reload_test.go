@@ -69,6 +69,7 @@ func revisions(t *testing.T, s *e2e.Site) map[string]int {
 	return seen
 }
 
+//tier:slow
 func TestReloadsUnderLoadLoseAndRepeatNothing(t *testing.T) {
 	t.Parallel()
 	for name, o := range map[string]e2e.SiteOptions{

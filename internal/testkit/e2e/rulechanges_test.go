@@ -221,6 +221,7 @@ func runAdvised(t *testing.T, command string) (output string, code int) {
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
+//tier:slow
 func TestRandomRuleChangesRaiseNoAlarm(t *testing.T) {
 	inBothModes(t, func(t *testing.T, polls bool) {
 		s := newChangingSite(t, polls)
@@ -237,6 +238,7 @@ func TestRandomRuleChangesRaiseNoAlarm(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestRandomRuleChangesHideNoLostRow(t *testing.T) {
 	inBothModes(t, func(t *testing.T, polls bool) {
 		s := newChangingSite(t, polls)

@@ -12,7 +12,7 @@ import (
 
 // The seeds cover both values of each combined option.
 //
-//tier:long
+//tier:slow
 func TestRoutineWorkPagesNobody(t *testing.T) {
 	current, err := sandbox.Relay(t.Context(), sandbox.Build{NoPGO: true})
 	sandbox.Require(t, err)
