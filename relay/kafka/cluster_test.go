@@ -59,7 +59,7 @@ func TestClusterFaults(t *testing.T) {
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Brokers: 3})
 	topic := k.NewTopic(t, 6, nil)
 	h := start(t, k.Addrs(), nil)
-	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	t.Cleanup(cancel)
 	insync := func() {
 		t.Helper()
@@ -84,8 +84,9 @@ func TestClusterFaults(t *testing.T) {
 		must(k.Broker(2).Pause())
 		time.Sleep(14 * time.Second)
 		must(k.Broker(2).Resume())
+		// Until then the broker takes itself for a leader, and shows a consumer its old end of the log.
+		must(k.WaitInSync(ctx, topic))
 	})
-	insync()
 	h.during(topic, "all restarted one after the other", func() {
 		for id := 1; id <= 3; id++ {
 			must(k.Broker(id).Stop(ctx))

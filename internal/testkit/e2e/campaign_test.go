@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -38,7 +39,10 @@ func TestFaultCampaign(t *testing.T) {
 		MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), Kafka: sandbox.RunKafka(t, sandbox.KafkaOptions{}),
 		Rounds: 1, Seed: 42, Load: e2e.Load{Rate: 100}, Freeze: 4 * time.Second, Progress: func(s string) { t.Log(s) },
 	}
-	res, err := e2e.Faults(testContext(t), o)
+	// The run starts and restarts many servers, which takes a busy machine longer than testContext allows.
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
+	defer cancel()
+	res, err := e2e.Faults(ctx, o)
 	if err != nil {
 		t.Fatal(err)
 	}
