@@ -61,6 +61,7 @@ func TestTheArchiveOfASeededReplicaDoesNotStandForItsBackup(t *testing.T) {
 			insertKeys(t, m, "a")
 			afterBackup := startNextSecond().Format(time.RFC3339)
 			insertKeys(t, m, "b")
+			sandbox.Require(t, replica.CatchUp(t.Context(), m)) // before the purge
 			addOwn := backUp(t, m, "")
 			sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
 			insertKeys(t, m, "c")
@@ -110,6 +111,7 @@ func TestAJumpInTheArchiveOfAMariaDBReplicaIsAHole(t *testing.T) {
 	hole := serverState(t, m).Executed.String()
 	seed(t, replica, m)
 	insertKeys(t, m, "b")
+	sandbox.Require(t, replica.CatchUp(t.Context(), m)) // before the purge
 	addOwn := backUp(t, m, "")
 	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
 	insertKeys(t, m, "c")
