@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
@@ -30,6 +32,7 @@ type HaltError struct {
 	remedy       *problem.Steps // with the flags of the run in its commands; nil until the halt is set
 	noDeadLetter bool           // the dead-letter topic does not exist
 	relay        *Relay         // which waits in this halt; nil if it exits
+	widened      *loss.Loss     // replaces the Unread of the source's error; see Relay.widenUnread
 }
 
 // HaltStatus describes a halt in /status.
@@ -102,6 +105,14 @@ func (h *HaltError) Reason() string {
 	return "columns"
 }
 
+// unread returns the rows that a skip may pass without naming them, or nil if the source has described none.
+func (h *HaltError) unread() *loss.Loss {
+	if source, ok := errors.AsType[*binlog.SourceError](h.Source); ok {
+		return cmp.Or(h.widened, source.Unread)
+	}
+	return nil
+}
+
 // cause returns what happened and the steps that lose nothing, without the flags of the run.
 func (h *HaltError) cause() problem.Problem {
 	if p := h.Poison; p != nil {
@@ -134,9 +145,9 @@ func (h *HaltError) cause() problem.Problem {
 		if source.Copy {
 			found.Code = problem.ServerCopied
 		}
-		if source.Unread != nil {
-			found.Rows = problem.Rows{From: source.Unread.From, To: source.Unread.To}
-			found.ID = source.Unread.ExpectedID() // of the possible loss that a skip makes of this halt
+		if unread := h.unread(); unread != nil {
+			found.Rows = problem.Rows{From: unread.From, To: unread.To}
+			found.ID = unread.ExpectedID() // of the possible loss that a skip makes of this halt
 		}
 		if len(found.Steps) == 0 && source.Reason == binlog.ReasonPoll {
 			found.Steps = problem.Steps{problem.Run(problem.Fix, "to see what to correct, run", "outbox-relay check")}
@@ -318,8 +329,6 @@ type haltState struct {
 // set completes h and makes it the current halt. A retry that fails in the same way is not logged again. It may block
 // for topicTimeout and purgeTimeout.
 func (s *haltState) set(h *HaltError) {
-	h.command = s.o.commandFor(h)
-	h.remedy, h.noDeadLetter = new(s.o.remedyFor(h)), s.o.missingTopic(context.Background(), h.Poison) != ""
 	if !s.o.exitsOn(h) {
 		h.relay = s.relay
 		s.relay.widenUnread(h)
@@ -327,6 +336,8 @@ func (s *haltState) set(h *HaltError) {
 			_ = s.relay.CanRestart(context.Background())
 		}
 	}
+	h.command = s.o.commandFor(h)
+	h.remedy, h.noDeadLetter = new(s.o.remedyFor(h)), s.o.missingTopic(context.Background(), h.Poison) != ""
 	now := h.status()
 	s.mu.Lock()
 	before := s.current

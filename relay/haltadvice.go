@@ -89,8 +89,8 @@ func (o *Options) remedyFor(h *HaltError) problem.Steps {
 	source, ok := errors.AsType[*binlog.SourceError](h.Source)
 	switch {
 	case !ok, o.SinkType == "stdout", steps.Has(problem.Find):
-	case source.Unread != nil && h.command != "" && !slices.Contains(mendableReasons, source.Reason):
-		steps = append(steps, problem.Run(problem.Publish, "after a skip"+repair, source.Unread.VerifyCommand()+fromTables))
+	case h.unread() != nil && h.command != "" && !slices.Contains(mendableReasons, source.Reason):
+		steps = append(steps, problem.Run(problem.Publish, "after a skip"+repair, h.unread().VerifyCommand()+fromTables))
 	case h.command == "" && !h.atStart && slices.Contains(unloggedReasons, source.Reason):
 		steps = append(steps, problem.Run(problem.Publish, "once the relay is ready"+repair,
 			"outbox-relay verify --loss unlogged"+fromTables))

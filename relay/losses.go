@@ -168,11 +168,12 @@ func (s *session) withUnaudited(l loss.Loss) loss.Loss {
 	return l
 }
 
-// widenUnread gives a halt the period, and so the id, of the possible loss that a skip would record.
+// widenUnread gives a halt the period, and so the id, of the possible loss that a skip would record. It leaves the
+// source's error alone: a retry may return the same one, while the status reads it through the previous halt.
 func (r *Relay) widenUnread(h *HaltError) {
 	e, ok := errors.AsType[*binlog.SourceError](h.Source)
 	if s := r.currentSession(); ok && e.Unread != nil && s != nil {
-		e.Unread = new(s.withUnaudited(*e.Unread))
+		h.widened = new(s.withUnaudited(*e.Unread))
 	}
 }
 

@@ -107,6 +107,33 @@ func TestALossOfBinlogsCoversTheRowsThatTheAuditHadNotReadBack(t *testing.T) {
 	}
 }
 
+// A source may return one error at each retry, so the wider period must not be written into it.
+func TestAHaltShowsTheUnauditedRowsAndLeavesTheSourcesErrorAlone(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		audited, read := time.Unix(800, 0), time.Unix(900, 0)
+		g.options.NewAuditor = func(json.RawMessage, relay.AuditHooks) relay.Auditor {
+			return laggingAuditor{through: audited}
+		}
+		g.start()
+		cause := &binlog.SourceError{
+			Reason: binlog.ReasonDiverged, Lost: set(t, uuid+":10"), Unread: &loss.Loss{Reason: loss.BinlogReset, From: read},
+		}
+		g.source.fails(cause)
+		after(2 * interval)
+		s := g.relay.Status()
+		if from := s.Problems[0].Rows.From; !from.Equal(audited) {
+			t.Errorf("the problem's period begins at %v, want %v", from, audited)
+		}
+		if want := "verify --since " + audited.UTC().Format(time.RFC3339); !strings.Contains(s.Halt.Remedy, want) {
+			t.Errorf("the remedy is %q, want it to have %q", s.Halt.Remedy, want)
+		}
+		if from := cause.Unread.From; !from.Equal(read) {
+			t.Errorf("the source's error now begins at %v, want %v", from, read)
+		}
+		g.mustStop()
+	})
+}
+
 func TestAPurgeDuringItsSnapshotStartsAnotherOnlyForNewerTransactions(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
 		_, b := withRows(g, false, "a")

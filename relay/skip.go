@@ -102,7 +102,7 @@ func planSkip(h *HaltError) skipPlan {
 	case errors.As(h.Source, &lost) && lost.stoodBy:
 		return skipPlan{effect: "publish everything in the binlogs again, once this instance is stopped"}
 	case errors.As(h.Source, &source) && !h.atStart:
-		return planSourceSkip(source).withUnread(source)
+		return planSourceSkip(source).withUnread(h.unread(), source.Reason)
 	}
 	return skipPlan{}
 }
@@ -137,13 +137,13 @@ func planSourceSkip(e *binlog.SourceError) skipPlan {
 }
 
 // withUnread adds the possible loss. Only GTIDs that were lost in a failover can be skipped without one.
-func (p skipPlan) withUnread(e *binlog.SourceError) skipPlan {
-	p.unread = e.Unread
+func (p skipPlan) withUnread(unread *loss.Loss, cause binlog.Reason) skipPlan {
+	p.unread = unread
 	switch {
 	case p.position == "", p.unread == nil && p.remove != nil:
 		return p
 	case p.unread == nil:
-		p.unread = &loss.Loss{Reason: loss.Skipped, Detail: fmt.Sprintf("%s was passed unread (%s)", p.position, e.Reason)}
+		p.unread = &loss.Loss{Reason: loss.Skipped, Detail: fmt.Sprintf("%s was passed unread (%s)", p.position, cause)}
 	case p.remove != nil:
 		p.effect += ", without any unread rows that its binlog lacks"
 	}
