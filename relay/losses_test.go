@@ -52,7 +52,8 @@ func TestAPossibleLossLastsUntilItIsDismissed(t *testing.T) {
 		id := g.wantLosses(loss.KafkaTruncated)[0].ID
 
 		g.place.with(func() { g.place.fail = errors.New("disk full") })
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		// This ends between two saves. One at the same instant could store the dismissal before it is repeated.
+		ctx, cancel := context.WithTimeout(t.Context(), interval+interval/2)
 		defer cancel()
 		if _, err := g.relay.Dismiss(ctx, id); err == nil || !strings.Contains(err.Error(), "disk full") {
 			t.Errorf("a dismissal that cannot be stored returns %v", err)
