@@ -11,7 +11,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
@@ -171,9 +170,9 @@ func (s *session) withUnaudited(l loss.Loss) loss.Loss {
 // widenUnread gives a halt the period, and so the id, of the possible loss that a skip would record. It leaves the
 // source's error alone: a retry may return the same one, while the status reads it through the previous halt.
 func (r *Relay) widenUnread(h *HaltError) {
-	e, ok := errors.AsType[*binlog.SourceError](h.Source)
-	if s := r.currentSession(); ok && e.Unread != nil && s != nil {
-		h.widened = new(s.withUnaudited(*e.Unread))
+	unread := h.unread()
+	if s := r.currentSession(); unread != nil && s != nil {
+		h.widened = new(s.withUnaudited(*unread))
 	}
 }
 
