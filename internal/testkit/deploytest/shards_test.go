@@ -4,7 +4,6 @@ import (
 	"flag"
 	"maps"
 	"net/http"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -96,16 +95,15 @@ func installReleased(t *testing.T, shards, spares int) *shardedRelease {
 		servers = append(servers, sandbox.RunMySQL(t, sandbox.MySQLOptions{}))
 	}
 	o := newOutbox(t, servers...)
-	dir := t.TempDir()
-	output(t, exec.Command("git", "-C", repository, "archive", "-o", dir+"/source.tar", released))
-	output(t, exec.Command("tar", "-C", dir, "-xf", dir+"/source.tar"))
+	dir, err := sandbox.ReleaseSource(t.Context(), released)
+	must(t, err)
 	r := &shardedRelease{
 		nodes: startCluster(t).addNodes(t, "orders"),
 		chart: dir + "/deploy/helm/outbox-relay", tag: released, addresses: map[string]string{},
 	}
 	if *allOperations {
-		output(t, exec.Command("go", "-C", dir, "build", "-trimpath", "-pgo=off", "./cmd/outbox-relay"))
-		r.binaries["outbox-relay:"+released] = dir + "/outbox-relay"
+		r.binaries["outbox-relay:"+released], err = sandbox.ReleaseBinary(t.Context(), released)
+		must(t, err)
 	}
 	r.must(t, http.MethodPost, core+"secrets", "metadata: {name: orders-mysql}\nstringData: {password: relay}")
 	r.load = startLoad(t, o)

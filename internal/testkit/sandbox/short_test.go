@@ -37,6 +37,9 @@ func TestShortSkipsAndLeavesTheCacheEmpty(t *testing.T) {
 		"GoBuild":         func(tb sandbox.TB) { sandbox.Require(tb, sandbox.GoBuild(ctx, os.DevNull, ".")) },
 		"Relay":           func(tb sandbox.TB) { sandbox.Require(tb, errorOf(sandbox.Relay(ctx, sandbox.Build{}))) },
 		"MySQLClient":     func(tb sandbox.TB) { sandbox.Require(tb, errorOf(sandbox.MySQLClient(ctx, "mysql"))) },
+		"ReleaseBinary": func(tb sandbox.TB) {
+			sandbox.Require(tb, errorOf(sandbox.ReleaseBinary(ctx, sandbox.LatestRelease)))
+		},
 		"StartMySQL": func(tb sandbox.TB) {
 			sandbox.Require(tb, errorOf(sandbox.StartMySQL(ctx, sandbox.MySQLOptions{})))
 		},

@@ -65,12 +65,7 @@ func runCampaign() (int, error) {
 	}
 	if *routine && !*soak {
 		c.draw = drawRoutine
-		dir, err := os.MkdirTemp("", "outbox-relay-release-")
-		if err != nil {
-			return exitHarness, err
-		}
-		defer os.RemoveAll(dir)
-		if b.release, err = releaseBinary(dir); err != nil {
+		if b.release, err = releaseBinary(context.Background()); err != nil {
 			return exitHarness, err
 		}
 	}

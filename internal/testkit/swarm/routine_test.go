@@ -16,7 +16,7 @@ import (
 func TestRoutineWorkPagesNobody(t *testing.T) {
 	current, err := sandbox.Relay(t.Context(), sandbox.Build{NoPGO: true})
 	sandbox.Require(t, err)
-	release, err := releaseBinary(t.TempDir())
+	release, err := releaseBinary(t.Context())
 	sandbox.Require(t, err)
 	sandbox.Program(t, "prometheus")
 	for _, seed := range []uint64{0, 3, 14} {
