@@ -162,9 +162,7 @@ func (s *system) relay() {
 
 // relayUntilMarked runs the relay until no row is pending.
 func (s *system) relayUntilMarked() {
-	cmd := s.command("run")
-	cmd.Stderr = s.Output()
-	defer sandbox.RunProcess(s, cmd).Stop(s.Context())
+	defer sandbox.RunDaemon(s, s.command("run")).Stop(s.Context())
 	ctx, cancel := context.WithTimeout(s.Context(), 3*time.Minute)
 	defer cancel()
 	s.must(sandbox.Poll(ctx, func() (done bool, err error) {

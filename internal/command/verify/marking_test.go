@@ -52,9 +52,7 @@ func TestARepairMarksNoRowThatKafkaRejects(t *testing.T) {
 func TestTheAuditsRepairMarksItsRows(t *testing.T) {
 	t.Parallel()
 	s := retaining(t, setup{top: "audit: {enabled: true, delay: 1s, on_missing: repair}"})
-	cmd := s.command("run")
-	cmd.Stderr = s.Output()
-	defer sandbox.RunProcess(s, cmd).Stop(s.Context())
+	defer sandbox.RunDaemon(s, s.command("run")).Stop(s.Context())
 	s.insert(1, "a")
 	sandbox.Eventually(t, "the first row is marked", func() bool { return s.statusList() == "PUBLISHED" })
 	s.insertUnlogged(2, "b")
@@ -98,9 +96,7 @@ func TestANewConditionLeavesNoPublishedRowBehind(t *testing.T) {
 		t.Errorf("check warns:\n%s", out)
 	}
 
-	cmd := s.command("run")
-	cmd.Stderr = s.Output()
-	defer sandbox.RunProcess(s, cmd).Stop(s.Context())
+	defer sandbox.RunDaemon(s, s.command("run")).Stop(s.Context())
 	sandbox.Eventually(t, "only the ignored row is left", func() bool { return s.statusList() == "PENDING" })
 }
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -79,53 +78,27 @@ func freeAddress() (sandbox.Endpoint, error) {
 }
 
 // start starts the relay and waits until /readyz returns 200.
-func (d *daemon) start(ctx context.Context) (*sandbox.Process, error) {
-	relay, err := sandbox.StartProcess("the relay", exec.Command(d.binary, "run", "--config", d.config()), d.log())
+func (d *daemon) start(ctx context.Context) (*sandbox.Daemon, error) {
+	relay, err := sandbox.StartDaemon(exec.Command(d.binary, "run", "--config", d.config()), d.log())
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	err = relay.Await(ctx, func(ctx context.Context) error {
-		code, body, err := d.address.Get(ctx, "/readyz")
-		if err == nil && code != http.StatusOK {
-			return fmt.Errorf("/readyz returned %d: %s", code, body)
-		}
-		return err
-	})
-	if err != nil {
+	if err := relay.AwaitResponse(ctx, "/readyz"); err != nil {
 		relay.Kill()
 		return nil, err
 	}
 	return relay, nil
 }
 
-// stop sends SIGTERM to a running relay, which must exit with code 0 within 10 s. It returns how long that took.
-func (d *daemon) stop(relay *sandbox.Process) (time.Duration, error) {
-	if !relay.Running() {
-		return 0, d.ended(relay)
-	}
+// stopRelay sends SIGTERM to a running relay, which must exit with code 0 within 10 s. It returns how long that took.
+func stopRelay(relay *sandbox.Daemon) (time.Duration, error) {
 	begun := time.Now()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	if err := errors.Join(relay.Stop(ctx), relay.Wait()); err != nil {
-		return 0, fmt.Errorf("stopping the relay: %w; the end of its log:\n%s", err, d.logTail())
-	}
-	return time.Since(begun), nil
-}
-
-// ended describes a relay that has exited by itself.
-func (d *daemon) ended(relay *sandbox.Process) error {
-	return fmt.Errorf("the relay ended (%v); the end of its log:\n%s", relay.Cmd.ProcessState, d.logTail())
-}
-
-func (d *daemon) logTail() string {
-	text, err := os.ReadFile(d.log())
-	if err != nil {
-		return err.Error()
-	}
-	lines := strings.Split(strings.TrimRight(string(text), "\n"), "\n")
-	return strings.Join(lines[max(0, len(lines)-20):], "\n")
+	err := relay.StopCleanly(ctx)
+	return time.Since(begun), err
 }
 
 // status is the part of /status that the demo needs or shows, with the names that the relay gives.

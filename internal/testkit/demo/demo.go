@@ -59,7 +59,7 @@ type play struct {
 	*demo
 	servers *cluster
 	daemon  *daemon
-	relay   *sandbox.Process
+	relay   *sandbox.Daemon
 	tape    *tape
 	shop    *shop
 }
@@ -174,7 +174,7 @@ func (p *play) awaitAll(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-p.relay.Exited():
-			return p.daemon.ended(p.relay)
+			return p.relay.Ended()
 		case <-late:
 			p.screen.note("%s", p.screen.paint(red, fmt.Sprintf("%d of %d rows have not arrived after %v", int(p.shop.rows.Load())-distinct, p.shop.rows.Load(), patience)))
 			return nil
@@ -218,7 +218,7 @@ func (p *play) settle(ctx context.Context) (kept bool, err error) {
 		case <-p.relay.Exited():
 		}
 	}
-	took, err := p.daemon.stop(p.relay)
+	took, err := stopRelay(p.relay)
 	if err != nil {
 		return kept, err
 	}

@@ -88,7 +88,7 @@ func runStack(ctx context.Context, s *screen, binary string) (err error) {
 		if _, err := relay.WaitExit(ctx); err != nil {
 			return err
 		}
-		return d.ended(relay)
+		return relay.Ended()
 	})
 	return group.Wait()
 }

@@ -68,7 +68,7 @@ func (n *nodes) sync(t *testing.T, p pod) {
 	case c == nil:
 		n.start(t, p)
 	case !c.Running():
-		t.Fatalf("%s exited with %d:\n%s", p.Metadata.Name, c.ExitCode(), c.log.String())
+		t.Fatalf("%s exited with %d:\n%s", p.Metadata.Name, c.ExitCode(), c.Log())
 	default:
 		n.reportProbe(t, c)
 	}

@@ -16,22 +16,18 @@ import (
 
 // instance is a running relay with several sources.
 type instance struct {
-	*sandbox.Process
+	*sandbox.Daemon
 	url, probePath string
-	log            sandbox.Buffer
 }
 
 func startInstance(t *testing.T, cmd *exec.Cmd, probePath string) *instance {
 	addr := sandbox.ReserveAddr(t)
-	in := &instance{url: "http://" + addr, probePath: probePath}
 	cmd.Dir = t.TempDir()
 	cmd.Env = append(cmd.Env, "OUTBOX_RELAY__HTTP__ADDRESS="+addr)
-	cmd.Stderr = &in.log
-	in.Process = sandbox.RunProcess(t, cmd)
+	in := &instance{Daemon: sandbox.RunDaemon(t, cmd), url: "http://" + addr, probePath: probePath}
 	t.Cleanup(func() {
 		if t.Failed() && in.Running() {
-			log := in.log.String()
-			t.Logf("probe: %v\n%s", in.probe(), log[max(0, len(log)-3000):])
+			t.Logf("probe: %v", in.probe())
 		}
 	})
 	return in
@@ -218,12 +214,12 @@ func TestRulesReloadWhileAShardIsDown(t *testing.T) {
 	must(t, s.servers[0].Kill())
 	sandbox.Eventually(t, "the outage", func() bool { return !in.sources(t)[0].Ready })
 	reload := func(settings string) (refusal string) {
-		before := len(in.log.String())
+		before := len(in.Log())
 		write(t, config, replace(t, s.config, s.table, s.table+", "+settings))
 		in.Signal(syscall.SIGHUP)
 		result := regexp.MustCompile(`configuration reloaded|(reload failed.*)\n`)
-		sandbox.Eventually(t, "the reload", func() bool { return result.MatchString(in.log.String()[before:]) })
-		return result.FindStringSubmatch(in.log.String()[before:])[1]
+		sandbox.Eventually(t, "the reload", func() bool { return result.MatchString(in.Log()[before:]) })
+		return result.FindStringSubmatch(in.Log()[before:])[1]
 	}
 	s.topic += ".new"
 	must(t, s.kafka.CreateTopic(t.Context(), s.topic, 1, 0, nil))

@@ -114,7 +114,7 @@ func (c *crew) stop(ctx context.Context, i int) error {
 	c.mu.Lock()
 	c.stops++
 	c.mu.Unlock()
-	return r.stopCleanly(ctx)
+	return r.stopInTime(ctx)
 }
 
 // ends is how often a relay was ended, and so how often a partition may be replayed.

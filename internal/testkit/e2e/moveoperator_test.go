@@ -26,7 +26,7 @@ type moveOperator struct {
 
 	t      *testing.T
 	binary string
-	relay  *sandbox.Process
+	relay  *sandbox.Daemon
 	load   *e2e.Running
 	env    []string          // for the shell
 	path   []string          // its folders of programs
@@ -60,11 +60,6 @@ func prepareMoveOperator(t *testing.T, o e2e.SiteOptions) *moveOperator {
 		"systemctl restart":           func() { m.stop(); m.start() },
 		"# Dismiss the possible loss": m.dismiss,
 	}
-	t.Cleanup(func() {
-		if log, _ := os.ReadFile(filepath.Join(m.Dir, "log")); t.Failed() {
-			t.Logf("the relay's log:\n%s", log)
-		}
-	})
 	return m
 }
 
@@ -141,18 +136,11 @@ func (m *moveOperator) status() (s relay.Status) {
 }
 
 func (m *moveOperator) start() {
-	var err error
-	m.relay, err = sandbox.StartProcess("the relay", m.command(m.binary, "run"), filepath.Join(m.Dir, "log"))
-	sandbox.Require(m.t, err)
-	m.t.Cleanup(m.relay.Kill)
+	m.relay = sandbox.RunDaemon(m.t, m.command(m.binary, "run"))
 	m.await("the relay is ready", func() bool { return m.status().Ready })
 }
 
-func (m *moveOperator) stop() {
-	if err := m.relay.Stop(testContext(m.t)); err != nil || m.relay.ExitCode() != 0 {
-		m.t.Fatalf("the relay stopped with code %d: %v", m.relay.ExitCode(), err)
-	}
-}
+func (m *moveOperator) stop() { sandbox.Require(m.t, m.relay.StopCleanly(testContext(m.t))) }
 
 func (m *moveOperator) dismiss() {
 	m.awaitPublished()

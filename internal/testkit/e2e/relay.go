@@ -1,18 +1,14 @@
 package e2e
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/go-sql-driver/mysql"
@@ -52,8 +48,7 @@ type RelayOptions struct {
 
 // Relay is a relay process. Its methods may be called from several goroutines.
 type Relay struct {
-	*sandbox.Process
-	log        string
+	*sandbox.Daemon
 	config     string // path
 	checkpoint string
 	name       string
@@ -93,12 +88,13 @@ func (r *Relay) start(binary, path, config string, o RelayOptions) error {
 	if err := os.WriteFile(path+".yaml", []byte(config), 0o600); err != nil {
 		return err
 	}
-	r.config, r.log = path+".yaml", path+".log"
+	r.config = path + ".yaml"
+	log := path + ".log"
 	var heading []byte
 	if len(o.Args) > 0 {
 		heading = fmt.Appendln(nil, "started with", strings.Join(o.Args, " "))
 	}
-	if err := os.WriteFile(r.log, heading, 0o600); err != nil {
+	if err := os.WriteFile(log, heading, 0o600); err != nil {
 		return err
 	}
 	cmd := exec.Command(binary, append([]string{"run", "--config", r.config}, o.Args...)...)
@@ -107,7 +103,7 @@ func (r *Relay) start(binary, path, config string, o RelayOptions) error {
 		cmd.Env = append(cmd.Env, "OUTBOX_RELAY_FAILPOINT="+o.Failpoint)
 	}
 	var err error
-	r.Process, err = sandbox.StartProcess("the relay", cmd, r.log)
+	r.Daemon, err = sandbox.StartDaemon(cmd, log)
 	return err
 }
 
@@ -156,7 +152,9 @@ func (s *Site) config(o RelayOptions) string {
 	if len(addresses) == 0 {
 		addresses = []string{o.Source}
 	}
-	fmt.Fprintf(&b, "name: %s\nsource: {address: [\"%s\"], user: %s, password: relay, start: %q, heartbeat: 1s%s}\ntables:\n", s.Name, strings.Join(addresses, `", "`), s.Database(), s.First, s.o.SourceConfig)
+	fmt.Fprintf(&b, "name: %s\n", s.Name)
+	fmt.Fprintf(&b, "source: {address: [\"%s\"], user: %s, password: relay, start: %q, heartbeat: 1s%s}\ntables:\n",
+		strings.Join(addresses, `", "`), s.Database(), s.First, s.o.SourceConfig)
 	database := s.Database()
 	rule := func(table, topic, more string) {
 		fmt.Fprintf(&b, "  - {table: %s.%s, preset: outbox, topic: %q%s%s}\n",
@@ -200,28 +198,16 @@ func (r *Relay) Stop(ctx context.Context) (code int, took time.Duration, err err
 // stopTime bounds an orderly stop, whose own limits are far below.
 const stopTime = 2 * time.Minute
 
-// stopCleanly is Stop that demands exit code 0.
-func (r *Relay) stopCleanly(ctx context.Context) error {
+// stopInTime is StopCleanly within stopTime.
+func (r *Relay) stopInTime(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTime)
 	defer cancel()
-	code, took, err := r.Stop(ctx)
-	if err == nil && code != 0 {
-		return fmt.Errorf("a relay stopped with code %d after %v; the end of its log:\n%s", code, took, r.LogTail(20))
-	}
-	return err
+	return r.StopCleanly(ctx)
 }
-
-// Freeze stops the process (SIGSTOP) as a paused virtual machine is; Thaw lets it go on.
-func (r *Relay) Freeze() { r.Signal(syscall.SIGSTOP) }
-
-// Thaw ends Freeze.
-func (r *Relay) Thaw() { r.Signal(syscall.SIGCONT) }
-
-func (r *Relay) endpoint() sandbox.Endpoint { return sandbox.FindEndpoint(r.Log()) }
 
 // HTTPAddr returns the host:port of the relay's HTTP server, or sandbox.ErrNoEndpoint.
 func (r *Relay) HTTPAddr() (string, error) {
-	address := r.endpoint()
+	address := r.Endpoint()
 	if address == "" {
 		return "", sandbox.ErrNoEndpoint
 	}
@@ -231,69 +217,36 @@ func (r *Relay) HTTPAddr() (string, error) {
 // Status asks the relay for its status.
 func (r *Relay) Status(ctx context.Context) (relay.Status, error) {
 	var st relay.Status
-	err := r.endpoint().Status(ctx, &st)
+	err := r.Endpoint().Status(ctx, &st)
 	return st, err
 }
 
 // Overview asks a relay with several sources for its status.
 func (r *Relay) Overview(ctx context.Context) (v relay.Overview, err error) {
-	err = r.endpoint().Status(ctx, &v)
+	err = r.Endpoint().Status(ctx, &v)
 	return v, err
 }
 
 // WaitOverview polls the status of a relay with several sources until ok. It fails when the relay ends.
 func (r *Relay) WaitOverview(ctx context.Context, what string, ok func(relay.Overview) bool) error {
-	return waitStatus(ctx, r, what, ok)
-}
-
-// Metric asks the relay for one metric, by its name and labels as the relay writes them.
-func (r *Relay) Metric(ctx context.Context, name string) (float64, error) {
-	_, body, err := r.endpoint().Get(ctx, "/metrics")
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(body)) {
-		if value, ok := strings.CutPrefix(line, name+" "); ok {
-			return strconv.ParseFloat(strings.TrimSpace(value), 64)
-		}
-	}
-	return 0, fmt.Errorf("the relay has no metric %s", name)
+	_, err := sandbox.AwaitStatus(ctx, r.Daemon, what, ok)
+	return err
 }
 
 // Control posts to a path as outbox-relay pause and resume do, and gives the answer.
 func (r *Relay) Control(ctx context.Context, path string) (code int, text string, err error) {
-	code, body, err := r.endpoint().Do(ctx, http.MethodPost, path, http.Header{httpd.ControlHeader: {"1"}})
+	code, body, err := r.Endpoint().Do(ctx, http.MethodPost, path, http.Header{httpd.ControlHeader: {"1"}})
 	return code, strings.TrimSpace(string(body)), err
 }
 
 // WaitStatus polls the status, which has no event to wait on, until ok. It fails when the relay ends.
 func (r *Relay) WaitStatus(ctx context.Context, what string, ok func(relay.Status) bool) error {
-	return waitStatus(ctx, r, what, ok)
+	_, err := sandbox.AwaitStatus(ctx, r.Daemon, what, ok)
+	return err
 }
 
-func waitStatus[S relay.Status | relay.Overview](ctx context.Context, r *Relay, what string, ok func(S) bool) error {
-	var last S
-	err := sandbox.Poll(ctx, func() (bool, error) {
-		if !r.Running() {
-			return false, fmt.Errorf("the relay ended with code %d", r.ExitCode())
-		}
-		var st S
-		err := r.endpoint().Status(ctx, &st)
-		if err != nil {
-			return false, nil
-		}
-		last = st
-		return ok(st), nil
-	})
-	if err != nil {
-		text, _ := json.Marshal(last)
-		return fmt.Errorf("waiting until %s: %w; the last status was %s", what, err, text)
-	}
-	return nil
-}
-
-// WaitCheckpoint waits until the stored checkpoint contains the set. It reads the file, as a restart would. Of a topic, which is long to read, it
-// asks the relay first.
+// WaitCheckpoint waits until the stored checkpoint contains the set. It reads the file, as a restart would. A topic
+// takes long to read, so with that store it asks the relay first.
 func (r *Relay) WaitCheckpoint(ctx context.Context, set *gtid.Set) error {
 	if len(r.brokers) > 0 {
 		err := r.WaitStatus(ctx, "the checkpoint contains "+set.String(), func(s relay.Status) bool {
@@ -328,44 +281,21 @@ func (r *Relay) WaitCheckpoint(ctx context.Context, set *gtid.Set) error {
 // Checkpoint reads the relay's checkpoint as a restart would.
 func (r *Relay) Checkpoint() (*checkpoint.Checkpoint, error) {
 	if len(r.brokers) > 0 {
-		o := kafkastore.Options{Name: r.name, Topic: "outbox-relay." + r.name + ".checkpoint", Brokers: r.brokers, Timeout: 5 * time.Second}
+		o := kafkastore.Options{
+			Name: r.name, Topic: "outbox-relay." + r.name + ".checkpoint", Brokers: r.brokers, Timeout: 5 * time.Second,
+		}
 		return kafkastore.Read(context.Background(), o)
 	}
 	if r.source == "" {
 		return filestore.Read(r.checkpoint, r.name)
 	}
 	s, err := mysqlstore.Open(mysqlstore.Options{
-		Name: r.name, Schema: "outbox_relay", Table: "checkpoints", Addresses: []string{r.source}, User: r.user, Program: "e2e",
-		Password: func(context.Context) (string, error) { return "relay", nil },
+		Name: r.name, Schema: "outbox_relay", Table: "checkpoints", Addresses: []string{r.source}, User: r.user,
+		Program: "e2e", Password: func(context.Context) (string, error) { return "relay", nil },
 	})
 	if err != nil {
 		return nil, err
 	}
 	defer s.Close()
 	return s.Load(context.Background())
-}
-
-// Log is all that the process has written.
-func (r *Relay) Log() string {
-	b, _ := os.ReadFile(r.log) // no log reads as an empty one
-	return string(b)
-}
-
-// LogTail gives the last lines of the log.
-func (r *Relay) LogTail(lines int) string {
-	all := strings.Split(strings.TrimRight(r.Log(), "\n"), "\n")
-	return strings.Join(all[max(0, len(all)-lines):], "\n")
-}
-
-var crashMarks = [][]byte{[]byte("WARNING: DATA RACE"), []byte("panic: "), []byte("fatal error: "), []byte("[signal SIG")}
-
-// Check looks for data races and panics in the log.
-func (r *Relay) Check() error {
-	log := []byte(r.Log())
-	for _, mark := range crashMarks {
-		if i := bytes.Index(log, mark); i >= 0 {
-			return fmt.Errorf("the relay's log has %q:\n%s", mark, log[i:min(len(log), i+4000)])
-		}
-	}
-	return nil
 }

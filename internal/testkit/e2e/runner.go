@@ -130,7 +130,7 @@ func (r *runner) finish(ctx context.Context, drain, verify func(context.Context)
 	case r.crew != nil:
 		err = r.crew.stopAll(ctx)
 	case r.relay != nil:
-		err = r.relay.stopCleanly(ctx)
+		err = r.relay.stopInTime(ctx)
 	}
 	if err == nil {
 		err = verify(ctx)

@@ -92,7 +92,7 @@ func RunShards(ctx context.Context, o ShardsRun) (res *ShardsResult, err error) 
 	if res.RSS, err = sandbox.PeakMemory(r.Pid()); err != nil {
 		return nil, err
 	}
-	stopTook, err := timed(func() error { return r.stopCleanly(ctx) })
+	stopTook, err := timed(func() error { return r.stopInTime(ctx) })
 	if err != nil {
 		return nil, err
 	}

@@ -160,7 +160,7 @@ func (c *xaCampaign) stopRelay(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.relay.stopCleanly(ctx); err != nil {
+	if err := c.relay.stopInTime(ctx); err != nil {
 		return err
 	}
 	return c.startRelay(ctx)

@@ -7,10 +7,10 @@
 // A missing tool is a *MissingError. The servers end with the process that started them,
 // however it ends. The package does not configure the relay.
 //
-// Tests and test programs also use it to build the relay (Relay), to start any long-running
-// program (StartProcess, RunProcess), to wait for a state (Poll, Within, Eventually) and
-// to bound a time (Stopwatch). FindEndpoint finds a relay's HTTP address in its log, and
-// Endpoint.Status reads its status.
+// Tests and test programs also use it to build the relay (Relay, ReleaseBinary), to start any
+// long-running program (StartProcess, RunProcess), to wait for a state (Poll, Within,
+// Eventually) and to bound a time (Stopwatch). A Daemon (StartDaemon, RunDaemon) is a running
+// relay, with its log, status and metrics.
 //
 // For tests (tb is a *testing.T, B or F; any fault is tb.Fatalf):
 //

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -107,17 +108,23 @@ func (p *Process) WaitExit(ctx context.Context) (int, error) {
 func (p *Process) ExitCode() int { return p.Cmd.ProcessState.ExitCode() }
 
 // output returns what this run has written to its log, at most the last MiB.
-func (p *Process) output() string {
+func (p *Process) output() string { return p.readLog(1 << 20) }
+
+const noLimit = math.MaxInt64
+
+// readLog returns what this run has written to its log, at most the last limit bytes.
+func (p *Process) readLog(limit int64) string {
 	f, err := os.Open(p.log)
 	if err != nil {
 		return ""
 	}
 	defer f.Close()
-	from := p.logFrom
-	if info, err := f.Stat(); err == nil {
-		from = max(from, info.Size()-1<<20)
+	info, err := f.Stat()
+	if err != nil {
+		return ""
 	}
-	b, _ := io.ReadAll(io.NewSectionReader(f, from, 1<<20))
+	from := max(p.logFrom, info.Size()-limit)
+	b, _ := io.ReadAll(io.NewSectionReader(f, from, info.Size()-from))
 	return string(b)
 }
 

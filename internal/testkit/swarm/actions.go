@@ -113,9 +113,9 @@ var catalog = []action{
 
 func kill(r *run) {
 	for _, in := range r.instances {
-		if in.Process != nil {
+		if in.Daemon != nil {
 			in.Kill()
-			in.Process, r.interrupted, r.stopped = nil, true, time.Now()
+			in.Daemon, r.interrupted, r.stopped = nil, true, time.Now()
 		}
 	}
 }

@@ -65,40 +65,34 @@ func (st status) listedFix() string {
 
 // instance is a relay that can be started many times.
 type instance struct {
-	*sandbox.Process // nil while it is meant to be stopped
+	*sandbox.Daemon // nil while it is meant to be stopped
 
 	dir, name string
 	starts    int
 	started   time.Time
-	address   sandbox.Endpoint // of its HTTP server; empty until the log has it
-	tables    []string         // that the process has rules for
+	tables    []string // that the process has rules for
 }
 
-func (in *instance) running() bool { return in.Process != nil && in.Running() }
+func (in *instance) running() bool { return in.Daemon != nil && in.Running() }
 
 func (in *instance) logFile() string {
 	return filepath.Join(in.dir, fmt.Sprintf("%s-%d.log", in.name, in.starts))
-}
-
-func (in *instance) log() string {
-	text, _ := os.ReadFile(in.logFile()) // none before the first start
-	return string(text)
 }
 
 // command returns a shell command as an operator would run it on the instance's host.
 func (in *instance) command(ctx context.Context, line string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "sh", "-c", "exec "+line)
 	cmd.Dir, cmd.Env = in.dir, []string{"PATH=" + in.dir, "GOMAXPROCS=2"}
-	if in.running() && in.address != "" {
-		cmd.Env = append(cmd.Env, "OUTBOX_RELAY__HTTP__ADDRESS="+string(in.address))
+	if address := in.endpoint(); address != "" {
+		cmd.Env = append(cmd.Env, "OUTBOX_RELAY__HTTP__ADDRESS="+string(address))
 	}
 	return cmd
 }
 
 func (in *instance) start(tables []string) {
 	in.starts++
-	in.address, in.tables, in.started = "", tables, time.Now()
-	in.Process = get(sandbox.StartProcess("the relay", in.command(context.Background(), "outbox-relay run"), in.logFile()))
+	in.tables, in.started = tables, time.Now()
+	in.Daemon = get(sandbox.StartDaemon(in.command(context.Background(), "outbox-relay run"), in.logFile()))
 }
 
 // endpoint is empty while the relay does not listen.
@@ -106,10 +100,7 @@ func (in *instance) endpoint() sandbox.Endpoint {
 	if !in.running() {
 		return ""
 	}
-	if in.address == "" {
-		in.address = sandbox.FindEndpoint(in.log())
-	}
-	return in.address
+	return in.Endpoint()
 }
 
 func (in *instance) status(ctx context.Context) (st status) {

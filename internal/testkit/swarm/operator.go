@@ -151,9 +151,8 @@ func (r *run) supervise(in *instance, earlier int) (exits int) {
 	if in.running() {
 		return 0
 	}
-	if in.Process != nil {
-		lines := strings.Split(strings.TrimSpace(in.log()), "\n")
-		last := fmt.Sprintf("exit code %d: %s", in.ExitCode(), lines[len(lines)-1])
+	if in.Daemon != nil {
+		last := fmt.Sprintf("exit code %d: %s", in.ExitCode(), in.LogTail(1))
 		if r.note("%s: %s", in.name, last); earlier >= maxTries {
 			panic(fault{r.blame("the relay keeps exiting"), last})
 		}

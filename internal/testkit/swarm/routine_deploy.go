@@ -62,7 +62,7 @@ func (e *episode) startInstance() {
 	e.starts++
 	address := e.prometheus.targets[e.starts%len(e.prometheus.targets)]
 	in := &instance{dir: e.dir, name: fmt.Sprintf("relay%02d", e.starts), starts: 1}
-	in.Process = get(sandbox.StartProcess(in.name, e.command("run --set http.address="+address), in.logFile()))
+	in.Daemon = get(sandbox.StartDaemon(e.command("run --set http.address="+address), in.logFile()))
 	e.Cleanup(in.Kill)
 	e.instances = append(e.instances, in)
 	e.await("a new instance", func() string {

@@ -81,7 +81,7 @@ var alarmLine = regexp.MustCompile(` msg=(halted |"rows may be missing from Kafk
 
 // inspectLog finds a halt or a possible loss that came and went between two looks.
 func (e *episode) inspectLog(in *instance) {
-	if line := alarmLine.FindString(in.log()); line != "" {
+	if line := alarmLine.FindString(in.Log()); line != "" {
 		e.fail("the log has a halt or a possible loss", in.name+":"+line)
 	}
 }

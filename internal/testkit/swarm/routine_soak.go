@@ -125,7 +125,7 @@ func (e *episode) sample(in *instance, db *sql.DB, used *peaks) {
 // scrape returns the resources that are in the metrics.
 func (e *episode) scrape(in *instance) map[resource]float64 {
 	values := map[resource]float64{}
-	_, metrics, _ := in.address.Get(e.ctx, "/metrics")
+	_, metrics, _ := in.endpoint().Get(e.ctx, "/metrics")
 	for line := range strings.Lines(string(metrics)) {
 		name, text, _ := strings.Cut(strings.TrimSpace(line), " ")
 		value, err := strconv.ParseFloat(text, 64)

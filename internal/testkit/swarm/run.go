@@ -236,7 +236,7 @@ func (r *run) readRecords() {
 // tearDown leaves the servers fit for the next run.
 func (r *run) tearDown() {
 	for _, in := range r.instances {
-		if in.Process != nil {
+		if in.Daemon != nil {
 			in.Kill()
 		}
 	}
@@ -348,9 +348,9 @@ func (r *run) active() *instance {
 // stop ends instances with SIGTERM. The next settle starts them again.
 func (r *run) stop(instances ...*instance) {
 	for _, in := range instances {
-		if in != nil && in.Process != nil {
+		if in != nil && in.Daemon != nil {
 			must(in.Stop(r.ctx))
-			in.Process, r.interrupted, r.stopped = nil, true, time.Now()
+			in.Daemon, r.interrupted, r.stopped = nil, true, time.Now()
 		}
 	}
 }
