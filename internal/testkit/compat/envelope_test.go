@@ -26,7 +26,7 @@ import (
 // have no format version, so a build that cannot read them would drop them without an error.
 func TestTheEnvelopeSurvivesAnUpgradeAndARollback(t *testing.T) {
 	t.Parallel()
-	eachDirection(t, latest, func(t *testing.T, from, to *build) {
+	eachDirection(t, fourth, func(t *testing.T, from, to *build) {
 		for _, kind := range stores {
 			t.Run(kind, func(t *testing.T) {
 				t.Parallel()
@@ -73,18 +73,12 @@ func TestAStoredRuleHistoryOpensWhole(t *testing.T) {
 	must(t, err)
 	c, err := checkpoint.Unmarshal(stored, "orders")
 	must(t, err)
-	packed, err := base64.StdEncoding.DecodeString(c.RuleHistory)
-	must(t, err)
-	reader, err := zlib.NewReader(bytes.NewReader(packed))
-	must(t, err)
-	text, err := io.ReadAll(reader)
-	must(t, err)
 	var want struct {
 		Rules   json.RawMessage
 		Periods []struct{ End json.RawMessage }
 		Starts  json.RawMessage
 	}
-	must(t, json.Unmarshal(text, &want))
+	must(t, json.Unmarshal(unpackHistory(t, c), &want))
 
 	got := periods(t, c)
 	wantSame(t, "the rules", append(got[0].Rules, got[1].Rules...), want.Rules)
@@ -94,7 +88,7 @@ func TestAStoredRuleHistoryOpensWhole(t *testing.T) {
 
 func TestUpdatedRowsAreReportedAsBefore(t *testing.T) {
 	t.Parallel()
-	wantKept(t, since(t, latest), 15, func(b *build, facts surface) {
+	wantKept(t, since(t, fourth), 15, func(b *build, facts surface) {
 		s := newMarkingSite(t, "binlog")
 		s.insert(`('a', 'Placed', '1')`)
 		address, stop := s.start(b)
@@ -158,6 +152,18 @@ func (s *site) loadCheckpoint(store string) *checkpoint.Checkpoint {
 	c, err := opened.Load(s.t.Context())
 	must(s.t, err)
 	return c
+}
+
+// unpackHistory returns the JSON of a checkpoint's rule history, without the help of package rulehistory.
+func unpackHistory(t *testing.T, c *checkpoint.Checkpoint) []byte {
+	t.Helper()
+	packed, err := base64.StdEncoding.DecodeString(c.RuleHistory)
+	must(t, err)
+	reader, err := zlib.NewReader(bytes.NewReader(packed))
+	must(t, err)
+	text, err := io.ReadAll(reader)
+	must(t, err)
+	return text
 }
 
 // periods returns the two periods that fillEnvelope has made.

@@ -6,10 +6,10 @@ import (
 	"flag"
 	"fmt"
 	"maps"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -26,68 +26,71 @@ var (
 	// second has no audit, stalls or possible losses.
 	second = &build{name: "cc894eb"}
 	// third has no rule history or updated rows.
-	third   = &build{name: "41f3059"}
-	latest  = &build{name: "99215fc"}
-	history = []*build{first, second, third, latest}
+	third = &build{name: "41f3059"}
+	// fourth does not follow renames, and stores no skipped rows, incidents or topic ids.
+	fourth  = &build{name: "99215fc"}
+	latest  = &build{name: sandbox.LatestRelease}
+	history = []*build{first, second, third, fourth, latest}
 	current = &build{name: "current", dir: "../../.."}
 
 	// releases are those of history that this run builds and tests.
-	releases    = history
-	onlyRelease = flag.String("release", "", "test only the release with this commit, such as "+latest.name)
+	releases = history
 )
 
 func TestMain(m *testing.M) {
+	flag.Func("release", "test only these releases: commits, first or latest, separated by commas", chooseReleases)
 	flag.Parse()
 	if testing.Short() {
 		fmt.Println("skipped:", sandbox.ErrShort)
 		return
 	}
-	if *onlyRelease != "" {
-		i := slices.IndexFunc(history, func(b *build) bool { return b.name == *onlyRelease })
-		if i < 0 {
-			fmt.Fprintf(os.Stderr, "%q is not a release; the latest is %s\n", *onlyRelease, latest.name)
-			os.Exit(2)
-		}
-		releases = history[i : i+1]
-	}
-	dir, err := os.MkdirTemp("", "outbox-relay-compat-")
-	if err == nil {
-		defer os.RemoveAll(dir)
-		err = prepare(dir)
-	}
-	if err != nil {
+	if err := prepare(context.Background()); err != nil {
 		panic(err)
 	}
 	m.Run()
 }
 
-func prepare(dir string) (err error) {
-	if current.binary, err = sandbox.Relay(context.Background(), sandbox.Build{NoPGO: true}); err != nil {
+func chooseReleases(list string) error {
+	named := map[string]*build{"first": first, "latest": latest}
+	for _, b := range history {
+		named[b.name] = b
+	}
+	chosen := map[*build]bool{}
+	for name := range strings.SplitSeq(list, ",") {
+		if named[name] == nil {
+			return fmt.Errorf("%q is not a release; choose from %q", name, slices.Sorted(maps.Keys(named)))
+		}
+		chosen[named[name]] = true
+	}
+	releases = slices.DeleteFunc(slices.Clone(history), func(b *build) bool { return !chosen[b] })
+	return nil
+}
+
+func prepare(ctx context.Context) (err error) {
+	if current.binary, err = sandbox.Relay(ctx, sandbox.Build{NoPGO: true}); err != nil {
 		return err
 	}
-	var steps [][]string
 	for _, b := range releases {
-		b.dir = filepath.Join(dir, b.name+"-source")
-		steps = append(steps,
-			[]string{current.dir, "git", "archive", "--prefix=" + b.name + "-source/", "-o", b.dir + ".tar", b.name},
-			[]string{dir, "tar", "-xf", b.dir + ".tar"})
-		b.binary = filepath.Join(dir, b.name)
-		steps = append(steps,
-			[]string{b.dir, "go", "build", "-trimpath", "-pgo=off", "-ldflags=-w", "-o", b.binary, "./cmd/outbox-relay"})
-	}
-	for _, step := range steps {
-		if _, err := output(step[0], step[1], step[2:]...); err != nil {
+		if b.dir, err = sandbox.ReleaseSource(ctx, b.name); err != nil {
+			return err
+		}
+		if b.binary, err = sandbox.ReleaseBinary(ctx, b.name); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// atLeast reports whether b is oldest or a later build.
+func (b *build) atLeast(oldest *build) bool {
+	return b == current || slices.Index(history, b) >= slices.Index(history, oldest)
+}
+
 // since returns the releases of this run from oldest on. It skips the test if there is none.
 func since(t *testing.T, oldest *build) []*build {
 	t.Helper()
 	for i, b := range releases {
-		if slices.Index(history, b) >= slices.Index(history, oldest) {
+		if b.atLeast(oldest) {
 			return slices.Clone(releases[i:])
 		}
 	}
@@ -154,12 +157,9 @@ func run(t *testing.T, dir, program string, args ...string) string {
 // runProgram builds a program of testdata with the packages of b, and returns its output.
 func runProgram(t *testing.T, b *build, program string, args ...string) string {
 	t.Helper()
-	dir, path := "", "./testdata/"+program
-	if b != current { // in testdata, the program is no package of the release for the other tests
-		dir = b.dir
-		must(t, os.CopyFS(filepath.Join(dir, path), os.DirFS(path)))
-	}
-	return run(t, dir, "go", append([]string{"run", "-trimpath", path}, args...)...)
+	file, err := filepath.Abs(filepath.Join("testdata", program, "main.go"))
+	must(t, err)
+	return run(t, b.dir, "go", append([]string{"run", "-trimpath", file}, args...)...)
 }
 
 func must(t *testing.T, err error) {

@@ -1,17 +1,16 @@
 package compat
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -21,7 +20,6 @@ var (
 	labelValue   = regexp.MustCompile(`((?:source|table|topic|version|commit|go)=)"[^"]*"`)
 	metricSeries = regexp.MustCompile(`^(outbox_relay_\w+)(\{.*\})? `)
 	anyValue     = regexp.MustCompile(`="[^"]*"`)
-	listensAt    = regexp.MustCompile(`http=(127\S+) `)
 )
 
 // Each build takes a snapshot, publishes, dead-letters, pauses and halts.
@@ -45,7 +43,7 @@ func TestRunningRelay(t *testing.T) {
 		sandbox.Eventually(t, "the retention check", func() bool {
 			return strings.Contains(metrics(), "binlog_retention_seconds{")
 		})
-		if b == current || b == latest {
+		if b.atLeast(fourth) {
 			sandbox.Eventually(t, "the count of dead letters", func() bool {
 				return strings.Contains(metrics(), "outbox_relay_waiting_dead_letters{")
 			})
@@ -159,47 +157,33 @@ func TestRecordBytes(t *testing.T) {
 // start runs the relay and returns its HTTP address.
 func (s *site) start(b *build, args ...string) (address string, stop func()) {
 	s.t.Helper()
-	address, signal := s.startProcess(b, args)
-	return address, func() { must(s.t, signal(os.Interrupt)) }
+	relay := s.startDaemon(b, args)
+	return string(relay.Endpoint()), func() { must(s.t, relay.StopCleanly(s.t.Context())) }
 }
 
 // startToKill is start for a relay that ends with SIGKILL.
 func (s *site) startToKill(b *build, args ...string) (address string, kill func()) {
 	s.t.Helper()
-	address, signal := s.startProcess(b, args)
-	return address, func() { _ = signal(os.Kill) } // the error is that it was killed
+	relay := s.startDaemon(b, args)
+	return string(relay.Endpoint()), relay.Kill
 }
 
-// startProcess returns a function that signals the relay and waits for its end.
-func (s *site) startProcess(b *build, args []string) (address string, signal func(os.Signal) error) {
+func (s *site) startDaemon(b *build, args []string) *sandbox.Daemon {
 	s.t.Helper()
-	log, err := os.Create(filepath.Join(s.dir, "log"))
-	must(s.t, err)
-	defer log.Close()
 	cmd := exec.Command(b.binary, append([]string{"run"}, args...)...)
-	cmd.Dir, cmd.Stderr = s.dir, log
-	relay := sandbox.RunProcess(s.t, cmd)
-	sandbox.Eventually(s.t, "the HTTP server", func() bool {
-		text, _ := os.ReadFile(log.Name())
-		if m := listensAt.FindSubmatch(text); m != nil {
-			address = string(m[1])
-		}
-		return address != ""
-	})
-	return address, func(sig os.Signal) error { return errors.Join(cmd.Process.Signal(sig), relay.Wait()) }
+	cmd.Dir = s.dir
+	relay := sandbox.RunDaemon(s.t, cmd)
+	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Minute)
+	defer cancel()
+	must(s.t, relay.AwaitResponse(ctx, "/healthz"))
+	return relay
 }
 
 func request(t *testing.T, method, address, path string) (int, string) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+address+path, nil)
+	code, body, err := sandbox.Endpoint(address).Do(t.Context(), method, path, http.Header{"Outbox-Relay-Control": {"1"}})
 	must(t, err)
-	r.Header.Set("Outbox-Relay-Control", "1")
-	response, err := http.DefaultClient.Do(r)
-	must(t, err)
-	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
-	must(t, err)
-	return response.StatusCode, string(body)
+	return code, string(body)
 }
 
 func addJSON(t *testing.T, facts surface, from, text string) {

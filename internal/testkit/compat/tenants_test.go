@@ -19,13 +19,18 @@ import (
 //tier:slow
 func TestCrashAndRollbackWithManyTenants(t *testing.T) {
 	t.Parallel()
-	need(t, latest)
+	for _, released := range since(t, fourth) {
+		t.Run(released.name, func(t *testing.T) { testCrashAndRollbackWithManyTenants(t, released) })
+	}
+}
+
+func testCrashAndRollbackWithManyTenants(t *testing.T, released *build) {
 	for _, store := range []string{config.StoreFile, config.StoreMySQL, config.StoreKafka} {
 		t.Run(store, func(t *testing.T) {
 			t.Parallel()
 			s := newTenantSite(t, 300)
 			checked := 0
-			for i, b := range []*build{current, latest, current} {
+			for i, b := range []*build{current, released, current} {
 				sets := []string{"--set=checkpoint.store=" + store, "--set=audit.enabled=true"}
 				address, kill := s.startToKill(b, append(sets, "--set=audit.delay=1s")...)
 				s.awaitQuietAudit(address, checked)
@@ -44,21 +49,21 @@ func TestCrashAndRollbackWithManyTenants(t *testing.T) {
 			if n := len(consume(t, s.topic)); n != checked {
 				t.Errorf("Kafka has %d records, want %d", n, checked)
 			}
-			s.expectALossAfterTheCrashIsFound(store)
+			s.expectALossAfterTheCrashIsFound(released, store)
 		})
 	}
 }
 
 // expectALossAfterTheCrashIsFound rolls back once more. An idle tenant has a row that bypassed the binlog, and another
 // has one before DDL that no lookup can undo.
-func (s *site) expectALossAfterTheCrashIsFound(store string) {
+func (s *site) expectALossAfterTheCrashIsFound(released *build, store string) {
 	s.t.Helper()
 	must(s.t, sandbox.SharedMySQL(s.t).Exec(s.t.Context(), "USE "+s.name, "SET sql_log_bin = 0",
 		"INSERT INTO tenant_7 (aggregate_id, payload, status, published_at) "+
 			"VALUES ('lost', '0', 'PUBLISHED', NOW() - INTERVAL 1 HOUR)", "SET sql_log_bin = 1"))
 	s.sql("INSERT INTO tenant_0 (aggregate_id, payload) VALUES ('a', '3')")
 	s.sql("ALTER TABLE tenant_0 DROP migration_0")
-	address, kill := s.startToKill(latest,
+	address, kill := s.startToKill(released,
 		"--set=checkpoint.store="+store, "--set=audit.enabled=true", "--set=audit.delay=1s")
 	defer kill()
 	now := time.Now()
