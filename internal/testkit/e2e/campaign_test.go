@@ -30,6 +30,25 @@ func TestCrashCampaign(t *testing.T) {
 	}
 }
 
+// The setup of the production checklist: marks, retention and the audit, with the checkpoint in MySQL.
+func TestKillsUnderLoadWithTheAuditAndCleanup(t *testing.T) {
+	t.Parallel()
+	res, err := e2e.MarkCrash(testContext(t), e2e.MarkCrashOptions{
+		Site: e2e.SiteOptions{
+			MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), Kafka: sandbox.RunKafka(t, sandbox.KafkaOptions{}),
+			MySQLStore: true,
+		},
+		Action: "mark", Cleanup: true, FreezeKafka: true, Kills: 10, Seed: 1,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("\n%v", res)
+	if err := res.Err(); err != nil {
+		t.Error(err)
+	}
+}
+
 // The short portion of the fault campaign, with a fixed seed and freezes just longer than the relay's patience.
 //
 //tier:slow

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -40,6 +42,12 @@ type MarkCrashOptions struct {
 	RuleConfig string // see RelayOptions
 	Kills      int
 	Seed       uint64
+	// Cleanup turns on the audit, and a retention that deletes each marked row once it is audited. The audit must then
+	// check every row without an alarm, and no published row may stay.
+	Cleanup bool
+	// FreezeKafka freezes the broker before every other kill, so that the relay dies with records that Kafka has not
+	// acknowledged. The broker must be the run's own.
+	FreezeKafka bool
 }
 
 // MarkCrash kills a relay that marks or deletes rows, under a load with late commits, rollbacks and poison rows. After
@@ -47,13 +55,17 @@ type MarkCrashOptions struct {
 func MarkCrash(ctx context.Context, o MarkCrashOptions) (*Outcome, error) {
 	o.Site.Label, o.Site.SaveInterval = "mark", 100*time.Millisecond
 	o.Site.Config += "\npoison: {policy: skip}"
-	m := &markCrash{
-		o: o, finished: "o.status = 'PUBLISHED'",
-		marking: RelayOptions{RuleConfig: ", after_publish: {action: " + o.Action + "}" + o.RuleConfig},
+	m := &markCrash{o: o, finished: isMarked, final: isMarked}
+	policy := "action: " + o.Action
+	switch {
+	case o.Cleanup:
+		o.Site.Config += "\naudit: {enabled: true, delay: 1s}"
+		policy += ", retention: 1s"
+		m.finished, m.final = isMarked+" OR "+isDeleted, isDeleted
+	case o.Action == "delete":
+		m.finished, m.final = isDeleted, isDeleted
 	}
-	if o.Action == "delete" {
-		m.finished = "o.id IS NULL"
-	}
+	m.marking = RelayOptions{RuleConfig: ", after_publish: {" + policy + "}" + o.RuleConfig}
 	out := new(Outcome)
 	return out, m.run(ctx, out, scenario{
 		site: o.Site, seed: o.Seed, load: &Load{Rate: 100, MaxRows: 3, Workers: 4},
@@ -61,11 +73,19 @@ func MarkCrash(ctx context.Context, o MarkCrashOptions) (*Outcome, error) {
 	})
 }
 
+// Conditions for markCrash.ids.
+const (
+	isMarked  = "o.status = 'PUBLISHED'"
+	isDeleted = "o.id IS NULL"
+	isPoison  = "a.aggregate_type = '" + PoisonKind + "'"
+)
+
 type markCrash struct {
 	runner
 	o        MarkCrashOptions
 	marking  RelayOptions
 	finished string // the condition of a row that was marked or deleted, for ids
+	final    string // the condition of a row that the relay will not change again
 
 	late     int // transactions that stayed open while later ones committed
 	verified int // rows that were marked or deleted by the last kill
@@ -122,7 +142,9 @@ func (m *markCrash) kill(ctx context.Context) error {
 		if err := live(ctx, r, time.Duration(random.IntN(400))*time.Millisecond); err != nil {
 			return err
 		}
-		r.Kill()
+		if err := m.killRelay(ctx, r, m.o.FreezeKafka && n%2 == 0); err != nil {
+			return err
+		}
 		finished, err := m.ids(ctx, m.finished)
 		if err != nil {
 			return err
@@ -138,6 +160,19 @@ func (m *markCrash) kill(ctx context.Context) error {
 		m.early += len(finished)
 	}
 	return nil
+}
+
+// killRelay kills r, at once or after several of its saves without a response from Kafka.
+func (m *markCrash) killRelay(ctx context.Context, r *Relay, freezeKafka bool) error {
+	if !freezeKafka {
+		r.Kill()
+		return nil
+	}
+	broker := m.o.Site.Kafka.Broker(1)
+	return hold(ctx, 5*m.o.Site.SaveInterval, broker.Pause, func() error {
+		r.Kill()
+		return broker.Resume()
+	})
 }
 
 // awaitProgress waits until the relay has marked or deleted a row.
@@ -176,24 +211,58 @@ func (m *markCrash) ids(ctx context.Context, condition string) (map[string]bool,
 	return ids, rows.Err()
 }
 
-const isPoison = "a.aggregate_type = '" + PoisonKind + "'"
-
 func (m *markCrash) drain(ctx context.Context) error {
 	r, err := m.site.Start(ctx, m.marking)
 	if err != nil {
 		return err
 	}
 	defer r.Kill()
-	unfinished := fmt.Sprintf("IF(%s, o.status IN ('PENDING', 'PROCESSING'), (%s) IS NOT TRUE)", isPoison, m.finished)
+	unfinished := fmt.Sprintf("IF(%s, o.status IN ('PENDING', 'PROCESSING'), (%s) IS NOT TRUE)", isPoison, m.final)
 	for {
 		left, err := m.ids(ctx, unfinished)
-		if err != nil || len(left) == 0 {
+		if err != nil {
 			return err
 		}
-		if err := live(ctx, r, 200*time.Millisecond); err != nil {
-			return fmt.Errorf("%d rows are left unmarked: %w", len(left), err)
+		if len(left) == 0 {
+			return m.verifyAudit(ctx, r)
+		}
+		if err := errors.Join(m.auditAlarm(), live(ctx, r, 200*time.Millisecond)); err != nil {
+			return fmt.Errorf("%d rows are left to mark or delete: %w", len(left), err)
 		}
 	}
+}
+
+// auditAlarm returns the first alarm or doubt of the audit, of any relay of the run.
+func (m *markCrash) auditAlarm() error {
+	for _, r := range m.site.all() {
+		if line := auditAlarm.FindString(r.Log()); line != "" {
+			return fmt.Errorf("the audit raised an alarm: %s", line)
+		}
+	}
+	return nil
+}
+
+// verifyAudit waits until the audit has passed the last row, and demands that it has verified them all.
+func (m *markCrash) verifyAudit(ctx context.Context, r *Relay) error {
+	if !m.o.Cleanup {
+		return nil
+	}
+	published, err := m.ids(ctx, "NOT "+isPoison)
+	if err != nil {
+		return err
+	}
+	now := time.Now()
+	st, err := sandbox.AwaitStatus(ctx, r.Daemon, "the audit has passed the last row", func(st relay.Status) bool {
+		return st.Audit != nil && st.Audit.Through.After(now)
+	})
+	if err != nil {
+		return err
+	}
+	m.out.figure("audit", "%s; %d checks of %d rows", st.Audit.Summary, st.Audit.Checked, len(published))
+	if !st.Audit.Verified || st.Audit.Checked < int64(len(published)) || len(st.PossibleLosses) > 0 {
+		m.out.failf("the audit has not verified %d rows: %+v, %+v", len(published), st.Audit, st.PossibleLosses)
+	}
+	return m.auditAlarm()
 }
 
 func (m *markCrash) verify(ctx context.Context) error {
