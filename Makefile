@@ -28,6 +28,8 @@ dev demo examples unit test test-long test-slow test-full test-deploy test-relay
 # "make lint" runs go vet. Most tests wait for servers, so three run at once; more than that makes them time out.
 GOTEST    = $(GO) test -p 2 -parallel 3 -vet=off -timeout 60m $(TESTFLAGS)
 PACKAGES  = $$($(GO) list -e ./... | grep -vE '/(testkit/compat|testkit/deploytest|testkit/languages|examples/orders)$$')
+# Go starts packages in the order given. These take longest, and would otherwise end alone beside an idle processor.
+LONGEST   = ./internal/testkit/e2e ./relay/kafka ./binlog ./cmd/outbox-relay ./internal/command/verify
 E2E       = $(GO) test ./internal/testkit/e2e -count=1 -timeout 1h -v
 CAMPAIGN  = $(GO) run ./internal/testkit/e2e/cmd/campaign
 MYSQL_FLAG = $(if $(MYSQL),-mysql $(MYSQL))
@@ -39,8 +41,8 @@ LINT      := v2.15.0
 LINTER    := $(CACHE)/tools/golangci-lint-$(LINT)
 
 # Packages that start goroutines or are called by several.
-RACE      ?= ./binlog ./checkpoint/... ./relay/... ./internal/kafka/... ./internal/testkit/sandbox/... \
-  ./internal/testkit/demo ./internal/table/... ./kit/...
+RACE      ?= ./relay/kafka ./binlog ./checkpoint/... ./relay/... ./internal/kafka/... \
+  ./internal/testkit/sandbox/... ./internal/testkit/demo ./internal/table/... ./kit/...
 
 .PHONY: help
 help:
@@ -71,7 +73,7 @@ unit: ## Run every test that needs no server [TESTFLAGS=-v]
 
 .PHONY: test
 test: need-servers ## Run the unit tests and the core scenarios on real servers [TESTFLAGS=-v]
-	@$(GOTEST) -exec '$(SELECT) core' $(PACKAGES)
+	@$(GOTEST) -exec '$(SELECT) core' $(LONGEST) $(PACKAGES)
 
 .PHONY: lint
 lint: $(LINTER) ## Check formatting, line length, go vet, golangci-lint and the import rules
@@ -114,17 +116,17 @@ orders: need-servers ## Run the reference order system and its interactive page 
 
 .PHONY: test-long
 test-long: need-servers ## Run the longer tests, which CI runs after "make test"
-	$(GOTEST) -exec '$(SELECT) long' $$($(SELECT) packages long)
+	$(GOTEST) -exec '$(SELECT) long' $(LONGEST) $$($(SELECT) packages long)
 
 .PHONY: test-slow
-test-slow: need-servers ## Run the tests that are too slow for CI, and the others under the race detector
-	$(GOTEST) -count=1 -parallel 2 -timeout 2h -exec '$(SELECT) slow' $$($(SELECT) packages slow)
+test-slow: need-servers ## Run the tests that are too slow for every commit, and the others under the race detector
+	$(GOTEST) -count=1 -parallel 2 -timeout 2h -exec '$(SELECT) slow' $(LONGEST) $$($(SELECT) packages slow)
 	$(MAKE) race
 	$(MAKE) race TIER=long
 
 .PHONY: test-full
 test-full: need-servers ## Run all tests of the relay and the kit
-	@$(GOTEST) -count=1 -timeout 2h $(PACKAGES)
+	@$(GOTEST) -count=1 -timeout 2h $(LONGEST) $(PACKAGES)
 
 .PHONY: test-deploy
 test-deploy: need-servers ## Test the status page, alerts, dashboard, Helm chart and packages
@@ -145,8 +147,9 @@ test-relays: ## Build the relays that tests run, for E2E_RELAY and E2E_RELAY_FAI
 	$(GO) build -ldflags -w -tags failpoints -o bin/test/outbox-relay-failpoints ./cmd/outbox-relay
 
 .PHONY: compat
-compat: ## Check that each release's API, flags, keys, metrics and stored formats still work [TESTFLAGS=-release=99215fc]
-	$(GO) test -count=1 -vet=off -timeout 30m -exec '$(SELECT) core' ./internal/testkit/compat $(TESTFLAGS)
+compat: ## Check that each release's API, flags, keys, metrics and stored formats still work [RELEASES=first,latest]
+	$(GO) test -count=1 -parallel 3 -vet=off -timeout 30m -exec '$(SELECT) core' ./internal/testkit/compat \
+	  $(if $(RELEASES),-release=$(RELEASES)) $(TESTFLAGS)
 
 .PHONY: race
 race: ## Run the packages with goroutines under the race detector [RACE="./relay/..." TIER=core|long|slow]
@@ -229,6 +232,10 @@ $(STRESS): need-servers
 	$(stress.$@)
 
 ##@ Releases
+
+.PHONY: pre-release
+pre-release: need-servers ## Run the checks that a release needs besides .ci/run; they take about an hour
+	@.ci/release
 
 # The manual page and the completions, laid out as under /usr/share.
 .PHONY: share
