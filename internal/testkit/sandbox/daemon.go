@@ -3,7 +3,6 @@ package sandbox
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"os/exec"
@@ -128,10 +127,13 @@ func AwaitStatus[S any](ctx context.Context, d *Daemon, what string, ok func(S) 
 // StopCleanly sends SIGTERM. It returns an error unless the relay was running, and exits with code 0 before ctx ends.
 func (d *Daemon) StopCleanly(ctx context.Context) error {
 	if !d.Running() {
-		return d.Ended()
+		return fmt.Errorf("a relay stopped with code %d before SIGTERM; the end of its log:\n%s", d.ExitCode(), d.LogTail(20))
 	}
-	if err := errors.Join(d.Stop(ctx), d.Wait()); err != nil {
-		return fmt.Errorf("stopping the relay: %w; the end of its log:\n%s", err, d.LogTail(20))
+	if err := d.Stop(ctx); err != nil {
+		return fmt.Errorf("%w; the end of its log:\n%s", err, d.LogTail(20))
+	}
+	if code := d.ExitCode(); code != 0 {
+		return fmt.Errorf("a relay stopped with code %d; the end of its log:\n%s", code, d.LogTail(20))
 	}
 	return nil
 }

@@ -68,5 +68,5 @@ func TestOnlyExitCodeZeroIsACleanStop(t *testing.T) {
 		return d.StopCleanly(t.Context())
 	}
 	sandbox.Require(t, stop("0"))
-	wantError(t, stop("3"), "exit status 3")
+	wantError(t, stop("3"), "stopped with code 3")
 }
