@@ -97,7 +97,10 @@ func StartMySQL(ctx context.Context, o MySQLOptions) (*MySQL, error) {
 	}
 	m.root = rootConfig(m.port.addr())
 	if o.Certificate != nil {
-		m.fixed = append(m.fixed, "--ssl-cert="+o.Certificate.CertFile, "--ssl-key="+o.Certificate.KeyFile, "--ssl-ca="+o.ClientCA)
+		m.fixed = append(m.fixed, "--ssl-cert="+o.Certificate.CertFile, "--ssl-key="+o.Certificate.KeyFile)
+		if o.ClientCA != "" { // an empty path turns TLS off
+			m.fixed = append(m.fixed, "--ssl-ca="+o.ClientCA)
+		}
 		m.root.TLS = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // the sandbox's own server; it may demand TLS, and have any certificate
 	}
 	if err := copyTree(m.dataDir(), empty); err != nil {

@@ -318,3 +318,14 @@ func TestServersOfTheEnvironmentAreUsed(t *testing.T) {
 		t.Errorf("servers were started all the same: %v", left)
 	}
 }
+
+//tier:long
+func TestAServerWithACertificateNeedsNoClientCA(t *testing.T) {
+	t.Parallel()
+	certificate := sandbox.NewAuthority(t, "test").Issue(sandbox.CertificateOptions{})
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Certificate: &certificate})
+	const cipher = "SELECT variable_value FROM performance_schema.session_status WHERE variable_name = 'Ssl_cipher'"
+	if value(t, m.DB(t, ""), cipher) == "" {
+		t.Error("the connection has no TLS")
+	}
+}
