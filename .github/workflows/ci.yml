@@ -28,11 +28,12 @@ jobs:
       options: --init
     env:
       TEST_REQUIRE_TOOLS: "1"
-      BUILDS: |
+      # The last one has the servers, the linter and the releases' binaries.
+      CACHED_PATHS: |
         /go/pkg/mod
         ~/.cache/go-build
         ~/.cache/golangci-lint
-      SERVERS: ~/.cache/outbox-relay # also the linter and the releases' binaries
+        ~/.cache/outbox-relay
     steps:
       - uses: actions/checkout@v5
         with:
@@ -44,28 +45,20 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 20
-      - id: builds
+      # The cache starts empty each week, because Go's build cache only grows.
+      - id: date
+        run: echo "week=$(date -u +%G-%V)" >>"$GITHUB_OUTPUT"
+      - id: cache
         uses: actions/cache/restore@v4
         with:
-          path: ${{ env.BUILDS }}
-          key: builds-${{ hashFiles('go.sum') }}-${{ github.sha }}
-          restore-keys: builds-${{ hashFiles('go.sum') }}-
-      - id: servers
-        uses: actions/cache/restore@v4
-        with:
-          path: ${{ env.SERVERS }}
-          key: servers-${{ hashFiles('Makefile', 'internal/testkit/sandbox/*.go') }}
+          path: ${{ env.CACHED_PATHS }}
+          key: checks-${{ steps.date.outputs.week }}-${{ hashFiles('go.sum') }}
       - run: git config --global --add safe.directory '*'
       - run: .ci/install
       - run: ${{ matrix.command }}
-      # A key is saved only once, so only the job that fills the caches on main saves them.
-      - if: matrix.command == '.ci/run' && github.ref == 'refs/heads/main' && steps.builds.outputs.cache-hit != 'true'
+      # A key is saved only once, so only the job that fills the cache on main saves it.
+      - if: matrix.command == '.ci/run' && github.ref == 'refs/heads/main' && steps.cache.outputs.cache-hit != 'true'
         uses: actions/cache/save@v4
         with:
-          path: ${{ env.BUILDS }}
-          key: ${{ steps.builds.outputs.cache-primary-key }}
-      - if: matrix.command == '.ci/run' && github.ref == 'refs/heads/main' && steps.servers.outputs.cache-hit != 'true'
-        uses: actions/cache/save@v4
-        with:
-          path: ${{ env.SERVERS }}
-          key: ${{ steps.servers.outputs.cache-primary-key }}
+          path: ${{ env.CACHED_PATHS }}
+          key: ${{ steps.cache.outputs.cache-primary-key }}
