@@ -149,7 +149,7 @@ test-relays: ## Build the relays that tests run, for E2E_RELAY and E2E_RELAY_FAI
 .PHONY: compat
 compat: ## Check that each release's API, flags, keys, metrics and stored formats still work [RELEASES=first,latest]
 	$(GO) test -count=1 -parallel 3 -vet=off -timeout 30m -exec '$(SELECT) core' ./internal/testkit/compat \
-	  $(if $(RELEASES),-release=$(RELEASES)) $(TESTFLAGS)
+	  $(if $(RELEASES),-release='$(RELEASES)') $(TESTFLAGS)
 
 .PHONY: race
 race: ## Run the packages with goroutines under the race detector [RACE="./relay/..." TIER=core|long|slow]
@@ -234,7 +234,7 @@ $(STRESS): need-servers
 ##@ Releases
 
 .PHONY: pre-release
-pre-release: need-servers ## Run the checks that a release needs besides .ci/run; they take about an hour
+pre-release: need-servers ## Run the slow tests and the other checks that .ci/run leaves out; it takes about an hour
 	@.ci/release
 
 # The manual page and the completions, laid out as under /usr/share.

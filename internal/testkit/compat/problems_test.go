@@ -22,7 +22,7 @@ var storedCodes = []problem.Code{problem.CheckpointLost, problem.RowsSkipped, pr
 // These problems and the topics' ids have no format version, so a build that cannot read them would drop them without
 // an error. The test runs alone, because ad8ce14 can halt when another test renames a table.
 func TestStoredProblemsSurviveAnUpgradeAndARollback(t *testing.T) {
-	eachDirection(t, latest, func(t *testing.T, from, to *build) {
+	eachDirection(t, fifth, func(t *testing.T, from, to *build) {
 		for _, kind := range stores {
 			t.Run(kind, func(t *testing.T) {
 				t.Parallel()
@@ -53,7 +53,7 @@ func testStoredProblems(t *testing.T, from, to *build, store string) {
 
 // The test runs alone for the same reason.
 func TestProblemsAreReportedAsBefore(t *testing.T) {
-	wantKept(t, since(t, latest), 15, func(b *build, facts surface) {
+	wantKept(t, since(t, fifth), 15, func(b *build, facts surface) {
 		s := newProblemSite(t)
 		address, stop := s.startWithProblems(b, "--set=checkpoint.store=file")
 		defer stop()

@@ -3,6 +3,7 @@ package compat
 import (
 	"bytes"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -29,8 +30,9 @@ var (
 	third = &build{name: "41f3059"}
 	// fourth does not follow renames, and stores no skipped rows, incidents or topic ids.
 	fourth  = &build{name: "99215fc"}
-	latest  = &build{name: sandbox.LatestRelease}
-	history = []*build{first, second, third, fourth, latest}
+	fifth   = &build{name: "7a3a734"}
+	history = []*build{first, second, third, fourth, fifth}
+	latest  = history[len(history)-1]
 	current = &build{name: "current", dir: "../../.."}
 
 	// releases are those of history that this run builds and tests.
@@ -38,7 +40,7 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	flag.Func("release", "test only these releases: commits, first or latest, separated by commas", chooseReleases)
+	flag.Func("release", "test only these releases: commits, first or latest, separated by commas or spaces", chooseReleases)
 	flag.Parse()
 	if testing.Short() {
 		fmt.Println("skipped:", sandbox.ErrShort)
@@ -56,17 +58,23 @@ func chooseReleases(list string) error {
 		named[b.name] = b
 	}
 	chosen := map[*build]bool{}
-	for name := range strings.SplitSeq(list, ",") {
+	for name := range strings.FieldsSeq(strings.ReplaceAll(list, ",", " ")) {
 		if named[name] == nil {
 			return fmt.Errorf("%q is not a release; choose from %q", name, slices.Sorted(maps.Keys(named)))
 		}
 		chosen[named[name]] = true
+	}
+	if len(chosen) == 0 {
+		return errors.New("it names no release")
 	}
 	releases = slices.DeleteFunc(slices.Clone(history), func(b *build) bool { return !chosen[b] })
 	return nil
 }
 
 func prepare(ctx context.Context) (err error) {
+	if latest.name != sandbox.LatestRelease {
+		return fmt.Errorf("history ends with %s, but sandbox.LatestRelease is %s", latest.name, sandbox.LatestRelease)
+	}
 	if current.binary, err = sandbox.Relay(ctx, sandbox.Build{NoPGO: true}); err != nil {
 		return err
 	}
