@@ -26,14 +26,7 @@ import (
 // have no format version, so a build that cannot read them would drop them without an error.
 func TestTheEnvelopeSurvivesAnUpgradeAndARollback(t *testing.T) {
 	t.Parallel()
-	eachDirection(t, fourth, func(t *testing.T, from, to *build) {
-		for _, kind := range stores {
-			t.Run(kind, func(t *testing.T) {
-				t.Parallel()
-				testEnvelope(t, from, to, "--set=checkpoint.store="+kind)
-			})
-		}
-	})
+	eachDirectionAndStore(t, fourth, testEnvelope)
 }
 
 func testEnvelope(t *testing.T, from, to *build, store string) {

@@ -22,14 +22,7 @@ var storedCodes = []problem.Code{problem.CheckpointLost, problem.RowsSkipped, pr
 // These problems and the topics' ids have no format version, so a build that cannot read them would drop them without
 // an error. The test runs alone, because ad8ce14 can halt when another test renames a table.
 func TestStoredProblemsSurviveAnUpgradeAndARollback(t *testing.T) {
-	eachDirection(t, fifth, func(t *testing.T, from, to *build) {
-		for _, kind := range stores {
-			t.Run(kind, func(t *testing.T) {
-				t.Parallel()
-				testStoredProblems(t, from, to, "--set=checkpoint.store="+kind)
-			})
-		}
-	})
+	eachDirectionAndStore(t, fifth, testStoredProblems)
 }
 
 func testStoredProblems(t *testing.T, from, to *build, store string) {

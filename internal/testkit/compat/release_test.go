@@ -126,6 +126,18 @@ func eachDirection(t *testing.T, oldest *build, test func(t *testing.T, from, to
 	}
 }
 
+// eachDirectionAndStore is eachDirection with a parallel subtest for each checkpoint store. store is a --set flag.
+func eachDirectionAndStore(t *testing.T, oldest *build, test func(t *testing.T, from, to *build, store string)) {
+	eachDirection(t, oldest, func(t *testing.T, from, to *build) {
+		for _, kind := range stores {
+			t.Run(kind, func(t *testing.T) {
+				t.Parallel()
+				test(t, from, to, "--set=checkpoint.store="+kind)
+			})
+		}
+	})
+}
+
 // eachRelease runs a parallel subtest for each release.
 func eachRelease(t *testing.T, test func(t *testing.T, released *build)) {
 	for _, released := range releases {
