@@ -40,7 +40,7 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	flag.Func("release", "test only these releases: commits, first or latest, separated by commas or spaces", chooseReleases)
+	flag.Func("release", "test only this list of releases: commits, first or latest", chooseReleases)
 	flag.Parse()
 	if testing.Short() {
 		fmt.Println("skipped:", sandbox.ErrShort)
