@@ -16,6 +16,8 @@ const (
 	// commitRounds is how often MySQL must be seen finishing commits before all that were under way count as finished.
 	// It commits in binlog order, and a group waits in at most two queues.
 	commitRounds = 10
+	// pollsPerLook spaces the looks into MariaDB's binlog. Nearly every wait ends before the first.
+	pollsPerLook = 100
 )
 
 // awaitVisible waits until SELECT sees the transactions that are in the binlog now. Unlike gtid_executed, an offset and
@@ -48,7 +50,9 @@ func (f *latest) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
 		before = ongoing
 		visible := (ongoing == 0 || rounds >= commitRounds) && gtid.Intersect(owned, committing).IsEmpty()
 		if n := status["binlog_snapshot_file"]; c.mariaDB() {
-			visible = n > binlogNumber(file) || n == binlogNumber(file) && status["binlog_snapshot_position"] >= offset
+			snapshot := status["binlog_snapshot_position"]
+			visible = n > binlogNumber(file) || n == binlogNumber(file) &&
+				(snapshot >= offset || poll%pollsPerLook == 0 && c.onlyCheckpoints(ctx, file, snapshot, offset))
 		}
 		if visible {
 			return nil
@@ -61,6 +65,20 @@ func (f *latest) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
 			return err
 		}
 	}
+}
+
+// onlyCheckpoints reports whether a MariaDB binlog has nothing but checkpoint events between two offsets. If such an
+// event overtakes a commit, the snapshot position stays before it until the next write. It is false after an error.
+func (c *Conn) onlyCheckpoints(ctx context.Context, file string, from, to uint64) bool {
+	for e, err := range c.events(ctx, file, from) {
+		if err != nil || e[2] != "Binlog_checkpoint" {
+			return false
+		}
+		if end, err := strconv.ParseUint(e[4], 10, 64); err == nil && end >= to {
+			return true
+		}
+	}
+	return false
 }
 
 // commitStatus returns the status variables about commits, by lower-case name. A file is given by its number.
