@@ -49,10 +49,13 @@ func (f *latest) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
 		}
 		before = ongoing
 		visible := (ongoing == 0 || rounds >= commitRounds) && gtid.Intersect(owned, committing).IsEmpty()
-		if n := status["binlog_snapshot_file"]; c.mariaDB() {
-			snapshot := status["binlog_snapshot_position"]
-			visible = n > binlogNumber(file) || n == binlogNumber(file) &&
-				(snapshot >= offset || poll%pollsPerLook == 0 && c.onlyCheckpoints(ctx, file, snapshot, offset))
+		if c.mariaDB() {
+			n, snapshot := status["binlog_snapshot_file"], status["binlog_snapshot_position"]
+			sameFile := n == binlogNumber(file)
+			visible = n > binlogNumber(file) || sameFile && snapshot >= offset
+			if !visible && sameFile && poll%pollsPerLook == 0 {
+				visible = c.onlyCheckpoints(ctx, file, snapshot, offset)
+			}
 		}
 		if visible {
 			return nil
