@@ -77,6 +77,14 @@ var (
 	auditAlarm     = regexp.MustCompile(`.*(reason=audit|the audit could not check).*`)
 )
 
+// auditAlarms returns the audit's alarms and doubts in the logs of all the site's relays.
+func (s *Site) auditAlarms() (lines []string) {
+	for _, r := range s.all() {
+		lines = append(lines, auditAlarm.FindAllString(r.Log(), -1)...)
+	}
+	return lines
+}
+
 // newChaosAuditor creates its topics, and completes the options of the run's site.
 func newChaosAuditor(ctx context.Context, r *chaosRun, o *SiteOptions) (*chaosAuditor, error) {
 	prefix := fmt.Sprintf("audit-%06x.", rand.N(1<<24))
@@ -219,9 +227,7 @@ func (a *chaosAuditor) finish(ctx context.Context) error {
 		return err
 	}
 	res.Status = *st.Audit
-	for _, r := range s.all() {
-		res.Alarms = append(res.Alarms, auditAlarm.FindAllString(r.Log(), -1)...)
-	}
+	res.Alarms = s.auditAlarms()
 	if err := a.count(ctx); err != nil {
 		return err
 	}

@@ -234,10 +234,8 @@ func (m *markCrash) drain(ctx context.Context) error {
 
 // auditAlarm returns the first alarm or doubt of the audit, of any relay of the run.
 func (m *markCrash) auditAlarm() error {
-	for _, r := range m.site.all() {
-		if line := auditAlarm.FindString(r.Log()); line != "" {
-			return fmt.Errorf("the audit raised an alarm: %s", line)
-		}
+	if lines := m.site.auditAlarms(); len(lines) > 0 {
+		return fmt.Errorf("the audit raised an alarm: %s", lines[0])
 	}
 	return nil
 }
