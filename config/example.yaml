@@ -270,7 +270,7 @@ poison:
   # topic: outbox.dead-letter
   # park_keys: false             # dead-letter later rows of the same key too, to keep their order
 
-# Reads new rows back from Kafka, and names those that are missing. See docs/run/monitor.md.
+# Reads new rows back from Kafka, and names those that are missing. See docs/run/audit.md.
 audit:
   # Off by default, because it needs Read on the topics.
   enabled: true

@@ -5,5 +5,5 @@
 //   - idempotency does the same for HTTP requests.
 //   - saga runs steps in several services and undoes them on failure.
 //
-// The kit and the daemon share no code. The manual is docs/build/kit.md.
+// The kit and the daemon share no code. The manual is kit/README.md.
 package kit

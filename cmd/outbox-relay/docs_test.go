@@ -48,7 +48,7 @@ func pages(t *testing.T) []string {
 		t.Fatalf("no pages: %v", err)
 	}
 	return append(names, "README.md", "CONTRIBUTING.md", "CHANGELOG.md", "ARCHITECTURE.md",
-		"docs/README.md", "docs/runbook.md", "docs/performance.md")
+		"docs/README.md", "docs/runbook.md", "docs/performance.md", "kit/README.md")
 }
 
 // The README's shell blocks run unchanged, with the vendors' own clients, on servers at their defaults.
@@ -108,7 +108,7 @@ rm outbox-relay.checkpoint*
 	holds(t, out, []string{"delivered      3\n"})
 
 	// The kit's page continues from here, with another rule.
-	kit := readPage(t, "docs/build/kit.md")
+	kit := readPage(t, "kit/README.md")
 	checkout, err := filepath.Abs(repository)
 	sandbox.Require(t, err)
 	file := filepath.Join(dir, "outbox-relay.yaml")

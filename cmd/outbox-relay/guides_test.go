@@ -112,7 +112,7 @@ unsent: 0
 func followLocalGuide(t *testing.T, m *sandbox.MySQL, k *sandbox.Kafka) {
 	statements := codeBlocks(readPage(t, "docs/build/table.md"), "sql")
 	table, row := statements[0], statements[1]
-	steps := strings.Join(codeBlocks(readPage(t, "docs/build/local.md"), "sh"), "")
+	steps := strings.Join(codeBlocks(guideSection(t, "docs/start/tutorial.md", "Test your events"), "sh"), "")
 	out := followGuide(t, m, k, "outbox-relay schema\nmysql -u root shop <<'SQL'\n"+table+row+"SQL\n"+steps)
 	holds(t, out, []string{
 		table, `{"topic":"outbox.event.order","key":"42",`, `["idempotency_key","order-42-placed"],["source","shop"]`,

@@ -82,24 +82,18 @@ func TestPagesNamedInMessagesAndAlertsExist(t *testing.T) {
 	}
 }
 
-// Earlier releases and users' own runbooks link to these sections, some of which are on other pages now.
-func TestReleasedAnchorsResolve(t *testing.T) {
+// The last release names these in its messages and in the configurations that it writes. Its alerts and problem codes
+// are anchors of the runbook, which their own tests require.
+func TestReleasedLinksResolve(t *testing.T) {
 	t.Parallel()
-	released := map[string]string{
-		"docs/fix/halts.md": `halts-stalls-and-poison halts reasons fixes-that-lose-nothing the-binlog-may-lack-rows
-			the-position-does-not-fit-the-server what-skip-does when-the-relay-exits-at-a-halt a-missing-checkpoint
-			fields-in-status a-stalled-topic skip-the-waiting-rows how-long-it-can-last
-			what-a-stall-means-for-other-topics other-modes poison-rows list-redrive-and-discard poison-reasons
-			failed-rows rows-without-all-columns parked-keys format`,
-		"docs/fix/missing-rows.md": `missing-rows possible-losses reasons recover-from-a-purge verify-trace-and-replay
-			selecting-rows verify repair what-is-covered before-you-repair trace replay cost binlog-backups
-			keep-a-backup when-a-file-is-unusable`,
-	}
-	for page, anchors := range released {
-		for anchor := range strings.FieldsSeq(anchors) {
-			if !resolves(t, page, anchor) {
-				t.Errorf("%s has lost the anchor %s", page, anchor)
-			}
+	const released = `adopt/debezium.md adopt/existing-table.md build/formats.md build/rules.md
+		build/rules.md#from-a-list-to-a-pattern build/table.md fix/halts.md fix/halts.md#rows-without-all-columns
+		fix/poison-rows.md reference/checkpoints.md reference/servers.md#vitess run/binlog-backups.md run/cleanup.md
+		run/deploy.md run/monitor.md run/moving.md run/polling.md run/security.md run/sources.md runbook.md`
+	for link := range strings.FieldsSeq(released) {
+		page, anchor, _ := strings.Cut(link, "#")
+		if !resolves(t, path.Join("docs", page), anchor) {
+			t.Errorf("the released link %s is broken", link)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-# A local playground with fixed passwords, on the loopback ports of "make dev". See docs/build/local.md.
+# A local playground with fixed passwords, on the loopback ports of "make dev". See docs/start/tutorial.md.
 name: outbox-relay
 services:
   mysql:

@@ -131,7 +131,7 @@ func Check(ctx context.Context, rows *outboxread.Reader) (results []checks.Resul
 		}
 		r := checks.New(checks.OK, "coverage of", t.Name.String(), key.coverage(t.Name, rows).Coverage)
 		if key.column == "" || rows.Replica {
-			r.State, r.Steps = checks.Warning, problem.Hint("see docs/run/monitor.md")
+			r.State, r.Steps = checks.Warning, problem.Hint("see docs/run/audit.md")
 		}
 		results = append(results, r)
 	}

@@ -17,7 +17,7 @@ import (
 
 // recipe returns the code of the manual's page in one language.
 func (s *system) recipe(language string) string {
-	page, err := os.ReadFile("../../../docs/run/cleanup.md")
+	page, err := os.ReadFile("../../../docs/reference/after-publish.md")
 	s.must(err)
 	return string(regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindSubmatch(page)[1])
 }

@@ -31,7 +31,8 @@ func TestTutorial(t *testing.T) {
 	t.Cleanup(func() { os.RemoveAll(filepath.Join(repository, "bin/dev", mysql)) })
 	text, err := os.ReadFile(filepath.Join(repository, "docs/start/tutorial.md"))
 	sandbox.Require(t, err)
-	page := strings.NewReplacer("13306", mysql, "13092", kafka, "9733", web).Replace(string(text))
+	walkthrough, _, _ := strings.Cut(string(text), "\n## Next steps\n")
+	page := strings.NewReplacer("13306", mysql, "13092", kafka, "9733", web).Replace(walkthrough)
 	blocks := regexp.MustCompile("(?s)```(sh|text)\n(.*?)```").FindAllStringSubmatch(page, -1)
 
 	r := startReader(t, blocks[0][2], "DEV_MYSQL_PORT="+mysql, "DEV_KAFKA_PORT="+kafka, "DEV_HTTP_PORT="+web)

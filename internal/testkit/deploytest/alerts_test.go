@@ -191,8 +191,10 @@ func TestEachAlertFiresAndStaysQuiet(t *testing.T) {
 			t.Errorf("%s has the runbook_url %q", r.Alert, r.Annotations.URL)
 		}
 		link := "docs/runbook.md#" + strings.ToLower(r.Alert)
-		if r.Annotations.Runbook != link || !strings.Contains(runbook, "\n### "+r.Alert+"\n") {
-			t.Errorf("%s has no runbook section", r.Alert)
+		hasSection := strings.Contains(runbook, "\n### "+r.Alert+"\n")
+		hasRow := strings.Contains(runbook, `| <a id="`+strings.ToLower(r.Alert)+`"></a>`+r.Alert+" | [`")
+		if r.Annotations.Runbook != link || hasSection == hasRow {
+			t.Errorf("%s needs either a runbook section or a row that links to its problems", r.Alert)
 		}
 	}
 }
