@@ -55,7 +55,8 @@ func pages(t *testing.T) []string {
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
 	blocks := codeBlocks(readPage(t, "README.md"), "sh")
-	makeTargets, install, quickStart := blocks[0], blocks[1], strings.Join(blocks[2:], "")
+	makeTargets := blocks[0]
+	install, quickStart, _ := strings.Cut(strings.Join(blocks[1:], ""), "\n")
 	// CI runs the tutorial's commands in TestTutorial.
 	inCI := readPage(t, ".ci/run") + codeBlocks(readPage(t, "docs/start/tutorial.md"), "sh")[0]
 	for line := range strings.Lines(makeTargets) {
@@ -88,15 +89,17 @@ func TestQuickStart(t *testing.T) {
 	shell(repository, install)
 	dir := t.TempDir()
 	out := shell(dir, quickStart+"wait $!")
-	holds(t, out, []string{" 0 failed", "\n{\"total\": 99}\n", "{\"paid\": 99}\n", "outbox-relay ends"})
-	wantCount(t, out, "\nready        yes\n", 2)
+	holds(t, out, []string{" 0 failed", "delivered      1\n", "outbox-relay ends"})
+	headers, keyAndValue, _ := strings.Cut(codeBlocks(readPage(t, "README.md"), "text")[0], "…")
+	holds(t, out, []string{headers, strings.ReplaceAll(keyAndValue, "  ", "\t")})
+	wantCount(t, out, "\nready        yes\n", 1)
 	wantCount(t, out, "\nwarning ", 0)
 
 	// The command for another relay also checks this one.
 	tryWatch := strings.NewReplacer("$ ", "", "...", "Change-me-1", "shop.outbox", "app.outbox_events",
 		"reader@db1", "outbox_relay@"+m.Addr(), "k1:9092", k.Addrs()[0])
 	out = shell(dir, tryWatch.Replace(codeBlocks(readPage(t, "README.md"), "console")[0]))
-	holds(t, out, []string{"delivered  2\nmissing    0\n"})
+	holds(t, out, []string{"delivered  1\nmissing    0\n"})
 
 	// A lost checkpoint loses no row.
 	dir = filepath.Join(dir, "orders-relay")
@@ -105,7 +108,7 @@ func TestQuickStart(t *testing.T) {
   event_type = 'OrderPlaced', payload = JSON_OBJECT('total', 7), idempotency_key = UUID()"
 rm outbox-relay.checkpoint*
 `+catchUp+"outbox-relay verify")
-	holds(t, out, []string{"delivered      3\n"})
+	holds(t, out, []string{"delivered      2\n"})
 
 	// The kit's page continues from here, with another rule.
 	kit := readPage(t, "kit/README.md")

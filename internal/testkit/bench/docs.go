@@ -103,20 +103,32 @@ func (r *report) block(name string) (string, error) {
 	return "", fmt.Errorf("unknown block of figures: %s", name)
 }
 
-// againstDebezium returns the figure of the recommended setup and that of Debezium's better configuration. Only for
-// the rate is more better.
-func (t *table) againstDebezium(figure string) (ours, theirs float64, ok bool) {
+// total returns the sum of a contestant's medians, and whether all of them were measured.
+func (t *table) total(contestant string, figures ...string) (sum float64, ok bool) {
+	for _, figure := range figures {
+		value, measured := t.median(figure, contestant)
+		if !measured {
+			return 0, false
+		}
+		sum += value
+	}
+	return sum, true
+}
+
+// againstDebezium returns the sum of the figures for the production relay, and for Debezium's better configuration.
+// Only for the rate is more better.
+func (t *table) againstDebezium(figures ...string) (ours, theirs float64, ok bool) {
 	var both []float64
 	for _, contestant := range []string{"debezium", "debezium-tuned"} {
-		if value, measured := t.median(figure, contestant); measured {
+		if value, measured := t.total(contestant, figures...); measured {
 			both = append(both, value)
 		}
 	}
-	ours, ok = t.median(figure, "production")
+	ours, ok = t.total("production", figures...)
 	switch {
 	case !ok || len(both) == 0:
 		return 0, 0, false
-	case figure == figureRate:
+	case figures[0] == figureRate:
 		return ours, slices.Max(both), true
 	}
 	return ours, slices.Min(both), true
@@ -129,20 +141,21 @@ func (r *report) summary() (string, error) {
 		return "", fmt.Errorf("the run lacks drain-%s", headline)
 	}
 	var b strings.Builder
-	b.WriteString("| Backlog of 2,000,000 rows | Recommended setup | Debezium | Difference | Plain relay |\n" +
+	b.WriteString("| Backlog of 2,000,000 rows | Audited relay | Debezium | Difference | Plain relay |\n" +
 		"|---|--:|--:|---|--:|\n")
 	for _, line := range []struct {
-		what, figure string
-		decimals     int
-		more, less   string
+		what       string
+		figures    []string
+		decimals   int
+		more, less string
 	}{
-		{"Rows per second", figureRate, 0, "faster", "slower"},
-		{"CPU per row, µs", figureCPU, 1, "more CPU", "less CPU"},
-		{"CPU of MySQL and Kafka per row, µs", figureServers, 1, "more CPU", "less CPU"},
-		{"Peak memory, MiB", figurePeak, 0, "more memory", "less memory"},
-		{"Start to first record, s", figureFirst, 2, "later", "sooner"},
+		{"Rows per second", []string{figureRate}, 0, "faster", "slower"},
+		{"CPU per row with MySQL and Kafka, µs", []string{figureCPU, figureServers}, 1, "more CPU", "less CPU"},
+		{"Of that, MySQL and Kafka, µs", []string{figureServers}, 1, "more CPU", "less CPU"},
+		{"Peak memory, MiB", []string{figurePeak}, 0, "more memory", "less memory"},
+		{"Start to first record, s", []string{figureFirst}, 2, "later", "sooner"},
 	} {
-		ours, theirs, ok := r.Tables[i].againstDebezium(line.figure)
+		ours, theirs, ok := r.Tables[i].againstDebezium(line.figures...)
 		if !ok {
 			continue
 		}
@@ -152,7 +165,7 @@ func (r *report) summary() (string, error) {
 		}
 		fmt.Fprintf(&b, "| %s | %.*f | %.*f | %s× %s |",
 			line.what, line.decimals, ours, line.decimals, theirs, roundRatio(ratio), word)
-		if plain, ok := r.Tables[i].median(line.figure, "relay"); ok {
+		if plain, ok := r.Tables[i].total("relay", line.figures...); ok {
 			fmt.Fprintf(&b, " %.*f |", line.decimals, plain)
 		}
 		b.WriteString("\n")
