@@ -9,11 +9,6 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-func TestHelpGroupsItsCommands(t *testing.T) {
-	t.Parallel()
-	holds(t, newSite(t, "").exits(0, "--help"), []string{"polls", "Set up:\n  check", "from-debezium", "Repair:\n"})
-}
-
 func TestStatusWaitsForTheRelayAndExplainsAHalt(t *testing.T) {
 	t.Parallel()
 	s := newPrintSite(t, "file")

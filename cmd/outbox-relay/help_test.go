@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -54,6 +55,47 @@ func TestTheHelpOfEveryCommandTeaches(t *testing.T) {
 	})
 	if taught < 14 {
 		t.Errorf("%d commands", taught)
+	}
+}
+
+// printedHelp returns the output of a command line that asks for help, and the commands that it lists.
+func printedHelp(t *testing.T, args ...string) (text string, listed []string) {
+	t.Helper()
+	var out bytes.Buffer
+	if code, err := execute(args, &out, io.Discard); code != 0 || err != nil {
+		t.Fatalf("%q: %d, %v", args, code, err)
+	}
+	for _, m := range regexp.MustCompile(`(?m)^  ([a-z-]+) +[A-Z]`).FindAllStringSubmatch(out.String(), -1) {
+		listed = append(listed, m[1])
+	}
+	return out.String(), listed
+}
+
+func TestTheHelpFitsAScreenAndListsTheUsualCommands(t *testing.T) {
+	t.Parallel()
+	for _, args := range [][]string{{"--help"}, {"-h"}, {"help"}, {"--config", "a.yaml"}} {
+		text, listed := printedHelp(t, args...)
+		if want := strings.Fields("init check run status fix trace verify watch"); !slices.Equal(listed, want) {
+			t.Errorf("%q lists %q, want %q", args, listed, want)
+		}
+		lines := strings.Split(text, "\n") // the last one is for the prompt
+		if len(lines) > 24 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 80 }) {
+			t.Errorf("%q does not fit 80 by 24 characters:\n%s", args, text)
+		}
+		holds(t, text, []string{"--brokers", "outbox-relay help all"})
+	}
+}
+
+func TestHelpAllListsEveryCommand(t *testing.T) {
+	t.Parallel()
+	text, listed := printedHelp(t, "help", "all")
+	holds(t, text, []string{"polls", "Set up:\n  check", "from-debezium", "Repair:\n", "--config", "--set", "--version"})
+	for _, c := range (&cli{}).rootCommand().Commands() {
+		if !slices.Contains(listed, c.Name()) {
+			t.Errorf("help all lacks %s", c.Name())
+		}
+		own, _ := printedHelp(t, "help", c.Name())
+		holds(t, own, []string{"Usage:\n  outbox-relay " + c.Name()})
 	}
 }
 

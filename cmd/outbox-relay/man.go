@@ -46,7 +46,7 @@ func manPage(root *cobra.Command) string {
 	fmt.Fprintf(&b, ".TH OUTBOX-RELAY 1 \"\" \"%s\"\n.nh\n.ad l\n", roff(v))
 	fmt.Fprintf(&b, ".SH NAME\noutbox-relay \\- %s\n", roff(root.Short))
 	b.WriteString(".SH SYNOPSIS\n.B outbox\\-relay\n.I command\n[flags]\n")
-	about, firstSteps, _ := strings.Cut(root.Long, "\n\n")
+	about, _, _ := strings.Cut(root.Long, "\n\n")
 	fmt.Fprintf(&b, ".SH DESCRIPTION\n%s\n.PP\n.nf\n%s\n.fi\n.SH OPTIONS\n", roff(about), roff(firstSteps))
 	root.InitDefaultVersionFlag()
 	manFlags(&b, root)

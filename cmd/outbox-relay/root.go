@@ -32,6 +32,7 @@ type cli struct {
 func execute(args []string, out, errOut io.Writer) (int, error) {
 	a := &cli{out: out, err: errOut, jsonLog: jsonLogOverride(args)}
 	root := a.rootCommand()
+	useOverview(root)
 	root.SetArgs(args)
 	err := root.Execute()
 	if failed := a.returnFiles(); err == nil {
@@ -51,14 +52,11 @@ func execute(args []string, out, errOut io.Writer) (int, error) {
 func (a *cli) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "outbox-relay",
-		Short: "Publish the rows of MySQL outbox tables to Kafka, in order and without loss",
+		Short: "Publish the rows of MySQL outbox tables to Kafka, in order per key",
 		Long: `outbox-relay publishes the rows of outbox tables to Kafka, keyed by aggregate id. It reads MySQL's binlog or
-polls the tables, and resumes after a crash with nothing lost.
+polls the tables, and continues from its checkpoint after a crash.
 
-Start with:  outbox-relay init DATABASE.TABLE --mysql mysql://USER@HOST > outbox-relay.yaml
-or:          outbox-relay config example > outbox-relay.yaml
-then:        outbox-relay check && outbox-relay run
-In trouble:  outbox-relay status, then outbox-relay fix`,
+` + firstSteps,
 		SilenceErrors: true, SilenceUsage: true, Version: versionLine(),
 		PersistentPreRun: func(c *cobra.Command, _ []string) { a.command = c },
 		Args: func(_ *cobra.Command, args []string) error {
@@ -77,17 +75,17 @@ In trouble:  outbox-relay status, then outbox-relay fix`,
 	root.PersistentFlags().StringArrayVar(&a.sets, "set", nil, "set one key, as in --set kafka.linger=5ms; may be repeated")
 	addGroup(root, "When something is wrong", a.statusCommand(), a.fixCommand())
 	addGroup(root, "Set up", a.tableSchemaCommand(), a.initCommand(), a.configCommand(), a.checkCommand())
-	addGroup(root, "Run", a.runCommand(), a.pauseCommand(), a.resumeCommand(), a.switchModeCommand(), reloadUnitCommand())
+	addGroup(root, "Run", a.runCommand(), a.pauseCommand(), a.resumeCommand(), a.switchModeCommand())
 	addGroup(root, "Find rows", a.verifyCommand(), a.traceCommand(), a.watchCommand())
 	addGroup(root, "Repair",
 		a.replayCommand(), a.deadLetterCommand(), a.checkpointCommand(), a.skipCommand(), a.dismissCommand())
-	root.AddCommand(a.versionCommand(), a.manCommand())
+	root.AddCommand(a.versionCommand(), a.manCommand(), reloadUnitCommand())
 	teach(root)
 	a.complete(root)
 	return root
 }
 
-// addGroup adds commands that --help lists under one title.
+// addGroup adds commands that "help all" lists under one title.
 func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 	root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
 	for _, c := range commands {

@@ -78,7 +78,11 @@ func TestCommandsAndFlags(t *testing.T) {
 	wantKept(t, releases, 90, func(b *build, s surface) {
 		var visit func(command string)
 		visit = func(command string) {
-			_, help, _ := strings.Cut(run(t, "", b.binary, strings.Fields(command+" --help")...), "\nUsage:")
+			args := strings.Fields(command + " --help")
+			if command == "" {
+				args = []string{"help", "all"} // a release without it prints its --help, which lists every command
+			}
+			_, help, _ := strings.Cut(run(t, "", b.binary, args...), "\nUsage:")
 			for _, m := range flagLine.FindAllStringSubmatch(help, -1) {
 				s.add("flag", command, m[1], m[2])
 			}
