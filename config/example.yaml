@@ -138,7 +138,7 @@ tables:
     # Options of the cloudevents preset. See docs/build/formats.md.
     # cloudevents:
     #   mode: binary                            # or structured
-    #   id: "{id}"
+    #   id: "{idempotency_key}"                 # never reused, unlike the default "{id}"
     #   source: "/orders/app.outbox_events"     # defaults to the relay's name and the table
     #   type: "{event_type}"
     #   subject: "{aggregate_id}"               # omitted if empty or NULL

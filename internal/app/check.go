@@ -38,7 +38,7 @@ func Check(ctx context.Context, cfg *config.Config, f RunOptions) (*preflight.Re
 	}
 	if passed(checks.Source, checks.Login) {
 		report.Items = f.withReview(ctx, report.Items, cfg, stored)
-		report.Items = append(report.Items, checkHeadersColumn(ctx, cfg)...)
+		report.Items = slices.Concat(report.Items, checkHeadersColumn(ctx, cfg), checkEventIDs(ctx, cfg))
 		if cfg.Source.Polls() {
 			for _, item := range checkVanishedRows(ctx, cfg) {
 				report.Items = withItem(report.Items, item)

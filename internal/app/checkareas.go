@@ -14,6 +14,7 @@ type area struct {
 var (
 	areaRelay      = area{"relay", checks.Relay}
 	areaSource     = area{"source", checks.Source}
+	areaRules      = area{"rules", checks.Other}
 	areaKafka      = area{"kafka", checks.Kafka}
 	areaRegistry   = area{"schema registry", checks.Registry}
 	areaCheckpoint = area{"checkpoint", checks.Checkpoint}

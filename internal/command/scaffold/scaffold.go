@@ -74,7 +74,9 @@ func Propose(
 	}
 	if topics := &p.Config.Kafka.CreateTopics; !topics.Enabled && !topics.ByBroker {
 		topics.Enabled, topics.ReplicationFactor = true, -1
-		p.note("kafka.create_topics", "Remove this if you create the topics yourself. -1 is the broker's default.")
+		p.note("kafka.create_topics", "Creates any topic that a row names, even a misspelled one.")
+		p.note("kafka.create_topics",
+			"In production, create the topics yourself and remove this. -1 is the broker's default.")
 	}
 	p.Config.Audit.Enabled = true
 	p.note("audit", "Reads new rows back from Kafka, and names missing ones. It needs Read on the topics.")
