@@ -18,6 +18,7 @@ data:
       brokers: [kafka-bootstrap.kafka.svc:9092]
     checkpoint:
       path: /var/lib/outbox-relay/orders.checkpoint
+    audit: {enabled: true}   # needs Read on the topics
     log: {format: json}
 ---
 apiVersion: apps/v1
