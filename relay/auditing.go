@@ -144,7 +144,7 @@ func (s *session) auditHooks(ruleHistory string) AuditHooks {
 		RuleHistory:  ruleHistory,
 		Forgotten:    forgotten,
 		Renames:      s.saver.rules.Renames,
-		Updated:      func() updated.List { return s.saver.updates.list() },
+		Updated:      func() updated.List { return s.saver.problems.Updated() },
 		ReplicaDelay: func() time.Duration { return s.currentInput().Status().ReplicaDelay },
 		Settled:      func(id string) { losses.dismiss(id); save() },
 		Losses: func() loss.List {

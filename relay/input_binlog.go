@@ -29,12 +29,13 @@ type binlogInput struct {
 
 // openBinlog creates the input of binlog mode, and before it that of an unfinished snapshot.
 func (s *session) openBinlog() error {
+	updates := &updatedRows{problems: s.saver.problems, log: s.log, metrics: s.metrics}
 	start := s.tracker.Position()
 	source, err := s.o.OpenSource(start.Set, s.stalls.shareSpool(SourceHooks{
 		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,
 		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.lost,
 		Retired:       append(s.saver.retired.forSource(), s.straysForSource()...),
-		WatchUpdates:  rowdiff.New(s.o.Updates, s.o.Router, s.saver.updates.add).Watch,
+		WatchUpdates:  rowdiff.New(s.o.Updates, s.o.Router, updates.add).Watch,
 		SchemaChanged: s.noteRenames, CatchUps: s.saver.rules.Renames().CatchUps(false),
 	}), s.reg)
 	if err != nil {
@@ -42,7 +43,7 @@ func (s *session) openBinlog() error {
 	}
 	in := &binlogInput{
 		pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, held: s.stalls.held,
-		updates: s.saver.updates,
+		updates: updates,
 	}
 	in.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)
 	in.opened = time.Now()

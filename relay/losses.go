@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
@@ -32,56 +33,28 @@ type PossibleLoss struct {
 
 // Warning returns the line for Status.Warnings.
 func (p PossibleLoss) Warning() string {
-	return fmt.Sprintf("possible loss %s: %s; %s", p.ID, p.Message, p.steps(false).Line())
+	return fmt.Sprintf("possible loss %s: %s; %s", p.ID, p.Message, p.commands().LossSteps(false).Line())
 }
 
 // Problem returns the loss for the list of problems.
 func (p PossibleLoss) Problem() problem.Problem {
-	found := problem.Problem{
-		ID: p.ID, Code: problem.PossibleLoss, Reason: string(p.Reason), What: p.Message, Steps: p.steps(true),
-		Rows: problem.Rows{From: p.From, To: p.To},
-	}
-	for _, rows := range p.Rows {
-		if p.Reason == loss.Audit && !rows.Wide { // the audit has looked for these
-			found.Rows.Count += rows.IDs.Count()
-		}
-	}
-	if len(p.Tables) == 1 {
-		found.Rows.Table = p.Tables[0]
-	}
-	if p.Open {
-		found.Rows.To = time.Time{}
-	}
+	found := stored.OfLoss(p.Loss, p.commands())
+	found.What = p.Message
 	return found
 }
 
-// steps leaves out the repair that follows a search, unless all are wanted.
-func (p PossibleLoss) steps(all bool) (steps problem.Steps) {
-	if p.Repeat != "" {
-		steps = append(steps, problem.Run(problem.Publish,
-			"on a mirror that lags by less than an hour, stop the relay and repeat them in order with", p.Repeat).Restarting())
-	}
-	if p.Repair != "" {
-		steps = append(steps, problem.Run(problem.Publish, "to publish them, run", p.Repair))
-	} else {
-		steps = append(steps, problem.Run(problem.Find, "to find them, run", p.Verify))
-	}
-	if p.Repair == "" && all {
-		steps = append(steps, problem.Run(problem.Publish, "to publish them, out of order, run", p.Verify+" --repair"))
-	}
-	return append(steps, problem.Run(problem.Finish, "when that is settled, run", p.Dismiss))
+func (p PossibleLoss) commands() stored.Commands {
+	return stored.Commands{Rewind: p.Repeat, Find: p.Verify, Publish: p.Repair, Dismiss: p.Dismiss}
 }
 
 // DescribeLoss returns l with its commands. complete, if not nil, adds flags to them.
 func DescribeLoss(l loss.Loss, complete func(string) string) PossibleLoss {
-	p := PossibleLoss{
-		Loss: l, Message: quote.Terminal(l.String()), Verify: l.VerifyCommand(), Repeat: l.RewindCommand(),
-		Dismiss: "outbox-relay dismiss " + quote.Shell(l.ID),
-	}
+	c := stored.LossCommands(l)
 	if complete != nil {
-		p.Verify, p.Dismiss, p.Repeat = complete(p.Verify), complete(p.Dismiss), complete(p.Repeat)
+		c = c.Completed(complete)
 	}
-	if l.Reason == loss.Audit {
+	p := PossibleLoss{Loss: l, Message: quote.Terminal(l.String()), Verify: c.Find, Repeat: c.Rewind, Dismiss: c.Dismiss}
+	if c.Publish != "" { // released with the flags of the run before --repair
 		p.Repair = p.Verify + " --repair"
 	}
 	return p
@@ -199,7 +172,7 @@ func (p PossibleLoss) problemWithEffects(open loss.List) problem.Problem {
 	for _, l := range open {
 		if p.Explains(l) {
 			found.Effects = append(found.Effects, quote.Terminal(l.Detail))
-			found.Rows.Count += PossibleLoss{Loss: l}.Problem().Rows.Count
+			found.Rows.Count += stored.OfLoss(l, stored.Commands{}).Rows.Count
 		}
 	}
 	return found
@@ -210,15 +183,15 @@ type Dismisser interface {
 	Dismiss(ctx context.Context, id string) (string, error)
 }
 
-// Dismiss removes the possible loss, the updated rows or the skipped rows with that id. It blocks until the checkpoint
-// no longer holds it, or until ctx ends. Safe for concurrent use.
+// Dismiss removes the possible loss or the other stored problem with that id. It blocks until the checkpoint no longer
+// holds it, or until ctx ends. Safe for concurrent use.
 func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 	losses := &r.history.losses
 	if !r.active() {
 		return "", errors.New("nothing was dismissed: this instance is not active; run the command on the one that is")
 	}
-	if r.hasNotice(id) {
-		return r.dismissNotice(ctx, id)
+	if r.hasStored(id) {
+		return r.dismissStored(ctx, id)
 	}
 	if c := r.counterOf(id); c != nil {
 		return r.dismissCounted(ctx, c, id)

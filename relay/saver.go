@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/resume"
 	"outbox-relay/internal/table/rulehistory"
 )
@@ -27,12 +28,10 @@ type saver struct {
 	pulse   *pulse
 	cluster *clusterWatch
 	retired *retiredTables
-	updates *updatedRows
-	dropped *notices // for Checkpoint.Skipped
 	origin  string
 	rules   *rulehistory.Recorder // may be nil
 
-	incidents *incidents
+	problems *stored.Session
 
 	store      checkpoint.Store
 	source     Source // nil during the session's first save
@@ -148,12 +147,10 @@ func (s *saver) build(
 	if s.auditState != nil {
 		audit = s.auditState() // after p for its skipped rows, and before the losses that it has found
 	}
-	losses, storedLosses := s.history.losses.lists()       // after p, so that it has every loss before that position
-	updates, dropped := s.updates.list(), s.dropped.list() // likewise
-	storedUpdates, storedDropped := s.history.storedNotices()
-	force = force || !updates.Equal(storedUpdates) || !dropped.Equal(storedDropped)
-	listed, topicIDs := named{s.incidents.list(), s.updates.filledList()}, s.topicIDs()
-	force = force || !listed.equal(namedIn(s.history.last.Load())) || topicIDs != s.history.storedTopicIDs()
+	losses, storedLosses := s.history.losses.lists()          // after p, so that it has every earlier loss
+	listed, changed := s.problems.Next(s.history.last.Load()) // likewise
+	topicIDs := s.topicIDs()
+	force = force || changed || topicIDs != s.history.storedTopicIDs()
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
 		losses.Equal(storedLosses) && bytes.Equal(audit, s.audit)
 	force = force || s.uncertain || s.rules.Changed()
@@ -166,11 +163,12 @@ func (s *saver) build(
 	c := &checkpoint.Checkpoint{
 		Name: s.o.Name, Tables: s.o.Tables, FencingToken: s.token, Instance: s.o.Instance, Time: time.Now(),
 		GTIDSet: p.Set, Begun: s.partial.after(p.Set), Skips: s.skips.after(p), TopicSkips: s.topicSkips.after(p),
-		Columns: columns, Servers: servers, Paused: paused, Losses: losses, KafkaCluster: cluster, Audit: audit,
+		Columns: columns, Servers: servers, Paused: paused, KafkaCluster: cluster, Audit: audit,
 		BinlogFile: s.saved.file, BinlogPosition: s.saved.pos, SourceUUID: s.saved.server, Last: s.saved.last,
-		Origin: s.origin, Retired: retired, Updated: updates, Skipped: dropped,
-		Filled: listed.filled, Incidents: listed.incidents, TopicIDs: topicIDs,
+		Origin: s.origin, Retired: retired, TopicIDs: topicIDs,
 	}
+	listed.Losses = losses
+	stored.Carry(listed, c)
 	if p.Done {
 		c.BinlogFile = p.BinlogFile
 		c.BinlogPosition = p.BinlogPosition
@@ -190,6 +188,21 @@ func (s *saver) build(
 		}
 	}
 	return c, nil
+}
+
+// topicIDs returns the value of Checkpoint.TopicIDs.
+func (s *saver) topicIDs() string {
+	if s.o.TopicIDs == nil {
+		return ""
+	}
+	return s.o.TopicIDs.State()
+}
+
+func (h *history) storedTopicIDs() string {
+	if c := h.last.Load(); c != nil {
+		return c.TopicIDs
+	}
+	return ""
 }
 
 func (s *saver) ledgerChanged() bool {

@@ -15,6 +15,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
@@ -102,17 +103,16 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, history: r.history,
 		pulse: &s.pulses.saver, cluster: newClusterWatch(r, c), held: held, topicSkips: &s.stalls.skips,
 		retired: newRetiredTables(c, r.lost), origin: c.Origin, rules: r.o.RuleHistory.NewRecorder(c),
-		updates: newUpdatedRows(r, c), dropped: &notices{merged: c.Skipped, maxIDs: maxSkippedIDs},
-		store: store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
+		problems: stored.NewSession(c, r.o.ignoresUpdates),
+		store:    store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
 		token: c.FencingToken + 1, columns: c.Columns, servers: c.Servers, dirty: true, wanted: make(chan struct{}, 1),
 	}
-	s.saver.incidents = &incidents{open: c.Incidents}
 	if r.o.TopicIDs != nil {
 		r.o.TopicIDs.Load(c.TopicIDs)
 	}
-	s.poison.dropped = s.saver.dropped.noteDropped
+	s.poison.dropped = s.saver.noteDropped
 	if letters, ok := r.o.DeadLetters.(expiringLetters); ok {
-		letters.OnExpired(s.saver.dropped.note)
+		letters.OnExpired(s.saver.problems.NoteSkipped)
 	}
 	tracker.Snapshot(c.Snapshot)
 	tracker.Observe(func(commitMicros int64) {
@@ -137,7 +137,7 @@ func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
 	}
 	o := *s.o.AfterPublish
 	o.Audit = s.auditor
-	o.Updated = s.saver.updates.list
+	o.Updated = s.saver.problems.Updated
 	return s.attachMarking(&o, c)
 }
 

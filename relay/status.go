@@ -153,10 +153,8 @@ func (r *Relay) Status() Status {
 		st.Checkpoint, e.store = s.saved.status(), s.saved.failure()
 		s.describe(&st, e.src, e.sink, found)
 		s.describeAudit(&st, found)
-		r.describeUpdates(&st, found)
-		r.describeDropped(found)
+		r.describeStored(&st, found)
 		s.describeStrays(found)
-		found.add(DescribeIncidents(r.history.last.Load())...)
 		found.block(&st, s.blockers(&st, in, e))
 	}
 	if r.o.OpenPoller != nil {

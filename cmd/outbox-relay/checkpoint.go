@@ -16,6 +16,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
@@ -172,19 +173,14 @@ func (a *cli) showCheckpoints(source string, sink sinkChoice, asJSON bool) error
 
 // addProblems adds what c stores about rows that Kafka may lack. complete adds flags to a command.
 func (s *shownCheckpoint) addProblems(c *checkpoint.Checkpoint, complete func(string) string) {
-	for _, l := range c.Losses {
-		p := relay.DescribeLoss(l, complete)
-		s.PossibleLosses, s.Problems = append(s.PossibleLosses, p), append(s.Problems, p.Problem())
-	}
-	for _, p := range relay.DescribeIncidents(c) {
+	for _, p := range stored.Problems(c) {
 		s.Problems = append(s.Problems, p.Completed(complete))
 	}
-	for _, n := range c.Skipped {
-		s.Problems = append(s.Problems, relay.DescribeSkipped(&n).Completed(complete))
+	for _, l := range c.Losses {
+		s.PossibleLosses = append(s.PossibleLosses, relay.DescribeLoss(l, complete))
 	}
 	for _, n := range c.Updated {
-		u := relay.DescribeUpdated(&n, complete)
-		s.UpdatedRows, s.Problems = append(s.UpdatedRows, u), append(s.Problems, u.Problem())
+		s.UpdatedRows = append(s.UpdatedRows, relay.DescribeUpdated(&n, complete))
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/timearg"
 )
@@ -294,10 +295,8 @@ func (e *checkpointEdit) effects() []string {
 		if inSnapshot {
 			lines = append(lines, "warning: the unfinished snapshot is dropped, and an undo does not restore it")
 		}
-		if e.old != nil {
-			for _, l := range e.old.Losses {
-				lines = append(lines, "warning: the record of a possible loss is dropped: "+l.String())
-			}
+		for _, p := range stored.Problems(e.old) {
+			lines = append(lines, "warning: the record of a problem is dropped: "+p.What)
 		}
 		return lines
 	}

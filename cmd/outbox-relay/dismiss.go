@@ -9,7 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/report"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/updated"
 	"outbox-relay/relay"
@@ -42,31 +47,51 @@ func (a *cli) dismiss(ctx context.Context, id, source string) error {
 	running, _, err := fetchStatus(cfg)
 	switch {
 	case errors.Is(err, errNoRelay), errors.Is(err, errRandomPort):
-		return a.dismissStopped(ctx, id, source)
+		return a.dismissStopped(ctx, id, candidates)
 	case err != nil:
 		return err
 	case len(candidates) > 1:
-		owners := slices.DeleteFunc(running.Sources, func(s relay.Status) bool {
-			return !slices.ContainsFunc(s.PossibleLosses, func(p relay.PossibleLoss) bool { return p.ID == id }) &&
-				!slices.ContainsFunc(s.UpdatedRows, func(u relay.UpdatedRows) bool { return updated.SameNotice(u.ID, id) })
-		})
+		owners := slices.DeleteFunc(running.Sources, func(s relay.Status) bool { return !lists(&s, id) })
 		if len(owners) != 1 {
-			return fmt.Errorf("nothing was dismissed: %d sources have a possible loss with the id %q; "+
-				"outbox-relay status prints the command for each", len(owners), id)
+			return noSingleOwner(len(owners), id, "status")
 		}
 		source = owners[0].Name
 	}
 	return a.control(cfg.HTTP, "dismiss", url.Values{"id": {id}, "source": {source}}, skipTimeout)
 }
 
-func (a *cli) dismissStopped(ctx context.Context, id, source string) error {
-	cfg, err := a.loadOne(source)
-	if err != nil {
+// lists reports whether a relay has a problem that id would dismiss. A possible loss may be listed under another.
+func lists(s *relay.Status, id string) bool {
+	named := func(p problem.Problem) bool { return p.ID == id || updated.SameNotice(p.ID, id) }
+	return slices.ContainsFunc(report.List(s), named) ||
+		slices.ContainsFunc(s.PossibleLosses, func(l relay.PossibleLoss) bool { return l.ID == id })
+}
+
+func noSingleOwner(owners int, id, lister string) error {
+	return fmt.Errorf("nothing was dismissed: %d sources have a problem with the id %q; "+
+		"outbox-relay %s prints the command for each", owners, id, lister)
+}
+
+func (a *cli) dismissStopped(ctx context.Context, id string, candidates []*config.Config) error {
+	if len(candidates) > 1 {
+		var owners []*config.Config
+		for _, cfg := range candidates {
+			c, err := app.ReadCheckpoint(ctx, cfg)
+			if err != nil && !errors.Is(err, checkpoint.ErrNotFound) {
+				return fmt.Errorf("nothing was dismissed: source %s: %w; choose a source with --source", cfg.Name, err)
+			}
+			if stored.Has(c, id) {
+				owners = append(owners, cfg)
+			}
+		}
+		if len(owners) != 1 {
+			return noSingleOwner(len(owners), id, "checkpoint show")
+		}
+		candidates = owners
+	}
+	if err := app.DismissStopped(ctx, candidates[0], id); err != nil {
 		return err
 	}
-	if err := app.DismissStopped(ctx, cfg, id); err != nil {
-		return err
-	}
-	_, err = fmt.Fprintln(a.out, "dismissed", quote.Terminal(id))
+	_, err := fmt.Fprintln(a.out, "dismissed", quote.Terminal(id))
 	return err
 }

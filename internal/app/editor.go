@@ -13,6 +13,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
+	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/relay"
 )
@@ -194,7 +195,7 @@ func findPosition(
 	return position, found, nil
 }
 
-// DismissStopped removes a possible loss, updated rows or skipped rows from a stopped relay's checkpoint.
+// DismissStopped removes a problem from a stopped relay's checkpoint.
 func DismissStopped(ctx context.Context, cfg *config.Config, id string) error {
 	editor, err := OpenEditor(ctx, cfg, false)
 	if err != nil {
@@ -205,15 +206,9 @@ func DismissStopped(ctx context.Context, cfg *config.Config, id string) error {
 	if err != nil {
 		return err
 	}
-	updates, isUpdate := c.Updated.Without(id)
-	skipped, isSkipped := c.Skipped.Without(id)
-	filled, isFilled := c.Filled.Without(id)
-	if !isUpdate && !isSkipped && !isFilled && !c.Incidents.Has(id) && !c.Losses.Has(id) {
+	if !stored.Dismiss(c, id) {
 		return fmt.Errorf("nothing was dismissed: no possible loss has the id %q; see outbox-relay checkpoint show", id)
 	}
-	c.Losses = c.Losses.Without(id)
-	c.Updated, c.Skipped = updates, skipped
-	c.Filled, c.Incidents = filled, c.Incidents.Without(id)
 	c.FencingToken++ // an instance that was frozen during a save must not undo this
 	return editor.Save(ctx, c)
 }

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/resume"
 )
@@ -119,16 +120,12 @@ func (m *Move) Checkpoint() *checkpoint.Checkpoint {
 	c := &checkpoint.Checkpoint{
 		Name: m.Config.Name, GTIDSet: m.To, Instance: SetByOperator, Time: time.Now(),
 		Tables: old.Tables, SourceUUID: old.SourceUUID, Paused: old.Paused, Marking: old.Marking,
-		Servers: binlog.ServersAfterMove(old.Servers, m.Server, m.To),
-		Losses:  old.Losses,
-		Updated: old.Updated,
-		Skipped: old.Skipped,
-		Filled:  old.Filled, Incidents: old.Incidents, TopicIDs: old.TopicIDs,
+		Servers:      binlog.ServersAfterMove(old.Servers, m.Server, m.To),
 		KafkaCluster: old.KafkaCluster, Origin: old.Origin, Retired: old.Retired,
-		Audit:        old.Audit,
-		RuleHistory:  old.RuleHistory,
+		Audit: old.Audit, TopicIDs: old.TopicIDs,
 		FencingToken: old.FencingToken + 1, // an instance that was frozen during a save must not undo this
 	}
+	stored.Carry(old, c)
 	if l := m.Loss(); l != nil {
 		c.Losses = c.Losses.Add(*l, c.Time)
 	}

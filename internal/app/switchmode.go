@@ -15,6 +15,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/command/audit"
+	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/poll"
@@ -240,11 +241,11 @@ func (s ModeSwitch) save(ctx context.Context, position *gtid.Set) error {
 	if err != nil {
 		return err
 	}
-	return editor.Save(ctx, &checkpoint.Checkpoint{
+	c := &checkpoint.Checkpoint{
 		Name: old.Name, Tables: old.Tables, GTIDSet: cmp.Or(position, new(gtid.Set)), Polling: position == nil,
-		Losses: old.Losses, Updated: old.Updated, Skipped: old.Skipped,
-		Filled: old.Filled, Incidents: old.Incidents, TopicIDs: old.TopicIDs,
-		Audit: audit.SwitchMode(old.Audit, position), RuleHistory: old.RuleHistory,
+		Audit: audit.SwitchMode(old.Audit, position), TopicIDs: old.TopicIDs,
 		FencingToken: old.FencingToken + 1, Instance: "switch-mode", Time: time.Now(), KafkaCluster: old.KafkaCluster,
-	})
+	}
+	stored.Carry(old, c)
+	return editor.Save(ctx, c)
 }

@@ -30,13 +30,25 @@ func (s Strays) WithRows() Strays {
 	return slices.DeleteFunc(slices.Clone(s), func(t TableRename) bool { return !t.Written || t.Dismissed })
 }
 
-// ID returns the id of their problem. It changes when a table joins them.
+// ID identifies the problem of these renamed tables. It changes when one is added.
 func (s Strays) ID() string {
 	sum := sha256.New()
 	for _, t := range s {
 		sum.Write([]byte(t.GTID + t.To.String()))
 	}
 	return hex.EncodeToString(sum.Sum(nil)[:4])
+}
+
+// HaveID reports whether there are any, and their problem has that id.
+func (s Strays) HaveID(id string) bool { return len(s) > 0 && s.ID() == id }
+
+// DismissedIn is Recorder.Dismiss for the Checkpoint.RuleHistory that the strays are from. It returns the new value.
+func (s Strays) DismissedIn(encoded string) string {
+	h := Decode(encoded)
+	r := Recorder{renames: h.Renames}
+	r.Dismiss(s)
+	h.Renames = r.renames
+	return h.encode()
 }
 
 // NoteInsert records that a table has got a row while it waits for a rule. Safe for concurrent use.

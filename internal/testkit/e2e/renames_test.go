@@ -366,6 +366,21 @@ func TestATableThatIsPutAsideIsQuietUntilItGetsARow(t *testing.T) {
 	noProblem(t, s.relay)
 }
 
+func TestARenamedTableIsShownAndDismissedOnAStoppedRelay(t *testing.T) {
+	t.Parallel()
+	s := newRenameSite(t, e2e.SiteOptions{}, false, "first%")
+	s.exec("CREATE TABLE first2 LIKE first; RENAME TABLE first TO aside")
+	s.write("aside", "not published")
+	id := onlyProblem(t, s.relay, problem.TableRenamed).ID
+	stop(t, s.relay)
+	commandSays(t, s.relay, 0, "dismiss "+id, "checkpoint", "show")
+	commandSays(t, s.relay, 0, "dismissed", "dismiss", id)
+	s.write("other", "x")
+	s.run()
+	s.expect("a", "x")
+	noProblem(t, s.relay)
+}
+
 func TestCheckPrintsGrantsThatWorkBeforeARename(t *testing.T) {
 	inBothModes(t, func(t *testing.T, polls bool) {
 		s := newRenameSite(t, e2e.SiteOptions{}, polls, "first")

@@ -52,7 +52,7 @@ var rules = []rule{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/table/mark", "internal/table/poll",
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
 		"internal/mysql/lease", "internal/support/resume",
-		"internal/table/rulehistory", "internal/table/rowdiff",
+		"internal/table/rulehistory", "internal/table/rowdiff", "internal/problem/stored",
 	}},
 	{name: "relay/kafka", imports: []string{
 		"router", "relay/kafka/produce", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
@@ -67,6 +67,9 @@ var rules = []rule{
 	{name: "relay/stdout", imports: []string{"router"}},
 	{name: "relay/fleet", imports: []string{"relay"}},
 	{name: "relay/httpd", imports: []string{"relay", "internal/report"}},
+	{name: "internal/problem/stored", imports: []string{
+		"binlog", "checkpoint", "internal/table/rulehistory",
+	}, pure: true},
 	{name: "internal/report", imports: []string{"relay"}},
 	{name: "relay/preflight", imports: []string{
 		"snapshot", "binlog", "binlog/*", "router", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
@@ -87,7 +90,7 @@ var rules = []rule{
 		"binlog", "binlog/gtid", "router", "checkpoint", "checkpoint/*", "config", "config/*", "relay", "relay/fleet",
 		"relay/httpd", "relay/preflight", "internal/app", "internal/command/redrive", "internal/command/outboxread",
 		"internal/command/replay", "internal/command/verify", "internal/support/systemd", "internal/report",
-		"internal/command/watch",
+		"internal/command/watch", "internal/problem/stored",
 	}},
 	{name: "internal/app", imports: []string{
 		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*", "config",

@@ -1,0 +1,174 @@
+package stored
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/table/rulehistory"
+)
+
+// Commands are those of a problem that /status also has as single fields. One that does not apply is empty.
+type Commands struct{ Rewind, Find, Publish, Dismiss string }
+
+// Completed returns the commands with the flags that complete adds.
+func (c Commands) Completed(complete func(command string) string) Commands {
+	for _, command := range []*string{&c.Rewind, &c.Find, &c.Publish, &c.Dismiss} {
+		if *command != "" {
+			*command = complete(*command)
+		}
+	}
+	return c
+}
+
+func dismissCommand(id string) string { return "outbox-relay dismiss " + quote.Shell(id) }
+
+// LossCommands returns the commands of a possible loss. Publish is set only if the audit has found its rows missing.
+func LossCommands(l loss.Loss) Commands {
+	c := Commands{Rewind: l.RewindCommand(), Find: l.VerifyCommand(), Dismiss: dismissCommand(l.ID)}
+	if l.Reason == loss.Audit {
+		c.Publish = c.Find + " --repair"
+	}
+	return c
+}
+
+// LossSteps returns the steps of a possible loss. It leaves out the repair that follows a search, unless all are wanted.
+func (c Commands) LossSteps(all bool) (steps problem.Steps) {
+	if c.Rewind != "" {
+		steps = append(steps, problem.Run(problem.Publish,
+			"on a mirror that lags by less than an hour, stop the relay and repeat them in order with", c.Rewind).Restarting())
+	}
+	if c.Publish != "" {
+		steps = append(steps, problem.Run(problem.Publish, "to publish them, run", c.Publish))
+	} else {
+		steps = append(steps, problem.Run(problem.Find, "to find them, run", c.Find))
+	}
+	if c.Publish == "" && all {
+		steps = append(steps, problem.Run(problem.Publish, "to publish them, out of order, run", c.Find+" --repair"))
+	}
+	return append(steps, problem.Run(problem.Finish, "when that is settled, run", c.Dismiss))
+}
+
+// OfLoss returns a possible loss as a problem.
+func OfLoss(l loss.Loss, c Commands) problem.Problem {
+	p := problem.Problem{
+		ID: l.ID, Code: problem.PossibleLoss, Reason: string(l.Reason), What: quote.Terminal(l.String()),
+		Rows: problem.Rows{From: l.From, To: l.To}, Steps: c.LossSteps(true),
+	}
+	for _, rows := range l.Rows {
+		if l.Reason == loss.Audit && !rows.Wide { // the audit has looked for these
+			p.Rows.Count += rows.IDs.Count()
+		}
+	}
+	if len(l.Tables) == 1 {
+		p.Rows.Table = l.Tables[0]
+	}
+	if l.Open {
+		p.Rows.To = time.Time{}
+	}
+	return p
+}
+
+// UpdatedCommands returns the commands of an entry of Checkpoint.Updated.
+func UpdatedCommands(n *updated.Notice) Commands {
+	c := Commands{Find: n.VerifyCommand(), Dismiss: dismissCommand(n.ID())}
+	if len(n.IDs) > 0 {
+		c.Publish = updated.PublishCommand(n.Table)
+	}
+	return c
+}
+
+// UpdatedSteps returns the steps for updated rows.
+func (c Commands) UpdatedSteps() (steps problem.Steps) {
+	if c.Publish != "" {
+		steps = append(steps, problem.Run(problem.Publish, "to publish the current values, run", c.Publish))
+	}
+	if c.Find != "" {
+		steps = append(steps, problem.Run(problem.Find, "to find the rows whose ids are not stored, run", c.Find))
+	}
+	return append(steps,
+		problem.Run(problem.GiveUp, "to do without them, set the rule's on_update to ignore, or run", c.Dismiss))
+}
+
+func ofNotice(n *updated.Notice, code problem.Code, what string, steps problem.Steps) problem.Problem {
+	return problem.Problem{
+		ID: n.ID(), Code: code, Since: n.Since, What: what, Steps: steps,
+		Rows: problem.Rows{Count: n.Count(), Table: n.Table, FirstIDs: n.FirstIDs()},
+	}
+}
+
+func ofUpdated(n *updated.Notice) problem.Problem {
+	return ofNotice(n, problem.RowsUpdated, n.Message(), UpdatedCommands(n).UpdatedSteps())
+}
+
+// OfSkipped returns an entry of Checkpoint.Skipped as a problem.
+func OfSkipped(n *updated.Notice) problem.Problem {
+	reasons := make([]string, len(n.Reasons))
+	for i, reason := range n.Reasons {
+		reasons[i] = string(reason)
+	}
+	what := fmt.Sprintf("%s %s skipped (%s)",
+		n.Named(), quote.Plural(n.Count(), "was", "were"), strings.Join(reasons, ", "))
+	var steps problem.Steps
+	if len(n.IDs) > 0 {
+		steps = append(steps, problem.Run(problem.Publish,
+			"correct the row, its rule or its topic, and publish it from its table with", n.Rows().RepairCommand()))
+	}
+	if n.Unlisted > 0 {
+		steps = append(steps, problem.Run(problem.Find, "to find the rows whose ids are not stored, run",
+			"outbox-relay verify --all --table "+quote.Shell(cmp.Or(n.Table, "%.%"))))
+	}
+	steps = append(steps, problem.Run(problem.Finish, "afterwards, or to do without them, run", dismissCommand(n.ID())))
+	return ofNotice(n, problem.RowsSkipped, what, steps)
+}
+
+func ofFilled(n *updated.Notice) problem.Problem {
+	what := quote.Terminal(fmt.Sprintf("a later transaction changed %s within a day of the INSERT; "+
+		"only the inserted values are published, and they may be placeholders", n.Named()))
+	var steps problem.Steps
+	if n.Table != "" {
+		steps = append(steps, problem.Run(problem.Find, "to see the rows that differ, run",
+			"outbox-relay verify --from table --table "+quote.Shell(n.Table)))
+	}
+	steps = append(steps, problem.Run(problem.GiveUp,
+		"after an erasure or a backfill, set the rule's on_update to ignore, or run", dismissCommand(n.ID())))
+	return ofNotice(n, problem.RowsFilled, what, steps)
+}
+
+func ofIncident(p problem.Problem) problem.Problem {
+	p.Steps = append(slices.Clip(p.Steps),
+		problem.Run(problem.Finish, "when that is settled, run", "outbox-relay fix "+quote.Shell(p.ID)))
+	return p
+}
+
+// OfStrays returns one problem for some renamed tables, at least one. watched are the rules' tables and patterns.
+func OfStrays(strays rulehistory.Strays, watched []string) problem.Problem {
+	first := strays[0]
+	since := time.UnixMicro(first.Micros).UTC()
+	p := problem.Problem{
+		ID: strays.ID(), Code: problem.TableRenamed, Blocks: true, Since: since,
+		What: quote.Terminal(fmt.Sprintf("%s was renamed to %s, which has no rule, so its new rows wait in the binlog",
+			first.From, first.To)),
+		Subject: binlog.TableName(first.From).String(), Rows: problem.Rows{From: since},
+	}
+	if others := len(strays) - 1; others > 0 {
+		p.Effects = []string{"so do the rows of " + quote.Count(others, "other renamed table")}
+	}
+	change := "add a rule for the new name, or a pattern with from: latest"
+	if slices.Contains(watched, first.From.String()) {
+		change = "give its rule the new name"
+	}
+	p.Steps = problem.Steps{
+		problem.Run(problem.Fix, change+", and see what to grant with", "outbox-relay check"),
+		problem.Do("then reload; the rows since the rename are published in order").Restarting(),
+		problem.Run(problem.GiveUp, "if those rows are not for this relay, run", dismissCommand(p.ID)),
+	}
+	return p
+}

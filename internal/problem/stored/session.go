@@ -1,0 +1,107 @@
+package stored
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/updated"
+)
+
+// maxSkippedIDs is low, because a policy may skip rows every day and each save stores the ids.
+const maxSkippedIDs = 100
+
+// Session keeps the lists of rows and the incidents while a relay publishes. What it has not stored, the next session
+// finds again. Safe for concurrent use.
+type Session struct {
+	mu                       sync.Mutex
+	open                     checkpoint.Checkpoint // only its lists are used
+	updated, skipped, filled batch
+}
+
+// batch collects findings for one list, because adding to a list copies it.
+type batch struct {
+	list   *updated.List
+	maxIDs int
+	recent []updated.Finding
+}
+
+func (b *batch) add(found ...updated.Finding) {
+	b.recent = append(b.recent, found...)
+	if len(b.recent) >= updated.MaxRows {
+		b.flush()
+	}
+}
+
+func (b *batch) flush() {
+	if len(b.recent) > 0 {
+		*b.list = b.list.WithAtMost(b.maxIDs, b.recent, time.Now())
+		b.recent = nil
+	}
+}
+
+// NewSession continues from c. It drops the updated rows of the tables whose rules now ignore updates.
+func NewSession(c *checkpoint.Checkpoint, ignoresUpdates func(table string) bool) *Session {
+	s := new(Session)
+	for _, k := range ofSession {
+		k.carry(c, &s.open)
+	}
+	s.updated = batch{list: &s.open.Updated, maxIDs: updated.MaxRows}
+	s.filled = batch{list: &s.open.Filled, maxIDs: updated.MaxRows}
+	s.skipped = batch{list: &s.open.Skipped, maxIDs: maxSkippedIDs}
+	for _, list := range []*updated.List{s.updated.list, s.filled.list} {
+		*list = slices.DeleteFunc(slices.Clone(*list), func(n updated.Notice) bool { return ignoresUpdates(n.Table) })
+	}
+	return s
+}
+
+// NoteUpdated records updated rows. Call it before any checkpoint can pass them.
+func (s *Session) NoteUpdated(found ...updated.Finding) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range found {
+		if f.Reason == updated.FilledLater {
+			s.filled.add(f)
+		} else {
+			s.updated.add(f)
+		}
+	}
+}
+
+// NoteSkipped records skipped rows. Call it before any checkpoint can pass them.
+func (s *Session) NoteSkipped(found ...updated.Finding) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.skipped.add(found...)
+}
+
+// Updated returns the next checkpoint's Updated.
+func (s *Session) Updated() updated.List {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.updated.flush()
+	return s.open.Updated
+}
+
+// Dismiss removes a problem from the next checkpoint.
+func (s *Session) Dismiss(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	dismiss(&s.open, id, ofSession...)
+}
+
+// Next returns a new checkpoint that has only the session's lists. changed reports whether they differ from those of
+// last, which may be nil.
+func (s *Session) Next(last *checkpoint.Checkpoint) (next *checkpoint.Checkpoint, changed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.updated.flush()
+	s.skipped.flush()
+	s.filled.flush()
+	if last == nil {
+		last = new(checkpoint.Checkpoint)
+	}
+	next = new(s.open)
+	return next, slices.ContainsFunc(ofSession, func(k kind) bool { return !k.equal(next, last) })
+}

@@ -1,0 +1,159 @@
+// Package stored owns the problems that a checkpoint keeps until they are dismissed. Whatever shows, dismisses or copies
+// them goes through one table, so that no command can forget a kind.
+package stored
+
+import (
+	"slices"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/table/rulehistory"
+)
+
+// kind is one place in a checkpoint that holds problems. Its functions replace a field, and never change what that
+// refers to, because checkpoints share their lists.
+type kind struct {
+	describe func(c *checkpoint.Checkpoint) []problem.Problem
+	dismiss  func(c *checkpoint.Checkpoint, id string) (found bool)
+	carry    func(from, to *checkpoint.Checkpoint)
+	// equal is needed only for the kinds of a Session.
+	equal func(a, b *checkpoint.Checkpoint) bool
+}
+
+var (
+	updatedRows = notices(func(c *checkpoint.Checkpoint) *updated.List { return &c.Updated }, ofUpdated)
+	skippedRows = notices(func(c *checkpoint.Checkpoint) *updated.List { return &c.Skipped }, OfSkipped)
+	filledRows  = notices(func(c *checkpoint.Checkpoint) *updated.List { return &c.Filled }, ofFilled)
+
+	// A running relay has other owners for the possible losses, which outlive a session, and for the renames.
+	ofSession = []kind{incidents, skippedRows, updatedRows, filledRows}
+	kinds     = slices.Concat([]kind{renamedTables, losses}, ofSession)
+)
+
+// Problems returns all problems of c. Their commands lack the flags of a run. c may be nil.
+func Problems(c *checkpoint.Checkpoint) []problem.Problem { return describe(c, kinds...) }
+
+// OfSession is Problems for the kinds that a Session keeps. c may be nil.
+func OfSession(c *checkpoint.Checkpoint) []problem.Problem { return describe(c, ofSession...) }
+
+// Quiet is Problems for the kinds that raise no alert and hold nothing back. c may be nil.
+func Quiet(c *checkpoint.Checkpoint) []problem.Problem { return describe(c, incidents, filledRows) }
+
+func describe(c *checkpoint.Checkpoint, kinds ...kind) (problems []problem.Problem) {
+	if c == nil {
+		return nil
+	}
+	for _, k := range kinds {
+		problems = append(problems, k.describe(c)...)
+	}
+	return problems
+}
+
+// Dismiss removes the problem with that id from c, and reports whether there was one.
+func Dismiss(c *checkpoint.Checkpoint, id string) bool { return dismiss(c, id, kinds...) }
+
+func dismiss(c *checkpoint.Checkpoint, id string, kinds ...kind) (found bool) {
+	for _, k := range kinds {
+		found = k.dismiss(c, id) || found
+	}
+	return found
+}
+
+// Has reports whether Dismiss would find a problem. c may be nil.
+func Has(c *checkpoint.Checkpoint, id string) bool {
+	return c != nil && Dismiss(new(*c), id)
+}
+
+// Carry copies all problems to another checkpoint. The renamed tables take the whole RuleHistory along.
+func Carry(from, to *checkpoint.Checkpoint) {
+	for _, k := range kinds {
+		k.carry(from, to)
+	}
+}
+
+var losses = kind{
+	describe: func(c *checkpoint.Checkpoint) (problems []problem.Problem) {
+		for _, l := range c.Losses {
+			problems = append(problems, OfLoss(l, LossCommands(l)))
+		}
+		return problems
+	},
+	dismiss: func(c *checkpoint.Checkpoint, id string) bool {
+		found := c.Losses.Has(id)
+		c.Losses = c.Losses.Without(id)
+		return found
+	},
+	carry: func(from, to *checkpoint.Checkpoint) { to.Losses = from.Losses },
+}
+
+// notices returns the kind of one list of rows.
+func notices(field func(*checkpoint.Checkpoint) *updated.List, of func(*updated.Notice) problem.Problem) kind {
+	return kind{
+		describe: func(c *checkpoint.Checkpoint) (problems []problem.Problem) {
+			for _, n := range *field(c) {
+				problems = append(problems, of(&n))
+			}
+			return problems
+		},
+		dismiss: func(c *checkpoint.Checkpoint, id string) (found bool) {
+			*field(c), found = field(c).Without(id)
+			return found
+		},
+		carry: func(from, to *checkpoint.Checkpoint) { *field(to) = *field(from) },
+		equal: func(a, b *checkpoint.Checkpoint) bool { return field(a).Equal(*field(b)) },
+	}
+}
+
+var incidents = kind{
+	describe: func(c *checkpoint.Checkpoint) (problems []problem.Problem) {
+		for _, p := range c.Incidents {
+			problems = append(problems, ofIncident(p))
+		}
+		return problems
+	},
+	dismiss: func(c *checkpoint.Checkpoint, id string) bool {
+		found := c.Incidents.Has(id)
+		c.Incidents = c.Incidents.Without(id)
+		return found
+	},
+	carry: func(from, to *checkpoint.Checkpoint) { to.Incidents = from.Incidents },
+	equal: func(a, b *checkpoint.Checkpoint) bool {
+		return slices.EqualFunc(a.Incidents, b.Incidents, func(x, y problem.Problem) bool { return x.ID == y.ID })
+	},
+}
+
+// maxIncidents bounds Checkpoint.Incidents.
+const maxIncidents = 4
+
+// AddIncident adds p to c, in place of the oldest incident if there is no room. It reports whether p is new.
+func AddIncident(c *checkpoint.Checkpoint, p problem.Problem) bool {
+	if c.Incidents.Has(p.ID) {
+		return false
+	}
+	kept := c.Incidents[max(len(c.Incidents)+1-maxIncidents, 0):]
+	c.Incidents = append(slices.Clone(kept), p)
+	return true
+}
+
+var renamedTables = kind{
+	describe: func(c *checkpoint.Checkpoint) []problem.Problem {
+		if strays := straysOf(c); len(strays) > 0 {
+			return []problem.Problem{OfStrays(strays, c.Tables)}
+		}
+		return nil
+	},
+	dismiss: func(c *checkpoint.Checkpoint, id string) bool {
+		strays := straysOf(c)
+		if !strays.HaveID(id) {
+			return false
+		}
+		c.RuleHistory = strays.DismissedIn(c.RuleHistory)
+		return true
+	},
+	carry: func(from, to *checkpoint.Checkpoint) { to.RuleHistory = from.RuleHistory },
+}
+
+func straysOf(c *checkpoint.Checkpoint) rulehistory.Strays {
+	return rulehistory.RenamesOf(rulehistory.Decode(c.RuleHistory)).Strays(c.Tables).WithRows()
+}

@@ -1,0 +1,78 @@
+package relay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
+)
+
+// This file connects a session with the problems that its checkpoint stores. Package stored owns their lists.
+
+// review adds to c what Options.Review finds. first says that the store had no checkpoint.
+func (l *loader) review(ctx context.Context, c *checkpoint.Checkpoint, first bool) {
+	r := l.relay
+	if r.o.Review == nil {
+		return
+	}
+	if found := r.o.Review(ctx, c, first); found != nil && stored.AddIncident(c, *found) {
+		r.log.Warn("the checkpoint is behind Kafka; see outbox-relay status",
+			"code", string(found.Code), "detail", found.What)
+	}
+}
+
+// DescribeIncidents returns the problems of c.Incidents and c.Filled. Their commands lack the flags of a run. c may be
+// nil.
+func DescribeIncidents(c *checkpoint.Checkpoint) []problem.Problem { return stored.Quiet(c) }
+
+// describeStored adds the problems that commands find in the checkpoint, apart from the possible losses. It must follow
+// describeAudit, which never passes the checkpoint.
+func (r *Relay) describeStored(st *Status, found *findings) {
+	c := r.history.last.Load()
+	if c == nil {
+		return
+	}
+	found.add(stored.OfSession(c)...)
+	for _, n := range c.Updated {
+		u := DescribeUpdated(&n, r.o.advice)
+		st.UpdatedRows = append(st.UpdatedRows, u)
+		st.Warnings = append(st.Warnings, u.Warning())
+	}
+}
+
+// hasStored reports whether id would dismiss a stored problem other than a possible loss.
+func (r *Relay) hasStored(id string) bool {
+	if s := r.currentSession(); s != nil && s.strays().HaveID(id) { // they are listed before they are stored
+		return true
+	}
+	c := r.history.last.Load()
+	return stored.Has(c, id) && !c.Losses.Has(id)
+}
+
+// dismissStored is Dismiss for such an id.
+func (r *Relay) dismissStored(ctx context.Context, id string) (string, error) {
+	for r.hasStored(id) {
+		if s := r.currentSession(); s != nil {
+			s.saver.problems.Dismiss(id)
+			if strays := s.strays(); strays.HaveID(id) {
+				s.saver.rules.Dismiss(strays)
+			}
+		}
+		r.saveSoon()
+		if backoff.Sleep(ctx, 100*time.Millisecond) != nil {
+			return "", r.dismissalNotStored()
+		}
+	}
+	return "dismissed " + quote.Terminal(id), nil
+}
+
+func (r *Relay) dismissalNotStored() error {
+	return errors.New("the dismissal is not stored yet, so a restart would forget it: " +
+		cmp.Or(r.Status().Checkpoint.Error, "the save has not finished"))
+}
