@@ -79,19 +79,27 @@ func fetchStatus(cfg *config.Config) (*relay.Overview, []byte, error) {
 
 // control posts a command to the relay and prints its response.
 func (a *cli) control(h config.HTTP, verb string, query url.Values, timeout time.Duration) error {
+	text, err := post(h, verb, query, timeout)
+	if err == nil {
+		_, err = fmt.Fprintln(a.out, text)
+	}
+	return err
+}
+
+// post posts a command to the relay and returns its response.
+func post(h config.HTTP, verb string, query url.Values, timeout time.Duration) (string, error) {
 	r, err := callRelay(h, http.MethodPost, "/"+verb+"?"+query.Encode(), timeout)
 	if err != nil {
-		return err
+		return "", err
 	}
 	text := strings.TrimSpace(string(r.body))
 	switch r.code {
 	case http.StatusOK:
-		_, err = fmt.Fprintln(a.out, text)
-		return err
+		return text, nil
 	case http.StatusServiceUnavailable:
-		return errors.New(text)
+		return "", errors.New(text)
 	}
-	return fmt.Errorf("the relay at http.address %s refuses to %s: %s", h.Address, verb, text)
+	return "", fmt.Errorf("the relay at http.address %s refuses to %s: %s", h.Address, verb, text)
 }
 
 type relayResponse struct {

@@ -13,6 +13,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/command/fix"
 	"outbox-relay/internal/command/redrive"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
@@ -32,6 +33,7 @@ type deadLetterQueue struct {
 	*redrive.Queue
 
 	cfg     *config.Config
+	running fix.Relay
 	topic   string
 	discard string // the command that discards from it, without arguments
 }
@@ -140,7 +142,7 @@ func (d *deadLetters) each(do func(context.Context, deadLetterQueue) error) erro
 				for _, warning := range q.Warnings() {
 					fmt.Fprintln(d.err, "warning:", quote.Terminal(warning))
 				}
-				err = do(ctx, deadLetterQueue{q, one, topic, d.discardLine(one.Name, topic)})
+				err = do(ctx, deadLetterQueue{q, one, relayClient{cfg, one}, topic, d.discardLine(one.Name, topic)})
 				q.Close()
 			}
 			errs = append(errs, err)
@@ -263,8 +265,10 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 		fmt.Fprintln(d.err, "warning:", warning)
 	}
 	if !d.dryRun && ctx.Err() == nil && (err == nil || result.Published > 0) {
-		d.markRedriven(ctx, q)
-		d.recount(ctx, q.cfg.Name, problem.DeadLetters)
+		if rows := d.markRedriven(ctx, q.cfg, q.Queue); rows > 0 {
+			fmt.Fprintf(d.out, "%s marked as published or deleted\n", quote.Count(rows, "row"))
+		}
+		fix.Recount(ctx, q.running, problem.DeadLetters)
 	}
 	if rejected, ok := errors.AsType[*redrive.RejectedError](err); ok {
 		return fmt.Errorf("%w; fix the cause and run redrive again, or give up this row with: %s %s",
@@ -288,30 +292,27 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 }
 
 // markRedriven only warns of errors, because the records are published.
-func (d *deadLetters) markRedriven(ctx context.Context, q deadLetterQueue) (rows int64) {
-	marked, err := app.MarkRedriven(ctx, q.cfg, q.Queue)
-	if marked.Rows > 0 {
-		fmt.Fprintf(d.out, "%s marked as published or deleted\n", quote.Count(marked.Rows, "row"))
-	}
+func (a *cli) markRedriven(ctx context.Context, cfg *config.Config, q *redrive.Queue) (rows int64) {
+	marked, err := app.MarkRedriven(ctx, cfg, q)
 	if err != nil {
-		fmt.Fprintf(d.err, "warning: cannot mark the rows of published dead letters: %s; run redrive again to mark them\n",
+		fmt.Fprintf(a.err, "warning: cannot mark the rows of published dead letters: %s; run redrive again to mark them\n",
 			quote.Terminal(err.Error()))
 	} else if marked.Unmatched > 0 {
-		fmt.Fprintf(d.err, "warning: %s no failed row; their rows were changed or deleted, "+
+		fmt.Fprintf(a.err, "warning: %s no failed row; their rows were changed or deleted, "+
 			"their records hold the commit time or a column that marking changes, "+
 			"or the relay has yet to mark them as failed; in that case run redrive again later\n",
 			quote.Counted(marked.Unmatched, "published dead letter matches", "published dead letters match"))
 	}
 	if marked.Ambiguous > 0 {
-		fmt.Fprintf(d.err, "warning: %s failed: an equal record was published, "+
+		fmt.Fprintf(a.err, "warning: %s failed: an equal record was published, "+
 			"but it has no id header and may be that of another row\n",
 			quote.Counted(marked.Ambiguous, "row stays", "rows stay"))
 	}
 	if marked.Unproven > 0 {
-		fmt.Fprintf(d.err, "warning: %s failed: their dead letters are before the offset of group %s, "+
+		fmt.Fprintf(a.err, "warning: %s failed: their dead letters are before the offset of group %s, "+
 			"but an older release or another tool moved it, or Kafka has removed dead letters; look for each row's "+
 			"record in its topic, insert the missing rows again, then delete the failed rows\n",
-			quote.Counted(marked.Unproven, "row stays", "rows stay"), quote.Terminal(app.RedriveGroup(q.cfg)))
+			quote.Counted(marked.Unproven, "row stays", "rows stay"), quote.Terminal(app.RedriveGroup(cfg)))
 	}
 	return int64(marked.Rows)
 }
@@ -323,7 +324,7 @@ func (d *deadLetters) discard(ctx context.Context, q deadLetterQueue) error {
 	}
 	names, err := q.Discard(ctx, d.selection, d.dryRun)
 	if !d.dryRun && len(names) > 0 {
-		d.recount(ctx, q.cfg.Name, problem.DeadLetters)
+		fix.Recount(ctx, q.running, problem.DeadLetters)
 	}
 	for _, name := range names {
 		fmt.Fprintln(d.out, name, verb)

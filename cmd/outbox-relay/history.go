@@ -38,6 +38,7 @@ type history struct {
 	asJSON, yes, debezium       bool
 	removedTables               bool // also read those that a possible loss names
 	selection                   outboxread.Selection
+	whole                       *config.Config
 	sources                     []*config.Config // all of the configuration, whatever --source says
 	progress                    outboxread.Progress
 }
@@ -130,7 +131,7 @@ func (h *history) each(c *cobra.Command, do func(context.Context, *app.History) 
 	ctx, stop := interruptible()
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
-	h.sources = cfg.Each()
+	h.whole, h.sources = cfg, cfg.Each()
 	var errs []error
 	covered := false
 	for _, one := range relays {
@@ -181,12 +182,23 @@ func limitHistoryMemory() (restore func()) {
 
 // withProgress prints the progress to standard error while work runs.
 func withProgress[T any](h *history, work func() (T, error)) (T, error) {
-	defer async.Start(context.Background(), func(ctx context.Context) {
+	defer h.showProgress()()
+	return work()
+}
+
+// showProgress prints the progress to standard error until done is called.
+func (h *history) showProgress() (done func()) {
+	return async.Start(context.Background(), func(ctx context.Context) {
 		for backoff.Sleep(ctx, progressInterval) == nil {
 			printEscaped(h.err, h.progress.String())
 		}
-	})()
-	return work()
+	})
+}
+
+// relayOf returns the relay of a source that each has opened.
+func (h *history) relayOf(source *app.History) relayClient {
+	i := slices.IndexFunc(h.sources, func(cfg *config.Config) bool { return cfg.Name == source.Name() })
+	return relayClient{h.whole, h.sources[i]}
 }
 
 // approve returns nil if the operator agrees to publish.

@@ -24,8 +24,6 @@ type replaying struct {
 	from    string
 	dryRun  bool
 	updated bool
-
-	published int64 // by the last source
 }
 
 func (a *cli) replayCommand() *cobra.Command {
@@ -118,7 +116,6 @@ func (r *replaying) replay(ctx context.Context, source *app.History) error {
 		shown.Result, err = withProgress(&r.history, func() (replay.Result, error) { return replayer.Run(ctx, r.request) })
 		shown.Warnings = plan.Warnings
 	}
-	r.published = shown.Published
 	fmt.Fprintln(text, "records published:", shown.Published)
 	acknowledged := err == nil && !r.dryRun
 	if err == nil && shown.Poison > 0 && !r.dryRun {
@@ -128,7 +125,7 @@ func (r *replaying) replay(ctx context.Context, source *app.History) error {
 		err = errors.New("rows that may be in the range were left out, as the warnings say; all other rows are published")
 	}
 	if r.updated && acknowledged {
-		err = r.settleUpdated(ctx, source.Name(), updated, err)
+		err = r.settleUpdated(ctx, r.relayOf(source), updated, err)
 	}
 	if r.asJSON {
 		return cmp.Or(err, writeLine(r.out, shown))

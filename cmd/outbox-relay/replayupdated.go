@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/command/fix"
 )
 
 // settleUpdated follows replay --updated once Kafka has its records. leftOut says why some rows have none, or is nil.
-func (r *replaying) settleUpdated(ctx context.Context, source string, rows *app.UpdatedRows, leftOut error) error {
+func (r *replaying) settleUpdated(ctx context.Context, running fix.Relay, rows *app.UpdatedRows, leftOut error) error {
 	const advice = `the warning stays; remove it with the dismiss command that "outbox-relay status" prints`
 	if err := rows.Finish(ctx); err != nil {
 		return errors.Join(leftOut, fmt.Errorf("cannot mark or delete the published rows: %w; %s", err, advice))
@@ -18,12 +18,8 @@ func (r *replaying) settleUpdated(ctx context.Context, source string, rows *app.
 	if leftOut != nil {
 		return fmt.Errorf("%w; %s", leftOut, advice)
 	}
-	if len(r.sources) == 1 {
-		source = r.source
-	}
-	quiet := cli{out: io.Discard, err: r.err, file: r.file, sets: r.sets, command: r.command}
 	for _, n := range rows.Notices {
-		if err := quiet.dismiss(ctx, n.ListedID(), source); err != nil {
+		if err := running.Dismiss(ctx, n.ListedID()); err != nil {
 			// Not an error: a job that is retried would publish the rows again.
 			printEscaped(r.err, fmt.Sprintf("warning: the rows are published, but %v; %s", err, advice))
 		}

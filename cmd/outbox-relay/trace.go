@@ -171,7 +171,7 @@ func tracedLines(row *verify.TracedRow) []string {
 		lines = append(lines,
 			fmt.Sprintf("rule    %s: topic %s, key %s", row.Rule, cmp.Or(row.Topic, "none"), *cmp.Or(row.Key, null)))
 	}
-	status := "status  " + statusWords(row.Status)
+	status := "status  " + row.Status.Words()
 	if row.Detail != "" {
 		status += ": " + row.Detail
 	}

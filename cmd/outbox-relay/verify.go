@@ -8,11 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/command/fix"
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/problem"
 )
@@ -227,8 +227,8 @@ func (v *verification) settle(ctx context.Context, source *app.History, r *verif
 	if n > 0 && !v.asJSON {
 		fmt.Fprintf(v.out, "delivered rows marked as published: %d\n", n)
 	}
-	v.settleSkipped(ctx, source)
-	v.recount(ctx, source.Name(), problem.RowsPending)
+	fix.SettleSkipped(ctx, v.relayOf(source), source.FixSource(v.sources))
+	fix.Recount(ctx, v.relayOf(source), problem.RowsPending)
 	if published != nil && r.Incomplete && r.Counts[verify.Unknown] == 0 && len(r.Doubts) == 0 {
 		v.onlyDeleted = true
 	}
@@ -266,13 +266,13 @@ func (v *verification) printReport(ctx context.Context, r *verify.Report, scope 
 		if f.Record != nil {
 			where = f.Record.String()
 		}
-		printEscaped(out, fmt.Sprintf("%-9s %s id %s (%s): %s", statusWords(f.Status), f.Table, f.ID, where, f.Detail))
+		printEscaped(out, fmt.Sprintf("%-9s %s id %s (%s): %s", f.Status.Words(), f.Table, f.ID, where, f.Detail))
 		return nil
 	})
 	fmt.Fprintf(out, "rows checked%s: %d\n", scope, r.Rows)
 	for _, s := range verify.Statuses() {
 		if n := r.Counts[s]; n > 0 || s == verify.Missing || s == verify.Different {
-			fmt.Fprintf(out, "  %-14s %d\n", statusWords(s), n)
+			fmt.Fprintf(out, "  %-14s %d\n", s.Words(), n)
 		}
 	}
 	fmt.Fprintln(out, "duplicate records:", r.Duplicates)
@@ -294,8 +294,6 @@ func (v *verification) printReport(ctx context.Context, r *verify.Report, scope 
 	}
 	return cmp.Or(err, out.Flush())
 }
-
-func statusWords(s verify.Status) string { return strings.ReplaceAll(s.String(), "_", " ") }
 
 // printJSON streams the findings into the object, since they may not fit in memory.
 func (v *verification) printJSON(ctx context.Context, shown shownReport) error {

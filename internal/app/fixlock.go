@@ -6,12 +6,12 @@ import (
 	"fmt"
 
 	"outbox-relay/binlog"
-	"outbox-relay/config"
 )
 
-// WithFixLock calls work while it holds the relay's lock for fix on the source, and fails if another fix has it. The
-// lock ends with the process. It waits a moment, because the server may not know yet that a killed fix is gone.
-func WithFixLock(ctx context.Context, cfg *config.Config, work func() error) error {
+// WithLock implements fix.Source. It holds a named lock on the server, which ends with the process. It waits a moment
+// for it, because the server may not know yet that a killed fix is gone.
+func (s *FixSource) WithLock(ctx context.Context, work func() error) error {
+	cfg := s.Config
 	name := sha256.Sum256([]byte(cfg.Name))
 	var result error
 	err := onSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) error {

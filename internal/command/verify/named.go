@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"outbox-relay/checkpoint"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
@@ -15,26 +16,44 @@ import (
 // saveWait is how long a possible loss may take to get from the status into the checkpoint.
 const saveWait = 3 * time.Second
 
-// SelectLoss returns s narrowed to the rows of an open possible loss; see loss.List.Select.
+// SelectLoss returns s narrowed to the rows of an open possible loss; see FindLoss.
 func (v *Verifier) SelectLoss(ctx context.Context, s outboxread.Selection, id string) (outboxread.Selection, error) {
+	l, err := FindLoss(ctx, v.Checkpoint, id)
+	if err != nil {
+		return s, err
+	}
+	q := RequestOf(l)
+	s.Since, s.Named = q.Since, q.Named
+	return s, nil
+}
+
+// FindLoss returns an open possible loss from the checkpoint that read returns; see loss.List.Select.
+func FindLoss(
+	ctx context.Context, read func(context.Context) (*checkpoint.Checkpoint, error), id string,
+) (loss.Loss, error) {
 	for deadline := time.Now().Add(saveWait); time.Now().Before(deadline); {
-		c, err := v.Checkpoint(ctx)
+		c, err := read(ctx)
 		if err != nil {
-			return s, fmt.Errorf("reading the possible losses: %w", err)
+			return loss.Loss{}, fmt.Errorf("reading the possible losses: %w", err)
 		}
 		if l, found := c.Losses.Select(id); found {
-			s.Since = l.Since()
-			if len(l.Rows) > 0 {
-				s.Named = outboxread.NewNamed(l.Rows...)
-			}
-			return s, nil
+			return l, nil
 		}
 		if err := backoff.Sleep(ctx, saveWait/10); err != nil {
-			return s, err
+			return loss.Loss{}, err
 		}
 	}
-	return s, fmt.Errorf(`no possible loss has the id %q; an id changes when its loss grows, so see "outbox-relay status"`,
-		id)
+	return loss.Loss{}, fmt.Errorf(
+		`no possible loss has the id %q; an id changes when its loss grows, so see "outbox-relay status"`, id)
+}
+
+// RequestOf returns the request for the rows of a possible loss.
+func RequestOf(l loss.Loss) Request {
+	q := Request{Selection: outboxread.Selection{Since: l.Since()}, From: FromAuto, Loss: &l}
+	if len(l.Rows) > 0 {
+		q.Named = outboxread.NewNamed(l.Rows...)
+	}
+	return q
 }
 
 // insists reports whether a named row is missing even if it has the failed status or its record may have expired.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -40,6 +41,9 @@ func Statuses() (all []Status) {
 }
 
 func (s Status) String() string { return statusNames[s] }
+
+// Words returns the name for people.
+func (s Status) Words() string { return strings.ReplaceAll(s.String(), "_", " ") }
 
 // MarshalText returns the name.
 func (s Status) MarshalText() ([]byte, error) { return []byte(s.String()), nil }

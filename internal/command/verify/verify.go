@@ -94,6 +94,8 @@ type Request struct {
 	OnlyUnmarked bool
 	// PastDeadLetters takes a row for missing although it has a dead letter.
 	PastDeadLetters bool
+	// Loss is set if the selection stands for a possible loss; see RequestOf.
+	Loss *loss.Loss
 }
 
 // Verify compares the selected rows with Kafka. The caller closes the report.

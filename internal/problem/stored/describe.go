@@ -39,7 +39,7 @@ func LossCommands(l loss.Loss) Commands {
 	return c
 }
 
-// LossSteps returns the steps of a possible loss. It leaves out the repair that follows a search, unless all are wanted.
+// LossSteps returns the steps of a possible loss. The repair that follows a search is left out unless all is set.
 func (c Commands) LossSteps(all bool) (steps problem.Steps) {
 	if c.Rewind != "" {
 		steps = append(steps, problem.Run(problem.Publish,

@@ -1,5 +1,5 @@
-// Package stored owns the problems that a checkpoint keeps until they are dismissed. Whatever shows, dismisses or copies
-// them goes through one table, so that no command can forget a kind.
+// Package stored owns the problems that a checkpoint keeps until they are dismissed. Whatever shows, dismisses or
+// copies them goes through one table, so that no command can forget a kind.
 package stored
 
 import (

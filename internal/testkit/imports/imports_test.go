@@ -90,7 +90,7 @@ var rules = []rule{
 		"binlog", "binlog/gtid", "router", "checkpoint", "checkpoint/*", "config", "config/*", "relay", "relay/fleet",
 		"relay/httpd", "relay/preflight", "internal/app", "internal/command/redrive", "internal/command/outboxread",
 		"internal/command/replay", "internal/command/verify", "internal/support/systemd", "internal/report",
-		"internal/command/watch", "internal/problem/stored",
+		"internal/command/watch", "internal/command/fix", "internal/problem/stored",
 	}},
 	{name: "internal/app", imports: []string{
 		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*", "config",
@@ -127,6 +127,10 @@ var rules = []rule{
 		"internal/command/outboxread", "internal/command/redrive", "internal/command/replay",
 		"internal/mysql/jsonpath", "internal/table/mark", "internal/table/rulehistory", "internal/command/sieve",
 	}},
+	{name: "internal/command/fix", imports: []string{
+		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/command/outboxread",
+		"internal/command/redrive", "internal/command/verify",
+	}, pure: true},
 	{name: "internal/command/audit", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/command/outboxread", "internal/command/verify",
 		"internal/table/mark", "internal/table/rowscan", "internal/mysql/mysqlsession",

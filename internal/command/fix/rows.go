@@ -1,4 +1,4 @@
-package main
+package fix
 
 import (
 	"cmp"
@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/app"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/problem"
@@ -32,7 +31,7 @@ const leftOutOnPurpose = "its rows may have been left out on purpose"
 func (in *incident) fixLoss(ctx context.Context) error {
 	switch {
 	case !slices.Contains(deliberate, loss.Reason(in.problem.Reason)):
-	case in.giveUp:
+	case in.GiveUp:
 		return in.conclude(ctx, "Kafka may lack its rows")
 	case !in.named():
 		return in.needsID(leftOutOnPurpose)
@@ -41,42 +40,37 @@ func (in *incident) fixLoss(ctx context.Context) error {
 }
 
 func (in *incident) repairLoss(ctx context.Context) error {
-	source, err := app.OpenHistory(ctx, app.WithRemovedTables(ctx, in.cfg), &in.progress)
+	l, err := verify.FindLoss(ctx, in.Source.Checkpoint, in.problem.ID)
 	if err != nil {
 		return err
 	}
-	defer source.Close()
-	q := verify.Request{From: verify.FromAuto}
-	if q.Selection, err = source.Verifier(in.sources).SelectLoss(ctx, q.Selection, in.problem.ID); err != nil {
-		return err
-	}
 	compared := time.Now()
-	doubt, err := in.repairIn(ctx, source, q)
+	doubt, err := in.repair(ctx, verify.RequestOf(l))
 	if err != nil {
 		return err
 	}
 	err = in.conclude(ctx, doubt)
 	if err == nil {
-		in.settleUnaudited(ctx, source, compared)
+		in.settleUnaudited(ctx, compared)
 	}
 	// The audit may have found the same rows since.
 	if (err == nil || in.result.Published > 0) && in.problem.Reason != string(loss.Audit) {
-		in.settleAudited(ctx, source)
+		in.settleAudited(ctx)
 	}
 	return err
 }
 
 // settleUnaudited dismisses the audit's doubts that are part of a loss which fix has closed. It has compared the rows
 // up to a time.
-func (in *incident) settleUnaudited(ctx context.Context, source *app.History, compared time.Time) {
-	c, err := source.Verifier(in.sources).Checkpoint(ctx)
+func (in *incident) settleUnaudited(ctx context.Context, compared time.Time) {
+	c, err := in.Source.Checkpoint(ctx)
 	if err != nil {
 		return // they stay listed
 	}
 	closed := loss.Loss{Reason: loss.Reason(in.problem.Reason), From: in.problem.Rows.From, To: in.problem.Rows.To}
 	for _, l := range c.Losses {
 		if l.Reason == loss.Unaudited && closed.Explains(l) && l.EndedBefore(compared.Add(time.Second)) { // To is rounded up
-			_ = in.silent().dismiss(ctx, l.ID, in.cfg.Name)
+			_ = in.dismiss(ctx, l.ID)
 		}
 	}
 }
@@ -107,12 +101,12 @@ func (in *incident) fixListed(
 	ctx context.Context, adjective, why string, listOf func(*checkpoint.Checkpoint) updated.List,
 ) error {
 	switch {
-	case in.giveUp:
+	case in.GiveUp:
 		return in.conclude(ctx, "the "+adjective+" rows are not published")
 	case !in.named():
 		return in.needsID(why)
 	}
-	c, err := app.ReadCheckpoint(ctx, in.cfg)
+	c, err := in.Source.Checkpoint(ctx)
 	if err != nil {
 		return err
 	}
@@ -147,7 +141,7 @@ func (in *incident) fixPending(ctx context.Context) error {
 	}
 	doubt, err := in.repair(ctx, verify.Request{
 		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, OnlyUnmarked: true,
-		Strict: in.named() && !in.giveUp,
+		Strict: in.named() && !in.GiveUp,
 	})
 	byHand := problem.Do("if consumers do not need those rows, mark or delete them; see docs/run/cleanup.md")
 	switch {
@@ -157,10 +151,10 @@ func (in *incident) fixPending(ctx context.Context) error {
 		return staysOpen(doubt, in.step(problem.Publish, "to publish them, run", ""), byHand)
 	case doubt != "":
 		return staysOpen(doubt, byHand)
-	case in.dryRun:
+	case in.DryRun:
 		return errDryRun
 	}
-	in.recount(ctx, in.cfg.Name, problem.RowsPending)
+	Recount(ctx, in.Relay, problem.RowsPending)
 	if err := in.refresh(ctx); err != nil {
 		return err
 	}
@@ -180,7 +174,7 @@ func namedRequest(rows ...loss.Rows) verify.Request {
 
 func (in *incident) fixUpdated(ctx context.Context) error {
 	switch {
-	case in.giveUp:
+	case in.GiveUp:
 		return in.conclude(ctx, "the updates are not published")
 	case !in.named():
 		return in.needsID("consumers may have seen its rows with other values")
@@ -192,18 +186,14 @@ func (in *incident) fixUpdated(ctx context.Context) error {
 	if err := in.agree(ctx, "publish the current values of %s", quote.Count(in.problem.Rows.Count, "row")); err != nil {
 		return err
 	}
-	source, err := app.OpenHistory(ctx, in.cfg, &in.progress)
-	if err != nil {
-		return err
+	done := in.Operator.ShowProgress("")
+	published, notices, err := in.Source.PublishUpdated(ctx, table)
+	done()
+	in.result.Published += published
+	in.say("Published %s.", quote.Count(published, "row"))
+	for _, n := range notices {
+		err = cmp.Or(err, in.dismiss(ctx, n.ListedID()))
 	}
-	defer source.Close()
-	r := &replaying{updated: true, history: history{
-		cli: in.quiet(), yes: true, source: in.cfg.Name, sources: in.sources,
-		selection: outboxread.Selection{Table: table},
-	}}
-	err = r.replay(ctx, source)
-	in.result.Published += r.published
-	in.say("Published %s.", quote.Count(r.published, "row"))
 	if err == nil {
 		err = in.refresh(ctx)
 	}
@@ -217,34 +207,30 @@ func (in *incident) fixUpdated(ctx context.Context) error {
 	return nil
 }
 
-func (in *incident) repair(ctx context.Context, q verify.Request) (doubt string, err error) {
-	source, err := app.OpenHistory(ctx, in.cfg, &in.progress)
-	if err != nil {
-		return "", err
-	}
-	defer source.Close()
-	return in.repairIn(ctx, source, q)
+// compare is Source.Compare with a display of progress.
+func (in *incident) compare(ctx context.Context, q verify.Request) (Comparison, error) {
+	defer in.Operator.ShowProgress("")()
+	return in.Source.Compare(ctx, q)
 }
 
-// repairIn publishes the rows of q that Kafka lacks, and marks those that it has. It returns why Kafka may still lack
+// repair publishes the rows of q that Kafka lacks, and marks those that it has. It returns why Kafka may still lack
 // some, or "".
-func (in *incident) repairIn(ctx context.Context, source *app.History, q verify.Request) (doubt string, err error) {
+func (in *incident) repair(ctx context.Context, q verify.Request) (doubt string, err error) {
 	q.List, q.Marks = unsettled(q), true
-	compare := func() (*verify.Report, error) { return source.Verifier(in.sources).Verify(ctx, q) }
-	r, err := withProgress(&in.history, compare)
+	r, err := in.compare(ctx, q)
 	if err != nil {
 		return "", err
 	}
 	defer r.Close()
-	if r.Counts[verify.Different] > 0 && !in.named() {
-		return "", in.needsID("Kafka has " + quote.Count(r.Counts[verify.Different], "row") + " with other values")
+	if r.Totals().Counts[verify.Different] > 0 && !in.named() {
+		return "", in.needsID("Kafka has " + quote.Count(r.Totals().Counts[verify.Different], "row") + " with other values")
 	}
 	var rejected error
-	if r.Repairable > 0 {
+	if r.Totals().Repairable > 0 {
 		if rejected, err = in.publish(ctx, r); err != nil {
 			return "", err
 		}
-		if r, err = withProgress(&in.history, compare); err != nil {
+		if r, err = in.compare(ctx, q); err != nil {
 			return "", err
 		}
 		defer r.Close()
@@ -252,7 +238,7 @@ func (in *incident) repairIn(ctx context.Context, source *app.History, q verify.
 	if err := in.mark(ctx, r); err != nil {
 		return "", err
 	}
-	if rejected != nil || r.Counts[verify.Missing] > 0 || q.Strict && r.Counts[verify.Skipped] > 0 {
+	if rejected != nil || r.Totals().Counts[verify.Missing] > 0 || q.Strict && r.Totals().Counts[verify.Skipped] > 0 {
 		in.hasPoison = true
 	}
 	if rejected != nil {
@@ -271,7 +257,7 @@ func unsettled(q verify.Request) []verify.Status {
 }
 
 // publish repairs the rows of a report. rejected is set if Kafka has refused some of them for good.
-func (in *incident) publish(ctx context.Context, r *verify.Report) (rejected, err error) {
+func (in *incident) publish(ctx context.Context, r Comparison) (rejected, err error) {
 	if err := r.CheckRepair(); err != nil {
 		return nil, err
 	}
@@ -289,15 +275,19 @@ func (in *incident) publish(ctx context.Context, r *verify.Report) (rejected, er
 	if err != nil {
 		return nil, err
 	}
-	printEscaped(in.text, ids...)
+	for _, line := range ids {
+		in.Operator.Say(line)
+	}
 	err = in.agree(ctx, "publish %s; %s may get a row out of order",
-		quote.Count(r.Repairable, "row"), quote.Count(keys, "key"))
+		quote.Count(r.Totals().Repairable, "row"), quote.Count(keys, "key"))
 	if err != nil {
 		return nil, err
 	}
-	n, err := withProgress(&in.history, func() (int64, error) { return r.Repair(ctx) })
+	done := in.Operator.ShowProgress("")
+	n, err := r.Repair(ctx)
+	done()
 	in.result.Published += n
-	in.result.Marked += r.Marked
+	in.result.Marked += r.Totals().Marked
 	in.say("Published %s.", quote.Count(n, "row"))
 	if errors.As(err, new(*relay.Poison)) {
 		return err, nil
@@ -306,7 +296,7 @@ func (in *incident) publish(ctx context.Context, r *verify.Report) (rejected, er
 }
 
 // mark applies action: mark to the delivered rows that are still pending or failed.
-func (in *incident) mark(ctx context.Context, r *verify.Report) error {
+func (in *incident) mark(ctx context.Context, r Comparison) error {
 	if r.Markable() == 0 {
 		return nil
 	}
@@ -315,7 +305,9 @@ func (in *incident) mark(ctx context.Context, r *verify.Report) error {
 			return err
 		}
 	}
-	n, err := withProgress(&in.history, func() (int64, error) { return r.MarkDelivered(ctx) })
+	done := in.Operator.ShowProgress("")
+	n, err := r.MarkDelivered(ctx)
+	done()
 	in.result.Marked += n
 	if err != nil {
 		return fmt.Errorf("cannot mark the delivered rows: %w", err)
@@ -325,12 +317,12 @@ func (in *incident) mark(ctx context.Context, r *verify.Report) error {
 }
 
 // doubtOf says why a report does not prove that Kafka has all rows, or returns "".
-func doubtOf(ctx context.Context, r *verify.Report, q verify.Request) (string, error) {
+func doubtOf(ctx context.Context, r Comparison, q verify.Request) (string, error) {
 	var count int64
 	var first string
 	err := r.Each(ctx, func(f verify.Finding) error {
 		count++
-		first = cmp.Or(first, fmt.Sprintf("%s id %s (%s: %s)", f.Table, f.ID, statusWords(f.Status), f.Detail))
+		first = cmp.Or(first, fmt.Sprintf("%s id %s (%s: %s)", f.Table, f.ID, f.Status.Words(), f.Detail))
 		return nil
 	})
 	switch {
@@ -338,13 +330,13 @@ func doubtOf(ctx context.Context, r *verify.Report, q verify.Request) (string, e
 		return "", err
 	case count > 0:
 		return fmt.Sprintf("Kafka may lack %s, such as %s", quote.Count(count, "row"), first), nil
-	case r.Incomplete && q.Named == nil && len(r.Doubts) == 0:
+	case r.Totals().Incomplete && q.Named == nil && len(r.Totals().Doubts) == 0:
 		if proven, err := r.SawAllRows(ctx); err != nil || proven {
 			return "", err
 		}
 		return "Kafka has the rows that the tables have, but deleted rows cannot be checked", nil
-	case len(r.Doubts) > 0: // a named row that was not found is one
-		return "not all rows can be checked: " + strings.Join(r.Doubts, "; "), nil
+	case len(r.Totals().Doubts) > 0: // a named row that was not found is one
+		return "not all rows can be checked: " + strings.Join(r.Totals().Doubts, "; "), nil
 	}
 	return "", nil
 }

@@ -1,16 +1,13 @@
-package main
+package fix
 
 import (
 	"cmp"
 	"context"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/app"
-	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
@@ -18,15 +15,17 @@ import (
 	"outbox-relay/relay"
 )
 
+const waitingForRelay = "waiting for the relay to continue"
+
 // fixHalt publishes a poison row that can now be published, or skips a halt under --give-up. Every other way out needs
 // a restart.
 func (in *incident) fixHalt(ctx context.Context) error {
 	switch {
 	case !in.skippable():
 		return in.needsOperator()
-	case in.problem.Code == problem.PoisonRow && !in.giveUp:
+	case in.problem.Code == problem.PoisonRow && !in.GiveUp:
 		return in.fixPoison(ctx)
-	case !in.giveUp:
+	case !in.GiveUp:
 		return in.needsOperator()
 	}
 	if err := in.agree(ctx, "%s", in.status.Halt.Effect); err != nil {
@@ -67,22 +66,15 @@ func (in *incident) fixPoison(ctx context.Context) error {
 	if halt.GTID == "" || halt.ID == "" { // a row from a table is read again, and one without an id cannot be found
 		return in.retryRow(ctx)
 	}
-	source, err := app.OpenHistory(ctx, in.cfg, &in.progress)
-	if err != nil { // a retry needs none of its privileges
+	if !in.isCorrected(ctx, &halt) {
 		return in.retryRow(ctx)
 	}
-	defer source.Close()
-	if !in.isCorrected(ctx, source, &halt) {
-		return in.retryRow(ctx)
-	}
-	return in.publishCorrected(ctx, source, &halt)
+	return in.publishCorrected(ctx, &halt)
 }
 
-// isCorrected is false too if the row cannot be looked up.
-func (in *incident) isCorrected(ctx context.Context, source *app.History, halt *relay.HaltStatus) bool {
-	r, err := withProgress(&in.history, func() (*verify.Report, error) {
-		return source.Verifier(in.sources).Verify(ctx, requestOf(halt))
-	})
+// isCorrected is false too if the row cannot be looked up. A retry needs no privileges for that.
+func (in *incident) isCorrected(ctx context.Context, halt *relay.HaltStatus) bool {
+	r, err := in.compare(ctx, requestOf(halt))
 	if err != nil {
 		return false
 	}
@@ -92,7 +84,7 @@ func (in *incident) isCorrected(ctx context.Context, source *app.History, halt *
 
 // publishCorrected skips the INSERT of a halt, and publishes its row from the table. If it is interrupted in between,
 // the row is listed as skipped.
-func (in *incident) publishCorrected(ctx context.Context, source *app.History, halt *relay.HaltStatus) error {
+func (in *incident) publishCorrected(ctx context.Context, halt *relay.HaltStatus) error {
 	err := in.agree(ctx, "continue after the inserted values, and then publish the corrected row from its table")
 	if err == nil {
 		err = in.skipHalt(ctx)
@@ -103,16 +95,16 @@ func (in *incident) publishCorrected(ctx context.Context, source *app.History, h
 	if err != nil {
 		return err
 	}
-	doubt, err := in.repairIn(ctx, source, requestOf(halt))
+	doubt, err := in.repair(ctx, requestOf(halt))
 	if err != nil {
 		return err
 	}
 	if in.result.Published == 0 || doubt != "" {
-		see := in.adviceFor(in.whole, in.cfg).CompleteAdvice("outbox-relay status")
+		see := in.Complete("outbox-relay status")
 		return staysOpen(cmp.Or(doubt, "the row is skipped, but not yet published"),
 			problem.Run(problem.Find, "it is now listed as a skipped row; see", see))
 	}
-	in.settleSkipped(ctx, source)
+	SettleSkipped(ctx, in.Relay, in.Source)
 	return nil
 }
 
@@ -127,8 +119,7 @@ func (in *incident) retryRow(ctx context.Context) error {
 	if err := in.agree(ctx, "try the row again, with the rules that the relay is running"); err != nil {
 		return err
 	}
-	query := url.Values{"position": {halt.Position}, "source": {in.cfg.Name}}
-	if err := in.quiet().control(in.whole.HTTP, "retry", query, skipTimeout); err != nil {
+	if err := in.Relay.Retry(halt.Position); err != nil {
 		return err
 	}
 	if err := in.awaitRow(ctx, &halt); err != nil {
@@ -140,17 +131,10 @@ func (in *incident) retryRow(ctx context.Context) error {
 	return nil
 }
 
-// awaitRow is awaitPassing with a display of progress.
+// awaitRow returns nil once the relay has passed the row of a halt, or has halted again.
 func (in *incident) awaitRow(ctx context.Context, halt *relay.HaltStatus) error {
-	in.progress.Begin("waiting for the relay to continue")
-	_, err := withProgress(&in.history, func() (struct{}, error) { return struct{}{}, in.awaitPassing(ctx, halt) })
-	return err
-}
-
-// awaitPassing returns nil once the relay has passed the row of a halt, or has halted again.
-func (in *incident) awaitPassing(ctx context.Context, halt *relay.HaltStatus) error {
+	defer in.Operator.ShowProgress(waitingForRelay)()
 	row := &haltedRow{incident: in, halt: halt}
-	defer row.close()
 	for unblocked := time.Now(); ; {
 		if err := in.refresh(ctx); err != nil || in.status.Halt != nil {
 			return err
@@ -174,14 +158,7 @@ type haltedRow struct {
 	*incident
 
 	halt    *relay.HaltStatus
-	opened  *app.History // nil until the row is looked up
 	lookups int
-}
-
-func (h *haltedRow) close() {
-	if h.opened != nil {
-		h.opened.Close()
-	}
 }
 
 func (h *haltedRow) passed(ctx context.Context) (bool, error) {
@@ -195,21 +172,16 @@ func (h *haltedRow) passed(ctx context.Context) (bool, error) {
 
 // waits reports whether a row that was read from its table is still on its way. If a lookup shows that, it pauses,
 // longer each time.
-func (h *haltedRow) waits(ctx context.Context) (_ bool, err error) {
+func (h *haltedRow) waits(ctx context.Context) (bool, error) {
 	if h.halt.ID == "" { // it cannot be looked up
 		return !h.status.CaughtUp || h.status.Sink.InFlightRecords > 0 || h.status.Snapshot != nil, nil
 	}
-	if h.opened == nil {
-		if h.opened, err = app.OpenHistory(ctx, h.cfg, new(outboxread.Progress)); err != nil {
-			return false, err
-		}
-	}
-	r, err := h.opened.Verifier(h.sources).Verify(ctx, requestOf(h.halt))
+	r, err := h.Source.Compare(ctx, requestOf(h.halt))
 	if err != nil {
 		return false, err
 	}
 	r.Close()
-	if r.Counts[verify.InFlight] == 0 {
+	if r.Totals().Counts[verify.InFlight] == 0 {
 		return false, nil
 	}
 	h.lookups++
@@ -217,7 +189,7 @@ func (h *haltedRow) waits(ctx context.Context) (_ bool, err error) {
 }
 
 // settling is how long the relay may take to store what it has just done.
-func (in *incident) settling() time.Duration { return 2*in.cfg.Checkpoint.Interval + time.Second }
+func (in *incident) settling() time.Duration { return 2*in.Config.Checkpoint.Interval + time.Second }
 
 // fixPurge continues after purged binlogs, and publishes their rows from the tables.
 func (in *incident) fixPurge(ctx context.Context) error {
@@ -247,7 +219,7 @@ func (in *incident) fixCopy(ctx context.Context) error {
 		return in.needsOperator()
 	}
 	in.say("This is for a server that replaces the original. A copy must not publish to the original's Kafka; "+
-		"kafka.brokers is %s.", strings.Join(in.cfg.Kafka.Brokers, ","))
+		"kafka.brokers is %s.", strings.Join(in.Config.Kafka.Brokers, ","))
 	return in.fixPurge(ctx)
 }
 
@@ -260,23 +232,20 @@ func (in *incident) skippable() bool {
 // skipHalt returns once the relay has gone on, or has met another problem that stops it.
 func (in *incident) skipHalt(ctx context.Context) error {
 	position := in.status.Halt.Position
-	if err := in.quiet().skip(position, skipFlags{source: in.cfg.Name, sink: "kafka"}); err != nil {
+	if err := in.Relay.Skip(position); err != nil {
 		return err
 	}
-	in.progress.Begin("waiting for the relay to continue")
-	_, err := withProgress(&in.history, func() (struct{}, error) {
-		for {
-			if err := in.refresh(ctx); err != nil {
-				return struct{}{}, err
-			}
-			st := in.status
-			passed := st.Halt == nil || st.Halt.Position != position
-			if passed && st.Cause != relay.CauseStarting {
-				return struct{}{}, nil
-			}
+	defer in.Operator.ShowProgress(waitingForRelay)()
+	for {
+		if err := in.refresh(ctx); err != nil {
+			return err
 		}
-	})
-	return err
+		st := in.status
+		passed := st.Halt == nil || st.Halt.Position != position
+		if passed && st.Cause != relay.CauseStarting {
+			return nil
+		}
+	}
 }
 
 // refresh asks for the status again, after a short pause.
@@ -284,7 +253,7 @@ func (in *incident) refresh(ctx context.Context) error {
 	if err := backoff.Sleep(ctx, statusPause); err != nil {
 		return err
 	}
-	st, err := in.statusOf(in.cfg)
+	st, err := in.Relay.Status()
 	if err == nil {
 		in.status = st
 	}

@@ -1,10 +1,9 @@
-package main
+package fix
 
 import (
 	"context"
 	"fmt"
 
-	"outbox-relay/internal/app"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/problem"
@@ -42,22 +41,15 @@ func (in *incident) undeliveredIDs(ctx context.Context, n *updated.Notice) (ids 
 	if err != nil {
 		return nil, err
 	}
-	source, err := app.OpenHistory(ctx, in.cfg, &in.progress)
-	if err != nil {
-		return nil, err
-	}
-	defer source.Close()
-	r, err := withProgress(&in.history, func() (*verify.Report, error) {
-		return source.Verifier(in.sources).Verify(ctx, verify.Request{
-			Selection: outboxread.Selection{Table: table}, From: verify.FromTable,
-			List: []verify.Status{verify.Skipped, verify.Missing},
-		})
+	r, err := in.compare(ctx, verify.Request{
+		Selection: outboxread.Selection{Table: table}, From: verify.FromTable,
+		List: []verify.Status{verify.Skipped, verify.Missing},
 	})
 	if err != nil {
 		return nil, err
 	}
 	defer r.Close()
-	if r.Counts[verify.Skipped]+r.Counts[verify.Missing] > n.Unlisted {
+	if counts := r.Totals().Counts; counts[verify.Skipped]+counts[verify.Missing] > n.Unlisted {
 		return nil, nil
 	}
 	err = r.Each(ctx, func(f verify.Finding) error {

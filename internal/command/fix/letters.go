@@ -1,4 +1,4 @@
-package main
+package fix
 
 import (
 	"cmp"
@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 
-	"outbox-relay/internal/app"
 	"outbox-relay/internal/command/redrive"
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/problem"
@@ -26,7 +25,7 @@ type pendingLetters struct {
 
 func (p pendingLetters) count() int { return p.publishable + p.unpublishable }
 
-func listPending(ctx context.Context, q *redrive.Queue) (p pendingLetters, err error) {
+func listPending(ctx context.Context, q DeadLetters) (p pendingLetters, err error) {
 	err = q.List(ctx, func(e *redrive.Entry) error {
 		switch {
 		case e.State != redrive.Pending:
@@ -62,7 +61,7 @@ func (in *incident) fixDeadLetters(ctx context.Context) error {
 	topics := []string{in.problem.Topic}
 	if in.problem.Topic == "" { // the relay has not counted them yet
 		var err error
-		if topics, err = app.FindDeadLetterTopics(ctx, in.cfg); err != nil {
+		if topics, err = in.Source.DeadLetterTopics(ctx); err != nil {
 			return err
 		}
 	}
@@ -70,14 +69,14 @@ func (in *incident) fixDeadLetters(ctx context.Context) error {
 	for _, topic := range topics {
 		errs = append(errs, in.fixLettersOf(ctx, topic))
 	}
-	if !in.dryRun {
-		in.quiet().recount(ctx, in.cfg.Name, problem.DeadLetters)
+	if !in.DryRun {
+		Recount(ctx, in.Relay, problem.DeadLetters)
 	}
 	return errors.Join(errs...)
 }
 
 func (in *incident) fixLettersOf(ctx context.Context, topic string) error {
-	q, err := app.OpenDeadLetters(ctx, in.cfg, topic)
+	q, err := in.Source.OpenDeadLetters(ctx, topic)
 	if err != nil {
 		return err
 	}
@@ -91,7 +90,7 @@ func (in *incident) fixLettersOf(ctx context.Context, topic string) error {
 	}
 	var doubt string
 	if pending.publishable > 0 {
-		if doubt, err = in.redrive(ctx, deadLetterQueue{Queue: q, cfg: in.cfg, topic: topic}, pending); err != nil {
+		if doubt, err = in.redrive(ctx, q, pending); err != nil {
 			return err
 		}
 		if pending, err = listPending(ctx, q); err != nil {
@@ -127,7 +126,7 @@ func aheadOfParked(letters []redrive.Entry) (ahead []redrive.Entry) {
 
 // publishBeforeParked keeps the order of parked keys. Their rows without a complete record come first, from the tables.
 func (in *incident) publishBeforeParked(
-	ctx context.Context, q *redrive.Queue, pending pendingLetters,
+	ctx context.Context, q DeadLetters, pending pendingLetters,
 ) (left pendingLetters, err error) {
 	rows := rowsOf(aheadOfParked(pending.first))
 	if len(rows) == 0 {
@@ -137,7 +136,7 @@ func (in *incident) publishBeforeParked(
 	if err != nil {
 		return pending, err
 	}
-	if left, err = in.discardDelivered(ctx, q); err != nil || doubt == "" || in.giveUp {
+	if left, err = in.discardDelivered(ctx, q); err != nil || doubt == "" || in.GiveUp {
 		return left, err
 	}
 	return left, staysOpen(doubt+"; later rows of its key wait for it", in.letterSteps(true)...)
@@ -164,7 +163,7 @@ func (in *incident) letterSteps(fromTable bool) problem.Steps {
 // endFirstLetters publishes the rows of pending.first from their tables, which alone have them whole, or gives them
 // up. It returns the dead letters that are left. doubt says why Kafka takes none of them, or is empty.
 func (in *incident) endFirstLetters(
-	ctx context.Context, q *redrive.Queue, pending pendingLetters, doubt string,
+	ctx context.Context, q DeadLetters, pending pendingLetters, doubt string,
 ) (left pendingLetters, err error) {
 	fromTable := doubt == ""
 	if rows := rowsOf(pending.first); fromTable && len(rows) > 0 {
@@ -175,7 +174,7 @@ func (in *incident) endFirstLetters(
 			return left, err
 		}
 	}
-	if !in.giveUp {
+	if !in.GiveUp {
 		return pending, staysOpen(cmp.Or(doubt, "its dead letters have no complete record, and their rows were not found"),
 			in.letterSteps(fromTable)...)
 	}
@@ -190,19 +189,18 @@ func (in *incident) endFirstLetters(
 }
 
 // redrive returns why some dead letters cannot be published yet, or "".
-func (in *incident) redrive(ctx context.Context, q deadLetterQueue, pending pendingLetters) (doubt string, err error) {
+func (in *incident) redrive(ctx context.Context, q DeadLetters, pending pendingLetters) (doubt string, err error) {
 	err = in.agree(ctx, "publish %s, after newer rows of their keys", quote.Count(pending.publishable, "dead letter"))
 	if err != nil {
 		return "", err
 	}
-	in.progress.Begin("publishing dead letters")
-	result, err := withProgress(&in.history, func() (redrive.Result, error) {
-		return q.Redrive(ctx, func(*redrive.Entry) {})
-	})
+	done := in.Operator.ShowProgress("publishing dead letters")
+	result, err := q.Redrive(ctx, func(*redrive.Entry) {})
+	done()
 	in.result.Published += int64(result.Published)
 	in.say("Published %s.", quote.Count(result.Published, "dead letter"))
 	if result.Published > 0 && ctx.Err() == nil {
-		in.result.Marked += (&deadLetters{cli: in.quiet()}).markRedriven(ctx, q)
+		in.result.Marked += q.MarkRedriven(ctx)
 	}
 	if errors.As(err, new(*redrive.RejectedError)) || errors.As(err, new(*redrive.MissingTopicError)) {
 		return err.Error(), nil
@@ -212,7 +210,7 @@ func (in *incident) redrive(ctx context.Context, q deadLetterQueue, pending pend
 
 // discardDelivered ends the dead letters whose rows are in their own topics, as after a repair, or after Kafka has
 // forgotten the progress of redrive. It returns the others.
-func (in *incident) discardDelivered(ctx context.Context, q *redrive.Queue) (pendingLetters, error) {
+func (in *incident) discardDelivered(ctx context.Context, q DeadLetters) (pendingLetters, error) {
 	pending, err := listPending(ctx, q)
 	for more := err == nil; more; {
 		before := pending.count()
@@ -223,22 +221,15 @@ func (in *incident) discardDelivered(ctx context.Context, q *redrive.Queue) (pen
 }
 
 func (in *incident) discardFirstDelivered(
-	ctx context.Context, q *redrive.Queue, pending pendingLetters,
+	ctx context.Context, q DeadLetters, pending pendingLetters,
 ) (pendingLetters, error) {
 	rows := rowsOf(pending.first)
 	if len(rows) == 0 {
 		return pending, nil
 	}
-	source, err := app.OpenHistory(ctx, in.cfg, &in.progress)
-	if err != nil {
-		return pending, err
-	}
-	defer source.Close()
 	request := namedRequest(rows...)
 	request.List, request.Marks = verify.Statuses(), true
-	r, err := withProgress(&in.history, func() (*verify.Report, error) {
-		return source.Verifier(in.sources).Verify(ctx, request)
-	})
+	r, err := in.compare(ctx, request)
 	if err != nil {
 		return pending, err
 	}
@@ -269,7 +260,7 @@ func (in *incident) discardFirstDelivered(
 	return listPending(ctx, q)
 }
 
-func discardLetters(ctx context.Context, q *redrive.Queue, letters []redrive.Entry) error {
+func discardLetters(ctx context.Context, q DeadLetters, letters []redrive.Entry) error {
 	var s redrive.Selection
 	for _, e := range letters {
 		s.Locations = append(s.Locations, e.Location)

@@ -1,0 +1,48 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"net/url"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/app"
+	"outbox-relay/relay"
+)
+
+// relayClient implements fix.Relay for one source. It prints nothing.
+type relayClient struct {
+	whole  *config.Config
+	source *config.Config
+}
+
+func (c relayClient) Status() (*relay.Status, error) {
+	running, _, err := fetchStatus(c.whole)
+	if err == nil {
+		err = only(running, c.source.Name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &running.Sources[0], nil
+}
+
+func (c relayClient) Skip(position string) error { return c.post("skip", "position", position) }
+
+func (c relayClient) Retry(position string) error { return c.post("retry", "position", position) }
+
+func (c relayClient) Dismiss(ctx context.Context, id string) error {
+	_, err := c.Status()
+	if errors.Is(err, errNoRelay) || errors.Is(err, errRandomPort) {
+		return app.DismissStopped(ctx, c.source, id)
+	}
+	if err != nil {
+		return err
+	}
+	return c.post("dismiss", "id", id)
+}
+
+func (c relayClient) post(verb, key, value string) error {
+	_, err := post(c.whole.HTTP, verb, url.Values{key: {value}, "source": {c.source.Name}}, skipTimeout)
+	return err
+}

@@ -1,0 +1,124 @@
+package app
+
+import (
+	"context"
+	"fmt"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/command/fix"
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/command/redrive"
+	"outbox-relay/internal/command/replay"
+	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/support/updated"
+	"outbox-relay/router"
+)
+
+// FixSource implements fix.Source. Each call has connections of its own, so it sees the tables that exist then.
+type FixSource struct {
+	Config   *config.Config
+	Sources  []*config.Config // all of the configuration
+	Progress *outboxread.Progress
+	// MarkRedriven is fix.DeadLetters.MarkRedriven.
+	MarkRedriven func(context.Context, *redrive.Queue) (rows int64)
+}
+
+// FixSource returns the source of h, for comparisons only.
+func (h *History) FixSource(sources []*config.Config) *FixSource {
+	return &FixSource{Config: h.cfg, Sources: sources, Progress: h.progress}
+}
+
+// Checkpoint implements fix.Source.
+func (s *FixSource) Checkpoint(ctx context.Context) (*checkpoint.Checkpoint, error) {
+	return ReadCheckpoint(ctx, s.Config)
+}
+
+// Compare implements fix.Source.
+func (s *FixSource) Compare(ctx context.Context, q verify.Request) (fix.Comparison, error) {
+	cfg := s.Config
+	if q.Loss != nil {
+		cfg = WithRemovedTables(ctx, cfg)
+	}
+	h, err := OpenHistory(ctx, cfg, s.Progress)
+	if err != nil {
+		return nil, err
+	}
+	r, err := h.Verifier(s.Sources).Verify(ctx, q)
+	if err != nil {
+		h.Close()
+		return nil, err
+	}
+	return comparison{r, h}, nil
+}
+
+// comparison is a report with the connections that its repair needs.
+type comparison struct {
+	*verify.Report
+
+	history *History
+}
+
+func (c comparison) Totals() *verify.Report { return c.Report }
+
+func (c comparison) Close() {
+	c.Report.Close()
+	c.history.Close()
+}
+
+// PublishUpdated implements fix.Source.
+func (s *FixSource) PublishUpdated(ctx context.Context, table router.TableName) (int64, updated.List, error) {
+	h, err := OpenHistory(ctx, s.Config, s.Progress)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer h.Close()
+	replayer, err := h.Replayer("")
+	if err != nil {
+		return 0, nil, err
+	}
+	q := replay.Request{Selection: outboxread.Selection{Table: table}, FromTable: true}
+	rows, err := h.UpdatedRows(ctx, q.Selection)
+	if err != nil {
+		return 0, nil, err
+	}
+	q.Named, replayer.Publishing = rows.Named(), rows.Add
+	if _, err := replayer.Plan(ctx, q); err != nil { // such as a missing topic, for which Run would wait
+		return 0, nil, err
+	}
+	result, err := replayer.Run(ctx, q)
+	if err != nil {
+		return result.Published, nil, err
+	}
+	if err := rows.Finish(ctx); err != nil {
+		return result.Published, nil, fmt.Errorf("cannot mark or delete the published rows: %w", err)
+	}
+	if result.Poison > 0 || result.Incomplete { // the notices must stay
+		return result.Published, nil, nil
+	}
+	return result.Published, rows.Notices, nil
+}
+
+// DeadLetterTopics implements fix.Source.
+func (s *FixSource) DeadLetterTopics(ctx context.Context) ([]string, error) {
+	return FindDeadLetterTopics(ctx, s.Config)
+}
+
+// OpenDeadLetters implements fix.Source.
+func (s *FixSource) OpenDeadLetters(ctx context.Context, topic string) (fix.DeadLetters, error) {
+	q, err := OpenDeadLetters(ctx, s.Config, topic)
+	if err != nil {
+		return nil, err
+	}
+	return deadLetters{q, s}, nil
+}
+
+type deadLetters struct {
+	*redrive.Queue
+
+	source *FixSource
+}
+
+func (d deadLetters) MarkRedriven(ctx context.Context) int64 {
+	return d.source.MarkRedriven(ctx, d.Queue)
+}
