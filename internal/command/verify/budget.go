@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
-	"outbox-relay/internal/command/extsort"
+	"outbox-relay/internal/support/extsort"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"math"
 	"math/bits"
 
-	"outbox-relay/internal/command/extsort"
+	"outbox-relay/internal/support/extsort"
 )
 
 // likeness says how closely some evidence resembles a form.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 
-	"outbox-relay/internal/command/extsort"
+	"outbox-relay/internal/support/extsort"
 	"outbox-relay/internal/table/rulehistory"
 )
 

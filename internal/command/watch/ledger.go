@@ -5,7 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 
-	"outbox-relay/internal/command/extsort"
+	"outbox-relay/internal/support/extsort"
 )
 
 const (

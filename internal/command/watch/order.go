@@ -3,7 +3,7 @@ package watch
 import (
 	"context"
 
-	"outbox-relay/internal/command/extsort"
+	"outbox-relay/internal/support/extsort"
 )
 
 // ordered is a delivered row and its first record.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/internal/command/extsort"
+	"outbox-relay/internal/support/extsort"
 )
 
 // Kind is what is wrong with an event.

@@ -30,7 +30,8 @@ const (
 // Key orders items by Group, then by Rank. Items with equal keys come in any order.
 type Key struct{ Group, Rank uint64 }
 
-func (k Key) compare(other Key) int {
+// Compare returns -1, 0 or 1 as k comes before, with or after other.
+func (k Key) Compare(other Key) int {
 	if k.Group != other.Group {
 		return cmp.Compare(k.Group, other.Group)
 	}
@@ -119,7 +120,7 @@ func (s *Sorter) sort() {
 	}
 	var from int32
 	for _, end := range next {
-		slices.SortFunc(s.items[from:end], func(a, b item) int { return a.key.compare(b.key) })
+		slices.SortFunc(s.items[from:end], func(a, b item) int { return a.key.Compare(b.key) })
 		from = end
 	}
 }
@@ -215,7 +216,7 @@ func (r *run) next() error {
 type runs []*run
 
 func (h runs) Len() int           { return len(h) }
-func (h runs) Less(i, j int) bool { return h[i].key.compare(h[j].key) < 0 }
+func (h runs) Less(i, j int) bool { return h[i].key.Compare(h[j].key) < 0 }
 func (h runs) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
 func (h *runs) Push(r any)        { *h = append(*h, r.(*run)) }
 

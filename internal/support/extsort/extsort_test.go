@@ -30,7 +30,7 @@ func TestSortsAtAnyMemoryLimitAndLeavesNoFile(t *testing.T) {
 				}
 				return nil
 			})
-			if slices.SortFunc(want, Key.compare); err != nil || !slices.Equal(got, want) {
+			if slices.SortFunc(want, Key.Compare); err != nil || !slices.Equal(got, want) {
 				t.Fatalf("memory %d: %d of %d items, or in the wrong order: %v", memory, len(got), len(want), err)
 			}
 		}
