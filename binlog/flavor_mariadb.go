@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 )
@@ -100,7 +101,7 @@ func (f *mariaDBFlavor) stateAtPlace(ctx context.Context, c *Conn, s *Server) (*
 		return nil, nil
 	}
 	query := fmt.Sprintf("SELECT BINLOG_GTID_POS(%s, %d)", quoted(place.File), place.Position)
-	text, err := c.Query(ctx, firstReadTimeout, query)
+	text, err := c.Query(ctx, firstReadTimeout, mysqlsession.Unlimited(c.GetServerVersion(), query))
 	if err != nil || text == "" {
 		return nil, err
 	}

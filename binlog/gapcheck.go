@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/loss"
 )
 
@@ -77,7 +78,7 @@ func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[
 	return func(yield func([]string, error) bool) {
 		for pos := strconv.FormatUint(max(from, fileStart), 10); ; {
 			query := fmt.Sprintf("SHOW BINLOG EVENTS IN %s FROM %s LIMIT %d", quoted(file), pos, eventsPerQuery)
-			rows, err := c.Rows(ctx, lookupTimeout, query)
+			rows, err := c.Rows(ctx, lookupTimeout, mysqlsession.Unlimited(c.GetServerVersion(), query))
 			if err != nil {
 				yield(nil, fmt.Errorf("reading the binlog after %s:%s: %w", file, pos, err))
 				return

@@ -219,7 +219,7 @@ func (c *columnTracker) openTables(conn *Conn, tables []TableName, results looku
 	}
 	_, err := conn.Rows(c.r.ctx, lookupTimeout, strings.Join(selects, " UNION ALL "))
 	switch {
-	case !mysqlconn.Refused(err):
+	case !mysqlconn.Refused(err), mysqlconn.LockConflict(err):
 		return err
 	case len(tables) > 1:
 		for one := range slices.Chunk(tables, 1) {

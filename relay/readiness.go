@@ -148,6 +148,10 @@ func sourceBlockers(patience time.Duration, e evidence, leaseLost bool) []blocke
 	disconnected := down.After("not connected to the source since " + clock(src.Since) + ": ")
 	disconnected.Since = src.Since.UTC()
 	switch {
+	case down.Locked && !src.FailingSince.IsZero(): // the server is up
+		down.Code, down.Since = problem.TableFailing, src.FailingSince.UTC()
+		down.Latent = !overdue(src.FailingSince, patience)
+		return []blocker{blocking(CauseSource, down.After("publishing waits: "))}
 	case src.LookingUpColumns:
 		return []blocker{starting("starting: looking up the outbox tables' columns, " +
 			"and reading ahead in the binlog for schema changes")}

@@ -2,6 +2,7 @@ package mysqlstore
 
 import (
 	"context"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
@@ -26,6 +28,7 @@ const (
 	codeSyntax         = 1064 // ER_PARSE_ERROR
 	codeTableDenied    = 1142 // ER_TABLEACCESS_DENIED_ERROR
 	codeNoTable        = 1146 // ER_NO_SUCH_TABLE
+	codeLockWait       = 1205 // ER_LOCK_WAIT_TIMEOUT
 	codeDeadlock       = 1213 // ER_LOCK_DEADLOCK
 	codePrivilege      = 1227 // ER_SPECIFIC_ACCESS_DENIED_ERROR
 	codeOptionPrevents = 1290 // ER_OPTION_PREVENTS_STATEMENT: --read-only, --super-read-only
@@ -60,13 +63,16 @@ func isDisconnect(err error) bool {
 
 // failed returns err as a *checkpoint.Error. It drops the connection, so that the next call chooses a server again.
 func (s *Store) failed(ctx context.Context, op string, err error) error {
+	if s.server != nil {
+		s.version = s.server.version
+	}
 	s.disconnect()
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	var e *checkpoint.Error
 	if !errors.As(err, &e) {
-		e = &checkpoint.Error{Err: err}
+		e = &checkpoint.Error{Err: s.explain(err)}
 		e.Hint, e.Passing = s.classify(err)
 		if code(err) == codeDatabaseDenied || code(err) == codeTableDenied {
 			e.Advise(s.grantSteps()...).Denied = true
@@ -74,6 +80,17 @@ func (s *Store) failed(ctx context.Context, op string, err error) error {
 	}
 	e.Op, e.Path = op, s.path()
 	return e
+}
+
+// explain replaces the driver's message for a lock or a broken connection.
+func (s *Store) explain(err error) error {
+	switch {
+	case code(err) == codeLockWait:
+		return mysqlconn.Locked(s.version, err)
+	case errors.Is(err, mysql.ErrInvalidConn), errors.Is(err, driver.ErrBadConn):
+		return mysqlconn.Lost(err)
+	}
+	return err
 }
 
 // classify returns the remedy for an error, and whether a retry can help.

@@ -74,7 +74,8 @@ func (s *Store) saveInBinlogs(ctx context.Context) (found bool, err error) {
 	inTableMap := []byte(strings.ToLower("(" + s.o.Schema + "." + s.o.Table + ")"))
 	inStatement := []byte(strings.ToLower(s.table))
 	for i := 0; i < len(files) && err == nil && !found; i++ {
-		err = s.server.each(ctx, "SHOW BINLOG EVENTS IN "+quote.SQL(files[i]), func(cells []sql.RawBytes) {
+		show := mysqlsession.Unlimited(s.server.version, "SHOW BINLOG EVENTS IN "+quote.SQL(files[i]))
+		err = s.server.each(ctx, show, func(cells []sql.RawBytes) {
 			info := bytes.ToLower(cells[len(cells)-1])
 			found = found || bytes.Contains(info, inTableMap) || bytes.Contains(info, inStatement)
 		})

@@ -69,13 +69,10 @@ func (v *server) inspect(ctx context.Context) (err error) {
 	if err := v.QueryRowContext(ctx, "SELECT "+mysqlsession.InstanceSQL(v.version)).Scan(&v.instance); err != nil {
 		return err
 	}
-	// Another instance holds the row lock for one statement at most.
-	settings := "SET innodb_lock_wait_timeout = 5, lock_wait_timeout = 5"
 	if !logged { // init_connect turned it off, so the account has the privilege to turn it on
-		settings += ", sql_log_bin = 1"
-	}
-	if _, err := v.ExecContext(ctx, settings); err != nil {
-		return err
+		if _, err := v.ExecContext(ctx, "SET sql_log_bin = 1"); err != nil {
+			return err
+		}
 	}
 	v.role, err = mysqlsession.AskRole(v.version, v.counter(ctx))
 	return err

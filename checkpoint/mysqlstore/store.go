@@ -61,6 +61,7 @@ type Store struct {
 	server   *server                 // nil while disconnected
 	address  *mysqlconn.AddressWatch // of server; on a former one the row would fence no other instance
 	closed   bool
+	version  string // of the last server on which a statement failed
 	// known is set once the row was read successfully or found missing. Until then Save reads it first, so that it does
 	// not overwrite what Load would refuse.
 	known bool

@@ -5,6 +5,9 @@ import (
 	"strings"
 )
 
+// ErrLocked is in the chain of every error for a wait on a lock in MySQL. [List] shows all such problems as one.
+var ErrLocked = errors.New("another session holds a lock")
+
 // Adviser is an error that has steps. Its message either ends with their Line after a semicolon, or leaves them out.
 type Adviser interface {
 	error
@@ -29,7 +32,7 @@ func (e *Error) Advice() Steps { return e.Steps }
 
 // From returns err as a problem. The steps are those of the outermost Adviser that has any.
 func From(code Code, err error) Problem {
-	p := Problem{Code: code, What: err.Error()}
+	p := Problem{Code: code, What: err.Error(), Locked: errors.Is(err, ErrLocked)}
 	for len(p.Steps) == 0 {
 		adviser, ok := errors.AsType[Adviser](err)
 		if !ok {

@@ -17,6 +17,7 @@ func List(relay string, found []Problem) []Problem {
 	tables := map[string]int{} // likewise for a failing table, on which several kinds of work usually fail for one cause
 	for _, p := range found {
 		at, explained := causeOf(p, first)
+		lock := slices.IndexFunc(list, func(other Problem) bool { return p.Locked && other.Locked })
 		switch same, listed := tables[p.Subject]; {
 		case explained:
 			list[at].absorb(p)
@@ -24,6 +25,9 @@ func List(relay string, found []Problem) []Problem {
 			at = same
 			list[at].Blocks = list[at].Blocks || p.Blocks
 			list[at].Effects = slices.Concat(list[at].Effects, p.Effects)
+		case lock >= 0: // a backup locks all tables, and stops several kinds of work on each
+			at = lock
+			list[at].absorb(p.asEffectOfLock())
 		default:
 			at, list = len(list), append(list, p)
 			if p.Code == TableFailing || p.Code == TableRenamed {
@@ -63,6 +67,14 @@ func causeOf(p Problem, first map[Code]int) (at int, found bool) {
 		}
 	}
 	return at, found
+}
+
+// asEffectOfLock returns a table's problem with a text that names the table, but does not repeat the cause.
+func (p Problem) asEffectOfLock() Problem {
+	if p.Code == TableFailing && len(p.Effects) > 0 {
+		p.AsEffect = "table " + p.Subject + ": " + p.Effects[0]
+	}
+	return p
 }
 
 func (p *Problem) absorb(effect Problem) {

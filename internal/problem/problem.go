@@ -37,6 +37,8 @@ type Problem struct {
 	AsEffect string `json:"-"`
 	// Latent is set for a cause that may still be brief. [List] keeps it only if it explains another problem.
 	Latent bool `json:"-"`
+	// Locked is set if the cause is [ErrLocked].
+	Locked bool `json:"-"`
 }
 
 // Rows are the rows that Kafka lacks, or may lack, because of a problem: a count and the first ids, or a period.

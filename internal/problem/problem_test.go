@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -95,5 +96,27 @@ func TestOneSemicolonFollowsAStatement(t *testing.T) {
 	const want = "denied; run: GRANT a; and: GRANT b;"
 	if got := OneLine(errors.Join(denied, denied).Error()); got != want+" "+want {
 		t.Errorf("got %s", got)
+	}
+}
+
+func TestALockIsListedOnce(t *testing.T) {
+	t.Parallel()
+	locked := func(code Code, table, effect string) Problem {
+		p := From(code, fmt.Errorf("table %s: %w", table, ErrLocked))
+		if code == TableFailing {
+			p.Subject, p.Effects = table, []string{effect}
+			return p
+		}
+		return p.Following(Outages, effect)
+	}
+	list := List("r", []Problem{
+		locked(AuditFailing, "a", "the audit waits"),
+		locked(TableFailing, "b", "its rows are not marked"),
+		New(RetentionFailing, "another cause"),
+		locked(CheckpointFailing, "checkpoints", "the checkpoint is not saved"),
+	})
+	want := []string{"table b: its rows are not marked", "the audit waits"}
+	if len(list) != 2 || list[0].Code != CheckpointFailing || !slices.Equal(list[0].Effects, want) {
+		t.Errorf("got %+v", list)
 	}
 }

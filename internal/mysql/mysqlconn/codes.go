@@ -56,8 +56,11 @@ func ServerUnfit(err error) bool {
 		mysql.ER_USER_LIMIT_REACHED, mysql.ER_OPTION_PREVENTS_STATEMENT, mysql.ER_READ_ONLY_MODE, mysql.ER_DISK_FULL)
 }
 
-// TimedOut reports whether the server ended a query because of mysqlsession.LimitQueries.
-func TimedOut(err error) bool { return HasCode(err, 3024, 1969) } // of MySQL and of MariaDB
+// TimedOut reports whether the server ended a query because of mysqlsession.QueryLimit.
+func TimedOut(err error) bool {
+	const ofMySQL, ofMariaDB = 3024, 1969
+	return HasCode(err, ofMySQL, ofMariaDB, mysql.ER_FILSORT_ABORT) // MySQL 5.7 has the last one during a sort
+}
 
 // Denied reports whether the server refused a statement because the user lacks a privilege of any kind.
 func Denied(err error) bool {

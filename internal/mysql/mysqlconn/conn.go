@@ -25,16 +25,25 @@ type Conn struct {
 	stop  func() bool
 	rows  *bufio.Reader // for Select; nil until its first call
 
+	deadline      time.Time     // of the present statement
+	waitsOnce     bool          // see LimitLockWaits
+	failsTimeouts bool          // see FailingTimeouts
+	queryLimit    time.Duration // the session's
+
 	ready     atomic.Bool // the server has sent its whole response, and waits for a command
 	loggedOut sync.Once
 }
 
 // Execute runs a statement within the connection's present deadline.
 func (c *Conn) Execute(statement string) (*mysql.Result, error) {
-	c.ready.Store(false)
-	result, err := c.Conn.Execute(statement)
-	c.ready.Store(err == nil || Refused(err))
-	return result, err
+	for {
+		c.ready.Store(false)
+		result, err := c.Conn.Execute(statement)
+		c.ready.Store(err == nil || Refused(err))
+		if !c.triesAgain(err) {
+			return result, c.explain(err)
+		}
+	}
 }
 
 // Text returns a column of the first row of a result of Execute, or "" if there is none.
@@ -80,7 +89,7 @@ func (c *Conn) Socket() net.Conn { return c.net }
 // Rows runs a statement and returns all its rows as text, with "" for NULL. It waits at most timeout. The whole result
 // is held in memory, so it should be small.
 func (c *Conn) Rows(ctx context.Context, timeout time.Duration, statement string) ([][]string, error) {
-	if err := c.net.SetDeadline(time.Now().Add(timeout)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, err
 	}
 	r, err := c.executeAroundDDL(ctx, statement)

@@ -112,7 +112,7 @@ func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*C
 	connErr.password = password
 	connErr.encrypted = cfg != nil
 	connErr.certificate = cfg != nil && len(cfg.Certificates) > 0
-	c := &Conn{login: l, stop: func() bool { return true }}
+	c := &Conn{login: l, stop: func() bool { return true }, queryLimit: mysqlsession.QueryLimit}
 	deadline := time.Now().Add(timeout)
 	dial := l.Dial
 	if dial == nil {

@@ -34,9 +34,18 @@ const keepRow = 256 << 10
 // Select runs a query and returns its result. It waits at most first for the first response. The Result waits at most
 // timeout for each row.
 func (c *Conn) Select(ctx context.Context, first, timeout time.Duration, statement string) (*Result, error) {
-	if err := c.net.SetDeadline(time.Now().Add(first)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(first)); err != nil {
 		return nil, err
 	}
+	for {
+		r, err := c.selectOnce(ctx, timeout, statement)
+		if !c.triesAgain(err) {
+			return r, c.explain(err)
+		}
+	}
+}
+
+func (c *Conn) selectOnce(ctx context.Context, timeout time.Duration, statement string) (*Result, error) {
 	// Packet COM_QUERY: u8 3 · with CLIENT_QUERY_ATTRIBUTES: lenenc number of attributes, lenenc 1 · the statement.
 	capabilities := "|" + c.CapabilityString() + "|"
 	packet := append(make([]byte, 4, 16+len(statement)), mysql.COM_QUERY)
@@ -133,25 +142,26 @@ func (r *Result) packet() ([]byte, error) {
 func (r *Result) Columns() int { return r.columns }
 
 // Next reads the next row into cells, one per column, and returns false after the last row. Each cell holds a value's
-// text, or nil for NULL, and is valid until the next call. After an error the connection must be closed.
+// text, or nil for NULL, and is valid until the next call. After an error the connection must be closed, unless
+// the server Refused the statement.
 func (r *Result) Next(cells [][]byte) (bool, error) {
 	if r.done {
 		return false, nil
 	}
 	if now := time.Now(); r.until.Sub(now) < r.timeout/2 {
 		r.until = now.Add(r.timeout)
-		if err := r.c.net.SetDeadline(r.until); err != nil {
+		if err := r.c.SetDeadline(r.until); err != nil {
 			return false, r.c.ended(r.ctx, err)
 		}
 	}
 	body, err := r.packet()
 	if err != nil {
-		return false, r.c.ended(r.ctx, err)
+		return false, r.c.ended(r.ctx, r.c.explain(err))
 	}
 	switch {
 	case len(body) > 0 && body[0] == mysql.ERR_HEADER:
 		r.finish()
-		return false, errorPacket(body)
+		return false, r.c.explain(errorPacket(body))
 	case len(body) > 0 && body[0] == mysql.EOF_HEADER && len(body) < mysql.MaxPayloadLen:
 		r.finish() // a row that starts with this byte has a value of at least 2^24 bytes
 		return false, nil

@@ -2,10 +2,8 @@
 package mysqlsession
 
 import (
-	"fmt"
 	"net"
 	"strings"
-	"time"
 )
 
 // Settings pins every session variable that the relay's statements rely on. A session otherwise inherits them
@@ -14,7 +12,7 @@ import (
 // only MariaDB runs those marked M.
 //
 // Follow it with COMMIT, since init_connect may have left a transaction open.
-const Settings = "SET NAMES utf8mb4" +
+var Settings = "SET NAMES utf8mb4" +
 	// Each statement commits by itself, may write, and sees only committed rows. COMMIT keeps the connection open.
 	", autocommit = 1, completion_type = 'NO_CHAIN'" +
 	" /*!50720 , transaction_isolation = 'REPEATABLE-READ', transaction_read_only = 0 */" +
@@ -25,10 +23,11 @@ const Settings = "SET NAMES utf8mb4" +
 	", sql_select_limit = 18446744073709551615, sql_big_selects = 1, sql_safe_updates = 0, sql_buffer_result = 0" +
 	", group_concat_max_len = 16777216, max_sort_length = 8192" +
 	", sort_buffer_size = CAST(GREATEST(@@session.sort_buffer_size, 1048576) AS UNSIGNED)" +
-	// The client's deadlines bound each statement. These are MySQL's defaults.
-	", wait_timeout = 28800, net_read_timeout = 30, net_write_timeout = 60, lock_wait_timeout = 31536000" +
-	" /*!50708 , max_execution_time = 0 */" +
-	" /*M! , tx_isolation = 'REPEATABLE-READ', tx_read_only = 0, max_statement_time = 0 */" +
+	// These are MySQL's defaults.
+	", wait_timeout = 28800, net_read_timeout = 30, net_write_timeout = 60" +
+	// The server ends a statement before the client gives it up.
+	", " + lockWait(LockWait) + ", " + queryLimit(QueryLimit) +
+	" /*M! , tx_isolation = 'REPEATABLE-READ', tx_read_only = 0 */" +
 	" /*M!100304 , system_versioning_asof = DEFAULT, idle_transaction_timeout = 0" +
 	", idle_readonly_transaction_timeout = 0, idle_write_transaction_timeout = 0 */" +
 	// Generated invisible primary keys are in the binlog, so column lookups must list them.
@@ -63,15 +62,4 @@ func TLSHost(address string) string {
 		return host
 	}
 	return address
-}
-
-// LimitQueries returns the statement that makes the server end longer queries.
-func LimitQueries(d time.Duration) string {
-	return fmt.Sprintf("SET /*!50708 max_execution_time = %d */ /*M! max_statement_time = %g */",
-		d.Milliseconds(), d.Seconds())
-}
-
-// LimitLockWaits returns the statement that bounds each wait for a locked table. d is in whole seconds.
-func LimitLockWaits(d time.Duration) string {
-	return fmt.Sprintf("SET lock_wait_timeout = %d", d/time.Second)
 }

@@ -57,15 +57,14 @@ func (s *Session) setUp(ctx context.Context) error {
 		return err
 	}
 	s.FoldCase = facts[0][0] == "1"
-	statements := []string{
-		"SET innodb_lock_wait_timeout = 1, lock_wait_timeout = 1",
-		mysqlsession.LimitQueries(statementTimeout - time.Second), // or abandoned scans would pile up
+	if err := s.LimitLockWaits(ctx, time.Second); err != nil {
+		return err
 	}
-	if facts[0][1] == "0" { // statement logging refuses writes under READ COMMITTED
-		// No gap locks, which would block the application's INSERTs. It also makes a MIXED binlog log rows.
-		statements = append(statements, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
+	if facts[0][1] != "0" { // statement logging refuses writes under READ COMMITTED
+		return nil
 	}
-	return s.Exec(ctx, statements...)
+	// No gap locks, which would block the application's INSERTs. It also makes a MIXED binlog log rows.
+	return s.Exec(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
 }
 
 // Close may be called on nil, and more than once.
@@ -123,7 +122,7 @@ func (s *Session) Write(ctx context.Context, statements ...string) (changed int,
 		}
 		for i, statement := range statements {
 			async.Notify(s.Sending)
-			result, err := s.Execute(statement)
+			result, err := s.Execute(mysqlsession.Unlimited(s.GetServerVersion(), statement))
 			if err != nil {
 				return err
 			}

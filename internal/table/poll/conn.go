@@ -2,6 +2,7 @@ package poll
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -30,7 +31,8 @@ func connectTo(ctx context.Context, primary primary.Finder) (*conn, error) {
 		return nil, err
 	}
 	// Keys arrive in their columns' character sets, as rowscan expects.
-	err = s.Exec(ctx, "SET lock_wait_timeout = 5, net_write_timeout = 10, character_set_results = NULL")
+	err = s.Exec(ctx, fmt.Sprintf("SET lock_wait_timeout = %d, net_write_timeout = 10, character_set_results = NULL",
+		mysqlsession.LockWait/time.Second))
 	if err != nil {
 		s.Close()
 		return nil, err
@@ -106,5 +108,5 @@ func (c *conn) shareAmong(ctx context.Context, tables int) error {
 		return nil
 	}
 	c.shared = true
-	return c.Exec(ctx, mysqlsession.LimitLockWaits(time.Second))
+	return c.LimitLockWaits(ctx, time.Second)
 }

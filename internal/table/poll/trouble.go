@@ -28,6 +28,8 @@ func (p *Poller) classify(ctx context.Context, t *table, err error, fresh bool) 
 	case unreadable:
 	case mysqlconn.Broken(err), p.conn.Confirm(ctx) != nil:
 		return fmt.Errorf("polling %s: %w", t.name, err)
+	case mysqlconn.TimedOut(err) && p.conn.ExtendQueryLimit(): // without an index, a search cannot be made smaller
+		return nil
 	case brief:
 	case !fresh, errors.Is(err, errAltered), !t.failsAgain(ctx, p.conn):
 		p.refreshed = time.Time{} // it may have matched a pattern and been dropped

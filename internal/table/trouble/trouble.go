@@ -166,10 +166,7 @@ func (t *Tables) Problems(failure, effect string) (problems []problem.Problem) {
 }
 
 func remedy(err error) problem.Steps {
-	switch {
-	case mysqlconn.LockConflict(err):
-		return problem.Hint("end the dump, migration or transaction that locks the table, or wait for it")
-	case mysqlconn.TableDenied(err):
+	if mysqlconn.TableDenied(err) {
 		return problem.Steps{problem.Grants()}
 	}
 	return problem.Steps{problem.Run(problem.Fix, "to see what to correct, run", "outbox-relay check")}
