@@ -145,15 +145,13 @@ func (b *dialectBench) verifyScan() {
 	plan, err := rowscan.NewPlan(b.ctx, c, binlog.TableName{Schema: b.name, Name: "o"}, "")
 	sandbox.Require(b.t, err)
 	var got []string
-	q := rowscan.Query{Limit: 1, RowLimit: 2 << 20, Timeout: time.Minute}
-	for range len(b.want) + 1 {
-		key, err := plan.EndKey(b.ctx, c, q)
-		sandbox.Require(b.t, err)
-		rows, err := plan.Select(b.ctx, c, q)
+	scan := rowscan.Scan{Plan: plan, Query: rowscan.Query{Limit: 1, RowLimit: 2 << 20}}
+	scan.Until, err = scan.Last(b.ctx, c)
+	sandbox.Require(b.t, err)
+	for !scan.Done() {
+		rows, err := scan.Next(b.ctx, c)
 		sandbox.Require(b.t, err)
 		got = append(got, b.drain(rows.Next)...)
-		q.Conditions, err = plan.Between(key, nil)
-		sandbox.Require(b.t, err)
 	}
 	slices.Sort(got)
 	slices.Sort(b.want)

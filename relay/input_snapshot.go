@@ -217,5 +217,6 @@ func (p *snapshotInput) describe(stored *checkpoint.Snapshot) *SnapshotStatus {
 	x := s.reader.Status()
 	return &SnapshotStatus{
 		Table: x.Table, TablesLeft: x.Tables, Rows: x.Rows, Remaining: x.Remaining, Rate: x.Rate, StartedAt: x.Started,
+		Examined: x.Examined, ToExamine: x.ToExamine, SearchSeconds: x.SearchLeft.Seconds(),
 	}
 }

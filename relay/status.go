@@ -88,6 +88,10 @@ type SnapshotStatus struct {
 	Remaining  int64     `json:"rows_remaining_estimated"` // -1 where the source was not asked yet
 	Rate       float64   `json:"rows_per_second"`
 	StartedAt  time.Time `json:"started_at"`
+	// These are set while the table is searched for the rows that snapshot.where selects, or for their order.
+	Examined      int64   `json:"rows_examined,omitempty"`
+	ToExamine     int64   `json:"rows_to_examine_estimated,omitempty"`
+	SearchSeconds float64 `json:"search_seconds_left_estimated,omitempty"`
 }
 
 // SinkStatus is the state of publishing.

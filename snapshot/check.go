@@ -44,7 +44,7 @@ func Check(ctx context.Context, l binlog.Login, tables []Table) ([]Found, error)
 
 func check(ctx context.Context, c *mysqlconn.Conn, t *Table, user string) (Found, error) {
 	f := Found{Table: t.Name.String()}
-	p, err := t.plan(ctx, c, askTimeout)
+	p, err := t.plan(ctx, c)
 	switch {
 	case binlog.TableDenied(err): // MySQL answers so for a missing table too
 		grant := "GRANT SELECT ON " + sqlname.QuoteTable(t.Name) + " TO " + quote.SQL(user) + "@'%'"
@@ -68,6 +68,13 @@ func check(ctx context.Context, c *mysqlconn.Conn, t *Table, user string) (Found
 	}
 	if binlog.StatementWrong(err) {
 		f.Err = &Fault{f.Table, "cannot be selected as snapshot.where says: " + err.Error(), "correct it"}
+		return f, nil
+	}
+	if err == nil {
+		err = t.asFault(t.scan(p).Check(ctx, c))
+	}
+	if errors.As(err, new(*Fault)) {
+		f.Err = err
 		return f, nil
 	}
 	return f, err

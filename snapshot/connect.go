@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/rowscan"
 )
@@ -18,10 +19,10 @@ func (r *Reader) retry(ctx context.Context, err error) error {
 	r.login = nil
 	r.disconnect(err)
 	r.failures++
-	if binlog.SilentFor(err) {
-		r.silent++
-	}
 	var source *binlog.SourceError
+	if errors.As(err, &source) || mysqlconn.Refused(err) && !mysqlconn.LockConflict(err) {
+		r.endScan() // its statements may no longer fit the table
+	}
 	var connect *binlog.ConnectError
 	permanent := errors.As(err, &source) || errors.As(err, &connect) && connect.Lasting() && !r.connected
 	if err := r.tour.Failed(err, permanent); err != nil {
@@ -37,6 +38,15 @@ func (r *Reader) retry(ctx context.Context, err error) error {
 	}
 	r.o.BeforeWait()
 	return backoff.Sleep(ctx, backoff.Delay(r.failures, minBackoff, maxBackoff))
+}
+
+// worked ends a run of failures.
+func (r *Reader) worked() {
+	r.failures = 0
+	r.tour.Worked()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.status.Connection.LastError, r.status.Connection.FailingSince = nil, time.Time{}
 }
 
 // connect connects to the current server of the rotation, if it has every row that the binlog will not deliver.
@@ -56,7 +66,8 @@ func (r *Reader) connect(ctx context.Context) error {
 	}
 	r.conn = c
 	r.mu.Lock()
-	r.status.Connection = binlog.Status{Connected: true, Address: s.Address, ServerUUID: s.UUID, Since: time.Now()}
+	st := &r.status.Connection // its error stays until a step succeeds
+	st.Connected, st.Address, st.ServerUUID, st.Since = true, s.Address, s.UUID, time.Now()
 	r.mu.Unlock()
 	if !r.connected || r.failures > 0 {
 		r.connected = true
@@ -83,6 +94,9 @@ func (r *Reader) checkServer(ctx context.Context, c *mysqlconn.Conn) (*binlog.Se
 	if err != nil && !(r.o.ContinueDiverged && errors.As(err, &diverged) && diverged.Reason == binlog.ReasonDiverged) {
 		return nil, err
 	}
+	if err := c.LimitLockWaits(ctx, mysqlsession.LockWait); err != nil { // so that the status shows a lock at once
+		return nil, err
+	}
 	return s, rowscan.Prepare(ctx, c)
 }
 
@@ -103,8 +117,8 @@ func (r *Reader) rememberFilter(s *binlog.Server, err error) error {
 }
 
 func (r *Reader) disconnect(err error) {
-	if r.chunk != nil {
-		r.chunk.watch.Stop()
+	if r.chunk != nil { // the scan is past rows that were not returned
+		r.endScan()
 		r.chunk = nil
 	}
 	if r.conn != nil {
@@ -116,7 +130,7 @@ func (r *Reader) disconnect(err error) {
 	defer r.mu.Unlock()
 	c := &r.status.Connection
 	if c.Connected {
-		*c = binlog.Status{Since: time.Now()}
+		*c = binlog.Status{Since: time.Now(), LastError: c.LastError, FailingSince: c.FailingSince}
 	}
 	if err != nil {
 		c.LastError = err

@@ -1,15 +1,12 @@
 package snapshot
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -20,7 +17,7 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
-// Options configure a Reader. All but BeforeWait and Logger are required.
+// Options configure a Reader. All but BeforeWait, TempDir and Logger are required.
 type Options struct {
 	Login     binlog.Login // Address is replaced by each of Addresses in turn
 	Addresses []string     // candidates, tried in order
@@ -34,15 +31,12 @@ type Options struct {
 	ContinueDiverged bool
 	RowLimit         int64  // largest row given as a whole
 	BeforeWait       func() // called before a wait for the server: what was gathered goes out
-	Logger           *slog.Logger
+	// TempDir takes the keys of a table whose order has no index, if they are many. Empty means the system's.
+	TempDir string
+	Logger  *slog.Logger
 }
 
 const (
-	// holdLimit is how long a chunk may be read: what comes out slowly, since nobody takes it, must not keep a read view open.
-	holdLimit = 5 * time.Second
-	// firstLimit is how long a chunk may take to its first row before the server counts as dead; it doubles with each attempt, up to maxLimit.
-	firstLimit = 30 * time.Second
-	maxLimit   = time.Hour
 	minBackoff = 50 * time.Millisecond
 	maxBackoff = 5 * time.Second
 	// stepRows and stepBytes bound a step: what is read again after a crash.
@@ -64,12 +58,13 @@ type Reader struct {
 	login     *binlog.Login // of the server in use; nil after a failure
 	conn      *mysqlconn.Conn
 	types     rowscan.TypeConn
-	failures  int           // in a row
-	silent    int           // of them, those of a server that did not answer
-	connected bool          // once
-	hold      time.Duration // holdLimit, but in tests
-	filtered  []gtid.UUID   // servers that were seen filtering a table
+	failures  int         // in a row
+	connected bool        // once
+	filtered  []gtid.UUID // servers that were seen filtering a table
 	plan      *rowscan.Plan
+	scan      *rowscan.Scan // of the table that is being surveyed or read; may be nil
+	surveyed  *rowscan.Scan // of the first table, until that is read; may be nil
+	meter     rowscan.Meter
 	chunk     *chunk
 	step      Step
 
@@ -88,7 +83,12 @@ type Status struct {
 	Rows       int64     // done or handed on of the tables, by earlier processes too
 	Remaining  int64     // an estimate of the rows to come; -1 where none is known
 	Rate       float64   // rows per second over the last seconds
+	// While a table is searched for the rows to read, Examined of about ToExamine rows are done, and the search will take
+	// about SearchLeft. Otherwise all are 0.
+	Examined, ToExamine int64
+	SearchLeft          time.Duration
 
+	search  search
 	counted map[string]int64 // what the server estimates of the tables to be read
 }
 
@@ -109,7 +109,7 @@ func New(o Options) (*Reader, error) {
 		o.BeforeWait = func() {}
 	}
 	now := time.Now()
-	r := &Reader{o: o, log: o.Logger, at: o.Progress, rated: now, hold: holdLimit}
+	r := &Reader{o: o, log: o.Logger, at: o.Progress, rated: now}
 	r.tour = binlog.NewTour(o.Login, o.Addresses)
 	r.status = Status{Started: o.Progress.Started, Remaining: -1, Connection: binlog.Status{Since: now}}
 	r.tell()
@@ -121,6 +121,8 @@ func (r *Reader) Status() Status {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.status
+	p := s.search.progress(r.meter.Progress())
+	s.Examined, s.ToExamine, s.SearchLeft = p.Examined, p.Total, p.Left
 	if s.counted == nil {
 		return s
 	}
@@ -147,6 +149,7 @@ func (r *Reader) tell() {
 // Close closes the connection. No Next may be running.
 func (r *Reader) Close() error {
 	r.disconnect(nil)
+	r.endScan()
 	return nil
 }
 
@@ -158,10 +161,12 @@ func (r *Reader) Next(ctx context.Context) (*Step, error) {
 	for {
 		step, err := r.next(ctx)
 		if err == nil {
+			r.worked()
 			return step, nil
 		}
 		if ctx.Err() != nil {
 			r.disconnect(nil)
+			r.endScan()
 			return nil, ctx.Err()
 		}
 		if err := r.retry(ctx, err); err != nil {
@@ -172,12 +177,7 @@ func (r *Reader) Next(ctx context.Context) (*Step, error) {
 
 func (r *Reader) next(ctx context.Context) (*Step, error) {
 	if r.chunk != nil && r.chunk.err != nil {
-		err := r.chunk.err
-		expired := r.chunk.expired.Load()
-		r.disconnect(nil)
-		if !expired {
-			return nil, err
-		}
+		return nil, r.chunk.err
 	}
 	if r.conn == nil {
 		if err := r.connect(ctx); err != nil {
@@ -186,11 +186,10 @@ func (r *Reader) next(ctx context.Context) (*Step, error) {
 	}
 	r.step.begin(r)
 	if slices.ContainsFunc(r.at.Tables, unseen) {
-		at, err := r.survey(ctx)
-		if err != nil {
+		if err := r.survey(ctx); err != nil {
 			return nil, err
 		}
-		r.step.end(at)
+		r.step.end(r.at)
 		return &r.step, nil
 	}
 	if r.chunk == nil && len(r.at.Tables) > 0 {
@@ -236,188 +235,10 @@ func (r *Reader) configured(name string) *Table {
 	return &r.o.Tables[i]
 }
 
-// unseen reports whether nobody has looked at a table.
-func unseen(t checkpoint.SnapshotTable) bool { return len(t.Until) == 0 }
-
-// survey notes the last row of each table that nobody has looked at: what is written behind it is in the binlog. Tables without rows are done.
-func (r *Reader) survey(ctx context.Context) (*checkpoint.Snapshot, error) {
-	at := r.at
-	for i := 0; i < len(at.Tables); {
-		t := at.Tables[i]
-		if !unseen(t) {
-			i++
-			continue
-		}
-		c := r.configured(t.Table)
-		p, err := r.openTable(ctx, c)
-		if err != nil {
-			return nil, err
-		}
-		last := json.RawMessage(nil)
-		if p != nil {
-			if last, err = p.LastKey(ctx, r.conn, r.patience()); err != nil {
-				return nil, r.refuse(c, err)
-			}
-		}
-		if last == nil {
-			r.log.Info("snapshot found no rows", "table", t.Table)
-			at = at.Finished(i)
-		} else {
-			r.announce(c, p)
-			t.Key, t.Until = p.KeyNames(), last
-			at = at.Set(i, t)
-			i++
-		}
-		if _, err := r.conn.Rows(ctx, askTimeout, "ROLLBACK"); err != nil {
-			return nil, err
-		}
-	}
-	return at, nil
-}
-
-// announce logs the order in which a table will be read.
-func (r *Reader) announce(t *Table, p *rowscan.Plan) {
-	r.mu.Lock()
-	estimated := r.status.counted[t.id()]
-	r.mu.Unlock()
-	r.log.Info("snapshot of a table starts",
-		"table", t.Name.String(), "key", strings.Join(p.KeyNames(), ", "), "rows_estimated", estimated)
-	if !t.inCommitOrder(p) {
-		r.log.Warn("the snapshot's key is not AUTO_INCREMENT, so rows are not in commit order; set snapshot.order_by",
-			"table", t.Name.String(), "key", p.KeyNames()[0])
-	}
-}
-
-// openTable begins a transaction and looks at a table, which cannot be altered from then on until the end of the transaction. It gives nil without the table.
-func (r *Reader) openTable(ctx context.Context, t *Table) (*rowscan.Plan, error) {
-	if _, err := r.conn.Rows(ctx, askTimeout, "START TRANSACTION READ ONLY"); err != nil {
-		return nil, err
-	}
-	p, err := t.plan(ctx, r.conn, r.patience())
-	if err != nil {
-		return nil, r.refuse(t, err)
-	}
-	if p == nil {
-		r.log.Warn("the table does not exist; its snapshot is empty", "table", t.Name.String())
-	}
-	return p, nil
-}
-
-// open begins the next chunk of the table under way.
-func (r *Reader) open(ctx context.Context) error {
-	t := r.configured(r.at.Tables[0].Table)
-	p, err := r.openTable(ctx, t)
-	if err != nil {
-		return err
-	}
-	if p == nil { // nothing is left of it
-		if _, err := r.conn.Rows(ctx, askTimeout, "ROLLBACK"); err != nil {
-			return err
-		}
-		r.chunk = &chunk{watch: time.NewTimer(0), last: true, over: true}
-		return nil
-	}
-	if err := r.adopt(p); err != nil {
-		return err
-	}
-	return r.read(ctx, t)
-}
-
-// adopt takes the plan of the table as it is now, the old one if nothing has changed.
-func (r *Reader) adopt(p *rowscan.Plan) error {
-	old := r.plan
-	if old != nil && old.Name() == p.Name() {
-		if old.SameLayout(p) {
-			return nil
-		}
-		r.log.Warn("the columns or keys of a table changed during its snapshot", "table", p.Name().String())
-	}
-	r.plan = p
-	if t := r.at.Tables[0]; !slices.Equal(t.Key, p.KeyNames()) {
-		return r.again("key_before", strings.Join(t.Key, ", "), "key", strings.Join(p.KeyNames(), ", "))
-	}
-	return nil
-}
-
-// errAgain ends an attempt to read a table that has to be looked at anew.
-var errAgain = errors.New("the key of the table has changed")
-
-// again begins the table under way anew: what was read of it does not tell where to go on.
-func (r *Reader) again(why ...any) error {
-	t := r.at.Tables[0].Table
-	r.log.Warn("the table's key has changed; restarting its snapshot", append([]any{"table", t}, why...)...)
-	r.set(r.at.Set(0, checkpoint.SnapshotTable{Table: t}))
-	return errAgain
-}
-
 func (r *Reader) set(at *checkpoint.Snapshot) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.at = at
 	r.step.rows = 0
 	r.tell()
-}
-
-// patience is how long a statement that may search much can take.
-func (r *Reader) patience() time.Duration { return min(firstLimit<<min(r.silent, 10), maxLimit) }
-
-// read begins to read the rows of the next chunk.
-func (r *Reader) read(ctx context.Context, t *Table) error {
-	at := &r.at.Tables[0]
-	c := &chunk{size: cmp.Or(max(t.Chunk, 0), DefaultChunk)}
-	q := rowscan.Query{Limit: c.size, RowLimit: r.o.RowLimit, Timeout: r.patience()}
-	if t.JSONTypes {
-		q.TypeConn = &r.types
-	}
-	var err error
-	if q.Conditions, err = r.plan.Between(at.After, at.Until); err != nil {
-		return r.again("err", err)
-	}
-	if t.Where != "" { // end the chunk by key, so that a filter that matches little cannot make it scan the table
-		if c.end, err = r.plan.EndKey(ctx, r.conn, q); err != nil {
-			return r.refuse(t, err)
-		}
-		c.last = c.end == nil
-		if c.last {
-			c.end = at.Until
-		}
-		if q.Conditions, err = r.plan.Between(at.After, c.end); err != nil {
-			return err
-		}
-		q.Conditions = append(q.Conditions, t.filter()...)
-	}
-	if c.result, err = r.plan.Select(ctx, r.conn, q); err != nil {
-		return r.refuse(t, err)
-	}
-	conn := r.conn
-	c.watch = time.AfterFunc(r.hold, func() { // ends a read that waits; what was read until then counts
-		c.expired.Store(true)
-		conn.Close()
-	})
-	r.chunk = c
-	r.failures, r.silent = 0, 0
-	r.tour.Worked()
-	r.mu.Lock()
-	r.status.Connection.LastError = nil
-	r.status.Connection.FailingSince = time.Time{}
-	r.mu.Unlock()
-	return nil
-}
-
-// refuse makes an error one that halts, where what it complains about is configured or a matter of the table.
-func (r *Reader) refuse(t *Table, err error) error {
-	var fault *Fault
-	if errors.As(err, &fault) {
-		return &binlog.SourceError{
-			Reason: binlog.ReasonSnapshot, Detail: "table " + fault.Table + " " + fault.What, Hint: fault.Advice,
-			Retry: true, // an ALTER TABLE can fix it
-		}
-	}
-	if binlog.StatementWrong(err) {
-		return &binlog.SourceError{
-			Reason: binlog.ReasonSnapshot, Err: err, Detail: "cannot select the rows of table " + t.Name.String(),
-			Hint: "correct snapshot.where and snapshot.order_by of the table", Retry: true,
-		}
-	}
-	return fmt.Errorf("selecting the rows of table %s: %w", t.Name, err)
 }

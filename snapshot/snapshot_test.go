@@ -365,42 +365,34 @@ func TestColumnsThatChangeBetweenChunksKeepTheirNames(t *testing.T) {
 	}
 }
 
-// A chunk that is read slowly ends early: its read view is closed, and the next chunk goes on behind the last row.
+// A caller that stops in the middle of a chunk leaves no statement, transaction or lock on the server.
 func TestASlowReaderKeepsNoReadViewOpen(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, "CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, v MEDIUMTEXT)",
-		"INSERT INTO t (v) WITH RECURSIVE s AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM s WHERE i < 300) SELECT REPEAT('x', 100000) FROM s") // more than sockets hold
+		"INSERT INTO t (v) WITH RECURSIVE s AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM s WHERE i < 300) "+
+			"SELECT REPEAT('x', 100000) FROM s") // more than sockets hold
 	r := b.open(b.begin("t"), snapshot.Table{Name: b.name("t")})
-	r.SetHold(time.Minute)
 	b.step(r, "id")
 	s, err := r.Next(b.ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var row binlog.Row
-	if ok, err := s.NextRow(&row); !ok || err != nil {
-		t.Fatal(ok, err)
-	}
-	rows := []string{textOf(t, &row, "id")}
-	if !r.EndHold() {
-		t.Fatal("the chunk has no time limit")
-	}
-	statements := "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '%" + b.database + "%' AND info NOT LIKE '%processlist%'"
-	if !sandbox.Within(time.Minute, func() bool { return b.column(statements)[0] == "0" }) {
-		t.Fatal("the statement of a chunk that nobody reads goes on")
-	}
+	sandbox.Require(t, err)
+	var rows []string
 	for {
+		var row binlog.Row
 		ok, err := s.NextRow(&row)
-		if err != nil {
-			t.Fatal(err)
-		}
+		sandbox.Require(t, err)
 		if !ok {
 			break
 		}
 		rows = append(rows, textOf(t, &row, "id"))
-	}
-	if len(rows) >= 300 {
-		t.Fatal("the chunk was not cut")
+		if len(rows) > 1 {
+			continue
+		}
+		statements := "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '%" + b.database +
+			"%' AND info NOT LIKE '%processlist%'"
+		if n := b.column(statements)[0]; n != "0" {
+			t.Errorf("%s statements are running", n)
+		}
+		b.exec("ALTER TABLE t ADD COLUMN later INT") // it would wait for an open transaction
 	}
 	for progress := s.Progress(); progress.Reading(); {
 		var more []got

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"outbox-relay/binlog"
@@ -16,17 +15,13 @@ import (
 // PositionPrefix begins the position of a row that was selected.
 const PositionPrefix = "snapshot:"
 
-// chunk is a statement under way.
+// chunk is the rows of one statement.
 type chunk struct {
-	result  *rowscan.Rows   // nil in one without rows
-	watch   *time.Timer     // closes the connection of a chunk that is read too slowly
-	expired atomic.Bool     // it did
-	size    int             // rows at most
-	rows    int             // that came
-	end     json.RawMessage // the key of its last row, met or not; nil where that is the last one that comes
-	last    bool            // nothing comes behind it
-	over    bool            // all rows were read
-	err     error           // that ended it before
+	result *rowscan.Rows   // nil in one without rows
+	end    json.RawMessage // the last key that was examined; may be nil
+	last   bool            // of its table
+	over   bool            // all rows were read
+	err    error           // that ended it before
 }
 
 // Step is a run of rows of one table. It belongs to its Reader and is valid until the next call of Next.
@@ -64,7 +59,6 @@ func (s *Step) NextRow(row *binlog.Row) (bool, error) {
 		ok, err := c.result.Next(row)
 		switch {
 		case ok:
-			c.rows++
 			s.add(c.result)
 			return true, nil
 		case errors.Is(err, value.ErrMalformed) || errors.As(err, new(*value.UnsupportedError)):
@@ -101,18 +95,11 @@ func (s *Step) finish() {
 		at = at.At(s.key, int64(s.rows))
 	}
 	if c.over {
-		c.watch.Stop()
-		if c.result != nil {
-			if _, err := r.conn.Rows(r.ctx, askTimeout, "COMMIT"); err != nil && r.ctx.Err() == nil {
-				r.disconnect(err)
-			}
-		}
-		if c.end != nil { // rows up to there were looked at
+		if c.end != nil {
 			at = at.At(c.end, 0)
-		} else {
-			c.last = c.last || c.rows < c.size
 		}
 		if c.last {
+			r.endScan()
 			r.log.Info("snapshot of a table ends", "table", at.Tables[0].Table, "rows", at.Tables[0].Rows)
 			at = at.Finished(0)
 		}
@@ -139,7 +126,8 @@ func (s *Step) say(rows int) {
 		return
 	}
 	st := r.Status()
-	r.log.Info("snapshot under way", "table", st.Table, "rows", st.Rows, "rows_per_second", int64(st.Rate), "rows_remaining_estimated", st.Remaining, "tables_left", st.Tables)
+	r.log.Info("snapshot under way", "table", st.Table, "rows", st.Rows, "rows_per_second", int64(st.Rate),
+		"rows_remaining_estimated", st.Remaining, "tables_left", st.Tables)
 }
 
 // Progress is what the snapshot comes to once the rows of the step are done. Call it after NextRow gave false.

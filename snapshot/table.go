@@ -48,26 +48,36 @@ func (t *Table) filter() []string {
 	return []string{"(" + t.Where + "\n)"}
 }
 
-// plan looks up the table's columns and key, and returns nil if it does not exist. Inside a transaction it takes the
-// metadata lock first, so the plan holds until the transaction ends. A table that cannot be read is a *Fault.
-func (t *Table) plan(ctx context.Context, c *mysqlconn.Conn, lockTimeout time.Duration) (*rowscan.Plan, error) {
-	_, err := c.Rows(ctx, lockTimeout, "SELECT 1 FROM "+sqlname.QuoteTable(t.Name)+" LIMIT 0")
+// plan looks up the table's columns and key, and returns nil if it does not exist. A table that cannot be read is a
+// *Fault.
+func (t *Table) plan(ctx context.Context, c *mysqlconn.Conn) (*rowscan.Plan, error) {
+	p, err := rowscan.OpenPlan(ctx, c, t.Name, t.OrderBy)
 	if binlog.TableMissing(err) {
 		return nil, nil
 	}
-	if err != nil {
-		return nil, err
-	}
-	p, err := rowscan.NewPlan(ctx, c, t.Name, t.OrderBy)
+	return p, t.asFault(err)
+}
+
+// asFault returns a *Fault if err means that the table cannot be read as it is configured, and otherwise err.
+func (t *Table) asFault(err error) error {
 	var order rowscan.OrderError
+	var index *rowscan.IndexError
 	switch {
 	case errors.As(err, &order):
-		return nil, &Fault{t.Name.String(), order.Error(), "correct snapshot.order_by"}
+		return &Fault{t.Name.String(), order.Error(), "correct snapshot.order_by"}
+	case errors.As(err, &index):
+		return &Fault{t.Name.String(), index.What, "correct snapshot.order_by, or run " + index.Statement}
 	case errors.Is(err, rowscan.ErrNoKey):
-		return nil, &Fault{t.Name.String(), err.Error(), "add one, for example with ALTER TABLE " +
+		return &Fault{t.Name.String(), err.Error(), "add one, for example with ALTER TABLE " +
 			sqlname.QuoteTable(t.Name) + " ADD COLUMN outbox_seq BIGINT UNSIGNED NOT NULL AUTO_INCREMENT INVISIBLE UNIQUE"}
 	}
-	return p, err
+	return err
+}
+
+// scan returns a scan of all rows that the snapshot publishes.
+func (t *Table) scan(p *rowscan.Plan) *rowscan.Scan {
+	q := rowscan.Query{Conditions: t.filter(), Limit: cmp.Or(max(t.Chunk, 0), DefaultChunk)}
+	return &rowscan.Scan{Plan: p, Query: q, Follow: true}
 }
 
 // inCommitOrder reports whether the key roughly follows the inserts: it is AUTO_INCREMENT, or the user chose it.

@@ -54,7 +54,16 @@ Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is nam
 			if err != nil {
 				return err
 			}
-			proposed, err := app.Propose(c.Context(), base, tables, firstTerminal(a.out, a.err))
+			h := &history{cli: a}
+			propose := func() (app.Proposed, error) {
+				return app.Propose(c.Context(), base, tables, firstTerminal(a.out, a.err), &h.progress)
+			}
+			var proposed app.Proposed
+			if isTerminal(a.err) { // otherwise it may be mixed with the file
+				proposed, err = withProgress(h, propose)
+			} else {
+				proposed, err = propose()
+			}
 			if err != nil {
 				return err
 			}

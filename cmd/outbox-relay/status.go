@@ -217,11 +217,18 @@ func snapshotText(x *relay.SnapshotStatus) string {
 	if x.Table != "" {
 		text += fmt.Sprintf(", reading %s, tables left: %d", x.Table, x.TablesLeft)
 	}
+	if x.ToExamine > 0 {
+		left := time.Duration(x.SearchSeconds * float64(time.Second))
+		return text + "; " + quote.Examined(x.Examined, x.ToExamine, left) + "; the binlog follows"
+	}
 	if x.Remaining >= 0 {
 		text += ", about " + quote.Count(x.Remaining, "row") + " to come"
 	}
 	if x.Rate > 0 {
 		text += fmt.Sprintf(" at %.0f per second", x.Rate)
+	}
+	if x.Rate > 0 && x.Remaining > 0 {
+		text += fmt.Sprintf(", about %v left", time.Duration(float64(x.Remaining)/x.Rate+1)*time.Second)
 	}
 	return text + "; the binlog follows"
 }

@@ -25,6 +25,23 @@ func TestStatusEscapesControlCharacters(t *testing.T) {
 	}
 }
 
+func TestStatusSaysThatNewRowsWaitForASnapshot(t *testing.T) {
+	t.Parallel()
+	for want, x := range map[string]*relay.SnapshotStatus{
+		"examined 2000000 of about 8000000 rows, about 1m30s left": {
+			Remaining: 4_000_000, Examined: 2_000_000, ToExamine: 8_000_000, SearchSeconds: 90,
+		},
+		"about 5990 rows to come at 100 per second, about 1m0s left": {Rows: 10, Remaining: 5990, Rate: 100},
+	} {
+		var out strings.Builder
+		s := &relay.Status{Role: relay.RoleActive, Ready: true, Snapshot: x}
+		if err := printStatus(&out, s, time.Now()); err != nil {
+			t.Fatal(err)
+		}
+		holds(t, out.String(), []string{": taking a snapshot, and new rows wait for its end.", want})
+	}
+}
+
 func TestStatusPrintsWarningsReplicaDelayAndTheCommandOfAHalt(t *testing.T) {
 	t.Parallel()
 	s := &relay.Status{

@@ -7,6 +7,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
@@ -22,9 +24,8 @@ func checkHeadersColumn(ctx context.Context, cfg *config.Config) (items []prefli
 			if err != nil || slices.ContainsFunc(rulesCovering(cfg, table, true), choosesHeaders) {
 				continue
 			}
-			used, err := c.Query(ctx, readTimeout, "SELECT COUNT(*) FROM (SELECT headers FROM "+sqlname.QuoteTable(table)+
-				` ORDER BY id DESC LIMIT 1000) recent WHERE CAST(headers AS CHAR) LIKE '{%"%'`)
-			if err != nil { // it has no such column
+			used, found := usesHeaders(ctx, (*mysqlconn.Conn)(c), table)
+			if !found {
 				continue
 			}
 			item := preflight.Item{
@@ -32,7 +33,7 @@ func checkHeadersColumn(ctx context.Context, cfg *config.Config) (items []prefli
 				Detail: "no rule publishes its headers column",
 				Remedy: `to publish it, add to the rule: headers: [{name: "*", value: "{headers}"}]`,
 			}
-			if used != "0" {
+			if used {
 				item.State = preflight.Warning
 				item.Detail += ", which recent rows use"
 			}
@@ -41,6 +42,21 @@ func checkHeadersColumn(ctx context.Context, cfg *config.Config) (items []prefli
 		return nil
 	})
 	return items
+}
+
+// usesHeaders reports whether the last rows of a table have values in its headers column, and whether it has one.
+func usesHeaders(ctx context.Context, c *mysqlconn.Conn, table router.TableName) (used, found bool) {
+	described, _ := catalog.Find(ctx, c, readTimeout, catalog.TableName(table)) // other checks report the error
+	if described == nil || described.Column("headers") == nil || described.Column("id") == nil {
+		return false, false
+	}
+	newest := ""
+	if described.BeginsIndex("id") { // or the server would sort the table
+		newest = " ORDER BY id DESC"
+	}
+	count, err := c.Query(ctx, readTimeout, "SELECT COUNT(*) FROM (SELECT headers FROM "+sqlname.QuoteTable(table)+
+		newest+` LIMIT 1000) recent WHERE CAST(headers AS CHAR) LIKE '{%"%'`)
+	return count != "0", err == nil
 }
 
 // choosesHeaders reports whether a rule reads the headers column, or has a preset for another layout.

@@ -51,6 +51,7 @@ func OpenHistory(ctx context.Context, cfg *config.Config, progress *outboxread.P
 		return nil, err
 	}
 	own.Source.Addresses = []string{rows.Login.Address}
+	rows.Meter = &progress.Table
 	cluster, err := kafkaread.Connect(context.WithoutCancel(ctx), cfg.Kafka.Brokers, kafkaConn(cfg))
 	if err != nil {
 		return nil, err
@@ -277,6 +278,7 @@ func outboxReaderOn(
 	o := routes(cfg)
 	o.FoldCase = lowerCase != "0" || cfg.Source.IgnoreTableCase
 	r := &outboxread.Reader{Login: l, FoldCase: lowerCase != "0", RowLimit: int64(cfg.Limits.Row), Encoder: Encoder(cfg)}
+	r.TempDir = writableSpoolDir(cfg)
 	if r.Router, err = router.New(o); err != nil {
 		return nil, err
 	}

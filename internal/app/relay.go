@@ -159,6 +159,7 @@ func wireBinlog(o *relay.Options, cfg *config.Config, f RunOptions) {
 			Tables: snapshotTables(cfg, namesIn(progress)), Progress: progress, Position: position,
 			ContinueDiverged: cfg.Source.OnDivergence == config.PolicyContinue,
 			RowLimit:         int64(cfg.Limits.Row), BeforeWait: beforeWait, Logger: log,
+			TempDir: writableSpoolDir(cfg),
 		})
 	}
 	o.OpenSource = func(start *gtid.Set, hooks relay.SourceHooks, reg prometheus.Registerer) (relay.Source, error) {

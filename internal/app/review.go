@@ -16,9 +16,9 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
@@ -104,6 +104,8 @@ func lostCheckpoint(ctx context.Context, cfg *config.Config, s *binlog.Server, s
 
 // markedRows says which table has rows that are marked as published, or returns "".
 func markedRows(ctx context.Context, cfg *config.Config, s *binlog.Server) (evidence string) {
+	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
+	defer cancel()
 	rules := MarkRules(cfg)
 	_ = onSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) error {
 		names, err := rules.Tables(ctx, (*mysqlconn.Conn)(c), s.FoldCase)
@@ -112,8 +114,7 @@ func markedRows(ctx context.Context, cfg *config.Config, s *binlog.Server) (evid
 			if err != nil {
 				continue
 			}
-			query := fmt.Sprintf("SELECT EXISTS (SELECT 1 FROM %s WHERE %s)", sqlname.QuoteTable(name), t.Published())
-			if has, _ := c.Query(ctx, reviewTimeout, query); has == "1" {
+			if n, _ := rowscan.Count(ctx, (*mysqlconn.Conn)(c), t.Described, t.Published(), 1, nil); n > 0 {
 				evidence = router.TableName(name).String() + " has rows that are marked as published " +
 					"(unless another publisher marked them)"
 				return nil

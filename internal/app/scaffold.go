@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
+	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/scaffold"
 	"outbox-relay/internal/mysql/mysqlconn"
 )
@@ -23,7 +24,9 @@ type Proposed struct {
 
 // Propose inspects the tables on the first address of base that accepts a connection. Unless preview is nil, it
 // receives comments that show a row of each table as a record.
-func Propose(ctx context.Context, base *config.Config, tables []binlog.TableName, preview io.Writer) (Proposed, error) {
+func Propose(
+	ctx context.Context, base *config.Config, tables []binlog.TableName, preview io.Writer, progress *outboxread.Progress,
+) (Proposed, error) {
 	conn, err := dialFirst(ctx, base)
 	if err != nil {
 		return Proposed{}, err
@@ -35,7 +38,8 @@ func Propose(ctx context.Context, base *config.Config, tables []binlog.TableName
 	}
 	if s := p.Config.Source; !s.Polls() && s.Start == "" {
 		p.StartAt(presentPosition(ctx, &p.Config))
-		if err := p.TakeOver(ctx, conn); err != nil {
+		progress.Begin("counting unsent rows")
+		if err := p.TakeOver(ctx, conn, &progress.Table); err != nil {
 			return Proposed{}, err
 		}
 	}

@@ -51,6 +51,7 @@ func OpenWatch(ctx context.Context, base *config.Config, t WatchedTable, q watch
 	}
 	rows.Tables = []outboxread.Table{{Name: t.Name}}
 	rows.Tables[0].Policy.Zone = t.Zone
+	rows.Meter = &q.Progress.Table
 	own := historyIdentity(&cfg)
 	return watch.Open(ctx, watch.Options{
 		Request: q, Rows: (&History{rows: rows}).withBinlog(*own), TempDir: spoolDir(own),

@@ -73,6 +73,8 @@ func activity(s *relay.Status, list []problem.Problem) string {
 		return "paused"
 	case s.Ready && slices.ContainsFunc(list, isOutage): // too short yet to end the readiness
 		return "reconnecting"
+	case s.Ready && s.Snapshot != nil:
+		return "taking a snapshot, and new rows wait for its end"
 	case s.Ready && s.Sink.Type == "stdout":
 		return "printing"
 	case s.Ready:

@@ -6,7 +6,6 @@ import (
 
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/mysql/mysqlsession"
 )
 
 // connect finds the source's server. Each pass logs in again, because an open connection would stay with the former
@@ -23,7 +22,7 @@ func (p *pass) connect(ctx context.Context) (err error) {
 	p.conn = p.rows.Conn
 	if err == nil && len(p.rows.Tables) > 1 {
 		p.rows.LockWait = lockWait
-		_, err = p.conn.Rows(ctx, statementTimeout, mysqlsession.LimitLockWaits(lockWait))
+		err = p.conn.LimitLockWaits(ctx, lockWait)
 	}
 	return err
 }

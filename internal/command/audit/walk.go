@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/rowscan"
 )
 
 const (
@@ -271,19 +272,23 @@ func (w *walk) read(
 }
 
 // hasUncommitted reports whether the range of a walk along a time has more rows than are committed.
-func (w *walk) hasUncommitted(ctx context.Context, c *mysqlconn.Conn) (bool, error) {
-	var counts [2]uint64
-	for i, level := range []string{"COMMITTED", "UNCOMMITTED"} {
-		if _, err := c.Rows(ctx, statementTimeout, "SET TRANSACTION ISOLATION LEVEL READ "+level); err != nil {
-			return false, err
-		}
-		text, err := c.Query(ctx, statementTimeout, w.selectFrom("COUNT(*)")+" WHERE "+w.ranges()[0])
-		if err != nil {
-			return false, err
-		}
-		counts[i], _ = strconv.ParseUint(text, 10, 64)
+func (w *walk) hasUncommitted(ctx context.Context, c *mysqlconn.Conn) (open bool, _ error) {
+	plan, err := rowscan.OpenPlan(ctx, c, w.table.Name, w.column)
+	if err != nil {
+		return false, err
 	}
-	return counts[1] > counts[0], nil
+	err = (&rowscan.Walk{Plan: plan, Bounds: w.ranges()}).Each(ctx, c, nil, func(from string) error {
+		committed, err := c.Query(ctx, statementTimeout, "SELECT COUNT(*)"+from)
+		if err != nil {
+			return err
+		}
+		more, err := rowscan.QueryUncommitted(ctx, c, "SELECT COUNT(*) > "+committed+from)
+		if open = more == "1"; open {
+			return rowscan.ErrStop
+		}
+		return err
+	})
+	return open, err
 }
 
 // findOccupied finds out which gaps have a row by now. It reads uncommitted rows: that tells an open transaction,
@@ -297,35 +302,44 @@ func (w *walk) findOccupied(ctx context.Context, login mysqlconn.Login) error {
 		return err
 	}
 	defer c.Close()
-	for _, setting := range []string{
-		"SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED", mysqlsession.LimitLockWaits(statementTimeout / 3),
-	} {
-		if _, err := c.Rows(ctx, statementTimeout, setting); err != nil {
-			return err
-		}
+	if _, err := c.Rows(ctx, statementTimeout, "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED"); err != nil {
+		return err
 	}
-	column, cells := sqlname.Quote(w.column), make([][]byte, 1)
+	if err := c.LimitLockWaits(ctx, mysqlsession.LockWait); err != nil {
+		return err
+	}
+	plan, err := rowscan.OpenPlan(ctx, c, w.table.Name, w.column)
+	if err != nil {
+		return err
+	}
+	column := sqlname.Quote(w.column)
 	for holes := range slices.Chunk(w.gaps.behind, holesAtOnce) {
 		for i := range holes {
 			holes[i].occupied = false
 		}
-		statement := w.selectFrom(column) + " WHERE " + among(column, holes) + " ORDER BY 1"
-		result, err := c.Select(ctx, statementTimeout, statementTimeout, statement)
+		ids := rowscan.Walk{Plan: plan, Bounds: []string{among(column, holes)}}
+		err := ids.Each(ctx, c, nil, func(from string) error { return occupy(ctx, c, "SELECT "+column+from, holes) })
 		if err != nil {
 			return err
 		}
-		for {
-			if ok, err := result.Next(cells); err != nil {
-				return err
-			} else if !ok {
-				break
-			}
-			id, _ := strconv.ParseUint(string(cells[0]), 10, 64)
-			for len(holes) > 1 && holes[0].to < id {
-				holes = holes[1:]
-			}
-			holes[0].occupied = true
-		}
 	}
 	return nil
+}
+
+// occupy marks the holes in which a statement finds ids. Both are in ascending order.
+func occupy(ctx context.Context, c *mysqlconn.Conn, statement string, holes []hole) error {
+	result, err := c.Select(ctx, statementTimeout, statementTimeout, statement+" ORDER BY 1")
+	if err != nil {
+		return err
+	}
+	for cells := make([][]byte, 1); ; {
+		if ok, err := result.Next(cells); !ok {
+			return err
+		}
+		id, _ := strconv.ParseUint(string(cells[0]), 10, 64)
+		for len(holes) > 1 && holes[0].to < id {
+			holes = holes[1:]
+		}
+		holes[0].occupied = true
+	}
 }

@@ -2,12 +2,14 @@ package outboxread
 
 import (
 	"context"
+	"errors"
 	"strconv"
+	"time"
 
-	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/internal/table/rulehistory"
 )
 
@@ -19,35 +21,64 @@ func (t *Table) Content(ctx context.Context, c *mysqlconn.Conn) (content rulehis
 	if err != nil {
 		return content, err
 	}
-	// first returns the AUTO_INCREMENT value of the first row in a direction, or 0 if there is no such column.
-	first := func(condition, direction string) (serial uint64, found bool, err error) {
-		selected, order := "0", ""
-		if content.Column != "" {
-			selected, order = sqlname.Quote(content.Column), " ORDER BY 1 "+direction
-		}
-		rows, err := c.Rows(ctx, askTimeout, "SELECT /*+ MAX_EXECUTION_TIME(2000) */ "+selected+
-			" FROM "+sqlname.QuoteTable(t.Name)+" WHERE "+condition+order+" LIMIT 1")
-		if len(rows) == 0 {
-			return 0, false, err
-		}
-		serial, _ = strconv.ParseUint(rows[0][0], 10, 64) // a negative one proves nothing
-		return serial, true, err
+	selected, order := "0", ""
+	if content.Column != "" {
+		selected, order = sqlname.Quote(content.Column), " ORDER BY 1 DESC"
 	}
-	last, found, err := first("TRUE", "DESC")
-	content.Last, content.Empty = last, !found
-	if err != nil || content.Empty || t.Claimed == "" {
+	rows, err := c.Rows(ctx, askTimeout, "SELECT "+selected+" FROM "+sqlname.QuoteTable(t.Name)+order+" LIMIT 1")
+	content.Empty = len(rows) == 0
+	if content.Empty {
 		return content, err
 	}
-	columns, err := catalog.Columns(ctx, c, askTimeout, t.Name)
-	if err != nil {
-		return content, err
+	content.Last, _ = strconv.ParseUint(rows[0][0], 10, 64) // a negative one proves nothing
+	if t.Claimed == "" {
+		return content, nil
 	}
-	l, err := mark.NewLayout(t.Policy, columns)
-	if err != nil {
-		return content, err
-	}
-	content.FirstPending, content.Pending, err = first(l.Pending()+" OR "+l.StatusIs(t.Claimed), "ASC")
+	content.FirstPending, content.Pending, err = t.firstPending(ctx, c, content.Column)
 	return content, err
+}
+
+// pendingSearch bounds firstPending. A start or a reload waits for it.
+const pendingSearch = 2 * time.Second
+
+var errLongSearch = errors.New("the search for pending rows takes too long")
+
+// firstPending finds the least value of an AUTO_INCREMENT column among the unpublished rows. Without a column it is 0.
+func (t *Table) firstPending(
+	ctx context.Context, c *mysqlconn.Conn, column string,
+) (first uint64, found bool, _ error) {
+	plan, err := rowscan.OpenPlan(ctx, c, t.Name, column)
+	if err != nil {
+		return 0, false, err
+	}
+	l, err := mark.NewLayout(t.Policy, plan.Layout().Columns)
+	if err != nil {
+		return 0, false, err
+	}
+	selected := "0"
+	if column != "" {
+		selected = sqlname.Quote(column)
+	}
+	began, ordered := time.Now(), column == "" || plan.Indexed()
+	pending := []string{"(" + l.Pending() + " OR " + l.StatusIs(t.Claimed) + ")"}
+	err = (&rowscan.Walk{Plan: plan}).Each(ctx, c, pending, func(from string) error {
+		if time.Since(began) > pendingSearch {
+			return errLongSearch
+		}
+		least, err := c.Query(ctx, askTimeout, "SELECT MIN("+selected+")"+from)
+		if least == "" {
+			return err
+		}
+		serial, _ := strconv.ParseUint(least, 10, 64) // a negative one proves nothing
+		if !found || serial < first {
+			first, found = serial, true
+		}
+		if ordered {
+			return rowscan.ErrStop
+		}
+		return nil
+	})
+	return first, found, err
 }
 
 // Integer returns the value of a column, or 0 unless that is a positive integer.

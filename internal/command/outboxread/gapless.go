@@ -37,7 +37,7 @@ func (r *Reader) NoneDeleted(ctx context.Context, tables []Table, since time.Tim
 		if err != nil || from == 0 {
 			return false, err
 		}
-		count, err := c.Query(ctx, searchTimeout, fmt.Sprintf(
+		count, err := c.Query(ctx, askTimeout, fmt.Sprintf(
 			"SELECT COUNT(DISTINCT %[1]s) FROM %[2]s WHERE %[1]s >= %[3]d AND %[1]s < %[4]d",
 			sqlname.Quote(k.column), sqlname.QuoteTable(k.table.Name), from, k.next))
 		if err != nil || count != strconv.FormatUint(k.next-from, 10) {

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/rowscan"
 )
 
 const (
@@ -32,8 +33,6 @@ var (
 
 // Partition is one range of a partitioned table.
 type Partition struct {
-	// Bounds are the SQL conditions that select its rows.
-	Bounds []string
 	// Open says why it may get more rows than a SELECT shows now. It is empty if it cannot.
 	Open string
 
@@ -60,7 +59,7 @@ func (r *Reader) Partition(ctx context.Context, t *Table, name string) (*Partiti
 		p.Open, err = awaitStatements(ctx, c)
 	}
 	if err == nil && p.Open == "" {
-		p.Open, err = p.checkCommitted(ctx, c)
+		p.Open, err = p.checkCommitted(ctx, c, r.Meter)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("table %s: %w", t.Name, err)
@@ -92,16 +91,6 @@ func (p *Partition) find(ctx context.Context, c *mysqlconn.Conn) error {
 	p.function = m[1]
 	p.column = m[2] + m[3]
 	p.end = rows[i][4]
-	expression := p.function + "(" + sqlname.Quote(p.column) + ")"
-	if i > 0 {
-		p.Bounds = append(p.Bounds, expression+" >= "+rows[i-1][4])
-	}
-	if below := expression + " < " + p.end; p.end != "MAXVALUE" {
-		if i == 0 { // NULL belongs to the first partition
-			below = "(" + below + " OR " + expression + " IS NULL)"
-		}
-		p.Bounds = append(p.Bounds, below)
-	}
 	return nil
 }
 
@@ -188,24 +177,24 @@ func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (open string, err e
 	return "connection " + running[0][0] + " runs a long statement that may still add a row", nil
 }
 
-// checkCommitted compares an uncommitted read of the partition with a later committed one.
-func (p *Partition) checkCommitted(ctx context.Context, c *mysqlconn.Conn) (open string, err error) {
-	var sums [2]string
-	for i, level := range []string{"READ UNCOMMITTED", "READ COMMITTED"} {
-		for _, statement := range []string{"COMMIT", "SET SESSION TRANSACTION ISOLATION LEVEL " + level} {
-			if _, err := c.Rows(ctx, askTimeout, statement); err != nil {
-				return "", err
-			}
-		}
-		sums[i], err = c.Query(ctx, searchTimeout, fmt.Sprintf(
-			"SELECT CONCAT(COUNT(*), ' ', BIT_XOR(CRC32(%s))) FROM %s PARTITION (%s)",
-			sqlname.Quote(p.column), sqlname.QuoteTable(p.table.Name), sqlname.Quote(p.name)))
+// checkCommitted compares an uncommitted read of each window of the partition with a later committed one.
+func (p *Partition) checkCommitted(ctx context.Context, c *mysqlconn.Conn, m *rowscan.Meter) (open string, err error) {
+	plan, err := rowscan.OpenPlan(ctx, c, p.table.Name, "")
+	if err != nil {
+		return "", err
+	}
+	walk := rowscan.Walk{Plan: plan.InPartition(p.name), Meter: m}
+	err = walk.Each(ctx, c, nil, func(from string) error {
+		sum := "SELECT CONCAT(COUNT(*), ' ', BIT_XOR(CRC32(" + sqlname.Quote(p.column) + ")))" + from
+		uncommitted, err := rowscan.QueryUncommitted(ctx, c, sum)
 		if err != nil {
-			return "", err
+			return err
 		}
-	}
-	if sums[0] != sums[1] {
-		return "an open transaction has written rows to it, or rows are being deleted", nil
-	}
-	return "", nil
+		if committed, err := c.Query(ctx, askTimeout, sum); err != nil || committed == uncommitted {
+			return err
+		}
+		open = "an open transaction has written rows to it, or rows are being deleted"
+		return rowscan.ErrStop
+	})
+	return open, err
 }

@@ -16,6 +16,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
 	"outbox-relay/router"
@@ -37,6 +38,8 @@ type Reader struct {
 
 	// LockWait, if set, bounds how long ReadTable waits for a locked table.
 	LockWait time.Duration
+	TempDir  string         // for the keys of a table whose order has no index
+	Meter    *rowscan.Meter // follows each table that is read; may be nil
 
 	// Conn, if set, is a connection to the server that saves Executed a login.
 	Conn *mysqlconn.Conn

@@ -30,14 +30,10 @@ func (s *Session) take(ctx context.Context) *mysqlconn.Conn {
 	return c
 }
 
-// keep ends the transaction of a finished scan, and reports whether s now owns its connection. s may be nil.
-func (s *Session) keep(ctx context.Context, c *mysqlconn.Conn) bool {
-	if s == nil {
-		return false
+// keep reports whether s now owns the connection of a finished scan. s may be nil.
+func (s *Session) keep(c *mysqlconn.Conn) bool {
+	if s != nil {
+		s.idle = c
 	}
-	if _, err := c.Rows(ctx, askTimeout, "COMMIT AND NO CHAIN"); err != nil {
-		return false
-	}
-	s.idle = c
-	return true
+	return s != nil
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,17 +11,9 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/mysql/mysqlsession"
-	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/snapshot"
-)
-
-const (
-	// searchRows is how many rows a statement with a condition examines at most.
-	searchRows    = 100_000
-	searchTimeout = 10 * time.Minute
 )
 
 // Scan says how ReadTable proceeds.
@@ -43,8 +34,10 @@ type Scan struct {
 	Backdated bool
 	// Unpublished also visits the rows outside the range that are not marked as published.
 	Unpublished bool
-	// Bounds are SQL conditions on the key, outside of which the table is not read.
+	// Bounds are SQL conditions on the AUTO_INCREMENT column, outside of which the table is not read.
 	Bounds []string
+	// Partition, if not empty, is the only one that is read.
+	Partition string
 	// Ranges, if any, are SQL conditions on the indexed column Table.OrderBy. Only they are read, one after the other.
 	Ranges []string
 	// Narrow reads only the columns that the Reader's rules and the fields of a Row need, and those in Also. A row that
@@ -69,7 +62,7 @@ func (r *Reader) ReadTable(
 	if err == nil {
 		err = scan.run(ctx)
 	}
-	if err == nil && how.Session.keep(ctx, scan.conn) {
+	if err == nil && how.Session.keep(scan.conn) {
 		scan.conn = nil
 	}
 	if err != nil {
@@ -93,9 +86,9 @@ type tableScan struct {
 	query   rowscan.Query // with the conditions of the selection
 	time    *timeColumn
 	id      int
-	marks   *marks          // nil if the relay leaves rows alone
-	after   json.RawMessage // key of the last row that was read
-	widens  bool            // the first row with a time ends the range's lower bound; see Scan.Backdated
+	marks   *marks   // nil if the relay leaves rows alone
+	bounds  []string // the conditions of the selection that the plan's index serves
+	widens  bool     // the first row with a time ends the range's lower bound; see Scan.Backdated
 	row     Row
 }
 
@@ -122,24 +115,7 @@ func (s *tableScan) connect(ctx context.Context) (*mysqlconn.Conn, error) {
 	if err := rowscan.Prepare(ctx, c); err != nil || s.reader.LockWait == 0 {
 		return c, err
 	}
-	_, err = c.Rows(ctx, askTimeout, mysqlsession.LimitLockWaits(s.reader.LockWait))
-	return c, err
-}
-
-// begin starts the next transaction, during which the table cannot be altered.
-func (s *tableScan) begin(ctx context.Context) error {
-	name := sqlname.QuoteTable(s.table.Name)
-	for _, statement := range []string{"START TRANSACTION READ ONLY", "SELECT 1 FROM " + name + " LIMIT 0"} {
-		if _, err := s.conn.Rows(ctx, askTimeout, statement); err != nil {
-			return err
-		}
-	}
-	plan, err := rowscan.NewPlan(ctx, s.conn, s.table.Name, s.orderBy)
-	if err == nil && (plan == nil || s.plan != nil && !s.plan.SameLayout(plan)) {
-		return ErrAltered
-	}
-	s.plan = cmp.Or(s.plan, plan)
-	return err
+	return c, c.LimitLockWaits(ctx, s.reader.LockWait)
 }
 
 func (s *tableScan) prepare(ctx context.Context) error {
@@ -149,7 +125,7 @@ func (s *tableScan) prepare(ctx context.Context) error {
 		return err
 	}
 	s.orderBy = s.table.OrderBy
-	if err := s.begin(ctx); err != nil {
+	if s.plan, err = rowscan.OpenPlan(ctx, c, s.table.Name, s.orderBy); err != nil {
 		return err
 	}
 	described := s.plan.Described()
@@ -169,11 +145,12 @@ func (s *tableScan) prepare(ctx context.Context) error {
 			return err
 		}
 	}
+	s.plan = s.plan.InPartition(how.Partition)
 	s.widens = how.Backdated && counts && s.orderBy == "" && !s.selection.Since.IsZero() && s.selection.ID == ""
 	s.row.Ordered, s.id = counts || polledByNumber || s.orderBy != "", idColumn(columns, "")
 	s.row.AssumedZone = s.time != nil && s.time.local
 	s.row.KeyAsID = s.id < 0
-	s.query = rowscan.Query{Limit: snapshot.DefaultChunk, RowLimit: s.reader.RowLimit, Timeout: searchTimeout}
+	s.query = rowscan.Query{Limit: snapshot.DefaultChunk, RowLimit: s.reader.RowLimit}
 	if how.Chunk > 0 {
 		s.query.Limit = min(s.query.Limit, how.Chunk)
 	}
@@ -195,8 +172,25 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	if how.Narrow {
 		s.narrow()
 	}
-	s.query.Conditions, err = s.conditions(columns)
-	return err
+	if s.query.Conditions, err = s.conditions(columns); err != nil {
+		return err
+	}
+	s.chooseBounds(columns)
+	return nil
+}
+
+// chooseBounds separates the conditions for which the plan's index has ranges. The server need not search for those.
+func (s *tableScan) chooseBounds(columns []event.Column) {
+	if s.named != nil && len(s.named.key()) == 1 {
+		if i := idColumn(columns, s.named.key()[0]); i >= 0 && columns[i].Name == s.plan.KeyNames()[0] {
+			s.bounds, s.query.Conditions = s.query.Conditions, nil
+		}
+	}
+	if s.plan.AutoIncrement() {
+		s.bounds = append(s.bounds, s.how.Bounds...)
+	} else {
+		s.query.Conditions = append(s.query.Conditions, s.how.Bounds...)
+	}
 }
 
 // narrow applies Scan.Narrow.
@@ -255,77 +249,54 @@ func (s *tableScan) conditions(columns []event.Column) (out []string, err error)
 	return append(out, "("+want.Where+"\n)"), CheckWhere(want.Where) // the line break ends a comment
 }
 
-func (s *tableScan) run(ctx context.Context) error {
-	if len(s.how.Ranges) > 0 {
-		return s.readRanges(ctx)
-	}
-	last, err := s.plan.LastKey(ctx, s.conn, searchTimeout)
-	if err != nil || last == nil {
-		return err
-	}
-	// A condition that matches little must not hold one transaction open for the whole table.
-	for len(s.query.Conditions)+len(s.how.Bounds) > 0 && s.selection.ID == "" && s.named == nil {
-		rest, err := s.plan.Between(s.after, last)
-		if err != nil {
-			return err
-		}
-		rest = append(rest, s.how.Bounds...)
-		end, err := s.plan.EndKey(ctx, s.conn, rowscan.Query{Conditions: rest, Limit: searchRows, Timeout: searchTimeout})
-		if err != nil {
-			return err
-		}
-		if end == nil {
-			break
-		}
-		if err := s.readUpTo(ctx, end); err != nil {
-			return err
-		}
-		s.after = end
-	}
-	return s.readUpTo(ctx, last)
-}
-
-func (s *tableScan) readRanges(ctx context.Context) error {
+func (s *tableScan) run(ctx context.Context) (err error) {
 	for _, condition := range s.how.Ranges {
-		s.after, s.how.Bounds = nil, []string{condition}
-		if err := s.readUpTo(ctx, nil); err != nil {
+		if err := s.read(ctx, []string{condition}, nil); err != nil {
 			return err
 		}
 	}
-	return nil
+	if len(s.how.Ranges) > 0 {
+		return nil
+	}
+	var last json.RawMessage
+	if s.plan.Indexed() { // otherwise the list of keys is the end
+		if last, err = (&rowscan.Scan{Plan: s.plan}).Last(ctx, s.conn); last == nil {
+			return err
+		}
+	}
+	return s.read(ctx, s.bounds, last)
 }
 
-func (s *tableScan) readUpTo(ctx context.Context, end json.RawMessage) error {
+// read visits the selected rows within some bounds, up to a key.
+func (s *tableScan) read(ctx context.Context, bounds []string, until json.RawMessage) error {
+	scan := rowscan.Scan{
+		Plan: s.plan, Query: s.query, Bounds: bounds, Until: until, TempDir: s.reader.TempDir, Meter: s.reader.Meter,
+	}
+	defer scan.Close()
 	for {
-		if err := s.begin(ctx); err != nil {
+		rows, err := scan.Next(ctx, s.conn)
+		if rows == nil {
 			return err
 		}
-		keys, err := s.plan.Between(s.after, end)
+		widened, err := s.visitChunk(rows)
 		if err != nil {
 			return err
 		}
-		q := s.query
-		q.Conditions = slices.Concat(keys, s.how.Bounds, q.Conditions)
-		rows, err := s.plan.Select(ctx, s.conn, q)
-		if err != nil {
-			return err
-		}
-		if n, err := s.visitChunk(rows); err != nil || n < q.Limit {
-			return err
+		if widened { // continue after the current row, without a lower bound in time
+			scan.After = rows.AppendKey(nil)
+			scan.Close()
+			scan.Query.Conditions[0] = s.timeCondition()
 		}
 	}
 }
 
-func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
+// visitChunk stops early if it reaches the row that ends the lower bound in time, and reports that.
+func (s *tableScan) visitChunk(rows *rowscan.Rows) (widened bool, err error) {
 	row := &s.row
 	keyAt := len(snapshot.PositionPrefix + s.table.Name.String() + ":")
 	for {
 		if ok, err := rows.Next(&row.Row); !ok {
-			return n, err
-		}
-		n++
-		if n == s.query.Limit {
-			s.after = rows.AppendKey(nil)
+			return false, err
 		}
 		if !s.selection.matchesID(row) {
 			continue
@@ -350,27 +321,17 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (n int, err error) {
 			row.StatusColumn = s.marks.statusName
 		}
 		if err := s.visit(row); err != nil {
-			return n, err
+			return false, err
 		}
 		if s.widens && row.Micros != 0 && row.Doubt != Outside {
-			return s.query.Limit, s.widen(rows)
-		}
-	}
-}
-
-// widen drops the rest of a chunk, so that the next one continues after the current row without a lower bound in time.
-func (s *tableScan) widen(rows *rowscan.Rows) error {
-	s.widens, s.time.reached, s.after = false, true, rows.AppendKey(nil)
-	s.query.Conditions[0] = s.timeCondition()
-	for {
-		if ok, err := rows.Next(&s.row.Row); !ok {
-			return err
+			s.widens, s.time.reached = false, true
+			return true, nil
 		}
 	}
 }
 
 // ErrAltered ends the reading of a table whose columns or keys have changed. It is retryable.
-var ErrAltered = errors.New("it was altered while it was read; run the command again")
+var ErrAltered = rowscan.ErrAltered
 
 // ErrNoKey means that a table cannot be read, because it has no primary key.
 var ErrNoKey = rowscan.ErrNoKey

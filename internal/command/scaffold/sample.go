@@ -131,7 +131,7 @@ func (t *table) define(described *catalog.Table) {
 // newestFirst returns an ORDER BY that an index serves, or "". With a random key and no time, the order is arbitrary.
 func (t *table) newestFirst() string {
 	column := t.autoIncrement
-	if created := t.createdAt(); column == "" && created != nil && t.facts(created).Indexed {
+	if created := t.createdAt(); column == "" && created != nil && t.described.BeginsIndex(created.Name) {
 		column = created.Name
 	} else if key := t.only(isKey); column == "" && key != nil {
 		column = key.Name

@@ -14,6 +14,9 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 )
 
+// surveyedRows is how many rows at each end of a table are searched for one that is marked as sent.
+const surveyedRows = 50_000
+
 // Survey is what can be guessed of a table that another relay publishes. Any name may be empty.
 type Survey struct {
 	Source  config.Source // with the mode and the kind of position that the server allows
@@ -56,7 +59,7 @@ func SurveyTable(ctx context.Context, c *mysqlconn.Conn, base config.Config, nam
 	for _, order := range []string{newest, strings.TrimSuffix(newest, " DESC")} {
 		marked, err := c.Rows(ctx, statementTimeout, fmt.Sprintf(
 			"SELECT 1 FROM (SELECT (%s) AS sent FROM %s%s LIMIT %d) t WHERE sent LIMIT 1",
-			b.sent, t.quotedName(), order, maxCounted))
+			b.sent, t.quotedName(), order, surveyedRows))
 		if err != nil {
 			return nil, fmt.Errorf("table %s: %w", name, err)
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
@@ -14,6 +13,7 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/rowscan"
 )
 
 const (
@@ -47,11 +47,12 @@ type backlog struct {
 }
 
 // TakeOver starts the relay with a snapshot of the unsent rows, if there are any. Where it cannot select them, it adds
-// a step for the user. Call it after StartAt, so that every row is either counted or after the position.
-func (p *Proposal) TakeOver(ctx context.Context, c *mysqlconn.Conn) error {
+// a step for the user. Call it after StartAt, so that every row is either counted or after the position. m follows
+// the counting, and may be nil.
+func (p *Proposal) TakeOver(ctx context.Context, c *mysqlconn.Conn, m *rowscan.Meter) error {
 	backlogs := make([]backlog, len(p.tables))
 	for i, t := range p.tables {
-		b, err := p.countBacklog(ctx, c, t)
+		b, err := p.countBacklog(ctx, c, t, m)
 		if err != nil {
 			return fmt.Errorf("table %s: counting unsent rows: %w; to go on without, add --set source.start=snapshot",
 				t.rule.Table, err)
@@ -80,13 +81,15 @@ func (p *Proposal) takeOver(backlogs []backlog) {
 	p.writeRules()
 }
 
-func (p *Proposal) countBacklog(ctx context.Context, c *mysqlconn.Conn, t *table) (b backlog, err error) {
+func (p *Proposal) countBacklog(
+	ctx context.Context, c *mysqlconn.Conn, t *table, m *rowscan.Meter,
+) (b backlog, err error) {
 	b = t.backlog()
-	b.rows, err = t.count(ctx, c, b.unsent)
+	b.rows, err = t.count(ctx, c, b.unsent, m)
 	if err != nil || b.failed == "" {
 		return b, err
 	}
-	failed, err := t.count(ctx, c, b.failed)
+	failed, err := t.count(ctx, c, b.failed, m)
 	if failed > 0 {
 		p.ask(t, "the old sender gave up on %s (%s), which the relay leaves out; to publish such rows, "+
 			"make them pending and run init again", failed, b.failed)
@@ -209,12 +212,7 @@ func statusIs(l *mark.Layout, status string) string {
 	return sqlname.Quote(l.Status.Name) + " = '" + status + "'"
 }
 
-func (t *table) count(ctx context.Context, c *mysqlconn.Conn, where string) (rowCount, error) {
-	rows, err := c.Rows(ctx, statementTimeout,
-		fmt.Sprintf("SELECT COUNT(*) FROM (SELECT 1 FROM %s WHERE %s LIMIT %d) t", t.quotedName(), where, maxCounted))
-	if err != nil {
-		return 0, err
-	}
-	n, err := strconv.Atoi(rows[0][0])
+func (t *table) count(ctx context.Context, c *mysqlconn.Conn, where string, m *rowscan.Meter) (rowCount, error) {
+	n, err := rowscan.Count(ctx, c, t.described, where, maxCounted, m)
 	return rowCount(n), err
 }

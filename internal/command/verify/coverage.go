@@ -322,16 +322,16 @@ func (r *run) selectedRows(d outboxread.Dating) string {
 	return strings.TrimSpace("all rows " + strings.Join(parts, " "))
 }
 
-// inspectPartition returns the conditions that select the partition of the request.
-func (r *run) inspectPartition(ctx context.Context, t *outboxread.Table) ([]string, error) {
+// inspectPartition finds out, once for each table, whether the partition of the request is closed.
+func (r *run) inspectPartition(ctx context.Context, t *outboxread.Table) error {
 	name := r.request.Partition
-	if bounds, known := r.bounds[t]; known || name == "" {
-		return bounds, nil
+	if r.inspected[t] || name == "" {
+		return nil
 	}
 	r.Progress.Begin("looking for open transactions in table " + t.Name.String())
 	p, err := r.Rows.Partition(ctx, t, name)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if p.Open != "" {
 		r.unproved("partition %s of %s is not closed: %s", name, t.Name, p.Open)
@@ -339,8 +339,8 @@ func (r *run) inspectPartition(ctx context.Context, t *outboxread.Table) ([]stri
 	if r.Rows.Replica {
 		r.unproved("a replica does not show the open transactions of the primary; read from the primary")
 	}
-	r.bounds[t] = p.Bounds
-	return p.Bounds, nil
+	r.inspected[t] = true
+	return nil
 }
 
 // checkPartition notes the rows that would be lost with their partition.

@@ -49,13 +49,14 @@ func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(
 	q := &r.request
 	how.NoTimeColumn = q.From != FromTable || r.named || len(r.losses) > 0
 	how.Backdated = len(r.losses) > 0
+	how.Partition = q.Partition
 	how.Unpublished = r.polled != nil && r.readsBinlog() // only its table shows that a row of the binlog still waits
 	for i := range r.Rows.Tables {
 		t := &r.Rows.Tables[i]
 		if !q.Covers(t.Name) || q.From == FromBinlog {
 			continue
 		}
-		if how.Bounds, err = r.inspectPartition(ctx, t); err != nil {
+		if err := r.inspectPartition(ctx, t); err != nil {
 			return err
 		}
 		r.Progress.Begin("reading table " + t.Name.String())

@@ -117,22 +117,22 @@ type run struct {
 	*Verifier
 	coverage
 
-	request  Request
-	began    time.Time
-	hasher   hasher
-	unpaired *sorter // rows by table and id; nil unless both the tables and the binlog are read
-	entries  *sorter // by content
-	topics   names[topic]
-	tables   names[table]
-	losses   loss.List // that overlap the selection
-	origins  *origins
-	past     past
-	polled   *checkpoint.Checkpoint                    // see assumePolling
-	bounds   map[*outboxread.Table][]string            // of the partition
-	rows     int64                                     // read so far
-	oldest   int64                                     // time of the oldest row, in milliseconds; 0 if one has no time
-	onRow    func(*outboxread.Row, *description) error // for Trace
-	window   *Window                                   // nil unless the caller supplies the rows
+	request   Request
+	began     time.Time
+	hasher    hasher
+	unpaired  *sorter // rows by table and id; nil unless both the tables and the binlog are read
+	entries   *sorter // by content
+	topics    names[topic]
+	tables    names[table]
+	losses    loss.List // that overlap the selection
+	origins   *origins
+	past      past
+	polled    *checkpoint.Checkpoint                    // see assumePolling
+	inspected map[*outboxread.Table]bool                // see inspectPartition
+	rows      int64                                     // read so far
+	oldest    int64                                     // time of the oldest row, in milliseconds; 0 if one has no time
+	onRow     func(*outboxread.Row, *description) error // for Trace
+	window    *Window                                   // nil unless the caller supplies the rows
 
 	digests   *digests                          // nil unless it is a Window that has yet to look at Kafka
 	described kafkaread.Lookup[kafkaread.Topic] // for topicOf
@@ -162,7 +162,7 @@ type run struct {
 func (v *Verifier) newRun(q Request) *run {
 	r := &run{
 		Verifier: v, request: q, began: time.Now(), hasher: hasher{idHeaders: v.IDHeaders, sharedIDs: v.SharedIDs},
-		entries: newSorter(v.TempDir), oldest: math.MaxInt64, bounds: map[*outboxread.Table][]string{},
+		entries: newSorter(v.TempDir), oldest: math.MaxInt64, inspected: map[*outboxread.Table]bool{},
 		named: q.Named != nil, repeatable: map[uint64]bool{},
 		keyWidths: map[string]int{}, firstCommits: map[gtid.GTID]int64{}, ruleTopics: map[ruleID][]string{},
 	}

@@ -130,9 +130,9 @@ func readIndexes(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration, 
 	case c.MySQL57():
 		isVisible = "TRUE"
 	}
-	const name, column, nonUnique, kind, visible = 0, 1, 2, 3, 4
+	const name, column, nonUnique, kind, visible, irregular = 0, 1, 2, 3, 4, 5
 	rows, err := c.Rows(ctx, timeout, "SELECT INDEX_NAME, COLUMN_NAME, NON_UNIQUE, INDEX_TYPE, "+isVisible+
-		" FROM information_schema.STATISTICS WHERE "+isTable(table)+
+		", COLLATION <=> 'D' OR SUB_PART IS NOT NULL FROM information_schema.STATISTICS WHERE "+isTable(table)+
 		" ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX")
 	if err != nil {
 		return nil, err
@@ -149,6 +149,7 @@ func readIndexes(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration, 
 				BTree:   row[kind] == "BTREE",
 			})
 		}
+		indexes[i].Irregular = indexes[i].Irregular || row[irregular] == "1"
 		indexes[i].Columns = append(indexes[i].Columns, row[column])
 	}
 	return indexes, nil

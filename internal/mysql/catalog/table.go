@@ -41,6 +41,8 @@ type Index struct {
 	Unique  bool
 	Visible bool // neither INVISIBLE nor, on MariaDB, IGNORED
 	BTree   bool
+	// Irregular is set if a column is descending or only a prefix, so that the index lacks the order of its columns.
+	Irregular bool
 }
 
 // Column returns the named column, or nil. Case is ignored.

@@ -47,7 +47,7 @@ func TestRangesDoNotWaitForTheNextInsert(t *testing.T) {
 			table, w := x.describe(), newWriter(x.o)
 			defer w.close()
 			sandbox.Require(t, w.connect(t.Context()))
-			s := sweep{c: NewCleaner(x.o), walk: &walk{after: "TRUE"}, w: w, t: table}
+			s := sweep{c: NewCleaner(x.o), walk: &walk{}, w: w, t: table}
 			due := table.keyRanges(table.keyNames(), must(s.scan(t.Context())).expired)
 			if n, err := w.exec(t.Context(), table.DeleteStatements(due)...); n != 150 {
 				t.Errorf("deleted %d rows: %v", n, err)

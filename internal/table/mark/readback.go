@@ -51,15 +51,15 @@ func (f *follower) awaitAudit(ctx context.Context, id gtid.GTID) error {
 	return nil
 }
 
-// remaining returns the condition of the rows that the walk has yet to pass, without those that the audit has not
-// read. Another program may have given them any published_at.
-func (s *sweep) remaining() string {
+// exceptUnread returns a condition, with AND before it, that leaves out the rows that the audit has not read. Another
+// program may have given them any published_at. It is empty if there are none.
+func (s *sweep) exceptUnread() string {
 	if s.c.o.Audit != nil && s.filter != nil {
 		if unread := s.c.o.Audit.Unread(s.t.Name); unread != "" {
-			return s.after + " AND (" + unread + ") IS NOT TRUE"
+			return " AND (" + unread + ") IS NOT TRUE"
 		}
 	}
-	return s.after
+	return ""
 }
 
 // leastOverdue returns how many seconds ago a row must have expired for the audit to have released it. It goes by age,

@@ -60,35 +60,28 @@ func (f *FailedRows) Tables(ctx context.Context) (tables []binlog.TableName, err
 
 // Each visits the failed rows of a table in key order.
 func (f *FailedRows) Each(ctx context.Context, table binlog.TableName, visit func(*FailedRow) error) error {
-	after := "TRUE" // outlives a reconnect
+	var scan keyScan
 	_, err := f.w.withTable(ctx, table, func(t *Table) error {
 		reader := rowReader{w: f.w, t: t}
 		defer reader.close()
 		failed := FailedRow{Marked: t.changedByMarking(), id: &identifier{}}
-		where := t.Failed()
+		s := search{value: "1", where: t.Failed(), state: t.MayHaveFailed()}
 		if f.orPending && !t.RecordsFailure() {
-			failed.Pending, where = true, t.Pending()
+			failed.Pending, s.where, s.state = true, t.Pending(), t.Pending()
 		}
-		for {
-			found, err := f.w.query(ctx, t.scan("1", where, after))
-			if err != nil || len(found) == 0 {
-				return err
-			}
+		return scan.each(ctx, f.w, t, s, func(found [][]string) error {
 			var rows []*row
 			for _, values := range found {
 				rows = append(rows, t.scanned(values))
 			}
-			if err := reader.read(ctx, rows, func(r *binlog.Row, from *rowscan.Rows) error {
+			return reader.read(ctx, rows, func(r *binlog.Row, from *rowscan.Rows) error {
 				if failed.empty == nil || failed.empty.source != r.Table {
 					failed.empty = newBatch(r.Table, t.keyNames())
 				}
 				failed.Row, failed.Name = r, from.AppendPosition(failed.Name[:0])
 				return visit(&failed)
-			}, func(*row, error) error { return nil }); err != nil {
-				return err
-			}
-			after = keyAfter(t.key, rows[len(rows)-1].Key)
-		}
+			}, func(*row, error) error { return nil })
+		})
 	})
 	return err
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/mysql/sqlname"
 )
 
 const (
@@ -45,11 +44,16 @@ func (t *Table) expired() string {
 		t.Published(), t.dated(), quoted(t.PublishedAt), t.Now(t.PublishedAt), t.Policy.Retention/time.Second)
 }
 
-// scanAges selects the next published rows: the key, and the seconds since publishing or NULL.
-func (t *Table) scanAges(after string) string {
-	age := fmt.Sprintf("IF(%s, TIMESTAMPDIFF(SECOND, %s, %s), NULL)",
+// ages searches for the published rows that meet some more conditions, each with AND before it. It selects the seconds
+// since publishing, or NULL.
+func (t *Table) ages(conditions string) search {
+	s := search{where: t.Published() + conditions}
+	s.value = fmt.Sprintf("IF(%s, TIMESTAMPDIFF(SECOND, %s, %s), NULL)",
 		t.dated(), quoted(t.PublishedAt), t.quickNow(t.PublishedAt))
-	return t.scan(age, t.Published(), after)
+	if t.Status != nil {
+		s.state = t.Published()
+	}
+	return s
 }
 
 // publishedAge returns the expression for the seconds since a row was marked.
@@ -57,37 +61,10 @@ func (t *Table) publishedAge() string {
 	return fmt.Sprintf("TIMESTAMPDIFF(SECOND, %s, %s)", quoted(t.PublishedAt), t.Now(t.PublishedAt))
 }
 
-// overdue returns for one result of scanAges how many seconds ago the row expired, and whether it has a valid time.
+// overdue returns for one result of ages how many seconds ago the row expired, and whether it has a valid time.
 func (t *Table) overdue(values []string) (seconds int64, dated bool) {
 	age, err := strconv.ParseInt(values[len(t.key)], 10, 64)
 	return age - int64(t.Policy.Retention/time.Second), err == nil && age > -int64(maxAhead/time.Second)
-}
-
-// scan selects the key and one more value of the next rows that meet a condition.
-func (t *Table) scan(value, where, after string) string {
-	key := list(t.key, func(c *event.Column) string {
-		if sortsByNumber(c) {
-			return quoted(c) + " + 0"
-		}
-		return printed(c)
-	})
-	return fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s AND %s ORDER BY %s LIMIT %d",
-		key, value, sqlname.QuoteTable(t.Name), where, after, list(t.key, quoted), scanRows)
-}
-
-func sortsByNumber(c *event.Column) bool {
-	return c.Type == event.ColumnEnum || c.Type == event.ColumnSet
-}
-
-// scanned returns the row for one result of scan.
-func (t *Table) scanned(values []string) *row {
-	r := &row{Key: slices.Clone(values[:len(t.key)])}
-	for i, c := range t.key {
-		if !sortsByNumber(c) {
-			r.Key[i] = literal(c, values[i])
-		}
-	}
-	return r
 }
 
 // describeKey names a row in a message, as an SQL condition that is safe to print.
@@ -105,12 +82,4 @@ func (t *Table) describeKey(r *row) string {
 
 func plain(text string) bool {
 	return !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' || r == '\'' || r == '\\' })
-}
-
-// keyAfter returns the condition that a row's key is greater than the literals.
-func keyAfter(key []*event.Column, literals []string) string {
-	if len(key) == 1 {
-		return quoted(key[0]) + " > " + literals[0]
-	}
-	return fmt.Sprintf("(%s > %s OR %[1]s = %[2]s AND %s)", quoted(key[0]), literals[0], keyAfter(key[1:], literals[1:]))
 }

@@ -10,6 +10,7 @@ import (
 // keptRows are the published rows of a table that retention has stepped over.
 type keptRows struct {
 	refused   tally // the server does not let them be read, deleted or archived
+	cause     error // of the first refused row
 	undated   tally // without a valid published_at
 	unmatched int   // by any rule
 }
@@ -33,8 +34,8 @@ func (k *keptRows) refusal(table binlog.TableName) error {
 	if k.refused.rows == 0 {
 		return nil
 	}
-	return fmt.Errorf("table %s: stepped over %s, the first with %s", table,
-		quote.Count(k.refused.rows, "expired row"), k.refused.first)
+	return fmt.Errorf("table %s: stepped over %s, the first with %s: %w", table,
+		quote.Count(k.refused.rows, "expired row"), k.refused.first, k.cause)
 }
 
 func (k *keptRows) undatedWarning(table binlog.TableName) string {

@@ -3,7 +3,6 @@ package mark
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -12,8 +11,6 @@ import (
 )
 
 const (
-	// scanRows are read in one statement, and the expired ones deleted in another.
-	scanRows = 500
 	// quickScanRows is how many rows that have yet to expire end a quick walk, if no expired one is among them.
 	quickScanRows = 10_000
 	// revisitInterval is how long quick walks skip the rows that stay at the head of a table. It is also the longest
@@ -26,13 +23,14 @@ const (
 // walk is the way through one table's published rows. It goes in key order, so it needs no index on published_at, and
 // can take many turns.
 type walk struct {
-	after   string // the condition of the rows that remain; empty between walks
+	keyScan // its after is empty only between walks
+
 	quick   bool
 	young   int  // rows since the last expired one
 	leading bool // hardly any row so far was young
 	found   keptRows
 
-	// start is where a quick walk begins: after the leading rows that stay, which are skipped.
+	// start is where a quick walk begins: after the leading rows that stay or are not published, which are skipped.
 	start      string
 	skipped    keptRows
 	startSince time.Time
@@ -101,7 +99,7 @@ func (s *sweep) begin() {
 		s.skipped = keptRows{}
 		s.startSince = time.Now()
 	}
-	s.after = cmp.Or(s.start, "TRUE")
+	s.keyScan = keyScan{after: cmp.Or(s.start, "TRUE")}
 	s.found = s.skipped
 	s.young = 0
 	s.leading = true
@@ -112,11 +110,15 @@ type scannedBatch struct {
 	expired []*row
 	lag     time.Duration // their median, which one old row that stays cannot distort
 	young   int
-	last    *row // nil at the end of the table
+	listed  int
+	last    *row // nil at the end of a window
 }
 
 // batch deletes the expired ones among the next rows, and reports whether more rows follow.
 func (s *sweep) batch(ctx context.Context) (more bool, err error) {
+	if s.keepsAll() {
+		return false, nil
+	}
 	before := s.found
 	s.rested = time.Now()
 	defer func() {
@@ -151,17 +153,21 @@ func (s *sweep) batch(ctx context.Context) (more bool, err error) {
 		s.c.replicas.start(ctx)
 	}
 	s.pace.adjust(batchLoad{behind: behind, took: took, strained: s.w.isBusy(ctx) || s.c.replicas.lagging.Load() > 0})
-	if err := s.rest(ctx); err != nil || b.last == nil {
+	if err := s.rest(ctx); err != nil {
 		return false, err
 	}
-	s.after = keyAfter(s.t.key, b.last.Key)
+	if b.last != nil {
+		s.pass(s.t, b.last)
+	} else if more, err := s.passWindow(); !more {
+		return false, err
+	}
 	s.young += b.young
 	if len(b.expired) > 0 {
 		s.young = 0
 	}
 	const few = scanRows / 10
 	s.leading = s.leading && b.young <= few
-	if s.leading && s.found.total()-before.total() > few {
+	if s.leading && (b.listed == 0 || s.found.total()-before.total() > few) {
 		s.start, s.skipped = s.after, s.found
 	}
 	return true, nil
@@ -171,7 +177,7 @@ func (s *sweep) scan(ctx context.Context) (b scannedBatch, err error) {
 	if err := s.w.readOffset(ctx, s.t, scanRows); err != nil {
 		return b, err
 	}
-	found, err := s.w.query(ctx, s.t.scanAges(s.remaining()+s.exceptUpdated()))
+	found, err := s.next(ctx, s.w, s.t, s.t.ages(s.exceptUnread()+s.exceptUpdated()))
 	if err != nil {
 		return b, err
 	}
@@ -179,6 +185,7 @@ func (s *sweep) scan(ctx context.Context) (b scannedBatch, err error) {
 	if err != nil {
 		return b, err
 	}
+	b.listed = len(found)
 	var lags []int64
 	for i, values := range found {
 		switch overdue, dated := s.t.overdue(values); {
@@ -236,7 +243,8 @@ func (s *sweep) delete(ctx context.Context, rows []*row) (deleted int, took time
 
 // refuse counts a row that has to stay. It returns nil.
 func (s *sweep) refuse(r *row, cause error) error {
-	s.found.refused.add(1, func() string { return fmt.Sprintf("%s: %v", s.t.describeKey(r), cause) })
+	s.found.refused.add(1, func() string { return s.t.describeKey(r) })
+	s.found.cause = cmp.Or(s.found.cause, cause)
 	return nil
 }
 

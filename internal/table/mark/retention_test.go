@@ -168,7 +168,7 @@ func TestRetentionStepsOverALockedRow(t *testing.T) {
 	tx := must(x.db.Begin())
 	defer tx.Rollback()
 	must(tx.Exec("SELECT k FROM o WHERE k = 'a' FOR UPDATE"))
-	x.cleanAndReport("`k` = 'a': ", "Lock wait timeout")
+	x.cleanAndReport("`k` = 'a': ", "another session holds a lock")
 	x.expect("GROUP_CONCAT(k) FROM o", "a")
 }
 

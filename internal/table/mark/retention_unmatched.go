@@ -2,12 +2,14 @@ package mark
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/table/rowscan"
 )
 
 // FindUnmatched warns of expired rows that retention keeps, because no rule matches them. It looks at the first
@@ -44,8 +46,12 @@ func (w *writer) countUnmatched(ctx context.Context, t *Table) (int, error) {
 	if t.Policy.Retention == 0 || filter.takesAll {
 		return 0, nil
 	}
-	found, err := w.query(ctx, t.scanAges("TRUE"))
-	if err != nil {
+	var found [][]string
+	err := new(keyScan).each(ctx, w, t, t.ages(""), func(first [][]string) error {
+		found = first
+		return rowscan.ErrStop
+	})
+	if err != nil && !errors.Is(err, rowscan.ErrStop) {
 		return 0, err
 	}
 	var expired []*row

@@ -217,6 +217,9 @@ func (f *rowReader) read(
 			}
 			rows = rows[1:]
 		}
+		if mysqlconn.TimedOut(err) && f.conn.ExtendQueryLimit() {
+			continue
+		}
 		if !errors.Is(err, value.ErrMalformed) {
 			return err
 		}

@@ -61,11 +61,13 @@ func (s *sweep) exceptUpdated() string {
 	if s.filter == nil { // an archive
 		return ""
 	}
+	return s.t.exceptListed(s.c.o.updatedIn(s.t))
+}
+
+// keepsAll reports whether any row may be an updated one, because not all of those are listed.
+func (s *sweep) keepsAll() bool {
 	n := s.c.o.updatedIn(s.t)
-	if n != nil && n.Unlisted > 0 {
-		return " AND " + never
-	}
-	return s.t.exceptListed(n)
+	return s.filter != nil && n != nil && n.Unlisted > 0
 }
 
 // Versions collects rows for FailedRows.Finish. The zero value is ready.

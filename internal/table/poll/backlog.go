@@ -14,10 +14,10 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/labels"
 	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/rowscan"
 )
 
 const (
@@ -129,9 +129,6 @@ func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err e
 			return err
 		}
 		b.opened = time.Now()
-		if err := b.conn.Exec(ctx, mysqlsession.LimitQueries(5*time.Second)); err != nil {
-			return err
-		}
 	}
 	if err := b.conn.Confirm(ctx); err != nil {
 		return err
@@ -206,7 +203,11 @@ func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *me
 }
 
 // count returns the number of rows that meet a condition, among the first countLimit rows with a status.
+// Without an index it looks among all rows, and stops at countLimit.
 func (l *layout) count(ctx context.Context, c *conn, condition, among string) (int, error) {
+	if l.index.name == "" {
+		return rowscan.Count(ctx, c.Conn, l.Described, l.filtered(among, "("+condition+")"), countLimit, nil)
+	}
 	text, err := c.Query(ctx, statementTimeout, fmt.Sprintf(
 		"SELECT COALESCE(SUM(met), 0) FROM (SELECT (%s) AS met%s LIMIT %d) counted", condition, l.search(among), countLimit))
 	if err != nil {

@@ -86,10 +86,15 @@ func (l *layout) search(conditions ...string) string {
 	if l.index.name != "" {
 		from += " FORCE INDEX (" + sqlname.Quote(l.index.name) + ")"
 	}
+	return from + " WHERE " + l.filtered(conditions...)
+}
+
+// filtered joins conditions with the one that leaves out the rows that the rules ignore.
+func (l *layout) filtered(conditions ...string) string {
 	if l.filter.condition != "" {
 		conditions = append(slices.Clip(conditions), l.filter.condition)
 	}
-	return from + " WHERE " + strings.Join(conditions, " AND ")
+	return strings.Join(conditions, " AND ")
 }
 
 // firstUnpublished selects, for the first unpublished rows that meet the conditions, the sort key and then values.

@@ -1,12 +1,16 @@
 package poll
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )
 
@@ -51,28 +55,52 @@ func (l *layout) ignoredStatuses() (common []string) {
 // isUnknown returns the condition of rows that are not pending, claimed, published, failed or in an ignored status.
 func (l *layout) isUnknown() string { return l.Unknown(append(l.ignoredStatuses(), l.processing)...) }
 
+// countUnknown counts the first unknownLimit rows in an unknown state, by their quoted value or NULL.
+func (l *layout) countUnknown(ctx context.Context, c *conn) (counts map[string]int, total int, err error) {
+	counts = map[string]int{}
+	count := func(from string) error {
+		rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf(
+			"SELECT v, v IS NULL, COUNT(*) FROM (SELECT LEFT(%s, 40) AS v%s LIMIT %d) found GROUP BY v",
+			l.StateText(), from, unknownLimit-total))
+		for _, row := range rows {
+			value := strconv.Quote(row[0])
+			if row[1] == "1" {
+				value = "NULL"
+			}
+			n, _ := strconv.Atoi(row[2])
+			counts[value] += n
+			total += n
+		}
+		return err
+	}
+	if l.index.name != "" {
+		err = count(l.search(l.isUnknown()))
+		return counts, total, err
+	}
+	err = rowscan.Search(ctx, c.Conn, l.Described, l.filtered(l.isUnknown()), nil, func(from string) error {
+		if err := count(from); err != nil || total < unknownLimit {
+			return err
+		}
+		return rowscan.ErrStop
+	})
+	return counts, total, err
+}
+
 // unknownFinding describes the rows in an unknown state. It is nil without any.
 func (l *layout) unknownFinding(ctx context.Context, c *conn) (*checks.Result, error) {
 	column := l.stateColumn()
 	if column == nil {
 		return nil, nil
 	}
-	rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf(
-		"SELECT v, v IS NULL, COUNT(*) FROM (SELECT LEFT(%s, 40) AS v%s LIMIT %d) found GROUP BY v ORDER BY 3 DESC, v",
-		l.StateText(), l.search(l.isUnknown()), unknownLimit))
-	if err != nil || len(rows) == 0 {
+	counts, total, err := l.countUnknown(ctx, c)
+	if err != nil || total == 0 {
 		return nil, err
 	}
-	var values []string
-	total := 0
-	for _, row := range rows {
-		value, n := fmt.Sprintf("%q", row[0]), 0
-		_, _ = fmt.Sscan(row[2], &n)
-		if row[1] == "1" {
-			value = "NULL"
-		}
-		values = append(values, fmt.Sprintf("%d with %s", n, value))
-		total += n
+	values := slices.SortedFunc(maps.Keys(counts), func(a, b string) int {
+		return cmp.Or(cmp.Compare(counts[b], counts[a]), strings.Compare(a, b))
+	})
+	for i, value := range values {
+		values[i] = fmt.Sprintf("%d with %s", counts[value], value)
 	}
 	if len(values) > unknownValues || total == unknownLimit {
 		values = append(slices.Clip(values[:min(len(values), unknownValues)]), "perhaps more")

@@ -34,16 +34,16 @@ func (p *Plan) IDOf(values [][]byte) (RowID, error) {
 	return p.rowID(func(i int) []byte { return values[i] })
 }
 
-// RowID identifies the current row. The plan must have no orderBy.
+// RowID identifies the current row.
 func (r *Rows) RowID() (RowID, error) {
-	return r.plan.rowID(func(i int) []byte { return r.texts[r.plan.key[i].index] })
+	return r.plan.rowID(func(i int) []byte { return r.texts[r.plan.unique[i].index] })
 }
 
 func (p *Plan) rowID(text func(i int) []byte) (RowID, error) {
 	var conditions []string
-	for i := range p.key {
+	for i := range p.unique {
 		var buf [64]byte
-		k := &p.key[i]
+		k := &p.unique[i]
 		stored := strings.Trim(string(k.appendStored(buf[:0], text(i))), `"`)
 		// A ZEROFILL column has its padding in some results and not in others.
 		for k.Type.IsNumeric() && len(stored) > 1 && stored[0] == '0' && stored[1] >= '0' && stored[1] <= '9' {
@@ -53,7 +53,7 @@ func (p *Plan) rowID(text func(i int) []byte) (RowID, error) {
 		if err != nil {
 			return "", fmt.Errorf("key column %s: %w", k.Name, err)
 		}
-		if len(p.key) == 1 {
+		if len(p.unique) == 1 {
 			return RowID(literal), nil
 		}
 		conditions = append(conditions, sqlname.Quote(k.Name)+" = "+literal)

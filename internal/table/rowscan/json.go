@@ -45,7 +45,7 @@ func (r *Rows) jsonTypes(ctx context.Context, col *event.Column, text []byte, pa
 	if err != nil {
 		return nil, err
 	}
-	at, err := bounds(r.plan.key, r.AppendKey(nil))
+	at, err := bounds(r.plan.key, r.ownKey(nil))
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,8 @@ func (r *Rows) jsonTypes(ctx context.Context, col *event.Column, text []byte, pa
 			list = append(list, "JSON_TYPE(JSON_EXTRACT("+name+", "+sqlname.Literal(p)+"))")
 		}
 		paths = paths[n:]
-		rows, err := conn.Rows(ctx, responseTimeout, "SELECT "+strings.Join(list, ", ")+r.plan.from()+where(conditions))
+		statement := "SELECT " + strings.Join(list, ", ") + r.plan.byKey().from() + where(conditions)
+		rows, err := conn.Rows(ctx, responseTimeout, statement)
 		if mysqlconn.HasCode(err, codeInvalidPath) {
 			return nil, nil // MySQL 5.7 has no path to an empty key; the text must do
 		}

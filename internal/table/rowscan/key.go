@@ -98,7 +98,7 @@ func (k *keyColumn) literal(stored string) (string, error) {
 	return stored, nil
 }
 
-// expression is what is compared and sorted.
+// expression is what is compared.
 func (k *keyColumn) expression() string {
 	name := sqlname.Quote(k.Name)
 	if k.Type == event.ColumnEnum || k.Type == event.ColumnSet { // compared with a text they are texts

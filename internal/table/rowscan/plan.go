@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // responseTimeout bounds a small statement, and the wait for each further row of a result.
@@ -40,7 +42,11 @@ type Plan struct {
 	key    []keyColumn // orderBy, then the unique key
 	unique []keyColumn // the primary key or its substitute, in its own order
 	large  []int       // columns whose values may be large
-	index  string      // of the key; empty with orderBy, which may have none
+
+	orderBy     string
+	index       string // that statements use; empty if none has the order of the key
+	uniqueIndex string
+	partition   string // the only one that is read, if any
 
 	described *catalog.Table
 }
@@ -61,16 +67,89 @@ func (p *Plan) Name() binlog.TableName {
 
 // SameLayout reports whether two plans have the same columns and key.
 func (p *Plan) SameLayout(other *Plan) bool {
-	return equalColumns(p.table.Columns, other.table.Columns) && slices.Equal(p.KeyNames(), other.KeyNames()) &&
-		p.index == other.index
+	return equalColumns(p.table.Columns, other.table.Columns) && p.sameKeys(other)
 }
 
-func equalColumns(a, b []event.Column) bool {
-	return slices.EqualFunc(a, b, func(x, y event.Column) bool {
-		same := slices.Equal(x.Members, y.Members)
-		x.Members, y.Members = nil, nil
-		return same && fmt.Sprint(x) == fmt.Sprint(y)
-	})
+// sameKeys reports whether two plans have the same key columns and indexes.
+func (p *Plan) sameKeys(other *Plan) bool {
+	return p.index == other.index && p.uniqueIndex == other.uniqueIndex &&
+		slices.EqualFunc(p.key, other.key, func(a, b keyColumn) bool { return equalColumn(*a.Column, *b.Column) })
+}
+
+// worksOn reports whether the statements of p still fit a table that now has another plan, as after ADD COLUMN.
+func (p *Plan) worksOn(now *Plan) bool {
+	lost := func(c event.Column) bool {
+		return !slices.ContainsFunc(now.table.Columns, func(other event.Column) bool { return equalColumn(c, other) })
+	}
+	return !slices.ContainsFunc(p.table.Columns, lost) && (p.sameKeys(now) || p.sameKeys(now.along("")))
+}
+
+func equalColumns(a, b []event.Column) bool { return slices.EqualFunc(a, b, equalColumn) }
+
+func equalColumn(a, b event.Column) bool { return reflect.DeepEqual(a, b) }
+
+// along returns a copy of p whose statements use an index. With "" the server chooses.
+func (p *Plan) along(index string) *Plan {
+	other := *p
+	other.index = index
+	return &other
+}
+
+// byKey returns a copy of p that has the order of the unique key.
+func (p *Plan) byKey() *Plan {
+	other := p.along(p.uniqueIndex)
+	other.key, other.orderBy = p.unique, ""
+	return other
+}
+
+// InPartition returns a copy of p that reads only one partition, or all of them for "".
+func (p *Plan) InPartition(name string) *Plan {
+	other := *p
+	other.partition = name
+	return &other
+}
+
+// Within returns a copy of p for rows that all have one value in a column, or nil unless an index has those rows
+// together in the order of the key. The Bounds of its Walk must name that value.
+func (p *Plan) Within(column string) *Plan {
+	index := p.indexOn(append([]string{column}, p.KeyNames()...))
+	if index == "" {
+		return nil
+	}
+	return p.along(index)
+}
+
+// Indexed reports whether an index has the order of the key.
+func (p *Plan) Indexed() bool { return p.index != "" }
+
+// indexOn returns an index that has the order of some columns, or "". InnoDB ends each index with the primary key.
+func (p *Plan) indexOn(columns []string) string {
+	for _, index := range p.described.Indexes {
+		sorted := slices.Clone(index.Columns)
+		for _, k := range p.unique {
+			if !slices.Contains(sorted, k.Name) {
+				sorted = append(sorted, k.Name)
+			}
+		}
+		begins := len(sorted) >= len(columns) && slices.EqualFunc(sorted[:len(columns)], columns, strings.EqualFold)
+		if begins && index.Visible && index.BTree && !index.Irregular {
+			return index.Name
+		}
+	}
+	return ""
+}
+
+// OpenPlan is like NewPlan, but returns the server's error for a table that is missing or denied. In a transaction it
+// first takes the table's metadata lock, so that the plan holds until the transaction ends.
+func OpenPlan(ctx context.Context, c *mysqlconn.Conn, table binlog.TableName, orderBy string) (*Plan, error) {
+	if _, err := c.Rows(ctx, responseTimeout, "SELECT 1 FROM "+sqlname.QuoteTable(table)+" LIMIT 0"); err != nil {
+		return nil, err
+	}
+	described, err := catalog.Describe(ctx, c, responseTimeout, table)
+	if err != nil {
+		return nil, err
+	}
+	return PlanOf(described, orderBy)
 }
 
 // NewPlan looks up a table and returns its PlanOf, or nil if it does not exist.
@@ -82,13 +161,19 @@ func NewPlan(ctx context.Context, c *mysqlconn.Conn, table binlog.TableName, ord
 	return PlanOf(described, orderBy)
 }
 
+// tableOf returns a plan without a key.
+func tableOf(t *catalog.Table) *Plan {
+	return &Plan{described: t, table: &event.Table{
+		Schema: t.Name.Schema, Name: t.Name.Name, Columns: t.EventColumns(), HasNames: true, HasSigns: true,
+	}}
+}
+
 // PlanOf chooses how a table is read. Rows are sorted by the column orderBy, if it is not empty, and then by the
 // primary key or another unique key.
 func PlanOf(t *catalog.Table, orderBy string) (*Plan, error) {
-	columns := t.EventColumns()
-	p := &Plan{described: t, table: &event.Table{
-		Schema: t.Name.Schema, Name: t.Name.Name, Columns: columns, HasNames: true, HasSigns: true,
-	}}
+	p := tableOf(t)
+	p.orderBy = orderBy
+	columns := p.table.Columns
 	if orderBy != "" {
 		i := columnIndex(columns, orderBy)
 		if i < 0 {
@@ -103,14 +188,15 @@ func PlanOf(t *catalog.Table, orderBy string) (*Plan, error) {
 	if len(key) == 0 {
 		return nil, ErrNoKey
 	}
-	p.unique = key
+	p.unique, p.uniqueIndex = key, index
 	for _, k := range key {
 		if orderBy == "" || k.index != p.key[0].index {
 			p.key = append(p.key, k)
 		}
 	}
-	if orderBy == "" {
-		p.index = index
+	p.index = index
+	if p.key[0].index != key[0].index {
+		p.index = p.indexOn(p.KeyNames())
 	}
 	for i := range columns {
 		switch columns[i].Type {

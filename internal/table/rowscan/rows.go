@@ -1,7 +1,8 @@
 // Package rowscan reads a table with SELECT and returns its rows as the binlog reader would: as binlog.Row, with the
 // bytes of a row image in each cell.
 //
-// The caller owns the connection, the transaction, retries and progress.
+// [Walk] divides a table into windows that each take the server a moment, and [Scan] reads their rows. The caller owns
+// the connection, and retries after it breaks. See DESIGN.md.
 package rowscan
 
 import (
@@ -34,13 +35,19 @@ type Query struct {
 	Wants func(column int) bool
 }
 
-// Rows is the result of a Query, in key order. Its connection is busy until Next returns false.
+// cellSource returns rows as mysqlconn.Result does.
+type cellSource interface {
+	Next(cells [][]byte) (bool, error)
+}
+
+// Rows is the result of a Query, in key order. After Plan.Select, its connection is busy until Next returns false.
 type Rows struct {
 	ctx    context.Context
 	plan   *Plan
 	query  Query
 	conn   *mysqlconn.Conn
-	result *mysqlconn.Result
+	result cellSource
+	buffer *buffer // the result, in a Scan
 	ended  bool
 
 	columns  []int    // that are selected
@@ -92,11 +99,22 @@ func (r *Rows) Next(row *binlog.Row) (bool, error) {
 		r.ended = err == nil || mysqlconn.Refused(err)
 		return false, err
 	}
+	r.spread()
+	err := r.convert(row)
+	return err == nil, err
+}
+
+// peek makes a buffered row the current one, without converting it.
+func (r *Rows) peek(row bufferedRow) {
+	r.buffer.load(row, r.received)
+	r.spread()
+}
+
+// spread assigns the received values to their columns.
+func (r *Rows) spread() {
 	for n, i := range r.columns {
 		r.texts[i] = r.received[n]
 	}
-	err := r.convert(row)
-	return err == nil, err
 }
 
 // convert turns the selected text into a row image.
@@ -158,6 +176,14 @@ func (r *Rows) Bytes() int { return len(r.image) }
 
 // AppendKey appends the current row's key in the form that Plan.Between takes.
 func (r *Rows) AppendKey(dst json.RawMessage) json.RawMessage {
+	if b := r.buffer; b != nil && b.rows[b.next-1].key != nil {
+		return append(dst, b.rows[b.next-1].key...)
+	}
+	return r.ownKey(dst)
+}
+
+// ownKey appends the key of the plan by which the current row was selected.
+func (r *Rows) ownKey(dst json.RawMessage) json.RawMessage {
 	return appendKey(dst, r.plan.key, func(i int) []byte { return r.texts[r.plan.key[i].index] })
 }
 

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -17,6 +16,9 @@ import (
 // from is the FROM of all statements.
 func (p *Plan) from() string {
 	out := " FROM " + sqlname.QuoteTable(p.Name())
+	if p.partition != "" {
+		out += " PARTITION (" + sqlname.Quote(p.partition) + ")"
+	}
 	if p.index != "" {
 		out += " FORCE INDEX (" + sqlname.Quote(p.index) + ")"
 	}
@@ -35,37 +37,43 @@ func selected(c *event.Column) string {
 	return name
 }
 
-// keyList selects the columns of the key, and order sorts by them.
+// keyList selects the columns of the key. Texts come in their columns' character sets on any session.
 func (p *Plan) keyList() string {
 	var out []string
 	for i := range p.key {
-		out = append(out, selected(p.key[i].Column))
+		one := selected(p.key[i].Column)
+		if p.key[i].isText() {
+			one = "CAST(CONCAT(" + one + ") AS BINARY)"
+		}
+		out = append(out, one)
 	}
 	return strings.Join(out, ", ")
 }
 
+// order sorts by the key. The server sorts ENUM and SET by their numbers.
 func (p *Plan) order(direction string) string {
 	var out []string
 	for i := range p.key {
-		out = append(out, p.key[i].expression()+direction)
+		out = append(out, sqlname.Quote(p.key[i].Name)+direction)
 	}
 	return " ORDER BY " + strings.Join(out, ", ")
 }
 
-// LastKey returns the key of the table's last row, or nil if it is empty.
-func (p *Plan) LastKey(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration) (json.RawMessage, error) {
-	return p.selectKey(ctx, c, timeout, p.order(" DESC")+" LIMIT 1")
+// lastKey returns the key of the table's last row, or nil if it is empty. The plan must have an index.
+func (p *Plan) lastKey(ctx context.Context, c *mysqlconn.Conn) (key json.RawMessage, err error) {
+	err = new(Walk).attempt(c, func() (err error) {
+		key, err = p.selectKey(ctx, c, p.order(" DESC")+" LIMIT 1")
+		return err
+	})
+	return key, err
 }
 
-// EndKey returns the key of row number q.Limit among those that meet q.Conditions, or nil if there are fewer.
-func (p *Plan) EndKey(ctx context.Context, c *mysqlconn.Conn, q Query) (json.RawMessage, error) {
-	return p.selectKey(ctx, c, q.Timeout, where(q.Conditions)+p.order("")+" LIMIT 1 OFFSET "+strconv.Itoa(q.Limit-1))
-}
-
+// selectKey returns the key of the row that some clauses select. It is nil unless that row meets the conditions.
 func (p *Plan) selectKey(
-	ctx context.Context, c *mysqlconn.Conn, timeout time.Duration, clauses string,
-) ([]byte, error) {
-	result, err := c.Select(ctx, timeout, responseTimeout, "SELECT "+p.keyList()+p.from()+clauses)
+	ctx context.Context, c *mysqlconn.Conn, clauses string, conditions ...string,
+) (json.RawMessage, error) {
+	met := strings.Join(append([]string{"TRUE"}, conditions...), " AND ")
+	result, err := c.Select(ctx, responseTimeout, responseTimeout, "SELECT "+p.keyList()+", "+met+p.from()+clauses)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +84,9 @@ func (p *Plan) selectKey(
 		if err != nil || !ok {
 			return key, err
 		}
-		key = appendKey(nil, p.key, func(i int) []byte { return cells[i] })
+		if string(cells[len(p.key)]) == "1" {
+			key = appendKey(nil, p.key, func(i int) []byte { return cells[i] })
+		}
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -119,7 +120,8 @@ func TestInitPreviewsTheNewestRow(t *testing.T) {
 	}})
 	sandbox.Require(t, err)
 	var preview strings.Builder
-	_, err = app.Propose(testContext(t), base, []binlog.TableName{{Schema: s.Database(), Name: "o"}}, &preview)
+	_, err = app.Propose(
+		testContext(t), base, []binlog.TableName{{Schema: s.Database(), Name: "o"}}, &preview, new(outboxread.Progress))
 	sandbox.Require(t, err)
 	want := "#   topic: t\n#   key: 7\n#   value: a\\nb" + strings.Repeat("c", 77) + "...\n#   header id: 2\n"
 	if !strings.HasSuffix(preview.String(), want) {

@@ -46,7 +46,7 @@ var rules = []rule{
 	{name: "checkpoint/*", imports: []string{"binlog/gtid", "checkpoint"}},
 	{name: "snapshot", imports: []string{
 		"binlog", "binlog/*", "checkpoint", "internal/table/rowscan",
-		"internal/mysql/mysqlconn",
+		"internal/mysql/mysqlconn", "internal/mysql/mysqlsession",
 	}},
 	{name: "relay", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/table/mark", "internal/table/poll",
@@ -114,16 +114,14 @@ var rules = []rule{
 	}},
 	{name: "internal/command/outboxread", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "relay", "internal/table/mark", "internal/table/rowscan",
-		"internal/mysql/sqltoken", "internal/mysql/mysqlsession",
-		"internal/mysql/mysqlconn", "internal/mysql/catalog",
-		"internal/table/rulehistory",
+		"internal/mysql/sqltoken", "internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/table/rulehistory",
 	}},
 	{name: "internal/command/replay", imports: []string{
 		"binlog", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/kafka/kafkaread",
 		"internal/command/outboxread",
 	}},
 	{name: "internal/command/verify", imports: []string{
-		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/command/extsort", "internal/kafka/kafkaread",
+		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/support/extsort", "internal/kafka/kafkaread",
 		"internal/command/outboxread", "internal/command/redrive", "internal/command/replay",
 		"internal/mysql/jsonpath", "internal/table/mark", "internal/table/rulehistory", "internal/command/sieve",
 	}},
@@ -138,7 +136,7 @@ var rules = []rule{
 		"internal/kafka/kafkaread", "internal/table/rulehistory",
 	}},
 	{name: "internal/command/watch", imports: []string{
-		"binlog", "binlog/*", "internal/command/extsort", "internal/command/outboxread", "internal/kafka/kafkaread",
+		"binlog", "binlog/*", "internal/support/extsort", "internal/command/outboxread", "internal/kafka/kafkaread",
 		"internal/mysql/jsonpath", "internal/mysql/mysqlconn",
 	}},
 	{name: "internal/command/scaffold", imports: []string{
@@ -154,7 +152,7 @@ var rules = []rule{
 	{name: "internal/support/systemd", imports: []string{"relay"}},
 	{name: "internal/mysql/jsonpath", imports: []string{"binlog/*"}, pure: true},
 	{name: "internal/command/sieve", imports: []string{"internal/support/spool"}},
-	{name: "internal/command/extsort", imports: []string{"internal/support/spool"}},
+	{name: "internal/support/extsort", imports: []string{"internal/support/spool"}},
 	{name: "internal/support/resume", imports: []string{"binlog", "binlog/gtid", "checkpoint"}, pure: true},
 	{name: "internal/support/textfile"},
 	{name: "internal/support/timearg", pure: true},
@@ -171,8 +169,7 @@ var rules = []rule{
 	{name: "internal/table/trouble", imports: []string{"internal/mysql/mysqlconn", "internal/mysql/catalog"}},
 	{name: "internal/table/rowid", imports: []string{"binlog/*"}},
 	{name: "internal/table/rowscan", imports: []string{
-		"binlog", "binlog/*", "internal/mysql/mysqlsession",
-		"internal/mysql/mysqlconn", "internal/mysql/catalog",
+		"binlog", "binlog/*", "internal/support/extsort", "internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
 	{name: "internal/mysql/servercheck", imports: []string{
 		"binlog/*", "internal/mysql/mysqlsession", "internal/mysql/mysqlconn",
