@@ -123,6 +123,12 @@ stress.bench-orders = $(GO) test -pgo=off ./examples/orders -timeout 1h -run '^$
 ## Compare poll mode with a textbook worker, binlog mode and plain SQL [ROWS=400000]
 stress.bench-poll = $(E2E) -run '^TestPolling(Cost)?Benchmark$$' -poll-rows $(or $(ROWS),400000)
 
+## Time a first start on a large table with random keys, and INSERTs beside it and the commands [ROWS=5000000]
+stress.bench-large-table = $(E2E) -run '^TestLargeTableBenchmark$$' -large-rows $(or $(ROWS),5000000)
+
+## Count the relay's connections while a table is locked [DURATION=600]
+stress.lock = $(E2E) -run '^TestALockLeavesNoConnections$$' -lock-seconds $(or $(DURATION),600)
+
 ## Count what an idle pair and a trickle of rows cost the servers
 stress.server-cost = $(E2E) -run 'IsALightGuest$$|CostsTheServerLittle$$'
 

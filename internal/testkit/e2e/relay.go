@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,6 +32,8 @@ type RelayOptions struct {
 	// OnlyOrders leaves shipments_outbox unwatched.
 	OnlyOrders bool
 	Build      Build
+	// Binary, if not empty, is run instead of Build.
+	Binary string
 	// Failpoint is the moment at which a build with failpoints kills itself: "acked:1,before-save:1".
 	Failpoint string
 	// Args are added to the command line behind run.
@@ -76,7 +79,8 @@ func (s *Site) Start(ctx context.Context, o RelayOptions) (*Relay, error) {
 	if s.o.MySQLStore {
 		r.source = s.o.MySQL.Addr()
 	}
-	if err := r.start(binary, filepath.Join(s.Dir, fmt.Sprintf("relay-%d", number)), s.config(o), o); err != nil {
+	path := filepath.Join(s.Dir, fmt.Sprintf("relay-%d", number))
+	if err := r.start(cmp.Or(o.Binary, binary), path, s.config(o), o); err != nil {
 		return nil, err
 	}
 	s.relays = append(s.relays, r)

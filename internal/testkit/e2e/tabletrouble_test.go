@@ -9,7 +9,6 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/e2e"
-	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 )
 
@@ -38,23 +37,6 @@ func (s *auditSite) publishes(table int, value string) {
 func (s *auditSite) awaitMarks(table int) {
 	s.t.Helper()
 	s.await(fmt.Sprintf("SELECT COUNT(*) FROM plain_%d WHERE status <> 'PUBLISHED'", table), "0")
-}
-
-// lock runs statements that lock a table, in a session that lasts until unlock.
-func (s *auditSite) lock(statements ...string) (unlock func()) {
-	s.t.Helper()
-	c, err := s.DB.Conn(s.t.Context())
-	sandbox.Require(s.t, err)
-	for _, statement := range statements {
-		_, err := c.ExecContext(s.t.Context(), statement)
-		sandbox.Require(s.t, err)
-	}
-	unlock = func() {
-		_, _ = c.ExecContext(testContext(s.t), "UNLOCK TABLES") // the second call finds it closed
-		c.Close()
-	}
-	s.t.Cleanup(unlock)
-	return unlock
 }
 
 // awaitFailing waits until a ready relay lists a table once, with an effect.
@@ -93,7 +75,7 @@ func TestALockedTableStopsNoOtherTable(t *testing.T) {
 			s, topic := tenantSite(t, source == "poll")
 			s.command(s.relay, "pause")
 			s.exec(fmt.Sprintf(plainRow, 2, "locked"))
-			unlock := s.lock("LOCK TABLES plain_2 " + lock)
+			_, unlock := s.holdLock("LOCK TABLES plain_2 " + lock)
 			s.command(s.relay, "resume")
 			s.publishes(1, "first")
 			if p := s.awaitFailing("plain_2", ""); source == "poll" && lock == "READ" && !p.Blocks {
@@ -175,7 +157,7 @@ func TestAnOldTableStopsNeitherMarkingNorTheAudit(t *testing.T) {
 func TestARowThatBypassedTheBinlogIsFoundOnceItsTableCanBeRead(t *testing.T) {
 	t.Parallel()
 	s, _ := tenantSite(t, false)
-	unlock := s.lock("LOCK TABLES plain_2 WRITE", "SET sql_log_bin = 0",
+	_, unlock := s.holdLock("LOCK TABLES plain_2 WRITE", "SET sql_log_bin = 0",
 		"INSERT INTO plain_2 (k, v) VALUES ('k', 'lost')", "SET sql_log_bin = 1")
 	s.awaitFailing("plain_2", "not audited")
 	s.audited()

@@ -1,6 +1,7 @@
 package sandbox
 
 import (
+	"bytes"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -97,6 +98,8 @@ func (l *link) copy(dst, src net.Conn, count *atomic.Int64, toClient bool) {
 			var allowed int
 			allowed, cut = l.proxy.allowance(len(c.bytes))
 			c.bytes = c.bytes[:allowed]
+		} else if r := l.proxy.replace.Load(); r != nil {
+			c.bytes = bytes.ReplaceAll(c.bytes, []byte(r[0]), []byte(r[1]))
 		}
 		n, err := dst.Write(c.bytes)
 		count.Add(int64(n))

@@ -15,6 +15,7 @@ type Proxy struct {
 	gate     gate
 	delay    atomic.Int64 // nanoseconds
 	mute     atomic.Bool
+	replace  atomic.Pointer[[2]string]
 
 	accepted, refused, toServer, toClient atomic.Int64
 
@@ -89,6 +90,10 @@ func (p *Proxy) Freeze() { p.gate.shut() }
 
 // Thaw ends Freeze; what was held back is handed on.
 func (p *Proxy) Thaw() { p.gate.open() }
+
+// Replace changes a text in what clients send without TLS. Both texts must have the same length, and the text must not
+// be split between two reads.
+func (p *Proxy) Replace(text, with string) { p.replace.Store(&[2]string{text, with}) }
 
 // Mute throws away what the server sends while all that clients send goes on to it: answers are lost, until Unmute.
 func (p *Proxy) Mute() { p.mute.Store(true) }
