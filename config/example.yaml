@@ -161,7 +161,7 @@ tables:
     # from: latest
     # snapshot:
     #   where: "status = 'PENDING'"             # an SQL condition; defaults to all rows
-    #   order_by: created_at                    # an indexed column that never changes; defaults to the primary key
+    #   order_by: created_at                    # a column that never changes; defaults to the primary key
     #   chunk: 10000                            # rows per SELECT
     # What happens to a row once Kafka has it. See docs/run/cleanup.md.
     # after_publish:
