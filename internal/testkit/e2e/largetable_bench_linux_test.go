@@ -51,7 +51,7 @@ func (s *largeSite) startApplication() *application {
 		return tx.Commit()
 	})
 	stopMigrations := repeat(2*time.Second, func(ctx context.Context, n int) error {
-		change := fmt.Sprintf("ALTER v SET DEFAULT '%d'", n)
+		change := fmt.Sprintf("ALTER payload SET DEFAULT '%d'", n)
 		if n%4 == 0 && n < 240 { // a table takes at most 64 of these
 			change = fmt.Sprintf("ADD COLUMN added_%d INT", n)
 		}

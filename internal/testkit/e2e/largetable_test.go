@@ -46,11 +46,11 @@ func newLargeSite(t *testing.T, table largeTable, o e2e.SiteOptions) *largeSite 
 		reading += ", poll: {" + order + "}"
 	}
 	o.MySQL = s.server
-	o.Rules = `  - {table: <database>.big, preset: none, key: "{k}", value: "{v}", topic: ` + s.topic + idHeader +
-		", after_publish: {action: mark, retention: 168h}, " + reading + "}\n"
+	o.Rules = `  - {table: <database>.big, preset: none, key: "{k}", value: "{payload}", topic: ` + s.topic +
+		idHeader + ", after_publish: {action: mark, retention: 168h}, " + reading + "}\n"
 	s.auditSite = newAuditSite(t, o, table.polls)
 	s.First = "" // or init would not look for unsent rows
-	columns := key + ", k VARCHAR(20), v VARCHAR(20), status VARCHAR(20) NOT NULL DEFAULT 'PENDING', " +
+	columns := key + ", k VARCHAR(20), payload VARCHAR(20), status VARCHAR(20) NOT NULL DEFAULT 'PENDING', " +
 		"created_at DATETIME(6) NOT NULL DEFAULT NOW(6), published_at DATETIME(6), PRIMARY KEY (id"
 	if table.partitions != "" {
 		columns += ", created_at"
@@ -96,7 +96,7 @@ func (s *largeSite) insertion(key, value string) string {
 	if s.randomKeys {
 		id = "LEFT(SHA2(UUID(), 256), 32)"
 	}
-	return fmt.Sprintf("INSERT INTO big (id, k, v) VALUES (%s, '%s', '%s')", id, key, value)
+	return fmt.Sprintf("INSERT INTO big (id, k, payload) VALUES (%s, '%s', '%s')", id, key, value)
 }
 
 // unsent returns the values of the rows that were unsent at the beginning, in their order.
@@ -189,7 +189,10 @@ func expectBoundedStatements(t *testing.T, table largeTable) {
 	s.expectBounded("run", 4*walk) // a snapshot walks twice, and retention and the review of the rules once each
 	for name, args := range s.commands() {
 		out, err := s.relay.Command(testContext(t), args...)
-		if err != nil || out.Code != 0 && name != "init" { // init may have questions
+		if name == "init" && strings.Contains(out.Stdout, "table: "+s.Database()+".big") {
+			out.Code = 0 // it may have questions
+		}
+		if err != nil || out.Code != 0 {
 			t.Errorf("%s: %+v, %v", name, out, err)
 		}
 		s.expectBounded(name, 4*walk)
@@ -311,7 +314,7 @@ func TestASortedSnapshotSurvivesKillsAndARollback(t *testing.T) {
 	stop(t, r)
 	got := distinctValues(t, s.kafka, s.topic)
 	var want []string
-	result, err := s.DB.QueryContext(t.Context(), "SELECT v FROM big ORDER BY created_at, id")
+	result, err := s.DB.QueryContext(t.Context(), "SELECT payload FROM big ORDER BY created_at, id")
 	sandbox.Require(t, err)
 	defer result.Close()
 	for result.Next() {
