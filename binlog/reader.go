@@ -47,7 +47,7 @@ type Options struct {
 	// Deletes also returns deleted rows, except very large ones. See Transaction.RowDeleted. They count in Row.Number.
 	Deletes bool
 
-	// WatchUpdates, if not nil, is called for each transaction that updates a watched table.
+	// WatchUpdates, if not nil, is called for each transaction that updates or deletes rows of a watched table.
 	WatchUpdates func() UpdateWatch
 
 	// Retired are unwatched tables whose inserts are reported.

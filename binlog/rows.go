@@ -161,6 +161,7 @@ func (r *Reader) keepRows(ev *raw, table *event.Table, bigHead []byte) error {
 	case event.TypeDeleteRows, event.TypeDeleteRowsV1, event.TypeDeleteRowsCompressed:
 		r.metrics.ignored.WithLabelValues(r.metrics.tables.Of(table.Schema+"."+table.Name), "delete").Inc()
 		if !r.o.Deletes {
+			r.watchDelete(ev, table)
 			return ev.skip()
 		}
 		if ev.Type == event.TypeDeleteRowsCompressed {

@@ -23,12 +23,20 @@ type UpdateWatch interface {
 	Commit(gtid.GTID)
 }
 
+// deleteWatch is an UpdateWatch that also sees deleted rows. inserts is as in Add.
+type deleteWatch interface {
+	WantsDeletes(t *event.Table, inserts bool) bool
+	Delete(t *event.Table, cells []event.Cell, inserts bool)
+}
+
 // updateBuffers are reused from one UPDATE event to the next.
 type updateBuffers struct {
 	rows          event.Updates
 	before, after selectedImage
 	inserts       Transaction
 	inserted      Row
+	deleted       event.Rows
+	cells         []event.Cell
 }
 
 // watchUpdate passes the rows of an UPDATE event to the group's watch. No update is published, so one that cannot be
@@ -53,12 +61,7 @@ func (r *Reader) watchUpdate(ev *raw, logged *event.Table, bigHead []byte) error
 	} else {
 		b.rows.ResetStream(logged, ev.Type, ev.Big, ev.Big.Len())
 	}
-	if g.updates == nil {
-		g.updates = r.o.WatchUpdates()
-	}
-	if timed, ok := g.updates.(interface{ At(time.Time) }); ok {
-		timed.At(time.Unix(int64(ev.Timestamp), 0))
-	}
+	r.openWatch(ev)
 	inserts := slices.Contains(g.rows.tables, table)
 	for b.rows.Next() {
 		before, after := b.rows.Before, b.rows.After
@@ -76,6 +79,47 @@ func (r *Reader) watchUpdate(ev *raw, logged *event.Table, bigHead []byte) error
 		return err
 	}
 	return ev.skip()
+}
+
+// openWatch returns the group's watch, ready for the rows of an event.
+func (r *Reader) openWatch(ev *raw) UpdateWatch {
+	g := &r.group
+	if g.updates == nil {
+		g.updates = r.o.WatchUpdates()
+	}
+	if timed, ok := g.updates.(interface{ At(time.Time) }); ok {
+		timed.At(time.Unix(int64(ev.Timestamp), 0))
+	}
+	return g.updates
+}
+
+// watchDelete passes the rows of a DELETE event to the group's watch, if that asks for them. It leaves out events that
+// are very large, compressed by MariaDB, or malformed.
+func (r *Reader) watchDelete(ev *raw, logged *event.Table) {
+	if r.o.WatchUpdates == nil || ev.Big != nil || ev.Type == event.TypeDeleteRowsCompressed {
+		return
+	}
+	table, c := r.describeUpdated(logged)
+	watch, ok := r.openWatch(ev).(deleteWatch)
+	inserts := slices.Contains(r.group.rows.tables, table)
+	if table == nil || !ok || !watch.WantsDeletes(table, inserts) {
+		return
+	}
+	b := &r.buf.updates
+	h, err := event.ParseRowsHeader(ev.Type, ev.Body)
+	if err != nil || b.deleted.Reset(logged, h, ev.Body) != nil {
+		return
+	}
+	defer b.deleted.Forget()
+	b.cells = slices.Grow(b.cells[:0], len(logged.Columns))[:len(logged.Columns)]
+	defer clear(b.cells)
+	for b.deleted.Next(b.cells) {
+		cells := b.cells
+		if c != nil && c.needed {
+			cells = b.before.convert(c, cells)
+		}
+		watch.Delete(table, cells, inserts)
+	}
 }
 
 // describeUpdated returns a table as its inserted rows have it, with the conversion on MariaDB. It returns nil if that

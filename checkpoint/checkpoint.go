@@ -120,4 +120,6 @@ type Checkpoint struct {
 	Incidents problem.Stored
 	// TopicIDs identifies the topics that have acknowledged records, in the relay's own encoding. It may be empty.
 	TopicIDs string
+	// EarlyDeletes has the tables in which someone deletes rows that may be unpublished. It may be nil.
+	EarlyDeletes loss.EarlyDeletes
 }

@@ -43,41 +43,44 @@ type envelope struct {
 	Filled    updated.List   `json:"filled_rows,omitempty"`
 	Incidents problem.Stored `json:"incidents,omitempty"`
 	TopicIDs  string         `json:"topic_ids,omitempty"`
+
+	EarlyDeletes loss.EarlyDeletes `json:"early_deletes,omitempty"`
 }
 
 // content is the inner object.
 type content struct {
-	Name           string          `json:"name"`
-	GTIDSet        *gtid.Set       `json:"gtid_set"`
-	Begun          []Begun         `json:"begun,omitempty"`
-	Skips          []Skip          `json:"skips,omitempty"`
-	Snapshot       *Snapshot       `json:"snapshot,omitempty"`
-	SourceUUID     string          `json:"source_uuid"`
-	BinlogFile     string          `json:"binlog_file"`
-	BinlogPosition uint64          `json:"binlog_position"`
-	Last           *Last           `json:"last,omitempty"`
-	Tables         []string        `json:"tables"`
-	Columns        json.RawMessage `json:"columns,omitempty"`
-	Servers        json.RawMessage `json:"servers,omitempty"`
-	Marking        json.RawMessage `json:"marking,omitempty"`
-	Losses         loss.List       `json:"possible_losses,omitempty"`
-	KafkaCluster   string          `json:"-"` // see envelope
-	Audit          json.RawMessage `json:"audit,omitempty"`
-	Stalled        *Stalled        `json:"stalled,omitempty"`
-	TopicSkips     []TopicSkip     `json:"topic_skips,omitempty"`
-	Polling        bool            `json:"polling,omitempty"`
-	Paused         time.Time       `json:"paused,omitzero"`
-	FencingToken   uint64          `json:"fencing_token"`
-	Instance       string          `json:"instance"`
-	Time           time.Time       `json:"time"`
-	Origin         string          `json:"-"`
-	Retired        []string        `json:"-"`
-	RuleHistory    string          `json:"-"`
-	Updated        updated.List    `json:"-"`
-	Skipped        updated.List    `json:"-"`
-	Filled         updated.List    `json:"-"`
-	Incidents      problem.Stored  `json:"-"`
-	TopicIDs       string          `json:"-"`
+	Name           string            `json:"name"`
+	GTIDSet        *gtid.Set         `json:"gtid_set"`
+	Begun          []Begun           `json:"begun,omitempty"`
+	Skips          []Skip            `json:"skips,omitempty"`
+	Snapshot       *Snapshot         `json:"snapshot,omitempty"`
+	SourceUUID     string            `json:"source_uuid"`
+	BinlogFile     string            `json:"binlog_file"`
+	BinlogPosition uint64            `json:"binlog_position"`
+	Last           *Last             `json:"last,omitempty"`
+	Tables         []string          `json:"tables"`
+	Columns        json.RawMessage   `json:"columns,omitempty"`
+	Servers        json.RawMessage   `json:"servers,omitempty"`
+	Marking        json.RawMessage   `json:"marking,omitempty"`
+	Losses         loss.List         `json:"possible_losses,omitempty"`
+	KafkaCluster   string            `json:"-"` // see envelope
+	Audit          json.RawMessage   `json:"audit,omitempty"`
+	Stalled        *Stalled          `json:"stalled,omitempty"`
+	TopicSkips     []TopicSkip       `json:"topic_skips,omitempty"`
+	Polling        bool              `json:"polling,omitempty"`
+	Paused         time.Time         `json:"paused,omitzero"`
+	FencingToken   uint64            `json:"fencing_token"`
+	Instance       string            `json:"instance"`
+	Time           time.Time         `json:"time"`
+	Origin         string            `json:"-"`
+	Retired        []string          `json:"-"`
+	RuleHistory    string            `json:"-"`
+	Updated        updated.List      `json:"-"`
+	Skipped        updated.List      `json:"-"`
+	Filled         updated.List      `json:"-"`
+	Incidents      problem.Stored    `json:"-"`
+	TopicIDs       string            `json:"-"`
+	EarlyDeletes   loss.EarlyDeletes `json:"-"`
 }
 
 // Marshal encodes c as indented JSON for a store. Its error is an *Error with
@@ -103,7 +106,7 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 		KafkaCluster: c.KafkaCluster, Origin: c.Origin, Retired: c.Retired, RuleHistory: c.RuleHistory,
 		LossRows: c.Losses.RowsByID(),
 		Updated:  c.Updated, Skipped: c.Skipped,
-		Filled: c.Filled, Incidents: c.Incidents, TopicIDs: c.TopicIDs,
+		Filled: c.Filled, Incidents: c.Incidents, TopicIDs: c.TopicIDs, EarlyDeletes: c.EarlyDeletes,
 	}, "", "  ")
 	if err != nil {
 		return nil, invalid(err.Error())
@@ -200,6 +203,7 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 	c.RuleHistory = env.RuleHistory
 	c.Updated, c.Skipped = env.Updated, env.Skipped
 	c.Filled, c.Incidents, c.TopicIDs = env.Filled, env.Incidents, env.TopicIDs
+	c.EarlyDeletes = env.EarlyDeletes
 	return c, nil
 }
 

@@ -30,12 +30,14 @@ type binlogInput struct {
 // openBinlog creates the input of binlog mode, and before it that of an unfinished snapshot.
 func (s *session) openBinlog() error {
 	updates := &updatedRows{problems: s.saver.problems, log: s.log, metrics: s.metrics}
+	detector := rowdiff.New(s.o.Updates, s.o.Router, updates.add)
+	detector.DeletedEarly = s.saver.problems.NoteEarlyDelete
 	start := s.tracker.Position()
 	source, err := s.o.OpenSource(start.Set, s.stalls.shareSpool(SourceHooks{
 		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,
 		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.lost,
 		Retired:       append(s.saver.retired.forSource(), s.straysForSource()...),
-		WatchUpdates:  rowdiff.New(s.o.Updates, s.o.Router, updates.add).Watch,
+		WatchUpdates:  detector.Watch,
 		SchemaChanged: s.noteRenames, CatchUps: s.saver.rules.Renames().CatchUps(false),
 	}), s.reg)
 	if err != nil {

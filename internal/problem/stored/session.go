@@ -76,6 +76,13 @@ func (s *Session) NoteSkipped(found ...updated.Finding) {
 	s.skipped.add(found...)
 }
 
+// NoteEarlyDelete records that someone has deleted a row that may have been unpublished.
+func (s *Session) NoteEarlyDelete(table string, at time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open.EarlyDeletes = s.open.EarlyDeletes.With(table, at)
+}
+
 // Updated returns the next checkpoint's Updated.
 func (s *Session) Updated() updated.List {
 	s.mu.Lock()

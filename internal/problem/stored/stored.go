@@ -27,7 +27,7 @@ var (
 	filledRows  = notices(func(c *checkpoint.Checkpoint) *updated.List { return &c.Filled }, ofFilled)
 
 	// A running relay has other owners for the possible losses, which outlive a session, and for the renames.
-	ofSession = []kind{incidents, skippedRows, updatedRows, filledRows}
+	ofSession = []kind{incidents, skippedRows, updatedRows, filledRows, earlyDeletes}
 	kinds     = slices.Concat([]kind{renamedTables, losses}, ofSession)
 )
 
@@ -121,6 +121,14 @@ var incidents = kind{
 	equal: func(a, b *checkpoint.Checkpoint) bool {
 		return slices.EqualFunc(a.Incidents, b.Incidents, func(x, y problem.Problem) bool { return x.ID == y.ID })
 	},
+}
+
+// earlyDeletes are no problem themselves. They decide how a possible loss can end, so they go where that goes.
+var earlyDeletes = kind{
+	describe: func(*checkpoint.Checkpoint) []problem.Problem { return nil },
+	dismiss:  func(*checkpoint.Checkpoint, string) bool { return false },
+	carry:    func(from, to *checkpoint.Checkpoint) { to.EarlyDeletes = from.EarlyDeletes },
+	equal:    func(a, b *checkpoint.Checkpoint) bool { return a.EarlyDeletes.Equal(b.EarlyDeletes) },
 }
 
 // maxIncidents bounds Checkpoint.Incidents.

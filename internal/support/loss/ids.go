@@ -82,6 +82,29 @@ func NewIDs(ids ...string) IDs {
 	return s.union(IDs{})
 }
 
+// NewSpans returns the set of some whole numbers. The spans may overlap and come in any order.
+func NewSpans(spans []Span) IDs { return IDs{Spans: spans}.union(IDs{}) }
+
+// Absent returns the numbers of a span that the set lacks.
+func (s IDs) Absent(of Span) (absent IDs) {
+	for _, span := range s.Spans {
+		if span.First > of.Last {
+			break
+		}
+		if span.First > of.First {
+			absent.Spans = append(absent.Spans, Span{of.First, span.First - 1})
+		}
+		if span.Last >= of.Last {
+			return absent
+		}
+		of.First = max(of.First, span.Last+1)
+	}
+	if of.First <= of.Last {
+		absent.Spans = append(absent.Spans, of)
+	}
+	return absent
+}
+
 // ParseIDs reads the text of a set.
 func ParseIDs(text string) (IDs, error) {
 	if len(text) > maxIDsText {

@@ -250,3 +250,13 @@ func (l Loss) Explains(other Loss) bool {
 func (l Loss) OfBinlogs() bool {
 	return l.Reason == Purged || l.Reason == BinlogReset || l.Reason == OtherServer
 }
+
+// OfPublishedRows reports whether the doubt is about what Kafka has kept, and not about what the relay has read.
+func (l Loss) OfPublishedRows() bool {
+	return slices.Contains([]Reason{KafkaTruncated, KafkaCluster, KafkaMarker, Audit, Unaudited}, l.Reason)
+}
+
+// Covers reports whether l is other, or what has become of that by growing.
+func (l Loss) Covers(other Loss) bool {
+	return l.Reason == other.Reason && !l.From.After(other.From) && !l.EndedBefore(other.To)
+}

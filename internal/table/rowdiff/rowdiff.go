@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"errors"
 	"slices"
+	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
@@ -40,6 +41,9 @@ func (o *Options) Silences(table router.TableName, foldCase bool) bool {
 
 // Detector classifies updates. It and its watches belong to the goroutine that uses the router.
 type Detector struct {
+	// DeletedEarly, if set, is called now and then for a table in which someone deletes rows that may be unpublished.
+	DeletedEarly func(table string, at time.Time)
+
 	o      Options
 	routes *router.Router
 	report func(gtid.GTID, []updated.Finding)
@@ -56,7 +60,7 @@ func New(o Options, routes *router.Router, report func(gtid.GTID, []updated.Find
 // Watch implements binlog.Options.WatchUpdates.
 func (d *Detector) Watch() binlog.UpdateWatch { return &watch{d: d} }
 
-// tableOf returns nil for a table whose updates are ignored, or whose columns do not fit the rules.
+// tableOf returns nil for a table whose columns do not fit the rules.
 func (d *Detector) tableOf(t *event.Table) *table {
 	known, ok := d.tables[t]
 	if ok {
@@ -67,9 +71,10 @@ func (d *Detector) tableOf(t *event.Table) *table {
 	}
 	name := router.TableName{Schema: t.Schema, Name: t.Name}
 	binding, err := d.routes.Bind(t)
-	if err == nil && !d.o.Silences(name, t.FoldCase) {
+	if err == nil {
 		policy, _ := d.o.Rules.PolicyOf(binlog.TableName(name), t.FoldCase)
 		known = newTable(t, binding, policy)
+		known.silent = d.o.Silences(name, t.FoldCase)
 	}
 	d.tables[t] = known
 	return known

@@ -5,10 +5,13 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"time"
 
+	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
 )
 
@@ -58,6 +61,41 @@ func TestOnlyRowsOfRulesThatWarnAreNamed(t *testing.T) {
 	w.Commit(gtid.GTID{})
 	if len(found) != 1 || found[0].ID != "1" || found[0].Reason != updated.PendingAgain {
 		t.Errorf("found %+v", found)
+	}
+}
+
+func TestWhichDeletionsAreEarly(t *testing.T) {
+	row := func(id byte, status string) []event.Cell {
+		return []event.Cell{
+			{Raw: []byte{id}, State: event.CellValue}, {State: event.CellNull}, {Raw: []byte(status), State: event.CellValue},
+		}
+	}
+	for name, c := range map[string]struct {
+		action            mark.Action
+		inserted, deleted []event.Cell
+		early             bool
+	}{
+		"a pending row":                   {action: mark.Mark, deleted: row(1, "PENDING"), early: true},
+		"a row of a rule without warning": {action: mark.Mark, deleted: row(2, "PENDING"), early: true},
+		"a row that the rules ignore":     {action: mark.Mark, deleted: row(3, "PENDING")},
+		"a published row":                 {action: mark.Mark, deleted: row(1, "PUBLISHED")},
+		"the relay's own deletion":        {action: mark.Delete, deleted: row(1, "PENDING")},
+		"a row of the same transaction":   {inserted: row(1, "PENDING"), deleted: row(1, "PENDING"), early: true},
+		"an older row beside a new one":   {inserted: row(2, "PENDING"), deleted: row(1, "PENDING")},
+	} {
+		d, early := newDetector(t, nil), false
+		d.o.Rules = mark.Rules{{Table: binlog.TableName{Schema: "a", Name: "o"}, Policy: mark.Policy{Action: c.action}}}
+		d.DeletedEarly = func(string, time.Time) { early = true }
+		w, inserts := d.Watch().(*watch), c.inserted != nil
+		w.At(time.Now())
+		if w.WantsDeletes(withStatus, inserts) {
+			w.Delete(withStatus, c.deleted, inserts)
+		}
+		w.Compare(func(yield func(*binlog.Row) bool) { yield(&binlog.Row{Table: withStatus, Cells: c.inserted}) })
+		w.Commit(gtid.GTID{})
+		if early != c.early || early && w.WantsDeletes(withStatus, inserts) {
+			t.Errorf("%s: early is %t, or further deletions are still decoded", name, early)
+		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"slices"
+	"time"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
@@ -21,6 +22,10 @@ type table struct {
 	key     []int // the primary key, or else the column id; may be empty
 	id      int   // the column id if it is part of key, or -1
 
+	silent       bool      // its rules ignore updates
+	deletedEarly time.Time // of the last report
+
+	marksRows   bool  // the action is mark
 	marked      bool  // the relay marks or deletes its rows
 	status      int   // the column, or -1
 	publishedAt int   // the column if it stands in for a status, or -1
@@ -33,7 +38,7 @@ type table struct {
 func newTable(source *event.Table, binding *router.Binding, policy mark.Policy) *table {
 	t := &table{
 		Table: source, name: router.TableName{Schema: source.Schema, Name: source.Name}.String(), binding: binding,
-		marked: policy.Action != mark.None, id: -1, status: -1, publishedAt: -1,
+		marksRows: policy.Action == mark.Mark, marked: policy.Action != mark.None, id: -1, status: -1, publishedAt: -1,
 	}
 	for i := range t.Columns {
 		if t.Columns[i].PrimaryKey {

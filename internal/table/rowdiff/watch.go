@@ -31,6 +31,8 @@ type watch struct {
 	byIdentity map[string]*change
 	size       int
 	identity   []byte
+
+	deletions []deletion // at most one for each table
 }
 
 // change is what a transaction has done to a row that it may have inserted.
@@ -42,7 +44,7 @@ type change struct {
 
 func (w *watch) Add(source *event.Table, before, after []event.Cell, inserts bool) (full bool) {
 	t := w.d.tableOf(source)
-	if t == nil {
+	if t == nil || t.silent {
 		return false
 	}
 	if t.changesKey(before, after) && !w.onlyMoves(t, before, after) {
@@ -104,7 +106,7 @@ func complete(after, before []event.Cell) []event.Cell {
 }
 
 func (w *watch) Compare(inserted iter.Seq[*binlog.Row]) {
-	if len(w.changes) == 0 {
+	if len(w.changes) == 0 && !w.awaitsInserts() {
 		return
 	}
 	for row := range inserted {
@@ -113,7 +115,7 @@ func (w *watch) Compare(inserted iter.Seq[*binlog.Row]) {
 	for _, c := range w.changes {
 		w.note(c.ifOlder)
 	}
-	*w = watch{d: w.d, found: w.found, now: w.now}
+	*w = watch{d: w.d, found: w.found, now: w.now, deletions: w.deletions}
 }
 
 func (w *watch) compareRow(row *binlog.Row) {
@@ -122,6 +124,7 @@ func (w *watch) compareRow(row *binlog.Row) {
 		return
 	}
 	w.identity = t.appendIdentity(w.identity[:0], row.Cells)
+	w.noteInserted(w.identity)
 	c := w.byIdentity[string(w.identity)]
 	if c == nil || len(c.cells) != len(row.Cells) {
 		return
@@ -161,6 +164,7 @@ func (w *watch) note(f *updated.Finding) {
 }
 
 func (w *watch) Commit(id gtid.GTID) {
+	w.reportDeletions()
 	if len(w.found) > 0 {
 		w.d.report(id, w.found)
 	}
