@@ -13,6 +13,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
@@ -29,6 +30,8 @@ type undone struct {
 	c      *checkpoint.Checkpoint
 	// writers generated the checkpoint's last transactions. Records of other servers may be another source's.
 	writers map[gtid.UUID]bool
+	// reused is set if the server may have given the GTIDs of undone transactions to new ones.
+	reused bool
 
 	positions    map[string]bool
 	transactions gtid.Set
@@ -48,6 +51,34 @@ func newUndone(s *binlog.Server, c *checkpoint.Checkpoint) *undone {
 	return u
 }
 
+// afterSkip returns u for a checkpoint from which an operator has just removed the transactions that the server lacks.
+func (u *undone) afterSkip() *undone {
+	u.reused = true
+	if uuid, err := gtid.ParseUUID(u.c.SourceUUID); err == nil {
+		u.writers[uuid] = true
+	}
+	return u
+}
+
+// continuesAfterRestore reports whether c has got such a skip since it was stored. A binlog that has only been reset
+// does not count, because the tables still have what it had.
+func continuesAfterRestore(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoint) (restored bool) {
+	i := slices.IndexFunc(c.Losses, func(l loss.Loss) bool { return l.Reason == loss.BinlogReset && l.To.After(c.Time) })
+	if i < 0 || c.Last != nil {
+		return false
+	}
+	_ = onSource(ctx, cfg, func(conn *binlog.Conn, l binlog.Login) error {
+		s, err := conn.Server(l.At())
+		if err != nil {
+			return err
+		}
+		begin, err := conn.OldestBinlogTime(ctx, s)
+		restored = err == nil && (!s.Purged.IsEmpty() || begin.Before(c.Losses[i].From))
+		return err
+	})
+	return restored
+}
+
 func (u *undone) add(r lastRecord) {
 	if !u.writers[r.gtid.UUID] {
 		return
@@ -55,7 +86,7 @@ func (u *undone) add(r lastRecord) {
 	if id, err := strconv.ParseUint(r.id, 10, 63); err == nil {
 		u.highestID = max(u.highestID, id)
 	}
-	if u.server.Executed.Contains(r.gtid) || u.c.GTIDSet.Contains(r.gtid) || u.positions[r.position] {
+	if !u.reused && u.server.Executed.Contains(r.gtid) || u.c.GTIDSet.Contains(r.gtid) || u.positions[r.position] {
 		return
 	}
 	u.positions[r.position] = true
@@ -68,11 +99,9 @@ func (u *undone) add(r lastRecord) {
 	}
 }
 
-// restoredServer returns the problem of a server that lacks events which Kafka has and c does not cover, or nil.
-func restoredServer(
-	ctx context.Context, cfg *config.Config, s *binlog.Server, c *checkpoint.Checkpoint,
-) *problem.Problem {
-	u := newUndone(s, c)
+// restoredServer returns the problem of a server that lacks events which Kafka has and the checkpoint does not
+// cover, or nil.
+func restoredServer(ctx context.Context, cfg *config.Config, u *undone) *problem.Problem {
 	glance := readLastRecords(ctx, cfg, glanceDepth, u.add)
 	if len(u.positions) == 0 {
 		return nil
@@ -90,7 +119,7 @@ func restoredServer(
 		newest = gtid.GTID{UUID: r.UUID, Tag: r.Tag, Number: r.Last}.String()
 	}
 	what := fmt.Sprintf("the server at %s was restored, or promoted without its last transactions: it lacks %s that "+
-		"Kafka has in %s, through transaction %s", s.Address, events, firstFew(u.topics), newest)
+		"Kafka has in %s, through transaction %s", u.server.Address, events, firstFew(u.topics), newest)
 	var steps problem.Steps
 	if u.highestID > 0 {
 		what += fmt.Sprintf("; the next safe id is %d", u.highestID+1)
@@ -113,9 +142,33 @@ func raiseIDs(cfg *config.Config, next uint64) problem.Step {
 	const why = "consumers that deduplicate drop new events with a reused id, so "
 	if names := namesOf(cfg); len(slices.Compact(names)) == 1 {
 		if table, err := router.ParseTableName(names[0]); err == nil && !table.IsPattern() {
-			return problem.Run(problem.Fix, why+"run",
-				fmt.Sprintf("ALTER TABLE %s AUTO_INCREMENT = %d;", sqlname.QuoteTable(table), next))
+			return problem.Run(problem.Fix, why+"raise the table's counter, unless it is higher already, with",
+				raiseCounter(table, next))
 		}
 	}
-	return problem.Do(fmt.Sprintf("%sraise AUTO_INCREMENT of each outbox table to at least %d", why, next))
+	return problem.Do(fmt.Sprintf("%sraise AUTO_INCREMENT to %d in each outbox table where it is lower, and in no other",
+		why, next))
+}
+
+// raiseCounter returns SQL that never lowers a counter. A plain ALTER would, down to the highest row that is left, if
+// the application has passed next since this was printed. The lock keeps it from passing next in between.
+func raiseCounter(table router.TableName, next uint64) string {
+	name := sqlname.QuoteTable(table)
+	return strings.Join([]string{
+		"/*!80003 SET SESSION information_schema_stats_expiry = 0 */;",
+		fmt.Sprintf("LOCK TABLES %s WRITE;", name),
+		fmt.Sprintf("SET @raise = (SELECT IF(MAX(AUTO_INCREMENT) < %d, %s, 'DO 0') FROM information_schema.TABLES "+
+			"WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s);", next,
+			readableLiteral(fmt.Sprintf("ALTER TABLE %s AUTO_INCREMENT = %d", name, next)),
+			readableLiteral(table.Schema), readableLiteral(table.Name)),
+		"PREPARE raise_counter FROM @raise; EXECUTE raise_counter; UNLOCK TABLES;",
+	}, " ")
+}
+
+// readableLiteral returns an SQL string. It is in hexadecimal if its meaning could depend on the session.
+func readableLiteral(text string) string {
+	if strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' || r == '\'' || r == '\\' }) {
+		return sqlname.Literal(text)
+	}
+	return "'" + text + "'"
 }

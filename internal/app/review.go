@@ -56,10 +56,14 @@ func (f RunOptions) review(
 		return nil // shards may share a topic, a domain and a server id
 	case first:
 		return lostCheckpoint(ctx, cfg, server, c.GTIDSet)
-	case server.ReadOnly || server.UUID.String() == c.SourceUUID:
+	case server.ReadOnly:
+		return nil
+	case continuesAfterRestore(ctx, cfg, c):
+		return restoredServer(ctx, cfg, newUndone(server, c).afterSkip())
+	case server.UUID.String() == c.SourceUUID:
 		return nil
 	}
-	return restoredServer(ctx, cfg, server, c)
+	return restoredServer(ctx, cfg, newUndone(server, c))
 }
 
 // lostCheckpoint returns the problem of a first start at a position after which Kafka has rows already, or nil.
