@@ -50,6 +50,8 @@ type HaltStatus struct {
 	Position     string    `json:"position,omitempty"` // the argument of Relay.Skip, if the halt can be skipped
 	Command      string    `json:"command,omitempty"`  // the command that ends the halt
 	Effect       string    `json:"effect,omitempty"`   // what Command does
+	// Loss is the reason of the possible loss that Command records, or empty.
+	Loss string `json:"possible_loss,omitempty"`
 }
 
 func isHalt(err error) bool { return errors.As(err, new(*HaltError)) }
@@ -147,6 +149,7 @@ func (h *HaltError) cause() problem.Problem {
 		}
 		if unread := h.unread(); unread != nil {
 			found.Rows = problem.Rows{From: unread.From, To: unread.To}
+			found.Restored = unread.Reason == loss.BinlogReset
 			found.ID = unread.ExpectedID() // of the possible loss that a skip makes of this halt
 		}
 		if len(found.Steps) == 0 && source.Reason == binlog.ReasonPoll {
@@ -208,6 +211,9 @@ func (h *HaltError) status() HaltStatus {
 	s := HaltStatus{
 		Reason: h.Reason(), Message: found.What, Remedy: found.Steps.Line(), Retrying: h.retrying,
 		Position: plan.position, Command: h.command, Effect: plan.effect,
+	}
+	if plan.unread != nil && plan.position != "" {
+		s.Loss = string(plan.unread.Reason)
 	}
 	var (
 		source  *binlog.SourceError

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -16,6 +17,8 @@ type findings struct {
 	// onlyCopy is the result of Relay.onlyCopy, taken once so that all parts of the Status agree.
 	onlyCopy error
 	problems []problem.Problem
+	// earlyDeletes are those of the stored checkpoint.
+	earlyDeletes loss.EarlyDeletes
 
 	// What a stall means for the other topics, and the steps that would give them room.
 	stallEffect string
@@ -87,6 +90,9 @@ func (f *findings) finish(st *Status) {
 	st.Problems = problem.List(st.Name, f.problems)
 	for i, p := range st.Problems {
 		st.Problems[i] = p.WithFix(f.o.advice)
+		if !f.earlyDeletes.In(p.Rows.Table, p.Rows.From) {
+			st.Problems[i] = st.Problems[i].WithAnswer(f.o.advice)
+		}
 	}
 	if st.Stall != nil {
 		f.explainStall(st.Stall, st.Problems)

@@ -166,6 +166,9 @@ func (r *Relay) Status() Status {
 	}
 	r.describeLosses(&st, found)
 	st.Ready, st.Sink.Type = st.Reason == "", r.o.SinkType
+	if c := r.history.last.Load(); c != nil {
+		found.earlyDeletes = c.EarlyDeletes
+	}
 	found.finish(&st)
 	return st
 }

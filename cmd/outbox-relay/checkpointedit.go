@@ -431,7 +431,13 @@ func stdinIsTerminal() bool {
 
 // confirm asks on standard input. Anything but "y" or "yes" declines, as does the end of ctx.
 func confirm(ctx context.Context, prompt io.Writer) bool {
-	fmt.Fprint(prompt, "Continue? [y/N] ")
+	answer := ask(ctx, prompt, "Continue? [y/N] ")
+	return answer == "y" || answer == "yes"
+}
+
+// ask returns the answer from standard input in lower case, or "" at the end of ctx.
+func ask(ctx context.Context, prompt io.Writer, question string) string {
+	fmt.Fprint(prompt, question)
 	reply := make(chan string, 1)
 	go func() { // ends with the line or with the process
 		line, _ := bufio.NewReader(os.Stdin).ReadString('\n')
@@ -439,8 +445,8 @@ func confirm(ctx context.Context, prompt io.Writer) bool {
 	}()
 	select {
 	case <-ctx.Done():
-		return false
+		return ""
 	case line := <-reply:
-		return line == "y" || line == "yes"
+		return line
 	}
 }

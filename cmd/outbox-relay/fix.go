@@ -37,7 +37,9 @@ rows of their keys. It is safe to interrupt and to repeat. Only one fix runs at 
 
 Rows that were left out on purpose, and rows that Kafka has with other values, are published only if you give the ID.
 A copied or restored server and a lost checkpoint need the ID too.
-Only --give-up abandons rows, or closes a problem whose rows cannot all be checked.
+
+Where only a deletion could hide a row, as after a purge of the binlog, it names the gaps in the ids and asks whether
+anything deletes such rows. A script answers with --nothing-deleted. Only --give-up abandons rows.
 
 It changes no configuration, schema, ACL or topic, and prints such a step instead. Run it beside the active relay
 (http.address).
@@ -45,7 +47,7 @@ It changes no configuration, schema, ACL or topic, and prints such a step instea
 Exit codes: 0 closed, 1 failed or refused, 7 a problem is still open, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay fix
   outbox-relay fix 9f2c41d7 --dry-run
-  outbox-relay fix 9f2c41d7 --give-up`,
+  outbox-relay fix 9f2c41d7 --yes --nothing-deleted`,
 		Args: func(c *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return nil
@@ -57,13 +59,18 @@ Exit codes: 0 closed, 1 failed or refused, 7 a problem is still open, 64 usage, 
 			if f.request.GiveUp && f.request.ID == "" {
 				return usageError{errors.New("--give-up needs the ID of one problem")}
 			}
+			if f.request.NothingDeleted && f.request.ID == "" {
+				return usageError{errors.New("--nothing-deleted needs the ID of one problem")}
+			}
 			return f.run()
 		},
 	}
-	c.Flags().BoolVar(&f.yes, "yes", false, "do not ask; this never gives up rows")
+	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "accept the plans; this neither gives up rows nor answers a question")
 	c.Flags().BoolVar(&f.request.DryRun, "dry-run", false, "show the plans and change nothing")
 	c.Flags().BoolVar(&f.asJSON, "json", false, "print one JSON object per problem")
 	c.Flags().BoolVar(&f.request.GiveUp, "give-up", false, "close the problem even if rows are gone or cannot be checked")
+	c.Flags().BoolVar(&f.request.NothingDeleted, "nothing-deleted", false,
+		"answer that no row in doubt was deleted, so that gaps in the ids are rollbacks")
 	sourceFlag(c, &f.source, "by default all, one after the other")
 	return c
 }
@@ -114,7 +121,13 @@ func (f *fixing) jobOf(whole, cfg *config.Config) *fix.Job {
 	}
 }
 
-func (f *fixing) Say(text string) { printEscaped(f.text, text) }
+func (f *fixing) Say(text string) { printEscaped(f.text, shortLines(text)...) }
+
+func (f *fixing) ShowProblem(p problem.Problem) {
+	var b strings.Builder
+	printMessage(labelled(&b, 0, 12), p.ID, p.What)
+	fmt.Fprint(f.text, b.String())
+}
 
 func (f *fixing) ShowSteps(steps problem.Steps) {
 	var b strings.Builder
@@ -129,6 +142,15 @@ func (f *fixing) Agrees(ctx context.Context) (bool, error) {
 		return false, usageError{errors.New("nothing was changed, because there is no terminal to ask on; add --yes")}
 	}
 	return f.yes || confirm(ctx, f.err), nil
+}
+
+func (f *fixing) Denies(ctx context.Context, note, question string) bool {
+	if f.yes || !stdinIsTerminal() {
+		return false
+	}
+	printEscaped(f.err, shortLines(note)...)
+	answer := ask(ctx, f.err, question+" [Y/n] ")
+	return answer == "n" || answer == "no"
 }
 
 func (f *fixing) ShowProgress(doing string) (done func()) {

@@ -227,7 +227,7 @@ func (v *verification) settle(ctx context.Context, source *app.History, r *verif
 	if n > 0 && !v.asJSON {
 		fmt.Fprintf(v.out, "delivered rows marked as published: %d\n", n)
 	}
-	fix.SettleSkipped(ctx, v.relayOf(source), source.FixSource(v.sources))
+	fix.SettleListed(ctx, v.relayOf(source), source.FixSource(v.sources))
 	fix.Recount(ctx, v.relayOf(source), problem.RowsPending)
 	if published != nil && r.Incomplete && r.Counts[verify.Unknown] == 0 && len(r.Doubts) == 0 {
 		v.onlyDeleted = true

@@ -3,7 +3,11 @@ package app
 import (
 	"context"
 	"fmt"
+	"slices"
+	"time"
 
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/command/fix"
@@ -11,7 +15,8 @@ import (
 	"outbox-relay/internal/command/redrive"
 	"outbox-relay/internal/command/replay"
 	"outbox-relay/internal/command/verify"
-	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/table/poll"
 	"outbox-relay/router"
 )
 
@@ -67,36 +72,55 @@ func (c comparison) Close() {
 }
 
 // PublishUpdated implements fix.Source.
-func (s *FixSource) PublishUpdated(ctx context.Context, table router.TableName) (int64, updated.List, error) {
+func (s *FixSource) PublishUpdated(ctx context.Context, table router.TableName) (int64, bool, error) {
 	h, err := OpenHistory(ctx, s.Config, s.Progress)
 	if err != nil {
-		return 0, nil, err
+		return 0, false, err
 	}
 	defer h.Close()
 	replayer, err := h.Replayer("")
 	if err != nil {
-		return 0, nil, err
+		return 0, false, err
 	}
 	q := replay.Request{Selection: outboxread.Selection{Table: table}, FromTable: true}
 	rows, err := h.UpdatedRows(ctx, q.Selection)
 	if err != nil {
-		return 0, nil, err
+		return 0, false, err
 	}
 	q.Named, replayer.Publishing = rows.Named(), rows.Add
 	if _, err := replayer.Plan(ctx, q); err != nil { // such as a missing topic, for which Run would wait
-		return 0, nil, err
+		return 0, false, err
 	}
 	result, err := replayer.Run(ctx, q)
 	if err != nil {
-		return result.Published, nil, err
+		return result.Published, false, err
 	}
 	if err := rows.Finish(ctx); err != nil {
-		return result.Published, nil, fmt.Errorf("cannot mark or delete the published rows: %w", err)
+		return result.Published, false, fmt.Errorf("cannot mark or delete the published rows: %w", err)
 	}
-	if result.Poison > 0 || result.Incomplete { // the notices must stay
-		return result.Published, nil, nil
+	return result.Published, result.Poison == 0 && !result.Incomplete, nil
+}
+
+// PassedPending implements fix.Source.
+func (s *FixSource) PassedPending(ctx context.Context, stays time.Duration) (names []string, _ error) {
+	marks := func(r mark.Rule) bool { return r.Policy.Action == mark.Mark }
+	if s.Config.Source.Polls() || !slices.ContainsFunc(MarkRules(s.Config), marks) {
+		return nil, nil
 	}
-	return result.Published, rows.Notices, nil
+	tables, err := poll.FindPassed(ctx, pollOptions(s.Config, nil), stays)
+	for _, table := range tables {
+		names = append(names, router.TableName(table).String())
+	}
+	return names, err
+}
+
+// Executed implements fix.Source.
+func (s *FixSource) Executed(ctx context.Context) (executed *gtid.Set, err error) {
+	err = onSource(ctx, s.Config, func(c *binlog.Conn, _ binlog.Login) (err error) {
+		executed, err = c.Executed(ctx, readTimeout)
+		return err
+	})
+	return executed, err
 }
 
 // DeadLetterTopics implements fix.Source.

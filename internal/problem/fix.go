@@ -3,6 +3,7 @@ package problem
 import (
 	"slices"
 
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -21,8 +22,10 @@ var fixTexts = map[Code]string{
 // Restart is the step after a change that the relay does not notice.
 var Restart = Do("then restart").Restarting()
 
-// topicReasons are the reasons of the poison rows that a change of their topic can make publishable.
-var topicReasons = []string{"too_large", "invalid_timestamp", "invalid_partition", "refused"}
+// TopicCanHelp reports whether a change of its topic can make a row with that poison reason publishable.
+func TopicCanHelp(reason string) bool {
+	return slices.Contains([]string{"too_large", "invalid_timestamp", "invalid_partition", "refused"}, reason)
+}
 
 // WithFix returns p, which must have its id, with the fix command among its steps if that can end it. complete adds
 // the flags of the run.
@@ -33,10 +36,10 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 	case p.Code == PoisonRow && skips:
 		step := Run(GiveUp, "or, to drop it and close this, run", complete(command+" --give-up")).Restarting()
 		p.Steps = append(slices.Clip(p.Steps), step)
-		if slices.Contains(topicReasons, p.Reason) {
+		if TopicCanHelp(p.Reason) {
 			p.Steps = slices.DeleteFunc(p.Steps, func(s Step) bool { return s == Restart })
 			p.Steps = p.Steps.beforeGivingUp(
-				Run(Fix, "after a change of the topic, try the row again with", complete(command)).Restarting())
+				Run(Fix, "after a change of the topic or of the row, try again with", complete(command)).Restarting())
 		} else if len(p.Rows.FirstIDs) > 0 {
 			p.Steps = p.Steps.beforeGivingUp(
 				Run(Fix, "or correct the row in its table, and run", complete(command)).Restarting())
@@ -44,6 +47,9 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 	case p.Code == ServerCopied && skips:
 		p.Steps = p.Steps.beforeGivingUp(Run(Publish,
 			"if it replaces the original, continue and publish the rows from their tables with", complete(command)).Restarting())
+	case p.Restored && skips: // the other steps are for a relay that has exited
+		p.Steps = Steps{p.Steps[0], Run(Publish, "otherwise continue on this server, publish the rows that Kafka lacks "+
+			"and learn the next safe id with", complete(command)).Restarting(), p.Steps[len(p.Steps)-1]}
 	case p.Code == DeadLetters && len(p.Steps) > 0 && p.Steps[0].Kind == Fix: // that removes a cause
 		step := Run(Fix, "remove any other causes, and then run", complete(command))
 		p.Steps = slices.Insert(slices.Clone(p.Steps), 1, step)
@@ -53,6 +59,23 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 		step.Restarts = p.Code == BinlogPurged
 		p.Steps = slices.Concat(Steps{step}, p.Steps)
 	}
+	return p
+}
+
+// unreadReasons are those of the possible losses whose rows the relay could not read.
+var unreadReasons = []loss.Reason{loss.Purged, loss.BinlogReset, loss.OtherServer, loss.Unlogged}
+
+// WithAnswer returns the result of WithFix with the step that answers the question of fix, if fix may have to ask
+// whether unpublished rows are deleted.
+func (p Problem) WithAnswer(complete func(command string) string) Problem {
+	halted := p.Code == BinlogPurged && p.Steps.Has(GiveUp)
+	if !halted && (p.Code != PossibleLoss || !slices.Contains(unreadReasons, loss.Reason(p.Reason))) {
+		return p
+	}
+	step := Run(Fix, "if nothing deletes rows before they are published, gaps in the ids are rollbacks; then run instead",
+		complete("outbox-relay fix "+quote.Shell(p.ID)+" --nothing-deleted"))
+	step.Restarts = halted
+	p.Steps = slices.Insert(slices.Clone(p.Steps), 1, step)
 	return p
 }
 

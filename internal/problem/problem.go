@@ -39,6 +39,8 @@ type Problem struct {
 	Latent bool `json:"-"`
 	// Locked is set if the cause is [ErrLocked].
 	Locked bool `json:"-"`
+	// Restored is set for a halt at a server whose history was restored or reset.
+	Restored bool `json:"-"`
 }
 
 // Rows are the rows that Kafka lacks, or may lack, because of a problem: a count and the first ids, or a period.

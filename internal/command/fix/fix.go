@@ -13,6 +13,8 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/report"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/updated"
 	"outbox-relay/relay"
 )
 
@@ -48,6 +50,8 @@ type Request struct {
 	ID     string
 	DryRun bool
 	GiveUp bool
+	// NothingDeleted answers the question whether the rows in doubt can have been deleted. It needs an ID.
+	NothingDeleted bool
 }
 
 // Job is a Request for one source.
@@ -60,6 +64,8 @@ type Job struct {
 	Operator Operator
 	// Complete adds the flags of the run to a printed command.
 	Complete func(command string) string
+
+	unlisted bool // the selected problems are not on the relay's list
 }
 
 // Outcome sums up a Job.
@@ -77,9 +83,15 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 	if j.ID == "" && st.Role != relay.RoleActive && st.Halt == nil && st.Ready {
 		return o, fmt.Errorf("this instance of %s is a standby; run fix on the active one", j.Config.Name)
 	}
-	selected := slices.DeleteFunc(slices.Clone(report.List(st)), func(p problem.Problem) bool {
-		return j.ID != "" && p.ID != j.ID
-	})
+	unwanted := func(p problem.Problem) bool { return j.ID != "" && p.ID != j.ID }
+	selected := slices.DeleteFunc(slices.Clone(report.List(st)), unwanted)
+	if len(selected) == 0 && st.Role == relay.RoleActive && st.Ready && st.Snapshot == nil {
+		if selected, err = j.unlistedPending(ctx); err != nil {
+			return o, err
+		}
+		selected = slices.DeleteFunc(selected, unwanted)
+		j.unlisted = true
+	}
 	o.Found = len(selected) > 0
 	work := func() (err error) {
 		o.Remains, err = j.fixEach(ctx, selected)
@@ -116,10 +128,17 @@ func (j *Job) fixEach(ctx context.Context, selected []problem.Problem) (remains 
 		if err != nil || ctx.Err() != nil {
 			return remains, errors.Join(append(errs, err, context.Cause(ctx))...)
 		}
-		if p, open := findProblem(now, func(p problem.Problem) bool { return p.ID == listed.ID }); open {
+		p, open := findAgain(now, listed)
+		if !open && j.unlisted {
+			p, open = listed, true
+		}
+		if open {
+			if j.GiveUp { // no more than the operator has seen
+				p.ID = listed.ID
+			}
 			in := &incident{Job: j, status: now, problem: p}
 			errs = append(errs, in.fix(ctx))
-			remains = remains || !in.result.Closed
+			remains = remains || in.remains()
 		}
 	}
 	return remains, errors.Join(errs...)
@@ -131,4 +150,24 @@ func findProblem(st *relay.Status, match func(problem.Problem) bool) (problem.Pr
 		return list[i], true
 	}
 	return problem.Problem{}, false
+}
+
+// findAgain returns a problem as the relay lists it now, with another id if it has gained rows.
+func findAgain(st *relay.Status, old problem.Problem) (problem.Problem, bool) {
+	if p, found := findProblem(st, func(p problem.Problem) bool { return p.ID == old.ID }); found {
+		return p, true
+	}
+	if old.Code == problem.PossibleLoss { // it may be listed under another
+		was := loss.Loss{Reason: loss.Reason(old.Reason), From: old.Rows.From, To: old.Rows.To}
+		for _, l := range st.PossibleLosses {
+			if l.Covers(was) {
+				return l.Problem(), true
+			}
+		}
+		return problem.Problem{}, false
+	}
+	return findProblem(st, func(p problem.Problem) bool {
+		unknown := old.Code == problem.AuditUnknown && old.Reason == ""
+		return p.Code == old.Code && p.Reason == old.Reason && (unknown || updated.SameNotice(p.ID, old.ID))
+	})
 }

@@ -17,8 +17,14 @@ type incident struct {
 	status  *relay.Status
 	problem problem.Problem
 	result  Result
-	// hasPoison is set once a repair has left rows that it cannot publish.
-	hasPoison bool
+	next    *sequel // may be nil
+}
+
+// sequel is a problem that has come to light through the work on another.
+type sequel struct {
+	problem problem.Problem
+	// why says why it stays open. It is empty for one that is only shown, because it holds nothing up.
+	why string
 }
 
 // Result is the JSON of fix, for one problem.
@@ -34,6 +40,8 @@ type Result struct {
 	Marked    int64         `json:"marked"`
 	Why       string        `json:"why,omitempty"` // it is still open
 	Steps     problem.Steps `json:"steps,omitempty"`
+	// NothingDeleted is set if closing it rests on the operator's word that no row was deleted.
+	NothingDeleted bool `json:"nothing_deleted,omitempty"`
 }
 
 // openError says why a problem stays open, and what the operator can do.
@@ -48,15 +56,67 @@ func staysOpen(why string, steps ...problem.Step) error { return &openError{why,
 
 var errDryRun = staysOpen("this is a dry run")
 
+// staleID is an error about a problem's id. The problem may have grown, and so have got another.
+type staleID struct{ error }
+
+func (e staleID) Unwrap() error { return e.error }
+
+// maxRounds bounds how often fix follows a problem that keeps growing.
+const maxRounds = 5
+
 func (in *incident) fix(ctx context.Context) error {
-	in.say("%s  %s", in.problem.ID, in.problem.What)
-	err := in.needsOperator()
-	if fix := fixers[in.problem.Code]; fix != nil {
-		err = fix(in, ctx)
-	}
+	in.Operator.ShowProblem(in.problem)
+	err := in.work(ctx)
 	if err == nil { // rows that it has marked may have been listed under it
 		Recount(ctx, in.Relay, problem.RowsPending)
 	}
+	err = in.report(err)
+	if in.next == nil {
+		return err
+	}
+	in.Operator.ShowProblem(in.next.problem)
+	if in.next.why == "" {
+		in.Operator.ShowSteps(in.next.problem.Steps)
+		return err
+	}
+	next := &incident{Job: in.Job, problem: in.next.problem}
+	return errors.Join(err, next.report(staysOpen(in.next.why, next.problem.Steps...)))
+}
+
+// remains reports whether the operator has more to do.
+func (in *incident) remains() bool { return !in.result.Closed || in.next != nil && in.next.why != "" }
+
+// work calls the problem's fixer, and again if the problem has gained rows meanwhile.
+func (in *incident) work(ctx context.Context) error {
+	for round := 1; ; round++ {
+		fix := fixers[in.problem.Code]
+		if fix == nil {
+			return in.needsOperator()
+		}
+		err := fix(in, ctx)
+		if !errors.As(err, new(staleID)) || in.refresh(ctx) != nil {
+			return err
+		}
+		grown, listed := findAgain(in.status, in.problem)
+		switch {
+		case !listed && in.status.Role == relay.RoleActive: // the audit's repair, or someone else, has closed it
+			return nil
+		case !listed || grown.ID == in.problem.ID:
+			return err
+		}
+		in.say("%s has gained rows, and is now %s.", in.problem.ID, grown.ID)
+		in.problem = grown
+		switch {
+		case in.GiveUp:
+			return staysOpen("nothing was given up, because you have not seen those rows", grown.Steps...)
+		case round == maxRounds:
+			return staysOpen("it keeps gaining rows", in.step(problem.Fix, "remove their cause, and run", ""))
+		}
+	}
+}
+
+// report prints the outcome, and returns err unless that only says why the problem stays open.
+func (in *incident) report(err error) error {
 	r := &in.result
 	r.Source, r.ID, r.Code, r.Closed, r.DryRun = in.Config.Name, in.problem.ID, in.problem.Code, err == nil, in.DryRun
 	if open, ok := errors.AsType[*openError](err); ok {
@@ -134,25 +194,8 @@ func (in *incident) fixNotice(ctx context.Context) error {
 
 // dismiss closes the problem, or a part of it.
 func (in *incident) dismiss(ctx context.Context, id string) error {
-	return in.Relay.Dismiss(ctx, id)
-}
-
-// conclude closes the problem unless there is a doubt, which only --give-up overrides.
-func (in *incident) conclude(ctx context.Context, doubt string) error {
-	var err error
-	switch {
-	case doubt != "" && !in.GiveUp && in.hasPoison:
-		return staysOpen(doubt, in.correctStep(), in.giveUpStep("to do without the rows, run"))
-	case doubt != "" && !in.GiveUp:
-		return staysOpen(doubt, in.giveUpStep("to accept that, run"))
-	case doubt != "":
-		err = in.agree(ctx, "give up and close the problem (%s)", doubt)
-	case len(in.result.Plan) == 0:
-		err = in.agree(ctx, "close the problem, since Kafka has its rows")
+	if err := in.Relay.Dismiss(ctx, id); err != nil {
+		return staleID{err}
 	}
-	if err == nil {
-		err = in.dismiss(ctx, in.problem.ID)
-	}
-	in.result.GaveUp = err == nil && doubt != ""
-	return err
+	return nil
 }

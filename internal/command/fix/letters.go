@@ -21,12 +21,23 @@ const maxLookedUp = 300
 type pendingLetters struct {
 	publishable, unpublishable int
 	first                      []redrive.Entry // at most maxLookedUp
+	// latest has, for each row of first, the last dead letter in any state with its id.
+	latest map[rowID]redrive.Entry
+	// unsure are those of first that have no complete record, and that only an id connects with a delivered row.
+	unsure []redrive.Entry
+	reused bool // the id of one of first is another row's now
 }
 
 func (p pendingLetters) count() int { return p.publishable + p.unpublishable }
 
 func listPending(ctx context.Context, q DeadLetters) (p pendingLetters, err error) {
+	p.latest = map[rowID]redrive.Entry{}
 	err = q.List(ctx, func(e *redrive.Entry) error {
+		id := rowID{e.Table, e.ID}
+		last, followed := p.latest[id]
+		if followed && !e.Time.Before(last.Time) || !followed && e.State == redrive.Pending && len(p.first) < maxLookedUp {
+			p.latest[id] = *e
+		}
 		switch {
 		case e.State != redrive.Pending:
 			return nil
@@ -88,9 +99,9 @@ func (in *incident) fixLettersOf(ctx context.Context, topic string) error {
 	if pending, err = in.publishBeforeParked(ctx, q, pending); err != nil {
 		return err
 	}
-	var doubt string
+	var why string
 	if pending.publishable > 0 {
-		if doubt, err = in.redrive(ctx, q, pending); err != nil {
+		if why, err = in.redrive(ctx, q, pending); err != nil {
 			return err
 		}
 		if pending, err = listPending(ctx, q); err != nil {
@@ -99,7 +110,7 @@ func (in *incident) fixLettersOf(ctx context.Context, topic string) error {
 	}
 	for pending.count() > 0 {
 		before := pending.count()
-		if pending, err = in.endFirstLetters(ctx, q, pending, doubt); err != nil {
+		if pending, err = in.endFirstLetters(ctx, q, pending, why); err != nil {
 			return err
 		}
 		if pending.count() >= before {
@@ -132,21 +143,22 @@ func (in *incident) publishBeforeParked(
 	if len(rows) == 0 {
 		return pending, nil
 	}
-	doubt, err := in.repairLetters(ctx, rows)
+	why, err := in.repairLetters(ctx, rows)
 	if err != nil {
 		return pending, err
 	}
-	if left, err = in.discardDelivered(ctx, q); err != nil || doubt == "" || in.GiveUp {
+	if left, err = in.discardDelivered(ctx, q); err != nil || why == "" || in.GiveUp {
 		return left, err
 	}
-	return left, staysOpen(doubt+"; later rows of its key wait for it", in.letterSteps(true)...)
+	return left, staysOpen(why+"; later rows of its key wait for it", in.letterSteps(true)...)
 }
 
 // repairLetters publishes the rows of dead letters from their tables.
-func (in *incident) repairLetters(ctx context.Context, rows []loss.Rows) (doubt string, err error) {
+func (in *incident) repairLetters(ctx context.Context, rows []loss.Rows) (why string, err error) {
 	request := namedRequest(rows...)
 	request.PastDeadLetters = true
-	return in.repair(ctx, request)
+	found, err := in.repair(ctx, request)
+	return found.why, err
 }
 
 // letterSteps begins with those that the problem lists before fix. fromTable says that the rows are read again.
@@ -161,21 +173,27 @@ func (in *incident) letterSteps(fromTable bool) problem.Steps {
 }
 
 // endFirstLetters publishes the rows of pending.first from their tables, which alone have them whole, or gives them
-// up. It returns the dead letters that are left. doubt says why Kafka takes none of them, or is empty.
+// up. It returns the dead letters that are left. why says why Kafka takes none of them, or is empty.
 func (in *incident) endFirstLetters(
-	ctx context.Context, q DeadLetters, pending pendingLetters, doubt string,
+	ctx context.Context, q DeadLetters, pending pendingLetters, why string,
 ) (left pendingLetters, err error) {
-	fromTable := doubt == ""
+	fromTable := why == ""
 	if rows := rowsOf(pending.first); fromTable && len(rows) > 0 {
-		if doubt, err = in.repairLetters(ctx, rows); err != nil {
+		if why, err = in.repairLetters(ctx, rows); err != nil {
 			return pending, err
 		}
 		if left, err = in.discardDelivered(ctx, q); err != nil || left.count() < pending.count() {
 			return left, err
 		}
+		if len(left.unsure) > 0 && !in.GiveUp {
+			return in.discardUnsure(ctx, q, left)
+		}
+		if left.reused {
+			why = cmp.Or(why, "its dead letters have no complete record, and newer rows have taken their ids")
+		}
 	}
 	if !in.GiveUp {
-		return pending, staysOpen(cmp.Or(doubt, "its dead letters have no complete record, and their rows were not found"),
+		return pending, staysOpen(cmp.Or(why, "its dead letters have no complete record, and their rows were not found"),
 			in.letterSteps(fromTable)...)
 	}
 	if err := in.agree(ctx, "give up %s", quote.Count(len(pending.first), "dead letter")); err != nil {
@@ -188,8 +206,27 @@ func (in *incident) endFirstLetters(
 	return listPending(ctx, q)
 }
 
+// discardUnsure ends the dead letters of pending.unsure, if the operator says that no unpublished row was deleted.
+func (in *incident) discardUnsure(ctx context.Context, q DeadLetters, pending pendingLetters) (pendingLetters, error) {
+	var rows []verify.Finding
+	for _, e := range pending.unsure {
+		rows = append(rows, verify.Finding{Table: e.Table, ID: e.ID})
+	}
+	d, err := in.doubtOfReuse(ctx, rows)
+	if err == nil {
+		_, err = in.resolve(ctx, d, "end "+quote.Count(len(rows), "dead letter"))
+	}
+	if err == nil {
+		err = discardLetters(ctx, q, pending.unsure)
+	}
+	if err != nil {
+		return pending, err
+	}
+	return listPending(ctx, q)
+}
+
 // redrive returns why some dead letters cannot be published yet, or "".
-func (in *incident) redrive(ctx context.Context, q DeadLetters, pending pendingLetters) (doubt string, err error) {
+func (in *incident) redrive(ctx context.Context, q DeadLetters, pending pendingLetters) (why string, err error) {
 	err = in.agree(ctx, "publish %s, after newer rows of their keys", quote.Count(pending.publishable, "dead letter"))
 	if err != nil {
 		return "", err
@@ -197,8 +234,7 @@ func (in *incident) redrive(ctx context.Context, q DeadLetters, pending pendingL
 	done := in.Operator.ShowProgress("publishing dead letters")
 	result, err := q.Redrive(ctx, func(*redrive.Entry) {})
 	done()
-	in.result.Published += int64(result.Published)
-	in.say("Published %s.", quote.Count(result.Published, "dead letter"))
+	in.notePublished(int64(result.Published), "dead letter")
 	if result.Published > 0 && ctx.Err() == nil {
 		in.result.Marked += q.MarkRedriven(ctx)
 	}
@@ -228,23 +264,32 @@ func (in *incident) discardFirstDelivered(
 		return pending, nil
 	}
 	request := namedRequest(rows...)
-	request.List, request.Marks = verify.Statuses(), true
+	current := tableRows{}
+	request.List, request.Marks, request.Visit = verify.Statuses(), true, current.addRecord
 	r, err := in.compare(ctx, request)
 	if err != nil {
 		return pending, err
 	}
 	defer r.Close()
-	delivered := map[[2]string]bool{} // by table and id, which several rows may share
-	err = r.Each(ctx, func(f verify.Finding) error {
-		all, seen := delivered[[2]string{f.Table, f.ID}]
-		delivered[[2]string{f.Table, f.ID}] = (all || !seen) && f.Status == verify.Delivered
-		return nil
-	})
-	done := slices.DeleteFunc(slices.Clone(pending.first), func(e redrive.Entry) bool {
-		return !delivered[[2]string{e.Table, e.ID}]
-	})
-	if err != nil || len(done) == 0 {
+	if err := r.Each(ctx, current.addFinding); err != nil {
 		return pending, err
+	}
+	var done []redrive.Entry
+	for _, e := range pending.first {
+		switch id := (rowID{e.Table, e.ID}); current[id].deliveryOf(&e, new(pending.latest[id])) {
+		case delivered:
+			done = append(done, e)
+		case ofOtherRow:
+			pending.reused = true
+		case byIDAlone:
+			if e.Unpublishable != nil { // any other is published again
+				pending.unsure = append(pending.unsure, e)
+			}
+		case undelivered:
+		}
+	}
+	if len(done) == 0 {
+		return pending, nil
 	}
 	if len(in.result.Plan) == 0 {
 		if err := in.agree(ctx, "end %s whose rows Kafka has", quote.Count(len(done), "dead letter")); err != nil {

@@ -2,12 +2,13 @@ package fix
 
 import (
 	"context"
+	"time"
 
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/command/redrive"
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/updated"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -31,9 +32,13 @@ type Source interface {
 	Checkpoint(ctx context.Context) (*checkpoint.Checkpoint, error)
 	// Compare is verify.Verifier.Verify. The caller closes the result.
 	Compare(ctx context.Context, q verify.Request) (Comparison, error)
-	// PublishUpdated publishes the current values of a table's listed rows, and applies after_publish to them. It
-	// returns the notices that have listed them.
-	PublishUpdated(ctx context.Context, table router.TableName) (published int64, of updated.List, err error)
+	// PublishUpdated publishes the current values of a table's listed rows, and applies after_publish to them. whole
+	// is false if it has left some out.
+	PublishUpdated(ctx context.Context, table router.TableName) (published int64, whole bool, err error)
+	// PassedPending returns the tables with action: mark whose first pending row stays pending for some time.
+	PassedPending(ctx context.Context, stays time.Duration) ([]string, error)
+	// Executed returns the transactions that the server has committed.
+	Executed(ctx context.Context) (*gtid.Set, error)
 	// DeadLetterTopics returns the topics that may hold dead letters.
 	DeadLetterTopics(ctx context.Context) ([]string, error)
 	// OpenDeadLetters opens one of them. The caller closes the result.
@@ -45,8 +50,7 @@ type Comparison interface {
 	// Totals returns the report. Use only its fields.
 	Totals() *verify.Report
 	Each(ctx context.Context, visit func(verify.Finding) error) error
-	Corrected(table, id string) bool
-	SawAllRows(ctx context.Context) (bool, error)
+	Gaps(ctx context.Context) ([]verify.Gap, error)
 	CheckRepair() error
 	RepairKeys(ctx context.Context) (int, error)
 	Repair(ctx context.Context) (repaired int64, err error)
@@ -69,9 +73,12 @@ type DeadLetters interface {
 type Operator interface {
 	// Say shows one message, which may hold text from rows.
 	Say(text string)
+	ShowProblem(p problem.Problem)
 	ShowSteps(steps problem.Steps)
 	// Agrees asks whether the plan that was just shown may go ahead. It fails if nobody can be asked.
 	Agrees(ctx context.Context) (bool, error)
+	// Denies shows a note and asks a question. It is true only if a person answers no.
+	Denies(ctx context.Context, note, question string) bool
 	// ShowProgress shows the progress of the Source until done is called. doing may be empty.
 	ShowProgress(doing string) (done func())
 	// Report receives the outcome of each problem, with the error that has ended the work on it, if any.

@@ -2,10 +2,13 @@ package fix
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/support/updated"
 )
 
 // This file takes rows off the list of problems once a command has settled them. Its errors are not reported: the
@@ -24,17 +27,63 @@ func Recount(ctx context.Context, r Relay, code problem.Code) {
 	}
 }
 
-// SettleSkipped dismisses the lists of skipped rows that Kafka now has.
-func SettleSkipped(ctx context.Context, r Relay, s Source) {
+// SettleListed takes the skipped and the changed rows off their lists, as far as commands have published them.
+func SettleListed(ctx context.Context, r Relay, s Source) {
 	c, err := s.Checkpoint(ctx)
 	if err != nil {
 		return
 	}
-	for _, n := range c.Skipped {
-		if len(n.IDs) > 0 && dismissIfDelivered(ctx, r, s, n.ListedID(), namedRequest(n.Rows())) != nil {
+	for _, n := range slices.Concat(skippedRows.of(c), filledRows.of(c)) {
+		if settleNotice(ctx, r, s, &n) != nil {
 			return
 		}
 	}
+}
+
+// settleNotice is SettleListed for one table. It fails only if the rows cannot be compared.
+func settleNotice(ctx context.Context, r Relay, s Source, n *updated.Notice) error {
+	ids, err := publishedByCommand(ctx, s, n)
+	if len(ids) > 0 && len(ids) == len(n.IDs) {
+		_ = r.Dismiss(ctx, n.ListedID())
+		return nil
+	}
+	for _, id := range ids {
+		_ = r.Dismiss(ctx, n.RowID(id))
+	}
+	return err
+}
+
+// publishedByCommand returns the listed rows whose current values a repair or a replay has published.
+func publishedByCommand(ctx context.Context, s Source, n *updated.Notice) (ids []string, _ error) {
+	if len(n.IDs) == 0 {
+		return nil, nil
+	}
+	q := namedRequest(n.Rows())
+	q.List = verify.Statuses()
+	r, err := s.Compare(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	published := map[string]bool{} // by id, which several rows may share
+	var all int
+	err = r.Each(ctx, func(f verify.Finding) error {
+		id := loss.ID(f.ID)
+		earlier, seen := published[id]
+		published[id] = (earlier || !seen) && f.Status == verify.Delivered && !f.Relayed
+		if published[id] {
+			all++
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	// A finding spells a key of several columns otherwise than the list, so such rows end only together.
+	t := r.Totals()
+	whole := len(t.Doubts) == 0 && int64(all) == t.Rows
+	ids = slices.Sorted(maps.Keys(n.IDs))
+	return slices.DeleteFunc(ids, func(id string) bool { return !whole && !published[id] }), nil
 }
 
 // settleAudited dismisses the audit's possible losses whose rows Kafka now has.
@@ -44,22 +93,18 @@ func (j *Job) settleAudited(ctx context.Context) {
 		return
 	}
 	for _, l := range c.Losses {
-		if l.Reason == loss.Audit && dismissIfDelivered(ctx, j.Relay, j.Source, l.ID, verify.RequestOf(l)) != nil {
+		if l.Reason != loss.Audit {
+			continue
+		}
+		q := verify.RequestOf(l)
+		r, err := j.Source.Compare(ctx, q)
+		if err != nil {
 			return
 		}
+		r.Close()
+		t := r.Totals()
+		if (q.Named != nil || !t.Incomplete) && len(t.Doubts) == 0 && t.Counts[verify.Delivered] == t.Rows {
+			_ = j.Relay.Dismiss(ctx, l.ID)
+		}
 	}
-}
-
-// dismissIfDelivered dismisses a problem if Kafka has all rows of q. It fails only if they cannot be compared.
-func dismissIfDelivered(ctx context.Context, r Relay, s Source, id string, q verify.Request) error {
-	compared, err := s.Compare(ctx, q)
-	if err != nil {
-		return err
-	}
-	compared.Close()
-	t := compared.Totals()
-	if (q.Named != nil || !t.Incomplete) && len(t.Doubts) == 0 && t.Counts[verify.Delivered] == t.Rows {
-		_ = r.Dismiss(ctx, id)
-	}
-	return nil
 }

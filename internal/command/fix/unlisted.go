@@ -17,10 +17,10 @@ import (
 const maxUnlisted = 100_000
 
 // repairUnlisted publishes the skipped rows whose ids are not stored, unless Kafka lacks more rows of their table.
-// Those may have been given up earlier. It returns why the problem has to stay open, or "".
-func (in *incident) repairUnlisted(ctx context.Context, n *updated.Notice) (doubt string, err error) {
-	byHand := fmt.Sprintf(`the ids of %s are not stored; "outbox-relay verify --all" finds them, `+
-		"and publishes them with --table, --ids, --strict and --repair", quote.Count(n.Unlisted, "row"))
+// Those may have been given up earlier.
+func (in *incident) repairUnlisted(ctx context.Context, n *updated.Notice) (doubt, error) {
+	byHand := doubt{why: fmt.Sprintf(`the ids of %s are not stored; "outbox-relay verify --all" finds them, `+
+		"and publishes them with --table, --ids, --strict and --repair", quote.Count(n.Unlisted, "row"))}
 	if in.problem.Code != problem.RowsSkipped || n.Table == "" || n.Unlisted > maxUnlisted {
 		return byHand, nil
 	}
@@ -28,11 +28,12 @@ func (in *incident) repairUnlisted(ctx context.Context, n *updated.Notice) (doub
 	if err != nil || len(ids) == 0 {
 		return byHand, err
 	}
-	doubt, err = in.repair(ctx, namedRequest(loss.Rows{Table: n.Table, IDs: loss.NewIDs(ids...)}))
-	if rest := n.Unlisted - int64(len(ids)); doubt == "" && rest > 0 {
-		doubt = "Kafka has the rows that the table has, but " + quote.Count(rest, "skipped row") + " may have been deleted"
+	found, err := in.repair(ctx, namedRequest(loss.Rows{Table: n.Table, IDs: loss.NewIDs(ids...)}))
+	if rest := n.Unlisted - int64(len(ids)); found.none() && rest > 0 {
+		found.why = "Kafka has the rows that the table has, but " +
+			quote.Count(rest, "skipped row") + " may have been deleted"
 	}
-	return doubt, err
+	return found.doubt, err
 }
 
 // undeliveredIDs returns the rows of n's table that Kafka lacks, or none if they are more than n.Unlisted.

@@ -80,8 +80,20 @@ type Entry struct {
 	Key       string
 	ValueKept bool
 	State     State
+	// IdempotencyKey is the value of that header, or empty.
+	IdempotencyKey string
 	// Unpublishable says why redrive can never publish it; nil if it holds a complete record.
 	Unpublishable error
+}
+
+// IdempotencyKey returns the value of that header of a record, or "".
+func IdempotencyKey(rec *router.Record) string {
+	for _, h := range rec.Headers {
+		if h.Key == "idempotency_key" {
+			return string(h.Value)
+		}
+	}
+	return ""
 }
 
 // Parked reports whether it is a dead letter only because an earlier row of its key is one.
@@ -151,6 +163,7 @@ func (q *Queue) classify(message kafka.Letter) (*Entry, *router.Record) {
 	e := &Entry{
 		DeadLetterInfo: info, Location: Location{message.Partition, message.Offset}, Time: message.Time.UTC(),
 		Key: string(message.Record.Key), ValueKept: message.Record.Value != nil, Unpublishable: err,
+		IdempotencyKey: IdempotencyKey(message.Record),
 	}
 	switch {
 	case q.discards[message.Partition].contains(e):

@@ -36,6 +36,7 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	case e.has(dropped) && !e.has(poison) && j.insists():
 		return Missing, "it is not in Kafka, and has the failed status"
 	case e.has(dropped) && !e.has(poison) && j.doubtsFailure(e):
+		e.flags |= explained
 		return Unknown, "it is not in Kafka, and has the failed status; unless the relay has skipped it, it may be " +
 			`lost, and "outbox-relay replay --where" publishes it`
 	case e.has(dropped):
@@ -47,6 +48,7 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	case t.former && t.denied != nil:
 		return Unknown, "its former topic cannot be read: " + t.denied.Error()
 	case t.hides(e), j.deadLettersHidden:
+		j.report.Premature = "an open Kafka transaction may hide records"
 		return Unknown, "an open Kafka transaction may hide its record"
 	case e.has(restamped) && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.guessed }):
 		return Unknown, "marking has changed its timestamp, so its record may be older than those that were read"
@@ -56,7 +58,9 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	concerns := j.concerns(e)
 	// Without a start, a loss would have a repair repeat all that has ever expired.
 	bounded := func(l loss.Loss) bool { return l.From.Unix() > 0 && concerns(l) }
-	switch status, detail := j.retentionLoss(e, t); {
+	status, detail := j.retentionLoss(e, t)
+	e.flags |= explained.when(status != Missing)
+	switch {
 	case status != Missing && !t.Compacted && !e.has(poison) && j.insists():
 		return Missing, "it is not in Kafka, which has deleted old records, so it may also have expired"
 	case status != Missing && !t.Compacted && !e.has(poison) && slices.ContainsFunc(j.losses, bounded):

@@ -106,6 +106,9 @@ func (r *run) loadLosses(ctx context.Context) error {
 			r.losses = append(r.losses, l)
 		}
 	}
+	if q.Loss != nil && !r.losses.Has(q.Loss.ID) {
+		r.losses = append(r.losses, *q.Loss)
+	}
 	switch {
 	case c.Polling && r.Rows.Binlog != nil:
 		return r.assumePolling(ctx)
@@ -198,6 +201,7 @@ func (r *run) checkReach(ctx context.Context) error {
 		unread := l.Reason == loss.Purged && !archived || r.unreadable || r.binlogBegin.IsZero() ||
 			l.From.Before(begin) && q.Since.Before(begin)
 		switch tables := r.withoutRule(l); {
+		case l.ID == "": // only the request has it
 		case r.named: // checkNamed notices those that were out of reach
 			r.note("possible loss %s (%s) is open"+ending, l.ID, l.Reason)
 		case len(tables) > 0:

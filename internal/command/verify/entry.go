@@ -64,6 +64,9 @@ const (
 	maybeLeftOut   // some of the rules that may be of the row's time leave it out
 	maybeElsewhere // some of them choose another topic
 	markable       // Request.Marks would mark the row in its table, once Kafka has it
+	markedEarlier  // as published, before Request.Loss began
+	explained      // the row has no record, but that may have expired, or the row has the failed status
+	relayed        // a record that no command has published, or a delivered row whose first record is one
 
 	// ofForm are the flags that depend on the rules.
 	ofForm = hasID | nullValue | ignored | poison | looseHeaders | looseValue | looseRoute | noRepair | rowID | uniqueID |
@@ -101,6 +104,9 @@ type entry struct {
 	era     rulehistory.Era
 	columns int32  // how many the row has
 	forms   []byte // its other forms; valid while the entry is visited
+	// inserted is the seq of the row's INSERT, and committed its time in milliseconds; 0 unless that was read.
+	inserted, committed int64
+	recordOrigin        uint64 // the origin of a delivered row's first record
 }
 
 type location struct {
@@ -126,7 +132,10 @@ func (e *entry) encode(b []byte) []byte {
 		b = binary.AppendVarint(b, n)
 	}
 	if e.isRow() {
-		for _, n := range [...]int64{int64(e.periods), int64(e.due), int64(e.era), int64(e.columns), int64(len(e.forms))} {
+		for _, n := range [...]int64{
+			int64(e.periods), int64(e.due), int64(e.era), int64(e.columns), e.inserted, e.committed, int64(e.recordOrigin),
+			int64(len(e.forms)),
+		} {
 			b = binary.AppendVarint(b, n)
 		}
 		b = append(b, e.forms...)
@@ -154,6 +163,7 @@ func (e *entry) decode(b []byte) {
 	if e.isRow() {
 		e.periods, e.due = rulehistory.PeriodSet(next()), rulehistory.PeriodSet(next())
 		e.era, e.columns = rulehistory.Era(next()), int32(next())
+		e.inserted, e.committed, e.recordOrigin = next(), next(), uint64(next())
 		packed := next()
 		e.forms, b = b[:packed], b[packed:]
 	}

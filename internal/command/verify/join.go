@@ -54,10 +54,19 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 	report.Notes = slices.Clone(r.notes)
 	report.Doubts = slices.Clone(r.doubts)
 	report.Incomplete = r.incomplete
+	report.Premature = cmp.Or(r.premature(), report.Premature)
 	if j.partly > 0 {
 		report.Notes = append(report.Notes, fmt.Sprintf("%d delivered rows were %s", j.partly, comparedInPart))
 	}
 	return report, nil
+}
+
+// premature returns Report.Premature, as far as the relay is the cause.
+func (r *run) premature() string {
+	if r.halts {
+		return "the relay halts before it has passed all rows"
+	}
+	return r.noProgress
 }
 
 const (
@@ -72,6 +81,7 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 	if status != Delivered && status != InFlight && status != Ignored && status != DeadLettered {
 		j.report.absent++
 	}
+	found := status
 	if status == Missing || status == Different || status == Unknown {
 		status, detail = j.excuse(e, status, detail)
 	}
@@ -79,6 +89,12 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 		var counted bool
 		status, detail, counted = j.withDoubt(e, status, detail)
 		if !counted {
+			return nil
+		}
+	}
+	if j.request.Loss != nil {
+		var counted bool
+		if status, counted = j.inLoss(e, found, status); !counted {
 			return nil
 		}
 	}
@@ -214,7 +230,7 @@ func (j *joiner) joinContents() error {
 				g.recent++
 			}
 		}
-		if e.kind != kindRecord && e.has(hasID) {
+		if e.kind != kindRecord && e.has(hasID) && (e.kind != kindInFlight || !j.request.PastInserts) {
 			return j.addByID(e)
 		}
 		return nil
@@ -258,6 +274,7 @@ func (j *joiner) matchContent(g *group, e *entry) error {
 	if j.window.mayBeOfOtherRow(e) || j.needsRecent(e) && !j.showsAge(e) {
 		return j.settle(e, Unknown, "an equal record may be that of another row; give the rule a header with {id}")
 	}
+	j.noteWitness(e, &g.first)
 	counted, err := j.deliver(e, &g.first, "")
 	g.counted = g.counted || counted
 	return err
@@ -291,6 +308,8 @@ func (j *joiner) deliver(e, record *entry, detail string) (counted bool, err err
 		return false, nil
 	}
 	e.foundAt(record)
+	e.flags |= record.flags & relayed
+	e.recordOrigin = record.origin
 	if j.request.Partition != "" && e.has(waiting) {
 		return true, j.settle(e, InFlight, notMarked)
 	}

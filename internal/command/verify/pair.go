@@ -149,4 +149,5 @@ func (p *pairing) merge(insert *entry) {
 		row.flags &^= doubtful | assumedZone
 	}
 	row.flags |= logged
+	row.inserted, row.committed = insert.inserted, insert.committed
 }

@@ -35,8 +35,8 @@ func (r *Report) CheckRepair() error {
 // rowVersion identifies a row with the content that it had in the comparison.
 func (e *entry) rowVersion() uint64 { return combine(combine(e.content, e.origin), uint64(e.kind)) }
 
-// Repair reads the repairable rows again, publishes them, and returns how many Kafka acknowledged. It leaves out rows
-// that have changed since, and rows whose key has got a record in a compacted topic. A row that Kafka rejects is
+// Repair publishes the repairable rows, oldest first, and returns how many Kafka acknowledged. It reads them again, and
+// leaves out those that have changed or whose key has got a record in a compacted topic. A row that Kafka rejects is
 // an error, but the others are published. Request.List must include Missing and Different. The Cluster must stay
 // connected after ctx ends. A repair that succeeds marks its rows, or sets MarkErr.
 func (r *Report) Repair(ctx context.Context) (repaired int64, err error) {
@@ -63,13 +63,12 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 	if err := r.CheckRepair(); err != nil || r.Repairable == 0 {
 		return 0, err
 	}
-	wanted, kinds := hashes{list: make([]uint64, 0, r.Repairable)}, map[kind]bool{}
+	wanted := &wantedRows{list: make([]wantedRow, 0, r.Repairable), kinds: map[kind]bool{}}
 	guard := keyGuard{run: r.run, written: map[uint64]bool{}}
 	how, limit := outboxread.Scan{InOrder: true}, rate.NewLimiter(perSecond, guardedChunk/10)
 	err = r.findings.each(ctx, func(e *entry) error {
 		if e.repairable() {
-			wanted.add(e.rowVersion())
-			kinds[e.kind] = true
+			wanted.add(e)
 			if r.run.topics.list[e.topic].Compacted {
 				guard.written[e.key], how.Chunk = false, guardedChunk
 			}
@@ -79,6 +78,7 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 	if err != nil {
 		return 0, err
 	}
+	wanted.sort()
 	p, err := replay.StartPublisher(lasting, r.run.Kafka)
 	if err != nil {
 		return 0, err
@@ -97,12 +97,7 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 		return err
 	}
 	var d description
-	publish := func(row *outboxread.Row) error {
-		r.run.Progress.Count()
-		err := cmp.Or(ctx.Err(), r.run.describe(ctx, row, &d))
-		if err != nil || !wanted.take(d.rowVersion()) {
-			return err
-		}
+	publish := func(row *outboxread.Row) (err error) {
 		if err := limit.Wait(ctx); err != nil {
 			return err
 		}
@@ -123,12 +118,7 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 		}
 		return err
 	}
-	if kinds[kindBinlogRow] { // first, because deleted rows are usually the older ones
-		err = rows.Binlog(ctx, publish)
-	}
-	if err == nil && kinds[kindTableRow] {
-		err = rows.Tables(ctx, how, publish)
-	}
+	err = r.run.eachWanted(ctx, rows, how, wanted, &d, publish)
 	if err == nil {
 		err = markSent()
 	}

@@ -60,6 +60,11 @@ type Finding struct {
 	Record *Location `json:"record,omitempty"`
 	Copies int64     `json:"copies,omitempty"`
 
+	// Relayed is set if the relay has published a delivered row itself, before any repair or replay. Origin is then
+	// OriginOf that record's position in the binlog.
+	Relayed bool   `json:"-"`
+	Origin  uint64 `json:"-"`
+
 	// For a Window: Serial is that of the row. Unlogged is set for a row of a table whose INSERT was not added, and
 	// Rekeyed for one whose INSERT has another topic or key.
 	Serial            uint64 `json:"-"`
@@ -69,6 +74,9 @@ type Finding struct {
 	// Denied is set if a Window may not read the row's topic. Status then proves nothing.
 	Denied error `json:"-"`
 }
+
+// OriginOf returns the Finding.Origin of a record with that position header.
+func OriginOf(position string) uint64 { return hashOf([]byte(position)) }
 
 // Location is where a record is.
 type Location struct {
@@ -102,6 +110,8 @@ type Report struct {
 	Marked int64 `json:"-"`
 	// Doubts are the Notes that make the report Incomplete, apart from those about deleted rows that no binlog has.
 	Doubts []string `json:"-"`
+	// Premature says why rows cannot be judged until the relay or another producer goes on, or is empty.
+	Premature string `json:"-"`
 
 	// Cleared counts the delivered rows of a Window that needed no join.
 	Cleared int64 `json:"-"`
@@ -120,12 +130,6 @@ func (r *Report) Close() {
 	r.claims.Close()
 }
 
-// Corrected reports whether the relay halts at the INSERT of a row that its table now has in a publishable form. The
-// request must have selected only that row.
-func (r *Report) Corrected(table, id string) bool {
-	return r.run.haltsAt == [2]string{table, id} && r.Rows > 0 && !r.run.unroutable
-}
-
 // Each visits the rows that have a status of Request.List, in the order in which they were read.
 func (r *Report) Each(ctx context.Context, visit func(Finding) error) error {
 	return r.findings.each(ctx, func(e *entry) error { return visit(r.run.finding(e)) }, nil)
@@ -134,7 +138,7 @@ func (r *Report) Each(ctx context.Context, visit func(Finding) error) error {
 func (r *run) finding(e *entry) Finding {
 	f := Finding{
 		Status: e.status, Table: r.tables.list[e.table].name, ID: string(e.id), Topic: r.topics.list[e.topic].name,
-		Detail: e.detail, Copies: e.copies,
+		Detail: e.detail, Copies: e.copies, Relayed: e.has(relayed), Origin: e.recordOrigin,
 		Serial: e.rowKey, Unlogged: e.kind == kindTableRow && !e.has(logged|rekeyed), Rekeyed: e.has(rekeyed),
 	}
 	if t := r.topics.list[e.topic]; !t.former {

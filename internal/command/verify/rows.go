@@ -33,6 +33,7 @@ type table struct {
 	backdated    bool // see outboxread.Dating
 	// lastBefore is the seq of the last row known to be older than a time in milliseconds; see setLandmarks.
 	lastBefore map[int64]int64
+	serials    *serials // nil unless Report.Gaps needs them
 }
 
 // tableOf returns the number of a table.
@@ -127,6 +128,13 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		e.seq = r.rows
 		e.table = number
 		e.rowKey = row.Serial
+		if s := r.tables.list[number].serials; s != nil {
+			e.rowKey = s.add(row)
+		}
+		if row.FromBinlog {
+			e.inserted, e.committed = e.seq, row.Micros/1000
+		}
+		e.flags |= markedEarlier.when(r.markedBeforeLoss(row))
 		if e.has(doubtful) || e.millis == 0 {
 			r.tables.list[number].undated = true
 		}
@@ -145,7 +153,9 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 				r.note(`rows have been pending for more than a minute; unless they are delayed, see "outbox-relay status"`)
 			}
 		}
-		r.unroutable = r.unroutable || e.has(poison|ignored)
+		if r.request.Visit != nil && !row.FromBinlog {
+			r.request.Visit(r.tables.list[number].name, string(row.ID), &d.rec)
+		}
 		r.noteNamed(&d)
 		if r.onRow != nil {
 			if err := r.onRow(row, &d); err != nil {
@@ -197,7 +207,7 @@ func (r *run) eachRow(ctx context.Context, visit func(*outboxread.Row) error) er
 // checkHalt notes the first row in flight that the relay cannot pass.
 func (r *run) checkHalt(d *description) {
 	if !r.halts && d.has(poison) && !d.has(earlierRules) && r.HaltsOnPoison(int(d.rec.Rule)) {
-		r.halts, r.haltsAt = true, [2]string{d.rec.Table, string(d.id)}
+		r.halts = true
 		r.unproved(`the relay halts at %s id %s, a %s; it and the rows after it wait for you, see "outbox-relay status"`,
 			d.rec.Table, d.id, d.detail)
 	}

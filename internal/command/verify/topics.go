@@ -288,6 +288,7 @@ func (r *run) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 		}
 		e := r.hasher.entryOf(&rec)
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}
+		e.flags |= relayed.when(r.window == nil && !isReplayed(&rec))
 		r.identifyRecord(&e, &rec)
 		if r.past.beforeSnapshot && e.kind == kindRecord {
 			t.noteStreamed(&rec)

@@ -28,6 +28,7 @@ import (
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay/kafka"
+	"outbox-relay/router"
 )
 
 // Verifier checks one source. One goroutine uses it.
@@ -94,8 +95,13 @@ type Request struct {
 	OnlyUnmarked bool
 	// PastDeadLetters takes a row for missing although it has a dead letter.
 	PastDeadLetters bool
-	// Loss is set if the selection stands for a possible loss; see RequestOf.
+	// PastInserts takes a row for missing if its values are not those of the INSERT that the relay has yet to pass.
+	PastInserts bool
+	// Loss is the possible loss that the selection stands for; see RequestOf. A row that Kafka may lack is then missing
+	// if it may be part of the loss, and is otherwise left out. A loss without an ID need not be in the checkpoint.
 	Loss *loss.Loss
+	// Visit, if set, receives the record of each row of the tables, which is valid during the call.
+	Visit func(table, id string, rec *router.Record)
 }
 
 // Verify compares the selected rows with Kafka. The caller closes the report.
@@ -148,13 +154,11 @@ type run struct {
 	keyWidths    map[string]int      // columns in the key of each table; 0 until a row has an owner
 	firstCommits map[gtid.GTID]int64 // of the binlog's rows, by server; only during a possible loss
 
-	deadLettersHidden bool      // by an open transaction
-	noProgress        string    // why it is not known whether the relay will publish a row
-	halts             bool      // the relay cannot pass a row in flight
-	haltsAt           [2]string // the table and id of that row, if it is poison
-	unroutable        bool      // a selected row is poison or ignored
-	unreadable        bool      // the binlog has transactions whose rows it does not show
-	incomplete        bool      // some selected rows could not be examined
+	deadLettersHidden bool   // by an open transaction
+	noProgress        string // why it is not known whether the relay will publish a row
+	halts             bool   // the relay cannot pass a row in flight
+	unreadable        bool   // the binlog has transactions whose rows it does not show
+	incomplete        bool   // some selected rows could not be examined
 	notes             []string
 	doubts            []string // see Report.Doubts
 }
@@ -181,6 +185,9 @@ func (r *run) note(format string, args ...any) {
 func (r *run) compare(ctx context.Context) (*Report, error) {
 	defer r.entries.Close()
 	if err := r.loadLosses(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.loadCounters(ctx); err != nil {
 		return nil, err
 	}
 	if q := &r.request; r.readsBinlog() && q.From != FromBinlog && q.ID == "" {

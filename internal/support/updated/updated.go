@@ -63,8 +63,10 @@ type Notice struct {
 	LastUnlisted int64 `json:"last_unlisted,omitempty"`
 }
 
-// listedSuffix ends an id that leaves the unlisted rows.
-const listedSuffix = "-listed"
+const (
+	listedSuffix = "-listed" // ends an id that leaves the unlisted rows
+	rowSuffix    = "-row"    // ends one that leaves all other rows
+)
 
 func (n *Notice) prefix() string {
 	return fmt.Sprintf("%08x-", crc32.ChecksumIEEE(fmt.Append(nil, n.Table, n.Since.UnixNano())))
@@ -75,6 +77,11 @@ func (n *Notice) ID() string { return n.prefix() + strconv.FormatInt(n.Last, 10)
 
 // ListedID is like ID for the findings of Rows.
 func (n *Notice) ListedID() string { return n.ID() + listedSuffix }
+
+// RowID is like ID for one of the listed rows.
+func (n *Notice) RowID(id string) string {
+	return n.prefix() + strconv.FormatInt(n.IDs[id], 10) + rowSuffix
+}
 
 // SameNotice reports whether two ids are of one notice.
 func SameNotice(a, b string) bool {
@@ -228,14 +235,15 @@ func (l List) Without(id string) (List, bool) {
 		return l, false
 	}
 	number, onlyListed := strings.CutSuffix(strings.TrimPrefix(id, l[i].prefix()), listedSuffix)
+	number, onlyOne := strings.CutSuffix(number, rowSuffix)
 	through, err := strconv.ParseInt(number, 10, 64)
 	if err != nil || through > l[i].Last {
 		return l, false
 	}
 	rest := l.clone()
 	n := &rest[i]
-	maps.DeleteFunc(n.IDs, func(_ string, number int64) bool { return number <= through })
-	if !onlyListed && n.LastUnlisted <= through {
+	maps.DeleteFunc(n.IDs, func(_ string, number int64) bool { return number == through || number < through && !onlyOne })
+	if !onlyListed && !onlyOne && n.LastUnlisted <= through {
 		n.Unlisted = 0
 	}
 	if n.Count() == 0 {

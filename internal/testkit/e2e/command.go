@@ -30,30 +30,52 @@ func (s *Site) Command(ctx context.Context, args ...string) (Output, error) {
 // Command is Site.Command with this relay's configuration. While the relay runs, http.address is the one it listens on,
 // so that commands such as status and skip reach it.
 func (r *Relay) Command(ctx context.Context, args ...string) (Output, error) {
-	text, err := os.ReadFile(r.config)
+	cmd, err := r.Prepare(ctx, args...)
 	if err != nil {
 		return Output{}, err
+	}
+	return outputOf(ctx, cmd)
+}
+
+// Prepare returns what Command would run.
+func (r *Relay) Prepare(ctx context.Context, args ...string) (*exec.Cmd, error) {
+	text, err := os.ReadFile(r.config)
+	if err != nil {
+		return nil, err
 	}
 	config := string(text)
 	if addr, err := r.HTTPAddr(); err == nil && r.Running() {
 		config = strings.Replace(config, `"127.0.0.1:0"`, `"`+addr+`"`, 1)
 	}
-	return runCommand(ctx, r.Cmd.Path, filepath.Dir(r.config), config, args)
+	return prepareCommand(ctx, r.Cmd.Path, filepath.Dir(r.config), config, args)
 }
 
 func runCommand(ctx context.Context, binary, dir, config string, args []string) (Output, error) {
-	f, err := os.CreateTemp(dir, "command-*.yaml")
+	cmd, err := prepareCommand(ctx, binary, dir, config, args)
 	if err != nil {
 		return Output{}, err
 	}
+	return outputOf(ctx, cmd)
+}
+
+func prepareCommand(ctx context.Context, binary, dir, config string, args []string) (*exec.Cmd, error) {
+	f, err := os.CreateTemp(dir, "command-*.yaml")
+	if err != nil {
+		return nil, err
+	}
 	_, err = f.WriteString(config)
 	if err := errors.Join(err, f.Close()); err != nil {
-		return Output{}, err
+		return nil, err
 	}
-	var stdout, stderr strings.Builder
 	cmd := exec.CommandContext(ctx, binary, slices.Concat(args, []string{"--config", f.Name()})...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = cleanEnv(), &stdout, &stderr
-	err = cmd.Run()
+	cmd.Env = cleanEnv()
+	return cmd, nil
+}
+
+func outputOf(ctx context.Context, cmd *exec.Cmd) (Output, error) {
+	var stdout, stderr strings.Builder
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	err := cmd.Run()
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 		err = ctx.Err()
 	}

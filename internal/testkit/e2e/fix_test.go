@@ -30,7 +30,10 @@ const (
 	addPoison = "INSERT INTO plain_1 (k, v) VALUES (NULL, 'b')"
 	correct   = "UPDATE plain_1 SET k = 'k' WHERE k IS NULL"
 	addOld    = "INSERT INTO plain_1 (k, v, created_at) VALUES ('held', 'b', NOW() - INTERVAL 1 HOUR)"
-	fixKey    = serialKey + ", created_at TIMESTAMP(3) DEFAULT NOW(3), KEY (status, id)"
+	fixKey    = serialKey + ", created_at DATETIME(3) DEFAULT NOW(3), KEY (status, id)"
+	// inWest puts a session into a time zone west of the server's, so that its rows look older than they are.
+	inWest   = "SET time_zone = '-08:00';"
+	rollBack = "BEGIN; INSERT INTO plain_1 (k, v) VALUES ('k', 'rolled back'); ROLLBACK;"
 )
 
 // fixSite has a running relay that has published the row "a".
@@ -48,9 +51,38 @@ func newFixSite(t *testing.T, o e2e.SiteOptions, polls bool, settings string) fi
 	s, topic := newPlainSite(t, o, polls, fixKey, idHeader+settings)
 	s.options.Args = []string{"--set=source.heartbeat=1s"}
 	s.run()
-	s.exec(fmt.Sprintf(plainRow, 1, "a"))
+	site := fixSite{s, topic}
+	site.write(rowsOf("a"))
 	s.audited()
-	return fixSite{s, topic}
+	return site
+}
+
+// write runs statements as an application in the west does, after a transaction that it has rolled back.
+func (s fixSite) write(statements string) {
+	s.t.Helper()
+	s.exec(inWest + rollBack + statements)
+}
+
+// rowsOf returns an INSERT into plain_1 for each letter. A capital one is a row without a key, which is poison.
+func rowsOf(letters string) (statements string) {
+	for _, letter := range strings.Split(letters, "") {
+		if value := strings.ToLower(letter); value != letter {
+			statements += "INSERT INTO plain_1 (k, v) VALUES (NULL, '" + value + "');"
+		} else {
+			statements += fmt.Sprintf(plainRow, 1, value)
+		}
+	}
+	return statements
+}
+
+// whileStopped runs statements that the relay never reads, because their binlog is purged. It returns the halt.
+func (s *fixSite) whileStopped(m *sandbox.MySQL, statements string) problem.Problem {
+	s.t.Helper()
+	stop(s.t, s.relay)
+	s.exec(inWest + statements + "FLUSH BINARY LOGS")
+	sandbox.Require(s.t, m.PurgeAllBut(s.t.Context(), 1))
+	s.relay = start(s.t, s.Site, s.options)
+	return s.listed(problem.BinlogPurged)
 }
 
 func (s fixSite) listed(code problem.Code) (p problem.Problem) {
@@ -67,9 +99,18 @@ func (s fixSite) listed(code problem.Code) (p problem.Problem) {
 	return p
 }
 
-func (s fixSite) fix(code int, says string, args ...string) {
+// fix returns what the command has printed, as one line.
+func (s fixSite) fix(code int, says string, args ...string) string {
 	s.t.Helper()
-	commandSays(s.t, s.relay, code, says, append([]string{"fix"}, args...)...)
+	out, err := s.relay.Command(testContext(s.t), append([]string{"fix"}, args...)...)
+	text := strings.Join(strings.Fields(out.Stdout+out.Stderr), " ")
+	if err != nil || out.Code != code || !strings.Contains(text, says) {
+		s.t.Errorf("fix %s: %+v, %v; want code %d and %q", args, out, err, code, says)
+	}
+	if code == 0 && (strings.Contains(text, "--give-up") || strings.Contains(text, "ed 0 ")) {
+		s.t.Errorf("fix %s names a needless step:\n%s", args, out.Stdout)
+	}
+	return text
 }
 
 func (s fixSite) values() (all []string) {
@@ -79,15 +120,21 @@ func (s fixSite) values() (all []string) {
 	return all
 }
 
+// expectValues compares the values in Kafka, and their order.
+func (s fixSite) expectValues(values string) {
+	s.t.Helper()
+	if got := strings.Join(s.values(), ""); got != values {
+		s.t.Errorf("Kafka has %q, want %q", got, values)
+	}
+}
+
 // expectEnd demands that the list is empty at once, and that Kafka has each value once.
 func (s fixSite) expectEnd(values string) {
 	s.t.Helper()
 	if st, err := s.relay.Status(s.t.Context()); err != nil || len(st.Problems) > 0 {
 		s.t.Errorf("still listed: %+v, %v", st.Problems, err)
 	}
-	if got := strings.Join(s.values(), ""); got != values {
-		s.t.Errorf("Kafka has %q, want %q", got, values)
-	}
+	s.expectValues(values)
 	delivered := "'" + strings.Join(strings.Split(values, ""), "', '") + "'"
 	s.await("SELECT COUNT(*) FROM plain_1 WHERE status <> 'PUBLISHED' AND v IN ("+delivered+")", "0")
 }
@@ -121,17 +168,28 @@ func (s fixSite) deleteRecords() {
 
 func TestFixEndsEveryIncident(t *testing.T) {
 	t.Parallel()
+	endEveryIncident(t, false)
+}
+
+//tier:slow
+func TestFixEndsEveryIncidentAfterATruncate(t *testing.T) {
+	t.Parallel()
+	endEveryIncident(t, true)
+}
+
+// endEveryIncident runs the table of incidents. After a TRUNCATE, the row "b" has the id under which Kafka has "a".
+func endEveryIncident(t *testing.T, truncates bool) {
 	const (
 		skips   = marks + ", poison: {policy: skip}"
 		letters = marks + ", poison: {policy: dead_letter, topic: <dead>}"
 		held    = ", when_not: {k: [held]}, otherwise: ignore"
 	)
-	exec := func(statements string) func(fixSite) { return func(s fixSite) { s.exec(statements) } }
+	exec := func(statements string) func(fixSite) { return func(s fixSite) { s.write(statements) } }
 	lose, poison := exec(fmt.Sprintf(lostRow, 1, "b")), exec(addPoison)
 	limit := func(bytes int) func(fixSite) { return func(s fixSite) { setLimit(s.t, s.kafka, s.topic, bytes) } }
 	tooLarge := func(s fixSite) {
 		limit(80)(s)
-		s.exec(fmt.Sprintf(plainRow, 1, "b"))
+		s.write(rowsOf("b"))
 	}
 	for name, c := range map[string]struct {
 		polls          bool
@@ -160,6 +218,10 @@ func TestFixEndsEveryIncident(t *testing.T) {
 		},
 		"a halt at a row that is corrected in poll mode": {
 			polls: true, settings: marks, cause: poison, outside: exec(correct), code: problem.PoisonRow, want: "ab",
+		},
+		"a halt at five rows that are corrected": {
+			settings: marks, cause: exec(rowsOf("BcD") + "BEGIN;" + rowsOf("eFGh") + "COMMIT;" + rowsOf("Ij")),
+			outside: exec(correct), code: problem.PoisonRow, bare: true, want: "abcdefghij",
 		},
 		"a halt at a large row": {
 			settings: marks, cause: tooLarge, outside: limit(1 << 20), code: problem.PoisonRow, bare: true, want: "ab",
@@ -194,27 +256,37 @@ func TestFixEndsEveryIncident(t *testing.T) {
 		},
 		"a placeholder": {
 			settings: marks, code: problem.RowsUpdated, want: "a-b",
-			cause: exec("BEGIN;" + fmt.Sprintf(plainRow, 1, "-") + "UPDATE plain_1 SET v = 'b' WHERE id = 2; COMMIT"),
+			cause: exec("BEGIN;" + fmt.Sprintf(plainRow, 1, "-") + "UPDATE plain_1 SET v = 'b' WHERE v = '-'; COMMIT"),
 		},
 		"marking that is turned on later": {
-			settings: ", after_publish: {action: none}", code: problem.RowsPending, bare: true, want: "a",
+			settings: ", after_publish: {action: none}", code: problem.RowsPending, bare: true, want: "ab",
 			cause: func(s fixSite) {
-				s.exec("UPDATE plain_1 SET created_at = NOW() - INTERVAL 1 HOUR")
+				s.write(addOld)
+				s.audited()
 				s.restartWith("action: none", "action: mark")
 			},
 		},
 		"a lifted condition": {
 			settings: marks + held, code: problem.RowsPending, want: "ab",
 			cause: func(s fixSite) {
-				s.exec(addOld)
+				s.write(addOld)
 				s.audited()
 				s.restartWith(held, "")
 			},
 		},
 	} {
+		if truncates && c.code == problem.PossibleLoss { // the audit cannot name the first rows of a truncated table
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newFixSite(t, e2e.SiteOptions{}, c.polls, c.settings)
+			if truncates {
+				if strings.Contains(c.settings, "action: mark") {
+					s.await("SELECT status FROM plain_1", "PUBLISHED")
+				}
+				s.exec("TRUNCATE plain_1")
+			}
 			c.cause(s)
 			p := s.listed(c.code)
 			if !slices.ContainsFunc(p.Steps, func(step problem.Step) bool {
@@ -223,7 +295,7 @@ func TestFixEndsEveryIncident(t *testing.T) {
 				t.Errorf("no step runs fix: %+v", p.Steps)
 			}
 			if c.code == problem.RowsSkipped || c.code == problem.DeadLetters {
-				s.await("SELECT status FROM plain_1 WHERE id = 2", "FAILED")
+				s.await("SELECT status FROM plain_1 WHERE v = 'b'", "FAILED")
 				s.audited()
 			}
 			if c.code == problem.PoisonRow && !c.giveUp {
@@ -236,9 +308,9 @@ func TestFixEndsEveryIncident(t *testing.T) {
 			case c.giveUp:
 				s.fix(exitOpen, "--give-up", p.ID, "--yes")
 				s.fix(0, `"gave_up":true`, p.ID, "--yes", "--give-up", "--json")
-			case c.bare:
+			case c.bare && !truncates: // a row whose id Kafka has with other values needs the problem's id
 				s.fix(64, "add --yes")
-				s.fix(0, "is closed", "--yes")
+				s.fix(0, "is closed", "-y")
 			default:
 				s.fix(exitOpen, "dry run", p.ID, "--dry-run")
 				s.fix(0, "is closed", p.ID, "--yes")
@@ -288,11 +360,11 @@ func TestRowsOfExpiredDeadLettersStayListed(t *testing.T) {
 			waitStatus(t, s.relay, "the dead letter is counted", func(st relay.Status) bool {
 				return len(st.Problems) == 1 && len(st.Problems[0].Rows.FirstIDs) == 1
 			})
-			s.await("SELECT status FROM plain_1 WHERE id = 2", "FAILED")
+			s.await("SELECT status FROM plain_1 WHERE id = 3", "FAILED")
 			s.audited()
 			lose(fixSite{s.auditSite, dead})
 			p := s.listed(problem.RowsSkipped)
-			if p.Rows.Count != 1 || !slices.Equal(p.Rows.FirstIDs, []string{"2"}) {
+			if p.Rows.Count != 1 || !slices.Equal(p.Rows.FirstIDs, []string{"3"}) {
 				t.Errorf("the list has %+v", p)
 			}
 			s.fix(exitOpen, "correct the row", p.ID, "--yes")
@@ -339,7 +411,7 @@ func TestFixEndsWhatTheAuditHasFoundOfAPurge(t *testing.T) {
 	s.command(s.relay, "skip", haltedAt(t, s.relay))
 	waitStatus(t, s.relay, "the audit finds the row", func(st relay.Status) bool { return len(st.PossibleLosses) == 2 })
 	s.audited()
-	s.fix(0, "is closed", id, "--yes", "--give-up")
+	s.fix(0, "is closed", id, "--yes", "--nothing-deleted")
 	s.expectEnd("ab")
 }
 
@@ -366,22 +438,31 @@ func TestAPurgeKeepsItsIDAsAPossibleLoss(t *testing.T) {
 //tier:slow
 func TestFixClosesARecreatedTopicOnlyOnProof(t *testing.T) {
 	t.Parallel()
-	const deletion = "DELETE FROM plain_1 WHERE v = 'a'"
+	const (
+		deletion = "DELETE FROM plain_1 WHERE v = 'a'"
+		// old makes the first rows older than the relay in every time zone.
+		old = "UPDATE plain_1 SET created_at = NOW() - INTERVAL 2 DAY;" +
+			"UPDATE plain_2 SET created_at = NOW() - INTERVAL 2 DAY;" +
+			"UPDATE orders_outbox SET created_at = NOW() - INTERVAL 2 DAY;"
+	)
 	for name, c := range map[string]struct {
 		polls, proved          bool
 		settings, change, want string
+		says                   string
 	}{
 		"a deleted row in the binlog": {change: deletion, proved: true, want: "ab"},
 		"a copy of the table": {
 			change: "DO SLEEP(1); DROP TABLE plain_2; CREATE TABLE plain_2 LIKE plain_1", want: "ab",
 		},
-		"ids without a gap":    {polls: true, change: "DO 0", proved: true, want: "12ab"},
-		"ids with a gap":       {polls: true, change: deletion, want: "12b"},
-		"ids that begin again": {polls: true, change: "TRUNCATE plain_1", want: "2b"},
-		"retention that has deleted nothing": {
-			polls: true, settings: retains, change: "DO 0", proved: true, want: "12ab",
+		"ids without a gap": {polls: true, change: old, proved: true, want: "12ab"},
+		"ids with a gap":    {polls: true, change: old + deletion, want: "12b", says: "plain_1 lacks the id 2"},
+		"ids that begin again": {
+			polls: true, change: old + "TRUNCATE plain_1;" + inWest + rowsOf("c"), want: "2bc", says: "plain_1 has no row",
 		},
-		"retention and a gap": {polls: true, settings: retains, change: deletion, want: "12b"},
+		"retention that has deleted nothing": {
+			polls: true, settings: retains, change: old, proved: true, want: "12ab",
+		},
+		"retention and a gap": {polls: true, settings: retains, change: old + deletion, want: "12b"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -404,7 +485,7 @@ func TestFixClosesARecreatedTopicOnlyOnProof(t *testing.T) {
 			if id := s.listed(problem.PossibleLoss).ID; c.proved {
 				s.fix(0, "is closed", id, "--yes")
 			} else {
-				s.fix(exitOpen, "deleted rows cannot be checked", id, "--yes")
+				s.fix(exitOpen, cmp.Or(c.says, "cannot be checked"), id, "--yes")
 			}
 			if got := strings.Join(slices.Sorted(slices.Values(s.values())), ""); got != c.want {
 				t.Errorf("Kafka has %q, want %q", got, c.want)
@@ -430,7 +511,7 @@ func TestAPurgeWithANewTenantIsOneProblem(t *testing.T) {
 	if p := onlyProblem(t, s.relay, problem.PossibleLoss); p.Rows.Count != 0 {
 		t.Errorf("published rows are still counted: %+v", p)
 	}
-	s.fix(0, "is closed", id, "--yes", "--give-up")
+	s.fix(0, "is closed", id, "--yes", "--nothing-deleted")
 	s.expectEnd("abc")
 }
 
@@ -448,48 +529,6 @@ func TestFixEndsMorePoisonRowsThanItHasIDsFor(t *testing.T) {
 			s.exec(correct)
 			s.fix(0, "is closed", s.listed(code).ID, "--yes")
 			s.expectEnd("a" + strings.Repeat("b", rows))
-		})
-	}
-}
-
-//tier:slow
-func TestFixEndsAPurge(t *testing.T) {
-	t.Parallel()
-	deleted := fmt.Sprintf(plainRow, 1, "x") + "DELETE FROM plain_1 WHERE v = 'x';"
-	for name, c := range map[string]struct{ before, after string }{
-		"ids without a gap":       {},
-		"a deleted row":           {before: deleted},
-		"a deleted last row":      {after: deleted},
-		"a table that is emptied": {after: "TRUNCATE plain_2;"},
-		"a table that begins again": {
-			after: "TRUNCATE orders_outbox;" + e2e.InsertStatement(goodRow("new")) + ";",
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
-			s := newFixSite(t, e2e.SiteOptions{MySQL: m}, false, marks)
-			s.add("order", "first")
-			s.add("shipment", "first")
-			s.exec(fmt.Sprintf(plainRow, 2, "-"))
-			s.audited()
-			s.exec("UPDATE plain_1 SET created_at = NOW() - INTERVAL 3 DAY;" +
-				"UPDATE plain_2 SET created_at = NOW() - INTERVAL 1 MINUTE;" + // its first row is in the range
-				"UPDATE orders_outbox SET created_at = NOW() - INTERVAL 1 MINUTE;" +
-				"UPDATE shipments_outbox SET created_at = NOW() - INTERVAL 3 DAY")
-			waitRelayed(t, s.Site, s.relay)
-			stop(t, s.relay)
-			s.exec(c.before + fmt.Sprintf(plainRow, 1, "b") + c.after + "FLUSH BINARY LOGS")
-			sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
-			s.relay = start(t, s.Site, s.options)
-			id := s.listed(problem.BinlogPurged).ID
-			if c.before+c.after == "" {
-				s.fix(0, id+" is closed", id, "--yes")
-			} else {
-				s.fix(exitOpen, id+" stays open: Kafka has the rows that the tables have, but deleted", id, "--yes")
-				s.fix(0, "is closed", id, "--yes", "--give-up")
-			}
-			s.audited()
-			s.expectEnd("a-b")
 		})
 	}
 }

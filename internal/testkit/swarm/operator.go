@@ -216,7 +216,7 @@ func (r *run) noteAudit(in *instance, st status) {
 const exitOpen = 7
 
 // repair runs fix for each possible loss. Kafka must then have the rows that it could examine, and the loss must go
-// away. It gives up only what fix says cannot be checked.
+// away. It answers the question of fix truthfully, and gives up only what fix says cannot be checked.
 func (r *run) repair() {
 	in := r.active()
 	if in == nil {
@@ -232,6 +232,10 @@ func (r *run) repair() {
 		}
 		command := "outbox-relay fix " + l.ID
 		code := r.fix(in, command, l.Reason)
+		// The operator knows whether the application deletes rows. If it does not, no row may be missing afterwards.
+		if code == exitOpen && strings.Contains(r.printed, " --nothing-deleted") && !r.plan.is("shape", "transient") {
+			code = r.fix(in, command+" --nothing-deleted", l.Reason)
+		}
 		r.readRecords()
 		missing := r.unrepaired(l)
 		if code == 0 || code == exitOpen && rowsStay {
@@ -281,6 +285,8 @@ func (r *run) fix(in *instance, command, reason string) (code int) {
 	outcome := fmt.Sprint("exit ", code)
 	if strings.Contains(command, "--give-up") {
 		outcome = "given up"
+	} else if strings.Contains(command, "--nothing-deleted") {
+		outcome += " on the answer that nothing was deleted"
 	}
 	r.fixes = append(r.fixes, cmp.Or(reason, "halt")+": "+outcome)
 	return code
@@ -347,7 +353,7 @@ func (r *run) shell(in *instance, line string) (code int) {
 		cmd := in.command(r.ctx, line)
 		out, err := cmd.CombinedOutput()
 		r.note("$ %s: %v\n%s", line, err, out)
-		code = cmd.ProcessState.ExitCode()
+		code, r.printed = cmd.ProcessState.ExitCode(), string(out)
 	})
 	return code
 }

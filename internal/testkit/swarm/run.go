@@ -52,6 +52,7 @@ type run struct {
 	began    time.Time // when the action did
 	faults   []fault
 	fixes    []string  // as in result
+	printed  string    // by the last command
 	settled  time.Time // every row that was committed before has been dealt with
 	verified time.Time // how far the stored checkpoint had the audit at the last settle, at least
 	stopped  time.Time // when an instance was last stopped or killed

@@ -1,0 +1,70 @@
+package fix
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/problem"
+	"outbox-relay/router"
+)
+
+// unlistedPending returns the problems of pending rows that check warns of, and that the relay does not list: their
+// table has no index to find them by, or they are still young. Each has the id under which the relay would list it.
+func (j *Job) unlistedPending(ctx context.Context) ([]problem.Problem, error) {
+	defer j.Operator.ShowProgress("looking for rows that stay pending")()
+	tables, err := j.Source.PassedPending(ctx, j.settling())
+	if err != nil {
+		return nil, fmt.Errorf("cannot look for rows that stay pending: %w", err)
+	}
+	var found []problem.Problem
+	for _, table := range tables {
+		found = append(found, problem.Problem{
+			Code: problem.RowsPending, Subject: table, Rows: problem.Rows{Table: table},
+			What: "table " + table + " has rows that the relay has passed and that are still pending",
+		})
+	}
+	return problem.List(j.Config.Name, found), nil
+}
+
+// fixPending marks the pending rows that Kafka has. The others were left out on purpose, or else are lost.
+func (in *incident) fixPending(ctx context.Context) error {
+	table, err := router.ParseTableName(in.problem.Rows.Table)
+	if err != nil {
+		return err
+	}
+	found, err := in.repair(ctx, verify.Request{
+		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, OnlyUnmarked: true,
+		Strict: in.named() && !in.GiveUp,
+	})
+	byHand := problem.Do("if consumers do not need those rows, mark or delete them; see docs/run/cleanup.md")
+	switch {
+	case err != nil:
+		return err
+	case !found.none() && !in.named():
+		return staysOpen(found.why, in.step(problem.Publish, "to publish them, run", ""), byHand)
+	case !found.none():
+		return staysOpen(found.why, byHand)
+	case in.DryRun:
+		return errDryRun
+	}
+	if stays, err := in.staysPending(ctx); err != nil || !stays {
+		return err
+	}
+	return staysOpen("rows that the rules have left out are still pending",
+		in.step(problem.Publish, "to publish those that the rules match now, run", ""), byHand)
+}
+
+func (in *incident) staysPending(ctx context.Context) (bool, error) {
+	same := func(p problem.Problem) bool { return p.ID == in.problem.ID }
+	if _, listed := findProblem(in.status, same); !listed {
+		left, err := in.unlistedPending(ctx)
+		return slices.ContainsFunc(left, same), err
+	}
+	Recount(ctx, in.Relay, problem.RowsPending)
+	err := in.refresh(ctx)
+	_, listed := findProblem(in.status, same)
+	return listed, err
+}
