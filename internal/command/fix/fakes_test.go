@@ -34,9 +34,10 @@ type world struct {
 	rows, logged []verify.Finding
 	totals       verify.Report // what each comparison says, apart from its counts
 	gaps         []verify.Gap
-	pending      []string // for PassedPending, until rows are marked
-	denies       bool     // the operator answers no
-	afterRepair  func()   // may be nil
+	pending      []string          // for PassedPending, until rows are marked
+	warnings     []problem.Problem // that the relay lists too
+	denies       bool              // the operator answers no
+	afterRepair  func()            // may be nil
 
 	did  []string // the changes, in order
 	said strings.Builder
@@ -100,7 +101,7 @@ func (w *world) expect(t *testing.T, q Request, want outcome) {
 func (w *world) Status() (*relay.Status, error) {
 	st := &relay.Status{Role: relay.RoleActive, Ready: true, CaughtUp: true}
 	st.Checkpoint.SavedAt = time.Now()
-	found := stored.Problems(&w.stored)
+	found := append(stored.Problems(&w.stored), w.warnings...)
 	for _, l := range w.stored.Losses {
 		st.PossibleLosses = append(st.PossibleLosses, relay.DescribeLoss(l, nil))
 	}

@@ -64,8 +64,6 @@ type Job struct {
 	Operator Operator
 	// Complete adds the flags of the run to a printed command.
 	Complete func(command string) string
-
-	unlisted bool // the selected problems are not on the relay's list
 }
 
 // Outcome sums up a Job.
@@ -85,16 +83,17 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 	}
 	unwanted := func(p problem.Problem) bool { return j.ID != "" && p.ID != j.ID }
 	selected := slices.DeleteFunc(slices.Clone(report.List(st)), unwanted)
-	if len(selected) == 0 && st.Role == relay.RoleActive && st.Ready && st.Snapshot == nil {
-		if selected, err = j.unlistedPending(ctx); err != nil {
+	var unlisted []problem.Problem
+	if j.looksForPending(st, selected) {
+		if unlisted, err = j.unlistedPending(ctx); err != nil {
 			return o, err
 		}
-		selected = slices.DeleteFunc(selected, unwanted)
-		j.unlisted = true
+		unlisted = slices.DeleteFunc(unlisted, unwanted)
 	}
+	selected = append(selected, unlisted...)
 	o.Found = len(selected) > 0
 	work := func() (err error) {
-		o.Remains, err = j.fixEach(ctx, selected)
+		o.Remains, err = j.fixEach(ctx, selected, unlisted)
 		return err
 	}
 	if j.DryRun || !slices.ContainsFunc(selected, func(p problem.Problem) bool { return fixers[p.Code] != nil }) {
@@ -120,8 +119,9 @@ func (j *Job) countedStatus(ctx context.Context) (*relay.Status, error) {
 		j.Config.Name)
 }
 
-// fixEach asks for the list after each problem, since one fix may end others.
-func (j *Job) fixEach(ctx context.Context, selected []problem.Problem) (remains bool, _ error) {
+// fixEach asks for the list after each problem, since one fix may end others. unlisted are those of selected
+// that the relay need not have.
+func (j *Job) fixEach(ctx context.Context, selected, unlisted []problem.Problem) (remains bool, _ error) {
 	var errs []error
 	for _, listed := range selected {
 		now, err := j.Relay.Status()
@@ -129,7 +129,7 @@ func (j *Job) fixEach(ctx context.Context, selected []problem.Problem) (remains 
 			return remains, errors.Join(append(errs, err, context.Cause(ctx))...)
 		}
 		p, open := findAgain(now, listed)
-		if !open && j.unlisted {
+		if !open && slices.ContainsFunc(unlisted, func(p problem.Problem) bool { return p.ID == listed.ID }) {
 			p, open = listed, true
 		}
 		if open {

@@ -230,6 +230,11 @@ func TestPendingRowsThatTheRelayDoesNotListAreMarked(t *testing.T) {
 	w := &world{rows: []verify.Finding{relayed("7")}, pending: []string{"app.o"}}
 	w.expect(t, bare, outcome{did: "mark", closed: true})
 	w.expect(t, bare, outcome{})
+
+	for code, did := range map[problem.Code]string{problem.KafkaWarning: "mark", problem.MarkingFailing: ""} {
+		w.pending, w.warnings = []string{"app.o"}, []problem.Problem{{Code: code}}
+		w.expect(t, bare, outcome{did: did})
+	}
 }
 
 func TestWhatARowProvesAboutADeadLetter(t *testing.T) {

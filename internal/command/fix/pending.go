@@ -8,8 +8,18 @@ import (
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/problem"
+	"outbox-relay/relay"
 	"outbox-relay/router"
 )
+
+// looksForPending reports whether a run calls unlistedPending. While the relay lists a problem with rows or with
+// marking, that explains why rows are pending.
+func (j *Job) looksForPending(st *relay.Status, selected []problem.Problem) bool {
+	explains := func(p problem.Problem) bool {
+		return j.ID != "" || fixers[p.Code] != nil || p.Code == problem.MarkingFailing || p.Code == problem.TableFailing
+	}
+	return st.Role == relay.RoleActive && st.Ready && st.Snapshot == nil && !slices.ContainsFunc(selected, explains)
+}
 
 // unlistedPending returns the problems of pending rows that check warns of, and that the relay does not list: their
 // table has no index to find them by, or they are still young. Each has the id under which the relay would list it.
