@@ -155,7 +155,7 @@ func raiseIDs(cfg *config.Config, next uint64) problem.Step {
 func raiseCounter(table router.TableName, next uint64) string {
 	name := sqlname.QuoteTable(table)
 	return strings.Join([]string{
-		"/*!80003 SET SESSION information_schema_stats_expiry = 0 */;",
+		"SET /*!80003 SESSION information_schema_stats_expiry = 0, */ @raise = NULL;",
 		fmt.Sprintf("LOCK TABLES %s WRITE;", name),
 		fmt.Sprintf("SET @raise = (SELECT IF(MAX(AUTO_INCREMENT) < %d, %s, 'DO 0') FROM information_schema.TABLES "+
 			"WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s);", next,

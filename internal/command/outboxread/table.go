@@ -32,6 +32,8 @@ type Scan struct {
 	// into the range: even a TIMESTAMP is hours off if the application's zone is not that of its session. With an
 	// AUTO_INCREMENT key it also visits all rows after the first of those, whatever their times say.
 	Backdated bool
+	// AnyZone lets Backdated allow for another time zone even if the configuration names one.
+	AnyZone bool
 	// Unpublished also visits the rows outside the range that are not marked as published.
 	Unpublished bool
 	// Bounds are SQL conditions on the AUTO_INCREMENT column, outside of which the table is not read.
@@ -135,7 +137,7 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	}
 	if how.Backdated && s.time != nil {
 		s.time.backdated = s.selection.TimeColumn == "" && !strings.EqualFold(s.time.Name, s.table.CreatedAt)
-		s.time.shifted = !s.time.local && !s.time.stated
+		s.time.shifted = !s.time.local && (!s.time.stated || how.AnyZone)
 	}
 	counts := s.plan.AutoIncrement()
 	polledByNumber := how.InOrder && s.polledByNumber(columns)

@@ -49,7 +49,7 @@ func (r *run) tableOf(name binlog.TableName) int32 {
 func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) (err error) {
 	q := &r.request
 	how.NoTimeColumn = q.From != FromTable || r.named || len(r.losses) > 0
-	how.Backdated = len(r.losses) > 0
+	how.Backdated, how.AnyZone = len(r.losses) > 0, r.scopesLoss()
 	how.Partition = q.Partition
 	how.Unpublished = r.polled != nil && r.readsBinlog() // only its table shows that a row of the binlog still waits
 	for i := range r.Rows.Tables {

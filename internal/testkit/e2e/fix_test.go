@@ -310,7 +310,7 @@ func endEveryIncident(t *testing.T, truncates bool) {
 				s.fix(0, `"gave_up":true`, p.ID, "--yes", "--give-up", "--json")
 			case c.bare && !truncates: // a row whose id Kafka has with other values needs the problem's id
 				s.fix(64, "add --yes")
-				s.fix(0, "is closed", "-y")
+				s.fix(0, "is closed", "--yes")
 			default:
 				s.fix(exitOpen, "dry run", p.ID, "--dry-run")
 				s.fix(0, "is closed", p.ID, "--yes")

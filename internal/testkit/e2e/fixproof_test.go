@@ -109,7 +109,11 @@ func TestFixSendsOnlyTheRowsThatTheAuditCouldNotCheck(t *testing.T) {
 			s.run()
 			s.listed(c.code)
 			s.audited()
-			s.fix(0, "Published 2 rows", s.listed(c.code).ID, "--yes", "--nothing-deleted")
+			args := []string{s.listed(c.code).ID, "--yes"}
+			if c.polls { // no binlog shows deleted rows
+				args = append(args, "--nothing-deleted")
+			}
+			s.fix(0, "Published 2 rows", args...)
 			s.expectValues("de")
 		})
 	}

@@ -40,7 +40,8 @@ func TestFixEndsAPurge(t *testing.T) {
 		settings, hidden string
 		says, flag       string // if it stays open
 	}{
-		"ids without a gap": {hidden: rowsOf("bc")},
+		"ids without a gap":                {hidden: rowsOf("bc")},
+		"another zone than the stated one": {settings: marks + ", poll: {time_zone: UTC}", hidden: rowsOf("bc")},
 		"a rollback": {
 			hidden: rowsOf("b") + rollBack + rowsOf("c"), says: "plain_1 lacks the id 3;", flag: "--nothing-deleted",
 		},
@@ -70,7 +71,7 @@ func TestFixEndsAPurge(t *testing.T) {
 				}
 				s.fix(0, fmt.Sprintf(`"gave_up":%t`, c.flag == "--give-up"), id, "--yes", c.flag, "--json")
 			}
-			if c.settings != "" { // deleted rows have no marks
+			if strings.Contains(c.settings, "delete") { // deleted rows have no marks
 				s.expectValues("a-bc")
 				return
 			}
