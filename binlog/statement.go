@@ -71,7 +71,7 @@ func (r *Reader) query(ev *raw) (*Transaction, error) {
 				return nil, err
 			}
 		}
-		r.countTruncate(st)
+		r.noteTruncate(st)
 		r.columns.statement(ev, q)
 		return r.commit(g.rows), nil // DDL and the like: a group of its own
 	}
@@ -136,13 +136,16 @@ func readEnds(b bigBody) ([]byte, error) {
 	return append(head, tail...), b.Skip()
 }
 
-// countTruncate counts a TRUNCATE of a watched table among the changes that publish nothing.
-func (r *Reader) countTruncate(st dml.Statement) {
+// noteTruncate reports a TRUNCATE of a watched table, and counts it among the changes that publish nothing.
+func (r *Reader) noteTruncate(st dml.Statement) {
 	schema, table := st.Truncated()
 	if table == "" {
 		return
 	}
 	if t := r.watched.find([]byte(schema), []byte(table)); t != nil {
 		r.metrics.ignored.WithLabelValues(r.metrics.tables.Of(t.name.String()), "truncate").Inc()
+		if !r.searching {
+			r.reportSchemaChange([]ddl.Effect{{Kind: ddl.Truncate, Table: ddl.Table(t.name)}})
+		}
 	}
 }

@@ -17,11 +17,11 @@ const (
 type AfterPublish struct {
 	// Action is none, mark or delete. Empty means none, or mark when polling.
 	Action string `yaml:"action,omitempty" oneof:"none mark delete"`
-	// Retention is how long a row stays after it was marked as published, such as 30d; 0 means for ever.
+	// Retention is how long a published row stays, such as 24h. 0 means for ever under mark, and not at all under delete.
 	Retention time.Duration `yaml:"retention,omitempty"`
 	// Archive receives each row that is deleted. {schema} and {table} stand for the parts of the outbox table's name.
 	Archive TableName `yaml:"archive,omitempty"`
-	// ArchiveRetention is the age, counted from publishing, at which a row leaves the archive; 0 means never.
+	// ArchiveRetention is the age, counted from its published_at, at which a row leaves the archive; 0 means never.
 	ArchiveRetention time.Duration `yaml:"archive_retention,omitempty"`
 	// RetentionRate is the most rows per second that retention deletes from the table or its archive; 0 means no limit.
 	RetentionRate int `yaml:"retention_rate,omitempty"`
@@ -31,6 +31,14 @@ type AfterPublish struct {
 	Values StatusValues `yaml:"values,omitempty"`
 	// MinimalRowImage logs the relay's writes with binlog_row_image=MINIMAL, which needs a privilege.
 	MinimalRowImage bool `yaml:"minimal_row_image,omitempty"`
+}
+
+// delay returns how long the action delete waits after a row's commit.
+func (a *AfterPublish) delay() time.Duration {
+	if a.Action != ActionDelete {
+		return 0
+	}
+	return a.Retention
 }
 
 // MarkColumns name the columns that record a row's outcome. An empty name means the column that is called like the
@@ -60,6 +68,7 @@ type StatusValues struct {
 func (c *collector) afterPublish(l ruleList) {
 	tables := l.rules
 	firstRule := map[TableName]int{}
+	firstAction := -1
 	for i := range tables {
 		a, path := &tables[i].AfterPublish, l.at(i)+".after_publish"
 		given := *a != AfterPublish{}
@@ -80,17 +89,30 @@ func (c *collector) afterPublish(l ruleList) {
 		if c.faulty(path+".action") || c.faulty(path+".retention") || c.faulty(path+".archive_retention") {
 			continue
 		}
-		c.check(a.Retention == 0 || a.Action == ActionMark, path+".retention", "set action to mark",
-			"applies only to rows that are marked")
+		c.check(a.Retention == 0 || a.Action == ActionMark || a.Action == ActionDelete, path+".retention",
+			"set action to delete or mark", "has no effect without an action")
+		c.check(a.delay() == 0 || !l.polls, path+".retention", "set action to mark, or remove retention",
+			"cannot delay a delete in poll mode, which would publish the waiting rows again")
+		if a.Action == ActionMark || a.Action == ActionDelete {
+			if firstAction < 0 {
+				firstAction = i
+			}
+			c.check(a.delay() == tables[firstAction].AfterPublish.delay(), path,
+				"give both the action delete and the same retention, or use mark instead of the delayed delete",
+				"does not fit that of %s: a delayed delete applies to all tables of a source that have an action",
+				l.at(firstAction))
+		}
 		c.check(a.Retention == 0 || a.Retention >= time.Second, path+".retention", "", "is less than 1s")
 		c.check(a.RetentionRate >= 0, path+".retention_rate", "write rows per second, or 0 for no limit", "is negative")
 		c.check(a.RetentionRate <= 0 || a.Retention != 0 || a.ArchiveRetention != 0, path+".retention_rate",
 			"set retention or archive_retention", "has no effect without a retention")
+		c.check(a.RetentionRate <= 0 || a.delay() == 0 || a.ArchiveRetention != 0, path+".retention_rate", "remove it",
+			"has no effect on a delayed delete, which removes rows at the rate at which they were written")
 		if a.ArchiveRetention != 0 {
 			c.check(a.Archive != TableName{}, path+".archive_retention", "set archive", "has no effect without an archive")
 			c.check(a.ArchiveRetention >= time.Second, path+".archive_retention", "", "is less than 1s")
-			c.check(a.ArchiveRetention < time.Second || a.ArchiveRetention > a.Retention, path+".archive_retention",
-				"both count from the time of publishing", "must be longer than retention")
+			c.check(a.ArchiveRetention < time.Second || a.ArchiveRetention > a.Retention || a.Action == ActionDelete,
+				path+".archive_retention", "both count from the time of publishing", "must be longer than retention")
 		}
 		if a.Archive != (TableName{}) {
 			c.check(a.Retention > 0 || a.Action == ActionDelete, path+".archive",

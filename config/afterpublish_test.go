@@ -19,9 +19,17 @@ func TestAfterPublishAppliesToAllRulesOfTheTable(t *testing.T) {
 	}
 }
 
+func TestADelayedDeleteAllowsTablesWithoutAnAction(t *testing.T) {
+	load(t, withAfterPublish("{action: delete, retention: 24h, archive: a.old, archive_retention: 1h}}, {table: a.c}, "+
+		"{table: a.d, after_publish: {action: delete, retention: 1d}"), config.Options{})
+}
+
 func TestAfterPublishErrors(t *testing.T) {
 	for _, c := range [][2]string{
-		{"{retention: 30d}", "set action to mark"},
+		{"{retention: 30d}", "set action to delete or mark"},
+		{"{action: delete, retention: 1d}}, {table: a.c, after_publish: {action: mark}", "does not fit that of tables[0]"},
+		{"{action: delete}}, {table: a.c, after_publish: {action: delete, retention: 1d}", "the same retention"},
+		{"{action: delete, retention: 1d, retention_rate: 100}", "no effect on a delayed delete"},
 		{"{action: mark, retention: -1h}", "after_publish.retention"},
 		{"{action: mark, archive: a.old}", "no rows are deleted"},
 		{"{action: delete, archive_retention: 1d}", "without an archive"},

@@ -163,13 +163,13 @@ tables:
     #   where: "status = 'PENDING'"             # an SQL condition; defaults to all rows
     #   order_by: created_at                    # a column that never changes; defaults to the primary key
     #   chunk: 10000                            # rows per SELECT
-    # What happens to a row once Kafka has it. See docs/run/cleanup.md.
+    # What happens to a row once Kafka has it. {action: delete, retention: 24h} suits most; see docs/run/cleanup.md.
     # after_publish:
     #   action: mark                            # none, mark or delete; defaults to none, and to mark in poll mode
-    #   retention: 30d                          # with mark: delete published rows at this age; defaults to never
+    #   retention: 30d                          # keep published rows this long; by default mark keeps them, delete none
     #   archive: app.outbox_archive             # receives the deleted rows; may use {schema} and {table}
     #   archive_retention: 365d                 # delete archived rows at this age; defaults to never
-    #   retention_rate: 5000                    # most rows that retention deletes per second; defaults to no limit
+    #   retention_rate: 5000                    # with mark: most rows deleted per second; defaults to no limit
     #   columns:                                # each is used if the table has it; none turns one off
     #     status: status                        # holds one of the values below
     #     published_at: published_at            # the time of marking

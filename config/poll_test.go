@@ -36,6 +36,7 @@ func TestPollModeRefusals(t *testing.T) {
 		{"", "kafka.delivery=exactly-once checkpoint.store=kafka", "poll mode cannot deliver exactly once"},
 		{"", "source.poll.lease=1s", "source.poll.lease"},
 		{"after_publish: {action: none}", "", "use mark or delete"},
+		{"after_publish: {action: delete, retention: 1d}", "", "cannot delay a delete in poll mode"},
 		{"poll: {time_zone: Mars}", "", "is not a time zone"},
 		{"}, {table: a.b, poll: {order_by: seq}", "", "differs from that of another rule"},
 	} {

@@ -30,6 +30,9 @@ type AuditStatus struct {
 	Verified bool `json:"verified"`
 	// Clean is like Verified, but accepts tables of which only the binlog is read.
 	Clean bool `json:"clean"`
+	// Sampling is set if the last pass with rows has read only the keys of some from their tables. It has still compared
+	// the INSERT of each with its record.
+	Sampling bool `json:"sampling"`
 	// Through is the commit time up to which rows were checked; zero before the first pass has ended. None of those
 	// committed after Since is missing or unknown.
 	Since      time.Time `json:"since,omitzero"`

@@ -23,6 +23,8 @@ const (
 	markingPoll = 10 * time.Millisecond
 	// markingGrace is how long a stop waits for marking. The next session does the rest.
 	markingGrace = time.Second
+	// presentLag is how far the relay may be behind before a delayed delete waits: it may have yet to read a TRUNCATE.
+	presentLag = time.Minute
 )
 
 // marking connects a session to the marker of after_publish. It is the session's follower.
@@ -49,7 +51,7 @@ func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error
 		for _, p := range cleaner.Problems() {
 			stats.warn(p)
 		}
-		if cleaner.HasWork() && s.lossHoldsRetention() {
+		if (cleaner.HasWork() || o.Rules.Delay() > 0) && s.lossHoldsRetention() {
 			stats.warn(retentionWaits)
 		}
 	})
@@ -65,6 +67,7 @@ func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error
 	}
 	o.CatchUps = s.saver.rules.Renames().CatchUps(true)
 	o.Renames = sessionRenames{s}
+	o.Undisturbed = func() bool { return s.readsPresent() && !s.lossHoldsRetention() }
 	marker, err := mark.New(o, c)
 	m := &marking{Marker: marker, s: s}
 	s.tasks = append(s.tasks, func(ctx context.Context) { marker.Run(ctx, s.mayMark) })
@@ -79,6 +82,13 @@ func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error
 }
 
 func (s *session) mayMark() bool { return s.allowed() && s.pausing.paused().IsZero() }
+
+// readsPresent reports whether the relay has ended its snapshot, and has read the binlog up to a short while ago.
+func (s *session) readsPresent() bool {
+	p := s.progress
+	return p.caughtUp.Load() && !p.inSnapshot.Load() &&
+		(!p.unread.Load() || time.Since(time.UnixMicro(p.caughtUpAt.Load())) < presentLag)
+}
 
 var retentionWaits = problem.New(problem.RetentionFailing,
 	"after_publish.retention waits: rows may be missing from Kafka",

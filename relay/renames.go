@@ -16,6 +16,9 @@ func (s *session) noteRenames(change binlog.SchemaChange) {
 	for _, table := range s.straysForSource() {
 		change.Retire(table)
 	}
+	if m, marks := s.follower.(*marking); marks {
+		m.SchemaChanged(change)
+	}
 }
 
 // bindRenamed binds a table whose columns may have other names than the rules use. The rename may still be unread, as

@@ -19,6 +19,7 @@ import (
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/mark"
 )
 
 // session runs an input, a sink and a saver from one loaded checkpoint until a stop, a restart or a takeover.
@@ -133,6 +134,9 @@ func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
 		s.poison.skipped = s.auditor.Skipped
 	}
 	if s.o.AfterPublish == nil {
+		if mark.Delayed(c.Marking) {
+			s.log.Warn("after_publish was removed, so the rows that waited to be deleted stay; see docs/run/cleanup.md")
+		}
 		return nil
 	}
 	o := *s.o.AfterPublish

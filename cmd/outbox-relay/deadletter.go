@@ -33,6 +33,7 @@ type deadLetterQueue struct {
 	*redrive.Queue
 
 	cfg     *config.Config
+	sources []*config.Config // all of the configuration
 	running fix.Relay
 	topic   string
 	discard string // the command that discards from it, without arguments
@@ -142,7 +143,7 @@ func (d *deadLetters) each(do func(context.Context, deadLetterQueue) error) erro
 				for _, warning := range q.Warnings() {
 					fmt.Fprintln(d.err, "warning:", quote.Terminal(warning))
 				}
-				err = do(ctx, deadLetterQueue{q, one, relayClient{cfg, one}, topic, d.discardLine(one.Name, topic)})
+				err = do(ctx, deadLetterQueue{q, one, cfg.Each(), relayClient{cfg, one}, topic, d.discardLine(one.Name, topic)})
 				q.Close()
 			}
 			errs = append(errs, err)
@@ -265,10 +266,11 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 		fmt.Fprintln(d.err, "warning:", warning)
 	}
 	if !d.dryRun && ctx.Err() == nil && (err == nil || result.Published > 0) {
-		if rows := d.markRedriven(ctx, q.cfg, q.Queue); rows > 0 {
+		if rows := d.markRedriven(ctx, q.cfg, q.Queue) + d.deleteRedriven(ctx, q); rows > 0 {
 			fmt.Fprintf(d.out, "%s marked as published or deleted\n", quote.Count(rows, "row"))
 		}
 		fix.Recount(ctx, q.running, problem.DeadLetters)
+		fix.Recount(ctx, q.running, problem.RowsPending)
 	}
 	if rejected, ok := errors.AsType[*redrive.RejectedError](err); ok {
 		return fmt.Errorf("%w; fix the cause and run redrive again, or give up this row with: %s %s",
@@ -289,6 +291,15 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 			quote.Plural(result.Unpublishable, "stays", "stay"), which, q.discard, strings.Join(reported, " "))
 	}
 	return err
+}
+
+// deleteRedriven deletes the rows that markRedriven leaves until they are read back. It only warns of errors.
+func (d *deadLetters) deleteRedriven(ctx context.Context, q deadLetterQueue) int64 {
+	rows, err := app.DeleteReadBack(ctx, q.cfg, q.sources)
+	if err != nil {
+		printEscaped(d.err, "warning: cannot read the published rows back; the relay deletes them later: "+err.Error())
+	}
+	return rows
 }
 
 // markRedriven only warns of errors, because the records are published.

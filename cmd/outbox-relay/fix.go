@@ -32,8 +32,8 @@ func (a *cli) fixCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "fix [ID]", Short: "End the problems that status lists",
 		Long: `End the problem with this ID, or all that "outbox-relay status" lists. For each it shows a plan and asks.
-It then publishes the rows that Kafka lacks, reads them back, marks them and closes the problem. They arrive after newer
-rows of their keys. It is safe to interrupt and to repeat. Only one fix runs at a time.
+It then publishes the rows that Kafka lacks, reads them back, marks or deletes them and closes the problem. They arrive
+after newer rows of their keys. It is safe to interrupt and to repeat. Only one fix runs at a time.
 
 Rows that were left out on purpose, and rows that Kafka has with other values, are published only if you give the ID.
 A copied or restored server and a lost checkpoint need the ID too.

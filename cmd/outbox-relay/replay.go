@@ -32,7 +32,9 @@ func (a *cli) replayCommand() *cobra.Command {
 		Use: "replay", Short: "Publish past outbox rows again", Args: noArgs,
 		Long: `Publish past rows again under today's rules, with their ids, keys and order, and the header ` +
 			replay.Header + `.
-A time range reads the binlog, so it covers deleted rows. With --where, and in poll mode, rows come from the table.
+A time range reads the binlog, so it covers deleted rows. With --where or --ids, and in poll mode, rows come from
+the table. If after_publish deletes rows, choose: --from binlog takes a --where of the form "column = 'value'", and
+--from table accepts that deleted rows are left out.
 
 It counts the rows, asks, and then writes to Kafka. Without --updated it changes neither the checkpoint nor any row.
 It is safe while a relay runs. Consumers get duplicates, mixed with new records.
@@ -42,7 +44,7 @@ and removes the warning.
 
 Exit codes: 0 published, 1 failed or rows were left out, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay replay --since 2h --dry-run
-  outbox-relay replay --where "aggregate_id = '17'" --topic orders.rebuild --rate 500 --yes`,
+  outbox-relay replay --where "aggregate_id = '17'" --from binlog --topic orders.rebuild --rate 500 --yes`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if err := r.checkFlags(); err != nil {
 				return usageError{err}
@@ -54,21 +56,30 @@ Exit codes: 0 published, 1 failed or rows were left out, 64 usage, 78 configurat
 	r.rangeFlags(c)
 	c.Flags().StringVar(&r.request.Topic, "topic", "", "publish to this topic instead of the rules' topics")
 	c.Flags().StringVar(&r.request.OnlyTopic, "only-topic", "", "only rows that their rule sends to this topic")
-	c.Flags().StringVar(&r.from, "from", "auto", "where to read rows: auto or table")
+	c.Flags().StringVar(&r.from, "from", "auto", "where to read rows: auto, table or binlog")
 	c.Flags().IntVar(&r.request.Rate, "rate", 0, "at most this many records per second; 0 for no limit")
 	c.Flags().BoolVar(&r.dryRun, "dry-run", false, "count what would be published and change nothing")
 	c.Flags().BoolVar(&r.updated, "updated", false, "only the rows whose UPDATE was not published; see status")
 	return c
 }
 
+// replayOrigins are the values of --from.
+var replayOrigins = map[string]replay.From{
+	"auto": replay.FromAuto, "table": replay.FromTable, "binlog": replay.FromBinlog,
+}
+
 func (r *replaying) checkFlags() error {
+	from, known := replayOrigins[r.from]
+	r.request.From = from
 	switch {
 	case r.updated && r.since+r.until+r.selection.Where+r.ids+r.request.Topic+r.request.OnlyTopic != "":
 		return errors.New("--updated cannot be combined with --since, --until, --ids, --where, --topic or --only-topic")
 	case r.since+r.selection.Where+r.ids == "" && !r.updated:
 		return errors.New("replay needs --since, --ids or --where")
-	case r.from != "auto" && r.from != "table":
-		return fmt.Errorf("--from is auto or table, not %q", r.from)
+	case !known:
+		return fmt.Errorf("--from is auto, table or binlog, not %q", r.from)
+	case r.updated && from == replay.FromBinlog:
+		return errors.New("--updated publishes the values that the table has now; leave out --from")
 	case r.request.Rate < 0:
 		return errors.New("--rate must not be negative")
 	case r.request.Topic != "":
@@ -87,7 +98,6 @@ type shownReplay struct {
 
 func (r *replaying) replay(ctx context.Context, source *app.History) error {
 	r.request.Selection = r.selection
-	r.request.FromTable = r.from == "table" || r.since == ""
 	replayer, err := source.Replayer(r.request.Topic)
 	if err != nil {
 		return err

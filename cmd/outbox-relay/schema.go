@@ -16,7 +16,8 @@ func (a *cli) tableSchemaCommand() *cobra.Command {
 		Use:   "schema",
 		Short: "Print the recommended CREATE TABLE for an outbox",
 		Long: `Print an outbox table that fits the outbox preset, after_publish and poll mode, on MySQL 5.7 or later and on
-MariaDB.
+MariaDB. --minimal leaves out the columns and the index that only marks and polling need. That suits
+after_publish: {action: delete, retention: 24h}, and makes each INSERT cheaper.
 
 It reads no configuration and connects to nothing.
 
@@ -34,6 +35,6 @@ Exit codes: 0 printed, 64 usage.`,
 		},
 	}
 	c.Flags().StringVar(&table, "table", "outbox_events", "the table's name, or schema.table")
-	c.Flags().BoolVar(&minimal, "minimal", false, "leave out the columns for marking and leases")
+	c.Flags().BoolVar(&minimal, "minimal", false, "leave out the columns and the index for marks and polling")
 	return c
 }

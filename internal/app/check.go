@@ -37,6 +37,7 @@ func Check(ctx context.Context, cfg *config.Config, f RunOptions) (*preflight.Re
 		report.Items = slices.Concat(report.Items, checkLeftovers(ctx, cfg), checkUnmatched(ctx, cfg, stored))
 	}
 	if passed(checks.Source, checks.Login) {
+		report.Items = append(report.Items, checkDeleting(ctx, cfg, stored)...)
 		report.Items = f.withReview(ctx, report.Items, cfg, stored)
 		report.Items = slices.Concat(report.Items, checkHeadersColumn(ctx, cfg), checkEventIDs(ctx, cfg))
 		if cfg.Source.Polls() {

@@ -129,6 +129,7 @@ func OpenDeadLetters(ctx context.Context, cfg *config.Config, topic string) (*re
 const maxFailureDelay = 10 * time.Second
 
 // MarkRedriven applies after_publish to the rows of the published dead letters. Without that setting it does nothing.
+// It leaves some rows to DeleteReadBack.
 func MarkRedriven(ctx context.Context, cfg *config.Config, q *redrive.Queue) (redrive.Marked, error) {
 	rules := MarkRules(cfg)
 	if !writesRows(rules) {

@@ -82,7 +82,7 @@ func (s *FixSource) PublishUpdated(ctx context.Context, table router.TableName) 
 	if err != nil {
 		return 0, false, err
 	}
-	q := replay.Request{Selection: outboxread.Selection{Table: table}, FromTable: true}
+	q := replay.Request{Selection: outboxread.Selection{Table: table}, From: replay.FromTable}
 	rows, err := h.UpdatedRows(ctx, q.Selection)
 	if err != nil {
 		return 0, false, err
@@ -103,8 +103,8 @@ func (s *FixSource) PublishUpdated(ctx context.Context, table router.TableName) 
 
 // PassedPending implements fix.Source.
 func (s *FixSource) PassedPending(ctx context.Context, stays time.Duration) (names []string, _ error) {
-	marks := func(r mark.Rule) bool { return r.Policy.Action == mark.Mark }
-	if s.Config.Source.Polls() || !slices.ContainsFunc(MarkRules(s.Config), marks) {
+	prompt := func(r mark.Rule) bool { return r.Policy.Prompt() }
+	if s.Config.Source.Polls() || !slices.ContainsFunc(MarkRules(s.Config), prompt) {
 		return nil, nil
 	}
 	tables, err := poll.FindPassed(ctx, pollOptions(s.Config, nil), stays)

@@ -27,12 +27,17 @@ func MarkRules(cfg *config.Config) mark.Rules {
 			Table: binlog.TableName{Schema: t.Table.Schema, Name: t.Table.Table},
 			When:  routes[i].When, WhenNot: routes[i].WhenNot,
 			Policy: mark.Policy{
-				Action: actions[a.Action], Retention: a.Retention, MinimalRowImage: a.MinimalRowImage,
+				Action: actions[a.Action], MinimalRowImage: a.MinimalRowImage,
 				Archive: binlog.TableName{Schema: a.Archive.Schema, Name: a.Archive.Table},
 				Columns: mark.Columns(a.Columns), Values: mark.Values(a.Values),
 				Zone: zoneOf(&t), CreatedAt: t.Poll.CreatedAt,
 				RetentionRate: a.RetentionRate, ArchiveRetention: a.ArchiveRetention,
 			},
+		}
+		if p := &rules[i].Policy; p.Action != mark.Delete {
+			p.Retention = a.Retention
+		} else if !cfg.Source.Polls() {
+			p.Delay, p.Swept = a.Retention, a.Retention > 0 || cfg.Audit.Enabled
 		}
 	}
 	return rules
@@ -137,7 +142,7 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 		return nil
 	}
 	c, err := ReadCheckpoint(ctx, cfg)
-	if err != nil || c.Polling || c.Snapshot != nil {
+	if err != nil || c.Polling || c.Snapshot != nil || mark.Delayed(c.Marking) { // the relay lists what a delay leaves
 		return nil
 	}
 	var age time.Duration // every row counts while after_publish is about to be turned on

@@ -19,7 +19,7 @@ func wireMode(o *relay.Options, cfg, own *config.Config, f RunOptions) {
 		o.SharedStore = cfg.Checkpoint.Store != config.StoreFile
 		o.TrickleSaveInterval = trickleSaveInterval(cfg)
 	}
-	wireBacklog(o, cfg)
+	wireBacklog(o, cfg, wireSweeper(o, cfg, f))
 	if f.Sink != SinkStdout {
 		wireDeadLetterBacklog(o, cfg)
 	}

@@ -1,28 +1,41 @@
 package app
 
 import (
+	"context"
 	"slices"
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/command/leftover"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/router"
 )
 
-// stalePending implements relay.Options.PendingRows for the tables with action: mark.
-type stalePending struct {
-	*poll.Backlog
-
-	rules mark.Rules
-	age   time.Duration
+// pendingRows implements relay.Options.PendingRows. The sweeper lists the rows of its tables, the backlog the others.
+type pendingRows struct {
+	backlog *poll.Backlog
+	sweeper *leftover.Sweeper // nil if no table has one
+	rules   mark.Rules
+	age     time.Duration
 }
 
-func (s stalePending) Problems(caughtUp bool) []problem.Problem {
-	return slices.DeleteFunc(s.Stale(s.age, caughtUp), func(p problem.Problem) bool {
+func (r pendingRows) Recount(ctx context.Context) {
+	r.backlog.Recount(ctx)
+	if r.sweeper != nil {
+		r.sweeper.Recount(ctx)
+	}
+}
+
+func (r pendingRows) Problems(caughtUp bool) []problem.Problem {
+	problems := slices.DeleteFunc(r.backlog.Stale(r.age, caughtUp), func(p problem.Problem) bool {
 		table, err := router.ParseTableName(p.Rows.Table)
-		policy, _ := s.rules.PolicyOf(binlog.TableName(table), true)
-		return err != nil || policy.Action != mark.Mark
+		policy, _ := r.rules.PolicyOf(binlog.TableName(table), true)
+		return err != nil || policy.Swept
 	})
+	if r.sweeper != nil {
+		problems = append(problems, r.sweeper.Problems()...)
+	}
+	return problems
 }

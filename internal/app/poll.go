@@ -15,6 +15,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/command/leftover"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
 	"outbox-relay/router"
@@ -97,16 +98,22 @@ func wirePolling(o *relay.Options, cfg *config.Config) {
 }
 
 // wireBacklog adds the backlog metrics. Without after_publish all rows stay pending, so there is nothing to measure.
-func wireBacklog(o *relay.Options, cfg *config.Config) {
+// sweeper may be nil.
+func wireBacklog(o *relay.Options, cfg *config.Config, sweeper *leftover.Sweeper) {
 	if o.Registerer == nil || o.AfterPublish == nil {
 		return
 	}
-	backlog := poll.NewBacklog(pollOptions(cfg, o.Logger))
+	options := pollOptions(cfg, o.Logger)
+	if sweeper != nil {
+		options.Overdue = sweeper.Left
+	}
+	backlog := poll.NewBacklog(options)
 	o.Registerer.MustRegister(backlog)
 	o.Monitor = func(ctx context.Context) { backlog.Run(ctx, cfg.Source.Heartbeat) }
 	if !cfg.Source.Polls() {
-		o.PendingRows = stalePending{backlog, MarkRules(cfg), markingDelay + 2*cfg.Audit.Delay}
+		o.PendingRows = pendingRows{backlog, sweeper, MarkRules(cfg), markingDelay + 2*cfg.Audit.Delay}
 	}
+	warnOfMarkedRows(o, cfg)
 }
 
 // checkPolledTables returns a ConfigError if a table that is new to the checkpoint asks to omit its earlier rows.

@@ -60,6 +60,10 @@ func (s ModeSwitch) Run(ctx context.Context, mode string) (string, error) {
 	case !c.Paused.IsZero():
 		return "", errors.New("the relay is paused, and a switch must publish; start it and run outbox-relay resume first")
 	}
+	if toPoll && MarkRules(s.Config).Delay() > 0 {
+		return "", errors.New("the mode is unchanged: published rows wait for after_publish.retention, and polling would " +
+			"send them again; set after_publish.action to mark and repeat this, which marks those rows first")
+	}
 	if err := s.refuseWritableReplica(ctx); err != nil {
 		return "", err
 	}

@@ -15,7 +15,7 @@ var fixTexts = map[Code]string{
 	RowsSkipped:  "correct the rows, their rule or their topic, and then run",
 	RowsUpdated:  "to publish the current values and close this, run",
 	RowsFilled:   "if it filled in placeholders, publish the current values with",
-	RowsPending:  "to mark those that Kafka has, and publish the others, run",
+	RowsPending:  "to mark or delete those that Kafka has, and publish the others, run",
 	AuditUnknown: "to check the rows again and close this, run",
 }
 

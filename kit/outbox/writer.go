@@ -24,7 +24,9 @@ const (
 	HeaderSource = "source"
 )
 
-// ErrDuplicate reports that the table already holds an event with the same idempotency key.
+// ErrDuplicate reports that the table already holds an event with the same idempotency key. So a key is rejected only
+// until its row is deleted: for the relay's after_publish.retention, and hardly at all under action: delete without
+// one. Consumers that deduplicate by the key still apply a later repeat only once.
 var ErrDuplicate = errors.New("outbox: duplicate idempotency key")
 
 var reservedHeaders = regexp.MustCompile(

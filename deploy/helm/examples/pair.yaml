@@ -1,4 +1,4 @@
-# An active relay and a standby, with the checkpoint in MySQL.
+# An active relay and a standby, with the checkpoint in MySQL. Rows are deleted a day after their commit.
 replicas: 2
 existingSecrets: [orders-mysql]
 config:
@@ -10,6 +10,7 @@ config:
     start: snapshot
   tables:
     - table: shop.outbox_events
+      after_publish: {action: delete, retention: 24h}
   kafka:
     brokers: [kafka-bootstrap.kafka.svc:9092]
   audit:

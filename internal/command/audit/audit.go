@@ -97,6 +97,7 @@ type Auditor struct {
 	foldCase  bool   // as in outboxread.Reader
 	waiting   string // for what
 	cleared   int64  // rows that needed no join, since the start
+	sampling  bool   // the last pass with rows has skimmed some
 	repairing int64  // missing rows of the pass that is under way
 	err       error  // of the last pass, until another gets further
 }

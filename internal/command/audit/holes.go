@@ -49,6 +49,9 @@ func (g *gaps) subtract(id uint64) {
 	}
 }
 
+// finish makes gaps of the ranges that no id has reached.
+func (g *gaps) finish() { *g = gaps{behind: append(g.behind, g.ahead...)} }
+
 // keepHoles drops the empty holes that are past the horizon. Of the others it keeps at most room, and counts the rest.
 func keepHoles(holes []hole, room int, now time.Time) (kept []hole, lost int64) {
 	empty := 0

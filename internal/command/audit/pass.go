@@ -47,6 +47,7 @@ type pass struct {
 	retired rulehistory.Rules // see retiredRules
 	walks   []*walk
 	covered []relay.AuditTable
+	sample  *sample // nil if all rows are read whole
 
 	appeared map[string]bool             // tables that are read from their beginning
 	leftOut  map[binlog.TableName]bool   // tables that cannot be read
@@ -156,6 +157,8 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	p.window.Switched, p.window.Expected = p.last.Switched, a.topics
 	p.noteReturned()
 	p.noteRests()
+	p.sample = p.newSample(v.TempDir)
+	defer p.sample.close()
 	for _, step := range []func(context.Context) error{p.yieldToBacklog, p.readTables, p.awaitRelay} {
 		if err := step(ctx); err != nil {
 			return err
@@ -166,6 +169,9 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	}
 	v.Rows.Renames = p.rows.Renames
 	if err := p.readBinlog(tailCtx); err != nil {
+		return err
+	}
+	if err := p.completeSample(ctx); err != nil {
 		return err
 	}
 	for id, err := range p.unbuilt {
@@ -316,7 +322,11 @@ func (p *pass) add(row *outboxread.Row) error {
 	if p.rows.Binlog != nil {
 		p.notePair(row)
 	}
-	err := p.window.Add(p.keyed(p.withoutFailure(row)), maybeUpdated)
+	skimmed, err := p.matchInsert(row)
+	if err != nil {
+		return err
+	}
+	err = p.window.Add(p.keyed(p.withoutFailure(row)), verify.Adding{MaybeUpdated: maybeUpdated, Alone: skimmed})
 	unfit := errors.Is(err, verify.ErrUnfit)
 	if !unfit && !errors.Is(err, verify.ErrNoSchema) {
 		return err
@@ -361,14 +371,6 @@ func (p *pass) readTables(ctx context.Context) error {
 	defer session.Close()
 	ended := time.Now()
 	narrow := p.comparesInserts()
-	add := func(row *outboxread.Row) error {
-		switch err := p.add(row); {
-		case err == nil, errors.Is(err, verify.ErrUnfit): // that is the table's own
-			return err
-		default:
-			return rowError{err}
-		}
-	}
 	return p.eachWalk(ctx, func(w *walk) error {
 		if !w.serial && len(w.ranges()) > 0 { // more rows may come in the same second
 			if err := backoff.Sleep(ctx, time.Second-time.Since(ended)); err != nil {
@@ -378,14 +380,29 @@ func (p *pass) readTables(ctx context.Context) error {
 				return ofTable(w.table.Name, err)
 			}
 		}
-		err := w.read(ctx, p.rows, outboxread.Scan{Session: &session, Narrow: narrow, Also: w.others}, add)
-		if errors.Is(err, value.ErrMalformed) { // it would fail for ever
-			p.doubts.add(1, "a table: "+err.Error(), true)
-			w.gaps = gaps{}
-			return nil
-		}
-		return err
+		how := outboxread.Scan{Session: &session, Narrow: narrow, Also: w.others}
+		return p.tolerateMalformed(w, p.readSampled(ctx, w, how))
 	})
+}
+
+// addTableRow is add, but tells the errors of the comparison from those of the table.
+func (p *pass) addTableRow(row *outboxread.Row) error {
+	err := p.add(row)
+	if err == nil || errors.Is(err, verify.ErrUnfit) { // that is the table's own
+		return err
+	}
+	return rowError{err}
+}
+
+// tolerateMalformed takes the result of reading a table. A value that cannot be read makes its rows unknown, since it
+// would fail for ever.
+func (p *pass) tolerateMalformed(w *walk, err error) error {
+	if !errors.Is(err, value.ErrMalformed) {
+		return err
+	}
+	p.doubts.add(1, "a table: "+err.Error(), true)
+	w.gaps = gaps{}
+	return nil
 }
 
 // awaitCommits waits while an open transaction has rows in the range of a walk along a time. Unlike ids, times leave no
@@ -578,6 +595,9 @@ func (p *pass) commit(found *outcome) {
 	p.update(func() {
 		p.state, p.repairing = s, 0
 		p.cleared += found.cleared
+		if found.checked > 0 {
+			p.sampling = p.sample.skimmed() > 0
+		}
 		p.skips.drop(s.Position, p.began)
 		p.dropGoals()
 	})

@@ -25,7 +25,7 @@ const (
 func (a *Auditor) Status() relay.AuditStatus {
 	a.mu.Lock()
 	s, tables, waiting, err, repairing := a.state, a.tables, a.waiting, a.err, a.repairing
-	through := a.auditedThrough()
+	through, sampling := a.auditedThrough(), a.sampling
 	a.mu.Unlock()
 	// A pass records and settles its losses before it changes the state, so they must be read after it.
 	open, holds, now := len(a.findings()) > 0, a.holds(), time.Now()
@@ -33,7 +33,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 	unknown, lag := a.undismissed(s.Unknown, now), max(now.Sub(cmp.Or(through, a.created)), 0)
 	st := relay.AuditStatus{
 		Since: s.Since.UTC(), LagSeconds: lag.Seconds(), Checked: s.Checked, Repaired: s.Repaired, Unknown: unknown.Rows,
-		Error: relay.Sentence(err),
+		Error: relay.Sentence(err), Sampling: sampling,
 	}
 	if s.Passes > 0 {
 		st.Through = s.Through.UTC()
@@ -123,6 +123,9 @@ func summary(st *relay.AuditStatus, verified bool, blind, unread int, now time.T
 	}
 	if st.Unknown > 0 {
 		text += fmt.Sprintf(", %d unknown", st.Unknown)
+	}
+	if st.Sampling {
+		text += ", sampling the tables' values"
 	}
 	if blind > 0 {
 		text += fmt.Sprintf(", tables not covered: %d", blind)

@@ -84,7 +84,8 @@ type walk struct {
 	kind  string  // cursor.Type
 	gaps  gaps
 
-	renamed bool // from is the cursor of its former name
+	keptGaps int  // how many were left when the empty ones were last dropped
+	renamed  bool // from is the cursor of its former name
 }
 
 func (w *walk) selectFrom(what string) string {
@@ -247,7 +248,7 @@ func (w *walk) read(
 		w.gaps.ahead = w.ahead(time.Now())
 	}
 	var text []byte
-	column, limit := -1, maxGaps
+	column := -1
 	err := w.each(ctx, rows, how, func(row *outboxread.Row) error {
 		if !w.serial {
 			return visit(row)
@@ -257,18 +258,28 @@ func (w *walk) read(
 		}
 		text = row.AppendText(text[:0], column)
 		row.Serial, _ = strconv.ParseUint(string(text), 10, 64) // the range has no other values
-		w.gaps.subtract(row.Serial)
-		if len(w.gaps.behind) >= limit {
-			if err := w.findOccupied(ctx, rows.Login); err != nil {
-				return err
-			}
-			w.gaps.behind, _ = keepHoles(w.gaps.behind, limit, time.Now())
-			limit = len(w.gaps.behind) + maxGaps
+		if err := w.noteID(ctx, rows.Login, row.Serial); err != nil {
+			return err
 		}
 		return visit(row)
 	})
-	w.gaps = gaps{behind: append(w.gaps.behind, w.gaps.ahead...)}
+	w.gaps.finish()
 	return err
+}
+
+// noteID takes the id of the next row out of the gaps. If those have become many, it drops the empty ones.
+func (w *walk) noteID(ctx context.Context, login mysqlconn.Login, id uint64) error {
+	w.gaps.subtract(id)
+	limit := w.keptGaps + maxGaps
+	if len(w.gaps.behind) < limit {
+		return nil
+	}
+	if err := w.findOccupied(ctx, login); err != nil {
+		return err
+	}
+	w.gaps.behind, _ = keepHoles(w.gaps.behind, limit, time.Now())
+	w.keptGaps = len(w.gaps.behind)
+	return nil
 }
 
 // hasUncommitted reports whether the range of a walk along a time has more rows than are committed.

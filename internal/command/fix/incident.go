@@ -38,6 +38,7 @@ type Result struct {
 	Plan      []string      `json:"plan,omitempty"`
 	Published int64         `json:"published"`
 	Marked    int64         `json:"marked"`
+	Deleted   int64         `json:"deleted"`
 	Why       string        `json:"why,omitempty"` // it is still open
 	Steps     problem.Steps `json:"steps,omitempty"`
 	// NothingDeleted is set if closing it rests on the operator's word that no row was deleted.
@@ -67,8 +68,9 @@ const maxRounds = 5
 func (in *incident) fix(ctx context.Context) error {
 	in.Operator.ShowProblem(in.problem)
 	err := in.work(ctx)
-	if err == nil { // rows that it has marked may have been listed under it
-		Recount(ctx, in.Relay, problem.RowsPending)
+	if err == nil {
+		in.cleanUp(ctx)
+		Recount(ctx, in.Relay, problem.RowsPending) // rows that it has marked or deleted may have been listed under it
 	}
 	err = in.report(err)
 	if in.next == nil {

@@ -39,7 +39,7 @@ func (j *Job) unlistedPending(ctx context.Context) ([]problem.Problem, error) {
 	return problem.List(j.Config.Name, found), nil
 }
 
-// fixPending marks the pending rows that Kafka has. The others were left out on purpose, or else are lost.
+// fixPending marks or deletes the pending rows that Kafka has. The others were left out on purpose, or else are lost.
 func (in *incident) fixPending(ctx context.Context) error {
 	table, err := router.ParseTableName(in.problem.Rows.Table)
 	if err != nil {
@@ -49,6 +49,9 @@ func (in *incident) fixPending(ctx context.Context) error {
 		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, OnlyUnmarked: true,
 		Strict: in.named() && !in.GiveUp,
 	})
+	if err == nil {
+		err = in.deleteLeftovers(ctx, table)
+	}
 	byHand := problem.Do("if consumers do not need those rows, mark or delete them; see docs/run/cleanup.md")
 	switch {
 	case err != nil:

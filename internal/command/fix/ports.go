@@ -32,10 +32,12 @@ type Source interface {
 	Checkpoint(ctx context.Context) (*checkpoint.Checkpoint, error)
 	// Compare is verify.Verifier.Verify. The caller closes the result.
 	Compare(ctx context.Context, q verify.Request) (Comparison, error)
+	// CompareLeftovers is verify.Verifier.CompareLeftovers for a table, or for all. The caller closes the result.
+	CompareLeftovers(ctx context.Context, table router.TableName) (Comparison, error)
 	// PublishUpdated publishes the current values of a table's listed rows, and applies after_publish to them. whole
 	// is false if it has left some out.
 	PublishUpdated(ctx context.Context, table router.TableName) (published int64, whole bool, err error)
-	// PassedPending returns the tables with action: mark whose first pending row stays pending for some time.
+	// PassedPending returns the tables with mark.Policy.Prompt whose first pending row stays pending for some time.
 	PassedPending(ctx context.Context, stays time.Duration) ([]string, error)
 	// Executed returns the transactions that the server has committed.
 	Executed(ctx context.Context) (*gtid.Set, error)
@@ -56,6 +58,8 @@ type Comparison interface {
 	Repair(ctx context.Context) (repaired int64, err error)
 	Markable() int64
 	MarkDelivered(ctx context.Context) (marked int64, err error)
+	Deletable() int64
+	DeleteDelivered(ctx context.Context) (deleted int64, err error)
 	Close()
 }
 

@@ -82,7 +82,8 @@ type Table struct {
 
 // MayHaveDeleted reports whether the relay may have deleted rows that were written since a time.
 func (t *Table) MayHaveDeleted(since time.Time) bool {
-	return t.Policy.Action == mark.Delete || t.Policy.Retention > 0 && time.Since(since) > t.Policy.Retention
+	kept := t.Policy.Retention + t.Policy.Delay // only one of them is set
+	return t.Policy.Deletes() && (kept == 0 || time.Since(since) > kept)
 }
 
 // MarksTimeIn reports whether marking writes the time of publication into a column.

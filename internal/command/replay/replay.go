@@ -19,11 +19,25 @@ import (
 	"outbox-relay/router"
 )
 
+// From says where rows are read.
+type From uint8
+
+// The origins of rows.
+const (
+	// FromAuto reads the binlog for a time range without a condition, and otherwise the tables. It fails if those may
+	// have lost selected rows.
+	FromAuto From = iota
+	// FromTable reads the tables, and so accepts that deleted rows are left out.
+	FromTable
+	// FromBinlog reads the binlog. A condition must have the form of outboxread.Equality.
+	FromBinlog
+)
+
 // Request says what to replay.
 type Request struct {
 	outboxread.Selection
 
-	FromTable bool   // reads the tables even for a time range, and so accepts that deleted rows are left out
+	From      From
 	OnlyTopic string // leaves out rows whose rule names another topic
 	Topic     string // receives all records, instead of the rules' topics
 	Rate      int    // records per second; 0 for no limit
@@ -135,9 +149,12 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 func (r *Replayer) each(
 	ctx context.Context, q Request, publish func(*outboxread.Row, *router.Record) error,
 ) (Result, error) {
-	s := newSelector(q, r.Rows.Binlog == nil)
+	s, err := newSelector(q, r.Rows.Binlog == nil)
+	if err != nil {
+		return Result{}, err
+	}
 	var rec router.Record
-	err := r.read(ctx, s, func(row *outboxread.Row) error {
+	err = r.read(ctx, s, func(row *outboxread.Row) error {
 		r.Progress.Count()
 		routed, err := r.Rows.Record(ctx, row, &rec)
 		taken, err := s.take(row, &rec, routed, err)
@@ -146,8 +163,8 @@ func (r *Replayer) each(
 		}
 		return publish(row, &rec)
 	})
-	mixed := s.finish()
-	return s.result, cmp.Or(err, mixed)
+	mistake := s.finish()
+	return s.result, cmp.Or(err, mistake)
 }
 
 // checkReach fails if the tables have a history that the binlog lacks, although nothing was purged.
@@ -155,6 +172,10 @@ func (r *Replayer) checkReach(ctx context.Context, q Request, plan *Result) erro
 	begin, err := r.Rows.BinlogBegin(ctx)
 	if err != nil || !q.Since.Before(begin) {
 		return err
+	}
+	if q.Since.IsZero() {
+		plan.warn("rows from before the binlog are left out: it begins at " + begin.UTC().Format(time.RFC3339))
+		return nil
 	}
 	r.Progress.Begin("looking for rows that are older than the binlog")
 	text := "it begins at " + begin.UTC().Format(time.RFC3339)
@@ -197,7 +218,9 @@ func (r *Replayer) read(ctx context.Context, s *selector, visit func(*outboxread
 func (r *Replayer) readTable(
 	ctx context.Context, t *outboxread.Table, s *selector, visit func(*outboxread.Row) error,
 ) error {
-	s.beginTable(t)
+	if err := s.beginTable(t); err != nil {
+		return err
+	}
 	how := outboxread.Scan{InOrder: true, Chunk: s.Rate}
 	dating, err := r.Rows.ReadTable(ctx, t, s.Selection, how, func(row *outboxread.Row) error {
 		if !s.inRange(t, row) {

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
 )
 
@@ -24,17 +26,26 @@ type selector struct {
 	result Result
 
 	found      int64
+	deletes    bool                       // a table that was read may have lost selected rows
 	ownsTopic  bool                       // a rule sends rows to Request.Topic
 	redirected bool                       // a rule sends rows elsewhere
 	doubts     map[outboxread.Doubt]int64 // of the rows of the table that is being read
 }
 
-func newSelector(q Request, polls bool) *selector {
+func newSelector(q Request, polls bool) (*selector, error) {
 	s := &selector{Request: q, polls: polls, result: Result{From: "binlog", Topics: map[string]int64{}}}
-	if q.FromTable || q.Where != "" || polls {
+	switch {
+	case q.From == FromBinlog && polls:
+		return nil, errors.New("poll mode does not read the binlog; add --set source.mode=binlog, or leave out --from")
+	case q.From == FromBinlog && q.Where != "":
+		var ok bool
+		if s.IDColumn, s.ID, ok = outboxread.Equality(q.Where); !ok {
+			return nil, errors.New(`--from binlog needs a --where of the form "column = 'value'"`)
+		}
+	case q.From == FromTable, q.From == FromAuto && (q.Where != "" || q.Since.IsZero() || polls):
 		s.result.From = "table"
 	}
-	return s
+	return s, nil
 }
 
 // take reports whether a row is published, given the results of building its record. It sets the record's topic.
@@ -77,7 +88,18 @@ func (s *selector) take(row *outboxread.Row, rec *router.Record, routed bool, er
 // finish completes the result after the last row. It returns an error if the request is probably a mistake.
 func (s *selector) finish() error {
 	if absent := s.Named.Count() - s.found; absent > 0 {
-		s.result.leaveOut(fmt.Sprintf("%d of the ids match no row of the %s", absent, s.result.From))
+		text := fmt.Sprintf("%d of the ids match no row of the %s", absent, s.result.From)
+		if s.deletes {
+			text += "; " + s.wayToDeleted()
+		}
+		s.result.leaveOut(text)
+	}
+	switch {
+	case s.found > 0 || s.Where == "":
+	case s.From == FromBinlog:
+		return fmt.Errorf("no row of the binlog has exactly that value in a column %q", s.IDColumn)
+	case s.From == FromAuto && s.deletes:
+		return s.deletedError()
 	}
 	if s.ownsTopic && s.redirected { // the operator has probably taken --topic for a filter
 		return fmt.Errorf("--topic would mix rows of other topics into %s; to replay only its own, use --only-topic", s.Topic)
@@ -92,17 +114,44 @@ func (s *selector) unread(l loss.Loss) {
 	}
 }
 
-// beginTable notes the rows that a table may no longer have.
-func (s *selector) beginTable(t *outboxread.Table) {
+// beginTable notes the rows that a table may no longer have. It returns an error if the replay must not begin.
+func (s *selector) beginTable(t *outboxread.Table) error {
 	const deleted = "rows that after_publish has deleted are not replayed from the table"
 	s.doubts = map[outboxread.Doubt]int64{}
-	switch {
-	case !t.MayHaveDeleted(s.Since), s.Named != nil:
-	case s.Where == "" && !s.FromTable:
-		s.result.leaveOut(deleted + "; read them with --set source.mode=binlog, or add --from table to accept that")
-	default:
-		s.result.warn(deleted)
+	if !t.MayHaveDeleted(s.Since) {
+		return nil
 	}
+	s.deletes = true
+	column, _, _ := outboxread.Equality(s.Where)
+	switch {
+	case s.Named != nil, s.From == FromAuto && strings.EqualFold(column, "id"): // finish notices an absent row
+	case s.From == FromTable:
+		s.result.warn(deleted)
+	case s.Where == "":
+		s.result.leaveOut(deleted + "; read them with --set source.mode=binlog, or add --from table to accept that")
+	case t.Policy.Action == mark.Delete:
+		return s.deletedError()
+	default:
+		s.result.warn(deleted + "; " + s.wayToDeleted())
+	}
+	return nil
+}
+
+func (s *selector) deletedError() error {
+	return errors.New("--where reads the table, from which after_publish deletes rows, so nothing was published; " +
+		s.wayToDeleted() + ", or add --from table to replay the rows that remain")
+}
+
+// wayToDeleted says how to replay the selected rows that are no longer in their tables.
+func (s *selector) wayToDeleted() string {
+	way := "to read the binlog, add --from binlog"
+	if s.polls {
+		way += " --set source.mode=binlog"
+	}
+	if _, _, ok := outboxread.Equality(s.Where); !ok && s.Where != "" {
+		way += ` with a --where of the form "column = 'value'"`
+	}
+	return way
 }
 
 // inRange reports whether a row of a table is certain to be in the time range.

@@ -23,6 +23,15 @@ func wantWarning(t *testing.T, r Result, text string, incomplete bool) {
 	}
 }
 
+func selectorOf(t *testing.T, q Request, polls bool) *selector {
+	t.Helper()
+	s, err := newSelector(q, polls)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
 func takeTopics(s *selector, topics ...string) (err error) {
 	for _, topic := range topics {
 		_, err = s.take(&outboxread.Row{Ordered: true}, &router.Record{Topic: topic}, true, nil)
@@ -37,12 +46,14 @@ func TestWhereRowsAreReadFrom(t *testing.T) {
 		polls bool
 		want  string
 	}{
-		"by default":   {want: "binlog"},
-		"--from table": {q: Request{FromTable: true}, want: "table"},
-		"--where":      {q: where, want: "table"},
-		"poll mode":    {polls: true, want: "table"},
+		"a time range":  {q: Request{Selection: outboxread.Selection{Since: time.Now()}}, want: "binlog"},
+		"--ids alone":   {want: "table"},
+		"--from binlog": {q: Request{Selection: where.Selection, From: FromBinlog}, want: "binlog"},
+		"--from table":  {q: Request{From: FromTable}, want: "table"},
+		"--where":       {q: where, want: "table"},
+		"poll mode":     {polls: true, want: "table"},
 	} {
-		if got := newSelector(c.q, c.polls).result.From; got != c.want {
+		if got := selectorOf(t, c.q, c.polls).result.From; got != c.want {
 			t.Errorf("%s: from the %s, want the %s", name, got, c.want)
 		}
 	}
@@ -70,7 +81,7 @@ func TestWhichRowsArePublished(t *testing.T) {
 		"poison for another topic": {err: &router.Poison{Detail: "no key"}, only: "b"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSelector(Request{OnlyTopic: c.only}, c.polls)
+			s := selectorOf(t, Request{OnlyTopic: c.only}, c.polls)
 			row := &outboxread.Row{State: c.state, Ordered: !c.unordered}
 			taken, err := s.take(row, &router.Record{Topic: "a"}, !c.ignored && c.err == nil, c.err)
 			if err != nil || taken != c.taken || (s.result.Records == 1) != taken || (s.result.Ignored == 1) != c.ignored {
@@ -83,14 +94,14 @@ func TestWhichRowsArePublished(t *testing.T) {
 
 func TestAnErrorThatIsNotPoisonEndsTheReplay(t *testing.T) {
 	down := errors.New("the registry is down")
-	s := newSelector(Request{OnlyTopic: "other"}, false)
+	s := selectorOf(t, Request{OnlyTopic: "other"}, false)
 	if taken, err := s.take(new(outboxread.Row), new(router.Record), false, down); taken || !errors.Is(err, down) {
 		t.Errorf("taken %v, error %v", taken, err)
 	}
 }
 
 func TestAllPoisonIsCountedAndSomeIsListed(t *testing.T) {
-	s := newSelector(Request{}, false)
+	s := selectorOf(t, Request{}, false)
 	for id := range 50 {
 		s.take(new(outboxread.Row), new(router.Record), false, &router.Poison{ID: fmt.Sprint(id)})
 	}
@@ -111,7 +122,7 @@ func TestTopicRedirectsButDoesNotMix(t *testing.T) {
 		{Request{Topic: "a", OnlyTopic: "a"}, map[string]int64{"a": 2}, false},
 		{Request{Topic: "a", OnlyTopic: "b"}, map[string]int64{"a": 1}, false},
 	} {
-		s := newSelector(c.q, false)
+		s := selectorOf(t, c.q, false)
 		takeTopics(s, "a", "b", "a")
 		if err := s.finish(); (err != nil) != c.refused || !maps.Equal(s.result.Topics, c.want) {
 			t.Errorf("--topic %q --only-topic %q: %v, error %v", c.q.Topic, c.q.OnlyTopic, s.result.Topics, err)
@@ -120,7 +131,7 @@ func TestTopicRedirectsButDoesNotMix(t *testing.T) {
 }
 
 func TestTooManyTopicsAreRefused(t *testing.T) {
-	s := newSelector(Request{}, false)
+	s := selectorOf(t, Request{}, false)
 	for i := range maxTopics + 1 {
 		if err := takeTopics(s, fmt.Sprint(i)); (err != nil) != (i == maxTopics) {
 			t.Fatalf("topic %d: %v", i, err)
@@ -130,14 +141,14 @@ func TestTooManyTopicsAreRefused(t *testing.T) {
 
 func TestAbsentIDsMakeAReplayIncomplete(t *testing.T) {
 	named := outboxread.NewNamed(loss.Rows{IDs: loss.NewIDs("1", "2", "3")})
-	s := newSelector(Request{Selection: outboxread.Selection{Named: named}}, false)
+	s := selectorOf(t, Request{Selection: outboxread.Selection{Named: named}}, false)
 	takeTopics(s, "a")
 	s.finish()
-	wantWarning(t, s.result, "2 of the ids match no row of the binlog", true)
+	wantWarning(t, s.result, "2 of the ids match no row of the table", true)
 }
 
 func TestUnreadTransactionsMakeAReplayIncomplete(t *testing.T) {
-	s := newSelector(Request{}, false)
+	s := selectorOf(t, Request{}, false)
 	s.unread(loss.Loss{Detail: "first"})
 	s.unread(loss.Loss{Detail: "second"})
 	wantWarning(t, s.result, "left out: first", true)
@@ -155,16 +166,36 @@ func TestDeletedRowsMustBeAccepted(t *testing.T) {
 		incomplete bool
 	}{
 		"deleted":              {deletes, since(time.Hour), "--from table", true},
-		"accepted":             {deletes, Request{FromTable: true}, "has deleted", false},
-		"selected by --where":  {deletes, Request{Selection: outboxread.Selection{Where: "1"}}, "has deleted", false},
+		"accepted":             {deletes, Request{From: FromTable}, "has deleted", false},
+		"--where under mark":   {keepsADay, Request{Selection: outboxread.Selection{Where: "1"}}, "--from binlog", false},
+		"--where for one id":   {deletes, Request{Selection: outboxread.Selection{Where: "id = 1"}}, "", false},
+		"within the delay":     {mark.Policy{Action: mark.Delete, Delay: 2 * time.Hour}, since(time.Hour), "", false},
 		"within the retention": {keepsADay, since(time.Hour), "", false},
 		"beyond the retention": {keepsADay, since(48 * time.Hour), "--from table", true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSelector(c.q, true)
-			s.beginTable(&outboxread.Table{Policy: c.policy})
+			s := selectorOf(t, c.q, true)
+			if err := s.beginTable(&outboxread.Table{Policy: c.policy}); err != nil {
+				t.Fatal(err)
+			}
 			wantWarning(t, s.result, c.warning, c.incomplete)
 		})
+	}
+}
+
+func TestTheBinlogTakesOnlyAnEquality(t *testing.T) {
+	for where, want := range map[string]string{
+		"aggregate_id = '17'": "aggregate_id 17", "`a b`=17": "a b 17", `k = "it's" -- why`: "k it's", "k = 'a''b'": "k a'b",
+		"k = 17 OR TRUE": "", "k = other": "", "k > 17": "", "k = -1": "", "k = ''": "", "TRUE": "", "k = 1.5": "",
+	} {
+		var got string
+		q := Request{Selection: outboxread.Selection{Where: where}, From: FromBinlog}
+		if s, err := newSelector(q, false); err == nil {
+			got = s.IDColumn + " " + s.ID
+		}
+		if got != want {
+			t.Errorf("%s selects %q, want %q", where, got, want)
+		}
 	}
 }
 
@@ -184,7 +215,7 @@ func TestRowsOfDoubtfulTimeAreLeftOutAndReported(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			table := &outboxread.Table{Policy: mark.Policy{Action: mark.Mark}}
-			s := newSelector(Request{Selection: outboxread.Selection{TimeColumn: c.column}}, true)
+			s := selectorOf(t, Request{Selection: outboxread.Selection{TimeColumn: c.column}}, true)
 			s.beginTable(table)
 			for _, doubt := range c.rows {
 				if got := s.inRange(table, &outboxread.Row{Doubt: doubt}); got != (doubt == certain) {

@@ -149,12 +149,12 @@ func TestExistingRowsAreTakenOverOrNamed(t *testing.T) {
 		start, step, note string
 	}{
 		"unsent":   {"id serial, status char NEW", 1, config.StartSnapshot, "", "would now publish 1 row."},
-		"all sent": {"id serial, status char NEW", 0, position, "", "stay pending"},
+		"all sent": {"id serial, status char NEW", 0, position, "", "look pending"},
 		"the sender's marks": {
 			"id serial, state char NEW, sent_at time?", 0, position, "",
 			`columns: {status: "state", published_at: "sent_at"}, values: {pending: "NEW"`,
 		},
-		"without a key":     {"id int, status char NEW", 2, position, "2 rows unsent", "stay pending"},
+		"without a key":     {"id int, status char NEW", 2, position, "2 rows unsent", "look pending"},
 		"an unclear status": {"id serial, status char Y", 2, position, "does not show which were sent", "Guessed"},
 		"no status":         {"id serial", maxCounted, position, "", "Not published: at least 100000 rows"},
 	} {

@@ -116,8 +116,9 @@ func (p *Proposal) applyBacklog(t *table, b backlog) {
 	default:
 		t.omittedRows = b.rows
 	}
+	t.note("Published rows stay. To delete them after a day, add after_publish: {action: delete, retention: 24h}")
 	if b.unsent != everyRow {
-		t.note("Published rows stay pending in the table. To mark them, add after_publish: docs/run/cleanup.md")
+		t.note("They look pending until then. If a worker may take over again, mark them instead: docs/run/cleanup.md")
 	}
 	if b.marks != "" {
 		t.note("To mark them as the old sender did: %s", b.marks)

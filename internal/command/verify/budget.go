@@ -48,7 +48,7 @@ func (r *run) newSmallSorter() *sorter { return &sorter{Sorter: extsort.New(r.Te
 
 // newSorter returns a large sorter, unless the run shares its process with a relay.
 func (r *run) newSorter() *sorter {
-	if r.window != nil {
+	if r.window != nil || r.leftovers != nil {
 		return r.newSmallSorter()
 	}
 	return newSorter(r.TempDir)

@@ -38,7 +38,7 @@ func (d *digests) takeRow(e *entry, pair uint64) (taken bool, err error) {
 	case d.Rows.Binlog == nil:
 	case e.kind == kindTableRow:
 		side, d.tableRows[e.table] = sieve.TableRow, true
-	case d.tableRows[e.table]: // otherwise the application deletes its rows at once, or the table is not read
+	case d.tableRows[e.table] && !d.window.alone: // otherwise its rows are deleted at once, or are not read
 		side = sieve.Insert
 	}
 	if e.has(hasID) && e.flags&^clearable == 0 && len(e.forms) == 0 && !d.topics.list[e.topic].Compacted {

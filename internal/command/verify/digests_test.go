@@ -197,14 +197,14 @@ func (x *traffic) judge(t *testing.T, v *Verifier, from Offsets, withDigests boo
 		w.run.digests = nil
 	}
 	for _, s := range x.rows {
-		sandbox.Require(t, w.Add(s.row(false), false))
+		sandbox.Require(t, w.Add(s.row(false), Adding{}))
 	}
 	if !x.polls {
 		var err error
 		w.Transactions, err = gtid.ParseSet(fmt.Sprintf("%s:21-%d:1000-2000", trafficServer, trafficRows+20))
 		sandbox.Require(t, err)
 		for _, s := range x.inserts {
-			sandbox.Require(t, w.Add(s.row(true), false))
+			sandbox.Require(t, w.Add(s.row(true), Adding{}))
 		}
 	}
 	for look := range 2 {

@@ -68,6 +68,10 @@ const (
 	explained      // the row has no record, but that may have expired, or the row has the failed status
 	relayed        // a record that no command has published, or a delivered row whose first record is one
 
+	streamed // a record whose position is a transaction
+	readBack // a leftover whose record has its id and its content
+	young    // a leftover whose record shows that it is not due
+
 	// ofForm are the flags that depend on the rules.
 	ofForm = hasID | nullValue | ignored | poison | looseHeaders | looseValue | looseRoute | noRepair | rowID | uniqueID |
 		ambiguous | unplaced | emptyKey | earlierRules | oversized

@@ -70,6 +70,7 @@ func splitGTID(g gtid.GTID) (server gtid.GTID, number int64) {
 // identifyRecord notes what its position says about a record or a dead letter.
 func (r *run) identifyRecord(e *entry, rec *router.Record) {
 	position := transactionOf(rec)
+	r.noteStream(e, position)
 	key := keyIn(position)
 	table, width := splitKey(key)
 	// The record may be from before its table was renamed, or its key got other columns.

@@ -127,6 +127,7 @@ type evidence struct {
 	last       entry                   // the record with the highest offset
 	deadLetter entry
 	records    int64
+	newest     int64 // the latest timestamp of a record
 	recent     int64 // unused records that may have been written in the range
 }
 
@@ -136,6 +137,7 @@ func (g *evidence) keep(e *entry) {
 		g.deadLetter = *e
 	case kindRecord:
 		g.records++
+		g.newest = max(g.newest, e.millis)
 		if g.records == 1 || e.at.offset < g.first.at.offset {
 			g.first = *e
 		}
@@ -275,6 +277,7 @@ func (j *joiner) matchContent(g *group, e *entry) error {
 		return j.settle(e, Unknown, "an equal record may be that of another row; give the rule a header with {id}")
 	}
 	j.noteWitness(e, &g.first)
+	j.noteNewest(e, g.newest)
 	counted, err := j.deliver(e, &g.first, "")
 	g.counted = g.counted || counted
 	return err
@@ -310,6 +313,7 @@ func (j *joiner) deliver(e, record *entry, detail string) (counted bool, err err
 	e.foundAt(record)
 	e.flags |= record.flags & relayed
 	e.recordOrigin = record.origin
+	j.noteProof(e, record, detail != comparedInPart)
 	if j.request.Partition != "" && e.has(waiting) {
 		return true, j.settle(e, InFlight, notMarked)
 	}

@@ -65,6 +65,9 @@ func rowHash(table int32, id []byte) uint64 { return combine(uint64(table), maph
 
 // noteUnmarked takes a row with its final status.
 func (j *joiner) noteUnmarked(e *entry, status Status) {
+	if j.leftovers != nil {
+		j.noteLeftover(e, status)
+	}
 	u := &j.report.unmarked
 	if !j.request.Marks || j.Marking == nil {
 		return

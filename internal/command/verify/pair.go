@@ -11,8 +11,8 @@ import (
 
 // addRow adds a row to the comparison. identity is what it shares with its INSERT.
 func (r *run) addRow(ctx context.Context, e *entry, identity uint64) error {
-	if r.window != nil {
-		r.window.filter.add(e)
+	if r.filter != nil {
+		r.filter.add(e)
 	}
 	if taken, err := r.digests.takeRow(e, identity); taken || err != nil {
 		return err

@@ -116,7 +116,8 @@ type Report struct {
 	// Cleared counts the delivered rows of a Window that needed no join.
 	Cleared int64 `json:"-"`
 
-	unmarked unmarkedRows
+	unmarked  unmarkedRows
+	leftovers leftoverRows
 
 	run      *run
 	absent   int64   // rows whose status rests on not finding a record

@@ -72,7 +72,7 @@ func (x *traffic) pass(t *testing.T, v *Verifier, known []string) {
 	defer w.Close()
 	w.Expected = known
 	for _, s := range x.rows {
-		sandbox.Require(t, w.Add(s.row(false), false))
+		sandbox.Require(t, w.Add(s.row(false), Adding{}))
 	}
 	ends, err := v.Ends(t.Context(), w.Topics())
 	sandbox.Require(t, err)

@@ -28,9 +28,10 @@ type table struct {
 	inSnapshot bool // the relay has not finished reading it
 	// commitOrder is set if rows take their place and time from the binlog, where deleted rows have theirs.
 	commitOrder  bool
-	ruleSetsTime bool // the timestamps of its records are not the relay's
-	undated      bool // it has a row whose time is unknown or in doubt
-	backdated    bool // see outboxread.Dating
+	ruleSetsTime bool  // the timestamps of its records are not the relay's
+	undated      bool  // it has a row whose time is unknown or in doubt
+	backdated    bool  // see outboxread.Dating
+	due          int64 // in milliseconds, the time before which a leftover was written
 	// lastBefore is the seq of the last row known to be older than a time in milliseconds; see setLandmarks.
 	lastBefore map[int64]int64
 	serials    *serials // nil unless Report.Gaps needs them
@@ -72,7 +73,7 @@ func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(
 		known.read = true
 		known.ruleSetsTime = t.Timestamp != ""
 		known.backdated = dating.Backdated
-		known.commitOrder = t.Policy.Deletes() || q.From == FromBoth
+		known.commitOrder = t.Policy.Deletes() || q.From == FromBoth || q.ID != ""
 		if !r.named || q.Named != nil { // otherwise it was only searched for equal rows
 			r.addTable(known.name, dating)
 		}
@@ -197,8 +198,11 @@ func (r *run) address(ctx context.Context, row *outboxread.Row, f *form) (err er
 
 // eachRow visits the selected rows of the tables, and then those of the binlog.
 func (r *run) eachRow(ctx context.Context, visit func(*outboxread.Row) error) error {
+	if r.leftovers != nil {
+		return r.eachLeftover(ctx, visit)
+	}
 	err := r.eachTableRow(ctx, outboxread.Scan{}, visit)
-	if err != nil || !r.readsBinlog() || r.request.ID != "" && r.rows > 0 {
+	if err != nil || !r.readsBinlog() || r.request.ID != "" && !r.tracesDeleted() {
 		return err
 	}
 	return r.eachBinlogRow(ctx, visit)

@@ -256,7 +256,7 @@ func (r *run) noteHidden(t *topic, hidden []error) {
 func (r *run) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 	t := r.topics.list[topic]
 	seen := make([]bool, len(t.partitions))
-	filtered := r.window != nil && !t.Compacted && !t.deadLetters // under compaction, any record can replace a row's
+	filtered := r.filter != nil && !t.Compacted && !t.deadLetters // under compaction, any record can replace a row's
 	var rec router.Record
 	return func(m *sarama.ConsumerMessage) error {
 		r.Progress.Count()
@@ -293,7 +293,7 @@ func (r *run) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 		if r.past.beforeSnapshot && e.kind == kindRecord {
 			t.noteStreamed(&rec)
 		}
-		if filtered && !r.window.filter.mayMatch(&e) {
+		if filtered && !r.filter.mayMatch(&e) {
 			return nil
 		}
 		if r.normalizes && e.has(hasID) {

@@ -63,19 +63,51 @@ func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection) (*Trace, e
 	return trace, err
 }
 
+// tracesDeleted reports whether a trace goes on from the tables to the binlog. An id needs that only if no table has
+// it, but the value of another column may be that of deleted rows too.
+func (r *run) tracesDeleted() bool {
+	q := &r.request
+	if r.rows == 0 || q.IDColumn == "" {
+		return r.rows == 0
+	}
+	deletes := func(t outboxread.Table) bool { return q.Covers(t.Name) && t.Policy.Deletes() }
+	if q.Since.IsZero() && !slices.ContainsFunc(r.Rows.Tables, deletes) {
+		r.note("rows that were deleted are not shown; to search the binlog for them too, add --since")
+		return false
+	}
+	return true
+}
+
+// tracedVersion tells the rows of a trace apart. An unchanged row has that of its INSERT.
+type tracedVersion struct {
+	table   int32
+	id      string
+	content uint64
+}
+
 func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection) (*Trace, error) {
 	trace := new(Trace)
+	var read []TracedRow
 	var rules []map[rulehistory.PeriodSet]tracedRule // of each row, by form
+	inTable := map[tracedVersion]TracedRow{}
 	onRow := func(row *outboxread.Row, d *description) error {
-		trace.Rows = append(trace.Rows, traced(row))
-		rules = append(rules, tracedRules(d))
-		if len(trace.Rows) > maxTraced {
-			return fmt.Errorf(`more than %d rows match; use "outbox-relay verify --where"`, maxTraced)
+		version := tracedVersion{d.table, string(d.id), d.content}
+		shown, present := inTable[version]
+		if !present {
+			shown = traced(row)
+		}
+		if !row.FromBinlog {
+			inTable[version] = shown
+		}
+		read, rules = append(read, shown), append(rules, tracedRules(d))
+		if len(inTable) > maxTraced || len(read) > len(inTable)+maxTraced {
+			return fmt.Errorf(`more than %d rows match; add --since, or use "outbox-relay verify --where"`, maxTraced)
 		}
 		return nil
 	}
 	report, err := compareNormalizing(ctx, func() *run {
-		trace.Rows, rules = []TracedRow{}, nil
+		trace.Rows, read, rules = []TracedRow{}, nil, nil
+		clear(inTable)
 		r := v.newRun(Request{Selection: s, From: FromAuto, List: Statuses()})
 		r.onRow = onRow
 		return r
@@ -85,14 +117,18 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection) (*T
 	}
 	defer report.Close()
 	trace.Notes = report.Notes
-	if len(trace.Rows) == 0 {
+	if since := report.BinlogSince; len(read) > 0 && s.IDColumn != "" && since.After(s.Since) {
+		trace.Notes = append(trace.Notes, "deleted rows are shown from "+formatTime(since)+", when the binlog begins")
+	}
+	if len(read) == 0 {
 		trace.Records, err = v.searchTopics(ctx, s)
 		return trace, err
 	}
 	return trace, report.findings.each(ctx, func(e *entry) error {
-		row, rule := &trace.Rows[e.seq-1], rules[e.seq-1][e.periods]
+		row, rule := read[e.seq-1], rules[e.seq-1][e.periods] // a row and its INSERT have one finding
 		row.Finding = report.run.finding(e)
 		row.Rule, row.Key = rule.name, rule.key
+		trace.Rows = append(trace.Rows, row)
 		return nil
 	}, nil)
 }

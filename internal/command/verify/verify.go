@@ -140,6 +140,9 @@ type run struct {
 	onRow     func(*outboxread.Row, *description) error // for Trace
 	window    *Window                                   // nil unless the caller supplies the rows
 
+	leftovers *leftoverRun // nil except for CompareLeftovers
+	filter    *rowFilter   // drops the records of other rows; nil unless the run may share its process with a relay
+
 	digests   *digests                          // nil unless it is a Window that has yet to look at Kafka
 	described kafkaread.Lookup[kafkaread.Topic] // for topicOf
 	values    normalizer
@@ -190,7 +193,7 @@ func (r *run) compare(ctx context.Context) (*Report, error) {
 	if err := r.loadCounters(ctx); err != nil {
 		return nil, err
 	}
-	if q := &r.request; r.readsBinlog() && q.From != FromBinlog && q.ID == "" {
+	if q := &r.request; r.readsBinlog() && q.From != FromBinlog && (q.ID == "" || q.IDColumn != "") {
 		r.unpaired = newSorter(r.TempDir)
 		defer r.unpaired.Close()
 	}

@@ -40,11 +40,11 @@ type Window struct {
 	run    *run
 	add    func(*outboxread.Row) error
 	loose  flags // of the row that is being added
+	alone  bool  // likewise
 	oldest int64 // the earliest timestamp that a record of the rows is known to have
 	looked bool
 	// cleared counts the rows that the first look has cleared by their digests. No later look compares them.
 	cleared int64
-	filter  rowFilter
 	// unplaced is set if positions do not tell the rows apart: they have moved, or other sources have the same.
 	unplaced bool
 }
@@ -74,7 +74,8 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 	r.useHistory(history)
 	polls := v.Rows.Binlog == nil
 	w := &Window{run: r, add: r.rowAdder(ctx), oldest: math.MaxInt64}
-	r.window, r.entries, r.digests = w, r.newSmallSorter(), r.newDigests()
+	r.window, r.filter = w, new(rowFilter)
+	r.entries, r.digests = r.newSmallSorter(), r.newDigests()
 	if polls {
 		r.request.List = append(r.request.List, Skipped)
 	} else {
@@ -115,10 +116,17 @@ func (w *Window) Close() {
 	}
 }
 
-// Add adds a row. One that may have been updated since it was published is matched by its id and key. All rows come
-// before the first Compare.
-func (w *Window) Add(row *outboxread.Row, maybeUpdated bool) error {
-	w.loose = looseValue.when(maybeUpdated)
+// Adding is what the caller of Window.Add knows about a row.
+type Adding struct {
+	// MaybeUpdated is set if the row may have changed since it was published. It is then matched by its id and key.
+	MaybeUpdated bool
+	// Alone is set for an INSERT whose row is not added from its table.
+	Alone bool
+}
+
+// Add adds a row. All rows come before the first Compare.
+func (w *Window) Add(row *outboxread.Row, how Adding) error {
+	w.loose, w.alone = looseValue.when(how.MaybeUpdated), how.Alone
 	described := w.run.rows
 	err := w.add(row)
 	if err == nil || w.run.rows > described {

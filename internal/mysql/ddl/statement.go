@@ -42,6 +42,7 @@ const (
 	DropSchema             // all tables in Table.Schema are dropped
 	Unknown                // Table may have changed in any way
 	AllUnknown             // any table may have changed
+	Truncate               // Table loses its rows; Effects leaves that out, because the columns stay
 )
 
 // Condition says when an Effect happened, where the binlog leaves that open.

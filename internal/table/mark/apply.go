@@ -132,7 +132,7 @@ func (w *writer) applyGroup(ctx context.Context, t *Table, b *batch, group []*ro
 	var statements []string
 	counter := w.o.Metrics.Published
 	switch failure := group[0].Failure; {
-	case action == None, failure != "" && !t.RecordsFailure():
+	case action == None, failure != "" && !t.RecordsFailure(), failure == "" && w.unread && t.Policy.Swept:
 		return false, nil
 	case failure != "":
 		unfinished = fmt.Sprintf(" AND (%s OR %s) IS NOT TRUE", t.Published(), t.Failed())

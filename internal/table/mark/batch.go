@@ -1,6 +1,7 @@
 package mark
 
 import (
+	"cmp"
 	"fmt"
 	"hash/crc32"
 	"slices"
@@ -66,7 +67,8 @@ func newBatch(t *event.Table, key []string) *batch {
 }
 
 // compareRecordOnly leaves out of b's checksums the columns that no record is made from. A migration may fill those at
-// any time, and a row with the same key and record is as good as the published one.
+// any time, and a row with the same key and record is as good as the published one. Under a delay it is not, because it
+// may be younger. So its time of creation counts too.
 func (o *Options) compareRecordOnly(b *batch) {
 	if o.Routes == nil {
 		return
@@ -79,8 +81,12 @@ func (o *Options) compareRecordOnly(b *batch) {
 	if err != nil {
 		return
 	}
+	created := -1
+	if policy := o.policyOf(b.Table, b.source.FoldCase); policy.Delay > 0 {
+		created = ColumnIndex(b.source.Columns, cmp.Or(policy.CreatedAt, "created_at"))
+	}
 	for i := range b.Columns {
-		if !binding.Reads(i) && !b.source.Columns[i].PrimaryKey {
+		if !binding.Reads(i) && !b.source.Columns[i].PrimaryKey && i != created {
 			b.Columns[i].Form = ""
 		}
 	}

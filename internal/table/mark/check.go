@@ -55,6 +55,8 @@ func (t *Table) effect() string {
 		}
 	}
 	switch age := t.Policy.Retention; {
+	case t.Policy.Delay > 0:
+		fate += " " + ageText(t.Policy.Delay) + " after their commit"
 	case t.Policy.Action == Delete:
 	case age == 0:
 		fate = "marked and kept"
@@ -97,7 +99,7 @@ func (t *Table) Check(ctx context.Context, s *primary.Session) (warnings []strin
 	if t.Policy.Deletes() && t.autoIncrement && mysqlsession.IsMySQL57(s.GetServerVersion()) {
 		warnings = append(warnings, "after a restart MySQL 5.7 reuses the ids of the newest deleted rows, so consumers "+
 			"and an archive can see an id twice; identify events by another column and drop the archive's primary key, "+
-			"or mark rows with a retention that never empties the table")
+			"or choose a retention that never empties the table")
 	}
 	if t.Policy.MinimalRowImage {
 		if err := s.UseImage(ctx, true); err != nil {

@@ -41,6 +41,7 @@ type follower struct {
 	router  *router.Router // only tells ignored rows from the others
 	tables  map[*event.Table]*followedTable
 	evident Classifier // nil before the first unlisted failure
+	cleared time.Time  // when Options.Undisturbed last returned true
 
 	// What span.Passed and span.Waiting were at the start.
 	passed   *gtid.Set
@@ -85,6 +86,7 @@ func (m *Marker) advance(position *gtid.Set) {
 			return
 		}
 		c.span.advance(marked, columns)
+		m.ledger.Emptied.dropPassed(m.ledger.Spans[0].Marked)
 		m.dirty = true
 	}
 	if (c.span.Passed != nil || waiting != nil) && c.span.pass(gtid.Intersect(c.done, position), waiting) {
@@ -304,7 +306,7 @@ func (f *follower) transaction(ctx context.Context, tx *binlog.Transaction) erro
 	if published, err := f.awaitPublished(ctx, tx); !published {
 		return err
 	}
-	if err := f.awaitAudit(ctx, tx.GTID); err != nil {
+	if err := f.awaitRelease(ctx, tx); err != nil {
 		return err
 	}
 	f.micros = tx.CommitMicros
@@ -335,6 +337,7 @@ func (f *follower) transaction(ctx context.Context, tx *binlog.Transaction) erro
 func (f *follower) outcome(tx *binlog.Transaction) (failure string, due bool, err error) {
 	f.m.mu.Lock()
 	failure, due = f.span.outcome(tx.GTID, f.row.Number)
+	due = due && !f.m.ledger.Emptied.removed(tx.GTID, &f.row)
 	unlisted := due && failure == "" && f.span.Unlisted.has(tx.GTID)
 	if unlisted && f.evident == nil {
 		f.evident = f.m.o.Evident(f.span.Unlisted.Skips)

@@ -1,6 +1,7 @@
 package mark
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -28,6 +29,9 @@ type ledger struct {
 	Spans []*span `json:"spans"`
 	// Selected are the published rows of a snapshot.
 	Selected packed[[]*batch] `json:"selected,omitzero"`
+	// Emptied and Delayed are for a delayed delete, so a release that ignores them has no use for them.
+	Emptied emptied `json:"emptied,omitempty"`
+	Delayed bool    `json:"delayed,omitempty"` // rows wait for it; only for the warnings after a change of the action
 }
 
 // span is a stretch of the binlog that the relay published without a jump and under the same rules. Its sets are
@@ -54,6 +58,7 @@ type span struct {
 	Waiting []binlog.TableName `json:"waiting,omitempty"`
 
 	overflow map[gtid.GTID]gtid.Range // the newest part of Excluded, for each GTID without its number
+	failedIn *gtid.Set                // has every transaction in Failed; nil if that is not known yet
 }
 
 // selector is the part of a rule that decides which rows are published.
@@ -130,6 +135,7 @@ func (l *ledger) open() *span { return l.Spans[len(l.Spans)-1] }
 
 // forget removes transactions that the position has lost. Their GTIDs may come again.
 func (l *ledger) forget(lost *gtid.Set) {
+	l.Emptied.forget(lost)
 	for _, s := range l.Spans {
 		s.Published, s.Marked = gtid.Minus(s.Published, lost), gtid.Minus(s.Marked, lost)
 		if s.Passed != nil {
@@ -150,8 +156,8 @@ func (l *ledger) failures() (n int) {
 // the first that had no room, and reports false.
 func (l *ledger) fail(position, reason, message string) bool {
 	s, n := l.open(), l.failures()
+	id, _ := parsePosition(position)
 	if n >= maxFailures {
-		id, _ := parsePosition(position)
 		s.exclude(id)
 		return false
 	}
@@ -162,6 +168,9 @@ func (l *ledger) fail(position, reason, message string) bool {
 		s.Failed.value = map[string]string{}
 	}
 	s.Failed.value[position], s.Failed.encoded, s.overflow = message, nil, nil
+	if s.failedIn != nil {
+		s.failedIn.Add(id)
+	}
 	return true
 }
 
@@ -206,7 +215,22 @@ func (s *span) outcome(id gtid.GTID, n int) (failure string, due bool) {
 func (s *span) advance(marked *gtid.Set, columns json.RawMessage) {
 	s.Marked, s.Columns, s.Excluded = marked, columns, gtid.Minus(s.Excluded, marked)
 	s.Unlisted = s.Unlisted.without(marked)
-	s.dropFailures(func(id gtid.GTID, _ int) bool { return marked.Contains(id) })
+	// Under a delay, many failures stay for many steps. Searching and encoding them at each would hold up the pump.
+	if s.failedIn != nil && gtid.Intersect(s.failedIn, marked).IsEmpty() {
+		return
+	}
+	s.failedIn = &gtid.Set{}
+	var kept []gtid.GTID
+	s.dropFailures(func(id gtid.GTID, _ int) bool {
+		if !marked.Contains(id) {
+			kept = append(kept, id)
+		}
+		return marked.Contains(id)
+	})
+	slices.SortFunc(kept, func(a, b gtid.GTID) int { return cmp.Compare(a.Number, b.Number) }) // a set appends fastest
+	for _, id := range kept {
+		s.failedIn.Add(id)
+	}
 }
 
 // pass records that a follower has done some transactions, except for the rows of some tables. It reports whether that

@@ -48,6 +48,11 @@ type Options struct {
 	// CatchUps are those of the relay's reader, also the finished ones.
 	CatchUps []binlog.CatchUp
 	Renames  Renames // may be nil
+	// Undisturbed reports whether the relay has lately been at the end of the binlog, and knows of no loss in Kafka that
+	// the audit does not handle. A Marker needs it for Policy.Swept.
+	Undisturbed func() bool
+	// Sweep, if not nil, deletes the rows that a Marker leaves, until ctx ends. It gets Marker.Settled.
+	Sweep func(ctx context.Context, o *Options, settled func(binlog.TableName) time.Time)
 }
 
 // Marker marks or deletes the rows that one session of a relay publishes, and those that earlier ones left. Its
@@ -56,6 +61,7 @@ type Marker struct {
 	o       *Options
 	servers json.RawMessage        // for binlog.Options
 	skips   []checkpoint.TopicSkip // that the session applies
+	delay   time.Duration          // see Rules.Delay
 
 	following, selecting, retrying task
 
@@ -76,7 +82,9 @@ type Marker struct {
 
 	vanished map[binlog.TableName]time.Time // when tables with rows to mark were first found gone
 
-	unaudited *gtid.GTID // the transaction at which the follower waits for the audit, or nil
+	held     *hold     // nil unless the follower waits for the audit or the delay
+	passed   time.Time // the follower is done with the commits before it
+	caughtUp time.Time // when Settled first found the relay at the end of the binlog
 }
 
 // New continues from a loaded checkpoint. It does no I/O.
@@ -86,7 +94,8 @@ func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
 		return nil, err
 	}
 	m := &Marker{
-		o: o, servers: c.Servers, skips: c.TopicSkips, ledger: l, selected: selection{ready: l.Selected.value},
+		o: o, servers: c.Servers, skips: c.TopicSkips, delay: o.Rules.Delay(),
+		ledger: l, selected: selection{ready: l.Selected.value},
 		following: task{o: o}, selecting: task{o: o}, retrying: task{o: o},
 		wakeFollower: make(chan struct{}, 1), wakeSelected: make(chan struct{}, 1), wakeWaiting: make(chan struct{}, 1),
 		waiting: map[binlog.TableName]*waitingTable{}, vanished: map[binlog.TableName]time.Time{},
@@ -114,6 +123,14 @@ func (m *Marker) Run(ctx context.Context, allowed func() bool) {
 	var wg sync.WaitGroup
 	wg.Go(func() { m.following.run(ctx, allowed, m.follow) })
 	wg.Go(func() { m.retrying.run(ctx, allowed, m.retryWaiting) })
+	if m.o.Sweep != nil {
+		wg.Go(func() {
+			(&task{o: m.o}).run(ctx, allowed, func(ctx context.Context) error {
+				m.o.Sweep(ctx, m.o, m.Settled)
+				return nil
+			})
+		})
+	}
 	m.selecting.run(ctx, allowed, m.markSelected)
 	wg.Wait()
 }
@@ -194,6 +211,7 @@ func (m *Marker) State(position *gtid.Set, acked func(seq uint64) bool) (json.Ra
 	s := m.ledger.open()
 	defer func(stored *gtid.Set) { s.Published = stored }(s.Published)
 	s.Published, m.ledger.Selected, m.dirty = position, packed[[]*batch]{value: m.selected.seal(acked)}, false
+	m.ledger.Delayed = m.delay > 0 && !m.oldest.IsZero()
 	return json.Marshal(m.ledger)
 }
 
@@ -208,12 +226,12 @@ func (m *Marker) Stored(position *gtid.Set) {
 }
 
 // Crowded reports whether publishing should wait for marking to catch up, because failed rows are piling up. It never
-// has to while marking fails, for any table, or waits for the audit.
+// has to while marking fails, for any table, or waits for the audit. Nor does it under a delay, which keeps them.
 func (m *Marker) Crowded() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.ledger.failures() >= maxFailures/2 && m.following.err(1) == nil && len(m.waiting) == 0 &&
-		m.behind() && !m.heldByAudit()
+	return m.delay == 0 && m.ledger.failures() >= maxFailures/2 && m.following.err(1) == nil && len(m.waiting) == 0 &&
+		m.behind() && !m.isHeld()
 }
 
 // behind reports whether the stored checkpoint has binlog rows that the follower has yet to pass. mu must be held.
@@ -222,13 +240,13 @@ func (m *Marker) behind() bool {
 	return m.nextSpan() != s || !s.doneAt(s.Marked) && (m.cursor == nil || !s.doneAt(m.cursor.done))
 }
 
-// Drain waits until all rows of the stored checkpoint are marked. It leaves those that wait for the audit, and gives
-// up if marking fails repeatedly, or is not allowed for a while.
+// Drain waits until all rows of the stored checkpoint are marked. It leaves those that wait for the audit or the
+// delay, and gives up if marking fails repeatedly, or is not allowed for a while.
 func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
 	const attempts, patience = 3, 10 * time.Second
 	for lastAllowed := time.Now(); ; {
 		m.mu.Lock()
-		done := len(m.selected.ready) == 0 && (m.login == nil || !m.behind() || m.heldByAudit())
+		done := len(m.selected.ready) == 0 && (m.login == nil || !m.behind() || m.isHeld())
 		waiting := len(m.waiting) > 0
 		m.mu.Unlock()
 		if done && !waiting {
@@ -265,7 +283,7 @@ func (m *Marker) Ineffective() error {
 	return nil
 }
 
-// lag returns the age of the oldest transaction that waits. m may be nil.
+// lag returns the age of the oldest transaction that waits, less the delay. m may be nil.
 func (m *Marker) lag() time.Duration {
 	if m == nil {
 		return 0
@@ -279,7 +297,7 @@ func (m *Marker) lag() time.Duration {
 	for _, t := range m.waiting {
 		lag = max(lag, time.Since(t.oldest))
 	}
-	return lag
+	return max(lag-m.delay, 0)
 }
 
 // write applies a batch, and reports whether it found the table.

@@ -51,7 +51,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	}
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "outbox_relay_mark_lag_seconds",
-		Help: "Age of the oldest published transaction whose rows wait to be marked or deleted; always 0 in poll mode.",
+		Help: "For how long the oldest published rows have been due to be marked or deleted; always 0 in poll mode.",
 	}, func() float64 { return m.marker.Load().lag().Seconds() })
 	for _, reason := range []string{reasonChanged, reasonPurged, reasonOverflow, reasonRefused} {
 		m.abandoned.WithLabelValues(reason)

@@ -27,11 +27,15 @@ const unused = "none"
 // Policy is a table's after_publish setting.
 type Policy struct {
 	Action          Action
-	Retention       time.Duration    // 0 keeps marked rows for ever
+	Retention       time.Duration    // of Mark; 0 keeps marked rows for ever
+	Delay           time.Duration    // of Delete, from a row's commit
 	Archive         binlog.TableName // may contain {schema} and {table}; zero for none
 	Columns         Columns          // an empty name means the usual one, if the table has it
 	Values          Values           // an empty value means the usual one
 	MinimalRowImage bool
+	// Swept is set for Delete if Kafka's acknowledgement is not enough, because of the audit or the delay. A row that the
+	// follower does not find in the binlog then stays until package leftover has read it back.
+	Swept bool
 
 	RetentionRate    int           // most rows that retention deletes per second; 0 for no limit
 	ArchiveRetention time.Duration // 0 keeps archived rows for ever
@@ -48,6 +52,9 @@ type Values struct{ Pending, Published, Failed string }
 
 // Deletes reports whether rows leave the table, at once or later.
 func (p Policy) Deletes() bool { return p.Action == Delete || p.Retention > 0 }
+
+// Prompt reports whether a published row soon stops being pending, so that one that stays was passed over.
+func (p Policy) Prompt() bool { return p.Action != None && !p.Swept }
 
 // ArchiveOf returns the archive of a table or pattern, and whether there is one.
 func (p Policy) ArchiveOf(table binlog.TableName) (binlog.TableName, bool) {
@@ -91,6 +98,14 @@ func (r *Rule) excludes(table binlog.TableName) bool {
 
 // Rules are all the rules of a relay, in order.
 type Rules []Rule
+
+// Delay returns that of the tables whose rows are deleted. The configuration allows only one.
+func (rules Rules) Delay() (delay time.Duration) {
+	for _, r := range rules {
+		delay = max(delay, r.Policy.Delay)
+	}
+	return delay
+}
 
 // PolicyOf returns the policy of the first rule that can match rows of a table, and whether the table is watched.
 func (rules Rules) PolicyOf(table binlog.TableName, foldCase bool) (_ Policy, watched bool) {

@@ -2,12 +2,10 @@ package mark
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/support/backoff"
 )
 
 // ReadBack says which rows the audit has found in Kafka. Only those are deleted. Its methods do not block, and are safe
@@ -19,36 +17,6 @@ type ReadBack interface {
 	ReleasedThrough(binlog.TableName) time.Time
 	// Unread returns the SQL condition for rows of a table that must stay whatever their times say, or "".
 	Unread(binlog.TableName) string
-}
-
-// heldByAudit reports whether the follower waits for the audit. mu must be held.
-func (m *Marker) heldByAudit() bool { return m.unaudited != nil && !m.o.Audit.Releases(*m.unaudited) }
-
-// awaitAudit blocks until the audit has released a transaction, if a rule deletes rows. The binlog is followed in
-// order, so the rows that are only marked wait too.
-func (f *follower) awaitAudit(ctx context.Context, id gtid.GTID) error {
-	m := f.m
-	deletes := func(r Rule) bool { return r.Policy.Action == Delete }
-	if m.o.Audit == nil || !slices.ContainsFunc(m.o.Rules, deletes) || m.o.Audit.Releases(id) {
-		return nil
-	}
-	hold := func(id *gtid.GTID) {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.unaudited = id
-	}
-	if err := f.flush(ctx); err != nil {
-		return err
-	}
-	m.following.succeeded()
-	hold(new(id))
-	defer hold(nil)
-	for !m.o.Audit.Releases(id) {
-		if err := backoff.Sleep(ctx, watchInterval); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // exceptUnread returns a condition, with AND before it, that leaves out the rows that the audit has not read. Another

@@ -3,6 +3,7 @@ package mark
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"outbox-relay/binlog"
@@ -43,16 +44,23 @@ func (r *FailedRow) Version() RowVersion {
 
 // NewFailedRows connects on demand. polling must be set if a pending row is one that has yet to be read.
 func NewFailedRows(o *Options, polling bool) *FailedRows {
-	return &FailedRows{w: newWriter(o), orPending: !polling}
+	w := newWriter(o)
+	w.unread = true
+	return &FailedRows{w: w, orPending: !polling}
 }
 
 // Close closes the connection.
 func (f *FailedRows) Close() { f.w.close() }
 
-// Tables returns the tables that have an action.
+// Tables returns the tables in which Finish has an effect.
 func (f *FailedRows) Tables(ctx context.Context) (tables []binlog.TableName, err error) {
 	err = f.w.do(ctx, func() (err error) {
-		tables, err = f.w.o.Rules.Tables(ctx, f.w.session.Conn, f.w.session.FoldCase)
+		rules, foldCase := f.w.o.Rules, f.w.session.FoldCase
+		tables, err = rules.Tables(ctx, f.w.session.Conn, foldCase)
+		tables = slices.DeleteFunc(tables, func(table binlog.TableName) bool {
+			policy, _ := rules.PolicyOf(table, foldCase)
+			return policy.Swept
+		})
 		return err
 	})
 	return tables, err
@@ -86,8 +94,8 @@ func (f *FailedRows) Each(ctx context.Context, table binlog.TableName, visit fun
 	return err
 }
 
-// Finish marks rows as published, or deletes them, as their table's action says. It leaves those that have changed. It
-// returns how many it finished, also with an error.
+// Finish marks rows as published, or deletes them, as their table's action says. It leaves those that have changed, and
+// those of Policy.Swept. It returns how many it finished, also with an error.
 func (f *FailedRows) Finish(ctx context.Context, rows []RowVersion) (finished int, err error) {
 	batches := map[*batch][]*batch{}
 	var all []*batch

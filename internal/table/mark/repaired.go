@@ -13,8 +13,9 @@ import (
 type Repaired struct {
 	finisher *FailedRows
 	foldCase bool
+	action   Action // of the tables that it writes to
 
-	layouts map[*event.Table]*batch // nil for a table that is not marked
+	layouts map[*event.Table]*batch // nil for a table with another action
 	id      identifier
 	rows    []RowVersion
 	marked  int64
@@ -26,7 +27,16 @@ func NewRepaired(o *Options, foldCase bool) *Repaired {
 	if o == nil {
 		return nil
 	}
-	return &Repaired{finisher: NewFailedRows(o, false), foldCase: foldCase, layouts: map[*event.Table]*batch{}}
+	return &Repaired{
+		finisher: NewFailedRows(o, false), foldCase: foldCase, action: Mark, layouts: map[*event.Table]*batch{},
+	}
+}
+
+// NewReadBack is NewRepaired for rows that were found in Kafka, in tables with the action Delete. Mark deletes them.
+func NewReadBack(o *Options, foldCase bool) *Repaired {
+	r := NewRepaired(o, foldCase)
+	r.action, r.finisher.w.unread = Delete, false
+	return r
 }
 
 // Add notes a row that is being published. Mark reports its errors, so that they do not stop the repair.
@@ -48,7 +58,7 @@ func (r *Repaired) Add(ctx context.Context, table binlog.TableName, row *binlog.
 func (r *Repaired) describe(ctx context.Context, table binlog.TableName, as *event.Table) (empty *batch, err error) {
 	w := r.finisher.w
 	policy, _ := w.o.Rules.PolicyOf(table, r.foldCase)
-	if policy.Action == Mark {
+	if policy.Action == r.action {
 		_, err = w.withTable(ctx, table, func(t *Table) error {
 			empty = newBatch(as, t.keyNames())
 			empty.Table = table

@@ -144,6 +144,7 @@ func (s *selection) release() { s.ready, s.sealed = append(s.ready, s.sealed...)
 // the batches of the other tables.
 func (m *Marker) markSelected(ctx context.Context) error {
 	w := newWriter(m.o)
+	w.unread = true
 	defer w.close()
 	for {
 		m.mu.Lock()

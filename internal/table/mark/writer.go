@@ -36,6 +36,9 @@ type writer struct {
 	tables  map[binlog.TableName]*Table
 	sending chan struct{} // see Session
 
+	// unread is set if the rows have only been acknowledged. They are then not deleted under Policy.Swept.
+	unread bool
+
 	refusals Refusals
 	blocked  time.Time // when a write last had a lock conflict
 

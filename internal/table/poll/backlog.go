@@ -34,7 +34,7 @@ const (
 )
 
 var (
-	pendingDesc = tableDesc("outbox_relay_pending_rows", "Rows not yet marked or deleted; counted up to 100,000.")
+	pendingDesc = tableDesc("outbox_relay_pending_rows", "Rows due to be marked or deleted; counted up to 100,000.")
 	failedDesc  = tableDesc("outbox_relay_failed_rows", "Rows marked as failed; counted up to 100,000.")
 	unknownDesc = tableDesc("outbox_relay_unknown_rows", "Rows in no state that the relay knows; counted up to 100,000.")
 	oldestDesc  = tableDesc("outbox_relay_oldest_pending_seconds", "Age of the first due pending row; 0 without one.")
@@ -182,24 +182,48 @@ func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *me
 	}
 	l := m.layout
 	l.index = l.backlogIndex()
+	counted := map[*prometheus.Desc]struct{ condition, among string }{
+		pendingDesc: {"TRUE", l.isUnpublished()}, failedDesc: {l.Failed(), l.MayHaveFailed()},
+		unknownDesc: {"TRUE", l.isUnknown()},
+	}
+	if l.Policy.Delay > 0 {
+		delete(counted, pendingDesc)
+		b.addOverdue(l, m)
+	}
 	if l.index.name == "" {
 		return nil
 	}
-	for desc, rows := range map[*prometheus.Desc]struct{ condition, among string }{
-		pendingDesc: {"TRUE", l.isUnpublished()}, failedDesc: {l.Failed(), l.MayHaveFailed()},
-		unknownDesc: {"TRUE", l.isUnknown()},
-	} {
+	for desc, rows := range counted {
 		n, err := l.count(ctx, b.conn, rows.condition, rows.among)
 		if err != nil {
 			return err
 		}
 		m.values[desc] = float64(n)
 	}
+	if l.Policy.Delay > 0 {
+		return nil
+	}
 	age, known, err := b.o.oldestAge(ctx, b.conn, l)
 	if known {
 		m.values[oldestDesc] = age.Seconds()
 	}
 	return err
+}
+
+// addOverdue measures the pending rows of a table with a delay. Their age counts from its end.
+func (b *Backlog) addOverdue(l *layout, m *measured) {
+	if b.o.Overdue == nil {
+		return
+	}
+	rows, oldest, known := b.o.Overdue(l.Name)
+	if known {
+		m.values[pendingDesc] = float64(min(rows, countLimit))
+	}
+	if known && rows == 0 {
+		m.values[oldestDesc] = 0
+	} else if !oldest.IsZero() {
+		m.values[oldestDesc] = max(time.Since(oldest)-l.Policy.Delay, 0).Seconds()
+	}
 }
 
 // count returns the number of rows that meet a condition, among the first countLimit rows with a status.

@@ -10,7 +10,6 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -34,11 +33,11 @@ func FindPassed(ctx context.Context, o Options, pause time.Duration) (tables []b
 	return tables, err
 }
 
-// firstPendingRows returns the first pending row of each table with action: mark that has one.
+// firstPendingRows returns the first pending row of each table that has one, unless its rows wait on purpose.
 func (o *Options) firstPendingRows(ctx context.Context) (map[binlog.TableName]rowscan.RowID, error) {
 	first := map[binlog.TableName]rowscan.RowID{}
 	err := o.eachLayout(ctx, func(c *conn, l *layout) error {
-		if l.Policy.Action != mark.Mark {
+		if !l.Policy.Prompt() {
 			return nil
 		}
 		rows, err := o.firstPendingOf(ctx, c, l)

@@ -64,7 +64,7 @@ func (b *Backlog) Stale(age time.Duration, caughtUp bool) (problems []problem.Pr
 		problems = append(problems, problem.Problem{
 			Code: problem.RowsPending, Subject: table, Rows: problem.Rows{Table: table},
 			What: fmt.Sprintf("table %s has rows that the relay has passed and that are still pending, the first for %v; "+
-				"retention keeps them", table, time.Since(f.written).Round(time.Minute)),
+				"nothing deletes them", table, time.Since(f.written).Round(time.Minute)),
 			Follows: []problem.Code{
 				problem.PossibleLoss, problem.DeadLetters, problem.RowsSkipped, problem.RowsUpdated, problem.MarkingFailing,
 			},

@@ -102,7 +102,9 @@ func (r *Renames) NoteReplacements(
 			From: from, To: to, FoldCase: s.FoldCase, GTID: s.GTID.String(), Micros: s.CommitMicros, Replaced: true,
 			Read: s.Read, Resume: resume,
 		}
-		appears := func(e ddl.Effect) bool { return e.Kind != ddl.Drop && t.names(router.TableName(e.Table), to) }
+		appears := func(e ddl.Effect) bool {
+			return e.Kind != ddl.Drop && e.Kind != ddl.Truncate && t.names(router.TableName(e.Table), to)
+		}
 		if r.Waiting(from, to) < 0 && slices.ContainsFunc(s.Effects, appears) {
 			changed = r.add(t) || changed
 		}

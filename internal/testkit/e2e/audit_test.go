@@ -194,7 +194,7 @@ func TestAuditKeepsRowsUntilTheyAreReadBack(t *testing.T) {
 				t.Errorf("after %s, Kafka has the row %d times", p.Repair, n)
 			}
 			s.command(s.relay, "dismiss", p.ID)
-			s.await(keys, map[string]string{"delete": "lost", "retention": ""}[name]) // the repair has marked it
+			s.await(keys, "")
 		})
 	}
 }

@@ -168,22 +168,36 @@ func (s fixSite) deleteRecords() {
 
 func TestFixEndsEveryIncident(t *testing.T) {
 	t.Parallel()
-	endEveryIncident(t, false)
+	endEveryIncident(t, variant{})
 }
 
 //tier:slow
 func TestFixEndsEveryIncidentAfterATruncate(t *testing.T) {
 	t.Parallel()
-	endEveryIncident(t, true)
+	endEveryIncident(t, variant{truncates: true})
 }
 
-// endEveryIncident runs the table of incidents. After a TRUNCATE, the row "b" has the id under which Kafka has "a".
-func endEveryIncident(t *testing.T, truncates bool) {
-	const (
-		skips   = marks + ", poison: {policy: skip}"
-		letters = marks + ", poison: {policy: dead_letter, topic: <dead>}"
-		held    = ", when_not: {k: [held]}, otherwise: ignore"
-	)
+//tier:slow
+func TestFixEndsEveryIncidentUnderTheDelayedDelete(t *testing.T) {
+	t.Parallel()
+	endEveryIncident(t, variant{deletes: true})
+}
+
+// variant changes each incident of endEveryIncident.
+type variant struct {
+	truncates bool // first, so that the row "b" has the id under which Kafka has "a"
+	deletes   bool // after a delay, in place of marking
+}
+
+// endEveryIncident runs the table of incidents.
+func endEveryIncident(t *testing.T, v variant) {
+	action := "action: mark"
+	if v.deletes {
+		action = "action: delete, retention: 10s"
+	}
+	marks := ", after_publish: {" + action + "}"
+	skips, letters := marks+", poison: {policy: skip}", marks+", poison: {policy: dead_letter, topic: <dead>}"
+	const held = ", when_not: {k: [held]}, otherwise: ignore"
 	exec := func(statements string) func(fixSite) { return func(s fixSite) { s.write(statements) } }
 	lose, poison := exec(fmt.Sprintf(lostRow, 1, "b")), exec(addPoison)
 	limit := func(bytes int) func(fixSite) { return func(s fixSite) { setLimit(s.t, s.kafka, s.topic, bytes) } }
@@ -263,7 +277,7 @@ func endEveryIncident(t *testing.T, truncates bool) {
 			cause: func(s fixSite) {
 				s.write(addOld)
 				s.audited()
-				s.restartWith("action: none", "action: mark")
+				s.restartWith("action: none", action)
 			},
 		},
 		"a lifted condition": {
@@ -275,13 +289,17 @@ func endEveryIncident(t *testing.T, truncates bool) {
 			},
 		},
 	} {
-		if truncates && c.code == problem.PossibleLoss { // the audit cannot name the first rows of a truncated table
+		if v.truncates && c.code == problem.PossibleLoss { // the audit cannot name the first rows of a truncated table
+			continue
+		}
+		// Poll mode has no delayed delete. Rows that Kafka has are deleted by the relay, without a problem.
+		if v.deletes && (c.polls || c.code == problem.RowsPending && c.bare) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newFixSite(t, e2e.SiteOptions{}, c.polls, c.settings)
-			if truncates {
+			if v.truncates {
 				if strings.Contains(c.settings, "action: mark") {
 					s.await("SELECT status FROM plain_1", "PUBLISHED")
 				}
@@ -308,7 +326,7 @@ func endEveryIncident(t *testing.T, truncates bool) {
 			case c.giveUp:
 				s.fix(exitOpen, "--give-up", p.ID, "--yes")
 				s.fix(0, `"gave_up":true`, p.ID, "--yes", "--give-up", "--json")
-			case c.bare && !truncates: // a row whose id Kafka has with other values needs the problem's id
+			case c.bare && !v.truncates: // a row whose id Kafka has with other values needs the problem's id
 				s.fix(64, "add --yes")
 				s.fix(0, "is closed", "--yes")
 			default:
@@ -316,6 +334,9 @@ func endEveryIncident(t *testing.T, truncates bool) {
 				s.fix(0, "is closed", p.ID, "--yes")
 			}
 			s.expectEnd(c.want)
+			if v.deletes {
+				s.await("SELECT COUNT(*) FROM plain_1 WHERE LOCATE(v, '"+c.want+"')", "0")
+			}
 		})
 	}
 }

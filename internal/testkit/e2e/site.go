@@ -75,6 +75,8 @@ type Site struct {
 	mu     sync.Mutex
 	relays []*Relay
 	keep   bool
+	// deletedRows is set if the oracle includes the rows that cleanedTables have lost.
+	deletedRows bool
 }
 
 // outboxColumns are what the preset needs and a usual table has.
@@ -325,6 +327,9 @@ func (s *Site) Judge(ctx context.Context, o relaytest.Options) (*relaytest.Repor
 // ReadOracle tells v of all committed rows.
 func (s *Site) ReadOracle(ctx context.Context, v *relaytest.Validator) error {
 	for _, table := range []string{"orders_outbox", "shipments_outbox"} {
+		if s.deletedRows {
+			table = everyRow(table)
+		}
 		q := relaytest.OutboxQuery{Table: table, TopicPrefix: s.Name + "."}
 		if _, err := relaytest.ReadOutbox(ctx, s.DB, q, v); err != nil {
 			return err

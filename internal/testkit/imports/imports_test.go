@@ -101,6 +101,7 @@ var rules = []rule{
 	}},
 	{name: "internal/table/mark", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "internal/table/rowscan", "internal/mysql/servercheck",
+		"internal/mysql/ddl",
 		"internal/mysql/mysqlsession",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/mysql/primary",
 	}},
@@ -118,7 +119,7 @@ var rules = []rule{
 	}},
 	{name: "internal/command/replay", imports: []string{
 		"binlog", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/kafka/kafkaread",
-		"internal/command/outboxread",
+		"internal/command/outboxread", "internal/table/mark",
 	}},
 	{name: "internal/command/verify", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/support/extsort", "internal/kafka/kafkaread",
@@ -133,7 +134,10 @@ var rules = []rule{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/command/outboxread", "internal/command/verify",
 		"internal/table/mark", "internal/table/rowscan", "internal/mysql/mysqlsession",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
-		"internal/kafka/kafkaread", "internal/table/rulehistory",
+		"internal/kafka/kafkaread", "internal/table/rulehistory", "internal/command/sieve",
+	}},
+	{name: "internal/command/leftover", imports: []string{
+		"binlog", "router", "internal/command/outboxread", "internal/command/verify", "internal/table/mark",
 	}},
 	{name: "internal/command/watch", imports: []string{
 		"binlog", "binlog/*", "internal/support/extsort", "internal/command/outboxread", "internal/kafka/kafkaread",

@@ -1,0 +1,60 @@
+package outboxread
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"outbox-relay/router"
+)
+
+var errEnoughLeftovers = errors.New("no further row is wanted")
+
+// ReadLeftovers visits at most limit rows that are not marked as published, match a rule, and were written before a
+// time or have none. With an AUTO_INCREMENT key it stops at the first younger row. Otherwise the server examines all.
+// The table must have an action.
+func (r *Reader) ReadLeftovers(
+	ctx context.Context, t *Table, before time.Time, limit int, how Scan, visit func(*Row) error,
+) error {
+	byKey := *t
+	byKey.OrderBy = ""
+	var rec router.Record
+	scan := tableScan{reader: r, table: &byKey, how: how, conn: how.Session.take(ctx)}
+	defer scan.close()
+	scan.visit = func(row *Row) error {
+		switch young := row.Micros >= before.UnixMicro(); {
+		case limit == 0, young && row.Ordered:
+			return errEnoughLeftovers
+		case young:
+			return nil
+		}
+		if outcome, _ := r.Route(row, row.Micros, &rec); outcome == router.Ignored {
+			return nil
+		}
+		limit--
+		return visit(row)
+	}
+	err := scan.prepare(ctx)
+	if err == nil {
+		scan.query.Conditions = scan.leftoverConditions(before)
+		err = scan.run(ctx)
+	}
+	if err != nil && !errors.Is(err, errEnoughLeftovers) {
+		return fmt.Errorf("table %s: %w", t.Name, err)
+	}
+	if how.Session.keep(scan.conn) {
+		scan.conn = nil
+	}
+	return nil
+}
+
+func (s *tableScan) leftoverConditions(before time.Time) []string {
+	conditions := []string{"(" + s.marks.isPublished + ") IS NOT TRUE"}
+	if s.time == nil || s.row.Ordered {
+		return conditions
+	}
+	exact := *s.time
+	exact.local = false // or the rows of all time zones would be sent
+	return append(conditions, exact.condition(&Selection{Until: before}))
+}
