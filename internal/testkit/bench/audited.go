@@ -21,8 +21,9 @@ type auditedRelay struct {
 	program    string
 	profileDir string
 	sets       []string
-	production bool   // with TLS to MySQL and Kafka, and the MySQL store
-	address    string // of the running relay's HTTP server
+	production bool          // with TLS to MySQL and Kafka, the MySQL store and a delayed delete
+	retention  time.Duration // of that delete
+	address    string        // of the running relay's HTTP server
 }
 
 func (a *auditedRelay) contestant(name string) contestant {
@@ -63,7 +64,8 @@ func (a *auditedRelay) start(ctx context.Context, s *servers, topic, profileDir 
 	}
 	if a.production {
 		sets = append(sets, "source.tls.mode=required", "kafka.tls.mode=required", "kafka.brokers="+s.TLSBroker,
-			"checkpoint.store=mysql")
+			"checkpoint.store=mysql",
+			"tables.0.after_publish.action=delete", "tables.0.after_publish.retention="+a.retention.String())
 	}
 	args := []string{"run", "--no-standby", "--config", config}
 	for _, set := range slices.Concat(sets, a.sets) {
@@ -74,18 +76,22 @@ func (a *auditedRelay) start(ctx context.Context, s *servers, topic, profileDir 
 
 // stopWhenVerified stops the relay once its audit has found that many rows in Kafka.
 func (a *auditedRelay) stopWhenVerified(ctx context.Context, c *child, rows int64) error {
+	return errors.Join(a.awaitVerified(ctx, c, rows), c.stop())
+}
+
+func (a *auditedRelay) awaitVerified(ctx context.Context, c *child, rows int64) error {
 	for {
 		audit, err := a.auditStatus(ctx)
 		switch {
 		case audit.Missing > 0 || audit.Unknown > 0:
-			return errors.Join(fmt.Errorf("the audit reports: %s", audit.Summary), c.stop())
+			return fmt.Errorf("the audit reports: %s", audit.Summary)
 		case audit.Verified && audit.Checked >= rows:
-			return c.stop()
+			return nil
 		}
 		select {
 		case <-c.done:
 			return errors.Join(fmt.Errorf("the relay ended after auditing %d of %d rows", audit.Checked, rows), err, c.err)
-		case <-time.After(200 * time.Millisecond):
+		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }

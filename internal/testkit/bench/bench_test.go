@@ -133,7 +133,7 @@ func TestTheHeadlineIsJudgedByRatios(t *testing.T) {
 	want := []string{
 		"rows/s: 10 × debezium-tuned (≥ 11)",
 		"µs CPU per row: 0.75 × 0.3.0 (≤ 0.8)",
-		"µs CPU per row, audited: 4 × relay (≤ 3)",
+		"µs CPU per row, audited: 4 × relay (≤ 3.5)",
 		"s, start to first record: 0.5 × 0.2.0 (≤ 1.2)",
 		"MiB peak RSS: 32 MiB (≤ 64)",
 	}

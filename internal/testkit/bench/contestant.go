@@ -38,6 +38,13 @@ func theBaseline(self, compression string) contestant {
 
 // theRelay runs the real program until it has caught up, from the position before the backlog.
 func theRelay(program, profileDir string, sets []string, env ...string) contestant {
+	return plainRelay(program, profileDir, []string{"--until-caught-up"}, sets, env)
+}
+
+// theFollowingRelay is theRelay, but keeps reading the binlog until it is stopped.
+func theFollowingRelay(program string) contestant { return plainRelay(program, "", nil, nil, nil) }
+
+func plainRelay(program, profileDir string, flags, sets, env []string) contestant {
 	return contestant{name: "relay", start: func(ctx context.Context, s *servers, topic string) (*child, error) {
 		dir := filepath.Join(s.dir, topic)
 		if err := os.Mkdir(dir, 0o755); err != nil {
@@ -47,7 +54,7 @@ func theRelay(program, profileDir string, sets []string, env ...string) contesta
 		if err != nil {
 			return nil, err
 		}
-		args := []string{"run", "--until-caught-up", "--no-standby", "--config", config}
+		args := append([]string{"run", "--no-standby", "--config", config}, flags...)
 		for _, set := range sets {
 			args = append(args, "--set", set)
 		}

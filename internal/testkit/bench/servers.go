@@ -104,6 +104,11 @@ func startServers(ctx context.Context, b *broker, mysqlArgs ...string) (*servers
 	if s.mysql, err = sandbox.StartMySQL(ctx, sandbox.MySQLOptions{Args: args, Progress: say}); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
+	for _, privileges := range []string{"UPDATE, DELETE ON " + database + ".*", "SESSION_VARIABLES_ADMIN ON *.*"} {
+		if err := s.mysql.Exec(ctx, "GRANT "+privileges+" TO "+account); err != nil { // for after_publish
+			return nil, errors.Join(err, s.Close())
+		}
+	}
 	s.MySQL, s.RootDSN, s.DataDir, s.Pids = s.mysql.Addr(), s.mysql.RootDSN(""), s.mysql.DataDir(), []int{s.mysql.Pid()}
 	if b == nil {
 		return s, nil

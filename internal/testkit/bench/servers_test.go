@@ -64,6 +64,17 @@ func TestContestantsAndReadersOnRealServers(t *testing.T) {
 	})
 	t.Run("readers", func(t *testing.T) { readEachWay(ctx, t, s) })
 	t.Run("decoders", func(t *testing.T) { decodeBoth(t, s, int(want.Rows)) })
+	t.Run("cleanup", func(t *testing.T) { // last, because it replaces the backlog
+		small := cleanupFlags{drainFlags{program: f.program, rows: 500, rounds: 1}, "production,job-minimal"}
+		table, err := small.measure(ctx, s)
+		if err != nil {
+			t.Fatal(err)
+		}
+		whole, _ := table.median(figureBinlog, "production")
+		if keys, _ := table.median(figureBinlog, "job-minimal"); whole < 290 || keys <= 0 || keys > 20 {
+			t.Errorf("a deleted row has logged %v bytes, and %v with only its key", whole, keys)
+		}
+	})
 }
 
 // Debezium is left out: it takes a quarter of a minute to start.
