@@ -35,7 +35,8 @@ type ChaosOptions struct {
 	MySQLStore bool
 	// Standby runs a second relay of the same name.
 	Standby bool
-	// Audit turns the audit on, with rows that could mislead it, and reloads of the rules among the faults.
+	// Audit turns the audit on, with rows that could mislead it, and reloads of the rules among the faults. It also
+	// turns the delayed delete on, truncates a table, and in the end replaces MySQL by a replica.
 	Audit bool
 	// Only are the names of the faults to choose from; empty means all.
 	Only []string
@@ -87,6 +88,7 @@ func Chaos(ctx context.Context, o ChaosOptions) (*ChaosResult, error) {
 		if r.audit, err = newChaosAuditor(ctx, r, &site); err != nil {
 			return nil, err
 		}
+		defer r.audit.cleanup.replica.Close()
 	}
 	return &r.res, r.run(ctx, &r.res.Outcome, scenario{
 		site: site, seed: o.Seed, load: &r.o.Load,
@@ -101,7 +103,8 @@ func newChaos(o ChaosOptions) (*chaosRun, error) {
 	r := &chaosRun{o: o, timeline: &timeline{begin: time.Now()}, counts: map[string]*chaosCount{}}
 	faults := slices.Clone(chaosFaults)
 	if o.Audit {
-		faults = append(faults, chaosFault{"rules-reloaded", groupRelay, rulesReloaded})
+		faults = append(faults, chaosFault{"rules-reloaded", groupRelay, rulesReloaded},
+			chaosFault{"table-truncated", groupSource, tableTruncated})
 	}
 	for _, f := range faults {
 		if len(o.Only) == 0 || slices.Contains(o.Only, f.name) {
@@ -134,7 +137,11 @@ func (r *chaosRun) start(ctx context.Context) error {
 	if r.o.Standby {
 		size = 2
 	}
-	err = r.startCrew(ctx, size, r.o.Seed, func(int) RelayOptions { return RelayOptions{Build: r.o.Build} })
+	options := RelayOptions{Build: r.o.Build}
+	if r.o.Audit {
+		options.RuleConfig = delayedDelete
+	}
+	err = r.startCrew(ctx, size, r.o.Seed, func(int) RelayOptions { return options })
 	if err != nil {
 		return err
 	}

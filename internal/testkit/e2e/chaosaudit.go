@@ -64,7 +64,10 @@ type chaosAuditor struct {
 	writers         sync.WaitGroup
 	earlier         []*checkpoint.Checkpoint // that firstNeeded has seen
 	result          ChaosAudit
+	cleanup         *chaosCleanup
 }
+
+const chaosAuditDelay = 5 * time.Second
 
 // thoroughRun is long enough for every kind of row and a reload.
 const thoroughRun = 20 * time.Minute
@@ -89,22 +92,29 @@ func (s *Site) auditAlarms() (lines []string) {
 func newChaosAuditor(ctx context.Context, r *chaosRun, o *SiteOptions) (*chaosAuditor, error) {
 	prefix := fmt.Sprintf("audit-%06x.", rand.N(1<<24))
 	a := &chaosAuditor{run: r, compacted: prefix + "compacted", dead: prefix + "dead", stop: make(chan struct{})}
-	o.Config = "audit: {enabled: true, delay: 5s}"
+	o.Config = fmt.Sprintf("audit: {enabled: true, delay: %v}", chaosAuditDelay)
 	o.Rules = fmt.Sprintf("  - {table: <database>.extra_outbox, topic: %s, headers: [{name: revision, value: r0}], "+
-		"when: {aggregate_type: [state]}, otherwise: ignore, poison: {policy: dead_letter, topic: %s}}\n",
-		a.compacted, a.dead)
+		"when: {aggregate_type: [state]}, otherwise: ignore, poison: {policy: dead_letter, topic: %s}%s}\n",
+		a.compacted, a.dead, delayedDelete)
 	eager := map[string]string{"cleanup.policy": "compact", "segment.ms": "2000", "min.cleanable.dirty.ratio": "0.01"}
 	k := r.o.Kafka
-	return a, errors.Join(k.CreateTopic(ctx, a.compacted, 2, 0, eager), k.CreateTopic(ctx, a.dead, 1, 0, nil))
+	err := errors.Join(k.CreateTopic(ctx, a.compacted, 2, 0, eager), k.CreateTopic(ctx, a.dead, 1, 0, nil))
+	if err == nil {
+		a.cleanup, err = newChaosCleanup(ctx, r, o, prefix)
+	}
+	return a, err
 }
 
 func (a *chaosAuditor) createTable(ctx context.Context) error {
 	if a == nil {
 		return nil
 	}
-	return a.run.site.ExecMany(ctx, "CREATE TABLE extra_outbox "+
-		strings.Replace(outboxColumns, "aggregate_id VARCHAR(64) NOT NULL", "aggregate_id VARCHAR(64)", 1)+"1; "+
-		"GRANT SELECT ON extra_outbox TO "+a.run.site.Database())
+	err := a.run.site.ExecMany(ctx, "CREATE TABLE extra_outbox "+
+		strings.Replace(outboxColumns, "aggregate_id VARCHAR(64) NOT NULL", "aggregate_id VARCHAR(64)", 1)+"1")
+	if err != nil {
+		return err
+	}
+	return a.cleanup.createTables(ctx)
 }
 
 // await returns the audit's status once ok accepts it.
@@ -150,6 +160,7 @@ func (a *chaosAuditor) start(ctx context.Context) error {
 				key = "NULL"
 			}
 			_, _ = db.ExecContext(ctx, fmt.Sprintf(extraRow, kind, key, "Steady"))
+			_, _ = db.ExecContext(ctx, fmt.Sprintf(emptiedRow, "Steady"))
 		}
 	})
 	for i := range 4 {
@@ -221,12 +232,18 @@ func (a *chaosAuditor) finish(ctx context.Context) error {
 	}
 	close(a.stop)
 	a.writers.Wait()
+	if err := a.cleanup.promote(ctx); err != nil {
+		return err
+	}
 	s, res, ended := a.run.site, &a.result, time.Now()
 	st, err := a.await(ctx, func(st relay.Status) bool { return st.Audit.Through.After(ended) })
 	if err != nil {
 		return err
 	}
 	res.Status = *st.Audit
+	if err := a.cleanup.finish(ctx); err != nil {
+		return err
+	}
 	res.Alarms = s.auditAlarms()
 	if err := a.count(ctx); err != nil {
 		return err
@@ -247,9 +264,10 @@ func (a *chaosAuditor) finish(ctx context.Context) error {
 func (a *chaosAuditor) count(ctx context.Context) error {
 	res := &a.result
 	err := a.run.site.DB.QueryRowContext(ctx, `SELECT
-  COUNT(*) + (SELECT COUNT(*) FROM orders_outbox) + (SELECT COUNT(*) FROM shipments_outbox),
+  COUNT(*) + (SELECT COUNT(*) FROM `+everyRow("orders_outbox")+`)
+    + (SELECT COUNT(*) FROM `+everyRow("shipments_outbox")+`),
   SUM(event_type = 'Late'), SUM(aggregate_type = 'ignored'), SUM(aggregate_id IS NULL),
-  SUM(aggregate_type = 'state' AND aggregate_id IS NOT NULL) FROM extra_outbox`).
+  SUM(aggregate_type = 'state' AND aggregate_id IS NOT NULL) FROM `+everyRow("extra_outbox")).
 		Scan(&res.Rows, &res.Late, &res.Ignored, &res.DeadLetters, &res.Compacted)
 	if err != nil {
 		return err

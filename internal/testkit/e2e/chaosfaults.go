@@ -333,6 +333,11 @@ func rotate(ctx context.Context, r *chaosRun, random *rand.Rand) error {
 	}
 	if c, err := r.crew.at(0, false).Checkpoint(); err == nil && !r.o.ExactlyOnce {
 		if file := r.audit.firstNeeded(c); file != "" {
+			if r.audit != nil { // its replica needs the files too
+				if err := r.audit.cleanup.replica.CatchUp(ctx, r.o.MySQL); err != nil {
+					return err
+				}
+			}
 			_, err := r.site.DB.ExecContext(ctx, "PURGE BINARY LOGS TO '"+file+"'")
 			return err
 		}

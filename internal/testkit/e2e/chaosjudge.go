@@ -27,6 +27,9 @@ func (r *chaosRun) verify(ctx context.Context) error {
 	if r.grown > 0 {
 		rules.GrownTopics = []string{r.growing()}
 	}
+	if r.audit != nil {
+		r.site.deletedRows = true
+	}
 	l := newLedger()
 	err := r.compare(ctx, comparison{rules: rules, inspect: func(m relaytest.Message) error {
 		if err := l.received(m); !errors.Is(err, errNoRow) {
@@ -49,6 +52,7 @@ func (r *chaosRun) verify(ctx context.Context) error {
 	if r.audit != nil {
 		r.out.check(r.audit.result.Err())
 		r.out.figures = append(r.out.figures, r.audit.result.rows()...)
+		r.audit.cleanup.report()
 	}
 	return nil
 }
