@@ -64,6 +64,8 @@ type session struct {
 
 	confirmed atomic.Uint64 // lease term in which no other instance can have been active
 
+	rejected atomic.Pointer[Poison] // the first row that the sink has refused under the halt policy
+
 	ended       context.Context // its cause is a *HaltError, a *restart, errTakenOver or a component's error
 	setEnded    context.CancelCauseFunc
 	interrupted chan error // the first restart or takeover; it also ends a session that has already halted
@@ -303,6 +305,7 @@ func (s *session) poisoned(p *Poison) {
 	p.locate()
 	s.stalls.poisoned(p)
 	if s.committer == nil || p.GTID == "" { // without a row, another session would get no further
+		s.rejected.CompareAndSwap(nil, p)
 		s.end(&HaltError{Poison: p})
 		return
 	}
@@ -427,6 +430,13 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 	// Unless one transaction is the cause, the source may not have the waiting rows again.
 	source, ok := errors.AsType[*binlog.SourceError](h.Source)
 	s.drain(ctx, ok && !slices.Contains(dmlReasons, source.Reason))
+	// Kafka may have refused an earlier row meanwhile. That one has to be settled first, or its key gets out of order.
+	p := s.rejected.Load()
+	if p != nil && p.GTID != "" && h.Poison != nil && h.Poison != p && s.halts.pendingSkip() == nil {
+		s.metrics.poison.WithLabelValues(p.Reason).Inc()
+		h = &HaltError{Poison: p, commitMicros: s.pump.commitTimeOf(p.GTID)}
+		s.halts.set(h)
+	}
 	if !exits && s.awaitSkip(ctx) {
 		if s.committer == nil && s.tracker.Position().Records == 0 && s.stalls.held.Passed(s.pump.from.seq) {
 			s.halts.pendingSkip().published = s.pump.unfinished

@@ -207,7 +207,8 @@ func DismissStopped(ctx context.Context, cfg *config.Config, id string) error {
 		return err
 	}
 	if !stored.Dismiss(c, id) {
-		return fmt.Errorf("nothing was dismissed: no possible loss has the id %q; see outbox-relay checkpoint show", id)
+		return fmt.Errorf("nothing was dismissed: no possible loss has the id %q; see outbox-relay checkpoint show; "+
+			"other problems, such as dead letters, end with outbox-relay fix while the relay runs", id)
 	}
 	c.FencingToken++ // an instance that was frozen during a save must not undo this
 	return editor.Save(ctx, c)

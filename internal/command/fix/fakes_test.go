@@ -46,11 +46,14 @@ type world struct {
 type halt struct {
 	relay.HaltStatus
 
-	code problem.Code
+	code     problem.Code
+	inFlight int
 }
 
 func poisonAt(id string) halt {
-	return halt{relay.HaltStatus{GTID: "g", Position: "g#" + id, Table: "app.o", ID: id}, problem.PoisonRow}
+	return halt{
+		HaltStatus: relay.HaltStatus{GTID: "g", Position: "g#" + id, Table: "app.o", ID: id}, code: problem.PoisonRow,
+	}
 }
 
 func row(id string, status verify.Status) verify.Finding {
@@ -108,7 +111,8 @@ func (w *world) Status() (*relay.Status, error) {
 	if len(w.halts) > 0 {
 		h := w.halts[0]
 		st.Halt, st.Ready = &h.HaltStatus, false
-		found = []problem.Problem{{Code: h.code, Subject: h.Position, Blocks: true}}
+		st.Sink.InFlightRecords = h.inFlight
+		found = append(found, problem.Problem{Code: h.code, Subject: h.Position, Blocks: true})
 	}
 	st.Problems = problem.List("", found)
 	return st, nil
@@ -136,7 +140,7 @@ func (w *world) Retry(position string) error {
 }
 
 func (w *world) Dismiss(_ context.Context, id string) error {
-	if len(w.halts) > 0 || !stored.Dismiss(&w.stored, id) {
+	if !stored.Dismiss(&w.stored, id) {
 		return fmt.Errorf("nothing was dismissed for the id %q", id)
 	}
 	w.note("dismiss")

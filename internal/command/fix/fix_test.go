@@ -121,9 +121,11 @@ func TestALossThatGainsRowsIsFollowedButNotGivenUp(t *testing.T) {
 
 func TestWhatEndsAHalt(t *testing.T) {
 	halted := func(code problem.Code, reason loss.Reason) []halt {
-		return []halt{{relay.HaltStatus{Position: "1-9", Loss: string(reason)}, code}}
+		return []halt{{HaltStatus: relay.HaltStatus{Position: "1-9", Loss: string(reason)}, code: code}}
 	}
 	continues := outcome{did: "skip 1-9, publish 1, dismiss", closed: true}
+	waiting := poisonAt("1")
+	waiting.inFlight = 1
 	missing := func(ids ...string) (rows []verify.Finding) {
 		for _, id := range ids {
 			rows = append(rows, row(id, verify.Missing))
@@ -146,13 +148,14 @@ func TestWhatEndsAHalt(t *testing.T) {
 			[]halt{poisonAt("1")}, []verify.Finding{row("1", verify.InFlight)}, bare,
 			outcome{did: "retry g#1", says: "still cannot be published"},
 		},
+		"a corrected row after rows that wait": {[]halt{waiting}, missing("1"), bare, outcome{says: "not yet taken"}},
 		"corrected rows": {
 			[]halt{poisonAt("1"), poisonAt("2")}, missing("1", "2"), bare,
 			outcome{did: "publish 1, skip g#1, publish 2, skip g#2, dismiss", closed: true},
 		},
 		"a corrected row and an unchanged one": {
 			[]halt{poisonAt("1"), poisonAt("2")}, append(missing("1"), row("2", verify.InFlight)), bare,
-			outcome{did: "publish 1, skip g#1", says: "halted at another row"},
+			outcome{did: "publish 1, skip g#1, dismiss", says: "halted at another row"},
 		},
 		"a row that an interrupted run has published": {
 			[]halt{poisonAt("1")}, []verify.Finding{row("1", verify.Delivered)}, bare,

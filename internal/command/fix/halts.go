@@ -47,7 +47,7 @@ func (in *incident) fixHalt(ctx context.Context) error {
 
 // unlistSkipped takes a row that was given up off the list of skipped rows.
 func (in *incident) unlistSkipped(ctx context.Context, halt *relay.HaltStatus) error {
-	for deadline := time.Now().Add(in.settling()); time.Now().Before(deadline) && in.status.Halt == nil; {
+	for deadline := time.Now().Add(in.settling()); time.Now().Before(deadline); {
 		c, err := in.Source.Checkpoint(ctx)
 		if err != nil {
 			return nil // it stays listed

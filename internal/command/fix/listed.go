@@ -178,6 +178,9 @@ func (in *incident) fixUpdated(ctx context.Context) error {
 	if err == nil && len(found.relayed) > 0 {
 		d, err = in.doubtOfUpdated(ctx, n, found.relayed)
 	}
+	if err == nil && !d.none() && d.ifDeleted == nil && len(found.relayed) == len(n.IDs) { // only newer rows are left
+		return in.conclude(ctx, d)
+	}
 	if err == nil {
 		err = in.agree(ctx, "publish the current values of %s", quote.Count(len(n.IDs), "row"))
 	}

@@ -19,6 +19,9 @@ import (
 // still halted, which keeps the order of its key, and then skips the INSERT. If it is interrupted in between, the next
 // run finds the record and only skips.
 
+// earlierRowsWait is how long Kafka may take for the rows before a halt.
+const earlierRowsWait = 30 * time.Second
+
 // fixPoison ends the halt, and the following ones at rows that were corrected too.
 func (in *incident) fixPoison(ctx context.Context) error {
 	before, err := in.Source.Checkpoint(ctx)
@@ -27,11 +30,17 @@ func (in *incident) fixPoison(ctx context.Context) error {
 	}
 	c := &corrections{incident: in, ids: map[string][]string{}}
 	for first := true; ; first = false {
+		if err := in.awaitEarlierRows(ctx); err != nil {
+			return err
+		}
+		if in.halt().Code != problem.PoisonRow || !in.skippable() {
+			break
+		}
 		halt := *in.status.Halt
 		corrected, err := c.passCorrected(ctx, &halt)
 		if err == nil && !corrected {
 			if !first { // the relay has just tried it
-				return c.stopAtHalt()
+				break
 			}
 			err = in.retryRow(ctx, &halt)
 		}
@@ -41,11 +50,31 @@ func (in *incident) fixPoison(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if in.status.Halt == nil {
-			return c.settle(ctx, before)
+	}
+	switch p := in.halt(); {
+	case p.Code == problem.PoisonRow:
+		in.next = &sequel{p, "the relay has halted at another row, which cannot be published as it is"}
+	case in.status.Halt != nil:
+		in.next = &sequel{p, "the relay has halted again"}
+	}
+	return c.settle(ctx, before)
+}
+
+// awaitEarlierRows returns once Kafka has the rows before a halt that a rule has caused. If Kafka refuses one of them,
+// the relay halts at that row instead.
+func (in *incident) awaitEarlierRows(ctx context.Context) error {
+	for deadline := time.Now().Add(earlierRowsWait); ; {
+		halt := in.status.Halt
+		if in.halt().Code != problem.PoisonRow || problem.TopicCanHelp(halt.PoisonReason) ||
+			in.status.Sink.InFlightRecords == 0 {
+			return nil
 		}
-		if in.halt().Code != problem.PoisonRow || !in.skippable() {
-			return c.stopAtHalt()
+		if time.Now().After(deadline) {
+			return staysOpen("Kafka has not yet taken the rows before the halt",
+				problem.Run(problem.Find, "to see what holds them up, run", in.Complete("outbox-relay status")))
+		}
+		if err := in.refresh(ctx); err != nil {
+			return err
 		}
 	}
 }
@@ -77,9 +106,12 @@ func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus)
 		return false, err
 	}
 	if !c.agreed {
-		err := c.agree(ctx, "publish the corrected row from its table, continue after its inserted values, "+
-			"and do the same for each later row that was corrected")
-		if err != nil {
+		plan := "publish the corrected row from its table, continue after its inserted values, " +
+			"and do the same for each later row that was corrected"
+		if problem.TopicCanHelp(halt.PoisonReason) {
+			plan += "; each time, later rows that other partitions have taken are repeated"
+		}
+		if err := c.agree(ctx, "%s", plan); err != nil {
 			return false, err
 		}
 		c.agreed = true
@@ -111,16 +143,6 @@ func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus)
 func (in *incident) halt() problem.Problem {
 	p, _ := findProblem(in.status, func(p problem.Problem) bool { return slices.Contains(problem.Halts, p.Code) })
 	return p
-}
-
-// stopAtHalt ends the work at a halt that is not a corrected row. A halted relay dismisses nothing, so the rows so far
-// stay listed until the next run.
-func (c *corrections) stopAtHalt() error {
-	c.next = &sequel{problem: c.halt(), why: "the relay has halted again"}
-	if c.next.problem.Code == problem.PoisonRow {
-		c.next.why = "the relay has halted at another row, which cannot be published as it is"
-	}
-	return nil
 }
 
 // settle takes the corrected rows off the list of skipped rows, and reads them back. before is the checkpoint from
@@ -202,6 +224,9 @@ func (in *incident) retry(ctx context.Context, halt *relay.HaltStatus) (passed b
 		return false, err
 	}
 	err := in.awaitRow(ctx, halt)
+	if err == nil {
+		err = in.awaitEarlierRows(ctx)
+	}
 	return in.status.Halt == nil || in.status.Halt.Position != halt.Position, err
 }
 

@@ -59,7 +59,9 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	// Without a start, a loss would have a repair repeat all that has ever expired.
 	bounded := func(l loss.Loss) bool { return l.From.Unix() > 0 && concerns(l) }
 	status, detail := j.retentionLoss(e, t)
-	e.flags |= explained.when(status != Missing)
+	// A row whose time is in an eastern zone looks newer than the oldest record, even if its own has expired.
+	cut := e.committed == 0 && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.start > 0 })
+	e.flags |= explained.when(status != Missing || cut)
 	switch {
 	case status != Missing && !t.Compacted && !e.has(poison) && j.insists():
 		return Missing, "it is not in Kafka, which has deleted old records, so it may also have expired"

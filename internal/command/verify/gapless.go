@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"outbox-relay/internal/command/outboxread"
@@ -40,8 +41,8 @@ type serials struct {
 
 	first       uint64 // the lowest in the table; 0 for none
 	firstMicros int64  // the time of that row
-	// witnessed is set if the table has a row that the relay had published before the loss.
-	witnessed bool
+	// witness is the highest of a row in the table that the relay had published before the loss; 0 for none.
+	witness uint64
 	// settled is the highest that was published so long before the loss that no lower one was still uncommitted.
 	settled uint64
 }
@@ -89,7 +90,9 @@ func (r *run) noteWitness(e, record *entry) {
 		return
 	}
 	s, began := t.serials, r.request.Loss.From
-	s.witnessed = s.witnessed || record.millis > 0 && record.millis < began.UnixMilli()+timeRounding
+	if record.millis > 0 && record.millis < began.UnixMilli()+timeRounding {
+		s.witness = max(s.witness, e.rowKey)
+	}
 	if record.millis > 0 && record.millis < began.Add(-lookBack).UnixMilli() {
 		s.settled = max(s.settled, e.rowKey)
 	}
@@ -100,15 +103,24 @@ func (s *serials) lacking(from uint64) string {
 	if s.overflow {
 		return "lacks too many ids to list"
 	}
-	gaps := loss.NewSpans(s.spans).Absent(loss.Span{First: from, Last: s.Next - 1})
+	read := loss.NewSpans(s.spans)
+	earlier := read.Absent(loss.Span{First: from, Last: s.witness}).Count()
+	gaps := read.Absent(loss.Span{First: max(from, s.witness), Last: s.Next - 1})
+	var parts []string
 	switch {
-	case gaps.IsZero():
-		return ""
 	case len(gaps.Spans) > shownGaps:
 		last := loss.IDs{Spans: gaps.Spans[len(gaps.Spans)-shownGaps:]}
-		return fmt.Sprintf("lacks %d ids, the last of them %s", gaps.Count(), last)
+		parts = append(parts, fmt.Sprintf("%d ids, the last of them %s", gaps.Count(), last))
+	case !gaps.IsZero():
+		parts = append(parts, fmt.Sprintf("the %s %s", quote.Plural(gaps.Count(), "id", "ids"), gaps))
 	}
-	return fmt.Sprintf("lacks the %s %s", quote.Plural(gaps.Count(), "id", "ids"), gaps)
+	if earlier > 0 {
+		parts = append(parts, quote.Count(earlier, "id")+" from just before the loss that a transaction may have held then")
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return "lacks " + strings.Join(parts, ", and ")
 }
 
 // Gaps returns the tables of Request.Loss that may have lost rows which the binlog lacks. Call it only if the report is
@@ -154,7 +166,7 @@ func (r *run) gapOf(ctx context.Context, t *outboxread.Table, since time.Time) (
 		return "has no AUTO_INCREMENT key that shows deleted rows", false, nil
 	}
 	first := cmp.Or(s.first, s.Next)
-	from, continues := max(s.settled, first-1, 1), s.witnessed
+	from, continues := max(s.settled, first-1, 1), s.witness > 0
 	switch {
 	case s.settled > 0:
 	case first == 1: // the application may write its time in any zone
@@ -164,11 +176,12 @@ func (r *run) gapOf(ctx context.Context, t *outboxread.Table, since time.Time) (
 		if err != nil {
 			return "", false, err
 		}
-		if older {
+		switch l := r.request.Loss; {
+		case older:
 			from, continues = first, true
-		} else if !r.request.Loss.OfPublishedRows() && !continues {
+		case !l.OfPublishedRows() && !continues:
 			from = first // the rows before it were probably published, and then deleted
-		} else if r.request.Loss.From.Unix() <= 0 {
+		case l.From.Unix() <= 0:
 			from = 1
 		}
 	}

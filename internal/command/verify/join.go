@@ -81,7 +81,7 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 	if status != Delivered && status != InFlight && status != Ignored && status != DeadLettered {
 		j.report.absent++
 	}
-	found := status
+	found, foundDetail := status, detail
 	if status == Missing || status == Different || status == Unknown {
 		status, detail = j.excuse(e, status, detail)
 	}
@@ -96,6 +96,9 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 		var counted bool
 		if status, counted = j.inLoss(e, found, status); !counted {
 			return nil
+		}
+		if status == found {
+			detail = foundDetail
 		}
 	}
 	j.noteUnmarked(e, status)

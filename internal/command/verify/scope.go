@@ -62,7 +62,7 @@ func (j *joiner) outsideLoss(e *entry) bool {
 	}
 	// The binlog has the rows of such a loss, apart from any that bypassed it. Those lack a mark, or have its time.
 	written := time.UnixMilli(e.written)
-	bypassed := e.has(unmarked) && j.marksRows(e) || !written.Before(l.From) && !l.EndedBefore(written)
+	bypassed := e.has(unmarked) && j.marksRows(e) || !written.Before(l.From) && !written.After(l.To)
 	return unaudited && j.hasWholeBinlog() && !bypassed
 }
 

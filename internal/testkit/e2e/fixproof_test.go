@@ -96,14 +96,15 @@ func TestFixSendsOnlyTheRowsThatTheAuditCouldNotCheck(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newFixSite(t, e2e.SiteOptions{}, c.polls, c.settings)
-			s.write(rowsOf("bc"))
-			for range 4 { // until they are clearly older than the loss
+			s.write(rowsOf("b"))
+			s.exec(rowsOf("c") + "SET time_zone = '+09:00';" + rowsOf("x"))
+			for range 4 {       // until they are clearly older than the loss
 				s.audited()
 			}
 			stop(t, s.relay)
 			s.run(auditWaits)
 			s.write(rowsOf("de"))
-			sandbox.Eventually(t, "they are published", func() bool { return len(s.values()) == 5 })
+			sandbox.Eventually(t, "they are published", func() bool { return len(s.values()) == 6 })
 			stop(t, s.relay)
 			s.deleteRecords()
 			s.run()
@@ -119,16 +120,19 @@ func TestFixSendsOnlyTheRowsThatTheAuditCouldNotCheck(t *testing.T) {
 	}
 }
 
-func TestFixPublishesALargeRowThatWasMadeSmaller(t *testing.T) {
+// The rule finds the row without a key before Kafka has refused the large one.
+func TestFixKeepsTheOrderOfALargeRowAndALaterOneWithoutAKey(t *testing.T) {
 	t.Parallel()
 	s := newFixSite(t, e2e.SiteOptions{}, false, marks)
 	setLimit(t, s.kafka, s.topic, 3000)
 	s.exec("ALTER TABLE plain_1 MODIFY v TEXT")
-	s.write(fmt.Sprintf(plainRow, 1, noise[:8000]) + rowsOf("c"))
-	s.listed(problem.PoisonRow)
-	s.write("UPDATE plain_1 SET v = 'b' WHERE LENGTH(v) > 1")
+	s.write("BEGIN;" + fmt.Sprintf(plainRow, 1, noise[:8000]) + rowsOf("cDe") + "COMMIT")
+	waitStatus(t, s.relay, "it halts at the earlier row", func(st relay.Status) bool {
+		return st.Halt != nil && st.Halt.PoisonReason == "too_large"
+	})
+	s.write("UPDATE plain_1 SET v = 'b' WHERE LENGTH(v) > 1;" + correct)
 	s.fix(0, "is closed", "--yes")
-	s.expectEnd("abc")
+	s.expectEnd("abcde")
 }
 
 func TestFixStopsAtTheFirstRowThatIsNotCorrected(t *testing.T) {
@@ -140,6 +144,7 @@ func TestFixStopsAtTheFirstRowThatIsNotCorrected(t *testing.T) {
 	if text := s.fix(exitOpen, "halted at another row", "--yes"); !strings.Contains(text, id+" is closed") {
 		t.Errorf("it says: %s", text)
 	}
+	onlyProblem(t, s.relay, problem.PoisonRow) // the published row is not listed as skipped
 	s.write(correct)
 	s.fix(0, "is closed", "--yes")
 	s.expectEnd("abcde")

@@ -81,6 +81,16 @@ func TestFixEndsAPurge(t *testing.T) {
 	}
 }
 
+func TestAPoisonRowOfAPurgeIsNamedWithItsCause(t *testing.T) {
+	t.Parallel()
+	s, m := newPurgeSite(t, marks)
+	id := s.whileStopped(m, rowsOf("Bc")).ID
+	s.fix(exitOpen, "null_key", id, "--yes")
+	s.exec(correct)
+	s.fix(0, "is closed", id, "--yes")
+	s.expectValues("a-cb")
+}
+
 func TestGivingUpAPurgeFirstSendsTheRowsThatAreLeft(t *testing.T) {
 	t.Parallel()
 	s, m := newPurgeSite(t, marks)
