@@ -79,6 +79,12 @@ func (r *run) checkOlderRecord(e *entry) {
 
 // withDoubt returns the status of a row that may be outside the range, and whether to count the row.
 func (r *run) withDoubt(e *entry, status Status, detail string) (Status, string, bool) {
+	orFix := func() string {
+		if slices.ContainsFunc(r.losses, r.concerns(e)) {
+			return `; it may be part of a possible loss, so "outbox-relay fix" publishes it`
+		}
+		return ""
+	}
 	switch {
 	case status == Delivered || status == Unknown:
 		return status, detail, true
@@ -86,10 +92,10 @@ func (r *run) withDoubt(e *entry, status Status, detail string) (Status, string,
 		return status, detail, e.has(undated)
 	case e.has(otherZone) && e.has(assumedZone):
 		return Unknown, "it is " + status.String() + ", and in the range if its DATETIME is in another time zone than " +
-			"the server's; set poll.time_zone", true
+			"the server's; set poll.time_zone" + orFix(), true
 	case e.has(backdated | otherZone):
 		return Unknown, "it is " + status.String() + ", and may have been written in the range if its time is that of " +
-			"an event or in another time zone; select it with an earlier --since", true
+			"an event or in another time zone; select it with an earlier --since" + orFix(), true
 	case slices.ContainsFunc(r.losses, r.concerns(e)):
 		return status, detail + "; it has no time, so it may be older than the range", true
 	}

@@ -91,6 +91,14 @@ func TestAPoisonRowOfAPurgeIsNamedWithItsCause(t *testing.T) {
 	s.expectValues("a-cb")
 }
 
+func TestVerifySendsToFixForRowsInAnotherZone(t *testing.T) {
+	t.Parallel()
+	s, m := newPurgeSite(t, marks)
+	s.whileStopped(m, rowsOf("b"))
+	s.command(s.relay, "skip", haltedAt(t, s.relay))
+	commandSays(t, s.relay, 6, `"outbox-relay fix" publishes it`, "verify", "--loss", "purged", "--repair", "--yes")
+}
+
 func TestGivingUpAPurgeFirstSendsTheRowsThatAreLeft(t *testing.T) {
 	t.Parallel()
 	s, m := newPurgeSite(t, marks)
