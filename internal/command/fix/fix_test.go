@@ -2,7 +2,10 @@ package fix
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -117,6 +120,37 @@ func TestALossThatGainsRowsIsFollowedButNotGivenUp(t *testing.T) {
 		}
 		w.expect(t, request, want)
 	}
+}
+
+// unstored is a relay that takes a problem off its list, but cannot store that.
+type unstored struct {
+	*world
+
+	dismissed bool
+}
+
+func (u *unstored) Dismiss(context.Context, string) error {
+	u.dismissed = true
+	return errors.New("the dismissal is not stored yet")
+}
+
+func (u *unstored) Status() (*relay.Status, error) {
+	if u.dismissed {
+		return new(world).Status()
+	}
+	return u.world.Status()
+}
+
+func TestALossThatIsGoneFromTheListIsClosedOnlyIfThatIsStored(t *testing.T) {
+	w := &world{rows: []verify.Finding{row("7", verify.Missing)}}
+	w.addLoss(loss.Audit)
+	job := Job{Config: &w.config, Relay: &unstored{world: w}, Source: w, Operator: w, Complete: strings.Clone}
+	if _, err := job.Run(t.Context()); err == nil {
+		t.Errorf("it said:\n%s", &w.said)
+	}
+
+	w.rows[0].Status, w.afterRepair = verify.Missing, func() { w.stored.Losses = nil }
+	w.expect(t, bare, outcome{did: "publish 7", closed: true})
 }
 
 func TestWhatEndsAHalt(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
@@ -101,7 +102,7 @@ func (in *incident) work(ctx context.Context) error {
 		}
 		grown, listed := findAgain(in.status, in.problem)
 		switch {
-		case !listed && in.status.Role == relay.RoleActive: // the audit's repair, or someone else, has closed it
+		case !listed && in.closedMeanwhile(ctx):
 			return nil
 		case !listed || grown.ID == in.problem.ID:
 			return err
@@ -115,6 +116,13 @@ func (in *incident) work(ctx context.Context) error {
 			return staysOpen("it keeps gaining rows", in.step(problem.Fix, "remove their cause, and run", ""))
 		}
 	}
+}
+
+// closedMeanwhile reports whether the audit's repair, or someone else, has closed a problem that is no longer listed. A
+// dismissal that the relay cannot store takes it off the list too.
+func (in *incident) closedMeanwhile(ctx context.Context) bool {
+	c, err := in.Source.Checkpoint(ctx)
+	return err == nil && in.status.Role == relay.RoleActive && !stored.Has(c, in.problem.ID)
 }
 
 // report prints the outcome, and returns err unless that only says why the problem stays open.

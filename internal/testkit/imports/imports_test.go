@@ -128,7 +128,7 @@ var rules = []rule{
 	}},
 	{name: "internal/command/fix", imports: []string{
 		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/command/outboxread",
-		"internal/command/redrive", "internal/command/verify",
+		"internal/command/redrive", "internal/command/verify", "internal/problem/stored",
 	}, pure: true},
 	{name: "internal/command/audit", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/command/outboxread", "internal/command/verify",
