@@ -146,14 +146,17 @@ func (j *joiner) noteLeftover(e *entry, status Status) {
 	rows := &j.report.leftovers
 	foreign := j.leftovers.OnlyOwn && e.era == rulehistory.BeforeStart
 	switch {
-	case e.has(young), status == InFlight, status == Ignored:
+	case e.has(young), status == InFlight:
 	case (status == Delivered && e.has(readBack) || status == Compacted && e.written > 0) && !foreign:
 		rows.deletable.add(combine(rowHash(e.table, e.id), e.content))
 	case e.has(unmarked): // a row that is marked as failed stays on purpose
 		why := status.Words()
-		if status == Delivered && foreign {
+		switch {
+		case status == Ignored: // only the rows that today's rules match are read
+			why = "an earlier rule ignored it"
+		case status == Delivered && foreign:
 			why = BeforeStart.Words()
-		} else if status == Delivered {
+		case status == Delivered:
 			why = "an equal record may be that of another row"
 		}
 		rows.left.add(e, why)
