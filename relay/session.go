@@ -391,8 +391,12 @@ func (s *session) lastSave() error {
 		return nil
 	}
 	if s.committer == nil {
+		earlier := s.saved.failure()
 		if err := s.save(ctx); err != nil {
-			return err
+			if ctx.Err() != nil && earlier != nil { // the timeout says less
+				err = earlier
+			}
+			return fmt.Errorf("the last save failed, so the newest rows may be published again: %w", err)
 		}
 	}
 	s.log.Info("checkpoint saved", "position", s.saved.status().GTIDSet)

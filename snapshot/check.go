@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rowscan"
@@ -28,6 +29,9 @@ func Check(ctx context.Context, l binlog.Login, tables []Table) ([]Found, error)
 		return nil, err
 	}
 	defer c.Close()
+	if err := c.LimitLockWaits(ctx, mysqlsession.LockWait); err != nil { // a lock must not delay a start for long
+		return nil, err
+	}
 	if err := rowscan.Prepare(ctx, c); err != nil {
 		return nil, err
 	}

@@ -37,16 +37,22 @@ func Unlimited(version, statement string) string {
 	return statement
 }
 
-// LockHoldersSQL returns the statement that shows an administrator which sessions hold locks, the likeliest first.
-// MySQL 5.7 and MariaDB do not record the locks on tables by default, so there it lists sessions by their transactions.
+// LockHoldersSQL returns the statement that shows an administrator which sessions hold locks, the likeliest first. It
+// leaves out those that wait themselves. MySQL 5.7 and MariaDB do not record the locks on tables by default, so there
+// it lists sessions by their transactions.
 func LockHoldersSQL(version string) string {
 	if IsMariaDB(version) || IsMySQL57(version) {
-		return "SELECT ID, USER, TIME, STATE, LEFT(INFO, 60) AS statement, trx_started " +
+		return "SELECT ID, USER, DB, TIME, LEFT(INFO, 60) AS statement, trx_started " +
 			"FROM information_schema.PROCESSLIST LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID " +
-			"WHERE COMMAND IN ('Sleep', 'Query') ORDER BY trx_started IS NULL, trx_started, TIME DESC;"
+			"WHERE COMMAND IN ('Sleep', 'Query') AND COALESCE(STATE, '') NOT LIKE 'Waiting for%' " +
+			"AND ID <> CONNECTION_ID() ORDER BY trx_started IS NULL, trx_started, TIME DESC;"
 	}
-	return "SELECT PROCESSLIST_ID, PROCESSLIST_USER, PROCESSLIST_TIME, OBJECT_TYPE, OBJECT_NAME, LOCK_TYPE " +
-		"FROM performance_schema.metadata_locks JOIN performance_schema.threads ON THREAD_ID = OWNER_THREAD_ID " +
-		"WHERE LOCK_STATUS = 'GRANTED' AND OBJECT_TYPE IN ('TABLE', 'GLOBAL') AND PROCESSLIST_ID <> CONNECTION_ID() " +
-		"ORDER BY PROCESSLIST_TIME DESC;"
+	const pending = "FROM performance_schema.metadata_locks WHERE LOCK_STATUS = 'PENDING'"
+	return "SELECT PROCESSLIST_ID, PROCESSLIST_USER, PROCESSLIST_TIME, OBJECT_SCHEMA, OBJECT_NAME, LOCK_TYPE, " +
+		"LOCK_TYPE NOT IN ('SHARED_READ', 'SHARED_WRITE', 'INTENTION_EXCLUSIVE') " +
+		"OR EXISTS (SELECT 1 " + pending + " AND OBJECT_SCHEMA <=> held.OBJECT_SCHEMA " +
+		"AND OBJECT_NAME <=> held.OBJECT_NAME) AS blocking " +
+		"FROM performance_schema.metadata_locks held JOIN performance_schema.threads ON THREAD_ID = OWNER_THREAD_ID " +
+		"WHERE OBJECT_TYPE IN ('TABLE', 'GLOBAL') AND PROCESSLIST_ID <> CONNECTION_ID() " +
+		"AND THREAD_ID NOT IN (SELECT OWNER_THREAD_ID " + pending + ") ORDER BY blocking DESC, PROCESSLIST_TIME DESC;"
 }

@@ -60,16 +60,18 @@ func (s *auditSite) awaitLock(holder string, effects int) {
 	rows, err := s.DB.QueryContext(s.t.Context(), find.Command)
 	sandbox.Require(s.t, err)
 	defer rows.Close()
+	columns, err := rows.Columns()
+	sandbox.Require(s.t, err)
 	var sessions []string
 	for rows.Next() {
 		var id string
-		var other any
-		sandbox.Require(s.t, rows.Scan(&id, &other, &other, &other, &other, &other))
+		sandbox.Require(s.t, rows.Scan(append([]any{&id}, slices.Repeat([]any{new(any)}, len(columns)-1)...)...))
 		sessions = append(sessions, id)
 	}
 	sandbox.Require(s.t, rows.Err())
-	if !slices.Contains(sessions, holder) {
-		s.t.Errorf("%s shows the sessions %v, and not %s", find.Command, sessions, holder)
+	// MariaDB does not tell a session with a lock from an idle one.
+	if at := slices.Index(sessions, holder); at < 0 || at > 0 && slices.Contains(columns, "blocking") {
+		s.t.Errorf("%s shows the sessions %v, and not %s first", find.Command, sessions, holder)
 	}
 	out, err := s.relay.Command(testContext(s.t), "status")
 	sandbox.Require(s.t, err)
@@ -110,6 +112,7 @@ func TestAnAlterThatWaitsIsOneProblem(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newLockSite(t, sandbox.MySQLOptions{}, e2e.SiteOptions{}, polls)
+			s.holdLock("BEGIN", "SELECT * FROM orders") // it is older, but holds up nobody
 			holder, release := s.holdLock("BEGIN", "SELECT * FROM plain_1", "SELECT * FROM plain_2")
 			for _, table := range []string{"plain_1", "plain_2"} {
 				defer async.Start(t.Context(), func(ctx context.Context) {
@@ -120,6 +123,37 @@ func TestAnAlterThatWaitsIsOneProblem(t *testing.T) {
 			release()
 			noProblem(t, s.relay)
 		})
+	}
+}
+
+//tier:long
+func TestALockIsNamedAtTheFirstStart(t *testing.T) {
+	t.Parallel()
+	s, _ := newPlainSite(t, e2e.SiteOptions{MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{})}, false, serialKey,
+		marksAndExpires)
+	s.exec(fmt.Sprintf(plainRow, 1, "before"))
+	holder, release := s.holdLock("LOCK TABLES plain_1 WRITE")
+	s.options.Args = []string{"--set=source.start=snapshot"}
+	s.relay = start(t, s.Site, s.options)
+	s.awaitLock(holder, 0)
+	release()
+	s.awaitMarks(1)
+	noProblem(t, s.relay)
+}
+
+//tier:long
+func TestAStopDuringABackupNamesTheLock(t *testing.T) {
+	t.Parallel()
+	s := newLockSite(t, sandbox.MySQLOptions{}, e2e.SiteOptions{MySQLStore: true}, false)
+	s.command(s.relay, "pause")
+	s.exec(fmt.Sprintf(plainRow, 1, "before"))
+	holder, _ := s.holdLock("FLUSH TABLES WITH READ LOCK")
+	_, _ = s.relay.Command(testContext(t), "resume") // it may report that it cannot store that
+	s.awaitLock(holder, 0)
+	_, _, err := s.relay.Stop(testContext(t))
+	last := s.relay.LogTail(1)
+	if err != nil || !strings.Contains(last, "holds a lock") || !strings.Contains(last, "published again") {
+		t.Errorf("the relay ended with %s, %v", last, err)
 	}
 }
 
