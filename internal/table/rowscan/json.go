@@ -53,7 +53,7 @@ func (r *Rows) jsonTypes(ctx context.Context, col *event.Column, text []byte, pa
 	var conditions []string
 	for i, b := range at {
 		if slices.Contains(r.plan.unique, r.plan.key[i]) {
-			conditions = append(conditions, b.expression+" = "+b.literal)
+			conditions = append(conditions, b.column.expression()+" = "+b.literal)
 		}
 	}
 	conditions = append(conditions, fmt.Sprintf("CAST(CAST(%s AS CHAR) AS BINARY) = x'%x'", name, text))

@@ -2,6 +2,7 @@ package rowscan
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -109,8 +110,33 @@ func (k *keyColumn) expression() string {
 
 // bound is the value of one column of a key in a statement.
 type bound struct {
-	expression, literal string
-	nullable, null      bool
+	column  *keyColumn
+	literal string
+	null    bool
+}
+
+// maxListedMembers bounds the list that stands for a range of an ENUM.
+const maxListedMembers = 256
+
+// compare returns the condition that the column is =, <, <=, > or >= the value, which is not NULL.
+func (b *bound) compare(operator string) string {
+	exact := b.column.expression() + " " + operator + " " + b.literal
+	n, err := strconv.Atoi(b.literal)
+	members := len(b.column.Members)
+	if b.column.Type != event.ColumnEnum || err != nil || members == 0 || members > maxListedMembers {
+		return exact
+	}
+	// An index on an ENUM serves only for equal values. 0 is the value of a text that is no member.
+	var numbers []string
+	for i := range members + 1 {
+		if strings.Contains(operator, map[int]string{-1: "<", 0: "=", 1: ">"}[cmp.Compare(i, n)]) {
+			numbers = append(numbers, strconv.Itoa(i))
+		}
+	}
+	if len(numbers) == 0 {
+		return "FALSE"
+	}
+	return sqlname.Quote(b.column.Name) + " IN (" + strings.Join(numbers, ", ") + ")"
 }
 
 // bounds parses a stored key.
@@ -121,7 +147,7 @@ func bounds(key []keyColumn, stored json.RawMessage) ([]bound, error) {
 	}
 	out := make([]bound, len(key))
 	for i := range key {
-		out[i] = bound{expression: key[i].expression(), nullable: key[i].Nullable, null: values[i] == nil}
+		out[i] = bound{column: &key[i], null: values[i] == nil}
 		if values[i] == nil {
 			continue
 		}
@@ -138,7 +164,7 @@ func bounds(key []keyColumn, stored json.RawMessage) ([]bound, error) {
 func greaterThan(b []bound) string {
 	out := beyond(b, true)
 	if !b[0].null && len(b) > 1 {
-		out = b[0].expression + " >= " + b[0].literal + " AND " + out
+		out = b[0].compare(">=") + " AND " + out
 	}
 	return out
 }
@@ -146,8 +172,8 @@ func greaterThan(b []bound) string {
 // upTo is the condition of rows whose key is b or comes before it.
 func upTo(b []bound) string {
 	out := beyond(b, false)
-	if !b[0].null && !b[0].nullable && len(b) > 1 {
-		out = b[0].expression + " <= " + b[0].literal + " AND " + out
+	if !b[0].null && !b[0].column.Nullable && len(b) > 1 {
+		out = b[0].compare("<=") + " AND " + out
 	}
 	return out
 }
@@ -155,21 +181,22 @@ func upTo(b []bound) string {
 // beyond is the condition of keys after b, or of b and those before it.
 func beyond(b []bound, up bool) string {
 	first := &b[0]
+	name := sqlname.Quote(first.column.Name)
 	var parts []string
 	switch {
 	case up && first.null:
-		parts = append(parts, first.expression+" IS NOT NULL")
+		parts = append(parts, name+" IS NOT NULL")
 	case up:
-		parts = append(parts, first.expression+" > "+first.literal)
+		parts = append(parts, first.compare(">"))
 	case !first.null:
-		parts = append(parts, first.expression+" < "+first.literal)
-		if first.nullable {
-			parts = append(parts, first.expression+" IS NULL")
+		parts = append(parts, first.compare("<"))
+		if first.column.Nullable {
+			parts = append(parts, name+" IS NULL")
 		}
 	}
-	equal := first.expression + " = " + first.literal
+	equal := first.compare("=")
 	if first.null {
-		equal = first.expression + " IS NULL"
+		equal = name + " IS NULL"
 	}
 	switch {
 	case len(b) > 1:

@@ -71,6 +71,11 @@ func (m *Meter) estimate(ctx context.Context, c *mysqlconn.Conn, all Window) err
 		return nil
 	}
 	a, err := explain(ctx, c, "SELECT 1"+all.From())
+	if a != nil && len(all.conditions) > 0 { // a range can be estimated at twice its table
+		if table, _ := explain(ctx, c, "SELECT 1"+all.plan.from()); table != nil {
+			a.rows = min(a.rows, table.rows)
+		}
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.estimated = err == nil

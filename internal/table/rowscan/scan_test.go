@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -174,6 +175,28 @@ func TestAnOrderWithoutAnIndexIsTheServers(t *testing.T) {
 				s.After = after
 			}
 			f.expect(got, table+" ORDER BY o, id /* "+c.column+" */")
+		}
+	})
+}
+
+//tier:long
+func TestAKeyThatBeginsWithAnEnumIsReadInRanges(t *testing.T) {
+	onEachFlavor(t, func(t *testing.T, f *fixture) {
+		f.exec("CREATE TABLE t (region ENUM('z', 'a', 'm'), id CHAR(32), v INT, PRIMARY KEY (region, id))")
+		f.fill("t", 30_000, "1 + n % 3, LEFT(SHA2(n, 256), 32), n")
+		f.exec("INSERT IGNORE INTO t SELECT 'no member', id, v + 100000 FROM t WHERE v < 300")
+		reads := func() (n int) {
+			rows, err := f.conn.Rows(t.Context(), time.Minute, "SHOW SESSION STATUS LIKE 'Handler_read_next'")
+			sandbox.Require(t, err)
+			n, err = strconv.Atoi(rows[0][1])
+			sandbox.Require(t, err)
+			return n
+		}
+		before, s := reads(), f.scan("t", "")
+		s.Query.Limit = 100
+		f.expect(f.rest(s), "t ORDER BY region, id")
+		if n := reads() - before; n > 100_000 {
+			t.Errorf("the server read %d rows of a table of 30,000", n)
 		}
 	})
 }
