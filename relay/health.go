@@ -104,7 +104,7 @@ func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) err
 	if cause == CauseHalted && m.relay.lacksLeadersFile() && m.registry != nil && m.registry.Offered(ctx) {
 		return errors.New("this instance does not have the checkpoint")
 	}
-	blocked := slices.Contains([]Cause{CauseKafka, CauseTopic, CauseStuck, CauseCheckpoint}, cause) ||
+	blocked := slices.Contains([]Cause{CauseSource, CauseKafka, CauseTopic, CauseStuck, CauseCheckpoint}, cause) ||
 		misconfigured && cause == CauseHalted
 	if !blocked || m.registry == nil || !m.registry.Offered(ctx) {
 		return nil

@@ -89,7 +89,11 @@ func idleBlockers(st *Status, lease LeaseState, waiting bool, e evidence) []bloc
 }
 
 func probeBlockers(err error) []blocker {
-	switch {
+	switch coded, _ := errors.AsType[problem.Coded](err); {
+	case coded.Code == problem.MySQLUnavailable:
+		return []blocker{blocking(CauseSource, problem.From(coded.Code, err))}
+	case coded.Code != "": // Schema Registry
+		return []blocker{blocking(CauseKafka, problem.From(coded.Code, err).After("this instance could not publish: "))}
 	case err == nil:
 		return nil
 	case errors.Is(err, errNotProbed):

@@ -35,6 +35,7 @@ func sourcePassword(s *config.Source) func(context.Context) (string, error) {
 func kafkaLogin(k *config.Kafka) kafka.SASL {
 	s := k.SASL
 	login := kafka.SASL{Mechanism: s.Mechanism, User: s.User, Secret: s.Password.Read, Extensions: s.OAuth.Extensions}
+	login.SecretKey = passwordKey("kafka.sasl", s.Password)
 	switch {
 	case s.Mechanism == config.MechanismMSKIAM:
 		signer := sharedSource(s.AWS, authtoken.NewAWS(s.AWS))

@@ -27,7 +27,7 @@ func Login(cfg *config.Config) binlog.Login {
 	return binlog.Login{
 		User: cfg.Source.User, Password: sourcePassword(&cfg.Source), TLS: cfg.Source.TLS.Config,
 		TLSOptional: cfg.Source.TLS.Mode == config.TLSPreferred, Program: "outbox-relay " + cfg.Name,
-		FilePositions: cfg.Source.Position == config.PositionFile, PasswordKey: passwordKey(&cfg.Source),
+		FilePositions: cfg.Source.Position == config.PositionFile, PasswordKey: passwordKey("source", cfg.Source.Password),
 		BinlogDir: cfg.Source.BinlogDir,
 	}
 }
@@ -44,15 +44,15 @@ func sourceRotation(cfg *config.Config) *mysqlconn.Rotation {
 	return mysqlconn.NewRotation(Login(cfg), cfg.Source.Addresses)
 }
 
-// passwordKey returns the key that the source's password comes from.
-func passwordKey(s *config.Source) string {
+// passwordKey returns the key of a section that a password comes from.
+func passwordKey(section string, password config.Secret) string {
 	switch {
-	case s.Password.File != "":
-		return "source.password_file"
-	case len(s.Password.Command) > 0:
-		return "source.password_command"
+	case password.File != "":
+		return section + ".password_file"
+	case len(password.Command) > 0:
+		return section + ".password_command"
 	}
-	return "source.password"
+	return section + ".password"
 }
 
 // leaseOptions say where the leader lease is.

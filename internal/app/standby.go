@@ -10,39 +10,32 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
-	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
-	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 
-const (
-	// standbyInterval is how often a ready standby repeats its checks, which use new connections.
-	standbyInterval = 5 * time.Minute
-	// kafkaWatchLife is how long its probe keeps a connection to Kafka.
-	kafkaWatchLife = 30 * time.Minute
-)
+// standbyInterval is how often a ready standby repeats the tests of check.
+const standbyInterval = 5 * time.Minute
 
 // wireStandby sets the options with which a standby finds out whether it could publish.
 func wireStandby(o *relay.Options, cfg *config.Config, f RunOptions) {
 	store := &storeWatch{cfg: cfg}
-	o.Probe = standbyProbe(cfg, o.Router, store)
+	lease := o.Lease
+	o.Probe = newProber(cfg, o.Router, store, func() bool { return lease.State().Held }).probe
 	o.Check = func(ctx context.Context) relay.Obstacle {
 		report, stored, err := checkRequirements(ctx, cfg, f)
 		switch {
 		case err != nil:
 			return relay.Obstacle{Cause: relay.CauseConfig, Reason: err.Error(), Misconfigured: true}
 		case ctx.Err() != nil:
-			return relay.Obstacle{Cause: relay.CauseStarting, Reason: "the checks of this standby timed out; " +
-				"to see which server is slow, run: " + f.CompleteAdvice("outbox-relay check")}
+			return relay.Obstacle{Cause: relay.CauseStarting, Reason: "the checks of this standby timed out, and are repeated"}
 		}
 		store.last.Store(stored)
 		return obstacleOf(report)
@@ -148,53 +141,4 @@ func checkName(ctx context.Context, cfg *config.Config, stored *checkpoint.Check
 	}
 	what := "another relay is active under the name " + cfg.Name + ", with other tables and another checkpoint"
 	return []preflight.Item{areaRelay.item(checks.New(checks.Failed, "name", "", what, problem.Do(remedy)))}
-}
-
-// standbyProbe returns a check that this instance can use Kafka and the checkpoint store. It writes and fences nothing.
-// While the cluster stays the same, most calls cost Kafka one request on a kept connection. Calls must not overlap.
-func standbyProbe(cfg *config.Config, rules *router.Router, store *storeWatch) func(context.Context) error {
-	var topics []string
-	for _, use := range rules.Topics() {
-		if use.Topic != "" {
-			topics = append(topics, use.Topic)
-		}
-	}
-	watched := topics
-	switch {
-	case cfg.Checkpoint.Store == config.StoreKafka:
-		watched = append(slices.Clone(topics), cfg.Checkpoint.Topic)
-	case len(topics) == 0: // an empty list would mean all topics, and a denied name would fill the broker's audit log
-		watched = []string{permittedTopic(cfg)}
-	}
-	var watch *conn.Watch
-	return func(ctx context.Context) error {
-		if !watch.Unchanged() {
-			watch = nil
-			if err := probeKafka(ctx, cfg, topics); err != nil {
-				return err
-			}
-			watch = conn.StartWatch(ctx, kafkaConn(cfg), watched, kafkaWatchLife)
-		}
-		if cfg.Checkpoint.Store == config.StoreKafka {
-			return nil
-		}
-		if _, err := store.read(ctx); !errors.Is(err, checkpoint.ErrNotFound) {
-			return err
-		}
-		return nil
-	}
-}
-
-// probeKafka connects to the topics' leaders, and inspects the checkpoint topic without reading it.
-func probeKafka(ctx context.Context, cfg *config.Config, topics []string) error {
-	err := kafka.Probe(ctx, KafkaOptions(cfg), topics)
-	store := CheckpointTopic(cfg)
-	if err != nil || store == nil {
-		return err
-	}
-	found, err := kafkastore.Inspect(ctx, *store)
-	if err != nil {
-		return err
-	}
-	return errors.Join(found.Topic, found.ID)
 }

@@ -20,7 +20,6 @@ type storeWatch struct {
 
 	mu     sync.Mutex
 	store  *mysqlstore.Store
-	opened time.Time
 	closer *time.Timer
 }
 
@@ -39,8 +38,7 @@ func (w *storeWatch) read(ctx context.Context) (c *checkpoint.Checkpoint, err er
 func (w *storeWatch) peek(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	// From time to time choose the server again, since it may have become a replica.
-	if w.store != nil && (!w.closer.Stop() || time.Since(w.opened) > standbyInterval) {
+	if w.store != nil && !w.closer.Stop() {
 		w.store.Close()
 		w.store = nil
 	}
@@ -49,10 +47,21 @@ func (w *storeWatch) peek(ctx context.Context) (*checkpoint.Checkpoint, error) {
 		if err != nil {
 			return nil, err
 		}
-		w.store, w.opened = store, time.Now()
+		w.store = store
 	}
 	store := w.store
 	c, err := store.Peek(ctx)
 	w.closer = time.AfterFunc(3*w.cfg.Source.Heartbeat, func() { store.Close() })
 	return c, err
+}
+
+// renew makes the next read choose a server and log in again.
+func (w *storeWatch) renew() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.store != nil {
+		w.closer.Stop()
+		w.store.Close()
+		w.store = nil
+	}
 }

@@ -61,3 +61,13 @@ func (k Kept) Or(hint string) Steps {
 	}
 	return *k.steps
 }
+
+// Coded is an error whose source knows the code of its problem.
+type Coded struct {
+	Code Code
+	Err  error
+}
+
+func (e Coded) Error() string { return e.Err.Error() }
+
+func (e Coded) Unwrap() error { return e.Err }

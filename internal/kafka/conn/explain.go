@@ -1,6 +1,7 @@
 package conn
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -184,7 +185,8 @@ func explainLogin(o *Options, l *Link, at string, err error) *Error {
 	case errors.Is(err, sarama.ErrSASLAuthenticationFailed), errors.As(err, &refused):
 		return explained("login",
 			fmt.Sprintf("%s refuses the login of user %q by %s: %s", at, o.SASL.User, o.SASL.Mechanism, said(err)),
-			"check kafka.sasl.user and kafka.sasl.password, and that the user exists for this mechanism")
+			"check kafka.sasl.user and "+cmp.Or(o.SASL.SecretKey, "kafka.sasl.password")+
+				", and that the user exists for this mechanism")
 	case errors.Is(err, sarama.ErrUnsupportedSASLMechanism):
 		return explained("mechanism", fmt.Sprintf("%s does not offer the mechanism %s on this port", at, o.SASL.Mechanism),
 			"set kafka.sasl.mechanism to one of its sasl.enabled.mechanisms")

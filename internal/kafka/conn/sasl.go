@@ -19,6 +19,8 @@ type SASL struct {
 	// Secret returns the password, or the token for oauthbearer. It is called at each connect, so a changed secret needs
 	// no restart. It must end when ctx does.
 	Secret func(ctx context.Context) (string, error)
+	// SecretKey is the setting that errors name for a refused password; empty means kafka.sasl.password.
+	SecretKey string
 	// Extensions are sent with an oauthbearer token.
 	Extensions map[string]string
 	// OnRefused is called when a broker rejects the login, so that a cached token can be dropped. It may be nil, and

@@ -48,6 +48,7 @@ type Lock struct {
 	log      *slog.Logger
 	member   *Member
 
+	offered      atomic.Bool            // the standby lock was held at the last renewal
 	announcement atomic.Pointer[string] // the query that shows the holder's tables; may be nil
 
 	mu     sync.Mutex
@@ -112,9 +113,14 @@ func (l *Lock) offerOn(ctx context.Context, server mysqlconn.Login) {
 	}
 }
 
-// Offered reports whether the standby lock is held on the server where this instance acquired the lease.
+// Offered reports whether the standby lock is held on the server where this instance acquired the lease. If it cannot
+// log in there any more, it goes by the last renewal.
 func (l *Lock) Offered(ctx context.Context) bool {
-	return isLocked(ctx, l.lastServer(), standbyLock+l.o.Name)
+	offered, err := isLocked(ctx, l.lastServer(), standbyLock+l.o.Name)
+	if err != nil {
+		return l.offered.Load() && l.State().Held
+	}
+	return offered
 }
 
 func (l *Lock) lastServer() mysqlconn.Login {
@@ -123,17 +129,17 @@ func (l *Lock) lastServer() mysqlconn.Login {
 	return l.server
 }
 
-func isLocked(ctx context.Context, server mysqlconn.Login, name string) bool {
+func isLocked(ctx context.Context, server mysqlconn.Login, name string) (bool, error) {
 	if server.Address == "" {
-		return false
+		return false, nil
 	}
 	c, err := mysqlconn.Dial(ctx, server)
 	if err != nil {
-		return false
+		return false, err
 	}
 	defer c.Close()
 	free, err := c.Query(ctx, leaseTTL, "SELECT IS_FREE_LOCK("+quote.SQL(name)+")")
-	return err == nil && free == "0"
+	return free == "0", err
 }
 
 // State returns the present state, without I/O.
@@ -171,7 +177,7 @@ func (l *Lock) set(f func()) {
 func (l *Lock) Run(ctx context.Context) error {
 	// Wait where the successor has the lock, or else begin where a new instance would. Elsewhere both would hold one.
 	login := l.lastServer()
-	if !isLocked(ctx, login, l.name) {
+	if locked, _ := isLocked(ctx, login, l.name); !locked {
 		l.rotation.Restart()
 		login = l.rotation.Next(ctx)
 	}
@@ -279,6 +285,9 @@ func (l *Lock) Announce(tables []string) {
 }
 
 func (l *Lock) keep(ctx context.Context, c *mysqlconn.Conn, group *announcer, address, lock string) error {
+	const alone, withStandby = "1", "2"
+	renewal := fmt.Sprintf("IF(IS_USED_LOCK(%s) = CONNECTION_ID(), IF(IS_FREE_LOCK(%s), %s, %s), 0)",
+		lock, quote.SQL(standbyLock+l.o.Name), alone, withStandby)
 	var announced *string
 	for {
 		if query := l.announcement.Load(); query != announced {
@@ -299,7 +308,7 @@ func (l *Lock) keep(ctx context.Context, c *mysqlconn.Conn, group *announcer, ad
 			return fmt.Errorf("renewing the leader lease on %s: %w", address, err)
 		}
 		sent := time.Now()
-		got, err := c.Query(ctx, leaseTTL, l.unless("IS_USED_LOCK("+lock+") = CONNECTION_ID()"))
+		got, err := c.Query(ctx, leaseTTL, l.unless(renewal))
 		if err != nil {
 			return fmt.Errorf("renewing the leader lease on %s: %w", address, err)
 		}
@@ -307,9 +316,10 @@ func (l *Lock) keep(ctx context.Context, c *mysqlconn.Conn, group *announcer, ad
 			return fmt.Errorf(
 				"releasing the leader lease: the server at %s has become read-only and source.read_from is primary", address)
 		}
-		if got != "1" {
+		if got != alone && got != withStandby {
 			return fmt.Errorf("the leader lease on %s is gone", address)
 		}
+		l.offered.Store(got == withStandby)
 		l.set(func() { l.until = sent.Add(leaseTTL - leaseMargin) })
 	}
 }

@@ -56,7 +56,7 @@ func (s loggedSite) binlogSize() (size int) {
 //tier:slow
 func TestAnIdlePairIsALightGuest(t *testing.T) {
 	t.Parallel()
-	for store, mostLogins := range map[string]float64{"kafka": 6, "mysql": 11} {
+	for store, mostLogins := range map[string]float64{"kafka": 8, "mysql": 13} {
 		t.Run(store, func(t *testing.T) {
 			t.Parallel()
 			kafka := sandbox.RunKafka(t, sandbox.KafkaOptions{Proxied: true})
@@ -72,8 +72,8 @@ func TestAnIdlePairIsALightGuest(t *testing.T) {
 			statements := float64(s.count("command_type = 'Query'")) / period.Minutes()
 			logins := float64(s.count("command_type = 'Connect'")) / period.Minutes()
 			t.Logf("per minute: %.0f statements, %.1f logins, %.1f new Kafka connections", statements, logins, connections)
-			if statements > 280 || logins > mostLogins || connections > 2 {
-				t.Errorf("want at most 280, %.0f and 2", mostLogins)
+			if statements > 280 || logins > mostLogins || connections > 4 {
+				t.Errorf("want at most 280, %.0f and 4", mostLogins)
 			}
 		})
 	}

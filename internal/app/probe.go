@@ -1,0 +1,126 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
+	"outbox-relay/checkpoint/kafkastore"
+	"outbox-relay/config"
+	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/problem"
+	"outbox-relay/relay/kafka"
+	"outbox-relay/router"
+)
+
+const (
+	// A probe logs in again after loginHeartbeats, and at least every maxLoginAge. A kept connection would hide a secret
+	// that no longer works.
+	loginHeartbeats = 9
+	maxLoginAge     = 45 * time.Second
+)
+
+// prober checks that this instance can use every server that it needs. It writes and fences nothing. Between its
+// logins, a probe costs Kafka and the checkpoint store one request each, on kept connections.
+type prober struct {
+	cfg     *config.Config
+	store   *storeWatch
+	leads   func() bool // whether this instance holds the lease
+	topics  []string    // that the rules name
+	watched []string    // never empty
+
+	watch    *conn.Watch // nil before the first probe
+	loggedIn time.Time   // of the last probe that logged in everywhere; zero after a failure
+}
+
+func newProber(cfg *config.Config, rules *router.Router, store *storeWatch, leads func() bool) *prober {
+	p := &prober{cfg: cfg, store: store, leads: leads}
+	for _, use := range rules.Topics() {
+		if use.Topic != "" {
+			p.topics = append(p.topics, use.Topic)
+		}
+	}
+	p.watched = p.topics
+	switch {
+	case cfg.Checkpoint.Store == config.StoreKafka:
+		p.watched = append(slices.Clone(p.topics), cfg.Checkpoint.Topic)
+	case len(p.topics) == 0: // an empty list would mean all topics, and a denied name would fill the broker's audit log
+		p.watched = []string{permittedTopic(cfg)}
+	}
+	return p
+}
+
+// probe implements relay.Options.Probe. Calls must not overlap. The leader probes only to decide whether it yields, so
+// it always logs in.
+func (p *prober) probe(ctx context.Context) (err error) {
+	began := time.Now()
+	logsIn := p.leads() || began.Sub(p.loggedIn) >= min(loginHeartbeats*p.cfg.Source.Heartbeat, maxLoginAge)
+	if logsIn {
+		p.watch.Renew(ctx)
+		p.store.renew()
+	}
+	err = p.probeKafka(ctx)
+	if err == nil && logsIn {
+		err = p.logIn(ctx)
+	}
+	if err == nil {
+		err = p.probeStore(ctx)
+	}
+	switch {
+	case err != nil:
+		p.loggedIn = time.Time{}
+	case logsIn:
+		p.loggedIn = began
+	}
+	return err
+}
+
+// probeKafka connects to the topics' leaders and inspects the checkpoint topic, unless the cluster is unchanged.
+func (p *prober) probeKafka(ctx context.Context) error {
+	if p.watch.Unchanged() {
+		return nil
+	}
+	if err := kafka.Probe(ctx, KafkaOptions(p.cfg), p.topics); err != nil {
+		return err
+	}
+	if store := CheckpointTopic(p.cfg); store != nil {
+		found, err := kafkastore.Inspect(ctx, *store)
+		if err == nil {
+			err = errors.Join(found.Topic, found.ID)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	p.watch = conn.StartWatch(ctx, kafkaConn(p.cfg), p.watched, 2*maxLoginAge)
+	return nil
+}
+
+func (p *prober) probeStore(ctx context.Context) error {
+	if p.cfg.Checkpoint.Store == config.StoreKafka {
+		return nil
+	}
+	if _, err := p.store.read(ctx); !errors.Is(err, checkpoint.ErrNotFound) {
+		return err
+	}
+	return nil
+}
+
+// logIn tries the source and Schema Registry, to which no connection is kept.
+func (p *prober) logIn(ctx context.Context) error {
+	// A store on the source logs in with the same account.
+	if k := p.cfg.Checkpoint; k.Store != config.StoreMySQL || len(k.Addresses) > 0 {
+		if err := onSource(ctx, p.cfg, func(*binlog.Conn, binlog.Login) error { return nil }); err != nil {
+			return problem.Coded{Code: problem.MySQLUnavailable, Err: err}
+		}
+	}
+	if slices.ContainsFunc(p.cfg.Tables, hasSchema) {
+		if err := registryClient(p.cfg).Ping(ctx); err != nil {
+			return problem.Coded{Code: problem.StandbyUnfit, Err: err}
+		}
+	}
+	return nil
+}
