@@ -7,6 +7,8 @@ type RetiredTable struct {
 	Name TableName
 	// Passed reports an insert, before Next returns its transaction. It must not block.
 	Passed func()
+	// Inserted, if set, is called instead of Passed, with the name of the table.
+	Inserted func(TableName)
 }
 
 // retire implements SchemaChange.Retire.
@@ -23,7 +25,11 @@ func (r *Reader) retired(schema, table []byte) *RetiredTable {
 			if r.catchUps != nil && r.readBefore(t.Name) { // its rule has published these rows
 				return nil
 			}
-			return t
+			if t.Inserted == nil {
+				return t
+			}
+			name := TableName{Schema: string(schema), Name: string(table)}
+			return &RetiredTable{Name: name, Passed: func() { t.Inserted(name) }}
 		}
 	}
 	return nil

@@ -28,7 +28,11 @@ type pollInput struct {
 
 // openPolling creates the input of poll mode.
 func (s *session) openPolling() error {
-	poller, err := s.o.OpenPoller(poll.Hooks{Allowed: s.allowed, Failed: s.forgetSkip}, s.reg)
+	hooks := poll.Hooks{Allowed: s.allowed, Failed: s.forgetSkip}
+	if s.saver.rules != nil {
+		hooks.Strays = polledStrays{s}
+	}
+	poller, err := s.o.OpenPoller(hooks, s.reg)
 	if err != nil {
 		return err
 	}

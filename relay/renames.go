@@ -12,6 +12,7 @@ import (
 
 // noteRenames is SourceHooks.SchemaChanged.
 func (s *session) noteRenames(change binlog.SchemaChange) {
+	s.reportRenamedStrays(change)
 	s.saver.rules.Note(change, s.o.Tables, s.tracker.Position().Set)
 	for _, table := range s.straysForSource() {
 		change.Retire(table)

@@ -1,9 +1,17 @@
 package relay
 
 import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/router"
 )
 
 // This file lists the tables that a rename has taken away from their rules, and that still get rows.
@@ -16,7 +24,62 @@ func (s *session) straysForSource() (tables []binlog.RetiredTable) {
 			tables = append(tables, binlog.RetiredTable{Name: binlog.TableName(t.To), Passed: func() { rules.NoteInsert(t.To) }})
 		}
 	}
+	for _, pattern := range rules.Renames().Vacated {
+		tables = append(tables, binlog.RetiredTable{Name: binlog.TableName(pattern), Inserted: s.noteLeftBehind})
+	}
 	return tables
+}
+
+func (s *session) noteLeftBehind(table binlog.TableName) {
+	p := s.tracker.Position()
+	micros := cmp.Or(p.LastCommitMicros, max(s.saver.retired.since.UnixMicro(), 0))
+	s.saver.rules.NoteLeftBehind(router.TableName(table), p.Set, micros)
+}
+
+// reportRenamedStrays records a possible loss for each listed table that a statement renames. A catch-up cannot follow
+// it to a third name, but a repair finds its rows there.
+func (s *session) reportRenamedStrays(change binlog.SchemaChange) {
+	for _, t := range s.strays() {
+		for _, e := range change.Effects {
+			if e.Kind != ddl.Rename || !t.To.Covers(router.TableName(e.From), change.FoldCase) {
+				continue
+			}
+			now := router.TableName(e.Table).String()
+			s.lost(loss.Loss{
+				Reason: loss.UnwatchedTable, From: time.UnixMicro(t.Micros), Tables: []string{now},
+				Detail: fmt.Sprintf("%s got rows while it had no rule, and was then renamed to %s", t.To, now),
+			})
+		}
+	}
+}
+
+// polledStrays implements poll.Strays.
+type polledStrays struct{ s *session }
+
+func (p polledStrays) Renamed(from, to binlog.TableName, foldCase bool) {
+	p.s.saver.rules.NotePolledRename(router.TableName(from), router.TableName(to), p.s.o.Tables, foldCase, time.Now())
+}
+
+func (p polledStrays) Among(tables []binlog.TableName, foldCase bool) (strays []binlog.TableName) {
+	rules := p.s.saver.rules
+	rules.KeepPolled(func(t router.TableName) bool { return slices.Contains(tables, binlog.TableName(t)) })
+	renames := rules.Renames()
+	dismissed := map[router.TableName]bool{}
+	for _, t := range renames.Strays(p.s.o.Tables) {
+		dismissed[t.To] = t.Dismissed || !t.Polled
+	}
+	for _, table := range tables {
+		name := router.TableName(table)
+		unwanted, known := dismissed[name]
+		if known && !unwanted || !known && renames.IsVacated(name, p.s.o.Tables, foldCase) {
+			strays = append(strays, table)
+		}
+	}
+	return strays
+}
+
+func (p polledStrays) Pending(table binlog.TableName, pending bool) {
+	p.s.saver.rules.NotePending(router.TableName(table), pending, time.Now())
 }
 
 // describeStrays adds one problem for all of them.

@@ -40,7 +40,7 @@ func Rename(text json.RawMessage, from, to router.TableName, unread *gtid.Set) j
 }
 
 func move[T any](values map[string]T, from, to string) {
-	if value, found := values[from]; found {
+	if value, found := values[from]; found && from != to {
 		values[to] = value
 		delete(values, from)
 	}

@@ -125,7 +125,7 @@ func OfSkipped(n *updated.Notice) problem.Problem {
 		steps = append(steps, problem.Run(problem.Find, "to find the rows whose ids are not stored, run",
 			"outbox-relay verify --all --table "+quote.Shell(cmp.Or(n.Table, "%.%"))))
 	}
-	steps = append(steps, problem.Run(problem.Finish, "afterwards, or to do without them, run", dismissCommand(n.ID())))
+	steps = append(steps, problem.Run(problem.Finish, "to close this without publishing them, run", dismissCommand(n.ID())))
 	return ofNotice(n, problem.RowsSkipped, what, steps)
 }
 
@@ -154,21 +154,39 @@ func OfStrays(strays rulehistory.Strays, watched []string) problem.Problem {
 	since := time.UnixMicro(first.Micros).UTC()
 	p := problem.Problem{
 		ID: strays.ID(), Code: problem.TableRenamed, Blocks: true, Since: since,
-		What: quote.Terminal(fmt.Sprintf("%s was renamed to %s, which has no rule, so its new rows wait in the binlog",
-			first.From, first.To)),
+		What:    quote.Terminal(strayText(first)),
 		Subject: binlog.TableName(first.From).String(), Rows: problem.Rows{From: since},
 	}
 	if others := len(strays) - 1; others > 0 {
 		p.Effects = []string{"so do the rows of " + quote.Count(others, "other renamed table")}
 	}
 	change := "add a rule for the new name, or a pattern with from: latest"
-	if slices.Contains(watched, first.From.String()) {
+	switch {
+	case first.LeftBehind() && first.Polled:
+		change = "add the old pattern again until the last table is renamed"
+	case first.LeftBehind():
+		change = "add the old pattern again, with from: latest, until the last table is renamed"
+	case slices.Contains(watched, first.From.String()):
 		change = "give its rule the new name"
+	case first.Polled:
+		change = "add a rule or a pattern for the new name"
 	}
 	p.Steps = problem.Steps{
 		problem.Run(problem.Fix, change+", and see what to grant with", "outbox-relay check"),
-		problem.Do("then reload; the rows since the rename are published in order").Restarting(),
+		problem.Do("then reload; the waiting rows are published in order").Restarting(),
 		problem.Run(problem.GiveUp, "if those rows are not for this relay, run", dismissCommand(p.ID)),
 	}
 	return p
+}
+
+func strayText(t rulehistory.TableRename) string {
+	where := "binlog"
+	if t.Polled {
+		where = "table"
+	}
+	if t.LeftBehind() {
+		return fmt.Sprintf("%s has no rule, because its pattern was replaced before it was renamed, "+
+			"so its new rows wait in the %s", t.To, where)
+	}
+	return fmt.Sprintf("%s was renamed to %s, which has no rule, so its new rows wait in the %s", t.From, t.To, where)
 }

@@ -37,16 +37,36 @@ type Table struct {
 }
 
 // Tables returns the tables of the rules that have an action, each once. It expands patterns.
-func (rules Rules) Tables(
-	ctx context.Context, c *mysqlconn.Conn, foldCase bool,
-) (tables []binlog.TableName, err error) {
+func (rules Rules) Tables(ctx context.Context, c *mysqlconn.Conn, foldCase bool) ([]binlog.TableName, error) {
+	visible, err := rules.Visible(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	return rules.Among(visible, foldCase), nil
+}
+
+// Visible returns all tables that the account can see, or nil if no rule has a pattern.
+func (rules Rules) Visible(ctx context.Context, c *mysqlconn.Conn) ([]binlog.TableName, error) {
+	if !slices.ContainsFunc(rules, func(r Rule) bool { return r.Table.IsPattern() }) {
+		return nil, nil
+	}
+	visible := []binlog.TableName{}
+	err := catalog.EachTable(ctx, c, statementTimeout, func(t binlog.TableName) { visible = append(visible, t) })
+	if err != nil {
+		return nil, fmt.Errorf("listing the tables: %w", err)
+	}
+	return visible, nil
+}
+
+// Among is Tables for a result of Visible.
+func (rules Rules) Among(visible []binlog.TableName, foldCase bool) (tables []binlog.TableName) {
 	seen := map[binlog.TableName]bool{}
 	for _, r := range rules {
 		names := []binlog.TableName{r.Table}
 		if r.Table.IsPattern() {
-			if names, err = catalog.MatchingTables(ctx, c, statementTimeout, r.Table, foldCase); err != nil {
-				return nil, err
-			}
+			names = slices.DeleteFunc(slices.Clone(visible), func(t binlog.TableName) bool {
+				return !r.Table.Matches([]byte(t.Schema), []byte(t.Name), foldCase)
+			})
 		}
 		for _, name := range names {
 			if policy, _ := rules.PolicyOf(name, foldCase); !seen[name] && policy.Action != None {
@@ -54,7 +74,7 @@ func (rules Rules) Tables(
 			}
 		}
 	}
-	return tables, nil
+	return tables
 }
 
 // Describe looks up a table and applies its policy. mysqlconn.TableMissing recognizes the error for a dropped table.

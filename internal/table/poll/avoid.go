@@ -121,5 +121,5 @@ func (c *Claim) CanFail() error {
 		return nil
 	}
 	return fmt.Errorf("table %s has no failed status and no last_error column to record the skip in; add one, "+
-		"or delete or correct the rows there and restart", c.layout.Name)
+		"or delete or correct the rows there and reload", c.layout.Name)
 }

@@ -55,6 +55,12 @@ type Settings struct {
 
 // tables returns each table that has an action, spelled as in the binlog.
 func (o *Options) tables(ctx context.Context, c *conn) ([]binlog.TableName, error) {
+	names, _, err := o.listTables(ctx, c)
+	return names, err
+}
+
+// listTables is tables, and also returns all that the account can see. Those are nil unless a rule has a pattern.
+func (o *Options) listTables(ctx context.Context, c *conn) (names, visible []binlog.TableName, _ error) {
 	rules := slices.Clone(o.Marking)
 	if c.FoldCase {
 		for i, r := range rules {
@@ -63,12 +69,15 @@ func (o *Options) tables(ctx context.Context, c *conn) ([]binlog.TableName, erro
 	}
 	routes, err := router.New(o.Routes)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	names, err := rules.Tables(ctx, c.Conn, c.FoldCase)
+	if visible, err = rules.Visible(ctx, c.Conn); err != nil {
+		return nil, nil, err
+	}
+	names = rules.Among(visible, c.FoldCase)
 	return slices.DeleteFunc(names, func(name binlog.TableName) bool {
 		return ignoredByName(routes, &event.Table{Schema: name.Schema, Name: name.Name, FoldCase: c.FoldCase, HasNames: true})
-	}), err
+	}), visible, nil
 }
 
 // ignoredByName reports whether the rules ignore the rows of a table without looking at a column. t has none.

@@ -29,6 +29,7 @@ const (
 type Hooks struct {
 	Allowed func() bool           // reports whether this instance is the leader
 	Failed  func(position []byte) // a row has been marked as failed
+	Strays  Strays                // may be nil
 }
 
 // Poller claims the pending rows of a relay's tables. One goroutine calls Next, CaughtUp, Held and Close.
@@ -46,6 +47,7 @@ type Poller struct {
 	refreshed time.Time
 	tables    []*table
 	unpolled  trouble.Tables
+	strays    strayWatch
 	turn      int  // the table to try first
 	idle      bool // the caller knows that there is nothing to do
 	failures  int  // in a row
@@ -171,8 +173,11 @@ func (p *Poller) prepare(ctx context.Context) (err error) {
 	if err := p.conn.Confirm(ctx); err != nil {
 		return err
 	}
-	names, err := p.o.tables(ctx, p.conn)
+	names, visible, err := p.o.listTables(ctx, p.conn)
 	if err != nil {
+		return err
+	}
+	if err := p.reviewStrays(ctx, visible); err != nil {
 		return err
 	}
 	known := map[binlog.TableName]*table{}

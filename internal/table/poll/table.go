@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/rowscan"
@@ -29,15 +30,16 @@ const (
 type table struct {
 	scanResult // of the last scan, less the rows that were claimed since
 
-	name     binlog.TableName
-	layout   *layout // nil until it is described
-	binding  *router.Binding
-	warning  *problem.Problem   // about its index, or nil
-	unfit    *string            // its definition after the last attempt, if that failed; see failsAgain
-	halt     error              // why it cannot be polled; nil if it can, or is only locked
-	vacant   bool               // it cannot be polled, but has no rows
-	outdated atomic.Bool        // the writer's statements no longer fit
-	repeats  map[recordKey]bool // see writer.repeat; guarded by writer.mu
+	name      binlog.TableName
+	layout    *layout        // nil until it is described
+	described *catalog.Table // its last known definition; may be nil
+	binding   *router.Binding
+	warning   *problem.Problem   // about its index, or nil
+	unfit     *string            // its definition after the last attempt, if that failed; see failsAgain
+	halt      error              // why it cannot be polled; nil if it can, or is only locked
+	vacant    bool               // it cannot be polled, but has no rows
+	outdated  atomic.Bool        // the writer's statements no longer fit
+	repeats   map[recordKey]bool // see writer.repeat; guarded by writer.mu
 
 	announced  *conn            // holds all the table's locks
 	surveyed   time.Time        // when they were last requested
@@ -93,7 +95,7 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 		}
 	}
 	l.irrelevant = l.irrelevantColumns(t.binding)
-	t.layout = l
+	t.layout, t.described = l, l.Described
 	t.queue = nil
 	t.warning = nil
 	if f := l.indexWarning(); f != nil {

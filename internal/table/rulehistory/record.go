@@ -82,6 +82,7 @@ func (o *Options) Continue(ctx context.Context, c *checkpoint.Checkpoint, now ti
 		present.End = &here
 		h.Periods = append(h.Periods, Period{Rules: o.Rules})
 	}
+	h.Renames.Vacated = o.vacated(ctx, c, h.Renames)
 	h.forget(o.Audited(c.Audit))
 	if !o.Polls { // otherwise the table marks the row as failed
 		h.addSkips(c, here.At)
@@ -243,7 +244,7 @@ func (r *Recorder) Renames() Renames {
 func (r *Recorder) storeRenames(position *gtid.Set) (changed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	changed = r.renames.reach(position) || r.renamed
+	changed = !r.polls && r.renames.reach(position) || r.renamed
 	r.history.Renames, r.renamed = r.renames, false
 	return changed
 }
@@ -261,8 +262,8 @@ func (r *Recorder) State(c *checkpoint.Checkpoint) string {
 	if !r.polls {
 		changed = r.history.rewind(c.GTIDSet) || changed
 		changed = r.history.dateStarts(r.oldest.Load()/1000) || changed
-		changed = r.storeRenames(c.GTIDSet) || changed
 	}
+	changed = r.storeRenames(c.GTIDSet) || changed
 	if r.passed != nil {
 		r.passed(r.history.Renames, c)
 	}

@@ -23,6 +23,8 @@ const (
 type Renames struct {
 	Tables  []TableRename  `json:"tables,omitempty"`
 	Columns []ColumnRename `json:"columns,omitempty"`
+	// Vacated are patterns that lost their rules before all their tables were renamed.
+	Vacated []router.TableName `json:"vacated,omitempty"`
 }
 
 // TableRename is the rename of a watched table. It is dropped if the old name comes back before a rule has followed
@@ -35,6 +37,8 @@ type TableRename struct {
 	Micros   int64            `json:"micros"`
 	// Replaced means that To is another table, which appeared while the rules awaited the rename of From to that name.
 	Replaced bool `json:"replaced,omitempty"`
+	// Polled means that a poller has noticed it. It has no GTID, and Read is empty while it waits.
+	Polled bool `json:"polled,omitempty"`
 
 	// Read has the transactions up to the rename, and Resume is a position before it. Both are nil unless the table
 	// waits for a rule.
@@ -166,7 +170,7 @@ func (t *TableRename) Within(position *gtid.Set) bool {
 // NameNow returns today's name of the table that had a name at a commit time.
 func (r Renames) NameNow(table router.TableName, micros int64) router.TableName {
 	for _, t := range r.Tables {
-		if !t.Replaced && micros <= t.Micros && t.names(t.From, table) {
+		if !t.Replaced && !t.LeftBehind() && micros <= t.Micros && t.names(t.From, table) {
 			table, micros = t.To, t.Micros
 		}
 	}
@@ -181,7 +185,7 @@ func (r Renames) RenamedTo(table binlog.TableName) binlog.TableName {
 // FormerNames returns the tables whose rules have followed them to another name.
 func (r Renames) FormerNames() (names []binlog.TableName) {
 	for _, t := range r.Tables {
-		if t.Followed && !t.Replaced {
+		if t.Followed && !t.Replaced && !t.LeftBehind() {
 			names = append(names, binlog.TableName(t.From))
 		}
 	}

@@ -11,7 +11,8 @@ import (
 // Strays are the renames that have taken tables away from their rules.
 type Strays []TableRename
 
-// Strays returns the renames whose old name is among the watched tables and patterns, and whose new name is not.
+// Strays returns the renames whose old name is among the watched tables and patterns, and whose new name is not. It
+// also returns the tables that a vacated pattern has left behind, until they have a rule.
 func (r Renames) Strays(watched []string) (strays Strays) {
 	for _, t := range r.Tables {
 		if t.Read != nil && !t.Replaced && t.leaves(watched) {
@@ -22,7 +23,8 @@ func (r Renames) Strays(watched []string) (strays Strays) {
 }
 
 func (t *TableRename) leaves(watched []string) bool {
-	return ruleOf(watched, t.From, t.FoldCase) != "" && ruleOf(watched, t.To, t.FoldCase) == ""
+	hadRule := t.LeftBehind() || ruleOf(watched, t.From, t.FoldCase) != ""
+	return hadRule && ruleOf(watched, t.To, t.FoldCase) == ""
 }
 
 // WithRows returns those whose new rows wait for a rule. A table that was only put aside has none.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
@@ -446,6 +447,67 @@ func TestCheckWarnsOfTablesThatAReplacedPatternLeavesWithoutARule(t *testing.T) 
 	pattern := "tables.3.table=" + s.Database() + ".second%" // after the three rules of every site
 	commandSays(t, s.relay, 0, "1 table without a rule, such as "+s.Database()+".first2",
 		"check", "--set", pattern, "--set", "tables.3.from=latest")
+}
+
+func TestATableThatAReplacedPatternLeavesBehindIsListedAndCatchesUp(t *testing.T) {
+	inBothModes(t, func(t *testing.T, polls bool) {
+		s := newRenameSite(t, e2e.SiteOptions{}, polls, "first%")
+		s.exec("CREATE TABLE first2 LIKE first; ALTER TABLE first2 AUTO_INCREMENT = 500")
+		s.write("first2", "b")
+		s.expect("a", "b")
+		s.await("SELECT status FROM first2", "PUBLISHED")
+		s.exec("RENAME TABLE first TO second")
+		from := " from: latest,"
+		if polls {
+			from = ""
+		}
+		old := s.relay
+		s.reload(".first%,", ".second%,"+from)
+		s.write("second", "c")
+		s.expect("a", "b", "c")
+		s.write("first2", "left behind")
+		expectWords(t, onlyProblem(t, old, problem.TableRenamed), ".first2 has no rule", "add the old pattern again")
+
+		config := configOf(t, s.relay)
+		rule := regexp.MustCompile(`.*\.second%.*\n`).FindString(config)
+		s.reload(rule, rule+strings.Replace(rule, ".second%", ".first%", 1))
+		s.expect("a", "b", "c", "left behind")
+		s.expectAllWell("first2")
+	})
+}
+
+func TestAPolledTableThatIsRenamedOutOfItsPatternIsListed(t *testing.T) {
+	t.Parallel()
+	s := newRenameSite(t, e2e.SiteOptions{}, true, "first%")
+	s.exec("CREATE TABLE first2 LIKE first; ALTER TABLE first2 AUTO_INCREMENT = 500")
+	s.write("first2", "b")
+	s.await("SELECT status FROM first2", "PUBLISHED")
+	s.exec("RENAME TABLE first2 TO second")
+	s.write("second", "c")
+	expectWords(t, onlyProblem(t, s.relay, problem.TableRenamed), ".first2 was renamed to", ".second, which has no rule")
+	rule := regexp.MustCompile(`.*\.first%.*\n`).FindString(configOf(t, s.relay))
+	s.reload(rule, rule+strings.Replace(rule, ".first%", ".second", 1))
+	s.expect("a", "b", "c")
+	s.expectAllWell("second")
+}
+
+func TestARetiredTableStaysQuiet(t *testing.T) {
+	inBothModes(t, func(t *testing.T, polls bool) {
+		s := newRenameSite(t, e2e.SiteOptions{}, polls, "first%")
+		s.exec("CREATE TABLE first2 LIKE first; ALTER TABLE first2 AUTO_INCREMENT = 500")
+		s.write("first2", "b")
+		s.await("SELECT status FROM first2", "PUBLISHED")
+		s.exec("RENAME TABLE first2 TO archived")
+		s.write("first", "c")
+		s.expect("a", "b", "c")
+		if sandbox.Within(8*time.Second, func() bool {
+			st, err := s.relay.Status(t.Context())
+			return err == nil && len(st.Problems) > 0
+		}) {
+			t.Fatal("a problem is listed")
+		}
+		s.expectAllWell("first")
+	})
 }
 
 func TestAPolledTableThatIsRenamedAfterItsPatternChangedIsVerified(t *testing.T) {

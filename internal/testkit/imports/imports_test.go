@@ -52,7 +52,7 @@ var rules = []rule{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/table/mark", "internal/table/poll",
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
 		"internal/mysql/lease", "internal/support/resume",
-		"internal/table/rulehistory", "internal/table/rowdiff", "internal/problem/stored",
+		"internal/table/rulehistory", "internal/table/rowdiff", "internal/mysql/ddl", "internal/problem/stored",
 	}},
 	{name: "relay/kafka", imports: []string{
 		"router", "relay/kafka/produce", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
@@ -111,7 +111,7 @@ var rules = []rule{
 	{name: "internal/table/rowdiff", imports: []string{"binlog", "binlog/*", "router", "internal/table/mark"}, pure: true},
 	{name: "internal/table/poll", imports: []string{
 		"binlog", "binlog/*", "router", "internal/table/mark", "internal/mysql/mysqlsession", "internal/table/rowscan",
-		"internal/mysql/mysqlconn", "internal/mysql/primary",
+		"internal/mysql/mysqlconn", "internal/mysql/primary", "internal/mysql/catalog",
 	}},
 	{name: "internal/command/outboxread", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "relay", "internal/table/mark", "internal/table/rowscan",
