@@ -324,7 +324,7 @@ func (r *Reader) emitRows(rows *rowLog) *Transaction {
 	t.GTIDText = t.GTID.AppendText(t.GTIDText)
 	t.rows.start(rows)
 	t.prepared = nil
-	t.rowLimit = r.o.RowLimit
+	t.rowLimit, t.mysql57 = r.o.RowLimit, r.watched.dialect.mysql57
 	return t
 }
 

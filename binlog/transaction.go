@@ -42,6 +42,7 @@ type Transaction struct {
 
 	rows     rowWalk
 	rowLimit int64
+	mysql57  bool
 	prepared []gtid.Range // the PREPARE of an XA transaction
 }
 
@@ -67,6 +68,7 @@ type rowWalk struct {
 	cells  []event.Cell
 	inside bool // rows is reading entry
 	number int
+	flags  event.RowsFlags // of entry
 }
 
 func (w *rowWalk) start(l *rowLog) {
@@ -130,6 +132,15 @@ func (t *Transaction) NextRow(r *Row) (bool, error) {
 // RowDeleted reports whether the last row of NextRow was deleted, not inserted. See Options.Deletes.
 func (t *Transaction) RowDeleted() bool { return deletesRows(event.Type(t.rows.entry.kind)) }
 
+// RowLoaded reports whether the last row of NextRow seems to come from a dump. mysqldump, mariadb-dump and MySQL Shell
+// load rows with foreign_key_checks and unique_checks off.
+func (t *Transaction) RowLoaded() bool {
+	return t.rows.flags&event.RowsUnchecked == event.RowsUnchecked
+}
+
+// FromMySQL57 reports whether MySQL 5.7 has logged the rows.
+func (t *Transaction) FromMySQL57() bool { return t.mysql57 }
+
 func deletesRows(t event.Type) bool { return t == event.TypeDeleteRows || t == event.TypeDeleteRowsV1 }
 
 // takeShortened reads the single row of an oversized entry.
@@ -165,7 +176,7 @@ func (w *rowWalk) open() error {
 	} else {
 		w.cells = w.cells[:n]
 	}
-	w.inside = true
+	w.inside, w.flags = true, h.Flags
 	return nil
 }
 

@@ -122,4 +122,6 @@ type Checkpoint struct {
 	TopicIDs string
 	// EarlyDeletes has the tables in which someone deletes rows that may be unpublished. It may be nil.
 	EarlyDeletes loss.EarlyDeletes
+	// HighestIDs show when MySQL 5.7 uses ids again. They may be nil.
+	HighestIDs HighestIDs
 }

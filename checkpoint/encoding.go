@@ -45,6 +45,7 @@ type envelope struct {
 	TopicIDs  string         `json:"topic_ids,omitempty"`
 
 	EarlyDeletes loss.EarlyDeletes `json:"early_deletes,omitempty"`
+	HighestIDs   HighestIDs        `json:"highest_ids,omitempty"`
 }
 
 // content is the inner object.
@@ -81,6 +82,7 @@ type content struct {
 	Incidents      problem.Stored    `json:"-"`
 	TopicIDs       string            `json:"-"`
 	EarlyDeletes   loss.EarlyDeletes `json:"-"`
+	HighestIDs     HighestIDs        `json:"-"`
 }
 
 // Marshal encodes c as indented JSON for a store. Its error is an *Error with
@@ -107,6 +109,7 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 		LossRows: c.Losses.RowsByID(),
 		Updated:  c.Updated, Skipped: c.Skipped,
 		Filled: c.Filled, Incidents: c.Incidents, TopicIDs: c.TopicIDs, EarlyDeletes: c.EarlyDeletes,
+		HighestIDs: c.HighestIDs,
 	}, "", "  ")
 	if err != nil {
 		return nil, invalid(err.Error())
@@ -203,7 +206,7 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 	c.RuleHistory = env.RuleHistory
 	c.Updated, c.Skipped = env.Updated, env.Skipped
 	c.Filled, c.Incidents, c.TopicIDs = env.Filled, env.Incidents, env.TopicIDs
-	c.EarlyDeletes = env.EarlyDeletes
+	c.EarlyDeletes, c.HighestIDs = env.EarlyDeletes, env.HighestIDs
 	return c, nil
 }
 

@@ -21,6 +21,7 @@ type binlogInput struct {
 	overlap  *overlap // with the last snapshot, or nil
 	held     *hold.Ledger
 	updates  *updatedRows
+	repeats  repeatWatch
 	file     string // binlog of the previous transaction
 
 	opened        time.Time
@@ -36,7 +37,7 @@ func (s *session) openBinlog() error {
 	source, err := s.o.OpenSource(start.Set, s.stalls.shareSpool(SourceHooks{
 		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,
 		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.lost,
-		Retired:       append(s.saver.retired.forSource(), s.straysForSource()...),
+		Retired:       append(s.straysForSource(), s.saver.retired.forSource()...),
 		WatchUpdates:  detector.Watch,
 		SchemaChanged: s.noteRenames, CatchUps: s.saver.rules.Renames().CatchUps(false),
 	}), s.reg)
@@ -45,7 +46,7 @@ func (s *session) openBinlog() error {
 	}
 	in := &binlogInput{
 		pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, held: s.stalls.held,
-		updates: updates,
+		updates: updates, repeats: repeatWatch{o: s.o, log: s.log, problems: s.saver.problems},
 	}
 	in.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)
 	in.opened = time.Now()
@@ -164,10 +165,14 @@ func (p *binlogInput) transaction(ctx context.Context, tx *binlog.Transaction) e
 		if p.row.Number < published {
 			continue
 		}
-		if _, err := p.publish(ctx, tx.CommitMicros); err != nil {
+		enqueued, err := p.publish(ctx, tx.CommitMicros)
+		if err != nil {
 			p.updates.advise(err, &p.row)
 			p.unfinished = checkpoint.Begun{GTID: string(tx.GTIDText), Rows: p.from.done, CommitMicros: p.from.commitMicros}
 			return err
+		}
+		if enqueued {
+			p.repeats.published(ctx, tx, p.rec.Table, p.rec.ID)
 		}
 		p.overlap.row(tx.GTID, &p.row)
 	}

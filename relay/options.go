@@ -112,6 +112,9 @@ type Options struct {
 	// Review, which is built from a configuration, returns the problem of a start from c if Kafka is ahead of it, or
 	// nil. first says that the store had no checkpoint. It may block for seconds, and may be nil.
 	Review func(ctx context.Context, c *checkpoint.Checkpoint, first bool) *problem.Problem
+	// ReviewIDs, which is built from a configuration, returns the problem of a row whose id is not above the highest
+	// one before it, or nil if no restart of MySQL 5.7 explains that. It may block for seconds, and may be nil.
+	ReviewIDs func(ctx context.Context, table string, before, row checkpoint.HighestID) *problem.Problem
 	// TopicIDs, which is built from a configuration, keeps Checkpoint.TopicIDs for the sink. It may be nil.
 	TopicIDs interface {
 		Load(state string)

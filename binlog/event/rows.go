@@ -12,6 +12,9 @@ type RowsFlags uint16
 // RowsStatementEnd is set on the last row event of a statement; the table ids of the statement end with it.
 const RowsStatementEnd RowsFlags = 0x0001
 
+// RowsUnchecked are the flags of a session that has turned off foreign_key_checks and unique_checks.
+const RowsUnchecked RowsFlags = 0x0002 | 0x0004
+
 // DummyTableID is the table id of a row event that only ends a statement and has no rows.
 const DummyTableID = 0xffffff
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/IBM/sarama"
 
@@ -19,6 +20,7 @@ type lastRecord struct {
 	topic    string
 	position string // of its row
 	gtid     gtid.GTID
+	time     time.Time
 	id       string // empty without such a header
 }
 
@@ -43,7 +45,7 @@ func readLastRecords(ctx context.Context, cfg *config.Config, depth int64, visit
 		}
 		err = errors.Join(err, readEnds(ctx, cluster, topic, depth, func(m *sarama.ConsumerMessage) error {
 			if r, ok := lastRecordOf(m, ids); ok {
-				r.topic = topic
+				r.topic, r.time = topic, m.Timestamp
 				visit(r)
 			}
 			return nil

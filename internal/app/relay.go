@@ -133,6 +133,9 @@ func RelayOptions(
 		o.Review = func(ctx context.Context, c *checkpoint.Checkpoint, first bool) *problem.Problem {
 			return f.review(ctx, cfg, c, first)
 		}
+		o.ReviewIDs = func(ctx context.Context, table string, before, row checkpoint.HighestID) *problem.Problem {
+			return reviewIDs(ctx, cfg, table, before, row)
+		}
 		wireStandby(&o, cfg, f)
 		wireAudit(&o, cfg, f)
 	}

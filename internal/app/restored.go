@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
@@ -13,6 +14,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
@@ -30,8 +32,10 @@ type undone struct {
 	c      *checkpoint.Checkpoint
 	// writers generated the checkpoint's last transactions. Records of other servers may be another source's.
 	writers map[gtid.UUID]bool
-	// reused is set if the server may have given the GTIDs of undone transactions to new ones.
-	reused bool
+	// kept has the transactions that were not undone. It leaves out GTIDs that the server may have given to new ones.
+	kept *gtid.Set
+	// before, unless it is zero, is the time from which records are those of new transactions.
+	before time.Time
 
 	positions    map[string]bool
 	transactions gtid.Set
@@ -40,7 +44,7 @@ type undone struct {
 }
 
 func newUndone(s *binlog.Server, c *checkpoint.Checkpoint) *undone {
-	u := &undone{server: s, c: c, writers: map[gtid.UUID]bool{}, positions: map[string]bool{}}
+	u := &undone{server: s, c: c, kept: s.Executed, writers: map[gtid.UUID]bool{}, positions: map[string]bool{}}
 	var last gtid.GTID
 	if c.Last != nil {
 		last, _ = gtid.Parse(c.Last.GTID)
@@ -53,7 +57,7 @@ func newUndone(s *binlog.Server, c *checkpoint.Checkpoint) *undone {
 
 // afterSkip returns u for a checkpoint from which an operator has just removed the transactions that the server lacks.
 func (u *undone) afterSkip() *undone {
-	u.reused = true
+	u.kept = new(gtid.Set)
 	if uuid, err := gtid.ParseUUID(u.c.SourceUUID); err == nil {
 		u.writers[uuid] = true
 	}
@@ -86,7 +90,8 @@ func (u *undone) add(r lastRecord) {
 	if id, err := strconv.ParseUint(r.id, 10, 63); err == nil {
 		u.highestID = max(u.highestID, id)
 	}
-	if !u.reused && u.server.Executed.Contains(r.gtid) || u.c.GTIDSet.Contains(r.gtid) || u.positions[r.position] {
+	isNew := !u.before.IsZero() && !r.time.Before(u.before)
+	if isNew || u.kept.Contains(r.gtid) || u.c.GTIDSet.Contains(r.gtid) || u.positions[r.position] {
 		return
 	}
 	u.positions[r.position] = true
@@ -100,8 +105,11 @@ func (u *undone) add(r lastRecord) {
 }
 
 // restoredServer returns the problem of a server that lacks events which Kafka has and the checkpoint does not
-// cover, or nil.
+// cover, or nil. u may be nil.
 func restoredServer(ctx context.Context, cfg *config.Config, u *undone) *problem.Problem {
+	if u == nil {
+		return nil
+	}
 	glance := readLastRecords(ctx, cfg, glanceDepth, u.add)
 	if len(u.positions) == 0 {
 		return nil
@@ -126,7 +134,7 @@ func restoredServer(ctx context.Context, cfg *config.Config, u *undone) *problem
 		steps = append(steps, raiseIDs(cfg, u.highestID+1))
 	}
 	steps = append(steps, problem.Do("tell the owners of the consumers that these events were undone"))
-	return incident(problem.ServerRestored, quote.Terminal(what), newest, steps...)
+	return stored.NewIncident(problem.ServerRestored, quote.Terminal(what), newest, steps...)
 }
 
 func firstFew(names []string) string {
@@ -139,15 +147,20 @@ func firstFew(names []string) string {
 // raiseIDs returns the step that keeps new events from reusing the ids of undone ones.
 // A record does not name its table.
 func raiseIDs(cfg *config.Config, next uint64) problem.Step {
-	const why = "consumers that deduplicate drop new events with a reused id, so "
 	if names := namesOf(cfg); len(slices.Compact(names)) == 1 {
 		if table, err := router.ParseTableName(names[0]); err == nil && !table.IsPattern() {
-			return problem.Run(problem.Fix, why+"raise the table's counter, unless it is higher already, with",
-				raiseCounter(table, next))
+			return raiseStep(table, next)
 		}
 	}
 	return problem.Do(fmt.Sprintf("%sraise AUTO_INCREMENT to %d in each outbox table where it is lower, and in no other",
-		why, next))
+		whyRaise, next))
+}
+
+const whyRaise = "consumers that deduplicate drop new events with a reused id, so "
+
+func raiseStep(table router.TableName, next uint64) problem.Step {
+	return problem.Run(problem.Fix, whyRaise+"raise the table's counter, unless it is higher already, with",
+		raiseCounter(table, next))
 }
 
 // raiseCounter returns SQL that never lowers a counter. A plain ALTER would, down to the highest row that is left, if

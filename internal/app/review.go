@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,6 +16,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/checks"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/relay/preflight"
@@ -61,7 +61,7 @@ func (f RunOptions) review(
 	case continuesAfterRestore(ctx, cfg, c):
 		return restoredServer(ctx, cfg, newUndone(server, c).afterSkip())
 	case server.UUID.String() == c.SourceUUID:
-		return nil
+		return restoredServer(ctx, cfg, newUndone(server, c).sinceRestart(ctx, cfg))
 	}
 	return restoredServer(ctx, cfg, newUndone(server, c))
 }
@@ -89,24 +89,29 @@ func lostCheckpoint(ctx context.Context, cfg *config.Config, s *binlog.Server, s
 		}
 		undecided = undecided || err != nil || len(records) > maxCandidates
 	}
-	if evidence == "" && undecided { // another publisher may have set marks
-		evidence = markedRows(ctx, cfg, s)
-	}
-	if evidence == "" {
-		return nil
-	}
 	repeated := "the rows since source.start"
 	if snapshot {
 		repeated = "all rows of the tables"
 	}
+	step := problem.Do("consumers must drop the repeats; to avoid those still to come, stop the relay and bring back " +
+		"the checkpoint").Restarting()
 	what := fmt.Sprintf("the checkpoint in %s was lost or reset, since %s; without it %s are published again, "+
 		"marked or not", StoreLocation(cfg), evidence, repeated)
-	return incident(problem.CheckpointLost, what, time.Now().String(),
-		problem.Do("consumers must drop the repeats; to avoid those still to come, stop the relay and bring back "+
-			"the checkpoint").Restarting())
+	if evidence == "" {
+		// Every table that is taken over from a worker has marks, so they matter only if this start repeats their rows.
+		if !undecided || !snapshot && cfg.Source.Start != config.StartEarliest {
+			return nil
+		}
+		if evidence = markedRows(ctx, cfg, s); evidence == "" {
+			return nil
+		}
+		what = fmt.Sprintf("this start without a checkpoint publishes rows of %s that are marked as published; the relay "+
+			"cannot tell whether it has lost its checkpoint, or another publisher has marked them", evidence)
+	}
+	return stored.NewIncident(problem.CheckpointLost, what, time.Now().String(), step)
 }
 
-// markedRows says which table has rows that are marked as published, or returns "".
+// markedRows returns a table of which a first start publishes rows that are marked as published, or "".
 func markedRows(ctx context.Context, cfg *config.Config, s *binlog.Server) (evidence string) {
 	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
 	defer cancel()
@@ -118,9 +123,13 @@ func markedRows(ctx context.Context, cfg *config.Config, s *binlog.Server) (evid
 			if err != nil {
 				continue
 			}
-			if n, _ := rowscan.Count(ctx, (*mysqlconn.Conn)(c), t.Described, t.Published(), 1, nil); n > 0 {
-				evidence = router.TableName(name).String() + " has rows that are marked as published " +
-					"(unless another publisher marked them)"
+			marked := t.Published()
+			if rules := rulesCovering(cfg, router.TableName(name), s.FoldCase); len(rules) > 0 &&
+				cfg.Source.Start == config.StartSnapshot && rules[0].Snapshot.Where != "" {
+				marked += " AND (" + rules[0].Snapshot.Where + "\n)"
+			}
+			if n, _ := rowscan.Count(ctx, (*mysqlconn.Conn)(c), t.Described, marked, 1, nil); n > 0 {
+				evidence = router.TableName(name).String()
 				return nil
 			}
 		}
@@ -129,19 +138,11 @@ func markedRows(ctx context.Context, cfg *config.Config, s *binlog.Server) (evid
 	return evidence
 }
 
-// incident returns a problem for Checkpoint.Incidents. Its id follows from subject.
-func incident(code problem.Code, what, subject string, steps ...problem.Step) *problem.Problem {
-	p := problem.New(code, what, steps...)
-	sum := sha256.Sum256(fmt.Append(nil, code, subject))
-	p.ID, p.Since = fmt.Sprintf("%x", sum[:4]), time.Now().UTC()
-	return &p
-}
-
-// withReview adds a warning if the next start would list a lost checkpoint or a restored server. stored may be nil.
+// withReview adds a warning if the next start would list a lost checkpoint or a restored server. c may be nil.
 func (f RunOptions) withReview(
-	ctx context.Context, items []preflight.Item, cfg *config.Config, stored *checkpoint.Checkpoint,
+	ctx context.Context, items []preflight.Item, cfg *config.Config, c *checkpoint.Checkpoint,
 ) []preflight.Item {
-	name, first := "restored server", stored == nil
+	name, first := "restored server", c == nil
 	if first {
 		if cfg.Source.Polls() || startSkips(cfg) || cfg.Source.Start == "" {
 			return items
@@ -149,9 +150,9 @@ func (f RunOptions) withReview(
 		if _, err := ReadCheckpoint(ctx, cfg); !errors.Is(err, checkpoint.ErrNotFound) {
 			return items
 		}
-		name, stored = "lost checkpoint", &checkpoint.Checkpoint{GTIDSet: new(gtid.Set)}
+		name, c = "lost checkpoint", &checkpoint.Checkpoint{GTIDSet: new(gtid.Set)}
 	}
-	found := f.review(ctx, cfg, stored, first)
+	found := f.review(ctx, cfg, c, first)
 	if found != nil && first && cfg.Source.Start != config.StartSnapshot { // only now is the search worth its time
 		search, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()

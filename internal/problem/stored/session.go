@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/updated"
 )
 
@@ -83,6 +84,23 @@ func (s *Session) NoteEarlyDelete(table string, at time.Time) {
 	s.open.EarlyDeletes = s.open.EarlyDeletes.With(table, at)
 }
 
+// NoteID is HighestIDs.Add for the next checkpoint.
+func (s *Session) NoteID(table string, row checkpoint.HighestID) (before checkpoint.HighestID, wentBack bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.open.HighestIDs == nil {
+		s.open.HighestIDs = checkpoint.HighestIDs{}
+	}
+	return s.open.HighestIDs.Add(table, row)
+}
+
+// AddIncident adds p to the next checkpoint, and reports whether it is new.
+func (s *Session) AddIncident(p problem.Problem) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return AddIncident(&s.open, p)
+}
+
 // Updated returns the next checkpoint's Updated.
 func (s *Session) Updated() updated.List {
 	s.mu.Lock()
@@ -110,5 +128,6 @@ func (s *Session) Next(last *checkpoint.Checkpoint) (next *checkpoint.Checkpoint
 		last = new(checkpoint.Checkpoint)
 	}
 	next = new(s.open)
+	highestIDs.carry(&s.open, next)
 	return next, slices.ContainsFunc(ofSession, func(k kind) bool { return !k.equal(next, last) })
 }

@@ -3,7 +3,11 @@
 package stored
 
 import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
 	"slices"
+	"time"
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
@@ -27,7 +31,7 @@ var (
 	filledRows  = notices(func(c *checkpoint.Checkpoint) *updated.List { return &c.Filled }, ofFilled)
 
 	// A running relay has other owners for the possible losses, which outlive a session, and for the renames.
-	ofSession = []kind{incidents, skippedRows, updatedRows, filledRows, earlyDeletes}
+	ofSession = []kind{incidents, skippedRows, updatedRows, filledRows, earlyDeletes, highestIDs}
 	kinds     = slices.Concat([]kind{renamedTables, losses}, ofSession)
 )
 
@@ -131,8 +135,24 @@ var earlyDeletes = kind{
 	equal:    func(a, b *checkpoint.Checkpoint) bool { return a.EarlyDeletes.Equal(b.EarlyDeletes) },
 }
 
+// highestIDs are no problem either. They change with the position, so they need no save of their own.
+var highestIDs = kind{
+	describe: func(*checkpoint.Checkpoint) []problem.Problem { return nil },
+	dismiss:  func(*checkpoint.Checkpoint, string) bool { return false },
+	carry:    func(from, to *checkpoint.Checkpoint) { to.HighestIDs = maps.Clone(from.HighestIDs) },
+	equal:    func(_, _ *checkpoint.Checkpoint) bool { return true },
+}
+
 // maxIncidents bounds Checkpoint.Incidents.
 const maxIncidents = 4
+
+// NewIncident returns a problem for Checkpoint.Incidents. Its id follows from the code and the key.
+func NewIncident(code problem.Code, what, key string, steps ...problem.Step) *problem.Problem {
+	p := problem.New(code, what, steps...)
+	sum := sha256.Sum256(fmt.Append(nil, code, key))
+	p.ID, p.Since = fmt.Sprintf("%x", sum[:4]), time.Now().UTC()
+	return &p
+}
 
 // AddIncident adds p to c, in place of the oldest incident if there is no room. It reports whether p is new.
 func AddIncident(c *checkpoint.Checkpoint, p problem.Problem) bool {

@@ -1,0 +1,97 @@
+package app
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/router"
+)
+
+// This file tells a harmless restart of the server from one that has brought back old data or old ids.
+
+// lastStart returns when the server started, by its own clock. It is up to a second late, and never early.
+func lastStart(ctx context.Context, c *binlog.Conn) (time.Time, error) {
+	rows, err := c.Rows(ctx, readTimeout, "SHOW GLOBAL STATUS LIKE 'Uptime'")
+	if err != nil || len(rows) == 0 {
+		return time.Time{}, cmp.Or(err, errors.New("the server has no uptime"))
+	}
+	now, err := c.Query(ctx, readTimeout, "SELECT UNIX_TIMESTAMP()")
+	if err != nil {
+		return time.Time{}, err
+	}
+	var clock, uptime int64
+	_, err = fmt.Sscan(now+" "+rows[0][1], &clock, &uptime)
+	return time.Unix(clock-uptime+1, 0), err
+}
+
+// sinceRestart returns u for a server that has kept its server_uuid, or nil unless it has restarted since the
+// checkpoint was saved. A record from before that start is undone if the server did not have its transaction then.
+func (u *undone) sinceRestart(ctx context.Context, cfg *config.Config) (narrowed *undone) {
+	_ = onSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
+		if l.At() != u.server.Address {
+			return fmt.Errorf("it is not %s", u.server.Address)
+		}
+		started, err := lastStart(ctx, c)
+		if err != nil || started.Before(u.c.Time) {
+			return err
+		}
+		if u.kept, err = c.PositionAt(ctx, u.server, started); err == nil {
+			u.before, narrowed = started.Add(-time.Second), u
+		}
+		return err
+	})
+	return narrowed
+}
+
+// reviewIDs implements relay.Options.ReviewIDs.
+func reviewIDs(ctx context.Context, cfg *config.Config, table string, before, row checkpoint.HighestID) *problem.Problem {
+	name, err := router.ParseTableName(table)
+	if err != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
+	defer cancel()
+	var started time.Time
+	var counted bool
+	_ = onSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) (err error) {
+		if started, err = lastStart(ctx, c); err != nil {
+			return err
+		}
+		if started.UnixMicro() < before.CommitMicros || started.Add(-2*time.Second).UnixMicro() > row.CommitMicros {
+			return nil
+		}
+		described, err := catalog.Describe(ctx, (*mysqlconn.Conn)(c), readTimeout, catalog.TableName(name))
+		counted = err == nil && hasCountedID(cfg, name, described)
+		return err
+	})
+	if !counted {
+		return nil
+	}
+	what := fmt.Sprintf("MySQL 5.7 restarted at %s and forgot the counter of %s, whose newest rows were deleted: the ids "+
+		"%d to %d are used again for new events; the next safe id is %d",
+		started.UTC().Format(time.RFC3339), table, row.ID, before.ID, before.ID+1)
+	return stored.NewIncident(problem.ServerRestored, quote.Terminal(what), table+row.File,
+		raiseStep(name, before.ID+1),
+		problem.Do("tell the owners of the consumers, and keep the table's newest row from now on, or deduplicate by "+
+			"another column"))
+}
+
+// hasCountedID reports whether a rule takes its id from the table's AUTO_INCREMENT column.
+func hasCountedID(cfg *config.Config, name router.TableName, t *catalog.Table) bool {
+	return slices.ContainsFunc(rulesCovering(cfg, name, true), func(rule config.Table) bool {
+		id := t.Column(cmp.Or(rule.Columns["id"], "id"))
+		return id != nil && id.AutoIncrement
+	})
+}
