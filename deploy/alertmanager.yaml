@@ -4,12 +4,12 @@ inhibit_rules:
   - source_matchers: ['alertname =~ "OutboxRelay(NobodyActive|NotPublishing|Halted|TopicStalled)"']
     target_matchers:
       - alertname =~ "OutboxRelay(NotReady|Behind|CheckpointStale|AuditBehind|MarkingBehind|RowsPending)"
-    equal: [namespace, source]
+    equal: [cluster, namespace, source] # add any other label that tells your environments apart
 
 # An example. Keep a group_wait, so that a ticket waits for a page that fires at about the same time.
 route:
   receiver: team
-  group_by: [alertname, namespace, source]
+  group_by: [alertname, cluster, namespace, source]
   group_wait: 30s
   group_interval: 5m
 receivers:

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -57,6 +58,58 @@ func TestTraceGoesOnToTheConsumers(t *testing.T) {
 	holds(t, s.exits(0, "trace", "1"), []string{
 		"-newer has not passed it: no committed offset in this partition\n", "note: a committed offset is no proof",
 	})
+}
+
+// It has a broker of its own, because every trace names every share group.
+//
+//tier:long
+func TestTraceDoesNotJudgeShareAndStreamsGroups(t *testing.T) {
+	t.Parallel()
+	m, k := sandbox.SharedMySQL(t), sandbox.RunKafka(t, sandbox.KafkaOptions{})
+	table, topic := m.NewDatabase(t)+".o", k.NewTopic(t, 1, nil)
+	mysqlExec(t, m, "CREATE TABLE "+table+" "+outboxColumns, "INSERT INTO "+table+" VALUES (1, 'order', '2', 'Made', '1')")
+	s := newSite(t, fmt.Sprintf("source: {address: %q, user: relay, password: relay, start: snapshot}\n"+
+		"kafka: {brokers: [%q]}\ntables: [{table: %s, topic: %s}]\n", m.Addr(), k.Addrs()[0], table, topic))
+	s.exits(0, "run", "--until-caught-up")
+	client, err := kgo.NewClient(kgo.SeedBrokers(k.Addrs()...))
+	sandbox.Require(t, err)
+	defer client.Close()
+
+	sandbox.Eventually(t, "a share consumer joins", func() bool {
+		join := kmsg.NewPtrShareGroupHeartbeatRequest()
+		join.GroupID, join.MemberID, join.SubscribedTopicNames = "workers", "m1", []string{topic}
+		resp, err := join.RequestWith(t.Context(), client)
+		return err == nil && resp.ErrorCode == 0
+	})
+	holds(t, s.exits(0, "trace", "1"), []string{"their progress cannot be seen: workers"})
+
+	commit := kmsg.NewPtrOffsetCommitRequest()
+	commit.Group = "streams-app"
+	commit.Topics = []kmsg.OffsetCommitRequestTopic{{
+		Topic: topic, TopicID: topicID(t, client, topic), Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}},
+	}}
+	_, err = commit.RequestWith(t.Context(), client)
+	sandbox.Require(t, err)
+	join := kmsg.NewPtrStreamsGroupHeartbeatRequest()
+	join.Group, join.MemberID, join.RebalanceTimeoutMillis, join.ProcessID = "streams-app", "m1", 60_000, new("p1")
+	join.Topology = &kmsg.StreamsGroupHeartbeatRequestTopology{
+		Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{{SubtopologyID: "0", SourceTopics: []string{topic}}},
+	}
+	join.ActiveTasks, join.StandbyTasks, join.WarmupTasks = []kmsg.TaskIDs{}, []kmsg.TaskIDs{}, []kmsg.TaskIDs{}
+	joined, err := join.RequestWith(t.Context(), client.Broker(1))
+	if err != nil || joined.ErrorCode != 0 {
+		t.Fatalf("joining the streams group: %+v, %v", joined, err)
+	}
+	holds(t, s.exits(0, "trace", "1"), []string{"streams-app has passed it: committed offset 1, lag 0\n"})
+}
+
+func topicID(t *testing.T, client *kgo.Client, topic string) [16]byte {
+	t.Helper()
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
+	resp, err := req.RequestWith(t.Context(), client)
+	sandbox.Require(t, err)
+	return resp.Topics[0].TopicID
 }
 
 func TestTraceFollowsARecordOfTheFormerRelay(t *testing.T) {

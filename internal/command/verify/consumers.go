@@ -3,6 +3,7 @@ package verify
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/IBM/sarama"
 
@@ -24,6 +25,7 @@ type Consumer struct {
 // topicGroups are the consumer groups of a topic, and its end offsets.
 type topicGroups struct {
 	groups []kafkaread.Group
+	opaque []string // the names of those that may read it
 	ends   []int64
 }
 
@@ -36,6 +38,10 @@ func (v *Verifier) addConsumers(ctx context.Context, trace *Trace) {
 			var err error
 			if t, err = v.groupsOf(ctx, at.Topic); err != nil {
 				trace.Notes = append(trace.Notes, fmt.Sprintf("groups of topic %s may be left out: %v", at.Topic, err))
+			}
+			if len(t.opaque) > 0 {
+				trace.Notes = append(trace.Notes, fmt.Sprintf("share and streams groups may read topic %s, "+
+					"but their progress cannot be seen: %s", at.Topic, strings.Join(t.opaque, ", ")))
 			}
 			topics[at.Topic] = t
 		}
@@ -70,7 +76,15 @@ func (v *Verifier) groupsOf(ctx context.Context, topic string) (topicGroups, err
 	if err != nil {
 		return topicGroups{}, err
 	}
-	return topicGroups{groups, ends}, incomplete
+	t := topicGroups{ends: ends}
+	for _, g := range groups {
+		if g.Opaque {
+			t.opaque = append(t.opaque, g.Name)
+		} else {
+			t.groups = append(t.groups, g)
+		}
+	}
+	return t, incomplete
 }
 
 func (t topicGroups) consumersOf(at Location) (consumers []Consumer) {

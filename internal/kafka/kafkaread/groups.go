@@ -14,14 +14,17 @@ import (
 // Group is a consumer group's progress in one topic.
 type Group struct {
 	Name    string
-	Members int // -1 if the user may not see them
+	Members int // -1 if they cannot be seen
+	// Opaque is set for a share group, and for a streams group without an offset in the topic. Whether they read it
+	// cannot be seen.
+	Opaque bool
 	// Committed has the next offset to consume, of the partitions that have one.
 	Committed map[int32]int64
 }
 
-// Groups returns the groups that have an offset in a topic or a member that subscribes to it, by name. It leaves out
-// those that the user may not describe. It joins none, and asks for no coordinator, which could create a topic. If a
-// broker fails, it returns the groups of the others with the error.
+// Groups returns the groups that have an offset in a topic or a member that subscribes to it, and the opaque ones, by
+// name. It leaves out those that the user may not describe. It joins none, and asks for no coordinator, which could
+// create a topic. If a broker fails, it returns the groups of the others with the error.
 func (c *Cluster) Groups(ctx context.Context, topic string) (groups []Group, err error) {
 	n, err := c.Partitions(ctx, topic)
 	if err != nil {
@@ -58,22 +61,31 @@ func groupsOf(b *sarama.Broker, topic string, partitions []int32) (groups []Grou
 		return nil, listed.Err
 	}
 	for _, name := range slices.Sorted(maps.Keys(listed.Groups)) {
+		kind := strings.ToLower(listed.GroupsData[name].GroupType)
+		if kind == "share" {
+			groups = append(groups, Group{Name: name, Members: -1, Opaque: true})
+			continue
+		}
 		if protocol := listed.Groups[name]; protocol != "" && protocol != "consumer" && protocol != "streams" {
 			continue // such as the workers of Kafka Connect
 		}
 		g := Group{Name: name}
 		subscribed := false
 		g.Committed, err = committedOffsets(b, name, topic, partitions)
-		if err == nil && strings.EqualFold(listed.GroupsData[name].GroupType, "consumer") {
+		switch {
+		case err != nil:
+		case kind == "streams": // DescribeGroups would call it dead
+			g.Members, g.Opaque = -1, len(g.Committed) == 0
+		case kind == "consumer":
 			g.Members, subscribed, err = consumerMembers(b, name, topic)
-		} else if err == nil {
+		default:
 			g.Members, subscribed, err = classicMembers(b, name, topic)
 		}
 		switch {
 		case errors.Is(err, sarama.ErrGroupAuthorizationFailed):
 		case err != nil:
 			return groups, fmt.Errorf("group %s: %w", name, err)
-		case subscribed || len(g.Committed) > 0:
+		case subscribed || g.Opaque || len(g.Committed) > 0:
 			groups = append(groups, g)
 		}
 	}

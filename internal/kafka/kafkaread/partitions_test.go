@@ -64,6 +64,22 @@ func expectEnds(t *testing.T, cluster *kafkaread.Cluster) {
 	}
 }
 
+// Kafka 3.6 and 3.7 cancel a read from tiered storage at the request's longest wait.
+func TestAScanGivesTheBrokerTimeButWaitsForNoRecord(t *testing.T) {
+	t.Parallel()
+	fake, cluster := filledCluster(t, 10)
+	var asked atomic.Pointer[kmsg.FetchRequest]
+	fake.ControlKey(int16(kmsg.Fetch), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		asked.Store(req.(*kmsg.FetchRequest))
+		return nil, nil, false
+	})
+	err := cluster.Scan("t", 0, 0).ReadTo(t.Context(), 4, func(*sarama.ConsumerMessage) error { return nil })
+	sandbox.Require(t, err)
+	if req := asked.Load(); req.MinBytes != 0 || req.MaxWaitMillis < 1000 {
+		t.Errorf("the fetch waits up to %d ms for %d bytes", req.MaxWaitMillis, req.MinBytes)
+	}
+}
+
 func TestPartitionsShareTheRequestsToTheirBroker(t *testing.T) {
 	t.Parallel()
 	fake, cluster := filledCluster(t, 10)

@@ -24,3 +24,6 @@ func (c *Cluster) CanRead(ctx context.Context, topic string) error {
 
 // Denied reports whether err is for the lack of an ACL on a topic.
 func Denied(err error) bool { return errors.Is(err, sarama.ErrTopicAuthorizationFailed) }
+
+// InvalidName reports whether err says that no topic can have the name.
+func InvalidName(err error) bool { return errors.Is(err, sarama.ErrInvalidTopic) }

@@ -25,6 +25,9 @@ type Scan struct {
 	expected int64 // the offset after the last record or marker that a fetch has returned
 }
 
+// remoteRead is how long a broker may take to read from tiered storage.
+const remoteRead = 5 * time.Second
+
 // Scan returns a Scan that begins at an offset, which the partition need not have any more.
 func (c *Cluster) Scan(topic string, partition int32, from int64) *Scan {
 	r := Reader{Topic: topic, Partition: partition, LeaderEpoch: -1, limit: scanBytes}
@@ -70,7 +73,9 @@ func (s *Scan) fetch(ctx context.Context) (messages []*sarama.ConsumerMessage, s
 	ask := func(b *sarama.Broker) (err error) {
 		r.Next = from
 		messages, stable, err = r.Committed(func(req *sarama.FetchRequest) (*sarama.FetchResponse, error) {
-			req.MaxWaitTime = 0
+			// Without MinBytes the broker waits for no new record. Kafka 3.6 and 3.7 cancel a read from tiered storage
+			// at MaxWaitTime.
+			req.MinBytes, req.MaxWaitTime = 0, int32(remoteRead.Milliseconds())
 			resp, err := b.Fetch(req)
 			if err == nil {
 				s.findGaps(resp.GetBlock(r.Topic, r.Partition), from)

@@ -115,17 +115,13 @@ func (a *Asker) CreationDenied(topic string) bool {
 	return code == sarama.ErrTopicAuthorizationFailed || code == sarama.ErrClusterAuthorizationFailed
 }
 
-// GroupDenied reports whether the user is known to lack Read on a consumer group.
+// GroupDenied reports whether the user is known to lack Read on a consumer group. Only the group's coordinator would
+// list its authorized operations. But every broker checks Read for a heartbeat, which changes nothing without a member.
 func (a *Asker) GroupDenied(group string) bool {
-	resp, err := a.link.Broker.DescribeGroups(&sarama.DescribeGroupsRequest{
-		Version: 3, Groups: []string{group}, IncludeAuthorizedOperations: true,
+	resp, err := a.link.Broker.Heartbeat(&sarama.HeartbeatRequest{
+		Version: 2, GroupId: group, GenerationId: -1, MemberId: "outbox-relay check",
 	})
-	if err != nil || len(resp.Groups) != 1 {
-		return false
-	}
-	g := resp.Groups[0]
-	return g.Err == sarama.ErrGroupAuthorizationFailed ||
-		Reported(g.AuthorizedOperations) && deniedBy(g.AuthorizedOperations).Has(admin.Read)
+	return err == nil && resp.Err == sarama.ErrGroupAuthorizationFailed
 }
 
 // ClusterDenied reports whether err is for the lack of an ACL on the cluster.
