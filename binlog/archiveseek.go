@@ -32,7 +32,7 @@ func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unread
 	if err = a.refresh(ctx, c, s, c.positionKind(s), gtid.Origin{}); binlogfile.Inaccessible(err) {
 		return nil, nil, &SourceError{
 			Reason: ReasonPurged, Retry: true, Err: err, Detail: "source.binlog_dir cannot be read",
-			Hint: "let the relay's user read it, or remove source.binlog_dir",
+			Hint: "let the relay's user read it, or remove source.binlog_dir and restart",
 		}
 	} else if err != nil {
 		return nil, nil, err

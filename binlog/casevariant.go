@@ -36,8 +36,8 @@ func (r *Reader) checkCase(id uint64) error {
 			return r.stop(ReasonTableNames,
 				fmt.Sprintf("rows were inserted into %q, but the rule names %q, which cannot be found; "+
 					"table names are case-sensitive on this server", v.name, exact),
-				`to publish them, correct the case in the rule, add "from: latest" to it and restart; `+
-					"if both tables exist, grant the relay SELECT on the rule's table and restart", nil)
+				`to publish them, correct the case in the rule, add "from: latest" to it and reload; `+
+					"if both tables exist, grant the relay SELECT on the rule's table and reload", nil)
 		}
 		r.guard.distinct.add(v.name)
 		r.log.Warn("not publishing a table whose name differs from a watched table's only in case",

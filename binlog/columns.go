@@ -197,8 +197,9 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 		// The binlog is missing DDL, so it cannot prove that today's columns were those of the row.
 		err = fmt.Errorf("%w, so the table was changed outside the binlog", mismatch)
 	case errors.Is(found.err, errTableDenied):
-		return nil, c.halt(t, found.err, problem.Do(fmt.Sprintf("run GRANT SELECT ON %s.%s TO %s@'%%' and restart the relay",
-			QuoteName(t.Schema), QuoteName(t.Name), quote.SQL(c.r.o.Login.User))))
+		grant := fmt.Sprintf("GRANT SELECT ON %s.%s TO %s@'%%';",
+			QuoteName(t.Schema), QuoteName(t.Name), quote.SQL(c.r.o.Login.User))
+		return nil, c.halt(t, found.err, problem.Run(problem.Fix, "allow it with", grant), problem.Reload)
 	case found.err != nil:
 		err = found.err
 	case err == nil:
@@ -248,11 +249,11 @@ func (c *columnTracker) assumeHint(t *event.Table, similar ddl.Layout) problem.S
 		"outbox-relay run --assume-columns "+quote.Shell(c.r.openGTID()+" "+guess.String())).Restarting()
 }
 
-func (c *columnTracker) halt(t *event.Table, cause error, remedy problem.Step) error {
+func (c *columnTracker) halt(t *event.Table, cause error, remedy ...problem.Step) error {
 	detail := "cannot name the columns of a row of " + quote.Terminal(t.Schema+"."+t.Name)
 	if d := &c.r.watched.dialect; !d.mariaDB && !d.mysql57 {
 		detail += " written with binlog_row_metadata=MINIMAL"
 	}
 	halt := &SourceError{Reason: ReasonColumnsUnknown, GTID: c.r.openGTID(), Detail: detail, Err: cause}
-	return halt.advise(problem.Steps{remedy})
+	return halt.advise(remedy)
 }

@@ -128,7 +128,7 @@ func (r *Reader) compare(
 		return change, &SourceError{
 			Reason: ReasonFiltered, Missing: suspect, Retry: true,
 			Detail: fmt.Sprintf("the server at %s had a filter that may have dropped outbox rows from %s", s.Address, suspect),
-			Hint:   "add the primary to source.address, so that the relay reads these transactions there",
+			Hint:   "add the primary to source.address and restart, so that the relay reads these transactions there",
 		}
 	}
 	// A server that shares nothing with the position is the wrong one, whatever the position consists of.
@@ -262,8 +262,8 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 			return nil
 		case waited <= lackLimit:
 		case stopped:
-			return fmt.Errorf("the replica at %s lacks transactions that the relay has read (%s) and its applier is "+
-				"stopped; run START REPLICA SQL_THREAD there", s.Address, missing)
+			return problem.Wrap(fmt.Errorf("the replica at %s lacks transactions that the relay has read (%s) and its "+
+				"applier is stopped", s.Address, missing), problem.Run(problem.Fix, "start it with", "START REPLICA SQL_THREAD;"))
 		case behind:
 			return fmt.Errorf("the replica at %s has not yet executed transactions that the relay has read: %s",
 				s.Address, missing)
@@ -402,7 +402,7 @@ func purgedError(s *Server, read, gap *gtid.Set, files string) *SourceError {
 			s.Address, gap),
 		Unread: &loss.Loss{Reason: loss.Purged, Detail: fmt.Sprintf("the server at %s purged %s unread", s.Address, gap)},
 	}
-	steps := append(gapRemedy(textArchive, gap), stepGapTables)
+	steps := append(gapRemedy(textArchive, gap), stepsGapTables...)
 	if files != "" {
 		e.Detail += "; " + files
 		e.Unread.Detail += "; " + files

@@ -28,5 +28,5 @@ func (r *Reader) nameCopy(purged *SourceError, s *Server, report *servercheck.Re
 	purged.Copy = true
 	purged.Detail = fmt.Sprintf("the checkpoint was saved on another server (%s), so this is a copy, a restore or a "+
 		"new primary: %s", saved, purged.Detail)
-	_ = purged.advise(stepsCopy, problem.Steps{stepGapTables})
+	_ = purged.advise(stepsCopy, stepsGapTables)
 }

@@ -65,7 +65,9 @@ func (f *mariaDBFlavor) alignDomains(s *Server) error {
 			Detail: fmt.Sprintf("the sequence numbers of the server at %s went back: it will assign %s again, "+
 				"which its oldest binlog lists as used", s.Address, ahead),
 		}
-		return halt.advise(problem.Hint("run FLUSH BINARY LOGS and purge the older files"), stepsNewPosition.After("then "))
+		return halt.advise(problem.Steps{
+			problem.Run(problem.Fix, "begin a new file with", "FLUSH BINARY LOGS;"), problem.Do("purge the older files"),
+		}, stepsNewPosition.After("then "))
 	}
 	return nil
 }

@@ -115,7 +115,8 @@ func (e *serverError) Error() string { return fmt.Sprintf("server error %d: %s",
 const (
 	hintNewer     = "use a relay that knows this server version"
 	hintAnonymous = "keep the server at gtid_mode=ON; " + hintInsertAgain
-	hintDiverged  = "the server lost them in a failover or is the wrong one: point source.address at the right one"
+	hintDiverged  = "the server lost them in a failover or is the wrong one: " +
+		"point source.address at the right one and restart"
 )
 
 const (
@@ -129,9 +130,11 @@ const textAnonymous = "anonymous transaction"
 
 func (e *serverError) says(text string) bool { return strings.Contains(e.Text, text) }
 
-// grantHint returns the remedy for missing global privileges.
-func grantHint(privileges, user string) string {
-	return "run GRANT " + privileges + " ON *.* TO " + quote.SQL(user) + "@'%'"
+// grantSteps returns the remedy for missing global privileges.
+func grantSteps(privileges, user string) problem.Steps {
+	return problem.Steps{
+		problem.Run(problem.Fix, "allow it with", "GRANT "+privileges+" ON *.* TO "+quote.SQL(user)+"@'%';"),
+	}
 }
 
 // classify turns a server's permanent refusal of a dump into a *SourceError or ErrFenced. It returns other errors
@@ -146,8 +149,8 @@ func classify(err error, address, user string) error {
 	}
 	switch {
 	case s.Code == codeNoPrivilege:
-		return refused(ReasonPrivilege, fmt.Sprintf("does not let user %q read its binlog", user),
-			grantHint("REPLICATION SLAVE, REPLICATION CLIENT", user))
+		return refused(ReasonPrivilege, fmt.Sprintf("does not let user %q read its binlog", user), "").
+			advise(grantSteps("REPLICATION SLAVE, REPLICATION CLIENT", user))
 	case s.Code == codeSameID && s.says("same server_"):
 		return ErrFenced
 	case s.Code != codeSourceFatal:
@@ -156,7 +159,7 @@ func classify(err error, address, user string) error {
 		return ErrFenced
 	case s.says("purged required binary logs"), s.says("has purged binary logs containing GTIDs"): // 8.0 and 5.7
 		return refused(ReasonPurged, "has purged binlogs that the checkpoint still needs", "").
-			advise(gapRemedy(textArchive, new(gtid.Set)), problem.Steps{stepGapTables})
+			advise(gapRemedy(textArchive, new(gtid.Set)), stepsGapTables)
 	case s.says("has more GTIDs than the"):
 		e := refused(ReasonDiverged, "lacks transactions that the relay has read", hintDiverged)
 		e.Retry = false // the server is about to reuse these GTIDs
@@ -169,5 +172,5 @@ func classify(err error, address, user string) error {
 		return refused(ReasonGTIDMode, "cannot send its binlog by GTID", "switch it to gtid_mode=ON")
 	}
 	return refused(ReasonServerRefused, "ended the binlog dump",
-		"see its error log, or add a server with intact binlogs to source.address")
+		"see its error log, or add a server with intact binlogs to source.address and restart")
 }

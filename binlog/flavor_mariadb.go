@@ -234,7 +234,8 @@ func (f *mariaDBFlavor) checkJump(last int64) error {
 				id, r.coordinates(), id.UUID, last),
 		}
 		return halt.advise(
-			problem.Hint("give each server its own server_id, set gtid_strict_mode=ON and run FLUSH BINARY LOGS"),
+			problem.Steps{problem.Run(problem.Fix, "give each server its own server_id, set gtid_strict_mode=ON and run",
+				"FLUSH BINARY LOGS;")},
 			stepsNewPosition.After("then "))
 	}
 	f.jumped = gtid.Range{UUID: id.UUID, First: below + 1, Last: id.Number - 1}

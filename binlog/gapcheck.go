@@ -14,6 +14,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
 )
 
@@ -123,7 +124,10 @@ func (r *Reader) explainRefusal(ctx context.Context, c *Conn, refusal *SourceErr
 		e.At, e.Missing = at[1]+":"+at[2], r.unreadThrough(ctx, c, at[1])
 		if r.gtids.seen.Kind() == gtid.KindFile {
 			e.Retry = true
-			e.Hint = "run SET GLOBAL gtid_mode = ON_PERMISSIVE, let the relay catch up, and set it to ON again"
+			_ = e.advise(problem.Steps{
+				problem.Run(problem.Fix, "let the relay catch up with", "SET GLOBAL gtid_mode = ON_PERMISSIVE;"),
+				problem.Do("then set it to ON again"),
+			})
 		}
 	} else if at := unreadableAt.FindStringSubmatch(e.Err.Error()); at != nil && e.Reason == ReasonServerRefused {
 		e.Missing = r.unreadThrough(ctx, c, at[1])

@@ -48,7 +48,7 @@ func (f *latest) position(ctx context.Context, c *Conn, s *Server) (*gtid.Set, e
 	switch {
 	case errors.Is(err, errNoXARecover):
 		f.o.Logger.Warn("prepared XA branches cannot be seen; source.on_unknown_xa applies if one of them commits",
-			"err", err, "hint", grantHint("XA_RECOVER_ADMIN", f.login.User))
+			"err", err, "hint", grantSteps("XA_RECOVER_ADMIN", f.login.User).Line())
 		return s.Executed, nil
 	case err != nil || quiet:
 		return set, err

@@ -112,10 +112,11 @@ func (c *Conn) explainDenial(err error) error {
 	if !mysqlconn.HasCode(err, codeNoPrivilege) {
 		return err
 	}
-	return &SourceError{
-		Reason: ReasonPrivilege, Hint: grantHint("REPLICATION CLIENT", c.login().User), Retry: true,
+	denied := &SourceError{
+		Reason: ReasonPrivilege, Retry: true,
 		Detail: fmt.Sprintf("user %q may not list the binlogs of the server at %s", c.login().User, c.login().At()),
 	}
+	return denied.advise(grantSteps("REPLICATION CLIENT", c.login().User))
 }
 
 // useOffsets makes the sets of s comparable with a position of file offsets. s.binlog must be set.
@@ -150,7 +151,7 @@ func (c *Conn) hasOffsets(ctx context.Context, s *Server, position *gtid.Set) er
 			Detail: fmt.Sprintf("the position %s belongs to server %s, but the one at %s is %s",
 				position, origin.Server, s.Address, s.UUID),
 		}
-		return halt.advise(problem.Hint("point source.address at the first server"),
+		return halt.advise(problem.Hint("point source.address at the first server and restart"),
 			stepsNewPosition.After("if that is gone, "))
 	}
 	if err := c.readBinlogState(ctx, s); err != nil {

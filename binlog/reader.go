@@ -363,7 +363,7 @@ func (r *Reader) classifyRead(err error) error {
 	case errors.Is(err, errSpoolFull):
 		return &SourceError{
 			Reason: ReasonSpoolFull, GTID: r.openGTID(), Err: err, Detail: "a transaction does not fit into the spool",
-			Hint: "raise limits.spool or free space in limits.spool_dir",
+			Hint: "free space in limits.spool_dir, or raise limits.spool and restart",
 		}
 	case errors.Is(err, errSpoolDisk):
 		return r.spoolDiskHalt(err)

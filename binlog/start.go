@@ -245,8 +245,8 @@ func (c *Conn) CanStart(ctx context.Context, s *Server, position *gtid.Set) erro
 		return nil
 	}
 	steps := hole.Advice()
-	if i := slices.Index(steps, stepGapTables); i >= 0 { // skip and source.on_gap need a checkpoint
-		_ = hole.advise(steps[:i], orSnapshot, steps[i+1:])
+	if i := slices.Index(steps, stepsGapTables[0]); i >= 0 { // skip and source.on_gap need a checkpoint
+		_ = hole.advise(steps[:i], orSnapshot, steps[i+len(stepsGapTables):])
 	}
 	return hole
 }

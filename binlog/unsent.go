@@ -24,6 +24,6 @@ func (r *Reader) unsent() error {
 		Reason: ReasonUnsent, Missing: missing,
 		Detail: fmt.Sprintf("the server at %s has executed transactions that it does not send, although the dump has "+
 			"reached %s:%d: %s", r.dump.conn.login().At(), r.dump.file, r.dump.pos, missing),
-		Hint: "point source.address at another server that has them",
+		Hint: "point source.address at another server that has them, and restart",
 	}
 }

@@ -157,7 +157,7 @@ func (h *HaltError) cause() problem.Problem {
 		}
 	case errors.As(h.Source, &columns):
 		found.Subject, found.Rows = columns.position, problem.Rows{Count: 1, Table: columns.table}
-		found.Steps = problem.Hint("correct the rules and restart; they must fit the columns of this row, " +
+		found.Steps = problem.Hint("correct the rules and reload; they must fit the columns of this row, " +
 			"even if the table was altered since, until all such rows are published")
 	case errors.As(h.Source, &lost):
 		found.Steps = lost.remedy()

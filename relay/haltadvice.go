@@ -35,21 +35,21 @@ func ruleRemedy(p *router.Poison) string {
 	fallback := "give the column a fallback such as |or:'none' in " + field
 	switch template := !strings.HasPrefix(p.Field, "debezium."); {
 	case p.Reason == router.ReasonUnmatched:
-		return "add a rule for " + p.Table + " that matches the row, such as a last one without conditions, and restart"
+		return "add a rule for " + p.Table + " that matches the row, such as a last one without conditions, and reload"
 	case p.Reason == router.ReasonMissingColumn:
 		return "make the writer use binlog_row_image=FULL (for many rows, see docs/fix/halts.md#rows-without-all-columns)"
 	case p.Reason == router.ReasonUndecodable:
 		return "if --assume-columns gave the column a wrong CHARSET, correct that and restart"
 	case p.Reason == router.ReasonNullKey:
-		return "set " + rule + ".null_key to allow (such rows are not ordered), or " + fallback + ", and restart"
+		return "set " + rule + ".null_key to allow (such rows are not ordered), or " + fallback + ", and reload"
 	case p.Reason == router.ReasonNullValue:
-		return fallback + ", or set " + rule + ".tombstone to true if NULL is to delete the key, and restart"
+		return fallback + ", or set " + rule + ".tombstone to true if NULL is to delete the key, and reload"
 	case template && (p.Reason == router.ReasonNullTopic || p.Reason == router.ReasonNullInTemplate):
-		return fallback + " and restart"
+		return fallback + " and reload"
 	case template && p.Reason == router.ReasonInvalidTopic:
-		return "make the name valid with the filter |topic or |replace in " + field + " and restart"
+		return "make the name valid with the filter |topic or |replace in " + field + " and reload"
 	}
-	return "add a rule before " + rule + " that selects this row with when and has another " + p.Field + ", and restart"
+	return "add a rule before " + rule + " that selects this row with when and has another " + p.Field + ", and reload"
 }
 
 // tableRemedy returns the way to publish a row that only its table has whole.
@@ -65,17 +65,18 @@ func tableRemedy(table string, row *binlog.Row) problem.Step {
 func topicRemedy(p *Poison) string {
 	switch router.Reason(p.Reason) {
 	case "too_large":
-		return "raise max.message.bytes of topic " + p.Topic + ", unless this message names another limit, and restart"
+		return "raise max.message.bytes of topic " + p.Topic + " and reload; if this message names another limit, " +
+			"raise that and restart"
 	case router.ReasonNullKey:
-		return "give the rule's key a fallback such as |or:id and restart"
+		return "give the rule's key a fallback such as |or:id and reload"
 	case router.ReasonInvalidTimestamp:
-		return "widen the timestamp bounds of topic " + p.Topic + ", or remove the rule's timestamp and set " +
-			"kafka.timestamp to publish, and restart"
+		return "widen the timestamp bounds of topic " + p.Topic + " and reload, or remove the rule's timestamp, set " +
+			"kafka.timestamp to publish and restart"
 	case router.ReasonInvalidPartition:
-		return "add partitions to topic " + p.Topic + ", or remove the rule's partition, and restart"
+		return "add partitions to topic " + p.Topic + ", or remove the rule's partition, and reload"
 	}
 	return "change the settings of topic " + p.Topic + " so that it accepts the record, or give the rule another topic, " +
-		"and restart"
+		"and reload"
 }
 
 // remedyFor returns the remedy of h with this run's flags. Where rows cannot come from the binlog, it adds the way to

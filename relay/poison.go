@@ -42,7 +42,7 @@ func routedPoison(bad *router.Poison) *Poison {
 	case router.ReasonRowTooLarge:
 		p.Hint = "raise limits.row and restart"
 	case router.ReasonSchemaMismatch:
-		p.Hint = "register a schema that fits, or change the rule's schema settings, and restart"
+		p.Hint = "register a schema that fits, or change the rule's schema settings, and reload"
 	}
 	return p
 }

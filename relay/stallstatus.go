@@ -138,13 +138,17 @@ func (s *stalls) describe(st *Status, blocked bool, found *findings) {
 	} else if h != nil && h.report.Load().Err != nil {
 		found.warnOfStall(st, spoolProblem(h.report.Load().Err).After("all topics will soon wait, because "))
 	} else if isolated {
-		found.stallEffect = othersText(x)
+		found.stallEffect = othersText(x, time.UnixMicro(s.progress.lastAck.Load()))
 	}
 }
 
-func othersText(x *StallStatus) string {
-	if x.OthersFlow {
+// othersText calls the other topics flowing only if a record was acknowledged since the newest stall began.
+func othersText(x *StallStatus, lastAck time.Time) string {
+	switch {
+	case x.OthersFlow && time.Since(lastAck).Seconds() < x.Topics[len(x.Topics)-1].OldestSeconds:
 		return "the other topics are flowing"
+	case x.OthersFlow:
+		return ""
 	}
 	return "the other topics have stopped, because " + x.Blocked
 }

@@ -22,7 +22,7 @@ func printProblems(b *strings.Builder, list []problem.Problem) {
 			printMessage(line, label, effect)
 			label = ""
 		}
-		for _, step := range p.Steps {
+		for _, step := range p.Steps.Shown() {
 			printStep(line, step)
 		}
 		line("  runbook", "%s", p.Code.Runbook())

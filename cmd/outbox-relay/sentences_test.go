@@ -209,7 +209,7 @@ func TestSentencesOfARefusedLogin(t *testing.T) {
 		{name: "TLS for this user only", sets: []string{"source.user=tlsonly", "source.tls.mode=disabled"}, code: 1, want: []string{at, `refuses user "tlsonly"`, "; check source.user"}},
 		{name: "unknown authority", sets: []string{"source.tls.mode=verify-ca", "source.tls.ca=" + ca}, code: 1, want: []string{"the certificate of " + at, "is signed by an authority that is not trusted", "; set source.tls.ca to the PEM file of the authority that signed it"}},
 		{name: "no grant", sets: []string{"source.user=nothing"}, code: 3,
-			want: []string{"halted: the server at " + m.Addr(), `does not let user "nothing" read its binlog`, "REPLICATION SLAVE", "; run GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO 'nothing'@'%'"}},
+			want: []string{"halted: the server at " + m.Addr(), `does not let user "nothing" read its binlog`, "REPLICATION SLAVE", "; allow it with: GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO 'nothing'@'%'"}},
 	} {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
@@ -343,7 +343,7 @@ func TestSentencesAboutRowsAndTopics(t *testing.T) {
 		}
 		holds(t, c.last(), []string{"outbox-relay: halted: the rules do not fit the row at ", ": table " + db +
 			".o has no column nope, which tables[0].key needs; its columns are id, aggregate_type, ",
-			"; table " + db + ".o has no column nada, which tables[0].headers[0] needs", "; correct the rules and restart"})
+			"; table " + db + ".o has no column nada, which tables[0].headers[0] needs", "; correct the rules and reload"})
 	})
 
 	t.Run("poison", func(t *testing.T) {
@@ -357,7 +357,7 @@ func TestSentencesAboutRowsAndTopics(t *testing.T) {
 		holds(t, c.last(), []string{"outbox-relay: halted at transaction ", ": row ", " of " + db +
 			".o can never be published (null_key): tables[0].key: column aggregate_id: the key column is NULL",
 			"; set tables[0].null_key to allow (such rows are not ordered), or give the column a fallback ",
-			", and restart; to drop only this row", ", run: outbox-relay skip "})
+			", and reload; to drop only this row", ", run: outbox-relay skip "})
 	})
 
 	t.Run("unknown topic", func(t *testing.T) {

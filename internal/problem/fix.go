@@ -19,8 +19,17 @@ var fixTexts = map[Code]string{
 	AuditUnknown: "to check the rows again and close this, run",
 }
 
+// replacedByFix are the kinds of steps that fix takes itself.
+var replacedByFix = map[Code][]Kind{
+	PossibleLoss: {Find, Publish, Finish}, DeadLetters: {Publish}, RowsSkipped: {Find, Publish},
+	RowsUpdated: {Find, Publish}, RowsPending: {Find, Publish, Finish}, AuditUnknown: {Find, Publish, Finish},
+}
+
 // Restart is the step after a change that the relay does not notice.
 var Restart = Do("then restart").Restarting()
+
+// Reload is the step after a change for which a halted row only has to be tried again.
+var Reload = Do("then reload").Restarting()
 
 // TopicCanHelp reports whether a change of its topic can make a row with that poison reason publishable.
 func TopicCanHelp(reason string) bool {
@@ -34,10 +43,10 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 	text, fixable := fixTexts[p.Code]
 	switch skips := p.Steps.Has(GiveUp); {
 	case p.Code == PoisonRow && skips:
-		step := Run(GiveUp, "or, to drop it and close this, run", complete(command+" --give-up")).Restarting()
-		p.Steps = append(slices.Clip(p.Steps), step)
+		step := Run(GiveUp, "to drop it and close this, run", complete(command+" --give-up")).Restarting()
+		p.Steps = append(p.Steps.byHand(GiveUp), step)
 		if TopicCanHelp(p.Reason) {
-			p.Steps = slices.DeleteFunc(p.Steps, func(s Step) bool { return s == Restart })
+			p.Steps = slices.DeleteFunc(p.Steps, func(s Step) bool { return s == Reload })
 			p.Steps = p.Steps.beforeGivingUp(
 				Run(Fix, "after a change of the topic or of the row, try again with", complete(command)).Restarting())
 		} else if len(p.Rows.FirstIDs) > 0 {
@@ -52,12 +61,12 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 			"and learn the next safe id with", complete(command)).Restarting(), p.Steps[len(p.Steps)-1]}
 	case p.Code == DeadLetters && len(p.Steps) > 0 && p.Steps[0].Kind == Fix: // that removes a cause
 		step := Run(Fix, "remove any other causes, and then run", complete(command))
-		p.Steps = slices.Insert(slices.Clone(p.Steps), 1, step)
+		p.Steps = slices.Insert(p.Steps.byHand(Publish), 1, step)
 	case !fixable, p.Code == BinlogPurged && !skips, p.Code == AuditUnknown && p.Reason != "":
 	default:
 		step := Run(Fix, text, complete(command))
 		step.Restarts = p.Code == BinlogPurged
-		p.Steps = slices.Concat(Steps{step}, p.Steps)
+		p.Steps = slices.Concat(Steps{step}, p.Steps.byHand(replacedByFix[p.Code]...))
 	}
 	return p
 }
@@ -77,6 +86,17 @@ func (p Problem) WithAnswer(complete func(command string) string) Problem {
 	step.Restarts = halted
 	p.Steps = slices.Insert(slices.Clone(p.Steps), 1, step)
 	return p
+}
+
+// byHand returns the steps with ByHand set for some kinds.
+func (s Steps) byHand(kinds ...Kind) Steps {
+	s = slices.Clone(s)
+	for i := range s {
+		if slices.Contains(kinds, s[i].Kind) && (s[i].Kind == GiveUp || !s[i].Restarts) { // fix restarts no relay
+			s[i].ByHand = true
+		}
+	}
+	return s
 }
 
 // beforeGivingUp returns the steps with one more. They must have one that gives up.

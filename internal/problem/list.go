@@ -18,6 +18,7 @@ func List(relay string, found []Problem) []Problem {
 	for _, p := range found {
 		at, explained := causeOf(p, first)
 		lock := slices.IndexFunc(list, func(other Problem) bool { return p.Locked && other.Locked })
+		remedy := slices.IndexFunc(list, p.hasSameRemedy)
 		switch same, listed := tables[p.Subject]; {
 		case explained:
 			list[at].absorb(p)
@@ -28,6 +29,9 @@ func List(relay string, found []Problem) []Problem {
 		case lock >= 0: // a backup locks all tables, and stops several kinds of work on each
 			at = lock
 			list[at].absorb(p.asEffectOfLock())
+		case remedy >= 0: // one missing ACL stalls each topic, and fails the audit
+			at, p.AsEffect = remedy, ""
+			list[at].absorb(p)
 		default:
 			at, list = len(list), append(list, p)
 			if p.Code == TableFailing || p.Code == TableRenamed {
@@ -42,6 +46,16 @@ func List(relay string, found []Problem) []Problem {
 	identify(relay, list)
 	slices.SortStableFunc(list, func(a, b Problem) int { return cmp.Compare(a.urgency(), b.urgency()) })
 	return list
+}
+
+// hasSameRemedy reports whether one command on a server ends both problems.
+func (p Problem) hasSameRemedy(other Problem) bool {
+	if len(p.Steps) == 0 || len(other.Steps) == 0 || p.ID != "" || other.ID != "" { // a stored one is closed by its id
+		return false
+	}
+	first := p.Steps[0]
+	_, own := verbOf(first.Command)
+	return first.Kind == Fix && first.Command != "" && !own && first.Command == other.Steps[0].Command
 }
 
 // urgency is lowest for the problem to read first. Nothing may be restarted before an only copy is safe.

@@ -133,6 +133,8 @@ type Step struct {
 	Command string `json:"command,omitempty"`
 	// Restarts is set if the step ends the relay's session, as a restart, a reload and a skip do.
 	Restarts bool `json:"restarts,omitempty"`
+	// ByHand is set if another step does the same with less work. [Steps.Shown] leaves such a step out.
+	ByHand bool `json:"by_hand,omitempty"`
 }
 
 // Do returns a Fix step without a command.
@@ -144,6 +146,12 @@ func Run(kind Kind, text, command string) Step { return Step{Kind: kind, Text: t
 // Restarting returns s with Restarts set.
 func (s Step) Restarting() Step {
 	s.Restarts = true
+	return s
+}
+
+// Manual returns s with ByHand set.
+func (s Step) Manual() Step {
+	s.ByHand = true
 	return s
 }
 
@@ -210,6 +218,17 @@ func (s Steps) Completed(complete func(command string) string) Steps {
 // Has reports whether a step is of that kind.
 func (s Steps) Has(kind Kind) bool {
 	return slices.ContainsFunc(s, func(step Step) bool { return step.Kind == kind })
+}
+
+// Shown returns the steps for a screen: none by hand, and of those that give up only the last.
+func (s Steps) Shown() (shown Steps) {
+	s = slices.DeleteFunc(slices.Clone(s), func(step Step) bool { return step.ByHand })
+	for i, step := range s {
+		if step.Kind != GiveUp || !s[i+1:].Has(GiveUp) {
+			shown = append(shown, step)
+		}
+	}
+	return shown
 }
 
 // WithoutRestarts returns the steps that leave the relay's session running.

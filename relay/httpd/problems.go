@@ -75,7 +75,7 @@ func (s source) Problems() (shown []shownProblem) {
 	list := s.list()
 	for _, p := range list[:min(len(list), mostProblems)] {
 		one := shownProblem{Problem: p}
-		for _, step := range p.Steps {
+		for _, step := range p.Steps.Shown() {
 			one.Steps = append(one.Steps, shownStep{step, step.Kind == problem.GiveUp || step.Kind == problem.Finish})
 		}
 		shown = append(shown, one)

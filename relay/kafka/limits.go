@@ -99,6 +99,7 @@ func (c *control) readLimits(ctx context.Context, meta *sarama.MetadataResponse,
 		if t.metaAt.Equal(now) { // however slow the response was, no fresher one is possible
 			t.metaAt = t.limitsAt
 		}
+		p.followAgeLimit(t, t.limitsAt)
 	}
 	return nil
 }

@@ -13,6 +13,8 @@ const (
 	ageWarningRatio = 0.5
 	// ageMemory is how long an acknowledged record counts in [Stats], so that a scrape sees a short backlog.
 	ageMemory = 5 * time.Minute
+	// ageRefresh is how often the limits of a topic are read during its warning, which a higher limit ends.
+	ageRefresh = 3 * time.Second
 )
 
 // restamp sets the timestamps of the records in the partition's first batch that carry their publish time. They may
@@ -63,6 +65,15 @@ func (p *Publisher) noteAge(t *topic, b *batch, now time.Time) {
 	if ratio >= ageWarningRatio && peak < ageWarningRatio {
 		p.o.Logger.Warn("records are near or past their topic's age limit", "topic", t.name,
 			"age", now.Sub(time.UnixMilli(b.base)).Round(time.Second), "reason", t.ageWarning().Line())
+		p.followAgeLimit(t, now)
+	}
+}
+
+// followAgeLimit keeps the limits of a topic fresh for as long as its records are too old.
+func (p *Publisher) followAgeLimit(t *topic, now time.Time) {
+	if p.worstAgeRatio(t, now) >= ageWarningRatio {
+		t.limitsOld = true
+		p.scheduleRefresh(t, ageRefresh)
 	}
 }
 
@@ -88,6 +99,8 @@ func (t *topic) ageWarning() problem.Problem {
 		Code: problem.KafkaWarning, Reason: "record_age", Topic: t.name,
 		What: fmt.Sprintf("records for topic %s are older than half its %s (%v), so Kafka may %s",
 			t.name, setting, limit, effect),
-		Steps: problem.Steps{problem.Do("increase that setting, or set kafka.timestamp to publish").Restarting()},
+		Steps: problem.Steps{
+			problem.Do("increase that setting"), problem.Do("or set kafka.timestamp to publish and restart").Restarting(),
+		},
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/IBM/sarama"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -117,6 +118,25 @@ func TestOldRecordsDoNotExpireWithoutAWarning(t *testing.T) {
 				t.Errorf("the gauge is %v, want %v: %v", ratio, c.ratio, err)
 			}
 		})
+	}
+}
+
+func TestAHigherRetentionEndsTheAgeWarning(t *testing.T) {
+	t.Parallel()
+	k := sandbox.SharedKafka(t)
+	topic := k.NewTopic(t, 1, map[string]string{"retention.ms": oneHour})
+	h := start(t, k.Addrs(), func(*kafka.Options) {})
+	h.sendAged(topic, 0, 45*time.Minute)
+	h.drain(patience)
+	if warnings := h.p.Stats().Warnings; len(warnings) != 1 {
+		t.Fatalf("warnings: %q", warnings)
+	}
+	admin, err := k.Admin()
+	sandbox.Require(t, err)
+	defer admin.Close()
+	sandbox.Require(t, admin.AlterConfig(sarama.TopicResource, topic, map[string]*string{"retention.ms": new("-1")}, false))
+	if !sandbox.Within(30*time.Second, func() bool { return len(h.p.Stats().Warnings) == 0 }) {
+		t.Errorf("the warning stays: %q", h.p.Stats().Warnings)
 	}
 }
 

@@ -121,7 +121,7 @@ func (s *Sink) relayPoison(e *kafka.PoisonError) *relay.Poison {
 	} else if errors.As(e, new(admin.TopicLimitError)) {
 		p.Advise(problem.Run(problem.Fix, "raise max.message.bytes of topic "+e.Topic+" with",
 			s.commands().AllowSize(e.Topic, e.Size)),
-			problem.Restart)
+			problem.Reload)
 	}
 	return p
 }

@@ -53,13 +53,17 @@ func (s *Sink) stallCause(stall kafka.Stall) problem.Problem {
 		}
 		return stalled("does not exist", create)
 	case kafka.StallCreation:
+		if kafkaread.InvalidName(stall.Err) { // nobody could create it
+			return because("cannot be created", problem.Do("give these rows another topic in their rule, such as with "+
+				"the filter |replace, and reload; Kafka takes . and _ in a name for the same character").Restarting())
+		}
 		create.Text = "or " + create.Text
 		if kafkaread.Denied(stall.Err) {
 			return because("cannot be created",
 				problem.Run(problem.Fix, "allow it with", commands.AllowTopic(stall.Topic, admin.Create)), create)
 		}
 		return because("cannot be created",
-			problem.Do("correct kafka.create_topics (-1 uses the broker's default)").Restarting(), create)
+			problem.Do("correct kafka.create_topics (-1 uses the broker's default) and restart").Restarting(), create)
 	case kafka.StallNotAuthorized:
 		return stalled("is not writable by this user",
 			problem.Run(problem.Fix, "allow it with", commands.AllowTopic(stall.Topic, admin.Write)))

@@ -219,7 +219,7 @@ var rowHalts = []haltCase{
 		},
 	},
 	{reason: "columns", advice: "correct the rules", cause: wrongKeyColumn, follow: func(d *haltDrill) {
-		d.told("correct the rules and restart")
+		d.told("correct the rules and reload")
 		d.restart(d.told(`which (\S+) needs`)[1] + "={aggregate_id}")
 	}},
 	{
@@ -240,7 +240,7 @@ var rowHalts = []haltCase{
 		},
 	},
 	{reason: "table_names", advice: "correct the case", cause: renameToOtherCase, follow: func(d *haltDrill) {
-		d.told(`correct the case in the rule, add "from: latest" to it and restart`)
+		d.told(`correct the case in the rule, add "from: latest" to it and reload`)
 		table := d.told(`inserted into "(\S+)",`)[1]
 		d.restart("tables[2].table="+table, "tables[2].from=latest")
 		waitStatus(d.t, d.r, "the row is published", func(relay.Status) bool {

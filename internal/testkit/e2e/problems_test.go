@@ -27,6 +27,7 @@ func onlyProblem(t *testing.T, r *e2e.Relay, code problem.Code, effects ...strin
 		all := strings.Join(p.Effects, "\n")
 		return p.Code == code && !slices.ContainsFunc(effects, func(e string) bool { return !strings.Contains(all, e) })
 	})
+	expectPlainText(t, p)
 	return p
 }
 
