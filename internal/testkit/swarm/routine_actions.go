@@ -35,6 +35,7 @@ var routineActions = map[string]func(*episode){
 	"tenants":          (*episode).runTenants,
 	"copy-and-swap":    (*episode).copyAndSwap,
 	"clean-up":         (*episode).cleanUp,
+	"truncate":         (*episode).truncate,
 	"backup":           (*episode).backUp,
 	"expire-binlogs":   (*episode).expireBinlogs,
 	"restart-mysql":    (*episode).restartMySQL,
@@ -152,6 +153,15 @@ func (e *episode) copyAndSwap() {
 func (e *episode) cleanUp() {
 	const table = "app." + mainTable
 	e.exec("DELETE FROM "+table+" WHERE status = 'PUBLISHED'", "OPTIMIZE TABLE "+table, "ANALYZE TABLE "+table)
+}
+
+// truncate empties the table once its rows are done with, so that its ids begin again.
+func (e *episode) truncate() {
+	e.application.hold(func() {
+		e.awaitNoRows("marking", publishable+" AND status <> 'PUBLISHED'")
+		e.awaitAudit()
+		e.exec("TRUNCATE app." + mainTable)
+	})
 }
 
 // backUp reads all tables under a global read lock, and copies the binlogs.
