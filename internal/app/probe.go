@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -103,18 +104,31 @@ func (p *prober) probeStore(ctx context.Context) error {
 	if p.cfg.Checkpoint.Store == config.StoreKafka {
 		return nil
 	}
-	if _, err := p.store.read(ctx); !errors.Is(err, checkpoint.ErrNotFound) {
+	if _, err := p.store.read(ctx); err != nil && !errors.Is(err, checkpoint.ErrNotFound) {
+		if p.storesOnSource() { // a failed login there has the better advice
+			return cmp.Or(p.logInToSource(ctx), err)
+		}
 		return err
+	}
+	return nil
+}
+
+func (p *prober) storesOnSource() bool {
+	return p.cfg.Checkpoint.Store == config.StoreMySQL && len(p.cfg.Checkpoint.Addresses) == 0
+}
+
+func (p *prober) logInToSource(ctx context.Context) error {
+	if err := onSource(ctx, p.cfg, func(*binlog.Conn, binlog.Login) error { return nil }); err != nil {
+		return problem.Coded{Code: problem.MySQLUnavailable, Err: err}
 	}
 	return nil
 }
 
 // logIn tries the source and Schema Registry, to which no connection is kept.
 func (p *prober) logIn(ctx context.Context) error {
-	// A store on the source logs in with the same account.
-	if k := p.cfg.Checkpoint; k.Store != config.StoreMySQL || len(k.Addresses) > 0 {
-		if err := onSource(ctx, p.cfg, func(*binlog.Conn, binlog.Login) error { return nil }); err != nil {
-			return problem.Coded{Code: problem.MySQLUnavailable, Err: err}
+	if !p.storesOnSource() { // such a store logs in with the same account
+		if err := p.logInToSource(ctx); err != nil {
+			return err
 		}
 	}
 	if slices.ContainsFunc(p.cfg.Tables, hasSchema) {

@@ -147,7 +147,7 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 		return "blocks this host after many failed connections",
 			"unblock it with TRUNCATE TABLE performance_schema.host_cache"
 	case codeOfflineMode:
-		return "is in offline mode", "run SET GLOBAL offline_mode = OFF when maintenance is over"
+		return "is in offline mode", "turn off offline_mode when maintenance is over"
 	case mysql.ER_USER_LIMIT_REACHED, mysql.ER_TOO_MANY_USER_CONNECTIONS:
 		return refuses + message, "raise that limit with ALTER USER ... WITH"
 	case mysql.ER_CON_COUNT_ERROR:

@@ -76,8 +76,9 @@ func TestAStaleSecretKeepsAStandbyFromPublishingNothing(t *testing.T) {
 			returned := sandbox.Stopwatch()
 			good = start(t, s, goodHost)
 			waitStatus(t, good, "it publishes", func(st relay.Status) bool { return !st.LastAckedAt.IsZero() })
-			t.Logf("the stale instance was ready for %v, and the good one published %v after its return", noticed, returned())
-			if noticed > time.Minute || returned() > 30*time.Second {
+			resumed := returned()
+			t.Logf("the stale instance was ready for %v, and the good one published %v after its return", noticed, resumed)
+			if noticed > time.Minute || resumed > 30*time.Second {
 				t.Error("want at most 1m and 30s")
 			}
 			if st, err := stale.Status(testContext(t)); err != nil || st.Ready {
