@@ -133,7 +133,7 @@ func TestIDsThatMySQL57UsesAgainAreNamed(t *testing.T) {
 // The relay looks up only a few records, so it cannot tell whose these are.
 func TestAFirstStartBesideAnotherRelayIsNoLostCheckpoint(t *testing.T) {
 	t.Parallel()
-	other := newAuditSite(t, e2e.SiteOptions{KafkaConfig: ", create_topics: {enabled: true, partitions: 1}"}, false)
+	other := newAuditSite(t, e2e.SiteOptions{KafkaConfig: ", create_topics: {enabled: true, replication_factor: 1}"}, false)
 	other.run()
 	for i := range 6 {
 		other.add(fmt.Sprint("kind", i), "key")

@@ -81,7 +81,8 @@ func TestAStaleSecretKeepsAStandbyFromPublishingNothing(t *testing.T) {
 			if noticed > time.Minute || resumed > 30*time.Second {
 				t.Error("want at most 1m and 30s")
 			}
-			if st, err := stale.Status(testContext(t)); err != nil || st.Ready {
+			// One that takes the lease and has never been let into MySQL as the leader exits.
+			if st, err := stale.Status(testContext(t)); st.Ready || err != nil && c.secret != "source" {
 				t.Errorf("the stale instance says %+v, %v", st, err)
 			}
 			stale.Kill()
@@ -126,7 +127,7 @@ func TestARevokedACLIsOneProblem(t *testing.T) {
 
 func TestATopicNameThatCollidesIsSentToItsRule(t *testing.T) {
 	t.Parallel()
-	s := newAuditSite(t, e2e.SiteOptions{KafkaConfig: ", create_topics: {enabled: true, partitions: 1}"}, false)
+	s := newAuditSite(t, e2e.SiteOptions{KafkaConfig: ", create_topics: {enabled: true, replication_factor: 1}"}, false)
 	s.run()
 	s.add("sales.order", "first")
 	s.expectVerified(1)
