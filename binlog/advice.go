@@ -22,7 +22,7 @@ var (
 
 	// stepFindDeleted follows the advice to start with a snapshot, which does not read the binlogs before it.
 	stepFindDeleted = problem.Run(problem.Find, "then, to find deleted rows that a binlog still has, run",
-		"outbox-relay verify --strict")
+		"outbox-relay verify --strict").Manual()
 
 	stepsNewPosition = problem.Steps{
 		problem.Run(problem.Fix, "start over with source.start: snapshot, which publishes the rows that are still in the "+
@@ -43,9 +43,9 @@ var (
 		problem.Do("it shares no transaction with the checkpoint, so it is another server, or its binlog was reset: " +
 			"point source.address at the right one and restart"),
 		problem.Run(problem.GiveUp, "if the database has moved here, stop the relay and, with this server's position at "+
-			"the move, run", "outbox-relay checkpoint set POSITION").Restarting(),
+			"the move, run", "outbox-relay checkpoint set POSITION").Restarting().Manual(),
 		problem.Run(problem.Find, "that leaves out the rows that were unread at the move, as a skip does, "+
-			"so find them with", "outbox-relay verify"),
+			"so find them with", "outbox-relay verify").Manual(),
 	}, stepsNewPosition.After("or "))
 )
 

@@ -36,23 +36,42 @@ func lastStart(ctx context.Context, c *binlog.Conn) (time.Time, error) {
 	return time.Unix(clock-uptime+1, 0), err
 }
 
-// sinceRestart returns u for a server that has kept its server_uuid, or nil unless it has restarted since the
-// checkpoint was saved. A record from before that start is undone if the server did not have its transaction then.
-func (u *undone) sinceRestart(ctx context.Context, cfg *config.Config) (narrowed *undone) {
-	_ = onSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
-		if l.At() != u.server.Address {
-			return fmt.Errorf("it is not %s", u.server.Address)
-		}
-		started, err := lastStart(ctx, c)
-		if err != nil || started.Before(u.c.Time) {
-			return err
-		}
-		if u.kept, err = c.PositionAt(ctx, u.server, started); err == nil {
-			u.before, narrowed = started.Add(-time.Second), u
+// sinceNewStart returns u for a server that has kept its server_uuid, or nil unless the server or its binlog has started
+// since the checkpoint was saved. A record from before that start is undone if the server did not have its transaction
+// then.
+func (u *undone) sinceNewStart(ctx context.Context, cfg *config.Config) *undone {
+	on := func(work func(*binlog.Conn) error) error {
+		return onSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
+			if l.At() != u.server.Address {
+				return fmt.Errorf("it is not %s", u.server.Address)
+			}
+			return work(c)
+		})
+	}
+	var started, begun time.Time
+	err := on(func(c *binlog.Conn) (err error) {
+		// Loading a dump sets gtid_purged. After a mere reset, the tables still have what the binlog had.
+		if started, err = lastStart(ctx, c); err == nil && !u.server.Purged.IsEmpty() {
+			begun, err = c.OldestBinlogTime(ctx, u.server)
 		}
 		return err
 	})
-	return narrowed
+	switch {
+	case err != nil, started.Before(u.c.Time) && begun.Before(u.c.Time):
+		return nil
+	case begun.After(started):
+		u.kept, u.before = u.server.Purged, begun
+		return u
+	}
+	u.before = started.Add(-time.Second)
+	err = on(func(c *binlog.Conn) (err error) {
+		u.kept, err = c.PositionAt(ctx, u.server, started)
+		return err
+	})
+	if err != nil {
+		return nil
+	}
+	return u
 }
 
 // reviewIDs implements relay.Options.ReviewIDs.

@@ -61,7 +61,7 @@ func (f RunOptions) review(
 	case continuesAfterRestore(ctx, cfg, c):
 		return restoredServer(ctx, cfg, newUndone(server, c).afterSkip())
 	case server.UUID.String() == c.SourceUUID:
-		return restoredServer(ctx, cfg, newUndone(server, c).sinceRestart(ctx, cfg))
+		return restoredServer(ctx, cfg, newUndone(server, c).sinceNewStart(ctx, cfg))
 	}
 	return restoredServer(ctx, cfg, newUndone(server, c))
 }

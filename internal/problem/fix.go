@@ -43,8 +43,8 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 	text, fixable := fixTexts[p.Code]
 	switch skips := p.Steps.Has(GiveUp); {
 	case p.Code == PoisonRow && skips:
-		step := Run(GiveUp, "to drop it and close this, run", complete(command+" --give-up")).Restarting()
-		p.Steps = append(p.Steps.byHand(GiveUp), step)
+		step := Run(GiveUp, "or, to drop it and close this, run", complete(command+" --give-up")).Restarting()
+		p.Steps = append(slices.Clip(p.Steps), step)
 		if TopicCanHelp(p.Reason) {
 			p.Steps = slices.DeleteFunc(p.Steps, func(s Step) bool { return s == Reload })
 			p.Steps = p.Steps.beforeGivingUp(
@@ -92,7 +92,7 @@ func (p Problem) WithAnswer(complete func(command string) string) Problem {
 func (s Steps) byHand(kinds ...Kind) Steps {
 	s = slices.Clone(s)
 	for i := range s {
-		if slices.Contains(kinds, s[i].Kind) && (s[i].Kind == GiveUp || !s[i].Restarts) { // fix restarts no relay
+		if slices.Contains(kinds, s[i].Kind) && !s[i].Restarts { // fix restarts no relay
 			s[i].ByHand = true
 		}
 	}

@@ -220,11 +220,10 @@ func (s Steps) Has(kind Kind) bool {
 	return slices.ContainsFunc(s, func(step Step) bool { return step.Kind == kind })
 }
 
-// Shown returns the steps for a screen: none by hand, and of those that give up only the last.
+// Shown returns the steps for a screen: none by hand, and of those that give up only the first.
 func (s Steps) Shown() (shown Steps) {
-	s = slices.DeleteFunc(slices.Clone(s), func(step Step) bool { return step.ByHand })
-	for i, step := range s {
-		if step.Kind != GiveUp || !s[i+1:].Has(GiveUp) {
+	for _, step := range s {
+		if !step.ByHand && (step.Kind != GiveUp || !shown.Has(GiveUp)) {
 			shown = append(shown, step)
 		}
 	}

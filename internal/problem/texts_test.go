@@ -85,7 +85,7 @@ func TestAScreenShowsOneWayOut(t *testing.T) {
 		},
 		problem.PoisonRow: {
 			problem.Steps{run(problem.Fix, "change"), run(problem.GiveUp, "skip")},
-			[]string{"change", "outbox-relay fix id --give-up"},
+			[]string{"change", "skip"},
 		},
 	} {
 		p := problem.Problem{ID: "id", Code: code, Steps: c.steps}.WithFix(func(command string) string { return command })

@@ -30,6 +30,36 @@ func fasterRules(t *testing.T) string {
 	return replace(t, rules, "> 60\n", fmt.Sprintln("> 60 /", speedup), "> 300\n", fmt.Sprintln("> 300 /", speedup))
 }
 
+func TestAHaltMutesNoOtherCluster(t *testing.T) {
+	t.Parallel()
+	sandbox.SkipIfShort(t)
+	alertmanager, err := exec.LookPath("prometheus-alertmanager")
+	if err != nil {
+		sandbox.Require(t, &sandbox.MissingError{Need: "Debian's prometheus-alertmanager", For: "inhibit rules"})
+	}
+	address := sandbox.ReserveAddr(t)
+	sandbox.RunServer(t, exec.Command(alertmanager, "--config.file", deploy+"alertmanager.yaml",
+		"--storage.path", t.TempDir(), "--web.listen-address", address, "--cluster.listen-address="),
+		responds("http://"+address+"/-/ready"))
+	alerts := "http://" + address + "/api/v2/alerts"
+	const alert = `{"labels": {"alertname": "OutboxRelay%s", "cluster": %q, "namespace": "shop", "source": "orders"}}`
+	resp, err := http.Post(alerts, "application/json", strings.NewReader(fmt.Sprintf("["+alert+","+alert+","+alert+"]",
+		"Halted", "staging", "Behind", "staging", "Behind", "production")))
+	must(t, err)
+	must(t, resp.Body.Close())
+	var muted []struct{ Labels struct{ Cluster string } }
+	sandbox.Eventually(t, "an alert is muted", func() bool {
+		resp, err := http.Get(alerts + "?active=false")
+		must(t, err)
+		defer resp.Body.Close()
+		must(t, json.NewDecoder(resp.Body).Decode(&muted))
+		return len(muted) > 0
+	})
+	if len(muted) != 1 || muted[0].Labels.Cluster != "staging" {
+		t.Errorf("muted are %+v", muted)
+	}
+}
+
 // notifications runs Prometheus and Alertmanager, and returns a function that lists what they have sent.
 func notifications(t *testing.T, alertmanager string, targets []string) func() []string {
 	var mu sync.Mutex

@@ -82,6 +82,7 @@ func (s *fixSite) whileStopped(m *sandbox.MySQL, statements string) problem.Prob
 	s.exec(inWest + statements + "FLUSH BINARY LOGS")
 	sandbox.Require(s.t, m.PurgeAllBut(s.t.Context(), 1))
 	s.relay = start(s.t, s.Site, s.options)
+	defer s.showScreen()
 	return s.listed(problem.BinlogPurged)
 }
 
@@ -96,6 +97,7 @@ func (s fixSite) listed(code problem.Code) (p problem.Problem) {
 		}
 		return i >= 0
 	})
+	expectPlainText(s.t, p)
 	return p
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
@@ -94,12 +95,16 @@ func (d *haltDrill) mustHaltAt(write func()) {
 
 func (d *haltDrill) awaitHalt(reason string) {
 	d.t.Helper()
+	var problems []problem.Problem
 	waitStatus(d.t, d.r, "the halt "+reason, func(st relay.Status) bool {
 		if st.Halt != nil {
-			d.halt, d.text = *st.Halt, st.Halted
+			d.halt, d.text, problems = *st.Halt, st.Halted, st.Problems
 		}
 		return st.Halt != nil && !st.Ready
 	})
+	for _, p := range problems {
+		expectPlainText(d.t, p)
+	}
 	if d.t.Log(d.text); d.halt.Reason != reason || d.halt.Remedy == "" {
 		d.t.Fatalf("want the reason %s and a remedy: %+v", reason, d.halt)
 	}

@@ -68,6 +68,27 @@ func TestARestoredDiskIsNamedAlthoughItKeepsItsIdentity(t *testing.T) {
 	}
 }
 
+func TestADumpThatTakesTheCheckpointBackIsNamed(t *testing.T) {
+	t.Parallel()
+	s, _ := newPlainSite(t, e2e.SiteOptions{MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), MySQLStore: true}, false,
+		serialKey, idHeader)
+	s.run()
+	s.exec(fmt.Sprintf(plainRow, 1, "a"))
+	s.expectVerified(1)
+	stop(t, s.relay)
+	s.exec("CREATE TABLE dumped LIKE outbox_relay.checkpoints; INSERT INTO dumped SELECT * FROM outbox_relay.checkpoints")
+	executed := s.value("SELECT @@gtid_executed")
+	s.run()
+	s.exec(fmt.Sprintf(plainRow, 1, "b") + fmt.Sprintf(plainRow, 1, "c"))
+	s.expectVerified(2)
+	stop(t, s.relay)
+	lateEnough()
+	s.exec("REPLACE INTO outbox_relay.checkpoints SELECT * FROM dumped; DELETE FROM plain_1 WHERE id > 1; " +
+		"RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '" + executed + "'")
+	s.relay = start(t, s.Site, s.options)
+	expectWords(t, fixSite{auditSite: s}.listed(problem.ServerRestored), "2 events (id 2, 3)", "the next safe id is 4")
+}
+
 func TestAReloadedDumpIsNamedAndATruncateIsNot(t *testing.T) {
 	t.Parallel()
 	m := sandbox.SharedMySQL(t)
