@@ -46,7 +46,8 @@ func (s *session) openBinlog() error {
 	}
 	in := &binlogInput{
 		pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, held: s.stalls.held,
-		updates: updates, repeats: repeatWatch{o: s.o, log: s.log, problems: s.saver.problems},
+		updates: updates,
+		repeats: repeatWatch{o: s.o, log: s.log, problems: s.saver.problems, highest: map[string]uint64{}},
 	}
 	in.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)
 	in.opened = time.Now()

@@ -115,6 +115,9 @@ type Options struct {
 	// ReviewIDs, which is built from a configuration, returns the problem of a row whose id is not above the highest
 	// one before it, or nil if no restart of MySQL 5.7 explains that. It may block for seconds, and may be nil.
 	ReviewIDs func(ctx context.Context, table string, before, row checkpoint.HighestID) *problem.Problem
+	// RaiseIDs, which is built from a configuration, returns the step that makes next the lowest id of a table's new
+	// rows. It may be nil.
+	RaiseIDs func(table string, next uint64) problem.Step
 	// TopicIDs, which is built from a configuration, keeps Checkpoint.TopicIDs for the sink. It may be nil.
 	TopicIDs interface {
 		Load(state string)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"strconv"
 	"time"
 
 	"outbox-relay/binlog"
@@ -20,45 +19,61 @@ type repeatWatch struct {
 	log      *slog.Logger
 	problems *stored.Session
 
-	lastLoaded time.Time // the commit of the last row from a dump
+	highest    map[string]uint64 // the highest id of each table in this session
+	lastLoaded time.Time         // the commit of the last row from a dump
 }
 
 // loadPause separates two loads of a dump.
 const loadPause = time.Minute
 
 // published looks at a row of tx, whose record has that table and id.
-func (w *repeatWatch) published(ctx context.Context, tx *binlog.Transaction, table string, id []byte) {
-	if tx.RowLoaded() {
-		w.loaded(table, tx)
+func (w *repeatWatch) published(ctx context.Context, tx *binlog.Transaction, table string, idText []byte) {
+	id, highest := integerID(idText), w.highest[table]
+	if id > highest {
+		w.highest[table] = id
 	}
-	if tx.FromMySQL57() && w.o.ReviewIDs != nil {
-		w.compareID(ctx, tx, table, id)
+	if tx.RowLoaded() && (highest == 0 || id <= highest) { // an import of new events repeats nothing
+		w.loaded(table, tx, highest)
+	}
+	if tx.FromMySQL57() && id > 0 && w.o.ReviewIDs != nil {
+		row := checkpoint.HighestID{ID: id, File: tx.File, CommitMicros: tx.CommitMicros}
+		if before, wentBack := w.problems.NoteID(table, row); wentBack {
+			w.list(w.o.ReviewIDs(ctx, table, before, row))
+		}
 	}
 }
 
-// loaded lists one problem for a dump, however many tables and transactions it has.
-func (w *repeatWatch) loaded(table string, tx *binlog.Transaction) {
-	at := time.UnixMicro(tx.CommitMicros)
+// integerID returns 0 for any other id. It runs for every row, and the errors of strconv allocate.
+func integerID(text []byte) (id uint64) {
+	const maxDigits = 19 // more could overflow
+	if len(text) > maxDigits {
+		return 0
+	}
+	for _, digit := range text {
+		if digit < '0' || digit > '9' {
+			return 0
+		}
+		id = id*10 + uint64(digit-'0')
+	}
+	return id
+}
+
+// loaded lists one problem for a dump, however many tables and transactions it has. highest is 0 if it is unknown.
+func (w *repeatWatch) loaded(table string, tx *binlog.Transaction, highest uint64) {
+	at := time.UnixMicro(tx.CommitMicros).UTC()
 	continues := at.Sub(w.lastLoaded) < loadPause
 	w.lastLoaded = at
 	if continues {
 		return
 	}
 	what := fmt.Sprintf("a dump was loaded into %s at %s; its rows are published like new ones, marked or not",
-		table, at.UTC().Format(time.RFC3339))
-	w.list(stored.NewIncident(problem.CheckpointLost, quote.Terminal(what), at.UTC().Format(time.DateOnly),
-		problem.Do("consumers must drop the repeats; next time, load the dump with sql_log_bin=0")))
-}
-
-func (w *repeatWatch) compareID(ctx context.Context, tx *binlog.Transaction, table string, id []byte) {
-	n, err := strconv.ParseUint(string(id), 10, 64)
-	if err != nil {
-		return
+		table, at.Format(time.RFC3339))
+	raise := problem.Do("if the dump is older than the last event, raise AUTO_INCREMENT above that event's id")
+	if highest > 0 && w.o.RaiseIDs != nil {
+		raise = w.o.RaiseIDs(table, highest+1)
 	}
-	row := checkpoint.HighestID{ID: n, File: tx.File, CommitMicros: tx.CommitMicros}
-	if before, wentBack := w.problems.NoteID(table, row); wentBack {
-		w.list(w.o.ReviewIDs(ctx, table, before, row))
-	}
+	w.list(stored.NewIncident(problem.CheckpointLost, quote.Terminal(what), at.Format(time.DateOnly),
+		raise, problem.Do("tell the owners of the consumers that these rows are repeats")))
 }
 
 func (w *repeatWatch) list(p *problem.Problem) {

@@ -74,6 +74,7 @@ func (s *Store) failed(ctx context.Context, op string, err error) error {
 	if !errors.As(err, &e) {
 		e = &checkpoint.Error{Err: s.explain(err)}
 		e.Hint, e.Passing = s.classify(err)
+		e.Denied = code(err) == codeLoginDenied
 		if code(err) == codeDatabaseDenied || code(err) == codeTableDenied {
 			e.Advise(s.grantSteps()...).Denied = true
 		}

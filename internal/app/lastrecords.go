@@ -17,11 +17,12 @@ import (
 
 // lastRecord is a record near the end of a partition that was made from a binlog row.
 type lastRecord struct {
-	topic    string
-	position string // of its row
-	gtid     gtid.GTID
-	time     time.Time
-	id       string // empty without such a header
+	topic     string
+	templated bool   // no rule has the topic's name in full
+	position  string // of its row
+	gtid      gtid.GTID
+	time      time.Time
+	id        string // empty without such a header
 }
 
 // readLastRecords visits up to depth records at the end of each partition of the rules' topics. It goes on after a
@@ -43,9 +44,10 @@ func readLastRecords(ctx context.Context, cfg *config.Config, depth int64, visit
 		if own || ctx.Err() != nil || !slices.ContainsFunc(uses, func(u router.TopicUse) bool { return u.Matches(topic) }) {
 			continue
 		}
+		templated := !slices.ContainsFunc(uses, func(u router.TopicUse) bool { return u.Topic == topic })
 		err = errors.Join(err, readEnds(ctx, cluster, topic, depth, func(m *sarama.ConsumerMessage) error {
 			if r, ok := lastRecordOf(m, ids); ok {
-				r.topic, r.time = topic, m.Timestamp
+				r.topic, r.templated, r.time = topic, templated, m.Timestamp
 				visit(r)
 			}
 			return nil

@@ -136,6 +136,7 @@ func RelayOptions(
 		o.ReviewIDs = func(ctx context.Context, table string, before, row checkpoint.HighestID) *problem.Problem {
 			return reviewIDs(ctx, cfg, table, before, row)
 		}
+		o.RaiseIDs = raiseStep
 		wireStandby(&o, cfg, f)
 		wireAudit(&o, cfg, f)
 	}

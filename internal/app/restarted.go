@@ -102,7 +102,7 @@ func reviewIDs(ctx context.Context, cfg *config.Config, table string, before, ro
 		"%d to %d are used again for new events; the next safe id is %d",
 		started.UTC().Format(time.RFC3339), table, row.ID, before.ID, before.ID+1)
 	return stored.NewIncident(problem.ServerRestored, quote.Terminal(what), table+row.File,
-		raiseStep(name, before.ID+1),
+		raiseStep(table, before.ID+1),
 		problem.Do("tell the owners of the consumers, and keep the table's newest row from now on, or deduplicate by "+
 			"another column"))
 }

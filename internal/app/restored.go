@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +13,9 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
@@ -32,6 +36,8 @@ type undone struct {
 	c      *checkpoint.Checkpoint
 	// writers generated the checkpoint's last transactions. Records of other servers may be another source's.
 	writers map[gtid.UUID]bool
+	// written has the topics that the relay had used by then. Records of the others may be another service's.
+	written conn.TopicIDs
 	// kept has the transactions that were not undone. It leaves out GTIDs that the server may have given to new ones.
 	kept *gtid.Set
 	// before, unless it is zero, is the time from which records are those of new transactions.
@@ -45,6 +51,7 @@ type undone struct {
 
 func newUndone(s *binlog.Server, c *checkpoint.Checkpoint) *undone {
 	u := &undone{server: s, c: c, kept: s.Executed, writers: map[gtid.UUID]bool{}, positions: map[string]bool{}}
+	u.written.Load(c.TopicIDs)
 	var last gtid.GTID
 	if c.Last != nil {
 		last, _ = gtid.Parse(c.Last.GTID)
@@ -84,7 +91,7 @@ func continuesAfterRestore(ctx context.Context, cfg *config.Config, c *checkpoin
 }
 
 func (u *undone) add(r lastRecord) {
-	if !u.writers[r.gtid.UUID] {
+	if !u.writers[r.gtid.UUID] || r.templated && u.written.Lacks(r.topic) {
 		return
 	}
 	if id, err := strconv.ParseUint(r.id, 10, 63); err == nil {
@@ -131,7 +138,7 @@ func restoredServer(ctx context.Context, cfg *config.Config, u *undone) *problem
 	var steps problem.Steps
 	if u.highestID > 0 {
 		what += fmt.Sprintf("; the next safe id is %d", u.highestID+1)
-		steps = append(steps, raiseIDs(cfg, u.highestID+1))
+		steps = append(steps, raiseIDs(ctx, cfg, u.highestID+1))
 	}
 	steps = append(steps, problem.Do("tell the owners of the consumers that these events were undone"))
 	return stored.NewIncident(problem.ServerRestored, quote.Terminal(what), newest, steps...)
@@ -144,23 +151,40 @@ func firstFew(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// raiseIDs returns the step that keeps new events from reusing the ids of undone ones.
-// A record does not name its table.
-func raiseIDs(cfg *config.Config, next uint64) problem.Step {
-	if names := namesOf(cfg); len(slices.Compact(names)) == 1 {
-		if table, err := router.ParseTableName(names[0]); err == nil && !table.IsPattern() {
-			return raiseStep(table, next)
-		}
+// raiseIDs returns the step that keeps new events from reusing the ids of undone ones. A record does not name its
+// table, and in a shared topic it may be another service's.
+func raiseIDs(ctx context.Context, cfg *config.Config, next uint64) problem.Step {
+	if names := slices.Compact(namesOf(cfg)); len(names) == 1 && !overflows(ctx, cfg, names[0], next) {
+		return raiseStep(names[0], next)
 	}
-	return problem.Do(fmt.Sprintf("%sraise AUTO_INCREMENT to %d in each outbox table where it is lower, and in no other",
-		whyRaise, next))
+	return raiseStep("", next)
 }
 
-const whyRaise = "consumers that deduplicate drop new events with a reused id, so "
+// raiseStep implements relay.Options.RaiseIDs. The step has no SQL unless table is the name of one table.
+func raiseStep(table string, next uint64) problem.Step {
+	const why = "consumers that deduplicate drop new events with a reused id, so "
+	if name, err := router.ParseTableName(table); err == nil && !name.IsPattern() {
+		return problem.Run(problem.Fix, why+"raise the table's counter, unless it is higher already, with",
+			raiseCounter(name, next))
+	}
+	return problem.Do(fmt.Sprintf("%sraise AUTO_INCREMENT to %d in each outbox table where it is lower and whose id "+
+		"can hold that, and in no other", why, next))
+}
 
-func raiseStep(table router.TableName, next uint64) problem.Step {
-	return problem.Run(problem.Fix, whyRaise+"raise the table's counter, unless it is higher already, with",
-		raiseCounter(table, next))
+// overflows reports whether an id is known to be too large for a table's counter.
+func overflows(ctx context.Context, cfg *config.Config, table string, id uint64) (tooLarge bool) {
+	name, err := router.ParseTableName(table)
+	if err != nil || name.IsPattern() || id <= math.MaxInt32/2 {
+		return false
+	}
+	_ = sourceRotation(cfg).First(ctx, func(c *mysqlconn.Conn) error {
+		t, err := catalog.Describe(ctx, c, readTimeout, catalog.TableName(name))
+		tooLarge = err == nil && slices.ContainsFunc(t.Columns, func(c catalog.Column) bool {
+			return c.AutoIncrement && c.DataType != "bigint"
+		})
+		return err
+	})
+	return tooLarge
 }
 
 // raiseCounter returns SQL that never lowers a counter. A plain ALTER would, down to the highest row that is left, if

@@ -43,6 +43,13 @@ func (t *TopicIDs) Replaced(cluster, topic, id string) bool {
 	return t.cluster == digest(cluster) && id != "" && known != "" && known != digest(id)
 }
 
+// Lacks reports whether only other topics have acknowledged records. It is false if t is empty or full.
+func (t *TopicIDs) Lacks(topic string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.ids) > 0 && len(t.ids) < maxTopicIDs && t.ids[digest(topic)] == ""
+}
+
 // Forget removes a topic whose loss was reported.
 func (t *TopicIDs) Forget(topic string) {
 	t.mu.Lock()

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -97,18 +98,26 @@ func TestAReloadedDumpIsNamedAndATruncateIsNot(t *testing.T) {
 	s.exec(fmt.Sprintf(plainRow, 1, "a"))
 	s.expectVerified(1)
 	s.exec("TRUNCATE plain_1; " + fmt.Sprintf(plainRow, 1, "b"))
+	s.exec("SET unique_checks = 0, foreign_key_checks = 0; " + fmt.Sprintf(plainRow, 1, "imported") +
+		"SET unique_checks = 1, foreign_key_checks = 1")
 	s.audited()
 	noProblem(t, s.relay)
 
 	dump, err := exec.Command(m.Tool(t, "mysqldump"), "--set-gtid-purged=OFF", "--single-transaction", s.Database(),
 		"plain_1").Output()
 	sandbox.Require(t, err)
+	s.exec(fmt.Sprintf(plainRow, 1, "undone"))
+	s.audited()
 	load := exec.Command(m.Tool(t, "mysql"), s.Database())
 	load.Stdin = bytes.NewReader(dump)
 	sandbox.Require(t, load.Run())
 	p := onlyProblem(t, s.relay, problem.CheckpointLost)
 	expectWords(t, p, "a dump was loaded into "+s.Database()+".plain_1")
-	expectPlainValues(t, topic, "a", "b", "b")
+	s.exec(p.Steps[0].Command)
+	s.exec(fmt.Sprintf(plainRow, 1, "new"))
+	s.await("SELECT id FROM plain_1 WHERE v = 'new'", "4")
+	s.audited()
+	expectPlainValues(t, topic, "a", "b", "imported", "undone", "b", "imported", "new")
 	s.command(s.relay, "fix", p.ID, "--yes")
 	noProblem(t, s.relay)
 }
@@ -148,6 +157,37 @@ func TestIDsThatMySQL57UsesAgainAreNamed(t *testing.T) {
 	publish("i")
 	if id := s.value("SELECT id FROM plain_1 WHERE v = 'i'"); id != "4" {
 		t.Errorf("the next id is %s", id)
+	}
+}
+
+func TestARestoreLeavesOutTheEventsOfAnotherService(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	s, other := newAuditSite(t, e2e.SiteOptions{MySQL: m}, false), newAuditSite(t, e2e.SiteOptions{MySQL: m}, false)
+	s.run()
+	s.add("order", "kept")
+	s.expectVerified(1)
+	stop(t, s.relay)
+	backup, err := os.ReadFile(s.CheckpointPath())
+	sandbox.Require(t, err)
+	executed := s.value("SELECT @@gtid_executed")
+
+	sandbox.Require(t, s.CreateTopic(t.Context(), s.Name+".invoice")) // it fits the template of both
+	other.options.Args = []string{"--set=tables.1.topic=" + s.Name + ".{aggregate_type}"}
+	other.exec("ALTER TABLE orders_outbox AUTO_INCREMENT = 5000000000")
+	for site, kind := range map[*auditSite]string{s: "order", other: "invoice"} {
+		site.run()
+		site.add(kind, "undone")
+		site.expectVerified(1)
+		stop(t, site.relay)
+	}
+	lateEnough()
+	sandbox.Require(t, os.WriteFile(s.CheckpointPath(), backup, 0o600))
+	s.exec("RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '" + executed + "'")
+	s.relay = start(t, s.Site, s.options)
+	if p := (fixSite{auditSite: s}).listed(problem.ServerRestored); !strings.Contains(p.What, "lacks 1 event ") ||
+		strings.Contains(p.Line(), "500000000") {
+		t.Errorf("the problem is %s", p.Line())
 	}
 }
 
