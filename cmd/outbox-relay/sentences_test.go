@@ -209,7 +209,8 @@ func TestSentencesOfARefusedLogin(t *testing.T) {
 		{name: "TLS for this user only", sets: []string{"source.user=tlsonly", "source.tls.mode=disabled"}, code: 1, want: []string{at, `refuses user "tlsonly"`, "; check source.user"}},
 		{name: "unknown authority", sets: []string{"source.tls.mode=verify-ca", "source.tls.ca=" + ca}, code: 1, want: []string{"the certificate of " + at, "is signed by an authority that is not trusted", "; set source.tls.ca to the PEM file of the authority that signed it"}},
 		{name: "no grant", sets: []string{"source.user=nothing"}, code: 3,
-			want: []string{"halted: the server at " + m.Addr(), `does not let user "nothing" read its binlog`, "REPLICATION SLAVE", "; allow it with: GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO 'nothing'@'%'"}},
+			want: []string{"halted: the server at " + m.Addr(), `does not let user "nothing" read its binlog`,
+				"; allow it with: GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO 'nothing'@'%'"}},
 	} {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()

@@ -36,9 +36,9 @@ func lastStart(ctx context.Context, c *binlog.Conn) (time.Time, error) {
 	return time.Unix(clock-uptime+1, 0), err
 }
 
-// sinceNewStart returns u for a server that has kept its server_uuid, or nil unless the server or its binlog has started
-// since the checkpoint was saved. A record from before that start is undone if the server did not have its transaction
-// then.
+// sinceNewStart returns u for a server that has kept its server_uuid, or nil unless the server or its binlog has
+// started since the checkpoint was saved. A record from before that start is undone if the server did not have its
+// transaction then.
 func (u *undone) sinceNewStart(ctx context.Context, cfg *config.Config) *undone {
 	on := func(work func(*binlog.Conn) error) error {
 		return onSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
@@ -75,7 +75,9 @@ func (u *undone) sinceNewStart(ctx context.Context, cfg *config.Config) *undone 
 }
 
 // reviewIDs implements relay.Options.ReviewIDs.
-func reviewIDs(ctx context.Context, cfg *config.Config, table string, before, row checkpoint.HighestID) *problem.Problem {
+func reviewIDs(
+	ctx context.Context, cfg *config.Config, table string, before, row checkpoint.HighestID,
+) *problem.Problem {
 	name, err := router.ParseTableName(table)
 	if err != nil {
 		return nil

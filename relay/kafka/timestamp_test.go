@@ -134,7 +134,8 @@ func TestAHigherRetentionEndsTheAgeWarning(t *testing.T) {
 	admin, err := k.Admin()
 	sandbox.Require(t, err)
 	defer admin.Close()
-	sandbox.Require(t, admin.AlterConfig(sarama.TopicResource, topic, map[string]*string{"retention.ms": new("-1")}, false))
+	forEver := map[string]*string{"retention.ms": new("-1")}
+	sandbox.Require(t, admin.AlterConfig(sarama.TopicResource, topic, forEver, false))
 	if !sandbox.Within(30*time.Second, func() bool { return len(h.p.Stats().Warnings) == 0 }) {
 		t.Errorf("the warning stays: %q", h.p.Stats().Warnings)
 	}

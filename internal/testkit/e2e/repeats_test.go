@@ -194,15 +194,16 @@ func TestARestoreLeavesOutTheEventsOfAnotherService(t *testing.T) {
 // The relay looks up only a few records, so it cannot tell whose these are.
 func TestAFirstStartBesideAnotherRelayIsNoLostCheckpoint(t *testing.T) {
 	t.Parallel()
-	other := newAuditSite(t, e2e.SiteOptions{KafkaConfig: ", create_topics: {enabled: true, replication_factor: 1}"}, false)
+	other := newAuditSite(t, createsTopics, false)
 	other.run()
 	for i := range 6 {
 		other.add(fmt.Sprint("kind", i), "key")
 	}
 	other.expectVerified(6)
 
-	s := newAuditSite(t, e2e.SiteOptions{Rules: `  - {table: <database>.adopted, preset: none, key: "{k}", value: "{v}", ` +
-		`topic: "` + other.Name + `.{k}", after_publish: {action: mark}, snapshot: {where: "status = 'PENDING'"}}` + "\n"}, false)
+	rule := `  - {table: <database>.adopted, preset: none, key: "{k}", value: "{v}", topic: "` + other.Name + `.{k}", ` +
+		`after_publish: {action: mark}, snapshot: {where: "status = 'PENDING'"}}` + "\n"
+	s := newAuditSite(t, e2e.SiteOptions{Rules: rule}, false)
 	s.exec("CREATE TABLE adopted (" + serialKey + ", k VARCHAR(20), v VARCHAR(20), status VARCHAR(20), " +
 		"published_at DATETIME(6)); GRANT SELECT, UPDATE ON " + s.Database() + ".* TO <user>; " +
 		"INSERT INTO adopted (k, v, status) VALUES ('kind0', 'sent', 'PUBLISHED'), ('kind0', 'unsent', 'PENDING')")

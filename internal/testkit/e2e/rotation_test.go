@@ -104,9 +104,11 @@ func TestARevokedACLIsOneProblem(t *testing.T) {
 	s.options.Brokers = k.ListenerAddrs("LOGIN")
 
 	// No group was used yet, so this broker is not the coordinator.
-	sandbox.Require(t, k.Grant(sandbox.ACL{User: "relay", Resource: "group", Name: "*", Operation: sarama.AclOperationDescribe}))
+	describe := sandbox.ACL{User: "relay", Resource: "group", Name: "*", Operation: sarama.AclOperationDescribe}
+	sandbox.Require(t, k.Grant(describe))
 	s.run()
-	commandSays(t, s.relay, 1, "lacks Read", "check", "--set=poison.policy=dead_letter", "--set=poison.topic="+s.Name+".dead")
+	commandSays(t, s.relay, 1, "lacks Read", "check",
+		"--set=poison.policy=dead_letter", "--set=poison.topic="+s.Name+".dead")
 
 	s.add("order", "first")
 	s.expectVerified(1)
@@ -125,9 +127,11 @@ func TestARevokedACLIsOneProblem(t *testing.T) {
 	noProblem(t, s.relay)
 }
 
+var createsTopics = e2e.SiteOptions{KafkaConfig: ", create_topics: {enabled: true, replication_factor: 1}"}
+
 func TestATopicNameThatCollidesIsSentToItsRule(t *testing.T) {
 	t.Parallel()
-	s := newAuditSite(t, e2e.SiteOptions{KafkaConfig: ", create_topics: {enabled: true, replication_factor: 1}"}, false)
+	s := newAuditSite(t, createsTopics, false)
 	s.run()
 	s.add("sales.order", "first")
 	s.expectVerified(1)
