@@ -98,7 +98,7 @@ func TestFixSendsOnlyTheRowsThatTheAuditCouldNotCheck(t *testing.T) {
 			s := newFixSite(t, e2e.SiteOptions{}, c.polls, c.settings)
 			s.write(rowsOf("b"))
 			s.exec(rowsOf("c") + "SET time_zone = '+09:00';" + rowsOf("x"))
-			for range 4 {       // until they are clearly older than the loss
+			for range 4 { // until they are clearly older than the loss
 				s.audited()
 			}
 			stop(t, s.relay)
