@@ -274,6 +274,20 @@ func TestPendingRowsThatTheRelayDoesNotListAreMarked(t *testing.T) {
 	}
 }
 
+func TestPendingRowsArePublishedOnlyByID(t *testing.T) {
+	for _, status := range []verify.Status{verify.Missing, verify.Different} {
+		w := &world{
+			rows:     []verify.Finding{{Table: "app.o", ID: "7", Status: status}},
+			warnings: []problem.Problem{{Code: problem.RowsPending, Subject: "app.o", Rows: problem.Rows{Table: "app.o"}}},
+		}
+		w.expect(t, bare, outcome{says: "mark or delete them"})
+		w.expect(t, givingUp, outcome{says: "to publish them"})
+		if w.rows[0].Status != status {
+			t.Errorf("a row that is %s was published", status)
+		}
+	}
+}
+
 func TestWhatARowProvesAboutADeadLetter(t *testing.T) {
 	const (
 		logged = "3e11fa47-71ca-11e1-9e33-c80aa9429562:23#0"

@@ -47,7 +47,7 @@ func (in *incident) fixPending(ctx context.Context) error {
 	}
 	found, err := in.repair(ctx, verify.Request{
 		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, OnlyUnmarked: true,
-		Strict: in.named() && !in.GiveUp,
+		Strict: !in.onlyCleans(),
 	})
 	if err == nil {
 		err = in.deleteLeftovers(ctx, table)
@@ -56,7 +56,7 @@ func (in *incident) fixPending(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case !found.none() && !in.named():
+	case !found.none() && in.onlyCleans():
 		return staysOpen(found.why, in.step(problem.Publish, "to publish them, run", ""), byHand)
 	case !found.none():
 		return staysOpen(found.why, byHand)

@@ -84,6 +84,12 @@ func (in *incident) repair(ctx context.Context, q verify.Request) (found finding
 	return found, err
 }
 
+// onlyCleans reports whether no row may be published. One that is merely pending may have been left out or erased on
+// purpose, and nothing remembers that once its problem is closed.
+func (in *incident) onlyCleans() bool {
+	return in.problem.Code == problem.RowsPending && (!in.named() || in.GiveUp)
+}
+
 // publishAll returns the comparison after the last repair. It repairs again only if other rows are missing now, since
 // a record that Kafka deletes at once would stay missing.
 func (in *incident) publishAll(ctx context.Context, q verify.Request) (last Comparison, rejected, err error) {
@@ -96,7 +102,7 @@ func (in *incident) publishAll(ctx context.Context, q verify.Request) (last Comp
 		lacking, err := firstLacking(ctx, r)
 		if err == nil {
 			stays := len(lacking) == 0 || lacking[0].Table == sent.Table && lacking[0].ID == sent.ID
-			if r.Totals().Repairable == 0 || stays || rejected != nil || round == maxRounds {
+			if r.Totals().Repairable == 0 || in.onlyCleans() || stays || rejected != nil || round == maxRounds {
 				return r, rejected, nil
 			}
 			sent = lacking[0]

@@ -33,6 +33,7 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 		case t.left.Rows > 0:
 			p.What = fmt.Sprintf("table %s keeps %s due to be deleted, such as %s",
 				table, quote.Counted(t.left.Rows, "row that is", "rows that are"), quote.Terminal(t.left.First))
+			p.Steps = problem.Steps{problem.Do("or, if they were given up, skipped or erased on purpose, delete them yourself")}
 		default:
 			continue
 		}

@@ -15,8 +15,11 @@ import (
 func CheckLeftovers(ctx context.Context, o Options, age time.Duration) (findings []checks.Result) {
 	_ = o.eachLayout(ctx, func(c *conn, l *layout) error {
 		if n := o.leftovers(ctx, c, l, age); n > 0 {
-			what := fmt.Sprintf("at least %s pending; any from before after_publish was set stay pending, "+
-				"and nothing deletes them", quote.Counted(n, "row is", "rows are"))
+			fate := "any from before after_publish was set stay pending, and nothing deletes them"
+			if l.Policy.Swept {
+				fate = "the relay deletes only those from after its first start that Kafka has"
+			}
+			what := fmt.Sprintf("at least %s pending; %s", quote.Counted(n, "row is", "rows are"), fate)
 			findings = append(findings, checks.New(checks.Warning, "old rows of", l.Name.String(), what,
 				problem.Run(problem.Find, "look for them in Kafka with", "outbox-relay verify --strict"),
 				problem.Run(problem.Fix, "once the relay runs, mark or delete those that Kafka has with", "outbox-relay fix")))
