@@ -50,17 +50,18 @@ func newCatchUp(s relay.Status, t trend) *catchUp {
 
 func snapshotCatchUp(s *relay.SnapshotStatus) *catchUp {
 	c := &catchUp{Detail: "Snapshot: " + quantity(int(s.Rows), "row") + " read"}
-	if s.ToExamine > 0 {
+	switch {
+	case s.ToExamine > 0:
 		c.Percent = min(int(100*s.Examined/s.ToExamine), 99)
 		c.Detail += fmt.Sprintf(", %s of about %s examined", number(float64(s.Examined)), number(float64(s.ToExamine)))
 		c.Estimate = roughly(s.SearchSeconds)
-	} else if s.Remaining > 0 {
+	case s.Remaining > 0:
 		c.Percent = int(100 * s.Rows / (s.Rows + s.Remaining))
 		c.Detail += ", about " + number(float64(s.Remaining)) + " to go"
 		if s.Rate > 0 {
 			c.Estimate = roughly(float64(s.Remaining) / s.Rate)
 		}
-	} else if s.Remaining == 0 && s.Rows > 0 { // the server's estimate was too low
+	case s.Remaining == 0 && s.Rows > 0: // the server's estimate was too low
 		c.Percent = 99
 	}
 	if s.Table != "" {
