@@ -82,14 +82,11 @@ func (f *cleanupFlags) cleaners() ([]cleaner, error) {
 		a := &auditedRelay{program: f.program, production: true, retention: time.Second, sets: sets}
 		return cleaner{contestant: a.contestant(name), audited: a.awaitVerified}
 	}
-	debezium := theDebezium("debezium-tuned", tuned...)
-	debezium.prepare = func(ctx context.Context, s *servers, _ string) error { return s.storeDebeziumStart(ctx) }
 	all := []cleaner{
 		production("production"),
 		{contestant: theFollowingRelay(f.program).named("job"), job: true},
 		production("production-minimal", "tables.0.after_publish.minimal_row_image=true"),
 		{contestant: theFollowingRelay(f.program).named("job-minimal"), job: true, minimal: true},
-		{contestant: debezium, job: true},
 	}
 	if f.contestants == "" {
 		return all, nil
@@ -97,7 +94,7 @@ func (f *cleanupFlags) cleaners() ([]cleaner, error) {
 	wanted := strings.Split(f.contestants, ",")
 	all = slices.DeleteFunc(all, func(c cleaner) bool { return !slices.Contains(wanted, c.name) })
 	if len(all) != len(wanted) {
-		return nil, errors.New("-only: want some of production, job, production-minimal, job-minimal and debezium-tuned")
+		return nil, errors.New("-only: want some of production, job, production-minimal and job-minimal")
 	}
 	return all, nil
 }
@@ -191,9 +188,10 @@ func (s *servers) spent(ctx context.Context, db *sql.DB, c *child) (now spent, e
 }
 
 // run writes a backlog into new tables, and lets c publish and delete it. With writes, others commit meanwhile.
-func (c cleaner) run(ctx context.Context, s *servers, w workload, prefix string, writes bool) (cleanupRun, error) {
-	var r cleanupRun
-	err := s.backlog(ctx, w, func(ctx context.Context, s *servers) error {
+func (c cleaner) run(
+	ctx context.Context, s *servers, w workload, prefix string, writes bool,
+) (r cleanupRun, err error) {
+	err = s.backlog(ctx, w, func(ctx context.Context, s *servers) error {
 		if c.prepare == nil {
 			return nil
 		}

@@ -6,7 +6,7 @@
 //	              -only adds audited, production (the audit, TLS, the MySQL store and a delayed delete) and
 //	              two-processors, and -release an earlier release
 //	cleanup       publishes a backlog and empties its table: with the production relay, and with a DELETE job beside a
-//	              plain relay and beside Debezium
+//	              plain relay
 //	latency       measures commit-to-consumer time and CPU under a steady load; the lower limit is a writer that
 //	              publishes right after its commit
 //	idle          measures the cost of following an idle server

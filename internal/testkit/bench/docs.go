@@ -12,13 +12,13 @@ import (
 	"unicode/utf8"
 )
 
-// figuresFile is the run that the documentation shows, below the root of the repository.
-const figuresFile = "docs/performance/figures.json"
+// The runs that the documentation shows, below the root of the repository.
+const figuresFile, cleanupFile = "docs/performance/figures.json", "docs/performance/cleanup.json"
 
 // docPages are the pages with figures in them.
 var docPages = []string{"README.md", "docs/performance.md"}
 
-// docsCommand rewrites the figures in the documentation from figuresFile.
+// docsCommand rewrites the figures in the documentation from figuresFile and cleanupFile.
 func docsCommand(_ context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("docs", flag.ContinueOnError)
 	root := flags.String("root", ".", "root of the repository")
@@ -44,6 +44,11 @@ func documentation(root string) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	cleanup, err := readReport(filepath.Join(root, cleanupFile))
+	if err != nil {
+		return nil, err
+	}
+	r.Tables = append(r.Tables, cleanup.Tables...)
 	files := map[string]string{}
 	for _, page := range docPages {
 		text, err := os.ReadFile(filepath.Join(root, page))
@@ -99,6 +104,8 @@ func (r *report) block(name string) (string, error) {
 			strings.Join(r.Versions, ", "))), nil
 	case "summary":
 		return r.summary()
+	case "cleanup":
+		return r.cleanup()
 	}
 	return "", fmt.Errorf("unknown block of figures: %s", name)
 }
@@ -134,39 +141,84 @@ func (t *table) againstDebezium(figures ...string) (ours, theirs float64, ok boo
 	return ours, slices.Min(both), true
 }
 
-// summary returns the table that compares the relay with Debezium on the long mixed backlog.
-func (r *report) summary() (string, error) {
-	i := slices.IndexFunc(r.Tables, func(t *table) bool { return t.Name == "drain-"+headline })
+// table returns the table with a name.
+func (r *report) table(name string) (*table, error) {
+	i := slices.IndexFunc(r.Tables, func(t *table) bool { return t.Name == name })
 	if i < 0 {
-		return "", fmt.Errorf("the run lacks drain-%s", headline)
+		return nil, fmt.Errorf("the run lacks %s", name)
+	}
+	return r.Tables[i], nil
+}
+
+// cleanup returns the table that compares the delayed delete with a job.
+func (r *report) cleanup() (string, error) {
+	t, err := r.table("cleanup")
+	if err != nil {
+		return "", err
 	}
 	var b strings.Builder
-	b.WriteString("| Backlog of 2,000,000 rows | Audited relay | Debezium | Difference | Plain relay |\n" +
+	b.WriteString("| Per row, until it is gone | Recommended setup | Plain relay and a job | Ratio |\n|---|--:|--:|--:|\n")
+	for _, line := range []struct{ what, figure, variant string }{
+		{"MySQL's CPU, µs", figureMySQL, ""},
+		{"Binlog, bytes", figureBinlog, ""},
+		{"MySQL's CPU with `minimal_row_image`, µs", figureMySQL, "-minimal"},
+		{"Binlog with `minimal_row_image`, bytes", figureBinlog, "-minimal"},
+		{"The application's commits meanwhile, p99 in ms", figureCommit, ""},
+	} {
+		ours, ok := t.median(line.figure, "production"+line.variant)
+		if job, both := t.median(line.figure, "job"+line.variant); ok && both {
+			fmt.Fprintf(&b, "| %s | %.1f | %.1f | %.2f |\n", line.what, ours, job, ours/job)
+		}
+	}
+	return b.String(), nil
+}
+
+// summary returns the table that compares the relay with Debezium on the long mixed backlog.
+func (r *report) summary() (string, error) {
+	drain, err := r.table("drain-" + headline)
+	if err != nil {
+		return "", err
+	}
+	cleanup, err := r.table("cleanup")
+	if err != nil {
+		return "", err
+	}
+	var b strings.Builder
+	b.WriteString("| Backlog of 2,000,000 rows | Recommended setup | Debezium | Difference | Plain relay |\n" +
 		"|---|--:|--:|---|--:|\n")
 	for _, line := range []struct {
 		what       string
 		figures    []string
 		decimals   int
+		deletes    bool
 		more, less string
 	}{
-		{"Rows per second", []string{figureRate}, 0, "faster", "slower"},
-		{"CPU per row with MySQL and Kafka, µs", []string{figureCPU, figureServers}, 1, "more CPU", "less CPU"},
-		{"Of that, MySQL and Kafka, µs", []string{figureServers}, 1, "more CPU", "less CPU"},
-		{"Peak memory, MiB", []string{figurePeak}, 0, "more memory", "less memory"},
-		{"Start to first record, s", []string{figureFirst}, 2, "later", "sooner"},
+		{"Rows per second", []string{figureRate}, 0, false, "faster", "slower"},
+		{"CPU per row with MySQL and Kafka, µs", []string{figureCPU, figureServers}, 1, false, "more CPU", "less CPU"},
+		{"Of that, MySQL and Kafka, µs", []string{figureServers}, 1, false, "more CPU", "less CPU"},
+		{"CPU per row until it is deleted, µs", []string{figureCPU, figureServers}, 1, true, "more CPU", "less CPU"},
+		{"Peak memory, MiB", []string{figurePeak}, 0, false, "more memory", "less memory"},
+		{"Start to first record, s", []string{figureFirst}, 2, false, "later", "sooner"},
 	} {
-		ours, theirs, ok := r.Tables[i].againstDebezium(line.figures...)
+		ours, theirs, ok := drain.againstDebezium(line.figures...)
 		if !ok {
 			continue
 		}
+		deleting := func(contestant string) (cpu float64) {
+			if line.deletes {
+				cpu, _ = cleanup.median(figureDeleting, contestant)
+			}
+			return cpu
+		}
+		ours, theirs = ours+deleting("production"), theirs+deleting("job")
 		ratio, word := ours/theirs, line.more
 		if ratio < 1 {
 			ratio, word = 1/ratio, line.less
 		}
 		fmt.Fprintf(&b, "| %s | %.*f | %.*f | %s× %s |",
 			line.what, line.decimals, ours, line.decimals, theirs, roundRatio(ratio), word)
-		if plain, ok := r.Tables[i].total("relay", line.figures...); ok {
-			fmt.Fprintf(&b, " %.*f |", line.decimals, plain)
+		if plain, ok := drain.total("relay", line.figures...); ok {
+			fmt.Fprintf(&b, " %.*f |", line.decimals, plain+deleting("job"))
 		}
 		b.WriteString("\n")
 	}

@@ -15,7 +15,10 @@ func smallReport() *report {
 	t.add(figureCPU, 2, func(c string) []float64 { return costs[c] })
 	servers := map[string][]float64{"relay": {1}, "production": {11}, "debezium-tuned": {4}}
 	t.add(figureServers, 2, func(c string) []float64 { return servers[c] })
-	return &report{Tables: []*table{t}}
+	cleanup := &table{Name: "cleanup", Contestants: []string{"job", "production"}}
+	deleting := map[string][]float64{"job": {10}, "production": {20}}
+	cleanup.add(figureDeleting, 1, func(c string) []float64 { return deleting[c] })
+	return &report{Tables: []*table{t, cleanup}}
 }
 
 func TestBlocksOfAPageAreFilled(t *testing.T) {
@@ -26,11 +29,12 @@ func TestBlocksOfAPageAreFilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := "# Title\n" + blockBegin + "summary -->\n" +
-		"| Backlog of 2,000,000 rows | Audited relay | Debezium | Difference | Plain relay |\n" +
+		"| Backlog of 2,000,000 rows | Recommended setup | Debezium | Difference | Plain relay |\n" +
 		"|---|--:|--:|---|--:|\n" +
 		"| Rows per second | 120000 | 20000 | 6.0× faster | 155000 |\n" +
 		"| CPU per row with MySQL and Kafka, µs | 20.0 | 60.0 | 3.0× less CPU | 4.0 |\n" +
 		"| Of that, MySQL and Kafka, µs | 11.0 | 4.0 | 2.8× more CPU | 1.0 |\n" +
+		"| CPU per row until it is deleted, µs | 40.0 | 70.0 | 1.8× less CPU | 14.0 |\n" +
 		blockEnd + "text\n"
 	if _, err := new(report).fill(page); err == nil {
 		t.Error("a run without the headline workload filled the summary")
