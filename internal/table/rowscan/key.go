@@ -126,9 +126,10 @@ func (b *bound) compare(operator string) string {
 	if b.column.Type != event.ColumnEnum || err != nil || members == 0 || members > maxListedMembers {
 		return exact
 	}
-	// An index on an ENUM serves only for equal values. 0 is the value of a text that is no member.
+	// An index on an ENUM serves only for equal values. 0 is the value of a text that is no member. Two numbers
+	// beyond the members keep a range from becoming one value, which the server would read from its first row.
 	var numbers []string
-	for i := range members + 1 {
+	for i := range members + 3 {
 		if strings.Contains(operator, map[int]string{-1: "<", 0: "=", 1: ">"}[cmp.Compare(i, n)]) {
 			numbers = append(numbers, strconv.Itoa(i))
 		}

@@ -182,9 +182,8 @@ func TestAnOrderWithoutAnIndexIsTheServers(t *testing.T) {
 //tier:long
 func TestAKeyThatBeginsWithAnEnumIsReadInRanges(t *testing.T) {
 	onEachFlavor(t, func(t *testing.T, f *fixture) {
-		f.exec("CREATE TABLE t (region ENUM('z', 'a', 'm'), id CHAR(32), v INT, PRIMARY KEY (region, id))")
-		f.fill("t", 30_000, "1 + n % 3, LEFT(SHA2(n, 256), 32), n")
-		f.exec("INSERT IGNORE INTO t SELECT 'no member', id, v + 100000 FROM t WHERE v < 300")
+		f.exec("CREATE TABLE t (region ENUM('z', 'a', 'm'), v INT, id CHAR(32), PRIMARY KEY (region, id))")
+		f.fill("t", 30_000, "1 + n % 3, n, LEFT(SHA2(n, 256), 32)")
 		reads := func() (n int) {
 			rows, err := f.conn.Rows(t.Context(), time.Minute, "SHOW SESSION STATUS LIKE 'Handler_read_next'")
 			sandbox.Require(t, err)
@@ -193,11 +192,17 @@ func TestAKeyThatBeginsWithAnEnumIsReadInRanges(t *testing.T) {
 			return n
 		}
 		before, s := reads(), f.scan("t", "")
-		s.Query.Limit = 100
+		s.Query.Limit = 1000 // each chunk also reads some hundred rows of MySQL's dictionary
 		f.expect(f.rest(s), "t ORDER BY region, id")
-		if n := reads() - before; n > 100_000 {
+		if n := reads() - before; n > 60_000 {
 			t.Errorf("the server read %d rows of a table of 30,000", n)
 		}
+
+		// The server has no range for a value that is no member, but such rows must be found too.
+		f.exec("INSERT IGNORE INTO t SELECT 'no member', v + 100000, id FROM t WHERE v < 300")
+		s = f.scan("t", "")
+		s.Query.Limit = 100
+		f.expect(f.rest(s), "t ORDER BY region, id")
 	})
 }
 
