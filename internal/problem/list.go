@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"regexp"
 	"slices"
 )
 
@@ -43,6 +44,9 @@ func List(relay string, found []Problem) []Problem {
 		}
 	}
 	list = slices.DeleteFunc(list, func(p Problem) bool { return p.Latent })
+	for i := range list {
+		list[i].dropErrorNumbers()
+	}
 	identify(relay, list)
 	slices.SortStableFunc(list, func(a, b Problem) int { return cmp.Compare(a.urgency(), b.urgency()) })
 	return list
@@ -56,6 +60,16 @@ func (p Problem) hasSameRemedy(other Problem) bool {
 	first := p.Steps[0]
 	_, own := verbOf(first.Command)
 	return first.Kind == Fix && first.Command != "" && !own && first.Command == other.Steps[0].Command
+}
+
+// errorNumber is what the MySQL drivers put before the server's own sentence. The log keeps it.
+var errorNumber = regexp.MustCompile(`(?:ERROR|Error|server error) \d{4}(?: \(\w{5}\))?: `)
+
+func (p *Problem) dropErrorNumbers() {
+	p.What, p.Effects = errorNumber.ReplaceAllString(p.What, ""), slices.Clone(p.Effects)
+	for i, effect := range p.Effects {
+		p.Effects[i] = errorNumber.ReplaceAllString(effect, "")
+	}
 }
 
 // urgency is lowest for the problem to read first. Nothing may be restarted before an only copy is safe.
