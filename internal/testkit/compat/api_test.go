@@ -69,7 +69,7 @@ func TestExportedGoNames(t *testing.T) {
 }
 
 var (
-	flagLine    = regexp.MustCompile(`(?m)^ +((?:-\w, )?--[\w-]+(?: \w+)?)  .*?(\(default "[^"]*"\))?$`)
+	flagLine    = regexp.MustCompile(`(?m)^ +(-\w, )?(--[\w-]+(?: \w+)?)  .*?(\(default "[^"]*"\))?$`)
 	commandLine = regexp.MustCompile(`(?m)^  ([a-z-]+) `)
 )
 
@@ -84,7 +84,10 @@ func TestCommandsAndFlags(t *testing.T) {
 			}
 			_, help, _ := strings.Cut(run(t, "", b.binary, args...), "\nUsage:")
 			for _, m := range flagLine.FindAllStringSubmatch(help, -1) {
-				s.add("flag", command, m[1], m[2])
+				s.add("flag", command, m[2], m[3])
+				if m[1] != "" { // a flag may gain a short form
+					s.add("short flag", command, m[1], m[2])
+				}
 			}
 			list, _, _ := strings.Cut(help, "\nFlags:")
 			for _, m := range commandLine.FindAllStringSubmatch(list, -1) {
