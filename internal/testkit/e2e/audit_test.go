@@ -215,7 +215,7 @@ func TestAuditKeepsARowWhoseRecordExpiredUnread(t *testing.T) {
 	if sandbox.Within(3*time.Second, func() bool { return s.value(count) == "0" }) {
 		t.Fatal("the row is deleted")
 	}
-	commandSays(t, s.relay, 0, "dismiss "+p.ID, "status")
+	commandSays(t, s.relay, 0, "dismiss "+p.ID, "status", "--json")
 	s.command(s.relay, "dismiss", p.ID)
 	s.await(count, "0")
 }

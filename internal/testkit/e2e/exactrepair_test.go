@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
@@ -93,13 +94,13 @@ func TestTheAuditsRepairPublishesOnlyTheNamedRows(t *testing.T) {
 	}
 }
 
-// printedRepair returns the command that status shows for the audit's possible loss.
+// printedRepair returns the step by hand that status has for the audit's possible loss.
 func (s *auditSite) printedRepair() string {
 	s.t.Helper()
-	status, err := s.relay.Command(s.t.Context(), "status")
+	st, err := s.relay.Status(s.t.Context())
 	sandbox.Require(s.t, err)
-	_, problem, _ := strings.Cut(status.Stdout, "the audit found")
-	return repairIn(s.t, problem)
+	_, found, _ := strings.Cut(strings.Join(problem.Lines(st.Problems), "\n"), "the audit found")
+	return repairIn(s.t, found)
 }
 
 func repairIn(t *testing.T, text string) string {

@@ -505,7 +505,7 @@ var mariaDBHalts = []haltCase{
 		reason: "gtid_order", advice: "start over",
 		cause: runsSQL("SET gtid_seq_no = 2", "during", "SET gtid_seq_no = 1000", "later"),
 		follow: func(d *haltDrill) {
-			told := d.told(`set (gtid_strict_mode=ON) and run (FLUSH BINARY LOGS)`)
+			told := d.told(`set (gtid_strict_mode=ON) and run: (FLUSH BINARY LOGS)`)
 			d.sql("SET GLOBAL "+told[1], told[2])
 			d.startOver()
 		},

@@ -503,7 +503,7 @@ func TestEveryKindOfPoisonUnderEachPolicy(t *testing.T) {
 // poisonRemedies are parts of the remedy that a halt names for each reason.
 var poisonRemedies = map[string]string{
 	"too_large": "raise max.message.bytes", "row_too_large": "raise limits.row and restart",
-	"invalid_timestamp": "and restart", "invalid_partition": "partition, and reload",
+	"invalid_timestamp": "and reload", "invalid_partition": "partition, and reload",
 	"invalid_topic": "|topic or |replace", "null_topic": "|or:", "null_in_template": "|or:",
 	"null_key": "null_key to allow", "null_value": "tombstone to true",
 	"missing_column": "--repair", "invalid_headers": "selects this row with when",

@@ -74,7 +74,7 @@ func TestUpdatedPlaceholderIsNotCalledVerified(t *testing.T) {
 
 	s.run()
 	named := s.expectUpdated("2")
-	commandSays(t, s.relay, 0, named.Publish, "status")
+	commandSays(t, s.relay, 0, named.Publish, "status", "--json")
 	commandSays(t, s.relay, 64, "cannot be combined", "replay", "--updated", "--topic=other")
 	s.follow(named.Publish + " --dry-run")
 	for range 2 {
