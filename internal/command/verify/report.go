@@ -42,7 +42,7 @@ func Statuses() (all []Status) {
 
 func (s Status) String() string { return statusNames[s] }
 
-// Words returns the name for people.
+// Words returns the human-readable name.
 func (s Status) Words() string { return strings.ReplaceAll(s.String(), "_", " ") }
 
 // MarshalText returns the name.
