@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/kit/internal/callback"
+	"outbox-relay/kit/internal/delivery"
 	"outbox-relay/kit/internal/sqlutil"
 	"outbox-relay/kit/internal/txn"
 )
@@ -16,26 +17,38 @@ const pingTimeout = 5 * time.Second
 
 var errTimeout = errors.New("inbox: the handler exceeded Config.Timeout")
 
-// apply runs one message's transaction. Its error is classified.
-func (c *Consumer) apply(ctx context.Context, db txn.Beginner, m *Message) (Outcome, error) {
+// apply runs one message's transaction.
+func (c *Consumer) apply(ctx context.Context, db txn.Beginner, m *Message) attempted {
 	if m.ID == "" {
-		return Failed, Permanent(fmt.Errorf("inbox: the record needs a source and an event id of 1 to %d bytes; "+
-			"give the outbox table an idempotency_key column, or set Config.Identify", maxIDBytes))
+		err := fmt.Errorf("inbox: the record needs a source and an event id of 1 to %d bytes; "+
+			"give the outbox table an idempotency_key column, or set Config.Identify", maxIDBytes)
+		return attempted{outcome: Failed, err: Permanent(err)}
 	}
-	txCtx, abort := ctx, func() {}
+	txCtx, asked := delivery.Begin(ctx)
+	abort := func() {}
 	if c.config.Timeout > 0 {
-		txCtx, abort = context.WithCancel(ctx)
+		txCtx, abort = context.WithCancel(txCtx)
 		defer abort()
 	}
-	var outcome Outcome
+	var a attempted
 	work := txn.Work{
 		Do: func(tx *sql.Tx) (err error) {
-			if outcome, err = c.admit(txCtx, tx, m); err != nil || outcome != Applied {
+			if a.outcome, err = c.admit(txCtx, tx, m); err != nil || a.outcome != Applied {
 				return err
 			}
 			if err = c.handle(txCtx, tx, m); errors.Is(err, errTimeout) {
 				abort()
 			}
+			if err != nil {
+				return err
+			}
+			requests := asked.Requests()
+			if requests.Fallback != nil && !requests.Claimed {
+				if err := requests.Fallback(txCtx, tx); err != nil {
+					return classify(err, classOf(err))
+				}
+			}
+			a.obsolete, err = c.findObsolete(txCtx, tx, requests.Settles)
 			return err
 		},
 		// Then a retry would find a duplicate, and the writes after the handler's DDL would be lost.
@@ -49,9 +62,10 @@ func (c *Consumer) apply(ctx context.Context, db txn.Beginner, m *Message) (Outc
 		return txn.Runner(c.config.Runner).Run(txCtx, db, work)
 	})
 	if err != nil {
-		return Failed, c.blame(ctx, err)
+		a.outcome, a.err = Failed, c.blame(ctx, err)
 	}
-	return outcome, nil
+	a.requests = asked.Requests()
+	return a
 }
 
 // isEvent returns the condition for m's row in inbox_events.

@@ -114,24 +114,29 @@ func (w *worker) deliver(ctx context.Context, record *sarama.ConsumerMessage) er
 	if parked, err := w.parkIfBehind(ctx, m); parked || err != nil {
 		return err
 	}
+	var reports reportLimit
 	for n, used := 1, 0; ; n++ {
-		_, err := w.attempt(ctx, w.db, m)
-		if err == nil {
+		a := w.attempt(ctx, w.db, m)
+		if a.err == nil {
 			return nil
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		class := classOf(err)
+		class := classOf(a.err)
 		if class != transient {
 			used++
 		}
 		// One lost connection may be a failover that is already over.
-		if class == permanent || class == ordinary && used >= w.config.Attempts ||
-			class == disconnected && used >= max(w.config.Attempts, 2) {
-			return w.setAside(ctx, m, err)
+		final := class == permanent || class == ordinary && used >= w.config.Attempts ||
+			class == disconnected && used >= max(w.config.Attempts, 2)
+		if reports.allows(a.err, final) {
+			w.report(ctx, m, a)
 		}
-		w.logFor(m).Warn("cannot apply the message; retrying", "error", err)
+		if final {
+			return w.setAside(ctx, m, a.requests.Subject, a.err)
+		}
+		w.logFor(m).Warn("cannot apply the message; retrying", "error", a.err)
 		if err := w.backOff(n); err != nil {
 			return err
 		}
@@ -139,7 +144,7 @@ func (w *worker) deliver(ctx context.Context, record *sarama.ConsumerMessage) er
 }
 
 func (w *worker) parkIfBehind(ctx context.Context, m *Message) (parked bool, err error) {
-	if !w.deadKeys.mayHold(m) {
+	if !w.deadKeys.mayHold(m) || belongsToSaga(m) {
 		return false, nil
 	}
 	log := w.logFor(m)
@@ -155,7 +160,7 @@ func (w *worker) parkIfBehind(ctx context.Context, m *Message) (parked bool, err
 }
 
 // setAside stores a failed message in the next retry topic or as a dead letter.
-func (w *worker) setAside(ctx context.Context, m *Message, cause error) error {
+func (w *worker) setAside(ctx context.Context, m *Message, subject string, cause error) error {
 	topic := w.config.DeadLetterTopic
 	if w.stage < len(w.config.RetryTopics) && classOf(cause) != permanent {
 		topic = w.config.RetryTopics[w.stage].Topic
@@ -163,7 +168,7 @@ func (w *worker) setAside(ctx context.Context, m *Message, cause error) error {
 	var outcome Outcome
 	log := w.logFor(m)
 	err := w.persist(log, "store the failed message", func() (err error) {
-		outcome, err = w.forward(ctx, w.producer, topic, m, time.Now(), cause)
+		outcome, err = w.forward(ctx, w.producer, topic, m, subject, time.Now(), cause)
 		return err
 	})
 	if err != nil {

@@ -55,6 +55,7 @@ type Config struct {
 	DeadLetterTopic string
 	// ParkKeys keeps the order of a key across a dead letter. Later records with the same topic and key become dead
 	// letters without being tried, and Redrive applies them in order. It excludes RetryTopics and DeadLetterTopic.
+	// The commands and replies of sagas are never parked, and nothing is parked behind them.
 	ParkKeys bool
 
 	// Observe, if set, is called after each outcome and before the offset moves, concurrently for different partitions.

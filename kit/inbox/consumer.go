@@ -39,7 +39,7 @@ func New(config Config) (*Consumer, error) {
 // Process makes one attempt at a record that the caller has fetched, and returns Applied, Duplicate, Stale or Failed.
 // It stores neither an offset nor a dead letter, and parks nothing.
 func (c *Consumer) Process(ctx context.Context, record *sarama.ConsumerMessage) (Outcome, error) {
-	return c.attempt(ctx, c.config.DB, c.message(record))
+	return c.attemptOnce(ctx, c.message(record))
 }
 
 // Prune forgets the events that this consumer applied more than age ago, and returns their number. Such an event is
@@ -65,14 +65,6 @@ func (c *Consumer) message(record *sarama.ConsumerMessage) *Message {
 		c.logFor(m).Error("cannot identify the message", "error", err)
 	}
 	return m
-}
-
-func (c *Consumer) attempt(ctx context.Context, db txn.Beginner, m *Message) (Outcome, error) {
-	outcome, err := c.apply(outbox.WithTrace(ctx, m.Header), db, m)
-	if err == nil || ctx.Err() == nil { // a shutdown or a rebalance is no failure
-		c.observe(m, outcome, err)
-	}
-	return outcome, err
 }
 
 func (c *Consumer) observe(m *Message, outcome Outcome, cause error) {

@@ -42,7 +42,7 @@ func (c *Consumer) Redrive(ctx context.Context) (RedriveResult, error) {
 		return result, err
 	}
 	err = c.sweepTopic(ctx, func(ctx context.Context, letter DeadLetter) (cause error) {
-		if _, cause = c.attempt(ctx, c.config.DB, letter.Message); cause == nil {
+		if _, cause = c.attemptOnce(ctx, letter.Message); cause == nil {
 			result.Resolved++
 		} else if ctx.Err() == nil {
 			result.Failed++

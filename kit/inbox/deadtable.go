@@ -13,14 +13,21 @@ import (
 	"outbox-relay/kit/internal/txn"
 )
 
-func (c *Consumer) storeDeadLetter(ctx context.Context, m *Message, cause error) error {
-	return txn.Runner{}.Run(ctx, c.config.DB, txn.Work{Do: func(tx *sql.Tx) error {
-		return c.insertDeadLetter(ctx, tx, m, cause.Error(), "VALUES(last_error)")
-	}})
+// storeDeadLetter stores m, under its subject if it has one.
+func (c *Consumer) storeDeadLetter(ctx context.Context, m *Message, subject string, cause error) error {
+	id := digest(m)
+	if subject != "" {
+		id = subjectDigest(subject)
+	}
+	return c.commit(ctx, func(ctx context.Context, tx *sql.Tx) error {
+		return c.insertDeadLetter(ctx, tx, m, id, cause.Error(), "VALUES(last_error)")
+	})
 }
 
-// insertDeadLetter stores m. If it is stored already, its last_error becomes the expression onRepeat.
-func (c *Consumer) insertDeadLetter(ctx context.Context, tx *sql.Tx, m *Message, reason, onRepeat string) error {
+// insertDeadLetter stores m under a digest. If that is stored already, its last_error becomes the expression onRepeat.
+func (c *Consumer) insertDeadLetter(
+	ctx context.Context, tx *sql.Tx, m *Message, digest, reason, onRepeat string,
+) error {
 	headers, err := json.Marshal(m.Headers)
 	if err != nil {
 		return err
@@ -30,7 +37,7 @@ func (c *Consumer) insertDeadLetter(ctx context.Context, tx *sql.Tx, m *Message,
 		 record_key, record_value, record_headers, last_error, failed_at)
 		VALUES (?, UNHEX(?), ?, ?, ?, ?, ?, ?, ?, ?, ?, `+sqlutil.Literal(sqlutil.Excerpt(reason))+`, UTC_TIMESTAMP(6))
 		ON DUPLICATE KEY UPDATE last_error = `+onRepeat,
-		[]byte(c.config.Name), digest(m), []byte(m.Source), []byte(m.ID), m.Topic, m.Partition, m.Offset,
+		[]byte(c.config.Name), digest, []byte(m.Source), []byte(m.ID), m.Topic, m.Partition, m.Offset,
 		m.Timestamp.UnixMilli(), m.Key, m.Value, string(headers))
 	return err
 }
@@ -86,7 +93,7 @@ func (c *Consumer) redriveTable(ctx context.Context, result *RedriveResult) erro
 			return err
 		}
 		statement := "DELETE FROM inbox_dead_letters"
-		if _, cause := c.attempt(ctx, db, letter.Message); cause == nil {
+		if _, cause := c.attemptOnce(ctx, letter.Message); cause == nil {
 			result.Resolved++
 		} else {
 			result.Failed++

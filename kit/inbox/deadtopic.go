@@ -80,7 +80,7 @@ func (c *Consumer) sweepTopic(ctx context.Context, resolve func(context.Context,
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
-			_, err := c.forward(ctx, producer, c.config.DeadLetterTopic, letter.Message, letter.FailedAt, cause)
+			_, err := c.forward(ctx, producer, c.config.DeadLetterTopic, letter.Message, "", letter.FailedAt, cause)
 			return err
 		})
 		// Also after an error: otherwise the records that were appended again would be pending twice.

@@ -28,10 +28,11 @@ type failure struct {
 
 // forward stores m durably in topic, or in the dead-letter table if topic is empty or m is too large for it.
 func (c *Consumer) forward(
-	ctx context.Context, producer sarama.SyncProducer, topic string, m *Message, failedAt time.Time, cause error,
+	ctx context.Context, producer sarama.SyncProducer, topic string,
+	m *Message, subject string, failedAt time.Time, cause error,
 ) (Outcome, error) {
 	if topic == "" {
-		return DeadLettered, c.storeDeadLetter(ctx, m, cause)
+		return DeadLettered, c.storeDeadLetter(ctx, m, subject, cause)
 	}
 	value, err := json.Marshal(failure{
 		Consumer: c.config.Name, Topic: m.Topic, Partition: m.Partition, Offset: m.Offset,
@@ -48,7 +49,7 @@ func (c *Consumer) forward(
 	_, _, err = producer.SendMessage(record)
 	switch {
 	case errors.Is(err, sarama.ErrMessageSizeTooLarge):
-		return DeadLettered, c.storeDeadLetter(ctx, m, cause)
+		return DeadLettered, c.storeDeadLetter(ctx, m, subject, cause)
 	case err != nil:
 		return Failed, fmt.Errorf("writing to topic %s: %w", topic, err)
 	case topic == c.config.DeadLetterTopic:

@@ -3,16 +3,23 @@ package inbox
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"hash/crc32"
+	"math"
 
+	"github.com/IBM/sarama"
+
+	"outbox-relay/kit/internal/sagawire"
 	"outbox-relay/kit/internal/txn"
 )
 
 // parkedReason is the last_error of a dead letter that has not been tried.
 const parkedReason = "parked behind an earlier dead letter of this key"
 
-const sameKey = " FROM inbox_dead_letters WHERE consumer = ? AND topic = ? AND record_key = ? "
+// belongsToSaga reports whether m is a command or a reply. Those are never parked, and hold no key: a saga keeps its
+// own order, and gets past a dead letter only by its later messages.
+func belongsToSaga(m *Message) bool { return sagawire.IsMessage(m.Header("content-type"), m.Value) }
 
 // deadKeys holds the CRC-32 of each key of one topic that may have a dead letter, so that other keys need no query.
 // Only a partition's owner adds dead letters for its keys, so the set stays complete for as long as the claim lasts.
@@ -38,10 +45,12 @@ func (c *Consumer) park(ctx context.Context, m *Message) (parked bool, err error
 	for again := true; again && err == nil; {
 		err = txn.Runner{}.Run(ctx, c.config.DB, txn.Work{Do: func(tx *sql.Tx) error {
 			parked, again = false, false
-			var id int64
-			err := tx.QueryRowContext(ctx, "SELECT id"+sameKey+
-				"AND NOT EXISTS (SELECT 1 FROM inbox_events WHERE "+c.isEvent(m)+") ORDER BY id DESC LIMIT 1",
-				c.config.Name, m.Topic, m.Key).Scan(&id)
+			var applied bool
+			err := tx.QueryRowContext(ctx, "SELECT COUNT(*) FROM inbox_events WHERE "+c.isEvent(m)).Scan(&applied)
+			if err != nil || applied {
+				return err
+			}
+			id, err := c.predecessor(ctx, tx, m, math.MaxInt64)
 			if err == nil {
 				// Redrive cannot delete the predecessor until m is stored, so it goes on to m.
 				err = tx.QueryRowContext(ctx, "SELECT id FROM inbox_dead_letters WHERE id = ? FOR UPDATE", id).Scan(&id)
@@ -54,7 +63,7 @@ func (c *Consumer) park(ctx context.Context, m *Message) (parked bool, err error
 				return err
 			}
 			parked = true
-			return c.insertDeadLetter(ctx, tx, m, parkedReason, "last_error")
+			return c.insertDeadLetter(ctx, tx, m, digest(m), parkedReason, "last_error")
 		}})
 	}
 	return parked, err
@@ -62,10 +71,32 @@ func (c *Consumer) park(ctx context.Context, m *Message) (parked bool, err error
 
 // waitsBehindAnother reports whether the dead letter with this id must wait for an earlier one.
 func (c *Consumer) waitsBehindAnother(ctx context.Context, id int64, m *Message) (waits bool, err error) {
-	if !c.config.ParkKeys || len(m.Key) == 0 {
+	if !c.config.ParkKeys || len(m.Key) == 0 || belongsToSaga(m) {
 		return false, nil
 	}
-	err = txn.Query(ctx, c.config.DB, func(row *sql.Rows) error { return row.Scan(&waits) },
-		"SELECT TRUE"+sameKey+"AND id < ? LIMIT 1", c.config.Name, m.Topic, m.Key, id)
+	err = txn.Read(ctx, c.config.DB, func(tx *sql.Tx) error {
+		_, err := c.predecessor(ctx, tx, m, id)
+		if waits = err == nil; errors.Is(err, sql.ErrNoRows) {
+			return nil
+		}
+		return err
+	})
 	return waits, err
+}
+
+// predecessor returns the id of the last dead letter before id that holds m's key, or sql.ErrNoRows.
+func (c *Consumer) predecessor(ctx context.Context, tx *sql.Tx, m *Message, id int64) (int64, error) {
+	for {
+		earlier := Message{ConsumerMessage: new(sarama.ConsumerMessage)}
+		var headers []byte
+		err := tx.QueryRowContext(ctx, `SELECT id, record_value, record_headers FROM inbox_dead_letters
+			WHERE consumer = ? AND topic = ? AND record_key = ? AND id < ? ORDER BY id DESC LIMIT 1`,
+			c.config.Name, m.Topic, m.Key, id).Scan(&id, &earlier.Value, &headers)
+		if err != nil {
+			return 0, err
+		}
+		if err := json.Unmarshal(headers, &earlier.Headers); err != nil || !belongsToSaga(&earlier) {
+			return id, err
+		}
+	}
 }

@@ -10,7 +10,7 @@ CREATE TABLE IF NOT EXISTS inbox_events (
 CREATE TABLE IF NOT EXISTS inbox_dead_letters (
   id               BIGINT UNSIGNED NOT NULL AUTO_INCREMENT PRIMARY KEY,
   consumer         VARBINARY(128) NOT NULL,
-  digest           BINARY(32)     NOT NULL, -- the same for every delivery of an event
+  digest           BINARY(32)     NOT NULL, -- the same for every delivery of an event, and for a saga's resends
   source           VARBINARY(255) NOT NULL,
   event_id         VARBINARY(255) NOT NULL, -- empty if the record has no valid id
   topic            VARCHAR(249)   NOT NULL,

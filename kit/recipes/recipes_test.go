@@ -3,6 +3,7 @@ package recipes
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +20,7 @@ import (
 	"outbox-relay/kit/idempotency"
 	"outbox-relay/kit/outbox"
 	"outbox-relay/kit/recipes/store"
+	"outbox-relay/kit/saga"
 )
 
 var (
@@ -98,6 +100,44 @@ func TestGORM(t *testing.T) {
 			kittest.Refused(t, events.InsertWith(t.Context(), db.Statement.ConnPool, created), "is not a transaction")
 		})
 	}
+}
+
+// OnChange writes the effect, and the saga's first command is the event.
+func TestSagaStartsInTheTransactionOfALibrary(t *testing.T) {
+	pool := kittest.DB(t, outbox.CreateTables, saga.CreateTables)
+	checkout, err := saga.New(saga.Config{
+		Name: "checkout", DB: pool, ReplyTo: "checkout", Steps: []saga.Step{{Participant: "stock", Action: "Reserve"}},
+		OnChange: func(_ context.Context, tx *sql.Tx, _ saga.Instance) error { return kittest.AddEffect(tx, "a") },
+	})
+	kittest.Must(t, err)
+	for _, prepared := range []bool{false, true} {
+		db, err := gorm.Open(gormmysql.New(gormmysql.Config{Conn: pool}), &gorm.Config{PrepareStmt: prepared})
+		kittest.Must(t, err)
+		atomically(t, pool, func(ctx context.Context, end error) error {
+			return db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
+				_, err := checkout.StartWith(ctx, tx.Statement.ConnPool, fmt.Sprint("gorm-", prepared), nil)
+				return errors.Join(err, end)
+			})
+		})
+		_, err = checkout.StartWith(t.Context(), db.Statement.ConnPool, "pool", nil)
+		kittest.Refused(t, err, "is not a transaction")
+	}
+	atomically(t, pool, func(ctx context.Context, end error) error {
+		return outbox.Runner{}.Run(ctx, pool, func(tx *sql.Tx) error {
+			_, err := checkout.StartWith(ctx, struct{ hidden }{tx}, "hidden", nil)
+			kittest.Refused(t, err, "OnChange needs a *sql.Tx")
+			_, err = checkout.StartWith(ctx, &sqlx.Tx{Tx: tx}, "sqlx", nil)
+			return errors.Join(err, end)
+		})
+	})
+	kittest.Equal(t, kittest.Query(t, pool, "SELECT correlation_id FROM saga_instances ORDER BY 1"),
+		"gorm-false gorm-true sqlx")
+}
+
+// hidden is a transaction that does not show its *sql.Tx.
+type hidden interface {
+	outbox.Execer
+	driver.Tx
 }
 
 func TestSqlc(t *testing.T) {

@@ -49,8 +49,9 @@ type Progress struct {
 	Step
 	State State
 	// Sent counts the commands for the action, or for the compensation once that has begun. Retry adds none.
-	Sent      int
-	Result    json.RawMessage
+	Sent   int
+	Result json.RawMessage
+	// LastError is the latest rejection or error of the action or its compensation, or else says that it timed out.
 	LastError string
 }
 
@@ -72,6 +73,7 @@ type effect int
 
 const (
 	ignore      effect = iota // nothing changed
+	saveError                 // store the step's last error, and keep the deadline
 	saveOnly                  // store the saga
 	saveAndSend               // also send the current step's command
 )
@@ -104,10 +106,16 @@ func (s *Instance) onReply(r reply) effect {
 		return ignore
 	}
 	step := &s.Steps[s.current]
-	if r.Action != step.Action || r.Undo != (s.State != Running) {
+	if cmp.Or(r.FailedAction, r.Action) != step.Action || r.Undo != (s.State != Running) {
 		return ignore // late or repeated
 	}
 	switch {
+	case r.FailedAction != "" && r.Undo:
+		step.LastError = step.Compensation + " failed: " + r.Reason
+		return saveError
+	case r.FailedAction != "":
+		step.LastError = step.Action + " failed: " + r.Reason
+		return saveError
 	case r.Undo && r.OK:
 		step.State = Compensated
 		return s.unwind(Compensated)
@@ -137,10 +145,13 @@ func (s *Instance) onDeadline() effect {
 	case exhausted && s.State == Running && step.Compensation != "" && !s.pastNoReturn():
 		// The action may have happened, or may still happen, so its own compensation goes first.
 		s.Reason = step.Action + " timed out"
-		step.LastError = s.Reason
+		step.LastError = cmp.Or(step.LastError, s.Reason)
 		return s.begin(s.current, Compensating)
 	case exhausted && s.State == Compensating:
-		s.State, step.State, step.LastError = CompensationFailed, CompensationFailed, step.Compensation+" timed out"
+		s.State, step.State = CompensationFailed, CompensationFailed
+		if step.LastError == "" || step.LastError == s.Reason { // the participant has reported nothing
+			step.LastError = step.Compensation + " timed out"
+		}
 		return saveOnly
 	case exhausted && s.State == Running:
 		step.LastError = cmp.Or(step.LastError, step.Action+" has no reply")

@@ -34,7 +34,7 @@ type Summary struct {
 	Age time.Duration
 	// Action names the current step, or the last one if the saga has ended.
 	Action string
-	// LastError is that step's last error, or else why the saga did not complete.
+	// LastError is that step's last error, or else that of the step which kept the saga from completing.
 	LastError string
 }
 
@@ -56,13 +56,16 @@ func (o *Orchestrator) List(ctx context.Context, filter Filter) ([]Summary, erro
 	var list []Summary
 	err := txn.Query(ctx, o.config.DB, func(row *sql.Rows) error {
 		var s Summary
-		var stepError, reason []byte
-		err := row.Scan(&s.CorrelationID, &s.State, &s.Age, &s.Action, &stepError, &reason)
-		s.LastError = cmp.Or(string(stepError), string(reason))
+		var stepError, cause, reason []byte
+		err := row.Scan(&s.CorrelationID, &s.State, &s.Age, &s.Action, &stepError, &cause, &reason)
+		s.LastError = cmp.Or(string(stepError), string(cause), string(reason))
 		list = append(list, s)
 		return err
 	}, `SELECT i.correlation_id, i.state, TIMESTAMPDIFF(MICROSECOND, i.created_at, UTC_TIMESTAMP(6)) * 1000,
-			COALESCE(s.action, ''), CAST(s.last_error AS BINARY), CAST(i.reason AS BINARY)
+			COALESCE(s.action, ''), CAST(s.last_error AS BINARY),
+			(SELECT CAST(f.last_error AS BINARY) FROM saga_steps f WHERE f.saga = i.saga
+				AND f.correlation_id = i.correlation_id AND f.state <> 'PENDING' ORDER BY f.step DESC LIMIT 1),
+			CAST(i.reason AS BINARY)
 		FROM saga_instances i
 		LEFT JOIN saga_steps s ON s.saga = i.saga AND s.correlation_id = i.correlation_id AND s.step = i.current_step
 		WHERE i.saga = ? AND i.created_at <= UTC_TIMESTAMP(6) - INTERVAL ? MICROSECOND

@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"net/url"
 	"regexp"
-	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
 
 	"outbox-relay/kit/inbox"
+	"outbox-relay/kit/internal/sagawire"
+	"outbox-relay/kit/internal/sqlutil"
 )
 
 // ReplyType is the event type of participants' replies.
@@ -62,6 +63,39 @@ type reply struct {
 	OK            bool            `json:"ok"`
 	Result        json.RawMessage `json:"result,omitempty"`
 	Reason        string          `json:"reason,omitempty"`
+	FailedAction  string          `json:"failed_action,omitempty"` // only in an error report
+}
+
+// errorAction is the action of an error report: a reply which says that an attempt at a command has failed, and decides
+// nothing. An earlier release ignores it as a late reply to another step.
+const errorAction = "(error)"
+
+// errorReport returns the reply that reports a failed attempt at c.
+func (c Command) errorReport(cause error) reply {
+	return reply{
+		Saga: c.Saga, CorrelationID: c.CorrelationID, Action: errorAction, Undo: c.Undo,
+		FailedAction: c.Action, Reason: sqlutil.Excerpt(cause.Error()),
+	}
+}
+
+// step returns the members that r has in common with its command.
+func (r reply) step() Command {
+	return Command{Saga: r.Saga, CorrelationID: r.CorrelationID, Action: r.Action, Undo: r.Undo}
+}
+
+func (r reply) checkSize() error {
+	_, err := encode("the result", r.Result, maxResultBytes)
+	return inbox.Permanent(err)
+}
+
+// subjects returns what a command or a reply shares with its resends, and the subjects that it makes obsolete. A
+// compensation also makes its action obsolete.
+func subjects(kind string, c Command) (own string, settled []string) {
+	action, compensation := kind+" do "+c.Key(), kind+" undo "+c.Key()
+	if c.Undo {
+		return compensation, []string{action, compensation}
+	}
+	return action, []string{action}
 }
 
 // MarshalJSON escapes characters of four bytes, so that a reason with an emoji can be written under charset=utf8.
@@ -97,15 +131,7 @@ func decodeReply(eventType string, payload []byte) (reply, error) {
 
 // open returns a message's type and payload, also from the envelope of a structured CloudEvent.
 func open(m *inbox.Message) (eventType string, payload []byte) {
-	var envelope struct {
-		Type string          `json:"type"`
-		Data json.RawMessage `json:"data"`
-	}
-	structured := strings.HasPrefix(m.Header("content-type"), "application/cloudevents+json")
-	if structured && json.Unmarshal(m.Value, &envelope) == nil {
-		return envelope.Type, envelope.Data
-	}
-	return m.Type, m.Value
+	return sagawire.Open(m.Header("content-type"), m.Type, m.Value)
 }
 
 func encode(what string, value any, limit int) (json.RawMessage, error) {

@@ -14,6 +14,7 @@ import (
 
 	"outbox-relay/kit/inbox"
 	"outbox-relay/kit/internal/callback"
+	"outbox-relay/kit/internal/delivery"
 	"outbox-relay/kit/internal/sqlutil"
 	"outbox-relay/kit/outbox"
 )
@@ -36,59 +37,12 @@ func New(config Config) (*Orchestrator, error) {
 	return &Orchestrator{config, new(atomic.Bool)}, nil
 }
 
-// Start writes a saga and its first command to tx, which must be rolled back after an error. It returns false and
-// changes nothing if the correlation id already has a saga. The id has up to 128 bytes and must never be reused. Data
-// is sent with every command, as up to 128 KiB of JSON.
-func (o *Orchestrator) Start(ctx context.Context, tx *sql.Tx, correlationID string, data any) (bool, error) {
-	err := sqlutil.CheckText("saga: the correlation id", correlationID, maxIDBytes)
-	if err != nil {
-		return false, err
-	}
-	s := &Instance{CorrelationID: correlationID}
-	if s.Data, err = encode("the data", data, maxDataBytes); err != nil {
-		return false, err
-	}
-	if s.Steps, err = o.plan(s.Data); err != nil {
-		return false, err
-	}
-	if s.State = Completed; len(s.Steps) > 0 {
-		s.begin(0, Running)
-	}
-	if inserted, err := o.insert(ctx, tx, s); !inserted {
-		return false, err
-	}
-	if s.State == Running {
-		if err := o.send(ctx, tx, s); err != nil {
-			return false, err
-		}
-	}
-	err = o.notify(ctx, tx, s)
-	return err == nil, err
-}
-
-// plan returns the steps whose conditions hold.
-func (o *Orchestrator) plan(data json.RawMessage) (steps []Progress, err error) {
-	for _, step := range o.config.Steps {
-		wanted := true
-		if condition := o.config.When[step.Action]; condition != nil {
-			err := callback.Call("it", func() (err error) {
-				wanted, err = condition(data)
-				return err
-			})
-			if err != nil {
-				return nil, fmt.Errorf("saga: the condition of %s: %w", step.Action, err)
-			}
-		}
-		if wanted {
-			steps = append(steps, Progress{Step: step, State: Pending})
-		}
-	}
-	return steps, nil
-}
-
-// HandleReply is the inbox.Handler for the topic of Config.ReplyTo. It ignores other event types, replies to other
-// kinds of saga, and replies that are late or repeated. A record without a type must be a reply. It understands both
-// modes of CloudEvents, also with a type such as com.example.SagaReply.v1.
+// HandleReply is the inbox.Handler for the topic of Config.ReplyTo. It ignores other event types, and replies that are
+// late or repeated. A record without a type must be a reply. It understands both modes of CloudEvents, also with a type
+// such as com.example.SagaReply.v1.
+//
+// Several orchestrators may share a topic, in one handler or in consumers of their own. A reply that no orchestrator of
+// the handler knows is stored if its saga is in tx's database, and the Run of that saga's orchestrator applies it.
 func (o *Orchestrator) HandleReply(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
 	eventType, payload := open(m)
 	if eventType != "" && !replyTypes.MatchString(eventType) {
@@ -98,16 +52,41 @@ func (o *Orchestrator) HandleReply(ctx context.Context, tx *sql.Tx, m *inbox.Mes
 	if err != nil {
 		return inbox.Permanent(fmt.Errorf("saga: invalid reply of type %.100q: %w", eventType, err))
 	}
+	r.Reason = sqlutil.Excerpt(r.Reason)
 	if r.Saga != o.config.Name {
+		store := func(ctx context.Context, tx *sql.Tx) error { return o.storeReply(ctx, tx, r) }
+		if !delivery.InInbox(ctx) {
+			return store(ctx, tx)
+		}
+		delivery.Ask(ctx, func(requests *delivery.Requests) { requests.Fallback = store })
 		return nil
 	}
-	if _, err := encode("the result", r.Result, maxResultBytes); err != nil {
-		return inbox.Permanent(err)
+	delivery.Ask(ctx, func(requests *delivery.Requests) {
+		requests.Claimed = true
+		requests.Subject, requests.Settles = subjects("reply", r.step())
+		requests.Report = func(ctx context.Context, tx *sql.Tx, cause error) error {
+			return o.noteUnapplied(ctx, tx, r, cause)
+		}
+	})
+	if err := r.checkSize(); err != nil {
+		return err
 	}
-	r.Reason = sqlutil.Excerpt(r.Reason)
-	err = o.advance(ctx, tx, r.CorrelationID, locked, func(s *Instance) effect { return s.onReply(r) })
+	err = o.applyReply(ctx, tx, r)
 	if errors.Is(err, ErrNotFound) {
 		return inbox.Permanent(err)
+	}
+	return err
+}
+
+func (o *Orchestrator) applyReply(ctx context.Context, tx *sql.Tx, r reply) error {
+	return o.advance(ctx, tx, r.CorrelationID, locked, func(s *Instance) effect { return s.onReply(r) })
+}
+
+// noteUnapplied shows in the saga why its reply could not be applied.
+func (o *Orchestrator) noteUnapplied(ctx context.Context, tx *sql.Tx, r reply, cause error) error {
+	err := o.applyReply(ctx, tx, r.step().errorReport(fmt.Errorf("the orchestrator cannot apply the reply: %w", cause)))
+	if errors.Is(err, ErrNotFound) {
+		return nil
 	}
 	return err
 }
@@ -141,7 +120,7 @@ func (o *Orchestrator) advance(
 
 // send writes the current step's command. Each attempt is a new event, so that it passes the participant's inbox and
 // gets a reply; the participant's barrier prevents a second effect.
-func (o *Orchestrator) send(ctx context.Context, tx *sql.Tx, s *Instance) error {
+func (o *Orchestrator) send(ctx context.Context, tx outbox.Execer, s *Instance) error {
 	step := s.Steps[s.current]
 	command := Command{
 		Saga: o.config.Name, CorrelationID: s.CorrelationID, Action: step.Action, Undo: s.State != Running,
@@ -157,7 +136,7 @@ func (o *Orchestrator) send(ctx context.Context, tx *sql.Tx, s *Instance) error 
 	if command.Undo {
 		e.Type = step.Compensation
 	}
-	return o.config.Outbox.Insert(ctx, tx, e)
+	return o.config.Outbox.InsertWith(ctx, tx, e)
 }
 
 func (o *Orchestrator) notify(ctx context.Context, tx *sql.Tx, s *Instance) error {

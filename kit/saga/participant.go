@@ -8,12 +8,13 @@ import (
 	"fmt"
 
 	"outbox-relay/kit/inbox"
+	"outbox-relay/kit/internal/delivery"
 	"outbox-relay/kit/internal/sqlutil"
 	"outbox-relay/kit/outbox"
 )
 
 // Operation is a participant's side of a step. Its functions write to tx. They return Reject to refuse the command; any
-// other error goes to the inbox, which retries.
+// other error goes to the inbox, which retries, and its text becomes the step's LastError.
 type Operation struct {
 	// Do performs the action. Its result, up to 8 KiB of JSON, is in the Results of later commands and of Undo.
 	Do func(ctx context.Context, tx *sql.Tx, c Command) (result any, err error)
@@ -42,18 +43,22 @@ type Participant struct {
 	Outbox outbox.Writer
 }
 
-// Handle is the inbox.Handler for the participant's topic. A message that is no known command is a permanent error.
+// Handle is the inbox.Handler for the participant's topic. Pass it every command, also of a type that you do not know.
+// A message that is no command is a permanent error, and so is an action that is not in Operations. The compensation of
+// such an action succeeds if the action cannot have run. Otherwise it is rejected until the operation is back.
 func (p Participant) Handle(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
 	eventType, payload := open(m)
 	c, err := decodeCommand(payload)
 	if err != nil {
-		return inbox.Permanent(fmt.Errorf("saga: invalid command: %w", err))
+		return inbox.Permanent(fmt.Errorf("saga: invalid command of type %.100q: %w", eventType, err))
 	}
+	delivery.Ask(ctx, func(requests *delivery.Requests) {
+		requests.Subject, requests.Settles = subjects("command", c)
+		requests.Report = func(ctx context.Context, tx *sql.Tx, cause error) error {
+			return p.send(ctx, tx, c, c.errorReport(cause))
+		}
+	})
 	op := p.Operations[c.Action]
-	if op.Do == nil || c.Undo && op.Undo == nil {
-		return inbox.Permanent(
-			fmt.Errorf("saga: Operations[%q] has no function for the command %.100q", c.Action, eventType))
-	}
 	b, err := lockBarrier(ctx, tx, c)
 	if err != nil {
 		return err
@@ -64,7 +69,10 @@ func (p Participant) Handle(ctx context.Context, tx *sql.Tx, m *inbox.Message) e
 		r.OK = b.compensated
 	} else {
 		err = op.do(ctx, tx, c, b)
-		r.OK, r.Result, r.Reason = b.outcome == actionDone, b.result, b.reason
+		r.OK, r.Result = b.outcome == actionDone, b.result
+		if !r.OK {
+			r.Reason = b.reason
+		}
 	}
 	if err != nil {
 		return err
@@ -72,6 +80,10 @@ func (p Participant) Handle(ctx context.Context, tx *sql.Tx, m *inbox.Message) e
 	if err := b.save(ctx, tx, c); err != nil {
 		return err
 	}
+	return p.send(ctx, tx, c, r)
+}
+
+func (p Participant) send(ctx context.Context, tx *sql.Tx, c Command, r reply) error {
 	return p.Outbox.Insert(ctx, tx,
 		outbox.Event{AggregateType: c.ReplyTo, AggregateID: c.CorrelationID, Type: ReplyType, Payload: r})
 }
@@ -96,6 +108,14 @@ func (op Operation) do(ctx context.Context, tx *sql.Tx, c Command, b *barrier) e
 	if b.outcome != actionNone && (b.outcome != actionRejected || !c.MustSucceed) {
 		return nil
 	}
+	if op.Do == nil {
+		return inbox.Permanent(fmt.Errorf("saga: Operations[%q] has no function Do in this instance", c.Action))
+	}
+	if op.External {
+		if err := recordExternal(ctx, tx, c.Action); err != nil {
+			return err
+		}
+	}
 	var result any
 	rejected, err := withSavepoint(ctx, tx, func() (err error) {
 		result, err = op.Do(ctx, tx, c)
@@ -109,6 +129,9 @@ func (op Operation) do(ctx context.Context, tx *sql.Tx, c Command, b *barrier) e
 		return nil
 	}
 	b.outcome, b.reason = actionDone, ""
+	if !op.External {
+		b.reason = notExternal
+	}
 	if result != nil {
 		b.result, err = encode("the result", result, maxResultBytes)
 	}
@@ -120,7 +143,15 @@ func (op Operation) undo(ctx context.Context, tx *sql.Tx, c Command, b *barrier)
 	if b.outcome == actionNone {
 		b.outcome, b.reason = actionBlocked, "the compensation arrived first"
 	}
-	if !b.compensated && (b.outcome == actionDone || b.outcome == actionBlocked && op.External) {
+	needed, err := op.needsUndo(ctx, tx, c, b)
+	if err != nil {
+		return "", err
+	}
+	if needed && op.Undo == nil {
+		return fmt.Sprintf("%[1]s may have run, but the participant has no Operations[%[1]q].Undo; deploy it again",
+			c.Action), nil
+	}
+	if needed {
 		if b.result != nil {
 			c.Results[c.Action] = b.result // after a timeout the orchestrator does not have it
 		}
@@ -134,6 +165,20 @@ func (op Operation) undo(ctx context.Context, tx *sql.Tx, c Command, b *barrier)
 	}
 	b.compensated = true
 	return "", nil
+}
+
+// needsUndo reports whether the action can have had an effect that is not yet reversed.
+func (op Operation) needsUndo(ctx context.Context, tx *sql.Tx, c Command, b *barrier) (bool, error) {
+	switch {
+	case b.compensated || b.outcome == actionRejected:
+		return false, nil
+	case b.outcome == actionDone || op.External:
+		return true, nil
+	case op.Do != nil:
+		return false, nil
+	default:
+		return mayHaveBeenExternal(ctx, tx, c)
+	}
 }
 
 // withSavepoint calls work, and undoes its writes if it returns a rejection.

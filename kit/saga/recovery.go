@@ -21,10 +21,16 @@ const (
 var errNoSkipLocked = errors.New(
 	"saga: deadlines need SKIP LOCKED, which MySQL 5.7 lacks; use MySQL 8.0, MariaDB 10.6 or newer")
 
-// Run calls Recover every Config.PollInterval and logs its errors. It returns nil when ctx ends.
+// Run calls Recover every Config.PollInterval and logs its errors. Every Config.RetryInterval it warns of the Orphans of
+// other names. It returns nil when ctx ends.
 func (o *Orchestrator) Run(ctx context.Context) error {
 	log := o.config.Logger.With("saga", o.config.Name)
+	counted := time.Now() // not at once: after an outage, the other orchestrators need time to catch up
 	for {
+		if time.Since(counted) >= o.config.RetryInterval {
+			o.warnOfOrphans(ctx)
+			counted = time.Now()
+		}
 		wait := o.config.PollInterval
 		_, err := o.recoverAll(ctx, func(id string, err error) {
 			log.Warn("cannot recover the saga; postponing it", "correlation_id", id, "error", err)
@@ -44,6 +50,7 @@ func (o *Orchestrator) Run(ctx context.Context) error {
 // Recover handles up to 1,000 sagas whose deadline has passed by MySQL's clock: it repeats the command, starts to
 // compensate, or retries a failed compensation. It returns how many it handled. A saga that fails, panics or takes over
 // 10 s is postponed by Config.RetryInterval, so that it does not hold up the others; the error is that of the last one.
+// Before that, it applies in the same way the replies that instances without this orchestrator have stored.
 func (o *Orchestrator) Recover(ctx context.Context) (int, error) {
 	var last error
 	handled, err := o.recoverAll(ctx, func(id string, err error) { last = fmt.Errorf("saga: recovering %q: %w", id, err) })
@@ -54,9 +61,12 @@ func (o *Orchestrator) Recover(ctx context.Context) (int, error) {
 }
 
 func (o *Orchestrator) recoverAll(ctx context.Context, failed func(id string, err error)) (handled int, err error) {
+	if handled, err = o.applyStoredReplies(ctx, failed); err != nil {
+		return handled, err
+	}
 	ids, err := o.overdue(ctx)
 	if err != nil {
-		return 0, err
+		return handled, err
 	}
 	for _, id := range ids {
 		switch err := o.recoverOne(ctx, id); {
@@ -72,12 +82,17 @@ func (o *Orchestrator) recoverAll(ctx context.Context, failed func(id string, er
 }
 
 func (o *Orchestrator) recoverOne(ctx context.Context, id string) error {
+	return o.recoverWith(ctx, func(ctx context.Context, tx *sql.Tx) error {
+		return o.advance(ctx, tx, id, lockedIfOverdue, (*Instance).onDeadline)
+	})
+}
+
+// recoverWith commits the work for one saga, which can neither hold up the others for long nor end the process.
+func (o *Orchestrator) recoverWith(ctx context.Context, work func(context.Context, *sql.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
 	return callback.Call("saga: a callback", func() error {
-		return o.config.Runner.Run(ctx, o.config.DB, func(tx *sql.Tx) error {
-			return o.advance(ctx, tx, id, lockedIfOverdue, (*Instance).onDeadline)
-		})
+		return o.config.Runner.Run(ctx, o.config.DB, func(tx *sql.Tx) error { return work(ctx, tx) })
 	})
 }
 

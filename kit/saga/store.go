@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/kit/internal/sqlutil"
 	"outbox-relay/kit/internal/txn"
+	"outbox-relay/kit/outbox"
 )
 
 // noReturn in saga_steps.compensation marks a point of no return. An older release takes it for a compensation that
@@ -93,7 +94,7 @@ func (o *Orchestrator) loadSteps(ctx context.Context, tx *sql.Tx, id string, loc
 }
 
 // insert reports false, without an error, if the saga exists.
-func (o *Orchestrator) insert(ctx context.Context, tx *sql.Tx, s *Instance) (bool, error) {
+func (o *Orchestrator) insert(ctx context.Context, tx outbox.Execer, s *Instance) (bool, error) {
 	_, err := tx.ExecContext(ctx, `
 		INSERT INTO saga_instances (saga, correlation_id, state, current_step, data, reason, deadline, created_at, updated_at)
 		VALUES (?, ?, ?, 0, ?, '', UTC_TIMESTAMP(6) + INTERVAL ? MICROSECOND, UTC_TIMESTAMP(6), UTC_TIMESTAMP(6))`,
@@ -118,7 +119,7 @@ func (o *Orchestrator) insert(ctx context.Context, tx *sql.Tx, s *Instance) (boo
 	return err == nil, err
 }
 
-// update stores s with a new deadline, and those of its steps that differ from before.
+// update stores the steps of s that differ from before and, unless next is saveError, s with a new deadline.
 func (o *Orchestrator) update(ctx context.Context, tx *sql.Tx, s *Instance, before []Progress, next effect) error {
 	for i, p := range s.Steps {
 		if reflect.DeepEqual(p, before[i]) {
@@ -131,6 +132,9 @@ func (o *Orchestrator) update(ctx context.Context, tx *sql.Tx, s *Instance, befo
 		if err != nil {
 			return err
 		}
+	}
+	if next == saveError {
+		return nil
 	}
 	_, err := tx.ExecContext(ctx, `UPDATE saga_instances SET state = ?, current_step = ?,
 		deadline = UTC_TIMESTAMP(6) + INTERVAL ? MICROSECOND, updated_at = UTC_TIMESTAMP(6),

@@ -15,6 +15,7 @@ const (
 	RecordChanged         = 1020 // under MariaDB's snapshot isolation
 	DuplicateKey          = 1062
 	SyntaxError           = 1064
+	TableAccessDenied     = 1142
 	NoSuchTable           = 1146
 	LockWaitTimeout       = 1205
 	Deadlock              = 1213
@@ -34,6 +35,12 @@ func Code(err error) uint16 {
 func IsConflict(err error) bool {
 	code := Code(err)
 	return code == Deadlock || code == LockWaitTimeout || code == RecordChanged
+}
+
+// IsUnavailable reports whether a statement failed because its table is missing or the user lacks the privilege.
+func IsUnavailable(err error) bool {
+	code := Code(err)
+	return code == NoSuchTable || code == TableAccessDenied
 }
 
 // ExecScript runs statements that each end with a semicolon at the end of a line.
