@@ -161,6 +161,8 @@ func TestRemovedOperationThatRanIsAwaited(t *testing.T) {
 	d.expire()
 	d.flush()
 	d.check("1", saga.Compensated, "A B -B -A")
+	kittest.Equal(t, d.get("1").Steps[1].LastError, "")
+	kittest.Equal(t, d.lastError(saga.Compensated), "no C")
 }
 
 func TestRemovedExternalOperationIsAwaitedWithoutABarrier(t *testing.T) {

@@ -118,6 +118,9 @@ func (s *Instance) onReply(r reply) effect {
 		return saveError
 	case r.Undo && r.OK:
 		step.State = Compensated
+		if next := s.current + 1; next < len(s.Steps) && s.Steps[next].State != Pending {
+			step.LastError = "" // it would hide the error of the later step that failed
+		}
 		return s.unwind(Compensated)
 	case r.Undo:
 		s.State, step.State, step.LastError = CompensationFailed, CompensationFailed, r.Reason

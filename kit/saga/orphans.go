@@ -11,9 +11,9 @@ import (
 	"outbox-relay/kit/internal/txn"
 )
 
-// Orphans counts the unfinished sagas in db that no orchestrator drives, by name. Names without any are left out. A saga
-// counts once its deadline has passed, or its reply has waited for its orchestrator, for longer than grace. That happens
-// after a saga is renamed or removed too early, and if nothing calls Run. Export the sum as a gauge, and alert on it.
+// Orphans counts the unfinished sagas in db that no orchestrator drives, by name. Names without any are left out. A
+// saga counts once its deadline has passed, or its reply has waited for its orchestrator, for longer than grace. That
+// happens after a saga is renamed or removed too early, and if nothing calls Run. Export the sum, and alert on it.
 //
 // Grace must exceed every Config.PollInterval; a minute suits the default. Orphans takes no locks, and reads no sagas
 // that have ended.

@@ -46,6 +46,7 @@ type Participant struct {
 // Handle is the inbox.Handler for the participant's topic. Pass it every command, also of a type that you do not know.
 // A message that is no command is a permanent error, and so is an action that is not in Operations. The compensation of
 // such an action succeeds if the action cannot have run. Otherwise it is rejected until the operation is back.
+// So Handle must not get the commands of another participant.
 func (p Participant) Handle(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
 	eventType, payload := open(m)
 	c, err := decodeCommand(payload)

@@ -21,8 +21,8 @@ const (
 var errNoSkipLocked = errors.New(
 	"saga: deadlines need SKIP LOCKED, which MySQL 5.7 lacks; use MySQL 8.0, MariaDB 10.6 or newer")
 
-// Run calls Recover every Config.PollInterval and logs its errors. Every Config.RetryInterval it warns of the Orphans of
-// other names. It returns nil when ctx ends.
+// Run calls Recover every Config.PollInterval and logs its errors. Every Config.RetryInterval it warns of the Orphans
+// of other names. It returns nil when ctx ends.
 func (o *Orchestrator) Run(ctx context.Context) error {
 	log := o.config.Logger.With("saga", o.config.Name)
 	counted := time.Now() // not at once: after an outage, the other orchestrators need time to catch up
