@@ -22,12 +22,20 @@ func steps(t *testing.T, name string) []lab.Step {
 
 func TestScenarios(t *testing.T) {
 	for _, scenario := range lab.Scenarios() {
-		t.Run(scenario.Name, func(t *testing.T) { must(t, newRun(t).Do(t.Context(), scenario.Steps...)) })
+		t.Run(scenario.Name, func(t *testing.T) {
+			run := newRun(t)
+			must(t, run.Do(t.Context(), scenario.Steps...))
+			trace, err := run.Trace(t.Context())
+			must(t, err)
+			t.Logf("%+v", trace.Counts)
+		})
 	}
 }
 
 func TestAbandonedScenariosDoNotDisturbTheNext(t *testing.T) {
-	for _, name := range []string{"two-phase-commit", "phantom-event", "redrive", "relay-crash", "dead-worker"} {
+	for _, name := range []string{
+		"two-phase-commit", "phantom-event", "redrive", "relay-crash", "dead-worker", "remove-step-early",
+	} {
 		must(t, newRun(t).Do(t.Context(), steps(t, name)[0]))
 	}
 	must(t, newRun(t).Do(t.Context(), steps(t, "payment-declined")...))

@@ -19,9 +19,11 @@ var ErrUnbalanced = errors.New("the books do not balance")
 const (
 	shipped   = "ReserveStock ChargePayment CreateShipment ConfirmOrder"
 	receipted = "ReserveStock ChargePayment CreateShipment SendReceipt ConfirmOrder"
+	packed    = "ReserveStock ChargePayment PackParcel CreateShipment ConfirmOrder"
 	refused   = "CancelOrder"
 	released  = "ReserveStock ReleaseStock CancelOrder"
 	refunded  = "ReserveStock ChargePayment RefundPayment ReleaseStock CancelOrder"
+	unpacked  = "ReserveStock ChargePayment PackParcel UnpackParcel RefundPayment ReleaseStock CancelOrder"
 	recalled  = "ReserveStock ChargePayment CreateShipment CancelShipment RefundPayment ReleaseStock CancelOrder"
 )
 
@@ -60,7 +62,7 @@ func sameTotals(what string, got, want map[string]int64) error {
 
 func historiesAreValid(ctx context.Context, r *Run) error {
 	valid := map[shop.Status][]string{
-		shop.Confirmed: {shipped, receipted}, shop.Cancelled: {refused, released, refunded, recalled},
+		shop.Confirmed: {shipped, receipted, packed}, shop.Cancelled: {refused, released, refunded, unpacked, recalled},
 	}
 	var o OrderTrace
 	var invalid error
@@ -87,7 +89,23 @@ func sagaIs(state saga.State) action {
 	return rows(1, "new_orders JOIN saga_instances ON correlation_id = order_id WHERE state = '"+string(state)+"'")
 }
 
-// delivered checks that n events were written and processed, and that Kafka holds them and some more copies.
+// delivered checks that n events were written and processed, and that Kafka holds them and some more copies. Error
+// reports do not count.
 func delivered(n, copies int) action {
-	return all(rows(n, "events"), rows(n, "processed"), records(n+copies))
+	return besideErrorReports(func(reports int) action {
+		return all(rows(n+reports, "events"), rows(n+reports, "processed"), records(n+copies))
+	})
+}
+
+// besideErrorReports builds a check from the number of errors that participants have reported, which depends on timing.
+func besideErrorReports(check func(reports int) action) action {
+	query := "SELECT " + perService(`(SELECT COUNT(*) FROM $(shop_$service.outbox_events)
+		AND event_type = '`+saga.ReplyType+`' AND payload->'$.failed_action' IS NOT NULL)`, " + ")
+	return func(ctx context.Context, r *Run) error {
+		var reports int
+		if err := r.scan(ctx, query, &reports); err != nil {
+			return err
+		}
+		return check(reports)(ctx, r)
+	}
 }

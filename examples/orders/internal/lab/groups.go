@@ -14,12 +14,13 @@ import (
 var consumerGroups = []Scenario{
 	{"rebalance", "A consumer group rebalances", []Step{
 		step("A second instance of shipping joins while parcel scans arrive. Each instance gets four partitions.",
-			restart(secondShipping), eventually(writeScans(shop.Inventory, 5), assigned(4, 4))),
+			restart(secondShipping), eventually(writeScans(shop.Inventory, 5), assigned(shop.Shipping, 4, 4))),
 		step("Both apply scans.",
 			markMetrics, writeScans(shop.Inventory, 50),
 			counted(shop.Shipping, applied, 1), counted(secondShipping, applied, 1)),
 		step("The second leaves, and the first continues from its offsets. Each scan was applied once.",
-			writeScans(shop.Inventory, 50), stop(secondShipping), eventually(writeScans(shop.Inventory, 5), assigned(8)),
+			writeScans(shop.Inventory, 50), stop(secondShipping),
+			eventually(writeScans(shop.Inventory, 5), assigned(shop.Shipping, 8)),
 			drained, withEvents(scansApplied)),
 	}},
 	{"second-group", "A new group reads from offset 0", []Step{
@@ -94,10 +95,10 @@ func (r *Run) traceGroups() (groups []GroupTrace) {
 	return groups
 }
 
-// assigned checks how many partitions each instance of shipping has.
-func assigned(want ...int) action {
+// assigned checks how many partitions each instance of a service has.
+func assigned(role shop.Role, want ...int) action {
 	return func(_ context.Context, r *Run) error {
-		g, err := r.group(string(shop.Shipping), shop.Shipping.Topic())
+		g, err := r.group(string(role), role.Topic())
 		return cmp.Or(err, expect("partitions of each member", fmt.Sprint(g.Members), fmt.Sprint(want)))
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 
 	"outbox-relay/examples/orders/internal/loopback"
@@ -28,7 +29,12 @@ const (
 	database shop.Role = "mysql"
 )
 
-const secondShipping shop.Role = "shipping-2"
+const secondSuffix = "-2"
+
+// second names the additional instance of a service.
+func second(service shop.Role) shop.Role { return service + secondSuffix }
+
+var secondShipping = second(shop.Shipping)
 
 // afterAck is the failpoint at which Kafka has a record and the relay's checkpoint does not.
 const afterAck shop.Fault = "acked:1"
@@ -37,12 +43,13 @@ var (
 	shopRoles  = append([]shop.Role{shop.Provider}, shop.Services...)
 	childRoles = append([]shop.Role{relay, poller}, shopRoles...)
 	// guestRoles run only in the scenarios that start them.
-	guestRoles = []shop.Role{shop.Worker, shop.Reports, secondShipping}
+	guestRoles = []shop.Role{shop.Worker, shop.Reports, second(shop.Orders), second(shop.Inventory), secondShipping}
 )
 
 type process struct {
 	*sandbox.Process
 	fault    shop.Fault
+	release  shop.Release
 	released chan struct{} // closed once it has exited and its proxy refuses connections
 }
 
@@ -114,14 +121,15 @@ func (s *System) serviceConfig(role shop.Role, fault shop.Fault) shop.Config {
 		DSN: s.mysql.RootDSN(role.Database()), Brokers: s.kafka.Addrs(), ProviderURL: s.URL(shop.Provider),
 	}
 	switch role {
-	case secondShipping:
-		c = s.serviceConfig(shop.Shipping, fault)
+	case second(shop.Orders), second(shop.Inventory), secondShipping:
+		c = s.serviceConfig(shop.Role(strings.TrimSuffix(string(role), secondSuffix)), fault)
 		c.Temporary = true
 	case shop.Worker:
 		c.DSN = s.mysql.RootDSN(shop.Shipping.Database())
 	case shop.Reports:
 		c.Report = s.latest.report()
 	}
+	c.Release = s.releases[role]
 	return c
 }
 
@@ -152,7 +160,7 @@ func (s *System) spawn(role shop.Role, fault shop.Fault, cmd *exec.Cmd) error {
 	if err != nil {
 		return err
 	}
-	p := &process{Process: started, fault: fault, released: make(chan struct{})}
+	p := &process{Process: started, fault: fault, release: s.releases[role], released: make(chan struct{})}
 	go func() {
 		<-p.Exited()
 		if proxy, ok := s.proxies[role]; ok {

@@ -18,7 +18,7 @@ type Scenario struct {
 // Scenarios returns all scenarios. They can run in any order.
 func Scenarios() []Scenario {
 	return slices.Concat(
-		requests, lifecycles, deliveries, consumerGroups, failures, outages, variants, safeguards, contrasts)
+		requests, lifecycles, deliveries, consumerGroups, failures, outages, variants, safeguards, deployments, contrasts)
 }
 
 // Find returns the scenario with a name.
@@ -181,7 +181,8 @@ var outages = []Scenario{
 		step("Shipping has a bug. After five attempts the command becomes a dead letter, and the offset moves on.",
 			inject(shop.Shipping, shop.BrokenHandler), place(good), drained, rows(1, "dead_letters"), sagaIs(saga.Running),
 			counted(shop.Shipping, `orders_messages_total{outcome="failed"}`, 5),
-			alert(shop.Shipping, "OrdersDeadLetters", true)),
+			alert(shop.Shipping, "OrdersDeadLetters", true),
+			listed("", "CreateShipment", "CreateShipment failed: cannot print the label")),
 		step("A redrive before the fix keeps the dead letter.", redrive, rows(1, "dead_letters")),
 		step("The fix is deployed. A redrive applies the command under its original id.",
 			restart(shop.Shipping), redrive, alert(shop.Shipping, "OrdersDeadLetters", false)),

@@ -37,6 +37,7 @@ type System struct {
 	collector   *collector
 	relayBinary string
 	proxies     map[shop.Role]*sandbox.Proxy // give each service an address that survives restarts
+	releases    map[shop.Role]shop.Release   // what each service starts with
 	closers     []io.Closer
 	latest      *Run
 
@@ -49,6 +50,7 @@ type System struct {
 func Start(ctx context.Context, progress func(string)) (_ *System, err error) {
 	s := &System{
 		Backlog: 100_000, proxies: map[shop.Role]*sandbox.Proxy{}, processes: map[shop.Role]*process{},
+		releases: map[shop.Role]shop.Release{},
 		// On a reused connection, net/http would silently repeat a request that has an Idempotency-Key.
 		client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience},
 	}
@@ -153,7 +155,7 @@ func (s *System) startKafka(ctx context.Context, progress func(string)) (err err
 	return s.kafka.CreateTopic(ctx, shop.RetryTopic, partitions, 1, nil)
 }
 
-// heal starts whatever is down, faulty or of another binary, and stops the guests.
+// heal starts whatever is down, faulty or of another release or binary, and stops the guests.
 func (s *System) heal(ctx context.Context) error {
 	if !s.brokerRunning() {
 		if err := s.start(ctx, broker, ""); err != nil {
@@ -161,8 +163,10 @@ func (s *System) heal(ctx context.Context) error {
 		}
 	}
 	s.removeGuests()
+	clear(s.releases)
 	for _, role := range childRoles {
-		if p := s.process(role); !p.running() || p.fault != "" || !isRelay(role) && p.Cmd.Path != s.ShopBinary {
+		p := s.process(role)
+		if !p.running() || p.fault != "" || p.release != plain || !isRelay(role) && p.Cmd.Path != s.ShopBinary {
 			if err := s.start(ctx, role, ""); err != nil {
 				return err
 			}

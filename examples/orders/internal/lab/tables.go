@@ -108,9 +108,15 @@ func expect[T comparable](what string, got, want T) error {
 	return nil
 }
 
+// replaced is a condition on a row of an outbox: it is a command, and its saga has sent a later one. The inbox keeps no
+// dead letter for each of those.
+const replaced = `IF(payload->'$.reply_to' IS NULL, FALSE, (id, aggregate_id) NOT IN
+	(SELECT MAX(id), aggregate_id FROM $(shop_order.outbox_events) GROUP BY aggregate_id))`
+
 func eventsHandled(ctx context.Context, r *Run) error {
 	var waiting int
-	unprocessed := perService("(SELECT COUNT(*) FROM $(shop_$service.outbox_events) AND NOT "+inInbox+")", " + ")
+	unprocessed := perService(
+		"(SELECT COUNT(*) FROM $(shop_$service.outbox_events) AND NOT "+inInbox+" AND NOT "+replaced+")", " + ")
 	if err := r.scan(ctx, "SELECT "+unprocessed+" - (SELECT COUNT(*) FROM dead_letters)", &waiting); err != nil {
 		return err
 	}

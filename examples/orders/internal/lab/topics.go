@@ -152,15 +152,17 @@ func lag(want int64) action {
 	}
 }
 
-// records checks how many records the run has added to Kafka.
+// records checks how many records the run has added to Kafka, apart from error reports.
 func records(want int) action {
-	return func(_ context.Context, r *Run) error {
-		ends, _, err := r.offsets()
-		if err != nil {
-			return err
+	return besideErrorReports(func(reports int) action {
+		return func(_ context.Context, r *Run) error {
+			ends, _, err := r.offsets()
+			if err != nil {
+				return err
+			}
+			return expect("Kafka records", ends.total()-r.firstOffsets.total(), int64(want+reports))
 		}
-		return expect("Kafka records", ends.total()-r.firstOffsets.total(), int64(want))
-	}
+	})
 }
 
 // copyOrderCreated publishes the run's OrderCreated again, to each of the n partitions after the lowest that has it.

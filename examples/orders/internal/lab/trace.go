@@ -153,11 +153,16 @@ func describeReply(payload []byte) (text, refusal string) {
 	var reply struct {
 		Action   string
 		Reason   string
+		Failed   string `json:"failed_action"`
 		Undo, OK bool
 	}
 	_ = json.Unmarshal(payload, &reply) // the kit wrote it
+	reply.Action = cmp.Or(reply.Failed, reply.Action)
 	if reply.Undo {
 		reply.Action = "undo " + reply.Action
+	}
+	if reply.Failed != "" {
+		return saga.ReplyType + ": " + reply.Action + " failed", reply.Reason
 	}
 	if reply.OK {
 		return saga.ReplyType + ": " + reply.Action + " ok", ""

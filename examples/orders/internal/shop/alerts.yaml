@@ -15,6 +15,11 @@ groups:
         expr: orders_oldest_saga_age_seconds > 900
         labels: {severity: page}
         annotations: {summary: "a saga has not ended after 15 minutes; GET /sagas?older_than=15m shows where it waits"}
+      - alert: OrdersSagaOrphaned
+        expr: orders_orphaned_sagas > 0
+        for: 5m
+        labels: {severity: page}
+        annotations: {summary: "no orchestrator drives some sagas; deploy the one that the order service's log names"}
       - alert: OrdersSagasPilingUp
         expr: orders_sagas{state="RUNNING"} > 1000
         for: 10m

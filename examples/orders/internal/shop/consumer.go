@@ -4,13 +4,13 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"time"
 
 	"github.com/IBM/sarama"
 
 	"outbox-relay/kit/inbox"
+	"outbox-relay/kit/saga"
 )
 
 func (s *service) setUpConsumer() error {
@@ -55,10 +55,11 @@ func (s *service) consume(config inbox.Config) error {
 	return nil
 }
 
+// dispatch passes every other type to the participant, which also replies to the commands of steps that it lacks.
 func (s *service) dispatch(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
 	handle, ok := s.handlers[m.Type]
 	if !ok {
-		return inbox.Permanent(fmt.Errorf("unknown event type %.100q", m.Type))
+		handle = saga.Participant{Outbox: s.outbox, Operations: s.operations}.Handle
 	}
 	return handle(ctx, tx, m)
 }

@@ -10,6 +10,9 @@ import (
 
 func (s *service) setUpInventory() {
 	s.participate(stockStep, reserveStock, releaseStock)
+	if !s.Release.NoPacking {
+		s.participate(packingStep, packParcel, unpackParcel)
+	}
 	s.react(reaction{on: "OrderCreated", act: reserveStock, done: "StockReserved", refused: "StockUnavailable"})
 	s.react(reaction{on: "PaymentDeclined", act: releaseStock, done: "StockReleased"})
 	s.react(reaction{on: "PaymentRefunded", act: releaseStock, done: "StockReleased"})
@@ -31,6 +34,14 @@ func reserveStock(ctx context.Context, tx *sql.Tx, o Order) error {
 
 func releaseStock(ctx context.Context, tx *sql.Tx, o Order) error {
 	return moveStock(ctx, tx, o, +1, "ReleaseStock")
+}
+
+func packParcel(ctx context.Context, tx *sql.Tx, o Order) error {
+	return record(ctx, tx, o.ID, "PackParcel", 0)
+}
+
+func unpackParcel(ctx context.Context, tx *sql.Tx, o Order) error {
+	return record(ctx, tx, o.ID, "UnpackParcel", 0)
 }
 
 func moveStock(ctx context.Context, tx *sql.Tx, o Order, sign int64, effect string) error {

@@ -2,6 +2,7 @@ package shop
 
 import (
 	"context"
+	"database/sql"
 	_ "embed" // for alerts.yaml
 	"math"
 	"net/http"
@@ -95,7 +96,16 @@ func (m *metrics) watchConsumer(consumer *inbox.Consumer) {
 		})
 }
 
-func (m *metrics) watchSagas(sagas map[Flow]*saga.Orchestrator) {
+func (m *metrics) watchSagas(db *sql.DB, sagas map[string]*saga.Orchestrator) {
+	m.gauge("orders_orphaned_sagas", "Unfinished sagas, of any name, that no orchestrator drives.", nil,
+		func(ctx context.Context) (float64, error) {
+			orphans, err := saga.Orphans(ctx, db, time.Minute)
+			var total int64
+			for _, count := range orphans {
+				total += count
+			}
+			return float64(total), err
+		})
 	m.gauge("orders_oldest_saga_age_seconds", "Age of the oldest saga that has not ended, or 0.", nil,
 		func(ctx context.Context) (float64, error) {
 			var oldest time.Duration

@@ -23,6 +23,9 @@ var (
 	paymentStep = saga.Step{
 		Participant: string(Payment), Action: "ChargePayment", Compensation: "RefundPayment", Timeout: time.Hour,
 	}
+	packingStep = saga.Step{
+		Participant: string(Inventory), Action: "PackParcel", Compensation: "UnpackParcel", Timeout: time.Hour,
+	}
 	shipmentStep = saga.Step{
 		Participant: string(Shipping), Action: "CreateShipment", Compensation: "CancelShipment", Timeout: time.Hour,
 	}
@@ -35,11 +38,19 @@ func (s *service) orchestrate() error {
 	normal, express := shipmentStep, shipmentStep
 	normal.Compensation, normal.PointOfNoReturn = "", true
 	express.Timeout, express.Attempts = 2*time.Second, 1
-	sagas := map[Flow]*saga.Orchestrator{}
-	for flow, shipment := range map[Flow]saga.Step{Orchestrated: normal, Express: express} {
+	// After a rename, the orchestrator of the old name runs until its sagas have ended.
+	shipments := map[string]saga.Step{string(Express): express, s.Release.sagaName(Orchestrated): normal}
+	if !s.Release.OneName {
+		shipments[string(Orchestrated)], shipments[Renamed] = normal, normal
+	}
+	sagas := map[string]*saga.Orchestrator{}
+	for name, shipment := range shipments {
+		steps := []saga.Step{stockStep, paymentStep, shipment, receiptStep}
+		if s.Release.PackingStep {
+			steps = slices.Insert(steps, 2, packingStep)
+		}
 		orchestrator, err := saga.New(saga.Config{
-			Name: string(flow), DB: s.db, ReplyTo: string(Orders),
-			Steps:  []saga.Step{stockStep, paymentStep, shipment, receiptStep},
+			Name: name, DB: s.db, ReplyTo: string(Orders), Steps: steps,
 			When:   map[string]func(json.RawMessage) (bool, error){receiptStep.Action: hasEmail},
 			Outbox: s.outbox, Runner: s.runner, OnChange: s.onSagaChange,
 			RetryInterval: time.Second, PollInterval: 250 * time.Millisecond,
@@ -47,13 +58,13 @@ func (s *service) orchestrate() error {
 		if err != nil {
 			return err
 		}
-		sagas[flow] = orchestrator
+		sagas[name] = orchestrator
 		s.workers = append(s.workers, orchestrator.Run)
 	}
-	s.metrics.watchSagas(sagas)
+	s.metrics.watchSagas(s.db, sagas)
 	s.mux.Handle("GET /sagas", listSagas(sagas))
 	s.on("OrderCreated", func(ctx context.Context, tx *sql.Tx, o Order) error {
-		orchestrator, ok := sagas[o.Flow]
+		orchestrator, ok := sagas[s.Release.sagaName(o.Flow)]
 		if !ok {
 			return inbox.Permanent(fmt.Errorf("no saga for the flow %.40q", o.Flow))
 		}
@@ -61,7 +72,7 @@ func (s *service) orchestrate() error {
 		return err
 	})
 	s.handlers[saga.ReplyType] = func(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
-		for _, orchestrator := range sagas { // each ignores the other's replies
+		for _, orchestrator := range sagas { // each takes its own replies
 			if err := orchestrator.HandleReply(ctx, tx, m); err != nil {
 				return err
 			}
@@ -100,7 +111,7 @@ type SagaSummary struct {
 	LastError string     `json:"last_error,omitempty"`
 }
 
-func listSagas(sagas map[Flow]*saga.Orchestrator) endpoint {
+func listSagas(sagas map[string]*saga.Orchestrator) endpoint {
 	return func(_ http.Header, r *http.Request) (int, any, error) {
 		age, err := time.ParseDuration(cmp.Or(r.URL.Query().Get("older_than"), "0s"))
 		if err != nil {
@@ -123,14 +134,10 @@ func listSagas(sagas map[Flow]*saga.Orchestrator) endpoint {
 
 // participate handles the commands of a step.
 func (s *service) participate(step saga.Step, do, undo action) {
-	participant := saga.Participant{Outbox: s.outbox, Operations: map[string]saga.Operation{step.Action: {
+	s.operations[step.Action] = saga.Operation{
 		Do:       func(ctx context.Context, tx *sql.Tx, c saga.Command) (any, error) { return nil, do.execute(ctx, tx, c) },
 		Undo:     undo.execute,
 		External: s.Role == Payment, // a charge remains when our transaction rolls back
-	}}}
-	s.handlers[step.Action] = participant.Handle
-	if step.Compensation != "" {
-		s.handlers[step.Compensation] = participant.Handle
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"outbox-relay/examples/orders/internal/loopback"
 	"outbox-relay/kit/inbox"
 	"outbox-relay/kit/outbox"
+	"outbox-relay/kit/saga"
 )
 
 // Role names a process. For a service it is also the event source, the consumer group and the aggregate type that the
@@ -50,20 +51,22 @@ type Config struct {
 	ProviderURL  string
 	CollectorURL string // receives spans over OTLP/HTTP
 	Fault        Fault
+	Release      Release
 	Temporary    bool   // an additional instance, which leaves its group when it stops
 	Report       string // the consumer group of Reports
 }
 
 type service struct {
 	Config
-	db       *sql.DB
-	runner   outbox.Runner
-	outbox   outbox.Writer
-	metrics  *metrics
-	tracer   trace.Tracer
-	mux      *http.ServeMux
-	handlers map[string]inbox.Handler // by event type
-	workers  []func(context.Context) error
+	db         *sql.DB
+	runner     outbox.Runner
+	outbox     outbox.Writer
+	metrics    *metrics
+	tracer     trace.Tracer
+	mux        *http.ServeMux
+	handlers   map[string]inbox.Handler  // by event type
+	operations map[string]saga.Operation // by action
+	workers    []func(context.Context) error
 }
 
 // Run serves one role until ctx ends.
@@ -82,6 +85,7 @@ func Run(ctx context.Context, config Config, listener net.Listener) error {
 		Config: config, db: db, tracer: tracing.Tracer("shop"),
 		outbox:  outbox.Writer{Source: string(config.Role), Tracer: currentSpan},
 		metrics: newMetrics(), mux: http.NewServeMux(), handlers: map[string]inbox.Handler{},
+		operations: map[string]saga.Operation{},
 	}
 	s.runner = outbox.Runner{OnConflict: s.metrics.countConflict}
 	s.mux.Handle("GET /metrics", s.metrics.handler())

@@ -15,13 +15,15 @@ import (
 	"outbox-relay/internal/testkit/kittest"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/kit/inbox"
+	"outbox-relay/kit/saga"
 )
 
 func TestRefundWithoutABookedChargeReachesOnlyTheProvider(t *testing.T) {
 	open := func(role Role) *service {
 		return &service{
 			Config: Config{Role: role}, metrics: newMetrics(), mux: http.NewServeMux(), handlers: map[string]inbox.Handler{},
-			db: kittest.DB(t, func(ctx context.Context, db *sql.DB) error { return CreateTables(ctx, db, role) }),
+			operations: map[string]saga.Operation{},
+			db:         kittest.DB(t, func(ctx context.Context, db *sql.DB) error { return CreateTables(ctx, db, role) }),
 		}
 	}
 	provider, payment := open(Provider), open(Payment)
