@@ -55,9 +55,8 @@ func (s system) testManualSQL(t *testing.T) {
 
 func (s system) testManualProgram(t *testing.T) {
 	t.Parallel()
-	program := exec.Command(buildManualProgram(t))
-	program.Env = append(os.Environ(), "LISTEN=127.0.0.1:0",
-		"KAFKA="+s.kafka.Addrs()[0], "MYSQL_DSN="+sandbox.SharedMySQL(t).RootDSN(s.Database()))
+	program := exec.Command(buildManualProgram(t, 0))
+	program.Env = append(s.environment(t), "LISTEN=127.0.0.1:0")
 	program.Stderr = t.Output()
 	stdout, err := program.StdoutPipe()
 	kittest.Must(t, err)
@@ -84,12 +83,32 @@ func (s system) testManualProgram(t *testing.T) {
 	kittest.Equal(t, kittest.Query(t, s.DB, traces), "00-e-f-01 00-e-f-01")
 }
 
-// buildManualProgram runs the manual's build commands on its Go files, outside the checkout.
-func buildManualProgram(t *testing.T) string {
-	dir := t.TempDir()
-	for i, source := range codeBlocks(t, "go") {
-		kittest.Must(t, os.WriteFile(filepath.Join(dir, fmt.Sprintf("file%d.go", i)), []byte(source), 0o600))
+func (s system) testManualSaga(t *testing.T) {
+	t.Parallel()
+	binary := buildManualProgram(t, 1)
+	runs := regexp.MustCompile(`\./shop (\S+) (\d+) +# (.*\n)`).
+		FindAllStringSubmatch(strings.Join(codeBlocks(t, "sh"), ""), -1)
+	kittest.Equal(t, len(runs), 2)
+	for _, run := range runs {
+		program := exec.CommandContext(t.Context(), binary, run[1], run[2])
+		program.Env, program.Stderr = s.environment(t), t.Output()
+		output, err := program.Output()
+		kittest.Must(t, err)
+		kittest.Equal(t, string(output), run[3])
 	}
+	const books = `SELECT booking FROM seats UNION ALL SELECT CAST(SUM(cents) AS CHAR) FROM charges
+		UNION ALL SELECT GROUP_CONCAT(state ORDER BY id) FROM bookings`
+	kittest.Equal(t, kittest.Query(t, s.DB, books), "ann-1 900 COMPLETED,COMPENSATED")
+}
+
+func (s system) environment(t *testing.T) []string {
+	return append(os.Environ(), "KAFKA="+s.kafka.Addrs()[0], "MYSQL_DSN="+sandbox.SharedMySQL(t).RootDSN(s.Database()))
+}
+
+// buildManualProgram runs the manual's build commands on its nth program, outside the checkout.
+func buildManualProgram(t *testing.T, n int) string {
+	dir := t.TempDir()
+	kittest.Must(t, os.WriteFile(filepath.Join(dir, "main.go"), []byte(codeBlocks(t, "go")[n]), 0o600))
 	checkout, err := filepath.Abs("..")
 	kittest.Must(t, err)
 	scripts := codeBlocks(t, "sh")

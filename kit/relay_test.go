@@ -47,7 +47,9 @@ func TestWithTheRelay(t *testing.T) {
 		kittest.Must(t, s.ExecMany(t.Context(), string(ddl)))
 	}
 	kittest.Exec(t, s.DB, "GRANT SELECT ON outbox_events TO "+s.Database())
-	for _, aggregate := range []string{"names", "commands", "replies", "purchase", "invoice", "checkout"} {
+	for _, aggregate := range []string{
+		"names", "commands", "replies", "purchase", "invoice", "checkout", "bookings", "flights", "payments",
+	} {
 		kittest.Must(t, s.CreateTopic(t.Context(), "outbox.event."+aggregate))
 	}
 	_, err = s.Start(t.Context(), e2e.RelayOptions{})
@@ -56,6 +58,7 @@ func TestWithTheRelay(t *testing.T) {
 	t.Run("saga", s.testSaga)
 	t.Run("the manual's SQL", s.testManualSQL)
 	t.Run("the manual's program", s.testManualProgram)
+	t.Run("the manual's saga", s.testManualSaga)
 }
 
 func (s system) consume(t *testing.T, aggregate string, config inbox.Config) {
