@@ -102,7 +102,7 @@ func wireMarking(o *relay.Options, cfg *config.Config) {
 	o.AfterPublish = &mark.Options{
 		Rules: rules, Primary: primaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
 		Metrics: mark.NewMetrics(o.Registerer), Logger: o.Logger, ReadHistory: earlierMarkRules, Routes: new(routes(cfg)),
-		Grants: deniedGrants(cfg),
+		Grants: deniedGrants(cfg), Topics: &clusterOf(cfg).Topics,
 	}
 	if cfg.Source.Mode == config.ModePoll {
 		return

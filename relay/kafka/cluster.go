@@ -97,9 +97,21 @@ func (p *Publisher) learn(resp *sarama.MetadataResponse, now time.Time) {
 	}
 }
 
+// isHidden reports whether a topic does not exist, or not for this user.
+func isHidden(m *sarama.TopicMetadata) bool {
+	return m.Err == sarama.ErrUnknownTopicOrPartition || m.Err == sarama.ErrTopicAuthorizationFailed
+}
+
+// idOf returns "" if the broker reports no topic ids.
+func idOf(m *sarama.TopicMetadata) string {
+	if m.Uuid == (sarama.Uuid{}) {
+		return ""
+	}
+	return string(m.Uuid[:])
+}
+
 func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time) {
-	gone := m.Err == sarama.ErrUnknownTopicOrPartition || m.Err == sarama.ErrTopicAuthorizationFailed
-	if gone && t.idle() { // if another record comes, the broker's refusal of it leads here again
+	if isHidden(m) && t.idle() { // if another record comes, the broker's refusal of it leads here again
 		p.scheduleRefresh(t, refreshIdle)
 		return
 	}
@@ -130,10 +142,7 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 		p.retryRefresh(t)
 		return
 	}
-	id := ""
-	if m.Uuid != (sarama.Uuid{}) {
-		id = string(m.Uuid[:])
-	}
+	id := idOf(m)
 	if id != "" && (id == t.formerID || id == t.id && len(m.Partitions) < len(t.parts)) {
 		p.scheduleRefresh(t, retryMax) // stale metadata: a topic neither loses partitions nor gets its old id back
 		return
@@ -143,7 +152,7 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 		p.recreated(t)
 	}
 	if recreated && p.replacedSinceWritten(t, id) { // only an earlier process had written it
-		p.deleted(t)
+		p.deleted(t.name)
 	}
 	t.metaAt = now
 	t.absent = false

@@ -52,6 +52,9 @@ type control struct {
 	timeouts       map[string]int // by address: requests that timed out since its last complete round
 	limit          time.Duration  // of one request on link
 	describeFailed bool           // the last DescribeConfigs request got no response
+
+	surveyAt     time.Time // when the next survey is due
+	surveyFailed bool      // so nobody can bring it forward
 }
 
 func newControl(p *Publisher) *control {
@@ -107,6 +110,10 @@ func (c *control) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-c.wake:
+		case <-c.surveyWanted():
+			if !c.surveyFailed {
+				c.surveyAt = time.Time{}
+			}
 		case <-timer.C:
 		}
 		if wait := time.Until(c.quiet); wait > 0 {
@@ -115,6 +122,9 @@ func (c *control) run(ctx context.Context) {
 		}
 		c.responded = false
 		err := c.work(ctx)
+		if err == nil || c.responded {
+			c.survey(ctx)
+		}
 		if ctx.Err() != nil {
 			return
 		}
@@ -149,11 +159,14 @@ func (c *control) fail(err error) {
 	}
 }
 
-// nextAt returns when the next refresh or ping is due.
+// nextAt returns when the next refresh, ping or survey is due.
 func (c *control) nextAt() time.Time {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
 	at := c.p.respondedAt.Add(c.p.o.Idle)
+	if c.p.o.reportsLosses && c.surveyAt.Before(at) {
+		at = c.surveyAt
+	}
 	for _, t := range c.p.topics {
 		if !t.refreshAt.IsZero() && t.refreshAt.Before(at) {
 			at = t.refreshAt

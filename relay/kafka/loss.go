@@ -89,7 +89,7 @@ func (p *Publisher) keepEnds() {
 func (p *Publisher) takeEnds(t *topic) {
 	ends := p.o.Cluster.TakeEnds(t.name)
 	if ends.TopicID != "" && t.id != "" && ends.TopicID != t.id || p.replacedSinceWritten(t, t.id) {
-		p.deleted(t)
+		p.deleted(t.name)
 		return
 	}
 	for i := range min(len(ends.Offsets), len(t.parts)) {
@@ -108,9 +108,9 @@ func (t *topic) acknowledged() bool {
 }
 
 // deleted notes that a topic's acknowledged records are gone with it.
-func (p *Publisher) deleted(t *topic) {
-	p.o.Cluster.Topics.Forget(t.name)
-	p.possibleLoss(loss.KafkaTruncated, fmt.Sprintf("topic %s was deleted and created again", t.name), t.name)
+func (p *Publisher) deleted(topic string) {
+	p.o.Cluster.Topics.Forget(topic)
+	p.possibleLoss(loss.KafkaTruncated, fmt.Sprintf("topic %s was deleted and created again", topic), topic)
 }
 
 // truncated notes that a partition has lost acknowledged records.
@@ -127,7 +127,7 @@ func (p *Publisher) truncated(part *partition, evidence string) {
 // recreated notes that a topic was deleted, with all that it had, and created again.
 func (p *Publisher) recreated(t *topic) {
 	if t.acknowledged() && !t.own {
-		p.deleted(t)
+		p.deleted(t.name)
 	}
 	for _, part := range t.parts {
 		part.nextOffset = 0

@@ -135,6 +135,7 @@ type settings struct {
 	sharedRequest int           // bytes of a request with several batches
 	byTopicID     bool          // produce requests may name topics by id
 	extraTimeout  time.Duration // added to produceTimeout and responseTimeout
+	reportsLosses bool          // the caller has set Lost
 }
 
 // clientSettings validates the options for a caller that connects but does not publish.
@@ -220,7 +221,7 @@ func (s *settings) defaults() {
 	if s.Cluster == nil {
 		s.Cluster = new(conn.Identity)
 	}
-	if s.Lost == nil {
+	if s.reportsLosses = s.Lost != nil; !s.reportsLosses {
 		s.Lost = func(loss.Loss) {}
 	}
 	s.ClientID = cmp.Or(s.ClientID, defaultClientID)

@@ -19,6 +19,8 @@ type TopicIDs struct {
 	cluster string
 	ids     map[string]string // by the topic's name
 	encoded string            // empty if it is outdated
+
+	surveyed
 }
 
 func digest(text string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(text))) }
@@ -28,11 +30,20 @@ func (t *TopicIDs) Wrote(cluster, topic, id string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.cluster != digest(cluster) {
-		t.cluster, t.ids, t.encoded = digest(cluster), map[string]string{}, ""
+		t.reset(digest(cluster))
 	}
 	if id != "" && t.ids[digest(topic)] == "" && len(t.ids) < maxTopicIDs {
 		t.ids[digest(topic)], t.encoded = digest(id), ""
 	}
+	if t.ids[digest(topic)] != "" {
+		t.names[digest(topic)] = topic
+	}
+}
+
+// reset forgets all topics. cluster is a digest. mu must be held.
+func (t *TopicIDs) reset(cluster string) {
+	t.cluster, t.ids, t.encoded = cluster, map[string]string{}, ""
+	t.surveyed = surveyed{names: map[string]string{}, wanted: t.wanted}
 }
 
 // Replaced reports whether records were written to a topic of this name that had another id.
@@ -55,6 +66,8 @@ func (t *TopicIDs) Forget(topic string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.ids, digest(topic))
+	delete(t.names, digest(topic))
+	delete(t.absent, digest(topic))
 	t.encoded = ""
 }
 
@@ -77,7 +90,7 @@ func (t *TopicIDs) Load(state string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	cluster, topics, _ := strings.Cut(state, " ")
-	t.cluster, t.ids, t.encoded = cluster, map[string]string{}, ""
+	t.reset(cluster)
 	for field := range strings.FieldsSeq(topics) {
 		if topic, id, ok := strings.Cut(field, "="); ok {
 			t.ids[topic] = id

@@ -1,6 +1,9 @@
 package conn
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 func TestTopicIDsApplyOnlyToTheirCluster(t *testing.T) {
 	t.Parallel()
@@ -23,5 +26,49 @@ func TestTopicIDsApplyOnlyToTheirCluster(t *testing.T) {
 	}
 	if after.Forget("orders"); after.State() != "" {
 		t.Errorf("the state is still %q", after.State())
+	}
+}
+
+func TestASurveyFindsReplacedAndAbsentTopics(t *testing.T) {
+	var before, ids TopicIDs
+	for _, topic := range []string{"kept", "replaced", "deleted"} {
+		before.Wrote("c", topic, "1")
+	}
+	ids.Load(before.State())
+	if ids.Confirmed() || len(ids.SurveyWanted()) == 0 {
+		t.Fatal("the topics are confirmed without a survey, or none is wanted")
+	}
+	s := ids.BeginSurvey()
+	ids.Wrote("c", "new", "1")
+	replaced := s.Compare("c", map[string]string{"kept": "1", "replaced": "2", "foreign": "3"})
+	if !s.All || !slices.Equal(replaced, []string{"replaced"}) {
+		t.Errorf("all topics are listed: %t; replaced are %q", s.All, replaced)
+	}
+	ids.Forget("replaced")
+	s.Confirm()
+	for topic, want := range map[string]bool{"kept": false, "replaced": false, "deleted": true, "new": false} {
+		if ids.Absent(topic) != want {
+			t.Errorf("Absent(%q) is %t", topic, !want)
+		}
+	}
+	next := ids.BeginSurvey()
+	slices.Sort(next.Names)
+	if !ids.Confirmed() || next.All || !slices.Equal(next.Names, []string{"kept", "new"}) {
+		t.Errorf("confirmed: %t; the next survey asks for %q, or all: %t", ids.Confirmed(), next.Names, next.All)
+	}
+	if replaced := next.Compare("other", map[string]string{"kept": "2"}); len(replaced) > 0 || ids.AnyAbsent() {
+		t.Errorf("another cluster has replaced %q, or lacks a topic: %t", replaced, ids.AnyAbsent())
+	}
+}
+
+func TestASurveyToleratesAnotherTopicWithTheSameDigest(t *testing.T) {
+	const ours, theirs = "plumless", "buckeroo"
+	if digest(ours) != digest(theirs) {
+		t.Fatal("the names need equal digests")
+	}
+	var ids TopicIDs
+	ids.Wrote("c", ours, "1")
+	if replaced := ids.BeginSurvey().Compare("c", map[string]string{ours: "1", theirs: "2"}); len(replaced) > 0 {
+		t.Errorf("replaced are %q", replaced)
 	}
 }

@@ -39,9 +39,10 @@ type follower struct {
 	closed  bool // the span does not grow
 	writer  *writer
 	router  *router.Router // only tells ignored rows from the others
+	routes  *router.Router // has today's rules; nil until a topic is absent
 	tables  map[*event.Table]*followedTable
 	evident Classifier // nil before the first unlisted failure
-	cleared time.Time  // when Options.Undisturbed last returned true
+	cleared time.Time  // when Options.mayDelete last returned true
 
 	// What span.Passed and span.Waiting were at the start.
 	passed   *gtid.Set
@@ -63,6 +64,7 @@ type follower struct {
 
 type followedTable struct {
 	binding *router.Binding // nil if the columns do not fit the rules
+	routed  *router.Binding // of follower.routes
 	key     []string
 	columns []summedColumn
 	printed *event.Table // the columns as the server that is written to prints them
@@ -349,10 +351,10 @@ func (f *follower) outcome(tx *binlog.Transaction) (failure string, due bool, er
 	return failure, due, err
 }
 
-// add puts the current row into a batch, unless its table has no action or no rule matches it.
+// add puts the current row into a batch, unless its table has no action, no rule matches it, or its topic is gone.
 func (f *follower) add(ctx context.Context, failure string) error {
 	t, err := f.table(ctx, f.row.Table)
-	if t == nil || failure == "" && !f.matches(t) {
+	if t == nil || failure == "" && (!f.matches(t) || f.lacksTopic(t)) {
 		return err
 	}
 	i := slices.IndexFunc(f.batches, func(b *batch) bool { return b.source == f.row.Table })

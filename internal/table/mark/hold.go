@@ -45,7 +45,7 @@ func (f *follower) releases(h hold) bool {
 			return false
 		}
 		if now.Sub(f.cleared) > watchInterval { // too costly for each transaction
-			if !m.o.Undisturbed() {
+			if !m.o.mayDelete() {
 				return false
 			}
 			f.cleared = now
@@ -89,7 +89,7 @@ func (f *follower) awaitRelease(ctx context.Context, tx *binlog.Transaction) err
 // binlog. It returns zero while no row may be deleted. With the audit, that lasts until a pass has followed the start
 // and its snapshot.
 func (m *Marker) Settled(table binlog.TableName) time.Time {
-	if !m.o.Undisturbed() {
+	if !m.o.mayDelete() {
 		return time.Time{}
 	}
 	m.mu.Lock()

@@ -36,6 +36,7 @@ type Options struct {
 	Logger     *slog.Logger
 	Grants     trouble.Grants // may be nil
 	Audit      ReadBack       // nil without the audit
+	Topics     Topics         // nil if no publisher watches them
 	// Updated returns the rows that must not be deleted, because an UPDATE of them is not published. It may be nil.
 	Updated func() updated.List
 	// Earlier lets retention delete the rows of earlier rules. A session sets it with ReadHistory, if that is not nil.

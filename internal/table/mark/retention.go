@@ -29,6 +29,7 @@ type Cleaner struct {
 	o        *Options
 	interval time.Duration // between passes
 	turn     time.Duration
+	allowed  func() bool            // that of Run
 	undated  atomic.Pointer[string] // the warning about rows without a valid time
 
 	complete map[binlog.TableName]time.Time // when each table was last scanned to its end
@@ -64,6 +65,7 @@ func (c *Cleaner) Run(ctx context.Context, allowed func() bool) {
 		return
 	}
 	defer c.forget(nil)
+	c.allowed = allowed
 	c.task.run(ctx, allowed, func(ctx context.Context) error {
 		_ = c.pass(ctx, c.o.Rules) // it has recorded the error
 		return backoff.Sleep(ctx, c.interval)

@@ -142,6 +142,9 @@ func (s *sweep) batch(ctx context.Context) (more bool, err error) {
 		b.lag = 0
 	}
 	s.c.o.Metrics.retention.setLag(s.t.Name, b.lag)
+	if due, err = s.confirmed(ctx, due); err != nil {
+		return false, err
+	}
 	deleted, took, err := s.delete(ctx, due)
 	if err != nil {
 		return false, err

@@ -59,7 +59,7 @@ func TestSnapshotRowsAreDeletedOnlyAfterTheyAreReadBack(t *testing.T) {
 
 	s.recreateTopic()
 	s.run()
-	s.add("order", "c") // the relay notices the new topic when it publishes
+	s.add("order", "c")
 	onlyProblem(t, s.relay, problem.PossibleLoss)
 	s.keeps("a,b,c", time.Second)
 	_, err := s.relay.Command(t.Context(), "fix", "--yes")

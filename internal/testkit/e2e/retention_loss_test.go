@@ -1,9 +1,12 @@
 package e2e_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/relay"
 )
@@ -33,4 +36,81 @@ func TestRetentionKeepsTheOnlyCopyDuringALossInKafka(t *testing.T) {
 	s.awaitWarning(r, "retention waits")
 	s.command(r, "dismiss", losses[0].ID)
 	s.await(rowStatuses, "")
+}
+
+// No record follows the loss, so only a question to Kafka shows it.
+func TestRowsOfAQuietTopicThatIsRecreatedAreKept(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		afterPublish string
+		audit, stop  bool
+	}{
+		"delayed delete":                   {"action: delete, retention: 12s", true, false},
+		"delayed delete, after a stop":     {deleteSoon, true, true},
+		"delayed delete without the audit": {deleteSoon, false, true},
+		"marks":                            {"action: mark, retention: 3s", false, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newDeletingSite(t, e2e.SiteOptions{}, c.afterPublish)
+			run := func(afterPublish string) {
+				s.options.RuleConfig = ", after_publish: {" + afterPublish + "}"
+				s.options.Args = []string{fmt.Sprint("--set=audit.enabled=", c.audit)}
+				s.relay = start(t, s.Site, s.options)
+				waitActive(t, s.relay)
+			}
+			if c.stop {
+				run(strings.Replace(c.afterPublish, "3s", "24h", 1))
+			} else {
+				run(c.afterPublish)
+			}
+			s.add("order", "a", "b")
+			waitRelayed(t, s.Site, s.relay)
+			waitStatus(t, s.relay, "the rows are read back", func(st relay.Status) bool {
+				return !c.audit || st.Audit != nil && st.Audit.Checked == 2
+			})
+			if c.stop {
+				stop(t, s.relay)
+				s.keeps("a,b", 3*time.Second) // they are due at the next start
+			}
+			s.recreateTopic()
+			if c.stop {
+				run(c.afterPublish)
+			}
+			waitStatus(t, s.relay, "a possible loss, or no rows", func(st relay.Status) bool {
+				return len(st.PossibleLosses) > 0 || s.value(keptKeys) == ""
+			})
+			s.keeps("a,b", 2*time.Second)
+
+			expectCommand(t, s.relay, 0, "Published 2 rows", "fix", "--yes")
+			s.await(keptKeys, "")
+			noProblem(t, s.relay)
+		})
+	}
+}
+
+// A topic may be deleted because it is obsolete. That is a problem only if rows still wait for it.
+func TestTheDelayedDeleteKeepsTheRowsOfADeletedTopic(t *testing.T) {
+	t.Parallel()
+	s := newMarkSite(t, e2e.SiteOptions{})
+	s.add("payment", "obsolete")
+	r := s.start(deleteSoon)
+	s.await(keptKeys, "")
+	stop(t, r)
+	s.deleteKind("payment")
+	s.add("order", "a")
+	r = s.start(deleteSoon)
+	s.await(keptKeys, "")
+	noProblem(t, r)
+	stop(t, r)
+
+	s.add("order", "lost")
+	s.drain(0, deleteLate)
+	s.deleteKind("order")
+	r = s.start(deleteSoon)
+	p := onlyProblem(t, r, problem.RowsPending)
+	s.expect(keptKeys, "lost")
+	s.createKind("order", 1)
+	expectCommand(t, r, 0, "Published 1 row", "fix", p.ID, "--yes")
+	s.await(keptKeys, "")
 }

@@ -1,0 +1,85 @@
+package kafka
+
+import (
+	"context"
+	"time"
+
+	"github.com/IBM/sarama"
+)
+
+// This file looks for written topics that were deleted or re-created, also those that get no more records, or got their
+// last from an earlier process.
+
+// surveyRetry is the wait after a survey that has failed or has left something open.
+const surveyRetry = time.Second
+
+// surveyWanted receives when somebody waits for a survey. It is nil for a publisher that reports no losses.
+func (c *control) surveyWanted() <-chan struct{} {
+	if !c.p.o.reportsLosses {
+		return nil
+	}
+	return c.p.o.Cluster.Topics.SurveyWanted()
+}
+
+// survey compares the written topics with Kafka's, if that is due. A failure must not delay the requests that records
+// wait for, so it only postpones the next survey.
+func (c *control) survey(ctx context.Context) {
+	p := c.p
+	if !p.o.reportsLosses || time.Now().Before(c.surveyAt) {
+		return
+	}
+	s := p.o.Cluster.Topics.BeginSurvey()
+	names := s.Names
+	if s.All {
+		names = nil
+	}
+	var found map[string]string
+	var err error
+	if s.All || len(names) > 0 {
+		found, err = c.topicIDs(ctx, names)
+	}
+	if err != nil || !p.replaced(s.Compare(p.o.Cluster.ID(), found)) {
+		c.surveyAt, c.surveyFailed = time.Now().Add(surveyRetry), true
+		return
+	}
+	s.Confirm()
+	c.surveyAt, c.surveyFailed = time.Now().Add(refreshEvery), false
+}
+
+// topicIDs returns the ids of those of the named topics that Kafka shows, or of all.
+func (c *control) topicIDs(ctx context.Context, names []string) (map[string]string, error) {
+	found := map[string]string{}
+	err := c.call(ctx, func(b *sarama.Broker) error {
+		resp, err := b.GetMetadata(sarama.NewMetadataRequest(c.p.o.version, names))
+		if err != nil {
+			return err
+		}
+		if len(resp.Brokers) == 0 {
+			return errNoBrokers
+		}
+		for _, m := range resp.Topics {
+			if !isHidden(m) {
+				found[m.Name] = idOf(m)
+			}
+		}
+		return nil
+	})
+	return found, err
+}
+
+// replaced reports the loss of topics that have another id now. It returns false if that is left to the refresh of one
+// that is in use, which has more to do.
+func (p *Publisher) replaced(names []string) (reported bool) {
+	p.mu.Lock()
+	defer p.unlock()
+	reported = true
+	for _, name := range names {
+		if t := p.topics[name]; t != nil {
+			p.scheduleRefresh(t, 0)
+			reported = false
+		} else {
+			p.deleted(name)
+		}
+	}
+	return reported
+}
