@@ -52,7 +52,7 @@ func (in *incident) fixPending(ctx context.Context) error {
 	if err == nil {
 		err = in.deleteLeftovers(ctx, table)
 	}
-	byHand := problem.Do("if consumers do not need those rows, mark or delete them; see docs/run/cleanup.md")
+	byHand := in.removal()
 	switch {
 	case err != nil:
 		return err
@@ -68,6 +68,16 @@ func (in *incident) fixPending(ctx context.Context) error {
 	}
 	return staysOpen("rows that the rules have left out are still pending",
 		in.step(problem.Publish, "to publish those that the rules match now, run", ""), byHand)
+}
+
+// removal returns the step for pending rows that stay on purpose. The relay may have listed their DELETE.
+func (in *incident) removal() problem.Step {
+	for _, step := range in.problem.Steps {
+		if step.Kind == problem.GiveUp {
+			return step
+		}
+	}
+	return problem.Do("if consumers do not need those rows, mark or delete them; see docs/run/cleanup.md")
 }
 
 func (in *incident) staysPending(ctx context.Context) (bool, error) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
@@ -33,7 +34,7 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 		case t.left.Rows > 0:
 			p.What = fmt.Sprintf("table %s keeps %s due to be deleted, such as %s",
 				table, quote.Counted(t.left.Rows, "row that is", "rows that are"), quote.Terminal(t.left.First))
-			p.Steps = problem.Steps{problem.Do("or, if they were given up, skipped or erased on purpose, delete them yourself")}
+			p.Steps = problem.Steps{removal(t.left)}
 		default:
 			continue
 		}
@@ -41,6 +42,15 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 		problems = append(problems, p)
 	}
 	return problems
+}
+
+// removal returns the step for rows that consumers are not meant to get.
+func removal(left verify.Left) problem.Step {
+	const text = "if they were given up, skipped or erased on purpose, delete them"
+	if left.Removal == "" {
+		return problem.Do("or, " + text + " yourself")
+	}
+	return problem.Run(problem.GiveUp, text+" with", left.Removal)
 }
 
 // Left returns how many pending rows of a table stay although they are due, and when the first was written, if that is

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/support/loss"
@@ -39,13 +41,22 @@ type Left struct {
 	Rows   int64
 	Oldest time.Time // zero if none has a time
 	First  string    // such as "id 17 (missing)"
+	// Removal is the SQL that deletes them. It is empty for many rows, and unless Leftovers.Table names one table.
+	Removal string
+
+	ids []string // the first maxRemoved
 }
+
+// maxRemoved bounds the ids of Left.Removal, which is shown in the status.
+const maxRemoved = 20
 
 // leftoverRun is the part of a run that CompareLeftovers adds.
 type leftoverRun struct {
 	Leftovers
 
 	listed *outboxread.Named // skipped rows, which their problem still needs
+
+	columns []event.Column // of the first row
 }
 
 // leftoverRows is the part of a Report that CompareLeftovers adds.
@@ -92,6 +103,9 @@ func (r *run) eachLeftover(ctx context.Context, visit func(*outboxread.Row) erro
 	unlisted := func(row *outboxread.Row) error {
 		if listed.Names(row) {
 			return nil
+		}
+		if r.leftovers.columns == nil {
+			r.leftovers.columns = slices.Clone(row.Table.Columns)
 		}
 		return visit(row)
 	}
@@ -165,6 +179,9 @@ func (j *joiner) noteLeftover(e *entry, status Status) {
 
 func (l *Left) add(e *entry, why string) {
 	l.Rows++
+	if len(l.ids) < maxRemoved {
+		l.ids = append(l.ids, string(e.id))
+	}
 	written := time.UnixMilli(e.written)
 	older := e.written > 0 && (l.Oldest.IsZero() || written.Before(l.Oldest))
 	if older {
@@ -176,7 +193,13 @@ func (l *Left) add(e *entry, why string) {
 }
 
 // Left returns the rows of CompareLeftovers that DeleteDelivered leaves.
-func (r *Report) Left() Left { return r.leftovers.left }
+func (r *Report) Left() Left {
+	left, of := r.leftovers.left, r.run.leftovers
+	if of.Table != (router.TableName{}) && left.Rows == int64(len(left.ids)) {
+		left.Removal = outboxread.DeleteStatement(binlog.TableName(of.Table), of.columns, left.ids)
+	}
+	return left
+}
 
 // Lead returns by how much the rows of CompareLeftovers that are not due yet look older than they are.
 func (r *Report) Lead() time.Duration { return r.leftovers.lead }
