@@ -113,3 +113,17 @@ func TestTooManyFailuresAreBoundedAndNeverPublished(t *testing.T) {
 	expectOutcomes(t, must(New(options(), stored)),
 		"4#0=published 150000#0=bad 150003#0=untouched 300000#0=untouched 300001#0=published")
 }
+
+// Under a delay they stay for a day, and compressing many takes longer than publishing a second's rows.
+func TestUnchangedFailuresAreEncodedOnce(t *testing.T) {
+	m := must(New(options(), &checkpoint.Checkpoint{GTIDSet: set("1-10")}))
+	for n := range 1000 {
+		m.Fail(fmt.Sprintf("%s11#%d", server, n), "too_large", "too large")
+	}
+	save(m, set("1-11"))
+	if allocations := testing.AllocsPerRun(5, func() { save(m, set("1-12")) }); allocations >= 1000 {
+		t.Errorf("a save makes %.0f allocations, so it handles each failure", allocations)
+	}
+	m.Fail(server+"13#0", "refused", "new")
+	expectOutcomes(t, must(New(options(), save(m, set("1-13")))), "11#999=too_large 12#0=published 13#0=refused")
+}

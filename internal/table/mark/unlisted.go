@@ -75,6 +75,7 @@ func (s *span) MarshalJSON() ([]byte, error) {
 		out.Excluded, out.Unlisted = union(s.Excluded, s.Unlisted.Transactions), new(*s.Unlisted)
 		out.Unlisted.Transactions = gtid.Minus(s.Unlisted.Transactions, s.Excluded)
 	}
+	defer func() { s.Failed.encoded = out.Failed.encoded }() // or each save would compress them again
 	return json.Marshal(&out)
 }
 

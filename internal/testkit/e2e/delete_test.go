@@ -320,26 +320,30 @@ func TestADayOfFailedRowsDoesNotHoldUpPublishing(t *testing.T) {
 			k := sandbox.SharedKafka(t)
 			s := newMarkSite(t, e2e.SiteOptions{Config: "poison: {policy: skip}", KafkaConfig: ", compression: none"})
 			setLimit(t, k, s.Topics()[1], 200)
-			r := s.start(deleteLate)
+			r := s.start(deleteLate, "--set=checkpoint.interval=1s") // the default; each save encodes the new failures
+			cpu := func() time.Duration {
+				seconds, err := r.Metric(t.Context(), "process_cpu_seconds_total")
+				sandbox.Require(t, err)
+				return time.Duration(seconds * float64(time.Second)).Round(time.Millisecond)
+			}
 			publish := func() time.Duration {
+				used := cpu()
+				r.Freeze()
 				for range 5 {
 					s.fill(4, "'order'")
 				}
 				r.Thaw()
-				took := sandbox.Stopwatch()
 				waitRelayed(t, s.Site, r)
-				return took()
+				return cpu() - used
 			}
 			waitRelayed(t, s.Site, r)
-			r.Freeze()
 			before := publish()
 			for range 6 {
 				s.fill(4, failure)
 			}
 			waitRelayed(t, s.Site, r)
-			r.Freeze()
 			after, stopping := publish(), stop(t, r)
-			t.Logf("50,000 rows took %v before the failures and %v after; the stop took %v", before, after, stopping)
+			t.Logf("50,000 rows took %v of CPU before the failures and %v after; the stop took %v", before, after, stopping)
 			s.expect("SELECT COUNT(*) FROM orders_outbox", "160000")
 		})
 	}
