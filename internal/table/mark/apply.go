@@ -140,7 +140,11 @@ func (w *writer) applyGroup(ctx context.Context, t *Table, b *batch, group []*ro
 		counter = w.o.Metrics.Failed
 	case action == Delete:
 		unchanged += t.exceptListed(w.o.updatedIn(t)) // the checksums protect unlisted rows
-		statements = t.DeleteStatements(keyIn(b.Key, group) + " AND " + unchanged)
+		keys := keyIn(b.Key, group)
+		if t.Policy.Delay > 0 { // the rows after a range are old too, so it meets no open insert
+			keys = w.keys(t, b.Key, group)
+		}
+		statements = t.DeleteStatements(keys + " AND " + unchanged)
 		counter = w.o.Metrics.Deleted
 	default:
 		unfinished = fmt.Sprintf(" AND (%s) IS NOT TRUE", t.Published())
