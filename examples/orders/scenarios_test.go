@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -22,14 +23,16 @@ func steps(t *testing.T, name string) []lab.Step {
 
 func TestScenarios(t *testing.T) {
 	for _, scenario := range lab.Scenarios() {
-		t.Run(scenario.Name, func(t *testing.T) {
-			run := newRun(t)
-			must(t, run.Do(t.Context(), scenario.Steps...))
-			trace, err := run.Trace(t.Context())
-			must(t, err)
-			t.Logf("%+v", trace.Counts)
-		})
+		t.Run(scenario.Name, func(t *testing.T) { perform(t, newRun(t), scenario.Steps) })
 	}
+}
+
+func perform(t *testing.T, run *lab.Run, steps []lab.Step) {
+	t.Helper()
+	must(t, run.Do(t.Context(), steps...))
+	trace, err := run.Trace(t.Context())
+	must(t, err)
+	t.Logf("%+v", trace.Counts)
 }
 
 func TestAbandonedScenariosDoNotDisturbTheNext(t *testing.T) {
@@ -72,6 +75,17 @@ func buildMutant(t *testing.T, file, old, replacement string) string {
 	must(t, os.WriteFile(binary+".json", fmt.Appendf(nil, `{"Replace": {%q: %q}}`, file, binary+".go"), 0o600))
 	sandbox.Require(t, sandbox.GoBuild(t.Context(), binary, ".", "-overlay", binary+".json"))
 	return binary
+}
+
+func TestBesideTheLatestRelease(t *testing.T) {
+	run := newRun(t)
+	source, err := sandbox.ReleaseSource(t.Context(), sandbox.LatestRelease)
+	sandbox.Require(t, err)
+	binary := filepath.Join(t.TempDir(), "released")
+	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-o", binary, "./examples/orders")
+	build.Dir, build.Stderr = source, t.Output()
+	must(t, build.Run())
+	perform(t, run, lab.Beside(binary))
 }
 
 func TestRandomKills(t *testing.T) {

@@ -181,3 +181,29 @@ func hurry(ctx context.Context, r *Run) error {
 	}
 	return err
 }
+
+// Beside returns steps that run another build of the shop beside this one, as the second instance of every service.
+func Beside(binary string) []Step {
+	var join []action
+	for _, role := range shop.Services {
+		join = append(join, restart(second(role)), eventually(assigned(role, 4, 4)))
+	}
+	useBinary := func(_ context.Context, r *Run) error {
+		r.secondBinary = binary
+		return nil
+	}
+	return []Step{
+		step("The other build joins each consumer group, and gets half of the partitions.", useBinary, all(join...)),
+		step("Orders arrive. The provider fails for a while, so payment reports errors to both kinds of orchestrator.",
+			underLoad(moreOrders, kill(shop.Provider), eventually(errorsReported(4)), restart(shop.Provider),
+				moreOrders, moreOrders),
+			balanced, someWith(shipped), someWith(refunded),
+			counted(second(shop.Orders), applied, 1), counted(second(shop.Payment), applied, 1)),
+	}
+}
+
+func errorsReported(least int) action {
+	return besideErrorReports(func(reports int) action {
+		return func(context.Context, *Run) error { return expect("error reports", min(reports, least), least) }
+	})
+}

@@ -40,10 +40,11 @@ var secondShipping = second(shop.Shipping)
 const afterAck shop.Fault = "acked:1"
 
 var (
-	shopRoles  = append([]shop.Role{shop.Provider}, shop.Services...)
-	childRoles = append([]shop.Role{relay, poller}, shopRoles...)
+	shopRoles   = append([]shop.Role{shop.Provider}, shop.Services...)
+	childRoles  = append([]shop.Role{relay, poller}, shopRoles...)
+	secondRoles = []shop.Role{second(shop.Orders), second(shop.Inventory), second(shop.Payment), secondShipping}
 	// guestRoles run only in the scenarios that start them.
-	guestRoles = []shop.Role{shop.Worker, shop.Reports, second(shop.Orders), second(shop.Inventory), secondShipping}
+	guestRoles = append([]shop.Role{shop.Worker, shop.Reports}, secondRoles...)
 )
 
 type process struct {
@@ -120,13 +121,13 @@ func (s *System) serviceConfig(role shop.Role, fault shop.Fault) shop.Config {
 		Role: role, Fault: fault, CollectorURL: s.collector.server.URL,
 		DSN: s.mysql.RootDSN(role.Database()), Brokers: s.kafka.Addrs(), ProviderURL: s.URL(shop.Provider),
 	}
-	switch role {
-	case second(shop.Orders), second(shop.Inventory), secondShipping:
+	switch {
+	case slices.Contains(secondRoles, role):
 		c = s.serviceConfig(shop.Role(strings.TrimSuffix(string(role), secondSuffix)), fault)
 		c.Temporary = true
-	case shop.Worker:
+	case role == shop.Worker:
 		c.DSN = s.mysql.RootDSN(shop.Shipping.Database())
-	case shop.Reports:
+	case role == shop.Reports:
 		c.Report = s.latest.report()
 	}
 	c.Release = s.releases[role]
@@ -150,7 +151,11 @@ func (s *System) spawnService(role shop.Role, fault shop.Fault) error {
 	defer socket.Close()
 	s.proxies[role].Retarget(listener.Addr().String())
 	s.proxies[role].Refuse(false)
-	cmd := exec.Command(s.ShopBinary)
+	binary := s.ShopBinary
+	if s.secondBinary != "" && slices.Contains(secondRoles, role) {
+		binary = s.secondBinary
+	}
+	cmd := exec.Command(binary)
 	cmd.Env, cmd.ExtraFiles = []string{ServiceVariable + "=" + string(config)}, []*os.File{socket}
 	return s.spawn(role, fault, cmd)
 }

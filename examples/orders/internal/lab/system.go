@@ -30,16 +30,17 @@ type System struct {
 	// Backlog is the number of events in the backlog scenario. It starts as 100,000.
 	Backlog int
 
-	mysql       *sandbox.MySQL
-	kafka       *sandbox.Kafka
-	db          *sql.DB
-	client      *http.Client
-	collector   *collector
-	relayBinary string
-	proxies     map[shop.Role]*sandbox.Proxy // give each service an address that survives restarts
-	releases    map[shop.Role]shop.Release   // what each service starts with
-	closers     []io.Closer
-	latest      *Run
+	mysql        *sandbox.MySQL
+	kafka        *sandbox.Kafka
+	db           *sql.DB
+	client       *http.Client
+	collector    *collector
+	relayBinary  string
+	proxies      map[shop.Role]*sandbox.Proxy // give each service an address that survives restarts
+	releases     map[shop.Role]shop.Release   // what each service starts with
+	secondBinary string                       // if set, the program of the second instances
+	closers      []io.Closer
+	latest       *Run
 
 	mu        sync.Mutex
 	processes map[shop.Role]*process
@@ -164,6 +165,7 @@ func (s *System) heal(ctx context.Context) error {
 	}
 	s.removeGuests()
 	clear(s.releases)
+	s.secondBinary = ""
 	for _, role := range childRoles {
 		p := s.process(role)
 		if !p.running() || p.fault != "" || p.release != plain || !isRelay(role) && p.Cmd.Path != s.ShopBinary {
