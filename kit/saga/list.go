@@ -66,11 +66,14 @@ func (o *Orchestrator) List(ctx context.Context, filter Filter) ([]Summary, erro
 			(SELECT CAST(f.last_error AS BINARY) FROM saga_steps f WHERE f.saga = i.saga
 				AND f.correlation_id = i.correlation_id AND f.state <> 'PENDING' ORDER BY f.step DESC LIMIT 1),
 			CAST(i.reason AS BINARY)
-		FROM saga_instances i
+		FROM (
+			SELECT saga, correlation_id, state, current_step, reason, created_at FROM saga_instances
+			WHERE saga = ? AND created_at <= UTC_TIMESTAMP(6) - INTERVAL ? MICROSECOND
+				AND state IN (`+strings.Repeat(",?", len(filter.States))[1:]+`)
+			ORDER BY created_at LIMIT `+fmt.Sprint(cmp.Or(filter.Limit, 100))+`
+		) i
 		LEFT JOIN saga_steps s ON s.saga = i.saga AND s.correlation_id = i.correlation_id AND s.step = i.current_step
-		WHERE i.saga = ? AND i.created_at <= UTC_TIMESTAMP(6) - INTERVAL ? MICROSECOND
-			AND i.state IN (`+strings.Repeat(",?", len(filter.States))[1:]+`)
-		ORDER BY i.created_at LIMIT `+fmt.Sprint(cmp.Or(filter.Limit, 100)), args...)
+		ORDER BY i.created_at`, args...)
 	if err != nil {
 		return nil, err
 	}
