@@ -336,11 +336,12 @@ func keyed(id, eventType string, value []byte) *sarama.ProducerMessage {
 	return record
 }
 
-// relayUntil relays until a query returns want.
+// relayUntil relays until a query returns want. It also recovers, because expire skips a saga that a reply has locked.
 func (d deployment) relayUntil(relay func(...*sarama.ProducerMessage), query, want string) {
 	d.t.Helper()
 	var got string
 	if !sandbox.Within(time.Minute, func() bool {
+		d.recover()
 		relay()
 		got = kittest.Query(d.t, d.db, query)
 		return got == want

@@ -100,7 +100,8 @@ var (
 		WHERE deadline IS NOT NULL AND action = 'PackParcel'`))
 
 	ageStoredReplies = all(
-		execute("UPDATE shop_order.saga_instances SET updated_at = updated_at - INTERVAL 1 MINUTE WHERE deadline IS NOT NULL"),
+		execute(`UPDATE shop_order.saga_instances SET updated_at = updated_at - INTERVAL 1 MINUTE
+			WHERE deadline IS NOT NULL`),
 		execute("UPDATE shop_order.saga_barriers SET updated_at = updated_at - INTERVAL 1 MINUTE"))
 )
 
