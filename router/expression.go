@@ -90,7 +90,7 @@ func (x *binder) checkOperand(field string, column int, p part) {
 	switch f := p.filters[0]; f.kind {
 	case filterUUID, filterSwappedUUID:
 		x.checkType(field, column, "filter uuid takes a binary column", isBinary)
-	case filterHex, filterBase64:
+	case filterHex, filterBase64, filterFromBase64:
 		x.checkType(field, column, "filter "+f.text+" takes a column of bytes or characters", isBytes)
 	}
 }
@@ -148,6 +148,10 @@ func (w *writer) extract(field string, column int, e *expression) (known, ok boo
 	if err != nil {
 		w.fail(field, column, ReasonInvalidJSON, "the JSON path cannot be applied to the column", err)
 		return false, false
+	}
+	// Encoders write null for absent bytes, and that word happens to be valid base64.
+	if len(e.filters) > 0 && e.filters[0].kind == filterFromBase64 && string(rec.buf[from:]) == "null" {
+		rec.buf, known = rec.buf[:from], false
 	}
 	if known && e.unquote {
 		rec.buf = jsonpath.AppendUnquoted(rec.buf[:from], rec.buf[from:])

@@ -69,6 +69,26 @@ func TestPathsAndFilters(t *testing.T) {
 	}
 }
 
+func TestBase64IsDecoded(t *testing.T) {
+	t.Parallel()
+	tbl, rule := table(varchar("envelope")), valueRule("{envelope->>$.data|from_base64}")
+	rule.Tombstone = true
+	row := func(data string) []event.Cell { return []event.Cell{text(`{"data": ` + data + `}`)} }
+	for data, want := range map[string][]byte{
+		`"+/8="`: {0xfb, 0xff}, `"-_8"`: {0xfb, 0xff}, `"e3\r\n0=\n"`: []byte("{}"), `""`: {}, `null`: nil,
+		`"null"`: {0x9e, 0xe9, 0x65},
+	} {
+		if got := mustRoute(t, tbl, row(data), rule).Value; string(got) != string(want) || (got == nil) != (want == nil) {
+			t.Errorf("%s = %#v, want %#v", data, got, want)
+		}
+	}
+	for _, data := range []string{`"a"`, `"e30=e30="`, `{"a": 1}`, `"+_8"`} {
+		if p, _ := poisoned(t, tbl, row(data), rule); p.Reason != router.ReasonInvalidFilter {
+			t.Errorf("%s: %v", data, p)
+		}
+	}
+}
+
 func TestTextThatIsNotValidInItsCharsetIsPoison(t *testing.T) {
 	t.Parallel()
 	cells := []event.Cell{text("{\"a\":\"caf\xe9\"}")}

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/hex"
 	"errors"
@@ -29,12 +30,13 @@ const (
 	filterOr                            // another value in place of NULL
 	filterReplace                       // every match of a regular expression
 	filterSwappedUUID                   // filterUUID for the byte order of UUID_TO_BIN(id, 1)
+	filterFromBase64                    // the bytes of base64 text
 )
 
 var filterKinds = map[string]filterKind{
 	"uuid": filterUUID, "hex": filterHex, "base64": filterBase64, "lower": filterLower, "upper": filterUpper,
 	"json": filterJSON, "topic": filterTopic, "or:": filterOr, "replace:": filterReplace,
-	"uuid_swapped": filterSwappedUUID,
+	"uuid_swapped": filterSwappedUUID, "from_base64": filterFromBase64,
 }
 
 // filter is one step that changes a value.
@@ -62,7 +64,7 @@ func cutFilter(text string) (f filter, rest string, err error) {
 	switch {
 	case !known:
 		err = fmt.Errorf("unknown filter %q: use uuid, hex, base64, lower, upper, json, topic, or:COLUMN, "+
-			"uuid_swapped or replace:/REGEX/TEXT/", name)
+			"uuid_swapped, from_base64 or replace:/REGEX/TEXT/", name)
 	case f.kind == filterReplace:
 		rest, err = f.cutReplacement(rest)
 	case f.kind == filterOr && strings.IndexAny(rest, `'"`) == 0:
@@ -121,6 +123,8 @@ func (f *filter) append(dst, raw []byte) ([]byte, error) {
 		return hex.AppendEncode(dst, raw), nil
 	case filterBase64:
 		return base64.StdEncoding.AppendEncode(dst, raw), nil
+	case filterFromBase64:
+		return appendFromBase64(dst, raw)
 	case filterTopic:
 		return appendTopicName(dst, raw), nil
 	case filterReplace:
@@ -137,6 +141,19 @@ func (f *filter) append(dst, raw []byte) ([]byte, error) {
 		return appendMapped(dst, raw, unicode.ToUpper), nil
 	}
 	return jsonpath.AppendQuoted(dst, raw), nil
+}
+
+// appendFromBase64 takes the standard and the URL alphabet, with or without padding.
+func appendFromBase64(dst, text []byte) ([]byte, error) {
+	encoding := base64.RawStdEncoding
+	if bytes.ContainsAny(text, "-_") {
+		encoding = base64.RawURLEncoding
+	}
+	decoded, err := encoding.AppendDecode(dst, bytes.TrimRight(text, "=\r\n"))
+	if err != nil {
+		return dst, fmt.Errorf("filter from_base64: %w", err)
+	}
+	return decoded, nil
 }
 
 func appendUUID(dst, raw []byte) ([]byte, error) {
