@@ -56,7 +56,8 @@ func (h *history) rangeFlags(c *cobra.Command) {
 	c.Flags().StringVar(&h.until, "until", "", "only rows before this time")
 	c.Flags().StringVar(&h.selection.Where, "where", "", "only rows of the table that meet this SQL condition")
 	c.Flags().StringVar(&h.ids, "ids", "", "only the rows with these ids, such as 4,7..9")
-	c.Flags().StringVar(&h.key, "key", "", "the columns of --ids, such as region/seq for eu/17 (default id)")
+	c.Flags().StringVar(&h.key, "key", "",
+		"the columns of --ids, such as region/seq for eu/17, or COLUMN:$.PATH (default id)")
 	c.Flags().BoolVar(&h.yes, "yes", false, "publish without asking")
 }
 

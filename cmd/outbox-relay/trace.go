@@ -42,7 +42,8 @@ It only reads, and is safe while a relay runs. The output contains the row's val
 Exit codes: 0 the row is in Kafka, 1 it is not or the command failed, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay trace 4711
   outbox-relay trace 42 --column aggregate_id
-  outbox-relay trace order-17-created --column idempotency_key`,
+  outbox-relay trace order-17-created --column idempotency_key
+  outbox-relay trace 94f3df4c-7487-49ce-997c-b6d994a8453d --column 'payload:$.eventId'`,
 		RunE: func(c *cobra.Command, args []string) error {
 			if len(args) != 1 || args[0] == "" || len(args[0]) > maxIDBytes {
 				return usageError{fmt.Errorf("trace takes one id of 1 to %d bytes", maxIDBytes)}
@@ -55,7 +56,8 @@ Exit codes: 0 the row is in Kafka, 1 it is not or the command failed, 64 usage, 
 		},
 	}
 	t.commonFlags(c)
-	c.Flags().StringVar(&t.selection.IDColumn, "column", "", "the column to search (default id, or the primary key)")
+	c.Flags().StringVar(&t.selection.IDColumn, "column", "",
+		"the column to search, or COLUMN:$.PATH within its JSON (default id, or the primary key)")
 	c.Flags().StringVar(&t.since, "since", "", "search for a deleted row only from this time on: "+timearg.Forms)
 	return c
 }
@@ -88,7 +90,8 @@ func (t *tracing) trace(ctx context.Context, source *app.History) error {
 		lines = append(lines, consumerLines(at.Consumers)...)
 	}
 	if len(trace.Rows)+len(trace.Records) == 0 && t.selection.IDColumn == "" {
-		lines = append(lines, "note: no other column was searched; if this is an event's id, name its column with --column")
+		lines = append(lines, "note: no other column was searched; if this is an event's id, name its column with "+
+			"--column, or a path such as --column 'payload:$.eventId'")
 	}
 	for _, note := range trace.Notes {
 		lines = append(lines, "note: "+note)

@@ -46,9 +46,9 @@ func (s *Selection) matchesID(row *Row) bool {
 	if s.ID == "" {
 		return true
 	}
-	i := idColumn(row.Table.Columns, s.IDColumn)
-	text := string(row.AppendText(nil, i))
-	return text == s.ID || text != "" && rowid.IsBinary(&row.Table.Columns[i]) && hexDigits(text) == hexDigits(s.ID)
+	field := findIDField(row.Table.Columns, s.IDColumn)
+	text := field.text(row)
+	return text == s.ID || text != "" && field.isBinary(row.Table.Columns) && hexDigits(text) == hexDigits(s.ID)
 }
 
 // idCondition lets the server find an id by index. It may match more than matchesID does.

@@ -11,7 +11,6 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/loss"
-	"outbox-relay/internal/table/rowid"
 	"outbox-relay/router"
 )
 
@@ -93,16 +92,16 @@ func (t *namedRows) has(row *Row) bool {
 	var values []string
 	binary := true
 	for _, name := range t.key() {
-		i := idColumn(row.Table.Columns, name)
-		values = append(values, string(row.AppendText(nil, i)))
-		binary = binary && i >= 0 && rowid.IsBinary(&row.Table.Columns[i])
+		field := findIDField(row.Table.Columns, name)
+		values = append(values, field.text(row))
+		binary = binary && field.isBinary(row.Table.Columns)
 	}
 	id := loss.ID(values...)
 	return t.IDs.Has(id) || binary && t.digits[hexDigits(id)] ||
 		row.FromBinlog && t.IDs.Has(loss.ID(string(row.Position)+"#"+strconv.Itoa(row.Number)))
 }
 
-// key returns the arguments for idColumn.
+// key returns the arguments for findIDField.
 func (t *namedRows) key() []string {
 	if len(t.Key) == 0 {
 		return []string{""}
@@ -114,14 +113,14 @@ func (t *namedRows) key() []string {
 func (t *namedRows) conditions(columns []event.Column) (all []string, err error) {
 	isPosition := func(id string) bool { return strings.Contains(id, "#") }
 	for n, name := range t.key() {
-		i := idColumn(columns, name)
-		if i < 0 && slices.ContainsFunc(t.IDs.Texts, isPosition) {
+		field := findIDField(columns, name)
+		if field.column < 0 && slices.ContainsFunc(t.IDs.Texts, isPosition) {
 			return []string{"FALSE"}, nil
 		}
-		if i < 0 {
+		if field.column < 0 {
 			return nil, fmt.Errorf("it has no column %q; use --key or --table", cmp.Or(name, "id"))
 		}
-		if terms := t.terms(&columns[i], n); len(terms) > 0 {
+		if terms := t.terms(columns, field, n); len(terms) > 0 {
 			all = append(all, "("+strings.Join(terms, " OR ")+")")
 		}
 	}
@@ -130,16 +129,21 @@ func (t *namedRows) conditions(columns []event.Column) (all []string, err error)
 
 // terms returns a condition for each value of the nth column of the key, or none if the server might compare the
 // values otherwise than their texts.
-func (t *namedRows) terms(c *event.Column, n int) (terms []string) {
+func (t *namedRows) terms(columns []event.Column, field idField, n int) (terms []string) {
+	const maxSearches = 20 // of a document's text, beyond which it is cheaper to read every row
+	c := &columns[field.column]
 	integer := c.Type == event.ColumnLong || c.Type == event.ColumnLongLong
-	if !integer && (!c.Type.IsCharacter() || len(t.IDs.Spans) > 0) {
+	switch {
+	case field.path != "" && (len(t.IDs.Spans) > 0 || len(t.IDs.Texts) > maxSearches):
+		return nil
+	case field.path == "" && !integer && (!c.Type.IsCharacter() || len(t.IDs.Spans) > 0):
 		return nil
 	}
 	for _, span := range t.IDs.Spans {
 		terms = append(terms, fmt.Sprintf("%s BETWEEN %d AND %d", sqlname.Quote(c.Name), span.First, span.Last))
 	}
 	for _, value := range t.IDs.Column(n) {
-		terms = append(terms, idCondition(c, value))
+		terms = append(terms, field.condition(columns, value))
 	}
 	return terms
 }

@@ -97,7 +97,8 @@ type Selection struct {
 	TimeColumn   string           // empty for created_at, or else the rule's timestamp column
 	Where        string           // SQL; not for the binlog
 	Table        router.TableName // or a pattern
-	// ID selects rows by the text of IDColumn, which is by default id, or else the primary key.
+	// ID selects rows by the text of IDColumn, which is by default id, or else the primary key. It may have a path;
+	// see CutPath.
 	ID, IDColumn string
 	Named        *Named // may be nil
 }

@@ -235,11 +235,11 @@ func (s *tableScan) conditions(columns []event.Column) (out []string, err error)
 	case s.named != nil:
 		return s.named.conditions(columns)
 	case want.ID != "":
-		i := idColumn(columns, want.IDColumn)
-		if i < 0 {
+		field := findIDField(columns, want.IDColumn)
+		if field.column < 0 {
 			return nil, fmt.Errorf("it has no column %q; use --column or --table", cmp.Or(want.IDColumn, "id"))
 		}
-		return []string{idCondition(&columns[i], want.ID)}, nil
+		return []string{field.condition(columns, want.ID)}, nil
 	case want.Timed() && s.time != nil:
 		out = []string{s.timeCondition()}
 	case want.Timed() && !s.how.NoTimeColumn:
