@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -20,22 +21,36 @@ import (
 func (a *cli) checkCommand() *cobra.Command {
 	var asJSON bool
 	var source string
+	var topics []string
 	c := &cobra.Command{
 		Use:   "check",
 		Short: "Connect to everything and report what a run needs",
 		Long: `Check MySQL, Kafka and the local files, and report each requirement of a run with its remedy.
 
+Before you replace another sender, name its topics with --topics. About 100 rows that it has recently sent are then
+paired with their records, and the rules must give the same topic, partition, key, value and headers. Each difference
+is shown with the setting that mends it; payloads are shown only on a terminal. This only reads, and needs Describe and
+Read on those topics.
+
 States: ok, warning (works, but something is at risk), failed (a run would not deliver), unknown (could not be checked).
 Exit codes: 0 nothing failed, 1 something failed, 64 usage, 78 configuration.`,
+		Example: `  outbox-relay check
+  outbox-relay check --topics 'orders.*'`,
 		Args: noArgs,
-		RunE: func(*cobra.Command, []string) error { return a.check(source, asJSON) },
+		RunE: func(c *cobra.Command, _ []string) error {
+			if err := parseTopics(c, topics); err != nil {
+				return usageError{err}
+			}
+			return a.check(source, topics, asJSON)
+		},
 	}
+	c.Flags().StringSliceVar(&topics, "topics", nil, oldTopicsUsage)
 	c.Flags().BoolVar(&asJSON, "json", false, "print the report as JSON")
 	sourceFlag(c, &source, "all if not given")
 	return c
 }
 
-func (a *cli) check(source string, asJSON bool) error {
+func (a *cli) check(source string, topics []string, asJSON bool) error {
 	cfg, asked, err := a.loadSources(source)
 	if err != nil {
 		return err
@@ -56,6 +71,9 @@ func (a *cli) check(source string, asJSON bool) error {
 			report.Items = append(report.Items, checkHTTP(cfg)...)
 		}
 		report.Items = append(report.Items, checkRunning(cfg, one.Name, a.adviceFor(cfg, one))...)
+		if len(topics) > 0 {
+			report.Items = append(report.Items, a.checkOldSender(ctx, one, topics, !asJSON && isTerminal(a.out))...)
+		}
 		r := checkReport{one.Name, report.Count(preflight.Failed) == 0, report}
 		failed = failed || !r.OK
 		switch {
@@ -68,7 +86,7 @@ func (a *cli) check(source string, asJSON bool) error {
 		if len(cfg.Sources) > 0 {
 			fmt.Fprintf(a.out, "%s\n\n", one.Name)
 		}
-		if err := printReport(a.out, report, isTerminal(a.out) && os.Getenv("NO_COLOR") == ""); err != nil {
+		if err := printReport(a.out, report, isColoured(a.out)); err != nil {
 			return err
 		}
 	}
@@ -86,6 +104,14 @@ func (a *cli) check(source string, asJSON bool) error {
 		return errReported
 	}
 	return err
+}
+
+const oldTopicsUsage = "compare the rules with the old sender's records in these topics, with commas; * matches anything"
+
+func (a *cli) checkOldSender(ctx context.Context, cfg *config.Config, topics []string, payloads bool) []preflight.Item {
+	h := &history{cli: a}
+	defer h.showProgress()()
+	return app.OldSender{Topics: topics, Payloads: payloads, Progress: &h.progress}.Check(ctx, cfg)
 }
 
 // checkRunning names a halt of the running relay. It is a warning, because this configuration may mend the halt.
@@ -172,6 +198,8 @@ func printRemedy(line lineFunc, item *preflight.Item) {
 }
 
 func oneLine(s string) string { return strings.ReplaceAll(s, "\n", "; ") }
+
+func isColoured(w io.Writer) bool { return isTerminal(w) && os.Getenv("NO_COLOR") == "" }
 
 func isTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)

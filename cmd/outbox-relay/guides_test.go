@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/IBM/sarama"
+
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -87,6 +89,14 @@ func followWorkerGuide(t *testing.T, m *sandbox.MySQL, k *sandbox.Kafka) {
 	sandbox.Require(t, m.Exec(t.Context(), codeBlocks(guide, "sql")[0],
 		insert("SENT", "sent"), "UPDATE shop.outbox SET sent_at = UTC_TIMESTAMP() - INTERVAL 1 MINUTE",
 		insert("ERROR", "failed"), insert("SENDING", "claimed")))
+	config := sarama.NewConfig()
+	config.Producer.Return.Successes = true
+	worker, err := sarama.NewSyncProducer(k.Addrs(), config)
+	sandbox.Require(t, err)
+	defer worker.Close()
+	sent := sentRecord(7, `"sent"`, "id", 1)
+	sent.Topic = "outbox.event.invoice"
+	sandbox.Require(t, worker.SendMessages([]*sarama.ProducerMessage{sent}))
 
 	var script strings.Builder
 	for i, step := range codeBlocks(guide, "sh") {
@@ -94,10 +104,10 @@ func followWorkerGuide(t *testing.T, m *sandbox.MySQL, k *sandbox.Kafka) {
 	}
 	out := followGuide(t, m, k, script.String()+`
 mysql -u root -Ne "SELECT CONCAT('unsent: ', COUNT(*)) FROM shop.outbox WHERE state <> 'SENT'"
-kafka-console-consumer.sh --bootstrap-server "$KAFKA" --topic outbox.event.invoice --partition 0 --offset 0 \
+kafka-console-consumer.sh --bootstrap-server "$KAFKA" --topic outbox.event.invoice --partition 0 --offset 1 \
   --max-messages 6
 `)
-	holds(t, out, []string{`"value":"\"step 1\""`, " 0 failed", "delivered      6\n", "duplicate records: 0\n", `
+	holds(t, out, []string{"1 of 1 recent row gives the same record", " 0 failed", "delivered      6\n", "duplicate records: 0\n", `
 unsent: 0
 "failed"
 "claimed"

@@ -14,11 +14,13 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 
 func (a *cli) initCommand() *cobra.Command {
 	var mysql, brokers, source string
+	var topics []string
 	c := &cobra.Command{
 		Use:   "init DATABASE.TABLE...",
 		Short: "Print a configuration for existing outbox tables",
@@ -32,6 +34,10 @@ Otherwise, and for 'shop.%', init lists those that look like an outbox, and warn
 The relay is named after the table. Rows that the table shows as unsent are published first. If they cannot be
 selected, init reports their number and exits 1. With --set source.start=... the start is your choice.
 
+With --topics, it compares the rule with the records that your present sender has published there, as "check --topics"
+does. It adopts the partitioner and a constant topic where they prove them, and exits 1 if something else differs.
+Without that flag it does not contact Kafka.
+
 Settings from --set, the environment and an explicit --config are kept, except for rules. Passwords are not printed:
 the result refers to environment variables such as MYSQL_PASSWORD, which init reads too.
 
@@ -41,10 +47,14 @@ shows the record that the newest row would become.
 Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is named, and the result is still printed),
 64 usage, 78 configuration.`,
 		Example: `  outbox-relay init shop.outbox --mysql mysql://relay@db1 --brokers k1:9092 > outbox-relay.yaml
-  outbox-relay init 'tenant_%.outbox' --mysql mysql://relay@db1 --set source.mode=poll`,
+  outbox-relay init 'tenant_%.outbox' --mysql mysql://relay@db1 --set source.mode=poll
+  outbox-relay init shop.outbox --mysql mysql://relay@db1 --brokers k1:9092 --topics 'orders.*' > outbox-relay.yaml`,
 		RunE: func(c *cobra.Command, args []string) error {
 			tables, err := parseTableNames(args)
 			if err != nil {
+				return usageError{err}
+			}
+			if err := parseTopics(c, topics); err != nil {
 				return usageError{err}
 			}
 			if slices.ContainsFunc(a.sets, ruleSetting.MatchString) {
@@ -55,8 +65,9 @@ Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is nam
 				return err
 			}
 			h := &history{cli: a}
+			old := app.OldSender{Topics: topics, Payloads: isTerminal(a.err), Progress: &h.progress}
 			propose := func() (app.Proposed, error) {
-				return app.Propose(c.Context(), base, tables, firstTerminal(a.out, a.err), &h.progress)
+				return app.Propose(c.Context(), base, tables, firstTerminal(a.out, a.err), old)
 			}
 			var proposed app.Proposed
 			if isTerminal(a.err) { // otherwise it may be mixed with the file
@@ -70,22 +81,34 @@ Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is nam
 			if _, err := a.out.Write(proposed.File); err != nil {
 				return err
 			}
-			for _, line := range proposed.Notices {
-				fmt.Fprintln(a.err, "warning:", quote.Terminal(line))
-			}
-			if len(proposed.Steps) == 0 {
-				return nil
-			}
-			for _, line := range proposed.Steps {
-				fmt.Fprintln(a.err, "not ready:", quote.Terminal(line))
-			}
-			return errReported
+			return a.explainProposal(proposed)
 		},
 	}
 	c.Flags().StringVar(&mysql, "mysql", "", "the server, as mysql://USER[:PASSWORD]@HOST[:PORT] or a DSN")
-	c.Flags().StringVar(&brokers, "brokers", "", "the Kafka brokers, with commas (default localhost:9092); not contacted")
+	c.Flags().StringVar(&brokers, "brokers", "", "the Kafka brokers, with commas (default localhost:9092)")
+	c.Flags().StringSliceVar(&topics, "topics", nil, oldTopicsUsage)
 	sourceFlag(c, &source, "needed if --config has several")
 	return c
+}
+
+// explainProposal prints to standard error what the user must know or do.
+func (a *cli) explainProposal(p app.Proposed) error {
+	comparison := &preflight.Report{Items: p.Comparison}
+	if len(p.Comparison) > 0 {
+		if err := printReport(a.err, comparison, isColoured(a.err)); err != nil {
+			return err
+		}
+	}
+	for _, line := range p.Notices {
+		fmt.Fprintln(a.err, "warning:", quote.Terminal(line))
+	}
+	for _, line := range p.Steps {
+		fmt.Fprintln(a.err, "not ready:", quote.Terminal(line))
+	}
+	if len(p.Steps)+comparison.Count(preflight.Failed) > 0 {
+		return errReported
+	}
+	return nil
 }
 
 // firstTerminal returns nil if all outputs go to files or pipes, where users' data must not end up.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/command/watch"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/timearg"
@@ -43,7 +45,7 @@ func (a *cli) watchCommand() *cobra.Command {
 		Use: "watch DATABASE.TABLE", Short: "Check another relay, such as Debezium or your own worker",
 		Long: `Compare an outbox table with the topics to which another relay publishes it. Name the events that are
 missing, late, repeated or out of order, and show the delay. Rows and records are matched by the event's id, which is
-found by sampling both. The period is the last 24 hours, unless you pass --since.
+found by sampling both, or else by their content. The period is the last 24 hours, unless you pass --since.
 
 No configuration file is needed. The password is read from MYSQL_PASSWORD. Set TLS and SASL as for a relay, with --set,
 the environment or an explicit --config.
@@ -73,6 +75,7 @@ or could not be checked, 64 usage, 78 configuration. With --follow, a signal end
 	f.DurationVar(&q.Late, "late", time.Minute, "how long a row may take to reach Kafka")
 	f.StringVar(&w.id, "id", "", "where a record has the event's id: header:NAME, key, key:$.PATH or value:$.PATH")
 	f.StringVar(&w.idColumn, "id-column", "", "where a row has it: COLUMN or COLUMN:$.PATH")
+	f.StringVar(&w.selection.Where, "where", "", "the SQL condition of rows that the relay is meant to send (default all)")
 	f.StringVar(&w.watched.Pending, "pending", "", "the SQL condition of rows that the relay has yet to send")
 	f.StringVar(&w.watched.TimeColumn, "time-column", "", "the column that says when a row was written")
 	f.StringVar(&w.zone, "time-zone", "", "the zone of --time-column, if it is a DATETIME (default the server's)")
@@ -90,8 +93,11 @@ func (w *watching) parse(c *cobra.Command, table string) error {
 		return err
 	}
 	w.watched.Name = binlog.TableName(name)
-	w.selection.Where = w.watched.Pending
 	if err := w.parseSelection(c); err != nil {
+		return err
+	}
+	w.watched.Where = w.selection.Where
+	if err := outboxread.CheckWhere(cmp.Or(w.watched.Pending, "TRUE")); err != nil {
 		return errors.New(strings.ReplaceAll(err.Error(), "--where", "--pending"))
 	}
 	q := &w.request
@@ -107,11 +113,8 @@ func (w *watching) parse(c *cobra.Command, table string) error {
 			return fmt.Errorf("--time-zone takes a name such as UTC or Europe/Berlin: %w", err)
 		}
 	}
-	for i, topic := range q.Topics {
-		q.Topics[i] = strings.TrimSpace(topic)
-		if _, err := path.Match(topic, ""); err != nil {
-			return fmt.Errorf("--topics takes names, or patterns such as 'outbox.event.*', not %.200q", topic)
-		}
+	if err := parseTopics(c, q.Topics); err != nil {
+		return err
 	}
 	switch {
 	case name.IsPattern():
@@ -124,6 +127,20 @@ func (w *watching) parse(c *cobra.Command, table string) error {
 		return errors.New("--follow has no end; leave out --until")
 	case !q.Follow && c.Flags().Changed("listen"):
 		return errors.New("--listen needs --follow")
+	}
+	return nil
+}
+
+// parseTopics checks and trims the values of --topics.
+func parseTopics(c *cobra.Command, topics []string) error {
+	if c.Flags().Changed("topics") && len(topics) == 0 { // an unset shell variable must not skip the comparison
+		return errors.New("--topics is empty")
+	}
+	for i, topic := range topics {
+		topics[i] = strings.TrimSpace(topic)
+		if _, err := path.Match(topic, ""); err != nil {
+			return fmt.Errorf("--topics takes names, or patterns such as 'outbox.event.*', not %.200q", topic)
+		}
 	}
 	return nil
 }

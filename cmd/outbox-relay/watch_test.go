@@ -108,10 +108,14 @@ func TestWatchDoesNotGuess(t *testing.T) {
 	s := sharedWatchSite(t, watchedColumns)
 	s.insert(idsBetween(1, 20)...)
 	for id := 1; id <= 20; id++ {
-		key, payload := watchedEvent(id)
-		s.send(s.message(nil, key, payload))
+		key, _ := watchedEvent(id)
+		s.send(s.message(nil, key, fmt.Sprintf(`{"customerId": %d}`, id%7)))
 	}
-	holds(t, s.exits(1, s.command(s.replica)...), []string{"the records have no usable id", "--id"})
+	holds(t, s.exits(1, s.command(s.replica)...), []string{
+		"the records have no usable id", "Of 20 rows and 20 sampled records",
+		"id as the records' value:$.customerId fits 18 of 20, but that may be chance", "no column equals a record's value",
+		"--id",
+	})
 	holds(t, s.exits(1, s.command(s.reader, "--id", "header:none")...), []string{"no sampled record has header:none"})
 
 	s.topic = s.k.NewTopic(t, 1, nil)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -30,11 +31,21 @@ func (p *watchPrinter) printChoices() {
 	if p.asJSON {
 		return
 	}
-	id, table := p.watcher.Matching.ID, p.watcher.Table
+	m, table := p.watcher.Matching, p.watcher.Table
 	period := shownRange{Since: p.request.Since, Until: p.request.Until}
-	lines := []string{
-		fmt.Sprintf("table      %s%s", p.watched.Name, period.text()),
-		fmt.Sprintf("event id   column %s is the records' %s", id.Column, id.Record),
+	lines := []string{fmt.Sprintf("table      %s%s", p.watched.Name, period.text())}
+	if table.Where != "" {
+		lines = append(lines, "where      "+table.Where)
+	}
+	matched := fmt.Sprintf("column %s is the records' %s", m.ID.Column, m.ID.Record)
+	if m.ByContent {
+		for _, pair := range m.Content {
+			matched += fmt.Sprintf(", and %s their %s", pair.Column, pair.Record)
+		}
+		lines = append(lines, "event id   none in the records, so rows are matched by content", "content    "+matched,
+			"row name   column "+p.namedBy())
+	} else {
+		lines = append(lines, "event id   "+matched)
 	}
 	if table.TimeColumn != "" {
 		lines = append(lines, "row time   "+table.TimeColumn)
@@ -43,6 +54,14 @@ func (p *watchPrinter) printChoices() {
 		lines = append(lines, "pending    "+table.Pending)
 	}
 	printEscaped(p.out, lines...)
+}
+
+// namedBy returns the columns whose values the findings show, as verify --key takes them.
+func (p *watchPrinter) namedBy() string {
+	if m := p.watcher.Matching; !m.ByContent {
+		return m.ID.Column.String()
+	}
+	return cmp.Or(strings.Join(p.watcher.Table.Key, "/"), "id")
 }
 
 func (p *watchPrinter) print(ctx context.Context, r *watch.Report) error {
@@ -115,12 +134,19 @@ func watchSummary(r *watch.Report) []string {
 	if c.Waiting > 0 {
 		late += ", of which " + quote.Counted(c.Waiting, "has", "have") + " yet to arrive"
 	}
-	if !r.Binlog {
+	switch {
+	case c.OrderChecked == 0:
 		reordered = "not checked"
+	case c.OrderChecked < c.Delivered:
+		reordered += fmt.Sprintf(", of the %d whose order could be checked", c.OrderChecked)
+	}
+	delivered := fmt.Sprint(c.Delivered)
+	if c.OnlyCounted > 0 {
+		delivered += ", of which " + quote.Counted(c.OnlyCounted, "was", "were") + " only counted"
 	}
 	lines := []string{
 		fmt.Sprint("rows       ", c.Rows),
-		fmt.Sprint("delivered  ", c.Delivered),
+		"delivered  " + delivered,
 		fmt.Sprint("missing    ", c.Missing),
 		"late       " + late,
 		fmt.Sprint("repeated   ", c.Repeated),
@@ -149,12 +175,15 @@ func (p *watchPrinter) printJSON(ctx context.Context, r *watch.Report) error {
 		Since      time.Time  `json:"since"`
 		Until      time.Time  `json:"until,omitzero"`
 		ID         watch.Pair `json:"id"`
+		ByContent  bool       `json:"by_content"`
+		NamedBy    string     `json:"named_by"`
+		Where      string     `json:"where,omitempty"`
 		TimeColumn string     `json:"time_column,omitempty"`
 		Pending    string     `json:"pending,omitempty"`
 		*watch.Report
 	}{
-		p.watched.Name.String(), p.request.Since, p.request.Until, p.watcher.Matching.ID, p.watcher.Table.TimeColumn,
-		p.watcher.Table.Pending, r,
+		p.watched.Name.String(), p.request.Since, p.request.Until, p.watcher.Matching.ID, p.watcher.Matching.ByContent,
+		p.namedBy(), p.watcher.Table.Where, p.watcher.Table.TimeColumn, p.watcher.Table.Pending, r,
 	})
 	if err != nil {
 		return err

@@ -23,6 +23,7 @@ type WatchedTable struct {
 	TimeColumn string
 	Zone       *time.Location // of its DATETIME values; nil for the server's
 	Pending    string         // see watch.Table
+	Where      string         // likewise
 }
 
 // OpenWatch prepares the check of another relay. Of base it uses only the connections. It opens no store.
@@ -52,18 +53,29 @@ func OpenWatch(ctx context.Context, base *config.Config, t WatchedTable, q watch
 	rows.Tables = []outboxread.Table{{Name: t.Name}}
 	rows.Tables[0].Policy.Zone = t.Zone
 	rows.Meter = &q.Progress.Table
+	table := watchedTable(survey)
+	table.TimeColumn, table.Where = cmp.Or(t.TimeColumn, table.TimeColumn), cmp.Or(t.Where, table.Where)
+	if t.Pending != "" {
+		table.Pending, table.UnclearStatus = t.Pending, false
+	}
 	own := historyIdentity(&cfg)
 	return watch.Open(ctx, watch.Options{
-		Request: q, Rows: (&History{rows: rows}).withBinlog(*own), TempDir: spoolDir(own),
-		Table: watch.Table{
-			IDColumns: survey.IDs, TimeColumn: cmp.Or(t.TimeColumn, survey.Time), Serial: survey.Serial,
-			RouteColumn: survey.Route, Pending: cmp.Or(t.Pending, survey.Pending),
-			UnclearStatus: survey.Unclear && t.Pending == "",
-		},
+		Request: q, Rows: (&History{rows: rows}).withBinlog(*own), TempDir: spoolDir(own), Table: table,
 		Connect: func(ctx context.Context) (*kafkaread.Cluster, error) {
 			return kafkaread.Connect(ctx, cfg.Kafka.Brokers, kafkaConn(&cfg))
 		},
 	})
+}
+
+func watchedTable(s *scaffold.Survey) watch.Table {
+	t := watch.Table{
+		Key: s.Key, IDColumns: s.IDs, TimeColumn: s.Time, Serial: s.Serial, Newest: s.Newest, RouteColumn: s.Route,
+		Where: s.Where, Pending: s.Pending, UnclearStatus: s.Unclear,
+	}
+	for _, c := range s.Table.Columns {
+		t.Columns = append(t.Columns, c.Name)
+	}
+	return t
 }
 
 func surveyTable(ctx context.Context, base *config.Config, name binlog.TableName) (*scaffold.Survey, error) {

@@ -30,14 +30,7 @@ var frameworks = []framework{
 		t.rule.Key = "{headers->>$.PARTITION_ID|or:id}"
 		t.rule.Value = `{{"payload":{payload|json},"headers":{headers}}}`
 	}},
-	{"Spring Modulith", "id listener_id event_type serialized_event", func(t *table) {
-		t.rule.Topic = "{EVENT_TYPE|topic}"
-		t.rule.Value = "{SERIALIZED_EVENT}"
-		t.guessKey()
-		t.header("id", t.id())
-		t.note(topicPerType)
-		t.note("An event has one row per listener. To publish it once, select one LISTENER_ID with when.")
-	}},
+	{modulith, "id listener_id event_type serialized_event", (*table).fillModulith},
 	{"Laravel event sourcing", "id aggregate_uuid event_class event_properties meta_data", func(t *table) {
 		t.rule.Topic = "{event_class|topic|lower}"
 		t.rule.Key = "{aggregate_uuid|or:id}"
@@ -54,12 +47,7 @@ var frameworks = []framework{
 		t.spreadHeaders()
 		t.note("Workers may share this table. when on queue_name, with otherwise: ignore, leaves their queues alone.")
 	}},
-	{"Watermill", "offset uuid payload metadata", func(t *table) {
-		t.rule.Topic, t.rule.Value = "{@table|replace:/^watermill_//|topic}", "{payload|or:''}"
-		t.rule.NullKey = config.PolicyAllow
-		t.spreadHeaders()
-		t.note(`The records have no key. To keep them in order, add partition_key: "{@table}".`)
-	}},
+	{"Watermill", "offset uuid payload metadata", (*table).fillWatermill},
 	{"Deimos", "id topic message key partition_key", func(t *table) {
 		t.rule.Topic = "{topic}"
 		t.rule.Key = "{key}"

@@ -104,6 +104,12 @@ func (p *Proposal) writeRule(name router.TableName, tables ...*table) {
 				p.note(path, "%s", note)
 			}
 		}
+		for _, warning := range t.warnings {
+			if note := "Warning: " + warning + "."; !slices.Contains(p.notes[path], note) {
+				p.note(path, "%s", note)
+				p.Notices = append(p.Notices, warning)
+			}
+		}
 	}
 	if snapshot > 0 {
 		p.note(path, "The snapshot would now publish %s.", snapshot)

@@ -14,7 +14,7 @@ import (
 )
 
 const heading = `Written by "outbox-relay init". "outbox-relay config example" explains every key.
-Next: "outbox-relay check", then "outbox-relay run --dry-run" to see the records.`
+Next: "outbox-relay check". If it replaces another sender, add --topics with that sender's topics.`
 
 // YAML returns the settings that differ from the defaults, with comments. A password becomes a reference to an
 // environment variable.
@@ -29,6 +29,9 @@ func (p *Proposal) YAML() ([]byte, error) {
 	}
 	p.reduce(&doc, &usual, "")
 	doc.HeadComment = heading
+	for _, result := range p.comparison {
+		doc.HeadComment += "\nCompared with the old sender: " + quote.Terminal(result)
+	}
 	for _, todo := range p.Steps {
 		doc.HeadComment += "\nNot ready: " + quote.Terminal(todo)
 	}

@@ -35,7 +35,7 @@ func (t *table) sample(ctx context.Context, c *mysqlconn.Conn) error {
 			t.starts[column] = strings.Join(values, "")
 		}
 	}
-	for _, column := range []*event.Column{t.payload(), t.headers(), t.find("queue_name")} {
+	for _, column := range []*event.Column{t.payload(), t.headers(), t.find("queue_name"), t.find("listener_id")} {
 		if column != nil {
 			values := read(column, "IF(LENGTH(%s) <= 65536, CONCAT(%[1]s), '')", t.newestFirst(), sampledRows)
 			t.samples[column] = slices.DeleteFunc(values, func(v string) bool { return v == "" })
@@ -47,16 +47,20 @@ func (t *table) sample(ctx context.Context, c *mysqlconn.Conn) error {
 	}
 	statuses, _ := t.statusColumns()
 	for _, column := range statuses {
-		expression := "IFNULL(LEFT(%s, 255), '" + null + "')"
-		if isNumber(column) {
-			expression = "IFNULL(CONCAT(%s + 0), '" + null + "')"
-		}
-		newest := t.newestFirst()
+		expression, newest := statusText(column), t.newestFirst()
 		values := slices.Concat(read(column, expression, newest, sampledStatuses),
 			read(column, expression, strings.ReplaceAll(newest, "` DESC", "`"), sampledStatuses))
 		t.samples[column] = slices.Compact(slices.Sorted(slices.Values(values)))
 	}
 	return err
+}
+
+// statusText returns the SQL that samples a status, with a verb for its column.
+func statusText(c *event.Column) string {
+	if isNumber(c) {
+		return "IFNULL(CONCAT(%s + 0), '" + null + "')"
+	}
+	return "IFNULL(LEFT(%s, 255), '" + null + "')"
 }
 
 // shareSamples keeps chance from giving different rules to tables of one definition, such as a busy tenant's and a new

@@ -30,10 +30,11 @@ type Proposal struct {
 	Config config.Config
 	// Steps lists what the user must do before the configuration works.
 	Steps []string
-	// Notices names the patterns that became lists, whose later tables are not published.
+	// Notices are warnings, such as that a pattern became a list, whose later tables are not published.
 	Notices []string
 
-	notes map[string][]string // by key path, such as source or tables.0
+	notes      map[string][]string // by key path, such as source or tables.0
+	comparison []string            // see NoteComparison
 
 	routes   Routes
 	tables   []*table

@@ -12,14 +12,14 @@ import (
 
 const (
 	sentWords = "published processed sent dispatched delivered completed completion relayed produced handled " +
-		"forwarded emitted"
+		"forwarded emitted acked acknowledged done finished"
 	// These stand beside status or a sentWord in the name of a column that records publishing.
 	statusFillers = "is was has been flag name code outbox event message msg kafka to publish publishing publication " +
 		"delivery process processing send sending dispatch relay sync"
 
 	pendingValues = "pending new created ready scheduled unpublished unsent unprocessed notsent init initial " +
-		"waiting queued"
-	publishedValues = sentWords + " done succeeded success"
+		"waiting queued todo"
+	publishedValues = sentWords + " succeeded success successful complete ok"
 	claimedValues   = "processing sending publishing dispatching inprogress inflight claimed locked"
 	failedValues    = "failed error"
 	finalValues     = "cancelled canceled skipped ignored expired dead discarded rejected archived processing"

@@ -23,11 +23,12 @@ type table struct {
 
 	autoIncrement string // the name of that column, if there is one
 
-	rule    config.Table
-	routes  Routes
-	notes   []string
-	steps   []string // what the user must still do
-	isQueue bool     // its framework deletes the rows that it has sent
+	rule     config.Table
+	routes   Routes
+	notes    []string
+	steps    []string // what the user must still do
+	warnings []string // what the user must know, although the rule works
+	isQueue  bool     // its framework deletes the rows that it has sent
 
 	snapshotRows rowCount // existing rows that the first start publishes
 	omittedRows  rowCount // existing rows that it leaves out, although they may be unsent
@@ -39,6 +40,10 @@ func (t *table) facts(c *event.Column) *catalog.Column { return t.described.Colu
 // ask adds a step for the user, so that init exits with 1.
 func (t *table) ask(format string, args ...any) {
 	t.steps = append(t.steps, t.step(format, args...))
+}
+
+func (t *table) warn(format string, args ...any) {
+	t.warnings = append(t.warnings, fmt.Sprintf(format, args...))
 }
 
 func (t *table) step(format string, args ...any) string {

@@ -10,10 +10,10 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
+	"outbox-relay/router"
 )
 
 const (
@@ -37,13 +37,11 @@ func (n rowCount) String() string {
 
 // backlog describes the rows that a table's previous sender may have left.
 type backlog struct {
-	unsent  string   // their condition in SQL
-	failed  string   // the condition of rows that the sender gave up, if it records that
-	sent    string   // the condition of rows that it has marked as sent, if it does
-	known   bool     // unsent selects no row that was sent
-	unclear bool     // the table has a status that init does not understand
-	rows    rowCount // that meet unsent
-	marks   string   // the after_publish that marks rows as the sender did, unless the default does
+	sending
+
+	known bool     // unsent selects no row that was sent
+	rows  rowCount // that meet unsent
+	marks string   // the after_publish that marks rows as the sender did, unless the default does
 }
 
 // TakeOver starts the relay with a snapshot of the unsent rows, if there are any. Where it cannot select them, it adds
@@ -86,6 +84,13 @@ func (p *Proposal) countBacklog(
 ) (b backlog, err error) {
 	b = t.backlog()
 	b.rows, err = t.count(ctx, c, b.unsent, m)
+	if err == nil && b.open && b.rows > 0 { // the samples may lack the statuses of these rows
+		if err := t.learnStatuses(ctx, c, b.unsent, m); err != nil {
+			return b, err
+		}
+		b = t.backlog()
+		b.rows, err = t.count(ctx, c, b.unsent, m)
+	}
 	if err != nil || b.failed == "" {
 		return b, err
 	}
@@ -111,10 +116,15 @@ func (p *Proposal) applyBacklog(t *table, b backlog) {
 	case b.rows == 0:
 	case b.known:
 		p.ask(t, "%s unsent (%s) would never be published; %s", b.rows, b.unsent, chooseRows)
+	case b.unclear && b.unsent != everyRow:
+		p.ask(t, "it has %s whose status is unclear (%s); if any are unsent, %s", b.rows, b.unsent, chooseRows)
 	case b.unclear:
 		p.ask(t, "it has %s, and their status does not show which were sent; if any are unsent, %s", b.rows, chooseRows)
 	default:
 		t.omittedRows = b.rows
+	}
+	if b.assumed != "" {
+		t.note("%s", b.assumed)
 	}
 	t.note("Published rows stay. To delete them after a day, add after_publish: {action: delete, retention: 24h}")
 	if b.unsent != everyRow {
@@ -139,49 +149,27 @@ func (t *table) snapshotOrder() *event.Column {
 	return nil
 }
 
-// backlog tells unsent rows from the others as polling would. It does not count them.
+// backlog tells unsent rows from the others. It does not count them.
 func (t *table) backlog() backlog {
-	trial := *t // keeps the settings and notes of polling out of the proposal
-	b := backlog{unsent: everyRow, known: t.isQueue}
 	if t.isQueue {
-		return b
+		return backlog{sending: sending{unsent: everyRow}, known: true}
 	}
+	b := backlog{sending: t.readSending()}
+	b.known = b.unsent != "" && !b.unclear
+	b.unsent = cmp.Or(b.unsent, everyRow)
+
+	trial := *t // keeps the settings and notes of polling out of the proposal
 	trial.steps = nil
 	trial.samples = maps.Clone(t.samples)
 	for column, values := range t.samples {
-		trial.samples[column] = slices.DeleteFunc(slices.Clone(values), isClaimed)
+		claimed := func(value string) bool { return meaningOf(column, value) == meansClaimed }
+		trial.samples[column] = slices.DeleteFunc(slices.Clone(values), claimed)
 	}
 	trial.chooseOutcomeColumns()
-	if !trial.chooseStatus() || len(trial.steps) > 0 {
-		b.unclear = true
-		return b
-	}
-	layout, err := trial.markLayout()
-	if err != nil {
-		b.unclear = len(t.sentColumns()) > 0
-		return b
-	}
-	if layout.Status != nil && !isNumber(layout.Status) && !among(layout.Values.Pending, pendingValues) {
-		b.unclear = true // only the column's default suggests that this status is the pending one
-		return b
-	}
-	layout.LastError = nil // a pending row with an error is still unsent
-	b.unsent, b.sent, b.known = layout.Pending(), layout.Published(), true
-	if layout.Status == nil {
-		b.unsent += " OR NOT (" + layout.Published() + ")" // some applications write a zero time for NULL
-		return b
-	}
-	b.unsent, b.sent = statusIs(layout, layout.Values.Pending), statusIs(layout, layout.Values.Published)
-	statuses := slices.Concat(layout.Status.Members, t.samples[layout.Status])
-	slices.Sort(statuses)
-	for _, status := range slices.Compact(statuses) {
-		if isClaimed(status) {
-			b.unsent += " OR " + statusIs(layout, status)
+	if b.known && trial.chooseStatus() && len(trial.steps) == 0 {
+		if layout, err := trial.markLayout(); err == nil && layout.Status != nil {
+			b.marks = marksSetting(layout)
 		}
-	}
-	b.marks = marksSetting(layout)
-	if trial.rule.AfterPublish.Values.Failed != "" {
-		b.failed = statusIs(layout, layout.Values.Failed)
 	}
 	return b
 }
@@ -200,20 +188,45 @@ func marksSetting(l *mark.Layout) string {
 		l.Status.Name, publishedAt, l.Values.Pending, l.Values.Published, cmp.Or(l.Values.Failed, "none"))
 }
 
-// isClaimed reports whether a status means that the old sender has taken the row, and may not have sent it.
-func isClaimed(status string) bool {
-	return among(status, claimedValues+" retry retrying")
-}
-
-// statusIs is Layout.StatusIs with a readable literal, where that needs no escapes.
-func statusIs(l *mark.Layout, status string) string {
-	if !plainName.MatchString(status) {
-		return l.StatusIs(status)
-	}
-	return sqlname.Quote(l.Status.Name) + " = '" + status + "'"
-}
-
 func (t *table) count(ctx context.Context, c *mysqlconn.Conn, where string, m *rowscan.Meter) (rowCount, error) {
 	n, err := rowscan.Count(ctx, c, t.described, where, maxCounted, m)
 	return rowCount(n), err
 }
+
+// FindSender reports whether a table has rows that another sender seems to have published.
+func (p *Proposal) FindSender(ctx context.Context, c *mysqlconn.Conn) (bool, error) {
+	for _, t := range p.tables {
+		s := t.readSending()
+		marked, err := t.hasMarks(ctx, c, s.sent)
+		if err != nil {
+			return false, fmt.Errorf("table %s: %w", t.rule.Table, err)
+		}
+		if marked || s.unsent == "" && t.hasRows() {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// AdoptTopic gives the rule with this index the topic that the old sender's records prove. It reports false if the
+// rule cannot take one.
+func (p *Proposal) AdoptTopic(rule int, topic string) bool {
+	r := &p.Config.Tables[rule]
+	if r.Preset == config.PresetDebezium || (router.TableName{Schema: r.Table.Schema, Name: r.Table.Table}).IsPattern() {
+		return false
+	}
+	r.Topic = topic
+	path := fmt.Sprintf("tables.%d", rule)
+	p.notes[path] = slices.DeleteFunc(p.notes[path], func(note string) bool { return note == topicPerType })
+	p.note(path, "The topic is that of all the old sender's recent records.")
+	return true
+}
+
+// AdoptPartitioner sets the partitioner that the old sender's records prove.
+func (p *Proposal) AdoptPartitioner(name string) {
+	p.Config.Kafka.Partitioner = name
+	p.note("kafka.partitioner", "It puts each key into the partition that the old sender has used.")
+}
+
+// NoteComparison records the result of a comparison with the old sender's records.
+func (p *Proposal) NoteComparison(result string) { p.comparison = append(p.comparison, result) }

@@ -2,227 +2,210 @@ package watch
 
 import (
 	"cmp"
-	"maps"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 )
 
-const (
-	maxFields = 100 // that are sampled of one row or record
-	// longID is the length from which two ids are not equal by chance.
-	longID = 16
-)
+// typeName matches the columns that, like the key, may tell rows with equal payloads apart.
+var typeName = regexp.MustCompile(`(?i)type|kind|name`)
 
-// eventIDName matches the names that can only mean the id of an event, unlike id or uuid in a payload.
-var eventIDName = regexp.MustCompile(`(?i)^(x[-_])?(event|message|msg|outbox|ce)[-_]?(id|uuid|guid)$|^idempotency`)
+// choice is a Matching with its evidence.
+type choice struct {
+	Matching
 
-// Pair is a field of rows and the field of records that has the same value.
-type Pair struct {
-	Column Field `json:"column"`
-	Record Field `json:"record"`
+	records int // of the sample that it explains
+	values  int // that are distinct among them
 }
 
-// Matching says how rows and records are compared.
-type Matching struct {
-	ID Pair `json:"id"`
-	// Content tells the records of this table from others with the same id.
-	Content []Pair `json:"-"`
-}
-
-// sampledValue stands for the text of a field.
-type sampledValue struct {
-	id, loose uint64
-	long      bool
-}
-
-// sampled is a row or a record.
-type sampled map[Field]sampledValue
-
-func (s sampled) add(part string, text []byte) {
-	eachField(Field{Part: part}, text, 0, func(f Field, text []byte) {
-		if len(s) < maxFields || f.Path == "" {
-			s[f] = sampledValue{hashID(text), hashLoosely(text), len(text) >= longID}
-		}
-	})
-}
-
-// occurrence is a field of one sampled record.
-type occurrence struct {
-	field  Field
-	record sampled
-}
-
-// chooser finds the event's id in sampled rows and records. It does no I/O.
-type chooser struct {
-	given     Pair     // either side may be zero
-	idColumns []string // that may hold an event's id
-
-	records  int
-	byID     map[uint64][]occurrence
-	having   map[Field]int // records with the field
-	distinct map[Field]int // its values
-	frequent map[uint64]int
-
-	rows    int // that have matched anything
-	matches map[Pair]*evidence
-}
-
-// evidence counts the rows that a Pair matches with a record.
-type evidence struct {
-	rows      int
-	long      int
-	confirmed int          // the two have another uncommon value in common
-	explained int          // another field of the row has the same value, so the record may carry that one
-	content   map[Pair]int // what the confirmed ones have in common
-}
-
-func newChooser(given Pair, idColumns []string) *chooser {
-	return &chooser{
-		given: given, idColumns: idColumns, byID: map[uint64][]occurrence{}, having: map[Field]int{},
-		distinct: map[Field]int{}, frequent: map[uint64]int{}, matches: map[Pair]*evidence{},
-	}
-}
-
-// addRecord must precede the first addRow.
-func (c *chooser) addRecord(record sampled) {
-	const maxCopies = 8 // of one value in one field
-	c.records++
-	seen := map[uint64]bool{}
-	for f, v := range record {
-		if !seen[v.loose] {
-			seen[v.loose] = true
-			c.frequent[v.loose]++
-		}
-		if c.given.Record != (Field{}) && f != c.given.Record {
+// candidates weighs the pairs that the flags allow, the best first.
+func (c *chooser) candidates() (all []*evidence) {
+	for p, r := range c.roles {
+		allowed := cmp.Or(c.given.Column, p.Column) == p.Column && cmp.Or(c.given.Record, p.Record) == p.Record
+		if !allowed || r == asDetail && c.given.Record == (Field{}) {
 			continue
 		}
-		c.having[f]++
-		copies := 0
-		for _, other := range c.byID[v.id] {
-			if other.field == f {
-				copies++
-			}
-		}
-		if copies == 0 {
-			c.distinct[f]++
-		}
-		if copies < maxCopies {
-			c.byID[v.id] = append(c.byID[v.id], occurrence{f, record})
+		if e := c.weigh(p); len(e.matches) > 0 {
+			all = append(all, e)
 		}
 	}
+	slices.SortFunc(all, func(a, b *evidence) int {
+		return cmp.Or(b.values-a.values, len(b.matches)-len(a.matches), b.long-a.long,
+			count(b.Record.inHeader())-count(a.Record.inHeader()),
+			count(a.Column.Path != "")-count(b.Column.Path != ""), comparePairs(a.Pair, b.Pair))
+	})
+	return all
 }
 
-func (c *chooser) mayBeID(f Field) bool {
+// choose returns the event's id if that is credible, and otherwise the payload, and otherwise an id that is as good.
+func (c *chooser) choose() (_ choice, found bool) {
+	all := c.candidates()
+	first := func(fits func(*evidence) bool) *evidence {
+		if i := slices.IndexFunc(all, fits); i >= 0 {
+			return all[i]
+		}
+		return nil
+	}
+	content := first(func(e *evidence) bool {
+		return e.role == asContent && (e.Record == wholeValue || 4*e.values >= len(e.matches) && e.values > 1)
+	})
+	usable := content != nil && content.explainsMost()
+	best := first(func(e *evidence) bool {
+		return e.role == asEventID && (!usable || nearlyAll(e.values, content.values)) && c.isEventID(e, content)
+	})
+	if best == nil && usable {
+		best = content
+	}
+	if best == nil {
+		best = first(func(e *evidence) bool {
+			return e.role == asEntityID && e.explainsMost() && e.shared == 0 && !referenceName.MatchString(e.Record.name())
+		})
+	}
+	if best == nil && c.given.Record != (Field{}) && len(all) > 0 {
+		best = cmp.Or(first(func(e *evidence) bool { return e.isLong() || c.overlapOf(e).hasWitness() }),
+			first(func(e *evidence) bool { return e.role >= asContent }), all[0])
+	}
+	if best == nil {
+		return choice{}, false
+	}
+	return c.complete(best), true
+}
+
+// isEventID reports whether the matches of a pair are more than chance. Small integers are equal to many things.
+// content is nil unless some records have the payload of a row.
+func (c *chooser) isEventID(e, content *evidence) bool {
+	if !e.isUnique() && c.given.Column == (Field{}) || referenceName.MatchString(e.Record.name()) {
+		return false
+	}
+	if e.isLong() && e.explainsMost() {
+		return true
+	}
+	agreeing, compared := compareWithContent(e, content)
+	if !nearlyAll(agreeing, compared) {
+		return false
+	}
+	// The records that it does not explain may be those of another table, or of rows that were deleted.
+	o := c.overlapOf(e)
+	confirmed := agreeing > 0 || o.hasWitness()
 	switch {
-	case c.given.Column != (Field{}):
-		return f == c.given.Column
-	case f.Path != "":
-		return eventIDName.MatchString(f.name())
+	case e.isLong():
+		return confirmed || namesEvent(e.Pair)
+	case namesEvent(e.Pair):
+		return !c.hasRival(e, o, confirmed) && (confirmed || e.explainsMost())
 	}
-	return slices.Contains(c.idColumns, f.Part)
+	return e.explainsMost() && o.hasWitness() && !nearlyAll(o.twice, o.rows)
 }
 
-func (c *chooser) addRow(row sampled) {
-	matched := map[Pair][]sampled{}
-	for column, v := range row {
-		if c.mayBeID(column) {
-			for _, o := range c.byID[v.id] {
-				p := Pair{column, o.field}
-				matched[p] = append(matched[p], o.record)
-			}
+// compareWithContent counts the records that have both an id and the payload of a row, and those for which that row is
+// the same.
+func compareWithContent(id, content *evidence) (agreeing, compared int) {
+	if content == nil {
+		return 0, 0
+	}
+	payloads := map[uint64]bool{}
+	for _, m := range content.matches {
+		payloads[m.record[content.Record].hash] = true
+	}
+	for _, m := range id.matches {
+		if payloads[m.record[content.Record].hash] {
+			compared++
+			agreeing += count(slices.ContainsFunc(m.rows, func(row sampled) bool {
+				return equalIn(content.Pair, row, m.record)
+			}))
 		}
 	}
-	if len(matched) > 0 {
-		c.rows++
-	}
-	for p, records := range matched {
-		if c.matches[p] == nil {
-			c.matches[p] = &evidence{content: map[Pair]int{}}
-		}
-		c.weigh(c.matches[p], row, p.Column, records)
-	}
+	return agreeing, compared
 }
 
-func (c *chooser) weigh(e *evidence, row sampled, idColumn Field, records []sampled) {
-	id := row[idColumn]
-	columns := map[uint64][]Field{}
-	for column, v := range row {
-		columns[v.loose] = append(columns[v.loose], column)
-	}
-	confirmed, content := false, map[Pair]bool{}
-	for _, record := range records {
-		for f, v := range record {
-			for _, column := range columns[v.loose] {
-				confirmed = confirmed || v.loose != id.loose && c.frequent[v.loose] <= max(c.records/2, 1)
-				if column.Path == "" && column != idColumn {
-					content[Pair{column, f}] = true
-				}
-			}
+// hasRival reports whether another field of the rows, such as the aggregate's id, explains the records' field as well.
+// One that has the name of that field wins even if the pair is confirmed.
+func (c *chooser) hasRival(e *evidence, o *overlap, confirmed bool) bool {
+	sameName := func(p Pair) bool { return strings.EqualFold(p.Column.name(), p.Record.name()) }
+	for p := range c.roles {
+		if p == e.Pair || p.Record != e.Record {
+			continue
+		}
+		switch rival := c.weigh(p); {
+		case !nearlyAll(len(rival.matches), len(e.matches)):
+		case sameName(p) && !sameName(e.Pair):
+			return true
+		case !confirmed && (!rival.isUnique() || !sameName(e.Pair) && !nearlyAll(o.twice, o.rows)):
+			return true
 		}
 	}
-	e.rows++
-	e.long += count(id.long)
-	e.confirmed += count(confirmed)
-	e.explained += count(len(columns[id.loose]) > 1)
-	for p := range content {
-		e.content[p] += count(confirmed)
+	return false
+}
+
+// complete adds what else rows and records have in common.
+func (c *chooser) complete(e *evidence) choice {
+	m := Matching{ID: e.Pair, ByContent: e.role == asContent, given: c.given != Pair{}, short: !e.isLong()}
+	if m.ByContent {
+		m.Content = c.details(e)
+		e = c.weigh(e.Pair, m.Content...)
+	} else if e.isUnique() {
+		m.Content = c.overlapOf(e).usualContent()
 	}
+	m.partial = e.share < 0.9
+	return choice{m, len(e.matches), e.values}
 }
 
-func count(b bool) int {
-	if b {
-		return 1
-	}
-	return 0
-}
-
-// credible reports whether the matches of a pair are more than chance. Small integers are equal to many things.
-func (c *chooser) credible(p Pair, e *evidence) bool {
-	most := func(n int) bool { return 10*n >= 9*e.rows }
-	name := p.Record.name()
-	named := eventIDName.MatchString(name) ||
-		p.Record.inHeader() && (strings.EqualFold(name, "id") || strings.EqualFold(name, p.Column.name()))
-	varies := 4*c.distinct[p.Record] >= c.having[p.Record]
-	return c.given.Record != (Field{}) || varies && (named || most(e.long) || most(e.confirmed) && !most(e.explained))
-}
-
-// choose returns the credible pair that matches the most rows.
-func (c *chooser) choose() (m Matching, found bool) {
-	pairs := slices.DeleteFunc(slices.Collect(maps.Keys(c.matches)), func(p Pair) bool {
-		return !c.credible(p, c.matches[p])
-	})
-	if len(pairs) == 0 {
-		return m, false
-	}
-	m.ID = slices.MinFunc(pairs, func(a, b Pair) int {
-		x, y := c.matches[a], c.matches[b]
-		return cmp.Or(y.rows-x.rows, y.long-x.long, count(b.Record.inHeader())-count(a.Record.inHeader()),
-			count(a.Column.Path != "")-count(b.Column.Path != ""), comparePairs(a, b))
-	})
-	m.Content = c.matches[m.ID].usualContent()
-	return m, true
-}
-
-// usualContent returns what rows have in common with their records. Some of the matches may be another table's
-// records with the same id and key, so the value need not be equal in all.
-func (e *evidence) usualContent() (content []Pair) {
-	for p, rows := range e.content {
-		if rows > 0 && (rows == e.confirmed || p.Record == Field{Part: partValue} && 2*rows >= e.confirmed) {
-			content = append(content, p)
+// details returns the key and the headers that tell equal payloads apart.
+func (c *chooser) details(content *evidence) (found []Pair) {
+	var pairs []Pair
+	for p := range c.roles {
+		inKey, isType := p.Record == Field{Part: partKey}, p.Record.inHeader() && typeName.MatchString(p.Column.Part)
+		if p.Column.Path == "" && p.Column != content.Column && (inKey || isType) {
+			pairs = append(pairs, p)
 		}
 	}
-	slices.SortFunc(content, comparePairs)
-	return content
+	slices.SortFunc(pairs, comparePairs)
+	for _, p := range pairs {
+		contradicts := func(m match) bool {
+			only := len(m.rows) == 1 && c.copies[fieldValue{content.Record, m.record[content.Record].hash}] == 1
+			return only && !equalIn(p, m.rows[0], m.record)
+		}
+		taken := slices.ContainsFunc(found, func(other Pair) bool { return other.Record == p.Record })
+		if taken || c.weigh(p).values < 2 || slices.ContainsFunc(content.matches, contradicts) {
+			continue
+		}
+		if c.weigh(content.Pair, append(slices.Clone(found), p)...).share >= 0.95*content.share {
+			found = append(found, p)
+		}
+	}
+	return found
+}
+
+// tried describes the best pairs, for a sample in which none will do.
+func (c *chooser) tried() string {
+	const shown = 3
+	var texts []string
+	all := c.candidates()
+	for _, e := range all[:min(len(all), shown)] {
+		text := fmt.Sprintf("%s as the records' %s fits %d of %d", e.Column, e.Record, len(e.matches), len(c.records))
+		switch {
+		case !e.explainsMost():
+		case e.shared > 0:
+			text += ", but different rows share it"
+		default:
+			text += ", but that may be chance"
+		}
+		texts = append(texts, text)
+	}
+	if !slices.ContainsFunc(all, func(e *evidence) bool { return e.role == asEventID }) {
+		columns := strings.Join(c.idColumns, " or ")
+		if c.given.Column != (Field{}) {
+			columns = c.given.Column.String()
+		}
+		texts = append(texts, "no header, key or JSON member holds a row's "+cmp.Or(columns, "id"))
+	}
+	if !slices.ContainsFunc(all, func(e *evidence) bool { return e.role == asContent }) {
+		texts = append(texts, "no column equals a record's value, or a JSON object in it")
+	}
+	return strings.Join(texts, "; ")
 }
 
 func comparePairs(a, b Pair) int {
 	return cmp.Or(
 		strings.Compare(a.Record.String(), b.Record.String()), strings.Compare(a.Column.String(), b.Column.String()))
-}
-
-// forgetRows makes room for the next rows.
-func (c *chooser) forgetRows() {
-	c.rows = 0
-	clear(c.matches)
 }

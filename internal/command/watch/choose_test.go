@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"outbox-relay/internal/command/outboxread"
 )
 
 func TestTheEventIDIsFound(t *testing.T) {
@@ -49,8 +51,21 @@ func TestTheEventIDIsFound(t *testing.T) {
 		"an aggregate id that looks like an id": {numbered, func(i int) parts { return parts{"key": i + 3} }, ""},
 		"a member that equals the id by chance": {numbered, func(i int) parts {
 			return parts{"value": numbered(i)["payload"]}
-		}, ""},
-		"Avro": {numbered, func(i int) parts { return parts{"value": fmt.Sprint("\x00\x00\x00\x00\x01", i)} }, ""},
+		}, "payload value"},
+		"a member named id": {
+			func(i int) parts { return parts{"id": i, "payload": fmt.Sprintf(`{"id": %q}`, long(i))} },
+			func(i int) parts { return parts{"header:x": long(i)} }, "payload:$.id header:x",
+		},
+		"a member named id that is the order's": {
+			func(i int) parts { return parts{"id": i, "payload": fmt.Sprintf(`{"id": %q}`, long(i/2))} },
+			func(i int) parts { return parts{"header:x": long(i / 2)} }, "",
+		},
+		"a header named id that is the order's": {
+			func(i int) parts { return parts{"id": i, "aggregate_id": i / 2} },
+			func(i int) parts { return parts{"header:id": i / 2} }, "",
+		},
+		"the id of the event's cause": {named, func(i int) parts { return parts{"header:causation": long(i - 1)} }, ""},
+		"Avro":                        {numbered, func(i int) parts { return parts{"value": fmt.Sprint("\x00\x00\x00\x00\x01", i)} }, ""},
 	} {
 		sample := func(p parts) sampled {
 			s := sampled{}
@@ -64,16 +79,35 @@ func TestTheEventIDIsFound(t *testing.T) {
 			chooser.addRecord(sample(c.record(i)))
 		}
 		for i := range 50 {
-			chooser.addRow(sample(c.row(i)))
+			chooser.addRow(sample(c.row(i)), uint64(i))
 		}
 		m, found := chooser.choose()
 		if got := strings.TrimSpace(fmt.Sprint(m.ID.Column, m.ID.Record)); got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		} else if found {
-			id := func(p parts, f Field) uint64 { return hashID(lookup(fmt.Append(nil, p[f.Part]), f.Path)) }
+			id := func(p parts, f Field) uint64 {
+				return hashText(outboxread.Lookup(fmt.Append(nil, p[f.Part]), f.Path))
+			}
 			if id(c.row(1), m.ID.Column) != id(c.record(1), m.ID.Record) {
 				t.Errorf("%s: what was sampled is not found again", name)
 			}
+		}
+	}
+}
+
+func TestJSONIsEqualInAnySpelling(t *testing.T) {
+	t.Parallel()
+	const document = `{"b":[1,10.50,1e2],"a":"\u003c1.0,\"1.0]"}`
+	for other, same := range map[string]bool{
+		` {"a": "<1.0,\"1.0]", "b": [1.0, 10.5, 100]}` + "\n": true,
+		`{"a": "<1,\"1.0]", "b": [1, 10.5, 100]}`:             false,
+		`{"a": "<1.0,\"1]", "b": [1, 10.5, 100]}`:             false,
+		`{"a": "<1.0,\"1.0]", "b": [10.5, 1, 100]}`:           false,
+		`{"a": "<1.0,\"1.0]", "b": [1, 10.05, 100]}`:          false,
+		`{"a": 1.`: false,
+	} {
+		if SameJSON([]byte(document), []byte(other)) != same {
+			t.Errorf("%s: want %t", other, same)
 		}
 	}
 }

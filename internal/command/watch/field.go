@@ -7,12 +7,11 @@ import (
 	"encoding/hex"
 	"fmt"
 	"hash/maphash"
-	"regexp"
-	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
+	"sync"
 
+	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/mysql/jsonpath"
 )
 
@@ -31,7 +30,7 @@ type Field struct {
 
 // ParseColumn reads COLUMN or COLUMN:$.PATH.
 func ParseColumn(text string) Field {
-	part, path, _ := strings.Cut(text, pathPrefix)
+	part, path := outboxread.CutPath(text)
 	return Field{part, path}
 }
 
@@ -56,6 +55,9 @@ func (f Field) MarshalText() ([]byte, error) { return []byte(f.String()), nil }
 
 func (f Field) inHeader() bool { return strings.HasPrefix(f.Part, headerPrefix) }
 
+// wholeValue is a record's value, as opposed to a member of it.
+var wholeValue = Field{Part: partValue}
+
 // name returns the last name of the field.
 func (f Field) name() string {
 	if f.Path == "" {
@@ -64,53 +66,9 @@ func (f Field) name() string {
 	return f.Path[strings.LastIndexByte(f.Path, '.')+1:]
 }
 
-// unquoted returns the text of a JSON string, and anything else as it is.
-func unquoted(text []byte) []byte {
-	if len(text) < 2 || text[0] != '"' || !jsonpath.Valid(text) {
-		return text
-	}
-	return jsonpath.AppendUnquoted(nil, text)
-}
-
-// structMember matches the last member of what Kafka Connect's StringConverter makes of an envelope.
-var structMember = regexp.MustCompile(`[,{](\w+)=([^,{}"]*)$`)
-
-// members visits the members of a JSON object that are not null, or the plain ones at the end of a Struct{...}.
-func members(document []byte, visit func(name, value []byte)) {
-	if bytes.HasPrefix(document, []byte("Struct{")) {
-		const longestTail = 1 << 10
-		rest := bytes.TrimSuffix(document[max(len(document)-longestTail, 0):], []byte("}"))
-		for m := structMember.FindSubmatch(rest); m != nil; m = structMember.FindSubmatch(rest) {
-			visit(m[1], m[2])
-			rest = rest[:len(rest)-len(m[0])]
-		}
-		return
-	}
-	jsonpath.Members(document, func(name, value []byte) {
-		if string(value) != "null" {
-			visit(unquoted(name), value)
-		}
-	})
-}
-
-// lookup returns the text at a path, or nil. It also descends into strings that hold JSON.
-func lookup(document []byte, path string) (found []byte) {
-	document = unquoted(document)
-	if path == "" {
-		return document
-	}
-	members(document, func(name, value []byte) {
-		rest, ok := strings.CutPrefix(path, string(name))
-		if ok && found == nil && (rest == "" || rest[0] == '.') {
-			found = lookup(value, strings.TrimPrefix(rest, "."))
-		}
-	})
-	return found
-}
-
 // eachField visits a field and those within it.
 func eachField(f Field, text []byte, depth int, visit func(Field, []byte)) {
-	text = unquoted(text)
+	text = outboxread.Unquoted(text)
 	if len(text) == 0 {
 		return
 	}
@@ -118,7 +76,7 @@ func eachField(f Field, text []byte, depth int, visit func(Field, []byte)) {
 	if depth == maxDepth {
 		return
 	}
-	members(text, func(name, value []byte) {
+	outboxread.Members(text, func(name, value []byte) {
 		if depth == 0 && string(name) == "schema" { // of Kafka Connect's JsonConverter
 			return
 		}
@@ -148,15 +106,61 @@ func canonical(id []byte) []byte {
 
 var seed = maphash.MakeSeed()
 
-func hashID(id []byte) uint64 { return maphash.Bytes(seed, canonical(id)) }
-
-// hashLoosely ignores the spaces and quotes that a relay may change when it writes JSON again.
-func hashLoosely(text []byte) uint64 {
-	isBinary := !utf8.Valid(text) || len(text) > 0 && text[0] == 0
-	if isBinary {
-		return hashID(text)
+// hashText returns one hash for the spellings of an id, and for those of a JSON document.
+func hashText(text []byte) uint64 {
+	if isDocument(text) {
+		n := normalizers.Get().(*normalizer) //nolint:forcetypeassert // see New
+		defer normalizers.Put(n)
+		if normal, valid := n.normalize(text); valid {
+			return maphash.Bytes(seed, normal)
+		}
 	}
-	return hashID(slices.DeleteFunc(slices.Clone(text), func(b byte) bool { return b <= ' ' || b == '"' || b == '\\' }))
+	return maphash.Bytes(seed, canonical(text))
+}
+
+// isDocument reports whether text begins like a JSON object or array.
+func isDocument(text []byte) bool {
+	text = bytes.TrimLeft(text, " \t\r\n")
+	return len(text) > 0 && (text[0] == '{' || text[0] == '[')
+}
+
+// SameJSON reports whether two texts are the same JSON object or array, whatever their spaces, escapes and order.
+func SameJSON(a, b []byte) bool { return isDocument(a) && isDocument(b) && hashText(a) == hashText(b) }
+
+// normalizer prints JSON as a JSON column would, except that 1.0 becomes 1. Senders that parse a payload do either.
+type normalizer struct {
+	evaluator jsonpath.Evaluator
+	whole     jsonpath.Path
+	text      []byte
+}
+
+var normalizers = sync.Pool{New: func() any { return new(normalizer) }}
+
+// normalize returns text that is valid until the next call.
+func (n *normalizer) normalize(document []byte) (normal []byte, valid bool) {
+	text, _, err := n.evaluator.Text(n.text[:0], document, &n.whole)
+	if err != nil {
+		return nil, false
+	}
+	n.text = text
+	if !bytes.Contains(text, []byte(".0")) {
+		return text, true
+	}
+	normal = text[:0]
+	for i, quoted := 0, false; i < len(text); i++ {
+		switch c := text[i]; {
+		case quoted && c == '\\':
+			normal = append(normal, c)
+			i++
+		case c == '"':
+			quoted = !quoted
+		case !quoted && c == '.' && text[i+1] == '0' && strings.IndexByte(",]}", text[i+2]) >= 0:
+			i++
+			continue
+		}
+		normal = append(normal, text[i])
+	}
+	return normal, true
 }
 
 // combine returns a hash of two hashes.

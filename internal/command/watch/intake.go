@@ -2,20 +2,22 @@ package watch
 
 import (
 	"context"
+	"hash/maphash"
 	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
 
-	binlogevent "outbox-relay/binlog/event"
 	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/support/loss"
 )
 
 // addRow enters a row of the table or of the binlog into the ledger.
 func (w *Watcher) addRow(ctx context.Context, from *outboxread.Row) error {
 	w.Progress.Count()
 	now := time.Now().UnixMicro()
-	r := row{at: from.Micros, serial: from.Serial, content: w.Matching.rowContent(from)}
+	f := w.rowFingerprint(from)
+	r := row{identity: w.Table.identify(from), at: from.Micros, serial: from.Serial, content: f.content}
 	age := r.at
 	switch {
 	case from.FromBinlog:
@@ -36,69 +38,71 @@ func (w *Watcher) addRow(ctx context.Context, from *outboxread.Row) error {
 	if w.Table.RouteColumn != "" {
 		r.route = w.judge.routes.number(rowField(from, Field{Part: w.Table.RouteColumn}))
 	}
-	id := rowField(from, w.Matching.ID.Column)
-	hash := hashID(id)
-	if len(id) == 0 {
-		id = from.ID
+	var id string
+	switch column := w.Matching.ID.Column; {
+	case f.blank:
 		r.flags |= nameless
-		hash = combine(hashID(id), 0)
+		fallthrough
+	case w.Matching.ByContent:
+		id = w.Table.Name(from)
+	case column.Path == "":
+		id = string(outboxread.Unquoted(from.AppendText(nil, from.Column(column.Part))))
+	default:
+		id = string(rowField(from, column))
 	}
-	r.id = strings.ToValidUTF8(string(id[:min(len(id), maxIDBytes)]), "?")
-	return w.judge.ledger.addRow(ctx, hash, &r)
+	r.id = strings.ToValidUTF8(id[:min(len(id), maxIDBytes)], "?")
+	return w.judge.ledger.addRow(ctx, f.hash, &r)
+}
+
+// rowFingerprint gives a row that no record can match a hash of its own.
+func (w *Watcher) rowFingerprint(from *outboxread.Row) fingerprint {
+	f := w.Matching.ofRow(from)
+	if f.blank && (!w.Matching.matchesBlank() || from.Limit > 0) {
+		f.hash = combine(w.Table.identify(from), 0)
+	}
+	return f
 }
 
 // addRecord enters a record into the ledger.
 func (w *Watcher) addRecord(ctx context.Context, p *partition, m *sarama.ConsumerMessage) error {
 	w.Progress.Count()
-	r := record{
-		partition: p.index, offset: m.Offset, at: max(m.Timestamp.UnixMicro(), 0), seen: time.Now().UnixMicro(),
-		content: w.Matching.recordContent(m),
-	}
-	if len(m.Key) > 0 {
-		r.key = hashID(m.Key)
-	}
-	id := recordField(m, w.Matching.ID.Record)
-	if len(id) == 0 {
-		w.judge.addNameless(r.content)
+	if w.changes.isLater(m) {
 		return nil
 	}
-	return w.judge.ledger.addRecord(ctx, hashID(id), r)
+	f := w.Matching.ofRecord(m)
+	if f.blank && !w.Matching.matchesBlank() {
+		w.judge.addNameless(f.content)
+		return nil
+	}
+	r := record{
+		partition: p.index, offset: m.Offset, at: max(m.Timestamp.UnixMicro(), 0), seen: time.Now().UnixMicro(),
+		content: f.content,
+	}
+	if len(m.Key) > 0 {
+		r.key = hashText(m.Key)
+	}
+	return w.judge.ledger.addRecord(ctx, f.hash, r)
 }
 
-// rowContent returns 0 if the content is unknown.
-func (m *Matching) rowContent(r *outboxread.Row) (content uint64) {
-	for _, p := range m.Content {
-		i := r.Column(p.Column.Part)
-		if i < 0 || r.Cells[i].State != binlogevent.CellValue && r.Cells[i].State != binlogevent.CellNull {
-			return 0
-		}
-		content = combine(content, hashLoosely(rowField(r, p.Column)))
+// Name returns the values of a row's Key, as verify --ids takes them.
+func (t *Table) Name(row *outboxread.Row) string {
+	values := make([]string, len(t.Key))
+	for i, column := range t.Key {
+		values[i] = string(row.AppendText(nil, row.Column(column)))
 	}
-	return content
+	switch len(values) {
+	case 0:
+		return string(row.ID)
+	case 1:
+		return values[0]
+	}
+	return loss.ID(values...)
 }
 
-func (m *Matching) recordContent(r *sarama.ConsumerMessage) (content uint64) {
-	for _, p := range m.Content {
-		content = combine(content, hashLoosely(recordField(r, p.Record)))
+// identify returns a hash that is the same for a row of the table and its INSERT.
+func (t *Table) identify(row *outboxread.Row) uint64 {
+	if len(t.Key) == 0 { // so only the binlog can be read
+		return combine(hashText(row.Position), uint64(row.Number))
 	}
-	return content
-}
-
-func rowField(r *outboxread.Row, f Field) []byte {
-	return lookup(r.AppendText(nil, r.Column(f.Part)), f.Path)
-}
-
-func recordField(m *sarama.ConsumerMessage, f Field) []byte {
-	switch f.Part {
-	case partKey:
-		return lookup(m.Key, f.Path)
-	case partValue:
-		return lookup(m.Value, f.Path)
-	}
-	for _, h := range m.Headers {
-		if string(h.Key) == f.Part[len(headerPrefix):] {
-			return lookup(h.Value, f.Path)
-		}
-	}
-	return nil
+	return maphash.String(seed, t.Name(row))
 }

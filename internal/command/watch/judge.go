@@ -16,24 +16,33 @@ const (
 	rememberRows = 10 * time.Minute
 	// A record is remembered for rememberRecords, so that it is found if its row is read later.
 	rememberRecords = time.Hour
-	namelessBits    = 1 << 23
 )
 
 // judge classifies the events of a ledger. It reads from no server.
 type judge struct {
 	*Options
 
-	ledger *ledger
-	topics *topics
-	routes *routes
-	survey survey
+	ledger   *ledger
+	topics   *topics
+	routes   *routes
+	survey   survey
+	matching *Matching
+	pairing  pairing
+	began    int64 // when the round began
 
 	pending   string // the SQL condition of rows that are not yet sent; empty if the table does not show that
 	heldScan  int64  // when the held rows were last read
 	tableOnly bool   // the binlog is not read
 	keepsRows bool   // the relay neither marks nor deletes rows
 	sharedIDs bool   // the topics have different events with one id
-	nameless  []byte // a bit for the content of each record without an id; nil if there was none
+	nameless  bitset // the content of the records without an id
+
+	tableTimed, binlogSkewed bool // see clocks
+
+	// What could not be checked.
+	sharedRows    bool // rows have had the same id or content
+	sharedRepeats bool // and more records than rows
+	keyless       bool // records have had no key
 
 	strangers int64 // ids of the period's records that no row has, in the last round
 
@@ -41,24 +50,17 @@ type judge struct {
 	delays histogram
 }
 
-// addNameless notes a record without an id.
-func (j *judge) addNameless(content uint64) {
-	if j.nameless == nil {
-		j.nameless = make([]byte, namelessBits/8)
+func newJudge(w *Watcher) *judge {
+	return &judge{
+		Options: &w.Options, matching: &w.Matching, topics: w.topics, pending: w.Table.Pending,
+		ledger: newLedger(w.TempDir), routes: newRoutes(),
 	}
-	j.nameless[content%namelessBits/8] |= 1 << (content % 8)
-	j.totals.RecordsWithoutID++
-}
-
-func (j *judge) mayBeNameless(r *row) bool {
-	return j.nameless != nil && (r.content == 0 || j.nameless[r.content%namelessBits/8]&(1<<(r.content%8)) != 0)
 }
 
 // verdict is one pass over the ledger.
 type verdict struct {
 	*judge
 
-	began    int64 // when the round began
 	report   *Report
 	order    *orderCheck
 	next     *ledger // nil unless another round follows
@@ -67,21 +69,15 @@ type verdict struct {
 }
 
 // conclude classifies all events. If another round follows, it keeps those that it needs.
-func (j *judge) conclude(ctx context.Context, began time.Time) (*Report, error) {
-	v := verdict{judge: j, began: began.UnixMicro(), report: newReport(j.TempDir), order: newOrderCheck(j.TempDir)}
+func (j *judge) conclude(ctx context.Context) (*Report, error) {
+	v := verdict{judge: j, report: newReport(j.TempDir), order: newOrderCheck(j.TempDir)}
 	defer v.order.close()
 	j.strangers = 0
 	before := j.totals
 	if j.Follow {
 		v.next = newLedger(j.TempDir)
 	}
-	err := j.ledger.each(ctx, j.heldScan, func(e *event) error {
-		keep, err := v.classify(ctx, e)
-		if err != nil || !keep || v.next == nil {
-			return err
-		}
-		return v.next.keep(ctx, e)
-	})
+	err := j.ledger.each(ctx, j.heldScan, func(g *group) error { return v.classifyGroup(ctx, g) })
 	if err == nil {
 		err = v.order.each(ctx, func(late, early ordered) error {
 			j.totals.Reordered++
@@ -101,6 +97,7 @@ func (j *judge) conclude(ctx context.Context, began time.Time) (*Report, error) 
 		v.report.Close()
 		return nil, err
 	}
+	j.totals.OrderChecked += v.order.compared
 	v.report.Counts = j.totals.plus(v.waiting)
 	v.report.Delay = j.delays.percentiles()
 	if v.waiting.Waiting > 0 {
@@ -109,22 +106,40 @@ func (j *judge) conclude(ctx context.Context, began time.Time) (*Report, error) 
 	return v.report, nil
 }
 
+// classifyGroup also passes on what the next round needs.
+func (v *verdict) classifyGroup(ctx context.Context, g *group) error {
+	if len(g.rows) == 0 {
+		v.strangers += int64(count(v.inPeriod(g.records[0].at)))
+	}
+	events, spare := v.pair(g, v.survey.at)
+	for i := range events {
+		e := &events[i]
+		keep, err := v.classify(ctx, e)
+		if err == nil && keep && v.next != nil {
+			err = v.next.keep(ctx, g.hash, e.row, e.own)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if v.next == nil {
+		return nil
+	}
+	return v.next.keep(ctx, g.hash, nil, slices.DeleteFunc(spare, func(r record) bool {
+		return r.seen < v.began && min(r.at, r.seen) <= v.began-rememberRecords.Microseconds()
+	}))
+}
+
 // classify counts and reports an event, and returns whether the next round needs it.
 func (v *verdict) classify(ctx context.Context, e *event) (keep bool, err error) {
-	if !e.hasRow {
-		v.strangers += int64(count(len(e.records) > 0 && v.inPeriod(e.records[0].at)))
-		return slices.ContainsFunc(e.records, func(r record) bool {
-			return r.seen >= v.began || min(r.at, r.seen) > v.began-rememberRecords.Microseconds()
-		}), nil
-	}
-	r := &e.row
+	r, own := e.row, e.own
 	if r.is(outside) {
 		return r.is(scanned), nil
 	}
 	recent := r.is(scanned) || r.due > v.survey.furthest.at-rememberRows.Microseconds() && r.at != 0
-	own := v.recordsOf(e)
-	if len(own) == 0 || r.is(reused) && len(own) == 1 && r.counted == 0 {
-		kind, err := v.absent(ctx, e, len(own))
+	v.sharedRows = v.sharedRows || e.shared()
+	if len(own) == 0 {
+		kind, err := v.absent(ctx, e)
 		if kind == Unknown && !recent && v.next != nil {
 			v.waiting.Unknown--
 			v.totals.Unknown++
@@ -137,18 +152,22 @@ func (v *verdict) classify(ctx context.Context, e *event) (keep bool, err error)
 		v.waiting.TooNew++
 		return true, nil
 	}
-	return recent, v.delivered(ctx, r, own)
+	return recent, v.delivered(ctx, e)
 }
 
-func (v *verdict) delivered(ctx context.Context, r *row, own []record) error {
+func (v *verdict) delivered(ctx context.Context, e *event) error {
+	r, own := e.row, e.own
 	first, fresh := own[0], r.counted == 0
 	if fresh {
 		v.totals.Delivered++
-		if err := v.measure(ctx, r, first); err != nil {
+		v.totals.OnlyCounted += int64(count(e.shared()))
+		if err := v.measure(ctx, e); err != nil {
 			return err
 		}
 	}
-	indistinct := r.is(reused) || v.sharedIDs && r.content == 0
+	v.sharedRepeats = v.sharedRepeats || e.shared() && len(own) > 1
+	v.keyless = v.keyless || first.key == 0
+	indistinct := v.sharedIDs && r.content == 0
 	if len(own) > 1 && r.counted < 2 && !indistinct {
 		v.totals.Repeated++
 		detail := fmt.Sprintf("it has %s, one more in %s", quote.Count(len(own), "record"), v.topics.locate(own[1]))
@@ -159,16 +178,17 @@ func (v *verdict) delivered(ctx context.Context, r *row, own []record) error {
 	r.counted = uint64(len(own))
 	// If records were removed, the first that remains may be a repeat.
 	topic := v.topics.partitions[first.partition].topic
-	if !r.is(logged) || first.key == 0 || indistinct || topic.mayHaveRemoved(r) {
+	if !r.is(logged) || first.key == 0 || indistinct || e.shared() || topic.mayHaveRemoved(r) {
 		return nil
 	}
 	return v.order.add(ctx, r, first, fresh)
 }
 
-// measure counts the delay of a row's first record.
-func (v *verdict) measure(ctx context.Context, r *row, first record) error {
+// measure counts the delay of a row's first record, if it is known which that is.
+func (v *verdict) measure(ctx context.Context, e *event) error {
+	r, first := e.row, e.own[0]
 	var delay time.Duration
-	if r.at != 0 && first.at > 0 {
+	if r.at != 0 && first.at > 0 && !e.shared() {
 		delay = time.Duration(max(first.at-r.at, 0)) * time.Microsecond
 		v.delays.add(delay)
 		if v.Metrics != nil {
@@ -187,9 +207,9 @@ func (v *verdict) measure(ctx context.Context, r *row, first record) error {
 }
 
 // absent counts a row that lacks a record, and reports it unless an earlier round has said the same.
-func (v *verdict) absent(ctx context.Context, e *event, records int) (Kind, error) {
-	r := &e.row
-	kind, detail := v.explain(e, records)
+func (v *verdict) absent(ctx context.Context, e *event) (Kind, error) {
+	r := e.row
+	kind, detail := v.explain(e)
 	switch kind {
 	case Missing:
 		v.waiting.Missing++
@@ -212,14 +232,19 @@ func (v *verdict) absent(ctx context.Context, e *event, records int) (Kind, erro
 }
 
 // explain says why a row lacks a record. The kind is none if the row is too new to tell.
-func (j *judge) explain(e *event, records int) (_ Kind, detail string) {
-	r := &e.row
+func (j *judge) explain(e *event) (_ Kind, detail string) {
+	r, common := e.row, "id"
+	if j.matching.ByContent {
+		common = "content"
+	}
 	topics := j.routes.topicsOf(r.route, j.topics.list)
 	switch {
 	case r.told == Missing, r.told == Unknown:
 		return r.told, ""
-	case r.is(nameless):
+	case r.is(nameless) && !j.matching.ByContent:
 		return Unknown, "the row has no id"
+	case e.group.crowded:
+		return Unknown, fmt.Sprintf("more than %d rows or %d records have this %s", maxEqual, maxRecords, common)
 	case r.due > j.survey.at:
 		return r.told, ""
 	case e.held && !j.keepsRows:
@@ -228,17 +253,26 @@ func (j *judge) explain(e *event, records int) (_ Kind, detail string) {
 		return Unknown, "retention or compaction has removed records of its time"
 	case slices.ContainsFunc(topics, func(t *topic) bool { return t.mayHide(r) }):
 		return Late, "an open Kafka transaction hides records"
-	case j.pending == "" && !j.survey.passed(r, j.Late):
+	case j.pending == "" && !j.survey.passed(e.place, j.Late):
 		return Late, "the relay has not gone past it, so it may be behind or stopped"
-	case records > 0:
-		return Unknown, "several rows had this id, and it has one record"
+	case r.is(nameless):
+		return Unknown, "the row has no payload, or one that is too large to compare"
+	case e.shared() && len(e.group.records) > 0 && !j.matching.ByContent && !j.matching.given:
+		return Unknown, "several rows had this id, and it has fewer records"
 	case len(topics) == 0:
 		return Unknown, fmt.Sprintf("these topics have no row whose %s is %q; add its topic to --topics",
 			j.Table.RouteColumn, j.routes.list[r.route].value)
 	case j.mayBeNameless(r):
 		return Unknown, "its record may be one of those without an id"
+	case j.mayBeStranger(e):
+		return Unknown, "a record of its time matches no row; it may be this row's, with another " + common
+	case e.early:
+		return Unknown, "a record has its " + common + ", but is older than the row"
 	case r.at != 0 && r.at < j.survey.oldest && r.due < j.topics.earliest:
 		return Unknown, "it is older than the first record, so the relay may have begun after it"
+	case e.shared():
+		return Missing, fmt.Sprintf("%d of %d rows with this %s %s; it is not certain which",
+			e.lacking, len(e.group.rows), common, quote.Plural(e.lacking, "is missing", "are missing"))
 	case j.pending != "":
 		return Missing, "it has no record, and no longer waits in the table"
 	}

@@ -4,21 +4,27 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"slices"
 
 	"outbox-relay/internal/support/extsort"
 )
 
 const (
 	sortMemory = 6 << 20 // of each sorter; at most four are in use
-	maxRecords = 1000    // that are kept of one id
-	maxIDBytes = 256     // that are shown of one id
+	maxEqual   = 50_000  // rows with one id or content that are counted
+	maxRecords = 2 * maxEqual
+	maxIDBytes = 256 // that are shown of one id
 )
 
-// The kinds of entries of one id, in their order.
+// The entries of one hash are sorted by their rank. Those about a row come first, by its identity, and then the
+// records, by their time.
+const rankRecords = 1 << 63
+
+// The kinds of entries about a row.
 const (
-	rankRow = iota
-	rankHeld
-	rankRecord
+	entryRow      = iota
+	entryHeld     // the table shows it as not yet sent
+	entryExcluded // the table shows that it no longer meets Table.Where
 )
 
 // rowFlags say how a row was seen.
@@ -28,24 +34,25 @@ const (
 	logged   rowFlags = 1 << iota // in the binlog
 	outside                       // not in the period, so it only shows how far the relay has come
 	scanned                       // in this round's scan of the table
-	reused                        // its id was inserted more than once
 	unproven                      // its time does not show its age, which counts from when it was first read
-	nameless                      // it has no id
+	nameless                      // it has no id, or no payload
 )
 
 // row is what is known of an outbox row. Times are Unix microseconds.
 type row struct {
-	id      string
-	flags   rowFlags
-	at      int64  // its commit or else its time column; 0 if unknown
-	due     int64  // from when it is late
-	seq     uint64 // its place in commit order, from 1; 0 unless it is logged
-	serial  uint64 // its AUTO_INCREMENT value, or 0
-	content uint64 // see Matching.Content; 0 if unknown
-	route   uint64 // see routes
+	id       string
+	identity uint64 // see Table.identify
+	flags    rowFlags
+	at       int64  // its commit or else its time column; 0 if unknown
+	due      int64  // from when it is late
+	seq      uint64 // its place in commit order, from 1; 0 unless it is logged
+	serial   uint64 // its AUTO_INCREMENT value, or 0
+	content  uint64 // see Matching.Content; 0 if unknown
+	route    uint64 // see routes
 
 	counted uint64 // the records that earlier rounds have counted
 	told    Kind   // what an earlier round has reported of its absence
+	held    bool   // the table shows it as not yet sent; not stored
 }
 
 func (r *row) is(f rowFlags) bool { return r.flags&f != 0 }
@@ -56,10 +63,7 @@ func (r *row) merge(other row) {
 	if second.is(logged) && !first.is(logged) || second.is(logged) == first.is(logged) && second.due < first.due {
 		first, second = second, first
 	}
-	if second.is(logged) && second.at != first.at {
-		first.flags |= reused
-	}
-	first.flags |= second.flags & (scanned | reused)
+	first.flags |= second.flags & scanned
 	first.counted = max(first.counted, second.counted)
 	first.told = max(first.told, second.told)
 	*r = first
@@ -74,16 +78,16 @@ type record struct {
 	content   uint64
 }
 
-// event is all that has one id.
-type event struct {
+// group is all that has one id, or one content.
+type group struct {
 	hash    uint64
-	row     row
-	hasRow  bool
-	held    bool // the table shows it as not yet sent
-	records []record
+	rows    []row
+	records []record // by their time
+	// crowded is set if there are too many to count. Then the rows come in several groups.
+	crowded bool
 }
 
-// ledger holds rows and records on disk, sorted by the hash of their id.
+// ledger holds rows and records on disk, sorted by the hash of their id or content.
 type ledger struct {
 	sorter *extsort.Sorter
 	buffer []byte
@@ -94,30 +98,32 @@ func newLedger(dir string) *ledger { return &ledger{sorter: extsort.New(dir, sor
 func (l *ledger) close() { l.sorter.Close() }
 
 func (l *ledger) addRow(ctx context.Context, hash uint64, r *row) error {
-	l.buffer = pack(l.buffer[:0],
+	l.buffer = pack(l.buffer[:0], entryRow,
 		uint64(r.flags), uint64(r.at), uint64(r.due), r.seq, r.serial, r.content, r.route, r.counted, uint64(r.told))
 	l.buffer = append(l.buffer, r.id...)
-	return l.sorter.Add(ctx, extsort.Key{Group: hash, Rank: rankRow}, l.buffer)
+	return l.sorter.Add(ctx, extsort.Key{Group: hash, Rank: rowRank(r.identity)}, l.buffer)
 }
 
-func unpackRow(u unpacker) row {
+func rowRank(identity uint64) uint64 { return identity &^ rankRecords }
+
+func unpackRow(u unpacker, identity uint64) row {
 	r := row{
 		flags: rowFlags(u.next()), at: int64(u.next()), due: int64(u.next()), seq: u.next(), serial: u.next(),
-		content: u.next(), route: u.next(), counted: u.next(), told: Kind(u.next()),
+		identity: identity, content: u.next(), route: u.next(), counted: u.next(), told: Kind(u.next()),
 	}
 	r.id = string(u)
 	return r
 }
 
-// addHeld notes that the table showed a row as not yet sent, in the scan that began at a time.
-func (l *ledger) addHeld(ctx context.Context, hash uint64, scan int64) error {
-	l.buffer = pack(l.buffer[:0], uint64(scan))
-	return l.sorter.Add(ctx, extsort.Key{Group: hash, Rank: rankHeld}, l.buffer)
+// addState adds entryHeld or entryExcluded for a row, from the scan that began at a time.
+func (l *ledger) addState(ctx context.Context, hash, identity, entry uint64, scan int64) error {
+	l.buffer = pack(l.buffer[:0], entry, uint64(scan))
+	return l.sorter.Add(ctx, extsort.Key{Group: hash, Rank: rowRank(identity)}, l.buffer)
 }
 
 func (l *ledger) addRecord(ctx context.Context, hash uint64, r record) error {
 	l.buffer = pack(l.buffer[:0], r.partition, uint64(r.offset), uint64(r.at), uint64(r.seen), r.key, r.content)
-	return l.sorter.Add(ctx, extsort.Key{Group: hash, Rank: rankRecord}, l.buffer)
+	return l.sorter.Add(ctx, extsort.Key{Group: hash, Rank: rankRecords | uint64(r.at)}, l.buffer)
 }
 
 func unpackRecord(u unpacker) record {
@@ -127,46 +133,93 @@ func unpackRecord(u unpacker) record {
 	}
 }
 
-// keep adds an event for the next round.
-func (l *ledger) keep(ctx context.Context, e *event) (err error) {
-	if e.hasRow {
-		e.row.flags &^= scanned
-		err = l.addRow(ctx, e.hash, &e.row)
+// keep adds a row, which may be nil, and records for the next round.
+func (l *ledger) keep(ctx context.Context, hash uint64, r *row, records []record) (err error) {
+	if r != nil {
+		r.flags &^= scanned
+		err = l.addRow(ctx, hash, r)
 	}
-	for _, r := range e.records {
-		err = cmp.Or(err, l.addRecord(ctx, e.hash, r))
+	for _, record := range records {
+		err = cmp.Or(err, l.addRecord(ctx, hash, record))
 	}
 	return err
 }
 
-// each visits the events, each of which is valid during the call. Only the given scan of held rows counts.
-func (l *ledger) each(ctx context.Context, scan int64, visit func(*event) error) error {
-	var e event
-	begun := false
+// each visits the groups, each of which is valid during the call. Only the given scan of the rows' states counts.
+func (l *ledger) each(ctx context.Context, scan int64, visit func(*group) error) error {
+	var g group
+	var s sightings
+	var last extsort.Key
+	flush := func() error {
+		if len(g.rows)+len(g.records) == 0 {
+			return nil
+		}
+		return visit(&g)
+	}
 	err := l.sorter.Each(ctx, func(key extsort.Key, data []byte) error {
-		if begun && key.Group != e.hash {
-			if err := visit(&e); err != nil {
+		if key != last {
+			g.rows, last = s.drain(g.rows), key
+		}
+		if other := key.Group != g.hash; other || len(g.rows) > maxEqual {
+			g.crowded = g.crowded || !other
+			if err := flush(); err != nil {
 				return err
 			}
-			e = event{records: e.records[:0]}
+			g = group{hash: key.Group, rows: g.rows[:0], records: g.records[:0], crowded: !other}
 		}
-		begun, e.hash = true, key.Group
-		switch u := unpacker(data); {
-		case key.Rank == rankRow && e.hasRow:
-			e.row.merge(unpackRow(u))
-		case key.Rank == rankRow:
-			e.row, e.hasRow = unpackRow(u), true
-		case key.Rank == rankHeld:
-			e.held = e.held || int64(u.next()) == scan
-		case len(e.records) < maxRecords:
-			e.records = append(e.records, unpackRecord(u))
+		switch {
+		case key.Rank < rankRecords:
+			s.add(unpacker(data), key.Rank, scan)
+		case len(g.records) < maxRecords:
+			g.records = append(g.records, unpackRecord(unpacker(data)))
+		case len(g.rows) > 1:
+			g.crowded = true
 		}
 		return nil
 	})
-	if err != nil || !begun {
+	if err != nil {
 		return err
 	}
-	return visit(&e)
+	g.rows = s.drain(g.rows)
+	return flush()
+}
+
+// sightings collects the entries about the rows with one hash and one identity.
+type sightings struct {
+	rows           []row
+	held, excluded bool
+}
+
+func (s *sightings) add(u unpacker, identity uint64, scan int64) {
+	switch entry := u.next(); {
+	case entry == entryRow:
+		s.rows = append(s.rows, unpackRow(u, identity))
+	case int64(u.next()) == scan:
+		s.held = s.held || entry == entryHeld
+		s.excluded = s.excluded || entry == entryExcluded
+	}
+}
+
+// drain appends the rows that were seen. There are several if the key was inserted again; the table has the last.
+func (s *sightings) drain(rows []row) []row {
+	slices.SortFunc(s.rows, func(a, b row) int {
+		return cmp.Or(count(b.is(logged))-count(a.is(logged)), cmp.Compare(a.at, b.at))
+	})
+	first := len(rows)
+	for _, r := range s.rows {
+		if last := len(rows) - 1; last < first || r.is(logged) && r.at != rows[last].at {
+			rows = append(rows, r)
+		} else {
+			rows[last].merge(r)
+		}
+	}
+	if last := len(rows) - 1; last >= first && s.excluded {
+		rows = rows[:last]
+	} else if last >= first {
+		rows[last].held = s.held
+	}
+	*s = sightings{rows: s.rows[:0]}
+	return rows
 }
 
 func pack(dst []byte, values ...uint64) []byte {

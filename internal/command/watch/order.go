@@ -15,8 +15,9 @@ type ordered struct {
 
 // orderCheck compares the commit order of each key's rows with their order in its partition.
 type orderCheck struct {
-	sorter *extsort.Sorter
-	buffer []byte
+	sorter   *extsort.Sorter
+	buffer   []byte
+	compared int64 // the fresh rows that each has found to share their key with another
 }
 
 func newOrderCheck(dir string) *orderCheck { return &orderCheck{sorter: extsort.New(dir, sortMemory)} }
@@ -35,11 +36,16 @@ func (o *orderCheck) add(ctx context.Context, r *row, first record, fresh bool) 
 func (o *orderCheck) each(ctx context.Context, visit func(late, early ordered) error) error {
 	var group uint64
 	var early ordered
+	uncompared := false // the first row of the group is fresh, and no other has followed yet
 	return o.sorter.Each(ctx, func(key extsort.Key, data []byte) error {
 		u := unpacker(data)
 		fresh := u.next() == 1
 		this := ordered{at: int64(u.next()), record: record{partition: u.next(), offset: int64(u.next())}}
 		this.id = string(u)
+		if key.Group == group {
+			o.compared += int64(count(fresh) + count(uncompared))
+		}
+		uncompared = key.Group != group && fresh
 		if key.Group != group || this.record.offset < early.record.offset {
 			group, early = key.Group, this
 			return nil

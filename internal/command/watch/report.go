@@ -74,6 +74,11 @@ type Counts struct {
 	Repeated  int64 `json:"repeated"`
 	Reordered int64 `json:"reordered"`
 
+	// Of the delivered rows, OrderChecked were compared with another of their key, and OnlyCounted have the id or
+	// content of another row.
+	OrderChecked int64 `json:"order_checked"`
+	OnlyCounted  int64 `json:"only_counted"`
+
 	RecordsWithoutID int64 `json:"records_without_id"`
 }
 

@@ -96,23 +96,28 @@ func (s *rowSource) scansTable() bool { return s.Table.TimeColumn != "" || s.wit
 
 // sample visits the rows of the period without moving on.
 func (s *rowSource) sample(ctx context.Context, visit func(*outboxread.Row) error) error {
-	if s.withoutBinlog == "" {
-		trial := *s
-		err := trial.readTail(ctx, visit)
-		trial.closeTail()
-		if err = s.doWithoutBinlog(err); err != nil {
-			return err
-		}
+	if err := s.sampleBinlog(ctx, visit); err != nil {
+		return err
 	}
 	_, err := s.Rows.ReadTable(ctx, s.table, s.selection(), outboxread.Scan{Session: &s.session}, visit)
 	return err
 }
 
-func (s *rowSource) selection() outboxread.Selection {
-	if s.Table.TimeColumn == "" {
-		return outboxread.Selection{}
+func (s *rowSource) sampleBinlog(ctx context.Context, visit func(*outboxread.Row) error) error {
+	if s.withoutBinlog != "" {
+		return nil
 	}
-	selection := outboxread.Selection{Since: s.scanFrom, TimeColumn: s.Table.TimeColumn}
+	trial := *s
+	defer trial.closeTail()
+	return s.doWithoutBinlog(trial.readTail(ctx, visit))
+}
+
+func (s *rowSource) selection() outboxread.Selection {
+	selection := outboxread.Selection{Where: s.Table.Where}
+	if s.Table.TimeColumn == "" {
+		return selection
+	}
+	selection.Since, selection.TimeColumn = s.scanFrom, s.Table.TimeColumn
 	if !s.Until.IsZero() {
 		selection.Until = s.Until.Add(afterPeriod)
 	}
@@ -214,14 +219,22 @@ func (s *rowSource) readTail(ctx context.Context, visit func(*outboxread.Row) er
 		}
 		s.tail.Unread = func(l loss.Loss) { s.unread = l.Detail }
 	}
+	filter := newRowFilter(s.Options, s.table, visit)
+	defer filter.close()
 	errPast := errors.New("the rest is after the period")
 	err = s.tail.ReadThrough(end, func(row *outboxread.Row) error {
 		if !s.Until.IsZero() && row.Micros > s.Until.Add(afterPeriod).UnixMicro() {
 			return errPast
 		}
+		if len(s.Rows.Tables) > 1 && s.Rows.TableOf(row) != s.table.Name {
+			return nil
+		}
 		row.Serial = s.serialOf(row)
-		return visit(row)
+		return filter.add(ctx, row)
 	})
+	if failed := filter.flush(ctx); failed != nil {
+		return failed
+	}
 	if errors.Is(err, errPast) {
 		return nil
 	} else if err != nil {

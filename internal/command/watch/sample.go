@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/IBM/sarama"
 
@@ -15,70 +14,102 @@ import (
 
 const (
 	sampledRecords = 1000
-	sampledRows    = 200 // that match a sampled record
+	// Sampling ends once a choice explains records with enoughValues, or after enoughRows if there is any choice.
+	enoughValues = 200
+	enoughRows   = 50_000
+
+	periodCohort = "period" // the sampled records whose rows should have been read
 )
 
 var errEnough = errors.New("enough was read")
 
-// chooseMatching samples records, and reads rows until it knows where both have the event's id.
+// rowSampler shows rows to a chooser.
+type rowSampler struct {
+	*chooser
+	*Options
+
+	fromBinlog, fromTable int
+	earlier               int // see restart
+}
+
+// rowsRead returns how many different rows were read, at least.
+func (s *rowSampler) rowsRead() int { return max(s.fromBinlog, s.fromTable, s.earlier) }
+
+// restart prepares for rows that may have been visited before.
+func (s *rowSampler) restart() { s.earlier, s.fromBinlog, s.fromTable = s.rowsRead(), 0, 0 }
+
+// visit returns errEnough once the choice is clear.
+func (s *rowSampler) visit(row *outboxread.Row) error {
+	s.Progress.Count()
+	s.fromBinlog += count(row.FromBinlog)
+	s.fromTable += count(!row.FromBinlog)
+	s.addRow(sampleRow(row), s.Table.identify(row))
+	n := s.fromBinlog + s.fromTable
+	if s.full() {
+		return errEnough
+	}
+	if isPowerOfTwo := n&(n-1) == 0; n < enoughValues || !isPowerOfTwo {
+		return nil
+	}
+	if c, found := s.choose(); found && (c.values >= enoughValues || n >= enoughRows) {
+		return errEnough
+	}
+	return nil
+}
+
+// chooseMatching samples records, and reads rows until it knows what both have in common.
 func (w *Watcher) chooseMatching(ctx context.Context) (Matching, error) {
 	c := newChooser(w.ID, w.Table.IDColumns)
 	w.Progress.Begin("sampling records")
-	if err := w.topics.sample(ctx, func(m *sarama.ConsumerMessage) { c.addRecord(sampleRecord(m)) }); err != nil {
+	err := w.topics.sample(ctx, func(m *sarama.ConsumerMessage, atEnd bool) {
+		cohorts := []string{fmt.Sprint(m.Topic, " ", atEnd)}
+		if w.inPeriod(m.Timestamp.UnixMicro()) {
+			cohorts = append(cohorts, periodCohort)
+		}
+		if !w.changes.isLater(m) {
+			c.addRecord(sampleRecord(m), cohorts...)
+		}
+	})
+	if err != nil {
 		return Matching{}, err
-	}
-	rows := 0
-	visit := func(row *outboxread.Row) error {
-		rows++
-		w.Progress.Count()
-		c.addRow(sampleRow(row))
-		if c.rows < sampledRows {
-			return nil
-		}
-		if _, found := c.choose(); found {
-			return errEnough
-		}
-		c.forgetRows()
-		return nil
 	}
 	w.Progress.Begin("sampling rows")
-	if err := w.rows.sample(ctx, visit); err != nil && !errors.Is(err, errEnough) {
+	s := &rowSampler{chooser: c, Options: &w.Options}
+	if err := w.rows.sample(ctx, s.visit); err != nil && !errors.Is(err, errEnough) {
 		return Matching{}, err
 	}
-	m, found := c.choose()
+	chosen, found := c.choose()
 	switch {
 	case found:
-		return m, nil
-	case w.ID.Record != (Field{}) && c.records > 0 && c.having[w.ID.Record] == 0:
-		return m, fmt.Errorf("no sampled record has %s; correct --id", w.ID.Record)
+		return chosen.Matching, nil
+	case w.ID.Record != (Field{}) && len(c.records) > 0 && c.having[w.ID.Record] == 0:
+		return Matching{}, fmt.Errorf("no sampled record has %s; correct --id", w.ID.Record)
 	case w.ID.Record != (Field{}) && w.ID.Column != (Field{}):
-		return Matching{ID: w.ID}, nil
+		return Matching{ID: w.ID, ByContent: c.roleOf(w.ID, sampledValue{}) == asContent, given: true}, nil
 	}
-	return m, w.refusal(rows, c.records)
+	return Matching{}, w.refusal(s)
 }
 
-// refusal explains why no id was found.
-func (w *Watcher) refusal(rows, records int) error {
+// refusal explains why rows and records cannot be matched.
+func (w *Watcher) refusal(s *rowSampler) error {
 	const flags = "name it with --id and --id-column"
 	deleted := ""
 	if w.rows.withoutBinlog != "" {
 		deleted = ". If the relay deletes the rows that it has sent, only the binlog has them, and " + w.rows.withoutBinlog
 	}
-	switch {
-	case records == 0:
+	switch rows := s.rowsRead(); {
+	case len(s.records) == 0:
 		return errors.New("the topics have no records in which to find the event's id; check --topics, or " + flags)
+	case rows == 0 && w.Table.Where != "":
+		return fmt.Errorf("no row of %s in this period meets %s; correct --where, or choose an earlier --since%s",
+			w.rows.table.Name, w.Table.Where, deleted)
 	case rows == 0:
 		return fmt.Errorf("table %s has no rows in this period; choose an earlier --since%s", w.rows.table.Name, deleted)
-	case len(w.Table.IDColumns) == 0 && w.ID.Column == (Field{}):
-		return fmt.Errorf("no column of %s looks like an event's id; %s", w.rows.table.Name, flags)
+	default:
+		return fmt.Errorf("the records have no usable id, and not the content of the rows. Of %s and %s: %s. "+
+			"Check --topics and --since. If they have a field in common, %s; if not, have the relay send an id in a "+
+			"header%s", quote.Count(rows, "row"), quote.Count(len(s.records), "sampled record"), s.tried(), flags, deleted)
 	}
-	columns := strings.Join(w.Table.IDColumns, " or ")
-	if w.ID.Column != (Field{}) {
-		columns = w.ID.Column.String()
-	}
-	return fmt.Errorf("the records have no usable id: no header, key or JSON member of %s holds the %s of any of %s. "+
-		"Check --topics and --since. If there is an id, %s; if not, have the relay send one in a header%s",
-		quote.Count(records, "sampled record"), columns, quote.Count(rows, "row"), flags, deleted)
 }
 
 func sampleRecord(m *sarama.ConsumerMessage) sampled {
@@ -94,7 +125,7 @@ func sampleRecord(m *sarama.ConsumerMessage) sampled {
 func sampleRow(row *outboxread.Row) sampled {
 	s := sampled{}
 	for i := range row.Cells {
-		s.add(row.Table.Columns[i].Name, row.AppendText(nil, i))
+		s.add(row.Table.Columns[i].Name, row.Document(i))
 	}
 	return s
 }

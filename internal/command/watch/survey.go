@@ -44,6 +44,8 @@ type survey struct {
 	// The delivered rows that the table still shows as not sent, and the others.
 	stayed, gone               int64
 	oldestStayed, newestRecord int64
+
+	strangers bitset // see addStrangers
 }
 
 // passed reports whether the relay has gone past a row. A relay that is behind or has stopped may have sent only a part
@@ -76,38 +78,66 @@ func (s *survey) showsKeptRows() bool {
 	return s.stayed > s.gone || s.stayed > 0 && s.newestRecord-s.oldestStayed > longestTransaction.Microseconds()
 }
 
-// takeSurvey also learns the routes, and whether other tables use the same ids.
+// takeSurvey also learns the routes, whether the clocks agree, and whether other tables use the same ids.
 func (j *judge) takeSurvey(ctx context.Context, now time.Time) error {
-	shared := j.sharedIDs
-	s := survey{at: now.UnixMicro(), lowestSerial: math.MaxUint64, oldestStayed: math.MaxInt64}
-	err := j.ledger.each(ctx, j.heldScan, func(e *event) error {
-		if !e.hasRow {
-			s.gone += int64(count(j.tableOnly && len(e.records) > 0 && j.inPeriod(e.records[0].at)))
+	const maxRepeats = 2
+	for repeats := 0; ; repeats++ {
+		shared := j.sharedIDs
+		var c clocks
+		byTime := false // the clocks have decided something
+		s := survey{at: now.UnixMicro(), lowestSerial: math.MaxUint64, oldestStayed: math.MaxInt64}
+		err := j.ledger.each(ctx, j.heldScan, func(g *group) error {
+			c.add(g)
+			whole := j.surveyGroup(&s, g)
+			byTime = byTime || len(g.rows) > 1 || j.matching.ByContent && len(g.rows) == 1 && !whole
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		table, binlog := c.agree()
+		otherClocks := table != j.tableTimed || binlog == j.binlogSkewed
+		j.survey, j.tableTimed, j.binlogSkewed = s, table, !binlog
+		if repeats == maxRepeats || j.sharedIDs == shared && (!otherClocks || !byTime) {
 			return nil
 		}
-		j.noticeSharedID(e)
-		if own := j.recordsOf(e); len(own) > 0 {
-			p := j.topics.partitions[own[0].partition]
-			p.furthest.extend(&e.row)
-			j.routes.learn(e.row.route, p.topic)
-			s.addDelivered(e, own[0])
-		} else if !e.row.is(outside) && e.row.told != Missing && e.row.told != Unknown {
-			s.addAbsent(&e.row)
-		}
-		return nil
-	})
-	if err == nil && j.sharedIDs != shared {
-		j.routes.forget()
-		return j.takeSurvey(ctx, now) // it has taken other tables' records for this one's
+		j.routes.forget() // it has taken the records of other rows for those of these
 	}
-	j.survey = s
-	return err
 }
 
-func (s *survey) addDelivered(e *event, first record) {
-	r := &e.row
-	s.furthest.extend(r)
-	s.oldest = min(cmp.Or(s.oldest, r.at), cmp.Or(r.at, s.oldest))
+// surveyGroup reports whether the group is one row with one record that is not older.
+func (j *judge) surveyGroup(s *survey, g *group) (whole bool) {
+	if len(g.rows) == 0 {
+		s.gone += int64(count(j.tableOnly && j.inPeriod(g.records[0].at)))
+		j.addStrangers(s, g)
+		return false
+	}
+	j.noticeSharedID(g)
+	events, _ := j.pair(g, s.at)
+	suspects := s.suspects
+	for i := range events {
+		switch e := &events[i]; {
+		case len(e.own) > 0:
+			p := j.topics.partitions[e.own[0].partition]
+			p.furthest.extend(e.place)
+			if !e.shared() {
+				j.routes.learn(e.route, p.topic)
+			}
+			s.addDelivered(e)
+		case !e.is(outside) && e.claim != reported:
+			s.addAbsent(e)
+		}
+	}
+	for i := 0; s.suspects > suspects && i < len(g.rows); i++ { // any of them may be the one that waits
+		s.lowestSerial = min(s.lowestSerial, g.rows[i].serial)
+	}
+	return len(g.rows) == 1 && len(g.records) == 1 && g.records[0].at >= g.rows[0].at-clockSlack.Microseconds()
+}
+
+func (s *survey) addDelivered(e *event) {
+	first := e.own[0]
+	s.furthest.extend(e.place)
+	s.oldest = min(cmp.Or(s.oldest, e.place.at), cmp.Or(e.place.at, s.oldest))
 	s.newestRecord = max(s.newestRecord, first.at)
 	if e.held {
 		s.stayed++
@@ -117,45 +147,23 @@ func (s *survey) addDelivered(e *event, first record) {
 	}
 }
 
-func (s *survey) addAbsent(r *row) {
-	s.lastAbsent.extend(r)
+func (s *survey) addAbsent(e *event) {
+	r := e.row
+	s.lastAbsent.extend(e.place)
 	if r.due <= s.at {
 		s.suspects++
-		s.lowestSerial = min(s.lowestSerial, r.serial)
 	} else if r.is(unproven) {
 		s.awaited = max(s.awaited, r.due)
 	}
 }
 
 // noticeSharedID looks for records of different events with one id.
-func (j *judge) noticeSharedID(e *event) {
-	if len(e.records) < 2 || e.row.is(reused) {
+func (j *judge) noticeSharedID(g *group) {
+	if len(g.records) < 2 || len(g.rows) > 1 || j.matching.ByContent {
 		return
 	}
-	first := e.records[0]
-	j.sharedIDs = j.sharedIDs || slices.ContainsFunc(e.records, func(r record) bool {
+	first := g.records[0]
+	j.sharedIDs = j.sharedIDs || slices.ContainsFunc(g.records, func(r record) bool {
 		return r.key != first.key || r.content != first.content
 	})
-}
-
-// recordsOf returns the records of an event's row, the first to arrive first. It reorders e.records.
-func (j *judge) recordsOf(e *event) []record {
-	own := e.records
-	if j.sharedIDs && e.row.content != 0 && !e.row.is(reused) {
-		n := 0
-		for i, r := range own {
-			if r.content == e.row.content {
-				own[n], own[i] = r, own[n]
-				n++
-			}
-		}
-		own = own[:n]
-	}
-	for i, r := range own {
-		if first := own[0]; r.partition == first.partition && r.offset < first.offset ||
-			r.partition != first.partition && r.at < first.at {
-			own[0], own[i] = r, first
-		}
-	}
-	return own
 }

@@ -147,7 +147,7 @@ func (t *topics) use(cluster *kafkaread.Cluster) {
 }
 
 // sample visits some records of each partition, from the beginning of the period and from the end.
-func (t *topics) sample(ctx context.Context, visit func(*sarama.ConsumerMessage)) error {
+func (t *topics) sample(ctx context.Context, visit func(m *sarama.ConsumerMessage, atEnd bool)) error {
 	step := 1 + len(t.partitions)/(sampledRecords/4)
 	each := int64(max(sampledRecords/2*step/max(len(t.partitions), 1), 2))
 	for i := 0; i < len(t.partitions); i += step {
@@ -160,9 +160,9 @@ func (t *topics) sample(ctx context.Context, visit func(*sarama.ConsumerMessage)
 		if err != nil {
 			return err
 		}
-		for _, part := range [][2]int64{{head, min(head+each, end-each)}, {max(end-each, 0), end}} {
+		for n, part := range [][2]int64{{head, min(head+each, end-each)}, {max(end-each, 0), end}} {
 			err := t.cluster.Scan(p.topic.name, p.number, part[0]).ReadTo(ctx, part[1], func(m *sarama.ConsumerMessage) error {
-				visit(m)
+				visit(m, n == 1)
 				return nil
 			})
 			if err != nil {

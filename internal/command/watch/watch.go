@@ -1,9 +1,8 @@
 // Package watch checks another relay, such as Debezium or a polling worker. It matches the rows of one outbox table
-// with Kafka records by the event's id. It writes to neither server, takes no lease and joins no group.
+// with Kafka records by the event's id or content. It writes to neither server, takes no lease and joins no group.
 package watch
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 	"outbox-relay/internal/command/outboxread"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/quote"
 )
 
 // secondLook is the longest pause before the topics are read again for rows without a record.
@@ -20,10 +18,15 @@ const secondLook = 5 * time.Second
 
 // Table names the columns that mean something. Any may be empty.
 type Table struct {
+	Columns     []string // all of them
+	Key         []string // that tell rows apart
 	IDColumns   []string // that may hold the event's id
 	TimeColumn  string
 	Serial      string // the AUTO_INCREMENT column
 	RouteColumn string // that seems to choose the topic
+	Newest      uint64 // the newest rows have a higher Serial
+	// Where is the SQL condition of the rows that the relay is meant to send.
+	Where string
 	// Pending is the SQL condition of the rows that the relay has yet to send.
 	Pending string
 	// UnclearStatus is set if a status column exists, but Pending could not be derived from it.
@@ -63,26 +66,26 @@ type Watcher struct {
 
 	Matching Matching
 
-	rows   *rowSource
-	topics *topics
-	judge  *judge
+	rows    *rowSource
+	topics  *topics
+	judge   *judge
+	changes changes
 
 	seq        uint64 // of the last row of the binlog
 	futureRows bool
 	failed     bool // the last round
 }
 
-// Open finds the start of the period and the event's id. The Watcher works until ctx ends.
+// Open finds the start of the period and how to match rows and records. The Watcher works until ctx ends.
 func Open(ctx context.Context, o Options) (_ *Watcher, err error) {
 	cluster, err := o.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	w := &Watcher{Options: o, topics: &topics{cluster: cluster, patterns: o.Topics}}
+	w.changes.columns = o.Table.Columns
 	w.rows = &rowSource{Options: &w.Options, table: &o.Rows.Tables[0]}
-	w.judge = &judge{
-		Options: &w.Options, ledger: newLedger(o.TempDir), topics: w.topics, routes: newRoutes(), pending: o.Table.Pending,
-	}
+	w.judge = newJudge(w)
 	defer func() {
 		if err != nil {
 			w.Close()
@@ -124,14 +127,14 @@ func (w *Watcher) Round(ctx context.Context) (report *Report, err error) {
 		}
 		w.topics.use(cluster)
 	}
-	began := time.Now()
+	w.judge.began = time.Now().UnixMicro()
 	if err := w.read(ctx); err != nil {
 		return nil, err
 	}
 	if err := w.lookAgain(ctx); err != nil {
 		return nil, err
 	}
-	if report, err = w.judge.conclude(ctx, began); err != nil {
+	if report, err = w.judge.conclude(ctx); err != nil {
 		return nil, err
 	}
 	w.annotate(report)
@@ -208,53 +211,28 @@ func (w *Watcher) pause(ctx context.Context, d time.Duration) error {
 	return backoff.Sleep(ctx, d)
 }
 
-// readHeld enters the rows that the table shows as not yet sent. Without a status, those are all its rows.
+// readHeld enters the rows that the table shows as not yet sent. Without a status, those are all its rows. It also
+// enters those that have met Table.Where only as they were inserted.
 func (w *Watcher) readHeld(ctx context.Context) error {
 	j := w.judge
-	if j.keepsRows {
-		return nil
-	}
-	var from uint64
-	if j.pending != "" {
-		from = j.survey.lowestSerial
-	}
 	j.heldScan = time.Now().UnixMicro()
 	w.Progress.Begin("reading the rows that wait")
-	return w.rows.readHeld(ctx, cmp.Or(j.pending, "TRUE"), from, func(row *outboxread.Row) error {
-		w.Progress.Count()
-		return j.ledger.addHeld(ctx, hashID(rowField(row, w.Matching.ID.Column)), j.heldScan)
-	})
-}
-
-// annotate says what was not checked.
-func (w *Watcher) annotate(r *Report) {
-	j := w.judge
-	r.Topics, r.Notes, r.Binlog = w.topics.names(), w.rows.notes(), !j.tableOnly
-	r.Complete = w.rows.unread == ""
-	if j.sharedIDs && len(w.Matching.Content) == 0 {
-		r.Complete = false
-		r.Notes = append(r.Notes, "different events in these topics have the same id, so another table's record can "+
-			"hide a loss; choose an id that is unique with --id and --id-column")
+	read := func(entry uint64, where string, from uint64) error {
+		return w.rows.readHeld(ctx, where, from, func(row *outboxread.Row) error {
+			w.Progress.Count()
+			return j.ledger.addState(ctx, w.rowFingerprint(row).hash, w.Table.identify(row), entry, j.heldScan)
+		})
 	}
-	if j.tableOnly && j.pending == "" && 10*r.Counts.Delivered < j.strangers {
-		r.Complete = false
-		r.Notes = append(r.Notes, "few records have a row in the table; if the relay deletes rows, only the binlog "+
-			"can show a loss")
+	if w.Table.Where != "" && !j.tableOnly {
+		if err := read(entryExcluded, "("+w.Table.Where+"\n) IS NOT TRUE", j.survey.lowestSerial); err != nil {
+			return err
+		}
 	}
-	if n := r.Counts.RecordsWithoutID; n > 0 {
-		r.Notes = append(r.Notes, quote.Counted(n, "record has", "records have")+" no "+w.Matching.ID.Record.String()+
-			" and cannot be matched")
+	switch {
+	case j.keepsRows:
+		return nil
+	case j.pending == "":
+		return read(entryHeld, "TRUE", 0)
 	}
-	if c := r.Counts; c.Missing+c.Unknown+c.Waiting > 0 && w.topics.hasWildcard() {
-		r.Notes = append(r.Notes, "a wildcard matches only the topics that the Kafka user may Describe; if a topic is "+
-			"not listed, allow Describe and Read on it")
-	}
-	if w.Table.UnclearStatus {
-		r.Notes = append(r.Notes, "the table's status does not show which rows were sent; say so with --pending")
-	}
-	const smallestZoneOffset = 30 * time.Minute
-	if w.futureRows || j.tableOnly && r.Delay != nil && r.Delay.P50 >= smallestZoneOffset.Seconds() {
-		r.Notes = append(r.Notes, w.Table.TimeColumn+" is far from the present or from the records' timestamps; if the "+
-			"application writes it in another zone than the server's, pass --time-zone")
-	}
+	return read(entryHeld, j.pending, j.survey.lowestSerial)
 }

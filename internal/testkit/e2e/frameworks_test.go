@@ -48,6 +48,12 @@ var outboxLayouts = []outboxLayout{
 		`(1, 'u1', '{}', 'null'), (2, 'u2', '1', '{"a":"b"}')`,
 		`orders <nil> {}; orders <nil> 1 a=b`,
 	}, {
+		"Watermill's forwarder", "watermill_forwarder_topic",
+		"`offset` BIGINT PRIMARY KEY, uuid VARCHAR(36), payload JSON, metadata JSON",
+		`(1, 'u1', '{"destination_topic":"bills","uuid":"m1","payload":"e30=","metadata":{"a":"b"}}', '{}'),
+		(2, 'u2', '{"destination_topic":"bills","uuid":"m2","payload":null,"metadata":null}', '{}')`,
+		`bills <nil> {} _watermill_message_uuid=m1 a=b; bills <nil> <nil> _watermill_message_uuid=m2`,
+	}, {
 		"Prisma", "OutboxEvent",
 		"id VARCHAR(191) PRIMARY KEY, aggregateType VARCHAR(191), aggregateId INT, eventType VARCHAR(191), payload JSON",
 		`('c1', 'order', 7, 'Placed', '{}')`,
@@ -169,6 +175,7 @@ func TestFrameworkRecipes(t *testing.T) {
 				_, recipe, _ := strings.Cut(string(page), "\n### "+l.recipe+"\n")
 				_, recipe, _ = strings.Cut(recipe, "```yaml\n")
 				recipe, _, _ = strings.Cut(recipe, "```")
+				recipe = strings.Replace(recipe, "watermill_%", "watermill_o%", 1) // not the forwarder's table
 				s.wantRecords(t, strings.Replace(recipe, "app.", s.Database()+".", 1), l.want,
 					"source.address="+s.url, "source.password=relay", "kafka.brokers=127.0.0.1:9092")
 			}

@@ -116,6 +116,7 @@ var rules = []rule{
 	{name: "internal/command/outboxread", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "relay", "internal/table/mark", "internal/table/rowscan",
 		"internal/mysql/sqltoken", "internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/table/rulehistory",
+		"internal/mysql/jsonpath",
 	}},
 	{name: "internal/command/replay", imports: []string{
 		"binlog", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/kafka/kafkaread",
@@ -141,7 +142,11 @@ var rules = []rule{
 	}},
 	{name: "internal/command/watch", imports: []string{
 		"binlog", "binlog/*", "internal/support/extsort", "internal/command/outboxread", "internal/kafka/kafkaread",
-		"internal/mysql/jsonpath", "internal/mysql/mysqlconn",
+		"internal/mysql/jsonpath", "internal/mysql/mysqlconn", "internal/mysql/sqltoken", "internal/table/rowscan",
+	}},
+	{name: "internal/command/takeover", imports: []string{
+		"binlog", "binlog/*", "router", "relay/kafka", "internal/command/outboxread", "internal/command/replay",
+		"internal/command/watch", "internal/mysql/jsonpath",
 	}},
 	{name: "internal/command/scaffold", imports: []string{
 		"binlog", "binlog/*", "config", "router", "internal/table/mark", "internal/mysql/mysqlsession",

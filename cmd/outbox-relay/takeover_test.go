@@ -1,0 +1,135 @@
+//tier:long
+
+package main
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/testkit/sandbox"
+)
+
+func (s *watchSite) initCommand(flags ...string) []string {
+	return append([]string{"init", s.table, "--mysql", "mysql://relay:relay@" + s.m.Addr()}, flags...)
+}
+
+// rule returns a configuration with one rule, which has no preset.
+func (s *watchSite) rule(settings, partitioner string) string {
+	return fmt.Sprintf("source: {address: %q, user: relay, start: snapshot}\nkafka: {partitioner: %s}\n"+
+		"tables: [{table: %s, preset: none, %s}]\n", s.m.Addr(), partitioner, s.table, settings)
+}
+
+func (s *watchSite) useConfig(text string) {
+	s.write("outbox-relay.yaml", regexp.MustCompile(`(?m)^  password: .*\n`).ReplaceAllString(text, ""))
+}
+
+// asRelay adds the settings that useConfig leaves to the site.
+func (s *watchSite) asRelay(args ...string) []string {
+	return append(args, "--set", "name="+relayName(s.t), "--set", "http.address="+s.http,
+		"--set", "kafka.brokers="+s.k.Addrs()[0], "--set", "source.password_file="+s.write("relay.secret", "relay"))
+}
+
+func (s *watchSite) compareRule(code int, settings, partitioner string, want ...string) string {
+	s.t.Helper()
+	s.useConfig(s.rule(settings, partitioner))
+	out := s.exits(code, s.asRelay("check", "--topics", s.topic+"*")...)
+	holds(s.t, strings.Join(strings.Fields(out), " "), want)
+	return out
+}
+
+func typedRecord(e orderEvent) *sarama.ProducerMessage {
+	return sentRecord(e.order, e.payload(), "type", e.step, "traceparent", e.id)
+}
+
+func TestCheckNamesEachDifferenceFromTheOldSender(t *testing.T) {
+	s, events := sharedWatchSite(t, pollerColumns+"JSON"), orderEvents(150)
+	s.insertEach(events, plainRow)
+	s.sendEach(events, typedRecord)
+	topic, key, value := "topic: "+s.topic, `key: "{aggregate_id}"`, `value: "{payload}"`
+	const header = `headers: [{name: type, value: "{event_type}"}]`
+	rule := func(settings ...string) string { return strings.Join(settings, ", ") }
+	right := rule(topic, key, value, header)
+
+	s.compareRule(0, right, "fnv1a", "100 of 100 recent rows give the same record", "the same JSON in other bytes",
+		"the relay adds headers: outbox-relay-position", "tracing has set headers that the relay would not: traceparent")
+	s.compareRule(1, right, "murmur2", "failed partition", "set kafka.partitioner: fnv1a")
+	s.compareRule(1, rule("topic: "+s.k.NewTopic(t, 3, nil), key, value, header), "fnv1a",
+		"0 of 100 recent rows", fmt.Sprintf("in tables[0], set topic: %q", s.topic))
+	s.compareRule(1, rule(topic, `key: "{id}"`, value, header), "fnv1a", "in tables[0], set "+key)
+	out := s.compareRule(1, rule(topic, key, `value: "{payload->$.status}"`, header), "fnv1a", "in tables[0], set "+value)
+	wantCount(t, out, "customerId", 0)
+	s.compareRule(1, rule(topic, key, value), "fnv1a", `add to headers: {name: "type", value: "{event_type}"}`)
+	s.compareRule(1, rule(right, "when_not: {id: [148, 149, 150]}, otherwise: ignore"), "fnv1a",
+		"97 of 100 recent rows", "the rules ignore it")
+
+	// Only the binlog has the rows, and the relay's own records follow the old sender's.
+	s.compareRule(0, right, "fnv1a")
+	s.exits(0, s.asRelay("run", "--until-caught-up", "--set", "tables.0.key={id}")...)
+	s.sql("DELETE FROM %s")
+	s.compareRule(0, right, "fnv1a", "100 of 100")
+}
+
+func TestCheckFailsWithoutAPair(t *testing.T) {
+	s, events := sharedWatchSite(t, pollerColumns+"JSON"), orderEvents(9)
+	rule := fmt.Sprintf(`topic: %s, key: "{aggregate_id}", value: "{payload}"`, s.topic)
+	s.insertEach(events, plainRow)
+	s.compareRule(1, rule, "murmur2", "these topics have no records")
+	s.exits(0, s.asRelay("run", "--until-caught-up")...)
+	s.compareRule(1, rule, "murmur2", "all the relay's own")
+	s.sendEach(events, func(orderEvent) *sarama.ProducerMessage { return sentRecord("", "another table's") })
+	s.compareRule(1, rule, "murmur2", "none of 9 recent records could be traced to one of its 9 rows")
+	holds(t, s.exits(exitUsage, "check", "--topics", ""), []string{"--topics is empty"})
+}
+
+func TestInitAdoptsOnlyWhatTheRecordsProve(t *testing.T) {
+	s, events := sharedWatchSite(t, pollerColumns+"JSON"), orderEvents(60)
+	s.insertEach(events, plainRow)
+	s.sendEach(events, plainRecord)
+	propose := func(code int) string {
+		return s.exits(code, s.initCommand("--brokers", s.k.Addrs()[0], "--topics", s.topic)...)
+	}
+	holds(t, propose(0), []string{"topic: " + s.topic + "\n", "partitioner: fnv1a\n", "60 of 60 recent rows give"})
+
+	s.topic = s.k.NewTopic(t, 1, nil)
+	s.sendEach(events, plainRecord)
+	out := propose(0)
+	wantCount(t, out, "partitioner: ", 0)
+	holds(t, out, []string{"prove no partitioner"})
+
+	// The other events go to a topic that init is not told of.
+	s.topic = s.k.NewTopic(t, 1, nil)
+	s.sendEach(events, func(e orderEvent) *sarama.ProducerMessage {
+		if e.step == "Paid" {
+			return nil
+		}
+		return plainRecord(e)
+	})
+	out = propose(1)
+	wantCount(t, out, "topic: "+s.topic+"\n", 0)
+	holds(t, out, []string{"# Not ready: topic: ", "rows whose event_type is Paid have no recent record"})
+
+	broker := sandbox.RunProxy(t, s.k.Addrs()[0])
+	holds(t, s.exits(0, s.initCommand("--brokers", broker.Addr())...), []string{"add --topics"})
+	if stats := broker.Stats(); stats != (sandbox.ProxyStats{}) {
+		t.Errorf("init has contacted Kafka: %+v", stats)
+	}
+}
+
+func TestInitUnwrapsTheEnvelopesOfWatermillsForwarder(t *testing.T) {
+	s, events := sharedWatchSite(t, watermillColumns), orderEvents(9)
+	s.insertEach(events, func(e orderEvent) rowValues { return forwarderRow(e, s.topic) })
+	s.sendEach(events, forwardedRecord)
+	c := s.start(s.initCommand("--set", "source.start=snapshot")...)
+	if c.wait() != 0 {
+		t.Fatal(c.err.String())
+	}
+	s.useConfig(c.out.String())
+	holds(t, s.exits(0, s.asRelay("run", "--dry-run", "--until-caught-up")...), []string{
+		fmt.Sprintf(`{"topic":%q,"key":null`, s.topic), fmt.Sprintf(`"value":%q`, events[0].payload()),
+	})
+	holds(t, s.exits(0, s.asRelay("check", "--topics", s.topic)...), []string{"9 of 9 recent rows give the same record"})
+}

@@ -1,0 +1,124 @@
+// Package takeover compares the records that the rules would publish with those of the sender that the relay is to
+// replace: check --topics and init --topics. It only reads.
+package takeover
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/command/replay"
+	"outbox-relay/internal/command/watch"
+	"outbox-relay/router"
+)
+
+// Options say which table is compared with which records.
+type Options struct {
+	watch.Options // its Rows have the rules
+
+	Outbox      *outboxread.Table
+	Records     *watch.Recent
+	Partitioner string // of the configuration
+	// IsDebezium reports whether the rule with an index has that preset, whose settings have other names.
+	IsDebezium func(rule int) bool
+}
+
+// FromRelay reports whether a relay has published a record. It would only be compared with its own rules.
+func FromRelay(m *sarama.ConsumerMessage) bool {
+	return slices.ContainsFunc(m.Headers, func(h *sarama.RecordHeader) bool {
+		return string(h.Key) == router.PositionHeader || string(h.Key) == replay.Header
+	})
+}
+
+// Compare pairs the table's recent rows with their records. It returns a *watch.UnpairedError if there is no pair.
+func Compare(ctx context.Context, o Options) (*Result, error) {
+	c := &comparison{Options: o, best: make([]*pair, len(o.Records.Records)), routes: map[string]bool{}}
+	visit := func(row *outboxread.Row, records []int) error { return c.add(ctx, row, records) }
+	if err := o.Records.Pair(ctx, o.Options, o.Outbox, visit); err != nil {
+		return nil, err
+	}
+	pairs := c.recentPairs()
+	if len(pairs) == 0 {
+		return nil, &watch.UnpairedError{Rows: 1, Reason: "its rows have changed or gone while they were read"}
+	}
+	return c.summarize(pairs), nil
+}
+
+// comparison collects the pairs of one table.
+type comparison struct {
+	Options
+
+	best   []*pair         // for each record, the row that differs least from it; or nil
+	routes map[string]bool // the values of the column that seems to choose the topic, and whether one has a record
+	rec    router.Record
+}
+
+func (c *comparison) add(ctx context.Context, row *outboxread.Row, records []int) error {
+	const maxRoutes = 1000
+	route := string(row.AppendText(nil, row.Column(c.Table.RouteColumn)))
+	if _, known := c.routes[route]; len(records) == 0 && (known || route == "" || len(c.routes) >= maxRoutes) {
+		return nil
+	}
+	published, err := c.Rows.Record(ctx, row, &c.rec)
+	poison, isPoison := errors.AsType[*router.Poison](err)
+	if err != nil && !isPoison {
+		return err
+	}
+	if route != "" && (published || isPoison) {
+		c.routes[route] = c.routes[route] || len(records) > 0
+	}
+	var values []source
+	for _, i := range records {
+		if c.best[i] != nil && len(c.best[i].differences) == 0 {
+			continue
+		}
+		p := &pair{row: c.Table.Name(row), rule: int(c.rec.Rule), old: c.Records.Records[i]}
+		switch {
+		case isPoison:
+			p.differ(rowPart, "the relay could not publish it: "+poison.Error())
+		case !published:
+			p.rule = int(router.NoRule)
+			p.differ(rowPart, "the rules ignore it")
+		default:
+			p.compare(&c.rec, c.Records.Partitions[p.old.Topic])
+		}
+		if c.best[i] == nil || len(p.differences) < len(c.best[i].differences) {
+			if values == nil {
+				values = sourcesOf(row)
+			}
+			p.findTemplates(values)
+			c.best[i] = p
+		}
+	}
+	return nil
+}
+
+// recentPairs returns the newest pairs of different rows. It takes turns among the topics, so that a quiet one counts.
+func (c *comparison) recentPairs() (pairs []*pair) {
+	ofRow := map[string]*pair{}
+	for _, p := range c.best {
+		// Of several records with a row's id, the others may be from another table.
+		if p != nil && (ofRow[p.row] == nil || len(p.differences) < len(ofRow[p.row].differences)) {
+			ofRow[p.row] = p
+		}
+	}
+	byTopic := map[string][]*pair{}
+	for _, p := range c.best {
+		if p != nil && ofRow[p.row] == p {
+			byTopic[p.old.Topic] = append(byTopic[p.old.Topic], p)
+		}
+	}
+	topics := slices.Sorted(maps.Keys(byTopic))
+	for turn := 0; len(pairs) < min(len(ofRow), watch.RecentRows); turn++ {
+		for _, topic := range topics {
+			if turn < len(byTopic[topic]) {
+				pairs = append(pairs, byTopic[topic][turn])
+			}
+		}
+	}
+	return pairs[:min(len(pairs), max(watch.RecentRows, len(topics)))]
+}
