@@ -23,7 +23,7 @@ export GOFLAGS     := -trimpath $(shell $(GO) env GOFLAGS)
 # Profile-guided optimization compiles every dependency a second time, so only the shipped binary, the benchmarks and
 # the fault-injection runs use it.
 dev demo examples unit test test-long test-slow test-full test-deploy test-relays compat race lint fuzz orders scenarios \
-  test-release test-systemd test-collector: export GOFLAGS := -pgo=off $(GOFLAGS)
+  test-release test-systemd test-collector test-watermill: export GOFLAGS := -pgo=off $(GOFLAGS)
 
 # "make lint" runs go vet. Most tests wait for servers, so three run at once; more than that makes them time out.
 GOTEST    = $(GO) test -p 2 -parallel 3 -vet=off -timeout 60m $(TESTFLAGS)
@@ -140,6 +140,10 @@ test-systemd: need-servers ## Install, run, reload and upgrade the deb under sys
 test-collector: need-servers ## Check the spans through the OpenTelemetry Collector's receiver
 	$(GO) -C internal/testkit/otlptest/collector build -o "$(CURDIR)/bin/test/collector" .
 	$(E2E) -run '^TestSpansPassTheCollector$$' -collector "$(CURDIR)/bin/test/collector"
+
+.PHONY: test-watermill
+test-watermill: need-servers test-relays ## Take over from a running forwarder of Watermill
+	E2E_RELAY="$(CURDIR)/bin/test/outbox-relay" $(GO) -C internal/testkit/watermill test -count=1 -timeout 20m -v .
 
 .PHONY: test-relays
 test-relays: ## Build the relays that tests run, for E2E_RELAY and E2E_RELAY_FAILPOINTS, in bin/test

@@ -335,8 +335,14 @@ func TestWatchDoesNotCallCompactedRowsMissing(t *testing.T) {
 
 func TestWatchGrowsLinearly(t *testing.T) {
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	t.Run("by id", func(t *testing.T) { measureWatch(t, m, false) })
+	t.Run("by content", func(t *testing.T) { measureWatch(t, m, true) })
+}
+
+func measureWatch(t *testing.T, m *sandbox.MySQL, byContent bool) {
 	measure := func(rows int) time.Duration {
 		s := newWatchSite(t, m, sandbox.SharedKafka(t), watchedColumns)
+		s.withoutIDs = byContent
 		for first := 1; first <= rows; first += 2000 {
 			s.insert(idsBetween(first, min(first+1999, rows))...)
 			s.publish(idsBetween(first, min(first+1999, rows), 7)...)
@@ -350,7 +356,10 @@ func TestWatchGrowsLinearly(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 		}
 		elapsed := time.Since(began)
-		s.compare(s.finish(c, 1), findings{watch.Missing: {"7"}})
+		r := s.finish(c, 1)
+		if s.compare(r, findings{watch.Missing: {"7"}}); r.ByContent != byContent {
+			t.Errorf("the rows were matched by %v", r.ID)
+		}
 		cpu := c.Cmd.ProcessState.UserTime() + c.Cmd.ProcessState.SystemTime()
 		t.Logf("%d rows: %s, %s of CPU, %d MiB", rows, elapsed, cpu, peak>>20)
 		if peak > 128<<20 {

@@ -27,6 +27,7 @@ type watchSite struct {
 	since    time.Time
 	// reader has only SELECT, and replica may also read the binlog.
 	reader, replica string
+	withoutIDs      bool // the records have no header
 }
 
 const (
@@ -82,7 +83,7 @@ func (s *watchSite) sql(statements ...string) {
 
 func (s *watchSite) message(id any, key, value string) *sarama.ProducerMessage {
 	m := &sarama.ProducerMessage{Topic: s.topic, Key: sarama.StringEncoder(key), Value: sarama.StringEncoder(value)}
-	if id != nil {
+	if id != nil && !s.withoutIDs {
 		m.Headers = []sarama.RecordHeader{{Key: []byte("id"), Value: fmt.Append(nil, id)}}
 	}
 	return m
@@ -129,8 +130,9 @@ func (s *watchSite) command(user string, flags ...string) []string {
 type watchResult struct {
 	watch.Report
 
-	ID       struct{ Column, Record string }
-	Findings []watch.Finding
+	ID        struct{ Column, Record string }
+	ByContent bool `json:"by_content"`
+	Findings  []watch.Finding
 }
 
 // ids returns those of the findings of a kind. Rows that have arrived late are left out.
