@@ -124,6 +124,9 @@ func (w *worker) deliver(ctx context.Context, record *sarama.ConsumerMessage) er
 			return ctx.Err()
 		}
 		class := classOf(a.err)
+		if limit := a.requests.ResentAfter; class == transient && limit > 0 && time.Since(m.Timestamp) > limit {
+			class = ordinary
+		}
 		if class != transient {
 			used++
 		}

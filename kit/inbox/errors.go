@@ -16,7 +16,8 @@ import (
 func Permanent(err error) error { return classify(err, permanent) }
 
 // Transient marks a handler's error as an outage that is not the message's fault. The message is retried in place
-// without limit, and its partition waits. Transient(nil) is nil.
+// without limit, and its partition waits. A saga's command is retried only until its step's Timeout, since the saga
+// then sends another. Transient(nil) is nil.
 func Transient(err error) error { return classify(err, transient) }
 
 type errorClass int

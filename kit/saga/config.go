@@ -35,7 +35,8 @@ type Config struct {
 	// Runner runs the transactions of Run, Recover and Retry.
 	Runner outbox.Runner
 	// OnChange, if set, is called in the transaction that starts a saga or changes its state, for example to confirm or
-	// cancel an order. An error or a panic undoes the change.
+	// cancel an order. An error or a panic undoes the change. The saga then waits, and repeats its command after each
+	// Timeout until OnChange succeeds.
 	OnChange func(context.Context, *sql.Tx, Instance) error
 	// RetryInterval is the time between retries of a failed compensation or recovery, and of an action that is rejected
 	// after the point of no return. The default is 1 min.

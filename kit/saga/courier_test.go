@@ -1,8 +1,10 @@
 package saga_test
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 
 	"github.com/IBM/sarama"
@@ -22,14 +24,20 @@ type courier struct {
 // take removes the oldest row, or returns nil.
 func (c courier) take() (*inbox.Message, error) {
 	m := &inbox.Message{ConsumerMessage: &sarama.ConsumerMessage{}}
-	err := c.db.QueryRow("SELECT id, event_type, payload FROM outbox_events ORDER BY id LIMIT 1").
-		Scan(&m.Offset, &m.Type, &m.Value)
+	var text []byte
+	err := c.db.QueryRow("SELECT id, event_type, payload, headers FROM outbox_events ORDER BY id LIMIT 1").
+		Scan(&m.Offset, &m.Type, &m.Value, &text)
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, nil
 	}
-	if err == nil {
-		_, err = c.db.Exec("DELETE FROM outbox_events WHERE id = ?", m.Offset)
+	var headers map[string]string
+	if err := cmp.Or(err, json.Unmarshal(text, &headers)); err != nil {
+		return nil, err
 	}
+	for name, value := range headers {
+		m.Headers = append(m.Headers, &sarama.RecordHeader{Key: []byte(name), Value: []byte(value)})
+	}
+	_, err = c.db.Exec("DELETE FROM outbox_events WHERE id = ?", m.Offset)
 	return m, err
 }
 

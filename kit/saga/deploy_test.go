@@ -246,13 +246,14 @@ func TestStuckSagaShowsTheParticipantsError(t *testing.T) {
 	kittest.Equal(t, d.get("1").Reason, "B timed out")
 }
 
-func TestStuckSagaShowsTheErrorOfOnChange(t *testing.T) {
+func TestSagaShowsTheErrorOfOnChangeAndWaits(t *testing.T) {
 	t.Parallel()
 	for _, stored := range []bool{false, true} {
 		d := newDeployment(t)
+		broken := true
 		d.config.Steps = d.config.Steps[:1]
 		d.config.OnChange = func(_ context.Context, _ *sql.Tx, s saga.Instance) error {
-			if s.State == saga.Completed {
+			if s.State == saga.Completed && broken {
 				return io.EOF
 			}
 			return nil
@@ -262,14 +263,34 @@ func TestStuckSagaShowsTheErrorOfOnChange(t *testing.T) {
 			d.replies = d.other().HandleReply
 		}
 		d.start("1")
-		d.flush()
-		if stored {
-			_, err := d.Recover(t.Context())
-			kittest.Refused(t, err, "EOF")
-			kittest.Equal(t, d.recover(), 0) // postponed
+		for range 4 { // more than the step's attempts
+			d.flush()
+			if stored {
+				_, err := d.Recover(t.Context())
+				kittest.Refused(t, err, "EOF")
+				kittest.Equal(t, d.recover(), 0) // postponed
+			}
+			kittest.Equal(t, d.lastError(saga.Running), "A failed: the orchestrator cannot apply the reply: EOF")
+			d.expire()
 		}
-		kittest.Equal(t, d.lastError(saga.Running), "A failed: the orchestrator cannot apply the reply: EOF")
+		broken = false
+		d.flush()
+		d.recover()
+		d.check("1", saga.Completed, "A")
 	}
+}
+
+func TestRepeatedEventStartsARenamedSagaOnce(t *testing.T) {
+	t.Parallel()
+	d := newDeployment(t)
+	for _, instance := range []*saga.Orchestrator{d.Orchestrator, d.other()} {
+		d.commands = func(ctx context.Context, tx *sql.Tx, _ *inbox.Message) error {
+			_, err := instance.Start(ctx, tx, "1", nil)
+			return err
+		}
+		kittest.Must(t, d.process(&inbox.Message{Type: "Ordered", ConsumerMessage: &sarama.ConsumerMessage{}}))
+	}
+	kittest.Equal(t, kittest.Query(t, d.db, "SELECT saga FROM saga_instances"), "test")
 }
 
 func TestInstanceWithoutTheSagaDoesNotCostItItsReplies(t *testing.T) {
@@ -320,7 +341,11 @@ func (d deployment) consume(config inbox.Config) (relay func(first ...*sarama.Pr
 	kittest.Go(d.t, d.newConsumer(config).Run)
 	return func(records ...*sarama.ProducerMessage) {
 		for m := d.intercept(); m != nil; m = d.intercept() {
-			records = append(records, keyed(fmt.Sprint(m.Offset), m.Type, m.Value))
+			record := keyed(fmt.Sprint(m.Offset), m.Type, m.Value)
+			for _, h := range m.Headers {
+				record.Headers = append(record.Headers, *h)
+			}
+			records = append(records, record)
 		}
 		if len(records) > 0 {
 			kittest.Produce(d.t, topic, records...)
@@ -405,6 +430,26 @@ func TestDeadLetterDoesNotOutliveItsStep(t *testing.T) {
 	d.expire()
 	d.relayUntil(relay, sagaState, "COMPLETED")
 	kittest.Equal(t, kittest.Query(t, d.db, deadLetters), "")
+}
+
+//tier:long
+func TestTransientErrorOfOneSagaDoesNotHoldUpOthers(t *testing.T) {
+	t.Parallel()
+	d := newDeployment(t)
+	works := d.operations["A"].Do
+	d.operations["A"] = saga.Operation{Do: func(ctx context.Context, tx *sql.Tx, c saga.Command) (any, error) {
+		if c.CorrelationID == "1" {
+			return nil, inbox.Transient(io.EOF)
+		}
+		return works(ctx, tx, c)
+	}}
+	d.config.Steps[0].Compensation, d.config.Steps[0].Timeout = "", time.Second
+	d.restart()
+	relay := d.consume(inbox.Config{})
+	d.start("1")
+	d.start("2")
+	d.relayUntil(relay, sagaState+" ORDER BY correlation_id", "RUNNING COMPLETED")
+	kittest.Equal(t, d.lastError(saga.Running), "A failed: EOF")
 }
 
 // logLines passes on the lines of a log for as long as it has room.

@@ -48,7 +48,8 @@ type Step struct {
 type Progress struct {
 	Step
 	State State
-	// Sent counts the commands for the action, or for the compensation once that has begun. Retry adds none.
+	// Sent counts the commands for the action, or for the compensation once that has begun. Retry adds none, and the
+	// last attempt does not count if the orchestrator failed to apply its reply.
 	Sent   int
 	Result json.RawMessage
 	// LastError is the latest rejection or error of the action or its compensation, or else says that it timed out.
@@ -61,7 +62,8 @@ type Instance struct {
 	CorrelationID string
 	State         State
 	Data          json.RawMessage
-	// Reason says why the saga did not complete.
+	// Reason says why the saga did not complete: a rejection's reason, or that a step timed out. Errors, which may not be
+	// fit for customers, are only in Progress.LastError.
 	Reason string
 	Steps  []Progress
 
@@ -139,6 +141,17 @@ func (s *Instance) onReply(r reply) effect {
 		step.State, step.LastError, s.Reason = Failed, r.Reason, r.Reason
 		return s.unwind(Failed)
 	}
+}
+
+// onUnappliedReply takes the report of the orchestrator's own error. The action has had a reply, so it keeps an attempt
+// and does not time out.
+func (s *Instance) onUnappliedReply(report reply) effect {
+	next := s.onReply(report)
+	if next != ignore && s.State == Running {
+		step := &s.Steps[s.current]
+		step.Sent = min(step.Sent, step.Attempts-1)
+	}
+	return next
 }
 
 func (s *Instance) onDeadline() effect {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"regexp"
+	"time"
 	"unicode/utf16"
 	"unicode/utf8"
 
@@ -16,6 +17,16 @@ import (
 
 // ReplyType is the event type of participants' replies.
 const ReplyType = "SagaReply"
+
+// timeoutHeader holds the Timeout of a command's step, in milliseconds. It is no member of the payload, because a
+// participant in another language may refuse members that it does not know.
+const timeoutHeader = "saga-timeout-ms"
+
+// timeoutOf returns the Timeout of a command's step, or 0 if the command does not have it.
+func timeoutOf(m *inbox.Message) time.Duration {
+	timeout, _ := time.ParseDuration(m.Header(timeoutHeader) + "ms")
+	return timeout
+}
 
 // replyTypes matches ReplyType with a namespace or a version, but not as part of a longer name.
 var replyTypes = regexp.MustCompile(`(^|[^A-Za-z])` + ReplyType + `($|[^A-Za-z])`)

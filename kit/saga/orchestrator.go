@@ -84,7 +84,12 @@ func (o *Orchestrator) applyReply(ctx context.Context, tx *sql.Tx, r reply) erro
 
 // noteUnapplied shows in the saga why its reply could not be applied.
 func (o *Orchestrator) noteUnapplied(ctx context.Context, tx *sql.Tx, r reply, cause error) error {
-	err := o.applyReply(ctx, tx, r.step().errorReport(fmt.Errorf("the orchestrator cannot apply the reply: %w", cause)))
+	report := r.step().errorReport(fmt.Errorf("the orchestrator cannot apply the reply: %w", cause))
+	transition := (*Instance).onUnappliedReply
+	if r.checkSize() != nil {
+		transition = (*Instance).onReply // the participant is at fault, and its step may time out
+	}
+	err := o.advance(ctx, tx, r.CorrelationID, locked, func(s *Instance) effect { return transition(s, report) })
 	if errors.Is(err, ErrNotFound) {
 		return nil
 	}
@@ -133,6 +138,7 @@ func (o *Orchestrator) send(ctx context.Context, tx outbox.Execer, s *Instance) 
 		}
 	}
 	e := outbox.Event{AggregateType: step.Participant, AggregateID: s.CorrelationID, Type: step.Action, Payload: command}
+	e.Headers = map[string]string{timeoutHeader: fmt.Sprint(step.Timeout.Milliseconds())}
 	if command.Undo {
 		e.Type = step.Compensation
 	}

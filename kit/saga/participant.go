@@ -55,6 +55,7 @@ func (p Participant) Handle(ctx context.Context, tx *sql.Tx, m *inbox.Message) e
 	}
 	delivery.Ask(ctx, func(requests *delivery.Requests) {
 		requests.Subject, requests.Settles = subjects("command", c)
+		requests.ResentAfter = timeoutOf(m)
 		requests.Report = func(ctx context.Context, tx *sql.Tx, cause error) error {
 			return p.send(ctx, tx, c, c.errorReport(cause))
 		}

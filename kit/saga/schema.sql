@@ -31,8 +31,8 @@ CREATE TABLE IF NOT EXISTS saga_steps (
   PRIMARY KEY (saga, correlation_id, step)
 ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4;
 
--- A participant's table. Rows with an empty correlation_id are the kit's own: they list the External operations, and hold
--- the replies that wait for their orchestrator.
+-- A participant's table. Rows with an empty correlation_id are the kit's own: they list the External operations, and
+-- hold the replies that wait for their orchestrator.
 CREATE TABLE IF NOT EXISTS saga_barriers (
   saga           VARBINARY(64)  NOT NULL,
   correlation_id VARBINARY(128) NOT NULL,

@@ -14,8 +14,8 @@ import (
 )
 
 // Start writes a saga and its first command to tx, which must be rolled back after an error. It returns false and
-// changes nothing if the correlation id already has a saga. The id has up to 128 bytes and must never be reused. Data
-// is sent with every command, as up to 128 KiB of JSON.
+// changes nothing if the correlation id already has a saga of this Config.Name. The id has up to 128 bytes and must
+// never be reused. Data is sent with every command, as up to 128 KiB of JSON.
 func (o *Orchestrator) Start(ctx context.Context, tx *sql.Tx, correlationID string, data any) (bool, error) {
 	return o.StartWith(ctx, tx, correlationID, data)
 }

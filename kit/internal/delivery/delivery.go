@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"sync"
+	"time"
 )
 
 // Work writes to a transaction.
@@ -21,6 +22,9 @@ type Requests struct {
 	Claimed  bool
 	// Report is committed by itself after a failed attempt. The inbox may leave it out, as for a repeated error.
 	Report func(ctx context.Context, tx *sql.Tx, cause error) error
+	// ResentAfter, if set, is the age at which the sender replaces the message. From then on a transient error counts
+	// like any other, so that the message does not hold up its partition.
+	ResentAfter time.Duration
 	// Subject is the same for a message and its resends, which then share one row of inbox_dead_letters.
 	Subject string
 	// Settles lists the subjects whose dead letters are obsolete once this message is applied.
