@@ -114,7 +114,8 @@ func (m *Marker) follow(ctx context.Context) error {
 	err := m.followOldest(ctx, false)
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok && halt.Reason == binlog.ReasonPurged {
 		m.mu.Lock()
-		m.abandon(reasonPurged, "detail", halt.Detail)
+		// The halt's own text is about rows that were never published.
+		m.abandon(reasonPurged, "detail", "the binlog of published rows was purged before they were marked or deleted")
 		m.mu.Unlock()
 		return m.followOldest(ctx, true)
 	}
