@@ -3,7 +3,6 @@ package app
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"time"
 
 	"outbox-relay/binlog"
@@ -54,7 +53,9 @@ func omittedRows(ctx context.Context, cfg *config.Config, rows string, purged bo
 					return err
 				}
 			}
-			found.Tables, err = usedTables(ctx, c, names, logged, uptime(ctx, c))
+			// A server that does not say has just started. The uptime and the tables' times are whole seconds.
+			seconds, _ := uptime(ctx, c)
+			found.Tables, err = usedTables(ctx, c, names, logged, seconds+2)
 			return err
 		})
 	}
@@ -65,14 +66,6 @@ func omittedRows(ctx context.Context, cfg *config.Config, rows string, purged bo
 		return nil
 	}
 	return found
-}
-
-// uptime returns for how many seconds the server has run, rounded up. A server that does not say has just started.
-func uptime(ctx context.Context, c *binlog.Conn) (seconds int) {
-	if rows, err := c.Rows(ctx, readTimeout, "SHOW GLOBAL STATUS LIKE 'Uptime'"); err == nil && len(rows) > 0 {
-		seconds, _ = strconv.Atoi(rows[0][1])
-	}
-	return seconds + 2 // it and the times that it is compared with are whole seconds
 }
 
 // usedTables returns the tables that have rows, or that show a write: an application may delete each row at once.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"outbox-relay/binlog"
@@ -21,19 +22,27 @@ import (
 
 // This file tells a harmless restart of the server from one that has brought back old data or old ids.
 
-// lastStart returns when the server started, by its own clock. It is up to a second late, and never early.
-func lastStart(ctx context.Context, c *binlog.Conn) (time.Time, error) {
+// uptime returns for how many whole seconds the server has run.
+func uptime(ctx context.Context, c *binlog.Conn) (int, error) {
 	rows, err := c.Rows(ctx, readTimeout, "SHOW GLOBAL STATUS LIKE 'Uptime'")
 	if err != nil || len(rows) == 0 {
-		return time.Time{}, cmp.Or(err, errors.New("the server has no uptime"))
+		return 0, cmp.Or(err, errors.New("the server has no uptime"))
+	}
+	return strconv.Atoi(rows[0][1])
+}
+
+// lastStart returns when the server started, by its own clock. It is up to a second late, and never early.
+func lastStart(ctx context.Context, c *binlog.Conn) (time.Time, error) {
+	seconds, err := uptime(ctx, c)
+	if err != nil {
+		return time.Time{}, err
 	}
 	now, err := c.Query(ctx, readTimeout, "SELECT UNIX_TIMESTAMP()")
 	if err != nil {
 		return time.Time{}, err
 	}
-	var clock, uptime int64
-	_, err = fmt.Sscan(now+" "+rows[0][1], &clock, &uptime)
-	return time.Unix(clock-uptime+1, 0), err
+	clock, err := strconv.ParseInt(now, 10, 64)
+	return time.Unix(clock-int64(seconds)+1, 0), err
 }
 
 // sinceNewStart returns u for a server that has kept its server_uuid, or nil unless the server or its binlog has
