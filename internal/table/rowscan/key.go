@@ -2,7 +2,6 @@ package rowscan
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -130,7 +129,7 @@ func (b *bound) compare(operator string) string {
 	// beyond the members keep a range from becoming one value, which the server would read from its first row.
 	var numbers []string
 	for i := range members + 3 {
-		if strings.Contains(operator, map[int]string{-1: "<", 0: "=", 1: ">"}[cmp.Compare(i, n)]) {
+		if i < n && operator[0] == '<' || i > n && operator[0] == '>' || i == n && strings.HasSuffix(operator, "=") {
 			numbers = append(numbers, strconv.Itoa(i))
 		}
 	}
