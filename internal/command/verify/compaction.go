@@ -2,15 +2,72 @@ package verify
 
 import (
 	"cmp"
+	"context"
 	"hash/maphash"
 	"slices"
 	"time"
 
+	"github.com/IBM/sarama"
+
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/kafka/kafkaread"
 )
 
 // zoneSpan is the greatest difference between two time zones.
 const zoneSpan = 26 * time.Hour
+
+// replacementRounds bounds addReplacements, since transaction markers leave gaps too.
+const replacementRounds = 3
+
+// addReplacements reads the records that compacted topics have got while they were being read. Compaction may have
+// removed all that a key had before the ends, in favor of those. The same can happen during this shorter read.
+func (r *run) addReplacements(ctx context.Context, topics []*topic) (err error) {
+	for range replacementRounds {
+		topics = slices.DeleteFunc(slices.Clone(topics), func(t *topic) bool {
+			return !t.Compacted || !slices.ContainsFunc(t.partitions, partition.mayLackReplacements)
+		})
+		if len(topics) == 0 {
+			return nil
+		}
+		endsOf, gaps := r.Cluster.OffsetsOfAll(ctx, partitionCounts(topics), sarama.OffsetNewest), map[*topic]int64{}
+		topics, err = r.eachAllowed(topics, func(t *topic) error {
+			ends, err := endsOf(t.name)
+			gaps[t] = t.gaps()
+			t.extend(ends)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		added := func(p partition) kafkaread.Range { return kafkaread.Range{From: p.formerEnd, End: p.end} }
+		if err := r.addRecords(ctx, topics, added); err != nil {
+			return err
+		}
+		topics = slices.DeleteFunc(topics, func(t *topic) bool { return t.gaps() == gaps[t] })
+	}
+	return nil
+}
+
+func (p partition) mayLackReplacements() bool { return p.hasGap() && !p.cut && !p.hidden }
+
+// extend moves the ends of the partitions that may lack replacements.
+func (t *topic) extend(ends []int64) {
+	for n := range t.partitions {
+		p := &t.partitions[n]
+		p.formerEnd = p.end
+		if n < len(ends) && p.mayLackReplacements() {
+			p.end = max(p.end, ends[n])
+		}
+	}
+}
+
+// gaps counts the offsets before the ends at which no record was read.
+func (t *topic) gaps() (offsets int64) {
+	for _, p := range t.partitions {
+		offsets += p.end - p.base - p.records
+	}
+	return offsets
+}
 
 func (j *joiner) addByKey(e *entry) error {
 	return j.byKey.add(j.ctx, e.key, uint64(e.kind)<<56|uint64(e.seq), e)

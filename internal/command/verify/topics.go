@@ -36,11 +36,14 @@ type topic struct {
 
 type partition struct {
 	start, end  int64 // offsets that Kafka retains
+	formerEnd   int64 // before topic.extend
 	from        int64 // offset at which reading began
 	base        int64 // no record of the rows is before it; 0 unless they are those of a Window
 	records     int64 // that were read
-	firstMillis int64 // timestamp of the first of them
+	firstOffset int64 // of the first of them
+	firstMillis int64 // its timestamp
 	hidden      bool  // by an open transaction, in part
+	cut         bool  // a look of a Window has ended before the partition did
 	guessed     bool  // the widest look of a Window has left out records by their time alone
 }
 
@@ -125,7 +128,10 @@ func (r *run) addTopics(ctx context.Context, ranges func([]*topic) partitionRang
 		return err
 	}
 	chosen := func(p partition) kafkaread.Range { return kafkaread.Range{From: p.from, End: p.end} }
-	return r.addRecords(ctx, topics, chosen)
+	if err := r.addRecords(ctx, topics, chosen); err != nil {
+		return err
+	}
+	return r.addReplacements(ctx, topics)
 }
 
 // describeTopics looks all topics up again, since the relay may have created some. It returns those that it may see.
@@ -198,7 +204,10 @@ func (v *Verifier) offsetsSince(
 // addOlderRecords reads what addRecentRecords left out.
 func (r *run) addOlderRecords(ctx context.Context) error {
 	older := func(p partition) kafkaread.Range { return kafkaread.Range{From: p.start, End: p.from} }
-	return r.addRecords(ctx, r.topics.list, older)
+	if err := r.addRecords(ctx, r.topics.list, older); err != nil {
+		return err
+	}
+	return r.addReplacements(ctx, r.topics.list)
 }
 
 // addRecords reads a part of each partition of some topics.
@@ -255,7 +264,6 @@ func (r *run) noteHidden(t *topic, hidden []error) {
 // recordAdder returns the function that adds the records of one read to the comparison.
 func (r *run) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 	t := r.topics.list[topic]
-	seen := make([]bool, len(t.partitions))
 	filtered := r.filter != nil && !t.Compacted && !t.deadLetters // under compaction, any record can replace a row's
 	var rec router.Record
 	return func(m *sarama.ConsumerMessage) error {
@@ -263,9 +271,8 @@ func (r *run) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 		fillRecord(&rec, m)
 		n := m.Partition
 		t.partitions[n].records++
-		if !seen[n] {
-			seen[n] = true
-			t.partitions[n].firstMillis = rec.TimestampMillis
+		if p := &t.partitions[n]; p.records == 1 || m.Offset < p.firstOffset {
+			p.firstOffset, p.firstMillis = m.Offset, rec.TimestampMillis
 		}
 		what, detail := kindRecord, ""
 		if r.request.Debezium {

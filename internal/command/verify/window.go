@@ -274,7 +274,7 @@ func (w *Window) partsToRead(ctx context.Context, topics []*topic, look Look) pa
 // narrow applies the look's offsets to the parts since its time. later are those since Until, or nil.
 func (look *Look) narrow(t *topic, parts, later []partition) []partition {
 	for n := range t.Partitions {
-		p := &parts[n]
+		p, end := &parts[n], parts[n].end
 		if t.Compacted { // a time leads past the records that compaction has removed, and their gap must show
 			p.from = max(p.from-1, 0)
 		}
@@ -289,7 +289,7 @@ func (look *Look) narrow(t *topic, parts, later []partition) []partition {
 		if later != nil {
 			p.end = max(p.from, min(p.end, later[n].from))
 		}
-		p.base = p.from
+		p.base, p.cut = p.from, p.end < end
 	}
 	return parts
 }
