@@ -187,6 +187,12 @@ func (r *chaosRun) rounds(ctx context.Context) error {
 			}
 			line += fmt.Sprintf(", all published and in sync %.1f s later", time.Since(begin).Seconds())
 		}
+		if whole && r.audit != nil {
+			if err := r.audit.cleanup.awaitDeleting(ctx); err != nil {
+				return fmt.Errorf("round %d, %s: %w", round, strings.Join(names, " + "), err)
+			}
+			line += fmt.Sprintf(", and deleted after %.1f s", time.Since(begin).Seconds())
+		}
 		r.o.Progress.printf("%s", line)
 		if err := pause(ctx, rest); err != nil {
 			return err

@@ -81,6 +81,26 @@ func tableTruncated(ctx context.Context, r *chaosRun, _ *rand.Rand) error {
 	return r.site.ExecMany(ctx, "TRUNCATE emptied_outbox")
 }
 
+// awaitDeleting waits until the rows that one table has now are deleted, so that the next faults meet a relay that is
+// deleting. Faults alone leave the audit too little time to release any.
+func (c *chaosCleanup) awaitDeleting(ctx context.Context) error {
+	db := c.run.site.DB
+	var last int64
+	if err := db.QueryRowContext(ctx, "SELECT COALESCE(MAX(id), 0) FROM orders_outbox").Scan(&last); err != nil {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, settleTime)
+	defer cancel()
+	for stays := true; stays; {
+		err := errors.Join(pause(limited, time.Second),
+			db.QueryRowContext(limited, "SELECT EXISTS (SELECT 1 FROM orders_outbox WHERE id <= ?)", last).Scan(&stays))
+		if err != nil {
+			return fmt.Errorf("waiting for the rows up to id %d to be deleted: %w", last, err)
+		}
+	}
+	return nil
+}
+
 // promote replaces the primary while rows wait to be deleted. Nothing else may write.
 func (c *chaosCleanup) promote(ctx context.Context) error {
 	r := c.run
