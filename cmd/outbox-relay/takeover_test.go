@@ -71,6 +71,10 @@ func TestCheckNamesEachDifferenceFromTheOldSender(t *testing.T) {
 	s.exits(0, s.asRelay("run", "--until-caught-up", "--set", "tables.0.key={id}")...)
 	s.sql("DELETE FROM %s")
 	s.compareRule(0, right, "fnv1a", "100 of 100")
+	polling := s.start(s.asRelay("check", "--topics", s.topic, "--set", "source.mode=poll",
+		"--set", "tables.0.after_publish.action=delete")...)
+	polling.wait() // the account may not delete
+	holds(t, polling.out.String(), []string{"100 of 100"})
 }
 
 func TestCheckFailsWithoutAPair(t *testing.T) {

@@ -57,7 +57,7 @@ Exit codes: 0 the row is in Kafka, 1 it is not or the command failed, 64 usage, 
 	}
 	t.commonFlags(c)
 	c.Flags().StringVar(&t.selection.IDColumn, "column", "",
-		"the column to search, or COLUMN:$.PATH within its JSON (default id, or the primary key)")
+		"the column to search, COLUMN:$.PATH, or several as in region/seq (default id, or the primary key)")
 	c.Flags().StringVar(&t.since, "since", "", "search for a deleted row only from this time on: "+timearg.Forms)
 	return c
 }

@@ -15,6 +15,7 @@ import (
 
 	"outbox-relay/internal/command/watch"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // orderEvent is one of the three events of an order. Its numbers overlap the ids of the rows.
@@ -298,6 +299,17 @@ func (shape senderShape) check(s *watchSite) {
 	}
 }
 
+func TestACustomersNumberIsNotTakenForTheEventsID(t *testing.T) {
+	s, events := sharedWatchSite(t, pollerColumns+"TEXT"), orderEvents(60)
+	for i := range events {
+		events[i].customer += 1000
+	}
+	events[22].customer = 50 // the id of a row with the same status
+	s.insertEach(events, plainRow)
+	s.sendEach(events, plainRecord)
+	s.want(0, s.replica, nil)
+}
+
 func TestWatchSaysThatItMatchesByContent(t *testing.T) {
 	s, events := sharedWatchSite(t, pollerColumns+"TEXT"), orderEvents(30)
 	s.insertEach(events, plainRow)
@@ -387,7 +399,21 @@ func TestWatchAndInitUnderstandATableOfSentRows(t *testing.T) {
 }
 
 func TestWatchLeavesOutRowsThatAreNeverSent(t *testing.T) {
-	s, events := sharedWatchSite(t, pollerColumns+"JSON, scope ENUM('public', 'own') DEFAULT 'public'"), orderEvents(30)
+	t.Parallel()
+	for name, server := range map[string]func(sandbox.TB) *sandbox.MySQL{
+		"MySQL": sandbox.SharedMySQL, "MariaDB": sandbox.MariaDB11.Shared,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			watchWhere(newWatchSite(t, server(t), sandbox.SharedKafka(t), pollerColumns+"JSON, "+
+				"scope ENUM('public', 'own') COLLATE utf8mb4_unicode_ci DEFAULT 'public', "+
+				"town VARCHAR(9) CHARSET latin1 DEFAULT 'Köln', flag BIT DEFAULT 1"))
+		})
+	}
+}
+
+func watchWhere(s *watchSite) {
+	t, events := s.t, orderEvents(30)
 	s.insertEach(events, plainRow)
 	s.sql("UPDATE %s SET scope = 'own' WHERE id = 3", "DELETE FROM %s WHERE id BETWEEN 10 AND 20")
 	s.sendEach(events, func(e orderEvent) *sarama.ProducerMessage {
@@ -396,7 +422,8 @@ func TestWatchLeavesOutRowsThatAreNeverSent(t *testing.T) {
 		}
 		return plainRecord(e)
 	})
-	const where = "outbox.Scope = 'PUBLIC' AND payload->>'$.status' <> 'Paid' AND id > 0 -- of others"
+	const where = `outbox.Scope = 'PUBLIC' AND JSON_UNQUOTE(JSON_EXTRACT(payload, '$.status')) <> 'Paid'
+		AND id > 0 AND town = 'KÖLN' AND flag = 1 AND created_at > NOW() - INTERVAL 2 DAY -- of others`
 	if r := s.want(1, s.replica, findings{watch.Missing: {"13"}}, "--where", where); r.Counts.Rows != 19 {
 		t.Errorf("%+v", r)
 	}
@@ -436,4 +463,17 @@ func TestTraceAndVerifyTakeThePathThatWatchPrints(t *testing.T) {
 	s.sql("DELETE FROM %s WHERE id = 5")
 	holds(t, s.exits(0, s.asRelay("trace", lost.id, "--column", "payload->>$.eventId", "--since", "1m")...),
 		[]string{" id 5, from the binlog"})
+}
+
+func TestTraceAndVerifyTakeTheKeyThatNamesRows(t *testing.T) {
+	s := sharedWatchSite(t, "shop CHAR(2), id INT, aggregate_id CHAR(36), event_type TEXT, payload JSON, "+
+		"PRIMARY KEY (shop, id)"+writtenAt)
+	events := orderEvents(10)
+	s.insertEach(events, func(e orderEvent) rowValues { return plainRow(e).with("id", e.n/2).with("shop", e.n%2) })
+	s.sendEach(slices.Delete(events, 4, 5), plainRecord)
+	holds(t, s.exits(1, s.command(s.replica)...), []string{"row name   column shop/id\n", "missing    1/2 of "})
+	s.useConfig(s.rule(fmt.Sprintf(`topic: %s, key: "{aggregate_id}", value: "{payload}"`, s.topic), "fnv1a"))
+	s.exits(0, s.asRelay("run", "--until-caught-up")...)
+	s.exits(0, s.asRelay("verify", "--key", "shop/id", "--ids", "1/2")...)
+	wantCount(t, s.exits(0, s.asRelay("trace", "1/2", "--column", "shop/id")...), ", from the table", 1)
 }

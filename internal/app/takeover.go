@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/command/scaffold"
 	"outbox-relay/internal/command/takeover"
 	"outbox-relay/internal/command/watch"
 	"outbox-relay/internal/support/quote"
@@ -46,6 +47,10 @@ func (s OldSender) Check(ctx context.Context, cfg *config.Config) []preflight.It
 }
 
 func (s OldSender) compare(ctx context.Context, cfg *config.Config) (*senderComparison, error) {
+	cfg, err := withReadableBinlog(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
 	h, err := OpenHistory(ctx, cfg, s.Progress)
 	if err != nil {
 		return nil, err
@@ -94,6 +99,21 @@ func (s OldSender) compare(ctx context.Context, cfg *config.Config) (*senderComp
 		return nil, errors.New("no table matches the rules")
 	}
 	return c, nil
+}
+
+// withReadableBinlog lets a relay that will poll find the rows that the old sender has deleted.
+func withReadableBinlog(ctx context.Context, cfg *config.Config) (*config.Config, error) {
+	if !cfg.Source.Polls() {
+		return cfg, nil
+	}
+	conn, err := dialFirst(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	own := *cfg
+	own.Source, err = scaffold.ReadableSource(ctx, conn, own)
+	return &own, err
 }
 
 // items reports a comparison, or the error that has ended it.

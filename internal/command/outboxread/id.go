@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowid"
 )
@@ -46,9 +47,26 @@ func (s *Selection) matchesID(row *Row) bool {
 	if s.ID == "" {
 		return true
 	}
-	field := findIDField(row.Table.Columns, s.IDColumn)
-	text := field.text(row)
-	return text == s.ID || text != "" && field.isBinary(row.Table.Columns) && hexDigits(text) == hexDigits(s.ID)
+	names, values := s.idParts(row.Table.Columns)
+	for i, name := range names {
+		field := findIDField(row.Table.Columns, name)
+		text := field.text(row)
+		sameBytes := text != "" && field.isBinary(row.Table.Columns) && hexDigits(text) == hexDigits(values[i])
+		if text != values[i] && !sameBytes {
+			return false
+		}
+	}
+	return true
+}
+
+// idParts returns the columns of IDColumn and their values. Several are written as for Named, such as region/seq.
+func (s *Selection) idParts(columns []event.Column) (names, values []string) {
+	if strings.Contains(s.IDColumn, "/") && findIDField(columns, s.IDColumn).column < 0 {
+		if names, values = loss.Values(s.IDColumn), loss.Values(s.ID); len(names) == len(values) {
+			return names, values
+		}
+	}
+	return []string{s.IDColumn}, []string{s.ID}
 }
 
 // idCondition lets the server find an id by index. It may match more than matchesID does.

@@ -235,11 +235,15 @@ func (s *tableScan) conditions(columns []event.Column) (out []string, err error)
 	case s.named != nil:
 		return s.named.conditions(columns)
 	case want.ID != "":
-		field := findIDField(columns, want.IDColumn)
-		if field.column < 0 {
-			return nil, fmt.Errorf("it has no column %q; use --column or --table", cmp.Or(want.IDColumn, "id"))
+		names, values := want.idParts(columns)
+		for i, name := range names {
+			field := findIDField(columns, name)
+			if field.column < 0 {
+				return nil, fmt.Errorf("it has no column %q; use --column or --table", cmp.Or(name, "id"))
+			}
+			out = append(out, field.condition(columns, values[i]))
 		}
-		return []string{field.condition(columns, want.ID)}, nil
+		return out, nil
 	case want.Timed() && s.time != nil:
 		out = []string{s.timeCondition()}
 	case want.Timed() && !s.how.NoTimeColumn:

@@ -19,7 +19,7 @@ const (
 
 func (t *table) hasExternalizer() bool {
 	return slices.ContainsFunc(t.samples[t.find("listener_id")], func(id string) bool {
-		return strings.Contains(id, externalizer)
+		return strings.Contains(id, externalizer) || id == relayListener
 	})
 }
 

@@ -32,6 +32,14 @@ type Survey struct {
 	Unclear bool     // it has a status that cannot be understood
 }
 
+// ReadableSource returns the source of base with the binlog, if the server has one that can be read, whatever its mode.
+func ReadableSource(ctx context.Context, c *mysqlconn.Conn, base config.Config) (config.Source, error) {
+	p := &Proposal{Config: base, notes: map[string][]string{}}
+	p.Config.Source.Mode = ""
+	err := p.readServer(ctx, c)
+	return p.Config.Source, err
+}
+
 // SurveyTable describes and samples a table.
 func SurveyTable(ctx context.Context, c *mysqlconn.Conn, base config.Config, name binlog.TableName) (*Survey, error) {
 	p := &Proposal{Config: base, notes: map[string][]string{}}

@@ -3,6 +3,7 @@ package watch
 import (
 	"context"
 	"fmt"
+	"math/big"
 	"slices"
 	"strconv"
 	"strings"
@@ -129,13 +130,13 @@ func literal(row *outboxread.Row, column int) string {
 	case err != nil:
 		return "NULL"
 	case c.Type == binlogevent.ColumnBit:
-		return fmt.Sprintf("CAST(x'%x' AS UNSIGNED)", raw)
+		return new(big.Int).SetBytes(raw).String()
 	case c.Type.IsNumeric():
 		return string(text)
 	case rowid.IsBinary(c):
 		return fmt.Sprintf("x'%x'", text)
 	}
-	return sqlname.Literal(string(text))
+	return fmt.Sprintf("_utf8mb4 x'%x'", text) // unlike sqlname.Literal, it yields to the column's collation
 }
 
 func (f *rowFilter) ask(ctx context.Context, statement string) (_ []string, err error) {
