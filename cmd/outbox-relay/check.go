@@ -106,7 +106,7 @@ func (a *cli) check(source string, topics []string, asJSON bool) error {
 	return err
 }
 
-const oldTopicsUsage = "compare the rules with the old sender's records in these topics, with commas; * matches anything"
+const oldTopicsUsage = "compare with the old sender's records in these topics, with commas; * matches anything"
 
 func (a *cli) checkOldSender(ctx context.Context, cfg *config.Config, topics []string, payloads bool) []preflight.Item {
 	h := &history{cli: a}

@@ -107,7 +107,8 @@ mysql -u root -Ne "SELECT CONCAT('unsent: ', COUNT(*)) FROM shop.outbox WHERE st
 kafka-console-consumer.sh --bootstrap-server "$KAFKA" --topic outbox.event.invoice --partition 0 --offset 1 \
   --max-messages 6
 `)
-	holds(t, out, []string{"1 of 1 recent row gives the same record", " 0 failed", "delivered      6\n", "duplicate records: 0\n", `
+	holds(t, out, []string{"1 of 1 recent row gives the same record", " 0 failed",
+		"delivered      6\n", "duplicate records: 0\n", `
 unsent: 0
 "failed"
 "claimed"

@@ -153,12 +153,18 @@ type senderShape struct {
 }
 
 var senderShapes = map[string]senderShape{
-	"an id in a header": {columns: pollerColumns + "JSON", row: plainRow, record: func(e orderEvent) *sarama.ProducerMessage {
-		return sentRecord(e.order, e.payload(), "id", e.n)
-	}},
-	"the id as the key": {columns: pollerColumns + "TEXT", row: plainRow, record: func(e orderEvent) *sarama.ProducerMessage {
-		return sentRecord(e.n, e.payload())
-	}},
+	"an id in a header": {
+		columns: pollerColumns + "JSON", row: plainRow,
+		record: func(e orderEvent) *sarama.ProducerMessage {
+			return sentRecord(e.order, e.payload(), "id", e.n)
+		},
+	},
+	"the id as the key": {
+		columns: pollerColumns + "TEXT", row: plainRow,
+		record: func(e orderEvent) *sarama.ProducerMessage {
+			return sentRecord(e.n, e.payload())
+		},
+	},
 	"an id beside an Avro value": {
 		columns: pollerColumns + "JSON, event_id CHAR(36)",
 		row:     func(e orderEvent) rowValues { return plainRow(e).with("event_id", e.id) },
@@ -166,16 +172,25 @@ var senderShapes = map[string]senderShape{
 			return sentRecord(e.order, "\x00\x00\x00\x00\x01H"+e.order+e.step, "eventId", e.id)
 		},
 	},
-	"the whole row": {columns: pollerColumns + "TEXT", row: plainRow, record: func(e orderEvent) *sarama.ProducerMessage {
-		return sentRecord("", fmt.Sprintf(`{"id":%d,"aggregateId":%q,"payload":%q}`, e.n, e.order, e.payload()))
-	}},
-	"a row with a schema": {columns: pollerColumns + "JSON", row: plainRow, record: func(e orderEvent) *sarama.ProducerMessage {
-		return sentRecord("", fmt.Sprintf(`{"schema":{},"payload":{"id":%d,"aggregate_id":%q,"event_type":%q}}`,
-			e.n, e.order, e.step))
-	}},
-	"a captured INSERT": {columns: pollerColumns + "JSON", row: plainRow, record: func(e orderEvent) *sarama.ProducerMessage {
-		return capturedChange(e, "insert")
-	}},
+	"the whole row": {
+		columns: pollerColumns + "TEXT", row: plainRow,
+		record: func(e orderEvent) *sarama.ProducerMessage {
+			return sentRecord("", fmt.Sprintf(`{"id":%d,"aggregateId":%q,"payload":%q}`, e.n, e.order, e.payload()))
+		},
+	},
+	"a row with a schema": {
+		columns: pollerColumns + "JSON", row: plainRow,
+		record: func(e orderEvent) *sarama.ProducerMessage {
+			return sentRecord("", fmt.Sprintf(`{"schema":{},"payload":{"id":%d,"aggregate_id":%q,"event_type":%q}}`,
+				e.n, e.order, e.step))
+		},
+	},
+	"a captured INSERT": {
+		columns: pollerColumns + "JSON", row: plainRow,
+		record: func(e orderEvent) *sarama.ProducerMessage {
+			return capturedChange(e, "insert")
+		},
+	},
 	"an eventId in the payload": {
 		columns: pollerColumns + "JSON",
 		row:     func(e orderEvent) rowValues { return e.row(e.payloadWith("eventId")) },
@@ -211,12 +226,18 @@ var senderShapes = map[string]senderShape{
 	"the key and the payload":    {columns: pollerColumns + "TEXT", row: plainRow, record: plainRecord},
 	"a JSON column, reformatted": {columns: pollerColumns + "JSON", row: plainRow, record: plainRecord},
 	"a payload in a BLOB":        {columns: pollerColumns + "BLOB", row: plainRow, record: plainRecord},
-	"only the payload": {columns: pollerColumns + "TEXT", row: plainRow, record: func(e orderEvent) *sarama.ProducerMessage {
-		return sentRecord("", e.payload())
-	}},
-	"the type as the key": {columns: pollerColumns + "TEXT", row: plainRow, record: func(e orderEvent) *sarama.ProducerMessage {
-		return sentRecord(e.step, e.payload())
-	}},
+	"only the payload": {
+		columns: pollerColumns + "TEXT", row: plainRow,
+		record: func(e orderEvent) *sarama.ProducerMessage {
+			return sentRecord("", e.payload())
+		},
+	},
+	"the type as the key": {
+		columns: pollerColumns + "TEXT", row: plainRow,
+		record: func(e orderEvent) *sarama.ProducerMessage {
+			return sentRecord(e.step, e.payload())
+		},
+	},
 	"a fresh id for each send": {
 		columns: pollerColumns + "JSON", row: plainRow,
 		record: func(e orderEvent) *sarama.ProducerMessage {

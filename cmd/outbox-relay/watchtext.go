@@ -39,11 +39,12 @@ func (p *watchPrinter) printChoices() {
 	}
 	matched := fmt.Sprintf("column %s is the records' %s", m.ID.Column, m.ID.Record)
 	if m.ByContent {
+		parts := []string{matched}
 		for _, pair := range m.Content {
-			matched += fmt.Sprintf(", and %s their %s", pair.Column, pair.Record)
+			parts = append(parts, fmt.Sprintf("%s their %s", pair.Column, pair.Record))
 		}
-		lines = append(lines, "event id   none in the records, so rows are matched by content", "content    "+matched,
-			"row name   column "+p.namedBy())
+		lines = append(lines, "event id   none in the records, so rows are matched by content",
+			"content    "+strings.Join(parts, ", and "), "row name   column "+p.namedBy())
 	} else {
 		lines = append(lines, "event id   "+matched)
 	}

@@ -130,7 +130,8 @@ func (s OldSender) items(c *senderComparison, err error) (items []preflight.Item
 		name, r := "table "+t.name, t.result
 		switch {
 		case r == nil && anyPair:
-			add(preflight.Warning, name, "it was not compared: "+t.unpaired.Reason, "if it has other topics, add them to --topics")
+			add(preflight.Warning, name, "it was not compared: "+t.unpaired.Reason,
+				"if it has other topics, add them to --topics")
 			continue
 		case r == nil:
 			add(preflight.Failed, name, "nothing was compared: "+t.unpaired.Reason,

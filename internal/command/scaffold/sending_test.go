@@ -31,11 +31,13 @@ func TestAStatusIsReadWithoutAnUnsentRow(t *testing.T) {
 		"a flag that is NULL": {
 			of("acked int").with("acked", "1", null), "acked = 1", "acked = 0 OR acked IS NULL", false,
 		},
-		"a code":               {of("status int 0").with("status", "2"), "status = 2", "status = 0", false},
-		"two codes":            {of("status int 0").with("status", "1", "2"), "", "", true},
-		"a date":               {of("sent_at time?"), dated, "sent_at IS NULL OR NOT (" + dated + ")", false},
-		"a Unix time":          {of("done_at int"), "done_at > 0", "done_at IS NULL OR NOT (done_at > 0)", false},
-		"codes and a date":     {of("status int, sent_at time?").with("status", "3"), dated, "(" + dated + ") IS NOT TRUE", true},
+		"a code":      {of("status int 0").with("status", "2"), "status = 2", "status = 0", false},
+		"two codes":   {of("status int 0").with("status", "1", "2"), "", "", true},
+		"a date":      {of("sent_at time?"), dated, "sent_at IS NULL OR NOT (" + dated + ")", false},
+		"a Unix time": {of("done_at int"), "done_at > 0", "done_at IS NULL OR NOT (done_at > 0)", false},
+		"codes and a date": {
+			of("status int, sent_at time?").with("status", "3"), dated, "(" + dated + ") IS NOT TRUE", true,
+		},
 		"the order's status":   {of("order_status char").with("order_status", "COMPLETED"), "", "", true},
 		"a finished default":   {of("status char SENT").with("status", "SENT"), "", "", true},
 		"a time of the insert": {of("published_at time CURRENT_TIMESTAMP"), "", "", false},

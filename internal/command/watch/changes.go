@@ -51,7 +51,8 @@ func (c *changes) isRow(object []byte) bool {
 	members, columns := 0, 0
 	outboxread.Members(object, func(name, _ []byte) {
 		members++
-		columns += count(slices.ContainsFunc(c.columns, func(own string) bool { return strings.EqualFold(own, string(name)) }))
+		named := func(column string) bool { return strings.EqualFold(column, string(name)) }
+		columns += count(slices.ContainsFunc(c.columns, named))
 	})
 	const fewest = 3
 	return members == columns && columns >= min(fewest, len(c.columns))

@@ -146,7 +146,7 @@ func (c *chooser) complete(e *evidence) choice {
 	} else if e.isUnique() {
 		m.Content = c.overlapOf(e).usualContent()
 	}
-	m.partial = e.share < 0.9
+	m.partial = e.share < 0.9 && !m.given
 	return choice{m, len(e.matches), e.values}
 }
 

@@ -64,8 +64,10 @@ func TestTheEventIDIsFound(t *testing.T) {
 			func(i int) parts { return parts{"id": i, "aggregate_id": i / 2} },
 			func(i int) parts { return parts{"header:id": i / 2} }, "",
 		},
-		"the id of the event's cause": {named, func(i int) parts { return parts{"header:causation": long(i - 1)} }, ""},
-		"Avro":                        {numbered, func(i int) parts { return parts{"value": fmt.Sprint("\x00\x00\x00\x00\x01", i)} }, ""},
+		"the id of the event's cause": {
+			named, func(i int) parts { return parts{"header:causation": long(i - 1)} }, "",
+		},
+		"Avro": {numbered, func(i int) parts { return parts{"value": fmt.Sprint("\x00\x00\x00\x00\x01", i)} }, ""},
 	} {
 		sample := func(p parts) sampled {
 			s := sampled{}

@@ -23,7 +23,7 @@ type Matching struct {
 	Content []Pair
 
 	given   bool // by flags
-	partial bool // many of the sampled records have no row
+	partial bool // it is guessed, and many of the sampled records have no row
 	short   bool // the ids are short enough to be those of another table too
 }
 

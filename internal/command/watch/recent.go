@@ -185,7 +185,9 @@ func (r *Recent) readers(s *rowSource) (all []rowReader) {
 	return all
 }
 
-func (r *Recent) visitPairs(ctx context.Context, m *Matching, events []int, readers []rowReader, visit PairVisitor) error {
+func (r *Recent) visitPairs(
+	ctx context.Context, m *Matching, events []int, readers []rowReader, visit PairVisitor,
+) error {
 	const enoughPairs = 10 * sampledRecords
 	byHash, contents := map[uint64][]int{}, map[int]uint64{}
 	for _, i := range events {
