@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -136,4 +137,88 @@ func TestInitUnwrapsTheEnvelopesOfWatermillsForwarder(t *testing.T) {
 		fmt.Sprintf(`{"topic":%q,"key":null`, s.topic), fmt.Sprintf(`"value":%q`, events[0].payload()),
 	})
 	holds(t, s.exits(0, s.asRelay("check", "--topics", s.topic)...), []string{"9 of 9 recent rows give the same record"})
+}
+
+func (s *watchSite) plainRule(more string) string {
+	return fmt.Sprintf(`topic: %s, key: "{aggregate_id}", value: "{payload}"%s`, s.topic, more)
+}
+
+func TestCheckWarnsOfRowsThatTheOldSenderHasNotSent(t *testing.T) {
+	s, events := sharedWatchSite(t, pollerColumns+"JSON, scope VARCHAR(9)"), orderEvents(60)
+	internal := func(e orderEvent) bool { return e.n%7 == 0 }
+	s.insertEach(events, func(e orderEvent) rowValues {
+		return plainRow(e).with("scope", map[bool]string{true: "own", false: "public"}[internal(e)])
+	})
+	s.sendEach(slices.DeleteFunc(slices.Clone(events), internal), plainRecord)
+	const setting = `when_not: {scope: ["own"]}`
+	s.compareRule(0, s.plainRule(""), "fnv1a", "52 of 52", "warning not proved the relay would publish 8 rows", setting)
+	wantCount(t, s.compareRule(0, s.plainRule(", otherwise: ignore, "+setting), "fnv1a"), "not proved", 0)
+	holds(t, s.exits(1, s.initCommand("--brokers", s.k.Addrs()[0], "--topics", s.topic)...), []string{setting})
+
+	// Without an id, a record with another value pairs with no row.
+	s.topic = s.k.NewTopic(t, 3, nil)
+	s.sendEach(events, func(e orderEvent) *sarama.ProducerMessage {
+		if e.n%12 == 1 {
+			return sentRecord(e.order, `{"masked": true}`)
+		}
+		return plainRecord(e)
+	})
+	s.compareRule(0, s.plainRule(""), "fnv1a", "the relay would publish 4 rows", "5 records fit no row")
+}
+
+func TestASenderThatWritesEachRowToTwoTopicsIsNoticed(t *testing.T) {
+	s, events := sharedWatchSite(t, pollerColumns+"JSON"), orderEvents(30)
+	s.insertEach(events, plainRow)
+	first := s.topic
+	s.topic += ".audit"
+	sandbox.Require(t, s.k.CreateTopic(t.Context(), s.topic, 3, 0, nil))
+	s.sendEach(events, plainRecord)
+	s.topic = first
+	s.sendEach(events[1:], plainRecord)
+	s.compareRule(1, s.plainRule(""), "fnv1a", "second topic", "has also sent it to "+first+".audit")
+	holds(t, fmt.Sprint(s.want(6, s.replica, nil, "--topics", first+"*").Notes), []string{"run watch for each topic"})
+}
+
+func TestCheckComparesTombstones(t *testing.T) {
+	s, events := sharedWatchSite(t, pollerColumns+"JSON"), orderEvents(30)
+	s.insertEach(events, plainRow)
+	s.sql("UPDATE %s SET payload = NULL WHERE event_type = 'Shipped' AND id > 20")
+	s.sendEach(events, func(e orderEvent) *sarama.ProducerMessage {
+		m := plainRecord(e)
+		if e.step == "Shipped" && e.n > 20 {
+			m.Value = nil
+		}
+		return m
+	})
+	s.compareRule(1, s.plainRule(""), "fnv1a", "26 of 30", "set tombstone: true")
+	s.compareRule(0, s.plainRule(", tombstone: true"), "fnv1a", "30 of 30")
+}
+
+func TestEqualPayloadsYieldNoConstantKey(t *testing.T) {
+	s, events := sharedWatchSite(t, pollerColumns+"JSON"), orderEvents(30)
+	s.insertEach(events, func(e orderEvent) rowValues { return e.row("{}") })
+	s.sendEach(events, func(e orderEvent) *sarama.ProducerMessage { return sentRecord("Order:"+e.order, "{}") })
+	const key = `key: "Order:{aggregate_id}"`
+	s.compareRule(1, s.plainRule(""), "fnv1a", "0 of 30", "set "+key)
+	s.compareRule(0, fmt.Sprintf(`topic: %s, value: "{payload}", %s`, s.topic, key), "fnv1a", "30 of 30")
+}
+
+func TestTheFixForRecordsWithoutAKeyIsComplete(t *testing.T) {
+	s, events := sharedWatchSite(t, pollerColumns+"JSON"), orderEvents(9)
+	s.insertEach(events, plainRow)
+	s.sendEach(events, func(e orderEvent) *sarama.ProducerMessage { return sentRecord("", e.payload()) })
+	s.compareRule(1, s.plainRule(""), "fnv1a", "remove key, and set null_key: allow",
+		fmt.Sprintf(`preset: none, topic: %q and value: "{payload}"`, s.topic))
+}
+
+func TestVerifyDoesNotDenyRecordsThatHaveNoID(t *testing.T) {
+	s, events := sharedWatchSite(t, pollerColumns+"JSON"), orderEvents(9)
+	s.insertEach(events, plainRow)
+	s.sendEach(events, plainRecord)
+	s.useConfig(s.rule(s.plainRule(`, headers: [{name: id, value: "{id}"}]`), "fnv1a"))
+	const warning = "has records of another sender without an id header"
+	holds(t, s.exits(1, s.asRelay("trace", "5")...), []string{"no record has its id, and the relay has no", warning})
+	s.exits(0, s.asRelay("run", "--until-caught-up", "--set", "source.start="+
+		query(t, s.m, "SELECT @@global.gtid_executed"))...)
+	holds(t, s.exits(1, s.asRelay("verify", "--ids", "5", "--strict")...), []string{"may have published it", warning})
 }

@@ -397,6 +397,7 @@ func TestWatchAndInitUnderstandATableOfSentRows(t *testing.T) {
 		{"status TINYINT NOT NULL DEFAULT 0", 1, 0},
 		{"processed BOOL", 1, 0},
 		{"published CHAR(1) NOT NULL", "Y", "N"},
+		{"is_pending BOOL DEFAULT 1", 0, 1},
 		{"completed_at BIGINT", 1700000000, nil},
 	} {
 		t.Run(c.column, func(t *testing.T) {
@@ -414,6 +415,7 @@ func TestWatchAndInitUnderstandATableOfSentRows(t *testing.T) {
 			s.insertEach(events[11:], marked(c.sent))
 			s.sendEach(events[11:], record)
 			s.want(1, s.replica, findings{watch.Missing: {"10"}, watch.Late: {"11"}})
+			holds(t, s.exits(6, s.command(s.replica, "--where", "id <> 10")...), []string{"select the others with --where"})
 			holds(t, s.exits(0, s.initCommand()...), []string{"The snapshot would now publish 1 row."})
 		})
 	}

@@ -154,6 +154,8 @@ func TestExistingRowsAreTakenOverOrNamed(t *testing.T) {
 			"id serial, state char NEW, sent_at time?", 0, position, "",
 			`columns: {status: "state", published_at: "sent_at"}, values: {pending: "NEW"`,
 		},
+		"a date":            {"id serial, sent_at time?", 0, position, "", `mark, columns: {published_at: "sent_at"}}`},
+		"an inverted flag":  {"id serial, is_pending int 1", 0, position, "", `{pending: "1", published: "0"`},
 		"without a key":     {"id int, status char NEW", 2, position, "2 rows unsent", "look pending"},
 		"an unclear status": {"id serial, status char Y", 2, position, "does not show which were sent", "Guessed"},
 		"no status":         {"id serial", maxCounted, position, "", "Not published: at least 100000 rows"},

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/config"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/mark"
@@ -26,7 +27,9 @@ type sending struct {
 	open bool
 	// unclear is set if the table has a status, but the rows of unsent, or without it all rows, may have been sent.
 	unclear bool
-	assumed string // a sentence on what neither names nor values prove
+	// assumed has the two codes of the column status, if only its default suggests what they mean.
+	assumed config.StatusValues
+	status  string
 }
 
 // meaning is what one value of a status says of its row.
@@ -135,8 +138,7 @@ func (t *table) readStatus(c *event.Column) (s sending) {
 		other := codes[1-slices.Index(codes, initial)]
 		if other != null && !strings.HasPrefix(other, "-") {
 			byMeaning = map[meaning][]string{meansPending: {initial}, meansSent: {other}}
-			s.assumed = fmt.Sprintf("Rows whose %s is %s are taken to be sent, because new ones have %s.",
-				c.Name, other, initial)
+			s.assumed, s.status = config.StatusValues{Pending: initial, Published: other}, c.Name
 		}
 	}
 	if slices.Contains(byMeaning[meansSent], initial) {
@@ -162,11 +164,16 @@ func (t *table) readStatus(c *event.Column) (s sending) {
 }
 
 func meaningOf(c *event.Column, value string) meaning {
-	const no, yes = "0 b'0' n no f false " + null, "1 b'1' y yes t true"
-	switch {
-	case isFlag(c) && value != "-1" && among(value, yes), among(value, publishedValues):
+	before, after := "0 b'0' n no f false", "1 b'1' y yes t true"
+	if hasWord(c, unsentWords) {
+		before, after = after, before
+	} else {
+		before += " " + null
+	}
+	switch isFlag := isFlag(c) && value != "-1"; {
+	case isFlag && among(value, after), among(value, publishedValues):
 		return meansSent
-	case isFlag(c) && among(value, no), among(value, pendingValues):
+	case isFlag && among(value, before), among(value, pendingValues):
 		return meansPending
 	case among(value, claimedValues+" retry retrying"):
 		return meansClaimed

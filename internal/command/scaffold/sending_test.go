@@ -82,3 +82,8 @@ func TestWatermillsForwarderIsToldFromATopic(t *testing.T) {
 		wantLine(t, p.Steps, c.step)
 	}
 }
+
+func TestTheMarksOfANumericStatusAreSuggested(t *testing.T) {
+	b := newTable("a.outbox", "id serial, payload json, status int 0").with("status", "2").backlog()
+	wantLine(t, []string{b.marks}, `values: {pending: "0", published: "2"`)
+}

@@ -13,6 +13,8 @@ import (
 const (
 	sentWords = "published processed sent dispatched delivered completed completion relayed produced handled " +
 		"forwarded emitted acked acknowledged done finished"
+	// unsentWords name a flag that is set until the row is sent.
+	unsentWords = "pending unsent unpublished unprocessed undelivered waiting needs need not"
 	// These stand beside status or a sentWord in the name of a column that records publishing.
 	statusFillers = "is was has been flag name code outbox event message msg kafka to publish publishing publication " +
 		"delivery process processing send sending dispatch relay sync"
@@ -38,7 +40,16 @@ func consistsOf(c *event.Column, list string) bool {
 }
 
 func isFlag(c *event.Column) bool {
-	return !isTime(c) && hasWord(c, sentWords) && consistsOf(c, sentWords+" "+statusFillers)
+	const telling = sentWords + " " + unsentWords
+	return !isTime(c) && hasWord(c, telling) && consistsOf(c, telling+" "+statusFillers)
+}
+
+// flagValues returns the numbers that a flag has before and after its row is sent.
+func flagValues(c *event.Column) config.StatusValues {
+	if hasWord(c, unsentWords) {
+		return config.StatusValues{Pending: "1", Published: "0"}
+	}
+	return config.StatusValues{Pending: "0", Published: "1"}
 }
 
 // statusColumns returns those that are named for publishing. Without one it returns other statuses, such as
@@ -87,10 +98,10 @@ func (t *table) chooseStatus() bool {
 func (t *table) statusValues(c *event.Column) (v config.StatusValues, sure bool) {
 	sampled, initial := t.samples[c], t.facts(c).Default
 	if isNumber(c) {
-		startsAtZero := initial == "0" || initial == "" && (!c.Nullable || slices.Contains(sampled, "0"))
+		v = flagValues(c)
+		startsPending := initial == v.Pending || initial == "" && (!c.Nullable || slices.Contains(sampled, v.Pending))
 		other := func(s string) bool { return s != "0" && s != "1" }
-		v = config.StatusValues{Pending: "0", Published: "1"}
-		return v, isFlag(c) && startsAtZero && !slices.ContainsFunc(sampled, other)
+		return v, isFlag(c) && startsPending && !slices.ContainsFunc(sampled, other)
 	}
 	known := slices.Concat(sampled, c.Members)
 	matching := func(list string) []string {

@@ -123,8 +123,9 @@ func (p *Proposal) applyBacklog(t *table, b backlog) {
 	default:
 		t.omittedRows = b.rows
 	}
-	if b.assumed != "" {
-		t.note("%s", b.assumed)
+	if b.status != "" {
+		t.note("Rows whose %s is %s are taken to be sent, because new ones have %s.",
+			b.status, b.assumed.Published, b.assumed.Pending)
 	}
 	t.note("Published rows stay. To delete them after a day, add after_publish: {action: delete, retention: 24h}")
 	if b.unsent != everyRow {
@@ -166,16 +167,22 @@ func (t *table) backlog() backlog {
 		trial.samples[column] = slices.DeleteFunc(slices.Clone(values), claimed)
 	}
 	trial.chooseOutcomeColumns()
-	if b.known && trial.chooseStatus() && len(trial.steps) == 0 {
-		if layout, err := trial.markLayout(); err == nil && layout.Status != nil {
-			b.marks = marksSetting(layout)
-		}
+	if a := &trial.rule.AfterPublish; b.status != "" {
+		a.Columns.Status, a.Values = b.status, b.assumed
+	} else if !b.known || !trial.chooseStatus() || len(trial.steps) > 0 {
+		return b
+	}
+	if layout, err := trial.markLayout(); err == nil {
+		b.marks = marksSetting(layout)
 	}
 	return b
 }
 
-// marksSetting returns backlog.marks for a layout with a status column.
+// marksSetting returns backlog.marks.
 func marksSetting(l *mark.Layout) string {
+	if l.Status == nil {
+		return fmt.Sprintf("after_publish: {action: mark, columns: {published_at: %q}}", l.PublishedAt.Name)
+	}
 	if l.Status.Name == "status" && l.Values.Pending == "PENDING" && l.Values.Published == "PUBLISHED" {
 		return ""
 	}

@@ -1,9 +1,12 @@
 package takeover
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
+
+	"outbox-relay/router"
 )
 
 // fix returns the setting that mends a difference. pairs are all those of its rule.
@@ -16,6 +19,13 @@ func (c *comparison) fix(r *Result, d difference, first *pair, pairs []*pair) st
 		return partitionFix(r, first, rule)
 	case first.rule < 0:
 		return "give such rows a rule, or correct when and when_not"
+	case d.part == copyPart:
+		return "the relay publishes a row once; have the application write a row for each topic, or leave the topic " +
+			"out of --topics if nothing needs it any more"
+	case d.poison == router.ReasonNullValue && first.old.Value == nil:
+		return "in " + rule + ", set tombstone: true"
+	case d.poison == router.ReasonNullKey && first.old.Key == nil:
+		return "in " + rule + ", set null_key: allow"
 	case d.part == rowPart:
 		return "correct " + rule + ", so that it can publish such rows"
 	case c.IsDebezium(first.rule):
@@ -30,7 +40,9 @@ func (c *comparison) fix(r *Result, d difference, first *pair, pairs []*pair) st
 		return fmt.Sprintf("in %s, have only this header of its name: {name: %q, value: %q}; "+
 			"preset: none drops those of a preset", rule, name, template)
 	case d.part == keyPart && !slices.ContainsFunc(pairs, func(p *pair) bool { return p.old.Key != nil }):
-		return fmt.Sprintf("in %s, remove key, and set preset: none and null_key: allow", rule)
+		return fmt.Sprintf("in %s, remove key, and set null_key: allow; if it has a preset, set preset: none, "+
+			"topic: %q and value: %q", rule, cmp.Or(commonTemplate(pairs, topicPart), first.old.Topic),
+			cmp.Or(commonTemplate(pairs, valuePart), "{payload}"))
 	case d.part == keyPart && first.old.Key == nil:
 		return fmt.Sprintf("give the rows whose records have no key a rule before %s, with when and null_key: allow", rule)
 	case d.part == valuePart && first.old.Value == nil:

@@ -2,6 +2,7 @@ package takeover
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -17,6 +18,7 @@ import (
 const (
 	rowPart       = "rule"
 	topicPart     = "topic"
+	copyPart      = "second topic"
 	keyPart       = "key"
 	valuePart     = "value"
 	headerPart    = "header "
@@ -42,6 +44,7 @@ type pair struct {
 	old  *sarama.ConsumerMessage
 
 	differences []difference // but for the partition
+	affinity    int          // how much of the old key and topic the row has, which tells equal rows apart
 	respelled   bool         // the value is equal JSON in other bytes
 	added       []string     // the headers that only the relay sends
 	untraced    []string     // the tracing headers that it would not send like that
@@ -59,10 +62,20 @@ type difference struct {
 	part, what string
 	absent     bool   // the relay would not send this header
 	values     string // both payloads
+	poison     router.Reason
 }
 
 func (p *pair) differ(part, what string) {
 	p.differences = append(p.differences, difference{part: part, what: what})
+}
+
+// fitsBetter reports whether a row is closer to its record than that of another pair, which may be nil.
+func (p *pair) fitsBetter(other *pair) bool {
+	return other == nil || cmp.Or(len(other.differences)-len(p.differences), p.affinity-other.affinity) > 0
+}
+
+func (p *pair) differsIn(part string) bool {
+	return slices.ContainsFunc(p.differences, func(d difference) bool { return d.part == part })
 }
 
 func (p *pair) compare(rec *router.Record, partitions int32) {

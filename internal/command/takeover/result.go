@@ -2,7 +2,6 @@ package takeover
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -71,14 +70,10 @@ func (c *comparison) summarize(pairs []*pair) *Result {
 		})
 	}
 	r.addNotes(pairs)
-	unseen := c.unseenRoutes()
-	if len(unseen) > 0 {
-		r.Gaps = append(r.Gaps, fmt.Sprintf("rows whose %s is %s have no recent record, so they were not compared; "+
-			"if they go to another topic, add it to --topics", c.Table.RouteColumn, listed(unseen)))
-	}
+	otherTopics := c.addGaps(r)
 	first := pairs[0]
 	elsewhere := func(p *pair) bool { return p != nil && (p.old.Topic != first.old.Topic || p.rule != first.rule) }
-	if differing[topicPart] != nil && len(unseen) == 0 && !slices.ContainsFunc(c.best, elsewhere) {
+	if differing[topicPart] != nil && !otherTopics && !slices.ContainsFunc(c.best, elsewhere) {
 		r.Topic, r.Rule = first.old.Topic, first.rule
 	}
 	return r
@@ -128,11 +123,6 @@ func (r *Result) addNotes(pairs []*pair) {
 	if len(untraced) > 0 {
 		r.Notes = append(r.Notes, "the old sender's tracing has set headers that the relay would not: "+listed(untraced))
 	}
-}
-
-// unseenRoutes returns the kinds of rows that the rules publish, and of which none has a record.
-func (c *comparison) unseenRoutes() []string {
-	return slices.DeleteFunc(slices.Collect(maps.Keys(c.routes)), func(route string) bool { return c.routes[route] })
 }
 
 func listed(names []string) string {

@@ -3,10 +3,12 @@
 package takeover
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/IBM/sarama"
 
@@ -36,7 +38,10 @@ func FromRelay(m *sarama.ConsumerMessage) bool {
 
 // Compare pairs the table's recent rows with their records. It returns a *watch.UnpairedError if there is no pair.
 func Compare(ctx context.Context, o Options) (*Result, error) {
-	c := &comparison{Options: o, best: make([]*pair, len(o.Records.Records)), routes: map[string]bool{}}
+	c := &comparison{
+		Options: o, best: make([]*pair, len(o.Records.Records)), routes: map[string]bool{},
+		kinds: kinds{},
+	}
 	visit := func(row *outboxread.Row, records []int) error { return c.add(ctx, row, records) }
 	if err := o.Records.Pair(ctx, o.Options, o.Outbox, visit); err != nil {
 		return nil, err
@@ -55,46 +60,86 @@ type comparison struct {
 	best   []*pair         // for each record, the row that differs least from it; or nil
 	routes map[string]bool // the values of the column that seems to choose the topic, and whether one has a record
 	rec    router.Record
+
+	fromTable, fromBinlog listing
+	kinds                 kinds
 }
 
 func (c *comparison) add(ctx context.Context, row *outboxread.Row, records []int) error {
 	const maxRoutes = 1000
-	route := string(row.AppendText(nil, row.Column(c.Table.RouteColumn)))
-	if _, known := c.routes[route]; len(records) == 0 && (known || route == "" || len(c.routes) >= maxRoutes) {
-		return nil
-	}
 	published, err := c.Rows.Record(ctx, row, &c.rec)
 	poison, isPoison := errors.AsType[*router.Poison](err)
 	if err != nil && !isPoison {
 		return err
 	}
-	if route != "" && (published || isPoison) {
-		c.routes[route] = c.routes[route] || len(records) > 0
-	}
-	var values []source
-	for _, i := range records {
-		if c.best[i] != nil && len(c.best[i].differences) == 0 {
-			continue
+	name := c.Table.Name(row)
+	if published || isPoison {
+		c.list(row, name, records)
+		route := string(row.AppendText(nil, row.Column(c.Table.RouteColumn)))
+		if _, known := c.routes[route]; known || route != "" && len(c.routes) < maxRoutes {
+			c.routes[route] = c.routes[route] || len(records) > 0
 		}
-		p := &pair{row: c.Table.Name(row), rule: int(c.rec.Rule), old: c.Records.Records[i]}
+	}
+	values := sync.OnceValue(func() []source { return sourcesOf(row) })
+	c.offer(name, records, values, func(old *sarama.ConsumerMessage) *pair {
+		p := &pair{row: name, rule: int(c.rec.Rule), old: old}
 		switch {
 		case isPoison:
-			p.differ(rowPart, "the relay could not publish it: "+poison.Error())
+			p.differences = []difference{{
+				part: rowPart, what: "the relay could not publish it: " + poison.Error(), poison: poison.Reason,
+			}}
 		case !published:
 			p.rule = int(router.NoRule)
 			p.differ(rowPart, "the rules ignore it")
 		default:
-			p.compare(&c.rec, c.Records.Partitions[p.old.Topic])
+			p.compare(&c.rec, c.Records.Partitions[old.Topic])
 		}
-		if c.best[i] == nil || len(p.differences) < len(c.best[i].differences) {
-			if values == nil {
-				values = sourcesOf(row)
+		if len(p.differences) > 0 {
+			p.affinity = affinityOf(old, values())
+		}
+		return p
+	})
+	return nil
+}
+
+// offer gives a row the records that fit it better than the rows before. It also takes one that fits as well from a row
+// that has several, so that equal rows get one each.
+func (c *comparison) offer(
+	row string, records []int, values func() []source, with func(*sarama.ConsumerMessage) *pair,
+) {
+	take := func(i int, p *pair) {
+		p.findTemplates(values())
+		c.best[i] = p
+	}
+	type holding struct {
+		row                   string
+		differences, affinity int
+	}
+	seen := map[holding]bool{}
+	var held, tied *pair // the best of each
+	tiedAt := 0
+	for _, i := range records {
+		best := c.best[i]
+		spare := false // its row has another that fits as well
+		if best != nil && best.row != row {
+			h := holding{best.row, len(best.differences), best.affinity}
+			spare, seen[h] = seen[h], true
+		}
+		if best == nil || len(best.differences) > 0 || spare && (tied == nil || len(tied.differences) > 0) {
+			switch p := with(c.Records.Records[i]); {
+			case p.fitsBetter(best):
+				take(i, p)
+			case spare && !best.fitsBetter(p) && p.fitsBetter(tied):
+				tied, tiedAt = p, i
 			}
-			p.findTemplates(values)
-			c.best[i] = p
+		}
+		if own := c.best[i]; own.row == row && own.fitsBetter(held) {
+			held = own
 		}
 	}
-	return nil
+	if tied != nil && tied.fitsBetter(held) {
+		take(tiedAt, tied)
+	}
 }
 
 // recentPairs returns the newest pairs of different rows. It takes turns among the topics, so that a quiet one counts.
@@ -108,8 +153,14 @@ func (c *comparison) recentPairs() (pairs []*pair) {
 	}
 	byTopic := map[string][]*pair{}
 	for _, p := range c.best {
-		if p != nil && ofRow[p.row] == p {
+		if p == nil {
+			continue
+		}
+		switch own := ofRow[p.row]; {
+		case own == p:
 			byTopic[p.old.Topic] = append(byTopic[p.old.Topic], p)
+		case own.old.Topic != p.old.Topic && bytes.Equal(own.old.Value, p.old.Value) && !own.differsIn(copyPart):
+			own.differ(copyPart, "the old sender has also sent it to "+p.old.Topic)
 		}
 	}
 	topics := slices.Sorted(maps.Keys(byTopic))

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/IBM/sarama"
+
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
 	"outbox-relay/internal/command/outboxread"
@@ -86,6 +88,25 @@ func appendMembers(all []source, path string, document []byte, depth int) []sour
 	return all
 }
 
+// affinityOf measures how much of a record's key and topic is in a row.
+func affinityOf(old *sarama.ConsumerMessage, sources []source) int {
+	const shortestName = 4 // a topic contains anything shorter, such as a row's id, by chance
+	if inTopic := longestPart([]byte(old.Topic), sources); inTopic >= shortestName {
+		return longestPart(old.Key, sources) + inTopic
+	}
+	return longestPart(old.Key, sources)
+}
+
+// longestPart returns the length of the longest source that a text contains.
+func longestPart(text []byte, sources []source) (n int) {
+	for _, s := range sources {
+		if len(s.text) > n && bytes.Contains(text, s.text) {
+			n = len(s.text)
+		}
+	}
+	return n
+}
+
 var literal = strings.NewReplacer("{", "{{", "}", "}}").Replace
 
 // findTemplates notes how a rule could get each part of the old record from the row.
@@ -133,6 +154,9 @@ func commonTemplate(pairs []*pair, part string) string {
 		default:
 			common = slices.DeleteFunc(common, func(template string) bool { return !slices.Contains(own, template) })
 		}
+	}
+	if len(pairs) == 1 && part != topicPart { // a constant fits any single record
+		common = slices.DeleteFunc(common, func(template string) bool { return !strings.Contains(template, "{") })
 	}
 	if len(common) == 0 {
 		return ""

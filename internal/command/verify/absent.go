@@ -5,12 +5,17 @@ import (
 	"slices"
 
 	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/table/rulehistory"
 )
 
 // settleAbsent classifies a row of which there is no trace.
 func (j *joiner) settleAbsent(e *entry) error {
 	t := j.topics.list[e.topic]
 	e.status, e.detail = j.whyAbsent(e, t)
+	if j.mayBeAnonymous(e, t) && (e.status == Missing || e.status == Unknown) {
+		j.note(`topic %s has records of another sender without an id header, which cannot be compared here; `+
+			`"outbox-relay watch" finds the rows that they lack, and a repair of any other row repeats it`, t.name)
+	}
 	if e.status == Expired {
 		j.checkExpired(e)
 	}
@@ -52,6 +57,8 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 		return Unknown, "an open Kafka transaction may hide its record"
 	case e.has(restamped) && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.guessed }):
 		return Unknown, "marking has changed its timestamp, so its record may be older than those that were read"
+	case j.noProgress != "" && j.mayBeAnonymous(e, t):
+		return Unknown, "no record has its id, and " + j.noProgress
 	case j.noProgress != "":
 		return Unknown, "it is not in Kafka, and " + j.noProgress
 	}
@@ -82,10 +89,18 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 		return Missing, "the topic does not exist"
 	case j.request.Debezium:
 		return Missing, notFromDebezium
+	case j.mayBeAnonymous(e, t):
+		return Missing, "no record has its id, but another sender may have published it without one"
 	case !e.has(hasID):
 		return Missing, "no record is equal to it; without an id header, an altered row also looks missing"
 	}
 	return Missing, "it is neither in Kafka nor waiting for the relay"
+}
+
+// mayBeAnonymous reports whether a row may be from before the relay, and have a record that its id does not find.
+func (j *joiner) mayBeAnonymous(e *entry, t *topic) bool {
+	early := e.era == rulehistory.BeforeStart || e.era == rulehistory.BeforeSnapshot || e.era == rulehistory.AroundStart
+	return t.anonymous && e.has(hasID) && j.window == nil && !j.request.Debezium && (early || j.noProgress != "")
 }
 
 // doubtsFailure reports whether a row's failed status may be the application's. Binlog mode publishes such a row.

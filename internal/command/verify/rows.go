@@ -347,6 +347,12 @@ func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
 	if err == nil && c.Polling {
 		err = errors.New("it is now that of poll mode; run this again")
 	}
+	if errors.Is(err, checkpoint.ErrNotFound) {
+		r.noProgress = "the relay has no checkpoint yet"
+		r.note("the relay has not run yet, or its checkpoint is elsewhere, so rows in flight cannot be told from "+
+			"missing ones: %v", err)
+		return nil
+	}
 	if err != nil {
 		r.noProgress = "the relay's checkpoint cannot be read"
 		r.note("cannot read the relay's checkpoint, which tells rows in flight from missing ones: %v", err)

@@ -50,9 +50,9 @@ func (c *chooser) choose() (_ choice, found bool) {
 	content := first(func(e *evidence) bool {
 		return e.role == asContent && (e.Record == wholeValue || 4*e.values >= len(e.matches) && e.values > 1)
 	})
-	usable := content != nil && content.explainsMost()
+	usable := content != nil && (content.explainsMost() || c.explainsRows(content))
 	best := first(func(e *evidence) bool {
-		return e.role == asEventID && (!usable || nearlyAll(e.values, content.values)) && c.isEventID(e, content)
+		return e.role == asEventID && (!usable || isAsGood(e, content)) && c.isEventID(e, content)
 	})
 	if best == nil && usable {
 		best = content
@@ -70,6 +70,16 @@ func (c *chooser) choose() (_ choice, found bool) {
 		return choice{}, false
 	}
 	return c.complete(best), true
+}
+
+// isAsGood reports whether the records that have a row's payload also have an id, which tells as many of them apart.
+func isAsGood(id, content *evidence) bool {
+	having := 0
+	for _, m := range content.matches {
+		_, has := m.record[id.Record]
+		having += count(has)
+	}
+	return nearlyAll(having, len(content.matches)) && nearlyAll(id.values, content.values)
 }
 
 // isEventID reports whether the matches of a pair are more than chance. Small integers are equal to many things.
@@ -144,7 +154,10 @@ func (c *chooser) complete(e *evidence) choice {
 		m.Content = c.details(e)
 		e = c.weigh(e.Pair, m.Content...)
 	} else if e.isUnique() {
-		m.Content = c.overlapOf(e).usualContent()
+		// The content must also be that of the records without the id, which may be an earlier sender's.
+		m.Content = slices.DeleteFunc(c.overlapOf(e).usualContent(), func(p Pair) bool {
+			return p.Record.inHeader() && !nearlyAll(c.having[p.Record], len(c.records))
+		})
 	}
 	m.partial = e.share < 0.9 && !m.given
 	return choice{m, len(e.matches), e.values}

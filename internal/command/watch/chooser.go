@@ -83,13 +83,16 @@ type chooser struct {
 	identities   map[uint64]bool
 	combinations map[uint64]int // the kept rows with each set of values that records have too
 	roles        map[Pair]role
+
+	shown int // the rows that addRow has looked at
+	runs  map[Pair]*run
 }
 
 func newChooser(given Pair, idColumns []string) *chooser {
 	return &chooser{
 		given: given, idColumns: idColumns, fieldsOf: map[uint64][]Field{}, copies: map[fieldValue]int{},
 		having: map[Field]int{}, cohorts: map[string]int{}, identities: map[uint64]bool{},
-		combinations: map[uint64]int{}, roles: map[Pair]role{},
+		combinations: map[uint64]int{}, roles: map[Pair]role{}, runs: map[Pair]*run{},
 	}
 }
 
@@ -113,6 +116,7 @@ func (c *chooser) addRow(row sampled, identity uint64) {
 	if c.identities[identity] {
 		return
 	}
+	c.shown++
 	var combination uint64
 	useful, likely := false, false
 	for column, v := range row {
@@ -127,6 +131,9 @@ func (c *chooser) addRow(row sampled, identity uint64) {
 				continue
 			}
 			c.roles[p] = max(c.roles[p], r)
+			if r == asContent {
+				c.extendRun(p)
+			}
 			combination += combine(v.hash, hashPair(p))
 			useful = useful || r > asDetail || namesEvent(p) || f == c.given.Record
 			likely = likely || r == asContent || r == asEventID && (v.long || namesEvent(p) || f == c.given.Record)
@@ -143,6 +150,32 @@ func (c *chooser) addRow(row sampled, identity uint64) {
 		c.rows = append(c.rows, row)
 		c.likely += count(likely)
 	}
+}
+
+// A pair is dense if denseHits of denseRows consecutive rows have their content in a sampled record.
+const denseHits, denseRows = 16, 20
+
+// run has the numbers of the last rows whose content is in a sampled record.
+type run struct {
+	last  []int
+	dense bool
+}
+
+func (c *chooser) extendRun(p Pair) {
+	if c.runs[p] == nil {
+		c.runs[p] = new(run)
+	}
+	r := c.runs[p]
+	r.last = append(r.last[max(len(r.last)-denseHits+1, 0):], c.shown)
+	r.dense = r.dense || len(r.last) == denseHits && c.shown-r.last[0] < denseRows
+}
+
+// explainsRows reports whether nearly all rows of some period have their content in a record, however many other
+// records the topics have.
+func (c *chooser) explainsRows(e *evidence) bool {
+	const fewestValues = 5
+	r := c.runs[e.Pair]
+	return r != nil && e.values >= fewestValues && (r.dense || denseRows*len(r.last) >= denseHits*c.shown)
 }
 
 // full reports whether more rows would hardly change the choice.

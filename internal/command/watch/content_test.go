@@ -205,3 +205,42 @@ func TestTooManyEqualRowsAreUnknown(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 }
+
+func TestAFewRecordsWithAnIDDoNotMakeTheOthersMissing(t *testing.T) {
+	t.Parallel()
+	s := newMemorySite(t)
+	for id := range 62 {
+		order := fmt.Sprint("order-", id%10)
+		s.insert(3*id, id, order, paid)
+		if id < 60 {
+			s.send(3*id, order, paid)
+		} else { // after a takeover
+			s.send(3*id, order, paid, "id", fmt.Sprint(id))
+		}
+	}
+	s.choose()
+	if r, _ := s.round(); r.Counts.Delivered != 62 {
+		t.Errorf("%+v by %+v", r, s.Matching)
+	}
+}
+
+func TestContentIsMatchedBesideABusierProducer(t *testing.T) {
+	t.Parallel()
+	s := newMemorySite(t)
+	for id := range 60 {
+		order, payload := fmt.Sprint("order-", id/3), fmt.Sprintf(`{"total": "%d.50"}`, id)
+		s.insert(id, id, order, payload)
+		if id != 7 {
+			s.send(id, order, payload)
+		}
+		for n := range 4 {
+			s.send(id, fmt.Sprint("user-", n), fmt.Sprintf(`{"click": %d}`, id))
+		}
+	}
+	if !s.choose() {
+		t.Fatal("it refuses")
+	}
+	if r, found := s.round(); ids(found[Missing]) != "7" || !strings.Contains(fmt.Sprint(r.Notes), "match no row") {
+		t.Errorf("%+v %+v", r, found)
+	}
+}

@@ -42,6 +42,8 @@ type judge struct {
 	// What could not be checked.
 	sharedRows    bool // rows have had the same id or content
 	sharedRepeats bool // and more records than rows
+	severalTopics bool // a row has had records in more than one
+	passedOver    bool // a row has still waited after later ones were delivered
 	keyless       bool // records have had no key
 
 	strangers int64 // ids of the period's records that no row has, in the last round
@@ -168,6 +170,11 @@ func (v *verdict) delivered(ctx context.Context, e *event) error {
 	v.sharedRepeats = v.sharedRepeats || e.shared() && len(own) > 1
 	v.keyless = v.keyless || first.key == 0
 	indistinct := v.sharedIDs && r.content == 0
+	elsewhere := func(other record) bool { return v.topicOf(other) != v.topicOf(first) }
+	if !indistinct && !e.shared() && slices.ContainsFunc(own, elsewhere) {
+		v.severalTopics = true
+		own = slices.DeleteFunc(slices.Clone(own), elsewhere)
+	}
 	if len(own) > 1 && r.counted < 2 && !indistinct {
 		v.totals.Repeated++
 		detail := fmt.Sprintf("it has %s, one more in %s", quote.Count(len(own), "record"), v.topics.locate(own[1]))
@@ -177,12 +184,13 @@ func (v *verdict) delivered(ctx context.Context, e *event) error {
 	}
 	r.counted = uint64(len(own))
 	// If records were removed, the first that remains may be a repeat.
-	topic := v.topics.partitions[first.partition].topic
-	if !r.is(logged) || first.key == 0 || indistinct || e.shared() || topic.mayHaveRemoved(r) {
+	if !r.is(logged) || first.key == 0 || indistinct || e.shared() || v.topicOf(first).mayHaveRemoved(r) {
 		return nil
 	}
 	return v.order.add(ctx, r, first, fresh)
 }
+
+func (j *judge) topicOf(r record) *topic { return j.topics.partitions[r.partition].topic }
 
 // measure counts the delay of a row's first record, if it is known which that is.
 func (v *verdict) measure(ctx context.Context, e *event) error {
@@ -219,6 +227,7 @@ func (v *verdict) absent(ctx context.Context, e *event) (Kind, error) {
 		if v.waiting.Waiting == 0 || r.due < v.earliest {
 			v.earliest = r.due
 		}
+		v.passedOver = v.passedOver || e.held && v.survey.furthest.follows(e.place)
 		v.waiting.Late++
 		v.waiting.Waiting++
 	default:

@@ -13,6 +13,19 @@ func (w *Watcher) annotate(r *Report) {
 	r.Complete = w.rows.unread == ""
 	w.annotateOrder(r)
 	w.annotateSharing(r)
+	if j.severalTopics {
+		r.Complete = false
+		r.Notes = append(r.Notes, "rows have records in several topics, so a loss from only one of them would not show; "+
+			"run watch for each topic")
+	}
+	if w.Matching.partial {
+		r.Notes = append(r.Notes, "many sampled records match no row; they are taken to be from other tables, or from "+
+			"rows that are gone")
+	}
+	if j.passedOver && r.Counts.Waiting > 0 {
+		r.Notes = append(r.Notes, "the relay has sent rows after some that still wait; if those are never meant to be "+
+			"sent, select the others with --where")
+	}
 	if w.changes.seen {
 		r.Notes = append(r.Notes, "the records of updated and deleted rows were left out")
 	}

@@ -29,6 +29,8 @@ type Recent struct {
 	Records    []*sarama.ConsumerMessage // the newest first
 	Partitions map[string]int32          // how many each topic has
 	Skipped    int                       // the records that were not the other sender's
+	// CompleteSince is the time from which Records has every record. It is zero if they are all that the topics have.
+	CompleteSince time.Time
 }
 
 // ReadRecent reads the end of each partition of the topics that match some patterns.
@@ -62,7 +64,7 @@ func (r *Recent) readEnd(
 	ctx context.Context, t *topics, p *partition, end int64, skip func(*sarama.ConsumerMessage) bool,
 ) error {
 	wanted, room := max(sampledRecords/len(t.partitions), 2), recentBytes/len(t.partitions)
-	oldest := max(end-recentOffsets, 0)
+	oldest, before, dropped := max(end-recentOffsets, 0), len(r.Records), false
 	for step := int64(wanted); end > oldest && wanted > 0 && room > 0; step *= 2 {
 		from := max(end-step, oldest)
 		var read []*sarama.ConsumerMessage
@@ -75,7 +77,7 @@ func (r *Recent) readEnd(
 			read, size = append(read, cloneRecord(m)), size+len(m.Value)
 			for len(read) > wanted || len(read) > 1 && size-len(read[0].Value) >= room {
 				size -= len(read[0].Value)
-				read[0], read = nil, read[1:]
+				read[0], read, dropped = nil, read[1:], true
 			}
 			return nil
 		})
@@ -85,6 +87,11 @@ func (r *Recent) readEnd(
 		slices.Reverse(read)
 		r.Records = append(r.Records, read...)
 		end, wanted, room = from, wanted-len(read), room-size
+	}
+	if hasOlder := dropped || end > 0 && (wanted == 0 || room <= 0); hasOlder && len(r.Records) > before {
+		if at := r.Records[len(r.Records)-1].Timestamp; at.After(r.CompleteSince) {
+			r.CompleteSince = at
+		}
 	}
 	return nil
 }
@@ -191,7 +198,7 @@ func (r *Recent) visitPairs(
 	const enoughPairs = 10 * sampledRecords
 	byHash, contents := map[uint64][]int{}, map[int]uint64{}
 	for _, i := range events {
-		if f := m.ofRecord(r.Records[i]); !f.blank {
+		if f := m.ofRecord(r.Records[i]); !f.blank || m.matchesBlank() {
 			byHash[f.hash], contents[i] = append(byHash[f.hash], i), f.content
 		}
 	}
@@ -200,6 +207,9 @@ func (r *Recent) visitPairs(
 		err := read(ctx, func(row *outboxread.Row) error {
 			f := m.ofRow(row)
 			records := byHash[f.hash]
+			if f.blank && row.Limit > 0 { // its payload was too large to keep
+				records = nil
+			}
 			if m.short && f.content != 0 { // another table may have the same ids
 				records = slices.DeleteFunc(slices.Clone(records), func(i int) bool { return contents[i] != f.content })
 			}
