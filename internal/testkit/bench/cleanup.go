@@ -32,7 +32,7 @@ const (
 const (
 	jobRows       = 500                  // that the job deletes at a time
 	commitSpacing = 5 * time.Millisecond // of the application
-	emptyPoll     = 100 * time.Millisecond
+	emptyPoll     = 250 * time.Millisecond
 	outboxOfBench = database + ".outbox_events"
 )
 
@@ -79,7 +79,8 @@ func cleanupCommand(ctx context.Context, g global, args []string) ([]*table, err
 
 func (f *cleanupFlags) cleaners() ([]cleaner, error) {
 	production := func(name string, sets ...string) cleaner {
-		a := &auditedRelay{program: f.program, production: true, retention: time.Second, sets: sets}
+		sets = append(sets, "audit.delay="+shortDelay.String())
+		a := &auditedRelay{program: f.program, production: true, retention: shortDelay, sets: sets}
 		return cleaner{contestant: a.contestant(name), audited: a.awaitVerified}
 	}
 	all := []cleaner{

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -12,13 +13,15 @@ import (
 	"unicode/utf8"
 )
 
-// The runs that the documentation shows, below the root of the repository.
-const figuresFile, cleanupFile = "docs/performance/figures.json", "docs/performance/cleanup.json"
+// runFiles have the runs that the documentation shows, below the root of the repository. It describes the first.
+var runFiles = []string{
+	"docs/performance/figures.json", "docs/performance/cleanup.json", "docs/performance/latency.json",
+}
 
 // docPages are the pages with figures in them.
 var docPages = []string{"README.md", "docs/performance.md"}
 
-// docsCommand rewrites the figures in the documentation from figuresFile and cleanupFile.
+// docsCommand rewrites the figures in the documentation from runFiles.
 func docsCommand(_ context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("docs", flag.ContinueOnError)
 	root := flags.String("root", ".", "root of the repository")
@@ -40,15 +43,17 @@ func docsCommand(_ context.Context, args []string, out io.Writer) error {
 
 // documentation returns the pages with their figures filled in, by path below the root.
 func documentation(root string) (map[string]string, error) {
-	r, err := readReport(filepath.Join(root, figuresFile))
+	r, err := readReport(filepath.Join(root, runFiles[0]))
 	if err != nil {
 		return nil, err
 	}
-	cleanup, err := readReport(filepath.Join(root, cleanupFile))
-	if err != nil {
-		return nil, err
+	for _, file := range runFiles[1:] {
+		more, err := readReport(filepath.Join(root, file))
+		if err != nil {
+			return nil, err
+		}
+		r.Tables = append(r.Tables, more.Tables...)
 	}
-	r.Tables = append(r.Tables, cleanup.Tables...)
 	files := map[string]string{}
 	for _, page := range docPages {
 		text, err := os.ReadFile(filepath.Join(root, page))
@@ -173,56 +178,66 @@ func (r *report) cleanup() (string, error) {
 	return b.String(), nil
 }
 
-// summary returns the table that compares the relay with Debezium on the long mixed backlog.
+// summaryLine is one line of the summary. Its value is the sum of some figures.
+type summaryLine struct {
+	what       string
+	of         *table
+	figures    []string
+	decimals   int
+	deleting   *table // if not nil, the cost of deleting is added from it
+	more, less string
+}
+
+// summary returns the table that compares the relay with Debezium: under steady load, and on the long mixed backlog.
 func (r *report) summary() (string, error) {
-	drain, err := r.table("drain-" + headline)
-	if err != nil {
+	latency, noLatency := r.table("latency-" + latencyRates[0])
+	drain, noDrain := r.table("drain-" + headline)
+	cleanup, noCleanup := r.table("cleanup")
+	if err := errors.Join(noLatency, noDrain, noCleanup); err != nil {
 		return "", err
 	}
-	cleanup, err := r.table("cleanup")
-	if err != nil {
-		return "", err
-	}
+	const more, less = "more CPU", "less CPU"
+	total := []string{figureCPU, figureServers}
 	var b strings.Builder
-	b.WriteString("| Backlog of 2,000,000 rows | Recommended setup | Debezium | Difference | Plain relay |\n" +
-		"|---|--:|--:|---|--:|\n")
-	for _, line := range []struct {
-		what       string
-		figures    []string
-		decimals   int
-		deletes    bool
-		more, less string
-	}{
-		{"Rows per second", []string{figureRate}, 0, false, "faster", "slower"},
-		{"CPU per row with MySQL and Kafka, µs", []string{figureCPU, figureServers}, 1, false, "more CPU", "less CPU"},
-		{"Of that, MySQL and Kafka, µs", []string{figureServers}, 1, false, "more CPU", "less CPU"},
-		{"CPU per row until it is deleted, µs", []string{figureCPU, figureServers}, 1, true, "more CPU", "less CPU"},
-		{"Peak memory, MiB", []string{figurePeak}, 0, false, "more memory", "less memory"},
-		{"Start to first record, s", []string{figureFirst}, 2, false, "later", "sooner"},
+	b.WriteString("| Figure | Recommended setup | Debezium | Difference | Plain relay |\n|---|--:|--:|---|--:|\n")
+	for _, line := range []summaryLine{
+		{"From commit to consumer, median in ms", latency, []string{figureP50}, 2, nil, "later", "sooner"},
+		{"From commit to consumer, p99 in ms", latency, []string{figureP99}, 1, nil, "later", "sooner"},
+		{"Rows per second", drain, []string{figureRate}, 0, nil, "faster", "slower"},
+		{"CPU per row with MySQL and Kafka, µs", drain, total, 1, nil, more, less},
+		{"Of that, MySQL and Kafka, µs", drain, []string{figureServers}, 1, nil, more, less},
+		{"CPU per row until it is deleted, µs", drain, total, 1, cleanup, more, less},
+		{"Peak memory, MiB", drain, []string{figurePeak}, 0, nil, "more memory", "less memory"},
+		{"Start to first record, s", drain, []string{figureFirst}, 2, nil, "later", "sooner"},
 	} {
-		ours, theirs, ok := drain.againstDebezium(line.figures...)
-		if !ok {
-			continue
-		}
-		deleting := func(contestant string) (cpu float64) {
-			if line.deletes {
-				cpu, _ = cleanup.median(figureDeleting, contestant)
-			}
-			return cpu
-		}
-		ours, theirs = ours+deleting("production"), theirs+deleting("job")
-		ratio, word := ours/theirs, line.more
-		if ratio < 1 {
-			ratio, word = 1/ratio, line.less
-		}
-		fmt.Fprintf(&b, "| %s | %.*f | %.*f | %s× %s |",
-			line.what, line.decimals, ours, line.decimals, theirs, roundRatio(ratio), word)
-		if plain, ok := drain.total("relay", line.figures...); ok {
-			fmt.Fprintf(&b, " %.*f |", line.decimals, plain+deleting("job"))
-		}
-		b.WriteString("\n")
+		b.WriteString(line.markdown())
 	}
 	return b.String(), nil
+}
+
+// markdown returns "" if the line was not measured.
+func (l summaryLine) markdown() string {
+	ours, theirs, ok := l.of.againstDebezium(l.figures...)
+	if !ok {
+		return ""
+	}
+	deleting := func(contestant string) (cpu float64) {
+		if l.deleting != nil {
+			cpu, _ = l.deleting.median(figureDeleting, contestant)
+		}
+		return cpu
+	}
+	ours, theirs = ours+deleting("production"), theirs+deleting("job")
+	ratio, word := ours/theirs, l.more
+	if ratio < 1 {
+		ratio, word = 1/ratio, l.less
+	}
+	text := fmt.Sprintf("| %s | %.*f | %.*f | %s× %s |",
+		l.what, l.decimals, ours, l.decimals, theirs, roundRatio(ratio), word)
+	if plain, ok := l.of.total("relay", l.figures...); ok {
+		text += fmt.Sprintf(" %.*f |", l.decimals, plain+deleting("job"))
+	}
+	return text + "\n"
 }
 
 // roundRatio keeps a decimal only below 10.

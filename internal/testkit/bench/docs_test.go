@@ -18,7 +18,10 @@ func smallReport() *report {
 	cleanup := &table{Name: "cleanup", Contestants: []string{"job", "production"}}
 	deleting := map[string][]float64{"job": {10}, "production": {20}}
 	cleanup.add(figureDeleting, 1, func(c string) []float64 { return deleting[c] })
-	return &report{Tables: []*table{t, cleanup}}
+	latency := &table{Name: "latency-500", Contestants: t.Contestants}
+	medians := map[string][]float64{"relay": {0.5}, "production": {0.8}, "debezium-tuned": {12}}
+	latency.add(figureP50, 2, func(c string) []float64 { return medians[c] })
+	return &report{Tables: []*table{t, cleanup, latency}}
 }
 
 func TestBlocksOfAPageAreFilled(t *testing.T) {
@@ -29,8 +32,9 @@ func TestBlocksOfAPageAreFilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := "# Title\n" + blockBegin + "summary -->\n" +
-		"| Backlog of 2,000,000 rows | Recommended setup | Debezium | Difference | Plain relay |\n" +
+		"| Figure | Recommended setup | Debezium | Difference | Plain relay |\n" +
 		"|---|--:|--:|---|--:|\n" +
+		"| From commit to consumer, median in ms | 0.80 | 12.00 | 15× sooner | 0.50 |\n" +
 		"| Rows per second | 120000 | 20000 | 6.0× faster | 155000 |\n" +
 		"| CPU per row with MySQL and Kafka, µs | 20.0 | 60.0 | 3.0× less CPU | 4.0 |\n" +
 		"| Of that, MySQL and Kafka, µs | 11.0 | 4.0 | 2.8× more CPU | 1.0 |\n" +

@@ -35,7 +35,8 @@ func idleCommand(ctx context.Context, o global, args []string) ([]*table, error)
 	if err != nil {
 		return nil, err
 	}
-	all = slices.DeleteFunc(all, func(w follower) bool { return w.start == nil || w.name == "relay-linger" })
+	onlyUnderLoad := []string{"relay-linger", "audited", "production"}
+	all = slices.DeleteFunc(all, func(w follower) bool { return w.start == nil || slices.Contains(onlyUnderLoad, w.name) })
 	runs := map[string][]latencyRun{}
 	t := &table{Name: "idle"}
 	t.About = fmt.Sprintf("no writes for %v after %v of load; the relay has 5 s heartbeats", length, f.warm+f.length)

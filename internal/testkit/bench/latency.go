@@ -81,7 +81,7 @@ func latencyCommand(ctx context.Context, o global, args []string) ([]*table, err
 	f := latencyFlags{global: o}
 	flags := flag.NewFlagSet("latency", flag.ContinueOnError)
 	flags.IntVar(&f.rate, "rate", 500, "transactions per second")
-	flags.DurationVar(&f.warm, "warm", o.choose(5*time.Second, 3*time.Second), "load before anything counts")
+	flags.DurationVar(&f.warm, "warm", o.choose(2*shortDelay, 3*time.Second), "load before anything counts")
 	flags.DurationVar(&f.length, "length", o.choose(15*time.Second, 8*time.Second), "load that counts")
 	flags.IntVar(&f.rounds, "rounds", o.rounds(3), "measurements of each contestant, after a first one that only warms the servers up")
 	flags.StringVar(&f.only, "only", "", "contestants, with commas between them (default: all)")
@@ -123,6 +123,8 @@ type follower struct {
 func followers(self, program string, sets []string) []follower {
 	return []follower{
 		{name: "relay", start: relayFollows(program, sets...)},
+		{name: "audited", start: auditedFollows(program, false, sets)},
+		{name: "production", start: auditedFollows(program, true, sets)},
 		{name: "relay-linger", start: relayFollows(program, append([]string{"kafka.linger=" + linger}, sets...)...)},
 		{name: "baseline", start: func(ctx context.Context, s *servers, topic string) (*child, error) {
 			start, err := s.now(ctx)
