@@ -32,6 +32,21 @@ tables: [{table: %s, topic: %s}]
 	return s
 }
 
+//tier:long
+func TestACheckpointMovesWithALoginToKafka(t *testing.T) {
+	t.Parallel()
+	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Listeners: map[string]sandbox.KafkaListener{
+		"LOGIN": {Mechanisms: []string{"PLAIN"}, Users: map[string]string{"relay": "relay"}},
+	}})
+	s := loginSite(t, k, "mechanism: plain, user: relay, password: relay")
+	s.prints(0, "run --until-caught-up")
+	s.insert("k")
+	s.prints(0, "run --until-caught-up")
+	const moved = " --set=checkpoint.path=moved.checkpoint"
+	s.prints(0, "checkpoint move --from checkpoint.path=outbox-relay.checkpoint"+moved)
+	s.prints(0, "checkpoint show"+moved, "moved.checkpoint")
+}
+
 //tier:slow
 func TestTheACLOfAStallCoversTheAudit(t *testing.T) {
 	t.Parallel()

@@ -16,12 +16,12 @@ import (
 // ErrCut is the error of a connection that was cut while it was opened.
 var ErrCut = errors.New("connection was cut")
 
-// Options are what all connections of one client have in common. Version, Dialer and the validity of SASL are the
-// caller's to see to.
+// Options are what all connections of one client have in common. Dialer and the validity of SASL are the caller's to
+// see to.
 type Options struct {
 	// ClientID is the name that brokers log.
 	ClientID string
-	// Version is the newest protocol that is spoken; each connection goes down to what its broker knows.
+	// Version is the newest protocol that is spoken, by default 3.7. Each connection goes down to what its broker knows.
 	Version sarama.KafkaVersion
 	// TLS returns the settings for a host at each connect, so that renewed certificates are picked up; nil, or a nil
 	// result, means plain text. An empty ServerName is filled with the host.

@@ -1,6 +1,7 @@
 package conn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -14,7 +15,7 @@ import (
 func (o *Options) Sarama(ctx context.Context, read time.Duration) (*sarama.Config, error) {
 	c := sarama.NewConfig()
 	c.ClientID = o.ClientID
-	c.Version = o.Version
+	c.Version = cmp.Or(o.Version, sarama.V3_7_0_0)
 	c.ApiVersionsRequest = true
 	c.Net.DialTimeout = DialTimeout
 	c.Net.ReadTimeout = read

@@ -28,7 +28,6 @@ type Watch struct {
 // StartWatch connects to one of o.Bootstrap, or returns nil if none responds. The watch closes itself after life, or at
 // the first change. topics must not be empty.
 func StartWatch(ctx context.Context, o Options, topics []string, life time.Duration) *Watch {
-	o.Version = sarama.V3_7_0_0
 	w := &Watch{o: o, life: life, topics: topics}
 	if w.first = w.connect(ctx); w.first == nil {
 		return nil

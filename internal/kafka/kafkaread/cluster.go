@@ -40,7 +40,6 @@ type Cluster struct {
 
 // Connect opens a Cluster, whose connections end with ctx.
 func Connect(ctx context.Context, brokers []string, o conn.Options) (*Cluster, error) {
-	o.Version = sarama.V3_7_0_0 // each connection goes down to what its broker knows
 	conf, err := o.Sarama(ctx, patience)
 	if err != nil {
 		return nil, err
