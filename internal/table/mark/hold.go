@@ -89,7 +89,7 @@ func (f *follower) awaitRelease(ctx context.Context, tx *binlog.Transaction) err
 // binlog. It returns zero while no row may be deleted. With the audit, that lasts until a pass has followed the start
 // and its snapshot.
 func (m *Marker) Settled(table binlog.TableName) time.Time {
-	if !m.o.mayDelete() {
+	if !m.o.Undisturbed() {
 		return time.Time{}
 	}
 	m.mu.Lock()
