@@ -169,7 +169,7 @@ func (in *incident) send(ctx context.Context, r Comparison) (published int64, re
 	defer in.Operator.ShowProgress("")()
 	published, err = r.Repair(ctx)
 	in.result.Marked += r.Totals().Marked
-	if errors.As(err, new(*relay.Poison)) {
+	if errors.As(err, new(*relay.Poison)) || errors.Is(err, verify.ErrNoTopic) {
 		return published, err, nil
 	}
 	return published, nil, err

@@ -23,6 +23,9 @@ var explaining = []problem.Code{
 func (s *Sweeper) Problems() (problems []problem.Problem) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.settled == nil {
+		return nil
+	}
 	for _, name := range slices.SortedFunc(maps.Keys(s.tables), binlog.TableName.Compare) {
 		t, table := s.tables[name], router.TableName(name).String()
 		p := problem.Problem{Code: problem.RowsPending, Follows: explaining}
@@ -46,7 +49,7 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 
 // removal returns the step for rows that consumers are not meant to get.
 func removal(left verify.Left) problem.Step {
-	const text = "if they were given up, skipped or erased on purpose, delete them"
+	const text = "if consumers do not need them, as after a skip or an erasure, delete them"
 	if left.Removal == "" {
 		return problem.Do("or, " + text + " yourself")
 	}
@@ -59,7 +62,7 @@ func (s *Sweeper) Left(name binlog.TableName) (rows int64, oldest time.Time, kno
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t, known := s.tables[name]
-	if t.left.Rows == 0 {
+	if known = known && s.settled != nil; !known || t.left.Rows == 0 {
 		return 0, time.Time{}, known
 	}
 	return t.left.Rows, t.left.Oldest, true

@@ -49,7 +49,7 @@ type Sweeper struct {
 	interval time.Duration
 
 	mu      sync.Mutex
-	tables  map[binlog.TableName]table // those that the present Run has looked at
+	tables  map[binlog.TableName]table // outlives a Run, so that a skip or a pause does not take rows off the list
 	settled settledFunc                // nil unless Run is running
 }
 
@@ -58,13 +58,13 @@ type settledFunc = func(binlog.TableName) time.Time
 
 // New starts nothing.
 func New(o Options) *Sweeper {
-	return &Sweeper{o: o, interval: min(max(o.Wait/2, minInterval), maxInterval)}
+	return &Sweeper{o: o, interval: min(max(o.Wait/2, minInterval), maxInterval), tables: map[binlog.TableName]table{}}
 }
 
 // Run implements mark.Options.Sweep. It retries every error, and may be called again after it has returned.
 func (s *Sweeper) Run(ctx context.Context, marking *mark.Options, settled settledFunc) {
-	s.reset(settled)
-	defer s.reset(nil)
+	s.setSettled(settled)
+	defer s.setSettled(nil)
 	for rest := time.Duration(0); backoff.Sleep(ctx, rest) == nil; {
 		if rest = settlePoll; settled(binlog.TableName{}).IsZero() {
 			continue
@@ -85,10 +85,10 @@ func (s *Sweeper) Run(ctx context.Context, marking *mark.Options, settled settle
 
 func restAfter(work time.Duration) time.Duration { return min(restFactor*(work-freeWork), maxRest) }
 
-func (s *Sweeper) reset(settled settledFunc) {
+func (s *Sweeper) setSettled(settled settledFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.tables, s.settled = map[binlog.TableName]table{}, settled
+	s.settled = settled
 }
 
 // round looks at each table, and compares its rows with Kafka if some are new or it is time to try again.

@@ -168,6 +168,8 @@ func (j *joiner) noteLeftover(e *entry, status Status) {
 		switch {
 		case status == Ignored: // only the rows that today's rules match are read
 			why = "an earlier rule ignored it"
+		case j.topics.list[e.topic].isAbsent():
+			why = "topic " + j.topics.list[e.topic].name + " " + ErrNoTopic.Error()
 		case status == Delivered && foreign:
 			why = BeforeStart.Words()
 		case status == Delivered:

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -23,6 +24,17 @@ const (
 	guardedChunk = 1000
 )
 
+// ErrNoTopic means that a repair has left out the rows of a topic that does not exist, instead of waiting for it.
+var ErrNoTopic = errors.New("does not exist")
+
+// absentTopic returns the topic of a row, if Kafka lacks that and the relay does not create topics.
+func (r *run) absentTopic(e *entry) string {
+	if t, create := r.topics.list[e.topic], r.Kafka.CreateTopics; t.isAbsent() && !create.Enabled && !create.ByBroker {
+		return t.name
+	}
+	return ""
+}
+
 // CheckRepair reports whether the repair is within its size limit.
 func (r *Report) CheckRepair() error {
 	if r.Repairable > maxRepair {
@@ -36,9 +48,9 @@ func (r *Report) CheckRepair() error {
 func (e *entry) rowVersion() uint64 { return combine(combine(e.content, e.origin), uint64(e.kind)) }
 
 // Repair publishes the repairable rows, oldest first, and returns how many Kafka acknowledged. It reads them again, and
-// leaves out those that have changed or whose key has got a record in a compacted topic. A row that Kafka rejects is
-// an error, but the others are published. Request.List must include Missing and Different. The Cluster must stay
-// connected after ctx ends. A repair that succeeds marks its rows, or sets MarkErr.
+// leaves out those that have changed or whose key has got a record in a compacted topic. A row that Kafka rejects or
+// has no topic for is an error, but the others are published. Request.List must include Missing and Different. The
+// Cluster must stay connected after ctx ends. A repair that succeeds marks its rows, or sets MarkErr.
 func (r *Report) Repair(ctx context.Context) (repaired int64, err error) {
 	rows := Rows{Binlog: r.run.withEquals(r.run.eachBinlogRow)}
 	rows.Tables = func(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
@@ -66,12 +78,18 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 	wanted := &wantedRows{list: make([]wantedRow, 0, r.Repairable), kinds: map[kind]bool{}}
 	guard := keyGuard{run: r.run, written: map[uint64]bool{}}
 	how, limit := outboxread.Scan{InOrder: true}, rate.NewLimiter(perSecond, guardedChunk/10)
+	var noTopic error
 	err = r.findings.each(ctx, func(e *entry) error {
-		if e.repairable() {
-			wanted.add(e)
-			if r.run.topics.list[e.topic].Compacted {
-				guard.written[e.key], how.Chunk = false, guardedChunk
-			}
+		if !e.repairable() {
+			return nil
+		}
+		if name := r.run.absentTopic(e); name != "" {
+			noTopic = cmp.Or(noTopic, fmt.Errorf("topic %s %w", name, ErrNoTopic))
+			return nil
+		}
+		wanted.add(e)
+		if r.run.topics.list[e.topic].Compacted {
+			guard.written[e.key], how.Chunk = false, guardedChunk
 		}
 		return nil
 	}, nil)
@@ -122,7 +140,7 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 	if err == nil {
 		err = markSent()
 	}
-	err = cmp.Or(err, p.Drain(), p.Rejected())
+	err = cmp.Or(err, p.Drain(), p.Rejected(), noTopic)
 	return p.Acked() - guard.restored, err
 }
 

@@ -48,6 +48,8 @@ type partition struct {
 	guessed     bool  // the widest look of a Window has left out records by their time alone
 }
 
+func (t *topic) isAbsent() bool { return t.name != "" && t.Partitions == 0 && t.denied == nil }
+
 func (t *topic) partlyRead() bool {
 	return slices.ContainsFunc(t.partitions, func(p partition) bool { return p.from > p.start })
 }

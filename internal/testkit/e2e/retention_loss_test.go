@@ -109,8 +109,25 @@ func TestTheDelayedDeleteKeepsTheRowsOfADeletedTopic(t *testing.T) {
 	s.deleteKind("order")
 	r = s.start(deleteSoon)
 	p := onlyProblem(t, r, problem.RowsPending)
+	noTopic := "topic " + s.Topics()[0] + " does not exist"
+	expectCommand(t, r, 0, noTopic, "status")
+	expectCommand(t, r, 7, noTopic, "fix", p.ID, "--yes")
 	s.expect(keptKeys, "lost")
 	s.createKind("order", 1)
 	expectCommand(t, r, 0, "Published 1 row", "fix", p.ID, "--yes")
 	s.await(keptKeys, "")
+}
+
+func TestALossWithRowsOfADeletedTopicCanBeGivenUp(t *testing.T) {
+	t.Parallel()
+	s := newDeletingSite(t, e2e.SiteOptions{}, deleteLate)
+	s.run()
+	s.deleteKind("payment")
+	s.exec("SET sql_log_bin = 0; BEGIN; " + e2e.InsertStatement(goodRow("wanted")) + "; " +
+		e2e.InsertStatement(e2e.Row{Kind: "payment", Key: "obsolete"}) + "; COMMIT")
+	onlyProblem(t, s.relay, problem.PossibleLoss)
+	expectCommand(t, s.relay, 7, "Published 1 row.", "fix", "--yes")
+	p := onlyProblem(t, s.relay, problem.PossibleLoss)
+	expectCommand(t, s.relay, 0, "is closed", "fix", p.ID, "--give-up", "--yes")
+	noProblem(t, s.relay)
 }
