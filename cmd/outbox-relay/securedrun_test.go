@@ -43,7 +43,7 @@ func TestACheckpointMovesWithALoginToKafka(t *testing.T) {
 	s.insert("k")
 	s.prints(0, "run --until-caught-up")
 	const moved = " --set=checkpoint.path=moved.checkpoint"
-	s.prints(0, "checkpoint move --from checkpoint.path=outbox-relay.checkpoint"+moved)
+	s.prints(0, "checkpoint move --from checkpoint.path="+s.checkpoint()+moved)
 	s.prints(0, "checkpoint show"+moved, "moved.checkpoint")
 }
 
