@@ -29,7 +29,7 @@ func (a *cli) checkCommand() *cobra.Command {
 
 Before you replace another sender, name its topics with --topics. About 100 rows that it has recently sent are then
 paired with their records, and the rules must give the same topic, partition, key, value and headers. Each difference
-is shown with the setting that mends it; payloads are shown only on a terminal. This only reads, and needs Describe and
+is shown with the setting that fixes it; payloads are shown only on a terminal. This only reads, and needs Describe and
 Read on those topics.
 
 States: ok, warning (works, but something is at risk), failed (a run would not deliver), unknown (could not be checked).
