@@ -131,12 +131,6 @@ func TestAuditNamesAndRepairsLostRows(t *testing.T) {
 		"checkpoint set past a deleted row": {lose: func(s *auditSite) {
 			s.skipPast(e2e.InsertStatement(goodRow("lost")) + "; DELETE FROM orders_outbox WHERE id = 2")
 		}},
-		"a re-created topic": {lose: func(s *auditSite) {
-			s.publishUnaudited()
-			topic := s.Topics()[0]
-			withKafkaAdmin(s.t, s.kafka, func(admin sarama.ClusterAdmin) error { return admin.DeleteTopic(topic) })
-			sandbox.Eventually(s.t, "the topic is back", func() bool { return s.CreateTopic(s.t.Context(), topic) == nil })
-		}},
 		"another key": {lose: func(s *auditSite) {
 			stop(s.t, s.relay)
 			s.add("order", "wrong")
@@ -156,6 +150,29 @@ func TestAuditNamesAndRepairsLostRows(t *testing.T) {
 			c.lose(s)
 			s.expectRepair("2")
 		})
+	}
+}
+
+// The audit repairs only the row that it had yet to read back. The earlier one has gone with the topic too.
+func TestAuditRepairsItsRowsOfARecreatedTopicAndFixTheOthers(t *testing.T) {
+	t.Parallel()
+	s := newAuditSite(t, e2e.SiteOptions{}, false)
+	s.run(auditRepairs)
+	s.add("order", "first")
+	s.expectVerified(1)
+	s.publishUnaudited()
+	s.recreateTopic()
+	s.run(auditRepairs)
+	waitStatus(t, s.relay, "the audit has repaired its row", func(st relay.Status) bool {
+		return st.Audit != nil && st.Audit.Repaired == 1 && st.Audit.Missing == 0
+	})
+	onlyLoss(t, s.relay, loss.KafkaTruncated)
+	expectCommand(t, s.relay, 0, "Published 1 row.", "fix", "--yes")
+	if byKey, _ := deliveries(t, s.Site); byKey["first"] != 1 || byKey["lost"] != 1 {
+		t.Errorf("Kafka has %v", byKey)
+	}
+	if st := s.audited(); !st.Audit.Verified || st.Audit.Repaired != 1 {
+		t.Errorf("the audit says %+v", st.Audit)
 	}
 }
 
