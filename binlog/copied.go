@@ -13,8 +13,8 @@ var stepsCopy = problem.Steps{
 	problem.Run(problem.Fix, "for a copy, such as staging, make sure that kafka.brokers is not the original's, "+
 		"set source.start to snapshot or latest, stop the relay and start afresh with",
 		"outbox-relay checkpoint reset").Restarting(),
-	problem.Do("before a planned move, let the original's relay catch up first"),
-	problem.Do("if this server replaces the original, Kafka may have events that it lacks; " + textArchive),
+	problem.Do("before a planned move, let the original's relay catch up first; " +
+		"if this server replaces the original, Kafka may have events that it lacks; " + textArchive),
 }
 
 // nameCopy rewords a purge on a server that the checkpoint has not read and that follows no other. A copy of a database
