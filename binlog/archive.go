@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/binlogfile"
 	"outbox-relay/internal/support/loss"
@@ -164,16 +163,9 @@ func (a *archive) readOldest(ctx context.Context, c *Conn, s *Server) error {
 	name := files[0].name
 	a.oldest = binlogfile.File{Name: name, Number: binlogNumber(name)}
 	a.newest = binlogNumber(files[len(files)-1].name)
-	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, name, fileStart) }, func(ev *raw) bool {
-		a.oldest.ServerID, a.oldest.Created = ev.ServerID, ev.Timestamp
-		if ev.Type != event.TypeFormatDescription {
-			return true
-		}
-		format, err := event.ParseFormatDescription(ev.Body)
-		a.rotated = err == nil && format.Created == 0
-		return false
-	})
-	return classify(err, s.Address, c.login().User)
+	b, err := c.beginningOf(ctx, s, name)
+	a.oldest.ServerID, a.oldest.Created, a.rotated = b.serverID, b.created, b.rotated
+	return err
 }
 
 // checkName returns why a file cannot be the one of its number in a position of file offsets, or nil.

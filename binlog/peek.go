@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"outbox-relay/binlog/event"
@@ -59,13 +60,48 @@ func probe(ctx context.Context, l Login, s *Server, request func(*Conn) error, v
 	return err
 }
 
+// fileBeginning is what the first event of a binlog file says.
+type fileBeginning struct {
+	serverID uint32
+	created  uint32 // seconds since 1970
+	rotated  bool   // the server began the file while it ran, and not at its start
+}
+
+func (c *Conn) beginningOf(ctx context.Context, s *Server, file string) (b fileBeginning, err error) {
+	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, fileStart) }, func(ev *raw) bool {
+		b.serverID, b.created = ev.ServerID, ev.Timestamp
+		if ev.Type != event.TypeFormatDescription {
+			return true
+		}
+		format, err := event.ParseFormatDescription(ev.Body)
+		b.rotated = err == nil && format.Created == 0
+		return false
+	})
+	return b, classify(err, s.Address, c.login().User)
+}
+
 // fileCreated returns when a binlog file was begun, in seconds since 1970.
 func (c *Conn) fileCreated(ctx context.Context, s *Server, file string) (seconds uint32, err error) {
-	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, fileStart) }, func(ev *raw) bool {
-		seconds = ev.Timestamp
-		return ev.Type != event.TypeFormatDescription
-	})
-	return seconds, classify(err, s.Address, c.login().User)
+	b, err := c.beginningOf(ctx, s, file)
+	return b.created, err
+}
+
+// RanThrough reports whether the binlog shows that the server went from one file to a later one without a restart.
+func (c *Conn) RanThrough(ctx context.Context, s *Server, from, to string) bool {
+	files, _ := c.binlogs(ctx) // without the list, nothing is shown
+	index := func(name string) int {
+		return slices.IndexFunc(files, func(f binlogFile) bool { return f.name == name })
+	}
+	first, last := index(from), index(to)
+	if first < 0 || last <= first {
+		return false
+	}
+	for _, f := range files[first+1 : last+1] {
+		if b, err := c.beginningOf(ctx, s, f.name); err != nil || !b.rotated {
+			return false
+		}
+	}
+	return true
 }
 
 // peek reports whether an offset lies between transactions. If one of MySQL starts there and the server sends it, peek

@@ -94,8 +94,8 @@ func reviewIDs(
 	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
 	defer cancel()
 	var started time.Time
-	var counted bool
-	_ = onSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) (err error) {
+	var forgot bool
+	_ = onSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) (err error) {
 		if started, err = lastStart(ctx, c); err != nil {
 			return err
 		}
@@ -103,10 +103,15 @@ func reviewIDs(
 			return nil
 		}
 		described, err := catalog.Describe(ctx, (*mysqlconn.Conn)(c), readTimeout, catalog.TableName(name))
-		counted = err == nil && hasCountedID(cfg, name, described)
-		return err
+		if err != nil || !hasCountedID(cfg, name, described) {
+			return err
+		}
+		// Those times are whole seconds, so both rows can still be on the same side of the start.
+		server, err := c.Server(l.At())
+		forgot = err != nil || !c.RanThrough(ctx, server, before.File, row.File)
+		return nil
 	})
-	if !counted {
+	if !forgot {
 		return nil
 	}
 	what := fmt.Sprintf("MySQL 5.7 restarted at %s and forgot the counter of %s, whose newest rows were deleted: the ids "+

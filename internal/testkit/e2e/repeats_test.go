@@ -160,6 +160,21 @@ func TestIDsThatMySQL57UsesAgainAreNamed(t *testing.T) {
 	}
 }
 
+// The times of MySQL 5.7 are whole seconds, so they cannot tell that these rows all came after the start.
+func TestATruncateRightAfterTheStartOfMySQL57IsNoForgottenCounter(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQL57.Options())
+	s, topic := newPlainSite(t, e2e.SiteOptions{MySQL: m}, false, serialKey, idHeader)
+	s.run()
+	stop(t, s.relay)
+	sandbox.Require(t, m.Restart(t.Context()))
+	sandbox.Eventually(t, "a new connection", func() bool { return s.DB.Ping() == nil })
+	s.exec(fmt.Sprintf(plainRow, 1, "a") + "TRUNCATE plain_1; FLUSH BINARY LOGS; " + fmt.Sprintf(plainRow, 1, "b"))
+	s.run()
+	sandbox.Eventually(t, "the rows", func() bool { return len(committedMessages(t, topic)) == 2 })
+	noProblem(t, s.relay)
+}
+
 func TestARestoreLeavesOutTheEventsOfAnotherService(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
