@@ -216,7 +216,7 @@ func TestVerifyDoesNotDenyRecordsThatHaveNoID(t *testing.T) {
 	s.insertEach(events, plainRow)
 	s.sendEach(events, plainRecord)
 	s.useConfig(s.rule(s.plainRule(`, headers: [{name: id, value: "{id}"}]`), "fnv1a"))
-	const warning = "has records of another sender without an id header"
+	const warning = "has records of another sender without the rule's id headers"
 	holds(t, s.exits(1, s.asRelay("trace", "5")...), []string{"no record has its id, and the relay has no", warning})
 	s.exits(0, s.asRelay("run", "--until-caught-up", "--set", "source.start="+
 		query(t, s.m, "SELECT @@global.gtid_executed"))...)

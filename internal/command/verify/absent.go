@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"outbox-relay/internal/support/loss"
-	"outbox-relay/internal/table/rulehistory"
 )
 
 // settleAbsent classifies a row of which there is no trace.
@@ -13,7 +12,7 @@ func (j *joiner) settleAbsent(e *entry) error {
 	t := j.topics.list[e.topic]
 	e.status, e.detail = j.whyAbsent(e, t)
 	if j.mayBeAnonymous(e, t) && (e.status == Missing || e.status == Unknown) {
-		j.note(`topic %s has records of another sender without an id header, which cannot be compared here; `+
+		j.note(`topic %s has records of another sender without the rule's id headers, which cannot be compared here; `+
 			`"outbox-relay watch" finds the rows that they lack, and a repair of any other row repeats it`, t.name)
 	}
 	if e.status == Expired {
@@ -95,12 +94,6 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 		return Missing, "no record is equal to it; without an id header, an altered row also looks missing"
 	}
 	return Missing, "it is neither in Kafka nor waiting for the relay"
-}
-
-// mayBeAnonymous reports whether a row may be from before the relay, and have a record that its id does not find.
-func (j *joiner) mayBeAnonymous(e *entry, t *topic) bool {
-	early := e.era == rulehistory.BeforeStart || e.era == rulehistory.BeforeSnapshot || e.era == rulehistory.AroundStart
-	return t.anonymous && e.has(hasID) && j.window == nil && !j.request.Debezium && (early || j.noProgress != "")
 }
 
 // doubtsFailure reports whether a row's failed status may be the application's. Binlog mode publishes such a row.

@@ -55,6 +55,8 @@ const (
 	restamped // marking has changed the row's timestamp, and no column shows how old its record can be
 	outside   // the row's time is not in the range, so it counts only with an INSERT that is
 
+	unpositioned // the row's rule leaves out the position header
+
 	emptyKey       // the row's key is null or empty
 	earlierRules   // the form is not that of today's rules
 	unbuilt        // the row has no form for the rules of its time
@@ -74,7 +76,7 @@ const (
 
 	// ofForm are the flags that depend on the rules.
 	ofForm = hasID | nullValue | ignored | poison | looseHeaders | looseValue | looseRoute | noRepair | rowID | uniqueID |
-		ambiguous | unplaced | emptyKey | earlierRules | oversized
+		ambiguous | unplaced | emptyKey | earlierRules | oversized | unpositioned
 
 	doubtful = undated | otherZone | backdated | outside
 )

@@ -15,7 +15,13 @@ import (
 
 // excuse returns the status of a row that is missing, different or unknown, if the relay's history explains that.
 func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string) {
-	if j.request.Strict || j.mayBeLost(e, e.has(eraProved|skippedByHand) || e.isLogged()) {
+	switch {
+	case j.mayBeLost(e, e.has(eraProved|skippedByHand) || e.isLogged()):
+		return status, detail
+	case j.mayBeSentByOther(e, status):
+		return BeforeStart, `the old sender may have published it in another form; "outbox-relay watch" finds the rows ` +
+			"that it lost"
+	case j.request.Strict:
 		return status, detail
 	}
 	const orStrict = "; --strict counts it as missing"
@@ -96,13 +102,6 @@ func (j *joiner) isEarlierForm(e, record *entry) bool {
 	}
 	polled := j.window != nil && j.polls() && e.has(looseValue) && e.has(uniqueID)
 	return sameValue && record.key != e.key && e.kind == kindTableRow && (polled || e.has(emptyKey))
-}
-
-// isOfFormerRelay reports whether a record with a row's id differs because the row is from before a takeover.
-func isOfFormerRelay(e, record *entry) bool {
-	before := e.era == rulehistory.BeforeStart || e.era == rulehistory.BeforeSnapshot ||
-		e.era == rulehistory.AroundStart && record.origin == 0 // it has no position header
-	return before && (record.key == e.key || record.value == e.value)
 }
 
 // mayBeLost reports whether an open possible loss covers a row. Unless exact is set, it allows for a row whose time is

@@ -135,6 +135,7 @@ func (h *hasher) entryOf(rec *router.Record) entry {
 		}
 		headers = combine(headers^n.hash, value)
 	}
+	e.flags |= unpositioned.when(rec.Position != nil)
 	e.content, e.identity = combine(combine(e.key, e.value), headers), combine(e.key, id)
 	if id != 0 {
 		e.flags |= hasID | uniqueID.when(unique && e.has(rowID))

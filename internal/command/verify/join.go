@@ -415,7 +415,7 @@ func (j *joiner) matchID(g *evidence, e *entry) error {
 	default:
 		e.detail = "the headers differ"
 	}
-	if j.request.ID != "" && isOfFormerRelay(e, record) {
+	if j.isOfFormerRelay(e, record) {
 		_, err := j.deliver(e, record, "it was published before this relay took over, and "+e.detail)
 		return err
 	}

@@ -111,7 +111,11 @@ func (e *entry) copyFrom(other *entry) {
 // mergePast gives a row the place of its INSERT in the history. After a migration, Kafka may have either of the two.
 func (p *pairing) mergePast(insert *entry) {
 	row := &p.row
-	if !p.polls() && insert.era != rulehistory.BeforeSnapshot {
+	switch {
+	case p.polls(), insert.era == rulehistory.BeforeSnapshot:
+	case insert.era == rulehistory.AroundStart: // after a start by polling, only the row's mark shows who has sent it
+		row.due = insert.due
+	default:
 		row.due, row.era = insert.due, insert.era
 	}
 	row.flags |= insert.flags & skippedByHand

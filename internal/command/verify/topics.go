@@ -29,7 +29,7 @@ type topic struct {
 	former      bool // only earlier rules name it
 	partitions  []partition
 	redriven    map[int32][]offsetRange // dead letters by partition, in order
-	anonymous   bool                    // it has records of another sender, without an id header
+	otherIDs    []flags                 // the idHeaders that the records of other senders have
 	denied      error                   // why it may not be read; only for a Window or a former topic
 
 	streamedSince int64 // the earliest timestamp of a record from the binlog; 0 if there is none, or no need for it
@@ -297,7 +297,7 @@ func (r *run) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 			}
 		}
 		e := r.hasher.entryOf(&rec)
-		t.anonymous = t.anonymous || e.origin == 0 && !e.has(hasID)
+		t.noteSender(&e)
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}
 		e.flags |= relayed.when(r.window == nil && !isReplayed(&rec))
 		r.identifyRecord(&e, &rec)

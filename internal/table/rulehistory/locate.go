@@ -125,7 +125,7 @@ func (s *Start) locate(table string, row *Row) (_ side, proved bool) {
 		return found, serial > 0
 	}
 	marked := row.Values.MarkedMillis()
-	if marked == 0 && known {
+	if marked == 0 && known && !row.Logged { // an INSERT cannot show the mark that its row got later
 		return after, false
 	}
 	return s.sideAt(marked), false

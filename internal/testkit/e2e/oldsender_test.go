@@ -1,0 +1,97 @@
+package e2e_test
+
+import (
+	"fmt"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/testkit/e2e"
+	"outbox-relay/internal/testkit/sandbox"
+)
+
+// addedHeaders are those of a rule that adds one to the old sender's.
+const addedHeaders = `, headers: [{name: id, value: "{id}"}, {name: kind, value: "{k}"}]`
+
+// sendAsWorker publishes a row of plain_1 as another sender would.
+func (s *auditSite) sendAsWorker(topic string, id int, value string, withID bool) {
+	s.t.Helper()
+	config := sarama.NewConfig()
+	config.Producer.Return.Successes = true
+	producer, err := sarama.NewSyncProducer(s.kafka.Addrs(), config)
+	sandbox.Require(s.t, err)
+	defer producer.Close()
+	m := &sarama.ProducerMessage{Topic: topic, Key: sarama.StringEncoder("k"), Value: sarama.StringEncoder(value)}
+	if withID {
+		m.Headers = []sarama.RecordHeader{{Key: []byte("id"), Value: []byte(strconv.Itoa(id))}}
+	}
+	_, _, err = producer.SendMessage(m)
+	sandbox.Require(s.t, err)
+}
+
+// The worker has sent row 1 and lost row 2.
+func TestFixDoesNotRepeatWhatTheOldSenderPublished(t *testing.T) {
+	t.Parallel()
+	const unproved = "the old sender may have published it"
+	for name, c := range map[string]struct {
+		headers, value string
+		withID         bool
+		code           int
+		says, stay     string
+		records        []string
+	}{
+		"with fewer headers": {addedHeaders, "sent", true, 0, "is closed", "", []string{"sent", "lost"}},
+		"in an envelope":     {addedHeaders, "[sent]", true, 7, unproved, "sent", []string{"[sent]", "lost"}},
+		"without an id":      {addedHeaders, "sent", false, 7, unproved, "sent,lost", []string{"sent"}},
+		"with one of two ids": {
+			`, headers: [{name: id, value: "{id}"}, {name: idempotency_key, value: "{v}"}]`,
+			"sent", true, 7, unproved, "sent,lost", []string{"sent"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, topic := newPlainSite(t, e2e.SiteOptions{}, false, serialKey,
+				c.headers+", after_publish: {"+deleteNow+"}")
+			s.exec("ALTER TABLE plain_1 ADD created_at DATETIME(6) DEFAULT CURRENT_TIMESTAMP(6); " + yesterday +
+				fmt.Sprintf(plainRow, 1, "sent") + fmt.Sprintf(plainRow, 1, "lost") + "SET TIMESTAMP = DEFAULT")
+			s.sendAsWorker(topic, 1, c.value, c.withID)
+			executed, err := s.Executed(t.Context())
+			sandbox.Require(t, err)
+			s.run("--set=source.start=" + executed.String())
+
+			p := onlyProblem(t, s.relay, problem.RowsPending)
+			expectCommand(t, s.relay, c.code, c.says, "fix", p.ID, "--yes")
+			expectPlainValues(t, topic, c.records...)
+			s.expect("SELECT GROUP_CONCAT(v ORDER BY id) FROM plain_1", c.stay)
+		})
+	}
+}
+
+// A poller's first start has no position that divides the worker's rows from its own.
+func TestVerifyAcceptsTheOldSendersRowsAfterASwitchFromPolling(t *testing.T) {
+	t.Parallel()
+	for name, withID := range map[string]bool{"with an id": true, "without an id": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, topic := newPlainSite(t, e2e.SiteOptions{}, true, serialKey, addedHeaders+", after_publish: {action: mark}")
+			since := time.Now().Format(time.RFC3339)
+			s.exec(fmt.Sprintf(plainRow, 1, "pending") + fmt.Sprintf(plainRow, 1, "sent") +
+				"UPDATE plain_1 SET status = 'PUBLISHED', published_at = NOW(6) WHERE id = 2")
+			s.sendAsWorker(topic, 2, "sent", withID)
+			s.run()
+			s.await("SELECT COUNT(*) FROM plain_1 WHERE status = 'PUBLISHED'", "2")
+			stop(t, s.relay)
+			s.exec("GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO <user>")
+			s.command(s.relay, "switch-mode", "binlog")
+			const binlogMode = "--set=source.mode=binlog"
+			s.run(binlogMode)
+			waitRelayed(t, s.Site, s.relay)
+
+			expectCommand(t, s.relay, 0, "covered: the binlog", "verify", binlogMode, "--since", since, "--repair", "--yes")
+			expectPlainValues(t, topic, "sent", "pending")
+		})
+	}
+}
