@@ -33,13 +33,12 @@ func DeleteStatement(table binlog.TableName, columns []event.Column, ids []strin
 
 // idLiteral returns an id as SQL that means the same in every sql_mode, and is readable if it needs no escapes.
 func idLiteral(c *event.Column, id string) string {
-	special := func(r rune) bool { return r < ' ' || r > '~' || r == '\'' || r == '\\' }
 	switch raw, err := hex.DecodeString(hexDigits(id)); {
 	case err == nil && rowid.IsBinary(c):
 		return fmt.Sprintf("x'%x'", raw)
 	case c.Type.IsNumeric():
 		return id
-	case strings.ContainsFunc(id, special):
+	case !sqlname.Plain(id):
 		return fmt.Sprintf("_utf8mb4 x'%x'", id)
 	}
 	return "'" + id + "'"

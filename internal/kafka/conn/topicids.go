@@ -32,11 +32,12 @@ func (t *TopicIDs) Wrote(cluster, topic, id string) {
 	if t.cluster != digest(cluster) {
 		t.reset(digest(cluster))
 	}
-	if id != "" && t.ids[digest(topic)] == "" && len(t.ids) < maxTopicIDs {
-		t.ids[digest(topic)], t.encoded = digest(id), ""
+	name := digest(topic)
+	if id != "" && t.ids[name] == "" && len(t.ids) < maxTopicIDs {
+		t.ids[name], t.encoded = digest(id), ""
 	}
-	if t.ids[digest(topic)] != "" {
-		t.names[digest(topic)] = topic
+	if t.ids[name] != "" {
+		t.names[name] = topic
 	}
 }
 

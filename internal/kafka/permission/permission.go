@@ -51,7 +51,6 @@ type Asker struct {
 
 // Connect uses the first of o.Bootstrap that responds. The connection ends with ctx.
 func Connect(ctx context.Context, o conn.Options) (*Asker, error) {
-	o.Version = sarama.V3_7_0_0
 	var failures []error
 	for _, addr := range o.Bootstrap {
 		link, err := conn.Dial(ctx, &o, addr, timeout, nil)

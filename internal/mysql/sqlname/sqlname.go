@@ -102,3 +102,8 @@ func Display(name string) string {
 
 // Literal returns an SQL expression for s that means the same in every sql_mode.
 func Literal(s string) string { return fmt.Sprintf("CONVERT(x'%x' USING utf8mb4)", s) }
+
+// Plain reports whether s can stand between single quotes in every sql_mode, character set and terminal.
+func Plain(s string) bool {
+	return !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' || r == '\'' || r == '\\' })
+}

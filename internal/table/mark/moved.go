@@ -61,7 +61,7 @@ func (t *Table) markedWarning() checks.Result {
 
 // readablePublished is Published with a status that people can read, if it needs no escapes.
 func (t *Table) readablePublished() string {
-	if t.Status == nil || isInteger(t.Status) || !plain(t.Values.Published) {
+	if t.Status == nil || isInteger(t.Status) || !sqlname.Plain(t.Values.Published) {
 		return t.Published()
 	}
 	return fmt.Sprintf("%s = '%s'", quoted(t.Status), t.Values.Published)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 const (
@@ -73,13 +74,9 @@ func (t *Table) describeKey(r *row) string {
 	for i, c := range t.key {
 		var text []byte
 		parts[i] = quoted(c) + " = " + r.Key[i]
-		if _, err := fmt.Sscanf(r.Key[i], "_utf8mb4 x'%x'", &text); err == nil && plain(string(text)) {
+		if _, err := fmt.Sscanf(r.Key[i], "_utf8mb4 x'%x'", &text); err == nil && sqlname.Plain(string(text)) {
 			parts[i] = fmt.Sprintf("%s = '%s'", quoted(c), text)
 		}
 	}
 	return strings.Join(parts, " AND ")
-}
-
-func plain(text string) bool {
-	return !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' || r == '\'' || r == '\\' })
 }
