@@ -9,9 +9,9 @@ import (
 // garbageRoom is how much may always be allocated between two collections.
 const garbageRoom = 5 << 20
 
-// keepRoomForGarbage raises the collector's limit for as long as the live data nearly fills it. An audit can cause
-// that beside a full buffer, with records that compress well. The collector would then run without a pause, and
-// publishing would crawl. It looks again after each collection.
+// keepRoomForGarbage raises the collector's limit for as long as the live data nearly fills it. Beside a full buffer,
+// an audit can cause that, and so can the failed rows that wait for a delayed delete. The collector would then run
+// without a pause, and publishing would crawl. It looks again after each collection.
 func keepRoomForGarbage(limit int64) {
 	debug.SetMemoryLimit(max(limit, neededMemory()+garbageRoom))
 	runtime.AddCleanup(new([32]byte), keepRoomForGarbage, limit) // a smaller object could share its block with a live one

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"runtime/debug"
 	"slices"
 	"syscall"
 	"time"
@@ -214,12 +213,8 @@ func limitMemory(cfg *config.Config) {
 	if cfg.Tracing.Enabled {
 		limit += app.TracingMemory
 	}
-	switch {
-	case os.Getenv("GOMEMLIMIT") != "":
-	case cfg.Audit.Enabled:
+	if os.Getenv("GOMEMLIMIT") == "" {
 		keepRoomForGarbage(limit)
-	default:
-		debug.SetMemoryLimit(limit)
 	}
 }
 

@@ -321,10 +321,16 @@ func TestADayOfFailedRowsDoesNotHoldUpPublishing(t *testing.T) {
 			s := newMarkSite(t, e2e.SiteOptions{Config: "poison: {policy: skip}", KafkaConfig: ", compression: none"})
 			setLimit(t, k, s.Topics()[1], 200)
 			r := s.start(deleteLate, "--set=checkpoint.interval=1s") // the default; each save encodes the new failures
-			cpu := func() time.Duration {
-				seconds, err := r.Metric(t.Context(), "process_cpu_seconds_total")
+			metric := func(name string) float64 {
+				value, err := r.Metric(t.Context(), name)
 				sandbox.Require(t, err)
-				return time.Duration(seconds * float64(time.Second)).Round(time.Millisecond)
+				return value
+			}
+			cpu := func() time.Duration {
+				return time.Duration(metric("process_cpu_seconds_total") * float64(time.Second)).Round(time.Millisecond)
+			}
+			garbage := func() (bytes, collections float64) {
+				return metric("go_memstats_alloc_bytes_total"), metric("go_gc_duration_seconds_count")
 			}
 			publish := func() time.Duration {
 				used := cpu()
@@ -342,7 +348,13 @@ func TestADayOfFailedRowsDoesNotHoldUpPublishing(t *testing.T) {
 				s.fill(4, failure)
 			}
 			waitRelayed(t, s.Site, r)
-			after, stopping := publish(), stop(t, r)
+			bytesBefore, collectionsBefore := garbage()
+			after := publish()
+			// The failures fill the heap, but the collector must still pause.
+			if bytes, collections := garbage(); collections-collectionsBefore > 1+(bytes-bytesBefore)/(1<<20) {
+				t.Errorf("%.0f collections for %.0f bytes", collections-collectionsBefore, bytes-bytesBefore)
+			}
+			stopping := stop(t, r)
 			t.Logf("50,000 rows took %v of CPU before the failures and %v after; the stop took %v", before, after, stopping)
 			s.expect("SELECT COUNT(*) FROM orders_outbox", "160000")
 		})
