@@ -10,7 +10,7 @@ import (
 const garbageRoom = 5 << 20
 
 // keepRoomForGarbage raises the collector's limit for as long as the live data nearly fills it. Beside a full buffer,
-// an audit can cause that, and so can the failed rows that wait for a delayed delete. The collector would then run
+// an audit can cause that, and so can the failed rows that wait for their cleanup. The collector would then run
 // without a pause, and publishing would crawl. It looks again after each collection.
 func keepRoomForGarbage(limit int64) {
 	debug.SetMemoryLimit(max(limit, neededMemory()+garbageRoom))

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"syscall"
 	"time"
@@ -213,9 +214,20 @@ func limitMemory(cfg *config.Config) {
 	if cfg.Tracing.Enabled {
 		limit += app.TracingMemory
 	}
-	if os.Getenv("GOMEMLIMIT") == "" {
+	switch {
+	case os.Getenv("GOMEMLIMIT") != "":
+	case cfg.Audit.Enabled, slices.ContainsFunc(cfg.Each(), cleansUp):
 		keepRoomForGarbage(limit)
+	default:
+		debug.SetMemoryLimit(limit)
 	}
+}
+
+// cleansUp reports whether a source marks or deletes rows.
+func cleansUp(source *config.Config) bool {
+	return slices.ContainsFunc(source.Tables, func(t config.Table) bool {
+		return t.AfterPublish.Action == config.ActionMark || t.AfterPublish.Action == config.ActionDelete
+	})
 }
 
 // limitProcessors gives each source one processor, unless the environment sets their number. Its goroutines then hand
