@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -112,6 +113,27 @@ func TestFatalCodesEndRun(t *testing.T) {
 	h.stop = func() error { return nil }
 	if err := h.p.Publish(t.Context(), record("t", "k", 2), 2); !errors.Is(err, kafka.ErrClosed) {
 		t.Errorf("Publish after the end: %v", err)
+	}
+}
+
+func TestDrainWaitsForTheReportOfAHalt(t *testing.T) {
+	t.Parallel()
+	k := sandbox.SharedKafka(t)
+	topic := k.NewTopic(t, 1, map[string]string{"max.message.bytes": "3000"})
+	var reported atomic.Bool
+	h := start(t, k.Addrs(), func(o *kafka.Options) {
+		o.Poisoned = func(*kafka.PoisonError) {
+			time.Sleep(200 * time.Millisecond) // as if its thread had lost the processor
+			reported.Store(true)
+		}
+	})
+	h.seq++
+	large := record(topic, "key", h.seq)
+	large.Value = append(large.Value, noise(4000)...)
+	h.send(large)
+	sandbox.Require(t, h.p.Drain(t.Context()))
+	if !reported.Load() {
+		t.Error("Drain has returned before Poisoned")
 	}
 }
 

@@ -283,11 +283,15 @@ func (p *Publisher) resumePoison() {
 // halt halts a partition at its head and calls Options.Poisoned. It returns the next poison records to resolve.
 func (p *Publisher) halt(x poisoned, e *PoisonError) []poisoned {
 	p.mu.Lock()
+	p.reporting++
 	p.haltPart(x.part, e)
 	p.route(x.part.topic)
 	more := p.release()
 	p.o.Logger.Error("partition halted at a poison record", "topic", e.Topic, "partition", e.Partition,
 		"position", e.Position, "table", e.Table, "err", e)
 	p.o.Poisoned(e)
-	return more
+	p.mu.Lock()
+	p.reporting--
+	p.progress()
+	return append(more, p.release()...)
 }

@@ -40,6 +40,7 @@ type Publisher struct {
 	sending   uint32       // the transaction being sent: txnNum, or the one before it after Cut
 	left      [2]int       // outstanding records of the even and the odd transaction
 	held      int          // outstanding records in halted partitions
+	reporting int          // halted partitions for which Options.Poisoned has not returned yet
 	published int64        // total bytes of accepted entries; the dirty list's clock
 
 	dirty     []gatherer // gathering partitions, oldest first; dirty[:dirtyHead] are flushed
@@ -48,7 +49,7 @@ type Publisher struct {
 
 	waiting int           // bytes of room that Publish waits for, or 0
 	room    chan struct{} // wakes Publish when there may be room
-	changed chan struct{} // closed and replaced when outstanding or held changes while drains > 0
+	changed chan struct{} // closed and replaced when outstanding, held or reporting changes while drains > 0
 	drains  int
 
 	stalling chan struct{} // signalled when a topic or a partition stalls
@@ -266,13 +267,14 @@ func (p *Publisher) Flush() {
 	}
 }
 
-// Drain sends all waiting records and returns once Acked has received them, except those of halted partitions. Its
-// errors are that of ctx and [ErrClosed], joined with the [*FatalError] that ended Run, if any.
+// Drain sends all waiting records and returns once Acked has received them, except those of halted partitions.
+// Poisoned has reported those by then. Its errors are that of ctx and [ErrClosed], joined with the [*FatalError] that
+// ended Run, if any.
 func (p *Publisher) Drain(ctx context.Context) error {
 	p.mu.Lock()
 	p.drains++
 	p.flushAll()
-	for p.outstanding > p.held {
+	for p.outstanding > p.held || p.reporting > 0 {
 		if p.closed {
 			p.drains--
 			err := p.endError()
