@@ -162,7 +162,9 @@ func TestOnKubernetes(t *testing.T) {
 	})
 	t.Run("extras", c.expectExtras)
 	t.Run("pair", func(t *testing.T) {
-		c.install(t, "pair", 2, newOutbox(t), "mysql")
+		o := newOutbox(t)
+		must(t, o.servers[0].Exec(t.Context(), "GRANT UPDATE, DELETE ON "+o.table+" TO relay")) // the example deletes rows
+		c.install(t, "pair", 2, o, "mysql")
 		c.must(t, http.MethodGet, "/apis/policy/v1/namespaces/default/poddisruptionbudgets/pair-relay", "")
 	})
 	t.Run("sharded", func(t *testing.T) {
