@@ -35,8 +35,9 @@ func TestPage(t *testing.T) {
 	must(t, eu.Exec(t.Context(), "ALTER TABLE "+o.table+" MODIFY id VARCHAR(64)", "INSERT INTO "+o.table+`
 		WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 60)
 		SELECT UUID(), '`+o.name+`', a.i, 'Placed', '"private"' FROM n a, n b`, "ANALYZE TABLE "+o.table))
-	must(t, o.servers[1].Exec(t.Context(), "INSERT INTO "+o.table+" (id) VALUES (1)")) // which latest leaves out
-	link.Delay(100 * time.Millisecond)                                                 // the snapshot would take minutes
+	leftOut := "INSERT INTO " + o.table + " VALUES (1, '" + o.name + "', 1, 'Placed', '1')" // by latest
+	must(t, o.servers[1].Exec(t.Context(), leftOut))
+	link.Delay(100 * time.Millisecond) // the snapshot would take minutes
 	config := write(t, t.TempDir()+"/relay.yaml", fmt.Sprintf(`name: orders
 source: {user: relay, password: relay, start: snapshot}
 sources: [{name: eu, address: %q}, {name: us, address: %q, start: latest}]
@@ -109,7 +110,7 @@ kafka: {brokers: [%q]}
 	}
 	b.Screenshot("loss")
 	b.Emulate(1400, 1000, "light")
-	paste(b.Text(".possible_loss pre.minor"))
+	paste(b.Text(".possible_loss pre") + " --nothing-deleted --yes")
 	b.WaitText("header .state, .possible_loss", "^Needs attention$")
 	paste(b.Text(".rows_skipped pre.minor"))
 	b.WaitText("header .state, .rows_skipped", "^Ready$")
