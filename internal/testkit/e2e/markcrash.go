@@ -103,7 +103,26 @@ CREATE TRIGGER %[1]s_copy AFTER INSERT ON %[1]s FOR EACH ROW INSERT INTO %[1]s_a
 			return err
 		}
 	}
-	return m.site.AddStatusColumns(ctx)
+	if err := m.site.AddStatusColumns(ctx); err != nil || !m.o.Cleanup {
+		return err
+	}
+	return m.beginAudit(ctx)
+}
+
+// beginAudit stores the audit's beginning before the load starts. It does not cover rows from before its first pass.
+func (m *markCrash) beginAudit(ctx context.Context) error {
+	r, err := m.site.Start(ctx, m.marking)
+	if err != nil {
+		return err
+	}
+	defer r.Kill()
+	_, err = sandbox.AwaitStatus(ctx, r.Daemon, "the audit has begun", func(st relay.Status) bool {
+		return st.Audit != nil && !st.Audit.Through.IsZero()
+	})
+	if err != nil {
+		return err
+	}
+	return r.stopInTime(ctx)
 }
 
 func (m *markCrash) disturb(ctx context.Context) error {
