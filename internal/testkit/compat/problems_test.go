@@ -51,6 +51,11 @@ func TestProblemsAreReportedAsBefore(t *testing.T) {
 		address, stop := s.startWithProblems(b, "--set=checkpoint.store=file")
 		defer stop()
 		s.awaitStoredProblems(address)
+		s.awaitStatus(address, "the periodic check to miss the renamed table", func(status relay.Status) bool {
+			return slices.ContainsFunc(status.Problems, func(p problem.Problem) bool {
+				return p.Code == problem.TableRenamed && len(p.Effects) > 0
+			})
+		})
 		var status struct{ Problems []json.RawMessage }
 		must(t, sandbox.Endpoint(address).Status(t.Context(), &status))
 		for _, listed := range status.Problems {
