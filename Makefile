@@ -29,7 +29,7 @@ dev demo examples unit test test-long test-slow test-full test-deploy test-relay
 GOTEST    = $(GO) test -p 2 -parallel 3 -vet=off -timeout 60m $(TESTFLAGS)
 PACKAGES  = $$($(GO) list -e ./... | grep -vE '/(testkit/compat|testkit/deploytest|testkit/languages|examples/orders)$$')
 # Go starts packages in the order given. These take longest, and would otherwise end alone beside an idle processor.
-LONGEST   = ./internal/testkit/e2e ./relay/kafka ./binlog ./cmd/outbox-relay ./internal/command/verify
+LONGEST   = ./internal/testkit/e2e ./relay/kafka ./binlog ./cmd/outbox-relay ./internal/readback/verify
 E2E       = $(GO) test ./internal/testkit/e2e -count=1 -timeout 1h -v
 CAMPAIGN  = $(GO) run ./internal/testkit/e2e/cmd/campaign
 MYSQL_FLAG = $(if $(MYSQL),-mysql $(MYSQL))

@@ -10,7 +10,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // Reading by GTID starts in the last file that has nothing unread before it. So it silently passes the files from

@@ -10,7 +10,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/binlogfile"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // archive is the directory Login.BinlogDir as it relates to one server. It chooses the file to read next.

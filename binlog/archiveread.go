@@ -12,7 +12,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/binlogfile"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // archiveDump is the file that the Reader reads in place of a dump.

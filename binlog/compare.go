@@ -11,8 +11,8 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/loss"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/quote"
 )
 

@@ -10,7 +10,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // fileFlavor reads one dump of a MySQL server by file and offset. The position holds the bytes that were read, and any

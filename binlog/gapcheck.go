@@ -15,7 +15,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // Place is a reader's coordinates in one server's binlog. The zero value means unknown.

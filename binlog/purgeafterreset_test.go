@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // With an archive, the Reader passes the reset first and finds the purged range on a later connect.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/testkit/sandbox"
 )
 

@@ -16,8 +16,8 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/loss"
 )
 
 // Options configure a Reader.

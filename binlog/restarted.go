@@ -9,7 +9,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // A reset normally shows in the commit time of a transaction of the position. If the position is empty, or the server

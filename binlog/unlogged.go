@@ -5,7 +5,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // unloggedRows are rows that a server leaves out of its binlog, so that no gap shows when it is repaired.

@@ -8,7 +8,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // This file describes the unread rows that a skip or a policy may pass, and bounds their commit times.

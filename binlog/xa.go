@@ -5,7 +5,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // xaState holds the prepared XA branches until they commit or roll back.

@@ -6,8 +6,8 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/loss"
-	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/updated"
 )
 
 // Begun is a partially published transaction.

@@ -12,8 +12,8 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/loss"
-	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/updated"
 )
 
 // Version is the newest version of the encoding. A new field or meaning needs a new version, because an older relay

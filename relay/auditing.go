@@ -12,12 +12,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/support/async"
-	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/internal/support/updated"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )

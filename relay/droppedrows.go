@@ -4,9 +4,9 @@ import (
 	"unicode/utf8"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/stored"
-	"outbox-relay/internal/support/loss"
-	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/problem/updated"
 )
 
 // This file lists the rows that the poison policy or an operator has skipped, or whose dead letters have expired.

@@ -10,9 +10,9 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/loss"
 	"outbox-relay/snapshot"
 )
 

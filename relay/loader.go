@@ -12,8 +12,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/loss"
 	"outbox-relay/router"
 )
 

@@ -12,9 +12,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
 )
 

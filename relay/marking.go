@@ -11,11 +11,11 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/loss"
-	"outbox-relay/internal/table/mark"
 )
 
 const (

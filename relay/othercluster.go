@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // mirrorLag is how far the advised rewind goes back after a change of cluster. The relay cannot know a mirror's lag.

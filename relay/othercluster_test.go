@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 func TestTheLossOfAnotherClusterCoversRowsPublishedDuringAStall(t *testing.T) {

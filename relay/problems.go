@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/quote"
 )
 

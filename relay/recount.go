@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/quote"
 )
 

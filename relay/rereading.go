@@ -10,7 +10,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/router"
 )
 

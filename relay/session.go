@@ -14,12 +14,12 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/loss"
-	"outbox-relay/internal/table/mark"
 )
 
 // session runs an input, a sink and a saver from one loaded checkpoint until a stop, a restart or a takeover.

@@ -11,10 +11,10 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/router"
 )
 

@@ -11,7 +11,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // stalls owns a session's stalled topics: their waiting records, their status and their skips. Every session has one,

@@ -8,8 +8,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/ddl"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/stored"
-	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )

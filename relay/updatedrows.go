@@ -10,7 +10,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
-	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/table/rowid"
 	"outbox-relay/router"
 )

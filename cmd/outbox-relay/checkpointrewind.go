@@ -9,7 +9,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/timearg"
 )
 

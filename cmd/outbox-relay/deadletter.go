@@ -13,9 +13,9 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/command/fix"
-	"outbox-relay/internal/command/redrive"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/repair/fix"
+	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/support/quote"
 )
 

@@ -14,9 +14,9 @@ import (
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/report"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/internal/support/updated"
 	"outbox-relay/relay"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/command/fix"
-	"outbox-relay/internal/command/redrive"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/repair/fix"
+	"outbox-relay/internal/repair/redrive"
 )
 
 // errProblemsRemain ends a fix after which the operator has more to do.

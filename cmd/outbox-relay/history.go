@@ -15,10 +15,10 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/timearg"
 	"outbox-relay/router"
 )

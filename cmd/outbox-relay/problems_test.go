@@ -16,9 +16,9 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/internal/support/updated"
 	"outbox-relay/relay"
 	"outbox-relay/relay/httpd"
 )

@@ -24,8 +24,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/command/watch"
 	"outbox-relay/relay/fleet"
 )
 

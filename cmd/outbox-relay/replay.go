@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/command/replay"
+	"outbox-relay/internal/repair/replay"
 	"outbox-relay/router"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/command/fix"
+	"outbox-relay/internal/repair/fix"
 )
 
 // settleUpdated follows replay --updated once Kafka has its records. leftOut says why some rows have none, or is nil.

@@ -13,7 +13,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/timearg"
 	"outbox-relay/router"

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/command/fix"
-	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/repair/fix"
 )
 
 // errUnproved ends a verify that found nothing wrong but could not check everything.

@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/command/outboxread"
-	"outbox-relay/internal/command/watch"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/timearg"
 	"outbox-relay/router"

@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sync/errgroup"
 
-	"outbox-relay/internal/command/watch"
+	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/support/backoff"

@@ -13,7 +13,7 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/google/uuid"
 
-	"outbox-relay/internal/command/watch"
+	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/testkit/sandbox"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/internal/command/watch"
+	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/support/quote"
 )
 

@@ -10,7 +10,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"

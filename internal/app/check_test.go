@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 )

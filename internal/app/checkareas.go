@@ -1,7 +1,7 @@
 package app
 
 import (
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/relay/preflight"
 )
 

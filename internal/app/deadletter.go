@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/command/redrive"
-	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"

@@ -6,8 +6,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/servercheck"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/router"
 )
 

@@ -13,15 +13,15 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/command/fix"
-	"outbox-relay/internal/command/leftover"
-	"outbox-relay/internal/command/outboxread"
-	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/sweep"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/checks"
-	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/repair/fix"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
@@ -45,11 +45,11 @@ func auditWait(cfg *config.Config) time.Duration {
 }
 
 // wireSweeper sets mark.Options.Sweep if a table needs it, and returns the sweeper or nil.
-func wireSweeper(o *relay.Options, cfg *config.Config, f RunOptions) *leftover.Sweeper {
+func wireSweeper(o *relay.Options, cfg *config.Config, f RunOptions) *sweep.Sweeper {
 	if o.AfterPublish == nil || !sweeps(o.AfterPublish.Rules) {
 		return nil
 	}
-	sweeper := leftover.New(leftover.Options{
+	sweeper := sweep.New(sweep.Options{
 		Wait:     max(o.AfterPublish.Rules.Delay(), auditWait(cfg)),
 		OpenRows: func(ctx context.Context) (*outboxread.Reader, error) { return outboxReader(ctx, cfg) },
 		OpenVerifier: func(ctx context.Context) (*verify.Verifier, func(), error) {

@@ -10,8 +10,8 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/stored"
-	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/resume"
 )
 

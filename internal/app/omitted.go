@@ -8,7 +8,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/sqlname"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/timearg"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"

@@ -5,7 +5,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/relay/preflight"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/readback/outboxread"
 )
 
 // maxCandidates is how many records are looked up in the binlog, each on a connection of its own.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/command/leftover"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/sweep"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/router"
 )
@@ -16,7 +16,7 @@ import (
 // pendingRows implements relay.Options.PendingRows. The sweeper lists the rows of its tables, the backlog the others.
 type pendingRows struct {
 	backlog *poll.Backlog
-	sweeper *leftover.Sweeper // nil if no table has one
+	sweeper *sweep.Sweeper // nil if no table has one
 	rules   mark.Rules
 	age     time.Duration
 }

@@ -15,7 +15,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/command/leftover"
+	"outbox-relay/internal/cleanup/sweep"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
 	"outbox-relay/router"
@@ -99,7 +99,7 @@ func wirePolling(o *relay.Options, cfg *config.Config) {
 
 // wireBacklog adds the backlog metrics. Without after_publish all rows stay pending, so there is nothing to measure.
 // sweeper may be nil.
-func wireBacklog(o *relay.Options, cfg *config.Config, sweeper *leftover.Sweeper) {
+func wireBacklog(o *relay.Options, cfg *config.Config, sweeper *sweep.Sweeper) {
 	if o.Registerer == nil || o.AfterPublish == nil {
 		return
 	}

@@ -23,7 +23,7 @@ import (
 	"outbox-relay/internal/kafka/tracing"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/relay"
 	"outbox-relay/relay/stdout"
 	"outbox-relay/router"

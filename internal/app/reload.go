@@ -18,7 +18,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 )

@@ -3,7 +3,7 @@ package app
 import (
 	"testing"
 
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/relay/preflight"
 )
 

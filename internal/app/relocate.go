@@ -8,10 +8,10 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/command/audit"
-	"outbox-relay/internal/command/outboxread"
-	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/readback/audit"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/verify"
 )
 
 // Relocation is a planned move of a stopped relay to another checkpoint store, another Kafka cluster, or both.

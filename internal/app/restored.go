@@ -18,8 +18,8 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/stored"
-	"outbox-relay/internal/support/loss"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )

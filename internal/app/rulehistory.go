@@ -9,10 +9,10 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/command/audit"
-	"outbox-relay/internal/command/outboxread"
-	"outbox-relay/internal/command/verify"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/readback/audit"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )

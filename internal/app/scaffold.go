@@ -11,7 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/command/scaffold"
+	"outbox-relay/internal/adopt/scaffold"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/relay/preflight"
 )

@@ -9,8 +9,8 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/kafka/schemaregistry"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/authtoken"
-	"outbox-relay/internal/support/checks"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"

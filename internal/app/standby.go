@@ -14,7 +14,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"

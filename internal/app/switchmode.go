@@ -14,10 +14,10 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/command/audit"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/readback/audit"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
 )

@@ -13,8 +13,8 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/checks"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
 )

@@ -8,12 +8,12 @@ import (
 	"slices"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/command/outboxread"
-	"outbox-relay/internal/command/scaffold"
-	"outbox-relay/internal/command/takeover"
-	"outbox-relay/internal/command/watch"
+	"outbox-relay/internal/adopt/scaffold"
+	"outbox-relay/internal/adopt/takeover"
+	"outbox-relay/internal/adopt/watch"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/relay/preflight"
 )
 

@@ -7,10 +7,10 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
-	"outbox-relay/internal/command/outboxread"
-	"outbox-relay/internal/support/loss"
-	"outbox-relay/internal/support/updated"
-	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/rowdiff"
 	"outbox-relay/router"
 )

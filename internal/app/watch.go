@@ -8,10 +8,10 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
-	"outbox-relay/internal/command/outboxread"
-	"outbox-relay/internal/command/scaffold"
-	"outbox-relay/internal/command/watch"
+	"outbox-relay/internal/adopt/scaffold"
+	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/readback/outboxread"
 )
 
 // watchRow and watchBuffer keep watch within its memory. A larger row is still matched by its id column.

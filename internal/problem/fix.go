@@ -3,7 +3,7 @@ package problem
 import (
 	"slices"
 
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/quote"
 )
 

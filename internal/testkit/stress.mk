@@ -93,7 +93,7 @@ stress.moves = $(GOTEST) -count=1 -p 1 -parallel 1 -v -run '^TestMove(By|To)|Rea
 stress.random-tables = $(E2E) -run '^TestRandomTables$$' -random-tables 500 -random-table-seed $(SEED)
 
 ## Have verify find 20 damaged rows among a million, under load
-stress.verify-million = VERIFY_ROWS=1000000 $(GO) test ./internal/command/verify -count=1 -timeout 1h -v -run UnderLoad
+stress.verify-million = VERIFY_ROWS=1000000 $(GO) test ./internal/readback/verify -count=1 -timeout 1h -v -run UnderLoad
 
 ## Check Debezium and two polling workers with watch, under load with restarts [ROWS=100000 RELAY=Debezium|Worker]
 stress.watch = $(GO) test -pgo=off ./cmd/outbox-relay -count=1 -timeout 1h -v -parallel 1 \
@@ -152,5 +152,5 @@ stress.bench-tracing = $(E2E) -run '^$$' -bench '^BenchmarkTracing$$' -benchtime
   -tracing-rows $(or $(ROWS),200000)
 
 ## Compare verify with a snapshot, and measure its memory at ten million rows
-stress.bench-verify = VERIFY_ROWS=1000000 $(GO) test ./internal/command/verify -count=1 -timeout 1h -v \
+stress.bench-verify = VERIFY_ROWS=1000000 $(GO) test ./internal/readback/verify -count=1 -timeout 1h -v \
   -run SpeedAndMemory

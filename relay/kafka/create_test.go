@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
 )

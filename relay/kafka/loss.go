@@ -9,7 +9,7 @@ import (
 
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/txn"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // This file notices that Kafka no longer has records that it acknowledged.

@@ -18,7 +18,7 @@ import (
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/txn"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/router"
 )
 

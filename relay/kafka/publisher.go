@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/async"
-	"outbox-relay/internal/support/loss"
 	"outbox-relay/router"
 )
 

@@ -8,7 +8,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/router"
 )
 

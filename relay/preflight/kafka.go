@@ -16,7 +16,7 @@ import (
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/permission"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"

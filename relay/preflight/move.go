@@ -11,7 +11,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 )
 
 // cannotResume adds the item for a checkpoint from which this server cannot continue. A halt's advice is for a move

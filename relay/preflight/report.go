@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 )
 
 // State is the result of checking a precondition.

@@ -13,8 +13,8 @@ import (
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/checks"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/problem/loss"
 )
 
 // source checks one server.

@@ -9,9 +9,9 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/internal/support/updated"
 	"outbox-relay/internal/table/rulehistory"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/problem/updated"
 )
 
 // maxSkippedIDs is low, because a policy may skip rows every day and each save stores the ids.

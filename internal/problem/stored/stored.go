@@ -11,7 +11,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/table/rulehistory"
 )
 

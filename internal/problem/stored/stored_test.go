@@ -7,8 +7,8 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/loss"
-	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/updated"
 )
 
 func withEveryList() *checkpoint.Checkpoint {

@@ -13,10 +13,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/labels"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
 )
 

@@ -10,7 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/router"
 )
 

@@ -14,9 +14,9 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/primary"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )

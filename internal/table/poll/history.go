@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
 )
 

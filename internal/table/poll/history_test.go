@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/testkit/sandbox"
 )
 

@@ -9,7 +9,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 )
 
 // index is the one that leads to a table's pending rows in order.

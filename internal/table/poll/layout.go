@@ -12,8 +12,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/sqlname"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
 )
 

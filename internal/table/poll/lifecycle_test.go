@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/support/checks"
-	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )

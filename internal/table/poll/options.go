@@ -9,8 +9,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/primary"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/trouble"
 	"outbox-relay/router"
 )

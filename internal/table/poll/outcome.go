@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/async"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )

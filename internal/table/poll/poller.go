@@ -10,9 +10,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/trouble"
 )
 

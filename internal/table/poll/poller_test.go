@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlsession"
-	"outbox-relay/internal/support/checks"
-	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/testkit/sandbox"
 )
 

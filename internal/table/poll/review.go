@@ -11,7 +11,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 )
 
 // The names of the checks that say whether the relay reads a table as its application means it.

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/rowscan"
 )
 

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/trouble"
 	"outbox-relay/router"
 )

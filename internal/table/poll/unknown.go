@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"outbox-relay/internal/support/checks"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )

@@ -11,10 +11,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/table/mark"
 	"outbox-relay/internal/table/trouble"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/router"
 )
 

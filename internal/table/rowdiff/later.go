@@ -6,7 +6,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
-	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/problem/updated"
 )
 
 // youngAge is the age below which a changed record may be a placeholder. A change of an older row is taken for an

@@ -9,7 +9,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
-	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/router"
 )
 

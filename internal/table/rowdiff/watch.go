@@ -9,7 +9,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/support/updated"
+	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/table/rowid"
 )
 

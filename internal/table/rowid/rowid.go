@@ -10,7 +10,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 )
 
 // IsBinary reports whether a column holds bytes.

@@ -9,8 +9,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/support/updated"
-	"outbox-relay/internal/table/mark"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/table/rowdiff"
 )
 

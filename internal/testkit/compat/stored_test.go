@@ -18,7 +18,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/support/loss"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
 )

@@ -13,7 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
-	"outbox-relay/internal/command/outboxread"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/testkit/sandbox"
 )
 

@@ -49,7 +49,7 @@ var rules = []rule{
 		"internal/mysql/mysqlconn", "internal/mysql/mysqlsession",
 	}},
 	{name: "relay", imports: []string{
-		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/table/mark", "internal/table/poll",
+		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/cleanup/mark", "internal/table/poll",
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
 		"internal/mysql/lease", "internal/support/resume",
 		"internal/table/rulehistory", "internal/table/rowdiff", "internal/mysql/ddl", "internal/problem/stored",
@@ -88,18 +88,18 @@ var rules = []rule{
 	// cmd may import no publisher or sink, so no record passes through it.
 	{name: "cmd/*", imports: []string{
 		"binlog", "binlog/gtid", "router", "checkpoint", "checkpoint/*", "config", "config/*", "relay", "relay/fleet",
-		"relay/httpd", "relay/preflight", "internal/app", "internal/command/redrive", "internal/command/outboxread",
-		"internal/command/replay", "internal/command/verify", "internal/support/systemd", "internal/report",
-		"internal/command/watch", "internal/command/fix", "internal/problem/stored",
+		"relay/httpd", "relay/preflight", "internal/app", "internal/repair/redrive", "internal/readback/outboxread",
+		"internal/repair/replay", "internal/readback/verify", "internal/support/systemd", "internal/report",
+		"internal/adopt/watch", "internal/repair/fix", "internal/problem/stored",
 	}},
 	{name: "internal/app", imports: []string{
 		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*", "config",
 		"internal/*",
 	}},
-	{name: "internal/command/redrive", imports: []string{
-		"binlog", "binlog/*", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/table/mark",
+	{name: "internal/repair/redrive", imports: []string{
+		"binlog", "binlog/*", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/cleanup/mark",
 	}},
-	{name: "internal/table/mark", imports: []string{
+	{name: "internal/cleanup/mark", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "internal/table/rowscan", "internal/mysql/servercheck",
 		"internal/mysql/ddl",
 		"internal/mysql/mysqlsession",
@@ -108,48 +108,48 @@ var rules = []rule{
 	{name: "internal/table/rulehistory", imports: []string{
 		"binlog", "binlog/*", "checkpoint", "router", "internal/mysql/ddl",
 	}, pure: true},
-	{name: "internal/table/rowdiff", imports: []string{"binlog", "binlog/*", "router", "internal/table/mark"}, pure: true},
+	{name: "internal/table/rowdiff", imports: []string{"binlog", "binlog/*", "router", "internal/cleanup/mark"}, pure: true},
 	{name: "internal/table/poll", imports: []string{
-		"binlog", "binlog/*", "router", "internal/table/mark", "internal/mysql/mysqlsession", "internal/table/rowscan",
+		"binlog", "binlog/*", "router", "internal/cleanup/mark", "internal/mysql/mysqlsession", "internal/table/rowscan",
 		"internal/mysql/mysqlconn", "internal/mysql/primary", "internal/mysql/catalog",
 	}},
-	{name: "internal/command/outboxread", imports: []string{
-		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "relay", "internal/table/mark", "internal/table/rowscan",
+	{name: "internal/readback/outboxread", imports: []string{
+		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "relay", "internal/cleanup/mark", "internal/table/rowscan",
 		"internal/mysql/sqltoken", "internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/table/rulehistory",
 		"internal/mysql/jsonpath",
 	}},
-	{name: "internal/command/replay", imports: []string{
+	{name: "internal/repair/replay", imports: []string{
 		"binlog", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/kafka/kafkaread",
-		"internal/command/outboxread", "internal/table/mark",
+		"internal/readback/outboxread", "internal/cleanup/mark",
 	}},
-	{name: "internal/command/verify", imports: []string{
+	{name: "internal/readback/verify", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/support/extsort", "internal/kafka/kafkaread",
-		"internal/command/outboxread", "internal/command/redrive", "internal/command/replay",
-		"internal/mysql/jsonpath", "internal/table/mark", "internal/table/rulehistory", "internal/command/sieve",
+		"internal/readback/outboxread", "internal/repair/redrive", "internal/repair/replay",
+		"internal/mysql/jsonpath", "internal/cleanup/mark", "internal/table/rulehistory", "internal/readback/sieve",
 	}},
-	{name: "internal/command/fix", imports: []string{
-		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/command/outboxread",
-		"internal/command/redrive", "internal/command/verify", "internal/problem/stored",
+	{name: "internal/repair/fix", imports: []string{
+		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/readback/outboxread",
+		"internal/repair/redrive", "internal/readback/verify", "internal/problem/stored",
 	}, pure: true},
-	{name: "internal/command/audit", imports: []string{
-		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/command/outboxread", "internal/command/verify",
-		"internal/table/mark", "internal/table/rowscan", "internal/mysql/mysqlsession",
+	{name: "internal/readback/audit", imports: []string{
+		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/readback/outboxread", "internal/readback/verify",
+		"internal/cleanup/mark", "internal/table/rowscan", "internal/mysql/mysqlsession",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
-		"internal/kafka/kafkaread", "internal/table/rulehistory", "internal/command/sieve",
+		"internal/kafka/kafkaread", "internal/table/rulehistory", "internal/readback/sieve",
 	}},
-	{name: "internal/command/leftover", imports: []string{
-		"binlog", "router", "internal/command/outboxread", "internal/command/verify", "internal/table/mark",
+	{name: "internal/cleanup/sweep", imports: []string{
+		"binlog", "router", "internal/readback/outboxread", "internal/readback/verify", "internal/cleanup/mark",
 	}},
-	{name: "internal/command/watch", imports: []string{
-		"binlog", "binlog/*", "internal/support/extsort", "internal/command/outboxread", "internal/kafka/kafkaread",
+	{name: "internal/adopt/watch", imports: []string{
+		"binlog", "binlog/*", "internal/support/extsort", "internal/readback/outboxread", "internal/kafka/kafkaread",
 		"internal/mysql/jsonpath", "internal/mysql/mysqlconn", "internal/mysql/sqltoken", "internal/table/rowscan",
 	}},
-	{name: "internal/command/takeover", imports: []string{
-		"binlog", "binlog/*", "router", "relay/kafka", "internal/command/outboxread", "internal/command/replay",
-		"internal/command/watch", "internal/mysql/jsonpath",
+	{name: "internal/adopt/takeover", imports: []string{
+		"binlog", "binlog/*", "router", "relay/kafka", "internal/readback/outboxread", "internal/repair/replay",
+		"internal/adopt/watch", "internal/mysql/jsonpath",
 	}},
-	{name: "internal/command/scaffold", imports: []string{
-		"binlog", "binlog/*", "config", "router", "internal/table/mark", "internal/mysql/mysqlsession",
+	{name: "internal/adopt/scaffold", imports: []string{
+		"binlog", "binlog/*", "config", "router", "internal/cleanup/mark", "internal/mysql/mysqlsession",
 		"internal/table/rowscan",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
@@ -160,7 +160,7 @@ var rules = []rule{
 	}},
 	{name: "internal/support/systemd", imports: []string{"relay"}},
 	{name: "internal/mysql/jsonpath", imports: []string{"binlog/*"}, pure: true},
-	{name: "internal/command/sieve", imports: []string{"internal/support/spool"}},
+	{name: "internal/readback/sieve", imports: []string{"internal/support/spool"}},
 	{name: "internal/support/extsort", imports: []string{"internal/support/spool"}},
 	{name: "internal/support/resume", imports: []string{"binlog", "binlog/gtid", "checkpoint"}, pure: true},
 	{name: "internal/support/textfile"},
@@ -200,15 +200,15 @@ var rules = []rule{
 	{name: "internal/mysql/sqltoken", pure: true},
 	{name: "internal/mysql/sqlname", pure: true},
 	{name: "internal/problem", pure: true},
-	{name: "internal/support/checks", pure: true},
+	{name: "internal/problem/checks", pure: true},
 	{name: "internal/support/quote", pure: true},
 	{name: "internal/support/async"},
 	{name: "internal/support/backoff"},
 	{name: "internal/support/tlsfault"},
 	{name: "internal/support/redact", pure: true},
 	{name: "internal/support/labels", pure: true},
-	{name: "internal/support/loss", pure: true},
-	{name: "internal/support/updated", pure: true},
+	{name: "internal/problem/loss", pure: true},
+	{name: "internal/problem/updated", pure: true},
 	{name: "internal/testkit/imports"},
 	{name: "internal/testkit/sandbox"},
 	{name: "internal/testkit/fakemysql", imports: []string{"binlog/*"}},
@@ -217,10 +217,10 @@ var rules = []rule{
 
 // utilities are leaf packages that any package of the daemon may import.
 var utilities = []string{
-	"internal/problem", "internal/support/checks", "internal/support/updated",
+	"internal/problem", "internal/problem/checks", "internal/problem/updated",
 	"internal/support/backoff", "internal/support/quote", "internal/mysql/sqlname", "internal/support/tlsfault",
 	"internal/support/redact", "internal/support/labels", "internal/support/textfile", "internal/support/timearg",
-	"internal/support/loss", "internal/support/async", "internal/table/rowid", "internal/table/trouble",
+	"internal/problem/loss", "internal/support/async", "internal/table/rowid", "internal/table/trouble",
 	"internal/kafka/admin",
 }
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"outbox-relay/internal/command/verify"
+	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
 )

@@ -1,0 +1,135 @@
+package scaffold
+
+import (
+	"slices"
+	"strings"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/config"
+	"outbox-relay/internal/cleanup/mark"
+)
+
+const (
+	delayNames = "available_at scheduled_at deliver_at"
+	// unusedColumn as the name of a column leaves the usual one alone.
+	unusedColumn = "none"
+)
+
+// choosePolling decides the order of the rows, and how published rows are told from the others.
+func (t *table) choosePolling() {
+	if len(t.all(isKey)) == 0 {
+		t.ask("polling needs a primary key")
+	} else {
+		t.chooseOrder()
+	}
+	if c := t.find(delayNames); isTime(c) || c != nil && c.Type == event.ColumnLong {
+		t.rule.Poll.AvailableAt = c.Name
+	} else if c != nil {
+		t.rule.Poll.AvailableAt = unusedColumn
+		t.ask("rows would be published before their %s, which is no DATETIME, TIMESTAMP or INT of Unix seconds", c.Name)
+	}
+	if t.find("lockedby") != nil && t.find("lockeduntil") != nil {
+		t.note("If no other worker polls this table, save about 40%% of MySQL's work by turning row leases off:")
+		t.note("add poll: {locked_by: none, locked_until: none} to this rule.")
+	}
+	a := &t.rule.AfterPublish
+	if t.isQueue {
+		a.Action = config.ActionDelete
+		t.note("The relay DELETES each row that it has published. Stop the framework's own sender.")
+		t.chooseQueues()
+		return
+	}
+	a.Action = config.ActionMark
+	t.note("The relay publishes every row that is not marked, old ones too, and then marks it.")
+	t.chooseOutcomeColumns()
+	if !t.chooseStatus() || t.markError() == nil {
+		return
+	}
+	sent, name := "the rows that were already sent", "published_at"
+	if similar := t.sentColumns(); len(similar) > 0 {
+		sent += " (see " + names(similar) + ")"
+	}
+	if t.find(name) != nil {
+		name = "relayed_at"
+	}
+	t.ask("marking needs a status, or a time that is NULL in new rows. Add one, and set it in %s, or they are published "+
+		"again. Then run init again: ALTER TABLE %s ADD %s DATETIME(6) NULL, ADD INDEX (%[3]s)", sent, t.quotedName(), name)
+}
+
+// sentColumns returns those whose names suggest that they record sending.
+func (t *table) sentColumns() []*event.Column {
+	return t.all(func(c *event.Column) bool { return hasWord(c, sentWords+" publish send") })
+}
+
+// chooseOutcomeColumns finds the time of publishing, and leaves alone what only has the name of a usual column.
+func (t *table) chooseOutcomeColumns() {
+	columns := &t.rule.AfterPublish.Columns
+	statuses, _ := t.statusColumns()
+	times := t.all(func(c *event.Column) bool {
+		empty := c.Nullable && t.facts(c).Default == "" && !t.facts(c).OnUpdate // in a new row
+		return isTime(c) && hasWord(c, sentWords) && !c.PrimaryKey && (empty || len(statuses) > 0)
+	})
+	if len(times) > 0 {
+		columns.PublishedAt = times[0].Name
+	} else if t.find("published_at") != nil {
+		columns.PublishedAt = unusedColumn
+	}
+	if len(times) > 1 && len(statuses) == 0 {
+		t.ask("any of %s may show that a row was sent; confirm or change after_publish.columns.published_at", names(times))
+	}
+	if c := t.find("attempts"); c != nil && (!c.Type.IsNumeric() || c.Type == event.ColumnDecimal) {
+		columns.Attempts = unusedColumn
+	}
+	if c := t.find("last_error"); c != nil && !c.Type.IsCharacter() {
+		columns.LastError = unusedColumn
+	}
+}
+
+// markError returns why the table cannot be marked as its rule says.
+func (t *table) markError() error {
+	_, err := t.markLayout()
+	return err
+}
+
+func (t *table) markLayout() (*mark.Layout, error) {
+	a := t.rule.AfterPublish
+	policy := mark.Policy{Action: mark.Mark, Columns: mark.Columns(a.Columns), Values: mark.Values(a.Values)}
+	return mark.NewLayout(policy, t.columns)
+}
+
+func isTime(c *event.Column) bool {
+	return c != nil && (c.Type == event.ColumnDatetime || c.Type == event.ColumnTimestamp)
+}
+
+// chooseOrder finds the order of the inserts. A key from the application may be random, or come in blocks.
+func (t *table) chooseOrder() {
+	key := t.only(isKey)
+	switch created := t.createdAt(); {
+	case key != nil && key.Name == t.autoIncrement:
+	case t.autoIncrement != "":
+		t.rule.Poll.OrderBy = t.autoIncrement
+	case created != nil:
+		t.rule.Poll.OrderBy = created.Name
+		t.note("Rows with equal %s are polled in primary key order. An AUTO_INCREMENT column is exact.", created.Name)
+	default:
+		t.note("Rows are polled in primary key order. If that key is random, set poll.order_by to an indexed column.")
+	}
+}
+
+// chooseQueues limits the rule of a table that holds several queues, so that the jobs of workers are not deleted.
+func (t *table) chooseQueues() {
+	c := t.find("queue_name")
+	if c == nil {
+		return
+	}
+	seen := slices.Compact(slices.Sorted(slices.Values(t.samples[c])))
+	queues := slices.DeleteFunc(slices.Clone(seen), func(name string) bool {
+		return !strings.Contains(fold(name), "outbox") || strings.Contains(fold(name), "fail")
+	})
+	if len(queues) == 0 {
+		queues = []string{"outbox"}
+		t.ask("put the queues to publish and delete into when.%s; the sampled rows have %q", c.Name, seen)
+	}
+	t.rule.When = map[string][]string{c.Name: queues}
+	t.rule.Otherwise = config.PolicyIgnore
+}

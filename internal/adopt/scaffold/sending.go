@@ -1,0 +1,245 @@
+package scaffold
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/config"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/rowscan"
+)
+
+// surveyedRows is how many rows at each end of a table are searched for one that is marked as sent.
+const surveyedRows = 50_000
+
+// sending is what a table shows of its present sender's work. watch and init both go by it. The conditions are SQL,
+// and empty if the table does not show such rows.
+type sending struct {
+	sent   string
+	unsent string
+	failed string // the sender has given up
+	// open is set if unsent selects every row that is not finished, because no status of a new row is known.
+	open bool
+	// unclear is set if the table has a status, but the rows of unsent, or without it all rows, may have been sent.
+	unclear bool
+	// assumed has the two codes of the column status, if only its default suggests what they mean.
+	assumed config.StatusValues
+	status  string
+}
+
+// meaning is what one value of a status says of its row.
+type meaning uint8
+
+const (
+	meansUnknown meaning = iota
+	meansPending
+	meansClaimed
+	meansSent
+	meansFailed
+	meansFinal // it is not to be sent
+)
+
+// readSending interprets the names, types and sampled values of the table's columns.
+func (t *table) readSending() sending {
+	if f, date := t.framework(), t.find("completion_date"); f != nil && f.name == modulith && isTime(date) {
+		return t.readDate(date) // its status PUBLISHED is that of a new row
+	}
+	statuses, certain := t.statusColumns()
+	dates := t.all(t.isCompletionDate)
+	var byStatus, byDate []sending
+	for i := 0; certain && i < len(statuses); i++ {
+		byStatus = append(byStatus, t.readStatus(statuses[i]))
+	}
+	for _, c := range dates {
+		byDate = append(byDate, t.readDate(c))
+	}
+	switch {
+	case len(byStatus) == 1 && (byStatus[0].sent != "" || !byStatus[0].unclear):
+		return byStatus[0]
+	case len(statuses) == 0 && len(dates) == 1:
+		return byDate[0]
+	case len(statuses) == 0 && len(dates) == 0:
+		setAtInsert := func(c *event.Column) bool { return isTime(c) && t.facts(c).Default != "" }
+		return sending{unclear: len(slices.DeleteFunc(t.sentColumns(), setAtInsert)) > 0}
+	}
+	if agreed := agreement(byStatus); agreed.sent != "" {
+		return agreed
+	}
+	return agreement(byDate)
+}
+
+// agreement takes a row for sent if all the columns that can show it do. Of any other row it knows nothing.
+func agreement(readings []sending) sending {
+	var marks []string
+	for _, r := range readings {
+		if r.sent != "" {
+			marks = append(marks, r.sent)
+		}
+	}
+	s := sending{unclear: true}
+	switch len(marks) {
+	case 0:
+		return s
+	case 1:
+		s.sent = marks[0]
+	default:
+		s.sent = "(" + strings.Join(marks, ") AND (") + ")"
+	}
+	s.unsent = notTrue(s.sent)
+	return s
+}
+
+func notTrue(condition string) string { return "(" + condition + ") IS NOT TRUE" }
+
+// isCompletionDate reports whether a column is empty in a new row, and is named for the time at which it was sent.
+func (t *table) isCompletionDate(c *event.Column) bool {
+	facts := t.facts(c)
+	if !hasWord(c, sentWords) || c.PrimaryKey || facts.OnUpdate {
+		return false
+	}
+	if isTime(c) {
+		return c.Nullable && facts.Default == ""
+	}
+	integer := c.Type == event.ColumnLong || c.Type == event.ColumnLongLong
+	return integer && hasWord(c, "at on time timestamp ts date") && (facts.Default == "" || facts.Default == "0")
+}
+
+func (t *table) readDate(c *event.Column) sending {
+	name := sqlname.Quote(c.Name)
+	sent := name + " > 0"
+	if isTime(c) {
+		sent = (&mark.Layout{PublishedAt: c}).Published()
+	}
+	// Some applications write a zero time for NULL.
+	return sending{sent: sent, unsent: name + " IS NULL OR NOT (" + sent + ")"}
+}
+
+// readStatus needs no unsent row, which a healthy table does not have.
+func (t *table) readStatus(c *event.Column) (s sending) {
+	initial := t.facts(c).Default
+	values := slices.Concat(t.samples[c], c.Members)
+	if initial != "" {
+		values = append(values, initial)
+	}
+	if isFlag(c) && isNumber(c) {
+		values = append(values, "0", "1")
+	}
+	byMeaning := map[meaning][]string{}
+	for _, value := range slices.Compact(slices.Sorted(slices.Values(values))) {
+		m := meaningOf(c, value)
+		byMeaning[m] = append(byMeaning[m], value)
+	}
+	if codes := byMeaning[meansUnknown]; isNumber(c) && !isFlag(c) && len(codes) == 2 && initial != "" {
+		other := codes[1-slices.Index(codes, initial)]
+		if other != null && !strings.HasPrefix(other, "-") {
+			byMeaning = map[meaning][]string{meansPending: {initial}, meansSent: {other}}
+			s.assumed, s.status = config.StatusValues{Pending: initial, Published: other}, c.Name
+		}
+	}
+	if slices.Contains(byMeaning[meansSent], initial) {
+		return sending{unclear: true}
+	}
+	pending, unknown := byMeaning[meansPending], byMeaning[meansUnknown]
+	if len(pending) > 1 && !isFlag(c) { // a second word, such as SCHEDULED, may mean that the row is not due
+		unknown = append(unknown, slices.DeleteFunc(slices.Clone(pending), func(v string) bool { return v == initial })...)
+		pending = slices.DeleteFunc(pending, func(v string) bool { return v != initial })
+	}
+	s.sent, s.failed = hasStatus(c, byMeaning[meansSent]), hasStatus(c, byMeaning[meansFailed])
+	s.unclear = slices.ContainsFunc(unknown, func(v string) bool { return slices.Contains(t.samples[c], v) })
+	switch {
+	case len(pending) > 0 && !s.unclear:
+		s.unsent = hasStatus(c, slices.Concat(pending, byMeaning[meansClaimed]))
+	case s.sent != "":
+		finished := slices.Concat(byMeaning[meansSent], byMeaning[meansFailed], byMeaning[meansFinal])
+		s.unsent, s.open = notTrue(hasStatus(c, finished)), true
+	default:
+		return sending{unclear: true}
+	}
+	return s
+}
+
+func meaningOf(c *event.Column, value string) meaning {
+	before, after := "0 b'0' n no f false", "1 b'1' y yes t true"
+	if hasWord(c, unsentWords) {
+		before, after = after, before
+	} else {
+		before += " " + null
+	}
+	switch isFlag := isFlag(c) && value != "-1"; {
+	case isFlag && among(value, after), among(value, publishedValues):
+		return meansSent
+	case isFlag && among(value, before), among(value, pendingValues):
+		return meansPending
+	case among(value, claimedValues+" retry retrying"):
+		return meansClaimed
+	case among(value, failedValues):
+		return meansFailed
+	case among(value, finalValues):
+		return meansFinal
+	}
+	return meansUnknown
+}
+
+// hasStatus returns the condition of the rows with one of some values, readable where that needs no escapes.
+func hasStatus(c *event.Column, values []string) string {
+	name := sqlname.Quote(c.Name)
+	var terms []string
+	for _, value := range values {
+		switch {
+		case value == null:
+			terms = append(terms, name+" IS NULL")
+		case isNumber(c):
+			terms = append(terms, name+" = "+value)
+		case plainName.MatchString(value):
+			terms = append(terms, name+" = '"+value+"'")
+		default:
+			terms = append(terms, name+" = "+sqlname.Literal(value))
+		}
+	}
+	return strings.Join(terms, " OR ")
+}
+
+// learnStatuses adds to the samples the statuses of the rows that meet a condition.
+func (t *table) learnStatuses(ctx context.Context, c *mysqlconn.Conn, where string, m *rowscan.Meter) error {
+	const maxStatuses = 100
+	statuses, _ := t.statusColumns()
+	for _, column := range statuses {
+		err := rowscan.Search(ctx, c, t.described, where, m, func(from string) error {
+			rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf("SELECT DISTINCT %s%s LIMIT %d",
+				fmt.Sprintf(statusText(column), sqlname.Quote(column.Name)), from, maxStatuses))
+			values := slices.Concat(t.samples[column], slices.Concat(rows...))
+			t.samples[column] = slices.Compact(slices.Sorted(slices.Values(values)))
+			if err == nil && len(t.samples[column]) > maxStatuses {
+				return rowscan.ErrStop
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasMarks reports whether a row meets sending.sent. The ends of a large table do, and keep this from reading all of
+// one that nobody marks.
+func (t *table) hasMarks(ctx context.Context, c *mysqlconn.Conn, sent string) (bool, error) {
+	if sent == "" {
+		return false, nil
+	}
+	newest := t.newestFirst()
+	for _, order := range []string{newest, strings.TrimSuffix(newest, " DESC")} {
+		marked, err := c.Rows(ctx, statementTimeout, fmt.Sprintf(
+			"SELECT 1 FROM (SELECT (%s) AS sent FROM %s%s LIMIT %d) t WHERE sent LIMIT 1",
+			sent, t.quotedName(), order, surveyedRows))
+		if err != nil || len(marked) > 0 {
+			return err == nil, err
+		}
+	}
+	return false, nil
+}

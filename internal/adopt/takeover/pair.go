@@ -1,0 +1,196 @@
+package takeover
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/adopt/watch"
+	"outbox-relay/relay/kafka"
+	"outbox-relay/router"
+)
+
+// The parts of a record that can differ. A header's is headerPart and its name.
+const (
+	rowPart       = "rule"
+	topicPart     = "topic"
+	copyPart      = "second topic"
+	keyPart       = "key"
+	valuePart     = "value"
+	headerPart    = "header "
+	partitionPart = "partition"
+)
+
+// partitioners are the values of kafka.partitioner.
+var partitioners = []string{"murmur2", "crc32", "fnv1a"}
+
+var (
+	// tracingHeader matches what a tracing agent adds as it sends. No row can have those values.
+	tracingHeader = regexp.MustCompile(
+		`(?i)^(trace(parent|state)|baggage|b3|x-b3-.*|uber-trace-id|x-datadog-.*|dd-pathway.*|sw8.*|newrelic|` +
+			`elastic-?apm-?traceparent|x-amzn-trace-id|sentry-trace)$`)
+	// varyingHeader matches those whose values depend on when or by which process a record is sent.
+	varyingHeader = regexp.MustCompile(`^(ce_time|__debezium\.context\.runId)$`)
+)
+
+// pair is a row and the old sender's record of it.
+type pair struct {
+	row  string // its name
+	rule int
+	old  *sarama.ConsumerMessage
+
+	differences []difference // but for the partition
+	affinity    int          // how much of the old key and topic the row has, which tells equal rows apart
+	respelled   bool         // the value is equal JSON in other bytes
+	added       []string     // the headers that only the relay sends
+	untraced    []string     // the tracing headers that it would not send like that
+
+	// hashed is the key that chooses among several partitions, and placed has the partition by each partitioner. Both
+	// are nil if the relay may use any, or the topic has one.
+	hashed     []byte
+	placed     map[string]int32
+	partitions int32
+
+	templates map[string][]string // that yield each part of the old record from the row
+}
+
+type difference struct {
+	part, what string
+	absent     bool   // the relay would not send this header
+	values     string // both payloads
+	poison     router.Reason
+}
+
+func (p *pair) differ(part, what string) {
+	p.differences = append(p.differences, difference{part: part, what: what})
+}
+
+// fitsBetter reports whether a row is closer to its record than that of another pair, which may be nil.
+func (p *pair) fitsBetter(other *pair) bool {
+	return other == nil || cmp.Or(len(other.differences)-len(p.differences), p.affinity-other.affinity) > 0
+}
+
+func (p *pair) differsIn(part string) bool {
+	return slices.ContainsFunc(p.differences, func(d difference) bool { return d.part == part })
+}
+
+func (p *pair) compare(rec *router.Record, partitions int32) {
+	const both = "the old sender's is %s, and the relay's would be %s"
+	old := p.old
+	if rec.Topic != old.Topic {
+		p.differ(topicPart, fmt.Sprintf(both, old.Topic, rec.Topic))
+	}
+	if !same(rec.Key, old.Key) {
+		p.differ(keyPart, fmt.Sprintf(both, shown(old.Key), shown(rec.Key)))
+	}
+	switch {
+	case same(rec.Value, old.Value):
+	case watch.SameJSON(rec.Value, old.Value):
+		p.respelled = true
+	default:
+		from := excerptStart(old.Value, rec.Value)
+		p.differences = append(p.differences, difference{
+			part: valuePart, what: fmt.Sprintf(both, size(old.Value), size(rec.Value)),
+			values: fmt.Sprintf("from byte %d, "+both, from, shown(old.Value[from:]), shown(rec.Value[from:])),
+		})
+	}
+	p.compareHeaders(rec.Headers, both)
+	p.place(rec, partitions)
+}
+
+func (p *pair) compareHeaders(own []router.Header, both string) {
+	var names []string
+	theirs, ours := map[string][][]byte{}, map[string][][]byte{}
+	for _, h := range p.old.Headers {
+		name := string(h.Key)
+		if theirs[name] == nil {
+			names = append(names, name)
+		}
+		theirs[name] = append(theirs[name], h.Value)
+	}
+	for _, h := range own {
+		if theirs[h.Key] == nil && ours[h.Key] == nil {
+			p.added = append(p.added, h.Key)
+		}
+		ours[h.Key] = append(ours[h.Key], h.Value)
+	}
+	equal := func(a, b []byte) bool { return bytes.Equal(a, b) || watch.SameJSON(a, b) }
+	for _, name := range names {
+		switch {
+		case slices.EqualFunc(theirs[name], ours[name], equal), ours[name] != nil && varyingHeader.MatchString(name):
+		case tracingHeader.MatchString(name):
+			p.untraced = append(p.untraced, name)
+		case ours[name] == nil:
+			p.differences = append(p.differences, difference{
+				part: headerPart + name, absent: true,
+				what: fmt.Sprintf("the old sender's is %s, and the relay would not send it", shownAll(theirs[name])),
+			})
+		default:
+			p.differ(headerPart+name, fmt.Sprintf(both, shownAll(theirs[name]), shownAll(ours[name])))
+		}
+	}
+}
+
+// place hashes the old record's key, so that a wrong key does not hide a wrong partitioner.
+func (p *pair) place(rec *router.Record, partitions int32) {
+	trial := router.Record{Key: p.old.Key, PartitionKey: rec.PartitionKey, Partition: rec.Partition}
+	// librdkafka spreads empty keys at random.
+	if rec.Partition == router.AnyPartition && (partitions < 2 || len(trial.OrderingKey()) == 0) {
+		return
+	}
+	if rec.Partition == router.AnyPartition {
+		p.hashed = bytes.Clone(trial.OrderingKey())
+	}
+	p.placed, p.partitions = map[string]int32{}, partitions
+	for _, name := range partitioners {
+		p.placed[name] = kafka.Options{Partitioner: name}.PartitionOf(&trial, partitions)
+	}
+}
+
+// misplacedBy reports whether a partitioner would put the record into another partition than the old sender did.
+func (p *pair) misplacedBy(partitioner string) bool {
+	return p.placed != nil && p.placed[partitioner] != p.old.Partition
+}
+
+// same tells null from empty.
+func same(a, b []byte) bool { return bytes.Equal(a, b) && (a == nil) == (b == nil) }
+
+const shownBytes = 80
+
+func shown(text []byte) string {
+	switch {
+	case text == nil:
+		return "null"
+	case len(text) > shownBytes:
+		return fmt.Sprintf("%q...", text[:shownBytes])
+	}
+	return fmt.Sprintf("%q", text)
+}
+
+func shownAll(values [][]byte) string {
+	text := shown(values[0])
+	if len(values) > 1 {
+		text += " and then " + shown(values[1])
+	}
+	return text
+}
+
+func size(value []byte) string {
+	if value == nil {
+		return "null"
+	}
+	return fmt.Sprintf("%d bytes long", len(value))
+}
+
+// excerptStart returns an offset shortly before the first byte in which two values differ.
+func excerptStart(a, b []byte) int {
+	n := 0
+	for n < min(len(a), len(b)) && a[n] == b[n] {
+		n++
+	}
+	return max(n-shownBytes/2, 0)
+}

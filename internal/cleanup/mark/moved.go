@@ -1,0 +1,76 @@
+package mark
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/checks"
+)
+
+// This file finds the rows that a change of after_publish leaves in their tables.
+
+// FindMarked warns of the tables with action: delete whose first rows are marked as published, as after action: mark or
+// an earlier worker. Nothing deletes those. It changes nothing.
+func FindMarked(ctx context.Context, o *Options) (found []checks.Result, err error) {
+	if !slices.ContainsFunc(o.Rules, func(r Rule) bool { return r.Policy.Action == Delete }) {
+		return nil, nil
+	}
+	w := newWriter(o)
+	defer w.close()
+	if err := w.connect(ctx); err != nil {
+		return nil, err
+	}
+	tables, err := o.Rules.Tables(ctx, w.session.Conn, w.session.FoldCase)
+	for _, name := range tables {
+		if policy, _ := o.Rules.PolicyOf(name, w.session.FoldCase); policy.Action != Delete {
+			continue
+		}
+		_, err := w.withTable(ctx, name, func(t *Table) error {
+			if !t.RecordsSuccess() {
+				return nil
+			}
+			marked, err := w.query(ctx, fmt.Sprintf(
+				"SELECT 1 FROM (SELECT %s AS marked FROM %s ORDER BY %s LIMIT %d) head WHERE marked LIMIT 1",
+				t.Published(), t.byKey(), list(t.key, quoted), quickScanRows))
+			if len(marked) > 0 {
+				found = append(found, t.markedWarning())
+			}
+			return err
+		})
+		if err != nil {
+			return found, err
+		}
+	}
+	return found, err
+}
+
+func (t *Table) markedWarning() checks.Result {
+	step := "once you no longer need them,"
+	if archive, ok := t.Policy.ArchiveOf(t.Name); ok {
+		step = "copy them to " + archive.String() + ", and then"
+	}
+	return checks.New(checks.Warning, "marked rows of", t.Name.String(),
+		"rows that are marked as published stay, because action: delete removes only those that it publishes",
+		problem.Run(problem.Fix, step+" repeat this until it affects no row",
+			fmt.Sprintf("DELETE FROM %s WHERE %s LIMIT 10000;", sqlname.QuoteTable(t.Name), t.readablePublished())))
+}
+
+// readablePublished is Published with a status that people can read, if it needs no escapes.
+func (t *Table) readablePublished() string {
+	if t.Status == nil || isInteger(t.Status) || !sqlname.Plain(t.Values.Published) {
+		return t.Published()
+	}
+	return fmt.Sprintf("%s = '%s'", quoted(t.Status), t.Values.Published)
+}
+
+// Delayed reports whether a value of Checkpoint.Marking has published rows that wait for a delayed delete.
+func Delayed(marking json.RawMessage) bool {
+	var stored struct {
+		Delayed bool `json:"delayed"`
+	}
+	return json.Unmarshal(marking, &stored) == nil && stored.Delayed
+}

@@ -1,0 +1,87 @@
+package mark
+
+import (
+	"encoding/hex"
+	"strconv"
+	"strings"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/updated"
+	"outbox-relay/router"
+)
+
+// updatedIn returns the notice of a table's rows that are the only copy of an event, or nil.
+func (o *Options) updatedIn(t *Table) *updated.Notice {
+	if o.Updated == nil {
+		return nil
+	}
+	return o.Updated().Of(router.TableName(t.Name).String())
+}
+
+// exceptListed continues a condition so that it leaves out the listed rows of n, which may be nil.
+func (t *Table) exceptListed(n *updated.Notice) string {
+	if n == nil || len(n.IDs) == 0 {
+		return ""
+	}
+	key := n.Key
+	if key == nil {
+		key = []string{"id"}
+	}
+	var rows []*row
+	for id := range n.IDs {
+		values := loss.Values(id)
+		for k, name := range key {
+			i := ColumnIndex(t.columns, name)
+			if i < 0 || len(values) != len(key) { // the key was renamed, so any row may be one of them
+				return " AND " + never
+			}
+			values[k] = idLiteral(&t.columns[i], values[k])
+		}
+		rows = append(rows, &row{Key: values})
+	}
+	return " AND (" + keyIn(key, rows) + ") IS NOT TRUE"
+}
+
+// idLiteral returns the SQL for a result of rowid.AppendText. The column may have had another type then.
+func idLiteral(c *event.Column, text string) string {
+	if isBinary(c) {
+		raw, _ := hex.DecodeString(strings.ReplaceAll(text, "-", ""))
+		return literal(c, string(raw))
+	}
+	if _, err := strconv.ParseFloat(text, 64); err != nil {
+		return textLiteral(text)
+	}
+	return literal(c, text)
+}
+
+// exceptUpdated continues a condition so that it leaves out every row that may be the only copy of an event.
+func (s *sweep) exceptUpdated() string {
+	if s.filter == nil { // an archive
+		return ""
+	}
+	return s.t.exceptListed(s.c.o.updatedIn(s.t))
+}
+
+// keepsAll reports whether any row may be an updated one, because not all of those are listed.
+func (s *sweep) keepsAll() bool {
+	n := s.c.o.updatedIn(s.t)
+	return s.filter != nil && n != nil && n.Unlisted > 0
+}
+
+// Versions collects rows for FailedRows.Finish. The zero value is ready.
+type Versions struct {
+	Rows []RowVersion
+
+	empty *batch
+	id    identifier
+}
+
+// Add notes a row that was selected with all its columns.
+func (v *Versions) Add(r *binlog.Row) {
+	if v.empty == nil || v.empty.source != r.Table {
+		v.empty = newBatch(r.Table, nil)
+	}
+	v.Rows = append(v.Rows, RowVersion{v.id.identify(r, v.empty.Key), v.empty, r.Size})
+}

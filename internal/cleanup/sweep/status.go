@@ -1,0 +1,69 @@
+package sweep
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/router"
+)
+
+// explaining are the problems whose rows stay in their tables.
+var explaining = []problem.Code{
+	problem.PossibleLoss, problem.DeadLetters, problem.RowsSkipped, problem.RowsUpdated, problem.RowsFilled,
+	problem.MarkingFailing,
+}
+
+// Problems returns one for each table whose rows stay although they are due.
+func (s *Sweeper) Problems() (problems []problem.Problem) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.settled == nil {
+		return nil
+	}
+	for _, name := range slices.SortedFunc(maps.Keys(s.tables), binlog.TableName.Compare) {
+		t, table := s.tables[name], router.TableName(name).String()
+		p := problem.Problem{Code: problem.RowsPending, Follows: explaining}
+		switch {
+		case t.err != nil:
+			p = problem.From(problem.RowsPending, t.err).
+				After("table " + table + " has rows that are due to be deleted, and the relay cannot read them back: ")
+			p.Follows = slices.Concat(explaining, problem.Outages)
+		case t.left.Rows > 0:
+			p.What = fmt.Sprintf("table %s keeps %s due to be deleted, such as %s",
+				table, quote.Counted(t.left.Rows, "row that is", "rows that are"), quote.Terminal(t.left.First))
+			p.Steps = problem.Steps{removal(t.left)}
+		default:
+			continue
+		}
+		p.Subject, p.Rows.Table, p.AsEffect = table, table, "rows of "+table+" stay in the table"
+		problems = append(problems, p)
+	}
+	return problems
+}
+
+// removal returns the step for rows that consumers are not meant to get.
+func removal(left verify.Left) problem.Step {
+	const text = "if consumers do not need them, as after a skip or an erasure, delete them"
+	if left.Removal == "" {
+		return problem.Do("or, " + text + " yourself")
+	}
+	return problem.Run(problem.GiveUp, text+" with", left.Removal)
+}
+
+// Left returns how many pending rows of a table stay although they are due, and when the first was written, if that is
+// known. It reports false for a table that the Sweeper has yet to look at.
+func (s *Sweeper) Left(name binlog.TableName) (rows int64, oldest time.Time, known bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	t, known := s.tables[name]
+	if known = known && s.settled != nil; !known || t.left.Rows == 0 {
+		return 0, time.Time{}, known
+	}
+	return t.left.Rows, t.left.Oldest, true
+}

@@ -1,0 +1,197 @@
+// Package sweep deletes the rows that action: delete leaves behind, inside the active relay. Package mark deletes
+// only what it finds in the binlog. That leaves the rows of a snapshot, a redrive, a repair, or a purged binlog.
+//
+// A Sweeper looks for rows that should be gone. Package verify reads them back from Kafka, and deletes those that it
+// finds there. The others are listed. Nothing is stored, so a start or a takeover finds them all again.
+package sweep
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"sync"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/router"
+)
+
+const (
+	// Rounds are half of Options.Wait apart, within these limits. While rows are listed, they are at most listedInterval.
+	minInterval, maxInterval, listedInterval = time.Second, time.Hour, time.Minute
+	// settlePoll is how often a round that is due asks whether it may begin.
+	settlePoll = 250 * time.Millisecond
+	// A round that takes longer than freeWork, and deletes nothing, is followed by restFactor times the excess.
+	freeWork, restFactor = 5 * time.Second, 100
+	// maxRest bounds that rest, and the time after which the rows that have stayed are compared again.
+	maxRest = 24 * time.Hour
+)
+
+// Options configure a Sweeper.
+type Options struct {
+	// Wait is how long a row normally stays in its table.
+	Wait time.Duration
+	// OpenRows finds the server and its tables.
+	OpenRows func(context.Context) (*outboxread.Reader, error)
+	// OpenVerifier connects to Kafka too, until the caller calls done.
+	OpenVerifier func(context.Context) (_ *verify.Verifier, done func(), _ error)
+	Logger       *slog.Logger
+}
+
+// Sweeper works on the tables with mark.Policy.Swept. Its methods are safe for concurrent use.
+type Sweeper struct {
+	o        Options
+	interval time.Duration
+
+	mu      sync.Mutex
+	tables  map[binlog.TableName]table // outlives a Run, so that a skip or a pause does not take rows off the list
+	settled settledFunc                // nil unless Run is running
+}
+
+// settledFunc is mark.Marker.Settled.
+type settledFunc = func(binlog.TableName) time.Time
+
+// New starts nothing.
+func New(o Options) *Sweeper {
+	return &Sweeper{o: o, interval: min(max(o.Wait/2, minInterval), maxInterval), tables: map[binlog.TableName]table{}}
+}
+
+// Run implements mark.Options.Sweep. It retries every error, and may be called again after it has returned.
+func (s *Sweeper) Run(ctx context.Context, marking *mark.Options, settled settledFunc) {
+	s.setSettled(settled)
+	defer s.setSettled(nil)
+	for rest := time.Duration(0); backoff.Sleep(ctx, rest) == nil; {
+		if rest = settlePoll; settled(binlog.TableName{}).IsZero() {
+			continue
+		}
+		began := time.Now()
+		deleted, err := s.round(ctx, marking)
+		took := time.Since(began)
+		switch {
+		case deleted > 0: // a large snapshot takes several rounds
+			rest = max(took, minInterval)
+		case err != nil || len(s.Problems()) > 0:
+			rest = max(min(s.interval, listedInterval), restAfter(took))
+		default:
+			rest = max(s.interval, restAfter(took))
+		}
+	}
+}
+
+func restAfter(work time.Duration) time.Duration { return min(restFactor*(work-freeWork), maxRest) }
+
+func (s *Sweeper) setSettled(settled settledFunc) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.settled = settled
+}
+
+// round looks at each table, and compares its rows with Kafka if some are new or it is time to try again.
+func (s *Sweeper) round(ctx context.Context, marking *mark.Options) (deleted int64, _ error) {
+	err := s.eachTable(ctx, func(name binlog.TableName, t *table, before time.Time) error {
+		if !t.needsComparison(time.Now()) {
+			return nil
+		}
+		n, err := s.sweep(ctx, marking, name, t, before)
+		if n > 0 {
+			deleted += n
+			s.o.Logger.Info("deleted rows that had stayed behind, after finding them in Kafka",
+				"table", name.String(), "rows", n)
+		}
+		if errors.Is(err, verify.ErrLossOpen) || ctx.Err() != nil {
+			return err
+		}
+		if t.attempted(err) {
+			s.o.Logger.Warn("cannot delete the rows that have stayed behind; retrying",
+				"table", name.String(), "err", err.Error())
+		}
+		return err
+	})
+	return deleted, err
+}
+
+// eachTable probes the tables that are settled, and passes each to work. It returns the errors of all.
+func (s *Sweeper) eachTable(ctx context.Context, work func(binlog.TableName, *table, time.Time) error) error {
+	rows, err := s.o.OpenRows(ctx)
+	if err != nil {
+		return err
+	}
+	var session outboxread.Session
+	defer session.Close()
+	var errs []error
+	present := map[binlog.TableName]bool{}
+	for i := range rows.Tables {
+		source := &rows.Tables[i]
+		present[source.Name] = source.Policy.Swept
+		t, settled := s.load(source.Name)
+		if !source.Policy.Swept || settled.IsZero() {
+			continue
+		}
+		// A row's own time is a little earlier than its commit.
+		before := settled.Add(-min(s.interval, listedInterval))
+		err := t.probe(ctx, rows, source, before, &session) // marking reports a table that cannot be read
+		if err == nil {
+			err = work(source.Name, &t, before)
+			s.store(source.Name, t)
+		}
+		errs = append(errs, err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.tables, func(name binlog.TableName, _ table) bool { return !present[name] })
+	return errors.Join(errs...)
+}
+
+// load returns a copy of what is known about a table, and the time through which it is settled.
+func (s *Sweeper) load(name binlog.TableName) (table, time.Time) {
+	s.mu.Lock()
+	t, settled := s.tables[name], s.settled
+	s.mu.Unlock()
+	if settled == nil {
+		return t, time.Time{}
+	}
+	return t, settled(name)
+}
+
+func (s *Sweeper) store(name binlog.TableName, t table) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.settled != nil {
+		s.tables[name] = t
+	}
+}
+
+// sweep deletes the rows of a table that Kafka has, and notes the others in t.
+func (s *Sweeper) sweep(
+	ctx context.Context, marking *mark.Options, name binlog.TableName, t *table, before time.Time,
+) (deleted int64, err error) {
+	v, done, err := s.o.OpenVerifier(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer done()
+	defer context.AfterFunc(ctx, done)() // a request to Kafka must not delay a stop
+	v.Marking = marking
+	report, err := v.CompareLeftovers(ctx, verify.Leftovers{
+		Table: router.TableName(name), Before: before, Lead: t.lead, OnlyOwn: true,
+	})
+	if err != nil {
+		return 0, err
+	}
+	defer report.Close()
+	if deleted, err = report.DeleteDelivered(ctx); err != nil {
+		return deleted, err
+	}
+	t.compared(report.Left(), report.Lead(), s.interval, time.Now())
+	return deleted, nil
+}
+
+// Recount looks at the tables at once, after a command has deleted rows. It compares none.
+func (s *Sweeper) Recount(ctx context.Context) {
+	_ = s.eachTable(ctx, func(binlog.TableName, *table, time.Time) error { return nil }) // they stay listed
+}

@@ -1,0 +1,505 @@
+package audit
+
+import (
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/relay"
+)
+
+const server = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
+
+// all is the Fingerprint.Matches of a rule without conditions.
+var all = []string{"all"}
+
+var noLosses = relay.AuditHooks{Losses: func() loss.List { return nil }, Save: func() {}}
+
+func TestGapsAreTheIDsWithoutARow(t *testing.T) {
+	t.Parallel()
+	g := gaps{ahead: parseHoles("3+0 5+2 10+9 18446744073709551614+1")}
+	for _, id := range []uint64{1, 5, 7, 8, 12, 13, 18446744073709551615} {
+		g.subtract(id)
+	}
+	if got, want := formatHoles(append(g.behind, g.ahead...)), "3+0 6+0 10+1 14+5 18446744073709551614+0"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestGoalsAreBoundedAndEndWithTheirTables(t *testing.T) {
+	t.Parallel()
+	start, rules := time.Now().Add(-time.Hour), map[string]Fingerprint{"a.b": {Route: "r", Content: "c", Matches: all}}
+	a := New(&Options{Rules: rules}, nil, noLosses)
+	a.state.Through, a.state.Rules = start, rules
+	for i := range 1000 {
+		a.addGoal(&pass{began: start.Add(time.Duration(i) * time.Second)})
+	}
+	stored := a.State()
+	goals := New(a.o, stored, a.relay).goals
+	if len(a.goals) != maxGoals || len(goals) < 2 || !goals[0].At.Equal(start) || len(stored) > 2*storedGoalBytes {
+		t.Fatalf("%d goals, and %d in %d bytes", len(a.goals), len(goals), len(stored))
+	}
+	for i, g := range goals[1:] {
+		if stretch := g.At.Sub(goals[i].At); stretch > 30*time.Second {
+			t.Errorf("goal %d is %v after the previous one", i+1, stretch)
+		}
+	}
+	other := &Options{Rules: map[string]Fingerprint{"a.c": rules["a.b"]}}
+	if len(New(other, stored, a.relay).goals)+len(New(a.o, SwitchMode(stored, nil), a.relay).goals) > 0 {
+		t.Error("goals outlast a change of the tables or the mode")
+	}
+}
+
+func TestABacklogIsAuditedInStepsThatARestartKeeps(t *testing.T) {
+	t.Parallel()
+	start := time.Now().Add(-time.Hour).Round(0)
+	minute := func(n int) time.Time { return start.Add(time.Duration(n) * time.Minute) }
+	a := New(&Options{Rules: map[string]Fingerprint{"a.b": {"r", "new", all}}}, nil, relay.AuditHooks{
+		Save: func() {}, Losses: func() loss.List { return nil },
+		Done: func(_ *gtid.Set, at time.Time) bool { return at.Before(minute(10)) }, // the relay is behind too
+	})
+	a.state.Through, a.state.Rules = start, map[string]Fingerprint{"a.b": {"r", "old", all}}
+	for n := 1; n <= 5; n++ {
+		a.addGoal(&pass{began: minute(n), through: minute(n)})
+	}
+	for _, step := range []struct{ stride, minute int }{{0, 1}, {0, 2}, {1, 4}} {
+		a = New(a.o, a.State(), a.relay)
+		a.stride = step.stride
+		p := &pass{Auditor: a, last: a.state, rows: new(outboxread.Reader)}
+		if err := p.chooseGoal(t.Context()); err != nil || !p.began.Equal(minute(step.minute)) {
+			t.Fatalf("the pass ends after %v, want %d minutes: %v", p.began.Sub(start), step.minute, err)
+		}
+		if err := p.awaitRelay(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if p.commit(new(outcome)); !a.Status().Through.Equal(minute(step.minute)) {
+			t.Fatalf("after minute %d the audit says %+v", step.minute, a.Status())
+		}
+		if a.state.Rules["a.b"].Content != "" {
+			t.Fatalf("after minute %d, the rows are taken to have the new rules", step.minute)
+		}
+	}
+}
+
+func TestOnlyEmptyHolesHaveAHorizon(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	old := now.Add(-2 * holeHorizon)
+	holes := []hole{{1, 1, old, true}, {3, 3, old, true}, {5, 5, old, false}, {7, 7, now, false}, {9, 9, now, true}}
+	if kept, lost := keepHoles(holes, 2, now); formatHoles(kept) != "3+0 7+0 9+0" || lost != 1 {
+		t.Errorf("kept %s and lost %d", formatHoles(kept), lost)
+	}
+}
+
+func TestTheNewestFailedRowsAreReadAgain(t *testing.T) {
+	t.Parallel()
+	room := uint64(3 * failedRange)
+	if got := formatHoles(keepFailed(parseHoles("1+0 101+99 300+0"), &room)); got != "161+39 300+0" || room != 0 {
+		t.Errorf("kept %s, with room for %d more", got, room)
+	}
+}
+
+func TestATableWithoutACursorIsHeldAfterASwitchOfModes(t *testing.T) {
+	t.Parallel()
+	position, _ := gtid.ParseSet(server + ":1-7")
+	polled := state{Through: time.Now(), Cursors: map[string]*cursor{"a.b": {Column: "id", holes: parseHoles("3+1")}}}
+	stored := SwitchMode(encodeState(polled, new(skips)), position)
+	a := New(new(Options), stored, relay.AuditHooks{Losses: func() loss.List { return nil }})
+	held := func(name string) bool { return a.ReleasedThrough(binlog.TableName{Schema: "a", Name: name}).IsZero() }
+	if !a.state.Position.Equal(position) || formatHoles(a.state.Cursors["a.b"].holes) != "3+1" || held("b") || !held("c") {
+		t.Errorf("the state is %s", stored)
+	}
+	for _, before := range []string{"", "{}"} {
+		if got := SwitchMode([]byte(before), position); string(got) != before {
+			t.Errorf("before the audit has begun, the state is %s", got)
+		}
+	}
+}
+
+func TestRetentionWaitsForUnreadAndMissingRowsOfAnyAge(t *testing.T) {
+	t.Parallel()
+	losses := loss.List{{Reason: loss.Audit, From: time.Now()}}
+	a := New(new(Options), nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
+	a.state = state{Through: time.Now(), Cursors: map[string]*cursor{
+		"a.serial": {Column: "id", After: "9", holes: parseHoles("3+1")}, "a.empty": {Column: "id"},
+		"a.dated": {Column: "at", After: "2026-01-02 03:04:05"},
+	}}
+	for name, want := range map[string]string{
+		"serial": "`id` > 9 OR (`id` BETWEEN 3 AND 4)", "empty": "`id` > 0", "dated": "`at` > '2026-01-02 03:04:05'",
+		"other": "",
+	} {
+		table := binlog.TableName{Schema: "a", Name: name}
+		if got, through := a.Unread(table), a.ReleasedThrough(table); got != want || !through.IsZero() {
+			t.Errorf("%s: unread are %q, released through %v", name, got, through)
+		}
+	}
+}
+
+func TestStoredProgressIsBoundedAndSaysWhatItForgot(t *testing.T) {
+	t.Parallel()
+	now, c := time.Now(), &cursor{Column: "id", After: "99999"}
+	var k skips
+	for i := range uint64(10_000) {
+		c.holes = addPending(c.holes, 2*i+1)
+		k.add(server+":1#"+strings.Repeat("1", int(i%300)), now)
+	}
+	text := encodeState(state{Cursors: map[string]*cursor{"a.b": c}}, &k)
+	s, restored := decodeState(text, nil, now)
+	if c := s.Cursors["a.b"]; len(text) > 8<<10 || len(c.holes) != maxStoredHoles || c.Rest != "1001+18998" ||
+		s.Unknown.Rows != 0 || restored.overflow.IsZero() {
+		t.Errorf("%d bytes restore %d holes, %q, %+v and %+v", len(text), len(c.holes), c.Rest, s.Unknown, restored)
+	}
+	text = encodeState(state{Position: new(gtid.Set), Cursors: map[string]*cursor{"a.b": c}}, &k)
+	if s, _ = decodeState(text, nil, now); s.Unknown.Rows != 10_000-maxStoredHoles {
+		t.Errorf("in binlog mode, the unknown rows are %+v", s.Unknown)
+	}
+}
+
+func TestAnyChangeSinceTheLastPassBringsInTheEarlierRules(t *testing.T) {
+	t.Parallel()
+	type rules = map[string]Fingerprint
+	first := rules{"a.b": {"r", "c", all}}
+	for name, later := range map[string][]rules{
+		"unchanged":         {first},
+		"a header":          {{"a.b": {"r", "d", all}}},
+		"a topic, and back": {{"a.b": {"s", "d", all}}, first},
+		"removed, and back": {{"a.c": {"r", "c", all}}, first},
+		"a new pattern":     {{"a.b": {"r", "c", all}, "a.%": {"s", "d", all}}},
+	} {
+		a := New(&Options{Rules: first}, nil, noLosses)
+		a.state.Rules = first
+		for _, today := range later {
+			a = New(&Options{Rules: today}, a.State(), noLosses)
+		}
+		a.history = &rulehistory.History{Periods: make([]rulehistory.Period, 1)}
+		p := &pass{Auditor: a, last: a.state}
+		if got := p.earlierRules(); (got == nil) != (name == "unchanged") {
+			t.Errorf("%s: the history is %v", name, got)
+		}
+	}
+}
+
+func TestNothingUnprovedIsShownAsVerified(t *testing.T) {
+	t.Parallel()
+	through, table := time.Now(), binlog.TableName{Schema: "a", Name: "b"}
+	for want, c := range map[string]struct {
+		change   func(*Auditor, *loss.List)
+		released bool
+	}{
+		"verified through ":    {func(*Auditor, *loss.List) {}, true},
+		"nothing verified yet": {func(a *Auditor, _ *loss.List) { a.state = state{} }, false},
+		"1 missing":            {func(_ *Auditor, l *loss.List) { *l = loss.List{{Reason: loss.Audit}} }, false},
+		"3 unknown":            {func(a *Auditor, _ *loss.List) { a.state.Unknown.add(3, "", through, through) }, true},
+		"not covered: 1":       {func(a *Auditor, _ *loss.List) { a.tables[0].Covered, a.state.Cursors = false, nil }, false},
+	} {
+		var losses loss.List
+		o := &Options{}
+		a := New(o, nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
+		a.state = state{Through: through, Passes: 1, Cursors: map[string]*cursor{table.String(): {}}}
+		a.tables = []relay.AuditTable{{Table: table.String(), Covered: true}}
+		c.change(a, &losses)
+		st, clean := a.Status(), want == "verified through "
+		if !strings.Contains(st.Summary, want) || st.Verified != clean ||
+			strings.HasPrefix(st.Summary, "verified") != clean || a.ReleasedThrough(table).Equal(through) != c.released {
+			t.Errorf("%s: %+v, released through %v", want, st, a.ReleasedThrough(table))
+		}
+	}
+}
+
+func TestUnknownRowsHoldDeletingBack(t *testing.T) {
+	t.Parallel()
+	id, _ := gtid.Parse(server + ":7")
+	for name, c := range map[string]struct {
+		status        verify.Status
+		deletes, held bool
+	}{
+		"expired":                  {verify.Expired, true, true},
+		"unknown":                  {verify.Unknown, true, true},
+		"its rules are not stored": {verify.BeforeHistory, true, true},
+		"expired, nothing deletes": {verify.Expired, false, false},
+	} {
+		var losses loss.List
+		o := &Options{Deletes: c.deletes, Logger: slog.New(slog.DiscardHandler)}
+		a := New(o, nil, relay.AuditHooks{
+			Losses: func() loss.List { return losses }, Save: func() {},
+			Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
+		})
+		p := &pass{Auditor: a, rows: new(outboxread.Reader), began: time.Now()}
+		p.last.Through = p.began.Add(-time.Minute)
+		p.position, _ = gtid.ParseSet(server + ":1-7")
+		var found outcome
+		found.unknown.addFinding(verify.Finding{Status: c.status, Table: "a.b", ID: "3"})
+		p.through = p.began
+		p.commit(&found)
+
+		st, through := a.Status(), a.ReleasedThrough(binlog.TableName{Schema: "a", Name: "b"})
+		shown := strings.Contains(strings.Join(st.Warnings, " "), "not deleted until")
+		if a.Releases(id) == c.held || through.After(p.last.Through) == c.held || shown != c.held || st.Unknown != 1 {
+			t.Errorf("%s: %+v, released through %v, with %v", name, st, through, losses)
+		}
+		if losses = nil; !a.Releases(id) {
+			t.Errorf("%s: a dismissal does not release the row", name)
+		}
+	}
+}
+
+func TestTheCommandForUnknownRowsReachesTheOldest(t *testing.T) {
+	t.Parallel()
+	o := &Options{Logger: slog.New(slog.DiscardHandler)}
+	a := New(o, nil, relay.AuditHooks{Losses: func() loss.List { return nil }, Save: func() {}})
+	now := time.Now().UTC()
+	for _, written := range []time.Time{now.Add(-time.Minute), now.Add(-time.Hour)} {
+		p := &pass{Auditor: a, last: a.state, rows: new(outboxread.Reader)}
+		p.last.Through = now
+		var found outcome
+		found.unknown.addFinding(verify.Finding{Status: verify.Unknown, Time: now, Written: written})
+		p.commit(&found)
+		if got := strings.Join(a.Status().Warnings, " "); !strings.HasSuffix(got, written.Format(time.RFC3339)) {
+			t.Errorf("for a row of %v: %s", written, got)
+		}
+	}
+}
+
+// After a restore, the server can have passed the audit's position and cursors again before the audit looks.
+func TestALossOfHistoryOrOfRecordsVoidsWhatWasAudited(t *testing.T) {
+	t.Parallel()
+	id, _ := gtid.Parse(server + ":7")
+	for reason, trusted := range map[loss.Reason]bool{
+		loss.BinlogReset: false, loss.OtherServer: false, loss.KafkaTruncated: false, loss.KafkaCluster: false,
+		loss.KafkaMarker: false, loss.StartLatest: true, loss.Skipped: true,
+	} {
+		losses := loss.List{}.Add(loss.Loss{Reason: reason}, time.Now().Add(-time.Hour))
+		a := New(&Options{Deletes: true}, nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
+		a.state.Position, _ = gtid.ParseSet(server + ":1-7")
+		a.state.Through, a.state.Passes, a.tables = time.Now(), 1, []relay.AuditTable{{Covered: true}}
+		st, through := a.Status(), a.ReleasedThrough(binlog.TableName{})
+		if st.Verified != trusted || a.Releases(id) != trusted || through.IsZero() == trusted ||
+			strings.Contains(strings.Join(st.Warnings, " "), losses[0].ID) == trusted {
+			t.Errorf("during %s, released is %t and through %v: %+v", reason, a.Releases(id), through, st)
+		}
+	}
+}
+
+func TestDismissingAResetBeforeTheNextPassReleasesNoReusedGTID(t *testing.T) {
+	t.Parallel()
+	id, _ := gtid.Parse(server + ":7")
+	position, _ := gtid.ParseSet(server + ":1-7")
+	for _, early := range []bool{true, false} {
+		losses := loss.List{{Reason: loss.BinlogReset, To: time.Now().Add(-time.Minute)}}
+		o := &Options{Deletes: true, Logger: slog.New(slog.DiscardHandler)}
+		a := New(o, nil, relay.AuditHooks{
+			Losses: func() loss.List { return losses }, Save: func() {},
+			Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
+		})
+		a.state.Position, a.state.Through = position, time.Now().Add(-time.Hour)
+		if a = New(o, a.State(), a.relay); early {
+			losses = nil
+		}
+		if a.Releases(id) {
+			t.Fatal("the GTID is released before a pass")
+		}
+		now := time.Now()
+		p := &pass{Auditor: a, last: a.state, rows: new(outboxread.Reader), began: now, through: now, position: position}
+		p.noteReplacedBinlog()
+		if p.commit(new(outcome)); len(losses) != 1 || (losses[0].Reason == loss.Unaudited) != early {
+			t.Errorf("after an early dismissal (%t) and a pass, the losses are %+v", early, losses)
+		}
+		if losses = nil; !a.Releases(id) {
+			t.Error("the GTID is not released after the last dismissal")
+		}
+	}
+}
+
+func TestRowsFromBeforeTheAuditCouldFirstRunAreKept(t *testing.T) {
+	t.Parallel()
+	for failing, kept := range map[time.Duration]bool{time.Second: false, time.Hour: true} {
+		var losses loss.List
+		o := &Options{Delay: time.Minute, Deletes: true, Logger: slog.New(slog.DiscardHandler)}
+		a := New(o, nil, relay.AuditHooks{
+			Losses: func() loss.List { return losses }, Save: func() {},
+			Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
+		})
+		a.passEnded(errors.New("too many connections"))
+		failed := time.Now()
+		a = New(o, a.State(), a.relay)
+		(&pass{Auditor: a, last: a.state, rows: new(outboxread.Reader), began: failed.Add(failing)}).commit(new(outcome))
+		if len(a.holds()) > 0 != kept || kept && failed.Sub(losses[0].From).Abs() > time.Minute {
+			t.Errorf("after %v of failures, the losses are %+v", failing, losses)
+		}
+		if !a.state.Unbegun.IsZero() {
+			t.Error("the next pass would report them again")
+		}
+	}
+}
+
+func TestARowThatMayHaveBeenUpdatedInAnUnreadBinlogIsNotDifferent(t *testing.T) {
+	t.Parallel()
+	for status, missing := range map[verify.Status]int64{verify.Different: 0, verify.Missing: 1} {
+		p := &pass{Auditor: New(new(Options), nil, noLosses), rows: new(outboxread.Reader)}
+		j := &judgement{pass: p, found: &outcome{suspects: map[rowID]bool{}}}
+		j.binlogUnread("purged")
+		err := j.classify(verify.Finding{Status: status, Unlogged: true}, false)
+		if err != nil || j.found.missing != missing || j.found.unknown.rows != 1-missing {
+			t.Errorf("for a row that is %s: %+v, %v", status, j.found, err)
+		}
+	}
+}
+
+func TestOtherTablesMakeThePositionsOfSkippedRowsUncertain(t *testing.T) {
+	t.Parallel()
+	rules := map[string]Fingerprint{"a.b": {Route: "r", Content: "c", Matches: all}}
+	a := New(&Options{Rules: rules}, nil, noLosses)
+	a.state.Rules = rules
+	a.Skipped(server + ":7#0")
+	for table, certain := range map[string]bool{"a.b": true, "a.c": false} {
+		today := map[string]Fingerprint{"a.b": rules["a.b"]}
+		today[table] = rules["a.b"]
+		if _, k := decodeState(a.State(), today, time.Now()); k.overflow.IsZero() != certain {
+			t.Errorf("with the table %s: %+v", table, k)
+		}
+	}
+}
+
+func TestAPolledTableThatWasUnreadableForAPassIsNotVerified(t *testing.T) {
+	t.Parallel()
+	var losses loss.List
+	table := outboxread.Table{Name: binlog.TableName{Schema: "a", Name: "b"}}
+	o := &Options{Deletes: true, Logger: slog.New(slog.DiscardHandler)}
+	a := New(o, nil, relay.AuditHooks{
+		Losses: func() loss.List { return losses }, Save: func() {},
+		Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
+	})
+	a.tables = []relay.AuditTable{{Covered: true}}
+	passOver := func(readable bool) {
+		p := &pass{Auditor: a, last: a.state, began: time.Now()}
+		if p.rows = (&outboxread.Reader{Tables: []outboxread.Table{table}}); readable {
+			p.walks = []*walk{{table: table, from: a.state.Cursors[table.Name.String()]}}
+		}
+		p.through = p.began
+		p.commit(new(outcome))
+	}
+	passOver(true)
+	passOver(true)
+	through := a.state.Through
+	if st := a.Status(); !st.Verified {
+		t.Fatalf("before: %+v", st)
+	}
+	passOver(false)
+	passOver(true)
+	if st := a.Status(); st.Verified || a.ReleasedThrough(table.Name).After(through) {
+		t.Errorf("%+v, released through %v", st, a.ReleasedThrough(table.Name))
+	}
+}
+
+func TestANewTableIsAuditedFromItsFirstSightDespiteARestart(t *testing.T) {
+	t.Parallel()
+	type rules = map[string]Fingerprint
+	table := outboxread.Table{Name: binlog.TableName{Schema: "a", Name: "n"}}
+	added := rules{"a.b": {"r", "c", all}, "a.n": {"s", "d", all}}
+	a := New(&Options{Rules: added}, nil, noLosses)
+	a.state.Rules = rules{"a.b": {"r", "c", all}}
+	p := &pass{Auditor: a, last: a.state}
+	p.storeNewCursors([]*walk{{walkKey: walkKey{column: "id"}, table: table, last: "7"}})
+	for _, today := range []rules{added, {"a.b": {"r", "c", all}, "a.n": {"t", "e", all}}} {
+		restarted := New(&Options{Rules: today}, a.State(), noLosses)
+		p = &pass{Auditor: restarted, last: restarted.state}
+		if c := p.last.Cursors["a.n"]; c == nil || c.After != "7" || p.isNew(table) {
+			t.Fatalf("the cursor is %+v", c)
+		}
+	}
+}
+
+func TestABinlogThatWasReplacedAfterAnEmptyPositionIsNotVerified(t *testing.T) {
+	t.Parallel()
+	moved := time.Now()
+	a := New(new(Options), nil, relay.AuditHooks{Losses: func() loss.List {
+		return loss.List{{Reason: loss.OtherServer, To: moved}}
+	}})
+	for since, want := range map[time.Duration]int64{-time.Minute: 1, time.Minute: 0} {
+		p := &pass{Auditor: a, rows: new(outboxread.Reader)}
+		p.last = state{Through: moved.Add(since), Position: new(gtid.Set)}
+		if p.noteReplacedBinlog(); p.doubts.rows != want {
+			t.Errorf("with a pass %v after the move, the doubts are %+v", since, p.doubts)
+		}
+	}
+}
+
+func TestAnUnreadBinlogHoldsBackTheDeletingOfATableThatWasNotRead(t *testing.T) {
+	t.Parallel()
+	for _, policy := range []mark.Policy{{Action: mark.Delete}, {Retention: time.Hour}, {}} {
+		for _, from := range []*cursor{nil, {}} {
+			table := outboxread.Table{Policy: policy}
+			p := &pass{rows: &outboxread.Reader{Tables: []outboxread.Table{table}}, walks: []*walk{{table: table, from: from}}}
+			if p.binlogUnread("purged"); (p.doubts.held != "") != (policy.Deletes() && from == nil) {
+				t.Errorf("%+v from %v: %+v", policy, from, p.doubts)
+			}
+		}
+	}
+}
+
+func TestARowThatIsCommittedDuringAPassIsLeftToTheNext(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		finding                   verify.Finding
+		later, updated            bool
+		checked, missing, pending int
+	}{
+		"its INSERT follows":       {finding: verify.Finding{Unlogged: true, Serial: 7}, later: true, pending: 1},
+		"likewise, along a time":   {finding: verify.Finding{Unlogged: true}, later: true},
+		"it has no INSERT":         {finding: verify.Finding{Unlogged: true, Serial: 7}, checked: 1, missing: 1},
+		"its id is used again":     {later: true, checked: 1, missing: 1},
+		"an UPDATE follows":        {finding: verify.Finding{Rekeyed: true}, updated: true},
+		"nothing explains its key": {finding: verify.Finding{Rekeyed: true}, checked: 1, missing: 1},
+	} {
+		f := c.finding
+		f.Status, f.Table, f.ID = verify.Missing, "a.b", "7"
+		id := rowID{f.Table, f.ID}
+		o := &outcome{checked: 1, pending: map[string][]hole{}, suspects: map[rowID]bool{}}
+		p := &pass{Auditor: New(new(Options), nil, noLosses)}
+		j := &judgement{pass: p, found: o, later: map[rowID]bool{id: c.later}, updated: c.updated}
+		err := j.classify(f, false)
+		if err != nil || int(o.checked) != c.checked || int(o.missing) != c.missing || len(o.pending["a.b"]) != c.pending {
+			t.Errorf("%s: %+v, %v", name, o, err)
+		}
+		if alarm := c.missing > 0; o.suspects[id] != (alarm && f.Unlogged) || o.rekeyed != (alarm && f.Rekeyed) {
+			t.Errorf("%s: the binlog is read ahead for %+v", name, o)
+		}
+	}
+}
+
+// The time of a binlog row is from the server's clock, and on MariaDB it is the start of its statement.
+func TestTheCommandOfALossReachesARowDatedJustBeforeItsPass(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	f := verify.Finding{Table: "a.b", Written: now.Add(-5 * time.Second)}
+	var found outcome
+	found.addMissing(f)
+	found.unknown.addFinding(f)
+	for _, l := range []loss.Loss{found.loss(now, now), found.unknown.loss(now, now)} {
+		if !l.From.Equal(f.Written) {
+			t.Errorf("the loss %s begins %v after its row", l.Reason, l.From.Sub(f.Written))
+		}
+	}
+}
+
+func TestTheCommandOfALossReachesADelayedRowWithoutATime(t *testing.T) {
+	t.Parallel()
+	table, now := outboxread.Table{Name: binlog.TableName{Schema: "a", Name: "b"}}, time.Now()
+	p := &pass{walks: []*walk{{table: table, from: &cursor{After: "7"}}}}
+	for id, want := range map[uint64]time.Time{7: time.Unix(0, 0), 8: now} {
+		var found outcome
+		found.addMissing(p.dated(verify.Finding{Table: "a.b", Serial: id}))
+		if from := found.loss(now, now).From; !from.Equal(want) {
+			t.Errorf("the loss of row %d begins at %v, want %v", id, from, want)
+		}
+	}
+}

@@ -1,0 +1,139 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/rowscan"
+	"outbox-relay/relay"
+)
+
+const (
+	statementTimeout = 30 * time.Second
+	// maxWalked bounds the cursors in a checkpoint.
+	maxWalked = 1000
+)
+
+// walkKey is the indexed column along which the new rows of a table are found.
+type walkKey struct {
+	column string // empty if there is none
+	serial bool   // it is AUTO_INCREMENT, and otherwise a time
+	dated  bool   // the table has a created_at that no update changes
+	why    string // there is none
+	absent bool   // neither is there a table that can be read
+	// others are the columns that tell rows with the same id apart.
+	others []string
+	found  time.Time // when it was looked up
+}
+
+// findKey chooses the key of a table. walked is the number of tables that have got one. A time will not do for polling:
+// clocks go back, and only the binlog shows the rows that a walk then misses.
+func findKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table, polling bool, walked int) (walkKey, error) {
+	switch {
+	case polling && t.Policy.Action == mark.Delete:
+		return walkKey{why: "polling with delete leaves nothing to audit"}, nil
+	case walked >= maxWalked:
+		return walkKey{why: fmt.Sprintf("the audit reads at most %d tables", maxWalked)}, nil
+	}
+	plan, err := rowscan.NewPlan(ctx, c, t.Name, "")
+	switch {
+	case errors.Is(err, rowscan.ErrNoKey):
+		return walkKey{why: "it has no primary key"}, nil
+	case err != nil:
+		return walkKey{}, err
+	case plan == nil:
+		return walkKey{why: "it does not exist, or the account lacks SELECT on it", absent: true}, nil
+	}
+	return chooseKey(plan, t.CreatedAt, polling), nil
+}
+
+// chooseKey prefers an AUTO_INCREMENT column to the column createdAt. Either must begin an index.
+func chooseKey(plan *rowscan.Plan, createdAt string, polling bool) walkKey {
+	t := plan.Described()
+	var others []string
+	if id := t.Column("id"); !walkable(id) || !id.AutoIncrement {
+		others = slices.DeleteFunc(plan.KeyNames(), func(name string) bool { return strings.EqualFold(name, "id") })
+	}
+	created := t.Column(createdAt)
+	dated := walkable(created)
+	for _, c := range t.Columns {
+		if c.AutoIncrement && walkable(&c) && t.BeginsIndex(c.Name) {
+			return walkKey{column: c.Name, serial: true, dated: dated, others: others}
+		}
+	}
+	switch {
+	case polling:
+		return walkKey{why: "it has no AUTO_INCREMENT key", others: others}
+	case dated && t.BeginsIndex(created.Name):
+		return walkKey{column: created.Name, dated: true, others: others}
+	}
+	why := "it has neither an AUTO_INCREMENT key nor an index that begins with " + createdAt
+	if created == nil {
+		why = "it has neither an AUTO_INCREMENT key nor an indexed time column that poll.created_at names"
+	}
+	return walkKey{why: why, others: others}
+}
+
+var walkableTypes = []string{"tinyint", "smallint", "mediumint", "int", "bigint", "datetime", "timestamp"}
+
+// walkable reports whether a column exists, and holds integers or times that the server does not update.
+func walkable(c *catalog.Column) bool {
+	return c != nil && !c.OnUpdate && slices.Contains(walkableTypes, c.DataType)
+}
+
+// coverage describes what the audit reads of a table.
+func (k walkKey) coverage(table binlog.TableName, rows *outboxread.Reader) relay.AuditTable {
+	t := relay.AuditTable{Table: table.String(), Covered: true}
+	switch {
+	case k.column != "" && rows.Binlog != nil:
+		t.Coverage = "the table along " + k.column + ", and the binlog for deleted rows"
+	case k.column != "":
+		t.Coverage = "the table along " + k.column
+	case rows.Binlog != nil:
+		t.BinlogOnly = true
+		t.Coverage = "only the rows in the binlog, because " + k.why
+	default:
+		t.Covered, t.Coverage = false, "not covered, because "+k.why
+	}
+	if rows.Replica && t.Covered {
+		t.Coverage += "; on a replica, so not the rows that never reach it"
+	}
+	return t
+}
+
+// Check returns what the audit would cover. It warns unless the table itself is read, on the primary.
+func Check(ctx context.Context, rows *outboxread.Reader) (results []checks.Result, err error) {
+	c, err := mysqlconn.Dial(ctx, rows.Login)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	walked := 0
+	for i := range rows.Tables {
+		t := &rows.Tables[i]
+		key, err := findKey(ctx, c, t, rows.Binlog == nil, walked)
+		if err != nil {
+			return nil, fmt.Errorf("table %s: %w", t.Name, err)
+		}
+		if key.column != "" {
+			walked++
+		}
+		r := checks.New(checks.OK, "coverage of", t.Name.String(), key.coverage(t.Name, rows).Coverage)
+		if key.column == "" || rows.Replica {
+			r.State, r.Steps = checks.Warning, problem.Hint("see docs/run/audit.md")
+		}
+		results = append(results, r)
+	}
+	return results, nil
+}

@@ -1,0 +1,291 @@
+package audit
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"hash/maphash"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/sieve"
+	"outbox-relay/internal/table/rowscan"
+)
+
+// Printing values is most of what the audit costs MySQL, and binlog mode judges a row by its INSERT anyway. So a pass
+// reads values only up to a budget, and then skims: it lists the keys of the further rows. Each key must have an
+// INSERT. The rows of the others are read whole afterwards.
+
+const (
+	// valueRate is the budget, in bytes for each second that a pass covers.
+	valueRate = 1 << 20
+	// A pass covers at least one delay. It counts at most two, or shortPass, so that a backlog is sampled too.
+	shortPass = 5 * time.Second
+	// leastSample is how many rows of each table are read whole, whatever the other tables have used.
+	leastSample = 100
+	// maxUnmatched is how many values of a walk's column are looked up. With more, all skimmed rows are read.
+	maxUnmatched = 50_000
+	skimMemory   = 1 << 20
+)
+
+// errSampled ends the reading of a table's values.
+var errSampled = errors.New("the budget for values is used up")
+
+// sample is what a pass knows about the rows that it has skimmed. A nil sample has none.
+type sample struct {
+	budget int64 // bytes that remain
+	skims  []*skim
+	keys   *sieve.Sieve // pairs the skimmed keys with the INSERTs
+	rows   int64        // that were never read whole
+
+	printer value.Printer
+	layout  *event.Table // of the previous INSERT
+	skim    *skim        // of its table, or nil
+	columns []int        // skim.columns in that layout
+	texts   [][]byte     // their values
+}
+
+// skim is the part of a walk after the rows that were read whole.
+type skim struct {
+	*walk
+
+	after   string   // the walk's column in the last of those rows
+	columns []string // that column, and those that tell apart the rows with one value of it
+	seed    maphash.Seed
+
+	unmatched map[string]bool // values of the walk's column; more than maxUnmatched stand for all
+}
+
+// newSample returns nil unless the pass compares the INSERTs of all rows, and knows which of them were skipped.
+func (p *pass) newSample(tempDir string) *sample {
+	var skipsAreCut bool
+	p.update(func() { skipsAreCut = !p.skips.overflow.IsZero() })
+	if !p.comparesInserts() || p.last.Position == nil || p.last.CatchUp != nil || skipsAreCut {
+		return nil
+	}
+	covered := min(max(p.began.Sub(p.last.Through), p.o.Delay), max(2*p.o.Delay, shortPass))
+	return &sample{budget: int64(covered.Seconds() * valueRate), keys: sieve.New(tempDir, skimMemory)}
+}
+
+func (s *sample) close() {
+	if s != nil {
+		s.keys.Close()
+	}
+}
+
+func (s *sample) skimmed() int64 {
+	if s == nil {
+		return 0
+	}
+	return s.rows
+}
+
+// compareValues compares two values of a walk's column, as MySQL prints them.
+func compareValues(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
+
+// readSampled reads the new rows of a table while the budget lasts, and skims the others.
+func (p *pass) readSampled(ctx context.Context, w *walk, how outboxread.Scan) error {
+	s := p.sample
+	if s == nil || w.from == nil {
+		return w.read(ctx, p.rows, how, p.addTableRow)
+	}
+	var rows int
+	var last string // the walk's column, once the budget is used up
+	err := w.read(ctx, p.rows, how, func(row *outboxread.Row) error {
+		rows++
+		s.budget -= int64(row.Size)
+		if s.budget > 0 || rows < leastSample {
+			return p.addTableRow(row)
+		}
+		// Equal times stay together. The holes of earlier passes are read whole, because their INSERTs may be past.
+		at := string(s.text(nil, row, row.Column(w.column)))
+		if last != "" && at != last && compareValues(last, w.from.After) > 0 {
+			return errSampled
+		}
+		last = at
+		return p.addTableRow(row)
+	})
+	if !errors.Is(err, errSampled) {
+		return err
+	}
+	return ofTable(w.table.Name, p.skimRest(ctx, w, last))
+}
+
+// text appends a value as SELECT prints it. If that differs from the server's text, the row is merely read whole.
+func (s *sample) text(dst []byte, row *outboxread.Row, column int) []byte {
+	if column < 0 || row.Cells[column].State != event.CellValue {
+		return dst
+	}
+	text, _ := s.printer.Append(dst, &row.Table.Columns[column], row.Cells[column].Raw)
+	return text
+}
+
+// skimRest lists the keys of a walk's rows after a value. Like walk.read, it notes the ids that have no row.
+func (p *pass) skimRest(ctx context.Context, w *walk, after string) error {
+	plan, err := rowscan.OpenPlan(ctx, p.conn, w.table.Name, w.column)
+	if err != nil {
+		return err
+	}
+	s := p.sample
+	k := &skim{walk: w, after: after, columns: plan.KeyNames(), seed: maphash.MakeSeed(), unmatched: map[string]bool{}}
+	if w.serial {
+		k.columns = k.columns[:1]
+	}
+	data := binary.BigEndian.AppendUint16(nil, uint16(len(s.skims))) // maxWalked fits
+	s.skims = append(s.skims, k)
+	quoted := make([]string, len(k.columns))
+	for i, name := range k.columns {
+		quoted[i] = sqlname.Quote(name)
+	}
+	w.gaps = gaps{ahead: w.gaps.behind}
+	defer w.gaps.finish()
+	cells := make([][]byte, len(k.columns))
+	return (&rowscan.Walk{Plan: plan, Bounds: k.rest()}).Each(ctx, p.conn, nil, func(from string) error {
+		statement := "SELECT " + strings.Join(quoted, ", ") + from + " ORDER BY 1"
+		result, err := p.conn.Select(ctx, statementTimeout, statementTimeout, statement)
+		if err != nil {
+			return err
+		}
+		for {
+			if ok, err := result.Next(cells); !ok {
+				return err
+			}
+			if w.serial {
+				id, _ := strconv.ParseUint(string(cells[0]), 10, 64) // the range has no other values
+				if err := w.noteID(ctx, p.rows.Login, id); err != nil {
+					return err
+				}
+			}
+			data = append(data[:2], cells[0]...)
+			if err := s.keys.Add(sieve.Row, k.digest(cells), data); err != nil {
+				return rowError{err}
+			}
+		}
+	})
+}
+
+// rest returns the SQL condition for the skimmed rows.
+func (k *skim) rest() []string {
+	column := sqlname.Quote(k.column)
+	return []string{column + " > " + literal(k.after) + " AND " + column + " <= " + literal(k.last)}
+}
+
+func (k *skim) digest(key [][]byte) (d sieve.Digest) {
+	for _, text := range key {
+		d.Group = 31*d.Group + maphash.Bytes(k.seed, text)
+	}
+	return d
+}
+
+// matchInsert pairs an INSERT with a skimmed key. It reports whether the pass has left out the INSERT's row.
+func (p *pass) matchInsert(row *outboxread.Row) (skimmed bool, _ error) {
+	s := p.sample
+	if s == nil || len(s.skims) == 0 || !row.FromBinlog {
+		return false, nil
+	}
+	if row.Table != s.layout {
+		s.useLayout(row, slices.IndexFunc(s.skims, func(k *skim) bool { return k.table.Name == p.rows.TableOf(row) }))
+	}
+	if s.skim == nil {
+		return false, nil
+	}
+	for i, column := range s.columns {
+		s.texts[i] = s.text(s.texts[i][:0], row, column)
+	}
+	if compareValues(string(s.texts[0]), s.skim.after) <= 0 {
+		return false, nil
+	}
+	return true, s.keys.Add(sieve.Record, s.skim.digest(s.texts), nil)
+}
+
+// useLayout prepares for the INSERTs of a table. skim is its index in skims, or -1.
+func (s *sample) useLayout(row *outboxread.Row, skim int) {
+	s.layout, s.skim, s.columns = row.Table, nil, nil
+	if skim < 0 {
+		return
+	}
+	s.skim = s.skims[skim]
+	for _, name := range s.skim.columns {
+		s.columns = append(s.columns, row.Column(name))
+	}
+	s.texts = make([][]byte, len(s.columns))
+}
+
+// completeSample follows readBinlog. A row that it reads may have been committed since the keys were listed, so it then
+// waits for the relay again.
+func (p *pass) completeSample(ctx context.Context) error {
+	if found, err := p.readUnmatched(ctx); !found || err != nil {
+		return err
+	}
+	if err := p.awaitRelay(ctx); err != nil {
+		return err
+	}
+	if transactions := p.window.Transactions; transactions != nil {
+		transactions.AddSet(gtid.Minus(p.executed, p.last.Position))
+		transactions.AddSet(&p.early)
+	}
+	return nil
+}
+
+// readUnmatched reads the skimmed rows that have no INSERT in this pass, and reports whether there were any.
+func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
+	s := p.sample
+	if s == nil || len(s.skims) == 0 {
+		return false, nil
+	}
+	s.rows, err = s.keys.Sift(ctx, func(_ sieve.Digest, data []byte) error {
+		if len(data) == 0 { // an INSERT whose key was listed twice, after a time-out
+			return nil
+		}
+		if k := s.skims[binary.BigEndian.Uint16(data)]; len(k.unmatched) <= maxUnmatched {
+			k.unmatched[string(data[2:])] = true
+		}
+		return nil
+	})
+	if err != nil {
+		return false, err
+	}
+	var session outboxread.Session
+	defer session.Close()
+	err = p.eachWalk(ctx, func(w *walk) error {
+		i := slices.IndexFunc(s.skims, func(k *skim) bool { return k.walk == w })
+		if i < 0 || len(s.skims[i].unmatched) == 0 {
+			return nil
+		}
+		found = true
+		how := outboxread.Scan{Session: &session, Narrow: true, Also: w.others, Ranges: s.skims[i].unmatchedRanges()}
+		table := w.table
+		table.OrderBy = w.column
+		_, err := p.rows.ReadTable(ctx, &table, outboxread.Selection{}, how, func(row *outboxread.Row) error {
+			if w.serial {
+				row.Serial, _ = strconv.ParseUint(string(row.AppendText(nil, row.Column(w.column))), 10, 64)
+			}
+			return p.addTableRow(row)
+		})
+		return p.tolerateMalformed(w, err)
+	})
+	return found, err
+}
+
+// unmatchedRanges returns the SQL conditions for the rows that have no INSERT, in order.
+func (k *skim) unmatchedRanges() (conditions []string) {
+	if len(k.unmatched) > maxUnmatched {
+		return k.rest()
+	}
+	for values := range slices.Chunk(slices.SortedFunc(maps.Keys(k.unmatched), compareValues), holesAtOnce) {
+		for i := range values {
+			values[i] = literal(values[i])
+		}
+		conditions = append(conditions, sqlname.Quote(k.column)+" IN ("+strings.Join(values, ", ")+")")
+	}
+	return conditions
+}

@@ -1,0 +1,170 @@
+package audit
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay"
+)
+
+const (
+	maxShownTables = 100
+	// A row is audited within two delays. The audit is behind once it needs three, and behindAfter more.
+	behindAfter = 5 * time.Minute
+)
+
+// Status implements relay.Auditor.
+func (a *Auditor) Status() relay.AuditStatus {
+	a.mu.Lock()
+	s, tables, waiting, err, repairing := a.state, a.tables, a.waiting, a.err, a.repairing
+	through, sampling := a.auditedThrough(), a.sampling
+	a.mu.Unlock()
+	// A pass records and settles its losses before it changes the state, so they must be read after it.
+	open, holds, now := len(a.findings()) > 0, a.holds(), time.Now()
+
+	unknown, lag := a.undismissed(s.Unknown, now), max(now.Sub(cmp.Or(through, a.created)), 0)
+	st := relay.AuditStatus{
+		Since: s.Since.UTC(), LagSeconds: lag.Seconds(), Checked: s.Checked, Repaired: s.Repaired, Unknown: unknown.Rows,
+		Error: relay.Sentence(err), Sampling: sampling,
+	}
+	if s.Passes > 0 {
+		st.Through = s.Through.UTC()
+	}
+	if open {
+		st.Missing = max(s.Missing+repairing, 1)
+	}
+	blind := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return t.Covered })
+	unread := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.BinlogOnly })
+	read := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.Covered || t.BinlogOnly })
+	st.Tables = slices.Concat(blind, unread, read)[:min(len(tables), maxShownTables)]
+	st.Clean = s.Passes > 0 && len(tables) > 0 && len(blind) == 0 && st.Unknown == 0 && len(holds) == 0 &&
+		a.failing.Len() == 0
+	st.Verified = st.Clean && len(unread) == 0
+	st.Summary = summary(&st, st.Verified, len(blind), len(unread), now, !st.Through.IsZero() || st.Missing > 0)
+	st.Qualified = summary(&st, false, len(blind), len(unread), now, st.Missing > 0)
+
+	held := ""
+	if a.o.Deletes {
+		held = "; published rows are not deleted meanwhile"
+	}
+	warn := func(p problem.Problem) { st.Problems = append(st.Problems, p) }
+	if err != nil {
+		failing := problem.From(problem.AuditFailing, err).After("the audit cannot run: ")
+		failing.What += held
+		causes := problem.Outages
+		if mysqlconn.Denied(err) { // marking reads the table too
+			causes = append(slices.Clip(causes), problem.TableFailing)
+		}
+		warn(failing.Following(causes, "the audit waits"+held))
+	} else if lag := now.Sub(cmp.Or(s.Through, a.created)); lag > 3*a.o.Delay+behindAfter {
+		warn(problem.New(problem.AuditFailing, fmt.Sprintf("the audit is %v behind, and waits for %s%s",
+			lag.Round(time.Second), cmp.Or(waiting, "its pass to end"), held)).Following(problem.Stops, "the audit waits"+held))
+	}
+	st.Problems = append(st.Problems, a.failing.Problems("cannot audit", "its new rows are not audited"+held)...)
+	if len(blind) > 0 && a.o.Deletes {
+		warn(problem.Problem{
+			Code: problem.AuditUnknown, Reason: "not_covered",
+			What: fmt.Sprintf("table %s is %s; retention keeps the rows of such a table", blind[0].Table, blind[0].Coverage),
+		})
+	}
+	ofLoss := []problem.Code{problem.PossibleLoss}
+	if len(holds) > 0 && a.o.Deletes {
+		warn(problem.New(problem.RetentionFailing,
+			"published rows are not deleted until possible loss "+holds[0].ID+" is dismissed").Following(ofLoss, ""))
+	}
+	if open && s.RepairStopped != "" {
+		warn(problem.New(problem.AuditFailing,
+			"the audit repairs nothing more until its possible losses are dismissed: "+s.RepairStopped).Following(ofLoss, ""))
+	}
+	if unknown.Rows > 0 {
+		p := unknownProblem(unknown.Rows, unknown.Why, unknown.From.UTC())
+		p.ID = unknown.id()
+		if slices.ContainsFunc(a.relay.Losses(), func(l loss.Loss) bool { return a.explains(l, unknown) }) {
+			p = p.Following(ofLoss, "")
+		}
+		warn(p)
+	}
+	st.Warnings = problem.Lines(st.Problems)
+	return st
+}
+
+func unknownProblem(rows int64, why string, from time.Time) problem.Problem {
+	return problem.Problem{
+		Code: problem.AuditUnknown, Rows: problem.Rows{From: from},
+		What:  fmt.Sprintf("the audit could not check at least %s (%s)", quote.Count(rows, "row"), why),
+		Steps: problem.Steps{problem.Run(problem.Find, "to look for them, run", loss.Loss{From: from}.VerifyCommand())},
+	}
+}
+
+// summary counts the missing rows only if withMissing is set.
+func summary(st *relay.AuditStatus, verified bool, blind, unread int, now time.Time, withMissing bool) string {
+	layout := time.TimeOnly
+	if now.Sub(st.Through) > 12*time.Hour {
+		layout = time.DateTime
+	}
+	text := "checked"
+	if verified {
+		text = "verified"
+	}
+	text += " through " + st.Through.Format(layout+" UTC")
+	if st.Through.IsZero() || blind == len(st.Tables) && blind > 0 {
+		text = "nothing verified yet"
+	}
+	if withMissing {
+		text += fmt.Sprintf(", %d missing", st.Missing)
+	}
+	if st.Unknown > 0 {
+		text += fmt.Sprintf(", %d unknown", st.Unknown)
+	}
+	if st.Sampling {
+		text += ", sampling the tables' values"
+	}
+	if blind > 0 {
+		text += fmt.Sprintf(", tables not covered: %d", blind)
+	}
+	if unread > 0 {
+		text += fmt.Sprintf(", tables seen only in the binlog: %d", unread)
+	}
+	return text
+}
+
+func describe(name, help string) *prometheus.Desc {
+	return prometheus.NewDesc("outbox_relay_audit_"+name, help, nil, nil)
+}
+
+var (
+	checkedDesc = describe("checked_rows_total", "Rows that the audit has looked for in Kafka.")
+	clearedDesc = describe("digest_rows_total",
+		"Checked rows that the audit has verified by digest alone. Unlike the checked rows, it restarts at 0.")
+	repairedDesc = describe("repaired_rows_total", "Missing and different rows that the audit has published.")
+	missingDesc  = describe("missing_rows", "Missing and different rows of the audit's open possible losses.")
+	unknownDesc  = describe("unknown_rows", "Rows that the audit could not check, until a day has passed without one.")
+	lagDesc      = describe("lag_seconds", "Age of the oldest commit that may not be audited yet.")
+	delayDesc    = describe("delay_seconds", "The value of audit.delay. The lag is normally one to two times this.")
+)
+
+// Describe implements prometheus.Collector.
+func (a *Auditor) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeByCollect(a, ch) }
+
+// Collect implements prometheus.Collector.
+func (a *Auditor) Collect(ch chan<- prometheus.Metric) {
+	st := a.Status()
+	a.mu.Lock()
+	cleared := a.cleared
+	a.mu.Unlock()
+	ch <- prometheus.MustNewConstMetric(checkedDesc, prometheus.CounterValue, float64(st.Checked))
+	ch <- prometheus.MustNewConstMetric(clearedDesc, prometheus.CounterValue, float64(cleared))
+	ch <- prometheus.MustNewConstMetric(repairedDesc, prometheus.CounterValue, float64(st.Repaired))
+	ch <- prometheus.MustNewConstMetric(missingDesc, prometheus.GaugeValue, float64(st.Missing))
+	ch <- prometheus.MustNewConstMetric(unknownDesc, prometheus.GaugeValue, float64(st.Unknown))
+	ch <- prometheus.MustNewConstMetric(lagDesc, prometheus.GaugeValue, st.LagSeconds)
+	ch <- prometheus.MustNewConstMetric(delayDesc, prometheus.GaugeValue, a.o.Delay.Seconds())
+}

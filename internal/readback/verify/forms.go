@@ -1,0 +1,275 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/router"
+)
+
+// A row has a form for each version of its table's rules that may have published it. Its entry is the form that a
+// repair would publish, and carries the others until chooseForms has seen which of them Kafka has.
+
+// RuleSet builds records under the rules of one period.
+type RuleSet struct {
+	// Whole builds complete records. Routing builds only their topics, keys and ids, so it needs fewer columns and no
+	// schema. Either may be nil.
+	Whole, Routing *outboxread.Reader
+	// These are as in Verifier.
+	IDHeaders, DeadLetterTopics []string
+	SkipsPoison                 func(rule int) bool
+}
+
+// configured stands for the rules of the configuration, which need not be those of any period.
+const configured rulehistory.PeriodSet = 1 << 63
+
+// version is the rules that a table has had in some periods.
+type version struct {
+	RuleSet
+
+	rules   rulehistory.Rules
+	periods rulehistory.PeriodSet
+}
+
+// tablePast is the history of a table, and its versions: today's, and then the newest first.
+type tablePast struct {
+	*rulehistory.Table
+
+	versions []*version
+}
+
+// past is what a run knows about earlier rules.
+type past struct {
+	history *rulehistory.History // nil if today's rules apply to all rows
+	sets    []*RuleSet           // by period; nil for today's
+	byTable map[router.TableName]*tablePast
+	varied  bool // a row has several forms
+
+	beforeSnapshot bool // a row is of that era
+
+	layout      *event.Table // of the previous row, with its table's past
+	table       *tablePast
+	position    string // of the previous INSERT, with its transaction
+	transaction gtid.GTID
+}
+
+// useHistory must precede the first row. h may be nil.
+func (r *run) useHistory(h *rulehistory.History) {
+	if h == nil {
+		return
+	}
+	r.Verifier = new(*r.Verifier)
+	r.Rows.Renames = h.Renames
+	r.past = past{history: h, sets: make([]*RuleSet, len(h.Periods)), byTable: map[router.TableName]*tablePast{}}
+	for i, p := range h.Periods {
+		if p.Rules.Equal(r.Rules) {
+			continue
+		}
+		set := r.Compile(p.Rules)
+		for _, rows := range []*outboxread.Reader{set.Whole, set.Routing} {
+			if rows != nil {
+				rows.Renames = h.Renames
+			}
+		}
+		r.past.sets[i] = set
+		r.IDHeaders = union(r.IDHeaders, set.IDHeaders)
+		r.DeadLetterTopics = union(r.DeadLetterTopics, set.DeadLetterTopics)
+	}
+	r.hasher.idHeaders = r.IDHeaders
+}
+
+func union(a, b []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
+}
+
+// checkRulesKept notes a change of the relay's rules since useHistory.
+func (r *run) checkRulesKept(now *rulehistory.History) {
+	present := func(h *rulehistory.History) rulehistory.Rules { return h.Periods[len(h.Periods)-1].Rules }
+	if then := r.past.history; then != nil && now != nil && !present(then).Equal(present(now)) {
+		r.noProgress = "the relay's rules have changed meanwhile; run this again"
+	}
+}
+
+func (r *run) pastOf(row *outboxread.Row) *tablePast {
+	p := &r.past
+	if row.Table != p.layout {
+		name := router.TableName(r.Rows.TableOf(row))
+		if p.byTable[name] == nil {
+			p.byTable[name] = &tablePast{Table: p.history.Table(name), versions: r.versionsOf(name)}
+		}
+		p.layout, p.table = row.Table, p.byTable[name]
+	}
+	return p.table
+}
+
+func (r *run) versionsOf(table router.TableName) []*version {
+	versions := []*version{{rules: r.Rules.Of(table), periods: configured}}
+	for i, p := range slices.Backward(r.past.history.Periods) {
+		rules := p.Rules.Of(table)
+		if at := slices.IndexFunc(versions, func(v *version) bool { return v.rules.Equal(rules) }); at >= 0 {
+			versions[at].periods |= 1 << i
+		} else if len(rules) > 0 {
+			versions = append(versions, &version{RuleSet: *r.past.sets[i], rules: rules, periods: 1 << i})
+		}
+	}
+	return versions
+}
+
+// timeOf returns what places a row in the history.
+func (p *past) timeOf(row *outboxread.Row) rulehistory.Row {
+	if row.FromBinlog && p.position != string(row.Position) {
+		p.position = string(row.Position)
+		p.transaction, _ = gtid.Parse(p.position) // no position contains the zero value
+	}
+	return rulehistory.Row{
+		Logged: row.FromBinlog, Transaction: p.transaction, Number: row.Number, Written: row.Micros / 1000, Values: row,
+	}
+}
+
+// describe fills d with a row's newest form that has a record, and d.others with the rest.
+func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description) error {
+	d.others = d.others[:0]
+	err := r.build(ctx, r.Rows, r.SkipsPoison, row, &d.form)
+	if r.past.history != nil && errors.Is(err, router.ErrNotWatched) { // only earlier rules cover its table
+		d.setUnbuilt(row, ignored)
+		err = nil
+	}
+	waits := r.polls() && !row.FromBinlog && row.State == outboxread.Unmarked
+	if r.past.history == nil || waits {
+		return err
+	}
+	t, at := r.pastOf(row), r.past.timeOf(row)
+	place := t.Locate(&at)
+	if place.Due == 0 {
+		place.Due = configured
+	}
+	unwatched := place.Era == rulehistory.BeforeStart || place.Era == rulehistory.BeforeSnapshot
+	if r.window != nil && unwatched {
+		if row.FromBinlog {
+			d.setUnbuilt(row, ignored)
+			return nil
+		}
+		place.Era = rulehistory.Recorded // the audit reads only new rows of a table, whatever their times say
+	}
+	switch {
+	case err == nil:
+		d.periods = t.versions[0].periods
+		d.skipping &= d.periods
+	case isUnfit(err):
+		d.setUnbuilt(row, poison)
+	default:
+		return err
+	}
+	built := r.addEarlierForms(ctx, t, place.Possible|place.Due, row, d)
+	skipped := t.Skipped(&at, row.Position, &d.rec)
+	if built&place.Due == 0 && place.Era == rulehistory.Recorded && !skipped {
+		if err != nil {
+			return err
+		}
+		d.flags |= unbuilt
+	}
+	r.past.beforeSnapshot = r.past.beforeSnapshot || place.Era == rulehistory.BeforeSnapshot
+	d.due, d.era = place.Due, place.Era
+	d.flags |= eraProved.when(place.Proved) | skippedByHand.when(skipped)
+	return nil
+}
+
+// isUnfit reports whether an error means that a row lacks the columns that some rules need.
+func isUnfit(err error) bool {
+	return errors.As(err, new(*router.ColumnError)) || errors.As(err, new(*router.KindError))
+}
+
+// setUnbuilt makes f the form of a row that has no record.
+func (f *form) setUnbuilt(row *outboxread.Row, why flags) {
+	*f = form{entry: entry{flags: why, detail: ErrUnfit.Error(), millis: row.Micros / 1000}}
+	f.setRow(row)
+}
+
+// addEarlierForms adds the forms of some periods to d, and returns the periods that have one.
+func (r *run) addEarlierForms(
+	ctx context.Context, t *tablePast, periods rulehistory.PeriodSet, row *outboxread.Row, d *description,
+) rulehistory.PeriodSet {
+	built := d.periods
+	for _, v := range t.versions[1:] {
+		n := len(d.others)
+		d.others = slices.Grow(d.others, 1)
+		f := &d.others[:n+1][n] // with the buffers of an earlier row
+		if v.periods&periods == 0 || !r.buildEarlier(ctx, v, row, f) {
+			continue
+		}
+		built |= v.periods
+		if same := d.formLike(f); same != nil {
+			same.periods |= v.periods
+			same.skipping |= v.periods & f.skipping
+			continue
+		}
+		f.periods = v.periods
+		f.skipping &= v.periods
+		f.flags |= earlierRules
+		if d.periods == 0 || d.has(ignored) && !f.has(ignored) {
+			d.form, *f = *f, d.form
+		}
+		if f.periods != 0 {
+			d.others = d.others[:n+1]
+		}
+	}
+	return built
+}
+
+// formLike returns the form of d that has the same record as f, or nil.
+func (d *description) formLike(f *form) *form {
+	same := func(g *form) bool {
+		return g.content == f.content && g.millis == f.millis && g.flags&^earlierRules == f.flags
+	}
+	if same(&d.form) {
+		return &d.form
+	}
+	for i := range d.others {
+		if same(&d.others[i]) {
+			return &d.others[i]
+		}
+	}
+	return nil
+}
+
+// buildEarlier reports whether it could fill f. A column or a schema that the rules needed may be gone.
+func (r *run) buildEarlier(ctx context.Context, v *version, row *outboxread.Row, f *form) bool {
+	if v.Whole != nil {
+		err := r.build(ctx, v.Whole, v.SkipsPoison, row, f)
+		if err == nil {
+			return true
+		}
+		if !isUnfit(err) {
+			v.Whole = nil // or each row would ask the registry again
+		}
+	}
+	if v.Routing == nil || r.build(ctx, v.Routing, v.SkipsPoison, row, f) != nil {
+		return false
+	}
+	f.flags |= looseValue | looseHeaders | noRepair
+	return true
+}
+
+// packForms stores the other forms of a row in its entry.
+func (r *run) packForms(ctx context.Context, row *outboxread.Row, d *description) error {
+	d.packed = d.packed[:0]
+	for i := range d.others {
+		f := &d.others[i]
+		f.due = d.due
+		if err := r.address(ctx, row, f); err != nil {
+			return err
+		}
+		if f.millis == d.millis {
+			f.millis = 0 // the row's, which pairing may correct
+		}
+		d.packed = appendForm(d.packed, &f.entry)
+		r.past.varied = true
+	}
+	d.forms = d.packed
+	return nil
+}

@@ -1,0 +1,249 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/router"
+)
+
+// This file deletes the rows that stay behind under action: delete, once their records were read back. A row counts
+// only with a record that has its id and its content: an equal record without an id may be that of a deleted row.
+// One that compaction has replaced counts too, since no repair would publish it.
+
+// ErrLossOpen means that no row is deleted yet, because the repair of a possible loss may need it.
+var ErrLossOpen = errors.New("no row is deleted while a possible loss is open")
+
+// Leftovers selects the rows of tables with action: delete that should be gone by now.
+type Leftovers struct {
+	Table router.TableName // zero for all
+	// Before is the time before which they were written. A table's delay makes it earlier.
+	Before time.Time
+	// Lead is the Report.Lead of an earlier comparison. Rows are read only if they look older by that much.
+	Lead time.Duration
+	// OnlyOwn keeps the rows from before the relay's first start, even if Kafka has them.
+	OnlyOwn bool
+}
+
+// Left describes the pending rows of a comparison that stay although they are due.
+type Left struct {
+	Rows   int64
+	Oldest time.Time // zero if none has a time
+	First  string    // such as "id 17 (missing)"
+	// Removal is the SQL that deletes them. It is empty for many rows, and unless Leftovers.Table names one table.
+	Removal string
+
+	ids []string // the first maxRemoved
+}
+
+// maxRemoved bounds the ids of Left.Removal, which is shown in the status.
+const maxRemoved = 20
+
+// leftoverRun is the part of a run that CompareLeftovers adds.
+type leftoverRun struct {
+	Leftovers
+
+	listed *outboxread.Named // skipped rows, which their problem still needs
+
+	columns []event.Column // of the first row
+}
+
+// leftoverRows is the part of a Report that CompareLeftovers adds.
+type leftoverRows struct {
+	deletable hashes
+	left      Left
+	lead      time.Duration
+}
+
+// CompareLeftovers compares the selected rows with Kafka, in little memory. It takes at most 2,000,000 of each table.
+// The caller closes the report.
+func (v *Verifier) CompareLeftovers(ctx context.Context, l Leftovers) (*Report, error) {
+	c, err := v.Checkpoint(ctx)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("reading the relay's checkpoint: %w", err)
+	case len(c.Losses) > 0:
+		return nil, ErrLossOpen
+	}
+	var skipped []loss.Rows
+	for _, n := range c.Skipped {
+		if len(n.IDs) > 0 {
+			skipped = append(skipped, n.Rows())
+		}
+	}
+	own := &leftoverRun{Leftovers: l, listed: outboxread.NewNamed(skipped...)}
+	return compareNormalizing(ctx, func() *run {
+		r := v.newRun(Request{Selection: outboxread.Selection{Table: l.Table}, From: FromTable})
+		r.leftovers, r.filter, r.entries = own, new(rowFilter), r.newSmallSorter()
+		return r
+	})
+}
+
+// before returns the time before which a row with a policy is due.
+func (r *run) before(p mark.Policy) time.Time {
+	if due := r.began.Add(-p.Delay); due.Before(r.leftovers.Before) {
+		return due
+	}
+	return r.leftovers.Before
+}
+
+func (r *run) eachLeftover(ctx context.Context, visit func(*outboxread.Row) error) error {
+	listed := outboxread.Selection{Named: r.leftovers.listed}
+	unlisted := func(row *outboxread.Row) error {
+		if listed.Names(row) {
+			return nil
+		}
+		if r.leftovers.columns == nil {
+			r.leftovers.columns = slices.Clone(row.Table.Columns)
+		}
+		return visit(row)
+	}
+	for i := range r.Rows.Tables {
+		t := &r.Rows.Tables[i]
+		if t.Policy.Action != mark.Delete || !r.request.Covers(t.Name) || r.polls() {
+			continue
+		}
+		known := r.tables.list[r.tableOf(t.Name)]
+		known.read, known.due = true, r.before(t.Policy).UnixMilli()
+		r.Progress.Begin("reading table " + t.Name.String())
+		before := r.before(t.Policy).Add(-r.leftovers.Lead)
+		if err := r.Rows.ReadLeftovers(ctx, t, before, maxRepair, outboxread.Scan{}, unlisted); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// noteStream notes that the time of a record is that of its row's commit, unless a rule sets it.
+func (r *run) noteStream(e *entry, position []byte) {
+	if r.leftovers != nil {
+		_, err := gtid.Parse(string(position))
+		e.flags |= streamed.when(err == nil)
+	}
+}
+
+// noteProof notes what its record shows about a delivered row. whole is false if they were compared only in part.
+func (j *joiner) noteProof(e, record *entry, whole bool) {
+	if j.leftovers == nil {
+		return
+	}
+	e.flags |= readBack.when(e.has(hasID) && (whole || record.value == e.value))
+	// The row's own time may be in another zone. If it has none, a snapshot's or a repair's is the best there is.
+	if (record.has(streamed) || e.written == 0) && record.millis >= j.tables.list[e.table].due {
+		e.flags |= young
+		if rows := &j.report.leftovers; e.written > 0 {
+			rows.lead = max(rows.lead, time.Duration(record.millis-e.written)*time.Millisecond)
+		}
+	}
+}
+
+// noteNewest notes the time of a row's newest equal record. After a TRUNCATE, the first may be that of an earlier row.
+func (j *joiner) noteNewest(e *entry, millis int64) {
+	if j.leftovers != nil && e.written == 0 {
+		e.flags |= young.when(millis >= j.tables.list[e.table].due)
+	}
+}
+
+// noteLeftover takes a row with its final status.
+func (j *joiner) noteLeftover(e *entry, status Status) {
+	rows := &j.report.leftovers
+	foreign := j.leftovers.OnlyOwn && e.era == rulehistory.BeforeStart
+	switch {
+	case e.has(young), status == InFlight:
+	case (status == Delivered && e.has(readBack) || status == Compacted && e.written > 0) && !foreign:
+		rows.deletable.add(combine(rowHash(e.table, e.id), e.content))
+	case e.has(unmarked): // a row that is marked as failed stays on purpose
+		why := status.Words()
+		switch {
+		case status == Ignored: // only the rows that today's rules match are read
+			why = "an earlier rule ignored it"
+		case j.topics.list[e.topic].isAbsent():
+			why = "topic " + j.topics.list[e.topic].name + " " + ErrNoTopic.Error()
+		case status == Delivered && foreign:
+			why = BeforeStart.Words()
+		case status == Delivered:
+			why = "an equal record may be that of another row"
+		}
+		rows.left.add(e, why)
+	}
+}
+
+func (l *Left) add(e *entry, why string) {
+	l.Rows++
+	if len(l.ids) < maxRemoved {
+		l.ids = append(l.ids, string(e.id))
+	}
+	written := time.UnixMilli(e.written)
+	older := e.written > 0 && (l.Oldest.IsZero() || written.Before(l.Oldest))
+	if older {
+		l.Oldest = written
+	}
+	if older || l.First == "" {
+		l.First = fmt.Sprintf("id %.64s (%s)", e.id, why)
+	}
+}
+
+// Left returns the rows of CompareLeftovers that DeleteDelivered leaves.
+func (r *Report) Left() Left {
+	left, of := r.leftovers.left, r.run.leftovers
+	if of.Table != (router.TableName{}) && left.Rows == int64(len(left.ids)) {
+		left.Removal = outboxread.DeleteStatement(binlog.TableName(of.Table), of.columns, left.ids)
+	}
+	return left
+}
+
+// Lead returns by how much the rows of CompareLeftovers that are not due yet look older than they are.
+func (r *Report) Lead() time.Duration { return r.leftovers.lead }
+
+// Deletable returns how many rows DeleteDelivered would delete.
+func (r *Report) Deletable() int64 { return int64(len(r.leftovers.deletable.list)) }
+
+// DeleteDelivered deletes or archives the rows of CompareLeftovers that Kafka has, unless they have changed since. It
+// returns how many, also with an error.
+func (r *Report) DeleteDelivered(ctx context.Context) (int64, error) {
+	if r.Deletable() == 0 {
+		return 0, nil
+	}
+	run := r.run
+	rows := mark.NewReadBack(run.Marking, run.Rows.FoldCase)
+	defer rows.Close()
+	var d description
+	var tried int64
+	err := run.eachLeftover(ctx, func(row *outboxread.Row) error {
+		run.Progress.Count()
+		if err := run.describe(ctx, row, &d); err != nil {
+			return err
+		}
+		table := run.Rows.TableOf(row)
+		id := rowHash(run.tableOf(table), row.ID)
+		found := func(f form) bool { return r.leftovers.deletable.take(combine(id, f.content)) }
+		if !found(d.form) && !slices.ContainsFunc(d.others, found) {
+			return nil
+		}
+		tried++
+		rows.Add(ctx, table, &row.Row)
+		if rows.Waiting() < markBatch {
+			return nil
+		}
+		return rows.Mark(ctx)
+	})
+	if err == nil {
+		err = rows.Mark(ctx)
+	}
+	if left := &r.leftovers.left; err == nil && tried > rows.Marked() {
+		left.Rows += tried - rows.Marked()
+		left.First = cmp.Or(left.First, "one that the server refuses to delete")
+	}
+	return rows.Marked(), err
+}

@@ -1,0 +1,145 @@
+package verify
+
+import (
+	"context"
+	"hash/maphash"
+	"slices"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/readback/outboxread"
+)
+
+// markBatch is how many rows wait in memory to be marked.
+const markBatch = 10_000
+
+// hashes is a multiset that needs eight bytes for each member.
+type hashes struct {
+	list  []uint64
+	taken []bool // nil until the first take, which must follow all adds
+}
+
+func (h *hashes) add(x uint64) { h.list = append(h.list, x) }
+
+// find returns the index of the first member that is not less than x.
+func (h *hashes) find(x uint64) (int, bool) {
+	if h.taken == nil {
+		slices.Sort(h.list)
+		h.taken = make([]bool, len(h.list))
+	}
+	return slices.BinarySearch(h.list, x)
+}
+
+// take removes one x, and reports whether there was one.
+func (h *hashes) take(x uint64) bool {
+	first, found := h.find(x)
+	if !found {
+		return false
+	}
+	// Equal members are taken from the front, so the search for the next is binary too.
+	end := len(h.list)
+	for first < end {
+		if middle := (first + end) / 2; h.list[middle] == x && h.taken[middle] {
+			first = middle + 1
+		} else {
+			end = middle
+		}
+	}
+	if first == len(h.list) || h.list[first] != x {
+		return false
+	}
+	h.taken[first] = true
+	return true
+}
+
+// unmarkedRows are the rows of a report whose tables say that they are pending or failed.
+type unmarkedRows struct {
+	delivered hashes
+	anonymous hashes // delivered too, but their records have no id
+	others    hashes // not delivered; a delivered row may have the same id
+	// short is set if a row without an id has no record. Any of the rows that equal it may be the one that lacks it.
+	short bool
+}
+
+func rowHash(table int32, id []byte) uint64 { return combine(uint64(table), maphash.Bytes(seed, id)) }
+
+// noteUnmarked takes a row with its final status.
+func (j *joiner) noteUnmarked(e *entry, status Status) {
+	if j.leftovers != nil {
+		j.noteLeftover(e, status)
+	}
+	u := &j.report.unmarked
+	if !j.request.Marks || j.Marking == nil {
+		return
+	}
+	u.short = u.short || !e.has(hasID) && status != Delivered && status != InFlight && status != Ignored
+	if !e.has(markable) {
+		return
+	}
+	policy, _ := j.Marking.Rules.PolicyOf(binlog.TableName(j.tables.list[e.table].parsed), j.Rows.FoldCase)
+	switch hash := rowHash(e.table, e.id); {
+	case policy.Action != mark.Mark, len(u.delivered.list)+len(u.anonymous.list) >= maxRepair && status == Delivered:
+	case status != Delivered:
+		u.others.add(hash)
+	case e.has(hasID):
+		u.delivered.add(hash)
+	default:
+		u.anonymous.add(hash)
+	}
+}
+
+// Markable returns how many delivered rows MarkDelivered would mark. It needs Request.Marks.
+func (r *Report) Markable() int64 {
+	if r.unmarked.short {
+		return int64(len(r.unmarked.delivered.list))
+	}
+	return int64(len(r.unmarked.delivered.list) + len(r.unmarked.anonymous.list))
+}
+
+// MarkDelivered marks the delivered rows that are still pending or failed, and returns how many, also with an error.
+func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
+	if r.Markable() == 0 {
+		return 0, nil
+	}
+	run, u := r.run, &r.unmarked
+	rows := mark.NewRepaired(run.Marking, run.Rows.FoldCase)
+	defer rows.Close()
+	err := run.eachTableRow(ctx, outboxread.Scan{}, func(row *outboxread.Row) error {
+		run.Progress.Count()
+		if !run.needsMark(row) {
+			return nil
+		}
+		table := run.Rows.TableOf(row)
+		hash := rowHash(run.tableOf(table), row.ID)
+		if _, doubted := u.others.find(hash); doubted || !u.delivered.take(hash) && (u.short || !u.anonymous.take(hash)) {
+			return nil
+		}
+		rows.Add(ctx, table, &row.Row)
+		if rows.Waiting() < markBatch {
+			return nil
+		}
+		return rows.Mark(ctx)
+	})
+	if err == nil {
+		err = rows.Mark(ctx)
+	}
+	return rows.Marked(), err
+}
+
+// needsMark reports whether a command marks a row once Kafka has it. A polling relay marks its pending rows itself.
+func (r *run) needsMark(row *outboxread.Row) bool {
+	return row.State == outboxread.Failed || row.State != outboxread.Published && !r.polls()
+}
+
+// RepairKeys returns how many keys get a record from Repair. Request.List must include Missing and Different.
+func (r *Report) RepairKeys(ctx context.Context) (int, error) {
+	var keys []uint64
+	err := r.findings.each(ctx, func(e *entry) error {
+		if e.repairable() {
+			keys = append(keys, combine(uint64(e.topic), e.key))
+		}
+		return nil
+	}, nil)
+	slices.Sort(keys)
+	return len(slices.Compact(keys)), err
+}

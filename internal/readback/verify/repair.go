@@ -1,0 +1,215 @@
+package verify
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/IBM/sarama"
+	"golang.org/x/time/rate"
+
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/repair/replay"
+	"outbox-relay/router"
+)
+
+const (
+	// maxRepair bounds the memory of a repair.
+	maxRepair = 2_000_000
+	// guardedChunk keeps MySQL transactions short while each row waits for Kafka.
+	guardedChunk = 1000
+)
+
+// ErrNoTopic means that a repair has left out the rows of a topic that does not exist, instead of waiting for it.
+var ErrNoTopic = errors.New("does not exist")
+
+// absentTopic returns the topic of a row, if Kafka lacks that and the relay does not create topics.
+func (r *run) absentTopic(e *entry) string {
+	if t, create := r.topics.list[e.topic], r.Kafka.CreateTopics; t.isAbsent() && !create.Enabled && !create.ByBroker {
+		return t.name
+	}
+	return ""
+}
+
+// CheckRepair reports whether the repair is within its size limit.
+func (r *Report) CheckRepair() error {
+	if r.Repairable > maxRepair {
+		return fmt.Errorf(`%d rows need a repair and the limit is %d; select fewer, or use "outbox-relay replay"`,
+			r.Repairable, maxRepair)
+	}
+	return nil
+}
+
+// rowVersion identifies a row with the content that it had in the comparison.
+func (e *entry) rowVersion() uint64 { return combine(combine(e.content, e.origin), uint64(e.kind)) }
+
+// Repair publishes the repairable rows, oldest first, and returns how many Kafka acknowledged. It reads them again, and
+// leaves out those that have changed or whose key has got a record in a compacted topic. A row that Kafka rejects or
+// has no topic for is an error, but the others are published. Request.List must include Missing and Different. The
+// Cluster must stay connected after ctx ends. A repair that succeeds marks its rows, or sets MarkErr.
+func (r *Report) Repair(ctx context.Context) (repaired int64, err error) {
+	rows := Rows{Binlog: r.run.withEquals(r.run.eachBinlogRow)}
+	rows.Tables = func(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
+		read := func(ctx context.Context, visit func(*outboxread.Row) error) error {
+			return r.run.eachTableRow(ctx, how, visit)
+		}
+		return r.run.withEquals(read)(ctx, visit)
+	}
+	return r.RepairFrom(ctx, context.WithoutCancel(ctx), rows, rate.Inf)
+}
+
+// Rows reads the rows of a comparison again.
+type Rows struct {
+	Binlog func(context.Context, func(*outboxread.Row) error) error
+	Tables func(context.Context, outboxread.Scan, func(*outboxread.Row) error) error
+}
+
+// RepairFrom is Repair for the repairable ones among rows, with a limit on the records per second. Records
+// that were sent are waited for until lasting ends, so that a stop does not come between overwriting a value and
+// restoring it.
+func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond rate.Limit) (repaired int64, err error) {
+	if err := r.CheckRepair(); err != nil || r.Repairable == 0 {
+		return 0, err
+	}
+	wanted := &wantedRows{list: make([]wantedRow, 0, r.Repairable), kinds: map[kind]bool{}}
+	guard := keyGuard{run: r.run, written: map[uint64]bool{}}
+	how, limit := outboxread.Scan{InOrder: true}, rate.NewLimiter(perSecond, guardedChunk/10)
+	var noTopic error
+	err = r.findings.each(ctx, func(e *entry) error {
+		if !e.repairable() {
+			return nil
+		}
+		if name := r.run.absentTopic(e); name != "" {
+			noTopic = cmp.Or(noTopic, fmt.Errorf("topic %s %w", name, ErrNoTopic))
+			return nil
+		}
+		wanted.add(e)
+		if r.run.topics.list[e.topic].Compacted {
+			guard.written[e.key], how.Chunk = false, guardedChunk
+		}
+		return nil
+	}, nil)
+	if err != nil {
+		return 0, err
+	}
+	wanted.sort()
+	p, err := replay.StartPublisher(lasting, r.run.Kafka)
+	if err != nil {
+		return 0, err
+	}
+	defer p.Close()
+	guard.publisher, p.SkipsRejected = p, true
+	sent := mark.NewRepaired(r.run.Marking, r.run.Rows.FoldCase)
+	defer sent.Close()
+	markSent := func() error {
+		err := p.Drain()
+		if err == nil && p.Rejected() == nil && r.MarkErr == nil {
+			r.MarkErr = sent.Mark(ctx)
+		}
+		sent.Forget()
+		r.Marked = sent.Marked()
+		return err
+	}
+	var d description
+	publish := func(row *outboxread.Row) (err error) {
+		if err := limit.Wait(ctx); err != nil {
+			return err
+		}
+		if ok, err := d.rules.Record(ctx, row, &d.rec); !ok {
+			return err
+		}
+		before := p.Sent()
+		if _, compacted := guard.written[d.key]; compacted {
+			err = guard.publish(lasting, &d.rec, d.key)
+		} else {
+			err = p.Publish(&d.rec)
+		}
+		if p.Sent() > before && r.run.needsMark(row) {
+			sent.Add(ctx, r.run.Rows.TableOf(row), &row.Row)
+		}
+		if err == nil && sent.Waiting() >= markBatch {
+			err = markSent()
+		}
+		return err
+	}
+	err = r.run.eachWanted(ctx, rows, how, wanted, &d, publish)
+	if err == nil {
+		err = markSent()
+	}
+	err = cmp.Or(err, p.Drain(), p.Rejected(), noTopic)
+	return p.Acked() - guard.restored, err
+}
+
+// keyGuard publishes to compacted topics while the relay does. Kafka has no conditional write, so the guard reads the
+// end of the partition before and after each record.
+type keyGuard struct {
+	*run
+
+	publisher interface {
+		Publish(*router.Record) error
+		Drain() error
+		Mark() []byte
+	}
+	written  map[uint64]bool // by key to repair: whether it has got a record since the comparison
+	restored int64
+}
+
+// publish sends rec unless its key has a new record. If one arrives just ahead of rec, it is sent again after rec.
+func (g *keyGuard) publish(ctx context.Context, rec *router.Record, key uint64) error {
+	t := g.topics.list[g.topics.index[rec.Topic]]
+	rec.Partition = g.Kafka.PartitionOf(rec, t.Partitions)
+	if rec.Partition < 0 || rec.Partition >= t.Partitions {
+		return nil // Kafka would reject it
+	}
+	if _, err := g.readTail(ctx, t, rec.Partition, key); err != nil || g.written[key] {
+		return err
+	}
+	for next, restoring := rec, false; next != nil; restoring = true {
+		err := cmp.Or(g.publisher.Publish(next), g.publisher.Drain())
+		if err == nil {
+			if restoring {
+				g.restored++
+			}
+			next, err = g.readTail(ctx, t, rec.Partition, key)
+		}
+		if err != nil {
+			return fmt.Errorf("%w; check the latest value of key %q in topic %s", err, rec.Key, t.name)
+		}
+	}
+	return nil
+}
+
+// readTail reads the new records of a partition. It returns the last one of key that someone else wrote, if one of
+// this repair follows it.
+func (g *keyGuard) readTail(
+	ctx context.Context, t *topic, n int32, key uint64,
+) (overwritten *router.Record, err error) {
+	end, err := g.Cluster.Offset(ctx, t.name, n, sarama.OffsetNewest)
+	if err != nil {
+		return nil, err
+	}
+	own := func(h router.Header) bool { return h.Key == replay.Header && bytes.Equal(h.Value, g.publisher.Mark()) }
+	var latest *router.Record
+	err = g.Cluster.Read(ctx, t.name, n, t.partitions[n].end, end, func(m *sarama.ConsumerMessage) error {
+		rec := new(router.Record)
+		fillRecord(rec, m)
+		found := g.hasher.entryOf(rec).key
+		if _, watched := g.written[found]; watched {
+			g.written[found] = true
+		}
+		switch {
+		case found != key:
+		case slices.ContainsFunc(rec.Headers, own):
+			overwritten = latest
+		default:
+			latest, overwritten = rec, nil
+		}
+		return nil
+	})
+	t.partitions[n].end = end
+	return overwritten, err
+}

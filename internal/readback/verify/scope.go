@@ -1,0 +1,96 @@
+package verify
+
+import (
+	"slices"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/outboxread"
+)
+
+// A request for a possible loss reads more rows than the loss has, because a row's own time is a poor guide. This file
+// leaves out those that other evidence puts outside the loss, and lets a repair publish the rest.
+
+// scopesLoss reports whether the request is for a possible loss that does not name its rows.
+func (r *run) scopesLoss() bool { return r.request.Loss != nil && !r.named }
+
+// inLoss returns the status of a row in a request for a possible loss, and whether to count the row. found is the
+// status before the relay's history and the doubts about the row's time were applied.
+func (j *joiner) inLoss(e *entry, found, status Status) (_ Status, counted bool) {
+	l := j.request.Loss
+	switch {
+	case j.named: // a row that was committed after the loss has only reused an id
+		return status, e.committed == 0 || !l.EndedBefore(time.UnixMilli(e.committed).Add(-namedSlack))
+	case !slices.Contains([]Status{Missing, Different, Unknown, Expired, BeforeHistory}, status):
+		return status, true
+	case !namesTable(*l, j.tables.list[e.table].parsed) || !j.namesTopic(e):
+		return status, false
+	case (status == Missing || status == Different) && !e.has(explained):
+		return status, true
+	case j.outsideLoss(e):
+		return status, false
+	case found == Missing, found == Different:
+		return found, true
+	case e.has(explained) && !e.has(poison) && !j.topics.list[e.topic].Compacted:
+		return Missing, true
+	}
+	return status, true
+}
+
+// namedSlack allows for the audit's clock, which dates the end of its loss, being behind the server's.
+const namedSlack = 2 * time.Second
+
+// namesTopic reports whether the loss may be of a row's topic. Earlier rules may have chosen another one.
+func (j *joiner) namesTopic(e *entry) bool {
+	topics := j.request.Loss.Topics
+	return len(topics) == 0 || slices.Contains(topics, j.topics.list[e.topic].name) || e.has(maybeElsewhere|looseRoute)
+}
+
+// outsideLoss reports whether a row without a record is known to be no part of the loss.
+func (j *joiner) outsideLoss(e *entry) bool {
+	l := *j.request.Loss
+	unaudited := l.Reason == loss.Unaudited
+	switch {
+	case l.From.Unix() <= 0:
+		return j.expiredBefore(e, l.To)
+	case e.committed > 0: // the binlog is read from the beginning of the loss
+		return unaudited && l.EndedBefore(time.UnixMilli(e.committed-timeRounding))
+	case !j.concerns(e)(l), e.has(markedEarlier):
+		return true
+	}
+	// The binlog has the rows of such a loss, apart from any that bypassed it. Those lack a mark, or have its time.
+	written := time.UnixMilli(e.written)
+	bypassed := e.has(unmarked) && j.marksRows(e) || !written.Before(l.From) && !written.After(l.To)
+	return unaudited && j.hasWholeBinlog() && !bypassed
+}
+
+// expiredBefore reports whether the topic's retention had removed a row's record by some time.
+func (j *joiner) expiredBefore(e *entry, at time.Time) bool {
+	retention := j.topics.list[e.topic].Retention
+	if e.committed == 0 {
+		at = at.Add(-zoneSpan)
+	}
+	millis := max(e.millis, e.committed)
+	return retention > 0 && e.has(explained) && millis > 0 && millis < at.Add(-retention).UnixMilli()
+}
+
+// marksRows reports whether the relay marks the rows of e's table.
+func (j *joiner) marksRows(e *entry) bool {
+	if j.Marking == nil {
+		return false
+	}
+	policy, _ := j.Marking.Rules.PolicyOf(binlog.TableName(j.tables.list[e.table].parsed), j.Rows.FoldCase)
+	return policy.Action == mark.Mark
+}
+
+// markedBeforeLoss reports whether a row was marked as published before the loss began. The relay writes that time
+// itself, so the application's time zone does not matter.
+func (r *run) markedBeforeLoss(row *outboxread.Row) bool {
+	if !r.scopesLoss() || row.FromBinlog || row.State != outboxread.Published {
+		return false
+	}
+	marked := row.MarkedMillis()
+	return marked > 0 && marked+timeRounding <= r.request.Loss.From.UnixMilli()
+}

@@ -1,0 +1,219 @@
+package verify
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/router"
+)
+
+const (
+	maxTraced = 2000    // rows or records with one id
+	maxShown  = 4 << 10 // bytes of a value
+)
+
+// Trace is what is known about an id.
+type Trace struct {
+	Rows []TracedRow `json:"rows"`
+	// Records carry the id in a header. They are searched only if no row has it.
+	Records []TracedRecord `json:"records,omitempty"`
+	Notes   []string       `json:"notes,omitempty"`
+}
+
+// TracedRow is a row and what has become of it.
+type TracedRow struct {
+	Finding
+
+	From    From     `json:"from"`
+	Columns []Column `json:"columns"`
+	Rule    string   `json:"rule,omitempty"` // such as tables[0]
+	Key     *string  `json:"key"`
+
+	Consumers []Consumer `json:"consumers,omitempty"`
+}
+
+// TracedRecord is a record whose row is gone.
+type TracedRecord struct {
+	Location
+
+	Consumers []Consumer `json:"consumers,omitempty"`
+}
+
+// Column is one value of a row.
+type Column struct {
+	Name      string  `json:"name"`
+	Value     *string `json:"value"`
+	Truncated bool    `json:"truncated,omitempty"`
+}
+
+// Trace follows the rows with s.ID. It searches the tables, then the binlog, then the rules' topics. It
+// goes on to the consumer groups of each record.
+func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection) (*Trace, error) {
+	trace, err := v.traceToKafka(ctx, s)
+	if err == nil {
+		v.addConsumers(ctx, trace)
+	}
+	return trace, err
+}
+
+// tracesDeleted reports whether a trace goes on from the tables to the binlog. An id needs that only if no table has
+// it, but the value of another column may be that of deleted rows too.
+func (r *run) tracesDeleted() bool {
+	q := &r.request
+	if r.rows == 0 || q.IDColumn == "" {
+		return r.rows == 0
+	}
+	deletes := func(t outboxread.Table) bool { return q.Covers(t.Name) && t.Policy.Deletes() }
+	if q.Since.IsZero() && !slices.ContainsFunc(r.Rows.Tables, deletes) {
+		r.note("rows that were deleted are not shown; to search the binlog for them too, add --since")
+		return false
+	}
+	return true
+}
+
+// tracedVersion tells the rows of a trace apart. An unchanged row has that of its INSERT.
+type tracedVersion struct {
+	table   int32
+	id      string
+	content uint64
+}
+
+func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection) (*Trace, error) {
+	trace := new(Trace)
+	var read []TracedRow
+	var rules []map[rulehistory.PeriodSet]tracedRule // of each row, by form
+	inTable := map[tracedVersion]TracedRow{}
+	onRow := func(row *outboxread.Row, d *description) error {
+		version := tracedVersion{d.table, string(d.id), d.content}
+		shown, present := inTable[version]
+		if !present {
+			shown = traced(row)
+		}
+		if !row.FromBinlog {
+			inTable[version] = shown
+		}
+		read, rules = append(read, shown), append(rules, tracedRules(d))
+		if len(inTable) > maxTraced || len(read) > len(inTable)+maxTraced {
+			return fmt.Errorf(`more than %d rows match; add --since, or use "outbox-relay verify --where"`, maxTraced)
+		}
+		return nil
+	}
+	report, err := compareNormalizing(ctx, func() *run {
+		trace.Rows, read, rules = []TracedRow{}, nil, nil
+		clear(inTable)
+		r := v.newRun(Request{Selection: s, From: FromAuto, List: Statuses()})
+		r.onRow = onRow
+		return r
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer report.Close()
+	trace.Notes = report.Notes
+	if since := report.BinlogSince; len(read) > 0 && s.IDColumn != "" && since.After(s.Since) {
+		trace.Notes = append(trace.Notes, "deleted rows are shown from "+formatTime(since)+", when the binlog begins")
+	}
+	if len(read) == 0 {
+		trace.Records, err = v.searchTopics(ctx, s)
+		return trace, err
+	}
+	return trace, report.findings.each(ctx, func(e *entry) error {
+		row, rule := read[e.seq-1], rules[e.seq-1][e.periods] // a row and its INSERT have one finding
+		row.Finding = report.run.finding(e)
+		row.Rule, row.Key = rule.name, rule.key
+		trace.Rows = append(trace.Rows, row)
+		return nil
+	}, nil)
+}
+
+// tracedRule is the part of a TracedRow that depends on its form.
+type tracedRule struct {
+	name string
+	key  *string
+}
+
+func tracedRules(d *description) map[rulehistory.PeriodSet]tracedRule {
+	rules := map[rulehistory.PeriodSet]tracedRule{}
+	for _, f := range append([]form{d.form}, d.others...) {
+		var rule tracedRule
+		if f.matched {
+			rule.name = fmt.Sprintf("tables[%d]", f.rec.Rule)
+		}
+		if f.matched && f.has(earlierRules) {
+			rule.name += " of an earlier configuration"
+		}
+		if f.rec.Key != nil {
+			rule.key = shown(f.rec.Key)
+		}
+		rules[f.periods] = rule
+	}
+	return rules
+}
+
+func shown(text []byte) *string { return new(string(text[:min(len(text), maxShown)])) }
+
+func traced(row *outboxread.Row) TracedRow {
+	t := TracedRow{From: FromTable}
+	if row.FromBinlog {
+		t.From = FromBinlog
+	}
+	for i, cell := range row.Cells {
+		c := Column{Name: row.Table.Columns[i].Name}
+		if text := row.AppendText(nil, i); cell.State != event.CellNull {
+			c.Value = shown(text)
+			c.Truncated = len(text) > maxShown || cell.State != event.CellValue
+		}
+		t.Columns = append(t.Columns, c)
+	}
+	return t
+}
+
+func (v *Verifier) searchTopics(ctx context.Context, s outboxread.Selection) (found []TracedRecord, err error) {
+	topics, err := v.Cluster.Topics()
+	if err != nil {
+		return nil, err
+	}
+	headers, uses := v.IDHeaders, v.Rows.Router.Topics()
+	if s.IDColumn != "" {
+		headers = []string{s.IDColumn}
+	}
+	hasID := func(h *sarama.RecordHeader) bool {
+		return string(h.Value) == s.ID && slices.Contains(headers, string(h.Key))
+	}
+	for _, name := range slices.Sorted(slices.Values(topics)) {
+		if strings.HasPrefix(name, "__") ||
+			!slices.ContainsFunc(uses, func(u router.TopicUse) bool { return u.Matches(name) }) {
+			continue
+		}
+		v.Progress.Begin("searching topic " + name)
+		partitions, err := v.Cluster.Partitions(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		parts, err := v.offsetsSince(ctx, map[string]int32{name: partitions}, s.Since.UnixMilli())(name)
+		if err != nil {
+			return nil, err
+		}
+		for n := range partitions {
+			p := parts[n]
+			err = v.Cluster.Read(ctx, name, n, p.from, p.end, func(m *sarama.ConsumerMessage) error {
+				v.Progress.Count()
+				if len(found) < maxTraced && slices.ContainsFunc(m.Headers, hasID) {
+					found = append(found, TracedRecord{Location: Location{name, n, m.Offset}})
+				}
+				return nil
+			})
+			if err != nil {
+				return nil, err
+			}
+		}
+	}
+	return found, nil
+}

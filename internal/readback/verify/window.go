@@ -1,0 +1,328 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/router"
+)
+
+// The reasons why a row's record cannot be built.
+var (
+	ErrUnfit    = errors.New("its columns do not fit the rules")
+	ErrNoSchema = errors.New("cannot load a row's schema")
+)
+
+// Window compares rows that the caller supplies with the newest records of their topics. The relay must be done with
+// the rows. If a row comes both from its table and from the binlog, its INSERT is compared. One goroutine uses it.
+type Window struct {
+	// Updated says that the binlog has UPDATEs or DDL, which may explain a row whose key is not that of its INSERT.
+	Updated bool
+	// Switched says that rows may have been published in the other source.mode.
+	Switched bool
+	// Transactions has those of all rows. In binlog mode, a record without an id counts only if it is not from another,
+	// and proves nothing if this is nil.
+	Transactions *gtid.Set
+	// Expected are topics that the rows probably have. They are looked up together.
+	Expected []string
+
+	run    *run
+	add    func(*outboxread.Row) error
+	loose  flags // of the row that is being added
+	alone  bool  // likewise
+	oldest int64 // the earliest timestamp that a record of the rows is known to have
+	looked bool
+	// cleared counts the rows that the first look has cleared by their digests. No later look compares them.
+	cleared int64
+	// unplaced is set if positions do not tell the rows apart: they have moved, or other sources have the same.
+	unplaced bool
+}
+
+// Offsets has an offset for each partition of some topics.
+type Offsets map[string][]int64
+
+// Look says which records Compare reads.
+type Look struct {
+	// From are offsets before which the rows have no record. Other partitions are read from Since, or from the
+	// timestamp of the oldest row's record.
+	From  Offsets
+	Since time.Time
+	// Wide also reads from that time where From is known, and past Until where a later record may have replaced a row's.
+	Wide bool
+	// To are the offsets by which the rows were published. Other partitions are read to their ends.
+	To Offsets
+	// Until, if set, ends each partition at its first record of that time or later.
+	Until time.Time
+}
+
+// NewWindow returns an empty Window, which works until ctx ends. The caller closes it. moved says that rows may have
+// been published with other positions: in the other source.mode, or polled under another primary key. history is
+// nil if today's rules apply to all rows.
+func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehistory.History) *Window {
+	r := v.newRun(Request{List: []Status{Missing, Different, Unknown, Expired, InFlight, BeforeHistory}})
+	r.useHistory(history)
+	polls := v.Rows.Binlog == nil
+	w := &Window{run: r, add: r.rowAdder(ctx), oldest: math.MaxInt64}
+	r.window, r.filter = w, new(rowFilter)
+	r.entries, r.digests = r.newSmallSorter(), r.newDigests()
+	if polls {
+		r.request.List = append(r.request.List, Skipped)
+	} else {
+		r.unpaired = r.newSmallSorter()
+	}
+	w.unplaced = moved || polls && v.OtherSources != nil
+	timestamps, created := map[string]bool{}, "" // the columns that rules take them from, and created_at
+	for _, t := range v.Rows.Tables {
+		if t.Timestamp != "" {
+			timestamps[strings.ToLower(t.Timestamp)], created = true, t.CreatedAt
+		}
+	}
+	r.onRow = func(row *outboxread.Row, d *description) error {
+		if d.millis <= 0 || !row.FromBinlog && (len(timestamps) == 0 || row.State == outboxread.Failed) {
+			return nil
+		}
+		w.oldest = min(w.oldest, d.millis)
+		isTimestamp := func(i int) bool { return timestamps[strings.ToLower(row.Table.Columns[i].Name)] }
+		if !slices.ContainsFunc(row.Mutable, isTimestamp) {
+			return nil
+		}
+		if i := row.Column(created); i < 0 || d.written == 0 || slices.Contains(row.Mutable, i) {
+			d.flags |= restamped.when(polls)
+		} else { // marking has raised the timestamp
+			w.oldest = min(w.oldest, d.written-timeRounding)
+		}
+		return nil
+	}
+	return w
+}
+
+// Close releases the temporary files.
+func (w *Window) Close() {
+	w.run.entries.Close()
+	w.run.digests.close()
+	if w.run.unpaired != nil {
+		w.run.unpaired.Close()
+	}
+}
+
+// Adding is what the caller of Window.Add knows about a row.
+type Adding struct {
+	// MaybeUpdated is set if the row may have changed since it was published. It is then matched by its id and key.
+	MaybeUpdated bool
+	// Alone is set for an INSERT whose row is not added from its table.
+	Alone bool
+}
+
+// Add adds a row. All rows come before the first Compare.
+func (w *Window) Add(row *outboxread.Row, how Adding) error {
+	w.loose, w.alone = looseValue.when(how.MaybeUpdated), how.Alone
+	described := w.run.rows
+	err := w.add(row)
+	if err == nil || w.run.rows > described {
+		return err
+	}
+	if _, routing := w.run.Rows.Route(row, 0, new(router.Record)); routing != nil {
+		return ErrUnfit
+	}
+	return fmt.Errorf("%w: %w", ErrNoSchema, err)
+}
+
+// looseness returns the flags for d, a form of the row that is being added. w may be nil.
+func (w *Window) looseness(d *form) flags {
+	if w == nil {
+		return 0
+	}
+	return w.loose | ambiguous.when(w.loose == looseValue && w.run.SharedIDs && !d.has(looseValue|uniqueID)) |
+		(unplaced | looseHeaders).when(!d.has(hasID) && (w.unplaced || d.position == 0))
+}
+
+// expected returns the topics to look up together. w may be nil.
+func (w *Window) expected() []string {
+	if w == nil {
+		return nil
+	}
+	isOfDeadLetters := func(name string) bool { return slices.Contains(w.run.DeadLetterTopics, name) }
+	return slices.DeleteFunc(slices.Clone(w.Expected), isOfDeadLetters) // their settings may be denied
+}
+
+// sharesID reports whether a row of another table or source can have the id and key of a row. w may be nil.
+func (w *Window) sharesID(e *entry) bool {
+	return w != nil && w.run.SharedIDs && e.has(looseValue) && !e.has(uniqueID)
+}
+
+// mayBeOfOtherRow reports whether a record that equals a row's proves nothing. w may be nil.
+func (w *Window) mayBeOfOtherRow(e *entry) bool {
+	return w != nil && (e.has(unplaced) || !e.has(hasID) && w.run.Rows.Binlog != nil && w.Transactions == nil)
+}
+
+// Topics returns the topics that Compare reads.
+func (w *Window) Topics() (names []string) {
+	if w.run.rows == 0 {
+		return nil
+	}
+	for _, t := range w.run.topics.list {
+		if t.name != "" && !slices.Contains(w.run.DeadLetterTopics, t.name) {
+			names = append(names, t.name)
+		}
+	}
+	return append(names, w.run.DeadLetterTopics...)
+}
+
+// Ends returns the present ends of some topics, apart from those that the account may not see.
+func (v *Verifier) Ends(ctx context.Context, topics []string) (Offsets, error) {
+	counts, partitionsOf := map[string]int32{}, v.Cluster.PartitionsOfAll(ctx, topics)
+	for _, name := range topics {
+		if n, err := partitionsOf(name); err == nil {
+			counts[name] = n
+		} else if !kafkaread.Denied(err) {
+			return nil, err
+		}
+	}
+	ends, endsOf := Offsets{}, v.Cluster.OffsetsOfAll(ctx, counts, sarama.OffsetNewest)
+	for name := range counts {
+		var err error
+		if ends[name], err = endsOf(name); err != nil {
+			return nil, err
+		}
+	}
+	return ends, nil
+}
+
+func (o Offsets) of(topic string, n int32) (offset int64, known bool) {
+	if int(n) >= len(o[topic]) {
+		return 0, false
+	}
+	return o[topic][n], true
+}
+
+// Compare reads Kafka and classifies the rows. Each call reads afresh. The report lists the rows that are missing,
+// different, unknown, expired or in flight, and in poll mode those that were skipped. The caller closes it.
+func (w *Window) Compare(ctx context.Context, look Look) (*Report, error) {
+	r := w.run
+	if !w.looked { // before the turn, which must not wait for one source's server
+		if err := r.loadOrigins(ctx, r.began); err != nil {
+			return nil, err
+		}
+	}
+	release, err := takeTurn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	if err := w.dropRecords(ctx); err != nil {
+		return nil, err
+	}
+	err = r.addTopics(ctx, func(topics []*topic) partitionRange { return w.partsToRead(ctx, topics, look) })
+	if err != nil {
+		return nil, err
+	}
+	if err := w.endFirstLook(ctx); err != nil {
+		return nil, err
+	}
+	for _, t := range r.topics.list {
+		for n := range t.partitions {
+			p := &t.partitions[n]
+			if p.hidden {
+				return nil, fmt.Errorf("topic %s: %w", t.name, kafkaread.ErrOpenTransaction)
+			}
+			if from, _ := look.From.of(t.name, int32(n)); p.start < p.from || p.start <= from {
+				p.start = 0 // whatever retention has removed is older than the rows
+			}
+		}
+	}
+	report, err := r.join(ctx)
+	if err != nil {
+		return nil, err
+	}
+	report.Cleared = w.cleared
+	report.Rows += w.cleared
+	report.Counts[Delivered] += w.cleared
+	return report, nil
+}
+
+// partsToRead returns the part of each partition that a look covers.
+func (w *Window) partsToRead(ctx context.Context, topics []*topic, look Look) partitionRange {
+	since := w.run.offsetsSince(ctx, partitionCounts(topics), min(w.oldest, look.Since.UnixMilli()))
+	var until kafkaread.Lookup[[]partition]
+	if !look.Until.IsZero() {
+		until = w.run.offsetsSince(ctx, partitionCounts(topics), look.Until.UnixMilli())
+	}
+	return func(t *topic) ([]partition, error) {
+		parts, err := since(t.name)
+		var later []partition
+		if err == nil && until != nil && (!look.Wide || !t.Compacted) {
+			later, err = until(t.name)
+		}
+		if err != nil {
+			return nil, err
+		}
+		return look.narrow(t, parts, later), nil
+	}
+}
+
+// narrow applies the look's offsets to the parts since its time. later are those since Until, or nil.
+func (look *Look) narrow(t *topic, parts, later []partition) []partition {
+	for n := range t.Partitions {
+		p, end := &parts[n], parts[n].end
+		if t.Compacted { // a time leads past the records that compaction has removed, and their gap must show
+			p.from = max(p.from-1, 0)
+		}
+		from, known := look.From.of(t.name, n)
+		if known && from <= p.end && (!look.Wide || from < p.from) {
+			p.from = from
+		}
+		p.guessed = look.Wide && !known && p.from > 0
+		if to, known := look.To.of(t.name, n); known && p.from <= to {
+			p.end = min(p.end, to)
+		}
+		if later != nil {
+			p.end = max(p.from, min(p.end, later[n].from))
+		}
+		p.base, p.cut = p.from, p.end < end
+	}
+	return parts
+}
+
+// endFirstLook clears rows by their digests, and pairs the others.
+func (w *Window) endFirstLook(ctx context.Context) (err error) {
+	if w.looked {
+		return nil
+	}
+	r := w.run
+	w.looked = true
+	w.cleared, err = r.digests.sift(ctx)
+	r.digests.close()
+	r.digests = nil
+	if err != nil {
+		return err
+	}
+	return r.pairRows(ctx)
+}
+
+// dropRecords drops those of the previous look.
+func (w *Window) dropRecords(ctx context.Context) error {
+	if !w.looked {
+		return nil
+	}
+	r := w.run
+	old := r.entries
+	defer old.Close()
+	r.entries = r.newSmallSorter()
+	return old.each(ctx, func(e *entry) error {
+		if !e.isRow() {
+			return nil
+		}
+		return r.add(ctx, e)
+	}, nil)
+}

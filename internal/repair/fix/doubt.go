@@ -1,0 +1,163 @@
+package fix
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/support/quote"
+)
+
+// doubt says why Kafka may lack rows although fix has done what it can. The zero value is none.
+type doubt struct {
+	why string
+	// ifDeleted is set if only a deletion could hide a row, so that the operator's answer ends the doubt.
+	ifDeleted *question
+	// poison is set if rows are still in their tables, but cannot be published as they are.
+	poison bool
+	// premature says why it is too early to give up, or is empty.
+	premature string
+}
+
+func (d doubt) none() bool { return d.why == "" }
+
+// question asks whether the rows in doubt can have been deleted.
+type question struct {
+	text string
+	no   string // what the answer "no" states
+}
+
+var (
+	ofUnpublished = &question{
+		text: "Can anything have deleted outbox rows before they were published, by DELETE, TRUNCATE or DROP?",
+		no:   "nothing has deleted unpublished rows",
+	}
+	ofPublished = &question{
+		text: "Can anything but the relay have deleted outbox rows of that period, published or not?",
+		no:   "nothing but the relay has deleted rows of that period",
+	}
+)
+
+// mayAsk returns q, unless the relay has seen the answer for one of some tables.
+func (in *incident) mayAsk(ctx context.Context, why string, q *question, tables ...string) (doubt, error) {
+	c, err := in.Source.Checkpoint(ctx)
+	if err != nil {
+		return doubt{}, err
+	}
+	since := cmp.Or(in.problem.Rows.From, in.problem.Since)
+	for _, table := range tables {
+		if c.EarlyDeletes.In(table, since) {
+			return doubt{why: why + "; the relay has seen unpublished rows of " + table + " being deleted"}, nil
+		}
+	}
+	return doubt{why: why, ifDeleted: q}, nil
+}
+
+// conclude closes the problem, if there is no doubt or the operator ends it.
+func (in *incident) conclude(ctx context.Context, d doubt) error {
+	gaveUp, err := in.resolve(ctx, d, "close the problem")
+	if err == nil {
+		err = in.dismiss(ctx, in.problem.ID)
+	}
+	in.result.GaveUp = in.result.GaveUp || gaveUp && err == nil
+	return err
+}
+
+// resolve returns nil if an action may go ahead in spite of a doubt. Only --give-up abandons rows.
+func (in *incident) resolve(ctx context.Context, d doubt, action string) (gaveUp bool, _ error) {
+	switch q := d.ifDeleted; {
+	case d.none() && len(in.result.Plan) > 0:
+		return false, nil
+	case d.none():
+		return false, in.agree(ctx, "%s, since Kafka has its rows", action)
+	case d.premature != "":
+		return false, staysOpen("its rows cannot be checked yet, because "+d.premature,
+			in.step(problem.Fix, "end that first, and run", ""))
+	case q != nil && in.NothingDeleted:
+		in.say("Note: %s.", d.why)
+		err := in.agree(ctx, "%s, since %s", action, q.no)
+		in.result.NothingDeleted = err == nil
+		return false, err
+	case in.GiveUp:
+		return true, in.agree(ctx, "give up and %s (%s)", action, d.why)
+	case q != nil && !in.DryRun && in.Operator.Denies(ctx, "Note: "+d.why+".", q.text):
+		in.result.NothingDeleted = true
+		return false, nil
+	case q != nil:
+		return false, staysOpen(d.why, in.step(problem.Finish, "if "+q.no+", close this with", " --nothing-deleted"),
+			in.giveUpStep("otherwise restore the deleted rows, or accept their loss with"))
+	case d.poison:
+		return false, staysOpen(d.why, in.correctStep(), in.giveUpStep("to do without the rows, run"))
+	}
+	return false, staysOpen(d.why, in.giveUpStep("to accept that, run"))
+}
+
+// doubtOf says why a comparison does not prove that Kafka has all rows of its request.
+func (in *incident) doubtOf(ctx context.Context, r Comparison, q verify.Request) (d doubt, err error) {
+	t := r.Totals()
+	var count int64
+	var first string
+	err = r.Each(ctx, func(f verify.Finding) error {
+		if f.Status != verify.Delivered {
+			count++
+			first = cmp.Or(first, fmt.Sprintf("%s id %s (%s: %s)", f.Table, f.ID, f.Status.Words(), f.Detail))
+		}
+		return nil
+	})
+	switch {
+	case err != nil:
+		return d, err
+	case count > 0:
+		d.why = fmt.Sprintf("Kafka may lack %s, such as %s", quote.Count(count, "row"), first)
+		d.poison = t.Counts[verify.Missing] > 0 || q.Strict && t.Counts[verify.Skipped] > 0
+	case len(t.Doubts) > 0: // a named row that was not found is one
+		d.why = "not all rows can be checked: " + strings.Join(t.Doubts, "; ")
+	case t.Incomplete && q.Named == nil && q.Loss != nil:
+		d, err = in.doubtOfDeleted(ctx, r, *q.Loss)
+	}
+	if !d.none() {
+		d.premature = t.Premature
+	}
+	return d, err
+}
+
+// shownTables is how many tables a doubt about deleted rows describes.
+const shownTables = 5
+
+// doubtOfDeleted returns the doubt about the rows of a loss that are in neither a table nor the binlog.
+func (in *incident) doubtOfDeleted(ctx context.Context, r Comparison, l loss.Loss) (doubt, error) {
+	gaps, err := r.Gaps(ctx)
+	if err != nil || len(gaps) == 0 {
+		return doubt{}, err
+	}
+	parts := []string{"Kafka has the rows that the tables have, but deleted rows cannot be checked"}
+	if since := r.Totals().BinlogSince; !since.IsZero() && l.OfPublishedRows() {
+		parts[0] = "Kafka has all rows since the binlog began at " + since.Format(time.RFC3339) +
+			", and the older ones that the tables have; rows that were deleted before then cannot be checked"
+	}
+	var tables []string
+	for i, gap := range gaps {
+		tables = append(tables, gap.Table)
+		if i < shownTables {
+			parts = append(parts, "table "+gap.Table+" "+gap.Why)
+		}
+	}
+	if more := len(gaps) - shownTables; more > 0 {
+		parts = append(parts, "there is no proof for "+quote.Count(more, "more table")+" either")
+	}
+	why := strings.Join(parts, "; ")
+	switch i := slices.IndexFunc(gaps, func(g verify.Gap) bool { return g.Deleted }); {
+	case i >= 0:
+		return doubt{why: why + "; after_publish deletes the published rows of " + gaps[i].Table}, nil
+	case l.OfPublishedRows():
+		return in.mayAsk(ctx, why+"; a rollback leaves a gap too", ofPublished, tables...)
+	}
+	why += "; a rollback leaves a gap too, and the relay itself deletes only rows that it has published"
+	return in.mayAsk(ctx, why, ofUnpublished, tables...)
+}

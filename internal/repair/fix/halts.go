@@ -1,0 +1,169 @@
+package fix
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/relay"
+)
+
+const waitingForRelay = "waiting for the relay to continue"
+
+// fixHalt publishes a poison row that can now be published, continues on a restored server, or skips a halt under
+// --give-up. Every other way out needs a restart.
+func (in *incident) fixHalt(ctx context.Context) error {
+	switch {
+	case !in.skippable():
+		return in.needsOperator()
+	case in.problem.Code == problem.PoisonRow && !in.GiveUp:
+		return in.fixPoison(ctx)
+	case in.status.Halt.Loss == string(loss.BinlogReset):
+		return in.fixRestore(ctx)
+	case !in.GiveUp:
+		return in.needsOperator()
+	}
+	if err := in.agree(ctx, "%s", in.status.Halt.Effect); err != nil {
+		return err
+	}
+	before := in.status
+	if err := in.skipHalt(ctx); err != nil {
+		return err
+	}
+	in.result.GaveUp = true
+	if p, found := in.newLoss(before); found {
+		in.problem = p
+		return in.repairLoss(ctx)
+	}
+	if in.problem.Code != problem.PoisonRow {
+		return nil
+	}
+	return in.unlistSkipped(ctx, before.Halt)
+}
+
+// unlistSkipped takes a row that was given up off the list of skipped rows.
+func (in *incident) unlistSkipped(ctx context.Context, halt *relay.HaltStatus) error {
+	for deadline := time.Now().Add(in.settling()); time.Now().Before(deadline); {
+		c, err := in.Source.Checkpoint(ctx)
+		if err != nil {
+			return nil // it stays listed
+		}
+		switch n, id := c.Skipped.Of(halt.Table), loss.ID(halt.ID); {
+		case n == nil:
+		case n.IDs[id] > 0:
+			return in.Relay.Dismiss(ctx, n.RowID(id))
+		case n.Count() == 1 && n.Unlisted == 1 && !n.Since.Before(halt.Since): // it has no id
+			return in.Relay.Dismiss(ctx, n.ID())
+		}
+		if err := in.refresh(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// settling is how long the relay may take to store what it has just done.
+func (j *Job) settling() time.Duration { return 2*j.Config.Checkpoint.Interval + time.Second }
+
+// fixPurge continues after purged binlogs, and publishes their rows from the tables.
+func (in *incident) fixPurge(ctx context.Context) error {
+	if !in.skippable() {
+		return in.needsOperator()
+	}
+	in.say("A backup of the binlogs is the better way, because it has deleted rows too: see source.binlog_dir.")
+	return in.continueAndRepair(ctx,
+		"continue after the gap, and then publish those of its rows that are still in the tables")
+}
+
+// fixRestore continues on a server that lacks transactions which the relay has read. Only the operator knows that no
+// other server has them.
+func (in *incident) fixRestore(ctx context.Context) error {
+	if !in.named() {
+		return in.needsOperator()
+	}
+	return in.continueAndRepair(ctx,
+		"continue on this server, and then publish the rows of its tables that Kafka lacks")
+}
+
+// continueAndRepair skips the halt, and works on the possible loss that this records.
+func (in *incident) continueAndRepair(ctx context.Context, plan string) error {
+	if err := in.agree(ctx, "%s", plan); err != nil {
+		return err
+	}
+	before := in.status
+	if err := in.skipHalt(ctx); err != nil {
+		return err
+	}
+	restored := func(p problem.Problem) bool { return p.Code == problem.ServerRestored }
+	if p, found := findProblem(in.status, restored); found {
+		in.next = &sequel{problem: p}
+	}
+	p, found := in.newLoss(before)
+	if !found {
+		return nil
+	}
+	in.problem = p
+	return in.repairLoss(ctx)
+}
+
+// fixCopy takes another server for the replacement of the original. Only the operator knows that it is not a copy.
+func (in *incident) fixCopy(ctx context.Context) error {
+	if !in.named() {
+		return in.needsOperator()
+	}
+	in.say("This is for a server that replaces the original. A copy must not publish to the original's Kafka; "+
+		"kafka.brokers is %s.", strings.Join(in.Config.Kafka.Brokers, ","))
+	return in.fixPurge(ctx)
+}
+
+// skippable is false too while a skip would lose the only copy of waiting rows.
+func (in *incident) skippable() bool {
+	_, onlyCopy := findProblem(in.status, func(p problem.Problem) bool { return p.Code == problem.OnlyCopy })
+	return in.status.Halt != nil && in.status.Halt.Position != "" && !onlyCopy
+}
+
+// skipHalt returns once the relay has gone on, or has met another problem that stops it.
+func (in *incident) skipHalt(ctx context.Context) error {
+	position := in.status.Halt.Position
+	if err := in.Relay.Skip(position); err != nil {
+		return err
+	}
+	defer in.Operator.ShowProgress(waitingForRelay)()
+	for {
+		if err := in.refresh(ctx); err != nil {
+			return err
+		}
+		st := in.status
+		passed := st.Halt == nil || st.Halt.Position != position
+		if passed && st.Cause != relay.CauseStarting {
+			return nil
+		}
+	}
+}
+
+// refresh asks for the status again, after a short pause.
+func (in *incident) refresh(ctx context.Context) error {
+	if err := backoff.Sleep(ctx, statusPause); err != nil {
+		return err
+	}
+	st, err := in.Relay.Status()
+	if err == nil {
+		in.status = st
+	}
+	return err
+}
+
+// newLoss returns the possible loss that a skip has recorded.
+func (in *incident) newLoss(before *relay.Status) (problem.Problem, bool) {
+	for _, l := range in.status.PossibleLosses {
+		known := slices.ContainsFunc(before.PossibleLosses, func(old relay.PossibleLoss) bool { return old.ID == l.ID })
+		if !known && l.Reason != loss.Audit && l.Reason != loss.Unaudited {
+			return l.Problem(), true
+		}
+	}
+	return problem.Problem{}, false
+}

@@ -1,0 +1,208 @@
+package fix
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/router"
+)
+
+// This file ends the problems that list rows by their ids. An id can be used again, so a delivered row with that id is
+// the listed one only if a command has published it, or if the binlog shows that.
+
+// listing is one of the checkpoint's lists of rows.
+type listing struct {
+	of func(*checkpoint.Checkpoint) updated.List
+	// given completes "give up", and needsID says why a fix of all problems leaves the rows alone.
+	given, needsID string
+	// inserted is set if the INSERT has the values that Kafka lacks, and not an UPDATE.
+	inserted bool
+}
+
+var (
+	skippedRows = listing{
+		of:    func(c *checkpoint.Checkpoint) updated.List { return c.Skipped },
+		given: "the skipped rows are not published", needsID: leftOutOnPurpose, inserted: true,
+	}
+	filledRows = listing{
+		of:    func(c *checkpoint.Checkpoint) updated.List { return c.Filled },
+		given: "the changed rows are not published", needsID: "its rows may have been erased or backfilled on purpose",
+	}
+	updatedRows = listing{
+		of:    func(c *checkpoint.Checkpoint) updated.List { return c.Updated },
+		given: "the updates are not published", needsID: "consumers may have seen its rows with other values",
+	}
+)
+
+// notice returns the problem's entry in a list, or nil.
+func (in *incident) notice(ctx context.Context, l listing) (*updated.Notice, error) {
+	c, err := in.Source.Checkpoint(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range l.of(c) {
+		if updated.SameNotice(n.ID(), in.problem.ID) {
+			return &n, nil
+		}
+	}
+	return nil, nil
+}
+
+func (in *incident) fixSkipped(ctx context.Context) error { return in.fixListed(ctx, skippedRows) }
+
+func (in *incident) fixFilled(ctx context.Context) error { return in.fixListed(ctx, filledRows) }
+
+// fixListed publishes the rows that Kafka lacks, as their tables have them now.
+func (in *incident) fixListed(ctx context.Context, l listing) error {
+	if in.GiveUp {
+		return in.conclude(ctx, doubt{why: l.given})
+	}
+	n, err := in.notice(ctx, l)
+	if n == nil {
+		return err
+	}
+	if !in.named() { // an earlier fix may have published them, and have been interrupted
+		if ids, _ := publishedByCommand(ctx, in.Source, n); int64(len(ids)) < n.Count() {
+			return in.needsID(l.needsID)
+		}
+		return in.conclude(ctx, doubt{})
+	}
+	var d doubt
+	if len(n.IDs) > 0 {
+		if d, err = in.repairListed(ctx, l, n); err != nil {
+			return err
+		}
+	}
+	if d.none() && n.Unlisted > 0 {
+		if d, err = in.repairUnlisted(ctx, n); err != nil {
+			return err
+		}
+	}
+	err = in.conclude(ctx, d)
+	if err != nil && in.result.Published > 0 { // otherwise they are only counted for longer
+		_ = settleNotice(ctx, in.Relay, in.Source, n)
+	}
+	return err
+}
+
+func (in *incident) repairListed(ctx context.Context, l listing, n *updated.Notice) (doubt, error) {
+	q := namedRequest(n.Rows())
+	found, err := in.repair(ctx, q)
+	gone := found.totals.Rows < int64(len(n.IDs))
+	switch {
+	case err != nil, found.poison:
+		return found.doubt, err
+	case l.inserted && (gone || len(found.relayed) > 0) && !in.Config.Source.Polls():
+		relayed := found.relayed
+		q.From = verify.FromAuto // only the binlog has a deleted row
+		if found, err = in.repair(ctx, q); err != nil || !found.none() || found.readBinlogSince(n.Since) {
+			return found.doubt, err
+		}
+		return in.doubtOfReuse(ctx, relayed)
+	case !found.none() || len(found.relayed) == 0:
+		return found.doubt, nil
+	}
+	return in.doubtOfUpdated(ctx, n, found.relayed)
+}
+
+// doubtOfUpdated looks for a second INSERT with the id of a row whose current values the relay has published.
+func (in *incident) doubtOfUpdated(ctx context.Context, n *updated.Notice, relayed []verify.Finding) (doubt, error) {
+	if in.Config.Source.Polls() {
+		return in.doubtOfReuse(ctx, relayed)
+	}
+	q := namedRequest(n.Rows())
+	q.From = verify.FromAuto
+	found, err := in.look(ctx, q)
+	switch more := found.totals.Rows - int64(len(n.IDs)); {
+	case err != nil:
+		return doubt{}, err
+	case more > 0:
+		return doubt{why: fmt.Sprintf("%s of %s used again, so updated rows may be gone",
+			quote.Counted(more, "id", "ids"), n.Table+quote.Plural(more, " was", " were"))}, nil
+	case found.readBinlogSince(n.Since):
+		return doubt{}, nil
+	}
+	return in.doubtOfReuse(ctx, relayed)
+}
+
+// doubtOfReuse returns the doubt about delivered rows that only their ids connect with the problem, if there are any.
+func (in *incident) doubtOfReuse(ctx context.Context, rows []verify.Finding) (doubt, error) {
+	if len(rows) == 0 {
+		return doubt{}, nil
+	}
+	var tables []string
+	for _, f := range rows {
+		tables = append(tables, f.Table)
+	}
+	why := fmt.Sprintf("the relay has published a row with the id %s of %s; that is another row if the first was deleted "+
+		"and its id was used again", rows[0].ID, rows[0].Table)
+	if len(rows) > 1 {
+		why += ", and the same holds for " + quote.Count(len(rows)-1, "more id")
+	}
+	return in.mayAsk(ctx, why, ofUnpublished, slices.Compact(tables)...)
+}
+
+// namedRequest compares rows as their tables have them now, even if they were left out.
+func namedRequest(rows ...loss.Rows) verify.Request {
+	return verify.Request{
+		Selection: outboxread.Selection{Named: outboxread.NewNamed(rows...)}, From: verify.FromTable, Strict: true,
+	}
+}
+
+// fixUpdated publishes the rows even if Kafka has equal records, since setting a row back to pending asks for that.
+func (in *incident) fixUpdated(ctx context.Context) error {
+	switch {
+	case in.GiveUp:
+		return in.conclude(ctx, doubt{why: updatedRows.given})
+	case !in.named():
+		return in.needsID(updatedRows.needsID)
+	}
+	n, err := in.notice(ctx, updatedRows)
+	if n == nil {
+		return err
+	}
+	table, err := router.ParseTableName(n.Table)
+	if err != nil || len(n.IDs) == 0 {
+		return in.conclude(ctx, doubt{why: "the ids of its rows are not stored"})
+	}
+	var d doubt
+	found, err := in.look(ctx, namedRequest(n.Rows()))
+	if err == nil && len(found.relayed) > 0 {
+		d, err = in.doubtOfUpdated(ctx, n, found.relayed)
+	}
+	if err == nil && !d.none() && d.ifDeleted == nil && len(found.relayed) == len(n.IDs) { // only newer rows are left
+		return in.conclude(ctx, d)
+	}
+	if err == nil {
+		err = in.agree(ctx, "publish the current values of %s", quote.Count(len(n.IDs), "row"))
+	}
+	if err != nil {
+		return err
+	}
+	done := in.Operator.ShowProgress("")
+	published, whole, err := in.Source.PublishUpdated(ctx, table)
+	done()
+	in.notePublished(published, "row")
+	switch {
+	case err != nil:
+		return err
+	case !whole:
+		d = doubt{why: "not all of its rows could be published from their table", poison: true}
+	case d.none() && n.Unlisted > 0:
+		if err := in.dismiss(ctx, n.ListedID()); err != nil {
+			return err
+		}
+		return staysOpen("the ids of "+quote.Count(n.Unlisted, "row")+" are not stored",
+			problem.Run(problem.Find, "to find them, run", in.Complete(n.VerifyCommand())),
+			in.giveUpStep("to do without them, run"))
+	}
+	return in.conclude(ctx, d)
+}

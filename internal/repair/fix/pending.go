@@ -1,0 +1,93 @@
+package fix
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/relay"
+	"outbox-relay/router"
+)
+
+// looksForPending reports whether a run calls unlistedPending. While the relay lists a problem with rows or with
+// marking, that explains why rows are pending.
+func (j *Job) looksForPending(st *relay.Status, selected []problem.Problem) bool {
+	explains := func(p problem.Problem) bool {
+		return j.ID != "" || fixers[p.Code] != nil || p.Code == problem.MarkingFailing || p.Code == problem.TableFailing
+	}
+	return st.Role == relay.RoleActive && st.Ready && st.Snapshot == nil && !slices.ContainsFunc(selected, explains)
+}
+
+// unlistedPending returns the problems of pending rows that check warns of, and that the relay does not list: their
+// table has no index to find them by, or they are still young. Each has the id under which the relay would list it.
+func (j *Job) unlistedPending(ctx context.Context) ([]problem.Problem, error) {
+	defer j.Operator.ShowProgress("looking for rows that stay pending")()
+	tables, err := j.Source.PassedPending(ctx, j.settling())
+	if err != nil {
+		return nil, fmt.Errorf("cannot look for rows that stay pending: %w", err)
+	}
+	var found []problem.Problem
+	for _, table := range tables {
+		found = append(found, problem.Problem{
+			Code: problem.RowsPending, Subject: table, Rows: problem.Rows{Table: table},
+			What: "table " + table + " has rows that the relay has passed and that are still pending",
+		})
+	}
+	return problem.List(j.Config.Name, found), nil
+}
+
+// fixPending marks or deletes the pending rows that Kafka has. The others were left out on purpose, or else are lost.
+func (in *incident) fixPending(ctx context.Context) error {
+	table, err := router.ParseTableName(in.problem.Rows.Table)
+	if err != nil {
+		return err
+	}
+	found, err := in.repair(ctx, verify.Request{
+		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, OnlyUnmarked: true,
+		Strict: !in.onlyCleans(),
+	})
+	if err == nil {
+		err = in.deleteLeftovers(ctx, table)
+	}
+	byHand := in.removal()
+	switch {
+	case err != nil:
+		return err
+	case !found.none() && in.onlyCleans():
+		return staysOpen(found.why, in.step(problem.Publish, "to publish them, run", ""), byHand)
+	case !found.none():
+		return staysOpen(found.why, byHand)
+	case in.DryRun:
+		return errDryRun
+	}
+	if stays, err := in.staysPending(ctx); err != nil || !stays {
+		return err
+	}
+	return staysOpen("rows that the rules have left out are still pending",
+		in.step(problem.Publish, "to publish those that the rules match now, run", ""), byHand)
+}
+
+// removal returns the step for pending rows that stay on purpose. The relay may have listed their DELETE.
+func (in *incident) removal() problem.Step {
+	for _, step := range in.problem.Steps {
+		if step.Kind == problem.GiveUp {
+			return step
+		}
+	}
+	return problem.Do("if consumers do not need those rows, mark or delete them; see docs/run/cleanup.md")
+}
+
+func (in *incident) staysPending(ctx context.Context) (bool, error) {
+	same := func(p problem.Problem) bool { return p.ID == in.problem.ID }
+	if _, listed := findProblem(in.status, same); !listed {
+		left, err := in.unlistedPending(ctx)
+		return slices.ContainsFunc(left, same), err
+	}
+	Recount(ctx, in.Relay, problem.RowsPending)
+	err := in.refresh(ctx)
+	_, listed := findProblem(in.status, same)
+	return listed, err
+}

@@ -1,0 +1,288 @@
+package fix
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/relay"
+)
+
+// The INSERT of a row that was corrected in its table stays poison. So fix publishes the table's row while the relay is
+// still halted, which keeps the order of its key, and then skips the INSERT. If it is interrupted in between, the next
+// run finds the record and only skips.
+
+// earlierRowsWait is how long Kafka may take for the rows before a halt.
+const earlierRowsWait = 30 * time.Second
+
+// fixPoison ends the halt, and the following ones at rows that were corrected too.
+func (in *incident) fixPoison(ctx context.Context) error {
+	before, err := in.Source.Checkpoint(ctx)
+	if err != nil {
+		before = new(checkpoint.Checkpoint) // a retry needs no privileges
+	}
+	c := &corrections{incident: in, ids: map[string][]string{}}
+	for first := true; ; first = false {
+		if err := in.awaitEarlierRows(ctx); err != nil {
+			return err
+		}
+		if in.halt().Code != problem.PoisonRow || !in.skippable() {
+			break
+		}
+		halt := *in.status.Halt
+		corrected, err := c.passCorrected(ctx, &halt)
+		if err == nil && !corrected {
+			if !first { // the relay has just tried it
+				break
+			}
+			err = in.retryRow(ctx, &halt)
+		}
+		if err == nil {
+			err = in.awaitBacklog(ctx)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	switch p := in.halt(); {
+	case p.Code == problem.PoisonRow:
+		in.next = &sequel{p, "the relay has halted at another row, which cannot be published as it is"}
+	case in.status.Halt != nil:
+		in.next = &sequel{p, "the relay has halted again"}
+	}
+	return c.settle(ctx, before)
+}
+
+// awaitEarlierRows returns once Kafka has the rows before a halt that a rule has caused. If Kafka refuses one of them,
+// the relay halts at that row instead.
+func (in *incident) awaitEarlierRows(ctx context.Context) error {
+	for deadline := time.Now().Add(earlierRowsWait); ; {
+		halt := in.status.Halt
+		if in.halt().Code != problem.PoisonRow || problem.TopicCanHelp(halt.PoisonReason) ||
+			in.status.Sink.InFlightRecords == 0 {
+			return nil
+		}
+		if time.Now().After(deadline) {
+			return staysOpen("Kafka has not yet taken the rows before the halt",
+				problem.Run(problem.Find, "to see what holds them up, run", in.Complete("outbox-relay status")))
+		}
+		if err := in.refresh(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// corrections are the rows that one run has published in place of their INSERTs.
+type corrections struct {
+	*incident
+
+	ids    map[string][]string // by table
+	agreed bool
+}
+
+// passCorrected ends a halt if its row was corrected, and reports whether it was.
+func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus) (bool, error) {
+	if halt.GTID == "" || halt.ID == "" { // a row from a table is read again, and one without an id cannot be found
+		return false, nil
+	}
+	q := requestOf(halt)
+	q.PastInserts, q.Marks, q.List = true, true, verify.Statuses()
+	r, err := c.compare(ctx, q)
+	if err != nil {
+		return false, ctx.Err() // a retry needs none of the privileges of a comparison
+	}
+	defer r.Close()
+	found, err := summarize(ctx, r)
+	t := found.totals
+	sent := t.Counts[verify.Delivered] == 1 && len(found.relayed) == 0
+	if err != nil || t.Rows != 1 || t.Repairable == 0 && !sent {
+		return false, err
+	}
+	if !c.agreed {
+		plan := "publish the corrected row from its table, continue after its inserted values, " +
+			"and do the same for each later row that was corrected"
+		if problem.TopicCanHelp(halt.PoisonReason) {
+			plan += "; each time, later rows that other partitions have taken are repeated"
+		}
+		if err := c.agree(ctx, "%s", plan); err != nil {
+			return false, err
+		}
+		c.agreed = true
+		// If the topic was changed as well, a skip would publish the inserted values after the corrected ones.
+		if problem.TopicCanHelp(halt.PoisonReason) {
+			if passed, err := c.retry(ctx, halt); err != nil || passed {
+				return true, err
+			}
+		}
+	}
+	if !sent {
+		n, rejected, err := c.send(ctx, r)
+		c.result.Published += n
+		switch {
+		case err != nil:
+			return false, err
+		case rejected != nil:
+			return false, staysOpen("Kafka rejects the corrected row "+halt.ID+" too: "+rejected.Error(), c.halt().Steps...)
+		case n == 0:
+			return false, staysOpen("the row "+halt.ID+" has changed meanwhile", c.halt().Steps...)
+		}
+		c.say("Published the corrected row %s of %s.", halt.ID, halt.Table)
+	}
+	c.ids[halt.Table] = append(c.ids[halt.Table], loss.ID(halt.ID))
+	return true, c.skipHalt(ctx)
+}
+
+// halt returns the relay's present halt.
+func (in *incident) halt() problem.Problem {
+	p, _ := findProblem(in.status, func(p problem.Problem) bool { return slices.Contains(problem.Halts, p.Code) })
+	return p
+}
+
+// settle takes the corrected rows off the list of skipped rows, and reads them back. before is the checkpoint from
+// before the first skip.
+func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint) error {
+	after, err := c.Source.Checkpoint(ctx)
+	if err != nil || len(after.Skipped)+len(after.Filled) == 0 {
+		return nil // they stay listed
+	}
+	done := c.Operator.ShowProgress("")
+	SettleListed(ctx, c.Relay, c.Source)
+	done()
+	var rows []loss.Rows
+	for _, table := range slices.Sorted(maps.Keys(c.ids)) {
+		rows = append(rows, loss.Rows{Table: table, IDs: loss.NewIDs(c.ids[table]...)})
+		// Beyond some number the list only counts rows. If it has counted just these, it ends as a whole.
+		n := after.Skipped.Of(table)
+		if n != nil && n.Unlisted > 0 && before.Skipped.Of(table) == nil && n.Count() == int64(len(c.ids[table])) {
+			_ = c.dismiss(ctx, n.ID())
+		}
+	}
+	if len(rows) == 0 {
+		return nil
+	}
+	found, err := c.repair(ctx, namedRequest(rows...))
+	if err == nil && found.poison {
+		return staysOpen(found.why)
+	}
+	return err
+}
+
+// awaitBacklog returns once the relay has stored a position after all that is committed now, or has stopped again.
+func (in *incident) awaitBacklog(ctx context.Context) error {
+	if in.Config.Source.Polls() { // it reads corrected rows as they are now
+		return nil
+	}
+	defer in.Operator.ShowProgress(waitingForRelay)()
+	committed, _ := in.Source.Executed(ctx) // without it, the relay must get idle
+	var idle time.Time
+	for {
+		st := in.status
+		stored, err := gtid.ParseSet(st.Checkpoint.GTIDSet)
+		_, blocked := findProblem(st, func(p problem.Problem) bool { return p.Blocks })
+		switch {
+		case st.Halt != nil, err == nil && committed != nil && stored.ContainsSet(committed):
+			return nil
+		case !blocked && (!st.CaughtUp || st.Sink.InFlightRecords > 0):
+			idle = time.Time{}
+		case idle.IsZero():
+			idle = time.Now()
+		case time.Since(idle) > in.settling(), !blocked && st.Checkpoint.SavedAt.After(idle):
+			return nil // a checkpoint on the source never contains its own save
+		}
+		if err := in.refresh(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// requestOf compares the row of a halt.
+func requestOf(halt *relay.HaltStatus) verify.Request {
+	return namedRequest(loss.Rows{Table: halt.Table, IDs: loss.NewIDs(loss.ID(halt.ID))})
+}
+
+// retryRow returns nil once the relay has published the row of its halt.
+func (in *incident) retryRow(ctx context.Context, halt *relay.HaltStatus) error {
+	if err := in.agree(ctx, "try the row again, with the rules that the relay is running"); err != nil {
+		return err
+	}
+	if passed, err := in.retry(ctx, halt); err != nil || passed {
+		return err
+	}
+	return staysOpen("the row still cannot be published", in.halt().Steps...)
+}
+
+// retry has the relay try the row of its halt again, and reports whether it has got past it.
+func (in *incident) retry(ctx context.Context, halt *relay.HaltStatus) (passed bool, _ error) {
+	if err := in.Relay.Retry(halt.Position); err != nil {
+		return false, err
+	}
+	err := in.awaitRow(ctx, halt)
+	if err == nil {
+		err = in.awaitEarlierRows(ctx)
+	}
+	return in.status.Halt == nil || in.status.Halt.Position != halt.Position, err
+}
+
+// awaitRow returns nil once the relay has passed the row of a halt, or has halted again.
+func (in *incident) awaitRow(ctx context.Context, halt *relay.HaltStatus) error {
+	defer in.Operator.ShowProgress(waitingForRelay)()
+	row := &haltedRow{incident: in, halt: halt}
+	for unblocked := time.Now(); ; {
+		if err := in.refresh(ctx); err != nil || in.status.Halt != nil {
+			return err
+		}
+		// The row's partition stops a moment before the relay halts.
+		if p, blocked := findProblem(in.status, func(p problem.Problem) bool { return p.Blocks }); blocked {
+			if time.Since(unblocked) > in.settling() {
+				return staysOpen("the row is not known to be published: "+p.What, p.Steps...)
+			}
+			continue
+		}
+		if passed, err := row.passed(ctx); err != nil || passed {
+			return err
+		}
+		unblocked = time.Now()
+	}
+}
+
+// haltedRow follows the row of a halt after its retry.
+type haltedRow struct {
+	*incident
+
+	halt    *relay.HaltStatus
+	lookups int
+}
+
+func (h *haltedRow) passed(ctx context.Context) (bool, error) {
+	wanted, notOne := gtid.Parse(h.halt.GTID)
+	if stored, err := gtid.ParseSet(h.status.Checkpoint.GTIDSet); err == nil && notOne == nil {
+		return stored.Contains(wanted), nil
+	}
+	waits, err := h.waits(ctx)
+	return !waits, err
+}
+
+// waits reports whether a row that was read from its table is still on its way. If a lookup shows that, it pauses,
+// longer each time.
+func (h *haltedRow) waits(ctx context.Context) (bool, error) {
+	if h.halt.ID == "" { // it cannot be looked up
+		return !h.status.CaughtUp || h.status.Sink.InFlightRecords > 0 || h.status.Snapshot != nil, nil
+	}
+	r, err := h.Source.Compare(ctx, requestOf(h.halt))
+	if err != nil {
+		return false, err
+	}
+	r.Close()
+	if r.Totals().Counts[verify.InFlight] == 0 {
+		return false, nil
+	}
+	h.lookups++
+	return true, backoff.Sleep(ctx, backoff.Delay(h.lookups, statusPause, 2*time.Second))
+}

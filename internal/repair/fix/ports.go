@@ -1,0 +1,90 @@
+package fix
+
+import (
+	"context"
+	"time"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/repair/redrive"
+	"outbox-relay/relay"
+	"outbox-relay/router"
+)
+
+// This file has all that fix needs from outside. The methods block for the network or for the operator.
+
+// Relay is the running relay of one source.
+type Relay interface {
+	Status() (*relay.Status, error)
+	// Skip and Retry end the halt at a position. They return once the relay has stored that.
+	Skip(position string) error
+	Retry(position string) error
+	// Dismiss closes a problem, or a part of it. It works on a stopped relay too.
+	Dismiss(ctx context.Context, id string) error
+}
+
+// Source is that source's checkpoint, rows and topics.
+type Source interface {
+	// WithLock calls work, unless another fix of the source is running.
+	WithLock(ctx context.Context, work func() error) error
+	Checkpoint(ctx context.Context) (*checkpoint.Checkpoint, error)
+	// Compare is verify.Verifier.Verify. The caller closes the result.
+	Compare(ctx context.Context, q verify.Request) (Comparison, error)
+	// CompareLeftovers is verify.Verifier.CompareLeftovers for a table, or for all. The caller closes the result.
+	CompareLeftovers(ctx context.Context, table router.TableName) (Comparison, error)
+	// PublishUpdated publishes the current values of a table's listed rows, and applies after_publish to them. whole
+	// is false if it has left some out.
+	PublishUpdated(ctx context.Context, table router.TableName) (published int64, whole bool, err error)
+	// PassedPending returns the tables with mark.Policy.Prompt whose first pending row stays pending for some time.
+	PassedPending(ctx context.Context, stays time.Duration) ([]string, error)
+	// Executed returns the transactions that the server has committed.
+	Executed(ctx context.Context) (*gtid.Set, error)
+	// DeadLetterTopics returns the topics that may hold dead letters.
+	DeadLetterTopics(ctx context.Context) ([]string, error)
+	// OpenDeadLetters opens one of them. The caller closes the result.
+	OpenDeadLetters(ctx context.Context, topic string) (DeadLetters, error)
+}
+
+// Comparison has the methods of a verify.Report.
+type Comparison interface {
+	// Totals returns the report. Use only its fields.
+	Totals() *verify.Report
+	Each(ctx context.Context, visit func(verify.Finding) error) error
+	Gaps(ctx context.Context) ([]verify.Gap, error)
+	CheckRepair() error
+	RepairKeys(ctx context.Context) (int, error)
+	Repair(ctx context.Context) (repaired int64, err error)
+	Markable() int64
+	MarkDelivered(ctx context.Context) (marked int64, err error)
+	Deletable() int64
+	DeleteDelivered(ctx context.Context) (deleted int64, err error)
+	Close()
+}
+
+// DeadLetters has the methods of a redrive.Queue.
+type DeadLetters interface {
+	List(ctx context.Context, visit func(*redrive.Entry) error) error
+	Redrive(ctx context.Context, report func(*redrive.Entry)) (redrive.Result, error)
+	// MarkRedriven applies after_publish to the rows of the published dead letters. It warns of errors itself.
+	MarkRedriven(ctx context.Context) (rows int64)
+	Discard(ctx context.Context, s redrive.Selection, dryRun bool) ([]string, error)
+	Close()
+}
+
+// Operator is the person or the script that runs fix.
+type Operator interface {
+	// Say shows one message, which may hold text from rows.
+	Say(text string)
+	ShowProblem(p problem.Problem)
+	ShowSteps(steps problem.Steps)
+	// Agrees asks whether the plan that was just shown may go ahead. It fails if nobody can be asked.
+	Agrees(ctx context.Context) (bool, error)
+	// Denies shows a note and asks a question. It is true only if a person answers no.
+	Denies(ctx context.Context, note, question string) bool
+	// ShowProgress shows the progress of the Source until done is called. doing may be empty.
+	ShowProgress(doing string) (done func())
+	// Report receives the outcome of each problem, with the error that has ended the work on it, if any.
+	Report(r Result, failure error) error
+}

@@ -1,0 +1,296 @@
+package redrive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/IBM/sarama"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/relay/kafka"
+)
+
+// backlogRest is how many times as long as a measurement took the next one waits, up to as many intervals.
+const backlogRest = 20
+
+var (
+	waitingDesc = prometheus.NewDesc("outbox_relay_waiting_dead_letters",
+		"Dead letters that are neither redriven nor discarded.", []string{"topic"}, nil)
+	oldestDesc = prometheus.NewDesc("outbox_relay_oldest_dead_letter_seconds",
+		"Age of the oldest waiting dead letter by its record timestamp; 0 without one.", []string{"topic"}, nil)
+)
+
+// waiting describes some pending dead letters.
+type waiting struct {
+	count         int
+	unpublishable int
+	oldest        time.Time
+	first         []Entry // at most shownLetters
+	largest       *Entry  // of those that were too large for their topics; may be nil
+}
+
+func (w *waiting) add(more waiting) {
+	if w.count == 0 || more.count > 0 && more.oldest.Before(w.oldest) {
+		w.oldest = more.oldest
+	}
+	if w.largest == nil || more.largest != nil && more.largest.Size > w.largest.Size {
+		w.largest = more.largest
+	}
+	w.count += more.count
+	w.unpublishable += more.unpublishable
+	w.first = append(slices.Clip(w.first), more.first[:min(len(more.first), shownLetters-len(w.first))]...)
+}
+
+func waitingOf(e *Entry) waiting {
+	w := waiting{count: 1, oldest: e.Time, first: []Entry{*e}}
+	if e.Unpublishable != nil {
+		w.unpublishable = 1
+	}
+	if e.Reason == kafka.ReasonTooLarge && e.Hash != "" { // a row beyond limits.row has no hash
+		w.largest = e
+	}
+	return w
+}
+
+// tally is the pending dead letters of a partition, as far as it was read.
+type tally struct {
+	waiting
+
+	read  kafka.LetterCursor
+	place kafka.Place // at that time
+	rows  pendingRows
+
+	renewed time.Time // when its renewal was last due; zero before the first
+}
+
+// Backlog lists a relay's pending dead letters, and exports their number and age. A metric that it cannot measure is
+// absent. It implements relay.DeadLetterBacklog.
+type Backlog struct {
+	Kafka kafka.Options
+	Relay string
+	// Commands writes those that change a topic.
+	Commands admin.Commands
+	// Topics returns the topics to measure. Run calls it until it succeeds, and again for a dead letter if there was none.
+	Topics func(context.Context) ([]string, error)
+	// Parks reports whether later rows of a key follow its dead letter to that topic.
+	Parks  func(topic string) bool
+	Logger *slog.Logger
+
+	counting sync.Mutex   // keeps an older count from replacing a newer one
+	counted  atomic.Bool  // all topics, since Run began
+	renewal  atomic.Int64 // how often the progress of redrive is stored again, as a time.Duration
+
+	shown atomic.Pointer[map[string]waiting]
+	known atomic.Pointer[map[string]waiting] // like shown, but with the last count of a topic that cannot be read
+	// added is when the relay last made a dead letter that no count may have seen, in Unix nanoseconds; or 0.
+	added   atomic.Int64
+	addedTo atomic.Pointer[string] // its topic
+
+	expired atomic.Pointer[func(...updated.Finding)]
+}
+
+// Describe implements prometheus.Collector.
+func (*Backlog) Describe(ch chan<- *prometheus.Desc) {
+	ch <- waitingDesc
+	ch <- oldestDesc
+}
+
+// Collect implements prometheus.Collector. It does no I/O.
+func (b *Backlog) Collect(ch chan<- prometheus.Metric) {
+	shown := b.shown.Load()
+	if shown == nil {
+		return
+	}
+	for topic, w := range *shown {
+		var age time.Duration
+		if w.count > 0 {
+			age = max(time.Since(w.oldest), 0)
+		}
+		ch <- prometheus.MustNewConstMetric(waitingDesc, prometheus.GaugeValue, float64(w.count), topic)
+		ch <- prometheus.MustNewConstMetric(oldestDesc, prometheus.GaugeValue, age.Seconds(), topic)
+	}
+}
+
+// Added implements relay.DeadLetterBacklog.
+func (b *Backlog) Added(topic string) {
+	b.addedTo.Store(&topic)
+	b.added.Store(time.Now().UnixNano())
+}
+
+// Counted reports whether Problems includes the dead letters from before this call of Run.
+func (b *Backlog) Counted() bool { return b.counted.Load() }
+
+// Run measures until ctx ends, and may then be called again. It measures at once and then once per interval, or once
+// per soon until it first succeeds, after a dead letter, and while some are waiting. It also keeps Kafka from
+// forgetting the progress of redrive.
+func (b *Backlog) Run(ctx context.Context, soon, interval time.Duration) {
+	defer b.counted.Store(false)
+	defer b.shown.Store(nil)
+	b.renewal.Store(int64(renewalIntervals * interval))
+	var tallies map[string]map[int32]*tally
+	first := true
+	for failing, wait := false, time.Duration(0); b.sleep(ctx, wait) == nil; {
+		started, added := time.Now(), b.added.Load()
+		if tallies == nil || len(tallies) == 0 && added != 0 {
+			tallies = b.findTopics(ctx)
+		}
+		count, err := b.measure(ctx, tallies)
+		if err != nil && !failing && ctx.Err() == nil {
+			b.Logger.Warn("cannot count the waiting dead letters; retrying", "err", err.Error())
+		}
+		failing = err != nil
+		if tallies != nil && !failing {
+			b.counted.Store(true)
+		}
+		// A dead letter is added before Kafka has it. Without one, it may have been redriven already.
+		if count > 0 || tallies != nil && err == nil && started.Sub(time.Unix(0, added)) > interval {
+			b.added.CompareAndSwap(added, 0)
+		}
+		if wait = interval; count > 0 || b.added.Load() != 0 || !b.Counted() {
+			wait = soon
+		}
+		if first { // it has read whole topics, so its duration says nothing of the next
+			first = false
+			continue
+		}
+		rest := backlogRest * min(time.Since(started), interval)
+		if backoff.Sleep(ctx, rest) != nil {
+			return
+		}
+		wait -= rest
+	}
+}
+
+// Recount counts at once, after a command has published or discarded dead letters. Safe beside Run.
+func (b *Backlog) Recount(ctx context.Context) {
+	added := b.added.Load()
+	if tallies := b.findTopics(ctx); tallies != nil {
+		if _, err := b.measure(ctx, tallies); err == nil {
+			b.added.CompareAndSwap(added, 0)
+		}
+	}
+}
+
+// sleep ends early once there is a dead letter that no count has seen.
+func (b *Backlog) sleep(ctx context.Context, wait time.Duration) error {
+	const step = time.Second
+	for ; wait > 0; wait -= step {
+		if err := backoff.Sleep(ctx, min(wait, step)); err != nil || b.added.Load() != 0 {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// findTopics returns nil after an error. The publisher reports an outage.
+func (b *Backlog) findTopics(ctx context.Context) map[string]map[int32]*tally {
+	topics, err := b.Topics(ctx)
+	if err != nil {
+		return nil
+	}
+	tallies := map[string]map[int32]*tally{}
+	for _, topic := range topics {
+		tallies[topic] = map[int32]*tally{}
+	}
+	return tallies
+}
+
+// measure returns the number of waiting dead letters in the topics that it can read.
+func (b *Backlog) measure(ctx context.Context, tallies map[string]map[int32]*tally) (count int, failed error) {
+	b.counting.Lock()
+	defer b.counting.Unlock()
+	shown, known := map[string]waiting{}, map[string]waiting{}
+	if before := b.known.Load(); before != nil {
+		maps.Copy(known, *before)
+	}
+	for topic, partitions := range tallies {
+		total, err := b.count(ctx, topic, partitions)
+		absent := errors.Is(err, sarama.ErrUnknownTopicOrPartition)
+		if absent {
+			for _, t := range partitions {
+				b.reportExpired(t.rows.without(pendingRows{}))
+			}
+			clear(partitions)
+		}
+		if err == nil || absent { // the first dead letter may create it
+			shown[topic], known[topic] = total, total
+			count += total.count
+		} else {
+			failed = cmp.Or(failed, err)
+		}
+	}
+	b.shown.Store(&shown)
+	b.known.Store(&known)
+	return count, failed
+}
+
+// count brings the tallies of a topic up to date.
+func (b *Backlog) count(ctx context.Context, topic string, partitions map[int32]*tally) (total waiting, err error) {
+	ctx, disconnect := context.WithCancel(ctx)
+	defer disconnect()
+	q := &Queue{o: Options{Relay: b.Relay, Topic: topic}, disconnect: disconnect}
+	if q.topic, err = kafka.OpenLetters(ctx, b.Kafka, topic, Group(b.Relay)); err != nil {
+		return total, err
+	}
+	defer q.Close()
+	places, err := q.topic.Places(ctx)
+	if err == nil {
+		err = q.parseDiscards(places)
+	}
+	if err != nil {
+		return total, err
+	}
+	for partition, place := range places {
+		t := cmp.Or(partitions[partition], &tally{})
+		partitions[partition] = t
+		unchanged := place == t.place
+		if err := b.update(ctx, q, partition, place, t); err != nil {
+			return total, err
+		}
+		if unchanged {
+			b.renew(ctx, q.topic, partition, t)
+		}
+		total.add(t.waiting)
+	}
+	return total, nil
+}
+
+// update brings the tally of a partition up to date. After an error it is unchanged.
+func (b *Backlog) update(ctx context.Context, q *Queue, partition int32, place kafka.Place, t *tally) error {
+	var found waiting
+	var rows, seenBefore pendingRows
+	read := t.read
+	restarted, err := q.topic.Follow(ctx, partition, place, &read, func(message kafka.Letter) error {
+		if e, _ := q.classify(message); e != nil && e.State == Pending {
+			found.add(waitingOf(e))
+			rows.add(e)
+			if t.rows.mayHave(e) {
+				seenBefore.add(e)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if restarted {
+		if place == t.place || place.Offset < 0 { // nothing was redriven or discarded
+			b.reportExpired(t.rows.without(seenBefore))
+		}
+		*t = tally{renewed: t.renewed}
+	}
+	t.read, t.place = read, place
+	t.add(found)
+	t.rows.merge(rows)
+	return nil
+}

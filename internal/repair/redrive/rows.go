@@ -1,0 +1,396 @@
+package redrive
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/relay"
+	"outbox-relay/relay/kafka"
+	"outbox-relay/router"
+)
+
+// Outbox is the tables whose rows have become dead letters.
+//
+// A dead letter does not hold its row's primary key. So each failed row is routed again, and counts as published if its
+// record is that of a published dead letter. That also proves that the row has not been rewritten since.
+type Outbox struct {
+	Rows    *mark.FailedRows
+	Routes  router.Options
+	Encoder relay.Encoder // may be nil
+	// Delay is how long the relay may take to mark the row of a dead letter as failed.
+	Delay time.Duration
+}
+
+// Marked counts what MarkRows did.
+type Marked struct {
+	Rows int // marked as published, or deleted
+	// Unmatched dead letters were published through this Queue, and no failed row is known to be theirs.
+	Unmatched int
+	// Ambiguous rows have no id and stay failed: an equal record was published, but perhaps for another row.
+	Ambiguous int
+	// Unproven rows stay failed: the group's offset is after their dead letters, but no receipt covers them.
+	Unproven int
+}
+
+// fingerprint is a hash of what a row and its dead letter have in common.
+type fingerprint [16]byte
+
+func fingerprintOf(table, topic string, key []byte, identity, valueHash string) fingerprint {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q", strings.ToLower(table), topic, key, identity, valueHash))
+	return fingerprint(sum[:])
+}
+
+// idOf returns the identity that a record's headers give to its row; empty if there is none.
+func idOf(rec *router.Record) string {
+	for _, h := range rec.Headers {
+		if (h.Key == "id" || h.Key == "ce_id") && len(h.Value) > 0 {
+			return "id " + string(h.Value)
+		}
+	}
+	if isCloudEvent(rec.Value) {
+		return "in the value"
+	}
+	return ""
+}
+
+// letter is what matching needs of a dead letter.
+type letter struct {
+	at               Location
+	position, table  string
+	published, fresh bool  // fresh: by this Queue
+	passed           bool  // by the group's offset, which alone does not prove that it was published
+	spent            bool  // it has finished its row
+	anonymous        bool  // nothing in it identifies its row
+	timestamp        int64 // the rejected one, else -1: the topic may have replaced that of the dead letter itself
+	headers          headerSet
+	names            []string // of the headers that it is published with
+}
+
+// headerSet has the hashes of some headers, and of what chooses the partition.
+type headerSet []fingerprint
+
+// runIDHeader of the debezium preset has another value in every process.
+const runIDHeader = "__debezium.context.runId"
+
+func headersOf(rec *router.Record) (set headerSet) {
+	for _, h := range rec.Headers {
+		if h.Key == runIDHeader {
+			continue
+		}
+		sum := sha256.Sum256(fmt.Appendf(nil, "%q %q", h.Key, h.Value))
+		set = append(set, fingerprint(sum[:]))
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %q", rec.Partition, rec.PartitionKey))
+	return append(set, fingerprint(sum[:]))
+}
+
+func (s headerSet) lacks(header fingerprint) bool { return !slices.Contains(s, header) }
+
+func headerNames(rec *router.Record) (names []string) {
+	for _, h := range rec.Headers {
+		if h.Key != router.PositionHeader {
+			names = append(names, h.Key)
+		}
+	}
+	return names
+}
+
+// candidate is a failed row with the headers that its dead letter must have.
+type candidate struct {
+	version   mark.RowVersion
+	headers   headerSet
+	names     []string // of the headers that its dead letter may have
+	timestamp int64    // -1 if it depends on the transaction
+}
+
+func (c candidate) fits(l letter) bool {
+	return (c.timestamp == l.timestamp || c.timestamp < 0 || l.timestamp < 0) &&
+		!slices.ContainsFunc(c.headers, l.headers.lacks) &&
+		!slices.ContainsFunc(l.names, func(name string) bool { return !slices.Contains(c.names, name) })
+}
+
+// letters are the dead letters that have a complete record, in order.
+type letters map[fingerprint][]letter
+
+func (q *Queue) letters(ctx context.Context) (letters, error) {
+	all := letters{}
+	err := q.topic.Read(ctx, kafka.Reading{All: true}, func(message kafka.Letter) error {
+		e, rec := q.classify(message)
+		if e == nil {
+			return nil
+		}
+		l := letter{at: e.Location, position: e.Position, table: strings.ToLower(e.Table), timestamp: e.Timestamp}
+		l.passed = e.State == Published
+		l.spent = message.Offset < q.discards[message.Partition].Published.Spent
+		acked := q.acked[digestOf(message)]
+		l.published, l.fresh = acked != notAcked, acked == ackedNow
+		if rec != nil {
+			l.headers, l.names = headersOf(rec), headerNames(rec)
+		}
+		identity := idOf(message.Record)
+		for _, prefix := range []string{"poll:", "snapshot:"} {
+			if name, ok := strings.CutPrefix(e.Position, prefix); ok {
+				identity = "row " + strings.TrimSuffix(name, "#0")
+			}
+		}
+		l.anonymous = identity == ""
+		hashes := []string{cmp.Or(hashOf(message.Record.Value), e.Hash)}
+		if isCloudEvent(message.Record.Value) {
+			hashes = append(hashes, timelessHash(message.Record.Value))
+		}
+		for _, hash := range hashes {
+			f := fingerprintOf(e.Table, e.Topic, message.Record.Key, identity, hash)
+			all[f] = append(all[f], l)
+		}
+		return nil
+	})
+	return all, err
+}
+
+// prove reports whether so many rows with one fingerprint are all published. Such rows cannot be told apart, so the
+// latest dead letter of every position must be published, and each row needs a position of its own.
+func prove(equal []letter, rows int) bool {
+	published := map[string]bool{}
+	for _, l := range equal {
+		published[l.position] = l.published
+	}
+	for _, ok := range published {
+		if !ok {
+			return false
+		}
+	}
+	return len(published) >= rows
+}
+
+// pair returns those of the rows with one fingerprint whose headers were published too, and their dead letters.
+//
+// An anonymous dead letter would fit every later row with the same record too. So it counts only once: in the run that
+// has published it, and until its position is matched.
+func pair(equal []letter, rows []candidate, matched map[string]bool) (proven []mark.RowVersion, used []letter) {
+	if !prove(equal, len(rows)) {
+		return nil, nil
+	}
+	groups := map[string][]candidate{}
+	for _, row := range rows {
+		key := fmt.Sprintf("%x %q %d", row.headers, row.names, row.timestamp)
+		groups[key] = append(groups[key], row)
+	}
+	for _, group := range groups {
+		var own []letter
+		for _, l := range equal {
+			spent := l.spent || l.anonymous && (!l.fresh || matched[l.position])
+			if l.published && !spent && group[0].fits(l) {
+				own = append(own, l)
+			}
+		}
+		if prove(own, len(group)) {
+			for _, row := range group {
+				proven = append(proven, row.version)
+			}
+			used = append(used, own...)
+		}
+	}
+	return proven, used
+}
+
+// MarkRows finishes the failed rows of all published dead letters, including those of earlier runs. It connects to
+// MySQL only if there are such dead letters. The result is valid with an error too.
+func (q *Queue) MarkRows(ctx context.Context, o Outbox) (Marked, error) {
+	matched := map[string]bool{} // by position
+	result, err := q.markRows(ctx, o, matched)
+	if err != nil || result.Unmatched == 0 {
+		return result, err
+	}
+	if err := backoff.Sleep(ctx, o.Delay); err != nil {
+		return result, err
+	}
+	later, err := q.markRows(ctx, o, matched)
+	later.Rows += result.Rows
+	return later, err
+}
+
+func (q *Queue) markRows(ctx context.Context, o Outbox, matched map[string]bool) (result Marked, err error) {
+	all, err := q.letters(ctx)
+	if err != nil {
+		return result, err
+	}
+	rows, tables, err := o.candidates(ctx, all)
+	if err == nil && len(rows) > 0 { // a row may have failed since the topic was read
+		all, err = q.letters(ctx)
+	}
+	if err != nil {
+		return result, err
+	}
+	var proven []mark.RowVersion
+	for f, equal := range rows {
+		versions, used := pair(all[f], equal, matched)
+		if slices.ContainsFunc(all[f], func(l letter) bool { return l.anonymous && l.published }) {
+			result.Ambiguous += len(equal) - len(versions)
+		} else if slices.ContainsFunc(all[f], func(l letter) bool { return l.passed && !l.published }) {
+			result.Unproven += len(equal) - len(versions)
+		}
+		proven = append(proven, versions...)
+		for _, l := range used {
+			matched[l.position] = true
+		}
+	}
+	unmatched := map[string]bool{}
+	for _, equal := range all {
+		for _, l := range equal {
+			if l.fresh && tables[l.table] && !matched[l.position] {
+				unmatched[l.position] = true
+			}
+		}
+	}
+	result.Unmatched = len(unmatched)
+	result.Rows, err = o.Rows.Finish(ctx, proven)
+	if err == nil && len(proven) > 0 && result.Rows == len(proven) {
+		err = q.spend(ctx, all, matched)
+	}
+	return result, err
+}
+
+// candidates returns the failed rows that have the fingerprint of a dead letter, and the tables that it has searched.
+func (o *Outbox) candidates(
+	ctx context.Context, all letters,
+) (rows map[fingerprint][]candidate, searched map[string]bool, err error) {
+	wanted := map[string]bool{}
+	for _, equal := range all {
+		if slices.ContainsFunc(equal, func(l letter) bool { return l.passed }) {
+			wanted[equal[0].table] = true
+		}
+	}
+	if len(wanted) == 0 {
+		return nil, nil, nil
+	}
+	tables, err := o.Rows.Tables(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	rows = map[fingerprint][]candidate{}
+	searched = map[string]bool{}
+	for _, table := range tables {
+		name := strings.ToLower(router.TableName(table).String())
+		if !wanted[name] {
+			continue
+		}
+		searched[name] = true
+		r := rerouter{Outbox: o}
+		if err := o.Rows.Each(ctx, table, func(row *mark.FailedRow) error {
+			prints, err := r.fingerprints(ctx, row)
+			if i := slices.IndexFunc(prints, func(f fingerprint) bool { return all[f] != nil }); i >= 0 {
+				rows[prints[i]] = append(rows[prints[i]], r.candidate(row))
+			}
+			return err
+		}); err != nil {
+			return nil, nil, err
+		}
+	}
+	return rows, searched, nil
+}
+
+// rerouter makes the records of one table's failed rows.
+type rerouter struct {
+	*Outbox
+
+	router     *router.Router
+	binding    *router.Binding
+	cells      []event.Cell // of the row, without those that marking changes
+	rec, other router.Record
+}
+
+// fingerprints returns those that the dead letter of a row can have.
+func (r *rerouter) fingerprints(ctx context.Context, row *mark.FailedRow) (prints []fingerprint, err error) {
+	if r.binding == nil {
+		routes := r.Routes
+		routes.FoldCase = routes.FoldCase || row.Table.FoldCase
+		if r.router, err = router.New(routes); err != nil {
+			return nil, err
+		}
+		if r.binding, err = r.router.Bind(row.Table); err != nil {
+			return nil, err
+		}
+	}
+	// The values that these columns had before marking are unknown.
+	r.cells = slices.Clone(row.Cells)
+	for _, i := range row.Marked {
+		r.cells[i] = event.Cell{State: event.CellAbsent}
+	}
+	outcome, problem := r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 1e9}, 0, &r.rec)
+	bad, _ := errors.AsType[*router.Poison](problem)
+	if outcome != router.Routed && (bad == nil || bad.Reason != router.ReasonMissingColumn) {
+		return nil, nil
+	}
+	if bad != nil && r.rec.Value == nil { // not a tombstone: the value needs such a column
+		return nil, nil
+	}
+	_, _ = r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 2e9}, 0, &r.other)
+	hashes, identities := []string{hashOf(r.rec.Value)}, []string{"row " + string(row.Name), idOf(&r.rec)}
+	switch {
+	case !bytes.Equal(r.rec.Value, r.other.Value): // it holds the commit time, which is unknown too
+		if !isCloudEvent(r.rec.Value) || timelessHash(r.rec.Value) != timelessHash(r.other.Value) {
+			return nil, nil
+		}
+		hashes = []string{timelessHash(r.rec.Value)}
+	case r.rec.Subject != "" && r.Encoder != nil: // a dead letter is framed unless its schema was the cause
+		err := r.Encoder.Encode(ctx, &r.rec)
+		if _, mismatch := errors.AsType[*router.Poison](err); err != nil && !mismatch {
+			return nil, err
+		}
+		hashes = append(hashes, hashOf(r.rec.Value))
+		identities = append(identities, idOf(&r.rec))
+	}
+	for _, identity := range identities {
+		for _, hash := range hashes {
+			if identity != "" || !row.Pending {
+				prints = append(prints, fingerprintOf(r.rec.Table, r.rec.Topic, r.rec.Key, identity, hash))
+			}
+		}
+	}
+	return prints, nil
+}
+
+// candidate requires those of the row's headers that do not depend on its transaction. One that needs a marked
+// column is left out of the record, so no dead letter with it fits. It must follow fingerprints.
+func (r *rerouter) candidate(row *mark.FailedRow) candidate {
+	_, _ = r.router.Route(r.binding, r.cells, router.Meta{Position: []byte("other"), CommitMicros: 2e9}, 1, &r.other)
+	timestamp := r.rec.TimestampMillis
+	if timestamp != r.other.TimestampMillis {
+		timestamp = -1
+	}
+	return candidate{
+		timestamp: timestamp,
+		version:   row.Version(),
+		headers:   slices.DeleteFunc(headersOf(&r.rec), headersOf(&r.other).lacks),
+		names:     append(headerNames(&r.rec), headerNames(&r.other)...),
+	}
+}
+
+func isCloudEvent(value []byte) bool { return bytes.HasPrefix(value, []byte(`{"specversion":`)) }
+
+// timelessHash leaves out the time of a structured CloudEvent.
+func timelessHash(value []byte) string {
+	before, rest, _ := bytes.Cut(value, []byte(`,"time":"`))
+	_, after, _ := bytes.Cut(rest, []byte(`"`))
+	return "timeless " + hashOf(slices.Concat(before, after))
+}
+
+// hashOf is like the header dead-letter-sha256.
+func hashOf(value []byte) string {
+	if value == nil {
+		return ""
+	}
+	sum := sha256.Sum256(value)
+	return hex.EncodeToString(sum[:])
+}

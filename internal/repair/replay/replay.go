@@ -1,0 +1,233 @@
+// Package replay publishes past outbox rows again.
+package replay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/relay/kafka"
+	"outbox-relay/router"
+)
+
+// From says where rows are read.
+type From uint8
+
+// The origins of rows.
+const (
+	// FromAuto reads the binlog for a time range without a condition, and otherwise the tables. It fails if those may
+	// have lost selected rows.
+	FromAuto From = iota
+	// FromTable reads the tables, and so accepts that deleted rows are left out.
+	FromTable
+	// FromBinlog reads the binlog. A condition must have the form of outboxread.Equality.
+	FromBinlog
+)
+
+// Request says what to replay.
+type Request struct {
+	outboxread.Selection
+
+	From      From
+	OnlyTopic string // leaves out rows whose rule names another topic
+	Topic     string // receives all records, instead of the rules' topics
+	Rate      int    // records per second; 0 for no limit
+}
+
+// Replayer replays rows of one source.
+type Replayer struct {
+	Rows     *outboxread.Reader
+	Cluster  *kafkaread.Cluster
+	Kafka    kafka.Options
+	Progress *outboxread.Progress
+	Polls    func(context.Context) bool // whether the relay's checkpoint is that of poll mode
+	// Publishing, if not nil, sees each row that Run publishes, before Kafka has it.
+	Publishing func(*outboxread.Row)
+}
+
+// Result counts the rows of a replay.
+type Result struct {
+	From      string           `json:"from"` // binlog or table
+	Records   int64            `json:"records"`
+	Topics    map[string]int64 `json:"topics"`
+	Published int64            `json:"published"`
+	Ignored   int64            `json:"ignored"`
+	Poison    int64            `json:"poison"`
+	Warnings  []string         `json:"warnings,omitempty"`
+	// Undated counts the rows of tables that have no time, and so were left out of the range.
+	Undated int64 `json:"undated"`
+	// Incomplete is set if rows that may be in the selection were left out; Warnings say why.
+	Incomplete bool `json:"incomplete"`
+}
+
+func (r *Result) warn(text string) {
+	if !slices.Contains(r.Warnings, text) {
+		r.Warnings = append(r.Warnings, text)
+	}
+}
+
+func (r *Result) leaveOut(warning string) {
+	r.warn(warning)
+	r.Incomplete = true
+}
+
+// Plan reads the rows and publishes nothing. It fails if a topic is absent and would not be created.
+func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
+	r.Progress.Begin("counting rows")
+	q.Rate = 0
+	plan, err := r.each(ctx, q, func(*outboxread.Row, *router.Record) error { return nil })
+	if err == nil && plan.From == "binlog" {
+		if r.Polls(ctx) {
+			plan.warn(outboxread.NotAsPolled)
+		}
+		err = explainBinlog(r.checkReach(ctx, q, &plan))
+	}
+	if err != nil {
+		return plan, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(plan.Topics)) {
+		t, err := r.Cluster.Describe(ctx, name)
+		if err := r.reviewTopic(&plan, name, t, err); err != nil {
+			return plan, err
+		}
+	}
+	return plan, nil
+}
+
+// reviewTopic takes the result of describing a topic. It returns an error if the replay could not write to it.
+func (r *Replayer) reviewTopic(plan *Result, name string, t kafkaread.Topic, err error) error {
+	switch {
+	case err != nil && t.Partitions == 0:
+		return err
+	case err != nil:
+		plan.warn("cannot tell whether the topic is compacted: " + err.Error())
+	case t.Partitions == 0 && !r.Kafka.CreateTopics.Enabled && !r.Kafka.CreateTopics.ByBroker:
+		return fmt.Errorf("topic %s does not exist; create it, or set kafka.create_topics.enabled", name)
+	case t.Compacted:
+		plan.warn("topic " + name + " is compacted: replayed rows replace newer values of their keys; " +
+			`"outbox-relay verify --repair" does not`)
+	}
+	return nil
+}
+
+// Run publishes the rows. The result is valid with an error too.
+func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
+	r.Progress.Begin("publishing rows")
+	p, err := StartPublisher(ctx, r.Kafka)
+	if err != nil {
+		return Result{}, err
+	}
+	// The burst makes up for timers that fire late.
+	limit := rate.NewLimiter(cmp.Or(rate.Limit(q.Rate), rate.Inf), max(q.Rate/100, 1))
+	result, err := r.each(ctx, q, func(row *outboxread.Row, rec *router.Record) error {
+		if r.Publishing != nil {
+			r.Publishing(row)
+		}
+		if !limit.Allow() {
+			p.sink.Flush()
+			if err := limit.Wait(ctx); err != nil {
+				return err
+			}
+		}
+		return p.Publish(rec)
+	})
+	err = cmp.Or(err, p.Drain())
+	p.Close()
+	result.Published = p.Acked()
+	return result, err
+}
+
+func (r *Replayer) each(
+	ctx context.Context, q Request, publish func(*outboxread.Row, *router.Record) error,
+) (Result, error) {
+	s, err := newSelector(q, r.Rows.Binlog == nil)
+	if err != nil {
+		return Result{}, err
+	}
+	var rec router.Record
+	err = r.read(ctx, s, func(row *outboxread.Row) error {
+		r.Progress.Count()
+		routed, err := r.Rows.Record(ctx, row, &rec)
+		taken, err := s.take(row, &rec, routed, err)
+		if !taken {
+			return err
+		}
+		return publish(row, &rec)
+	})
+	mistake := s.finish()
+	return s.result, cmp.Or(err, mistake)
+}
+
+// checkReach fails if the tables have a history that the binlog lacks, although nothing was purged.
+func (r *Replayer) checkReach(ctx context.Context, q Request, plan *Result) error {
+	begin, err := r.Rows.BinlogBegin(ctx)
+	if err != nil || !q.Since.Before(begin) {
+		return err
+	}
+	if q.Since.IsZero() {
+		plan.warn("rows from before the binlog are left out: it begins at " + begin.UTC().Format(time.RFC3339))
+		return nil
+	}
+	r.Progress.Begin("looking for rows that are older than the binlog")
+	text := "it begins at " + begin.UTC().Format(time.RFC3339)
+	switch older, err := r.Rows.OlderThanBinlog(ctx, q.Selection, begin); {
+	case err != nil:
+		return err
+	case older:
+		return fmt.Errorf("%w: %s, and the tables have older rows", outboxread.ErrPurged, text)
+	}
+	plan.warn("the binlog is younger than --since: " + text)
+	return nil
+}
+
+// explainBinlog adds advice to an error of reading the binlog.
+func explainBinlog(err error) error {
+	if halt, ok := errors.AsType[*binlog.SourceError](err); ok { // its hint is for the relay
+		err = errors.New("cannot read the binlog: " + outboxread.Cause(halt))
+	} else if !errors.Is(err, outboxread.ErrPurged) {
+		return err
+	}
+	return fmt.Errorf("%w; choose a later time, or add --from table to replay the rows that are still in the table", err)
+}
+
+func (r *Replayer) read(ctx context.Context, s *selector, visit func(*outboxread.Row) error) error {
+	if s.result.From == "binlog" {
+		r.Rows.Unread = s.unread
+		defer func() { r.Rows.Unread = nil }()
+		return explainBinlog(r.Rows.ReadBinlog(ctx, s.Selection, visit))
+	}
+	for i := range r.Rows.Tables {
+		if t := &r.Rows.Tables[i]; s.Covers(t.Name) {
+			if err := r.readTable(ctx, t, s, visit); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *Replayer) readTable(
+	ctx context.Context, t *outboxread.Table, s *selector, visit func(*outboxread.Row) error,
+) error {
+	if err := s.beginTable(t); err != nil {
+		return err
+	}
+	how := outboxread.Scan{InOrder: true, Chunk: s.Rate}
+	dating, err := r.Rows.ReadTable(ctx, t, s.Selection, how, func(row *outboxread.Row) error {
+		if !s.inRange(t, row) {
+			return nil
+		}
+		return visit(row)
+	})
+	s.endTable(t, dating)
+	return err
+}
