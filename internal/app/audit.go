@@ -11,7 +11,6 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/problem"
@@ -19,6 +18,7 @@ import (
 	"outbox-relay/internal/readback/audit"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
@@ -37,8 +37,8 @@ func wireAudit(o *relay.Options, cfg *config.Config, f RunOptions) {
 	options := &audit.Options{
 		Delay: cmp.Or(cfg.Audit.Delay, defaultAuditDelay), Repair: cfg.Audit.OnMissing == config.OnMissingRepair,
 		Rules: fingerprints(cfg),
-		Deletes: slices.ContainsFunc(MarkRules(cfg), func(r mark.Rule) bool {
-			return r.Policy.Retention > 0 || r.Policy.Action == mark.Delete && !cfg.Source.Polls()
+		Deletes: slices.ContainsFunc(MarkRules(cfg), func(r outbox.Rule) bool {
+			return r.Policy.Retention > 0 || r.Policy.Action == outbox.Delete && !cfg.Source.Polls()
 		}),
 		OpenRows: func(ctx context.Context, retired rulehistory.Rules) (*outboxread.Reader, error) {
 			wider, reader := withRetiredTables(ctx, cfg, retired), *own

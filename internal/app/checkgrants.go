@@ -9,12 +9,12 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/trouble"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
@@ -78,7 +78,7 @@ func grantSteps(cfg *config.Config, server *servercheck.Report, table router.Tab
 
 // tableGrants returns those of SourceGrants and MariaDBGrants that work on one table or pattern needs on the server.
 func tableGrants(
-	cfg *config.Config, server *servercheck.Report, table binlog.TableName, policy mark.Policy,
+	cfg *config.Config, server *servercheck.Report, table binlog.TableName, policy outbox.Policy,
 ) []preflight.Grant {
 	grants := writeGrants(cfg, table, policy)
 	if policy.MinimalRowImage && server.MariaDB() {
@@ -124,7 +124,7 @@ func lackingPrivileges(ctx context.Context, cfg *config.Config, table binlog.Tab
 		needed               bool
 	}{
 		{"SELECT", "SELECT 1 FROM " + name, true},
-		{"UPDATE", "UPDATE " + name + " SET id = 0", policy.Action != mark.None},
+		{"UPDATE", "UPDATE " + name + " SET id = 0", policy.Action != outbox.None},
 		{"DELETE", "DELETE FROM " + name, policy.Deletes()},
 	}
 	_ = sourceRotation(cfg).Try(ctx, func(login binlog.Login) error { // another item reports an outage

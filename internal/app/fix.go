@@ -10,12 +10,12 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/fix"
 	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/repair/replay"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/router"
 )
@@ -103,7 +103,7 @@ func (s *FixSource) PublishUpdated(ctx context.Context, table router.TableName) 
 
 // PassedPending implements fix.Source.
 func (s *FixSource) PassedPending(ctx context.Context, stays time.Duration) (names []string, _ error) {
-	prompt := func(r mark.Rule) bool { return r.Policy.Prompt() }
+	prompt := func(r outbox.Rule) bool { return r.Policy.Prompt() }
 	if s.Config.Source.Polls() || !slices.ContainsFunc(MarkRules(s.Config), prompt) {
 		return nil, nil
 	}

@@ -6,8 +6,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
@@ -45,7 +45,7 @@ func SourceGrants(cfg *config.Config) (grants []preflight.Grant) {
 }
 
 // writeGrants returns the privileges that polling, marking and deleting need for a table or a pattern.
-func writeGrants(cfg *config.Config, name binlog.TableName, policy mark.Policy) (grants []preflight.Grant) {
+func writeGrants(cfg *config.Config, name binlog.TableName, policy outbox.Policy) (grants []preflight.Grant) {
 	add := func(privileges, on, why string) {
 		grants = append(grants, preflight.Grant{Privileges: privileges, On: on, Why: why})
 	}
@@ -53,7 +53,7 @@ func writeGrants(cfg *config.Config, name binlog.TableName, policy mark.Policy) 
 	switch {
 	case cfg.Source.Polls():
 		add("SELECT, UPDATE", table, "to poll, claim and mark rows")
-	case policy.Action == mark.None:
+	case policy.Action == outbox.None:
 		return nil
 	default:
 		add("UPDATE", table, "to mark rows as published or failed (after_publish)")
@@ -100,7 +100,7 @@ func sourceConnections(cfg *config.Config) int {
 	if cfg.Audit.Enabled {
 		need += secondReader
 	}
-	if slices.ContainsFunc(MarkRules(cfg), func(r mark.Rule) bool { return r.Policy.Action != mark.None }) {
+	if slices.ContainsFunc(MarkRules(cfg), func(r outbox.Rule) bool { return r.Policy.Action != outbox.None }) {
 		need += secondReader
 	}
 	if cfg.Checkpoint.Store == config.StoreMySQL && len(cfg.Checkpoint.Addresses) == 0 {
@@ -123,7 +123,7 @@ func MariaDBGrants(cfg *config.Config) (grants []preflight.Grant) {
 	} else if len(cfg.Source.Addresses) > 1 {
 		add("SLAVE MONITOR", tellsReplica)
 	}
-	if slices.ContainsFunc(MarkRules(cfg), func(r mark.Rule) bool { return r.Policy.MinimalRowImage }) {
+	if slices.ContainsFunc(MarkRules(cfg), func(r outbox.Rule) bool { return r.Policy.MinimalRowImage }) {
 		grants = append(grants, minimalImageOnMariaDB)
 	}
 	return grants

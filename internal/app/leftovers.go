@@ -22,6 +22,7 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/fix"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
@@ -32,8 +33,8 @@ import (
 // binlogMargin is how many times the delay a server must keep its binlog. For the rest, the relay may be down.
 const binlogMargin = 2
 
-func sweeps(rules mark.Rules) bool {
-	return slices.ContainsFunc(rules, func(r mark.Rule) bool { return r.Policy.Swept })
+func sweeps(rules outbox.Rules) bool {
+	return slices.ContainsFunc(rules, func(r outbox.Rule) bool { return r.Policy.Swept })
 }
 
 // auditWait returns how long a row normally waits for the audit.

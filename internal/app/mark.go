@@ -11,6 +11,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/primary"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
@@ -18,23 +19,23 @@ import (
 )
 
 // MarkRules returns each rule with its after_publish setting.
-func MarkRules(cfg *config.Config) mark.Rules {
-	actions := map[string]mark.Action{config.ActionMark: mark.Mark, config.ActionDelete: mark.Delete}
-	rules, routes := make(mark.Rules, len(cfg.Tables)), Rules(cfg)
+func MarkRules(cfg *config.Config) outbox.Rules {
+	actions := map[string]outbox.Action{config.ActionMark: outbox.Mark, config.ActionDelete: outbox.Delete}
+	rules, routes := make(outbox.Rules, len(cfg.Tables)), Rules(cfg)
 	for i, t := range cfg.Tables {
 		a := t.AfterPublish
-		rules[i] = mark.Rule{
+		rules[i] = outbox.Rule{
 			Table: binlog.TableName{Schema: t.Table.Schema, Name: t.Table.Table},
 			When:  routes[i].When, WhenNot: routes[i].WhenNot,
-			Policy: mark.Policy{
+			Policy: outbox.Policy{
 				Action: actions[a.Action], MinimalRowImage: a.MinimalRowImage,
 				Archive: binlog.TableName{Schema: a.Archive.Schema, Name: a.Archive.Table},
-				Columns: mark.Columns(a.Columns), Values: mark.Values(a.Values),
+				Columns: outbox.Columns(a.Columns), Values: outbox.Values(a.Values),
 				Zone: zoneOf(&t), CreatedAt: t.Poll.CreatedAt,
 				RetentionRate: a.RetentionRate, ArchiveRetention: a.ArchiveRetention,
 			},
 		}
-		if p := &rules[i].Policy; p.Action != mark.Delete {
+		if p := &rules[i].Policy; p.Action != outbox.Delete {
 			p.Retention = a.Retention
 		} else if !cfg.Source.Polls() {
 			p.Delay, p.Swept = a.Retention, a.Retention > 0 || cfg.Audit.Enabled
@@ -57,7 +58,7 @@ func earlierMarkRules(c *checkpoint.Checkpoint) (earlier []mark.EarlierRules) {
 			until = time.UnixMilli(period.End.At)
 		}
 		rules := MarkRules(&config.Config{Tables: restoredRules(period.Rules)})
-		rules = slices.DeleteFunc(rules, func(r mark.Rule) bool { return r.Policy.Action != mark.Mark })
+		rules = slices.DeleteFunc(rules, func(r outbox.Rule) bool { return r.Policy.Action != outbox.Mark })
 		earlier = append(earlier, mark.EarlierRules{Rules: rules, Since: since, Until: until})
 		since = until
 	}
@@ -74,8 +75,8 @@ func zoneOf(t *config.Table) *time.Location {
 }
 
 // writesRows reports whether any table has an action.
-func writesRows(rules mark.Rules) bool {
-	return slices.ContainsFunc(rules, func(r mark.Rule) bool { return r.Policy.Action != mark.None })
+func writesRows(rules outbox.Rules) bool {
+	return slices.ContainsFunc(rules, func(r outbox.Rule) bool { return r.Policy.Action != outbox.None })
 }
 
 func primaryOf(cfg *config.Config) primary.Finder {
@@ -126,7 +127,7 @@ func checkMarking(ctx context.Context, cfg *config.Config) (items []preflight.It
 	if !writesRows(rules) {
 		return nil
 	}
-	results, err := rules.Check(ctx, primaryOf(cfg))
+	results, err := mark.Check(ctx, rules, primaryOf(cfg))
 	if err != nil {
 		items = append(items, areaMarking.unreachable("primary", err))
 	}

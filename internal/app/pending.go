@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/cleanup/sweep"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/router"
 )
@@ -17,7 +17,7 @@ import (
 type pendingRows struct {
 	backlog *poll.Backlog
 	sweeper *sweep.Sweeper // nil if no table has one
-	rules   mark.Rules
+	rules   outbox.Rules
 	age     time.Duration
 }
 

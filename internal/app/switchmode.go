@@ -14,10 +14,10 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/readback/audit"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
 )
@@ -149,7 +149,7 @@ func (s ModeSwitch) refusePending(unmarked *poll.UnmarkedError) error {
 	if unmarked.Deletes {
 		choice = "--pending=delete to delete them for good"
 	}
-	deletes := func(r mark.Rule) bool { return r.Policy.Action == mark.Delete }
+	deletes := func(r outbox.Rule) bool { return r.Policy.Action == outbox.Delete }
 	if s.Config.Audit.Enabled && slices.ContainsFunc(MarkRules(s.Config), deletes) {
 		held = " Published rows also stay pending until the audit has read them back."
 	}

@@ -11,9 +11,9 @@ import (
 	"outbox-relay/internal/adopt/scaffold"
 	"outbox-relay/internal/adopt/takeover"
 	"outbox-relay/internal/adopt/watch"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/relay/preflight"
 )
 
@@ -83,7 +83,7 @@ func (s OldSender) compare(ctx context.Context, cfg *config.Config) (*senderComp
 		if err != nil {
 			return nil, err
 		}
-		t.OrderBy, t.Policy = "", mark.Policy{Zone: t.Policy.Zone} // neither the order nor the marks matter
+		t.OrderBy, t.Policy = "", outbox.Policy{Zone: t.Policy.Zone} // neither the order nor the marks matter
 		o.Outbox, o.Table = &t, watchedTable(survey)
 		compared := comparedTable{name: t.Name.String()}
 		compared.result, err = takeover.Compare(ctx, o)

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowdiff"
 	"outbox-relay/router"
 )
@@ -28,7 +29,7 @@ type UpdatedRows struct {
 	Notices updated.List
 
 	h         *History
-	rules     mark.Rules
+	rules     outbox.Rules
 	published mark.Versions
 }
 
@@ -57,7 +58,7 @@ func (u *UpdatedRows) Named() *outboxread.Named {
 // Add notes a row that is being published.
 func (u *UpdatedRows) Add(row *outboxread.Row) {
 	policy, _ := u.rules.PolicyOf(binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}, u.h.rows.FoldCase)
-	if policy.Action != mark.None {
+	if policy.Action != outbox.None {
 		u.published.Add(&row.Row)
 	}
 }

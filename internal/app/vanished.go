@@ -10,9 +10,9 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
@@ -29,7 +29,7 @@ func (s ModeSwitch) refuseVanishedRows(ctx context.Context) error {
 	rules := MarkRules(s.Config)
 	lasting := func(t *event.Table) bool {
 		p, _ := rules.PolicyOf(binlog.TableName{Schema: t.Schema, Name: t.Name}, t.FoldCase)
-		return p.Action != mark.Delete && (p.Retention == 0 || p.Retention >= time.Minute)
+		return p.Action != outbox.Delete && (p.Retention == 0 || p.Retention >= time.Minute)
 	}
 	since := time.Now().Add(-switchLookBack)
 	if s.DeletesStopped.After(since) {

@@ -6,7 +6,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/table/outbox"
 )
 
 const (
@@ -91,10 +91,10 @@ func (t *table) markError() error {
 	return err
 }
 
-func (t *table) markLayout() (*mark.Layout, error) {
+func (t *table) markLayout() (*outbox.Layout, error) {
 	a := t.rule.AfterPublish
-	policy := mark.Policy{Action: mark.Mark, Columns: mark.Columns(a.Columns), Values: mark.Values(a.Values)}
-	return mark.NewLayout(policy, t.columns)
+	policy := outbox.Policy{Action: outbox.Mark, Columns: outbox.Columns(a.Columns), Values: outbox.Values(a.Values)}
+	return outbox.NewLayout(policy, t.columns)
 }
 
 func isTime(c *event.Column) bool {

@@ -8,9 +8,9 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -113,7 +113,7 @@ func (t *table) readDate(c *event.Column) sending {
 	name := sqlname.Quote(c.Name)
 	sent := name + " > 0"
 	if isTime(c) {
-		sent = (&mark.Layout{PublishedAt: c}).Published()
+		sent = (&outbox.Layout{PublishedAt: c}).Published()
 	}
 	// Some applications write a zero time for NULL.
 	return sending{sent: sent, unsent: name + " IS NULL OR NOT (" + sent + ")"}

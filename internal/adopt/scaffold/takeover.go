@@ -9,9 +9,9 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )
@@ -179,7 +179,7 @@ func (t *table) backlog() backlog {
 }
 
 // marksSetting returns backlog.marks.
-func marksSetting(l *mark.Layout) string {
+func marksSetting(l *outbox.Layout) string {
 	if l.Status == nil {
 		return fmt.Sprintf("after_publish: {action: mark, columns: {published_at: %q}}", l.PublishedAt.Name)
 	}

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/table/outbox"
 )
 
 // ErrNoEffect is a write that succeeds and leaves its row as unfinished as it was.
@@ -37,7 +38,7 @@ func (w *writer) apply(ctx context.Context, b *batch) (changed, exists bool, err
 		if len(b.Rows) == 0 {
 			return nil
 		}
-		changed = slices.ContainsFunc(t.keyNames(), func(name string) bool { return nameIndex(b.Key, name) < 0 })
+		changed = slices.ContainsFunc(t.KeyNames(), func(name string) bool { return outbox.NameIndex(b.Key, name) < 0 })
 		if changed {
 			return nil
 		}
@@ -67,7 +68,7 @@ func (w *writer) apply(ctx context.Context, b *batch) (changed, exists bool, err
 // applyStepwise is applyGroup, except that one row does not stop the others if the server cannot print its values or
 // refuses to delete it. The latter is marked instead, if the table can record that.
 func (w *writer) applyStepwise(ctx context.Context, t *Table, b *batch, group []*row) (changed bool, _ error) {
-	write := func(action Action, rows ...*row) error {
+	write := func(action outbox.Action, rows ...*row) error {
 		left, err := w.applyGroup(ctx, t, b, rows, action)
 		changed = changed || left
 		return err
@@ -76,18 +77,18 @@ func (w *writer) applyStepwise(ctx context.Context, t *Table, b *batch, group []
 	err := StepOver(group, func(rows []*row) error { return write(action, rows...) }, func(r *row, err error) error {
 		switch mysqlconn.Code(err) {
 		case mysqlconn.CodeCannotConvert:
-			r = withoutSums(t, b, r, func(c *event.Column, _ int64) bool { return summed(c) != quoted(c) })
+			r = withoutSums(t, b, r, func(c *event.Column, _ int64) bool { return summed(c) != outbox.Quoted(c) })
 			err = write(action, r)
 		case mysqlconn.CodePacketOverflow:
 			if r, err = w.withoutUnprintable(ctx, t, b, r); err == nil {
 				err = write(action, r)
 			}
 		}
-		if !mysqlconn.RowRefused(err) || action != Delete || r.Failure != "" {
+		if !mysqlconn.RowRefused(err) || action != outbox.Delete || r.Failure != "" {
 			return err
 		}
 		if t.RecordsSuccess() {
-			if err := write(Mark, r); err != nil {
+			if err := write(outbox.Mark, r); err != nil {
 				return err
 			}
 		}
@@ -101,7 +102,7 @@ func (w *writer) applyStepwise(ctx context.Context, t *Table, b *batch, group []
 // withoutSums returns a copy of r without the checksums of the compared columns for which omit is true.
 func withoutSums(t *Table, b *batch, r *row, omit func(c *event.Column, sum int64) bool) *row {
 	out := &row{Key: r.Key, Sums: slices.Clone(r.Sums), Failure: r.Failure}
-	for _, c := range t.stable {
+	for _, c := range t.Stable {
 		if i := slices.Index(b.Columns, summedColumn{c.Name, textForm(c)}); i >= 0 && omit(c, r.Sums[i]) {
 			out.Sums[i] = sumUnknown
 		}
@@ -117,13 +118,13 @@ func (w *writer) withoutUnprintable(ctx context.Context, t *Table, b *batch, r *
 		}
 		var found [][]string
 		found, err = w.query(ctx, fmt.Sprintf("SELECT 1 FROM %s WHERE %s AND %s IS NOT NULL AND IFNULL(LENGTH(%s), 0) = 0",
-			t.byKey(), keyIn(b.Key, []*row{r}), quoted(c), printed(c)))
+			t.ByKey(), keyIn(b.Key, []*row{r}), outbox.Quoted(c), outbox.Printed(c)))
 		return len(found) > 0
 	})
 	return out, err
 }
 
-func (w *writer) applyGroup(ctx context.Context, t *Table, b *batch, group []*row, action Action) (bool, error) {
+func (w *writer) applyGroup(ctx context.Context, t *Table, b *batch, group []*row, action outbox.Action) (bool, error) {
 	unchanged := b.unchanged(t, group)
 	var unfinished string // continues a condition
 	update := func(set string) []string {
@@ -132,13 +133,13 @@ func (w *writer) applyGroup(ctx context.Context, t *Table, b *batch, group []*ro
 	var statements []string
 	counter := w.o.Metrics.Published
 	switch failure := group[0].Failure; {
-	case action == None, failure != "" && !t.RecordsFailure(), failure == "" && w.unread && t.Policy.Swept:
+	case action == outbox.None, failure != "" && !t.RecordsFailure(), failure == "" && w.unread && t.Policy.Swept:
 		return false, nil
 	case failure != "":
 		unfinished = fmt.Sprintf(" AND (%s OR %s) IS NOT TRUE", t.Published(), t.Failed())
 		statements = update(t.SetFailed(failure))
 		counter = w.o.Metrics.Failed
-	case action == Delete:
+	case action == outbox.Delete:
 		unchanged += t.exceptListed(w.o.updatedIn(t)) // the checksums protect unlisted rows
 		keys := keyIn(b.Key, group)
 		if t.Policy.Delay > 0 { // the rows after a range are old too, so it meets no open insert
@@ -159,7 +160,7 @@ func (w *writer) applyGroup(ctx context.Context, t *Table, b *batch, group []*ro
 		}
 		// A transaction reaches the binlog before InnoDB commits it, and an UPDATE can pass its rows. This read waits.
 		left, err := w.query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE %s LOCK IN SHARE MODE",
-			unchanged, t.byKey(), keyIn(b.Key, group)+unfinished))
+			unchanged, t.ByKey(), keyIn(b.Key, group)+unfinished))
 		if err != nil || !slices.ContainsFunc(left, func(r []string) bool { return r[0] == "1" }) {
 			if n > 0 { // otherwise nothing was shown
 				t.verified = time.Now()

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
 
@@ -83,7 +84,7 @@ func (o *Options) compareRecordOnly(b *batch) {
 	}
 	created := -1
 	if policy := o.policyOf(b.Table, b.source.FoldCase); policy.Delay > 0 {
-		created = ColumnIndex(b.source.Columns, cmp.Or(policy.CreatedAt, "created_at"))
+		created = outbox.ColumnIndex(b.source.Columns, cmp.Or(policy.CreatedAt, "created_at"))
 	}
 	for i := range b.Columns {
 		if !binding.Reads(i) && !b.source.Columns[i].PrimaryKey && i != created {
@@ -113,17 +114,17 @@ func textForm(c *event.Column) string {
 	switch {
 	case c.Type == event.ColumnBit:
 		return ""
-	case isInteger(c):
+	case outbox.IsInteger(c):
 		return "integer"
 	case c.Type == event.ColumnJSON:
 		return "json"
-	case isBinary(c) && c.Type == event.ColumnString:
+	case outbox.IsBinary(c) && c.Type == event.ColumnString:
 		return fmt.Sprintf("binary(%d)", c.Meta)
-	case isBinary(c):
+	case outbox.IsBinary(c):
 		return "bytes"
-	case isString(c), c.Type == event.ColumnEnum:
+	case outbox.IsString(c), c.Type == event.ColumnEnum:
 		return "text"
-	case isInstant(c), c.Type == event.ColumnDate, c.Type == event.ColumnTime, c.Type == event.ColumnDecimal:
+	case outbox.IsInstant(c), c.Type == event.ColumnDate, c.Type == event.ColumnTime, c.Type == event.ColumnDecimal:
 		return fmt.Sprintf("%d(%d)", c.Type, c.Meta)
 	}
 	return ""
@@ -151,7 +152,7 @@ func (id *identifier) identify(r *binlog.Row, key []string) *row {
 			continue
 		}
 		out.Sums[i] = int64(crc32.ChecksumIEEE(text))
-		if k := nameIndex(key, c.Name); k >= 0 {
+		if k := outbox.NameIndex(key, c.Name); k >= 0 {
 			out.Key[k] = literal(c, string(text))
 		}
 		if cap(text) <= batchBytes {
@@ -161,19 +162,15 @@ func (id *identifier) identify(r *binlog.Row, key []string) *row {
 	return out
 }
 
-func nameIndex(names []string, name string) int {
-	return slices.IndexFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
-}
-
 // literal returns the SQL for a column's value, given as SELECT prints it.
 func literal(c *event.Column, text string) string {
 	switch {
-	case isInteger(c), c.Type.IsNumeric():
+	case outbox.IsInteger(c), c.Type.IsNumeric():
 		return text
-	case isBinary(c):
+	case outbox.IsBinary(c):
 		return fmt.Sprintf("x'%x'", text)
 	}
-	return textLiteral(text)
+	return outbox.TextLiteral(text)
 }
 
 // groups splits the rows into those that can share a statement: they have the same outcome and known columns.
@@ -196,7 +193,7 @@ func (b *batch) groups() (groups [][]*row) {
 func (b *batch) unchanged(t *Table, group []*row) string {
 	var terms []string
 	totals, weight := make([]int64, len(group)), int64(1)
-	for _, c := range t.stable {
+	for _, c := range t.Stable {
 		i := slices.Index(b.Columns, summedColumn{c.Name, textForm(c)})
 		if i < 0 || b.Columns[i].Form == "" || group[0].Sums[i] == sumUnknown {
 			continue
@@ -217,7 +214,7 @@ func (b *batch) unchanged(t *Table, group []*row) string {
 	if len(terms) == 0 {
 		return "TRUE"
 	}
-	return total(terms) + " IN (" + list(totals, func(n int64) string { return strconv.FormatInt(n, 10) }) + ")"
+	return total(terms) + " IN (" + outbox.List(totals, func(n int64) string { return strconv.FormatInt(n, 10) }) + ")"
 }
 
 // total returns the SQL that adds terms. A chain of additions could overrun the server's stack.
@@ -233,29 +230,18 @@ func total(terms []string) string {
 func summed(c *event.Column) string {
 	isUTF8 := c.Type != event.ColumnEnum && strings.HasPrefix(value.Charset(c.Collation), "utf8")
 	if textForm(c) != "text" || isUTF8 {
-		return quoted(c)
+		return outbox.Quoted(c)
 	}
-	return printed(c)
-}
-
-// printed returns the SQL for a column's text, as package value has it.
-func printed(c *event.Column) string {
-	switch {
-	case c.Type == event.ColumnBit:
-		return quoted(c) + " + 0"
-	case isBinary(c):
-		return quoted(c)
-	}
-	return "CONVERT(" + quoted(c) + " USING utf8mb4)"
+	return outbox.Printed(c)
 }
 
 // keyIn returns the condition that a row has the key of one of rows.
 func keyIn(key []string, rows []*row) string {
 	if len(key) == 1 {
-		return sqlname.Quote(key[0]) + " IN (" + list(rows, func(r *row) string { return r.Key[0] }) + ")"
+		return sqlname.Quote(key[0]) + " IN (" + outbox.List(rows, func(r *row) string { return r.Key[0] }) + ")"
 	}
 	// Not a list of tuples, for which some servers scan the table.
-	return "(" + join(rows, " OR ", func(r *row) string {
+	return "(" + outbox.Join(rows, " OR ", func(r *row) string {
 		parts := make([]string, len(key))
 		for i, name := range key {
 			parts[i] = sqlname.Quote(name) + " = " + r.Key[i]

@@ -3,6 +3,7 @@ package mark
 import (
 	"testing"
 
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -18,7 +19,7 @@ func TestTextOutsideASCIIIsMarkedInAnyCharset(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			x := newOutbox(t, server, "id INT PRIMARY KEY, published_at DATETIME, c "+c.column, Policy{Action: Mark})
+			x := newOutbox(t, server, "id INT PRIMARY KEY, published_at DATETIME, c "+c.column, outbox.Policy{Action: outbox.Mark})
 			x.exec("INSERT INTO o (id, c) VALUES (1, " + c.value + ")")
 			x.markAll()
 			x.expect("COUNT(published_at) FROM o", "1")
@@ -29,9 +30,9 @@ func TestTextOutsideASCIIIsMarkedInAnyCharset(t *testing.T) {
 func TestTextThatMariaDBCannotConvertIsMarked(t *testing.T) {
 	t.Parallel()
 	server := sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "mariadb-11.8"})
-	for action, remaining := range map[Action]string{Mark: "SUM(published_at IS NULL)", Delete: "COUNT(*)"} {
+	for action, remaining := range map[outbox.Action]string{outbox.Mark: "SUM(published_at IS NULL)", outbox.Delete: "COUNT(*)"} {
 		x := newOutbox(t, server, "id INT PRIMARY KEY, c TEXT CHARSET ascii, published_at DATETIME",
-			Policy{Action: action})
+			outbox.Policy{Action: action})
 		x.exec("INSERT INTO o (id, c) VALUES (1, 'a'), (2, x'61e9'), (3, 'b')")
 		x.markAll()
 		x.expect(remaining+" FROM o", "0")
@@ -41,7 +42,7 @@ func TestTextThatMariaDBCannotConvertIsMarked(t *testing.T) {
 func TestARowWithOtherFlagsIsNotMarked(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t), "a BOOL, b BOOL, c BOOL, id INT PRIMARY KEY, published_at DATETIME",
-		Policy{Action: Mark})
+		outbox.Policy{Action: outbox.Mark})
 	x.exec("INSERT INTO o (a, b, c, id) VALUES (1, 1, 0, 1), (1, 1, 0, 2)",
 		"UPDATE o SET a = 0, b = 0, c = 1 WHERE id = 1")
 	x.markAll()

@@ -8,13 +8,12 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/primary"
-	"outbox-relay/internal/mysql/sqlname"
-	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/table/outbox"
 )
 
 // Check tests, without changing a row, whether the policy of each existing table can be carried out.
-func (rules Rules) Check(ctx context.Context, finder primary.Finder) (results []checks.Result, err error) {
+func Check(ctx context.Context, rules outbox.Rules, finder primary.Finder) (results []checks.Result, err error) {
 	w := newWriter(&Options{Rules: rules, Primary: finder})
 	defer w.close()
 	if err := w.connect(ctx); err != nil {
@@ -22,7 +21,7 @@ func (rules Rules) Check(ctx context.Context, finder primary.Finder) (results []
 	}
 	tables, err := rules.Tables(ctx, w.session.Conn, w.session.FoldCase)
 	for i, name := range tables {
-		t, err := rules.Describe(ctx, w.session.Conn, name, w.session.FoldCase)
+		t, err := Describe(ctx, rules, w.session.Conn, name, w.session.FoldCase)
 		if mysqlconn.TableMissing(err) {
 			continue
 		}
@@ -57,7 +56,7 @@ func (t *Table) effect() string {
 	switch age := t.Policy.Retention; {
 	case t.Policy.Delay > 0:
 		fate += " " + ageText(t.Policy.Delay) + " after their commit"
-	case t.Policy.Action == Delete:
+	case t.Policy.Action == outbox.Delete:
 	case age == 0:
 		fate = "marked and kept"
 	default:
@@ -76,17 +75,17 @@ func ageText(age time.Duration) string {
 	return age.String()
 }
 
-// Check is Rules.Check for one table.
+// Check is the function Check for one table.
 func (t *Table) Check(ctx context.Context, s *primary.Session) (warnings []string, err error) {
 	var statements []string
-	if t.Policy.Action == Mark {
-		statements = append(statements, t.update(t.SetPublished(), t.Published()+" AND "+never))
+	if t.Policy.Action == outbox.Mark {
+		statements = append(statements, t.update(t.SetPublished(), t.Published()+" AND "+outbox.Never))
 	}
 	if t.RecordsFailure() {
-		statements = append(statements, t.update(t.SetFailed("check"), t.Failed()+" AND "+never))
+		statements = append(statements, t.update(t.SetFailed("check"), t.Failed()+" AND "+outbox.Never))
 	}
 	if t.Policy.Deletes() {
-		statements = append(statements, t.DeleteStatements(never)...)
+		statements = append(statements, t.DeleteStatements(outbox.Never)...)
 	}
 	for _, statement := range statements {
 		if _, err := s.Rows(ctx, statementTimeout, "EXPLAIN "+statement); err != nil {
@@ -96,7 +95,7 @@ func (t *Table) Check(ctx context.Context, s *primary.Session) (warnings []strin
 	if err := t.checkArchiveRetention(ctx, s.Conn); err != nil {
 		return nil, err
 	}
-	if t.Policy.Deletes() && t.autoIncrement && mysqlsession.IsMySQL57(s.GetServerVersion()) {
+	if t.Policy.Deletes() && t.AutoIncrement && mysqlsession.IsMySQL57(s.GetServerVersion()) {
 		warnings = append(warnings, "after a restart MySQL 5.7 reuses the ids of the newest deleted rows, so consumers "+
 			"and an archive can see an id twice; identify events by another column and drop the archive's primary key, "+
 			"or choose a retention that never empties the table")
@@ -109,23 +108,4 @@ func (t *Table) Check(ctx context.Context, s *primary.Session) (warnings []strin
 			"columns of the relay's UPDATEs and DELETEs; unset it if one of them needs whole rows")
 	}
 	return warnings, nil
-}
-
-func (t *Table) update(set, where string) string {
-	return fmt.Sprintf("UPDATE %s SET %s WHERE %s", t.byKey(), set, where)
-}
-
-// advise adds the remedy to the error of a write.
-func (t *Table) advise(err error) error {
-	archive, archived := t.Policy.ArchiveOf(t.Name)
-	switch {
-	case mysqlconn.Denied(err):
-		return problem.Wrap(err, problem.Grants())
-	case archived && mysqlconn.TableMissing(err):
-		create := "CREATE TABLE " + sqlname.QuoteTable(archive) + " LIKE " + sqlname.QuoteTable(t.Name) + ";"
-		return problem.Wrap(err, problem.Run(problem.Fix, "create the archive with", create))
-	case archived && mysqlconn.StatementWrong(err):
-		return fmt.Errorf("%w; the archive %s needs every column of the table", err, archive)
-	}
-	return err
 }

@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/outbox"
 )
 
 const (
@@ -22,16 +23,16 @@ const (
 // binlogCost says what a mark adds to the binlog, as a clause that continues a sentence. It returns "" if whole rows
 // are not logged, or their size is unknown.
 func (t *Table) binlogCost(ctx context.Context, c *mysqlconn.Conn) string {
-	if t.Policy.MinimalRowImage || t.Policy.Action != Mark {
+	if t.Policy.MinimalRowImage || t.Policy.Action != outbox.Mark {
 		return ""
 	}
-	sizes := join(t.stored, " + ", func(c *event.Column) string {
+	sizes := outbox.Join(t.Stored, " + ", func(c *event.Column) string {
 		return "IFNULL(OCTET_LENGTH(" + sqlname.Quote(c.Name) + "), 0)"
 	})
-	newest := list(t.key, func(c *event.Column) string { return sqlname.Quote(c.Name) + " DESC" })
+	newest := outbox.List(t.Key, func(c *event.Column) string { return sqlname.Quote(c.Name) + " DESC" })
 	rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf(
 		"SELECT ROUND(AVG(size)), @@log_bin AND @@binlog_row_image = 'FULL' AND @@binlog_format = 'ROW', @@version "+
-			"FROM (SELECT %s size FROM %s ORDER BY %s LIMIT %d) sample", sizes, t.byKey(), newest, sampledRows))
+			"FROM (SELECT %s size FROM %s ORDER BY %s LIMIT %d) sample", sizes, t.ByKey(), newest, sampledRows))
 	if err != nil || len(rows) != 1 || rows[0][1] != "1" {
 		return ""
 	}

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/support/async"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
 
@@ -173,7 +174,7 @@ func (m *Marker) newFollower(skipGap bool, cancel func()) (*follower, error) {
 		t.dropRows()
 	}
 	s := m.nextSpan()
-	rules, err := selectingRouter(s.Selectors)
+	rules, err := outbox.SelectingRouter(s.Selectors)
 	if err != nil {
 		return nil, err
 	}
@@ -197,18 +198,6 @@ func (m *Marker) newFollower(skipGap bool, cancel func()) (*follower, error) {
 		cursor: m.cursor, m: m, closed: s != m.ledger.open(), writer: w, router: rules,
 		tables: map[*event.Table]*followedTable{}, read: s.Marked.Clone(), passed: s.Passed, unpassed: s.Waiting,
 	}, nil
-}
-
-// selectingRouter returns a router that makes a constant record of each row that one of the selectors matches.
-func selectingRouter(selectors []selector) (*router.Router, error) {
-	var o router.Options
-	for _, s := range selectors {
-		o.Rules = append(o.Rules, router.Rule{
-			Table: s.Table, When: s.When, WhenNot: s.WhenNot, Otherwise: "ignore",
-			Preset: "none", Topic: "t", Key: "k", Value: "v",
-		})
-	}
-	return router.New(o)
 }
 
 // run returns nil at the end of a closed span.
@@ -398,7 +387,7 @@ func (f *follower) table(ctx context.Context, source *event.Table) (*followedTab
 		return t, nil
 	}
 	name := nameOf(source)
-	if policy := f.m.o.policyOf(name, source.FoldCase); policy.Action != None {
+	if policy := f.m.o.policyOf(name, source.FoldCase); policy.Action != outbox.None {
 		if err := f.written(); err != nil {
 			return nil, err
 		}
@@ -413,7 +402,7 @@ func (f *follower) table(ctx context.Context, source *event.Table) (*followedTab
 		t.binding, _ = f.m.o.bind(f.router, source) // the relay has halted at such rows, and they were skipped
 		delete(f.writer.tables, name)               // its columns have changed
 		_, err := f.writer.withTable(ctx, name, func(now *Table) error {
-			t.key, t.printed = now.keyNames(), printedBy(now, source)
+			t.key, t.printed = now.KeyNames(), printedBy(now, source)
 			return nil
 		})
 		if f.writer.isTableError(ctx, err) {

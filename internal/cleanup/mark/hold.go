@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/outbox"
 )
 
 // This file makes the follower wait before it deletes rows: for the audit, and for the delay. The binlog is followed in
@@ -51,7 +52,7 @@ func (f *follower) releases(h hold) bool {
 			f.cleared = now
 		}
 	}
-	deletes := func(r Rule) bool { return r.Policy.Action == Delete }
+	deletes := func(r outbox.Rule) bool { return r.Policy.Action == outbox.Delete }
 	return m.o.Audit == nil || !slices.ContainsFunc(m.o.Rules, deletes) || m.o.Audit.Releases(h.id)
 }
 

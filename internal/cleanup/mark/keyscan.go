@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -43,22 +44,22 @@ func (k *keyScan) next(ctx context.Context, w *writer, t *Table, s search) (foun
 			k.windows.Plan, k.windows.Bounds = within, append(k.windows.Bounds, s.state)
 		}
 	}
-	key := list(t.key, func(c *event.Column) string {
+	key := outbox.List(t.Key, func(c *event.Column) string {
 		if sortsByNumber(c) {
-			return quoted(c) + " + 0"
+			return outbox.Quoted(c) + " + 0"
 		}
-		return printed(c)
+		return outbox.Printed(c)
 	})
 	err = k.windows.Step(ctx, w.session.Conn, func(window rowscan.Window) (err error) {
 		found, err = w.query(ctx, fmt.Sprintf("SELECT %s, %s%s ORDER BY %s LIMIT %d",
-			key, s.value, window.From(s.where), list(t.key, quoted), scanRows))
+			key, s.value, window.From(s.where), outbox.List(t.Key, outbox.Quoted), scanRows))
 		return err
 	})
 	return found, err
 }
 
 // pass moves past a row that next has returned.
-func (k *keyScan) pass(t *Table, r *row) { k.after = keyAfter(t.key, r.Key) }
+func (k *keyScan) pass(t *Table, r *row) { k.after = keyAfter(t.Key, r.Key) }
 
 // passWindow moves on after next has returned fewer than scanRows rows. It reports false at the end of the table.
 func (k *keyScan) passWindow() (more bool, err error) {
@@ -105,8 +106,8 @@ func sortsByNumber(c *event.Column) bool {
 
 // scanned returns the row for one result of keyScan.next.
 func (t *Table) scanned(values []string) *row {
-	r := &row{Key: slices.Clone(values[:len(t.key)])}
-	for i, c := range t.key {
+	r := &row{Key: slices.Clone(values[:len(t.Key)])}
+	for i, c := range t.Key {
 		if !sortsByNumber(c) {
 			r.Key[i] = literal(c, values[i])
 		}
@@ -117,7 +118,7 @@ func (t *Table) scanned(values []string) *row {
 // keyAfter returns the condition that a row's key is greater than the literals.
 func keyAfter(key []*event.Column, literals []string) string {
 	if len(key) == 1 {
-		return quoted(key[0]) + " > " + literals[0]
+		return outbox.Quoted(key[0]) + " > " + literals[0]
 	}
-	return fmt.Sprintf("(%s > %s OR %[1]s = %[2]s AND %s)", quoted(key[0]), literals[0], keyAfter(key[1:], literals[1:]))
+	return fmt.Sprintf("(%s > %s OR %[1]s = %[2]s AND %s)", outbox.Quoted(key[0]), literals[0], keyAfter(key[1:], literals[1:]))
 }

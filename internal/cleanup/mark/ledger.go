@@ -13,7 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/router"
+	"outbox-relay/internal/table/outbox"
 )
 
 // Limits that keep a checkpoint well below the size of a Kafka record.
@@ -37,10 +37,10 @@ type ledger struct {
 // span is a stretch of the binlog that the relay published without a jump and under the same rules. Its sets are
 // replaced, never changed.
 type span struct {
-	Selectors []selector      `json:"rules"`
-	Published *gtid.Set       `json:"published"`
-	Marked    *gtid.Set       `json:"marked"`            // the part of Published that needs no more work
-	Columns   json.RawMessage `json:"columns,omitempty"` // for a reader that starts at Marked
+	Selectors []outbox.Selector `json:"rules"`
+	Published *gtid.Set         `json:"published"`
+	Marked    *gtid.Set         `json:"marked"`            // the part of Published that needs no more work
+	Columns   json.RawMessage   `json:"columns,omitempty"` // for a reader that starts at Marked
 	// Latest is the greatest commit time that was read. A later transaction has only reused a published GTID.
 	Latest int64 `json:"latest_micros"`
 	// Before and Begun are the partially published transactions at the start and at the end.
@@ -61,29 +61,8 @@ type span struct {
 	failedIn *gtid.Set                // has every transaction in Failed; nil if that is not known yet
 }
 
-// selector is the part of a rule that decides which rows are published.
-type selector struct {
-	Table   string              `json:"table"`
-	When    map[string][]string `json:"when,omitempty"`
-	WhenNot map[string][]string `json:"when_not,omitempty"`
-}
-
-func (rules Rules) selectors() []selector {
-	out := make([]selector, len(rules))
-	for i, r := range rules {
-		out[i].Table = router.TableName(r.Table).String()
-		if len(r.When) > 0 {
-			out[i].When = r.When
-		}
-		if len(r.WhenNot) > 0 {
-			out[i].WhenNot = r.WhenNot
-		}
-	}
-	return out
-}
-
 // loadLedger continues the ledger of c. If c was moved or the rules have changed, it starts a new span.
-func loadLedger(c *checkpoint.Checkpoint, selectors []selector, catchUps ...binlog.CatchUp) (*ledger, error) {
+func loadLedger(c *checkpoint.Checkpoint, selectors []outbox.Selector, catchUps ...binlog.CatchUp) (*ledger, error) {
 	l := &ledger{}
 	if len(c.Marking) > 0 {
 		if err := json.Unmarshal(c.Marking, l); err != nil {

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/table/outbox"
 )
 
 const server = "3e11fa47-71ca-11e1-9e33-c80aa9429562:"
@@ -25,7 +26,7 @@ func must[T any](v T, err error) T {
 
 func set(intervals string) *gtid.Set { return must(gtid.ParseSet(server + intervals)) }
 
-func options(rules ...Rule) *Options {
+func options(rules ...outbox.Rule) *Options {
 	return &Options{Rules: rules, RowLimit: 1 << 20, Metrics: NewMetrics(nil), Logger: slog.New(slog.DiscardHandler)}
 }
 
@@ -57,7 +58,7 @@ func TestLedgerAcrossRestart(t *testing.T) {
 	for name, c := range map[string]struct {
 		position string
 		begun    []checkpoint.Begun
-		rules    []Rule
+		rules    []outbox.Rule
 		want     string
 	}{
 		"same position": {position: "1-20", want: "10#0=untouched 15#0=bad 15#1=published 21#1=published 31#0=untouched"},
@@ -65,7 +66,7 @@ func TestLedgerAcrossRestart(t *testing.T) {
 		"moved back":    {position: "1-12", want: "12#0=published 15#0=published"},
 		"partial":       {position: "1-20", begun: begun, want: "21#0=published 21#1=bad 21#2=published"},
 		"partial with new rules": {
-			position: "1-20", begun: begun, rules: []Rule{{Table: binlog.TableName{Schema: "a", Name: "b"}}},
+			position: "1-20", begun: begun, rules: []outbox.Rule{{Table: binlog.TableName{Schema: "a", Name: "b"}}},
 			want: "21#0=published 21#1=bad 21#2=published",
 		},
 	} {

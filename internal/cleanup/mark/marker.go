@@ -18,13 +18,14 @@ import (
 	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/trouble"
 	"outbox-relay/router"
 )
 
 // Options configure marking and retention.
 type Options struct {
-	Rules    Rules
+	Rules    outbox.Rules
 	Primary  primary.Finder
 	RowLimit int64 // largest row that is read whole, in bytes
 	// Routes say which columns a record is made from. With nil, a row is compared in all its columns.
@@ -90,7 +91,7 @@ type Marker struct {
 
 // New continues from a loaded checkpoint. It does no I/O.
 func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
-	l, err := loadLedger(c, o.Rules.selectors(), o.CatchUps...)
+	l, err := loadLedger(c, o.Rules.Selectors(), o.CatchUps...)
 	if err != nil {
 		return nil, err
 	}
@@ -167,7 +168,7 @@ func (m *Marker) Read(commitMicros int64) {
 
 // Fail reports a skipped or dead-lettered row, before it counts as acknowledged.
 func (m *Marker) Fail(position, reason, message string) {
-	message = errorText(message, maxErrorLength)
+	message = outbox.ErrorText(message, outbox.MaxErrorLength)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.dirty = true

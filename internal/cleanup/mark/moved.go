@@ -9,6 +9,7 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/table/outbox"
 )
 
 // This file finds the rows that a change of after_publish leaves in their tables.
@@ -16,7 +17,7 @@ import (
 // FindMarked warns of the tables with action: delete whose first rows are marked as published, as after action: mark or
 // an earlier worker. Nothing deletes those. It changes nothing.
 func FindMarked(ctx context.Context, o *Options) (found []checks.Result, err error) {
-	if !slices.ContainsFunc(o.Rules, func(r Rule) bool { return r.Policy.Action == Delete }) {
+	if !slices.ContainsFunc(o.Rules, func(r outbox.Rule) bool { return r.Policy.Action == outbox.Delete }) {
 		return nil, nil
 	}
 	w := newWriter(o)
@@ -26,7 +27,7 @@ func FindMarked(ctx context.Context, o *Options) (found []checks.Result, err err
 	}
 	tables, err := o.Rules.Tables(ctx, w.session.Conn, w.session.FoldCase)
 	for _, name := range tables {
-		if policy, _ := o.Rules.PolicyOf(name, w.session.FoldCase); policy.Action != Delete {
+		if policy, _ := o.Rules.PolicyOf(name, w.session.FoldCase); policy.Action != outbox.Delete {
 			continue
 		}
 		_, err := w.withTable(ctx, name, func(t *Table) error {
@@ -35,7 +36,7 @@ func FindMarked(ctx context.Context, o *Options) (found []checks.Result, err err
 			}
 			marked, err := w.query(ctx, fmt.Sprintf(
 				"SELECT 1 FROM (SELECT %s AS marked FROM %s ORDER BY %s LIMIT %d) head WHERE marked LIMIT 1",
-				t.Published(), t.byKey(), list(t.key, quoted), quickScanRows))
+				t.Published(), t.ByKey(), outbox.List(t.Key, outbox.Quoted), quickScanRows))
 			if len(marked) > 0 {
 				found = append(found, t.markedWarning())
 			}
@@ -61,10 +62,10 @@ func (t *Table) markedWarning() checks.Result {
 
 // readablePublished is Published with a status that people can read, if it needs no escapes.
 func (t *Table) readablePublished() string {
-	if t.Status == nil || isInteger(t.Status) || !sqlname.Plain(t.Values.Published) {
+	if t.Status == nil || outbox.IsInteger(t.Status) || !sqlname.Plain(t.Values.Published) {
 		return t.Published()
 	}
-	return fmt.Sprintf("%s = '%s'", quoted(t.Status), t.Values.Published)
+	return fmt.Sprintf("%s = '%s'", outbox.Quoted(t.Status), t.Values.Published)
 }
 
 // Delayed reports whether a value of Checkpoint.Marking has published rows that wait for a delayed delete.

@@ -6,13 +6,14 @@ import (
 
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/primary"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
 func TestSolePrimaryWithALeftoverChannelIsPolled(t *testing.T) {
 	t.Parallel()
 	ctx, source, promoted := t.Context(), sandbox.SharedMySQL(t), sandbox.RunMySQL(t, sandbox.MySQLOptions{})
-	x := newOutbox(t, promoted, "id INT PRIMARY KEY", Policy{Action: Delete})
+	x := newOutbox(t, promoted, "id INT PRIMARY KEY", outbox.Policy{Action: outbox.Delete})
 	finder := x.o.Primary
 	finder.MayBePromoted = true
 	refused := func(p primary.Finder, why string) {
@@ -62,7 +63,7 @@ func TestSolePrimaryWithALeftoverChannelIsPolled(t *testing.T) {
 
 func TestCommitsDoNotRepeatARefusedStatement(t *testing.T) {
 	t.Parallel()
-	ctx, x := t.Context(), newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY", Policy{Action: Delete})
+	ctx, x := t.Context(), newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY", outbox.Policy{Action: outbox.Delete})
 	x.exec("REVOKE REPLICATION SLAVE, REPLICATION CLIENT ON *.* FROM " + x.o.Primary.Login.User)
 	s := must(x.o.Primary.Open(ctx))
 	defer s.Close()
@@ -80,7 +81,7 @@ func TestCommitsDoNotRepeatARefusedStatement(t *testing.T) {
 // MariaDB 12 is not among the test servers, so its values take the place of the variable.
 func TestReadOnlyIsRecognizedAsAWord(t *testing.T) {
 	t.Parallel()
-	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY", Policy{Action: Delete})
+	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY", outbox.Policy{Action: outbox.Delete})
 	for value, want := range map[string]string{
 		"0": "0", "1": "1", "'OFF'": "0", "'ON'": "1", "'NO_LOCK'": "1", "'NO_LOCK_NO_ADMIN'": "1",
 	} {

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"outbox-relay/internal/table/outbox"
 )
 
 // minRun is the fewest keys that become a range. The server compares each row with every range.
@@ -27,7 +29,7 @@ func (w *writer) keys(t *Table, key []string, rows []*row) string {
 // keyRanges is like keyIn, but writes runs of consecutive integers as ranges, which the server reads without a lookup
 // for each row. A range locks the row after its end too, so it ends one key early.
 func (t *Table) keyRanges(key []string, rows []*row) string {
-	if len(rows) < minRun || len(key) > 1 || !isInteger(t.key[0]) {
+	if len(rows) < minRun || len(key) > 1 || !outbox.IsInteger(t.Key[0]) {
 		return keyIn(key, rows)
 	}
 	type numbered struct {
@@ -53,7 +55,7 @@ func (t *Table) keyRanges(key []string, rows []*row) string {
 		run := sorted[:end]
 		sorted = sorted[end:]
 		if end >= minRun {
-			ranges = append(ranges, fmt.Sprintf("%s BETWEEN %d AND %d", quoted(t.key[0]), run[0].n, run[end-2].n))
+			ranges = append(ranges, fmt.Sprintf("%s BETWEEN %d AND %d", outbox.Quoted(t.Key[0]), run[0].n, run[end-2].n))
 			run = run[end-1:]
 		}
 		for _, k := range run {

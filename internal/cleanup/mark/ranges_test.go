@@ -6,12 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
 func TestRangesSelectOnlyTheirKeys(t *testing.T) {
 	t.Parallel()
-	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY", Policy{Action: Delete})
+	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY", outbox.Policy{Action: outbox.Delete})
 	x.exec("INSERT INTO o " + fmt.Sprintf(numbers, "n - 100"))
 	var rows []*row
 	sum := 0
@@ -24,10 +25,10 @@ func TestRangesSelectOnlyTheirKeys(t *testing.T) {
 		fmt.Sprint(len(rows), sum))
 }
 
-func (x *outbox) describe() *Table {
+func (x *fixture) describe() *Table {
 	s := must(x.o.Primary.Open(x.t.Context()))
 	defer s.Close()
-	return must(x.o.Rules.Describe(x.t.Context(), s.Conn, x.o.Rules[0].Table, false))
+	return must(Describe(x.t.Context(), x.o.Rules, s.Conn, x.o.Rules[0].Table, false))
 }
 
 func TestRangesDoNotWaitForTheNextInsert(t *testing.T) {
@@ -36,7 +37,7 @@ func TestRangesDoNotWaitForTheNextInsert(t *testing.T) {
 		t.Run(string(flavor), func(t *testing.T) {
 			t.Parallel()
 			x := newOutbox(t, flavor.Shared(t), "id INT AUTO_INCREMENT PRIMARY KEY, published_at DATETIME",
-				Policy{Action: Mark, Retention: time.Hour})
+				outbox.Policy{Action: outbox.Mark, Retention: time.Hour})
 			x.exec("INSERT INTO o (id) SELECT NULL FROM information_schema.COLLATIONS LIMIT 150")
 			open := must(x.db.Begin())
 			defer open.Rollback()
@@ -48,7 +49,7 @@ func TestRangesDoNotWaitForTheNextInsert(t *testing.T) {
 			defer w.close()
 			sandbox.Require(t, w.connect(t.Context()))
 			s := sweep{c: NewCleaner(x.o), walk: &walk{}, w: w, t: table}
-			due := table.keyRanges(table.keyNames(), must(s.scan(t.Context())).expired)
+			due := table.keyRanges(table.KeyNames(), must(s.scan(t.Context())).expired)
 			if n, err := w.exec(t.Context(), table.DeleteStatements(due)...); n != 150 {
 				t.Errorf("deleted %d rows: %v", n, err)
 			}
@@ -60,7 +61,7 @@ func TestLargeBatchesAreMarkedInTheServersTimeZone(t *testing.T) {
 	t.Parallel()
 	server := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--default-time-zone=-03:30"}})
 	x := newOutbox(t, server, "id INT PRIMARY KEY, published_at DATETIME, touched DATETIME ON UPDATE NOW()",
-		Policy{Action: Mark, Retention: time.Hour})
+		outbox.Policy{Action: outbox.Mark, Retention: time.Hour})
 	x.exec("INSERT INTO o (id) " + fmt.Sprintf(numbers, "n"))
 	x.markAll()
 	const now = "CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', '-03:30')"
@@ -79,7 +80,7 @@ func TestAnOpenInsertDoesNotStallMarking(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			x := newOutbox(t, sandbox.MariaDB11.Shared(t), "id INT PRIMARY KEY, published_at DATETIME",
-				Policy{Action: Mark})
+				outbox.Policy{Action: outbox.Mark})
 			x.exec("INSERT INTO o (id) "+fmt.Sprintf(numbers, "n"), c.change)
 			open := must(x.db.Begin())
 			defer open.Rollback()

@@ -38,6 +38,6 @@ func (s *sweep) leastOverdue(ctx context.Context) (int64, error) {
 	}
 	const rounding = 2 // of published_at and of the age
 	held := int64(time.Since(s.c.o.Audit.ReleasedThrough(s.t.Name))/time.Second) + rounding
-	forward, err := s.w.clockChange(ctx, s.t, held) // daylight saving time makes a DATETIME look older
+	forward, err := s.t.ClockChange(ctx, s.w.session.Conn, held) // daylight saving time makes a DATETIME look older
 	return max(held+max(forward, 0)-int64(s.t.Policy.Retention/time.Second), 0), err
 }

@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -30,7 +31,7 @@ func (a auditedBut) Unread(binlog.TableName) string { return a.unread }
 func TestRetentionKeepsAnUnauditedRowWithAnOldTime(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY, published_at DATETIME",
-		Policy{Action: Mark, Retention: time.Minute})
+		outbox.Policy{Action: outbox.Mark, Retention: time.Minute})
 	x.exec("INSERT INTO o (id) VALUES (1), (2), (3), (4)", "UPDATE o SET published_at = '2020-01-01'")
 	x.o.Audit = auditedBut{auditedThrough(time.Now()), "id > 3 OR id = 2"}
 	sandbox.Require(t, x.clean())
@@ -49,7 +50,7 @@ func TestDaylightSavingTimeReleasesNoUnauditedRow(t *testing.T) {
 	server := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
 	for _, zone := range []*time.Location{zone, nil} {
 		x := newOutbox(t, server, "id INT PRIMARY KEY, published_at DATETIME",
-			Policy{Action: Mark, Retention: time.Minute, Zone: zone})
+			outbox.Policy{Action: outbox.Mark, Retention: time.Minute, Zone: zone})
 		if zone == nil {
 			x.exec("INSERT INTO mysql.time_zone VALUES (9999, 'N')", "INSERT INTO mysql.time_zone_name VALUES ('Z', 9999)",
 				"INSERT INTO mysql.time_zone_transition_type VALUES (9999, 0, 0, 0, ''), (9999, 1, 3600, 1, '')",

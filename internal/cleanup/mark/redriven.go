@@ -84,7 +84,7 @@ func (f *FailedRows) Each(ctx context.Context, table binlog.TableName, visit fun
 			}
 			return reader.read(ctx, rows, func(r *binlog.Row, from *rowscan.Rows) error {
 				if failed.empty == nil || failed.empty.source != r.Table {
-					failed.empty = newBatch(r.Table, t.keyNames())
+					failed.empty = newBatch(r.Table, t.KeyNames())
 				}
 				failed.Row, failed.Name = r, from.AppendPosition(failed.Name[:0])
 				return visit(&failed)
@@ -115,7 +115,7 @@ func (f *FailedRows) Finish(ctx context.Context, rows []RowVersion) (finished in
 		left := len(b.Rows)
 		if _, err := f.w.withTable(ctx, b.Table, func(t *Table) error {
 			count, err := f.w.session.Query(ctx, statementTimeout, fmt.Sprintf(
-				"SELECT COUNT(*) FROM %s WHERE %s AND (%s) IS NOT TRUE", t.byKey(), keyIn(b.Key, b.Rows), t.Published()))
+				"SELECT COUNT(*) FROM %s WHERE %s AND (%s) IS NOT TRUE", t.ByKey(), keyIn(b.Key, b.Rows), t.Published()))
 			if err == nil {
 				left, err = strconv.Atoi(count)
 			}

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
 
@@ -40,7 +41,7 @@ func (o *Options) bind(rules *router.Router, t *event.Table) (*router.Binding, e
 }
 
 // policyOf returns the policy for rows that a table had under a name. Its rules may have followed it to another.
-func (o *Options) policyOf(name binlog.TableName, foldCase bool) Policy {
+func (o *Options) policyOf(name binlog.TableName, foldCase bool) outbox.Policy {
 	policy, watched := o.Rules.PolicyOf(name, foldCase)
 	if !watched {
 		now, _ := o.renamedTo(name)
@@ -54,24 +55,24 @@ func (w *writer) describe(ctx context.Context, name binlog.TableName) (*Table, e
 	rules, conn, foldCase := w.o.Rules, w.session.Conn, w.session.FoldCase
 	now, awaited := w.o.renamedTo(name)
 	if _, watched := rules.PolicyOf(name, foldCase); !watched {
-		return rules.Describe(ctx, conn, now, foldCase)
+		return Describe(ctx, rules, conn, now, foldCase)
 	}
-	t, missing := rules.Describe(ctx, conn, name, foldCase)
+	t, missing := Describe(ctx, rules, conn, name, foldCase)
 	if now == name || !mysqlconn.TableMissing(missing) {
 		return t, missing
 	}
-	named := slices.ContainsFunc(rules, func(r Rule) bool { return !r.Table.IsPattern() && r.covers(name, foldCase) })
+	named := slices.ContainsFunc(rules, func(r outbox.Rule) bool { return !r.Table.IsPattern() && r.Covers(name, foldCase) })
 	if named && !awaited { // the rule will follow, or a copy with these rows will get the name
 		return nil, problem.Wrap(fmt.Errorf("it was renamed to %s", now), problem.Do("give its rule that name, and reload"))
 	}
-	var moved Rules
+	var moved outbox.Rules
 	for _, r := range rules {
-		if r.covers(name, foldCase) {
+		if r.Covers(name, foldCase) {
 			r.Table = now
 			moved = append(moved, r)
 		}
 	}
-	if t, err := moved.Describe(ctx, conn, now, foldCase); awaited || !mysqlconn.Denied(err) {
+	if t, err := Describe(ctx, moved, conn, now, foldCase); awaited || !mysqlconn.Denied(err) {
 		return t, err
 	}
 	return nil, missing // it has left its pattern, probably for good

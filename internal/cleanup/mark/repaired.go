@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/table/outbox"
 )
 
 // Repaired marks the rows that a repair publishes, which the follower never sees. It deletes none, because a repair is
@@ -13,7 +14,7 @@ import (
 type Repaired struct {
 	finisher *FailedRows
 	foldCase bool
-	action   Action // of the tables that it writes to
+	action   outbox.Action // of the tables that it writes to
 
 	layouts map[*event.Table]*batch // nil for a table with another action
 	id      identifier
@@ -28,14 +29,14 @@ func NewRepaired(o *Options, foldCase bool) *Repaired {
 		return nil
 	}
 	return &Repaired{
-		finisher: NewFailedRows(o, false), foldCase: foldCase, action: Mark, layouts: map[*event.Table]*batch{},
+		finisher: NewFailedRows(o, false), foldCase: foldCase, action: outbox.Mark, layouts: map[*event.Table]*batch{},
 	}
 }
 
 // NewReadBack is NewRepaired for rows that were found in Kafka, in tables with the action Delete. Mark deletes them.
 func NewReadBack(o *Options, foldCase bool) *Repaired {
 	r := NewRepaired(o, foldCase)
-	r.action, r.finisher.w.unread = Delete, false
+	r.action, r.finisher.w.unread = outbox.Delete, false
 	return r
 }
 
@@ -60,7 +61,7 @@ func (r *Repaired) describe(ctx context.Context, table binlog.TableName, as *eve
 	policy, _ := w.o.Rules.PolicyOf(table, r.foldCase)
 	if policy.Action == r.action {
 		_, err = w.withTable(ctx, table, func(t *Table) error {
-			empty = newBatch(as, t.keyNames())
+			empty = newBatch(as, t.KeyNames())
 			empty.Table = table
 			return nil
 		})

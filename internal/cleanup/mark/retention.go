@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/trouble"
 )
 
@@ -56,7 +57,7 @@ func NewCleaner(o *Options) *Cleaner {
 
 // HasWork reports whether any table has a retention.
 func (c *Cleaner) HasWork() bool {
-	return slices.ContainsFunc(c.o.Rules, func(r Rule) bool { return r.Policy.Retention+r.Policy.ArchiveRetention > 0 })
+	return slices.ContainsFunc(c.o.Rules, func(r outbox.Rule) bool { return r.Policy.Retention+r.Policy.ArchiveRetention > 0 })
 }
 
 // Run cleans, whenever allowed returns true, until ctx ends. It returns at once if no table has a retention.
@@ -92,7 +93,7 @@ func (c *Cleaner) Err() error {
 var verifyUndated = problem.Run(problem.Find, "before you correct them, run", "outbox-relay verify --strict")
 
 // pass cleans the tables of rules, and their archives, until none has expired rows left.
-func (c *Cleaner) pass(ctx context.Context, rules Rules) error {
+func (c *Cleaner) pass(ctx context.Context, rules outbox.Rules) error {
 	defer c.replicas.stop()
 	for first := true; ; first = false {
 		unfinished, err := c.round(ctx, rules, first)
@@ -112,13 +113,13 @@ func (c *Cleaner) pass(ctx context.Context, rules Rules) error {
 
 // round gives each table a turn, so that one that fails or has a backlog does not hold up the others. After the first
 // round, a table that has finished waits for the interval.
-func (c *Cleaner) round(ctx context.Context, rules Rules, first bool) (unfinished bool, err error) {
+func (c *Cleaner) round(ctx context.Context, rules outbox.Rules, first bool) (unfinished bool, err error) {
 	w := newWriter(c.o)
 	defer w.close()
 	var targets []target
 	if err := w.do(ctx, func() error {
 		tables, err := rules.Tables(ctx, w.session.Conn, w.session.FoldCase)
-		targets = rules.targets(tables, w.session.FoldCase)
+		targets = targetsOf(rules, tables, w.session.FoldCase)
 		return err
 	}); err != nil {
 		return false, err

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/outbox"
 )
 
 // target is a table with a retention: an outbox table, or the archive of one.
@@ -19,9 +20,9 @@ type target struct {
 	retention    time.Duration
 }
 
-// targets returns those of the tables and their archives that have a retention. An archive that several tables share
+// targetsOf returns those of the tables and their archives that have a retention. An archive that several tables share
 // keeps its rows as long as any of them asks for.
-func (rules Rules) targets(tables []binlog.TableName, foldCase bool) (out []target) {
+func targetsOf(rules outbox.Rules, tables []binlog.TableName, foldCase bool) (out []target) {
 	archives := map[string]int{} // indexes into out
 	for _, name := range tables {
 		p, _ := rules.PolicyOf(name, foldCase)
@@ -51,20 +52,23 @@ func (t *Table) describeArchive(ctx context.Context, c *mysqlconn.Conn, retentio
 			"add one or set after_publish.columns.published_at")
 	}
 	name, _ := t.Policy.ArchiveOf(t.Name)
-	policy := Policy{
-		Action: Delete, Columns: Columns{unused, unused, unused, unused}, CreatedAt: unused,
+	policy := outbox.Policy{
+		Action: outbox.Delete, CreatedAt: outbox.Unused,
+		Columns: outbox.Columns{
+			Status: outbox.Unused, PublishedAt: outbox.Unused, Attempts: outbox.Unused, LastError: outbox.Unused,
+		},
 		Zone: t.Policy.Zone, RetentionRate: t.Policy.RetentionRate,
 	}
-	a, err := Rules{{Table: name, Policy: policy}}.Describe(ctx, c, name, false)
+	a, err := Describe(ctx, outbox.Rules{{Table: name, Policy: policy}}, c, name, false)
 	if err != nil {
 		return nil, fmt.Errorf("archive %s: %w", name, err)
 	}
-	i := ColumnIndex(a.columns, t.PublishedAt.Name)
-	if i < 0 || !isInstant(&a.columns[i]) {
+	i := outbox.ColumnIndex(a.Columns, t.PublishedAt.Name)
+	if i < 0 || !outbox.IsInstant(&a.Columns[i]) {
 		return nil, fmt.Errorf("archive %s: archive_retention needs the DATETIME or TIMESTAMP column %q; add it",
 			name, t.PublishedAt.Name)
 	}
-	a.PublishedAt, a.Policy.Retention = &a.columns[i], retention
+	a.PublishedAt, a.Policy.Retention = &a.Columns[i], retention
 	return a, nil
 }
 
@@ -75,7 +79,7 @@ func (t *Table) checkArchiveRetention(ctx context.Context, c *mysqlconn.Conn) er
 	}
 	a, err := t.describeArchive(ctx, c, t.Policy.ArchiveRetention)
 	if err == nil {
-		_, err = c.Rows(ctx, statementTimeout, "EXPLAIN "+a.DeleteStatements(never + " AND " + a.expired())[0])
+		_, err = c.Rows(ctx, statementTimeout, "EXPLAIN "+a.DeleteStatements(outbox.Never + " AND " + a.expired())[0])
 	}
 	return t.advise(err)
 }

@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/outbox"
 )
 
 const (
@@ -23,17 +24,17 @@ const (
 // dated returns the condition that published_at can be the time at which the row was published. Applications write zero
 // times for "not yet". Without a status that time is the only proof of publishing, so it must also fit created_at.
 func (t *Table) dated() string {
-	at := quoted(t.PublishedAt)
+	at := outbox.Quoted(t.PublishedAt)
 	condition := at + " > '1970-01-02'"
-	i := ColumnIndex(t.columns, cmp.Or(t.Policy.CreatedAt, "created_at"))
-	if t.Status != nil || t.Policy.CreatedAt == unused || i < 0 || slices.Contains(t.touched, &t.columns[i]) {
+	i := outbox.ColumnIndex(t.Columns, cmp.Or(t.Policy.CreatedAt, "created_at"))
+	if t.Status != nil || t.Policy.CreatedAt == outbox.Unused || i < 0 || slices.Contains(t.Touched, &t.Columns[i]) {
 		return condition
 	}
-	c := &t.columns[i]
-	created := quoted(c)
+	c := &t.Columns[i]
+	created := outbox.Quoted(c)
 	if c.Type == event.ColumnLong { // Unix seconds
 		created = "FROM_UNIXTIME(" + created + ")"
-	} else if !isInstant(c) {
+	} else if !outbox.IsInstant(c) {
 		return condition
 	}
 	return fmt.Sprintf("%s AND (%s > %s + INTERVAL %d SECOND) IS NOT TRUE", condition, created, at, maxEarly/time.Second)
@@ -42,7 +43,7 @@ func (t *Table) dated() string {
 // expired returns the condition of rows that retention may delete.
 func (t *Table) expired() string {
 	return fmt.Sprintf("%s AND %s AND %s <= %s - INTERVAL %d SECOND",
-		t.Published(), t.dated(), quoted(t.PublishedAt), t.Now(t.PublishedAt), t.Policy.Retention/time.Second)
+		t.Published(), t.dated(), outbox.Quoted(t.PublishedAt), t.Now(t.PublishedAt), t.Policy.Retention/time.Second)
 }
 
 // ages searches for the published rows that meet some more conditions, each with AND before it. It selects the seconds
@@ -50,7 +51,7 @@ func (t *Table) expired() string {
 func (t *Table) ages(conditions string) search {
 	s := search{where: t.Published() + conditions}
 	s.value = fmt.Sprintf("IF(%s, TIMESTAMPDIFF(SECOND, %s, %s), NULL)",
-		t.dated(), quoted(t.PublishedAt), t.quickNow(t.PublishedAt))
+		t.dated(), outbox.Quoted(t.PublishedAt), t.QuickNow(t.PublishedAt))
 	if t.Status != nil {
 		s.state = t.Published()
 	}
@@ -59,23 +60,23 @@ func (t *Table) ages(conditions string) search {
 
 // publishedAge returns the expression for the seconds since a row was marked.
 func (t *Table) publishedAge() string {
-	return fmt.Sprintf("TIMESTAMPDIFF(SECOND, %s, %s)", quoted(t.PublishedAt), t.Now(t.PublishedAt))
+	return fmt.Sprintf("TIMESTAMPDIFF(SECOND, %s, %s)", outbox.Quoted(t.PublishedAt), t.Now(t.PublishedAt))
 }
 
 // overdue returns for one result of ages how many seconds ago the row expired, and whether it has a valid time.
 func (t *Table) overdue(values []string) (seconds int64, dated bool) {
-	age, err := strconv.ParseInt(values[len(t.key)], 10, 64)
+	age, err := strconv.ParseInt(values[len(t.Key)], 10, 64)
 	return age - int64(t.Policy.Retention/time.Second), err == nil && age > -int64(maxAhead/time.Second)
 }
 
 // describeKey names a row in a message, as an SQL condition that is safe to print.
 func (t *Table) describeKey(r *row) string {
-	parts := make([]string, len(t.key))
-	for i, c := range t.key {
+	parts := make([]string, len(t.Key))
+	for i, c := range t.Key {
 		var text []byte
-		parts[i] = quoted(c) + " = " + r.Key[i]
+		parts[i] = outbox.Quoted(c) + " = " + r.Key[i]
 		if _, err := fmt.Sscanf(r.Key[i], "_utf8mb4 x'%x'", &text); err == nil && sqlname.Plain(string(text)) {
-			parts[i] = fmt.Sprintf("%s = '%s'", quoted(c), text)
+			parts[i] = fmt.Sprintf("%s = '%s'", outbox.Quoted(c), text)
 		}
 	}
 	return strings.Join(parts, " AND ")

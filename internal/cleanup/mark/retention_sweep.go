@@ -90,7 +90,7 @@ func (s *sweep) run(ctx context.Context) error {
 
 func (s *sweep) begin() {
 	name, between := s.t.Name, s.t.Policy.Retention/10
-	if s.t.autoIncrement && s.c.complete[name].IsZero() { // its old rows come first, so a restart need not scan it all
+	if s.t.AutoIncrement && s.c.complete[name].IsZero() { // its old rows come first, so a restart need not scan it all
 		s.c.complete[name] = time.Now().Add(min(revisitInterval-between, 0))
 	}
 	s.quick = time.Since(s.c.complete[name]) < between
@@ -226,7 +226,7 @@ func (s *sweep) delete(ctx context.Context, rows []*row) (deleted int, took time
 			}
 		}
 		began := time.Now()
-		n, err := s.w.exec(ctx, s.t.DeleteStatements(s.w.keys(s.t, s.t.keyNames(), part)+" AND "+s.t.expired())...)
+		n, err := s.w.exec(ctx, s.t.DeleteStatements(s.w.keys(s.t, s.t.KeyNames(), part)+" AND "+s.t.expired())...)
 		switch {
 		case locked(err):
 			waits, s.rested = append(waits, err), time.Now() // waiting is no work

@@ -9,13 +9,14 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
 var toOld = binlog.TableName{Schema: "{schema}", Name: "old"}
 
 // cleanAndReport runs one pass and checks that the warning has each of the texts, or that there is none.
-func (x *outbox) cleanAndReport(texts ...string) tableGauges {
+func (x *fixture) cleanAndReport(texts ...string) tableGauges {
 	x.t.Helper()
 	c := NewCleaner(x.o)
 	_ = c.pass(x.t.Context(), x.o.Rules)
@@ -57,7 +58,7 @@ func TestRetentionKeepsRowsWithoutAValidTime(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			x := newOutbox(t, sandbox.SharedMySQL(t), "id INT AUTO_INCREMENT PRIMARY KEY, "+c.columns,
-				Policy{Action: Mark, Retention: time.Hour})
+				outbox.Policy{Action: outbox.Mark, Retention: time.Hour})
 			x.exec("INSERT IGNORE INTO o (published_at, created_at) VALUES " + c.rows)
 			if strings.HasPrefix(c.columns, "status") {
 				x.exec("UPDATE IGNORE o SET status = 'PUBLISHED'")
@@ -86,7 +87,7 @@ func TestRetentionDeletesUnderARuleOnMarkedColumns(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows+", touched DATETIME ON UPDATE NOW()",
-				Policy{Action: Mark, Retention: time.Hour})
+				outbox.Policy{Action: outbox.Mark, Retention: time.Hour})
 			x.o.Rules[0].When, x.o.Rules[0].WhenNot = c.when, c.whenNot
 			x.exec("INSERT INTO o (id, kind, status) VALUES (1, 'ours', 'PUBLISHED'), (2, 'theirs', 'PUBLISHED')")
 			if got := x.cleanAndReport(); got.unmatched != len(c.kept) {
@@ -100,13 +101,13 @@ func TestRetentionDeletesUnderARuleOnMarkedColumns(t *testing.T) {
 func TestRetentionDeletesWhatEarlierRulesPublished(t *testing.T) {
 	t.Parallel()
 	type conditions = map[string][]string
-	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows, Policy{Action: Mark, Retention: time.Hour})
+	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows, outbox.Policy{Action: outbox.Mark, Retention: time.Hour})
 	today := &x.o.Rules[0]
 	today.When = conditions{"kind": {"ours"}}
 	hoursAgo := func(n int) time.Time { return time.Now().Add(time.Duration(-n) * time.Hour) }
 	x.o.Earlier = []EarlierRules{
-		{Rules{{Table: today.Table, WhenNot: conditions{"dropped_column": {"x"}}}}, time.Time{}, hoursAgo(6)},
-		{Rules{{Table: today.Table, WhenNot: conditions{"kind": {"theirs"}}}}, hoursAgo(6), hoursAgo(3)},
+		{outbox.Rules{{Table: today.Table, WhenNot: conditions{"dropped_column": {"x"}}}}, time.Time{}, hoursAgo(6)},
+		{outbox.Rules{{Table: today.Table, WhenNot: conditions{"kind": {"theirs"}}}}, hoursAgo(6), hoursAgo(3)},
 	}
 	x.exec("INSERT INTO o (id, kind) VALUES (1, 'ours'), (2, 'moved'), (3, 'theirs'), (4, 'ours'), (5, 'moved')",
 		"UPDATE o SET status = 'PUBLISHED', published_at = NOW() - INTERVAL IF(id <= 3, 5, 2) HOUR",
@@ -121,7 +122,7 @@ func TestRowsWithoutATimeDoNotHideExpiredRows(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t),
 		"id INT AUTO_INCREMENT PRIMARY KEY, status CHAR(9), published_at DATETIME",
-		Policy{Action: Mark, Retention: 30 * 24 * time.Hour})
+		outbox.Policy{Action: outbox.Mark, Retention: 30 * 24 * time.Hour})
 	x.exec("INSERT INTO o (status) "+fmt.Sprintf(numbers, "'PUBLISHED'")+", t u WHERE u.n <= 18",
 		"INSERT INTO o (status, published_at) VALUES ('PUBLISHED', '2020-01-01')")
 	c := NewCleaner(x.o)
@@ -147,7 +148,7 @@ func TestRetentionStepsOverRowsThatTheServerRefuses(t *testing.T) {
 	} {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
-			x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows, Policy{Action: Mark, Retention: time.Hour, Archive: toOld})
+			x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows, outbox.Policy{Action: outbox.Mark, Retention: time.Hour, Archive: toOld})
 			x.exec("CREATE TABLE old LIKE o", "INSERT INTO o (id, status) "+fmt.Sprintf(numbers, "n, 'PUBLISHED'")+
 				" WHERE n < 10 OR n = 550")
 			x.exec(statements...)
@@ -163,7 +164,7 @@ func TestRetentionStepsOverRowsThatTheServerRefuses(t *testing.T) {
 func TestRetentionStepsOverALockedRow(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t), "k CHAR(1) PRIMARY KEY, published_at DATETIME",
-		Policy{Action: Mark, Retention: time.Hour})
+		outbox.Policy{Action: outbox.Mark, Retention: time.Hour})
 	x.exec("INSERT INTO o VALUES ('a', '2020-01-01'), ('b', '2020-01-01')")
 	tx := must(x.db.Begin())
 	defer tx.Rollback()
@@ -175,7 +176,7 @@ func TestRetentionStepsOverALockedRow(t *testing.T) {
 func TestArchiveHasARetentionOfItsOwn(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
-	for name, p := range map[string]Policy{"mark": {Action: Mark, Retention: day}, "delete": {Action: Delete}} {
+	for name, p := range map[string]outbox.Policy{"mark": {Action: outbox.Mark, Retention: day}, "delete": {Action: outbox.Delete}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p.Archive, p.ArchiveRetention = toOld, 7*day
@@ -190,7 +191,7 @@ func TestArchiveHasARetentionOfItsOwn(t *testing.T) {
 				kept      string
 			}{{0, "1,2,3,4"}, {9 * day, "1,2,3"}, {2 * day, "2,3"}} {
 				other.Policy.ArchiveRetention = c.retention
-				x.o.Rules = Rules{x.o.Rules[0], other}
+				x.o.Rules = outbox.Rules{x.o.Rules[0], other}
 				x.cleanAndReport()
 				x.expect("GROUP_CONCAT(id ORDER BY id) FROM old", c.kept)
 			}
@@ -202,7 +203,7 @@ func TestArchiveHasARetentionOfItsOwn(t *testing.T) {
 
 func TestBacklogShowsAsLagAndLeavesOtherTablesTheirTurn(t *testing.T) {
 	t.Parallel()
-	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows, Policy{Action: Mark, Retention: time.Hour, RetentionRate: 400})
+	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows, outbox.Policy{Action: outbox.Mark, Retention: time.Hour, RetentionRate: 400})
 	other := x.o.Rules[0]
 	other.Table.Name = "other"
 	x.o.Rules = append(x.o.Rules, other)
@@ -261,7 +262,7 @@ func TestRetentionBacksOffWhileAReplicaLags(t *testing.T) {
 	t.Parallel()
 	primary, replica := sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.RunMySQL(t, sandbox.MySQLOptions{})
 	sandbox.Require(t, replica.Follow(t.Context(), primary))
-	x := newOutbox(t, primary, expiredRows, Policy{Action: Mark, Retention: time.Hour})
+	x := newOutbox(t, primary, expiredRows, outbox.Policy{Action: outbox.Mark, Retention: time.Hour})
 	x.o.Primary.Addresses = []string{primary.Addr(), replica.Addr()}
 	table := x.o.Rules[0].Table
 	x.exec("INSERT INTO o (id, status) VALUES (0, 'PENDING')")

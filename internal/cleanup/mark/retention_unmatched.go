@@ -9,13 +9,14 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 )
 
 // FindUnmatched warns of expired rows that retention keeps, because no rule matches them. It looks at the first
 // published rows of each table, which is where kept rows gather. It changes nothing.
 func FindUnmatched(ctx context.Context, o *Options) (found []checks.Result, err error) {
-	mayKeep := func(r Rule) bool { return r.Policy.Retention > 0 && len(r.When)+len(r.WhenNot) > 0 }
+	mayKeep := func(r outbox.Rule) bool { return r.Policy.Retention > 0 && len(r.When)+len(r.WhenNot) > 0 }
 	if !slices.ContainsFunc(o.Rules, mayKeep) {
 		return nil, nil
 	}

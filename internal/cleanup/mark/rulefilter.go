@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )
@@ -21,7 +22,7 @@ const markSlack = time.Minute
 
 // EarlierRules are those that marked rows until a change. Their policies do not matter.
 type EarlierRules struct {
-	Rules Rules
+	Rules outbox.Rules
 	Since time.Time // zero if they were in use before the history began
 	Until time.Time
 }
@@ -39,7 +40,7 @@ type ruleFilter struct {
 
 // datedSelector applies to the rows that were marked between two times, which are zero for today's rules.
 type datedSelector struct {
-	selector
+	outbox.Selector
 
 	since, until time.Time
 }
@@ -58,10 +59,10 @@ func newRuleFilter(w *writer, t *Table) *ruleFilter {
 }
 
 // add leaves out the conditions on columns that marking changes. They held when the row was published.
-func (f *ruleFilter) add(rules Rules, since, until time.Time) {
+func (f *ruleFilter) add(rules outbox.Rules, since, until time.Time) {
 	t := f.t
-	for i, s := range rules.selectors() {
-		if r := &rules[i]; r.covers(t.Name, f.w.session.FoldCase) && !r.excludes(t.Name) {
+	for i, s := range rules.Selectors() {
+		if r := &rules[i]; r.Covers(t.Name, f.w.session.FoldCase) && !r.Excludes(t.Name) {
 			s.Table = router.TableName(t.Name).String()
 			s.When, s.WhenNot = t.lasting(s.When), t.lasting(s.WhenNot)
 			f.selectors = append(f.selectors, datedSelector{s, since, until})
@@ -71,9 +72,9 @@ func (f *ruleFilter) add(rules Rules, since, until time.Time) {
 
 // changedByMarking returns the indexes of the columns that marking writes.
 func (t *Table) changedByMarking() (indexes []int) {
-	written := append([]*event.Column{t.Status, t.PublishedAt, t.Attempts, t.LastError}, t.touched...)
-	for i := range t.columns {
-		if slices.Contains(written, &t.columns[i]) {
+	written := append([]*event.Column{t.Status, t.PublishedAt, t.Attempts, t.LastError}, t.Touched...)
+	for i := range t.Columns {
+		if slices.Contains(written, &t.Columns[i]) {
 			indexes = append(indexes, i)
 		}
 	}
@@ -83,27 +84,27 @@ func (t *Table) changedByMarking() (indexes []int) {
 // lasting returns the conditions that marking cannot change. A condition can be an expression, so the router says
 // which columns it needs.
 func (t *Table) lasting(conditions map[string][]string) map[string][]string {
-	others := slices.Clone(t.columns)
+	others := slices.Clone(t.Columns)
 	for _, i := range slices.Backward(t.changedByMarking()) {
 		others = slices.Delete(others, i, i+1)
 	}
 	out := maps.Clone(conditions)
 	maps.DeleteFunc(out, func(key string, values []string) bool {
-		s := selector{Table: router.TableName(t.Name).String(), WhenNot: map[string][]string{key: values}}
+		s := outbox.Selector{Table: router.TableName(t.Name).String(), WhenNot: map[string][]string{key: values}}
 		binds := func(columns []event.Column) bool {
-			_, err := s.bind(&event.Table{
+			_, err := bindSelector(s, &event.Table{
 				Schema: t.Name.Schema, Name: t.Name.Name, Columns: columns, HasNames: true, HasSigns: true,
 			})
 			return err == nil
 		}
-		return !binds(others) && binds(t.columns)
+		return !binds(others) && binds(t.Columns)
 	})
 	return out
 }
 
-// bind returns the test whether a row of a table matches.
-func (s selector) bind(t *event.Table) (func(*binlog.Row) bool, error) {
-	rules, err := selectingRouter([]selector{s})
+// bindSelector returns the test whether a row of a table matches.
+func bindSelector(s outbox.Selector, t *event.Table) (func(*binlog.Row) bool, error) {
+	rules, err := outbox.SelectingRouter([]outbox.Selector{s})
 	if err != nil {
 		return nil, err
 	}
@@ -125,10 +126,10 @@ func (f *ruleFilter) matching(ctx context.Context, rows []*row, unreadable func(
 		tests   []func(*binlog.Row) bool // one router for all would refuse rules that have become equal
 		id      identifier
 	)
-	key := f.t.keyNames()
+	key := f.t.KeyNames()
 	err := f.read(ctx, rows, func(r *binlog.Row, from *rowscan.Rows) error {
 		for _, s := range f.selectors[len(tests):] {
-			test, err := s.bind(r.Table)
+			test, err := bindSelector(s.Selector, r.Table)
 			if err != nil {
 				if s.until.IsZero() {
 					return err
@@ -185,7 +186,7 @@ func (f *rowReader) open(ctx context.Context) (err error) {
 	if f.plan, err = rowscan.NewPlan(ctx, f.conn, f.t.Name, ""); err != nil {
 		return err
 	}
-	if f.plan == nil || len(f.plan.Layout().Columns) != len(f.t.columns) {
+	if f.plan == nil || len(f.plan.Layout().Columns) != len(f.t.Columns) {
 		return errors.New("the table is being altered")
 	}
 	f.plan.Layout().FoldCase = f.w.session.FoldCase
@@ -203,7 +204,7 @@ func (f *rowReader) read(
 			}
 		}
 		result, err := f.plan.Select(ctx, f.conn, rowscan.Query{
-			Conditions: []string{keyIn(f.t.keyNames(), rows)},
+			Conditions: []string{keyIn(f.t.KeyNames(), rows)},
 			Limit:      len(rows), RowLimit: f.w.o.RowLimit, Timeout: statementTimeout, Extra: f.extra,
 		})
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/support/async"
+	"outbox-relay/internal/table/outbox"
 )
 
 const (
@@ -52,7 +53,7 @@ func (m *Marker) Select(seq uint64, position []byte, r *binlog.Row) {
 		policy, _ := m.o.Rules.PolicyOf(nameOf(r.Table), r.Table.FoldCase)
 		s.empty = newBatch(r.Table, nil)
 		m.o.compareRecordOnly(s.empty)
-		s.wanted = policy.Action != None
+		s.wanted = policy.Action != outbox.None
 	}
 	s.staged = nil
 	if s.wanted && s.overflowing {

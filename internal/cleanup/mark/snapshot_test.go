@@ -10,12 +10,13 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/table/outbox"
 )
 
 func TestSnapshotOutlastsMarkingOutageInBoundedMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &event.Table{Schema: "a", Name: "b", Columns: make([]event.Column, 100)}
-		o := options(Rule{Table: nameOf(table), Policy: Policy{Action: Delete}})
+		o := options(outbox.Rule{Table: nameOf(table), Policy: outbox.Policy{Action: outbox.Delete}})
 		m := must(New(o, &checkpoint.Checkpoint{GTIDSet: set("1")}))
 		publish := func() {
 			m.Select(1, nil, &binlog.Row{Table: table, Cells: slices.Repeat([]event.Cell{{State: event.CellNull}}, 100)})

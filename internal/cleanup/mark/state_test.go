@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -17,7 +18,7 @@ func TestStatusIsSpelledAsTheEnumHasIt(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t),
 		"id INT PRIMARY KEY, status ENUM('pending', 'published') COLLATE utf8mb4_bin DEFAULT 'pending'",
-		Policy{Action: Mark})
+		outbox.Policy{Action: outbox.Mark})
 	x.exec("INSERT INTO o (id) VALUES (1)")
 	x.markAll()
 	x.expect("status FROM o", "published")
@@ -29,8 +30,8 @@ func TestCheckRefusesAStatusThatCannotBeWritten(t *testing.T) {
 		"TINYINT": "200", "INT UNSIGNED": "-1", "BIT(1)": "2", "VARCHAR(20) CHARSET latin1": "送信",
 	} {
 		x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY, status "+column,
-			Policy{Action: Mark, Values: Values{Published: published}})
-		if found := must(x.o.Rules.Check(t.Context(), x.o.Primary)); found[0].State != checks.Failed {
+			outbox.Policy{Action: outbox.Mark, Values: outbox.Values{Published: published}})
+		if found := must(Check(t.Context(), x.o.Rules, x.o.Primary)); found[0].State != checks.Failed {
 			t.Errorf("%s passes with %s", column, published)
 		}
 	}
@@ -38,10 +39,10 @@ func TestCheckRefusesAStatusThatCannotBeWritten(t *testing.T) {
 
 func TestCheckWarnsThatMySQL57ReusesIDs(t *testing.T) {
 	t.Parallel()
-	for _, action := range []Action{Mark, Delete} {
-		x := newOutbox(t, sandbox.MySQL57.Shared(t), "id INT AUTO_INCREMENT PRIMARY KEY, status TEXT", Policy{Action: action})
-		got := fmt.Sprint(x.o.Rules.Check(t.Context(), x.o.Primary))
-		if strings.Contains(got, "reuses the ids") != (action == Delete) {
+	for _, action := range []outbox.Action{outbox.Mark, outbox.Delete} {
+		x := newOutbox(t, sandbox.MySQL57.Shared(t), "id INT AUTO_INCREMENT PRIMARY KEY, status TEXT", outbox.Policy{Action: action})
+		got := fmt.Sprint(Check(t.Context(), x.o.Rules, x.o.Primary))
+		if strings.Contains(got, "reuses the ids") != (action == outbox.Delete) {
 			t.Errorf("action %d: %s", action, got)
 		}
 	}
@@ -49,7 +50,7 @@ func TestCheckWarnsThatMySQL57ReusesIDs(t *testing.T) {
 
 func TestZeroPublishedAtIsMarked(t *testing.T) {
 	t.Parallel()
-	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY, published_at DATETIME", Policy{Action: Mark})
+	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY, published_at DATETIME", outbox.Policy{Action: outbox.Mark})
 	x.exec("INSERT IGNORE INTO o VALUES (1, '0001-01-01'), (2, '0000-00-00'), (3, '1970-01-01'), (4, '9999-12-31')")
 	x.markAll()
 	x.expect("SUM(ABS(DATEDIFF(published_at, NOW())) <= 1) FROM o", "4")
@@ -58,7 +59,7 @@ func TestZeroPublishedAtIsMarked(t *testing.T) {
 func TestTimesAreWrittenAndExpireInTheTablesZone(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY, published_at DATETIME, at DATETIME ON UPDATE NOW()",
-		Policy{Action: Mark, Retention: 6 * time.Hour, Zone: time.FixedZone("", -13*3600)})
+		outbox.Policy{Action: outbox.Mark, Retention: 6 * time.Hour, Zone: time.FixedZone("", -13*3600)})
 	const now = "UTC_TIMESTAMP() - INTERVAL 13 HOUR"
 	x.exec("INSERT INTO o (id, published_at) VALUES (1, NULL), (2, " + now + "), (3, " + now + " - INTERVAL 7 HOUR)")
 	x.markAll()
@@ -70,8 +71,8 @@ func TestTimesAreWrittenAndExpireInTheTablesZone(t *testing.T) {
 func TestJSONThatPrintsLargerThanAPacketIsMarked(t *testing.T) {
 	t.Parallel()
 	server := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--max-allowed-packet=1M"}})
-	for action, remaining := range map[Action]string{Mark: "SUM(published_at IS NULL)", Delete: "COUNT(*)"} {
-		x := newOutbox(t, server, "id INT PRIMARY KEY, doc JSON, published_at DATETIME", Policy{Action: action})
+	for action, remaining := range map[outbox.Action]string{outbox.Mark: "SUM(published_at IS NULL)", outbox.Delete: "COUNT(*)"} {
+		x := newOutbox(t, server, "id INT PRIMARY KEY, doc JSON, published_at DATETIME", outbox.Policy{Action: action})
 		// A control character is printed as six.
 		x.exec("INSERT INTO o (id, doc) VALUES (1, '1'), (2, JSON_ARRAY(REPEAT(CHAR(1 USING utf8mb4), 2e5), 1)), (3, '3')")
 		x.markAll()
@@ -82,7 +83,7 @@ func TestJSONThatPrintsLargerThanAPacketIsMarked(t *testing.T) {
 func TestMarkThatATriggerPartlyUndoesIsAnError(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY, status TEXT, published_at DATETIME(6)",
-		Policy{Action: Mark})
+		outbox.Policy{Action: outbox.Mark})
 	x.exec("CREATE TRIGGER frozen BEFORE UPDATE ON o FOR EACH ROW SET NEW.status = OLD.status",
 		"INSERT INTO o (id) VALUES (1)")
 	m := must(New(x.o, x.start))
@@ -104,7 +105,7 @@ func TestMarkThatATriggerPartlyUndoesIsAnError(t *testing.T) {
 func TestARowThatChangedDoesNotVouchForTheNextMark(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY, n INT, status TEXT, published_at DATETIME(6)",
-		Policy{Action: Mark})
+		outbox.Policy{Action: outbox.Mark})
 	x.exec("CREATE TRIGGER frozen BEFORE UPDATE ON o FOR EACH ROW SET NEW.status = OLD.status")
 	m := must(New(x.o, x.start))
 	m.Connected(x.o.Primary.Login, &gtid.Set{})

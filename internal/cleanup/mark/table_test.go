@@ -15,24 +15,25 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/primary"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-// outbox is a table o on a real server, with an account of its own.
-type outbox struct {
+// fixture is a table o on a real server, with an account of its own.
+type fixture struct {
 	t     *testing.T
 	db    *sql.DB
 	o     *Options
 	start *checkpoint.Checkpoint
 }
 
-func newOutbox(t *testing.T, server *sandbox.MySQL, columns string, p Policy) *outbox {
+func newOutbox(t *testing.T, server *sandbox.MySQL, columns string, p outbox.Policy) *fixture {
 	t.Helper()
 	schema, user := server.NewDatabase(t), fmt.Sprintf("mark%x", rand.Uint64())
-	x := &outbox{t: t, db: server.DB(t, schema)}
+	x := &fixture{t: t, db: server.DB(t, schema)}
 	x.exec("CREATE TABLE o ("+columns+")", "CREATE USER "+user, "GRANT SELECT, INSERT, UPDATE, DELETE ON * TO "+user,
 		"GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO "+user)
-	x.o = options(Rule{Table: binlog.TableName{Schema: schema, Name: "o"}, Policy: p})
+	x.o = options(outbox.Rule{Table: binlog.TableName{Schema: schema, Name: "o"}, Policy: p})
 	x.o.Primary = primary.Finder{
 		Login: mysqlconn.Login{Address: server.Addr(), User: user}, Addresses: []string{server.Addr()},
 	}
@@ -45,7 +46,7 @@ func newOutbox(t *testing.T, server *sandbox.MySQL, columns string, p Policy) *o
 	return x
 }
 
-func (x *outbox) exec(statements ...string) {
+func (x *fixture) exec(statements ...string) {
 	x.t.Helper()
 	for _, statement := range statements {
 		if _, err := x.db.Exec(statement); err != nil {
@@ -54,7 +55,7 @@ func (x *outbox) exec(statements ...string) {
 	}
 }
 
-func (x *outbox) expect(expression, want string) {
+func (x *fixture) expect(expression, want string) {
 	x.t.Helper()
 	var got sql.NullString
 	if err := x.db.QueryRow("SELECT " + expression).Scan(&got); err != nil || got.String != want {
@@ -63,12 +64,12 @@ func (x *outbox) expect(expression, want string) {
 }
 
 // markAll runs a marker as if all rows so far had been published.
-func (x *outbox) markAll() {
+func (x *fixture) markAll() {
 	x.t.Helper()
 	x.markThrough(must(binlog.Inspect(x.t.Context(), x.o.Primary.Login)).Executed)
 }
 
-func (x *outbox) markThrough(published *gtid.Set) {
+func (x *fixture) markThrough(published *gtid.Set) {
 	x.t.Helper()
 	m := must(New(x.o, x.start))
 	m.Connected(x.o.Primary.Login, &gtid.Set{})
@@ -84,7 +85,7 @@ func (x *outbox) markThrough(published *gtid.Set) {
 	}
 }
 
-func (x *outbox) clean() error { return NewCleaner(x.o).pass(x.t.Context(), x.o.Rules) }
+func (x *fixture) clean() error { return NewCleaner(x.o).pass(x.t.Context(), x.o.Rules) }
 
 // numbers selects n from 1 to 600, which is more than a batch or a scan.
 const numbers = "WITH RECURSIVE t(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM t WHERE n < 600) SELECT %s FROM t"
@@ -108,8 +109,8 @@ func TestKeysOfAllKinds(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			x := newOutbox(t, sandbox.SharedMySQL(t), "n INT, published_at TIMESTAMP NULL, "+c.columns, Policy{
-				Action: Mark, Retention: time.Hour, Archive: binlog.TableName{Schema: "{schema}", Name: "old"},
+			x := newOutbox(t, sandbox.SharedMySQL(t), "n INT, published_at TIMESTAMP NULL, "+c.columns, outbox.Policy{
+				Action: outbox.Mark, Retention: time.Hour, Archive: binlog.TableName{Schema: "{schema}", Name: "old"},
 			})
 			x.exec("CREATE TABLE old LIKE o", "INSERT INTO o "+fmt.Sprintf(numbers, "n, NULL, "+c.values))
 			x.markAll()
@@ -129,8 +130,8 @@ func TestOwnColumnsMinimalImagesAndServerTimeZone(t *testing.T) {
 	t.Parallel()
 	server := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--default-time-zone=+09:00"}})
 	x := newOutbox(t, server, "id INT PRIMARY KEY, sent BIT DEFAULT 0, at DATETIME, touched DATETIME ON UPDATE NOW()",
-		Policy{
-			Action: Mark, Columns: Columns{Status: "sent", PublishedAt: "at"}, Values: Values{Published: "1"},
+		outbox.Policy{
+			Action: outbox.Mark, Columns: outbox.Columns{Status: "sent", PublishedAt: "at"}, Values: outbox.Values{Published: "1"},
 			MinimalRowImage: true,
 		})
 	x.exec("GRANT SESSION_VARIABLES_ADMIN ON *.* TO "+x.o.Primary.Login.User, "INSERT INTO o (id) VALUES (1)")
@@ -141,7 +142,7 @@ func TestOwnColumnsMinimalImagesAndServerTimeZone(t *testing.T) {
 func TestMarkingKeepsThePrimaryKey(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t),
-		"id INT, at DATETIME ON UPDATE NOW(), published_at DATETIME, PRIMARY KEY (id, at)", Policy{Action: Mark})
+		"id INT, at DATETIME ON UPDATE NOW(), published_at DATETIME, PRIMARY KEY (id, at)", outbox.Policy{Action: outbox.Mark})
 	x.exec("INSERT INTO o (id, at) VALUES (1, '2020-01-01')")
 	x.markAll()
 	x.expect("CONCAT(at, ' ', published_at IS NOT NULL) FROM o", "2020-01-01 00:00:00 1")
@@ -149,7 +150,7 @@ func TestMarkingKeepsThePrimaryKey(t *testing.T) {
 
 func TestLockWaitTimeoutIsRetried(t *testing.T) {
 	t.Parallel()
-	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY", Policy{Action: Delete})
+	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY", outbox.Policy{Action: outbox.Delete})
 	x.exec("INSERT INTO o VALUES (1)")
 	tx := must(x.db.Begin())
 	defer tx.Rollback()
@@ -170,7 +171,7 @@ func TestLockWaitTimeoutIsRetried(t *testing.T) {
 func TestRetentionKeepsOtherRows(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows,
-		Policy{Action: Mark, Retention: time.Hour, Archive: binlog.TableName{Schema: "{schema}", Name: "old"}})
+		outbox.Policy{Action: outbox.Mark, Retention: time.Hour, Archive: binlog.TableName{Schema: "{schema}", Name: "old"}})
 	x.o.Rules[0].WhenNot = map[string][]string{"kind": {"ignored"}}
 	x.exec("CREATE TABLE old LIKE o", "INSERT INTO old (id) VALUES (1)", `INSERT INTO o (id, kind, status) VALUES
 (1, 'a', 'PUBLISHED'), (2, 'a', 'FAILED'), (3, 'a', 'PENDING'), (4, 'ignored', 'PUBLISHED'), (5, 'a', NULL)`)
@@ -190,7 +191,7 @@ const expiredRows = "id INT PRIMARY KEY, kind TEXT, status VARCHAR(9), published
 func TestRetentionPassesARowThatIsAlreadyArchived(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows,
-		Policy{Action: Mark, Retention: time.Hour, Archive: binlog.TableName{Schema: "{schema}", Name: "old"}})
+		outbox.Policy{Action: outbox.Mark, Retention: time.Hour, Archive: binlog.TableName{Schema: "{schema}", Name: "old"}})
 	x.exec("CREATE TABLE old LIKE o", "INSERT INTO old (id) VALUES (7)",
 		"INSERT INTO o (id, status) "+fmt.Sprintf(numbers, "n, 'PUBLISHED'"))
 	if err := x.clean(); !strings.Contains(fmt.Sprint(err), "Duplicate entry '7'") {
@@ -202,7 +203,7 @@ func TestRetentionPassesARowThatIsAlreadyArchived(t *testing.T) {
 
 func TestOnlyAFullPassReadsUnmatchedRowsAgain(t *testing.T) {
 	t.Parallel()
-	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows, Policy{Action: Mark, Retention: 24 * time.Hour})
+	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows, outbox.Policy{Action: outbox.Mark, Retention: 24 * time.Hour})
 	x.o.Rules[0].WhenNot = map[string][]string{"kind": {"ignored"}}
 	x.exec("INSERT INTO o (id, kind, status) " + fmt.Sprintf(numbers, "n, 'ignored', 'PUBLISHED'"))
 	c := NewCleaner(x.o)
@@ -218,31 +219,31 @@ func TestOnlyAFullPassReadsUnmatchedRowsAgain(t *testing.T) {
 func TestCheckNamesTheRemedy(t *testing.T) {
 	t.Parallel()
 	const id = "id INT PRIMARY KEY"
-	archive := func(name string) Policy {
-		return Policy{Action: Delete, Archive: binlog.TableName{Schema: "{schema}", Name: name}}
+	archive := func(name string) outbox.Policy {
+		return outbox.Policy{Action: outbox.Delete, Archive: binlog.TableName{Schema: "{schema}", Name: name}}
 	}
 	for _, c := range []struct {
 		columns string
-		policy  Policy
+		policy  outbox.Policy
 		want    string
 	}{
-		{id + ", published_at DATETIME", Policy{Action: Mark, Retention: 48 * time.Hour}, "deleted after 2d"},
-		{"id INT", Policy{Action: Delete}, "needs a primary key"},
-		{id, Policy{Action: Mark}, "needs a status column"},
-		{id + ", status TEXT", Policy{Action: Mark, Retention: time.Hour}, "retention needs a published_at"},
-		{id + ", status ENUM('NEW', 'SENT')", Policy{Action: Mark}, "values.published"},
-		{id + ", status CHAR(4)", Policy{Action: Mark}, "values.published"},
-		{id + ", published_at INT", Policy{Action: Mark}, "DATETIME or TIMESTAMP"},
-		{id, Policy{Action: Mark, Columns: Columns{Status: "state"}}, `no column "state"`},
-		{id + ", published_at DATETIME DEFAULT NOW()", Policy{Action: Mark}, "look published"},
-		{id + ", status CHAR(9) DEFAULT 'published'", Policy{Action: Mark}, "look published"},
+		{id + ", published_at DATETIME", outbox.Policy{Action: outbox.Mark, Retention: 48 * time.Hour}, "deleted after 2d"},
+		{"id INT", outbox.Policy{Action: outbox.Delete}, "needs a primary key"},
+		{id, outbox.Policy{Action: outbox.Mark}, "needs a status column"},
+		{id + ", status TEXT", outbox.Policy{Action: outbox.Mark, Retention: time.Hour}, "retention needs a published_at"},
+		{id + ", status ENUM('NEW', 'SENT')", outbox.Policy{Action: outbox.Mark}, "values.published"},
+		{id + ", status CHAR(4)", outbox.Policy{Action: outbox.Mark}, "values.published"},
+		{id + ", published_at INT", outbox.Policy{Action: outbox.Mark}, "DATETIME or TIMESTAMP"},
+		{id, outbox.Policy{Action: outbox.Mark, Columns: outbox.Columns{Status: "state"}}, `no column "state"`},
+		{id + ", published_at DATETIME DEFAULT NOW()", outbox.Policy{Action: outbox.Mark}, "look published"},
+		{id + ", status CHAR(9) DEFAULT 'published'", outbox.Policy{Action: outbox.Mark}, "look published"},
 		{id, archive("old"), "CREATE TABLE"},
 		{id, archive("{table}"), "published again"},
-		{id, Policy{Action: Delete, Archive: binlog.TableName{Schema: "other", Name: "o"}}, "config grants"},
-		{id, Policy{Action: Delete, MinimalRowImage: true}, "SESSION_VARIABLES_ADMIN"},
+		{id, outbox.Policy{Action: outbox.Delete, Archive: binlog.TableName{Schema: "other", Name: "o"}}, "config grants"},
+		{id, outbox.Policy{Action: outbox.Delete, MinimalRowImage: true}, "SESSION_VARIABLES_ADMIN"},
 	} {
 		x := newOutbox(t, sandbox.SharedMySQL(t), c.columns, c.policy)
-		if got := fmt.Sprint(x.o.Rules.Check(t.Context(), x.o.Primary)); !strings.Contains(got, c.want) {
+		if got := fmt.Sprint(Check(t.Context(), x.o.Rules, x.o.Primary)); !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %s, want %s", c.columns, got, c.want)
 		}
 	}

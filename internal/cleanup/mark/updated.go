@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
 
@@ -33,11 +34,11 @@ func (t *Table) exceptListed(n *updated.Notice) string {
 	for id := range n.IDs {
 		values := loss.Values(id)
 		for k, name := range key {
-			i := ColumnIndex(t.columns, name)
+			i := outbox.ColumnIndex(t.Columns, name)
 			if i < 0 || len(values) != len(key) { // the key was renamed, so any row may be one of them
-				return " AND " + never
+				return " AND " + outbox.Never
 			}
-			values[k] = idLiteral(&t.columns[i], values[k])
+			values[k] = idLiteral(&t.Columns[i], values[k])
 		}
 		rows = append(rows, &row{Key: values})
 	}
@@ -46,12 +47,12 @@ func (t *Table) exceptListed(n *updated.Notice) string {
 
 // idLiteral returns the SQL for a result of rowid.AppendText. The column may have had another type then.
 func idLiteral(c *event.Column, text string) string {
-	if isBinary(c) {
+	if outbox.IsBinary(c) {
 		raw, _ := hex.DecodeString(strings.ReplaceAll(text, "-", ""))
 		return literal(c, string(raw))
 	}
 	if _, err := strconv.ParseFloat(text, 64); err != nil {
-		return textLiteral(text)
+		return outbox.TextLiteral(text)
 	}
 	return literal(c, text)
 }

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/trouble"
 )
 
@@ -79,7 +80,7 @@ func (w *writer) do(ctx context.Context, work func() error) error {
 		}
 		w.close() // which rolls back
 		// A column can be dropped right after its table was described.
-		conflict := mysqlconn.LockConflict(err) || MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeNoColumn)
+		conflict := mysqlconn.LockConflict(err) || outbox.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeNoColumn)
 		if fresh && !conflict || attempt == lockAttempts {
 			return err
 		}
@@ -155,4 +156,12 @@ func (w *writer) isBusy(ctx context.Context) bool {
 		}
 	}
 	return w.busy
+}
+
+// readOffset prepares QuickNow for a statement on so many rows. It asks the server only if that pays.
+func (w *writer) readOffset(ctx context.Context, t *Table, rows int) error {
+	if rows < batchRows/5 {
+		return nil
+	}
+	return t.ReadOffset(ctx, w.session.Conn)
 }

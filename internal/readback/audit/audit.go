@@ -15,7 +15,6 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
@@ -23,6 +22,7 @@ import (
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/table/trouble"
 	"outbox-relay/relay"
@@ -137,7 +137,7 @@ const quietFailures = 5
 
 // metMigration reports whether a pass may have failed only because a table was altered or dropped meanwhile.
 func metMigration(err error) bool {
-	return errors.Is(err, outboxread.ErrAltered) || mark.MetMigration(err) ||
+	return errors.Is(err, outboxread.ErrAltered) || outbox.MetMigration(err) ||
 		mysqlconn.TableMissing(err) || mysqlconn.StatementWrong(err)
 }
 

@@ -9,10 +9,10 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
 )
@@ -435,7 +435,7 @@ func TestABinlogThatWasReplacedAfterAnEmptyPositionIsNotVerified(t *testing.T) {
 
 func TestAnUnreadBinlogHoldsBackTheDeletingOfATableThatWasNotRead(t *testing.T) {
 	t.Parallel()
-	for _, policy := range []mark.Policy{{Action: mark.Delete}, {Retention: time.Hour}, {}} {
+	for _, policy := range []outbox.Policy{{Action: outbox.Delete}, {Retention: time.Hour}, {}} {
 		for _, from := range []*cursor{nil, {}} {
 			table := outboxread.Table{Policy: policy}
 			p := &pass{rows: &outboxread.Reader{Tables: []outboxread.Table{table}}, walks: []*walk{{table: table, from: from}}}

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/relay"
 )
@@ -41,7 +41,7 @@ type walkKey struct {
 // clocks go back, and only the binlog shows the rows that a walk then misses.
 func findKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table, polling bool, walked int) (walkKey, error) {
 	switch {
-	case polling && t.Policy.Action == mark.Delete:
+	case polling && t.Policy.Action == outbox.Delete:
 		return walkKey{why: "polling with delete leaves nothing to audit"}, nil
 	case walked >= maxWalked:
 		return walkKey{why: fmt.Sprintf("the audit reads at most %d tables", maxWalked)}, nil

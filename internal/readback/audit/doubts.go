@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/table/outbox"
 )
 
 // doubts are the rows that a pass could not check.
@@ -97,7 +97,7 @@ func (p *pass) noteUnreadTables() {
 	read := p.continued()
 	for i, t := range p.rows.Tables {
 		switch name := t.Name.String(); {
-		case read[t.Name], t.Policy.Action == mark.Delete:
+		case read[t.Name], t.Policy.Action == outbox.Delete:
 		case slices.Contains(p.last.Unwalked, name):
 			if p.covered[i].Covered && t.Policy.Retention > 0 { // which has kept all rows so far
 				p.doubts.add(1, "the rows of table "+name+" from before it was covered", true)

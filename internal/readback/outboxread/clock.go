@@ -12,9 +12,9 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/outbox"
 )
 
 // ErrNoTimeColumn means that a table cannot be read by time.
@@ -72,7 +72,7 @@ func findTimeColumn(
 	ctx context.Context, c *mysqlconn.Conn, t *Table, columns []event.Column, s *Selection,
 ) (*timeColumn, error) {
 	for _, name := range []string{cmp.Or(s.TimeColumn, t.CreatedAt), cmp.Or(s.TimeColumn, t.Timestamp)} {
-		i := mark.ColumnIndex(columns, name)
+		i := outbox.ColumnIndex(columns, name)
 		if i < 0 {
 			continue
 		}

@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"time"
 
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/internal/table/rulehistory"
 )
@@ -51,7 +51,7 @@ func (t *Table) firstPending(
 	if err != nil {
 		return 0, false, err
 	}
-	l, err := mark.NewLayout(t.Policy, plan.Layout().Columns)
+	l, err := outbox.NewLayout(t.Policy, plan.Layout().Columns)
 	if err != nil {
 		return 0, false, err
 	}

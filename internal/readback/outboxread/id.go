@@ -7,18 +7,18 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowid"
 )
 
 // idColumn returns the named column, by default id or else a primary key of one column; -1 if there is none.
 func idColumn(columns []event.Column, name string) int {
 	if name != "" {
-		return mark.ColumnIndex(columns, name)
+		return outbox.ColumnIndex(columns, name)
 	}
-	if i := mark.ColumnIndex(columns, "id"); i >= 0 {
+	if i := outbox.ColumnIndex(columns, "id"); i >= 0 {
 		return i
 	}
 	primary := func(c event.Column) bool { return c.PrimaryKey }
@@ -29,7 +29,7 @@ func idColumn(columns []event.Column, name string) int {
 }
 
 // Column returns the index of the named column, or -1.
-func (r *Row) Column(name string) int { return mark.ColumnIndex(r.Table.Columns, name) }
+func (r *Row) Column(name string) int { return outbox.ColumnIndex(r.Table.Columns, name) }
 
 // AppendText is rowid.AppendText for a column of r. It appends nothing for column -1.
 func (r *Row) AppendText(dst []byte, column int) []byte {

@@ -9,9 +9,9 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/outbox"
 )
 
 // State is what the relay has recorded in a row.
@@ -46,11 +46,11 @@ func caseMatters(c *catalog.Column) bool {
 
 func findMarks(t *Table, described *catalog.Table) (*marks, error) {
 	columns := described.EventColumns()
-	l, err := mark.NewLayout(t.Policy, columns)
+	l, err := outbox.NewLayout(t.Policy, columns)
 	if err != nil { // marking reports it, and comparing needs none of its columns
 		lenient := t.Policy
-		lenient.Action, lenient.Retention = mark.Delete, 0
-		l, err = mark.NewLayout(lenient, columns)
+		lenient.Action, lenient.Retention = outbox.Delete, 0
+		l, err = outbox.NewLayout(lenient, columns)
 	}
 	if err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func findMarks(t *Table, described *catalog.Table) (*marks, error) {
 		if c == nil {
 			return -1
 		}
-		return mark.ColumnIndex(columns, c.Name)
+		return outbox.ColumnIndex(columns, c.Name)
 	}
 	m := &marks{
 		status: index(l.Status), publishedAt: index(l.PublishedAt), lastError: index(l.LastError),
@@ -80,7 +80,7 @@ func findMarks(t *Table, described *catalog.Table) (*marks, error) {
 		}
 	}
 	for _, name := range t.ClaimColumns {
-		m.mutable = append(m.mutable, mark.ColumnIndex(columns, name))
+		m.mutable = append(m.mutable, outbox.ColumnIndex(columns, name))
 	}
 	m.mutable = slices.DeleteFunc(m.mutable, func(i int) bool { return i < 0 })
 	for i, column := range described.Columns { // a generated column follows the generated ones that it reads

@@ -13,9 +13,9 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
@@ -75,7 +75,7 @@ type Table struct {
 	// CreatedAt and Timestamp, the rule's timestamp column, are the candidates for a row's time.
 	CreatedAt, Timestamp string
 	TimestampZone        *time.Location // of Timestamp; other DATETIME columns are in that of Policy
-	Policy               mark.Policy
+	Policy               outbox.Policy
 	ClaimColumns         []string // that polling changes
 	Claimed              string   // the status of a row that is being polled; empty in binlog mode
 }
@@ -88,7 +88,7 @@ func (t *Table) MayHaveDeleted(since time.Time) bool {
 
 // MarksTimeIn reports whether marking writes the time of publication into a column.
 func (t *Table) MarksTimeIn(column string) bool {
-	return t.Policy.Action == mark.Mark && strings.EqualFold(column, cmp.Or(t.Policy.Columns.PublishedAt, "published_at"))
+	return t.Policy.Action == outbox.Mark && strings.EqualFold(column, cmp.Or(t.Policy.Columns.PublishedAt, "published_at"))
 }
 
 // Selection narrows the rows. The zero value selects all.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/snapshot"
 )
@@ -160,7 +160,7 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	if s.table.JSONTypes {
 		s.query.TypeConn = &s.types
 	}
-	if s.table.Policy.Action != mark.None {
+	if s.table.Policy.Action != outbox.None {
 		if s.marks, err = findMarks(s.table, described); err != nil {
 			return err
 		}

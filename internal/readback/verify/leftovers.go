@@ -14,6 +14,7 @@ import (
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
@@ -91,7 +92,7 @@ func (v *Verifier) CompareLeftovers(ctx context.Context, l Leftovers) (*Report, 
 }
 
 // before returns the time before which a row with a policy is due.
-func (r *run) before(p mark.Policy) time.Time {
+func (r *run) before(p outbox.Policy) time.Time {
 	if due := r.began.Add(-p.Delay); due.Before(r.leftovers.Before) {
 		return due
 	}
@@ -111,7 +112,7 @@ func (r *run) eachLeftover(ctx context.Context, visit func(*outboxread.Row) erro
 	}
 	for i := range r.Rows.Tables {
 		t := &r.Rows.Tables[i]
-		if t.Policy.Action != mark.Delete || !r.request.Covers(t.Name) || r.polls() {
+		if t.Policy.Action != outbox.Delete || !r.request.Covers(t.Name) || r.polls() {
 			continue
 		}
 		known := r.tables.list[r.tableOf(t.Name)]

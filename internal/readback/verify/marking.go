@@ -8,6 +8,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/outbox"
 )
 
 // markBatch is how many rows wait in memory to be marked.
@@ -78,7 +79,7 @@ func (j *joiner) noteUnmarked(e *entry, status Status) {
 	}
 	policy, _ := j.Marking.Rules.PolicyOf(binlog.TableName(j.tables.list[e.table].parsed), j.Rows.FoldCase)
 	switch hash := rowHash(e.table, e.id); {
-	case policy.Action != mark.Mark, len(u.delivered.list)+len(u.anonymous.list) >= maxRepair && status == Delivered:
+	case policy.Action != outbox.Mark, len(u.delivered.list)+len(u.anonymous.list) >= maxRepair && status == Delivered:
 	case status != Delivered:
 		u.others.add(hash)
 	case e.has(hasID):

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/outbox"
 )
 
 // A request for a possible loss reads more rows than the loss has, because a row's own time is a poor guide. This file
@@ -82,7 +82,7 @@ func (j *joiner) marksRows(e *entry) bool {
 		return false
 	}
 	policy, _ := j.Marking.Rules.PolicyOf(binlog.TableName(j.tables.list[e.table].parsed), j.Rows.FoldCase)
-	return policy.Action == mark.Mark
+	return policy.Action == outbox.Mark
 }
 
 // markedBeforeLoss reports whether a row was marked as published before the loss began. The relay writes that time

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"strings"
 
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
 
@@ -129,7 +129,7 @@ func (s *selector) beginTable(t *outboxread.Table) error {
 		s.result.warn(deleted)
 	case s.Where == "":
 		s.result.leaveOut(deleted + "; read them with --set source.mode=binlog, or add --from table to accept that")
-	case t.Policy.Action == mark.Delete:
+	case t.Policy.Action == outbox.Delete:
 		return s.deletedError()
 	default:
 		s.result.warn(deleted + "; " + s.wayToDeleted())

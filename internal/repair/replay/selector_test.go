@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
 
@@ -155,12 +155,12 @@ func TestUnreadTransactionsMakeAReplayIncomplete(t *testing.T) {
 }
 
 func TestDeletedRowsMustBeAccepted(t *testing.T) {
-	deletes, keepsADay := mark.Policy{Action: mark.Delete}, mark.Policy{Action: mark.Mark, Retention: 24 * time.Hour}
+	deletes, keepsADay := outbox.Policy{Action: outbox.Delete}, outbox.Policy{Action: outbox.Mark, Retention: 24 * time.Hour}
 	since := func(age time.Duration) Request {
 		return Request{Selection: outboxread.Selection{Since: time.Now().Add(-age)}}
 	}
 	for name, c := range map[string]struct {
-		policy     mark.Policy
+		policy     outbox.Policy
 		q          Request
 		warning    string
 		incomplete bool
@@ -169,7 +169,7 @@ func TestDeletedRowsMustBeAccepted(t *testing.T) {
 		"accepted":             {deletes, Request{From: FromTable}, "has deleted", false},
 		"--where under mark":   {keepsADay, Request{Selection: outboxread.Selection{Where: "1"}}, "--from binlog", false},
 		"--where for one id":   {deletes, Request{Selection: outboxread.Selection{Where: "id = 1"}}, "", false},
-		"within the delay":     {mark.Policy{Action: mark.Delete, Delay: 2 * time.Hour}, since(time.Hour), "", false},
+		"within the delay":     {outbox.Policy{Action: outbox.Delete, Delay: 2 * time.Hour}, since(time.Hour), "", false},
 		"within the retention": {keepsADay, since(time.Hour), "", false},
 		"beyond the retention": {keepsADay, since(48 * time.Hour), "--from table", true},
 	} {
@@ -214,7 +214,7 @@ func TestRowsOfDoubtfulTimeAreLeftOutAndReported(t *testing.T) {
 		"in the zone of their marks": {"published_at", []outboxread.Doubt{otherZone}, "poll.time_zone", false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			table := &outboxread.Table{Policy: mark.Policy{Action: mark.Mark}}
+			table := &outboxread.Table{Policy: outbox.Policy{Action: outbox.Mark}}
 			s := selectorOf(t, Request{Selection: outboxread.Selection{TimeColumn: c.column}}, true)
 			s.beginTable(table)
 			for _, doubt := range c.rows {

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
 
@@ -97,7 +97,7 @@ func literals(c *event.Column, values []string) (string, bool) {
 	if c == nil {
 		return "", false
 	}
-	text := c.Type == event.ColumnEnum || mark.TextCapacity(c) > 0 && c.Collation != event.CollationBinary
+	text := c.Type == event.ColumnEnum || outbox.TextCapacity(c) > 0 && c.Collation != event.CollationBinary
 	var list []string
 	for _, v := range values {
 		switch {

@@ -17,6 +17,7 @@ import (
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/primary"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )
@@ -56,7 +57,7 @@ func newFixture(t *testing.T, m *sandbox.MySQL, columns string) *fixture {
 		Name:     "test",
 		Primary:  primary.Finder{Login: mysqlconn.Login{User: root.User, Password: password}, Addresses: []string{m.Addr()}},
 		Routes:   router.Options{Rules: f.settings.Rules},
-		Marking:  mark.Rules{{Table: name, Policy: mark.Policy{Action: mark.Mark}}},
+		Marking:  outbox.Rules{{Table: name, Policy: outbox.Policy{Action: outbox.Mark}}},
 		Settings: func(binlog.TableName, bool) Settings { return f.settings },
 		Interval: 10 * time.Millisecond, Lease: time.Hour, RowLimit: 16 << 20, Memory: 1 << 20,
 		Marked: mark.NewMetrics(nil), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),

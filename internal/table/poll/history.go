@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -113,7 +113,7 @@ func (h History) rounds(ctx context.Context, c *conn, tables []*table, s scanner
 }
 
 func (h History) allows(l listing) bool {
-	if l.Policy.Action == mark.Delete {
+	if l.Policy.Action == outbox.Delete {
 		return h.MayDelete
 	}
 	return h.MayMark
@@ -138,7 +138,7 @@ func (h History) checkAllowed(ctx context.Context, c *conn, lists []listing) err
 			text = "at least " + text
 		}
 		refusal.tables = append(refusal.tables, text)
-		refusal.Deletes = refusal.Deletes || l.Policy.Action == mark.Delete
+		refusal.Deletes = refusal.Deletes || l.Policy.Action == outbox.Delete
 	}
 	if len(refusal.tables) > 0 {
 		return &refusal

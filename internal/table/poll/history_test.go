@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -29,7 +29,7 @@ func TestHistoryIsMarkedInRoundsAfterEachDrain(t *testing.T) {
 func TestHistoryKeepsRowsThatNoDrainHasPassed(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, sandbox.SharedMySQL(t), leased)
-	f.o.Marking[0].Policy.Action = mark.Delete
+	f.o.Marking[0].Policy.Action = outbox.Delete
 	f.exec(insertion("old", "old"))
 	_, err := History{MayDelete: true, Drain: func(_ context.Context, marked int) error {
 		if marked > 0 {

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -43,7 +44,7 @@ func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) 
 	if l.definition, err = definition(ctx, c, name); err != nil {
 		return nil, err
 	}
-	if l.Table, err = o.Marking.Describe(ctx, c.Conn, name, c.FoldCase); err != nil {
+	if l.Table, err = mark.Describe(ctx, o.Marking, c.Conn, name, c.FoldCase); err != nil {
 		return nil, err
 	}
 	if l.byID, err = rowscan.PlanOf(l.Described, ""); err != nil {
@@ -95,11 +96,11 @@ func (l *layout) findColumns() {
 		switch c := findColumn(columns, cmp.Or(name, key)); {
 		case name == unused, name == "" && c == nil:
 		case c == nil:
-			l.misfit = cmp.Or(l.misfit, mark.Misfit(fmt.Sprintf("there is no column %q", name), "correct poll."+key))
+			l.misfit = cmp.Or(l.misfit, outbox.Misfit(fmt.Sprintf("there is no column %q", name), "correct poll."+key))
 		case fits(c):
 			return c
 		case name != "" || key != "created_at": // that one only serves metrics
-			l.misfit = cmp.Or(l.misfit, mark.Misfit(fmt.Sprintf("column %q must be %s", c.Name, kind),
+			l.misfit = cmp.Or(l.misfit, outbox.Misfit(fmt.Sprintf("column %q must be %s", c.Name, kind),
 				"set poll."+key+" to another column or to none"))
 		}
 		return nil
@@ -110,7 +111,7 @@ func (l *layout) findColumns() {
 	l.lockedUntil = find("locked_until", s.LockedUntil, "a nullable "+instant,
 		func(c *event.Column) bool { return c.Nullable && isInstant(c) })
 	l.lockedBy = find("locked_by", s.LockedBy, fmt.Sprintf("a nullable text of %d or more characters", tokenLength),
-		func(c *event.Column) bool { return c.Nullable && mark.TextCapacity(c) >= tokenLength })
+		func(c *event.Column) bool { return c.Nullable && outbox.TextCapacity(c) >= tokenLength })
 
 	status := cmp.Or(s.Processing, "PROCESSING")
 	taken := slices.ContainsFunc([]string{l.Values.Pending, l.Values.Published, l.Values.Failed},
@@ -121,7 +122,7 @@ func (l *layout) findColumns() {
 		l.processing = status
 	case s.Processing != "":
 		l.misfit = cmp.Or(l.misfit,
-			mark.Misfit(fmt.Sprintf("%q is not a free value of a status column", status), "correct poll.processing"))
+			outbox.Misfit(fmt.Sprintf("%q is not a free value of a status column", status), "correct poll.processing"))
 	}
 }
 
@@ -131,11 +132,11 @@ func (l *layout) checkPollable() error {
 		return l.misfit
 	}
 	if l.settings.PassesOver && !l.RecordsFailure() {
-		return mark.Misfit("no column can record a failure, so a poison row would be polled for ever",
+		return outbox.Misfit("no column can record a failure, so a poison row would be polled for ever",
 			"set poison.policy to halt, or add a last_error column or a FAILED status")
 	}
 	if !strings.Contains(l.definition, "ENGINE=InnoDB") {
-		return mark.Misfit("polling needs transactions and row locks", "use an InnoDB table")
+		return outbox.Misfit("polling needs transactions and row locks", "use an InnoDB table")
 	}
 	for _, rule := range l.settings.Rules {
 		tested := slices.Collect(maps.Keys(rule.When))
@@ -147,7 +148,7 @@ func (l *layout) checkPollable() error {
 		for _, name := range tested {
 			written := func(c *event.Column) bool { return c != nil && strings.EqualFold(c.Name, name) }
 			if slices.ContainsFunc([]*event.Column{l.Status, l.lockedBy, l.lockedUntil}, written) {
-				return mark.Misfit(fmt.Sprintf("a rule tests column %q, which polling changes", name),
+				return outbox.Misfit(fmt.Sprintf("a rule tests column %q, which polling changes", name),
 					"remove that condition")
 			}
 		}
@@ -167,12 +168,12 @@ func (l *layout) checkDefaults() error {
 	}
 	switch {
 	case looksFailed:
-		return mark.Misfit(
+		return outbox.Misfit(
 			fmt.Sprintf("the DEFAULT of column %q makes new rows look failed, so they would never be polled", failed.Name),
 			"remove it, or correct after_publish.columns or after_publish.values")
 	case l.Status == nil, l.Policy.Values.Pending != "":
 	case !l.Holds(l.Values.Pending), initial != "" && !l.isPending(initial):
-		return mark.Misfit(fmt.Sprintf("new rows do not get %q in column %q, so they would never be polled",
+		return outbox.Misfit(fmt.Sprintf("new rows do not get %q in column %q, so they would never be polled",
 			l.Values.Pending, l.Status.Name), "set after_publish.values.pending")
 	}
 	return nil
@@ -188,7 +189,7 @@ func (l *layout) isPending(status string) bool {
 }
 
 func findColumn(columns []event.Column, name string) *event.Column {
-	if i := mark.ColumnIndex(columns, name); i >= 0 {
+	if i := outbox.ColumnIndex(columns, name); i >= 0 {
 		return &columns[i]
 	}
 	return nil

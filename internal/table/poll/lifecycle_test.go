@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )
@@ -44,7 +44,7 @@ func TestRowRewrittenInFlightIsPublishedAgain(t *testing.T) {
 			for name := range strings.FieldsSeq(c.headers) {
 				rule.Headers = append(rule.Headers, router.HeaderRule{Name: name, Value: "{" + name + "}"})
 			}
-			f.o.Marking[0].Policy.Action = mark.Delete
+			f.o.Marking[0].Policy.Action = outbox.Delete
 			f.exec(insertion("a", "b"))
 			p, _ := f.start()
 			rows := f.claim(p)
@@ -262,7 +262,7 @@ func TestTableWhoseNewRowsLookFinishedIsRefused(t *testing.T) {
 		"published_at DATETIME, last_error VARCHAR(20) DEFAULT 'none'", "status VARBINARY(20) DEFAULT 'PUBLISHED'",
 	} {
 		f := newFixture(t, sandbox.SharedMySQL(t), plain+", "+columns)
-		f.o.Marking[0].Policy = mark.Policy{Action: mark.Delete, Values: mark.Values{Pending: "NEW"}}
+		f.o.Marking[0].Policy = outbox.Policy{Action: outbox.Delete, Values: outbox.Values{Pending: "NEW"}}
 		p, _ := f.start()
 		f.contains(f.refusal(p), "rows look")
 	}

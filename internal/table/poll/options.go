@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/primary"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/trouble"
 	"outbox-relay/router"
 )
@@ -22,7 +23,7 @@ type Options struct {
 	Cluster  string // names the Kafka cluster, to tell pollers with different destinations apart
 	Primary  primary.Finder
 	Routes   router.Options
-	Marking  mark.Rules
+	Marking  outbox.Rules
 	Settings func(table binlog.TableName, foldCase bool) Settings
 
 	Interval time.Duration // between polls of an idle table

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/async"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )
@@ -85,7 +86,7 @@ type outcome struct {
 
 // outcomeOf returns the outcome that the table's action asks for.
 func (l *layout) outcomeOf(failure string) outcome {
-	return outcome{failure, failure == "" && l.Policy.Action == mark.Delete}
+	return outcome{failure, failure == "" && l.Policy.Action == outbox.Delete}
 }
 
 // finish writes an outcome to rows that the transaction has locked, and verifies that polling will not find them again.

@@ -10,9 +10,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/trouble"
 )
 
@@ -98,7 +98,7 @@ func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 
 // firstWarning returns after how many failures in a row err is logged. Migrations routinely cause one or two.
 func firstWarning(err error) int {
-	if mark.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeDeadlock) {
+	if outbox.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeDeadlock) {
 		return 5
 	}
 	return 1

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -21,14 +21,14 @@ func TestOpenInsertsNeitherBlockNorGetLost(t *testing.T) {
 	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
 		for _, c := range []struct {
 			columns   string
-			action    mark.Action
+			action    outbox.Action
 			remaining string
 		}{
-			{leased, mark.Mark, "SUM(status <> 'PUBLISHED' OR locked_by IS NOT NULL)"},
-			{leased, mark.Delete, "COUNT(*)"},
-			{plain + status, mark.Mark, "SUM(status <> 'PUBLISHED')"},
-			{plain + ", published_at DATETIME, doc JSON", mark.Mark, "SUM(published_at IS NULL)"},
-			{plain, mark.Delete, "COUNT(*)"},
+			{leased, outbox.Mark, "SUM(status <> 'PUBLISHED' OR locked_by IS NOT NULL)"},
+			{leased, outbox.Delete, "COUNT(*)"},
+			{plain + status, outbox.Mark, "SUM(status <> 'PUBLISHED')"},
+			{plain + ", published_at DATETIME, doc JSON", outbox.Mark, "SUM(published_at IS NULL)"},
+			{plain, outbox.Delete, "COUNT(*)"},
 		} {
 			f := newFixture(t, m, c.columns)
 			f.o.Marking[0].Policy.Action = c.action
@@ -223,7 +223,7 @@ func TestRowThatReusesAnIDIsNotDeleted(t *testing.T) {
 	t.Parallel()
 	for _, columns := range []string{plain, leased} {
 		f := newFixture(t, sandbox.SharedMySQL(t), columns)
-		f.o.Marking[0].Policy.Action = mark.Delete
+		f.o.Marking[0].Policy.Action = outbox.Delete
 		f.exec(insertion("old"))
 		p, _ := f.start()
 		rows := f.claim(p)

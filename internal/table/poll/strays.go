@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -126,7 +126,7 @@ func (p *Poller) hasPendingRows(ctx context.Context, name binlog.TableName) (boo
 		return false, err
 	}
 	for _, rule := range p.o.Marking {
-		if l, err := mark.NewLayout(rule.Policy, described.EventColumns()); err == nil && rule.Table.IsPattern() {
+		if l, err := outbox.NewLayout(rule.Policy, described.EventColumns()); err == nil && rule.Table.IsPattern() {
 			n, err := rowscan.Count(ctx, p.conn.Conn, described, l.Pending(), 1, nil)
 			return n > 0, err
 		}

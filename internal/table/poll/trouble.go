@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/trouble"
 	"outbox-relay/router"
 )
@@ -23,7 +23,7 @@ import (
 func (p *Poller) classify(ctx context.Context, t *table, err error, fresh bool) error {
 	t.layout = nil
 	unreadable := fresh && undecodable(err)
-	brief := mysqlconn.LockConflict(err) || mark.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeInterrupted)
+	brief := mysqlconn.LockConflict(err) || outbox.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeInterrupted)
 	switch {
 	case unreadable:
 	case mysqlconn.Broken(err), p.conn.Confirm(ctx) != nil:
@@ -75,7 +75,7 @@ func (p *Poller) namesFrom(t *table) []binlog.TableName {
 
 // isVacant reports whether a table has come under a pattern and has no rows, as between a new tenant's migrations.
 func (p *Poller) isVacant(ctx context.Context, t *table) bool {
-	if slices.ContainsFunc(p.o.Marking, func(r mark.Rule) bool { return r.Table == t.name }) {
+	if slices.ContainsFunc(p.o.Marking, func(r outbox.Rule) bool { return r.Table == t.name }) {
 		return false
 	}
 	rows, err := p.conn.Rows(ctx, statementTimeout, "SELECT 1 FROM "+sqlname.QuoteTable(t.name)+" LIMIT 1")

@@ -10,8 +10,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
 
@@ -20,7 +20,7 @@ const maxTables = 2000
 
 // Options describe the rules, in the router's order. The zero value suits rules without after_publish and on_update.
 type Options struct {
-	Rules  mark.Rules
+	Rules  outbox.Rules
 	Silent map[int]bool // the rules with on_update: ignore
 }
 

@@ -10,18 +10,18 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
 
-func outbox(mark event.Column) *event.Table {
+func outboxWith(mark event.Column) *event.Table {
 	return &event.Table{Schema: "a", Name: "o", HasNames: true, HasSigns: true, Columns: []event.Column{
 		{Name: "id", Type: event.ColumnTiny, PrimaryKey: true}, {Name: "payload", Type: event.ColumnJSON, Meta: 4}, mark,
 	}}
 }
 
-var withStatus = outbox(event.Column{Name: "status", Type: event.ColumnVarchar, Meta: 64, Collation: 255})
+var withStatus = outboxWith(event.Column{Name: "status", Type: event.ColumnVarchar, Meta: 64, Collation: 255})
 
 const (
 	// head is that of an UPDATE_ROWS with full images of three columns.
@@ -47,7 +47,7 @@ func newDetector(tb testing.TB, report func(gtid.GTID, []updated.Finding)) *Dete
 }
 
 func TestOnlyRowsOfRulesThatWarnAreNamed(t *testing.T) {
-	table := outbox(event.Column{Name: "published_at", Type: event.ColumnTimestamp, Nullable: true})
+	table := outboxWith(event.Column{Name: "published_at", Type: event.ColumnTimestamp, Nullable: true})
 	var found []updated.Finding
 	w := newDetector(t, func(_ gtid.GTID, f []updated.Finding) { found = f }).Watch()
 	var u event.Updates
@@ -71,20 +71,20 @@ func TestWhichDeletionsAreEarly(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		action            mark.Action
+		action            outbox.Action
 		inserted, deleted []event.Cell
 		early             bool
 	}{
-		"a pending row":                   {action: mark.Mark, deleted: row(1, "PENDING"), early: true},
-		"a row of a rule without warning": {action: mark.Mark, deleted: row(2, "PENDING"), early: true},
-		"a row that the rules ignore":     {action: mark.Mark, deleted: row(3, "PENDING")},
-		"a published row":                 {action: mark.Mark, deleted: row(1, "PUBLISHED")},
-		"the relay's own deletion":        {action: mark.Delete, deleted: row(1, "PENDING")},
+		"a pending row":                   {action: outbox.Mark, deleted: row(1, "PENDING"), early: true},
+		"a row of a rule without warning": {action: outbox.Mark, deleted: row(2, "PENDING"), early: true},
+		"a row that the rules ignore":     {action: outbox.Mark, deleted: row(3, "PENDING")},
+		"a published row":                 {action: outbox.Mark, deleted: row(1, "PUBLISHED")},
+		"the relay's own deletion":        {action: outbox.Delete, deleted: row(1, "PENDING")},
 		"a row of the same transaction":   {inserted: row(1, "PENDING"), deleted: row(1, "PENDING"), early: true},
 		"an older row beside a new one":   {inserted: row(2, "PENDING"), deleted: row(1, "PENDING")},
 	} {
 		d, early := newDetector(t, nil), false
-		d.o.Rules = mark.Rules{{Table: binlog.TableName{Schema: "a", Name: "o"}, Policy: mark.Policy{Action: c.action}}}
+		d.o.Rules = outbox.Rules{{Table: binlog.TableName{Schema: "a", Name: "o"}, Policy: outbox.Policy{Action: c.action}}}
 		d.DeletedEarly = func(string, time.Time) { early = true }
 		w, inserts := d.Watch().(*watch), c.inserted != nil
 		w.At(time.Now())

@@ -9,7 +9,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
 
@@ -30,22 +30,22 @@ type table struct {
 	status      int   // the column, or -1
 	publishedAt int   // the column if it stands in for a status, or -1
 	marks       []int // the columns that record an outcome
-	values      mark.Values
+	values      outbox.Values
 	printer     value.Printer
 	text        []byte
 }
 
-func newTable(source *event.Table, binding *router.Binding, policy mark.Policy) *table {
+func newTable(source *event.Table, binding *router.Binding, policy outbox.Policy) *table {
 	t := &table{
 		Table: source, name: router.TableName{Schema: source.Schema, Name: source.Name}.String(), binding: binding,
-		marksRows: policy.Action == mark.Mark, marked: policy.Action != mark.None, id: -1, status: -1, publishedAt: -1,
+		marksRows: policy.Action == outbox.Mark, marked: policy.Action != outbox.None, id: -1, status: -1, publishedAt: -1,
 	}
 	for i := range t.Columns {
 		if t.Columns[i].PrimaryKey {
 			t.key = append(t.key, i)
 		}
 	}
-	id := mark.ColumnIndex(t.Columns, "id")
+	id := outbox.ColumnIndex(t.Columns, "id")
 	if t.key == nil && id >= 0 {
 		t.key = []int{id}
 	}
@@ -56,15 +56,15 @@ func newTable(source *event.Table, binding *router.Binding, policy mark.Policy) 
 	for _, name := range []string{
 		cmp.Or(marks.Status, "status"), cmp.Or(marks.Attempts, "attempts"), cmp.Or(marks.LastError, "last_error"),
 	} {
-		t.marks = append(t.marks, mark.ColumnIndex(t.Columns, name))
+		t.marks = append(t.marks, outbox.ColumnIndex(t.Columns, name))
 	}
-	switch layout, err := mark.NewLayout(policy, t.Columns); {
+	switch layout, err := outbox.NewLayout(policy, t.Columns); {
 	case err != nil: // marking reports it
 	case layout.Status != nil:
-		t.status = mark.ColumnIndex(t.Columns, layout.Status.Name)
+		t.status = outbox.ColumnIndex(t.Columns, layout.Status.Name)
 		t.values = layout.Values
 	case layout.PublishedAt != nil:
-		t.publishedAt = mark.ColumnIndex(t.Columns, layout.PublishedAt.Name)
+		t.publishedAt = outbox.ColumnIndex(t.Columns, layout.PublishedAt.Name)
 	}
 	return t
 }

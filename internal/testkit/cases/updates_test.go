@@ -9,8 +9,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowdiff"
 )
 
@@ -60,7 +60,7 @@ var updateCases = []struct{ name, sql, want string }{
 // watchUpdates starts a relay on a marked table. The result returns the findings since its last call.
 func (s *site) watchUpdates() func() []updated.Finding {
 	var found []updated.Finding
-	rules := mark.Rules{{Table: binlog.TableName{Schema: s.db, Name: "o"}, Policy: mark.Policy{Action: mark.Mark}}}
+	rules := outbox.Rules{{Table: binlog.TableName{Schema: s.db, Name: "o"}, Policy: outbox.Policy{Action: outbox.Mark}}}
 	s.begin(nil, func(o *binlog.Options) {
 		report := func(_ gtid.GTID, more []updated.Finding) { found = append(found, more...) }
 		o.WatchUpdates = rowdiff.New(rowdiff.Options{Rules: rules}, s.router, report).Watch

@@ -1,4 +1,4 @@
-package mark
+package outbox
 
 import (
 	"maps"
@@ -21,8 +21,8 @@ const (
 	Delete
 )
 
-// unused, as the name of a column or as the failed status, says that there is none.
-const unused = "none"
+// Unused, as the name of a column or as the failed status, says that there is none.
+const Unused = "none"
 
 // Policy is a table's after_publish setting.
 type Policy struct {
@@ -69,22 +69,23 @@ type Rule struct {
 	Policy        Policy
 }
 
-func (r *Rule) covers(table binlog.TableName, foldCase bool) bool {
+// Covers reports whether the rule's name or pattern matches a table.
+func (r *Rule) Covers(table binlog.TableName, foldCase bool) bool {
 	return r.Table.Matches([]byte(table.Schema), []byte(table.Name), foldCase)
 }
 
-// excludes reports whether a condition on @table or @database fails for a table that the rule covers.
-func (r *Rule) excludes(table binlog.TableName) bool {
+// Excludes reports whether a condition on @table or @database fails for a table that the rule covers.
+func (r *Rule) Excludes(table binlog.TableName) bool {
 	onNames := func(conditions map[string][]string) map[string][]string {
 		out := maps.Clone(conditions)
 		maps.DeleteFunc(out, func(key string, _ []string) bool { return !strings.HasPrefix(key, "@") })
 		return out
 	}
-	s := selector{Table: router.TableName(table).String(), When: onNames(r.When), WhenNot: onNames(r.WhenNot)}
+	s := Selector{Table: router.TableName(table).String(), When: onNames(r.When), WhenNot: onNames(r.WhenNot)}
 	if len(s.When)+len(s.WhenNot) == 0 {
 		return false
 	}
-	rules, err := selectingRouter([]selector{s})
+	rules, err := SelectingRouter([]Selector{s})
 	if err != nil {
 		return false
 	}
@@ -110,9 +111,9 @@ func (rules Rules) Delay() (delay time.Duration) {
 // PolicyOf returns the policy of the first rule that can match rows of a table, and whether the table is watched.
 func (rules Rules) PolicyOf(table binlog.TableName, foldCase bool) (_ Policy, watched bool) {
 	for i := range rules {
-		if r := &rules[i]; r.covers(table, foldCase) {
+		if r := &rules[i]; r.Covers(table, foldCase) {
 			watched = true
-			if !r.excludes(table) {
+			if !r.Excludes(table) {
 				return r.Policy, true
 			}
 		}
@@ -122,5 +123,5 @@ func (rules Rules) PolicyOf(table binlog.TableName, foldCase bool) (_ Policy, wa
 
 // LeavesOut reports whether no rule can match rows of a table, whatever their values.
 func (rules Rules) LeavesOut(table binlog.TableName, foldCase bool) bool {
-	return !slices.ContainsFunc(rules, func(r Rule) bool { return r.covers(table, foldCase) && !r.excludes(table) })
+	return !slices.ContainsFunc(rules, func(r Rule) bool { return r.Covers(table, foldCase) && !r.Excludes(table) })
 }

@@ -1,4 +1,4 @@
-package mark
+package outbox
 
 import (
 	"slices"
@@ -13,7 +13,8 @@ func ColumnIndex(columns []event.Column, name string) int {
 	return slices.IndexFunc(columns, func(c event.Column) bool { return strings.EqualFold(c.Name, name) })
 }
 
-func isString(c *event.Column) bool {
+// IsString reports whether a column holds text or bytes.
+func IsString(c *event.Column) bool {
 	switch c.Type {
 	case event.ColumnVarchar, event.ColumnVarString, event.ColumnString, event.ColumnBlob:
 		return true
@@ -21,9 +22,11 @@ func isString(c *event.Column) bool {
 	return false
 }
 
-func isBinary(c *event.Column) bool { return isString(c) && c.Collation == event.CollationBinary }
+// IsBinary reports whether a column holds bytes without a character set.
+func IsBinary(c *event.Column) bool { return IsString(c) && c.Collation == event.CollationBinary }
 
-func isInteger(c *event.Column) bool {
+// IsInteger reports whether a column is an integer or a BIT.
+func IsInteger(c *event.Column) bool {
 	switch c.Type {
 	case event.ColumnDecimal, event.ColumnFloat, event.ColumnDouble, event.ColumnYear:
 		return false
@@ -31,7 +34,8 @@ func isInteger(c *event.Column) bool {
 	return c.Type == event.ColumnBit || c.Type.IsNumeric()
 }
 
-func isInstant(c *event.Column) bool {
+// IsInstant reports whether a column is a DATETIME or a TIMESTAMP.
+func IsInstant(c *event.Column) bool {
 	return c.Type == event.ColumnDatetime || c.Type == event.ColumnTimestamp
 }
 
@@ -50,4 +54,17 @@ func capacity(c *event.Column) int {
 		return size / 2
 	}
 	return size
+}
+
+// NameIndex returns the index of a name, ignoring case, or -1.
+func NameIndex(names []string, name string) int {
+	return slices.IndexFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
+}
+
+// TextCapacity returns a number of ASCII characters that surely fit into a column; 0 unless it is a string.
+func TextCapacity(c *event.Column) int {
+	if !IsString(c) {
+		return 0
+	}
+	return capacity(c)
 }

@@ -1,4 +1,4 @@
-package mark
+package outbox
 
 import (
 	"cmp"
@@ -8,11 +8,10 @@ import (
 	"time"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/mysql/sqlname"
 )
 
-// maxErrorLength bounds the text in a row's last_error, in bytes.
-const maxErrorLength = 255
+// MaxErrorLength bounds the text in a row's last_error, in bytes.
+const MaxErrorLength = 255
 
 // Layout is a Policy applied to the columns of one table. Its SQL is for a session in UTC.
 type Layout struct {
@@ -21,7 +20,7 @@ type Layout struct {
 	// Values has the defaults filled in. Failed is empty if the status cannot record a failure.
 	Values Values
 
-	touched    []*event.Column // have ON UPDATE CURRENT_TIMESTAMP
+	Touched    []*event.Column // have ON UPDATE CURRENT_TIMESTAMP
 	zone       *time.Location  // of DATETIME values; nil for the server's
 	serverZone string          // SQL
 	offset     zoneOffset      // of serverZone
@@ -33,7 +32,7 @@ func NewLayout(p Policy, columns []event.Column) (*Layout, error) {
 	find := func(key, name, kind string, fits func(*event.Column) bool) *event.Column {
 		i := ColumnIndex(columns, cmp.Or(name, key))
 		switch {
-		case name == unused, name == "" && i < 0:
+		case name == Unused, name == "" && i < 0:
 		case i < 0:
 			problems = append(problems,
 				Misfit(fmt.Sprintf("there is no column %q", name), "correct after_publish.columns."+key))
@@ -48,11 +47,11 @@ func NewLayout(p Policy, columns []event.Column) (*Layout, error) {
 	}
 	l := &Layout{
 		Status: find("status", p.Columns.Status, "an ENUM, a text or an integer", func(c *event.Column) bool {
-			return c.Type == event.ColumnEnum || isString(c) || isInteger(c)
+			return c.Type == event.ColumnEnum || IsString(c) || IsInteger(c)
 		}),
-		PublishedAt: find("published_at", p.Columns.PublishedAt, "a DATETIME or TIMESTAMP", isInstant),
-		Attempts:    find("attempts", p.Columns.Attempts, "an integer", isInteger),
-		LastError:   find("last_error", p.Columns.LastError, "a text", isString),
+		PublishedAt: find("published_at", p.Columns.PublishedAt, "a DATETIME or TIMESTAMP", IsInstant),
+		Attempts:    find("attempts", p.Columns.Attempts, "an integer", IsInteger),
+		LastError:   find("last_error", p.Columns.LastError, "a text", IsString),
 
 		zone: p.Zone, serverZone: "@@global.time_zone",
 	}
@@ -77,10 +76,10 @@ func (l *Layout) setValues(p Policy) error {
 	v := Values{
 		cmp.Or(p.Values.Pending, "PENDING"), cmp.Or(p.Values.Published, "PUBLISHED"), cmp.Or(p.Values.Failed, "FAILED"),
 	}
-	if v.Failed == unused || p.Values.Failed == "" && !l.Holds(v.Failed) {
+	if v.Failed == Unused || p.Values.Failed == "" && !l.Holds(v.Failed) {
 		v.Failed = ""
 	}
-	if p.Values.Pending == "" && isInteger(l.Status) {
+	if p.Values.Pending == "" && IsInteger(l.Status) {
 		v.Pending = "0"
 	}
 	v = Values{l.spell(v.Pending), l.spell(v.Published), l.spell(v.Failed)}
@@ -107,10 +106,10 @@ func (l *Layout) Holds(status string) bool {
 	switch c := l.Status; {
 	case c == nil || status == "":
 		return false
-	case isInteger(c):
+	case IsInteger(c):
 		return holdsInteger(c, status)
 	case c.Type == event.ColumnEnum:
-		return c.Members == nil || nameIndex(c.Members, status) >= 0
+		return c.Members == nil || NameIndex(c.Members, status) >= 0
 	default:
 		return len([]rune(status)) <= capacity(c)
 	}
@@ -119,20 +118,18 @@ func (l *Layout) Holds(status string) bool {
 // StatusIs returns status = value, as a condition or an assignment. It returns FALSE unless Holds.
 func (l *Layout) StatusIs(status string) string {
 	if !l.Holds(status) {
-		return never
+		return Never
 	}
-	return quoted(l.Status) + " = " + l.statusLiteral(status)
+	return Quoted(l.Status) + " = " + l.StatusLiteral(status)
 }
 
-func (l *Layout) statusLiteral(status string) string {
-	if isInteger(l.Status) {
+// StatusLiteral returns a status as an SQL literal. It needs Holds.
+func (l *Layout) StatusLiteral(status string) string {
+	if IsInteger(l.Status) {
 		return status
 	}
-	return textLiteral(l.spell(status))
+	return TextLiteral(l.spell(status))
 }
-
-// never is the condition that no row meets.
-const never = "FALSE"
 
 // Published returns the condition of rows that are marked as published.
 func (l *Layout) Published() string {
@@ -148,7 +145,7 @@ func (l *Layout) RecordsFailure() bool { return l.Values.Failed != "" || l.LastE
 // Failed returns the condition of rows that are marked as failed.
 func (l *Layout) Failed() string {
 	if l.Values.Failed == "" && l.LastError != nil {
-		return l.unpublished() + " AND " + quoted(l.LastError) + " <> ''"
+		return l.unpublished() + " AND " + Quoted(l.LastError) + " <> ''"
 	}
 	return l.StatusIs(l.Values.Failed)
 }
@@ -164,7 +161,7 @@ func (l *Layout) MayHaveFailed() string {
 // Pending returns the condition of rows that wait to be published.
 func (l *Layout) Pending() string {
 	if l.Values.Failed == "" && l.LastError != nil {
-		return l.unpublished() + " AND COALESCE(" + quoted(l.LastError) + ", '') = ''"
+		return l.unpublished() + " AND COALESCE(" + Quoted(l.LastError) + ", '') = ''"
 	}
 	return l.unpublished()
 }
@@ -174,7 +171,7 @@ func (l *Layout) unpublished() string {
 	case l.Status != nil:
 		return l.StatusIs(l.Values.Pending)
 	case l.PublishedAt != nil:
-		return quoted(l.PublishedAt) + " IS NULL"
+		return Quoted(l.PublishedAt) + " IS NULL"
 	}
 	return "TRUE"
 }
@@ -186,7 +183,7 @@ func (l *Layout) SetPublished() string {
 		set = append(set, l.StatusIs(l.Values.Published))
 	}
 	if l.PublishedAt != nil {
-		set = append(set, quoted(l.PublishedAt)+" = "+l.quickNow(l.PublishedAt))
+		set = append(set, Quoted(l.PublishedAt)+" = "+l.QuickNow(l.PublishedAt))
 	}
 	return l.assignments(set)
 }
@@ -198,10 +195,10 @@ func (l *Layout) SetFailed(message string) string {
 		set = append(set, l.StatusIs(l.Values.Failed))
 	}
 	if l.Attempts != nil {
-		set = append(set, fmt.Sprintf("%s = COALESCE(%[1]s, 0) + 1", quoted(l.Attempts)))
+		set = append(set, fmt.Sprintf("%s = COALESCE(%[1]s, 0) + 1", Quoted(l.Attempts)))
 	}
 	if l.LastError != nil {
-		set = append(set, quoted(l.LastError)+" = "+textLiteral(errorText(message, capacity(l.LastError))))
+		set = append(set, Quoted(l.LastError)+" = "+TextLiteral(ErrorText(message, capacity(l.LastError))))
 	}
 	return l.assignments(set)
 }
@@ -209,25 +206,25 @@ func (l *Layout) SetFailed(message string) string {
 // assignments adds the columns that the server would otherwise set to the session's time, which is UTC. One in the
 // primary key keeps its value, because the key ties a row to its record.
 func (l *Layout) assignments(set []string) string {
-	for _, c := range l.touched {
+	for _, c := range l.Touched {
 		if c.PrimaryKey {
-			set = append(set, quoted(c)+" = "+quoted(c))
+			set = append(set, Quoted(c)+" = "+Quoted(c))
 		} else if c != l.PublishedAt {
-			set = append(set, quoted(c)+" = "+l.quickNow(c))
+			set = append(set, Quoted(c)+" = "+l.QuickNow(c))
 		}
 	}
 	return strings.Join(set, ", ")
 }
 
-// errorText shortens a message and makes it ASCII, so that a column of any character set accepts it.
-func errorText(message string, limit int) string {
+// ErrorText shortens a message and makes it ASCII, so that a column of any character set accepts it.
+func ErrorText(message string, limit int) string {
 	message = strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' {
 			return '?'
 		}
 		return r
 	}, message)
-	return strings.Clone(message[:min(len(message), limit, maxErrorLength)])
+	return strings.Clone(message[:min(len(message), limit, MaxErrorLength)])
 }
 
 // Now returns the current time for a column. A DATETIME gets the table's time zone, as from the application.
@@ -242,8 +239,8 @@ func (l *Layout) Now(c *event.Column) string {
 	return "CONVERT_TZ(NOW(6), '+00:00', " + l.serverZone + ")"
 }
 
-// quickNow is like Now, but spares the server a conversion for each row if readOffset has just run.
-func (l *Layout) quickNow(c *event.Column) string {
+// QuickNow is like Now, but spares the server a conversion for each row if ReadOffset has just run.
+func (l *Layout) QuickNow(c *event.Column) string {
 	if c.Type == event.ColumnTimestamp || !l.offset.usable() {
 		return l.Now(c)
 	}
@@ -257,7 +254,11 @@ func shiftedNow(seconds int) string {
 	return fmt.Sprintf("(NOW(6) + INTERVAL %d SECOND)", seconds)
 }
 
-// textLiteral is a string that adopts the collation of the column it meets, in any sql_mode.
-func textLiteral(s string) string { return fmt.Sprintf("_utf8mb4 x'%x'", s) }
-
-func quoted(c *event.Column) string { return sqlname.Quote(c.Name) }
+// Assign joins the assignments of a lease for an UPDATE of the table. Columns with ON UPDATE keep their values, which
+// may be those of the record or give the order of the rows.
+func (l *Layout) Assign(set ...string) string {
+	for _, c := range l.Touched {
+		set = append(set, Quoted(c)+" = "+Quoted(c))
+	}
+	return strings.Join(set, ", ")
+}

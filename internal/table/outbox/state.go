@@ -1,4 +1,4 @@
-package mark
+package outbox
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 // plausible returns the condition that published_at is a time at which the row can have been published. Applications
 // also write a zero time, or one in the far future, for "not yet".
 func (l *Layout) plausible() string {
-	return fmt.Sprintf("%s BETWEEN '1970-01-02' AND NOW() + INTERVAL 2 DAY", quoted(l.PublishedAt))
+	return fmt.Sprintf("%s BETWEEN '1970-01-02' AND NOW() + INTERVAL 2 DAY", Quoted(l.PublishedAt))
 }
 
 // Unknown returns the condition of rows that are neither pending, published, failed, nor in one of the other
@@ -20,7 +20,7 @@ func (l *Layout) plausible() string {
 func (l *Layout) Unknown(others ...string) string {
 	if l.Status == nil {
 		if l.PublishedAt == nil {
-			return never
+			return Never
 		}
 		return "(NOT (" + l.plausible() + "))"
 	}
@@ -37,24 +37,24 @@ func (l *Layout) Unknown(others ...string) string {
 	if len(values) == 0 {
 		return "TRUE"
 	}
-	return fmt.Sprintf("(%s %s (%s) OR %[1]s IS NULL)", quoted(l.Status), test, list(values, l.statusLiteral))
+	return fmt.Sprintf("(%s %s (%s) OR %[1]s IS NULL)", Quoted(l.Status), test, List(values, l.StatusLiteral))
 }
 
 // StateText returns the SQL for the text of a row's status, or else of its published_at. One of them must exist.
 func (l *Layout) StateText() string {
 	if l.Status == nil {
-		return printed(l.PublishedAt)
+		return Printed(l.PublishedAt)
 	}
-	return printed(l.Status)
+	return Printed(l.Status)
 }
 
 // RecordsSuccess reports whether a published row can be told from a pending one.
-func (l *Layout) RecordsSuccess() bool { return l.Published() != never }
+func (l *Layout) RecordsSuccess() bool { return l.Published() != Never }
 
 // spell returns a status as the ENUM has it, which matters under a case-sensitive collation.
 func (l *Layout) spell(status string) string {
 	members := l.Status.Members
-	if i := nameIndex(members, status); i >= 0 && !slices.Contains(members, status) {
+	if i := NameIndex(members, status); i >= 0 && !slices.Contains(members, status) {
 		return members[i]
 	}
 	return status
@@ -102,5 +102,5 @@ func (t *Table) CheckNewRows() error {
 
 // Touches reports whether a column has ON UPDATE CURRENT_TIMESTAMP.
 func (l *Layout) Touches(name string) bool {
-	return slices.ContainsFunc(l.touched, func(c *event.Column) bool { return c.Name == name })
+	return slices.ContainsFunc(l.Touched, func(c *event.Column) bool { return c.Name == name })
 }

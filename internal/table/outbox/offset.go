@@ -1,4 +1,4 @@
-package mark
+package outbox
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // offsetLife is how long a zoneOffset is used. It bounds the delay with which SET GLOBAL time_zone takes effect.
@@ -22,13 +23,13 @@ type zoneOffset struct {
 
 func (o zoneOffset) usable() bool { return o.steady && time.Since(o.read) < offsetLife }
 
-// readOffset prepares quickNow for a statement on so many rows. It asks the server only if that pays.
-func (w *writer) readOffset(ctx context.Context, t *Table, rows int) error {
-	if t.zone != nil || rows < batchRows/5 || time.Since(t.offset.read) < offsetLife {
+// ReadOffset prepares QuickNow. It asks the server at most once per offsetLife.
+func (t *Table) ReadOffset(ctx context.Context, c *mysqlconn.Conn) error {
+	if t.zone != nil || time.Since(t.offset.read) < offsetLife {
 		return nil
 	}
 	began := time.Now()
-	found, err := w.query(ctx, "SELECT "+t.offsetIn(0)+", "+t.offsetIn(5*60))
+	found, err := c.Rows(ctx, queryTimeout, "SELECT "+t.offsetIn(0)+", "+t.offsetIn(5*60))
 	if err != nil {
 		return err
 	}
@@ -43,8 +44,8 @@ func (t *Table) offsetIn(seconds int64) string {
 	return fmt.Sprintf("TIMESTAMPDIFF(SECOND, %s, CONVERT_TZ(%[1]s, '+00:00', %s))", instant, t.serverZone)
 }
 
-// clockChange returns by how many seconds the zone of published_at has put its clocks forward in the last seconds.
-func (w *writer) clockChange(ctx context.Context, t *Table, seconds int64) (int64, error) {
+// ClockChange returns by how many seconds the zone of published_at has put its clocks forward in the last seconds.
+func (t *Table) ClockChange(ctx context.Context, c *mysqlconn.Conn, seconds int64) (int64, error) {
 	switch now := time.Now(); {
 	case t.PublishedAt.Type == event.ColumnTimestamp:
 		return 0, nil
@@ -53,7 +54,7 @@ func (w *writer) clockChange(ctx context.Context, t *Table, seconds int64) (int6
 		_, past := time.Unix(now.Unix()-seconds, 0).In(t.zone).Zone()
 		return int64(present - past), nil
 	}
-	found, err := w.query(ctx, "SELECT "+t.offsetIn(0)+" - "+t.offsetIn(-seconds))
+	found, err := c.Rows(ctx, queryTimeout, "SELECT "+t.offsetIn(0)+" - "+t.offsetIn(-seconds))
 	if err != nil {
 		return 0, err
 	}
