@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
 )
@@ -41,7 +42,7 @@ func (c *Conn) anonymousUntil(ctx context.Context, s *Server, position *gtid.Set
 	}
 	for i := slices.IndexFunc(files, func(f binlogFile) bool { return f.name == start }); i > 0; i-- {
 		anonymous := false
-		for e, err := range c.events(ctx, files[i-1].name, fileStart) {
+		for e, err := range c.events(ctx, files[i-1].name, wire.FileStart) {
 			if err != nil {
 				return 0, err
 			}
@@ -72,14 +73,14 @@ func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Se
 	others := s.Executed.Clone()
 	others.Remove(last)
 	files := 0
-	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDump(0, others) }, func(ev *raw) bool {
+	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDump(0, others) }, func(ev *wire.Event) bool {
 		if ev.Type == event.TypeFormatDescription {
 			files++
 		}
 		return files < 2
 	})
-	if refused, ok := errors.AsType[*serverError](err); ok && refused.Code == codeSourceFatal {
-		return refused.says(textAnonymous), nil
+	if refused, ok := errors.AsType[*wire.ServerError](err); ok && refused.Code == codeSourceFatal {
+		return refused.Says(textAnonymous), nil
 	}
 	return false, classify(err, s.Address, c.login().User)
 }
@@ -165,7 +166,7 @@ func (a *archive) anonymousUntil(ctx context.Context, head *archivedFile) (secon
 // hasAnonymousRows reports whether a file has rows, and its first transaction no GTID. A Reader will report any damage.
 func (f *archivedFile) hasAnonymousRows(ctx context.Context) (rows bool) {
 	anonymous := false
-	_, _ = f.walk(ctx, func(ev *raw) bool {
+	_, _ = f.walk(ctx, func(ev *wire.Event) bool {
 		switch ev.Type {
 		case event.TypeGTID, event.TypeGTIDTagged:
 			return anonymous

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/binlogfile"
 )
 
@@ -17,12 +18,12 @@ func ArchivedSizes(data []byte) (sizes []int, err error) {
 		return nil, err
 	}
 	defer file.Close()
-	pk := (&archiveStream{ctx: context.Background(), file: file}).packets(make([]byte, 4096), func() {})
-	for ev := new(raw); ; sizes = append(sizes, int(ev.Size)) {
-		if err := pk.next(ev); err != nil {
+	pk := wire.NewFilePackets(&archiveStream{ctx: context.Background(), file: file}, make([]byte, 4096), func() {})
+	for ev := new(wire.Event); ; sizes = append(sizes, int(ev.Size)) {
+		if err := pk.Next(ev); err != nil {
 			return sizes, err
 		}
-		if err := ev.skip(); err != nil {
+		if err := ev.Skip(); err != nil {
 			return sizes, err
 		}
 	}
@@ -45,8 +46,8 @@ func ReadArchived(ctx context.Context, data []byte, start *gtid.Set) error {
 	ids := archive{kind: gtid.KindMySQL}
 	again, _ := binlogfile.NewReader(bytes.NewReader(data))
 	defer again.Close()
-	pk := (&archiveStream{ctx: ctx, file: again}).packets(make([]byte, 4096), func() {})
-	for ev := new(raw); pk.next(ev) == nil && ev.skip() == nil; {
+	pk := wire.NewFilePackets(&archiveStream{ctx: ctx, file: again}, make([]byte, 4096), func() {})
+	for ev := new(wire.Event); pk.Next(ev) == nil && ev.Skip() == nil; {
 		if id, err := ids.groupID(ev); err == nil && id.Number > 0 {
 			purged.Add(id)
 		}
@@ -55,11 +56,11 @@ func ReadArchived(ctx context.Context, data []byte, start *gtid.Set) error {
 	r.ctx, r.archive = ctx, archive{files: []*archivedFile{f}, kind: gtid.KindMySQL, purged: purged}
 	r.gtids.resending, r.dump.server = true, &Server{Executed: purged, Purged: purged}
 	r.dump.archive = &archiveDump{file: f, stream: archiveStream{ctx: ctx, file: file}, close: func() {}}
-	r.dump.pk = r.dump.archive.stream.packets(make([]byte, 4096), func() {})
+	r.dump.pk = wire.NewFilePackets(&r.dump.archive.stream, make([]byte, 4096), func() {})
 	for err == nil {
 		_, err = r.readArchive()
 	}
-	if errors.Is(err, errArchiveEnded) && !f.unread() || isPermanent(err) || errors.Is(err, errCorrupt) ||
+	if errors.Is(err, errArchiveEnded) && !f.unread() || isPermanent(err) || errors.Is(err, wire.ErrCorrupt) ||
 		r.gtids.seen.ContainsSet(purged) {
 		return nil
 	}

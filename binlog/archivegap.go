@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/binlogfile"
 	"outbox-relay/internal/support/quote"
 )
@@ -73,11 +74,11 @@ func (a *archive) positionBefore(f *archivedFile, s *Server) *gtid.Set {
 	if a.kind != gtid.KindFile {
 		return f.needs.Clone()
 	}
-	at, err := offsetOf(serverName(s, f.Number), fileStart)
+	at, err := offsetOf(serverName(s, f.Number), wire.FileStart)
 	if err != nil { // the number is beyond those of the server
 		return s.Purged.Clone()
 	}
-	return bytesBefore(at)
+	return wire.BytesBefore(at)
 }
 
 // serverName returns the name of a binlog of a server that is read by offset.

@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/binlogfile"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/quote"
@@ -35,7 +36,7 @@ type fileScan struct {
 // scan reads the GTIDs of a file, or only the first. It stops at any damage, which a Reader will report.
 func (a *archive) scan(ctx context.Context, f *archivedFile, onlyFirst bool) (*fileScan, error) {
 	result := new(fileScan)
-	end, err := f.walk(ctx, func(ev *raw) bool {
+	end, err := f.walk(ctx, func(ev *wire.Event) bool {
 		a.noteEvent(result, ev)
 		return !onlyFirst || result.gtids.IsEmpty()
 	})
@@ -49,7 +50,7 @@ func (a *archive) scan(ctx context.Context, f *archivedFile, onlyFirst bool) (*f
 	return result, nil
 }
 
-func (a *archive) noteEvent(scan *fileScan, ev *raw) {
+func (a *archive) noteEvent(scan *fileScan, ev *wire.Event) {
 	var head event.GTID
 	var err error
 	switch ev.Type {

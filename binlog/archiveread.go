@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/binlogfile"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
@@ -68,19 +69,19 @@ func (r *Reader) openArchived(ctx context.Context, f *archivedFile, s *Server) e
 	switch flavor := r.flavor.(type) {
 	case *fileFlavor:
 		name = serverName(s, f.Number)
-		if flavor.next, err = offsetOf(name, fileStart); err != nil {
+		if flavor.next, err = offsetOf(name, wire.FileStart); err != nil {
 			closeFile()
 			return err
 		}
 		flavor.file = gtid.GTID{}
-		r.pass(bytesBefore(flavor.next))
+		r.pass(wire.BytesBefore(flavor.next))
 		f.trusted = true
 	case *mariaDBFlavor:
 		flavor.startAfter(flavor.withoutDeleted(f.Before))
 	}
 	r.dump.archive = &archiveDump{file: f, stream: archiveStream{ctx: ctx, file: file}, close: closeFile}
 	r.dump.file = name
-	r.dump.pos = fileStart
+	r.dump.pos = wire.FileStart
 	r.archive.last = f
 	r.log.Info("reading a purged binlog from source.binlog_dir", "file", f.Name)
 	r.lose(f.unproved)
@@ -105,7 +106,7 @@ func (r *Reader) readArchive() (*Transaction, error) {
 		if r.columns.lookupDue && !r.group.open {
 			r.columns.lookUpDue()
 		}
-		if !r.group.open && r.pending.due() && (r.pending.count >= maxPending || !r.dump.pk.ready()) {
+		if !r.group.open && r.pending.due() && (r.pending.count >= maxPending || !r.dump.pk.Ready()) {
 			return r.emitStep(), nil
 		}
 		if tx, err := r.archivedEvent(); tx != nil || err != nil {
@@ -117,7 +118,7 @@ func (r *Reader) readArchive() (*Transaction, error) {
 // archivedEvent handles the next event of the archive, or the end of its file.
 func (r *Reader) archivedEvent() (tx *Transaction, err error) {
 	d, ev := r.dump.archive, &r.buf.event
-	if err = r.dump.pk.next(ev); err == nil {
+	if err = r.dump.pk.Next(ev); err == nil {
 		r.dump.advance(&ev.Header)
 		switch ev.Type {
 		case event.TypeGTID, event.TypeGTIDTagged, event.TypeAnonymousGTID, event.TypeMariaDBGTID:
@@ -126,7 +127,7 @@ func (r *Reader) archivedEvent() (tx *Transaction, err error) {
 			tx, err = r.archivedIncident(ev)
 		default:
 			if d.passing {
-				err = ev.skip()
+				err = ev.Skip()
 			} else {
 				tx, err = r.handle(ev)
 			}
@@ -142,14 +143,14 @@ func (r *Reader) archivedEvent() (tx *Transaction, err error) {
 }
 
 // beginArchived handles the first event of a transaction. Only what the server has purged is taken from the archive.
-func (r *Reader) beginArchived(ev *raw) error {
+func (r *Reader) beginArchived(ev *wire.Event) error {
 	d, a := r.dump.archive, &r.archive
 	if !r.group.open && r.gtids.seen.ContainsSet(a.purged) {
 		return errArchiveEnded
 	}
 	id, err := a.groupID(ev)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errCorrupt, err)
+		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	if d.file.stale && a.reissued.Contains(id) {
 		return errBeforeReset
@@ -193,7 +194,7 @@ func (r *Reader) loseFiltered(d *archiveDump) {
 
 // archivedIncident handles an incident. One of MariaDB after the last purged transaction cannot halt the Reader: it has
 // no GTID, so the next connect would join the server behind it.
-func (r *Reader) archivedIncident(ev *raw) (*Transaction, error) {
+func (r *Reader) archivedIncident(ev *wire.Event) (*Transaction, error) {
 	a := &r.archive
 	if a.kind != gtid.KindMariaDB || r.group.open || r.searching || !r.gtids.seen.ContainsSet(a.purged) {
 		return r.handle(ev)
@@ -201,11 +202,11 @@ func (r *Reader) archivedIncident(ev *raw) (*Transaction, error) {
 	detail := "the server reports lost events in an incident at " + r.coordinates()
 	r.log.Warn("the archive ends with an incident; continuing on the server", "detail", detail)
 	r.lose(&loss.Loss{Reason: loss.Skipped, Detail: detail})
-	return nil, ev.skip()
+	return nil, ev.Skip()
 }
 
 // groupID returns the GTID in a transaction's first event; zero if it has none, or if only offsets count.
-func (a *archive) groupID(ev *raw) (gtid.GTID, error) {
+func (a *archive) groupID(ev *wire.Event) (gtid.GTID, error) {
 	switch {
 	case a.kind == gtid.KindFile, ev.Type == event.TypeAnonymousGTID:
 		return gtid.GTID{}, nil
@@ -218,7 +219,7 @@ func (a *archive) groupID(ev *raw) (gtid.GTID, error) {
 }
 
 // checkCommitTime compares the open transaction with the last one read. A reset or a restore reuses GTIDs and offsets.
-func (r *Reader) checkCommitTime(ev *raw) error {
+func (r *Reader) checkCommitTime(ev *wire.Event) error {
 	f, g, sample := r.dump.archive.file, &r.group, r.gtids.place
 	precise := r.archive.kind != gtid.KindMariaDB && r.gtids.head.OriginalCommit != 0
 	original := precise || ev.ServerID == f.ServerID || r.archive.kind == gtid.KindFile // not a replica's own time
@@ -245,19 +246,19 @@ func (r *Reader) endArchived(err error) error {
 	switch {
 	case r.ctx.Err() != nil, d.stream.ctx.Err() != nil:
 		return err
-	case r.dump.pk.failed && binlogfile.Inaccessible(ended):
+	case r.dump.pk.Failed && binlogfile.Inaccessible(ended):
 		return fmt.Errorf("reading source.binlog_dir: %w", ended)
-	case r.dump.pk.failed && !errors.Is(ended, io.EOF):
+	case r.dump.pk.Failed && !errors.Is(ended, io.EOF):
 		f.problem = ended
-	case r.dump.pk.failed && r.group.open:
+	case r.dump.pk.Failed && r.group.open:
 		f.problem = fmt.Errorf("%w: it ends inside transaction %s", binlogfile.ErrDamaged, r.group.gtid)
-	case r.dump.pk.failed && d.warned && !f.trusted:
+	case r.dump.pk.Failed && d.warned && !f.trusted:
 		f.problem = foreignBecause("the server has not executed its transactions")
-	case r.dump.pk.failed:
+	case r.dump.pk.Failed:
 		a.finish(f, d.stream.file.End)
 	case errors.Is(err, errForeign):
 		f.problem = err
-	case errors.Is(err, errCorrupt) && !errors.Is(err, event.ErrNewer) && !errors.As(err, new(*windowError)):
+	case errors.Is(err, wire.ErrCorrupt) && !errors.Is(err, event.ErrNewer) && !errors.As(err, new(*wire.WindowError)):
 		f.problem = fmt.Errorf("%w near offset %d: %v", binlogfile.ErrDamaged, r.dump.pos, err)
 	default:
 		return err
@@ -267,8 +268,8 @@ func (r *Reader) endArchived(err error) error {
 		r.log.Warn("cannot use a file in source.binlog_dir", "problem", f.Name+" "+f.problem.Error())
 	}
 	if a.kind == gtid.KindFile && f.end != nil && f.Number+1 == a.oldest.Number {
-		if at, err := offsetOf(a.oldest.Name, fileStart); err == nil {
-			r.pass(bytesBefore(at))
+		if at, err := offsetOf(a.oldest.Name, wire.FileStart); err == nil {
+			r.pass(wire.BytesBefore(at))
 		}
 	}
 	if r.gtids.seen.ContainsSet(a.purged) {
@@ -283,7 +284,7 @@ func (r *Reader) endArchived(err error) error {
 		return err
 	}
 	r.count()
-	r.dump.pk = r.dump.archive.stream.packets(r.dump.pk.buf, r.beforeRead)
+	r.dump.pk = wire.NewFilePackets(&r.dump.archive.stream, r.dump.pk.Buffer(), r.beforeRead)
 	r.dump.lingered = 0
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 )
 
 // noteSeeds places the files of any server that was seeded from a backup. Their heads do not list its transactions, so
@@ -75,7 +76,7 @@ func (a *archive) firstReplicated(ctx context.Context, f *archivedFile) (*fileSc
 	result, scan := f.opening, new(fileScan)
 	var own gtid.GTID
 	read := 0
-	_, err := f.walk(ctx, func(ev *raw) bool {
+	_, err := f.walk(ctx, func(ev *wire.Event) bool {
 		a.noteEvent(scan, ev)
 		id := scan.open
 		if id.Number == 0 || ev.ServerID == f.ServerID {

@@ -4,36 +4,31 @@ import (
 	"context"
 	"time"
 
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/binlogfile"
 )
 
-// archiveStream frames the events of a file as the packets of a dump, so that packets reads it as it reads a server.
+// archiveStream frames the events of a file as the packets of a dump, so that it is read as a server is.
 type archiveStream struct {
 	ctx  context.Context
 	file *binlogfile.Reader
 	err  error // why it has ended; io.EOF after a file that the server has closed
 
 	seq    byte
-	frame  [packetHead]byte
+	frame  [wire.PacketHead]byte
 	unsent []byte // of frame
 	packet int64  // bytes of the event that the current packet has yet to carry
 	rest   int64  // bytes of the event for later packets
 	more   bool   // another packet of the event follows, if only an empty one
 }
 
-func (s *archiveStream) packets(buf []byte, wait func()) *packets {
-	pk := newPackets(nil, 0, wait)
-	pk.conn, pk.buf = s, buf
-	return pk
-}
-
 // walk visits a file's events until visit returns false. It stops without an error at any damage, which a Reader will
 // report. end is zero unless it was reached.
-func (f *archivedFile) walk(ctx context.Context, visit func(*raw) bool) (end binlogfile.End, _ error) {
+func (f *archivedFile) walk(ctx context.Context, visit func(*wire.Event) bool) (end binlogfile.End, _ error) {
 	err := f.Read(func(r *binlogfile.Reader) error {
 		stream := &archiveStream{ctx: ctx, file: r}
-		pk := stream.packets(make([]byte, probeBuffer), func() {})
-		for ev := new(raw); pk.next(ev) == nil && ev.skip() == nil; {
+		pk := wire.NewFilePackets(stream, make([]byte, probeBuffer), func() {})
+		for ev := new(wire.Event); pk.Next(ev) == nil && ev.Skip() == nil; {
 			if !visit(ev) {
 				break
 			}
@@ -81,11 +76,11 @@ func (s *archiveStream) Read(p []byte) (n int, _ error) {
 
 // startPacket begins the next packet of an event. status is 1 for the first, which has a status byte, and else 0.
 func (s *archiveStream) startPacket(status int64) {
-	length := min(status+s.rest, maxPacket)
+	length := min(status+s.rest, wire.MaxPacket)
 	s.seq++
-	s.frame = [packetHead]byte{byte(length), byte(length >> 8), byte(length >> 16), s.seq}
+	s.frame = [wire.PacketHead]byte{byte(length), byte(length >> 8), byte(length >> 16), s.seq}
 	s.unsent = s.frame[:4+status]
 	s.packet = length - status
-	s.more = length == maxPacket
+	s.more = length == wire.MaxPacket
 	s.rest -= s.packet
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/layouts"
 	"outbox-relay/internal/mysql/ddl"
 )
 
@@ -22,16 +23,16 @@ type CatchUp struct {
 func ColumnsForCatchUp(
 	columns json.RawMessage, position *gtid.Set, table TableName, layout json.RawMessage,
 ) json.RawMessage {
-	var m columnMemory
-	if m.load(columns, func(TableName) *gtid.Set { return position }) != nil {
+	var m layouts.Memory
+	if m.Load(columns, func(TableName) *gtid.Set { return position }) != nil {
 		return columns // the Reader reports that
 	}
-	m.forget(table)
+	m.Forget(table)
 	var then ddl.Layout
 	if json.Unmarshal(layout, &then) == nil {
-		m.refine(table, then, true)
+		m.Refine(table, then, true)
 	}
-	changed, _ := m.encode() // it holds only plain values
+	changed, _ := m.Encode() // it holds only plain values
 	return changed
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/layouts"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/problem"
@@ -19,7 +20,7 @@ import (
 // for a table's layout once, applies each DDL statement to it, and verifies it against each table map. Only the
 // embedded memory may be used outside the reader's goroutine.
 type columnTracker struct {
-	columnMemory
+	layouts.Memory
 	r       *Reader
 	assumed map[gtid.GTID][]ddl.Assumption // from Options.AssumeColumns
 	shadows []TableName                    // unwatched tables that are tracked, least recently changed first
@@ -50,7 +51,7 @@ func (c *columnTracker) open(r *Reader) error {
 			r.catchUps = append(r.catchUps, again)
 		}
 	}
-	if err := c.load(r.o.Columns, r.startFor); err != nil {
+	if err := c.Load(r.o.Columns, r.startFor); err != nil {
 		return fmt.Errorf("cannot read the columns remembered in the checkpoint: %w", err)
 	}
 	return nil
@@ -61,12 +62,12 @@ func (c *columnTracker) connected() {
 	if c.r.searching {
 		return
 	}
-	c.respell(c.key)
+	c.Respell(c.key)
 	c.adoptShadows()
 	if c.selfDescribing() {
 		return
 	}
-	c.need()
+	c.Need()
 	c.scheduleAll()
 	if !c.warned && c.r.dump.server.RowMetadata == "MINIMAL" {
 		c.warned = true
@@ -81,18 +82,18 @@ func (c *columnTracker) dropLayouts(lost, gap *gtid.Set) {
 		c.absent = nil
 	}
 	if lost != nil {
-		for _, name := range c.names() {
+		for _, name := range c.Names() {
 			c.invalidate(name)
 		}
-		c.rollBack(lost)
+		c.RollBack(lost)
 		c.listed = false
 	}
 	if gap == nil {
 		return
 	}
-	last := endOfGap(gap)
-	for _, name := range c.names() { // the gap may hide any DDL
-		c.begin(name, last, nil)
+	last := layouts.EndOfGap(gap)
+	for _, name := range c.Names() { // the gap may hide any DDL
+		c.Begin(name, last, nil)
 		c.invalidate(name)
 	}
 	c.listed = false
@@ -154,14 +155,14 @@ func (c *columnTracker) selfDescribing() bool {
 
 // incomplete reports whether a table's next row would need a lookup.
 func (c *columnTracker) incomplete(key TableName) bool {
-	layout := c.current(key)
+	layout := c.Current(key)
 	return layout == nil || c.r.dump.server.RowMetadata == "NO_LOG" && layout.LacksCharsets()
 }
 
 func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
-	c.need()
+	c.Need()
 	key := c.key(TableName{Schema: t.Schema, Name: t.Name})
-	known, g := c.current(key), c.r.group.gtid
+	known, g := c.Current(key), c.r.group.gtid
 	for _, a := range slices.Backward(c.assumed[g]) {
 		if c.key(TableName(a.Table)) == key {
 			return c.assume(key, t, a)
@@ -170,7 +171,7 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	layout, mismatch := known.Verify(t)
 	if mismatch == nil {
 		if !known.IsExact() || known.Hashes() != layout.Hashes() {
-			c.refine(key, layout, false)
+			c.Refine(key, layout, false)
 		}
 		return layout, nil
 	}
@@ -187,7 +188,7 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	}
 	if found.err == nil && len(found.layout) == len(known) { // the table may have gained a long unique key
 		if layout, err := known.WithHashes(found.layout.Hashes()).Verify(t); err == nil {
-			c.refine(key, layout, true)
+			c.Refine(key, layout, true)
 			return layout, nil
 		}
 	}
@@ -203,7 +204,7 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	case found.err != nil:
 		err = found.err
 	case err == nil:
-		c.refine(key, layout, true)
+		c.Refine(key, layout, true)
 		return layout, nil
 	case len(found.alters) > 0:
 		err = fmt.Errorf("ALTER TABLE in transaction %s changed them later, and %w", found.alters[0].gtid, err)
@@ -232,9 +233,9 @@ func (c *columnTracker) lookUpRenamed(key TableName, from *gtid.Set) *lookupResu
 func (c *columnTracker) assume(key TableName, t *event.Table, a ddl.Assumption) (ddl.Layout, error) {
 	layout, err := a.Layout(t)
 	if err != nil {
-		return nil, c.halt(t, err, c.assumeHint(t, c.current(key)))
+		return nil, c.halt(t, err, c.assumeHint(t, c.Current(key)))
 	}
-	c.begin(key, c.r.group.gtid, layout)
+	c.Begin(key, c.r.group.gtid, layout)
 	c.r.log.Warn("using the columns given with --assume-columns", "table", key.String(), "gtid", c.r.openGTID())
 	return layout, nil
 }

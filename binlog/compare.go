@@ -374,7 +374,7 @@ func (r *Reader) dropBranches(lost *gtid.Set) {
 				continue
 			}
 			if b.rows != nil {
-				b.rows.discard()
+				b.rows.Discard()
 			}
 			delete(r.xa.branches, xid)
 			r.countBranches(b.micros)

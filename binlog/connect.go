@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
@@ -106,7 +107,7 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 	_, refusedBefore := r.retry.refusals[s.Address]
 	r.dump.announced = refusedBefore || r.gtids.sample.Micros != 0
 	if d := r.dump.archive; d != nil {
-		r.dump.pk = d.stream.packets(make([]byte, r.buf.size), r.beforeRead)
+		r.dump.pk = wire.NewFilePackets(&d.stream, make([]byte, r.buf.size), r.beforeRead)
 		if m != nil {
 			r.health.publish(m.server, m.report, m.tables...)
 			r.setStatus(func(s *Status) {
@@ -114,11 +115,11 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 				s.Warnings = problem.Lines(s.Problems)
 			})
 		}
-	} else if r.dump.pk = newPackets(c.Conn.Conn.Conn, r.buf.size, r.beforeRead); m != nil {
+	} else if r.dump.pk = wire.NewPackets(c.Conn.Conn.Conn, r.buf.size, r.beforeRead); m != nil {
 		r.startMonitor(ctx, m)
 	}
 	r.dump.lingered, r.dump.nextFile = 0, 0
-	r.dump.pk.limit = min(firstReadTimeout<<min(r.retry.failures-1, 10), maxReadTimeout)
+	r.dump.pk.Timeout = min(firstReadTimeout<<min(r.retry.failures-1, 10), maxReadTimeout)
 	r.metrics.connects.Inc()
 	// A relay counts as ready once it is connected. If it then stopped without the columns, later DDL could hide them.
 	r.columns.connected()

@@ -1,16 +1,24 @@
 package binlog
 
 import (
+	"fmt"
+	"slices"
+
 	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/internal/rowbuf"
+	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/mysql/sqltoken"
+	"outbox-relay/internal/support/quote"
 )
 
 // dialect holds the state for reading the rows and statements of MySQL 5.7 and MariaDB.
 type dialect struct {
 	mariaDB, mysql57 bool // which server wrote the current binlog file
-	conversions      map[*event.Table]*conversion
-	converter        converter
-	inflated         inflatedEvent
+	conversions      map[*event.Table]*rowbuf.Conversion
+	converter        rowbuf.Converter
+	inflated         wire.InflatedEvent
 }
 
 // modeOf returns how to tokenize a statement.
@@ -19,4 +27,60 @@ func (d *dialect) modeOf(q event.Query) sqltoken.Mode {
 		return sqltoken.Mode(q.SQLMode()) | sqltoken.MariaDB
 	}
 	return sqltoken.Mode(q.SQLMode())
+}
+
+// conversionOf returns the conversion for a table map of MariaDB.
+func (r *Reader) conversionOf(t *event.Table) (*rowbuf.Conversion, error) {
+	d := &r.watched.dialect
+	if c := d.conversions[t]; c != nil {
+		return c, nil
+	}
+	selected := uncompressed(t)
+	c := &rowbuf.Conversion{Logged: t, Selected: selected}
+	for i, col := range t.Columns {
+		if col.Type == event.ColumnOldTime || col.Type == event.ColumnOldDatetime || col.Type == event.ColumnOldTimestamp {
+			return nil, r.stop(ReasonColumnsUnknown,
+				fmt.Sprintf("column %d of %s has the time format of MariaDB 5.3, whose length is not in the binlog",
+					i+1, quote.Terminal(t.Schema+"."+t.Name)),
+				"with mysql56_temporal_format=ON, run ALTER TABLE ... FORCE; "+hintInsertAgain, nil)
+		}
+		c.Needed = c.Needed || col.Compressed
+	}
+	c.Layout = ddl.LayoutOf(selected.Columns)
+	if ddl.NeedsLayout(t) {
+		layout, err := r.columns.layoutOf(selected)
+		if err != nil {
+			return nil, err
+		}
+		c.Layout = slices.Clone(layout)
+	}
+	for i := range c.Layout {
+		l := &c.Layout[i]
+		if t.HasNames { // the binlog can show members that information_schema cannot
+			l.Members = t.Columns[i].Members
+			l.Collation = t.Columns[i].Collation
+		}
+		c.Needed = c.Needed || l.Role != ""
+	}
+	selected.Columns = catalog.MariaDBColumns(c.Layout)
+	selected.HasNames = true
+	selected.HasSigns = true
+	c.Needed = c.Needed || len(selected.Columns) != len(t.Columns)
+	if d.conversions == nil || len(d.conversions) >= 2*maxMatched {
+		d.conversions = map[*event.Table]*rowbuf.Conversion{}
+	}
+	d.conversions[t] = c
+	return c, nil
+}
+
+// uncompressed returns a copy of t in which the COMPRESSED columns have their declared lengths.
+func uncompressed(t *event.Table) *event.Table {
+	out := *t
+	out.Columns = slices.Clone(t.Columns)
+	for i, col := range t.Columns {
+		if col.Compressed && col.Type == event.ColumnVarchar {
+			out.Columns[i].Meta-- // the header byte
+		}
+	}
+	return &out
 }

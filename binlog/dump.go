@@ -1,15 +1,18 @@
 package binlog
 
-import "outbox-relay/binlog/event"
+import (
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/internal/wire"
+)
 
 // dumpState is the replication connection. The server and the coordinates stay set after it ends.
 type dumpState struct {
 	conn      *Conn
-	pk        *packets     // nil while not connected
-	archive   *archiveDump // set if pk reads a file; conn is then idle, and there is no monitor
-	shown     *Server      // server, as Source returns it
-	monitor   *monitor     // nil in a Reader that looks ahead
-	gate      *filterGate  // nil if the server does not show its filters
+	pk        *wire.Packets // nil while not connected
+	archive   *archiveDump  // set if pk reads a file; conn is then idle, and there is no monitor
+	shown     *Server       // server, as Source returns it
+	monitor   *monitor      // nil in a Reader that looks ahead
+	gate      *filterGate   // nil if the server does not show its filters
 	review    dumpReview
 	server    *Server
 	file      string

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/quote"
@@ -104,14 +105,6 @@ func (e *SourceError) Error() string {
 // end that reader's dump in turn.
 var ErrFenced = errors.New("another relay of this name reads from the source")
 
-// serverError is an ERR packet in the stream.
-type serverError struct {
-	Code uint16
-	Text string
-}
-
-func (e *serverError) Error() string { return fmt.Sprintf("server error %d: %s", e.Code, e.Text) }
-
 const (
 	hintNewer     = "use a relay that knows this server version"
 	hintAnonymous = "keep the server at gtid_mode=ON; " + hintInsertAgain
@@ -128,8 +121,6 @@ const (
 
 const textAnonymous = "anonymous transaction"
 
-func (e *serverError) says(text string) bool { return strings.Contains(e.Text, text) }
-
 // grantSteps returns the remedy for missing global privileges.
 func grantSteps(privileges, user string) problem.Steps {
 	return problem.Steps{
@@ -140,7 +131,7 @@ func grantSteps(privileges, user string) problem.Steps {
 // classify turns a server's permanent refusal of a dump into a *SourceError or ErrFenced. It returns other errors
 // unchanged.
 func classify(err error, address, user string) error {
-	var s *serverError
+	var s *wire.ServerError
 	if isPermanent(err) || !errors.As(err, &s) {
 		return err
 	}
@@ -151,24 +142,24 @@ func classify(err error, address, user string) error {
 	case s.Code == codeNoPrivilege:
 		return refused(ReasonPrivilege, fmt.Sprintf("does not let user %q read its binlog", user), "").
 			advise(grantSteps("REPLICATION SLAVE, REPLICATION CLIENT", user))
-	case s.Code == codeSameID && s.says("same server_"):
+	case s.Code == codeSameID && s.Says("same server_"):
 		return ErrFenced
 	case s.Code != codeSourceFatal:
 		return err
-	case s.says("with the same server_uuid/server_id"):
+	case s.Says("with the same server_uuid/server_id"):
 		return ErrFenced
-	case s.says("purged required binary logs"), s.says("has purged binary logs containing GTIDs"): // 8.0 and 5.7
+	case s.Says("purged required binary logs"), s.Says("has purged binary logs containing GTIDs"): // 8.0 and 5.7
 		return refused(ReasonPurged, "has purged binlogs that the checkpoint still needs", "").
 			advise(gapRemedy(textArchive, new(gtid.Set)), stepsGapTables)
-	case s.says("has more GTIDs than the"):
+	case s.Says("has more GTIDs than the"):
 		e := refused(ReasonDiverged, "lacks transactions that the relay has read", hintDiverged)
 		e.Retry = false // the server is about to reuse these GTIDs
 		return e
-	case s.says(textAnonymous):
+	case s.Says(textAnonymous):
 		e := refused(ReasonGTIDMode, "holds a transaction without GTID in its binlog", hintAnonymous)
 		e.Retry = false // a purge would hide it
 		return e
-	case s.says("AUTO_POSITION mode"), s.says("GTID_MODE"):
+	case s.Says("AUTO_POSITION mode"), s.Says("GTID_MODE"):
 		return refused(ReasonGTIDMode, "cannot send its binlog by GTID", "switch it to gtid_mode=ON")
 	}
 	return refused(ReasonServerRefused, "ended the binlog dump",

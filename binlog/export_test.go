@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 )
@@ -17,7 +18,7 @@ import (
 // is called before the first Next.
 func SetBuffers(r *Reader, stream, inner int) {
 	r.buf.size = stream
-	r.buf.inflate = &inflater{buf: make([]byte, inner)}
+	r.buf.inflate = wire.NewInflater(inner)
 }
 
 // SetMoveInterval replaces MoveInterval. It is called before the first Next.
@@ -46,14 +47,14 @@ func LiesBetweenTransactions(ctx context.Context, o Options, file string, offset
 }
 
 // Held gives the bytes that open transactions hold in memory and on disk.
-func Held(r *Reader) (memory, disk int64) { return r.buf.mem.used, r.buf.spool.used }
+func Held(r *Reader) (memory, disk int64) { return r.buf.mem.Used, r.buf.spool.Used }
 
 // Explained reports whether an error that ended a connection counts as damage or is the server's own word. Any other one is taken for a failure of
 // the network, after which the reader tries for ever.
 func Explained(err error) bool {
-	var s *serverError
+	var s *wire.ServerError
 	var lasting *SourceError
-	return errors.Is(err, errCorrupt) || errors.Is(err, io.EOF) || errors.Is(err, ErrFenced) || errors.As(err, &s) || errors.As(err, &lasting)
+	return errors.Is(err, wire.ErrCorrupt) || errors.Is(err, io.EOF) || errors.Is(err, ErrFenced) || errors.As(err, &s) || errors.As(err, &lasting)
 }
 
 // Events gives a Reader's way of taking events, apart from cutting packets and comparing checksums: each is handed to take as it stands in a
@@ -63,14 +64,14 @@ func Events(tables ...TableName) (take func(whole []byte) error, steps func() in
 	if err != nil {
 		return nil, nil, err
 	}
-	r.dump.server, r.gtids.target, r.dump.pk = &Server{RowMetadata: "FULL"}, new(gtid.Set), newPackets(nil, 64, nil)
+	r.dump.server, r.gtids.target, r.dump.pk = &Server{RowMetadata: "FULL"}, new(gtid.Set), wire.NewPackets(nil, 64, nil)
 	count := 0
 	take = func(whole []byte) error {
 		ev := &r.buf.event
 		if err := ev.Header.Parse(whole); err != nil {
 			return err
 		}
-		ev.Body = whole[headerSize : len(whole)-event.ChecksumSize]
+		ev.Body = whole[event.HeaderSize : len(whole)-event.ChecksumSize]
 		r.dump.advance(&ev.Header)
 		tx, err := r.handle(ev)
 		if tx == nil && !r.group.open && r.pending.count >= maxPending {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 )
@@ -18,11 +19,11 @@ type flavor interface {
 	// startDump requests the binlog after the Reader's position.
 	startDump(ctx context.Context, c *Conn, s *Server) error
 	// beginGroup opens a transaction at its first event.
-	beginGroup(ev *raw) error
+	beginGroup(ev *wire.Event) error
 	// rest returns the numbers that a wide group covers besides its GTID. It is called once, at the group's end.
 	rest() gtid.Range
 	// otherEvent handles a FORMAT_DESCRIPTION, PREVIOUS_GTIDS or INCIDENT.
-	otherEvent(ev *raw) error
+	otherEvent(ev *wire.Event) error
 	// review handles the result of a periodic check, between transactions. An error ends the dump.
 	review(s *Server) error
 }
@@ -74,7 +75,7 @@ func (r *Reader) chooseFlavor(ctx context.Context, c *Conn, s *Server) error {
 }
 
 // openGroup is the part of beginGroup that file positions and MariaDB share.
-func (r *Reader) openGroup(ev *raw, id gtid.GTID) error {
+func (r *Reader) openGroup(ev *wire.Event, id gtid.GTID) error {
 	if r.group.open {
 		return r.unexpectedEvent("transaction %s begins inside the previous one", id)
 	}

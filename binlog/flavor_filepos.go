@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem/loss"
 )
@@ -72,7 +73,7 @@ func (f *fileFlavor) startDump(ctx context.Context, c *Conn, s *Server) error {
 	at, ok := resumeOffset(r.gtids.seen)
 	if !ok {
 		at = s.binlog.first
-		r.pass(bytesBefore(at))
+		r.pass(wire.BytesBefore(at))
 	}
 	executed, err := c.executedGTIDs(ctx, queryTimeout)
 	if err != nil {
@@ -86,7 +87,7 @@ func (f *fileFlavor) startDump(ctx context.Context, c *Conn, s *Server) error {
 		fromHead = binlogNumber(file) >= f.gtidFile
 	}
 	if fromHead || offset > math.MaxUint32 {
-		at, offset = at.WithOffset(fileStart), fileStart
+		at, offset = at.WithOffset(wire.FileStart), wire.FileStart
 	}
 	f.next, f.lastFile = at, binlogNumber(s.binlog.files[len(s.binlog.files)-1].name)
 	if err := r.prepareDump(c); err != nil {
@@ -109,10 +110,10 @@ func (f *fileFlavor) passTo(offset uint64) {
 	}
 }
 
-func (f *fileFlavor) beginGroup(ev *raw) error {
+func (f *fileFlavor) beginGroup(ev *wire.Event) error {
 	r, head := f.r, &f.r.gtids.head
 	if err := head.Parse(ev.Type, ev.Body, &r.gtids.tags); err != nil {
-		return fmt.Errorf("%w: %w", errCorrupt, err)
+		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	if !r.group.open {
 		f.passTo(r.dump.pos - uint64(ev.Size))
@@ -141,7 +142,7 @@ func (f *fileFlavor) rest() gtid.Range {
 	return bytes
 }
 
-func (f *fileFlavor) otherEvent(ev *raw) (err error) {
+func (f *fileFlavor) otherEvent(ev *wire.Event) (err error) {
 	r := f.r
 	switch {
 	case ev.Type == event.TypeIncident && r.group.open:
@@ -192,7 +193,7 @@ func (f *fileFlavor) beginFile(created uint32) error {
 	return nil
 }
 
-func (f *fileFlavor) previousGTIDs(ev *raw) (err error) {
+func (f *fileFlavor) previousGTIDs(ev *wire.Event) (err error) {
 	body := ev.Body
 	if ev.Big != nil {
 		if body, err = io.ReadAll(io.LimitReader(ev.Big, maxTableMap)); err != nil {
@@ -201,7 +202,7 @@ func (f *fileFlavor) previousGTIDs(ev *raw) (err error) {
 	}
 	previous, err := event.ParsePreviousGTIDs(body)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errCorrupt, err)
+		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	if f.r.dump.archive == nil {
 		previous.AddSet(f.r.dump.server.purgedGTIDs) // those of a restored backup are in no file
@@ -223,7 +224,7 @@ func (f *fileFlavor) review(s *Server) error {
 	}
 	v := &r.dump.review
 	v.previous = &Server{Executed: partOf(v.previous.Executed, gtid.KindFile)}
-	now := &Server{Executed: bytesBefore(s.binlog.end), Purged: bytesBefore(s.binlog.first)}
+	now := &Server{Executed: wire.BytesBefore(s.binlog.end), Purged: wire.BytesBefore(s.binlog.first)}
 	return v.review(now, partOf(r.gtids.seen, gtid.KindFile), r.dump.file, r.dump.pos)
 }
 
@@ -259,20 +260,4 @@ func (f *fileFlavor) changeOver() {
 	r.log.Info("the source has gtid_mode=ON; the position is a GTID set from now on",
 		"position", r.gtids.seen.String(), "before", f.next.String())
 	r.disconnect(nil)
-}
-
-// dropOffsets removes file offsets from the layouts once p has changed over to GTIDs, whose text does not contain them.
-func (m *columnMemory) dropOffsets(p *gtid.Set) {
-	if p.Kind() == gtid.KindFile || partOf(p, gtid.KindFile).IsEmpty() {
-		return
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, h := range m.tables {
-		for i := range h.versions {
-			if v := &h.versions[i]; v.since.UUID.Kind() == gtid.KindFile {
-				v.since, m.changed = gtid.GTID{}, true
-			}
-		}
-	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
@@ -64,14 +65,14 @@ func (f *mariaDBFlavor) replaced(
 func (f *mariaDBFlavor) startDump(ctx context.Context, c *Conn, s *Server) error {
 	r := f.r
 	delete(f.mismatches, s.UUID)
-	offset := uint64(fileStart)
+	offset := uint64(wire.FileStart)
 	file, before, err := f.afterTornFile(ctx, c, s)
 	if err == nil && before == nil {
 		file, offset = r.gtids.place.File, r.gtids.place.Position
 		before, err = f.beforePlace(ctx, c, s)
 	}
 	if err == nil && before == nil {
-		offset = fileStart
+		offset = wire.FileStart
 		file, before, err = f.firstFile(ctx, c, s)
 	}
 	if err != nil {
@@ -172,7 +173,7 @@ func (f *mariaDBFlavor) indexOf(u gtid.UUID) int {
 }
 
 // mariaDBEvent handles the event types that only MariaDB has.
-func (r *Reader) mariaDBEvent(ev *raw) (*Transaction, error) {
+func (r *Reader) mariaDBEvent(ev *wire.Event) (*Transaction, error) {
 	f, ok := r.flavor.(*mariaDBFlavor)
 	if !ok {
 		return nil, r.unknownUnlessIgnorable(ev)
@@ -185,17 +186,17 @@ func (r *Reader) mariaDBEvent(ev *raw) (*Transaction, error) {
 	case event.TypeWriteRowsCompressed, event.TypeUpdateRowsCompressed, event.TypeDeleteRowsCompressed:
 		return nil, r.rows(ev)
 	}
-	return nil, ev.skip()
+	return nil, ev.Skip()
 }
 
-func (f *mariaDBFlavor) beginGroup(ev *raw) error {
+func (f *mariaDBFlavor) beginGroup(ev *wire.Event) error {
 	r, g := f.r, &f.r.group
 	if ev.Type != event.TypeMariaDBGTID {
 		return r.unexpectedEvent("%s in a binlog of MariaDB", ev.Type)
 	}
 	head, err := event.ParseMariaDBGTID(ev.ServerID, ev.Body)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errCorrupt, err)
+		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	if err := r.openGroup(ev, head.GTID); err != nil {
 		return err
@@ -270,14 +271,14 @@ func (f *mariaDBFlavor) rest() gtid.Range { return f.jumped }
 
 // otherEvent halts at an incident after the position. An incident has no GTID, so the operator skips it by removing the
 // file from coordinates that lie right before it. The dump ends once more if these have yet to reach the caller.
-func (f *mariaDBFlavor) otherEvent(ev *raw) error {
+func (f *mariaDBFlavor) otherEvent(ev *wire.Event) error {
 	r, place := f.r, &f.r.gtids.place
 	switch {
 	case ev.Type == event.TypeFormatDescription && r.watched.format.Created != 0: // 0 after a mere rotation
 		f.atStartup = slices.Clone(f.logged)
 		return nil
 	case ev.Type != event.TypeIncident:
-		return ev.skip()
+		return ev.Skip()
 	case r.group.open:
 		return r.incident(ev.Body, r.openGTID(), "")
 	case f.beforePosition(), r.searching:

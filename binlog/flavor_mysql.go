@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
 )
@@ -24,11 +25,11 @@ func (f mysqlFlavor) replaced(ctx context.Context, c *Conn, s *Server, report *s
 	return f.r.reusedGTIDs(ctx, c, s, report)
 }
 
-func (f mysqlFlavor) otherEvent(ev *raw) error {
+func (f mysqlFlavor) otherEvent(ev *wire.Event) error {
 	if ev.Type == event.TypeIncident {
 		return f.r.incident(ev.Body, f.r.openGTID(), "")
 	}
-	return ev.skip()
+	return ev.Skip()
 }
 
 func (f mysqlFlavor) review(s *Server) error {
@@ -66,11 +67,11 @@ func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err err
 	return c.requestDump(r.serverID, exclude)
 }
 
-func (f mysqlFlavor) beginGroup(ev *raw) error {
+func (f mysqlFlavor) beginGroup(ev *wire.Event) error {
 	r := f.r
 	g := &r.gtids.head
 	if err := g.Parse(ev.Type, ev.Body, &r.gtids.tags); err != nil {
-		return fmt.Errorf("%w: %w", errCorrupt, err)
+		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	if g.Anonymous {
 		return r.stop(ReasonGTIDMode, "the binlog holds a transaction without GTID at "+r.coordinates(), hintAnonymous, nil)

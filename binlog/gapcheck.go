@@ -12,6 +12,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/problem"
@@ -44,8 +45,8 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 	if place.File == "" || place.Server != s.UUID {
 		return "", nil
 	}
-	for file, pos := place.File, place.Position; file != ""; file, pos = c.fileAfter(ctx, file), fileStart {
-		empty := pos <= fileStart
+	for file, pos := place.File, place.Position; file != ""; file, pos = c.fileAfter(ctx, file), wire.FileStart {
+		empty := pos <= wire.FileStart
 		for e, err := range c.events(ctx, file, pos) {
 			if mysqlconn.Refused(err) {
 				return "", nil // the file is gone or has no event at this offset, so nothing can be checked
@@ -77,7 +78,7 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 // events yields the events of a file from an offset, as rows of SHOW BINLOG EVENTS. An error ends them.
 func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[]string, error] {
 	return func(yield func([]string, error) bool) {
-		for pos := strconv.FormatUint(max(from, fileStart), 10); ; {
+		for pos := strconv.FormatUint(max(from, wire.FileStart), 10); ; {
 			query := fmt.Sprintf("SHOW BINLOG EVENTS IN %s FROM %s LIMIT %d", quoted(file), pos, eventsPerQuery)
 			rows, err := c.Rows(ctx, lookupTimeout, mysqlsession.Unlimited(c.GetServerVersion(), query))
 			if err != nil {
@@ -161,7 +162,7 @@ func (c *Conn) binlogs(ctx context.Context) ([]binlogFile, error) {
 // explainRemoved replaces the error of a server that cannot read a binlog with a halt, if its oldest files were removed
 // without PURGE. Only the operator knows that they are gone for good, so nothing can be skipped until they are purged.
 func (c *Conn) explainRemoved(ctx context.Context, err error) error {
-	sent, ok := errors.AsType[*serverError](err)
+	sent, ok := errors.AsType[*wire.ServerError](err)
 	if (!ok || sent.Code != codeSourceFatal) && !mysqlconn.HasCode(err, codeNoFile) {
 		return err
 	}
@@ -275,11 +276,11 @@ func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error
 }
 
 // skipKnown handles an event of a transaction that was already read, and is resent because the dump started early.
-func (r *Reader) skipKnown(ev *raw) error {
+func (r *Reader) skipKnown(ev *wire.Event) error {
 	g := &r.group
 	switch ev.Type {
 	case event.TypeXID, event.TypeXAPrepare, event.TypeTransactionPayload:
-		if err := ev.skip(); err != nil {
+		if err := ev.Skip(); err != nil {
 			return err
 		}
 		r.closeKnown()
@@ -301,7 +302,7 @@ func (r *Reader) skipKnown(ev *raw) error {
 		case event.StatementXA:
 			x, err := event.ParseXAStatement(q.Text)
 			if err != nil {
-				return fmt.Errorf("%w: %w", errCorrupt, err)
+				return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 			}
 			switch x.Verb {
 			case event.XAStart:
@@ -316,7 +317,7 @@ func (r *Reader) skipKnown(ev *raw) error {
 		}
 		return nil
 	}
-	return ev.skip()
+	return ev.Skip()
 }
 
 // closeKnown ends a resent group. That is not progress: every connection may fail right after it.

@@ -5,6 +5,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/rowbuf"
 )
 
 // group is the transaction being read: everything between a GTID event and the event that ends it.
@@ -21,7 +22,7 @@ type group struct {
 	triggers     bool // MariaDB says that a table of the latest statement has triggers
 	maps         []tableMap
 	variants     []caseVariant // among maps
-	rows         *rowLog
+	rows         *rowbuf.Log
 	updates      UpdateWatch // nil until it updates a watched table
 }
 
@@ -52,7 +53,7 @@ func commitTimeOf(h *event.GTID, headerSeconds uint32) int64 {
 
 // drop forgets an unfinished group.
 func (g *group) drop() {
-	g.rows.reset()
+	g.rows.Reset()
 	g.updates = nil
 	g.open = false
 	g.known = false
@@ -81,6 +82,6 @@ func (g *group) table(id uint64) (*event.Table, bool) {
 type branch struct {
 	prepared []gtid.Range // its PREPARE, which stays out of the caller's position until the end
 	micros   int64        // Unix time of the PREPARE
-	rows     *rowLog      // nil if it has none
+	rows     *rowbuf.Log  // nil if it has none
 	updates  UpdateWatch  // likewise
 }

@@ -13,6 +13,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/servercheck"
 )
 
@@ -185,11 +186,11 @@ func (p *commitProbe) commitTime(n int64) (int64, error) {
 	if err := c.requestDump(0, others); err != nil {
 		return 0, err
 	}
-	stream := newPackets(c.Conn.Conn.Conn, probeBuffer, func() {})
-	stream.limit = firstReadTimeout
+	stream := wire.NewPackets(c.Conn.Conn.Conn, probeBuffer, func() {})
+	stream.Timeout = firstReadTimeout
 	micros, err := readCommitTime(stream, id, padding, id.UUID == p.server.UUID)
-	var refused *serverError
-	if err == nil || errors.Is(err, io.EOF) && !stream.failed || errors.As(err, &refused) && refused.says(textAnonymous) {
+	var refused *wire.ServerError
+	if err == nil || errors.Is(err, io.EOF) && !stream.Failed || errors.As(err, &refused) && refused.Says(textAnonymous) {
 		return micros, nil
 	}
 	return 0, fmt.Errorf("verifying transaction %s at %s: %w", id, p.server.Address, err)
@@ -210,12 +211,12 @@ func (p *commitProbe) padding(id gtid.GTID) *gtid.Set {
 // readCommitTime reads a dump whose first transaction, apart from the padding, should be id. Each server stamps a
 // group's view changes and injected empty transactions with its own time, so those count only on the server that
 // generated the GTID.
-func readCommitTime(stream *packets, id gtid.GTID, padding *gtid.Set, origin bool) (micros int64, err error) {
-	var ev raw
+func readCommitTime(stream *wire.Packets, id gtid.GTID, padding *gtid.Set, origin bool) (micros int64, err error) {
+	var ev wire.Event
 	var head event.GTID
 	var tags event.Tags
 	for {
-		if err := stream.next(&ev); err != nil {
+		if err := stream.Next(&ev); err != nil {
 			return micros, err
 		}
 		switch query := ev.Type == event.TypeQuery; {
@@ -242,7 +243,7 @@ func readCommitTime(stream *packets, id gtid.GTID, padding *gtid.Set, origin boo
 		default:
 			return micros, nil
 		}
-		if err := ev.skip(); err != nil {
+		if err := ev.Skip(); err != nil {
 			return 0, err
 		}
 	}

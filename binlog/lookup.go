@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/layouts"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -65,8 +66,8 @@ func (c *columnTracker) lookUpDue() {
 			c.r.log.Debug("cannot look up columns yet", "err", err)
 		}
 	}
-	if template != (TableName{}) && c.current(due[0]) != nil {
-		c.set(template, c.current(due[0])) // so that further copies need no lookup
+	if template != (TableName{}) && c.Current(due[0]) != nil {
+		c.set(template, c.Current(due[0])) // so that further copies need no lookup
 	}
 }
 
@@ -114,7 +115,7 @@ func (c *columnTracker) lookUp(tables []TableName, from *gtid.Set) (lookupResult
 func (c *columnTracker) withMatching(conn *Conn, tables []TableName) ([]TableName, error) {
 	if c.mustList() {
 		err := catalog.EachTable(c.r.ctx, conn.base(), lookupTimeout, func(name TableName) {
-			if key := c.key(name); c.watches(key) && c.current(key) == nil {
+			if key := c.key(name); c.watches(key) && c.Current(key) == nil {
 				tables = append(tables, key)
 			}
 		})
@@ -122,15 +123,15 @@ func (c *columnTracker) withMatching(conn *Conn, tables []TableName) ([]TableNam
 			return nil, err
 		}
 	}
-	slices.SortFunc(tables, compareTableNames)
+	slices.SortFunc(tables, layouts.CompareTableNames)
 	return slices.Compact(tables), nil
 }
 
 func (c *columnTracker) remember(results lookupResults) {
 	learned := 0
 	for name, result := range results {
-		if result.err == nil && (c.current(name) == nil || c.incomplete(name) && result.layout.IsExact()) {
-			c.refine(name, result.layout, true)
+		if result.err == nil && (c.Current(name) == nil || c.incomplete(name) && result.layout.IsExact()) {
+			c.Refine(name, result.layout, true)
 			learned++
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 )
 
 // errTornFile ends a dump at a transaction that MariaDB was writing when it crashed. Its recovery rolls that back and
@@ -24,8 +25,8 @@ func (r *Reader) noteTornFile() bool {
 }
 
 func isTruncation(err error) bool {
-	s, ok := errors.AsType[*serverError](err)
-	return ok && s.Code == codeSourceFatal && s.says("binlog truncated in the middle of event")
+	s, ok := errors.AsType[*wire.ServerError](err)
+	return ok && s.Code == codeSourceFatal && s.Says("binlog truncated in the middle of event")
 }
 
 // afterTornFile returns the file that follows a torn one, and the transactions before it; nil if there is none.

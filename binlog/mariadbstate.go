@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/servercheck"
 )
 
@@ -140,9 +141,9 @@ func mariaDBCommitTime(ctx context.Context, l Login, s *Server, id gtid.GTID) (n
 		if _, err := c.Query(ctx, queryTimeout, "SET @slave_connect_state='"+strings.Join(state, ",")+"'"); err != nil {
 			return err
 		}
-		return c.requestDumpAt(0, "", fileStart)
+		return c.requestDumpAt(0, "", wire.FileStart)
 	}
-	err = probe(ctx, l, s, request, func(ev *raw) bool {
+	err = probe(ctx, l, s, request, func(ev *wire.Event) bool {
 		if ev.Type == event.TypeMariaDBGTID {
 			head, err := event.ParseMariaDBGTID(ev.ServerID, ev.Body)
 			if err == nil && head.GTID.UUID == id.UUID && head.GTID.Number >= id.Number {
@@ -151,7 +152,7 @@ func mariaDBCommitTime(ctx context.Context, l Login, s *Server, id gtid.GTID) (n
 		}
 		return micros == 0
 	})
-	var refused *serverError
+	var refused *wire.ServerError
 	if errors.As(err, &refused) && refused.Code == codeSourceFatal { // what precedes id is purged
 		return 0, 0, nil
 	}

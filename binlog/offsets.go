@@ -9,13 +9,11 @@ import (
 	"strconv"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 )
-
-// fileStart is the offset of the first event of a binlog file.
-const fileStart = 4
 
 var errNoBinlog = errors.New("the server lists no binlog")
 
@@ -34,11 +32,6 @@ func offsetOf(file string, offset uint64) (gtid.GTID, error) {
 		}
 	}
 	return at, nil
-}
-
-// bytesBefore returns the position at an offset.
-func bytesBefore(at gtid.GTID) *gtid.Set {
-	return setOf(gtid.Range{UUID: at.UUID, Tag: at.Tag, First: 1, Last: at.Number - 1})
 }
 
 // resumeOffset returns the first byte that a position lacks. It is false if the position lacks the very first.
@@ -86,7 +79,7 @@ func (c *Conn) readBinlogState(ctx context.Context, s *Server) (err error) {
 	if b.files, err = c.listedBinlogs(ctx); err != nil {
 		return err
 	}
-	if b.first, err = offsetOf(b.files[0].name, fileStart); err != nil {
+	if b.first, err = offsetOf(b.files[0].name, wire.FileStart); err != nil {
 		return err
 	}
 	text, err := c.Query(ctx, queryTimeout, "SELECT @@global.server_id")
@@ -121,8 +114,8 @@ func (c *Conn) explainDenial(err error) error {
 
 // useOffsets makes the sets of s comparable with a position of file offsets. s.binlog must be set.
 func (s *Server) useOffsets() {
-	s.Executed, s.Purged = s.Executed.Clone(), bytesBefore(s.binlog.first)
-	s.Executed.AddSet(bytesBefore(s.binlog.end))
+	s.Executed, s.Purged = s.Executed.Clone(), wire.BytesBefore(s.binlog.first)
+	s.Executed.AddSet(wire.BytesBefore(s.binlog.end))
 }
 
 // numbered returns the file with that number, if the server has it.
@@ -157,7 +150,7 @@ func (c *Conn) hasOffsets(ctx context.Context, s *Server, position *gtid.Set) er
 	if err := c.readBinlogState(ctx, s); err != nil {
 		return err
 	}
-	if !bytesBefore(s.binlog.end).ContainsSet(partOf(position, gtid.KindFile)) {
+	if !wire.BytesBefore(s.binlog.end).ContainsSet(partOf(position, gtid.KindFile)) {
 		return resetError(s, position, "that ends at "+s.binlog.end.String())
 	}
 	if newest, kept := s.binlog.numbered(uint64(origin.File)); kept {
@@ -190,7 +183,7 @@ func (c *Conn) sameFile(ctx context.Context, s *Server, position *gtid.Set, file
 	if err != nil {
 		return err
 	}
-	lost := gtid.Minus(partOf(position, gtid.KindFile), bytesBefore(end))
+	lost := gtid.Minus(partOf(position, gtid.KindFile), wire.BytesBefore(end))
 	for g := range lost.Ranges() {
 		if name, _ := (gtid.GTID{Tag: g.Tag, Number: g.Last}).Offset(); name == file.name { // else the rest was skipped
 			if next, ok := s.binlog.numbered(binlogNumber(name) + 1); ok { // the server assigns lost GTIDs again

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/internal/wire"
 )
 
 const probeBuffer = 64 << 10
@@ -35,7 +36,7 @@ func (c *Conn) requestDumpAt(serverID uint32, file string, offset uint64) error 
 }
 
 // probe reads a short dump of s on a connection of its own, until visit returns false or the binlog ends.
-func probe(ctx context.Context, l Login, s *Server, request func(*Conn) error, visit func(*raw) bool) error {
+func probe(ctx context.Context, l Login, s *Server, request func(*Conn) error, visit func(*wire.Event) bool) error {
 	c, err := redial(ctx, l, s)
 	if err != nil {
 		return err
@@ -47,14 +48,14 @@ func probe(ctx context.Context, l Login, s *Server, request func(*Conn) error, v
 	if err := request(c); err != nil {
 		return err
 	}
-	stream := newPackets(c.Conn.Conn.Conn, probeBuffer, func() {})
-	stream.limit = firstReadTimeout
-	for ev := new(raw); err == nil; {
-		if err = stream.next(ev); err == nil && !visit(ev) || errors.Is(err, io.EOF) && !stream.failed {
+	stream := wire.NewPackets(c.Conn.Conn.Conn, probeBuffer, func() {})
+	stream.Timeout = firstReadTimeout
+	for ev := new(wire.Event); err == nil; {
+		if err = stream.Next(ev); err == nil && !visit(ev) || errors.Is(err, io.EOF) && !stream.Failed {
 			return nil
 		}
 		if err == nil {
-			err = ev.skip()
+			err = ev.Skip()
 		}
 	}
 	return err
@@ -68,7 +69,7 @@ type fileBeginning struct {
 }
 
 func (c *Conn) beginningOf(ctx context.Context, s *Server, file string) (b fileBeginning, err error) {
-	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, fileStart) }, func(ev *raw) bool {
+	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, wire.FileStart) }, func(ev *wire.Event) bool {
 		b.serverID, b.created = ev.ServerID, ev.Timestamp
 		if ev.Type != event.TypeFormatDescription {
 			return true
@@ -109,7 +110,7 @@ func (c *Conn) RanThrough(ctx context.Context, s *Server, from, to string) bool 
 func (c *Conn) peek(ctx context.Context, s *Server, file string, at uint64) (between bool, micros int64, err error) {
 	between = true // at the end of the binlog
 	started := false
-	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, at) }, func(ev *raw) bool {
+	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, at) }, func(ev *wire.Event) bool {
 		if !started || ev.Type == event.TypeStartEncryption {
 			started = started || ev.Type == event.TypeFormatDescription
 			return true
@@ -128,11 +129,11 @@ func (c *Conn) peek(ctx context.Context, s *Server, file string, at uint64) (bet
 		}
 		return false
 	})
-	var refused *serverError
+	var refused *wire.ServerError
 	if errors.As(err, &refused) && refused.Code == codeSourceFatal {
-		return refused.says("GTID_MODE"), 0, nil // a transaction starts there, but is not sent in this mode
+		return refused.Says("GTID_MODE"), 0, nil // a transaction starts there, but is not sent in this mode
 	}
-	if started && errors.Is(err, errCorrupt) {
+	if started && errors.Is(err, wire.ErrCorrupt) {
 		return false, 0, nil
 	}
 	return between, micros, classify(err, s.Address, c.login().User)

@@ -14,6 +14,8 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/rowbuf"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
@@ -221,10 +223,10 @@ func newReader(o Options) (*Reader, error) {
 		retry: newRetryState(&o),
 		gtids: gtidState{seen: o.Start.Clone(), place: o.Place},
 		xa:    xaState{branches: map[event.XABranch]*branch{}},
-		buf:   buffers{mem: memory{limit: o.Memory}, size: bufferSize},
+		buf:   buffers{mem: rowbuf.Memory{Limit: o.Memory}, size: bufferSize},
 	}
 	r.health.r, r.health.moveInterval, r.flavor = r, MoveInterval, mysqlFlavor{r}
-	r.buf.spool = spoolSpace{dir: o.SpoolDir, limit: o.SpoolLimit, reserve: o.ReserveSpool}
+	r.buf.spool = rowbuf.Spool{Dir: o.SpoolDir, Limit: o.SpoolLimit, Reserve: o.ReserveSpool}
 	if o.Start.Kind() == gtid.KindMySQL { // it may have changed over from file offsets
 		r.gtids.seen = partOf(o.Start, gtid.KindMySQL)
 	}
@@ -277,16 +279,19 @@ func (r *Reader) Updates() uint64 { return r.updates }
 // Columns returns the Options.Columns for a Reader that starts at position p, or nil if the binlog names the columns. p
 // must not precede the p of an earlier call. Any goroutine may call it.
 func (r *Reader) Columns(p *gtid.Set) (json.RawMessage, error) {
-	r.columns.dropOffsets(p)
-	return r.columns.stored(p)
+	// Once p has changed over to GTIDs, its text no longer contains file offsets.
+	if p.Kind() != gtid.KindFile && !partOf(p, gtid.KindFile).IsEmpty() {
+		r.columns.DropOffsets()
+	}
+	return r.columns.Stored(p)
 }
 
 // Close closes the connection and discards open transactions. It must not be called during Next.
 func (r *Reader) Close() error {
 	r.disconnect(nil)
-	r.group.rows.discard()
+	r.group.rows.Discard()
 	r.xa.discard()
-	r.buf.inflate.close()
+	r.buf.inflate.Close()
 	return nil
 }
 
@@ -302,7 +307,7 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 	r.tx.rows.stop()
 	r.xa.releaseLent()
 	if !r.group.open {
-		r.group.rows.reset() // the rows of the last step
+		r.group.rows.Reset() // the rows of the last step
 	}
 	if ctx.Err() != nil {
 		r.disconnect(nil)
@@ -360,18 +365,18 @@ func isPermanent(err error) bool {
 // classifyRead turns an error of the stream into a permanent one if reconnecting cannot help.
 func (r *Reader) classifyRead(err error) error {
 	switch {
-	case errors.Is(err, errSpoolFull):
+	case errors.Is(err, rowbuf.ErrSpoolFull):
 		return &SourceError{
 			Reason: ReasonSpoolFull, GTID: r.openGTID(), Err: err, Detail: "a transaction does not fit into the spool",
 			Hint: "free space in limits.spool_dir, or raise limits.spool and restart",
 		}
-	case errors.Is(err, errSpoolDisk):
+	case errors.Is(err, rowbuf.ErrSpoolDisk):
 		return r.spoolDiskHalt(err)
-	case r.dump.pk.failed, errors.Is(err, errSpoolTaken):
+	case r.dump.pk.Failed, errors.Is(err, rowbuf.ErrSpoolTaken):
 		return err
 	case isTruncation(err) && r.noteTornFile():
 		return fmt.Errorf("%w: %s", errTornFile, r.coordinates())
-	case errors.Is(err, errCorrupt):
+	case errors.Is(err, wire.ErrCorrupt):
 		r.retry.corrupt++
 		if r.retry.corrupt < maxCorrupt {
 			return err
@@ -391,7 +396,7 @@ func (r *Reader) unreadable(err error) *SourceError {
 		Detail: fmt.Sprintf("the binlog of %s cannot be read at %s:%d, %d times in a row",
 			r.dump.conn.login().At(), r.dump.file, r.dump.pos, r.retry.corrupt),
 	}
-	var window *windowError
+	var window *wire.WindowError
 	switch {
 	case errors.As(err, &window):
 		e.Reason = ReasonCompression
@@ -417,7 +422,7 @@ func (r *Reader) progress() {
 		return
 	}
 	r.dump.streaming = true
-	r.dump.pk.limit = silentPeriods * r.o.Heartbeat
+	r.dump.pk.Timeout = silentPeriods * r.o.Heartbeat
 	r.setStatus(func(s *Status) { s.Searching = false })
 }
 
@@ -496,8 +501,8 @@ func (r *Reader) beforeRead() {
 	if !r.group.originalTime {
 		r.noteReplicated()
 	}
-	n := r.dump.pk.bytes - r.dump.lingered
-	r.dump.lingered = r.dump.pk.bytes
+	n := r.dump.pk.Bytes - r.dump.lingered
+	r.dump.lingered = r.dump.pk.Bytes
 	if r.o.Linger > 0 && n > 0 && n <= lingerBytes {
 		_ = backoff.Sleep(r.ctx, r.o.Linger) // if ctx ends, the read fails
 	}

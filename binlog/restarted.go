@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem/loss"
 )
@@ -62,7 +63,7 @@ func (c *Conn) wentBack(ctx context.Context, s *Server, name string, offset uint
 // insideTransaction reports whether an offset is known not to lie between transactions, as in a new file of the same
 // name that has grown past it.
 func (c *Conn) insideTransaction(ctx context.Context, s *Server, name string, offset uint64) bool {
-	if offset <= fileStart || offset > math.MaxUint32 {
+	if offset <= wire.FileStart || offset > math.MaxUint32 {
 		return false
 	}
 	between, _, err := c.peek(ctx, s, name, offset)

@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/mysqlsession"
 )
 
@@ -122,7 +123,7 @@ func (b restoredBackup) continuedBy(first gtid.GTID, before *gtid.Set) bool {
 }
 
 // isApplicationWrite reports whether an event belongs to rows outside the schema that setting up a server writes to.
-func isApplicationWrite(ev *raw) bool {
+func isApplicationWrite(ev *wire.Event) bool {
 	if ev.Type != event.TypeTableMap {
 		return ev.Type == event.TypeTransactionPayload
 	}

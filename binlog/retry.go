@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/servercheck"
 )
 
@@ -58,7 +59,7 @@ func newRetryState(o *Options) retryState {
 // noteRefusal remembers err if it is a refusal, and reports whether it is.
 func (s *retryState) noteRefusal(address string, err error) bool {
 	var source *SourceError
-	var sent *serverError
+	var sent *wire.ServerError
 	if !errors.As(err, &source) || !errors.As(err, &sent) {
 		return false
 	}

@@ -3,6 +3,8 @@ package binlog
 import (
 	"errors"
 	"testing"
+
+	"outbox-relay/binlog/internal/wire"
 )
 
 func TestAPurgeThatRacesTheDumpIsComparedAgainBeforeAHalt(t *testing.T) {
@@ -12,7 +14,7 @@ func TestAPurgeThatRacesTheDumpIsComparedAgainBeforeAHalt(t *testing.T) {
 		"but the master has purged binary logs containing GTIDs that the slave requires.",
 	} {
 		s := retryState{refusals: map[string]refusal{}}
-		err := classify(&serverError{Code: codeSourceFatal, Text: text}, "db", "relay")
+		err := classify(&wire.ServerError{Code: codeSourceFatal, Text: text}, "db", "relay")
 		if e, ok := errors.AsType[*SourceError](err); !ok || e.Reason != ReasonPurged {
 			t.Fatalf("%q became %v", text, err)
 		}

@@ -5,13 +5,14 @@ import (
 	"compress/zlib"
 	"errors"
 	"io"
-	"math/rand/v2"
 	"slices"
 	"testing"
 	"testing/iotest"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/rowbuf"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/mysql/sqltoken"
 )
@@ -52,8 +53,8 @@ func convertingReader(t *testing.T, tableMap []byte) (*Reader, *event.Table) {
 			layout[i].Role = ddl.RowEnd
 		}
 	}
-	c := &conversion{logged: table, selected: &event.Table{Columns: layout.Selected()}, layout: layout, needed: true}
-	r.watched.dialect.conversions = map[*event.Table]*conversion{table: c}
+	c := &rowbuf.Conversion{Logged: table, Selected: &event.Table{Columns: layout.Selected()}, Layout: layout, Needed: true}
+	r.watched.dialect.conversions = map[*event.Table]*rowbuf.Conversion{table: c}
 	return r, table
 }
 
@@ -63,20 +64,20 @@ func FuzzMariaDBRows(f *testing.F) {
 	f.Add(tableMap, slices.Concat(head, image))
 	f.Add(tableMap, slices.Concat(head, mariaDBCompress(image)))
 	f.Add(tableMap, slices.Concat(head, mariaDBCompress(bytes.Repeat(image, 20))))
-	f.Add(tableMap, append(make([]byte, queryPostHeader+1), mariaDBCompress([]byte("DROP TABLE d.o"))...))
+	f.Add(tableMap, append(make([]byte, wire.QueryPostHeader+1), mariaDBCompress([]byte("DROP TABLE d.o"))...))
 	f.Add(tableMap, []byte("SET STATEMENT a=1 FOR ALTER TABLE o /*M! ADD IF NOT EXISTS u UUID */, CHARSET latin1"))
 	f.Fuzz(func(t *testing.T, tableMap, body []byte) {
 		r, table := convertingReader(t, tableMap)
 		if r == nil {
 			return
 		}
-		_, err := r.parseQuery(&raw{Header: event.Header{Type: event.TypeQueryCompressed}, Body: body})
+		_, err := r.parseQuery(&wire.Event{Header: event.Header{Type: event.TypeQueryCompressed}, Body: body})
 		errs := []error{err}
 		for _, kind := range []event.Type{event.TypeWriteRowsV1, event.TypeWriteRowsCompressed} {
-			errs = append(errs, r.keepRows(&raw{Header: event.Header{Type: kind}, Body: body}, table, r.buf.rowsHead[:]))
+			errs = append(errs, r.keepRows(&wire.Event{Header: event.Header{Type: kind}, Body: body}, table, r.buf.rowsHead[:]))
 		}
 		for _, err := range errs {
-			if err != nil && !errors.Is(err, errCorrupt) {
+			if err != nil && !errors.Is(err, wire.ErrCorrupt) {
 				t.Fatalf("the reader would retry for ever: %v", err)
 			}
 		}
@@ -98,10 +99,10 @@ func FuzzMariaDBRows(f *testing.F) {
 func TestConvertingARowAllocatesNothing(t *testing.T) {
 	tableMap, head, _ := mariaDBSample()
 	r, table := convertingReader(t, tableMap)
-	ev := &raw{Header: event.Header{Type: event.TypeWriteRowsV1}, Body: append(head, "\x08\x01u\x02\x00\x00t\x01i"...)}
+	ev := &wire.Event{Header: event.Header{Type: event.TypeWriteRowsV1}, Body: append(head, "\x08\x01u\x02\x00\x00t\x01i"...)}
 	allocations := testing.AllocsPerRun(100, func() {
-		r.group.rows.reset()
-		if err := r.keepRows(ev, table, nil); err != nil || r.group.rows.entries != 1 {
+		r.group.rows.Reset()
+		if err := r.keepRows(ev, table, nil); err != nil || r.group.rows.Len() != 1 {
 			t.Fatal(err)
 		}
 	})
@@ -114,15 +115,15 @@ func TestDamagedCompressedDataIsCorrupt(t *testing.T) {
 	t.Parallel()
 	good := mariaDBCompress([]byte("some text"))
 	read := func(source io.Reader) error {
-		var d deflated
-		if err := d.open(source); err != nil {
+		var d wire.Deflated
+		if err := d.Open(source); err != nil {
 			return err
 		}
-		_, err := io.ReadFull(&d, make([]byte, d.left))
+		_, err := io.ReadFull(&d, make([]byte, d.Len()))
 		return err
 	}
 	for i := range good {
-		if err := read(bytes.NewReader(good[:i])); !errors.Is(err, errCorrupt) {
+		if err := read(bytes.NewReader(good[:i])); !errors.Is(err, wire.ErrCorrupt) {
 			t.Errorf("cut at %d: %v", i, err)
 		}
 		lost := io.MultiReader(bytes.NewReader(good[:i]), iotest.ErrReader(io.ErrClosedPipe))
@@ -132,38 +133,8 @@ func TestDamagedCompressedDataIsCorrupt(t *testing.T) {
 	}
 	for _, i := range []int{1, 2, len(good) - 1} { // too long, too short, checksum
 		bad := slices.Clone(good)
-		if bad[i] ^= 1; !errors.Is(read(bytes.NewReader(bad)), errCorrupt) {
+		if bad[i] ^= 1; !errors.Is(read(bytes.NewReader(bad)), wire.ErrCorrupt) {
 			t.Errorf("damage in byte %d went unnoticed", i)
-		}
-	}
-}
-
-func TestRollbackCutsPagesAndSpool(t *testing.T) {
-	t.Parallel()
-	random, table := rand.New(rand.NewPCG(1, 1)), &event.Table{}
-	l := &rowLog{mem: &memory{limit: 4 * pageSize}, spool: &spoolSpace{dir: t.TempDir(), limit: 1 << 30}}
-	for range 30 {
-		var want [][]byte
-		for step := range 40 {
-			l.setSavepoint(uint64(len(want)+1), false)
-			want = append(want, bytes.Repeat([]byte{byte(step)}, random.IntN(pageSize+9000)>>random.IntN(3)))
-			err := l.add(table, 0, want[len(want)-1])
-			if err == nil && random.IntN(8) == 0 {
-				want = want[:random.IntN(len(want))]
-				_, err = l.rollBackTo(uint64(len(want) + 1))
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
-		r, e := logReader{log: l}, entry{}
-		for i := range len(want) + 1 {
-			if ok, err := r.next(&e); err != nil || ok != (i < len(want)) || ok && !bytes.Equal(e.body, want[i]) {
-				t.Fatalf("entry %d of %d: %t, %v", i, len(want), ok, err)
-			}
-		}
-		if l.discard(); l.mem.used != 0 || l.spool.used != 0 {
-			t.Fatalf("%d bytes of memory and %d of spool are still counted", l.mem.used, l.spool.used)
 		}
 	}
 }

@@ -8,13 +8,11 @@ import (
 	"slices"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/internal/rowbuf"
+	"outbox-relay/binlog/internal/wire"
 )
 
-func (ev *raw) inserts() bool {
-	return ev.Type == event.TypeWriteRows || ev.Type == event.TypeWriteRowsV1 || ev.Type == event.TypeWriteRowsCompressed
-}
-
-func (r *Reader) tableMap(ev *raw) error {
+func (r *Reader) tableMap(ev *wire.Event) error {
 	if err := r.inGroup(ev.Type); err != nil {
 		return err
 	}
@@ -27,7 +25,7 @@ func (r *Reader) tableMap(ev *raw) error {
 	}
 	id, schema, table, err := event.TableMapName(body)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errCorrupt, err)
+		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	r.group.triggers = body[7]&tableHasTriggers != 0 || r.group.triggers && len(r.group.maps) > 0
 	m := tableMap{id: id}
@@ -55,11 +53,11 @@ func (r *Reader) tableMap(ev *raw) error {
 	}
 	if w != nil {
 		if m.table, err = r.watched.columnsOf(w, body); err != nil {
-			return fmt.Errorf("%w: %w", errCorrupt, err)
+			return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 		}
 	}
 	r.group.maps = append(r.group.maps, m)
-	return ev.skip()
+	return ev.Skip()
 }
 
 const (
@@ -72,18 +70,15 @@ const (
 )
 
 // readRest appends the rest of a large table map to head.
-func readRest(head []byte, b bigBody) ([]byte, error) {
+func readRest(head []byte, b wire.BigBody) ([]byte, error) {
 	if b.Len() > maxTableMap {
-		return nil, fmt.Errorf("%w: table map of %d bytes", errCorrupt, b.Len())
+		return nil, fmt.Errorf("%w: table map of %d bytes", wire.ErrCorrupt, b.Len())
 	}
 	rest, err := io.ReadAll(b) // grows with the data received, not with the size that the event claims
 	return append(head, rest...), err
 }
 
-// rowsHeadSize is the size of a row event's table id and flags.
-const rowsHeadSize = 8
-
-func (r *Reader) rows(ev *raw) error {
+func (r *Reader) rows(ev *wire.Event) error {
 	if err := r.inGroup(ev.Type); err != nil {
 		return err
 	}
@@ -97,27 +92,27 @@ func (r *Reader) rows(ev *raw) error {
 	}
 	id, flags, err := event.RowsTableID(head)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errCorrupt, err)
+		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	table, known := r.group.table(id)
 	if !known && id != event.DummyTableID {
 		return r.unexpectedEvent("%s for table id %d without a table map", ev.Type, id)
 	}
 	if r.searching && table != nil { // a search keeps no rows
-		r.inserted = r.inserted || ev.inserts()
+		r.inserted = r.inserted || ev.Inserts()
 		table = nil
 	}
-	if table != nil && !table.HasNames && !table.MariaDB && (ev.inserts() || r.o.Deletes) {
+	if table != nil && !table.HasNames && !table.MariaDB && (ev.Inserts() || r.o.Deletes) {
 		if err := r.columns.name(table); err != nil {
 			return err
 		}
 	}
-	if len(r.group.variants) > 0 && ev.inserts() {
+	if len(r.group.variants) > 0 && ev.Inserts() {
 		if err := r.checkCase(id); err != nil {
 			return err
 		}
 	}
-	if len(r.o.Retired) > 0 && ev.inserts() {
+	if len(r.o.Retired) > 0 && ev.Inserts() {
 		r.noteRetired(id)
 	}
 	err = r.keepRows(ev, table, big)
@@ -129,8 +124,8 @@ func (r *Reader) rows(ev *raw) error {
 
 // fragment handles a piece of a row event that MariaDB 12.3 has split. The pieces are not joined, so they can be passed
 // only if their statement writes no watched table.
-func (r *Reader) fragment(ev *raw) error {
-	if err := ev.skip(); err != nil {
+func (r *Reader) fragment(ev *wire.Event) error {
+	if err := ev.Skip(); err != nil {
 		return err
 	}
 	g := &r.group
@@ -148,30 +143,30 @@ func (r *Reader) fragment(ev *raw) error {
 
 // keepRows logs an insert into a watched table and skips any other row event. bigHead is the part of a large event that
 // was already read.
-func (r *Reader) keepRows(ev *raw, table *event.Table, bigHead []byte) error {
+func (r *Reader) keepRows(ev *wire.Event, table *event.Table, bigHead []byte) error {
 	if table == nil {
-		return ev.skip()
+		return ev.Skip()
 	}
 	switch ev.Type {
 	case event.TypeWriteRows, event.TypeWriteRowsV1:
 	case event.TypeWriteRowsCompressed:
-		if err := r.watched.dialect.inflated.rows(ev, len(table.Columns), bigHead, r.buf.size); err != nil {
+		if err := r.watched.dialect.inflated.Rows(ev, len(table.Columns), bigHead, r.buf.size); err != nil {
 			return err
 		}
 	case event.TypeDeleteRows, event.TypeDeleteRowsV1, event.TypeDeleteRowsCompressed:
 		r.metrics.ignored.WithLabelValues(r.metrics.tables.Of(table.Schema+"."+table.Name), "delete").Inc()
 		if !r.o.Deletes {
 			r.watchDelete(ev, table)
-			return ev.skip()
+			return ev.Skip()
 		}
 		if ev.Type == event.TypeDeleteRowsCompressed {
-			if err := r.watched.dialect.inflated.rows(ev, len(table.Columns), bigHead, r.buf.size); err != nil {
+			if err := r.watched.dialect.inflated.Rows(ev, len(table.Columns), bigHead, r.buf.size); err != nil {
 				return err
 			}
 			ev.Type = event.TypeDeleteRowsV1
 		}
 		if ev.Big != nil || int64(len(ev.Body)) > r.o.RowLimit { // only inserts can be split
-			return ev.skip()
+			return ev.Skip()
 		}
 	default:
 		r.metrics.ignored.WithLabelValues(r.metrics.tables.Of(table.Schema+"."+table.Name), "update").Inc()
@@ -186,15 +181,15 @@ func (r *Reader) keepRows(ev *raw, table *event.Table, bigHead []byte) error {
 	}
 	log := r.group.rows
 	var err error
-	var c *conversion
+	var c *rowbuf.Conversion
 	if table.MariaDB {
 		if c, err = r.conversionOf(table); err != nil {
 			return err
 		}
-		table = c.selected
+		table = c.Selected
 	}
 	switch {
-	case c != nil && c.needed:
+	case c != nil && c.Needed:
 		err = r.convertRows(c, ev, body, size)
 	case size > r.o.RowLimit:
 		if body == nil {
@@ -202,14 +197,14 @@ func (r *Reader) keepRows(ev *raw, table *event.Table, bigHead []byte) error {
 		}
 		err = r.splitRows(table, ev.Type, body, size)
 	case body == nil:
-		err = log.add(table, byte(ev.Type), ev.Body)
+		err = log.Add(table, byte(ev.Type), ev.Body)
 	default:
-		err = log.addFrom(table, byte(ev.Type), int(size), body)
+		err = log.AddFrom(table, byte(ev.Type), int(size), body)
 	}
 	if err == nil {
-		err = ev.skip() // for the checksum
+		err = ev.Skip() // for the checksum
 	}
-	r.metrics.spooled.Set(float64(r.buf.spool.used))
+	r.metrics.spooled.Set(float64(r.buf.spool.Used))
 	return err
 }
 
@@ -217,29 +212,29 @@ func (r *Reader) keepRows(ev *raw, table *event.Table, bigHead []byte) error {
 func (r *Reader) splitRows(table *event.Table, t event.Type, body io.Reader, size int64) error {
 	err := r.buf.splitter.Reset(table, t, body, uint64(size), uint64(r.o.RowLimit))
 	if err == nil {
-		err = r.group.rows.addSplit(table, &r.buf.splitter, r.o.RowLimit)
+		err = r.group.rows.AddSplit(table, &r.buf.splitter, r.o.RowLimit)
 	}
 	return asCorrupt(err)
 }
 
 // convertRows puts the converted rows of an event into the log. body is nil if the event is in memory.
-func (r *Reader) convertRows(c *conversion, ev *raw, body io.Reader, size int64) error {
+func (r *Reader) convertRows(c *rowbuf.Conversion, ev *wire.Event, body io.Reader, size int64) error {
 	v := &r.watched.dialect.converter
-	v.begin(c, r.group.rows, r.o.RowLimit)
-	defer v.end()
+	v.Begin(c, r.group.rows, r.o.RowLimit)
+	defer v.End()
 	if body == nil {
-		return asCorrupt(v.add(ev.Type, ev.Body, nil))
+		return asCorrupt(v.Add(ev.Type, ev.Body, nil))
 	}
-	err := r.buf.splitter.Reset(c.logged, ev.Type, body, uint64(size), uint64(r.o.RowLimit))
+	err := r.buf.splitter.Reset(c.Logged, ev.Type, body, uint64(size), uint64(r.o.RowLimit))
 	if err == nil {
-		err = v.addSplit(&r.buf.splitter)
+		err = v.AddSplit(&r.buf.splitter)
 	}
 	return asCorrupt(err)
 }
 
 func asCorrupt(err error) error {
 	if errors.Is(err, event.ErrMalformed) {
-		return fmt.Errorf("%w: %w", errCorrupt, err)
+		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/mysqlconn"
 )
 
@@ -24,9 +25,9 @@ type scanTargets struct {
 
 // scanPoint is the state of a scan between two events. Its pointers are valid until the next event.
 type scanPoint struct {
-	position *gtid.Set // after the last complete transaction
-	event    *raw      // the last one read
-	inserted bool      // that event inserted into a table of scanTargets.inserts
+	position *gtid.Set   // after the last complete transaction
+	event    *wire.Event // the last one read
+	inserted bool        // that event inserted into a table of scanTargets.inserts
 
 	// These describe the latest transaction.
 	open            bool // its end has not been read
@@ -81,7 +82,7 @@ func (r scanner) scan(ctx context.Context, s *Server, done func(scanPoint) bool)
 		r.inserted = false
 		if r.dump.archive != nil {
 			_, err = r.archivedEvent()
-		} else if err = r.dump.pk.next(ev); err == nil {
+		} else if err = r.dump.pk.Next(ev); err == nil {
 			r.dump.advance(&ev.Header)
 			_, err = r.handle(ev)
 		}

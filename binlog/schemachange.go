@@ -6,6 +6,8 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/layouts"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/ddl"
 )
 
@@ -33,7 +35,7 @@ type SchemaChange struct {
 
 // statement applies a statement of the open transaction to the remembered layouts. It also does so under
 // binlog_row_metadata=FULL, because the setting can change at any time.
-func (c *columnTracker) statement(ev *raw, q event.Query) {
+func (c *columnTracker) statement(ev *wire.Event, q event.Query) {
 	s := c.r.loggedStatement(q)
 	s.Truncated = ev.Big != nil
 	s.Temporary = ev.Flags&flagThreadSpecific != 0
@@ -46,7 +48,7 @@ func (c *columnTracker) statement(ev *raw, q event.Query) {
 	var happened []ddl.Effect
 	for _, e := range effects {
 		table := c.key(TableName(e.Table))
-		if c.r.readBefore(table) || !c.happened(e, c.current(table) != nil, &c.absent) {
+		if c.r.readBefore(table) || !c.happened(e, c.Current(table) != nil, &c.absent) {
 			continue
 		}
 		happened = append(happened, e)
@@ -56,7 +58,7 @@ func (c *columnTracker) statement(ev *raw, q event.Query) {
 	}
 	for _, key := range changed {
 		c.r.updates++ // it may have rewritten the rows
-		c.recall(key)
+		c.Recall(key)
 		if c.incomplete(key) {
 			c.schedule(key)
 		}
@@ -74,7 +76,7 @@ func (r *Reader) reportSchemaChange(effects []ddl.Effect) {
 	renamed := map[TableName]json.RawMessage{}
 	for _, e := range effects {
 		table := TableName(e.Table)
-		if layout := r.columns.current(r.columns.key(table)); e.Kind == ddl.Rename && layout != nil {
+		if layout := r.columns.Current(r.columns.key(table)); e.Kind == ddl.Rename && layout != nil {
 			renamed[table], _ = json.Marshal(layout) // strings, numbers and booleans cannot fail
 		}
 	}
@@ -109,11 +111,11 @@ func (c *columnTracker) apply(e ddl.Effect) TableName {
 	var layout ddl.Layout
 	switch e.Kind {
 	case ddl.Create:
-		if c.watches(key) || c.resembles(e.Layout) {
+		if c.watches(key) || c.Resembles(e.Layout) {
 			layout = e.Layout
 		}
 	case ddl.Copy:
-		layout = c.current(from)
+		layout = c.Current(from)
 		if layout == nil && c.watches(key) && !c.selfDescribing() {
 			c.template = from
 			c.due = []TableName{key}
@@ -121,18 +123,18 @@ func (c *columnTracker) apply(e ddl.Effect) TableName {
 		}
 	case ddl.Alter:
 		if e.Condition == ddl.Perhaps {
-			layout = e.Changes.ApplyPerhaps(c.current(key))
+			layout = e.Changes.ApplyPerhaps(c.Current(key))
 		} else {
-			layout = e.Changes.Apply(c.current(key))
+			layout = e.Changes.Apply(c.Current(key))
 		}
 	case ddl.Rename:
-		layout = c.current(from)
+		layout = c.Current(from)
 		c.set(from, nil)
 	case ddl.Drop:
 		c.set(key, nil)
 		return TableName{}
 	case ddl.DropSchema, ddl.AllUnknown:
-		for _, name := range c.names() {
+		for _, name := range c.Names() {
 			if e.Kind == ddl.AllUnknown || c.sameSchema(name.Schema, key.Schema) {
 				c.set(name, nil)
 				if e.Kind == ddl.DropSchema && e.Condition == ddl.Always {
@@ -156,7 +158,7 @@ func (c *columnTracker) set(key TableName, layout ddl.Layout) {
 	switch {
 	case c.watches(key):
 		c.invalidate(key)
-	case layout == nil && c.current(key) == nil:
+	case layout == nil && c.Current(key) == nil:
 		return
 	default:
 		c.shadows = slices.DeleteFunc(c.shadows, func(t TableName) bool { return t == key })
@@ -164,21 +166,21 @@ func (c *columnTracker) set(key TableName, layout ddl.Layout) {
 			c.shadows = append(c.shadows, key)
 		}
 	}
-	c.begin(key, c.r.group.gtid, layout)
+	c.Begin(key, c.r.group.gtid, layout)
 }
 
 // adoptShadows lists the unwatched tables of a loaded memory.
 func (c *columnTracker) adoptShadows() {
 	if len(c.shadows) == 0 {
-		c.shadows = slices.DeleteFunc(c.names(), c.watches)
-		slices.SortFunc(c.shadows, compareTableNames)
+		c.shadows = slices.DeleteFunc(c.Names(), c.watches)
+		slices.SortFunc(c.shadows, layouts.CompareTableNames)
 		c.trimShadows()
 	}
 }
 
 func (c *columnTracker) trimShadows() {
-	for limit := c.size() - len(c.shadows) + spareShadows; len(c.shadows) > max(limit, spareShadows); {
-		c.forget(c.shadows[0])
+	for limit := c.Size() - len(c.shadows) + spareShadows; len(c.shadows) > max(limit, spareShadows); {
+		c.Forget(c.shadows[0])
 		c.shadows = c.shadows[1:]
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 )
 
 // Resolve returns the position that an operator means by a set, and makes s.Executed and s.Purged comparable with it.
@@ -215,11 +216,11 @@ func (c *Conn) positionBefore(ctx context.Context, kind gtid.Kind, file string) 
 	if kind != gtid.KindFile {
 		return c.previousGTIDs(ctx, file)
 	}
-	at, err := offsetOf(file, fileStart)
+	at, err := offsetOf(file, wire.FileStart)
 	if err != nil {
 		return nil, err
 	}
-	return bytesBefore(at), nil
+	return wire.BytesBefore(at), nil
 }
 
 // scanFrom reads events from the start of a file until done or the end of the binlog. It returns the position after the

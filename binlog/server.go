@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
@@ -161,7 +162,7 @@ func (c *Conn) Executed(ctx context.Context, timeout time.Duration) (*gtid.Set, 
 		if err != nil {
 			return nil, err
 		}
-		set.AddSet(bytesBefore(end))
+		set.AddSet(wire.BytesBefore(end))
 	}
 	return set, nil
 }

@@ -6,11 +6,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"outbox-relay/binlog/internal/rowbuf"
 	"outbox-relay/internal/support/spool"
 )
-
-// errSpoolDisk marks a failure to create or write a spool file.
-var errSpoolDisk = errors.New("the spool cannot be written")
 
 // spoolRetryInterval is how often a transaction is read again while the disk shows no more room. A quota does not show.
 const spoolRetryInterval = time.Minute
@@ -34,14 +32,14 @@ func (r *Reader) spoolDiskHalt(err error) *SourceError {
 
 // noteSpoolFailure remembers a result of spoolDiskHalt. The transaction's file must have been closed.
 func (r *Reader) noteSpoolFailure(err error) {
-	if halt, ok := errors.AsType[*SourceError](err); ok && errors.Is(err, errSpoolDisk) {
+	if halt, ok := errors.AsType[*SourceError](err); ok && errors.Is(err, rowbuf.ErrSpoolDisk) {
 		r.retry.spool = &spoolFailure{halt: halt, at: time.Now(), room: spoolRoom(r.o.SpoolDir)}
 	}
 }
 
 // lasts reports whether a retry would most likely fail again.
 func (f *spoolFailure) lasts(dir string) bool {
-	return f != nil && time.Since(f.at) < spoolRetryInterval && spoolRoom(dir) < f.room+spoolChunk
+	return f != nil && time.Since(f.at) < spoolRetryInterval && spoolRoom(dir) < f.room+rowbuf.SpoolChunk
 }
 
 // spoolRoom returns the free bytes for a new spool file, or 0 if none can be created.

@@ -5,6 +5,8 @@ import (
 	"io"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/internal/rowbuf"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/mysql/dml"
 )
@@ -16,11 +18,10 @@ const (
 	// executeLoadExtra is the size of the post-header fields that EXECUTE_LOAD_QUERY adds to QUERY: file id u32, start
 	// u32, end u32, duplicate handling u8.
 	executeLoadExtra = 13
-	queryPostHeader  = 13
 )
 
 // query handles the statements that frame a transaction, and classifies all others.
-func (r *Reader) query(ev *raw) (*Transaction, error) {
+func (r *Reader) query(ev *wire.Event) (*Transaction, error) {
 	if r.group.open && ev.Type == event.TypeQuery && event.IsBegin(ev.Body) {
 		r.group.begun = true
 		return nil, nil
@@ -44,17 +45,17 @@ func (r *Reader) query(ev *raw) (*Transaction, error) {
 	case event.StatementCommit:
 		return r.commit(g.rows), nil
 	case event.StatementRollback:
-		g.rows.reset()
+		g.rows.Reset()
 		g.updates = nil
 		return r.commit(g.rows), nil
 	case event.StatementCreateTransaction:
 		r.columns.statement(ev, q)
 		return nil, nil
 	case event.StatementSavepoint:
-		g.rows.setSavepoint(savepointName(q.Text), g.triggers)
+		g.rows.SetSavepoint(rowbuf.SavepointName(q.Text), g.triggers)
 		return nil, nil
 	case event.StatementRollbackTo:
-		if certain, err := g.rows.rollBackTo(savepointName(q.Text)); certain || err != nil {
+		if certain, err := g.rows.RollBackTo(rowbuf.SavepointName(q.Text)); certain || err != nil {
 			return nil, err
 		}
 		return nil, r.stop(ReasonStatementWrite, "the transaction at "+r.coordinates()+" was rolled back to a savepoint "+
@@ -93,9 +94,9 @@ func (r *Reader) loggedStatement(q event.Query) ddl.Statement {
 }
 
 // parseQuery parses a QUERY of any size, compressed or not, or an EXECUTE_LOAD_QUERY, which has a longer post-header.
-func (r *Reader) parseQuery(ev *raw) (event.Query, error) {
+func (r *Reader) parseQuery(ev *wire.Event) (event.Query, error) {
 	if ev.Type == event.TypeQueryCompressed {
-		if err := r.watched.dialect.inflated.query(ev, r.buf.size); err != nil {
+		if err := r.watched.dialect.inflated.Query(ev, r.buf.size); err != nil {
 			return event.Query{}, err
 		}
 	}
@@ -106,20 +107,20 @@ func (r *Reader) parseQuery(ev *raw) (event.Query, error) {
 			return event.Query{}, err
 		}
 	}
-	if ev.Type == event.TypeExecuteLoadQuery && len(body) >= queryPostHeader+executeLoadExtra {
-		r.buf.scratch = append(r.buf.scratch[:0], body[:queryPostHeader]...)
-		r.buf.scratch = append(r.buf.scratch, body[queryPostHeader+executeLoadExtra:]...)
+	if ev.Type == event.TypeExecuteLoadQuery && len(body) >= wire.QueryPostHeader+executeLoadExtra {
+		r.buf.scratch = append(r.buf.scratch[:0], body[:wire.QueryPostHeader]...)
+		r.buf.scratch = append(r.buf.scratch, body[wire.QueryPostHeader+executeLoadExtra:]...)
 		body = r.buf.scratch
 	}
 	q, err := event.ParseQuery(body)
 	if err != nil {
-		return q, fmt.Errorf("%w: %w", errCorrupt, err)
+		return q, fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	return q, nil
 }
 
 // readEnds reads a statement of any size, keeping its beginning and its end.
-func readEnds(b bigBody) ([]byte, error) {
+func readEnds(b wire.BigBody) ([]byte, error) {
 	head := make([]byte, min(b.Len(), queryHead), queryHead+queryTail)
 	if _, err := io.ReadFull(b, head); err != nil {
 		return nil, err

@@ -7,6 +7,8 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/rowbuf"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -23,11 +25,11 @@ func (r *Reader) read() (*Transaction, error) {
 			r.dump.announced = true // without waiting for a heartbeat of an idle server
 			return r.emitStep(), nil
 		}
-		if !r.group.open && r.pending.due() && (r.pending.count >= maxPending || !r.dump.pk.ready()) {
+		if !r.group.open && r.pending.due() && (r.pending.count >= maxPending || !r.dump.pk.Ready()) {
 			return r.emitStep(), nil
 		}
 		ev := &r.buf.event
-		if err := r.dump.pk.next(ev); err != nil {
+		if err := r.dump.pk.Next(ev); err != nil {
 			return nil, err
 		}
 		r.dump.advance(&ev.Header)
@@ -44,15 +46,15 @@ func (r *Reader) read() (*Transaction, error) {
 // unlessDamaged returns the error that an event caused, unless that is a halt for a large event whose checksum turns
 // out to be wrong. Such an event is read again.
 func (r *Reader) unlessDamaged(err error) error {
-	if _, halts := errors.AsType[*SourceError](err); halts && r.dump.pk.big.left > 0 {
-		return cmp.Or(r.dump.pk.big.Skip(), err)
+	if _, halts := errors.AsType[*SourceError](err); halts && r.dump.pk.Unfinished() != nil {
+		return cmp.Or(r.dump.pk.Unfinished().Skip(), err)
 	}
 	return err
 }
 
 // handle processes one event of the stream or of a payload. It returns a step for a heartbeat, and for the end of a
 // transaction with rows.
-func (r *Reader) handle(ev *raw) (*Transaction, error) {
+func (r *Reader) handle(ev *wire.Event) (*Transaction, error) {
 	if r.group.known && ev.Type != event.TypeRotate && ev.Type != event.TypeFormatDescription {
 		return nil, r.skipKnown(ev)
 	}
@@ -67,7 +69,7 @@ func (r *Reader) handle(ev *raw) (*Transaction, error) {
 	case event.TypeRowsQuery, event.TypeIgnorable, event.TypeIntVar, event.TypeRand, event.TypeUserVar, event.TypeStop,
 		event.TypeAppendBlock, event.TypeBeginLoadQuery, event.TypeDeleteFile, event.TypeTransactionContext,
 		event.TypeViewChange:
-		return nil, ev.skip()
+		return nil, ev.Skip()
 	case event.TypeAnnotateRows, event.TypeBinlogCheckpoint, event.TypeMariaDBGTIDList, event.TypeStartEncryption,
 		event.TypeMariaDBGTID, event.TypeQueryCompressed,
 		event.TypeWriteRowsCompressed, event.TypeUpdateRowsCompressed, event.TypeDeleteRowsCompressed:
@@ -105,15 +107,15 @@ func (r *Reader) handle(ev *raw) (*Transaction, error) {
 }
 
 // bigEvent handles an event larger than the buffer, of a type that should never be that large.
-func (r *Reader) bigEvent(ev *raw) error {
+func (r *Reader) bigEvent(ev *wire.Event) error {
 	if ev.Type.Known() {
-		return fmt.Errorf("%w: %s of %d bytes", errCorrupt, ev.Type, ev.Size)
+		return fmt.Errorf("%w: %s of %d bytes", wire.ErrCorrupt, ev.Type, ev.Size)
 	}
 	return r.unknownUnlessIgnorable(ev)
 }
 
-func (r *Reader) unknownUnlessIgnorable(ev *raw) error {
-	if err := ev.skip(); err != nil { // verify the checksum first, so that a damaged type is not reported as unknown
+func (r *Reader) unknownUnlessIgnorable(ev *wire.Event) error {
+	if err := ev.Skip(); err != nil { // verify the checksum first, so that a damaged type is not reported as unknown
 		return err
 	}
 	if ev.Flags&event.FlagIgnorable != 0 {
@@ -121,14 +123,6 @@ func (r *Reader) unknownUnlessIgnorable(ev *raw) error {
 	}
 	detail := fmt.Sprintf("the binlog holds an event of unknown type %d (%s) at %s", ev.Type, ev.Type, r.coordinates())
 	return r.stop(ReasonUnknownEvent, detail, hintNewer, nil)
-}
-
-// skip discards the rest of the event's body.
-func (ev *raw) skip() error {
-	if ev.Big != nil {
-		return ev.Big.Skip()
-	}
-	return nil
 }
 
 const (
@@ -156,10 +150,10 @@ func (r *Reader) inGroup(t event.Type) error {
 	return nil
 }
 
-func (r *Reader) rotate(ev *raw) error {
+func (r *Reader) rotate(ev *wire.Event) error {
 	rot, err := event.ParseRotate(ev.Body)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errCorrupt, err)
+		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	if ev.Flags&event.FlagArtificial != 0 {
 		r.noteUnlistedFiles(string(rot.File))
@@ -177,7 +171,7 @@ func (r *Reader) rotate(ev *raw) error {
 	return nil
 }
 
-func (r *Reader) formatDescription(ev *raw) error {
+func (r *Reader) formatDescription(ev *wire.Event) error {
 	format, err := event.ParseFormatDescription(ev.Body)
 	if err != nil {
 		return r.stop(ReasonUnsupportedServer, fmt.Sprintf("binlog %s has an unknown format", r.dump.file), hintNewer, err)
@@ -186,11 +180,11 @@ func (r *Reader) formatDescription(ev *raw) error {
 	return r.flavor.otherEvent(ev)
 }
 
-func (r *Reader) heartbeat(ev *raw) (*Transaction, error) {
+func (r *Reader) heartbeat(ev *wire.Event) (*Transaction, error) {
 	if ev.Type == event.TypeHeartbeatV2 {
 		hb, err := event.ParseHeartbeat(ev.Header, ev.Body)
 		if err != nil {
-			return nil, fmt.Errorf("%w: %w", errCorrupt, err)
+			return nil, fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 		}
 		if string(hb.File) != r.dump.file {
 			r.dump.file = string(hb.File)
@@ -222,7 +216,7 @@ func (r *Reader) heartbeat(ev *raw) (*Transaction, error) {
 func (r *Reader) incident(body []byte, id, at string) error {
 	inc, err := event.ParseIncident(body)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errCorrupt, err)
+		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	return &SourceError{
 		Reason: ReasonIncident, GTID: id, At: at, Hint: hintInsertAgain,
@@ -231,7 +225,7 @@ func (r *Reader) incident(body []byte, id, at string) error {
 	}
 }
 
-func (r *Reader) commit(rows *rowLog) *Transaction {
+func (r *Reader) commit(rows *rowbuf.Log) *Transaction {
 	g := &r.group
 	r.gtids.seen.Add(g.gtid)
 	r.pending.add(gtid.Range{UUID: g.gtid.UUID, Tag: g.gtid.Tag, First: g.gtid.Number, Last: g.gtid.Number})
@@ -242,7 +236,7 @@ func (r *Reader) commit(rows *rowLog) *Transaction {
 		r.takeUpdates().Commit(g.gtid)
 	}
 	r.endGroup()
-	if rows.entries == 0 {
+	if rows.Len() == 0 {
 		return nil
 	}
 	return r.emitRows(rows)
@@ -308,14 +302,14 @@ func (r *Reader) takePending() *Transaction {
 // count adds what was read since its last call to the metrics.
 func (r *Reader) count() {
 	if r.dump.pk != nil {
-		r.metrics.readBytes.Add(float64(r.dump.pk.bytes - r.dump.pk.counted))
-		r.dump.pk.counted = r.dump.pk.bytes
+		r.metrics.readBytes.Add(float64(r.dump.pk.Bytes - r.dump.pk.Counted))
+		r.dump.pk.Counted = r.dump.pk.Bytes
 	}
 	r.metrics.transactions.Add(float64(r.pending.uncounted))
 	r.pending.uncounted = 0
 }
 
-func (r *Reader) emitRows(rows *rowLog) *Transaction {
+func (r *Reader) emitRows(rows *rowbuf.Log) *Transaction {
 	t := r.takePending()
 	r.rowless.reset()
 	t.GTID = r.group.gtid
@@ -330,7 +324,7 @@ func (r *Reader) emitRows(rows *rowLog) *Transaction {
 
 // caughtUp reports whether the Reader is connected, has read everything executed at connect, and has no event buffered.
 func (r *Reader) caughtUp() bool {
-	return r.dump.pk != nil && !r.dump.pk.ready() && r.reachedTarget()
+	return r.dump.pk != nil && !r.dump.pk.Ready() && r.reachedTarget()
 }
 
 // reachedTarget reports whether the Reader has read everything that the server had executed at connect.

@@ -5,6 +5,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/rowbuf"
 )
 
 // Transaction is one step of the source: a committed transaction with rows of watched tables, or a run of other
@@ -62,8 +63,8 @@ type Row struct {
 
 // rowWalk iterates over the rows of a committed transaction.
 type rowWalk struct {
-	log    logReader
-	entry  entry
+	log    rowbuf.Cursor
+	entry  rowbuf.Entry
 	rows   event.Rows
 	cells  []event.Cell
 	inside bool // rows is reading entry
@@ -71,19 +72,16 @@ type rowWalk struct {
 	flags  event.RowsFlags // of entry
 }
 
-func (w *rowWalk) start(l *rowLog) {
-	w.log = logReader{log: l, page: w.log.page}
+func (w *rowWalk) start(l *rowbuf.Log) {
+	w.log.Start(l)
 	w.inside, w.number = false, 0
 }
 
 // stop ends the walk and drops its references, so that a large row does not stay in memory until the next one.
 func (w *rowWalk) stop() {
-	w.log.log = nil
+	w.log.Stop()
 	w.inside = false
-	w.entry = entry{}
-	if cap(w.log.page) > keepBuffer {
-		w.log.page = nil
-	}
+	w.entry = rowbuf.Entry{}
 	w.rows.Forget()
 	clear(w.cells)
 }
@@ -98,7 +96,7 @@ func (t *Transaction) NextRow(r *Row) (bool, error) {
 			from := w.rows.Offset()
 			if w.rows.Next(w.cells) {
 				*r = Row{} // filled in place, which is faster than copying a literal
-				r.Table, r.Cells = w.entry.table, w.cells
+				r.Table, r.Cells = w.entry.Table, w.cells
 				r.Number, r.Size = w.number, w.rows.Offset()-from
 				w.number++
 				return true, nil
@@ -108,21 +106,21 @@ func (t *Transaction) NextRow(r *Row) (bool, error) {
 			}
 			w.inside = false
 		}
-		if w.log.log == nil {
+		if !w.log.Started() {
 			return false, nil
 		}
-		ok, err := w.log.next(&w.entry)
+		ok, err := w.log.Next(&w.entry)
 		if err != nil || !ok {
 			return false, err
 		}
 		if err := w.open(); err != nil {
 			return false, t.corrupt(err)
 		}
-		if w.entry.tooLarge > 0 {
+		if w.entry.TooLarge > 0 {
 			if err := w.takeShortened(); err != nil {
 				return false, t.corrupt(err)
 			}
-			*r = Row{Table: w.entry.table, Cells: w.cells, Number: w.number, Size: int(w.entry.tooLarge), Limit: t.rowLimit}
+			*r = Row{Table: w.entry.Table, Cells: w.cells, Number: w.number, Size: int(w.entry.TooLarge), Limit: t.rowLimit}
 			w.number++
 			return true, nil
 		}
@@ -130,7 +128,7 @@ func (t *Transaction) NextRow(r *Row) (bool, error) {
 }
 
 // RowDeleted reports whether the last row of NextRow was deleted, not inserted. See Options.Deletes.
-func (t *Transaction) RowDeleted() bool { return deletesRows(event.Type(t.rows.entry.kind)) }
+func (t *Transaction) RowDeleted() bool { return rowbuf.DeletesRows(event.Type(t.rows.entry.Kind)) }
 
 // RowLoaded reports whether the last row of NextRow seems to come from a dump. mysqldump, mariadb-dump and MySQL Shell
 // load rows with foreign_key_checks and unique_checks off.
@@ -141,37 +139,26 @@ func (t *Transaction) RowLoaded() bool {
 // FromMySQL57 reports whether MySQL 5.7 has logged the rows.
 func (t *Transaction) FromMySQL57() bool { return t.mysql57 }
 
-func deletesRows(t event.Type) bool { return t == event.TypeDeleteRows || t == event.TypeDeleteRowsV1 }
-
 // takeShortened reads the single row of an oversized entry.
 func (w *rowWalk) takeShortened() error {
 	w.inside = false
 	if !w.rows.Next(w.cells) {
 		return w.rows.Err()
 	}
-	markDropped(w.cells, w.entry.present)
+	rowbuf.MarkDropped(w.cells, w.entry.Present)
 	return nil
-}
-
-// markDropped marks the absent cells that the row had before it was shortened.
-func markDropped(cells []event.Cell, present []byte) {
-	for i := range cells {
-		if cells[i].State == event.CellAbsent && present[i/8]>>(i%8)&1 != 0 {
-			cells[i].State = event.CellDropped
-		}
-	}
 }
 
 // open starts reading the rows of entry.
 func (w *rowWalk) open() error {
-	h, err := event.ParseRowsHeader(event.Type(w.entry.kind), w.entry.body)
+	h, err := event.ParseRowsHeader(event.Type(w.entry.Kind), w.entry.Body)
 	if err != nil {
 		return err
 	}
-	if err := w.rows.Reset(w.entry.table, h, w.entry.body); err != nil {
+	if err := w.rows.Reset(w.entry.Table, h, w.entry.Body); err != nil {
 		return err
 	}
-	if n := len(w.entry.table.Columns); cap(w.cells) < n {
+	if n := len(w.entry.Table.Columns); cap(w.cells) < n {
 		w.cells = make([]event.Cell, n)
 	} else {
 		w.cells = w.cells[:n]
@@ -190,7 +177,7 @@ func (t *Transaction) corrupt(err error) error {
 	return &SourceError{
 		Reason: ReasonCorrupt, GTID: set.String(), Err: err,
 		Unread: lossAt(t.CommitMicros, "transaction "+set.String()+" was passed with a row that cannot be decoded"),
-		Detail: fmt.Sprintf("a row of %s.%s cannot be decoded", t.rows.entry.table.Schema, t.rows.entry.table.Name),
+		Detail: fmt.Sprintf("a row of %s.%s cannot be decoded", t.rows.entry.Table.Schema, t.rows.entry.Table.Name),
 		Hint:   "check the row with mysqlbinlog -vv, and report a bug if it can be read there",
 	}
 }

@@ -8,6 +8,8 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/rowbuf"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/ddl"
 )
 
@@ -41,32 +43,32 @@ type updateBuffers struct {
 
 // watchUpdate passes the rows of an UPDATE event to the group's watch. No update is published, so one that cannot be
 // decoded is no reason to halt.
-func (r *Reader) watchUpdate(ev *raw, logged *event.Table, bigHead []byte) error {
+func (r *Reader) watchUpdate(ev *wire.Event, logged *event.Table, bigHead []byte) error {
 	if r.o.WatchUpdates == nil {
-		return ev.skip()
+		return ev.Skip()
 	}
 	table, c := r.describeUpdated(logged)
 	if table == nil {
-		return ev.skip()
+		return ev.Skip()
 	}
 	if ev.Type == event.TypeUpdateRowsCompressed {
-		if err := r.watched.dialect.inflated.rows(ev, len(logged.Columns), bigHead, r.buf.size); err != nil {
+		if err := r.watched.dialect.inflated.Rows(ev, len(logged.Columns), bigHead, r.buf.size); err != nil {
 			return err
 		}
 		ev.Type = event.TypeUpdateRowsV1
 	}
 	g, b := &r.group, &r.buf.updates
 	if ev.Big == nil {
-		b.rows.Reset(logged, ev.Type, ev.Body[rowsHeadSize:])
+		b.rows.Reset(logged, ev.Type, ev.Body[wire.RowsHeadSize:])
 	} else {
 		b.rows.ResetStream(logged, ev.Type, ev.Big, ev.Big.Len())
 	}
 	r.openWatch(ev)
-	inserts := slices.Contains(g.rows.tables, table)
+	inserts := g.rows.HasTable(table)
 	for b.rows.Next() {
 		before, after := b.rows.Before, b.rows.After
-		if c != nil && c.needed {
-			if c.isHistory(after) { // a DELETE under system versioning
+		if c != nil && c.Needed {
+			if c.IsHistory(after) { // a DELETE under system versioning
 				continue
 			}
 			before, after = b.before.convert(c, before), b.after.convert(c, after)
@@ -78,11 +80,11 @@ func (r *Reader) watchUpdate(ev *raw, logged *event.Table, bigHead []byte) error
 	if err := b.rows.Err(); err != nil && !errors.Is(err, event.ErrMalformed) {
 		return err
 	}
-	return ev.skip()
+	return ev.Skip()
 }
 
 // openWatch returns the group's watch, ready for the rows of an event.
-func (r *Reader) openWatch(ev *raw) UpdateWatch {
+func (r *Reader) openWatch(ev *wire.Event) UpdateWatch {
 	g := &r.group
 	if g.updates == nil {
 		g.updates = r.o.WatchUpdates()
@@ -95,13 +97,13 @@ func (r *Reader) openWatch(ev *raw) UpdateWatch {
 
 // watchDelete passes the rows of a DELETE event to the group's watch, if that asks for them. It leaves out events that
 // are very large, compressed by MariaDB, or malformed.
-func (r *Reader) watchDelete(ev *raw, logged *event.Table) {
+func (r *Reader) watchDelete(ev *wire.Event, logged *event.Table) {
 	if r.o.WatchUpdates == nil || ev.Big != nil || ev.Type == event.TypeDeleteRowsCompressed {
 		return
 	}
 	table, c := r.describeUpdated(logged)
 	watch, ok := r.openWatch(ev).(deleteWatch)
-	inserts := slices.Contains(r.group.rows.tables, table)
+	inserts := r.group.rows.HasTable(table)
 	if table == nil || !ok || !watch.WantsDeletes(table, inserts) {
 		return
 	}
@@ -115,7 +117,7 @@ func (r *Reader) watchDelete(ev *raw, logged *event.Table) {
 	defer clear(b.cells)
 	for b.deleted.Next(b.cells) {
 		cells := b.cells
-		if c != nil && c.needed {
+		if c != nil && c.Needed {
 			cells = b.before.convert(c, cells)
 		}
 		watch.Delete(table, cells, inserts)
@@ -124,7 +126,7 @@ func (r *Reader) watchDelete(ev *raw, logged *event.Table) {
 
 // describeUpdated returns a table as its inserted rows have it, with the conversion on MariaDB. It returns nil if that
 // would need a lookup.
-func (r *Reader) describeUpdated(t *event.Table) (*event.Table, *conversion) {
+func (r *Reader) describeUpdated(t *event.Table) (*event.Table, *rowbuf.Conversion) {
 	if !t.MariaDB {
 		if !t.HasNames && (!r.columns.knows(t) || r.columns.name(t) != nil) {
 			return nil, nil
@@ -138,12 +140,12 @@ func (r *Reader) describeUpdated(t *event.Table) (*event.Table, *conversion) {
 	if err != nil {
 		return nil, nil
 	}
-	return c.selected, c
+	return c.Selected, c
 }
 
 // knows reports whether the remembered layout fits a table map.
 func (c *columnTracker) knows(t *event.Table) bool {
-	_, mismatch := c.current(c.key(TableName{Schema: t.Schema, Name: t.Name})).Verify(t)
+	_, mismatch := c.Current(c.key(TableName{Schema: t.Schema, Name: t.Name})).Verify(t)
 	return mismatch == nil
 }
 
@@ -178,19 +180,19 @@ type selectedImage struct {
 }
 
 // convert does not inflate values, since their compressed bytes show whether they have changed.
-func (s *selectedImage) convert(c *conversion, logged []event.Cell) []event.Cell {
+func (s *selectedImage) convert(c *rowbuf.Conversion, logged []event.Cell) []event.Cell {
 	s.cells, s.text = s.cells[:0], s.text[:0]
-	for i := range c.layout {
-		cell, role := logged[i], c.layout[i].Role
+	for i := range c.Layout {
+		cell, role := logged[i], c.Layout[i].Role
 		switch {
-		case c.layout[i].Hidden:
+		case c.Layout[i].Hidden:
 			continue
 		case cell.State != event.CellValue:
 		case role.Size() > 0:
 			from := len(s.text)
-			s.text = appendAddress(s.text, role, cell.Raw)
+			s.text = rowbuf.AppendAddress(s.text, role, cell.Raw)
 			cell.Raw = s.text[from:]
-		case !c.logged.Columns[i].Compressed || len(cell.Raw) == 0:
+		case !c.Logged.Columns[i].Compressed || len(cell.Raw) == 0:
 		case cell.Raw[0] == 0:
 			cell.Raw = cell.Raw[1:]
 		default:

@@ -5,6 +5,8 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/rowbuf"
+	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/problem/loss"
 )
 
@@ -12,13 +14,13 @@ import (
 type xaState struct {
 	branches map[event.XABranch]*branch
 	touched  map[event.XABranch]struct{} // if not nil, collects every branch that is prepared or ended
-	lent     *rowLog                     // rows of the committed branch that the caller is reading
+	lent     *rowbuf.Log                 // rows of the committed branch that the caller is reading
 }
 
 // releaseLent frees the rows of the branch that was returned last.
 func (x *xaState) releaseLent() {
 	if x.lent != nil {
-		x.lent.discard()
+		x.lent.Discard()
 		x.lent = nil
 	}
 }
@@ -27,7 +29,7 @@ func (x *xaState) releaseLent() {
 func (x *xaState) discard() {
 	for _, b := range x.branches {
 		if b.rows != nil {
-			b.rows.discard()
+			b.rows.Discard()
 		}
 	}
 	x.releaseLent()
@@ -49,7 +51,7 @@ func (r *Reader) xaPrepare(body []byte) (*Transaction, error) {
 	}
 	p, err := event.ParseXAPrepare(body)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errCorrupt, err)
+		return nil, fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	if p.OnePhase {
 		return r.commit(r.group.rows), nil
@@ -71,13 +73,13 @@ func (r *Reader) xaPrepare(body []byte) (*Transaction, error) {
 			if err := r.unknownBranch(earlier, p.Branch, "was prepared again, but the binlog holds no end of it"); err != nil {
 				return nil, err
 			}
-			old.rows.discard()
+			old.rows.Discard()
 			old.rows = nil
 		}
 		b.prepared = old.prepared
 	}
-	if g.rows.entries > 0 {
-		if err := g.rows.hold(); err != nil {
+	if g.rows.Len() > 0 {
+		if err := g.rows.Hold(); err != nil {
 			return nil, err
 		}
 		b.rows, g.rows = g.rows, r.buf.newLog()
@@ -116,7 +118,7 @@ func (r *Reader) countBranches(micros int64) {
 func (r *Reader) xaStatement(text []byte) (*Transaction, error) {
 	x, err := event.ParseXAStatement(text)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errCorrupt, err)
+		return nil, fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	switch x.Verb {
 	case event.XAStart:
@@ -150,7 +152,7 @@ func (r *Reader) xaStatement(text []byte) (*Transaction, error) {
 		return r.commit(r.group.rows), nil
 	}
 	if x.Verb == event.XARollback {
-		b.rows.discard()
+		b.rows.Discard()
 		return r.commit(r.group.rows), nil
 	}
 	r.xa.lent = b.rows

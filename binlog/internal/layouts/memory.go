@@ -1,4 +1,4 @@
-package binlog
+package layouts
 
 import (
 	"encoding/json"
@@ -6,14 +6,15 @@ import (
 	"sync"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 )
 
-// columnMemory holds the layouts of tables from the last saved position up to the reader's. It is safe for concurrent
+// Memory holds the layouts of tables from the last saved position up to the reader's. It is safe for concurrent
 // use: checkpoints are saved while the reader continues.
-type columnMemory struct {
+type Memory struct {
 	mu      sync.Mutex
-	tables  map[TableName]*columnHistory
+	tables  map[catalog.TableName]*columnHistory
 	layouts map[string]*sharedLayout // by their JSON
 	clock   uint64                   // counts versions
 	needed  bool                     // the binlog lacks column names, so the memory belongs in the checkpoint
@@ -52,8 +53,8 @@ func (v *columnVersion) startedBy(p *gtid.Set) bool {
 	return v.since == (gtid.GTID{}) || p.Contains(v.since)
 }
 
-// current returns the layout at the reader's position, or nil.
-func (m *columnMemory) current(name TableName) ddl.Layout {
+// Current returns the layout at the reader's position, or nil.
+func (m *Memory) Current(name catalog.TableName) ddl.Layout {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if h := m.tables[name]; h != nil {
@@ -62,8 +63,8 @@ func (m *columnMemory) current(name TableName) ddl.Layout {
 	return nil
 }
 
-// begin records the layout, which may be nil, that a table has from transaction g on.
-func (m *columnMemory) begin(name TableName, g gtid.GTID, layout ddl.Layout) {
+// Begin records the layout, which may be nil, that a table has from transaction g on.
+func (m *Memory) Begin(name catalog.TableName, g gtid.GTID, layout ddl.Layout) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	h := m.edit(name)
@@ -76,8 +77,8 @@ func (m *columnMemory) begin(name TableName, g gtid.GTID, layout ddl.Layout) {
 	}
 }
 
-// recall uses what an earlier run looked up for the current version. Call it once a statement is fully applied.
-func (m *columnMemory) recall(name TableName) {
+// Recall uses what an earlier run looked up for the current version. Call it once a statement is fully applied.
+func (m *Memory) Recall(name catalog.TableName) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	h := m.edit(name)
@@ -88,8 +89,8 @@ func (m *columnMemory) recall(name TableName) {
 	}
 }
 
-// refine replaces the layout of the current version with a better one.
-func (m *columnMemory) refine(name TableName, layout ddl.Layout, lookedUp bool) {
+// Refine replaces the layout of the current version with a better one.
+func (m *Memory) Refine(name catalog.TableName, layout ddl.Layout, lookedUp bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v := m.edit(name).last()
@@ -97,7 +98,7 @@ func (m *columnMemory) refine(name TableName, layout ddl.Layout, lookedUp bool) 
 }
 
 // edit returns a table's history for modification.
-func (m *columnMemory) edit(name TableName) *columnHistory {
+func (m *Memory) edit(name catalog.TableName) *columnHistory {
 	m.changed = true
 	if m.tables[name] == nil {
 		m.tables[name] = &columnHistory{versions: make([]columnVersion, 1)}
@@ -105,7 +106,7 @@ func (m *columnMemory) edit(name TableName) *columnHistory {
 	return m.tables[name]
 }
 
-func (m *columnMemory) share(layout ddl.Layout) *sharedLayout {
+func (m *Memory) share(layout ddl.Layout) *sharedLayout {
 	if len(layout) == 0 {
 		return nil
 	}
@@ -117,11 +118,11 @@ func (m *columnMemory) share(layout ddl.Layout) *sharedLayout {
 	return m.layouts[key]
 }
 
-// names returns the tables whose layout is known.
-func (m *columnMemory) names() []TableName {
+// Names returns the tables whose layout is known.
+func (m *Memory) Names() []catalog.TableName {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var names []TableName
+	var names []catalog.TableName
 	for name, h := range m.tables {
 		if h.last().layout != nil {
 			names = append(names, name)
@@ -130,8 +131,8 @@ func (m *columnMemory) names() []TableName {
 	return names
 }
 
-// resembles reports whether a layout is similar to a remembered one.
-func (m *columnMemory) resembles(layout ddl.Layout) bool {
+// Resembles reports whether a layout is similar to a remembered one.
+func (m *Memory) Resembles(layout ddl.Layout) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, s := range m.layouts {
@@ -142,22 +143,23 @@ func (m *columnMemory) resembles(layout ddl.Layout) bool {
 	return false
 }
 
-func (m *columnMemory) size() int {
+// Size returns the number of remembered tables.
+func (m *Memory) Size() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return len(m.tables)
 }
 
-// forget removes a table with its history.
-func (m *columnMemory) forget(name TableName) {
+// Forget removes a table with its history.
+func (m *Memory) Forget(name catalog.TableName) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.tables, name)
 	m.changed = true
 }
 
-// respell moves each history to the name that key returns.
-func (m *columnMemory) respell(key func(TableName) TableName) {
+// Respell moves each history to the name that key returns.
+func (m *Memory) Respell(key func(catalog.TableName) catalog.TableName) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for name, h := range m.tables {
@@ -168,8 +170,8 @@ func (m *columnMemory) respell(key func(TableName) TableName) {
 	}
 }
 
-// rollBack removes the versions that lost transactions started.
-func (m *columnMemory) rollBack(lost *gtid.Set) {
+// RollBack removes the versions that lost transactions started.
+func (m *Memory) RollBack(lost *gtid.Set) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.changed = true
@@ -183,8 +185,8 @@ func (m *columnMemory) rollBack(lost *gtid.Set) {
 	}
 }
 
-// need makes the memory part of checkpoints from now on.
-func (m *columnMemory) need() {
+// Need makes the memory part of checkpoints from now on.
+func (m *Memory) Need() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.needed {
@@ -193,7 +195,7 @@ func (m *columnMemory) need() {
 }
 
 // prune forgets what a reader that starts at p does not need. It reports whether any version starts after p.
-func (m *columnMemory) prune(p *gtid.Set) (more bool) {
+func (m *Memory) prune(p *gtid.Set) (more bool) {
 	clear(m.layouts)
 	for name, h := range m.tables {
 		first := 0
@@ -216,4 +218,17 @@ func (m *columnMemory) prune(p *gtid.Set) (more bool) {
 		}
 	}
 	return more
+}
+
+// DropOffsets removes the file offsets at which versions started.
+func (m *Memory) DropOffsets() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, h := range m.tables {
+		for i := range h.versions {
+			if v := &h.versions[i]; v.since.UUID.Kind() == gtid.KindFile {
+				v.since, m.changed = gtid.GTID{}, true
+			}
+		}
+	}
 }

@@ -1,4 +1,4 @@
-package binlog
+package wire
 
 import (
 	"bytes"
@@ -14,64 +14,65 @@ import (
 )
 
 const (
-	// maxPacket is the payload length that announces a continuation packet.
-	maxPacket  = 0xffffff
+	// MaxPacket is the payload length that announces a continuation packet.
+	MaxPacket  = 0xffffff
 	headerSize = event.HeaderSize
-	// packetHead is a packet's header (3 bytes length, 1 byte sequence) and the status byte of its payload.
-	packetHead = 5
+	// PacketHead is a packet's header (3 bytes length, 1 byte sequence) and the status byte of its payload.
+	PacketHead = 5
 )
 
-// errCorrupt marks bytes that violate the protocol or their checksum. They may have been damaged in transit, so the
-// Reader reconnects before it halts.
-var errCorrupt = errors.New("corrupt binlog stream")
-
-// packets splits a replication stream into events. An event that fits its buffer is returned as a slice of it, valid
+// Packets splits a replication stream into events. An event that fits its buffer is returned as a slice of it, valid
 // until the next call. A larger event is streamed.
 //
 // Deadlines and the wait hook are used only when the buffer runs out, never per event.
-type packets struct {
-	conn    packetSource
+type Packets struct {
+	conn    Source
 	buf     []byte
 	r, w    int
 	seq     byte          // sequence number the next packet must carry
 	crc     bool          // events end in a CRC-32, according to the last FORMAT_DESCRIPTION
-	limit   time.Duration // read timeout
+	Timeout time.Duration // read timeout
 	wait    func()        // called before each read that may block
-	bytes   uint64        // read from the connection
-	counted uint64        // the part of bytes already added to the metrics
+	Bytes   uint64        // read from the connection
+	Counted uint64        // the part of bytes already added to the metrics
 	big     bigEvent
 	batch   *coalescer
-	failed  bool // the connection failed, so incomplete data is not corruption
+	Failed  bool // the connection failed, so incomplete data is not corruption
 }
 
-// packetSource is a replication connection, or an archiveStream.
-type packetSource interface {
+// Source is a replication connection, or an archived file that is framed like one.
+type Source interface {
 	io.Reader
 	SetReadDeadline(time.Time) error
 }
 
-// raw is an unparsed event. If it is larger than the buffer, Body is nil and Big streams it.
-type raw struct {
-	event.Header
-	Body []byte // after the header, without checksum; valid until the next call
-	Big  bigBody
-}
-
-// bigBody is a streamed event body. It must be read or skipped to its end before the next event is read.
-type bigBody interface {
-	io.Reader
-	Len() int    // bytes not yet read
-	Skip() error // reads the rest and checks the checksum
-}
-
-func newPackets(conn net.Conn, size int, wait func()) *packets {
-	return &packets{
-		conn: conn, buf: make([]byte, size), seq: 1, crc: true, limit: time.Minute, wait: wait, batch: newCoalescer(conn),
+// NewPackets reads a dump through a buffer of size bytes. It calls wait before each read that may block.
+func NewPackets(conn net.Conn, size int, wait func()) *Packets {
+	return &Packets{
+		conn: conn, buf: make([]byte, size), seq: 1, crc: true, Timeout: time.Minute, wait: wait, batch: newCoalescer(conn),
 	}
 }
 
-// ready reports whether the whole next packet is buffered, or is too large for the buffer and will be streamed.
-func (p *packets) ready() bool {
+// NewFilePackets is like NewPackets for a file that is framed as a dump. It reads into buf.
+func NewFilePackets(file Source, buf []byte, wait func()) *Packets {
+	p := NewPackets(nil, 0, wait)
+	p.conn, p.buf = file, buf
+	return p
+}
+
+// Buffer returns the read buffer, for reuse once p is no longer read.
+func (p *Packets) Buffer() []byte { return p.buf }
+
+// Unfinished returns the body of a streamed event that was not read to its end, or nil.
+func (p *Packets) Unfinished() BigBody {
+	if p.big.left > 0 {
+		return &p.big
+	}
+	return nil
+}
+
+// Ready reports whether the whole next packet is buffered, or is too large for the buffer and will be streamed.
+func (p *Packets) Ready() bool {
 	have := p.w - p.r
 	if have < 4 {
 		return false
@@ -83,7 +84,7 @@ func (p *packets) ready() bool {
 func packetLength(b []byte) int { return int(b[0]) | int(b[1])<<8 | int(b[2])<<16 }
 
 // fill makes at least n unread bytes available; n must not exceed the buffer.
-func (p *packets) fill(n int) error {
+func (p *Packets) fill(n int) error {
 	if p.w-p.r >= n {
 		return nil
 	}
@@ -91,7 +92,7 @@ func (p *packets) fill(n int) error {
 }
 
 // receive reads until n unread bytes are buffered.
-func (p *packets) receive(n int) error {
+func (p *Packets) receive(n int) error {
 	switch {
 	case p.r == p.w:
 		p.r, p.w = 0, 0
@@ -103,15 +104,15 @@ func (p *packets) receive(n int) error {
 	for p.w-p.r < n {
 		p.wait()
 		p.batch.await()
-		if err := p.conn.SetReadDeadline(time.Now().Add(p.limit)); err != nil {
+		if err := p.conn.SetReadDeadline(time.Now().Add(p.Timeout)); err != nil {
 			return fmt.Errorf("reading the stream: %w", err)
 		}
 		m, err := p.conn.Read(p.buf[p.w:])
 		p.batch.lastRead = m
 		p.w += m
-		p.bytes += uint64(m)
+		p.Bytes += uint64(m)
 		if err != nil && p.w-p.r < n {
-			p.failed = true
+			p.Failed = true
 			if errors.Is(err, io.EOF) && p.w > p.r {
 				err = io.ErrUnexpectedEOF
 			}
@@ -121,13 +122,13 @@ func (p *packets) receive(n int) error {
 	return nil
 }
 
-// next reads the next event into ev. It blocks until the event arrives, the read times out or the connection closes. It
+// Next reads the next event into ev. It blocks until the event arrives, the read times out or the connection closes. It
 // returns a *serverError for an ERR packet, and io.EOF for an EOF packet.
-func (p *packets) next(ev *raw) error {
+func (p *Packets) Next(ev *Event) error {
 	if p.big.left > 0 {
-		return fmt.Errorf("%w: the previous event was not consumed", errCorrupt)
+		return fmt.Errorf("%w: the previous event was not consumed", ErrCorrupt)
 	}
-	if err := p.fill(packetHead); err != nil {
+	if err := p.fill(PacketHead); err != nil {
 		return err
 	}
 	n, err := p.packetHeader()
@@ -135,33 +136,33 @@ func (p *packets) next(ev *raw) error {
 		return err
 	}
 	if n == 0 {
-		return fmt.Errorf("%w: empty packet", errCorrupt)
+		return fmt.Errorf("%w: empty packet", ErrCorrupt)
 	}
 	if status := p.buf[p.r+4]; status != 0 {
 		return p.endPacket(status, n)
 	}
 	if n < 1+headerSize {
-		return fmt.Errorf("%w: packet of %d bytes holds no event header", errCorrupt, n)
+		return fmt.Errorf("%w: packet of %d bytes holds no event header", ErrCorrupt, n)
 	}
-	if n == maxPacket || n+4 > len(p.buf) {
+	if n == MaxPacket || n+4 > len(p.buf) {
 		return p.startBig(ev, n)
 	}
 	if err := p.fill(4 + n); err != nil {
 		return err
 	}
-	whole := p.buf[p.r+packetHead : p.r+4+n]
+	whole := p.buf[p.r+PacketHead : p.r+4+n]
 	p.r += 4 + n
 	if err := ev.Header.Parse(whole); err != nil {
-		return fmt.Errorf("%w: %w", errCorrupt, err)
+		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	if int(ev.Size) != len(whole) {
-		return fmt.Errorf("%w: event says %d bytes, packet holds %d", errCorrupt, ev.Size, len(whole))
+		return fmt.Errorf("%w: event says %d bytes, packet holds %d", ErrCorrupt, ev.Size, len(whole))
 	}
 	ev.Big = nil
 	if ev.Type == event.TypeFormatDescription {
 		// The byte before its CRC names the checksum algorithm. Its own layout is the same for every algorithm.
 		if len(whole) < headerSize+5 {
-			return fmt.Errorf("%w: format description of %d bytes", errCorrupt, len(whole))
+			return fmt.Errorf("%w: format description of %d bytes", ErrCorrupt, len(whole))
 		}
 		if binary.LittleEndian.Uint16(whole[headerSize:]) == 4 { // the binlog version; otherwise the type may be damaged
 			p.crc = whole[len(whole)-5] == 1
@@ -171,39 +172,39 @@ func (p *packets) next(ev *raw) error {
 		return nil
 	}
 	if len(whole) < headerSize+4 || p.crc && !event.VerifyChecksum(whole) {
-		return fmt.Errorf("%w: checksum of %s ending at %d", errCorrupt, ev.Type, ev.LogPos)
+		return fmt.Errorf("%w: checksum of %s ending at %d", ErrCorrupt, ev.Type, ev.LogPos)
 	}
 	ev.Body = whole[headerSize : len(whole)-4] // a format description has these 4 bytes even without checksums
 	return nil
 }
 
 // packetHeader checks the sequence number of the packet at the read position and returns its length.
-func (p *packets) packetHeader() (int, error) {
+func (p *Packets) packetHeader() (int, error) {
 	b := p.buf[p.r:]
 	if b[3] != p.seq {
-		return 0, fmt.Errorf("%w: packet number %d instead of %d", errCorrupt, b[3], p.seq)
+		return 0, fmt.Errorf("%w: packet number %d instead of %d", ErrCorrupt, b[3], p.seq)
 	}
 	p.seq++
 	return packetLength(b), nil
 }
 
 // endPacket turns the ERR or EOF packet of n bytes at the read position into an error.
-func (p *packets) endPacket(status byte, n int) error {
+func (p *Packets) endPacket(status byte, n int) error {
 	if status == 0xfe && n < 9 {
 		return io.EOF
 	}
 	if status != 0xff {
-		return fmt.Errorf("%w: packet status %#x", errCorrupt, status)
+		return fmt.Errorf("%w: packet status %#x", ErrCorrupt, status)
 	}
 	n = min(n, len(p.buf)-4)
 	if err := p.fill(4 + n); err != nil {
 		return err
 	}
-	b := p.buf[p.r+packetHead : p.r+4+n]
+	b := p.buf[p.r+PacketHead : p.r+4+n]
 	if len(b) < 2 {
-		return fmt.Errorf("%w: error packet of %d bytes", errCorrupt, n)
+		return fmt.Errorf("%w: error packet of %d bytes", ErrCorrupt, n)
 	}
-	e := &serverError{Code: binary.LittleEndian.Uint16(b)}
+	e := &ServerError{Code: binary.LittleEndian.Uint16(b)}
 	b = b[2:]
 	if len(b) >= 6 && b[0] == '#' {
 		b = b[6:]
@@ -214,7 +215,7 @@ func (p *packets) endPacket(status byte, n int) error {
 
 // bigEvent streams an event larger than the buffer. Read returns the body, and verifies the checksum at its end.
 type bigEvent struct {
-	p      *packets
+	p      *Packets
 	packet int    // bytes of the current packet not yet read
 	last   bool   // the current packet is the last one of the event
 	left   int    // bytes of body and checksum not yet read
@@ -223,25 +224,25 @@ type bigEvent struct {
 }
 
 // startBig consumes the head of a packet of n bytes whose event does not fit the buffer.
-func (p *packets) startBig(ev *raw, n int) error {
-	if err := p.fill(packetHead + headerSize); err != nil {
+func (p *Packets) startBig(ev *Event, n int) error {
+	if err := p.fill(PacketHead + headerSize); err != nil {
 		return err
 	}
-	head := p.buf[p.r+packetHead : p.r+packetHead+headerSize]
+	head := p.buf[p.r+PacketHead : p.r+PacketHead+headerSize]
 	h, err := event.ParseHeader(head)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errCorrupt, err)
+		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	p.r += packetHead + headerSize
-	p.big = bigEvent{p: p, packet: n - 1 - headerSize, last: n < maxPacket, left: int(h.Size) - headerSize}
+	p.r += PacketHead + headerSize
+	p.big = bigEvent{p: p, packet: n - 1 - headerSize, last: n < MaxPacket, left: int(h.Size) - headerSize}
 	p.big.sum = crc32.ChecksumIEEE(head)
 	if p.crc {
 		p.big.tail = 4
 	}
 	if p.big.left < p.big.packet || p.big.last && p.big.left != p.big.packet {
-		return fmt.Errorf("%w: event says %d bytes, packet holds %d", errCorrupt, h.Size, n-1)
+		return fmt.Errorf("%w: event says %d bytes, packet holds %d", ErrCorrupt, h.Size, n-1)
 	}
-	*ev = raw{Header: h, Big: &p.big}
+	*ev = Event{Header: h, Big: &p.big}
 	return nil
 }
 
@@ -266,7 +267,7 @@ func (b *bigEvent) chunk(limit int) ([]byte, error) {
 	p := b.p
 	if b.packet == 0 {
 		if b.last {
-			return nil, fmt.Errorf("%w: event ends %d bytes early", errCorrupt, b.left)
+			return nil, fmt.Errorf("%w: event ends %d bytes early", ErrCorrupt, b.left)
 		}
 		if err := p.fill(4); err != nil {
 			return nil, err
@@ -276,7 +277,7 @@ func (b *bigEvent) chunk(limit int) ([]byte, error) {
 			return nil, err
 		}
 		p.r += 4
-		b.packet, b.last = n, n < maxPacket
+		b.packet, b.last = n, n < MaxPacket
 		if n == 0 {
 			return nil, nil
 		}
@@ -314,7 +315,7 @@ func (b *bigEvent) finish() error {
 	}
 	if b.tail == 4 && binary.LittleEndian.Uint32(sum[:]) != b.sum {
 		b.tail = 0
-		return fmt.Errorf("%w: checksum of a large event", errCorrupt)
+		return fmt.Errorf("%w: checksum of a large event", ErrCorrupt)
 	}
 	b.tail = 0
 	return nil

@@ -1,4 +1,4 @@
-package binlog
+package layouts
 
 import (
 	"bytes"
@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/mysql/sqlname"
 )
@@ -43,15 +45,15 @@ type storedLayout struct {
 	Tables  []string   `json:"tables"`
 }
 
-// stored returns what a reader that starts at p needs, or nil. It forgets older versions. The result is read-only.
-func (m *columnMemory) stored(p *gtid.Set) (json.RawMessage, error) {
+// Stored returns what a reader that starts at p needs, or nil. It forgets older versions. The result is read-only.
+func (m *Memory) Stored(p *gtid.Set) (json.RawMessage, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.changed {
 		return m.encoded, nil
 	}
 	more := m.prune(p)
-	encoded, err := m.encode()
+	encoded, err := m.Encode()
 	if err != nil {
 		return nil, err
 	}
@@ -59,14 +61,15 @@ func (m *columnMemory) stored(p *gtid.Set) (json.RawMessage, error) {
 	return encoded, nil
 }
 
-func (m *columnMemory) encode() (json.RawMessage, error) {
+// Encode is like Stored, but forgets nothing. It takes no lock, so m must not be shared.
+func (m *Memory) Encode() (json.RawMessage, error) {
 	if !m.needed {
 		return nil, nil
 	}
 	var out compactColumns
 	var latest columnVersion
 	index := map[*sharedLayout]int{}
-	for _, name := range slices.SortedFunc(maps.Keys(m.tables), compareTableNames) {
+	for _, name := range slices.SortedFunc(maps.Keys(m.tables), CompareTableNames) {
 		h := m.tables[name]
 		versions, first := h.encode(), h.versions[0]
 		switch {
@@ -95,7 +98,8 @@ func (m *columnMemory) encode() (json.RawMessage, error) {
 	return nil, nil
 }
 
-func compareTableNames(a, b TableName) int {
+// CompareTableNames orders tables by schema, then by name.
+func CompareTableNames(a, b catalog.TableName) int {
 	return cmp.Or(cmp.Compare(a.Schema, b.Schema), cmp.Compare(a.Name, b.Name))
 }
 
@@ -120,16 +124,16 @@ func (h *columnHistory) encode() []storedVersion {
 	return out
 }
 
-// load initializes the memory from a result of stored, at the position that start returns for each table.
-func (m *columnMemory) load(raw json.RawMessage, start func(TableName) *gtid.Set) error {
-	m.tables, m.layouts = map[TableName]*columnHistory{}, map[string]*sharedLayout{}
+// Load initializes the memory from a result of stored, at the position that start returns for each table.
+func (m *Memory) Load(raw json.RawMessage, start func(catalog.TableName) *gtid.Set) error {
+	m.tables, m.layouts = map[catalog.TableName]*columnHistory{}, map[string]*sharedLayout{}
 	tables, err := decodeColumns(raw)
 	if err != nil {
 		return err
 	}
 	m.needed = len(tables) > 0
 	for _, t := range tables {
-		name := TableName{Schema: t.Schema, Name: t.Table}
+		name := catalog.TableName{Schema: t.Schema, Name: t.Table}
 		h, p := m.edit(name), start(name)
 		for _, s := range t.Versions {
 			v := columnVersion{layout: cmp.Or(m.share(s.Columns), m.share(s.Derived)), lookedUp: true}
@@ -148,12 +152,12 @@ func (m *columnMemory) load(raw json.RawMessage, start func(TableName) *gtid.Set
 	return nil
 }
 
-// endOfGap returns the last GTID of a gap that can be stored. The bytes before a file's first event have no valid name.
-func endOfGap(gap *gtid.Set) (last gtid.GTID) {
+// EndOfGap returns the last GTID of a gap that can be stored. The bytes before a file's first event have no valid name.
+func EndOfGap(gap *gtid.Set) (last gtid.GTID) {
 	for r := range gap.Ranges() {
 		last = gtid.GTID{UUID: r.UUID, Tag: r.Tag, Number: r.Last}
 	}
-	if _, offset := last.Offset(); last.UUID.Kind() == gtid.KindFile && offset < fileStart {
+	if _, offset := last.Offset(); last.UUID.Kind() == gtid.KindFile && offset < wire.FileStart {
 		last.Number = last.WithOffset(0).Number - 1
 	}
 	return last
@@ -162,8 +166,8 @@ func endOfGap(gap *gtid.Set) (last gtid.GTID) {
 // parseSince also accepts the byte before a file's first event, which earlier releases store as the end of a gap.
 func parseSince(text string) (gtid.GTID, error) {
 	if file, found := strings.CutSuffix(text, ":3+"); found {
-		if head, err := gtid.AtOffset(file, fileStart); err == nil {
-			return endOfGap(bytesBefore(head)), nil
+		if head, err := gtid.AtOffset(file, wire.FileStart); err == nil {
+			return EndOfGap(wire.BytesBefore(head)), nil
 		}
 	}
 	return gtid.Parse(text)

@@ -1,4 +1,4 @@
-package binlog
+package rowbuf
 
 import (
 	"fmt"
@@ -28,9 +28,9 @@ type savepoint struct {
 
 var savepointSeed = maphash.MakeSeed()
 
-// savepointName returns a hash of the name that ends a statement, ignoring case. It returns 0 for a name beyond ASCII,
+// SavepointName returns a hash of the name that ends a statement, ignoring case. It returns 0 for a name beyond ASCII,
 // which the server's collation may equate with any other.
-func savepointName(statement []byte) uint64 {
+func SavepointName(statement []byte) uint64 {
 	var name sqltoken.Token
 	for s := sqltoken.New(statement, sqltoken.ANSIQuotes); s.Peek().Kind != sqltoken.End; {
 		name = s.Next()
@@ -49,15 +49,16 @@ func savepointName(statement []byte) uint64 {
 	return h.Sum64()
 }
 
-func (l *rowLog) setSavepoint(name uint64, nested bool) {
+// SetSavepoint remembers the log's end under a result of SavepointName. nested means that a trigger may have set it.
+func (l *Log) SetSavepoint(name uint64, nested bool) {
 	if len(l.savepoints) == maxSavepoints {
 		l.savepoints = slices.Delete(l.savepoints, 0, maxSavepoints/2)
 	}
 	l.savepoints = append(l.savepoints, savepoint{name, l.written + int64(l.size()), l.entries, nested})
 }
 
-// rollBackTo drops the entries after a savepoint. It reports false if it is not certain which those are.
-func (l *rowLog) rollBackTo(name uint64) (bool, error) {
+// RollBackTo drops the entries after a savepoint. It reports false if it is not certain which those are.
+func (l *Log) RollBackTo(name uint64) (bool, error) {
 	for i := len(l.savepoints) - 1; i >= 0 && name != 0 && l.savepoints[i].name != 0; i-- {
 		if s := l.savepoints[i]; s.name == name {
 			if !isCertain(s, l.savepoints[:i]) {
@@ -84,7 +85,7 @@ func isCertain(s savepoint, earlier []savepoint) bool {
 }
 
 // truncate cuts the log to a size in bytes.
-func (l *rowLog) truncate(size int64) error {
+func (l *Log) truncate(size int64) error {
 	excess := l.size() - int(max(size-l.written, 0))
 	for ; excess >= len(l.buf) && len(l.full) > 0; l.full = slices.Delete(l.full, len(l.full)-1, len(l.full)) {
 		excess -= len(l.buf)
@@ -102,7 +103,7 @@ func (l *rowLog) truncate(size int64) error {
 		err = l.file.Truncate(size)
 	}
 	if err != nil {
-		return fmt.Errorf("shortening a spooled transaction in %s: %w", l.spool.dir, err)
+		return fmt.Errorf("shortening a spooled transaction in %s: %w", l.spool.Dir, err)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package binlog
+package rowbuf
 
 import (
 	"encoding/hex"
@@ -8,8 +8,8 @@ import (
 	"outbox-relay/internal/mysql/ddl"
 )
 
-// appendAddress prints a UUID, INET4 or INET6 as MariaDB does. The binlog omits trailing zero bytes.
-func appendAddress(dst []byte, role ddl.Role, raw []byte) []byte {
+// AppendAddress prints a UUID, INET4 or INET6 as MariaDB does. The binlog omits trailing zero bytes.
+func AppendAddress(dst []byte, role ddl.Role, raw []byte) []byte {
 	var b [16]byte
 	copy(b[:], raw)
 	switch role {

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package binlog
+package wire
 
 import "net"
 

@@ -1,4 +1,4 @@
-package binlog
+package wire
 
 import (
 	"bufio"
@@ -14,12 +14,12 @@ import (
 	"outbox-relay/binlog/event"
 )
 
-// deflated reads MariaDB's compressed data, which is alike in events and in COMPRESSED columns:
+// Deflated reads MariaDB's compressed data, which is alike in events and in COMPRESSED columns:
 //
 //	u8 0x80 | 0x08 if there is no zlib frame | n · n bytes of inflated length, big-endian · deflate data
 //
 // The zero value is ready for open, and reuses its memory.
-type deflated struct {
+type Deflated struct {
 	source       trackedReader
 	in           *bufio.Reader
 	framed, bare io.ReadCloser
@@ -45,7 +45,8 @@ func (t *trackedReader) Read(b []byte) (int, error) {
 // maxInflated is the server's own limit for a packet, and so for a statement or a value.
 const maxInflated = 1<<30 + 1<<20
 
-func (d *deflated) open(source io.Reader) error {
+// Open reads the header of the compressed data in source.
+func (d *Deflated) Open(source io.Reader) error {
 	const zlibMethod, unframed, lengthMask = 0x80, 0x08, 0x07
 	if d.in == nil {
 		d.in = bufio.NewReader(nil)
@@ -81,15 +82,18 @@ func (d *deflated) open(source io.Reader) error {
 	return nil
 }
 
-func (d *deflated) failed(err error) error {
+// Len returns the number of inflated bytes that are not yet read.
+func (d *Deflated) Len() int { return d.left }
+
+func (d *Deflated) failed(err error) error {
 	if d.source.err != nil {
 		return d.source.err
 	}
-	return fmt.Errorf("%w: compressed data: %v", errCorrupt, err)
+	return fmt.Errorf("%w: compressed data: %v", ErrCorrupt, err)
 }
 
 // Read returns exactly the announced length, or an error.
-func (d *deflated) Read(b []byte) (int, error) {
+func (d *Deflated) Read(b []byte) (int, error) {
 	if d.left == 0 {
 		return 0, io.EOF
 	}
@@ -108,17 +112,17 @@ func (d *deflated) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// inflatedEvent is the body of a compressed event as it would be without compression. It implements bigBody.
-type inflatedEvent struct {
-	packed raw
+// InflatedEvent is the body of a compressed event as it would be without compression. It implements bigBody.
+type InflatedEvent struct {
+	packed Event
 	small  bytes.Reader // over packed.Body
 	source io.Reader
 	buf    []byte
 	head   []byte // the unread part of buf, which precedes the compressed data
-	data   deflated
+	data   Deflated
 }
 
-func (e *inflatedEvent) begin(ev *raw) {
+func (e *InflatedEvent) begin(ev *Event) {
 	e.packed = *ev
 	e.source = ev.Big
 	e.buf = e.buf[:0]
@@ -129,9 +133,9 @@ func (e *inflatedEvent) begin(ev *raw) {
 }
 
 // takePlain appends n uncompressed bytes to buf.
-func (e *inflatedEvent) takePlain(n int) error {
+func (e *InflatedEvent) takePlain(n int) error {
 	if e.packed.Big == nil && n > e.small.Len() || e.packed.Big != nil && n > e.packed.Big.Len() {
-		return fmt.Errorf("%w: %s is cut off", errCorrupt, e.packed.Type)
+		return fmt.Errorf("%w: %s is cut off", ErrCorrupt, e.packed.Type)
 	}
 	e.buf = append(e.buf, make([]byte, n)...)
 	_, err := io.ReadFull(e.source, e.buf[len(e.buf)-n:])
@@ -139,8 +143,8 @@ func (e *inflatedEvent) takePlain(n int) error {
 }
 
 // replace makes ev the inflated event, which is held in memory if it has at most limit bytes.
-func (e *inflatedEvent) replace(ev *raw, t event.Type, limit int) error {
-	if err := e.data.open(e.source); err != nil {
+func (e *InflatedEvent) replace(ev *Event, t event.Type, limit int) error {
+	if err := e.data.Open(e.source); err != nil {
 		return err
 	}
 	ev.Type = t
@@ -158,10 +162,13 @@ func (e *inflatedEvent) replace(ev *raw, t event.Type, limit int) error {
 	return e.Skip()
 }
 
-func (e *inflatedEvent) Len() int    { return len(e.head) + e.data.left }
-func (e *inflatedEvent) Skip() error { return e.packed.skip() }
+// Len returns the number of unread body bytes.
+func (e *InflatedEvent) Len() int { return len(e.head) + e.data.left }
 
-func (e *inflatedEvent) Read(b []byte) (int, error) {
+// Skip discards the rest of the event.
+func (e *InflatedEvent) Skip() error { return e.packed.Skip() }
+
+func (e *InflatedEvent) Read(b []byte) (int, error) {
 	if len(e.head) == 0 {
 		return e.data.Read(b)
 	}
@@ -170,10 +177,10 @@ func (e *inflatedEvent) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// query inflates a QUERY_COMPRESSED, in which only the statement's text is compressed.
-func (e *inflatedEvent) query(ev *raw, limit int) error {
+// Query inflates a QUERY_COMPRESSED, in which only the statement's text is compressed.
+func (e *InflatedEvent) Query(ev *Event, limit int) error {
 	e.begin(ev)
-	if err := e.takePlain(queryPostHeader); err != nil {
+	if err := e.takePlain(QueryPostHeader); err != nil {
 		return err
 	}
 	status, schema := int(binary.LittleEndian.Uint16(e.buf[11:])), int(e.buf[8])
@@ -183,9 +190,9 @@ func (e *inflatedEvent) query(ev *raw, limit int) error {
 	return e.replace(ev, event.TypeQuery, limit)
 }
 
-// rows inflates a compressed row event, in which only the row images are compressed. Before and after the call,
+// Rows inflates a compressed row event, in which only the row images are compressed. Before and after the call,
 // bigHead holds the start of an event that is not in memory.
-func (e *inflatedEvent) rows(ev *raw, columns int, bigHead []byte, limit int) error {
+func (e *InflatedEvent) Rows(ev *Event, columns int, bigHead []byte, limit int) error {
 	e.begin(ev)
 	if ev.Big != nil {
 		e.buf = append(e.buf, bigHead...)
@@ -195,7 +202,7 @@ func (e *inflatedEvent) rows(ev *raw, columns int, bigHead []byte, limit int) er
 		bitmaps *= 2
 	}
 	var count [3]byte
-	if err := e.takePlain(rowsHeadSize - len(e.buf) + len(appendCount(count[:0], columns)) + bitmaps); err != nil {
+	if err := e.takePlain(RowsHeadSize - len(e.buf) + len(AppendCount(count[:0], columns)) + bitmaps); err != nil {
 		return err
 	}
 	if err := e.replace(ev, event.TypeWriteRowsV1, limit); err != nil || ev.Big == nil {
@@ -205,8 +212,8 @@ func (e *inflatedEvent) rows(ev *raw, columns int, bigHead []byte, limit int) er
 	return err
 }
 
-// appendCount appends a number of columns as a length-encoded integer.
-func appendCount(dst []byte, n int) []byte {
+// AppendCount appends a number of columns as a length-encoded integer.
+func AppendCount(dst []byte, n int) []byte {
 	if n < 0xfb {
 		return append(dst, byte(n))
 	}

@@ -1,4 +1,4 @@
-package binlog
+package wire
 
 import (
 	"errors"
@@ -7,9 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/internal/testkit/sandbox"
-
 	"golang.org/x/sys/unix"
+
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // pairOf gives both ends of a TCP connection.
@@ -92,7 +93,7 @@ func TestManyWritesAreReadTogether(t *testing.T) {
 func TestAReadTellsWhatItHasBrought(t *testing.T) {
 	t.Parallel()
 	r, w := pairOf(t)
-	p := newPackets(r, 1<<20, func() {})
+	p := NewPackets(r, 1<<20, func() {})
 	for _, n := range []int{largeRead, 100, largeRead + 1} {
 		send(t, w, n)
 		for p.batch.waiting(t) < n {
@@ -113,7 +114,7 @@ func TestTheLastBytesAreNotHeldBack(t *testing.T) {
 	t.Parallel()
 	for _, more := range []int{0, 1, 5000} {
 		r, w := pairOf(t)
-		p := newPackets(r, 1<<20, func() {})
+		p := NewPackets(r, 1<<20, func() {})
 		p.batch.lastRead = largeRead
 		send(t, w, 4000)
 		if err := p.receive(4000); err != nil { // waits in vain for more
@@ -165,7 +166,7 @@ func TestLittleIsReadAtOnce(t *testing.T) {
 func TestAConnectionEndsWhileMoreIsWaitedFor(t *testing.T) {
 	t.Parallel()
 	r, w := pairOf(t)
-	p := newPackets(r, 1<<20, func() {})
+	p := NewPackets(r, 1<<20, func() {})
 	p.batch.lastRead = largeRead
 	send(t, w, 10)
 	w.Close()
@@ -174,11 +175,11 @@ func TestAConnectionEndsWhileMoreIsWaitedFor(t *testing.T) {
 	}
 	p.r = p.w
 	p.batch.lastRead = largeRead
-	if err := p.receive(1); !errors.Is(err, io.EOF) || !p.failed {
+	if err := p.receive(1); !errors.Is(err, io.EOF) || !p.Failed {
 		t.Errorf("%v", err)
 	}
 	r, _ = pairOf(t)
-	p = newPackets(r, 1<<20, func() {})
+	p = NewPackets(r, 1<<20, func() {})
 	p.batch.lastRead = largeRead
 	time.AfterFunc(100*time.Millisecond, func() { r.Close() })
 	if err := p.receive(1); !errors.Is(err, net.ErrClosed) {
@@ -194,7 +195,7 @@ func TestOnlyTCPIsWaitedFor(t *testing.T) {
 	if c := newCoalescer(a); c.conn != nil {
 		t.Error("a pipe is waited for")
 	}
-	plain, err := Dial(t.Context(), Login{Address: sandbox.SharedMySQL(t).Addr(), User: "root"})
+	plain, err := mysqlconn.Dial(t.Context(), mysqlconn.Login{Address: sandbox.SharedMySQL(t).Addr(), User: "root"})
 	if err != nil {
 		t.Fatal(err)
 	}

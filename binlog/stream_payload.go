@@ -1,0 +1,84 @@
+package binlog
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/internal/wire"
+)
+
+// innerBuffer is the size of the largest event of a payload that is buffered. Larger ones are streamed.
+const innerBuffer = 64 << 10
+
+// payload handles a TRANSACTION_PAYLOAD, which holds a group's events. The last one ends the group as usual.
+func (r *Reader) payload(ev *wire.Event) (*Transaction, error) {
+	if err := r.inGroup(ev.Type); err != nil {
+		return nil, err
+	}
+	packed, head, err := wire.PayloadReader(ev)
+	if err != nil {
+		return nil, err
+	}
+
+	if r.buf.inflate == nil {
+		r.buf.inflate = wire.NewInflater(innerBuffer)
+	}
+	in, err := r.buf.inflate.Open(packed, head.Compression)
+	if err != nil {
+		return nil, fmt.Errorf("%w: payload: %w", wire.ErrCorrupt, err)
+	}
+	return r.innerEvents(in, ev)
+}
+
+// innerEvents handles the events of a payload. It reads the rest of the payload and verifies its checksum before the
+// last event ends the group: that cannot be undone if the connection then fails or the bytes prove damaged.
+func (r *Reader) innerEvents(in io.Reader, payload *wire.Event) (*Transaction, error) {
+	for {
+		ev, err := r.buf.inflate.Next(in)
+		if errors.Is(err, io.EOF) {
+			return nil, fmt.Errorf("%w: %w", wire.ErrCorrupt, errUnfinished)
+		}
+		if err != nil {
+			return nil, err
+		}
+		last := false
+		if mayEndGroup(&ev) {
+			if last, err = r.buf.inflate.AtEnd(in); err != nil {
+				return nil, err
+			}
+		}
+		if last {
+			if err := payload.Skip(); err != nil {
+				return nil, err
+			}
+		}
+		if ev.Type == event.TypeTransactionPayload {
+			return nil, r.stopInside(ev.Type)
+		}
+		tx, err := r.handle(&ev)
+		switch {
+		case err != nil:
+			return nil, err
+		case !r.group.open && !last:
+			return nil, r.stopInside(ev.Type)
+		case last && r.group.open:
+			return nil, fmt.Errorf("%w: %w", wire.ErrCorrupt, errUnfinished)
+		case last:
+			return tx, nil
+		}
+	}
+}
+
+func (r *Reader) stopInside(t event.Type) error {
+	return &SourceError{
+		Reason: ReasonUnknownEvent, GTID: r.group.gtid.String(), Hint: hintReport,
+		Detail: fmt.Sprintf("%s inside a compressed transaction, or with events after it, at %s", t, r.coordinates()),
+	}
+}
+
+// mayEndGroup reports whether the event can end a group. Such events are never large.
+func mayEndGroup(ev *wire.Event) bool {
+	return ev.Big == nil && (ev.Type == event.TypeXID || ev.Type == event.TypeXAPrepare || ev.Type == event.TypeQuery)
+}
