@@ -8,7 +8,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -19,7 +19,7 @@ var secretSetting = regexp.MustCompile(`(?i)password|secret|token`)
 func (a *cli) configFlags(cfg *config.Config) (flags string, secret []string) {
 	named := a.file != "" || os.Getenv(config.EnvPrefix+"CONFIG_FILE") != ""
 	if named {
-		flags = " --config " + quote.Shell(app.Absolute(cfg.File))
+		flags = " --config " + quote.Shell(setup.Absolute(cfg.File))
 	}
 	for _, set := range a.sets {
 		switch key, value, _ := strings.Cut(set, "="); {
@@ -32,13 +32,13 @@ func (a *cli) configFlags(cfg *config.Config) (flags string, secret []string) {
 		}
 	}
 	if k := cfg.Checkpoint; named && hasRelativeFile(cfg) || a.anchored == cfg {
-		flags += " --set " + quote.Shell("checkpoint.path="+app.Absolute(k.Path)) // for pasting in another directory
+		flags += " --set " + quote.Shell("checkpoint.path="+setup.Absolute(k.Path)) // for pasting in another directory
 	}
 	return flags, secret
 }
 
 // adviceFor returns the options that direct printed commands to one source of cfg.
-func (a *cli) adviceFor(cfg, one *config.Config) (f app.RunOptions) {
+func (a *cli) adviceFor(cfg, one *config.Config) (f setup.RunOptions) {
 	f.Flags, _ = a.configFlags(cfg)
 	if len(cfg.Sources) > 0 {
 		f.Source = one.Name
@@ -47,10 +47,10 @@ func (a *cli) adviceFor(cfg, one *config.Config) (f app.RunOptions) {
 }
 
 // completeHint adds the run's flags to the commands that a checkpoint error advises, and returns err.
-func completeHint(err error, f app.RunOptions) error {
+func completeHint(err error, f setup.RunOptions) error {
 	if e, ok := errors.AsType[*checkpoint.Error](err); ok {
 		if !strings.HasSuffix(e.Path, ".stdout") { // a stdout run also reads the Kafka run's checkpoint
-			f.Sink = app.SinkKafka
+			f.Sink = setup.SinkKafka
 		}
 		_ = e.Advise(e.Advice().Completed(f.CompleteAdvice)...)
 	}

@@ -13,6 +13,9 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/check"
+	"outbox-relay/internal/app/operate"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/preflight"
@@ -61,12 +64,12 @@ func (a *cli) check(source string, topics []string, asJSON bool) error {
 	failed := false
 	overlaps, _ := app.CheckOverlaps(ctx, cfg.Each()) // app.Check reports a source that does not respond
 	for i, one := range asked {
-		report, err := app.Check(ctx, one, a.adviceFor(cfg, one))
+		report, err := check.Run(ctx, one, a.adviceFor(cfg, one))
 		if err != nil {
 			return err
 		}
 		report.Items = append(report.Items, overlaps[one.Name]...)
-		report.Items = append(report.Items, app.CheckSiblings(ctx, one, cfg.Each())...)
+		report.Items = append(report.Items, check.Siblings(ctx, one, cfg.Each())...)
 		if i == 0 { // the sources share one server
 			report.Items = append(report.Items, checkHTTP(cfg)...)
 		}
@@ -109,13 +112,13 @@ func (a *cli) check(source string, topics []string, asJSON bool) error {
 const oldTopicsUsage = "compare with the old sender's records in these topics, with commas; * matches anything"
 
 func (a *cli) checkOldSender(ctx context.Context, cfg *config.Config, topics []string, payloads bool) []preflight.Item {
-	h := &history{cli: a}
+	h := &historyCommand{cli: a}
 	defer h.showProgress()()
-	return app.OldSender{Topics: topics, Payloads: payloads, Progress: &h.progress}.Check(ctx, cfg)
+	return operate.OldSender{Topics: topics, Payloads: payloads, Progress: &h.progress}.Check(ctx, cfg)
 }
 
 // checkRunning names a halt of the running relay. It is a warning, because this configuration may mend the halt.
-func checkRunning(cfg *config.Config, name string, f app.RunOptions) []preflight.Item {
+func checkRunning(cfg *config.Config, name string, f setup.RunOptions) []preflight.Item {
 	v, _, err := fetchStatus(cfg)
 	if err != nil || only(v, name) != nil || v.Sources[0].Halt == nil {
 		return nil

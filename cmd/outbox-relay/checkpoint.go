@@ -14,7 +14,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/quote"
@@ -63,19 +63,19 @@ func (s *sinkChoice) read(ctx context.Context, cfg *config.Config) (*checkpoint.
 	if *s == "stdout" {
 		return readStdoutCheckpoint(ctx, cfg)
 	}
-	c, err := app.ReadCheckpoint(ctx, cfg)
+	c, err := setup.ReadCheckpoint(ctx, cfg)
 	if *s == "" && errors.Is(err, checkpoint.ErrNotFound) {
 		if c, location, err := readStdoutCheckpoint(ctx, cfg); isStored(err) {
 			return c, location, err
 		}
 	}
-	return c, app.StoreLocation(cfg), err
+	return c, setup.StoreLocation(cfg), err
 }
 
 func readStdoutCheckpoint(ctx context.Context, cfg *config.Config) (*checkpoint.Checkpoint, string, error) {
-	cfg = app.ForStdout(cfg)
-	c, err := app.ReadCheckpoint(ctx, cfg)
-	return c, app.StoreLocation(cfg) + " (stdout runs only)", err
+	cfg = setup.ForStdout(cfg)
+	c, err := setup.ReadCheckpoint(ctx, cfg)
+	return c, setup.StoreLocation(cfg) + " (stdout runs only)", err
 }
 
 // isStored reports whether the outcome of a load shows that a checkpoint was saved, usable or not.

@@ -18,7 +18,8 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/edit"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/timearg"
@@ -32,7 +33,7 @@ type checkpointEdit struct {
 	offline, dryRun, yes bool
 	to                   *gtid.Set // nil for a reset
 	since                time.Time // of --time, or zero
-	rewind               app.Rewind
+	rewind               edit.Rewind
 
 	whole   *config.Config // with all sources
 	cfg     *config.Config
@@ -41,8 +42,8 @@ type checkpointEdit struct {
 
 	server    *binlog.Server // on which to was resolved; nil if offline or after serverErr
 	serverErr error
-	move      *app.Move // nil for a reset
-	successor string    // where the checkpoint that a reset removes has moved to, or empty
+	move      *edit.Move // nil for a reset
+	successor string     // where the checkpoint that a reset removes has moved to, or empty
 
 	// Without --sink, the checkpoint of stdout runs is removed, so that they start from the changed one.
 	dropStdout bool
@@ -114,21 +115,21 @@ func (e *checkpointEdit) run() (err error) {
 	ctx, stop := interruptible()
 	defer stop()
 	if e.sink == "stdout" {
-		e.cfg = app.ForStdout(e.cfg)
+		e.cfg = setup.ForStdout(e.cfg)
 	}
 	if err := e.resolve(ctx); err != nil {
 		return err
 	}
-	var editor, stdoutEditor *app.Editor
+	var editor, stdoutEditor *edit.Editor
 	if e.dryRun {
-		e.old, e.loadErr = app.ReadCheckpoint(ctx, e.cfg)
+		e.old, e.loadErr = setup.ReadCheckpoint(ctx, e.cfg)
 	} else {
-		if editor, err = app.OpenEditor(ctx, e.cfg, e.offline); err != nil {
+		if editor, err = edit.Open(ctx, e.cfg, e.offline); err != nil {
 			return err
 		}
 		defer editor.Close()
 		if e.sink == "" {
-			if stdoutEditor, err = app.OpenEditor(ctx, app.ForStdout(e.cfg), e.offline); err != nil {
+			if stdoutEditor, err = edit.Open(ctx, setup.ForStdout(e.cfg), e.offline); err != nil {
 				return err
 			}
 			defer stdoutEditor.Close()
@@ -148,12 +149,12 @@ func (e *checkpointEdit) run() (err error) {
 	}
 	e.findSuccessor(ctx)
 	if e.sink == "" {
-		e.oldStdout, err = app.ReadCheckpoint(ctx, app.ForStdout(e.cfg))
+		e.oldStdout, err = setup.ReadCheckpoint(ctx, setup.ForStdout(e.cfg))
 		e.dropStdout = isStored(err) // an account that may not read it has made no stdout run
 	}
 	switch {
 	case e.to == nil && !isStored(e.loadErr) && !e.dropStdout:
-		printEscaped(e.cli.out, "there is no checkpoint in "+app.StoreLocation(e.cfg))
+		printEscaped(e.cli.out, "there is no checkpoint in "+setup.StoreLocation(e.cfg))
 	case e.dryRun:
 		printEscaped(e.cli.out, e.headline("would be"))
 		printEscaped(e.cli.out, append(e.effects(), "dry run: nothing was changed")...)
@@ -176,11 +177,11 @@ func (e *checkpointEdit) findSuccessor(ctx context.Context) {
 		}
 	}
 	cfg, err := plain.loadOne(e.source)
-	if err != nil || app.StoreLocation(cfg) == app.StoreLocation(e.cfg) {
+	if err != nil || setup.StoreLocation(cfg) == setup.StoreLocation(e.cfg) {
 		return
 	}
-	if c, err := app.ReadCheckpoint(ctx, cfg); err == nil && !c.Time.Before(e.old.Time) {
-		e.successor = app.StoreLocation(cfg)
+	if c, err := setup.ReadCheckpoint(ctx, cfg); err == nil && !c.Time.Before(e.old.Time) {
+		e.successor = setup.StoreLocation(cfg)
 	}
 }
 
@@ -195,7 +196,7 @@ func (e *checkpointEdit) resolve(ctx context.Context) error {
 	if e.to == nil || e.offline {
 		return nil
 	}
-	e.to, e.server, e.serverErr = app.ResolvePosition(ctx, e.cfg, e.to)
+	e.to, e.server, e.serverErr = edit.ResolvePosition(ctx, e.cfg, e.to)
 	refusal, ok := errors.AsType[*binlog.SourceError](e.serverErr)
 	if ok && (refusal.Reason == binlog.ReasonPositionKind || refusal.Reason == binlog.ReasonBinlogReset) {
 		return errors.New("nothing was changed (--offline skips this check): " + refusal.Detail)
@@ -208,7 +209,7 @@ func (e *checkpointEdit) planMove(ctx context.Context) error {
 	if e.to == nil {
 		return nil
 	}
-	e.move = &app.Move{Config: e.cfg, Old: e.old, LoadErr: e.loadErr, To: e.to, Server: e.server}
+	e.move = &edit.Move{Config: e.cfg, Old: e.old, LoadErr: e.loadErr, To: e.to, Server: e.server}
 	err := e.move.Compare(ctx)
 	if !e.dryRun {
 		err = cmp.Or(err, e.serverErr)
@@ -228,7 +229,7 @@ func (e *checkpointEdit) replaceable() bool {
 	return isStored(e.loadErr) || errors.Is(e.loadErr, checkpoint.ErrNotFound)
 }
 
-func (e *checkpointEdit) apply(ctx context.Context, editor, stdoutEditor *app.Editor) (err error) {
+func (e *checkpointEdit) apply(ctx context.Context, editor, stdoutEditor *edit.Editor) (err error) {
 	effects := e.effects()
 	if !e.yes && stdinIsTerminal() {
 		printEscaped(e.cli.err, e.headline("will be"))
@@ -255,7 +256,7 @@ func (e *checkpointEdit) apply(ctx context.Context, editor, stdoutEditor *app.Ed
 }
 
 func (e *checkpointEdit) headline(verb string) string {
-	subject := "the checkpoint in " + app.StoreLocation(e.cfg) + " " + verb
+	subject := "the checkpoint in " + setup.StoreLocation(e.cfg) + " " + verb
 	if e.to != nil {
 		return subject + " set"
 	}

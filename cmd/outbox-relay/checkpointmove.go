@@ -11,7 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/edit"
+	"outbox-relay/internal/app/setup"
 )
 
 // checkpointMove holds the flags of checkpoint move.
@@ -51,13 +52,13 @@ func (m *checkpointMove) run() (err error) {
 	if m.fromFile == "" && len(m.fromSets) == 0 {
 		return usageError{errors.New("checkpoint move needs the old settings: pass --from KEY=VALUE or --from-config FILE")}
 	}
-	var move app.Relocation
+	var move edit.Relocation
 	if move.To, err = m.cli.loadOne(m.source); err != nil {
 		return err
 	}
 	old, err := config.Load(config.Options{
 		File: cmp.Or(m.fromFile, m.cli.file), Env: os.Environ(), Sets: slices.Concat(m.cli.sets, m.fromSets),
-		Check: app.RuleFaults,
+		Check: setup.RuleFaults,
 	})
 	if err != nil {
 		return err

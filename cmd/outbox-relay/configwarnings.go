@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 )
 
 // warnOfConfig reports a setting that is accepted but probably not meant.
@@ -26,7 +26,7 @@ func (a *cli) matchTableCase(c *cobra.Command, cfg *config.Config) {
 	if c == nil || slices.Contains(offline, c.Name()) {
 		return
 	}
-	for _, w := range app.MatchTableCase(c.Context(), cfg) {
+	for _, w := range setup.MatchTableCase(c.Context(), cfg) {
 		a.warnOfConfig(w)
 	}
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/operate"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/repair/fix"
 	"outbox-relay/internal/repair/redrive"
@@ -138,7 +139,7 @@ func (d *deadLetters) each(do func(context.Context, deadLetterQueue) error) erro
 			if len(topics) > 1 {
 				fmt.Fprintln(d.err, "topic", quote.Terminal(topic))
 			}
-			q, err := app.OpenDeadLetters(ctx, one, topic)
+			q, err := setup.OpenDeadLetters(ctx, one, topic)
 			if err == nil {
 				for _, warning := range q.Warnings() {
 					fmt.Fprintln(d.err, "warning:", quote.Terminal(warning))
@@ -157,10 +158,10 @@ func (d *deadLetters) topics(ctx context.Context, cfg *config.Config) ([]string,
 	if d.topic != "" {
 		return []string{d.topic}, nil
 	}
-	topics := app.DeadLetterTopics(cfg)
+	topics := setup.DeadLetterTopics(cfg)
 	if len(topics) <= 1 {
 		var err error
-		topics, err = app.FindDeadLetterTopics(ctx, cfg)
+		topics, err = setup.FindDeadLetterTopics(ctx, cfg)
 		if err != nil || len(topics) == 1 || len(d.selection.Locations) == 0 {
 			return topics, err
 		}
@@ -295,7 +296,7 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 
 // deleteRedriven deletes the rows that markRedriven leaves until they are read back. It only warns of errors.
 func (d *deadLetters) deleteRedriven(ctx context.Context, q deadLetterQueue) int64 {
-	rows, err := app.DeleteReadBack(ctx, q.cfg, q.sources)
+	rows, err := operate.DeleteReadBack(ctx, q.cfg, q.sources)
 	if err != nil {
 		printEscaped(d.err, "warning: cannot read the published rows back; the relay deletes them later: "+err.Error())
 	}
@@ -304,7 +305,7 @@ func (d *deadLetters) deleteRedriven(ctx context.Context, q deadLetterQueue) int
 
 // markRedriven only warns of errors, because the records are published.
 func (a *cli) markRedriven(ctx context.Context, cfg *config.Config, q *redrive.Queue) (rows int64) {
-	marked, err := app.MarkRedriven(ctx, cfg, q)
+	marked, err := setup.MarkRedriven(ctx, cfg, q)
 	if err != nil {
 		fmt.Fprintf(a.err, "warning: cannot mark the rows of published dead letters: %s; run redrive again to mark them\n",
 			quote.Terminal(err.Error()))
@@ -323,7 +324,7 @@ func (a *cli) markRedriven(ctx context.Context, cfg *config.Config, q *redrive.Q
 		fmt.Fprintf(a.err, "warning: %s failed: their dead letters are before the offset of group %s, "+
 			"but an older release or another tool moved it, or Kafka has removed dead letters; look for each row's "+
 			"record in its topic, insert the missing rows again, then delete the failed rows\n",
-			quote.Counted(marked.Unproven, "row stays", "rows stay"), quote.Terminal(app.RedriveGroup(cfg)))
+			quote.Counted(marked.Unproven, "row stays", "rows stay"), quote.Terminal(setup.RedriveGroup(cfg)))
 	}
 	return int64(marked.Rows)
 }

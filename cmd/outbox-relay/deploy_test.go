@@ -14,7 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 )
 
 type probe struct {
@@ -55,7 +55,7 @@ func TestTheManifests(t *testing.T) {
 			if text, ok := m.Data["outbox-relay.yaml"]; ok {
 				configurations++
 				path := newSite(t, "").write("manifest.yaml", text)
-				if _, err := config.Load(config.Options{File: path, Check: app.RuleFaults}); err != nil {
+				if _, err := config.Load(config.Options{File: path, Check: setup.RuleFaults}); err != nil {
 					t.Errorf("%s: %v", file, err)
 				}
 			}

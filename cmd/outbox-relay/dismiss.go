@@ -11,7 +11,8 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/edit"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/problem/updated"
@@ -76,7 +77,7 @@ func (a *cli) dismissStopped(ctx context.Context, id string, candidates []*confi
 	if len(candidates) > 1 {
 		var owners []*config.Config
 		for _, cfg := range candidates {
-			c, err := app.ReadCheckpoint(ctx, cfg)
+			c, err := setup.ReadCheckpoint(ctx, cfg)
 			if err != nil && !errors.Is(err, checkpoint.ErrNotFound) {
 				return fmt.Errorf("nothing was dismissed: source %s: %w; choose a source with --source", cfg.Name, err)
 			}
@@ -89,7 +90,7 @@ func (a *cli) dismissStopped(ctx context.Context, id string, candidates []*confi
 		}
 		candidates = owners
 	}
-	if err := app.DismissStopped(ctx, candidates[0], id); err != nil {
+	if err := edit.DismissStopped(ctx, candidates[0], id); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintln(a.out, "dismissed", quote.Terminal(id))

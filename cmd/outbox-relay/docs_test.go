@@ -18,7 +18,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -162,7 +162,7 @@ func TestConfigurationSamplesLoad(t *testing.T) {
 			text, err := yaml.Marshal(tree)
 			if err == nil {
 				file := (&site{t: t, dir: t.TempDir()}).write("sample.yaml", string(text))
-				_, err = config.Load(config.Options{File: file, Check: app.RuleFaults})
+				_, err = config.Load(config.Options{File: file, Check: setup.RuleFaults})
 			}
 			if err != nil {
 				t.Errorf("%s: %v\n%s", name, err, sample)

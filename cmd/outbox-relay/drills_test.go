@@ -10,7 +10,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -177,7 +177,7 @@ func lessOne(t *testing.T, m *sandbox.MySQL) string {
 // movedTo returns a stored checkpoint with another position.
 func movedTo(t *testing.T, stored, position string) string {
 	t.Helper()
-	old, err := checkpoint.Unmarshal([]byte(stored), app.ForStdout(&config.Config{Name: relayName(t)}).Name)
+	old, err := checkpoint.Unmarshal([]byte(stored), setup.ForStdout(&config.Config{Name: relayName(t)}).Name)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
@@ -51,7 +51,7 @@ func exitCode(err error) int {
 		faults *config.Faults
 		rules  router.Faults
 		usage  usageError
-		conf   app.ConfigError
+		conf   setup.ConfigError
 	)
 	switch {
 	case err == nil:

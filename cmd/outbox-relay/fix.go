@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/repair/fix"
 	"outbox-relay/internal/repair/redrive"
@@ -21,14 +21,14 @@ var errProblemsRemain = errors.New("not all problems are closed")
 
 // fixing holds the flags of fix, and implements fix.Operator.
 type fixing struct {
-	history
+	historyCommand
 
 	request fix.Request
 	text    io.Writer // for messages; not standard output under --json
 }
 
 func (a *cli) fixCommand() *cobra.Command {
-	f := &fixing{history: history{cli: a}}
+	f := &fixing{historyCommand: historyCommand{cli: a}}
 	c := &cobra.Command{
 		Use: "fix [ID]", Short: "End the problems that status lists",
 		Long: `End the problem with this ID, or all that "outbox-relay status" lists. For each it shows a plan and asks.
@@ -113,7 +113,7 @@ func (f *fixing) run() error {
 }
 
 func (f *fixing) jobOf(whole, cfg *config.Config) *fix.Job {
-	source := &app.FixSource{Config: cfg, Sources: whole.Each(), Progress: &f.progress}
+	source := &operate.FixSource{Config: cfg, Sources: whole.Each(), Progress: &f.progress}
 	source.MarkRedriven = func(ctx context.Context, q *redrive.Queue) int64 { return f.markRedriven(ctx, cfg, q) }
 	return &fix.Job{
 		Request: f.request, Config: cfg, Relay: relayClient{whole, cfg}, Source: source, Operator: f,

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/relay/preflight"
 )
@@ -86,7 +86,7 @@ type account struct {
 func (r *rights) add(cfg *config.Config) {
 	source := account{
 		Relay: cfg.Name, Server: cfg.Source.Addresses, User: cfg.Source.User, Require: requireOf(cfg.Source.TLS),
-		Grants: app.SourceGrants(cfg), MariaDB: app.MariaDBGrants(cfg),
+		Grants: setup.SourceGrants(cfg), MariaDB: setup.MariaDBGrants(cfg),
 	}
 	source.allowIAM(cfg.Source.Auth, "source")
 	k := cfg.Checkpoint
@@ -108,8 +108,8 @@ func (r *rights) add(cfg *config.Config) {
 }
 
 func (r *rights) addKafka(cfg *config.Config) {
-	commands := app.KafkaCommands(cfg)
-	for _, a := range app.KafkaACLs(cfg) {
+	commands := setup.KafkaCommands(cfg)
+	for _, a := range setup.KafkaACLs(cfg) {
 		same := func(b preflight.ACL) bool {
 			return b.Resource == a.Resource && b.Name == a.Name && b.Prefixed == a.Prefixed &&
 				slices.Equal(b.Operations, a.Operations)

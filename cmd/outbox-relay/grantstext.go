@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/preflight"
@@ -22,7 +22,7 @@ func (r *rights) text(cfg *config.Config) string {
 		a.writeGrants(&b, false)
 	}
 	for _, a := range r.MySQL {
-		if slices.ContainsFunc(slices.Concat(a.Grants, a.MariaDB), app.OptionalGrant) {
+		if slices.ContainsFunc(slices.Concat(a.Grants, a.MariaDB), setup.OptionalGrant) {
 			fmt.Fprintf(&b, "-- MySQL at %s: optional, or only for the setting that is named.\n", a.servers())
 			a.writeGrants(&b, true)
 		}
@@ -50,7 +50,7 @@ func (r *rights) text(cfg *config.Config) string {
 
 // kafkaNotes returns what an administrator must know to run the commands.
 func kafkaNotes(cfg *config.Config) []string {
-	c := app.KafkaCommands(cfg)
+	c := setup.KafkaCommands(cfg)
 	switch {
 	case c.IAM:
 		return []string{"Kafka ACLs have no effect with IAM. Fill in the relay's role, the account and the cluster's name."}
@@ -97,7 +97,7 @@ func (a *account) writeCreation(b *strings.Builder) {
 func (a *account) writeGrants(b *strings.Builder, optional bool) {
 	why := ""
 	for _, g := range slices.Concat(a.Grants, a.MariaDB) {
-		if app.OptionalGrant(g) != optional {
+		if setup.OptionalGrant(g) != optional {
 			continue
 		}
 		if g.Why != why {

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/history"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/async"
@@ -29,8 +29,8 @@ const (
 	historyMemory = 72 << 20
 )
 
-// history is what verify, trace and replay share.
-type history struct {
+// historyCommand is what verify, trace and replay share.
+type historyCommand struct {
 	*cli
 
 	source, since, until, table string
@@ -43,7 +43,7 @@ type history struct {
 	progress                    outboxread.Progress
 }
 
-func (h *history) commonFlags(c *cobra.Command) {
+func (h *historyCommand) commonFlags(c *cobra.Command) {
 	sourceFlag(c, &h.source, "by default all, one after the other")
 	c.Flags().StringVar(&h.table, "table", "", "only this schema.table, or the tables of a pattern")
 	c.Flags().StringVar(&h.selection.TimeColumn, "time-column", "",
@@ -51,7 +51,7 @@ func (h *history) commonFlags(c *cobra.Command) {
 	c.Flags().BoolVar(&h.asJSON, "json", false, "print one JSON object per source")
 }
 
-func (h *history) rangeFlags(c *cobra.Command) {
+func (h *historyCommand) rangeFlags(c *cobra.Command) {
 	c.Flags().StringVar(&h.since, "since", "", "only rows from this time on: "+timearg.Forms)
 	c.Flags().StringVar(&h.until, "until", "", "only rows before this time")
 	c.Flags().StringVar(&h.selection.Where, "where", "", "only rows of the table that meet this SQL condition")
@@ -62,7 +62,7 @@ func (h *history) rangeFlags(c *cobra.Command) {
 }
 
 // parseSelection completes h.selection from the flags.
-func (h *history) parseSelection(c *cobra.Command) (err error) {
+func (h *historyCommand) parseSelection(c *cobra.Command) (err error) {
 	// An unset shell variable must not widen the selection.
 	c.Flags().Visit(func(f *pflag.Flag) {
 		if f.Value.String() == "" {
@@ -96,7 +96,7 @@ func (h *history) parseSelection(c *cobra.Command) (err error) {
 }
 
 // parseIDs returns the rows that --ids and --key name.
-func (h *history) parseIDs() (*outboxread.Named, error) {
+func (h *historyCommand) parseIDs() (*outboxread.Named, error) {
 	switch {
 	case h.ids == "":
 		return nil, errors.New("--key needs --ids")
@@ -120,7 +120,7 @@ func (h *history) parseIDs() (*outboxread.Named, error) {
 }
 
 // each calls do for every selected source, also after one has failed.
-func (h *history) each(c *cobra.Command, do func(context.Context, *app.History) error) error {
+func (h *historyCommand) each(c *cobra.Command, do func(context.Context, *history.History) error) error {
 	if err := h.parseSelection(c); err != nil {
 		return usageError{err}
 	}
@@ -142,9 +142,9 @@ func (h *history) each(c *cobra.Command, do func(context.Context, *app.History) 
 		if h.debezium { // it uses no stored position, so a server without GTIDs needs no setting
 			one.Source.Position = config.PositionFile
 		} else if h.removedTables {
-			one = app.WithRemovedTables(ctx, one)
+			one = history.WithRemovedTables(ctx, one)
 		}
-		source, err := app.OpenHistory(ctx, one, &h.progress)
+		source, err := history.Open(ctx, one, &h.progress)
 		if err == nil {
 			// The tables of a source may all be dropped, or hidden from the account, while its binlog has their rows.
 			if found := source.Covers(h.selection); found || h.table == "" && len(relays) > 1 {
@@ -182,13 +182,13 @@ func limitHistoryMemory() (restore func()) {
 }
 
 // withProgress prints the progress to standard error while work runs.
-func withProgress[T any](h *history, work func() (T, error)) (T, error) {
+func withProgress[T any](h *historyCommand, work func() (T, error)) (T, error) {
 	defer h.showProgress()()
 	return work()
 }
 
 // showProgress prints the progress to standard error until done is called.
-func (h *history) showProgress() (done func()) {
+func (h *historyCommand) showProgress() (done func()) {
 	return async.Start(context.Background(), func(ctx context.Context) {
 		for backoff.Sleep(ctx, progressInterval) == nil {
 			printEscaped(h.err, h.progress.String())
@@ -197,13 +197,13 @@ func (h *history) showProgress() (done func()) {
 }
 
 // relayOf returns the relay of a source that each has opened.
-func (h *history) relayOf(source *app.History) relayClient {
+func (h *historyCommand) relayOf(source *history.History) relayClient {
 	i := slices.IndexFunc(h.sources, func(cfg *config.Config) bool { return cfg.Name == source.Name() })
 	return relayClient{h.whole, h.sources[i]}
 }
 
 // approve returns nil if the operator agrees to publish.
-func (h *history) approve(ctx context.Context) error {
+func (h *historyCommand) approve(ctx context.Context) error {
 	switch {
 	case h.yes:
 	case !stdinIsTerminal():
@@ -221,7 +221,7 @@ type shownRange struct {
 	Until  time.Time `json:"until,omitzero"`
 }
 
-func (h *history) shownRange(source *app.History) shownRange {
+func (h *historyCommand) shownRange(source *history.History) shownRange {
 	return shownRange{source.Name(), h.selection.Since, h.selection.Until}
 }
 

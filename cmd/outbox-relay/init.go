@@ -12,7 +12,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
@@ -60,16 +60,16 @@ Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is nam
 			if slices.ContainsFunc(a.sets, ruleSetting.MatchString) {
 				return usageError{errors.New("init writes the rules itself: edit its output instead of using --set tables")}
 			}
-			base, err := a.loadWithoutRules(app.ProposeName(tables), mysql, brokers, source)
+			base, err := a.loadWithoutRules(operate.ProposeName(tables), mysql, brokers, source)
 			if err != nil {
 				return err
 			}
-			h := &history{cli: a}
-			old := app.OldSender{Topics: topics, Payloads: isTerminal(a.err), Progress: &h.progress}
-			propose := func() (app.Proposed, error) {
-				return app.Propose(c.Context(), base, tables, firstTerminal(a.out, a.err), old)
+			h := &historyCommand{cli: a}
+			old := operate.OldSender{Topics: topics, Payloads: isTerminal(a.err), Progress: &h.progress}
+			propose := func() (operate.Proposed, error) {
+				return operate.Propose(c.Context(), base, tables, firstTerminal(a.out, a.err), old)
 			}
-			var proposed app.Proposed
+			var proposed operate.Proposed
 			if isTerminal(a.err) { // otherwise it may be mixed with the file
 				proposed, err = withProgress(h, propose)
 			} else {
@@ -92,7 +92,7 @@ Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is nam
 }
 
 // explainProposal prints to standard error what the user must know or do.
-func (a *cli) explainProposal(p app.Proposed) error {
+func (a *cli) explainProposal(p operate.Proposed) error {
 	comparison := &preflight.Report{Items: p.Comparison}
 	if len(p.Comparison) > 0 {
 		if err := printReport(a.err, comparison, isColoured(a.err)); err != nil {

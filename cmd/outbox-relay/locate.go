@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/relay"
 )
 
@@ -46,7 +46,7 @@ func (a *cli) locateCheckpoint(cfg *config.Config) error {
 		return nil
 	}
 	for _, one := range cfg.Each() {
-		own, theirs := app.AbsoluteLocation(one), runningLocation(running, one.Name)
+		own, theirs := setup.AbsoluteLocation(one), runningLocation(running, one.Name)
 		if theirs != "" && !sameLocation(own, theirs) {
 			return fmt.Errorf("the running relay %s has its checkpoint in %s, but this configuration leads to %s; "+
 				"use the relay's configuration, or name the checkpoint with --set checkpoint.KEY=VALUE",
@@ -97,7 +97,7 @@ func (a *cli) anchorToService(cfg *config.Config) error {
 		return nil
 	}
 	for _, one := range cfg.Each() {
-		here, there := app.Absolute(one.Checkpoint.Path), filepath.Join(serviceDirectory, one.Checkpoint.Path)
+		here, there := setup.Absolute(one.Checkpoint.Path), filepath.Join(serviceDirectory, one.Checkpoint.Path)
 		switch {
 		case exists(here) && exists(there):
 			return fmt.Errorf("checkpoint.path is relative, and could mean %s or the service's %s; "+

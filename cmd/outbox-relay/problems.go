@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
@@ -50,7 +50,7 @@ func (a *cli) directToConfig(cfg *config.Config, list []problem.Problem) {
 	if a.file == "" {
 		return
 	}
-	flags := problem.Flags{Config: " --config " + quote.Shell(app.Absolute(cfg.File))}
+	flags := problem.Flags{Config: " --config " + quote.Shell(setup.Absolute(cfg.File))}
 	for i := range list {
 		list[i] = list[i].Completed(func(command string) string {
 			if strings.Contains(command, " --config ") {

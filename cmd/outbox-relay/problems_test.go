@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/updated"
@@ -86,7 +86,7 @@ func parsePrinted(t *testing.T, command string) []string {
 	return args
 }
 
-var advisedRun = app.RunOptions{Flags: " --config '/a b.yaml'", Source: "eu"}
+var advisedRun = setup.RunOptions{Flags: " --config '/a b.yaml'", Source: "eu"}
 
 func TestEveryCodeIsRenderedAndHasARunbookSection(t *testing.T) {
 	t.Parallel()

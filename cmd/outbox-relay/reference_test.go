@@ -26,6 +26,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/relay/fleet"
 )
 
@@ -124,7 +125,7 @@ func (m *metricCatalog) collect(t *testing.T, s *printSite, last string, sets ..
 	}
 	log := slog.New(slog.DiscardHandler)
 	reloader := app.NewReloader(cfg, log, new(slog.LevelVar), m)
-	one, err := member(cfg, cfg, app.RunOptions{Sink: app.SinkKafka}, reloader, log, m)
+	one, err := member(cfg, cfg, setup.RunOptions{Sink: setup.SinkKafka}, reloader, log, m)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +160,7 @@ func TestMetricReference(t *testing.T) {
 
 	traced := config.Default()
 	traced.Tracing = config.Tracing{Enabled: true, Endpoint: registry.URL}
-	stop, err := (&app.RunOptions{Sink: app.SinkKafka}).StartTracing(traced, "", slog.New(slog.DiscardHandler), catalog)
+	stop, err := (&setup.RunOptions{Sink: setup.SinkKafka}).StartTracing(traced, "", slog.New(slog.DiscardHandler), catalog)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import (
 	"net/url"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/edit"
 	"outbox-relay/relay"
 )
 
@@ -34,7 +34,7 @@ func (c relayClient) Retry(position string) error { return c.post("retry", "posi
 func (c relayClient) Dismiss(ctx context.Context, id string) error {
 	_, err := c.Status()
 	if errors.Is(err, errNoRelay) || errors.Is(err, errRandomPort) {
-		return app.DismissStopped(ctx, c.source, id)
+		return edit.DismissStopped(ctx, c.source, id)
 	}
 	if err != nil {
 		return err

@@ -11,14 +11,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/history"
 	"outbox-relay/internal/repair/replay"
 	"outbox-relay/router"
 )
 
 // replaying holds the flags of replay.
 type replaying struct {
-	history
+	historyCommand
 
 	request replay.Request
 	from    string
@@ -27,7 +27,7 @@ type replaying struct {
 }
 
 func (a *cli) replayCommand() *cobra.Command {
-	r := &replaying{history: history{cli: a}}
+	r := &replaying{historyCommand: historyCommand{cli: a}}
 	c := &cobra.Command{
 		Use: "replay", Short: "Publish past outbox rows again", Args: noArgs,
 		Long: `Publish past rows again under today's rules, with their ids, keys and order, and the header ` +
@@ -96,13 +96,13 @@ type shownReplay struct {
 	DryRun bool `json:"dry_run"`
 }
 
-func (r *replaying) replay(ctx context.Context, source *app.History) error {
+func (r *replaying) replay(ctx context.Context, source *history.History) error {
 	r.request.Selection = r.selection
 	replayer, err := source.Replayer(r.request.Topic)
 	if err != nil {
 		return err
 	}
-	var updated *app.UpdatedRows
+	var updated *history.UpdatedRows
 	if r.updated {
 		if updated, err = source.UpdatedRows(ctx, r.selection); err != nil {
 			return err
@@ -110,7 +110,7 @@ func (r *replaying) replay(ctx context.Context, source *app.History) error {
 		r.request.Named = updated.Named()
 		replayer.Publishing = updated.Add
 	}
-	plan, err := withProgress(&r.history, func() (replay.Result, error) { return replayer.Plan(ctx, r.request) })
+	plan, err := withProgress(&r.historyCommand, func() (replay.Result, error) { return replayer.Plan(ctx, r.request) })
 	if err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (r *replaying) replay(ctx context.Context, source *app.History) error {
 		if err := r.approve(ctx); err != nil {
 			return err
 		}
-		shown.Result, err = withProgress(&r.history, func() (replay.Result, error) { return replayer.Run(ctx, r.request) })
+		shown.Result, err = withProgress(&r.historyCommand, func() (replay.Result, error) { return replayer.Run(ctx, r.request) })
 		shown.Warnings = plan.Warnings
 	}
 	fmt.Fprintln(text, "records published:", shown.Published)

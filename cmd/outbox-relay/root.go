@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 )
 
 // cli holds what all subcommands share.
@@ -112,7 +112,7 @@ func oneArg(usage string) cobra.PositionalArgs {
 	}
 }
 
-func (a *cli) load() (*config.Config, error) { return a.loadChecked(app.RuleFaults) }
+func (a *cli) load() (*config.Config, error) { return a.loadChecked(setup.RuleFaults) }
 
 func (a *cli) loadChecked(check func(*config.Config) []config.Fault) (*config.Config, error) {
 	cfg, err := config.Load(config.Options{

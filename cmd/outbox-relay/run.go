@@ -20,6 +20,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/report"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/systemd"
@@ -29,7 +30,7 @@ import (
 )
 
 func (a *cli) runCommand() *cobra.Command {
-	f := app.RunOptions{Stdout: a.out}
+	f := setup.RunOptions{Stdout: a.out}
 	var assumed []string
 	var timeout timeLimit
 	c := &cobra.Command{
@@ -51,7 +52,7 @@ of this name is active (--no-standby), 64 usage, 78 configuration. A halt exits 
 --until-caught-up or --dry-run. With --until-caught-up, a stop by a signal exits with 1.`,
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
-			if f.Sink != app.SinkKafka && f.Sink != app.SinkStdout {
+			if f.Sink != setup.SinkKafka && f.Sink != setup.SinkStdout {
 				return usageError{fmt.Errorf("--sink is kafka or stdout, not %q", f.Sink)}
 			}
 			if timeout > 0 && !f.UntilCaughtUp {
@@ -59,7 +60,7 @@ of this name is active (--no-standby), 64 usage, 78 configuration. A halt exits 
 			}
 			a.dryRun = f.DryRun
 			if f.DryRun {
-				f.Sink = app.SinkStdout
+				f.Sink = setup.SinkStdout
 			}
 			return a.run(f, timeout, func() (*config.Config, error) { return a.loadForRun(f, assumed) })
 		},
@@ -75,9 +76,9 @@ of this name is active (--no-standby), 64 usage, 78 configuration. A halt exits 
 }
 
 // loadForRun loads the configuration and adds the values of --assume-columns.
-func (a *cli) loadForRun(f app.RunOptions, assumed []string) (*config.Config, error) {
+func (a *cli) loadForRun(f setup.RunOptions, assumed []string) (*config.Config, error) {
 	cfg, err := a.loadChecked(func(cfg *config.Config) []config.Fault {
-		return append(app.RuleFaults(cfg), cfg.FileFaults(f.Sink == app.SinkKafka)...)
+		return append(setup.RuleFaults(cfg), cfg.FileFaults(f.Sink == setup.SinkKafka)...)
 	})
 	if err != nil {
 		return nil, err
@@ -90,7 +91,7 @@ func (a *cli) loadForRun(f app.RunOptions, assumed []string) (*config.Config, er
 }
 
 // run builds the relay and its HTTP server and runs them until a signal, a halt or an error.
-func (a *cli) run(f app.RunOptions, timeout timeLimit, load func() (*config.Config, error)) error {
+func (a *cli) run(f setup.RunOptions, timeout timeLimit, load func() (*config.Config, error)) error {
 	hangups := make(chan os.Signal, 1)
 	if !f.DryRun { // a dry run ends with its terminal
 		signal.Notify(hangups, syscall.SIGHUP)
@@ -140,7 +141,7 @@ func (a *cli) run(f app.RunOptions, timeout timeLimit, load func() (*config.Conf
 			defer server.Close()
 			go serve(server, log)
 			address = server.Addr()
-		case f.Sink == app.SinkStdout: // the Kafka run may have the port
+		case f.Sink == setup.SinkStdout: // the Kafka run may have the port
 			log.Warn("running without an HTTP server", "err", err)
 		default:
 			return err
@@ -177,10 +178,10 @@ func serve(server *httpd.Server, log *slog.Logger) {
 
 // member creates the relay of one source. With several sources, one that fails is restarted while the others continue.
 func member(
-	cfg, one *config.Config, f app.RunOptions, reloader *app.Reloader, log *slog.Logger, reg prometheus.Registerer,
+	cfg, one *config.Config, f setup.RunOptions, reloader *app.Reloader, log *slog.Logger, reg prometheus.Registerer,
 ) (*fleet.Member, error) {
 	several := len(cfg.Sources) > 0
-	var wrong app.ConfigError
+	var wrong setup.ConfigError
 	if err := f.CheckStart(one); err != nil && (!several || errors.As(err, &wrong)) {
 		return nil, completeHint(err, f)
 	}
@@ -212,7 +213,7 @@ func limitMemory(cfg *config.Config) {
 		limit += moreAudit * int64(max(len(cfg.Sources)-1, 0))
 	}
 	if cfg.Tracing.Enabled {
-		limit += app.TracingMemory
+		limit += setup.TracingMemory
 	}
 	switch {
 	case os.Getenv("GOMEMLIMIT") != "":

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 )
 
 func (a *cli) tableSchemaCommand() *cobra.Command {
@@ -26,7 +26,7 @@ Exit codes: 0 printed, 64 usage.`,
   outbox-relay schema --table shop.events --minimal`,
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
-			ddl, err := app.OutboxDDL(table, minimal)
+			ddl, err := setup.OutboxDDL(table, minimal)
 			if err != nil {
 				return usageError{fmt.Errorf("--table: %w", err)}
 			}

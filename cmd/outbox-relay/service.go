@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/systemd"
 )
@@ -34,7 +34,7 @@ Exit codes: 0 reloaded, 1 refused or failed, 64 usage.`,
 }
 
 // loadForStart is load, but waits for files that are the only thing wrong. It returns neither result after a signal.
-func (a *cli) loadForStart(f app.RunOptions, load func() (*config.Config, error)) (*config.Config, error) {
+func (a *cli) loadForStart(f setup.RunOptions, load func() (*config.Config, error)) (*config.Config, error) {
 	cfg, err := load()
 	if f.DryRun || f.UntilCaughtUp || !a.lacksOnlyFiles(f, err) {
 		return cfg, err
@@ -45,7 +45,7 @@ func (a *cli) loadForStart(f app.RunOptions, load func() (*config.Config, error)
 	log.LogAttrs(stopped, slog.LevelWarn, "waiting for files", slog.Any("err", err))
 	ctx, cancel := context.WithTimeout(stopped, filePatience)
 	defer cancel()
-	for len(a.checked.FileFaults(f.Sink == app.SinkKafka)) > 0 {
+	for len(a.checked.FileFaults(f.Sink == setup.SinkKafka)) > 0 {
 		if backoff.Sleep(ctx, 250*time.Millisecond) != nil {
 			break
 		}
@@ -61,11 +61,11 @@ func (a *cli) loadForStart(f app.RunOptions, load func() (*config.Config, error)
 }
 
 // lacksOnlyFiles reports whether err, from the last load, is only about the files that the configuration names.
-func (a *cli) lacksOnlyFiles(f app.RunOptions, err error) bool {
+func (a *cli) lacksOnlyFiles(f setup.RunOptions, err error) bool {
 	faults, ok := errors.AsType[*config.Faults](err)
 	if !ok || a.checked == nil {
 		return false
 	}
-	files := a.checked.FileFaults(f.Sink == app.SinkKafka)
+	files := a.checked.FileFaults(f.Sink == setup.SinkKafka)
 	return !slices.ContainsFunc(faults.List, func(one config.Fault) bool { return !slices.Contains(files, one) })
 }

@@ -12,6 +12,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/relay"
 )
 
@@ -72,7 +73,7 @@ Exit codes: 0 the skip is stored, 1 refused or not stored yet, 64 usage, 78 conf
 }
 
 func (a *cli) skip(position string, f skipFlags) error {
-	if sink := app.Sink(f.sink); sink != app.SinkKafka && sink != app.SinkStdout {
+	if sink := setup.Sink(f.sink); sink != setup.SinkKafka && sink != setup.SinkStdout {
 		return usageError{fmt.Errorf("--sink is kafka or stdout, not %q", f.sink)}
 	}
 	cfg, candidates, err := a.loadSources(f.source)
@@ -135,7 +136,7 @@ func (a *cli) skipStopped(position string, f skipFlags, configFlags string) erro
 	log := a.logger(cfg)
 	ctx, cancel := signalContext(log)
 	defer cancel()
-	run := app.RunOptions{Sink: app.Sink(f.sink), Stdout: a.out, Source: f.source, Flags: configFlags}
+	run := setup.RunOptions{Sink: setup.Sink(f.sink), Stdout: a.out, Source: f.source, Flags: configFlags}
 	text, err := app.SkipStopped(ctx, cfg, run, log, position, f.deadLetter)
 	if errors.As(err, new(*relay.HaltError)) {
 		return errors.New(err.Error()) // a refusal exits with 1, not with the code of the halt

@@ -11,7 +11,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/testkit/sandbox"
@@ -35,7 +35,7 @@ func TestResetWarnsOfEveryProblemThatItDrops(t *testing.T) {
 	s := newSite(t, rules(nothingListens, nothingListens, "app.o", ""))
 	cfg, err := config.Load(config.Options{File: s.dir + "/outbox-relay.yaml"})
 	sandbox.Require(t, err)
-	editor, err := app.OpenEditor(t.Context(), cfg, true)
+	editor, err := edit.Open(t.Context(), cfg, true)
 	sandbox.Require(t, err)
 	sandbox.Require(t, editor.Save(t.Context(), withEveryList(cfg.Name)))
 	sandbox.Require(t, editor.Close())

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/history"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/timearg"
@@ -22,13 +22,13 @@ const maxIDBytes = 3072
 
 // tracing holds the flags and the outcome of trace.
 type tracing struct {
-	history
+	historyCommand
 
 	found, undelivered bool
 }
 
 func (a *cli) traceCommand() *cobra.Command {
-	t := &tracing{history: history{cli: a, removedTables: true}}
+	t := &tracing{historyCommand: historyCommand{cli: a, removedTables: true}}
 	c := &cobra.Command{
 		Use: "trace ID", Short: "Show where one outbox row went",
 		Long: `Show a row, its rule, and the topic, partition and offset of its record, or why there is none. A row that is
@@ -62,8 +62,8 @@ Exit codes: 0 the row is in Kafka, 1 it is not or the command failed, 64 usage, 
 	return c
 }
 
-func (t *tracing) trace(ctx context.Context, source *app.History) error {
-	trace, err := withProgress(&t.history, func() (*verify.Trace, error) {
+func (t *tracing) trace(ctx context.Context, source *history.History) error {
+	trace, err := withProgress(&t.historyCommand, func() (*verify.Trace, error) {
 		return source.Verifier(t.sources).Trace(ctx, t.selection)
 	})
 	if err != nil {
@@ -101,7 +101,7 @@ func (t *tracing) trace(ctx context.Context, source *app.History) error {
 }
 
 // aggregateLines are for those who meant the id of an aggregate, and not that of a row.
-func (t *tracing) aggregateLines(source *app.History) (lines []string) {
+func (t *tracing) aggregateLines(source *history.History) (lines []string) {
 	if t.selection.IDColumn != "" {
 		return nil
 	}
@@ -131,7 +131,7 @@ func (t *tracing) aggregateLines(source *app.History) (lines []string) {
 
 // tablesToName returns the --table of each command that searches the tables of some rules. A table that lacks the
 // column would fail a command without one.
-func (t *tracing) tablesToName(source *app.History, rules []router.TableName) (flags []string) {
+func (t *tracing) tablesToName(source *history.History, rules []router.TableName) (flags []string) {
 	if t.table != "" {
 		return []string{" --table " + quote.Shell(t.table)}
 	}

@@ -11,7 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/fix"
@@ -31,7 +32,7 @@ func (deletedUnchecked) Unwrap() error { return errUnproved }
 
 // verification holds the flags and the outcome of verify.
 type verification struct {
-	history
+	historyCommand
 
 	from, partition string
 	loss            string
@@ -44,7 +45,7 @@ type verification struct {
 }
 
 func (a *cli) verifyCommand() *cobra.Command {
-	v := &verification{history: history{cli: a, removedTables: true}}
+	v := &verification{historyCommand: historyCommand{cli: a, removedTables: true}}
 	c := &cobra.Command{
 		Use: "verify", Short: "Compare outbox rows with Kafka", Args: noArgs,
 		Long: `Compare outbox rows with the records in Kafka, and list by id those that are missing, different or unknown.
@@ -159,7 +160,7 @@ type shownReport struct {
 	AfterRepair *verify.Report `json:"after_repair,omitempty"`
 }
 
-func (v *verification) verify(ctx context.Context, source *app.History) error {
+func (v *verification) verify(ctx context.Context, source *history.History) error {
 	q := verify.Request{
 		Selection: v.selection, From: verify.From(v.from), Partition: v.partition, Debezium: v.debezium,
 		List:   []verify.Status{verify.Missing, verify.Different, verify.Unknown, verify.BeforeHistory},
@@ -181,14 +182,14 @@ func (v *verification) verify(ctx context.Context, source *app.History) error {
 			return err
 		}
 	}
-	if shown.Report, err = withProgress(&v.history, compare); err != nil {
+	if shown.Report, err = withProgress(&v.historyCommand, compare); err != nil {
 		return err
 	}
 	defer shown.Close()
 	err = v.printReport(ctx, shown.Report, shown.text())
 	if err == nil && v.repair && shown.Repairable > 0 {
 		if shown.Repaired, err = v.repairRows(ctx, shown.Report); err == nil {
-			shown.AfterRepair, err = withProgress(&v.history, compare)
+			shown.AfterRepair, err = withProgress(&v.historyCommand, compare)
 		}
 		if err == nil {
 			defer shown.AfterRepair.Close()
@@ -210,7 +211,7 @@ func (v *verification) verify(ctx context.Context, source *app.History) error {
 
 // settle follows a repair: it marks the delivered rows and ends the problems about them. published is nil if there was
 // nothing to publish, so that the operator was not asked.
-func (v *verification) settle(ctx context.Context, source *app.History, r *verify.Report, published *int64) {
+func (v *verification) settle(ctx context.Context, source *history.History, r *verify.Report, published *int64) {
 	if published == nil && !v.yes {
 		if r.Markable() == 0 || !stdinIsTerminal() {
 			return
@@ -220,14 +221,14 @@ func (v *verification) settle(ctx context.Context, source *app.History, r *verif
 			return
 		}
 	}
-	n, err := withProgress(&v.history, func() (int64, error) { return r.MarkDelivered(ctx) })
+	n, err := withProgress(&v.historyCommand, func() (int64, error) { return r.MarkDelivered(ctx) })
 	if err != nil {
 		printEscaped(v.err, "warning: cannot mark the delivered rows as published: "+err.Error())
 	}
 	if n > 0 && !v.asJSON {
 		fmt.Fprintf(v.out, "delivered rows marked as published: %d\n", n)
 	}
-	fix.SettleListed(ctx, v.relayOf(source), source.FixSource(v.sources))
+	fix.SettleListed(ctx, v.relayOf(source), operate.FixSourceOf(source, v.sources))
 	fix.Recount(ctx, v.relayOf(source), problem.RowsPending)
 	if published != nil && r.Incomplete && r.Counts[verify.Unknown] == 0 && len(r.Doubts) == 0 {
 		v.onlyDeleted = true
@@ -246,7 +247,7 @@ func (v *verification) repairRows(ctx context.Context, r *verify.Report) (*int64
 	if err := v.approve(ctx); err != nil {
 		return nil, err
 	}
-	n, err := withProgress(&v.history, func() (int64, error) { return r.Repair(ctx) })
+	n, err := withProgress(&v.historyCommand, func() (int64, error) { return r.Repair(ctx) })
 	if !v.asJSON {
 		fmt.Fprintf(v.out, "published %d of %d\n", n, r.Repairable)
 	}

@@ -17,7 +17,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/adopt/watch"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/timearg"
@@ -30,17 +30,17 @@ const watchPause, longestWatchPause = 15 * time.Second, 5 * time.Minute
 
 // watching holds the flags of watch.
 type watching struct {
-	history
+	historyCommand
 
 	mysql, brokers, listen string
 	id, idColumn, zone     string
 	all                    bool
-	watched                app.WatchedTable
+	watched                operate.WatchedTable
 	request                watch.Request
 }
 
 func (a *cli) watchCommand() *cobra.Command {
-	w := &watching{history: history{cli: a}}
+	w := &watching{historyCommand: historyCommand{cli: a}}
 	c := &cobra.Command{
 		Use: "watch DATABASE.TABLE", Short: "Check another relay, such as Debezium or your own worker",
 		Long: `Compare an outbox table with the topics to which another relay publishes it. Name the events that are
@@ -161,8 +161,8 @@ func (w *watching) run() error {
 		}
 		defer server.Close()
 	}
-	watcher, err := withProgress(&w.history, func() (*watch.Watcher, error) {
-		return app.OpenWatch(ctx, base, w.watched, w.request)
+	watcher, err := withProgress(&w.historyCommand, func() (*watch.Watcher, error) {
+		return operate.OpenWatch(ctx, base, w.watched, w.request)
 	})
 	if err != nil {
 		return err
@@ -173,7 +173,7 @@ func (w *watching) run() error {
 	if w.request.Follow {
 		return w.follow(ctx, watcher, out)
 	}
-	report, err := withProgress(&w.history, func() (*watch.Report, error) { return watcher.Round(ctx) })
+	report, err := withProgress(&w.historyCommand, func() (*watch.Report, error) { return watcher.Round(ctx) })
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/problem"
@@ -72,9 +73,9 @@ func CheckOverlaps(ctx context.Context, sources []*config.Config) (items map[str
 
 // watchedOnServers asks every server of a source, and leaves out those that fail.
 func watchedOnServers(ctx context.Context, cfg *config.Config) (servers []serverTables) {
-	for _, login := range sourceRotation(cfg).Servers(ctx) {
+	for _, login := range setup.SourceRotation(cfg).Servers(ctx) {
 		_ = mysqlconn.With(ctx, login, func(c *mysqlconn.Conn) error { // the source's own checks report an error
-			rows, err := c.Rows(ctx, readTimeout,
+			rows, err := c.Rows(ctx, setup.ReadTimeout,
 				"SELECT "+mysqlsession.InstanceSQL(c.GetServerVersion())+", @@lower_case_table_names")
 			if err != nil || len(rows) != 1 || len(rows[0]) != 2 {
 				return err
@@ -83,7 +84,7 @@ func watchedOnServers(ctx context.Context, cfg *config.Config) (servers []server
 			foldCase := rows[0][1] != "0"
 			for _, rule := range cfg.Tables {
 				pattern := binlog.TableName{Schema: rule.Table.Schema, Name: rule.Table.Table}
-				names, err := (*binlog.Conn)(c).MatchingTables(ctx, readTimeout, pattern, foldCase)
+				names, err := (*binlog.Conn)(c).MatchingTables(ctx, setup.ReadTimeout, pattern, foldCase)
 				if err != nil {
 					return err
 				}
@@ -103,7 +104,7 @@ func overlapItem(a, b *config.Config, table router.TableName, address string) pr
 		Detail: fmt.Sprintf("%s and %s both read %s on the server at %s", a.Name, b.Name, table, address),
 		Remedy: "correct the address or the tables of one entry",
 	}
-	if slices.EqualFunc(rulesCovering(a, table, true), rulesCovering(b, table, true), sameRoute) {
+	if slices.EqualFunc(setup.RulesCovering(a, table, true), setup.RulesCovering(b, table, true), sameRoute) {
 		item.State = preflight.Failed
 		item.Detail += ", so its rows are published twice"
 	} else {

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/relay/kafka"
@@ -49,7 +50,7 @@ func newProber(cfg *config.Config, rules *router.Router, store *storeWatch, lead
 	case cfg.Checkpoint.Store == config.StoreKafka:
 		p.watched = append(slices.Clone(p.topics), cfg.Checkpoint.Topic)
 	case len(p.topics) == 0: // an empty list would mean all topics, and a denied name would fill the broker's audit log
-		p.watched = []string{permittedTopic(cfg)}
+		p.watched = []string{setup.PermittedTopic(cfg)}
 	}
 	return p
 }
@@ -84,10 +85,10 @@ func (p *prober) probeKafka(ctx context.Context) error {
 	if p.watch.Unchanged() {
 		return nil
 	}
-	if err := kafka.Probe(ctx, KafkaOptions(p.cfg), p.topics); err != nil {
+	if err := kafka.Probe(ctx, setup.KafkaOptions(p.cfg), p.topics); err != nil {
 		return err
 	}
-	if store := CheckpointTopic(p.cfg); store != nil {
+	if store := setup.CheckpointTopic(p.cfg); store != nil {
 		found, err := kafkastore.Inspect(ctx, *store)
 		if err == nil {
 			err = errors.Join(found.Topic, found.ID)
@@ -96,7 +97,7 @@ func (p *prober) probeKafka(ctx context.Context) error {
 			return err
 		}
 	}
-	p.watch = conn.StartWatch(ctx, kafkaConn(p.cfg), p.watched, 2*maxLoginAge)
+	p.watch = conn.StartWatch(ctx, setup.KafkaConn(p.cfg), p.watched, 2*maxLoginAge)
 	return nil
 }
 
@@ -118,7 +119,7 @@ func (p *prober) storesOnSource() bool {
 }
 
 func (p *prober) logInToSource(ctx context.Context) error {
-	if err := onSource(ctx, p.cfg, func(*binlog.Conn, binlog.Login) error { return nil }); err != nil {
+	if err := setup.OnSource(ctx, p.cfg, func(*binlog.Conn, binlog.Login) error { return nil }); err != nil {
 		return problem.Coded{Code: problem.MySQLUnavailable, Err: err}
 	}
 	return nil
@@ -131,8 +132,8 @@ func (p *prober) logIn(ctx context.Context) error {
 			return err
 		}
 	}
-	if slices.ContainsFunc(p.cfg.Tables, hasSchema) {
-		if err := registryClient(p.cfg).Ping(ctx); err != nil {
+	if slices.ContainsFunc(p.cfg.Tables, setup.HasSchema) {
+		if err := setup.RegistryClient(p.cfg).Ping(ctx); err != nil {
 			return problem.Coded{Code: problem.StandbyUnfit, Err: err}
 		}
 	}

@@ -16,6 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/check"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
@@ -72,13 +74,13 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 }
 
 // Add returns the runner of one source. Call it for each of Config.Each in order, before the first Reload.
-func (r *Reloader) Add(one *config.Config, f RunOptions, log *slog.Logger) *Runner {
-	f.member = r.leases.Add(f.identity(one).Name)
+func (r *Reloader) Add(one *config.Config, f setup.RunOptions, log *slog.Logger) *Runner {
+	f.Member = r.leases.Add(f.Identity(one).Name)
 	runner := &Runner{
 		cfg: one, flags: f, log: log, reloadError: &r.failure, reverted: func(err error) { r.failed(log, err) },
 	}
-	if f.Sink == SinkKafka {
-		runner.location = absoluteLocation(one)
+	if f.Sink == setup.SinkKafka {
+		runner.location = setup.AbsoluteLocation(one)
 	}
 	if entries := r.first.Sources; len(entries) > 0 {
 		runner.entry = entries[len(r.runners)].Name
@@ -205,18 +207,13 @@ func kafkaUnusable(i preflight.Item) bool {
 	return (i.ID.Is(checks.Kafka, checks.Topics) || i.ID.Is(checks.Kafka, checks.Brokers)) && i.State != preflight.OK
 }
 
-// comparesTable reports whether an item comes from comparing the rules with the source's tables.
-func comparesTable(i preflight.Item) bool {
-	return i.ID.Is(checks.Source, checks.Table) || i.ID.Is(checks.Source, checks.Tables)
-}
-
 // sameFinding reports whether two checks found the same. A finding about a rule may have moved to another index. The
 // details of other findings hold figures that change.
 func sameFinding(a, b preflight.Item) bool {
 	if a.ID != b.ID || a.State != b.State || a.Area != b.Area { // the area tells servers apart
 		return false
 	}
-	aboutRule := comparesTable(a) || a.ID.Is(checks.Marking, checks.Table) || a.ID.Is(checks.Registry, checks.Schema)
+	aboutRule := check.ComparesTable(a) || a.ID.Is(checks.Marking, checks.Table) || a.ID.Is(checks.Registry, checks.Schema)
 	return !aboutRule || ruleIndex.ReplaceAllString(a.Detail, "") == ruleIndex.ReplaceAllString(b.Detail, "")
 }
 
@@ -225,23 +222,23 @@ func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 	if err := r.canRestart(ctx); err != nil {
 		return err
 	}
-	report, err := Check(ctx, cfg, r.flags)
+	report, err := check.Run(ctx, cfg, r.flags)
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(report.Items, comparesTable) {
+	if !slices.ContainsFunc(report.Items, check.ComparesTable) {
 		return problem.Wrap(errors.New("cannot compare the rules with the tables"),
 			problem.Do("reload when MySQL responds"))
 	}
 	// The topics would be unchecked, and the rows in flight could be published under both sets of rules.
-	if r.flags.Sink == SinkKafka && slices.ContainsFunc(report.Items, kafkaUnusable) {
+	if r.flags.Sink == setup.SinkKafka && slices.ContainsFunc(report.Items, kafkaUnusable) {
 		return problem.Wrap(errors.New("cannot compare the rules with the topics"),
 			problem.Do("reload when Kafka responds"))
 	}
 	if report.Count(preflight.Failed) == 0 {
 		return ctx.Err()
 	}
-	running, err := Check(ctx, r.config(), r.flags)
+	running, err := check.Run(ctx, r.config(), r.flags)
 	if err != nil {
 		return err
 	}

@@ -20,16 +20,3 @@ func TestAFailingRuleDoesNotExcuseAnotherAtItsIndex(t *testing.T) {
 		t.Error("another rule's failure counts as known")
 	}
 }
-
-// With MySQL down, the item of a rule's schema once passed for that of a table, by its name.
-func TestOnlyTheSourcesTablesShowThatRulesWereCompared(t *testing.T) {
-	t.Parallel()
-	schema := areaRegistry.item(checks.New(checks.OK, checks.Schema, "", ""))
-	schema.Name = "tables[0].schema"
-	table := checks.New(checks.OK, checks.Table, "a.b", "")
-	renamed := areaSource.item(table)
-	renamed.Area, renamed.Name = "any", "thing"
-	if comparesTable(schema) || comparesTable(areaMarking.item(table)) || !comparesTable(renamed) {
-		t.Error("a reload decides by displayed names")
-	}
-}

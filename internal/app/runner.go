@@ -13,6 +13,8 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/report"
@@ -24,7 +26,7 @@ import (
 type Runner struct {
 	location    string // of its checkpoint; empty unless it publishes to Kafka
 	entry       string // its name in sources, or empty
-	flags       RunOptions
+	flags       setup.RunOptions
 	log         *slog.Logger
 	metrics     *relay.Registrations
 	reverted    func(error)                       // reports that reloaded rules could not start
@@ -34,8 +36,8 @@ type Runner struct {
 
 	mu       sync.Mutex
 	cfg      *config.Config
-	fallback *config.Config // the one before the last reload, or nil
-	awaited  newNames       // the tables that relay reads under their old names
+	fallback *config.Config   // the one before the last reload, or nil
+	awaited  history.NewNames // the tables that relay reads under their old names
 	relay    *relay.Relay
 	opened   *config.Config          // of relay
 	stop     context.CancelCauseFunc // ends the running relay; nil if none runs
@@ -47,7 +49,7 @@ func (r *Runner) Open(reg prometheus.Registerer) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.metrics = &relay.Registrations{Registerer: reg}
-	r.flags.store = new(checkpoint.Store)
+	r.flags.Store = new(checkpoint.Store)
 	return r.open()
 }
 
@@ -57,7 +59,7 @@ func (r *Runner) open() error {
 	if r.opened != r.cfg {
 		r.awaited = nil
 	}
-	o, err := RelayOptions(r.awaited.withOldNames(r.cfg), r.flags, r.log, r.metrics)
+	o, err := RelayOptions(r.awaited.WithOldNames(r.cfg), r.flags, r.log, r.metrics)
 	if err != nil {
 		return err
 	}
@@ -100,7 +102,7 @@ func (r *Runner) runOnce(ctx context.Context) (again bool, err error) {
 	defer r.mu.Unlock()
 	r.stop = nil
 	switch {
-	case r.fallback != nil && (errors.Is(err, relay.ErrTables) || errors.As(err, new(ConfigError))):
+	case r.fallback != nil && (errors.Is(err, relay.ErrTables) || errors.As(err, new(setup.ConfigError))):
 		r.cfg, r.fallback = r.fallback, nil
 		r.reverted(err)
 	case err != nil || !errors.Is(context.Cause(ctx), relay.ErrReload):
@@ -127,13 +129,13 @@ func (r *Runner) config() *config.Config {
 	return r.cfg
 }
 
-func (r *Runner) options() RunOptions {
+func (r *Runner) options() setup.RunOptions {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.flags
 }
 
-func (r *Runner) reach() lease.Reach { return r.flags.member.Reach() }
+func (r *Runner) reach() lease.Reach { return r.flags.Member.Reach() }
 
 func (r *Runner) current() *relay.Relay {
 	r.mu.Lock()

@@ -9,12 +9,13 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/relay"
 )
 
 // skipCommand returns a function that adds the flags with which a skip command reaches this run.
-func (f RunOptions) skipCommand(exitsOnHalt bool) func(string) string {
+func skipCommand(f setup.RunOptions, exitsOnHalt bool) func(string) string {
 	return func(command string) string {
 		if f.DryRun {
 			return "" // there is no checkpoint to store a skip in
@@ -32,15 +33,15 @@ const skipPatience = time.Minute
 // SkipStopped skips a halt of a relay that is not running. A skip must match the halted row, so it runs the relay from
 // its checkpoint until the halt recurs, stores the skip, and stops it again.
 func SkipStopped(
-	ctx context.Context, cfg *config.Config, f RunOptions, log *slog.Logger, position string, deadLetter bool,
+	ctx context.Context, cfg *config.Config, f setup.RunOptions, log *slog.Logger, position string, deadLetter bool,
 ) (string, error) {
 	o, err := RelayOptions(cfg, f, log, nil)
 	if err != nil {
 		return "", err
 	}
-	o.ExitOnHalt, o.Probe, o.SkipCommand = false, nil, f.skipCommand(true)
+	o.ExitOnHalt, o.Probe, o.SkipCommand = false, nil, skipCommand(f, true)
 	o.FirstPosition = func(context.Context) (*gtid.Set, error) {
-		return nil, fmt.Errorf("nothing was skipped: there is no checkpoint at %s", StoreLocation(f.identity(cfg)))
+		return nil, fmt.Errorf("nothing was skipped: there is no checkpoint at %s", setup.StoreLocation(f.Identity(cfg)))
 	}
 	r, err := relay.New(o)
 	if err != nil {

@@ -14,6 +14,8 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/app/edit"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/readback/audit"
 	"outbox-relay/internal/support/quote"
@@ -33,7 +35,7 @@ const (
 // application may keep writing. After a failure the relay is still in its old mode, and the switch can be repeated.
 type ModeSwitch struct {
 	Config   *config.Config
-	Flags    RunOptions
+	Flags    setup.RunOptions
 	Pending  string // a Pending constant; if empty, such rows make the switch fail
 	Log      *slog.Logger
 	Progress func(marked int) // called between rounds of marking
@@ -45,13 +47,13 @@ type ModeSwitch struct {
 // Run switches to mode and describes the result.
 func (s ModeSwitch) Run(ctx context.Context, mode string) (string, error) {
 	toPoll := mode == config.ModePoll
-	switch c, err := ReadCheckpoint(ctx, s.Config); {
+	switch c, err := setup.ReadCheckpoint(ctx, s.Config); {
 	case errors.Is(err, checkpoint.ErrNotFound) && toPoll:
 		return "", fmt.Errorf("there is no checkpoint at %s, so nothing shows which rows were published; "+
-			"if the pending rows were not, just run in poll mode", StoreLocation(s.Config))
+			"if the pending rows were not, just run in poll mode", setup.StoreLocation(s.Config))
 	case errors.Is(err, checkpoint.ErrNotFound) && !s.Config.Source.Polls():
 		return "", fmt.Errorf("there is no checkpoint at %s, so nothing shows that this relay has been polling; "+
-			"to publish every pending row and then switch, add --set source.mode=poll", StoreLocation(s.Config))
+			"to publish every pending row and then switch, add --set source.mode=poll", setup.StoreLocation(s.Config))
 	case errors.Is(err, checkpoint.ErrNotFound): // as after the application's own worker
 	case err != nil:
 		return "", err
@@ -60,7 +62,7 @@ func (s ModeSwitch) Run(ctx context.Context, mode string) (string, error) {
 	case !c.Paused.IsZero():
 		return "", errors.New("the relay is paused, and a switch must publish; start it and run outbox-relay resume first")
 	}
-	if toPoll && MarkRules(s.Config).Delay() > 0 {
+	if toPoll && setup.MarkRules(s.Config).Delay() > 0 {
 		return "", errors.New("the mode is unchanged: published rows wait for after_publish.retention, and polling would " +
 			"send them again; set after_publish.action to mark and repeat this, which marks those rows first")
 	}
@@ -78,7 +80,7 @@ func (s ModeSwitch) Run(ctx context.Context, mode string) (string, error) {
 
 // refuseWritableReplica fails unless the first writable server, whose binlog the switch reads, is the primary.
 func (s ModeSwitch) refuseWritableReplica(ctx context.Context) error {
-	primary := primaryOf(s.Config)
+	primary := setup.PrimaryOf(s.Config)
 	session, err := primary.Open(ctx)
 	if err != nil {
 		return err
@@ -93,29 +95,10 @@ func (s ModeSwitch) refuseWritableReplica(ctx context.Context) error {
 
 // checkTables refuses rows in an unknown state, and logs failed rows and doubts about time zone and order.
 func (s ModeSwitch) checkTables(ctx context.Context, log *slog.Logger) error {
-	if err := poll.CheckSwitch(ctx, pollOptions(s.in(config.ModePoll), log)); err != nil {
+	if err := poll.CheckSwitch(ctx, setup.PollOptions(setup.InMode(s.Config, config.ModePoll), log)); err != nil {
 		return fmt.Errorf("the mode is unchanged: %w", err)
 	}
 	return nil
-}
-
-// in returns the configuration for a mode. Both read the primary, so that one sees whatever the other has seen. Both
-// mark rows, so that one which is skipped during the switch is recorded as failed.
-func (s ModeSwitch) in(mode string) *config.Config {
-	cfg := *s.Config
-	cfg.Source.Mode = mode
-	cfg.Source.ReadFrom = config.ReadFromPrimary
-	cfg.Tables = slices.Clone(cfg.Tables)
-	if mode == config.ModePoll {
-		cfg.Kafka.Delivery = config.DeliveryAtLeastOnce
-		cfg.Source.Start = ""
-	}
-	for i := range cfg.Tables {
-		if a := &cfg.Tables[i].AfterPublish; a.Action != config.ActionDelete {
-			a.Action = config.ActionMark
-		}
-	}
-	return &cfg
 }
 
 func (s ModeSwitch) toPoll(ctx context.Context) (string, error) {
@@ -129,7 +112,7 @@ func (s ModeSwitch) toPoll(ctx context.Context) (string, error) {
 			s.Progress(marked)
 			return s.drainBinlog(ctx)
 		},
-	}.Mark(ctx, pollOptions(s.in(config.ModePoll), s.Log))
+	}.Mark(ctx, setup.PollOptions(setup.InMode(s.Config, config.ModePoll), s.Log))
 	if unmarked, ok := errors.AsType[*poll.UnmarkedError](err); ok {
 		return "", s.refusePending(unmarked)
 	}
@@ -150,7 +133,7 @@ func (s ModeSwitch) refusePending(unmarked *poll.UnmarkedError) error {
 		choice = "--pending=delete to delete them for good"
 	}
 	deletes := func(r outbox.Rule) bool { return r.Policy.Action == outbox.Delete }
-	if s.Config.Audit.Enabled && slices.ContainsFunc(MarkRules(s.Config), deletes) {
+	if s.Config.Audit.Enabled && slices.ContainsFunc(setup.MarkRules(s.Config), deletes) {
 		held = " Published rows also stay pending until the audit has read them back."
 	}
 	return fmt.Errorf(`%w; the mode is unchanged.%s Compare them with "outbox-relay verify --strict", `+
@@ -160,8 +143,8 @@ func (s ModeSwitch) refusePending(unmarked *poll.UnmarkedError) error {
 
 // drainBinlog publishes everything that is committed by now.
 func (s ModeSwitch) drainBinlog(ctx context.Context) error {
-	cfg := s.in(config.ModeBinlog)
-	target, err := positionAt(ctx, cfg, config.StartLatest, s.Log)
+	cfg := setup.InMode(s.Config, config.ModeBinlog)
+	target, err := setup.PositionAt(ctx, cfg, config.StartLatest, s.Log)
 	if err != nil {
 		return err
 	}
@@ -170,7 +153,7 @@ func (s ModeSwitch) drainBinlog(ctx context.Context) error {
 		if _, err := s.catchUp(ctx, cfg); err != nil {
 			return err
 		}
-		c, err := ReadCheckpoint(ctx, cfg)
+		c, err := setup.ReadCheckpoint(ctx, cfg)
 		if err != nil || c.GTIDSet.ContainsSet(target) && !c.Snapshot.Reading() {
 			return err
 		}
@@ -179,16 +162,16 @@ func (s ModeSwitch) drainBinlog(ctx context.Context) error {
 }
 
 func (s ModeSwitch) toBinlog(ctx context.Context) (string, error) {
-	cfg := s.in(config.ModeBinlog)
+	cfg := setup.InMode(s.Config, config.ModeBinlog)
 	// Rows that commit between the position and the end of the drain are published twice. The first round removes
 	// the backlog, so that the second is short.
 	var position *gtid.Set
 	for range 2 {
 		var err error
-		if position, err = positionAt(ctx, cfg, config.StartLatest, s.Log); err != nil {
+		if position, err = setup.PositionAt(ctx, cfg, config.StartLatest, s.Log); err != nil {
 			return "", err
 		}
-		poller, err := s.catchUp(ctx, s.in(config.ModePoll))
+		poller, err := s.catchUp(ctx, setup.InMode(s.Config, config.ModePoll))
 		if err != nil {
 			return "", err
 		}
@@ -207,7 +190,7 @@ func (s ModeSwitch) toBinlog(ctx context.Context) (string, error) {
 // catchUp runs the relay until it has caught up. In poll mode it returns the last poller.
 func (s ModeSwitch) catchUp(ctx context.Context, cfg *config.Config) (poller *poll.Poller, err error) {
 	f := s.Flags
-	f.Sink = SinkKafka
+	f.Sink = setup.SinkKafka
 	f.UntilCaughtUp = true
 	f.NoStandby = true
 	if cfg.Source.Polls() != s.Config.Source.Polls() {
@@ -236,7 +219,7 @@ func (s ModeSwitch) catchUp(ctx context.Context, cfg *config.Config) (poller *po
 
 // save stores the new mode: binlog mode at a position, or poll mode for nil.
 func (s ModeSwitch) save(ctx context.Context, position *gtid.Set) error {
-	editor, err := OpenEditor(ctx, s.in(config.ModeBinlog), false)
+	editor, err := edit.Open(ctx, setup.InMode(s.Config, config.ModeBinlog), false)
 	if err != nil {
 		return err
 	}

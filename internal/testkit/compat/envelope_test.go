@@ -15,7 +15,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/testkit/kittest"
 	"outbox-relay/internal/testkit/sandbox"
@@ -139,7 +139,7 @@ func (s *site) loadCheckpoint(store string) *checkpoint.Checkpoint {
 		Sets: []string{strings.TrimPrefix(store, "--set="), "checkpoint.path=" + s.dir + "/outbox-relay.checkpoint"},
 	})
 	must(s.t, err)
-	opened, err := app.OpenStore(cfg, slog.New(slog.DiscardHandler))
+	opened, err := setup.OpenStore(cfg, slog.New(slog.DiscardHandler))
 	must(s.t, err)
 	defer opened.Close()
 	c, err := opened.Load(s.t.Context())

@@ -17,7 +17,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
@@ -53,7 +53,7 @@ func TestCheckpointVersions(t *testing.T) {
 			case config.StoreKafka:
 				produce(t, cfg.Checkpoint.Topic, relaytest.Message{Key: []byte("orders"), Value: stored})
 			}
-			store, err := app.OpenStore(cfg, slog.New(slog.DiscardHandler))
+			store, err := setup.OpenStore(cfg, slog.New(slog.DiscardHandler))
 			must(t, err)
 			c, err := store.Load(t.Context())
 			must(t, err)

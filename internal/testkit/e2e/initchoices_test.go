@@ -12,7 +12,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -120,8 +120,8 @@ func TestInitPreviewsTheNewestRow(t *testing.T) {
 	}})
 	sandbox.Require(t, err)
 	var preview strings.Builder
-	_, err = app.Propose(testContext(t), base, []binlog.TableName{{Schema: s.Database(), Name: "o"}}, &preview,
-		app.OldSender{Progress: new(outboxread.Progress)})
+	_, err = operate.Propose(testContext(t), base, []binlog.TableName{{Schema: s.Database(), Name: "o"}}, &preview,
+		operate.OldSender{Progress: new(outboxread.Progress)})
 	sandbox.Require(t, err)
 	want := "#   topic: t\n#   key: 7\n#   value: a\\nb" + strings.Repeat("c", 77) + "...\n#   header id: 2\n"
 	if !strings.HasSuffix(preview.String(), want) {

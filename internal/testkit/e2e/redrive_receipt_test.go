@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
@@ -57,7 +57,7 @@ func TestRedriveDeletesNoRowWhenTheTopicIsRefilledDuringItsRun(t *testing.T) {
 				File: args[slices.Index(args, "--config")+1], Sets: []string{"kafka.compression=lz4"},
 			})
 			sandbox.Require(t, err)
-			q, err := redrive.Open(ctx, redrive.Options{Kafka: app.KafkaOptions(cfg), Relay: cfg.Name, Topic: topic})
+			q, err := redrive.Open(ctx, redrive.Options{Kafka: setup.KafkaOptions(cfg), Relay: cfg.Name, Topic: topic})
 			sandbox.Require(t, err)
 			defer q.Close()
 			round := func() {
@@ -76,7 +76,7 @@ func TestRedriveDeletesNoRowWhenTheTopicIsRefilledDuringItsRun(t *testing.T) {
 			if c.later {
 				s.redrive(0, "dead letters published")
 			} else {
-				_, err := app.MarkRedriven(ctx, cfg, q)
+				_, err := setup.MarkRedriven(ctx, cfg, q)
 				sandbox.Require(t, err)
 			}
 			if !c.refilled {

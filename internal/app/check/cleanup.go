@@ -1,0 +1,97 @@
+package check
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/table/poll"
+	"outbox-relay/relay/preflight"
+)
+
+// checkMarking returns the findings of check for the tables with an action.
+func checkMarking(ctx context.Context, cfg *config.Config) (items []preflight.Item) {
+	rules := setup.MarkRules(cfg)
+	if !setup.WritesRows(rules) {
+		return nil
+	}
+	results, err := mark.Check(ctx, rules, setup.PrimaryOf(cfg))
+	if err != nil {
+		items = append(items, areaMarking.unreachable("primary", err))
+	}
+	return append(items, areaMarking.items(results)...)
+}
+
+// checkLeftovers returns the warnings about pending rows that the checkpoint has passed.
+func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
+	if cfg.Source.Polls() {
+		return nil
+	}
+	c, err := setup.ReadCheckpoint(ctx, cfg)
+	if err != nil || c.Polling || c.Snapshot != nil || mark.Delayed(c.Marking) { // the relay lists what a delay leaves
+		return nil
+	}
+	var age time.Duration // every row counts while after_publish is about to be turned on
+	if c.Marking != nil {
+		if c.Last == nil {
+			return nil
+		}
+		age = time.Since(c.Last.CommitTime()) + setup.MarkingDelay + 2*cfg.Audit.Delay
+	}
+	return areaMarking.items(poll.CheckLeftovers(ctx, setup.PollOptions(cfg, nil), age))
+}
+
+// checkUnmatched returns the warnings about expired rows that no rule matches. stored may be nil.
+func checkUnmatched(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) []preflight.Item {
+	o := setup.CommandMarking(cfg)
+	if stored != nil {
+		o.Earlier = setup.EarlierMarkRules(stored)
+	}
+	found, _ := mark.FindUnmatched(ctx, o) // other checks report a table that cannot be read
+	return areaMarking.items(found)
+}
+
+// binlogMargin is how many times the delay a server must keep its binlog. For the rest, the relay may be down.
+const binlogMargin = 2
+
+// checkDeleting returns the findings of check about action: delete, and about a move away from it. stored may be nil.
+func checkDeleting(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) []preflight.Item {
+	o := setup.CommandMarking(cfg)
+	results, _ := mark.FindMarked(ctx, o) // other checks report a table that cannot be read
+	if delay := o.Rules.Delay(); delay > 0 {
+		results = append(results, checkBinlogOutlasts(ctx, cfg, delay)...)
+	}
+	if stored != nil && mark.Delayed(stored.Marking) && !setup.WritesRows(o.Rules) {
+		results = append(results, checks.New(checks.Warning, "waiting rows", "",
+			"published rows wait for a delayed delete, and without after_publish they stay in their tables",
+			problem.Do("to delete them now, run the relay once with action: delete and no retention")))
+	}
+	return areaMarking.items(results)
+}
+
+// checkBinlogOutlasts compares the binlog retention with the delay. Another check reports one that is unknown.
+func checkBinlogOutlasts(ctx context.Context, cfg *config.Config, delay time.Duration) []checks.Result {
+	var kept servercheck.Retention
+	err := setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) (err error) {
+		kept, err = servercheck.ReadRetention(servercheck.On((*mysqlconn.Conn)(c)))
+		return err
+	})
+	if err != nil || !kept.Known || kept.Age >= binlogMargin*delay {
+		return nil
+	}
+	const day = 24 * time.Hour // the unit of some servers
+	remedy, statement := kept.Extend(max((binlogMargin*delay + day - 1).Truncate(day), servercheck.RecommendedRetention))
+	return []checks.Result{checks.New(checks.Failed, "retention", "",
+		fmt.Sprintf("a delayed delete finds its rows in the binlog, which must be kept for twice after_publish.retention, "+
+			"but is kept for %v (%s)", kept.Age, kept.Source),
+		problem.Run(problem.Fix, "shorten after_publish.retention, or "+remedy, statement))}
+}

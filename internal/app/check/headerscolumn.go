@@ -1,0 +1,67 @@
+package check
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"outbox-relay/binlog"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/relay/preflight"
+	"outbox-relay/router"
+)
+
+// checkHeadersColumn reports the tables with a headers column that no rule publishes. That is a warning only if recent
+// rows use the column.
+func checkHeadersColumn(ctx context.Context, cfg *config.Config) (items []preflight.Item) {
+	names, _ := setup.TablesNow(ctx, cfg, setup.Login(cfg), setup.NamesOf(cfg)) // the checks of the source report its errors
+	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) error {
+		for _, name := range names {
+			table, err := router.ParseTableName(name)
+			if err != nil || slices.ContainsFunc(setup.RulesCovering(cfg, table, true), choosesHeaders) {
+				continue
+			}
+			used, found := usesHeaders(ctx, (*mysqlconn.Conn)(c), table)
+			if !found {
+				continue
+			}
+			item := preflight.Item{
+				Area: "rules", Name: "headers of " + name, State: preflight.OK,
+				Detail: "no rule publishes its headers column",
+				Remedy: `to publish it, add to the rule: headers: [{name: "*", value: "{headers}"}]`,
+			}
+			if used {
+				item.State = preflight.Warning
+				item.Detail += ", which recent rows use"
+			}
+			items = append(items, item)
+		}
+		return nil
+	})
+	return items
+}
+
+// usesHeaders reports whether the last rows of a table have values in its headers column, and whether it has one.
+func usesHeaders(ctx context.Context, c *mysqlconn.Conn, table router.TableName) (used, found bool) {
+	described, _ := catalog.Find(ctx, c, setup.ReadTimeout, catalog.TableName(table)) // other checks report the error
+	if described == nil || described.Column("headers") == nil || described.Column("id") == nil {
+		return false, false
+	}
+	newest := ""
+	if described.BeginsIndex("id") { // or the server would sort the table
+		newest = " ORDER BY id DESC"
+	}
+	count, err := c.Query(ctx, setup.ReadTimeout, "SELECT COUNT(*) FROM (SELECT headers FROM "+sqlname.QuoteTable(table)+
+		newest+` LIMIT 1000) recent WHERE CAST(headers AS CHAR) LIKE '{%"%'`)
+	return count != "0", err == nil
+}
+
+// choosesHeaders reports whether a rule reads the headers column, or has a preset for another layout.
+func choosesHeaders(t config.Table) bool {
+	reads := func(h config.Header) bool { return strings.Contains(strings.ToLower(h.Value), "headers") }
+	return t.Preset == config.PresetNone || t.Preset == config.PresetDebezium || slices.ContainsFunc(t.Headers, reads)
+}

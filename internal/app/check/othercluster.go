@@ -1,0 +1,27 @@
+package check
+
+import (
+	"fmt"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/relay/preflight"
+)
+
+// withClusterWarning adds a warning if the checkpoint, which may be nil, was saved for another Kafka cluster than id.
+func withClusterWarning(items []preflight.Item, c *checkpoint.Checkpoint, id string) []preflight.Item {
+	if c == nil || c.KafkaCluster == "" || id == "" || id == c.KafkaCluster {
+		return items
+	}
+	steps := problem.Steps{problem.Run(problem.Fix,
+		"if the move is meant, first redrive any dead letters, and let consumers finish the old cluster; "+
+			"stop the relay, and run", "outbox-relay checkpoint move --from kafka.brokers=<old>")}
+	if !c.Polling {
+		steps = append(steps, problem.Run(problem.Publish, "if this is a mirror that lags, rewind first with",
+			"outbox-relay checkpoint set --time <time>"))
+	}
+	what := fmt.Sprintf("this is cluster %q, but earlier rows went to %q: a run records a possible loss",
+		id, c.KafkaCluster)
+	return withItem(items, areaKafka.item(checks.New(checks.Warning, "cluster", "", what, steps...)))
+}

@@ -1,0 +1,91 @@
+package check
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"slices"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/app/start"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay/preflight"
+)
+
+// checkName fails if the active relay of this name has neither the tables of cfg nor those of its checkpoint, which
+// may be nil.
+func checkName(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) []preflight.Item {
+	tables := setup.NamesOf(cfg)
+	if stored != nil {
+		tables = append(tables, stored.Tables...)
+	}
+	taken := slices.ContainsFunc(setup.SourceRotation(cfg).Servers(ctx), func(l binlog.Login) bool {
+		c, err := mysqlconn.Dial(ctx, l)
+		if err != nil { // the checks of the source report it
+			return false
+		}
+		defer c.Close()
+		other, _ := c.Query(ctx, setup.ReadTimeout, mysqlsession.OtherTablesSQL(cfg.Name, tables))
+		return other == "1"
+	})
+	if !taken {
+		return nil
+	}
+	remedy := "set name to one that no other relay on this server has"
+	if stored != nil && !stored.Polling {
+		remedy += ", with a new checkpoint and source.start: " + quote.Shell(stored.GTIDSet.String())
+	}
+	what := "another relay is active under the name " + cfg.Name + ", with other tables and another checkpoint"
+	return []preflight.Item{areaRelay.item(checks.New(checks.Failed, "name", "", what, problem.Do(remedy)))}
+}
+
+// withStartWarning adds a warning for as long as a lost checkpoint would skip rows.
+func withStartWarning(items []preflight.Item, cfg *config.Config) []preflight.Item {
+	if !start.Skips(cfg) {
+		return items
+	}
+	return withItem(items, preflight.Item{
+		Area: "checkpoint", Name: "source.start", State: preflight.Warning,
+		Detail: cfg.Source.Start + " leaves out existing rows whenever there is no checkpoint, also after one is lost",
+		Remedy: "after the first start, remove source.start, so that the relay does not run without its checkpoint",
+	})
+}
+
+// withReview adds a warning if the next start would list a lost checkpoint or a restored server. c may be nil.
+func withReview(
+	ctx context.Context, items []preflight.Item, cfg *config.Config, f setup.RunOptions, c *checkpoint.Checkpoint,
+) []preflight.Item {
+	name, first := "restored server", c == nil
+	if first {
+		if cfg.Source.Polls() || start.Skips(cfg) || cfg.Source.Start == "" {
+			return items
+		}
+		if _, err := setup.ReadCheckpoint(ctx, cfg); !errors.Is(err, checkpoint.ErrNotFound) {
+			return items
+		}
+		name, c = "lost checkpoint", &checkpoint.Checkpoint{GTIDSet: new(gtid.Set)}
+	}
+	found := start.Review(ctx, cfg, f, c, first)
+	if found != nil && first && cfg.Source.Start != config.StartSnapshot { // only now is the search worth its time
+		search, cancel := context.WithTimeout(ctx, setup.ReadTimeout)
+		defer cancel()
+		position, err := setup.FirstPosition(search, cfg, new(json.RawMessage), slog.New(slog.DiscardHandler))
+		if err != nil {
+			return items
+		}
+		found = start.Review(ctx, cfg, f, &checkpoint.Checkpoint{GTIDSet: position}, true)
+	}
+	if found == nil {
+		return items
+	}
+	return withItem(items, areaCheckpoint.item(checks.New(checks.Warning, name, "", found.What, found.Steps...)))
+}

@@ -1,0 +1,150 @@
+package operate
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/repair/fix"
+	"outbox-relay/internal/repair/redrive"
+	"outbox-relay/internal/repair/replay"
+	"outbox-relay/internal/table/outbox"
+	"outbox-relay/internal/table/poll"
+	"outbox-relay/router"
+)
+
+// FixSource implements fix.Source. Each call has connections of its own, so it sees the tables that exist then.
+type FixSource struct {
+	Config   *config.Config
+	Sources  []*config.Config // all of the configuration
+	Progress *outboxread.Progress
+	// MarkRedriven is fix.DeadLetters.MarkRedriven.
+	MarkRedriven func(context.Context, *redrive.Queue) (rows int64)
+}
+
+// FixSourceOf returns the source of h, for comparisons only.
+func FixSourceOf(h *history.History, sources []*config.Config) *FixSource {
+	return &FixSource{Config: h.Config(), Sources: sources, Progress: h.Progress()}
+}
+
+// Checkpoint implements fix.Source.
+func (s *FixSource) Checkpoint(ctx context.Context) (*checkpoint.Checkpoint, error) {
+	return setup.ReadCheckpoint(ctx, s.Config)
+}
+
+// Compare implements fix.Source.
+func (s *FixSource) Compare(ctx context.Context, q verify.Request) (fix.Comparison, error) {
+	cfg := s.Config
+	if q.Loss != nil {
+		cfg = history.WithRemovedTables(ctx, cfg)
+	}
+	h, err := history.Open(ctx, cfg, s.Progress)
+	if err != nil {
+		return nil, err
+	}
+	r, err := h.Verifier(s.Sources).Verify(ctx, q)
+	if err != nil {
+		h.Close()
+		return nil, err
+	}
+	return comparison{r, h}, nil
+}
+
+// comparison is a report with the connections that its repair needs.
+type comparison struct {
+	*verify.Report
+
+	history *history.History
+}
+
+func (c comparison) Totals() *verify.Report { return c.Report }
+
+func (c comparison) Close() {
+	c.Report.Close()
+	c.history.Close()
+}
+
+// PublishUpdated implements fix.Source.
+func (s *FixSource) PublishUpdated(ctx context.Context, table router.TableName) (int64, bool, error) {
+	h, err := history.Open(ctx, s.Config, s.Progress)
+	if err != nil {
+		return 0, false, err
+	}
+	defer h.Close()
+	replayer, err := h.Replayer("")
+	if err != nil {
+		return 0, false, err
+	}
+	q := replay.Request{Selection: outboxread.Selection{Table: table}, From: replay.FromTable}
+	rows, err := h.UpdatedRows(ctx, q.Selection)
+	if err != nil {
+		return 0, false, err
+	}
+	q.Named, replayer.Publishing = rows.Named(), rows.Add
+	if _, err := replayer.Plan(ctx, q); err != nil { // such as a missing topic, for which Run would wait
+		return 0, false, err
+	}
+	result, err := replayer.Run(ctx, q)
+	if err != nil {
+		return result.Published, false, err
+	}
+	if err := rows.Finish(ctx); err != nil {
+		return result.Published, false, fmt.Errorf("cannot mark or delete the published rows: %w", err)
+	}
+	return result.Published, result.Poison == 0 && !result.Incomplete, nil
+}
+
+// PassedPending implements fix.Source.
+func (s *FixSource) PassedPending(ctx context.Context, stays time.Duration) (names []string, _ error) {
+	prompt := func(r outbox.Rule) bool { return r.Policy.Prompt() }
+	if s.Config.Source.Polls() || !slices.ContainsFunc(setup.MarkRules(s.Config), prompt) {
+		return nil, nil
+	}
+	tables, err := poll.FindPassed(ctx, setup.PollOptions(s.Config, nil), stays)
+	for _, table := range tables {
+		names = append(names, router.TableName(table).String())
+	}
+	return names, err
+}
+
+// Executed implements fix.Source.
+func (s *FixSource) Executed(ctx context.Context) (executed *gtid.Set, err error) {
+	err = setup.OnSource(ctx, s.Config, func(c *binlog.Conn, _ binlog.Login) (err error) {
+		executed, err = c.Executed(ctx, setup.ReadTimeout)
+		return err
+	})
+	return executed, err
+}
+
+// DeadLetterTopics implements fix.Source.
+func (s *FixSource) DeadLetterTopics(ctx context.Context) ([]string, error) {
+	return setup.FindDeadLetterTopics(ctx, s.Config)
+}
+
+// OpenDeadLetters implements fix.Source.
+func (s *FixSource) OpenDeadLetters(ctx context.Context, topic string) (fix.DeadLetters, error) {
+	q, err := setup.OpenDeadLetters(ctx, s.Config, topic)
+	if err != nil {
+		return nil, err
+	}
+	return deadLetters{q, s}, nil
+}
+
+type deadLetters struct {
+	*redrive.Queue
+
+	source *FixSource
+}
+
+func (d deadLetters) MarkRedriven(ctx context.Context) int64 {
+	return d.source.MarkRedriven(ctx, d.Queue)
+}

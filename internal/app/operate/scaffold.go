@@ -1,0 +1,123 @@
+package operate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/config"
+	"outbox-relay/internal/adopt/scaffold"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/relay/preflight"
+)
+
+// Proposed is the result of init.
+type Proposed struct {
+	File    []byte
+	Steps   []string // what the user must do before the file works
+	Notices []string // where it covers less than the user asked for, or is not proved
+	// Comparison has the items of the comparison with the old sender.
+	Comparison []preflight.Item
+}
+
+// Propose inspects the tables on the first address of base that accepts a connection. Unless preview is nil, it
+// receives comments that show a row of each table as a record. It contacts Kafka only if old has topics.
+func Propose(
+	ctx context.Context, base *config.Config, tables []binlog.TableName, preview io.Writer, old OldSender,
+) (Proposed, error) {
+	progress := old.Progress
+	conn, err := dialFirst(ctx, base)
+	if err != nil {
+		return Proposed{}, err
+	}
+	defer conn.Close()
+	p, err := scaffold.Propose(ctx, conn, *base, tables, setup.Rules)
+	if err != nil {
+		return Proposed{}, err
+	}
+	if s := p.Config.Source; !s.Polls() && s.Start == "" {
+		p.StartAt(presentPosition(ctx, &p.Config))
+		progress.Begin("counting unsent rows")
+		if err := p.TakeOver(ctx, conn, &progress.Table); err != nil {
+			return Proposed{}, err
+		}
+	}
+	proposed := Proposed{Steps: slices.Clone(p.Steps), Notices: p.Notices}
+	if len(old.Topics) > 0 {
+		proposed.Comparison = old.adopt(ctx, p, base.Fault("kafka.partitioner", "", "").Origin != "")
+	} else if found, err := p.FindSender(ctx, conn); err != nil {
+		return Proposed{}, err
+	} else if found && len(p.Steps) == 0 { // the user runs init again after the steps
+		proposed.Notices = append(proposed.Notices, "the rule is a guess, and another sender seems to publish this "+
+			"table; to compare the rule with its records, add --topics with its topics")
+	}
+	if preview != nil {
+		fmt.Fprint(preview, p.Preview(ctx, conn))
+	}
+	proposed.File, err = p.YAML()
+	return proposed, err
+}
+
+// adopt compares a proposal with the old sender's records, gives it the settings that they prove, and notes the result
+// in it. The user's choice of a partitioner stands.
+func (s OldSender) adopt(ctx context.Context, p *scaffold.Proposal, ownPartitioner bool) []preflight.Item {
+	c, err := s.compare(ctx, &p.Config)
+	if err == nil {
+		changed := false
+		if name := c.provedPartitioner(); name != "" && name != p.Config.Kafka.Partitioner && !ownPartitioner {
+			p.AdoptPartitioner(name)
+			changed = true
+		}
+		for _, t := range c.tables {
+			if r := t.result; r != nil && r.Topic != "" && p.AdoptTopic(r.Rule, r.Topic) {
+				changed = true
+			}
+		}
+		if changed {
+			c, err = s.compare(ctx, &p.Config)
+		}
+	}
+	for _, item := range (OldSender{}).items(c, err) { // without payloads
+		line := item.Name + ": " + item.Detail
+		if item.Remedy != "" {
+			line += "; " + item.Remedy
+		}
+		if item.State == preflight.Failed {
+			p.Steps = append(p.Steps, line)
+		} else {
+			p.NoteComparison(line)
+		}
+	}
+	return s.items(c, err)
+}
+
+// presentPosition has its own connection, because the kind of position is a setting of the login.
+func presentPosition(ctx context.Context, cfg *config.Config) (*gtid.Set, error) {
+	conn, err := dialFirst(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	return (*binlog.Conn)(conn).Executed(ctx, 30*time.Second)
+}
+
+func dialFirst(ctx context.Context, cfg *config.Config) (_ *mysqlconn.Conn, failures error) {
+	login := setup.Login(cfg)
+	for _, login.Address = range cfg.Source.Addresses {
+		conn, err := mysqlconn.Dial(ctx, login)
+		if err == nil {
+			return conn, nil
+		}
+		failures = errors.Join(failures, fmt.Errorf("%s: %w", login.Address, err))
+	}
+	return nil, failures
+}
+
+// ProposeName returns a name for a relay of these tables.
+func ProposeName(tables []binlog.TableName) string { return scaffold.Name(tables) }

@@ -1,0 +1,180 @@
+package operate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/adopt/scaffold"
+	"outbox-relay/internal/adopt/takeover"
+	"outbox-relay/internal/adopt/watch"
+	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/outbox"
+	"outbox-relay/relay/preflight"
+)
+
+// maxCompared is how many tables with rows are compared with the old sender's records. A pattern may match thousands.
+const maxCompared = 20
+
+// OldSender is the sender that the relay is to replace.
+type OldSender struct {
+	Topics   []string // names, or patterns with *; none if nothing is to be compared
+	Payloads bool     // may be shown
+	Progress *outboxread.Progress
+}
+
+// comparedTable is the comparison of one table. Either field after its name is set.
+type comparedTable struct {
+	name     string
+	result   *takeover.Result
+	unpaired *watch.UnpairedError
+}
+
+// senderComparison is how the rules compare with the old sender's records.
+type senderComparison struct {
+	tables  []comparedTable
+	omitted int // tables, because of maxCompared
+}
+
+// Check compares the records of the rules with those of the old sender.
+func (s OldSender) Check(ctx context.Context, cfg *config.Config) []preflight.Item {
+	c, err := s.compare(ctx, cfg)
+	return s.items(c, err)
+}
+
+func (s OldSender) compare(ctx context.Context, cfg *config.Config) (*senderComparison, error) {
+	cfg, err := withReadableBinlog(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	h, err := history.Open(ctx, cfg, s.Progress)
+	if err != nil {
+		return nil, err
+	}
+	defer h.Close()
+	s.Progress.Begin("reading the old sender's records")
+	recent, err := watch.ReadRecent(ctx, h.Cluster(), s.Topics, takeover.FromRelay)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(recent.Records) == 0 && recent.Skipped > 0:
+		return nil, errors.New("the recent records in these topics are all the relay's own; after a takeover, use verify")
+	case len(recent.Records) == 0:
+		return nil, errors.New("these topics have no records; correct --topics, or let the old sender publish some rows")
+	}
+	own := h.Own()
+	own.Source.OnStatementWrite, own.Source.OnUnknownXA = config.PolicyIgnore, config.PolicySkip
+	o := takeover.Options{
+		Records: recent, Partitioner: cmp.Or(cfg.Kafka.Partitioner, config.Default().Kafka.Partitioner),
+		IsDebezium: func(rule int) bool { return cfg.Tables[rule].Preset == config.PresetDebezium },
+	}
+	o.Rows, o.Progress = history.WithBinlog(h.Rows(), own), s.Progress
+	c, withRows := new(senderComparison), 0
+	for i, t := range o.Rows.Tables {
+		if withRows == maxCompared || i == 5*maxCompared {
+			c.omitted = len(o.Rows.Tables) - i
+			break
+		}
+		survey, err := surveyTable(ctx, &own, t.Name)
+		if err != nil {
+			return nil, err
+		}
+		t.OrderBy, t.Policy = "", outbox.Policy{Zone: t.Policy.Zone} // neither the order nor the marks matter
+		o.Outbox, o.Table = &t, watchedTable(survey)
+		compared := comparedTable{name: t.Name.String()}
+		compared.result, err = takeover.Compare(ctx, o)
+		if err != nil && !errors.As(err, &compared.unpaired) {
+			return nil, err
+		}
+		if compared.unpaired == nil || compared.unpaired.Rows > 0 {
+			withRows++
+		}
+		c.tables = append(c.tables, compared)
+	}
+	if len(c.tables) == 0 {
+		return nil, errors.New("no table matches the rules")
+	}
+	return c, nil
+}
+
+// withReadableBinlog lets a relay that will poll find the rows that the old sender has deleted.
+func withReadableBinlog(ctx context.Context, cfg *config.Config) (*config.Config, error) {
+	if !cfg.Source.Polls() {
+		return cfg, nil
+	}
+	conn, err := dialFirst(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	own := *cfg
+	own.Source, err = scaffold.ReadableSource(ctx, conn, own)
+	return &own, err
+}
+
+// items reports a comparison, or the error that has ended it.
+func (s OldSender) items(c *senderComparison, err error) (items []preflight.Item) {
+	add := func(state preflight.State, name, detail, remedy string) {
+		items = append(items, preflight.Item{Area: "old sender", Name: name, State: state, Detail: detail, Remedy: remedy})
+	}
+	if err != nil {
+		add(preflight.Failed, "records", "nothing was compared: "+err.Error(), "")
+		return items
+	}
+	anyPair := slices.ContainsFunc(c.tables, func(t comparedTable) bool { return t.result != nil })
+	for _, t := range c.tables {
+		name, r := "table "+t.name, t.result
+		switch {
+		case r == nil && anyPair:
+			add(preflight.Warning, name, "it was not compared: "+t.unpaired.Reason,
+				"if it has other topics, add them to --topics")
+			continue
+		case r == nil:
+			add(preflight.Failed, name, "nothing was compared: "+t.unpaired.Reason,
+				"name the old sender's topics with --topics; if it changes the payload and sends no id, "+
+					`compare the records of "outbox-relay run --dry-run" yourself`)
+			continue
+		case r.Same < r.Rows:
+			add(preflight.Failed, name, r.Summary(), "")
+		default:
+			add(preflight.OK, name, r.Summary(), "")
+		}
+		for _, d := range r.Differences {
+			if s.Payloads && d.Values != "" {
+				d.What += "; " + d.Values
+			}
+			add(preflight.Failed, d.Part, d.What, d.Fix)
+		}
+		for _, gap := range r.Gaps {
+			add(preflight.Warning, "not proved", gap, "")
+		}
+		for _, note := range r.Notes {
+			add(preflight.OK, "note", note, "")
+		}
+	}
+	if c.omitted > 0 {
+		add(preflight.Warning, "not proved", quote.Counted(c.omitted, "more table was", "more tables were")+
+			fmt.Sprintf(" not compared, because the limit is %d with rows", maxCompared), "")
+	}
+	return items
+}
+
+// provedPartitioner returns the partitioner that one table's records prove and no other's contradict, or "".
+func (c *senderComparison) provedPartitioner() (name string) {
+	for _, t := range c.tables {
+		if t.result != nil && t.result.PartitionerProved {
+			name = t.result.Partitioners[0]
+		}
+	}
+	if slices.ContainsFunc(c.tables, func(t comparedTable) bool {
+		return t.result != nil && !slices.Contains(t.result.Partitioners, name)
+	}) {
+		return ""
+	}
+	return name
+}

@@ -1,0 +1,106 @@
+package app
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/app/check"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay"
+	"outbox-relay/relay/preflight"
+	"outbox-relay/router"
+)
+
+// standbyInterval is how often a ready standby repeats the tests of check.
+const standbyInterval = 5 * time.Minute
+
+// wireStandby sets the options with which a standby finds out whether it could publish.
+func wireStandby(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
+	store := &storeWatch{cfg: cfg}
+	lease := o.Lease
+	o.Probe = newProber(cfg, o.Router, store, func() bool { return lease.State().Held }).probe
+	o.Check = func(ctx context.Context) relay.Obstacle {
+		report, stored, err := check.Requirements(ctx, cfg, f)
+		switch {
+		case err != nil:
+			return relay.Obstacle{Cause: relay.CauseConfig, Reason: err.Error(), Misconfigured: true}
+		case ctx.Err() != nil:
+			return relay.Obstacle{Cause: relay.CauseStarting, Reason: "the checks of this standby timed out, and are repeated"}
+		}
+		store.last.Store(stored)
+		return obstacleOf(report)
+	}
+	o.CheckInterval = standbyInterval
+	if cfg.Source.Polls() {
+		return
+	}
+	o.PeekTables = func(ctx context.Context) (_ []string, err error) {
+		c := store.last.Load()
+		// The probe does not read the Kafka store, but a warning must end once the leader has dropped the table too.
+		warns := c != nil && slices.ContainsFunc(c.Tables, func(t string) bool { return !router.Watches(o.Tables, t) })
+		if warns {
+			c, err = store.read(ctx)
+		}
+		if c == nil {
+			return nil, err
+		}
+		return c.Tables, nil
+	}
+}
+
+// obstacleOf returns what a report means for a standby.
+func obstacleOf(report *preflight.Report) relay.Obstacle {
+	item := report.Obstacle()
+	if item == nil {
+		return relay.Obstacle{}
+	}
+	found := relay.Obstacle{
+		Reason:        quote.Terminal("this instance could not publish: " + describeItem(item)),
+		Misconfigured: item.Effect == preflight.Blocks,
+		Problem: &problem.Problem{
+			Subject: item.ID.Label(), Steps: stepsOfItem(item),
+			What: strings.ReplaceAll("this instance could not publish: "+item.Area+": "+item.Name+": "+item.Detail, "\n", "; "),
+		},
+	}
+	switch {
+	case item.ID.Part == checks.Relay:
+		found.Cause = relay.CauseName
+	case found.Misconfigured:
+		found.Cause = relay.CauseConfig
+	case item.ID.Part == checks.Kafka, item.ID.Part == checks.Registry:
+		found.Cause = relay.CauseKafka
+	case item.ID.Part == checks.Checkpoint:
+		found.Cause = relay.CauseCheckpoint
+	default:
+		found.Cause = relay.CauseSource
+	}
+	return found
+}
+
+// stepsOfItem returns the remedy of an item with its commands.
+func stepsOfItem(i *preflight.Item) problem.Steps {
+	if len(i.Steps) > 0 {
+		return i.Steps
+	}
+	if len(i.Commands) == 0 {
+		return problem.Hint(i.Remedy)
+	}
+	steps := problem.Steps{problem.Run(problem.Fix, cmp.Or(i.Remedy, "run"), i.Commands[0])}
+	for _, command := range i.Commands[1:] {
+		steps = append(steps, problem.Run(problem.Fix, "and", command))
+	}
+	return steps
+}
+
+// describeItem returns an item and its remedy on one line.
+func describeItem(i *preflight.Item) string {
+	text := strings.TrimSuffix(i.Area+": "+i.Name+": "+i.Detail+"; "+cmp.Or(i.Steps.Line(), i.Remedy), "; ")
+	return problem.OneLine(text)
+}

@@ -1,0 +1,85 @@
+package app
+
+import (
+	"context"
+	"fmt"
+	"maps"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/relay"
+)
+
+// wireRenames lets the relay of o follow renamed tables. A rule that is ahead of its table's rename runs with the old
+// name, and the relay is replaced once it has passed the rename. mu is held.
+func (r *Runner) wireRenames(o *relay.Options) {
+	if o.RuleHistory == nil {
+		return
+	}
+	cfg, awaited := r.cfg, r.awaited
+	o.RuleHistory.FollowRenames = func(ctx context.Context, c *checkpoint.Checkpoint) error {
+		plan := history.PlanRenames(ctx, cfg, c, awaited)
+		if ctx.Err() == nil && !maps.Equal(plan.Awaited(), awaited) {
+			r.await(cfg, plan.Awaited())
+			<-ctx.Done()
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		for from, to := range awaited {
+			r.log.Info("publishing a table until it is renamed", "from", from.String(), "to", to.String())
+		}
+		return plan.Passed.Follow(ctx, cfg, c, r.log)
+	}
+	if len(awaited) == 0 {
+		return
+	}
+	o.RuleHistory.Awaited = awaited
+	o.RuleHistory.Passed = func(known rulehistory.Renames, c *checkpoint.Checkpoint) {
+		for from, to := range awaited {
+			if i := known.Waiting(from, to); i >= 0 && known.Tables[i].Within(c.GTIDSet) {
+				r.await(cfg, nil)
+			}
+		}
+	}
+	if cfg.Source.Polls() {
+		addMonitor(o, func(ctx context.Context) { r.pollForRename(ctx, cfg, awaited) })
+	}
+}
+
+// pollForRename replaces the relay once a table has its new name.
+func (r *Runner) pollForRename(ctx context.Context, cfg *config.Config, awaited history.NewNames) {
+	for backoff.Sleep(ctx, history.RenameInterval) == nil {
+		for _, to := range awaited {
+			if !history.IsUnreadable(ctx, cfg, to) {
+				r.await(cfg, nil)
+			}
+		}
+	}
+}
+
+// await begins to replace the relay of cfg by one that reads some tables under their old names. It does not block.
+func (r *Runner) await(cfg *config.Config, awaited history.NewNames) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.cfg == cfg && r.stop != nil { // otherwise a reload is replacing it
+		r.awaited = awaited
+		r.stop(relay.ErrReload)
+	}
+}
+
+// awaitedRenames lists the rules that are ahead of their tables, since the new name may be misspelled.
+func (r *Runner) awaitedRenames() (problems []problem.Problem) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for from, to := range r.awaited {
+		problems = append(problems, problem.New(problem.RuleWarning,
+			fmt.Sprintf("the rules name %s, and the relay publishes %s until it is renamed to that", to, from),
+			problem.Do("rename the table, or correct the rule and reload")))
+	}
+	return problems
+}

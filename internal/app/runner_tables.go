@@ -1,0 +1,57 @@
+package app
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/relay"
+	"outbox-relay/router"
+)
+
+const (
+	// manyTables is the number of tables that the audit reads and the metrics label.
+	manyTables = 1000
+	// How often the tables of patterns are counted, and how soon after an error.
+	countInterval, countRetry = 10 * time.Minute, 30 * time.Second
+)
+
+// wireTableCount lets the relay of o count the tables of its rules. mu is held.
+func (r *Runner) wireTableCount(o *relay.Options) {
+	cfg, names := r.cfg, setup.NamesOf(r.cfg)
+	r.tables.Store(int64(len(names)))
+	isPattern := func(t config.Table) bool {
+		return router.TableName{Schema: t.Table.Schema, Name: t.Table.Table}.IsPattern()
+	}
+	if !slices.ContainsFunc(cfg.Tables, isPattern) {
+		return
+	}
+	addMonitor(o, func(ctx context.Context) {
+		for wait := time.Duration(0); backoff.Sleep(ctx, wait) == nil; {
+			wait = countRetry
+			if tables, err := setup.TablesNow(ctx, cfg, setup.Login(cfg), names); err == nil { // the source's checks report an error
+				r.tables.Store(int64(len(tables)))
+				wait = countInterval
+			}
+		}
+	})
+}
+
+// tooManyTables returns a problem if the rules match more tables than one relay is made for.
+func (r *Runner) tooManyTables() []problem.Problem {
+	n := r.tables.Load()
+	if n <= manyTables {
+		return nil
+	}
+	return []problem.Problem{{
+		Code: problem.RuleWarning, Reason: "too_many_tables",
+		What: fmt.Sprintf("the rules match %d tables; all are published, but the audit and the metrics cover only %d",
+			n, manyTables),
+		Steps: problem.Hint("divide the tables among several relays"),
+	}}
+}

@@ -1,0 +1,50 @@
+package setup
+
+import (
+	"slices"
+	"sync"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/relay/preflight"
+)
+
+// KafkaACLs returns the ACLs that a configuration needs, and then the optional ones.
+func KafkaACLs(cfg *config.Config) []preflight.ACL {
+	acls := preflight.ACLs(preflight.Options{
+		Rules: Rules(cfg), Kafka: KafkaOptions(cfg), Audit: cfg.Audit.Enabled,
+		DeadLetterTopics: DeadLetterTopics(cfg), CheckpointTopic: CheckpointTopic(cfg),
+	}, RedriveGroup(cfg))
+	return append(acls, preflight.ACL(admin.ConsumerGroups()))
+}
+
+// KafkaCommands returns the writer of an administrator's commands for a configuration.
+func KafkaCommands(cfg *config.Config) admin.Commands {
+	client := KafkaConn(cfg)
+	return client.Commands(cfg.Kafka.Brokers)
+}
+
+// adminRelay returns what the publisher, the store and the checks need to advise the commands of "config grants".
+func adminRelay(cfg *config.Config) admin.Relay {
+	return admin.Relay{
+		Name: cfg.Name, IAM: cfg.Kafka.SASL.Mechanism == config.MechanismMSKIAM,
+		Needs: sync.OnceValue(func() (needs []admin.ACL) {
+			for _, a := range KafkaACLs(cfg) {
+				needs = append(needs, admin.ACL(a))
+			}
+			return slices.Clip(needs)
+		}),
+	}
+}
+
+// PermittedTopic returns a name under the first of the needed ACLs. The topic need not exist.
+func PermittedTopic(cfg *config.Config) string {
+	acls := KafkaACLs(cfg)
+	if acls[0].Name == admin.AnyName {
+		return admin.ProbeSuffix
+	}
+	if acls[0].Prefixed {
+		return acls[0].Name + admin.ProbeSuffix
+	}
+	return acls[0].Name
+}

@@ -1,0 +1,146 @@
+package setup
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/repair/redrive"
+	"outbox-relay/internal/table/poll"
+	"outbox-relay/relay"
+	"outbox-relay/relay/kafka"
+	"outbox-relay/router"
+)
+
+// ParkingOf returns nil if no policy parks keys.
+func ParkingOf(cfg *config.Config) *kafka.Parking {
+	topics := ParkingTopics(cfg)
+	if len(topics) == 0 {
+		return nil
+	}
+	return &kafka.Parking{
+		Topic: func(rule int32) string {
+			if p := PoisonOfRule(cfg, int(rule)); p.ParkKeys {
+				return p.Topic
+			}
+			return ""
+		},
+		Topics: topics, Group: RedriveGroup(cfg), Limit: cfg.Limits.ParkedKeys,
+		Of: func(message *router.Record) (topic string, ok bool) {
+			info, ok := redrive.Parse(cfg.Name, message)
+			return info.Topic, ok
+		},
+		Retryable: func(message *router.Record) (position string, publishable bool) {
+			if info, _ := relay.ReadDeadLetter(message); strings.HasPrefix(info.Position, poll.PositionPrefix) {
+				position = info.Position
+			}
+			_, err := relay.Redrive(message)
+			return position, err == nil
+		},
+	}
+}
+
+// PoisonTopics returns the sorted, distinct topics of the matching poison settings. The top-level setting always
+// counts: it applies to rows that no rule matches.
+func PoisonTopics(cfg *config.Config, match func(config.Poison) bool) []string {
+	var topics []string
+	for rule := int(router.NoRule); rule < len(cfg.Tables); rule++ {
+		if p := PoisonOfRule(cfg, rule); p.Topic != "" && match(p) {
+			topics = append(topics, p.Topic)
+		}
+	}
+	slices.Sort(topics)
+	return slices.Compact(topics)
+}
+
+// DeadLetterTopics returns the topics of the dead_letter policies.
+func DeadLetterTopics(cfg *config.Config) []string {
+	return PoisonTopics(cfg, func(p config.Poison) bool { return p.Policy == config.PolicyDeadLetter })
+}
+
+// ParkingTopics returns the dead-letter topics of the rules that park keys.
+func ParkingTopics(cfg *config.Config) []string {
+	return PoisonTopics(cfg, func(p config.Poison) bool { return p.ParkKeys })
+}
+
+// FindDeadLetterTopics returns the topics that may hold dead letters, at least one. Besides [DeadLetterTopics] these
+// are the existing topics of other policies, which "skip --dead-letter" writes to. It may block for the network.
+func FindDeadLetterTopics(ctx context.Context, cfg *config.Config) ([]string, error) {
+	topics := PoisonTopics(cfg, func(config.Poison) bool { return true })
+	if len(topics) > 1 {
+		var err error
+		if topics, err = UsedPoisonTopics(ctx, cfg); err != nil {
+			return nil, err
+		}
+	}
+	if len(topics) == 0 {
+		topics = []string{cfg.Poison.Topic}
+	}
+	return topics, nil
+}
+
+// UsedPoisonTopics returns the topics of the dead_letter policies, and those of the others that exist.
+func UsedPoisonTopics(ctx context.Context, cfg *config.Config) ([]string, error) {
+	existing, err := kafka.ListTopics(ctx, KafkaOptions(cfg))
+	if err != nil {
+		return nil, err
+	}
+	return PoisonTopics(cfg, func(p config.Poison) bool {
+		return p.Policy == config.PolicyDeadLetter || slices.Contains(existing, p.Topic)
+	}), nil
+}
+
+// RedriveGroup returns the consumer group that holds the state of the relay's dead letters.
+func RedriveGroup(cfg *config.Config) string { return redrive.Group(cfg.Name) }
+
+// OpenDeadLetters opens the relay's dead letters in a topic.
+func OpenDeadLetters(ctx context.Context, cfg *config.Config, topic string) (*redrive.Queue, error) {
+	return redrive.Open(ctx, redrive.Options{
+		Kafka: KafkaOptions(cfg), Relay: cfg.Name, Topic: topic, ParksKeys: slices.Contains(ParkingTopics(cfg), topic),
+		Encoder: redriveEncoder{cfg, SchemaEncoder(cfg)},
+	})
+}
+
+// maxFailureDelay bounds the wait of redrive for the relay to mark the rows of its latest dead letters as failed.
+const maxFailureDelay = 10 * time.Second
+
+// MarkRedriven applies after_publish to the rows of the published dead letters. Without that setting it does nothing.
+// It leaves some rows to DeleteReadBack.
+func MarkRedriven(ctx context.Context, cfg *config.Config, q *redrive.Queue) (redrive.Marked, error) {
+	rules := MarkRules(cfg)
+	if !WritesRows(rules) {
+		return redrive.Marked{}, nil
+	}
+	rows := mark.NewFailedRows(&mark.Options{
+		Rules: rules, Primary: PrimaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
+		Metrics: mark.NewMetrics(nil), Logger: slog.New(slog.DiscardHandler),
+	}, cfg.Source.Polls())
+	defer rows.Close()
+	o := redrive.Outbox{
+		Rows: rows, Routes: Routes(cfg), Encoder: Encoder(cfg),
+		Delay: min(cfg.Checkpoint.Interval+2*time.Second, maxFailureDelay),
+	}
+	o.Routes.FoldCase = cfg.Source.IgnoreTableCase
+	return q.MarkRows(ctx, o)
+}
+
+// MissingPoisonTopic implements relay.Options.MissingPoisonTopic.
+func MissingPoisonTopic(ctx context.Context, cfg *config.Config, rule int) string {
+	if create := cfg.Kafka.CreateTopics; create.Enabled || create.ByBroker {
+		return ""
+	}
+	topic := PoisonOfRule(cfg, rule).Topic
+	candidates := []string{topic}
+	if rule < 0 {
+		candidates = PoisonTopics(cfg, func(config.Poison) bool { return true })
+	}
+	existing, err := kafka.ListTopics(ctx, KafkaOptions(cfg))
+	if err != nil || slices.ContainsFunc(candidates, func(t string) bool { return slices.Contains(existing, t) }) {
+		return ""
+	}
+	return topic
+}

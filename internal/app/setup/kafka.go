@@ -1,0 +1,58 @@
+package setup
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"sync"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/relay/kafka"
+	"outbox-relay/router"
+)
+
+// clusters holds a *conn.Identity for each relay of the process. They outlive sessions, stores and reloads.
+var clusters sync.Map
+
+// ClusterOf returns the Kafka cluster that a relay's publishers and its checkpoint store write to.
+func ClusterOf(cfg *config.Config) *conn.Identity {
+	id, _ := clusters.LoadOrStore(cfg.Name+" "+strings.Join(cfg.Kafka.Brokers, ","), new(conn.Identity))
+	return id.(*conn.Identity)
+}
+
+// KafkaConn returns the options of a connection to Kafka other than the publisher's.
+func KafkaConn(cfg *config.Config) conn.Options {
+	k := KafkaOptions(cfg)
+	return conn.Options{ClientID: k.ClientID, TLS: k.TLS, SASL: k.SASL, Bootstrap: k.Brokers, Relay: k.Relay}
+}
+
+// KafkaOptions returns the publisher's options without callbacks.
+func KafkaOptions(cfg *config.Config) kafka.Options {
+	k, create := cfg.Kafka, cfg.Kafka.CreateTopics
+	o := kafka.Options{
+		Brokers: k.Brokers, ClientID: cmp.Or(k.ClientID, "outbox-relay-"+cfg.Name),
+		SASL:        kafkaLogin(&k),
+		Relay:       adminRelay(cfg),
+		Compression: k.Compression, Partitioner: k.Partitioner, MaxRequestSize: int(k.MaxRequestSize),
+		Idle: cfg.Source.Heartbeat, Window: Share(cfg, windowShare), TopicsLimit: cfg.Limits.Topics,
+		CreateTopics: kafka.CreateTopics{
+			Enabled: create.Enabled, ByBroker: create.ByBroker,
+			Partitions: create.Partitions, ReplicationFactor: create.ReplicationFactor, Configs: create.Configs,
+		},
+	}
+	if k.TLS.Mode != config.TLSDisabled && k.TLS.Mode != config.TLSPreferred { // a Kafka listener cannot negotiate TLS
+		o.TLS = k.TLS.Config
+	}
+	if k.Timestamp == config.TimestampPublish {
+		o.PublishTime = func(rule int32) bool {
+			if rule == router.NoRule { // a redriven record, which any rule may have made
+				return !slices.ContainsFunc(cfg.Tables, hasTimestampColumn)
+			}
+			return !hasTimestampColumn(cfg.Tables[rule])
+		}
+	}
+	return o
+}
+
+func hasTimestampColumn(t config.Table) bool { return t.Timestamp != "" || t.Debezium.Timestamp != "" }

@@ -1,0 +1,93 @@
+package setup
+
+import (
+	"io"
+	"os"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/kafka/tracing"
+	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/relay/preflight"
+)
+
+// Sink says where a run sends its records.
+type Sink string
+
+// The values of --sink.
+const (
+	SinkKafka  Sink = "kafka"
+	SinkStdout Sink = "stdout"
+)
+
+// RunOptions are the settings of a run that come from the command line.
+type RunOptions struct {
+	Sink          Sink
+	Stdout        io.Writer // where the stdout sink writes
+	DryRun        bool      // with SinkStdout: store nothing, take no lease, and exit at a halt
+	UntilCaughtUp bool
+	NoStandby     bool
+	Source        string // the value of --source in printed commands; empty with only one source
+	Flags         string // --config and --set for printed commands, quoted, each after a space
+
+	// The running process sets these.
+	Store  *checkpoint.Store // the open store, which outlives a reload; nil if there are no reloads
+	Member *lease.Member     // the lease among those of the process; may be nil
+
+	Tracer *tracing.Tracer // set by StartTracing; may be nil
+}
+
+// Identity returns the configuration that names the run's checkpoint, lease and replica identity.
+func (f RunOptions) Identity(cfg *config.Config) *config.Config {
+	switch {
+	case f.DryRun:
+		return ForDryRun(cfg)
+	case f.Sink == SinkStdout:
+		return ForStdout(cfg)
+	}
+	return cfg
+}
+
+// CheckStart reports a damaged checkpoint file, or a missing one without source.start. It needs no server.
+func (f RunOptions) CheckStart(cfg *config.Config) error {
+	if f.Sink == SinkStdout && !f.DryRun {
+		own := ForStdout(cfg)
+		if _, err := os.Stat(own.Checkpoint.Path); err == nil {
+			cfg = own
+		}
+	}
+	return CheckStart(cfg)
+}
+
+// CompleteAdvice adds the flags that select this run to one whole command.
+func (f RunOptions) CompleteAdvice(command string) string {
+	return problem.Flags{
+		Config: f.Flags, Source: f.Source, Stdout: f.Sink == SinkStdout, DryRun: f.DryRun,
+	}.Complete(command)
+}
+
+// CompleteItems adds the flags that select this run to the commands of the items' steps, and writes their Remedy and
+// Commands. Call it once for each item.
+func (f RunOptions) CompleteItems(items []preflight.Item) {
+	for i := range items {
+		if item := &items[i]; len(item.Steps) > 0 {
+			item.Steps = item.Steps.Completed(f.CompleteAdvice)
+			item.Remedy, item.Commands = checks.Advice(item.Steps)
+		}
+	}
+}
+
+// CheckMode returns a ConfigError if c was saved in the other mode.
+func (f RunOptions) CheckMode(cfg *config.Config, c *checkpoint.Checkpoint) error {
+	switch {
+	case c.Polling == cfg.Source.Polls():
+		return nil
+	case c.Polling:
+		return ConfigError("this relay has been polling, so it has no binlog position; set source.mode to poll, " +
+			"or stop all its instances and run: " + f.CompleteAdvice("outbox-relay switch-mode binlog"))
+	}
+	return ConfigError("this relay has been reading the binlog, and polling would publish its unmarked rows again; " +
+		"set source.mode to binlog, or stop all its instances and run: " + f.CompleteAdvice("outbox-relay switch-mode poll"))
+}

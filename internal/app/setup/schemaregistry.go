@@ -1,0 +1,77 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/kafka/schemaregistry"
+	"outbox-relay/internal/support/authtoken"
+	"outbox-relay/relay"
+	"outbox-relay/router"
+)
+
+// Encoder returns a new encoder for the rules that have a schema, or nil if none has. It opens nothing.
+func Encoder(cfg *config.Config) relay.Encoder {
+	if !slices.ContainsFunc(cfg.Tables, HasSchema) {
+		return nil
+	}
+	return SchemaEncoder(cfg)
+}
+
+// HasSchema reports whether a rule needs the Schema Registry.
+func HasSchema(t config.Table) bool { return t.Schema.Format != "" }
+
+// RegistryClient returns a client of the Schema Registry. It opens no connection.
+func RegistryClient(cfg *config.Config) *schemaregistry.Client {
+	r := cfg.SchemaRegistry
+	r.TLS.Mode = cmp.Or(r.TLS.Mode, config.TLSVerifyIdentity)
+	c := &schemaregistry.Client{
+		URL: r.URL, User: r.User, Password: r.Password.Read, Bearer: r.Auth == "bearer", TLS: r.TLS.Config,
+	}
+	if r.OAuth.TokenURL != "" {
+		s := config.SASL{User: r.User, Password: r.Password, OAuth: r.OAuth}
+		settings := fmt.Sprintf("%q", []any{s.OAuth, s.User, s.Password.Value, s.Password.File, s.Password.Command})
+		tokens := sharedSource(settings, authtoken.NewOAuth(s))
+		c.Password, c.OnRefused = tokens.Token, tokens.Refused
+	}
+	return c
+}
+
+// SchemaEncoder returns the encoder for the rules' schemas.
+func SchemaEncoder(cfg *config.Config) *schemaregistry.Encoder {
+	var rules []schemaregistry.Rule
+	for _, t := range cfg.Tables {
+		version, _ := strconv.Atoi(t.Schema.Version) // 0 for latest
+		rules = append(rules, schemaregistry.Rule{
+			Format: schemaregistry.Format(t.Schema.Format), Version: version, Message: t.Schema.Message,
+		})
+	}
+	return schemaregistry.NewEncoder(RegistryClient(cfg), rules)
+}
+
+// redriveEncoder frames dead letters, whose rule may have moved in the configuration since they were written.
+type redriveEncoder struct {
+	cfg     *config.Config
+	encoder *schemaregistry.Encoder
+}
+
+func (e redriveEncoder) Encode(ctx context.Context, rec *router.Record) error {
+	table, _ := router.ParseTableName(rec.Table) // a damaged name matches no rule
+	var candidates []int32
+	for i, t := range e.cfg.Tables {
+		if HasSchema(t) && (router.TableName{Schema: t.Table.Schema, Name: t.Table.Table}).Covers(table, true) {
+			candidates = append(candidates, int32(i))
+		}
+	}
+	switch {
+	case len(candidates) == 1:
+		rec.Rule = candidates[0]
+	case !slices.Contains(candidates, rec.Rule):
+		return schemaregistry.Mismatch(rec, "the rule that had this schema is no longer in the configuration", nil)
+	}
+	return e.encoder.Encode(ctx, rec)
+}

@@ -1,0 +1,230 @@
+package setup
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/checkpoint/filestore"
+	"outbox-relay/config"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/support/timearg"
+	"outbox-relay/relay"
+	"outbox-relay/router"
+)
+
+// Login returns the credentials for the source, without an address.
+func Login(cfg *config.Config) binlog.Login {
+	return binlog.Login{
+		User: cfg.Source.User, Password: sourcePassword(&cfg.Source), TLS: cfg.Source.TLS.Config,
+		TLSOptional: cfg.Source.TLS.Mode == config.TLSPreferred, Program: "outbox-relay " + cfg.Name,
+		FilePositions: cfg.Source.Position == config.PositionFile, PasswordKey: passwordKey("source", cfg.Source.Password),
+		BinlogDir: cfg.Source.BinlogDir,
+	}
+}
+
+// OnSource calls f with a connection to each server of the source in turn, until it succeeds.
+func OnSource(ctx context.Context, cfg *config.Config, f func(*binlog.Conn, binlog.Login) error) error {
+	return SourceRotation(cfg).First(ctx, func(c *mysqlconn.Conn) error {
+		return f((*binlog.Conn)(c), c.Login())
+	})
+}
+
+// SourceRotation returns a new rotation of the source's servers.
+func SourceRotation(cfg *config.Config) *mysqlconn.Rotation {
+	return mysqlconn.NewRotation(Login(cfg), cfg.Source.Addresses)
+}
+
+// passwordKey returns the key of a section that a password comes from.
+func passwordKey(section string, password config.Secret) string {
+	switch {
+	case password.File != "":
+		return section + ".password_file"
+	case len(password.Command) > 0:
+		return section + ".password_command"
+	}
+	return section + ".password"
+}
+
+// LeaseOptions say where the leader lease is.
+func LeaseOptions(cfg *config.Config, login binlog.Login, log *slog.Logger) relay.LeaseOptions {
+	return relay.LeaseOptions{
+		Name: cfg.Name, Login: login, Addresses: cfg.Source.Addresses, Logger: log,
+		Primary: cfg.Source.ReadFrom == config.ReadFromPrimary,
+	}
+}
+
+// FirstPosition resolves source.start. servers receives what the first checkpoint must remember about its server.
+func FirstPosition(
+	ctx context.Context, cfg *config.Config, servers *json.RawMessage, log *slog.Logger,
+) (*gtid.Set, error) {
+	o := startOptions(cfg, absoluteStart(cfg.Source.Start), log)
+	o.Early, o.Servers = true, servers
+	switch cfg.Source.Start {
+	case "":
+		return nil, errNoStart(cfg)
+	case config.StartSnapshot:
+		if err := snapshotFaults(ctx, cfg, o.Login, NamesOf(cfg)); err != nil {
+			return nil, err
+		}
+		o.Start, o.Early = config.StartLatest, false
+	}
+	return binlog.FirstPosition(ctx, o)
+}
+
+// OriginOf returns a digest of source.start if that is a position, which is too long to store with every save.
+func OriginOf(cfg *config.Config) string {
+	set, err := gtid.ParseSet(cfg.Source.Start)
+	if err != nil || cfg.Source.Start == "" {
+		return ""
+	}
+	sum := sha256.Sum256([]byte(set.String()))
+	return hex.EncodeToString(sum[:8])
+}
+
+// PositionAt returns the position for a value of source.start, after any holes in the binlog's archive.
+func PositionAt(ctx context.Context, cfg *config.Config, start string, log *slog.Logger) (*gtid.Set, error) {
+	o := startOptions(cfg, start, log)
+	o.AfterHoles = true
+	return binlog.FirstPosition(ctx, o)
+}
+
+func startOptions(cfg *config.Config, start string, log *slog.Logger) binlog.StartOptions {
+	var tables []binlog.TableName
+	for _, t := range cfg.Tables {
+		tables = append(tables, binlog.TableName{Schema: t.Table.Schema, Name: t.Table.Table})
+	}
+	return binlog.StartOptions{
+		Name: cfg.Name, Login: Login(cfg), Addresses: cfg.Source.Addresses,
+		Primary: cfg.Source.ReadFrom == config.ReadFromPrimary, Start: start, Tables: tables,
+		SkipUnknownXA: cfg.Source.OnUnknownXA == config.PolicySkip, Logger: log,
+	}
+}
+
+// CheckStart reports what needs no server: an unusable checkpoint file, or neither a file nor source.start.
+func CheckStart(cfg *config.Config) error {
+	if cfg.Checkpoint.Store != config.StoreFile {
+		return nil
+	}
+	_, err := filestore.Read(cfg.Checkpoint.Path, cfg.Name)
+	switch {
+	case errors.Is(err, checkpoint.ErrNotFound) && cfg.Source.Start == "" && !cfg.Source.Polls():
+		return errNoStart(cfg)
+	case errors.Is(err, checkpoint.ErrNotFound):
+		return nil
+	}
+	return err
+}
+
+func errNoStart(cfg *config.Config) error {
+	var grown string
+	if former := cfg.BeforeSources(); former != nil {
+		grown = "if this was the only source of " + former.Name + ", " + RelayNameAdvice(cfg, former.Name) + "; "
+	}
+	return ConfigError(fmt.Sprintf("there is no checkpoint at %s and source.start is not set; %s"+
+		"if this relay has run before, restore its checkpoint or store its position with outbox-relay checkpoint set; "+
+		"otherwise set source.start to snapshot (all rows), earliest, a position, a time or latest (new rows only)",
+		StoreLocation(cfg), grown))
+}
+
+// ownTable returns the checkpoint table if it is on the source. Otherwise a table of that name is not the relay's.
+func ownTable(cfg *config.Config) binlog.TableName {
+	if cfg.Checkpoint.Store != config.StoreMySQL || len(cfg.Checkpoint.Addresses) > 0 {
+		return binlog.TableName{}
+	}
+	return binlog.TableName{Schema: cfg.Checkpoint.Table.Schema, Name: cfg.Checkpoint.Table.Table}
+}
+
+// OpenSource creates the binlog reader of a session.
+func OpenSource(
+	cfg *config.Config, rules *router.Router, start *gtid.Set, hooks relay.SourceHooks,
+	log *slog.Logger, reg prometheus.Registerer,
+) (relay.Source, error) {
+	var watched, allowed []binlog.TableName
+	for _, t := range rules.Tables() {
+		watched = append(watched, binlog.TableName(t))
+	}
+	for _, t := range hooks.Former {
+		if len(RulesCovering(cfg, router.TableName(t), true)) == 0 && !slices.Contains(watched, t) {
+			watched = append(watched, t)
+		}
+	}
+	if only := router.TableName(hooks.Only); only.Name != "" && len(RulesCovering(cfg, only, false)) > 0 {
+		watched = []binlog.TableName{hooks.Only}
+	}
+	for _, t := range cfg.Source.AllowStatementWrites {
+		allowed = append(allowed, binlog.TableName{Schema: t.Schema, Name: t.Table})
+	}
+	r, err := binlog.New(binlog.Options{
+		Name:                  cfg.Name,
+		Login:                 Login(cfg),
+		Addresses:             cfg.Source.Addresses,
+		Primary:               cfg.Source.ReadFrom == config.ReadFromPrimary,
+		ServerID:              cfg.Source.ServerID,
+		Tables:                watched,
+		Start:                 start,
+		Heartbeat:             cfg.Source.Heartbeat,
+		IgnoreStatementWrites: cfg.Source.OnStatementWrite == config.PolicyIgnore,
+		AllowStatementWrites:  allowed,
+		HaltOnCaseVariant:     cfg.Source.IgnoreTableCase,
+		ContinueDiverged:      cfg.Source.OnDivergence == config.PolicyContinue,
+		SkipGap:               cfg.Source.OnGap == config.PolicySkip,
+		SkipUnknownXA:         cfg.Source.OnUnknownXA == config.PolicySkip,
+		Memory:                Share(cfg, OpenShare),
+		RowLimit:              int64(cfg.Limits.Row),
+		Own:                   ownTable(cfg),
+		SpoolDir:              SpoolDir(cfg),
+		SpoolLimit:            int64(cfg.Limits.Spool),
+		ReserveSpool:          hooks.ReserveSpool,
+		AssumeColumns:         cfg.Source.AssumeColumns,
+		Columns:               hooks.Columns,
+		Place:                 hooks.Place,
+		Gap:                   hooks.Gap,
+		Servers:               hooks.Servers,
+		BeforeWait:            hooks.BeforeWait,
+		Lost:                  hooks.Lost,
+		Retired:               hooks.Retired,
+		SchemaChanged:         hooks.SchemaChanged,
+		CatchUps:              hooks.CatchUps,
+		RenamedTo:             hooks.RenamedTo,
+		WatchUpdates:          hooks.WatchUpdates,
+		Linger:                cfg.Kafka.Linger,
+		Allowed:               hooks.Allowed,
+		Logger:                log,
+		Registerer:            reg,
+	})
+	if err != nil {
+		return nil, err // not the nil reader, which would be a source
+	}
+	return r, nil
+}
+
+// ConfigError is a configuration error that shows only once the relay's state is known.
+type ConfigError string
+
+func (e ConfigError) Error() string { return string(e) }
+
+// absoluteStart returns source.start with a time or an age in the form that binlog.StartOptions takes.
+func absoluteStart(start string) string {
+	if t, err := timearg.Parse(start, time.Now()); err == nil {
+		return t.Format(time.RFC3339Nano)
+	}
+	return start
+}
+
+// RelayNameAdvice says how the entry of cfg continues the relay that its configuration is named after.
+func RelayNameAdvice(cfg *config.Config, former string) string {
+	return "add relay_name: " + former + " to the entry " + strings.TrimPrefix(cfg.Name, former+"-") + " of sources"
+}

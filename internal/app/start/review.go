@@ -1,0 +1,136 @@
+package start
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/table/rowscan"
+	"outbox-relay/router"
+)
+
+// This file notices that Kafka is ahead of the checkpoint, because that was lost or its server was restored. An error
+// proves nothing, and stops no start.
+
+const (
+	// reviewTimeout is how long that may delay a first start, or a start on another server.
+	reviewTimeout = 10 * time.Second
+	// glanceDepth is how many records of each partition are read, with room for those of other sources.
+	glanceDepth = 20
+)
+
+// Review implements relay.Options.Review.
+func Review(
+	ctx context.Context, cfg *config.Config, f setup.RunOptions, c *checkpoint.Checkpoint, first bool,
+) *problem.Problem {
+	if cfg.Source.Polls() || first && Skips(cfg) || !first && c.SourceUUID == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
+	defer cancel()
+	var server *binlog.Server
+	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l binlog.Login) (err error) {
+		if server, err = conn.Server(l.At()); err == nil && server.ReadOnly {
+			return errors.New("a replica may lag, so another server is better")
+		}
+		return err
+	})
+	switch {
+	case server == nil:
+		return nil
+	case server.UUID.Kind() == gtid.KindMariaDB && f.Source != "":
+		return nil // shards may share a topic, a domain and a server id
+	case first:
+		return lostCheckpoint(ctx, cfg, server, c.GTIDSet)
+	case server.ReadOnly:
+		return nil
+	case continuesAfterRestore(ctx, cfg, c):
+		return restoredServer(ctx, cfg, newUndone(server, c).afterSkip())
+	case server.UUID.String() == c.SourceUUID:
+		return restoredServer(ctx, cfg, newUndone(server, c).sinceNewStart(ctx, cfg))
+	}
+	return restoredServer(ctx, cfg, newUndone(server, c))
+}
+
+// lostCheckpoint returns the problem of a first start at a position after which Kafka has rows already, or nil.
+func lostCheckpoint(ctx context.Context, cfg *config.Config, s *binlog.Server, start *gtid.Set) *problem.Problem {
+	snapshot := cfg.Source.Start == config.StartSnapshot
+	var records []lastRecord // one of each topic
+	err := readLastRecords(ctx, cfg, glanceDepth, func(r lastRecord) {
+		if !s.Executed.Contains(r.gtid) || !snapshot && start.Contains(r.gtid) {
+			return
+		}
+		if n := len(records); n > 0 && records[n-1].topic == r.topic {
+			records = records[:n-1]
+		}
+		records = append(records, r)
+	})
+	evidence, undecided := "", errors.Is(err, sarama.ErrTopicAuthorizationFailed)
+	if len(records) > 0 {
+		search, cancel := context.WithTimeout(ctx, reviewTimeout/2)
+		defer cancel()
+		own, err := ownRecord(search, cfg, s.Executed, records)
+		if own != nil {
+			evidence = fmt.Sprintf("topic %s has the row at %s", own.topic, own.position)
+		}
+		undecided = undecided || err != nil || len(records) > maxCandidates
+	}
+	repeated := "the rows since source.start"
+	if snapshot {
+		repeated = "all rows of the tables"
+	}
+	step := problem.Do("consumers must drop the repeats; to avoid those still to come, stop the relay and bring back " +
+		"the checkpoint").Restarting()
+	what := fmt.Sprintf("the checkpoint in %s was lost or reset, since %s; without it %s are published again, "+
+		"marked or not", setup.StoreLocation(cfg), evidence, repeated)
+	if evidence == "" {
+		// Every table that is taken over from a worker has marks, so they matter only if this start repeats their rows.
+		if !undecided || !snapshot && cfg.Source.Start != config.StartEarliest {
+			return nil
+		}
+		if evidence = markedRows(ctx, cfg, s); evidence == "" {
+			return nil
+		}
+		what = fmt.Sprintf("this start without a checkpoint publishes rows of %s that are marked as published; the relay "+
+			"cannot tell whether it has lost its checkpoint, or another publisher has marked them", evidence)
+	}
+	return stored.NewIncident(problem.CheckpointLost, what, time.Now().String(), step)
+}
+
+// markedRows returns a table of which a first start publishes rows that are marked as published, or "".
+func markedRows(ctx context.Context, cfg *config.Config, s *binlog.Server) (evidence string) {
+	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
+	defer cancel()
+	rules := setup.MarkRules(cfg)
+	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) error {
+		names, err := rules.Tables(ctx, (*mysqlconn.Conn)(c), s.FoldCase)
+		for _, name := range names {
+			t, err := rules.Describe(ctx, (*mysqlconn.Conn)(c), name, s.FoldCase)
+			if err != nil {
+				continue
+			}
+			marked := t.Published()
+			if rules := setup.RulesCovering(cfg, router.TableName(name), s.FoldCase); len(rules) > 0 &&
+				cfg.Source.Start == config.StartSnapshot && rules[0].Snapshot.Where != "" {
+				marked += " AND (" + rules[0].Snapshot.Where + "\n)"
+			}
+			if n, _ := rowscan.Count(ctx, (*mysqlconn.Conn)(c), t.Described, marked, 1, nil); n > 0 {
+				evidence = router.TableName(name).String()
+				return nil
+			}
+		}
+		return err
+	})
+	return evidence
+}

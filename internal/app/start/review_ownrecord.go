@@ -1,0 +1,54 @@
+package start
+
+import (
+	"context"
+	"errors"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/readback/outboxread"
+)
+
+// maxCandidates is how many records are looked up in the binlog, each on a connection of its own.
+const maxCandidates = 5
+
+var errOwnRow = errors.New("the transaction has an outbox row")
+
+// ownRecord returns the first of some records whose transaction has a row of the configuration's tables. Another
+// service's relay may publish to the same topics from the same server. The error is set if that could not be told of
+// every record.
+func ownRecord(
+	ctx context.Context, cfg *config.Config, executed *gtid.Set, records []lastRecord,
+) (own *lastRecord, failed error) {
+	rows, err := history.OutboxReader(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	identity := history.Identity(cfg)
+	identity.Source.Addresses = []string{rows.Login.Address}
+	reader := history.WithBinlog(rows, *identity)
+	for i, r := range records[:min(len(records), maxCandidates)] {
+		if err := findRow(ctx, reader, executed, r.gtid); errors.Is(err, errOwnRow) {
+			return &records[i], nil
+		} else if err != nil {
+			failed = err
+		}
+	}
+	return nil, failed
+}
+
+// findRow returns errOwnRow if a transaction has an outbox row.
+func findRow(ctx context.Context, rows *outboxread.Reader, executed *gtid.Set, g gtid.GTID) error {
+	var later gtid.Set
+	later.AddRange(gtid.Range{UUID: g.UUID, Tag: g.Tag, First: g.Number, Last: gtid.MaxNumber})
+	start := gtid.Minus(executed, &later)
+	tail, err := rows.OpenTail(ctx, start, nil)
+	if err != nil {
+		return err
+	}
+	defer tail.Close()
+	end := start.Clone()
+	end.Add(g)
+	return tail.ReadThrough(end, func(*outboxread.Row) error { return errOwnRow })
+}

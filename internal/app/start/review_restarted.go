@@ -1,0 +1,133 @@
+package start
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/router"
+)
+
+// This file tells a harmless restart of the server from one that has brought back old data or old ids.
+
+// uptime returns for how many whole seconds the server has run.
+func uptime(ctx context.Context, c *binlog.Conn) (int, error) {
+	rows, err := c.Rows(ctx, setup.ReadTimeout, "SHOW GLOBAL STATUS LIKE 'Uptime'")
+	if err != nil || len(rows) == 0 {
+		return 0, cmp.Or(err, errors.New("the server has no uptime"))
+	}
+	return strconv.Atoi(rows[0][1])
+}
+
+// lastStart returns when the server started, by its own clock. It is up to a second late, and never early.
+func lastStart(ctx context.Context, c *binlog.Conn) (time.Time, error) {
+	seconds, err := uptime(ctx, c)
+	if err != nil {
+		return time.Time{}, err
+	}
+	now, err := c.Query(ctx, setup.ReadTimeout, "SELECT UNIX_TIMESTAMP()")
+	if err != nil {
+		return time.Time{}, err
+	}
+	clock, err := strconv.ParseInt(now, 10, 64)
+	return time.Unix(clock-int64(seconds)+1, 0), err
+}
+
+// sinceNewStart returns u for a server that has kept its server_uuid, or nil unless the server or its binlog has
+// started since the checkpoint was saved. A record from before that start is undone if the server did not have its
+// transaction then.
+func (u *undone) sinceNewStart(ctx context.Context, cfg *config.Config) *undone {
+	on := func(work func(*binlog.Conn) error) error {
+		return setup.OnSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
+			if l.At() != u.server.Address {
+				return fmt.Errorf("it is not %s", u.server.Address)
+			}
+			return work(c)
+		})
+	}
+	var started, begun time.Time
+	err := on(func(c *binlog.Conn) (err error) {
+		// Loading a dump sets gtid_purged. After a mere reset, the tables still have what the binlog had.
+		if started, err = lastStart(ctx, c); err == nil && !u.server.Purged.IsEmpty() {
+			begun, err = c.OldestBinlogTime(ctx, u.server)
+		}
+		return err
+	})
+	switch {
+	case err != nil, started.Before(u.c.Time) && begun.Before(u.c.Time):
+		return nil
+	case begun.After(started):
+		u.kept, u.before = u.server.Purged, begun
+		return u
+	}
+	u.before = started.Add(-time.Second)
+	err = on(func(c *binlog.Conn) (err error) {
+		u.kept, err = c.PositionAt(ctx, u.server, started)
+		return err
+	})
+	if err != nil {
+		return nil
+	}
+	return u
+}
+
+// ReviewIDs implements relay.Options.ReviewIDs.
+func ReviewIDs(
+	ctx context.Context, cfg *config.Config, table string, before, row checkpoint.HighestID,
+) *problem.Problem {
+	name, err := router.ParseTableName(table)
+	if err != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
+	defer cancel()
+	var started time.Time
+	var forgot bool
+	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) (err error) {
+		if started, err = lastStart(ctx, c); err != nil {
+			return err
+		}
+		if started.UnixMicro() < before.CommitMicros || started.Add(-2*time.Second).UnixMicro() > row.CommitMicros {
+			return nil
+		}
+		described, err := catalog.Describe(ctx, (*mysqlconn.Conn)(c), setup.ReadTimeout, catalog.TableName(name))
+		if err != nil || !hasCountedID(cfg, name, described) {
+			return err
+		}
+		// Those times are whole seconds, so both rows can still be on the same side of the start.
+		server, err := c.Server(l.At())
+		forgot = err != nil || !c.RanThrough(ctx, server, before.File, row.File)
+		return nil
+	})
+	if !forgot {
+		return nil
+	}
+	what := fmt.Sprintf("MySQL 5.7 restarted at %s and forgot the counter of %s, whose newest rows were deleted: the ids "+
+		"%d to %d are used again for new events; the next safe id is %d",
+		started.UTC().Format(time.RFC3339), table, row.ID, before.ID, before.ID+1)
+	return stored.NewIncident(problem.ServerRestored, quote.Terminal(what), table+row.File,
+		RaiseStep(table, before.ID+1),
+		problem.Do("tell the owners of the consumers, and keep the table's newest row from now on, or deduplicate by "+
+			"another column"))
+}
+
+// hasCountedID reports whether a rule takes its id from the table's AUTO_INCREMENT column.
+func hasCountedID(cfg *config.Config, name router.TableName, t *catalog.Table) bool {
+	return slices.ContainsFunc(setup.RulesCovering(cfg, name, true), func(rule config.Table) bool {
+		id := t.Column(cmp.Or(rule.Columns["id"], "id"))
+		return id != nil && id.AutoIncrement
+	})
+}

@@ -1,0 +1,212 @@
+package start
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/router"
+)
+
+const (
+	// undoneDepth is how many records of each partition are searched once a restore is certain.
+	undoneDepth = 10_000
+	shownIDs    = 5
+)
+
+// undone collects the events that Kafka has and a restored server lacks.
+type undone struct {
+	server *binlog.Server
+	c      *checkpoint.Checkpoint
+	// writers generated the checkpoint's last transactions. Records of other servers may be another source's.
+	writers map[gtid.UUID]bool
+	// written has the topics that the relay had used by then. Records of the others may be another service's.
+	written conn.TopicIDs
+	// kept has the transactions that were not undone. It leaves out GTIDs that the server may have given to new ones.
+	kept *gtid.Set
+	// before, unless it is zero, is the time from which records are those of new transactions.
+	before time.Time
+
+	positions    map[string]bool
+	transactions gtid.Set
+	topics, ids  []string
+	highestID    uint64 // 0 unless ids are integers
+}
+
+func newUndone(s *binlog.Server, c *checkpoint.Checkpoint) *undone {
+	u := &undone{server: s, c: c, kept: s.Executed, writers: map[gtid.UUID]bool{}, positions: map[string]bool{}}
+	u.written.Load(c.TopicIDs)
+	var last gtid.GTID
+	if c.Last != nil {
+		last, _ = gtid.Parse(c.Last.GTID)
+	}
+	for r := range c.GTIDSet.Ranges() { // after a move by dump and restore, the position has nothing of the old server
+		u.writers[r.UUID] = r.UUID == last.UUID || r.UUID.String() == c.SourceUUID
+	}
+	return u
+}
+
+// afterSkip returns u for a checkpoint from which an operator has just removed the transactions that the server lacks.
+func (u *undone) afterSkip() *undone {
+	u.kept = new(gtid.Set)
+	if uuid, err := gtid.ParseUUID(u.c.SourceUUID); err == nil {
+		u.writers[uuid] = true
+	}
+	return u
+}
+
+// continuesAfterRestore reports whether c has got such a skip since it was stored. A binlog that has only been reset
+// does not count, because the tables still have what it had.
+func continuesAfterRestore(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoint) (restored bool) {
+	i := slices.IndexFunc(c.Losses, func(l loss.Loss) bool { return l.Reason == loss.BinlogReset && l.To.After(c.Time) })
+	if i < 0 || c.Last != nil {
+		return false
+	}
+	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l binlog.Login) error {
+		s, err := conn.Server(l.At())
+		if err != nil {
+			return err
+		}
+		begin, err := conn.OldestBinlogTime(ctx, s)
+		restored = err == nil && (!s.Purged.IsEmpty() || begin.Before(c.Losses[i].From))
+		return err
+	})
+	return restored
+}
+
+func (u *undone) add(r lastRecord) {
+	if !u.writers[r.gtid.UUID] || r.templated && u.written.Lacks(r.topic) {
+		return
+	}
+	if id, err := strconv.ParseUint(r.id, 10, 63); err == nil {
+		u.highestID = max(u.highestID, id)
+	}
+	isNew := !u.before.IsZero() && !r.time.Before(u.before)
+	if isNew || u.kept.Contains(r.gtid) || u.c.GTIDSet.Contains(r.gtid) || u.positions[r.position] {
+		return
+	}
+	u.positions[r.position] = true
+	u.transactions.Add(r.gtid)
+	if !slices.Contains(u.topics, r.topic) {
+		u.topics = append(u.topics, r.topic)
+	}
+	if r.id != "" && len(u.ids) <= shownIDs {
+		u.ids = append(u.ids, r.id)
+	}
+}
+
+// restoredServer returns the problem of a server that lacks events which Kafka has and the checkpoint does not
+// cover, or nil. u may be nil.
+func restoredServer(ctx context.Context, cfg *config.Config, u *undone) *problem.Problem {
+	if u == nil {
+		return nil
+	}
+	glance := readLastRecords(ctx, cfg, glanceDepth, u.add)
+	if len(u.positions) == 0 {
+		return nil
+	}
+	whole := readLastRecords(ctx, cfg, undoneDepth, u.add) == nil && glance == nil
+	events := quote.Count(len(u.positions), "event")
+	if !whole || len(u.positions) >= undoneDepth {
+		events = "at least " + events
+	}
+	if len(u.ids) > 0 {
+		events += " (id " + firstFew(u.ids) + ")"
+	}
+	newest := ""
+	for r := range u.transactions.Ranges() {
+		newest = gtid.GTID{UUID: r.UUID, Tag: r.Tag, Number: r.Last}.String()
+	}
+	what := fmt.Sprintf("the server at %s was restored, or promoted without its last transactions: it lacks %s that "+
+		"Kafka has in %s, through transaction %s", u.server.Address, events, firstFew(u.topics), newest)
+	var steps problem.Steps
+	if u.highestID > 0 {
+		what += fmt.Sprintf("; the next safe id is %d", u.highestID+1)
+		steps = append(steps, raiseIDs(ctx, cfg, u.highestID+1))
+	}
+	steps = append(steps, problem.Do("tell the owners of the consumers that these events were undone"))
+	return stored.NewIncident(problem.ServerRestored, quote.Terminal(what), newest, steps...)
+}
+
+func firstFew(names []string) string {
+	if len(names) > shownIDs {
+		return strings.Join(names[:shownIDs], ", ") + ", ..."
+	}
+	return strings.Join(names, ", ")
+}
+
+// raiseIDs returns the step that keeps new events from reusing the ids of undone ones. A record does not name its
+// table, and in a shared topic it may be another service's.
+func raiseIDs(ctx context.Context, cfg *config.Config, next uint64) problem.Step {
+	if names := slices.Compact(setup.NamesOf(cfg)); len(names) == 1 && !overflows(ctx, cfg, names[0], next) {
+		return RaiseStep(names[0], next)
+	}
+	return RaiseStep("", next)
+}
+
+// RaiseStep implements relay.Options.RaiseIDs. The step has no SQL unless table is the name of one table.
+func RaiseStep(table string, next uint64) problem.Step {
+	const why = "consumers that deduplicate drop new events with a reused id, so "
+	if name, err := router.ParseTableName(table); err == nil && !name.IsPattern() {
+		return problem.Run(problem.Fix, why+"raise the table's counter, unless it is higher already, with",
+			raiseCounter(name, next))
+	}
+	return problem.Do(fmt.Sprintf("%sraise AUTO_INCREMENT to %d in each outbox table where it is lower and whose id "+
+		"can hold that, and in no other", why, next))
+}
+
+// overflows reports whether an id is known to be too large for a table's counter.
+func overflows(ctx context.Context, cfg *config.Config, table string, id uint64) (tooLarge bool) {
+	name, err := router.ParseTableName(table)
+	if err != nil || name.IsPattern() || id <= math.MaxInt32/2 {
+		return false
+	}
+	_ = setup.SourceRotation(cfg).First(ctx, func(c *mysqlconn.Conn) error {
+		t, err := catalog.Describe(ctx, c, setup.ReadTimeout, catalog.TableName(name))
+		tooLarge = err == nil && slices.ContainsFunc(t.Columns, func(c catalog.Column) bool {
+			return c.AutoIncrement && c.DataType != "bigint"
+		})
+		return err
+	})
+	return tooLarge
+}
+
+// raiseCounter returns SQL that never lowers a counter. A plain ALTER would, down to the highest row that is left, if
+// the application has passed next since this was printed. The lock keeps it from passing next in between.
+func raiseCounter(table router.TableName, next uint64) string {
+	name := sqlname.QuoteTable(table)
+	return strings.Join([]string{
+		"SET /*!80003 SESSION information_schema_stats_expiry = 0, */ @raise = NULL;",
+		fmt.Sprintf("LOCK TABLES %s WRITE;", name),
+		fmt.Sprintf("SET @raise = (SELECT IF(MAX(AUTO_INCREMENT) < %d, %s, 'DO 0') FROM information_schema.TABLES "+
+			"WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s);", next,
+			readableLiteral(fmt.Sprintf("ALTER TABLE %s AUTO_INCREMENT = %d", name, next)),
+			readableLiteral(table.Schema), readableLiteral(table.Name)),
+		"PREPARE raise_counter FROM @raise; EXECUTE raise_counter; UNLOCK TABLES;",
+	}, " ")
+}
+
+// readableLiteral returns an SQL string. It is in hexadecimal if its meaning could depend on the session.
+func readableLiteral(text string) string {
+	if strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' || r == '\'' || r == '\\' }) {
+		return sqlname.Literal(text)
+	}
+	return "'" + text + "'"
+}

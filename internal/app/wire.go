@@ -1,0 +1,180 @@
+package app
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/checkpoint/kafkastore"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/app/start"
+	"outbox-relay/internal/kafka/tracing"
+	"outbox-relay/internal/kafka/txn"
+	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/relay"
+	"outbox-relay/relay/kafkasink"
+	"outbox-relay/router"
+	"outbox-relay/snapshot"
+)
+
+// DrainTimeout is how long a stop waits for acknowledgements.
+const DrainTimeout = 4 * time.Second
+
+// RelayOptions returns the options of the relay for one source. It opens nothing.
+func RelayOptions(
+	cfg *config.Config, f setup.RunOptions, log *slog.Logger, reg prometheus.Registerer,
+) (relay.Options, error) {
+	rules, err := router.New(setup.Routes(cfg))
+	if err != nil {
+		return relay.Options{}, err
+	}
+	own := f.Identity(cfg)
+	lock := lease.New(setup.LeaseOptions(own, setup.Login(own), log))
+	if f.Member != nil {
+		lock.Join(f.Member)
+	}
+	host, _ := os.Hostname()
+	o := relay.Options{
+		Name:          cfg.Name,
+		Instance:      fmt.Sprintf("%s/%d", host, os.Getpid()),
+		Router:        rules,
+		Encoder:       setup.Encoder(cfg),
+		Lease:         lock,
+		PoisonPolicy:  func(rule int) relay.PoisonPolicy { return setup.PoisonPolicy(cfg, rule) },
+		SaveInterval:  cfg.Checkpoint.Interval,
+		Heartbeat:     cfg.Source.Heartbeat,
+		DrainTimeout:  DrainTimeout,
+		MaxInFlight:   int(setup.Share(cfg, setup.TrackerShare) / setup.TrackerEntrySize),
+		NoStandby:     f.NoStandby,
+		UntilCaughtUp: f.UntilCaughtUp,
+		ExitOnHalt:    cfg.OnHalt == config.OnHaltExit || f.DryRun,
+		Logger:        log,
+		Registerer:    reg,
+		Updates:       history.UpdateOptions(cfg),
+		Points:        setup.Points,
+	}
+	o.SkipCommand = skipCommand(f, o.ExitOnHalt || o.UntilCaughtUp)
+	o.CompleteAdvice, o.SinkType = f.CompleteAdvice, string(f.Sink)
+	for _, t := range rules.Tables() {
+		o.Tables = append(o.Tables, t.String())
+	}
+	if f.Sink == setup.SinkStdout {
+		wireStdout(&o, cfg, own, f)
+	} else {
+		wireKafka(&o, cfg, cmp.Or(f.Store, new(checkpoint.Store)), f.Tracer)
+		o.Review = func(ctx context.Context, c *checkpoint.Checkpoint, first bool) *problem.Problem {
+			return start.Review(ctx, cfg, f, c, first)
+		}
+		o.ReviewIDs = func(ctx context.Context, table string, before, row checkpoint.HighestID) *problem.Problem {
+			return start.ReviewIDs(ctx, cfg, table, before, row)
+		}
+		o.RaiseIDs = start.RaiseStep
+		wireStandby(&o, cfg, f)
+		wireAudit(&o, cfg, f)
+	}
+	wireMode(&o, cfg, own, f)
+	return o, nil
+}
+
+// wireBinlog sets the options of binlog mode. cfg is the run's identity.
+func wireBinlog(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
+	log, rules := o.Logger, o.Router
+	var servers json.RawMessage
+	o.FirstPosition = func(ctx context.Context) (*gtid.Set, error) { return start.First(ctx, cfg, f, &servers, log) }
+	o.FirstServers = func() json.RawMessage { return servers }
+	o.Origin = setup.OriginOf(cfg)
+	o.StartSnapshot = cfg.Source.Start == config.StartSnapshot
+	o.SnapshotGap = cfg.Source.OnGap == config.PolicySnapshot
+	o.Distance, o.Purged = binlog.Distance, new(purgeWatch).purged
+	o.Latest = func(ctx context.Context) (*gtid.Set, error) {
+		return setup.PositionAt(ctx, cfg, config.StartLatest, log)
+	}
+	o.TablesOf = func(ctx context.Context, names []string) ([]string, error) {
+		return setup.TablesOf(ctx, cfg, log, names)
+	}
+	o.AddedTables = func(ctx context.Context, added []string) ([]string, error) { return setup.AddedTables(ctx, cfg, added) }
+	o.OpenSnapshot = func(progress *checkpoint.Snapshot, position *gtid.Set, beforeWait func()) (*snapshot.Reader, error) {
+		return snapshot.New(snapshot.Options{
+			Login: setup.Login(cfg), Addresses: cfg.Source.Addresses, Primary: cfg.Source.ReadFrom == config.ReadFromPrimary,
+			Tables: setup.SnapshotTables(cfg, setup.NamesIn(progress)), Progress: progress, Position: position,
+			ContinueDiverged: cfg.Source.OnDivergence == config.PolicyContinue,
+			RowLimit:         int64(cfg.Limits.Row), BeforeWait: beforeWait, Logger: log,
+			TempDir: setup.WritableSpoolDir(cfg),
+		})
+	}
+	o.OpenSource = func(start *gtid.Set, hooks relay.SourceHooks, reg prometheus.Registerer) (relay.Source, error) {
+		return setup.OpenSource(cfg, rules, start, hooks, log, reg)
+	}
+}
+
+// wireKafka sets the store and the sink of a run that publishes. It keeps the open store in store.
+func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tracer *tracing.Tracer) {
+	log := o.Logger
+	if tracer != nil {
+		o.Trace = tracer.Sampler().Sample
+	}
+	o.WatchSink, o.KafkaCluster = true, setup.ClusterOf(cfg).ID
+	o.TopicIDs = &setup.ClusterOf(cfg).Topics
+	o.MissingPoisonTopic = func(ctx context.Context, rule int) string { return setup.MissingPoisonTopic(ctx, cfg, rule) }
+	o.Omitted = func(ctx context.Context) *loss.Loss { return start.Omitted(ctx, cfg) }
+	wireMarking(o, cfg)
+	o.Isolation = isolation(cfg)
+	o.RuleHistory = history.RuleHistory(cfg)
+	o.OpenStore = func() (_ checkpoint.Store, err error) {
+		*store, err = setup.OpenStore(cfg, log)
+		return *store, err
+	}
+	o.OpenSink = func(h relay.SinkHooks, reg prometheus.Registerer) (relay.Sink, error) {
+		if k, ok := (*store).(*kafkastore.Store); ok && cfg.Kafka.Delivery == config.DeliveryExactlyOnce {
+			return newKafkaSink(cfg, h, k.Coordinator(), log, reg, tracer)
+		}
+		return newKafkaSink(cfg, h, nil, log, reg, tracer)
+	}
+}
+
+// newKafkaSink builds the sink of a session. With the coordinator of the session's store it publishes in transactions.
+func newKafkaSink(
+	cfg *config.Config, hooks relay.SinkHooks, c *txn.Coordinator, log *slog.Logger, reg prometheus.Registerer,
+	tracer *tracing.Tracer,
+) (relay.Sink, error) {
+	o := setup.KafkaOptions(cfg)
+	if tracer != nil {
+		o.Observer = tracer.Observer(cfg.Name)
+	}
+	o.Coordinator, o.Parking, o.Logger, o.Registerer = c, setup.ParkingOf(cfg), log, reg
+	o.Cluster = setup.ClusterOf(cfg)
+	if setup.Points != nil {
+		o.Step = func(step string) { setup.Points(relay.Point(step)) }
+	}
+	if c != nil {
+		return kafkasink.NewTransactional(o, hooks, cfg.Name, cfg.Checkpoint.Topic)
+	}
+	return kafkasink.New(o, hooks)
+}
+
+// addMonitor adds a task to Options.Monitor.
+func addMonitor(o *relay.Options, task func(context.Context)) {
+	other := o.Monitor
+	o.Monitor = func(ctx context.Context) {
+		var wg sync.WaitGroup
+		wg.Go(func() { task(ctx) })
+		if other != nil {
+			other(ctx)
+		}
+		wg.Wait()
+	}
+}

@@ -1,0 +1,102 @@
+package app
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/readback/audit"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/table/outbox"
+	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/relay"
+	"outbox-relay/router"
+)
+
+// wireAudit sets Options.NewAuditor if the audit is on. Only a run that publishes to Kafka may call it.
+func wireAudit(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
+	if !cfg.Audit.Enabled {
+		return
+	}
+	own := history.Identity(cfg)
+	own.Source.OnStatementWrite, own.Source.OnUnknownXA = config.PolicyIgnore, config.PolicySkip // such rows are unknown
+	options := &audit.Options{
+		Delay: cmp.Or(cfg.Audit.Delay, setup.DefaultAuditDelay), Repair: cfg.Audit.OnMissing == config.OnMissingRepair,
+		Rules: fingerprints(cfg),
+		Deletes: slices.ContainsFunc(setup.MarkRules(cfg), func(r outbox.Rule) bool {
+			return r.Policy.Retention > 0 || r.Policy.Action == outbox.Delete && !cfg.Source.Polls()
+		}),
+		OpenRows: func(ctx context.Context, retired rulehistory.Rules) (*outboxread.Reader, error) {
+			wider, reader := history.WithRetiredTables(ctx, cfg, retired), *own
+			reader.Tables = wider.Tables
+			return history.AuditRows(ctx, wider, reader)
+		},
+		OpenKafka: func(ctx context.Context) (*kafkaread.Cluster, error) {
+			return kafkaread.Connect(ctx, cfg.Kafka.Brokers, setup.KafkaConn(cfg))
+		},
+		NewVerifier: func(rows *outboxread.Reader, cluster *kafkaread.Cluster) *verify.Verifier {
+			v := history.AuditVerifier(cfg, own, rows, cluster)
+			if f.Source != "" { // any GTID that this server lacks is another source's
+				v.SharedIDs, v.OtherSources = true, func(context.Context) *gtid.Set { return nil }
+			}
+			return v
+		},
+		Logger: o.Logger, Grants: setup.DeniedGrants(cfg),
+	}
+	o.NewAuditor = func(state json.RawMessage, hooks relay.AuditHooks) relay.Auditor {
+		return audit.New(options, state, hooks)
+	}
+}
+
+// fingerprints identifies the rules of each table or pattern.
+func fingerprints(cfg *config.Config) map[string]audit.Fingerprint {
+	sum := func(before string, parts ...any) string {
+		text, _ := json.Marshal(append(parts, before)) // they are plain values
+		return fmt.Sprintf("%.6x", sha256.Sum256(text))
+	}
+	all := map[string]audit.Fingerprint{}
+	for i, r := range setup.Rules(cfg) {
+		t := &cfg.Tables[i]
+		if r.Debezium != nil {
+			r.Debezium.RunID = ""
+		}
+		route := r
+		route.Value = ""
+		route.Timestamp = ""
+		route.TimeZone = ""
+		route.Subject = ""
+		route.Headers = slices.DeleteFunc(slices.Clone(r.Headers), func(h router.HeaderRule) bool {
+			return !history.CarriesID(h.Name, h.Value)
+		})
+		if len(route.Headers) == 0 {
+			route.Headers = nil
+		}
+		f := all[setup.NameOf(t.Table)]
+		all[setup.NameOf(t.Table)] = audit.Fingerprint{
+			Route: sum(f.Route, route, t.Poison.Topic, patternsBefore(cfg, i)), Content: sum(f.Content, r, t.Schema),
+			Matches: append(f.Matches, sum("", r.When, r.WhenNot)),
+		}
+	}
+	return all
+}
+
+// patternsBefore returns the patterns of the earlier rules that may take the rows of a rule.
+func patternsBefore(cfg *config.Config, rule int) (patterns []string) {
+	own := router.TableName{Schema: cfg.Tables[rule].Table.Schema, Name: cfg.Tables[rule].Table.Table}
+	for _, t := range cfg.Tables[:rule] {
+		name := router.TableName{Schema: t.Table.Schema, Name: t.Table.Table}
+		if name.IsPattern() && (own.IsPattern() || name.Covers(own, true)) {
+			patterns = append(patterns, name.String())
+		}
+	}
+	return patterns
+}

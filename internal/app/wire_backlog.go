@@ -1,0 +1,85 @@
+package app
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/cleanup/sweep"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/repair/redrive"
+	"outbox-relay/internal/table/outbox"
+	"outbox-relay/internal/table/poll"
+	"outbox-relay/relay"
+	"outbox-relay/router"
+)
+
+// pendingRows implements relay.Options.PendingRows. The sweeper lists the rows of its tables, the backlog the others.
+type pendingRows struct {
+	backlog *poll.Backlog
+	sweeper *sweep.Sweeper // nil if no table has one
+	rules   outbox.Rules
+	age     time.Duration
+}
+
+func (r pendingRows) Recount(ctx context.Context) {
+	r.backlog.Recount(ctx)
+	if r.sweeper != nil {
+		r.sweeper.Recount(ctx)
+	}
+}
+
+func (r pendingRows) Problems(caughtUp bool) []problem.Problem {
+	problems := slices.DeleteFunc(r.backlog.Stale(r.age, caughtUp), func(p problem.Problem) bool {
+		table, err := router.ParseTableName(p.Rows.Table)
+		policy, _ := r.rules.PolicyOf(binlog.TableName(table), true)
+		return err != nil || policy.Swept
+	})
+	if r.sweeper != nil {
+		problems = append(problems, r.sweeper.Problems()...)
+	}
+	return problems
+}
+
+// wireBacklog adds the backlog metrics. Without after_publish all rows stay pending, so there is nothing to measure.
+// sweeper may be nil.
+func wireBacklog(o *relay.Options, cfg *config.Config, sweeper *sweep.Sweeper) {
+	if o.Registerer == nil || o.AfterPublish == nil {
+		return
+	}
+	options := setup.PollOptions(cfg, o.Logger)
+	if sweeper != nil {
+		options.Overdue = sweeper.Left
+	}
+	backlog := poll.NewBacklog(options)
+	o.Registerer.MustRegister(backlog)
+	o.Monitor = func(ctx context.Context) { backlog.Run(ctx, cfg.Source.Heartbeat) }
+	if !cfg.Source.Polls() {
+		o.PendingRows = pendingRows{backlog, sweeper, setup.MarkRules(cfg), setup.MarkingDelay + 2*cfg.Audit.Delay}
+	}
+	warnOfMarkedRows(o, cfg)
+}
+
+// deadLetterHeartbeats is the interval at which dead letters are counted, in units of source.heartbeat.
+const deadLetterHeartbeats = 6
+
+// wireDeadLetterBacklog adds the count of waiting dead letters to Options.Monitor. A skip starts a new session, which
+// looks for the topics again.
+func wireDeadLetterBacklog(o *relay.Options, cfg *config.Config) {
+	if o.Registerer == nil {
+		return
+	}
+	backlog := &redrive.Backlog{
+		Kafka: setup.KafkaOptions(cfg), Relay: cfg.Name, Logger: o.Logger, Commands: setup.KafkaCommands(cfg),
+		Topics: func(ctx context.Context) ([]string, error) { return setup.UsedPoisonTopics(ctx, cfg) },
+		Parks:  func(topic string) bool { return slices.Contains(setup.ParkingTopics(cfg), topic) },
+	}
+	o.Registerer.MustRegister(backlog)
+	o.DeadLetters = backlog
+	addMonitor(o, func(ctx context.Context) {
+		backlog.Run(ctx, cfg.Source.Heartbeat, deadLetterHeartbeats*cfg.Source.Heartbeat)
+	})
+}

@@ -1,0 +1,80 @@
+package app
+
+import (
+	"context"
+	"sync"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/sweep"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/relay"
+)
+
+// wireMarking sets Options.AfterPublish if a table needs it. Only a run that publishes to Kafka may call it.
+func wireMarking(o *relay.Options, cfg *config.Config) {
+	rules := setup.MarkRules(cfg)
+	if !setup.WritesRows(rules) {
+		return
+	}
+	o.AfterPublish = &mark.Options{
+		Rules: rules, Primary: setup.PrimaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
+		Metrics: mark.NewMetrics(o.Registerer), Logger: o.Logger, ReadHistory: setup.EarlierMarkRules, Routes: new(setup.Routes(cfg)),
+		Grants: setup.DeniedGrants(cfg), Topics: &setup.ClusterOf(cfg).Topics,
+	}
+	if cfg.Source.Mode == config.ModePoll {
+		return
+	}
+	o.AfterPublish.OpenReader = func(r binlog.Options) (*binlog.Reader, error) {
+		r.Name = cfg.Name + "+mark" // a replica identity of its own
+		r.Heartbeat = cfg.Source.Heartbeat
+		r.AssumeColumns = cfg.Source.AssumeColumns
+		r.Primary = cfg.Source.ReadFrom == config.ReadFromPrimary
+		r.Memory = setup.Share(cfg, setup.OpenShare)
+		r.RowLimit = int64(cfg.Limits.Row)
+		r.SpoolDir = setup.SpoolDir(cfg)
+		r.SpoolLimit = int64(cfg.Limits.Spool)
+		return binlog.New(r)
+	}
+}
+
+// wireSweeper sets mark.Options.Sweep if a table needs it, and returns the sweeper or nil.
+func wireSweeper(o *relay.Options, cfg *config.Config, f setup.RunOptions) *sweep.Sweeper {
+	if o.AfterPublish == nil || !setup.Sweeps(o.AfterPublish.Rules) {
+		return nil
+	}
+	sweeper := sweep.New(sweep.Options{
+		Wait:     max(o.AfterPublish.Rules.Delay(), setup.AuditWait(cfg)),
+		OpenRows: func(ctx context.Context) (*outboxread.Reader, error) { return history.OutboxReader(ctx, cfg) },
+		OpenVerifier: func(ctx context.Context) (*verify.Verifier, func(), error) {
+			h, err := history.Open(ctx, cfg, new(outboxread.Progress))
+			if err != nil {
+				return nil, nil, err
+			}
+			v := h.Verifier(nil)
+			if f.Source != "" { // any GTID that this server lacks is another source's
+				v.SharedIDs, v.OtherSources = true, func(context.Context) *gtid.Set { return nil }
+			}
+			return v, sync.OnceFunc(func() { h.Close() }), nil
+		},
+		Logger: o.Logger,
+	})
+	o.AfterPublish.Sweep = sweeper.Run
+	return sweeper
+}
+
+// warnOfMarkedRows logs at each start what checkMarkedRows finds.
+func warnOfMarkedRows(o *relay.Options, cfg *config.Config) {
+	log := o.Logger
+	addMonitor(o, func(ctx context.Context) {
+		found, _ := mark.FindMarked(ctx, setup.CommandMarking(cfg)) // marking reports a table that cannot be read
+		for _, r := range found {
+			log.Warn("rows that are marked as published are not deleted", "table", r.Subject, "fix", r.Steps.Line())
+		}
+	})
+}

@@ -1,0 +1,113 @@
+package app
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/app/start"
+	"outbox-relay/internal/table/poll"
+	"outbox-relay/relay"
+)
+
+// wireMode applies source.mode to options that are otherwise complete. own is the run's identity.
+func wireMode(o *relay.Options, cfg, own *config.Config, f setup.RunOptions) {
+	if cfg.Source.Polls() {
+		wirePolling(o, cfg)
+	} else {
+		wireBinlog(o, own, f)
+		o.PeekCheckpoint = start.PeekCheckpoint(cfg, f)
+		o.SharedStore = cfg.Checkpoint.Store != config.StoreFile
+		o.TrickleSaveInterval = trickleSaveInterval(cfg)
+	}
+	wireBacklog(o, cfg, wireSweeper(o, cfg, f))
+	if f.Sink != setup.SinkStdout {
+		wireDeadLetterBacklog(o, cfg)
+	}
+	open := o.OpenStore
+	o.OpenStore = func() (checkpoint.Store, error) {
+		store, err := open()
+		if err != nil {
+			return nil, err
+		}
+		return modeStore{store, cfg, f}, nil
+	}
+}
+
+// modeStore records source.mode in the checkpoint, and refuses a checkpoint of the other mode.
+type modeStore struct {
+	checkpoint.Store
+
+	cfg   *config.Config
+	flags setup.RunOptions
+}
+
+func (s modeStore) Load(ctx context.Context) (*checkpoint.Checkpoint, error) {
+	c, err := s.Store.Load(ctx)
+	if err == nil {
+		err = s.flags.CheckMode(s.cfg, c)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (s modeStore) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
+	own := *c
+	own.Polling = s.cfg.Source.Polls()
+	return s.Store.Save(ctx, &own)
+}
+
+// trickleSaveInterval spares the binlog, to which each save in the MySQL store adds several kilobytes. A user who has
+// shortened checkpoint.interval gets every save.
+func trickleSaveInterval(cfg *config.Config) time.Duration {
+	if cfg.Checkpoint.Store != config.StoreMySQL || cfg.Checkpoint.Interval < time.Second {
+		return 0
+	}
+	return 10 * time.Second
+}
+
+// wirePolling sets the options of poll mode. A run that only prints has no Options.AfterPublish.
+func wirePolling(o *relay.Options, cfg *config.Config) {
+	log := o.Logger
+	options := setup.PollOptions(cfg, log)
+	options.ReadOnly = o.AfterPublish == nil
+	if !options.ReadOnly {
+		options.Marked = o.AfterPublish.Metrics
+	}
+	o.OpenPoller = func(hooks poll.Hooks, reg prometheus.Registerer) (*poll.Poller, error) {
+		return poll.New(options, hooks, reg)
+	}
+	if probe := o.Probe; probe != nil {
+		var compared atomic.Bool
+		o.Probe = func(ctx context.Context) error {
+			err := probe(ctx)
+			if err == nil && !compared.Load() {
+				compared.Store(poll.WarnOfOtherLeader(ctx, options))
+			}
+			return err
+		}
+	}
+	o.SharedStore = true // the progress is in the tables
+	o.FirstPosition = func(context.Context) (*gtid.Set, error) {
+		if cfg.Source.Start == "" {
+			log.Info("no checkpoint: publishing every pending row")
+		} else {
+			log.Warn("no checkpoint: publishing every pending row; source.start does not apply to poll mode")
+		}
+		return new(gtid.Set), nil
+	}
+	o.AddedTables = func(_ context.Context, added []string) ([]string, error) {
+		return nil, setup.CheckPolledTables(cfg, added)
+	}
+	if options.ReadOnly {
+		o.OpenStore = func() (checkpoint.Store, error) { return &memoryStore{name: cfg.Name}, nil }
+	}
+}

@@ -1,0 +1,120 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/relay"
+	"outbox-relay/relay/stdout"
+	"outbox-relay/router"
+)
+
+// seededStore is the store of a run that only prints. Until it has a checkpoint of its own, Load returns a copy of the
+// Kafka run's. It never writes to that one.
+type seededStore struct {
+	checkpoint.Store
+
+	name  string         // of the checkpoint in Store
+	seed  *config.Config // of the Kafka run
+	saved atomic.Bool
+}
+
+func (s *seededStore) Load(ctx context.Context) (*checkpoint.Checkpoint, error) {
+	c, err := s.Store.Load(ctx)
+	if errors.Is(err, checkpoint.ErrNotFound) && !s.saved.Load() {
+		if c, err = setup.ReadCheckpoint(ctx, s.seed); err == nil {
+			c.Paused = time.Time{} // the pause is the Kafka run's
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.Name = s.seed.Name
+	return c, nil
+}
+
+func (s *seededStore) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
+	own := *c
+	own.Name = s.name
+	if err := s.Store.Save(ctx, &own); err != nil {
+		return err
+	}
+	s.saved.Store(true)
+	return nil
+}
+
+// stdoutSink adapts the printer to relay.Sink.
+type stdoutSink struct{ *stdout.Sink }
+
+func (stdoutSink) Stats() relay.SinkStats { return relay.SinkStats{} }
+
+// Refuse returns p, so the poison policy applies at once: every earlier record is already acknowledged.
+func (stdoutSink) Refuse(_ context.Context, _ *router.Record, _ uint64, p *relay.Poison) error {
+	return p
+}
+
+// memoryStore keeps a dry run's position until the process ends.
+type memoryStore struct {
+	name    string
+	encoded atomic.Pointer[[]byte]
+}
+
+func (m *memoryStore) Load(context.Context) (*checkpoint.Checkpoint, error) {
+	encoded := m.encoded.Load()
+	if encoded == nil {
+		return nil, checkpoint.ErrNotFound
+	}
+	return checkpoint.Unmarshal(*encoded, m.name)
+}
+
+func (m *memoryStore) Save(_ context.Context, c *checkpoint.Checkpoint) error {
+	encoded, err := checkpoint.Marshal(c)
+	if err == nil {
+		m.encoded.Store(&encoded)
+	}
+	return err
+}
+
+func (*memoryStore) Close() error { return nil }
+
+// noLease lets a dry run proceed without a lock on the server.
+type noLease struct{}
+
+func (noLease) Run(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
+}
+
+func (noLease) State() relay.LeaseState { return relay.LeaseState{Held: true, Term: 1} }
+
+func (noLease) Changed() <-chan struct{} { return nil }
+
+// wireStdout sets the store and the sink of a run that prints. own is that run's identity.
+func wireStdout(o *relay.Options, cfg, own *config.Config, f setup.RunOptions) {
+	log := o.Logger
+	if f.DryRun {
+		o.Lease = noLease{}
+	}
+	o.OpenStore = func() (store checkpoint.Store, err error) {
+		if f.DryRun {
+			store = &memoryStore{name: own.Name}
+		} else {
+			store, err = setup.OpenStore(own, log)
+		}
+		if err != nil {
+			return nil, err
+		}
+		return &seededStore{Store: store, name: own.Name, seed: cfg}, nil
+	}
+	//nolint:unparam // the signature is that of Options.OpenSink
+	o.OpenSink = func(h relay.SinkHooks, _ prometheus.Registerer) (relay.Sink, error) {
+		return stdoutSink{stdout.New(f.Stdout, h.Acked)}, nil
+	}
+}
