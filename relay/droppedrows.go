@@ -11,11 +11,6 @@ import (
 
 // This file lists the rows that the poison policy or an operator has skipped, or whose dead letters have expired.
 
-// expiringLetters is a DeadLetterBacklog that notices when Kafka deletes a pending dead letter.
-type expiringLetters interface {
-	OnExpired(note func(...updated.Finding))
-}
-
 // noteDropped records a skipped row.
 func (s *saver) noteDropped(bad *Poison) {
 	found := updated.Finding{Table: bad.Table, Reason: updated.Reason(bad.Reason), Rows: 1}

@@ -18,6 +18,7 @@ import (
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/internal/table/rowdiff"
 	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/internal/wiring"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
 )
@@ -153,6 +154,9 @@ type Options struct {
 	DeadLetters DeadLetterBacklog
 	// PendingRows, which is built from a configuration, lists the rows that marking has left. It may be nil.
 	PendingRows pendingRows
+
+	// Wiring holds all further parts that are built from a configuration. Other programs leave it zero.
+	Wiring wiring.Relay
 }
 
 // DeadLetterBacklog knows the dead letters that are neither redriven nor discarded. Its methods are safe for concurrent

@@ -107,8 +107,8 @@ func (f *findings) finish(st *Status) {
 
 // lettersUncounted reports whether dead letters from before the start may be unlisted. A standby lists none.
 func (f *findings) lettersUncounted(st *Status) bool {
-	backlog, counts := f.o.DeadLetters.(interface{ Counted() bool })
-	return counts && !backlog.Counted() && (st.Role == RoleActive || st.Cause == CauseStarting)
+	backlog := f.o.Wiring.DeadLetters
+	return backlog != nil && !backlog.Counted() && (st.Role == RoleActive || st.Cause == CauseStarting)
 }
 
 // countWaiting adds to each stalled topic its rows, and the way to give them up.

@@ -114,7 +114,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		r.o.TopicIDs.Load(c.TopicIDs)
 	}
 	s.poison.dropped = s.saver.noteDropped
-	if letters, ok := r.o.DeadLetters.(expiringLetters); ok {
+	if letters := r.o.Wiring.DeadLetters; letters != nil {
 		letters.OnExpired(s.saver.problems.NoteSkipped)
 	}
 	tracker.Snapshot(c.Snapshot)

@@ -18,6 +18,7 @@ import (
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/internal/wiring"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -55,6 +56,7 @@ func wireAudit(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 	o.NewAuditor = func(state json.RawMessage, hooks relay.AuditHooks) relay.Auditor {
 		return audit.New(options, state, hooks)
 	}
+	o.Wiring.UnknownRowsOf = func(auditor any) wiring.UnknownRows { return auditor.(*audit.Auditor) }
 }
 
 // fingerprints identifies the rules of each table or pattern.

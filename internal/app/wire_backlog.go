@@ -78,7 +78,7 @@ func wireDeadLetterBacklog(o *relay.Options, cfg *config.Config) {
 		Parks:  func(topic string) bool { return slices.Contains(setup.ParkingTopics(cfg), topic) },
 	}
 	o.Registerer.MustRegister(backlog)
-	o.DeadLetters = backlog
+	o.DeadLetters, o.Wiring.DeadLetters = backlog, backlog
 	addMonitor(o, func(ctx context.Context) {
 		backlog.Run(ctx, cfg.Source.Heartbeat, deadLetterHeartbeats*cfg.Source.Heartbeat)
 	})

@@ -1,0 +1,41 @@
+// Package wiring declares what the daemon connects to a relay beyond the released fields of relay.Options. Its types
+// are no part of the public API, so they may change.
+package wiring
+
+import (
+	"context"
+
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/updated"
+)
+
+// Relay is the type of relay.Options.Wiring. Each field may be nil.
+type Relay struct {
+	// DeadLetters is the backlog that Options.DeadLetters lists.
+	DeadLetters DeadLetters
+	// UnknownRowsOf returns the unknown rows of a result of Options.NewAuditor.
+	UnknownRowsOf func(auditor any) UnknownRows
+}
+
+// Recounter has problems that come from a periodic count.
+type Recounter interface {
+	// Recount blocks until the problems are up to date.
+	Recount(ctx context.Context)
+}
+
+// DeadLetters counts the dead letters that wait.
+type DeadLetters interface {
+	Recounter
+	// Counted reports whether those from before the start have been counted.
+	Counted() bool
+	// OnExpired sets the function that gets the rows of dead letters which Kafka deletes while they wait.
+	OnExpired(note func(...updated.Finding))
+}
+
+// UnknownRows is an audit's warning about rows that it could not verify.
+type UnknownRows interface {
+	// DismissUnknown ends the warning if it has that id, and reports whether it had.
+	DismissUnknown(id string) bool
+	// LossDismissed ends the warning about the rows that are part of l.
+	LossDismissed(l loss.Loss)
+}
