@@ -2,11 +2,15 @@ package binlog
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // Conn is an authenticated MySQL connection that can also examine the server's binlog. It is not safe for concurrent
@@ -66,4 +70,66 @@ func (c *Conn) MatchingTables(
 	ctx context.Context, timeout time.Duration, pattern TableName, fold bool,
 ) ([]TableName, error) {
 	return catalog.MatchingTables(ctx, c.base(), timeout, pattern, fold)
+}
+
+// The public names of what internal/mysql implements.
+type (
+	// Login describes how to reach a MySQL server.
+	Login = mysqlconn.Login
+	// Result is a result set that is read row by row.
+	Result = mysqlconn.Result
+	// ConnectError is a failed connection or login.
+	ConnectError = mysqlconn.ConnectError
+	// AddressWatch notices that an address no longer leads to the server of a long-lived connection.
+	AddressWatch = mysqlconn.AddressWatch
+	// TableName names a table as MySQL does, without quotes.
+	TableName = catalog.TableName
+)
+
+// MoveInterval is how often an AddressWatch usually logs in.
+const MoveInterval = mysqlconn.MoveInterval
+
+// WatchAddress logs in at each interval until ctx ends or Stop is called. instance is the long-lived connection's.
+func WatchAddress(ctx context.Context, l Login, instance string, interval time.Duration) *AddressWatch {
+	return mysqlconn.WatchAddress(ctx, l, instance, interval)
+}
+
+// SilentFor reports whether err means that the server did not respond in time.
+func SilentFor(err error) bool { return mysqlconn.SilentFor(err) }
+
+// TableDenied reports whether the server refused a statement because the user lacks a privilege on its table.
+func TableDenied(err error) bool { return mysqlconn.TableDenied(err) }
+
+// TableMissing reports whether the server refused a statement because its table or database does not exist.
+func TableMissing(err error) bool { return mysqlconn.TableMissing(err) }
+
+// StatementWrong reports whether the server refused a statement as invalid, so that retrying it cannot succeed.
+func StatementWrong(err error) bool { return mysqlconn.StatementWrong(err) }
+
+// QuoteName quotes an SQL identifier.
+func QuoteName(name string) string { return sqlname.Quote(name) }
+
+// Literal returns an SQL expression for s that means the same in every sql_mode.
+func Literal(s string) string { return sqlname.Literal(s) }
+
+// redial opens another connection to s. It returns mysqlconn.ErrOtherServer if the address leads only to other servers.
+func redial(ctx context.Context, l Login, s *Server) (*Conn, error) {
+	c, err := mysqlconn.DialUntil(ctx, l, func(c *mysqlconn.Conn) error { return (*Conn)(c).checkRole(ctx, s, false) })
+	return (*Conn)(c), err
+}
+
+// checkRole verifies that the connection reaches s, and with primary that s is writable.
+func (c *Conn) checkRole(ctx context.Context, s *Server, primary bool) error {
+	rows, err := c.Rows(ctx, queryTimeout, "SELECT "+c.identitySQL()+", "+mysqlsession.ReadOnlySQL)
+	switch {
+	case err != nil:
+		return err
+	case len(rows) != 1 || len(rows[0]) != 2:
+		return errors.New("the server did not report its role")
+	case rows[0][0] != s.UUID.String():
+		return fmt.Errorf("%s: %w (%s)", s.Address, mysqlconn.ErrOtherServer, rows[0][0])
+	case primary && rows[0][1] != "0":
+		return &notPrimaryError{s.Address}
+	}
+	return nil
 }

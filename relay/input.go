@@ -2,9 +2,13 @@ package relay
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 
 	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem/loss"
 )
 
 // input is where the pump's rows come from: the binlog, a snapshot or polling.
@@ -44,4 +48,69 @@ type follower interface {
 	Enqueued()
 	// finish lets the follower catch up after the last save of a clean stop. ctx is that of Run.
 	finish(ctx, work context.Context) error
+}
+
+// Source returns committed transactions in order. *binlog.Reader implements it.
+type Source interface {
+	// Next blocks until there is a transaction. It is called again after a retryable *binlog.SourceError.
+	Next(ctx context.Context) (*binlog.Transaction, error)
+	Status() binlog.Status
+	Source() (server *binlog.Server, file string, position uint64)
+	// Columns returns the column layouts that a source needs to start at position, or nil. Safe for concurrent use.
+	Columns(position *gtid.Set) (json.RawMessage, error)
+	Close() error
+}
+
+// SourceHooks connect a source to its session. The functions are safe for concurrent use and do not block.
+type SourceHooks struct {
+	Columns    json.RawMessage // column layouts from the checkpoint, or nil
+	Place      binlog.Place    // binlog coordinates from the checkpoint; zero if unknown
+	BeforeWait func()          // call before waiting for the server, to flush the sink
+	Allowed    func() bool     // reports whether the source may start a binlog dump under the relay's name
+	Gap        uint64          // number of purged transactions that a snapshot replaced
+	Servers    json.RawMessage // what the previous source's Servers method returned, or nil
+	// Lost records a possible loss. Call it before anything after the loss is returned.
+	Lost func(loss.Loss)
+	// ReserveSpool is binlog.Options.ReserveSpool. It may be nil.
+	ReserveSpool func(size int64) bool
+	// Retired is binlog.Options.Retired.
+	Retired []binlog.RetiredTable
+	// SchemaChanged, CatchUps and RenamedTo are those of binlog.Options.
+	SchemaChanged func(binlog.SchemaChange)
+	CatchUps      []binlog.CatchUp
+	RenamedTo     func(binlog.TableName) binlog.TableName
+	// Former are tables to watch besides those of the rules, which have had these names.
+	Former []binlog.TableName
+	// Only, if it is set and has a rule, is watched instead of all others.
+	Only binlog.TableName
+	// WatchUpdates is binlog.Options.WatchUpdates. Only the goroutine that calls Next may use it.
+	WatchUpdates func() binlog.UpdateWatch
+}
+
+// serverMemory is implemented by a Source that keeps facts about individual servers in the checkpoint.
+type serverMemory interface {
+	// Servers returns them as of position, or nil. Safe for concurrent use.
+	Servers(position *gtid.Set) (json.RawMessage, error)
+}
+
+// RowSource returns rows that are read with SELECT, in batches. The binlog is read once a batch is caught up.
+type RowSource interface {
+	// Next blocks until there is a batch, which is valid until the next call.
+	Next(ctx context.Context) (RowBatch, error)
+	// Status returns the state of the connection. Safe for concurrent use.
+	Status() binlog.Status
+	Close() error
+}
+
+// RowBatch is a run of rows. Unlike a transaction, it can be resumed after any row.
+type RowBatch interface {
+	// NextRow fills row, whose Number is 0, or returns false after the last one.
+	NextRow(row *binlog.Row) (bool, error)
+	// Position identifies the current row, whenever it is read. The bytes are valid until the next row.
+	Position() []byte
+	// Cursor returns the resume point after the first n rows that NextRow returned. It may be called while NextRow
+	// runs, because a Kafka transaction can end in the middle of a batch.
+	Cursor(n int) checkpoint.Cursor
+	// CaughtUp reports whether this is the last batch. Call it after NextRow returned false.
+	CaughtUp() bool
 }

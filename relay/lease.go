@@ -1,9 +1,18 @@
 package relay
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
 
+	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/router"
 )
 
 // Lease says whether this instance may act for the relay's name.
@@ -25,3 +34,125 @@ type LeaseOptions = lease.Options
 
 // NewMySQLLease returns the lease of a relay on its source. It connects in Run.
 func NewMySQLLease(o LeaseOptions) Lease { return lease.New(o) }
+
+// firstSaveWait is how long a shared store may stay empty under another leader, as when a pair starts together.
+const firstSaveWait = 10 * time.Second
+
+// watchLeader records, while another instance holds the lease, that a takeover would not be a first start.
+// The lease reports such an instance only after waiting for it, which outlasts the lock of a process just killed.
+func (r *Relay) watchLeader(ctx context.Context) {
+	if r.o.PeekCheckpoint == nil || r.history.last.Load() != nil {
+		return
+	}
+	if !r.o.SharedStore { // the leader's first save cannot be observed
+		r.history.stoodBy.Store(true)
+	}
+	for emptySince, attempt := time.Now(), 1; ctx.Err() == nil; attempt++ {
+		switch err := r.o.PeekCheckpoint(ctx); {
+		case err == nil:
+			r.history.peeked.Store(true)
+			r.history.stoodBy.Store(true)
+			return
+		case !errors.Is(err, checkpoint.ErrNotFound), !r.o.Lease.State().Other:
+			emptySince = time.Now()
+		case time.Since(emptySince) > firstSaveWait:
+			r.history.stoodBy.Store(true)
+		}
+		_ = backoff.Sleep(ctx, backoff.Delay(attempt, minRetry, r.o.Heartbeat))
+	}
+}
+
+// describeStandby adds to the probe's result what else would keep a standby from publishing.
+func (r *Relay) describeStandby(st *Status, lease LeaseState, list *findings) {
+	found := r.health.ability.obstacle()
+	if cause, reason := r.takeoverReason(); reason != "" && lease.Other && found.Cause != CauseName {
+		found = Obstacle{Cause: cause, Reason: reason, Misconfigured: found.Misconfigured || cause == CauseCheckpoint}
+	}
+	st.Misconfigured = found.Misconfigured
+	if st.Reason == "" {
+		st.Cause, st.Reason = found.Cause, found.Reason
+		if found.Reason != "" && found.Cause != CauseStarting {
+			p := *cmp.Or(found.Problem, &problem.Problem{What: found.Reason})
+			p.Code, p.Reason = problem.StandbyUnfit, string(found.Cause)
+			list.addComplete(p)
+		}
+	}
+	// A standby that shares the leader's file waits for that file, and not for the lease.
+	if st.Reason == "" && lease.Other && !r.o.SharedStore && r.o.Check != nil && r.o.OpenPoller == nil {
+		list.warn(st, problem.New(problem.StandbyUnfit, "the active instance does not use this standby's checkpoint file, "+
+			"so a takeover would repeat rows", problem.Do(shareCheckpoint)))
+	}
+}
+
+const shareCheckpoint = "give both the same checkpoint.path on one host, or the same checkpoint.store, mysql or kafka"
+
+// lacksLeadersFile reports whether this instance stood by with a file store that has never had a checkpoint.
+func (r *Relay) lacksLeadersFile() bool {
+	cause, _ := r.takeoverReason()
+	return cause == CauseCheckpoint && !r.o.SharedStore
+}
+
+// hasCheckpoint reports whether a takeover now would have a position that skips no rows.
+func (r *Relay) hasCheckpoint(ctx context.Context) bool {
+	return r.o.PeekCheckpoint == nil || r.o.PeekCheckpoint(ctx) == nil
+}
+
+// takeoverReason returns why a standby has no position to take over from, if so.
+func (r *Relay) takeoverReason() (Cause, string) {
+	switch h := r.history; {
+	case r.o.PeekCheckpoint == nil, h.peeked.Load(), h.last.Load() != nil:
+		return "", ""
+	case h.stoodBy.Load():
+		return CauseCheckpoint, "this standby does not have the active instance's checkpoint, so it would halt at a " +
+			"takeover; " + shareCheckpoint
+	}
+	return CauseStarting, "starting: looking for the active instance's checkpoint"
+}
+
+// watchTables compares the checkpoint's tables with the rules while another instance is active, until ctx ends.
+func (r *Relay) watchTables(ctx context.Context) {
+	if r.o.PeekTables == nil {
+		return
+	}
+	for wait := min(time.Second, r.o.Heartbeat); backoff.Sleep(ctx, wait) == nil; {
+		var unwatched []string
+		if r.history.followed.Load() && !r.active() {
+			began := time.Now()
+			tables, err := r.o.PeekTables(ctx)
+			wait = max(r.o.Heartbeat, 20*time.Since(began))
+			if err != nil { // a checkpoint topic can be long
+				wait = min(wait, time.Minute)
+				continue
+			}
+			unwatched = r.o.unwatched(tables)
+		}
+		r.mu.Lock()
+		changed := !slices.Equal(unwatched, r.unwatched)
+		r.unwatched = unwatched
+		r.mu.Unlock()
+		if changed && len(unwatched) > 0 {
+			r.log.Warn("the active instance watches tables that this standby's rules lack",
+				"tables", strings.Join(unwatched, ", "))
+		}
+	}
+}
+
+// standbyWarnings says what a takeover would miss.
+func (r *Relay) standbyWarnings() []problem.Problem {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.unwatched) == 0 {
+		return nil
+	}
+	return []problem.Problem{{
+		Code: problem.StandbyUnfit, Reason: "tables",
+		What: "the active instance watches " + strings.Join(r.unwatched, ", ") + ", and this standby has no such rule, " +
+			"so a takeover would skip those rows",
+		Steps: problem.Hint("unless that is meant, add the rule and reload"),
+	}}
+}
+
+// unwatched returns those of a checkpoint's tables that no rule covers.
+func (o *Options) unwatched(tables []string) []string {
+	return slices.DeleteFunc(slices.Clone(tables), func(t string) bool { return router.Watches(o.Tables, t) })
+}

@@ -283,3 +283,9 @@ func (s *session) blockers(st *Status, in input, e evidence) []blocker {
 func (s *session) awaitsFirstRow(st *Status, src binlog.Status) bool {
 	return src.Connected && time.Since(src.Since) < settleTime && st.LastAckedAt.IsZero() && !s.progress.caughtUp.Load()
 }
+
+// waitsForQuota reports whether a quota explains a late checkpoint. Under exactly-once, a save waits for the records
+// before it.
+func waitsForQuota(st *Status, sink SinkStats) bool {
+	return sink.Throttled && st.Checkpoint.Error == "" && st.LeaseErr == ""
+}

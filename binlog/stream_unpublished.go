@@ -1,0 +1,177 @@
+package binlog
+
+import (
+	"errors"
+	"fmt"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/binlog/wildcard"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/problem/loss"
+)
+
+// guardState belongs to the checks for outbox rows that the Reader would otherwise miss silently. The zero value is
+// ready to use.
+type guardState struct {
+	distinct    tableSet // case variants of a watched name that are known to be other tables
+	plain       tableSet // allowed targets of statements that showed no trigger and are not views
+	lastIgnored ignoredWrite
+}
+
+// ignoredWrite identifies a warning about an ignored statement.
+type ignoredWrite struct {
+	gtid   gtid.GTID
+	target TableName
+}
+
+// schemaChanged clears the cached facts about tables.
+func (g *guardState) schemaChanged() { g.distinct, g.plain = nil, nil }
+
+// tableSet caches a fact about at most maxMatched tables.
+type tableSet map[TableName]bool
+
+func (s *tableSet) add(t TableName) {
+	if *s == nil || len(*s) >= maxMatched {
+		*s = tableSet{}
+	}
+	(*s)[t] = true
+}
+
+// lookUpTable runs query on a new connection to the server being read.
+func (r *Reader) lookUpTable(table TableName, query func(*Conn) (bool, error)) (yes bool, err error) {
+	r.o.BeforeWait()
+	err = mysqlconn.With(r.ctx, r.dump.conn.login(), func(c *mysqlconn.Conn) (err error) {
+		yes, err = query((*Conn)(c))
+		return err
+	})
+	if err != nil {
+		return false, fmt.Errorf("looking up table %q: %w", table, err)
+	}
+	return yes, nil
+}
+
+// caseVariant is an unwatched table of the current statement whose name differs from a rule's only in case.
+type caseVariant struct {
+	id         uint64
+	name, rule TableName
+}
+
+// checkCase is called for an insert into an unwatched table. It halts if the table is a case variant of a rule's table
+// and that one cannot be found: the rule is then misspelled, and going on would move the checkpoint past outbox rows.
+func (r *Reader) checkCase(id uint64) error {
+	for _, v := range r.group.variants {
+		if v.id != id || r.guard.distinct[v.name] {
+			continue
+		}
+		if r.o.HaltOnCaseVariant {
+			return r.stop(ReasonTableNames,
+				fmt.Sprintf("rows were inserted into %q, which matches %q ignoring case but was not found at startup",
+					v.name, v.rule),
+				`to publish them, add "from: latest" to the rule and restart; `+
+					"if the relay cannot see the table, also copy the rule with the table's exact name", nil)
+		}
+		exact := v.exact()
+		exists, err := r.lookUpTable(exact, func(c *Conn) (bool, error) { return r.watchedExists(c, exact) })
+		if err != nil {
+			return err
+		}
+		if !exists {
+			return r.stop(ReasonTableNames,
+				fmt.Sprintf("rows were inserted into %q, but the rule names %q, which cannot be found; "+
+					"table names are case-sensitive on this server", v.name, exact),
+				`to publish them, correct the case in the rule, add "from: latest" to it and reload; `+
+					"if both tables exist, grant the relay SELECT on the rule's table and reload", nil)
+		}
+		r.guard.distinct.add(v.name)
+		r.log.Warn("not publishing a table whose name differs from a watched table's only in case",
+			"table", v.name.String(), "watched", exact.String(), "gtid", r.openGTID())
+	}
+	return nil
+}
+
+// exact returns the variant's name with the rule's spelling in the parts that differ. It may be a pattern.
+func (v caseVariant) exact() TableName {
+	exact := v.name
+	if !wildcard.Match(v.rule.Schema, v.name.Schema, false) {
+		exact.Schema = v.rule.Schema
+	}
+	if !wildcard.Match(v.rule.Name, v.name.Name, false) {
+		exact.Name = v.rule.Name
+	}
+	return exact
+}
+
+// watchedExists reports whether there is evidence of a watched table with that name or pattern.
+func (r *Reader) watchedExists(c *Conn, name TableName) (bool, error) {
+	if name.IsPattern() {
+		tables, err := c.MatchingTables(r.ctx, lookupTimeout, name, false)
+		return len(tables) > 0, err
+	}
+	open := "SELECT 1 FROM " + sqlname.Quote(name.Schema) + "." + sqlname.Quote(name.Name) + " LIMIT 0"
+	switch _, err := c.Rows(r.ctx, lookupTimeout, open); {
+	case TableMissing(err):
+		return false, nil
+	case TableDenied(err): // whether or not the table exists, so only an earlier table map can show it
+		t := r.watched.find([]byte(name.Schema), []byte(name.Name))
+		return t != nil && t.columns != nil, nil
+	default:
+		return err == nil, err
+	}
+}
+
+// unloggedRows are rows that a server leaves out of its binlog, so that no gap shows when it is repaired.
+type unloggedRows struct {
+	server gtid.UUID
+	detail string
+	// here is set if the rows are written on this server, so that no other one has them either.
+	here bool
+	// filtered is set if the server logs other transactions meanwhile, so that the last one read is no lower bound.
+	filtered bool
+}
+
+// unloggedOn returns what the server leaves out, or nil. A replica's filters are remembered by serverMemory, and a
+// replica with GTIDs of MySQL counts the transactions that it did not log as purged.
+func unloggedOn(s *Server, report *servercheck.Report, kind gtid.Kind) *unloggedRows {
+	replica := report.Replica() || report.Galera()
+	for _, f := range report.Findings {
+		off := f.Name == servercheck.LogBin || f.Name == servercheck.ReplicaUpdates
+		filtered := f.Name == servercheck.BinlogFilter
+		hidden := off && (!replica || kind != gtid.KindMySQL) || filtered && !replica
+		if hidden && f.Severity == servercheck.Unusable && (replica || f.Name != servercheck.ReplicaUpdates) {
+			here := !replica && !s.ReadOnly
+			return &unloggedRows{server: s.UUID, detail: findingAt(s, f), here: here, filtered: filtered}
+		}
+	}
+	return nil
+}
+
+// noteUnlogged handles an error of the server checks. Rows that no server logs are reported at once, because the relay
+// may be restarted before the repair. The others are missed only if this server is the next one to be read.
+func (r *Reader) noteUnlogged(err error) {
+	e, ok := errors.AsType[*SourceError](err)
+	if !ok || e.unlogged == nil {
+		return
+	}
+	r.retry.unlogged[e.unlogged.server] = e.unlogged
+	if e.unlogged.here {
+		r.loseUnlogged(e.unlogged)
+	}
+}
+
+// passUnlogged is called when s has been accepted.
+func (r *Reader) passUnlogged(s *Server) {
+	if u := r.retry.unlogged[s.UUID]; u != nil && !u.here {
+		r.loseUnlogged(u)
+	}
+	clear(r.retry.unlogged)
+}
+
+func (r *Reader) loseUnlogged(u *unloggedRows) {
+	l := &loss.Loss{Reason: loss.Unlogged, Detail: u.detail, Open: u.here}
+	if !u.filtered {
+		l.From = r.lastCommit()
+	}
+	r.lose(l)
+}
