@@ -54,7 +54,8 @@ func Held(r *Reader) (memory, disk int64) { return r.buf.mem.Used, r.buf.spool.U
 func Explained(err error) bool {
 	var s *wire.ServerError
 	var lasting *SourceError
-	return errors.Is(err, wire.ErrCorrupt) || errors.Is(err, io.EOF) || errors.Is(err, ErrFenced) || errors.As(err, &s) || errors.As(err, &lasting)
+	return errors.Is(err, wire.ErrCorrupt) || errors.Is(err, io.EOF) || errors.Is(err, ErrFenced) ||
+		errors.As(err, &s) || errors.As(err, &lasting)
 }
 
 // Events gives a Reader's way of taking events, apart from cutting packets and comparing checksums: each is handed to take as it stands in a

@@ -69,7 +69,8 @@ type fileBeginning struct {
 }
 
 func (c *Conn) beginningOf(ctx context.Context, s *Server, file string) (b fileBeginning, err error) {
-	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, wire.FileStart) }, func(ev *wire.Event) bool {
+	fromStart := func(c *Conn) error { return c.requestDumpAt(0, file, wire.FileStart) }
+	err = probe(ctx, c.login(), s, fromStart, func(ev *wire.Event) bool {
 		b.serverID, b.created = ev.ServerID, ev.Timestamp
 		if ev.Type != event.TypeFormatDescription {
 			return true

@@ -53,7 +53,9 @@ func convertingReader(t *testing.T, tableMap []byte) (*Reader, *event.Table) {
 			layout[i].Role = ddl.RowEnd
 		}
 	}
-	c := &rowbuf.Conversion{Logged: table, Selected: &event.Table{Columns: layout.Selected()}, Layout: layout, Needed: true}
+	c := &rowbuf.Conversion{
+		Logged: table, Selected: &event.Table{Columns: layout.Selected()}, Layout: layout, Needed: true,
+	}
 	r.watched.dialect.conversions = map[*event.Table]*rowbuf.Conversion{table: c}
 	return r, table
 }
@@ -99,7 +101,9 @@ func FuzzMariaDBRows(f *testing.F) {
 func TestConvertingARowAllocatesNothing(t *testing.T) {
 	tableMap, head, _ := mariaDBSample()
 	r, table := convertingReader(t, tableMap)
-	ev := &wire.Event{Header: event.Header{Type: event.TypeWriteRowsV1}, Body: append(head, "\x08\x01u\x02\x00\x00t\x01i"...)}
+	ev := &wire.Event{
+		Header: event.Header{Type: event.TypeWriteRowsV1}, Body: append(head, "\x08\x01u\x02\x00\x00t\x01i"...),
+	}
 	allocations := testing.AllocsPerRun(100, func() {
 		r.group.rows.Reset()
 		if err := r.keepRows(ev, table, nil); err != nil || r.group.rows.Len() != 1 {

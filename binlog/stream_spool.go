@@ -21,7 +21,7 @@ type spoolFailure struct {
 	room int64 // without the transaction
 }
 
-// spoolDiskHalt returns the halt for an errSpoolDisk.
+// spoolDiskHalt returns the halt for a rowbuf.ErrSpoolDisk.
 func (r *Reader) spoolDiskHalt(err error) *SourceError {
 	return &SourceError{
 		Reason: ReasonSpoolFull, GTID: r.openGTID(), Err: err, Retry: true,

@@ -126,7 +126,8 @@ func (c *haltedCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// Registrations remember what was registered through them, so that whoever comes next can register the same names. Safe for concurrent use.
+// Registrations remember what was registered through them, so that whoever comes next can register the same names. Safe
+// for concurrent use.
 type Registrations struct {
 	prometheus.Registerer
 	mu  sync.Mutex

@@ -62,7 +62,7 @@ func (a *cli) check(source string, topics []string, asJSON bool) error {
 	defer stop()
 	var reports []checkReport
 	failed := false
-	overlaps, _ := app.CheckOverlaps(ctx, cfg.Each()) // app.Check reports a source that does not respond
+	overlaps, _ := app.CheckOverlaps(ctx, cfg.Each()) // check.Run reports a source that does not respond
 	for i, one := range asked {
 		report, err := check.Run(ctx, one, a.adviceFor(cfg, one))
 		if err != nil {

@@ -160,7 +160,8 @@ func TestMetricReference(t *testing.T) {
 
 	traced := config.Default()
 	traced.Tracing = config.Tracing{Enabled: true, Endpoint: registry.URL}
-	stop, err := (&setup.RunOptions{Sink: setup.SinkKafka}).StartTracing(traced, "", slog.New(slog.DiscardHandler), catalog)
+	run := &setup.RunOptions{Sink: setup.SinkKafka}
+	stop, err := run.StartTracing(traced, "", slog.New(slog.DiscardHandler), catalog)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -123,7 +123,9 @@ func (r *replaying) replay(ctx context.Context, source *history.History) error {
 		if err := r.approve(ctx); err != nil {
 			return err
 		}
-		shown.Result, err = withProgress(&r.historyCommand, func() (replay.Result, error) { return replayer.Run(ctx, r.request) })
+		shown.Result, err = withProgress(&r.historyCommand, func() (replay.Result, error) {
+			return replayer.Run(ctx, r.request)
+		})
 		shown.Warnings = plan.Warnings
 	}
 	fmt.Fprintln(text, "records published:", shown.Published)

@@ -10,7 +10,9 @@ import (
 )
 
 // settleUpdated follows replay --updated once Kafka has its records. leftOut says why some rows have none, or is nil.
-func (r *replaying) settleUpdated(ctx context.Context, running fix.Relay, rows *history.UpdatedRows, leftOut error) error {
+func (r *replaying) settleUpdated(
+	ctx context.Context, running fix.Relay, rows *history.UpdatedRows, leftOut error,
+) error {
 	const advice = `the warning stays; remove it with the dismiss command that "outbox-relay status" prints`
 	if err := rows.Finish(ctx); err != nil {
 		return errors.Join(leftOut, fmt.Errorf("cannot mark or delete the published rows: %w; %s", err, advice))

@@ -34,7 +34,8 @@ func (r *Runner) wireTableCount(o *relay.Options) {
 	addMonitor(o, func(ctx context.Context) {
 		for wait := time.Duration(0); backoff.Sleep(ctx, wait) == nil; {
 			wait = countRetry
-			if tables, err := setup.TablesNow(ctx, cfg, setup.Login(cfg), names); err == nil { // the source's checks report an error
+			// The source's checks report an error.
+			if tables, err := setup.TablesNow(ctx, cfg, setup.Login(cfg), names); err == nil {
 				r.tables.Store(int64(len(tables)))
 				wait = countInterval
 			}

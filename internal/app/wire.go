@@ -106,7 +106,9 @@ func wireBinlog(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 	o.TablesOf = func(ctx context.Context, names []string) ([]string, error) {
 		return setup.TablesOf(ctx, cfg, log, names)
 	}
-	o.AddedTables = func(ctx context.Context, added []string) ([]string, error) { return setup.AddedTables(ctx, cfg, added) }
+	o.AddedTables = func(ctx context.Context, added []string) ([]string, error) {
+		return setup.AddedTables(ctx, cfg, added)
+	}
 	o.OpenSnapshot = func(progress *checkpoint.Snapshot, position *gtid.Set, beforeWait func()) (*snapshot.Reader, error) {
 		return snapshot.New(snapshot.Options{
 			Login: setup.Login(cfg), Addresses: cfg.Source.Addresses, Primary: cfg.Source.ReadFrom == config.ReadFromPrimary,

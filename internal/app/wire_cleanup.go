@@ -24,7 +24,8 @@ func wireMarking(o *relay.Options, cfg *config.Config) {
 	}
 	o.AfterPublish = &mark.Options{
 		Rules: rules, Primary: setup.PrimaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
-		Metrics: mark.NewMetrics(o.Registerer), Logger: o.Logger, ReadHistory: setup.EarlierMarkRules, Routes: new(setup.Routes(cfg)),
+		Metrics: mark.NewMetrics(o.Registerer), Logger: o.Logger,
+		ReadHistory: setup.EarlierMarkRules, Routes: new(setup.Routes(cfg)),
 		Grants: setup.DeniedGrants(cfg), Topics: &setup.ClusterOf(cfg).Topics,
 	}
 	if cfg.Source.Mode == config.ModePoll {

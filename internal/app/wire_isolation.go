@@ -40,7 +40,8 @@ func fingerprint(cfg *config.Config) string {
 		}
 	}
 	b, _ := json.Marshal([]any{
-		o.Rules, o.Reserved, int64(cfg.Limits.Row), setup.WritesRows(setup.MarkRules(cfg)), cfg.Kafka.Delivery, cfg.Kafka.Partitioner,
+		o.Rules, o.Reserved, int64(cfg.Limits.Row), setup.WritesRows(setup.MarkRules(cfg)),
+		cfg.Kafka.Delivery, cfg.Kafka.Partitioner,
 	})
 	return fmt.Sprintf("%.16x", sha256.Sum256(b))
 }

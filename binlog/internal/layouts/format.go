@@ -124,7 +124,7 @@ func (h *columnHistory) encode() []storedVersion {
 	return out
 }
 
-// Load initializes the memory from a result of stored, at the position that start returns for each table.
+// Load initializes the memory from a result of Stored, at the position that start returns for each table.
 func (m *Memory) Load(raw json.RawMessage, start func(catalog.TableName) *gtid.Set) error {
 	m.tables, m.layouts = map[catalog.TableName]*columnHistory{}, map[string]*sharedLayout{}
 	tables, err := decodeColumns(raw)

@@ -18,7 +18,7 @@ type Memory struct {
 	layouts map[string]*sharedLayout // by their JSON
 	clock   uint64                   // counts versions
 	needed  bool                     // the binlog lacks column names, so the memory belongs in the checkpoint
-	encoded json.RawMessage          // the last result of stored
+	encoded json.RawMessage          // the last result of Stored
 	changed bool                     // encoded may be out of date
 }
 
@@ -45,7 +45,7 @@ func (h *columnHistory) last() *columnVersion { return &h.versions[len(h.version
 type columnVersion struct {
 	since    gtid.GTID // the transaction that started it; zero if that was before the memory began
 	layout   *sharedLayout
-	order    uint64 // columnMemory.clock when it started
+	order    uint64 // Memory.clock when it started
 	lookedUp bool   // replaying the binlog would not recover it
 }
 

@@ -17,7 +17,7 @@ import (
 // inflates COMPRESSED columns, and prints UUID and INET values. No later stage needs to know of those.
 type Conversion struct {
 	Logged, Selected *event.Table
-	Layout           ddl.Layout // of the first columns of logged; the rest are hidden
+	Layout           ddl.Layout // of the first columns of Logged; the rest are hidden
 	Needed           bool       // false if the row images are the same for both tables
 }
 

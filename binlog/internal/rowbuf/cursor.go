@@ -17,7 +17,7 @@ type Entry struct {
 	Present  []byte // for an oversized row, the bitmap of the columns in its original image
 }
 
-// A Cursor walks the entries of a rowLog once, the file first, then the memory.
+// A Cursor walks the entries of a Log once, the file first, then the memory.
 type Cursor struct {
 	log  *Log
 	off  int64  // read offset in the file

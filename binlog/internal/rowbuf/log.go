@@ -58,7 +58,7 @@ func (l *Log) Add(t *event.Table, kind byte, body []byte) error {
 	return l.reserve(t, kind, len(body), func(dst []byte) error { copy(dst, body); return nil })
 }
 
-// addTooLarge is like add, for an oversized row.
+// addTooLarge is like Add, for an oversized row.
 func (l *Log) addTooLarge(t *event.Table, kind byte, body []byte) error {
 	err := l.Add(t, kind, body)
 	if err == nil {

@@ -16,9 +16,9 @@ import (
 // maxSavepoints bounds the savepoints that one transaction remembers. The older half goes first.
 const maxSavepoints = 1 << 14
 
-// savepoint is the state of a rowLog at a SAVEPOINT.
+// savepoint is the state of a Log at a SAVEPOINT.
 type savepoint struct {
-	name    uint64 // see savepointName
+	name    uint64 // see SavepointName
 	offset  int64
 	entries int
 	// nested means that a trigger may have set it. Such a savepoint is logged like any other, but ends with its trigger

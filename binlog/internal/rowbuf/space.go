@@ -5,7 +5,7 @@ import "errors"
 // Memory allocates and counts the pages of all open transactions of a Reader.
 type Memory struct {
 	Limit, Used int64
-	free        [][]byte // pages of pageSize for reuse; with used, they stay within the limit
+	free        [][]byte // pages of pageSize for reuse; with Used, they stay within the limit
 }
 
 // has reports whether size more bytes fit within the limit.

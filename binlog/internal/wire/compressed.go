@@ -18,7 +18,7 @@ import (
 //
 //	u8 0x80 | 0x08 if there is no zlib frame | n · n bytes of inflated length, big-endian · deflate data
 //
-// The zero value is ready for open, and reuses its memory.
+// The zero value is ready for Open, and reuses its memory.
 type Deflated struct {
 	source       trackedReader
 	in           *bufio.Reader
@@ -112,7 +112,7 @@ func (d *Deflated) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// InflatedEvent is the body of a compressed event as it would be without compression. It implements bigBody.
+// InflatedEvent is the body of a compressed event as it would be without compression. It implements BigBody.
 type InflatedEvent struct {
 	packed Event
 	small  bytes.Reader // over packed.Body

@@ -34,7 +34,7 @@ type Packets struct {
 	Timeout time.Duration // read timeout
 	wait    func()        // called before each read that may block
 	Bytes   uint64        // read from the connection
-	Counted uint64        // the part of bytes already added to the metrics
+	Counted uint64        // the part of Bytes already added to the metrics
 	big     bigEvent
 	batch   *coalescer
 	Failed  bool // the connection failed, so incomplete data is not corruption
@@ -123,7 +123,7 @@ func (p *Packets) receive(n int) error {
 }
 
 // Next reads the next event into ev. It blocks until the event arrives, the read times out or the connection closes. It
-// returns a *serverError for an ERR packet, and io.EOF for an EOF packet.
+// returns a *ServerError for an ERR packet, and io.EOF for an EOF packet.
 func (p *Packets) Next(ev *Event) error {
 	if p.big.left > 0 {
 		return fmt.Errorf("%w: the previous event was not consumed", ErrCorrupt)

@@ -92,7 +92,7 @@ func checkRenamed(
 	return renamed, report, nil
 }
 
-// requirements is checkRequirements without CompleteItems.
+// requirements is Requirements without CompleteItems.
 func requirements(
 	ctx context.Context, cfg *config.Config, f setup.RunOptions,
 ) (*preflight.Report, *checkpoint.Checkpoint, error) {

@@ -18,7 +18,8 @@ import (
 // checkHeadersColumn reports the tables with a headers column that no rule publishes. That is a warning only if recent
 // rows use the column.
 func checkHeadersColumn(ctx context.Context, cfg *config.Config) (items []preflight.Item) {
-	names, _ := setup.TablesNow(ctx, cfg, setup.Login(cfg), setup.NamesOf(cfg)) // the checks of the source report its errors
+	// The checks of the source report its errors.
+	names, _ := setup.TablesNow(ctx, cfg, setup.Login(cfg), setup.NamesOf(cfg))
 	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) error {
 		for _, name := range names {
 			table, err := router.ParseTableName(name)

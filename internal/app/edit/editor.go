@@ -93,7 +93,7 @@ func (e *Editor) takeLease(ctx context.Context, cfg *config.Config) error {
 	}
 }
 
-// checkLease fails if a relay may have run since OpenEditor, for example while a prompt was waiting.
+// checkLease fails if a relay may have run since Open, for example while a prompt was waiting.
 func (e *Editor) checkLease() error {
 	if e.lease == nil {
 		return nil

@@ -44,7 +44,8 @@ func (r Relocation) Run(ctx context.Context) (done []string, err error) {
 	case err != nil:
 		return nil, err
 	case present.Time.After(c.Time):
-		return nil, fmt.Errorf("%s already has a newer checkpoint; see outbox-relay checkpoint show", setup.StoreLocation(r.To))
+		return nil, fmt.Errorf("%s already has a newer checkpoint; see outbox-relay checkpoint show",
+			setup.StoreLocation(r.To))
 	}
 	if done, err = r.changeCluster(ctx, c); err != nil {
 		return nil, err
@@ -77,7 +78,8 @@ func (r Relocation) changeCluster(ctx context.Context, c *checkpoint.Checkpoint)
 		return nil, errors.New("a snapshot or a stalled topic is unfinished; let the relay catch up on the old cluster")
 	}
 	c.KafkaCluster = to
-	c.RuleHistory = history.RuleHistory(r.From).Moved(ctx, c, time.Now()) // first, so that finishAudit sees all rows before it
+	// First, so that finishAudit sees all rows before it.
+	c.RuleHistory = history.RuleHistory(r.From).Moved(ctx, c, time.Now())
 	if r.From.Audit.Enabled {
 		if err := r.finishAudit(ctx, c); err != nil {
 			return nil, err

@@ -106,7 +106,8 @@ func (h *History) Verifier(sources []*config.Config) *verify.Verifier {
 	own.Source.OnStatementWrite = config.PolicyIgnore // such rows are never published, and the table shows them
 	visible, _ := h.cluster.Topics()                  // fails only after Close
 	v := &verify.Verifier{
-		Relay: cfg.Name, Rows: WithBinlog(h.rows, own), Cluster: h.cluster, Kafka: setup.KafkaOptions(cfg), Progress: h.progress,
+		Relay: cfg.Name, Rows: WithBinlog(h.rows, own), Cluster: h.cluster, Kafka: setup.KafkaOptions(cfg),
+		Progress:   h.progress,
 		Checkpoint: func(ctx context.Context) (*checkpoint.Checkpoint, error) { return setup.ReadCheckpoint(ctx, cfg) },
 		DeadLetterTopics: setup.PoisonTopics(cfg, func(p config.Poison) bool {
 			return p.Policy == config.PolicyDeadLetter || slices.Contains(visible, p.Topic)

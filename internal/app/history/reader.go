@@ -33,7 +33,7 @@ func OutboxReader(ctx context.Context, cfg *config.Config) (*outboxread.Reader, 
 	return rows, nil
 }
 
-// connectedReader is outboxReader, but leaves the reader its connection until ctx ends.
+// connectedReader is OutboxReader, but leaves the reader its connection until ctx ends.
 func connectedReader(ctx context.Context, cfg *config.Config) (found *outboxread.Reader, err error) {
 	primaryOnly := cfg.Source.ReadFrom == config.ReadFromPrimary
 	err = setup.SourceRotation(cfg).Try(ctx, func(l mysqlconn.Login) error {
@@ -82,7 +82,9 @@ func outboxReaderOn(
 	}
 	o := setup.Routes(cfg)
 	o.FoldCase = lowerCase != "0" || cfg.Source.IgnoreTableCase
-	r := &outboxread.Reader{Login: l, FoldCase: lowerCase != "0", RowLimit: int64(cfg.Limits.Row), Encoder: setup.Encoder(cfg)}
+	r := &outboxread.Reader{
+		Login: l, FoldCase: lowerCase != "0", RowLimit: int64(cfg.Limits.Row), Encoder: setup.Encoder(cfg),
+	}
 	r.TempDir = setup.WritableSpoolDir(cfg)
 	if r.Router, err = router.New(o); err != nil {
 		return nil, err

@@ -122,7 +122,9 @@ func (h *History) compileEarlier(rules rulehistory.Rules, visible []string) *ver
 
 // readerFor returns a reader that builds the records of other rules, or nil if they do not compile.
 func (h *History) readerFor(cfg *config.Config) *outboxread.Reader {
-	rules, err := router.New(router.Options{Rules: setup.Rules(cfg), FoldCase: h.rows.FoldCase || cfg.Source.IgnoreTableCase})
+	rules, err := router.New(router.Options{
+		Rules: setup.Rules(cfg), FoldCase: h.rows.FoldCase || cfg.Source.IgnoreTableCase,
+	})
 	if err != nil {
 		return nil
 	}

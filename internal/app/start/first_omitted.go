@@ -78,7 +78,8 @@ func usedTables(
 	written := fmt.Sprintf("(UPDATE_TIME IS NOT NULL /*M! AND UPDATE_TIME > CREATE_TIME + INTERVAL 1 SECOND */ "+
 		"OR ENGINE = 'BLACKHOLE' "+
 		"OR COALESCE(AUTO_INCREMENT > 1, TRUE) AND CREATE_TIME <= NOW() - INTERVAL %d SECOND)", uptime)
-	if _, err := c.Rows(ctx, setup.ReadTimeout, "/*!80003 SET SESSION information_schema_stats_expiry = 0 */"); err != nil {
+	const freshStatistics = "/*!80003 SET SESSION information_schema_stats_expiry = 0 */"
+	if _, err := c.Rows(ctx, setup.ReadTimeout, freshStatistics); err != nil {
 		return nil, err
 	}
 	for _, name := range names {

@@ -19,7 +19,8 @@ func TestTextOutsideASCIIIsMarkedInAnyCharset(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			x := newOutbox(t, server, "id INT PRIMARY KEY, published_at DATETIME, c "+c.column, outbox.Policy{Action: outbox.Mark})
+			x := newOutbox(t, server, "id INT PRIMARY KEY, published_at DATETIME, c "+c.column,
+				outbox.Policy{Action: outbox.Mark})
 			x.exec("INSERT INTO o (id, c) VALUES (1, " + c.value + ")")
 			x.markAll()
 			x.expect("COUNT(published_at) FROM o", "1")
@@ -30,7 +31,9 @@ func TestTextOutsideASCIIIsMarkedInAnyCharset(t *testing.T) {
 func TestTextThatMariaDBCannotConvertIsMarked(t *testing.T) {
 	t.Parallel()
 	server := sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "mariadb-11.8"})
-	for action, remaining := range map[outbox.Action]string{outbox.Mark: "SUM(published_at IS NULL)", outbox.Delete: "COUNT(*)"} {
+	for action, remaining := range map[outbox.Action]string{
+		outbox.Mark: "SUM(published_at IS NULL)", outbox.Delete: "COUNT(*)",
+	} {
 		x := newOutbox(t, server, "id INT PRIMARY KEY, c TEXT CHARSET ascii, published_at DATETIME",
 			outbox.Policy{Action: action})
 		x.exec("INSERT INTO o (id, c) VALUES (1, 'a'), (2, x'61e9'), (3, 'b')")

@@ -120,5 +120,6 @@ func keyAfter(key []*event.Column, literals []string) string {
 	if len(key) == 1 {
 		return outbox.Quoted(key[0]) + " > " + literals[0]
 	}
-	return fmt.Sprintf("(%s > %s OR %[1]s = %[2]s AND %s)", outbox.Quoted(key[0]), literals[0], keyAfter(key[1:], literals[1:]))
+	return fmt.Sprintf("(%s > %s OR %[1]s = %[2]s AND %s)",
+		outbox.Quoted(key[0]), literals[0], keyAfter(key[1:], literals[1:]))
 }

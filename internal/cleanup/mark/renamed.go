@@ -61,7 +61,9 @@ func (w *writer) describe(ctx context.Context, name binlog.TableName) (*Table, e
 	if now == name || !mysqlconn.TableMissing(missing) {
 		return t, missing
 	}
-	named := slices.ContainsFunc(rules, func(r outbox.Rule) bool { return !r.Table.IsPattern() && r.Covers(name, foldCase) })
+	named := slices.ContainsFunc(rules, func(r outbox.Rule) bool {
+		return !r.Table.IsPattern() && r.Covers(name, foldCase)
+	})
 	if named && !awaited { // the rule will follow, or a copy with these rows will get the name
 		return nil, problem.Wrap(fmt.Errorf("it was renamed to %s", now), problem.Do("give its rule that name, and reload"))
 	}

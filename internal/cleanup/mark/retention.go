@@ -57,7 +57,9 @@ func NewCleaner(o *Options) *Cleaner {
 
 // HasWork reports whether any table has a retention.
 func (c *Cleaner) HasWork() bool {
-	return slices.ContainsFunc(c.o.Rules, func(r outbox.Rule) bool { return r.Policy.Retention+r.Policy.ArchiveRetention > 0 })
+	return slices.ContainsFunc(c.o.Rules, func(r outbox.Rule) bool {
+		return r.Policy.Retention+r.Policy.ArchiveRetention > 0
+	})
 }
 
 // Run cleans, whenever allowed returns true, until ctx ends. It returns at once if no table has a retention.

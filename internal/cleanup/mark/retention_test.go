@@ -148,7 +148,8 @@ func TestRetentionStepsOverRowsThatTheServerRefuses(t *testing.T) {
 	} {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
-			x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows, outbox.Policy{Action: outbox.Mark, Retention: time.Hour, Archive: toOld})
+			x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows,
+				outbox.Policy{Action: outbox.Mark, Retention: time.Hour, Archive: toOld})
 			x.exec("CREATE TABLE old LIKE o", "INSERT INTO o (id, status) "+fmt.Sprintf(numbers, "n, 'PUBLISHED'")+
 				" WHERE n < 10 OR n = 550")
 			x.exec(statements...)
@@ -176,7 +177,9 @@ func TestRetentionStepsOverALockedRow(t *testing.T) {
 func TestArchiveHasARetentionOfItsOwn(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
-	for name, p := range map[string]outbox.Policy{"mark": {Action: outbox.Mark, Retention: day}, "delete": {Action: outbox.Delete}} {
+	for name, p := range map[string]outbox.Policy{
+		"mark": {Action: outbox.Mark, Retention: day}, "delete": {Action: outbox.Delete},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p.Archive, p.ArchiveRetention = toOld, 7*day
@@ -203,7 +206,8 @@ func TestArchiveHasARetentionOfItsOwn(t *testing.T) {
 
 func TestBacklogShowsAsLagAndLeavesOtherTablesTheirTurn(t *testing.T) {
 	t.Parallel()
-	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows, outbox.Policy{Action: outbox.Mark, Retention: time.Hour, RetentionRate: 400})
+	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows,
+		outbox.Policy{Action: outbox.Mark, Retention: time.Hour, RetentionRate: 400})
 	other := x.o.Rules[0]
 	other.Table.Name = "other"
 	x.o.Rules = append(x.o.Rules, other)

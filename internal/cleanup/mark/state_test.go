@@ -40,7 +40,8 @@ func TestCheckRefusesAStatusThatCannotBeWritten(t *testing.T) {
 func TestCheckWarnsThatMySQL57ReusesIDs(t *testing.T) {
 	t.Parallel()
 	for _, action := range []outbox.Action{outbox.Mark, outbox.Delete} {
-		x := newOutbox(t, sandbox.MySQL57.Shared(t), "id INT AUTO_INCREMENT PRIMARY KEY, status TEXT", outbox.Policy{Action: action})
+		x := newOutbox(t, sandbox.MySQL57.Shared(t), "id INT AUTO_INCREMENT PRIMARY KEY, status TEXT",
+			outbox.Policy{Action: action})
 		got := fmt.Sprint(Check(t.Context(), x.o.Rules, x.o.Primary))
 		if strings.Contains(got, "reuses the ids") != (action == outbox.Delete) {
 			t.Errorf("action %d: %s", action, got)
@@ -50,7 +51,8 @@ func TestCheckWarnsThatMySQL57ReusesIDs(t *testing.T) {
 
 func TestZeroPublishedAtIsMarked(t *testing.T) {
 	t.Parallel()
-	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY, published_at DATETIME", outbox.Policy{Action: outbox.Mark})
+	x := newOutbox(t, sandbox.SharedMySQL(t), "id INT PRIMARY KEY, published_at DATETIME",
+		outbox.Policy{Action: outbox.Mark})
 	x.exec("INSERT IGNORE INTO o VALUES (1, '0001-01-01'), (2, '0000-00-00'), (3, '1970-01-01'), (4, '9999-12-31')")
 	x.markAll()
 	x.expect("SUM(ABS(DATEDIFF(published_at, NOW())) <= 1) FROM o", "4")
@@ -71,7 +73,9 @@ func TestTimesAreWrittenAndExpireInTheTablesZone(t *testing.T) {
 func TestJSONThatPrintsLargerThanAPacketIsMarked(t *testing.T) {
 	t.Parallel()
 	server := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--max-allowed-packet=1M"}})
-	for action, remaining := range map[outbox.Action]string{outbox.Mark: "SUM(published_at IS NULL)", outbox.Delete: "COUNT(*)"} {
+	for action, remaining := range map[outbox.Action]string{
+		outbox.Mark: "SUM(published_at IS NULL)", outbox.Delete: "COUNT(*)",
+	} {
 		x := newOutbox(t, server, "id INT PRIMARY KEY, doc JSON, published_at DATETIME", outbox.Policy{Action: action})
 		// A control character is printed as six.
 		x.exec("INSERT INTO o (id, doc) VALUES (1, '1'), (2, JSON_ARRAY(REPEAT(CHAR(1 USING utf8mb4), 2e5), 1)), (3, '3')")

@@ -49,7 +49,8 @@ func (t *Table) DeleteStatements(where string) []string {
 	}
 	return []string{
 		fmt.Sprintf("INSERT INTO %s (%s) SELECT %s FROM %s WHERE %s FOR UPDATE",
-			sqlname.QuoteTable(archive), outbox.List(t.Stored, outbox.Quoted), outbox.List(t.Stored, t.archived), t.ByKey(), where),
+			sqlname.QuoteTable(archive), outbox.List(t.Stored, outbox.Quoted), outbox.List(t.Stored, t.archived),
+			t.ByKey(), where),
 		remove,
 	}
 }

@@ -131,7 +131,8 @@ func TestOwnColumnsMinimalImagesAndServerTimeZone(t *testing.T) {
 	server := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--default-time-zone=+09:00"}})
 	x := newOutbox(t, server, "id INT PRIMARY KEY, sent BIT DEFAULT 0, at DATETIME, touched DATETIME ON UPDATE NOW()",
 		outbox.Policy{
-			Action: outbox.Mark, Columns: outbox.Columns{Status: "sent", PublishedAt: "at"}, Values: outbox.Values{Published: "1"},
+			Action: outbox.Mark, Columns: outbox.Columns{Status: "sent", PublishedAt: "at"},
+			Values:          outbox.Values{Published: "1"},
 			MinimalRowImage: true,
 		})
 	x.exec("GRANT SESSION_VARIABLES_ADMIN ON *.* TO "+x.o.Primary.Login.User, "INSERT INTO o (id) VALUES (1)")
@@ -142,7 +143,8 @@ func TestOwnColumnsMinimalImagesAndServerTimeZone(t *testing.T) {
 func TestMarkingKeepsThePrimaryKey(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t),
-		"id INT, at DATETIME ON UPDATE NOW(), published_at DATETIME, PRIMARY KEY (id, at)", outbox.Policy{Action: outbox.Mark})
+		"id INT, at DATETIME ON UPDATE NOW(), published_at DATETIME, PRIMARY KEY (id, at)",
+		outbox.Policy{Action: outbox.Mark})
 	x.exec("INSERT INTO o (id, at) VALUES (1, '2020-01-01')")
 	x.markAll()
 	x.expect("CONCAT(at, ' ', published_at IS NOT NULL) FROM o", "2020-01-01 00:00:00 1")

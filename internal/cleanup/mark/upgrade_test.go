@@ -15,7 +15,8 @@ func TestJSONOfMySQL57IsMarkedAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
 	const columns = "id INT PRIMARY KEY, published_at DATETIME, doc JSON"
 	const insert = `INSERT INTO o VALUES (1, NULL, '{"total": 99.0}')`
-	old := newOutbox(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "5.7"}), columns, outbox.Policy{Action: outbox.Mark})
+	old := newOutbox(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "5.7"}), columns,
+		outbox.Policy{Action: outbox.Mark})
 	old.exec(insert)
 	logged, open := old.o.Primary.Login, old.o.OpenReader
 

@@ -13,7 +13,8 @@ import (
 func TestWriterRestsWhileTheServerIsBusy(t *testing.T) {
 	t.Parallel()
 	// Its own server, because Threads_running is global.
-	x := newOutbox(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), "id INT PRIMARY KEY", outbox.Policy{Action: outbox.Delete})
+	x := newOutbox(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), "id INT PRIMARY KEY",
+		outbox.Policy{Action: outbox.Delete})
 	w := newWriter(x.o)
 	defer w.close()
 	if err := w.connect(t.Context()); err != nil {

@@ -43,7 +43,7 @@ type Options struct {
 	Logger       *slog.Logger
 }
 
-// Sweeper works on the tables with mark.Policy.Swept. Its methods are safe for concurrent use.
+// Sweeper works on the tables with outbox.Policy.Swept. Its methods are safe for concurrent use.
 type Sweeper struct {
 	o        Options
 	interval time.Duration

@@ -95,7 +95,7 @@ func findMarks(t *Table, described *catalog.Table) (*marks, error) {
 	return m, nil
 }
 
-// state evaluates the conditions Published and Failed of a mark.Layout.
+// state evaluates the conditions Published and Failed of an outbox.Layout.
 func (m *marks) state(row *Row) State {
 	set := func(i int) bool { return i >= 0 && len(row.Cells[i].Raw) > 0 }
 	m.text = m.text[:0]

@@ -88,7 +88,8 @@ func (t *Table) MayHaveDeleted(since time.Time) bool {
 
 // MarksTimeIn reports whether marking writes the time of publication into a column.
 func (t *Table) MarksTimeIn(column string) bool {
-	return t.Policy.Action == outbox.Mark && strings.EqualFold(column, cmp.Or(t.Policy.Columns.PublishedAt, "published_at"))
+	return t.Policy.Action == outbox.Mark &&
+		strings.EqualFold(column, cmp.Or(t.Policy.Columns.PublishedAt, "published_at"))
 }
 
 // Selection narrows the rows. The zero value selects all.

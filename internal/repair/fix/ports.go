@@ -37,7 +37,7 @@ type Source interface {
 	// PublishUpdated publishes the current values of a table's listed rows, and applies after_publish to them. whole
 	// is false if it has left some out.
 	PublishUpdated(ctx context.Context, table router.TableName) (published int64, whole bool, err error)
-	// PassedPending returns the tables with mark.Policy.Prompt whose first pending row stays pending for some time.
+	// PassedPending returns the tables with outbox.Policy.Prompt whose first pending row stays pending for some time.
 	PassedPending(ctx context.Context, stays time.Duration) ([]string, error)
 	// Executed returns the transactions that the server has committed.
 	Executed(ctx context.Context) (*gtid.Set, error)

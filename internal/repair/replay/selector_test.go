@@ -155,7 +155,8 @@ func TestUnreadTransactionsMakeAReplayIncomplete(t *testing.T) {
 }
 
 func TestDeletedRowsMustBeAccepted(t *testing.T) {
-	deletes, keepsADay := outbox.Policy{Action: outbox.Delete}, outbox.Policy{Action: outbox.Mark, Retention: 24 * time.Hour}
+	deletes := outbox.Policy{Action: outbox.Delete}
+	keepsADay := outbox.Policy{Action: outbox.Mark, Retention: 24 * time.Hour}
 	since := func(age time.Duration) Request {
 		return Request{Selection: outboxread.Selection{Since: time.Now().Add(-age)}}
 	}
