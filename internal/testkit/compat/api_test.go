@@ -15,10 +15,11 @@ import (
 const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f"
 
 // movedQualifier matches the packages whose types now live in internal/kafka and have aliases at their public paths,
-// and the moved internal packages whose types relay.Options names.
+// and the moved internal packages whose types public fields have. No other module can name those types.
 var (
-	movedQualifier = regexp.MustCompile(`outbox-relay/((relay|internal)/kafka/(conn|txn)\.|internal/(table/)?)`)
-	typeChange     = regexp.MustCompile(`: changed from (.*) to (.*)`)
+	movedQualifier = regexp.MustCompile(
+		`outbox-relay/((relay|internal)/kafka/(conn|txn)\.|internal/((table|cleanup|support|problem)/)?)`)
+	typeChange = regexp.MustCompile(`: changed from (.*) to (.*)`)
 )
 
 // movedToMySQL removes the paths of the types that internal/mysql implements. TestMovedTypes checks their contents.

@@ -31,6 +31,13 @@ var rules = []rule{
 		"internal/mysql/servercheck", "internal/mysql/binlogfile", "internal/support/spool",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
+	{name: "binlog/internal/wire", imports: []string{"binlog/event", "binlog/gtid", "internal/mysql/mysqlconn"}},
+	{name: "binlog/internal/rowbuf", imports: []string{
+		"binlog/event", "binlog/internal/wire", "internal/mysql/ddl", "internal/mysql/sqltoken", "internal/support/spool",
+	}},
+	{name: "binlog/internal/layouts", imports: []string{
+		"binlog/gtid", "binlog/internal/wire", "internal/mysql/catalog", "internal/mysql/ddl",
+	}, pure: true},
 	{name: "binlog/gtid", pure: true},
 	{name: "binlog/*", imports: []string{"binlog/*", "internal/mysql/dml"}, pure: true},
 	{name: "router", imports: []string{"binlog", "binlog/*", "router/debezium", "internal/mysql/jsonpath"}, pure: true},
@@ -51,7 +58,7 @@ var rules = []rule{
 	{name: "relay", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/cleanup/mark", "internal/table/poll",
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
-		"internal/mysql/lease", "internal/support/resume",
+		"internal/mysql/lease", "internal/support/resume", "internal/wiring",
 		"internal/table/rulehistory", "internal/table/rowdiff", "internal/mysql/ddl", "internal/problem/stored",
 	}},
 	{name: "relay/kafka", imports: []string{
@@ -90,42 +97,52 @@ var rules = []rule{
 		"binlog", "binlog/gtid", "router", "checkpoint", "checkpoint/*", "config", "config/*", "relay", "relay/fleet",
 		"relay/httpd", "relay/preflight", "internal/app", "internal/repair/redrive", "internal/readback/outboxread",
 		"internal/repair/replay", "internal/readback/verify", "internal/support/systemd", "internal/report",
-		"internal/adopt/watch", "internal/repair/fix", "internal/problem/stored",
+		"internal/adopt/watch", "internal/repair/fix", "internal/problem/stored", "internal/app/*",
 	}},
-	{name: "internal/app", imports: []string{
-		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*", "config",
-		"internal/*",
+	{name: "internal/app/setup", imports: componentsAnd()},
+	{name: "internal/app/history", imports: componentsAnd("setup")},
+	{name: "internal/app/start", imports: componentsAnd("setup", "history")},
+	{name: "internal/app/check", imports: componentsAnd("setup", "history", "start")},
+	{name: "internal/app/edit", imports: componentsAnd("setup", "history", "start", "check")},
+	{name: "internal/app/operate", imports: componentsAnd("setup", "history", "start", "check", "edit")},
+	{name: "internal/app", imports: componentsAnd("*")},
+	{name: "internal/wiring", pure: true},
+	{name: "internal/table/outbox", imports: []string{
+		"binlog", "binlog/*", "router", "internal/mysql/catalog", "internal/mysql/mysqlconn", "internal/mysql/primary",
 	}},
 	{name: "internal/repair/redrive", imports: []string{
 		"binlog", "binlog/*", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/cleanup/mark",
 	}},
 	{name: "internal/cleanup/mark", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "internal/table/rowscan", "internal/mysql/servercheck",
-		"internal/mysql/ddl",
+		"internal/mysql/ddl", "internal/table/outbox",
 		"internal/mysql/mysqlsession",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/mysql/primary",
 	}},
 	{name: "internal/table/rulehistory", imports: []string{
 		"binlog", "binlog/*", "checkpoint", "router", "internal/mysql/ddl",
 	}, pure: true},
-	{name: "internal/table/rowdiff", imports: []string{"binlog", "binlog/*", "router", "internal/cleanup/mark"}, pure: true},
+	{name: "internal/table/rowdiff", imports: []string{
+		"binlog", "binlog/*", "router", "internal/table/outbox",
+	}, pure: true},
 	{name: "internal/table/poll", imports: []string{
 		"binlog", "binlog/*", "router", "internal/cleanup/mark", "internal/mysql/mysqlsession", "internal/table/rowscan",
-		"internal/mysql/mysqlconn", "internal/mysql/primary", "internal/mysql/catalog",
+		"internal/mysql/mysqlconn", "internal/mysql/primary", "internal/mysql/catalog", "internal/table/outbox",
 	}},
 	{name: "internal/readback/outboxread", imports: []string{
-		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "relay", "internal/cleanup/mark", "internal/table/rowscan",
+		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "relay", "internal/table/outbox", "internal/table/rowscan",
 		"internal/mysql/sqltoken", "internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/table/rulehistory",
 		"internal/mysql/jsonpath",
 	}},
 	{name: "internal/repair/replay", imports: []string{
 		"binlog", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/kafka/kafkaread",
-		"internal/readback/outboxread", "internal/cleanup/mark",
+		"internal/readback/outboxread", "internal/table/outbox",
 	}},
 	{name: "internal/readback/verify", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/support/extsort", "internal/kafka/kafkaread",
 		"internal/readback/outboxread", "internal/repair/redrive", "internal/repair/replay",
 		"internal/mysql/jsonpath", "internal/cleanup/mark", "internal/table/rulehistory", "internal/readback/sieve",
+		"internal/table/outbox",
 	}},
 	{name: "internal/repair/fix", imports: []string{
 		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/readback/outboxread",
@@ -133,7 +150,7 @@ var rules = []rule{
 	}, pure: true},
 	{name: "internal/readback/audit", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/readback/outboxread", "internal/readback/verify",
-		"internal/cleanup/mark", "internal/table/rowscan", "internal/mysql/mysqlsession",
+		"internal/table/outbox", "internal/table/rowscan", "internal/mysql/mysqlsession",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
 		"internal/kafka/kafkaread", "internal/table/rulehistory", "internal/readback/sieve",
 	}},
@@ -149,7 +166,7 @@ var rules = []rule{
 		"internal/adopt/watch", "internal/mysql/jsonpath",
 	}},
 	{name: "internal/adopt/scaffold", imports: []string{
-		"binlog", "binlog/*", "config", "router", "internal/cleanup/mark", "internal/mysql/mysqlsession",
+		"binlog", "binlog/*", "config", "router", "internal/table/outbox", "internal/mysql/mysqlsession",
 		"internal/table/rowscan",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
@@ -215,6 +232,20 @@ var rules = []rule{
 	{name: "internal/testkit/*", imports: []string{"*"}},
 }
 
+// componentsAnd returns the packages that internal/app puts together, and some of its own.
+func componentsAnd(layers ...string) []string {
+	imports := []string{
+		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*", "config",
+		"internal/adopt/*", "internal/cleanup/*", "internal/kafka/*", "internal/mysql/*", "internal/problem/*",
+		"internal/readback/*", "internal/repair/*", "internal/report", "internal/support/*", "internal/table/*",
+		"internal/wiring",
+	}
+	for _, layer := range layers {
+		imports = append(imports, "internal/app/"+layer)
+	}
+	return imports
+}
+
 // utilities are leaf packages that any package of the daemon may import.
 var utilities = []string{
 	"internal/problem", "internal/problem/checks", "internal/problem/updated",
@@ -276,7 +307,11 @@ func TestFaultsAreFound(t *testing.T) {
 		"records in cmd":              {"outbox-relay/cmd/outbox-relay", []string{"outbox-relay/relay/kafkasink"}},
 		"a second publisher":          {"outbox-relay/relay", []string{"github.com/IBM/sarama"}},
 		"a second MySQL client":       {"outbox-relay/internal/table/poll", []string{goMySQL + "mysql"}},
-		"a stranger":                  {"outbox-relay/helpers", nil},
+		"upwards in the wiring":       {"outbox-relay/internal/app/setup", []string{"outbox-relay/internal/app/check"}},
+		"the deleter in a reader": {
+			"outbox-relay/internal/readback/outboxread", []string{"outbox-relay/internal/cleanup/mark"},
+		},
+		"a stranger": {"outbox-relay/helpers", nil},
 	} {
 		if len(faultsOf(p)) == 0 {
 			t.Errorf("%s: %s may not import %v, and nothing was found", name, p.ImportPath, p.Imports)
