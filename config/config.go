@@ -7,7 +7,7 @@
 //
 // The package deliberately does not connect anywhere, does not open the files
 // it names other than its own, does not compile templates (router does) and
-// imports no other public package. internal/app maps it onto the options of
+// imports no other public package. internal/app/setup maps it onto the options of
 // the other packages.
 package config
 

@@ -55,7 +55,7 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 	return report, nil
 }
 
-// Requirements is the part of Check on which publishing depends, and which a standby repeats. It also returns the
+// Requirements is the part of Run on which publishing depends, and which a standby repeats. It also returns the
 // stored checkpoint, or nil.
 func Requirements(
 	ctx context.Context, cfg *config.Config, f setup.RunOptions,
