@@ -20,6 +20,9 @@ LDFLAGS   := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 export CGO_ENABLED := 0
 export GOFLAGS     := -trimpath $(shell $(GO) env GOFLAGS)
 
+# Plain "go test" skips the tests that need servers. "make unit" turns them off again with -short.
+export TEST_SERVERS := 1
+
 # Profile-guided optimization compiles every dependency a second time, so only the shipped binary, the benchmarks and
 # the fault-injection runs use it.
 dev demo examples unit test test-long test-slow test-full test-deploy test-relays compat race lint fuzz orders scenarios \

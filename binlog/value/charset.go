@@ -35,7 +35,7 @@ const (
 	charsetMariaDBCzech  charset = 254 // where DEL is always '?'
 )
 
-//go:generate env UPDATE_GOLDEN=1 go test -count=1 -run TestCharsetTables .
+//go:generate env TEST_SERVERS=1 UPDATE_GOLDEN=1 go test -count=1 -run TestCharsetTables .
 
 func (c charset) String() string {
 	if c == charsetLatin2Czech || c == charsetMariaDBCzech {

@@ -16,7 +16,7 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-//go:generate env UPDATE_GOLDEN=1 go test -count=1 -run TestValuesAsSelectShowsThem .
+//go:generate env TEST_SERVERS=1 UPDATE_GOLDEN=1 go test -count=1 -run TestValuesAsSelectShowsThem .
 
 // statements splits a script at semicolons that end a line.
 func statements(t *testing.T, path string) []string {

@@ -18,7 +18,7 @@ import (
 //tier:long
 func TestTheDockerContextCompiles(t *testing.T) {
 	t.Parallel()
-	sandbox.SkipIfShort(t)
+	sandbox.NeedServers(t)
 	root, dir := os.DirFS("../.."), t.TempDir()
 	file, err := root.Open(".dockerignore")
 	if err != nil {

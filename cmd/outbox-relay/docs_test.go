@@ -55,13 +55,17 @@ func pages(t *testing.T) []string {
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
 	blocks := codeBlocks(readPage(t, "README.md"), "sh")
-	makeTargets := blocks[0]
+	firstCommands := blocks[0]
 	install, quickStart, _ := strings.Cut(strings.Join(blocks[1:], ""), "\n")
 	// CI runs the tutorial's commands in TestTutorial.
 	inCI := readPage(t, ".ci/run") + codeBlocks(readPage(t, "docs/start/tutorial.md"), "sh")[0]
-	for line := range strings.Lines(makeTargets) {
+	for line := range strings.Lines(firstCommands) {
 		command := strings.Join(strings.Fields(line)[:2], " ")
-		if !strings.Contains(inCI, command) {
+		script := inCI
+		if command == "go test" {
+			script = readPage(t, ".ci/release")
+		}
+		if !strings.Contains(script, command) {
 			t.Errorf("CI does not run %q", command)
 		}
 	}

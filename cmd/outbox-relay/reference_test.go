@@ -32,7 +32,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the generated parts of the reference pages")
 
-const generatedMark = "<!-- Generated from here on: go test ./cmd/outbox-relay -run Reference -update -->\n"
+const generatedMark = "<!-- Generated from here on: " +
+	"TEST_SERVERS=1 go test ./cmd/outbox-relay -run Reference -update -->\n"
 
 // wantGenerated compares the part of a page after generatedMark with text.
 func wantGenerated(t *testing.T, name, text string) {

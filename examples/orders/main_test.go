@@ -43,7 +43,7 @@ func must(tb testing.TB, err error) {
 
 func system(tb testing.TB) *lab.System {
 	tb.Helper()
-	sandbox.SkipIfShort(tb)
+	sandbox.NeedServers(tb)
 	if shared == nil {
 		var err error
 		shared, err = lab.Start(context.Background(), func(line string) { fmt.Println(line) })

@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 //tier:slow
 func TestContestantsAndReadersOnRealServers(t *testing.T) {
 	t.Parallel()
-	sandbox.SkipIfShort(t)
+	sandbox.NeedServers(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Minute)
 	defer cancel()
 	b := &broker{}

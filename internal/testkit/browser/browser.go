@@ -40,6 +40,7 @@ func findBrowser() (string, error) {
 
 // Start runs a browser until the test ends. Screenshots go to the given folder, or nowhere if that is empty.
 func Start(t *testing.T, screenshots string) *Browser {
+	sandbox.NeedServers(t)
 	path, err := findBrowser()
 	sandbox.Require(t, err)
 	//nolint:usetesting // TempDir fails the test if a dying browser process still writes to it

@@ -4,5 +4,5 @@
 // The cases run on real servers through binlog.Reader and router.Route; those about the whole daemon run its binary.
 // To run one:
 //
-//	go test ./internal/testkit/cases -run 'Case/V7'
+//	TEST_SERVERS=1 go test ./internal/testkit/cases -run 'Case/V7'
 package cases

@@ -42,8 +42,7 @@ var (
 func TestMain(m *testing.M) {
 	flag.Func("release", "test only this list of releases: commits, first or latest", chooseReleases)
 	flag.Parse()
-	if testing.Short() {
-		fmt.Println("skipped:", sandbox.ErrShort)
+	if !sandbox.MainHasServers("^Test") {
 		return
 	}
 	if err := prepare(context.Background()); err != nil {

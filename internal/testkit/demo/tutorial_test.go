@@ -24,7 +24,7 @@ const repository = "../../.."
 //tier:long
 func TestTutorial(t *testing.T) {
 	t.Parallel()
-	sandbox.SkipIfShort(t)
+	sandbox.NeedServers(t)
 	mysql := reservePort(t)
 	kafka := reservePort(t)
 	web := reservePort(t)

@@ -32,7 +32,7 @@ func fasterRules(t *testing.T) string {
 
 func TestAHaltMutesNoOtherCluster(t *testing.T) {
 	t.Parallel()
-	sandbox.SkipIfShort(t)
+	sandbox.NeedServers(t)
 	alertmanager, err := exec.LookPath("prometheus-alertmanager")
 	if err != nil {
 		sandbox.Require(t, &sandbox.MissingError{Need: "Debian's prometheus-alertmanager", For: "inhibit rules"})
@@ -105,7 +105,7 @@ scrape_configs: [{job_name: relay, static_configs: [{targets: [%q, %q]}]}]
 //tier:slow
 func TestAnOutageSendsOneNotification(t *testing.T) {
 	t.Parallel()
-	sandbox.SkipIfShort(t)
+	sandbox.NeedServers(t)
 	alertmanager, err := exec.LookPath("prometheus-alertmanager")
 	if err != nil {
 		sandbox.Require(t, &sandbox.MissingError{Need: "Debian's prometheus-alertmanager", For: "notifications"})

@@ -28,7 +28,7 @@ type clone struct {
 }
 
 func newClone(t *testing.T) clone {
-	sandbox.SkipIfShort(t)
+	sandbox.NeedServers(t)
 	if _, err := os.Stat(repository + "/.git"); err != nil {
 		sandbox.Require(t, &sandbox.MissingError{Need: "the git history", For: "the release test"})
 	}

@@ -24,7 +24,7 @@ import (
 )
 
 // This file proves the poison policies: rows of every kind of poison that can be made, among good ones, under each policy. `make letters` takes 10,000
-// rows with 100 of each kind, plain `go test` a tenth of that.
+// rows with 100 of each kind, other runs a tenth of that.
 
 const (
 	lettersTopic = 16 << 10 // max.message.bytes of the topics, set once the relay knows another limit

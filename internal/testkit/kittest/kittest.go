@@ -115,12 +115,12 @@ func Go(tb testing.TB, run func(context.Context) error) (stop func()) {
 	return stop
 }
 
-// Main is the TestMain of a package whose examples need a server. An Example cannot skip itself, so under -short Main
-// adds them all to -skip.
+// Main is the TestMain of a package whose examples need a server. An Example cannot skip itself, so Main adds
+// them all to -skip while servers are off.
 func Main(m *testing.M) {
 	flag.Parse()
-	if testing.Short() {
-		pattern := "^Example"
+	pattern := "^Example"
+	if !sandbox.MainHasServers(pattern) {
 		if given := flag.Lookup("test.skip").Value.String(); given != "" {
 			pattern += "|" + given
 		}

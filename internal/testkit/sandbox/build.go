@@ -29,8 +29,8 @@ var relays = struct {
 //
 // Unless b.Race is set, E2E_RELAY names a binary to use instead, and E2E_RELAY_FAILPOINTS does so for b.Failpoints.
 func Relay(ctx context.Context, b Build) (string, error) {
-	if short() {
-		return "", ErrShort
+	if serversOff() {
+		return "", ErrServersOff
 	}
 	variable, args := "E2E_RELAY", []string(nil)
 	if b.Failpoints {
@@ -64,8 +64,8 @@ func Relay(ctx context.Context, b Build) (string, error) {
 
 // GoBuild compiles a main package of the working directory's module to path.
 func GoBuild(ctx context.Context, path, pkg string, flags ...string) error {
-	if short() {
-		return ErrShort
+	if serversOff() {
+		return ErrServersOff
 	}
 	cmd := exec.Command("go", "build", "-o", path)
 	cmd.Args = append(append(cmd.Args, flags...), pkg)

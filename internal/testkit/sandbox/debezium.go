@@ -21,8 +21,8 @@ var connectFlags = []string{
 // are paths of its two properties files. The command is not started; whoever starts it ends it. ctx bounds only this call; say gets a line about
 // each slow step.
 func ConnectCommand(ctx context.Context, say func(string), worker, connector string) (*exec.Cmd, error) {
-	if short() {
-		return nil, ErrShort
+	if serversOff() {
+		return nil, ErrServersOff
 	}
 	java, _, err := findJava(ctx, say)
 	if err != nil {

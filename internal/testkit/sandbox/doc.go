@@ -29,7 +29,7 @@
 //	path := m.Tool(tb, "mysqldump")                  // the real program, connected to m
 //	path := sandbox.KafkaTool(tb, "kafka-topics.sh")
 //
-// Under `go test -short` the functions that need a server or a fetched tool skip the test (SkipIfShort).
+// Without TEST_SERVERS=1, the functions that need a server or a fetched tool skip the test (NeedServers).
 //
 // The same without a test, with contexts and errors: StartMySQL, StartKafka, NewProxy,
 // m.Open, m.Exec, m.DSN, k.Addrs, k.CreateTopic, k.Leader, k.WaitInSync, k.Admin.

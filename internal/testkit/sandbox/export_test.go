@@ -7,11 +7,15 @@ import (
 
 // Parts that the tests reach directly.
 var (
-	Cached     = cached
-	NewFolder  = newFolder
-	ParsePeak  = parsePeak
-	UnzipMySQL = unzipMySQL
+	Cached      = cached
+	NewFolder   = newFolder
+	ParsePeak   = parsePeak
+	SelectionOf = selectionOf
+	UnzipMySQL  = unzipMySQL
 )
+
+// ProgramHasServers reports whether a program that is not a test gets servers without asking for them.
+func ProgramHasServers() bool { return runMode{}.hasServers() }
 
 // WatchPid gives the watchdog a process that this package did not start, so that nothing
 // but the watchdog can end it.

@@ -32,7 +32,7 @@ var sharedFlavors sync.Map // Flavor to func() (*MySQL, error)
 // Shared is SharedMySQL for a server of this flavor, under the same rules. The empty flavor is SharedMySQL itself.
 func (f Flavor) Shared(tb TB) *MySQL {
 	tb.Helper()
-	SkipIfShort(tb)
+	NeedServers(tb)
 	if f == "" {
 		return SharedMySQL(tb)
 	}

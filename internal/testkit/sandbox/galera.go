@@ -80,8 +80,8 @@ func findGalera(ctx context.Context, version string, say func(string)) (provider
 
 // StartGalera starts a cluster and waits until all its nodes are synced. The caller must Close it.
 func StartGalera(ctx context.Context, o GaleraOptions) (*Galera, error) {
-	if short() {
-		return nil, ErrShort
+	if serversOff() {
+		return nil, ErrServersOff
 	}
 	if o.Server.Version == "" {
 		o.Server.Version = string(MariaDB10)
@@ -166,7 +166,7 @@ func (g *Galera) Close() error { return (&Group{Members: g.Nodes, ports: g.ports
 // RunGalera starts a Galera cluster and closes it when the test ends.
 func RunGalera(tb TB, o GaleraOptions) *Galera {
 	tb.Helper()
-	SkipIfShort(tb)
+	NeedServers(tb)
 	g, err := StartGalera(context.Background(), o)
 	Require(tb, err)
 	tb.Cleanup(func() {

@@ -61,8 +61,8 @@ type Kafka struct {
 // StartKafka fetches Kafka if it is not in the cache, makes a cluster and waits until each
 // broker lists all of them. The caller must Close it. ctx bounds only this call.
 func StartKafka(ctx context.Context, o KafkaOptions) (*Kafka, error) {
-	if short() {
-		return nil, ErrShort
+	if serversOff() {
+		return nil, ErrServersOff
 	}
 	if o.Progress == nil {
 		o.Progress = func(string) {}

@@ -3,6 +3,7 @@ package sandbox_test
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -22,6 +23,7 @@ func TestMain(m *testing.M) {
 		"watchdog": roleWatchdog,
 		"filler":   roleFiller,
 		"external": roleExternal,
+		"main":     roleMain,
 	}
 	name := os.Getenv("SANDBOX_TEST_ROLE")
 	if name == "" {
@@ -108,6 +110,15 @@ func roleExternal() error {
 		return err
 	}
 	fmt.Println(m.Addr(), strings.Join(k.Addrs(), ","))
+	return nil
+}
+
+// roleMain is a TestMain whose examples need servers.
+func roleMain() error {
+	flag.Parse()
+	if sandbox.MainHasServers("^Example") {
+		fmt.Println("the examples run")
+	}
 	return nil
 }
 

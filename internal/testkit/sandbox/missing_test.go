@@ -2,6 +2,7 @@ package sandbox_test
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -25,7 +26,8 @@ func onlyPrograms(t *testing.T, names ...string) {
 			t.Fatal(err)
 		}
 	}
-	setShort(t, false) // without programs, nothing can be fetched or started
+	setShort(t, false)
+	t.Setenv("TEST_SERVERS", "1") // without programs, nothing can be fetched or started
 	t.Setenv("PATH", dir)
 	t.Setenv("OUTBOX_RELAY_SANDBOX_MYSQL", "")
 	t.Setenv("OUTBOX_RELAY_CACHE", t.TempDir())
@@ -85,11 +87,14 @@ func TestWithoutAptNoLinuxMySQLIsDownloaded(t *testing.T) {
 // outcome records how a helper ends a test.
 type outcome struct {
 	*testing.T
-	got string
+	got, message string
 }
 
-func (o *outcome) Skip(...any)           { o.got = "skip" }
-func (o *outcome) Fatalf(string, ...any) { o.got = "fail" }
+func (o *outcome) Skip(args ...any) { o.got, o.message = "skip", fmt.Sprint(args...) }
+
+func (o *outcome) Fatalf(format string, args ...any) {
+	o.got, o.message = "fail", fmt.Sprintf(format, args...)
+}
 
 func TestAMissingServerSkipsUnlessRequired(t *testing.T) {
 	onlyPrograms(t)

@@ -67,8 +67,8 @@ type MySQL struct {
 // StartMySQL fetches MySQL if it is not in the cache, makes a server and waits until it
 // answers. The caller must Close it. ctx bounds only this call.
 func StartMySQL(ctx context.Context, o MySQLOptions) (*MySQL, error) {
-	if short() {
-		return nil, ErrShort
+	if serversOff() {
+		return nil, ErrServersOff
 	}
 	say := o.Progress
 	if say == nil {

@@ -202,7 +202,7 @@ func TestMySQLStopKillsWhenTheTimeIsUp(t *testing.T) {
 //tier:slow
 func TestMySQLStartErrorShowsTheLog(t *testing.T) {
 	t.Parallel()
-	sandbox.SkipIfShort(t)
+	sandbox.NeedServers(t)
 	m, err := sandbox.StartMySQL(testContext(t), sandbox.MySQLOptions{Args: []string{"--no-such-option=1"}})
 	if err == nil {
 		m.Close()
@@ -216,7 +216,7 @@ func TestMySQLStartErrorShowsTheLog(t *testing.T) {
 //tier:slow
 func TestManyMySQLsSideBySide(t *testing.T) {
 	t.Parallel()
-	sandbox.SkipIfShort(t)
+	sandbox.NeedServers(t)
 	servers := make(chan *sandbox.MySQL, 3)
 	for range cap(servers) {
 		go func() { // ends when the server has started

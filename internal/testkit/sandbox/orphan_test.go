@@ -41,7 +41,7 @@ func gone(pid string) bool {
 
 func TestServersEndWhenTheirParentIsKilled(t *testing.T) {
 	t.Parallel()
-	sandbox.SkipIfShort(t)
+	sandbox.NeedServers(t)
 	parent, fields := startRole(t, "servers")
 	if len(fields) != 4 {
 		t.Fatalf("role printed %q, want 2 pids and 2 folders", fields)
@@ -66,7 +66,7 @@ func TestServersEndWhenTheirParentIsKilled(t *testing.T) {
 
 func TestKernelAloneEndsServers(t *testing.T) {
 	t.Parallel()
-	sandbox.SkipIfShort(t)
+	sandbox.NeedServers(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux ties a process to its parent")
 	}

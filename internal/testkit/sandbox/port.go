@@ -57,9 +57,9 @@ func reservePort() (port, error) {
 	return port{}, fmt.Errorf("no free port between %d and %d", firstPort, lastPort)
 }
 
-// portLocks returns the folder of the ports' lock files. Under -short nothing is written to the cache.
+// portLocks returns the folder of the ports' lock files. While servers are off, nothing is written to the cache.
 func portLocks() (string, error) {
-	if short() {
+	if serversOff() {
 		return filepath.Join(os.TempDir(), fmt.Sprintf("outbox-relay-ports-%d", os.Getuid())), nil
 	}
 	cache, err := CacheDir()

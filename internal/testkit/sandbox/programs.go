@@ -24,7 +24,7 @@ var condaPackages = map[string]string{
 // use. A tool that is not available is handled as by Require.
 func Program(tb TB, name string) string {
 	tb.Helper()
-	SkipIfShort(tb)
+	NeedServers(tb)
 	find := prometheusProgram
 	if condaPackages[name] != "" {
 		find = condaProgram

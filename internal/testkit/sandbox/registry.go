@@ -33,7 +33,7 @@ type Registry struct {
 // RunRegistry starts a registry, which is fetched with Maven on first use. It runs until the test ends.
 func RunRegistry(tb TB) *Registry {
 	tb.Helper()
-	SkipIfShort(tb)
+	NeedServers(tb)
 	ctx := context.Background()
 	java, _, err := findJava(ctx, sayOnStderr)
 	Require(tb, err)
@@ -94,7 +94,7 @@ func (r *Registry) request(ctx context.Context, method, path string, body []byte
 // ConfluentPython returns a python3 command that can import Confluent's client, which pip fetches on first use.
 func ConfluentPython(tb TB, args ...string) *exec.Cmd {
 	tb.Helper()
-	SkipIfShort(tb)
+	NeedServers(tb)
 	ctx := context.Background()
 	tag, err := exec.Command("python3", "-c", "import pip, sys; print(sys.implementation.cache_tag, end='')").Output()
 	if err != nil {

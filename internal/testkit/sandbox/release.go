@@ -15,8 +15,8 @@ const LatestRelease = "7a3a734"
 // ReleaseSource returns a folder with the files of a commit. It is in the cache, so callers must not change it. The
 // first call needs a working directory in a clone with that commit.
 func ReleaseSource(ctx context.Context, commit string) (string, error) {
-	if short() {
-		return "", ErrShort
+	if serversOff() {
+		return "", ErrServersOff
 	}
 	return cached(ctx, "release-"+commit+"-source-1", sayOnStderr, func(dir string) error {
 		top, err := runTool(ctx, exec.Command("git", "rev-parse", "--show-toplevel"))

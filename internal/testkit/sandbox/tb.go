@@ -25,16 +25,23 @@ type TB interface {
 
 // Require ends the test unless err is nil. A *MissingError, which reports an optional server or tool that this machine
 // cannot provide, skips the test; if TEST_REQUIRE_TOOLS is set, as it is in CI, it fails the test like any other error.
-// ErrShort always skips it.
+// The same goes for ErrServersOff, which gets the command that runs the test. Under -short that always skips.
 func Require(tb TB, err error) {
 	tb.Helper()
 	if err == nil {
 		return
 	}
+
 	var missing *MissingError
-	optional := errors.As(err, &missing) && os.Getenv("TEST_REQUIRE_TOOLS") == ""
+	run := thisRun()
+	skip := errors.As(err, &missing) && !run.required
+	if errors.Is(err, ErrServersOff) {
+		skip = run.maySkip()
+		err = errors.New(offMessage(selectionOf(tb.Name())))
+	}
+
 	skipper, ok := tb.(interface{ Skip(args ...any) })
-	if ok && (optional || errors.Is(err, ErrShort)) {
+	if ok && skip {
 		skipper.Skip(err)
 		return
 	}
@@ -44,7 +51,7 @@ func Require(tb TB, err error) {
 // RunGroup starts a Group Replication cluster and closes it when the test ends.
 func RunGroup(tb TB, members int, o MySQLOptions) *Group {
 	tb.Helper()
-	SkipIfShort(tb)
+	NeedServers(tb)
 	g, err := StartGroup(context.Background(), members, o)
 	Require(tb, err)
 	tb.Cleanup(func() {
@@ -59,7 +66,7 @@ func RunGroup(tb TB, members int, o MySQLOptions) *Group {
 // end of its log is shown if the test failed.
 func RunMySQL(tb TB, o MySQLOptions) *MySQL {
 	tb.Helper()
-	SkipIfShort(tb)
+	NeedServers(tb)
 	if o.Progress == nil {
 		o.Progress = func(s string) { tb.Logf("sandbox: %s", s) }
 	}
@@ -85,7 +92,7 @@ func RunMySQL(tb TB, o MySQLOptions) *MySQL {
 // end of the brokers' logs is shown if the test failed.
 func RunKafka(tb TB, o KafkaOptions) *Kafka {
 	tb.Helper()
-	SkipIfShort(tb)
+	NeedServers(tb)
 	if o.Progress == nil {
 		o.Progress = func(s string) { tb.Logf("sandbox: %s", s) }
 	}
@@ -127,7 +134,7 @@ func RunProxy(tb TB, target string) *Proxy {
 // all rights.
 func SharedMySQL(tb TB) *MySQL {
 	tb.Helper()
-	SkipIfShort(tb)
+	NeedServers(tb)
 	m, err := sharedMySQL()
 	if err != nil {
 		tb.Fatalf("sandbox: the shared MySQL: %v", err)
@@ -163,7 +170,7 @@ var sharedMySQL = sync.OnceValues(func() (*MySQL, error) {
 // their own (NewTopic). If TEST_KAFKA_BROKERS (comma-separated) is set, that cluster is used.
 func SharedKafka(tb TB) *Kafka {
 	tb.Helper()
-	SkipIfShort(tb)
+	NeedServers(tb)
 	k, err := sharedKafka()
 	if err != nil {
 		tb.Fatalf("sandbox: the shared Kafka: %v", err)

@@ -33,8 +33,8 @@ func (m *MySQL) Tool(tb TB, name string) string {
 
 // MySQLClient returns the command line of an installed client program, or of the one in the distribution's packages.
 func MySQLClient(ctx context.Context, name string) ([]string, error) {
-	if short() {
-		return nil, ErrShort
+	if serversOff() {
+		return nil, ErrServersOff
 	}
 	if path, err := exec.LookPath(name); err == nil {
 		if out, err := runTool(ctx, exec.Command(path, "--version")); err == nil && !strings.Contains(out, "MariaDB") {
@@ -84,7 +84,7 @@ var kafkaTools = map[string]string{
 // The caller passes --bootstrap-server.
 func KafkaTool(tb TB, name string) string {
 	tb.Helper()
-	SkipIfShort(tb)
+	NeedServers(tb)
 	class, ok := kafkaTools[strings.TrimSuffix(name, ".sh")]
 	if !ok {
 		tb.Fatalf("sandbox: unknown Kafka tool %q", name)

@@ -3,7 +3,9 @@ package sandbox_test
 import (
 	"flag"
 	"os"
+	"os/exec"
 	"strconv"
+	"strings"
 	"testing"
 
 	"outbox-relay/internal/testkit/sandbox"
@@ -21,6 +23,17 @@ func TestShortSkipsAndLeavesTheCacheEmpty(t *testing.T) {
 	onlyPrograms(t)
 	setShort(t, true)
 	t.Setenv("TEST_REQUIRE_TOOLS", "1")
+	wantSkipsAndAnEmptyCache(t)
+}
+
+func TestPlainGoTestSkipsAndLeavesTheCacheEmpty(t *testing.T) {
+	onlyPrograms(t)
+	t.Setenv("TEST_SERVERS", "")
+	t.Setenv("TEST_REQUIRE_TOOLS", "")
+	wantSkipsAndAnEmptyCache(t)
+}
+
+func wantSkipsAndAnEmptyCache(t *testing.T) {
 	ctx := t.Context()
 	for name, use := range map[string]func(sandbox.TB){
 		"SharedMySQL":     func(tb sandbox.TB) { sandbox.SharedMySQL(tb) },
@@ -62,3 +75,64 @@ func TestShortSkipsAndLeavesTheCacheEmpty(t *testing.T) {
 }
 
 func errorOf[T any](_ T, err error) error { return err }
+
+func TestWhoGetsServers(t *testing.T) {
+	if !sandbox.ProgramHasServers() {
+		t.Error("a program such as the demo gets no servers")
+	}
+
+	const command = "run: TEST_SERVERS=1 go test -C "
+	for _, c := range []struct {
+		servers, require string
+		short            bool
+		want             string
+	}{
+		{want: "skip"},
+		{servers: "0", want: "skip"},
+		{servers: "1", want: "run"},
+		{servers: "1", require: "1", want: "run"},
+		{require: "1", want: "fail"},
+		{short: true, want: "skip"},
+		{short: true, servers: "1", want: "skip"},
+		{short: true, require: "1", want: "skip"},
+	} {
+		t.Setenv("TEST_SERVERS", c.servers)
+		t.Setenv("TEST_REQUIRE_TOOLS", c.require)
+		setShort(t, c.short)
+
+		ofTest := &outcome{T: t, got: "run"}
+		sandbox.NeedServers(ofTest)
+
+		for who, o := range map[string]*outcome{"a test": ofTest, "TestMain": outcomeOfMain(t)} {
+			if o.got != c.want || strings.Contains(o.message, command) != (c.want != "run") {
+				t.Errorf("%+v: %s got %q, with the message %q", c, who, o.got, o.message)
+			}
+		}
+	}
+}
+
+func outcomeOfMain(t *testing.T) *outcome {
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.short="+strconv.FormatBool(testing.Short()))
+	cmd.Env = append(os.Environ(), "SANDBOX_TEST_ROLE=main")
+	out, err := cmd.Output()
+
+	o := &outcome{got: "skip", message: string(out)}
+	if err != nil {
+		o.got = "fail"
+	} else if o.message == "the examples run\n" {
+		o.got = "run"
+	}
+	return o
+}
+
+func TestASkipSelectsOnlyItsTest(t *testing.T) {
+	for name, want := range map[string]string{
+		"TestCase":          `-run '^TestCase$'`,
+		"TestCase/8.0/(V7)": `-run '^TestCase$/^8\.0$/^\(V7\)$'`,
+		"BenchmarkInbox":    `-run '^$' -bench '^BenchmarkInbox$'`,
+	} {
+		if got := sandbox.SelectionOf(name); got != want {
+			t.Errorf("%s: got %s, want %s", name, got, want)
+		}
+	}
+}
