@@ -34,9 +34,11 @@ PACKAGES  = $$($(GO) list -e ./... | grep -vE '/(testkit/compat|testkit/deployte
 # Go starts packages in the order given. These take longest, and would otherwise end alone beside an idle processor.
 LONGEST   = ./internal/testkit/e2e ./relay/kafka ./binlog ./cmd/outbox-relay ./internal/readback/verify
 E2E       = $(GO) test ./internal/testkit/e2e -count=1 -timeout 1h -v
-CAMPAIGN  = $(GO) run ./internal/testkit/e2e/cmd/campaign
+CAMPAIGN  = $(GO) run $(WRAPPED) ./internal/testkit/e2e/cmd/campaign
 MYSQL_FLAG = $(if $(MYSQL),-mysql $(MYSQL))
 SELECT    = "$(CURDIR)/.ci/select-tests"
+# The scripts in .ci set TEST_WRAPPER, which ends a hung test. select-tests applies it too.
+WRAPPED   = $(if $(TEST_WRAPPER),-exec '$(TEST_WRAPPER)')
 
 # Tools are built once into the cache that also keeps the servers.
 CACHE     := $(or $(OUTBOX_RELAY_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/outbox-relay)
@@ -108,7 +110,7 @@ dev: need-servers ## Run MySQL, Kafka and the relay, and print each record [DEV_
 
 .PHONY: demo
 demo: need-mysql ## Run the relay between real MySQL and Kafka, kill it under load, and verify every row
-	@$(GO) run ./internal/testkit/demo
+	@$(GO) run $(WRAPPED) ./internal/testkit/demo
 
 .PHONY: orders
 orders: need-servers ## Run the reference order system and its interactive page [PORT=8080]
@@ -146,7 +148,8 @@ test-collector: need-servers ## Check the spans through the OpenTelemetry Collec
 
 .PHONY: test-watermill
 test-watermill: need-servers test-relays ## Take over from a running forwarder of Watermill
-	E2E_RELAY="$(CURDIR)/bin/test/outbox-relay" $(GO) -C internal/testkit/watermill test -count=1 -timeout 20m -v .
+	E2E_RELAY="$(CURDIR)/bin/test/outbox-relay" $(GO) -C internal/testkit/watermill test $(WRAPPED) \
+	  -count=1 -timeout 20m -v .
 
 .PHONY: test-relays
 test-relays: ## Build the relays that tests run, for E2E_RELAY and E2E_RELAY_FAILPOINTS, in bin/test
@@ -168,7 +171,7 @@ matrix: need-servers ## Run the core scenarios across server versions and topolo
 
 .PHONY: scenarios
 scenarios: need-servers ## Run the order system's scenarios, mutations and page test [BACKLOG=100000]
-	$(GO) test ./examples/orders -count=1 -vet=off -timeout 1h -v -backlog $(or $(BACKLOG),100000)
+	$(GO) test $(WRAPPED) ./examples/orders -count=1 -vet=off -timeout 1h -v -backlog $(or $(BACKLOG),100000)
 
 .PHONY: examples
 examples: need-servers ## Lint the Java, Python and Node examples, and run them through crashes
@@ -179,7 +182,7 @@ examples: need-servers ## Lint the Java, Python and Node examples, and run them 
 	cd examples/python && python3 -m venv .venv && .venv/bin/pip install -q -r requirements-dev.txt
 	cd examples/python && .venv/bin/ruff check && .venv/bin/ruff format --check && .venv/bin/mypy
 	cd examples/node && npm ci --no-audit --no-fund --loglevel error && npm run -s lint && npm run -s typecheck
-	$(GOTEST) -count=1 -v ./internal/testkit/languages -built
+	$(GOTEST) $(WRAPPED) -count=1 -v ./internal/testkit/languages -built
 
 .PHONY: fuzz
 fuzz: ## Run each fuzz target for a while [FUZZTIME=20s]
