@@ -40,6 +40,9 @@ SELECT    = "$(CURDIR)/.ci/select-tests"
 # The scripts in .ci set TEST_WRAPPER, which ends a hung test. select-tests applies it too.
 WRAPPED   = $(if $(TEST_WRAPPER),-exec '$(TEST_WRAPPER)')
 
+# With these flags, make goes on to the next target after one has failed.
+EACH      = --no-print-directory --keep-going --jobs=1
+
 # Tools are built once into the cache that also keeps the servers.
 CACHE     := $(or $(OUTBOX_RELAY_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/outbox-relay)
 LINT      := v2.15.0
@@ -81,14 +84,25 @@ test: need-servers ## Run the unit tests and the core scenarios on real servers 
 	@$(GOTEST) -exec '$(SELECT) core' $(LONGEST) $(PACKAGES)
 
 .PHONY: lint
-lint: $(LINTER) ## Check formatting, line length, go vet, golangci-lint and the import rules
+lint: ## Check formatting, line length, go vet, golangci-lint and the import rules
+	@$(MAKE) $(EACH) $(LINTS)
+
+LINTS := lint-format lint-lines lint-tiers lint-vet lint-code lint-tools lint-imports
+.PHONY: $(LINTS)
+lint-format:
 	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); \
 	  if [ -n "$$unformatted" ]; then echo "not formatted by gofmt:"; echo "$$unformatted"; exit 1; fi
+lint-lines:
 	.ci/long-lines
+lint-tiers:
 	.ci/select-tests check
+lint-vet:
 	$(GO) vet ./...
+lint-code: $(LINTER)
 	$(LINTER) run --timeout 1h ./...
+lint-tools: $(LINTER)
 	cd tools && $(LINTER) run --timeout 1h ./...
+lint-imports:
 	$(GO) test -count=1 -vet=off ./internal/testkit/imports
 
 $(LINTER):
@@ -125,9 +139,13 @@ test-long: need-servers ## Run the longer tests, which CI runs after "make test"
 
 .PHONY: test-slow
 test-slow: need-servers ## Run the tests that are too slow for every commit, and the others under the race detector
+	@$(MAKE) $(EACH) slow-tier race-core race-long
+
+.PHONY: slow-tier race-core race-long
+slow-tier:
 	$(GOTEST) -count=1 -parallel 2 -timeout 2h -exec '$(SELECT) slow' $(LONGEST) $$($(SELECT) packages slow)
-	$(MAKE) race
-	$(MAKE) race TIER=long
+race-core race-long:
+	$(MAKE) race TIER=$(@:race-%=%)
 
 .PHONY: test-full
 test-full: need-servers ## Run all tests of the relay and the kit
@@ -178,10 +196,26 @@ examples: need-servers ## Lint the Java, Python and Node examples, and run them 
 	@for tool in javac mvn python3 npm; do command -v $$tool >/dev/null || \
 	  { echo "$$tool is not on PATH. The examples need JDK 17, Maven, Python 3.11 and Node.js 20.19.4, or newer."; \
 	    exit 1; } >&2; done
+	@$(MAKE) $(EACH) $(EXAMPLES)
+
+# The test does not depend on the others, so that it runs the languages that could be built.
+EXAMPLES := examples-java examples-ruff examples-format examples-mypy examples-lint examples-typecheck examples-test
+.PHONY: $(EXAMPLES) examples-pip examples-npm
+examples-java:
 	cd examples/java && mvn -q -B compile checkstyle:check
+examples-pip:
 	cd examples/python && python3 -m venv .venv && .venv/bin/pip install -q -r requirements-dev.txt
-	cd examples/python && .venv/bin/ruff check && .venv/bin/ruff format --check && .venv/bin/mypy
-	cd examples/node && npm ci --no-audit --no-fund --loglevel error && npm run -s lint && npm run -s typecheck
+examples-ruff: examples-pip
+	cd examples/python && .venv/bin/ruff check
+examples-format: examples-pip
+	cd examples/python && .venv/bin/ruff format --check
+examples-mypy: examples-pip
+	cd examples/python && .venv/bin/mypy
+examples-npm:
+	cd examples/node && npm ci --no-audit --no-fund --loglevel error
+examples-lint examples-typecheck: examples-npm
+	cd examples/node && npm run -s $(@:examples-%=%)
+examples-test:
 	$(GOTEST) $(WRAPPED) -count=1 -v ./internal/testkit/languages -built
 
 .PHONY: fuzz
