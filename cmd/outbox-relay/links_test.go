@@ -89,7 +89,8 @@ func TestReleasedLinksResolve(t *testing.T) {
 	const released = `adopt/debezium.md adopt/existing-table.md build/formats.md build/rules.md
 		build/rules.md#from-a-list-to-a-pattern build/table.md fix/halts.md fix/halts.md#rows-without-all-columns
 		fix/poison-rows.md reference/checkpoints.md reference/servers.md#vitess run/binlog-backups.md run/cleanup.md
-		run/deploy.md run/monitor.md run/moving.md run/polling.md run/security.md run/sources.md runbook.md`
+		run/deploy.md run/monitor.md run/moving.md run/polling.md run/security.md run/sources.md runbook.md
+		run/audit.md`
 	for link := range strings.FieldsSeq(released) {
 		page, anchor, _ := strings.Cut(link, "#")
 		if !resolves(t, path.Join("docs", page), anchor) {

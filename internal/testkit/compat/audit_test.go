@@ -91,7 +91,7 @@ func testAuditAndPossibleLosses(t *testing.T, released *build) {
 
 func (s *site) insertUnlogged() {
 	s.t.Helper()
-	must(s.t, sandbox.SharedMySQL(s.t).Exec(s.t.Context(), "USE "+s.name, "SET sql_log_bin = 0",
+	must(s.t, s.mysql.Exec(s.t.Context(), "USE "+s.name, "SET sql_log_bin = 0",
 		`INSERT INTO outbox (aggregate_id, event_type, payload) VALUES ('hidden', 'Placed', '0')`, "SET sql_log_bin = 1"))
 }
 

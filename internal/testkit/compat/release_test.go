@@ -29,9 +29,11 @@ var (
 	// third has no rule history or updated rows.
 	third = &build{name: "41f3059"}
 	// fourth does not follow renames, and stores no skipped rows, incidents or topic ids.
-	fourth  = &build{name: "99215fc"}
+	fourth = &build{name: "99215fc"}
+	// fifth has no delayed delete, and stores no early deletions or highest ids.
 	fifth   = &build{name: "7a3a734"}
-	history = []*build{first, second, third, fourth, fifth}
+	sixth   = &build{name: "ebf2b73"}
+	history = []*build{first, second, third, fourth, fifth, sixth}
 	latest  = history[len(history)-1]
 	current = &build{name: "current", dir: "../../.."}
 

@@ -15,13 +15,19 @@ import (
 // site is a database, two topics and a configuration. The relay is named after the database.
 type site struct {
 	t                      *testing.T
+	mysql                  *sandbox.MySQL
 	dir, name, topic, dead string
 }
 
 func newSite(t *testing.T, moreColumns ...string) *site {
 	t.Helper()
-	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
-	s := &site{t: t, dir: t.TempDir(), name: m.NewDatabase(t), dead: k.NewTopic(t, 1, nil)}
+	return newSiteOn(t, sandbox.SharedMySQL(t), moreColumns...)
+}
+
+func newSiteOn(t *testing.T, m *sandbox.MySQL, moreColumns ...string) *site {
+	t.Helper()
+	k := sandbox.SharedKafka(t)
+	s := &site{t: t, mysql: m, dir: t.TempDir(), name: m.NewDatabase(t), dead: k.NewTopic(t, 1, nil)}
 	s.topic = k.NewTopic(t, 1, nil)
 	s.sql(`CREATE TABLE outbox (id INT AUTO_INCREMENT PRIMARY KEY, aggregate_type VARCHAR(64) DEFAULT 'order',
 		aggregate_id VARCHAR(64), event_type VARCHAR(64), payload JSON` + strings.Join(moreColumns, "") + ")")
@@ -55,7 +61,7 @@ tables: [{table: %[1]s.outbox, topic: %[5]s, after_publish: {action: mark}}]
 
 func (s *site) awaitMarked() {
 	s.t.Helper()
-	db := sandbox.SharedMySQL(s.t).DB(s.t, s.name)
+	db := s.mysql.DB(s.t, s.name)
 	sandbox.Eventually(s.t, "the rows to be marked", func() (done bool) {
 		must(s.t, db.QueryRow("SELECT COUNT(*) = 0 FROM outbox WHERE status <> 'PUBLISHED'").Scan(&done))
 		return done
@@ -76,7 +82,7 @@ func (s *site) wantRecords(want string) {
 
 func (s *site) sql(statement string) {
 	s.t.Helper()
-	must(s.t, sandbox.SharedMySQL(s.t).Exec(s.t.Context(), "USE "+s.name, statement))
+	must(s.t, s.mysql.Exec(s.t.Context(), "USE "+s.name, statement))
 }
 
 // insert takes rows of (key, event type, payload).

@@ -58,7 +58,7 @@ func testCrashAndRollbackWithManyTenants(t *testing.T, released *build) {
 // has one before DDL that no lookup can undo.
 func (s *site) expectALossAfterTheCrashIsFound(released *build, store string) {
 	s.t.Helper()
-	must(s.t, sandbox.SharedMySQL(s.t).Exec(s.t.Context(), "USE "+s.name, "SET sql_log_bin = 0",
+	must(s.t, s.mysql.Exec(s.t.Context(), "USE "+s.name, "SET sql_log_bin = 0",
 		"INSERT INTO tenant_7 (aggregate_id, payload, status, published_at) "+
 			"VALUES ('lost', '0', 'PUBLISHED', NOW() - INTERVAL 1 HOUR)", "SET sql_log_bin = 1"))
 	s.sql("INSERT INTO tenant_0 (aggregate_id, payload) VALUES ('a', '3')")
@@ -75,7 +75,7 @@ func (s *site) expectALossAfterTheCrashIsFound(released *build, store string) {
 	}
 	s.awaitTenantRows("status = 'PENDING'", 0)
 	var kept int
-	must(s.t, sandbox.SharedMySQL(s.t).DB(s.t, s.name).QueryRow("SELECT COUNT(*) FROM tenant_7").Scan(&kept))
+	must(s.t, s.mysql.DB(s.t, s.name).QueryRow("SELECT COUNT(*) FROM tenant_7").Scan(&kept))
 	if kept != 1 {
 		s.t.Error("retention has deleted the row that Kafka lacks")
 	}
@@ -119,7 +119,7 @@ func (s *site) awaitTenantRows(condition string, want int) {
 	for _, tenant := range writingTenants {
 		counts = append(counts, fmt.Sprintf("(SELECT COUNT(*) FROM tenant_%d WHERE %s)", tenant, condition))
 	}
-	db := sandbox.SharedMySQL(s.t).DB(s.t, s.name)
+	db := s.mysql.DB(s.t, s.name)
 	sandbox.Eventually(s.t, fmt.Sprint(want, " rows with ", condition), func() bool {
 		var n int
 		must(s.t, db.QueryRow("SELECT "+strings.Join(counts, " + ")).Scan(&n))
