@@ -2,6 +2,8 @@ package main
 
 import (
 	"errors"
+	"slices"
+	"strings"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
@@ -42,7 +44,10 @@ func message(err error) string {
 	if errors.Is(err, relay.ErrActive) {
 		text += "; stop that one, or leave out --no-standby to take over when it ends"
 	}
-	return quote.Terminal(problem.OneLine(text))
+
+	// Joined errors have a line each, and several problems or sources can fail for one reason.
+	lines := slices.Compact(strings.Split(text, "\n"))
+	return quote.Terminal(problem.Join(lines...))
 }
 
 func exitCode(err error) int {
