@@ -99,8 +99,8 @@ func stepsOfItem(i *preflight.Item) problem.Steps {
 	return steps
 }
 
-// describeItem returns an item and its remedy on one line.
+// describeItem returns an item, its remedy and its commands on one line.
 func describeItem(i *preflight.Item) string {
-	text := strings.TrimSuffix(i.Area+": "+i.Name+": "+i.Detail+"; "+cmp.Or(i.Steps.Line(), i.Remedy), "; ")
+	text := strings.TrimSuffix(i.Area+": "+i.Name+": "+i.Detail+"; "+stepsOfItem(i).Line(), "; ")
 	return problem.OneLine(text)
 }

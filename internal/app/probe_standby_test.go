@@ -1,6 +1,7 @@
 package app
 
 import (
+	"strings"
 	"testing"
 
 	"outbox-relay/internal/problem/checks"
@@ -17,6 +18,22 @@ func TestAStandbysCauseDoesNotDependOnDisplayedNames(t *testing.T) {
 		item := preflight.Item{ID: checks.ID{Part: part}, Area: "kafka", State: preflight.Failed, Effect: preflight.Outage}
 		if got := obstacleOf(&preflight.Report{Items: []preflight.Item{item}}).Cause; got != want {
 			t.Errorf("part %d: cause %s, want %s", part, got, want)
+		}
+	}
+}
+
+// A refused reload once said "grant the ACL", and left out the commands that do so.
+func TestAFailedCheckIsDescribedWithItsCommands(t *testing.T) {
+	t.Parallel()
+	item := &preflight.Item{
+		Area: "kafka", Name: "topic", Detail: "denied", Remedy: "grant the ACL",
+		Commands: []string{"kafka-acls.sh --topic a", "kafka-acls.sh --group b"},
+	}
+
+	got := describeItem(item)
+	for _, want := range append([]string{item.Detail, item.Remedy}, item.Commands...) {
+		if !strings.Contains(got, want) {
+			t.Errorf("%q lacks %q", got, want)
 		}
 	}
 }
