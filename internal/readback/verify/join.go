@@ -185,7 +185,7 @@ func (j *joiner) explain(g *evidence, e *entry, next func(*entry) error) error {
 	switch {
 	case !j.request.PastDeadLetters && g.use(kindDeadLetter):
 		e.foundAt(&g.deadLetter)
-		return j.settle(e, DeadLettered, g.deadLetter.detail+`; see "outbox-relay dead-letter list"`)
+		return j.settle(e, DeadLettered, g.deadLetter.detail+`; see "outbox-relay dead-letter list --all"`)
 	case g.use(kindInFlight):
 		return j.settle(e, InFlight, cmp.Or(e.detail, afterCheckpoint))
 	}

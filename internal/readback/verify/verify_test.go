@@ -73,6 +73,7 @@ func TestRowsThatAreRightlyAbsentRaiseNoAlarm(t *testing.T) {
 	s.verify(0, want, "--from", "both")
 	s.sql("ROLLBACK")
 	s.prints(1, "record  topic "+deadLetters+", partition 0", "trace", "3")
+	s.prints(1, "dead-letter list --all", "trace", "3") // without the flag, one that fix has ended is not shown
 
 	s.must(os.Remove(s.checkpointPath()))
 	s.verify(6, "0 delivered, 7:unknown", "--where", "id = 7")
