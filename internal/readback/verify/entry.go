@@ -71,8 +71,6 @@ const (
 	relayed        // a record that no command has published, or a delivered row whose first record is one
 
 	streamed // a record whose position is a transaction
-	readBack // a leftover whose record has its id and its content
-	young    // a leftover whose record shows that it is not due
 
 	// ofForm are the flags that depend on the rules.
 	ofForm = hasID | nullValue | ignored | poison | looseHeaders | looseValue | looseRoute | noRepair | rowID | uniqueID |
@@ -113,6 +111,8 @@ type entry struct {
 	// inserted is the seq of the row's INSERT, and committed its time in milliseconds; 0 unless that was read.
 	inserted, committed int64
 	recordOrigin        uint64 // the origin of a delivered row's first record
+
+	match match // of a leftover; it is set just before the row is settled, and is not encoded
 }
 
 type location struct {
@@ -165,7 +165,7 @@ func (e *entry) decode(b []byte) {
 	e.rowKey, e.commit, e.server = uint64(next()), next(), next()
 	e.at = location{int32(next()), int32(next()), next()}
 	size := next()
-	e.forms = nil
+	e.forms, e.match = nil, match{}
 	if e.isRow() {
 		e.periods, e.due = rulehistory.PeriodSet(next()), rulehistory.PeriodSet(next())
 		e.era, e.columns = rulehistory.Era(next()), int32(next())

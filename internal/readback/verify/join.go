@@ -316,7 +316,7 @@ func (j *joiner) deliver(e, record *entry, detail string) (counted bool, err err
 	e.foundAt(record)
 	e.flags |= record.flags & relayed
 	e.recordOrigin = record.origin
-	j.noteProof(e, record, detail != comparedInPart)
+	j.noteMatch(e, record, detail != comparedInPart)
 	if j.request.Partition != "" && e.has(waiting) {
 		return true, j.settle(e, InFlight, notMarked)
 	}

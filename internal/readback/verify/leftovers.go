@@ -13,13 +13,10 @@ import (
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
 
-// This file deletes the rows that stay behind under action: delete, once their records were read back. A row counts
-// only with a record that has its id and its content: an equal record without an id may be that of a deleted row.
-// One that compaction has replaced counts too, since no repair would publish it.
+// This file compares the rows that stay behind under action: delete with Kafka. proof.go decides which may go.
 
 // ErrLossOpen means that no row is deleted yet, because the repair of a possible loss may need it.
 var ErrLossOpen = errors.New("no row is deleted while a possible loss is open")
@@ -132,49 +129,34 @@ func (r *run) noteStream(e *entry, position []byte) {
 	}
 }
 
-// noteProof notes what its record shows about a delivered row. whole is false if they were compared only in part.
-func (j *joiner) noteProof(e, record *entry, whole bool) {
+// noteMatch notes what its record shows about a delivered row. whole is false if they were compared only in part.
+func (j *joiner) noteMatch(e, record *entry, whole bool) {
 	if j.leftovers == nil {
 		return
 	}
-	e.flags |= readBack.when(e.has(hasID) && (whole || record.value == e.value))
-	// The row's own time may be in another zone. If it has none, a snapshot's or a repair's is the best there is.
-	if (record.has(streamed) || e.written == 0) && record.millis >= j.tables.list[e.table].due {
-		e.flags |= young
-		if rows := &j.report.leftovers; e.written > 0 {
-			rows.lead = max(rows.lead, time.Duration(record.millis-e.written)*time.Millisecond)
-		}
+
+	e.match = matchOf(e, record, whole, j.tables.list[e.table].due)
+	if rows := &j.report.leftovers; e.match.young && e.written > 0 {
+		rows.lead = max(rows.lead, time.Duration(record.millis-e.written)*time.Millisecond)
 	}
 }
 
 // noteNewest notes the time of a row's newest equal record. After a TRUNCATE, the first may be that of an earlier row.
 func (j *joiner) noteNewest(e *entry, millis int64) {
 	if j.leftovers != nil && e.written == 0 {
-		e.flags |= young.when(millis >= j.tables.list[e.table].due)
+		e.match.young = millis >= j.tables.list[e.table].due
 	}
 }
 
 // noteLeftover takes a row with its final status.
 func (j *joiner) noteLeftover(e *entry, status Status) {
-	rows := &j.report.leftovers
-	foreign := j.leftovers.OnlyOwn && e.era == rulehistory.BeforeStart
-	switch {
-	case e.has(young), status == InFlight:
-	case (status == Delivered && e.has(readBack) || status == Compacted && e.written > 0) && !foreign:
+	rows, p := &j.report.leftovers, proofOf(e, status)
+
+	switch p.decide(j.leftovers.OnlyOwn) {
+	case fateDelete:
 		rows.deletable.add(combine(rowHash(e.table, e.id), e.content))
-	case e.has(unmarked): // a row that is marked as failed stays on purpose
-		why := status.Words()
-		switch {
-		case status == Ignored: // only the rows that today's rules match are read
-			why = "an earlier rule ignored it"
-		case j.topics.list[e.topic].isAbsent():
-			why = "topic " + j.topics.list[e.topic].name + " " + ErrNoTopic.Error()
-		case status == Delivered && foreign:
-			why = BeforeStart.Words()
-		case status == Delivered:
-			why = "an equal record may be that of another row"
-		}
-		rows.left.add(e, why)
+	case fateList:
+		rows.left.add(e, p.whyListed(j.topics.list[e.topic]))
 	}
 }
 
