@@ -54,10 +54,11 @@ func (t *Table) markedWarning() checks.Result {
 	if archive, ok := t.Policy.ArchiveOf(t.Name); ok {
 		step = "copy them to " + archive.String() + ", and then"
 	}
+	statement := fmt.Sprintf("DELETE FROM %s WHERE %s LIMIT 10000", sqlname.QuoteTable(t.Name), t.readablePublished())
+
 	return checks.New(checks.Warning, "marked rows of", t.Name.String(),
 		"rows that are marked as published stay, because action: delete removes only those that it publishes",
-		problem.Run(problem.Fix, step+" repeat this until it affects no row",
-			fmt.Sprintf("DELETE FROM %s WHERE %s LIMIT 10000;", sqlname.QuoteTable(t.Name), t.readablePublished())))
+		problem.Run(problem.Fix, step+" repeat this until it affects no row", sqlname.ForOperator(statement)))
 }
 
 // readablePublished is Published with a status that people can read, if it needs no escapes.

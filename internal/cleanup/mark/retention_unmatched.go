@@ -71,9 +71,12 @@ func (t *Table) unmatched(rows int) checks.Result {
 	if archive, ok := t.Policy.ArchiveOf(t.Name); ok {
 		step = "copy them to " + archive.String() + " and delete them"
 	}
-	remedy := fmt.Sprintf("unless another relay or program owns them, %s: repeat DELETE FROM %s WHERE %s AND "+
-		"(CONDITION) LIMIT 10000, where CONDITION selects the rows that the rules ignore",
-		step, sqlname.QuoteTable(t.Name), t.Published())
+	remedy := "unless another relay or program owns them, " + step +
+		": replace CONDITION with what selects the rows that the rules ignore, and repeat "
+	statement := fmt.Sprintf("DELETE FROM %s WHERE %s AND (CONDITION) LIMIT 10000",
+		sqlname.QuoteTable(t.Name), t.Published())
+
 	return checks.New(checks.Warning, "kept rows of", t.Name.String(),
-		fmt.Sprintf("retention keeps published rows that match no rule (at least %d)", rows), problem.Do(remedy))
+		fmt.Sprintf("retention keeps published rows that match no rule (at least %d)", rows),
+		problem.Do(remedy+sqlname.ForOperator(statement)))
 }

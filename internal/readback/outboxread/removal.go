@@ -27,8 +27,8 @@ func DeleteStatement(table binlog.TableName, columns []event.Column, ids []strin
 	for n, text := range ids {
 		literals[n] = idLiteral(id, text)
 	}
-	return fmt.Sprintf("DELETE FROM %s WHERE %s IN (%s);",
-		sqlname.QuoteTable(table), sqlname.Quote(id.Name), strings.Join(literals, ", "))
+	return sqlname.ForOperator(fmt.Sprintf("DELETE FROM %s WHERE %s IN (%s)",
+		sqlname.QuoteTable(table), sqlname.Quote(id.Name), strings.Join(literals, ", ")))
 }
 
 // idLiteral returns an id as SQL that means the same in every sql_mode, and is readable if it needs no escapes.

@@ -8,7 +8,7 @@ import (
 )
 
 func TestDeleteStatementMatchesOnlyTheNamedRows(t *testing.T) {
-	const begin = "DELETE FROM `a`.`b` WHERE `id` IN "
+	const begin = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; DELETE FROM `a`.`b` WHERE `id` IN "
 	number := event.Column{Name: "id", Type: event.ColumnLongLong, PrimaryKey: true}
 	text := event.Column{Name: "id", Type: event.ColumnVarchar, PrimaryKey: true}
 	raw := event.Column{Name: "id", Type: event.ColumnString, Collation: event.CollationBinary, PrimaryKey: true}
