@@ -1,5 +1,5 @@
 # Configuration of outbox-relay. Every key is listed here. A commented key shows its default, or an example if it has
-# none. Unknown keys are errors.
+# none or its comment names the default. Unknown keys are errors.
 #
 # Keys can also be set in the environment (OUTBOX_RELAY__KAFKA__BROKERS=k1:9092,k2:9092) or
 # with a flag (--set kafka.linger=5ms). Flags override the environment, which overrides this file.
@@ -28,7 +28,7 @@ source:
     # A PKCS#12 file in place of cert and key.
     # keystore: /etc/outbox-relay/client.p12
     # keystore_password_file: /run/secrets/keystore       # or keystore_password
-  # password, or aws-iam for Amazon RDS and Aurora. See docs/run/security.md.
+  # password, or aws-iam for Amazon RDS and Aurora. See docs/run/managed.md.
   # auth: password
   # aws:
   #   region: eu-west-1          # defaults to the region in the host name

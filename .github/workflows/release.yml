@@ -1,4 +1,10 @@
 # Publishes a tag. Every name comes from the repository that runs it, and Sigstore signs with this workflow's identity.
+# The digest of the image is in image.txt. To verify the files:
+#
+#   cosign verify-blob checksums.txt --bundle checksums.txt.sigstore.json \
+#     --certificate-identity https://github.com/OWNER/REPOSITORY/.github/workflows/release.yml@refs/tags/v1.2.3 \
+#     --certificate-oidc-issuer https://token.actions.githubusercontent.com
+#   sha256sum --check --ignore-missing checksums.txt
 name: Release
 
 on:

@@ -107,6 +107,8 @@ func (r *report) block(name string) (string, error) {
 		return wrap(fmt.Sprintf("Measured on %s%s: %d cores of %s, %s GiB, Linux %s; %s.",
 			r.Date, quick, r.Host.Cores, r.Host.Processor, digits(r.Host.MemoryGiB), r.Host.Kernel,
 			strings.Join(r.Versions, ", "))), nil
+	case "headline":
+		return r.headline()
 	case "summary":
 		return r.summary()
 	case "cleanup":
@@ -115,32 +117,20 @@ func (r *report) block(name string) (string, error) {
 	return "", fmt.Errorf("unknown block of figures: %s", name)
 }
 
-// total returns the sum of a contestant's medians, and whether all of them were measured.
-func (t *table) total(contestant string, figures ...string) (sum float64, ok bool) {
-	for _, figure := range figures {
-		value, measured := t.median(figure, contestant)
-		if !measured {
-			return 0, false
-		}
-		sum += value
-	}
-	return sum, true
-}
-
-// againstDebezium returns the sum of the figures for the production relay, and for Debezium's better configuration.
+// againstDebezium returns a figure for the production relay, and for Debezium's better configuration.
 // Only for the rate is more better.
-func (t *table) againstDebezium(figures ...string) (ours, theirs float64, ok bool) {
+func (t *table) againstDebezium(figure string) (ours, theirs float64, ok bool) {
 	var both []float64
 	for _, contestant := range []string{"debezium", "debezium-tuned"} {
-		if value, measured := t.total(contestant, figures...); measured {
+		if value, measured := t.median(figure, contestant); measured {
 			both = append(both, value)
 		}
 	}
-	ours, ok = t.total("production", figures...)
+	ours, ok = t.median(figure, "production")
 	switch {
 	case !ok || len(both) == 0:
 		return 0, 0, false
-	case figures[0] == figureRate:
+	case figure == figureRate:
 		return ours, slices.Max(both), true
 	}
 	return ours, slices.Min(both), true
@@ -178,66 +168,115 @@ func (r *report) cleanup() (string, error) {
 	return b.String(), nil
 }
 
-// summaryLine is one line of the summary. Its value is the sum of some figures.
+// summaryLine is one line of the comparison with Debezium.
 type summaryLine struct {
 	what       string
 	of         *table
-	figures    []string
+	figure     string
 	decimals   int
 	deleting   *table // if not nil, the cost of deleting is added from it
 	more, less string
 }
 
-// summary returns the table that compares the relay with Debezium: under steady load, and on the long mixed backlog.
-func (r *report) summary() (string, error) {
+// summaryLines compare the relay with Debezium: under steady load, and on the long mixed backlog.
+func (r *report) summaryLines() ([]summaryLine, error) {
 	latency, noLatency := r.table("latency-" + latencyRates[0])
 	drain, noDrain := r.table("drain-" + headline)
 	cleanup, noCleanup := r.table("cleanup")
 	if err := errors.Join(noLatency, noDrain, noCleanup); err != nil {
+		return nil, err
+	}
+
+	const more, less = "more CPU", "less CPU"
+	return []summaryLine{
+		{"From commit to consumer, median in ms", latency, figureP50, 2, nil, "later", "sooner"},
+		{"From commit to consumer, p99 in ms", latency, figureP99, 1, nil, "later", "sooner"},
+		{"Catching up, rows per second", drain, figureRate, 0, nil, "faster", "slower"},
+		{"CPU per row with MySQL and Kafka, µs", drain, figureTotal, 1, nil, more, less},
+		{"Of that, MySQL and Kafka, µs", drain, figureServers, 1, nil, more, less},
+		{"CPU per row until it is deleted, from two runs, µs", drain, figureTotal, 1, cleanup, more, less},
+		{"Peak memory, MiB", drain, figurePeak, 0, nil, "more memory", "less memory"},
+		{"Start to first record, s", drain, figureFirst, 2, nil, "later", "sooner"},
+	}, nil
+}
+
+// summary returns the whole comparison, with the plain relay beside it.
+func (r *report) summary() (string, error) {
+	lines, err := r.summaryLines()
+	if err != nil {
 		return "", err
 	}
-	const more, less = "more CPU", "less CPU"
-	total := []string{figureCPU, figureServers}
+
 	var b strings.Builder
 	b.WriteString("| Figure | Recommended setup | Debezium | Difference | Plain relay |\n|---|--:|--:|---|--:|\n")
-	for _, line := range []summaryLine{
-		{"From commit to consumer, median in ms", latency, []string{figureP50}, 2, nil, "later", "sooner"},
-		{"From commit to consumer, p99 in ms", latency, []string{figureP99}, 1, nil, "later", "sooner"},
-		{"Rows per second", drain, []string{figureRate}, 0, nil, "faster", "slower"},
-		{"CPU per row with MySQL and Kafka, µs", drain, total, 1, nil, more, less},
-		{"Of that, MySQL and Kafka, µs", drain, []string{figureServers}, 1, nil, more, less},
-		{"CPU per row until it is deleted, µs", drain, total, 1, cleanup, more, less},
-		{"Peak memory, MiB", drain, []string{figurePeak}, 0, nil, "more memory", "less memory"},
-		{"Start to first record, s", drain, []string{figureFirst}, 2, nil, "later", "sooner"},
-	} {
-		b.WriteString(line.markdown())
+	for _, line := range lines {
+		if cells, ok := line.comparison(); ok {
+			b.WriteString(cells + line.plainRelay() + "\n")
+		}
 	}
 	return b.String(), nil
 }
 
-// markdown returns "" if the line was not measured.
-func (l summaryLine) markdown() string {
-	ours, theirs, ok := l.of.againstDebezium(l.figures...)
+// headline returns the part of the comparison that the README repeats.
+func (r *report) headline() (string, error) {
+	lines, err := r.summaryLines()
+	if err != nil {
+		return "", err
+	}
+
+	shown := []string{figureP50, figureP99, figureRate, figurePeak}
+	var b strings.Builder
+	b.WriteString("| Figure | Recommended setup | Debezium | Difference |\n|---|--:|--:|---|\n")
+	for _, line := range lines {
+		if cells, ok := line.comparison(); ok && slices.Contains(shown, line.figure) {
+			b.WriteString(cells + "\n")
+		}
+	}
+	return b.String(), nil
+}
+
+// comparison returns the line's cells up to the difference, and whether the line was measured.
+func (l summaryLine) comparison() (string, bool) {
+	ours, theirs, ok := l.of.againstDebezium(l.figure)
+	if !ok {
+		return "", false
+	}
+
+	ours += l.costOfDeleting("production")
+	theirs += l.costOfDeleting("job")
+	difference := l.difference(ours / theirs)
+	return fmt.Sprintf("| %s | %.*f | %.*f | %s |", l.what, l.decimals, ours, l.decimals, theirs, difference), true
+}
+
+// plainRelay returns the cell of the plain relay, or "" if it was not measured.
+func (l summaryLine) plainRelay() string {
+	plain, ok := l.of.median(l.figure, "relay")
 	if !ok {
 		return ""
 	}
-	deleting := func(contestant string) (cpu float64) {
-		if l.deleting != nil {
-			cpu, _ = l.deleting.median(figureDeleting, contestant)
-		}
-		return cpu
+	return fmt.Sprintf(" %.*f |", l.decimals, plain+l.costOfDeleting("job"))
+}
+
+func (l summaryLine) costOfDeleting(contestant string) (cpu float64) {
+	if l.deleting != nil {
+		cpu, _ = l.deleting.median(figureDeleting, contestant)
 	}
-	ours, theirs = ours+deleting("production"), theirs+deleting("job")
-	ratio, word := ours/theirs, l.more
+	return cpu
+}
+
+// leastDifference is the smallest ratio worth printing. The runs of one contestant differ by as much.
+const leastDifference = 1.2
+
+// difference puts the ratio of our figure to Debezium's into words.
+func (l summaryLine) difference(ratio float64) string {
+	word := l.more
 	if ratio < 1 {
 		ratio, word = 1/ratio, l.less
 	}
-	text := fmt.Sprintf("| %s | %.*f | %.*f | %s× %s |",
-		l.what, l.decimals, ours, l.decimals, theirs, roundRatio(ratio), word)
-	if plain, ok := l.of.total("relay", l.figures...); ok {
-		text += fmt.Sprintf(" %.*f |", l.decimals, plain+deleting("job"))
+	if ratio < leastDifference {
+		return "about equal"
 	}
-	return text + "\n"
+	return roundRatio(ratio) + "× " + word
 }
 
 // roundRatio keeps a decimal only below 10.

@@ -10,9 +10,9 @@ func smallReport() *report {
 	t := &table{Name: "drain-mixed-long", Contestants: []string{"relay", "production", "debezium-tuned"}}
 	rates := map[string][]float64{"relay": {150_000, 160_000, 155_000}, "debezium-tuned": {20_000}}
 	rates["production"] = []float64{120_000}
-	costs := map[string][]float64{"relay": {3}, "production": {9}, "debezium-tuned": {56}}
+	costs := map[string][]float64{"relay": {4}, "production": {20}, "debezium-tuned": {60}}
 	t.add(figureRate, 0, func(c string) []float64 { return rates[c] })
-	t.add(figureCPU, 2, func(c string) []float64 { return costs[c] })
+	t.add(figureTotal, 2, func(c string) []float64 { return costs[c] })
 	servers := map[string][]float64{"relay": {1}, "production": {11}, "debezium-tuned": {4}}
 	t.add(figureServers, 2, func(c string) []float64 { return servers[c] })
 	cleanup := &table{Name: "cleanup", Contestants: []string{"job", "production"}}
@@ -35,10 +35,10 @@ func TestBlocksOfAPageAreFilled(t *testing.T) {
 		"| Figure | Recommended setup | Debezium | Difference | Plain relay |\n" +
 		"|---|--:|--:|---|--:|\n" +
 		"| From commit to consumer, median in ms | 0.80 | 12.00 | 15× sooner | 0.50 |\n" +
-		"| Rows per second | 120000 | 20000 | 6.0× faster | 155000 |\n" +
+		"| Catching up, rows per second | 120000 | 20000 | 6.0× faster | 155000 |\n" +
 		"| CPU per row with MySQL and Kafka, µs | 20.0 | 60.0 | 3.0× less CPU | 4.0 |\n" +
 		"| Of that, MySQL and Kafka, µs | 11.0 | 4.0 | 2.8× more CPU | 1.0 |\n" +
-		"| CPU per row until it is deleted, µs | 40.0 | 70.0 | 1.8× less CPU | 14.0 |\n" +
+		"| CPU per row until it is deleted, from two runs, µs | 40.0 | 70.0 | 1.8× less CPU | 14.0 |\n" +
 		blockEnd + "text\n"
 	if _, err := new(report).fill(page); err == nil {
 		t.Error("a run without the headline workload filled the summary")
@@ -52,6 +52,18 @@ func TestBlocksOfAPageAreFilled(t *testing.T) {
 	for _, bad := range []string{blockBegin + "nothing -->\n" + blockEnd, blockBegin + "summary -->\n"} {
 		if _, err := smallReport().fill(bad); err == nil {
 			t.Errorf("%q was filled", bad)
+		}
+	}
+}
+
+func TestASmallDifferenceIsNotClaimed(t *testing.T) {
+	t.Parallel()
+	line := summaryLine{more: "more", less: "less"}
+	for ratio, want := range map[float64]string{
+		0.5: "2.0× less", 0.9: "about equal", 1.05: "about equal", 1.3: "1.3× more",
+	} {
+		if got := line.difference(ratio); got != want {
+			t.Errorf("a ratio of %v reads %q, want %q", ratio, got, want)
 		}
 	}
 }
