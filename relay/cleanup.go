@@ -5,15 +5,14 @@ import (
 	"context"
 	"fmt"
 	"runtime/debug"
-	"slices"
 	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
@@ -40,9 +39,12 @@ func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error
 	if o.ReadHistory != nil {
 		o.Earlier = o.ReadHistory(c)
 	}
+	o.Process = s.cleanupFacts
 	cleaner := mark.NewCleaner(o)
-	mayClean := func() bool { return s.mayMark() && !s.lossHoldsRetention() }
-	s.tasks = append(s.tasks, func(ctx context.Context) { cleaner.Run(ctx, mayClean) })
+	if cleaner.HasWork() {
+		s.cleanups = append(s.cleanups, cleaner)
+	}
+	s.tasks = append(s.tasks, func(ctx context.Context) { cleaner.Run(ctx, s.mayMark) })
 	s.amendStats = append(s.amendStats, func(stats *SinkStats) {
 		if err := cleaner.Err(); err != nil {
 			stats.warn(problem.From(problem.RetentionFailing, err).After("cannot apply after_publish.retention: ").
@@ -51,7 +53,7 @@ func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error
 		for _, p := range cleaner.Problems() {
 			stats.warn(p)
 		}
-		if (cleaner.HasWork() || o.Rules.Delay() > 0) && s.lossHoldsRetention() {
+		if (cleaner.HasWork() || o.Rules.Delay() > 0) && s.auditor == nil && o.LossHolds() { // an audit says so itself
 			stats.warn(retentionWaits)
 		}
 	})
@@ -67,11 +69,11 @@ func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error
 	}
 	o.CatchUps = s.saver.rules.Renames().CatchUps(true)
 	o.Renames = sessionRenames{s}
-	o.Undisturbed = func() bool { return s.readsPresent() && !s.lossHoldsRetention() }
 	marker, err := mark.New(o, c)
 	m := &marking{Marker: marker, s: s}
 	s.tasks = append(s.tasks, func(ctx context.Context) { marker.Run(ctx, s.mayMark) })
 	s.follower = m
+	s.cleanups = append(s.cleanups, marker)
 	s.saver.ledger = marker
 	s.poison.failed = marker.Fail
 	s.amendStats = append(s.amendStats, m.amend)
@@ -95,13 +97,12 @@ var retentionWaits = problem.New(problem.RetentionFailing,
 	problem.Do("repair the possible loss, then dismiss it"),
 ).Following([]problem.Code{problem.PossibleLoss}, "retention deletes no rows until this is dismissed")
 
-// lossHoldsRetention reports whether a table may have the only copy of a published row. An audit holds such rows
-// itself.
-func (s *session) lossHoldsRetention() bool {
+// cleanupFacts implements mark.Options.Process.
+func (s *session) cleanupFacts() cleanup.Process {
 	open, _ := s.saver.history.losses.lists()
-	return s.auditor == nil && slices.ContainsFunc(open, func(l loss.Loss) bool {
-		return l.Reason == loss.KafkaTruncated || l.Reason == loss.KafkaCluster || l.Reason == loss.KafkaMarker
-	})
+	return cleanup.Process{
+		Active: cleanup.MetIf(s.mayMark()), CaughtUp: cleanup.MetIf(s.readsPresent()), Losses: cleanup.Open(open),
+	}
 }
 
 // finish marks the rows that a stopping session has published. It waits for all of them if the session has

@@ -14,6 +14,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/problem/loss"
@@ -47,6 +48,7 @@ type session struct {
 	amendStats []func(*SinkStats)      // add their errors to those of the sink
 	follower   follower                // may be nil
 	auditor    Auditor                 // may be nil
+	cleanups   []cleanupPart
 
 	stop context.CancelFunc // stops the session cleanly
 
@@ -135,6 +137,11 @@ func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
 		s.saver.auditState = s.auditor.State
 		s.poison.skipped = s.auditor.Skipped
 	}
+	var eras []cleanup.Era
+	if s.o.Wiring.Eras != nil {
+		eras = s.o.Wiring.Eras(c)
+		s.tasks = append(s.tasks, func(ctx context.Context) { s.retireTopics(ctx, eras) })
+	}
 	if s.o.AfterPublish == nil {
 		if mark.Delayed(c.Marking) {
 			s.log.Warn("after_publish was removed, so the rows that waited to be deleted stay; see docs/run/cleanup.md")
@@ -143,6 +150,7 @@ func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
 	}
 	o := *s.o.AfterPublish
 	o.Audit = s.auditor
+	o.Eras = eras
 	o.Updated = s.saver.problems.Updated
 	return s.attachMarking(&o, c)
 }

@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
@@ -57,6 +58,8 @@ type Status struct {
 	Misconfigured bool `json:"misconfigured,omitempty"`
 	// Entry is the name of the relay's entry in sources, or empty. The program that runs the relay sets it.
 	Entry string `json:"entry,omitempty"`
+	// Cleanup says what deleting waits for, and which binlog file it reads.
+	Cleanup cleanup.Status `json:"cleanup,omitzero"`
 }
 
 // Overview is what a process with several relays says: the body of its /status.
@@ -157,6 +160,9 @@ func (r *Relay) Status() Status {
 		st.Checkpoint, e.store = s.saved.status(), s.saved.failure()
 		s.describe(&st, e.src, e.sink, found)
 		s.describeAudit(&st, found)
+		for _, part := range s.cleanups {
+			part.Describe(&st.Cleanup)
+		}
 		r.describeStored(&st, found)
 		s.describeStrays(found)
 		found.block(&st, s.blockers(&st, in, e))

@@ -14,7 +14,7 @@ func (r *replaying) settleUpdated(
 	ctx context.Context, running fix.Relay, rows *history.UpdatedRows, leftOut error,
 ) error {
 	const advice = `the warning stays; remove it with the dismiss command that "outbox-relay status" prints`
-	if err := rows.Finish(ctx); err != nil {
+	if err := rows.MarkOrDelete(ctx); err != nil {
 		return errors.Join(leftOut, fmt.Errorf("cannot mark or delete the published rows: %w; %s", err, advice))
 	}
 	if leftOut != nil {

@@ -166,6 +166,7 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 			line("parked", "%s, until the dead letters are redriven", quote.Count(n, "key"))
 		}
 		printAudit(line, s.Audit)
+		printCleanup(line, s, now)
 		if !polling {
 			printCheckpoint(line, s, now)
 		}
@@ -190,6 +191,17 @@ func printAudit(line func(string, string, ...any), a *relay.AuditStatus) {
 	}
 	if len(a.Tables) > most {
 		line("", "and %s; check lists all", quote.Count(len(a.Tables)-most, "more table"))
+	}
+}
+
+func printCleanup(line func(string, string, ...any), s *relay.Status, now time.Time) {
+	label, c := "cleanup", s.Cleanup
+	if c.WaitsFor != "" {
+		line(label, "has waited for %s: %s", ago(now, c.WaitingSince), c.WaitsFor.Words())
+		label = ""
+	}
+	if c.BinlogFile != "" {
+		line(label, "reads %s; to purge that file or later ones, pause the relay first", c.BinlogFile)
 	}
 }
 

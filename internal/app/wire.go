@@ -20,6 +20,7 @@ import (
 	"outbox-relay/internal/app/history"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/kafka/tracing"
 	"outbox-relay/internal/kafka/txn"
 	"outbox-relay/internal/mysql/lease"
@@ -131,6 +132,8 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 	}
 	o.WatchSink, o.KafkaCluster = true, setup.ClusterOf(cfg).ID
 	o.TopicIDs = &setup.ClusterOf(cfg).Topics
+	o.Wiring.Topics = &setup.ClusterOf(cfg).Topics
+	o.Wiring.Eras = func(c *checkpoint.Checkpoint) []cleanup.Era { return setup.Eras(cfg, c) }
 	o.MissingPoisonTopic = func(ctx context.Context, rule int) string { return setup.MissingPoisonTopic(ctx, cfg, rule) }
 	o.Omitted = func(ctx context.Context) *loss.Loss { return start.Omitted(ctx, cfg) }
 	wireMarking(o, cfg)

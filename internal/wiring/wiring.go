@@ -5,6 +5,8 @@ package wiring
 import (
 	"context"
 
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/updated"
 )
@@ -15,6 +17,17 @@ type Relay struct {
 	DeadLetters DeadLetters
 	// UnknownRowsOf returns the unknown rows of a result of Options.NewAuditor.
 	UnknownRowsOf func(auditor any) UnknownRows
+	// Eras returns the present rules and those that a checkpoint remembers, newest first. It needs Topics.
+	Eras func(*checkpoint.Checkpoint) []cleanup.Era
+	// Topics are those of Options.TopicIDs.
+	Topics Topics
+}
+
+// Topics are the topics that a relay has written.
+type Topics interface {
+	// Names returns those whose names are known.
+	Names() []string
+	Forget(topic string)
 }
 
 // Recounter has problems that come from a periodic count.

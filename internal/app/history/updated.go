@@ -65,10 +65,10 @@ func (u *UpdatedRows) Add(row *outboxread.Row) {
 	}
 }
 
-// Finish applies after_publish to the rows of Add, unless they have changed again. Kafka must have acknowledged them.
-func (u *UpdatedRows) Finish(ctx context.Context) error {
+// MarkOrDelete applies after_publish to the rows of Add, unless they have changed again. Kafka must have acknowledged them.
+func (u *UpdatedRows) MarkOrDelete(ctx context.Context) error {
 	rows := mark.NewFailedRows(setup.CommandMarking(u.h.cfg), false)
 	defer rows.Close()
-	_, err := rows.Finish(ctx, u.published.Rows)
+	_, err := rows.MarkOrDelete(ctx, u.published.Rows)
 	return err
 }

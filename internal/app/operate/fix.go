@@ -97,7 +97,7 @@ func (s *FixSource) PublishUpdated(ctx context.Context, table router.TableName) 
 	if err != nil {
 		return result.Published, false, err
 	}
-	if err := rows.Finish(ctx); err != nil {
+	if err := rows.MarkOrDelete(ctx); err != nil {
 		return result.Published, false, fmt.Errorf("cannot mark or delete the published rows: %w", err)
 	}
 	return result.Published, result.Poison == 0 && !result.Incomplete, nil

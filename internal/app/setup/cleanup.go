@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/table/outbox"
@@ -62,6 +63,25 @@ func EarlierMarkRules(c *checkpoint.Checkpoint) (earlier []mark.EarlierRules) {
 	return earlier
 }
 
+// Eras returns the configured rules and those that a checkpoint remembers, newest first. Its last ones count until now.
+func Eras(cfg *config.Config, c *checkpoint.Checkpoint) []cleanup.Era {
+	eras := []cleanup.Era{{Routes: Routes(cfg)}}
+	history := rulehistory.Decode(c.RuleHistory)
+	if history == nil {
+		return eras
+	}
+
+	for _, period := range slices.Backward(history.Periods) {
+		era := cleanup.Era{Until: time.Now()}
+		if period.End != nil {
+			era.Until = time.UnixMilli(period.End.At)
+		}
+		era.Routes.Rules = Rules(&config.Config{Name: cfg.Name, Tables: RestoredRules(period.Rules)})
+		eras = append(eras, era)
+	}
+	return eras
+}
+
 // zoneOf returns the time zone of a table's DATETIME values, or nil for the server's.
 func zoneOf(t *config.Table) *time.Location {
 	if t.Poll.TimeZone == "" {
@@ -89,6 +109,7 @@ func CommandMarking(cfg *config.Config) *mark.Options {
 	return &mark.Options{
 		Rules: MarkRules(cfg), Primary: PrimaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
 		Metrics: mark.NewMetrics(nil), Logger: slog.New(slog.DiscardHandler), Grants: DeniedGrants(cfg),
+		Process: func() cleanup.Process { return cleanup.Command(cleanup.Losses{}) },
 	}
 }
 

@@ -2,7 +2,6 @@ package setup
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -115,10 +114,7 @@ func MarkRedriven(ctx context.Context, cfg *config.Config, q *redrive.Queue) (re
 	if !WritesRows(rules) {
 		return redrive.Marked{}, nil
 	}
-	rows := mark.NewFailedRows(&mark.Options{
-		Rules: rules, Primary: PrimaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
-		Metrics: mark.NewMetrics(nil), Logger: slog.New(slog.DiscardHandler),
-	}, cfg.Source.Polls())
+	rows := mark.NewFailedRows(CommandMarking(cfg), cfg.Source.Polls())
 	defer rows.Close()
 	o := redrive.Outbox{
 		Rows: rows, Routes: Routes(cfg), Encoder: Encoder(cfg),

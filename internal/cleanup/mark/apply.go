@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -30,10 +32,11 @@ func (r *Refusals) Warn(log *slog.Logger, table binlog.TableName, key string, ca
 	}
 }
 
-// apply writes the outcomes of a batch. It is idempotent. It reports whether it left rows alone because they are no
-// longer what was published. It also reports whether it found their table.
-func (w *writer) apply(ctx context.Context, b *batch) (changed, exists bool, err error) {
+// markOrDelete writes the outcomes of a batch. It is idempotent. It reports whether it left rows alone because they are
+// no longer what was published. It also reports whether it found their table.
+func (w *writer) markOrDelete(ctx context.Context, b *batch) (changed, exists bool, err error) {
 	began := time.Now()
+	w.waited = 0
 	write := func(t *Table) error {
 		if len(b.Rows) == 0 {
 			return nil
@@ -46,7 +49,7 @@ func (w *writer) apply(ctx context.Context, b *batch) (changed, exists bool, err
 			return err
 		}
 		for _, group := range b.groups() {
-			left, err := w.applyStepwise(ctx, t, b, group)
+			left, err := w.markOrDeleteStepwise(ctx, t, b, group)
 			if err != nil {
 				return err
 			}
@@ -62,14 +65,14 @@ func (w *writer) apply(ctx context.Context, b *batch) (changed, exists bool, err
 	if err != nil {
 		return false, false, err
 	}
-	return changed && exists, exists, w.rest(ctx, began, 0)
+	return changed && exists, exists, w.rest(ctx, began.Add(w.waited), 0)
 }
 
-// applyStepwise is applyGroup, except that one row does not stop the others if the server cannot print its values or
-// refuses to delete it. The latter is marked instead, if the table can record that.
-func (w *writer) applyStepwise(ctx context.Context, t *Table, b *batch, group []*row) (changed bool, _ error) {
+// markOrDeleteStepwise is markOrDeleteGroup, except that one row does not stop the others if the server cannot print
+// its values or refuses to delete it. The latter is marked instead, if the table can record that.
+func (w *writer) markOrDeleteStepwise(ctx context.Context, t *Table, b *batch, group []*row) (changed bool, _ error) {
 	write := func(action outbox.Action, rows ...*row) error {
-		left, err := w.applyGroup(ctx, t, b, rows, action)
+		left, err := w.markOrDeleteGroup(ctx, t, b, rows, action)
 		changed = changed || left
 		return err
 	}
@@ -124,43 +127,69 @@ func (w *writer) withoutUnprintable(ctx context.Context, t *Table, b *batch, r *
 	return out, err
 }
 
-func (w *writer) applyGroup(ctx context.Context, t *Table, b *batch, group []*row, action outbox.Action) (bool, error) {
-	unchanged := b.unchanged(t, group)
-	var unfinished string // continues a condition
-	update := func(set string) []string {
-		return []string{t.update(set, w.keys(t, b.Key, group)+unfinished+" AND "+unchanged)}
-	}
-	var statements []string
-	counter := w.o.Metrics.Published
+// markOrDeleteGroup writes rows with the same outcome in one statement. It reports whether some have changed.
+func (w *writer) markOrDeleteGroup(
+	ctx context.Context, t *Table, b *batch, group []*row, action outbox.Action,
+) (changed bool, _ error) {
+	var set string
+	write := groupWrite{counter: w.o.Metrics.Published}
+
 	switch failure := group[0].Failure; {
-	case action == outbox.None, failure != "" && !t.RecordsFailure(), failure == "" && w.unread && t.Policy.Swept:
+	case action == outbox.None, failure != "" && !t.RecordsFailure():
 		return false, nil
 	case failure != "":
-		unfinished = fmt.Sprintf(" AND (%s OR %s) IS NOT TRUE", t.Published(), t.Failed())
-		statements = update(t.SetFailed(failure))
-		counter = w.o.Metrics.Failed
+		set, write.counter = t.SetFailed(failure), w.o.Metrics.Failed
+		write.unfinished = fmt.Sprintf(" AND (%s OR %s) IS NOT TRUE", t.Published(), t.Failed())
 	case action == outbox.Delete:
-		unchanged += t.exceptListed(w.o.updatedIn(t)) // the checksums protect unlisted rows
-		keys := keyIn(b.Key, group)
-		if t.Policy.Delay > 0 { // the rows after a range are old too, so it meets no open insert
-			keys = w.keys(t, b.Key, group)
-		}
-		statements = t.DeleteStatements(keys + " AND " + unchanged)
-		counter = w.o.Metrics.Deleted
+		return w.deleteGroup(ctx, t, b, group)
 	default:
-		unfinished = fmt.Sprintf(" AND (%s) IS NOT TRUE", t.Published())
-		statements = update(t.SetPublished())
+		set, write.unfinished = t.SetPublished(), fmt.Sprintf(" AND (%s) IS NOT TRUE", t.Published())
 	}
+
+	write.unchanged = b.unchanged(t, group)
+	write.statements = []string{t.update(set, w.keys(t, b.Key, group)+write.unfinished+" AND "+write.unchanged)}
+	return w.execChecked(ctx, t, b, group, write)
+}
+
+func (w *writer) deleteGroup(ctx context.Context, t *Table, b *batch, group []*row) (changed bool, _ error) {
+	group, permit, err := w.permit(ctx, t, b, group)
+	if len(group) == 0 {
+		return false, err
+	}
+
+	keys := keyIn(b.Key, group)
+	if t.Policy.Delay > 0 { // the rows after a range are old too, so it meets no open insert
+		keys = w.keys(t, b.Key, group)
+	}
+
+	write := groupWrite{counter: w.o.Metrics.Deleted}
+	write.unchanged = b.unchanged(t, group) + t.exceptListed(w.o.updatedIn(t)) // the checksums protect unlisted rows
+	if write.statements, err = t.DeleteStatements(permit, keys+" AND "+write.unchanged); err != nil {
+		return false, err
+	}
+	return w.execChecked(ctx, t, b, group, write)
+}
+
+// groupWrite is the SQL for one group of rows.
+type groupWrite struct {
+	statements []string
+	unchanged  string // the condition that a row still has the published values
+	unfinished string // continues a condition, so that it leaves out the rows that are marked already
+	counter    prometheus.Counter
+}
+
+// execChecked runs the statements, and makes sure that they have left no row but changed ones.
+func (w *writer) execChecked(ctx context.Context, t *Table, b *batch, group []*row, write groupWrite) (bool, error) {
 	for range 2 {
-		n, err := w.exec(ctx, statements...)
-		counter.Add(float64(n))
+		n, err := w.exec(ctx, write.statements...)
+		write.counter.Add(float64(n))
 		// The count can mislead: a trigger may keep the status and let another column change.
 		if err != nil || n == len(group) && time.Since(t.verified) < time.Second {
 			return false, err
 		}
 		// A transaction reaches the binlog before InnoDB commits it, and an UPDATE can pass its rows. This read waits.
 		left, err := w.query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE %s LOCK IN SHARE MODE",
-			unchanged, t.ByKey(), keyIn(b.Key, group)+unfinished))
+			write.unchanged, t.ByKey(), keyIn(b.Key, group)+write.unfinished))
 		if err != nil || !slices.ContainsFunc(left, func(r []string) bool { return r[0] == "1" }) {
 			if n > 0 { // otherwise nothing was shown
 				t.verified = time.Now()

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
@@ -32,7 +33,9 @@ type batch struct {
 
 	source    *event.Table
 	bytes     int
-	committed time.Time // the first row, if it is from the binlog
+	committed time.Time    // the first row, if it is from the binlog
+	released  cleanup.Rows // what the follower knew of the last row
+	topicless *topicless   // counts the rows that are kept because of their topic; may be nil
 }
 
 // summedColumn is a column as it was when the rows were read.

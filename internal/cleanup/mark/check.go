@@ -85,7 +85,7 @@ func (t *Table) Check(ctx context.Context, s *primary.Session) (warnings []strin
 		statements = append(statements, t.update(t.SetFailed("check"), t.Failed()+" AND "+outbox.Never))
 	}
 	if t.Policy.Deletes() {
-		statements = append(statements, t.DeleteStatements(outbox.Never)...)
+		statements = append(statements, t.deleteNothing("TRUE")...)
 	}
 	for _, statement := range statements {
 		if _, err := s.Rows(ctx, statementTimeout, "EXPLAIN "+statement); err != nil {

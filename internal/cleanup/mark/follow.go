@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
@@ -40,10 +41,11 @@ type follower struct {
 	closed  bool // the span does not grow
 	writer  *writer
 	router  *router.Router // only tells ignored rows from the others
-	routes  *router.Router // has today's rules; nil until a topic is absent
 	tables  map[*event.Table]*followedTable
 	evident Classifier // nil before the first unlisted failure
-	cleared time.Time  // when Options.mayDelete last returned true
+
+	released   cleanup.Rows // the facts of the last transaction that did not have to wait
+	releasedAt time.Time    // when that was last decided
 
 	// What span.Passed and span.Waiting were at the start.
 	passed   *gtid.Set
@@ -65,7 +67,6 @@ type follower struct {
 
 type followedTable struct {
 	binding *router.Binding // nil if the columns do not fit the rules
-	routed  *router.Binding // of follower.routes
 	key     []string
 	columns []summedColumn
 	printed *event.Table // the columns as the server that is written to prints them
@@ -102,7 +103,7 @@ func (m *Marker) restartFollower() {
 	if m.cursor != nil {
 		m.advance(m.ledger.open().Published)
 		m.cursor.cancel()
-		m.cursor = nil
+		m.cursor, m.file = nil, ""
 	}
 	for _, t := range m.waiting {
 		t.dropRows()
@@ -192,7 +193,7 @@ func (m *Marker) newFollower(skipGap bool, cancel func()) (*follower, error) {
 		return nil, err
 	}
 	m.cursor = &cursor{span: s, reader: reader, done: s.Marked, cancel: cancel}
-	w := newWriter(m.o)
+	w := m.following.writer(cleanup.Stored)
 	w.primary = w.primary.ForRowsOf(*m.login)
 	return &follower{
 		cursor: m.cursor, m: m, closed: s != m.ledger.open(), writer: w, router: rules,
@@ -341,10 +342,10 @@ func (f *follower) outcome(tx *binlog.Transaction) (failure string, due bool, er
 	return failure, due, err
 }
 
-// add puts the current row into a batch, unless its table has no action, no rule matches it, or its topic is gone.
+// add puts the current row into a batch, unless its table has no action, or no rule matches it.
 func (f *follower) add(ctx context.Context, failure string) error {
 	t, err := f.table(ctx, f.row.Table)
-	if t == nil || failure == "" && (!f.matches(t) || f.lacksTopic(t)) {
+	if t == nil || failure == "" && !f.matches(t) {
 		return err
 	}
 	i := slices.IndexFunc(f.batches, func(b *batch) bool { return b.source == f.row.Table })
@@ -356,6 +357,7 @@ func (f *follower) add(ctx context.Context, failure string) error {
 		f.began = time.Now()
 	}
 	b := f.batches[i]
+	b.released = f.released
 	printed := f.row
 	printed.Table = t.printed
 	r := f.id.identify(&printed, b.Key)

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/table/outbox"
 )
@@ -27,7 +28,10 @@ func must[T any](v T, err error) T {
 func set(intervals string) *gtid.Set { return must(gtid.ParseSet(server + intervals)) }
 
 func options(rules ...outbox.Rule) *Options {
-	return &Options{Rules: rules, RowLimit: 1 << 20, Metrics: NewMetrics(nil), Logger: slog.New(slog.DiscardHandler)}
+	return &Options{
+		Rules: rules, RowLimit: 1 << 20, Metrics: NewMetrics(nil), Logger: slog.New(slog.DiscardHandler),
+		Process: func() cleanup.Process { return cleanup.Command(cleanup.Open(nil)) },
+	}
 }
 
 // save returns the checkpoint that a session would store at a position.

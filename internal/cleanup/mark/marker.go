@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/problem/updated"
@@ -37,7 +39,7 @@ type Options struct {
 	Logger     *slog.Logger
 	Grants     trouble.Grants // may be nil
 	Audit      ReadBack       // nil without the audit
-	Topics     Topics         // nil if no publisher watches them
+	Topics     Topics         // nil for a command
 	// Updated returns the rows that must not be deleted, because an UPDATE of them is not published. It may be nil.
 	Updated func() updated.List
 	// Earlier lets retention delete the rows of earlier rules. A session sets it with ReadHistory, if that is not nil.
@@ -50,9 +52,10 @@ type Options struct {
 	// CatchUps are those of the relay's reader, also the finished ones.
 	CatchUps []binlog.CatchUp
 	Renames  Renames // may be nil
-	// Undisturbed reports whether the relay has lately been at the end of the binlog, and knows of no loss in Kafka that
-	// the audit does not handle. A Marker needs it for Policy.Swept.
-	Undisturbed func() bool
+	// Process returns the facts about the relay or the command, apart from the survey of Topics. Only deleting needs it.
+	Process func() cleanup.Process
+	// Eras are the present rules and the earlier ones, newest first. Only Topics needs them.
+	Eras []cleanup.Era
 	// Sweep, if not nil, deletes the rows that a Marker leaves, until ctx ends. It gets Marker.Settled.
 	Sweep func(ctx context.Context, o *Options, settled func(binlog.TableName) time.Time)
 }
@@ -64,6 +67,7 @@ type Marker struct {
 	servers json.RawMessage        // for binlog.Options
 	skips   []checkpoint.TopicSkip // that the session applies
 	delay   time.Duration          // see Rules.Delay
+	policy  *outbox.Policy         // of any table with the action Delete, or nil
 
 	following, selecting, retrying task
 
@@ -84,7 +88,8 @@ type Marker struct {
 
 	vanished map[binlog.TableName]time.Time // when tables with rows to mark were first found gone
 
-	held     *hold     // nil unless the follower waits for the audit or the delay
+	held     *hold     // nil unless the follower waits before a transaction
+	file     string    // of the binlog, where it last waited; empty once its connection is closed
 	passed   time.Time // the follower is done with the commits before it
 	caughtUp time.Time // when Settled first found the relay at the end of the binlog
 }
@@ -101,6 +106,9 @@ func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
 		following: task{o: o}, selecting: task{o: o}, retrying: task{o: o},
 		wakeFollower: make(chan struct{}, 1), wakeSelected: make(chan struct{}, 1), wakeWaiting: make(chan struct{}, 1),
 		waiting: map[binlog.TableName]*waitingTable{}, vanished: map[binlog.TableName]time.Time{},
+	}
+	if i := slices.IndexFunc(o.Rules, func(r outbox.Rule) bool { return r.Policy.Action == outbox.Delete }); i >= 0 {
+		m.policy = &o.Rules[i].Policy
 	}
 	for _, s := range l.Spans {
 		if s.loadUnlisted(o.Fingerprint) {
@@ -242,14 +250,14 @@ func (m *Marker) behind() bool {
 	return m.nextSpan() != s || !s.doneAt(s.Marked) && (m.cursor == nil || !s.doneAt(m.cursor.done))
 }
 
-// Drain waits until all rows of the stored checkpoint are marked. It leaves those that wait for the audit or the
-// delay, and gives up if marking fails repeatedly, or is not allowed for a while.
+// Drain waits until all rows of the stored checkpoint are marked. It leaves those that may not be deleted
+// yet, and gives up if marking fails repeatedly, or is not allowed for a while.
 func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
 	const attempts, patience = 3, 10 * time.Second
 	for lastAllowed := time.Now(); ; {
 		m.mu.Lock()
 		done := len(m.selected.ready) == 0 && (m.login == nil || !m.behind() || m.isHeld())
-		waiting := len(m.waiting) > 0
+		waiting := len(m.waiting) > 0 && !outlastsStop(m.retrying.wait.get())
 		m.mu.Unlock()
 		if done && !waiting {
 			return nil
@@ -304,7 +312,7 @@ func (m *Marker) lag() time.Duration {
 
 // write applies a batch, and reports whether it found the table.
 func (m *Marker) write(ctx context.Context, w *writer, b *batch) (exists bool, _ error) {
-	changed, exists, err := w.apply(ctx, b)
+	changed, exists, err := w.markOrDelete(ctx, b)
 	if changed {
 		m.mu.Lock()
 		defer m.mu.Unlock()

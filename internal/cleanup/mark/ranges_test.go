@@ -50,7 +50,7 @@ func TestRangesDoNotWaitForTheNextInsert(t *testing.T) {
 			sandbox.Require(t, w.connect(t.Context()))
 			s := sweep{c: NewCleaner(x.o), walk: &walk{}, w: w, t: table}
 			due := table.keyRanges(table.KeyNames(), must(s.scan(t.Context())).expired)
-			if n, err := w.exec(t.Context(), table.DeleteStatements(due)...); n != 150 {
+			if n, err := w.exec(t.Context(), table.deleteSQL(due)...); n != 150 {
 				t.Errorf("deleted %d rows: %v", n, err)
 			}
 		})

@@ -11,9 +11,9 @@ import (
 // ReadBack says which rows the audit has found in Kafka. Only those are deleted. Its methods do not block, and are safe
 // for concurrent use.
 type ReadBack interface {
-	// Releases reports whether the rows of a transaction may be deleted.
+	// Releases reports whether the audit has passed a transaction. It records a possible loss for a missing row first.
 	Releases(gtid.GTID) bool
-	// ReleasedThrough returns the time up to which the published rows of a table may be deleted; zero for none.
+	// ReleasedThrough returns the time up to which it has passed the published rows of a table; zero for none.
 	ReleasedThrough(binlog.TableName) time.Time
 	// Unread returns the SQL condition for rows of a table that must stay whatever their times say, or "".
 	Unread(binlog.TableName) string

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -37,7 +38,7 @@ type RowVersion struct {
 	size  int
 }
 
-// Version returns what Finish needs.
+// Version returns what MarkOrDelete needs.
 func (r *FailedRow) Version() RowVersion {
 	return RowVersion{r.id.identify(r.Row, r.empty.Key), r.empty, r.Size}
 }
@@ -45,14 +46,14 @@ func (r *FailedRow) Version() RowVersion {
 // NewFailedRows connects on demand. polling must be set if a pending row is one that has yet to be read.
 func NewFailedRows(o *Options, polling bool) *FailedRows {
 	w := newWriter(o)
-	w.unread = true
+	w.evidence = cleanup.Acknowledged
 	return &FailedRows{w: w, orPending: !polling}
 }
 
 // Close closes the connection.
 func (f *FailedRows) Close() { f.w.close() }
 
-// Tables returns the tables in which Finish has an effect.
+// Tables returns the tables in which MarkOrDelete has an effect.
 func (f *FailedRows) Tables(ctx context.Context) (tables []binlog.TableName, err error) {
 	err = f.w.do(ctx, func() (err error) {
 		rules, foldCase := f.w.o.Rules, f.w.session.FoldCase
@@ -94,9 +95,9 @@ func (f *FailedRows) Each(ctx context.Context, table binlog.TableName, visit fun
 	return err
 }
 
-// Finish marks rows as published, or deletes them, as their table's action says. It leaves those that have changed, and
+// MarkOrDelete applies their table's action to published rows. It leaves those that have changed, and
 // those of Policy.Swept. It returns how many it finished, also with an error.
-func (f *FailedRows) Finish(ctx context.Context, rows []RowVersion) (finished int, err error) {
+func (f *FailedRows) MarkOrDelete(ctx context.Context, rows []RowVersion) (finished int, err error) {
 	batches := map[*batch][]*batch{}
 	var all []*batch
 	for _, r := range rows {
@@ -109,7 +110,7 @@ func (f *FailedRows) Finish(ctx context.Context, rows []RowVersion) (finished in
 		b.Rows, b.bytes = append(b.Rows, r.row), b.bytes+r.size
 	}
 	for _, b := range all {
-		if _, _, err := f.w.apply(ctx, b); err != nil {
+		if _, _, err := f.w.markOrDelete(ctx, b); err != nil {
 			return finished, err
 		}
 		left := len(b.Rows)

@@ -33,13 +33,6 @@ func NewRepaired(o *Options, foldCase bool) *Repaired {
 	}
 }
 
-// NewReadBack is NewRepaired for rows that were found in Kafka, in tables with the action Delete. Mark deletes them.
-func NewReadBack(o *Options, foldCase bool) *Repaired {
-	r := NewRepaired(o, foldCase)
-	r.action, r.finisher.w.unread = outbox.Delete, false
-	return r
-}
-
 // Add notes a row that is being published. Mark reports its errors, so that they do not stop the repair.
 func (r *Repaired) Add(ctx context.Context, table binlog.TableName, row *binlog.Row) {
 	if r == nil || r.err != nil {
@@ -74,7 +67,11 @@ func (r *Repaired) Mark(ctx context.Context) error {
 	if r == nil {
 		return nil
 	}
-	n, err := r.finisher.Finish(ctx, r.rows)
+	return r.markOrDelete(ctx)
+}
+
+func (r *Repaired) markOrDelete(ctx context.Context) error {
+	n, err := r.finisher.MarkOrDelete(ctx, r.rows)
 	r.marked += int64(n)
 	r.Forget()
 	return cmp.Or(r.err, err)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/outbox"
@@ -30,14 +31,20 @@ type Cleaner struct {
 	o        *Options
 	interval time.Duration // between passes
 	turn     time.Duration
-	allowed  func() bool            // that of Run
-	undated  atomic.Pointer[string] // the warning about rows without a valid time
+	result   atomic.Pointer[roundResult] // never nil
+	undated  atomic.Pointer[string]      // the warning about rows without a valid time
 
 	complete map[binlog.TableName]time.Time // when each table was last scanned to its end
 	walks    map[binlog.TableName]*walk
 	rota     Rota
 	failing  trouble.Tables
 	replicas replicaWatch
+}
+
+// roundResult is what other goroutines see of the walks.
+type roundResult struct {
+	oldest time.Time // see walk
+	listed []problem.Problem
 }
 
 // NewCleaner starts nothing.
@@ -47,6 +54,7 @@ func NewCleaner(o *Options) *Cleaner {
 		complete: map[binlog.TableName]time.Time{}, walks: map[binlog.TableName]*walk{},
 		replicas: replicaWatch{primary: o.Primary},
 	}
+	c.result.Store(&roundResult{})
 	for _, r := range o.Rules {
 		if age := cmp.Or(r.Policy.Retention, r.Policy.ArchiveRetention); age > 0 {
 			c.interval = min(c.interval, age/2)
@@ -68,8 +76,8 @@ func (c *Cleaner) Run(ctx context.Context, allowed func() bool) {
 		return
 	}
 	defer c.forget(nil)
-	c.allowed = allowed
-	c.task.run(ctx, allowed, func(ctx context.Context) error {
+	worthScanning := func() bool { return allowed() && !c.o.LossHolds() }
+	c.task.run(ctx, worthScanning, func(ctx context.Context) error {
 		_ = c.pass(ctx, c.o.Rules) // it has recorded the error
 		return backoff.Sleep(ctx, c.interval)
 	})
@@ -77,8 +85,18 @@ func (c *Cleaner) Run(ctx context.Context, allowed func() bool) {
 
 // Problems returns the tables that cannot be cleaned. Any goroutine may call it.
 func (c *Cleaner) Problems() []problem.Problem {
-	return c.failing.Problems("cannot apply after_publish.retention to", "its expired rows are not deleted")
+	failing := c.failing.Problems("cannot apply after_publish.retention to", "its expired rows are not deleted")
+	if c.o.LossHolds() { // nothing is scanned, and the topic of the kept rows may be back
+		return failing
+	}
+	return append(failing, c.result.Load().listed...)
 }
+
+// OldestWaiting returns a time before the publishing of every row that waits or was kept. Any goroutine may call it.
+func (c *Cleaner) OldestWaiting() time.Time { return c.result.Load().oldest }
+
+// Describe adds a long wait to a status. Any goroutine may call it.
+func (c *Cleaner) Describe(st *cleanup.Status) { c.task.wait.describe(st) }
 
 // Err returns why the last pass failed or had to keep rows, apart from Problems, or nil. Any goroutine may call it.
 func (c *Cleaner) Err() error {
@@ -116,7 +134,7 @@ func (c *Cleaner) pass(ctx context.Context, rules outbox.Rules) error {
 // round gives each table a turn, so that one that fails or has a backlog does not hold up the others. After the first
 // round, a table that has finished waits for the interval.
 func (c *Cleaner) round(ctx context.Context, rules outbox.Rules, first bool) (unfinished bool, err error) {
-	w := newWriter(c.o)
+	w := c.task.writer(cleanup.Expired)
 	defer w.close()
 	var targets []target
 	if err := w.do(ctx, func() error {
@@ -133,6 +151,7 @@ func (c *Cleaner) round(ctx context.Context, rules outbox.Rules, first bool) (un
 	}
 	resting := c.rota.Resting(names)
 	var undated string
+	result := roundResult{oldest: time.Now()}
 	for _, to := range targets {
 		k := c.walks[to.name]
 		if k == nil {
@@ -147,11 +166,16 @@ func (c *Cleaner) round(ctx context.Context, rules outbox.Rules, first bool) (un
 		if ctx.Err() != nil {
 			return false, ctx.Err()
 		}
+		result.listed = append(result.listed, k.listed...)
+		if to.name == to.outbox && k.oldest.Before(result.oldest) {
+			result.oldest = k.oldest
+		}
 		kept := k.kept()
 		c.o.Metrics.retention.setKept(to.name, kept)
 		unfinished = unfinished || k.after != ""
 		err, undated = cmp.Or(err, k.err, kept.refusal(to.name)), cmp.Or(undated, kept.undatedWarning(to.name))
 	}
+	c.result.Store(&result)
 	if undated == "" {
 		c.undated.Store(nil)
 	} else if c.undated.Swap(&undated) == nil {
@@ -164,10 +188,12 @@ func (c *Cleaner) takeTurn(ctx context.Context, w *writer, to target, k *walk) {
 	exists, err := w.withTable(ctx, to.outbox, func(t *Table) (err error) {
 		s := sweep{c: c, w: w, t: t, walk: k}
 		if to.name != to.outbox {
+			w.evidence = cleanup.Archived
 			if s.t, err = t.describeArchive(ctx, w.session.Conn, to.retention); err != nil {
 				return err
 			}
 		} else {
+			w.evidence = cleanup.Expired
 			s.filter = newRuleFilter(w, t)
 			defer s.filter.close()
 		}

@@ -79,7 +79,7 @@ func (t *Table) checkArchiveRetention(ctx context.Context, c *mysqlconn.Conn) er
 	}
 	a, err := t.describeArchive(ctx, c, t.Policy.ArchiveRetention)
 	if err == nil {
-		_, err = c.Rows(ctx, statementTimeout, "EXPLAIN "+a.DeleteStatements(outbox.Never + " AND " + a.expired())[0])
+		_, err = c.Rows(ctx, statementTimeout, "EXPLAIN "+a.deleteNothing(a.expired())[0])
 	}
 	return t.advise(err)
 }

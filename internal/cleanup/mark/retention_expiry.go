@@ -73,11 +73,16 @@ func (t *Table) overdue(values []string) (seconds int64, dated bool) {
 func (t *Table) describeKey(r *row) string {
 	parts := make([]string, len(t.Key))
 	for i, c := range t.Key {
-		var text []byte
-		parts[i] = outbox.Quoted(c) + " = " + r.Key[i]
-		if _, err := fmt.Sscanf(r.Key[i], "_utf8mb4 x'%x'", &text); err == nil && sqlname.Plain(string(text)) {
-			parts[i] = fmt.Sprintf("%s = '%s'", outbox.Quoted(c), text)
-		}
+		parts[i] = outbox.Quoted(c) + " = " + readable(r.Key[i])
 	}
 	return strings.Join(parts, " AND ")
+}
+
+// readable returns a literal with its text in quotes, if that is safe to print.
+func readable(literal string) string {
+	var text []byte
+	if _, err := fmt.Sscanf(literal, "_utf8mb4 x'%x'", &text); err == nil && sqlname.Plain(string(text)) {
+		return "'" + string(text) + "'"
+	}
+	return literal
 }

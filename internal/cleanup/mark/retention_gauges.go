@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/support/labels"
 )
 
@@ -29,8 +30,8 @@ type retentionGauges struct {
 }
 
 type tableGauges struct {
-	lag                         time.Duration
-	refused, undated, unmatched int
+	lag                                    time.Duration
+	refused, undated, unmatched, topicless int
 }
 
 func newRetentionGauges() *retentionGauges {
@@ -48,7 +49,7 @@ func (g *retentionGauges) setLag(table binlog.TableName, lag time.Duration) {
 func (g *retentionGauges) setKept(table binlog.TableName, k *keptRows) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.tables[table] = tableGauges{g.tables[table].lag, k.refused.rows, k.undated.rows, k.unmatched}
+	g.tables[table] = tableGauges{g.tables[table].lag, k.refused.rows, k.undated.rows, k.unmatched, k.topicless.rows}
 }
 
 func (g *retentionGauges) forget(table binlog.TableName) {
@@ -67,7 +68,9 @@ func (*retentionGauges) Describe(ch chan<- *prometheus.Desc) {
 func (g *retentionGauges) Collect(ch chan<- prometheus.Metric) {
 	for table, t := range g.byLabel() {
 		ch <- prometheus.MustNewConstMetric(retentionLag, prometheus.GaugeValue, t.lag.Seconds(), table)
-		for reason, rows := range map[string]int{reasonRefused: t.refused, "undated": t.undated, "unmatched": t.unmatched} {
+		for reason, rows := range map[string]int{
+			reasonRefused: t.refused, "undated": t.undated, "unmatched": t.unmatched, string(cleanup.TopicAbsent): t.topicless,
+		} {
 			ch <- prometheus.MustNewConstMetric(retentionKept, prometheus.GaugeValue, float64(rows), table, reason)
 		}
 	}
@@ -80,7 +83,10 @@ func (g *retentionGauges) byLabel() map[string]tableGauges {
 	for name, t := range g.tables {
 		label := g.labels.Of(name.String())
 		o := out[label]
-		out[label] = tableGauges{max(o.lag, t.lag), o.refused + t.refused, o.undated + t.undated, o.unmatched + t.unmatched}
+		out[label] = tableGauges{
+			max(o.lag, t.lag), o.refused + t.refused, o.undated + t.undated, o.unmatched + t.unmatched,
+			o.topicless + t.topicless,
+		}
 	}
 	return out
 }

@@ -13,6 +13,7 @@ type keptRows struct {
 	cause     error // of the first refused row
 	undated   tally // without a valid published_at
 	unmatched int   // by any rule
+	topicless topicless
 }
 
 // tally counts rows, and describes the first of them.
@@ -28,7 +29,9 @@ func (t *tally) add(rows int, describe func() string) {
 	t.rows += rows
 }
 
-func (k *keptRows) total() int { return k.refused.rows + k.undated.rows + k.unmatched }
+func (k *keptRows) total() int {
+	return k.refused.rows + k.undated.rows + k.unmatched + k.topicless.rows
+}
 
 func (k *keptRows) refusal(table binlog.TableName) error {
 	if k.refused.rows == 0 {

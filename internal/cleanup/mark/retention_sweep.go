@@ -3,10 +3,13 @@ package mark
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -37,6 +40,10 @@ type walk struct {
 
 	deleted int // in the last turn
 
+	dueBefore time.Time         // this walk deletes the rows that were published earlier
+	oldest    time.Time         // no row from before it waits or was kept
+	listed    []problem.Problem // of last
+
 	pace  pace
 	ended time.Time // of the last walk
 	last  keptRows  // what that one found
@@ -66,10 +73,14 @@ type sweep struct {
 
 func (s *sweep) run(ctx context.Context) error {
 	if s.after == "" {
-		s.begin()
+		s.begin(ctx)
 	}
 	for began := time.Now(); ; {
 		more, err := s.batch(ctx)
+		if errors.Is(err, cleanup.ErrHeld) { // the next walk starts over
+			s.after, s.ended = "", time.Now()
+			return nil
+		}
 		if err != nil {
 			return err
 		}
@@ -80,6 +91,7 @@ func (s *sweep) run(ctx context.Context) error {
 			s.after = ""
 			s.ended = time.Now()
 			s.last = s.found
+			s.noteEnd(!more || s.t.AutoIncrement)
 			return nil
 		}
 		if time.Since(began) >= s.c.turn {
@@ -88,13 +100,28 @@ func (s *sweep) run(ctx context.Context) error {
 	}
 }
 
-func (s *sweep) begin() {
+// noteEnd records what a walk has shown. whole is set if it has seen all expired rows.
+func (s *sweep) noteEnd(whole bool) {
+	s.listed = nil
+	if s.last.topicless.rows > 0 {
+		s.listed = []problem.Problem{s.topiclessProblem()}
+	} else if whole && s.last.refused.rows == 0 {
+		s.oldest = s.dueBefore.Add(-markSlack)
+	}
+}
+
+func (s *sweep) begin(ctx context.Context) {
+	s.dueBefore = time.Now().Add(-s.t.Policy.Retention)
+	if audit := s.c.o.Audit; audit != nil && audit.ReleasedThrough(s.t.Name).Before(s.dueBefore) {
+		s.dueBefore = audit.ReleasedThrough(s.t.Name)
+	}
+
 	name, between := s.t.Name, s.t.Policy.Retention/10
 	if s.t.AutoIncrement && s.c.complete[name].IsZero() { // its old rows come first, so a restart need not scan it all
 		s.c.complete[name] = time.Now().Add(min(revisitInterval-between, 0))
 	}
 	s.quick = time.Since(s.c.complete[name]) < between
-	if !s.quick || time.Since(s.startSince) >= revisitInterval {
+	if !s.quick || time.Since(s.startSince) >= revisitInterval || s.topiclessChanged(ctx) {
 		s.start = ""
 		s.skipped = keptRows{}
 		s.startSince = time.Now()
@@ -116,9 +143,6 @@ type scannedBatch struct {
 
 // batch deletes the expired ones among the next rows, and reports whether more rows follow.
 func (s *sweep) batch(ctx context.Context) (more bool, err error) {
-	if s.keepsAll() {
-		return false, nil
-	}
 	before := s.found
 	s.rested = time.Now()
 	defer func() {
@@ -142,9 +166,6 @@ func (s *sweep) batch(ctx context.Context) (more bool, err error) {
 		b.lag = 0
 	}
 	s.c.o.Metrics.retention.setLag(s.t.Name, b.lag)
-	if due, err = s.confirmed(ctx, due); err != nil {
-		return false, err
-	}
 	deleted, took, err := s.delete(ctx, due)
 	if err != nil {
 		return false, err
@@ -225,8 +246,13 @@ func (s *sweep) delete(ctx context.Context, rows []*row) (deleted int, took time
 				return err
 			}
 		}
+		statements, err := s.deleteStatements(ctx, part, len(part) == len(rows))
+		if statements == nil {
+			return err
+		}
+
 		began := time.Now()
-		n, err := s.w.exec(ctx, s.t.DeleteStatements(s.w.keys(s.t, s.t.KeyNames(), part)+" AND "+s.t.expired())...)
+		n, err := s.w.exec(ctx, statements...)
 		switch {
 		case locked(err):
 			waits, s.rested = append(waits, err), time.Now() // waiting is no work
@@ -242,6 +268,22 @@ func (s *sweep) delete(ctx context.Context, rows []*row) (deleted int, took time
 	}
 	err = bisect(rows, func(err error) bool { return mysqlconn.RowRefused(err) || locked(err) }, write, s.refuse)
 	return deleted, took, err
+}
+
+// deleteStatements returns nil if none of the rows may be deleted. count is set at the first attempt for them.
+func (s *sweep) deleteStatements(ctx context.Context, rows []*row, count bool) ([]string, error) {
+	b := &batch{Table: s.t.Name, Key: s.t.KeyNames()}
+	if count {
+		b.topicless = &s.found.topicless
+	}
+
+	s.w.waited = 0
+	rows, permit, err := s.w.permit(ctx, s.t, b, rows)
+	s.rested = s.rested.Add(s.w.waited)
+	if len(rows) == 0 {
+		return nil, err
+	}
+	return s.t.DeleteStatements(permit, s.w.keys(s.t, b.Key, rows)+" AND "+s.t.expired()+s.exceptUpdated())
 }
 
 // refuse counts a row that has to stay. It returns nil.

@@ -176,13 +176,23 @@ func (f *rowReader) close() {
 	f.conn, f.plan = nil, nil
 }
 
+// use turns the reader to a table, and keeps its connection.
+func (f *rowReader) use(w *writer, t *Table) {
+	if f.t != t {
+		*f = rowReader{w: w, t: t, conn: f.conn}
+	}
+}
+
 func (f *rowReader) open(ctx context.Context) (err error) {
-	if f.conn, err = mysqlconn.Dial(ctx, f.w.session.Login); err != nil {
-		return err
+	if f.conn == nil {
+		if f.conn, err = mysqlconn.Dial(ctx, f.w.session.Login); err != nil {
+			return err
+		}
+		if err := rowscan.Prepare(ctx, f.conn); err != nil {
+			return err
+		}
 	}
-	if err := rowscan.Prepare(ctx, f.conn); err != nil {
-		return err
-	}
+
 	if f.plan, err = rowscan.NewPlan(ctx, f.conn, f.t.Name, ""); err != nil {
 		return err
 	}
@@ -198,7 +208,7 @@ func (f *rowReader) read(
 	ctx context.Context, rows []*row, visit func(*binlog.Row, *rowscan.Rows) error, unreadable func(*row, error) error,
 ) error {
 	for len(rows) > 0 {
-		if f.conn == nil {
+		if f.plan == nil {
 			if err := f.open(ctx); err != nil {
 				return err
 			}

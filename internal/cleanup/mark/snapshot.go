@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/table/outbox"
 )
@@ -144,8 +145,7 @@ func (s *selection) release() { s.ready, s.sealed = append(s.ready, s.sealed...)
 // markSelected writes the batches of stored checkpoints until an error occurs. The error of a table ends it only after
 // the batches of the other tables.
 func (m *Marker) markSelected(ctx context.Context) error {
-	w := newWriter(m.o)
-	w.unread = true
+	w := m.selecting.writer(cleanup.Acknowledged)
 	defer w.close()
 	for {
 		m.mu.Lock()

@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
@@ -37,7 +38,20 @@ func Describe(
 
 // DeleteStatements returns the statements that delete the published rows which meet a condition on the primary key.
 // With an archive there are two, which must run in one transaction. The last is the DELETE.
-func (t *Table) DeleteStatements(where string) []string {
+func (t *Table) DeleteStatements(permit cleanup.Decision, where string) ([]string, error) {
+	if err := permit.Err(); err != nil {
+		return nil, err
+	}
+	return t.deleteSQL(where), nil
+}
+
+// deleteNothing returns statements that need the privileges of DeleteStatements, and match no row.
+func (t *Table) deleteNothing(where string) []string {
+	return t.deleteSQL(outbox.Never + " AND (" + where + ")")
+}
+
+// deleteSQL is only for the two functions above.
+func (t *Table) deleteSQL(where string) []string {
 	// If the statement needs only the key, the optimizer may scan the whole index, and wait for open inserts.
 	if i := slices.IndexFunc(t.Stored, func(c *event.Column) bool { return !c.PrimaryKey }); i >= 0 {
 		where += " AND ISNULL(" + outbox.Quoted(t.Stored[i]) + ") IN (0, 1)"

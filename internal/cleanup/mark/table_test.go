@@ -161,7 +161,7 @@ func TestLockWaitTimeoutIsRetried(t *testing.T) {
 	defer w.close()
 	_, err := w.withTable(t.Context(), x.o.Rules[0].Table, func(table *Table) error {
 		defer tx.Rollback()
-		_, err := w.exec(t.Context(), table.DeleteStatements("id = 1")...)
+		_, err := w.exec(t.Context(), table.deleteSQL("id = 1")...)
 		return err
 	})
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
@@ -16,6 +17,14 @@ const watchInterval = 250 * time.Millisecond
 type task struct {
 	o       *Options
 	failing atomic.Pointer[failing]
+	wait    wait // of its writer
+}
+
+// writer returns a writer for the task's work.
+func (t *task) writer(evidence cleanup.Evidence) *writer {
+	w := newWriter(t.o)
+	w.evidence, w.wait = evidence, &t.wait
+	return w
 }
 
 type failing struct {

@@ -65,13 +65,7 @@ func (s *sweep) exceptUpdated() string {
 	return s.t.exceptListed(s.c.o.updatedIn(s.t))
 }
 
-// keepsAll reports whether any row may be an updated one, because not all of those are listed.
-func (s *sweep) keepsAll() bool {
-	n := s.c.o.updatedIn(s.t)
-	return s.filter != nil && n != nil && n.Unlisted > 0
-}
-
-// Versions collects rows for FailedRows.Finish. The zero value is ready.
+// Versions collects rows for FailedRows.MarkOrDelete. The zero value is ready.
 type Versions struct {
 	Rows []RowVersion
 

@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
@@ -120,7 +121,7 @@ func (m *Marker) nextSpan() *span {
 
 // retryWaiting writes the batches of the waiting tables, each when it is due, until an error of the server occurs.
 func (m *Marker) retryWaiting(ctx context.Context) error {
-	w := newWriter(m.o)
+	w := m.retrying.writer(cleanup.Stored)
 	defer w.close()
 	for {
 		m.mu.Lock()
@@ -164,7 +165,7 @@ func (m *Marker) catchUp(ctx context.Context, w *writer, name binlog.TableName) 
 		}
 		var err error
 		if reread { // the follower will count the rows that have changed
-			_, _, err = w.apply(ctx, b)
+			_, _, err = w.markOrDelete(ctx, b)
 		} else {
 			err = m.writeFollowed(ctx, w, b)
 		}
@@ -197,5 +198,8 @@ func (m *Marker) wroteWaiting(name binlog.TableName, t *waitingTable) bool {
 
 // Problems returns the tables whose rows cannot be marked or deleted at present.
 func (m *Marker) Problems() []problem.Problem {
+	if m.retrying.wait.get() == cleanup.LossOpen { // the tables are not tried, so their errors may be over
+		return nil
+	}
 	return m.unmarked.Problems("cannot mark or delete the published rows of", "its published rows stay pending")
 }

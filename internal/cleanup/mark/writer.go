@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/support/backoff"
@@ -37,8 +38,11 @@ type writer struct {
 	tables  map[binlog.TableName]*Table
 	sending chan struct{} // see Session
 
-	// unread is set if the rows have only been acknowledged. They are then not deleted under Policy.Swept.
-	unread bool
+	evidence cleanup.Evidence // for the rows that it deletes
+	compared time.Time        // when they were looked for in Kafka, or zero
+	wait     *wait
+	waited   time.Duration // for permits, which is no work to rest from
+	routed   rowReader     // used only while a topic is absent
 
 	refusals Refusals
 	blocked  time.Time // when a write last had a lock conflict
@@ -47,11 +51,15 @@ type writer struct {
 	sampled time.Time // when busy was
 }
 
+// newWriter returns one that deletes nothing until it is given its evidence.
 func newWriter(o *Options) *writer {
-	return &writer{o: o, primary: o.Primary, tables: map[binlog.TableName]*Table{}, sending: make(chan struct{}, 1)}
+	return &writer{
+		o: o, primary: o.Primary, tables: map[binlog.TableName]*Table{}, sending: make(chan struct{}, 1), wait: &wait{},
+	}
 }
 
 func (w *writer) close() {
+	w.routed.close()
 	w.session.Close()
 	w.session = nil
 	clear(w.tables)

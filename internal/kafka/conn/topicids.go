@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 )
 
 // maxTopicIDs bounds TopicIDs, which is part of every checkpoint.
@@ -17,7 +18,7 @@ const maxTopicIDs = 1000
 type TopicIDs struct {
 	mu      sync.Mutex
 	cluster string
-	ids     map[string]string // by the topic's name
+	ids     map[string]string // by the topic's name; empty if the brokers report none
 	encoded string            // empty if it is outdated
 
 	surveyed
@@ -33,12 +34,24 @@ func (t *TopicIDs) Wrote(cluster, topic, id string) {
 		t.reset(digest(cluster))
 	}
 	name := digest(topic)
-	if id != "" && t.ids[name] == "" && len(t.ids) < maxTopicIDs {
+	known, written := t.ids[name]
+	if !written && len(t.ids) >= maxTopicIDs {
+		return
+	}
+
+	t.names[name] = topic
+	if id != "" && known == "" {
 		t.ids[name], t.encoded = digest(id), ""
+	} else if !written {
+		t.ids[name], t.encoded = "", ""
 	}
-	if t.ids[name] != "" {
-		t.names[name] = topic
-	}
+}
+
+// Names returns the written topics whose names are known. A checkpoint has no names.
+func (t *TopicIDs) Names() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Values(t.names))
 }
 
 // reset forgets all topics. cluster is a digest. mu must be held.
@@ -55,17 +68,24 @@ func (t *TopicIDs) Replaced(cluster, topic, id string) bool {
 	return t.cluster == digest(cluster) && id != "" && known != "" && known != digest(id)
 }
 
-// Lacks reports whether only other topics have acknowledged records. It is false if t is empty or full.
+// Lacks reports whether only other topics have acknowledged records. It is false if t is empty or full, and on brokers
+// without ids, whose topics earlier releases did not note.
 func (t *TopicIDs) Lacks(topic string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.ids) > 0 && len(t.ids) < maxTopicIDs && t.ids[digest(topic)] == ""
+	identified := len(t.ids) > 0 && !slices.Contains(slices.Collect(maps.Values(t.ids)), "")
+	return identified && len(t.ids) < maxTopicIDs && t.ids[digest(topic)] == ""
 }
 
-// Forget removes a topic whose loss was reported.
+// Forget removes a topic that is retired, or whose loss is about to be reported. Deleting waits for the next survey.
 func (t *TopicIDs) Forget(topic string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if _, written := t.ids[digest(topic)]; !written {
+		return
+	}
+
+	t.confirmed = time.Time{}
 	delete(t.ids, digest(topic))
 	delete(t.names, digest(topic))
 	delete(t.absent, digest(topic))
@@ -79,7 +99,8 @@ func (t *TopicIDs) State() string {
 	if t.encoded == "" && len(t.ids) > 0 {
 		fields := []string{t.cluster}
 		for _, topic := range slices.Sorted(maps.Keys(t.ids)) {
-			fields = append(fields, topic+"="+t.ids[topic])
+			// Release 0.6.0 ignores a field without "=".
+			fields = append(fields, strings.TrimSuffix(topic+"="+t.ids[topic], "="))
 		}
 		t.encoded = strings.Join(fields, " ")
 	}
@@ -93,8 +114,7 @@ func (t *TopicIDs) Load(state string) {
 	cluster, topics, _ := strings.Cut(state, " ")
 	t.reset(cluster)
 	for field := range strings.FieldsSeq(topics) {
-		if topic, id, ok := strings.Cut(field, "="); ok {
-			t.ids[topic] = id
-		}
+		topic, id, _ := strings.Cut(field, "=")
+		t.ids[topic] = id
 	}
 }

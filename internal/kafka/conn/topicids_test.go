@@ -3,6 +3,7 @@ package conn
 import (
 	"slices"
 	"testing"
+	"time"
 )
 
 func TestTopicIDsApplyOnlyToTheirCluster(t *testing.T) {
@@ -35,7 +36,7 @@ func TestASurveyFindsReplacedAndAbsentTopics(t *testing.T) {
 		before.Wrote("c", topic, "1")
 	}
 	ids.Load(before.State())
-	if ids.Confirmed() || len(ids.SurveyWanted()) == 0 {
+	if confirmed(&ids) || len(ids.SurveyWanted()) == 0 {
 		t.Fatal("the topics are confirmed without a survey, or none is wanted")
 	}
 	s := ids.BeginSurvey()
@@ -53,11 +54,11 @@ func TestASurveyFindsReplacedAndAbsentTopics(t *testing.T) {
 	}
 	next := ids.BeginSurvey()
 	slices.Sort(next.Names)
-	if !ids.Confirmed() || next.All || !slices.Equal(next.Names, []string{"kept", "new"}) {
-		t.Errorf("confirmed: %t; the next survey asks for %q, or all: %t", ids.Confirmed(), next.Names, next.All)
+	if !confirmed(&ids) || next.All || !slices.Equal(next.Names, []string{"deleted", "kept", "new"}) {
+		t.Errorf("confirmed: %t; the next survey asks for %q, or all: %t", confirmed(&ids), next.Names, next.All)
 	}
-	if replaced := next.Compare("other", map[string]string{"kept": "2"}); len(replaced) > 0 || ids.AnyAbsent() {
-		t.Errorf("another cluster has replaced %q, or lacks a topic: %t", replaced, ids.AnyAbsent())
+	if replaced := next.Compare("other", map[string]string{"kept": "2"}); len(replaced) > 0 || lacks(&ids, time.Time{}) {
+		t.Errorf("another cluster has replaced %q, or lacks a topic: %t", replaced, lacks(&ids, time.Time{}))
 	}
 }
 
@@ -70,5 +71,53 @@ func TestASurveyToleratesAnotherTopicWithTheSameDigest(t *testing.T) {
 	ids.Wrote("c", ours, "1")
 	if replaced := ids.BeginSurvey().Compare("c", map[string]string{ours: "1", theirs: "2"}); len(replaced) > 0 {
 		t.Errorf("replaced are %q", replaced)
+	}
+}
+
+func confirmed(ids *TopicIDs) bool {
+	confirmed, _ := ids.Surveyed(time.Time{})
+	return confirmed
+}
+
+func lacks(ids *TopicIDs, since time.Time) bool {
+	_, lacks := ids.Surveyed(since)
+	return lacks
+}
+
+func TestATopicWithoutAnIDIsMissedAndItsReturnIsNoLoss(t *testing.T) {
+	var before, ids TopicIDs
+	before.Wrote("c", "orders", "")
+	if want := digest("c") + " " + digest("orders"); before.State() != want {
+		t.Fatalf("the state is %q, want %q", before.State(), want)
+	}
+	ids.Load(before.State())
+
+	ids.BeginSurvey().Compare("c", nil)
+	missed := time.Now()
+	ids.BeginSurvey().Compare("c", nil)
+	if !ids.Absent("orders") || !lacks(&ids, time.Time{}) || lacks(&ids, missed) || ids.Lacks("other") {
+		t.Errorf("absent are %v", ids.absent)
+	}
+
+	// The brokers were upgraded too.
+	if replaced := ids.BeginSurvey().Compare("c", map[string]string{"orders": "1"}); len(replaced)+len(ids.absent) > 0 {
+		t.Errorf("replaced are %q, and absent %v", replaced, ids.absent)
+	}
+	if ids.Wrote("c", "orders", "1"); !ids.Replaced("c", "orders", "2") {
+		t.Error("the topic's first id is not noted")
+	}
+}
+
+// A re-created topic is forgotten a moment before its loss is recorded.
+func TestForgettingATopicOutdatesTheSurvey(t *testing.T) {
+	var ids TopicIDs
+	ids.Wrote("c", "orders", "1")
+	ids.BeginSurvey().Confirm()
+
+	if ids.Forget("unwritten"); !confirmed(&ids) {
+		t.Error("an unwritten topic has outdated the survey")
+	}
+	if ids.Forget("orders"); confirmed(&ids) {
+		t.Error("the survey still counts")
 	}
 }

@@ -1,6 +1,7 @@
 package conn
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -21,8 +22,8 @@ const (
 // surveyed is the part of TopicIDs that is not stored. Its keys are digests of names.
 type surveyed struct {
 	names     map[string]string
-	absent    map[string]bool
-	confirmed time.Time // when the last survey that left nothing open began
+	absent    map[string]time.Time // when each was first missed
+	confirmed time.Time            // when the last survey that left nothing open began
 	listed    time.Time
 	wanted    chan struct{}
 }
@@ -59,7 +60,8 @@ func (s *Survey) Compare(cluster string, found map[string]string) []string {
 	t := s.of
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.absent = map[string]bool{}
+	missed := t.absent
+	t.absent = map[string]time.Time{}
 	if t.cluster != digest(cluster) { // the change of clusters is reported by itself
 		return nil
 	}
@@ -68,9 +70,10 @@ func (s *Survey) Compare(cluster string, found map[string]string) []string {
 	}
 	same, other := map[string]string{}, map[string]string{} // the name of another topic can have the same digest
 	for name, id := range found {
-		switch topic := digest(name); {
-		case s.ids[topic] == "":
-		case id == "" || s.ids[topic] == digest(id):
+		topic := digest(name)
+		switch known, written := s.ids[topic]; {
+		case !written:
+		case id == "" || known == "" || known == digest(id):
 			same[topic] = name
 		default:
 			other[topic] = name
@@ -78,10 +81,12 @@ func (s *Survey) Compare(cluster string, found map[string]string) []string {
 	}
 	maps.DeleteFunc(other, func(topic, _ string) bool { return same[topic] != "" || t.ids[topic] != s.ids[topic] })
 	for topic, id := range s.ids {
-		if same[topic] != "" {
+		switch now, written := t.ids[topic]; {
+		case !written: // forgotten meanwhile
+		case same[topic] != "":
 			t.names[topic] = same[topic]
-		} else if t.ids[topic] == id {
-			t.absent[topic] = true
+		case now == id:
+			t.absent[topic] = cmp.Or(missed[topic], time.Now())
 		}
 	}
 	return slices.Sorted(maps.Values(other))
@@ -94,9 +99,10 @@ func (s *Survey) Confirm() {
 	s.of.confirmed = s.began
 }
 
-// Confirmed reports whether a survey has just shown that no written topic was replaced without a report of the loss. It
-// asks for another survey in time, and does not block.
-func (t *TopicIDs) Confirmed() bool {
+// Surveyed reports whether a survey has just shown that no written topic was replaced without a report of the loss. It
+// asks for another survey in time, and does not block. lacks is set if a topic is absent that was first missed after a
+// time.
+func (t *TopicIDs) Surveyed(since time.Time) (confirmed, lacks bool) {
 	wanted := t.wakeUp()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -104,10 +110,14 @@ func (t *TopicIDs) Confirmed() bool {
 	if age > surveyLife/2 {
 		async.Notify(wanted)
 	}
-	return age <= surveyLife
+
+	for _, missed := range t.absent {
+		lacks = lacks || missed.After(since)
+	}
+	return age <= surveyLife, lacks
 }
 
-// SurveyWanted receives when Confirmed needs another survey.
+// SurveyWanted receives when Surveyed needs another survey.
 func (t *TopicIDs) SurveyWanted() <-chan struct{} { return t.wakeUp() }
 
 func (t *TopicIDs) wakeUp() chan struct{} {
@@ -119,16 +129,13 @@ func (t *TopicIDs) wakeUp() chan struct{} {
 	return t.wanted
 }
 
-// AnyAbsent reports whether the last survey has missed a written topic.
-func (t *TopicIDs) AnyAbsent() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.absent) > 0
-}
-
 // Absent reports whether a topic was written, and the last survey has missed it. It was deleted, or its ACLs hide it.
 func (t *TopicIDs) Absent(topic string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.absent[digest(topic)]
+	_, absent := t.absent[digest(topic)]
+	if absent { // the next survey can then ask for it
+		t.names[digest(topic)] = topic
+	}
+	return absent
 }

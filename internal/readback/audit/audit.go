@@ -15,6 +15,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
@@ -228,12 +229,8 @@ func (a *Auditor) Skipped(position string) { a.update(func() { a.skips.add(posit
 // findings returns the open possible losses of missing rows.
 func (a *Auditor) findings() loss.List { return a.losses(loss.Audit) }
 
-// holds returns the open possible losses that hold deleting back: the audit's own, and those that void its progress.
-// Another history can repeat the GTIDs and ids that it has passed, and Kafka may have lost what it has read back.
-func (a *Auditor) holds() loss.List {
-	return a.losses(loss.Audit, loss.Unaudited, loss.BinlogReset, loss.OtherServer,
-		loss.KafkaTruncated, loss.KafkaCluster, loss.KafkaMarker)
-}
+// holds returns the open possible losses that hold deleting back.
+func (a *Auditor) holds() loss.List { return a.losses(cleanup.VoidingAudit...) }
 
 func (a *Auditor) losses(reasons ...loss.Reason) loss.List {
 	other := func(l loss.Loss) bool { return !slices.Contains(reasons, l.Reason) }
@@ -262,11 +259,10 @@ func (a *Auditor) Releases(id gtid.GTID) bool {
 	if again != nil && again.Contains(id) {
 		return false
 	}
-	return position != nil && position.Contains(id) && !a.noteHistory().After(through) &&
-		len(a.holds()) == 0 // a pass reports before it advances
+	return position != nil && position.Contains(id) && !a.noteHistory().After(through)
 }
 
-// ReleasedThrough implements mark.ReadBack. A possible loss holds all rows, since its own may have any published_at.
+// ReleasedThrough implements mark.ReadBack.
 func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 	a.mu.Lock()
 	through := a.state.Through
@@ -276,7 +272,7 @@ func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 		through = earliest(through, c.Away)
 	}
 	a.mu.Unlock()
-	if blind || len(a.holds()) > 0 {
+	if blind {
 		return time.Time{}
 	}
 	return through

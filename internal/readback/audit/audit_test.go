@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -114,7 +115,7 @@ func TestATableWithoutACursorIsHeldAfterASwitchOfModes(t *testing.T) {
 	polled := state{Through: time.Now(), Cursors: map[string]*cursor{"a.b": {Column: "id", holes: parseHoles("3+1")}}}
 	stored := SwitchMode(encodeState(polled, new(skips)), position)
 	a := New(new(Options), stored, relay.AuditHooks{Losses: func() loss.List { return nil }})
-	held := func(name string) bool { return a.ReleasedThrough(binlog.TableName{Schema: "a", Name: name}).IsZero() }
+	held := func(name string) bool { return releasedThrough(a, binlog.TableName{Schema: "a", Name: name}).IsZero() }
 	if !a.state.Position.Equal(position) || formatHoles(a.state.Cursors["a.b"].holes) != "3+1" || held("b") || !held("c") {
 		t.Errorf("the state is %s", stored)
 	}
@@ -138,7 +139,7 @@ func TestRetentionWaitsForUnreadAndMissingRowsOfAnyAge(t *testing.T) {
 		"other": "",
 	} {
 		table := binlog.TableName{Schema: "a", Name: name}
-		if got, through := a.Unread(table), a.ReleasedThrough(table); got != want || !through.IsZero() {
+		if got, through := a.Unread(table), releasedThrough(a, table); got != want || !through.IsZero() {
 			t.Errorf("%s: unread are %q, released through %v", name, got, through)
 		}
 	}
@@ -209,8 +210,8 @@ func TestNothingUnprovedIsShownAsVerified(t *testing.T) {
 		c.change(a, &losses)
 		st, clean := a.Status(), want == "verified through "
 		if !strings.Contains(st.Summary, want) || st.Verified != clean ||
-			strings.HasPrefix(st.Summary, "verified") != clean || a.ReleasedThrough(table).Equal(through) != c.released {
-			t.Errorf("%s: %+v, released through %v", want, st, a.ReleasedThrough(table))
+			strings.HasPrefix(st.Summary, "verified") != clean || releasedThrough(a, table).Equal(through) != c.released {
+			t.Errorf("%s: %+v, released through %v", want, st, releasedThrough(a, table))
 		}
 	}
 }
@@ -241,12 +242,12 @@ func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 		p.through = p.began
 		p.commit(&found)
 
-		st, through := a.Status(), a.ReleasedThrough(binlog.TableName{Schema: "a", Name: "b"})
+		st, through := a.Status(), releasedThrough(a, binlog.TableName{Schema: "a", Name: "b"})
 		shown := strings.Contains(strings.Join(st.Warnings, " "), "not deleted until")
-		if a.Releases(id) == c.held || through.After(p.last.Through) == c.held || shown != c.held || st.Unknown != 1 {
+		if releases(a, id) == c.held || through.After(p.last.Through) == c.held || shown != c.held || st.Unknown != 1 {
 			t.Errorf("%s: %+v, released through %v, with %v", name, st, through, losses)
 		}
-		if losses = nil; !a.Releases(id) {
+		if losses = nil; !releases(a, id) {
 			t.Errorf("%s: a dismissal does not release the row", name)
 		}
 	}
@@ -281,10 +282,10 @@ func TestALossOfHistoryOrOfRecordsVoidsWhatWasAudited(t *testing.T) {
 		a := New(&Options{Deletes: true}, nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
 		a.state.Position, _ = gtid.ParseSet(server + ":1-7")
 		a.state.Through, a.state.Passes, a.tables = time.Now(), 1, []relay.AuditTable{{Covered: true}}
-		st, through := a.Status(), a.ReleasedThrough(binlog.TableName{})
-		if st.Verified != trusted || a.Releases(id) != trusted || through.IsZero() == trusted ||
+		st, through := a.Status(), releasedThrough(a, binlog.TableName{})
+		if st.Verified != trusted || releases(a, id) != trusted || through.IsZero() == trusted ||
 			strings.Contains(strings.Join(st.Warnings, " "), losses[0].ID) == trusted {
-			t.Errorf("during %s, released is %t and through %v: %+v", reason, a.Releases(id), through, st)
+			t.Errorf("during %s, released is %t and through %v: %+v", reason, releases(a, id), through, st)
 		}
 	}
 }
@@ -304,7 +305,7 @@ func TestDismissingAResetBeforeTheNextPassReleasesNoReusedGTID(t *testing.T) {
 		if a = New(o, a.State(), a.relay); early {
 			losses = nil
 		}
-		if a.Releases(id) {
+		if releases(a, id) {
 			t.Fatal("the GTID is released before a pass")
 		}
 		now := time.Now()
@@ -313,7 +314,7 @@ func TestDismissingAResetBeforeTheNextPassReleasesNoReusedGTID(t *testing.T) {
 		if p.commit(new(outcome)); len(losses) != 1 || (losses[0].Reason == loss.Unaudited) != early {
 			t.Errorf("after an early dismissal (%t) and a pass, the losses are %+v", early, losses)
 		}
-		if losses = nil; !a.Releases(id) {
+		if losses = nil; !releases(a, id) {
 			t.Error("the GTID is not released after the last dismissal")
 		}
 	}
@@ -395,8 +396,8 @@ func TestAPolledTableThatWasUnreadableForAPassIsNotVerified(t *testing.T) {
 	}
 	passOver(false)
 	passOver(true)
-	if st := a.Status(); st.Verified || a.ReleasedThrough(table.Name).After(through) {
-		t.Errorf("%+v, released through %v", st, a.ReleasedThrough(table.Name))
+	if st := a.Status(); st.Verified || releasedThrough(a, table.Name).After(through) {
+		t.Errorf("%+v, released through %v", st, releasedThrough(a, table.Name))
 	}
 }
 
@@ -502,4 +503,16 @@ func TestTheCommandOfALossReachesADelayedRowWithoutATime(t *testing.T) {
 			t.Errorf("the loss of row %d begins at %v, want %v", id, from, want)
 		}
 	}
+}
+
+// releases and releasedThrough return the audit's progress as deleting sees it, which also asks for the open losses.
+func releases(a *Auditor, id gtid.GTID) bool {
+	return a.Releases(id) && !cleanup.Open(a.relay.Losses()).Hold(cleanup.Stored, &outbox.Policy{}, true)
+}
+
+func releasedThrough(a *Auditor, table binlog.TableName) time.Time {
+	if cleanup.Open(a.relay.Losses()).Hold(cleanup.Expired, &outbox.Policy{}, true) {
+		return time.Time{}
+	}
+	return a.ReleasedThrough(table)
 }

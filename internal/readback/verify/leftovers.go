@@ -2,7 +2,6 @@ package verify
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/outbox"
@@ -19,7 +19,7 @@ import (
 // This file compares the rows that stay behind under action: delete with Kafka. proof.go decides which may go.
 
 // ErrLossOpen means that no row is deleted yet, because the repair of a possible loss may need it.
-var ErrLossOpen = errors.New("no row is deleted while a possible loss is open")
+var ErrLossOpen = cleanup.ErrHeld
 
 // Leftovers selects the rows of tables with action: delete that should be gone by now.
 type Leftovers struct {

@@ -3,8 +3,11 @@ package verify
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"time"
 
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/readback/outboxread"
 )
@@ -16,7 +19,8 @@ func (r *Report) DeleteDelivered(ctx context.Context) (int64, error) {
 		return 0, nil
 	}
 	run := r.run
-	rows := mark.NewReadBack(run.Marking, run.Rows.FoldCase)
+	marking, lossesErr := run.withLosses(ctx)
+	rows := mark.NewDeleter(marking, run.Rows.FoldCase, cleanup.ReadBack, run.began)
 	defer rows.Close()
 	var d description
 	var tried int64
@@ -32,18 +36,48 @@ func (r *Report) DeleteDelivered(ctx context.Context) (int64, error) {
 			return nil
 		}
 		tried++
-		rows.Add(ctx, table, &row.Row)
-		if rows.Waiting() < markBatch {
+		if rows.Add(ctx, table, &row.Row) < markBatch {
 			return nil
 		}
-		return rows.Mark(ctx)
+		return rows.Delete(ctx)
 	})
 	if err == nil {
-		err = rows.Mark(ctx)
+		err = rows.Delete(ctx)
 	}
-	if left := &r.leftovers.left; err == nil && tried > rows.Marked() {
-		left.Rows += tried - rows.Marked()
+	if left := &r.leftovers.left; err == nil && tried > rows.Deleted() {
+		left.Rows += tried - rows.Deleted()
 		left.First = cmp.Or(left.First, "one that the server refuses to delete")
 	}
-	return rows.Marked(), err
+	return rows.Deleted(), cmp.Or(lossesErr(), err)
+}
+
+// lossesLife is how long a command trusts the possible losses that it has read.
+const lossesLife = 10 * time.Second
+
+// withLosses returns Marking with the open losses among its facts. The relay knows its own, and a command reads them
+// from the checkpoint. readErr returns why that has failed; the losses are then unknown.
+func (r *run) withLosses(ctx context.Context) (_ *mark.Options, readErr func() error) {
+	var err error
+	o := *r.Marking
+
+	if !o.Process().Losses.Known() {
+		var losses cleanup.Losses
+		var read time.Time
+		o.Process = func() cleanup.Process {
+			if time.Since(read) > lossesLife {
+				losses, err = r.readLosses(ctx)
+				read = time.Now()
+			}
+			return cleanup.Command(losses)
+		}
+	}
+	return &o, func() error { return err }
+}
+
+func (v *Verifier) readLosses(ctx context.Context) (cleanup.Losses, error) {
+	c, err := v.Checkpoint(ctx)
+	if err != nil {
+		return cleanup.Losses{}, fmt.Errorf("reading the relay's checkpoint: %w", err)
+	}
+	return cleanup.Open(c.Losses), nil
 }

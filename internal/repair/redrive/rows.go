@@ -254,7 +254,7 @@ func (q *Queue) markRows(ctx context.Context, o Outbox, matched map[string]bool)
 		}
 	}
 	result.Unmatched = len(unmatched)
-	result.Rows, err = o.Rows.Finish(ctx, proven)
+	result.Rows, err = o.Rows.MarkOrDelete(ctx, proven)
 	if err == nil && len(proven) > 0 && result.Rows == len(proven) {
 		err = q.spend(ctx, all, matched)
 	}

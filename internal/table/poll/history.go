@@ -201,7 +201,7 @@ func (l listing) apply(ctx context.Context, c *conn) (marked int, _ error) {
 			if ids, err = l.unchanged(ctx, c, batch, " FOR UPDATE"); err != nil {
 				return err
 			}
-			return l.finish(ctx, c, ids, l.outcomeOf(""))
+			return l.markOrDelete(ctx, c, ids, l.outcomeOf(""))
 		}
 		err := c.Transaction(ctx, write)
 		for failures := 1; mysqlconn.LockConflict(err) && failures < attempts; failures++ {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/async"
@@ -89,15 +90,19 @@ func (l *layout) outcomeOf(failure string) outcome {
 	return outcome{failure, failure == "" && l.Policy.Action == outbox.Delete}
 }
 
-// finish writes an outcome to rows that the transaction has locked, and verifies that polling will not find them again.
-func (l *layout) finish(ctx context.Context, c *conn, ids []rowscan.RowID, o outcome) error {
+// markOrDelete writes an outcome to locked rows, and verifies that polling will not find them again.
+func (l *layout) markOrDelete(ctx context.Context, c *conn, ids []rowscan.RowID, o outcome) error {
 	if len(ids) == 0 {
 		return nil
 	}
 	var statements []string
 	switch among := l.byID.Among(ids); {
 	case o.remove:
-		statements = l.DeleteStatements(among)
+		var err error
+		permit := cleanup.Decide(cleanup.Polled, &l.Policy, cleanup.Rows{}, cleanup.Process{})
+		if statements, err = l.DeleteStatements(permit, among); err != nil {
+			return err
+		}
 	case o.failure != "":
 		statements = []string{l.markFailed(among, o.failure)}
 	default:
@@ -155,7 +160,7 @@ func (w *writer) record(ctx context.Context, batch []*Claim, o outcome) error {
 				proven = append(proven, claim)
 			}
 		}
-		return l.finish(ctx, c, idsOf(proven), o)
+		return l.markOrDelete(ctx, c, idsOf(proven), o)
 	})
 	if err != nil {
 		return err

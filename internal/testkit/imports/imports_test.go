@@ -106,7 +106,8 @@ var rules = []rule{
 	{name: "internal/app/edit", imports: componentsAnd("setup", "history", "start", "check")},
 	{name: "internal/app/operate", imports: componentsAnd("setup", "history", "start", "check", "edit")},
 	{name: "internal/app", imports: componentsAnd("*")},
-	{name: "internal/wiring", pure: true},
+	{name: "internal/wiring", imports: []string{"checkpoint"}, pure: true},
+	{name: "internal/cleanup", imports: []string{"router", "internal/table/outbox"}, pure: true},
 	{name: "internal/table/outbox", imports: []string{
 		"binlog", "binlog/*", "router", "internal/mysql/catalog", "internal/mysql/mysqlconn", "internal/mysql/primary",
 	}},
@@ -246,13 +247,13 @@ func componentsAnd(layers ...string) []string {
 	return imports
 }
 
-// utilities are leaf packages that any package of the daemon may import.
+// utilities are small packages that any package of the daemon may import.
 var utilities = []string{
 	"internal/problem", "internal/problem/checks", "internal/problem/updated",
 	"internal/support/backoff", "internal/support/quote", "internal/mysql/sqlname", "internal/support/tlsfault",
 	"internal/support/redact", "internal/support/labels", "internal/support/textfile", "internal/support/timearg",
 	"internal/problem/loss", "internal/support/async", "internal/table/rowid", "internal/table/trouble",
-	"internal/kafka/admin",
+	"internal/kafka/admin", "internal/cleanup",
 }
 
 // notForProduction are packages that only tests, the demo and other programs of this repository use.

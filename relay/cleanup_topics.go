@@ -1,0 +1,45 @@
+package relay
+
+import (
+	"context"
+	"time"
+
+	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/support/backoff"
+)
+
+const (
+	// retirePoll is how often the relay looks for retired topics while rows of earlier rules wait.
+	retirePoll = time.Second
+	// retireAgain is that interval afterwards. A survey may still find the name of such a topic.
+	retireAgain = time.Minute
+)
+
+// cleanupPart is the marker or the retention. Its methods do not block, and are safe for concurrent use.
+type cleanupPart interface {
+	// OldestWaiting returns a time before every row that it may still delete without reading it back.
+	OldestWaiting() time.Time
+	Describe(*cleanup.Status)
+}
+
+// retireTopics forgets the written topics that no rule has named since the oldest row that waits, until ctx ends.
+func (s *session) retireTopics(ctx context.Context, eras []cleanup.Era) {
+	retirement, topics := cleanup.NewRetirement(eras), s.o.Wiring.Topics
+
+	for rest := retirePoll; backoff.Sleep(ctx, rest) == nil; {
+		oldest := time.Now()
+		for _, part := range s.cleanups {
+			if waiting := part.OldestWaiting(); waiting.Before(oldest) {
+				oldest = waiting
+			}
+		}
+
+		retired, more := retirement.Retired(oldest, topics.Names())
+		for _, topic := range retired {
+			topics.Forget(topic)
+		}
+		if !more {
+			rest = retireAgain
+		}
+	}
+}
