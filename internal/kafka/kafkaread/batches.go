@@ -82,10 +82,12 @@ func (d *batches) read(u *cursor, records, aborted []byte, visit Visit) error {
 		switch {
 		case b.count <= 0: // compaction has emptied it
 		case b.attributes&control != 0:
+			u.noteUnseen(b.first, b.last, int64(b.count))
 			if !isCommit(b.records) {
 				delete(d.aborted, b.producer)
 			}
 		case b.last < u.From, b.attributes&transactional != 0 && d.aborted[b.producer]:
+			u.noteUnseen(b.first, b.last, int64(b.count))
 		default:
 			if b.records, err = d.decompress(sarama.CompressionCodec(b.attributes&codecMask), b.records); err != nil {
 				return nil // a Reader reports it

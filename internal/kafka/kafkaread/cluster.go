@@ -215,12 +215,16 @@ func (c *Cluster) Offset(ctx context.Context, topic string, partition int32, mil
 func (c *Cluster) Read(
 	ctx context.Context, topic string, partition int32, from, end int64, visit func(*sarama.ConsumerMessage) error,
 ) error {
+	return c.readRange(ctx, topic, partition, Range{From: from, End: end}, visit)
+}
+
+func (c *Cluster) readRange(ctx context.Context, topic string, partition int32, part Range, visit Visit) error {
 	fetch := func(ctx context.Context, out chan<- []*sarama.ConsumerMessage) error {
-		r := &Reader{Topic: topic, Partition: partition, LeaderEpoch: -1, Next: from, limit: scanBytes}
-		return c.fetchUntil(ctx, r, end, out)
+		r := &Reader{Topic: topic, Partition: partition, LeaderEpoch: -1, Next: part.From, part: part, limit: scanBytes}
+		return c.fetchUntil(ctx, r, part.End, out)
 	}
 	return visitFetched(ctx, fetch, func(m *sarama.ConsumerMessage) error {
-		if m.Offset >= end {
+		if m.Offset >= part.End {
 			return nil
 		}
 		return visit(m)

@@ -19,11 +19,13 @@ func (r *Reader) Committed(fetch Fetch) (messages []*sarama.ConsumerMessage, sta
 			aborted[a.ProducerID] = true
 			return true
 		})
-		switch {
-		case b.Control && !commits(b):
+		if b.Control && !commits(b) {
 			delete(aborted, b.ProducerID)
-		case b.Control, b.IsTransactional && aborted[b.ProducerID]:
-		default:
+		}
+
+		if b.Control || b.IsTransactional && aborted[b.ProducerID] {
+			r.part.noteUnseen(b.FirstOffset, b.LastOffset(), int64(len(b.Records)))
+		} else {
 			messages = r.appendMessages(messages, b)
 		}
 	})

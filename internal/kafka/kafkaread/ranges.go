@@ -12,7 +12,19 @@ import (
 )
 
 // Range is the offsets with From <= offset < End.
-type Range struct{ From, End int64 }
+type Range struct {
+	From, End int64
+	// Unseen, if set, counts the offsets that hold a transaction marker or an aborted record. Like compaction, they
+	// leave gaps between the visited records.
+	Unseen *int64
+}
+
+// noteUnseen takes a batch of such records, with its first and last offset.
+func (r Range) noteUnseen(first, last, records int64) {
+	if inside := min(last+1, r.End) - max(first, r.From); r.Unseen != nil && inside > 0 {
+		*r.Unseen += min(inside, records)
+	}
+}
 
 // Visit receives a record, which is valid during the call.
 type Visit func(*sarama.ConsumerMessage) error
@@ -141,7 +153,7 @@ func (c *Cluster) readRest(ctx context.Context, cursors []cursor, visit Visit) (
 		if u.done() {
 			continue
 		}
-		err := c.Read(ctx, u.topic, u.number, u.From, u.End, visit)
+		err := c.readRange(ctx, u.topic, u.number, u.Range, visit)
 		if errors.Is(err, ErrOpenTransaction) {
 			hidden[n] = err
 		} else if err != nil {

@@ -34,6 +34,7 @@ type Reader struct {
 	// Next is the first offset that has not been read.
 	Next int64
 
+	part  Range // whose Unseen is counted
 	limit int32 // of a fetch, if it is not fetchBytes
 	size  int32 // above the limit after a batch did not fit
 }

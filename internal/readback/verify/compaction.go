@@ -16,7 +16,7 @@ import (
 // zoneSpan is the greatest difference between two time zones.
 const zoneSpan = 26 * time.Hour
 
-// replacementRounds bounds addReplacements, since transaction markers leave gaps too.
+// replacementRounds bounds addReplacements, since compaction may never pause.
 const replacementRounds = 3
 
 // addReplacements reads the records that compacted topics have got while they were being read. Compaction may have
@@ -61,10 +61,10 @@ func (t *topic) extend(ends []int64) {
 	}
 }
 
-// gaps counts the offsets before the ends at which no record was read.
+// gaps counts the offsets before the ends at which nothing was read.
 func (t *topic) gaps() (offsets int64) {
 	for _, p := range t.partitions {
-		offsets += p.end - p.base - p.records
+		offsets += p.end - p.base - p.occupied()
 	}
 	return offsets
 }
@@ -241,10 +241,18 @@ func (t *topic) intact(e *entry) bool {
 	return !slices.ContainsFunc(t.candidates(e), partition.hasGap)
 }
 
-func (p partition) hasGap() bool { return p.records < p.end-p.base }
+// occupied counts the offsets at which something was read. A transaction marker is no sign of compaction.
+func (p partition) occupied() int64 {
+	if p.base > 0 { // a Window may begin at the marker that is left of a compacted transaction
+		return p.records
+	}
+	return p.records + p.unseen
+}
+
+func (p partition) hasGap() bool { return p.occupied() < p.end-p.base }
 
 // mayHaveLostKey reports whether compaction can have removed a row's record and a tombstone after it.
 func (t *topic) mayHaveLostKey(e *entry, now time.Time) bool {
 	return now.Sub(time.UnixMilli(e.millis)) > t.TombstoneRetention &&
-		slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.records < p.end-max(p.start, p.base) })
+		slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.occupied() < p.end-max(p.start, p.base) })
 }

@@ -43,6 +43,7 @@ type partition struct {
 	records     int64 // that were read
 	firstOffset int64 // of the first of them
 	firstMillis int64 // its timestamp
+	unseen      int64 // transaction markers and aborted records among the offsets that were read
 	hidden      bool  // by an open transaction, in part
 	cut         bool  // a look of a Window has ended before the partition did
 	guessed     bool  // the widest look of a Window has left out records by their time alone
@@ -219,8 +220,10 @@ func (r *run) addRecords(ctx context.Context, topics []*topic, part func(partiti
 	ranges, adders := map[string][]kafkaread.Range{}, map[string]kafkaread.Visit{}
 	for _, t := range topics {
 		adders[t.name] = r.recordAdder(ctx, r.topics.index[t.name])
-		for _, p := range t.partitions {
-			ranges[t.name] = append(ranges[t.name], part(p))
+		for n, p := range t.partitions {
+			offsets := part(p)
+			offsets.Unseen = &t.partitions[n].unseen
+			ranges[t.name] = append(ranges[t.name], offsets)
 		}
 	}
 	var name string
