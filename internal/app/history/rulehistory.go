@@ -108,13 +108,14 @@ func dropEmpty(object map[string]any) {
 func (h *History) compileEarlier(rules rulehistory.Rules, visible []string) *verify.RuleSet {
 	cfg := *h.cfg
 	cfg.Tables = setup.RestoredRules(rules)
-	bare := cfg
-	bare.Tables = nil
+	values, bare := cfg, cfg
+	values.Tables, bare.Tables = nil, nil
 	for _, t := range cfg.Tables {
+		values.Tables = append(values.Tables, valueOf(t))
 		bare.Tables = append(bare.Tables, routingOf(t))
 	}
 	return &verify.RuleSet{
-		Whole: h.readerFor(&cfg), Routing: h.readerFor(&bare), IDHeaders: IDHeaders(&cfg),
+		Whole: h.readerFor(&cfg), Values: h.readerFor(&values), Routing: h.readerFor(&bare), IDHeaders: IDHeaders(&cfg),
 		DeadLetterTopics: setup.PoisonTopics(&cfg, func(p config.Poison) bool { return slices.Contains(visible, p.Topic) }),
 		SkipsPoison:      func(rule int) bool { return setup.PoisonOfRule(&cfg, rule).Policy == config.PolicySkip },
 	}
@@ -131,19 +132,27 @@ func (h *History) readerFor(cfg *config.Config) *outboxread.Reader {
 	return WithBinlog(h.rows, *h.own).WithRules(rules, setup.Encoder(cfg))
 }
 
-// routingOf reduces a rule to what finds its records: the conditions, the topic, the key and the id.
-func routingOf(t config.Table) config.Table {
+// valueOf reduces a rule to routingOf and the value.
+func valueOf(t config.Table) config.Table {
 	t.Headers = slices.DeleteFunc(slices.Clone(t.Headers), func(h config.Header) bool {
 		return !CarriesID(h.Name, h.Value)
 	})
-	t.Schema = config.ValueSchema{}
 	t.Debezium.Additional = nil
 	t.CloudEvents.Extensions = nil
 	if t.Preset != config.PresetDebezium {
-		t.Value = "0"
-		t.Tombstone = false
 		t.Timestamp = ""
 		t.TimeZone = ""
+	}
+	return t
+}
+
+// routingOf reduces a rule to what finds its records: the conditions, the topic, the key and the id.
+func routingOf(t config.Table) config.Table {
+	t = valueOf(t)
+	t.Schema = config.ValueSchema{}
+	if t.Preset != config.PresetDebezium {
+		t.Value = "0"
+		t.Tombstone = false
 	}
 	return t
 }

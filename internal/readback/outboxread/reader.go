@@ -50,7 +50,13 @@ type Reader struct {
 	// Renames let rows of the binlog be read under the names that their tables and columns have now.
 	Renames rulehistory.Renames
 
-	bindings map[*event.Table]*router.Binding
+	bindings map[*event.Table]binding
+}
+
+// binding is the result of binding the rules to a layout. Earlier rules may fail for every row of a table.
+type binding struct {
+	rules *router.Binding
+	err   error
 }
 
 // Binlog opens the server's binlog under a replica identity that no relay has.
@@ -202,7 +208,7 @@ func (r *Reader) ReadsMutable(row *Row) bool {
 
 func (r *Reader) bindingOf(row *Row) (*router.Binding, error) {
 	if b, ok := r.bindings[row.Table]; ok {
-		return b, nil
+		return b.rules, b.err
 	}
 	table := *row.Table
 	name := binlog.TableName{Schema: table.Schema, Name: table.Name}
@@ -212,14 +218,12 @@ func (r *Reader) bindingOf(row *Row) (*router.Binding, error) {
 	name = r.RoutedName(name)
 	table.Schema, table.Name = name.Schema, name.Name
 	b, err := r.Renames.Bind(r.Router, &table)
-	if err != nil {
-		return nil, err
-	}
+
 	if r.bindings == nil || len(r.bindings) > 1000 {
-		r.bindings = map[*event.Table]*router.Binding{}
+		r.bindings = map[*event.Table]binding{}
 	}
-	r.bindings[row.Table] = b
-	return b, nil
+	r.bindings[row.Table] = binding{b, err}
+	return b, err
 }
 
 // Encode frames a routed record for Schema Registry, if its rule asks for that. The error may be a *router.Poison.

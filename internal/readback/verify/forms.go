@@ -17,9 +17,9 @@ import (
 
 // RuleSet builds records under the rules of one period.
 type RuleSet struct {
-	// Whole builds complete records. Routing builds only their topics, keys and ids, so it needs fewer columns and no
-	// schema. Either may be nil.
-	Whole, Routing *outboxread.Reader
+	// Whole builds complete records. The others need fewer columns: Values leaves out the timestamp and the headers
+	// without an id, and Routing also the value and its schema. Any may be nil.
+	Whole, Values, Routing *outboxread.Reader
 	// These are as in Verifier.
 	IDHeaders, DeadLetterTopics []string
 	SkipsPoison                 func(rule int) bool
@@ -71,7 +71,7 @@ func (r *run) useHistory(h *rulehistory.History) {
 			continue
 		}
 		set := r.Compile(p.Rules)
-		for _, rows := range []*outboxread.Reader{set.Whole, set.Routing} {
+		for _, rows := range []*outboxread.Reader{set.Whole, set.Values, set.Routing} {
 			if rows != nil {
 				rows.Renames = h.Renames
 			}
@@ -245,12 +245,23 @@ func (r *run) buildEarlier(ctx context.Context, v *version, row *outboxread.Row,
 			return true
 		}
 		if !isUnfit(err) {
-			v.Whole = nil // or each row would ask the registry again
+			v.Whole, v.Values = nil, nil // or each row would ask the registry again
 		}
 	}
-	if v.Routing == nil || r.build(ctx, v.Routing, v.SkipsPoison, row, f) != nil {
+
+	hasValue := false
+	if v.Values != nil {
+		err := r.build(ctx, v.Values, v.SkipsPoison, row, f)
+		hasValue = err == nil && !f.has(poison)
+		if err != nil && !isUnfit(err) {
+			v.Values = nil
+		}
+	}
+	if !hasValue && (v.Routing == nil || r.build(ctx, v.Routing, v.SkipsPoison, row, f) != nil) {
 		return false
 	}
+
+	// An equal value proves a leftover. Another is no difference, since it may have included the column that is gone.
 	f.flags |= looseValue | looseHeaders | noRepair
 	return true
 }
