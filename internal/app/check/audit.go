@@ -32,7 +32,6 @@ func checkAudit(ctx context.Context, cfg *config.Config, earlier []preflight.Ite
 	if err != nil {
 		return []preflight.Item{areaAudit.item(checks.New(checks.Unknown, "coverage", "", relay.Sentence(err)))}
 	}
-	kafkaFailed := func(i preflight.Item) bool { return i.ID.Part == checks.Kafka && i.State == preflight.Failed }
 	if slices.ContainsFunc(earlier, kafkaFailed) {
 		reading := checks.New(checks.Unknown, "reading", "", "not checked until the checks of Kafka pass")
 		return areaAudit.items(append(results, reading))
@@ -56,26 +55,42 @@ func checkReading(ctx context.Context, cfg *config.Config, rules *router.Router)
 
 // readableTopics makes the audit's requests for each topic that a rule can name. It returns those that it has tried.
 func readableTopics(ctx context.Context, cfg *config.Config, rules *router.Router) (tried []string, err error) {
+	err = onRuleTopics(ctx, cfg, rules.Topics(), func(ctx context.Context, c *kafkaread.Cluster, topics []string) error {
+		for _, name := range topics {
+			tried = append(tried, name)
+			if err := c.CanRead(ctx, name); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return tried, err
+}
+
+// onRuleTopics calls work with the existing topics that some rules can name.
+func onRuleTopics(
+	ctx context.Context, cfg *config.Config, uses []router.TopicUse,
+	work func(context.Context, *kafkaread.Cluster, []string) error,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, setup.ReadTimeout)
 	defer cancel()
 	cluster, err := kafkaread.Connect(ctx, cfg.Kafka.Brokers, setup.KafkaConn(cfg))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer cluster.Close()
+
 	topics, err := cluster.Topics()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	for _, name := range topics {
+	return work(ctx, cluster, slices.DeleteFunc(topics, func(name string) bool {
 		// A template without a prefix also matches the topics of other applications.
 		named := func(u router.TopicUse) bool { return u.Matches(name) && (u.Topic != "" || !u.Matches("~"+name)) }
-		if slices.ContainsFunc(rules.Topics(), named) {
-			tried = append(tried, name)
-			if err := cluster.CanRead(ctx, name); err != nil {
-				return tried, err
-			}
-		}
-	}
-	return tried, nil
+		return !slices.ContainsFunc(uses, named)
+	}))
+}
+
+func kafkaFailed(i preflight.Item) bool {
+	return i.ID.Part == checks.Kafka && i.State == preflight.Failed
 }

@@ -40,7 +40,8 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 		report.Items = slices.Concat(report.Items, checkLeftovers(ctx, cfg), checkUnmatched(ctx, cfg, stored))
 	}
 	if passed(checks.Source, checks.Login) {
-		report.Items = append(report.Items, checkDeleting(ctx, cfg, stored)...)
+		report.Items = slices.Concat(report.Items,
+			checkDeleting(ctx, cfg, stored), checkTopicsOutlast(ctx, cfg, report.Items))
 		report.Items = withReview(ctx, report.Items, cfg, f, stored)
 		report.Items = slices.Concat(report.Items, checkHeadersColumn(ctx, cfg), checkEventIDs(ctx, cfg))
 		if cfg.Source.Polls() {

@@ -3,6 +3,7 @@ package check
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"outbox-relay/binlog"
@@ -10,12 +11,14 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay/preflight"
+	"outbox-relay/router"
 )
 
 // checkMarking returns the findings of check for the tables with an action.
@@ -94,4 +97,45 @@ func checkBinlogOutlasts(ctx context.Context, cfg *config.Config, delay time.Dur
 		fmt.Sprintf("a delayed delete finds its rows in the binlog, which must be kept for twice after_publish.retention, "+
 			"but is kept for %v (%s)", kept.Age, kept.Source),
 		problem.Run(problem.Fix, "shorten after_publish.retention, or "+remedy, statement))}
+}
+
+// sweepMargin is how long after a long delay the sweeper has read a row back. Its rounds are up to an hour apart.
+const sweepMargin = 2 * time.Hour
+
+// outlasts reports whether a topic still has a row's record when the sweeper looks for it.
+func outlasts(t kafkaread.Topic, delay time.Duration) bool {
+	return t.Retention == 0 || t.Retention >= delay+min(delay, sweepMargin)
+}
+
+// checkTopicsOutlast compares the topics' retentions with the delay. Other checks report what cannot be described.
+func checkTopicsOutlast(ctx context.Context, cfg *config.Config, earlier []preflight.Item) (items []preflight.Item) {
+	delay := setup.MarkRules(cfg).Delay()
+	rules, err := router.New(setup.Routes(cfg))
+	if err != nil || delay == 0 || slices.ContainsFunc(earlier, kafkaFailed) {
+		return nil
+	}
+
+	uses := slices.DeleteFunc(slices.Clone(rules.Topics()), func(u router.TopicUse) bool {
+		deletes := func(t config.Table) bool { return t.AfterPublish.Action == config.ActionDelete }
+		return !deletes(cfg.Tables[u.Rule]) && !slices.ContainsFunc(setup.RulesCovering(cfg, u.Table, true), deletes)
+	})
+	longer := fmt.Sprintf("retention.ms=%d", (2 * delay).Milliseconds())
+
+	_ = onRuleTopics(ctx, cfg, uses, func(ctx context.Context, cluster *kafkaread.Cluster, topics []string) error {
+		describe := cluster.DescribeAll(ctx, topics)
+		for _, name := range topics {
+			t, err := describe(name)
+			if err != nil || outlasts(t, delay) {
+				continue
+			}
+
+			what := fmt.Sprintf("its records expire after %v, so the rows of a snapshot or a repair cannot be read back "+
+				"when they are due, and stay in their table", t.Retention)
+			step := problem.Run(problem.Fix, "shorten after_publish.retention, or run",
+				setup.KafkaCommands(cfg).AlterTopic(name, longer))
+			items = append(items, areaMarking.item(checks.New(checks.Warning, "retention of", name, what, step)))
+		}
+		return nil
+	})
+	return items
 }
