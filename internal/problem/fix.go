@@ -15,7 +15,7 @@ var fixTexts = map[Code]string{
 	RowsSkipped:  "correct the rows, their rule or their topic, and then run",
 	RowsUpdated:  "to publish the current values and close this, run",
 	RowsFilled:   "if it filled in placeholders, publish the current values with",
-	RowsPending:  "to mark or delete those that Kafka has, and publish the others, run",
+	RowsPending:  "to mark or delete those that Kafka has, and publish the missing ones, run",
 	AuditUnknown: "to check the rows again and close this, run",
 }
 
@@ -62,6 +62,8 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 	case p.Code == DeadLetters && len(p.Steps) > 0 && p.Steps[0].Kind == Fix: // that removes a cause
 		step := Run(Fix, "remove any other causes, and then run", complete(command))
 		p.Steps = slices.Insert(p.Steps.byHand(Publish), 1, step)
+	case p.Code == RowsPending && skips && len(p.Steps) == 1 && p.Steps[0].Command == "":
+		p.Steps = Steps{Run(Fix, text, complete(command)), Run(GiveUp, p.Steps[0].Text, complete(command+" --give-up"))}
 	case !fixable, p.Code == BinlogPurged && !skips, p.Code == AuditUnknown && p.Reason != "":
 	default:
 		step := Run(Fix, text, complete(command))

@@ -47,13 +47,10 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 	return problems
 }
 
-// removal returns the step for rows that consumers are not meant to get.
+// removal returns the step for rows that consumers are not meant to get. If they are too many for a statement,
+// Problem.WithFix adds the command.
 func removal(left verify.Left) problem.Step {
-	const text = "if consumers do not need them, as after a skip or an erasure, delete them"
-	if left.Removal == "" {
-		return problem.Do("or, " + text + " yourself")
-	}
-	return problem.Run(problem.GiveUp, text+" with", left.Removal)
+	return problem.Run(problem.GiveUp, "if consumers do not need them, delete them with", left.Removal)
 }
 
 // Left returns how many pending rows of a table stay although they are due, and when the first was written, if that is

@@ -91,6 +91,8 @@ func (t *table) probed(found map[uint64]candidate) {
 			pending++
 		}
 	}
+	pending = max(pending-t.left.GivenUp, 0)
+
 	switch {
 	case due == 0:
 		*t = table{rows: found, lead: t.lead}

@@ -71,6 +71,7 @@ const (
 	relayed        // a record that no command has published, or a delivered row whose first record is one
 
 	streamed // a record whose position is a transaction
+	edited   // a row that has changed since its record was published
 
 	// ofForm are the flags that depend on the rules.
 	ofForm = hasID | nullValue | ignored | poison | looseHeaders | looseValue | looseRoute | noRepair | rowID | uniqueID |

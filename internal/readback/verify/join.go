@@ -102,7 +102,7 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 		}
 	}
 	j.noteUnmarked(e, status)
-	if j.request.OnlyUnmarked && !e.has(unmarked) {
+	if j.request.OnlyUnmarked && (!e.has(unmarked) || j.staysQuietly(e, status)) {
 		return nil
 	}
 	j.counts[status]++
@@ -420,6 +420,7 @@ func (j *joiner) matchID(g *evidence, e *entry) error {
 		return err
 	}
 	e.status = Different
+	e.flags |= edited.when(isOfInsert(e, record))
 	if j.topics.list[e.topic].Compacted {
 		return j.addByKey(e)
 	}

@@ -39,6 +39,10 @@ type Left struct {
 	First  string    // such as "id 17 (missing)"
 	// Removal is the SQL that deletes them. It is empty for many rows, and unless Leftovers.Table names one table.
 	Removal string
+	// GivenUp counts the other pending rows that stay. They are no problem.
+	GivenUp int64
+	// More is set if the comparison has reached its limit, so that there may be further rows.
+	More bool
 
 	ids []string // the first maxRemoved
 }
@@ -58,6 +62,8 @@ type leftoverRun struct {
 // leftoverRows is the part of a Report that CompareLeftovers adds.
 type leftoverRows struct {
 	deletable hashes
+	listed    []uint64 // the rows of left, hashed like those of deletable
+	givenUp   bool     // deletable includes them
 	left      Left
 	lead      time.Duration
 }
@@ -150,12 +156,16 @@ func (j *joiner) noteNewest(e *entry, millis int64) {
 
 // noteLeftover takes a row with its final status.
 func (j *joiner) noteLeftover(e *entry, status Status) {
-	rows, p := &j.report.leftovers, proofOf(e, status)
+	rows, p := &j.report.leftovers, j.proofOf(e, status)
+	hash := combine(rowHash(e.table, e.id), e.content)
 
 	switch p.decide(j.leftovers.OnlyOwn) {
 	case fateDelete:
-		rows.deletable.add(combine(rowHash(e.table, e.id), e.content))
+		rows.deletable.add(hash)
+	case fateGivenUp:
+		rows.left.GivenUp++
 	case fateList:
+		rows.listed = append(rows.listed, hash)
 		rows.left.add(e, p.whyListed(j.topics.list[e.topic]))
 	}
 }
@@ -178,10 +188,18 @@ func (l *Left) add(e *entry, why string) {
 // Left returns the rows of CompareLeftovers that DeleteDelivered leaves.
 func (r *Report) Left() Left {
 	left, of := r.leftovers.left, r.run.leftovers
+	left.More = r.run.rows+of.listed.Count() >= maxRepair
 	if of.Table != (router.TableName{}) && left.Rows == int64(len(left.ids)) {
 		left.Removal = outboxread.DeleteStatement(binlog.TableName(of.Table), of.columns, left.ids)
 	}
 	return left
+}
+
+// GiveUp makes DeleteDelivered delete the rows of Left too, although Kafka may lack them. An operator decides that.
+func (r *Report) GiveUp() {
+	rows := &r.leftovers
+	rows.deletable = hashes{list: append(rows.deletable.list, rows.listed...)}
+	rows.listed, rows.left, rows.givenUp = nil, Left{}, true
 }
 
 // Lead returns by how much the rows of CompareLeftovers that are not due yet look older than they are.

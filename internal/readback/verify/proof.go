@@ -20,15 +20,17 @@ type proof struct {
 	era     rulehistory.Era
 	dated   bool // the row has a time, so it is known to be due without a record
 	pending bool // it is not marked as failed
+	givenUp bool // see wasGivenUp
 }
 
 // fate is what becomes of a leftover.
 type fate uint8
 
 const (
-	fateKeep   fate = iota // it is not due, or is marked as failed
-	fateList               // it stays, and that is a problem
-	fateDelete             // Kafka has it
+	fateKeep    fate = iota // it is not due, or is marked as failed
+	fateGivenUp             // it stays pending on purpose
+	fateList                // it stays, and that is a problem
+	fateDelete              // Kafka has it
 )
 
 // decide returns the fate of a row. onlyOwn is Leftovers.OnlyOwn.
@@ -42,6 +44,8 @@ func (p proof) decide(onlyOwn bool) fate {
 		return fateDelete
 	case !p.pending:
 		return fateKeep
+	case p.givenUp:
+		return fateGivenUp
 	}
 	return fateList
 }
@@ -51,7 +55,7 @@ func (p proof) isReadBack() bool { return p.status == Delivered && p.record.id &
 // isReplaced reports whether compaction has removed the row's record. A newer record of its key does not show that it
 // ever had one, so the relay must have been publishing its table to this cluster.
 func (p proof) isReplaced() bool {
-	return p.status == Compacted && p.dated && p.era == rulehistory.Recorded
+	return p.status == Compacted && p.dated && p.era == rulehistory.Recorded && !p.givenUp
 }
 
 // whyListed returns the reason for fateList.
@@ -74,8 +78,11 @@ func (p proof) whyListed(t *topic) string {
 }
 
 // proofOf returns the proof of a row with its final status.
-func proofOf(e *entry, status Status) proof {
-	return proof{status: status, record: e.match, era: e.era, dated: e.written > 0, pending: e.has(unmarked)}
+func (r *run) proofOf(e *entry, status Status) proof {
+	return proof{
+		status: status, record: e.match, era: e.era, dated: e.written > 0, pending: e.has(unmarked),
+		givenUp: r.staysQuietly(e, status),
+	}
 }
 
 // matchOf compares a delivered row with its record. whole is false if the join has compared them only in part. Rows are

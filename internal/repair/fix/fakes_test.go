@@ -39,6 +39,8 @@ type world struct {
 	denies       bool              // the operator answers no
 	afterRepair  func()            // may be nil
 
+	rounds []verify.Left // what CompareLeftovers lists, in turn; each ends once it is given up
+
 	did  []string // the changes, in order
 	said strings.Builder
 }

@@ -7,46 +7,76 @@ import (
 	"slices"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
-// deleteLeftovers applies action: delete to the rows of a table, or of all, that are due and that Kafka has. It waits
-// for the last possible loss to be closed, because a proof may rest on the rows that are still in their tables.
-func (in *incident) deleteLeftovers(ctx context.Context, table router.TableName) error {
+// deleteLeftovers applies action: delete to the rows of a table, or of all, that are due and that Kafka has. With
+// giveUp it also deletes those that would be listed. It returns the rows that stay.
+func (in *incident) deleteLeftovers(ctx context.Context, table router.TableName, giveUp bool) (verify.Left, error) {
 	deletes := func(t config.Table) bool { return t.AfterPublish.Action == config.ActionDelete }
 	if in.Config.Source.Polls() || !slices.ContainsFunc(in.Config.Tables, deletes) {
-		return nil
+		return verify.Left{}, nil
 	}
+
+	for {
+		before := in.result.Deleted
+		left, err := in.deleteSome(ctx, table, giveUp)
+		if err != nil || !left.More || in.result.Deleted == before {
+			return left, err
+		}
+	}
+}
+
+// deleteSome is deleteLeftovers for one comparison. It waits for the last possible loss to be closed, because a proof
+// may rest on the rows that are still in their tables.
+func (in *incident) deleteSome(ctx context.Context, table router.TableName, giveUp bool) (verify.Left, error) {
 	done := in.Operator.ShowProgress("")
 	r, err := in.Source.CompareLeftovers(ctx, table)
 	done()
-	if errors.Is(err, verify.ErrLossOpen) {
-		return nil
-	} else if err != nil {
-		return fmt.Errorf("cannot look for delivered rows to delete: %w", err)
+	switch lossOpen := errors.Is(err, verify.ErrLossOpen); {
+	case lossOpen && giveUp:
+		return verify.Left{}, staysOpen(err.Error(), problem.Do("close that first"))
+	case lossOpen:
+		return verify.Left{}, nil
+	case err != nil:
+		return verify.Left{}, fmt.Errorf("cannot look for delivered rows to delete: %w", err)
 	}
 	defer r.Close()
-	if r.Deletable() == 0 {
-		return nil
+
+	left, noun := r.Left(), "delivered row"
+	giveUp = giveUp && left.Rows > 0
+	switch {
+	case giveUp:
+		noun = "row"
+		d := doubt{why: "Kafka may lack them, such as " + left.First, premature: r.Totals().Premature}
+		_, err = in.resolve(ctx, d, "delete "+quote.Count(left.Rows, noun)+" for good")
+	case r.Deletable() == 0:
+		return left, nil
+	case len(in.result.Plan) == 0 || in.DryRun:
+		err = in.agree(ctx, "delete %s", quote.Count(r.Deletable(), noun))
 	}
-	if len(in.result.Plan) == 0 || in.DryRun {
-		if err := in.agree(ctx, "delete %s", quote.Count(r.Deletable(), "delivered row")); err != nil {
-			return err
-		}
+	if err != nil {
+		return left, err
 	}
+	if giveUp {
+		r.GiveUp()
+		in.result.GaveUp = true
+	}
+
 	done = in.Operator.ShowProgress("")
 	n, err := r.DeleteDelivered(ctx)
 	done()
 	in.result.Deleted += n
 	if err != nil {
-		return fmt.Errorf("cannot delete the delivered rows: %w", err)
+		return left, fmt.Errorf("cannot delete the %ss: %w", noun, err)
 	}
 	if n > 0 { // the relay may have been faster
-		in.say("Deleted %s.", quote.Count(n, "delivered row"))
+		in.say("Deleted %s.", quote.Count(n, noun))
 	}
-	return nil
+	return r.Left(), nil
 }
 
 // cleanUp follows a problem that was closed. Its errors leave the rows to be listed, and do not open the problem again.
@@ -54,7 +84,7 @@ func (in *incident) cleanUp(ctx context.Context) {
 	if in.DryRun || len(in.result.Plan) == 0 || in.result.Deleted > 0 {
 		return
 	}
-	if err := in.deleteLeftovers(ctx, router.TableName{}); err != nil {
+	if _, err := in.deleteLeftovers(ctx, router.TableName{}, false); err != nil {
 		in.say("Warning: %v.", err)
 	}
 }

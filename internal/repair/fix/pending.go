@@ -8,6 +8,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -40,6 +41,7 @@ func (j *Job) unlistedPending(ctx context.Context) ([]problem.Problem, error) {
 }
 
 // fixPending marks or deletes the pending rows that Kafka has. The others were left out on purpose, or else are lost.
+// Under action: delete, --give-up deletes them.
 func (in *incident) fixPending(ctx context.Context) error {
 	table, err := router.ParseTableName(in.problem.Rows.Table)
 	if err != nil {
@@ -49,35 +51,41 @@ func (in *incident) fixPending(ctx context.Context) error {
 		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, OnlyUnmarked: true,
 		Strict: !in.onlyCleans(),
 	})
-	if err == nil {
-		err = in.deleteLeftovers(ctx, table)
+	if err != nil {
+		return err
 	}
-	byHand := in.removal()
+
+	left, err := in.deleteLeftovers(ctx, table, in.GiveUp)
 	switch {
 	case err != nil:
 		return err
-	case !found.none() && in.onlyCleans():
-		return staysOpen(found.why, in.step(problem.Publish, "to publish them, run", ""), byHand)
-	case !found.none():
-		return staysOpen(found.why, byHand)
+	case !found.none() && !in.result.GaveUp:
+		return staysOpen(found.why, in.pendingSteps(left, "to publish them, run")...)
 	case in.DryRun:
 		return errDryRun
 	}
+
 	if stays, err := in.staysPending(ctx); err != nil || !stays {
 		return err
 	}
-	return staysOpen("rows that the rules have left out are still pending",
-		in.step(problem.Publish, "to publish those that the rules match now, run", ""), byHand)
+	why := "rows that the rules have left out are still pending"
+	if left.Rows > 0 {
+		why = "the table keeps " + quote.Count(left.Rows, "row") + ", such as " + left.First
+	}
+	return staysOpen(why, in.pendingSteps(left, "to publish those that the rules match now and Kafka lacks, run")...)
 }
 
-// removal returns the step for pending rows that stay on purpose. The relay may have listed their DELETE.
-func (in *incident) removal() problem.Step {
-	for _, step := range in.problem.Steps {
-		if step.Kind == problem.GiveUp {
-			return step
-		}
+// pendingSteps returns the steps for rows that stay. None is the command that has just run.
+func (in *incident) pendingSteps(left verify.Left, publish string) (steps problem.Steps) {
+	if in.onlyCleans() && !in.result.GaveUp {
+		steps = append(steps, in.step(problem.Publish, publish, ""))
 	}
-	return problem.Do("if consumers do not need those rows, mark or delete them; see docs/run/cleanup.md")
+
+	const unneeded = "if consumers do not need those rows, "
+	if left.Rows > 0 && !in.GiveUp {
+		return append(steps, in.giveUpStep(unneeded+"delete them with"))
+	}
+	return append(steps, problem.Do(unneeded+"mark or delete them; see docs/run/cleanup.md"))
 }
 
 func (in *incident) staysPending(ctx context.Context) (bool, error) {

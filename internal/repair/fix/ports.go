@@ -59,6 +59,8 @@ type Comparison interface {
 	Markable() int64
 	MarkDelivered(ctx context.Context) (marked int64, err error)
 	Deletable() int64
+	Left() verify.Left
+	GiveUp()
 	DeleteDelivered(ctx context.Context) (deleted int64, err error)
 	Close()
 }

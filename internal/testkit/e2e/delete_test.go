@@ -146,24 +146,6 @@ func TestARowIsNotDeletedForTheRecordOfAnother(t *testing.T) {
 	s.expect(keptKeys, "first")
 }
 
-// The table cannot record the failure, so the row looks like one that was lost.
-func TestAGivenUpRowIsListedWithItsDelete(t *testing.T) {
-	t.Parallel()
-	s := newMarkSite(t, e2e.SiteOptions{Config: "poison: {policy: skip}"})
-	s.add("no topic!", "bad")
-	s.add("order", "good")
-	r := s.start(deleteSoon + ", columns: {status: none, last_error: none}")
-	skipped := onlyProblem(t, r, problem.RowsSkipped)
-	expectCommand(t, r, 0, "is closed", "fix", skipped.ID, "--give-up", "--yes")
-
-	statement := fmt.Sprintf("DELETE FROM `%s`.`orders_outbox` WHERE `id` IN (1);", s.Database())
-	onlyProblem(t, r, problem.RowsPending)
-	expectCommand(t, r, 0, statement, "status")
-	expectCommand(t, r, 7, statement, "fix", "--yes")
-	s.exec(statement)
-	noProblem(t, r)
-}
-
 func TestARedrivenRowIsDeletedOnceItIsReadBackAndDue(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)

@@ -1,0 +1,77 @@
+package fix
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/router"
+)
+
+// leftovers is a comparison of which no row is delivered.
+type leftovers struct {
+	comparison
+
+	left    verify.Left
+	givenUp int64
+}
+
+func (w *world) CompareLeftovers(context.Context, router.TableName) (Comparison, error) {
+	if len(w.stored.Losses) > 0 {
+		return nil, verify.ErrLossOpen
+	}
+	return &leftovers{comparison: comparison{w: w, totals: w.totals}, left: w.rounds[0]}, nil
+}
+
+func (l *leftovers) Left() verify.Left { return l.left }
+func (l *leftovers) Deletable() int64  { return l.givenUp }
+func (l *leftovers) GiveUp()           { l.givenUp, l.left.Rows = l.left.Rows, 0 }
+
+func (l *leftovers) DeleteDelivered(context.Context) (int64, error) {
+	l.w.note("delete %d", l.givenUp)
+	if l.w.rounds = l.w.rounds[1:]; len(l.w.rounds) == 0 {
+		l.w.warnings = nil
+	}
+	return l.givenUp, nil
+}
+
+func worldWithLeftovers(status verify.Status) *world {
+	w := &world{
+		rows:     []verify.Finding{row("7", status)},
+		rounds:   []verify.Left{{Rows: 2_000_000, More: true}, {Rows: 30}},
+		warnings: []problem.Problem{{Code: problem.RowsPending, Subject: "app.o", Rows: problem.Rows{Table: "app.o"}}},
+	}
+	w.config.Tables = make([]config.Table, 1)
+	w.config.Tables[0].AfterPublish.Action = config.ActionDelete
+	return w
+}
+
+func TestRowsThatStayHaveAnEndAtAnyNumber(t *testing.T) {
+	for _, status := range []verify.Status{verify.Expired, verify.Unknown, verify.Delivered, verify.Compacted} {
+		w := worldWithLeftovers(status)
+		w.expect(t, bare, outcome{says: "--give-up"})
+		w.expect(t, byID, outcome{says: "--give-up"})
+		if strings.Count(w.said.String(), "outbox-relay fix") != 1 {
+			t.Errorf("%v: fix prints itself as a step:\n%s", status, &w.said)
+		}
+
+		w.expect(t, Request{ID: "first", GiveUp: true, DryRun: true}, outcome{says: "for good"})
+		w.expect(t, givingUp, outcome{did: "delete 2000000, delete 30, gave up", closed: true})
+	}
+}
+
+func TestPendingRowsAreNotGivenUpTooEarlyOrWithAnotherProblem(t *testing.T) {
+	w := worldWithLeftovers(verify.Unknown)
+	w.totals.Premature = "the relay halts"
+	w.expect(t, givingUp, outcome{says: "cannot be checked yet"})
+
+	w = worldWithLeftovers(verify.Unknown)
+	st, _ := w.Status()
+	w.addLoss(loss.Purged)
+	w.expect(t, Request{ID: st.Problems[0].ID, GiveUp: true}, outcome{says: "possible loss is open"})
+	w.expect(t, givingUp, outcome{did: "dismiss, gave up", closed: true})
+}
