@@ -18,9 +18,14 @@ func (r *Report) DeleteDelivered(ctx context.Context) (int64, error) {
 	if r.Deletable() == 0 {
 		return 0, nil
 	}
-	run := r.run
+
+	run, evidence := r.run, cleanup.ReadBack
+	if r.leftovers.givenUp {
+		evidence = cleanup.GivenUp
+	}
+
 	marking, lossesErr := run.withLosses(ctx)
-	rows := mark.NewDeleter(marking, run.Rows.FoldCase, cleanup.ReadBack, run.began)
+	rows := mark.NewDeleter(marking, run.Rows.FoldCase, evidence, run.began)
 	defer rows.Close()
 	var d description
 	var tried int64

@@ -38,7 +38,7 @@ func (in *incident) deleteSome(ctx context.Context, table router.TableName, give
 	done()
 	switch lossOpen := errors.Is(err, verify.ErrLossOpen); {
 	case lossOpen && giveUp:
-		return verify.Left{}, staysOpen(err.Error(), problem.Do("close that first"))
+		return verify.Left{}, staysOpen("a possible loss is open", problem.Do("close that first"))
 	case lossOpen:
 		return verify.Left{}, nil
 	case err != nil:
