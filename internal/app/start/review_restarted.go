@@ -100,7 +100,7 @@ func ReviewIDs(
 		if started, err = lastStart(ctx, c); err != nil {
 			return err
 		}
-		if started.UnixMicro() < before.CommitMicros || started.Add(-2*time.Second).UnixMicro() > row.CommitMicros {
+		if !mayBeBetween(started, before, row) {
 			return nil
 		}
 		described, err := catalog.Describe(ctx, (*mysqlconn.Conn)(c), setup.ReadTimeout, catalog.TableName(name))
@@ -122,6 +122,11 @@ func ReviewIDs(
 		RaiseStep(table, before.ID+1),
 		problem.Do("tell the owners of the consumers, and keep the table's newest row from now on, or deduplicate by "+
 			"another column"))
+}
+
+// mayBeBetween reports whether the server may have started between two rows. started is from lastStart.
+func mayBeBetween(started time.Time, before, row checkpoint.HighestID) bool {
+	return before.CommitMicros <= started.UnixMicro() && started.Add(-2*time.Second).UnixMicro() <= row.CommitMicros
 }
 
 // hasCountedID reports whether a rule takes its id from the table's AUTO_INCREMENT column.

@@ -161,8 +161,15 @@ func (w *walk) hasOtherKey() bool { return w.from != nil && w.from.Key != "" && 
 
 // reusesIDs reports whether a polled table may have new rows before its cursor, as after a TRUNCATE.
 func (w *walk) reusesIDs(ctx context.Context, c *mysqlconn.Conn) (bool, error) {
+	return w.showsReuse(
+		func() (string, error) { return w.stampAt(ctx, c, w.from.After) },
+		func() (uint64, error) { return catalog.NextID(ctx, c, statementTimeout, w.table.Name) })
+}
+
+// showsReuse decides reusesIDs. It asks only for what it needs.
+func (w *walk) showsReuse(stampAtCursor func() (string, error), nextID func() (uint64, error)) (bool, error) {
 	if before := w.from.Stamp; before != "" {
-		stamp, err := w.stampAt(ctx, c, w.from.After)
+		stamp, err := stampAtCursor()
 		if err != nil || stamp[:min(len(stamp), len(before))] > before { // the column may have got more digits
 			return true, err
 		}
@@ -172,7 +179,7 @@ func (w *walk) reusesIDs(ctx context.Context, c *mysqlconn.Conn) (bool, error) {
 		return false, nil
 	}
 	// Deleting the newest rows leaves the counter where it is.
-	next, err := catalog.NextID(ctx, c, statementTimeout, w.table.Name)
+	next, err := nextID()
 	return next <= after, err
 }
 

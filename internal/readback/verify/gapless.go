@@ -146,7 +146,9 @@ func (r *Report) Gaps(ctx context.Context) (gaps []Gap, _ error) {
 	}
 	for i := range tables {
 		t := &tables[i]
-		why, complete, err := run.gapOf(ctx, t, since)
+		s := run.tables.list[run.tableOf(t.Name)].serials
+		hasRow := func(id uint64) (bool, error) { return run.Rows.HasRow(ctx, t, s.Column, id) }
+		why, complete, err := gapOf(s, l, since, hasRow)
 		if err != nil {
 			return nil, err
 		}
@@ -160,8 +162,9 @@ func (r *Report) Gaps(ctx context.Context) (gaps []Gap, _ error) {
 }
 
 // gapOf returns Gap.Why for the rows of a table since a time, or "". complete is set if no id is absent.
-func (r *run) gapOf(ctx context.Context, t *outboxread.Table, since time.Time) (why string, complete bool, err error) {
-	s := r.tables.list[r.tableOf(t.Name)].serials
+func gapOf(
+	s *serials, l loss.Loss, since time.Time, hasRow func(id uint64) (bool, error),
+) (why string, complete bool, err error) {
 	if s == nil {
 		return "has no AUTO_INCREMENT key that shows deleted rows", false, nil
 	}
@@ -172,11 +175,11 @@ func (r *run) gapOf(ctx context.Context, t *outboxread.Table, since time.Time) (
 	case first == 1: // the application may write its time in any zone
 		continues = continues || s.firstMicros > 0 && s.firstMicros < since.Add(-zoneSpan).UnixMicro()
 	default: // a row that was not read is older than the loss in every zone
-		older, err := r.Rows.HasRow(ctx, t, s.Column, first-1)
+		older, err := hasRow(first - 1)
 		if err != nil {
 			return "", false, err
 		}
-		switch l := r.request.Loss; {
+		switch {
 		case older:
 			from, continues = first, true
 		case !l.OfPublishedRows() && !continues:

@@ -1,0 +1,63 @@
+package verify
+
+import (
+	"testing"
+	"time"
+
+	"outbox-relay/internal/problem/loss"
+)
+
+// The table's next id is 10.
+func TestWhichIDsShowThatNoRowWasDeleted(t *testing.T) {
+	t.Parallel()
+	const unproved = "has no row that is known to be from before the loss"
+	since := time.Now()
+	ago := func(d time.Duration) int64 { return since.Add(-d).UnixMicro() }
+	all, late := []loss.Span{{First: 1, Last: 9}}, []loss.Span{{First: 5, Last: 9}}
+	holed := []loss.Span{{First: 1, Last: 3}, {First: 5, Last: 9}}
+
+	for name, c := range map[string]struct {
+		read     serials
+		loss     loss.Loss
+		older    uint64 // the id of a row that was not read
+		why      string
+		complete bool
+	}{
+		"a witness":             {read: serials{spans: all, witness: 2}, complete: true},
+		"perhaps truncated":     {read: serials{spans: all}, why: unproved, complete: true},
+		"older in every zone":   {read: serials{spans: all, firstMicros: ago(27 * time.Hour)}, complete: true},
+		"older in some zones":   {read: serials{spans: all, firstMicros: ago(time.Hour)}, why: unproved, complete: true},
+		"a gap":                 {read: serials{spans: holed, witness: 2}, why: "lacks the id 4"},
+		"a gap long before":     {read: serials{spans: holed, witness: 6, settled: 5}, complete: true},
+		"a gap at the end":      {read: serials{spans: []loss.Span{{First: 1, Last: 8}}, witness: 2}, why: "lacks the id 9"},
+		"too many gaps":         {read: serials{spans: all, witness: 2, overflow: true}, why: "lacks too many ids to list"},
+		"an older row":          {read: serials{spans: late}, older: 4, complete: true},
+		"older rows were swept": {read: serials{spans: late}, why: unproved},
+		"an empty table":        {why: unproved},
+		"a gap just before": {
+			read: serials{spans: holed, witness: 6},
+			why:  "lacks 1 id from just before the loss that a transaction may have held then",
+		},
+		"Kafka has lost records": {
+			read: serials{spans: late}, loss: loss.Loss{Reason: loss.KafkaTruncated, From: since},
+			why: "lacks the id 4, and " + unproved,
+		},
+		"Kafka has lost all": {
+			read: serials{spans: late}, loss: loss.Loss{Reason: loss.KafkaTruncated}, why: "lacks the ids 1..4, and " + unproved,
+		},
+	} {
+		c.read.Next = 10
+		if len(c.read.spans) > 0 {
+			c.read.first = c.read.spans[0].First
+		}
+
+		why, complete, err := gapOf(&c.read, c.loss, since, func(id uint64) (bool, error) { return id == c.older, nil })
+		if err != nil || why != c.why || complete != c.complete {
+			t.Errorf("%s: got %q, %t, %v; want %q, %t", name, why, complete, err, c.why, c.complete)
+		}
+	}
+
+	if why, complete, _ := gapOf(nil, loss.Loss{}, since, nil); why == "" || complete {
+		t.Errorf("without a counter: got %q, %t", why, complete)
+	}
+}
