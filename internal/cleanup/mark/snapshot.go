@@ -26,6 +26,7 @@ type selection struct {
 	id     identifier
 	empty  *batch // describes the table of the previous row
 	wanted bool   // that table has an action
+	swept  bool   // the sweeper deletes its delivered rows
 
 	staged   *selectedRow   // the row that is being routed, or nil
 	inFlight []*selectedRow // in order
@@ -43,6 +44,7 @@ type selectedRow struct {
 	size     int
 	seq      uint64
 	position string
+	swept    bool // it is stored only if it fails
 }
 
 // Select reports a snapshot row before it is routed. It counts only if Enqueued or Fail follows.
@@ -54,13 +56,13 @@ func (m *Marker) Select(seq uint64, position []byte, r *binlog.Row) {
 		policy, _ := m.o.Rules.PolicyOf(nameOf(r.Table), r.Table.FoldCase)
 		s.empty = newBatch(r.Table, nil)
 		m.o.compareRecordOnly(s.empty)
-		s.wanted = policy.Action != outbox.None
+		s.wanted, s.swept = policy.Action != outbox.None, policy.Swept
 	}
 	s.staged = nil
 	if s.wanted && s.overflowing {
 		m.abandon(reasonOverflow, "position", string(position))
 	} else if s.wanted {
-		s.staged = &selectedRow{s.id.identify(r, s.empty.Key), s.empty, r.Size, seq, string(position) + "#0"}
+		s.staged = &selectedRow{s.id.identify(r, s.empty.Key), s.empty, r.Size, seq, string(position) + "#0", s.swept}
 	}
 }
 
@@ -124,12 +126,16 @@ func (s *selection) fail(position, message string) {
 	}
 }
 
-// seal makes batches of the acknowledged rows, and returns all batches that a checkpoint must hold.
+// seal makes batches of the acknowledged rows, and returns all batches that a checkpoint must hold. It forgets the
+// delivered rows that the sweeper deletes. Until now they have counted as stored, because Kafka could reject them all.
 func (s *selection) seal(acked func(seq uint64) bool) []*batch {
 	var b *batch
 	n := 0
 	for ; n < len(s.inFlight) && acked(s.inFlight[n].seq); n++ {
 		r := s.inFlight[n]
+		if r.swept && r.Failure == "" {
+			continue
+		}
 		if b == nil || b.source != r.empty.source || b.full() {
 			b = new(*r.empty)
 			s.sealed = append(s.sealed, b)

@@ -41,3 +41,29 @@ func TestSnapshotOutlastsMarkingOutageInBoundedMemory(t *testing.T) {
 		}
 	})
 }
+
+func TestWhichSnapshotRowsACheckpointHolds(t *testing.T) {
+	for name, c := range map[string]struct{ swept, enqueued, failed, want bool }{
+		"delivered":                   {enqueued: true, want: true},
+		"swept and delivered":         {swept: true, enqueued: true},
+		"swept and rejected by Kafka": {swept: true, enqueued: true, failed: true, want: true},
+		"swept and not routed":        {swept: true, failed: true, want: true},
+	} {
+		table := &event.Table{Schema: "a", Name: "b"}
+		o := options(outbox.Rule{Table: nameOf(table), Policy: outbox.Policy{Action: outbox.Delete, Swept: c.swept}})
+		m := must(New(o, &checkpoint.Checkpoint{GTIDSet: set("1")}))
+
+		m.Select(1, []byte("snapshot:a.b:1"), &binlog.Row{Table: table})
+		if c.enqueued {
+			m.Enqueued()
+		}
+		if c.failed {
+			m.Fail("snapshot:a.b:1#0", "too_large", "it is too large")
+		}
+
+		stored := m.selected.seal(func(uint64) bool { return true })
+		if got := len(stored) > 0; got != c.want || len(m.selected.inFlight) > 0 {
+			t.Errorf("%s: stored is %t, with %d rows in flight", name, got, len(m.selected.inFlight))
+		}
+	}
+}
