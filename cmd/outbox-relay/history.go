@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -41,6 +42,7 @@ type historyCommand struct {
 	whole                       *config.Config
 	sources                     []*config.Config // all of the configuration, whatever --source says
 	progress                    outboxread.Progress
+	printing                    sync.Mutex // for the lines of progress
 }
 
 func (h *historyCommand) commonFlags(c *cobra.Command) {
@@ -133,6 +135,7 @@ func (h *historyCommand) each(c *cobra.Command, do func(context.Context, *histor
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	h.whole, h.sources = cfg, cfg.Each()
+	h.progress.Print = h.printProgress
 	var errs []error
 	covered := false
 	for _, one := range relays {
@@ -191,9 +194,15 @@ func withProgress[T any](h *historyCommand, work func() (T, error)) (T, error) {
 func (h *historyCommand) showProgress() (done func()) {
 	return async.Start(context.Background(), func(ctx context.Context) {
 		for backoff.Sleep(ctx, progressInterval) == nil {
-			printEscaped(h.err, h.progress.String())
+			h.printProgress(h.progress.String())
 		}
 	})
+}
+
+func (h *historyCommand) printProgress(line string) {
+	h.printing.Lock()
+	defer h.printing.Unlock()
+	printEscaped(h.err, line)
 }
 
 // relayOf returns the relay of a source that each has opened.

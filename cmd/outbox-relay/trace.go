@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/timearg"
@@ -41,7 +42,7 @@ It only reads, and is safe while a relay runs. The output contains the row's val
 
 Exit codes: 0 the row is in Kafka, 1 it is not or the command failed, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay trace 4711
-  outbox-relay trace 42 --column aggregate_id
+  outbox-relay trace 42 --column aggregate_id --since 2d
   outbox-relay trace order-17-created --column idempotency_key
   outbox-relay trace 94f3df4c-7487-49ce-997c-b6d994a8453d --column 'payload:$.eventId'`,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -125,6 +126,11 @@ func (t *tracing) aggregateLines(source *history.History) (lines []string) {
 				lines = append(lines, "  outbox-relay trace "+quote.Shell(id)+" "+own)
 			}
 		}
+	}
+
+	deletes := func(table outboxread.Table) bool { return table.Policy.Deletes() }
+	if len(lines) > 0 && t.since == "" && slices.ContainsFunc(source.Rows().Tables, deletes) {
+		lines = append(lines, "note: that searches the whole binlog for deleted rows; --since 2d, for example, narrows it")
 	}
 	return lines
 }

@@ -39,6 +39,7 @@ type rowSource struct {
 	tail          *outboxread.Tail
 
 	scanFrom time.Time
+	before   uint64       // an AUTO_INCREMENT value below all those of the period
 	marks    []serialMark // oldest first
 	undated  int64        // rows of the first scan whose time column is empty
 	scans    int
@@ -77,6 +78,17 @@ func (s *rowSource) findStart(ctx context.Context) (err error) {
 	return s.doWithoutBinlog(err)
 }
 
+// findFloor finds where the period begins in the table, if the binlog shows that.
+func (s *rowSource) findFloor(ctx context.Context) {
+	if s.withoutBinlog != "" || s.Table.TimeColumn == "" || s.Table.NamedTime {
+		return
+	}
+	floor := s.Rows.FindFloors(ctx, outboxread.Selection{Since: s.Since})[s.table.Name]
+	if floor.ID > 0 && floor.Column == s.Table.Serial {
+		s.before = floor.ID - 1
+	}
+}
+
 // doWithoutBinlog returns err unless it means that the server will not deliver its binlog.
 func (s *rowSource) doWithoutBinlog(err error) error {
 	halt, halted := errors.AsType[*binlog.SourceError](err)
@@ -99,7 +111,8 @@ func (s *rowSource) sample(ctx context.Context, visit func(*outboxread.Row) erro
 	if err := s.sampleBinlog(ctx, visit); err != nil {
 		return err
 	}
-	_, err := s.Rows.ReadTable(ctx, s.table, s.selection(), outboxread.Scan{Session: &s.session}, visit)
+	how := outboxread.Scan{Session: &s.session, Bounds: s.above(s.before)}
+	_, err := s.Rows.ReadTable(ctx, s.table, s.selection(), how, visit)
 	return err
 }
 
@@ -148,7 +161,8 @@ func (s *rowSource) readTable(ctx context.Context, visit func(*outboxread.Row) e
 	}
 	began := time.Now()
 	settled := began.Add(-longestTransaction)
-	var floor, highest, undated uint64
+	var highest, undated uint64
+	floor := s.before
 	if len(s.marks) > 0 {
 		floor = s.marks[0].serial
 	}

@@ -22,6 +22,7 @@ type Table struct {
 	Key         []string // that tell rows apart
 	IDColumns   []string // that may hold the event's id
 	TimeColumn  string
+	NamedTime   bool   // the user has chosen TimeColumn, so it need not follow the INSERTs
 	Serial      string // the AUTO_INCREMENT column
 	RouteColumn string // that seems to choose the topic
 	Newest      uint64 // the newest rows have a higher Serial
@@ -95,6 +96,7 @@ func Open(ctx context.Context, o Options) (_ *Watcher, err error) {
 	if err := w.rows.findStart(ctx); err != nil {
 		return nil, err
 	}
+	w.rows.findFloor(ctx)
 	w.topics.since = o.Since
 	if err := w.topics.discover(ctx); err != nil {
 		return nil, err

@@ -42,7 +42,7 @@ func Open(ctx context.Context, cfg *config.Config, progress *outboxread.Progress
 		return nil, err
 	}
 	own.Source.Addresses = []string{rows.Login.Address}
-	rows.Meter = &progress.Table
+	rows.Meter, rows.Progress = &progress.Table, progress
 	cluster, err := kafkaread.Connect(context.WithoutCancel(ctx), cfg.Kafka.Brokers, setup.KafkaConn(cfg))
 	if err != nil {
 		return nil, err

@@ -57,6 +57,7 @@ func OpenWatch(ctx context.Context, base *config.Config, t WatchedTable, q watch
 	rows.Meter = &q.Progress.Table
 	table := watchedTable(survey)
 	table.TimeColumn, table.Where = cmp.Or(t.TimeColumn, table.TimeColumn), cmp.Or(t.Where, table.Where)
+	table.NamedTime = t.TimeColumn != ""
 	if t.Pending != "" {
 		table.Pending, table.UnclearStatus = t.Pending, false
 	}

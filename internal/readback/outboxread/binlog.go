@@ -26,11 +26,12 @@ const NotAsPolled = "the binlog has rows as they were inserted, but the relay po
 
 // ReadBinlog visits the selected rows in commit order, up to the transactions that are committed now.
 func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) error) error {
+	r.announceBinlog(ctx, s)
 	read := &checkpoint.Checkpoint{GTIDSet: new(gtid.Set)}
 	start, err := r.Binlog.PositionAt(ctx, s.Since)
 	if err == nil {
-		read.GTIDSet = start
-		err = r.advance(ctx, read, s, visit)
+		read.GTIDSet, read.Columns = start, r.steady.at(start)
+		err = r.advance(ctx, read, s, followDDL, visit)
 	}
 	for _, find := range r.Binlog.AfterHoles {
 		halt, halted := errors.AsType[*binlog.SourceError](err)
@@ -40,7 +41,8 @@ func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) e
 		if next, failed := find(ctx); failed == nil && !read.GTIDSet.ContainsSet(next) {
 			r.Unread(loss.Loss{Reason: loss.Purged, Detail: Cause(halt)})
 			read.GTIDSet.AddSet(next)
-			err = r.advance(ctx, read, s, visit)
+			read.Columns = nil
+			err = r.advance(ctx, read, s, followDDL, visit)
 		}
 	}
 	return err
@@ -49,7 +51,7 @@ func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) e
 // ReadAfter is like ReadBinlog for the transactions that a checkpoint has not passed.
 func (r *Reader) ReadAfter(ctx context.Context, c *checkpoint.Checkpoint, s Selection, visit func(*Row) error) error {
 	own := *c
-	return r.advance(ctx, &own, s, visit)
+	return r.advance(ctx, &own, s, followDDL, visit)
 }
 
 // openBinlog opens a source that also reads the tables under their former names.
@@ -59,7 +61,9 @@ func (r *Reader) openBinlog(start *gtid.Set, hooks relay.SourceHooks) (relay.Sou
 }
 
 // advance is ReadAfter, and replaces c.GTIDSet with the position that it has reached.
-func (r *Reader) advance(ctx context.Context, c *checkpoint.Checkpoint, s Selection, visit func(*Row) error) error {
+func (r *Reader) advance(
+	ctx context.Context, c *checkpoint.Checkpoint, s Selection, mode onDDL, visit func(*Row) error,
+) error {
 	end, err := r.Executed(ctx)
 	if err != nil {
 		return err
@@ -68,13 +72,23 @@ func (r *Reader) advance(ctx context.Context, c *checkpoint.Checkpoint, s Select
 	if !s.Table.IsPattern() && len(r.Renames.Tables) == 0 { // the rows of a dropped tenant may be unreadable
 		hooks.Only = binlog.TableName(s.Table)
 	}
+
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	afterRows := false
+	if mode == stopAtDDL {
+		hooks.SchemaChanged = func(change binlog.SchemaChange) {
+			if r.changesTables(change.Effects, afterRows) {
+				cancel(ErrReadAgain)
+			}
+		}
+	}
+
 	source, err := r.openBinlog(c.GTIDSet, hooks)
 	if err != nil {
 		return err
 	}
 	defer source.Close()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	go func() { cancel(awaitOutage(ctx, source)) }()
 
 	row := Row{FromBinlog: true, Ordered: true}
@@ -86,6 +100,9 @@ func (r *Reader) advance(ctx context.Context, c *checkpoint.Checkpoint, s Select
 		if err != nil {
 			return err
 		}
+		afterRows = afterRows || tx.HasRows
+		r.Progress.reach(tx.CommitMicros)
+
 		at := time.UnixMicro(tx.CommitMicros)
 		begun := !at.Before(s.Since) || at.Equal(s.Since.Truncate(time.Second)) // some servers log whole seconds
 		if tx.HasRows && begun && (s.Until.IsZero() || at.Before(s.Until)) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rowscan"
@@ -11,20 +12,39 @@ import (
 
 // Progress is the current step of a long command. The zero value is ready, and safe for concurrent use.
 type Progress struct {
-	step  atomic.Pointer[string]
-	count atomic.Int64
+	step    atomic.Pointer[string]
+	count   atomic.Int64
+	reached atomic.Int64 // a commit time in microseconds; 0 unless the step reads the binlog
 	// Table measures the table that the step reads, if any.
 	Table rowscan.Meter
+	// Print, if it is set before the work begins, receives the lines of Announce.
+	Print func(string)
 }
 
 // Begin starts a step.
 func (p *Progress) Begin(step string) {
 	p.count.Store(0)
+	p.reached.Store(0)
 	p.step.Store(&step)
 }
 
 // Count counts one row or record.
 func (p *Progress) Count() { p.count.Add(1) }
+
+// Announce says at once that a large read begins. p may be nil.
+func (p *Progress) Announce(format string, args ...any) {
+	if p.announces() {
+		p.Print(fmt.Sprintf(format, args...))
+	}
+}
+
+func (p *Progress) announces() bool { return p != nil && p.Print != nil }
+
+func (p *Progress) reach(commitMicros int64) {
+	if p != nil && commitMicros > 0 {
+		p.reached.Store(commitMicros)
+	}
+}
 
 func (p *Progress) String() string {
 	step := p.step.Load()
@@ -34,6 +54,9 @@ func (p *Progress) String() string {
 	var parts []string // some steps only wait
 	if count := p.count.Load(); count > 0 {
 		parts = append(parts, fmt.Sprintf("%d so far", count))
+	}
+	if micros := p.reached.Load(); micros > 0 {
+		parts = append(parts, "at "+time.UnixMicro(micros).UTC().Format(time.RFC3339))
 	}
 	if t := p.Table.Progress(); t.Total > 0 {
 		parts = append(parts, quote.Examined(t.Examined, t.Total, t.Left))

@@ -40,6 +40,7 @@ type Reader struct {
 	LockWait time.Duration
 	TempDir  string         // for the keys of a table whose order has no index
 	Meter    *rowscan.Meter // follows each table that is read; may be nil
+	Progress *Progress      // of a command; may be nil
 
 	// Conn, if set, is a connection to the server that saves Executed a login.
 	Conn *mysqlconn.Conn
@@ -51,6 +52,7 @@ type Reader struct {
 	Renames rulehistory.Renames
 
 	bindings map[*event.Table]binding
+	steady   steadyColumns // that readSteady has proved
 }
 
 // binding is the result of binding the rules to a layout. Earlier rules may fail for every row of a table.

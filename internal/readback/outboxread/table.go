@@ -92,6 +92,8 @@ type tableScan struct {
 	bounds  []string // the conditions of the selection that the plan's index serves
 	widens  bool     // the first row with a time ends the range's lower bound; see Scan.Backdated
 	row     Row
+
+	announced bool
 }
 
 func (s *tableScan) close() {
@@ -284,6 +286,7 @@ func (s *tableScan) read(ctx context.Context, bounds []string, until json.RawMes
 		if rows == nil {
 			return err
 		}
+		s.announce()
 		widened, err := s.visitChunk(rows)
 		if err != nil {
 			return err

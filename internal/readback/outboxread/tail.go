@@ -42,6 +42,9 @@ type Tail struct {
 // OpenTail returns a Tail that begins after a position and works until ctx ends. columns are as Tail.Position returns.
 func (r *Reader) OpenTail(ctx context.Context, start *gtid.Set, columns json.RawMessage) (_ *Tail, err error) {
 	t := &Tail{reader: r, read: start.Clone(), Unread: func(loss.Loss) {}, searching: time.Now().Add(searchLimit)}
+	if columns == nil {
+		columns = r.steady.at(start)
+	}
 	t.source, err = r.openBinlog(start, relay.SourceHooks{Columns: columns, Lost: func(l loss.Loss) { t.Unread(l) }})
 	if err != nil {
 		return nil, err

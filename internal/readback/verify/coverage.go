@@ -27,20 +27,25 @@ type coverage struct {
 	binlogBegin time.Time // zero unless the binlog was read
 	binlogFrom  time.Time // the later of binlogBegin and --since
 	lossesErr   error     // why the possible losses are not known
+
+	floors    outboxread.Floors // below which the tables are not read
+	readsOnce bool              // see outboxread.Reader.ReadBinlogOnce
 }
 
 // datedTables are the tables whose rows get their times in one way.
 type datedTables struct {
 	outboxread.Dating
 
-	names []string
+	names    []string
+	narrowed bool // each was read from its floor
 }
 
-func (c *coverage) addTable(name string, d outboxread.Dating) {
-	i := slices.IndexFunc(c.byDating, func(t datedTables) bool { return t.Dating == d })
+func (c *coverage) addTable(name string, d outboxread.Dating, floor outboxread.Floor) {
+	narrowed := floor.ID > 0
+	i := slices.IndexFunc(c.byDating, func(t datedTables) bool { return t.Dating == d && t.narrowed == narrowed })
 	if i < 0 {
 		i = len(c.byDating)
-		c.byDating = append(c.byDating, datedTables{Dating: d})
+		c.byDating = append(c.byDating, datedTables{Dating: d, narrowed: narrowed})
 	}
 	if !slices.Contains(c.byDating[i].names, name) {
 		c.byDating[i].names = append(c.byDating[i].names, name)
@@ -65,6 +70,14 @@ func (r *run) deletedUnproved(format string, args ...any) {
 func (r *run) readsBinlog() bool {
 	q := &r.request
 	return r.Rows.Binlog != nil && q.Where == "" && q.From != FromTable
+}
+
+// mayNarrowTables reports whether the binlog may be trusted to show where a time range begins in the tables.
+func (r *run) mayNarrowTables() bool {
+	q := &r.request
+	readsBoth := r.readsBinlog() && q.From != FromBinlog && !r.polls()
+	plainRange := !q.Since.IsZero() && q.ID == "" && !r.named && !q.Strict && !q.OnlyUnmarked && !q.Debezium
+	return readsBoth && plainRange && len(r.losses) == 0 && r.lossesErr == nil
 }
 
 // polls reports whether the rows' own marks say how far the relay is.
@@ -283,7 +296,11 @@ func (r *run) covered() (lines []string) {
 		if r.Rows.Replica {
 			line += " on the replica at " + r.Rows.Login.At()
 		}
-		lines = append(lines, line+", "+r.selectedRows(t.Dating))
+		line += ", " + r.selectedRows(t.Dating)
+		if t.narrowed {
+			line += ", from the first id of the hour before (--strict reads lower ids too)"
+		}
+		lines = append(lines, line)
 	}
 	switch {
 	case !r.binlogFrom.IsZero() && len(lines) == 0:

@@ -3,14 +3,21 @@ package verify
 import (
 	"bytes"
 	"context"
+	"errors"
 	"strings"
 
 	"outbox-relay/internal/mysql/jsonpath"
+	"outbox-relay/internal/readback/outboxread"
 )
 
 // compareNormalizing compares without parsing any record. If values differ, it compares again with a normalizer.
 func compareNormalizing(ctx context.Context, newRun func() *run) (*Report, error) {
-	report, err := newRun().compare(ctx)
+	first := newRun()
+	first.readsOnce = first.onRow != nil // a trace, which repairs nothing
+	report, err := first.compare(ctx)
+	if errors.Is(err, outboxread.ErrReadAgain) {
+		report, err = newRun().compare(ctx)
+	}
 	if err != nil || !report.run.valuesDiffer {
 		return report, err
 	}

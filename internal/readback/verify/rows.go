@@ -62,6 +62,7 @@ func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(
 			return err
 		}
 		r.Progress.Begin("reading table " + t.Name.String())
+		how.Bounds = r.floors[t.Name].Bounds()
 		dating, err := r.Rows.ReadTable(ctx, t, r.tableRange(), how, visit)
 		if r.named && errors.Is(err, outboxread.ErrNoKey) && (r.readsBinlog() || q.Named == nil) {
 			continue
@@ -75,7 +76,7 @@ func (r *run) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(
 		known.backdated = dating.Backdated
 		known.commitOrder = t.Policy.Deletes() || q.From == FromBoth || q.ID != ""
 		if !r.named || q.Named != nil { // otherwise it was only searched for equal rows
-			r.addTable(known.name, dating)
+			r.addTable(known.name, dating, r.floors[t.Name])
 		}
 		r.checkDeletes(t)
 	}
@@ -91,18 +92,22 @@ func (r *run) eachBinlogRow(ctx context.Context, visit func(*outboxread.Row) err
 		}
 	}
 	defer func() { r.Rows.Unread = nil }()
-	s := r.request.Selection
+	s, read := r.request.Selection, r.Rows.ReadBinlog
+	if r.readsOnce {
+		read = r.Rows.ReadBinlogOnce
+	}
+
 	if r.binlogBegin, err = r.Rows.BinlogBegin(ctx); err == nil {
 		r.binlogFrom = r.binlogBegin
 		if s.Since.After(r.binlogFrom) {
 			r.binlogFrom = s.Since
 		}
-		err = r.Rows.ReadBinlog(ctx, s, visit)
+		err = read(ctx, s, visit)
 	}
 	if errors.Is(err, outboxread.ErrPurged) {
 		r.binlogTooShort()
 		s.Since = time.Time{}
-		err = r.Rows.ReadBinlog(ctx, s, visit)
+		err = read(ctx, s, visit)
 	}
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
 		r.binlogUnreadable(outboxread.Cause(halt))
@@ -201,6 +206,11 @@ func (r *run) eachRow(ctx context.Context, visit func(*outboxread.Row) error) er
 	if r.leftovers != nil {
 		return r.eachLeftover(ctx, visit)
 	}
+	if r.mayNarrowTables() {
+		r.Progress.Begin("finding the first id of the range in the binlog")
+		r.floors = r.Rows.FindFloors(ctx, r.request.Selection)
+	}
+
 	err := r.eachTableRow(ctx, outboxread.Scan{}, visit)
 	if err != nil || !r.readsBinlog() || r.request.ID != "" && !r.tracesDeleted() {
 		return err

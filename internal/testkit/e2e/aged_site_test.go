@@ -152,7 +152,8 @@ func (s *agedSite) number(query string) int64 {
 	return n
 }
 
-// publish starts a relay, and waits until it has published and audited all rows.
+// publish starts a relay, and waits until it has published all rows and the audit has passed them. At a first
+// start the audit reads none of the history.
 func (s *agedSite) publish(args ...string) {
 	s.t.Helper()
 	s.relay = start(s.t, s.Site, e2e.RelayOptions{Config: s.options.Config, Args: args})

@@ -1,0 +1,60 @@
+package outboxread
+
+import (
+	"context"
+	"strconv"
+
+	"outbox-relay/internal/mysql/mysqlconn"
+)
+
+// A read of everything is announced from these sizes on.
+const (
+	announcedBytes = 5e6
+	announcedRows  = 10_000
+)
+
+// announceBinlog says how large the binlog is, if all of it will be read. It leaves errors to that read.
+func (r *Reader) announceBinlog(ctx context.Context, s Selection) {
+	if !r.Progress.announces() || s.Timed() {
+		return
+	}
+	c, err := mysqlconn.Dial(ctx, r.Login)
+	if err != nil {
+		return
+	}
+	defer c.Close()
+
+	var total float64
+	files, _ := c.Rows(ctx, askTimeout, "SHOW BINARY LOGS")
+	for _, file := range files {
+		size, _ := strconv.ParseFloat(file[1], 64)
+		total += size
+	}
+	if total >= announcedBytes {
+		r.Progress.Announce("reading the whole binlog, %.0f MB; --since narrows that", total/1e6)
+	}
+}
+
+// announce says that a scan goes through a large table. Its size is known from the second statement on.
+func (s *tableScan) announce() {
+	isBounded := len(s.bounds) > 0 || s.how.Partition != ""
+	if s.announced || isBounded || !s.reader.Progress.announces() {
+		return
+	}
+	rows := s.reader.Progress.Table.Progress().Total
+	if rows < announcedRows {
+		return
+	}
+	s.announced = true
+
+	narrower := "--since with --from binlog"
+	switch {
+	case s.selection.ID != "":
+		narrower = "only an index on --column"
+	case s.named != nil:
+		narrower = "only an index on --key"
+	case s.reader.Binlog == nil, s.selection.Where != "":
+		narrower = "--ids, or --where on an indexed column,"
+	}
+	s.reader.Progress.Announce("searching table %s, about %d rows; %s narrows that", s.table.Name, rows, narrower)
+}
