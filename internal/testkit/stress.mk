@@ -126,6 +126,9 @@ stress.bench-poll = $(E2E) -run '^TestPolling(Cost)?Benchmark$$' -poll-rows $(or
 ## Time a first start on a large table with random keys, and INSERTs beside it and the commands [ROWS=5000000]
 stress.bench-large-table = $(E2E) -run '^TestLargeTableBenchmark$$' -large-rows $(or $(ROWS),5000000)
 
+## Count what each command reads on a site with a day of rows [ROWS=200000,2000000]
+stress.bench-aged = $(E2E) -run '^TestAgedBenchmark$$' -aged-rows $(if $(ROWS),$(ROWS),200000,2000000)
+
 ## Count the relay's connections while a table is locked [DURATION=600]
 stress.lock = $(E2E) -run '^TestALockLeavesNoConnections$$' -lock-seconds $(or $(DURATION),600)
 
