@@ -119,6 +119,10 @@ func TestWhatTheJoinsProveAboutALeftover(t *testing.T) {
 		c.topic.Retention, c.topic.partitions[0] = time.Hour, partition{start: 1, end: 1}
 	}
 	inWindow := func(c *leftoverCase) { c.topic.partitions[0] = partition{base: 1, end: 3, records: 1, unseen: 1} }
+	ofEarlierRow := func(c *leftoverCase) {
+		ofLaterRow(c)
+		c.record.serial, c.record.millis = 6, c.row.millis-5000
+	}
 	recentCopy := func(c *leftoverCase) {
 		c.more = []entry{{fingerprint: c.record.fingerprint, millis: c.due, at: location{offset: 1}}}
 	}
@@ -154,6 +158,7 @@ func TestWhatTheJoinsProveAboutALeftover(t *testing.T) {
 		"compacted, no time":          {with{ofLaterRow, gap, noTime}, Compacted, fateList},
 		"compacted, before the start": {with{ofLaterRow, gap, beforeStart}, Compacted, fateList},
 		"compacted, but skipped":      {with{ofLaterRow, gap, flagged(skippedByHand)}, Compacted, fateGivenUp},
+		"compacted, an older record":  {with{ofEarlierRow, gap}, Missing, fateList},
 		"a commit marker":             {with{ofLaterRow, gap, marker}, Missing, fateList},
 		"a marker begins a window":    {with{ofLaterRow, gap, inWindow}, Compacted, fateDelete},
 		"skipped, then sent, no id":   {with{flagged(skippedByHand), without(hasID)}, Delivered, fateList},

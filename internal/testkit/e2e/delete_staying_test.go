@@ -102,7 +102,7 @@ func TestARowIsDeletedAfterTheColumnOfAHeaderWasDropped(t *testing.T) {
 	stop(t, s.relay)
 
 	s.exec("ALTER TABLE plain_1 DROP tenant")
-	s.run("--set=tables.3.headers.2.value=constant",
+	s.run("--set=tables.3.headers.1.value=constant",
 		"--set=tables.3.after_publish.action=delete", "--set=tables.3.after_publish.retention=1s")
 	s.awaitPlain(0, "TRUE")
 	noProblem(t, s.relay)
