@@ -65,7 +65,7 @@ Exit codes: 0 the row is in Kafka, 1 it is not or the command failed, 64 usage, 
 
 func (t *tracing) trace(ctx context.Context, source *history.History) error {
 	trace, err := withProgress(&t.historyCommand, func() (*verify.Trace, error) {
-		return source.Verifier(t.sources).Trace(ctx, t.selection)
+		return source.Verifier(t.sources).Trace(ctx, t.selection, t.asJSON)
 	})
 	if err != nil {
 		return err

@@ -1,6 +1,7 @@
 package kafkaread
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -28,12 +29,13 @@ type fetcher struct {
 
 	clientID string
 	visit    Visit
+	limit    int32 // of each partition in a response, if it is not togetherBytes
 	buf      []byte
 }
 
 // fetch returns a response that is valid until the next call. The cursors of a topic must follow each other.
 func (f *fetcher) fetch(c net.Conn, cursors []*cursor) ([]byte, error) {
-	f.buf = appendFetch(f.buf[:0], f.clientID, cursors)
+	f.buf = appendFetch(f.buf[:0], f.clientID, cmp.Or(f.limit, togetherBytes), cursors)
 	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
 		return nil, err
 	}
@@ -54,7 +56,7 @@ func (f *fetcher) fetch(c net.Conn, cursors []*cursor) ([]byte, error) {
 	return f.buf, c.SetDeadline(time.Time{})
 }
 
-func appendFetch(b []byte, clientID string, cursors []*cursor) []byte {
+func appendFetch(b []byte, clientID string, limit int32, cursors []*cursor) []byte {
 	put32 := func(n int32) { b = binary.BigEndian.AppendUint32(b, uint32(n)) }
 	put64 := func(n int64) { b = binary.BigEndian.AppendUint64(b, uint64(n)) }
 	putText := func(s string) { b = append(binary.BigEndian.AppendUint16(b, uint16(len(s))), s...) }
@@ -83,7 +85,7 @@ func appendFetch(b []byte, clientID string, cursors []*cursor) []byte {
 			put32(-1) // any leader epoch
 			put64(u.From)
 			put64(-1) // a follower's first offset
-			put32(togetherBytes)
+			put32(limit)
 		}
 		cursors = cursors[n:]
 	}

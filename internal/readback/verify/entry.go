@@ -72,6 +72,7 @@ const (
 
 	streamed // a record whose position is a transaction
 	edited   // a row that has changed since its record was published
+	equalled // a row that has an equal record
 
 	// ofForm are the flags that depend on the rules.
 	ofForm = hasID | nullValue | ignored | poison | looseHeaders | looseValue | looseRoute | noRepair | rowID | uniqueID |

@@ -66,3 +66,28 @@ func TestAWindowSortsForeignRecordsOnlyUnderCompaction(t *testing.T) {
 		}
 	}
 }
+
+func TestAThoroughFilterGrowsWithItsRows(t *testing.T) {
+	t.Parallel()
+	const rows = 2 * filterRows
+	entryOf := func(n uint64) *entry {
+		return &entry{fingerprint: fingerprint{content: combine(n, 1), identity: combine(n, 2), key: combine(n, 3)}}
+	}
+	f := rowFilter{thorough: true}
+	for n := range uint64(rows) {
+		f.add(entryOf(n))
+	}
+
+	passed := 0
+	for n := range uint64(rows) {
+		if own := entryOf(n); !f.mayMatch(own) || !f.mayReplace(own) {
+			t.Fatalf("the record of row %d is rejected", n)
+		}
+		if f.mayMatch(entryOf(rows + n)) {
+			passed++
+		}
+	}
+	if passed > rows/8 {
+		t.Errorf("%d of %d other records pass", passed, rows)
+	}
+}

@@ -27,7 +27,7 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 	r.Progress.Begin("comparing rows")
 	report := &Report{
 		run: r, findings: r.newSorter(), claims: r.newSorter(), Counts: map[Status]int64{},
-		Covered: r.covered(), BinlogSince: r.binlogFrom.UTC(),
+		Covered: r.covered(), BinlogSince: r.binlogFrom.UTC(), HaltedSince: r.request.Halted.Since,
 	}
 	notes, doubts, incomplete := r.notes, r.doubts, r.incomplete
 	// A second join starts from the same state.
@@ -78,6 +78,7 @@ const (
 // settle records a row's final status.
 func (j *joiner) settle(e *entry, status Status, detail string) error {
 	j.Progress.Count()
+	j.noteOpen(e, status)
 	if status != Delivered && status != InFlight && status != Ignored && status != DeadLettered {
 		j.report.absent++
 	}
@@ -270,6 +271,7 @@ func (j *joiner) matchContent(g *group, e *entry) error {
 		g.example = fmt.Sprintf("%s id %s", j.tables.list[e.table].name, e.id)
 	}
 	e.copies = g.records
+	e.flags |= equalled
 	if j.request.Debezium {
 		if difference := otherPartition(e, &g.evidence); difference != "" {
 			e.foundAt(&g.last)

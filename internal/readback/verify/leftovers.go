@@ -86,8 +86,8 @@ func (v *Verifier) CompareLeftovers(ctx context.Context, l Leftovers) (*Report, 
 	}
 	own := &leftoverRun{Leftovers: l, listed: outboxread.NewNamed(skipped...)}
 	return compareNormalizing(ctx, func() *run {
-		r := v.newRun(Request{Selection: outboxread.Selection{Table: l.Table}, From: FromTable})
-		r.leftovers, r.filter, r.entries = own, new(rowFilter), r.newSmallSorter()
+		r := v.newRun(Request{Selection: outboxread.Selection{Table: l.Table}, From: FromTable, Brief: true})
+		r.leftovers, r.entries = own, r.newSmallSorter()
 		return r
 	})
 }

@@ -11,8 +11,9 @@ import (
 
 // addRow adds a row to the comparison. identity is what it shares with its INSERT.
 func (r *run) addRow(ctx context.Context, e *entry, identity uint64) error {
-	if r.filter != nil {
-		r.filter.add(e)
+	r.filter.add(e)
+	if r.searches() {
+		r.seek(e)
 	}
 	if taken, err := r.digests.takeRow(e, identity); taken || err != nil {
 		return err

@@ -113,6 +113,9 @@ type Report struct {
 	// Premature says why rows cannot be judged until the relay or another producer goes on, or is empty.
 	Premature string `json:"-"`
 
+	// HaltedSince is Halted.Since for a later request, or zero if it was not found.
+	HaltedSince time.Time `json:"-"`
+
 	// Cleared counts the delivered rows of a Window that needed no join.
 	Cleared int64 `json:"-"`
 

@@ -400,6 +400,7 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 	s := outboxread.Selection{Table: r.request.Table, ID: r.request.ID, IDColumn: r.request.IDColumn}
 	err := r.Rows.ReadAfter(ctx, c, s, func(row *outboxread.Row) error {
 		r.Progress.Count()
+		r.noteHalted(row)
 		if err := r.describe(ctx, row, &d); err != nil || d.has(ignored) {
 			return err
 		}

@@ -33,12 +33,16 @@ type topic struct {
 	denied      error                   // why it may not be read; only for a Window or a former topic
 
 	streamedSince int64 // the earliest timestamp of a record from the binlog; 0 if there is none, or no need for it
+
+	unsought bool  // it has a row that no search can settle
+	open     bool  // a row's status depends on all of its records
+	reached  reach // throughout which it was read
 }
 
 type partition struct {
 	start, end  int64 // offsets that Kafka retains
 	formerEnd   int64 // before topic.extend
-	from        int64 // offset at which reading began
+	from        int64 // offset at which the recent records begin
 	base        int64 // no record of the rows is before it; 0 unless they are those of a Window
 	records     int64 // that were read
 	firstOffset int64 // of the first of them
@@ -47,6 +51,9 @@ type partition struct {
 	hidden      bool  // by an open transaction, in part
 	cut         bool  // a look of a Window has ended before the partition did
 	guessed     bool  // the widest look of a Window has left out records by their time alone
+
+	read  spans // also those that an open transaction has hidden
+	floor int64 // where the present reach begins
 }
 
 func (t *topic) isAbsent() bool { return t.name != "" && t.Partitions == 0 && t.denied == nil }
@@ -90,14 +97,6 @@ func (r *run) topicOf(ctx context.Context, name string, former bool) (_ int32, e
 	return r.topics.add(name, t), err
 }
 
-// addRecentRecords reads the topics from shortly before the oldest row to their current ends.
-func (r *run) addRecentRecords(ctx context.Context) error {
-	return r.addTopics(ctx, func(topics []*topic) partitionRange {
-		since := r.offsetsSince(ctx, partitionCounts(topics), r.oldest-lookBack.Milliseconds())
-		return func(t *topic) ([]partition, error) { return since(t.name) }
-	})
-}
-
 // partitionRange returns the part of each partition that is to be read.
 type partitionRange func(*topic) ([]partition, error)
 
@@ -111,8 +110,22 @@ func partitionCounts(topics []*topic) map[string]int32 {
 
 // addTopics reads the parts that ranges chooses. The topics share the requests of each step.
 func (r *run) addTopics(ctx context.Context, ranges func([]*topic) partitionRange) error {
+	topics, err := r.chooseParts(ctx, ranges)
+	if err != nil || r.rows == 0 {
+		return err
+	}
+
+	chosen := func(p partition) kafkaread.Range { return kafkaread.Range{From: p.from, End: p.end} }
+	if err := r.addRecords(ctx, topics, chosen); err != nil {
+		return err
+	}
+	return r.addReplacements(ctx, topics)
+}
+
+// chooseParts sets the partitions of the topics, and returns those that it may see.
+func (r *run) chooseParts(ctx context.Context, ranges func([]*topic) partitionRange) ([]*topic, error) {
 	if r.rows == 0 {
-		return nil
+		return nil, nil
 	}
 	for _, name := range r.DeadLetterTopics {
 		if _, used := r.topics.index[name]; !used {
@@ -121,21 +134,13 @@ func (r *run) addTopics(ctx context.Context, ranges func([]*topic) partitionRang
 	}
 	topics, err := r.describeTopics(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	rangeOf := ranges(topics)
-	topics, err = r.eachAllowed(topics, func(t *topic) (err error) {
+	return r.eachAllowed(topics, func(t *topic) (err error) {
 		t.partitions, err = rangeOf(t)
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	chosen := func(p partition) kafkaread.Range { return kafkaread.Range{From: p.from, End: p.end} }
-	if err := r.addRecords(ctx, topics, chosen); err != nil {
-		return err
-	}
-	return r.addReplacements(ctx, topics)
 }
 
 // describeTopics looks all topics up again, since the relay may have created some. It returns those that it may see.
@@ -205,15 +210,6 @@ func (v *Verifier) offsetsSince(
 	}
 }
 
-// addOlderRecords reads what addRecentRecords left out.
-func (r *run) addOlderRecords(ctx context.Context) error {
-	older := func(p partition) kafkaread.Range { return kafkaread.Range{From: p.start, End: p.from} }
-	if err := r.addRecords(ctx, r.topics.list, older); err != nil {
-		return err
-	}
-	return r.addReplacements(ctx, r.topics.list)
-}
-
 // addRecords reads a part of each partition of some topics.
 func (r *run) addRecords(ctx context.Context, topics []*topic, part func(partition) kafkaread.Range) error {
 	r.Progress.Begin("reading " + quote.Count(len(topics), "topic"))
@@ -240,13 +236,21 @@ func (r *run) addRecords(ctx context.Context, topics []*topic, part func(partiti
 	topics, err = r.eachAllowed(topics, func(t *topic) error {
 		hidden, err := finish(t.name)
 		r.noteHidden(t, hidden)
+		for n, read := range ranges[t.name] {
+			t.partitions[n].read.add(read.From, read.End)
+		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	startsOf := r.Cluster.OffsetsOfAll(ctx, partitionCounts(topics), sarama.OffsetOldest) // some may have expired since
-	_, err = r.eachAllowed(topics, func(t *topic) error {
+	return r.loadStarts(ctx, topics) // some records may have expired since
+}
+
+// loadStarts finds the first offsets that Kafka retains.
+func (r *run) loadStarts(ctx context.Context, topics []*topic) error {
+	startsOf := r.Cluster.OffsetsOfAll(ctx, partitionCounts(topics), sarama.OffsetOldest)
+	_, err := r.eachAllowed(topics, func(t *topic) error {
 		starts, err := startsOf(t.name)
 		for n, start := range starts {
 			t.partitions[n].start = start
@@ -270,7 +274,6 @@ func (r *run) noteHidden(t *topic, hidden []error) {
 // recordAdder returns the function that adds the records of one read to the comparison.
 func (r *run) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 	t := r.topics.list[topic]
-	filtered := r.filter != nil && !t.Compacted && !t.deadLetters // under compaction, any record can replace a row's
 	var rec router.Record
 	return func(m *sarama.ConsumerMessage) error {
 		r.Progress.Count()
@@ -307,8 +310,12 @@ func (r *run) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 		if r.past.beforeSnapshot && e.kind == kindRecord {
 			t.noteStreamed(&rec)
 		}
-		if filtered && !r.filter.mayMatch(&e) {
+		needed := t.deadLetters || r.filter.mayMatch(&e) || t.Compacted && r.filter.mayReplace(&e)
+		if !needed {
 			return nil
+		}
+		if r.request.Brief && e.kind == kindRecord {
+			r.sought.noteRecord(&e)
 		}
 		if r.normalizes && e.has(hasID) {
 			e.normalized = r.values.hash(rec.Value)

@@ -54,9 +54,9 @@ type Column struct {
 }
 
 // Trace follows the rows with s.ID. It searches the tables, then the binlog, then the rules' topics. It
-// goes on to the consumer groups of each record.
-func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection) (*Trace, error) {
-	trace, err := v.traceToKafka(ctx, s)
+// goes on to the consumer groups of each record. Unless it counts their copies, it stops at each row's first record.
+func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection, countCopies bool) (*Trace, error) {
+	trace, err := v.traceToKafka(ctx, s, countCopies)
 	if err == nil {
 		v.addConsumers(ctx, trace)
 	}
@@ -85,7 +85,7 @@ type tracedVersion struct {
 	content uint64
 }
 
-func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection) (*Trace, error) {
+func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, countCopies bool) (*Trace, error) {
 	trace := new(Trace)
 	var read []TracedRow
 	var rules []map[rulehistory.PeriodSet]tracedRule // of each row, by form
@@ -108,7 +108,7 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection) (*T
 	report, err := compareNormalizing(ctx, func() *run {
 		trace.Rows, read, rules = []TracedRow{}, nil, nil
 		clear(inTable)
-		r := v.newRun(Request{Selection: s, From: FromAuto, List: Statuses()})
+		r := v.newRun(Request{Selection: s, From: FromAuto, List: Statuses(), Brief: !countCopies})
 		r.onRow = onRow
 		return r
 	})
@@ -117,6 +117,9 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection) (*T
 	}
 	defer report.Close()
 	trace.Notes = report.Notes
+	if slices.ContainsFunc(report.run.topics.list, (*topic).mayHideCopies) {
+		trace.Notes = append(trace.Notes, "further copies of a record were not counted; --json counts them")
+	}
 	if since := report.BinlogSince; len(read) > 0 && s.IDColumn != "" && since.After(s.Since) {
 		trace.Notes = append(trace.Notes, "deleted rows are shown from "+formatTime(since)+", when the binlog begins")
 	}
@@ -131,6 +134,13 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection) (*T
 		trace.Rows = append(trace.Rows, row)
 		return nil
 	}, nil)
+}
+
+// mayHideCopies reports whether a search has stopped before the end of a partition in which it has read.
+func (t *topic) mayHideCopies() bool {
+	return slices.ContainsFunc(t.partitions, func(p partition) bool {
+		return len(p.read) > 0 && !isEmpty(p.read.firstGap(p.read[0].From, p.end))
+	})
 }
 
 // tracedRule is the part of a TracedRow that depends on its form.

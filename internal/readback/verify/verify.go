@@ -100,6 +100,10 @@ type Request struct {
 	// Loss is the possible loss that the selection stands for; see RequestOf. A row that Kafka may lack is then missing
 	// if it may be part of the loss, and is otherwise left out. A loss without an ID need not be in the checkpoint.
 	Loss *loss.Loss
+	// Brief stops reading once each row has an equal record with its id. Duplicates and copies are then too low.
+	Brief bool
+	// Halted bounds a Brief and Strict request for named rows.
+	Halted Halted
 	// Visit, if set, receives the record of each row of the tables, which is valid during the call.
 	Visit func(table, id string, rec *router.Record)
 }
@@ -141,7 +145,9 @@ type run struct {
 	window    *Window                                   // nil unless the caller supplies the rows
 
 	leftovers *leftoverRun // nil except for CompareLeftovers
-	filter    *rowFilter   // drops the records of other rows; nil unless the run may share its process with a relay
+	filter    *rowFilter   // drops the records of other rows
+	sought    sought
+	hints     Hints
 
 	digests   *digests                          // nil unless it is a Window that has yet to look at Kafka
 	described kafkaread.Lookup[kafkaread.Topic] // for topicOf
@@ -170,7 +176,7 @@ func (v *Verifier) newRun(q Request) *run {
 	r := &run{
 		Verifier: v, request: q, began: time.Now(), hasher: hasher{idHeaders: v.IDHeaders, sharedIDs: v.SharedIDs},
 		entries: newSorter(v.TempDir), oldest: math.MaxInt64, inspected: map[*outboxread.Table]bool{},
-		named: q.Named != nil, repeatable: map[uint64]bool{},
+		named: q.Named != nil, repeatable: map[uint64]bool{}, filter: &rowFilter{thorough: true}, hints: Hints{},
 		keyWidths: map[string]int{}, firstCommits: map[gtid.GTID]int64{}, ruleTopics: map[ruleID][]string{},
 	}
 	for _, t := range v.Rows.Tables {
@@ -206,22 +212,7 @@ func (r *run) compare(ctx context.Context) (*Report, error) {
 	if err := cmp.Or(r.pairRows(ctx), r.checkReach(ctx), r.loadOrigins(ctx, scanned)); err != nil {
 		return nil, err
 	}
-	if err := r.addRecentRecords(ctx); err != nil {
-		return nil, err
-	}
-	if err := r.addInFlight(ctx, position, scanned); err != nil {
-		return nil, err
-	}
-	report, err := r.join(ctx)
-	if err != nil || report.absent == 0 || !slices.ContainsFunc(r.topics.list, (*topic).partlyRead) {
-		return report, err
-	}
-	// Record timestamps need not follow the rows' times, so only the whole topic proves that a record is absent.
-	report.Close()
-	if err := r.addOlderRecords(ctx); err != nil {
-		return nil, err
-	}
-	return r.join(ctx)
+	return r.lookUp(ctx, func() error { return r.addInFlight(ctx, position, scanned) })
 }
 
 // names numbers tables or topics, so that entries need not hold their names.
