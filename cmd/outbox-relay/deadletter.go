@@ -298,7 +298,7 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 func (d *deadLetters) deleteRedriven(ctx context.Context, q deadLetterQueue) int64 {
 	rows, err := operate.DeleteReadBack(ctx, q.cfg, q.sources)
 	if err != nil {
-		printEscaped(d.err, "warning: cannot read the published rows back; the relay deletes them later: "+err.Error())
+		printEscaped(d.err, "warning: cannot read the published rows back; run redrive again to delete them: "+err.Error())
 	}
 	return rows
 }

@@ -229,6 +229,9 @@ func (v *verification) settle(ctx context.Context, source *history.History, r *v
 		fmt.Fprintf(v.out, "delivered rows marked as published: %d\n", n)
 	}
 	fix.SettleListed(ctx, v.relayOf(source), operate.FixSourceOf(source, v.sources))
+	if _, err := operate.FixSourceOf(source, v.sources).DeleteRepaired(ctx); err != nil {
+		printEscaped(v.err, "warning: cannot delete the failed rows that Kafka now has: "+err.Error())
+	}
 	fix.Recount(ctx, v.relayOf(source), problem.RowsPending)
 	if published != nil && r.Incomplete && r.Counts[verify.Unknown] == 0 && len(r.Doubts) == 0 {
 		v.onlyDeleted = true

@@ -15,14 +15,25 @@ import (
 )
 
 // CompareLeftovers implements fix.Source.
-func (s *FixSource) CompareLeftovers(ctx context.Context, table router.TableName) (fix.Comparison, error) {
+func (s *FixSource) CompareLeftovers(
+	ctx context.Context, table router.TableName, only *outboxread.Named,
+) (fix.Comparison, error) {
+	named := outboxread.Selection{Named: only}
+	return s.compareLeftovers(ctx, table, func(row *outboxread.Row) bool { return !named.Names(row) })
+}
+
+func (s *FixSource) compareLeftovers(
+	ctx context.Context, table router.TableName, skip func(*outboxread.Row) bool,
+) (fix.Comparison, error) {
 	h, err := history.Open(ctx, s.Config, s.Progress)
 	if err != nil {
 		return nil, err
 	}
 	// Younger rows are the relay's, which deletes them after its audit.
 	before := time.Now().Add(-setup.AuditWait(s.Config))
-	r, err := h.Verifier(s.Sources).CompareLeftovers(ctx, verify.Leftovers{Table: table, Before: before})
+	r, err := h.Verifier(s.Sources).CompareLeftovers(ctx, verify.Leftovers{
+		Table: table, Before: before, Round: verify.Round{Skip: skip},
+	})
 	if err != nil {
 		h.Close()
 		return nil, err
@@ -33,11 +44,20 @@ func (s *FixSource) CompareLeftovers(ctx context.Context, table router.TableName
 // DeleteReadBack deletes the rows that a command has published, and that mark.FailedRows has left because they must be
 // read back first. Those that are too young stay for the relay. sources are all of the configuration.
 func DeleteReadBack(ctx context.Context, cfg *config.Config, sources []*config.Config) (int64, error) {
-	if !setup.Sweeps(setup.MarkRules(cfg)) {
+	source := FixSource{Config: cfg, Sources: sources, Progress: new(outboxread.Progress)}
+	return source.deleteReadBack(ctx, nil)
+}
+
+// DeleteRepaired is DeleteReadBack for failed rows. The relay stops looking for their records soon after they are due.
+func (s *FixSource) DeleteRepaired(ctx context.Context) (int64, error) {
+	return s.deleteReadBack(ctx, func(row *outboxread.Row) bool { return row.State != outboxread.Failed })
+}
+
+func (s *FixSource) deleteReadBack(ctx context.Context, skip func(*outboxread.Row) bool) (int64, error) {
+	if !setup.Sweeps(setup.MarkRules(s.Config)) {
 		return 0, nil
 	}
-	source := FixSource{Config: cfg, Sources: sources, Progress: new(outboxread.Progress)}
-	r, err := source.CompareLeftovers(ctx, router.TableName{})
+	r, err := s.compareLeftovers(ctx, router.TableName{}, skip)
 	if errors.Is(err, verify.ErrLossOpen) {
 		return 0, nil
 	} else if err != nil {

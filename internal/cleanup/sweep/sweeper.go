@@ -70,17 +70,26 @@ func (s *Sweeper) Run(ctx context.Context, marking *mark.Options, settled settle
 			continue
 		}
 		began := time.Now()
-		deleted, err := s.round(ctx, marking)
-		took := time.Since(began)
-		switch {
-		case deleted > 0: // a large snapshot takes several rounds
-			rest = max(took, minInterval)
-		case err != nil || len(s.Problems()) > 0:
-			rest = max(min(s.interval, listedInterval), restAfter(took))
-		default:
-			rest = max(s.interval, restAfter(took))
-		}
+		deleted, unfinished, err := s.round(ctx, marking)
+		troubled := err != nil || len(s.Problems()) > 0
+		rest = s.rest(time.Since(began), deleted > 0, unfinished, troubled)
 	}
+}
+
+// rest returns the time between a round and the next. Rows fall due one by one, so deleting some is no reason to hurry.
+func (s *Sweeper) rest(took time.Duration, deleted, unfinished, troubled bool) time.Duration {
+	rest := s.interval
+	switch {
+	case unfinished:
+		return max(took, minInterval)
+	case troubled:
+		rest = min(rest, listedInterval)
+	}
+
+	if deleted {
+		return max(rest, took)
+	}
+	return max(rest, restAfter(took))
 }
 
 func restAfter(work time.Duration) time.Duration { return min(restFactor*(work-freeWork), maxRest) }
@@ -91,13 +100,21 @@ func (s *Sweeper) setSettled(settled settledFunc) {
 	s.settled = settled
 }
 
-// round looks at each table, and compares its rows with Kafka if some are new or it is time to try again.
-func (s *Sweeper) round(ctx context.Context, marking *mark.Options) (deleted int64, _ error) {
+// round looks at each table, and compares its rows with Kafka if some are new or it is time to try again. It is
+// unfinished if a table has reached its limit of rows.
+func (s *Sweeper) round(ctx context.Context, marking *mark.Options) (deleted int64, unfinished bool, _ error) {
 	err := s.eachTable(ctx, func(name binlog.TableName, t *table, before time.Time) error {
 		if !t.needsComparison(time.Now()) {
+			if !t.hasDue(false) {
+				t.covered = before
+			}
 			return nil
 		}
 		n, err := s.sweep(ctx, marking, name, t, before)
+		unfinished = unfinished || err == nil && t.pass.after != nil
+		if err != nil { // the table's key may have changed
+			t.pass = pass{}
+		}
 		if n > 0 {
 			deleted += n
 			s.o.Logger.Info("deleted rows that had stayed behind, after finding them in Kafka",
@@ -112,7 +129,7 @@ func (s *Sweeper) round(ctx context.Context, marking *mark.Options) (deleted int
 		}
 		return err
 	})
-	return deleted, err
+	return deleted, unfinished, err
 }
 
 // eachTable probes the tables that are settled, and passes each to work. It returns the errors of all.
@@ -177,21 +194,33 @@ func (s *Sweeper) sweep(
 	defer done()
 	defer context.AfterFunc(ctx, done)() // a request to Kafka must not delay a stop
 	v.Marking = marking
+	round, met := t.nextRound(time.Now())
 	report, err := v.CompareLeftovers(ctx, verify.Leftovers{
-		Table: router.TableName(name), Before: before, Lead: t.lead, OnlyOwn: true,
+		Table: router.TableName(name), Before: before, Lead: t.lead, OnlyOwn: true, Round: round,
 	})
 	if err != nil {
 		return 0, err
 	}
 	defer report.Close()
+
+	found := result{Outcome: report.Outcome(), lead: report.Lead(), met: len(met)}
 	if deleted, err = report.DeleteDelivered(ctx); err != nil {
 		return deleted, err
 	}
-	t.compared(report.Left(), report.Lead(), s.interval, time.Now())
+	found.left, found.refused = report.Left(), deleted < report.Deletable()
+
+	t.ended(found, s.interval, time.Now())
+	if found.Next == nil {
+		t.covered = before
+	}
 	return deleted, nil
 }
 
-// Recount looks at the tables at once, after a command has deleted rows. It compares none.
+// Recount looks at the tables at once, after a command has deleted rows. It compares none, but the next round
+// retries those that are listed.
 func (s *Sweeper) Recount(ctx context.Context) {
-	_ = s.eachTable(ctx, func(binlog.TableName, *table, time.Time) error { return nil }) // they stay listed
+	_ = s.eachTable(ctx, func(_ binlog.TableName, t *table, _ time.Time) error { // after an error they stay listed
+		t.retryAt = time.Time{}
+		return nil
+	})
 }

@@ -1,6 +1,7 @@
 package sweep
 
 import (
+	"cmp"
 	"context"
 	"hash/maphash"
 	"time"
@@ -33,6 +34,11 @@ type table struct {
 	retry   time.Duration
 	retryAt time.Time
 
+	pass    pass
+	nextAt  time.Time // before which new rows begin no pass
+	covered time.Time // rows from before it were compared, or are presumed to be
+	hints   verify.Hints
+
 	failures int // in a row
 	err      error
 }
@@ -43,6 +49,7 @@ type candidate struct {
 	due      bool      // a row without a time is due only once it was seen for long enough
 	pending  bool      // it is not marked as failed
 	compared bool
+	idle     bool // see awaitsCommand
 }
 
 // probe reads the first rows that were written before a time.
@@ -53,7 +60,8 @@ func (t *table) probe(
 	// Restarts could otherwise keep a row from ever being seen for a whole delay.
 	presumed := t.rows == nil && source.Policy.Delay > 0
 	how := outboxread.Scan{Session: s, Chunk: probeChunk, Narrow: true}
-	err := rows.ReadLeftovers(ctx, source, before.Add(-t.lead), probedRows, how, func(row *outboxread.Row) error {
+	t.covered = cmp.Or(t.covered, before)
+	_, err := rows.ReadLeftovers(ctx, source, before.Add(-t.lead), probedRows, how, func(row *outboxread.Row) error {
 		hash := hashOf(row)
 		c, known := t.rows[hash]
 		if !known {
@@ -61,6 +69,7 @@ func (t *table) probe(
 		}
 		c.due = c.due || row.Micros != 0 || presumed || c.seen.Before(before)
 		c.pending = row.State != outboxread.Failed
+		c.idle = t.awaitsCommand(row)
 		found[hash] = c
 		return nil
 	})
@@ -95,7 +104,7 @@ func (t *table) probed(found map[uint64]candidate) {
 
 	switch {
 	case due == 0:
-		*t = table{rows: found, lead: t.lead}
+		*t = table{rows: found, lead: t.lead, nextAt: t.nextAt, covered: t.covered, hints: t.hints}
 	case len(found) < probedRows && pending < t.left.Rows:
 		t.left.Rows, t.retryAt = pending, time.Time{} // the first of them may be another now
 	}
@@ -103,8 +112,21 @@ func (t *table) probed(found map[uint64]candidate) {
 
 // needsComparison reports whether a row is due that was not compared yet, or not lately.
 func (t *table) needsComparison(now time.Time) bool {
+	retries := now.After(t.retryAt)
+	switch {
+	case t.pass.after != nil:
+		return true
+	case now.Before(t.nextAt) && (!retries || t.left.Rows == 0): // only a list that may be stale cannot wait
+		return false
+	}
+	return t.hasDue(retries)
+}
+
+// hasDue reports whether the probe has found a reason for a pass: a new row, or with again any row.
+func (t *table) hasDue(again bool) bool {
+	hidesOthers := len(t.rows) >= probedRows
 	for _, c := range t.rows {
-		if c.due && (!c.compared || now.After(t.retryAt)) {
+		if c.due && (!c.idle || hidesOthers) && (again || !c.compared) {
 			return true
 		}
 	}
@@ -122,7 +144,7 @@ func (t *table) compared(left verify.Left, lead, interval time.Duration, now tim
 	}
 	t.rows, t.left, t.lead = rows, left, min(max(t.lead, lead), maxLead)
 	t.retry = min(retryGrowth*t.retry, maxRest)
-	t.retryAt = now.Add(t.retry)
+	t.retryAt, t.nextAt = now.Add(t.retry), now.Add(interval)
 }
 
 // attempted takes the result of a sweep, and reports whether its error is listed from now on.

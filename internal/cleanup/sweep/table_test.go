@@ -33,7 +33,10 @@ func TestRowsThatStayAreComparedLessAndLessOften(t *testing.T) {
 	}
 	known.compared(verify.Left{Rows: 1}, 0, time.Hour, now)
 	known.probed(map[uint64]candidate{1: known.rows[1], 2: {due: true}})
-	if !known.needsComparison(now) {
+	if known.needsComparison(now.Add(listedInterval)) {
+		t.Error("a listed row makes new ones be compared at each probe")
+	}
+	if !known.needsComparison(now.Add(time.Hour)) {
 		t.Error("a new row waits for the rest of the others")
 	}
 }

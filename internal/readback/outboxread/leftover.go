@@ -2,6 +2,7 @@ package outboxread
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -13,10 +14,10 @@ var errEnoughLeftovers = errors.New("no further row is wanted")
 
 // ReadLeftovers visits at most limit rows that are not marked as published, match a rule, and were written before a
 // time or have none. With an AUTO_INCREMENT key it stops at the first younger row. Otherwise the server examines all.
-// The table must have an action.
+// The table must have an action. At the limit it returns the last key, for Scan.After.
 func (r *Reader) ReadLeftovers(
 	ctx context.Context, t *Table, before time.Time, limit int, how Scan, visit func(*Row) error,
-) error {
+) (last json.RawMessage, _ error) {
 	byKey := *t
 	byKey.OrderBy = ""
 	var rec router.Record
@@ -33,6 +34,9 @@ func (r *Reader) ReadLeftovers(
 			return nil
 		}
 		limit--
+		if limit == 0 {
+			last = scan.chunk.AppendKey(nil)
+		}
 		return visit(row)
 	}
 	err := scan.prepare(ctx)
@@ -41,12 +45,12 @@ func (r *Reader) ReadLeftovers(
 		err = scan.run(ctx)
 	}
 	if err != nil && !errors.Is(err, errEnoughLeftovers) {
-		return fmt.Errorf("table %s: %w", t.Name, err)
+		return nil, fmt.Errorf("table %s: %w", t.Name, err)
 	}
 	if how.Session.keep(scan.conn) {
 		scan.conn = nil
 	}
-	return nil
+	return last, nil
 }
 
 func (s *tableScan) leftoverConditions(before time.Time) []string {

@@ -38,6 +38,8 @@ type Scan struct {
 	Unpublished bool
 	// Bounds are SQL conditions on the AUTO_INCREMENT column, outside of which the table is not read.
 	Bounds []string
+	// After, if set, is a key that ReadLeftovers has returned. The scan begins after it.
+	After json.RawMessage
 	// Partition, if not empty, is the only one that is read.
 	Partition string
 	// Ranges, if any, are SQL conditions on the indexed column Table.OrderBy. Only they are read, one after the other.
@@ -83,6 +85,7 @@ type tableScan struct {
 
 	conn    *mysqlconn.Conn
 	types   rowscan.TypeConn
+	chunk   *rowscan.Rows // that row is from
 	plan    *rowscan.Plan
 	orderBy string
 	query   rowscan.Query // with the conditions of the selection
@@ -279,6 +282,7 @@ func (s *tableScan) run(ctx context.Context) (err error) {
 func (s *tableScan) read(ctx context.Context, bounds []string, until json.RawMessage) error {
 	scan := rowscan.Scan{
 		Plan: s.plan, Query: s.query, Bounds: bounds, Until: until, TempDir: s.reader.TempDir, Meter: s.reader.Meter,
+		After: s.how.After,
 	}
 	defer scan.Close()
 	for {
@@ -301,6 +305,7 @@ func (s *tableScan) read(ctx context.Context, bounds []string, until json.RawMes
 
 // visitChunk stops early if it reaches the row that ends the lower bound in time, and reports that.
 func (s *tableScan) visitChunk(rows *rowscan.Rows) (widened bool, err error) {
+	s.chunk = rows
 	row := &s.row
 	keyAt := len(snapshot.PositionPrefix + s.table.Name.String() + ":")
 	for {

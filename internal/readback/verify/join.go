@@ -28,6 +28,7 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 	report := &Report{
 		run: r, findings: r.newSorter(), claims: r.newSorter(), Counts: map[Status]int64{},
 		Covered: r.covered(), BinlogSince: r.binlogFrom.UTC(), HaltedSince: r.request.Halted.Since,
+		leftovers: r.leftovers.newLeftoverRows(),
 	}
 	notes, doubts, incomplete := r.notes, r.doubts, r.incomplete
 	// A second join starts from the same state.

@@ -1,8 +1,11 @@
 package verify
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -23,6 +26,8 @@ var ErrLossOpen = cleanup.ErrHeld
 
 // Leftovers selects the rows of tables with action: delete that should be gone by now.
 type Leftovers struct {
+	Round
+
 	Table router.TableName // zero for all
 	// Before is the time before which they were written. A table's delay makes it earlier.
 	Before time.Time
@@ -56,7 +61,8 @@ type leftoverRun struct {
 
 	listed *outboxread.Named // skipped rows, which their problem still needs
 
-	columns []event.Column // of the first row
+	columns []event.Column  // of the first row
+	next    json.RawMessage // see Outcome
 }
 
 // leftoverRows is the part of a Report that CompareLeftovers adds.
@@ -66,6 +72,9 @@ type leftoverRows struct {
 	givenUp   bool     // deletable includes them
 	left      Left
 	lead      time.Duration
+
+	next   json.RawMessage // see Outcome
+	stayed []uint64
 }
 
 // CompareLeftovers compares the selected rows with Kafka, in little memory. It takes at most 2,000,000 of each table.
@@ -88,6 +97,7 @@ func (v *Verifier) CompareLeftovers(ctx context.Context, l Leftovers) (*Report, 
 	return compareNormalizing(ctx, func() *run {
 		r := v.newRun(Request{Selection: outboxread.Selection{Table: l.Table}, From: FromTable, Brief: true})
 		r.leftovers, r.entries = own, r.newSmallSorter()
+		maps.Copy(r.hints, l.Hints)
 		return r
 	})
 }
@@ -109,6 +119,9 @@ func (r *run) eachLeftover(ctx context.Context, visit func(*outboxread.Row) erro
 		if r.leftovers.columns == nil {
 			r.leftovers.columns = slices.Clone(row.Table.Columns)
 		}
+		if skip := r.leftovers.Skip; skip != nil && skip(row) {
+			return nil
+		}
 		return visit(row)
 	}
 	for i := range r.Rows.Tables {
@@ -120,9 +133,12 @@ func (r *run) eachLeftover(ctx context.Context, visit func(*outboxread.Row) erro
 		known.read, known.due = true, r.before(t.Policy).UnixMilli()
 		r.Progress.Begin("reading table " + t.Name.String())
 		before := r.before(t.Policy).Add(-r.leftovers.Lead)
-		if err := r.Rows.ReadLeftovers(ctx, t, before, maxRepair, outboxread.Scan{}, unlisted); err != nil {
+		limit, how := cmp.Or(r.leftovers.Limit, maxRepair), outboxread.Scan{After: r.leftovers.After}
+		next, err := r.Rows.ReadLeftovers(ctx, t, before, limit, how, unlisted)
+		if err != nil {
 			return err
 		}
+		r.leftovers.next = next
 	}
 	return nil
 }
@@ -159,6 +175,7 @@ func (j *joiner) noteLeftover(e *entry, status Status) {
 	rows, p := &j.report.leftovers, j.proofOf(e, status)
 	hash := combine(rowHash(e.table, e.id), e.content)
 
+	j.noteStayed(e, p)
 	switch p.decide(j.leftovers.OnlyOwn) {
 	case fateDelete:
 		rows.deletable.add(hash)

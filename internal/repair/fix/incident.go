@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
@@ -19,6 +20,8 @@ type incident struct {
 	problem problem.Problem
 	result  Result
 	next    *sequel // may be nil
+
+	only *outboxread.Named // the rows to clean up; nil for all
 }
 
 // sequel is a problem that has come to light through the work on another.

@@ -34,7 +34,7 @@ func (in *incident) deleteLeftovers(ctx context.Context, table router.TableName,
 // may rest on the rows that are still in their tables.
 func (in *incident) deleteSome(ctx context.Context, table router.TableName, giveUp bool) (verify.Left, error) {
 	done := in.Operator.ShowProgress("")
-	r, err := in.Source.CompareLeftovers(ctx, table)
+	r, err := in.Source.CompareLeftovers(ctx, table, in.only)
 	done()
 	switch lossOpen := errors.Is(err, verify.ErrLossOpen); {
 	case lossOpen && giveUp:

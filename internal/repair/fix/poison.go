@@ -85,6 +85,7 @@ type corrections struct {
 
 	ids    map[string][]string // by table
 	agreed bool
+	halted verify.Halted // since the earliest of their commits
 }
 
 // passCorrected ends a halt if its row was corrected, and reports whether it was.
@@ -94,6 +95,7 @@ func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus)
 	}
 	q := requestOf(halt)
 	q.PastInserts, q.Marks, q.List = true, true, verify.Statuses()
+	q.Halted.GTID = halt.GTID
 	r, err := c.compare(ctx, q)
 	if err != nil {
 		return false, ctx.Err() // a retry needs none of the privileges of a comparison
@@ -135,6 +137,9 @@ func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus)
 		}
 		c.say("Published the corrected row %s of %s.", halt.ID, halt.Table)
 	}
+	if len(c.ids) == 0 || t.HaltedSince.Before(c.halted.Since) {
+		c.halted.Since = t.HaltedSince
+	}
 	c.ids[halt.Table] = append(c.ids[halt.Table], loss.ID(halt.ID))
 	return true, c.skipHalt(ctx)
 }
@@ -153,7 +158,7 @@ func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint)
 		return nil // they stay listed
 	}
 	done := c.Operator.ShowProgress("")
-	SettleListed(ctx, c.Relay, c.Source)
+	c.unlist(ctx, before, after)
 	done()
 	var rows []loss.Rows
 	for _, table := range slices.Sorted(maps.Keys(c.ids)) {
@@ -167,11 +172,31 @@ func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint)
 	if len(rows) == 0 {
 		return nil
 	}
-	found, err := c.repair(ctx, namedRequest(rows...))
+	q := namedRequest(rows...)
+	q.Halted, c.only = c.halted, q.Named
+	found, err := c.repair(ctx, q)
 	if err == nil && found.poison {
 		return staysOpen(found.why)
 	}
 	return err
+}
+
+// unlist is SettleListed for the rows of this run's halts. The records of other rows may be much older.
+func (c *corrections) unlist(ctx context.Context, before, after *checkpoint.Checkpoint) {
+	for _, n := range listedIn(after) {
+		own := n
+		own.IDs = maps.Clone(n.IDs)
+		for _, earlier := range listedIn(before) {
+			for id := range earlier.IDs {
+				if earlier.Table == n.Table && !slices.Contains(c.ids[n.Table], id) {
+					delete(own.IDs, id)
+				}
+			}
+		}
+
+		ids, _ := publishedByCommand(ctx, c.Source, &own, c.halted)
+		dismissRows(ctx, c.Relay, &n, ids)
+	}
 }
 
 // awaitBacklog returns once the relay has stored a position after all that is committed now, or has stopped again.
@@ -275,7 +300,9 @@ func (h *haltedRow) waits(ctx context.Context) (bool, error) {
 	if h.halt.ID == "" { // it cannot be looked up
 		return !h.status.CaughtUp || h.status.Sink.InFlightRecords > 0 || h.status.Snapshot != nil, nil
 	}
-	r, err := h.Source.Compare(ctx, requestOf(h.halt))
+	q := requestOf(h.halt)
+	q.Halted.Since = h.halt.Since // only a record of this retry matters
+	r, err := h.Source.Compare(ctx, q)
 	if err != nil {
 		return false, err
 	}

@@ -7,6 +7,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/relay"
@@ -32,8 +33,9 @@ type Source interface {
 	Checkpoint(ctx context.Context) (*checkpoint.Checkpoint, error)
 	// Compare is verify.Verifier.Verify. The caller closes the result.
 	Compare(ctx context.Context, q verify.Request) (Comparison, error)
-	// CompareLeftovers is verify.Verifier.CompareLeftovers for a table, or for all. The caller closes the result.
-	CompareLeftovers(ctx context.Context, table router.TableName) (Comparison, error)
+	// CompareLeftovers is verify.Verifier.CompareLeftovers for a table, or for all. only may be nil. The caller
+	// closes the result.
+	CompareLeftovers(ctx context.Context, table router.TableName, only *outboxread.Named) (Comparison, error)
 	// PublishUpdated publishes the current values of a table's listed rows, and applies after_publish to them. whole
 	// is false if it has left some out.
 	PublishUpdated(ctx context.Context, table router.TableName) (published int64, whole bool, err error)

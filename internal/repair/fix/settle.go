@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/updated"
@@ -33,33 +34,42 @@ func SettleListed(ctx context.Context, r Relay, s Source) {
 	if err != nil {
 		return
 	}
-	for _, n := range slices.Concat(skippedRows.of(c), filledRows.of(c)) {
+	for _, n := range listedIn(c) {
 		if settleNotice(ctx, r, s, &n) != nil {
 			return
 		}
 	}
 }
 
+func listedIn(c *checkpoint.Checkpoint) []updated.Notice {
+	return slices.Concat(skippedRows.of(c), filledRows.of(c))
+}
+
 // settleNotice is SettleListed for one table. It fails only if the rows cannot be compared.
 func settleNotice(ctx context.Context, r Relay, s Source, n *updated.Notice) error {
-	ids, err := publishedByCommand(ctx, s, n)
+	ids, err := publishedByCommand(ctx, s, n, verify.Halted{})
+	dismissRows(ctx, r, n, ids)
+	return err
+}
+
+// dismissRows takes some of a notice's rows off its list.
+func dismissRows(ctx context.Context, r Relay, n *updated.Notice, ids []string) {
 	if len(ids) > 0 && len(ids) == len(n.IDs) {
 		_ = r.Dismiss(ctx, n.ListedID())
-		return nil
+		return
 	}
 	for _, id := range ids {
 		_ = r.Dismiss(ctx, n.RowID(id))
 	}
-	return err
 }
 
 // publishedByCommand returns the listed rows whose current values a repair or a replay has published.
-func publishedByCommand(ctx context.Context, s Source, n *updated.Notice) (ids []string, _ error) {
+func publishedByCommand(ctx context.Context, s Source, n *updated.Notice, h verify.Halted) (ids []string, _ error) {
 	if len(n.IDs) == 0 {
 		return nil, nil
 	}
 	q := namedRequest(n.Rows())
-	q.List = verify.Statuses()
+	q.List, q.Halted = verify.Statuses(), h
 	r, err := s.Compare(ctx, q)
 	if err != nil {
 		return nil, err
