@@ -28,6 +28,9 @@ const (
 // haltMargin is by how much the clock of an earlier command may be behind the server's.
 const haltMargin = 10 * time.Minute
 
+// announcedOffsets is the size from which a command says how much it is about to read.
+const announcedOffsets = 100_000
+
 // Halted says that the relay has halted at the named rows, which therefore have no record from before their commits.
 type Halted struct {
 	// Since is no later than those commits. If it is zero, the binlog after the checkpoint is searched for GTID.
@@ -131,11 +134,22 @@ func (r *run) topicsToRead(within reach) (topics []*topic) {
 
 // readThroughout reads what is left of a reach. No offset is read twice.
 func (r *run) readThroughout(ctx context.Context, topics []*topic, within reach) error {
+	var offsets int64
 	for _, t := range topics {
 		t.reached = within
 		for n := range t.partitions {
-			t.partitions[n].floor = r.floorOf(t, t.partitions[n], within)
+			p := &t.partitions[n]
+			p.floor = r.floorOf(t, *p, within)
+			offsets += p.end - p.floor - p.records
 		}
+	}
+
+	switch {
+	case offsets < announcedOffsets:
+	case within == reachAll:
+		r.Progress.Announce("reading about %d older records, since only they show that a record is absent", offsets)
+	default:
+		r.Progress.Announce("reading about %d records since the oldest row; selecting younger rows narrows that", offsets)
 	}
 
 	unread := func(p partition) kafkaread.Range { return p.read.firstGap(p.floor, p.end) }

@@ -211,6 +211,15 @@ func (v *Verifier) searchTopics(ctx context.Context, s outboxread.Selection) (fo
 		if err != nil {
 			return nil, err
 		}
+
+		var offsets int64
+		for _, p := range parts {
+			offsets += p.end - p.from
+		}
+		if offsets >= announcedOffsets {
+			v.Progress.Announce("searching topic %s, about %d records; --since narrows that", name, offsets)
+		}
+
 		for n := range partitions {
 			p := parts[n]
 			err = v.Cluster.Read(ctx, name, n, p.from, p.end, func(m *sarama.ConsumerMessage) error {
