@@ -8,6 +8,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/router"
 )
@@ -20,7 +21,7 @@ type leftovers struct {
 	givenUp int64
 }
 
-func (w *world) CompareLeftovers(context.Context, router.TableName) (Comparison, error) {
+func (w *world) CompareLeftovers(context.Context, router.TableName, *outboxread.Named) (Comparison, error) {
 	if len(w.stored.Losses) > 0 {
 		return nil, verify.ErrLossOpen
 	}
