@@ -71,9 +71,10 @@ func (r *topicRules) sameRoute(of *binlog.Row, era *cleanup.Era) string {
 	}
 
 	var terms []string
+	key := newBatch(of.Table, nil).Key
 	for i, cell := range of.Cells {
 		c := &of.Table.Columns[i]
-		isID := strings.EqualFold(c.Name, "id") // every binding reads it, for its messages
+		isID := strings.EqualFold(c.Name, "id") || slices.Equal(key, []string{c.Name}) // every binding reads it
 		if isID || !slices.ContainsFunc(own, func(rule topicRule) bool { return rule.binding.Reads(i) }) {
 			continue
 		}

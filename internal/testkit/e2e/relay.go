@@ -31,7 +31,9 @@ type Build = sandbox.Build
 type RelayOptions struct {
 	// OnlyOrders leaves shipments_outbox unwatched.
 	OnlyOrders bool
-	Build      Build
+	// OrdersTopic, if not empty, gives orders_outbox one rule, whose topic is this after the name of the site.
+	OrdersTopic string
+	Build       Build
 	// Binary, if not empty, is run instead of Build.
 	Binary string
 	// Failpoint is the moment at which a build with failpoints kills itself: "acked:1,before-save:1".
@@ -164,8 +166,10 @@ func (s *Site) config(o RelayOptions) string {
 		fmt.Fprintf(&b, "  - {table: %s.%s, preset: outbox, topic: %q%s%s}\n",
 			database, table, s.Name+"."+topic, more, o.RuleConfig)
 	}
-	rule("orders_outbox", "order", ", when: {aggregate_type: [order]}")
-	rule("orders_outbox", "{aggregate_type}", "")
+	if o.OrdersTopic == "" {
+		rule("orders_outbox", "order", ", when: {aggregate_type: [order]}")
+	}
+	rule("orders_outbox", cmp.Or(o.OrdersTopic, "{aggregate_type}"), "")
 	if !o.OnlyOrders {
 		rule("shipments_outbox", "shipment", "")
 	}
