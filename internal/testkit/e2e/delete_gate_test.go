@@ -56,8 +56,8 @@ func TestTheChecklistsCleanupDeletesNoRowThatKafkaHasLost(t *testing.T) {
 			release()
 			s.keeps("lost,later", 4*time.Second)
 
-			_, err := s.relay.Command(t.Context(), "fix", "--yes")
-			sandbox.Require(t, err)
+			p := onlyProblem(t, s.relay, problem.PossibleLoss)
+			expectCommand(t, s.relay, 0, "is closed", "fix", p.ID, "--yes")
 			s.await(keptKeys, "")
 			noProblem(t, s.relay)
 			if n, _ := deliveriesOf(t, s.Site, "lost"); n != 1 {
