@@ -45,5 +45,6 @@ func (l Losses) Hold(e Evidence, p *outbox.Policy, audits bool) bool {
 func (l Losses) Any() bool { return !l.known || len(l.open) > 0 }
 
 func (l Losses) has(reasons []loss.Reason) bool {
-	return !l.known || slices.ContainsFunc(l.open, func(one loss.Loss) bool { return slices.Contains(reasons, one.Reason) })
+	holds := func(one loss.Loss) bool { return slices.Contains(reasons, one.Reason) }
+	return !l.known || slices.ContainsFunc(l.open, holds)
 }

@@ -65,7 +65,8 @@ func (u *UpdatedRows) Add(row *outboxread.Row) {
 	}
 }
 
-// MarkOrDelete applies after_publish to the rows of Add, unless they have changed again. Kafka must have acknowledged them.
+// MarkOrDelete applies after_publish to the rows of Add, unless they have changed again. Kafka must have acknowledged
+// them.
 func (u *UpdatedRows) MarkOrDelete(ctx context.Context) error {
 	rows := mark.NewFailedRows(setup.CommandMarking(u.h.cfg), false)
 	defer rows.Close()

@@ -18,8 +18,8 @@ import (
 // delayStep is how often a delayed delete looks for due rows. The rows of one step share their statements.
 const delayStep = time.Second
 
-// longestOpenWait is how long the follower waits for a due row with its dump open. The server purges no file that a dump
-// reads, but each new dump scans its first file from the start.
+// longestOpenWait is how long the follower waits for a due row with its dump open. The server purges no file that a
+// dump reads, but each new dump scans its first file from the start.
 const longestOpenWait = 15 * time.Minute
 
 // hold is the transaction at which the follower waits.

@@ -46,9 +46,11 @@ func TestThroughWhenATableIsSettled(t *testing.T) {
 		change func(*world, *Marker)
 		age    time.Duration
 	}{
-		"the delay":       {func(*world, *Marker) {}, time.Hour},
-		"the audit":       {func(_ *world, m *Marker) { m.delay = 0 }, time.Minute},
-		"the follower":    {func(_ *world, m *Marker) { m.held, m.passed = &hold{}, time.Now().Add(-2*time.Hour) }, 2 * time.Hour},
+		"the delay": {func(*world, *Marker) {}, time.Hour},
+		"the audit": {func(_ *world, m *Marker) { m.delay = 0 }, time.Minute},
+		"the follower": {
+			func(_ *world, m *Marker) { m.held, m.passed = &hold{}, time.Now().Add(-2*time.Hour) }, 2 * time.Hour,
+		},
 		"no pass so far":  {func(_ *world, m *Marker) { m.caughtUp = time.Now() }, never},
 		"behind":          {func(w *world, _ *Marker) { w.behind = true }, never},
 		"a loss":          {func(w *world, _ *Marker) { w.lost = true }, never},

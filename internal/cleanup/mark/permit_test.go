@@ -80,6 +80,7 @@ func tableWith(p outbox.Policy) *Table {
 // The writers have no connection, so a statement would panic.
 func TestNoPathDeletesWithoutAPermit(t *testing.T) {
 	blocks, held := context.DeadlineExceeded, cleanup.ErrHeld
+	atOnce := outbox.Policy{Action: outbox.Delete}
 	for name, c := range map[string]struct {
 		evidence cleanup.Evidence
 		policy   outbox.Policy
@@ -88,7 +89,7 @@ func TestNoPathDeletesWithoutAPermit(t *testing.T) {
 	}{
 		"no evidence":                      {0, delays, world{}, nil},
 		"a snapshot leaves its rows":       {cleanup.Acknowledged, delays, world{}, nil},
-		"a snapshot, paused":               {cleanup.Acknowledged, outbox.Policy{Action: outbox.Delete}, world{paused: true}, blocks},
+		"a snapshot, paused":               {cleanup.Acknowledged, atOnce, world{paused: true}, blocks},
 		"the follower, during a loss":      {cleanup.Stored, delays, world{lost: true}, blocks},
 		"the follower, if a survey loses":  {cleanup.Stored, delays, world{lostInSurvey: true}, blocks},
 		"the follower, without Kafka":      {cleanup.Stored, delays, world{unsurveyed: true}, blocks},

@@ -83,7 +83,8 @@ func newRoutedSite(t *testing.T, kafka *sandbox.Kafka) *routedSite {
 // run starts a relay. topic is what follows the site's name.
 func (s *routedSite) run(topic, afterPublish string) {
 	s.t.Helper()
-	s.relay = start(s.t, s.Site, e2e.RelayOptions{OrdersTopic: topic, RuleConfig: ", after_publish: {" + afterPublish + "}"})
+	o := e2e.RelayOptions{OrdersTopic: topic, RuleConfig: ", after_publish: {" + afterPublish + "}"}
+	s.relay = start(s.t, s.Site, o)
 	waitActive(s.t, s.relay)
 }
 
@@ -105,7 +106,9 @@ func (s *routedSite) deleteOrders() {
 }
 
 func (s *routedSite) createOrders() {
-	sandbox.Eventually(s.t, "the topic is back", func() bool { return s.CreateTopic(s.t.Context(), s.Name+".order") == nil })
+	sandbox.Eventually(s.t, "the topic is back", func() bool {
+		return s.CreateTopic(s.t.Context(), s.Name+".order") == nil
+	})
 }
 
 // keepLostRow deletes one of two topics before a retention ends. It returns the problem of the row that must stay.
@@ -166,7 +169,8 @@ func TestRowsOfADeletedTopicStayUntilTheyAreGivenUp(t *testing.T) {
 func TestRowsOfADeletedTopicStayWithoutTopicIDs(t *testing.T) {
 	t.Parallel()
 	kafka := sandbox.RunKafka(t, sandbox.KafkaOptions{
-		Version: "2.8", Properties: map[string]string{"inter.broker.protocol.version": "2.7", "log.message.format.version": "2.7"},
+		Version:    "2.8",
+		Properties: map[string]string{"inter.broker.protocol.version": "2.7", "log.message.format.version": "2.7"},
 	})
 	newRoutedSite(t, kafka).keepLostRow("delete", "{aggregate_type}")
 
