@@ -215,9 +215,39 @@ func TestExpiredRowsAreToldFromMissingOnes(t *testing.T) {
 	s.verify(6, "0 delivered, 2:unknown", "--since", "2d", "--until", "2h")
 }
 
+func TestAbortedRecordsAreNotTakenForCompaction(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{topicConfigs: compacted})
+	s.insertUnlogged(1, "a")
+	s.insert(2, "a")
+	s.relay()
+	s.must(s.openTransaction().AbortTxn())
+
+	s.verify(1, "0 delivered, 1:missing", "--repair", "--where", "id = 1", "--yes")
+	s.equal("records", s.contents(s.topic), "a=2")
+}
+
+// sendOld writes a record that is so old that the next recent one begins a new segment.
+func (s *system) sendOld(key, value string) {
+	config := sarama.NewConfig()
+	config.Producer.Return.Successes = true
+	producer, err := sarama.NewSyncProducer(s.broker.Addrs(), config)
+	s.must(err)
+	defer producer.Close()
+
+	_, _, err = producer.SendMessage(&sarama.ProducerMessage{
+		Topic: s.topic, Key: sarama.StringEncoder(key), Value: sarama.StringEncoder(value),
+		Timestamp: time.Now().AddDate(0, -1, 0),
+	})
+	s.must(err)
+}
+
+// Kafka compacts only the old segment, and looks for one every 15 seconds.
 func TestRepairKeepsNewerValuesOfACompactedTopic(t *testing.T) {
 	t.Parallel()
 	s := started(t, setup{topicConfigs: compacted})
+	s.sendOld("old", "1")
+	s.sendOld("old", "2")
 	s.insertUnlogged(1, "a")
 	s.insert(2, "a")
 	s.insert(3, "b")
@@ -228,14 +258,13 @@ func TestRepairKeepsNewerValuesOfACompactedTopic(t *testing.T) {
 	s.relay()
 	s.sql("UPDATE outbox SET payload = '60' WHERE id = 6", "UPDATE outbox SET created_at = NOW() - INTERVAL 1 MINUTE")
 	s.prints(64, "out of order", "verify", "--repair", "--since", "1h")
-	s.verify(1, "0 delivered, 1:missing", "--repair", "--where", "id = 1", "--yes")
-	s.must(s.openTransaction().AbortTxn()) // leaves offsets without a record, as compaction does
+	sandbox.Eventually(t, "the topic has a gap", func() bool { return string(s.records(s.topic)[0].Value) == "2" })
 	s.prints(1, "latest  topic", "trace", "1")
 	s.verify(0, "0 delivered, 1:compacted", "--repair", "--where", "id = 1", "--yes")
 	s.verify(1, "3 delivered, 1:compacted, 4:missing, 5:missing, 6:different", "--repair", "--since", "1h", "--yes")
 	s.sql("UPDATE outbox SET created_at = NOW() + INTERVAL 5 HOUR") // as if it were written in another time zone
 	s.verify(6, "0 delivered, 1:unknown", "--repair", "--where", "id = 1", "--yes")
-	s.equal("records", s.contents(s.topic), "a=2 b=3 c=6 c=7 b=5")
+	s.equal("records", s.contents(s.topic), "old=2 a=2 b=3 c=6 c=7 b=5")
 }
 
 func TestMarkedAndDeletedRows(t *testing.T) {
