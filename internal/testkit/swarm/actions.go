@@ -431,7 +431,7 @@ func recreateTopic(r *run) {
 	r.kafka.deleteTopics(r.kafka.topic(tables[0]))
 	r.kafka.partitions = 5 - r.kafka.partitions // 2 and 3 in turn
 	r.kafka.createTopic(tables[0])
-	r.harmKafka(time.Time{}, tables[0])
+	r.harmKafka(time.Time{}, tables[0]).newTopics = true
 }
 
 func replaceCluster(r *run) {
@@ -442,7 +442,7 @@ func replaceCluster(r *run) {
 	old.setReachable(false)
 	old.deleteTopics("")
 	r.useCluster(next)
-	harmBroker(r)
+	harmBroker(r).newTopics = true
 }
 
 // emptyDisk removes the run's partitions from every broker.
@@ -457,10 +457,12 @@ func emptyDisk(r *run) {
 	harmBroker(r)
 }
 
-func harmBroker(r *run) {
-	if r.harmKafka(time.Time{}, tables...); r.plan.is("store", "kafka") {
+func harmBroker(r *run) *harm {
+	h := r.harmKafka(time.Time{}, tables...)
+	if r.plan.is("store", "kafka") {
 		r.harmCheckpoint()
 	}
+	return h
 }
 
 // electUnclean lets broker 3 fall behind, and then makes it the only replica. Freezing a broker costs less than

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -35,7 +36,8 @@ type status struct {
 		SavedAt time.Time `json:"saved_at"`
 	} `json:"checkpoint"`
 	Problems []struct {
-		Blocks bool `json:"blocks_publishing"`
+		Code   string `json:"code"`
+		Blocks bool   `json:"blocks_publishing"`
 		Steps  []struct {
 			Command string `json:"command"`
 		} `json:"steps"`
@@ -50,6 +52,16 @@ type status struct {
 
 // audited returns the commit time up to which the audit is done; zero if it does not run.
 func (st status) audited() time.Time { return cmp.Or(st.Audit.Through, st.Audit.Since) }
+
+// lists reports whether a problem has that code.
+func (st status) lists(code string) bool {
+	for _, p := range st.Problems {
+		if p.Code == code {
+			return true
+		}
+	}
+	return false
+}
 
 // listedFix returns the fix command that a halt lists without --give-up, or "".
 func (st status) listedFix() string {
@@ -171,6 +183,9 @@ func (r *run) writeConfig() {
 	for i, table := range r.watched {
 		rule := section{"table": "app." + table, "preset": "outbox", "topic": r.kafka.topic(table)}
 		rule["after_publish"] = section{"action": r.plan.setup["after"]}
+		if r.plan.delays() {
+			rule["after_publish"] = checklist.AfterPublish(runRetention)
+		}
 		if i > 0 && r.plan.is("mode", "binlog") {
 			rule["from"] = "snapshot"
 		}

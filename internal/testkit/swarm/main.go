@@ -37,6 +37,7 @@ func runCampaign() (int, error) {
 	flag.IntVar(&c.runs, "runs", 0, "stop after this many runs; 0 means no limit")
 	flag.IntVar(&c.workers, "workers", 1, "runs at a time, each with servers of its own")
 	audit := flag.Bool("audit", false, "turn the relay's audit on")
+	delayed := flag.Bool("delayed", false, "draw only plans with the delayed delete and the audit")
 	routine := flag.Bool("routine", false, "draw routine work, which must page nobody")
 	soak := flag.Bool("soak", false, "repeat routine work on one process for -minutes, and check that it does not grow")
 	minutes := flag.Float64("minutes", 5, "start no run after this time")
@@ -57,14 +58,14 @@ func runCampaign() (int, error) {
 	}
 	c.searching = time.Duration(*minutes * float64(time.Minute))
 	c.shortening = time.Duration(*shorten * float64(time.Minute))
-	c.draw = func(seed uint64) plan { return draw(seed, *audit) }
+	c.draw = func(seed uint64) plan { return draw(seed, *audit, *delayed) }
 
 	var b binaries
 	if b.current, err = sandbox.Relay(context.Background(), sandbox.Build{NoPGO: true}); err != nil {
 		return exitHarness, err
 	}
 	if *routine && !*soak {
-		c.draw = drawRoutine
+		c.draw = func(seed uint64) plan { return drawRoutine(seed, *delayed) }
 		if b.release, err = releaseBinary(context.Background()); err != nil {
 			return exitHarness, err
 		}

@@ -222,7 +222,7 @@ func (r *run) repair() {
 	if in == nil {
 		return
 	}
-	rowsStay := !r.plan.is("shape", "transient") && !r.plan.is("after", "delete")
+	rowsStay := !r.plan.is("shape", "transient") && !r.plan.is("after", "delete") && !r.plan.delays()
 	for _, l := range r.remaining {
 		listed := func() bool {
 			return slices.ContainsFunc(in.status(r.ctx).Losses, func(k possibleLoss) bool { return k.ID == l.ID })

@@ -61,6 +61,7 @@ type harm struct {
 	open         bool      // rows are at stake until the end of the run
 	excused      bool      // the relay cannot know of it at all
 	topicsOf     []string  // the tables whose topics lost records, if Kafka is to blame
+	newTopics    bool      // those topics were replaced, which their ids show
 	unaudited    time.Time // the audit cannot have read back the rows that were committed later
 	through      time.Time // the first that the audit showed afterwards
 	witnessed    bool      // one process wrote to every partition before and after it

@@ -20,7 +20,8 @@ var options = []option{
 	{"mode", []string{"binlog", "binlog", "binlog", "poll"}},
 	{"store", []string{"file", "mysql", "kafka"}},
 	{"delivery", []string{"at-least-once", "exactly-once"}},
-	{"after", []string{"none", "mark", "delete"}},
+	// delayed is the delayed delete of the production checklist.
+	{"after", []string{"none", "mark", "delete", "delayed", "delayed"}},
 	{"standby", []string{"no", "no", "yes"}},
 	// A transient row is deleted in the transaction that inserts it.
 	{"shape", []string{"serial", "uuid", "transient", "transient"}},
@@ -47,6 +48,9 @@ func (p plan) options() []option {
 }
 
 func (p plan) is(option, value string) bool { return p.setup[option] == value }
+
+// delays reports whether the plan has the delayed delete, which needs the binlog.
+func (p plan) delays() bool { return p.is("after", "delayed") && p.is("mode", "binlog") }
 
 // needs reports whether an action of the plan has that need.
 func (p plan) needs(n need) bool {
@@ -89,7 +93,7 @@ func (p plan) check() error {
 		return p.checkRoutine()
 	case p.is("delivery", "exactly-once") && (!p.is("store", "kafka") || p.is("mode", "poll")):
 		return errors.New("exactly-once needs store=kafka and mode=binlog")
-	case p.is("mode", "poll") && p.is("after", "none"):
+	case p.is("mode", "poll") && (p.is("after", "none") || p.is("after", "delayed")):
 		return errors.New("mode=poll needs after=mark or after=delete")
 	case p.is("shape", "transient") && !p.is("after", "none"):
 		return errors.New("shape=transient needs after=none")
@@ -139,15 +143,16 @@ func parsePlans(text string) (plans []plan, err error) {
 
 // draw returns the plan of a seed. It has two or three rounds. In most, the relay is first held back, so that it
 // meets what happens next all at once. A quarter of the plans have only harmless actions.
-func draw(seed uint64, audit bool) plan {
+// delayed forces the delayed delete and the audit.
+func draw(seed uint64, audit, delayed bool) plan {
 	random := rand.New(rand.NewPCG(seed, 0))
 	p := plan{setup: map[string]string{}}
-	for len(p.setup) == 0 || p.check() != nil {
+	for len(p.setup) == 0 || p.check() != nil || delayed && !p.delays() {
 		for _, o := range options {
 			p.setup[o.name] = o.values[random.IntN(len(o.values))]
 		}
 	}
-	if p.setup["audit"] = "off"; audit {
+	if p.setup["audit"] = "off"; audit || delayed {
 		p.setup["audit"] = "on"
 	}
 	add := func(kinds ...kind) {

@@ -96,6 +96,7 @@ func (e *episode) finish() {
 		e.awaitDelivery()
 		e.awaitAudit()
 		e.awaitNoRows("retention", publishable)
+		e.await("the cleanup", func() string { return e.takeCensus().left() })
 	})
 	e.awaitQuiet()
 	e.plantLoss()

@@ -94,7 +94,7 @@ func (e *episode) addHeader() {
 // addTable gives a rule to a table that the application has begun to write.
 func (e *episode) addTable() {
 	table := e.newName("outbox")
-	rule := productionRule(e.createOutbox(table))
+	rule := e.productionRule(e.createOutbox(table))
 	if e.plan.is("mode", "binlog") {
 		rule["from"] = "snapshot"
 	}
@@ -126,13 +126,16 @@ func (e *episode) retireTable() {
 
 // migrate runs small statements in a row, as the migration tool of an ORM does.
 func (e *episode) migrate() {
-	name := e.newName("note")
+	name, backfilled := e.newName("note"), "status = 'PUBLISHED'"
+	if e.plan.delays() {
+		backfilled = "TRUE"
+	}
 	e.exec("USE app",
 		"CREATE TABLE IF NOT EXISTS migrations (name VARCHAR(100) PRIMARY KEY)",
 		"ALTER TABLE `orders` ADD COLUMN `"+name+"` longtext NULL",
 		alterMainTable+"ADD COLUMN `draft` varchar(20) DEFAULT 'none' NULL AFTER `aggregate_id`",
 		alterMainTable+"ALTER COLUMN `draft` SET DEFAULT NULL",
-		"UPDATE "+mainTable+" SET `draft` = 'filled' WHERE status = 'PUBLISHED'",
+		"UPDATE "+mainTable+" SET `draft` = 'filled' WHERE "+backfilled,
 		alterMainTable+"RENAME COLUMN `draft` TO `"+name+"`",
 		"CREATE INDEX `ix_"+name+"` ON `"+mainTable+"` (`"+name+"`)",
 		alterMainTable+fmt.Sprintf("MODIFY `event_type` varchar(%d) NOT NULL", 100+e.names),
@@ -158,9 +161,10 @@ func (e *episode) cleanUp() {
 // truncate empties the table once its rows are done with, so that its ids begin again.
 func (e *episode) truncate() {
 	e.application.hold(func() {
-		e.awaitNoRows("marking", publishable+" AND status <> 'PUBLISHED'")
+		e.awaitPublished(publishable)
 		e.awaitAudit()
 		e.exec("TRUNCATE app." + mainTable)
+		e.application.forgetStored()
 	})
 }
 
@@ -182,9 +186,9 @@ func (e *episode) expireBinlogs() {
 	}
 }
 
-// letRowsAge stands in for the days before anything expires: the rows so far are marked and audited.
+// letRowsAge stands in for the days before anything expires: the rows so far are audited, and marked or deleted.
 func (e *episode) letRowsAge() {
-	e.awaitNoRows("marking", fmt.Sprintf("%s AND status <> 'PUBLISHED' AND created_at < FROM_UNIXTIME(%d)",
+	e.awaitNoRows("the cleanup", fmt.Sprintf("%s AND status <> 'PUBLISHED' AND created_at < FROM_UNIXTIME(%d)",
 		publishable, time.Now().Unix()))
 	e.awaitAudit()
 }

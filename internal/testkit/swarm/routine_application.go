@@ -30,9 +30,10 @@ type application struct {
 	aggregates []string
 	ticks      int
 
-	mu   sync.Mutex
-	rows []fate // by the rows' numbers, from 0
-	err  error  // of tick
+	mu     sync.Mutex
+	rows   []fate      // by the rows' numbers, from 0
+	stored []storedRow // since mainTable was last truncated
+	err    error       // of tick
 }
 
 // transaction has one row for each table, aggregate type and key.
@@ -98,13 +99,18 @@ func retryDeadlocks(attempt func() error) error {
 func (a *application) attempt(t transaction) error {
 	first := len(a.ledger())
 	var rows []fate
+	var stored []storedRow
 	statements := []string{"INSERT INTO orders (id, version) VALUES (1, 1) ON DUPLICATE KEY UPDATE version = version + 1"}
 	for _, table := range a.tables {
 		var tuples []string
 		for _, aggregate := range a.aggregates {
 			for key := range 3 {
-				tuples = append(tuples, a.tuple(t, aggregate, fmt.Sprint(table, "-", key), first+len(rows)))
+				number := first + len(rows)
+				tuples = append(tuples, a.tuple(t, aggregate, fmt.Sprint(table, "-", key), number))
 				rows = append(rows, t.fate)
+				if table == mainTable && t.fate != rolledBack {
+					stored = append(stored, storedRow{number, time.Now()})
+				}
 			}
 		}
 		statements = append(statements, insertInto(table, tuples...))
@@ -127,6 +133,7 @@ func (a *application) attempt(t transaction) error {
 	}
 	if err == nil {
 		a.rows = append(a.rows, rows...)
+		a.stored = append(a.stored, stored...)
 	}
 	return err
 }
@@ -153,6 +160,18 @@ func (a *application) ledger() []fate {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.rows
+}
+
+func (a *application) storedRows() []storedRow {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.stored
+}
+
+func (a *application) forgetStored() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.stored = nil
 }
 
 func (a *application) failure() error {

@@ -62,12 +62,18 @@ func (c *consumer) read(ctx context.Context, brokers []string) error {
 	})
 }
 
-// missing describes the rows that should have a record and have none, or returns "".
-func (c *consumer) missing(rows []fate) string {
+// present returns the numbers of the rows that have had a record.
+func (c *consumer) present() map[int]bool {
 	present := map[int]bool{}
 	for _, d := range c.records {
 		present[d.number] = true
 	}
+	return present
+}
+
+// missing describes the rows that should have a record and have none, or returns "".
+func (c *consumer) missing(rows []fate) string {
+	present := c.present()
 	var numbers []int
 	for number, f := range rows {
 		if f == published && !present[number] {

@@ -13,8 +13,11 @@ func (e *episode) eraseAtOnce() {
 	e.changePayloads(0, "JSON_REMOVE(payload, '$.text')", "aggregate_id LIKE '%-0'")
 }
 
-// eraseLater removes it from rows that are a month old.
+// eraseLater removes it from rows that are a month old. The delayed delete leaves none.
 func (e *episode) eraseLater() {
+	if e.plan.delays() {
+		return
+	}
 	e.changePayloads(30*24*time.Hour, "JSON_REMOVE(payload, '$.text')", "aggregate_id LIKE '%-0'")
 }
 
@@ -28,7 +31,13 @@ func (e *episode) changePayloads(age time.Duration, payload, where string) {
 	event := e.newName("Signed")
 	written := "event_type = '" + event + "'"
 	e.application.hold(func() { must(e.application.write(transaction{event: event})) })
-	e.awaitNoRows("marking", written+" AND status <> 'PUBLISHED'")
+	e.awaitPublished(written)
+	if e.plan.delays() {
+		e.changeWaitingRows(payload, where+" AND "+written)
+		e.awaitNoRows("retention", written)
+		return
+	}
+
 	if age > 0 {
 		e.exec(fmt.Sprintf("UPDATE app.%s SET created_at = created_at - INTERVAL %.0f SECOND WHERE %s",
 			mainTable, age.Seconds(), written))
@@ -36,4 +45,14 @@ func (e *episode) changePayloads(age time.Duration, payload, where string) {
 	}
 	e.exec(fmt.Sprintf("UPDATE app.%s SET payload = %s WHERE status = 'PUBLISHED' AND %s", mainTable, payload, where))
 	e.awaitNoRows("retention", written)
+}
+
+// changeWaitingRows updates rows inside the delay. Kafka lacks their new values, so their owner deletes them once they
+// are due, as the manual says.
+func (e *episode) changeWaitingRows(payload, where string) {
+	e.exec(fmt.Sprintf("UPDATE app.%s SET payload = %s WHERE %s", mainTable, payload, where))
+	due := time.Now().Add(rowRetention)
+	e.letRowsAge()
+	time.Sleep(time.Until(due))
+	e.exec(fmt.Sprintf("DELETE FROM app.%s WHERE %s", mainTable, where))
 }

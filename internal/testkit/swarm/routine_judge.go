@@ -124,11 +124,11 @@ func (e *episode) warning() string {
 	return ""
 }
 
-// awaitDelivery waits until the consumer has all rows so far, and checks their order.
+// awaitDelivery waits until the consumer has all rows so far, and checks their order and their cleanup.
 func (e *episode) awaitDelivery() {
 	rows := e.application.ledger()
 	e.await("delivery", func() string {
-		retry(e.ctx, func() error { return e.consumer.read(e.ctx, e.kafka.Addrs()) })
+		e.takeCensus()
 		return e.consumer.missing(rows)
 	})
 	if wrong := e.consumer.wrong(e.application.ledger()); wrong != "" {
@@ -163,15 +163,21 @@ func (e *episode) awaitNoRows(what, condition string) {
 	}
 }
 
-// plantLoss hides a row from both modes: it is not in the binlog, and it looks published. That must page.
+// plantLoss hides a row from both modes: it is not in the binlog, and it looks published. That must page, and
+// the row must outlast its retention.
 func (e *episode) plantLoss() {
 	e.action = "a planted loss"
+	const planted = " WHERE idempotency_key = 'event--1'"
 	e.application.hold(func() {
 		row := e.application.tuple(transaction{event: usualEvent}, "order", "lost", -1)
-		e.exec("SET sql_log_bin = 0", "BEGIN", insertInto(mainTable, row),
-			"UPDATE app."+mainTable+" SET status = 'PUBLISHED', published_at = NOW(6) WHERE idempotency_key = 'event--1'",
-			"COMMIT")
+		statements := []string{"SET sql_log_bin = 0", "BEGIN", insertInto(mainTable, row)}
+		if !e.plan.delays() {
+			statements = append(statements, "UPDATE app."+mainTable+" SET status = 'PUBLISHED', published_at = NOW(6)"+planted)
+		}
+		e.exec(append(statements, "COMMIT")...)
 	})
+	overdue := time.Now().Add(2*rowRetention + slack) // the search for rows that stay has seen it by then
+
 	e.poll("a page", func() string {
 		for _, page := range e.prometheus.pages() {
 			if page["alertname"] == "OutboxRelayPossibleLoss" && page["reason"] == "audit" {
@@ -180,4 +186,9 @@ func (e *episode) plantLoss() {
 		}
 		return "OutboxRelayPossibleLoss does not fire"
 	})
+
+	time.Sleep(time.Until(overdue))
+	if len(query(e.ctx, e.primary, "SELECT 1 FROM app."+mainTable+planted)) == 0 {
+		e.fail("a row is deleted wrongly", "the planted row is gone, and Kafka lacks it")
+	}
 }

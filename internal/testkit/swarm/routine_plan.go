@@ -20,20 +20,28 @@ var combinedOptions = []option{
 }
 
 var routineOptions = append(slices.Clone(combinedOptions),
-	option{"deploy", []string{"reload", "rollout"}},   // how changed rules reach the pair
-	option{"install", []string{"current", "release"}}, // the binary that is set up first
+	option{"deploy", []string{"reload", "rollout"}},         // how changed rules reach the pair
+	option{"install", []string{"current", "release"}},       // the binary that is set up first
+	option{"after", []string{"delayed", "delayed", "mark"}}, // polling always marks
 )
 
-// drawRoutine returns the routine plan of a seed: every action, in a random order.
-func drawRoutine(seed uint64) plan {
+// drawRoutine returns the routine plan of a seed: every action, in a random order. delayed forces the delayed delete.
+func drawRoutine(seed uint64, delayed bool) plan {
 	random := rand.New(rand.NewPCG(seed, 0))
 	p := plan{routine: true, setup: map[string]string{}}
 	for _, o := range routineOptions {
 		p.setup[o.name] = o.values[random.IntN(len(o.values))]
 	}
-	for bit, o := range combinedOptions {
+
+	combined := combinedOptions
+	if delayed {
+		p.setup["mode"], p.setup["after"] = "binlog", "delayed"
+		combined = combined[1:]
+	}
+	for bit, o := range combined {
 		p.setup[o.name] = o.values[seed>>bit&1]
 	}
+
 	if p.is("install", "release") {
 		p.steps = []string{"upgrade"}
 	}

@@ -53,7 +53,7 @@ func (e *episode) changeRuleThenRename() {
 func (e *episode) rename(table int, name string) {
 	e.application.hold(func() {
 		if e.plan.is("mode", "poll") { // the rows in flight would be repeated
-			e.awaitNoRows("marking", publishable+" AND status <> 'PUBLISHED'")
+			e.awaitPublished(publishable)
 		}
 		e.exec("RENAME TABLE app." + e.application.tables[table] + " TO app." + name)
 		e.application.tables[table] = name

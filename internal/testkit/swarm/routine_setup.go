@@ -10,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -103,7 +104,7 @@ func (e *episode) configure() {
 		e.install(e.binaries.current)
 	}
 	e.config = e.createOutbox(mainTable)
-	e.rules = []section{productionRule(e.config)}
+	e.rules = []section{e.productionRule(e.config)}
 	tls := section{"mode": "verify-identity", "ca": e.path(caFile)}
 
 	source := e.config["source"].(section)
@@ -151,9 +152,14 @@ func (e *episode) createOutbox(table string) (config section) {
 	return config
 }
 
-// productionRule returns the rule that init has printed, with marking and retention.
-func productionRule(printed section) section {
+// productionRule returns the rule that init has printed, with the checklist's cleanup or with marks.
+func (e *episode) productionRule(printed section) section {
 	rule := printed["tables"].([]any)[0].(section)
+	if e.plan.delays() {
+		rule["after_publish"] = checklist.AfterPublish(rowRetention)
+		return rule
+	}
+
 	after, ok := rule["after_publish"].(section)
 	if !ok {
 		after = section{}

@@ -13,8 +13,8 @@ import (
 )
 
 // soakPlan is repeated on one process. It adds nothing that the relay would have to keep, such as a topic.
-const soakPlan = "routine large-transaction change-key change-value restart-mysql change-key rotate-passwords " +
-	"change-value restart-kafka change-key migrate change-value expire-records"
+const soakPlan = "routine after=mark large-transaction change-key change-value restart-mysql change-key " +
+	"rotate-passwords change-value restart-kafka change-key migrate change-value expire-records"
 
 // ruleChanges fill the checkpoint's history of rules, so that it is at its limit before the peaks are compared.
 const ruleChanges = 64

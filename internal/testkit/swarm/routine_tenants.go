@@ -34,7 +34,7 @@ func (e *episode) runTenants() {
 		e.deliverOne()
 	}
 
-	e.application.hold(func() { e.awaitNoRows("marking", publishable+" AND status <> 'PUBLISHED'") })
+	e.application.hold(func() { e.awaitPublished(publishable) })
 	writeTo(tenants[1:])
 	e.whileLocked(tenants[0], e.deliverOne)
 	writeTo(tenants)

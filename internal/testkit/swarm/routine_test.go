@@ -19,10 +19,10 @@ func TestRoutineWorkPagesNobody(t *testing.T) {
 	release, err := releaseBinary(t.Context())
 	sandbox.Require(t, err)
 	sandbox.Program(t, "prometheus")
-	for _, seed := range []uint64{0, 3, 14} {
+	for seed, after := range map[uint64]string{0: "delayed", 3: "mark", 14: "mark"} {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
-			p := drawRoutine(seed).prefix(9)
+			p := drawRoutine(seed, false).with("after", after).prefix(9)
 			r := executeRoutine(binaries{current, release}, p)
 			if len(r.faults) > 0 || r.broken != nil {
 				t.Logf("plan %q; logs: %s", p, r.dir)
@@ -38,7 +38,7 @@ func TestRoutineWorkPagesNobody(t *testing.T) {
 func TestSixteenRoutineSeedsHaveEveryActionInEveryCombination(t *testing.T) {
 	drawn := map[[5]string]bool{}
 	for seed := uint64(7); seed < 7+16; seed++ {
-		p := drawRoutine(seed)
+		p := drawRoutine(seed, false)
 		for i, step := range p.steps {
 			drawn[[5]string{p.setup["mode"], p.setup["flavor"], p.setup["store"], p.setup["shape"], step}] = true
 			text := p.prefix(i).String()

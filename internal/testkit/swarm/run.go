@@ -125,7 +125,13 @@ func execute(binary string, s *servers, p plan) (res result) {
 		}
 		r.finish()
 		r.faults = append(r.faults, r.judge()...)
+		if p.delays() {
+			r.checkLastCopies()
+		}
 		r.repair()
+		if p.delays() {
+			r.awaitDeleting()
+		}
 	})
 	stopWriting()
 	r.load.Unlock()
@@ -375,13 +381,14 @@ func (r *run) harmBinlog() *harm {
 }
 
 // harmKafka notes that Kafka has lost records of the rows that were committed since that time.
-func (r *run) harmKafka(since time.Time, tables ...string) {
+func (r *run) harmKafka(since time.Time, tables ...string) *harm {
 	h := r.harm()
 	h.since, h.topicsOf, h.earliest = since, tables, time.Time{}
 	if h.unaudited = h.until.Add(-auditDelay); !slices.ContainsFunc(r.instances, (*instance).running) {
 		// Kafka cannot have lost the rows that were committed after the stop.
 		h.until, h.unaudited = r.stopped, r.stopped.Add(-auditDelay)
 	}
+	return h
 }
 
 // harmCheckpoint notes that the checkpoint is gone or has gone back. A relay that takes that for a first start cannot
@@ -391,12 +398,18 @@ func (r *run) harmCheckpoint() {
 	h.earliest, h.lasting, h.excused, r.forgetful = time.Time{}, true, r.plan.is("shape", "transient"), true
 }
 
-// checkMarks looks for rows that are marked or deleted although Kafka has never had them.
+// checkMarks looks for rows that are marked or deleted although Kafka has never had them, or are deleted too soon.
 func (r *run) checkMarks() {
 	finished := r.load.finished()
 	if len(finished) == 0 {
 		return
 	}
+	if r.plan.delays() {
+		for _, f := range deletedEarly(r.load.rows, finished, time.Now()) {
+			r.report(f)
+		}
+	}
+
 	retry(r.ctx, func() error {
 		records, err := r.kafka.read(false)
 		r.see(records)

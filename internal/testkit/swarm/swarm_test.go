@@ -33,7 +33,7 @@ func TestOnRealServers(t *testing.T) {
 	}
 	t.Run("the first quick seeds", func(t *testing.T) {
 		for seed, runs := uint64(1), 0; runs < 3; seed++ {
-			if p := draw(seed, false); quick(p) {
+			if p := draw(seed, false, runs == 0); quick(p) {
 				runs++
 				expect(t, p)
 			}
@@ -56,9 +56,9 @@ func kindsOf(faults []fault) (kinds []string) {
 func TestEveryActionIsDrawnAndEveryPlanCanBeReplayed(t *testing.T) {
 	drawn := map[string]bool{}
 	for seed := range uint64(2000) {
-		p := draw(seed, seed%2 == 0)
+		p := draw(seed, seed%2 == 0, false)
 		again, err := parsePlan(p.String())
-		if err != nil || again.String() != draw(seed, seed%2 == 0).String() {
+		if err != nil || again.String() != draw(seed, seed%2 == 0, false).String() {
 			t.Fatalf("seed %d: %q became %q, %v", seed, p, again, err)
 		}
 		for _, step := range p.steps {
@@ -68,7 +68,7 @@ func TestEveryActionIsDrawnAndEveryPlanCanBeReplayed(t *testing.T) {
 	if len(drawn) != len(catalog) {
 		t.Errorf("only %v were drawn", drawn)
 	}
-	for _, text := range []string{"prge", "flavor=oracle", "mode=poll", "takeover"} {
+	for _, text := range []string{"prge", "flavor=oracle", "mode=poll", "mode=poll after=delayed", "takeover"} {
 		if _, err := parsePlans("settle; " + text); err == nil {
 			t.Errorf("%q was accepted", text)
 		}
