@@ -145,6 +145,15 @@ func (m *marking) amend(stats *SinkStats) {
 }
 
 func (m *marking) beforeTransaction(ctx context.Context, from Source, tx *binlog.Transaction) error {
+	if m.server == nil { // the session's first step
+		start := m.s.tracker.Position().Set
+		columns, err := from.Columns(start)
+		if err != nil {
+			return err
+		}
+		m.LearnColumns(start, columns)
+	}
+
 	if tx.Lost != nil {
 		if err := m.forget(ctx, tx.Lost); err != nil {
 			return err

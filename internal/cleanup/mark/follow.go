@@ -181,7 +181,7 @@ func (m *Marker) newFollower(skipGap bool, cancel func()) (*follower, error) {
 	}
 	o := binlog.Options{
 		Login: *m.login, Addresses: []string{m.login.Address}, Start: s.Marked, Columns: s.Columns, Servers: m.servers,
-		CatchUps: m.o.CatchUps,
+		CatchUps: m.o.CatchUps, RenamedTo: m.o.nameNow,
 		// The relay has already applied the configured policies.
 		IgnoreStatementWrites: true, SkipUnknownXA: true, ContinueDiverged: true, SkipGap: skipGap,
 	}

@@ -1,6 +1,7 @@
 package mark
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
@@ -94,6 +95,21 @@ func loadLedger(c *checkpoint.Checkpoint, selectors []outbox.Selector, catchUps 
 		Selectors: selectors, Published: start, Marked: start, Columns: c.Columns, Before: c.Begun, Excluded: &gtid.Set{},
 	})
 	return l, nil
+}
+
+// LearnColumns reports the columns that the relay's reader has for the session's start, before the first Connected.
+//
+// A new span copies those of the checkpoint, which lacks them after a first start, a move, or for a new table. Under a
+// delay, the follower may ask the server a day later. A rename or a dropped column has made that impossible by then.
+func (m *Marker) LearnColumns(start *gtid.Set, columns json.RawMessage) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	s := m.ledger.open()
+	isNews := len(columns) > 0 && !bytes.Equal(columns, s.Columns)
+	if isNews && s.Marked.Equal(start) {
+		s.Columns, m.dirty = columns, true
+	}
 }
 
 // readAgain returns the excluded transactions whose rows all get a new outcome after a start from c.

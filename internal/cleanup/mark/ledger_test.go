@@ -132,3 +132,19 @@ func TestUnchangedFailuresAreEncodedOnce(t *testing.T) {
 	m.Fail(server+"13#0", "refused", "new")
 	expectOutcomes(t, must(New(options(), save(m, set("1-13")))), "11#999=too_large 12#0=published 13#0=refused")
 }
+
+func TestASpanLearnsOnlyTheColumnsOfItsOwnStart(t *testing.T) {
+	for name, c := range map[string]struct{ start, learned, want string }{
+		"at its start":         {"1-10", `["new"]`, `["new"]`},
+		"after rows that wait": {"1-20", `["new"]`, `["old"]`},
+		"none":                 {"1-10", "", `["old"]`},
+	} {
+		m := must(New(options(), &checkpoint.Checkpoint{GTIDSet: set("1-10"), Columns: []byte(`["old"]`)}))
+		m.LearnColumns(set(c.start), []byte(c.learned))
+
+		restarted := must(New(options(), save(m, set("1-30"))))
+		if got := string(restarted.ledger.open().Columns); got != c.want {
+			t.Errorf("%s: the follower starts with %s, want %s", name, got, c.want)
+		}
+	}
+}

@@ -33,6 +33,12 @@ func (o *Options) renamedTo(name binlog.TableName) (now binlog.TableName, awaite
 	return o.Renames.RenamedTo(name)
 }
 
+// nameNow is binlog.Options.RenamedTo.
+func (o *Options) nameNow(name binlog.TableName) binlog.TableName {
+	now, _ := o.renamedTo(name)
+	return now
+}
+
 func (o *Options) bind(rules *router.Router, t *event.Table) (*router.Binding, error) {
 	if o.Renames == nil {
 		return rules.Bind(t)
@@ -44,8 +50,7 @@ func (o *Options) bind(rules *router.Router, t *event.Table) (*router.Binding, e
 func (o *Options) policyOf(name binlog.TableName, foldCase bool) outbox.Policy {
 	policy, watched := o.Rules.PolicyOf(name, foldCase)
 	if !watched {
-		now, _ := o.renamedTo(name)
-		policy, _ = o.Rules.PolicyOf(now, foldCase)
+		policy, _ = o.Rules.PolicyOf(o.nameNow(name), foldCase)
 	}
 	return policy
 }
