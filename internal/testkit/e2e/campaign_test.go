@@ -30,7 +30,7 @@ func TestCrashCampaign(t *testing.T) {
 	}
 }
 
-// The setup of the production checklist: marks, retention and the audit, with the checkpoint in MySQL.
+// Marks, retention and the audit, with the checkpoint in MySQL.
 func TestKillsUnderLoadWithTheAuditAndCleanup(t *testing.T) {
 	t.Parallel()
 	res, err := e2e.MarkCrash(testContext(t), e2e.MarkCrashOptions{

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
 )
@@ -15,7 +16,7 @@ import (
 // chaosDelay is after_publish.retention in an audited run. It is longer than the audit's wait, so both hold rows back.
 const chaosDelay = 20 * time.Second
 
-var delayedDelete = fmt.Sprintf(", after_publish: {action: delete, retention: %v}", chaosDelay)
+var delayedDelete = checklist.RuleConfig(chaosDelay)
 
 // cleanedTables have a trigger that copies each deleted row to <table>_gone, with the time. TRUNCATE fires none.
 var cleanedTables = []string{"orders_outbox", "shipments_outbox", "extra_outbox", "emptied_outbox"}

@@ -14,6 +14,7 @@ import (
 
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
@@ -21,14 +22,17 @@ import (
 
 var tableMigrations = flag.Int("table-migrations", 60, "migrations in TestRandomMigrationsOfATableThatTheRelayWrites")
 
-// Polling or marking, retention and the audit all work on the table while it is altered.
+// Polling, the cleanup and the audit all work on the table while it is altered.
 func TestRandomMigrationsOfATableThatTheRelayWrites(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"poll", "binlog"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
 			s := newAuditSite(t, e2e.SiteOptions{}, mode == "poll")
-			s.options.RuleConfig = ", after_publish: {action: mark, retention: 2s}"
+			s.options.RuleConfig = checklist.RuleConfig(2 * time.Second)
+			if cleanupRule(t, mode == "poll") == markingRule {
+				s.options.RuleConfig = ", after_publish: {action: mark, retention: 2s}"
+			}
 			s.run()
 			waitStatus(t, s.relay, "it has caught up", func(st relay.Status) bool { return st.CaughtUp })
 			unseen := map[string]bool{}
@@ -36,7 +40,7 @@ func TestRandomMigrationsOfATableThatTheRelayWrites(t *testing.T) {
 				defer async.Start(t.Context(), func(ctx context.Context) { s.keepInserting(ctx, unseen) })()
 				s.migrateAtRandom(*tableMigrations)
 			}()
-			s.awaitAllPublished()
+			s.await("SELECT COUNT(*) FROM orders_outbox", "0")
 			rows := len(unseen)
 			for _, m := range committedMessages(t, s.Name+".order") {
 				delete(unseen, string(m.Key))
@@ -102,7 +106,7 @@ func TestRecreatingTheDatabaseLeavesNoRowUnchecked(t *testing.T) {
 				o.MySQL = sandbox.RunMySQL(t, sandbox.Flavor("").Options())
 			}
 			s := newAuditSite(t, o, mode == "poll")
-			s.options.RuleConfig = ", after_publish: {action: mark}"
+			s.options.RuleConfig = cleanupRule(t, mode == "poll")
 			// The pause lets a pass begin without the tables.
 			recreate := fmt.Sprintf("DROP DATABASE %[1]s; DO SLEEP(4); CREATE DATABASE %[1]s; USE %[1]s", s.Database())
 			for _, table := range []string{"orders_outbox", "shipments_outbox"} {
@@ -116,14 +120,32 @@ func TestRecreatingTheDatabaseLeavesNoRowUnchecked(t *testing.T) {
 			s.audited()
 			time.Sleep(time.Second) // the next pass has chosen its rows by then
 			s.add("order", "first")
-			s.awaitAllPublished()
+			s.awaitStored("orders_outbox")
 			s.exec(recreate)
 			s.add("order", "last")
-			s.awaitAllPublished()
+			s.awaitStored("orders_outbox")
 			s.expectVerified(1)
 			if strings.Contains(s.relay.Log(), "could not check") {
 				t.Error("the audit warns of unchecked rows")
 			}
+			s.endDelay("orders_outbox")
 		})
 	}
+}
+
+// The binlog lacks the new key of the rows that wait, so they go once they are found in Kafka.
+//
+//tier:slow
+func TestRowsThatWaitAtAChangeOfThePrimaryKeyAreDeleted(t *testing.T) {
+	t.Parallel()
+	s := newAuditSite(t, e2e.SiteOptions{}, false)
+	s.options.RuleConfig = waitingRule
+	s.run()
+	s.add("order", "before")
+	s.expectVerified(1)
+
+	s.exec("ALTER TABLE orders_outbox ADD tenant INT NOT NULL DEFAULT 1, DROP PRIMARY KEY, ADD PRIMARY KEY (id, tenant)")
+	s.add("order", "after")
+	s.expectVerified(2)
+	s.endDelay("orders_outbox")
 }

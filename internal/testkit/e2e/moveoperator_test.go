@@ -33,11 +33,19 @@ type moveOperator struct {
 	names  []string          // pairs of a name on the page and its replacement
 	steps  map[string]func() // by the start of their line
 	losses []relay.PossibleLoss
+
+	rowsWait bool // for the delayed delete
 }
 
-// newMoveOperator returns once a relay publishes under load.
+// newMoveOperator returns once a relay publishes under load. With moveAudit, it has the checklist's cleanup too.
 func newMoveOperator(t *testing.T, o e2e.SiteOptions) *moveOperator {
 	m := prepareMoveOperator(t, o)
+	if o.Config == moveAudit {
+		m.rowsWait = true
+		sandbox.Require(t, m.AddStatusColumns(testContext(t)))
+		m.replaceAll("preset: outbox", "preset: outbox"+waitingRule)
+	}
+
 	m.start()
 	m.startLoad()
 	m.awaitPublished()
@@ -90,6 +98,15 @@ func (m *moveOperator) awaitPublished() {
 		s := m.status()
 		stored, err := gtid.ParseSet(s.Checkpoint.GTIDSet)
 		return err == nil && s.CaughtUp && stored.ContainsSet(executed)
+	})
+}
+
+// awaitAudit waits until the audit has passed all rows so far.
+func (m *moveOperator) awaitAudit() {
+	now := time.Now()
+	m.await("the audit has passed the present", func() bool {
+		a := m.status().Audit
+		return a != nil && a.Through.After(now)
 	})
 }
 
@@ -159,6 +176,14 @@ func (m *moveOperator) edit(pattern, text string) {
 	sandbox.Require(m.t, err)
 	at := regexp.MustCompile(pattern).FindIndex(config)
 	sandbox.Require(m.t, os.WriteFile(file, fmt.Appendf(nil, "%s%s%s", config[:at[0]], text, config[at[1]:]), 0o600))
+}
+
+// replaceAll replaces a text throughout the configuration file.
+func (m *moveOperator) replaceAll(old, text string) {
+	file := filepath.Join(m.Dir, "outbox-relay.yaml")
+	config, err := os.ReadFile(file)
+	sandbox.Require(m.t, err)
+	sandbox.Require(m.t, os.WriteFile(file, []byte(strings.ReplaceAll(string(config), old, text)), 0o600))
 }
 
 // block returns a shell block of the page, which is the nth under its heading.
@@ -236,5 +261,26 @@ func (m *moveOperator) account(rewinds int, clusters ...[]string) *relaytest.Rep
 	if m.t.Log(report); report.Err() != nil {
 		m.t.Fail()
 	}
+	if m.rowsWait {
+		m.endDelay()
+	}
 	return report
+}
+
+// endDelay makes the rows due that have waited throughout the move. They must go without a command.
+func (m *moveOperator) endDelay() {
+	m.replaceAll(waitingRule, dueRule)
+	m.start()
+
+	const count = "SELECT (SELECT COUNT(*) FROM orders_outbox) + (SELECT COUNT(*) FROM shipments_outbox)"
+	var left int
+	var last relay.Status
+	ended := sandbox.Within(2*time.Minute, func() bool {
+		sandbox.Require(m.t, m.DB.QueryRow(count).Scan(&left))
+		last = m.status()
+		return left == 0 && last.Ready && len(last.Problems) == 0
+	})
+	if !ended {
+		m.t.Errorf("%d rows stay; the problems are %+v", left, last.Problems)
+	}
 }

@@ -28,20 +28,24 @@ const (
 	moveBrokers = `brokers: \[.*?\]`
 	moveRewind  = `outbox-relay checkpoint set --time "$TIME"`
 	movePolled  = "Repeating rows in poll mode"
+	moveAudit   = "audit: {enabled: true, delay: 2s}"
 )
 
 var moveStores = map[string]e2e.SiteOptions{
 	"file": {}, "mysql": {MySQLStore: true}, "kafka": {KafkaStore: true}, "exactly-once": {ExactlyOnce: true},
 }
 
+// moveSetups are the least that a relay can have, and what the checklist recommends.
+var moveSetups = map[string]e2e.SiteOptions{"plain": {}, "checklist": {MySQLStore: true, Config: moveAudit}}
+
 //tier:slow
 func TestMoveByReplication(t *testing.T) {
 	t.Parallel()
-	for _, store := range []string{"file", "mysql"} {
-		t.Run(store, func(t *testing.T) {
+	for name, o := range moveSetups {
+		t.Run(name, func(t *testing.T) {
 			blue := sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "8.0"})
 			green := sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "8.4"})
-			writes, o := sandbox.RunProxy(t, blue.Addr()), moveStores[store]
+			writes := sandbox.RunProxy(t, blue.Addr())
 			o.MySQL, o.Writes = blue, writes.Addr()
 			sandbox.Require(t, green.Follow(testContext(t), blue))
 			m := newMoveOperator(t, o)
@@ -82,10 +86,9 @@ func TestMoveByReplication(t *testing.T) {
 //tier:slow
 func TestMoveByDumpAndRestore(t *testing.T) {
 	t.Parallel()
-	for _, store := range []string{"file", "mysql"} {
-		t.Run(store, func(t *testing.T) {
+	for name, o := range moveSetups {
+		t.Run(name, func(t *testing.T) {
 			old, next := sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.RunMySQL(t, sandbox.MySQLOptions{})
-			o := moveStores[store]
 			o.MySQL = old
 			m := newMoveOperator(t, o)
 			m.path = append(m.path, filepath.Dir(old.Tool(t, "mysql")), filepath.Dir(old.Tool(t, "mysqldump")))
@@ -102,7 +105,7 @@ func TestMoveByDumpAndRestore(t *testing.T) {
 			}
 			m.steps["# Stop the application's writes"] = m.stopLoad
 			m.steps["# Set source.address to the new"] = func() {
-				if store == "file" {
+				if !o.MySQLStore {
 					m.prints(1, check, "to move to this server: stop the application's writes")
 				}
 				m.edit(moveAddress, fmt.Sprintf("address: [%q]", next.Addr()))
@@ -126,7 +129,7 @@ func TestMoveByDumpAndRestore(t *testing.T) {
 func TestMoveByADumpWithGTIDs(t *testing.T) {
 	t.Parallel()
 	old, next := sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.RunMySQL(t, sandbox.MySQLOptions{})
-	m := newMoveOperator(t, e2e.SiteOptions{MySQL: old})
+	m := newMoveOperator(t, e2e.SiteOptions{MySQL: old, Config: moveAudit})
 	m.stop()
 	m.awaitWrites()
 	m.stopLoad()
@@ -134,7 +137,9 @@ func TestMoveByADumpWithGTIDs(t *testing.T) {
 	m.run(0, "outbox-relay config grants --mysql | sed 's/<password>/relay/' | "+next.Tool(t, "mysql"))
 	check := "outbox-relay check --set source.address=" + next.Addr()
 	m.prints(1, check, "before a planned move, let the original's relay catch up first")
-	m.run(0, "outbox-relay run --until-caught-up")
+	m.start()
+	m.awaitAudit() // it cannot read these transactions on the new server either
+	m.stop()
 	m.run(0, check)
 	m.edit(moveAddress, fmt.Sprintf("address: [%q]", next.Addr()))
 	sandbox.Require(t, m.Move(next))
@@ -159,17 +164,13 @@ func TestMoveToANewKafka(t *testing.T) {
 		})
 		t.Run("planned and audited/"+store, func(t *testing.T) {
 			audited := o
-			audited.Config = "audit: {enabled: true, delay: 2s}"
+			audited.Config = moveAudit
 			m := newMoveOperator(t, audited)
 			m.createTopics(next)
 			m.names = []string{"new-kafka:9092", next.Addrs()[0], "old-kafka:9092", old.Addrs()[0]}
 			m.steps["# Set kafka.brokers to the new"] = func() { m.useBrokers(next.Addrs()[0]) }
 			m.follow("A new Kafka cluster", 0)
-			moved := time.Now()
-			m.await("the audit has passed the move", func() bool {
-				a := m.status().Audit
-				return a != nil && a.Through.After(moved)
-			})
+			m.awaitAudit()
 			if a := m.status().Audit; !a.Verified {
 				t.Error(a.Summary)
 			}
@@ -177,7 +178,7 @@ func TestMoveToANewKafka(t *testing.T) {
 		})
 		t.Run("audited/"+store, func(t *testing.T) {
 			audited := o
-			audited.Config = "audit: {enabled: true, delay: 2s}"
+			audited.Config = moveAudit
 			m := newMoveOperator(t, audited)
 			m.createTopics(next)
 			m.names = []string{"new-kafka:9092", next.Addrs()[0], "1 minute", "1 second"}
@@ -191,6 +192,9 @@ func TestMoveToANewKafka(t *testing.T) {
 			m.account(1, old.Addrs(), next.Addrs())
 		})
 		t.Run("mirror/"+store, func(t *testing.T) {
+			if o.MySQLStore {
+				o = moveSetups["checklist"]
+			}
 			m := newMoveOperator(t, o)
 			m.createTopics(next)
 			if o.KafkaStore || o.ExactlyOnce {
@@ -223,7 +227,7 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c.Config = "audit: {enabled: true, delay: 2s}"
+			c.Config = moveAudit
 			m := prepareMoveOperator(t, c.SiteOptions)
 			sandbox.Require(t, m.AddStatusColumns(testContext(t)))
 			for range 2 { // rules

@@ -17,7 +17,7 @@ import (
 	"outbox-relay/relay"
 )
 
-// renameSite marks and audits the tables first and other, which share a topic.
+// renameSite cleans up and audits the tables first and other, which share a topic.
 type renameSite struct {
 	*auditSite
 
@@ -26,10 +26,14 @@ type renameSite struct {
 
 // newRenameSite starts the relay and publishes the row a. table is that of the first rule.
 func newRenameSite(t *testing.T, o e2e.SiteOptions, polls bool, table string) *renameSite {
+	return newRenameSiteWith(t, o, polls, table, cleanupRule(t, polls))
+}
+
+func newRenameSiteWith(t *testing.T, o e2e.SiteOptions, polls bool, table, cleanup string) *renameSite {
 	s := &renameSite{topic: sandbox.SharedKafka(t).NewTopic(t, 1, nil)}
 	for _, name := range []string{table, "other"} {
 		o.Rules += "  - {table: <database>." + name + `, preset: none, key: "{k}", value: "{v}", topic: ` + s.topic +
-			idHeader + ", after_publish: {action: mark}}\n"
+			idHeader + cleanup + "}\n"
 	}
 	s.auditSite = newAuditSite(t, o, polls)
 	s.exec("CREATE TABLE first (" + serialKey + ", k VARCHAR(20), v VARCHAR(20), status VARCHAR(20) DEFAULT 'PENDING', " +
@@ -82,7 +86,7 @@ func (s *renameSite) restart(old, replacement string) {
 
 func (s *renameSite) expectAllWell(table string) {
 	s.t.Helper()
-	s.await("SELECT COUNT(*) FROM "+table+" WHERE status <> 'PUBLISHED'", "0")
+	s.awaitStored(table)
 	s.expectVerified(0)
 	noProblem(s.t, s.relay)
 	before := len(committedMessages(s.t, s.topic))
@@ -90,6 +94,7 @@ func (s *renameSite) expectAllWell(table string) {
 	if after := len(committedMessages(s.t, s.topic)); after != before {
 		s.t.Fatalf("verify repeated %d rows", after-before)
 	}
+	s.endDelay(table, "other")
 }
 
 func TestARuleThatFollowsItsRenamedTableLosesAndRepeatsNothing(t *testing.T) {
@@ -127,7 +132,7 @@ func TestARuleThatChangesBeforeTheRenameKeepsPublishing(t *testing.T) {
 		s.expect("a", "b")
 		onlyProblem(t, s.relay, problem.RuleWarning)
 		if polls { // a row in flight cannot be marked under the old name
-			s.await("SELECT status FROM first WHERE v = 'b'", "PUBLISHED")
+			s.awaitStored("first")
 		}
 		s.exec("RENAME TABLE first TO second")
 		s.write("second", "c")
@@ -143,8 +148,9 @@ func TestATableThatIsCreatedUnderAnAwaitedNameLosesNoRow(t *testing.T) {
 		onlyProblem(t, s.relay, problem.RuleWarning)
 		s.exec("CREATE TABLE second LIKE first; INSERT INTO second (id, k, v) VALUES (500, 'k', 'b')")
 		s.expect("a", "b")
-		s.await("SELECT status FROM second", "PUBLISHED")
+		s.awaitStored("second")
 		noProblem(t, s.relay)
+		s.endDelay("second")
 	})
 }
 
@@ -189,7 +195,7 @@ func TestARenamedColumnFitsTheRowsOnBothSides(t *testing.T) {
 func TestASwapInTwoStatementsStaysQuiet(t *testing.T) {
 	t.Parallel()
 	s := newRenameSite(t, e2e.SiteOptions{}, false, "first")
-	s.await("SELECT status FROM first", "PUBLISHED")
+	s.awaitStored("first")
 	s.exec("CREATE TABLE copy LIKE first; INSERT INTO copy SELECT * FROM first; RENAME TABLE first TO aside")
 	s.write("aside", "not published")
 	s.exec("RENAME TABLE copy TO first")
@@ -208,7 +214,7 @@ func TestAPurgeBetweenARenameAndItsRuleIsAPossibleLoss(t *testing.T) {
 	s.write("second", "b")
 	s.write("other", "x")
 	s.expect("a", "x")
-	s.await("SELECT status FROM other", "PUBLISHED")
+	s.awaitStored("other")
 	stop(t, s.relay)
 	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
 	s.restart(".first,", ".second,")
@@ -230,7 +236,7 @@ func TestACatchUpOutlastsMigrationsAndACrash(t *testing.T) {
 	s.write("second", "c")
 	s.write("other", "x")
 	s.expect("a", "x")
-	s.await("SELECT status FROM other", "PUBLISHED")
+	s.awaitStored("other")
 	commandSays(t, s.relay, 0, "", "pause")
 	s.write("other", "y")
 	s.exec("ALTER TABLE other DROP spare")
@@ -270,7 +276,7 @@ func TestTheAuditKeepsItsPlaceInARenamedTable(t *testing.T) {
 
 func TestRowsThatAreUnmarkedAtARenameAreMarkedOnceTheRuleFollows(t *testing.T) {
 	t.Parallel()
-	s := newRenameSite(t, e2e.SiteOptions{}, false, "first")
+	s := newRenameSiteWith(t, e2e.SiteOptions{}, false, "first", markingRule)
 	commandSays(t, s.relay, 0, "", "pause")
 	s.write("first", "b")
 	s.exec("RENAME TABLE first TO second")
@@ -285,7 +291,7 @@ func TestRowsThatAreUnmarkedAtARenameAreMarkedOnceTheRuleFollows(t *testing.T) {
 
 func TestRowsThatAreRenamedOutOfReachAreAbandoned(t *testing.T) {
 	t.Parallel()
-	s := newRenameSite(t, e2e.SiteOptions{}, false, "first%")
+	s := newRenameSiteWith(t, e2e.SiteOptions{}, false, "first%", markingRule)
 	archive := s.Database() + "_archive"
 	s.exec("CREATE DATABASE `" + archive + "`")
 	defer s.exec("DROP DATABASE `" + archive + "`")
@@ -313,7 +319,7 @@ func TestAPolledTableWaitsForTheRuleOfARenamedColumn(t *testing.T) {
 
 func TestARowIsMarkedAlthoughTheRenameOfItsTableIsUnread(t *testing.T) {
 	t.Parallel()
-	s := newRenameSite(t, e2e.SiteOptions{}, false, "first%")
+	s := newRenameSiteWith(t, e2e.SiteOptions{}, false, "first%", markingRule)
 	stop(t, s.relay)
 	s.write("first", "b")
 	s.exec("INSERT INTO other (v) VALUES ('no key'); RENAME TABLE first TO first2")
@@ -398,7 +404,7 @@ func TestCheckPrintsGrantsThatWorkBeforeARename(t *testing.T) {
 		s.exec(grant)
 		commandSays(t, s.relay, 0, "", "check")
 		s.reload(".first,", ".second,")
-		s.await("SELECT status FROM first", "PUBLISHED")
+		s.awaitStored("first")
 		s.exec("RENAME TABLE first TO second")
 		s.write("second", "b")
 		s.expect("a", "b")
@@ -423,7 +429,7 @@ func TestCheckPassesWhileAColumnIsRenamedInOneTenantAfterAnother(t *testing.T) {
 	s := newRenameSite(t, e2e.SiteOptions{}, false, "first%")
 	s.exec("CREATE TABLE first2 LIKE first; ALTER TABLE first2 AUTO_INCREMENT = 500; " +
 		"ALTER TABLE first RENAME COLUMN v TO body; INSERT INTO first (k, body) VALUES ('k', 'b')")
-	s.await("SELECT status FROM first WHERE body = 'b'", "PUBLISHED") // so the checkpoint has the rename
+	s.awaitStored("first") // so the checkpoint has the rename
 	commandSays(t, s.relay, 0, "column v under another name", "check")
 	s.reload(`"{v}"`, `"{body}"`)
 	s.write("first2", "c")
@@ -455,7 +461,7 @@ func TestATableThatAReplacedPatternLeavesBehindIsListedAndCatchesUp(t *testing.T
 		s.exec("CREATE TABLE first2 LIKE first; ALTER TABLE first2 AUTO_INCREMENT = 500")
 		s.write("first2", "b")
 		s.expect("a", "b")
-		s.await("SELECT status FROM first2", "PUBLISHED")
+		s.awaitStored("first2")
 		s.exec("RENAME TABLE first TO second")
 		from := " from: latest,"
 		if polls {
@@ -496,7 +502,7 @@ func TestARetiredTableStaysQuiet(t *testing.T) {
 		s := newRenameSite(t, e2e.SiteOptions{}, polls, "first%")
 		s.exec("CREATE TABLE first2 LIKE first; ALTER TABLE first2 AUTO_INCREMENT = 500")
 		s.write("first2", "b")
-		s.await("SELECT status FROM first2", "PUBLISHED")
+		s.awaitStored("first2")
 		s.exec("RENAME TABLE first2 TO archived")
 		s.write("first", "c")
 		s.expect("a", "b", "c")
@@ -529,4 +535,37 @@ func TestAPolledTableThatIsRenamedAfterItsPatternChangedIsVerified(t *testing.T)
 	s.write("second", "c")
 	s.expect("a", "b", "x", "c")
 	s.expectAllWell("second")
+}
+
+// The server is idle, so the row is the first transaction that the relay reads.
+func TestARenameInANewRelaysFirstDelayDoesNotStopDeleting(t *testing.T) {
+	t.Parallel()
+	s := newAuditSite(t, e2e.SiteOptions{MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{})}, false)
+	s.First, s.options.RuleConfig = "latest", waitingRule
+	s.run()
+	s.add("order", "a")
+	s.expectVerified(1)
+
+	s.exec("RENAME TABLE orders_outbox TO renamed; GRANT SELECT, UPDATE, DELETE ON renamed TO <user>")
+	s.awaitStored("renamed")
+	stop(t, s.relay)
+	s.options.Config = strings.ReplaceAll(configOf(t, s.relay), ".orders_outbox,", ".renamed,")
+	s.run()
+	s.endDelay("renamed")
+}
+
+// The cleanup reaches the new table's rule only after the rows that waited before it.
+func TestMigratingANewTableInItsFirstDelayDoesNotStopDeleting(t *testing.T) {
+	t.Parallel()
+	s := newRenameSite(t, e2e.SiteOptions{}, false, "first")
+	s.exec("SET sql_log_bin = 0; " + // as if it were older than the binlog
+		"CREATE TABLE added (" + serialKey + ", k TEXT, spare TEXT, v TEXT) AUTO_INCREMENT = 500")
+	rule := regexp.MustCompile(`.*\.first,.*\n`).FindString(configOf(t, s.relay))
+	s.reload(rule, rule+strings.Replace(rule, ".first,", ".added, from: latest,", 1))
+	s.write("added", "b")
+	s.expect("a", "b")
+	s.audited()
+
+	s.exec("ALTER TABLE added DROP spare")
+	s.endDelay("added", "first")
 }
