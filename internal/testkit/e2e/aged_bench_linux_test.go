@@ -36,6 +36,7 @@ func TestAgedBenchmark(t *testing.T) {
 }
 
 func benchAgedCommands(t *testing.T, rows int) {
+	t.Parallel()
 	s := newAgedSite(t, agedOptions{config: "poison: {policy: dead_letter, topic: <name>-dead}", patience: 2 * time.Hour})
 	sandbox.Require(t, s.CreateTopic(s.ctx, s.Name+"-dead"))
 	s.writeOlder(rows / 10)
@@ -125,6 +126,7 @@ VALUES ('no topic', 'poison', 'Placed', '{}', 'poison')`)
 }
 
 func benchAgedSnapshot(t *testing.T, rows int) {
+	t.Parallel()
 	s := newAgedSite(t, agedOptions{start: "snapshot", patience: 2 * time.Hour})
 	sandbox.Require(t, s.CreateTopic(s.ctx, "plain-"+s.topic))
 	s.writeDay(rows)
@@ -174,7 +176,7 @@ func (s *agedSite) benchRelay(name string, wait func(), args ...string) agedCost
 
 func (s *agedSite) show(name string, c agedCost) {
 	mb := func(bytes int64) float64 { return float64(bytes) / 1e6 }
-	fmt.Fprintf(s.t.Output(), "%-34s Kafka %6.1f MB, binlog %6.1f MB, %8d rows, %4d logins, disk %5.1f MB, CPU %5.2f s\n",
+	fmt.Fprintf(s.t.Output(), "%-35s Kafka %6.1f MB, binlog %6.1f MB, %8d rows, %4d logins, disk %5.1f MB, CPU %5.2f s\n",
 		name, mb(c.fetched), mb(c.dumped), c.examined, c.logins, mb(c.disk), c.cpu.Seconds())
 }
 

@@ -53,6 +53,7 @@ func newAgedSite(t *testing.T, o agedOptions) *agedSite {
 	t.Helper()
 	server := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{
 		"--sync-binlog=0", "--innodb-flush-log-at-trx-commit=2", "--innodb-doublewrite=OFF",
+		"--innodb-buffer-pool-size=256M",
 	}})
 	base := site(t, e2e.SiteOptions{MySQL: server, MySQLStore: true, Partitions: 3, NoTopics: true})
 	ctx, cancel := context.WithTimeout(t.Context(), cmp.Or(o.patience, 10*time.Minute))
