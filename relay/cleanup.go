@@ -170,7 +170,15 @@ func (m *marking) beforeTransaction(ctx context.Context, from Source, tx *binlog
 	return m.await(ctx, m.Crowded)
 }
 
-func (m *marking) beforeBatch(ctx context.Context) { _ = m.await(ctx, m.SnapshotFull) }
+// beforeBatch waits for room in the marker. Rows that are left to the sweeper need only Kafka's acknowledgement for
+// that, which is cheaper than a checkpoint. Under exactly-once the two come together.
+func (m *marking) beforeBatch(ctx context.Context) {
+	if s := m.s; s.committer == nil && m.SnapshotFull() {
+		_ = s.progress.waitRoom(ctx, 2, s.sink) // the last batch may stay in flight
+		m.ForgetDelivered(s.saver.acked)
+	}
+	_ = m.await(ctx, m.SnapshotFull)
+}
 
 // await blocks while full returns true. It asks for checkpoints, since only stored rows are marked.
 func (m *marking) await(ctx context.Context, full func() bool) error {

@@ -47,6 +47,9 @@ type selectedRow struct {
 	swept    bool // it is stored only if it fails
 }
 
+// leftToSweeper reports whether an acknowledged row needs no place in a checkpoint.
+func (r *selectedRow) leftToSweeper() bool { return r.swept && r.Failure == "" }
+
 // Select reports a snapshot row before it is routed. It counts only if Enqueued or Fail follows.
 func (m *Marker) Select(seq uint64, position []byte, r *binlog.Row) {
 	m.mu.Lock()
@@ -71,6 +74,15 @@ func (m *Marker) Enqueued() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.selected.keepStaged()
+}
+
+// ForgetDelivered makes room by dropping the rows that the next checkpoint would leave out. acked is as in State.
+func (m *Marker) ForgetDelivered(acked func(seq uint64) bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.selected.inFlight = slices.DeleteFunc(m.selected.inFlight, func(r *selectedRow) bool {
+		return r.leftToSweeper() && acked(r.seq)
+	})
 }
 
 // SnapshotFull reports whether the snapshot must wait until a checkpoint is saved and its rows are marked. After
@@ -133,7 +145,7 @@ func (s *selection) seal(acked func(seq uint64) bool) []*batch {
 	n := 0
 	for ; n < len(s.inFlight) && acked(s.inFlight[n].seq); n++ {
 		r := s.inFlight[n]
-		if r.swept && r.Failure == "" {
+		if r.leftToSweeper() {
 			continue
 		}
 		if b == nil || b.source != r.empty.source || b.full() {

@@ -57,13 +57,20 @@ func TestWhichSnapshotRowsACheckpointHolds(t *testing.T) {
 		if c.enqueued {
 			m.Enqueued()
 		}
+		m.ForgetDelivered(func(uint64) bool { return false })
 		if c.failed {
 			m.Fail("snapshot:a.b:1#0", "too_large", "it is too large")
 		}
 
-		stored := m.selected.seal(func(uint64) bool { return true })
-		if got := len(stored) > 0; got != c.want || len(m.selected.inFlight) > 0 {
-			t.Errorf("%s: stored is %t, with %d rows in flight", name, got, len(m.selected.inFlight))
+		acked := func(uint64) bool { return true }
+		unsaved := selection{inFlight: slices.Clone(m.selected.inFlight)}
+		m.ForgetDelivered(acked)
+		if kept := len(m.selected.inFlight) > 0; kept != c.want {
+			t.Errorf("%s: kept is %t", name, kept)
+		}
+		stored := unsaved.seal(acked)
+		if got := len(stored) > 0; got != c.want || len(unsaved.inFlight) > 0 {
+			t.Errorf("%s: stored is %t, with %d rows in flight", name, got, len(unsaved.inFlight))
 		}
 	}
 }

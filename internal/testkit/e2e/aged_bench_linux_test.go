@@ -40,7 +40,7 @@ func benchAgedCommands(t *testing.T, rows int) {
 	s := newAgedSite(t, agedOptions{config: "poison: {policy: dead_letter, topic: <name>-dead}", patience: 2 * time.Hour})
 	sandbox.Require(t, s.CreateTopic(s.ctx, s.Name+"-dead"))
 	s.writeOlder(rows / 10)
-	s.writeOversized(checklist.Retention + time.Hour)
+	s.writeOversized(2 * checklist.Retention)
 	s.writeDay(rows)
 	s.publish()
 	s.awaitSQL("SELECT COUNT(*) FROM orders_outbox WHERE status = 'FAILED'", 1)
