@@ -8,6 +8,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/history"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/fix"
@@ -58,7 +59,7 @@ func (s *FixSource) deleteReadBack(ctx context.Context, skip func(*outboxread.Ro
 		return 0, nil
 	}
 	r, err := s.compareLeftovers(ctx, router.TableName{}, skip)
-	if errors.Is(err, verify.ErrLossOpen) {
+	if errors.Is(err, cleanup.ErrHeld) {
 		return 0, nil
 	} else if err != nil {
 		return 0, err

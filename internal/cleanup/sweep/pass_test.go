@@ -113,7 +113,7 @@ func TestOnlyAnUnfinishedRoundHurries(t *testing.T) {
 	t.Parallel()
 	s := New(Options{Wait: 24 * time.Hour})
 	for _, c := range []struct {
-		took                          time.Duration
+		took, comparing               time.Duration
 		deleted, unfinished, troubled bool
 		want                          time.Duration
 	}{
@@ -121,9 +121,10 @@ func TestOnlyAnUnfinishedRoundHurries(t *testing.T) {
 		{took: time.Minute, deleted: true, want: time.Hour},
 		{took: time.Minute, unfinished: true, want: time.Minute},
 		{took: time.Second, troubled: true, want: listedInterval},
+		{took: 30 * time.Second, comparing: 30 * time.Second, troubled: true, want: listedInterval},
 		{took: freeWork + time.Minute, want: restFactor * time.Minute},
 	} {
-		if got := s.rest(c.took, c.deleted, c.unfinished, c.troubled); got != c.want {
+		if got := s.rest(effort{c.took, c.comparing, c.deleted, c.unfinished, c.troubled}); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -28,6 +29,9 @@ const (
 	settlePoll = 250 * time.Millisecond
 	// A round that takes longer than freeWork, and deletes nothing, is followed by restFactor times the excess.
 	freeWork, restFactor = 5 * time.Second, 100
+	// comparingShare divides the time of comparisons in that. It includes waits for Kafka and for locks, and the same
+	// rows have a backoff of their own.
+	comparingShare = 10
 	// maxRest bounds that rest, and the time after which the rows that have stayed are compared again.
 	maxRest = 24 * time.Hour
 )
@@ -70,26 +74,35 @@ func (s *Sweeper) Run(ctx context.Context, marking *mark.Options, settled settle
 			continue
 		}
 		began := time.Now()
-		deleted, unfinished, err := s.round(ctx, marking)
-		troubled := err != nil || len(s.Problems()) > 0
-		rest = s.rest(time.Since(began), deleted > 0, unfinished, troubled)
+		done, err := s.round(ctx, marking)
+		done.took, done.troubled = time.Since(began), err != nil || len(s.Problems()) > 0
+		rest = s.rest(done)
 	}
 }
 
+// effort is what a round has done.
+type effort struct {
+	took       time.Duration
+	comparing  time.Duration // the part of took that was not spent on probes
+	deleted    bool
+	unfinished bool // a table has reached its limit of rows
+	troubled   bool // it has failed, or rows are listed
+}
+
 // rest returns the time between a round and the next. Rows fall due one by one, so deleting some is no reason to hurry.
-func (s *Sweeper) rest(took time.Duration, deleted, unfinished, troubled bool) time.Duration {
+func (s *Sweeper) rest(e effort) time.Duration {
 	rest := s.interval
 	switch {
-	case unfinished:
-		return max(took, minInterval)
-	case troubled:
+	case e.unfinished:
+		return max(e.took, minInterval)
+	case e.troubled:
 		rest = min(rest, listedInterval)
 	}
 
-	if deleted {
-		return max(rest, took)
+	if e.deleted {
+		return max(rest, e.took)
 	}
-	return max(rest, restAfter(took))
+	return max(rest, e.took, restAfter(e.took-e.comparing+e.comparing/comparingShare))
 }
 
 func restAfter(work time.Duration) time.Duration { return min(restFactor*(work-freeWork), maxRest) }
@@ -100,9 +113,8 @@ func (s *Sweeper) setSettled(settled settledFunc) {
 	s.settled = settled
 }
 
-// round looks at each table, and compares its rows with Kafka if some are new or it is time to try again. It is
-// unfinished if a table has reached its limit of rows.
-func (s *Sweeper) round(ctx context.Context, marking *mark.Options) (deleted int64, unfinished bool, _ error) {
+// round looks at each table, and compares its rows with Kafka if some are new or it is time to try again.
+func (s *Sweeper) round(ctx context.Context, marking *mark.Options) (done effort, _ error) {
 	err := s.eachTable(ctx, func(name binlog.TableName, t *table, before time.Time) error {
 		if !t.needsComparison(time.Now()) {
 			if !t.hasDue(false) {
@@ -110,17 +122,20 @@ func (s *Sweeper) round(ctx context.Context, marking *mark.Options) (deleted int
 			}
 			return nil
 		}
+
+		began := time.Now()
 		n, err := s.sweep(ctx, marking, name, t, before)
-		unfinished = unfinished || err == nil && t.pass.after != nil
+		done.comparing += time.Since(began)
+		done.unfinished = done.unfinished || err == nil && t.pass.after != nil
 		if err != nil { // the table's key may have changed
 			t.pass = pass{}
 		}
 		if n > 0 {
-			deleted += n
+			done.deleted = true
 			s.o.Logger.Info("deleted rows that had stayed behind, after finding them in Kafka",
 				"table", name.String(), "rows", n)
 		}
-		if errors.Is(err, verify.ErrLossOpen) || ctx.Err() != nil {
+		if errors.Is(err, cleanup.ErrHeld) || ctx.Err() != nil {
 			return err
 		}
 		if t.attempted(err) {
@@ -129,7 +144,7 @@ func (s *Sweeper) round(ctx context.Context, marking *mark.Options) (deleted int
 		}
 		return err
 	})
-	return deleted, unfinished, err
+	return done, err
 }
 
 // eachTable probes the tables that are settled, and passes each to work. It returns the errors of all.

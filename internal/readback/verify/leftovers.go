@@ -21,9 +21,6 @@ import (
 
 // This file compares the rows that stay behind under action: delete with Kafka. proof.go decides which may go.
 
-// ErrLossOpen means that no row is deleted yet, because the repair of a possible loss may need it.
-var ErrLossOpen = cleanup.ErrHeld
-
 // Leftovers selects the rows of tables with action: delete that should be gone by now.
 type Leftovers struct {
 	Round
@@ -78,14 +75,14 @@ type leftoverRows struct {
 }
 
 // CompareLeftovers compares the selected rows with Kafka, in little memory. It takes at most 2,000,000 of each table.
-// The caller closes the report.
+// The caller closes the report. While a possible loss is open, the error is cleanup.ErrHeld.
 func (v *Verifier) CompareLeftovers(ctx context.Context, l Leftovers) (*Report, error) {
 	c, err := v.Checkpoint(ctx)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("reading the relay's checkpoint: %w", err)
-	case len(c.Losses) > 0:
-		return nil, ErrLossOpen
+	case cleanup.Open(c.Losses).Any(): // the comparison would be in vain
+		return nil, cleanup.ErrHeld
 	}
 	var skipped []loss.Rows
 	for _, n := range c.Skipped {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/quote"
@@ -36,7 +37,7 @@ func (in *incident) deleteSome(ctx context.Context, table router.TableName, give
 	done := in.Operator.ShowProgress("")
 	r, err := in.Source.CompareLeftovers(ctx, table, in.only)
 	done()
-	switch lossOpen := errors.Is(err, verify.ErrLossOpen); {
+	switch lossOpen := errors.Is(err, cleanup.ErrHeld); {
 	case lossOpen && giveUp:
 		return verify.Left{}, staysOpen("a possible loss is open", problem.Do("close that first"))
 	case lossOpen:

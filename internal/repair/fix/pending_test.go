@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
@@ -23,7 +24,7 @@ type leftovers struct {
 
 func (w *world) CompareLeftovers(context.Context, router.TableName, *outboxread.Named) (Comparison, error) {
 	if len(w.stored.Losses) > 0 {
-		return nil, verify.ErrLossOpen
+		return nil, cleanup.ErrHeld
 	}
 	return &leftovers{comparison: comparison{w: w, totals: w.totals}, left: w.rounds[0]}, nil
 }
