@@ -18,9 +18,9 @@ func (r *run) checkLastCopies() {
 	}
 
 	r.sleep(time.Until(r.settled.Add(runRetention + slack)))
-	gone := r.load.finished()
+	r.gone = r.load.finished()
 	r.readRecords()
-	r.faults = append(r.faults, r.deletedLastCopies(gone)...)
+	r.faults = append(r.faults, r.deletedLastCopies(r.gone)...)
 }
 
 // awaitDeleting waits until the delivered rows are gone. The relay needs no command for that, unless it has lost its

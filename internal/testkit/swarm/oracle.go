@@ -117,8 +117,10 @@ type possibleLoss struct {
 
 // mayComeLate reports whether the relay can find such a loss after it has delivered new rows.
 func (l possibleLoss) mayComeLate() bool {
-	return l.ofAudit() || l.Reason == "unwatched_table" || strings.HasPrefix(l.Reason, "kafka_")
+	return l.ofAudit() || l.Reason == "unwatched_table" || l.ofKafka()
 }
+
+func (l possibleLoss) ofKafka() bool { return strings.HasPrefix(l.Reason, "kafka_") }
 
 func (l possibleLoss) ofAudit() bool { return l.Reason == "audit" || l.Reason == "unaudited" }
 
@@ -142,6 +144,7 @@ type evidence struct {
 	end       time.Time    // later rows may still be on their way
 	records   []record     // at the end
 	seen      map[int]bool // the rows that were in Kafka at any time
+	gone      []int        // the rows that the delayed delete had removed before the repairs, if Kafka lost any
 	harms     []*harm
 	halts     []halt
 	losses    []possibleLoss // every one that the relay showed
@@ -359,6 +362,9 @@ func (e *evidence) unrepaired(l possibleLoss) []fault {
 		taken := e.takenByKafka(r)
 		if l.namesRows() && len(taken) > 0 && !e.auditMustNotice(r, taken[0]) {
 			continue // it may have been in Kafka when the audit looked
+		}
+		if e.lostAfterDeleting(r) && !l.ofKafka() && !l.ofAudit() {
+			continue // that is another loss
 		}
 		if r.exists() && r.ended.Before(e.end) && l.covers(r) && !present[r.number] {
 			return []fault{{"the repair of the possible loss " + l.Reason + " leaves a row missing",

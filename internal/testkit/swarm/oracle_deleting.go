@@ -48,6 +48,12 @@ func (e *evidence) mustKeep(r row, h *harm) bool {
 	return topicChanged || listed || e.auditMustNotice(r, h)
 }
 
+// lostAfterDeleting reports whether a row was delivered and deleted, and Kafka may have lost it since.
+// deletedLastCopies says whether it should have stayed.
+func (e *evidence) lostAfterDeleting(r row) bool {
+	return e.seen[r.number] && slices.Contains(e.gone, r.number) && len(e.takenByKafka(r)) > 0
+}
+
 // deliveredButLeft returns the rows from before the end that are both in Kafka and in one of these tables.
 func (e *evidence) deliveredButLeft(gone []int, watched []string) (left []row) {
 	present := e.present()

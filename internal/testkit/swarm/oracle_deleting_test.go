@@ -51,6 +51,29 @@ func TestTheLastCopyMustStayIfTheRelayCouldKnow(t *testing.T) {
 	}
 }
 
+func TestADeletedRowThatKafkaLostBelongsOnlyToKafkasLoss(t *testing.T) {
+	for _, c := range []struct {
+		reason    string
+		delivered bool
+		gone      []int
+		faults    int
+	}{
+		{"start_latest", true, []int{1}, 0},
+		{"start_latest", false, []int{1}, 1},
+		{"start_latest", true, nil, 1},
+		{"kafka_cluster", true, []int{1}, 1},
+		{"audit", true, []int{1}, 1},
+	} {
+		e := evidence{
+			end: minute(3), rows: []row{firstRow()}, seen: map[int]bool{1: c.delivered}, gone: c.gone,
+			harms: []*harm{{until: minute(2), topicsOf: tables}},
+		}
+		if got := e.unrepaired(possibleLoss{Reason: c.reason, To: minute(2)}); len(got) != c.faults {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}
+
 func TestDeliveredRowsMustGo(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*evidence)
