@@ -41,6 +41,7 @@ func benchAgedCommands(t *testing.T, rows int) {
 	sandbox.Require(t, s.CreateTopic(s.ctx, s.Name+"-dead"))
 	s.writeOlder(rows / 10)
 	s.writeOversized(2 * checklist.Retention)
+	lastHour := time.Now().Add(-time.Hour) // of the rows, however long they take to write
 	s.writeDay(rows)
 	s.publish()
 	s.awaitSQL("SELECT COUNT(*) FROM orders_outbox WHERE status = 'FAILED'", 1)
@@ -48,8 +49,9 @@ func benchAgedCommands(t *testing.T, rows int) {
 	size := s.total()
 	t.Logf("%d rows, %.0f MB in Kafka, %.0f MB of binlog", rows, float64(size.produced)/1e6, float64(size.logged)/1e6)
 
-	ofHour := s.number("SELECT COUNT(*) FROM orders_outbox WHERE created_at > NOW() - INTERVAL 1 HOUR")
-	s.atMost("examined", s.bench(0, "verify --since 1h").examined, 5*ofHour)
+	ofHour := s.number(fmt.Sprintf("SELECT COUNT(*) FROM orders_outbox WHERE created_at > FROM_UNIXTIME(%d)",
+		lastHour.Unix()))
+	s.atMost("examined", s.bench(0, "verify --since", lastHour.Format(time.RFC3339)).examined, 5*ofHour)
 	s.bench(0, "watch --since 1h", s.Database()+".orders_outbox", "--topics", s.topic)
 	s.bench(0, "replay --since 1h --dry-run")
 	for _, age := range []time.Duration{agedSpan, 15 * time.Hour, time.Hour} {
