@@ -95,7 +95,7 @@ func (s *session) readsPresent() bool {
 var retentionWaits = problem.New(problem.RetentionFailing,
 	"after_publish.retention waits: rows may be missing from Kafka",
 	problem.Do("repair the possible loss, then dismiss it"),
-).Following([]problem.Code{problem.PossibleLoss}, "retention deletes no rows until this is dismissed")
+).Following([]problem.Code{problem.PossibleLoss}, "retention deletes no rows until this is closed")
 
 // cleanupFacts implements mark.Options.Process.
 func (s *session) cleanupFacts() cleanup.Process {

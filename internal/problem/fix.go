@@ -62,8 +62,11 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 	case p.Code == DeadLetters && len(p.Steps) > 0 && p.Steps[0].Kind == Fix: // that removes a cause
 		step := Run(Fix, "remove any other causes, and then run", complete(command))
 		p.Steps = slices.Insert(p.Steps.byHand(Publish), 1, step)
-	case p.Code == RowsPending && skips && len(p.Steps) == 1 && p.Steps[0].Command == "":
-		p.Steps = Steps{Run(Fix, text, complete(command)), Run(GiveUp, p.Steps[0].Text, complete(command+" --give-up"))}
+	case p.Code == RowsPending && skips:
+		p.Steps = slices.Clone(p.Steps.byHand(replacedByFix[p.Code]...).beforeGivingUp(Run(Fix, text, complete(command))))
+		if last := &p.Steps[len(p.Steps)-1]; last.Kind == GiveUp && last.Command == "" {
+			last.Command = complete(command + " --give-up")
+		}
 	case !fixable, p.Code == BinlogPurged && !skips, p.Code == AuditUnknown && p.Reason != "":
 	default:
 		step := Run(Fix, text, complete(command))

@@ -114,7 +114,8 @@ func (s *sweep) topiclessProblem() problem.Problem {
 		problem.Run(problem.Fix, "to get the events back, hold the retention with", "outbox-relay pause"),
 		problem.Run(problem.Publish, "create the topic again or restore its ACLs, then publish the rows with",
 			"outbox-relay verify --table "+quote.Shell(name)+" --from table --since 1970-01-01T00:00:00Z --repair"),
-		problem.Run(problem.Finish, "then run", "outbox-relay resume"),
+		problem.Run(problem.Finish, "a re-created topic is then listed too, so that its older rows can be restored; "+
+			"continue with", "outbox-relay resume"),
 		problem.Run(problem.GiveUp, "if consumers do not need the rows, repeat this until it deletes none",
 			"SET time_zone = '+00:00'; "+sqlname.ForOperator(remove)))
 	p.Reason, p.Subject, p.Topic = string(cleanup.TopicAbsent), name, k.topic

@@ -37,7 +37,7 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 		case t.left.Rows > 0:
 			p.What = fmt.Sprintf("table %s keeps %s due to be deleted, such as %s",
 				table, quote.Counted(t.left.Rows, "row that is", "rows that are"), quote.Terminal(t.left.First))
-			p.Steps = problem.Steps{removal(t.left)}
+			p.Steps = append(restoration(t.left), removal(t.left))
 		default:
 			continue
 		}
@@ -45,6 +45,15 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 		problems = append(problems, p)
 	}
 	return problems
+}
+
+// restoration returns the step that fix needs first, if any.
+func restoration(left verify.Left) problem.Steps {
+	if left.AbsentTopic == "" {
+		return nil
+	}
+	return problem.Steps{problem.Do("create topic " + quote.Terminal(left.AbsentTopic) + " again, or restore its ACLs; " +
+		"a re-created topic is then listed too, so that its older rows can be restored")}
 }
 
 // removal returns the step for rows that consumers are not meant to get. If they are too many for a statement,

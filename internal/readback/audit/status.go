@@ -78,7 +78,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 	ofLoss := []problem.Code{problem.PossibleLoss}
 	if len(holds) > 0 && a.o.Deletes {
 		warn(problem.New(problem.RetentionFailing,
-			"published rows are not deleted until possible loss "+holds[0].ID+" is dismissed").Following(ofLoss, ""))
+			"published rows are not deleted until possible loss "+holds[0].ID+" is closed").Following(ofLoss, ""))
 	}
 	if open && s.RepairStopped != "" {
 		warn(problem.New(problem.AuditFailing,

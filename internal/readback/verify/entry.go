@@ -71,6 +71,7 @@ const (
 	relayed        // a record that no command has published, or a delivered row whose first record is one
 
 	streamed // a record whose position is a transaction
+	selected // a record whose position is in a snapshot
 	edited   // a row that has changed since its record was published
 	equalled // a row that has an equal record
 

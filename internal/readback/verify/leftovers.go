@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -17,6 +18,7 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
+	"outbox-relay/snapshot"
 )
 
 // This file compares the rows that stay behind under action: delete with Kafka. proof.go decides which may go.
@@ -30,7 +32,7 @@ type Leftovers struct {
 	Before time.Time
 	// Lead is the Report.Lead of an earlier comparison. Rows are read only if they look older by that much.
 	Lead time.Duration
-	// OnlyOwn keeps the rows from before the relay's first start, even if Kafka has them.
+	// OnlyOwn keeps the rows from before the relay's first start, unless its snapshot has published them.
 	OnlyOwn bool
 }
 
@@ -41,6 +43,8 @@ type Left struct {
 	First  string    // such as "id 17 (missing)"
 	// Removal is the SQL that deletes them. It is empty for many rows, and unless Leftovers.Table names one table.
 	Removal string
+	// AbsentTopic is that of one of them, if Kafka does not show it.
+	AbsentTopic string
 	// GivenUp counts the other pending rows that stay. They are no problem.
 	GivenUp int64
 	// More is set if the comparison has reached its limit, so that there may be further rows.
@@ -140,11 +144,11 @@ func (r *run) eachLeftover(ctx context.Context, visit func(*outboxread.Row) erro
 	return nil
 }
 
-// noteStream notes that the time of a record is that of its row's commit, unless a rule sets it.
+// noteStream notes how a record was published. One from the binlog has its row's commit time, unless a rule sets it.
 func (r *run) noteStream(e *entry, position []byte) {
 	if r.leftovers != nil {
 		_, err := gtid.Parse(string(position))
-		e.flags |= streamed.when(err == nil)
+		e.flags |= streamed.when(err == nil) | selected.when(bytes.HasPrefix(position, []byte(snapshot.PositionPrefix)))
 	}
 }
 
@@ -180,7 +184,11 @@ func (j *joiner) noteLeftover(e *entry, status Status) {
 		rows.left.GivenUp++
 	case fateList:
 		rows.listed = append(rows.listed, hash)
-		rows.left.add(e, p.whyListed(j.topics.list[e.topic]))
+		t := j.topics.list[e.topic]
+		rows.left.add(e, p.whyListed(t))
+		if t.isAbsent() {
+			rows.left.AbsentTopic = t.name
+		}
 	}
 }
 

@@ -11,6 +11,8 @@ type match struct {
 	id      bool // the record has the row's id
 	content bool // it has the row's value, and the other parts as far as they can still be built
 	young   bool // its time shows that the row is not due
+	// selected is set if a snapshot has published it. With snapshot.where, the history cannot tell that.
+	selected bool
 }
 
 // proof is all that decides whether a leftover may be deleted. The zero value keeps it.
@@ -35,7 +37,7 @@ const (
 
 // decide returns the fate of a row. onlyOwn is Leftovers.OnlyOwn.
 func (p proof) decide(onlyOwn bool) fate {
-	foreign := onlyOwn && p.era == rulehistory.BeforeStart
+	foreign := onlyOwn && p.era == rulehistory.BeforeStart && !p.record.selected
 
 	switch {
 	case p.record.young, p.status == InFlight:
@@ -92,8 +94,9 @@ func matchOf(row, record *entry, whole bool, due int64) match {
 	datesRow := record.has(streamed) || row.written == 0
 
 	return match{
-		id:      row.has(hasID),
-		content: whole || record.value == row.value,
-		young:   row.match.young || datesRow && record.millis >= due,
+		id:       row.has(hasID),
+		content:  whole || record.value == row.value,
+		young:    row.match.young || datesRow && record.millis >= due,
+		selected: record.has(selected),
 	}
 }

@@ -191,3 +191,16 @@ func TestWhatTheJoinsProveAboutALeftover(t *testing.T) {
 		}
 	}
 }
+
+func TestTheSweeperDeletesARowFromBeforeTheStartOnlyIfASnapshotHasPublishedIt(t *testing.T) {
+	t.Parallel()
+	for position, want := range map[string]int64{"snapshot:a.b:7": 1, "poll:a.b:7": 0, "": 0} {
+		report := joinLeftover(t, func(c *leftoverCase) {
+			c.row.era, c.onlyOwn, c.record.flags = rulehistory.BeforeStart, true, hasID
+			(&run{leftovers: &leftoverRun{}}).noteStream(&c.record, []byte(position))
+		})
+		if got := report.Deletable(); got != want {
+			t.Errorf("with the position %q, %d rows are deletable", position, got)
+		}
+	}
+}

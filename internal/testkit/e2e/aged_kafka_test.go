@@ -59,8 +59,9 @@ func TestTheSweeperFetchesAboutWhatItDeletes(t *testing.T) {
 			s := newAgedSite(t, agedOptions{start: from})
 			s.write(due, checklist.Retention+4*time.Hour, checklist.Retention+time.Hour)
 			var script strings.Builder
-			for n := range time.Duration(fallingDue) {
-				script.WriteString(agedSQL(checklist.Retention+time.Minute-n*time.Second/3, agedInsert(1, agedPayload)))
+			for n := range fallingDue {
+				age := checklist.Retention + time.Minute - time.Duration(n)*time.Second/3
+				script.WriteString(agedSQL(age, agedInsert(1, agedPayload)))
 			}
 			s.exec(script.String())
 			s.writeDay(young)

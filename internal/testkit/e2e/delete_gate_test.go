@@ -125,7 +125,12 @@ func (s *routedSite) keepLostRow(action, laterTopic string) problem.Problem {
 	if action == "mark" {
 		return onlyProblem(s.t, s.relay, problem.RetentionFailing)
 	}
-	return onlyProblem(s.t, s.relay, problem.RowsPending)
+
+	p := onlyProblem(s.t, s.relay, problem.RowsPending)
+	if !strings.HasPrefix(p.Steps[0].Text, "create topic "+s.Name+".order") {
+		s.t.Errorf("the steps are %s", p.Steps.Line())
+	}
+	return p
 }
 
 // follow runs the printed commands that give up the rows of a problem, or the others.
@@ -242,4 +247,20 @@ func TestBinlogsCanBePurgedWhileRowsWait(t *testing.T) {
 			noProblem(t, s.relay)
 		})
 	}
+}
+
+// init writes such a condition for a table with a status.
+func TestTheRowsOfASnapshotWithAConditionAreDeleted(t *testing.T) {
+	t.Parallel()
+	s := newDeletingSite(t, e2e.SiteOptions{}, checklist.Cleanup(2*time.Second))
+	s.options.RuleConfig += `, snapshot: {where: "status = 'PENDING'"}`
+	s.exec(yesterday + e2e.InsertStatement(goodRow("old")))
+	s.First = "snapshot"
+	s.run()
+
+	waitStatus(t, s.relay, "listed rows, or none", func(st relay.Status) bool {
+		return len(st.Problems) > 0 && st.Problems[0].Code == problem.RowsPending || s.value(keptKeys) == ""
+	})
+	s.expect(keptKeys, "")
+	noProblem(t, s.relay)
 }

@@ -131,6 +131,7 @@ var rules = []rule{
 		"internal/mysql/mysqlconn", "internal/mysql/primary", "internal/mysql/catalog", "internal/table/outbox",
 	}},
 	{name: "internal/readback/outboxread", imports: []string{
+		"internal/mysql/ddl",
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "relay", "internal/table/outbox", "internal/table/rowscan",
 		"internal/mysql/sqltoken", "internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/table/rulehistory",
 		"internal/mysql/jsonpath",
@@ -143,7 +144,7 @@ var rules = []rule{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/support/extsort", "internal/kafka/kafkaread",
 		"internal/readback/outboxread", "internal/repair/redrive", "internal/repair/replay",
 		"internal/mysql/jsonpath", "internal/cleanup/mark", "internal/table/rulehistory", "internal/readback/sieve",
-		"internal/table/outbox",
+		"internal/table/outbox", "snapshot",
 	}},
 	{name: "internal/repair/fix", imports: []string{
 		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/readback/outboxread",
