@@ -63,6 +63,9 @@ func wireSweeper(o *relay.Options, cfg *config.Config, f setup.RunOptions) *swee
 			}
 			return v, sync.OnceFunc(func() { h.Close() }), nil
 		},
+		IsDeadLetter: func(table, id string) bool {
+			return o.Wiring.DeadLetters != nil && o.Wiring.DeadLetters.MayWait(table, id)
+		},
 		Logger: o.Logger,
 	})
 	o.AfterPublish.Sweep = sweeper.Run

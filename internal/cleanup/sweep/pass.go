@@ -51,10 +51,15 @@ func (t *table) nextRound(now time.Time) (_ verify.Round, met map[uint64]bool) {
 	return verify.Round{Skip: skip, After: t.pass.after, Limit: roundRows, Hints: t.hints, Earlier: t.pass.left}, met
 }
 
-// awaitsCommand reports whether a row has failed, and has been due for long. The command that publishes it deletes it.
+// awaitsCommand reports whether a row has failed, and its dead letter still waits or it has been due for long. The
+// command that publishes it deletes it.
 func (t *table) awaitsCommand(row *outboxread.Row) bool {
+	if row.State != outboxread.Failed {
+		return false
+	}
+
 	old := row.Micros != 0 && time.UnixMicro(row.Micros).Before(t.covered.Add(-t.lead-failedGrace))
-	return old && row.State == outboxread.Failed
+	return old || t.isDeadLetter != nil && t.isDeadLetter(string(row.ID))
 }
 
 // result is what a round has found.

@@ -44,6 +44,8 @@ type Options struct {
 	OpenRows func(context.Context) (*outboxread.Reader, error)
 	// OpenVerifier connects to Kafka too, until the caller calls done.
 	OpenVerifier func(context.Context) (_ *verify.Verifier, done func(), _ error)
+	// IsDeadLetter reports whether a row may have a dead letter that waits. It does not block.
+	IsDeadLetter func(table, id string) bool
 	Logger       *slog.Logger
 }
 
@@ -164,6 +166,9 @@ func (s *Sweeper) eachTable(ctx context.Context, work func(binlog.TableName, *ta
 		if !source.Policy.Swept || settled.IsZero() {
 			continue
 		}
+		name := router.TableName(source.Name).String()
+		t.isDeadLetter = func(id string) bool { return s.o.IsDeadLetter(name, id) }
+
 		// A row's own time is a little earlier than its commit.
 		before := settled.Add(-min(s.interval, listedInterval))
 		err := t.probe(ctx, rows, source, before, &session) // marking reports a table that cannot be read

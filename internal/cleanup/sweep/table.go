@@ -39,6 +39,8 @@ type table struct {
 	covered time.Time // rows from before it were compared, or are presumed to be
 	hints   verify.Hints
 
+	isDeadLetter func(id string) bool // may be nil
+
 	failures int // in a row
 	err      error
 }

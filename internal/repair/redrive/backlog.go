@@ -35,8 +35,9 @@ type waiting struct {
 	count         int
 	unpublishable int
 	oldest        time.Time
-	first         []Entry // at most shownLetters
-	largest       *Entry  // of those that were too large for their topics; may be nil
+	first         []Entry       // at most shownLetters
+	largest       *Entry        // of those that were too large for their topics; may be nil
+	rows          []pendingRows // by partition; only for a whole topic
 }
 
 func (w *waiting) add(more waiting) {
@@ -129,6 +130,20 @@ func (b *Backlog) Added(topic string) {
 
 // Counted reports whether Problems includes the dead letters from before this call of Run.
 func (b *Backlog) Counted() bool { return b.counted.Load() }
+
+// MayWait reports whether a row may have a waiting dead letter. That is true of all rows before the first count.
+func (b *Backlog) MayWait(table, id string) bool {
+	if !b.Counted() {
+		return true
+	}
+
+	for _, topic := range *b.known.Load() {
+		if slices.ContainsFunc(topic.rows, func(p pendingRows) bool { return p.mayInclude(table, id) }) {
+			return true
+		}
+	}
+	return false
+}
 
 // Run measures until ctx ends, and may then be called again. It measures at once and then once per interval, or once
 // per soon until it first succeeds, after a dead letter, and while some are waiting. It also keeps Kafka from
@@ -261,6 +276,7 @@ func (b *Backlog) count(ctx context.Context, topic string, partitions map[int32]
 			b.renew(ctx, q.topic, partition, t)
 		}
 		total.add(t.waiting)
+		total.rows = append(total.rows, pendingRows{first: slices.Clone(t.rows.first), counts: maps.Clone(t.rows.counts)})
 	}
 	return total, nil
 }

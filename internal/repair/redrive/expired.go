@@ -58,6 +58,21 @@ func (p *pendingRows) mayHave(e *Entry) bool {
 	return e.Location.Offset <= p.last && !e.Time.After(p.newest)
 }
 
+// mayInclude reports whether a row is named, or its table has more dead letters than are named.
+func (p *pendingRows) mayInclude(table, id string) bool {
+	unnamed := p.counts[table]
+	for _, row := range p.first {
+		if row.table != table {
+			continue
+		}
+		if row.id == id {
+			return true
+		}
+		unnamed--
+	}
+	return unnamed > 0
+}
+
 // without returns the rows that are not among those that are left.
 func (p *pendingRows) without(left pendingRows) (gone []updated.Finding) {
 	unnamed := maps.Clone(p.counts)

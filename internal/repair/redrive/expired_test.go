@@ -32,3 +32,22 @@ func TestEachExpiredDeadLetterIsCountedOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestWhichRowsMayHaveAWaitingDeadLetter(t *testing.T) {
+	var b Backlog
+	if !b.MayWait("few", "2") {
+		t.Error("a row is cleared before the first count")
+	}
+
+	var rows pendingRows
+	rows.merge(pendingRows{first: []letterRow{{0, "few", "1"}}, counts: map[string]int64{"few": 1, "many": 500}})
+	b.known.Store(&map[string]waiting{"dead": {rows: []pendingRows{{}, rows}}})
+	b.counted.Store(true)
+	for row, want := range map[[2]string]bool{
+		{"few", "1"}: true, {"few", "2"}: false, {"other", "1"}: false, {"many", "2"}: true,
+	} {
+		if b.MayWait(row[0], row[1]) != want {
+			t.Errorf("%q: got %t", row, !want)
+		}
+	}
+}

@@ -40,7 +40,7 @@ func benchAgedCommands(t *testing.T, rows int) {
 	s := newAgedSite(t, agedOptions{config: "poison: {policy: dead_letter, topic: <name>-dead}", patience: 2 * time.Hour})
 	sandbox.Require(t, s.CreateTopic(s.ctx, s.Name+"-dead"))
 	s.writeOlder(rows / 10)
-	s.writeOversized(2 * checklist.Retention)
+	s.writeOversized(checklist.Retention + time.Hour)
 	lastHour := time.Now().Add(-time.Hour) // of the rows, however long they take to write
 	s.writeDay(rows)
 	s.publish()

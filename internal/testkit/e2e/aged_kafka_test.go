@@ -103,7 +103,7 @@ func TestAnOldDeadLetterCostsAStartNothing(t *testing.T) {
 	s := newAgedSite(t, agedOptions{config: "poison: {policy: dead_letter, topic: <name>.dead}"})
 	sandbox.Require(t, s.CreateTopic(s.ctx, s.Name+".dead"))
 	s.options.Config = strings.Replace(s.options.Config, "enabled: true", "enabled: false", 1) // the audit fetches too
-	s.execAged(48*time.Hour, strings.Replace(agedInsert(1, agedPayload), "'order',", "'no topic',", 1))
+	s.execAged(25*time.Hour, strings.Replace(agedInsert(1, agedPayload), "'order',", "'no topic',", 1))
 	s.writeDay(5000)
 	s.catchUp(s.options.Config)
 	s.relay = start(t, s.Site, s.options)
