@@ -180,6 +180,7 @@ func TestRowsOfADeletedTopicStayWithoutTopicIDs(t *testing.T) {
 	newRoutedSite(t, kafka).keepLostRow("delete", "{aggregate_type}")
 
 	s := newRoutedSite(t, kafka)
+	s.publish("{aggregate_type}", "mark") // verify repairs no row that may be older than the first start
 	s.follow(s.keepLostRow("mark", "{aggregate_type}"), false)
 	s.await(keptKeys, "")
 	noProblem(t, s.relay)
