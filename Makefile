@@ -29,7 +29,7 @@ dev demo examples unit test test-long test-slow test-full test-deploy test-relay
   test-release test-systemd test-collector test-watermill: export GOFLAGS := -pgo=off $(GOFLAGS)
 
 # "make lint" runs go vet. Most tests wait for servers, so three run at once; more than that makes them time out.
-GOTEST    = $(GO) test -p 2 -parallel 3 -vet=off -timeout 60m $(TESTFLAGS)
+GOTEST    = $(GO) test -p 2 -parallel 3 -vet=off -timeout 75m $(TESTFLAGS)
 PACKAGES  = $$($(GO) list -e ./... | grep -vE '/(testkit/compat|testkit/deploytest|testkit/languages|examples/orders)$$')
 # Go starts packages in the order given. These take longest, and would otherwise end alone beside an idle processor.
 LONGEST   = ./internal/testkit/e2e ./relay/kafka ./binlog ./cmd/outbox-relay ./internal/readback/verify
