@@ -50,6 +50,10 @@ var ChaosKafka = sandbox.KafkaOptions{Brokers: 3, Proxied: true, JVMFlags: []str
 // chaosLoad is what the order service does unless it is told otherwise.
 var chaosLoad = Load{Rate: 60, Keys: 300, MaxRows: 200, Skewed: true, LargeEvery: 400, LargeRows: 3000, HotShare: 20, ForeignRows: 5}
 
+// auditedRate replaces that rate in a run that deletes. Its writers and the replica would otherwise fill two cores, and
+// insert rows faster than one connection can delete them.
+const auditedRate = 15
+
 // chaosRun is a campaign under way.
 type chaosRun struct {
 	runner
@@ -99,6 +103,9 @@ func Chaos(ctx context.Context, o ChaosOptions) (*ChaosResult, error) {
 func newChaos(o ChaosOptions) (*chaosRun, error) {
 	if o.Load == (Load{}) {
 		o.Load = chaosLoad
+		if o.Audit {
+			o.Load.Rate = auditedRate
+		}
 	}
 	r := &chaosRun{o: o, timeline: &timeline{begin: time.Now()}, counts: map[string]*chaosCount{}}
 	faults := slices.Clone(chaosFaults)
