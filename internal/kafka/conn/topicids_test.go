@@ -36,7 +36,7 @@ func TestASurveyFindsReplacedAndAbsentTopics(t *testing.T) {
 		before.Wrote("c", topic, "1")
 	}
 	ids.Load(before.State())
-	if confirmed(&ids) || len(ids.SurveyWanted()) == 0 {
+	if ids.Confirmed() || len(ids.SurveyWanted()) == 0 {
 		t.Fatal("the topics are confirmed without a survey, or none is wanted")
 	}
 	s := ids.BeginSurvey()
@@ -54,11 +54,11 @@ func TestASurveyFindsReplacedAndAbsentTopics(t *testing.T) {
 	}
 	next := ids.BeginSurvey()
 	slices.Sort(next.Names)
-	if !confirmed(&ids) || next.All || !slices.Equal(next.Names, []string{"deleted", "kept", "new"}) {
-		t.Errorf("confirmed: %t; the next survey asks for %q, or all: %t", confirmed(&ids), next.Names, next.All)
+	if !ids.Confirmed() || next.All || !slices.Equal(next.Names, []string{"deleted", "kept", "new"}) {
+		t.Errorf("confirmed: %t; the next survey asks for %q, or all: %t", ids.Confirmed(), next.Names, next.All)
 	}
-	if replaced := next.Compare("other", map[string]string{"kept": "2"}); len(replaced) > 0 || lacks(&ids, time.Time{}) {
-		t.Errorf("another cluster has replaced %q, or lacks a topic: %t", replaced, lacks(&ids, time.Time{}))
+	if replaced := next.Compare("other", map[string]string{"kept": "2"}); len(replaced) > 0 || ids.AnyAbsent() {
+		t.Errorf("another cluster has replaced %q, or lacks a topic: %t", replaced, ids.AnyAbsent())
 	}
 }
 
@@ -72,11 +72,6 @@ func TestASurveyToleratesAnotherTopicWithTheSameDigest(t *testing.T) {
 	if replaced := ids.BeginSurvey().Compare("c", map[string]string{ours: "1", theirs: "2"}); len(replaced) > 0 {
 		t.Errorf("replaced are %q", replaced)
 	}
-}
-
-func confirmed(ids *TopicIDs) bool {
-	confirmed, _ := ids.Surveyed(time.Time{})
-	return confirmed
 }
 
 func lacks(ids *TopicIDs, since time.Time) bool {
@@ -114,10 +109,10 @@ func TestForgettingATopicOutdatesTheSurvey(t *testing.T) {
 	ids.Wrote("c", "orders", "1")
 	ids.BeginSurvey().Confirm()
 
-	if ids.Forget("unwritten"); !confirmed(&ids) {
+	if ids.Forget("unwritten"); !ids.Confirmed() {
 		t.Error("an unwritten topic has outdated the survey")
 	}
-	if ids.Forget("orders"); confirmed(&ids) {
+	if ids.Forget("orders"); ids.Confirmed() {
 		t.Error("the survey still counts")
 	}
 }

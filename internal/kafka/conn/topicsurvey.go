@@ -117,6 +117,12 @@ func (t *TopicIDs) Surveyed(since time.Time) (confirmed, lacks bool) {
 	return age <= surveyLife, lacks
 }
 
+// Confirmed is the first result of Surveyed. Released programs can reach it and AnyAbsent through Identity.
+func (t *TopicIDs) Confirmed() bool {
+	confirmed, _ := t.Surveyed(time.Time{})
+	return confirmed
+}
+
 // SurveyWanted receives when Surveyed needs another survey.
 func (t *TopicIDs) SurveyWanted() <-chan struct{} { return t.wakeUp() }
 
@@ -127,6 +133,13 @@ func (t *TopicIDs) wakeUp() chan struct{} {
 		t.wanted = make(chan struct{}, 1)
 	}
 	return t.wanted
+}
+
+// AnyAbsent reports whether the last survey has missed a written topic.
+func (t *TopicIDs) AnyAbsent() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.absent) > 0
 }
 
 // Absent reports whether a topic was written, and the last survey has missed it. It was deleted, or its ACLs hide it.
