@@ -60,20 +60,20 @@ func (a *AuditStatus) qualify(list []problem.Problem) {
 	var updates, others int64
 	var doubted bool
 	for _, p := range list {
-		switch p.Code {
-		case problem.RowsFilled: // only a guess, so the audit stays clean
+		switch problem.TraitsOf(p.Code).Lack {
+		case problem.LacksUpdates:
 			updates += p.Rows.Count
-		case problem.RowsUpdated:
-			updates += p.Rows.Count
-			a.Verified, a.Clean = false, false
-		case problem.PossibleLoss:
-			doubted = doubted || p.Reason != string(loss.Audit)
+		case problem.MayLackRows:
+			doubted = doubted || p.Reason != string(loss.Audit) // the summary counts the audit's own findings
 		default:
 			others += p.Rows.Count
-			doubted = doubted || p.Code == problem.BinlogPurged || p.Code == problem.ServerCopied ||
-				p.Code == problem.TableRenamed
+		}
+
+		if p.Code == problem.RowsUpdated { // RowsFilled is only a guess
+			a.Verified, a.Clean = false, false
 		}
 	}
+
 	var clauses []string
 	if updates > 0 {
 		clauses = append(clauses, fmt.Sprintf("%d updated and not published", updates))

@@ -3,7 +3,7 @@ package problem
 // Code is the kind of a problem. It is a metric label, and names a section of the runbook.
 type Code string
 
-// The codes of a running relay.
+// The codes of a running relay. Each has a row in table.go.
 const (
 	OnlyCopy          Code = "only_copy"
 	PoisonRow         Code = "poison_row"
@@ -40,28 +40,6 @@ const (
 	RuleWarning       Code = "rule_warning"
 	StdoutOnly        Code = "stdout_only"
 	Other             Code = "other_warning" // known only by its text
-)
-
-// Codes has the codes of a running relay, the most urgent first.
-var Codes = []Code{
-	OnlyCopy, PoisonRow, BinlogPurged, ServerCopied, Halted, SourceFailed, Paused, MySQLUnavailable, SourceStale,
-	KafkaUnavailable, TopicStalled, PublishingStuck, CheckpointFailing, StandbyUnfit, TableRenamed, TableFailing,
-	PurgeNear, PossibleLoss, ServerRestored, CheckpointLost, DeadLetters, RowsSkipped, RowsUpdated, RowsFilled,
-	AuditUnknown, AuditFailing, MarkingFailing, RowsPending, RetentionFailing, ReloadFailed, SourceWarning, KafkaWarning,
-	RuleWarning, StdoutOnly, Other,
-}
-
-// Values for Problem.Follows. Do not modify them.
-var (
-	// Halts are the codes of a halt.
-	Halts = []Code{PoisonRow, BinlogPurged, ServerCopied, Halted}
-	// Outages are the codes of a server that cannot be used.
-	Outages = []Code{MySQLUnavailable, KafkaUnavailable}
-	// Stops are the codes that stop the checkpoint from advancing.
-	Stops = []Code{
-		PoisonRow, BinlogPurged, Halted, Paused, MySQLUnavailable, SourceStale, KafkaUnavailable, TopicStalled,
-		PublishingStuck, CheckpointFailing, ServerCopied,
-	}
 )
 
 // Runbook returns the section of the manual for problems of this code.

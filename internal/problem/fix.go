@@ -7,24 +7,6 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// fixTexts lead up to the fix command, for the codes whose problems it can end without giving up rows.
-var fixTexts = map[Code]string{
-	BinlogPurged: "unless a backup has those binlogs, continue and publish the rows from their tables with",
-	PossibleLoss: "to publish the rows that Kafka lacks and close this, run",
-	DeadLetters:  "remove their causes, and then run",
-	RowsSkipped:  "correct the rows, their rule or their topic, and then run",
-	RowsUpdated:  "to publish the current values and close this, run",
-	RowsFilled:   "if it filled in placeholders, publish the current values with",
-	RowsPending:  "to mark or delete those that Kafka has, and publish the missing ones, run",
-	AuditUnknown: "to check the rows again and close this, run",
-}
-
-// replacedByFix are the kinds of steps that fix takes itself.
-var replacedByFix = map[Code][]Kind{
-	PossibleLoss: {Find, Publish, Finish}, DeadLetters: {Publish}, RowsSkipped: {Find, Publish},
-	RowsUpdated: {Find, Publish}, RowsPending: {Find, Publish, Finish}, AuditUnknown: {Find, Publish, Finish},
-}
-
 // Restart is the step after a change that the relay does not notice.
 var Restart = Do("then restart").Restarting()
 
@@ -40,7 +22,7 @@ func TopicCanHelp(reason string) bool {
 // the flags of the run.
 func (p Problem) WithFix(complete func(command string) string) Problem {
 	command := "outbox-relay fix " + quote.Shell(p.ID)
-	text, fixable := fixTexts[p.Code]
+	traits := TraitsOf(p.Code)
 	switch skips := p.Steps.Has(GiveUp); {
 	case p.Code == PoisonRow && skips:
 		step := Run(GiveUp, "or, to drop it and close this, run", complete(command+" --give-up")).Restarting()
@@ -61,17 +43,17 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 			"and learn the next safe id with", complete(command)).Restarting(), p.Steps[len(p.Steps)-1]}
 	case p.Code == DeadLetters && len(p.Steps) > 0 && p.Steps[0].Kind == Fix: // that removes a cause
 		step := Run(Fix, "remove any other causes, and then run", complete(command))
-		p.Steps = slices.Insert(p.Steps.byHand(Publish), 1, step)
+		p.Steps = slices.Insert(p.Steps.byHand(traits.fixTakes...), 1, step)
 	case p.Code == RowsPending && skips:
-		p.Steps = slices.Clone(p.Steps.byHand(replacedByFix[p.Code]...).beforeGivingUp(Run(Fix, text, complete(command))))
+		p.Steps = p.Steps.byHand(traits.fixTakes...).beforeGivingUp(Run(Fix, traits.fixText, complete(command)))
 		if last := &p.Steps[len(p.Steps)-1]; last.Kind == GiveUp && last.Command == "" {
 			last.Command = complete(command + " --give-up")
 		}
-	case !fixable, p.Code == BinlogPurged && !skips, p.Code == AuditUnknown && p.Reason != "":
+	case traits.fixText == "", p.Code == BinlogPurged && !skips, p.Code == AuditUnknown && p.Reason != "":
 	default:
-		step := Run(Fix, text, complete(command))
+		step := Run(Fix, traits.fixText, complete(command))
 		step.Restarts = p.Code == BinlogPurged
-		p.Steps = slices.Concat(Steps{step}, p.Steps.byHand(replacedByFix[p.Code]...))
+		p.Steps = slices.Concat(Steps{step}, p.Steps.byHand(traits.fixTakes...))
 	}
 	return p
 }

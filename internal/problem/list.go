@@ -80,13 +80,6 @@ func (p *Problem) urgency() int {
 	return 1
 }
 
-func rank(code Code) int {
-	if i := slices.Index(Codes, code); i >= 0 {
-		return i
-	}
-	return len(Codes)
-}
-
 // causeOf returns the index of the most urgent problem that explains p. A cause is more urgent than its effects.
 func causeOf(p Problem, first map[Code]int) (at int, found bool) {
 	for _, code := range p.Follows {

@@ -46,18 +46,20 @@ func Headline(s *relay.Status, list []problem.Problem) string {
 func countRows(list []problem.Problem) (rows int64, exact bool) {
 	var updated, others int64
 	for _, p := range list {
-		if p.Code == problem.RowsUpdated || p.Code == problem.RowsFilled {
+		if problem.TraitsOf(p.Code).Lack == problem.LacksUpdates {
 			updated += p.Rows.Count
 		} else {
 			others += p.Rows.Count
 		}
 	}
-	return max(updated, others), min(updated, others) == 0 && !slices.ContainsFunc(list, mayHideRows)
+
+	uncounted := slices.ContainsFunc(list, func(p problem.Problem) bool { return p.Blocks || mayLackRows(p) })
+	return max(updated, others), min(updated, others) == 0 && !uncounted
 }
 
 func isOutage(p problem.Problem) bool { return slices.Contains(problem.Outages, p.Code) }
 
-func mayHideRows(p problem.Problem) bool { return p.Blocks || p.Code == problem.PossibleLoss }
+func mayLackRows(p problem.Problem) bool { return problem.TraitsOf(p.Code).Lack == problem.MayLackRows }
 
 func activity(s *relay.Status, list []problem.Problem) string {
 	switch {
@@ -90,7 +92,7 @@ func activity(s *relay.Status, list []problem.Problem) string {
 // Undelivered reports whether the list names rows that Kafka lacks or may lack.
 func Undelivered(list []problem.Problem) bool {
 	return slices.ContainsFunc(list, func(p problem.Problem) bool {
-		return p.Rows.Count > 0 || p.Code == problem.PossibleLoss || p.Code == problem.BinlogPurged
+		return p.Rows.Count > 0 || mayLackRows(p)
 	})
 }
 

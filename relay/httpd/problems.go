@@ -1,9 +1,6 @@
 package httpd
 
 import (
-	"cmp"
-	"strings"
-
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/report"
 )
@@ -25,37 +22,13 @@ type shownStep struct {
 	Last bool
 }
 
-var titles = map[problem.Code]string{
-	problem.OnlyCopy:          "do not restart",
-	problem.PoisonRow:         "halted at a poison row",
-	problem.BinlogPurged:      "halted at purged binlogs",
-	problem.MySQLUnavailable:  "MySQL is unavailable",
-	problem.SourceStale:       "the source is stale",
-	problem.KafkaUnavailable:  "Kafka is unavailable",
-	problem.TopicStalled:      "a topic is stalled",
-	problem.PublishingStuck:   "publishing is stuck",
-	problem.CheckpointFailing: "the checkpoint cannot be used",
-	problem.StandbyUnfit:      "this standby is not fit to take over",
-	problem.TableFailing:      "a table fails",
-	problem.PurgeNear:         "a purge is near",
-	problem.PossibleLoss:      "rows may be missing",
-	problem.AuditUnknown:      "the audit cannot check some rows",
-	problem.AuditFailing:      "the audit is not keeping up",
-	problem.MarkingFailing:    "marking fails",
-	problem.RetentionFailing:  "retention keeps rows",
-	problem.KafkaWarning:      "Kafka warning",
-	problem.Other:             "warning",
-}
-
-func (p shownProblem) Title() string {
-	return cmp.Or(titles[p.Code], strings.ReplaceAll(string(p.Code), "_", " "))
-}
+func (p shownProblem) Title() string { return problem.TraitsOf(p.Code).Title }
 
 func (p shownProblem) Tone() tone {
 	switch {
 	case p.Code == problem.Paused:
 		return warn
-	case p.Blocks, p.Code == problem.PossibleLoss, p.Code == problem.OnlyCopy:
+	case p.Blocks, problem.TraitsOf(p.Code).Grave:
 		return bad
 	}
 	return warn

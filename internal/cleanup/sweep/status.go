@@ -13,12 +13,6 @@ import (
 	"outbox-relay/router"
 )
 
-// explaining are the problems whose rows stay in their tables.
-var explaining = []problem.Code{
-	problem.PossibleLoss, problem.DeadLetters, problem.RowsSkipped, problem.RowsUpdated, problem.RowsFilled,
-	problem.MarkingFailing,
-}
-
 // Problems returns one for each table whose rows stay although they are due.
 func (s *Sweeper) Problems() (problems []problem.Problem) {
 	s.mu.Lock()
@@ -28,12 +22,12 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 	}
 	for _, name := range slices.SortedFunc(maps.Keys(s.tables), binlog.TableName.Compare) {
 		t, table := s.tables[name], router.TableName(name).String()
-		p := problem.Problem{Code: problem.RowsPending, Follows: explaining}
+		p := problem.Problem{Code: problem.RowsPending, Follows: problem.Keepers}
 		switch {
 		case t.err != nil:
 			p = problem.From(problem.RowsPending, t.err).
 				After("table " + table + " has rows that are due to be deleted, and the relay cannot read them back: ")
-			p.Follows = slices.Concat(explaining, problem.Outages)
+			p.Follows = slices.Concat(problem.Keepers, problem.Outages)
 		case t.left.Rows > 0:
 			p.What = fmt.Sprintf("table %s keeps %s due to be deleted, such as %s",
 				table, quote.Counted(t.left.Rows, "row that is", "rows that are"), quote.Terminal(t.left.First))

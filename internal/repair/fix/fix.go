@@ -27,7 +27,7 @@ const (
 // closed or the result of staysOpen if the operator must act.
 type fixer func(*incident, context.Context) error
 
-// fixers has the codes that fix can work on. For any other it prints the steps. See also problem.WithFix.
+// fixers implements the codes that are problem.Traits.Fixable.
 var fixers = map[problem.Code]fixer{
 	problem.PoisonRow:      (*incident).fixHalt,
 	problem.ServerCopied:   (*incident).fixCopy,
@@ -43,6 +43,8 @@ var fixers = map[problem.Code]fixer{
 	problem.RowsPending:    (*incident).fixPending,
 	problem.AuditUnknown:   (*incident).fixUnknown,
 }
+
+func fixable(p problem.Problem) bool { return problem.TraitsOf(p.Code).Fixable }
 
 // Request is what the operator has asked for.
 type Request struct {
@@ -96,7 +98,7 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 		o.Remains, err = j.fixEach(ctx, selected, unlisted)
 		return err
 	}
-	if j.DryRun || !slices.ContainsFunc(selected, func(p problem.Problem) bool { return fixers[p.Code] != nil }) {
+	if j.DryRun || !slices.ContainsFunc(selected, fixable) {
 		err = work()
 	} else {
 		err = j.Source.WithLock(ctx, work)

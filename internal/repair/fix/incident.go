@@ -95,11 +95,10 @@ func (in *incident) remains() bool { return !in.result.Closed || in.next != nil 
 // work calls the problem's fixer, and again if the problem has gained rows meanwhile.
 func (in *incident) work(ctx context.Context) error {
 	for round := 1; ; round++ {
-		fix := fixers[in.problem.Code]
-		if fix == nil {
+		if !fixable(in.problem) {
 			return in.needsOperator()
 		}
-		err := fix(in, ctx)
+		err := fixers[in.problem.Code](in, ctx)
 		if !errors.As(err, new(staleID)) || in.refresh(ctx) != nil {
 			return err
 		}
