@@ -27,6 +27,15 @@ type Topics interface {
 	Absent(topic string) bool
 }
 
+// WatchTopics starts a survey although nothing is being deleted, so that a topic which is created again is listed soon.
+// absent may name a topic that is gone: after a start, the survey knows only its digest.
+func (o *Options) WatchTopics(absent string) {
+	if o.Topics != nil {
+		o.Topics.Absent(absent)
+		o.Topics.Surveyed(time.Time{})
+	}
+}
+
 // topicRule is the part of a present or an earlier rule that chooses a topic.
 type topicRule struct {
 	era   *cleanup.Era

@@ -47,7 +47,7 @@ func restoration(left verify.Left) problem.Steps {
 		return nil
 	}
 	return problem.Steps{problem.Do("create topic " + quote.Terminal(left.AbsentTopic) + " again, or restore its ACLs; " +
-		"a re-created topic is then listed too, so that its older rows can be restored")}
+		"a re-created topic is then listed instead, with its older rows too")}
 }
 
 // removal returns the step for rows that consumers are not meant to get. If they are too many for a statement,

@@ -118,6 +118,10 @@ func (s *Sweeper) setSettled(settled settledFunc) {
 // round looks at each table, and compares its rows with Kafka if some are new or it is time to try again.
 func (s *Sweeper) round(ctx context.Context, marking *mark.Options) (done effort, _ error) {
 	err := s.eachTable(ctx, func(name binlog.TableName, t *table, before time.Time) error {
+		if t.left.Rows > 0 {
+			marking.WatchTopics(t.left.AbsentTopic)
+		}
+
 		if !t.needsComparison(time.Now()) {
 			if !t.hasDue(false) {
 				t.covered = before

@@ -97,5 +97,11 @@ func (in *incident) staysPending(ctx context.Context) (bool, error) {
 	Recount(ctx, in.Relay, problem.RowsPending)
 	err := in.refresh(ctx)
 	_, listed := findProblem(in.status, same)
+
+	// A possible loss takes pending rows off the list, and keeps them. Creating their topic again opens one.
+	isLoss := func(p problem.Problem) bool { return p.Code == problem.PossibleLoss }
+	if p, found := findProblem(in.status, isLoss); found && !listed {
+		in.next = &sequel{p, "it was found meanwhile, and rows stay in their tables until it is closed"}
+	}
 	return listed, err
 }

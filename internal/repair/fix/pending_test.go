@@ -77,3 +77,11 @@ func TestPendingRowsAreNotGivenUpTooEarlyOrWithAnotherProblem(t *testing.T) {
 	w.expect(t, Request{ID: st.Problems[0].ID, GiveUp: true}, outcome{says: "possible loss is open"})
 	w.expect(t, givingUp, outcome{did: "dismiss, gave up", closed: true})
 }
+
+func TestFixOfPendingRowsNamesALossThatOpensMeanwhile(t *testing.T) {
+	w := worldWithLeftovers(verify.Missing)
+	w.warnings[0].Follows = []problem.Code{problem.PossibleLoss}
+	w.afterRepair = func() { w.addLoss(loss.KafkaTruncated) }
+
+	w.expect(t, byID, outcome{did: "publish 7", says: "rows stay in their tables until it is closed"})
+}

@@ -113,9 +113,14 @@ func TestTheDelayedDeleteKeepsTheRowsOfADeletedTopic(t *testing.T) {
 	expectCommand(t, r, 0, noTopic, "status")
 	expectCommand(t, r, 7, noTopic, "fix", p.ID, "--yes")
 	s.expect(keptKeys, "lost")
+
+	// The new topic also lacks the row that is only in the binlog by now.
 	s.createKind("order", 1)
-	expectCommand(t, r, 0, "Published 1 row", "fix", p.ID, "--yes")
+	p = onlyProblem(t, r, problem.PossibleLoss)
+	s.expect(keptKeys, "lost")
+	expectCommand(t, r, 0, "Published 2 rows", "fix", p.ID, "--nothing-deleted", "--yes")
 	s.await(keptKeys, "")
+	noProblem(t, r)
 }
 
 func TestALossWithRowsOfADeletedTopicCanBeGivenUp(t *testing.T) {
