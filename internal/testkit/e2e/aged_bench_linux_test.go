@@ -79,9 +79,11 @@ func benchAgedCommands(t *testing.T, rows int) {
 	s.benchDeleting("deleting a day of stranded rows", size.produced*10/11)
 }
 
+// agedCopies is how many records of each partition copyAsOldSender repeats.
+const agedCopies = 400
+
 // copyAsOldSender repeats the last records of each partition without the relay's position header.
 func (s *agedSite) copyAsOldSender() {
-	const copies = 400
 	config := sarama.NewConfig()
 	config.Producer.Return.Successes, config.Producer.Partitioner = true, sarama.NewManualPartitioner
 	client, err := sarama.NewClient(sandbox.SharedKafka(s.t).Addrs(), config)
@@ -94,9 +96,9 @@ func (s *agedSite) copyAsOldSender() {
 	for partition := range int32(3) {
 		end, err := client.GetOffset(s.topic, partition, sarama.OffsetNewest)
 		sandbox.Require(s.t, err)
-		last, err := consumer.ConsumePartition(s.topic, partition, end-copies)
+		last, err := consumer.ConsumePartition(s.topic, partition, end-agedCopies)
 		sandbox.Require(s.t, err)
-		for range copies {
+		for range agedCopies {
 			m := <-last.Messages()
 			record := &sarama.ProducerMessage{
 				Topic: s.topic, Partition: partition, Key: sarama.ByteEncoder(m.Key), Value: sarama.ByteEncoder(m.Value),
@@ -119,7 +121,7 @@ func (s *agedSite) copyAsOldSender() {
 func (s *agedSite) benchFix(bytesPerRecord int64) {
 	s.exec(`INSERT INTO orders_outbox (aggregate_type, aggregate_id, event_type, payload, idempotency_key)
 VALUES ('no topic', 'poison', 'Placed', '{}', 'poison')`)
-	recent := s.number("SELECT COUNT(*) FROM orders_outbox WHERE created_at > NOW() - INTERVAL 15 MINUTE")
+	recent := 3*agedCopies + s.number("SELECT COUNT(*) FROM orders_outbox WHERE created_at > NOW() - INTERVAL 15 MINUTE")
 	sandbox.Require(s.t, s.relay.WaitStatus(s.ctx, "it halts", func(st relay.Status) bool { return st.Halt != nil }))
 	s.exec("UPDATE orders_outbox SET aggregate_type = 'order' WHERE idempotency_key = 'poison'")
 
