@@ -4,14 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
-
-	"github.com/IBM/sarama"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/rulehistory"
-	"outbox-relay/router"
 )
 
 const (
@@ -58,6 +54,7 @@ type Column struct {
 func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection, countCopies bool) (*Trace, error) {
 	trace, err := v.traceToKafka(ctx, s, countCopies)
 	if err == nil {
+		v.addCorrections(ctx, trace)
 		v.addConsumers(ctx, trace)
 	}
 	return trace, err
@@ -124,7 +121,7 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, cou
 		trace.Notes = append(trace.Notes, "deleted rows are shown from "+formatTime(since)+", when the binlog begins")
 	}
 	if len(read) == 0 {
-		trace.Records, err = v.searchTopics(ctx, s)
+		trace.Records, err = v.recordsWithID(ctx, s)
 		return trace, err
 	}
 	return trace, report.findings.each(ctx, func(e *entry) error {
@@ -183,56 +180,4 @@ func traced(row *outboxread.Row) TracedRow {
 		t.Columns = append(t.Columns, c)
 	}
 	return t
-}
-
-func (v *Verifier) searchTopics(ctx context.Context, s outboxread.Selection) (found []TracedRecord, err error) {
-	topics, err := v.Cluster.Topics()
-	if err != nil {
-		return nil, err
-	}
-	headers, uses := v.IDHeaders, v.Rows.Router.Topics()
-	if s.IDColumn != "" {
-		headers = []string{s.IDColumn}
-	}
-	hasID := func(h *sarama.RecordHeader) bool {
-		return string(h.Value) == s.ID && slices.Contains(headers, string(h.Key))
-	}
-	for _, name := range slices.Sorted(slices.Values(topics)) {
-		if strings.HasPrefix(name, "__") ||
-			!slices.ContainsFunc(uses, func(u router.TopicUse) bool { return u.Matches(name) }) {
-			continue
-		}
-		v.Progress.Begin("searching topic " + name)
-		partitions, err := v.Cluster.Partitions(ctx, name)
-		if err != nil {
-			return nil, err
-		}
-		parts, err := v.offsetsSince(ctx, map[string]int32{name: partitions}, s.Since.UnixMilli())(name)
-		if err != nil {
-			return nil, err
-		}
-
-		var offsets int64
-		for _, p := range parts {
-			offsets += p.end - p.from
-		}
-		if offsets >= announcedOffsets {
-			v.Progress.Announce("searching topic %s, about %d records; --since narrows that", name, offsets)
-		}
-
-		for n := range partitions {
-			p := parts[n]
-			err = v.Cluster.Read(ctx, name, n, p.from, p.end, func(m *sarama.ConsumerMessage) error {
-				v.Progress.Count()
-				if len(found) < maxTraced && slices.ContainsFunc(m.Headers, hasID) {
-					found = append(found, TracedRecord{Location: Location{name, n, m.Offset}})
-				}
-				return nil
-			})
-			if err != nil {
-				return nil, err
-			}
-		}
-	}
-	return found, nil
 }

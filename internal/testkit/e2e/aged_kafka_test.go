@@ -21,7 +21,7 @@ const sweepTime = 5 * time.Second
 func TestOneRowCostsKafkaLittleAfterADay(t *testing.T) {
 	t.Parallel()
 	s := newAgedSite(t, agedOptions{})
-	s.write(60_000, agedSpan, 15*time.Minute)
+	s.write(120_000, agedSpan, 15*time.Minute)
 	s.catchUp(s.options.Config)
 
 	s.step("trace", func() {
@@ -47,6 +47,13 @@ func TestOneRowCostsKafkaLittleAfterADay(t *testing.T) {
 		s.atMost("bytes fetched", c.fetched, 10_000) // less than any older batch
 		s.expectText(out.Stdout, "Published the corrected row")
 		waitStatus(s.t, s.relay, "no problem", func(st relay.Status) bool { return len(st.Problems) == 0 })
+	})
+	s.step("trace of that row once it is deleted", func() {
+		id := s.value("SELECT MAX(id) FROM orders_outbox")
+		s.exec("DELETE FROM orders_outbox WHERE id = " + id)
+
+		_, out := s.run(0, "trace", id)
+		s.expectText(out.Stdout, "status delivered: a command has published it after a correction")
 	})
 }
 
@@ -121,4 +128,6 @@ func TestAnOldDeadLetterCostsAStartNothing(t *testing.T) {
 
 	s.run(0, "verify", "--ids", "1", "--strict", "--from", "table", "--repair", "--yes")
 	s.expect("SELECT COUNT(*) FROM orders_outbox WHERE id = 1", "0")
+	_, out := s.run(0, "trace", "1")
+	s.expectText(out.Stdout, "status delivered: a command has published it after a correction")
 }
