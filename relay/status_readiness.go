@@ -205,7 +205,7 @@ func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.
 	lastError := func(otherwise string) problem.Problem {
 		p := failure(problem.KafkaUnavailable, sink.LastErr, cmp.Or(sink.LastError, otherwise))
 		if len(p.Steps) == 0 {
-			p.Steps = problem.Hint("check kafka.brokers and that the brokers run")
+			p.Steps = problem.Steps{problem.TraitsOf(p.Code).Advice} // Status.Reason has it too
 		}
 		p.Since = sink.LastAnswer.UTC()
 		return p

@@ -23,6 +23,8 @@ func TopicCanHelp(reason string) bool {
 func (p Problem) WithFix(complete func(command string) string) Problem {
 	command := "outbox-relay fix " + quote.Shell(p.ID)
 	traits := TraitsOf(p.Code)
+	hasOwn := len(p.Steps) > 0 && p.Steps[0] != traits.Advice
+
 	switch skips := p.Steps.Has(GiveUp); {
 	case p.Code == PoisonRow && skips:
 		step := Run(GiveUp, "or, to drop it and close this, run", complete(command+" --give-up")).Restarting()
@@ -41,7 +43,7 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 	case p.Restored && skips: // the other steps are for a relay that has exited
 		p.Steps = Steps{p.Steps[0], Run(Publish, "otherwise continue on this server, publish the rows that Kafka lacks "+
 			"and learn the next safe id with", complete(command)).Restarting(), p.Steps[len(p.Steps)-1]}
-	case p.Code == DeadLetters && len(p.Steps) > 0 && p.Steps[0].Kind == Fix: // that removes a cause
+	case p.Code == DeadLetters && hasOwn && p.Steps[0].Kind == Fix: // that removes a cause
 		step := Run(Fix, "remove any other causes, and then run", complete(command))
 		p.Steps = slices.Insert(p.Steps.byHand(traits.fixTakes...), 1, step)
 	case p.Code == RowsPending && skips:
@@ -50,6 +52,8 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 			last.Command = complete(command + " --give-up")
 		}
 	case traits.fixText == "", p.Code == BinlogPurged && !skips, p.Code == AuditUnknown && p.Reason != "":
+	case !hasOwn:
+		p.Steps = Steps{Run(Fix, traits.fixText, complete(command))}
 	default:
 		step := Run(Fix, traits.fixText, complete(command))
 		step.Restarts = p.Code == BinlogPurged

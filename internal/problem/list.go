@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// List returns the list of the relay with that name: each cause once, those that block first, each with an id. A
-// problem that another explains becomes an effect of that one, and so do its rows. The result is never nil.
+// List returns the list of the relay with that name: each cause once, those that block first, each with an id and a
+// step. A problem that another explains becomes an effect of that one, and so do its rows. The result is never nil.
 func List(relay string, found []Problem) []Problem {
 	found = slices.Clone(found)
 	slices.SortStableFunc(found, func(a, b Problem) int { return cmp.Compare(rank(a.Code), rank(b.Code)) })
@@ -44,12 +44,27 @@ func List(relay string, found []Problem) []Problem {
 		}
 	}
 	list = slices.DeleteFunc(list, func(p Problem) bool { return p.Latent })
+	_, onlyCopy := first[OnlyCopy]
 	for i := range list {
 		list[i].dropErrorNumbers()
+		list[i].advise(onlyCopy)
 	}
 	identify(relay, list)
 	slices.SortStableFunc(list, func(a, b Problem) int { return cmp.Compare(a.urgency(), b.urgency()) })
 	return list
+}
+
+// advise gives p the advice of its code if it has no step. onlyCopy says that a restart would lose rows.
+func (p *Problem) advise(onlyCopy bool) {
+	if len(p.Steps) > 0 {
+		return
+	}
+
+	advice := TraitsOf(p.Code).Advice
+	if onlyCopy && advice.Restarts {
+		advice = endStall
+	}
+	p.Steps = Steps{advice}
 }
 
 // hasSameRemedy reports whether one command on a server ends both problems.

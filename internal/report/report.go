@@ -106,9 +106,6 @@ func OtherError(s *relay.Status, list []problem.Problem) string {
 
 // ReloadFailed returns the problem of a Status.ReloadError. steps are the reload's own advice, if it has any.
 func ReloadFailed(reason string, steps ...problem.Step) problem.Problem {
-	if len(steps) == 0 {
-		steps = problem.Hint("correct the cause and reload; do not restart while the file is invalid")
-	}
 	return problem.New(problem.ReloadFailed,
 		"the last reload failed, so the previous configuration is still running: "+reason, steps...)
 }
