@@ -78,7 +78,7 @@ func (in *incident) resolve(ctx context.Context, d doubt, action string) (gaveUp
 		return false, in.agree(ctx, "%s, since Kafka has its rows", action)
 	case d.premature != "":
 		return false, staysOpen("its rows cannot be checked yet, because "+d.premature,
-			in.step(problem.Fix, "end that first, and run", ""))
+			in.againAfter("end that first")...)
 	case q != nil && in.NothingDeleted:
 		in.say("Note: %s.", d.why)
 		err := in.agree(ctx, "%s, since %s", action, q.no)
@@ -93,7 +93,7 @@ func (in *incident) resolve(ctx context.Context, d doubt, action string) (gaveUp
 		return false, staysOpen(d.why, in.step(problem.Finish, "if "+q.no+", close this with", " --nothing-deleted"),
 			in.giveUpStep("otherwise restore the deleted rows, or accept their loss with"))
 	case d.poison:
-		return false, staysOpen(d.why, in.correctStep(), in.giveUpStep("to do without the rows, run"))
+		return false, staysOpen(d.why, in.correctOrGiveUp(correctRow)...)
 	}
 	return false, staysOpen(d.why, in.giveUpStep("to accept that, run"))
 }

@@ -122,8 +122,12 @@ func (in *incident) fixCopy(ctx context.Context) error {
 
 // skippable is false too while a skip would lose the only copy of waiting rows.
 func (in *incident) skippable() bool {
-	_, onlyCopy := findProblem(in.status, func(p problem.Problem) bool { return p.Code == problem.OnlyCopy })
-	return in.status.Halt != nil && in.status.Halt.Position != "" && !onlyCopy
+	return in.status.Halt != nil && in.status.Halt.Position != "" && !in.holdsOnlyCopy()
+}
+
+func (in *incident) holdsOnlyCopy() bool {
+	_, listed := findProblem(in.status, func(p problem.Problem) bool { return p.Code == problem.OnlyCopy })
+	return listed
 }
 
 // skipHalt returns once the relay has gone on, or has met another problem that stops it.

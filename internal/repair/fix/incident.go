@@ -8,7 +8,6 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
 
@@ -59,7 +58,11 @@ func (e *openError) Error() string { return e.why }
 
 func staysOpen(why string, steps ...problem.Step) error { return &openError{why, steps} }
 
-var errDryRun = staysOpen("this is a dry run")
+// These need no step, because the operator has chosen to stop.
+var (
+	errDryRun   = staysOpen("this is a dry run")
+	errDeclined = staysOpen("you have declined")
+)
 
 // staleID is an error about a problem's id. The problem may have grown, and so have got another.
 type staleID struct{ error }
@@ -72,6 +75,10 @@ const maxRounds = 5
 func (in *incident) fix(ctx context.Context) error {
 	in.Operator.ShowProblem(in.problem)
 	err := in.work(ctx)
+	// A row that was corrected in its table is listed as changed too. fixPoison has a cheaper way to settle its own.
+	if in.result.Published > 0 && in.problem.Code != problem.PoisonRow {
+		SettleListed(ctx, in.Relay, in.Source)
+	}
 	if err == nil {
 		in.cleanUp(ctx)
 		Recount(ctx, in.Relay, problem.RowsPending) // rows that it has marked or deleted may have been listed under it
@@ -85,7 +92,7 @@ func (in *incident) fix(ctx context.Context) error {
 		in.Operator.ShowSteps(in.next.problem.Steps)
 		return err
 	}
-	next := &incident{Job: in.Job, problem: in.next.problem}
+	next := &incident{Job: in.Job, status: in.status, problem: in.next.problem}
 	return errors.Join(err, next.report(staysOpen(in.next.why, next.problem.Steps...)))
 }
 
@@ -115,7 +122,7 @@ func (in *incident) work(ctx context.Context) error {
 		case in.GiveUp:
 			return staysOpen("nothing was given up, because you have not seen those rows", grown.Steps...)
 		case round == maxRounds:
-			return staysOpen("it keeps gaining rows", in.step(problem.Fix, "remove their cause, and run", ""))
+			return staysOpen("it keeps gaining rows", in.againAfter("remove their cause")...)
 		}
 	}
 }
@@ -132,7 +139,7 @@ func (in *incident) report(err error) error {
 	r := &in.result
 	r.Source, r.ID, r.Code, r.Closed, r.DryRun = in.Config.Name, in.problem.ID, in.problem.Code, err == nil, in.DryRun
 	if open, ok := errors.AsType[*openError](err); ok {
-		r.Why, r.Steps, err = open.why, open.steps, nil
+		r.Why, r.Steps, err = open.why, in.nextSteps(open), nil
 		in.say("%s stays open: %s.", r.ID, r.Why)
 		in.Operator.ShowSteps(r.Steps)
 	} else if err == nil {
@@ -158,34 +165,9 @@ func (in *incident) agree(ctx context.Context, format string, args ...any) error
 	}
 	agrees, err := in.Operator.Agrees(ctx)
 	if err == nil && !agrees {
-		return staysOpen("you have declined")
+		return errDeclined
 	}
 	return err
-}
-
-// step returns a step that runs fix for this problem, with more flags.
-func (in *incident) step(kind problem.Kind, text, flags string) problem.Step {
-	command := "outbox-relay fix " + quote.Shell(in.problem.ID) + flags
-	return problem.Run(kind, text, in.Complete(command))
-}
-
-func (in *incident) giveUpStep(text string) problem.Step {
-	return in.step(problem.GiveUp, text, " --give-up")
-}
-
-func (in *incident) correctStep() problem.Step {
-	return in.step(problem.Publish, "correct the row, its rule or its topic, and run", "")
-}
-
-// needsOperator leaves the problem to its listed steps.
-func (in *incident) needsOperator() error {
-	return staysOpen("it needs a step that fix does not take", in.problem.Steps...)
-}
-
-// needsID leaves rows alone that a fix of all problems must not publish.
-func (in *incident) needsID(why string) error {
-	return staysOpen(why, in.step(problem.Publish, "to publish them, run", ""),
-		in.giveUpStep("to do without them, run"))
 }
 
 // fixNotice closes a problem that has no rows to publish, and whose steps fix cannot check.

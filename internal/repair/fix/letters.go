@@ -114,7 +114,7 @@ func (in *incident) fixLettersOf(ctx context.Context, topic string) error {
 			return err
 		}
 		if pending.count() >= before {
-			return staysOpen("new dead letters keep coming", in.step(problem.Publish, "remove their cause, and run", ""))
+			return staysOpen("new dead letters keep coming", in.againAfter("remove their cause")...)
 		}
 	}
 	return nil
@@ -163,13 +163,13 @@ func (in *incident) repairLetters(ctx context.Context, rows []loss.Rows) (why st
 
 // letterSteps begins with those that the problem lists before fix. fromTable says that the rows are read again.
 func (in *incident) letterSteps(fromTable bool) problem.Steps {
-	again := in.correctStep()
+	correction := correctRow
 	if !fromTable {
-		again.Text = "correct its topic, or correct the row and publish it with replay; then run"
+		correction = "correct its topic, or correct the row and publish it with replay"
 	}
 	listed := in.problem.Steps
 	causes := max(slices.IndexFunc(listed, func(s problem.Step) bool { return s.Kind != problem.Fix })-1, 0)
-	return append(slices.Clone(listed[:causes]), again, in.giveUpStep("to do without the rows, run"))
+	return slices.Concat(listed[:causes], in.correctOrGiveUp(correction))
 }
 
 // endFirstLetters publishes the rows of pending.first from their tables, which alone have them whole, or gives them

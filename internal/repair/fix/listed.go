@@ -86,11 +86,7 @@ func (in *incident) fixListed(ctx context.Context, l listing) error {
 			return err
 		}
 	}
-	err = in.conclude(ctx, d)
-	if err != nil && in.result.Published > 0 { // otherwise they are only counted for longer
-		_ = settleNotice(ctx, in.Relay, in.Source, n)
-	}
-	return err
+	return in.conclude(ctx, d)
 }
 
 func (in *incident) repairListed(ctx context.Context, l listing, n *updated.Notice) (doubt, error) {

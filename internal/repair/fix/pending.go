@@ -17,7 +17,7 @@ import (
 // marking, that explains why rows are pending.
 func (j *Job) looksForPending(st *relay.Status, selected []problem.Problem) bool {
 	explains := func(p problem.Problem) bool {
-		return j.ID != "" || fixers[p.Code] != nil || p.Code == problem.MarkingFailing || p.Code == problem.TableFailing
+		return j.ID != "" || fixable(p) || p.Code == problem.MarkingFailing || p.Code == problem.TableFailing
 	}
 	return st.Role == relay.RoleActive && st.Ready && st.Snapshot == nil && !slices.ContainsFunc(selected, explains)
 }

@@ -71,7 +71,7 @@ func (in *incident) awaitEarlierRows(ctx context.Context) error {
 		}
 		if time.Now().After(deadline) {
 			return staysOpen("Kafka has not yet taken the rows before the halt",
-				problem.Run(problem.Find, "to see what holds them up, run", in.Complete("outbox-relay status")))
+				in.statusStep("to see what holds them up, run"))
 		}
 		if err := in.refresh(ctx); err != nil {
 			return err
@@ -176,7 +176,7 @@ func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint)
 	q.Halted, c.only = c.halted, q.Named
 	found, err := c.repair(ctx, q)
 	if err == nil && found.poison {
-		return staysOpen(found.why)
+		return staysOpen(found.why, c.statusStep("the halt has ended; to see what is left, run"))
 	}
 	return err
 }

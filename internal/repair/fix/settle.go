@@ -35,21 +35,16 @@ func SettleListed(ctx context.Context, r Relay, s Source) {
 		return
 	}
 	for _, n := range listedIn(c) {
-		if settleNotice(ctx, r, s, &n) != nil {
+		ids, err := publishedByCommand(ctx, s, &n, verify.Halted{})
+		if err != nil {
 			return
 		}
+		dismissRows(ctx, r, &n, ids)
 	}
 }
 
 func listedIn(c *checkpoint.Checkpoint) []updated.Notice {
 	return slices.Concat(skippedRows.of(c), filledRows.of(c))
-}
-
-// settleNotice is SettleListed for one table. It fails only if the rows cannot be compared.
-func settleNotice(ctx context.Context, r Relay, s Source, n *updated.Notice) error {
-	ids, err := publishedByCommand(ctx, s, n, verify.Halted{})
-	dismissRows(ctx, r, n, ids)
-	return err
 }
 
 // dismissRows takes some of a notice's rows off its list.
