@@ -3,7 +3,6 @@ package start
 import (
 	"context"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,14 +14,10 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/mysql/catalog"
-	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/router"
 )
 
 const (
@@ -139,7 +134,7 @@ func restoredServer(ctx context.Context, cfg *config.Config, u *undone) *problem
 	var steps problem.Steps
 	if u.highestID > 0 {
 		what += fmt.Sprintf("; the next safe id is %d", u.highestID+1)
-		steps = append(steps, raiseIDs(ctx, cfg, u.highestID+1))
+		steps = raiseIDs(ctx, cfg, u.highestID+1)
 	}
 	steps = append(steps, problem.Do("tell the owners of the consumers that these events were undone"))
 	return stored.NewIncident(problem.ServerRestored, quote.Terminal(what), newest, steps...)
@@ -150,63 +145,4 @@ func firstFew(names []string) string {
 		return strings.Join(names[:shownIDs], ", ") + ", ..."
 	}
 	return strings.Join(names, ", ")
-}
-
-// raiseIDs returns the step that keeps new events from reusing the ids of undone ones. A record does not name its
-// table, and in a shared topic it may be another service's.
-func raiseIDs(ctx context.Context, cfg *config.Config, next uint64) problem.Step {
-	if names := slices.Compact(setup.NamesOf(cfg)); len(names) == 1 && !overflows(ctx, cfg, names[0], next) {
-		return RaiseStep(names[0], next)
-	}
-	return RaiseStep("", next)
-}
-
-// RaiseStep implements relay.Options.RaiseIDs. The step has no SQL unless table is the name of one table.
-func RaiseStep(table string, next uint64) problem.Step {
-	const why = "consumers that deduplicate drop new events with a reused id, so "
-	if name, err := router.ParseTableName(table); err == nil && !name.IsPattern() {
-		return problem.Run(problem.Fix, why+"raise the table's counter, unless it is higher already, with",
-			raiseCounter(name, next))
-	}
-	return problem.Do(fmt.Sprintf("%sraise AUTO_INCREMENT to %d in each outbox table where it is lower and whose id "+
-		"can hold that, and in no other", why, next))
-}
-
-// overflows reports whether an id is known to be too large for a table's counter.
-func overflows(ctx context.Context, cfg *config.Config, table string, id uint64) (tooLarge bool) {
-	name, err := router.ParseTableName(table)
-	if err != nil || name.IsPattern() || id <= math.MaxInt32/2 {
-		return false
-	}
-	_ = setup.SourceRotation(cfg).First(ctx, func(c *mysqlconn.Conn) error {
-		t, err := catalog.Describe(ctx, c, setup.ReadTimeout, catalog.TableName(name))
-		tooLarge = err == nil && slices.ContainsFunc(t.Columns, func(c catalog.Column) bool {
-			return c.AutoIncrement && c.DataType != "bigint"
-		})
-		return err
-	})
-	return tooLarge
-}
-
-// raiseCounter returns SQL that never lowers a counter. A plain ALTER would, down to the highest row that is left, if
-// the application has passed next since this was printed. The lock keeps it from passing next in between.
-func raiseCounter(table router.TableName, next uint64) string {
-	name := sqlname.QuoteTable(table)
-	return strings.Join([]string{
-		"SET /*!80003 SESSION information_schema_stats_expiry = 0, */ @raise = NULL;",
-		fmt.Sprintf("LOCK TABLES %s WRITE;", name),
-		fmt.Sprintf("SET @raise = (SELECT IF(MAX(AUTO_INCREMENT) < %d, %s, 'DO 0') FROM information_schema.TABLES "+
-			"WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s);", next,
-			readableLiteral(fmt.Sprintf("ALTER TABLE %s AUTO_INCREMENT = %d", name, next)),
-			readableLiteral(table.Schema), readableLiteral(table.Name)),
-		"PREPARE raise_counter FROM @raise; EXECUTE raise_counter; UNLOCK TABLES;",
-	}, " ")
-}
-
-// readableLiteral returns an SQL string. It is in hexadecimal if its meaning could depend on the session.
-func readableLiteral(text string) string {
-	if strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' || r == '\'' || r == '\\' }) {
-		return sqlname.Literal(text)
-	}
-	return "'" + text + "'"
 }

@@ -2,6 +2,7 @@ package start
 
 import (
 	"database/sql"
+	"strings"
 	"testing"
 
 	"github.com/go-sql-driver/mysql"
@@ -40,5 +41,36 @@ func TestTheSQLThatRaisesACounterWorksOnEachServer(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestNoCounterIsRaisedToItsEnd(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		dataType string
+		next     uint64
+		want     bool
+	}{
+		{"bigint", 1 << 40, true},
+		{"int", 1 << 29, true},
+		{"int", 1 << 30, false},
+		{"mediumint", 1 << 23, false},
+		{"smallint", 100, true},
+		{"smallint", 40_000, false},
+	} {
+		if got := leavesRoom(c.dataType, c.next); got != c.want {
+			t.Errorf("%s at %d: got %t", c.dataType, c.next, got)
+		}
+	}
+}
+
+func TestTablesWithoutSQLGetAnInstruction(t *testing.T) {
+	t.Parallel()
+	two := []router.TableName{{Schema: "app", Name: "a"}, {Schema: "app", Name: "b"}}
+	for _, c := range []struct{ tables, others, steps int }{{0, 2, 1}, {2, 0, 1}, {1, 1, 2}} {
+		steps := raiseSteps(two[:c.tables], c.others, 9)
+		if len(steps) != c.steps || strings.Count(steps[0].Command, "AUTO_INCREMENT = 9") != c.tables {
+			t.Errorf("%+v: got %s", c, steps.Line())
+		}
 	}
 }
