@@ -85,7 +85,7 @@ func (f *findings) finish(st *Status) {
 		f.add(f.o.PendingRows.Problems(st.Ready && st.Snapshot == nil && st.LagSeconds < time.Minute.Seconds())...)
 	}
 	if st.Stall != nil {
-		f.countWaiting(st.Stall)
+		f.countWaiting(st.Stall, st.Source.Mode == "poll")
 	}
 	st.Problems = problem.List(st.Name, f.problems)
 	for i, p := range st.Problems {
@@ -111,8 +111,8 @@ func (f *findings) lettersUncounted(st *Status) bool {
 	return backlog != nil && !backlog.Counted() && (st.Role == RoleActive || st.Cause == CauseStarting)
 }
 
-// countWaiting adds to each stalled topic its rows, and the way to give them up.
-func (f *findings) countWaiting(x *StallStatus) {
+// countWaiting adds to each stalled topic its rows, and the ways to do without the topic.
+func (f *findings) countWaiting(x *StallStatus, polls bool) {
 	topics := make(map[string]StalledTopic, len(x.Topics))
 	for _, t := range x.Topics {
 		topics[t.Topic] = t
@@ -128,10 +128,21 @@ func (f *findings) countWaiting(x *StallStatus) {
 		p.Effects = []string{fmt.Sprintf("%s %s, the oldest for %v",
 			quote.Count(t.Rows, "row"), quote.Plural(t.Rows, "waits", "wait"), wholeSeconds(t.OldestSeconds))}
 		if t.SkipCommand != "" {
-			p.Steps = append(slices.Clip(p.Steps), problem.Run(problem.GiveUp,
+			p.Steps = append(slices.Clip(p.Steps), redirection(polls), problem.Run(problem.GiveUp,
 				"if the topic will never take them, drop its waiting rows (or add --dead-letter) with", t.SkipCommand).Restarting())
 		}
 	}
+}
+
+// redirection returns the step for rows whose values name a wrong topic. It has no command, because a skip without the
+// correction gives them up.
+func redirection(polls bool) problem.Step {
+	const correct = "if the rows name a wrong topic, correct them in their table"
+	if polls {
+		return problem.Do(correct + " with one UPDATE, and restart").Restarting()
+	}
+	return problem.Do(correct + " and skip them as below; " +
+		"they are then listed with a step that publishes them, out of order").Restarting()
 }
 
 // explainStall adds what holds for all stalled topics to the first problem that keeps rows waiting.
