@@ -113,6 +113,8 @@ func New(o *Options, stored json.RawMessage, hooks relay.AuditHooks) *Auditor {
 	}
 	a.goals, a.state.Goals = a.state.Goals, nil
 	a.replaced, a.state.Replaced = a.state.Replaced, time.Time{}
+	a.dismissed.Store(a.state.Dismissed)
+	a.state.Dismissed = nil
 	return a
 }
 
@@ -218,6 +220,7 @@ func (a *Auditor) State() json.RawMessage {
 		s := a.state
 		s.Unknown = a.undismissed(s.Unknown, time.Now())
 		s.Goals, s.Replaced = storable(a.goals), a.replaced
+		s.Dismissed = a.dismissed.Load().ahead(s.Through)
 		a.encoded = encodeState(s, &a.skips)
 	}
 	return a.encoded
@@ -244,7 +247,9 @@ func (a *Auditor) noteHistory() time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, l := range losses {
-		if at := earliest(l.To, time.Now()); at.After(a.replaced) { // To may be of the server's clock
+		at := earliest(l.To, time.Now())                  // To may be of the server's clock
+		noted := a.replaced.After(l.To.Add(-time.Second)) // and it is rounded up
+		if !noted && at.After(a.replaced) {
 			a.replaced, a.encoded = at, nil
 		}
 	}

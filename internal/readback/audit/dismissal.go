@@ -10,7 +10,18 @@ import (
 )
 
 // dismissal is a period whose rows an operator has settled. Their being unknown needs no second answer.
-type dismissal struct{ from, at time.Time }
+type dismissal struct {
+	From time.Time `json:"from,omitzero"`
+	At   time.Time `json:"at"`
+}
+
+// ahead returns d while the passes have yet to get through its period, and otherwise nil. d may be nil.
+func (d *dismissal) ahead(through time.Time) *dismissal {
+	if d == nil || through.After(d.At) {
+		return nil
+	}
+	return d
+}
 
 // explaining are the possible losses that also make rows unknown.
 var explaining = []loss.Reason{
@@ -41,7 +52,7 @@ func (a *Auditor) undismissed(u unknown, now time.Time) unknown {
 
 func (a *Auditor) dismissedPeriod(from, to time.Time) bool {
 	d := a.dismissed.Load()
-	return d != nil && !from.Before(d.from) && !to.After(d.at)
+	return d != nil && !from.Before(d.From) && !to.After(d.At)
 }
 
 func (a *Auditor) dismiss(from time.Time) {

@@ -101,6 +101,7 @@ func (a *Auditor) addGoal(p *pass) {
 func (p *pass) chooseGoal(ctx context.Context) error {
 	p.choosing.Lock()
 	defer p.choosing.Unlock()
+	p.noteHistory() // first, or the goal would seem older than a restore that is known already
 	if err := p.chooseRows(ctx); err != nil {
 		return err
 	}
@@ -129,7 +130,7 @@ func (p *pass) isOutdated(g goal) bool {
 	otherKey := func(w *walk) bool { return !w.continues(g.Ends[w.table.Name.String()]) }
 	switch {
 	case len(g.Ends) != len(p.walks), slices.ContainsFunc(p.walks, otherKey), len(p.appeared) > 0,
-		p.noteHistory().After(p.last.Through):
+		p.noteHistory().After(g.Through):
 		return true
 	case p.position == nil:
 		return g.Position != nil

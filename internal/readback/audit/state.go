@@ -38,9 +38,10 @@ type state struct {
 	Unwalked []string `json:"unwalked,omitempty"`
 	// Rules has what the rules have in common under which the unaudited rows were published.
 	Rules map[string]Fingerprint `json:"rules,omitempty"`
-	// Goals and Replaced are set only in a checkpoint. The Auditor has them otherwise.
-	Goals    []goal    `json:"goals,omitempty"`
-	Replaced time.Time `json:"replaced,omitzero"`
+	// Goals, Replaced and Dismissed are set only in a checkpoint. The Auditor has them otherwise.
+	Goals     []goal     `json:"goals,omitempty"`
+	Replaced  time.Time  `json:"replaced,omitzero"`
+	Dismissed *dismissal `json:"dismissed,omitempty"`
 
 	Checked  int64   `json:"checked,omitempty"`
 	Repaired int64   `json:"repaired,omitempty"`
@@ -144,6 +145,10 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 		k.overflow = now
 	}
 	in.Goals = slices.DeleteFunc(in.Goals, func(g goal) bool { return changed || g.At.After(now) })
+	// The operator has not seen what this start forgets, or the rows before a time of a clock that was ahead.
+	if in.Dismissed != nil && (in.forgotten != "" || in.Dismissed.At.After(now)) {
+		in.Dismissed = nil
+	}
 	return in.state, k
 }
 
@@ -159,6 +164,7 @@ func SwitchMode(text json.RawMessage, position *gtid.Set) json.RawMessage {
 	s.CatchUp = nil
 	s.Switched = true
 	s.Goals = nil
+	s.Dismissed = nil
 	for _, c := range s.Cursors {
 		if c != nil { // binlog mode does not publish these rows if they are set back to pending
 			c.Failed = ""

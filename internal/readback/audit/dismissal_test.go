@@ -1,0 +1,69 @@
+package audit
+
+import (
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/relay"
+)
+
+func TestADismissalOutlastsARestartButCoversNoLaterRows(t *testing.T) {
+	t.Parallel()
+	o := &Options{Logger: slog.New(slog.DiscardHandler)}
+	hooks := relay.AuditHooks{Losses: noLosses.Losses, Save: func() {}}
+	for end, unknown := range map[time.Duration]int64{-time.Minute: 0, time.Hour: 1} {
+		a := New(o, nil, hooks)
+		a.state.Through = time.Now().Add(-time.Hour)
+		a.LossDismissed(loss.Loss{Reason: loss.BinlogReset})
+
+		a = New(o, a.State(), hooks)
+		through := time.Now().Add(end)
+		p := &pass{Auditor: a, last: a.state, rows: new(outboxread.Reader), began: through, through: through}
+		p.binlogUnread("it was reset")
+		p.commit(new(outcome))
+
+		if got := a.Status().Unknown; got != unknown {
+			t.Errorf("a pass that ends %v after the dismissal has %d unknown rows", end, got)
+		}
+	}
+}
+
+func TestARestoreOutdatesOnlyTheGoalsFromBeforeIt(t *testing.T) {
+	t.Parallel()
+	position, _ := gtid.ParseSet(server + ":1-7")
+	a := New(new(Options), nil, noLosses)
+	a.replaced = time.Now().Add(-time.Minute)
+	last := state{Position: position, Through: a.replaced.Add(-time.Hour)}
+	p := &pass{Auditor: a, last: last, position: position, executed: position}
+
+	for after, want := range map[time.Duration]bool{-time.Second: true, time.Second: false} {
+		at := a.replaced.Add(after)
+		if got := p.isOutdated(goal{At: at, Through: at, Position: position, Executed: position}); got != want {
+			t.Errorf("a goal from %v after the restore is outdated: %t", after, got)
+		}
+	}
+}
+
+func TestARestoreKeepsTheTimeAtWhichItWasNoted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var losses loss.List
+		a := New(new(Options), nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
+		for range 2 {
+			time.Sleep(100 * time.Millisecond)
+			restored := time.Now()
+			losses = losses.Add(loss.Loss{Reason: loss.BinlogReset}, restored)
+			a.noteHistory()
+
+			time.Sleep(time.Second)
+			if got := a.noteHistory(); !got.Equal(restored) {
+				t.Errorf("the restore of %v has moved to %v", restored, got)
+			}
+		}
+	})
+}
