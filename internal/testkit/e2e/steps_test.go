@@ -1,0 +1,117 @@
+//tier:long
+
+package e2e_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/testkit/e2e"
+	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/relay"
+)
+
+// A save waits for some seconds before the server names the lock.
+func TestABackupsLockHasAStepFromTheStart(t *testing.T) {
+	t.Parallel()
+	s := newAuditSite(t, e2e.SiteOptions{MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), MySQLStore: true}, false)
+	s.run("--set=checkpoint.interval=100ms")
+	s.holdLock("FLUSH TABLES WITH READ LOCK")
+
+	waitStatus(t, s.relay, "the lock is named", func(st relay.Status) bool {
+		for _, p := range st.Problems {
+			if len(p.Steps) == 0 {
+				t.Fatalf("%s has no step: %s", p.Code, p.What)
+			}
+		}
+		return slices.ContainsFunc(st.Problems, func(p problem.Problem) bool { return p.Steps.Has(problem.Find) })
+	})
+}
+
+func TestARowWithAMisspelledTopicIsCorrected(t *testing.T) {
+	t.Parallel()
+	s := fixSite{auditSite: newAuditSite(t, e2e.SiteOptions{}, false)}
+	s.run()
+	s.add("oder", "a")
+	var stall problem.Problem
+	sandbox.Eventually(t, "the rows can be skipped", func() bool {
+		stall = s.listed(problem.TopicStalled)
+		return stall.Steps.Has(problem.GiveUp)
+	})
+	if !strings.Contains(stall.Steps.Shown().Line(), "correct them in their table") {
+		t.Errorf("the steps are %s", stall.Steps.Line())
+	}
+
+	s.exec("UPDATE orders_outbox SET aggregate_type = 'order'")
+	s.command(s.relay, "skip", "--topic", stall.Topic)
+	s.audited()
+	s.listed(problem.RowsFilled)
+	s.fix(0, "Published 1 row", s.listed(problem.RowsSkipped).ID, "--yes")
+
+	waitStatus(t, s.relay, "it responds", func(st relay.Status) bool {
+		if slices.ContainsFunc(st.Problems, func(p problem.Problem) bool { return p.Rows.Count > 0 }) {
+			t.Errorf("the row is still listed: %+v", st.Problems)
+		}
+		return true
+	})
+}
+
+// awaitPassAfterRestore waits until the audit has begun a pass on the restored server.
+func (s *auditSite) awaitPassAfterRestore() {
+	s.t.Helper()
+	sandbox.Eventually(s.t, "a goal of the audit is stored", func() bool {
+		var audit struct {
+			Replaced time.Time
+			Goals    []struct{ At time.Time }
+		}
+		sandbox.Require(s.t, json.Unmarshal(checkpointOf(s.t, s.relay).Audit, &audit))
+
+		last := len(audit.Goals) - 1
+		return last >= 0 && !audit.Replaced.IsZero() && audit.Goals[last].At.After(audit.Replaced)
+	})
+}
+
+//tier:slow
+func TestARestoreOfSeveralTablesEndsWithItsSteps(t *testing.T) {
+	t.Parallel()
+	s, _ := newPurgeSite(t, "")
+	backup := s.value("SELECT @@gtid_executed")
+	s.write(rowsOf("bc"))
+	s.audited()
+	stop(t, s.relay)
+	s.exec("DELETE FROM plain_1 WHERE id > 1; ALTER TABLE plain_1 AUTO_INCREMENT = 1;" +
+		"RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '" + backup + "'")
+
+	// No pass of the audit ends before the restart.
+	slow := s.options
+	slow.Args = slices.Concat(slow.Args, []string{"--set=audit.delay=10m"})
+	s.relay = start(t, s.Site, slow)
+	var halt *relay.HaltStatus
+	waitStatus(t, s.relay, "it halts", func(st relay.Status) bool {
+		halt = st.Halt
+		return halt != nil
+	})
+	s.command(s.relay, "skip", halt.Position)
+	s.awaitPassAfterRestore()
+	s.fix(0, "is closed", s.listed(problem.PossibleLoss).ID, "--yes", "--nothing-deleted")
+	stop(t, s.relay)
+	s.run()
+	if st := s.audited(); st.Audit.Unknown > 0 {
+		t.Errorf("the closed period is unknown again: %q", st.Warnings)
+	}
+
+	raise := s.listed(problem.ServerRestored).Steps[0]
+	if raise.Command == "" {
+		t.Fatalf("the step has no SQL: %s", raise.Text)
+	}
+	s.exec(raise.Command)
+	for _, table := range []int{1, 2} {
+		s.exec(fmt.Sprintf(plainRow, table, "new"))
+		s.expect(fmt.Sprintf("SELECT id FROM plain_%d WHERE v = 'new'", table), "5")
+	}
+}
