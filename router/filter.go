@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -31,12 +32,17 @@ const (
 	filterReplace                       // every match of a regular expression
 	filterSwappedUUID                   // filterUUID for the byte order of UUID_TO_BIN(id, 1)
 	filterFromBase64                    // the bytes of base64 text
+	filterISO                           // a time in ISO 8601 and UTC, without trailing zeros
+	filterFixedISO                      // likewise, with a fixed number of digits of a second
+	filterEpochMillis                   // a time in milliseconds since 1970
+	filterFromZone                      // filterISO for a local time
 )
 
 var filterKinds = map[string]filterKind{
 	"uuid": filterUUID, "hex": filterHex, "base64": filterBase64, "lower": filterLower, "upper": filterUpper,
 	"json": filterJSON, "topic": filterTopic, "or:": filterOr, "replace:": filterReplace,
 	"uuid_swapped": filterSwappedUUID, "from_base64": filterFromBase64,
+	"iso8601": filterISO, "iso8601:": filterFixedISO, "epoch_ms": filterEpochMillis, "from_zone:": filterFromZone,
 }
 
 // filter is one step that changes a value.
@@ -46,6 +52,8 @@ type filter struct {
 	fallback    part   // of or: an operand or a literal
 	pattern     *regexp.Regexp
 	replacement []byte
+	digits      int            // of iso8601
+	zone        *time.Location // of from_zone
 }
 
 // cutFilter parses the filter at the start of text.
@@ -64,9 +72,11 @@ func cutFilter(text string) (f filter, rest string, err error) {
 	switch {
 	case !known:
 		err = fmt.Errorf("unknown filter %q: use uuid, hex, base64, lower, upper, json, topic, or:COLUMN, "+
-			"uuid_swapped, from_base64 or replace:/REGEX/TEXT/", name)
+			"uuid_swapped, from_base64, iso8601, epoch_ms, from_zone:ZONE or replace:/REGEX/TEXT/", name)
 	case f.kind == filterReplace:
 		rest, err = f.cutReplacement(rest)
+	case f.kind == filterFixedISO, f.kind == filterFromZone:
+		rest, err = f.cutTimeArgument(rest)
 	case f.kind == filterOr && strings.IndexAny(rest, `'"`) == 0:
 		f.fallback.literal, rest, known = strings.Cut(rest[1:], rest[:1])
 		if !known {
@@ -129,6 +139,8 @@ func (f *filter) append(dst, raw []byte) ([]byte, error) {
 		return appendTopicName(dst, raw), nil
 	case filterReplace:
 		return append(dst, f.pattern.ReplaceAll(raw, f.replacement)...), nil
+	case filterISO, filterFixedISO, filterEpochMillis, filterFromZone:
+		return f.appendTime(dst, raw)
 	case filterOr:
 		return append(dst, raw...), nil
 	}

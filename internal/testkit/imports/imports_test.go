@@ -40,7 +40,9 @@ var rules = []rule{
 	}, pure: true},
 	{name: "binlog/gtid", pure: true},
 	{name: "binlog/*", imports: []string{"binlog/*", "internal/mysql/dml"}, pure: true},
-	{name: "router", imports: []string{"binlog", "binlog/*", "router/debezium", "internal/mysql/jsonpath"}, pure: true},
+	{name: "router", imports: []string{
+		"binlog", "binlog/*", "router/debezium", "internal/mysql/jsonpath", "internal/support/timetext",
+	}, pure: true},
 	{name: "router/debezium", imports: []string{"binlog/*"}, pure: true},
 	{name: "checkpoint", imports: []string{"binlog/gtid"}},
 	{name: "checkpoint/kafkastore", imports: []string{
@@ -165,7 +167,7 @@ var rules = []rule{
 	}},
 	{name: "internal/adopt/takeover", imports: []string{
 		"binlog", "binlog/*", "router", "relay/kafka", "internal/readback/outboxread", "internal/repair/replay",
-		"internal/adopt/watch", "internal/mysql/jsonpath",
+		"internal/adopt/watch", "internal/mysql/jsonpath", "internal/support/timetext", "config",
 	}},
 	{name: "internal/adopt/scaffold", imports: []string{
 		"binlog", "binlog/*", "config", "router", "internal/table/outbox", "internal/mysql/mysqlsession",
@@ -184,6 +186,7 @@ var rules = []rule{
 	{name: "internal/support/resume", imports: []string{"binlog", "binlog/gtid", "checkpoint"}, pure: true},
 	{name: "internal/support/textfile"},
 	{name: "internal/support/timearg", pure: true},
+	{name: "internal/support/timetext", pure: true},
 	{name: "internal/kafka/conn"},
 	{name: "internal/kafka/admin", pure: true},
 	{name: "internal/kafka/permission", imports: []string{"internal/kafka/conn"}},
