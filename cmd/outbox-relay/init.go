@@ -34,8 +34,8 @@ Otherwise, and for 'shop.%', init lists those that look like an outbox, and warn
 The relay is named after the table. Rows that the table shows as unsent are published first. If they cannot be
 selected, init reports their number and exits 1. With --set source.start=... the start is your choice.
 
-With --topics, it compares the rule with the records that your present sender has published there, as "check --topics"
-does. It adopts the partitioner and a constant topic where they prove them, and exits 1 if something else differs.
+With --topics, it writes the rule that your present sender's records there prove: topic, key, value, headers and
+partitioner. It then compares the rule with them, as "check --topics" does, and exits 1 if something still differs.
 Without that flag it does not contact Kafka.
 
 Settings from --set, the environment and an explicit --config are kept, except for rules. Passwords are not printed:

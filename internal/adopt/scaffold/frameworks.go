@@ -35,7 +35,7 @@ var frameworks = []framework{
 		t.rule.Topic = "{event_class|topic|lower}"
 		t.rule.Key = "{aggregate_uuid|or:id}"
 		t.rule.Value = "{event_properties}"
-		t.note(topicPerType)
+		t.assume(aboutTopic, topicPerType)
 		t.spreadHeaders()
 	}},
 	{"Symfony Messenger", "id body headers queue_name available_at", func(t *table) {

@@ -55,12 +55,19 @@ func (t *table) looksLikeOutbox() bool {
 // guess builds a rule from the names of the columns.
 func (t *table) guess() error {
 	payload, topic, kind := t.payload(), t.findPrefixed(topicNames), t.findPrefixed(typeNames)
-	if payload == nil {
-		return errors.New("no column looks like a payload; " +
-			`start from "outbox-relay config example" and docs/build/rules.md`)
+	switch {
+	case payload != nil:
+		t.doubtPayload()
+	case t.hasRecords:
+		payload = &t.columns[0] // any rule will do to find the rows' records
+		t.doubt(aboutValue, "no column looks like a payload, and the records show none; set value (docs/build/rules.md)")
+	default:
+		return errors.New("no column looks like a payload; if another sender publishes the table, add --topics; " +
+			`otherwise start from "outbox-relay config example" and docs/build/rules.md`)
 	}
-	t.doubtPayload()
-	t.note("Guessed from the columns and sampled rows, with %s as the value. Check the topic and the key.", payload.Name)
+
+	t.assume(aboutRule, "Guessed from the columns and sampled rows, with %s as the value. Check the topic and the key.",
+		payload.Name)
 	if topic != nil || !t.usePreset() {
 		t.rule.Preset, t.rule.Topic, t.rule.Value = config.PresetNone, "{@table|topic}", "{"+operand(payload)+"}"
 		if c := cmp.Or(topic, t.find(aggregateNames)); c != nil {
@@ -70,15 +77,28 @@ func (t *table) guess() error {
 		t.header("id", t.id())
 		t.header("event_type", kind)
 	}
-	if c := t.find("partition_key"); c != nil && c != t.findPrefixed(keyNames) {
-		t.rule.PartitionKey = "{" + readable(c) + "}"
-	}
+	t.guessPartitionKey()
 	if payload.Nullable {
-		t.note("A NULL in %s halts the relay. To publish it as a null value, add tombstone: true.", payload.Name)
+		t.assume(aboutValue, "A NULL in %s halts the relay. To publish it as a null value, add tombstone: true.",
+			payload.Name)
 	}
 	t.addEventIDs()
 	t.spreadHeaders()
 	return nil
+}
+
+// guessPartitionKey leaves out a column that is empty in sampled rows: all their records would go to one partition.
+func (t *table) guessPartitionKey() {
+	c := t.find("partition_key")
+	if c == nil || c == t.findPrefixed(keyNames) {
+		return
+	}
+
+	if t.emptyPartitionKey {
+		t.assume(aboutRule, "%s does not choose the partition, because it is empty in sampled rows.", c.Name)
+		return
+	}
+	t.rule.PartitionKey = "{" + readable(c) + "}"
 }
 
 func (t *table) topicOf(c *event.Column) string {
@@ -125,19 +145,20 @@ func (t *table) guessKey() {
 		}
 	case id == nil:
 		t.rule.NullKey = config.PolicyAllow
-		t.note("No column looks like a key, so the records have none and are not ordered.")
+		t.assume(aboutKey, "No column looks like a key, so the records have none and are not ordered.")
 	case len(members) > 0:
 		member := members[0]
 		if len(members) > 1 {
-			t.ask("the key may be any of the payload's %.300s; the rule takes %s, so confirm or change that",
+			t.doubt(aboutKey, "the key may be any of the payload's %.300s; the rule takes %s, so confirm or change that",
 				strings.Join(members, ", "), member)
 		}
 		t.rule.Key = "{" + operand(t.payload()) + "->>$." + member + "|or:" + operand(id) + "}"
-		t.note("The key is the member %s, which every sampled payload has.", member)
+		t.assume(aboutKey, "The key is the member %s, which every sampled payload has.", member)
 	default:
 		t.rule.Key = "{" + readable(id) + "}"
-		t.note("The key is the row's id, so the records are not ordered. A path can name a better one: {%s->>$.orderId}",
-			operand(t.payload()))
+		t.assume(aboutKey,
+			"The key is the row's id, so the records are not ordered. A path can name a better one: {%s->>$.orderId}",
+			operand(cmp.Or(t.payload(), id)))
 	}
 }
 

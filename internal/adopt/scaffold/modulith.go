@@ -28,7 +28,7 @@ func (t *table) fillModulith() {
 	t.rule.Value = "{SERIALIZED_EVENT}"
 	t.guessKey()
 	t.header("id", t.id())
-	t.note(topicPerType)
+	t.assume(aboutTopic, topicPerType)
 	if t.hasExternalizer() {
 		listener := "LISTENER_ID|replace:/.*" + externalizer + ".*/externalizer/"
 		t.rule.When = map[string][]string{listener: {"externalizer", relayListener}}

@@ -39,7 +39,10 @@ func (m *pattern) whyListed() string {
 
 // writeRules derives the configuration's rules, their comments and the notices from the tables.
 func (p *Proposal) writeRules() {
-	p.Config.Tables, p.Notices = nil, nil
+	for i := range p.Config.Tables {
+		delete(p.notes, fmt.Sprintf("tables.%d", i))
+	}
+	p.Config.Tables, p.ruled, p.Notices = nil, nil, nil
 	delete(p.notes, "tables")
 	var kept []*pattern
 	for _, m := range p.patterns {
@@ -85,11 +88,11 @@ func (p *Proposal) noteList(m *pattern, why string) {
 // writeRule appends the rule that some tables share, with the comments of them all.
 func (p *Proposal) writeRule(name router.TableName, tables ...*table) {
 	path := fmt.Sprintf("tables.%d", len(p.Config.Tables))
-	rule := tables[0].rule
-	rule.Table = config.TableName{Schema: name.Schema, Table: name.Name}
-	p.Config.Tables = append(p.Config.Tables, rule)
+	for _, rule := range tables[0].rules(config.TableName{Schema: name.Schema, Table: name.Name}) {
+		p.Config.Tables = append(p.Config.Tables, rule)
+		p.ruled = append(p.ruled, tables)
+	}
 
-	delete(p.notes, path)
 	if name.IsPattern() {
 		p.note(path, "Every table that matches is published, later ones too, so each must be an outbox. Matching now: %d.",
 			len(tables))

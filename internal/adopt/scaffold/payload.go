@@ -77,8 +77,10 @@ func (t *table) payload() *event.Column {
 func (t *table) doubtPayload() {
 	switch all := t.payloads(); {
 	case len(all) > 1:
-		t.ask("the payload may be any of %s; the rule takes %s, so confirm or change that", names(all), all[0].Name)
+		t.doubt(aboutValue, "the payload may be any of %s; the rule takes %s, so confirm or change that",
+			names(all), all[0].Name)
 	case t.payloadScore(all[0]) < leastCertain:
-		t.ask("%s may not be the payload; confirm it, or choose among %s", all[0].Name, names(t.all(isDocument)))
+		t.doubt(aboutValue, "%s may not be the payload; confirm it, or choose among %s",
+			all[0].Name, names(t.all(isDocument)))
 	}
 }

@@ -16,6 +16,9 @@ import (
 const heading = `Written by "outbox-relay init". "outbox-relay config example" explains every key.
 Next: "outbox-relay check". If it replaces another sender, add --topics with that sender's topics.`
 
+// unlikeAny stands for the default of a setting that is always shown.
+const unlikeAny = "{"
+
 // YAML returns the settings that differ from the defaults, with comments. A password becomes a reference to an
 // environment variable.
 func (p *Proposal) YAML() ([]byte, error) {
@@ -23,6 +26,9 @@ func (p *Proposal) YAML() ([]byte, error) {
 	defaults.Checkpoint.Topic = strings.ReplaceAll(defaults.Checkpoint.Topic, "{name}", p.Config.Name)
 	defaults.Name = "" // always shown
 	defaults.Tables = make([]config.Table, len(p.Config.Tables))
+	for i := range defaults.Tables { // these have defaults, so an empty one must be written
+		defaults.Tables[i].CloudEvents = config.CloudEvents{Subject: unlikeAny, DataContentType: unlikeAny}
+	}
 	var doc, usual yaml.Node
 	if err := errors.Join(doc.Encode(&p.Config), usual.Encode(defaults)); err != nil {
 		return nil, err
@@ -32,7 +38,7 @@ func (p *Proposal) YAML() ([]byte, error) {
 	for _, result := range p.comparison {
 		doc.HeadComment += "\nCompared with the old sender: " + quote.Terminal(result)
 	}
-	for _, todo := range p.Steps {
+	for _, todo := range slices.Concat(p.Steps, p.differences) {
 		doc.HeadComment += "\nNot ready: " + quote.Terminal(todo)
 	}
 	var b bytes.Buffer

@@ -45,6 +45,10 @@ func (t *table) sample(ctx context.Context, c *mysqlconn.Conn) error {
 		values := read(column, "IFNULL(HEX(%s), '')", t.newestFirst(), sampledRows)
 		t.samples[column] = slices.DeleteFunc(values, func(v string) bool { return v == "" })
 	}
+	if column := t.find("partition_key"); column != nil {
+		lengths := read(column, "IFNULL(LENGTH(%s), 1)", t.newestFirst(), sampledRows)
+		t.emptyPartitionKey = slices.Contains(lengths, "0")
+	}
 	statuses, _ := t.statusColumns()
 	for _, column := range statuses {
 		expression, newest := statusText(column), t.newestFirst()
@@ -100,6 +104,7 @@ func (t *table) sameDefinition(other *table) bool {
 }
 
 func (t *table) copySamples(from *table) {
+	t.emptyPartitionKey = from.emptyPartitionKey
 	for c, values := range from.samples {
 		t.samples[t.column(c.Name)] = values
 	}

@@ -33,13 +33,17 @@ type Proposal struct {
 	// Notices are warnings, such as that a pattern became a list, whose later tables are not published.
 	Notices []string
 
-	notes      map[string][]string // by key path, such as source or tables.0
-	comparison []string            // see NoteComparison
+	notes       map[string][]string // by key path, such as source or tables.0
+	comparison  []string            // see NoteComparison
+	differences []string            // see NoteDifference
 
 	routes   Routes
 	tables   []*table
 	patterns []*pattern
 	foldCase bool // the server ignores the case of table names
+
+	hasRecords bool       // see Propose
+	ruled      [][]*table // the tables of each rule
 }
 
 // Routes converts the tables of a configuration to rules, as the relay does.
@@ -65,10 +69,11 @@ func (p *Proposal) note(path, format string, args ...any) {
 
 // Propose completes base with a rule for each table and with the settings that the server needs. Of the tables that
 // match a pattern, it takes those that look like an outbox. If all get the same rule, that rule keeps the pattern.
+// hasRecords says that Adopt will follow, so that a table needs no column that looks like a payload.
 func Propose(
-	ctx context.Context, c *mysqlconn.Conn, base config.Config, names []binlog.TableName, routes Routes,
+	ctx context.Context, c *mysqlconn.Conn, base config.Config, names []binlog.TableName, routes Routes, hasRecords bool,
 ) (*Proposal, error) {
-	p := &Proposal{Config: base, notes: map[string][]string{}, routes: routes}
+	p := &Proposal{Config: base, notes: map[string][]string{}, routes: routes, hasRecords: hasRecords}
 	err := p.readServer(ctx, c)
 	if err != nil {
 		return nil, err
@@ -119,6 +124,7 @@ func (p *Proposal) chooseRules() error {
 		shareSamples(m.tables)
 	}
 	for _, t := range p.tables {
+		t.hasRecords = p.hasRecords
 		if err := t.choose(p.Config.Source.Polls()); err != nil {
 			return fmt.Errorf("table %s: %w", t.rule.Table, err)
 		}
@@ -235,8 +241,8 @@ func (t *table) chooseRule() error {
 	}
 	if err := t.bindError(); err != nil {
 		t.ask("correct the rule: %v", err)
-	} else if unused := t.unused(); len(unused) > 0 {
-		t.note("Not in the records: %s", names(unused))
+	} else {
+		t.noteUnused()
 	}
 	return nil
 }

@@ -30,6 +30,8 @@ type Survey struct {
 	Where   string   // the SQL condition of rows that are meant for Kafka, if its framework stores others too
 	Pending string   // the SQL condition of rows that are not marked as sent; empty if no row is marked
 	Unclear bool     // it has a status that cannot be understood
+
+	Changing []string // the columns that sending seems to update
 }
 
 // ReadableSource returns the source of base with the binlog, if the server has one that can be read, whatever its mode.
@@ -74,6 +76,7 @@ func SurveyTable(ctx context.Context, c *mysqlconn.Conn, base config.Config, nam
 	if marked {
 		s.Pending = notTrue(sending.sent)
 	}
+	s.Changing = t.changing()
 	s.Unclear = sending.unclear && !marked
 	return s, nil
 }

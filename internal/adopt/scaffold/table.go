@@ -21,7 +21,8 @@ type table struct {
 	samples   map[*event.Column][]string // some values that are not empty; of a status, distinct ones
 	starts    map[*event.Column]string   // the first characters of sampled values, if the table has rows
 
-	autoIncrement string // the name of that column, if there is one
+	autoIncrement     string // the name of that column, if there is one
+	emptyPartitionKey bool   // a sampled row has an empty text in the column partition_key
 
 	rule     config.Table
 	routes   Routes
@@ -29,6 +30,10 @@ type table struct {
 	steps    []string // what the user must still do
 	warnings []string // what the user must know, although the rule works
 	isQueue  bool     // its framework deletes the rows that it has sent
+
+	hasRecords bool           // the old sender's will be read
+	guesses    []guessed      // among notes and steps
+	proved     []config.Table // the rules that replace rule
 
 	snapshotRows rowCount // existing rows that the first start publishes
 	omittedRows  rowCount // existing rows that it leaves out, although they may be unsent
@@ -157,7 +162,7 @@ func (t *table) spreadHeaders() {
 	}
 	for _, text := range t.samples[c] {
 		if text != "[]" && json.Unmarshal([]byte(text), new(map[string]json.RawMessage)) != nil {
-			t.note("Column %s does not hold JSON objects, so it becomes one header.", c.Name)
+			t.assume(aboutRule, "Column %s does not hold JSON objects, so it becomes one header.", c.Name)
 			t.header(c.Name, c)
 			return
 		}

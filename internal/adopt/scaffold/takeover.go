@@ -13,7 +13,6 @@ import (
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
-	"outbox-relay/router"
 )
 
 const (
@@ -215,25 +214,14 @@ func (p *Proposal) FindSender(ctx context.Context, c *mysqlconn.Conn) (bool, err
 	return false, nil
 }
 
-// AdoptTopic gives the rule with this index the topic that the old sender's records prove. It reports false if the
-// rule cannot take one.
-func (p *Proposal) AdoptTopic(rule int, topic string) bool {
-	r := &p.Config.Tables[rule]
-	if r.Preset == config.PresetDebezium || (router.TableName{Schema: r.Table.Schema, Name: r.Table.Table}).IsPattern() {
-		return false
-	}
-	r.Topic = topic
-	path := fmt.Sprintf("tables.%d", rule)
-	p.notes[path] = slices.DeleteFunc(p.notes[path], func(note string) bool { return note == topicPerType })
-	p.note(path, "The topic is that of all the old sender's recent records.")
-	return true
-}
-
 // AdoptPartitioner sets the partitioner that the old sender's records prove.
 func (p *Proposal) AdoptPartitioner(name string) {
 	p.Config.Kafka.Partitioner = name
 	p.note("kafka.partitioner", "It puts each key into the partition that the old sender has used.")
 }
+
+// NoteDifference records in the file what the rules would still send otherwise than the old sender.
+func (p *Proposal) NoteDifference(what string) { p.differences = append(p.differences, what) }
 
 // NoteComparison records the result of a comparison with the old sender's records.
 func (p *Proposal) NoteComparison(result string) { p.comparison = append(p.comparison, result) }

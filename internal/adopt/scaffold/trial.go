@@ -21,7 +21,7 @@ const previewRowLimit = 16 << 20
 
 // bind tries the table's rule on columns, as check does.
 func (t *table) bind(columns []event.Column) (*router.Router, *router.Binding, error) {
-	r, err := router.New(router.Options{Rules: t.routes(&config.Config{Tables: []config.Table{t.rule}})})
+	r, err := router.New(router.Options{Rules: t.routes(&config.Config{Tables: t.rules(t.rule.Table)})})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -40,9 +40,16 @@ func (t *table) unused() []*event.Column {
 	return t.all(func(c *event.Column) bool {
 		same := func(other event.Column) bool { return other.Name == c.Name }
 		_, _, err := t.bind(slices.DeleteFunc(slices.Clone(t.columns), same))
-		optionalHeader := t.rule.Preset == config.PresetOutbox && strings.EqualFold(c.Name, "idempotency_key")
+		hasPreset := t.rule.Preset == config.PresetOutbox && len(t.proved) == 0
+		optionalHeader := hasPreset && strings.EqualFold(c.Name, "idempotency_key")
 		return err == nil && !optionalHeader
 	})
+}
+
+func (t *table) noteUnused() {
+	if unused := t.unused(); len(unused) > 0 {
+		t.assume(aboutRule, "Not in the records: %s", names(unused))
+	}
 }
 
 // Preview returns comments with the shortened record of each table's newest row. They contain users' data. It changes

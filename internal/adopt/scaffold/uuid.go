@@ -24,12 +24,14 @@ func (t *table) doubtUUIDs() {
 		allMatch := func(layout *regexp.Regexp) bool {
 			return !slices.ContainsFunc(t.samples[c], func(id string) bool { return !layout.MatchString(id) })
 		}
+		swapped := operand(c) + "|uuid_swapped"
 		switch {
 		case slices.Contains(unused, c), !allMatch(swappedUUID):
 		case allMatch(plainUUID):
-			t.note("If %s is written with UUID_TO_BIN(id, 1) or by Knex, change its filter to uuid_swapped.", c.Name)
+			t.assume(swapped, "If %s is written with UUID_TO_BIN(id, 1) or by Knex, change its filter to uuid_swapped.",
+				c.Name)
 		default:
-			t.ask("the UUIDs in %s look swapped, as by UUID_TO_BIN(id, 1) or Knex; "+
+			t.doubt(swapped, "the UUIDs in %s look swapped, as by UUID_TO_BIN(id, 1) or Knex; "+
 				"if so, change its filter from uuid to uuid_swapped", c.Name)
 		}
 	}

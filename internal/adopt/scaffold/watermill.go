@@ -13,7 +13,7 @@ func (t *table) fillWatermill() {
 	if !t.feedsForwarder() {
 		t.rule.Topic, t.rule.Value = "{@table|replace:/^watermill_//|topic}", "{payload|or:''}"
 		t.spreadHeaders()
-		t.note(`The records have no key. To keep them in order, add partition_key: "{@table}".`)
+		t.assume(aboutKey, `The records have no key. To keep them in order, add partition_key: "{@table}".`)
 		return
 	}
 	t.rule.Topic, t.rule.Value = "{payload->>$.destination_topic}", "{payload->>$.payload|from_base64}"
@@ -22,7 +22,8 @@ func (t *table) fillWatermill() {
 		{Name: "_watermill_message_uuid", Value: "{payload->>$.uuid}"}, {Name: "*", Value: "{payload->$.metadata}"},
 	}
 	t.note("The rows are envelopes of the forwarder. The rule publishes what is inside, as the forwarder does.")
-	t.note("The records have no key, as with the default marshaler. With another, set key, and kafka.partitioner: fnv1a.")
+	t.assume(aboutKey,
+		"The records have no key, as with the default marshaler. With another, set key, and kafka.partitioner: fnv1a.")
 }
 
 // feedsForwarder reports whether a table of Watermill holds the forwarder's envelopes. Without rows, its name decides.

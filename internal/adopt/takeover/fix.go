@@ -3,20 +3,20 @@ package takeover
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"outbox-relay/router"
 )
 
-// fix returns the setting that mends a difference. pairs are all those of its rule.
-func (c *comparison) fix(r *Result, d difference, first *pair, pairs []*pair) string {
+// fix returns the setting that mends a difference. s has all the pairs of its rule.
+func (c *comparison) fix(r *Result, d difference, first *pair, s *sample) string {
 	rule := fmt.Sprintf("tables[%d]", first.rule)
-	template := commonTemplate(pairs, d.part)
+	best := s.best(d.part)
+	template := best.text
 	name, isHeader := strings.CutPrefix(d.part, headerPart)
 	switch {
 	case d.part == partitionPart:
-		return partitionFix(r, first, rule)
+		return partitionFix(r, first, rule, s)
 	case first.rule < 0:
 		return "give such rows a rule, or correct when and when_not"
 	case d.part == copyPart:
@@ -31,6 +31,12 @@ func (c *comparison) fix(r *Result, d difference, first *pair, pairs []*pair) st
 	case c.IsDebezium(first.rule):
 		return fmt.Sprintf(`in %s.debezium, correct %s; "outbox-relay config from-debezium" takes them from the connector`,
 			rule, debeziumSettings(d.part))
+	case s.fromDebezium():
+		return useFromDebezium
+	case isHeader && !canBeNamed(name):
+		return "a rule cannot have a header with this name"
+	case isHeader && isEventHeader(name) && s.areCloudEvents() && (template != "" || name == timeHeader):
+		return "these are CloudEvents; in " + rule + ", set preset: cloudevents and its options; " + initWrites
 	case isHeader && template == "":
 		return "no column has its value; if consumers need it, have the application store it, and add it to " +
 			rule + ".headers"
@@ -39,44 +45,54 @@ func (c *comparison) fix(r *Result, d difference, first *pair, pairs []*pair) st
 	case isHeader:
 		return fmt.Sprintf("in %s, have only this header of its name: {name: %q, value: %q}; "+
 			"preset: none drops those of a preset", rule, name, template)
-	case d.part == keyPart && !slices.ContainsFunc(pairs, func(p *pair) bool { return p.old.Key != nil }):
+	case d.part == keyPart && s.sent(keyPart).allNull():
 		return fmt.Sprintf("in %s, remove key, and set null_key: allow; if it has a preset, set preset: none, "+
-			"topic: %q and value: %q", rule, cmp.Or(commonTemplate(pairs, topicPart), first.old.Topic),
-			cmp.Or(commonTemplate(pairs, valuePart), "{payload}"))
+			"topic: %q and value: %q", rule, cmp.Or(s.best(topicPart).text, first.old.Topic),
+			"{"+cmp.Or(s.best(valuePart).reference, "payload")+"}")
 	case d.part == keyPart && first.old.Key == nil:
-		return fmt.Sprintf("give the rows whose records have no key a rule before %s, with when and null_key: allow", rule)
+		return copyOf(rule) + "a when for the rows whose records have no key, no key, and null_key: allow"
 	case d.part == valuePart && first.old.Value == nil:
 		return fmt.Sprintf("in %s, set tombstone: true, and a value that is NULL for such rows", rule)
+	case d.part == valuePart && template != "" && best.reference == "": // it has text from the payloads
+		return "the old sender builds the value from several columns; " + initWrites
 	case template != "":
-		return fmt.Sprintf("in %s, set %s: %q", rule, d.part, template)
+		return fmt.Sprintf("in %s, set %s: %q", rule, d.part, template) + otherChoice(s.templates(d.part))
 	case d.part == topicPart:
-		return fmt.Sprintf("give these rows a rule before %s, with when and topic: %q", rule, first.old.Topic)
+		return copyOf(rule) + fmt.Sprintf("a when for these rows, and topic: %q", first.old.Topic)
 	}
 	return fmt.Sprintf("no column or member has it in every row; in %s, set %s to a template that builds it "+
 		"(docs/build/rules.md)", rule, d.part)
 }
 
-func partitionFix(r *Result, first *pair, rule string) string {
-	switch {
+const initWrites = `"outbox-relay init --topics" writes such a rule`
+
+// copyOf begins the advice to add a rule. A rule inherits nothing, and those of one table must agree in many settings.
+func copyOf(rule string) string { return "put a copy of all of " + rule + " before it; give the copy " }
+
+func otherChoice(found []template) string {
+	if len(found) < 2 {
+		return ""
+	}
+	return fmt.Sprintf("; the records also fit %q", found[1].text)
+}
+
+func partitionFix(r *Result, first *pair, rule string, s *sample) string {
+	set := func(fit PartitionerFit) string { return "set kafka.partitioner: " + strings.Join(fit.Names, ", or ") }
+
+	switch p, found := s.findPlacement(); {
 	case first.hashed == nil:
 		return "in " + rule + ", correct or remove partition"
-	case len(r.Partitioners) > 0:
-		return "set kafka.partitioner: " + strings.Join(r.Partitioners, ", or ")
+	case len(r.partitioners.Names) > 0:
+		return set(r.partitioners)
+	case p.partition != "":
+		return fmt.Sprintf("in %s, set partition: %q", rule, p.partition)
+	case p.emptyIn != "":
+		return "the old sender hashes " + p.emptyIn + ", or the key where that is empty; " + initWrites
+	case p.partitionKey != "":
+		return fmt.Sprintf("in %s, set partition_key: %q, and %s", rule, p.partitionKey, set(p.fit))
+	case found && !same(first.hashed, first.old.Key):
+		return "in " + rule + ", remove partition_key, and " + set(p.fit)
 	}
 	return "no partitioner fits every record; if the old sender hashes something else, set partition_key or partition " +
 		"in " + rule + "; if the topic has just got more partitions, compare again after new rows"
-}
-
-func debeziumSettings(part string) string {
-	switch {
-	case part == topicPart:
-		return "route, topic_regex and topic_replacement"
-	case part == keyPart:
-		return "key and key_converter"
-	case part == valuePart:
-		return "value_converter and expand_json"
-	case strings.HasPrefix(part, headerPart+"__debezium.context."):
-		return "context_headers and topic_prefix"
-	}
-	return "additional and header_converter"
 }

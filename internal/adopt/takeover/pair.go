@@ -55,7 +55,8 @@ type pair struct {
 	placed     map[string]int32
 	partitions int32
 
-	templates map[string][]string // that yield each part of the old record from the row
+	table   router.TableName
+	sources []source // of its row
 }
 
 type difference struct {
@@ -78,7 +79,7 @@ func (p *pair) differsIn(part string) bool {
 	return slices.ContainsFunc(p.differences, func(d difference) bool { return d.part == part })
 }
 
-func (p *pair) compare(rec *router.Record, partitions int32) {
+func (p *pair) compare(rec *router.Record) {
 	const both = "the old sender's is %s, and the relay's would be %s"
 	old := p.old
 	if rec.Topic != old.Topic {
@@ -99,7 +100,7 @@ func (p *pair) compare(rec *router.Record, partitions int32) {
 		})
 	}
 	p.compareHeaders(rec.Headers, both)
-	p.place(rec, partitions)
+	p.place(rec)
 }
 
 func (p *pair) compareHeaders(own []router.Header, both string) {
@@ -118,10 +119,10 @@ func (p *pair) compareHeaders(own []router.Header, both string) {
 		}
 		ours[h.Key] = append(ours[h.Key], h.Value)
 	}
-	equal := func(a, b []byte) bool { return bytes.Equal(a, b) || watch.SameJSON(a, b) }
 	for _, name := range names {
 		switch {
-		case slices.EqualFunc(theirs[name], ours[name], equal), ours[name] != nil && varyingHeader.MatchString(name):
+		case slices.EqualFunc(theirs[name], ours[name], equalHeaders):
+		case ours[name] != nil && varyingHeader.MatchString(name):
 		case tracingHeader.MatchString(name):
 			p.untraced = append(p.untraced, name)
 		case ours[name] == nil:
@@ -135,19 +136,38 @@ func (p *pair) compareHeaders(own []router.Header, both string) {
 	}
 }
 
-// place hashes the old record's key, so that a wrong key does not hide a wrong partitioner.
-func (p *pair) place(rec *router.Record, partitions int32) {
+func equalHeaders(a, b []byte) bool { return bytes.Equal(a, b) || watch.SameJSON(a, b) }
+
+// header returns the first one with a name in the old record.
+func (p *pair) header(name string) (value []byte, has bool) {
+	for _, h := range p.old.Headers {
+		if string(h.Key) == name {
+			return h.Value, true
+		}
+	}
+	return nil, false
+}
+
+// place asks the publisher for the partition. It passes the old record's key, so that a wrong key does not hide a
+// wrong partitioner.
+func (p *pair) place(rec *router.Record) {
 	trial := router.Record{Key: p.old.Key, PartitionKey: rec.PartitionKey, Partition: rec.Partition}
-	// librdkafka spreads empty keys at random.
-	if rec.Partition == router.AnyPartition && (partitions < 2 || len(trial.OrderingKey()) == 0) {
+	hashes := rec.Partition == router.AnyPartition
+	if hashes && p.partitions < 2 {
 		return
 	}
-	if rec.Partition == router.AnyPartition {
-		p.hashed = bytes.Clone(trial.OrderingKey())
-	}
-	p.placed, p.partitions = map[string]int32{}, partitions
+
+	placed := map[string]int32{}
 	for _, name := range partitioners {
-		p.placed[name] = kafka.Options{Partitioner: name}.PartitionOf(&trial, partitions)
+		placed[name] = kafka.Options{Partitioner: name}.PartitionOf(&trial, p.partitions)
+		if placed[name] == router.AnyPartition {
+			return
+		}
+	}
+
+	p.placed = placed
+	if hashes {
+		p.hashed = bytes.Clone(trial.OrderingKey())
 	}
 }
 

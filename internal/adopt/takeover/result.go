@@ -16,12 +16,9 @@ type Result struct {
 	// Notes are what differs without harm to most consumers, and Gaps what the records could not show.
 	Notes, Gaps []string
 
-	// Topic is set if the old sender has put all recent rows into it, and Rule, which publishes them all, would not.
-	Topic string
-	Rule  int
-	// Partitioners are those that fit every record. PartitionerProved is set if that is one, and not by chance.
-	Partitioners      []string
-	PartitionerProved bool
+	pairs        []*pair
+	partitioners PartitionerFit
+	otherTopics  bool // some kind of row may go to a topic that was not read
 }
 
 // Difference is one part of a record that the relay would send otherwise. Only Values has payloads.
@@ -38,8 +35,8 @@ func (r *Result) Summary() string {
 }
 
 func (c *comparison) summarize(pairs []*pair) *Result {
-	r := &Result{Rows: len(pairs)}
-	r.fitPartitioners(pairs)
+	r := &Result{Rows: len(pairs), pairs: pairs, partitioners: fitPartitioners(pairs)}
+	r.notePartitioners()
 	var parts []string
 	differing := map[string][]*pair{}
 	for _, p := range pairs {
@@ -63,44 +60,26 @@ func (c *comparison) summarize(pairs []*pair) *Result {
 		d := first.differences[slices.IndexFunc(first.differences, func(d difference) bool { return d.part == part })]
 		ofRule := slices.DeleteFunc(slices.Clone(pairs), func(p *pair) bool { return p.rule != first.rule })
 		r.Differences = append(r.Differences, Difference{
-			Part: part, Values: d.values, Fix: c.fix(r, d, first, ofRule),
+			Part: part, Values: d.values, Fix: c.fix(r, d, first, newSample(ofRule, false)),
 			What: fmt.Sprintf("it differs for %s; for row %s in %s partition %d offset %d, %s",
 				quote.Count(len(differing[part]), "row"), first.row, first.old.Topic, first.old.Partition, first.old.Offset,
 				d.what),
 		})
 	}
 	r.addNotes(pairs)
-	otherTopics := c.addGaps(r)
-	first := pairs[0]
-	elsewhere := func(p *pair) bool { return p != nil && (p.old.Topic != first.old.Topic || p.rule != first.rule) }
-	if differing[topicPart] != nil && !otherTopics && !slices.ContainsFunc(c.best, elsewhere) {
-		r.Topic, r.Rule = first.old.Topic, first.rule
-	}
+	r.otherTopics = c.addGaps(r)
 	return r
 }
 
-// fitPartitioners needs enough keys that a sender which places them otherwise would fit by chance less than once in
-// a hundred times.
-func (r *Result) fitPartitioners(pairs []*pair) {
-	chance, keys := 1.0, map[string]bool{}
-	for _, p := range pairs {
-		if key := p.old.Topic + " " + string(p.hashed); p.hashed != nil && !keys[key] {
-			keys[key] = true
-			chance /= float64(p.partitions)
-		}
-	}
-	r.Partitioners = slices.DeleteFunc(slices.Clone(partitioners), func(name string) bool {
-		return slices.ContainsFunc(pairs, func(p *pair) bool { return p.misplacedBy(name) })
-	})
-	r.PartitionerProved = len(r.Partitioners) == 1 && chance < 0.01
-	switch {
-	case r.PartitionerProved, len(r.Partitioners) == 0:
-	case len(keys) == 0:
+func (r *Result) notePartitioners() {
+	switch fit := r.partitioners; {
+	case fit.Proved(), len(fit.Names) == 0:
+	case fit.keys == 0:
 		r.Notes = append(r.Notes, "the records prove no partitioner, because they have no key or their topic has one "+
 			"partition")
 	default:
 		r.Gaps = append(r.Gaps, fmt.Sprintf("the records have too few keys to prove the partitioner; they fit %s",
-			strings.Join(r.Partitioners, " and ")))
+			strings.Join(fit.Names, " and ")))
 	}
 }
 

@@ -24,7 +24,8 @@ type Options struct {
 
 	Outbox      *outboxread.Table
 	Records     *watch.Recent
-	Partitioner string // of the configuration
+	Partitioner string   // of the configuration
+	Changing    []string // the columns that the old sender updates
 	// IsDebezium reports whether the rule with an index has that preset, whose settings have other names.
 	IsDebezium func(rule int) bool
 }
@@ -80,9 +81,10 @@ func (c *comparison) add(ctx context.Context, row *outboxread.Row, records []int
 			c.routes[route] = c.routes[route] || len(records) > 0
 		}
 	}
-	values := sync.OnceValue(func() []source { return sourcesOf(row) })
+	values := sync.OnceValue(func() []source { return sourcesOf(row, c.Changing) })
 	c.offer(name, records, values, func(old *sarama.ConsumerMessage) *pair {
-		p := &pair{row: name, rule: int(c.rec.Rule), old: old}
+		p := &pair{row: name, rule: int(c.rec.Rule), old: old, partitions: c.Records.Partitions[old.Topic]}
+		p.table = router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 		switch {
 		case isPoison:
 			p.differences = []difference{{
@@ -92,7 +94,7 @@ func (c *comparison) add(ctx context.Context, row *outboxread.Row, records []int
 			p.rule = int(router.NoRule)
 			p.differ(rowPart, "the rules ignore it")
 		default:
-			p.compare(&c.rec, c.Records.Partitions[old.Topic])
+			p.compare(&c.rec)
 		}
 		if len(p.differences) > 0 {
 			p.affinity = affinityOf(old, values())
@@ -108,7 +110,7 @@ func (c *comparison) offer(
 	row string, records []int, values func() []source, with func(*sarama.ConsumerMessage) *pair,
 ) {
 	take := func(i int, p *pair) {
-		p.findTemplates(values())
+		p.sources = values()
 		c.best[i] = p
 	}
 	type holding struct {

@@ -1,165 +1,160 @@
 package takeover
 
 import (
-	"bytes"
-	"encoding/base64"
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
-	"github.com/IBM/sarama"
-
-	"outbox-relay/binlog/event"
-	"outbox-relay/binlog/value"
 	"outbox-relay/internal/adopt/watch"
-	"outbox-relay/internal/mysql/jsonpath"
-	"outbox-relay/internal/mysql/sqlname"
-	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/internal/table/rowid"
+	"outbox-relay/internal/support/quote"
 )
 
-const (
-	maxSources = 500 // of one row
-	maxDepth   = 3   // of its JSON members
-)
+// template yields a part of every record of a sample.
+type template struct {
+	origin // set if it is one reference and nothing else
 
-// source is what can stand between a template's braces, and its text for one row.
-type source struct {
-	reference string
-	text      []byte
+	text       string
+	isConstant bool
+	hasOffset  bool // it reads a local time with a fixed offset from UTC
 }
 
-var plainName = regexp.MustCompile(`^[A-Za-z_]\w*$`)
+func (o origin) template() template { return template{origin: o, text: "{" + o.reference + "}"} }
 
-// sourcesOf returns a row's columns, then their members, and then what filters make of both.
-func sourcesOf(row *outboxread.Row) []source {
-	var columns, members, filtered []source
-	for i, cell := range row.Cells {
-		c := &row.Table.Columns[i]
-		if cell.State != event.CellValue {
-			continue
-		}
-		text, err := value.Append(nil, c, cell.Raw)
-		if err != nil {
-			continue
-		}
-		name := c.Name
-		if !plainName.MatchString(name) {
-			name = sqlname.Quote(name)
-		}
-		columns = append(columns, source{name, text})
-		members = appendMembers(members, name+"->>$", text, 0)
-		switch {
-		case rowid.IsBinary(c) && len(text) == 16:
-			filtered = append(filtered, source{name + "|uuid", row.AppendText(nil, i)})
-		case c.IsJSON() && bytes.HasPrefix(text, []byte(`"`)):
-			filtered = append(filtered, source{name + "->>$", outboxread.Unquoted(text)})
-		case utf8.Valid(text):
-			filtered = append(filtered, source{name + "|json", jsonpath.AppendQuoted(nil, text)})
-		}
-	}
-	all := slices.Concat(columns, members)
-	for _, s := range all {
-		if decoded, err := base64.StdEncoding.AppendDecode(nil, s.text); err == nil && len(decoded) > 0 {
-			filtered = append(filtered, source{s.reference + "|from_base64", decoded})
-		}
-		if len(s.text) <= shownBytes && utf8.Valid(s.text) {
-			filtered = append(filtered, source{s.reference + "|lower", bytes.ToLower(s.text)})
-		}
-	}
-	return append(all, filtered...)
-}
-
-func appendMembers(all []source, path string, document []byte, depth int) []source {
-	if depth == maxDepth {
-		return all
-	}
-	jsonpath.Members(bytes.TrimSpace(document), func(quoted, value []byte) {
-		name := string(outboxread.Unquoted(quoted))
-		if !plainName.MatchString(name) {
-			name = string(quoted)
-		}
-		if len(all) < maxSources {
-			all = append(all, source{path + "." + name, outboxread.Unquoted(value)})
-			all = appendMembers(all, path+"."+name, value, depth+1)
-		}
-	})
-	return all
-}
-
-// affinityOf measures how much of a record's key and topic is in a row.
-func affinityOf(old *sarama.ConsumerMessage, sources []source) int {
-	const shortestName = 4 // a topic contains anything shorter, such as a row's id, by chance
-	if inTopic := longestPart([]byte(old.Topic), sources); inTopic >= shortestName {
-		return longestPart(old.Key, sources) + inTopic
-	}
-	return longestPart(old.Key, sources)
-}
-
-// longestPart returns the length of the longest source that a text contains.
-func longestPart(text []byte, sources []source) (n int) {
-	for _, s := range sources {
-		if len(s.text) > n && bytes.Contains(text, s.text) {
-			n = len(s.text)
-		}
-	}
-	return n
-}
-
+// literal returns the template that yields a text.
 var literal = strings.NewReplacer("{", "{{", "}", "}}").Replace
 
-// findTemplates notes how a rule could get each part of the old record from the row.
-func (p *pair) findTemplates(sources []source) {
-	p.templates = map[string][]string{
-		topicPart: templatesOf([]byte(p.old.Topic), sources, true),
-		keyPart:   templatesOf(p.old.Key, sources, true),
-		valuePart: templatesOf(p.old.Value, sources, false),
+// templates returns those that yield a part of all records, the likeliest first.
+func (s *sample) templates(part string) []template {
+	sent := s.sent(part)
+	if part != valuePart {
+		return s.templatesOf(part, sent)
 	}
-	for _, h := range p.old.Headers {
-		p.templates[headerPart+string(h.Key)] = templatesOf(h.Value, sources, true)
-	}
-}
 
-// templatesOf returns the templates that yield a text, the plainest first. With literals they may contain parts of it.
-func templatesOf(text []byte, sources []source, literals bool) (found []string) {
-	const longest = 250
-	for _, s := range sources {
-		if text != nil && bytes.Equal(s.text, text) || watch.SameJSON(s.text, text) {
-			found = append(found, "{"+s.reference+"}")
-		}
-	}
-	if !literals || len(text) == 0 || len(text) > longest || !utf8.Valid(text) {
+	if found := s.references(part, sent); len(found) > 0 {
 		return found
 	}
-	found = append(found, literal(string(text)))
-	for _, s := range sources {
-		if before, after, has := bytes.Cut(text, s.text); has && len(s.text) > 0 && len(s.text) < len(text) {
-			found = append(found, literal(string(before))+"{"+s.reference+"}"+literal(string(after)))
+	return s.envelope(sent)
+}
+
+// best returns the first of templates, or one without text.
+func (s *sample) best(part string) template {
+	if found := s.templates(part); len(found) > 0 {
+		return found[0]
+	}
+	return template{}
+}
+
+// templatesOf finds the templates of short texts. part names them.
+func (s *sample) templatesOf(part string, sent texts) []template {
+	found := s.references(part, sent)
+	if len(found) == 0 {
+		found = s.times(sent)
+	}
+	if len(found) == 0 {
+		found = s.compositions(sent)
+	}
+	if len(found) == 0 {
+		found = s.fallbacks(sent)
+	}
+	if !isConstant(part, sent) {
+		return found
+	}
+
+	// A column that is 1 in all rows equals a header "version: 1" by chance.
+	byChance := func(t template) bool {
+		return t.reference != "" && part != keyPart && !isNamedLike(t.origin, part) && (t.isMember || !isWord(sent[0]))
+	}
+	at := slices.IndexFunc(found, byChance)
+	if at < 0 {
+		at = len(found)
+	}
+	return slices.Insert(found, at, template{text: literal(string(sent[0])), isConstant: true})
+}
+
+// references returns the templates that are one series. Those with the part's name come first.
+func (s *sample) references(part string, sent texts) []template {
+	equal := func(own, old []byte) bool {
+		switch {
+		case part == keyPart: // its bytes choose the partition
+			return same(own, old)
+		case old == nil && strings.HasPrefix(part, headerPart): // senders leave out empty headers
+			return len(own) == 0
+		}
+		return same(own, old) || watch.SameJSON(own, old)
+	}
+
+	var named, others []template
+	for _, one := range s.series {
+		switch {
+		case !slices.EqualFunc(one.texts, sent, equal):
+		case isNamedLike(one.origin, part) && (!one.isMember || len(others) == 0):
+			named = append(named, one.template())
+		default:
+			others = append(others, one.template())
+		}
+	}
+	return append(named, others...)
+}
+
+// fallbacks returns the templates that take another series, or a constant, where the first is NULL.
+func (s *sample) fallbacks(sent texts) (found []template) {
+	equalOrNull := func(a, b []byte) bool { return a == nil || same(a, b) }
+	for _, first := range s.series {
+		if sent.hasNull() || !first.texts.hasNull() || !slices.EqualFunc(first.texts, sent, equalOrNull) {
+			continue
+		}
+		or := func(fallback string) {
+			o := first.origin
+			o.reference += "|or:" + fallback
+			found = append(found, o.template())
+		}
+
+		lacking := make(texts, len(sent))
+		for i := range sent {
+			if first.texts[i] == nil {
+				lacking[i] = sent[i]
+			}
+		}
+		for _, second := range s.series {
+			if second.unfiltered == "" && slices.EqualFunc(lacking, second.texts, equalOrNull) {
+				or(second.reference)
+			}
+		}
+
+		lacking = slices.DeleteFunc(lacking, isNull)
+		if len(lacking) > 1 && lacking.constant() && !notInTopic.Match(lacking[0]) {
+			or("'" + string(lacking[0]) + "'")
 		}
 	}
 	return found
 }
 
-// commonTemplate returns the first template that yields a part for all the pairs whose old records have it, or "".
-func commonTemplate(pairs []*pair, part string) string {
-	var common []string
-	first := true
-	for _, p := range pairs {
-		own, has := p.templates[part]
-		switch {
-		case !has, part == keyPart && p.old.Key == nil, part == valuePart && p.old.Value == nil:
-		case first:
-			common, first = slices.Clone(own), false
-		default:
-			common = slices.DeleteFunc(common, func(template string) bool { return !slices.Contains(own, template) })
-		}
+const longestLiteral = 250
+
+var (
+	// transient matches a time or a UUID. One batch or one process may have put the same into all records.
+	transient = regexp.MustCompile(`\d\d:\d\d:\d\d|^1\d{9}(\d{3})*$|^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){4}[[:xdigit:]]{8}$`)
+	letters   = regexp.MustCompile(`\pL\pL`)
+	nonLetter = regexp.MustCompile(`\PL`)
+)
+
+// isConstant reports whether later records can be expected to have the same text as these.
+func isConstant(part string, sent texts) bool {
+	if !sent.constant() || !isPrintable(sent[0]) {
+		return false
 	}
-	if len(pairs) == 1 && part != topicPart { // a constant fits any single record
-		common = slices.DeleteFunc(common, func(template string) bool { return !strings.Contains(template, "{") })
-	}
-	if len(common) == 0 {
-		return ""
-	}
-	return common[0]
+	return part == topicPart || len(sent) > 1 && !transient.Match(sent[0])
+}
+
+func isPrintable(text []byte) bool {
+	return len(text) > 0 && len(text) <= longestLiteral && quote.Terminal(string(text)) == string(text)
+}
+
+func isWord(text []byte) bool { return letters.Match(text) }
+
+// isNamedLike reports whether one name ends with the other, as schema_version and the header X-Schema-Version do.
+func isNamedLike(o origin, part string) bool {
+	fold := func(name string) string { return strings.ToLower(nonLetter.ReplaceAllString(name, "")) }
+	own, other := fold(o.reference), fold(strings.TrimPrefix(part, headerPart))
+	return own != "" && other != "" && (strings.HasSuffix(own, other) || strings.HasSuffix(other, own))
 }

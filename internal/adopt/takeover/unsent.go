@@ -114,17 +114,18 @@ func (c *comparison) passedOver() (unsent, sent []listedRow) {
 	return unsent, sent
 }
 
-// kindOf returns a column, other than a status, in which the unsent rows have values that no sent row has.
-func (c *comparison) kindOf(unsent, sent []listedRow) (column string, values []string) {
-	for _, column := range c.Table.Columns {
-		if len(c.kinds[column]) == maxKinds || strings.Contains(c.Table.Pending, sqlname.Quote(column)) {
+// kindOf returns one of some columns in which the unsent rows have values that no sent row has.
+func (c *comparison) kindOf(columns []string, unsent, sent []listedRow) (column string, values []string) {
+	for _, column := range columns {
+		if len(c.kinds[column]) == maxKinds {
 			continue
 		}
 		own := map[uint16]bool{}
 		for _, r := range unsent {
 			own[r.values[column]] = true
 		}
-		if 2*len(own) > len(unsent) || slices.ContainsFunc(sent, func(r listedRow) bool { return own[r.values[column]] }) {
+		shared := slices.ContainsFunc(sent, func(r listedRow) bool { return own[r.values[column]] })
+		if len(own) == 0 || 2*len(own) > len(unsent) || shared {
 			continue
 		}
 		for n := range own {
@@ -144,7 +145,11 @@ func (c *comparison) addGaps(r *Result) (otherTopics bool) {
 			c.Table.RouteColumn, listed(unseen)))
 	}
 	unsent, sent := c.passedOver()
-	column, values := c.kindOf(unsent, sent)
+	suspects := c.markedAlike(unsent, sent)
+	steady := slices.DeleteFunc(slices.Clone(c.Table.Columns), func(column string) bool {
+		return c.isStatus(column) || slices.Contains(c.Changing, column)
+	})
+	column, values := c.kindOf(steady, suspects, sent)
 	if len(unsent) == 0 || len(unseen) > 0 && column == c.Table.RouteColumn {
 		return len(unseen) > 0
 	}
@@ -161,7 +166,32 @@ func (c *comparison) addGaps(r *Result) (otherTopics bool) {
 		gap += `; "outbox-relay watch" shows whether they are lost, or still wait`
 	}
 	r.Gaps = append(r.Gaps, gap)
-	return len(unseen) > 0 || column != "" || 10*len(unsent) > len(sent)
+	return len(unseen) > 0 || column != "" || 10*len(suspects) > len(sent)
+}
+
+func (c *comparison) isStatus(column string) bool {
+	return strings.Contains(c.Table.Pending, sqlname.Quote(column))
+}
+
+// markedAlike returns the unsent rows that have the status of a sent one. The others wait or have failed, so they
+// suggest no other topic.
+func (c *comparison) markedAlike(unsent, sent []listedRow) []listedRow {
+	alike := slices.Clone(unsent)
+	for column, values := range c.kinds {
+		if !c.isStatus(column) || len(values) == maxKinds {
+			continue
+		}
+
+		ofSent := map[uint16]bool{}
+		for _, r := range sent {
+			ofSent[r.values[column]] = true
+		}
+		alike = slices.DeleteFunc(alike, func(r listedRow) bool {
+			isTime := transient.MatchString(values[r.values[column]]) // each sent row may have its own
+			return !ofSent[r.values[column]] && !isTime
+		})
+	}
+	return alike
 }
 
 // strangers counts the recent records that no row was found for.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
+	"reflect"
 	"time"
 
 	"outbox-relay/binlog"
@@ -37,7 +37,7 @@ func Propose(
 		return Proposed{}, err
 	}
 	defer conn.Close()
-	p, err := scaffold.Propose(ctx, conn, *base, tables, setup.Rules)
+	p, err := scaffold.Propose(ctx, conn, *base, tables, setup.Rules, len(old.Topics) > 0)
 	if err != nil {
 		return Proposed{}, err
 	}
@@ -48,18 +48,19 @@ func Propose(
 			return Proposed{}, err
 		}
 	}
-	proposed := Proposed{Steps: slices.Clone(p.Steps), Notices: p.Notices}
+	var comparison []preflight.Item
 	if len(old.Topics) > 0 {
-		proposed.Comparison = old.adopt(ctx, p, base.Fault("kafka.partitioner", "", "").Origin != "")
+		comparison = old.adopt(ctx, p, base.Fault("kafka.partitioner", "", "").Origin != "")
 	} else if found, err := p.FindSender(ctx, conn); err != nil {
 		return Proposed{}, err
 	} else if found && len(p.Steps) == 0 { // the user runs init again after the steps
-		proposed.Notices = append(proposed.Notices, "the rule is a guess, and another sender seems to publish this "+
+		p.Notices = append(p.Notices, "the rule is a guess, and another sender seems to publish this "+
 			"table; to compare the rule with its records, add --topics with its topics")
 	}
 	if preview != nil {
 		fmt.Fprint(preview, p.Preview(ctx, conn))
 	}
+	proposed := Proposed{Steps: p.Steps, Notices: p.Notices, Comparison: comparison}
 	proposed.File, err = p.YAML()
 	return proposed, err
 }
@@ -69,27 +70,25 @@ func Propose(
 func (s OldSender) adopt(ctx context.Context, p *scaffold.Proposal, ownPartitioner bool) []preflight.Item {
 	c, err := s.compare(ctx, &p.Config)
 	if err == nil {
-		changed := false
-		if name := c.provedPartitioner(); name != "" && name != p.Config.Kafka.Partitioner && !ownPartitioner {
+		guessed := p.Config
+		proofs, fits := c.prove(p)
+		p.Adopt(proofs)
+		if name := provedPartitioner(fits); name != "" && name != p.Config.Kafka.Partitioner && !ownPartitioner {
 			p.AdoptPartitioner(name)
-			changed = true
 		}
-		for _, t := range c.tables {
-			if r := t.result; r != nil && r.Topic != "" && p.AdoptTopic(r.Rule, r.Topic) {
-				changed = true
-			}
-		}
-		if changed {
+
+		if !reflect.DeepEqual(guessed, p.Config) {
 			c, err = s.compare(ctx, &p.Config)
 		}
 	}
+
 	for _, item := range (OldSender{}).items(c, err) { // without payloads
 		line := item.Name + ": " + item.Detail
 		if item.Remedy != "" {
 			line += "; " + item.Remedy
 		}
 		if item.State == preflight.Failed {
-			p.Steps = append(p.Steps, line)
+			p.NoteDifference(line)
 		} else {
 			p.NoteComparison(line)
 		}

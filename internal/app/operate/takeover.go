@@ -16,6 +16,7 @@ import (
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/relay/preflight"
+	"outbox-relay/router"
 )
 
 // maxCompared is how many tables with rows are compared with the old sender's records. A pattern may match thousands.
@@ -30,7 +31,7 @@ type OldSender struct {
 
 // comparedTable is the comparison of one table. Either field after its name is set.
 type comparedTable struct {
-	name     string
+	name     router.TableName
 	result   *takeover.Result
 	unpaired *watch.UnpairedError
 }
@@ -85,8 +86,8 @@ func (s OldSender) compare(ctx context.Context, cfg *config.Config) (*senderComp
 			return nil, err
 		}
 		t.OrderBy, t.Policy = "", outbox.Policy{Zone: t.Policy.Zone} // neither the order nor the marks matter
-		o.Outbox, o.Table = &t, watchedTable(survey)
-		compared := comparedTable{name: t.Name.String()}
+		o.Outbox, o.Table, o.Changing = &t, watchedTable(survey), survey.Changing
+		compared := comparedTable{name: router.TableName(t.Name)}
 		compared.result, err = takeover.Compare(ctx, o)
 		if err != nil && !errors.As(err, &compared.unpaired) {
 			return nil, err
@@ -128,7 +129,7 @@ func (s OldSender) items(c *senderComparison, err error) (items []preflight.Item
 	}
 	anyPair := slices.ContainsFunc(c.tables, func(t comparedTable) bool { return t.result != nil })
 	for _, t := range c.tables {
-		name, r := "table "+t.name, t.result
+		name, r := "table "+t.name.String(), t.result
 		switch {
 		case r == nil && anyPair:
 			add(preflight.Warning, name, "it was not compared: "+t.unpaired.Reason,
@@ -164,16 +165,43 @@ func (s OldSender) items(c *senderComparison, err error) (items []preflight.Item
 	return items
 }
 
-// provedPartitioner returns the partitioner that one table's records prove and no other's contradict, or "".
-func (c *senderComparison) provedPartitioner() (name string) {
-	for _, t := range c.tables {
-		if t.result != nil && t.result.PartitionerProved {
-			name = t.result.Partitioners[0]
+// prove returns what the records show of each rule of a proposal, and of the partitioner.
+func (c *senderComparison) prove(p *scaffold.Proposal) (proofs map[int]scaffold.Proof, fits []takeover.PartitionerFit) {
+	proofs = map[int]scaffold.Proof{}
+	for i, rule := range p.Config.Tables {
+		var results []*takeover.Result
+		complete := true
+		for _, t := range c.tables {
+			switch {
+			case !p.Publishes(i, t.name):
+			case t.result != nil:
+				results = append(results, t.result)
+			case t.unpaired.Rows > 0:
+				complete = false
+			}
 		}
+		if rule.Table.IsPattern() && len(results) < 2 { // each table may have its own topic
+			complete = false
+		}
+
+		in := takeover.Infer(p.Guess(i), results, complete)
+		proofs[i] = scaffold.Proof{
+			Rules: in.Rules, Proved: in.Proved, Notes: in.Notes, Warnings: in.Warnings, Steps: in.Steps,
+		}
+		fits = append(fits, in.Partitioners)
 	}
-	if slices.ContainsFunc(c.tables, func(t comparedTable) bool {
-		return t.result != nil && !slices.Contains(t.result.Partitioners, name)
-	}) {
+	return proofs, fits
+}
+
+// provedPartitioner returns the partitioner that one rule's records prove and no other's contradict, or "".
+func provedPartitioner(fits []takeover.PartitionerFit) string {
+	proved := slices.IndexFunc(fits, takeover.PartitionerFit.Proved)
+	if proved < 0 {
+		return ""
+	}
+
+	name := fits[proved].Names[0]
+	if slices.ContainsFunc(fits, func(f takeover.PartitionerFit) bool { return !slices.Contains(f.Names, name) }) {
 		return ""
 	}
 	return name

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -81,20 +80,9 @@ func (s *shop) takeOver(marshaler kafka.Marshaler) {
 	s.compare()
 }
 
-// configure saves the file of init, with the key that it prints for a partitioning marshaler.
+// configure saves the file of init.
 func (s *shop) configure(init []string) {
-	code := 0
-	if s.keyed {
-		code = 1
-	}
-	file, said := s.run(code, init...)
-	if s.keyed {
-		setting := regexp.MustCompile(`set (key: .*)`).FindStringSubmatch(said)
-		if setting == nil {
-			s.t.Fatal(said)
-		}
-		file = strings.Replace(file, "\n    value: ", "\n    "+setting[1]+"\n    value: ", 1)
-	}
+	file, said := s.run(0, init...)
 	s.t.Log(file, said)
 	sandbox.Require(s.t, os.WriteFile(filepath.Join(s.dir, "outbox-relay.yaml"), []byte(file), 0o600))
 }
