@@ -63,7 +63,8 @@ func (a *advising) follow(t *testing.T, command string, ran ...string) {
 
 	words := append(strings.Fields(command), "")
 	q := Request{
-		ID: words[2], GiveUp: slices.Contains(words, "--give-up"), NothingDeleted: slices.Contains(words, "--nothing-deleted"),
+		ID: words[2], GiveUp: slices.Contains(words, "--give-up"),
+		NothingDeleted: slices.Contains(words, "--nothing-deleted"),
 	}
 	job := Job{Request: q, Config: &a.config, Relay: a, Source: a, Operator: a, Complete: strings.Clone}
 	a.results = nil
