@@ -240,10 +240,17 @@ func (l Loss) VerifyCommand() string {
 // Since returns From, or a time before all rows if that is unknown.
 func (l Loss) Since() time.Time { return cmp.Or(l.From, time.Unix(0, 0)).UTC() }
 
-// Explains reports whether other is what the audit has found of l, a loss of binlogs.
+// Explains reports whether other is what the audit has found of l, a loss of binlogs or of records.
 func (l Loss) Explains(other Loss) bool {
-	return l.OfBinlogs() && (other.Reason == Audit || other.Reason == Unaudited) &&
-		!other.From.Before(l.From) && !other.From.After(l.To)
+	beginsWithin := !other.From.Before(l.From) && !other.From.After(l.To)
+	if l.OfBinlogs() {
+		return beginsWithin && (other.Reason == Audit || other.Reason == Unaudited)
+	}
+
+	// A loss of records has no known beginning, so it would take in every old finding.
+	ofRecords := l.Reason == KafkaTruncated || l.Reason == KafkaMarker
+	recent := !other.EndedBefore(l.To.Add(-time.Hour))
+	return ofRecords && beginsWithin && recent && other.Reason == Audit
 }
 
 // OfBinlogs reports whether binlogs are gone, for the audit as well as for the relay.

@@ -40,12 +40,18 @@ func (in *incident) repairLoss(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// What the audit has found of this loss ends first. Otherwise it would be listed alone for a moment, and page.
+	if in.result.Published > 0 && l.Reason != loss.Audit {
+		in.settleAudited(ctx)
+	}
+
 	err = in.conclude(ctx, found.doubt)
 	if err == nil {
 		in.settleUnaudited(ctx, l, compared)
 	}
 	// The audit may have found the same rows since.
-	if (err == nil || in.result.Published > 0) && l.Reason != loss.Audit {
+	if err == nil && l.Reason != loss.Audit {
 		in.settleAudited(ctx)
 	}
 	return err
