@@ -5,6 +5,9 @@ inhibit_rules:
     target_matchers:
       - alertname =~ "OutboxRelay(NotReady|Behind|CheckpointStale|AuditBehind|MarkingBehind|RowsPending)"
     equal: [cluster, namespace, source] # add any other label that tells your environments apart
+  - source_matchers: ['alertname =~ "OutboxRelay(PoisonRows|PossibleLoss)"']
+    target_matchers: ['alertname =~ "OutboxRelay(HaltSkipped|RowsFailed)"']
+    equal: [cluster, namespace, source]
 
 # An example. Keep a group_wait, so that a ticket waits for a page that fires at about the same time.
 route:

@@ -193,11 +193,14 @@ groups:
           runbook: docs/runbook.md#outboxrelaymarkingbehind
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaymarkingbehind
       - alert: OutboxRelayRowsPending
-        expr: max by (namespace, source, table) (outbox_relay_oldest_pending_seconds) > 3600
+        # Poll mode does not list pending rows, and neither does a relay that is behind.
+        expr: |
+          max by (namespace, source, table) (outbox_relay_row_problems{code="rows_pending"})
+          or max by (namespace, source, table) (outbox_relay_oldest_pending_seconds) > 3600
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "a row of {{ $labels.table }} has been pending for {{ $value | humanizeDuration }}"
+          summary: "rows of {{ $labels.table }} stay pending"
           runbook: docs/runbook.md#outboxrelayrowspending
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowspending
       - alert: OutboxRelayUnknownRows
@@ -226,12 +229,15 @@ groups:
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayretentionkeepsrows
 
       # Dropping rows
+      #
+      # These alerts follow the problems that status lists. Only the active instance knows those, so "or ... ALERTS"
+      # keeps an alert firing while there is none. A last "or on" serves older relays, which lack the first gauge.
       - alert: OutboxRelayPossibleLoss
-        # Only the active instance knows the losses, so the alert keeps firing while there is none.
         expr: |
-          max by (namespace, source, reason) (outbox_relay_possible_losses) > 0
+          max by (namespace, source, reason) (outbox_relay_row_problems{code="possible_loss"})
           or max by (namespace, source, reason) (ALERTS{alertname="OutboxRelayPossibleLoss"})
             and on (namespace, source) sum by (namespace, source) (outbox_relay_role{role="active"}) == 0
+          or on (namespace, source) max by (namespace, source, reason) (outbox_relay_possible_losses) > 0
         labels: {severity: page}
         annotations:
           summary: "rows of the relay {{ $labels.source }} may be missing from Kafka ({{ $labels.reason }})"
@@ -258,12 +264,10 @@ groups:
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayauditunknown
       - alert: OutboxRelayPoisonRows
         expr: |
-          group by (namespace, source, reason) (
-            increase(outbox_relay_poison_total[10m]) > 0
-            or (outbox_relay_poison_total > 0 unless outbox_relay_poison_total offset 10m)
-          )
-          unless group by (namespace, source, reason) (outbox_relay_dead_letters_total >= outbox_relay_poison_total)
-          unless on (namespace, source) outbox_relay_halted{reason="poison"}
+          max by (namespace, source, reason) (outbox_relay_row_problems{code="rows_skipped"})
+          or max by (namespace, source, reason) (ALERTS{alertname="OutboxRelayPoisonRows"})
+            and on (namespace, source) sum by (namespace, source) (outbox_relay_role{role="active"}) == 0
+          or on (namespace, source) max by (namespace, source) (outbox_relay_problems{code="rows_skipped"}) > 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -272,10 +276,10 @@ groups:
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypoisonrows
       - alert: OutboxRelayDeadLetters
         expr: |
-          group by (namespace, source, reason) (
-            increase(outbox_relay_dead_letters_total[10m]) > 0
-            or (outbox_relay_dead_letters_total > 0 unless outbox_relay_dead_letters_total offset 10m)
-          )
+          max by (namespace, source, reason) (outbox_relay_row_problems{code="dead_letters"})
+          or max by (namespace, source, reason) (ALERTS{alertname="OutboxRelayDeadLetters"})
+            and on (namespace, source) sum by (namespace, source) (outbox_relay_role{role="active"}) == 0
+          or on (namespace, source) max by (namespace, source) (outbox_relay_problems{code="dead_letters"}) > 0
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -292,7 +296,7 @@ groups:
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydeadletterswaiting
       - alert: OutboxRelayRowsUpdated
         expr: max by (namespace, source) (outbox_relay_updated_rows) > 0
-        for: 15m
+        for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} rows of the relay {{ $labels.source }} have an UPDATE that is not published"
@@ -315,7 +319,10 @@ groups:
           runbook: docs/runbook.md#outboxrelaykeysparked
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaykeysparked
       - alert: OutboxRelayRowsFailed
-        expr: max by (namespace, source, table) (outbox_relay_failed_rows) > 0
+        # A row that was given up keeps its mark.
+        expr: |
+          max by (namespace, source, table) (outbox_relay_failed_rows) > 0
+          and on (namespace, source) outbox_relay_problems{code=~"rows_skipped|dead_letters"} > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -327,7 +334,9 @@ groups:
           group by (namespace, source, reason) (
             increase(outbox_relay_skips_total[10m]) > 0
             or (outbox_relay_skips_total > 0 unless outbox_relay_skips_total offset 10m)
+            or ALERTS{alertname="OutboxRelayHaltSkipped"}
           )
+          and on (namespace, source) outbox_relay_problems{code=~"rows_skipped|dead_letters|possible_loss"} > 0
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -335,6 +344,7 @@ groups:
           runbook: docs/runbook.md#outboxrelayhaltskipped
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayhaltskipped
       - alert: OutboxRelayTransactionsDropped
+        # A possible loss has its own page. That leaves a failover in which MySQL lost what Kafka already has.
         expr: |
           group by (namespace, source) (
             increase(outbox_relay_given_up_transactions_total[10m]) > 0
@@ -345,6 +355,8 @@ groups:
             or increase(outbox_relay_skipped_xa_commits_total[10m]) > 0
             or (outbox_relay_skipped_xa_commits_total > 0 unless outbox_relay_skipped_xa_commits_total offset 10m)
           )
+          unless on (namespace, source)
+            max_over_time(outbox_relay_possible_losses{reason=~"purged|skipped|binlog_reset|other_server"}[15m]) > 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -352,10 +364,19 @@ groups:
           runbook: docs/runbook.md#outboxrelaytransactionsdropped
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytransactionsdropped
       - alert: OutboxRelayMarkingAbandoned
+        # Kafka has these rows. The counter alone decides only where status may not list them: after a refused delete,
+        # and if the relay neither measures its pending rows nor reads them back.
         expr: |
           group by (namespace, source, reason) (
-            increase(outbox_relay_mark_abandoned_total[10m]) > 0
-            or (outbox_relay_mark_abandoned_total > 0 unless outbox_relay_mark_abandoned_total offset 10m)
+            outbox_relay_mark_abandoned_total > 0
+              and on (namespace, source) outbox_relay_problems{code="rows_pending"} > 0
+            or (
+              increase(outbox_relay_mark_abandoned_total[10m]) > 0
+              or (outbox_relay_mark_abandoned_total > 0 unless outbox_relay_mark_abandoned_total offset 10m)
+            ) unless (
+              outbox_relay_mark_abandoned_total{reason!="refused"} and on (namespace, source)
+                (last_over_time(outbox_relay_oldest_pending_seconds[1h]) or outbox_relay_audit_delay_seconds)
+            )
           )
         for: 1m
         labels: {severity: ticket}

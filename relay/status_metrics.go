@@ -62,6 +62,7 @@ func newMetrics(r *Relay, reg prometheus.Registerer) *metrics {
 	}, func() float64 { return float64(m.lastCommit.Load()) / 1e6 })
 	reg.MustRegister(m.publishSeconds, lastCommit, &haltedCollector{&r.halts}, &lossCollector{&r.history.losses})
 	reg.MustRegister(stallCollector{r.Status})
+	reg.MustRegister(&rowProblemCollector{relay: r, tables: &m.tables, reasons: labels.Bounded{Limit: 50}})
 	registerStatusGauges(reg, r.Status)
 	return m
 }

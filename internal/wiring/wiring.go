@@ -41,6 +41,8 @@ type DeadLetters interface {
 	Recounter
 	// Counted reports whether those from before the start have been counted.
 	Counted() bool
+	// Reasons returns why their rows were not published. It does not block.
+	Reasons() []string
 	// MayWait reports whether a row may have one. It does not block.
 	MayWait(table, id string) bool
 	// OnExpired sets the function that gets the rows of dead letters which Kafka deletes while they wait.

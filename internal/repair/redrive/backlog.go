@@ -23,6 +23,9 @@ import (
 // backlogRest is how many times as long as a measurement took the next one waits, up to as many intervals.
 const backlogRest = 20
 
+// maxReasons is more than the relay has reasons for a dead letter.
+const maxReasons = 50
+
 var (
 	waitingDesc = prometheus.NewDesc("outbox_relay_waiting_dead_letters",
 		"Dead letters that are neither redriven nor discarded.", []string{"topic"}, nil)
@@ -35,6 +38,7 @@ type waiting struct {
 	count         int
 	unpublishable int
 	oldest        time.Time
+	reasons       []string      // each once, and at most maxReasons
 	first         []Entry       // at most shownLetters
 	largest       *Entry        // of those that were too large for their topics; may be nil
 	rows          []pendingRows // by partition; only for a whole topic
@@ -50,10 +54,16 @@ func (w *waiting) add(more waiting) {
 	w.count += more.count
 	w.unpublishable += more.unpublishable
 	w.first = append(slices.Clip(w.first), more.first[:min(len(more.first), shownLetters-len(w.first))]...)
+
+	for _, reason := range more.reasons {
+		if len(w.reasons) < maxReasons && !slices.Contains(w.reasons, reason) {
+			w.reasons = append(slices.Clip(w.reasons), reason)
+		}
+	}
 }
 
 func waitingOf(e *Entry) waiting {
-	w := waiting{count: 1, oldest: e.Time, first: []Entry{*e}}
+	w := waiting{count: 1, oldest: e.Time, reasons: []string{e.Reason}, first: []Entry{*e}}
 	if e.Unpublishable != nil {
 		w.unpublishable = 1
 	}
@@ -130,6 +140,16 @@ func (b *Backlog) Added(topic string) {
 
 // Counted reports whether Problems includes the dead letters from before this call of Run.
 func (b *Backlog) Counted() bool { return b.counted.Load() }
+
+// Reasons returns those of the dead letters that were last counted.
+func (b *Backlog) Reasons() (reasons []string) {
+	if known := b.known.Load(); known != nil {
+		for _, topic := range *known {
+			reasons = append(reasons, topic.reasons...)
+		}
+	}
+	return reasons
+}
 
 // MayWait reports whether a row may have a waiting dead letter. That is true of all rows before the first count.
 func (b *Backlog) MayWait(table, id string) bool {

@@ -69,8 +69,6 @@ func incidents() []incident {
 		change("PossibleLoss", `possible_losses reason="purged"`, "_x69 1", gone),
 		{"PossibleLoss NobodyActive", series{`possible_losses reason="purged"`: gone, active: "1x50 0x19"}, nil},
 		{"Halted", series{"poison_total": "_x65 1x5", `halted reason="poison"`: "_x65 1x5"}, nil},
-		{"DeadLetters", series{"poison_total": "_x65 1x5", "dead_letters_total": "_x65 1x5"}, nil},
-		{"DeadLetters PoisonRows", series{"poison_total": "_x65 2x5", "dead_letters_total": "_x65 1x5"}, nil},
 		{
 			"AuditBehind", series{"audit_lag_seconds": "481x70", "audit_delay_seconds": "60x70"},
 			series{"audit_lag_seconds": "7200x70", "audit_delay_seconds": "3600x70"},
@@ -98,15 +96,13 @@ func incidents() []incident {
 		},
 		change("DeadLettersWaiting", "oldest_dead_letter_seconds", "600+60x70", "3600x70"),
 		change("DeadLettersWaiting", "oldest_dead_letter_seconds", "7200x70", "7200x68 0x1"),
-		change("RowsUpdated", "updated_rows", one, "0x60 1x9"),
+		change("RowsUpdated", "updated_rows", one, "0x66 1x3"),
 		change("TableRenamed", `problems code="table_renamed"`, one, "0x60 1x9"),
 		change("KeysParked", "parked_keys", one, "0x60 1x9"),
-		change("RowsFailed", "failed_rows", one, zero),
 		change("SourceWarning", "source_warnings", one, "0x66 1x3"),
 		change("RecordsNearExpiry", "record_age_ratio", "0.5x70", "0.4x70"),
 	}
 	for counter, alert := range map[string]string{
-		"poison_total": "PoisonRows", "dead_letters_total": "DeadLetters", "skips_total": "HaltSkipped",
 		"given_up_transactions_total": "TransactionsDropped", "ignored_statement_writes_total": "TransactionsDropped",
 		"skipped_xa_commits_total": "TransactionsDropped", "mark_abandoned_total": "MarkingAbandoned",
 	} {
@@ -115,7 +111,39 @@ func incidents() []incident {
 			change(alert, counter, "3x64 4x5", "3x59 stale 3x9"), // it rises, or one scrape failed
 		)
 	}
-	return all
+	return append(all, incidentsOfRows()...)
+}
+
+// incidentsOfRows are quiet once their problem is closed, whatever the counters say.
+func incidentsOfRows() []incident {
+	const (
+		early, late = "_x20 1x50", "_x65 1x5"
+		closed      = "0x64 1x3 0x1"
+		skipped     = `problems code="rows_skipped"`
+		letters     = `problems code="dead_letters"`
+		pending     = `problems code="rows_pending"`
+		purged      = `possible_losses reason="purged"`
+		audited     = `possible_losses reason="audit"`
+		abandoned   = `mark_abandoned_total reason="purged"`
+		refused     = `mark_abandoned_total reason="refused"`
+		givenUp     = "given_up_transactions_total"
+		oldest      = "oldest_pending_seconds"
+	)
+	why := func(code, reason string) string { return fmt.Sprintf("row_problems code=%q,reason=%q", code, reason) }
+
+	return []incident{
+		{"PoisonRows", series{skipped: one, why("rows_skipped", "null"): one}, series{skipped: closed, "poison_total": late}},
+		{"PoisonRows NobodyActive", series{why("rows_skipped", "null"): gone, active: "1x50 0x19"}, nil},
+		{"PoisonRows HaltSkipped", series{skipped: early, "skips_total": early}, series{"skips_total": late}},
+		{"PoisonRows RowsFailed", series{skipped: one, "failed_rows": one}, series{skipped: closed, "failed_rows": one}},
+		{"DeadLetters", series{letters: one, why("dead_letters", "null"): one}, series{"dead_letters_total": late}},
+		{"DeadLetters PoisonRows", series{letters: one, skipped: one}, series{letters: closed, skipped: closed}},
+		{"PossibleLoss", series{why("possible_loss", "purged"): one, purged: one, audited: one}, nil},
+		{"PossibleLoss", series{purged: late, givenUp: late}, series{purged: closed, givenUp: late}},
+		change("RowsPending", `row_problems code="rows_pending",table="a.b"`, one, "1x68 stale"),
+		{"MarkingAbandoned", series{abandoned: early, pending: one, oldest: one}, series{abandoned: late, oldest: zero}},
+		{"MarkingAbandoned", series{refused: late, oldest: zero}, series{abandoned: late, "audit_delay_seconds": one}},
+	}
 }
 
 type tree = map[string]any

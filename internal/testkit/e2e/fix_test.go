@@ -182,13 +182,14 @@ func TestFixEndsEveryIncidentAfterATruncate(t *testing.T) {
 //tier:slow
 func TestFixEndsEveryIncidentUnderTheDelayedDelete(t *testing.T) {
 	t.Parallel()
-	endEveryIncident(t, variant{deletes: true})
+	endEveryIncident(t, variant{deletes: true, alerts: true})
 }
 
 // variant changes each incident of endEveryIncident.
 type variant struct {
 	truncates bool // first, so that the row "b" has the id under which Kafka has "a"
 	deletes   bool // after a delay, in place of marking
+	alerts    bool // are evaluated before, during and after it
 }
 
 // endEveryIncident runs the table of incidents.
@@ -307,6 +308,11 @@ func endEveryIncident(t *testing.T, v variant) {
 				}
 				s.exec("TRUNCATE plain_1")
 			}
+			var alerts *pager
+			if v.alerts {
+				alerts = newPager(s)
+			}
+
 			c.cause(s)
 			p := s.listed(c.code)
 			if !slices.ContainsFunc(p.Steps, func(step problem.Step) bool {
@@ -318,6 +324,10 @@ func endEveryIncident(t *testing.T, v variant) {
 				s.await("SELECT status FROM plain_1 WHERE v = 'b'", "FAILED")
 				s.audited()
 			}
+			if v.alerts {
+				alerts.expectAlert(c.code)
+			}
+
 			if c.code == problem.PoisonRow && !c.giveUp {
 				s.fix(exitOpen, "still cannot be published", p.ID, "--yes")
 			}
@@ -336,8 +346,14 @@ func endEveryIncident(t *testing.T, v variant) {
 				s.fix(0, "is closed", p.ID, "--yes")
 			}
 			s.expectEnd(c.want)
+			if v.alerts {
+				alerts.expectQuiet()
+			}
 			if v.deletes {
 				s.await("SELECT COUNT(*) FROM plain_1 WHERE LOCATE(v, '"+c.want+"')", "0")
+			}
+			if v.alerts { // the cleanup has met the rows only now
+				alerts.expectQuiet()
 			}
 		})
 	}
