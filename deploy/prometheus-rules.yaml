@@ -131,7 +131,13 @@ groups:
           runbook: docs/runbook.md#outboxrelaybehind
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaybehind
       - alert: OutboxRelayTopicStalled
-        expr: max by (namespace, source) (outbox_relay_stalled_topics > 0 or outbox_relay_schema_registry_stalled > 0)
+        # A record that its topic refuses halts the relay, and counts as a stall too. The halt has paged already.
+        expr: |
+          max by (namespace, source) (outbox_relay_stalled_topics > 0 or outbox_relay_schema_registry_stalled > 0)
+          unless on (namespace, source) (
+            outbox_relay_halted{reason="poison"}
+            unless on (namespace, source) outbox_relay_problems{code="topic_stalled"} > 0
+          )
         for: 5m
         labels: {severity: page}
         annotations:

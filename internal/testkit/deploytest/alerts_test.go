@@ -124,6 +124,7 @@ func incidentsOfRows() []incident {
 		pending     = `problems code="rows_pending"`
 		purged      = `possible_losses reason="purged"`
 		audited     = `possible_losses reason="audit"`
+		halted      = `halted reason="poison"`
 		abandoned   = `mark_abandoned_total reason="purged"`
 		refused     = `mark_abandoned_total reason="refused"`
 		givenUp     = "given_up_transactions_total"
@@ -134,6 +135,8 @@ func incidentsOfRows() []incident {
 	return []incident{
 		{"PoisonRows", series{skipped: one, why("rows_skipped", "null"): one}, series{skipped: closed, "poison_total": late}},
 		{"PoisonRows NobodyActive", series{why("rows_skipped", "null"): gone, active: "1x50 0x19"}, nil},
+		{"Halted", series{halted: one, "stalled_topics": one}, nil},
+		{"Halted TopicStalled", series{halted: one, "stalled_topics": one, `problems code="topic_stalled"`: one}, nil},
 		{"PoisonRows HaltSkipped", series{skipped: early, "skips_total": early}, series{"skips_total": late}},
 		{"PoisonRows RowsFailed", series{skipped: one, "failed_rows": one}, series{skipped: closed, "failed_rows": one}},
 		{"DeadLetters", series{letters: one, why("dead_letters", "null"): one}, series{"dead_letters_total": late}},
