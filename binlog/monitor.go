@@ -49,8 +49,8 @@ type monitor struct {
 	usedAt time.Time
 
 	// Owned by run.
-	address   *AddressWatch // nil while the checks are borrowed
-	stateAt   time.Time     // no state that the Reader has got was requested later
+	address   *AddressWatch
+	stateAt   time.Time // no state that the Reader has got was requested later
 	report    *servercheck.Report
 	tables    []servercheck.Finding
 	tablesDue time.Time
@@ -60,6 +60,7 @@ type monitor struct {
 func (m *monitor) start(ctx context.Context) {
 	m.ctx, m.cancel = context.WithCancelCause(ctx)
 	m.stateAt = time.Now()
+	m.address = WatchAddress(m.ctx, m.dump.login(), m.instance, m.health.moveInterval)
 	m.done.Go(m.run)
 	if len(m.health.r.o.Addresses) > 1 {
 		m.done.Go(m.watchRivals)
@@ -71,18 +72,11 @@ func (m *monitor) stop() error {
 	m.cancel(nil) // also closes conn
 	m.done.Wait()
 	m.withdrawCheck()
-	m.stopWatchingAddress()
+	m.address.Stop()
 	if why := context.Cause(m.ctx); !errors.Is(why, context.Canceled) {
 		return why
 	}
 	return nil
-}
-
-func (m *monitor) stopWatchingAddress() {
-	if m.address != nil {
-		m.address.Stop()
-		m.address = nil
-	}
 }
 
 func (m *monitor) endDump(why error) {
@@ -96,12 +90,8 @@ func (m *monitor) run() {
 	period := int(min(max(o.Heartbeat, roleInterval), maxCheckInterval) / roleInterval)
 	for tick, failures := 1, 0; backoff.Sleep(m.ctx, roleInterval) == nil; tick++ {
 		if m.borrowCheck() {
-			m.stopWatchingAddress()
 			m.disconnectUnused()
 			continue
-		}
-		if m.address == nil {
-			m.address = WatchAddress(m.ctx, m.dump.login(), m.instance, m.health.moveInterval)
 		}
 		if tick%period != 0 {
 			if o.Primary {
