@@ -35,6 +35,7 @@ type writer struct {
 	primary primary.Finder
 
 	session *primary.Session
+	address *mysqlconn.AddressWatch // of session
 	tables  map[binlog.TableName]*Table
 	sending chan struct{} // see Session
 
@@ -59,6 +60,10 @@ func newWriter(o *Options) *writer {
 }
 
 func (w *writer) close() {
+	if w.address != nil {
+		w.address.Stop()
+		w.address = nil
+	}
 	w.routed.close()
 	w.session.Close()
 	w.session = nil
@@ -66,15 +71,27 @@ func (w *writer) close() {
 }
 
 func (w *writer) connect(ctx context.Context) (err error) {
-	if w.session, err = w.primary.Open(ctx); err == nil {
-		w.session.Sending = w.sending
+	if w.session, err = w.primary.Open(ctx); err != nil {
+		return err
 	}
-	return err
+	w.session.Sending = w.sending
+
+	instance, err := w.session.Instance(ctx)
+	if err != nil {
+		w.close()
+		return err
+	}
+	w.address = mysqlconn.WatchUntilMoved(ctx, w.session.Login, instance)
+	return nil
 }
 
 // do runs work, which must be idempotent, with a connection. It repeats it after a lock conflict or a migration, and
 // once if the connection or a table's description may have been out of date.
 func (w *writer) do(ctx context.Context, work func() error) error {
+	if w.address != nil && w.address.Moved() { // a former primary may still take writes
+		w.close()
+	}
+
 	for attempt := 1; ; attempt++ {
 		var err error
 		fresh := w.session == nil

@@ -47,6 +47,8 @@ type Lock struct {
 	name     string
 	log      *slog.Logger
 	member   *Member
+	// followsAddress is false for the standby lock, which follows the lease.
+	followsAddress bool
 
 	offered      atomic.Bool            // the standby lock was held at the last renewal
 	announcement atomic.Pointer[string] // the query that shows the holder's tables; may be nil
@@ -55,6 +57,8 @@ type Lock struct {
 	state  State
 	until  time.Time
 	server mysqlconn.Login // where the lock was last acquired or seen held
+	// instance identifies that server among those that its address has led to.
+	instance string
 	// own are the latest connections of this instance, with their servers. A server may not know yet that one is gone,
 	// and may let it have the lock. Used by Run only.
 	own     []string
@@ -84,16 +88,16 @@ func New(o Options) *Lock { return newLock(o, leaderLock) }
 func newLock(o Options, prefix string) *Lock {
 	return &Lock{
 		o: o, rotation: mysqlconn.NewRotation(o.Login, o.Addresses), name: prefix + o.Name, log: o.Logger,
-		member: new(Group).Add(o.Name), changed: make(chan struct{}),
+		member: new(Group).Add(o.Name), changed: make(chan struct{}), followsAddress: prefix == leaderLock,
 	}
 }
 
 // Offer holds the standby lock, or queues for it, until ctx ends. The lock follows the lease from server to server.
 func (l *Lock) Offer(ctx context.Context) {
 	for ctx.Err() == nil {
-		server := l.lastServer()
+		instance, server := l.lastInstance(), l.lastServer()
 		stop := async.Start(ctx, func(ctx context.Context) { l.offerOn(ctx, server) })
-		for changed := l.Changed(); ctx.Err() == nil && l.lastServer().At() == server.At(); changed = l.Changed() {
+		for changed := l.Changed(); ctx.Err() == nil && l.isOn(server, instance); changed = l.Changed() {
 			_ = async.Wait(ctx, changed)
 		}
 		stop()
@@ -129,6 +133,16 @@ func (l *Lock) lastServer() mysqlconn.Login {
 	return l.server
 }
 
+func (l *Lock) lastInstance() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.instance
+}
+
+func (l *Lock) isOn(server mysqlconn.Login, instance string) bool {
+	return l.lastServer().At() == server.At() && l.lastInstance() == instance
+}
+
 func isLocked(ctx context.Context, server mysqlconn.Login, name string) (bool, error) {
 	if server.Address == "" {
 		return false, nil
@@ -153,7 +167,7 @@ func (l *Lock) State() State {
 	return s
 }
 
-// Changed returns a channel that is closed at the next change of state.
+// Changed returns a channel that is closed at the next change of state or of server.
 func (l *Lock) Changed() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -163,17 +177,17 @@ func (l *Lock) Changed() <-chan struct{} {
 func (l *Lock) set(f func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	before := l.state
+	before, instance := l.state, l.instance
 	f()
 	l.member.record(l.state)
-	if l.state != before {
+	if l.state != before || l.instance != instance {
 		close(l.changed)
 		l.changed = make(chan struct{})
 	}
 }
 
 // Run keeps the lock, or keeps trying to get it, until ctx ends. It returns early only with a permanent error, and
-// only before it has held the lock.
+// only before it has held the lock or waited for it.
 func (l *Lock) Run(ctx context.Context) error {
 	// Wait where the successor has the lock, or else begin where a new instance would. Elsewhere both would hold one.
 	login := l.lastServer()
@@ -188,10 +202,16 @@ func (l *Lock) Run(ctx context.Context) error {
 			l.set(func() { l.state = State{Term: l.state.Term} })
 			return nil
 		}
+		if errors.Is(err, errMoved) {
+			login = l.follow(ctx, login, held)
+			failures = 0
+			continue
+		}
+
 		l.set(func() { l.state.Held, l.state.Err = false, err })
 		var c *mysqlconn.ConnectError
 		permanent := l.rotation.Failed(err, errors.As(err, &c) && c.Lasting())
-		if permanent != nil && l.State().Term == 0 {
+		if permanent != nil && l.lastInstance() == "" {
 			return permanent
 		}
 		if held {
@@ -223,13 +243,18 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 	if err != nil {
 		return false, fmt.Errorf("setting up the leader lease on %s: %w", login.At(), err)
 	}
-	l.own = append(l.own, login.At()+" "+id)
+	instance, err := c.Instance(ctx)
+	if err != nil {
+		return false, fmt.Errorf("setting up the leader lease on %s: %w", login.At(), err)
+	}
+
+	l.own = append(l.own, instance+" "+id)
 	if len(l.own) > 100 {
 		l.own = l.own[1:]
 	}
 	lock := quote.SQL(l.name)
 	group := newAnnouncer(c, l.member)
-	for wait := time.Second; ; wait = l.longestWait() {
+	for wait, queued := time.Second, false; ; wait, queued = l.longestWait(), true {
 		sent := time.Now()
 		got, err := c.Query(ctx, leaseTTL, l.unless(requestSQL(lock, wait)))
 		if mysqlconn.HasCode(err, mysqlconn.CodeUnknown) {
@@ -243,23 +268,31 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 				"requesting the leader lease: the server at %s is read-only and source.read_from is primary", login.At())
 		}
 		if got == "1" {
+			if queued && l.grantIsStale(ctx, login, instance) {
+				return false, errMoved
+			}
 			l.set(func() {
-				l.until, l.server = sent.Add(leaseTTL-leaseMargin), login
+				l.until = sent.Add(leaseTTL - leaseMargin)
+				l.server, l.instance = login, instance
 				l.state = State{Held: true, Term: l.state.Term + 1}
 			})
 			break
 		}
 		holder := strings.TrimPrefix(got, heldBy)
-		other := holder != "0" && !slices.Contains(l.own, login.At()+" "+holder)
+		other := holder != "0" && !slices.Contains(l.own, instance+" "+holder)
 		l.set(func() {
-			l.server = login
+			l.server, l.instance = login, instance
 			l.state = State{Term: l.state.Term, Other: other}
 		})
 		if err := group.update(ctx); err != nil {
 			return false, fmt.Errorf("requesting the leader lease on %s: %w", login.At(), err)
 		}
 	}
-	return true, l.keep(ctx, c, group, login.At(), lock)
+
+	moved, stop := l.watchAddress(ctx, login, instance)
+	defer stop()
+	defer l.set(func() { l.state.Held = false }) // first, because stop can wait for a login
+	return true, l.keep(ctx, c, group, moved)
 }
 
 // heldBy precedes the connection id of a lock's holder, or 0 if it has just left.
@@ -284,7 +317,8 @@ func (l *Lock) Announce(tables []string) {
 	l.announcement.Store(new(mysqlsession.AnnounceTablesSQL(l.o.Name, tables)))
 }
 
-func (l *Lock) keep(ctx context.Context, c *mysqlconn.Conn, group *announcer, address, lock string) error {
+func (l *Lock) keep(ctx context.Context, c *mysqlconn.Conn, group *announcer, moved func() bool) error {
+	address, lock := c.Login().At(), quote.SQL(l.name)
 	const alone, withStandby = "1", "2"
 	renewal := fmt.Sprintf("IF(IS_USED_LOCK(%s) = CONNECTION_ID(), IF(IS_FREE_LOCK(%s), %s, %s), 0)",
 		lock, quote.SQL(standbyLock+l.o.Name), alone, withStandby)
@@ -307,6 +341,10 @@ func (l *Lock) keep(ctx context.Context, c *mysqlconn.Conn, group *announcer, ad
 		if err := c.Idle(ctx, leasePing); err != nil {
 			return fmt.Errorf("renewing the leader lease on %s: %w", address, err)
 		}
+		if moved() {
+			return errMoved
+		}
+
 		sent := time.Now()
 		got, err := c.Query(ctx, leaseTTL, l.unless(renewal))
 		if err != nil {
