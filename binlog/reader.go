@@ -297,8 +297,8 @@ func (r *Reader) Close() error {
 
 // Next blocks until it can return the next step, reconnecting as often as needed. It fails when ctx ends (promptly,
 // even on a frozen server), with ErrFenced, with a *SourceError from the stream or from every address in a row, or with
-// a permanent *ConnectError from every address before the first connect. After a *SourceError with Retry, Next may be
-// called again.
+// a permanent *ConnectError from every address before the first connect. After a *SourceError with Retry or a
+// *ConnectError, Next may be called again.
 //
 // A connection ends with the ctx of the call that opened it, so calls should share one. A call with another ctx then
 // reconnects and continues.

@@ -102,6 +102,12 @@ func (l *loader) newSession(ctx context.Context) (*session, error) {
 				logged = true
 			}
 			r.setStoreError(err)
+		case loginFailed(err) && l.isEstablished():
+			if !logged {
+				r.log.Warn(msgLoginFails, "err", Sentence(err))
+				logged = true
+			}
+			r.setStoreError(err)
 		default:
 			return nil, err
 		}
@@ -188,6 +194,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	}
 	r.history.losses.loaded(c.Losses)
 	s.known, s.gap = l.known, l.gap
+	s.established = l.isEstablished()
 	if err := s.saver.save(ctx); err != nil {
 		return nil, err
 	}

@@ -42,6 +42,8 @@ type session struct {
 	known    *knownPoison // where the pump must halt, or nil
 	gap      uint64       // for SourceHooks.Gap
 
+	established bool // see loader.isEstablished
+
 	// Optional features attach themselves here before the session runs.
 	tasks      []func(context.Context) // each runs on a goroutine of its own until the session ends
 	onAck      func(seqs []uint64)     // sees acknowledgements before the tracker does; may be nil

@@ -50,6 +50,9 @@ type pump struct {
 
 	retries    int              // of the current halt; 0 if not halted
 	unfinished checkpoint.Begun // the rows enqueued of the transaction in which the pump halted
+
+	established  bool // see loader.isEstablished
+	failedLogins int
 }
 
 type boundTable struct {
@@ -80,7 +83,7 @@ func newPump(s *session, sink Sink) *pump {
 		pulse: &s.pulses.pump, doubts: &s.doubts, sink: sink, committer: s.committer, encoder: s.encoder,
 		tracker: s.tracker, progress: s.progress, poison: s.poison, known: s.known,
 		rereading: newRereading(s.stalls), skips: &s.stalls.skips, rules: s.saver.rules,
-		bindings: map[*event.Table]*router.Binding{},
+		bindings: map[*event.Table]*router.Binding{}, established: s.established,
 	}
 }
 
@@ -123,6 +126,10 @@ func (p *pump) classify(err error) error {
 
 // awaitRetry handles an error of Next. If the server's state causes it, it shows the halt, waits and returns nil.
 func (p *pump) awaitRetry(ctx context.Context, err error) error {
+	if p.established && loginFailed(err) {
+		return p.awaitLogin(ctx, err)
+	}
+
 	err = p.classify(err)
 	var h *HaltError
 	if !errors.As(err, &h) || !h.retryable() || p.o.exitsOn(h) {

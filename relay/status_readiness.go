@@ -80,6 +80,8 @@ func idleBlockers(st *Status, lease LeaseState, waiting bool, e evidence) []bloc
 		return found
 	case lease.Err != nil:
 		return []blocker{blocking(CauseLock, problem.From(problem.MySQLUnavailable, lease.Err))}
+	case loginFailed(e.store):
+		return []blocker{blocking(CauseSource, problem.From(problem.MySQLUnavailable, e.store))}
 	case e.store != nil:
 		return []blocker{blocking(CauseCheckpoint, problem.From(problem.CheckpointFailing, e.store))}
 	case lease.Held:

@@ -81,8 +81,7 @@ func TestAStaleSecretKeepsAStandbyFromPublishingNothing(t *testing.T) {
 			if noticed > time.Minute || resumed > 30*time.Second {
 				t.Error("want at most 1m and 30s")
 			}
-			// One that loads its checkpoint and then cannot read the binlog for the first time exits.
-			if st, err := stale.Status(testContext(t)); st.Ready || err != nil && name != "MySQL" {
+			if st, err := stale.Status(testContext(t)); st.Ready || err != nil {
 				t.Errorf("the stale instance says %+v, %v", st, err)
 			}
 			stale.Kill()

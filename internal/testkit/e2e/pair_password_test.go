@@ -1,0 +1,52 @@
+//tier:long
+
+package e2e_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"outbox-relay/internal/testkit/e2e"
+	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/relay"
+	"outbox-relay/relay/relaytest"
+)
+
+func TestAStandbyWithAnOldPasswordWaitsForTheNewOne(t *testing.T) {
+	t.Parallel()
+	for name, losesConnection := range map[string]bool{"at a takeover": false, "when its lease reconnects": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := site(t, e2e.SiteOptions{KafkaStore: true})
+			leader := start(t, s, e2e.RelayOptions{})
+			waitMarked(t, s, leader)
+
+			link := sandbox.RunProxy(t, sandbox.SharedMySQL(t).Addr())
+			file := filepath.Join(t.TempDir(), "password")
+			sandbox.Require(t, os.WriteFile(file, []byte("relay"), 0o600))
+			standby := start(t, s, e2e.RelayOptions{
+				Source: link.Addr(), Args: []string{"--set=source.password=", "--set=source.password_file=" + file},
+			})
+			waitStandby(t, standby)
+
+			migrate(t, s, "ALTER USER '"+s.Database()+"'@'%' IDENTIFIED BY 'rotated'")
+			if losesConnection {
+				link.Cut()
+			}
+			stop(t, leader)
+			insert(t, s, three...)
+			waitStatus(t, standby, "it reports the password", func(st relay.Status) bool {
+				const key = "source.password_file"
+				refused := strings.Contains(st.LeaseErr, key) || strings.Contains(standby.Log(), "cannot log in to the source")
+				return refused && !st.Ready && strings.Contains(st.Reason, key)
+			})
+
+			sandbox.Require(t, os.WriteFile(file, []byte("rotated"), 0o600))
+			waitMarked(t, s, standby)
+			stop(t, standby)
+			judge(t, s, relaytest.Options{})
+		})
+	}
+}
