@@ -80,7 +80,7 @@ func OpenLetters(ctx context.Context, o Options, topic, group string) (*Letters,
 	l.done = map[int32]int64{}
 	l.read = map[int32]int64{}
 	l.notes = map[int32]string{}
-	if l.client, err = sarama.NewClient(s.Brokers, conf); err != nil {
+	if l.client, err = conn.NewClient(s.Brokers, conf); err != nil {
 		return nil, s.conn.ExplainClient(conf, strings.Join(s.Brokers, ","), err)
 	}
 	return l, nil

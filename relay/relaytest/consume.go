@@ -125,7 +125,11 @@ func (o ConsumeOptions) patience() time.Duration {
 
 func newClient(ctx context.Context, o ConsumeOptions) (client sarama.Client, err error) {
 	err = retry(ctx, o.patience(), func() (bool, error) {
-		client, err = sarama.NewClient(o.Brokers, o.Config)
+		config := *o.Config
+		client, err = sarama.NewClient(o.Brokers, &config)
+		if config.Version != o.Config.Version { // sarama lowers it for Azure Event Hubs, and would refuse to fetch
+			config.Version = o.Config.Version
+		}
 		return false, err
 	})
 	return client, err

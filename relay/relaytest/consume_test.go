@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -250,5 +251,33 @@ func TestConsumeFollowsThroughANewTopicAndMovedLeaders(t *testing.T) {
 	}
 	if err := <-done; err != nil {
 		t.Error(err)
+	}
+}
+
+// fixedDialer connects to one address, so that no name is resolved.
+type fixedDialer string
+
+func (d fixedDialer) Dial(network, _ string) (net.Conn, error) { return net.Dial(network, string(d)) }
+
+func TestConsumeFromEventHubs(t *testing.T) {
+	t.Parallel()
+	brokers := fakeKafka(t, kfake.NumBrokers(1)).ListenAddrs()
+	_, _, err := producer(t, brokers, nil).SendMessage(&sarama.ProducerMessage{Topic: "orders"})
+	sandbox.Require(t, err)
+
+	config := sarama.NewConfig()
+	config.Version = sarama.V2_8_0_0
+	config.Net.Proxy.Enable, config.Net.Proxy.Dialer = true, fixedDialer(brokers[0])
+	o := relaytest.ConsumeOptions{
+		Brokers: []string{"x.servicebus.windows.net.invalid:9093"}, Topics: []string{"orders"}, Config: config,
+	}
+
+	read := 0
+	err = relaytest.Consume(t.Context(), o, func(relaytest.Message) error {
+		read++
+		return nil
+	})
+	if err != nil || read != 1 {
+		t.Errorf("read %d records: %v", read, err)
 	}
 }

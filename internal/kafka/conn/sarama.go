@@ -33,6 +33,18 @@ func (o *Options) Sarama(ctx context.Context, read time.Duration) (*sarama.Confi
 	return c, nil
 }
 
+// NewClient is sarama.NewClient, but keeps conf.Version. For an address of Azure Event Hubs sarama lowers that to 1.0,
+// and then refuses requests that the service offers. Each connection goes down to what its broker knows anyway.
+// See NewClient in https://github.com/IBM/sarama/blob/v1.61.1/client.go.
+func NewClient(brokers []string, conf *sarama.Config) (sarama.Client, error) {
+	version := conf.Version
+	client, err := sarama.NewClient(brokers, conf)
+	if conf.Version != version {
+		conf.Version = version // a new client is idle until it is used, or refreshes its metadata minutes later
+	}
+	return client, err
+}
+
 // noMetrics is a registry that keeps nothing. sarama's own would keep four histograms with 1,028 samples for each
 // topic.
 type noMetrics struct{}

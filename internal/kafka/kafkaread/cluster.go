@@ -36,6 +36,8 @@ type Cluster struct {
 
 	mu    sync.Mutex
 	links map[string]*conn.Link // idle ones, by address; see roundTrip
+
+	oldFetch sync.Map // its keys are the addresses of the brokers that lack fetchVersion
 }
 
 // Connect opens a Cluster, whose connections end with ctx.
@@ -48,7 +50,7 @@ func Connect(ctx context.Context, brokers []string, o conn.Options) (*Cluster, e
 	conf.Metadata.Retry.Max = 0 // sarama would wait for each topic that does not exist
 	conf.Net.Proxy.Dialer = conn.Dialer(ctx, &o)
 	client, err := conn.WhileBusy(ctx, func() (sarama.Client, error) {
-		client, err := sarama.NewClient(brokers, conf)
+		client, err := conn.NewClient(brokers, conf)
 		if err != nil {
 			return nil, explain(ctx, &o, conf, brokers, err)
 		}
@@ -129,7 +131,8 @@ func (c *Cluster) retry(ctx context.Context, topic string, request func() error)
 			return nil
 		case errors.Is(err, sarama.ErrTopicAuthorizationFailed):
 			return &deniedError{topic: topic, cause: err, allow: c.o.Commands(c.brokers).AllowTopic(topic, admin.Read)}
-		case errors.Is(err, sarama.ErrOffsetOutOfRange), time.Now().After(deadline):
+		case errors.Is(err, sarama.ErrOffsetOutOfRange), errors.Is(err, sarama.ErrUnsupportedVersion),
+			time.Now().After(deadline):
 			return fmt.Errorf("topic %s: %w", topic, err)
 		}
 		_ = backoff.Sleep(ctx, backoff.Delay(failures, 50*time.Millisecond, time.Second))

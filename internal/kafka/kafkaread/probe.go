@@ -8,11 +8,15 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// CanRead returns an error if a topic cannot be described or fetched, as verify does. It transfers no record.
+// CanRead returns an error if a topic cannot be described, searched or fetched, as verify does. It transfers no record.
 func (c *Cluster) CanRead(ctx context.Context, topic string) error {
 	if _, err := c.Describe(ctx, topic); err != nil {
 		return err
 	}
+	if _, err := c.Offsets(ctx, topic, 1, sarama.OffsetNewest); err != nil {
+		return err
+	}
+
 	r := &Reader{Topic: topic, LeaderEpoch: -1, Next: math.MaxInt64}
 	return c.onLeader(ctx, topic, 0, func(b *sarama.Broker) error {
 		if _, _, err := r.Committed(b.Fetch); !errors.Is(err, sarama.ErrOffsetOutOfRange) {

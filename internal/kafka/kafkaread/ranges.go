@@ -97,7 +97,7 @@ func (c *Cluster) roundTrip(ctx context.Context, f *fetcher, address string, cur
 		var err error
 		kept := link != nil // the broker may have closed it since
 		if !kept {
-			if link, err = conn.DialWithin(ctx, c.life, &c.o, address, patience); err != nil {
+			if link, err = c.dialForFetch(ctx, address); err != nil {
 				return nil, err
 			}
 		}
@@ -112,6 +112,33 @@ func (c *Cluster) roundTrip(ctx context.Context, f *fetcher, address string, cur
 			return nil, errors.Join(err, ctx.Err())
 		}
 	}
+}
+
+var errOldFetch = errors.New("the broker offers only an older Fetch")
+
+// dialForFetch connects to a broker, unless that lacks fetchVersion. It would hang up on such a request.
+func (c *Cluster) dialForFetch(ctx context.Context, address string) (*conn.Link, error) {
+	if _, old := c.oldFetch.Load(address); old {
+		return nil, errOldFetch
+	}
+
+	link, err := conn.DialWithin(ctx, c.life, &c.o, address, patience)
+	if err != nil {
+		return nil, err
+	}
+	stop := context.AfterFunc(ctx, link.Cut)
+	defer stop()
+
+	newest, err := link.Newest(fetchCall)
+	if err == nil && newest < fetchVersion {
+		c.oldFetch.Store(address, true)
+		err = errOldFetch
+	}
+	if err != nil {
+		link.Close()
+		return nil, err
+	}
+	return link, nil
 }
 
 // takeLink returns an idle connection to a broker, or nil.
