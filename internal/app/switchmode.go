@@ -14,14 +14,17 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/app/check"
 	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/readback/audit"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
+	"outbox-relay/relay/preflight"
 )
 
 // What a switch to poll mode does with the rows that binlog mode has left pending.
@@ -161,7 +164,28 @@ func (s ModeSwitch) drainBinlog(ctx context.Context) error {
 	return errors.New(`not all rows reached Kafka, so the mode is unchanged; run "outbox-relay check" and try again`)
 }
 
+// refuseUnreadableBinlog fails if check finds that binlog mode could not publish from the source. Polling needs fewer
+// privileges and settings, and the switch itself reads no binlog.
+func (s ModeSwitch) refuseUnreadableBinlog(ctx context.Context) error {
+	cfg := setup.InMode(s.Config, config.ModeBinlog)
+	cfg.Source.Start = config.StartLatest
+	report, _, err := check.Requirements(ctx, cfg, s.Flags)
+	if err != nil {
+		return err
+	}
+
+	report.Items = slices.DeleteFunc(report.Items, func(i preflight.Item) bool { return i.ID.Part != checks.Source })
+	if item := report.Obstacle(); item != nil {
+		return errors.New("the mode is unchanged, because binlog mode could not publish: " + describeItem(item))
+	}
+	return nil
+}
+
 func (s ModeSwitch) toBinlog(ctx context.Context) (string, error) {
+	if err := s.refuseUnreadableBinlog(ctx); err != nil {
+		return "", err
+	}
+
 	cfg := setup.InMode(s.Config, config.ModeBinlog)
 	// Rows that commit between the position and the end of the drain are published twice. The first round removes
 	// the backlog, so that the second is short.
