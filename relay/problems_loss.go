@@ -102,10 +102,16 @@ func (s *lossState) saved(stored loss.List) {
 	}
 }
 
-// dismiss removes a loss from the next checkpoint, and reports whether there was one.
+// dismiss removes a loss, or a part of one, from the next checkpoint, and reports whether there was one.
 func (s *lossState) dismiss(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	if narrowed, ok := loss.WithoutPart(s.open, id); ok {
+		s.open = narrowed
+		return true
+	}
+
 	found := s.open.Has(id) || s.stored.Has(id) && s.unsaved == nil // the latter: a dismissal is being stored
 	s.open = s.open.Without(id)
 	return found

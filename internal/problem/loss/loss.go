@@ -138,7 +138,9 @@ func (s List) Select(idOrReason string) (selected Loss, found bool) {
 
 // Equal reports whether both lists hold the same losses.
 func (s List) Equal(other List) bool {
-	return slices.EqualFunc(s, other, func(a, b Loss) bool { return a.ID == b.ID })
+	return slices.EqualFunc(s, other, func(a, b Loss) bool {
+		return a.ID == b.ID && countRows(a.Rows) == countRows(b.Rows) // see WithoutPart
+	})
 }
 
 // closest returns the two losses of one reason with the least time between them, or i == j if there are none.

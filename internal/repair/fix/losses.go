@@ -49,6 +49,8 @@ func (in *incident) repairLoss(ctx context.Context) error {
 	err = in.conclude(ctx, found.doubt)
 	if err == nil {
 		in.settleUnaudited(ctx, l, compared)
+	} else if !found.none() {
+		in.narrow(ctx, l, &found.totals)
 	}
 	// The audit may have found the same rows since.
 	if err == nil && l.Reason != loss.Audit {

@@ -110,6 +110,8 @@ func (j *Job) settleAudited(ctx context.Context) {
 		t := r.Totals()
 		if (q.Named != nil || !t.Incomplete) && len(t.Doubts) == 0 && t.Counts[verify.Delivered] == t.Rows {
 			_ = j.Relay.Dismiss(ctx, l.ID)
+		} else {
+			j.narrow(ctx, l, t)
 		}
 	}
 }
