@@ -130,9 +130,9 @@ func readIndexes(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration, 
 	case c.MySQL57():
 		isVisible = "TRUE"
 	}
-	const name, column, nonUnique, kind, visible, irregular = 0, 1, 2, 3, 4, 5
+	const name, column, nonUnique, kind, visible, descending, prefix = 0, 1, 2, 3, 4, 5, 6
 	rows, err := c.Rows(ctx, timeout, "SELECT INDEX_NAME, COLUMN_NAME, NON_UNIQUE, INDEX_TYPE, "+isVisible+
-		", COLLATION <=> 'D' OR SUB_PART IS NOT NULL FROM information_schema.STATISTICS WHERE "+isTable(table)+
+		", COLLATION <=> 'D', SUB_PART IS NOT NULL FROM information_schema.STATISTICS WHERE "+isTable(table)+
 		" ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX")
 	if err != nil {
 		return nil, err
@@ -149,7 +149,10 @@ func readIndexes(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration, 
 				BTree:   row[kind] == "BTREE",
 			})
 		}
-		indexes[i].Irregular = indexes[i].Irregular || row[irregular] == "1"
+		indexes[i].Irregular = indexes[i].Irregular || row[descending] == "1" || row[prefix] == "1"
+		if row[descending] == "1" {
+			indexes[i].Descending = append(indexes[i].Descending, row[column])
+		}
 		indexes[i].Columns = append(indexes[i].Columns, row[column])
 	}
 	return indexes, nil

@@ -43,6 +43,8 @@ type Index struct {
 	BTree   bool
 	// Irregular is set if a column is descending or only a prefix, so that the index lacks the order of its columns.
 	Irregular bool
+	// Descending are those of Columns that the index has in descending order.
+	Descending []string
 }
 
 // Column returns the named column, or nil. Case is ignored.

@@ -139,6 +139,22 @@ func (b *bound) compare(operator string) string {
 	return sqlname.Quote(b.column.Name) + " IN (" + strings.Join(numbers, ", ") + ")"
 }
 
+// equal returns the condition that the column has the value.
+func (b *bound) equal() string {
+	if b.null {
+		return sqlname.Quote(b.column.Name) + " IS NULL"
+	}
+	return b.compare("=")
+}
+
+// below returns the condition that the column comes before the value, which is not NULL. It may have an OR.
+func (b *bound) below() string {
+	if b.column.Nullable {
+		return b.compare("<") + " OR " + sqlname.Quote(b.column.Name) + " IS NULL"
+	}
+	return b.compare("<")
+}
+
 // bounds parses a stored key.
 func bounds(key []keyColumn, stored json.RawMessage) ([]bound, error) {
 	var values []*string
@@ -189,15 +205,9 @@ func beyond(b []bound, up bool) string {
 	case up:
 		parts = append(parts, first.compare(">"))
 	case !first.null:
-		parts = append(parts, first.compare("<"))
-		if first.column.Nullable {
-			parts = append(parts, name+" IS NULL")
-		}
+		parts = append(parts, first.below())
 	}
-	equal := first.compare("=")
-	if first.null {
-		equal = name + " IS NULL"
-	}
+	equal := first.equal()
 	switch {
 	case len(b) > 1:
 		parts = append(parts, "("+equal+" AND "+beyond(b[1:], up)+")")

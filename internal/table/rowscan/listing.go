@@ -2,7 +2,6 @@ package rowscan
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -99,7 +98,7 @@ func (s *Scan) listThrough(short *Plan, conditions []string) {
 func (s *Scan) listByKey(ctx context.Context, c *mysqlconn.Conn, conditions []string) error {
 	byKey := s.Plan.byKey()
 	if order := &s.Plan.key[0]; !order.sortable() {
-		beyond, err := (&Walk{Plan: byKey}).keyAt(ctx, c, maxWindow+1)
+		beyond, _, err := byKey.seek(ctx, c, nil, 0, maxWindow+1, false)
 		if err != nil {
 			return err
 		}
@@ -127,12 +126,8 @@ func (s *Scan) listByKey(ctx context.Context, c *mysqlconn.Conn, conditions []st
 // end, and after an error that a migration would explain.
 func (s *Scan) listKeys(ctx context.Context, c *mysqlconn.Conn) error {
 	for !s.walk.done {
-		err := s.listChunk(ctx, c)
-		if mysqlconn.Refused(err) && !mysqlconn.TimedOut(err) && !mysqlconn.LockConflict(err) {
-			return cmp.Or(s.review(ctx, c), err)
-		}
-		if err != nil {
-			return err
+		if err := s.listChunk(ctx, c); err != nil {
+			return s.blameMigration(ctx, c, err)
 		}
 	}
 	if s.list.next != nil {

@@ -58,6 +58,11 @@ func (s *Scan) Next(ctx context.Context, c *mysqlconn.Conn) (*Rows, error) {
 	var rows *Rows
 	var more bool
 	err := s.walk.attempt(c, func() error {
+		// This can take many statements, so it must not hold the table's lock.
+		if err := s.walk.planMixed(ctx, c); err != nil {
+			return s.blameMigration(ctx, c, err)
+		}
+
 		return s.inTransaction(ctx, c, func() (err error) {
 			s.walk.Plan = s.Plan
 			rows, more, err = s.selectInWindow(ctx, c, s.Query)
@@ -115,7 +120,7 @@ func (s *Scan) begin(ctx context.Context, c *mysqlconn.Conn) error {
 	s.Meter.begin(0)
 	walk := &Walk{Plan: s.Plan, Bounds: s.Bounds, After: s.After, Until: s.Until, Meter: s.Meter}
 	if s.Plan.index != "" && len(s.Query.Conditions) == 0 {
-		walk.whole = true // LIMIT bounds each statement
+		walk.whole = !s.Plan.mixed() // LIMIT bounds each statement, unless the server must sort
 		s.walk = walk
 		return nil
 	}
@@ -131,7 +136,7 @@ func (s *Scan) begin(ctx context.Context, c *mysqlconn.Conn) error {
 		}
 	}
 	switch {
-	case short != nil && (short.index != s.Plan.index || short.index == ""):
+	case short != nil && (short.index != s.Plan.index || short.index == "" || short.mixed()):
 		s.listThrough(short, conditions)
 		s.walk.once = true
 	case short != nil:
@@ -211,6 +216,14 @@ func (s *Scan) inTransaction(ctx context.Context, c *mysqlconn.Conn, work func()
 	}
 	_, ended := c.Rows(ctx, responseTimeout, "COMMIT")
 	return cmp.Or(err, ended)
+}
+
+// blameMigration returns the error of review instead of one that a migration would explain.
+func (s *Scan) blameMigration(ctx context.Context, c *mysqlconn.Conn, err error) error {
+	if mysqlconn.Refused(err) && !mysqlconn.TimedOut(err) && !mysqlconn.LockConflict(err) {
+		return cmp.Or(s.review(ctx, c), err)
+	}
+	return err
 }
 
 // review locks the table's definition, and compares it with Plan.

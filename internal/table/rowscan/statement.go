@@ -62,7 +62,11 @@ func (p *Plan) order(direction string) string {
 // lastKey returns the key of the table's last row, or nil if it is empty. The plan must have an index.
 func (p *Plan) lastKey(ctx context.Context, c *mysqlconn.Conn) (key json.RawMessage, err error) {
 	err = new(Walk).attempt(c, func() (err error) {
-		key, err = p.selectKey(ctx, c, p.order(" DESC")+" LIMIT 1")
+		if p.mixed() {
+			key, err = p.lastMixed(ctx, c)
+		} else {
+			key, err = p.selectKey(ctx, c, p.order(" DESC")+" LIMIT 1")
+		}
 		return err
 	})
 	return key, err

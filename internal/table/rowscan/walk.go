@@ -28,7 +28,7 @@ type Walk struct {
 	whole   bool
 	once    bool     // a timeout is an error, because a smaller window would not help
 	current *extent  // nil until the end of the current window is known
-	planned []extent // windows that an earlier walk has found
+	planned []extent // the next windows, if they are known
 	done    bool
 }
 
@@ -95,6 +95,10 @@ func (w *Walk) window(ctx context.Context, c *mysqlconn.Conn) (Window, error) {
 	if err := w.Meter.estimate(ctx, c, Window{w.Plan, w.Bounds}); err != nil {
 		return Window{}, err
 	}
+	if err := w.planMixed(ctx, c); err != nil {
+		return Window{}, err
+	}
+
 	switch {
 	case w.current != nil:
 	case w.whole:
