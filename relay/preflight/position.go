@@ -99,7 +99,7 @@ func (q *source) headroom(ctx context.Context, behind uint64, retention serverch
 		item := q.add(Warning, name, "the position is in the oldest binlog that the server keeps, "+
 			"%s from its beginning: the next purge loses it", size(k.Before))
 		item.do("run the relay now, and purge no binlogs until it has caught up")
-		if retention.Known {
+		if retention.Known && retention.Extensible() {
 			remedy, statement := retention.Extend(max(2*retention.Age, servercheck.RecommendedRetention))
 			item.do("run the relay now, or "+remedy, statement)
 		}

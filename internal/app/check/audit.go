@@ -2,8 +2,10 @@ package check
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/history"
@@ -13,6 +15,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/audit"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
@@ -29,9 +32,13 @@ func checkAudit(ctx context.Context, cfg *config.Config, earlier []preflight.Ite
 		rows.Conn.Close()
 		results, err = audit.Check(ctx, rows)
 	}
-	if err != nil {
+	switch {
+	case err != nil && slices.ContainsFunc(earlier, failed): // that is the likely cause
 		return []preflight.Item{areaAudit.item(checks.New(checks.Unknown, "coverage", "", relay.Sentence(err)))}
+	case err != nil:
+		return []preflight.Item{areaAudit.item(unreadable(cfg, "coverage", err))}
 	}
+
 	if slices.ContainsFunc(earlier, kafkaFailed) {
 		reading := checks.New(checks.Unknown, "reading", "", "not checked until the checks of Kafka pass")
 		return areaAudit.items(append(results, reading))
@@ -46,20 +53,44 @@ func checkReading(ctx context.Context, cfg *config.Config, rules *router.Router)
 	case kafkaread.Denied(err) && len(topics) > 0:
 		return checks.New(checks.Failed, name, "", err.Error(),
 			problem.Run(problem.Fix, "allow it with", setup.KafkaCommands(cfg).AllowTopic(topics[len(topics)-1], admin.Read)))
-	case err != nil:
+	case errors.Is(err, errManyTopics):
 		return checks.New(checks.Unknown, name, "", relay.Sentence(err))
+	case err != nil:
+		return unreadable(cfg, name, err)
 	default:
 		return checks.New(checks.OK, name, "", fmt.Sprintf("the rules' existing topics can be read (%d)", len(topics)))
 	}
 }
+
+// unreadable returns the result for something that the audit cannot read. That is a failure if a cleanup waits for it.
+func unreadable(cfg *config.Config, name string, err error) checks.Result {
+	waits := func(r outbox.Rule) bool { return r.Policy.Swept || r.Policy.Retention > 0 }
+	if !slices.ContainsFunc(setup.MarkRules(cfg), waits) {
+		return checks.New(checks.Unknown, name, "", relay.Sentence(err))
+	}
+
+	return checks.New(checks.Failed, name, "",
+		"no row would be deleted, because after_publish waits for the audit, which cannot read: "+relay.Sentence(err),
+		problem.Do("remove that cause; or set audit.enabled to false, to delete rows without reading them back"))
+}
+
+var errManyTopics = errors.New("there was no time to try all topics")
 
 // readableTopics makes the audit's requests for each topic that a rule can name. It returns those that it has tried.
 func readableTopics(ctx context.Context, cfg *config.Config, rules *router.Router) (tried []string, err error) {
 	err = onRuleTopics(ctx, cfg, rules.Topics(), func(ctx context.Context, c *kafkaread.Cluster, topics []string) error {
 		for _, name := range topics {
 			tried = append(tried, name)
-			if err := c.CanRead(ctx, name); err != nil {
+			began := time.Now()
+
+			switch err := c.CanRead(ctx, name); {
+			case err == nil:
+			case ctx.Err() == nil:
 				return err
+			case time.Since(began) < setup.ReadTimeout/2: // the others have taken most of the time
+				return errManyTopics
+			default:
+				return fmt.Errorf("topic %s: the requests kept failing for %v", name, time.Since(began).Round(time.Second))
 			}
 		}
 		return nil
@@ -91,6 +122,6 @@ func onRuleTopics(
 	}))
 }
 
-func kafkaFailed(i preflight.Item) bool {
-	return i.ID.Part == checks.Kafka && i.State == preflight.Failed
-}
+func failed(i preflight.Item) bool { return i.State == preflight.Failed }
+
+func kafkaFailed(i preflight.Item) bool { return i.ID.Part == checks.Kafka && failed(i) }

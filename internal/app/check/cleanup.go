@@ -91,12 +91,29 @@ func checkBinlogOutlasts(ctx context.Context, cfg *config.Config, delay time.Dur
 	if err != nil || !kept.Known || kept.Age >= binlogMargin*delay {
 		return nil
 	}
-	const day = 24 * time.Hour // the unit of some servers
-	remedy, statement := kept.Extend(max((binlogMargin*delay + day - 1).Truncate(day), servercheck.RecommendedRetention))
+
 	return []checks.Result{checks.New(checks.Failed, "retention", "",
 		fmt.Sprintf("a delayed delete finds its rows in the binlog, which must be kept for twice after_publish.retention, "+
 			"but is kept for %v (%s)", kept.Age, kept.Source),
-		problem.Run(problem.Fix, "shorten after_publish.retention, or "+remedy, statement))}
+		outlastingStep(kept, delay))}
+}
+
+// outlastingStep returns what makes a binlog retention that is too short fit the delay.
+func outlastingStep(kept servercheck.Retention, delay time.Duration) problem.Step {
+	const day = 24 * time.Hour // the unit of some servers
+	needed := binlogMargin * delay
+	remedy, statement := kept.Extend(max((needed + day - 1).Truncate(day), servercheck.RecommendedRetention))
+	if kept.MaxAge == 0 || needed <= kept.MaxAge {
+		return problem.Run(problem.Fix, "shorten after_publish.retention, or "+remedy, statement)
+	}
+
+	hours := int(kept.MaxAge.Hours())
+	shorten := fmt.Sprintf("this service keeps binlogs for at most %d hours, so use action: mark, "+
+		"or shorten after_publish.retention to %dh", hours, hours/binlogMargin)
+	if !kept.Extensible() {
+		return problem.Do(shorten)
+	}
+	return problem.Run(problem.Fix, shorten+" and "+remedy, statement)
 }
 
 // sweepMargin is how long after a long delay the sweeper has read a row back. Its rounds are up to an hour apart.

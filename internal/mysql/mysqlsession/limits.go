@@ -38,21 +38,30 @@ func Unlimited(version, statement string) string {
 }
 
 // LockHoldersSQL returns the statement that shows an administrator which sessions hold locks, the likeliest first. It
-// leaves out those that wait themselves. MySQL 5.7 and MariaDB do not record the locks on tables by default, so there
-// it lists sessions by their transactions.
+// leaves out those that wait themselves. Where the locks on tables are not recorded, it lists sessions by their
+// transactions: on MySQL 5.7 and MariaDB, and without Performance Schema, as on RDS by default.
 func LockHoldersSQL(version string) string {
+	const sessions = "FROM information_schema.PROCESSLIST " +
+		"LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID " +
+		"WHERE COMMAND IN ('Sleep', 'Query') AND COALESCE(STATE, '') NOT LIKE 'Waiting for%' AND ID <> CONNECTION_ID()"
+	const oldestFirst = "trx_started IS NULL, trx_started"
 	if IsMariaDB(version) || IsMySQL57(version) {
-		return "SELECT ID, USER, DB, TIME, LEFT(INFO, 60) AS statement, trx_started " +
-			"FROM information_schema.PROCESSLIST LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID " +
-			"WHERE COMMAND IN ('Sleep', 'Query') AND COALESCE(STATE, '') NOT LIKE 'Waiting for%' " +
-			"AND ID <> CONNECTION_ID() ORDER BY trx_started IS NULL, trx_started, TIME DESC;"
+		return "SELECT ID, USER, DB, TIME, LEFT(INFO, 60) AS statement, trx_started " + sessions +
+			" ORDER BY " + oldestFirst + ", TIME DESC;"
 	}
-	const pending = "FROM performance_schema.metadata_locks WHERE LOCK_STATUS = 'PENDING'"
-	return "SELECT PROCESSLIST_ID, PROCESSLIST_USER, PROCESSLIST_TIME, OBJECT_SCHEMA, OBJECT_NAME, LOCK_TYPE, " +
+
+	const locks = "FROM performance_schema.metadata_locks"
+	const pending = locks + " WHERE LOCK_STATUS = 'PENDING'"
+	const recorded = "SELECT PROCESSLIST_ID, PROCESSLIST_USER, PROCESSLIST_TIME, OBJECT_SCHEMA, OBJECT_NAME, LOCK_TYPE, " +
 		"LOCK_TYPE NOT IN ('SHARED_READ', 'SHARED_WRITE', 'INTENTION_EXCLUSIVE') " +
 		"OR EXISTS (SELECT 1 " + pending + " AND OBJECT_SCHEMA <=> held.OBJECT_SCHEMA " +
-		"AND OBJECT_NAME <=> held.OBJECT_NAME) AS blocking " +
-		"FROM performance_schema.metadata_locks held JOIN performance_schema.threads ON THREAD_ID = OWNER_THREAD_ID " +
+		"AND OBJECT_NAME <=> held.OBJECT_NAME) AS blocking, NULL AS trx_started " +
+		locks + " held JOIN performance_schema.threads ON THREAD_ID = OWNER_THREAD_ID " +
 		"WHERE OBJECT_TYPE IN ('TABLE', 'GLOBAL') AND PROCESSLIST_ID <> CONNECTION_ID() " +
-		"AND THREAD_ID NOT IN (SELECT OWNER_THREAD_ID " + pending + ") ORDER BY blocking DESC, PROCESSLIST_TIME DESC;"
+		"AND THREAD_ID NOT IN (SELECT OWNER_THREAD_ID " + pending + ")"
+
+	// A server that records locks shows at least those of this statement.
+	const unrecorded = "SELECT ID, USER, TIME, DB, NULL, NULL, NULL, trx_started " + sessions +
+		" AND NOT EXISTS (SELECT 1 " + locks + ")"
+	return recorded + " UNION ALL " + unrecorded + " ORDER BY blocking DESC, " + oldestFirst + ", PROCESSLIST_TIME DESC;"
 }

@@ -25,6 +25,8 @@ type Retention struct {
 	Denied bool
 	// Unless says when the server ignores Age, which its variables do not show. It is empty for most servers.
 	Unless string
+	// MaxAge is the greatest Age that a managed service accepts; 0 for no limit.
+	MaxAge time.Duration
 
 	rds, inDays, noPersist bool
 }
@@ -75,9 +77,13 @@ func (r Retention) Risk(account string) Finding {
 }
 
 func retentionOf(vars variables, query Query) (Retention, error) {
-	if strings.HasPrefix(vars["basedir"], "/rdsdbbin/") || vars["aurora_version"] != "" {
-		return rdsRetention(query)
+	switch {
+	case vars["aurora_version"] != "":
+		return rdsRetention(query, maxAuroraRetention)
+	case strings.HasPrefix(vars["basedir"], "/rdsdbbin/"):
+		return rdsRetention(query, maxRDSRetention)
 	}
+
 	r := Retention{SizeLimit: vars.number("binlog_space_limit"), noPersist: !vars.persists()}
 	r.inDays = mysqlsession.IsMySQL57(vars["version"])
 	seconds, days := vars.number("binlog_expire_logs_seconds"), vars.number("expire_logs_days")
@@ -106,24 +112,38 @@ func retentionOf(vars variables, query Query) (Retention, error) {
 
 const day = 24 * time.Hour
 
-func rdsRetention(query Query) (Retention, error) {
+// The limits of the setting 'binlog retention hours'.
+const (
+	maxRDSRetention    = 168 * time.Hour
+	maxAuroraRetention = 2160 * time.Hour
+)
+
+func rdsRetention(query Query, maxAge time.Duration) (Retention, error) {
 	rows, err := query("SELECT value FROM " + RDSConfiguration + " WHERE name = 'binlog retention hours'")
 	if err != nil && !mysqlconn.Denied(err) && !mysqlconn.HasCode(err, mysqlconn.CodeNoTable) {
 		return Retention{}, fmt.Errorf("reading the RDS binlog retention: %w", err)
 	}
+
+	r := Retention{rds: true, MaxAge: maxAge, Denied: mysqlconn.Denied(err)}
 	if len(rows) == 0 {
-		return Retention{rds: true, Denied: mysqlconn.Denied(err), Source: "RDS keeps no binlogs by default, and the user " +
-			"cannot read mysql.rds_configuration; CALL mysql.rds_show_configuration shows the setting"}, nil
+		r.Source = "RDS keeps no binlogs by default, and the user cannot read mysql.rds_configuration; " +
+			"CALL mysql.rds_show_configuration shows the setting"
+		return r, nil
 	}
+
 	hours, _ := strconv.Atoi(rows[0]["value"]) // NULL means none
-	return Retention{rds: true, Known: true, Age: time.Duration(hours) * time.Hour, Source: "binlog retention hours"}, nil
+	r.Known, r.Age, r.Source = true, time.Duration(hours)*time.Hour, "binlog retention hours"
+	r.MaxAge = max(maxAge, r.Age)
+	return r, nil
 }
 
-// Extend returns the remedy and the statement that make the server keep binlogs for the given time.
+// Extensible reports whether the server can be made to keep binlogs for longer than it does.
+func (r Retention) Extensible() bool { return r.MaxAge == 0 || r.Age < r.MaxAge }
+
+// Extend returns the remedy and the statement that make the server keep binlogs for the given time, or for MaxAge.
 func (r Retention) Extend(age time.Duration) (remedy, statement string) {
 	if r.rds {
-		const maxHours = 168
-		hours := max(min(int(age.Hours()), maxHours), int(r.Age.Hours()))
+		hours := int(max(min(age, r.MaxAge), r.Age).Hours())
 		return "raise the RDS binlog retention",
 			fmt.Sprintf("CALL mysql.rds_set_configuration('binlog retention hours', %d);", hours)
 	}
