@@ -7,7 +7,7 @@ import (
 	"outbox-relay/internal/testkit/e2e"
 )
 
-//tier:long
+//tier:slow
 func TestAPartlyRepairedLossCountsTheRowsThatAreLeft(t *testing.T) {
 	t.Parallel()
 	s, _ := newPlainSite(t, e2e.SiteOptions{}, false, serialKey, idHeader)
