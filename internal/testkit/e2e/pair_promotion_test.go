@@ -33,14 +33,14 @@ type proxiedPair struct {
 	relays           []*e2e.Relay
 	rows             int // their keys count from 0
 
-	// Under read_from: primary, the standby can leave a read-only server one ping before the leader does.
+	// Under read_from: primary, which polling implies, each instance leaves a read-only server at its own next ping.
 	leasesMayOverlap bool
 }
 
 func newProxiedPair(t *testing.T, o e2e.SiteOptions, polls bool) *proxiedPair {
 	p := &proxiedPair{
 		primary: sandbox.RunMySQL(t, sandbox.MySQLOptions{}), replica: sandbox.RunMySQL(t, sandbox.MySQLOptions{}),
-		leasesMayOverlap: strings.Contains(o.SourceConfig, "read_from: primary"),
+		leasesMayOverlap: polls || strings.Contains(o.SourceConfig, "read_from: primary"),
 	}
 	p.address = sandbox.RunProxy(t, p.primary.Addr())
 	o.MySQL, o.Source = p.primary, p.address.Addr()
