@@ -55,6 +55,9 @@ func (c *comparison) fix(r *Result, d difference, first *pair, s *sample) string
 		return fmt.Sprintf("in %s, set tombstone: true, and a value that is NULL for such rows", rule)
 	case d.part == valuePart && template != "" && best.reference == "": // it has text from the payloads
 		return "the old sender builds the value from several columns; " + initWrites
+	case d.part == valuePart && template == "" && s.areStructuredEvents():
+		return "these are CloudEvents with a part that no column has; in " + rule + ", preset: cloudevents with " +
+			`mode: structured comes closest; compare the records of "outbox-relay run --dry-run" yourself`
 	case template != "":
 		return fmt.Sprintf("in %s, set %s: %q", rule, d.part, template) + otherChoice(s.templates(d.part))
 	case d.part == topicPart:

@@ -78,8 +78,9 @@ func (s *sending) binlogRow() *outboxread.Row {
 			cell.Raw = binary.LittleEndian.AppendUint64(nil, uint64(v))
 		case time.Time:
 			column = event.Column{Name: name, Type: event.ColumnDatetime, Meta: 6}
-			packed := 1<<39 | (v.Year()*13+int(v.Month()))<<22 | v.Day()<<17 | v.Hour()<<12 | v.Minute()<<6 | v.Second()
-			cell.Raw = binary.BigEndian.AppendUint64(nil, uint64(packed)<<24|uint64(v.Nanosecond()/1000))
+			date, clock := (v.Year()*13+int(v.Month()))<<5|v.Day(), v.Hour()<<12|v.Minute()<<6|v.Second()
+			packed := 1<<39 | uint64(date)<<17 | uint64(clock)
+			cell.Raw = binary.BigEndian.AppendUint64(nil, packed<<24|uint64(v.Nanosecond()/1000))
 		}
 		row.Table.Columns = append(row.Table.Columns, column)
 		row.Cells = append(row.Cells, cell)

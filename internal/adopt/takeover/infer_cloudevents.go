@@ -26,10 +26,16 @@ func (s *sample) areCloudEvents() bool {
 	return versions.constant() && string(versions[0]) == "1.0"
 }
 
+// areStructuredEvents reports whether the records seem to be CloudEvents in structured mode.
+func (s *sample) areStructuredEvents() bool {
+	_, members := membersOf(s.sent(valuePart)[:1])
+	return members[`"specversion"`] != nil
+}
+
 // useCloudEvents turns the rule's headers into the options of the preset, if that can send them. spread has the names
 // of the headers that come from a JSON object.
 func (in *inference) useCloudEvents(spread []string) {
-	if _, members := membersOf(in.sent(valuePart)[:1]); members[`"specversion"`] != nil {
+	if in.areStructuredEvents() {
 		in.note("The records are CloudEvents in structured mode.")
 	}
 	if !in.areCloudEvents() {

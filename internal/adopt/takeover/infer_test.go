@@ -198,6 +198,21 @@ func TestNoTopicIsProvedWhileOthersMayBeUnread(t *testing.T) {
 	}
 }
 
+func TestThePatternsTablesMayEachHaveATopic(t *testing.T) {
+	var results []*Result
+	for _, tenant := range []string{"t1", "t2"} {
+		r := worker(func(s *sending) { s.Topic = tenant + ".events" }).compare(t, guessedRule())
+		for _, p := range r.pairs {
+			p.table.Schema = tenant
+		}
+		results = append(results, r)
+	}
+	guess := guessedRule()
+	guess.Table.Schema = "t%"
+
+	wantText(t, Infer(guess, results, true), "Topic:{@database}.events ")
+}
+
 func TestAColumnThatTheOldSenderKeepsToItselfIsNotSpread(t *testing.T) {
 	guess := guessedRule()
 	guess.Headers = []config.Header{{Name: "*", Value: "{metadata}"}}
@@ -226,6 +241,10 @@ func TestTheFixNamesWhatTheRecordsShow(t *testing.T) {
 		`set partition_key: "{payload->>$.customer}"`:   provable["a partition key"].worker,
 		"builds the value from several columns":         provable["an envelope"].worker,
 		"config from-debezium":                          func(s *sending) { s.header("__debezium.context.taskId", 0) },
+
+		"mode: structured": func(s *sending) {
+			s.Value = fmt.Appendf(nil, `{"specversion": "1.0", "id": "%x", "data": %s}`, md5.Sum(s.Value), s.Value)
+		},
 	} {
 		wantText(t, w.compare(t, guessedRule()).Differences, want)
 	}
