@@ -14,6 +14,8 @@ func (c *comparison) fix(r *Result, d difference, first *pair, s *sample) string
 	best := s.best(d.part)
 	template := best.text
 	name, isHeader := strings.CutPrefix(d.part, headerPart)
+	name = strings.ReplaceAll(name, "${env:", "$${env:") // the advice is pasted into the configuration
+
 	switch {
 	case d.part == partitionPart:
 		return partitionFix(r, first, rule, s)

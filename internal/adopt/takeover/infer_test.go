@@ -242,6 +242,7 @@ func TestTheFixNamesWhatTheRecordsShow(t *testing.T) {
 		"builds the value from several columns":         provable["an envelope"].worker,
 		"config from-debezium":                          func(s *sending) { s.header("__debezium.context.taskId", 0) },
 
+		`name: "$${env:A}"`: func(s *sending) { s.header("${env:A}", "b") },
 		"mode: structured": func(s *sending) {
 			s.Value = fmt.Appendf(nil, `{"specversion": "1.0", "id": "%x", "data": %s}`, md5.Sum(s.Value), s.Value)
 		},
