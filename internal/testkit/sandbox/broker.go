@@ -113,6 +113,11 @@ func (b *Broker) flags() []string {
 	if b.cluster.program.archive != "" {
 		flags = append(flags, "-XX:SharedArchiveFile="+b.cluster.program.archive)
 	}
+	for _, listener := range b.cluster.options.Listeners {
+		if listener.KDC != nil {
+			flags = append(flags, "-Djava.security.krb5.conf="+listener.KDC.Config)
+		}
+	}
 	return append(flags, b.cluster.options.JVMFlags...)
 }
 

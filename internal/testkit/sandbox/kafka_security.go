@@ -24,6 +24,8 @@ type KafkaListener struct {
 	// Mechanisms are of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER; none for no login. With OAUTHBEARER Kafka takes unsecured tokens
 	// (UnsecuredToken).
 	Mechanisms []string
+	// KDC is needed for the mechanism GSSAPI. All listeners of a cluster must have the same one.
+	KDC *KDC
 	// Users of PLAIN with their passwords. Those of SCRAM are made with SetUser.
 	Users map[string]string
 	// Reauthenticate ends a login after so long.
@@ -63,6 +65,9 @@ func (l KafkaListener) properties(name string) map[string]string {
 	for _, m := range l.Mechanisms {
 		set(strings.ToLower(m)+".sasl.jaas.config", l.jaas(m))
 	}
+	if l.KDC != nil {
+		p["sasl.kerberos.service.name"] = "kafka"
+	}
 	if l.Reauthenticate > 0 {
 		set("connections.max.reauth.ms", strconv.FormatInt(l.Reauthenticate.Milliseconds(), 10))
 	}
@@ -79,6 +84,8 @@ func (l KafkaListener) jaas(mechanism string) string {
 			words = append(words, fmt.Sprintf("user_%s=%q", user, l.Users[user]))
 		}
 		return strings.Join(words, " ") + ";"
+	case "GSSAPI":
+		return l.KDC.jaas()
 	case "OAUTHBEARER":
 		return security + `oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub="broker";`
 	}
