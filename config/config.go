@@ -246,14 +246,14 @@ type CreateTopics struct {
 
 // SASL is how the relay logs in to Kafka.
 type SASL struct {
-	// Mechanism is plain, scram-sha-256, scram-sha-512, oauthbearer, aws-msk-iam or, for
-	// no login, empty.
-	Mechanism string `yaml:"mechanism" oneof:"plain scram-sha-256 scram-sha-512 oauthbearer aws-msk-iam"`
+	// Mechanism is plain, scram-sha-256, scram-sha-512, oauthbearer, aws-msk-iam, gssapi or, for no login, empty.
+	Mechanism string `yaml:"mechanism" oneof:"plain scram-sha-256 scram-sha-512 oauthbearer aws-msk-iam gssapi"`
 	User      string `yaml:"user"`
 	// Password is the password, for oauthbearer the token or the client secret.
-	Password Secret `yaml:",inline"`
-	OAuth    OAuth  `yaml:",inline"`
-	AWS      AWS    `yaml:"aws,omitempty"`
+	Password Secret   `yaml:",inline"`
+	OAuth    OAuth    `yaml:",inline"`
+	AWS      AWS      `yaml:"aws,omitempty"`
+	Kerberos Kerberos `yaml:"kerberos,omitempty"`
 }
 
 // Checkpoint says where the position is kept and how often it is saved.

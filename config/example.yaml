@@ -226,7 +226,7 @@ kafka:
     # disabled, required, verify-ca or verify-identity. ca, cert and key are as under source.
     mode: disabled
   # sasl:
-  #   mechanism: scram-sha-512   # plain, scram-sha-256, scram-sha-512, oauthbearer or aws-msk-iam
+  #   mechanism: scram-sha-512   # plain, scram-sha-256, scram-sha-512, oauthbearer, aws-msk-iam or gssapi
   #   user: relay
   #   password_file: /run/secrets/outbox-relay-kafka   # or password or password_command; the token for oauthbearer
   #   token_url: https://login.example.com/token       # oauthbearer: user and password are the client's ID and secret
@@ -235,6 +235,10 @@ kafka:
   #   token_parameters: {audience: kafka}              # further fields of the token request
   #   extensions: {logicalCluster: lkc-abc123}         # sent to the broker with the token
   #   aws: {region: eu-west-1}                         # for aws-msk-iam, as under source
+  #   kerberos:                                        # for gssapi; user is the principal. See docs/run/kerberos.md.
+  #     keytab: /run/secrets/outbox-relay.keytab
+  #     service_name: kafka                            # the brokers' sasl.kerberos.service.name
+  #     config: /etc/krb5.conf                         # defaults to the variable KRB5_CONFIG, or else to this
 
 # For rules with a schema. See docs/build/formats.md.
 # schema_registry:

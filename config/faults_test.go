@@ -148,6 +148,10 @@ func TestFaults(t *testing.T) {
 			[]string{"kafka.sasl.password: missing (line 3) - or password_file or password_command; for oauthbearer the token"}},
 		{"SASL without user", "kafka: {brokers: ['k1:9092'], sasl: {mechanism: plain, password: a}}", nil, nil,
 			[]string{"kafka.sasl.user: missing (line 3) - plain needs one"}},
+		{"Kerberos without keytab", "kafka: {brokers: ['k1:9092'], sasl: {mechanism: GSSAPI, user: a}}", nil, nil,
+			[]string{"kafka.sasl.kerberos.keytab: missing (line 3) - gssapi needs one"}},
+		{"keytab alone", "kafka: {brokers: ['k1:9092'], sasl: {kerberos: {keytab: k}}}", nil, nil,
+			[]string{"kafka.sasl.kerberos: has no effect (line 3) - set mechanism: gssapi, or drop it"}},
 
 		{"two ways of a snapshot", "tables: [{table: a.b, when: {x: ['1']}, snapshot: {chunk: 5}}, {table: a.b, snapshot: {order_by: x}}, {table: a.c, snapshot: {chunk: 0}}]", nil, nil, []string{
 			"tables[1].snapshot: differs from that of another rule (line 2) - write it under tables[0] alone, the first rule of the table",

@@ -37,6 +37,9 @@ func (c *Config) FileFaults(kafka bool) []Fault {
 	eachSection(&own, checkTLS)
 	checkTLS("kafka.sasl.token_ca", &TLS{CA: c.Kafka.SASL.OAuth.TokenCA})
 	checkTLS("schema_registry.token_ca", &TLS{CA: c.SchemaRegistry.OAuth.TokenCA})
+	if kafka {
+		faults = append(faults, c.kerberosFileFaults()...)
+	}
 	return faults
 }
 

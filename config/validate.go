@@ -105,11 +105,12 @@ func (c *collector) kafka(k *Kafka) {
 	c.check(k.TLS.Mode != TLSPreferred, "kafka.tls.mode", "use disabled, required, verify-ca or verify-identity",
 		"Kafka does not negotiate encryption")
 	c.secret("kafka.sasl", &k.SASL.Password)
+	c.kerberos(&k.SASL)
 	switch m := k.SASL.Mechanism; {
 	case m == "":
 		c.check(k.SASL.User == "" && k.SASL.Password.Empty(), "kafka.sasl", "set kafka.sasl.mechanism",
 			"has a user or password but no mechanism")
-	case m == MechanismMSKIAM:
+	case m == MechanismMSKIAM, m == mechanismGSSAPI:
 	case k.SASL.Password.Empty():
 		c.missing("kafka.sasl.password", "or password_file or password_command; for oauthbearer the token")
 	case k.SASL.User == "" && m != "oauthbearer":

@@ -62,6 +62,9 @@ func kafkaNotes(cfg *config.Config) []string {
 		notes = append(notes, "Put an administrator's TLS and SASL settings in "+admin.ClientSettings+".")
 	}
 	switch tls := cfg.Kafka.TLS; {
+	case cfg.Kafka.SASL.Kerberos.Keytab != "":
+		notes = append(notes,
+			"The user is the principal's first part, unless sasl.kerberos.principal.to.local.rules changes it.")
 	case cfg.Kafka.SASL.Mechanism != "" && c.User == "":
 		notes = append(notes, "The user is the subject of the relay's token.")
 	case cfg.Kafka.SASL.Mechanism == "" && (tls.Cert != "" || tls.Keystore != ""):

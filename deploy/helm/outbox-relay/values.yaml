@@ -24,6 +24,7 @@ replicas: 1
 strategy: {}
 
 # Secrets in the release's namespace. Each key becomes the file /run/secrets/outbox-relay/SECRET/KEY.
+# For Kerberos, put the keytab and krb5.conf in one, and name both files in config.kafka.sasl.kerberos.
 existingSecrets: []
 # More volumes, such as a CSI secret store, and where the relay mounts them.
 extraVolumes: []

@@ -36,6 +36,7 @@ func kafkaLogin(k *config.Kafka) kafka.SASL {
 	s := k.SASL
 	login := kafka.SASL{Mechanism: s.Mechanism, User: s.User, Secret: s.Password.Read, Extensions: s.OAuth.Extensions}
 	login.SecretKey = passwordKey("kafka.sasl", s.Password)
+	login.Keytab, login.ServiceName, login.KerberosConfig = s.Kerberos.Keytab, s.Kerberos.ServiceName, s.Kerberos.Config
 	switch {
 	case s.Mechanism == config.MechanismMSKIAM:
 		signer := sharedSource(s.AWS, authtoken.NewAWS(s.AWS))

@@ -17,6 +17,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/kafka/kerberos"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/redact"
 	"outbox-relay/internal/support/tlsfault"
@@ -56,8 +57,8 @@ func (o *Options) Explain(l *Link, addr string, err error) *Error {
 	if o.advertised(addr) && slices.Contains([]string{"refused", "timeout", "dns", "foreign", "other"}, e.Cause) {
 		e.remedy = "the cluster advertises this address: start that broker, or correct its advertised.listeners"
 	}
-	if e.Cause == "login" && o.SASL.OnRefused != nil {
-		o.SASL.OnRefused()
+	if e.Cause == "login" {
+		o.SASL.refused()
 	}
 	e.Addr, e.Err = addr, err
 	if e.Cause == CauseBusy {
@@ -113,7 +114,10 @@ func explain(o *Options, l *Link, addr string, err error) *Error {
 	var dns *net.DNSError
 	var foreign *notKafkaError
 	var other *OtherClusterError
+	var ticket *kerberos.Error
 	switch {
+	case errors.As(err, &ticket):
+		return explained(ticket.Cause, ticket.What, ticket.Remedy)
 	case errors.As(err, &other):
 		return explained("other_cluster", fmt.Sprintf("%s %s", at, other),
 			"start that cluster's brokers, or correct kafka.brokers and the brokers' advertised.listeners")
@@ -182,6 +186,9 @@ func explainLogin(o *Options, l *Link, at string, err error) *Error {
 		return explained("login",
 			fmt.Sprintf("%s refuses the token of kafka.sasl%s: %s", at, l.expiry(time.Now()), said(err)),
 			"check the token's source")
+	case errors.Is(err, sarama.ErrSASLAuthenticationFailed) && o.SASL.Mechanism == gssapi:
+		return explained("login", fmt.Sprintf("%s refuses the Kerberos ticket of %s: %s", at, o.SASL.User, said(err)),
+			"check the broker's clock, keytab and log, and kafka.sasl.kerberos.service_name")
 	case errors.Is(err, sarama.ErrSASLAuthenticationFailed), errors.As(err, &refused):
 		return explained("login",
 			fmt.Sprintf("%s refuses the login of user %q by %s: %s", at, o.SASL.User, o.SASL.Mechanism, said(err)),

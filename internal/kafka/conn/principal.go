@@ -23,6 +23,10 @@ func (o *Options) principal() string {
 	switch {
 	case o.SASL.Mechanism == oauthBearer: // the token's issuer chooses its subject
 		return ""
+	case o.SASL.Mechanism == gssapi: // relay/host@REALM is User:relay
+		name, _, _ := strings.Cut(o.SASL.User, "@")
+		name, _, _ = strings.Cut(name, "/")
+		return name
 	case o.SASL.Mechanism != "":
 		return o.SASL.User
 	case o.TLS != nil:

@@ -24,12 +24,13 @@ func isBusy(err error) bool {
 	return errors.Is(err, sarama.ErrSASLAuthenticationFailed) && strings.Contains(err.Error(), "Too many connects")
 }
 
-// WhileBusy calls connect again, for a few seconds, while its error has the cause [CauseBusy].
+// WhileBusy calls connect again, for a few seconds, while its error has the cause [CauseBusy] or a KDC is slow.
 func WhileBusy[T any](ctx context.Context, connect func() (T, error)) (T, error) {
 	const attempts = 6
 	for attempt := 1; ; attempt++ {
 		connection, err := connect()
-		if err == nil || Cause(err) != CauseBusy || attempt == attempts {
+		busy := Cause(err) == CauseBusy || awaitsTicket(err)
+		if !busy || attempt == attempts {
 			return connection, err
 		}
 		if backoff.Sleep(ctx, backoff.Delay(attempt+1, 250*time.Millisecond, time.Second)) != nil {
@@ -39,7 +40,9 @@ func WhileBusy[T any](ctx context.Context, connect func() (T, error)) (T, error)
 }
 
 // RenewalRefused reports whether a call on an open link failed because the broker refused to renew its login, as it
-// does for a token with another principal. The request was not sent, and a new connection may be accepted.
+// does for a token with another principal, or because there is no Kerberos ticket. The request was not sent, and a new
+// connection may be accepted.
 func RenewalRefused(err error) bool {
-	return errors.Is(err, sarama.ErrSASLAuthenticationFailed) && !errors.As(err, new(*Error))
+	refused := errors.Is(err, sarama.ErrSASLAuthenticationFailed) || lacksTicket(err)
+	return refused && !errors.As(err, new(*Error))
 }

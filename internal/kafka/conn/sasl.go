@@ -7,13 +7,15 @@ import (
 	"sync/atomic"
 
 	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/kerberos"
 )
 
 const oauthBearer = "oauthbearer"
 
 // SASL says how to authenticate to brokers.
 type SASL struct {
-	// Mechanism is plain, scram-sha-256, scram-sha-512 or oauthbearer; "" is off.
+	// Mechanism is plain, scram-sha-256, scram-sha-512, oauthbearer or gssapi; "" is off.
 	Mechanism string
 	User      string
 	// Secret returns the password, or the token for oauthbearer. It is called at each connect, so a changed secret needs
@@ -26,6 +28,13 @@ type SASL struct {
 	// OnRefused is called when a broker rejects the login, so that a cached token can be dropped. It may be nil, and
 	// must not block.
 	OnRefused func()
+
+	// Keytab is the file with the keys of User, a Kerberos principal. gssapi needs it in place of Secret.
+	Keytab string
+	// ServiceName is the first part of the brokers' Kerberos principals; empty means kafka.
+	ServiceName string
+	// KerberosConfig is the path of krb5.conf; empty means $KRB5_CONFIG, or else /etc/krb5.conf.
+	KerberosConfig string
 }
 
 // Validate names what is missing or unknown.
@@ -37,9 +46,15 @@ func (s SASL) Validate() error {
 		if s.User == "" {
 			return fmt.Errorf("kafka: SASL %s needs a user", s.Mechanism)
 		}
+	case gssapi:
+		if s.User == "" || s.Keytab == "" {
+			return errors.New("kafka: SASL gssapi needs a user and a keytab")
+		}
+		return nil
 	case oauthBearer:
 	default:
-		return fmt.Errorf("kafka: SASL mechanism %q is not one of plain, scram-sha-256, scram-sha-512, oauthbearer", s.Mechanism)
+		return fmt.Errorf("kafka: SASL mechanism %q is not one of plain, scram-sha-256, scram-sha-512, oauthbearer, gssapi",
+			s.Mechanism)
 	}
 	if s.Secret == nil {
 		return fmt.Errorf("kafka: SASL %s needs a secret", s.Mechanism)
@@ -52,6 +67,10 @@ func (s SASL) apply(ctx context.Context, c *sarama.Config) error {
 	if s.Mechanism == "" {
 		return nil
 	}
+	if s.Mechanism == gssapi {
+		return s.applyKerberos(c)
+	}
+
 	secret, err := s.Secret(ctx)
 	if err != nil {
 		return err
@@ -78,6 +97,19 @@ func (s SASL) apply(ctx context.Context, c *sarama.Config) error {
 		sasl.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient { return newSCRAM512() }
 	}
 	return nil
+}
+
+// refused tells the source of the credentials that a broker has rejected them.
+func (s SASL) refused() {
+	if s.OnRefused != nil {
+		s.OnRefused()
+	}
+	if s.Mechanism != gssapi {
+		return
+	}
+	if tickets, err := kerberos.For(s.kerberos()); err == nil {
+		tickets.Refused()
+	}
 }
 
 // token returns the secret that was read for the connection, and reads it again for the repeated authentications of a

@@ -64,6 +64,8 @@ type socket struct {
 	session *session
 	// onWrite is called for each request while Dial runs.
 	onWrite func()
+	// ensureTicket is called before each Kerberos login; nil for other mechanisms.
+	ensureTicket func() error
 }
 
 // SetReadDeadline leaves the timing to Dial while it runs. sarama ignores a timeout of its ApiVersions request, and
@@ -158,6 +160,11 @@ func (c *socket) Write(b []byte) (int, error) {
 	if c.onWrite != nil {
 		c.onWrite()
 	}
+	if c.ensureTicket != nil && beginsKerberosLogin(b) {
+		if err := c.ensureTicket(); err != nil {
+			return 0, err
+		}
+	}
 	if c.session != nil {
 		c.session.wrote(b)
 	}
@@ -168,26 +175,28 @@ func (c *socket) Write(b []byte) (int, error) {
 // by sarama, so that its errors are told from a broker's and files are read at each connect. It ends when conn is
 // closed or ctx ends.
 func (o *Options) secure(ctx context.Context, conn net.Conn, addr string) (*socket, error) {
-	if o.TLS == nil {
-		return &socket{Conn: conn, session: o.listen()}, nil
-	}
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		host = addr
 	}
+	c := &socket{Conn: conn, session: o.listen(), ensureTicket: o.SASL.ticketFor(host)}
+	if o.TLS == nil {
+		return c, nil
+	}
+
 	cfg, err := o.TLS(host)
 	if err != nil {
 		return nil, &settingError{what: "a TLS file", key: "kafka.tls", err: err}
 	}
 	if cfg == nil {
-		return &socket{Conn: conn, session: o.listen()}, nil
+		return c, nil
 	}
 	cfg = cfg.Clone()
 	if cfg.ServerName == "" {
 		cfg.ServerName = host
 	}
 	own := cfg.Certificates
-	c := &socket{tls: true, own: len(own) > 0, session: o.listen()}
+	c.tls, c.own = true, len(own) > 0
 	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		c.wanted.Store(true)
 		if len(own) > 0 {
