@@ -11,6 +11,9 @@ import (
 // jaasOption matches name="value" in a JAAS configuration.
 var jaasOption = regexp.MustCompile(`([\w.]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'([^']*)'|([^\s;]+))`)
 
+// fileScheme may precede the path of a keytab.
+var fileScheme = regexp.MustCompile(`(?i)^file:(//)?`)
+
 // kafkaSecurity translates the TLS and SASL settings of the Java client whose keys begin with client.
 func (t *translator) kafkaSecurity(client string) {
 	protocol := t.word(client + "security.protocol")
@@ -47,6 +50,9 @@ func (t *translator) sasl(prefix string) {
 			t.lose(key, "assume the role in an AWS profile, and name that in kafka.sasl.aws.profile")
 		}
 		return
+	case mechanism == "gssapi":
+		t.kerberos(prefix, jaas)
+		return
 	case !hasPrefix(mechanism, "plain", "scram-sha-", "oauthbearer"):
 		t.lose(prefix+"mechanism", "the mechanism %s is not supported", mechanism)
 		fallthrough
@@ -71,6 +77,22 @@ func (t *translator) sasl(prefix string) {
 		}
 		t.set("      "+quote(strings.TrimPrefix(name, "extension_")), t.references(key, jaas[name], ""))
 	}
+}
+
+// kerberos translates the options of Krb5LoginModule.
+func (t *translator) kerberos(prefix string, jaas settings) {
+	key := prefix + "jaas.config"
+	if jaas["principal"] == "" || jaas["keyTab"] == "" {
+		t.lose(key, "Kerberos needs a principal and a keytab: fill in kafka.sasl.user and kafka.sasl.kerberos.keytab")
+	}
+	service := cmp.Or(t.text(prefix+"kerberos.service.name"), t.references(key, jaas["serviceName"], ""), "kafka")
+
+	t.line("    mechanism: gssapi")
+	t.set("    user", t.references(key, jaas["principal"], ""))
+	t.line("    kerberos:")
+	t.set("      keytab", t.references(key, fileScheme.ReplaceAllString(jaas["keyTab"], ""), ""))
+	t.set("      service_name", service)
+	t.note("if the worker runs with -Djava.security.krb5.conf, set kafka.sasl.kerberos.config to that file")
 }
 
 // stores writes the trust store and key store of a tls section.
