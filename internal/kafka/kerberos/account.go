@@ -72,7 +72,7 @@ func loadAccount(s Settings) (*account, error) {
 	return a, nil
 }
 
-// selectKeys keeps the principal's keys of the highest version, as kinit does, and offers the KDC only their types.
+// selectKeys keeps the principal's keys of the highest version, as kinit does, and offers the KDC their types first.
 func (a *account) selectKeys(raw []byte) error {
 	all := keytab.New()
 	if all.Unmarshal(raw) != nil { // its error can contain the keys
@@ -104,6 +104,12 @@ func (a *account) selectKeys(raw []byte) error {
 	}
 	if len(offered) == 0 {
 		return settingError("keytab", "the keytab %s has no AES key of %s", a.settings.Keytab, a.principal())
+	}
+
+	for _, other := range aesTypes { // the KDC may need one of these for the session key
+		if !slices.Contains(offered, other) {
+			offered = append(offered, other)
+		}
 	}
 	a.config.LibDefaults.DefaultTktEnctypeIDs = offered
 	return nil

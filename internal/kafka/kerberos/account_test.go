@@ -57,8 +57,8 @@ func TestKeytabs(t *testing.T) {
 	t.Parallel()
 	old := key{"relay", 1, aes256}
 	for name, c := range map[string]struct{ keytab, want string }{
-		"appended to":       {keytabOf(t, old, key{"relay", 2, aes128}), "version 2, types [17]"},
-		"shared":            {keytabOf(t, key{"other", 9, aes128}, old), "version 1, types [18]"},
+		"appended to":       {keytabOf(t, old, key{"relay", 2, aes128}), "version 2, types [17 18 20 19]"},
+		"shared":            {keytabOf(t, key{"other", 9, aes128}, old), "version 1, types [18 17 20 19]"},
 		"another principal": {keytabOf(t, key{"relay/host", 1, aes256}), `only of ["relay/host@A.TEST"]`},
 		"only RC4":          {keytabOf(t, key{"relay", 1, rc4}), "no AES key"},
 		"half written":      {keytabOf(t, old)[:50], "or is incomplete; check"},

@@ -3,6 +3,7 @@ package kerberos
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -54,6 +55,9 @@ func unreachableError(s Settings, why string) *Error {
 	}
 }
 
+// networkNoise is what gokrb5 writes before the error of a dial.
+var networkNoise = regexp.MustCompile(`error sending to a KDC: |error setting dial timeout on connection to \S+ `)
+
 // explain classifies an error of the request for a service, or of the login. gokrb5 keeps the KDC's error code
 // (https://www.rfc-editor.org/rfc/rfc4120#section-7.5.9) only as text.
 func (a *account) explain(err error, service string) *Error {
@@ -70,7 +74,7 @@ func (a *account) explain(err error, service string) *Error {
 	var e Error
 	switch {
 	case failed.RootCause == krberror.NetworkingError:
-		return unreachableError(a.settings, strings.TrimPrefix(after("KDC via TCP: "), "error sending to a KDC: "))
+		return unreachableError(a.settings, networkNoise.ReplaceAllString(after("KDC via TCP: "), ""))
 
 	case hasCode(errorcode.KRB_AP_ERR_SKEW, errorcode.KDC_ERR_NEVER_VALID), strings.Contains(text, "clock skew"):
 		e.Cause = CauseClock
