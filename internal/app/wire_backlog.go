@@ -51,6 +51,7 @@ func wireBacklog(o *relay.Options, cfg *config.Config, sweeper *sweep.Sweeper) {
 		return
 	}
 	options := setup.PollOptions(cfg, o.Logger)
+	options.SkipsSent = !cfg.Source.Polls()
 	if sweeper != nil {
 		options.Overdue = sweeper.Left
 	}

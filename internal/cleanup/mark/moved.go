@@ -31,15 +31,8 @@ func FindMarked(ctx context.Context, o *Options) (found []checks.Result, err err
 			continue
 		}
 		_, err := w.withTable(ctx, name, func(t *Table) error {
-			if !t.RecordsSuccess() {
-				return nil
-			}
-			marked, err := w.query(ctx, fmt.Sprintf(
-				"SELECT 1 FROM (SELECT %s AS marked FROM %s ORDER BY %s LIMIT %d) head WHERE marked LIMIT 1",
-				t.Published(), t.ByKey(), outbox.List(t.Key, outbox.Quoted), quickScanRows))
-			if len(marked) > 0 {
-				found = append(found, t.markedWarning())
-			}
+			warnings, err := w.findMarked(ctx, t)
+			found = append(found, warnings...)
 			return err
 		})
 		if err != nil {
@@ -49,16 +42,45 @@ func FindMarked(ctx context.Context, o *Options) (found []checks.Result, err err
 	return found, err
 }
 
-func (t *Table) markedWarning() checks.Result {
+// findMarked returns at most one warning: for the marks that after_publish names, or else for an outbox.SentMark.
+func (w *writer) findMarked(ctx context.Context, t *Table) ([]checks.Result, error) {
+	first := func(value, condition string) ([][]string, error) {
+		return w.query(ctx, fmt.Sprintf(
+			"SELECT v FROM (SELECT %s AS v, %s AS marked FROM %s ORDER BY %s LIMIT %d) head WHERE marked LIMIT 1",
+			value, condition, t.ByKey(), outbox.List(t.Key, outbox.Quoted), quickScanRows))
+	}
+
+	if t.RecordsSuccess() {
+		switch marked, err := first("1", t.Published()); {
+		case err != nil:
+			return nil, err
+		case len(marked) > 0:
+			return []checks.Result{t.markedWarning("", t.readablePublished())}, nil
+		}
+	}
+
+	sent := outbox.FindSentMark(t.Policy, t.Described)
+	if sent == nil {
+		return nil, nil
+	}
+	marked, err := first(outbox.Printed(sent.Column), sent.Condition())
+	if len(marked) == 0 {
+		return nil, err
+	}
+	proviso := "make sure that only a sender sets " + outbox.Quoted(sent.Column) + "; "
+	return []checks.Result{t.markedWarning(proviso, sent.ConditionLike(marked[0][0]))}, nil
+}
+
+func (t *Table) markedWarning(proviso, condition string) checks.Result {
 	step := "once you no longer need them,"
 	if archive, ok := t.Policy.ArchiveOf(t.Name); ok {
 		step = "copy them to " + archive.String() + ", and then"
 	}
-	statement := fmt.Sprintf("DELETE FROM %s WHERE %s LIMIT 10000", sqlname.QuoteTable(t.Name), t.readablePublished())
+	statement := fmt.Sprintf("DELETE FROM %s WHERE %s LIMIT 10000", sqlname.QuoteTable(t.Name), condition)
 
 	return checks.New(checks.Warning, "marked rows of", t.Name.String(),
 		"rows that are marked as published stay, because action: delete removes only those that it publishes",
-		problem.Run(problem.Fix, step+" repeat this until it affects no row", sqlname.ForOperator(statement)))
+		problem.Run(problem.Fix, proviso+step+" repeat this until it affects no row", sqlname.ForOperator(statement)))
 }
 
 // readablePublished is Published with a status that people can read, if it needs no escapes.

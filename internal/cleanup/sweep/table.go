@@ -50,6 +50,7 @@ type candidate struct {
 	seen     time.Time // first
 	due      bool      // a row without a time is due only once it was seen for long enough
 	pending  bool      // it is not marked as failed
+	sent     bool      // see outboxread.Row.CalledSent
 	compared bool
 	idle     bool // see awaitsCommand
 }
@@ -70,7 +71,7 @@ func (t *table) probe(
 			c.seen = now
 		}
 		c.due = c.due || row.Micros != 0 || presumed || c.seen.Before(before)
-		c.pending = row.State != outboxread.Failed
+		c.pending, c.sent = row.State != outboxread.Failed, row.CalledSent
 		c.idle = t.awaitsCommand(row)
 		found[hash] = c
 		return nil
@@ -93,7 +94,7 @@ func hashOf(row *outboxread.Row) uint64 {
 // probed takes the result of a probe. It lowers the number of listed rows if some have gone.
 func (t *table) probed(found map[uint64]candidate) {
 	t.rows = found
-	var due, pending int64
+	var due, pending, sent int64
 	for _, c := range found {
 		if c.due {
 			due++
@@ -101,8 +102,11 @@ func (t *table) probed(found map[uint64]candidate) {
 		if c.due && c.pending {
 			pending++
 		}
+		if c.due && c.sent {
+			sent++
+		}
 	}
-	pending = max(pending-t.left.GivenUp, 0)
+	pending = max(pending-t.left.GivenUp-min(sent, t.left.Sent), 0)
 
 	switch {
 	case due == 0:

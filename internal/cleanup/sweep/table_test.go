@@ -69,3 +69,22 @@ func TestOnlyARepeatedErrorIsListedAndOnlyOnceLogged(t *testing.T) {
 		}
 	}
 }
+
+func TestARowStaysListedWhenTheSentRowsAreDeleted(t *testing.T) {
+	t.Parallel()
+	listed, sent := candidate{due: true, pending: true}, candidate{due: true, pending: true, sent: true}
+	for name, c := range map[string]struct {
+		found map[uint64]candidate
+		want  int64
+	}{
+		"both stay":              {map[uint64]candidate{1: listed, 2: sent}, 1},
+		"the sent row is gone":   {map[uint64]candidate{1: listed}, 1},
+		"the listed row is gone": {map[uint64]candidate{2: sent}, 0},
+	} {
+		known := table{left: verify.Left{Rows: 1, Sent: 1}}
+		known.probed(c.found)
+		if known.left.Rows != c.want {
+			t.Errorf("%s: %d rows are listed", name, known.left.Rows)
+		}
+	}
+}

@@ -35,6 +35,9 @@ type marks struct {
 	equal                          func(a, b []byte) bool // as the server compares statuses
 	mutable                        []int
 	text                           []byte
+
+	sent       *outbox.SentMark // nil in poll mode, where the configuration alone says what is pending
+	sentColumn int
 }
 
 var caseSensitive = regexp.MustCompile(`_(bin|cs|ks)$`)
@@ -65,7 +68,10 @@ func findMarks(t *Table, described *catalog.Table) (*marks, error) {
 		status: index(l.Status), publishedAt: index(l.PublishedAt), lastError: index(l.LastError),
 		published: []byte(l.Values.Published), failed: []byte(l.Values.Failed),
 		pending: []byte(l.Values.Pending), claimed: []byte(t.Claimed), equal: bytes.EqualFold,
-		isPublished: l.Published(),
+		isPublished: l.Published(), sentColumn: -1,
+	}
+	if sent := outbox.FindSentMark(t.Policy, described); sent != nil && t.Claimed == "" {
+		m.sent, m.sentColumn = sent, index(sent.Column)
 	}
 	if l.Status != nil {
 		m.statusName = l.Status.Name
@@ -93,6 +99,22 @@ func findMarks(t *Table, described *catalog.Table) (*marks, error) {
 		}
 	}
 	return m, nil
+}
+
+// callsSent evaluates outbox.SentMark.Condition.
+func (m *marks) callsSent(row *Row) bool {
+	switch {
+	case m.sent == nil:
+		return false
+	case m.sent.Values == nil:
+		const anyZone = 48 * time.Hour
+		at := timeColumn{Column: &row.Table.Columns[m.sentColumn], index: m.sentColumn, zone: time.UTC}
+		micros := at.micros(row.Cells)
+		return micros > 0 && time.Until(time.UnixMicro(micros)) < anyZone
+	}
+
+	m.text = row.AppendText(m.text[:0], m.sentColumn)
+	return m.sent.Has(string(m.text))
 }
 
 // state evaluates the conditions Published and Failed of an outbox.Layout.

@@ -138,6 +138,7 @@ type Row struct {
 	FromBinlog   bool
 	Ordered      bool // the table's rows come in the order in which they were written
 	State        State
+	CalledSent   bool   // it is Unmarked, but has an outbox.SentMark
 	Mutable      []int  // columns that the relay may have changed since the INSERT
 	StatusColumn string // the name of one of them; empty if there is none
 

@@ -215,7 +215,7 @@ func (s *tableScan) narrow() {
 		needed = append(needed, s.time.index)
 	}
 	if m := s.marks; m != nil {
-		needed = append(needed, m.status, m.publishedAt, m.lastError)
+		needed = append(needed, m.status, m.publishedAt, m.lastError, m.sentColumn)
 	}
 	s.query.Wants = func(column int) bool { return rules.Reads(column) || slices.Contains(needed, column) }
 }
@@ -333,6 +333,7 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (widened bool, err error) {
 		if s.marks != nil {
 			row.State, row.Mutable = s.marks.state(row), s.marks.mutable
 			row.StatusColumn = s.marks.statusName
+			row.CalledSent = row.State == Unmarked && s.marks.callsSent(row)
 		}
 		if err := s.visit(row); err != nil {
 			return false, err

@@ -75,6 +75,9 @@ const (
 	edited   // a row that has changed since its record was published
 	equalled // a row that has an equal record
 
+	inherited  // see rulehistory.Place
+	calledSent // see outboxread.Row
+
 	// ofForm are the flags that depend on the rules.
 	ofForm = hasID | nullValue | ignored | poison | looseHeaders | looseValue | looseRoute | noRepair | rowID | uniqueID |
 		ambiguous | unplaced | emptyKey | earlierRules | oversized | unpositioned

@@ -16,12 +16,9 @@ import (
 // excuse returns the status of a row that is missing, different or unknown, if the relay's history explains that.
 func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string) {
 	switch {
-	case j.mayBeLost(e, e.has(eraProved|skippedByHand) || e.isLogged()):
-		return status, detail
-	case j.mayBeSentByOther(e, status):
-		return BeforeStart, `the old sender may have published it in another form; "outbox-relay watch" finds the rows ` +
-			"that it lost"
-	case j.request.Strict:
+	case j.request.OnlyUnmarked && e.mayBeInherited():
+		return BeforeStart, "the old sender may have published it"
+	case j.request.Strict, j.mayBeLost(e, e.has(eraProved|skippedByHand) || e.isLogged()):
 		return status, detail
 	}
 	const orStrict = "; --strict counts it as missing"

@@ -128,6 +128,7 @@ func (p *past) timeOf(row *outboxread.Row) rulehistory.Row {
 	}
 	return rulehistory.Row{
 		Logged: row.FromBinlog, Transaction: p.transaction, Number: row.Number, Written: row.Micros / 1000, Values: row,
+		Sent: row.CalledSent,
 	}
 }
 
@@ -175,7 +176,7 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 	}
 	r.past.beforeSnapshot = r.past.beforeSnapshot || place.Era == rulehistory.BeforeSnapshot
 	d.due, d.era = place.Due, place.Era
-	d.flags |= eraProved.when(place.Proved) | skippedByHand.when(skipped)
+	d.flags |= eraProved.when(place.Proved) | skippedByHand.when(skipped) | inherited.when(place.Inherited)
 	return nil
 }
 

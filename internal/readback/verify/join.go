@@ -104,10 +104,13 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 		}
 	}
 	j.noteUnmarked(e, status)
-	if j.request.OnlyUnmarked && (!e.has(unmarked) || j.staysQuietly(e, status)) {
+	if j.request.OnlyUnmarked && (!e.has(unmarked) || j.staysQuietly(e, status) || j.isSent(e, status)) {
 		return nil
 	}
 	j.counts[status]++
+	if status != Delivered && status != InFlight && e.mayBeInherited() {
+		j.report.Inherited++
+	}
 	e.status, e.detail = status, detail
 	if len(e.forms) > 0 && (status == Missing || status == Different) {
 		j.prepareRepair(e)

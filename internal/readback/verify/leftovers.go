@@ -45,8 +45,8 @@ type Left struct {
 	Removal string
 	// AbsentTopic is that of one of them, if Kafka does not show it.
 	AbsentTopic string
-	// GivenUp counts the other pending rows that stay. They are no problem.
-	GivenUp int64
+	// GivenUp and Sent count the other rows that stay and look pending. They are no problem.
+	GivenUp, Sent int64
 	// More is set if the comparison has reached its limit, so that there may be further rows.
 	More bool
 
@@ -182,6 +182,8 @@ func (j *joiner) noteLeftover(e *entry, status Status) {
 		rows.deletable.add(hash)
 	case fateGivenUp:
 		rows.left.GivenUp++
+	case fateSent:
+		rows.left.Sent++
 	case fateList:
 		rows.listed = append(rows.listed, hash)
 		t := j.topics.list[e.topic]

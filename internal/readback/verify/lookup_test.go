@@ -152,7 +152,8 @@ func TestAPartOfATopicSettlesOnlyDeliveredRows(t *testing.T) {
 			s.publish()
 
 			for _, misled := range []bool{false, true} {
-				r := s.newRun(Request{Brief: true, OnlyUnmarked: !s.rows[middle].failed}, middle)
+				pending := !s.rows[middle].failed && s.rows[middle].era != rulehistory.BeforeSnapshot // that row is deleted
+				r := s.newRun(Request{Brief: true, OnlyUnmarked: pending}, middle)
 				r.sought.forms[0].found = misled // as after a collision
 				if got := s.lookUp(r); len(got) != 1 || got[0].Status != c.want {
 					t.Errorf("misled %t: got %q, want %s", misled, statusesOf(got), c.want)

@@ -50,10 +50,12 @@ func (j *joiner) mayBeAnonymous(e *entry, t *topic) bool {
 		(e.mayPrecedeStart() || j.noProgress != "")
 }
 
-// mayBeSentByOther reports whether a row that only stays in its table may have a record that cannot be compared. Under
-// action: mark, a pending row is known to be unsent.
-func (j *joiner) mayBeSentByOther(e *entry, status Status) bool {
-	t := j.topics.list[e.topic]
-	return j.request.OnlyUnmarked && !j.marksRows(e) && e.mayPrecedeStart() &&
-		(t.hidesRecord(e) || status == Different && len(t.otherIDs) > 0)
+// mayBeInherited reports whether a row may have been another sender's to publish. Kafka cannot show that it was not
+// sent: its record may have had another form or topic, or be gone.
+func (e *entry) mayBeInherited() bool { return e.has(inherited) || e.mayPrecedeStart() }
+
+// isSent reports whether to believe a table that calls a row sent. The column is only a guess, and may be the
+// application's. So it does not excuse a row that the relay had to publish, and that Kafka surely lacks.
+func (r *run) isSent(e *entry, status Status) bool {
+	return e.has(calledSent) && (e.mayBeInherited() || status != Missing || r.topics.list[e.topic].hidesRecord(e))
 }

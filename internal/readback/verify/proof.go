@@ -23,6 +23,7 @@ type proof struct {
 	dated   bool // the row has a time, so it is known to be due without a record
 	pending bool // it is not marked as failed
 	givenUp bool // see wasGivenUp
+	sent    bool // see isSent
 }
 
 // fate is what becomes of a leftover.
@@ -31,6 +32,7 @@ type fate uint8
 const (
 	fateKeep    fate = iota // it is not due, or is marked as failed
 	fateGivenUp             // it stays pending on purpose
+	fateSent                // its table calls it sent, so it is the operator's to delete
 	fateList                // it stays, and that is a problem
 	fateDelete              // Kafka has it
 )
@@ -46,6 +48,8 @@ func (p proof) decide(onlyOwn bool) fate {
 		return fateDelete
 	case !p.pending:
 		return fateKeep
+	case p.sent:
+		return fateSent
 	case p.givenUp:
 		return fateGivenUp
 	}
@@ -83,7 +87,7 @@ func (p proof) whyListed(t *topic) string {
 func (r *run) proofOf(e *entry, status Status) proof {
 	return proof{
 		status: status, record: e.match, era: e.era, dated: e.written > 0, pending: e.has(unmarked),
-		givenUp: r.staysQuietly(e, status),
+		givenUp: r.staysQuietly(e, status), sent: r.isSent(e, status),
 	}
 }
 

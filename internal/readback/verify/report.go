@@ -113,6 +113,9 @@ type Report struct {
 	// Premature says why rows cannot be judged until the relay or another producer goes on, or is empty.
 	Premature string `json:"-"`
 
+	// Inherited counts the rows that are neither delivered nor in flight, and may be older than the first start.
+	Inherited int64 `json:"-"`
+
 	// HaltedSince is Halted.Since for a later request, or zero if it was not found.
 	HaltedSince time.Time `json:"-"`
 

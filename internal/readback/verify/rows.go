@@ -309,7 +309,7 @@ func (r *run) build(
 		dropped.when(row.State == outboxread.Failed || isPoison && skipsPoison(int(d.rec.Rule))) |
 		waiting.when(r.polls() && r.noProgress == "" && !row.FromBinlog && row.State == outboxread.Unmarked) |
 		unmarked.when(!row.FromBinlog && row.State == outboxread.Unmarked) | emptyKey.when(len(d.rec.Key) == 0) |
-		markable.when(r.request.Marks && !row.FromBinlog && r.needsMark(row)) |
+		markable.when(r.request.Marks && !row.FromBinlog && r.needsMark(row)) | calledSent.when(row.CalledSent) |
 		foreignStatus.when(row.State == outboxread.Foreign) | assumedZone.when(row.AssumedZone) |
 		undated.when(row.Doubt == outboxread.Undated) | otherZone.when(row.Doubt == outboxread.OtherZone) |
 		backdated.when(row.Doubt == outboxread.Backdated) | outside.when(row.Doubt == outboxread.Outside)

@@ -91,7 +91,7 @@ type Request struct {
 	Strict bool
 	// Marks prepares Report.MarkDelivered.
 	Marks bool
-	// OnlyUnmarked reports only the pending rows of the tables.
+	// OnlyUnmarked reports only the pending rows of the tables. It repairs none that may be older than the first start.
 	OnlyUnmarked bool
 	// PastDeadLetters takes a row for missing although it has a dead letter.
 	PastDeadLetters bool

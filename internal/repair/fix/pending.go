@@ -60,7 +60,7 @@ func (in *incident) fixPending(ctx context.Context) error {
 	case err != nil:
 		return err
 	case !found.none() && !in.result.GaveUp:
-		return staysOpen(found.why, in.pendingSteps(left, "to publish them, run")...)
+		return staysOpen(found.why, in.pendingSteps(&found.totals, left, "to publish them, run")...)
 	case in.DryRun:
 		return errDryRun
 	}
@@ -72,13 +72,22 @@ func (in *incident) fixPending(ctx context.Context) error {
 	if left.Rows > 0 {
 		why = "the table keeps " + quote.Count(left.Rows, "row") + ", such as " + left.First
 	}
-	return staysOpen(why, in.pendingSteps(left, "to publish those that the rules match now and Kafka lacks, run")...)
+	const publish = "to publish those that the rules match now and Kafka lacks, run"
+	return staysOpen(why, in.pendingSteps(&found.totals, left, publish)...)
 }
 
 // pendingSteps returns the steps for rows that stay. None is the command that has just run.
-func (in *incident) pendingSteps(left verify.Left, publish string) (steps problem.Steps) {
-	if in.onlyCleans() && !in.result.GaveUp {
+func (in *incident) pendingSteps(found *verify.Report, left verify.Left, publish string) (steps problem.Steps) {
+	lacking := found.Rows - found.Counts[verify.Delivered] - found.Counts[verify.InFlight]
+	onlyInherited := found.Inherited > 0 && found.Inherited == lacking
+	if in.onlyCleans() && !in.result.GaveUp && !onlyInherited {
 		steps = append(steps, in.step(problem.Publish, publish, ""))
+	}
+
+	if found.Inherited > 0 {
+		repair := "outbox-relay verify --table " + quote.Shell(in.problem.Rows.Table) + " --ids IDS --strict --repair"
+		steps = append(steps, problem.Do(`fix publishes no row that may be older than the first start; `+
+			`"outbox-relay watch" finds those that an old sender has lost, and "`+in.Complete(repair)+`" publishes them`))
 	}
 
 	const unneeded = "if consumers do not need those rows, "

@@ -85,3 +85,16 @@ func TestFixOfPendingRowsNamesALossThatOpensMeanwhile(t *testing.T) {
 
 	w.expect(t, byID, outcome{did: "publish 7", says: "rows stay in their tables until it is closed"})
 }
+
+func TestFixOffersToPublishOnlyRowsThatItWould(t *testing.T) {
+	for inherited, offered := range map[int64]bool{1: true, 2: false} {
+		in := &incident{Job: &Job{}, problem: problem.Problem{Code: problem.RowsPending}}
+		in.Complete = func(command string) string { return command }
+		found := &verify.Report{Rows: 3, Counts: map[verify.Status]int64{verify.Delivered: 1}, Inherited: inherited}
+
+		steps := in.pendingSteps(found, verify.Left{Rows: 2}, "publish")
+		if steps.Has(problem.Publish) != offered || !strings.Contains(steps.Line(), "--ids IDS --strict --repair") {
+			t.Errorf("with %d of 2 rows inherited, the steps are %s", inherited, steps.Line())
+		}
+	}
+}

@@ -181,6 +181,11 @@ func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *me
 		}
 	}
 	l := m.layout
+	if l.beginsSent {
+		m.layout = nil // to notice when those rows are gone
+		return nil
+	}
+
 	l.index = l.backlogIndex()
 	counted := map[*prometheus.Desc]struct{ condition, among string }{
 		pendingDesc: {"TRUE", l.isUnpublished()}, failedDesc: {l.Failed(), l.MayHaveFailed()},

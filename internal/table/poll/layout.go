@@ -34,6 +34,8 @@ type layout struct {
 	filter     filter
 	index      index
 	irrelevant []string // the columns that checksum leaves out
+
+	beginsSent bool // see leaveOutSent
 }
 
 // errAltered means that a layout is out of date.
@@ -64,6 +66,9 @@ func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) 
 	l.findColumns()
 	l.filter = newFilter(l.settings, l.byID.Layout().Columns)
 	l.index = l.findIndex()
+	if err := o.leaveOutSent(ctx, c, l); err != nil {
+		return nil, err
+	}
 	return l, nil
 }
 

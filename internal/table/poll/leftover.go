@@ -13,6 +13,7 @@ import (
 // CheckLeftovers warns of the tables that have had a pending row for at least age. Binlog mode marks only the rows that
 // it publishes, so those from before after_publish was set stay pending. It leaves errors to the check of marking.
 func CheckLeftovers(ctx context.Context, o Options, age time.Duration) (findings []checks.Result) {
+	o.SkipsSent = true
 	_ = o.eachLayout(ctx, func(c *conn, l *layout) error {
 		if n := o.leftovers(ctx, c, l, age); n > 0 {
 			fate := "any from before after_publish was set stay pending, and nothing deletes them"

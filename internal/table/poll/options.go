@@ -32,6 +32,9 @@ type Options struct {
 	Memory   int64 // bytes for remembering rows that are held back
 	ReadOnly bool  // neither claim nor mark: for runs that only print
 
+	// SkipsSent leaves out the rows with an outbox.SentMark. It is only for binlog mode: a poller would publish them.
+	SkipsSent bool
+
 	// Overdue replaces the pending rows in the backlog of a table with a delay, where most of them are delivered. It
 	// returns those that stay although they are due, and when the first was written. It may be nil.
 	Overdue func(binlog.TableName) (rows int64, oldest time.Time, known bool)

@@ -16,6 +16,7 @@ import (
 // FindPassed returns the tables whose first pending row is still the same after a pause, for which the relay is given
 // time to mark it. Unlike Backlog it needs neither an index nor a time, so it may read whole tables.
 func FindPassed(ctx context.Context, o Options, pause time.Duration) (tables []binlog.TableName, _ error) {
+	o.SkipsSent = true
 	before, err := o.firstPendingRows(ctx)
 	if err != nil || len(before) == 0 {
 		return nil, err

@@ -25,7 +25,9 @@ type Row struct {
 	Number      int
 	// Written is the commit time of a logged row, and otherwise the row's own time, or 0.
 	Written int64
-	Values  interface {
+	// Sent is set if its table calls it sent, in a column that the configuration does not name.
+	Sent   bool
+	Values interface {
 		// Integer returns the value of a column, or 0.
 		Integer(column string) uint64
 		// MarkedMillis returns when the row was marked as published, or 0.
@@ -55,6 +57,9 @@ type Place struct {
 	Era Era
 	// Proved is set if Era rests on a position or an AUTO_INCREMENT value, and not on the row's own time alone.
 	Proved bool
+	// Inherited is set unless the row is surely newer than the first start for its table. Unlike Era, it does not ask
+	// whether the relay was to publish the row.
+	Inherited bool
 	// Due are the periods in which the relay may have passed the row, with rules for its table. There may be none.
 	Due PeriodSet
 	// Possible also has those in which a replay may have published it, or that another time zone would make due.
@@ -125,10 +130,19 @@ func (s *Start) locate(table string, row *Row) (_ side, proved bool) {
 		return found, serial > 0
 	}
 	marked := row.Values.MarkedMillis()
-	if marked == 0 && known && !row.Logged { // an INSERT cannot show the mark that its row got later
+	if marked == 0 && known && !row.Logged && !row.Sent { // an INSERT cannot show the mark that its row got later
 		return after, false
 	}
 	return s.sideAt(marked), false
+}
+
+// mayHaveFound reports whether a row may have been in its table at the start. Its time may be in any zone.
+func (s *Start) mayHaveFound(table string, row *Row) bool {
+	content := s.Contents[table]
+	if s.At == 0 || content.Empty || row.Written > s.At+zoneMillis {
+		return false
+	}
+	return content.Column == "" || row.Values.Integer(content.Column) <= content.Last
 }
 
 // Table is the history of one table.
@@ -184,6 +198,7 @@ func (t *Table) Locate(row *Row) (p Place) {
 	}
 	watched := p.Due&t.watched != 0
 	p.Era, p.Proved = t.eraOf(row, watched)
+	p.Inherited = len(t.starts) == 0 || t.starts[0].mayHaveFound(t.name, row)
 	if !watched { // a snapshot may have read it when its table got rules
 		later := t.watched &^ (p.Due - 1)
 		p.Due = later & -later

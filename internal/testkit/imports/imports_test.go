@@ -199,6 +199,7 @@ var rules = []rule{
 	{name: "internal/kafka/txn", imports: []string{"internal/kafka/conn"}},
 	{name: "internal/kafka/kafkaread", imports: []string{"internal/kafka/conn"}},
 	{name: "internal/table/trouble", imports: []string{"internal/mysql/mysqlconn", "internal/mysql/catalog"}},
+	{name: "internal/table/naming", imports: []string{"binlog/*", "internal/mysql/catalog"}},
 	{name: "internal/table/rowid", imports: []string{"binlog/*"}},
 	{name: "internal/table/rowscan", imports: []string{
 		"binlog", "binlog/*", "internal/support/extsort", "internal/mysql/mysqlconn", "internal/mysql/catalog",
@@ -258,7 +259,7 @@ var utilities = []string{
 	"internal/support/backoff", "internal/support/quote", "internal/mysql/sqlname", "internal/support/tlsfault",
 	"internal/support/redact", "internal/support/labels", "internal/support/textfile", "internal/support/timearg",
 	"internal/problem/loss", "internal/support/async", "internal/table/rowid", "internal/table/trouble",
-	"internal/kafka/admin", "internal/cleanup",
+	"internal/kafka/admin", "internal/cleanup", "internal/table/naming",
 }
 
 // notForProduction are packages that only tests, the demo and other programs of this repository use.

@@ -1,0 +1,56 @@
+package verify
+
+import (
+	"testing"
+
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/table/rulehistory"
+)
+
+// The topic has no record of another sender, which may have used another topic.
+func TestAPendingRowFromBeforeTheStartIsNeverRepairable(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		row     entry
+		pending bool
+		excused bool
+	}{
+		"before the start":      {entry{era: rulehistory.BeforeStart}, true, true},
+		"around the start":      {entry{era: rulehistory.AroundStart}, true, true},
+		"waiting at the start":  {entry{flags: inherited}, true, true},
+		"after the start":       {entry{}, true, false},
+		"named by the operator": {entry{flags: inherited, era: rulehistory.BeforeStart}, false, false},
+	} {
+		for _, losses := range []loss.List{nil, {{Reason: loss.Purged}}} {
+			j := &joiner{run: &run{request: Request{Strict: true, OnlyUnmarked: c.pending}, losses: losses}}
+			for _, status := range []Status{Missing, Different} {
+				if got, _ := j.excuse(&c.row, status, ""); (got == BeforeStart) != c.excused {
+					t.Errorf("%s, %s, with %d losses: got %s", name, status, len(losses), got)
+				}
+			}
+		}
+	}
+}
+
+func TestWhenATableIsBelievedThatCallsARowSent(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		row      flags
+		status   Status
+		otherIDs []flags
+		want     fate
+	}{
+		"an old row":                    {calledSent | inherited, Missing, nil, fateSent},
+		"an old row without the mark":   {inherited, Missing, nil, fateList},
+		"a new row that has expired":    {calledSent, Expired, nil, fateSent},
+		"a new row without an id":       {calledSent, Delivered, nil, fateSent},
+		"a new row beside a worker":     {calledSent | hasID, Missing, []flags{0}, fateSent},
+		"a new row that is surely lost": {calledSent | hasID, Missing, nil, fateList},
+	} {
+		r := new(run)
+		r.topics.add("t", &topic{otherIDs: c.otherIDs})
+		if got := r.proofOf(&entry{flags: c.row | unmarked}, c.status).decide(true); got != c.want {
+			t.Errorf("%s: got fate %d, want %d", name, got, c.want)
+		}
+	}
+}
