@@ -39,16 +39,13 @@ func TestFixDoesNotRepeatWhatTheOldSenderPublished(t *testing.T) {
 	for name, c := range map[string]struct {
 		headers, value string
 		withID         bool
-		code           int
-		says, stay     string
-		records        []string
+		stay           string
 	}{
-		"with fewer headers": {addedHeaders, "sent", true, 0, "is closed", "", []string{"sent", "lost"}},
-		"in an envelope":     {addedHeaders, "[sent]", true, 7, unproved, "sent", []string{"[sent]", "lost"}},
-		"without an id":      {addedHeaders, "sent", false, 7, unproved, "sent,lost", []string{"sent"}},
+		"with fewer headers": {addedHeaders, "sent", true, "lost"},
+		"in an envelope":     {addedHeaders, "[sent]", true, "sent,lost"},
+		"without an id":      {addedHeaders, "sent", false, "sent,lost"},
 		"with one of two ids": {
-			`, headers: [{name: id, value: "{id}"}, {name: idempotency_key, value: "{v}"}]`,
-			"sent", true, 7, unproved, "sent,lost", []string{"sent"},
+			`, headers: [{name: id, value: "{id}"}, {name: idempotency_key, value: "{v}"}]`, "sent", true, "sent,lost",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -63,11 +60,32 @@ func TestFixDoesNotRepeatWhatTheOldSenderPublished(t *testing.T) {
 			s.run("--set=source.start=" + executed.String())
 
 			p := onlyProblem(t, s.relay, problem.RowsPending)
-			expectCommand(t, s.relay, c.code, c.says, "fix", p.ID, "--yes")
-			expectPlainValues(t, topic, c.records...)
+			expectCommand(t, s.relay, 7, unproved, "fix", p.ID, "--yes")
+			expectPlainValues(t, topic, c.value)
 			s.expect("SELECT GROUP_CONCAT(v ORDER BY id) FROM plain_1", c.stay)
+
+			s.command(s.relay, "verify", "--table", p.Rows.Table, "--ids", "2", "--strict", "--repair", "--yes")
+			expectPlainValues(t, topic, c.value, "lost")
 		})
 	}
+}
+
+// Without the audit and a delay, pending rows are found by SQL alone.
+//
+//tier:long
+func TestSentRowsAreNotPendingUnderAPromptDelete(t *testing.T) {
+	t.Parallel()
+	s := newWorkerSite(t, manualsWorker(manySent, false))
+	s.draft()
+	s.rule()["after_publish"] = map[string]any{"action": "delete"}
+	delete(s.config, "audit")
+	s.relay = start(t, s.Site, e2e.RelayOptions{Config: s.configText()})
+	noProblem(t, s.relay)
+
+	s.command(s.relay, "fix", "--yes")
+	s.deleteSentRows()
+	s.expect("SELECT COUNT(*) FROM outbox", "0")
+	s.expectEachEventOnce()
 }
 
 // A poller's first start has no position that divides the worker's rows from its own.
