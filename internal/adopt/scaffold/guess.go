@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
+	"outbox-relay/internal/table/naming"
 )
 
 // What applications call the columns of an outbox, the most telling name first.
@@ -31,7 +32,8 @@ func (t *table) id() *event.Column {
 
 // headers returns the column that holds a record's headers, or nil.
 func (t *table) headers() *event.Column {
-	return cmp.Or(t.findPrefixed(headerNames), t.only(func(c *event.Column) bool { return hasWord(c, "headers") }))
+	named := func(c *event.Column) bool { return naming.HasWord(c.Name, "headers") }
+	return cmp.Or(t.findPrefixed(headerNames), t.only(named))
 }
 
 // addEventIDs makes headers of the ids that consumers can deduplicate by.
@@ -44,7 +46,7 @@ func (t *table) addEventIDs() {
 }
 
 func (t *table) looksLikeOutbox() bool {
-	name := fold(t.rule.Table.Table)
+	name := naming.Fold(t.rule.Table.Table)
 	if strings.Contains(name, "archive") || strings.Contains(name, "inbox") {
 		return false
 	}

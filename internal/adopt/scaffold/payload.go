@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/table/naming"
 )
 
 const (
@@ -21,19 +22,19 @@ const (
 
 // payloadScore rates a column by its name, type and sampled values. 0 means that it is not the payload.
 func (t *table) payloadScore(c *event.Column) (score int) {
-	if !isDocument(c) || c.PrimaryKey || hasWord(c, neverWords) || c == t.findPrefixed(topicNames) {
+	if !isDocument(c) || c.PrimaryKey || naming.HasWord(c.Name, neverWords) || c == t.findPrefixed(topicNames) {
 		return 0
 	}
 	switch {
-	case hasWord(c, aboutWords) && (c.IsJSON() || c.Type == event.ColumnBlob):
+	case naming.HasWord(c.Name, aboutWords) && (c.IsJSON() || c.Type == event.ColumnBlob):
 		return 1
-	case hasWord(c, aboutWords):
+	case naming.HasWord(c.Name, aboutWords):
 		return 0
 	case isNamed(c, payloadNames):
 		score = 6
-	case strings.Contains(fold(c.Name), "payload"):
+	case strings.Contains(naming.Fold(c.Name), "payload"):
 		score = 4
-	case hasWord(c, bodyWords):
+	case naming.HasWord(c.Name, bodyWords):
 		score = 2
 	case isNamed(c, "event"):
 		score = 1

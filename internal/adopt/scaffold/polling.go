@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
+	"outbox-relay/internal/table/naming"
 	"outbox-relay/internal/table/outbox"
 )
 
@@ -58,7 +59,7 @@ func (t *table) choosePolling() {
 
 // sentColumns returns those whose names suggest that they record sending.
 func (t *table) sentColumns() []*event.Column {
-	return t.all(func(c *event.Column) bool { return hasWord(c, sentWords+" publish send") })
+	return t.all(func(c *event.Column) bool { return naming.HasWord(c.Name, naming.SentWords+" publish send") })
 }
 
 // chooseOutcomeColumns finds the time of publishing, and leaves alone what only has the name of a usual column.
@@ -67,7 +68,7 @@ func (t *table) chooseOutcomeColumns() {
 	statuses, _ := t.statusColumns()
 	times := t.all(func(c *event.Column) bool {
 		empty := c.Nullable && t.facts(c).Default == "" && !t.facts(c).OnUpdate // in a new row
-		return isTime(c) && hasWord(c, sentWords) && !c.PrimaryKey && (empty || len(statuses) > 0)
+		return isTime(c) && naming.HasWord(c.Name, naming.SentWords) && !c.PrimaryKey && (empty || len(statuses) > 0)
 	})
 	if len(times) > 0 {
 		columns.PublishedAt = times[0].Name
@@ -124,7 +125,7 @@ func (t *table) chooseQueues() {
 	}
 	seen := slices.Compact(slices.Sorted(slices.Values(t.samples[c])))
 	queues := slices.DeleteFunc(slices.Clone(seen), func(name string) bool {
-		return !strings.Contains(fold(name), "outbox") || strings.Contains(fold(name), "fail")
+		return !strings.Contains(naming.Fold(name), "outbox") || strings.Contains(naming.Fold(name), "fail")
 	})
 	if len(queues) == 0 {
 		queues = []string{"outbox"}

@@ -8,6 +8,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/naming"
 	"outbox-relay/router"
 )
 
@@ -142,8 +143,8 @@ func (t *table) changing() (found []string) {
 	unsent := t.readSending().unsent
 	for _, c := range t.all(func(c *event.Column) bool { return !c.PrimaryKey }) {
 		isMark := strings.Contains(unsent, sqlname.Quote(c.Name))
-		isSetLater := (isTime(c) || isNumber(c)) && c.Nullable && hasWord(c, sentWords)
-		if isMark || isSetLater || hasWord(c, senderWords) || t.facts(c).OnUpdate {
+		isSetLater := (isTime(c) || isNumber(c)) && c.Nullable && naming.HasWord(c.Name, naming.SentWords)
+		if isMark || isSetLater || naming.HasWord(c.Name, senderWords) || t.facts(c).OnUpdate {
 			found = append(found, c.Name)
 		}
 	}

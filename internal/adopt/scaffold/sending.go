@@ -10,6 +10,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/naming"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 )
@@ -96,18 +97,7 @@ func agreement(readings []sending) sending {
 
 func notTrue(condition string) string { return "(" + condition + ") IS NOT TRUE" }
 
-// isCompletionDate reports whether a column is empty in a new row, and is named for the time at which it was sent.
-func (t *table) isCompletionDate(c *event.Column) bool {
-	facts := t.facts(c)
-	if !hasWord(c, sentWords) || c.PrimaryKey || facts.OnUpdate {
-		return false
-	}
-	if isTime(c) {
-		return c.Nullable && facts.Default == ""
-	}
-	integer := c.Type == event.ColumnLong || c.Type == event.ColumnLongLong
-	return integer && hasWord(c, "at on time timestamp ts date") && (facts.Default == "" || facts.Default == "0")
-}
+func (t *table) isCompletionDate(c *event.Column) bool { return naming.IsCompletionDate(t.facts(c)) }
 
 func (t *table) readDate(c *event.Column) sending {
 	name := sqlname.Quote(c.Name)
@@ -126,7 +116,7 @@ func (t *table) readStatus(c *event.Column) (s sending) {
 	if initial != "" {
 		values = append(values, initial)
 	}
-	if isFlag(c) && isNumber(c) {
+	if naming.IsFlag(c) && isNumber(c) {
 		values = append(values, "0", "1")
 	}
 	byMeaning := map[meaning][]string{}
@@ -134,7 +124,7 @@ func (t *table) readStatus(c *event.Column) (s sending) {
 		m := meaningOf(c, value)
 		byMeaning[m] = append(byMeaning[m], value)
 	}
-	if codes := byMeaning[meansUnknown]; isNumber(c) && !isFlag(c) && len(codes) == 2 && initial != "" {
+	if codes := byMeaning[meansUnknown]; isNumber(c) && !naming.IsFlag(c) && len(codes) == 2 && initial != "" {
 		other := codes[1-slices.Index(codes, initial)]
 		if other != null && !strings.HasPrefix(other, "-") {
 			byMeaning = map[meaning][]string{meansPending: {initial}, meansSent: {other}}
@@ -145,7 +135,7 @@ func (t *table) readStatus(c *event.Column) (s sending) {
 		return sending{unclear: true}
 	}
 	pending, unknown := byMeaning[meansPending], byMeaning[meansUnknown]
-	if len(pending) > 1 && !isFlag(c) { // a second word, such as SCHEDULED, may mean that the row is not due
+	if len(pending) > 1 && !naming.IsFlag(c) { // a second word, such as SCHEDULED, may mean that the row is not due
 		unknown = append(unknown, slices.DeleteFunc(slices.Clone(pending), func(v string) bool { return v == initial })...)
 		pending = slices.DeleteFunc(pending, func(v string) bool { return v != initial })
 	}
@@ -165,21 +155,21 @@ func (t *table) readStatus(c *event.Column) (s sending) {
 
 func meaningOf(c *event.Column, value string) meaning {
 	before, after := "0 b'0' n no f false", "1 b'1' y yes t true"
-	if hasWord(c, unsentWords) {
+	if naming.HasWord(c.Name, naming.UnsentWords) {
 		before, after = after, before
 	} else {
 		before += " " + null
 	}
-	switch isFlag := isFlag(c) && value != "-1"; {
-	case isFlag && among(value, after), among(value, publishedValues):
+	switch isFlag := naming.IsFlag(c) && value != "-1"; {
+	case isFlag && naming.Among(value, after), naming.Among(value, naming.SentValues):
 		return meansSent
-	case isFlag && among(value, before), among(value, pendingValues):
+	case isFlag && naming.Among(value, before), naming.Among(value, pendingValues):
 		return meansPending
-	case among(value, claimedValues+" retry retrying"):
+	case naming.Among(value, claimedValues+" retry retrying"):
 		return meansClaimed
-	case among(value, failedValues):
+	case naming.Among(value, failedValues):
 		return meansFailed
-	case among(value, finalValues):
+	case naming.Among(value, finalValues):
 		return meansFinal
 	}
 	return meansUnknown

@@ -8,23 +8,15 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
+	"outbox-relay/internal/table/naming"
 )
 
 const (
-	sentWords = "published processed sent dispatched delivered completed completion relayed produced handled " +
-		"forwarded emitted acked acknowledged done finished"
-	// unsentWords name a flag that is set until the row is sent.
-	unsentWords = "pending unsent unpublished unprocessed undelivered waiting needs need not"
-	// These stand beside status or a sentWord in the name of a column that records publishing.
-	statusFillers = "is was has been flag name code outbox event message msg kafka to publish publishing publication " +
-		"delivery process processing send sending dispatch relay sync"
-
 	pendingValues = "pending new created ready scheduled unpublished unsent unprocessed notsent init initial " +
 		"waiting queued todo"
-	publishedValues = sentWords + " succeeded success successful complete ok"
-	claimedValues   = "processing sending publishing dispatching inprogress inflight claimed locked"
-	failedValues    = "failed error"
-	finalValues     = "cancelled canceled skipped ignored expired dead discarded rejected archived processing"
+	claimedValues = "processing sending publishing dispatching inprogress inflight claimed locked"
+	failedValues  = "failed error"
+	finalValues   = "cancelled canceled skipped ignored expired dead discarded rejected archived processing"
 
 	// null stands for NULL among sampled statuses.
 	null = "NULL"
@@ -35,18 +27,9 @@ var undecided = config.StatusValues{Pending: "CHOOSE", Published: "CHOOSE"}
 
 func isNumber(c *event.Column) bool { return c.Type.IsNumeric() || c.Type == event.ColumnBit }
 
-func consistsOf(c *event.Column, list string) bool {
-	return !slices.ContainsFunc(words(c.Name), func(word string) bool { return !among(word, list) })
-}
-
-func isFlag(c *event.Column) bool {
-	const telling = sentWords + " " + unsentWords
-	return !isTime(c) && hasWord(c, telling) && consistsOf(c, telling+" "+statusFillers)
-}
-
 // flagValues returns the numbers that a flag has before and after its row is sent.
 func flagValues(c *event.Column) config.StatusValues {
-	if hasWord(c, unsentWords) {
+	if naming.HasWord(c.Name, naming.UnsentWords) {
 		return config.StatusValues{Pending: "1", Published: "0"}
 	}
 	return config.StatusValues{Pending: "0", Published: "1"}
@@ -55,14 +38,11 @@ func flagValues(c *event.Column) config.StatusValues {
 // statusColumns returns those that are named for publishing. Without one it returns other statuses, such as
 // order_status, and false.
 func (t *table) statusColumns() (_ []*event.Column, certain bool) {
-	isStatus := func(c *event.Column) bool { return hasWord(c, "status state") && !isTime(c) && !c.IsJSON() }
-	own := t.all(func(c *event.Column) bool {
-		return isFlag(c) || isStatus(c) && consistsOf(c, "status state "+statusFillers)
-	})
+	own := t.all(naming.IsSendingStatus)
 	if len(own) > 0 {
 		return own, true
 	}
-	return t.all(isStatus), false
+	return t.all(naming.IsStatus), false
 }
 
 // chooseStatus sets the status column and its values, if the table has one. It returns false if the user must choose.
@@ -101,26 +81,26 @@ func (t *table) statusValues(c *event.Column) (v config.StatusValues, sure bool)
 		v = flagValues(c)
 		startsPending := initial == v.Pending || initial == "" && (!c.Nullable || slices.Contains(sampled, v.Pending))
 		other := func(s string) bool { return s != "0" && s != "1" }
-		return v, isFlag(c) && startsPending && !slices.ContainsFunc(sampled, other)
+		return v, naming.IsFlag(c) && startsPending && !slices.ContainsFunc(sampled, other)
 	}
 	known := slices.Concat(sampled, c.Members)
 	matching := func(list string) []string {
-		found := slices.DeleteFunc(slices.Clone(known), func(s string) bool { return !among(s, list) })
+		found := slices.DeleteFunc(slices.Clone(known), func(s string) bool { return !naming.Among(s, list) })
 		return append(found, "")
 	}
 	pending := matching(pendingValues)
 	v = config.StatusValues{
-		Pending: cmp.Or(initial, pending[0]), Published: matching(publishedValues)[0], Failed: matching(failedValues)[0],
+		Pending: cmp.Or(initial, pending[0]), Published: matching(naming.SentValues)[0], Failed: matching(failedValues)[0],
 	}
 	if v.Published == "" && v.Pending == strings.ToLower(v.Pending) {
 		v.Published = "published"
 	}
-	const finished = publishedValues + " " + failedValues + " " + finalValues
+	const finished = naming.SentValues + " " + failedValues + " " + finalValues
 	rival := slices.ContainsFunc(pending, func(s string) bool { return s != "" && s != v.Pending })
 	claimed := matching(claimedValues)[0]
 	takenOver := func(s string) bool { return s != "" && s == claimed && s != v.Pending }
-	unknown := func(s string) bool { return s != v.Pending && !takenOver(s) && !among(s, finished) }
-	if v.Pending == "" || among(v.Pending, finished) || rival && !among(initial, pendingValues) ||
+	unknown := func(s string) bool { return s != v.Pending && !takenOver(s) && !naming.Among(s, finished) }
+	if v.Pending == "" || naming.Among(v.Pending, finished) || rival && !naming.Among(initial, pendingValues) ||
 		slices.ContainsFunc(sampled, unknown) {
 		return v, false
 	}

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/naming"
 )
 
 const newestRows = 10_000
@@ -56,7 +57,8 @@ func SurveyTable(ctx context.Context, c *mysqlconn.Conn, base config.Config, nam
 	for _, column := range t.all(t.mayBeEventID) {
 		s.IDs = append(s.IDs, column.Name)
 	}
-	if times := t.creationTimes(); len(times) > 0 && (!hasWord(times[0], "publication") || !times[0].Nullable) {
+	times := t.creationTimes()
+	if len(times) > 0 && (!naming.HasWord(times[0].Name, "publication") || !times[0].Nullable) {
 		s.Time = times[0].Name
 	}
 	if route := cmp.Or(t.findPrefixed(topicNames), t.find(aggregateNames), t.findPrefixed(typeNames)); route != nil {

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/naming"
 )
 
 // table is what is known of one table, and the rule that is being built for it.
@@ -63,14 +64,11 @@ func (t *table) quotedName() string {
 	return sqlname.Quote(t.rule.Table.Schema) + "." + sqlname.Quote(t.rule.Table.Table)
 }
 
-var separators = strings.NewReplacer("_", "", "-", "", " ", "")
-
-func fold(name string) string { return separators.Replace(strings.ToLower(name)) }
-
 // find returns the column with the first of the space-separated names, in any case and spelling, or nil.
 func (t *table) find(names string) *event.Column {
 	for name := range strings.FieldsSeq(names) {
-		if i := slices.IndexFunc(t.columns, func(c event.Column) bool { return fold(c.Name) == fold(name) }); i >= 0 {
+		named := func(c event.Column) bool { return naming.Fold(c.Name) == naming.Fold(name) }
+		if i := slices.IndexFunc(t.columns, named); i >= 0 {
 			return &t.columns[i]
 		}
 	}
@@ -104,21 +102,7 @@ func (t *table) only(fits func(*event.Column) bool) *event.Column {
 	return nil
 }
 
-// among reports whether a space-separated list has text, in any case and spelling.
-func among(text, list string) bool {
-	return slices.ContainsFunc(strings.Fields(list), func(word string) bool { return fold(word) == fold(text) })
-}
-
-func isNamed(c *event.Column, names string) bool { return among(c.Name, names) }
-
-var wordPattern = regexp.MustCompile(`[A-Z]?[a-z]+|[A-Z]+`)
-
-// words splits a name in snake case or camel case.
-func words(name string) []string { return wordPattern.FindAllString(name, -1) }
-
-func hasWord(c *event.Column, list string) bool {
-	return slices.ContainsFunc(words(c.Name), func(word string) bool { return among(word, list) })
-}
+func isNamed(c *event.Column, names string) bool { return naming.Among(c.Name, names) }
 
 func names(columns []*event.Column) string {
 	var list []string

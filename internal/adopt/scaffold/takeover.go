@@ -126,13 +126,23 @@ func (p *Proposal) applyBacklog(t *table, b backlog) {
 		t.note("Rows whose %s is %s are taken to be sent, because new ones have %s.",
 			b.status, b.assumed.Published, b.assumed.Pending)
 	}
-	t.note("Published rows stay. To delete them after a day, add after_publish: {action: delete, retention: 24h}")
+	t.note("Published rows stay. To delete them after a day, add after_publish: {%s}", b.delayedDelete())
 	if b.unsent != everyRow {
 		t.note("They look pending until then. If a worker may take over again, mark them instead: docs/run/cleanup.md")
 	}
 	if b.marks != "" {
 		t.note("To mark them as the old sender did: %s", b.marks)
 	}
+}
+
+// delayedDelete returns its settings. They name a numeric status, because the relay recognizes only words.
+func (b *backlog) delayedDelete() string {
+	const usual = "action: delete, retention: 24h"
+	if b.status == "" {
+		return usual
+	}
+	return fmt.Sprintf("%s, columns: {status: %q}, values: {pending: %q, published: %q}",
+		usual, b.status, b.assumed.Pending, b.assumed.Published)
 }
 
 func (p *Proposal) ask(t *table, format string, args ...any) {

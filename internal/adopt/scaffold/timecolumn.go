@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/table/naming"
 )
 
 const (
@@ -16,14 +17,14 @@ const (
 	// A name that consists of timeWords, such as event_time, says no more than that it is the row's time.
 	timeWords = "time timestamp stamp date datetime ts dt at on utc gmt event eventtime message msg ms millis epoch unix"
 	// laterWords name a time that is not that of the insert.
-	laterWords = sentWords + " updated update modified last next retry expires expiry expiration scheduled available " +
-		"due locked deleted"
+	laterWords = naming.SentWords + " updated update modified last next retry expires expiry expiration " +
+		"scheduled available due locked deleted"
 )
 
 // creationTimes returns the columns that may hold the time of the insert, the likeliest first.
 func (t *table) creationTimes() (found []*event.Column) {
 	times := t.all(func(c *event.Column) bool {
-		return (isTime(c) || isUnixTime(c)) && !t.facts(c).OnUpdate && !hasWord(c, laterWords)
+		return (isTime(c) || isUnixTime(c)) && !t.facts(c).OnUpdate && !naming.HasWord(c.Name, laterWords)
 	})
 	take := func(fits func(*event.Column) bool) {
 		for _, c := range times {
@@ -34,17 +35,19 @@ func (t *table) creationTimes() (found []*event.Column) {
 	}
 	take(func(c *event.Column) bool { return isNamed(c, "created_at") })
 	for word := range strings.FieldsSeq(createdWords) {
-		take(func(c *event.Column) bool { return hasWord(c, word) })
+		take(func(c *event.Column) bool { return naming.HasWord(c.Name, word) })
 	}
-	take(func(c *event.Column) bool { return hasWord(c, timeWords) && consistsOf(c, timeWords) })
+	take(func(c *event.Column) bool {
+		return naming.HasWord(c.Name, timeWords) && naming.ConsistsOf(c.Name, timeWords)
+	})
 	return found
 }
 
 // isUnixTime reports whether an integer is named as a time, unlike created_by.
 func isUnixTime(c *event.Column) bool {
 	integer := c.Type == event.ColumnLong || c.Type == event.ColumnLongLong
-	return integer && consistsOf(c, createdWords+" "+timeWords) &&
-		hasWord(c, "created createdat ctime time timestamp ts at on")
+	return integer && naming.ConsistsOf(c.Name, createdWords+" "+timeWords) &&
+		naming.HasWord(c.Name, "created createdat ctime time timestamp ts at on")
 }
 
 // createdAt returns the DATETIME or TIMESTAMP of the insert, or nil.
@@ -60,7 +63,7 @@ func (t *table) createdAt() *event.Column {
 // AUTO_INCREMENT key.
 func (t *table) chooseTimeColumn(polls bool) {
 	times := slices.DeleteFunc(t.creationTimes(), func(c *event.Column) bool {
-		setLater := hasWord(c, "publication") && c.Nullable && t.facts(c).Default == ""
+		setLater := naming.HasWord(c.Name, "publication") && c.Nullable && t.facts(c).Default == ""
 		return setLater || polls && c.Type == event.ColumnLongLong // polling takes only seconds
 	})
 	if len(times) == 0 {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/table/naming"
 )
 
 func (t *table) fillWatermill() {
@@ -31,7 +32,7 @@ func (t *table) feedsForwarder() bool {
 	samples := t.samples[t.find("payload")]
 	if len(samples) == 0 {
 		t.note("No row shows whether the forwarder reads this table, so its name has decided. Confirm that with --topics.")
-		name := fold(t.rule.Table.Table)
+		name := naming.Fold(t.rule.Table.Table)
 		return strings.Contains(name, "forward") || strings.Contains(name, "outbox")
 	}
 	others := slices.DeleteFunc(slices.Clone(samples), isForwarderEnvelope)
