@@ -126,7 +126,7 @@ func TestAPartOfATopicSettlesOnlyDeliveredRows(t *testing.T) {
 			s.headers = "key"
 			s.records = append(s.records, sceneRow{sample: s.rows[middle].sample, at: time.Now(), fromTable: true, dead: true})
 		}, DeadLettered},
-		"only the first record shows an old sender": {func(s *scene) {
+		"an old sender may have published it": {func(s *scene) {
 			s.records[0].alien, s.rows[middle].era = true, rulehistory.AroundStart
 			s.lose(middle)
 		}, BeforeStart},

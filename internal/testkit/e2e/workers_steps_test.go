@@ -114,7 +114,8 @@ func (s *workerSite) watch() []string {
 	}
 }
 
-// draft takes the configuration from init. It returns the delayed delete of its comment, or else that of the manual.
+// draft takes the configuration from init, and leaves its rule as it is. It returns the delayed delete of its comment,
+// or else that of the manual.
 func (s *workerSite) draft() (cleanup map[string]any) {
 	s.t.Helper()
 	args, code := s.withTable("init"), 0
@@ -122,14 +123,13 @@ func (s *workerSite) draft() (cleanup map[string]any) {
 		args = append(args, "--set=source.mode=poll")
 	}
 	asksAboutFailed := !s.w.polls && strings.ContainsRune(s.w.history, abandonedEvent)
-	if asksAboutFailed || s.w.edits != nil {
+	if asksAboutFailed {
 		code = 1
 	}
 	text := s.cli([]int{code}, args...)
 	s.t.Log(text)
 
 	sandbox.Require(s.t, yaml.Unmarshal([]byte(text), &s.config))
-	maps.Copy(s.rule(), s.w.edits)
 	maps.Copy(s.section("source"), map[string]any{"password": "relay", "heartbeat": "1s"})
 	s.config["audit"] = map[string]any{"enabled": true, "delay": auditDelay.String()}
 	s.config["checkpoint"] = map[string]any{"path": s.CheckpointPath()}

@@ -25,8 +25,6 @@ type worker struct {
 	history string
 	// polls chooses "From your own polling worker" instead of "Start with init".
 	polls bool
-	// edits are the settings of the rule that the user has to write.
-	edits map[string]any
 }
 
 // The letters of a history.
