@@ -137,6 +137,7 @@ func textForm(c *event.Column) string {
 type identifier struct {
 	printer value.Printer
 	text    []byte
+	columns []summedColumn // if set, those without a form get no checksum, which no statement would use
 }
 
 func (id *identifier) identify(r *binlog.Row, key []string) *row {
@@ -144,6 +145,10 @@ func (id *identifier) identify(r *binlog.Row, key []string) *row {
 	for i, cell := range r.Cells {
 		c := &r.Table.Columns[i]
 		out.Sums[i] = sumUnknown
+		if id.columns != nil && id.columns[i].Form == "" && !c.PrimaryKey {
+			continue
+		}
+
 		if cell.State == event.CellNull {
 			out.Sums[i] = sumNull
 		}

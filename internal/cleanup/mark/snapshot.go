@@ -59,6 +59,7 @@ func (m *Marker) Select(seq uint64, position []byte, r *binlog.Row) {
 		policy, _ := m.o.Rules.PolicyOf(nameOf(r.Table), r.Table.FoldCase)
 		s.empty = newBatch(r.Table, nil)
 		m.o.compareRecordOnly(s.empty)
+		s.id.columns = s.empty.Columns
 		s.wanted, s.swept = policy.Action != outbox.None, policy.Swept
 	}
 	s.staged = nil
