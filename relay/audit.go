@@ -133,6 +133,9 @@ type AuditHooks struct {
 	// Forgotten, if not nil, has the GTIDs that a skip has just removed from the position. They may now be those of
 	// other transactions.
 	Forgotten *gtid.Set
+	// Servers returns what the relay's reader knows of servers, like Checkpoint.Servers at an empty position.
+	// It may be nil.
+	Servers func() json.RawMessage
 }
 
 func (s *session) auditHooks(ruleHistory string) AuditHooks {
@@ -146,6 +149,7 @@ func (s *session) auditHooks(ruleHistory string) AuditHooks {
 		Allowed: s.mayMark, Done: s.doneWith, Lost: s.lost, Save: save,
 		RuleHistory:  ruleHistory,
 		Forgotten:    forgotten,
+		Servers:      s.knownServers,
 		Renames:      s.saver.rules.Renames,
 		Updated:      func() updated.List { return s.saver.problems.Updated() },
 		ReplicaDelay: func() time.Duration { return s.currentInput().Status().ReplicaDelay },
@@ -155,6 +159,14 @@ func (s *session) auditHooks(ruleHistory string) AuditHooks {
 			return open
 		},
 	}
+}
+
+// knownServers implements AuditHooks.Servers.
+func (s *session) knownServers() (servers json.RawMessage) {
+	if source, ok := s.saver.source.(serverMemory); ok {
+		servers, _ = source.Servers(new(gtid.Set)) // a save reports the error
+	}
+	return servers
 }
 
 // doneWith implements AuditHooks.Done.

@@ -481,6 +481,10 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 		return nil
 	}
 	p.noteReplacedBinlog()
+	if p.relay.Servers != nil {
+		p.rows.Excuse(p.relay.Servers())
+	}
+
 	if p.tail == nil || p.tailAt != p.rows.Login.At() {
 		p.closeTail()
 		if p.tail, err = p.rows.OpenTail(ctx, p.last.Position, p.last.Columns); err != nil {

@@ -5,6 +5,7 @@ package outboxread
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -51,6 +52,7 @@ type Reader struct {
 	// Renames let rows of the binlog be read under the names that their tables and columns have now.
 	Renames rulehistory.Renames
 
+	excused  json.RawMessage // see Excuse
 	bindings map[*event.Table]binding
 	steady   steadyColumns // that readSteady has proved
 }

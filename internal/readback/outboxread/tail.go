@@ -45,13 +45,28 @@ func (r *Reader) OpenTail(ctx context.Context, start *gtid.Set, columns json.Raw
 	if columns == nil {
 		columns = r.steady.at(start)
 	}
-	t.source, err = r.openBinlog(start, relay.SourceHooks{Columns: columns, Lost: func(l loss.Loss) { t.Unread(l) }})
+	t.source, err = r.openBinlog(start, relay.SourceHooks{
+		Columns: columns, Servers: r.excused, Lost: func(l loss.Loss) { t.Unread(l) },
+	})
 	if err != nil {
 		return nil, err
 	}
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
 	go func() { t.cancel(awaitOutage(t.ctx, t.source)) }()
 	return t, nil
+}
+
+// Excuse lets a Tail begin on a server that lacks the transactions which the relay has forgotten, because they had no
+// outbox rows. servers has the form of Checkpoint.Servers. A Tail finds out everything else for itself.
+func (r *Reader) Excuse(servers json.RawMessage) {
+	var known struct {
+		Forgotten *gtid.Set `json:"forgotten"`
+	}
+	r.excused = nil
+
+	if json.Unmarshal(servers, &known) == nil && known.Forgotten != nil {
+		r.excused, _ = json.Marshal(map[string]*gtid.Set{"rowless": known.Forgotten}) // a set always encodes
+	}
 }
 
 // ColumnsAt returns the column layouts at a position: the known ones, and those that the server can still tell. No Tail

@@ -181,6 +181,32 @@ func TestAPairFollowsAPromotionBehindOneAddress(t *testing.T) {
 	p.finish()
 }
 
+// The restart makes the audit connect again, at a position that the new primary does not have whole.
+//
+//tier:slow
+func TestTheAuditIsQuietAfterAFailoverThatLosesNoOutboxRow(t *testing.T) {
+	t.Parallel()
+	old, next := sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+	address, ctx := sandbox.RunProxy(t, old.Addr()), testContext(t)
+	s := newAuditSite(t, e2e.SiteOptions{MySQL: old, Source: address.Addr()}, false)
+	s.run()
+	s.add("order", "before")
+	sandbox.Require(t, next.Follow(ctx, old))
+	sandbox.Require(t, next.CatchUp(ctx, old))
+	sandbox.Require(t, next.Promote(ctx))
+
+	s.exec("CREATE TABLE unwatched (id INT PRIMARY KEY)")
+	s.expectVerified(0)
+	stop(t, s.relay)
+	address.Retarget(next.Addr())
+	sandbox.Require(t, s.Move(next))
+
+	s.add("order", "after")
+	s.run()
+	s.expectVerified(0)
+	noProblem(t, s.relay)
+}
+
 //tier:slow
 func TestTenPromotionsBehindOneAddressPageNobody(t *testing.T) {
 	t.Parallel()
