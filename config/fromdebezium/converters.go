@@ -54,6 +54,11 @@ func (t *translator) converter(part, stated string) string {
 		t.lose(key, "the worker's converter applies, and a guess could change records and partitions: "+
 			"pass --worker FILE or --%s-converter", part)
 		return "unknown"
+	case part == "value" && shortClass(class) == "AvroConverter":
+		t.lose(key, "the converter %s is not known here; the relay can encode with the schema that it has registered: "+
+			"see docs/adopt/debezium.md#avro-and-protobuf", class)
+		t.skip(key + ".")
+		return class
 	case custom || !slices.Contains(converterChoices[part], name):
 		t.lose(key, "the converter %s is not known here", class)
 		t.skip(key + ".")

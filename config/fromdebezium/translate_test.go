@@ -155,7 +155,10 @@ func TestConverters(t *testing.T) {
 func TestLossesAreNamed(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ line, want, inFile string }{
-		{"value.converter=io.confluent.connect.avro.AvroConverter", "value.converter: the converter io.confluent.connect.avro.AvroConverter is not known here", "value_converter: io.confluent.connect.avro.AvroConverter"},
+		{"value.converter=io.confluent.connect.avro.AvroConverter",
+			"value.converter: the converter io.confluent.connect.avro.AvroConverter is not known here; " +
+				"the relay can encode with the schema that it has registered: see docs/adopt/debezium.md#avro-and-protobuf",
+			"value_converter: io.confluent.connect.avro.AvroConverter"},
 		{"transforms=unwrap,outbox\ntransforms.unwrap.type=io.debezium.transforms.ExtractNewRecordState\ntransforms.unwrap.drop=x", "transforms.unwrap.type: the transformation io.debezium.transforms.ExtractNewRecordState does not run here", ""},
 		{"transforms.outbox.table.field.event.schema.version=v", "transforms.outbox.table.field.event.schema.version: this option of the router is not known here", ""},
 		{"column.mask.with.12.chars=a.b.c", "column.mask.with.12.chars: columns are published as they are", ""},

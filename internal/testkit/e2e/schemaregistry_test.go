@@ -17,6 +17,7 @@ func TestSchemaRegistry(t *testing.T) {
 	t.Parallel()
 	registry := sandbox.RunRegistry(t)
 	t.Run("Confluent's deserializers", func(t *testing.T) { confluentReadsAllFormats(t, registry) })
+	t.Run("Debezium's preset", func(t *testing.T) { confluentReadsThePreset(t, registry) })
 	t.Run("polling", func(t *testing.T) { polledRowsAreFramed(t, registry) })
 	t.Run("isolation", func(t *testing.T) { missingSchemaStopsOnlyItsTopic(t, registry) })
 	for _, exactlyOnce := range []bool{false, true} {
