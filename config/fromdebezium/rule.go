@@ -83,9 +83,12 @@ func (t *translator) rule(one table, options []option) {
 
 func (t *translator) optionsOf(r *router) (options []option) {
 	const ignored = "Debezium Server's Kafka sink ignores a record's timestamp and partition"
+	errorOnMissing := r.prefix + "table.fields.additional.error.on.missing" // the name in Debezium 2
 	for _, known := range routerOptions {
 		o := option{key: known.key, from: r.prefix + known.debezium}
 		switch {
+		case o.key == "additional_missing" && !t.enabled(errorOnMissing, true) && t.in[o.from] == "":
+			o.from, o.value = errorOnMissing, "ignore"
 		case t.in[o.from] == "":
 			continue
 		case o.key == "expand_json" || o.key == "tombstone_on_empty":
@@ -141,11 +144,10 @@ func (t *translator) validate(r *router, options []option) {
 
 // unsupported are the router's other options that change records, with the values at which they do not.
 var unsupported = map[string][]string{
-	"table.field.event.schema.version":         nil,
-	"debezium.expand.json.payload":             {"false"},
-	"table.json.payload.empty.array.behavior":  {"ignore"},
-	"table.fields.additional.error.on.missing": {"true"},
-	"field.name.adjustment.mode":               {"none"},
+	"table.field.event.schema.version":        nil,
+	"debezium.expand.json.payload":            {"false"},
+	"table.json.payload.empty.array.behavior": {"ignore"},
+	"field.name.adjustment.mode":              {"none"},
 }
 
 // otherOptions accounts for the options of a router that have no key.

@@ -172,6 +172,16 @@ func TestLossesAreNamed(t *testing.T) {
 	}
 }
 
+func TestDebezium2MayIgnoreAMissingColumn(t *testing.T) {
+	t.Parallel()
+	for value, ignores := range map[string]bool{"false": true, "true": false} {
+		yaml, losses, err := translate(t, least("transforms.outbox.table.fields.additional.error.on.missing="+value), "")
+		if err != nil || len(losses) > 0 || strings.Contains(yaml, "additional_missing: ignore") != ignores {
+			t.Errorf("%s: %v, %v\n%s", value, losses, err, yaml)
+		}
+	}
+}
+
 func TestModesOfColumnTypesAreLeftToCheck(t *testing.T) {
 	t.Parallel()
 	yaml, losses, err := translate(t, least("time.precision.mode=connect\ndecimal.handling.mode=String"), "")

@@ -1,7 +1,6 @@
 package debezium_test
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"maps"
@@ -24,27 +23,13 @@ type goldenConnector struct {
 	messages []goldenMessage
 }
 
-// changedIn37 has the cases whose values differ since Debezium 3.7, with the old and the new text. The preset keeps the
-// old one, since the bytes of its records must not change.
-var changedIn37 = []struct{ prefix, before, now string }{
-	{"placement envelope all types json-schema/", `"int16","optional":true,"field":"flag"`,
-		`"int8","optional":true,"field":"flag"`},
-	{"expand json-schema/TEXT empty array", `"schema":null`, `"schema":{"type":"string","optional":true}`},
-	{"expand json-schema/arr empty", `"schema":null`,
-		`"schema":{"type":"string","optional":true,"name":"io.debezium.data.Json","version":1}`},
-}
-
 // goldenConnectors leaves out the rows at which Debezium fails, and those where the preset differs on purpose.
-func goldenConnectors(t *testing.T) (all []*goldenConnector) {
+// adapt may change a message, and reports whether to keep it.
+func goldenConnectors(t *testing.T, adapt func(*goldenMessage) bool) (all []*goldenConnector) {
 	byOptions := map[string]*goldenConnector{}
 	for _, m := range readGolden(t) {
-		if m.Error != nil || find(different, m.Case) != nil {
+		if m.Error != nil || find(different, m.Case) != nil || !adapt(&m) {
 			continue
-		}
-		for _, change := range changedIn37 {
-			if strings.HasPrefix(m.Case, change.prefix) {
-				m.Value = bytes.Replace(m.Value, []byte(change.before), []byte(change.now), 1)
-			}
 		}
 		key := fmt.Sprint(m.Options)
 		if byOptions[key] == nil {
@@ -117,19 +102,32 @@ func recordText(m relaytest.Message, timed bool) string {
 	return m.Topic + " " + connectorName.ReplaceAllString(text, "gold")
 }
 
-// The sandbox's Debezium, which is newer than the one that was recorded, must publish the golden messages again.
+// An older and a newer Debezium than the one that was recorded must publish the golden messages again.
 //
 //tier:slow
 func TestRealDebeziumPublishesTheGoldenMessages(t *testing.T) {
 	t.Parallel()
-	m, k, dir := sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "9.7"}), sandbox.SharedKafka(t), t.TempDir()
+	for _, r := range releases {
+		t.Run(r.version, func(t *testing.T) {
+			m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: r.mysql})
+			rows := goldenRows(t, m)
+			publishGolden(t, m, r.version, goldenConnectors(t, func(g *goldenMessage) bool {
+				r.adapt(g)
+				return g.Shown == nil || rows[g.SQL].shows(t, *g.Shown) // see counts.unlike
+			}))
+		})
+	}
+}
+
+func publishGolden(t *testing.T, m *sandbox.MySQL, version string, connectors []*goldenConnector) {
+	k, dir := sandbox.RunKafka(t, sandbox.KafkaOptions{}), t.TempDir()
 	sandbox.Require(t, m.Exec(t.Context(), "CREATE USER dbz IDENTIFIED BY 'dbz'", "GRANT ALL ON *.* TO dbz",
 		"SET GLOBAL max_connections = 500", "SET GLOBAL binlog_row_metadata = FULL"))
 	write := func(name, text string) string {
 		sandbox.Require(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 		return filepath.Join(dir, name)
 	}
-	connectors, want := goldenConnectors(t), map[string]string{}
+	want := map[string]string{}
 	var files, topics []string
 	for i, c := range connectors {
 		c.exec(t, m, slices.DeleteFunc(statements(goldenSQL), func(s string) bool {
@@ -158,7 +156,7 @@ func TestRealDebeziumPublishesTheGoldenMessages(t *testing.T) {
 	worker := write("worker", fmt.Sprintf("bootstrap.servers=%s\nkey.converter=%s\nvalue.converter=%[2]s\n"+
 		"offset.storage.file.filename=%s/offsets\nlisteners=http://127.0.0.1:0\nplugin.discovery=service_load\n",
 		k.Addrs()[0], text, dir))
-	cmd, err := sandbox.ConnectCommand(t.Context(), func(s string) { t.Log(s) }, worker, files[0])
+	cmd, err := sandbox.ConnectCommandOf(t.Context(), func(s string) { t.Log(s) }, version, worker, files[0])
 	sandbox.Require(t, err)
 	var log sandbox.Buffer
 	cmd.Args, cmd.Env = append(cmd.Args, files[1:]...), append(cmd.Environ(), "_JAVA_OPTIONS=-XX:TieredStopAtLevel=1")
@@ -183,12 +181,16 @@ func TestRealDebeziumPublishesTheGoldenMessages(t *testing.T) {
 			c.insert(t, m)
 		}
 	}
+	const patience = 2 * time.Minute // a task that has failed sends no more
+	idle := time.AfterFunc(patience, cancel)
+	defer idle.Stop()
 	received, unequal := 0, 0
 	o := relaytest.ConsumeOptions{Brokers: k.Addrs(), Topics: topics, Follow: true}
 	err = relaytest.Consume(ctx, o, func(r relaytest.Message) error {
+		idle.Reset(patience)
 		if want[recordText(r, false)] == "" && want[recordText(r, true)] == "" {
 			unequal++
-			t.Errorf("no golden message is %.700s", recordText(r, true))
+			t.Errorf("no golden message is %s", recordText(r, true))
 		}
 		delete(want, recordText(r, false))
 		delete(want, recordText(r, true))
@@ -198,8 +200,11 @@ func TestRealDebeziumPublishesTheGoldenMessages(t *testing.T) {
 		return nil
 	})
 	t.Logf("Debezium %s, %d connectors: %d of %d messages are as expected",
-		sandbox.DebeziumVersion, len(connectors), received-unequal, rows)
-	if err != nil || len(want) > 0 {
-		t.Errorf("not published: %q: %v\n%s", slices.Sorted(maps.Values(want)), err, log.String())
+		version, len(connectors), received-unequal, rows)
+	for record, name := range want {
+		t.Errorf("not published: %s: %s", name, record)
+	}
+	if err != nil {
+		t.Errorf("%v\n%s", err, log.String())
 	}
 }

@@ -88,10 +88,12 @@ type goldenMessage struct {
 	Key       []byte            `json:"key_b64"`
 	Value     []byte            `json:"value_b64"`
 	Timestamp *int64            `json:"timestamp_ms"`
-	Headers   []struct {
-		Key   string `json:"key"`
-		Value []byte `json:"value_b64"`
-	} `json:"headers"`
+	Headers   []goldenHeader    `json:"headers"`
+}
+
+type goldenHeader struct {
+	Key   string `json:"key"`
+	Value []byte `json:"value_b64"`
 }
 
 func readGolden(t *testing.T) []goldenMessage {

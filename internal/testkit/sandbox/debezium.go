@@ -21,6 +21,11 @@ var connectFlags = []string{
 // are paths of its two properties files. The command is not started; whoever starts it ends it. ctx bounds only this call; say gets a line about
 // each slow step.
 func ConnectCommand(ctx context.Context, say func(string), worker, connector string) (*exec.Cmd, error) {
+	return ConnectCommandOf(ctx, say, DebeziumVersion, worker, connector)
+}
+
+// ConnectCommandOf is ConnectCommand for any version of Debezium.
+func ConnectCommandOf(ctx context.Context, say func(string), version, worker, connector string) (*exec.Cmd, error) {
 	if serversOff() {
 		return nil, ErrServersOff
 	}
@@ -28,14 +33,14 @@ func ConnectCommand(ctx context.Context, say func(string), worker, connector str
 	if err != nil {
 		return nil, err
 	}
-	root, err := cached(ctx, "debezium-"+DebeziumVersion+"-1", say, func(dir string) error {
-		say("fetching Debezium " + DebeziumVersion + " with Maven (about 45 MB)")
+	root, err := cached(ctx, "debezium-"+version+"-1", say, func(dir string) error {
+		say("fetching Debezium " + version + " with Maven (about 45 MB)")
 		const debezium = "io.debezium"
 		err := fetchArtifacts(ctx, dir, filepath.Join(dir, "lib"), say,
-			artifact{group: debezium, id: "debezium-connector-mysql", version: DebeziumVersion},
+			artifact{group: debezium, id: "debezium-connector-mysql", version: version},
 			// It brings Kafka Connect, in the version that Debezium is built with.
-			artifact{group: debezium, id: "debezium-embedded", version: DebeziumVersion},
-			artifact{group: debezium, id: "debezium-api", version: DebeziumVersion},
+			artifact{group: debezium, id: "debezium-embedded", version: version},
+			artifact{group: debezium, id: "debezium-api", version: version},
 			artifact{group: logging, id: "log4j-core", version: loggingVersion},
 			artifact{group: logging, id: "log4j-slf4j-impl", version: loggingVersion})
 		if err != nil {
