@@ -2,6 +2,7 @@ package preflight_test
 
 import (
 	"context"
+	"fmt"
 	osexec "os/exec"
 	"slices"
 	"strings"
@@ -178,4 +179,18 @@ func TestAClusterThatDemandsALogin(t *testing.T) {
 	expect(t, r, "kafka", "checkpoint topic place", preflight.Failed, "not authorized", "--allow-principal User:relay --operation Read --operation Write", "--topic place")
 	expect(t, r, "kafka", "transactional.id test", preflight.Failed, "--allow-principal User:relay",
 		"--operation Write --transactional-id test")
+}
+
+func TestATemplateWithoutAPrefixGetsNoCommandForOthersTopics(t *testing.T) {
+	t.Parallel()
+	k := sandbox.SharedKafka(t)
+	theirs := k.NewTopic(t, 1, map[string]string{"cleanup.policy": "compact"})
+	o := options(t, router.Rule{Table: "app.a", Topic: "{event_type}" + theirs[1:]})
+	o.Kafka = kafka.Options{Brokers: k.Addrs()}
+
+	r := run(t, o)
+	expect(t, r, "kafka", "topic "+theirs, preflight.Warning, "it is compacted", "only topics that are yours")
+	if text := fmt.Sprint(r); strings.Contains(text, "cleanup.policy=delete") {
+		t.Errorf("it advises to end the compaction: %s", text)
+	}
 }

@@ -56,7 +56,7 @@ func (k *cluster) patterns(ctx context.Context, uses []router.TopicUse, done, ro
 			}
 		}
 		k.pattern(label, probe, len(matching))
-		k.matchingTopics(ctx, label, fresh)
+		k.matchingTopics(ctx, label, fresh, prefixOf(u) == "")
 	}
 }
 
@@ -110,8 +110,9 @@ func (k *cluster) pattern(label, probe string, matching int) {
 // maxMatching bounds how many topics of a pattern are checked individually.
 const maxMatching = 50
 
-// matchingTopics checks the existing topics of a template.
-func (k *cluster) matchingTopics(ctx context.Context, label string, fresh []string) {
+// matchingTopics checks the existing topics of a template. One without a prefix matches those of other teams too, so
+// its warnings get no command that would change them.
+func (k *cluster) matchingTopics(ctx context.Context, label string, fresh []string, unprefixed bool) {
 	if len(fresh) == 0 {
 		return
 	}
@@ -134,6 +135,9 @@ func (k *cluster) matchingTopics(ctx context.Context, label string, fresh []stri
 		} else {
 			one.topic(t, nil)
 			anyUsable = anyUsable || usable(one.items)
+			if unprefixed {
+				withholdCommands(one.items)
+			}
 		}
 		items = append(items, one.items...)
 	}
@@ -141,6 +145,14 @@ func (k *cluster) matchingTopics(ctx context.Context, label string, fresh []stri
 		tolerate(items)
 	}
 	k.items = append(k.items, mergeRepeats(label, items)...)
+}
+
+func withholdCommands(items []Item) {
+	for i := range items {
+		if items[i].State == Warning {
+			items[i].do("change only topics that are yours; the rule also matches those of others, unless the ACLs hide them")
+		}
+	}
 }
 
 // mergeRepeats turns a warning that several topics share into one item, with the commands for all of them.
