@@ -24,6 +24,8 @@ type sending struct {
 	sent   string
 	unsent string
 	failed string // the sender has given up
+	// mayClaim and mayFail are the usual statuses that no sampled row has, but that the sender may set before it stops.
+	mayClaim, mayFail string
 	// open is set if unsent selects every row that is not finished, because no status of a new row is known.
 	open bool
 	// unclear is set if the table has a status, but the rows of unsent, or without it all rows, may have been sent.
@@ -144,6 +146,8 @@ func (t *table) readStatus(c *event.Column) (s sending) {
 	switch {
 	case len(pending) > 0 && !s.unclear:
 		s.unsent = hasStatus(c, slices.Concat(pending, byMeaning[meansClaimed]))
+		s.mayClaim = hasUsualStatus(c, byMeaning[meansClaimed], pending[0], "PROCESSING SENDING IN_PROGRESS RETRY")
+		s.mayFail = hasUsualStatus(c, byMeaning[meansFailed], pending[0], "FAILED ERROR")
 	case s.sent != "":
 		finished := slices.Concat(byMeaning[meansSent], byMeaning[meansFailed], byMeaning[meansFinal])
 		s.unsent, s.open = notTrue(hasStatus(c, finished)), true
@@ -151,6 +155,19 @@ func (t *table) readStatus(c *event.Column) (s sending) {
 		return sending{unclear: true}
 	}
 	return s
+}
+
+// hasUsualStatus returns the condition for some words, in the case of the pending status. It is empty if the table
+// shows its own words for that meaning, or cannot have any.
+func hasUsualStatus(c *event.Column, seen []string, pending, words string) string {
+	if len(seen) > 0 || len(c.Members) > 0 || isNumber(c) || naming.IsFlag(c) {
+		return ""
+	}
+
+	if pending == strings.ToLower(pending) {
+		words = strings.ToLower(words)
+	}
+	return sqlname.Quote(c.Name) + " IN ('" + strings.ReplaceAll(words, " ", "', '") + "')"
 }
 
 func meaningOf(c *event.Column, value string) meaning {

@@ -41,6 +41,8 @@ type backlog struct {
 	known bool     // unsent selects no row that was sent
 	rows  rowCount // that meet unsent
 	marks string   // the after_publish that marks rows as the sender did, unless the default does
+
+	noneFailed bool // no row meets the condition failed
 }
 
 // TakeOver starts the relay with a snapshot of the unsent rows, if there are any. Where it cannot select them, it adds
@@ -90,10 +92,15 @@ func (p *Proposal) countBacklog(
 		b = t.backlog()
 		b.rows, err = t.count(ctx, c, b.unsent, m)
 	}
+
+	if b.rows > 0 {
+		b.failed = cmp.Or(b.failed, b.mayFail)
+	}
 	if err != nil || b.failed == "" {
 		return b, err
 	}
 	failed, err := t.count(ctx, c, b.failed, m)
+	b.noneFailed = failed == 0
 	if failed > 0 {
 		p.ask(t, "the old sender gave up on %s (%s), which the relay leaves out; to publish such rows, "+
 			"make them pending and run init again", failed, b.failed)
@@ -109,7 +116,7 @@ func (p *Proposal) applyBacklog(t *table, b backlog) {
 			snapshot.OrderBy = order.Name
 		}
 		if b.unsent != everyRow {
-			snapshot.Where = b.unsent
+			snapshot.Where = b.toPublish()
 		}
 		t.snapshotRows = b.rows
 	case b.rows == 0:
@@ -133,6 +140,19 @@ func (p *Proposal) applyBacklog(t *table, b backlog) {
 	if b.marks != "" {
 		t.note("To mark them as the old sender did: %s", b.marks)
 	}
+}
+
+// toPublish selects the rows that are unsent when the relay starts. The old sender still runs, so it may claim rows or
+// give them up until then. If it has given up some already, the operator is asked instead.
+func (b *backlog) toPublish() string {
+	where := b.unsent
+	if b.mayClaim != "" {
+		where += " OR " + b.mayClaim
+	}
+	if b.noneFailed {
+		where += " OR " + b.failed
+	}
+	return where
 }
 
 // delayedDelete returns its settings. They name a numeric status, because the relay recognizes only words.

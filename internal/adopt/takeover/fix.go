@@ -41,7 +41,8 @@ func (c *comparison) fix(r *Result, d difference, first *pair, s *sample) string
 		return "these are CloudEvents; in " + rule + ", set preset: cloudevents and its options; " + initWrites
 	case isHeader && template == "":
 		return "no column has its value; if consumers need it, have the application store it, and add it to " +
-			rule + ".headers"
+			rule + ".headers; if it follows from a column such as the event's type, copy the rule for each value " +
+			"instead, with a when and a constant header"
 	case isHeader && d.absent:
 		return fmt.Sprintf("in %s, add to headers: {name: %q, value: %q}", rule, name, template)
 	case isHeader:
