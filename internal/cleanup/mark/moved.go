@@ -50,16 +50,21 @@ func (w *writer) findMarked(ctx context.Context, t *Table) ([]checks.Result, err
 			value, condition, t.ByKey(), outbox.List(t.Key, outbox.Quoted), quickScanRows))
 	}
 
+	sent := outbox.FindSentMark(t.Policy, t.Described)
 	if t.RecordsSuccess() {
-		switch marked, err := first("1", t.Published()); {
+		var notFailed string
+		if t.Status == nil {
+			notFailed = sent.NotFailed()
+		}
+
+		switch marked, err := first("1", t.Published()+notFailed); {
 		case err != nil:
 			return nil, err
 		case len(marked) > 0:
-			return []checks.Result{t.markedWarning("", t.readablePublished())}, nil
+			return []checks.Result{t.markedWarning("", t.readablePublished()+notFailed)}, nil
 		}
 	}
 
-	sent := outbox.FindSentMark(t.Policy, t.Described)
 	if sent == nil {
 		return nil, nil
 	}
@@ -72,7 +77,7 @@ func (w *writer) findMarked(ctx context.Context, t *Table) ([]checks.Result, err
 }
 
 func (t *Table) markedWarning(proviso, condition string) checks.Result {
-	step := "once you no longer need them,"
+	step := "once you no longer need them, also to publish any that an old sender has lost,"
 	if archive, ok := t.Policy.ArchiveOf(t.Name); ok {
 		step = "copy them to " + archive.String() + ", and then"
 	}

@@ -88,6 +88,15 @@ func (m *SentMark) Condition() string {
 	}
 }
 
+// NotFailed returns what to append to a condition, so that it spares the rows that the sender has given up.
+// Some workers set the time of publishing in those too. m may be nil.
+func (m *SentMark) NotFailed() string {
+	if m == nil || m.Values == nil || IsInteger(m.Column) {
+		return ""
+	}
+	return fmt.Sprintf(" AND (LOWER(%s) IN ('failed', 'error', 'dead')) IS NOT TRUE", Quoted(m.Column))
+}
+
 // ConditionLike is Condition for the rows that have the status of one sent row. An index can serve it.
 func (m *SentMark) ConditionLike(status string) string {
 	if IsInteger(m.Column) || !m.Has(status) {

@@ -156,6 +156,7 @@ func CheckBacklog(ctx context.Context, o Options) (findings []checks.Result) {
 	_ = o.eachLayout(ctx, func(c *conn, l *layout) error {
 		reviews := []func(context.Context, *conn) (*checks.Result, error){l.zoneFinding}
 		l.index = l.backlogIndex()
+		l.learnSentStatuses()
 		if l.index.name != "" {
 			reviews = append(reviews, l.unknownFinding, l.failedFinding)
 		} else if l.Policy.Delay == 0 {

@@ -36,6 +36,8 @@ type layout struct {
 	irrelevant []string // the columns that checksum leaves out
 
 	beginsSent bool // see leaveOutSent
+
+	sentStatuses []string // see learnSentStatuses
 }
 
 // errAltered means that a layout is out of date.

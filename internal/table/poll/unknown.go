@@ -53,7 +53,9 @@ func (l *layout) ignoredStatuses() (common []string) {
 }
 
 // isUnknown returns the condition of rows that are not pending, claimed, published, failed or in an ignored status.
-func (l *layout) isUnknown() string { return l.Unknown(append(l.ignoredStatuses(), l.processing)...) }
+func (l *layout) isUnknown() string {
+	return l.Unknown(slices.Concat(l.ignoredStatuses(), l.sentStatuses, []string{l.processing})...)
+}
 
 // countUnknown counts the first unknownLimit rows in an unknown state, by their quoted value or NULL.
 func (l *layout) countUnknown(ctx context.Context, c *conn) (counts map[string]int, total int, err error) {

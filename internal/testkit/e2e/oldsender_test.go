@@ -3,6 +3,7 @@ package e2e_test
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -86,6 +87,32 @@ func TestSentRowsAreNotPendingUnderAPromptDelete(t *testing.T) {
 	s.deleteSentRows()
 	s.expect("SELECT COUNT(*) FROM outbox", "0")
 	s.expectEachEventOnce()
+}
+
+func TestCheckTellsAWorkersSentRowsFromItsOthers(t *testing.T) {
+	t.Parallel()
+	for name, columns := range map[string]*strings.Replacer{
+		"an indexed status":         strings.NewReplacer("state", "status", "NEW", "PENDING", "ERROR", "FAILED"),
+		"a time in failed rows too": strings.NewReplacer("sent_at", "published_at"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := manualsWorker(manySent+string(abandonedEvent), false)
+			w.columns, w.send = columns.Replace(w.columns), columns.Replace(w.send)
+			w.fail = columns.Replace(w.fail + ", sent_at = @at")
+			s := newWorkerSite(t, w)
+			cleanup := s.draft()
+			s.rule()["after_publish"] = cleanup
+			s.relay = start(t, s.Site, e2e.RelayOptions{Config: s.configText()})
+			waitActive(t, s.relay)
+
+			if out := s.cli([]int{0}, "check"); strings.Contains(out, "neither pending nor finished") {
+				t.Errorf("sent rows are called unknown:\n%s", out)
+			}
+			s.deleteSentRows()
+			s.expect("SELECT COUNT(*) FROM outbox", "1")
+		})
+	}
 }
 
 // A poller's first start has no position that divides the worker's rows from its own.
