@@ -155,10 +155,11 @@ func (in *inference) inferValue() {
 
 // inferSwappedUUIDs prints a UUID in the id headers as the records have it elsewhere.
 func (in *inference) inferSwappedUUIDs() {
-	used := in.rule.Key + in.rule.Value + in.rule.CloudEvents.ID
+	templates := []string{in.rule.Key, in.rule.Value, in.rule.CloudEvents.ID}
 	for _, h := range in.rule.Headers {
-		used += h.Value
+		templates = append(templates, h.Value)
 	}
+	used := strings.Join(templates, "")
 
 	for _, one := range in.series {
 		plain, isSwapped := strings.CutSuffix(one.reference, "_swapped")

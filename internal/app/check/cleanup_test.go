@@ -35,7 +35,7 @@ func TestTheAdvisedBinlogRetentionIsOneThatTheServiceAccepts(t *testing.T) {
 	for name, c := range map[string]struct {
 		service    servercheck.Row
 		kept       string
-		delayHours time.Duration
+		delayHours int
 		says, sets string
 	}{
 		"RDS, just enough":    {rds, "24", 84, "or raise", "168);"},
@@ -52,7 +52,7 @@ func TestTheAdvisedBinlogRetentionIsOneThatTheServiceAccepts(t *testing.T) {
 			return []servercheck.Row{{"value": c.kept}}, nil
 		})
 
-		step := outlastingStep(kept, c.delayHours*time.Hour)
+		step := outlastingStep(kept, time.Duration(c.delayHours)*time.Hour)
 		_, sets, _ := strings.Cut(step.Command, "hours', ")
 		if err != nil || !strings.Contains(step.Line(), c.says) || sets != c.sets {
 			t.Errorf("%s: %s (%v)", name, step.Line(), err)
