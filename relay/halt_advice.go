@@ -134,5 +134,6 @@ func (s *haltState) checkDeadLetter(ctx context.Context) error {
 
 func missingDeadLetterTopic(topic string) error {
 	return fmt.Errorf("nothing was skipped: the dead-letter topic %s (poison.topic) does not exist; "+
-		"create it, and run this command again", topic)
+		"create it, and run this command again; if ACLs hide it, add those that "+
+		"outbox-relay config grants --set poison.policy=dead_letter prints", topic)
 }

@@ -106,7 +106,7 @@ func (f *fixing) run() error {
 		return errProblemsRemain
 	case !found && f.request.ID != "":
 		return fmt.Errorf("no problem has the id %q: it is closed, has grown, or is another instance's; "+
-			"see outbox-relay status", f.request.ID)
+			"see outbox-relay status, and if this is a standby, run fix on the active one", f.request.ID)
 	case !found:
 		f.Say("No problems.")
 	}

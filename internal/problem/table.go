@@ -178,7 +178,7 @@ var table = []Traits{
 	{
 		Code: RowsPending, Fixable: true,
 		Advice:   Do("if consumers do not need the rows, mark or delete them; see docs/run/cleanup.md"),
-		fixText:  "to mark or delete those that Kafka has, and publish the missing ones, run",
+		fixText:  "to mark or delete those that Kafka has, and publish those missed since the first start, run",
 		fixTakes: []Kind{Find, Publish, Finish},
 	},
 	{

@@ -305,7 +305,8 @@ func (l *Letters) commit(partition int32, offset int64) error {
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("saving the redrive offset of topic %s, partition %d: %w", l.topic, partition, err)
+		return fmt.Errorf("saving the redrive offset of topic %s, partition %d, in group %s: %w",
+			l.topic, partition, l.group, err)
 	}
 	return nil
 }
@@ -346,7 +347,7 @@ func (l *Letters) Places(ctx context.Context) (map[int32]Place, error) {
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("reading the redrive offsets of topic %s: %w", l.topic, err)
+		return nil, fmt.Errorf("reading the redrive offsets of topic %s in group %s: %w", l.topic, l.group, err)
 	}
 	return places, nil
 }
