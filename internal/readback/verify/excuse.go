@@ -25,7 +25,7 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 	t := j.topics.list[e.topic]
 	deleted := e.has(earlierRules) && t.former && t.name != "" && t.Partitions == 0
 	switch {
-	case e.has(skippedByHand) && status != Different:
+	case e.has(skippedByHand) && (status != Different || e.isDeleted()):
 		return Skipped, `an operator has dropped it with "outbox-relay skip"; once it is corrected, ` +
 			"verify publishes it with --ids, --strict and --repair"
 	case e.has(oversized) && status == Missing:
@@ -52,6 +52,22 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 		return Expired, "its former topic has been deleted"
 	}
 	return status, detail
+}
+
+// isDeleted reports whether only a row's INSERT was read, so that any correction of it is unknown.
+func (e *entry) isDeleted() bool { return e.kind == kindBinlogRow && !e.has(logged) }
+
+const lostCorrection = "it was skipped, and is deleted; if it was published after a correction, that record may be " +
+	"lost, so insert the corrected row again with a new id"
+
+// mayLackCorrection reports whether Kafka may have lost the record that fix has published for a corrected row. The
+// INSERT shows neither its values nor its topic, and must not be published in its place.
+func (r *run) mayLackCorrection(e *entry, status Status) bool {
+	l := r.request.Loss
+	if l == nil || l.Reason != loss.KafkaTruncated || !namesTable(*l, r.tables.list[e.table].parsed) {
+		return false
+	}
+	return e.has(skippedByHand) && e.isDeleted() && (status == Missing || status == Skipped)
 }
 
 func (e *entry) rulesUnknown() bool {

@@ -94,7 +94,9 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 			return nil
 		}
 	}
-	if j.request.Loss != nil {
+	if j.mayLackCorrection(e, found) {
+		status, detail = Unknown, lostCorrection
+	} else if j.request.Loss != nil {
 		var counted bool
 		if status, counted = j.inLoss(e, found, status); !counted {
 			return nil

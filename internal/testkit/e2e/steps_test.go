@@ -59,6 +59,21 @@ func TestARowWithAMisspelledTopicIsCorrected(t *testing.T) {
 		}
 		return true
 	})
+
+	// Once the row is deleted, only Kafka has the correction.
+	s.exec("DELETE FROM orders_outbox")
+	s.add("order", "before")
+	s.audited()
+	s.auditSite.recreateTopic()
+	s.add("order", "after")
+	var lost string
+	waitStatus(t, s.relay, "the topic's loss", func(st relay.Status) bool {
+		if len(st.Problems) > 0 && st.Problems[0].Reason == "kafka_truncated" {
+			lost = st.Problems[0].ID
+		}
+		return lost != ""
+	})
+	s.fix(7, "insert the corrected row again", lost, "--nothing-deleted", "--yes")
 }
 
 // awaitPassAfterRestore waits until the audit has begun a pass on the restored server.

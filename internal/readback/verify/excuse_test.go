@@ -1,0 +1,22 @@
+package verify
+
+import "testing"
+
+func TestADeletedRowThatWasSkippedIsNotDifferentFromItsCorrection(t *testing.T) {
+	j := joiner{run: &run{}}
+	j.topics.list = []*topic{{}}
+
+	for name, c := range map[string]struct {
+		row  entry
+		want Status
+	}{
+		"skipped and deleted": {entry{kind: kindBinlogRow, flags: skippedByHand}, Skipped},
+		"in its table":        {entry{kind: kindTableRow, flags: skippedByHand}, Different},
+		"in the binlog too":   {entry{kind: kindBinlogRow, flags: skippedByHand | logged}, Different},
+		"not skipped":         {entry{kind: kindBinlogRow}, Different},
+	} {
+		if got, _ := j.excuse(&c.row, Different, ""); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
