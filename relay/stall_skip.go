@@ -157,7 +157,7 @@ func (r *topicSkipRequest) outcome() string {
 	if r.DeadLetter {
 		return text + ": they go to the dead-letter topic; later rows wait again"
 	}
-	return text + ": they are dropped; later rows wait again"
+	return text + ": they are dropped, and page as rows_skipped until fix has closed that; later rows wait again"
 }
 
 // takeTopicSkip follows the end of a session. If SkipTopic has stopped it, it returns a restart that carries the skip,

@@ -21,7 +21,10 @@ func (s *Sink) stallProblem(stall kafka.Stall) problem.Problem {
 	if n := len(stall.Partitions); n > 0 {
 		where += fmt.Sprintf(" (%d of its partitions)", n)
 	}
-	p := s.stallCause(stall).After(fmt.Sprintf("since %s: topic %s ", stall.Since.UTC().Format(time.RFC3339), where))
+	p := s.stallCause(stall).After("topic " + where + " ")
+	if !stall.Since.IsZero() {
+		p = p.After("since " + stall.Since.UTC().Format(time.RFC3339) + ": ")
+	}
 	p.Reason, p.Topic, p.Since = stall.Reason, stall.Topic, stall.Since.UTC()
 	if stall.Reason == kafka.StallPoison {
 		return p.Following(problem.Halts, "later rows of topic "+stall.Topic+" wait")

@@ -86,8 +86,9 @@ func (in *incident) pendingSteps(found *verify.Report, left verify.Left, publish
 
 	if found.Inherited > 0 {
 		repair := "outbox-relay verify --table " + quote.Shell(in.problem.Rows.Table) + " --ids IDS --strict --repair"
-		steps = append(steps, problem.Do(`fix publishes no row that may be older than the first start; `+
-			`"outbox-relay watch" finds those that an old sender has lost, and "`+in.Complete(repair)+`" publishes them`))
+		steps = append(steps, problem.Run(problem.Fix, "fix publishes no row that may be older than the first start; "+
+			"the watch command finds those that an old sender has lost; put their ids in place of IDS, and run",
+			in.Complete(repair)))
 	}
 
 	const unneeded = "if consumers do not need those rows, "
