@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -48,9 +49,13 @@ type Source interface {
 
 // NewPackets reads a dump through a buffer of size bytes. It calls wait before each read that may block.
 func NewPackets(conn net.Conn, size int, wait func()) *Packets {
-	return &Packets{
+	p := &Packets{
 		conn: conn, buf: make([]byte, size), seq: 1, crc: true, Timeout: time.Minute, wait: wait, batch: newCoalescer(conn),
 	}
+	if secure, ok := conn.(*tls.Conn); ok {
+		p.conn = gatheredTLS{secure}
+	}
+	return p
 }
 
 // NewFilePackets is like NewPackets for a file that is framed as a dump. It reads into buf.
