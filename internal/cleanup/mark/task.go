@@ -17,13 +17,14 @@ const watchInterval = 250 * time.Millisecond
 type task struct {
 	o       *Options
 	failing atomic.Pointer[failing]
-	wait    wait // of its writer
+	wait    wait       // of its writer
+	load    serverLoad // likewise; it outlasts the errors that a peak can cause
 }
 
 // writer returns a writer for the task's work.
 func (t *task) writer(evidence cleanup.Evidence) *writer {
 	w := newWriter(t.o)
-	w.evidence, w.wait = evidence, &t.wait
+	w.evidence, w.wait, w.load = evidence, &t.wait, &t.load
 	return w
 }
 

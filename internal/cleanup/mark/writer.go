@@ -3,7 +3,6 @@ package mark
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"time"
 
 	"outbox-relay/binlog"
@@ -18,10 +17,9 @@ import (
 const (
 	// lockAttempts is how often a batch may meet a deadlock or a lock wait timeout before that counts as a failure.
 	lockAttempts = 5
-	// From busyThreads running threads on, the writer rests busyRest times as long as its last batch took.
-	busyThreads = 32
-	busyRest    = 9
-	maxRest     = 5 * time.Second
+	// While the server is busy, the writer rests busyRest times as long as its last batch took.
+	busyRest = 9
+	maxRest  = 5 * time.Second
 	// maxTables bounds what is remembered per table.
 	maxTables = 4096
 
@@ -48,14 +46,14 @@ type writer struct {
 	refusals Refusals
 	blocked  time.Time // when a write last had a lock conflict
 
-	busy    bool
-	sampled time.Time // when busy was
+	load *serverLoad
 }
 
 // newWriter returns one that deletes nothing until it is given its evidence.
 func newWriter(o *Options) *writer {
 	return &writer{
 		o: o, primary: o.Primary, tables: map[binlog.TableName]*Table{}, sending: make(chan struct{}, 1), wait: &wait{},
+		load: &serverLoad{},
 	}
 }
 
@@ -168,19 +166,6 @@ func (w *writer) rest(ctx context.Context, began time.Time, factor int) error {
 		factor += busyRest
 	}
 	return backoff.Sleep(ctx, min(took*time.Duration(factor), maxRest))
-}
-
-// isBusy reports whether the server runs many threads. It asks at most once a second.
-func (w *writer) isBusy(ctx context.Context) bool {
-	if time.Since(w.sampled) > time.Second {
-		w.sampled = time.Now()
-		// A broken connection shows at the next statement.
-		if rows, _ := w.query(ctx, "SHOW GLOBAL STATUS LIKE 'Threads_running'"); len(rows) == 1 {
-			running, _ := strconv.Atoi(rows[0][1])
-			w.busy = running >= busyThreads
-		}
-	}
-	return w.busy
 }
 
 // readOffset prepares QuickNow for a statement on so many rows. It asks the server only if that pays.

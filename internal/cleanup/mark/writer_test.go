@@ -27,7 +27,7 @@ func TestWriterRestsWhileTheServerIsBusy(t *testing.T) {
 			if err := w.rest(t.Context(), now.Add(-work), 0); err != nil {
 				t.Fatal(err)
 			}
-			if w.busy == busy {
+			if w.load.busy == busy {
 				return time.Since(now)
 			}
 		}
@@ -35,6 +35,7 @@ func TestWriterRestsWhileTheServerIsBusy(t *testing.T) {
 		return 0
 	}
 
+	restUntil(false)
 	must(w.query(t.Context(), "DO GET_LOCK('gate', 0)"))
 	x.db.SetMaxOpenConns(busyThreads)
 	var waiters sync.WaitGroup
