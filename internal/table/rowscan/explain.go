@@ -1,12 +1,15 @@
 package rowscan
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
 	"strings"
 
+	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // access is how the server would read one table, as EXPLAIN shows it.
@@ -39,6 +42,16 @@ func explain(ctx context.Context, c *mysqlconn.Conn, statement string) (*access,
 	a := &access{kind: row[kind], index: row[index], extra: row[extra]}
 	a.rows, _ = strconv.ParseInt(row[examined], 10, 64) // NULL if no row can match
 	return a, nil
+}
+
+// Examined estimates how many rows the server reads to find those that meet a condition, which may be empty. It returns
+// 0 if the server cannot tell.
+func Examined(ctx context.Context, c *mysqlconn.Conn, table binlog.TableName, condition string) (int64, error) {
+	a, err := explain(ctx, c, "SELECT 1 FROM "+sqlname.QuoteTable(table)+" WHERE ("+cmp.Or(condition, "TRUE")+"\n)")
+	if a == nil {
+		return 0, err
+	}
+	return a.rows, nil
 }
 
 // isShort reports whether an index leads to at most a window of rows. The server counts a range by looking into the

@@ -1,0 +1,74 @@
+package check
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/table/rowscan"
+	"outbox-relay/relay/preflight"
+	"outbox-relay/router"
+)
+
+// longSnapshot is the number of rows from which a snapshot takes more than a few seconds.
+const longSnapshot = 200_000
+
+// checkAddedTables warns if the snapshot of new rules would hold up the tables that a relay already publishes.
+func checkAddedTables(
+	ctx context.Context, cfg *config.Config, f setup.RunOptions, stored *checkpoint.Checkpoint,
+) []preflight.Item {
+	added := snapshotsAhead(cfg, stored)
+	if len(added) == 0 {
+		return nil
+	}
+
+	// The checks of the source report its errors.
+	var rows int64
+	names, _ := setup.TablesNow(ctx, cfg, setup.Login(cfg), added)
+	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) error {
+		for _, t := range setup.SnapshotTables(cfg, names) {
+			n, err := rowscan.Examined(ctx, (*mysqlconn.Conn)(c), t.Name, t.Where)
+			if err != nil {
+				return err
+			}
+			rows += n
+		}
+		return nil
+	})
+	if rows < longSnapshot {
+		return nil
+	}
+
+	what := fmt.Sprintf("the snapshot of the new rules reads about %d rows, and the other tables wait until it ends", rows)
+	way := "to keep them flowing, put those rules in a new entry of sources, with the same address and start: snapshot"
+	if f.Source == "" {
+		way += ", and give the entry for the present rules relay_name: " + cfg.Name
+	}
+	step := problem.Do(way + "; see docs/run/sources.md#adding-a-large-table")
+	return []preflight.Item{areaRules.item(checks.New(checks.Warning, "long snapshot", "", what, step))}
+}
+
+// snapshotsAhead returns the new tables and patterns for whose snapshot other tables would wait. stored may be nil.
+func snapshotsAhead(cfg *config.Config, stored *checkpoint.Checkpoint) (added []string) {
+	if stored == nil || cfg.Source.Polls() {
+		return nil
+	}
+	watched := func(name string) bool { return router.Watches(stored.Tables, name) }
+	if !slices.ContainsFunc(setup.NamesOf(cfg), watched) {
+		return nil
+	}
+
+	for _, t := range cfg.Tables {
+		if name := setup.NameOf(t.Table); t.From == config.StartSnapshot && !watched(name) {
+			added = append(added, name)
+		}
+	}
+	return added
+}
