@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/readback/audit"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 )
@@ -44,6 +46,7 @@ type Reloader struct {
 	runners []*Runner
 	changed chan struct{} // wakes WatchOverlaps after a reload
 	leases  lease.Group
+	audits  *audit.Group // nil with one source
 
 	reloads   *prometheus.CounterVec
 	reloading sync.Mutex
@@ -58,6 +61,10 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 			Name: "outbox_relay_config_reloads_total", Help: "Reloads of the configuration, by result: success or failure.",
 		}, []string{"result"}),
 	}
+	if each := cfg.Each(); len(each) > 1 {
+		r.audits = audit.NewGroup(cmp.Or(cfg.Audit.Delay, setup.DefaultAuditDelay), setup.SpoolDir(each[0]))
+	}
+
 	successful := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "outbox_relay_config_last_reload_successful",
 		Help: "Whether the last reload succeeded (1), or failed and left the previous configuration running (0).",
@@ -75,7 +82,7 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 
 // Add returns the runner of one source. Call it for each of Config.Each in order, before the first Reload.
 func (r *Reloader) Add(one *config.Config, f setup.RunOptions, log *slog.Logger) *Runner {
-	f.Member = r.leases.Add(f.Identity(one).Name)
+	f.Member, f.Audits = r.leases.Add(f.Identity(one).Name), r.audits
 	runner := &Runner{
 		cfg: one, flags: f, log: log, reloadError: &r.failure, reverted: func(err error) { r.failed(log, err) },
 	}

@@ -51,7 +51,7 @@ func wireAudit(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 			}
 			return v
 		},
-		Logger: o.Logger, Grants: setup.DeniedGrants(cfg),
+		Logger: o.Logger, Grants: setup.DeniedGrants(cfg), Group: f.Audits, Name: cfg.Name,
 	}
 	o.NewAuditor = func(state json.RawMessage, hooks relay.AuditHooks) relay.Auditor {
 		return audit.New(options, state, hooks)

@@ -108,8 +108,13 @@ stress.bench-watch = $(GO) test -pgo=off ./cmd/outbox-relay -count=1 -timeout 1h
 ## Compare a relay with and without the audit, and a small table with a large [DELAY=1m ROWS=5000000]
 stress.bench-audit = $(E2E) -run '^TestAuditBenchmark$$' -audit-delay $(or $(DELAY),1m) \
   -audit-rows $(or $(ROWS),5000000)
-## Compare one audited source with many that share a topic [SOURCES=20]
-stress.bench-audit-sources = $(E2E) -run '^TestAuditedSourcesBenchmark$$' -audit-sources $(or $(SOURCES),20)
+
+## Compare one audited source with many that share a topic [SOURCES=40 DELAY=1m]
+stress.bench-audit-sources = $(E2E) -run '^TestAuditedSourcesBenchmark$$' -audit-sources $(or $(SOURCES),40) \
+  -audit-delay $(or $(DELAY),1m)
+
+## Time the rows of one table during the snapshot of another [ROWS=1000000]
+stress.bench-added-table = $(E2E) -run '^TestALargeTableIsAddedBesideTheOthers$$' -added-rows $(or $(ROWS),1000000)
 
 ## Compare CPU per row and memory across kinds of server
 stress.bench-flavors = $(E2E) -run '^$$' -bench '^BenchmarkFlavors$$' -benchtime 5x

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/readback/audit"
 	"outbox-relay/relay/preflight"
 )
 
@@ -35,6 +36,7 @@ type RunOptions struct {
 	// The running process sets these.
 	Store  *checkpoint.Store // the open store, which outlives a reload; nil if there are no reloads
 	Member *lease.Member     // the lease among those of the process; may be nil
+	Audits *audit.Group      // nil with one source
 
 	Tracer *tracing.Tracer // set by StartTracing; may be nil
 }

@@ -38,6 +38,7 @@ type Cluster struct {
 	links map[string]*conn.Link // idle ones, by address; see roundTrip
 
 	oldFetch sync.Map // its keys are the addresses of the brokers that lack fetchVersion
+	sizes    sizes
 }
 
 // Connect opens a Cluster, whose connections end with ctx.

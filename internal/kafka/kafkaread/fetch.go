@@ -1,7 +1,6 @@
 package kafkaread
 
 import (
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -29,13 +28,12 @@ type fetcher struct {
 
 	clientID string
 	visit    Visit
-	limit    int32 // of each partition in a response, if it is not togetherBytes
 	buf      []byte
 }
 
 // fetch returns a response that is valid until the next call. The cursors of a topic must follow each other.
 func (f *fetcher) fetch(c net.Conn, cursors []*cursor) ([]byte, error) {
-	f.buf = appendFetch(f.buf[:0], f.clientID, cmp.Or(f.limit, togetherBytes), cursors)
+	f.buf = appendFetch(f.buf[:0], f.clientID, cursors)
 	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
 		return nil, err
 	}
@@ -56,7 +54,7 @@ func (f *fetcher) fetch(c net.Conn, cursors []*cursor) ([]byte, error) {
 	return f.buf, c.SetDeadline(time.Time{})
 }
 
-func appendFetch(b []byte, clientID string, limit int32, cursors []*cursor) []byte {
+func appendFetch(b []byte, clientID string, cursors []*cursor) []byte {
 	put32 := func(n int32) { b = binary.BigEndian.AppendUint32(b, uint32(n)) }
 	put64 := func(n int64) { b = binary.BigEndian.AppendUint64(b, uint64(n)) }
 	putText := func(s string) { b = append(binary.BigEndian.AppendUint16(b, uint16(len(s))), s...) }
@@ -85,7 +83,7 @@ func appendFetch(b []byte, clientID string, limit int32, cursors []*cursor) []by
 			put32(-1) // any leader epoch
 			put64(u.From)
 			put64(-1) // a follower's first offset
-			put32(limit)
+			put32(u.limit)
 		}
 		cursors = cursors[n:]
 	}
@@ -95,8 +93,16 @@ func appendFetch(b []byte, clientID string, limit int32, cursors []*cursor) []by
 	return b
 }
 
-// readResponse visits the records of the cursors, and reports whether any cursor has moved.
-func (f *fetcher) readResponse(response []byte, cursors []*cursor) (moved bool, err error) {
+// block is what a response has for one cursor.
+type block struct {
+	extent
+
+	cursor           *cursor
+	aborted, records []byte
+}
+
+// blocksOf splits a response, and leaves out the partitions with errors.
+func blocksOf(response []byte, cursors []*cursor) (blocks []block) {
 	asked := make(map[partitionOf]*cursor, len(cursors))
 	for _, u := range cursors {
 		asked[u.partitionOf] = u
@@ -104,7 +110,7 @@ func (f *fetcher) readResponse(response []byte, cursors []*cursor) (moved bool, 
 	in := input{rest: response}
 	in.take(8) // correlation id, throttle time
 	if in.int16() != 0 {
-		return false, nil
+		return nil
 	}
 	in.take(4) // session
 	for topics := in.int32(); topics > 0 && !in.short; topics-- {
@@ -114,15 +120,22 @@ func (f *fetcher) readResponse(response []byte, cursors []*cursor) (moved bool, 
 			in.take(24) // the partition's end, last stable offset and start
 			aborted := in.take(abortedBytes * max(int64(in.int32()), 0))
 			records := in.take(max(int64(in.int32()), 0))
-			if u == nil || code != 0 || in.short {
-				continue
+			if u != nil && code == 0 && !in.short {
+				blocks = append(blocks, block{extentOf(records), u, aborted, records})
 			}
-			before := u.From
-			if err := f.read(u, records, aborted, f.visit); err != nil {
-				return false, err
-			}
-			moved = moved || u.From > before
 		}
+	}
+	return blocks
+}
+
+// readBlocks visits their records, and reports whether any cursor has moved.
+func (f *fetcher) readBlocks(blocks []block) (moved bool, _ error) {
+	for _, b := range blocks {
+		before := b.cursor.From
+		if err := f.read(b.cursor, b.records, b.aborted, f.visit); err != nil {
+			return false, err
+		}
+		moved = moved || b.cursor.From > before
 	}
 	return moved, nil
 }

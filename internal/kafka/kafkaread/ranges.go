@@ -1,6 +1,7 @@
 package kafkaread
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -17,6 +18,8 @@ type Range struct {
 	// Unseen, if set, counts the offsets that hold a transaction marker or an aborted record. Like compaction, they
 	// leave gaps between the visited records.
 	Unseen *int64
+	// Shared, if set, lets ReadTopics use the responses of other readers. The ranges of a call must have one Share.
+	Shared *Shared
 }
 
 // noteUnseen takes a batch of such records, with its first and last offset.
@@ -43,6 +46,9 @@ func (c *Cluster) ReadAll(ctx context.Context, topic string, ranges []Range, vis
 type cursor struct {
 	partitionOf
 	Range
+
+	limit int32 // the bytes that its request asks for
+	least int32 // likewise, that its next batch is known to need
 }
 
 func (u *cursor) done() bool { return u.From >= u.End }
@@ -57,8 +63,12 @@ func (c *Cluster) ReadTopics(
 	for topic, parts := range ranges {
 		cursors[topic] = make([]cursor, len(parts))
 		for n, part := range parts {
+			if !part.Shared.covers(topic) {
+				part.Shared = nil
+			}
 			u := &cursors[topic][n]
-			if *u = (cursor{partitionOf{topic, int32(n)}, part}); u.done() {
+			*u = cursor{partitionOf: partitionOf{topic, int32(n)}, Range: part}
+			if u.done() {
 				continue
 			}
 			if leader, err := c.client.Leader(topic, u.number); err == nil {
@@ -78,17 +88,59 @@ func (c *Cluster) ReadTopics(
 
 // fetchTogether advances the cursors of one broker, for as long as any of them makes progress.
 func (c *Cluster) fetchTogether(ctx context.Context, f *fetcher, address string, cursors []*cursor) error {
-	for len(cursors) > 0 && ctx.Err() == nil {
-		response, err := c.roundTrip(ctx, f, address, cursors)
-		if err != nil {
-			return ctx.Err() // readRest has the retries, and explains an error that lasts
-		}
-		if moved, err := f.readResponse(response, cursors); err != nil || !moved {
-			return err
+	for ctx.Err() == nil {
+		var share *Share
+		for _, u := range cursors {
+			u.limit = c.sizes.limit(u, u.End)
+			if u.Shared == nil {
+				continue
+			}
+			share = u.Shared.share
+			if err := u.Shared.replay(ctx, f, address, u); err != nil {
+				return err
+			}
 		}
 		cursors = slices.DeleteFunc(cursors, (*cursor).done)
+		if len(cursors) == 0 {
+			break
+		}
+
+		release := func() {}
+		if share != nil {
+			release = share.claim(address, cursors)
+		}
+		if release == nil {
+			continue
+		}
+		blocks := c.fetchBlocks(ctx, f, address, cursors)
+		release()
+
+		if moved, err := f.readBlocks(blocks); err != nil || !moved {
+			return cmp.Or(err, ctx.Err())
+		}
 	}
 	return ctx.Err()
+}
+
+// fetchBlocks sends one request. After an error it returns nothing: readRest has the retries, and explains an error
+// that lasts.
+func (c *Cluster) fetchBlocks(ctx context.Context, f *fetcher, address string, cursors []*cursor) []block {
+	sent := time.Now()
+	response, err := c.roundTrip(ctx, f, address, cursors)
+	if err != nil {
+		return nil
+	}
+
+	blocks := blocksOf(response, cursors)
+	for _, b := range blocks {
+		u := b.cursor
+		c.sizes.learn(u.topic, b.extent)
+		u.noteResponse(b.extent, togetherBytes-len(response))
+		if u.Shared != nil {
+			u.Shared.share.add(address, sent, &b)
+		}
+	}
+	return blocks
 }
 
 // roundTrip fetches over a connection of its own, because sarama would decode the response.

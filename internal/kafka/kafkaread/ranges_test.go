@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/IBM/sarama"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -98,5 +99,25 @@ func TestRecordsDecodedInPlaceEqualThoseOfSarama(t *testing.T) {
 	slices.Sort(got)
 	if len(want) < 300 || len(want) > 400 || !slices.Equal(got, want) {
 		t.Errorf("%d records differ from sarama's %d, of 400 that were committed", len(got), len(want))
+	}
+
+	// The first of two readers sizes its requests by now. The second cannot fetch at all.
+	share := NewShare(t.TempDir(), time.Hour)
+	share.Expect("first", topics)
+	share.Expect("second", topics)
+	for _, parts := range ranges {
+		for n := range parts {
+			parts[n].Shared = share.Since(time.Now())
+		}
+	}
+	for _, reader := range []string{"first", "second"} {
+		got = nil
+		_, err = c.ReadTopics(ctx, ranges, into(&got))
+		sandbox.Require(t, err)
+		if slices.Sort(got); !slices.Equal(got, want) {
+			t.Errorf("the %s reader of a share has %d records, which differ from sarama's %d", reader, len(got), len(want))
+		}
+		c.closeLinks()
+		c.oldFetch.Store(kafka.Addrs()[0], true)
 	}
 }

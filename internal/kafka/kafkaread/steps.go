@@ -30,8 +30,8 @@ func (s *Stepper) Close() { s.fetcher.close() }
 func (s *Stepper) Step(
 	ctx context.Context, topic string, partition int32, part Range, bytes int32, visit Visit,
 ) (next int64, _ error) {
-	s.fetcher.visit, s.fetcher.limit = visit, bytes
-	u := &cursor{partitionOf{topic, partition}, part}
+	s.fetcher.visit = visit
+	u := &cursor{partitionOf: partitionOf{topic, partition}, Range: part, limit: bytes}
 
 	for attempt := 0; attempt < stepAttempts && u.From == part.From; attempt++ {
 		leader, err := s.cluster.client.Leader(topic, partition)
@@ -42,7 +42,7 @@ func (s *Stepper) Step(
 		if err != nil {
 			break
 		}
-		if _, err := s.fetcher.readResponse(response, []*cursor{u}); err != nil {
+		if _, err := s.fetcher.readBlocks(blocksOf(response, []*cursor{u})); err != nil {
 			return part.From, err
 		}
 	}

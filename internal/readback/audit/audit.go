@@ -57,6 +57,9 @@ type Options struct {
 	Logger      *slog.Logger
 	// Grants is for a table that may not be read. It may be nil.
 	Grants trouble.Grants
+	// Group has the audits of the process, among which this one is Name. It is nil with one source.
+	Group *Group
+	Name  string
 }
 
 // Auditor implements relay.Auditor.

@@ -116,18 +116,34 @@ func (j *judgement) look(ctx context.Context, look verify.Look) error {
 	return j.count(ctx)
 }
 
-// lookFirst reads the records up to ends. A pass that is behind tries those of its own time first, and then a few more.
-// That can prove that all rows are delivered, but nothing else.
-func (j *judgement) lookFirst(ctx context.Context, ends verify.Offsets) error {
-	since := j.last.Through.Add(-firstMargin)
-	if j.behind {
-		for _, look := range []verify.Look{
-			{Since: since, Until: j.began.Add(firstMargin)}, {Since: since, Until: j.began.Add(lateMargin), Wide: true},
-		} {
-			if err := j.look(ctx, look); err != nil || j.found.missing+j.found.unknown.rows == 0 {
-				return err
-			}
+// quickLooks returns the looks that can prove that all rows are delivered, but nothing else. A pass that is behind
+// tries the records of its own time, and then a few more. The first look of a Group uses what others have fetched.
+func (p *pass) quickLooks(ends verify.Offsets) []verify.Look {
+	shared := p.o.Group.fetchedSince(p.due())
+	if p.behind {
+		since := p.last.Through.Add(-firstMargin)
+		return []verify.Look{
+			{Since: since, Until: p.began.Add(firstMargin), Shared: shared},
+			{Since: since, Until: p.began.Add(lateMargin), Wide: true},
 		}
+	}
+	if shared == nil {
+		return nil
+	}
+
+	look := p.firstLook(ends)
+	look.Shared = shared
+	return []verify.Look{look}
+}
+
+// lookFirst reads the records up to ends, unless a quick look finds all rows.
+func (j *judgement) lookFirst(ctx context.Context, ends verify.Offsets) error {
+	for _, look := range j.quickLooks(ends) {
+		if err := j.look(ctx, look); err != nil || j.found.missing+j.found.unknown.rows == 0 {
+			return err
+		}
+	}
+	if j.behind {
 		if err := j.awaitPresent(ctx); err != nil {
 			return err
 		}

@@ -187,7 +187,7 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 		}
 	}
 	a.enter(judging)
-	if err := backoff.Sleep(ctx, a.o.Delay-time.Since(p.began)); err != nil {
+	if err := p.awaitLook(ctx); err != nil {
 		return err
 	}
 	if err := p.findLateRows(ctx); err != nil {

@@ -54,6 +54,8 @@ type partition struct {
 
 	read  spans // also those that an open transaction has hidden
 	floor int64 // where the present reach begins
+
+	shared *kafkaread.Shared // as in Look
 }
 
 func (t *topic) isAbsent() bool { return t.name != "" && t.Partitions == 0 && t.denied == nil }
@@ -115,7 +117,7 @@ func (r *run) addTopics(ctx context.Context, ranges func([]*topic) partitionRang
 		return err
 	}
 
-	chosen := func(p partition) kafkaread.Range { return kafkaread.Range{From: p.from, End: p.end} }
+	chosen := func(p partition) kafkaread.Range { return kafkaread.Range{From: p.from, End: p.end, Shared: p.shared} }
 	if err := r.addRecords(ctx, topics, chosen); err != nil {
 		return err
 	}

@@ -64,6 +64,9 @@ type Look struct {
 	To Offsets
 	// Until, if set, ends each partition at its first record of that time or later.
 	Until time.Time
+	// Shared, if set, has what others have fetched. Compacted topics are still read from their brokers, because their
+	// gaps must be those of one time. Such a look can prove that rows are delivered, but nothing else.
+	Shared *kafkaread.Shared
 }
 
 // NewWindow returns an empty Window, which works until ctx ends. The caller closes it. moved says that rows may have
@@ -277,6 +280,8 @@ func (look *Look) narrow(t *topic, parts, later []partition) []partition {
 		p, end := &parts[n], parts[n].end
 		if t.Compacted { // a time leads past the records that compaction has removed, and their gap must show
 			p.from = max(p.from-1, 0)
+		} else {
+			p.shared = look.Shared
 		}
 		from, known := look.From.of(t.name, n)
 		if known && from <= p.end && (!look.Wide || from < p.from) {

@@ -197,7 +197,7 @@ var rules = []rule{
 	}},
 	{name: "internal/support/spool"},
 	{name: "internal/kafka/txn", imports: []string{"internal/kafka/conn"}},
-	{name: "internal/kafka/kafkaread", imports: []string{"internal/kafka/conn"}},
+	{name: "internal/kafka/kafkaread", imports: []string{"internal/kafka/conn", "internal/support/spool"}},
 	{name: "internal/table/trouble", imports: []string{"internal/mysql/mysqlconn", "internal/mysql/catalog"}},
 	{name: "internal/table/naming", imports: []string{"binlog/*", "internal/mysql/catalog"}},
 	{name: "internal/table/rowid", imports: []string{"binlog/*"}},
