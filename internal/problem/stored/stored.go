@@ -28,7 +28,7 @@ type kind struct {
 var (
 	updatedRows = notices(func(c *checkpoint.Checkpoint) *updated.List { return &c.Updated }, ofUpdated)
 	skippedRows = notices(func(c *checkpoint.Checkpoint) *updated.List { return &c.Skipped }, OfSkipped)
-	filledRows  = notices(func(c *checkpoint.Checkpoint) *updated.List { return &c.Filled }, ofFilled)
+	filledRows  = filledNotices()
 
 	// A running relay has other owners for the possible losses, which outlive a session, and for the renames.
 	ofSession = []kind{incidents, skippedRows, updatedRows, filledRows, earlyDeletes, highestIDs}
@@ -107,6 +107,21 @@ func notices(field func(*checkpoint.Checkpoint) *updated.List, of func(*updated.
 		carry: func(from, to *checkpoint.Checkpoint) { *field(to) = *field(from) },
 		equal: func(a, b *checkpoint.Checkpoint) bool { return field(a).Equal(*field(b)) },
 	}
+}
+
+// filledNotices leaves out a notice whose rows are all listed as skipped. Kafka has no placeholders of those, and the
+// operator was told to correct them.
+func filledNotices() kind {
+	k := notices(func(c *checkpoint.Checkpoint) *updated.List { return &c.Filled }, ofFilled)
+	k.describe = func(c *checkpoint.Checkpoint) (problems []problem.Problem) {
+		for _, n := range c.Filled {
+			if !slices.ContainsFunc(c.Skipped, n.Within) {
+				problems = append(problems, ofFilled(&n))
+			}
+		}
+		return problems
+	}
+	return k
 }
 
 var incidents = kind{

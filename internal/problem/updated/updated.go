@@ -92,6 +92,16 @@ func SameNotice(a, b string) bool {
 // Count returns the number of rows. An unlisted row counts once for each of its updates.
 func (n *Notice) Count() int64 { return int64(len(n.IDs)) + n.Unlisted }
 
+// Within reports whether another notice lists every row of n.
+func (n *Notice) Within(other Notice) bool {
+	for id := range n.IDs {
+		if _, listed := other.IDs[id]; !listed {
+			return false
+		}
+	}
+	return n.Unlisted == 0 && n.Table == other.Table && slices.Equal(n.Key, other.Key)
+}
+
 // Rows returns the listed rows.
 func (n *Notice) Rows() loss.Rows {
 	return loss.Rows{Table: n.Table, Key: n.Key, IDs: loss.NewIDs(slices.Collect(maps.Keys(n.IDs))...)}

@@ -59,3 +59,20 @@ func TestAListIsBoundedAndCountsEveryRow(t *testing.T) {
 		}
 	}
 }
+
+func TestANoticeIsWithinOneThatListsAllItsRows(t *testing.T) {
+	t.Parallel()
+	one := map[string]int64{"1": 1}
+	other := Notice{Table: "t", IDs: map[string]int64{"1": 5, "2": 6}}
+	for name, n := range map[string]Notice{
+		"within":        {Table: "t", IDs: one},
+		"another row":   {Table: "t", IDs: map[string]int64{"1": 1, "3": 2}},
+		"unlisted rows": {Table: "t", IDs: one, Unlisted: 1},
+		"another table": {Table: "u", IDs: one},
+		"another key":   {Table: "t", IDs: one, Key: []string{"seq"}},
+	} {
+		if got := n.Within(other); got != (name == "within") {
+			t.Errorf("%s: %t", name, got)
+		}
+	}
+}

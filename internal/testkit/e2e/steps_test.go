@@ -50,7 +50,9 @@ func TestARowWithAMisspelledTopicIsCorrected(t *testing.T) {
 	s.exec("UPDATE orders_outbox SET aggregate_type = 'order'")
 	s.command(s.relay, "skip", "--topic", stall.Topic)
 	s.audited()
-	s.listed(problem.RowsFilled)
+	waitStatus(t, s.relay, "the row is listed once", func(st relay.Status) bool {
+		return len(slices.DeleteFunc(st.Problems, func(p problem.Problem) bool { return p.Rows.Count == 0 })) == 1
+	})
 	s.fix(0, "Published 1 row", s.listed(problem.RowsSkipped).ID, "--yes")
 
 	waitStatus(t, s.relay, "it responds", func(st relay.Status) bool {
