@@ -27,7 +27,8 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 
 	switch skips := p.Steps.Has(GiveUp); {
 	case p.Code == PoisonRow && skips:
-		step := Run(GiveUp, "or, to drop it and close this, run", complete(command+" --give-up")).Restarting()
+		step := Run(GiveUp, "a skipped row stays listed and pages; to drop it and close this, run",
+			complete(command+" --give-up")).Restarting()
 		p.Steps = append(slices.Clip(p.Steps), step)
 		if TopicCanHelp(p.Reason) {
 			p.Steps = slices.DeleteFunc(p.Steps, func(s Step) bool { return s == Reload })

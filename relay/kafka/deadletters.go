@@ -9,6 +9,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/router"
@@ -20,6 +21,7 @@ type Letters struct {
 	ctx     context.Context // from OpenLetters; the connections end with it
 	topic   string
 	group   string
+	grant   string // the command that allows the group
 	version sarama.KafkaVersion
 	client  sarama.Client
 	known   bool             // done and notes have been loaded
@@ -77,6 +79,8 @@ func OpenLetters(ctx context.Context, o Options, topic, group string) (*Letters,
 	conf.Net.Proxy.Enable = true
 	conf.Net.Proxy.Dialer = conn.Dialer(ctx, &s.conn)
 	l := &Letters{ctx: ctx, topic: topic, group: group, version: s.version}
+	l.grant = s.conn.Commands(s.Brokers).Allow(
+		admin.ACL{Resource: admin.Group, Name: group, Operations: []string{admin.Read}})
 	l.done = map[int32]int64{}
 	l.read = map[int32]int64{}
 	l.notes = map[int32]string{}
@@ -365,6 +369,8 @@ func (l *Letters) atCoordinator(ctx context.Context, request func(*sarama.Broker
 		}
 		var code sarama.KError
 		switch known := errors.As(err, &code); {
+		case code == sarama.ErrGroupAuthorizationFailed:
+			return fmt.Errorf("%w; allow it with: %s", err, l.grant)
 		case known && !retryable(code):
 			return err
 		case !known && broker != nil:

@@ -93,10 +93,11 @@ func publishing(u router.TopicUse) admin.ACL {
 	}
 	a := admin.Publishing(prefixOf(u))
 	a.Prefixed = a.Name != ""
+	a.Why += ": names come from rows (" + u.Template + ")"
 	if !a.Prefixed {
 		a.Name = admin.AnyName
+		a.Why += ", so this allows every topic; to allow fewer, run it for each of yours instead"
 	}
-	a.Why += ": names come from rows (" + u.Template + ")"
 	return a
 }
 

@@ -99,9 +99,9 @@ func (in *incident) fixLettersOf(ctx context.Context, topic string) error {
 	if pending, err = in.publishBeforeParked(ctx, q, pending); err != nil {
 		return err
 	}
-	var why string
+	var refused refusal
 	if pending.publishable > 0 {
-		if why, err = in.redrive(ctx, q, pending); err != nil {
+		if refused, err = in.redrive(ctx, q, pending); err != nil {
 			return err
 		}
 		if pending, err = listPending(ctx, q); err != nil {
@@ -110,7 +110,7 @@ func (in *incident) fixLettersOf(ctx context.Context, topic string) error {
 	}
 	for pending.count() > 0 {
 		before := pending.count()
-		if pending, err = in.endFirstLetters(ctx, q, pending, why); err != nil {
+		if pending, err = in.endFirstLetters(ctx, q, pending, refused); err != nil {
 			return err
 		}
 		if pending.count() >= before {
@@ -150,7 +150,7 @@ func (in *incident) publishBeforeParked(
 	if left, err = in.discardDelivered(ctx, q); err != nil || why == "" || in.GiveUp {
 		return left, err
 	}
-	return left, staysOpen(why+"; later rows of its key wait for it", in.letterSteps(true)...)
+	return left, staysOpen(why+"; later rows of its key wait for it", in.letterSteps(refusal{})...)
 }
 
 // repairLetters publishes the rows of dead letters from their tables.
@@ -161,24 +161,29 @@ func (in *incident) repairLetters(ctx context.Context, rows []loss.Rows) (why st
 	return found.why, err
 }
 
-// letterSteps begins with those that the problem lists before fix. fromTable says that the rows are read again.
-func (in *incident) letterSteps(fromTable bool) problem.Steps {
-	correction := correctRow
-	if !fromTable {
-		correction = "correct its topic, or correct the row and publish it with replay"
+// letterSteps begins with those that the problem lists before fix.
+func (in *incident) letterSteps(refused refusal) problem.Steps {
+	steps := in.correctOrGiveUp(correctRow)
+	if refused.why != "" { // fix would send the dead letter's record again, and not the row
+		steps = in.correctOrGiveUp("correct its topic")
 	}
+	for _, rows := range refused.rows {
+		replay := problem.Run(problem.Fix, "or correct the row and publish it with", in.Complete(rows.ReplayCommand()))
+		steps = slices.Insert(steps, 1, replay)
+	}
+
 	listed := in.problem.Steps
 	causes := max(slices.IndexFunc(listed, func(s problem.Step) bool { return s.Kind != problem.Fix })-1, 0)
-	return slices.Concat(listed[:causes], in.correctOrGiveUp(correction))
+	return slices.Concat(listed[:causes], steps)
 }
 
 // endFirstLetters publishes the rows of pending.first from their tables, which alone have them whole, or gives them
-// up. It returns the dead letters that are left. why says why Kafka takes none of them, or is empty.
+// up. It returns the dead letters that are left.
 func (in *incident) endFirstLetters(
-	ctx context.Context, q DeadLetters, pending pendingLetters, why string,
+	ctx context.Context, q DeadLetters, pending pendingLetters, refused refusal,
 ) (left pendingLetters, err error) {
-	fromTable := why == ""
-	if rows := rowsOf(pending.first); fromTable && len(rows) > 0 {
+	why := refused.why
+	if rows := rowsOf(pending.first); why == "" && len(rows) > 0 {
 		if why, err = in.repairLetters(ctx, rows); err != nil {
 			return pending, err
 		}
@@ -194,7 +199,7 @@ func (in *incident) endFirstLetters(
 	}
 	if !in.GiveUp {
 		return pending, staysOpen(cmp.Or(why, "its dead letters have no complete record, and their rows were not found"),
-			in.letterSteps(fromTable)...)
+			in.letterSteps(refused)...)
 	}
 	if err := in.agree(ctx, "give up %s", quote.Count(len(pending.first), "dead letter")); err != nil {
 		return pending, err
@@ -225,11 +230,31 @@ func (in *incident) discardUnsure(ctx context.Context, q DeadLetters, pending pe
 	return listPending(ctx, q)
 }
 
-// redrive returns why some dead letters cannot be published yet, or "".
-func (in *incident) redrive(ctx context.Context, q DeadLetters, pending pendingLetters) (why string, err error) {
+// refusal says why Kafka takes no more dead letters, and whose rows those are. The zero value is none.
+type refusal struct {
+	why  string
+	rows []loss.Rows
+}
+
+// refusalOf takes the error of a redrive of some dead letters. It returns any other error than a refusal.
+func refusalOf(err error, letters []redrive.Entry) (refusal, error) {
+	var locations []string
+	if rejected, ok := errors.AsType[*redrive.RejectedError](err); ok {
+		locations = []string{rejected.Location.String()}
+	} else if missing, ok := errors.AsType[*redrive.MissingTopicError](err); ok {
+		locations = missing.Locations
+	} else {
+		return refusal{}, err
+	}
+
+	other := func(e redrive.Entry) bool { return !slices.Contains(locations, e.Location.String()) }
+	return refusal{err.Error(), rowsOf(slices.DeleteFunc(slices.Clone(letters), other))}, nil
+}
+
+func (in *incident) redrive(ctx context.Context, q DeadLetters, pending pendingLetters) (_ refusal, err error) {
 	err = in.agree(ctx, "publish %s, after newer rows of their keys", quote.Count(pending.publishable, "dead letter"))
 	if err != nil {
-		return "", err
+		return refusal{}, err
 	}
 	done := in.Operator.ShowProgress("publishing dead letters")
 	result, err := q.Redrive(ctx, func(*redrive.Entry) {})
@@ -238,10 +263,7 @@ func (in *incident) redrive(ctx context.Context, q DeadLetters, pending pendingL
 	if result.Published > 0 && ctx.Err() == nil {
 		in.result.Marked += q.MarkRedriven(ctx)
 	}
-	if errors.As(err, new(*redrive.RejectedError)) || errors.As(err, new(*redrive.MissingTopicError)) {
-		return err.Error(), nil
-	}
-	return "", err
+	return refusalOf(err, pending.first)
 }
 
 // discardDelivered ends the dead letters whose rows are in their own topics, as after a repair, or after Kafka has

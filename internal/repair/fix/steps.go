@@ -11,7 +11,8 @@ import (
 
 // This file has the steps of a problem that stays open.
 
-const correctRow = "correct the row, its rule or its topic"
+const correctRow = "correct the row, its rule or its topic; if the row is deleted, " +
+	"you can insert its event under a new id and give the old row up"
 
 // nextSteps returns the steps to print, at least one. The command that has just run would only end in the same way, so
 // it is among them only after a step that changes something.
