@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"outbox-relay/relay"
@@ -59,11 +58,11 @@ func (a *auditedRelay) start(ctx context.Context, s *servers, topic, profileDir 
 	}
 	a.address = fmt.Sprintf("127.0.0.1:%d", port)
 	sets := []string{
-		"name=" + strings.TrimSuffix(topic, "."), "source.start=latest", "http.address=" + a.address,
+		ownName(topic), "source.start=latest", "http.address=" + a.address,
 		"audit.enabled=true", "audit.delay=1s",
 	}
 	if a.production {
-		sets = append(sets, productionSets(s, a.retention)...)
+		sets = append(sets, partSets(s, a.retention, setupParts...)...)
 	}
 	args := []string{"run", "--no-standby", "--config", config}
 	for _, set := range slices.Concat(sets, a.sets) {
@@ -72,36 +71,9 @@ func (a *auditedRelay) start(ctx context.Context, s *servers, topic, profileDir 
 	return startChild(ctx, "relay", s.Pids, profileEnv(profileDir, topic), nil, a.program, args...)
 }
 
-// productionSets returns what the checklist adds to an audited relay.
-func productionSets(s *servers, retention time.Duration) []string {
-	return []string{
-		"source.tls.mode=required", "kafka.tls.mode=required", "kafka.brokers=" + s.TLSBroker, "checkpoint.store=mysql",
-		"tables.0.after_publish.action=delete", "tables.0.after_publish.retention=" + retention.String(),
-	}
-}
-
 // shortDelay is the audit's delay and the retention of a run that deletes. Each pass and each search for rows that stay
 // has a fixed cost, which a still shorter one would charge to the rows.
 const shortDelay = 5 * time.Second
-
-// auditedFollows is relayFollows with the audit, and optionally the rest of the checklist. It empties the table first,
-// because the rows of other contestants would be listed as pending.
-func auditedFollows(
-	program string, production bool, more []string,
-) func(context.Context, *servers, string) (*child, error) {
-	return func(ctx context.Context, s *servers, topic string) (*child, error) {
-		if err := s.mysql.Exec(ctx, "TRUNCATE "+outboxOfBench); err != nil {
-			return nil, err
-		}
-		sets := []string{
-			"name=" + strings.TrimSuffix(topic, "."), "audit.enabled=true", "audit.delay=" + shortDelay.String(),
-		}
-		if production {
-			sets = append(sets, productionSets(s, shortDelay)...)
-		}
-		return relayFollows(program, append(sets, more...)...)(ctx, s, topic)
-	}
-}
 
 // stopWhenVerified stops the relay once its audit has found that many rows in Kafka.
 func (a *auditedRelay) stopWhenVerified(ctx context.Context, c *child, rows int64) error {

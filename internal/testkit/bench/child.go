@@ -32,7 +32,7 @@ type usage struct {
 const peakEvery = 10 * time.Millisecond
 
 // runTimeout bounds one run of one program.
-const runTimeout = 10 * time.Minute
+const runTimeout = 20 * time.Minute
 
 // child is a started process that is being measured.
 type child struct {
@@ -45,6 +45,7 @@ type child struct {
 	pids    []int // of the servers
 	peak    int64
 	killed  atomic.Bool
+	noPeak  atomic.Bool   // ends the readings of the peak, which cost CPU time
 	printed *bytes.Buffer // of startPrinting
 	done    chan struct{} // closed once the process has ended and u and err are set
 	u       usage
@@ -187,7 +188,7 @@ func (c *child) wait() (usage, error) {
 func (c *child) watchPeak(stop <-chan struct{}) {
 	t := time.NewTicker(peakEvery)
 	defer t.Stop()
-	for {
+	for !c.noPeak.Load() {
 		select {
 		case <-stop:
 			return

@@ -3,10 +3,12 @@
 //
 //	drain         drains a backlog with the relay, with a simple relay built on go-mysql and sarama, and with Debezium,
 //	              default and tuned; the upper limits are a packet counter and a producer of prepared records.
-//	              -only adds audited, production (the audit, TLS, the MySQL store and a delayed delete) and
-//	              two-processors, and -release an earlier release
+//	              -only adds audited, production (the audit, TLS, the MySQL store and a delayed delete), tls, store,
+//	              cleanup and two-processors, and -release an earlier release
 //	cleanup       publishes a backlog and empties its table: with the production relay, and with a DELETE job beside a
 //	              plain relay
+//	sustained     finds the highest rate at which the lag, the audit and the table stay level: for the production
+//	              relay, and for Debezium with a DELETE job; the upper limit is that job alone
 //	latency       measures commit-to-consumer time and CPU under a steady load; the lower limit is a writer that
 //	              publishes right after its commit
 //	idle          measures the cost of following an idle server

@@ -36,6 +36,8 @@ const (
 	wantAudited  = 3.5  // CPU with the audit, against the relay without it
 	// Of the production relay against Debezium tuned. The CPU includes that of MySQL and Kafka.
 	wantProductionRate, wantProductionCPU = 7.0, 0.4
+	// wantProductionPart is its rate against the plain relay.
+	wantProductionPart = 0.8
 	// productionRetention keeps the backlog for the next run. The benchmark cleanup measures the deleting.
 	productionRetention = 24 * time.Hour
 
@@ -274,7 +276,7 @@ func (f *drainFlags) prefix(c contestant, run int) string {
 }
 
 // onRequest are the contestants that take part only if -only names them.
-var onRequest = []string{"audited", "production", "two-processors"}
+var onRequest = append([]string{"audited", "production", "two-processors"}, setupParts...)
 
 // wants tells whether a contestant takes part.
 func (f *drainFlags) wants(name string) bool {
@@ -324,6 +326,9 @@ func (f *drainFlags) contestants(ctx context.Context, s *servers) ([]contestant,
 		audited.contestant("audited"), production.contestant("production"), theBaseline(self, theirs),
 		theDebezium("debezium", debezium...), theDebezium("debezium-tuned", slices.Concat(tuned, debezium)...),
 		thePackets(self), theProducer(self, ours),
+	}
+	for _, part := range setupParts {
+		all = append(all, thePart(part, f.program, f.cpuprofile, sets))
 	}
 	names := namesOf(all)
 	for name := range strings.SplitSeq(f.only, ",") {
@@ -535,6 +540,7 @@ func drainTable(w workload, contestants []string, results map[string][]drainRun,
 	case headline:
 		t.judge(figureRate, t.ratio(figureRate, tunedName, wantHeadline, false))
 		t.judge(figureRate+", production", t.ratioOf("production", figureRate, tunedName, wantProductionRate, false))
+		t.judge(figureRate+", production", t.ratioOf("production", figureRate, "relay", wantProductionPart, false))
 		t.judge(figureTotal+", production", t.ratioOf("production", figureTotal, tunedName, wantProductionCPU, true))
 	case "sparse":
 		t.judge(figureRate, t.ratio(figureRate, "packets", wantSparse, false))

@@ -22,6 +22,8 @@ const (
 	wantDirect = 1.5     // p50 against publishing right after the commit
 	wantSteady = 1.0 / 2 // CPU with a linger, against Debezium's defaults
 	wantLinger = 20.0    // ms, p99 with that linger
+
+	wantProductionP99 = 2.0 // against the plain relay
 )
 
 // idleAfter is how long nothing is written before that is measured.
@@ -121,10 +123,11 @@ type follower struct {
 
 // followers are all that can publish a steady load.
 func followers(self, program string, sets []string) []follower {
+	audit := append([]string{"audit.enabled=true", "audit.delay=" + shortDelay.String()}, sets...)
 	return []follower{
 		{name: "relay", start: relayFollows(program, sets...)},
-		{name: "audited", start: auditedFollows(program, false, sets)},
-		{name: "production", start: auditedFollows(program, true, sets)},
+		{name: "audited", start: partsFollow(program, audit)},
+		{name: "production", start: partsFollow(program, audit, setupParts...)},
 		{name: "relay-linger", start: relayFollows(program, append([]string{"kafka.linger=" + linger}, sets...)...)},
 		{name: "baseline", start: func(ctx context.Context, s *servers, topic string) (*child, error) {
 			start, err := s.now(ctx)
@@ -208,6 +211,7 @@ func (f *latencyFlags) measure(ctx context.Context, s *servers) (*table, error) 
 	t.judge(figureP50, t.ratio(figureP50, "debezium-tuned", wantP50, true))
 	t.judge(figureP99, t.ratio(figureP99, "debezium-tuned", wantP99, true))
 	t.judge(figureP50, t.ratio(figureP50, "direct", wantDirect, true))
+	t.judge(figureP99+", production", t.ratioOf("production", figureP99, "relay", wantProductionP99, true))
 	if f.rate == 500 && slices.Contains(t.Contestants, "relay-linger") {
 		l := &table{Contestants: []string{"relay-linger"}, Figures: t.Figures}
 		l.judge("with a linger of "+linger+", "+figureMessage, l.ratio(figureMessage, "debezium", wantSteady, true))
@@ -245,6 +249,9 @@ func (f *latencyFlags) followers(ctx context.Context, s *servers) ([]follower, e
 	}
 	all := followers(self, f.program, f.sets)
 	if f.only != "" {
+		for _, part := range setupParts {
+			all = append(all, follower{name: part, start: partsFollow(f.program, f.sets, part)})
+		}
 		wanted := strings.Split(f.only, ",")
 		all = slices.DeleteFunc(all, func(w follower) bool { return !slices.Contains(wanted, w.name) })
 	}

@@ -59,6 +59,7 @@ func benches() []bench {
 		{name: "drain", run: drainCommand}, {name: "latency", run: latencyCommand}, {name: "idle", run: idleCommand}, {name: "memory", run: memoryCommand}, {name: "skip", run: skipCommand},
 		{name: "decode", run: decodeCommand}, {name: "exactly-once", run: exactlyOnceCommand}, {name: "scale", run: scaleCommand, slow: true},
 		{name: "json-path", run: jsonPathCommand, slow: true}, {name: "cleanup", run: cleanupCommand, slow: true},
+		{name: "sustained", run: sustainedCommand, slow: true},
 	}
 }
 
@@ -99,5 +100,5 @@ func dispatch(ctx context.Context, args []string, out io.Writer) error {
 		}
 	}
 	return errors.New("usage: bench [-quick] [-out FILE] all|drain|latency|idle|memory|skip|decode|exactly-once [flags], one workload as in drain-mixed or latency-500, " +
-		"json-path, cleanup, profile, serve or docs; -h after a command lists its flags")
+		"json-path, cleanup, sustained, profile, serve or docs; -h after a command lists its flags")
 }

@@ -17,6 +17,8 @@ type table struct {
 	Contestants []string `json:"contestants"` // the first is the one that is judged
 	Figures     []figure `json:"figures"`
 	Checks      []check  `json:"checks,omitempty"`
+
+	Series map[string]series `json:"series,omitempty"` // by contestant
 }
 
 // figure is one line of a table: what each contestant showed.

@@ -1,0 +1,166 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+)
+
+// This file decides whether a rate was kept, and which one to try next.
+
+const (
+	// settling is how long it takes until rows are deleted as they come.
+	settling = 3 * shortDelay
+	// levelWindow spans two passes of the audit, which releases its rows all at once.
+	levelWindow     = 2 * shortDelay
+	shortestAttempt = settling + 2*levelWindow + shortDelay
+	// mostGrowth is the part of the new rows by which a level backlog may seem to grow.
+	mostGrowth = 0.03
+
+	lowestRate = 100
+	// The search widens by rateStep, and ends when a kept and a failed rate differ by at most ratePrecision.
+	rateStep, ratePrecision = 1.25, 1.06
+)
+
+// stage is what a row has been through.
+type stage int
+
+const (
+	written stage = iota
+	published
+	audited
+	deleted
+)
+
+// backlogs names what grows if a stage is too slow.
+var backlogs = [...]string{"the writer's backlog", "the lag", "the audit's backlog", "the table"}
+
+// reading is the state of an attempt at one time.
+type reading struct {
+	at   time.Duration
+	rows [len(backlogs)]int64 // by stage; one that a contestant lacks has the rows of the stage before
+	lag  time.Duration        // since the commit of the oldest row that Kafka lacks
+	cpu  spent
+}
+
+// attempt is a time of writing at one rate.
+type attempt struct {
+	rate     int
+	readings []reading
+}
+
+// behind returns how many seconds of rows are due, and have not reached a stage.
+func (a *attempt) behind(r reading, s stage) float64 {
+	return r.at.Seconds() - float64(r.rows[s])/float64(a.rate)
+}
+
+func (a *attempt) last() reading { return a.readings[len(a.readings)-1] }
+
+// overrun names a backlog that is so long that the attempt can end, or returns "".
+func (a *attempt) overrun() string {
+	for s, most := range [len(backlogs)]time.Duration{shortDelay / 2, shortDelay, 4 * shortDelay, 4 * shortDelay} {
+		if a.behind(a.last(), stage(s)) > most.Seconds() {
+			return backlogs[s]
+		}
+	}
+	return ""
+}
+
+// growing names the first backlog that is not level, or returns "". It compares the first window with the last.
+func (a *attempt) growing() string {
+	if name := a.overrun(); name != "" {
+		return name
+	}
+
+	late := a.last().at - levelWindow
+	for s, name := range backlogs {
+		growth := a.meanBehind(stage(s), late) - a.meanBehind(stage(s), settling)
+		if growth > mostGrowth*(late-settling).Seconds() {
+			return name
+		}
+	}
+	return ""
+}
+
+func (a *attempt) meanBehind(s stage, from time.Duration) float64 {
+	var sum, n float64
+	for _, r := range a.readings {
+		if r.at > from && r.at <= from+levelWindow {
+			sum += a.behind(r, s)
+			n++
+		}
+	}
+	return sum / n
+}
+
+// rowCost is in microseconds of CPU time.
+type rowCost struct{ program, mysql, servers float64 }
+
+// cpuPerRow counts from the end of the settling, if the attempt has got so far.
+func (a *attempt) cpuPerRow() rowCost {
+	settled := slices.IndexFunc(a.readings, func(r reading) bool { return r.at >= settling })
+	from, to := a.readings[max(settled, 0)], a.last()
+	perRow := func(d time.Duration) float64 {
+		return float64(d.Microseconds()) / float64(to.rows[written]-from.rows[written])
+	}
+	return rowCost{
+		program: perRow(to.cpu.program - from.cpu.program), mysql: perRow(to.cpu.mysql - from.cpu.mysql),
+		servers: perRow(to.cpu.servers - from.cpu.servers),
+	}
+}
+
+func (a *attempt) String() string {
+	return fmt.Sprintf("at %d rows/s %s grows; µs of CPU per row: %+v",
+		a.rate, cmp.Or(a.growing(), "nothing"), a.cpuPerRow())
+}
+
+func (c rowCost) String() string {
+	return fmt.Sprintf("%.1f its own, %.1f MySQL, %.1f Kafka", c.program, c.mysql, c.servers-c.mysql)
+}
+
+// series has the greatest values of each second of an attempt.
+type series struct {
+	Rows      []int64 `json:"rows"` // in the table
+	LagMillis []int64 `json:"lagMillis"`
+}
+
+func (a *attempt) series() series {
+	seconds := int(a.last().at.Seconds())
+	s := series{Rows: make([]int64, seconds), LagMillis: make([]int64, seconds)}
+	for _, r := range a.readings {
+		if i := int(r.at.Seconds()); i < seconds {
+			s.Rows[i] = max(s.Rows[i], r.rows[written]-r.rows[deleted])
+			s.LagMillis[i] = max(s.LagMillis[i], r.lag.Milliseconds())
+		}
+	}
+	return s
+}
+
+// rateSearch closes in on the highest rate that is kept.
+type rateSearch struct {
+	best   *attempt // nil until a rate was kept
+	failed int      // the lowest rate that was not; 0 until there is one
+}
+
+func (s *rateSearch) note(a *attempt) {
+	if a.growing() == "" {
+		s.best = a
+	} else {
+		s.failed = a.rate
+	}
+}
+
+// next returns 0 at the end.
+func (s *rateSearch) next() int {
+	switch {
+	case s.failed == 0:
+		return int(float64(s.best.rate) * rateStep)
+	case s.best == nil && s.failed > lowestRate:
+		return int(float64(s.failed) / rateStep)
+	case s.best == nil, float64(s.failed) <= float64(s.best.rate)*ratePrecision:
+		return 0
+	}
+	return int(math.Sqrt(float64(s.best.rate * s.failed)))
+}

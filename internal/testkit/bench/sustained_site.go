@@ -1,0 +1,267 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"outbox-relay/internal/support/backoff"
+)
+
+const (
+	readingInterval = 250 * time.Millisecond
+	// emptyTimeout is how long the rows of one attempt may take to go.
+	emptyTimeout = 2 * time.Minute
+)
+
+// sustainedSite is a keeper at work on its own MySQL server.
+type sustainedSite struct {
+	keeper
+
+	s       *servers
+	db      *sql.DB
+	process *child   // nil for the limit
+	records *watcher // likewise
+
+	transactions atomic.Int64 // that were begun in all attempts
+
+	mu      sync.Mutex
+	commits []time.Time // of the present attempt
+}
+
+// open starts the keeper, and returns once it publishes. The caller calls close, also after an error.
+func (x *sustainedSite) open(ctx context.Context) (err error) {
+	if x.s.Workload, err = workloadNamed("mixed"); err != nil {
+		return err
+	}
+	x.s.Workload.Rows = math.MaxInt
+	if x.db, err = x.s.open(); err != nil {
+		return err
+	}
+	x.db.SetMaxIdleConns(2 * writers)
+	if err := createTables(ctx, x.db); err != nil || x.start == nil {
+		return err
+	}
+
+	prefix := fmt.Sprintf("sustained-%d.", time.Now().UnixMilli())
+	topic := prefix + aggregateType
+	if err := x.s.createTopic(topic, x.s.Workload.Partitions); err != nil {
+		return err
+	}
+	if x.records, err = newWatcher(ctx, x.s, topic, x.s.Workload.Partitions); err != nil {
+		return err
+	}
+	if x.process, err = x.start(ctx, x.s, prefix); err != nil {
+		return err
+	}
+	x.process.noPeak.Store(true)
+
+	if x.relay != nil {
+		return x.relay.awaitVerified(ctx, x.process, 0)
+	}
+	if err := x.s.awaitLastRow(ctx, topic, x.process); err != nil {
+		return err
+	}
+	_, err = x.db.ExecContext(ctx, "DELETE FROM "+outboxOfBench)
+	return err
+}
+
+func (x *sustainedSite) close() error {
+	var all []error
+	if x.process != nil {
+		all = append(all, x.process.stop())
+	}
+	if x.records != nil {
+		x.records.close()
+		all = append(all, x.s.deleteTopic(x.records.topic))
+	}
+	if x.db != nil {
+		all = append(all, x.db.Close())
+	}
+	return errors.Join(all...)
+}
+
+// warmUp writes until Kafka and Debezium have compiled most of their code, for two minutes at most.
+func (x *sustainedSite) warmUp(ctx context.Context, rate int) error {
+	if x.process == nil {
+		return nil
+	}
+
+	const most, length, little = 4, 30 * time.Second, 0.1 // attempts, of each, cores
+	java := &servers{State: State{Pids: append([]int{x.process.process.Pid()}, x.s.Pids...)}}
+	for range most {
+		before := java.compiled()
+		if _, err := x.attempt(ctx, rate, length); err != nil {
+			return err
+		}
+
+		cores := (java.compiled() - before).Seconds() / length.Seconds()
+		say(fmt.Sprintf("warming up: Java's compilers kept %.2f cores busy", cores))
+		if cores < little {
+			break
+		}
+	}
+	return nil
+}
+
+// attempt writes at a rate, and then waits until each row has been through each stage exactly once.
+func (x *sustainedSite) attempt(ctx context.Context, rate int, length time.Duration) (*attempt, error) {
+	ctx, cancel := context.WithTimeout(ctx, length+emptyTimeout)
+	defer cancel()
+	x.commits = nil
+	before, err := x.read(ctx, reading{})
+	if err != nil {
+		return nil, err
+	}
+
+	a, began := &attempt{rate: rate}, time.Now()
+	group, work := errgroup.WithContext(ctx)
+	ended := make(chan struct{})
+	group.Go(func() error {
+		defer close(ended)
+		for backoff.Sleep(work, readingInterval) == nil {
+			at := time.Since(began)
+			r, err := x.read(work, before)
+			r.at = at
+			a.readings = append(a.readings, r)
+			if err != nil || at >= length || a.overrun() != "" {
+				return err
+			}
+		}
+		return work.Err()
+	})
+	var turn atomic.Int64
+	for range writers {
+		group.Go(func() error { return x.write(work, rate, began, &turn, ended) })
+	}
+	if x.relay == nil {
+		group.Go(func() error { return x.deleteExpired(work, ended) })
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+
+	return a, x.awaitEmpty(ctx, before)
+}
+
+// write commits each transaction at its time, or as soon after it as it can. The writers share turn.
+func (x *sustainedSite) write(
+	ctx context.Context, rate int, began time.Time, turn *atomic.Int64, ended <-chan struct{},
+) error {
+	w := x.s.Workload
+	spacing := time.Duration(w.PerTx) * time.Second / time.Duration(rate)
+	for !isClosed(ended) {
+		time.Sleep(time.Until(began.Add(time.Duration(turn.Add(1)) * spacing)))
+		if _, err := x.db.ExecContext(ctx, w.transaction(int(x.transactions.Add(1)))); err != nil {
+			return err
+		}
+
+		x.mu.Lock()
+		x.commits = append(x.commits, time.Now())
+		x.mu.Unlock()
+	}
+	return nil
+}
+
+// deleteExpired is the job. It knows which ids have expired, so it spends nothing on a search for them.
+func (x *sustainedSite) deleteExpired(ctx context.Context, ended <-chan struct{}) error {
+	if err := backoff.Sleep(ctx, shortDelay); err != nil {
+		return err
+	}
+	var first int
+	if err := x.db.QueryRowContext(ctx, "SELECT MIN(id) FROM "+outboxOfBench).Scan(&first); err != nil {
+		return err
+	}
+
+	for done := 0; !isClosed(ended); {
+		if x.ageOf(int64(done+jobRows)) < shortDelay {
+			time.Sleep(readingInterval)
+			continue
+		}
+		if err := new(cleaner).deleteAll(ctx, x.db, first+done, first+done+jobRows-1); err != nil {
+			return err
+		}
+		done += jobRows
+	}
+	return nil
+}
+
+// ageOf returns the time since the commit of the row after so many others, or 0 if there is none yet.
+func (x *sustainedSite) ageOf(rows int64) time.Duration {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if n := int(rows) / x.s.Workload.PerTx; n < len(x.commits) {
+		return time.Since(x.commits[n])
+	}
+	return 0
+}
+
+// read counts the rows since an earlier reading.
+func (x *sustainedSite) read(ctx context.Context, before reading) (r reading, err error) {
+	x.mu.Lock()
+	r.rows[written] = int64(len(x.commits) * x.s.Workload.PerTx)
+	x.mu.Unlock()
+
+	r.rows[published] = r.rows[written]
+	if x.process != nil {
+		if isClosed(x.process.done) {
+			return r, fmt.Errorf("it has ended: %w", x.process.err)
+		}
+		records, err := x.records.records()
+		if err != nil {
+			return r, err
+		}
+		r.rows[published] = records - before.rows[published]
+		r.lag = x.ageOf(r.rows[published])
+	}
+
+	r.rows[audited] = r.rows[published]
+	if x.relay != nil {
+		audit, err := x.relay.auditStatus(ctx)
+		if err != nil {
+			return r, err
+		}
+		if audit.Missing+audit.Unknown > 0 {
+			return r, fmt.Errorf("the audit reports: %s", audit.Summary)
+		}
+		r.rows[audited] = audit.Checked - before.rows[audited]
+	}
+
+	const deletions = "SELECT `COUNT` FROM information_schema.INNODB_METRICS WHERE NAME = 'dml_deletes'"
+	if err := x.db.QueryRowContext(ctx, deletions).Scan(&r.rows[deleted]); err != nil {
+		return r, err
+	}
+	r.rows[deleted] -= before.rows[deleted]
+
+	r.cpu, err = x.s.spent(ctx, x.db, x.process)
+	return r, err
+}
+
+func (x *sustainedSite) awaitEmpty(ctx context.Context, before reading) error {
+	if x.relay == nil {
+		if _, err := x.db.ExecContext(ctx, "DELETE FROM "+outboxOfBench); err != nil {
+			return err
+		}
+	}
+
+	for {
+		r, err := x.read(ctx, before)
+		if err != nil {
+			return err
+		}
+		all := r.rows[written]
+		if r.rows[published] == all && r.rows[audited] >= all && r.rows[deleted] == all {
+			return nil
+		}
+		if err := backoff.Sleep(ctx, readingInterval); err != nil {
+			return fmt.Errorf("the rows that were written, published, audited and deleted are %v: %w", r.rows, err)
+		}
+	}
+}
