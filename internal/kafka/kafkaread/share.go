@@ -27,6 +27,7 @@ type Share struct {
 
 	mu      sync.Mutex
 	readers map[string]topicReaders
+	useful  bool
 	flights map[string]flight // by the broker's address
 	file    *os.File          // nil while there are no pieces
 	written int64
@@ -81,9 +82,16 @@ func (s *Share) Expect(reader string, topics []string) {
 		if known, ok := s.readers[topic]; !ok {
 			s.readers[topic] = topicReaders{first: reader}
 		} else if known.first != reader {
-			s.readers[topic] = topicReaders{several: true}
+			s.readers[topic], s.useful = topicReaders{several: true}, true
 		}
 	}
+}
+
+// IsUseful reports whether two readers have expected the same topic.
+func (s *Share) IsUseful() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.useful
 }
 
 // Since returns the view for one read, which has only the responses to requests that were sent at t or later. An

@@ -74,9 +74,13 @@ func TestOnlyATopicOfSeveralReadersIsKept(t *testing.T) {
 	t.Parallel()
 	s := NewShare("", time.Hour)
 	s.Expect("a", []string{"both", "own"})
+	if s.IsUseful() {
+		t.Error("it is useful for one reader")
+	}
+
 	s.Expect("b", []string{"both"})
 	s.Expect("a", []string{"both", "own"})
-	if v := s.Since(time.Now()); !v.covers("both") || v.covers("own") || v.covers("unknown") {
+	if v := s.Since(time.Now()); !s.IsUseful() || !v.covers("both") || v.covers("own") || v.covers("unknown") {
 		t.Errorf("%+v", s.readers)
 	}
 }

@@ -56,6 +56,9 @@ type sizes struct {
 
 type density struct{ bytes, offsets, batches float64 }
 
+// firstGuess is low, because another request costs less than the records after the range.
+var firstGuess = density{bytes: 8000, offsets: 40, batches: 1}
+
 func (s *sizes) learn(topic string, e extent) {
 	if e.next <= e.first {
 		return
@@ -82,7 +85,7 @@ func (s *sizes) limit(u *cursor, until int64) int32 {
 	d, known := s.topics[u.topic]
 	s.mu.Unlock()
 	if !known {
-		return togetherBytes
+		d = firstGuess
 	}
 
 	estimate := sizeMargin * max(float64(until-u.From)*d.bytes/d.offsets, d.bytes/d.batches)

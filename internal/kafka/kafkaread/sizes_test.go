@@ -11,7 +11,7 @@ func TestARequestIsSizedByTheOffsetsThatRemain(t *testing.T) {
 		offsets       int64
 		want          int32
 	}{
-		"an unknown topic":            {offsets: 2, want: togetherBytes},
+		"an unknown topic":            {offsets: 2, want: 8401},
 		"two offsets":                 {learned: hundredEach, offsets: 2, want: 211},
 		"half a batch":                {learned: hundredEach, offsets: 1, want: 211},
 		"very many":                   {learned: hundredEach, offsets: 1 << 62, want: togetherBytes},

@@ -8,8 +8,8 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// maxSlack keeps the wait for a tick well within what the alerts allow an audit.
-const maxSlack = 15 * time.Second
+// These keep the wait for a tick well within the five minutes that the alerts allow.
+const maxSlack, longestTick = 15 * time.Second, 75 * time.Second
 
 // Group makes the audits of a process read Kafka at the same times, so that they can share the responses. They go by
 // the clock, and not by each other.
@@ -27,20 +27,16 @@ func NewGroup(delay time.Duration, dir string) *Group {
 // tick returns when to look for the rows whose delay ends at due.
 //
 // Ticks are a delay and a slack apart, so a pass that begins within the slack after one is due before the next. With a
-// delay of a minute, they are at 75 s, 150 s and so on, and a pass waits at most 30 s for one. A pass that is due at
-// 80 s takes the next half slack instead, at 82.5 s, like others that are as late. Its next pass is in step again.
+// delay of a minute, they are at 75 s, 150 s and so on. A pass that begins at 78 s looks at 150 s. One that begins at
+// 95 s looks at 225 s, and is then in step with the others. A longer delay has further ticks in between.
 func (g *Group) tick(due time.Time) time.Time {
-	slack := min(g.delay/4, maxSlack)
-	if slack < time.Millisecond || due.Before(g.began) {
+	if due.Before(g.began) {
 		return due
 	}
 
-	period := g.delay + slack
-	wait := period - due.Sub(g.began)%period
-	if wait > 2*slack {
-		wait %= slack / 2
-	}
-	return due.Add(wait)
+	period := g.delay + min(g.delay/4, maxSlack)
+	period /= 1 + (period-1)/longestTick
+	return due.Add(period - due.Sub(g.began)%period)
 }
 
 // fetchedSince returns nil if g is nil.
@@ -56,10 +52,14 @@ func (p *pass) due() time.Time { return p.began.Add(p.o.Delay) }
 
 // awaitLook waits until the pass may read Kafka.
 func (p *pass) awaitLook(ctx context.Context) error {
-	at := p.due()
-	if g := p.o.Group; g != nil {
+	g := p.o.Group
+	if g != nil {
 		g.share.Expect(p.o.Name, p.window.Topics())
-		at = g.tick(at)
 	}
-	return backoff.Sleep(ctx, time.Until(at))
+
+	err := backoff.Sleep(ctx, time.Until(p.due()))
+	if err != nil || g == nil || !g.share.IsUseful() {
+		return err
+	}
+	return backoff.Sleep(ctx, time.Until(g.tick(p.due())))
 }

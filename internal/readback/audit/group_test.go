@@ -10,34 +10,17 @@ func TestTheTickOfAPass(t *testing.T) {
 	t.Parallel()
 	const s = time.Second
 	for name, c := range map[string]struct{ delay, due, want time.Duration }{
-		"the first pass":        {time.Minute, 61 * s, 75 * s},
-		"the longest wait":      {time.Minute, 120 * s, 150 * s},
-		"late":                  {time.Minute, 80 * s, 82*s + s/2},
-		"due before a restart":  {time.Minute, -5 * s, -5 * s},
-		"a long delay":          {time.Hour, 3601 * s, 3615 * s},
-		"a delay without slack": {time.Nanosecond, s, s},
+		"the first pass":         {time.Minute, 61 * s, 75 * s},
+		"in step":                {time.Minute, 138 * s, 150 * s},
+		"late":                   {time.Minute, 155 * s, 225 * s},
+		"due before a restart":   {time.Minute, -5 * s, -5 * s},
+		"a long delay":           {10*time.Minute - 15*s, 586 * s, 600 * s},
+		"late with a long delay": {10*time.Minute - 15*s, 601 * s, 675 * s},
+		"a delay without slack":  {time.Nanosecond, s, s + 1},
 	} {
 		g := NewGroup(c.delay, "")
 		if got := g.tick(g.began.Add(c.due)).Sub(g.began); got != c.want {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
-		}
-	}
-}
-
-func TestAuditsFallInStepFromAnyStart(t *testing.T) {
-	t.Parallel()
-	const delay, period, work = time.Minute, 75 * time.Second, 3 * time.Second
-	g := NewGroup(delay, "")
-	for start := time.Duration(0); start < period; start += time.Second {
-		look := g.began.Add(start)
-		for range 8 {
-			due := look.Add(work + delay)
-			if look = g.tick(due); look.Before(due) || look.Sub(due) > delay/2 {
-				t.Fatalf("a pass waits %v", look.Sub(due))
-			}
-		}
-		if late := look.Sub(g.began) % period; late != 0 {
-			t.Errorf("after a start at %v, the look is %v after the others", start, late)
 		}
 	}
 }
