@@ -2,6 +2,7 @@ package check
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -47,7 +48,7 @@ func checkAddedTables(
 	}
 
 	what := fmt.Sprintf("the snapshot of the new rules reads about %d rows, and the other tables wait until it ends", rows)
-	way := "to keep them flowing, put those rules in a new entry of sources, with the same address and start: snapshot"
+	way := "to keep them flowing, add an entry to sources with start: snapshot, the same address and those rules"
 	if f.Source == "" {
 		way += ", and give the entry for the present rules relay_name: " + cfg.Name
 	}
@@ -71,4 +72,21 @@ func snapshotsAhead(cfg *config.Config, stored *checkpoint.Checkpoint) (added []
 		}
 	}
 	return added
+}
+
+// checkFirstSnapshot warns of a rule that asks for a snapshot which the first start would not take.
+func checkFirstSnapshot(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) []preflight.Item {
+	rule := slices.IndexFunc(cfg.Tables, func(t config.Table) bool { return t.From == config.StartSnapshot })
+	startsInBinlog := !cfg.Source.Polls() && cfg.Source.Start != "" && cfg.Source.Start != config.StartSnapshot
+	if stored != nil || rule < 0 || !startsInBinlog {
+		return nil
+	}
+	if _, err := setup.ReadCheckpoint(ctx, cfg); !errors.Is(err, checkpoint.ErrNotFound) {
+		return nil
+	}
+
+	const what = "a first start ignores the rule's from, so rows from before the source's start are not published"
+	step := problem.Do("set start: snapshot on this source, or remove from to do without those rows")
+	table := setup.NameOf(cfg.Tables[rule].Table)
+	return []preflight.Item{areaRules.item(checks.New(checks.Warning, "no snapshot of", table, what, step))}
 }

@@ -45,14 +45,14 @@ http: {address: "127.0.0.1:0"}
 %s
 `, s.Name, s.Database(), source, kafka.Addrs()[0], rest)
 	}
-	warns := func() bool {
+	warns := func(of string) bool {
 		path := filepath.Join(t.TempDir(), "new.yaml")
 		sandbox.Require(t, os.WriteFile(path, []byte(s.options.Config), 0o600))
 		out, err := exec.CommandContext(s.ctx, s.relay.Cmd.Path, "check", "--config", path).CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
-		return strings.Contains(string(out), "long snapshot")
+		return strings.Contains(string(out), of)
 	}
 
 	alone := fmt.Sprintf("address: %q, start: latest", s.server.Addr())
@@ -62,15 +62,21 @@ http: {address: "127.0.0.1:0"}
 		"snapshot": true, "latest": false, `snapshot, snapshot: {where: "id < 1000"}`: false,
 	} {
 		configure(alone, fmt.Sprintf("tables: [{%s}, {%s, from: %s}]", present, added, from))
-		if got := warns(); got != want {
+		if got := warns("long snapshot"); got != want {
 			t.Errorf("with from: %s, check warns: %t", from, got)
 		}
 	}
 
-	configure("", fmt.Sprintf(`sources:
+	entries := fmt.Sprintf(`sources:
   - {name: shop, address: %[1]q, relay_name: %s, tables: [{%s}]}
-  - {name: added, address: %[1]q, start: snapshot, tables: [{%[4]s}]}`, s.server.Addr(), s.Name, present, added))
-	if warns() {
+  - {name: added, address: %[1]q, start: snapshot, tables: [{%[4]s, from: snapshot}]}`,
+		s.server.Addr(), s.Name, present, added)
+	configure("start: latest", strings.Replace(entries, "start: snapshot, ", "", 1))
+	if !warns("no snapshot of") {
+		t.Error("check does not say that the new entry leaves out the existing rows")
+	}
+	configure("", entries)
+	if warns("long snapshot") || warns("no snapshot of") {
 		t.Error("check warns of the way that it has advised")
 	}
 	stop(t, s.relay)
