@@ -135,7 +135,9 @@ func (s *sharedTopic) expectEachLossUnderItsSource() {
 	for i := range s.sources {
 		write(t, s.Shard(i), 1)
 	}
-	sandbox.Require(t, s.WaitRelayed(testContext(t), s.relay))
+	waitOverview(t, s.relay, "each source has published", func(v relay.Overview) bool {
+		return !slices.ContainsFunc(v.Sources, func(st relay.Status) bool { return st.LastAckedAt.IsZero() })
+	})
 	sandbox.Require(t, s.Shard(frozen).Pause())
 	began := time.Now()
 

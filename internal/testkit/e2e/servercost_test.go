@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
@@ -61,7 +62,7 @@ func TestAnIdlePairIsALightGuest(t *testing.T) {
 			t.Parallel()
 			kafka := sandbox.RunKafka(t, sandbox.KafkaOptions{Proxied: true})
 			s := newLoggedSite(t, e2e.SiteOptions{Kafka: kafka, KafkaStore: store == "kafka", MySQLStore: store == "mysql"})
-			const rule = ", after_publish: {action: mark, retention: 7d}"
+			rule := checklist.RuleConfig(checklist.Retention)
 			leader := s.start(rule)
 			s.start(rule)
 			waitStatus(t, leader, "the first audit pass", func(st relay.Status) bool { return st.Audit.Verified })
@@ -83,7 +84,7 @@ func TestAnIdlePairIsALightGuest(t *testing.T) {
 func TestATrickleOfRowsCostsTheServerLittle(t *testing.T) {
 	t.Parallel()
 	s := newLoggedSite(t, e2e.SiteOptions{MySQLStore: true})
-	r := s.start("")
+	r := s.start(checklist.RuleConfig(checklist.Retention))
 	s.add("order", "first")
 	saved := func(st relay.Status) bool {
 		return !st.LastAckedAt.IsZero() && st.Checkpoint.SavedAt.After(st.LastAckedAt) && !st.Audit.Since.IsZero()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
@@ -49,13 +50,15 @@ func (s *tenants) growTo(count int) {
 	}
 }
 
-// run starts a new relay with the checklist's store, marking, retention and audit. It returns the relay's topic.
+// run starts a new relay with the checklist's store, cleanup and audit. It returns the relay's topic.
 func (s *tenants) run(mode string, args ...string) (r *e2e.Relay, topic string) {
 	s.t.Helper()
 	s.runs++
 	k := sandbox.SharedKafka(s.t)
 	topic = k.NewTopic(s.t, 1, map[string]string{"message.timestamp.type": "LogAppendTime"})
+	cleanup := "action: mark, retention: 7d"
 	if mode == "binlog" {
+		cleanup = checklist.Cleanup(checklist.Retention)
 		mode += ", start: latest"
 	}
 	config := fmt.Sprintf(`name: tenants-%d
@@ -64,8 +67,8 @@ kafka: {brokers: [%q]}
 checkpoint: {store: mysql, table: relay_%[1]d.state}
 audit: {enabled: true}
 http: {address: "127.0.0.1:0"}
-tables: [{table: "tenant_%%.outbox_events", topic: %[5]s, after_publish: {action: mark, retention: 7d}}]
-`, s.runs, s.server.Addr(), mode, k.Addrs()[0], topic)
+tables: [{table: "tenant_%%.outbox_events", topic: %[5]s, after_publish: {%s}}]
+`, s.runs, s.server.Addr(), mode, k.Addrs()[0], topic, cleanup)
 	r = start(s.t, s.Site, e2e.RelayOptions{Config: config, Args: args})
 	waitStatus(s.t, r, "caught up", func(st relay.Status) bool {
 		return st.Ready && st.CaughtUp && !st.Audit.Since.IsZero()
@@ -182,11 +185,14 @@ func (s *tenants) measure(mode string, d time.Duration) {
 	perMinute := float64(statements()-statementsBefore-rows) / d.Minutes()
 	saves := s.saves(r) - savesBefore
 	perSave := float64(logged.binlogSize()-bytesBefore) / max(saves, 1)
-	for tenant := range min(s.count, 10) {
-		s.await(fmt.Sprintf("SELECT COUNT(*) FROM tenant_%d.outbox_events WHERE status <> 'PUBLISHED'", tenant), "0")
-	}
+	sandbox.Eventually(s.t, "all rows are published", func() bool {
+		return len(committedMessages(s.t, topic)) == warmUp+rows
+	})
 	size, memory := s.checkpointBytes(), peakMemory(s.t, r)
 	stop(s.t, r)
+	for tenant := range min(s.count, 10) { // or the next relay would poll them
+		s.exec(fmt.Sprintf("DELETE FROM tenant_%d.outbox_events", tenant))
+	}
 
 	var latencies []int64
 	o := relaytest.ConsumeOptions{Brokers: sandbox.SharedKafka(s.t).Addrs(), Topics: []string{topic}}
