@@ -21,7 +21,7 @@
 //	all           runs all of the above
 //	profile       writes the CPU profiles that "make profile" merges
 //	serve         keeps the servers and rows of drain for repeated runs of drain -state
-//	docs          rewrites the figures in README.md and docs/performance.md
+//	docs          rewrites the figures in README.md and docs/performance.md, and the plot
 //
 // Everything is measured from outside (rusage, /proc and Kafka), so the relay has no code for it. For -cpuprofile the
 // relay's main file is replaced at build time (go build -overlay).

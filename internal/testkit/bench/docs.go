@@ -16,7 +16,10 @@ import (
 // runFiles have the runs that the documentation shows, below the root of the repository. It describes the first.
 var runFiles = []string{
 	"docs/performance/figures.json", "docs/performance/cleanup.json", "docs/performance/latency.json",
+	"docs/performance/sustained.json",
 }
+
+const plotFile = "docs/performance/sustained.svg"
 
 // docPages are the pages with figures in them.
 var docPages = []string{"README.md", "docs/performance.md"}
@@ -41,7 +44,7 @@ func docsCommand(_ context.Context, args []string, out io.Writer) error {
 	return nil
 }
 
-// documentation returns the pages with their figures filled in, by path below the root.
+// documentation returns the pages with their figures filled in, and the plot, by path below the root.
 func documentation(root string) (map[string]string, error) {
 	r, err := readReport(filepath.Join(root, runFiles[0]))
 	if err != nil {
@@ -54,7 +57,12 @@ func documentation(root string) (map[string]string, error) {
 		}
 		r.Tables = append(r.Tables, more.Tables...)
 	}
-	files := map[string]string{}
+	sustained, err := r.table("sustained")
+	if err != nil {
+		return nil, err
+	}
+
+	files := map[string]string{plotFile: sustained.plot()}
 	for _, page := range docPages {
 		text, err := os.ReadFile(filepath.Join(root, page))
 		if err != nil {
@@ -113,6 +121,8 @@ func (r *report) block(name string) (string, error) {
 		return r.summary()
 	case "cleanup":
 		return r.cleanup()
+	case "sustained":
+		return r.sustained()
 	}
 	return "", fmt.Errorf("unknown block of figures: %s", name)
 }
@@ -136,7 +146,7 @@ func (t *table) againstDebezium(figure string) (ours, theirs float64, ok bool) {
 	return ours, slices.Min(both), true
 }
 
-// table returns the table with a name.
+// table returns the first table with a name.
 func (r *report) table(name string) (*table, error) {
 	i := slices.IndexFunc(r.Tables, func(t *table) bool { return t.Name == name })
 	if i < 0 {
@@ -168,13 +178,52 @@ func (r *report) cleanup() (string, error) {
 	return b.String(), nil
 }
 
+// sustained returns the table of the rates that were kept.
+func (r *report) sustained() (string, error) {
+	t, err := r.table("sustained")
+	if err != nil {
+		return "", err
+	}
+
+	var b strings.Builder
+	b.WriteString("| Setup | Rows per second | Not kept | Its CPU per row, µs | MySQL's | MySQL's and Kafka's |\n")
+	b.WriteString("|---|--:|--:|--:|--:|--:|\n")
+	for _, p := range plotted {
+		b.WriteString("| " + p.label + " |")
+		for _, figure := range []string{figureRate, figureFailed, figureCPU, figureMySQL, figureServers} {
+			value, _ := t.median(figure, p.contestant)
+			fmt.Fprintf(&b, " %.0f |", value)
+		}
+		b.WriteString("\n")
+	}
+	return b.String(), nil
+}
+
+// leastFavorable returns the run of a benchmark in which a figure compares worst with Debezium's.
+func (r *report) leastFavorable(first *table, figure string) *table {
+	lead := func(t *table) float64 {
+		ours, theirs, _ := t.againstDebezium(figure)
+		if figure == figureRate {
+			return ours / theirs
+		}
+		return theirs / ours
+	}
+
+	worst := first
+	for _, t := range r.Tables {
+		if t.Name == first.Name && lead(t) < lead(worst) {
+			worst = t
+		}
+	}
+	return worst
+}
+
 // summaryLine is one line of the comparison with Debezium.
 type summaryLine struct {
 	what       string
 	of         *table
 	figure     string
 	decimals   int
-	deleting   *table // if not nil, the cost of deleting is added from it
 	more, less string
 }
 
@@ -182,22 +231,26 @@ type summaryLine struct {
 func (r *report) summaryLines() ([]summaryLine, error) {
 	latency, noLatency := r.table("latency-" + latencyRates[0])
 	drain, noDrain := r.table("drain-" + headline)
-	cleanup, noCleanup := r.table("cleanup")
-	if err := errors.Join(noLatency, noDrain, noCleanup); err != nil {
+	sustained, noSustained := r.table("sustained")
+	if err := errors.Join(noLatency, noDrain, noSustained); err != nil {
 		return nil, err
 	}
 
 	const more, less = "more CPU", "less CPU"
-	return []summaryLine{
-		{"From commit to consumer, median in ms", latency, figureP50, 2, nil, "later", "sooner"},
-		{"From commit to consumer, p99 in ms", latency, figureP99, 1, nil, "later", "sooner"},
-		{"Catching up, rows per second", drain, figureRate, 0, nil, "faster", "slower"},
-		{"CPU per row with MySQL and Kafka, µs", drain, figureTotal, 1, nil, more, less},
-		{"Of that, MySQL and Kafka, µs", drain, figureServers, 1, nil, more, less},
-		{"CPU per row until it is deleted, from two runs, µs", drain, figureTotal, 1, cleanup, more, less},
-		{"Peak memory, MiB", drain, figurePeak, 0, nil, "more memory", "less memory"},
-		{"Start to first record, s", drain, figureFirst, 2, nil, "later", "sooner"},
-	}, nil
+	lines := []summaryLine{
+		{"From commit to consumer, median in ms", latency, figureP50, 2, "later", "sooner"},
+		{"From commit to consumer, p99 in ms", latency, figureP99, 1, "later", "sooner"},
+		{"Sustained with deleting, rows per second", sustained, figureRate, 0, "faster", "slower"},
+		{"Catching up, rows per second", drain, figureRate, 0, "faster", "slower"},
+		{"CPU per row with MySQL and Kafka, µs", drain, figureTotal, 1, more, less},
+		{"Of that, MySQL and Kafka, µs", drain, figureServers, 1, more, less},
+		{"Peak memory, MiB", drain, figurePeak, 0, "more memory", "less memory"},
+		{"Start to first record, s", drain, figureFirst, 2, "later", "sooner"},
+	}
+	for i, line := range lines {
+		lines[i].of = r.leastFavorable(line.of, line.figure)
+	}
+	return lines, nil
 }
 
 // summary returns the whole comparison, with the plain relay beside it.
@@ -242,26 +295,17 @@ func (l summaryLine) comparison() (string, bool) {
 		return "", false
 	}
 
-	ours += l.costOfDeleting("production")
-	theirs += l.costOfDeleting("job")
 	difference := l.difference(ours / theirs)
 	return fmt.Sprintf("| %s | %.*f | %.*f | %s |", l.what, l.decimals, ours, l.decimals, theirs, difference), true
 }
 
-// plainRelay returns the cell of the plain relay, or "" if it was not measured.
+// plainRelay returns the cell of the plain relay, which is empty if it was not measured.
 func (l summaryLine) plainRelay() string {
 	plain, ok := l.of.median(l.figure, "relay")
 	if !ok {
-		return ""
+		return " |"
 	}
-	return fmt.Sprintf(" %.*f |", l.decimals, plain+l.costOfDeleting("job"))
-}
-
-func (l summaryLine) costOfDeleting(contestant string) (cpu float64) {
-	if l.deleting != nil {
-		cpu, _ = l.deleting.median(figureDeleting, contestant)
-	}
-	return cpu
+	return fmt.Sprintf(" %.*f |", l.decimals, plain)
 }
 
 // leastDifference is the smallest ratio worth printing. The runs of one contestant differ by as much.

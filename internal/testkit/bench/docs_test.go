@@ -15,13 +15,19 @@ func smallReport() *report {
 	t.add(figureTotal, 2, func(c string) []float64 { return costs[c] })
 	servers := map[string][]float64{"relay": {1}, "production": {11}, "debezium-tuned": {4}}
 	t.add(figureServers, 2, func(c string) []float64 { return servers[c] })
-	cleanup := &table{Name: "cleanup", Contestants: []string{"job", "production"}}
-	deleting := map[string][]float64{"job": {10}, "production": {20}}
-	cleanup.add(figureDeleting, 1, func(c string) []float64 { return deleting[c] })
+	sustained := func(ours, theirs float64) *table {
+		run := &table{Name: "sustained", Contestants: t.Contestants}
+		kept := map[string][]float64{"production": {ours}, "debezium-tuned": {theirs}}
+		run.add(figureRate, 0, func(c string) []float64 { return kept[c] })
+		return run
+	}
 	latency := &table{Name: "latency-500", Contestants: t.Contestants}
 	medians := map[string][]float64{"relay": {0.5}, "production": {0.8}, "debezium-tuned": {12}}
 	latency.add(figureP50, 2, func(c string) []float64 { return medians[c] })
-	return &report{Tables: []*table{t, cleanup, latency}}
+	luckier := &table{Name: latency.Name, Contestants: t.Contestants}
+	medians["production"] = []float64{0.6}
+	luckier.add(figureP50, 2, func(c string) []float64 { return medians[c] })
+	return &report{Tables: []*table{t, sustained(4000, 2000), sustained(4500, 3000), luckier, latency}}
 }
 
 func TestBlocksOfAPageAreFilled(t *testing.T) {
@@ -35,10 +41,10 @@ func TestBlocksOfAPageAreFilled(t *testing.T) {
 		"| Figure | Recommended setup | Debezium | Difference | Plain relay |\n" +
 		"|---|--:|--:|---|--:|\n" +
 		"| From commit to consumer, median in ms | 0.80 | 12.00 | 15× sooner | 0.50 |\n" +
+		"| Sustained with deleting, rows per second | 4500 | 3000 | 1.5× faster | |\n" +
 		"| Catching up, rows per second | 120000 | 20000 | 6.0× faster | 155000 |\n" +
 		"| CPU per row with MySQL and Kafka, µs | 20.0 | 60.0 | 3.0× less CPU | 4.0 |\n" +
 		"| Of that, MySQL and Kafka, µs | 11.0 | 4.0 | 2.8× more CPU | 1.0 |\n" +
-		"| CPU per row until it is deleted, from two runs, µs | 40.0 | 70.0 | 1.8× less CPU | 14.0 |\n" +
 		blockEnd + "text\n"
 	if _, err := new(report).fill(page); err == nil {
 		t.Error("a run without the headline workload filled the summary")

@@ -119,7 +119,8 @@ func (f *sustainedFlags) measure(ctx context.Context, b *broker, name string) (_
 
 func (f *sustainedFlags) table(names []string, results map[string]*rateSearch) *table {
 	t := &table{Name: "sustained", Contestants: names, Series: map[string]series{}}
-	t.About = fmt.Sprintf("the highest rate at which nothing piled up for %v, with a retention of %v", f.length, shortDelay)
+	t.About = fmt.Sprintf("the highest rate at which nothing piled up for %v, with a retention of %v",
+		f.length, shortDelay)
 	for name, found := range results {
 		t.Series[name] = found.best.series()
 	}

@@ -1,0 +1,76 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+)
+
+// The measures of the plot, in pixels.
+const (
+	plotWidth, plotHeight   = 760, 470
+	panelWidth, panelHeight = 670, 150
+	panelLeft               = 65
+)
+
+// plotted are the contestants of the benchmark sustained.
+var plotted = []struct{ contestant, label, color string }{
+	{"production", "Recommended setup", "#0072b2"},
+	{"debezium-tuned", "Debezium and a job", "#d55e00"},
+	{"job", "The job alone", "#777777"},
+}
+
+// plot returns the series of a table as SVG.
+func (t *table) plot() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" `+
+		`font-family="sans-serif" font-size="12">`+"\n", plotWidth, plotHeight)
+	b.WriteString(`<rect width="100%" height="100%" fill="white"/>` + "\n")
+	for i, p := range plotted {
+		if rate, ok := t.median(figureRate, p.contestant); ok {
+			fmt.Fprintf(&b, `<text x="%d" y="22" fill="%s">%s, %.0f rows/s</text>`+"\n",
+				panelLeft+i*panelWidth/len(plotted), p.color, p.label, rate)
+		}
+	}
+
+	t.panel(&b, 70, "Rows in the table", func(s series) []int64 { return s.Rows })
+	t.panel(&b, 285, "Age of the oldest row that Kafka lacks, ms", func(s series) []int64 { return s.LagMillis })
+	return b.String() + "</svg>\n"
+}
+
+// panel draws a value for each second.
+func (t *table) panel(b *strings.Builder, top int, title string, values func(series) []int64) {
+	var seconds, greatest int64 = 1, 1
+	for _, s := range t.Series {
+		seconds, greatest = max(seconds, int64(len(values(s)))), max(greatest, slices.Max(values(s)))
+	}
+	unit := int64(math.Pow10(int(math.Log10(float64(greatest)))))
+	scale := (greatest/unit + 1) * unit
+	x := func(second int64) int64 { return second * panelWidth / seconds }
+	y := func(value int64) int64 { return panelHeight - value*panelHeight/scale }
+
+	fmt.Fprintf(b, `<g transform="translate(%d %d)"><text y="-14" font-weight="bold">%s</text>`+"\n",
+		panelLeft, top, title)
+	for _, value := range []int64{0, scale / 2, scale} {
+		fmt.Fprintf(b, `<path d="M0 %dh%d" stroke="#ddd"/><text x="-8" y="%d" text-anchor="end">%d</text>`+"\n",
+			y(value), panelWidth, y(value)+4, value)
+	}
+	for second := int64(0); second <= seconds; second += max(seconds/4, 1) {
+		fmt.Fprintf(b, `<text x="%d" y="%d" text-anchor="middle">%d s</text>`+"\n", x(second), panelHeight+18, second)
+	}
+
+	for _, p := range plotted {
+		line := values(t.Series[p.contestant])
+		if len(line) == 0 || slices.Max(line) == 0 { // the job publishes nothing
+			continue
+		}
+		var points []string
+		for i, value := range line {
+			points = append(points, fmt.Sprintf("%d,%d", x(int64(i+1)), y(value)))
+		}
+		fmt.Fprintf(b, `<polyline points="%s" fill="none" stroke="%s" stroke-width="2"/>`+"\n",
+			strings.Join(points, " "), p.color)
+	}
+	b.WriteString("</g>\n")
+}
