@@ -302,6 +302,10 @@ func (f *follower) transaction(ctx context.Context, tx *binlog.Transaction) erro
 	if err := f.awaitRelease(ctx, tx); err != nil {
 		return err
 	}
+	if err := f.spread(ctx, time.UnixMicro(tx.CommitMicros)); err != nil {
+		return err
+	}
+
 	f.micros = tx.CommitMicros
 	if f.rows == 0 {
 		f.m.mu.Lock()

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"outbox-relay/binlog"
@@ -75,6 +76,7 @@ type Marker struct {
 	wakeSelected chan struct{}
 	wakeWaiting  chan struct{}
 	unmarked     trouble.Tables // the errors of waiting
+	draining     atomic.Bool    // someone waits for the follower, so it must not rest
 
 	mu       sync.Mutex
 	ledger   *ledger
@@ -253,6 +255,9 @@ func (m *Marker) behind() bool {
 // Drain waits until all rows of the stored checkpoint are marked. It leaves those that may not be deleted
 // yet, and gives up if marking fails repeatedly, or is not allowed for a while.
 func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
+	m.draining.Store(true)
+	defer m.draining.Store(false)
+
 	const attempts, patience = 3, 10 * time.Second
 	for lastAllowed := time.Now(); ; {
 		m.mu.Lock()

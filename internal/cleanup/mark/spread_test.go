@@ -1,0 +1,28 @@
+package mark
+
+import (
+	"testing"
+	"time"
+)
+
+func TestOnlyRowsThatAreOnTimeAreDeletedInPortions(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		rows                int
+		span, overdue, want time.Duration
+	}{
+		"500 rows per second":         {100, 200 * ms, time.Second, 100 * ms},
+		"3,000 rows per second":       {300, 100 * ms, time.Second, 50 * ms},
+		"released by the audit":       {100, 200 * ms, 10 * time.Second, 100 * ms},
+		"too few for a statement":     {99, time.Second, time.Second, 0},
+		"a burst fills whole ones":    {499, 99 * ms, time.Second, 0},
+		"a gap between two rows":      {100, time.Hour, time.Second, 250 * ms},
+		"behind after an outage":      {100, 200 * ms, 16 * time.Second, 0},
+		"a clock that has been reset": {100, -time.Hour, time.Second, 0},
+	} {
+		if got := portionTime(c.rows, c.span, c.overdue); got != c.want {
+			t.Errorf("%s: %v, want %v", name, got, c.want)
+		}
+	}
+}
