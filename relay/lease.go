@@ -152,7 +152,12 @@ func (r *Relay) standbyWarnings() []problem.Problem {
 	}}
 }
 
-// unwatched returns those of a checkpoint's tables that no rule covers.
+// unwatched returns those of a checkpoint's tables that are no longer published.
 func (o *Options) unwatched(tables []string) []string {
-	return slices.DeleteFunc(slices.Clone(tables), func(t string) bool { return router.Watches(o.Tables, t) })
+	return slices.DeleteFunc(slices.Clone(tables), o.isPublished)
+}
+
+// isPublished reports whether a rule covers a table, or another source has taken it over.
+func (o *Options) isPublished(table string) bool {
+	return router.Watches(o.Tables, table) || o.Wiring.TakenOver != nil && router.Watches(o.Wiring.TakenOver(), table)
 }

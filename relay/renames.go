@@ -90,7 +90,7 @@ func (l *loader) retireTables(c *checkpoint.Checkpoint) {
 	case len(removed) == 0:
 	case r.history.followed.Load() && !c.Polling: // polled rows stay pending
 		c.Retired = slices.Compact(slices.Sorted(slices.Values(slices.Concat(c.Retired, removed))))
-		_, unread := c.Snapshot.Only(func(table string) bool { return router.Watches(r.o.Tables, table) })
+		_, unread := c.Snapshot.Only(r.o.isPublished)
 		if len(unread) > 0 {
 			c.Losses = c.Losses.Add(unwatchedLoss(time.Time{}, unread...), time.Now())
 		}

@@ -86,6 +86,7 @@ func (r *Reloader) Add(one *config.Config, f setup.RunOptions, log *slog.Logger)
 	runner := &Runner{
 		cfg: one, flags: f, log: log, reloadError: &r.failure, reverted: func(err error) { r.failed(log, err) },
 	}
+	runner.takenOver = func() []string { return takenOver(runner.config(), r.sources()) }
 	if f.Sink == setup.SinkKafka {
 		runner.location = setup.AbsoluteLocation(one)
 	}
@@ -94,6 +95,14 @@ func (r *Reloader) Add(one *config.Config, f setup.RunOptions, log *slog.Logger)
 	}
 	r.runners = append(r.runners, runner)
 	return runner
+}
+
+// sources returns the present configuration of each runner.
+func (r *Reloader) sources() (all []*config.Config) {
+	for _, runner := range r.runners {
+		all = append(all, runner.config())
+	}
+	return all
 }
 
 // Reload applies the configuration that load returns, or changes nothing. It logs, counts and returns the result.

@@ -33,6 +33,7 @@ type Runner struct {
 	reloadError *atomic.Pointer[problem.Problem]  // why the process's last reload failed; holds nil if it did not
 	overlaps    atomic.Pointer[[]problem.Problem] // warnings about tables that other sources read too
 	tables      atomic.Int64                      // how many the rules match
+	takenOver   func() []string                   // see wiring.Relay
 
 	mu       sync.Mutex
 	cfg      *config.Config
@@ -64,6 +65,7 @@ func (r *Runner) open() error {
 		return err
 	}
 	o.Previous = r.relay
+	o.Wiring.TakenOver = r.takenOver
 	r.wireRenames(&o)
 	r.wireTableCount(&o)
 	next, err := relay.New(o)

@@ -21,6 +21,9 @@ type Relay struct {
 	Eras func(*checkpoint.Checkpoint) []cleanup.Era
 	// Topics are those of Options.TopicIDs.
 	Topics Topics
+	// TakenOver returns the tables and patterns that other sources of the process publish from the same server,
+	// beginning with a snapshot. It does not block.
+	TakenOver func() []string
 }
 
 // Topics are the topics that a relay has written.

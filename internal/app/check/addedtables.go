@@ -67,11 +67,16 @@ func snapshotsAhead(cfg *config.Config, stored *checkpoint.Checkpoint) (added []
 	}
 
 	for _, t := range cfg.Tables {
-		if name := setup.NameOf(t.Table); t.From == config.StartSnapshot && !watched(name) {
-			added = append(added, name)
+		if awaitsSnapshot(t, stored) {
+			added = append(added, setup.NameOf(t.Table))
 		}
 	}
 	return added
+}
+
+// awaitsSnapshot reports whether a rule is new to a checkpoint, and will publish the rows that its tables have.
+func awaitsSnapshot(rule config.Table, stored *checkpoint.Checkpoint) bool {
+	return rule.From == config.StartSnapshot && !router.Watches(stored.Tables, setup.NameOf(rule.Table))
 }
 
 // checkFirstSnapshot warns of a rule that asks for a snapshot which the first start would not take.

@@ -50,7 +50,10 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 		}
 		age = time.Since(c.Last.CommitTime()) + setup.MarkingDelay + 2*cfg.Audit.Delay
 	}
-	return areaMarking.items(poll.CheckLeftovers(ctx, setup.PollOptions(cfg, nil), age))
+
+	passed := *cfg
+	passed.Tables = slices.DeleteFunc(slices.Clone(cfg.Tables), func(t config.Table) bool { return awaitsSnapshot(t, c) })
+	return areaMarking.items(poll.CheckLeftovers(ctx, setup.PollOptions(&passed, nil), age))
 }
 
 // checkUnmatched returns the warnings about expired rows that no rule matches. stored may be nil.

@@ -70,9 +70,8 @@ func listedRules(rules []config.Table) (lists []config.Table) {
 
 // takenTables returns the tables and patterns that the sources at an address of cfg publish, and their archives.
 func takenTables(cfg *config.Config, sources []*config.Config) (taken []router.TableName) {
-	shared := func(address string) bool { return slices.Contains(cfg.Source.Addresses, address) }
 	for _, source := range sources {
-		if !slices.ContainsFunc(source.Source.Addresses, shared) {
+		if !setup.SharesServer(cfg, source) {
 			continue
 		}
 		for _, rule := range setup.MarkRules(source) {

@@ -228,3 +228,10 @@ func absoluteStart(start string) string {
 func RelayNameAdvice(cfg *config.Config, former string) string {
 	return "add relay_name: " + former + " to the entry " + strings.TrimPrefix(cfg.Name, former+"-") + " of sources"
 }
+
+// SharesServer reports whether two sources have an address in common.
+func SharesServer(a, b *config.Config) bool {
+	return slices.ContainsFunc(a.Source.Addresses, func(address string) bool {
+		return slices.Contains(b.Source.Addresses, address)
+	})
+}

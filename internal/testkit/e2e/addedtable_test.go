@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/testkit/checklist"
+	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
@@ -20,63 +21,146 @@ import (
 
 var addedRows = flag.Int("added-rows", 300_000, "rows of the table in TestALargeTableIsAddedBesideTheOthers")
 
-// The steps are those of docs/run/sources.md.
-//
-//tier:slow
-func TestALargeTableIsAddedBesideTheOthers(t *testing.T) {
-	t.Parallel()
-	s, kafka := newAgedSite(t, agedOptions{}), sandbox.SharedKafka(t)
-	s.writeDay(*addedRows)
+// growingSite publishes the table "present". Its orders_outbox has a day of rows, and no rule yet.
+type growingSite struct {
+	*agedSite
+
+	presentTopic   string
+	present, added string // the tables' rules, without braces
+}
+
+func newGrowingSite(t *testing.T, rows int) *growingSite {
+	t.Helper()
+	s := &growingSite{agedSite: newAgedSite(t, agedOptions{})}
+	s.writeDay(rows)
 	s.exec("ANALYZE TABLE orders_outbox; CREATE TABLE present LIKE orders_outbox")
 	s.exec("GRANT SELECT, UPDATE, DELETE ON present TO <user>")
-	topic := kafka.NewTopic(t, 1, map[string]string{"message.timestamp.type": "LogAppendTime"})
+	s.presentTopic = sandbox.SharedKafka(t).NewTopic(t, 1, map[string]string{"message.timestamp.type": "LogAppendTime"})
 
 	rule := func(table, topic string) string {
 		return fmt.Sprintf("table: %s.%s, topic: %s%s", s.Database(), table, topic, checklist.RuleConfig(checklist.Retention))
 	}
-	present, added := rule("present", topic), rule("orders_outbox", s.topic)
-	configure := func(source, rest string) {
-		s.options.Config = fmt.Sprintf(`name: %s
+	s.present, s.added = rule("present", s.presentTopic), rule("orders_outbox", s.topic)
+	s.configure(s.alone(), "tables: [{"+s.present+"}]")
+	s.publish()
+	return s
+}
+
+// configure sets the configuration of the next relay, with more keys for its source and for the top level.
+func (s *growingSite) configure(source, rest string) {
+	s.options.Config = fmt.Sprintf(`name: %s
 source: {user: %s, password: relay, %s}
 kafka: {brokers: [%q]}
 checkpoint: {store: mysql}
 audit: {enabled: true, delay: 2s}
 http: {address: "127.0.0.1:0"}
 %s
-`, s.Name, s.Database(), source, kafka.Addrs()[0], rest)
+`, s.Name, s.Database(), source, sandbox.SharedKafka(s.t).Addrs()[0], rest)
+}
+
+func (s *growingSite) alone() string {
+	return fmt.Sprintf("address: %q, start: latest", s.server.Addr())
+}
+
+// addRule gives the one source both rules.
+func (s *growingSite) addRule(from string) {
+	s.configure(s.alone(), fmt.Sprintf("tables: [{%s}, {%s, from: %s}]", s.present, s.added, from))
+}
+
+// entries returns a source for each rule, as in docs/run/sources.md.
+func (s *growingSite) entries() string {
+	return fmt.Sprintf(`sources:
+  - {name: shop, address: %[1]q, relay_name: %s, tables: [{%s}]}
+  - {name: added, address: %[1]q, start: snapshot, tables: [{%[4]s, from: snapshot}]}`,
+		s.server.Addr(), s.Name, s.present, s.added)
+}
+
+// warns reports whether check has a finding about the next configuration.
+func (s *growingSite) warns(of string) bool {
+	s.t.Helper()
+	path := filepath.Join(s.t.TempDir(), "new.yaml")
+	sandbox.Require(s.t, os.WriteFile(path, []byte(s.options.Config), 0o600))
+	out, err := exec.CommandContext(s.ctx, s.relay.Cmd.Path, "check", "--config", path).CombinedOutput()
+	if err != nil {
+		s.t.Fatalf("%v: %s", err, out)
 	}
-	warns := func(of string) bool {
-		path := filepath.Join(t.TempDir(), "new.yaml")
-		sandbox.Require(t, os.WriteFile(path, []byte(s.options.Config), 0o600))
-		out, err := exec.CommandContext(s.ctx, s.relay.Cmd.Path, "check", "--config", path).CombinedOutput()
-		if err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-		return strings.Contains(string(out), of)
+	return strings.Contains(string(out), of)
+}
+
+func (s *growingSite) waitAuditedWithoutProblems(r *e2e.Relay, through time.Time) {
+	s.t.Helper()
+	waitOverview(s.t, r, "both sources are audited, without a problem", func(v relay.Overview) bool {
+		return !slices.ContainsFunc(v.Sources, func(st relay.Status) bool {
+			return st.Audit == nil || !st.Audit.Verified || st.Audit.Through.Before(through) || len(st.Problems) > 0
+		})
+	})
+}
+
+//tier:slow
+func TestARuleMovesToANewSourceDuringItsSnapshot(t *testing.T) {
+	t.Parallel()
+	const rows = 20_000
+	s := newGrowingSite(t, rows)
+	s.addRule("latest")
+	if !s.warns("old rows of") {
+		t.Error("check does not mention the rows that from: latest leaves out")
+	}
+	s.addRule("snapshot, snapshot: {chunk: 1}") // slow enough to be paused
+	if s.warns("old rows of") {
+		t.Error("check advises a repair of the rows that a snapshot will publish")
 	}
 
-	alone := fmt.Sprintf("address: %q, start: latest", s.server.Addr())
-	configure(alone, "tables: [{"+present+"}]")
-	s.publish()
+	reload(t, s.relay, s.options.Config, true)
+	waitStatus(t, s.relay, "the snapshot has begun", func(st relay.Status) bool { return st.Snapshot != nil })
+	commandSays(t, s.relay, 0, "paused", "pause")
+	if !checkpointOf(t, s.relay).Snapshot.Reading() {
+		t.Fatal("the snapshot has ended too soon")
+	}
+
+	s.configure("", s.entries())
+	r := start(t, s.Site, s.options)
+	waitOverview(t, r, "one source stands by, and the other has taken its snapshot", func(v relay.Overview) bool {
+		old, added := v.Sources[0], v.Sources[1]
+		return old.Role == relay.RoleStandby && old.Ready && len(old.Problems) == 0 && added.CaughtUp && added.Snapshot == nil
+	})
+	stop(t, s.relay)
+	waitOverview(t, r, "it takes over", func(v relay.Overview) bool { return v.Sources[0].Cause == relay.CausePaused })
+	commandSays(t, r, 0, "resumed", "resume", "--source", s.Name)
+	s.exec(agedInsert(1, agedPayload))
+	s.waitAuditedWithoutProblems(r, time.Now())
+
+	keys := map[string]bool{}
+	moved := relaytest.ConsumeOptions{Brokers: sandbox.SharedKafka(t).Addrs(), Topics: []string{s.topic}}
+	sandbox.Require(t, relaytest.Consume(s.ctx, moved, func(m relaytest.Message) error {
+		keys[string(m.Key)] = true
+		return nil
+	}))
+	if len(keys) != rows+1 {
+		t.Errorf("Kafka has %d of %d rows", len(keys), rows+1)
+	}
+}
+
+// The steps are those of docs/run/sources.md.
+//
+//tier:slow
+func TestALargeTableIsAddedBesideTheOthers(t *testing.T) {
+	t.Parallel()
+	s := newGrowingSite(t, *addedRows)
 	for from, want := range map[string]bool{
 		"snapshot": true, "latest": false, `snapshot, snapshot: {where: "id < 1000"}`: false,
 	} {
-		configure(alone, fmt.Sprintf("tables: [{%s}, {%s, from: %s}]", present, added, from))
-		if got := warns("long snapshot"); got != want {
+		s.addRule(from)
+		if got := s.warns("long snapshot"); got != want {
 			t.Errorf("with from: %s, check warns: %t", from, got)
 		}
 	}
 
-	entries := fmt.Sprintf(`sources:
-  - {name: shop, address: %[1]q, relay_name: %s, tables: [{%s}]}
-  - {name: added, address: %[1]q, start: snapshot, tables: [{%[4]s, from: snapshot}]}`,
-		s.server.Addr(), s.Name, present, added)
-	configure("start: latest", strings.Replace(entries, "start: snapshot, ", "", 1))
-	if !warns("no snapshot of") {
+	s.configure("start: latest", strings.Replace(s.entries(), "start: snapshot, ", "", 1))
+	if !s.warns("no snapshot of") {
 		t.Error("check does not say that the new entry leaves out the existing rows")
 	}
-	configure("", entries)
-	if warns("long snapshot") || warns("no snapshot of") {
+	s.configure("", s.entries())
+	if s.warns("long snapshot") || s.warns("no snapshot of") {
 		t.Error("check warns of the way that it has advised")
 	}
 	stop(t, s.relay)
@@ -95,15 +179,11 @@ http: {address: "127.0.0.1:0"}
 		return running == nil && v.Sources[1].CaughtUp
 	}))
 	ended := time.Now()
-	waitOverview(t, r, "both sources are audited, without a problem", func(v relay.Overview) bool {
-		return !slices.ContainsFunc(v.Sources, func(st relay.Status) bool {
-			return !st.Audit.Verified || st.Audit.Through.Before(ended) || len(st.Problems) > 0
-		})
-	})
+	s.waitAuditedWithoutProblems(r, ended)
 
 	var latencies []int64
 	copied := 0
-	both := relaytest.ConsumeOptions{Brokers: kafka.Addrs(), Topics: []string{topic, s.topic}}
+	both := relaytest.ConsumeOptions{Brokers: sandbox.SharedKafka(t).Addrs(), Topics: []string{s.presentTopic, s.topic}}
 	sandbox.Require(t, relaytest.Consume(s.ctx, both, func(m relaytest.Message) error {
 		if m.Topic == s.topic {
 			copied++
