@@ -10,15 +10,20 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
 
 // Targets of the production relay, against a plain relay with a DELETE job.
 const wantCleanupCPU, wantCleanupBinlog = 1.2, 1.05
+
+// wantBusyRate is its rate on a server that always runs busyThreads, against that on a calm one.
+const wantBusyRate, busyThreads = 0.8, 40
 
 // Figures of a cleanup. The first two count from the start of the program until the table is empty and purged.
 const (
@@ -27,6 +32,7 @@ const (
 	figureDeleting = "µs CPU per row while deleting, with MySQL and Kafka"
 	figureOwn      = "µs CPU per row while deleting, the program alone"
 	figureCommit   = "ms per commit while deleting, p99"
+	figureDeleted  = "rows deleted per second"
 )
 
 const (
@@ -42,12 +48,13 @@ type cleaner struct {
 
 	job     bool // a job deletes the rows once they are published; otherwise the program does
 	minimal bool // the job logs only keys
+	threads int  // of the server that count as running throughout
 	// audited, if not nil, returns once the program may delete that many rows.
 	audited func(ctx context.Context, c *child, rows int64) error
 }
 
 // cleanupRun is one run of one cleaner. A figure that it has not measured is NaN.
-type cleanupRun struct{ mysql, binlog, deleting, own, commit float64 }
+type cleanupRun struct{ mysql, binlog, deleting, own, commit, rate float64 }
 
 type cleanupFlags struct {
 	drainFlags
@@ -83,8 +90,11 @@ func (f *cleanupFlags) cleaners() ([]cleaner, error) {
 		a := &auditedRelay{program: f.program, production: true, retention: shortDelay, sets: sets}
 		return cleaner{contestant: a.contestant(name), audited: a.awaitVerified}
 	}
+	busy := production("production-busy")
+	busy.threads = busyThreads
 	all := []cleaner{
 		production("production"),
+		busy,
 		{contestant: theFollowingRelay(f.program).named("job"), job: true},
 		production("production-minimal", "tables.0.after_publish.minimal_row_image=true"),
 		{contestant: theFollowingRelay(f.program).named("job-minimal"), job: true, minimal: true},
@@ -95,7 +105,7 @@ func (f *cleanupFlags) cleaners() ([]cleaner, error) {
 	wanted := strings.Split(f.contestants, ",")
 	all = slices.DeleteFunc(all, func(c cleaner) bool { return !slices.Contains(wanted, c.name) })
 	if len(all) != len(wanted) {
-		return nil, errors.New("-only: want some of production, job, production-minimal and job-minimal")
+		return nil, errors.New("-only: want some of production, production-busy, job, production-minimal and job-minimal")
 	}
 	return all, nil
 }
@@ -148,6 +158,8 @@ func cleanupTable(w workload, contestants []string, results map[string][]cleanup
 	add(figureDeleting, 1, func(r cleanupRun) float64 { return r.deleting })
 	add(figureOwn, 1, func(r cleanupRun) float64 { return r.own })
 	add(figureCommit, 1, func(r cleanupRun) float64 { return r.commit })
+	add(figureDeleted, 0, func(r cleanupRun) float64 { return r.rate })
+	t.judge(figureDeleted, t.ratioOf("production-busy", figureDeleted, "production", wantBusyRate, false))
 	t.judge(figureMySQL, t.ratioOf("production", figureMySQL, "job", wantCleanupCPU, true))
 	t.judge(figureBinlog, t.ratioOf("production", figureBinlog, "job", wantCleanupBinlog, true))
 	return t
@@ -210,6 +222,7 @@ func (c cleaner) run(
 	if err := errors.Join(s.createTopic(topic, w.Partitions), s.rest(ctx)); err != nil {
 		return r, err
 	}
+	defer occupy(ctx, db, c.threads)()
 	before, err := s.spent(ctx, db, nil)
 	if err != nil {
 		return r, err
@@ -230,12 +243,12 @@ func (c cleaner) run(
 	if err != nil {
 		return r, err
 	}
-	commits, err := c.awaitDeleted(ctx, db, w, p, writes)
+	commits, rate, err := c.awaitDeleted(ctx, db, w, p, writes)
 	if err != nil {
 		return r, err
 	}
 	if nan := math.NaN(); writes {
-		return cleanupRun{nan, nan, nan, nan, quantile(commits, 0.99)}, nil
+		return cleanupRun{nan, nan, nan, nan, quantile(commits, 0.99), nan}, nil
 	}
 	if err := s.rest(ctx); err != nil { // InnoDB purges the rows later
 		return r, err
@@ -246,7 +259,19 @@ func (c cleaner) run(
 	return cleanupRun{
 		mysql: perRow(after.mysql - before.mysql), binlog: float64(after.binlog-before.binlog) / float64(w.Rows),
 		deleting: perRow(own + after.servers - published.servers), own: perRow(own), commit: math.NaN(),
+		rate: rate,
 	}, err
+}
+
+// occupy keeps threads of the server running until stop. Like idle dumps, they use no processor.
+func occupy(ctx context.Context, db *sql.DB, threads int) (stop func()) {
+	return async.Start(ctx, func(ctx context.Context) {
+		var sleepers sync.WaitGroup
+		for range threads {
+			sleepers.Go(func() { _, _ = db.ExecContext(ctx, "DO SLEEP(3600)") }) // it ends with an error
+		}
+		sleepers.Wait()
+	})
 }
 
 func (c cleaner) awaitPublished(ctx context.Context, s *servers, p *child, topic string) error {
@@ -262,14 +287,17 @@ func (c cleaner) awaitPublished(ctx context.Context, s *servers, p *child, topic
 	return c.audited(ctx, p, rows)
 }
 
-// awaitDeleted returns once the backlog has left its table, with the application's commit times in ascending order.
+// awaitDeleted returns once the backlog has left its table, with the application's commit times in ascending order and
+// the rows that were deleted per second.
 func (c cleaner) awaitDeleted(
 	ctx context.Context, db *sql.DB, w workload, p *child, writes bool,
-) (commits []float64, _ error) {
+) (commits []float64, rate float64, _ error) {
 	var first, last int
 	if err := db.QueryRowContext(ctx, "SELECT MIN(id), MAX(id) FROM "+outboxOfBench).Scan(&first, &last); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
+
+	started := time.Now()
 	group, ctx := errgroup.WithContext(ctx)
 	empty := make(chan struct{})
 	if c.job {
@@ -302,7 +330,7 @@ func (c cleaner) awaitDeleted(
 	})
 	err := group.Wait()
 	slices.Sort(commits)
-	return commits, err
+	return commits, float64(last-first+1) / time.Since(started).Seconds(), err
 }
 
 // deleteAll is the DELETE job.

@@ -5,8 +5,8 @@
 //	              default and tuned; the upper limits are a packet counter and a producer of prepared records.
 //	              -only adds audited, production (the audit, TLS, the MySQL store and a delayed delete), tls, store,
 //	              cleanup and two-processors, and -release an earlier release
-//	cleanup       publishes a backlog and empties its table: with the production relay, and with a DELETE job beside a
-//	              plain relay
+//	cleanup       publishes a backlog and empties its table: with the production relay, also beside 40 running threads,
+//	              and with a DELETE job beside a plain relay
 //	sustained     finds the highest rate at which the lag, the audit and the table stay level: for the production
 //	              relay, and for Debezium with a DELETE job; the upper limit is that job alone
 //	latency       measures commit-to-consumer time and CPU under a steady load; the lower limit is a writer that
