@@ -40,7 +40,7 @@ A copied or restored server and a lost checkpoint need the ID too.
 
 Where only a deletion could hide a row, as after a purge of the binlog, it names the gaps in the ids and asks whether
 anything deletes such rows. A script answers with --nothing-deleted. Only --give-up abandons rows.
-For rows_pending, it deletes them.
+For rows_pending under action: delete, it deletes them.
 
 It changes no configuration, schema, ACL or topic, and prints such a step instead. Run it beside the active relay
 (http.address).

@@ -60,7 +60,7 @@ means that the partition is safe to drop: Kafka has its rows, and no more can ar
 
 It reads the tables, the checkpoint, the binlog and the topics, and is safe while a relay runs. Only --repair writes:
 it publishes the missing and different rows, out of order, and compares again. If after_publish marks, it marks every
-selected row that Kafka has.
+selected row that Kafka has. If after_publish deletes, it can delete failed rows that are due and in Kafka.
 
 With --debezium it needs no checkpoint. It compares what the relay would publish up to --until with what Debezium has
 published, including the partitions.

@@ -42,7 +42,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "outbox_relay_mark_failures_total", Help: "Failed attempts to mark or delete rows. They are retried.",
 		}),
 		abandoned: f.NewCounterVec(prometheus.CounterOpts{
-			Name: "outbox_relay_mark_abandoned_total", Help: "Times that rows were left unmarked for good.",
+			Name: "outbox_relay_mark_abandoned_total", Help: "Times that the cleanup left rows in their table.",
 		}, []string{"reason"}),
 		retention: newRetentionGauges(),
 	}
