@@ -14,9 +14,12 @@ import (
 )
 
 // runFiles have the runs that the documentation shows, below the root of the repository. It describes the first.
+// Each comparison with Debezium has a second run, so that no ratio rests on a lucky one.
 var runFiles = []string{
-	"docs/performance/figures.json", "docs/performance/cleanup.json", "docs/performance/latency.json",
-	"docs/performance/sustained.json",
+	"docs/performance/figures.json", "docs/performance/figures-2.json",
+	"docs/performance/latency.json", "docs/performance/latency-2.json",
+	"docs/performance/sustained.json", "docs/performance/sustained-2.json",
+	"docs/performance/cleanup.json",
 }
 
 const plotFile = "docs/performance/sustained.svg"
