@@ -71,8 +71,9 @@ func (d *deadLetters) redriveCommand() *cobra.Command {
 		Use: "redrive", Short: "Publish pending dead letters to their original topics",
 		Long: `Publish pending dead letters to their original topics, with their keys, headers and order. Fix the cause first:
 redrive stops at a dead letter that Kafka rejects again. One without a complete record cannot be published; it is
-reported and stays pending until you discard it. An interrupted redrive resumes, and may repeat up to 500 records.
-With park_keys, redrive continues until it has caught up with the relay, which then releases the keys.
+reported and stays pending until "outbox-relay fix" publishes its row or you discard it. An interrupted redrive
+resumes, and may repeat up to 500 records. With park_keys, redrive continues until it has caught up with the relay,
+which then releases the keys.
 
 With after_publish, it then marks or deletes the rows. If MySQL cannot be reached it only warns; the next run does it.`,
 		Args: noArgs,
@@ -170,13 +171,17 @@ func (d *deadLetters) topics(ctx context.Context, cfg *config.Config) ([]string,
 		strings.Join(topics, ", "))}
 }
 
-// discardLine names the relay even if there is only one, so that the command fails under another configuration.
-func (d *deadLetters) discardLine(relayName, topic string) string {
-	line := "outbox-relay dead-letter discard"
+// commandLine names the relay even if there is only one, so that the command fails under another configuration.
+func (d *deadLetters) commandLine(command, relayName string) string {
+	line := "outbox-relay " + command
 	if d.file != "" {
 		line += " --config " + quote.Shell(d.file)
 	}
-	return line + " --source " + quote.Shell(relayName) + " --topic " + quote.Shell(topic)
+	return line + " --source " + quote.Shell(relayName)
+}
+
+func (d *deadLetters) discardLine(relayName, topic string) string {
+	return d.commandLine("dead-letter discard", relayName) + " --topic " + quote.Shell(topic)
 }
 
 // shownLetter is the JSON of dead-letter list.
@@ -287,9 +292,10 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 			which = fmt.Sprintf("the rows of the first %d", len(reported))
 		}
 		// Not --unpublishable, which would also give up those that arrive in the meantime.
-		return fmt.Errorf("%s cannot be published and %s pending; insert %s again "+
-			"in place of the old ones, then run: %s %s", quote.Count(result.Unpublishable, "dead letter"),
-			quote.Plural(result.Unpublishable, "stays", "stay"), which, q.discard, strings.Join(reported, " "))
+		return fmt.Errorf("%s cannot be published and %s pending; correct the rows or the rule, and run: %s; "+
+			"or insert %s again in place of the old ones, then run: %s %s",
+			quote.Count(result.Unpublishable, "dead letter"), quote.Plural(result.Unpublishable, "stays", "stay"),
+			d.commandLine("fix", q.cfg.Name), which, q.discard, strings.Join(reported, " "))
 	}
 	return err
 }

@@ -164,3 +164,21 @@ func TestAdviceOfRedriveDiscardsOnlyWhatItReported(t *testing.T) {
 	expectCommand(t, s.relay, 0, "2 dead letters discarded", strings.Fields(advice)...)
 	s.redrive(1, "1 cannot be published")
 }
+
+func TestAdviceOfRedrivePublishesACorrectedRow(t *testing.T) {
+	t.Parallel()
+	s := newRedrivenSite(t, false, redrivenColumns, redrivenDelete)
+	s.exec("INSERT INTO o (k, v) VALUES ('a', NULL)")
+	s.await(redrivenStatuses, "FAILED")
+	out, err := s.relay.Command(testContext(t), "dead-letter", "redrive")
+	sandbox.Require(t, err)
+	_, advice, ok := strings.Cut(out.Stderr, "and run: outbox-relay ")
+	if !ok {
+		t.Fatalf("no advice: %+v", out)
+	}
+	advice, _, _ = strings.Cut(advice, ";")
+	s.exec("UPDATE o SET v = 'corrected'")
+	expectCommand(t, s.relay, 0, "closed", append(strings.Fields(advice), "--yes")...)
+	s.await("SELECT COUNT(*) FROM o", "0")
+	s.redrive(0, "0 dead letters published, 0 cannot be published")
+}
