@@ -367,7 +367,8 @@ func TestSentencesAboutRowsAndTopics(t *testing.T) {
 		c := s.start("run")
 		s.awaitReadyz(c, 200, "active")
 		mysqlExec(t, m, insert)
-		sentence := "topic " + topic + " does not exist; create it with: kafka-topics.sh --bootstrap-server " + k.Addrs()[0] + " --create --topic " + topic + " --partitions "
+		sentence := "topic " + topic + " does not exist; create it with: kafka-topics.sh --bootstrap-server " +
+			k.Addrs()[0] + " --create --topic " + topic + " --partitions 6 --replication-factor 1"
 		s.awaitReadyz(c, 503, sentence)
 		c.awaitLog(sentence)
 		_, text := s.get("/readyz")

@@ -93,7 +93,7 @@ func (s *Sink) Stats() relay.SinkStats {
 			errors.As(in.LastError, new(*conn.Error))
 	}
 	for _, stall := range in.Stalled {
-		p := s.stallProblem(stall)
+		p := s.stallProblem(stall, in.Brokers)
 		out.Problems, out.Stalled = append(out.Problems, p), append(out.Stalled, quote.Terminal(p.Line()))
 	}
 	return out

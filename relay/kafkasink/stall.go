@@ -16,28 +16,28 @@ import (
 func (s *Sink) Isolator() stall.Sink { return s.publisher.Isolator() }
 
 // stallProblem says since when a topic is stalled, why, and what to do.
-func (s *Sink) stallProblem(stall kafka.Stall) problem.Problem {
+func (s *Sink) stallProblem(stall kafka.Stall, brokers int) problem.Problem {
 	where := stall.Topic
 	if n := len(stall.Partitions); n > 0 {
 		where += fmt.Sprintf(" (%d of its partitions)", n)
 	}
-	p := s.stallCause(stall).After("topic " + where + " ")
+	p := s.stallCause(stall, brokers).After("topic " + where + " ")
 	if !stall.Since.IsZero() {
 		p = p.After("since " + stall.Since.UTC().Format(time.RFC3339) + ": ")
 	}
 	p.Reason, p.Topic, p.Since = stall.Reason, stall.Topic, stall.Since.UTC()
 	if stall.Reason == kafka.StallPoison {
-		return p.Following(problem.Halts, "later rows of topic "+stall.Topic+" wait")
+		return p.Following(problem.Halts, "new rows of all topics wait")
 	}
 	return p
 }
 
 // stallCause continues a message that has named the topic.
-func (s *Sink) stallCause(stall kafka.Stall) problem.Problem {
+func (s *Sink) stallCause(stall kafka.Stall, brokers int) problem.Problem {
 	o := &s.options
 	commands := s.commands()
 	create := problem.Run(problem.Fix, "create it with",
-		commands.CreateTopic(stall.Topic, int(o.CreateTopics.Partitions), 0))
+		commands.CreateRowTopic(stall.Topic, int(o.CreateTopics.Partitions), brokers))
 	stalled := func(what string, steps ...problem.Step) problem.Problem {
 		return problem.New(problem.TopicStalled, what, steps...)
 	}

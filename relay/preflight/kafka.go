@@ -96,6 +96,7 @@ func (p *plan) kafka(ctx context.Context) []Item {
 // kafkaClient returns the publisher's connection settings.
 func (p *plan) kafkaClient() conn.Options {
 	o := p.Kafka
+	o.Relay.DeadLetterTopics = p.DeadLetterTopics
 	if o.Relay.Needs == nil {
 		o.Relay.Needs = func() (needs []admin.ACL) {
 			for _, a := range ACLs(p.Options, "") {
@@ -342,7 +343,7 @@ func (k *cluster) alter(topic, key string, value any) string {
 
 func (k *cluster) missing(label, topic string) {
 	c := k.plan.Kafka.CreateTopics
-	create := k.commands.CreateTopic(topic, 6, min(3, k.count))
+	create := k.commands.CreateRowTopic(topic, 6, k.count)
 	switch {
 	case k.mayNotCreate(Failed, label, topic, "it does not exist, and the user may not create it"):
 	case !c.Enabled && c.ByBroker:

@@ -35,7 +35,9 @@ func TestTopicsOfTheRules(t *testing.T) {
 		router.Rule{Table: "app.d", Topic: impossible}, router.Rule{Table: "app.e", Topic: "missing-topic"},
 		router.Rule{Table: "app.f", Topic: pattern[:len(pattern)-4] + "{event_type}"}, router.Rule{Table: "app.g", Topic: "none-of-{event_type}"})
 	o.Kafka = kafka.Options{Brokers: []string{at, nothingListens}}
+	o.DeadLetterTopics = []string{"missing-letters"}
 	r := run(t, o)
+	expect(t, r, "kafka", "topic missing-letters", preflight.Failed, "--config max.message.bytes=8388608")
 	expect(t, r, "kafka", "brokers", preflight.OK, "1 broker is reachable")
 	expect(t, r, "kafka", "broker "+nothingListens, preflight.Warning, "nothing listens")
 	expect(t, r, "kafka", "producer id", preflight.OK)

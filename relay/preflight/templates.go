@@ -103,7 +103,7 @@ func (k *cluster) pattern(label, probe string, matching int) {
 	default:
 		k.add(Warning, label, "names come from rows, and no topic matches yet: a row waits until its topic exists").
 			do("create a topic for each value, or let the relay do it (kafka.create_topics)",
-				k.commands.CreateTopic("<topic>", 6, min(3, k.count)))
+				k.commands.CreateRowTopic("<topic>", 6, k.count))
 	}
 }
 

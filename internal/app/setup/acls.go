@@ -28,6 +28,7 @@ func KafkaCommands(cfg *config.Config) admin.Commands {
 func adminRelay(cfg *config.Config) admin.Relay {
 	return admin.Relay{
 		Name: cfg.Name, IAM: cfg.Kafka.SASL.Mechanism == config.MechanismMSKIAM,
+		DeadLetterTopics: PoisonTopics(cfg, func(config.Poison) bool { return true }),
 		Needs: sync.OnceValue(func() (needs []admin.ACL) {
 			for _, a := range KafkaACLs(cfg) {
 				needs = append(needs, admin.ACL(a))

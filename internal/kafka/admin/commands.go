@@ -21,6 +21,8 @@ type Relay struct {
 	IAM bool
 	// Needs returns all ACLs of the relay's configuration. It may be nil.
 	Needs func() []ACL
+	// DeadLetterTopics are the topics of the poison policies.
+	DeadLetterTopics []string
 }
 
 // Commands writes shell commands for one cluster and one user. What it cannot know is a placeholder in <>, unquoted so
@@ -61,6 +63,20 @@ func (c Commands) CreateTopic(topic string, partitions, replicas int, settings .
 		command += fmt.Sprintf(" --config min.insync.replicas=%d", replicas-1)
 	}
 	return command + repeated("--config", settings)
+}
+
+// deadLetterSettings keep a dead letter for 30 days, and the value of a row that is too large for a usual topic. Some
+// managed services refuse a larger limit than this one.
+var deadLetterSettings = []string{"retention.ms=2592000000", "max.message.bytes=8388608"}
+
+// CreateRowTopic returns the command that creates a topic for rows or dead letters, as durable as that number of
+// brokers allows. A count below 1 means the broker's default.
+func (c Commands) CreateRowTopic(topic string, partitions, brokers int) string {
+	var settings []string
+	if slices.Contains(c.DeadLetterTopics, topic) {
+		settings = deadLetterSettings
+	}
+	return c.CreateTopic(topic, partitions, min(3, brokers), settings...)
 }
 
 // AlterTopic returns the command that changes one setting, written as key=value.

@@ -1,0 +1,42 @@
+package kafkasink
+
+import (
+	"strings"
+	"testing"
+
+	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/relay/kafka"
+)
+
+func TestAMissingTopicIsCreatedAsTheChecklistSays(t *testing.T) {
+	t.Parallel()
+	s := &Sink{options: kafka.Options{
+		Brokers: []string{"k:9092"}, CreateTopics: kafka.CreateTopics{Partitions: 6},
+		Relay: admin.Relay{DeadLetterTopics: []string{"dead"}},
+	}}
+	for _, c := range []struct {
+		topic   string
+		brokers int
+		want    string
+	}{
+		{"rows", 0, "--partitions 6"},
+		{"rows", 1, "--partitions 6 --replication-factor 1"},
+		{"rows", 3, "--replication-factor 3 --config min.insync.replicas=2"},
+		{"rows", 9, "--replication-factor 3 --config min.insync.replicas=2"},
+		{"dead", 3, "min.insync.replicas=2 --config retention.ms=2592000000 --config max.message.bytes=8388608"},
+	} {
+		p := s.stallProblem(kafka.Stall{Topic: c.topic, Reason: kafka.StallMissing}, c.brokers)
+		if command := p.Steps[0].Command; !strings.HasSuffix(command, c.want) {
+			t.Errorf("topic %s on %d brokers: got %q, want it to end with %q", c.topic, c.brokers, command, c.want)
+		}
+	}
+}
+
+// The relay stops reading at a poison record, unlike at any other stall.
+func TestAPoisonRecordStopsAllTopics(t *testing.T) {
+	t.Parallel()
+	p := new(Sink).stallProblem(kafka.Stall{Topic: "rows", Reason: kafka.StallPoison}, 1)
+	if p.AsEffect != "new rows of all topics wait" {
+		t.Errorf("its effect is %q", p.AsEffect)
+	}
+}
