@@ -37,6 +37,7 @@ var (
 type waiting struct {
 	count         int
 	unpublishable int
+	unreached     int // by redrive; only these park their keys
 	oldest        time.Time
 	reasons       []string      // each once, and at most maxReasons
 	first         []Entry       // at most shownLetters
@@ -53,6 +54,7 @@ func (w *waiting) add(more waiting) {
 	}
 	w.count += more.count
 	w.unpublishable += more.unpublishable
+	w.unreached += more.unreached
 	w.first = append(slices.Clip(w.first), more.first[:min(len(more.first), shownLetters-len(w.first))]...)
 
 	for _, reason := range more.reasons {
@@ -309,6 +311,9 @@ func (b *Backlog) update(ctx context.Context, q *Queue, partition int32, place k
 	restarted, err := q.topic.Follow(ctx, partition, place, &read, func(message kafka.Letter) error {
 		if e, _ := q.classify(message); e != nil && e.State == Pending {
 			found.add(waitingOf(e))
+			if !message.Done {
+				found.unreached++
+			}
 			rows.add(e)
 			if t.rows.mayHave(e) {
 				seenBefore.add(e)

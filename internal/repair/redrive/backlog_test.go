@@ -23,6 +23,7 @@ func TestBacklogCountsOnlyWaitingDeadLetters(t *testing.T) {
 	b := &redrive.Backlog{
 		Kafka: f.o.Kafka, Relay: f.o.Relay, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		Topics: func(context.Context) ([]string, error) { return []string{f.o.Topic, f.o.Topic + "-absent"}, nil },
+		Parks:  func(string) bool { return true },
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(b)
@@ -50,8 +51,13 @@ func TestBacklogCountsOnlyWaitingDeadLetters(t *testing.T) {
 	}
 	f.must(f.discard(3))
 	await("a discarded one is left out", 4)
+	parks := func() bool { return len(b.Problems()[0].Effects) > 0 }
+	if !parks() {
+		t.Error("it does not say that keys are parked")
+	}
 	f.must(f.letters().Done(0, 6))
 	await("the unpublishable ones outlast a redrive", 2)
+	sandbox.Eventually(t, "their keys are no longer said to be parked", func() bool { return !parks() })
 	admin, err := sarama.NewClusterAdmin(f.o.Kafka.Brokers, nil)
 	f.must(err)
 	defer admin.Close()

@@ -62,7 +62,7 @@ func (w *waiting) problem(topic string, parks bool) problem.Problem {
 	}
 	p.What = fmt.Sprintf("%s %s in topic %s: %s", quote.Count(w.count, "row"),
 		quote.Plural(w.count, "is a dead letter", "are dead letters"), topic, strings.Join(named, ", "))
-	if parks {
+	if parks && w.unreached > 0 {
 		p.Effects = []string{"later rows of their keys become dead letters too"}
 	}
 	command := func(verb string) string { return "outbox-relay dead-letter " + verb + " --topic " + quote.Shell(topic) }
