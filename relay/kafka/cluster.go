@@ -90,7 +90,11 @@ func (p *Publisher) learn(resp *sarama.MetadataResponse, now time.Time) {
 			p.forget(n)
 		}
 	}
+	p.brokers = max(p.brokers, len(resp.Brokers))
 	for _, m := range resp.Topics {
+		if len(m.Partitions) > 0 {
+			p.brokers = max(p.brokers, len(m.Partitions[0].Replicas))
+		}
 		if t := p.topics[m.Name]; t != nil {
 			p.learnTopic(t, m, now)
 		}

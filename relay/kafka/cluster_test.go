@@ -159,6 +159,13 @@ func TestTooFewReplicasHoldUpOnlyTheirPartition(t *testing.T) {
 	if longest > time.Second {
 		t.Errorf("a neighbour waited %v", longest)
 	}
+	if brokers := h.p.Stats().Brokers; brokers != 3 {
+		t.Errorf("it counts %d brokers, and so would advise too few replicas", brokers)
+	}
+	sandbox.Eventually(t, "an inspection finds two replicas in sync", func() bool {
+		in, err := kafka.Inspect(ctx, kafka.Options{Brokers: k.Addrs()}, []string{replicated})
+		return err == nil && in.Topics[0].InSync == 2
+	})
 	if err := k.Broker(3).Start(ctx); err != nil {
 		t.Fatal(err)
 	}

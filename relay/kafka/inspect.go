@@ -44,6 +44,8 @@ type TopicInspection struct {
 	ReplicationFactor int
 	// Leaderless is how many partitions have no leader now.
 	Leaderless int
+	// InSync is the lowest number of in-sync replicas that a partition has now.
+	InSync int
 	// Write reports whether the user may write to it.
 	Write Permission
 	// ConfigErr is why its configuration could not be read, or nil.
@@ -176,6 +178,9 @@ func inspectTopic(name string, m *sarama.TopicMetadata) TopicInspection {
 	for i, p := range m.Partitions {
 		if i == 0 || len(p.Replicas) < t.ReplicationFactor {
 			t.ReplicationFactor = len(p.Replicas)
+		}
+		if i == 0 || len(p.Isr) < t.InSync {
+			t.InSync = len(p.Isr)
 		}
 		if p.Leader < 0 {
 			t.Leaderless++

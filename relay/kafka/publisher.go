@@ -18,11 +18,12 @@ type Publisher struct {
 	control *control
 	parking *parking // nil without Options.Parking
 
-	mu     sync.Mutex
-	chunks chunks
-	topics map[string]*topic
-	recent *topic // the topic of the last record
-	nodes  map[int32]*node
+	mu      sync.Mutex
+	chunks  chunks
+	topics  map[string]*topic
+	recent  *topic // the topic of the last record
+	nodes   map[int32]*node
+	brokers int // see Stats.Brokers
 	// origins lists the records' tables and rules, and numbers maps each to its index.
 	origins      []origin
 	numbers      map[origin]uint32

@@ -36,7 +36,7 @@ type Stats struct {
 	Halted []*PoisonError
 	// Connected are the addresses of the brokers with an open produce connection.
 	Connected []string
-	// Brokers counts the brokers in the latest metadata.
+	// Brokers is the most brokers that metadata has shown, as running or as the replicas of a partition.
 	Brokers int
 	// NoProducerID is why there is no producer id, the first thing that the publisher requests. It is empty until an
 	// attempt fails, and once there is an id.
@@ -72,7 +72,7 @@ func (p *Publisher) Stats() Stats {
 	now := time.Now()
 	s := Stats{
 		InFlightRecords: p.outstanding + p.txn.uncommitted(), InFlightBytes: p.chunks.used + p.chunks.aside,
-		HeldRecords: p.held, Brokers: len(p.nodes),
+		HeldRecords: p.held, Brokers: p.brokers,
 		NoProducerIDErr: p.noProducerID, LastAnswer: p.respondedAt, LastError: p.lastErr, LastErrorAt: p.lastErrAt,
 	}
 	if p.noProducerID != nil {

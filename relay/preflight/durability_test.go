@@ -17,3 +17,16 @@ func TestUnlistedReplicasAreUnknown(t *testing.T) {
 		}
 	}
 }
+
+func TestATopicWithTooFewReplicasInSyncFails(t *testing.T) {
+	t.Parallel()
+	for inSync, want := range map[int]State{0: OK, 1: Failed, 2: OK, 3: OK} { // 0 is unknown
+		k := &cluster{plan: &plan{}}
+		k.topic(&kafka.TopicInspection{
+			Name: "t", Exists: true, Partitions: 2, ReplicationFactor: 3, MinInSync: 2, InSync: inSync,
+		}, nil)
+		if len(k.items) != 1 || k.items[0].State != want || want == Failed && k.items[0].Effect != Outage {
+			t.Errorf("with %d in sync: got %+v", inSync, k.items)
+		}
+	}
+}

@@ -37,7 +37,7 @@ type cluster struct {
 	section
 	plan     *plan
 	commands admin.Commands
-	count    int // of brokers in the cluster
+	count    int // of brokers in the cluster, with those that are down but hold a replica of a known topic
 
 	asker          *permission.Asker // nil after askerErr
 	askerErr       error
@@ -222,6 +222,10 @@ func (k *cluster) inspect(ctx context.Context, names []string) (*kafka.Inspectio
 
 func (k *cluster) cluster(in *kafka.Inspection) {
 	k.count = len(in.Brokers)
+	for _, t := range in.Topics {
+		k.count = max(k.count, t.ReplicationFactor)
+	}
+
 	reached := 0
 	for _, b := range in.Brokers {
 		if b.Err == nil {
@@ -231,8 +235,8 @@ func (k *cluster) cluster(in *kafka.Inspection) {
 		k.add(Failed, fmt.Sprintf("broker %d", b.ID), "%s", kafka.Explain(k.plan.Kafka, b.Addr, b.Err)).
 			with(Tolerated) // it may lead no partition; a standby probes the leaders
 	}
-	if reached == k.count {
-		k.add(OK, checks.Brokers, "%s reachable", quote.Counted(k.count, "broker is", "brokers are"))
+	if reached == len(in.Brokers) {
+		k.add(OK, checks.Brokers, "%s reachable", quote.Counted(reached, "broker is", "brokers are"))
 	}
 }
 
@@ -316,6 +320,9 @@ func (k *cluster) durability(label string, t *kafka.TopicInspection) {
 	case isr > rf:
 		k.add(Failed, label, "%s: no record can ever be acknowledged", found).
 			do("lower min.insync.replicas", k.alter(t.Name, "min.insync.replicas", max(rf-1, 1)))
+	case t.InSync > 0 && t.InSync < isr:
+		k.add(Failed, label, "%s: a partition has only %s, so it takes no records", found,
+			quote.Count(t.InSync, "in-sync replica")).with(Outage).do("start the missing brokers")
 	case rf == 1:
 		k.add(Warning, label, "%s: one disk failure loses records, and one broker outage stalls publishing", found).
 			do(addReplicas + "; this matters only on brokers with local disks")
