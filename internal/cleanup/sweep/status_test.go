@@ -1,10 +1,12 @@
 package sweep
 
 import (
+	"context"
 	"testing"
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 )
 
@@ -13,7 +15,7 @@ func TestListedRowsOutliveARun(t *testing.T) {
 	s, name := New(Options{}), binlog.TableName{Schema: "a", Name: "b"}
 	unsettled := func(binlog.TableName) time.Time { return time.Time{} }
 	s.setSettled(unsettled)
-	s.store(name, table{left: verify.Left{Rows: 5}})
+	s.store(name, table{left: verify.Left{Rows: 5}}, 0)
 	s.setSettled(nil)
 	if _, _, known := s.Left(name); known || len(s.Problems()) > 0 {
 		t.Errorf("an instance that does not sweep lists %v", s.Problems())
@@ -21,5 +23,25 @@ func TestListedRowsOutliveARun(t *testing.T) {
 	s.setSettled(unsettled)
 	if rows, _, _ := s.Left(name); rows != 5 || len(s.Problems()) != 1 {
 		t.Errorf("the next run counts %d rows, and lists %v", rows, s.Problems())
+	}
+}
+
+// fix deletes the rows and has them recounted, while a round still compares them.
+func TestARoundDoesNotListRowsAgainAfterARecount(t *testing.T) {
+	for recounted, want := range map[bool]int64{false: 5, true: 0} {
+		s := New(Options{OpenRows: func(context.Context) (*outboxread.Reader, error) { return new(outboxread.Reader), nil }})
+		s.setSettled(func(binlog.TableName) time.Time { return time.Now() })
+		name, compared := binlog.TableName{Schema: "a", Name: "b"}, table{left: verify.Left{Rows: 5}}
+		if recounted {
+			s.Recount(t.Context())
+		}
+
+		s.storeFresh(name, &compared, 0, func() error {
+			compared.probed(nil)
+			return nil
+		})
+		if rows, _, known := s.Left(name); rows != want || !known {
+			t.Errorf("recounted %v: it lists %d rows, known %v", recounted, rows, known)
+		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"outbox-relay/binlog"
@@ -57,6 +58,8 @@ type Sweeper struct {
 	mu      sync.Mutex
 	tables  map[binlog.TableName]table // outlives a Run, so that a skip or a pause does not take rows off the list
 	settled settledFunc                // nil unless Run is running
+
+	recounts atomic.Int64 // calls of Recount
 }
 
 // settledFunc is mark.Marker.Settled.
@@ -166,6 +169,7 @@ func (s *Sweeper) eachTable(ctx context.Context, work func(binlog.TableName, *ta
 	for i := range rows.Tables {
 		source := &rows.Tables[i]
 		present[source.Name] = source.Policy.Swept
+		recounts := s.recounts.Load()
 		t, settled := s.load(source.Name)
 		if !source.Policy.Swept || settled.IsZero() {
 			continue
@@ -175,10 +179,11 @@ func (s *Sweeper) eachTable(ctx context.Context, work func(binlog.TableName, *ta
 
 		// A row's own time is a little earlier than its commit.
 		before := settled.Add(-min(s.interval, listedInterval))
-		err := t.probe(ctx, rows, source, before, &session) // marking reports a table that cannot be read
+		probe := func() error { return t.probe(ctx, rows, source, before, &session) }
+		err := probe() // marking reports a table that cannot be read
 		if err == nil {
 			err = work(source.Name, &t, before)
-			s.store(source.Name, t)
+			s.storeFresh(source.Name, &t, recounts, probe)
 		}
 		errs = append(errs, err)
 	}
@@ -199,12 +204,26 @@ func (s *Sweeper) load(name binlog.TableName) (table, time.Time) {
 	return t, settled(name)
 }
 
-func (s *Sweeper) store(name binlog.TableName, t table) {
+// storeFresh stores a table that was loaded after that many recounts. After a further one it probes the table again,
+// or it would list the rows that a command has deleted meanwhile.
+func (s *Sweeper) storeFresh(name binlog.TableName, t *table, recounts int64, probe func() error) {
+	for !s.store(name, *t, recounts) {
+		recounts = s.recounts.Load()
+		_ = probe() // after an error they stay listed until the next round
+	}
+}
+
+// store reports false, and stores nothing, if there were more recounts than that.
+func (s *Sweeper) store(name binlog.TableName, t table, recounts int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.recounts.Load() != recounts {
+		return false
+	}
 	if s.settled != nil {
 		s.tables[name] = t
 	}
+	return true
 }
 
 // sweep deletes the rows of a table that Kafka has, and notes the others in t.
@@ -243,6 +262,7 @@ func (s *Sweeper) sweep(
 // Recount looks at the tables at once, after a command has deleted rows. It compares none, but the next round
 // retries those that are listed.
 func (s *Sweeper) Recount(ctx context.Context) {
+	s.recounts.Add(1)
 	_ = s.eachTable(ctx, func(_ binlog.TableName, t *table, _ time.Time) error { // after an error they stay listed
 		t.retryAt = time.Time{}
 		return nil
