@@ -8,11 +8,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
@@ -34,7 +36,8 @@ type moveOperator struct {
 	steps  map[string]func() // by the start of their line
 	losses []relay.PossibleLoss
 
-	rowsWait bool // for the delayed delete
+	rowsWait       bool // for the delayed delete
+	lostCheckpoint bool // so nothing shows that the rows before the rewind were published
 }
 
 // newMoveOperator returns once a relay publishes under load. With moveAudit, it has the checklist's cleanup too.
@@ -267,10 +270,14 @@ func (m *moveOperator) account(rewinds int, clusters ...[]string) *relaytest.Rep
 	return report
 }
 
-// endDelay makes the rows due that have waited throughout the move. They must go without a command.
+// endDelay makes the rows due that have waited throughout the move. They must go without a command, unless the
+// checkpoint was lost.
 func (m *moveOperator) endDelay() {
 	m.replaceAll(waitingRule, dueRule)
 	m.start()
+	if m.lostCheckpoint {
+		m.giveUpPendingRows()
+	}
 
 	const count = "SELECT (SELECT COUNT(*) FROM orders_outbox) + (SELECT COUNT(*) FROM shipments_outbox)"
 	var left int
@@ -282,5 +289,19 @@ func (m *moveOperator) endDelay() {
 	})
 	if !ended {
 		m.t.Errorf("%d rows stay; the problems are %+v", left, last.Problems)
+	}
+}
+
+// giveUpPendingRows demands that both tables keep and list rows, and takes the last step of each problem.
+func (m *moveOperator) giveUpPendingRows() {
+	var pending []problem.Problem
+	m.await("both tables list rows", func() bool {
+		pending = slices.DeleteFunc(m.status().Problems, func(p problem.Problem) bool {
+			return p.Code != problem.RowsPending
+		})
+		return len(pending) == 2
+	})
+	for _, p := range pending {
+		m.t.Log(m.run(0, p.Steps[len(p.Steps)-1].Command+" --yes"))
 	}
 }

@@ -189,6 +189,7 @@ func TestMoveToANewKafka(t *testing.T) {
 				return a != nil && a.Through.After(loaded.Add(2*time.Second))
 			})
 			m.follow("When the old cluster is gone", 0)
+			m.lostCheckpoint = o.KafkaStore || o.ExactlyOnce
 			m.account(1, old.Addrs(), next.Addrs())
 		})
 		t.Run("mirror/"+store, func(t *testing.T) {
