@@ -699,7 +699,10 @@ func TestAuditMissesNoRowAfterItsTableGotAnotherID(t *testing.T) {
 			t.Parallel()
 			s, _ := newPlainSite(t, e2e.SiteOptions{}, false, c.key, "")
 			s.run(auditWaits)
+			// A pass that is beginning could take the row without its INSERT, and each would then find the record.
+			stop(t, s.relay)
 			s.exec(fmt.Sprintf(plainRow, 1, "published"))
+			s.run(auditWaits)
 			waitRelayed(t, s.Site, s.relay)
 			stop(t, s.relay)
 			s.exec("ALTER TABLE plain_1 " + c.change)
