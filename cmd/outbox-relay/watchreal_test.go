@@ -401,7 +401,7 @@ func TestWatchAndTraceWithTheLeastPrivileges(t *testing.T) {
 	s.want(1, s.replica, findings{watch.Missing: {"7"}}, login...)
 	const statements = "FROM mysql.general_log WHERE command_type = 'Query' AND user_host NOT LIKE 'root%'"
 	const reads = `^((EXPLAIN FORMAT=TRADITIONAL |[(])?SELECT|SHOW|` +
-		`SET (SESSION|@|NAMES|character_set)|START TRANSACTION READ ONLY|COMMIT|XA RECOVER)`
+		`(/[*]![0-9]+ )?SET (SESSION|@|NAMES|character_set)|START TRANSACTION READ ONLY|COMMIT|XA RECOVER)`
 	t.Log(query(t, m, "SELECT COUNT(*) "+statements), "statements")
 	if others := query(t, m, "SELECT IFNULL(GROUP_CONCAT(DISTINCT LEFT(argument, 80)), '') "+statements+
 		" AND (CONVERT(argument USING utf8mb4) NOT RLIKE '"+reads+"' OR argument LIKE '%GET_LOCK%')"); others != "" {
