@@ -279,7 +279,7 @@ $(STRESS): need-servers
 ##@ Releases
 
 .PHONY: pre-release
-pre-release: need-servers ## Run the slow tests and the other checks that .ci/run leaves out; it takes 90 minutes
+pre-release: need-servers ## Run the slow tests and the other checks that .ci/run leaves out; it takes 100 minutes
 	@.ci/release
 
 # The manual page and the completions, laid out as under /usr/share.
