@@ -43,7 +43,7 @@ func TestFootprintOfManyTables(t *testing.T) {
 	r := start(t, s, e2e.RelayOptions{})
 	waitWithoutHalt(t, s, r)
 	t.Logf("caught up after %s", time.Since(began).Round(time.Second/10))
-	connections := connectionsOfStart(t, s)
+	connections := connectionsOfStart(markSite{s, t})
 	file, err := os.Stat(s.CheckpointPath())
 	if err != nil {
 		t.Fatal(err)
@@ -59,17 +59,11 @@ func TestFootprintOfManyTables(t *testing.T) {
 
 // connectionsOfStart returns how many connections the relay has opened, without the one that measures the binlog
 // headroom. A timer opens that one, before or after the relay has caught up, so the count waits for it.
-func connectionsOfStart(t *testing.T, s *e2e.Site) int {
-	t.Helper()
-	count := func(query string) (n int) {
-		if err := s.DB.QueryRowContext(testContext(t), query, s.Database()).Scan(&n); err != nil {
-			t.Fatal(err)
-		}
-		return n
-	}
-	sandbox.Eventually(t, "the first measurement of the binlog headroom", func() bool {
-		return count(`SELECT COUNT_STAR FROM performance_schema.events_statements_summary_by_user_by_event_name
-			WHERE USER = ? AND EVENT_NAME = 'statement/sql/show_binlogs'`) > 0
+func connectionsOfStart(s markSite) int {
+	s.t.Helper()
+	sandbox.Eventually(s.t, "the first measurement of the binlog headroom", func() bool {
+		return s.number(`SELECT COUNT_STAR FROM performance_schema.events_statements_summary_by_user_by_event_name
+			WHERE USER = DATABASE() AND EVENT_NAME = 'statement/sql/show_binlogs'`) > 0
 	})
-	return count("SELECT TOTAL_CONNECTIONS FROM performance_schema.users WHERE USER = ?") - 1
+	return s.number("SELECT TOTAL_CONNECTIONS FROM performance_schema.users WHERE USER = DATABASE()") - 1
 }

@@ -95,6 +95,13 @@ func (s markSite) value(query string) (text string) {
 	return text
 }
 
+func (s markSite) number(query string) int {
+	s.t.Helper()
+	n, err := strconv.Atoi(s.value(query))
+	sandbox.Require(s.t, err)
+	return n
+}
+
 func (s markSite) expect(query, want string) {
 	s.t.Helper()
 	if got := s.value(query); got != want {

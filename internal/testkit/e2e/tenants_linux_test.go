@@ -85,13 +85,6 @@ func (s *tenants) write(tenant int) {
 	sandbox.Require(s.t, err)
 }
 
-func (s *tenants) number(query string) int {
-	s.t.Helper()
-	n, err := strconv.Atoi(s.value(query))
-	sandbox.Require(s.t, err)
-	return n
-}
-
 func (s *tenants) saves(r *e2e.Relay) float64 {
 	s.t.Helper()
 	n, err := r.Metric(s.t.Context(), fmt.Sprintf(`outbox_relay_checkpoint_saves_total{source="tenants-%d"}`, s.runs))
