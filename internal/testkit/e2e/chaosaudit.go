@@ -90,7 +90,7 @@ func (s *Site) auditAlarms() (lines []string) {
 
 // newChaosAuditor creates its topics, and completes the options of the run's site.
 func newChaosAuditor(ctx context.Context, r *chaosRun, o *SiteOptions) (*chaosAuditor, error) {
-	prefix := fmt.Sprintf("audit-%06x.", rand.N(1<<24))
+	prefix := "audit-" + nameSuffix() + "."
 	a := &chaosAuditor{run: r, compacted: prefix + "compacted", dead: prefix + "dead", stop: make(chan struct{})}
 	o.Config = fmt.Sprintf("audit: {enabled: true, delay: %v}", chaosAuditDelay)
 	o.Rules = fmt.Sprintf("  - {table: <database>.extra_outbox, topic: %s, headers: [{name: revision, value: r0}], "+

@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -104,7 +103,7 @@ func NewSite(ctx context.Context, o SiteOptions) (*Site, error) {
 	if o.MySQL.NoGTIDs() {
 		o.SourceConfig += ", position: file"
 	}
-	s := &Site{o: o, Name: fmt.Sprintf("e2e-%s-%06x", o.Label, rand.N(1<<24))}
+	s := &Site{o: o, Name: "e2e-" + o.Label + "-" + nameSuffix()}
 	if err := s.make(ctx); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
