@@ -64,29 +64,19 @@ func (k *Kafka) CreateTopic(ctx context.Context, name string, partitions, replic
 		detail.ConfigEntries[key] = &value
 	}
 	create := func() error {
-		admin, err := k.Admin()
+		config := adminConfig()
+		config.Admin.Retry.Max = 0 // retryCreation must see each attempt
+		admin, err := sarama.NewClusterAdmin(k.internalAddrs(), config)
 		if err != nil {
-			return err
+			return fmt.Errorf("connecting to Kafka: %w", err)
 		}
 		defer admin.Close()
 		return admin.CreateTopic(name, detail, false)
 	}
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	for {
-		err := create()
-		if err == nil {
-			break
-		}
-		// The broker's answer is final, but for too few brokers if there are enough: one may
-		// have lost its session for a moment. Without an answer, a node may just have been killed.
-		var refusal *sarama.TopicError
-		final := errors.As(err, &refusal) &&
-			(refusal.Err != sarama.ErrInvalidReplicationFactor || replicas > len(k.Addrs()))
-		if final || ctx.Err() != nil {
-			return fmt.Errorf("creating topic %s: %w", name, err)
-		}
-		sleep(ctx, 50*time.Millisecond)
+	if err := retryCreation(ctx, create, replicas <= len(k.Addrs())); err != nil {
+		return fmt.Errorf("creating topic %s: %w", name, err)
 	}
 	led := func(p *sarama.PartitionMetadata) bool { return p.Err == sarama.ErrNoError && k.runs(p.Leader) }
 	if err := k.awaitTopic(ctx, name, partitions, led); err != nil {
@@ -98,6 +88,32 @@ func (k *Kafka) CreateTopic(ctx context.Context, name string, partitions, replic
 		}
 	}
 	return nil
+}
+
+// retryCreation calls create until the topic is created, a broker refuses it for good, or ctx ends.
+func retryCreation(ctx context.Context, create func() error, enoughBrokers bool) error {
+	unanswered := false
+	for {
+		err := create()
+		var refusal *sarama.TopicError
+		switch {
+		case err == nil:
+			return nil
+		case !errors.As(err, &refusal):
+			unanswered = true // a node may just have been killed
+		case refusal.Err == sarama.ErrTopicAlreadyExists && unanswered:
+			return nil // the attempt without an answer has created it
+		case refusal.Err == sarama.ErrNotController:
+			// The next attempt finds the new controller.
+		case refusal.Err == sarama.ErrInvalidReplicationFactor && enoughBrokers:
+			// A broker may have lost its session for a moment.
+		default:
+			return err
+		}
+		if sleep(ctx, 50*time.Millisecond); ctx.Err() != nil {
+			return err
+		}
+	}
 }
 
 // Settle returns when every running broker has applied the administrative changes made so far. The controller confirms
