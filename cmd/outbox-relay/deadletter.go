@@ -72,8 +72,8 @@ func (d *deadLetters) redriveCommand() *cobra.Command {
 		Long: `Publish pending dead letters to their original topics, with their keys, headers and order. Fix the cause first:
 redrive stops at a dead letter that Kafka rejects again. One without a complete record cannot be published; it is
 reported and stays pending until "outbox-relay fix" publishes its row or you discard it. Later rows of its key overtake
-it; to keep their order, run fix instead. An interrupted redrive resumes, and may repeat up to 500 records. With
-park_keys, redrive continues until it has caught up with the relay, which then releases the keys.
+it; to keep a parked key in order, run fix instead. An interrupted redrive resumes, and may repeat up to 500 records.
+With park_keys, redrive continues until it has caught up with the relay, which then releases the keys.
 
 With after_publish, it then marks or deletes the rows. If MySQL cannot be reached it only warns; the next run does it.`,
 		Args: noArgs,
