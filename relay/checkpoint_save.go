@@ -15,7 +15,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/problem/stored"
-	"outbox-relay/internal/support/resume"
+	"outbox-relay/internal/resume"
 	"outbox-relay/internal/table/rulehistory"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/app/systemd"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/systemd"
 )
 
 // filePatience is how long a start waits for secrets and certificates, which an agent may write a moment later.

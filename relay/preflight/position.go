@@ -11,8 +11,8 @@ import (
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/resume"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/internal/support/resume"
 	"outbox-relay/internal/support/timearg"
 )
 

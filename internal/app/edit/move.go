@@ -14,7 +14,7 @@ import (
 	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/stored"
-	"outbox-relay/internal/support/resume"
+	"outbox-relay/internal/resume"
 )
 
 // SetByOperator is the Instance of a checkpoint that no relay has saved since an operator set it.

@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/support/authtoken"
+	"outbox-relay/internal/app/authtoken"
 	"outbox-relay/relay/kafka"
 )
 

@@ -17,7 +17,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
-	"outbox-relay/internal/support/authtoken"
+	"outbox-relay/internal/app/authtoken"
 	"outbox-relay/internal/testkit/fakemysql"
 	"outbox-relay/internal/testkit/sandbox"
 )

@@ -8,8 +8,8 @@ import (
 	"strconv"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/authtoken"
 	"outbox-relay/internal/kafka/schemaregistry"
-	"outbox-relay/internal/support/authtoken"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )

@@ -60,7 +60,7 @@ var rules = []rule{
 	{name: "relay", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/cleanup/mark", "internal/table/poll",
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
-		"internal/mysql/lease", "internal/support/resume", "internal/wiring",
+		"internal/mysql/lease", "internal/resume", "internal/wiring",
 		"internal/table/rulehistory", "internal/table/rowdiff", "internal/mysql/ddl", "internal/problem/stored",
 	}},
 	{name: "relay/kafka", imports: []string{
@@ -83,7 +83,7 @@ var rules = []rule{
 	{name: "relay/preflight", imports: []string{
 		"snapshot", "binlog", "binlog/*", "router", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
 		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile", "internal/kafka/conn",
-		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/support/resume", "internal/kafka/permission",
+		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/resume", "internal/kafka/permission",
 	}},
 	{name: "relay/relaytest"},
 	{name: "examples/orders/internal/shop", imports: []string{"kit/*", "examples/*"}},
@@ -98,10 +98,14 @@ var rules = []rule{
 	{name: "cmd/*", imports: []string{
 		"binlog", "binlog/gtid", "router", "checkpoint", "checkpoint/*", "config", "config/*", "relay", "relay/fleet",
 		"relay/httpd", "relay/preflight", "internal/app", "internal/repair/redrive", "internal/readback/outboxread",
-		"internal/repair/replay", "internal/readback/verify", "internal/support/systemd", "internal/report",
+		"internal/repair/replay", "internal/readback/verify", "internal/report",
 		"internal/adopt/watch", "internal/repair/fix", "internal/problem/stored", "internal/app/*",
 	}},
-	{name: "internal/app/setup", imports: componentsAnd()},
+	{name: "internal/app/authtoken", imports: []string{
+		"config", "internal/kafka/conn", "internal/mysql/mysqlsession",
+	}},
+	{name: "internal/app/systemd", imports: []string{"relay"}},
+	{name: "internal/app/setup", imports: componentsAnd("authtoken")},
 	{name: "internal/app/history", imports: componentsAnd("setup")},
 	{name: "internal/app/start", imports: componentsAnd("setup", "history")},
 	{name: "internal/app/check", imports: componentsAnd("setup", "history", "start")},
@@ -109,6 +113,7 @@ var rules = []rule{
 	{name: "internal/app/operate", imports: componentsAnd("setup", "history", "start", "check", "edit")},
 	{name: "internal/app", imports: componentsAnd("*")},
 	{name: "internal/wiring", imports: []string{"checkpoint"}, pure: true},
+	{name: "internal/resume", imports: []string{"binlog", "binlog/gtid", "checkpoint"}, pure: true},
 	{name: "internal/cleanup", imports: []string{"router", "internal/table/outbox"}, pure: true},
 	{name: "internal/table/outbox", imports: []string{
 		"binlog", "binlog/*", "router", "internal/mysql/catalog", "internal/mysql/mysqlconn", "internal/mysql/primary",
@@ -176,14 +181,9 @@ var rules = []rule{
 	}},
 	{name: "internal/kafka/schemaregistry", imports: []string{"router", "internal/mysql/jsonpath"}},
 	{name: "internal/kafka/tracing", imports: []string{"binlog", "binlog/*", "config", "router", "relay/kafka"}},
-	{name: "internal/support/authtoken", imports: []string{
-		"config", "internal/kafka/conn", "internal/mysql/mysqlsession",
-	}},
-	{name: "internal/support/systemd", imports: []string{"relay"}},
 	{name: "internal/mysql/jsonpath", imports: []string{"binlog/*"}, pure: true},
 	{name: "internal/readback/sieve", imports: []string{"internal/support/spool"}},
 	{name: "internal/support/extsort", imports: []string{"internal/support/spool"}},
-	{name: "internal/support/resume", imports: []string{"binlog", "binlog/gtid", "checkpoint"}, pure: true},
 	{name: "internal/support/textfile"},
 	{name: "internal/support/timearg", pure: true},
 	{name: "internal/support/timetext", pure: true},
@@ -245,7 +245,7 @@ func componentsAnd(layers ...string) []string {
 		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*", "config",
 		"internal/adopt/*", "internal/cleanup/*", "internal/kafka/*", "internal/mysql/*", "internal/problem/*",
 		"internal/readback/*", "internal/repair/*", "internal/report", "internal/support/*", "internal/table/*",
-		"internal/wiring",
+		"internal/wiring", "internal/resume",
 	}
 	for _, layer := range layers {
 		imports = append(imports, "internal/app/"+layer)
@@ -261,6 +261,9 @@ var utilities = []string{
 	"internal/problem/loss", "internal/support/async", "internal/table/rowid", "internal/table/trouble",
 	"internal/kafka/admin", "internal/cleanup", "internal/table/naming",
 }
+
+// groundFloor are packages that import nothing else of the project, not even the utilities, whatever their rules say.
+const groundFloor = "internal/support/*"
 
 // notForProduction are packages that only tests, the demo and other programs of this repository use.
 var notForProduction = []string{"relay/relaytest", "checkpoint/storetest", "internal/testkit/*", "examples/*"}
@@ -318,7 +321,8 @@ func TestFaultsAreFound(t *testing.T) {
 		"the deleter in a reader": {
 			"outbox-relay/internal/readback/outboxread", []string{"outbox-relay/internal/cleanup/mark"},
 		},
-		"a stranger": {"outbox-relay/helpers", nil},
+		"above the ground floor": {"outbox-relay/internal/support/spool", []string{"outbox-relay/internal/problem"}},
+		"a stranger":             {"outbox-relay/helpers", nil},
 	} {
 		if len(faultsOf(p)) == 0 {
 			t.Errorf("%s: %s may not import %v, and nothing was found", name, p.ImportPath, p.Imports)
@@ -359,6 +363,9 @@ func faultsOf(p listed) (faults []string) {
 			if !anyFits(rules[at].imports, own) && (!anyFits(utilities, own) || fits("kit/*", name)) {
 				faults = append(faults,
 					fmt.Sprintf("%s imports %s, and may import of the project only %v", name, own, rules[at].imports))
+			}
+			if fits(groundFloor, name) && !fits(groundFloor, own) {
+				faults = append(faults, fmt.Sprintf("%s imports %s, which is above it: move it to its user", name, own))
 			}
 			if !anyFits(notForProduction, name) && anyFits(notForProduction, own) {
 				faults = append(faults, fmt.Sprintf("%s imports %s, which is not for production", name, own))
