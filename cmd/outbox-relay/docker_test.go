@@ -57,8 +57,7 @@ func TestTheDockerContextCompiles(t *testing.T) {
 			t.Errorf("the context lacks a source of the licence notices: %v", err)
 		}
 	}
-	// The profile changes no input file, and would compile every dependency again.
-	build := exec.CommandContext(t.Context(), "go", "build", "-pgo=off", "-o", "outbox-relay", "./cmd/outbox-relay")
+	build := exec.CommandContext(t.Context(), "go", "build", "-o", "outbox-relay", "./cmd/outbox-relay")
 	build.Dir = dir
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v:\n%s", err, out)

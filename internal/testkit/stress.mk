@@ -50,7 +50,7 @@ stress.snapshot = $(CAMPAIGN) snapshot -rows $(or $(ROWS),5000000) -kills $(or $
 stress.letters = LETTERS_OF_EACH=100 $(E2E) -run 'EveryKindOfPoison|ParkedKeysArePublishedAgain'
 
 ## Place orders in the shop while killing random processes [ORDERS=5000 KILLS=100 SEED=1]
-stress.order-kills = $(GO) test -pgo=off ./examples/orders -count=1 -timeout 2h -v -run '^TestRandomKills$$' \
+stress.order-kills = $(GO) test ./examples/orders -count=1 -timeout 2h -v -run '^TestRandomKills$$' \
   -orders $(or $(ORDERS),5000) -kills $(or $(KILLS),100) -seed $(SEED)
 
 ##@ Failovers
@@ -80,7 +80,7 @@ stress.rule-changes = $(E2E) -run '^TestRandomRuleChanges' -rule-changes $(or $(
 stress.soak = $(GO) run ./internal/testkit/swarm -soak -minutes $(or $(MINUTES),45)
 
 ## Roll out, evict, kill, add and move shards on a Kubernetes control plane, also while one is down
-stress.kubernetes = $(GO) test -pgo=off ./internal/testkit/deploytest -count=1 -timeout 1h -v \
+stress.kubernetes = $(GO) test ./internal/testkit/deploytest -count=1 -timeout 1h -v \
   -run '^TestShardsOnKubernetes$$' -all-operations
 
 ## Follow docs/run/moving.md under load, and compare with real Debezium
@@ -96,13 +96,13 @@ stress.random-tables = $(E2E) -run '^TestRandomTables$$' -random-tables 500 -ran
 stress.verify-million = VERIFY_ROWS=1000000 $(GO) test ./internal/readback/verify -count=1 -timeout 1h -v -run UnderLoad
 
 ## Check Debezium and two polling workers with watch, under load with restarts [ROWS=100000 RELAY=Debezium|Worker]
-stress.watch = $(GO) test -pgo=off ./cmd/outbox-relay -count=1 -timeout 1h -v -parallel 1 \
+stress.watch = $(GO) test ./cmd/outbox-relay -count=1 -timeout 1h -v -parallel 1 \
   -run '^TestWatchBesideAReal$(RELAY)' -watch-rows $(or $(ROWS),100000)
 
 ##@ Measurements
 
 ## Compare the CPU and memory of watch for some rows and for ten times as many [ROWS=100000]
-stress.bench-watch = $(GO) test -pgo=off ./cmd/outbox-relay -count=1 -timeout 1h -v \
+stress.bench-watch = $(GO) test ./cmd/outbox-relay -count=1 -timeout 1h -v \
   -run '^TestWatchGrowsLinearly$$' -watch-rows $(or $(ROWS),100000)
 
 ## Compare a relay with and without the audit, and a small table with a large [DELAY=1m ROWS=5000000]
@@ -123,7 +123,7 @@ stress.bench-flavors = $(E2E) -run '^$$' -bench '^BenchmarkFlavors$$' -benchtime
 stress.bench-inbox = $(GO) test ./kit/inbox -run '^$$' -bench Inbox -benchtime 200x
 
 ## Measure the shop's sagas per second and their latency
-stress.bench-orders = $(GO) test -pgo=off ./examples/orders -timeout 1h -run '^$$' -bench Sagas -benchtime 1x
+stress.bench-orders = $(GO) test ./examples/orders -timeout 1h -run '^$$' -bench Sagas -benchtime 1x
 
 ## Compare poll mode with a textbook worker, binlog mode and plain SQL [ROWS=400000]
 stress.bench-poll = $(E2E) -run '^TestPolling(Cost)?Benchmark$$' -poll-rows $(or $(ROWS),400000)

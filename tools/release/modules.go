@@ -40,7 +40,7 @@ func linkedModules() ([]*module, error) {
 }
 
 func addModules(modules map[string]*module, goos, arch string) error {
-	list := exec.Command("go", "list", "-pgo=off", "-deps", "-json=Dir,Root,Module", "./cmd/outbox-relay")
+	list := exec.Command("go", "list", "-deps", "-json=Dir,Root,Module", "./cmd/outbox-relay")
 	list.Env, list.Stderr = append(os.Environ(), "GOOS="+goos, "GOARCH="+arch, "CGO_ENABLED=0"), os.Stderr
 	out, err := list.Output()
 	if err != nil {

@@ -37,8 +37,7 @@ func buildRelay(ctx context.Context, dir string, profiled bool) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	// A profile is kept with the sources, so it must not hold this machine's paths.
-	return program, sandbox.GoBuild(ctx, program, relay, "-overlay", overlay, "-trimpath")
+	return program, sandbox.GoBuild(ctx, program, relay, "-overlay", overlay)
 }
 
 func writeOverlay(dir, mainFile string) (string, error) {

@@ -19,7 +19,6 @@
 //	scale         varies one property of the backlog at a time, and fits a cost model
 //	json-path     compares a key from a JSON path with a key column
 //	all           runs all of the above
-//	profile       writes the CPU profiles that "make profile" merges
 //	serve         keeps the servers and rows of drain for repeated runs of drain -state
 //	docs          rewrites the figures in README.md and docs/performance.md, and the plot
 //

@@ -66,7 +66,6 @@ func benches() []bench {
 // The other commands: serve keeps servers, and those behind it are the child processes that the benchmarks start and measure.
 var commands = map[string]func(ctx context.Context, args []string, out io.Writer) error{
 	"serve": serveCommand, "baseline": baselineCommand, "read": readCommand, "produce": produceCommand, "docs": docsCommand,
-	"profile": profileCommand,
 }
 
 func main() {
@@ -100,5 +99,5 @@ func dispatch(ctx context.Context, args []string, out io.Writer) error {
 		}
 	}
 	return errors.New("usage: bench [-quick] [-out FILE] all|drain|latency|idle|memory|skip|decode|exactly-once [flags], one workload as in drain-mixed or latency-500, " +
-		"json-path, cleanup, sustained, profile, serve or docs; -h after a command lists its flags")
+		"json-path, cleanup, sustained, serve or docs; -h after a command lists its flags")
 }

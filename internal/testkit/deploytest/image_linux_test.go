@@ -49,7 +49,7 @@ func TestRelease(t *testing.T) {
 	for _, arch := range []string{"amd64", "arm64"} {
 		info, err := buildinfo.ReadFile(images[arch].root + images[arch].Config.Entrypoint[0])
 		must(t, err)
-		contains(t, info.String(), "GOARCH="+arch, "GOOS=linux", "default.pgo")
+		contains(t, info.String(), "GOARCH="+arch, "GOOS=linux", "CGO_ENABLED=0", "-trimpath=true")
 		images[arch].expectDockerfile(t)
 	}
 	t.Run("chroot", images[runtime.GOARCH].expectRelaysOverTLS)

@@ -34,7 +34,7 @@ func newClone(t *testing.T) clone {
 	}
 	// The flags of this run stay, so that the build cache serves the clone too.
 	flags := strings.TrimSpace(output(t, exec.Command("go", "env", "GOFLAGS")))
-	c := clone{t.TempDir(), append(os.Environ(), "GOFLAGS="+flags+" -buildvcs=true -pgo=off", "MAKEFLAGS=", "VERSION=")}
+	c := clone{t.TempDir(), append(os.Environ(), "GOFLAGS="+flags+" -buildvcs=true", "MAKEFLAGS=", "VERSION=")}
 	c.run(t, "git", "clone", "--quiet", "--no-tags", "file://"+absolute(t, repository), ".")
 	return c
 }
@@ -127,8 +127,8 @@ func TestInstalledBinariesRelay(t *testing.T) {
 		if _, err := exec.LookPath("dpkg"); err != nil {
 			sandbox.Require(t, &sandbox.MissingError{Need: "dpkg", For: "installing the package"})
 		}
-		// Other targets or flags would compile every dependency again.
-		c.configureRelease(t, allTargets, "linux_"+runtime.GOARCH, "[-trimpath]", "[]")
+		// Other targets would compile every dependency again.
+		c.configureRelease(t, allTargets, "linux_"+runtime.GOARCH)
 		c.run(t, "make", "dist", "GORELEASER="+sandbox.Program(t, "goreleaser"))
 		name, root := "outbox-relay_1.2.3_linux_"+runtime.GOARCH, t.TempDir()
 		contains(t, c.run(t, "sh", "-c", "cd dist && sha256sum --check checksums.txt"),

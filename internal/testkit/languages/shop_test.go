@@ -26,7 +26,7 @@ func startMySQL(t *testing.T) *sandbox.MySQL {
 }
 
 func relayBinary(t *testing.T) string {
-	path, err := sandbox.Relay(t.Context(), sandbox.Build{NoPGO: true})
+	path, err := sandbox.Relay(t.Context(), sandbox.Build{})
 	sandbox.Require(t, err)
 	return path
 }

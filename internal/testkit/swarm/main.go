@@ -61,7 +61,7 @@ func runCampaign() (int, error) {
 	c.draw = func(seed uint64) plan { return draw(seed, *audit, *delayed) }
 
 	var b binaries
-	if b.current, err = sandbox.Relay(context.Background(), sandbox.Build{NoPGO: true}); err != nil {
+	if b.current, err = sandbox.Relay(context.Background(), sandbox.Build{}); err != nil {
 		return exitHarness, err
 	}
 	if *routine && !*soak {

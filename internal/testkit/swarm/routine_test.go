@@ -14,7 +14,7 @@ import (
 //
 //tier:slow
 func TestRoutineWorkPagesNobody(t *testing.T) {
-	current, err := sandbox.Relay(t.Context(), sandbox.Build{NoPGO: true})
+	current, err := sandbox.Relay(t.Context(), sandbox.Build{})
 	sandbox.Require(t, err)
 	release, err := releaseBinary(t.Context())
 	sandbox.Require(t, err)

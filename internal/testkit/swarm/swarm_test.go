@@ -20,7 +20,7 @@ func quick(p plan) bool {
 
 //tier:long
 func TestOnRealServers(t *testing.T) {
-	binary, err := sandbox.Relay(t.Context(), sandbox.Build{NoPGO: true})
+	binary, err := sandbox.Relay(t.Context(), sandbox.Build{})
 	sandbox.Require(t, err)
 	var s servers
 	defer s.close()

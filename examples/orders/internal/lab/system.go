@@ -115,7 +115,7 @@ func (s *System) URL(role shop.Role) string { return "http://" + s.proxies[role]
 func (s *System) Servers() (mysql, kafka string) { return s.mysql.Addr(), s.kafka.Addrs()[0] }
 
 func (s *System) buildRelay(ctx context.Context) (err error) {
-	s.relayBinary, err = sandbox.Relay(ctx, sandbox.Build{Failpoints: true, NoPGO: true})
+	s.relayBinary, err = sandbox.Relay(ctx, sandbox.Build{Failpoints: true})
 	return err
 }
 
