@@ -5,8 +5,8 @@ import (
 	"outbox-relay/relay"
 )
 
-// These are nil unless the build has the failpoints tag.
+// These are nil unless package failpoints sets them.
 var (
 	Points relay.Points
-	layer  filestore.Layer
+	Layer  filestore.Layer
 )

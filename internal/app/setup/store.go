@@ -25,7 +25,7 @@ func OpenStore(cfg *config.Config, log *slog.Logger) (checkpoint.Store, error) {
 		o.Conn.Cluster = ClusterOf(cfg) // the one that the relay's publishers use
 		return kafkastore.Open(o)
 	}
-	return filestore.Open(filestore.Options{Path: cfg.Checkpoint.Path, Name: cfg.Name, Layer: layer, Backup: true})
+	return filestore.Open(filestore.Options{Path: cfg.Checkpoint.Path, Name: cfg.Name, Layer: Layer, Backup: true})
 }
 
 // ReadTimeout bounds one request of a lookup.

@@ -106,6 +106,7 @@ var rules = []rule{
 	}},
 	{name: "internal/app/systemd", imports: []string{"relay"}},
 	{name: "internal/app/setup", imports: componentsAnd("authtoken")},
+	{name: "internal/app/failpoints", imports: componentsAnd("setup")},
 	{name: "internal/app/history", imports: componentsAnd("setup")},
 	{name: "internal/app/start", imports: componentsAnd("setup", "history")},
 	{name: "internal/app/check", imports: componentsAnd("setup", "history", "start")},
@@ -332,7 +333,7 @@ func TestFaultsAreFound(t *testing.T) {
 
 func list(t *testing.T) []listed {
 	t.Helper()
-	out, err := exec.Command("go", "list", "-pgo=off", "-json=ImportPath,Imports", module+"/...").Output()
+	out, err := exec.Command("go", "list", "-json=ImportPath,Imports", module+"/...").Output()
 	if err != nil {
 		var exit *exec.ExitError
 		if errors.As(err, &exit) {

@@ -1,6 +1,11 @@
-//go:build failpoints
-
-package setup
+// Package failpoints lets a relay kill itself at a chosen moment. It is for tests of crashes, and only a build with the
+// tag failpoints has it.
+//
+// OUTBOX_RELAY_FAILPOINT=acked:1,before-save:2 waits for the first hit of "acked" and then for the second one of
+// "before-save", and sends SIGKILL there. With ",freeze" at the end it deadlocks there instead. The points are those of
+// package relay, the Step constants of package relay/kafka, and those of the checkpoint file: save-created,
+// save-written, save-synced, save-renamed and save-durable, each right after that step.
+package failpoints
 
 import (
 	"fmt"
@@ -11,17 +16,14 @@ import (
 	"syscall"
 
 	"outbox-relay/checkpoint/filestore"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/relay"
 )
 
-// A build with the tag failpoints kills itself where the environment says so; it is for tests of crashes and nothing else.
-//
-// OUTBOX_RELAY_FAILPOINT=acked:1,before-save:2 waits for the first hit of "acked" and then for the second one of "before-save" behind it, and sends
-// itself SIGKILL there. Points are those of package relay, those of transactions (the Step constants of package relay/kafka), and of the checkpoint file: save-created, save-written, save-synced, save-renamed,
-// save-durable, each right after that step. With ",freeze" at the end it deadlocks there instead.
 const failpointVariable = "OUTBOX_RELAY_FAILPOINT"
 
-func init() {
+// Install sets the hooks of package setup, if the environment names a failpoint. Call it before a relay starts.
+func Install() {
 	text := os.Getenv(failpointVariable)
 	if text == "" {
 		return
@@ -37,7 +39,7 @@ func init() {
 		}
 		f.steps = append(f.steps, failpointStep{relay.Point(name), n})
 	}
-	Points, layer = f.hit, failpointLayer{filestore.OS{}, f}
+	setup.Points, setup.Layer = f.hit, failpointLayer{filestore.OS{}, f}
 }
 
 // failpoint is the chain of moments that lead to the kill.
