@@ -15,27 +15,34 @@ GORELEASER ?= $(or $(shell command -v goreleaser),$(GO) run github.com/gorelease
 COMMIT    ?= $(shell git rev-parse HEAD 2>/dev/null || echo unknown)
 LDFLAGS   := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 
-# One way of compiling for all targets but race, so that what one of them has compiled serves the others.
-# With -trimpath it also serves other clones, and the copies of the source that some tests build.
-export CGO_ENABLED := 0
-export GOFLAGS     := -trimpath $(shell $(GO) env GOFLAGS)
+# The targets compile with Go's defaults, so they share the build cache with "go test" and "go install". Only what is
+# shipped or measured is static, and has no paths of this machine.
+build image bench: export CGO_ENABLED := 0
+build image bench: export GOFLAGS := -trimpath $(shell $(GO) env GOFLAGS)
 
 # Plain "go test" skips the tests that need servers. "make unit" turns them off again with -short.
 export TEST_SERVERS := 1
 
-# Profile-guided optimization compiles every dependency a second time, so only the shipped binary, the benchmarks and
-# the fault-injection runs use it.
-dev demo examples unit test test-long test-slow test-full test-deploy test-relays compat race lint fuzz orders scenarios \
-  test-release test-systemd test-collector test-watermill: export GOFLAGS := -pgo=off $(GOFLAGS)
+# The tests start hundreds of servers. Data in memory and huge pages save a fifth of the processor time of each.
+WITH_SERVERS := test test-long test-slow test-full test-deploy test-watermill compat race matrix scenarios examples
+ROOMY_MEMORY  = $(shell df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 >= 12 * 2^20 { print $$6 }')
+$(WITH_SERVERS): export OUTBOX_RELAY_SANDBOX_DATA ?= $(ROOMY_MEMORY)
+$(WITH_SERVERS): export GLIBC_TUNABLES ?= glibc.malloc.hugetlb=1
 
-# "make lint" runs go vet. Most tests wait for servers, so three run at once; more than that makes them time out.
-GOTEST    = $(GO) test -p 2 -parallel 3 -vet=off -timeout 75m $(TESTFLAGS)
+# Otherwise the tests of each package would link a relay of their own.
+test test-long: test-relays
+test test-long: export E2E_RELAY ?= $(CURDIR)/bin/test/outbox-relay
+test test-long: export E2E_RELAY_FAILPOINTS ?= $(CURDIR)/bin/test/outbox-relay-failpoints
+
+# "make lint" runs go vet. Most tests wait for servers, so four run at once; more than that makes them time out.
+GOTEST    = $(GO) test -p 2 -parallel 4 -vet=off -timeout 75m $(TESTFLAGS)
 PACKAGES  = $$($(GO) list -e ./... | grep -vE '/(testkit/compat|testkit/deploytest|testkit/languages|examples/orders)$$')
 # Go starts packages in the order given. These take longest, and would otherwise end alone beside an idle processor.
 LONGEST   = ./internal/testkit/e2e ./relay/kafka ./binlog ./cmd/outbox-relay ./internal/readback/verify
 E2E       = $(GO) test ./internal/testkit/e2e -count=1 -timeout 1h -v
 CAMPAIGN  = $(GO) run $(WRAPPED) ./internal/testkit/e2e/cmd/campaign
 MYSQL_FLAG = $(if $(MYSQL),-mysql $(MYSQL))
+COMPILE   = GO='$(GO)' internal/testkit/demo/compile
 SELECT    = "$(CURDIR)/.ci/select-tests"
 # The scripts in .ci set TEST_WRAPPER, which ends a hung test. select-tests applies it too.
 WRAPPED   = $(if $(TEST_WRAPPER),-exec '$(TEST_WRAPPER)')
@@ -119,16 +126,17 @@ clean: ## Remove what the build made; the cache of servers and tools stays
 
 .PHONY: dev
 dev: need-servers ## Run MySQL, Kafka and the relay, and print each record [DEV_MYSQL_PORT=13306 DEV_KAFKA_PORT=13092 DEV_HTTP_PORT=9733]
-	@$(GO) build -ldflags -w -o bin/demo ./internal/testkit/demo
+	@$(COMPILE) "the launcher" bin/demo ./internal/testkit/demo
 	@exec bin/demo -dev
 
 .PHONY: demo
 demo: need-mysql ## Run the relay between real MySQL and Kafka, kill it under load, and verify every row
-	@$(GO) run $(WRAPPED) ./internal/testkit/demo
+	@$(COMPILE) "the launcher" bin/demo ./internal/testkit/demo
+	@exec $(TEST_WRAPPER) bin/demo
 
 .PHONY: orders
 orders: need-servers ## Run the reference order system and its interactive page [PORT=8080]
-	@$(GO) build -o bin/orders ./examples/orders
+	@$(COMPILE) "the order system" bin/orders ./examples/orders
 	@exec bin/orders -port $(or $(PORT),0)
 
 ##@ More tests
@@ -171,10 +179,12 @@ test-watermill: need-servers test-relays ## Take over from a running forwarder o
 
 .PHONY: test-relays
 test-relays: ## Build the relays that tests run, for E2E_RELAY and E2E_RELAY_FAILPOINTS, in bin/test
-	$(GO) build -ldflags -w -o bin/test/outbox-relay ./cmd/outbox-relay
-	$(GO) build -ldflags -w -tags failpoints -o bin/test/outbox-relay-failpoints ./cmd/outbox-relay
+	@$(COMPILE) "the relay" bin/test/outbox-relay ./cmd/outbox-relay
+	@$(GO) build -tags failpoints -o bin/test/outbox-relay-failpoints ./cmd/outbox-relay
 
+# A release has a default.pgo, with which reading its API would compile every dependency again.
 .PHONY: compat
+compat: export GOFLAGS := -pgo=off $(shell $(GO) env GOFLAGS)
 compat: ## Check that each release's API, flags, keys, metrics and stored formats still work [RELEASES=first,latest]
 	$(GO) test -count=1 -parallel 3 -vet=off -timeout 30m -exec '$(SELECT) core' ./internal/testkit/compat \
 	  $(if $(RELEASES),-release='$(RELEASES)') $(TESTFLAGS)
@@ -322,12 +332,6 @@ image: inventory ## Build the amd64 and arm64 image as bin/outbox-relay-image.ta
 	      -o bin/release/linux-$$arch ./cmd/outbox-relay; \
 	  done; \
 	  bin/release/tool image bin/release bin/outbox-relay-image.tar
-
-.PHONY: profile
-profile: ## Regenerate cmd/outbox-relay/default.pgo for profile-guided optimization
-	@dir=$$(mktemp -d); trap 'rm -rf "$$dir"' EXIT; \
-	  $(GO) run ./internal/testkit/bench profile "$$dir" && \
-	  $(GO) tool pprof -proto -output cmd/outbox-relay/default.pgo "$$dir"/*-[0-9].pprof
 
 .PHONY: vulncheck
 vulncheck: ## Look for known vulnerabilities that the code can reach [VULNDB=https://vuln.go.dev]

@@ -27,7 +27,7 @@ func TestKitSagasWithMixedReleases(t *testing.T) {
 	must(t, err)
 	compile := func(t *testing.T, b *build) string {
 		binary := filepath.Join(t.TempDir(), "kitservice")
-		run(t, b.dir, "go", "build", "-trimpath", "-o", binary, source)
+		run(t, b.dir, "go", "build", "-o", binary, source)
 		return binary
 	}
 	releases, upgraded := since(t, second), compile(t, current)

@@ -22,27 +22,15 @@ type daemon struct {
 }
 
 // newDaemon writes the configuration into dir.
-func newDaemon(ctx context.Context, s *screen, binary, dir string, c *cluster) (*daemon, error) {
-	binary, err := findRelay(ctx, s, binary)
+func newDaemon(s *screen, dir string, c *cluster) (*daemon, error) {
+	address, err := freeAddress()
 	if err != nil {
 		return nil, err
 	}
-	d := &daemon{binary: binary, dir: dir}
-	if d.address, err = freeAddress(); err != nil {
-		return nil, err
-	}
+	d := &daemon{binary: c.relay, dir: dir, address: address}
 	text := configuration(c, string(d.address), filepath.Join(dir, "demo.checkpoint"))
 	s.print("", s.paint(dim, indent(text)), "")
 	return d, os.WriteFile(d.config(), []byte(text), 0o600)
-}
-
-// findRelay returns the absolute path of binary, or builds the relay if binary is empty.
-func findRelay(ctx context.Context, s *screen, binary string) (string, error) {
-	if binary != "" {
-		return filepath.Abs(binary)
-	}
-	s.note("building the relay")
-	return sandbox.Relay(ctx, sandbox.Build{NoPGO: true})
 }
 
 func (d *daemon) config() string { return filepath.Join(d.dir, "outbox-relay.yaml") }

@@ -6,11 +6,9 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kfake"
 	"golang.org/x/sync/errgroup"
@@ -28,14 +26,16 @@ var topics = []string{"outbox.event.order", "outbox.event.payment"}
 
 // clusterOptions are what differs between the demo and the local stack.
 type clusterOptions struct {
+	relay        string // the binary; empty means to build it
 	schema       string // statements that create the database shop, each ending its line with a semicolon
 	ports        ports
 	allowStandIn bool // on a machine that cannot run Kafka
 }
 
-// cluster is the two servers.
+// cluster is the two servers, and the binary of the relay that will run between them.
 type cluster struct {
 	options clusterOptions
+	relay   string // an absolute path
 	mysql   *sandbox.MySQL
 	db      *sql.DB // of the database shop
 	brokers []string
@@ -46,14 +46,30 @@ type cluster struct {
 }
 
 // startCluster fetches both servers where the cache lacks them, starts them and makes the table and the topics.
+// Meanwhile it builds the relay.
 func startCluster(ctx context.Context, s *screen, o clusterOptions) (*cluster, error) {
 	c := &cluster{options: o}
-	stop := showFetching(s)
+	s.note("building the relay, and starting MySQL and Kafka")
+	var p progress
+	cached := cacheSize()
+	stop := reportProgress(s, func() string { return p.describe(cacheSize() - cached) })
+
 	group, groupCtx := errgroup.WithContext(ctx)
-	group.Go(func() error { return c.startMySQL(groupCtx, s) })
-	group.Go(func() error { return c.startKafka(groupCtx, s) })
+	group.Go(func() error {
+		defer p.relay.Store(true)
+		return c.findRelay(groupCtx, &p)
+	})
+	group.Go(func() error {
+		defer p.mysql.Store(true)
+		return c.startMySQL(groupCtx, s)
+	})
+	group.Go(func() error {
+		defer p.kafka.Store(true)
+		return c.startKafka(groupCtx, s)
+	})
 	err := group.Wait()
 	stop()
+
 	if err == nil {
 		err = ctx.Err()
 	}
@@ -77,6 +93,16 @@ func (c *cluster) closeLater(f func() error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.closers = append(c.closers, f)
+}
+
+// findRelay builds the relay, unless the options name one.
+func (c *cluster) findRelay(ctx context.Context, p *progress) (err error) {
+	if c.options.relay != "" {
+		c.relay, err = filepath.Abs(c.options.relay)
+		return err
+	}
+	c.relay, err = sandbox.RelayWithProgress(ctx, sandbox.Build{}, func() { p.compiled.Add(1) })
+	return err
 }
 
 func (c *cluster) startMySQL(ctx context.Context, s *screen) error {
@@ -135,46 +161,4 @@ func (c *cluster) startStandIn(s *screen, missing *sandbox.MissingError) error {
 	s.note("%s", s.paint(red, "NOT A REAL KAFKA: "+missing.Error()))
 	s.note("%s", s.paint(red, "this run uses a stand-in broker inside the demo at "+strings.Join(c.brokers, ",")+" that keeps records in memory only"))
 	return nil
-}
-
-// showFetching prints a sign of life while the servers are being fetched, until stop is called.
-func showFetching(s *screen) (stop func()) {
-	ended, gone := make(chan struct{}), make(chan struct{})
-	before := cacheSize()
-	go func() { // ends with stop
-		defer close(gone)
-		tick := time.NewTicker(5 * time.Second)
-		defer tick.Stop()
-		for {
-			select {
-			case <-ended:
-				return
-			case <-tick.C:
-				if fetched := (cacheSize() - before) / 1e6; fetched > 0 {
-					s.note("… %d MB fetched and unpacked", fetched)
-				} else {
-					s.note("… waiting for the servers")
-				}
-			}
-		}
-	}()
-	return func() { close(ended); <-gone }
-}
-
-// cacheSize gives the bytes in the cache folder; files that come and go meanwhile are left out.
-func cacheSize() (bytes int64) {
-	dir, err := sandbox.CacheDir()
-	if err != nil {
-		return 0
-	}
-	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
-		if err != nil || !d.Type().IsRegular() {
-			return nil //nolint:nilerr // an estimate for people
-		}
-		if info, err := d.Info(); err == nil {
-			bytes += info.Size()
-		}
-		return nil
-	})
-	return bytes
 }

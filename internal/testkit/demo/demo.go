@@ -33,7 +33,7 @@ func (d *demo) run(ctx context.Context) (kept bool, err error) {
 	s := d.screen
 	s.print(s.paint(bold, "outbox-relay: rows of a MySQL outbox table become Kafka records, in order and without loss"))
 	s.stage("A real MySQL and a real Kafka on this machine (fetched once, kept in a cache folder)")
-	servers, err := startCluster(ctx, s, clusterOptions{schema: schema, allowStandIn: true})
+	servers, err := startCluster(ctx, s, clusterOptions{relay: d.binary, schema: schema, allowStandIn: true})
 	if err != nil {
 		return false, err
 	}
@@ -46,7 +46,7 @@ func (d *demo) run(ctx context.Context) (kept bool, err error) {
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 
 	s.stage("The relay, with this configuration")
-	relay, err := newDaemon(ctx, s, d.binary, dir, servers)
+	relay, err := newDaemon(s, dir, servers)
 	if err != nil {
 		return false, err
 	}

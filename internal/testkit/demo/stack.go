@@ -55,11 +55,7 @@ func runStack(ctx context.Context, s *screen, binary string) (err error) {
 	if err != nil {
 		return err
 	}
-	binary, err = findRelay(ctx, s, binary)
-	if err != nil {
-		return err
-	}
-	servers, err := startCluster(ctx, s, clusterOptions{schema: tables, ports: p})
+	servers, err := startCluster(ctx, s, clusterOptions{relay: binary, schema: tables, ports: p})
 	if err != nil {
 		return err
 	}
@@ -67,7 +63,7 @@ func runStack(ctx context.Context, s *screen, binary string) (err error) {
 
 	// Only one stack can have MySQL's port, so the directory is this one's.
 	d := &daemon{
-		binary:  binary,
+		binary:  servers.relay,
 		dir:     filepath.Join("bin", "dev", strconv.Itoa(p.mysql)),
 		address: sandbox.Endpoint(loopback(p.http)),
 	}

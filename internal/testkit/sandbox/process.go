@@ -262,10 +262,15 @@ func spawn(cmd *exec.Cmd) error {
 	return <-r.result
 }
 
-// runTool runs a command to its end and returns its output. A failure carries the end of it.
+// runTool runs a command to its end and returns its output. A failure carries the end of it. If cmd has a Stderr, that
+// gets the output too.
 func runTool(ctx context.Context, cmd *exec.Cmd) (string, error) {
 	var out strings.Builder
-	cmd.Stdout, cmd.Stderr = &out, &out
+	var both io.Writer = &out
+	if cmd.Stderr != nil {
+		both = io.MultiWriter(&out, cmd.Stderr)
+	}
+	cmd.Stdout, cmd.Stderr = both, both
 	// Children that keep the pipe open must not make Wait hang.
 	cmd.WaitDelay = 5 * time.Second
 	if err := spawn(cmd); err != nil {
