@@ -90,7 +90,9 @@ func TestReleasedLinksResolve(t *testing.T) {
 		build/rules.md#from-a-list-to-a-pattern build/table.md fix/halts.md fix/halts.md#rows-without-all-columns
 		fix/poison-rows.md reference/checkpoints.md reference/servers.md#vitess run/binlog-backups.md run/cleanup.md
 		run/deploy.md run/monitor.md run/moving.md run/polling.md run/security.md run/sources.md runbook.md
-		run/audit.md`
+		run/audit.md run/audit.md#what-the-audit-covers adopt/debezium.md#avro-and-protobuf reference/servers.md
+		reference/servers.md#what-is-tested run/kerberos.md run/managed.md run/sources.md#adding-a-large-table
+		start/tutorial.md`
 	for link := range strings.FieldsSeq(released) {
 		page, anchor, _ := strings.Cut(link, "#")
 		if !resolves(t, path.Join("docs", page), anchor) {

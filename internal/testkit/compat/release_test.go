@@ -31,9 +31,11 @@ var (
 	// fourth does not follow renames, and stores no skipped rows, incidents or topic ids.
 	fourth = &build{name: "99215fc"}
 	// fifth has no delayed delete, and stores no early deletions or highest ids.
-	fifth   = &build{name: "7a3a734"}
+	fifth = &build{name: "7a3a734"}
+	// sixth stores no topics on brokers without topic ids.
 	sixth   = &build{name: "ebf2b73"}
-	history = []*build{first, second, third, fourth, fifth, sixth}
+	seventh = &build{name: "2c72013"}
+	history = []*build{first, second, third, fourth, fifth, sixth, seventh}
 	latest  = history[len(history)-1]
 	current = &build{name: "current", dir: "../../.."}
 
@@ -76,7 +78,7 @@ func prepare(ctx context.Context) (err error) {
 	if latest.name != sandbox.LatestRelease {
 		return fmt.Errorf("history ends with %s, but sandbox.LatestRelease is %s", latest.name, sandbox.LatestRelease)
 	}
-	if current.binary, err = sandbox.Relay(ctx, sandbox.Build{NoPGO: true}); err != nil {
+	if current.binary, err = sandbox.Relay(ctx, sandbox.Build{}); err != nil {
 		return err
 	}
 	for _, b := range releases {
@@ -180,7 +182,7 @@ func runProgram(t *testing.T, b *build, program string, args ...string) string {
 	t.Helper()
 	file, err := filepath.Abs(filepath.Join("testdata", program, "main.go"))
 	must(t, err)
-	return run(t, b.dir, "go", append([]string{"run", "-trimpath", file}, args...)...)
+	return run(t, b.dir, "go", append([]string{"run", file}, args...)...)
 }
 
 func must(t *testing.T, err error) {

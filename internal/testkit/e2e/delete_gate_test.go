@@ -173,10 +173,7 @@ func TestRowsOfADeletedTopicStayUntilTheyAreGivenUp(t *testing.T) {
 //tier:slow
 func TestRowsOfADeletedTopicStayWithoutTopicIDs(t *testing.T) {
 	t.Parallel()
-	kafka := sandbox.RunKafka(t, sandbox.KafkaOptions{
-		Version:    "2.8",
-		Properties: map[string]string{"inter.broker.protocol.version": "2.7", "log.message.format.version": "2.7"},
-	})
+	kafka := sandbox.RunKafka(t, sandbox.KafkaWithoutTopicIDs())
 	newRoutedSite(t, kafka).keepLostRow("delete", "{aggregate_type}")
 
 	s := newRoutedSite(t, kafka)

@@ -45,6 +45,14 @@ type KafkaOptions struct {
 	Progress func(string)
 }
 
+// KafkaWithoutTopicIDs returns the options of a broker that reports no topic ids, like those before Kafka 2.8.
+func KafkaWithoutTopicIDs() KafkaOptions {
+	return KafkaOptions{
+		Version:    "2.8",
+		Properties: map[string]string{"inter.broker.protocol.version": "2.7", "log.message.format.version": "2.7"},
+	}
+}
+
 // Kafka is a cluster of real brokers at their default settings, apart from sizing. Its methods may be
 // called from several goroutines.
 type Kafka struct {

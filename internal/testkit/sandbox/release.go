@@ -10,7 +10,7 @@ import (
 )
 
 // LatestRelease is the commit of the newest release.
-const LatestRelease = "ebf2b73"
+const LatestRelease = "2c72013"
 
 // ReleaseSource returns a folder with the files of a commit. It is in the cache, so callers must not change it. The
 // first call needs a working directory in a clone with that commit.
@@ -44,9 +44,10 @@ func ReleaseBinary(ctx context.Context, commit string) (string, error) {
 	const name = "outbox-relay"
 	dir, err := cached(ctx, "release-"+commit+"-binary-1", sayOnStderr, func(dir string) error {
 		sayOnStderr("building release " + commit)
-		build := exec.Command("go", "build", "-trimpath", "-pgo=off", "-buildvcs=false", "-ldflags=-w",
+		// A release's default.pgo would compile every dependency again.
+		build := exec.Command("go", "build", "-pgo=off", "-buildvcs=false", "-ldflags=-w",
 			"-o", filepath.Join(dir, name), "./cmd/outbox-relay")
-		build.Dir, build.Env = source, append(os.Environ(), "CGO_ENABLED=0")
+		build.Dir = source
 		_, err := runTool(ctx, build)
 		return err
 	})
