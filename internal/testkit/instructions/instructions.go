@@ -1,6 +1,7 @@
-// Package instructions counts what a benchmark costs without a clock: the machine instructions of one more turn, by which a test finds a regression on any
-// machine, however busy. They come from callgrind, so the count needs valgrind; where that is not installed, and on other processors
-// than the bounds are for, the test is skipped. With TEST_REQUIRE_TOOLS set, a missing valgrind fails it.
+// Package instructions counts the machine instructions of one more turn of a benchmark. So a test finds a regression on
+// any machine, however busy. The counts come from valgrind's cachegrind, which starts in less than half the time of
+// callgrind. A test skips without valgrind, and on other processors than its bounds are for. With TEST_REQUIRE_TOOLS
+// set, a missing valgrind fails it.
 package instructions
 
 import (
@@ -55,7 +56,7 @@ func Check(t *testing.T, bounds ...Bound) {
 	}
 }
 
-var collected = regexp.MustCompile(`Collected : (\d+)`)
+var executed = regexp.MustCompile(`I +refs: +([\d,]+)`)
 
 // count runs a benchmark alone in this test's program and gives the instructions of the whole.
 func count(t *testing.T, valgrind, benchmark string, turns int) int64 {
@@ -69,16 +70,17 @@ func count(t *testing.T, valgrind, benchmark string, turns int) int64 {
 		levels[i] = "^" + regexp.QuoteMeta(l) + "$"
 	}
 	dir := t.TempDir()
-	cmd := exec.CommandContext(t.Context(), valgrind, "--tool=callgrind", "--callgrind-out-file="+filepath.Join(dir, "out"), program,
+	cmd := exec.CommandContext(t.Context(), valgrind, "--tool=cachegrind", "--cache-sim=no",
+		"--cachegrind-out-file="+filepath.Join(dir, "out"), program,
 		"-test.run=^$", "-test.bench="+strings.Join(levels, "/"), "-test.benchtime="+strconv.Itoa(turns)+"x", "-test.cpu=1")
-	// Callgrind does not bear the signals by which goroutines are interrupted.
+	// The signals that preempt goroutines would make the count vary.
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=off", "GODEBUG=asyncpreemptoff=1", "GOCOVERDIR="+dir)
 	out, err := cmd.CombinedOutput()
-	m := collected.FindSubmatch(out)
+	m := executed.FindSubmatch(out)
 	if err != nil || m == nil || !strings.Contains(string(out), "ns/op") {
 		t.Fatalf("valgrind of %s: %v\n%s", benchmark, err, out)
 	}
-	n, err := strconv.ParseInt(string(m[1]), 10, 64)
+	n, err := strconv.ParseInt(strings.ReplaceAll(string(m[1]), ",", ""), 10, 64)
 	if err != nil {
 		t.Fatal(err)
 	}
