@@ -22,6 +22,7 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
+	sandbox.MostlyWaits(12)
 	os.Exit(m.Run())
 }
 

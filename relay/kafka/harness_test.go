@@ -255,6 +255,7 @@ func consume(t testing.TB, brokers []string, topic string) []got {
 	t.Helper()
 	conf := sarama.NewConfig()
 	conf.Version = sarama.V3_7_0_0
+	conf.Consumer.MaxWaitTime = 5 * time.Millisecond // closing a partition waits for its last, empty fetch
 	client, err := sarama.NewClient(brokers, conf)
 	if err != nil {
 		t.Fatal(err)

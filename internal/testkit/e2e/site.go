@@ -184,7 +184,8 @@ func (s *Site) CheckpointPath() string { return filepath.Join(s.Dir, "checkpoint
 // Keep leaves the folder where it is at Close.
 func (s *Site) Keep() { s.keep = true }
 
-// Close kills the relays that still run, drops the database if the server answers, and removes the folder.
+// Close kills the relays that still run, drops the database if the server answers, and removes the folder. On the
+// shared broker it deletes the topics that have the site's name.
 func (s *Site) Close() error {
 	for _, r := range s.all() {
 		r.Kill()
@@ -199,7 +200,12 @@ func (s *Site) Close() error {
 	if s.keep {
 		return nil
 	}
-	return os.RemoveAll(s.Dir)
+
+	var err error
+	if s.o.Kafka.Shared() {
+		err = s.o.Kafka.DeleteTopics(func(topic string) bool { return strings.Contains(topic, s.Name) })
+	}
+	return errors.Join(err, os.RemoveAll(s.Dir))
 }
 
 func (s *Site) all() []*Relay {

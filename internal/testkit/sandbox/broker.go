@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"time"
@@ -107,6 +108,9 @@ func (b *Broker) launch(ctx context.Context, config string, ids []int) error {
 
 func (b *Broker) flags() []string {
 	flags := []string{"-Xms256m", "-Xmx512m", quickJVM}
+	if runtime.GOOS == "linux" {
+		flags = append(flags, "-XX:+UseTransparentHugePages") // fewer page faults
+	}
 	if b.cluster.options.Benchmark {
 		flags = []string{"-Xms1g", "-Xmx1g"}
 	}

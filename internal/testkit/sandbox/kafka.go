@@ -62,6 +62,7 @@ type Kafka struct {
 	brokers   []*Broker
 	zooKeeper *zooKeeper // nil under KRaft
 	external  []string   // addresses that the environment gave
+	shared    bool       // it is that of SharedKafka
 
 	close sync.Once
 }

@@ -90,6 +90,27 @@ func (k *Kafka) CreateTopic(ctx context.Context, name string, partitions, replic
 	return nil
 }
 
+// DeleteTopics deletes the topics whose names match, and does not wait for the brokers. Topics that stay on a shared
+// broker slow down all later tests: it checkpoints each partition, and most clients begin by listing them all.
+func (k *Kafka) DeleteTopics(matches func(name string) bool) error {
+	client, err := sarama.NewClient(k.internalAddrs(), adminConfig())
+	if err != nil {
+		return fmt.Errorf("connecting to Kafka: %w", err)
+	}
+	defer client.Close()
+
+	names, err := client.Topics()
+	if names = slices.DeleteFunc(names, func(name string) bool { return !matches(name) }); len(names) == 0 {
+		return err
+	}
+	controller, err := client.Controller()
+	if err != nil {
+		return err
+	}
+	_, err = controller.DeleteTopics(sarama.NewDeleteTopicsRequest(client.Config().Version, names, adminTimeout))
+	return err
+}
+
 // retryCreation calls create until the topic is created, a broker refuses it for good, or ctx ends.
 func retryCreation(ctx context.Context, create func() error, enoughBrokers bool) error {
 	unanswered := false

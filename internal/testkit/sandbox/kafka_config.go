@@ -63,6 +63,8 @@ func (n nodeConfig) properties(extra map[string]string) string {
 		"group.initial.rebalance.delay.ms":                 "0",
 		"num.network.threads":                              "2",
 		"num.io.threads":                                   "4",
+		// An idle controller would write and apply an empty record twice a second.
+		"metadata.max.idle.interval.ms": "0",
 		// The default of 128 MiB does not fit the small heap.
 		"log.cleaner.dedupe.buffer.size": "2097152",
 		// Retention is checked once, at the start. By default that happens after 30 s and then every five minutes, and

@@ -19,6 +19,27 @@ import (
 // redoCapacity is small so that a server starts fast; one row may still be larger.
 const redoCapacity = "32M"
 
+// sizing makes a server small. Much of a start's processor time goes into touching its memory. No option here changes
+// what a client sees, or what a commit has made durable.
+var sizing = []string{
+	"--innodb-buffer-pool-size=64M",
+	"--innodb-log-buffer-size=4M",
+	"--table-definition-cache=400",
+
+	// The cache is divided among its instances. A sixteenth of it would not hold the tables of information_schema.
+	"--table-open-cache=400",
+	"--table-open-cache-instances=1",
+
+	// These tables stay empty unless their consumers are turned on.
+	"--performance-schema-events-statements-history-long-size=0",
+	"--performance-schema-events-stages-history-long-size=0",
+	"--performance-schema-events-transactions-history-long-size=0",
+	"--performance-schema-events-waits-history-long-size=0",
+
+	// Nothing reads the errors by thread and account, whose tables have a row for each error code.
+	"--loose-performance-schema-error-size=0",
+}
+
 // startTimeout bounds every start whose context has no earlier end.
 const startTimeout = 5 * time.Minute
 
@@ -148,13 +169,8 @@ func (m *MySQL) Start(ctx context.Context) error {
 		"--port="+strconv.Itoa(m.port.number),
 		"--bind-address=127.0.0.1",
 		"--server-id="+strconv.Itoa(m.port.number),
-		"--innodb-buffer-pool-size=64M",
-		// Less memory: 370 MB resident instead of 540.
-		"--innodb-log-buffer-size=4M",
-		"--table-open-cache=400",
-		"--table-definition-cache=400",
 	)
-	args = slices.Concat(args, m.fixed, userArgs(), m.args)
+	args = slices.Concat(args, sizing, m.fixed, userArgs(), m.args)
 	run, err := StartProcess("MySQL "+m.program.version, m.program.command(args...), m.logFile())
 	if err != nil {
 		return err

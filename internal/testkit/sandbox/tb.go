@@ -180,10 +180,17 @@ func SharedKafka(tb TB) *Kafka {
 
 var sharedKafka = sync.OnceValues(func() (*Kafka, error) {
 	if brokers := os.Getenv("TEST_KAFKA_BROKERS"); brokers != "" {
-		return &Kafka{external: strings.Split(brokers, ",")}, nil
+		return &Kafka{external: strings.Split(brokers, ","), shared: true}, nil
 	}
-	return StartKafka(context.Background(), KafkaOptions{Progress: sayOnStderr})
+	k, err := StartKafka(context.Background(), KafkaOptions{Progress: sayOnStderr})
+	if err == nil {
+		k.shared = true
+	}
+	return k, err
 })
+
+// Shared reports whether k is the broker of SharedKafka, which outlives its tests.
+func (k *Kafka) Shared() bool { return k.shared }
 
 func sayOnStderr(s string) { fmt.Fprintln(os.Stderr, "sandbox: "+s) }
 
@@ -223,12 +230,19 @@ func (m *MySQL) takesQueries() bool {
 }
 
 // NewTopic creates a topic with a name of its own and the cluster's default number of
-// replicas. It stays until the cluster ends.
+// replicas. On the shared broker, it is deleted at the test's end.
 func (k *Kafka) NewTopic(tb TB, partitions int, configs map[string]string) string {
 	tb.Helper()
 	name := uniqueName(tb, "-", 100)
 	if err := k.CreateTopic(context.Background(), name, partitions, 0, configs); err != nil {
 		tb.Fatalf("sandbox: %v", err)
+	}
+	if k.shared {
+		tb.Cleanup(func() {
+			if err := k.DeleteTopics(func(topic string) bool { return topic == name }); err != nil {
+				tb.Logf("sandbox: deleting topic %s: %v", name, err)
+			}
+		})
 	}
 	return name
 }

@@ -6,14 +6,16 @@ import (
 )
 
 // Poll calls check until it returns true or an error, or until ctx ends. It is for states that have no event to wait
-// on. Calls are 10 ms apart, or up to 100 ms if they are slow, so that waiting does not starve what it waits for.
+// on. Calls are 10 ms apart at first. So that waiting does not starve what it waits for, the pause grows to 100 ms if
+// they are slow, or as the wait gets long.
 func Poll(ctx context.Context, check func() (bool, error)) error {
-	for {
+	for first := time.Now(); ; {
 		began := time.Now()
 		if done, err := check(); done || err != nil {
 			return err
 		}
-		sleep(ctx, min(max(4*time.Since(began), 10*time.Millisecond), 100*time.Millisecond))
+		pause := max(10*time.Millisecond, 4*time.Since(began), time.Since(first)/10)
+		sleep(ctx, min(pause, 100*time.Millisecond))
 		if err := ctx.Err(); err != nil {
 			return err
 		}

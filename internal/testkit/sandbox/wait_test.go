@@ -44,3 +44,23 @@ func TestStopwatchCountsTheTimeOfAProcessThatRuns(t *testing.T) {
 		}
 	})
 }
+
+func TestALongWaitPollsRarelyAndEndsLittleLate(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		wait, late time.Duration
+		calls      int
+	}{
+		{50 * time.Millisecond, 10 * time.Millisecond, 6},
+		{500 * time.Millisecond, 50 * time.Millisecond, 30},
+		{10 * time.Second, 100 * time.Millisecond, 130},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began, calls := time.Now(), 0
+			sandbox.Eventually(t, "the time", func() bool { calls++; return time.Since(began) >= c.wait })
+			if late := time.Since(began) - c.wait; late > c.late || calls > c.calls {
+				t.Errorf("a wait of %v took %d calls, and ended %v late", c.wait, calls, late)
+			}
+		})
+	}
+}

@@ -1,0 +1,12 @@
+package binlog_test
+
+import (
+	"testing"
+
+	"outbox-relay/internal/testkit/sandbox"
+)
+
+func TestMain(m *testing.M) {
+	sandbox.CollectLessOften()
+	m.Run()
+}

@@ -1,0 +1,13 @@
+package kafka_test
+
+import (
+	"testing"
+
+	"outbox-relay/internal/testkit/sandbox"
+)
+
+func TestMain(m *testing.M) {
+	sandbox.MostlyWaits(12)
+	sandbox.CollectLessOften()
+	m.Run()
+}
