@@ -34,7 +34,7 @@ test test-long: test-relays
 test test-long: export E2E_RELAY ?= $(CURDIR)/bin/test/outbox-relay
 test test-long: export E2E_RELAY_FAILPOINTS ?= $(CURDIR)/bin/test/outbox-relay-failpoints
 
-# "make lint" runs go vet. Most tests wait for servers, so four run at once; more than that makes them time out.
+# "make lint" runs go vet. Most tests wait for servers, so more run at once than there are processors.
 GOTEST    = $(GO) test -p 2 -parallel 4 -vet=off -timeout 75m $(TESTFLAGS)
 PACKAGES  = $$($(GO) list -e ./... | grep -vE '/(testkit/compat|testkit/deploytest|testkit/languages|examples/orders)$$')
 # Go starts packages in the order given. These take longest, and would otherwise end alone beside an idle processor.
@@ -81,10 +81,9 @@ need-servers: need-mysql
 build: ## Build bin/outbox-relay, a static binary
 	@$(GO) build -ldflags '$(LDFLAGS)' -o bin/outbox-relay ./cmd/outbox-relay
 
-# The longest of these tests wait for timeouts of fake servers, so more run at once than there are processors.
 .PHONY: unit
 unit: ## Run every test that needs no server [TESTFLAGS=-v]
-	@$(GO) test -short -parallel 8 -vet=off $(TESTFLAGS) ./...
+	@$(GO) test -short -vet=off $(TESTFLAGS) ./...
 
 .PHONY: test
 test: need-servers ## Run the unit tests and the core scenarios on real servers [TESTFLAGS=-v]
@@ -143,7 +142,7 @@ orders: need-servers ## Run the reference order system and its interactive page 
 
 .PHONY: test-long
 test-long: need-servers ## Run the longer tests, which CI runs after "make test"
-	$(GOTEST) -exec '$(SELECT) long' $(LONGEST) $$($(SELECT) packages long)
+	$(GOTEST) -parallel 5 -exec '$(SELECT) long' $(LONGEST) $$($(SELECT) packages long)
 
 .PHONY: test-slow
 test-slow: need-servers ## Run the tests that are too slow for every commit, and the others under the race detector

@@ -80,6 +80,7 @@ func TestSentencesWithoutAServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { taken.Close() })
+	atOnce := []string{"--until-caught-up"} // a plain run first waits for missing files
 	for _, f := range []fault{
 		{name: "unknown host", sets: []string{"source.address=no-such-host.invalid:3306"}, code: 1,
 			want: []string{`MySQL host "no-such-host.invalid" cannot be found`, "; check source.address"}},
@@ -95,13 +96,17 @@ func TestSentencesWithoutAServer(t *testing.T) {
 		{name: "no password file", sets: []string{"source.password=", "source.password_file=/no/such/file"}, code: 78,
 			want: []string{"configuration ", ": source.password_file: reading the password file: open /no/such/file: no " +
 				"such file or directory (--set source.password_file) - make the file readable by the relay's user"}},
-		{name: "no password command", sets: []string{"source.password=", "source.password_command=/no/such/program"}, code: 78,
+		{name: "no password command", sets: []string{"source.password=", "source.password_command=/no/such/program"},
+			args: atOnce, code: 78,
 			want: []string{"configuration ", `: source.password_command: exec: "/no/such/program": stat /no/such/program: no such file or directory`, " - name a program that the relay's user may run"}},
-		{name: "no CA file", sets: []string{"source.tls.mode=verify-ca", "source.tls.ca=/no/such/file"}, code: 78,
+		{name: "no CA file", sets: []string{"source.tls.mode=verify-ca", "source.tls.ca=/no/such/file"},
+			args: atOnce, code: 78,
 			want: []string{"configuration ", ": source.tls: reading the CA file: open /no/such/file: no such file or " +
 				"directory", " - make the file readable by the relay's user"}},
-		{name: "no CA file for Kafka", sets: []string{"kafka.tls.mode=verify-ca", "kafka.tls.ca=/no/such/file"}, code: 78, want: []string{"configuration ", ": kafka.tls: reading the CA file: open /no/such/file"}},
-		{name: "no password file for Kafka", sets: []string{"kafka.sasl.mechanism=plain", "kafka.sasl.user=relay", "kafka.sasl.password_file=/no/such/file"}, code: 78,
+		{name: "no CA file for Kafka", sets: []string{"kafka.tls.mode=verify-ca", "kafka.tls.ca=/no/such/file"},
+			args: atOnce, code: 78, want: []string{"configuration ", ": kafka.tls: reading the CA file: open /no/such/file"}},
+		{name: "no password file for Kafka", args: atOnce, code: 78,
+			sets: []string{"kafka.sasl.mechanism=plain", "kafka.sasl.user=relay", "kafka.sasl.password_file=/no/such/file"},
 			want: []string{"configuration ", ": kafka.sasl.password_file: reading the password file: open /no/such/file"}},
 		{name: "unknown flag", args: []string{"--until-cought-up"}, code: 64, want: []string{"unknown flag: --until-cought-up; see outbox-relay --help"}},
 		{name: "unknown sink", args: []string{"--sink", "pulsar"}, code: 64, want: []string{`--sink is kafka or stdout, not "pulsar"; see outbox-relay --help`}},

@@ -43,8 +43,8 @@ func (p *progress) describe(fetched int64) string {
 	return "waiting for " + strings.Join(parts, ", ")
 }
 
-// reportProgress prints a line in each reportPeriod until stop is called: the description if it has changed, and otherwise for
-// how long it has not.
+// reportProgress prints a line in each reportPeriod until stop is called: the description if it has changed, and
+// otherwise for how long it has not.
 func reportProgress(s *screen, describe func() string) (stop func()) {
 	ended, gone := make(chan struct{}), make(chan struct{})
 	go func() { // ends with stop
