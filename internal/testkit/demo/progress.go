@@ -36,7 +36,7 @@ func (p *progress) describe(fetched int64) string {
 	if len(servers) > 0 {
 		part := strings.Join(servers, " and ")
 		if megabytes := fetched / 1e6; megabytes > 0 {
-			part += fmt.Sprintf(" (%d MB fetched and unpacked)", megabytes)
+			part += fmt.Sprintf(" (the cache has grown by %d MB)", megabytes)
 		}
 		parts = append(parts, part)
 	}

@@ -20,7 +20,7 @@ func TestProgressNamesWhatIsNotReady(t *testing.T) {
 		want                string
 	}{
 		{want: "waiting for the relay (packages compiled: 7), MySQL and Kafka"},
-		{relay: true, fetched: 12e6, want: "waiting for MySQL and Kafka (12 MB fetched and unpacked)"},
+		{relay: true, fetched: 12e6, want: "waiting for MySQL and Kafka (the cache has grown by 12 MB)"},
 		{relay: true, mysql: true, fetched: -3e6, want: "waiting for Kafka"},
 		{mysql: true, kafka: true, fetched: 12e6, want: "waiting for the relay (packages compiled: 7)"},
 	} {
@@ -92,7 +92,7 @@ func TestCompileReportsItsProgressAndItsErrors(t *testing.T) {
 		t.Error("a failed build exits with 0")
 	}
 	got := out.String()
-	explained := strings.HasPrefix(got, "Compiling the launcher") && strings.Contains(got, "main.go:3:1: syntax error")
+	explained := strings.HasPrefix(got, "Building the launcher") && strings.Contains(got, "main.go:3:1: syntax error")
 	if !explained || strings.Count(got, downloaded) != 1 || strings.Contains(got, "example.com") {
 		t.Errorf("printed:\n%s", got)
 	}

@@ -77,7 +77,7 @@ func goBuild(ctx context.Context, path, pkg string, flags []string, compiled fun
 	}
 	cmd.Args = append(append(cmd.Args, flags...), pkg)
 	if _, err := runTool(ctx, cmd); err != nil {
-		return fmt.Errorf("building %s, which needs Go and a working directory in the repository: %w", pkg, err)
+		return fmt.Errorf("building %s in the working directory: %w", pkg, err)
 	}
 	return nil
 }
