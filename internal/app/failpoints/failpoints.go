@@ -30,7 +30,7 @@ func Install() {
 	}
 	f := &failpoint{}
 	text, f.freeze = strings.CutSuffix(text, ",freeze")
-	for _, part := range strings.Split(text, ",") {
+	for part := range strings.SplitSeq(text, ",") {
 		name, count, _ := strings.Cut(part, ":")
 		n, err := strconv.Atoi(count)
 		if err != nil || n < 1 {
