@@ -42,9 +42,12 @@ func playHere(t *testing.T, source *fakemysql.Source, change func(*binlog.Option
 	defer cancel()
 	source.Ended = cancel
 	o := fakeOptions(source)
-	o.SpoolDir, o.SpoolLimit = t.TempDir(), 1<<30
+	o.SpoolLimit = 1 << 30
 	if change != nil {
 		change(&o)
+	}
+	if o.SpoolDir == "" {
+		o.SpoolDir = t.TempDir()
 	}
 	r, err := binlog.New(o)
 	if err != nil {
@@ -197,6 +200,9 @@ func TestAConnectionLostAtAnyByteLosesAndDoublesNothing(t *testing.T) {
 	}{"whole events": {[2]int{64 << 10, 64 << 10}, 1 << 20}, "streamed events": {[2]int{256, 256}, 1 << 20}, "split rows": {[2]int{256, 256}, 200}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			dir := t.TempDir() // one for thousands of readers
+			options := func(o *binlog.Options) { o.RowLimit, o.SpoolDir = test.limit, dir }
+			buffers := func(r *binlog.Reader) { binlog.SetBuffers(r, test.buffers[0], test.buffers[1]) }
 			synctest.Test(t, func(t *testing.T) {
 				for cut := 0; cut < len(whole); cut += cutStep {
 					source := &fakemysql.Source{Chunk: 1 + cut%7*33, Send: func(i int, set *gtid.Set) ([]byte, bool) {
@@ -205,7 +211,7 @@ func TestAConnectionLostAtAnyByteLosesAndDoublesNothing(t *testing.T) {
 						}
 						return behind(groups, set).bytes(), true
 					}}
-					got := playHere(t, source, func(o *binlog.Options) { o.RowLimit = test.limit }, func(r *binlog.Reader) { binlog.SetBuffers(r, test.buffers[0], test.buffers[1]) })
+					got := playHere(t, source, options, buffers)
 					wantRows(t, got, "1 a "+p, "2 b "+p, "3 c "+p, "4 d "+noise, "6 f "+p, "5 e "+p, "8 h "+p)
 					if want := fakemysql.UUID + ":1-8"; got.position.String() != want {
 						t.Errorf("the position is %s, want %s", got.position, want)
