@@ -19,21 +19,34 @@ import (
 
 const brokers, partitions = 3, 100
 
-// filledCluster has the topic "t", with four records of a size in each partition.
+// filledCluster has the topic "t", with one batch of four records of a size in each partition. A producer would cut
+// the batches by time, and the number of fetches depends on their sizes.
 func filledCluster(t *testing.T, size int) (*kfake.Cluster, *kafkaread.Cluster) {
 	t.Helper()
 	fake, err := kfake.NewCluster(kfake.NumBrokers(brokers), kfake.SeedTopics(partitions, "t"))
 	sandbox.Require(t, err)
 	t.Cleanup(fake.Close)
-	producer, err := kgo.NewClient(kgo.SeedBrokers(fake.ListenAddrs()...),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
+
+	client, err := sarama.NewClient(fake.ListenAddrs(), sarama.NewConfig())
 	sandbox.Require(t, err)
-	defer producer.Close()
-	var records []*kgo.Record
-	for n := range int32(4 * partitions) {
-		records = append(records, &kgo.Record{Topic: "t", Partition: n % partitions, Value: make([]byte, size)})
+	defer client.Close()
+	for partition := range int32(partitions) {
+		request := &sarama.ProduceRequest{Version: 3, RequiredAcks: sarama.WaitForAll}
+		batch := &sarama.RecordBatch{Version: 2, LastOffsetDelta: 3, ProducerID: -1, PartitionLeaderEpoch: -1}
+		for n := range int64(4) {
+			batch.Records = append(batch.Records, &sarama.Record{OffsetDelta: n, Value: make([]byte, size)})
+		}
+		request.AddBatch("t", partition, batch)
+
+		leader, err := client.Leader("t", partition)
+		sandbox.Require(t, err)
+		response, err := leader.Produce(request)
+		sandbox.Require(t, err)
+		if block := response.GetBlock("t", partition); block.Err != sarama.ErrNoError {
+			t.Fatal(block.Err)
+		}
 	}
-	sandbox.Require(t, producer.ProduceSync(t.Context(), records...).FirstErr())
+
 	cluster, err := kafkaread.Connect(t.Context(), fake.ListenAddrs(), conn.Options{ClientID: "test"})
 	sandbox.Require(t, err)
 	t.Cleanup(func() { _ = cluster.Close() })
