@@ -190,7 +190,7 @@ compat: ## Check that each release's API, flags, keys, metrics and stored format
 
 .PHONY: race
 race: ## Run the packages with goroutines under the race detector [RACE="./relay/..." TIER=core|long|slow]
-	CGO_ENABLED=1 $(GOTEST) -race -exec '$(SELECT) $(or $(TIER),core)' $(RACE)
+	CGO_ENABLED=1 $(GOTEST) -parallel 3 -race -exec '$(SELECT) $(or $(TIER),core)' $(RACE)
 
 .PHONY: matrix
 matrix: need-servers ## Run the core scenarios across server versions and topologies [CELLS=8.4/single/3.9 SEED=1]
