@@ -20,6 +20,7 @@ type failureCase struct {
 	what string // in a sentence
 	only string // the version that knows it; empty means all
 	// alone is set where others on the same server would be disturbed: prepared XA branches, global settings, restarts, purges.
+	// A case with a replica needs it too.
 	alone bool
 	full  bool // needs binlog_row_metadata=FULL
 

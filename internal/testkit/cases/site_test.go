@@ -92,6 +92,7 @@ type site struct {
 	*testing.T
 	version *version
 	mysql   *sandbox.MySQL
+	alone   bool // no other case uses the server meanwhile
 	ctx     context.Context
 	db, db2 string
 	conn    *client.Conn // the writer's session
@@ -138,7 +139,7 @@ func newSite(t *testing.T, v *version, alone bool) *site {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	t.Cleanup(cancel)
-	s := &site{T: t, version: v, mysql: m, ctx: ctx, name: fmt.Sprintf("cases-%08x", rand.Uint32())}
+	s := &site{T: t, version: v, mysql: m, alone: alone, ctx: ctx, name: fmt.Sprintf("cases-%08x", rand.Uint32())}
 	if alone {
 		t.Cleanup(s.endBranches)
 	}

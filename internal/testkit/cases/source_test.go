@@ -24,8 +24,14 @@ var sourceCases = []failureCase{
 	{id: "G5", what: "a checkpoint that is older than what the server has kept", alone: true, steps: purgedCheckpoint},
 	{id: "G6", what: "a checkpoint ahead of the server, which came back from a backup", only: "9", steps: aheadOfServer},
 	{id: "G7", what: "a checkpoint of another server", only: "8", steps: wrongServer},
-	{id: "G8", what: "a failover to a replica with other file names and another server UUID", only: "9", steps: failover},
-	{id: "G9", what: "the first transaction of a promoted replica, right after the failover", only: "8", steps: promoted},
+	{
+		id: "G8", what: "a failover to a replica with other file names and another server UUID",
+		only: "9", alone: true, steps: failover,
+	},
+	{
+		id: "G9", what: "the first transaction of a promoted replica, right after the failover",
+		only: "8", alone: true, steps: promoted,
+	},
 	{id: "G10", what: "a start at the latest position of a server that has purged binlogs, and a restart", alone: true, steps: startOnPurged},
 	{id: "G11", what: "rows that were in the outbox before the first start", alone: true, steps: firstStart},
 	{id: "G12", what: "a second relay of the same name", steps: secondRelay},
@@ -209,11 +215,16 @@ func wrongServer(s *site) {
 	}
 }
 
-// replica starts a replica that follows from now on, as far as the case's databases go: others had begun before. Errors of what passes the
-// filters all the same, such as stored programs, are skipped.
+// replica starts a replica that follows from now on. The case must run alone, because the replica lacks the databases
+// of cases that began earlier. A filter would not do: MySQL 8.0 then leaves the stored programs of other databases out
+// of gtid_executed, so the replica never catches up.
 func (s *site) replica() *sandbox.MySQL {
 	s.Helper()
-	m, err := s.version.newServer("--log-bin=elsewhere", "--replica-skip-errors=all", "--replicate-wild-do-table="+s.db+"%.%")
+	if !s.alone {
+		s.Fatal("a case with a replica must run alone")
+	}
+
+	m, err := s.version.newServer("--log-bin=elsewhere")
 	if err != nil {
 		s.Fatal(err)
 	}
@@ -249,8 +260,10 @@ func follow(m, source *sandbox.MySQL) error {
 func (s *site) awaitReplica(m *sandbox.MySQL) {
 	s.Helper()
 	c := s.connect(m, "")
-	r := s.query(c, "SELECT WAIT_FOR_EXECUTED_GTID_SET('"+s.executed().String()+"', 60)")
+	executed := s.executed().String()
+	r := s.query(c, "SELECT WAIT_FOR_EXECUTED_GTID_SET('"+executed+"', 60)")
 	if r[0][0] != "0" {
+		s.Logf("the replica lacks %v", s.query(c, "SELECT GTID_SUBTRACT('"+executed+"', @@global.gtid_executed)"))
 		s.Fatalf("the replica does not follow: %v", s.query(c, `SELECT LAST_ERROR_MESSAGE FROM performance_schema.replication_applier_status_by_worker
  UNION ALL SELECT LAST_ERROR_MESSAGE FROM performance_schema.replication_applier_status_by_coordinator UNION ALL SELECT LAST_ERROR_MESSAGE FROM performance_schema.replication_connection_status`))
 	}

@@ -126,7 +126,7 @@ var writeCases = []failureCase{
 	},
 	{id: "W18", what: "a MyISAM outbox, with a statement that fails in the middle and keeps its first rows", steps: failedHalfWay},
 	{id: "W19", what: "row events of the older version", only: "8", alone: true, steps: olderRowEvents},
-	{id: "R1", what: "rows of another server that this one has replicated", steps: replicatedThrough},
+	{id: "R1", what: "rows of another server that this one has replicated", alone: true, steps: replicatedThrough},
 }
 
 func loadLocal(s *site) {
