@@ -35,7 +35,8 @@ test test-long: export E2E_RELAY ?= $(CURDIR)/bin/test/outbox-relay
 test test-long: export E2E_RELAY_FAILPOINTS ?= $(CURDIR)/bin/test/outbox-relay-failpoints
 
 # "make lint" runs go vet. Most tests wait for servers, so more run at once than there are processors.
-GOTEST    = $(GO) test -p 2 -parallel 4 -vet=off -timeout 75m $(TESTFLAGS)
+AT_ONCE   = 4
+GOTEST    = $(GO) test -p 2 -parallel $(AT_ONCE) -vet=off -timeout 75m $(TESTFLAGS)
 PACKAGES  = $$($(GO) list -e ./... | grep -vE '/(testkit/compat|testkit/deploytest|testkit/languages|examples/orders)$$')
 # Go starts packages in the order given. These take longest, and would otherwise end alone beside an idle processor.
 LONGEST   = ./internal/testkit/e2e ./relay/kafka ./binlog ./cmd/outbox-relay ./internal/readback/verify
@@ -141,16 +142,18 @@ orders: need-servers ## Run the reference order system and its interactive page 
 ##@ More tests
 
 .PHONY: test-long
+test-long: AT_ONCE = 5
 test-long: need-servers ## Run the longer tests, which CI runs after "make test"
-	$(GOTEST) -parallel 5 -exec '$(SELECT) long' $(LONGEST) $$($(SELECT) packages long)
+	$(GOTEST) -exec '$(SELECT) long' $(LONGEST) $$($(SELECT) packages long)
 
 .PHONY: test-slow
 test-slow: need-servers ## Run the tests that are too slow for every commit, and the others under the race detector
 	@$(MAKE) $(EACH) slow-tier race-core race-long
 
 .PHONY: slow-tier race-core race-long
+slow-tier: AT_ONCE = 2
 slow-tier:
-	$(GOTEST) -count=1 -parallel 2 -timeout 2h -exec '$(SELECT) slow' $(LONGEST) $$($(SELECT) packages slow)
+	$(GOTEST) -count=1 -timeout 2h -exec '$(SELECT) slow' $(LONGEST) $$($(SELECT) packages slow)
 race-core race-long:
 	$(MAKE) race TIER=$(@:race-%=%)
 
@@ -189,8 +192,9 @@ compat: ## Check that each release's API, flags, keys, metrics and stored format
 	  $(if $(RELEASES),-release='$(RELEASES)') $(TESTFLAGS)
 
 .PHONY: race
+race: AT_ONCE = 3
 race: ## Run the packages with goroutines under the race detector [RACE="./relay/..." TIER=core|long|slow]
-	CGO_ENABLED=1 $(GOTEST) -parallel 3 -race -exec '$(SELECT) $(or $(TIER),core)' $(RACE)
+	CGO_ENABLED=1 $(GOTEST) -race -exec '$(SELECT) $(or $(TIER),core)' $(RACE)
 
 .PHONY: matrix
 matrix: need-servers ## Run the core scenarios across server versions and topologies [CELLS=8.4/single/3.9 SEED=1]
