@@ -20,7 +20,7 @@ import (
 const redoCapacity = "32M"
 
 // sizing makes a server small. Much of a start's processor time goes into touching its memory. No option here changes
-// what a client sees, or what a commit has made durable.
+// what a commit has made durable, or a query's result outside performance_schema.
 var sizing = []string{
 	"--innodb-buffer-pool-size=64M",
 	"--innodb-log-buffer-size=4M",
