@@ -115,10 +115,13 @@ func registryOutageStalls(t *testing.T, registry *sandbox.Registry, exactlyOnce 
 		"topic: "+topic+", tombstone: true, schema: {format: avro}")
 	stalls := func(r *e2e.Relay, cause string) {
 		t.Helper()
-		waitStatus(t, r, "the status and the gauge show the stall: "+cause, func(st relay.Status) bool {
-			n, _ := r.Metric(testContext(t), `outbox_relay_schema_registry_stalled{source="`+s.Name+`"}`)
-			return n == 1 && !st.Ready && strings.Contains(st.Reason, cause)
+		// The text alone is not enough: a slow MySQL or Kafka "cannot be reached" too.
+		waitStatus(t, r, cause, func(st relay.Status) bool {
+			return !st.Ready && st.Cause == relay.CauseTopic && strings.Contains(st.Reason, cause)
 		})
+		if n, err := r.Metric(testContext(t), `outbox_relay_schema_registry_stalled{source="`+s.Name+`"}`); n != 1 {
+			t.Errorf("the gauge is %v: %v", n, err)
+		}
 		wantCheckToSay(t, s, cause)
 	}
 	proxy.Refuse(true)
