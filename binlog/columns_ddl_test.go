@@ -185,7 +185,8 @@ func TestALookupTellsApartTablesThatDifferInCase(t *testing.T) {
 func TestDDLInASkippedGapShiftsNoColumns(t *testing.T) {
 	t.Parallel()
 	b := minimal(t)
-	b.exec("ALTER TABLE o RENAME COLUMN payload TO p", "FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE '2037-01-01'")
+	b.exec("ALTER TABLE o RENAME COLUMN payload TO p")
+	purgeAll(t, b.mysql)
 	b.exec(insertK)
 	b.open(b.done, func(o *binlog.Options) {
 		o.SkipGap, o.Columns = true, b.releasedMemory(`{"columns":`+releasedColumns+`}`)

@@ -149,12 +149,8 @@ func TestAPurgedPositionIsNamed(t *testing.T) {
 	b := newBench(t, m, nil)
 	start := b.executed()
 	b.exec("INSERT INTO o(aggregate_id) VALUES ('lost')", "FLUSH BINARY LOGS", "INSERT INTO o(aggregate_id) VALUES ('kept')")
-	var file, x1, x2, x3, x4 any
-	if err := b.db.QueryRow("SHOW BINARY LOG STATUS").Scan(&file, &x1, &x2, &x3, &x4); err != nil {
-		t.Fatal(err)
-	}
 	missing := gtid.Minus(b.executed(), start)
-	b.exec(fmt.Sprintf("PURGE BINARY LOGS TO '%s'", file))
+	sandbox.Require(t, m.PurgeAllBut(b.ctx, 1))
 	err := <-next(b.ctx, b.reader)
 	wantReason(t, err, binlog.ReasonPurged, "purged", "source.on_gap to snapshot")
 	// Only the first of the two transactions is missing.

@@ -50,7 +50,8 @@ func TestMetricsCountWhatTheServerHasPurged(t *testing.T) {
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
 	b := newBench(t, m, nil)
 	start := b.executed()
-	b.exec("INSERT INTO o(aggregate_id) VALUES ('1')", "INSERT INTO o(aggregate_id) VALUES ('2')", "FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")
+	b.exec("INSERT INTO o(aggregate_id) VALUES ('1')", "INSERT INTO o(aggregate_id) VALUES ('2')")
+	purgeAll(t, m)
 	reg := prometheus.NewRegistry()
 	b.open(start, func(o *binlog.Options) { o.Registerer = reg })
 	wantReason(t, <-next(b.ctx, b.reader), binlog.ReasonPurged)
@@ -124,7 +125,7 @@ func TestDistanceCountsTheBinlogsBeforeAPosition(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.exec("PURGE BINARY LOGS TO '" + file + "'")
+	sandbox.Require(t, b.mysql.PurgeAllBut(b.ctx, 1))
 	after, err := binlog.Distance(b.ctx, l, file, pos)
 	if err != nil || after.Before != int64(pos) || before.Before <= after.Before || before.Purged || before.Oldest || !after.Purged || after.Oldest || after.Retention != 30*24*time.Hour {
 		t.Errorf("%+v before the purge, %+v after it at position %d, %v", before, after, pos, err)

@@ -11,18 +11,6 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
-// purge removes all binlogs but the one at hand.
-func (b *bench) purge() {
-	b.t.Helper()
-	b.exec("FLUSH BINARY LOGS")
-	var file string
-	var x1, x2, x3, x4 any
-	if err := b.db.QueryRow("SHOW BINARY LOG STATUS").Scan(&file, &x1, &x2, &x3, &x4); err != nil {
-		b.t.Fatal(err)
-	}
-	b.exec("PURGE BINARY LOGS TO '" + file + "'")
-}
-
 func TestAPreparedBranchWhosePrepareIsPurgedIsNamedAsAHole(t *testing.T) {
 	t.Parallel()
 	b := xaBench(t, nil)
@@ -33,7 +21,7 @@ func TestAPreparedBranchWhosePrepareIsPurgedIsNamedAsAHole(t *testing.T) {
 	want, got := b.executed(), start.Clone()
 	b.readUntil(got, func() bool { return gtid.Minus(want, got).Count() == 1 })
 	b.reader.Close()
-	b.purge()
+	purgeAll(t, b.mysql)
 
 	b.open(got, nil)
 	err := <-next(b.ctx, b.reader)
@@ -59,7 +47,7 @@ func TestAGapBeyondAHoleNamesBoth(t *testing.T) {
 	read.Subtract(hole)
 	b.exec("INSERT INTO o(aggregate_id) VALUES ('unread')")
 	gap := gtid.Minus(b.executed(), read)
-	b.purge()
+	purgeAll(t, b.mysql)
 	b.open(read, nil)
 	wantReason(t, <-next(b.ctx, b.reader), binlog.ReasonPurged, "missing are "+gap.String()+";",
 		"; "+hole.String()+" lie between transactions that were read", "source.on_gap to snapshot")
@@ -71,7 +59,7 @@ func TestABranchHeldInMemoryOutlivesThePurgeOfItsPrepare(t *testing.T) {
 	b.prepare("'h'", "held")
 	b.exec("FLUSH BINARY LOGS", "INSERT INTO o(aggregate_id) VALUES ('read')")
 	equal(t, b.rows(1), "2 read NULL") // the file before is not in use any more
-	b.purge()
+	purgeAll(t, b.mysql)
 	var id int
 	if err := b.db.QueryRow("SELECT id FROM performance_schema.processlist WHERE command = 'Binlog Dump GTID'").Scan(&id); err != nil {
 		t.Fatal(err)
@@ -86,7 +74,7 @@ func TestBranchesPreparedBeforeTheStart(t *testing.T) {
 	b.prepare("'rolls back'", "no")
 	b.prepare(`X'0102',X'00',5`, "commits")
 	between := b.executed()
-	b.purge()
+	purgeAll(t, b.mysql)
 	readers := map[string]*binlog.Reader{}
 	for _, start := range []string{"earliest", between.String()} { // what is purged, and a set with the PREPAREs
 		o := b.startOptions(newLogTap(""))
