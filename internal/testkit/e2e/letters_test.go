@@ -243,7 +243,27 @@ func (l *lettersLoad) load() {
 	for _, k := range kinds {
 		l.row(k, 10*n)
 	}
+	unparkOldTimestamps(l.rows[from:])
 	l.write(l.rows[from:])
+}
+
+// unparkOldTimestamps gives a row with an old timestamp a key of its own, if an earlier bad row would park it. Its
+// reason would otherwise depend on whether the relay has noticed the narrowed limit by then.
+func unparkOldTimestamps(rows []letterRow) {
+	parked := map[stream]bool{}
+	for i := range rows {
+		r := &rows[i]
+		if r.bad == nil {
+			continue
+		}
+
+		s := stream{r.where, r.keyText}
+		if parked[s] && r.bad.name == "old timestamp" {
+			r.keyText = fmt.Sprintf("old%d", r.id)
+			r.key = r.keyText
+		}
+		parked[s] = true
+	}
 }
 
 // stream is a topic and a key: what has an order.
