@@ -66,9 +66,9 @@ func TestRowsOfAQuietTopicThatIsRecreatedAreKept(t *testing.T) {
 			}
 			s.add("order", "a", "b")
 			waitRelayed(t, s.Site, s.relay)
-			waitStatus(t, s.relay, "the rows are read back", func(st relay.Status) bool {
-				return !c.audit || st.Audit != nil && st.Audit.Checked == 2
-			})
+			if c.audit {
+				s.expectVerified(2) // the count alone does not show that the audit is done with them
+			}
 			if c.stop {
 				stop(t, s.relay)
 				s.keeps("a,b", 3*time.Second) // they are due at the next start
