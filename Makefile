@@ -142,7 +142,7 @@ orders: need-servers ## Run the reference order system and its interactive page 
 ##@ More tests
 
 .PHONY: test-long
-test-long: AT_ONCE = 5
+test-long: AT_ONCE = 3
 test-long: need-servers ## Run the longer tests, which CI runs after "make test"
 	$(GOTEST) -exec '$(SELECT) long' $(LONGEST) $$($(SELECT) packages long)
 
