@@ -46,6 +46,7 @@ type outcome struct {
 	pending       map[string][]hole // rows that the next pass reads again, by table
 	failed        map[string][]hole // likewise, those that polling has marked as failed
 	suspects      map[rowID]bool    // rows that are not delivered, and whose INSERT may be after the pass
+	outnumbered   map[rowID]bool    // the suspects with Finding.Outnumbered
 	rekeyed       bool              // a row that is not delivered has another key than its INSERT
 	appeared      bool              // a table that is read from its beginning has a row that is not delivered
 	earlier       bool              // an earlier pass has an open possible loss
@@ -193,7 +194,7 @@ func (j *judgement) readAhead(ctx context.Context) error {
 	defer j.closeTail() // the next pass reads this again
 	j.tail.Unread = func(loss.Loss) {}
 	err := j.tail.ReadThrough(j.executed, func(row *outboxread.Row) error {
-		if id := j.idOf(row); j.found.suspects[id] {
+		if id := j.idOf(row); j.leavesToNextPass(id, positionOf(row)) {
 			j.later[id] = true
 		}
 		return nil
@@ -205,13 +206,26 @@ func (j *judgement) readAhead(ctx context.Context) error {
 	return j.count(ctx)
 }
 
+// leavesToNextPass reports whether a row without a record is excused by its INSERT, which is after the pass.
+//
+// It is not if an equal row may have taken its record. Say rows 2 and 3 are equal, and 3 has bypassed the binlog. If 3
+// takes the record of 2, and the next pass finds that record for 2, then one record has counted twice.
+func (j *judgement) leavesToNextPass(id rowID, position string) bool {
+	counted := j.window.Transactions
+	transaction, err := transactionOf(position)
+	recordCounts := err == nil && counted != nil && counted.Contains(transaction)
+	mayBeTaken := recordCounts && j.found.outnumbered[id]
+
+	return j.found.suspects[id] && !mayBeTaken
+}
+
 // count sums up the report.
 func (j *judgement) count(ctx context.Context) error {
 	var skipsAreCut bool
 	j.update(func() { skipsAreCut = !j.skips.overflow.IsZero() || j.partial && len(j.skips.positions) > 0 })
 	j.found = &outcome{
 		checked: j.report.Rows, pending: map[string][]hole{}, failed: map[string][]hole{}, suspects: map[rowID]bool{},
-		keys: j.keys, cleared: j.report.Cleared,
+		outnumbered: map[rowID]bool{}, keys: j.keys, cleared: j.report.Cleared,
 	}
 	return j.report.Each(ctx, func(f verify.Finding) error { return j.classify(j.dated(f), skipsAreCut) })
 }
@@ -284,6 +298,9 @@ func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 	o.rekeyed = o.rekeyed || f.Rekeyed
 	if f.Unlogged && len(o.suspects) < maxSuspects {
 		o.suspects[id] = true
+		if f.Outnumbered {
+			o.outnumbered[id] = true
+		}
 	}
 	return nil
 }

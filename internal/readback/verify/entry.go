@@ -75,6 +75,8 @@ const (
 	edited   // a row that has changed since its record was published
 	equalled // a row that has an equal record
 
+	outnumbered // a row whose equal records have all been taken by other rows
+
 	inherited  // see rulehistory.Place
 	calledSent // see outboxread.Row
 

@@ -259,6 +259,7 @@ func (j *joiner) matchContent(g *group, e *entry) error {
 		g.unpaired = 0 // only its primary key has changed
 		return nil
 	case !j.useRecord(g, e):
+		e.flags |= outnumbered.when(g.records > 0)
 		return j.explain(&g.evidence, e, j.addByID)
 	case j.window != nil && !e.has(logged):
 		g.unpaired, g.half = e.origin, e.kind

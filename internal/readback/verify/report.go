@@ -69,6 +69,9 @@ type Finding struct {
 	// Rekeyed for one whose INSERT has another topic or key.
 	Serial            uint64 `json:"-"`
 	Unlogged, Rekeyed bool   `json:"-"`
+	// Outnumbered is set if equal rows have taken all the records that equal this one's. Which of them is left without
+	// a record is arbitrary, so another may be the one that Kafka lacks.
+	Outnumbered bool `json:"-"`
 	// Written is the time by which a range selects the row, or zero. Time may be that of its event instead.
 	Written time.Time `json:"-"`
 	// Denied is set if a Window may not read the row's topic. Status then proves nothing.
@@ -147,6 +150,7 @@ func (r *run) finding(e *entry) Finding {
 		Status: e.status, Table: r.tables.list[e.table].name, ID: string(e.id), Topic: r.topics.list[e.topic].name,
 		Detail: e.detail, Copies: e.copies, Relayed: e.has(relayed), Origin: e.recordOrigin,
 		Serial: e.rowKey, Unlogged: e.kind == kindTableRow && !e.has(logged|rekeyed), Rekeyed: e.has(rekeyed),
+		Outnumbered: e.has(outnumbered),
 	}
 	if t := r.topics.list[e.topic]; !t.former {
 		f.Denied = t.denied
