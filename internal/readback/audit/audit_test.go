@@ -460,6 +460,11 @@ func TestARowThatIsCommittedDuringAPassIsLeftToTheNext(t *testing.T) {
 		"its id is used again":     {later: true, checked: 1, missing: 1},
 		"an UPDATE follows":        {finding: verify.Finding{Rekeyed: true}, updated: true},
 		"nothing explains its key": {finding: verify.Finding{Rekeyed: true}, checked: 1, missing: 1},
+
+		"an equal row has its record": {finding: verify.Finding{Outnumbered: true}, checked: 1, missing: 1},
+		"likewise, and its INSERT follows": {
+			finding: verify.Finding{Outnumbered: true, Unlogged: true, Serial: 7}, later: true, checked: 1, missing: 1,
+		},
 	} {
 		f := c.finding
 		f.Status, f.Table, f.ID = verify.Missing, "a.b", "7"
@@ -474,42 +479,8 @@ func TestARowThatIsCommittedDuringAPassIsLeftToTheNext(t *testing.T) {
 		if alarm := c.missing > 0; o.suspects[id] != (alarm && f.Unlogged) || o.rekeyed != (alarm && f.Rekeyed) {
 			t.Errorf("%s: the binlog is read ahead for %+v", name, o)
 		}
-	}
-}
-
-func TestARowWhoseRecordAnEqualRowHasTakenIsNotLeftToTheNextPass(t *testing.T) {
-	t.Parallel()
-	const server = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
-	counted, err := gtid.ParseSet(server + ":1-5")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	alone, outnumbered := verify.Finding{Unlogged: true}, verify.Finding{Unlogged: true, Outnumbered: true}
-	for name, c := range map[string]struct {
-		finding verify.Finding
-		counted *gtid.Set
-		insert  string
-		left    bool
-	}{
-		"no record equals it":        {finding: alone, counted: counted, insert: ":5#0", left: true},
-		"an equal row has a record":  {finding: outnumbered, counted: counted, insert: ":5#0"},
-		"its record does not count":  {finding: outnumbered, counted: counted, insert: ":6#0", left: true},
-		"no record proves anything":  {finding: outnumbered, insert: ":5#0", left: true},
-		"the pass has had an INSERT": {counted: counted, insert: ":5#0"},
-	} {
-		f := c.finding
-		f.Status, f.Table, f.ID = verify.Missing, "a.b", "7"
-		j := &judgement{
-			pass:  &pass{Auditor: New(new(Options), nil, noLosses), window: &verify.Window{Transactions: c.counted}},
-			found: &outcome{suspects: map[rowID]bool{}, outnumbered: map[rowID]bool{}},
-		}
-		if err := j.classify(f, false); err != nil {
-			t.Fatal(err)
-		}
-
-		if left := j.leavesToNextPass(rowID{f.Table, f.ID}, server+c.insert); left != c.left {
-			t.Errorf("%s: left to the next pass: %t, want %t", name, left, c.left)
+		if f.Outnumbered && !o.needsLaterBinlog() {
+			t.Errorf("%s: the binlog is not read ahead for the equal row", name)
 		}
 	}
 }

@@ -3,7 +3,6 @@ package audit
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -46,8 +45,8 @@ type outcome struct {
 	pending       map[string][]hole // rows that the next pass reads again, by table
 	failed        map[string][]hole // likewise, those that polling has marked as failed
 	suspects      map[rowID]bool    // rows that are not delivered, and whose INSERT may be after the pass
-	outnumbered   map[rowID]bool    // the suspects with Finding.Outnumbered
 	rekeyed       bool              // a row that is not delivered has another key than its INSERT
+	outnumbered   bool              // a row that is not delivered has Finding.Outnumbered
 	appeared      bool              // a table that is read from its beginning has a row that is not delivered
 	earlier       bool              // an earlier pass has an open possible loss
 	repairStopped string
@@ -77,10 +76,10 @@ func (p *pass) judge(ctx context.Context, ends verify.Offsets) (*outcome, error)
 	j := &judgement{pass: p, later: map[rowID]bool{}}
 	defer j.closeReport()
 	err := j.lookFirst(ctx, ends)
-	if err == nil && p.tail != nil && (len(j.found.suspects) > 0 || j.found.rekeyed) {
+	if err == nil && p.tail != nil && j.found.needsLaterBinlog() {
 		err = j.readAhead(ctx)
 	}
-	if err == nil && (j.found.missing > 0 || j.found.appeared) {
+	if err == nil && (j.found.missing > 0 || j.found.appeared || j.found.outnumbered) {
 		err = j.lookAgain(ctx, secondLookDelay)
 	}
 	if err == nil {
@@ -189,43 +188,13 @@ func (j *judgement) lookAtOwnTimes(ctx context.Context) error {
 // isDelivered reports whether lookAtOwnTimes has found a row.
 func (j *judgement) isDelivered(id rowID) bool { return j.absent != nil && !j.absent[id] }
 
-// readAhead excuses the rows that were committed or updated while the tables were read.
-func (j *judgement) readAhead(ctx context.Context) error {
-	defer j.closeTail() // the next pass reads this again
-	j.tail.Unread = func(loss.Loss) {}
-	err := j.tail.ReadThrough(j.executed, func(row *outboxread.Row) error {
-		if id := j.idOf(row); j.leavesToNextPass(id, positionOf(row)) {
-			j.later[id] = true
-		}
-		return nil
-	})
-	if err != nil && !errors.As(err, new(*binlog.SourceError)) {
-		return err
-	}
-	j.updated = j.tail.Updated()
-	return j.count(ctx)
-}
-
-// leavesToNextPass reports whether a row without a record is excused by its INSERT, which is after the pass.
-//
-// It is not if an equal row may have taken its record. Say rows 2 and 3 are equal, and 3 has bypassed the binlog. If 3
-// takes the record of 2, and the next pass finds that record for 2, then one record has counted twice.
-func (j *judgement) leavesToNextPass(id rowID, position string) bool {
-	counted := j.window.Transactions
-	transaction, err := transactionOf(position)
-	recordCounts := err == nil && counted != nil && counted.Contains(transaction)
-	mayBeTaken := recordCounts && j.found.outnumbered[id]
-
-	return j.found.suspects[id] && !mayBeTaken
-}
-
 // count sums up the report.
 func (j *judgement) count(ctx context.Context) error {
 	var skipsAreCut bool
 	j.update(func() { skipsAreCut = !j.skips.overflow.IsZero() || j.partial && len(j.skips.positions) > 0 })
 	j.found = &outcome{
 		checked: j.report.Rows, pending: map[string][]hole{}, failed: map[string][]hole{}, suspects: map[rowID]bool{},
-		outnumbered: map[rowID]bool{}, keys: j.keys, cleared: j.report.Cleared,
+		keys: j.keys, cleared: j.report.Cleared,
 	}
 	return j.report.Each(ctx, func(f verify.Finding) error { return j.classify(j.dated(f), skipsAreCut) })
 }
@@ -250,6 +219,9 @@ func (p *pass) dated(f verify.Finding) verify.Finding {
 // classify adds a row that is not delivered to the outcome.
 func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 	o, id := j.found, rowID{f.Table, f.ID}
+	if f.Outnumbered { // see readAhead
+		delete(j.later, id)
+	}
 	later := f.Unlogged && j.later[id] // the next pass reads the row again, to compare it with its INSERT
 	switch {
 	case j.skipped[id], j.isDelivered(id):
@@ -296,11 +268,9 @@ func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 		o.oldestAbsent = earliest(o.oldestAbsent, f.Written)
 	}
 	o.rekeyed = o.rekeyed || f.Rekeyed
+	o.outnumbered = o.outnumbered || f.Outnumbered
 	if f.Unlogged && len(o.suspects) < maxSuspects {
 		o.suspects[id] = true
-		if f.Outnumbered {
-			o.outnumbered[id] = true
-		}
 	}
 	return nil
 }

@@ -131,6 +131,9 @@ type location struct {
 func (e *entry) has(f flags) bool { return e.flags&f != 0 }
 func (e *entry) isRow() bool      { return e.kind >= kindBinlogRow }
 
+// isUnlogged returns Finding.Unlogged.
+func (e *entry) isUnlogged() bool { return e.kind == kindTableRow && !e.has(logged|rekeyed) }
+
 // foundAt notes the record that explains a row's status.
 func (e *entry) foundAt(record *entry) { e.at, e.flags = record.at, e.flags|located }
 

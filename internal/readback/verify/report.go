@@ -149,7 +149,7 @@ func (r *run) finding(e *entry) Finding {
 	f := Finding{
 		Status: e.status, Table: r.tables.list[e.table].name, ID: string(e.id), Topic: r.topics.list[e.topic].name,
 		Detail: e.detail, Copies: e.copies, Relayed: e.has(relayed), Origin: e.recordOrigin,
-		Serial: e.rowKey, Unlogged: e.kind == kindTableRow && !e.has(logged|rekeyed), Rekeyed: e.has(rekeyed),
+		Serial: e.rowKey, Unlogged: e.isUnlogged(), Rekeyed: e.has(rekeyed),
 		Outnumbered: e.has(outnumbered),
 	}
 	if t := r.topics.list[e.topic]; !t.former {

@@ -254,6 +254,23 @@ func (w *Window) Compare(ctx context.Context, look Look) (*Report, error) {
 	return report, nil
 }
 
+// EachUnlogged visits the rows of the tables whose INSERTs were not added, whether or not they are delivered. It
+// follows Compare, and leaves out the rows that their digests have cleared. table and id are as in Finding.
+func (w *Window) EachUnlogged(ctx context.Context, visit func(table, id string)) error {
+	release, err := takeTurn(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+
+	return w.run.entries.each(ctx, func(e *entry) error {
+		if e.isUnlogged() {
+			visit(w.run.tables.list[e.table].name, string(e.id))
+		}
+		return nil
+	}, nil)
+}
+
 // partsToRead returns the part of each partition that a look covers.
 func (w *Window) partsToRead(ctx context.Context, topics []*topic, look Look) partitionRange {
 	since := w.run.offsetsSince(ctx, partitionCounts(topics), min(w.oldest, look.Since.UnixMilli()))

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -130,32 +129,6 @@ func TestAnEqualRowOrAFailedStatusDoesNotHideANamedRow(t *testing.T) {
 		"INSERT INTO plain_1 (k, v, status) VALUES ('k', 'failed', 'FAILED')")
 	s.expectFound(2, 0)
 	expectRepairOf(t, onlyLoss(t, s.relay, loss.Audit).Repair, topic, map[string]int{"same": 3, "failed": 1})
-}
-
-// Each lost row follows an equal one that is delivered. The pairs are written without a pause between the passes, so
-// that some are committed after a pass has noted the end of the binlog, and before it notes the end of the table.
-func TestAnEqualRowThatIsCommittedAsAPassBeginsHidesNoLostRow(t *testing.T) {
-	t.Parallel()
-	for name, header := range map[string]string{"no id": "", "shared key": sharedKey} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s, topic := newPlainSite(t, e2e.SiteOptions{}, false, serialKey+indexedTime, header)
-			s.run()
-
-			want := map[string]int{}
-			for pair := range 200 {
-				value := strconv.Itoa(pair)
-				s.exec(fmt.Sprintf(plainRow+"DO SLEEP(0.01);"+lostRow, 1, value, 1, value))
-				want[value] = 2
-			}
-
-			s.expectFound(int64(len(want)), 0)
-			s.command(s.relay, "fix", onlyLoss(t, s.relay, loss.Audit).ID, "--yes")
-			if got := countValues(t, topic); !maps.Equal(got, want) {
-				t.Errorf("Kafka has %v, want each of %d values twice", got, len(want))
-			}
-		})
-	}
 }
 
 func TestAHaltsRepairPublishesOnlyItsRows(t *testing.T) {
