@@ -18,12 +18,13 @@ func (j *joiner) settleAbsent(e *entry) error {
 	if e.status == Expired {
 		j.checkExpired(e)
 	}
-	if e.status != Missing || !t.Compacted || e.has(poison) {
+	if e.status != Missing || !t.Compacted || e.shape.has(poison) {
 		return j.settle(e, e.status, e.detail)
 	}
-	if e.has(nullValue) {
+	if e.shape.has(nullValue) {
 		tombstone := *e
-		tombstone.kind, tombstone.flags = kindTombstone, e.flags|e.stream()
+		tombstone.kind = kindTombstone
+		tombstone.record |= e.stream()
 		if err := j.addByKey(&tombstone); err != nil {
 			return err
 		}
@@ -33,28 +34,28 @@ func (j *joiner) settleAbsent(e *entry) error {
 
 func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	switch {
-	case e.has(waiting):
+	case e.state.has(waiting):
 		return InFlight, cmp.Or(e.detail, notMarked)
 	case j.tables.list[e.table].inSnapshot:
 		return InFlight, "the snapshot of its table has not ended"
-	case e.has(dropped) && !e.has(poison) && j.insists():
+	case e.state.has(dropped) && !e.shape.has(poison) && j.insists():
 		return Missing, "it is not in Kafka, and has the failed status"
-	case e.has(dropped) && !e.has(poison) && j.doubtsFailure(e):
-		e.flags |= explained
+	case e.state.has(dropped) && !e.shape.has(poison) && j.doubtsFailure(e):
+		e.joined |= explained
 		return Unknown, "it is not in Kafka, and has the failed status; unless the relay has skipped it, it may be " +
 			`lost, and "outbox-relay replay --where" publishes it`
-	case e.has(dropped):
+	case e.state.has(dropped):
 		return Skipped, cmp.Or(e.detail, "the relay has marked it as failed")
-	case e.has(foreignStatus):
+	case e.state.has(foreignStatus):
 		return Unknown, "it is not in Kafka, and with its status the relay will not poll it; see after_publish.values"
-	case e.has(looseRoute):
+	case e.loose.has(looseRoute):
 		return Unknown, "its rule, topic or key depends on a column that marking changes; try " + j.binlogFlags()
 	case t.former && t.denied != nil:
 		return Unknown, "its former topic cannot be read: " + t.denied.Error()
 	case t.hides(e), j.deadLettersHidden:
 		j.report.Premature = "an open Kafka transaction may hide records"
 		return Unknown, "an open Kafka transaction may hide its record"
-	case e.has(restamped) && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.guessed }):
+	case e.timing.has(restamped) && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.guessed }):
 		return Unknown, "marking has changed its timestamp, so its record may be older than those that were read"
 	case j.noProgress != "" && j.mayBeAnonymous(e, t):
 		return Unknown, "no record has its id, and " + j.noProgress
@@ -67,22 +68,22 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	status, detail := j.retentionLoss(e, t)
 	// A row whose time is in an eastern zone looks newer than the oldest record, even if its own has expired.
 	cut := e.committed == 0 && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.start > 0 })
-	e.flags |= explained.when(status != Missing || cut)
+	e.joined |= when(explained, status != Missing || cut)
 	switch {
-	case status != Missing && !t.Compacted && !e.has(poison) && j.insists():
+	case status != Missing && !t.Compacted && !e.shape.has(poison) && j.insists():
 		return Missing, "it is not in Kafka, which has deleted old records, so it may also have expired"
-	case status != Missing && !t.Compacted && !e.has(poison) && slices.ContainsFunc(j.losses, bounded):
+	case status != Missing && !t.Compacted && !e.shape.has(poison) && slices.ContainsFunc(j.losses, bounded):
 		return Missing, "it is part of a possible loss; Kafka has deleted old records, so it may also have expired"
 	case status != Missing && slices.ContainsFunc(j.losses, concerns):
 		return Unknown, detail + `; it is part of a possible loss, and "outbox-relay replay --where" publishes it`
-	case status == Expired && e.has(poison) && j.request.Partition != "":
+	case status == Expired && e.shape.has(poison) && j.request.Partition != "":
 		return Skipped, e.detail
-	case status == Expired && e.has(unmarked) && j.request.Partition != "":
+	case status == Expired && e.state.has(unmarked) && j.request.Partition != "":
 		return Unknown, detail + `, and no mark shows that it was published; "outbox-relay replay" publishes it, ` +
 			"or drop the partition yourself if you know that it was sent"
 	case status != Missing:
 		return status, detail
-	case e.has(poison):
+	case e.shape.has(poison):
 		return Missing, e.detail
 	case t.Partitions == 0:
 		return Missing, "the topic does not exist"
@@ -90,7 +91,7 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 		return Missing, notFromDebezium
 	case j.mayBeAnonymous(e, t):
 		return Missing, "no record has its id, but another sender may have published it without one"
-	case !e.has(hasID):
+	case !e.ids.has(hasID):
 		return Missing, "no record is equal to it; without an id header, an altered row also looks missing"
 	}
 	return Missing, "it is neither in Kafka nor waiting for the relay"
@@ -117,7 +118,7 @@ func (j *joiner) retentionLoss(e *entry, t *topic) (Status, string) {
 		nearCut := func(p partition) bool { return p.start > 0 && e.millis-p.firstMillis <= zoneSpan.Milliseconds() }
 		switch {
 		case !old:
-		case e.has(assumedZone) && slices.ContainsFunc(own, nearCut):
+		case e.timing.has(assumedZone) && slices.ContainsFunc(own, nearCut):
 			return Unknown, "it has expired if its DATETIME is in another time zone than the server's; set poll.time_zone"
 		case !slices.ContainsFunc(own, hasOlder) && slices.ContainsFunc(t.partitions, cutAfter):
 			return Unknown, "its partition has lost no record, but it has expired if the topic had fewer partitions then"

@@ -38,22 +38,24 @@ func (e *entry) probe(l likeness) uint64 {
 // accepts reports whether evidence of a likeness is a reason to compare a row in one of its forms.
 func (e *entry) accepts(f *entry, l likeness) bool {
 	switch {
-	case f.has(ignored):
+	case f.shape.has(ignored):
 		return false
 	case l == sameContentAndOwner:
 		return f.owner != 0
 	case f.periods&e.due != 0:
 		return true
 	case l == sameContent: // without an id, a record from before the row's time is that of an equal row
-		return f.has(hasID) || f.periods > e.due || !e.isLogged()
+		return f.ids.has(hasID) || f.periods > e.due || !e.isLogged()
 	}
-	return f.has(hasID) && f.has(looseHeaders|looseValue)
+	return f.ids.has(hasID) && f.loose.has(looseHeaders|looseValue)
 }
 
-func (e *entry) isLogged() bool { return e.kind == kindBinlogRow || e.has(logged) }
+func (e *entry) isLogged() bool { return e.kind == kindBinlogRow || e.joined.has(logged) }
 
 // leftOut reports whether the rules drop a row on purpose.
-func (e *entry) leftOut() bool { return e.has(ignored) || e.has(poison) && e.has(dropped) }
+func (e *entry) leftOut() bool {
+	return e.shape.has(ignored) || e.shape.has(poison) && e.state.has(dropped)
+}
 
 // appendForm appends f, without the forms that it carries, to an entry's forms.
 func appendForm(forms []byte, f *entry) []byte {
@@ -79,13 +81,14 @@ func (e *entry) appendForms(list []entry) []entry {
 
 // assume gives a row another of its forms.
 func (e *entry) assume(f *entry) {
-	if e.has(poison) {
-		e.flags &^= dropped
+	if e.shape.has(poison) {
+		e.state &^= dropped
 	}
-	if f.owner != 0 || f.has(rowID) {
+	if f.owner != 0 || f.ids.has(rowID) {
 		e.owner = f.owner
 	}
-	e.flags = e.flags&^ofForm | f.flags&(ofForm|dropped)
+	e.ids, e.shape, e.loose = f.ids, f.shape, f.loose
+	e.state |= f.state & dropped
 	e.fingerprint = f.fingerprint
 	e.periods = f.periods
 	e.topic, e.partition = f.topic, f.partition
@@ -187,8 +190,8 @@ func (c *chooser) choose(e *entry, found []likeness) {
 	for i := range c.forms {
 		if f := &c.forms[i]; f.periods&e.due != 0 {
 			// A polled row that the rules leave out is never marked as published.
-			e.flags |= maybeLeftOut.when(f.leftOut() && !c.polls()) |
-				maybeElsewhere.when(!f.leftOut() && f.topic != chosen.topic)
+			e.history |= when(maybeLeftOut, f.leftOut() && !c.polls()) |
+				when(maybeElsewhere, !f.leftOut() && f.topic != chosen.topic)
 		}
 	}
 	e.forms = nil
@@ -206,7 +209,7 @@ func (e *entry) compareForms(a, b *entry) int {
 			return 0
 		case f.leftOut():
 			return 1
-		case f.has(poison):
+		case f.shape.has(poison):
 			return 2
 		}
 		return 3
@@ -226,9 +229,9 @@ func (j *joiner) prepareRepair(e *entry) {
 	switch {
 	case !j.topics.list[e.topic].Compacted:
 	case e.key == compared.key:
-		e.flags |= compared.flags & noRepair
+		e.shape |= compared.shape & noRepair
 	default:
-		e.flags |= noRepair
+		e.shape |= noRepair
 		e.detail += "; a repair leaves it out, because its key may have a newer value under today's rules"
 	}
 }

@@ -74,9 +74,9 @@ func (j *joiner) addByKey(e *entry) error {
 }
 
 // stream says whether e is, or matches, a row of the binlog or of a table. It is 0 for an unmatched record.
-func (e *entry) stream() flags {
-	return e.flags&(ofBinlogRow|ofTableRow) |
-		ofBinlogRow.when(e.kind == kindBinlogRow) | ofTableRow.when(e.kind == kindTableRow)
+func (e *entry) stream() recordFacts {
+	return e.record&(ofBinlogRow|ofTableRow) |
+		when(ofBinlogRow, e.kind == kindBinlogRow) | when(ofTableRow, e.kind == kindTableRow)
 }
 
 // noteCommit notes the GTID of a row or record, if it has one. Only a Window needs it: the record that has replaced a
@@ -93,7 +93,7 @@ func (r *run) noteCommit(e *entry, transaction []byte) {
 
 // compareAge is positive if a was written after b, negative if before, and 0 if that is not known.
 func (j *joiner) compareAge(a, b *entry) int {
-	if a.has(ordered) && a.stream() == b.stream() && (a.table == b.table || a.stream() == ofBinlogRow) {
+	if a.timing.has(ordered) && a.stream() == b.stream() && (a.table == b.table || a.stream() == ofBinlogRow) {
 		if a.stream() == ofTableRow && a.serial == 0 && a.millis != 0 && a.millis == b.millis {
 			return 0 // a table in order of time breaks ties by its key, which may be random
 		}
@@ -103,7 +103,7 @@ func (j *joiner) compareAge(a, b *entry) int {
 	switch byCommit := cmp.Compare(a.commit, b.commit); {
 	case a.server == b.server && byCommit != 0 && byTime*byCommit >= 0: // ids are taken before the commit
 		return byCommit
-	case a.serial == 0 || b.serial == 0 || !a.has(ordered):
+	case a.serial == 0 || b.serial == 0 || !a.timing.has(ordered):
 		return byTime
 	case byTime*byID < 0: // for example, a time column in another zone
 		return 0
@@ -187,18 +187,18 @@ func (j *joiner) matchKey(g *keyGroup, e *entry) error {
 	age := 1
 	if len(g.lasts) > 1 {
 		age = 0
-	} else if g.records > 0 && !(e.has(located) && e.at == g.last.at) {
+	} else if g.records > 0 && !(e.joined.has(located) && e.at == g.last.at) {
 		age = j.compareAge(e, &g.last)
 	}
 	switch {
 	case e.status == Different && (age <= 0 || g.records > 0 && e.at != g.last.at):
-		e.flags |= noRepair
+		e.shape |= noRepair
 		return j.settle(e, Different, e.detail+"; its key has another value now")
 	case e.status == Different && t.hides(e):
-		e.flags |= noRepair
+		e.shape |= noRepair
 		return j.settle(e, Different, e.detail+"; an open Kafka transaction may hide a newer value of its key")
 	case age <= 0 && t.intact(e):
-		e.flags |= noRepair
+		e.shape |= noRepair
 		return j.settle(e, Missing, e.detail+"; a repair leaves it out, because its key may have a newer value")
 	case age <= 0:
 		e.foundAt(&g.last)
@@ -210,7 +210,7 @@ func (j *joiner) matchKey(g *keyGroup, e *entry) error {
 		return j.settle(e, Unknown, "the topic is compacted, and a tombstone may have removed its key")
 	}
 	if e.status == Missing && g.records > 0 && j.dependsOnZone(e, &g.last) {
-		e.flags |= noRepair
+		e.shape |= noRepair
 		e.detail += "; to repair it, set poll.time_zone, which shows whether its key's value is older"
 	}
 	older := new(*e)
@@ -223,17 +223,17 @@ func (j *joiner) matchKey(g *keyGroup, e *entry) error {
 	case age > 0:
 		older, g.newest = g.newest, older
 	case age == 0:
-		g.newest.flags |= noRepair
+		g.newest.shape |= noRepair
 	}
-	older.flags |= noRepair
+	older.shape |= noRepair
 	return j.settle(older, older.status, older.detail+"; a repair publishes only the newest row of its key")
 }
 
 // dependsOnZone reports whether a row that seems newer than a record would be older in another time zone.
 func (j *joiner) dependsOnZone(row, record *entry) bool {
-	sameClock := record.has(ofTableRow) && record.table == row.table
-	byID := row.has(ordered) && !j.SharedIDs && row.serial != 0 && record.serial != 0
-	return row.has(assumedZone) && !sameClock && !byID && row.millis-record.millis <= zoneSpan.Milliseconds()
+	sameClock := record.record.has(ofTableRow) && record.table == row.table
+	byID := row.timing.has(ordered) && !j.SharedIDs && row.serial != 0 && record.serial != 0
+	return row.timing.has(assumedZone) && !sameClock && !byID && row.millis-record.millis <= zoneSpan.Milliseconds()
 }
 
 // intact reports whether a row's partition has a record at every offset, so that compaction has removed none.

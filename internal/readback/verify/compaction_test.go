@@ -39,14 +39,14 @@ func TestTheLastCommitOfAKeyReplacesTheOthers(t *testing.T) {
 			Topic: kafkaread.Topic{Partitions: 1, Compacted: true}, partitions: []partition{{end: 9, records: 1}},
 		})
 		add := func(e entry, id int64, transaction string) {
-			e.content, e.identity, e.serial, e.flags = uint64(id), uint64(id), id, e.flags|hasID
+			e.content, e.identity, e.serial, e.ids = uint64(id), uint64(id), id, e.ids|hasID
 			r.noteCommit(&e, []byte(transaction))
 			sandbox.Require(t, r.add(t.Context(), &e))
 		}
-		add(entry{kind: kindBinlogRow, seq: 2, flags: ordered, millis: now}, 20, server+":7")
+		add(entry{kind: kindBinlogRow, seq: 2, facts: facts{timing: ordered}, millis: now}, 20, server+":7")
 		add(entry{kind: c.kind, millis: now + c.later}, c.id, c.transaction)
 		if c.inTable {
-			add(entry{kind: kindTableRow, seq: 1, flags: ordered, millis: now - 60_000}, c.id, "")
+			add(entry{kind: kindTableRow, seq: 1, facts: facts{timing: ordered}, millis: now - 60_000}, c.id, "")
 		}
 		report, err := r.join(t.Context())
 		sandbox.Require(t, err)

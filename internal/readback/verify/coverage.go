@@ -251,7 +251,7 @@ func (r *run) checkReach(ctx context.Context) error {
 // checkHistory notes that the binlog is too short if a record is older than it. A restored server has purged nothing.
 func (r *run) checkHistory(row *entry, recordMillis int64) {
 	since, begin := r.request.Since, r.binlogBegin
-	if row.kind == kindTableRow && !row.has(logged) && recordMillis > 0 && recordMillis < begin.UnixMilli() &&
+	if row.kind == kindTableRow && !row.joined.has(logged) && recordMillis > 0 && recordMillis < begin.UnixMilli() &&
 		!since.IsZero() && since.Before(begin) && !r.tables.list[row.table].ruleSetsTime {
 		r.binlogTooShort()
 	}

@@ -62,7 +62,7 @@ func outline(rec *router.Record) string {
 
 // debeziumDifference says how a row differs from the record with its id. Their details are outlines.
 func debeziumDifference(row, record *entry) string {
-	if row.has(poison) {
+	if row.shape.has(poison) {
 		return row.detail
 	}
 	ownKey, ownHeaders, _ := strings.Cut(row.detail, "\n")

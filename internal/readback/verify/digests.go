@@ -9,9 +9,15 @@ import (
 // A Window's first look compares digests, and joins only the rows that those do not clear. A row is cleared only if
 // the joins would call it delivered, and no other row could use its records. See DESIGN.md.
 
-// clearable are the flags that do not matter once a row has an equal record.
-const clearable = hasID | rowID | uniqueID | nullValue | emptyKey | ordered | waiting | unmarked | foreignStatus |
-	looseHeaders | looseValue | ambiguous | assumedZone | restamped | eraProved
+// clearable are the facts that do not matter once a row has an equal record, packed.
+var clearable = (&facts{
+	ids:     hasID | rowID | uniqueID,
+	shape:   nullValue | emptyKey,
+	loose:   looseHeaders | looseValue | ambiguous,
+	timing:  ordered | assumedZone | restamped,
+	state:   waiting | unmarked | foreignStatus,
+	history: eraProved,
+}).pack()
 
 // digests keeps a Window's entries until its first look has read Kafka.
 type digests struct {
@@ -41,7 +47,7 @@ func (d *digests) takeRow(e *entry, pair uint64) (taken bool, err error) {
 	case d.tableRows[e.table] && !d.window.alone: // otherwise its rows are deleted at once, or are not read
 		side = sieve.Insert
 	}
-	if e.has(hasID) && e.flags&^clearable == 0 && len(e.forms) == 0 && !d.topics.list[e.topic].Compacted {
+	if e.ids.has(hasID) && e.pack()&^clearable == 0 && len(e.forms) == 0 && !d.topics.list[e.topic].Compacted {
 		if taken, err = d.add(side, e, pair); taken || err != nil {
 			d.used = true
 			return taken, err
@@ -64,9 +70,9 @@ func (d *digests) takeRecord(e *entry) (taken bool, err error) {
 	// A polled row shares its group only with the records that name it, but can use an equal one that names no row.
 	grouped := e.owner == 0
 	if d.Rows.Binlog == nil {
-		grouped = e.owner != 0 || e.has(uniqueID) || d.window.unplaced
+		grouped = e.owner != 0 || e.ids.has(uniqueID) || d.window.unplaced
 	}
-	if e.kind == kindRecord && e.has(hasID) && grouped && !d.topics.list[e.topic].Compacted {
+	if e.kind == kindRecord && e.ids.has(hasID) && grouped && !d.topics.list[e.topic].Compacted {
 		if taken, err = d.add(sieve.Record, e, 0); taken || err != nil {
 			return taken, err
 		}

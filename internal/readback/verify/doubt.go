@@ -37,7 +37,7 @@ func (r *run) setLandmarks() {
 
 // writtenBy notes that a row of the table existed at a time, and so did those before it.
 func (t *table) writtenBy(e *entry, millis int64) {
-	if e.kind != kindTableRow || !e.has(ordered) || millis == 0 {
+	if e.kind != kindTableRow || !e.timing.has(ordered) || millis == 0 {
 		return
 	}
 	for landmark, seq := range t.lastBefore {
@@ -65,7 +65,7 @@ func (r *run) beforeRange(millis int64) bool {
 // checkOlderRecord notes a row that the audit may have found missing, and that only an equal record puts outside the
 // range. That record may be of a row which was deleted.
 func (r *run) checkOlderRecord(e *entry) {
-	if e.has(hasID) || !e.has(undated) {
+	if e.ids.has(hasID) || !e.timing.has(undated) {
 		return
 	}
 	for _, l := range r.losses {
@@ -89,11 +89,11 @@ func (r *run) withDoubt(e *entry, status Status, detail string) (Status, string,
 	case status == Delivered || status == Unknown:
 		return status, detail, true
 	case status != Missing && status != Different:
-		return status, detail, e.has(undated)
-	case e.has(otherZone) && e.has(assumedZone):
+		return status, detail, e.timing.has(undated)
+	case e.timing.has(otherZone) && e.timing.has(assumedZone):
 		return Unknown, "it is " + status.String() + ", and in the range if its DATETIME is in another time zone than " +
 			"the server's; set poll.time_zone" + orFix(), true
-	case e.has(backdated | otherZone):
+	case e.timing.has(backdated | otherZone):
 		return Unknown, "it is " + status.String() + ", and may have been written in the range if its time is that of " +
 			"an event or in another time zone; select it with an earlier --since" + orFix(), true
 	case slices.ContainsFunc(r.losses, r.concerns(e)):
@@ -105,7 +105,9 @@ func (r *run) withDoubt(e *entry, status Status, detail string) (Status, string,
 
 // checkExpired notes a row that only seems expired if it was written later than its time says.
 func (r *run) checkExpired(e *entry) {
-	if t := r.tables.list[e.table]; e.has(backdated) || t.backdated && e.kind == kindTableRow && !e.has(logged) {
+	t := r.tables.list[e.table]
+	mayBeBackdated := t.backdated && !e.isLogged()
+	if e.timing.has(backdated) || mayBeBackdated {
 		r.unproved("rows of table %s whose timestamp is older than the records in Kafka are not checked, because no "+
 			"column says when they were written; if there is one, name it with --time-column", t.name)
 	}

@@ -16,7 +16,9 @@ const maxOtherTopics = 100
 // mayHaveLostTopic reports whether a row's topic may come from a column that was emptied.
 func (r *run) mayHaveLostTopic(row *outboxread.Row, f *form) bool {
 	switch {
-	case r.topics.list[f.topic].Partitions > 0, row.FromBinlog, !f.matched, !f.has(hasID), f.has(waiting | dropped):
+	case r.topics.list[f.topic].Partitions > 0, row.FromBinlog, !f.matched:
+		return false
+	case !f.ids.has(hasID), f.state.has(waiting | dropped):
 		return false
 	case r.window != nil && !r.polls(): // the audit compares its INSERT
 		return false
@@ -38,7 +40,8 @@ func (r *run) addOtherTopics(row *outboxread.Row, d *description) {
 		f.setRow(row)
 		f.origin = d.origin
 		f.millis = d.millis
-		f.flags |= earlierRules | looseHeaders | noRepair | d.flags&(emptyKey|looseValue)
+		f.shape |= earlierRules | noRepair | d.shape&emptyKey
+		f.loose |= looseHeaders | d.loose&looseValue
 		d.others = append(d.others, f)
 	}
 }

@@ -21,80 +21,14 @@ const (
 	kindTableRow
 )
 
-type flags uint64
-
-const (
-	hasID         flags = 1 << iota // identity includes an id
-	nullValue                       // the record has no value
-	ignored                         // by the rules
-	poison                          // the row yields no record
-	dropped                         // by the skip policy, or marked as failed
-	waiting                         // for a polling relay
-	ordered                         // seq follows the inserts
-	looseHeaders                    // the headers may have been different at the INSERT
-	looseValue                      // so may the value
-	looseRoute                      // so may the rule, the topic or the key
-	located                         // at is set
-	ofBinlogRow                     // a record that matches a row of the binlog
-	ofTableRow                      // a record that matches a row of a table
-	assumedZone                     // the row's time is a DATETIME whose zone is not configured
-	foreignStatus                   // polling passes the row by
-	noRepair
-	rowID     // the id is more than an idempotency_key, which rows may share
-	uniqueID  // it does not repeat in other tables or sources either
-	logged    // a row of a table whose INSERT was read from the binlog
-	undated   // the row has no time, so it may be outside the range
-	otherZone // the row is in the range only if its time is in another zone
-	unmarked  // nothing in the row shows that it was published
-	backdated // the row's time is before the range, but it may have been written later
-	rekeyed   // a row of a table whose topic or key is not that of its INSERT
-
-	ambiguous // a record with the row's id and key, but another value, may be of another table or source
-	unplaced  // the row's record has no id, and no position that only this row can have
-	earlier   // a record of a transaction before the range
-	restamped // marking has changed the row's timestamp, and no column shows how old its record can be
-	outside   // the row's time is not in the range, so it counts only with an INSERT that is
-
-	unpositioned // the row's rule leaves out the position header
-
-	emptyKey       // the row's key is null or empty
-	earlierRules   // the form is not that of today's rules
-	unbuilt        // the row has no form for the rules of its time
-	eraProved      // see rulehistory.Place
-	skippedByHand  // by an operator
-	oversized      // Kafka would reject its record, and its rule skips such rows
-	maybeLeftOut   // some of the rules that may be of the row's time leave it out
-	maybeElsewhere // some of them choose another topic
-	markable       // Request.Marks would mark the row in its table, once Kafka has it
-	markedEarlier  // as published, before Request.Loss began
-	explained      // the row has no record, but that may have expired, or the row has the failed status
-	relayed        // a record that no command has published, or a delivered row whose first record is one
-
-	streamed // a record whose position is a transaction
-	selected // a record whose position is in a snapshot
-	edited   // a row that has changed since its record was published
-	equalled // a row that has an equal record
-
-	outnumbered // a row whose equal records have all been taken by other rows
-
-	inherited  // see rulehistory.Place
-	calledSent // see outboxread.Row
-
-	// ofForm are the flags that depend on the rules.
-	ofForm = hasID | nullValue | ignored | poison | looseHeaders | looseValue | looseRoute | noRepair | rowID | uniqueID |
-		ambiguous | unplaced | emptyKey | earlierRules | oversized | unpositioned
-
-	doubtful = undated | otherZone | backdated | outside
-)
-
 // entry is a row, or evidence about one.
 type entry struct {
 	fingerprint
+	facts
 
 	owner     uint64 // see ownerOf
 	kind      kind
 	status    Status
-	flags     flags
 	table     int32
 	topic     int32
 	partition int32 // that a row's record goes to, or router.AnyPartition
@@ -128,21 +62,21 @@ type location struct {
 	offset           int64
 }
 
-func (e *entry) has(f flags) bool { return e.flags&f != 0 }
-func (e *entry) isRow() bool      { return e.kind >= kindBinlogRow }
+func (e *entry) isRow() bool { return e.kind >= kindBinlogRow }
 
 // isUnlogged returns Finding.Unlogged.
-func (e *entry) isUnlogged() bool { return e.kind == kindTableRow && !e.has(logged|rekeyed) }
+func (e *entry) isUnlogged() bool { return e.kind == kindTableRow && !e.joined.has(logged|rekeyed) }
 
 // foundAt notes the record that explains a row's status.
-func (e *entry) foundAt(record *entry) { e.at, e.flags = record.at, e.flags|located }
+func (e *entry) foundAt(record *entry) { e.at, e.joined = record.at, e.joined|located }
 
 func (e *entry) encode(b []byte) []byte {
 	for _, hash := range [...]uint64{e.content, e.identity, e.key, e.value, e.origin, e.owner} {
 		b = binary.LittleEndian.AppendUint64(b, hash)
 	}
+	b = binary.LittleEndian.AppendUint64(b, e.pack())
 	for _, n := range [...]int64{
-		int64(e.kind), int64(e.status), int64(e.flags), int64(e.table), int64(e.topic), int64(e.partition),
+		int64(e.kind), int64(e.status), int64(e.table), int64(e.topic), int64(e.partition),
 		e.seq, e.millis, e.written, e.copies, e.schema, e.serial, int64(e.rowKey), e.commit, e.server,
 		int64(e.at.topic), int64(e.at.partition), e.at.offset, int64(len(e.id)),
 	} {
@@ -165,12 +99,14 @@ func (e *entry) decode(b []byte) {
 	for _, hash := range [...]*uint64{&e.content, &e.identity, &e.key, &e.value, &e.origin, &e.owner} {
 		*hash, b = binary.LittleEndian.Uint64(b), b[8:]
 	}
+	e.unpack(binary.LittleEndian.Uint64(b))
+	b = b[8:]
 	next := func() int64 {
 		n, size := binary.Varint(b)
 		b = b[size:]
 		return n
 	}
-	e.kind, e.status, e.flags = kind(next()), Status(next()), flags(next())
+	e.kind, e.status = kind(next()), Status(next())
 	e.table, e.topic, e.partition = int32(next()), int32(next()), int32(next())
 	e.seq, e.millis, e.written, e.copies, e.schema, e.serial = next(), next(), next(), next(), next(), next()
 	e.rowKey, e.commit, e.server = uint64(next()), next(), next()

@@ -18,17 +18,17 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 	switch {
 	case j.request.OnlyUnmarked && e.mayBeInherited():
 		return BeforeStart, "the old sender may have published it"
-	case j.request.Strict, j.mayBeLost(e, e.has(eraProved|skippedByHand) || e.isLogged()):
+	case j.request.Strict, j.mayBeLost(e, e.history.has(eraProved|skippedByHand) || e.isLogged()):
 		return status, detail
 	}
 	const orStrict = "; --strict counts it as missing"
 	t := j.topics.list[e.topic]
-	deleted := e.has(earlierRules) && t.former && t.name != "" && t.Partitions == 0
+	deleted := e.shape.has(earlierRules) && t.former && t.name != "" && t.Partitions == 0
 	switch {
-	case e.has(skippedByHand) && (status != Different || e.isDeleted()):
+	case e.history.has(skippedByHand) && (status != Different || e.isDeleted()):
 		return Skipped, `an operator has dropped it with "outbox-relay skip"; once it is corrected, ` +
 			"verify publishes it with --ids, --strict and --repair"
-	case e.has(oversized) && status == Missing:
+	case e.shape.has(oversized) && status == Missing:
 		return Skipped, "it is too large for its topic, and the poison policy was skip"
 	case e.era == rulehistory.BeforeSnapshot && j.ranBefore(e):
 	case e.era == rulehistory.BeforeStart, e.era == rulehistory.BeforeSnapshot:
@@ -41,12 +41,12 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 			"to this cluster" + orStrict
 	case e.rulesUnknown():
 		return BeforeHistory, "it is " + status.String() + " under the known rules, but its earlier ones are not stored"
-	case e.has(unbuilt):
+	case e.history.has(unbuilt):
 		return Unknown, "its table has lost a column that its earlier rules need" + orStrict
 	case status == Different:
-	case e.has(maybeLeftOut) && j.window == nil:
+	case e.history.has(maybeLeftOut) && j.window == nil:
 		return Unknown, "it is not in Kafka, and only the binlog shows whether the earlier rules left it out" + orStrict
-	case deleted && e.has(maybeElsewhere):
+	case deleted && e.history.has(maybeElsewhere):
 		return Unknown, "it is not in Kafka, and may have gone to a topic that has been deleted" + orStrict
 	case deleted:
 		return Expired, "its former topic has been deleted"
@@ -55,7 +55,7 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 }
 
 // isDeleted reports whether only a row's INSERT was read, so that any correction of it is unknown.
-func (e *entry) isDeleted() bool { return e.kind == kindBinlogRow && !e.has(logged) }
+func (e *entry) isDeleted() bool { return e.kind == kindBinlogRow && !e.joined.has(logged) }
 
 const lostCorrection = "it was skipped, and is deleted; if it was published after a correction, that record may be " +
 	"lost, so insert the corrected row again with a new id"
@@ -67,7 +67,7 @@ func (r *run) mayLackCorrection(e *entry, status Status) bool {
 	if l == nil || l.Reason != loss.KafkaTruncated || !namesTable(*l, r.tables.list[e.table].parsed) {
 		return false
 	}
-	return e.has(skippedByHand) && e.isDeleted() && (status == Missing || status == Skipped)
+	return e.history.has(skippedByHand) && e.isDeleted() && (status == Missing || status == Skipped)
 }
 
 func (e *entry) rulesUnknown() bool {
@@ -110,11 +110,11 @@ func (j *joiner) isEarlierForm(e, record *entry) bool {
 	case e.rulesUnknown() && (sameValue && record.key == e.key || j.window != nil):
 		return true
 	case !sameValue && record.key == e.key:
-		j.valuesDiffer = j.valuesDiffer || !e.has(looseValue) && e.schema == 0
+		j.valuesDiffer = j.valuesDiffer || !e.loose.has(looseValue) && e.schema == 0
 		return j.normalizes && record.normalized != 0 && record.normalized == e.normalized
 	}
-	polled := j.window != nil && j.polls() && e.has(looseValue) && e.has(uniqueID)
-	return sameValue && record.key != e.key && e.kind == kindTableRow && (polled || e.has(emptyKey))
+	polled := j.window != nil && j.polls() && e.loose.has(looseValue) && e.ids.has(uniqueID)
+	return sameValue && record.key != e.key && e.kind == kindTableRow && (polled || e.shape.has(emptyKey))
 }
 
 // mayBeLost reports whether an open possible loss covers a row. Unless exact is set, it allows for a row whose time is
@@ -125,7 +125,7 @@ func (r *run) mayBeLost(e *entry, exact bool) bool {
 		switch {
 		case !namesTable(l, r.tables.list[e.table].parsed):
 			return false
-		case l.Reason == loss.Skipped && !l.From.IsZero() && e.era == rulehistory.BeforeStart && e.has(eraProved):
+		case l.Reason == loss.Skipped && !l.From.IsZero() && e.era == rulehistory.BeforeStart && e.history.has(eraProved):
 			return false // the relay can skip only what comes after its start
 		case millis == 0:
 			return l.Reason != loss.Audit || e.era != rulehistory.BeforeStart

@@ -10,9 +10,9 @@ func TestADeletedRowThatWasSkippedIsNotDifferentFromItsCorrection(t *testing.T) 
 		row  entry
 		want Status
 	}{
-		"skipped and deleted": {entry{kind: kindBinlogRow, flags: skippedByHand}, Skipped},
-		"in its table":        {entry{kind: kindTableRow, flags: skippedByHand}, Different},
-		"in the binlog too":   {entry{kind: kindBinlogRow, flags: skippedByHand | logged}, Different},
+		"skipped and deleted": {entry{kind: kindBinlogRow, facts: facts{history: skippedByHand}}, Skipped},
+		"in its table":        {entry{kind: kindTableRow, facts: facts{history: skippedByHand}}, Different},
+		"in the binlog too":   {entry{kind: kindBinlogRow, facts: facts{history: skippedByHand, joined: logged}}, Different},
 		"not skipped":         {entry{kind: kindBinlogRow}, Different},
 	} {
 		if got, _ := j.excuse(&c.row, Different, ""); got != c.want {

@@ -124,27 +124,27 @@ func (h *hasher) entryOf(rec *router.Record) entry {
 			id, unique = combine(id, value), true
 		case n.role == idHeader:
 			id, e.serial = combine(id, value), serialOf(header.Value)
-			e.flags |= rowID
+			e.ids |= rowID
 		case n.role == typeHeader && bytes.HasPrefix(header.Value, []byte("application/cloudevents+json")):
 			if idAndSource, timeless, ok := splitCloudEvent(rec.Value); ok {
 				id = combine(id, hashOf(idAndSource))
 				e.value = timeless
 				unique = true
-				e.flags |= rowID
+				e.ids |= rowID
 			}
 		}
 		headers = combine(headers^n.hash, value)
 	}
-	e.flags |= unpositioned.when(rec.Position != nil)
+	e.shape |= when(unpositioned, rec.Position != nil)
 	e.content, e.identity = combine(combine(e.key, e.value), headers), combine(e.key, id)
 	if id != 0 {
-		e.flags |= hasID | uniqueID.when(unique && e.has(rowID))
+		e.ids |= hasID | when(uniqueID, unique && e.ids.has(rowID))
 		if unique || !h.sharedIDs {
 			e.identity = combine(topic, id)
 		}
 	}
 	if rec.Value == nil {
-		e.flags |= nullValue
+		e.shape |= nullValue
 	} else if len(rec.Value) >= 5 && rec.Value[0] == 0 {
 		e.schema = int64(binary.BigEndian.Uint32(rec.Value[1:]))
 	}

@@ -172,11 +172,11 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 		if err != nil {
 			return err
 		}
-		d.flags |= unbuilt
+		d.history |= unbuilt
 	}
 	r.past.beforeSnapshot = r.past.beforeSnapshot || place.Era == rulehistory.BeforeSnapshot
 	d.due, d.era = place.Due, place.Era
-	d.flags |= eraProved.when(place.Proved) | skippedByHand.when(skipped) | inherited.when(place.Inherited)
+	d.history |= when(eraProved, place.Proved) | when(skippedByHand, skipped) | when(inherited, place.Inherited)
 	return nil
 }
 
@@ -186,8 +186,8 @@ func isUnfit(err error) bool {
 }
 
 // setUnbuilt makes f the form of a row that has no record.
-func (f *form) setUnbuilt(row *outboxread.Row, why flags) {
-	*f = form{entry: entry{flags: why, detail: ErrUnfit.Error(), millis: row.Micros / 1000}}
+func (f *form) setUnbuilt(row *outboxread.Row, why shapeFacts) {
+	*f = form{entry: entry{facts: facts{shape: why}, detail: ErrUnfit.Error(), millis: row.Micros / 1000}}
 	f.setRow(row)
 }
 
@@ -211,8 +211,8 @@ func (r *run) addEarlierForms(
 		}
 		f.periods = v.periods
 		f.skipping &= v.periods
-		f.flags |= earlierRules
-		if d.periods == 0 || d.has(ignored) && !f.has(ignored) {
+		f.shape |= earlierRules
+		if d.periods == 0 || d.shape.has(ignored) && !f.shape.has(ignored) {
 			d.form, *f = *f, d.form
 		}
 		if f.periods != 0 {
@@ -225,7 +225,9 @@ func (r *run) addEarlierForms(
 // formLike returns the form of d that has the same record as f, or nil.
 func (d *description) formLike(f *form) *form {
 	same := func(g *form) bool {
-		return g.content == f.content && g.millis == f.millis && g.flags&^earlierRules == f.flags
+		known := g.facts
+		known.shape &^= earlierRules
+		return g.content == f.content && g.millis == f.millis && known == f.facts
 	}
 	if same(&d.form) {
 		return &d.form
@@ -253,7 +255,7 @@ func (r *run) buildEarlier(ctx context.Context, v *version, row *outboxread.Row,
 	hasValue := false
 	if v.Values != nil {
 		err := r.build(ctx, v.Values, v.SkipsPoison, row, f)
-		hasValue = err == nil && !f.has(poison)
+		hasValue = err == nil && !f.shape.has(poison)
 		if err != nil && !isUnfit(err) {
 			v.Values = nil
 		}
@@ -263,7 +265,8 @@ func (r *run) buildEarlier(ctx context.Context, v *version, row *outboxread.Row,
 	}
 
 	// An equal value proves a leftover. Another is no difference, since it may have included the column that is gone.
-	f.flags |= looseValue | looseHeaders | noRepair
+	f.loose |= looseValue | looseHeaders
+	f.shape |= noRepair
 	return true
 }
 

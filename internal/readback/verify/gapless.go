@@ -86,7 +86,7 @@ func (s *serials) add(row *outboxread.Row) uint64 {
 // noteWitness takes a row that has an equal record. Only the record's time counts, which is not the application's.
 func (r *run) noteWitness(e, record *entry) {
 	t := r.tables.list[e.table]
-	if t.serials == nil || t.ruleSetsTime || e.committed > 0 || !e.has(hasID) || !record.has(relayed) {
+	if t.serials == nil || t.ruleSetsTime || e.committed > 0 || !e.ids.has(hasID) || !record.record.has(relayed) {
 		return
 	}
 	s, began := t.serials, r.request.Loss.From

@@ -16,11 +16,11 @@ import (
 // ownerOf returns the hash of schema.table:key, or 0 if the owner is not used for a row or record like e.
 func (r *run) ownerOf(e *entry, key []byte) uint64 {
 	switch {
-	case len(key) == 0, e.has(uniqueID), r.window != nil && r.window.unplaced:
+	case len(key) == 0, e.ids.has(uniqueID), r.window != nil && r.window.unplaced:
 		return 0
-	case e.has(rowID) && r.Rows.Binlog != nil: // most records have no owner there
+	case e.ids.has(rowID) && r.Rows.Binlog != nil: // most records have no owner there
 		return 0
-	case e.has(rowID) && r.window == nil && len(r.losses) == 0: // an id outlasts a change of the primary key
+	case e.ids.has(rowID) && r.window == nil && len(r.losses) == 0: // an id outlasts a change of the primary key
 		return 0
 	}
 	return hashOf(key)
@@ -84,10 +84,10 @@ func (r *run) identifyRecord(e *entry, rec *router.Record) {
 		e.origin = e.owner
 		r.markOwned(e)
 		r.identifyByOwner(e, rec.Topic)
-	case !e.has(uniqueID) && r.origins.ofOtherSource(rec), r.mayRepeat(e) && r.ofOtherRow(e, position):
+	case !e.ids.has(uniqueID) && r.origins.ofOtherSource(rec), r.mayRepeat(e) && r.ofOtherRow(e, position):
 		e.kind = kindOtherSource
-	case len(r.losses) > 0 && !e.has(hasID):
-		e.flags |= earlier.when(r.committedBeforeRange(e, position))
+	case len(r.losses) > 0 && !e.ids.has(hasID):
+		e.record |= when(earlier, r.committedBeforeRange(e, position))
 	}
 }
 
@@ -101,13 +101,14 @@ func (r *run) identifyByOwner(e *entry, topic string) {
 // markOwned lets the owner stand for an id, unless another source can have a row with the same key.
 func (r *run) markOwned(e *entry) {
 	if r.OtherSources == nil {
-		e.flags = e.flags&^ambiguous | hasID | uniqueID
+		e.ids |= hasID | uniqueID
+		e.loose &^= ambiguous
 	}
 }
 
 // mayRepeat reports whether another row can have an equal record: it has no id, or one that other tables use too.
 func (r *run) mayRepeat(e *entry) bool {
-	return !e.has(rowID) || r.window == nil && r.SharedIDs && !e.has(uniqueID)
+	return !e.ids.has(rowID) || r.window == nil && r.SharedIDs && !e.ids.has(uniqueID)
 }
 
 // ofOtherRow reports whether such a record belongs to a row that is not compared. Its time decides only while a
@@ -176,7 +177,7 @@ func (j *joiner) partOf(o *owners, e *entry, end func(*group) error) (_ *group, 
 		o.shared.absorb(&o.spare)
 	case e.owner == 0, e.isRow() && o.own.isEmpty():
 	case e.isRow():
-		o.claimed, o.shared.counted = true, o.shared.counted || e.has(logged) // its other records are duplicates
+		o.claimed, o.shared.counted = true, o.shared.counted || e.joined.has(logged) // its other records are duplicates
 		j.markOwned(e)
 		fallthrough
 	default:

@@ -87,7 +87,7 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 	if status == Missing || status == Different || status == Unknown {
 		status, detail = j.excuse(e, status, detail)
 	}
-	if e.has(doubtful) {
+	if e.timing.has(doubtful) {
 		var counted bool
 		status, detail, counted = j.withDoubt(e, status, detail)
 		if !counted {
@@ -106,7 +106,7 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 		}
 	}
 	j.noteUnmarked(e, status)
-	if j.request.OnlyUnmarked && (!e.has(unmarked) || j.staysQuietly(e, status) || j.isSent(e, status)) {
+	if j.request.OnlyUnmarked && (!e.state.has(unmarked) || j.staysQuietly(e, status) || j.isSent(e, status)) {
 		return nil
 	}
 	j.counts[status]++
@@ -127,7 +127,7 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 }
 
 func (e *entry) repairable() bool {
-	return (e.status == Missing || e.status == Different) && !e.has(poison|noRepair|looseRoute)
+	return (e.status == Missing || e.status == Different) && !e.shape.has(poison|noRepair) && !e.loose.has(looseRoute)
 }
 
 // evidence is what a group holds before its rows.
@@ -238,11 +238,11 @@ func (j *joiner) joinContents() error {
 		g.keep(e)
 		if !repeated {
 			g.unused[e.kind]++
-			if e.kind == kindRecord && !e.has(earlier) {
+			if e.kind == kindRecord && !e.record.has(earlier) {
 				g.recent++
 			}
 		}
-		if e.kind != kindRecord && e.has(hasID) && (e.kind != kindInFlight || !j.request.PastInserts) {
+		if e.kind != kindRecord && e.ids.has(hasID) && (e.kind != kindInFlight || !j.request.PastInserts) {
 			return j.addByID(e)
 		}
 		return nil
@@ -251,17 +251,17 @@ func (j *joiner) joinContents() error {
 
 func (j *joiner) matchContent(g *group, e *entry) error {
 	switch {
-	case e.has(ignored) && e.has(earlierRules):
+	case e.shape.has(ignored) && e.shape.has(earlierRules):
 		return j.settle(e, Ignored, "no rule matched it then, and otherwise was ignore")
-	case e.has(ignored):
+	case e.shape.has(ignored):
 		return j.settle(e, Ignored, "no rule matches, and otherwise is ignore")
-	case g.unpaired != 0 && e.origin == g.unpaired && e.kind != g.half && e.has(hasID) && !e.has(logged):
+	case g.unpaired != 0 && e.origin == g.unpaired && e.kind != g.half && e.ids.has(hasID) && !e.joined.has(logged):
 		g.unpaired = 0 // only its primary key has changed
 		return nil
 	case !j.useRecord(g, e):
-		e.flags |= outnumbered.when(g.records > 0)
+		e.joined |= when(outnumbered, g.records > 0)
 		return j.explain(&g.evidence, e, j.addByID)
-	case j.window != nil && !e.has(logged):
+	case j.window != nil && !e.joined.has(logged):
 		g.unpaired, g.half = e.origin, e.kind
 	}
 	g.delivered++
@@ -272,13 +272,13 @@ func (j *joiner) matchContent(g *group, e *entry) error {
 		if g.last.commit == 0 {
 			g.last.millis = cmp.Or(e.millis, g.last.millis)
 		}
-		g.last.flags = e.flags&(ordered|hasID) | e.stream()
+		g.last.facts = facts{ids: e.ids & hasID, timing: e.timing & ordered, record: e.stream()}
 	}
-	if j.window == nil && j.OtherSources != nil && !e.has(uniqueID) && g.example == "" {
+	if j.window == nil && j.OtherSources != nil && !e.ids.has(uniqueID) && g.example == "" {
 		g.example = fmt.Sprintf("%s id %s", j.tables.list[e.table].name, e.id)
 	}
 	e.copies = g.records
-	e.flags |= equalled
+	e.joined |= equalled
 	if j.request.Debezium {
 		if difference := otherPartition(e, &g.evidence); difference != "" {
 			e.foundAt(&g.last)
@@ -304,7 +304,7 @@ func (j *joiner) useRecord(g *group, e *entry) bool {
 // does: an earlier record may be that of an equal row which was deleted.
 func (j *joiner) needsRecent(e *entry) bool {
 	written := cmp.Or(e.written, e.millis)
-	return len(j.losses) > 0 && !e.has(hasID|doubtful) && written > 0 && !j.beforeRange(written)
+	return len(j.losses) > 0 && !e.ids.has(hasID) && !e.timing.has(doubtful) && written > 0 && !j.beforeRange(written)
 }
 
 // showsAge reports whether the record of such a row could be told from an earlier one.
@@ -314,19 +314,19 @@ func (j *joiner) showsAge(e *entry) bool {
 
 // deliver settles a row that has a record, unless the record shows that the row is outside the range.
 func (j *joiner) deliver(e, record *entry, detail string) (counted bool, err error) {
-	if e.has(hasID) {
+	if e.ids.has(hasID) {
 		j.tables.list[e.table].writtenBy(e, record.millis)
 		j.checkHistory(e, record.millis)
 	}
-	if e.has(doubtful) && !j.inRange(record.millis) {
+	if e.timing.has(doubtful) && !j.inRange(record.millis) {
 		j.checkOlderRecord(e)
 		return false, nil
 	}
 	e.foundAt(record)
-	e.flags |= record.flags & relayed
+	e.record |= record.record & relayed
 	e.recordOrigin = record.origin
 	j.noteMatch(e, record, detail != comparedInPart)
-	if j.request.Partition != "" && e.has(waiting) {
+	if j.request.Partition != "" && e.state.has(waiting) {
 		return true, j.settle(e, InFlight, notMarked)
 	}
 	return true, j.settle(e, Delivered, detail)
@@ -358,7 +358,7 @@ func (j *joiner) passRecord(g *group) error {
 // passDeadLetters lets dead letters without an id and a value stand for rows of their key, unless equal rows have taken
 // them. They may have been too large to keep their values.
 func (j *joiner) passDeadLetters(g *group) (err error) {
-	for d := &g.deadLetter; err == nil && d.has(nullValue) && !d.has(hasID) && g.use(kindDeadLetter); {
+	for d := &g.deadLetter; err == nil && d.shape.has(nullValue) && !d.ids.has(hasID) && g.use(kindDeadLetter); {
 		err = j.addByID(d)
 	}
 	return err
@@ -379,41 +379,42 @@ func (j *joiner) joinIDs() error {
 }
 
 func (j *joiner) matchID(g *evidence, e *entry) error {
-	if e.has(doubtful) && j.writtenBefore(e, j.tableRange().Since) {
+	if e.timing.has(doubtful) && j.writtenBefore(e, j.tableRange().Since) {
 		return nil
 	}
 	record := &g.last
 	otherSchema := e.schema != 0 && (record.schema != e.schema || g.first.schema != e.schema) && record.schema != 0
-	if g.records > 0 && !e.has(hasID|waiting|poison) && (otherSchema || e.has(looseHeaders)) {
+	if g.records > 0 && !e.ids.has(hasID) && !e.state.has(waiting) && !e.shape.has(poison) &&
+		(otherSchema || e.loose.has(looseHeaders)) {
 		return j.settle(e, Unknown, "its record has no id header and can only be "+comparedInPart+
 			`; if it may be lost, "outbox-relay replay --where" publishes it`)
 	}
 	// A pending row may reuse the id of a deleted one.
-	if g.records == 0 || !e.has(hasID) || e.has(waiting) {
+	if g.records == 0 || !e.ids.has(hasID) || e.state.has(waiting) {
 		return j.explain(g, e, j.settleAbsent)
 	}
 	j.report.Duplicates += record.copies - 1
 	e.foundAt(record)
 	e.copies = record.copies
 	// A row that is compared in part would accept the record of another row with its id.
-	mayBeLost := e.has(looseHeaders) && !e.has(uniqueID) && slices.ContainsFunc(j.losses, j.concerns(e))
+	mayBeLost := e.loose.has(looseHeaders) && !e.ids.has(uniqueID) && slices.ContainsFunc(j.losses, j.concerns(e))
 	switch {
 	case j.request.Debezium:
 		e.detail = debeziumDifference(e, record)
 	case j.isEarlierForm(e, record) && g.use(kindRecord):
 		_, err := j.deliver(e, record, "it was published in an earlier form")
 		return err
-	case record.key != e.key && !e.has(looseRoute):
+	case record.key != e.key && !e.loose.has(looseRoute):
 		e.detail = "the key differs"
-	case e.has(ambiguous) && !otherSchema && record.value != e.value:
+	case e.loose.has(ambiguous) && !otherSchema && record.value != e.value:
 		return j.settle(e, Unknown, "a record with its id and key has another value, and may be of another table or source")
-	case mayBeLost && e.has(unmarked) && !otherSchema:
+	case mayBeLost && e.state.has(unmarked) && !otherSchema:
 		e.detail = "it is not marked, and the record with its id has other content, so that may be another row's"
 	case mayBeLost && !g.use(kindRecord):
 		return j.settle(e, Unknown, `more rows than records have its id; "outbox-relay replay --where" publishes them`)
 	case j.window.sharesID(e) && !g.use(kindRecord):
 		return j.settle(e, Unknown, "more rows than records have its id and key")
-	case otherSchema, e.has(looseValue), e.has(looseHeaders) && record.value == e.value:
+	case otherSchema, e.loose.has(looseValue), e.loose.has(looseHeaders) && record.value == e.value:
 		counted, err := j.deliver(e, record, comparedInPart)
 		if counted {
 			j.partly++
@@ -429,7 +430,7 @@ func (j *joiner) matchID(g *evidence, e *entry) error {
 		return err
 	}
 	e.status = Different
-	e.flags |= edited.when(isOfInsert(e, record))
+	e.joined |= when(edited, isOfInsert(e, record))
 	if j.topics.list[e.topic].Compacted {
 		return j.addByKey(e)
 	}

@@ -148,7 +148,7 @@ func (r *run) eachLeftover(ctx context.Context, visit func(*outboxread.Row) erro
 func (r *run) noteStream(e *entry, position []byte) {
 	if r.leftovers != nil {
 		_, err := gtid.Parse(string(position))
-		e.flags |= streamed.when(err == nil) | selected.when(bytes.HasPrefix(position, []byte(snapshot.PositionPrefix)))
+		e.record |= when(streamed, err == nil) | when(selected, bytes.HasPrefix(position, []byte(snapshot.PositionPrefix)))
 	}
 }
 

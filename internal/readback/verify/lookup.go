@@ -100,16 +100,16 @@ func (r *run) compareWithin(ctx context.Context, within reach, addInFlight func(
 // noteOpen opens the topic of a row, unless no further record could change its status.
 func (j *joiner) noteOpen(e *entry, status Status) {
 	t := j.topics.list[e.topic]
-	proved := status == Delivered && e.has(equalled) && e.canBeProved() && !t.Compacted
+	proved := status == Delivered && e.joined.has(equalled) && e.canBeProved() && !t.Compacted
 	// fix also asks whether the relay had published a named row before a command did.
-	mayHaveEarlier := j.named && !e.has(relayed)
+	mayHaveEarlier := j.named && !e.record.has(relayed)
 
 	t.open = t.open || !proved || mayHaveEarlier
 }
 
 // canBeProved reports whether one equal record settles a row. If its time is unknown or in doubt, all of them date it.
 func (e *entry) canBeProved() bool {
-	return e.has(hasID) && e.millis > 0 && !e.has(doubtful|poison|ignored)
+	return e.ids.has(hasID) && e.millis > 0 && !e.timing.has(doubtful) && !e.shape.has(poison|ignored)
 }
 
 func (r *run) hasOpenTopic() bool {

@@ -51,7 +51,7 @@ func (r *run) seek(row *entry) {
 		s.queues[id] = append(s.queues[id], int32(number))
 		s.keys = append(s.keys, f.content&^numberMask|uint64(number))
 		s.forms = append(s.forms, soughtForm{
-			second: uint32(f.millis / 1000), first: number == before, failed: row.has(dropped),
+			second: uint32(f.millis / 1000), first: number == before, failed: row.state.has(dropped),
 		})
 	}
 

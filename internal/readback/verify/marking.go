@@ -73,8 +73,8 @@ func (j *joiner) noteUnmarked(e *entry, status Status) {
 	if !j.request.Marks || j.Marking == nil {
 		return
 	}
-	u.short = u.short || !e.has(hasID) && status != Delivered && status != InFlight && status != Ignored
-	if !e.has(markable) {
+	u.short = u.short || !e.ids.has(hasID) && status != Delivered && status != InFlight && status != Ignored
+	if !e.state.has(markable) {
 		return
 	}
 	policy, _ := j.Marking.Rules.PolicyOf(binlog.TableName(j.tables.list[e.table].parsed), j.Rows.FoldCase)
@@ -82,7 +82,7 @@ func (j *joiner) noteUnmarked(e *entry, status Status) {
 	case policy.Action != outbox.Mark, len(u.delivered.list)+len(u.anonymous.list) >= maxRepair && status == Delivered:
 	case status != Delivered:
 		u.others.add(hash)
-	case e.has(hasID):
+	case e.ids.has(hasID):
 		u.delivered.add(hash)
 	default:
 		u.anonymous.add(hash)

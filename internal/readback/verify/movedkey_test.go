@@ -33,10 +33,10 @@ func TestNewPartitionsDoNotMakeCompactedRowsMissing(t *testing.T) {
 			e.content, e.identity = uint64(id), uint64(id)
 			e.serial = id
 			e.millis = now
-			e.flags |= hasID
+			e.ids |= hasID
 			sandbox.Require(t, r.add(t.Context(), &e))
 		}
-		add(entry{kind: kindTableRow, flags: ordered, partition: 1}, 20)
+		add(entry{kind: kindTableRow, facts: facts{timing: ordered}, partition: 1}, 20)
 		for n, id := range c.ids {
 			add(entry{kind: kindRecord, at: location{partition: int32(n)}}, id)
 		}

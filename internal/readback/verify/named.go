@@ -65,12 +65,13 @@ func (r *run) insists() bool {
 // onlyOwnRecord reports whether a record without an id counts only if its position has a named row's key. The relay has
 // not published such a row from the binlog, so an equal record from there is another row's.
 func (r *run) onlyOwnRecord(e *entry) bool {
-	return r.named && r.request.Strict && r.request.From == FromTable && !e.has(rowID|uniqueID)
+	return r.named && r.request.Strict && r.request.From == FromTable && !e.ids.has(rowID|uniqueID)
 }
 
 // noteNamed notes a named row whose record may equal that of another row.
 func (r *run) noteNamed(d *description) {
-	if r.request.Named == nil || d.has(uniqueID|ignored) || d.position != 0 && r.onlyOwnRecord(&d.entry) {
+	needsOwn := d.position != 0 && r.onlyOwnRecord(&d.entry)
+	if r.request.Named == nil || d.ids.has(uniqueID) || d.shape.has(ignored) || needsOwn {
 		return
 	}
 	if r.mayRepeat(&d.entry) {

@@ -35,7 +35,7 @@ func (w *wantedRows) add(e *entry) {
 	row := wantedRow{version: e.rowVersion(), inserted: uint32(min(e.inserted, math.MaxUint32))}
 	if e.kind == kindTableRow {
 		overtakes := len(w.list) > 0 && row.inserted < w.list[len(w.list)-1].inserted
-		w.misplaced = w.misplaced || overtakes || row.inserted > 0 && !e.has(ordered)
+		w.misplaced = w.misplaced || overtakes || row.inserted > 0 && !e.timing.has(ordered)
 	}
 	w.list = append(w.list, row)
 	w.kinds[e.kind] = true

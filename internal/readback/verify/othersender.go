@@ -9,19 +9,16 @@ import (
 // After a takeover, the tables still have rows that the old sender has published in a form of its own. Publishing them
 // again would repeat their whole history. Its records are those without a position header.
 
-// idHeaders are the flags that say which headers identify a record.
-const idHeaders = hasID | rowID | uniqueID
-
 // noteSender keeps t.otherIDs.
 func (t *topic) noteSender(record *entry) {
-	if ids := record.flags & idHeaders; record.origin == 0 && !slices.Contains(t.otherIDs, ids) {
-		t.otherIDs = append(t.otherIDs, ids)
+	if record.origin == 0 && !slices.Contains(t.otherIDs, record.ids) {
+		t.otherIDs = append(t.otherIDs, record.ids)
 	}
 }
 
 // hidesRecord reports whether the topic has records of another sender that a row's id cannot find.
 func (t *topic) hidesRecord(e *entry) bool {
-	return slices.ContainsFunc(t.otherIDs, func(ids flags) bool { return ids == 0 || ids != e.flags&idHeaders })
+	return slices.ContainsFunc(t.otherIDs, func(ids idFacts) bool { return ids == 0 || ids != e.ids })
 }
 
 // mayPrecedeStart reports whether a row may be older than the relay's first start.
@@ -36,7 +33,7 @@ func (j *joiner) isOfFormerRelay(e, record *entry) bool {
 	switch {
 	case j.window != nil, j.request.Debezium:
 		return false
-	case foreign && sameKey && sameValue && (e.mayPrecedeStart() || !e.has(unpositioned)):
+	case foreign && sameKey && sameValue && (e.mayPrecedeStart() || !e.shape.has(unpositioned)):
 		return true
 	}
 	// A trace only follows the record, so it asks for less.
@@ -46,16 +43,16 @@ func (j *joiner) isOfFormerRelay(e, record *entry) bool {
 
 // mayBeAnonymous reports whether a row may be from before the relay, and have a record that its id does not find.
 func (j *joiner) mayBeAnonymous(e *entry, t *topic) bool {
-	return t.hidesRecord(e) && e.has(hasID) && j.window == nil && !j.request.Debezium &&
+	return t.hidesRecord(e) && e.ids.has(hasID) && j.window == nil && !j.request.Debezium &&
 		(e.mayPrecedeStart() || j.noProgress != "")
 }
 
 // mayBeInherited reports whether a row may have been another sender's to publish. Kafka cannot show that it was not
 // sent: its record may have had another form or topic, or be gone.
-func (e *entry) mayBeInherited() bool { return e.has(inherited) || e.mayPrecedeStart() }
+func (e *entry) mayBeInherited() bool { return e.history.has(inherited) || e.mayPrecedeStart() }
 
 // isSent reports whether to believe a table that calls a row sent. The column is only a guess, and may be the
 // application's. So it does not excuse a row that the relay had to publish, and that Kafka surely lacks.
 func (r *run) isSent(e *entry, status Status) bool {
-	return e.has(calledSent) && (e.mayBeInherited() || status != Missing || r.topics.list[e.topic].hidesRecord(e))
+	return e.state.has(calledSent) && (e.mayBeInherited() || status != Missing || r.topics.list[e.topic].hidesRecord(e))
 }

@@ -17,9 +17,9 @@ func TestAPendingRowFromBeforeTheStartIsNeverRepairable(t *testing.T) {
 	}{
 		"before the start":      {entry{era: rulehistory.BeforeStart}, true, true},
 		"around the start":      {entry{era: rulehistory.AroundStart}, true, true},
-		"waiting at the start":  {entry{flags: inherited}, true, true},
+		"waiting at the start":  {entry{facts: facts{history: inherited}}, true, true},
 		"after the start":       {entry{}, true, false},
-		"named by the operator": {entry{flags: inherited, era: rulehistory.BeforeStart}, false, false},
+		"named by the operator": {entry{facts: facts{history: inherited}, era: rulehistory.BeforeStart}, false, false},
 	} {
 		for _, losses := range []loss.List{nil, {{Reason: loss.Purged}}} {
 			j := &joiner{run: &run{request: Request{Strict: true, OnlyUnmarked: c.pending}, losses: losses}}
@@ -35,21 +35,22 @@ func TestAPendingRowFromBeforeTheStartIsNeverRepairable(t *testing.T) {
 func TestWhenATableIsBelievedThatCallsARowSent(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		row      flags
+		row      facts
 		status   Status
-		otherIDs []flags
+		otherIDs []idFacts
 		want     fate
 	}{
-		"an old row":                    {calledSent | inherited, Missing, nil, fateSent},
-		"an old row without the mark":   {inherited, Missing, nil, fateList},
-		"a new row that has expired":    {calledSent, Expired, nil, fateSent},
-		"a new row without an id":       {calledSent, Delivered, nil, fateSent},
-		"a new row beside a worker":     {calledSent | hasID, Missing, []flags{0}, fateSent},
-		"a new row that is surely lost": {calledSent | hasID, Missing, nil, fateList},
+		"an old row":                    {facts{state: calledSent, history: inherited}, Missing, nil, fateSent},
+		"an old row without the mark":   {facts{history: inherited}, Missing, nil, fateList},
+		"a new row that has expired":    {facts{state: calledSent}, Expired, nil, fateSent},
+		"a new row without an id":       {facts{state: calledSent}, Delivered, nil, fateSent},
+		"a new row beside a worker":     {facts{state: calledSent, ids: hasID}, Missing, []idFacts{0}, fateSent},
+		"a new row that is surely lost": {facts{state: calledSent, ids: hasID}, Missing, nil, fateList},
 	} {
 		r := new(run)
 		r.topics.add("t", &topic{otherIDs: c.otherIDs})
-		if got := r.proofOf(&entry{flags: c.row | unmarked}, c.status).decide(true); got != c.want {
+		c.row.state |= unmarked
+		if got := r.proofOf(&entry{facts: c.row}, c.status).decide(true); got != c.want {
 			t.Errorf("%s: got fate %d, want %d", name, got, c.want)
 		}
 	}

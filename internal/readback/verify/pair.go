@@ -80,8 +80,8 @@ func (p *pairing) end() error {
 	switch {
 	case p.row.seq == 0 || p.paired || p.insert.seq == 0:
 	case p.window != nil && !p.window.Updated && p.row.key != p.insert.key && p.row.periods == p.insert.periods:
-		p.row.flags |= rekeyed // no UPDATE explains that, so both are compared
-	case p.request.Until.IsZero() || !p.row.has(doubtful): // otherwise it need not be the one inserted in the range
+		p.row.joined |= rekeyed // no UPDATE explains that, so both are compared
+	case p.request.Until.IsZero() || !p.row.timing.has(doubtful): // otherwise it need not be the one inserted in the range
 		p.merge(&p.insert)
 		p.insert.seq = 0
 	}
@@ -93,7 +93,7 @@ func (p *pairing) end() error {
 
 // replace passes on the entry that is held, and holds a copy of next.
 func (p *pairing) replace(held, next *entry) (err error) {
-	if held.seq != 0 && !held.has(outside) {
+	if held.seq != 0 && !held.timing.has(outside) {
 		err = p.add(p.ctx, held)
 	}
 	held.copyFrom(next)
@@ -119,11 +119,11 @@ func (p *pairing) mergePast(insert *entry) {
 	default:
 		row.due, row.era = insert.due, insert.era
 	}
-	row.flags |= insert.flags & skippedByHand
-	migrated := row.columns != insert.columns || row.has(emptyKey) && !insert.has(emptyKey)
-	if row.has(unbuilt) || migrated && row.value == insert.value && row.content != insert.content {
+	row.history |= insert.history & skippedByHand
+	migrated := row.columns != insert.columns || row.shape.has(emptyKey) && !insert.shape.has(emptyKey)
+	if row.history.has(unbuilt) || migrated && row.value == insert.value && row.content != insert.content {
 		row.forms = append(appendForm(row.forms, insert), insert.forms...)
-		row.flags &^= unbuilt
+		row.history &^= unbuilt
 		p.past.varied = true
 	}
 }
@@ -132,27 +132,29 @@ func (p *pairing) mergePast(insert *entry) {
 func (p *pairing) merge(insert *entry) {
 	row, t := &p.row, p.tables.list[p.row.table]
 	p.paired, insert.owner = true, row.owner
-	insert.flags |= row.flags & markable // only the table shows that
+	insert.state |= row.state & markable // only the table shows that
 	t.writtenBy(row, insert.millis)
 	if p.window == nil {
 		p.mergePast(insert)
 	}
 	switch {
 	case p.window != nil: // the audit checks what was inserted, whatever became of it
-		insert.flags |= row.flags & dropped
+		insert.state |= row.state & dropped
 		row.copyFrom(insert)
-	case row.has(ignored) && !insert.has(ignored) && !p.polls(): // an update excuses only polling
+	case row.shape.has(ignored) && !insert.shape.has(ignored) && !p.polls(): // an update excuses only polling
 		row.copyFrom(insert)
 	case t.commitOrder && row.content == insert.content:
 		row.kind = kindBinlogRow
 		row.seq = insert.seq
 		row.millis = insert.millis
 		row.written = insert.written
-		row.flags = insert.flags | row.flags&(dropped|waiting|foreignStatus)
-	case row.has(doubtful) || row.millis == 0:
+		ofTable := row.state & (dropped | waiting | foreignStatus)
+		row.facts = insert.facts
+		row.state |= ofTable
+	case row.timing.has(doubtful) || row.millis == 0:
 		row.millis, row.written = insert.millis, insert.written
-		row.flags &^= doubtful | assumedZone
+		row.timing &^= doubtful | assumedZone
 	}
-	row.flags |= logged
+	row.joined |= logged
 	row.inserted, row.committed = insert.inserted, insert.committed
 }

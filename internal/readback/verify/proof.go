@@ -86,7 +86,7 @@ func (p proof) whyListed(t *topic) string {
 // proofOf returns the proof of a row with its final status.
 func (r *run) proofOf(e *entry, status Status) proof {
 	return proof{
-		status: status, record: e.match, era: e.era, dated: e.written > 0, pending: e.has(unmarked),
+		status: status, record: e.match, era: e.era, dated: e.written > 0, pending: e.state.has(unmarked),
 		givenUp: r.staysQuietly(e, status), sent: r.isSent(e, status),
 	}
 }
@@ -95,12 +95,12 @@ func (r *run) proofOf(e *entry, status Status) proof {
 // due if they were written before due, in milliseconds.
 func matchOf(row, record *entry, whole bool, due int64) match {
 	// The row's own time may be in another zone. If it has none, a snapshot's or a repair's is the best there is.
-	datesRow := record.has(streamed) || row.written == 0
+	datesRow := record.record.has(streamed) || row.written == 0
 
 	return match{
-		id:       row.has(hasID),
+		id:       row.ids.has(hasID),
 		content:  whole || record.value == row.value,
 		young:    row.match.young || datesRow && record.millis >= due,
-		selected: record.has(selected),
+		selected: record.record.has(selected),
 	}
 }

@@ -20,8 +20,8 @@ func wasGivenUp(e *entry, status Status) bool {
 	case status == Delivered, e.era == rulehistory.BeforeStart:
 		return false
 	}
-	// The flags outlast a dead letter, and a strict request has no status for them.
-	return e.has(poison | skippedByHand | oversized | edited)
+	// These facts outlast a dead letter, and a strict request has no status for them.
+	return e.shape.has(poison|oversized) || e.history.has(skippedByHand) || e.joined.has(edited)
 }
 
 // staysQuietly is wasGivenUp in a table that the sweeper lists. Other tables are listed without a comparison.
@@ -36,5 +36,5 @@ func isOfInsert(row, record *entry) bool {
 	after := record.millis - row.written
 	followsRow := row.written > 0 && after > -timeRounding && after < lookBack.Milliseconds()
 
-	return row.has(uniqueID) || followsRow
+	return row.ids.has(uniqueID) || followsRow
 }

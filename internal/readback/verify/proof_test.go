@@ -59,10 +59,10 @@ func joinLeftover(t *testing.T, changes ...leftoverChange) *Report {
 	same := fingerprint{content: 1, identity: 2, key: 3, value: 4, origin: 5, serial: 7}
 	c := leftoverCase{
 		row: entry{
-			fingerprint: same, kind: kindTableRow, seq: 1, flags: hasID | unmarked | ordered, id: []byte("7"),
-			millis: written, written: written,
+			fingerprint: same, kind: kindTableRow, seq: 1, id: []byte("7"), millis: written, written: written,
+			facts: facts{ids: hasID, state: unmarked, timing: ordered},
 		},
-		record: entry{fingerprint: same, flags: hasID | streamed | relayed, millis: written},
+		record: entry{fingerprint: same, facts: facts{ids: hasID, record: streamed | relayed}, millis: written},
 		topic:  topic{name: "t", Topic: kafkaread.Topic{Partitions: 1}, partitions: []partition{{end: 1, records: 1}}},
 		due:    written + time.Hour.Milliseconds(), swept: true,
 	}
@@ -98,14 +98,12 @@ func TestWhatTheJoinsProveAboutALeftover(t *testing.T) {
 	t.Parallel()
 	type with = []leftoverChange
 	var (
-		flagged      = func(f flags) leftoverChange { return func(c *leftoverCase) { c.row.flags |= f } }
-		without      = func(f flags) leftoverChange { return func(c *leftoverCase) { c.row.flags &^= f } }
 		is           = func(k kind) leftoverChange { return func(c *leftoverCase) { c.record.kind = k } }
 		otherHeaders = func(c *leftoverCase) { c.record.content = 11 }
 		otherValue   = func(c *leftoverCase) { c.record.content, c.record.value = 11, 14 }
 		recent       = func(c *leftoverCase) { c.record.millis = c.due }
 		older        = func(c *leftoverCase) { c.record.millis -= 5000 }
-		repaired     = func(c *leftoverCase) { c.record.flags = hasID }
+		repaired     = func(c *leftoverCase) { c.record.facts = facts{ids: hasID} }
 		noTime       = func(c *leftoverCase) { c.row.written = 0 }
 		beforeStart  = func(c *leftoverCase) { c.row.era = rulehistory.BeforeStart }
 		bySweeper    = func(c *leftoverCase) { c.onlyOwn = true }
@@ -113,7 +111,13 @@ func TestWhatTheJoinsProveAboutALeftover(t *testing.T) {
 		gap          = func(c *leftoverCase) { c.topic.Compacted, c.topic.partitions[0].end = true, 2 }
 		marker       = func(c *leftoverCase) { c.topic.partitions[0].unseen = 1 }
 		noTopic      = func(c *leftoverCase) { c.topic = topic{name: "t"} }
-		inPart       = flagged(looseHeaders | looseValue)
+		inPart       = func(c *leftoverCase) { c.row.loose = looseHeaders | looseValue }
+		marked       = func(c *leftoverCase) { c.row.state &^= unmarked }
+		failed       = func(c *leftoverCase) { c.row.state |= dropped }
+		noID         = func(c *leftoverCase) { c.row.ids = 0 }
+		unique       = func(c *leftoverCase) { c.row.ids |= uniqueID }
+		byHand       = func(c *leftoverCase) { c.row.history |= skippedByHand }
+		shaped       = func(f shapeFacts) leftoverChange { return func(c *leftoverCase) { c.row.shape |= f } }
 	)
 	expired := func(c *leftoverCase) {
 		c.topic.Retention, c.topic.partitions[0] = time.Hour, partition{start: 1, end: 1}
@@ -128,7 +132,7 @@ func TestWhatTheJoinsProveAboutALeftover(t *testing.T) {
 	}
 	onlyMarker := func(c *leftoverCase) {
 		c.record.key = 13
-		c.row.flags |= nullValue
+		c.row.shape |= nullValue
 		marker(c)
 	}
 
@@ -138,8 +142,8 @@ func TestWhatTheJoinsProveAboutALeftover(t *testing.T) {
 		want    fate
 	}{
 		"an equal record":             {with{bySweeper}, Delivered, fateDelete},
-		"a redriven row":              {with{without(unmarked)}, Delivered, fateDelete},
-		"no id":                       {with{without(hasID)}, Delivered, fateList},
+		"a redriven row":              {with{marked}, Delivered, fateDelete},
+		"no id":                       {with{noID}, Delivered, fateList},
 		"a header's column is gone":   {with{inPart, otherHeaders}, Delivered, fateDelete},
 		"the value's column is gone":  {with{inPart, otherValue}, Delivered, fateList},
 		"a time of another zone":      {with{recent}, Delivered, fateKeep},
@@ -153,25 +157,25 @@ func TestWhatTheJoinsProveAboutALeftover(t *testing.T) {
 		"missing":                     {with{ofLaterRow}, Missing, fateList},
 		"a deleted topic":             {with{ofLaterRow, noTopic}, Missing, fateList},
 		"expired":                     {with{ofLaterRow, expired}, Expired, fateList},
-		"ignored":                     {with{flagged(ignored)}, Ignored, fateList},
+		"ignored":                     {with{shaped(ignored)}, Ignored, fateList},
 		"compacted":                   {with{ofLaterRow, gap}, Compacted, fateDelete},
 		"compacted, no time":          {with{ofLaterRow, gap, noTime}, Compacted, fateList},
 		"compacted, before the start": {with{ofLaterRow, gap, beforeStart}, Compacted, fateList},
-		"compacted, but skipped":      {with{ofLaterRow, gap, flagged(skippedByHand)}, Compacted, fateGivenUp},
+		"compacted, but skipped":      {with{ofLaterRow, gap, byHand}, Compacted, fateGivenUp},
 		"compacted, an older record":  {with{ofEarlierRow, gap}, Missing, fateList},
 		"a commit marker":             {with{ofLaterRow, gap, marker}, Missing, fateList},
 		"a marker begins a window":    {with{ofLaterRow, gap, inWindow}, Compacted, fateDelete},
-		"skipped, then sent, no id":   {with{flagged(skippedByHand), without(hasID)}, Delivered, fateList},
+		"skipped, then sent, no id":   {with{byHand, noID}, Delivered, fateList},
 		"a tombstone and a marker":    {with{ofLaterRow, gap, onlyMarker}, Missing, fateList},
-		"marked as failed":            {with{ofLaterRow, flagged(dropped), without(unmarked)}, Skipped, fateKeep},
-		"skipped by the policy":       {with{ofLaterRow, flagged(poison | dropped)}, Skipped, fateGivenUp},
-		"skipped for its size":        {with{ofLaterRow, flagged(oversized)}, Skipped, fateGivenUp},
-		"skipped long ago":            {with{ofLaterRow, flagged(skippedByHand), expired}, Expired, fateGivenUp},
-		"poison before the start":     {with{ofLaterRow, flagged(poison), beforeStart}, BeforeStart, fateList},
+		"marked as failed":            {with{ofLaterRow, failed, marked}, Skipped, fateKeep},
+		"skipped by the policy":       {with{ofLaterRow, shaped(poison), failed}, Skipped, fateGivenUp},
+		"skipped for its size":        {with{ofLaterRow, shaped(oversized)}, Skipped, fateGivenUp},
+		"skipped long ago":            {with{ofLaterRow, byHand, expired}, Expired, fateGivenUp},
+		"poison before the start":     {with{ofLaterRow, shaped(poison), beforeStart}, BeforeStart, fateList},
 		"a dead letter":               {with{is(kindDeadLetter)}, DeadLettered, fateGivenUp},
 		"a dead letter, no sweeper":   {with{is(kindDeadLetter), notSwept}, DeadLettered, fateList},
 		"erased":                      {with{otherValue}, Different, fateGivenUp},
-		"erased, in another zone":     {with{otherValue, older, flagged(uniqueID)}, Different, fateGivenUp},
+		"erased, in another zone":     {with{otherValue, older, unique}, Different, fateGivenUp},
 		"a reused id":                 {with{otherValue, older}, Different, fateList},
 		"a reused id, another zone":   {with{otherValue, recent}, Different, fateList},
 	} {
@@ -196,7 +200,7 @@ func TestTheSweeperDeletesARowFromBeforeTheStartOnlyIfASnapshotHasPublishedIt(t 
 	t.Parallel()
 	for position, want := range map[string]int64{"snapshot:a.b:7": 1, "poll:a.b:7": 0, "": 0} {
 		report := joinLeftover(t, func(c *leftoverCase) {
-			c.row.era, c.onlyOwn, c.record.flags = rulehistory.BeforeStart, true, hasID
+			c.row.era, c.onlyOwn, c.record.facts = rulehistory.BeforeStart, true, facts{ids: hasID}
 			(&run{leftovers: &leftoverRun{}}).noteStream(&c.record, []byte(position))
 		})
 		if got := report.Deletable(); got != want {

@@ -48,7 +48,7 @@ func TestARowThatIsCompactedDuringTheReadIsNotMissing(t *testing.T) {
 	r.rows = 1
 	r.tables.add("a.b", &table{})
 	r.topics.add(name, &topic{name: name})
-	row := entry{kind: kindBinlogRow, flags: hasID, millis: written.UnixMilli()}
+	row := entry{kind: kindBinlogRow, facts: facts{ids: hasID}, millis: written.UnixMilli()}
 	row.key = r.hasher.entryOf(&router.Record{Topic: name, Key: []byte("k")}).key
 	sandbox.Require(t, r.add(ctx, &row))
 	sandbox.Require(t, r.addTopics(ctx, func(topics []*topic) partitionRange {

@@ -148,9 +148,9 @@ func (r *Report) Each(ctx context.Context, visit func(Finding) error) error {
 func (r *run) finding(e *entry) Finding {
 	f := Finding{
 		Status: e.status, Table: r.tables.list[e.table].name, ID: string(e.id), Topic: r.topics.list[e.topic].name,
-		Detail: e.detail, Copies: e.copies, Relayed: e.has(relayed), Origin: e.recordOrigin,
-		Serial: e.rowKey, Unlogged: e.isUnlogged(), Rekeyed: e.has(rekeyed),
-		Outnumbered: e.has(outnumbered),
+		Detail: e.detail, Copies: e.copies, Relayed: e.record.has(relayed), Origin: e.recordOrigin,
+		Serial: e.rowKey, Unlogged: e.isUnlogged(), Rekeyed: e.joined.has(rekeyed),
+		Outnumbered: e.joined.has(outnumbered),
 	}
 	if t := r.topics.list[e.topic]; !t.former {
 		f.Denied = t.denied
@@ -161,7 +161,7 @@ func (r *run) finding(e *entry) Finding {
 	if written := cmp.Or(e.written, e.millis); written > 0 {
 		f.Written = time.UnixMilli(written).UTC()
 	}
-	if e.has(located) {
+	if e.joined.has(located) {
 		f.Record = &Location{r.topics.list[e.at.topic].name, e.at.partition, e.at.offset}
 	}
 	return f

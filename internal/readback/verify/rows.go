@@ -140,8 +140,8 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		if row.FromBinlog {
 			e.inserted, e.committed = e.seq, row.Micros/1000
 		}
-		e.flags |= markedEarlier.when(r.markedBeforeLoss(row))
-		if e.has(doubtful) || e.millis == 0 {
+		e.state |= when(markedEarlier, r.markedBeforeLoss(row))
+		if e.timing.has(doubtful) || e.millis == 0 {
 			r.tables.list[number].undated = true
 		}
 		if err := r.address(ctx, row, &d.form); err != nil {
@@ -153,7 +153,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		if err := r.packForms(ctx, row, &d); err != nil {
 			return err
 		}
-		if e.has(waiting) && !e.has(ignored) {
+		if e.state.has(waiting) && !e.shape.has(ignored) {
 			r.checkHalt(&d)
 			if row.Micros > 0 && time.Since(time.UnixMicro(row.Micros)) > time.Minute {
 				r.note(`rows have been pending for more than a minute; unless they are delayed, see "outbox-relay status"`)
@@ -179,23 +179,23 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 // address completes a form with where its record should be, and has that part of Kafka read.
 func (r *run) address(ctx context.Context, row *outboxread.Row, f *form) (err error) {
 	e := &f.entry
-	e.flags |= r.window.looseness(f)
+	e.loose |= r.window.looseness(f)
 	r.identifyRow(e, row.Position)
 	if f.position != 0 {
 		r.identifyByOwner(e, f.rec.Topic)
 	}
-	if e.topic, err = r.topicOf(ctx, f.rec.Topic, e.has(earlierRules)); err != nil {
+	if e.topic, err = r.topicOf(ctx, f.rec.Topic, e.shape.has(earlierRules)); err != nil {
 		return err
 	}
-	e.flags |= oversized.when(f.skipping&e.due != 0 && r.exceedsLimit(&f.rec, r.topics.list[e.topic]))
+	e.shape |= when(oversized, f.skipping&e.due != 0 && r.exceedsLimit(&f.rec, r.topics.list[e.topic]))
 	r.noteCommit(e, row.Position)
-	if !e.has(ignored) {
+	if !e.shape.has(ignored) {
 		e.partition = r.Kafka.PartitionOf(&f.rec, r.topics.list[e.topic].Partitions)
 	}
-	if !e.has(ignored | outside) {
+	if !e.shape.has(ignored) && !e.timing.has(outside) {
 		r.oldest = min(r.oldest, e.millis)
 	}
-	if w := r.window; w != nil && e.has(earlierRules) && !e.has(dropped) && e.millis > 0 {
+	if w := r.window; w != nil && e.shape.has(earlierRules) && !e.state.has(dropped) && e.millis > 0 {
 		w.oldest = min(w.oldest, e.millis)
 	}
 	return nil
@@ -220,7 +220,7 @@ func (r *run) eachRow(ctx context.Context, visit func(*outboxread.Row) error) er
 
 // checkHalt notes the first row in flight that the relay cannot pass.
 func (r *run) checkHalt(d *description) {
-	if !r.halts && d.has(poison) && !d.has(earlierRules) && r.HaltsOnPoison(int(d.rec.Rule)) {
+	if !r.halts && d.shape.has(poison) && !d.shape.has(earlierRules) && r.HaltsOnPoison(int(d.rec.Rule)) {
 		r.halts = true
 		r.unproved(`the relay halts at %s id %s, a %s; it and the rows after it wait for you, see "outbox-relay status"`,
 			d.rec.Table, d.id, d.detail)
@@ -266,11 +266,11 @@ func (r *run) build(
 ) error {
 	d.rules = rules
 	outcome, err := rules.Route(row, row.Micros, &d.rec)
-	var extra flags
+	var loose looseFacts
 	leftOut := outcome == router.Ignored && row.State == outboxread.Foreign // marking did not give it that status
 	if outcome != 0 && !leftOut && rules.ReadsMutable(row) {
-		extra = r.looseParts(row, d)
-		if extra&looseRoute != 0 && outcome != router.Routed {
+		loose = r.looseParts(row, d)
+		if loose.has(looseRoute) && outcome != router.Routed {
 			// The rule may have matched before the row was marked: look for the record that it would have made.
 			d.rec, d.stable, outcome, err = d.stable, d.rec, router.Routed, nil
 		}
@@ -278,7 +278,7 @@ func (r *run) build(
 	framed := outcome == router.Routed && d.rec.Subject != ""
 	if framed {
 		if err = rules.Encode(ctx, &d.rec); err != nil {
-			extra |= looseValue // it may have fitted an earlier schema
+			loose |= looseValue // it may have fitted an earlier schema
 		}
 	}
 	bad, isPoison := errors.AsType[*router.Poison](err)
@@ -305,26 +305,30 @@ func (r *run) build(
 	} else if r.request.Debezium {
 		d.detail = outline(&d.rec)
 	}
-	d.flags |= extra | poison.when(isPoison) | ignored.when(outcome == router.Ignored) | ordered.when(row.Ordered) |
-		dropped.when(row.State == outboxread.Failed || isPoison && skipsPoison(int(d.rec.Rule))) |
-		waiting.when(r.polls() && r.noProgress == "" && !row.FromBinlog && row.State == outboxread.Unmarked) |
-		unmarked.when(!row.FromBinlog && row.State == outboxread.Unmarked) | emptyKey.when(len(d.rec.Key) == 0) |
-		markable.when(r.request.Marks && !row.FromBinlog && r.needsMark(row)) | calledSent.when(row.CalledSent) |
-		foreignStatus.when(row.State == outboxread.Foreign) | assumedZone.when(row.AssumedZone) |
-		undated.when(row.Doubt == outboxread.Undated) | otherZone.when(row.Doubt == outboxread.OtherZone) |
-		backdated.when(row.Doubt == outboxread.Backdated) | outside.when(row.Doubt == outboxread.Outside)
+
+	d.loose = loose
+	d.shape |= when(poison, isPoison) | when(ignored, outcome == router.Ignored) | when(emptyKey, len(d.rec.Key) == 0)
+	d.timing = timingOf(row)
+	d.state = r.stateOf(row) | when(dropped, isPoison && skipsPoison(int(d.rec.Rule)))
 	return nil
 }
 
-func (f flags) when(set bool) flags {
-	if set {
-		return f
-	}
-	return 0
+func timingOf(row *outboxread.Row) timeFacts {
+	return when(ordered, row.Ordered) | when(assumedZone, row.AssumedZone) |
+		when(undated, row.Doubt == outboxread.Undated) | when(otherZone, row.Doubt == outboxread.OtherZone) |
+		when(backdated, row.Doubt == outboxread.Backdated) | when(outside, row.Doubt == outboxread.Outside)
+}
+
+func (r *run) stateOf(row *outboxread.Row) stateFacts {
+	pending := !row.FromBinlog && row.State == outboxread.Unmarked
+
+	return when(unmarked, pending) | when(waiting, pending && r.polls() && r.noProgress == "") |
+		when(dropped, row.State == outboxread.Failed) | when(foreignStatus, row.State == outboxread.Foreign) |
+		when(markable, r.request.Marks && !row.FromBinlog && r.needsMark(row)) | when(calledSent, row.CalledSent)
 }
 
 // looseParts finds the parts of d.rec that depend on columns which marking changes, by routing the row without them.
-func (r *run) looseParts(row *outboxread.Row, d *form) flags {
+func (r *run) looseParts(row *outboxread.Row, d *form) looseFacts {
 	d.masked.Cells = append(d.masked.Cells[:0], row.Cells...)
 	cells := d.masked.Cells
 	for _, i := range row.Mutable {
@@ -342,7 +346,7 @@ func (r *run) looseParts(row *outboxread.Row, d *form) flags {
 	routing := strings.HasPrefix(bad.Field, "when") && !lasting || d.stable.Topic != d.rec.Topic ||
 		!bytes.Equal(d.stable.Key, d.rec.Key)
 	value := d.stable.Value == nil || d.rec.Value != nil && !bytes.Equal(d.stable.Value, d.rec.Value)
-	return looseHeaders | looseRoute.when(routing) | looseValue.when(value)
+	return looseHeaders | when(looseRoute, routing) | when(looseValue, value)
 }
 
 // loadCheckpoint returns nil if there is none to read, or no need for it.
@@ -401,14 +405,14 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 	err := r.Rows.ReadAfter(ctx, c, s, func(row *outboxread.Row) error {
 		r.Progress.Count()
 		r.noteHalted(row)
-		if err := r.describe(ctx, row, &d); err != nil || d.has(ignored) {
+		if err := r.describe(ctx, row, &d); err != nil || d.shape.has(ignored) {
 			return err
 		}
 		oldest = min(oldest, row.Micros)
 		skipped := func(s checkpoint.Skip) bool {
 			return s.Position == string(row.Position) || s.Position == fmt.Sprintf("%s#%d", row.Position, row.Number)
 		}
-		if d.has(poison) && !slices.ContainsFunc(c.Skips, skipped) {
+		if d.shape.has(poison) && !slices.ContainsFunc(c.Skips, skipped) {
 			r.checkHalt(&d)
 		}
 		d.kind = kindInFlight

@@ -27,13 +27,13 @@ func (j *joiner) inLoss(e *entry, found, status Status) (_ Status, counted bool)
 		return status, true
 	case !namesTable(*l, j.tables.list[e.table].parsed) || !j.namesTopic(e):
 		return status, false
-	case (status == Missing || status == Different) && !e.has(explained):
+	case (status == Missing || status == Different) && !e.joined.has(explained):
 		return status, true
 	case j.outsideLoss(e):
 		return status, false
 	case found == Missing, found == Different:
 		return found, true
-	case e.has(explained) && !e.has(poison) && !j.topics.list[e.topic].Compacted:
+	case e.joined.has(explained) && !e.shape.has(poison) && !j.topics.list[e.topic].Compacted:
 		return Missing, true
 	}
 	return status, true
@@ -45,7 +45,8 @@ const namedSlack = 2 * time.Second
 // namesTopic reports whether the loss may be of a row's topic. Earlier rules may have chosen another one.
 func (j *joiner) namesTopic(e *entry) bool {
 	topics := j.request.Loss.Topics
-	return len(topics) == 0 || slices.Contains(topics, j.topics.list[e.topic].name) || e.has(maybeElsewhere|looseRoute)
+	mayBeOther := e.history.has(maybeElsewhere) || e.loose.has(looseRoute)
+	return len(topics) == 0 || slices.Contains(topics, j.topics.list[e.topic].name) || mayBeOther
 }
 
 // outsideLoss reports whether a row without a record is known to be no part of the loss.
@@ -57,12 +58,12 @@ func (j *joiner) outsideLoss(e *entry) bool {
 		return j.expiredBefore(e, l.To)
 	case e.committed > 0: // the binlog is read from the beginning of the loss
 		return unaudited && l.EndedBefore(time.UnixMilli(e.committed-timeRounding))
-	case !j.concerns(e)(l), e.has(markedEarlier):
+	case !j.concerns(e)(l), e.state.has(markedEarlier):
 		return true
 	}
 	// The binlog has the rows of such a loss, apart from any that bypassed it. Those lack a mark, or have its time.
 	written := time.UnixMilli(e.written)
-	bypassed := e.has(unmarked) && j.marksRows(e) || !written.Before(l.From) && !written.After(l.To)
+	bypassed := e.state.has(unmarked) && j.marksRows(e) || !written.Before(l.From) && !written.After(l.To)
 	return unaudited && j.hasWholeBinlog() && !bypassed
 }
 
@@ -73,7 +74,7 @@ func (j *joiner) expiredBefore(e *entry, at time.Time) bool {
 		at = at.Add(-zoneSpan)
 	}
 	millis := max(e.millis, e.committed)
-	return retention > 0 && e.has(explained) && millis > 0 && millis < at.Add(-retention).UnixMilli()
+	return retention > 0 && e.joined.has(explained) && millis > 0 && millis < at.Add(-retention).UnixMilli()
 }
 
 // marksRows reports whether the relay marks the rows of e's table.

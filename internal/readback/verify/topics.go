@@ -29,7 +29,7 @@ type topic struct {
 	former      bool // only earlier rules name it
 	partitions  []partition
 	redriven    map[int32][]offsetRange // dead letters by partition, in order
-	otherIDs    []flags                 // the idHeaders that the records of other senders have
+	otherIDs    []idFacts               // the kinds of id that the records of other senders have
 	denied      error                   // why it may not be read; only for a Window or a former topic
 
 	streamedSince int64 // the earliest timestamp of a record from the binlog; 0 if there is none, or no need for it
@@ -307,7 +307,7 @@ func (r *run) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 		e := r.hasher.entryOf(&rec)
 		t.noteSender(&e)
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}
-		e.flags |= relayed.when(r.window == nil && !isReplayed(&rec))
+		e.record |= when(relayed, r.window == nil && !isReplayed(&rec))
 		r.identifyRecord(&e, &rec)
 		if r.past.beforeSnapshot && e.kind == kindRecord {
 			t.noteStreamed(&rec)
@@ -319,7 +319,7 @@ func (r *run) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 		if r.request.Brief && e.kind == kindRecord {
 			r.sought.noteRecord(&e)
 		}
-		if r.normalizes && e.has(hasID) {
+		if r.normalizes && e.ids.has(hasID) {
 			e.normalized = r.values.hash(rec.Value)
 		}
 		r.noteCommit(&e, transactionOf(&rec))

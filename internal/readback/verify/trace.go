@@ -153,7 +153,7 @@ func tracedRules(d *description) map[rulehistory.PeriodSet]tracedRule {
 		if f.matched {
 			rule.name = fmt.Sprintf("tables[%d]", f.rec.Rule)
 		}
-		if f.matched && f.has(earlierRules) {
+		if f.matched && f.shape.has(earlierRules) {
 			rule.name += " of an earlier configuration"
 		}
 		if f.rec.Key != nil {

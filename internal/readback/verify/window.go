@@ -39,9 +39,9 @@ type Window struct {
 
 	run    *run
 	add    func(*outboxread.Row) error
-	loose  flags // of the row that is being added
-	alone  bool  // likewise
-	oldest int64 // the earliest timestamp that a record of the rows is known to have
+	loose  looseFacts // of the row that is being added
+	alone  bool       // likewise
+	oldest int64      // the earliest timestamp that a record of the rows is known to have
 	looked bool
 	// cleared counts the rows that the first look has cleared by their digests. No later look compares them.
 	cleared int64
@@ -101,7 +101,7 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 			return nil
 		}
 		if i := row.Column(created); i < 0 || d.written == 0 || slices.Contains(row.Mutable, i) {
-			d.flags |= restamped.when(polls)
+			d.timing |= when(restamped, polls)
 		} else { // marking has raised the timestamp
 			w.oldest = min(w.oldest, d.written-timeRounding)
 		}
@@ -129,7 +129,7 @@ type Adding struct {
 
 // Add adds a row. All rows come before the first Compare.
 func (w *Window) Add(row *outboxread.Row, how Adding) error {
-	w.loose, w.alone = looseValue.when(how.MaybeUpdated), how.Alone
+	w.loose, w.alone = when(looseValue, how.MaybeUpdated), how.Alone
 	described := w.run.rows
 	err := w.add(row)
 	if err == nil || w.run.rows > described {
@@ -141,13 +141,15 @@ func (w *Window) Add(row *outboxread.Row, how Adding) error {
 	return fmt.Errorf("%w: %w", ErrNoSchema, err)
 }
 
-// looseness returns the flags for d, a form of the row that is being added. w may be nil.
-func (w *Window) looseness(d *form) flags {
+// looseness returns the facts of d, a form of the row that is being added. w may be nil.
+func (w *Window) looseness(d *form) looseFacts {
 	if w == nil {
 		return 0
 	}
-	return w.loose | ambiguous.when(w.loose == looseValue && w.run.SharedIDs && !d.has(looseValue|uniqueID)) |
-		(unplaced | looseHeaders).when(!d.has(hasID) && (w.unplaced || d.position == 0))
+	mayShareID := w.loose == looseValue && w.run.SharedIDs && !d.loose.has(looseValue) && !d.ids.has(uniqueID)
+	anonymous := !d.ids.has(hasID) && (w.unplaced || d.position == 0)
+
+	return w.loose | when(ambiguous, mayShareID) | when(unplaced|looseHeaders, anonymous)
 }
 
 // expected returns the topics to look up together. w may be nil.
@@ -161,12 +163,12 @@ func (w *Window) expected() []string {
 
 // sharesID reports whether a row of another table or source can have the id and key of a row. w may be nil.
 func (w *Window) sharesID(e *entry) bool {
-	return w != nil && w.run.SharedIDs && e.has(looseValue) && !e.has(uniqueID)
+	return w != nil && w.run.SharedIDs && e.loose.has(looseValue) && !e.ids.has(uniqueID)
 }
 
 // mayBeOfOtherRow reports whether a record that equals a row's proves nothing. w may be nil.
 func (w *Window) mayBeOfOtherRow(e *entry) bool {
-	return w != nil && (e.has(unplaced) || !e.has(hasID) && w.run.Rows.Binlog != nil && w.Transactions == nil)
+	return w != nil && (e.loose.has(unplaced) || !e.ids.has(hasID) && w.run.Rows.Binlog != nil && w.Transactions == nil)
 }
 
 // Topics returns the topics that Compare reads.
