@@ -27,6 +27,8 @@ type history struct {
 
 	stoodBy atomic.Bool // another instance was the leader and may have published
 	peeked  atomic.Bool // the store had a checkpoint while this instance stood by
+	// unshared is set while Wiring.PeekStore shows that the leader saves elsewhere.
+	unshared atomic.Bool
 	// followed is set while the stored checkpoint may have been written by an instance with other rules.
 	followed atomic.Bool
 }

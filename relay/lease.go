@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"outbox-relay/checkpoint"
@@ -41,32 +42,48 @@ const firstSaveWait = 10 * time.Second
 // watchLeader records, while another instance holds the lease, that a takeover would not be a first start.
 // The lease reports such an instance only after waiting for it, which outlasts the lock of a process just killed.
 func (r *Relay) watchLeader(ctx context.Context) {
-	if r.o.PeekCheckpoint == nil || r.history.last.Load() != nil {
-		return
+	switch h := r.history; {
+	case h.last.Load() != nil:
+	case r.o.PeekCheckpoint != nil:
+		if !r.o.SharedStore { // the leader's first save cannot be observed
+			h.stoodBy.Store(true)
+		}
+		if r.awaitFirstSave(ctx, r.o.PeekCheckpoint, &h.stoodBy) {
+			h.peeked.Store(true)
+			h.stoodBy.Store(true)
+		}
+	case r.o.SharedStore && r.o.Wiring.PeekStore != nil:
+		r.awaitFirstSave(ctx, r.o.Wiring.PeekStore, &h.unshared)
+		h.unshared.Store(false)
 	}
-	if !r.o.SharedStore { // the leader's first save cannot be observed
-		r.history.stoodBy.Store(true)
-	}
+}
+
+// awaitFirstSave reports whether peek finds a checkpoint before ctx ends. It sets overdue after firstSaveWait.
+func (r *Relay) awaitFirstSave(ctx context.Context, peek func(context.Context) error, overdue *atomic.Bool) bool {
 	for emptySince, attempt := time.Now(), 1; ctx.Err() == nil; attempt++ {
-		switch err := r.o.PeekCheckpoint(ctx); {
+		switch err := peek(ctx); {
 		case err == nil:
-			r.history.peeked.Store(true)
-			r.history.stoodBy.Store(true)
-			return
+			return true
 		case !errors.Is(err, checkpoint.ErrNotFound), !r.o.Lease.State().Other:
 			emptySince = time.Now()
 		case time.Since(emptySince) > firstSaveWait:
-			r.history.stoodBy.Store(true)
+			overdue.Store(true)
 		}
 		_ = backoff.Sleep(ctx, backoff.Delay(attempt, minRetry, r.o.Heartbeat))
 	}
+	return false
 }
 
 // describeStandby adds to the probe's result what else would keep a standby from publishing.
 func (r *Relay) describeStandby(st *Status, lease LeaseState, list *findings) {
 	found := r.health.ability.obstacle()
 	if cause, reason := r.takeoverReason(); reason != "" && lease.Other && found.Cause != CauseName {
-		found = Obstacle{Cause: cause, Reason: reason, Misconfigured: found.Misconfigured || cause == CauseCheckpoint}
+		if !found.Misconfigured { // otherwise the check has the better steps, as when it has found that checkpoint
+			lacking := problem.New(problem.StandbyUnfit, lacksCheckpoint, sharingSteps...).Completed(r.o.advice)
+			found.Problem = &lacking
+			found.Misconfigured = cause == CauseCheckpoint
+		}
+		found.Cause, found.Reason = cause, reason
 	}
 	st.Misconfigured = found.Misconfigured
 	if st.Reason == "" {
@@ -77,14 +94,27 @@ func (r *Relay) describeStandby(st *Status, lease LeaseState, list *findings) {
 			list.addComplete(p)
 		}
 	}
+
 	// A standby that shares the leader's file waits for that file, and not for the lease.
-	if st.Reason == "" && lease.Other && !r.o.SharedStore && r.o.Check != nil && r.o.OpenPoller == nil {
-		list.warn(st, problem.New(problem.StandbyUnfit, "the active instance does not use this standby's checkpoint file, "+
-			"so a takeover would repeat rows", problem.Do(shareCheckpoint)))
+	ownFile := !r.o.SharedStore && r.o.Check != nil && r.o.OpenPoller == nil
+	apart := ownFile || r.history.unshared.Load()
+	if st.Reason == "" && lease.Other && apart {
+		list.warn(st, problem.New(problem.StandbyUnfit, "the active instance does not use this standby's checkpoint store, "+
+			"so a takeover would repeat rows", sharingSteps...))
 	}
 }
 
-const shareCheckpoint = "give both the same checkpoint.path on one host, or the same checkpoint.store, mysql or kafka"
+const (
+	lacksCheckpoint = "this standby does not have the active instance's checkpoint, so it would halt at a takeover"
+	shareCheckpoint = "give both the same checkpoint.path on one host, or the same checkpoint.store, mysql or kafka"
+)
+
+// sharingSteps say how a standby gets the leader's checkpoint.
+var sharingSteps = problem.Steps{
+	problem.Do(shareCheckpoint),
+	problem.Run(problem.Fix, "if that replaces the active instance's file, stop both, and run on its host",
+		"outbox-relay checkpoint move --from checkpoint.store=file"),
+}
 
 // lacksLeadersFile reports whether this instance stood by with a file store that has never had a checkpoint.
 func (r *Relay) lacksLeadersFile() bool {
@@ -103,8 +133,7 @@ func (r *Relay) takeoverReason() (Cause, string) {
 	case r.o.PeekCheckpoint == nil, h.peeked.Load(), h.last.Load() != nil:
 		return "", ""
 	case h.stoodBy.Load():
-		return CauseCheckpoint, "this standby does not have the active instance's checkpoint, so it would halt at a " +
-			"takeover; " + shareCheckpoint
+		return CauseCheckpoint, lacksCheckpoint + "; " + shareCheckpoint
 	}
 	return CauseStarting, "starting: looking for the active instance's checkpoint"
 }

@@ -59,7 +59,9 @@ func (m *healthMonitor) run(ctx context.Context, yield func()) {
 		if lease.Other || waiting != notWaiting {
 			// A standby with a checkpoint of its own would start elsewhere, and could skip rows.
 			cause, _ := r.takeoverReason()
-			shared := waiting == waitingForStore && r.hasCheckpoint(ctx) || r.o.SharedStore && cause != CauseCheckpoint
+			sameFile := waiting == waitingForStore && r.hasCheckpoint(ctx)
+			sameStore := r.o.SharedStore && cause != CauseCheckpoint && !r.history.unshared.Load()
+			shared := sameFile || sameStore
 			failed := m.failure() != nil
 			passed := m.record(ctx, m.probe(ctx))
 			if !passed {

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/app/start"
 )
 
 // checkpointMove holds the flags of checkpoint move.
@@ -48,12 +49,16 @@ Exit codes: 0 moved, 1 failed or refused, 64 usage, 78 configuration.`,
 	return c
 }
 
-func (m *checkpointMove) run() (err error) {
+func (m *checkpointMove) run() error {
 	if m.fromFile == "" && len(m.fromSets) == 0 {
 		return usageError{errors.New("checkpoint move needs the old settings: pass --from KEY=VALUE or --from-config FILE")}
 	}
+	whole, err := m.cli.load()
+	if err != nil {
+		return err
+	}
 	var move edit.Relocation
-	if move.To, err = m.cli.loadOne(m.source); err != nil {
+	if move.To, err = chooseOne(whole, m.source); err != nil {
 		return err
 	}
 	old, err := config.Load(config.Options{
@@ -82,5 +87,11 @@ func (m *checkpointMove) run() (err error) {
 		return fmt.Errorf("cannot move the checkpoint: %w", err)
 	}
 	printEscaped(m.cli.out, done...)
+
+	remove := start.RemoveCommand(move.From, move.To)
+	if remove != "" && move.From.Checkpoint.Store != move.To.Checkpoint.Store {
+		printEscaped(m.cli.out, "before you start the relay, remove the old copy, so that nothing goes back to it:",
+			"  "+m.cli.adviceFor(whole, move.To).CompleteAdvice(remove))
+	}
 	return nil
 }

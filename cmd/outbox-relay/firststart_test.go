@@ -49,7 +49,7 @@ func TestAnotherWorkingDirectoryIsNotAFirstStart(t *testing.T) {
 		[]string{`WARN msg="no checkpoint: `, "not published", s.checkpoint()})
 	away, file := s.fromElsewhere()
 	holds(t, away.exits(78, "run", "--until-caught-up", file, relative),
-		[]string{"has one in " + s.checkpoint(), "run in " + s.dir})
+		[]string{"has a checkpoint in " + s.checkpoint(), "run in " + s.dir})
 }
 
 func TestAnotherStoreIsNotAFirstStart(t *testing.T) {
@@ -62,7 +62,7 @@ func TestAnotherStoreIsNotAFirstStart(t *testing.T) {
 			s.insert("backlog")
 			refusal := s.exits(78, "run", "--until-caught-up", s.store)
 			holds(t, s.exits(1, "check", s.store), []string{s.checkpoint(), "--set checkpoint.store=" + store})
-			s.pasteAfter(refusal, "to move it, run: ")
+			s.pasteAfter(refusal, "stop all instances and run: ")
 			wantCount(t, s.exits(0, "checkpoint", "show", s.store), "may be missing", 0)
 			s.catchUp("--sink=kafka")
 			s.wantPublished("backlog")

@@ -47,7 +47,12 @@ func (a *cli) locateCheckpoint(cfg *config.Config) error {
 	}
 	for _, one := range cfg.Each() {
 		own, theirs := setup.AbsoluteLocation(one), runningLocation(running, one.Name)
-		if theirs != "" && !sameLocation(own, theirs) {
+		switch {
+		case theirs == "", sameLocation(own, theirs):
+		case a.command.Name() == "move":
+			return fmt.Errorf("the relay %s is still running with its checkpoint in %s; "+
+				"stop all its instances, and run this command again", one.Name, theirs)
+		default:
 			return fmt.Errorf("the running relay %s has its checkpoint in %s, but this configuration leads to %s; "+
 				"use the relay's configuration, or name the checkpoint with --set checkpoint.KEY=VALUE",
 				one.Name, theirs, own)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/app/systemd"
 	"outbox-relay/internal/report"
 	"outbox-relay/internal/support/async"
@@ -181,12 +183,15 @@ func member(
 	cfg, one *config.Config, f setup.RunOptions, reloader *app.Reloader, log *slog.Logger, reg prometheus.Registerer,
 ) (*fleet.Member, error) {
 	several := len(cfg.Sources) > 0
-	var wrong setup.ConfigError
-	if err := f.CheckStart(one); err != nil && (!several || errors.As(err, &wrong)) {
-		return nil, completeHint(err, f)
-	}
 	if several {
 		log, f.Source = log.With("source", one.Name), one.Name
+	}
+	switch err := f.CheckStart(one); {
+	case errors.As(err, new(setup.ConfigError)): // neither a file nor source.start
+		elsewhere := start.CheckOtherStores(context.Background(), one, f, start.OtherStoresTimeout)
+		return nil, completeHint(cmp.Or(elsewhere, err), f)
+	case err != nil && !several:
+		return nil, completeHint(err, f)
 	}
 	named := prometheus.WrapRegistererWith(prometheus.Labels{"source": one.Name}, reg)
 	named.MustRegister(buildInfo())

@@ -41,6 +41,10 @@ func wireStandby(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 	if cfg.Source.Polls() {
 		return
 	}
+	o.Wiring.PeekStore = func(ctx context.Context) error {
+		_, err := store.read(ctx)
+		return err
+	}
 	o.PeekTables = func(ctx context.Context) (_ []string, err error) {
 		c := store.last.Load()
 		// The probe does not read the Kafka store, but a warning must end once the leader has dropped the table too.

@@ -24,6 +24,9 @@ type Relay struct {
 	// TakenOver returns the tables and patterns that other sources of the process publish from the same server,
 	// beginning with a snapshot. It does not block.
 	TakenOver func() []string
+	// PeekStore stands in for Options.PeekCheckpoint if source.start repeats the binlog. A standby then only warns of
+	// an empty store, and still takes over.
+	PeekStore func(context.Context) error
 }
 
 // Topics are the topics that a relay has written.

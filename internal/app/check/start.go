@@ -72,6 +72,12 @@ func withReview(
 		if _, err := setup.ReadCheckpoint(ctx, cfg); !errors.Is(err, checkpoint.ErrNotFound) {
 			return items
 		}
+		if left := start.FindLeftover(ctx, cfg, f, start.OtherStoresTimeout); left != nil {
+			if left.Refuses { // the position has failed for it
+				return items
+			}
+			return withItem(items, areaCheckpoint.item(checks.New(checks.Warning, "other store", "", left.What, left.Steps...)))
+		}
 		name, c = "lost checkpoint", &checkpoint.Checkpoint{GTIDSet: new(gtid.Set)}
 	}
 	found := start.Review(ctx, cfg, f, c, first)

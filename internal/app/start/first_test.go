@@ -47,7 +47,7 @@ func TestACheckpointLeftOnAServerIsNotAFirstStart(t *testing.T) {
 		sandbox.Within(time.Minute, func() bool { _, err = setup.ReadCheckpoint(t.Context(), &old); return err == nil })
 		must(err)
 		got := relay.Sentence(start.CheckOtherStores(t.Context(), cfg, setup.RunOptions{}, time.Minute))
-		if !strings.Contains(got, "has one in "+setup.StoreLocation(&old)) {
+		if !strings.Contains(got, "has a checkpoint in "+setup.StoreLocation(&old)) {
 			t.Errorf("store %s: got %q", store, got)
 		}
 	}

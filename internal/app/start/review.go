@@ -92,6 +92,8 @@ func lostCheckpoint(ctx context.Context, cfg *config.Config, s *binlog.Server, s
 	}
 	step := problem.Do("consumers must drop the repeats; to avoid those still to come, stop the relay and bring back " +
 		"the checkpoint").Restarting()
+	move := problem.Do("if the checkpoint's store or path has changed, checkpoint move does that; " +
+		"once the relay has started, checkpoint reset must come first").Restarting()
 	what := fmt.Sprintf("the checkpoint in %s was lost or reset, since %s; without it %s are published again, "+
 		"marked or not", setup.StoreLocation(cfg), evidence, repeated)
 	if evidence == "" {
@@ -105,7 +107,7 @@ func lostCheckpoint(ctx context.Context, cfg *config.Config, s *binlog.Server, s
 		what = fmt.Sprintf("this start without a checkpoint publishes rows of %s that are marked as published; the relay "+
 			"cannot tell whether it has lost its checkpoint, or another publisher has marked them", evidence)
 	}
-	return stored.NewIncident(problem.CheckpointLost, what, time.Now().String(), step)
+	return stored.NewIncident(problem.CheckpointLost, what, time.Now().String(), step, move)
 }
 
 // markedRows returns a table of which a first start publishes rows that are marked as published, or "".

@@ -177,7 +177,10 @@ func TestAStandbyWithAFileOfItsOwnWarnsOrYields(t *testing.T) {
 	s := site(t, e2e.SiteOptions{MySQLStore: true})
 	leader := start(t, s, e2e.RelayOptions{})
 	waitMarked(t, s, leader)
-	ownFile := []string{"--set=checkpoint.store=file", "--set=checkpoint.path=" + s.Dir + "/own"}
+	ownFile := []string{
+		"--set=checkpoint.store=file", "--set=checkpoint.path=" + s.Dir + "/own",
+		"--set=checkpoint.table=" + s.Database() + ".other", // so that it cannot find the leader's checkpoint
+	}
 	repeating := start(t, s, e2e.RelayOptions{Args: ownFile})
 	waitStatus(t, repeating, "it warns", func(st relay.Status) bool {
 		return strings.Contains(strings.Join(st.Warnings, " "), "a takeover would repeat rows")
