@@ -43,22 +43,29 @@ func (r *recorded) Read(b []byte) (int, error) {
 	return r.buffer.Read(b[:min(len(b), r.buffer.Len()-r.pauseAt)])
 }
 
-// received returns a TLS connection on which some data has arrived.
-func received(t *testing.T, data []byte, pauseAt int) *tls.Conn {
+// shakeHands starts TLS on both ends of a connection.
+func shakeHands(t *testing.T, ours, theirs net.Conn) (client, server *tls.Conn) {
 	t.Helper()
 	certified := httptest.NewTLSServer(nil)
 	certified.Close()
-	a, b := net.Pipe()
-	sandbox.Require(t, a.SetDeadline(time.Now().Add(time.Minute)))
-	ours, theirs := &recorded{Conn: a, pauseAt: pauseAt}, &recorded{Conn: b}
-	client := tls.Client(ours, &tls.Config{InsecureSkipVerify: true})
-	server := tls.Server(theirs, &tls.Config{
+	client = tls.Client(ours, &tls.Config{InsecureSkipVerify: true})
+	server = tls.Server(theirs, &tls.Config{
 		Certificates: certified.TLS.Certificates, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
 	})
 	done := make(chan error, 1)
 	go func() { done <- server.HandshakeContext(t.Context()) }()
 	sandbox.Require(t, client.HandshakeContext(t.Context()))
 	sandbox.Require(t, <-done)
+	return client, server
+}
+
+// received returns a TLS connection on which some data has arrived.
+func received(t *testing.T, data []byte, pauseAt int) *tls.Conn {
+	t.Helper()
+	a, b := net.Pipe()
+	sandbox.Require(t, a.SetDeadline(time.Now().Add(time.Minute)))
+	ours, theirs := &recorded{Conn: a, pauseAt: pauseAt}, &recorded{Conn: b}
+	client, server := shakeHands(t, ours, theirs)
 
 	ours.buffer = new(bytes.Buffer)
 	theirs.buffer = ours.buffer

@@ -98,14 +98,10 @@ func (p *Packets) fill(n int) error {
 
 // receive reads until n unread bytes are buffered.
 func (p *Packets) receive(n int) error {
-	switch {
-	case p.r == p.w:
-		p.r, p.w = 0, 0
-	case len(p.buf)-p.r < n:
-		copy(p.buf, p.buf[p.r:p.w])
-		p.w -= p.r
-		p.r = 0
-	}
+	// Make all the room there is: a read that the buffer cuts short looks as if nothing more had arrived.
+	p.w = copy(p.buf, p.buf[p.r:p.w])
+	p.r = 0
+
 	for p.w-p.r < n {
 		p.wait()
 		p.batch.await()

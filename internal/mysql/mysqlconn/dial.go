@@ -130,7 +130,7 @@ func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*C
 		if cfg != nil {
 			below := &tlsfault.LoginConn{Conn: nc}
 			loggedIn = below.Accepted
-			return below, below.SetDeadline(deadline)
+			return NewTransport(below, nc), below.SetDeadline(deadline)
 		}
 		if network != "unix" {
 			watch := &clearTextGuard{Conn: nc}
