@@ -74,7 +74,7 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 		return Missing, "it is not in Kafka, which has deleted old records, so it may also have expired"
 	case status != Missing && !t.Compacted && !e.shape.has(poison) && slices.ContainsFunc(j.losses, bounded):
 		return Missing, "it is part of a possible loss; Kafka has deleted old records, so it may also have expired"
-	case status != Missing && slices.ContainsFunc(j.losses, concerns):
+	case status != Missing && j.nearLoss(e):
 		return Unknown, detail + `; it is part of a possible loss, and "outbox-relay replay --where" publishes it`
 	case status == Expired && e.shape.has(poison) && j.request.Partition != "":
 		return Skipped, e.detail
@@ -102,7 +102,7 @@ func (j *joiner) doubtsFailure(e *entry) bool {
 	if j.window != nil {
 		return j.Rows.Binlog != nil || j.window.Switched
 	}
-	return !j.polls() && slices.ContainsFunc(j.losses, j.concerns(e))
+	return !j.polls() && j.nearLoss(e)
 }
 
 // retentionLoss returns Missing unless Kafka may have deleted the row's record.

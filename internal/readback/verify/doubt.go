@@ -77,32 +77,6 @@ func (r *run) checkOlderRecord(e *entry) {
 	}
 }
 
-// withDoubt returns the status of a row that may be outside the range, and whether to count the row.
-func (r *run) withDoubt(e *entry, status Status, detail string) (Status, string, bool) {
-	orFix := func() string {
-		if slices.ContainsFunc(r.losses, r.concerns(e)) {
-			return `; it may be part of a possible loss, so "outbox-relay fix" publishes it`
-		}
-		return ""
-	}
-	switch {
-	case status == Delivered || status == Unknown:
-		return status, detail, true
-	case status != Missing && status != Different:
-		return status, detail, e.timing.has(undated)
-	case e.timing.has(otherZone) && e.timing.has(assumedZone):
-		return Unknown, "it is " + status.String() + ", and in the range if its DATETIME is in another time zone than " +
-			"the server's; set poll.time_zone" + orFix(), true
-	case e.timing.has(backdated | otherZone):
-		return Unknown, "it is " + status.String() + ", and may have been written in the range if its time is that of " +
-			"an event or in another time zone; select it with an earlier --since" + orFix(), true
-	case slices.ContainsFunc(r.losses, r.concerns(e)):
-		return status, detail + "; it has no time, so it may be older than the range", true
-	}
-	return Unknown, "it is " + status.String() + ", but has no time and may be outside the range; " +
-		"select it with --where instead", true
-}
-
 // checkExpired notes a row that only seems expired if it was written later than its time says.
 func (r *run) checkExpired(e *entry) {
 	t := r.tables.list[e.table]
@@ -112,6 +86,9 @@ func (r *run) checkExpired(e *entry) {
 			"column says when they were written; if there is one, name it with --time-column", t.name)
 	}
 }
+
+// nearLoss reports whether an open possible loss may include a row.
+func (r *run) nearLoss(e *entry) bool { return slices.ContainsFunc(r.losses, r.concerns(e)) }
 
 // concerns returns a test for the possible losses that may include a row.
 func (r *run) concerns(e *entry) func(loss.Loss) bool {

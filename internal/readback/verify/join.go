@@ -76,60 +76,6 @@ const (
 	afterCheckpoint = `the relay has not reached it; if that lasts, see "outbox-relay status"`
 )
 
-// settle records a row's final status.
-func (j *joiner) settle(e *entry, status Status, detail string) error {
-	j.Progress.Count()
-	j.noteOpen(e, status)
-	if status != Delivered && status != InFlight && status != Ignored && status != DeadLettered {
-		j.report.absent++
-	}
-	found, foundDetail := status, detail
-	if status == Missing || status == Different || status == Unknown {
-		status, detail = j.excuse(e, status, detail)
-	}
-	if e.timing.has(doubtful) {
-		var counted bool
-		status, detail, counted = j.withDoubt(e, status, detail)
-		if !counted {
-			return nil
-		}
-	}
-	if j.mayLackCorrection(e, found) {
-		status, detail = Unknown, lostCorrection
-	} else if j.request.Loss != nil {
-		var counted bool
-		if status, counted = j.inLoss(e, found, status); !counted {
-			return nil
-		}
-		if status == found {
-			detail = foundDetail
-		}
-	}
-	j.noteUnmarked(e, status)
-	if j.request.OnlyUnmarked && (!e.state.has(unmarked) || j.staysQuietly(e, status) || j.isSent(e, status)) {
-		return nil
-	}
-	j.counts[status]++
-	if status != Delivered && status != InFlight && e.mayBeInherited() {
-		j.report.Inherited++
-	}
-	e.status, e.detail = status, detail
-	if len(e.forms) > 0 && (status == Missing || status == Different) {
-		j.prepareRepair(e)
-	}
-	if e.repairable() && !j.request.Debezium {
-		j.report.Repairable++
-	}
-	if !slices.Contains(j.request.List, status) {
-		return nil
-	}
-	return j.report.findings.add(j.ctx, uint64(e.seq), 0, e)
-}
-
-func (e *entry) repairable() bool {
-	return (e.status == Missing || e.status == Different) && !e.shape.has(poison|noRepair) && !e.loose.has(looseRoute)
-}
-
 // evidence is what a group holds before its rows.
 type evidence struct {
 	unused     [kindInFlight + 1]int64 // how many rows each kind can still explain
@@ -290,7 +236,7 @@ func (j *joiner) matchContent(g *group, e *entry) error {
 	}
 	j.noteWitness(e, &g.first)
 	j.noteNewest(e, g.newest)
-	counted, err := j.deliver(e, &g.first, "")
+	counted, err := j.deliver(e, &g.first, "", false)
 	g.counted = g.counted || counted
 	return err
 }
@@ -313,7 +259,7 @@ func (j *joiner) showsAge(e *entry) bool {
 }
 
 // deliver settles a row that has a record, unless the record shows that the row is outside the range.
-func (j *joiner) deliver(e, record *entry, detail string) (counted bool, err error) {
+func (j *joiner) deliver(e, record *entry, detail string, partly bool) (counted bool, err error) {
 	if e.ids.has(hasID) {
 		j.tables.list[e.table].writtenBy(e, record.millis)
 		j.checkHistory(e, record.millis)
@@ -325,7 +271,7 @@ func (j *joiner) deliver(e, record *entry, detail string) (counted bool, err err
 	e.foundAt(record)
 	e.record |= record.record & relayed
 	e.recordOrigin = record.origin
-	j.noteMatch(e, record, detail != comparedInPart)
+	j.noteMatch(e, record, !partly)
 	if j.request.Partition != "" && e.state.has(waiting) {
 		return true, j.settle(e, InFlight, notMarked)
 	}
@@ -362,77 +308,4 @@ func (j *joiner) passDeadLetters(g *group) (err error) {
 		err = j.addByID(d)
 	}
 	return err
-}
-
-func (j *joiner) addByID(e *entry) error { return j.byID.add(j.ctx, e.identity, e.rank(0), e) }
-
-// joinIDs classifies the rows that have no equal record.
-func (j *joiner) joinIDs() error {
-	return j.eachPart(j.byID, func(g *group, e *entry) error {
-		if e.isRow() {
-			return j.matchID(&g.evidence, e)
-		}
-		g.keep(e)
-		g.unused[e.kind]++
-		return nil
-	}, func(*group) error { return nil })
-}
-
-func (j *joiner) matchID(g *evidence, e *entry) error {
-	if e.timing.has(doubtful) && j.writtenBefore(e, j.tableRange().Since) {
-		return nil
-	}
-	record := &g.last
-	otherSchema := e.schema != 0 && (record.schema != e.schema || g.first.schema != e.schema) && record.schema != 0
-	if g.records > 0 && !e.ids.has(hasID) && !e.state.has(waiting) && !e.shape.has(poison) &&
-		(otherSchema || e.loose.has(looseHeaders)) {
-		return j.settle(e, Unknown, "its record has no id header and can only be "+comparedInPart+
-			`; if it may be lost, "outbox-relay replay --where" publishes it`)
-	}
-	// A pending row may reuse the id of a deleted one.
-	if g.records == 0 || !e.ids.has(hasID) || e.state.has(waiting) {
-		return j.explain(g, e, j.settleAbsent)
-	}
-	j.report.Duplicates += record.copies - 1
-	e.foundAt(record)
-	e.copies = record.copies
-	// A row that is compared in part would accept the record of another row with its id.
-	mayBeLost := e.loose.has(looseHeaders) && !e.ids.has(uniqueID) && slices.ContainsFunc(j.losses, j.concerns(e))
-	switch {
-	case j.request.Debezium:
-		e.detail = debeziumDifference(e, record)
-	case j.isEarlierForm(e, record) && g.use(kindRecord):
-		_, err := j.deliver(e, record, "it was published in an earlier form")
-		return err
-	case record.key != e.key && !e.loose.has(looseRoute):
-		e.detail = "the key differs"
-	case e.loose.has(ambiguous) && !otherSchema && record.value != e.value:
-		return j.settle(e, Unknown, "a record with its id and key has another value, and may be of another table or source")
-	case mayBeLost && e.state.has(unmarked) && !otherSchema:
-		e.detail = "it is not marked, and the record with its id has other content, so that may be another row's"
-	case mayBeLost && !g.use(kindRecord):
-		return j.settle(e, Unknown, `more rows than records have its id; "outbox-relay replay --where" publishes them`)
-	case j.window.sharesID(e) && !g.use(kindRecord):
-		return j.settle(e, Unknown, "more rows than records have its id and key")
-	case otherSchema, e.loose.has(looseValue), e.loose.has(looseHeaders) && record.value == e.value:
-		counted, err := j.deliver(e, record, comparedInPart)
-		if counted {
-			j.partly++
-		}
-		return err
-	case record.value != e.value:
-		e.detail = "the value differs"
-	default:
-		e.detail = "the headers differ"
-	}
-	if j.isOfFormerRelay(e, record) {
-		_, err := j.deliver(e, record, "it was published before this relay took over, and "+e.detail)
-		return err
-	}
-	e.status = Different
-	e.joined |= when(edited, isOfInsert(e, record))
-	if j.topics.list[e.topic].Compacted {
-		return j.addByKey(e)
-	}
-	return j.settle(e, Different, e.detail)
 }

@@ -16,27 +16,59 @@ import (
 // scopesLoss reports whether the request is for a possible loss that does not name its rows.
 func (r *run) scopesLoss() bool { return r.request.Loss != nil && !r.named }
 
-// inLoss returns the status of a row in a request for a possible loss, and whether to count the row. found is the
+// lossScope is how a row relates to Request.Loss.
+type lossScope struct {
+	asked           bool // the request is for a loss
+	lacksCorrection bool // see mayLackCorrection
+
+	named    bool // the loss names its rows
+	reusedID bool // the row was committed after such a loss
+
+	elsewhere  bool // the loss is of other tables or topics
+	outside    bool // see outsideLoss
+	explained  bool // the row's absence may have another cause, such as retention
+	repeatable bool // it yields a record, which would replace no newer one
+}
+
+// decide returns the status of a row in a request for a possible loss, and whether to count the row. found is the
 // status before the relay's history and the doubts about the row's time were applied.
-func (j *joiner) inLoss(e *entry, found, status Status) (_ Status, counted bool) {
-	l := j.request.Loss
+func (s lossScope) decide(found, status Status) (_ Status, counted bool) {
+	mayLack := status.needsRepair() || status == Unknown || status == Expired || status == BeforeHistory
+
 	switch {
-	case j.named: // a row that was committed after the loss has only reused an id
-		return status, e.committed == 0 || !l.EndedBefore(time.UnixMilli(e.committed).Add(-namedSlack))
-	case !slices.Contains([]Status{Missing, Different, Unknown, Expired, BeforeHistory}, status):
+	case s.named:
+		return status, !s.reusedID
+	case !mayLack:
 		return status, true
-	case !namesTable(*l, j.tables.list[e.table].parsed) || !j.namesTopic(e):
+	case s.elsewhere:
 		return status, false
-	case (status == Missing || status == Different) && !e.joined.has(explained):
+	case status.needsRepair() && !s.explained:
 		return status, true
-	case j.outsideLoss(e):
+	case s.outside:
 		return status, false
-	case found == Missing, found == Different:
+	case found.needsRepair():
 		return found, true
-	case e.joined.has(explained) && !e.shape.has(poison) && !j.topics.list[e.topic].Compacted:
+	case s.explained && s.repeatable:
 		return Missing, true
 	}
 	return status, true
+}
+
+// scopeOf gathers the lossScope of a row. The request must have a loss.
+func (j *joiner) scopeOf(e *entry, found Status) lossScope {
+	l := j.request.Loss
+	s := lossScope{asked: true, lacksCorrection: j.mayLackCorrection(e, found), named: j.named}
+
+	switch {
+	case s.named:
+		s.reusedID = e.committed != 0 && l.EndedBefore(time.UnixMilli(e.committed).Add(-namedSlack))
+	case found != Delivered:
+		s.elsewhere = !namesTable(*l, j.tables.list[e.table].parsed) || !j.namesTopic(e)
+		s.outside = j.outsideLoss(e)
+		s.explained = e.joined.has(explained)
+		s.repeatable = !e.shape.has(poison) && !j.topics.list[e.topic].Compacted
+	}
+	return s
 }
 
 // namedSlack allows for the audit's clock, which dates the end of its loss, being behind the server's.
