@@ -109,6 +109,10 @@ func rollBackPrepared(ctx context.Context, r *Run) error {
 	return err
 }
 
+func deleteFailedCommands(ctx context.Context, r *Run) error {
+	return r.mysql.Exec(ctx, "DELETE FROM shop_order.order_queue WHERE status = 'FAILED'")
+}
+
 // parcels is how many parcels are scanned in turn.
 const parcels = 1000
 

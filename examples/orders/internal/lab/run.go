@@ -89,7 +89,8 @@ func (s *System) NewRun(ctx context.Context) (*Run, error) {
 		return nil, err
 	}
 	if s.latest != nil {
-		if err := all(rollBackPrepared, endLeases, drained, redrive, settled, allPolled)(ctx, s.latest); err != nil {
+		finish := all(rollBackPrepared, endLeases, drained, redrive, settled, deleteFailedCommands, allPolled)
+		if err := finish(ctx, s.latest); err != nil {
 			return nil, fmt.Errorf("finishing the previous scenario: %w", err)
 		}
 	}
@@ -111,5 +112,6 @@ var (
 	// allPolled keeps the claims of one run out of the next.
 	allPolled = eventually(rows(0, polledOutbox+" WHERE status <> 'PUBLISHED'"))
 	// settled waits until nothing more will happen.
-	settled = eventually(rows(0, "order_queue"), drained, rows(0, "saga_instances WHERE deadline IS NOT NULL"), drained)
+	settled = eventually(rows(0, "order_queue WHERE status = 'QUEUED'"), drained,
+		rows(0, "saga_instances WHERE deadline IS NOT NULL"), drained)
 )

@@ -216,6 +216,16 @@ var variants = []Scenario{
 			restart(shop.Orders), replayed("/order-requests", good, http.StatusAccepted), eventually(rows(1, "new_orders"))),
 		confirmed,
 	}},
+	{"command-fails", "202 Accepted: the command keeps failing", []Step{
+		step("The worker has a bug. After five attempts the command is FAILED, and nothing of the order is written.",
+			inject(shop.Orders, shop.BrokenQueue), post("/order-requests", good, http.StatusAccepted),
+			eventually(reports(shop.Failed, "")), rows(1, "order_queue WHERE leases = 5 AND last_error LIKE '%bug'"),
+			rows(0, "new_orders"), delivered(0, 0), alert(shop.Orders, "OrdersCommandFailed", true)),
+		step("The fix is deployed, and the client orders again. The failed command does not become a second order.",
+			restart(shop.Orders), placeAnother(good), endsAs(shipped), rows(1, "order_queue WHERE status = 'FAILED'")),
+		step("An operator deletes the failed command, which ends the alert.",
+			deleteFailedCommands, alert(shop.Orders, "OrdersCommandFailed", false)),
+	}},
 	{"optimistic-lock", "An edit uses a stale version", []Step{
 		step("An order starts at version 1. Its confirmation makes that version 2.", place(good), completes),
 		step("An edit of version 1 gets 409.", edit(1, http.StatusConflict), rows(1, "new_orders WHERE note = ''")),

@@ -30,6 +30,10 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations: {summary: "a dead letter is waiting; fix inbox_dead_letters.last_error, then POST /redrive"}
+      - alert: OrdersCommandFailed
+        expr: orders_failed_commands > 0
+        labels: {severity: page}
+        annotations: {summary: "an accepted order was never created; fix order_queue.last_error, then delete the row"}
       - alert: OrdersConsumerLag
         expr: orders_consumer_lag_records > 10000
         for: 5m

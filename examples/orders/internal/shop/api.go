@@ -42,6 +42,7 @@ func (s *service) setUpOrders() error {
 		s.setUpContrast()
 	}
 	s.workers = append(s.workers, s.runQueue)
+	s.metrics.watchQueue(s.db)
 	s.on("ShipmentCreated", confirmOrder)
 	s.on("StockUnavailable", cancelOrder)
 	s.on("StockReleased", cancelOrder)
@@ -76,7 +77,7 @@ func (s *service) getOrder(_ http.Header, r *http.Request) (int, any, error) {
 	o := Summary{ID: r.PathValue("id")}
 	// One statement, so that it cannot miss an order that is just leaving the queue.
 	err := s.db.QueryRowContext(r.Context(), `SELECT status, reason, cents, note, version FROM orders WHERE order_id = ?
-		UNION ALL SELECT 'QUEUED', '', CAST(command->'$.cents' AS SIGNED), '', 0 FROM order_queue WHERE order_id = ?`,
+		UNION ALL SELECT status, '', CAST(command->'$.cents' AS SIGNED), '', 0 FROM order_queue WHERE order_id = ?`,
 		[]byte(o.ID), []byte(o.ID)).Scan(&o.Status, &o.Reason, &o.Cents, &o.Note, &o.Version)
 	if errors.Is(err, sql.ErrNoRows) {
 		err = problem{http.StatusNotFound, "no such order"}

@@ -19,6 +19,7 @@ const (
 	Hang           Fault = "hang"               // the provider charges and never responds
 	RefuseRefunds  Fault = "refuse-refunds"     // the provider refuses every refund
 	BrokenHandler  Fault = "broken-handler"     // shipping cannot print labels
+	BrokenQueue    Fault = "broken-queue"       // each queued command fails after its writes
 	BrokenReport   Fault = "broken-report"      // the report cannot count charges, and retries after an hour
 	RefuseReceipts Fault = "refuse-receipts"    // payment rejects SendReceipt
 	OneCallAtATime Fault = "one-call-at-a-time" // payment's bulkhead has one slot and no queue

@@ -96,6 +96,14 @@ func (m *metrics) watchConsumer(consumer *inbox.Consumer) {
 		})
 }
 
+func (m *metrics) watchQueue(db *sql.DB) {
+	m.gauge("orders_failed_commands", "Queued commands that have used up their attempts.", nil,
+		func(ctx context.Context) (count float64, err error) {
+			err = db.QueryRowContext(ctx, "SELECT COUNT(*) FROM order_queue WHERE status = 'FAILED'").Scan(&count)
+			return count, err
+		})
+}
+
 func (m *metrics) watchSagas(db *sql.DB, sagas map[string]*saga.Orchestrator) {
 	m.gauge("orders_orphaned_sagas", "Unfinished sagas, of any name, that no orchestrator drives.", nil,
 		func(ctx context.Context) (float64, error) {

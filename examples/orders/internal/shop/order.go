@@ -26,9 +26,10 @@ const (
 // Status is the state of an order.
 type Status string
 
-// Confirmed and Cancelled are final.
+// Failed, Confirmed and Cancelled are final.
 const (
 	Queued    Status = "QUEUED"
+	Failed    Status = "FAILED" // the queue gave up, and no order was created
 	Pending   Status = "PENDING"
 	Confirmed Status = "CONFIRMED"
 	Cancelled Status = "CANCELLED"

@@ -24,7 +24,9 @@ CREATE TABLE order_items (
 CREATE TABLE order_queue (
   order_id    VARBINARY(32) PRIMARY KEY,
   command     JSON NOT NULL,
+  status      ENUM('QUEUED', 'FAILED') NOT NULL DEFAULT 'QUEUED',
+  last_error  TEXT NULL, -- NULL if no worker has lived to report one
   leases      INT NOT NULL DEFAULT 0, -- counts the claims, and so identifies the latest
-  lease_until DATETIME(6) NOT NULL,
+  lease_until DATETIME(6) NULL, -- NULL once the command has failed, so it is never due
   KEY (lease_until)
 );
