@@ -62,8 +62,11 @@ func TestQuickStart(t *testing.T) {
 	for line := range strings.Lines(firstCommands) {
 		command := strings.Join(strings.Fields(line)[:2], " ")
 		script := inCI
-		if command == "go test" {
+		switch command {
+		case "go test":
 			script = readPage(t, ".ci/release")
+		case "make orders": // it runs until Ctrl-C, and the scenarios drive the same system and page
+			script, command = readPage(t, ".ci/release"), "make scenarios"
 		}
 		if !strings.Contains(script, command) {
 			t.Errorf("CI does not run %q", command)

@@ -80,7 +80,7 @@ func TestGuidesRunAsPrinted(t *testing.T) {
 
 // The worker leaves a row in each of its states, and the application writes another before each step.
 func followWorkerGuide(t *testing.T, m *sandbox.MySQL, k *sandbox.Kafka) {
-	guide := guideSection(t, "docs/adopt/existing-table.md", "From your own polling worker")
+	guide := readPage(t, "docs/adopt/worker.md")
 	insert := func(state, payload string) string {
 		return fmt.Sprintf("INSERT INTO shop.outbox (aggregate_type, aggregate_id, event_type, payload, state) "+
 			"VALUES ('invoice', '7', 'Changed', JSON_QUOTE('%s'), '%s')", payload, state)
@@ -123,7 +123,7 @@ unsent: 0
 func followLocalGuide(t *testing.T, m *sandbox.MySQL, k *sandbox.Kafka) {
 	statements := codeBlocks(readPage(t, "docs/build/table.md"), "sql")
 	table, row := statements[0], statements[1]
-	steps := strings.Join(codeBlocks(guideSection(t, "docs/start/tutorial.md", "Test your events"), "sh"), "")
+	steps := strings.Join(codeBlocks(readPage(t, "docs/build/testing.md"), "sh"), "")
 	out := followGuide(t, m, k, "outbox-relay schema\nmysql -u root shop <<'SQL'\n"+table+row+"SQL\n"+steps)
 	holds(t, out, []string{
 		table, `{"topic":"outbox.event.order","key":"42",`, `["idempotency_key","order-42-placed"],["source","shop"]`,

@@ -1,5 +1,5 @@
 // Orders runs a reference order system on real MySQL, Kafka and the relay, and serves a page that breaks it in
-// different ways. The services are child processes of this same binary. See kit/README.md.
+// different ways. The services are child processes of this same binary. See README.md.
 package main
 
 import (

@@ -20,7 +20,7 @@
 //	json-path     compares a key from a JSON path with a key column
 //	all           runs all of the above
 //	serve         keeps the servers and rows of drain for repeated runs of drain -state
-//	docs          rewrites the figures in README.md and docs/performance.md, and the plot
+//	docs          rewrites the figures in README.md, docs/performance.md and RESULTS.md, and the plot
 //
 // Everything is measured from outside (rusage, /proc and Kafka), so the relay has no code for it. For -cpuprofile the
 // relay's main file is replaced at build time (go build -overlay).

@@ -25,7 +25,7 @@ var runFiles = []string{
 const plotFile = "docs/performance/sustained.svg"
 
 // docPages are the pages with figures in them.
-var docPages = []string{"README.md", "docs/performance.md"}
+var docPages = []string{"README.md", "docs/performance.md", "internal/testkit/RESULTS.md"}
 
 // docsCommand rewrites the figures in the documentation from runFiles.
 func docsCommand(_ context.Context, args []string, out io.Writer) error {
@@ -189,7 +189,8 @@ func (r *report) sustained() (string, error) {
 	}
 
 	var b strings.Builder
-	b.WriteString("| Setup | Rows per second | Not kept | Its CPU per row, µs | MySQL's | MySQL's and Kafka's |\n")
+	b.WriteString("| Setup | Rows per second | Lowest rate that fell behind | " +
+		"Its CPU per row, µs | MySQL's | MySQL's and Kafka's |\n")
 	b.WriteString("|---|--:|--:|--:|--:|--:|\n")
 	for _, p := range plotted {
 		b.WriteString("| " + p.label + " |")

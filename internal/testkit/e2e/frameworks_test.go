@@ -16,7 +16,7 @@ import (
 
 // outboxLayout is a table with rows, and their records as "topic key value headers".
 type outboxLayout struct {
-	recipe               string // its heading in docs/adopt/existing-table.md, if it has one
+	recipe               string // its heading in docs/adopt/frameworks.md, if it has one
 	table, columns, rows string
 	want                 string
 }
@@ -158,7 +158,7 @@ func (s *layoutSite) wantInitWorks(t *testing.T) {
 
 func TestFrameworkRecipes(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../docs/adopt/existing-table.md")
+	page, err := os.ReadFile("../../../docs/adopt/frameworks.md")
 	sandbox.Require(t, err)
 	servers := map[string]func(sandbox.TB) *sandbox.MySQL{
 		"MySQL": sandbox.SharedMySQL, "MariaDB": sandbox.MariaDB11.Shared,
@@ -172,7 +172,7 @@ func TestFrameworkRecipes(t *testing.T) {
 				if l.recipe == "" {
 					continue
 				}
-				_, recipe, _ := strings.Cut(string(page), "\n### "+l.recipe+"\n")
+				_, recipe, _ := strings.Cut(string(page), "\n## "+l.recipe+"\n")
 				_, recipe, _ = strings.Cut(recipe, "```yaml\n")
 				recipe, _, _ = strings.Cut(recipe, "```")
 				recipe = strings.Replace(recipe, "watermill_%", "watermill_o%", 1) // not the forwarder's table

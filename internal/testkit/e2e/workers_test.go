@@ -40,7 +40,7 @@ const (
 // manySent are enough rows to prove a partitioner.
 var manySent = strings.Repeat(string(sentEvent), 30)
 
-// manualsWorker has the table of docs/adopt/existing-table.md.
+// manualsWorker has the table of docs/adopt/worker.md.
 func manualsWorker(history string, polls bool) worker {
 	return worker{
 		columns: `id BIGINT AUTO_INCREMENT PRIMARY KEY, aggregate_type VARCHAR(64) NOT NULL,

@@ -1,4 +1,4 @@
-// Package watermill_test replaces a running forwarder of Watermill by the relay, as docs/adopt/existing-table.md says.
+// Package watermill_test replaces a running forwarder of Watermill by the relay, as docs/adopt/frameworks.md says.
 package watermill_test
 
 import (
