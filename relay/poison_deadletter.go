@@ -31,6 +31,8 @@ const (
 	// headerSubject and headerRule are there only if the value did not fit its schema, and so is not framed yet.
 	headerSubject = "dead-letter-subject"
 	headerRule    = "dead-letter-rule"
+	// headerID is there only if Redrive refuses the dead letter, because older releases would publish this header too.
+	headerID = "dead-letter-id"
 )
 
 // deadLetter makes the dead letter of a record, which shares its bytes: a sink copies what it takes. Key, value and headers are the record's; what could not be made of it is missing.
@@ -88,7 +90,17 @@ func deadLetter(rec *router.Record, bad *Poison, topic, name string, now time.Ti
 	} else {
 		add(router.PositionHeader, position)
 	}
+	nameRow(out)
 	return out
+}
+
+// nameRow adds the id to a dead letter that only its row can end.
+func nameRow(letter *router.Record) {
+	if _, err := Redrive(letter); err == nil || len(letter.ID) == 0 || hasHeader(letter, headerID) {
+		return
+	}
+	id := router.Header{Key: headerID, Value: letter.ID}
+	letter.Headers = slices.Insert(slices.Clone(letter.Headers), len(letter.Headers)-1, id) // the position stays the last
 }
 
 // isDeadLetter reports whether a record is one that deadLetter made for the topic.
@@ -113,5 +125,6 @@ func acceptable(letter *router.Record, bad *Poison, now time.Time) *router.Recor
 		out.Value = nil
 	}
 	out.TimestampMillis = now.UnixMilli()
+	nameRow(&out)
 	return &out
 }

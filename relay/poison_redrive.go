@@ -32,7 +32,7 @@ const maxTimestamp = math.MaxInt64 / int64(time.Millisecond)
 
 // ReadDeadLetter reads the headers of a dead letter; false if it is none.
 func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
-	d := DeadLetterInfo{Partition: router.AnyPartition, Timestamp: -1}
+	d := DeadLetterInfo{Partition: router.AnyPartition, Timestamp: -1, ID: string(rec.ID)}
 	placed := false
 	for _, h := range rec.Headers {
 		switch h.Key {
@@ -46,6 +46,8 @@ func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
 			d.Relay = string(h.Value)
 		case headerTable:
 			d.Table = string(h.Value)
+		case headerID:
+			d.ID = string(h.Value)
 		case headerSize:
 			d.Size, _ = strconv.ParseInt(string(h.Value), 10, 64)
 		case headerHash:
@@ -62,7 +64,6 @@ func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
 			d.Position = string(h.Value)
 		}
 	}
-	d.ID = string(rec.ID)
 	return d, d.Reason != "" && placed
 }
 
@@ -75,12 +76,11 @@ func Redrive(rec *router.Record) (*router.Record, error) {
 		return nil, fmt.Errorf("not a dead letter: it lacks the headers %s and %s", headerReason, headerTopic)
 	case !redrivable[d.Reason], d.Reason == string(router.ReasonInvalidPartition) && d.Partition == router.AnyPartition, // the row names none
 		d.Reason == string(router.ReasonInvalidTimestamp) && d.Timestamp < 0:
-		return nil, fmt.Errorf("the row produced no complete record (%s); fix the rule or the row and insert it again",
-			d.Reason)
+		return nil, fmt.Errorf("the row produced no complete record (%s)", d.Reason)
 	case d.Timestamp > maxTimestamp:
-		return nil, fmt.Errorf("its timestamp of %d ms is out of range; fix the row and insert it again", d.Timestamp)
+		return nil, fmt.Errorf("its timestamp of %d ms is out of range", d.Timestamp)
 	case rec.Value == nil && (d.Size > 0 || d.Hash != ""): // an empty value is none that is null
-		return nil, fmt.Errorf("its value of %d bytes did not fit the dead-letter topic; insert the row again", d.Size)
+		return nil, fmt.Errorf("its value of %d bytes did not fit the dead-letter topic", d.Size)
 	}
 	out := *rec
 	out.Topic = d.Topic

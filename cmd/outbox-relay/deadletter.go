@@ -14,7 +14,9 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/repair/fix"
 	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/support/quote"
@@ -26,7 +28,7 @@ type deadLetters struct {
 
 	topic, source       string
 	all, asJSON, dryRun bool
-	selection           redrive.Selection
+	selection           deadletter.Selection
 }
 
 // deadLetterQueue is an open queue with what messages need to name it.
@@ -44,7 +46,8 @@ func (a *cli) deadLetterCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "dead-letter", Short: "List, publish or discard dead letters",
 		Long: `Dead letters are rows that the dead_letter policy or "skip --dead-letter" sent to poison.topic. Each is pending
-until it is published or discarded. The consumer group "outbox-relay.<name>.redrive" holds that state.`,
+until it is published again, repaired from its table or discarded. The consumer group "outbox-relay.<name>.redrive"
+holds that state.`,
 		Args: noArgs, RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
 	}
 	d := &deadLetters{cli: a}
@@ -61,7 +64,7 @@ func (d *deadLetters) listCommand() *cobra.Command {
 		Use: "list", Short: "List pending dead letters", Args: noArgs,
 		RunE: func(*cobra.Command, []string) error { return d.each(d.list) },
 	}
-	c.Flags().BoolVar(&d.all, "all", false, "include published and discarded dead letters")
+	c.Flags().BoolVar(&d.all, "all", false, "include published, repaired and discarded dead letters")
 	c.Flags().BoolVar(&d.asJSON, "json", false, "print one JSON object per line")
 	return c
 }
@@ -70,9 +73,9 @@ func (d *deadLetters) redriveCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "redrive", Short: "Publish pending dead letters to their original topics",
 		Long: `Publish pending dead letters to their original topics, with their keys, headers and order. Fix the cause first:
-redrive stops at a dead letter that Kafka rejects again. One without a complete record cannot be published; it is
-reported and stays pending until "outbox-relay fix" publishes its row or you discard it. Later rows of its key overtake
-it; to keep a parked key in order, run fix instead. An interrupted redrive resumes, and may repeat up to 500 records.
+a dead letter that Kafka rejects again holds back the later ones of its topic. One without a complete record is
+reported, and stays pending until "outbox-relay fix" publishes its row or you discard it. A parked key waits for it.
+An interrupted redrive resumes, and may repeat up to 500 records.
 With park_keys, redrive continues until it has caught up with the relay, which then releases the keys.
 
 With after_publish, it then marks or deletes the rows. If MySQL cannot be reached it only warns; the next run does it.`,
@@ -99,7 +102,7 @@ Exit codes: 0 discarded, 1 failed, 64 usage, 78 configuration.`,
 				return usageError{errors.New("name dead letters either as PARTITION:OFFSET or with --unpublishable")}
 			}
 			for _, arg := range args {
-				location, err := redrive.ParseLocation(arg)
+				location, err := deadletter.ParseLocation(arg)
 				if err != nil {
 					return usageError{err}
 				}
@@ -202,6 +205,7 @@ type shownLetter struct {
 	Relay     string    `json:"relay,omitempty"`
 
 	Discarded       bool   `json:"discarded"`
+	Repaired        bool   `json:"repaired"` // it is discarded because Kafka has its row
 	Publishable     bool   `json:"publishable"`
 	DeadLetterTopic string `json:"dead_letter_topic"`
 }
@@ -209,8 +213,8 @@ type shownLetter struct {
 func (d *deadLetters) list(ctx context.Context, q deadLetterQueue) error {
 	table := tabwriter.NewWriter(d.out, 0, 0, 2, ' ', 0)
 	rows := 0
-	err := q.List(ctx, func(e *redrive.Entry) error {
-		if e.State != redrive.Pending && !d.all {
+	err := q.List(ctx, func(e *deadletter.Entry) error {
+		if !e.State.Waits() && !d.all {
 			return nil
 		}
 		if d.asJSON {
@@ -218,8 +222,8 @@ func (d *deadLetters) list(ctx context.Context, q deadLetterQueue) error {
 				Partition: e.Location.Partition, Offset: e.Location.Offset, Time: e.Time, DeadLetterTopic: q.topic,
 				Reason: e.Reason, Error: e.Error, Topic: e.Topic, Table: e.Table, ID: e.ID, Key: e.Key,
 				Position: e.Position, Size: e.Size, ValueKept: e.ValueKept, Relay: e.Relay,
-				Redriven: e.State == redrive.Published, Discarded: e.State == redrive.Discarded,
-				Publishable: e.Unpublishable == nil,
+				Redriven: e.State == deadletter.Redriven, Discarded: e.State.Discarded(),
+				Repaired: e.State == deadletter.Repaired, Publishable: e.Unpublishable == nil,
 			})
 		}
 		rows++
@@ -237,11 +241,13 @@ func (d *deadLetters) list(ctx context.Context, q deadLetterQueue) error {
 	return errors.Join(err, table.Flush())
 }
 
-func deadLetterState(e *redrive.Entry) string {
+func deadLetterState(e *deadletter.Entry) string {
 	switch {
-	case e.State == redrive.Published:
+	case e.State == deadletter.Redriven:
 		return "published again"
-	case e.State == redrive.Discarded:
+	case e.State == deadletter.Repaired:
+		return "repaired"
+	case e.State == deadletter.GivenUp:
 		return "discarded"
 	case e.Unpublishable == nil:
 		return "pending"
@@ -255,12 +261,12 @@ func deadLetterState(e *redrive.Entry) string {
 const maxAdvisedDiscards = 500
 
 func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
-	run, verb := q.Redrive, "published"
+	verb := "published"
 	if d.dryRun {
-		run, verb = q.DryRun, "would be published"
+		verb = "would be published"
 	}
 	var reported []string
-	result, err := run(ctx, func(e *redrive.Entry) {
+	result, err := q.Redrive(ctx, d.dryRun, func(e *deadletter.Entry) {
 		if len(reported) < maxAdvisedDiscards {
 			reported = append(reported, e.Location.String())
 		}
@@ -268,19 +274,24 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 	})
 	fmt.Fprintf(d.out, "%s %s, %d cannot be published\n",
 		quote.Count(result.Published, "dead letter"), verb, result.Unpublishable)
+	if result.Held > 0 {
+		fmt.Fprintf(d.out, "%s for an earlier one, to keep the order\n",
+			quote.Counted(result.Held, "dead letter waits", "dead letters wait"))
+	}
 	for _, warning := range result.Warnings {
 		fmt.Fprintln(d.err, "warning:", warning)
 	}
 	if !d.dryRun && ctx.Err() == nil && (err == nil || result.Published > 0) {
-		if rows := d.markRedriven(ctx, q.cfg, q.Queue) + d.deleteRedriven(ctx, q); rows > 0 {
+		source := &operate.FixSource{Config: q.cfg, Sources: q.sources, Progress: new(outboxread.Progress)}
+		rows := d.markRedriven(ctx, q.cfg, q.Queue)
+		rows += d.settleRows(ctx, q.running, source, fix.Published{Redriven: true})
+		if rows > 0 {
 			fmt.Fprintf(d.out, "%s marked as published or deleted\n", quote.Count(rows, "row"))
 		}
-		fix.Recount(ctx, q.running, problem.DeadLetters)
-		fix.Recount(ctx, q.running, problem.RowsPending)
 	}
 	if rejected, ok := errors.AsType[*redrive.RejectedError](err); ok {
-		return fmt.Errorf("%w; fix the cause and run redrive again, or give up this row with: %s %s",
-			err, q.discard, rejected.Location)
+		return fmt.Errorf("%w; correct its topic or its row, and run: %s; or give up this row with: %s %s",
+			err, d.commandLine("fix", q.cfg.Name), q.discard, rejected.Location)
 	}
 	if missing, ok := errors.AsType[*redrive.MissingTopicError](err); ok {
 		return fmt.Errorf("%w; create the topics and run redrive again, or give up %s with: %s %s",
@@ -298,15 +309,6 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 			d.commandLine("fix", q.cfg.Name), which, q.discard, strings.Join(reported, " "))
 	}
 	return err
-}
-
-// deleteRedriven deletes the rows that markRedriven leaves until they are read back. It only warns of errors.
-func (d *deadLetters) deleteRedriven(ctx context.Context, q deadLetterQueue) int64 {
-	rows, err := operate.DeleteReadBack(ctx, q.cfg, q.sources)
-	if err != nil {
-		printEscaped(d.err, "warning: cannot read the published rows back; run redrive again to delete them: "+err.Error())
-	}
-	return rows
 }
 
 // markRedriven only warns of errors, because the records are published.
@@ -340,7 +342,7 @@ func (d *deadLetters) discard(ctx context.Context, q deadLetterQueue) error {
 	if d.dryRun {
 		verb = "would be discarded"
 	}
-	names, err := q.Discard(ctx, d.selection, d.dryRun)
+	names, err := q.End(ctx, d.selection, deadletter.GivenUp, d.dryRun)
 	if !d.dryRun && len(names) > 0 {
 		fix.Recount(ctx, q.running, problem.DeadLetters)
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -119,6 +120,7 @@ func (r *replaying) replay(ctx context.Context, source *history.History) error {
 		text = r.err
 	}
 	printReplayPlan(text, shown)
+	began := time.Now()
 	if !r.dryRun && plan.Records > 0 {
 		if err := r.approve(ctx); err != nil {
 			return err
@@ -138,6 +140,9 @@ func (r *replaying) replay(ctx context.Context, source *history.History) error {
 	}
 	if r.updated && acknowledged {
 		err = r.settleUpdated(ctx, r.relayOf(source), updated, err)
+	}
+	if shown.Published > 0 && r.request.Topic == "" && ctx.Err() == nil {
+		r.settlePublished(ctx, source, began)
 	}
 	if r.asJSON {
 		return cmp.Or(err, writeLine(r.out, shown))

@@ -8,14 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/app/history"
-	"outbox-relay/internal/app/operate"
-	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/internal/repair/fix"
 )
 
 // errUnproved ends a verify that found nothing wrong but could not check everything.
@@ -173,6 +171,7 @@ func (v *verification) verify(ctx context.Context, source *history.History) erro
 		q.List = slices.DeleteFunc(verify.Statuses(), func(s verify.Status) bool { return s == verify.Delivered })
 	}
 	v.noted = nil
+	began := time.Now()
 	shown := shownReport{shownRange: v.shownRange(source)}
 	compare := func() (*verify.Report, error) { return source.Verifier(v.sources).Verify(ctx, q) }
 	var err error
@@ -198,7 +197,7 @@ func (v *verification) verify(ctx context.Context, source *history.History) erro
 	}
 	last := cmp.Or(shown.AfterRepair, shown.Report)
 	if err == nil && v.repair {
-		v.settle(ctx, source, last, shown.Repaired)
+		v.settle(ctx, source, last, shown.Repaired, began)
 	}
 	v.wrong = v.wrong || last.Counts[verify.Missing]+last.Counts[verify.Different] > 0
 	v.unproved = v.unproved || last.Counts[verify.Unknown] > 0 || last.Incomplete
@@ -211,7 +210,9 @@ func (v *verification) verify(ctx context.Context, source *history.History) erro
 
 // settle follows a repair: it marks the delivered rows and ends the problems about them. published is nil if there was
 // nothing to publish, so that the operator was not asked.
-func (v *verification) settle(ctx context.Context, source *history.History, r *verify.Report, published *int64) {
+func (v *verification) settle(
+	ctx context.Context, source *history.History, r *verify.Report, published *int64, began time.Time,
+) {
 	if published == nil && !v.yes {
 		if r.Markable() == 0 || !stdinIsTerminal() {
 			return
@@ -228,11 +229,7 @@ func (v *verification) settle(ctx context.Context, source *history.History, r *v
 	if n > 0 && !v.asJSON {
 		fmt.Fprintf(v.out, "delivered rows marked as published: %d\n", n)
 	}
-	fix.SettleListed(ctx, v.relayOf(source), operate.FixSourceOf(source, v.sources))
-	if _, err := operate.FixSourceOf(source, v.sources).DeleteRepaired(ctx); err != nil {
-		printEscaped(v.err, "warning: cannot delete the failed rows that Kafka now has: "+err.Error())
-	}
-	fix.Recount(ctx, v.relayOf(source), problem.RowsPending)
+	v.settlePublished(ctx, source, began)
 	if published != nil && r.Incomplete && r.Counts[verify.Unknown] == 0 && len(r.Doubts) == 0 {
 		v.onlyDeleted = true
 	}

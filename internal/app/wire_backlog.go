@@ -75,8 +75,9 @@ func wireDeadLetterBacklog(o *relay.Options, cfg *config.Config) {
 	}
 	backlog := &redrive.Backlog{
 		Kafka: setup.KafkaOptions(cfg), Relay: cfg.Name, Logger: o.Logger, Commands: setup.KafkaCommands(cfg),
-		Topics: func(ctx context.Context) ([]string, error) { return setup.UsedPoisonTopics(ctx, cfg) },
-		Parks:  func(topic string) bool { return slices.Contains(setup.ParkingTopics(cfg), topic) },
+		Topics:    func(ctx context.Context) ([]string, error) { return setup.UsedPoisonTopics(ctx, cfg) },
+		IDHeaders: setup.PlainIDHeaders(cfg),
+		Parks:     func(topic string) bool { return slices.Contains(setup.ParkingTopics(cfg), topic) },
 	}
 	o.Registerer.MustRegister(backlog)
 	o.DeadLetters, o.Wiring.DeadLetters = backlog, backlog

@@ -13,10 +13,10 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/repair/replay"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
@@ -112,8 +112,8 @@ func (h *History) Verifier(sources []*config.Config) *verify.Verifier {
 		DeadLetterTopics: setup.PoisonTopics(cfg, func(p config.Poison) bool {
 			return p.Policy == config.PolicyDeadLetter || slices.Contains(visible, p.Topic)
 		}),
-		OpenDeadLetters: func(ctx context.Context, topic string) (*redrive.Queue, error) {
-			return setup.OpenDeadLetters(ctx, cfg, topic)
+		DeadLetterProgress: func(ctx context.Context, topic string) (*deadletter.Progress, error) {
+			return setup.DeadLetterProgress(ctx, cfg, topic)
 		},
 		Marking:       setup.CommandMarking(cfg),
 		Rules:         storedRules(cfg),

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/history"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/fix"
@@ -31,7 +32,7 @@ type FixSource struct {
 	MarkRedriven func(context.Context, *redrive.Queue) (rows int64)
 }
 
-// FixSourceOf returns the source of h, for comparisons only.
+// FixSourceOf returns the source of h, for fix.Job.Settle.
 func FixSourceOf(h *history.History, sources []*config.Config) *FixSource {
 	return &FixSource{Config: h.Config(), Sources: sources, Progress: h.Progress()}
 }
@@ -128,7 +129,7 @@ func (s *FixSource) Executed(ctx context.Context) (executed *gtid.Set, err error
 
 // DeadLetterTopics implements fix.Source.
 func (s *FixSource) DeadLetterTopics(ctx context.Context) ([]string, error) {
-	return setup.FindDeadLetterTopics(ctx, s.Config)
+	return setup.UsedPoisonTopics(ctx, s.Config)
 }
 
 // OpenDeadLetters implements fix.Source.
@@ -148,4 +149,9 @@ type deadLetters struct {
 
 func (d deadLetters) MarkRedriven(ctx context.Context) int64 {
 	return d.source.MarkRedriven(ctx, d.Queue)
+}
+
+func (d deadLetters) Publish(ctx context.Context, plan deadletter.Plan) (deadletter.Result, error) {
+	result, err := d.Queue.Publish(ctx, plan)
+	return result.Result, err
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"outbox-relay/config"
 	"outbox-relay/internal/app/history"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/cleanup"
@@ -42,23 +41,15 @@ func (s *FixSource) compareLeftovers(
 	return comparison{r, h}, nil
 }
 
-// DeleteReadBack deletes the rows that a command has published, and that mark.FailedRows has left because they must be
-// read back first. Those that are too young stay for the relay. sources are all of the configuration.
-func DeleteReadBack(ctx context.Context, cfg *config.Config, sources []*config.Config) (int64, error) {
-	source := FixSource{Config: cfg, Sources: sources, Progress: new(outboxread.Progress)}
-	return source.deleteReadBack(ctx, nil)
-}
-
-// DeleteRepaired is DeleteReadBack for failed rows. The relay stops looking for their records soon after they are due.
-func (s *FixSource) DeleteRepaired(ctx context.Context) (int64, error) {
-	return s.deleteReadBack(ctx, func(row *outboxread.Row) bool { return row.State != outboxread.Failed })
-}
-
-func (s *FixSource) deleteReadBack(ctx context.Context, skip func(*outboxread.Row) bool) (int64, error) {
+// DeleteReadBack implements fix.Source.
+func (s *FixSource) DeleteReadBack(ctx context.Context, also *outboxread.Named) (int64, error) {
 	if !setup.Sweeps(setup.MarkRules(s.Config)) {
 		return 0, nil
 	}
-	r, err := s.compareLeftovers(ctx, router.TableName{}, skip)
+	named := outboxread.Selection{Named: also}
+	r, err := s.compareLeftovers(ctx, router.TableName{}, func(row *outboxread.Row) bool {
+		return row.State != outboxread.Failed && !named.Names(row)
+	})
 	if errors.Is(err, cleanup.ErrHeld) {
 		return 0, nil
 	} else if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
@@ -30,7 +31,7 @@ func ParkingOf(cfg *config.Config) *kafka.Parking {
 		},
 		Topics: topics, Group: RedriveGroup(cfg), Limit: cfg.Limits.ParkedKeys,
 		Of: func(message *router.Record) (topic string, ok bool) {
-			info, ok := redrive.Parse(cfg.Name, message)
+			info, ok := deadletter.Parse(cfg.Name, message)
 			return info.Topic, ok
 		},
 		Retryable: func(message *router.Record) (position string, publishable bool) {
@@ -94,14 +95,39 @@ func UsedPoisonTopics(ctx context.Context, cfg *config.Config) ([]string, error)
 }
 
 // RedriveGroup returns the consumer group that holds the state of the relay's dead letters.
-func RedriveGroup(cfg *config.Config) string { return redrive.Group(cfg.Name) }
+func RedriveGroup(cfg *config.Config) string { return deadletter.Group(cfg.Name) }
 
 // OpenDeadLetters opens the relay's dead letters in a topic.
 func OpenDeadLetters(ctx context.Context, cfg *config.Config, topic string) (*redrive.Queue, error) {
 	return redrive.Open(ctx, redrive.Options{
-		Kafka: KafkaOptions(cfg), Relay: cfg.Name, Topic: topic, ParksKeys: slices.Contains(ParkingTopics(cfg), topic),
-		Encoder: redriveEncoder{cfg, SchemaEncoder(cfg)},
+		Options: deadLetterOptions(cfg, topic), Kafka: KafkaOptions(cfg), Encoder: redriveEncoder{cfg, SchemaEncoder(cfg)},
 	})
+}
+
+// DeadLetterProgress reads only their stored states.
+func DeadLetterProgress(ctx context.Context, cfg *config.Config, topic string) (*deadletter.Progress, error) {
+	return redrive.ReadProgress(ctx, redrive.Options{Options: deadLetterOptions(cfg, topic), Kafka: KafkaOptions(cfg)})
+}
+
+func deadLetterOptions(cfg *config.Config, topic string) deadletter.Options {
+	return deadletter.Options{
+		Relay: cfg.Name, Topic: topic, ParksKeys: slices.Contains(ParkingTopics(cfg), topic), IDHeaders: PlainIDHeaders(cfg),
+	}
+}
+
+// PlainIDHeaders implements deadletter.Options.IDHeaders.
+func PlainIDHeaders(cfg *config.Config) func(table string) []string {
+	return func(table string) (names []string) {
+		name, _ := router.ParseTableName(table) // no rule covers the zero value
+		for _, rule := range RulesCovering(cfg, name, true) {
+			for _, h := range append([]config.Header{{Name: "ce_id", Value: rule.CloudEvents.ID}}, rule.Headers...) {
+				if strings.EqualFold(h.Value, "{id}") {
+					names = append(names, h.Name)
+				}
+			}
+		}
+		return names
+	}
 }
 
 // maxFailureDelay bounds the wait of redrive for the relay to mark the rows of its latest dead letters as failed.

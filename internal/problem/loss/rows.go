@@ -30,11 +30,8 @@ type Rows struct {
 	Undated bool `json:"undated,omitempty"`
 }
 
-// ReplayCommand returns the command that publishes the rows as their table has them, even if Kafka has them already.
-func (r Rows) ReplayCommand() string { return "outbox-relay replay" + r.flags() }
-
-// RepairCommand is like ReplayCommand for those of the rows that are missing or different in Kafka, even if they were
-// skipped. It is safe to run twice, and on compacted topics.
+// RepairCommand returns the command that publishes those of the rows that are missing or different in Kafka, even if
+// they were skipped. It is safe to run twice, and on compacted topics.
 func (r Rows) RepairCommand() string {
 	return "outbox-relay verify" + r.flags() + " --from table --strict --repair"
 }

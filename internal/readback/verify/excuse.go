@@ -57,9 +57,6 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 // isDeleted reports whether only a row's INSERT was read, so that any correction of it is unknown.
 func (e *entry) isDeleted() bool { return e.kind == kindBinlogRow && !e.joined.has(logged) }
 
-const lostCorrection = "it was skipped, and is deleted; if it was published after a correction, that record may be " +
-	"lost, so insert the corrected row again with a new id"
-
 // mayLackCorrection reports whether Kafka may have lost the record that fix has published for a corrected row. The
 // INSERT shows neither its values nor its topic, and must not be published in its place.
 func (r *run) mayLackCorrection(e *entry, status Status) bool {
@@ -67,7 +64,13 @@ func (r *run) mayLackCorrection(e *entry, status Status) bool {
 	if l == nil || l.Reason != loss.KafkaTruncated || !namesTable(*l, r.tables.list[e.table].parsed) {
 		return false
 	}
-	return e.history.has(skippedByHand) && e.isDeleted() && (status == Missing || status == Skipped)
+	if e.joined.has(superseded) {
+		return status == Unknown
+	}
+
+	skipped := e.history.has(skippedByHand) || e.state.has(dropped) || e.shape.has(oversized)
+	absent := status == Missing || status == Skipped
+	return skipped && absent && e.isDeleted()
 }
 
 func (e *entry) rulesUnknown() bool {

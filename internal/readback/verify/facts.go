@@ -116,6 +116,7 @@ const (
 	outnumbered                       // other rows have taken all of its equal records
 	edited                            // it has changed since its record was published
 	explained                         // it has no record, but that may have expired, or it has the failed status
+	superseded                        // it is deleted, and its dead letter says that a command has published a correction
 )
 
 // Each has reports whether at least one of some facts is set.

@@ -21,6 +21,7 @@ type joiner struct {
 	report      *Report
 	counts      [len(statusNames)]int64
 	partly      int64 // delivered rows that could not be compared in full
+	badRows     []*badRow
 }
 
 func (r *run) join(ctx context.Context) (*Report, error) {
@@ -36,7 +37,7 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 	j := joiner{run: r, ctx: ctx, byID: r.newSorter(), byKey: r.newSorter(), report: report}
 	defer j.byID.Close()
 	defer j.byKey.Close()
-	for _, join := range []func() error{j.joinContents, j.joinIDs, j.joinKeys} {
+	for _, join := range []func() error{j.joinContents, j.joinIDs, j.joinKeys, j.settleBadRows} {
 		if err := join(); err != nil {
 			report.Close()
 			return nil, err
@@ -136,9 +137,9 @@ func take(n *int64) bool {
 // explain settles a row that is a dead letter or in flight, and otherwise calls next.
 func (j *joiner) explain(g *evidence, e *entry, next func(*entry) error) error {
 	switch {
-	case !j.request.PastDeadLetters && g.use(kindDeadLetter):
+	case !j.request.PastDeadLetters && !j.namesOtherRow(&g.deadLetter, e) && g.use(kindDeadLetter):
 		e.foundAt(&g.deadLetter)
-		return j.settle(e, DeadLettered, g.deadLetter.detail+`; see "outbox-relay dead-letter list --all"`)
+		return j.settle(e, DeadLettered, deadLetterDetail(g.deadLetter.detail))
 	case g.use(kindInFlight):
 		return j.settle(e, InFlight, cmp.Or(e.detail, afterCheckpoint))
 	}

@@ -52,14 +52,18 @@ func (e *entry) rowVersion() uint64 { return combine(combine(e.content, e.origin
 // has no topic for is an error, but the others are published. Request.List must include Missing and Different. The
 // Cluster must stay connected after ctx ends. A repair that succeeds marks its rows, or sets MarkErr.
 func (r *Report) Repair(ctx context.Context) (repaired int64, err error) {
-	rows := Rows{Binlog: r.run.withEquals(r.run.eachBinlogRow)}
-	rows.Tables = func(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
+	return r.RepairFrom(ctx, context.WithoutCancel(ctx), r.run.again, rate.Inf)
+}
+
+// ownRows returns the rows of the request.
+func (r *run) ownRows() Rows {
+	tables := func(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
 		read := func(ctx context.Context, visit func(*outboxread.Row) error) error {
-			return r.run.eachTableRow(ctx, how, visit)
+			return r.eachTableRow(ctx, how, visit)
 		}
-		return r.run.withEquals(read)(ctx, visit)
+		return r.withEquals(read)(ctx, visit)
 	}
-	return r.RepairFrom(ctx, context.WithoutCancel(ctx), rows, rate.Inf)
+	return Rows{Binlog: r.withEquals(r.eachBinlogRow), Tables: tables}
 }
 
 // Rows reads the rows of a comparison again.

@@ -65,6 +65,9 @@ type Finding struct {
 	Relayed bool   `json:"-"`
 	Origin  uint64 `json:"-"`
 
+	// Repairable is set if Repair would publish the row, and Compacts if its topic is compacted.
+	Repairable, Compacts bool `json:"-"`
+
 	// For a Window: Serial is that of the row. Unlogged is set for a row of a table whose INSERT was not added, and
 	// Rekeyed for one whose INSERT has another topic or key.
 	Serial            uint64 `json:"-"`
@@ -152,6 +155,7 @@ func (r *run) finding(e *entry) Finding {
 		Serial: e.rowKey, Unlogged: e.isUnlogged(), Rekeyed: e.joined.has(rekeyed),
 		Outnumbered: e.joined.has(outnumbered),
 	}
+	f.Repairable, f.Compacts = e.repairable(), r.topics.list[e.topic].Compacted
 	if t := r.topics.list[e.topic]; !t.former {
 		f.Denied = t.denied
 	}
@@ -163,6 +167,9 @@ func (r *run) finding(e *entry) Finding {
 	}
 	if e.joined.has(located) {
 		f.Record = &Location{r.topics.list[e.at.topic].name, e.at.partition, e.at.offset}
+	}
+	if at := r.corrections[e.seq]; at != nil {
+		f.Record = at
 	}
 	return f
 }

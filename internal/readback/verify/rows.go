@@ -405,6 +405,7 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 	err := r.Rows.ReadAfter(ctx, c, s, func(row *outboxread.Row) error {
 		r.Progress.Count()
 		r.noteHalted(row)
+		r.noteAhead(row)
 		if err := r.describe(ctx, row, &d); err != nil || d.shape.has(ignored) {
 			return err
 		}

@@ -72,8 +72,8 @@ func (s *standing) withDoubt() (_ result, counted bool) {
 
 func (s Status) needsRepair() bool { return s == Missing || s == Different }
 
-// settle decides the final status of a row, given the one that a join has found, and reports the row.
-func (j *joiner) settle(e *entry, status Status, detail string) error {
+// conclude decides the final status of a row, given the one that a join has found, and reports the row.
+func (j *joiner) conclude(e *entry, status Status, detail string) error {
 	j.Progress.Count()
 	j.noteOpen(e, status)
 	if status != Delivered && status != InFlight && status != Ignored && status != DeadLettered {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/kafkaread"
-	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/repair/replay"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
@@ -28,9 +28,9 @@ type topic struct {
 	deadLetters bool
 	former      bool // only earlier rules name it
 	partitions  []partition
-	redriven    map[int32][]offsetRange // dead letters by partition, in order
-	otherIDs    []idFacts               // the kinds of id that the records of other senders have
-	denied      error                   // why it may not be read; only for a Window or a former topic
+	progress    *deadletter.Progress // of its dead letters
+	otherIDs    []idFacts            // the kinds of id that the records of other senders have
+	denied      error                // why it may not be read; only for a Window or a former topic
 
 	streamedSince int64 // the earliest timestamp of a record from the binlog; 0 if there is none, or no need for it
 
@@ -158,7 +158,7 @@ func (r *run) describeTopics(ctx context.Context) ([]*topic, error) {
 		t.denied = nil
 		if t.deadLetters {
 			t.Partitions, err = r.Cluster.Partitions(ctx, t.name)
-			r.loadRedriven(ctx, t)
+			r.loadProgress(ctx, t)
 		} else if t.name != "" {
 			t.Topic, err = described(t.name)
 		}
@@ -293,8 +293,8 @@ func (r *run) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 			detail = outline(&rec)
 		}
 		if t.deadLetters {
-			info, ok := redrive.Parse(r.Relay, &rec)
-			if !ok || t.wasRedriven(n, m.Offset) {
+			info := r.takeDeadLetter(&rec, location{topic, n, m.Offset})
+			if info == nil {
 				return nil
 			}
 			what = kindDeadLetter

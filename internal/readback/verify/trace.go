@@ -54,7 +54,6 @@ type Column struct {
 func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection, countCopies bool) (*Trace, error) {
 	trace, err := v.traceToKafka(ctx, s, countCopies)
 	if err == nil {
-		v.addCorrections(ctx, trace)
 		v.addConsumers(ctx, trace)
 	}
 	return trace, err

@@ -2,7 +2,6 @@ package verify
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -13,7 +12,7 @@ import (
 	"outbox-relay/router"
 )
 
-// This file searches the rules' topics for records that a trace cannot build, because their rows are gone.
+// This file searches the rules' topics for records that cannot be built, because their rows are gone.
 
 // recordsWithID returns the records that have s.ID in a header.
 func (v *Verifier) recordsWithID(ctx context.Context, s outboxread.Selection) (found []TracedRecord, err error) {
@@ -25,7 +24,7 @@ func (v *Verifier) recordsWithID(ctx context.Context, s outboxread.Selection) (f
 		return string(h.Value) == s.ID && slices.Contains(headers, string(h.Key))
 	}
 
-	err = v.searchTopics(ctx, s.Since, "--since narrows that", func(m *sarama.ConsumerMessage) {
+	err = v.readRuleTopics(ctx, topicSearch{since: s.Since, hint: "--since narrows that"}, func(m *sarama.ConsumerMessage) {
 		if len(found) < maxTraced && slices.ContainsFunc(m.Headers, hasID) {
 			found = append(found, TracedRecord{Location: Location{m.Topic, m.Partition, m.Offset}})
 		}
@@ -33,62 +32,14 @@ func (v *Verifier) recordsWithID(ctx context.Context, s outboxread.Selection) (f
 	return found, err
 }
 
-// addCorrections finds the poison rows that were corrected, published by a command, and then deleted. The comparison
-// knows only their INSERTs, which have other content and perhaps another topic.
-func (v *Verifier) addCorrections(ctx context.Context, trace *Trace) {
-	rows := mayBeCorrected(trace.Rows)
-	if len(rows) == 0 || v.OtherSources != nil { // another source may have the same table and id
-		return
-	}
-	oldest := slices.MinFunc(rows, func(a, b *TracedRow) int { return a.Time.Compare(b.Time) })
-	since := oldest.Time.Add(-lookBack)
-
-	var rec router.Record
-	err := v.searchTopics(ctx, since, "one may be a corrected row's", func(m *sarama.ConsumerMessage) {
-		fillRecord(&rec, m)
-		if !isReplayed(&rec) {
-			return
-		}
-		for _, row := range rows {
-			if isCorrectionOf(&row.Finding, &rec, v.IDHeaders) {
-				row.Status, row.Record = Delivered, &Location{m.Topic, m.Partition, m.Offset}
-				row.Detail = "a command has published it after a correction; the values above are those of its INSERT"
-			}
-		}
-	})
-	if err != nil {
-		trace.Notes = append(trace.Notes, fmt.Sprintf("cannot look for the record of a corrected row: %v", err))
-	}
+// topicSearch says what to read of the rules' topics.
+type topicSearch struct {
+	since time.Time
+	hint  string                  // ends the announcement of a long read
+	skips func(topic string) bool // may be nil
 }
 
-// mayBeCorrected returns the deleted rows that the relay has left out, unless their ids were used again.
-func mayBeCorrected(traced []TracedRow) (rows []*TracedRow) {
-	uses := map[[2]string]int{}
-	for _, row := range traced {
-		uses[[2]string{row.Table, row.ID}]++
-	}
-
-	for i, row := range traced {
-		leftOut := row.Status == DeadLettered || row.Status == Skipped
-		if leftOut && row.From == FromBinlog && uses[[2]string{row.Table, row.ID}] == 1 {
-			rows = append(rows, &traced[i])
-		}
-	}
-	return rows
-}
-
-// isCorrectionOf reports whether a replayed record was read from a row's table, and has the row's id.
-func isCorrectionOf(row *Finding, rec *router.Record, idHeaders []string) bool {
-	key, ofTable := strings.CutPrefix(string(keyIn(transactionOf(rec))), row.Table+":")
-	hasID := func(h router.Header) bool { return string(h.Value) == row.ID && slices.Contains(idHeaders, h.Key) }
-
-	return ofTable && (key == row.ID || slices.ContainsFunc(rec.Headers, hasID))
-}
-
-// searchTopics visits the records from a time on. hint ends the announcement of a long read.
-func (v *Verifier) searchTopics(
-	ctx context.Context, since time.Time, hint string, visit func(*sarama.ConsumerMessage),
-) error {
+func (v *Verifier) readRuleTopics(ctx context.Context, s topicSearch, visit func(*sarama.ConsumerMessage)) error {
 	topics, err := v.Cluster.Topics()
 	if err != nil {
 		return err
@@ -96,8 +47,9 @@ func (v *Verifier) searchTopics(
 
 	uses := v.Rows.Router.Topics()
 	for _, name := range slices.Sorted(slices.Values(topics)) {
-		if strings.HasPrefix(name, "__") ||
-			!slices.ContainsFunc(uses, func(u router.TopicUse) bool { return u.Matches(name) }) {
+		ofRule := slices.ContainsFunc(uses, func(u router.TopicUse) bool { return u.Matches(name) })
+		skipped := s.skips != nil && s.skips(name)
+		if strings.HasPrefix(name, "__") || !ofRule || skipped {
 			continue
 		}
 		v.Progress.Begin("searching topic " + name)
@@ -105,7 +57,7 @@ func (v *Verifier) searchTopics(
 		if err != nil {
 			return err
 		}
-		parts, err := v.offsetsSince(ctx, map[string]int32{name: partitions}, since.UnixMilli())(name)
+		parts, err := v.offsetsSince(ctx, map[string]int32{name: partitions}, s.since.UnixMilli())(name)
 		if err != nil {
 			return err
 		}
@@ -115,7 +67,7 @@ func (v *Verifier) searchTopics(
 			offsets += p.end - p.from
 		}
 		if offsets >= announcedOffsets {
-			v.Progress.Announce("searching topic %s, about %d records; %s", name, offsets, hint)
+			v.Progress.Announce("searching topic %s, about %d records; %s", name, offsets, s.hint)
 		}
 
 		for n := range partitions {

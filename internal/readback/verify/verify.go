@@ -19,13 +19,15 @@ import (
 	"slices"
 	"time"
 
+	"github.com/IBM/sarama"
+
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
@@ -44,8 +46,8 @@ type Verifier struct {
 	Marking *mark.Options
 	// DeadLetterTopics need not exist.
 	DeadLetterTopics []string
-	// OpenDeadLetters opens one of them. It may be nil.
-	OpenDeadLetters func(ctx context.Context, topic string) (*redrive.Queue, error)
+	// DeadLetterProgress reads the stored states of one of them. It may be nil.
+	DeadLetterProgress func(ctx context.Context, topic string) (*deadletter.Progress, error)
 	// SkipsPoison reports whether a rule drops poison rows, and HaltsOnPoison whether it halts the relay for them.
 	SkipsPoison, HaltsOnPoison func(rule int) bool
 	// Rules are today's, as a history has them. Compile builds earlier ones.
@@ -163,6 +165,14 @@ type run struct {
 	keyWidths    map[string]int      // columns in the key of each table; 0 until a row has an owner
 	firstCommits map[gtid.GTID]int64 // of the binlog's rows, by server; only during a possible loss
 
+	letters     map[rowName]letter
+	naming      map[location]bool   // those that are in letters, or were
+	ahead       map[uint64]bool     // see noteAhead
+	corrections map[int64]*Location // by seq; nil for a row that was sought in vain
+
+	again        Rows // reads the rows for a repair
+	searchTopics func(context.Context, topicSearch, func(*sarama.ConsumerMessage)) error
+
 	deadLettersHidden bool   // by an open transaction
 	noProgress        string // why it is not known whether the relay will publish a row
 	halts             bool   // the relay cannot pass a row in flight
@@ -178,7 +188,10 @@ func (v *Verifier) newRun(q Request) *run {
 		entries: newSorter(v.TempDir), oldest: math.MaxInt64, inspected: map[*outboxread.Table]bool{},
 		named: q.Named != nil, repeatable: map[uint64]bool{}, filter: &rowFilter{thorough: true}, hints: Hints{},
 		keyWidths: map[string]int{}, firstCommits: map[gtid.GTID]int64{}, ruleTopics: map[ruleID][]string{},
+		letters: map[rowName]letter{}, ahead: map[uint64]bool{}, corrections: map[int64]*Location{},
+		naming: map[location]bool{}, searchTopics: v.readRuleTopics,
 	}
+	r.again = r.ownRows()
 	for _, t := range v.Rows.Tables {
 		r.keyWidths[t.Name.String()] = 0
 	}

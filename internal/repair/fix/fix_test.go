@@ -13,7 +13,6 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/relay"
 )
 
@@ -284,48 +283,6 @@ func TestPendingRowsArePublishedOnlyByID(t *testing.T) {
 		w.expect(t, givingUp, outcome{says: "to publish them"})
 		if w.rows[0].Status != status {
 			t.Errorf("a row that is %s was published", status)
-		}
-	}
-}
-
-func TestWhatARowProvesAboutADeadLetter(t *testing.T) {
-	const (
-		logged = "3e11fa47-71ca-11e1-9e33-c80aa9429562:23#0"
-		later  = "3e11fa47-71ca-11e1-9e33-c80aa9429562:90#0"
-		polled = "poll:app.o:7"
-	)
-	letter := func(position, hash, idempotencyKey string) *redrive.Entry {
-		e := &redrive.Entry{Key: "k", IdempotencyKey: idempotencyKey}
-		e.Position, e.Hash = position, hash
-		return e
-	}
-	// from is the position of a record that the relay has published, or empty for that of a repair.
-	inKafka := func(from, hash, idempotencyKey string) *tableRow {
-		f := verify.Finding{Status: verify.Delivered, Relayed: from != "", Origin: verify.OriginOf(from)}
-		return &tableRow{key: "k", valueHash: hash, idempotencyKey: idempotencyKey, finding: f, findings: 1}
-	}
-	for name, c := range map[string]struct {
-		letter, latest *redrive.Entry
-		row            *tableRow
-		want           delivery
-	}{
-		"no row":                         {letter: letter(logged, "a", ""), want: undelivered},
-		"a repaired row":                 {letter: letter(logged, "a", ""), row: inKafka("", "b", ""), want: delivered},
-		"a rewind":                       {letter: letter(logged, "a", ""), row: inKafka(logged, "b", ""), want: delivered},
-		"a newer, equal row":             {letter: letter(logged, "a", ""), row: inKafka(later, "a", ""), want: ofOtherRow},
-		"another event":                  {letter: letter(logged, "a", "x"), row: inKafka("", "a", "y"), want: ofOtherRow},
-		"the same event":                 {letter: letter(polled, "a", "x"), row: inKafka(polled, "b", "x"), want: delivered},
-		"a row polled again":             {letter: letter(polled, "a", ""), row: inKafka(polled, "a", ""), want: delivered},
-		"a polled row with other values": {letter: letter(polled, "a", ""), row: inKafka(polled, "b", ""), want: byIDAlone},
-		"the repaired row of a later dead letter": {
-			letter: letter(logged, "a", ""), latest: letter(later, "a", ""), row: inKafka("", "a", ""), want: ofOtherRow,
-		},
-		"the same in poll mode": {
-			letter: letter(polled, "a", ""), latest: letter(polled, "b", ""), row: inKafka("", "c", ""), want: byIDAlone,
-		},
-	} {
-		if got := c.row.deliveryOf(c.letter, cmp.Or(c.latest, c.letter)); got != c.want {
-			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
@@ -74,10 +75,11 @@ const maxRounds = 5
 
 func (in *incident) fix(ctx context.Context) error {
 	in.Operator.ShowProblem(in.problem)
+	began := time.Now()
 	err := in.work(ctx)
 	// A row that was corrected in its table is listed as changed too. fixPoison has a cheaper way to settle its own.
 	if in.result.Published > 0 && in.problem.Code != problem.PoisonRow {
-		SettleListed(ctx, in.Relay, in.Source)
+		in.settleOthers(ctx, began)
 	}
 	if err == nil {
 		in.cleanUp(ctx)

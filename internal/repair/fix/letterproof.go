@@ -1,19 +1,21 @@
 package fix
 
 import (
-	"crypto/sha256"
-	"fmt"
 	"strings"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/router"
 )
 
 // A dead letter may be an event's only copy. It ends only if its own row is in Kafka, and ids are used again.
 
+// rowID has the table in lower case, because a dead letter has its rule's spelling.
 type rowID struct{ table, id string }
+
+func newRowID(table, id string) rowID { return rowID{strings.ToLower(table), id} }
+func rowOf(e *deadletter.Entry) rowID { return newRowID(e.Table, e.ID) }
 
 // tableRows are the rows that have the ids of some dead letters now.
 type tableRows map[rowID]*tableRow
@@ -24,6 +26,8 @@ type tableRow struct {
 
 	finding  verify.Finding
 	findings int // more than 1 if several rows share the id
+
+	standIn *router.Record // what a repair would publish; may be nil
 }
 
 func (t tableRows) of(id rowID) *tableRow {
@@ -34,16 +38,14 @@ func (t tableRows) of(id rowID) *tableRow {
 }
 
 func (t tableRows) addRecord(table, id string, rec *router.Record) {
-	row := t.of(rowID{table, id})
-	row.key, row.idempotencyKey = string(rec.Key), redrive.IdempotencyKey(rec)
-	if rec.Value != nil {
-		row.valueHash = fmt.Sprintf("%x", sha256.Sum256(rec.Value))
-	}
+	row := t.of(newRowID(table, id))
+	row.key, row.idempotencyKey = string(rec.Key), deadletter.IdempotencyKey(rec)
+	row.valueHash = deadletter.HashOf(rec.Value)
 }
 
 // addFinding keeps the finding that proves least.
 func (t tableRows) addFinding(f verify.Finding) error {
-	row := t.of(rowID{f.Table, f.ID})
+	row := t.of(newRowID(f.Table, f.ID))
 	row.findings++
 	if row.findings == 1 || f.Status != verify.Delivered || f.Relayed && row.finding.Status == verify.Delivered {
 		row.finding = f
@@ -54,38 +56,34 @@ func (t tableRows) addFinding(f verify.Finding) error {
 	return nil
 }
 
-// delivery says what a row proves about a dead letter with its id.
-type delivery int
+// identity says whether a row is that of a dead letter with its id.
+type identity int
 
 const (
-	undelivered delivery = iota // Kafka lacks the row too
-	delivered                   // Kafka has the dead letter's event
-	ofOtherRow                  // the row is a newer one
-	byIDAlone                   // Kafka has the row, which may be the corrected one or a newer one
+	sameRow   identity = iota
+	otherRow           // a newer one
+	byIDAlone          // it may be the corrected one or a newer one
 )
 
-// deliveryOf compares a dead letter with the row. latest is the last dead letter with that id.
-func (r *tableRow) deliveryOf(e, latest *redrive.Entry) delivery {
-	if r == nil || r.findings == 0 || r.finding.Status != verify.Delivered {
-		return undelivered
-	}
+// identityOf compares a dead letter with the row. latest is the last dead letter with that id.
+func (r *tableRow) identityOf(e, latest *deadletter.Entry) identity {
 	transaction, _, _ := strings.Cut(e.Position, "#")
 	_, err := gtid.Parse(transaction)
 	logged := err == nil // the position of a row that was read from its table is only its key
 	hasKeys := r.idempotencyKey != "" && e.IdempotencyKey != ""
 	switch {
 	case hasKeys && r.idempotencyKey == e.IdempotencyKey:
-		return delivered
+		return sameRow
 	case hasKeys:
-		return ofOtherRow
+		return otherRow
 	case logged && r.finding.Relayed && r.finding.Origin == verify.OriginOf(e.Position):
-		return delivered
+		return sameRow
 	case logged && (r.finding.Relayed || latest.Position != e.Position):
-		return ofOtherRow
+		return otherRow
 	case e.Hash != "" && r.valueHash == e.Hash && (r.key == e.Key || e.Key == ""):
-		return delivered
+		return sameRow
 	case !r.finding.Relayed && latest.Hash == e.Hash: // the relay has not published the row, so it is the one that failed
-		return delivered
+		return sameRow
 	}
 	return byIDAlone
 }

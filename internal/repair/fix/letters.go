@@ -1,72 +1,20 @@
 package fix
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"maps"
+	"fmt"
 	"slices"
+	"strings"
+	"time"
 
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/support/quote"
 )
 
-// maxLookedUp is how many dead letters are looked up in their tables at once. Kafka has room for that many discards.
-const maxLookedUp = 300
-
-// pendingLetters are the pending dead letters of a topic.
-type pendingLetters struct {
-	publishable, unpublishable int
-	first                      []redrive.Entry // at most maxLookedUp
-	// latest has, for each row of first, the last dead letter in any state with its id.
-	latest map[rowID]redrive.Entry
-	// unsure are those of first that have no complete record, and that only an id connects with a delivered row.
-	unsure []redrive.Entry
-	reused bool // the id of one of first is another row's now
-}
-
-func (p pendingLetters) count() int { return p.publishable + p.unpublishable }
-
-func listPending(ctx context.Context, q DeadLetters) (p pendingLetters, err error) {
-	p.latest = map[rowID]redrive.Entry{}
-	err = q.List(ctx, func(e *redrive.Entry) error {
-		id := rowID{e.Table, e.ID}
-		last, followed := p.latest[id]
-		if followed && !e.Time.Before(last.Time) || !followed && e.State == redrive.Pending && len(p.first) < maxLookedUp {
-			p.latest[id] = *e
-		}
-		switch {
-		case e.State != redrive.Pending:
-			return nil
-		case e.Unpublishable == nil:
-			p.publishable++
-		default:
-			p.unpublishable++
-		}
-		if len(p.first) < maxLookedUp {
-			p.first = append(p.first, *e)
-		}
-		return nil
-	})
-	return p, err
-}
-
-// rowsOf returns the rows of those dead letters that name theirs.
-func rowsOf(letters []redrive.Entry) (rows []loss.Rows) {
-	ids := map[string][]string{}
-	for _, e := range letters {
-		if e.ID != "" {
-			ids[e.Table] = append(ids[e.Table], loss.ID(e.ID))
-		}
-	}
-	for _, table := range slices.Sorted(maps.Keys(ids)) {
-		rows = append(rows, loss.Rows{Table: table, IDs: loss.NewIDs(ids[table]...)})
-	}
-	return rows
-}
+// This file carries out the plans for dead letters. A deadletter.Pass keeps their order, and stores their states.
 
 func (in *incident) fixDeadLetters(ctx context.Context) error {
 	topics := []string{in.problem.Topic}
@@ -86,252 +34,277 @@ func (in *incident) fixDeadLetters(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
+// fixLettersOf takes rounds for as long as they leave fewer dead letters.
 func (in *incident) fixLettersOf(ctx context.Context, topic string) error {
 	q, err := in.Source.OpenDeadLetters(ctx, topic)
 	if err != nil {
 		return err
 	}
 	defer q.Close()
-	pending, err := in.discardDelivered(ctx, q)
-	if err != nil {
-		return err
-	}
-	if pending, err = in.publishBeforeParked(ctx, q, pending); err != nil {
-		return err
-	}
-	var refused refusal
-	if pending.publishable > 0 {
-		if refused, err = in.redrive(ctx, q, pending); err != nil {
+
+	for before := -1; ; {
+		waiting, err := listLetters(ctx, q, deadletter.State.Waits)
+		switch {
+		case err != nil, waiting.count == 0:
 			return err
-		}
-		if pending, err = listPending(ctx, q); err != nil {
-			return err
-		}
-	}
-	for pending.count() > 0 {
-		before := pending.count()
-		if pending, err = in.endFirstLetters(ctx, q, pending, refused); err != nil {
-			return err
-		}
-		if pending.count() >= before {
+		case before >= 0 && waiting.count >= before:
 			return staysOpen("new dead letters keep coming", in.againAfter("remove their cause")...)
 		}
-	}
-	return nil
-}
+		before = waiting.count
 
-// aheadOfParked returns the dead letters that redrive would let a parked one overtake, and the earlier ones of their
-// keys.
-func aheadOfParked(letters []redrive.Entry) (ahead []redrive.Entry) {
-	parked, needed := map[[2]string]bool{}, map[[2]string]bool{} // by topic and key
-	for _, e := range slices.Backward(letters) {
-		key := [2]string{e.Topic, e.Key}
-		needed[key] = needed[key] || e.Unpublishable != nil && parked[key]
-		parked[key] = parked[key] || e.Parked()
-		if needed[key] {
-			ahead = append(ahead, e)
+		r := &letterRound{incident: in, q: q, plan: letterPlan{letterList: waiting}}
+		if err = r.prepare(ctx); err == nil {
+			err = r.execute(ctx)
+		}
+		r.plan.close()
+		if err != nil {
+			return err
 		}
 	}
-	return ahead
 }
 
-// publishBeforeParked keeps the order of parked keys. Their rows without a complete record come first, from the tables.
-func (in *incident) publishBeforeParked(
-	ctx context.Context, q DeadLetters, pending pendingLetters,
-) (left pendingLetters, err error) {
-	rows := rowsOf(aheadOfParked(pending.first))
-	if len(rows) == 0 {
-		return pending, nil
-	}
-	why, err := in.repairLetters(ctx, rows)
-	if err != nil {
-		return pending, err
-	}
-	if left, err = in.discardDelivered(ctx, q); err != nil || why == "" || in.GiveUp {
-		return left, err
-	}
-	return left, staysOpen(why+"; later rows of its key wait for it", in.letterSteps(refusal{})...)
+// letterRound is the work on one plan.
+type letterRound struct {
+	*incident
+
+	q     DeadLetters
+	plan  letterPlan
+	ended int // dead letters
+
+	// After the last pass:
+	last  deadletter.Result
+	stuck []*deadletter.Entry // they have failed in their turn; at most maxLookedUp
+	why   error               // of the first
 }
 
-// repairLetters publishes the rows of dead letters from their tables.
-func (in *incident) repairLetters(ctx context.Context, rows []loss.Rows) (why string, err error) {
-	request := namedRequest(rows...)
-	request.PastDeadLetters = true
-	found, err := in.repair(ctx, request)
-	return found.why, err
+// prepare makes the plan, and first repairs the few rows that cannot stand in.
+func (r *letterRound) prepare(ctx context.Context) error {
+	if err := r.makePlan(ctx); err != nil {
+		return err
+	}
+	letters := r.plan.withUse(r.plan.first, rowRepaired)
+	if len(letters) == 0 {
+		return nil
+	}
+	if _, err := r.repair(ctx, requestFor(letters)); err != nil {
+		return err
+	}
+	return r.makePlan(ctx)
 }
 
-// letterSteps begins with those that the problem lists before fix.
-func (in *incident) letterSteps(refused refusal) problem.Steps {
-	steps := in.correctOrGiveUp(correctRow)
-	if refused.why != "" { // fix would send the dead letter's record again, and not the row
-		steps = in.correctOrGiveUp("correct its topic")
-	}
-	for _, rows := range refused.rows {
-		replay := problem.Run(problem.Fix, "or correct the row and publish it with", in.Complete(rows.ReplayCommand()))
-		steps = slices.Insert(steps, 1, replay)
-	}
+func (r *letterRound) makePlan(ctx context.Context) error {
+	defer r.Operator.ShowProgress("")()
+	p := &r.plan
+	p.close()
+	p.lookUp = lookUp{}
 
-	listed := in.problem.Steps
-	causes := max(slices.IndexFunc(listed, func(s problem.Step) bool { return s.Kind != problem.Fix })-1, 0)
-	return slices.Concat(listed[:causes], steps)
-}
-
-// endFirstLetters publishes the rows of pending.first from their tables, which alone have them whole, or gives them
-// up. It returns the dead letters that are left.
-func (in *incident) endFirstLetters(
-	ctx context.Context, q DeadLetters, pending pendingLetters, refused refusal,
-) (left pendingLetters, err error) {
-	why := refused.why
-	if rows := rowsOf(pending.first); why == "" && len(rows) > 0 {
-		if why, err = in.repairLetters(ctx, rows); err != nil {
-			return pending, err
-		}
-		if left, err = in.discardDelivered(ctx, q); err != nil || left.count() < pending.count() {
-			return left, err
-		}
-		if len(left.unsure) > 0 && !in.GiveUp {
-			return in.discardUnsure(ctx, q, left)
-		}
-		if left.reused {
-			why = cmp.Or(why, "its dead letters have no complete record, and newer rows have taken their ids")
-		}
-	}
-	if !in.GiveUp {
-		return pending, staysOpen(cmp.Or(why, "its dead letters have no complete record, and their rows were not found"),
-			in.letterSteps(refused)...)
-	}
-	if err := in.agree(ctx, "give up %s", quote.Count(len(pending.first), "dead letter")); err != nil {
-		return pending, err
-	}
-	in.result.GaveUp = true
-	if err := discardLetters(ctx, q, pending.first); err != nil {
-		return pending, err
-	}
-	return listPending(ctx, q)
-}
-
-// discardUnsure ends the dead letters of pending.unsure, if the operator says that no unpublished row was deleted.
-func (in *incident) discardUnsure(ctx context.Context, q DeadLetters, pending pendingLetters) (pendingLetters, error) {
-	var rows []verify.Finding
-	for _, e := range pending.unsure {
-		rows = append(rows, verify.Finding{Table: e.Table, ID: e.ID})
-	}
-	d, err := in.doubtOfReuse(ctx, rows)
+	err := p.find(ctx, r.Job, p.first, time.Time{})
 	if err == nil {
-		_, err = in.resolve(ctx, d, "end "+quote.Count(len(rows), "dead letter"))
+		err = p.addStandIns(ctx)
 	}
-	if err == nil {
-		err = discardLetters(ctx, q, pending.unsure)
-	}
-	if err != nil {
-		return pending, err
-	}
-	return listPending(ctx, q)
-}
-
-// refusal says why Kafka takes no more dead letters, and whose rows those are. The zero value is none.
-type refusal struct {
-	why  string
-	rows []loss.Rows
-}
-
-// refusalOf takes the error of a redrive of some dead letters. It returns any other error than a refusal.
-func refusalOf(err error, letters []redrive.Entry) (refusal, error) {
-	var locations []string
-	if rejected, ok := errors.AsType[*redrive.RejectedError](err); ok {
-		locations = []string{rejected.Location.String()}
-	} else if missing, ok := errors.AsType[*redrive.MissingTopicError](err); ok {
-		locations = missing.Locations
-	} else {
-		return refusal{}, err
-	}
-
-	other := func(e redrive.Entry) bool { return !slices.Contains(locations, e.Location.String()) }
-	return refusal{err.Error(), rowsOf(slices.DeleteFunc(slices.Clone(letters), other))}, nil
-}
-
-func (in *incident) redrive(ctx context.Context, q DeadLetters, pending pendingLetters) (_ refusal, err error) {
-	err = in.agree(ctx, "publish %s, after newer rows of their keys", quote.Count(pending.publishable, "dead letter"))
-	if err != nil {
-		return refusal{}, err
-	}
-	done := in.Operator.ShowProgress("publishing dead letters")
-	result, err := q.Redrive(ctx, func(*redrive.Entry) {})
-	done()
-	in.notePublished(int64(result.Published), "dead letter")
-	if result.Published > 0 && ctx.Err() == nil {
-		in.result.Marked += q.MarkRedriven(ctx)
-	}
-	return refusalOf(err, pending.first)
-}
-
-// discardDelivered ends the dead letters whose rows are in their own topics, as after a repair, or after Kafka has
-// forgotten the progress of redrive. It returns the others.
-func (in *incident) discardDelivered(ctx context.Context, q DeadLetters) (pendingLetters, error) {
-	pending, err := listPending(ctx, q)
-	for more := err == nil; more; {
-		before := pending.count()
-		pending, err = in.discardFirstDelivered(ctx, q, pending)
-		more = err == nil && before > maxLookedUp && pending.count() < before
-	}
-	return pending, err
-}
-
-func (in *incident) discardFirstDelivered(
-	ctx context.Context, q DeadLetters, pending pendingLetters,
-) (pendingLetters, error) {
-	rows := rowsOf(pending.first)
-	if len(rows) == 0 {
-		return pending, nil
-	}
-	request := namedRequest(rows...)
-	current := tableRows{}
-	request.List, request.Marks, request.Visit = verify.Statuses(), true, current.addRecord
-	r, err := in.compare(ctx, request)
-	if err != nil {
-		return pending, err
-	}
-	defer r.Close()
-	if err := r.Each(ctx, current.addFinding); err != nil {
-		return pending, err
-	}
-	var done []redrive.Entry
-	for _, e := range pending.first {
-		switch id := (rowID{e.Table, e.ID}); current[id].deliveryOf(&e, new(pending.latest[id])) {
-		case delivered:
-			done = append(done, e)
-		case ofOtherRow:
-			pending.reused = true
-		case byIDAlone:
-			if e.Unpublishable != nil { // any other is published again
-				pending.unsure = append(pending.unsure, e)
-			}
-		case undelivered:
-		}
-	}
-	if len(done) == 0 {
-		return pending, nil
-	}
-	if len(in.result.Plan) == 0 {
-		if err := in.agree(ctx, "end %s whose rows Kafka has", quote.Count(len(done), "dead letter")); err != nil {
-			return pending, err
-		}
-	}
-	if err := in.mark(ctx, r); err != nil {
-		return pending, err
-	}
-	if err := discardLetters(ctx, q, done); err != nil {
-		return pending, err
-	}
-	return listPending(ctx, q)
-}
-
-func discardLetters(ctx context.Context, q DeadLetters, letters []redrive.Entry) error {
-	var s redrive.Selection
-	for _, e := range letters {
-		s.Locations = append(s.Locations, e.Location)
-	}
-	_, err := q.Discard(ctx, s, false)
+	p.decide(r.named())
 	return err
+}
+
+// execute publishes what it can, and then asks about the rest. It returns nil if another round may get further.
+func (r *letterRound) execute(ctx context.Context) error {
+	if err := r.publishLetters(ctx); err != nil {
+		return err
+	}
+
+	endRest := r.endUnsure
+	if r.GiveUp {
+		endRest = r.giveUp
+	}
+	if err := endRest(ctx); err != nil || r.last.Left() == 0 {
+		return err
+	}
+
+	unread := r.plan.count > len(r.plan.first) || len(r.plan.withUse(r.stuck, rowUnread)) > 0
+	if len(r.stuck) == 0 || unread && r.ended > 0 {
+		return nil
+	}
+	return r.staysStuck()
+}
+
+func (r *letterRound) publishLetters(ctx context.Context) error {
+	if err := r.pass(ctx, true); err != nil || r.last.Ended() == 0 {
+		return err
+	}
+
+	var parts []string
+	if n := r.last.Delivered; n > 0 {
+		parts = append(parts, "end "+quote.Count(n, "dead letter")+" whose rows Kafka has")
+	}
+	if n := r.last.Published + r.last.StoodIn; n > 0 {
+		parts = append(parts, "publish "+quote.Count(n, "dead letter")+" in order, after any newer rows that were not parked",
+			"where a record is incomplete or refused, take the row from its table")
+	}
+	if err := r.agree(ctx, "%s", strings.Join(parts, "; ")); err != nil {
+		return err
+	}
+
+	if r.last.Delivered > 0 {
+		if err := r.mark(ctx, r.plan.comparisons[0]); err != nil {
+			return err
+		}
+	}
+	return r.pass(ctx, false)
+}
+
+// endUnsure takes delivered rows for those of the dead letters, if the operator says that none was deleted unpublished.
+func (r *letterRound) endUnsure(ctx context.Context) error {
+	var rows []verify.Finding
+	for _, e := range r.plan.withUse(r.stuck, rowUnsure) {
+		rows = append(rows, verify.Finding{Table: e.Table, ID: e.ID})
+		r.plan.uses[e.Location] = rowDelivered
+	}
+	if len(rows) == 0 {
+		return nil
+	}
+
+	d, err := r.doubtOfReuse(ctx, rows)
+	if err == nil {
+		_, err = r.resolve(ctx, d, "end "+quote.Count(len(rows), "dead letter"))
+	}
+	if err != nil {
+		return err
+	}
+	return r.pass(ctx, false)
+}
+
+// giveUp ends the dead letters that have failed. Each of those behind them gets its own turn first.
+func (r *letterRound) giveUp(ctx context.Context) error {
+	letters := slices.DeleteFunc(slices.Clone(r.stuck), func(e *deadletter.Entry) bool { return !r.plan.mayGiveUp(e) })
+	if len(letters) == 0 {
+		return nil
+	}
+
+	plan := fmt.Sprintf("give up %s that cannot be published: %s",
+		quote.Count(len(letters), "dead letter"), namesOf(letters))
+	if r.last.Held > 0 {
+		plan += fmt.Sprintf("; then publish the %d after that, and give up only those that fail too", r.last.Held)
+	}
+	if err := r.agree(ctx, "%s", plan); err != nil {
+		return err
+	}
+	r.plan.giveUp = true
+	return r.pass(ctx, false)
+}
+
+// pass gives each waiting dead letter its turn, or only foresees the result.
+func (r *letterRound) pass(ctx context.Context, dryRun bool) error {
+	var givenUp []*deadletter.Entry
+	r.stuck, r.why = nil, nil
+	report := func(e *deadletter.Entry, why error) {
+		switch {
+		case !e.State.Waits():
+			givenUp = append(givenUp, e)
+		case errors.Is(why, deadletter.ErrHeld), len(r.stuck) == maxLookedUp:
+		case len(r.stuck) == 0:
+			r.stuck, r.why = []*deadletter.Entry{e}, why
+		default:
+			r.stuck = append(r.stuck, e)
+		}
+	}
+
+	var markErr error
+	repaired := func(letters []*deadletter.Entry) { markErr = errors.Join(markErr, r.markStandIns(ctx, letters)) }
+
+	done := r.Operator.ShowProgress("going through the dead letters")
+	result, err := r.q.Publish(ctx, deadletter.Plan{
+		DryRun: dryRun, Remedy: r.plan.remedy, Report: report, Repaired: repaired,
+	})
+	done()
+	r.last = result
+	if dryRun {
+		return err
+	}
+
+	r.ended += result.Ended()
+	r.notePublished(int64(result.StoodIn), "row")
+	r.notePublished(int64(result.Published), "dead letter")
+	if result.Published > 0 && ctx.Err() == nil {
+		r.result.Marked += r.q.MarkRedriven(ctx)
+	}
+	if errors.Is(err, deadletter.ErrFull) && len(r.stuck) > 0 {
+		return r.staysStuck()
+	}
+	if len(givenUp) > 0 {
+		r.result.GaveUp = true
+		r.say("Gave up %s: %s.", quote.Count(len(givenUp), "dead letter"), namesOf(givenUp))
+	}
+	if markErr != nil {
+		r.say(`Warning: cannot mark the published rows: %v; "outbox-relay verify --repair" marks them.`, markErr)
+	}
+	return err
+}
+
+// markWait is how long an interrupted fix may take to mark the rows that it has published.
+const markWait = 2 * time.Second
+
+func (r *letterRound) markStandIns(ctx context.Context, letters []*deadletter.Entry) error {
+	acked := map[rowID]bool{}
+	for _, e := range letters {
+		acked[rowOf(e)] = true
+	}
+
+	lasting, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(markWait, cancel) })()
+
+	tables := r.plan.comparisons[0]
+	n, err := tables.MarkRepaired(lasting, func(table, id string) bool { return acked[newRowID(table, id)] })
+	r.result.Marked += n
+	return err
+}
+
+// staysStuck describes the first dead letter that has failed.
+func (r *letterRound) staysStuck() error {
+	e := r.stuck[0]
+	parts := []string{fmt.Sprintf("%s cannot be published: %s",
+		quote.Count(r.last.Unpublishable+r.last.Refused, "dead letter"), namesOf(r.stuck))}
+
+	if errors.As(r.why, new(*deadletter.RefusedError)) {
+		parts = append(parts, fmt.Sprintf("%s is refused: %v", e.Location, r.why))
+	} else {
+		parts = append(parts, e.Location.String()+" has no complete record")
+	}
+	if why := r.plan.whyNoRow(e); why != "" {
+		parts = append(parts, why)
+	}
+	if r.last.Held > 0 {
+		parts = append(parts, quote.Counted(r.last.Held, "later one waits", "later ones wait")+", to keep the order")
+	}
+	return staysOpen(strings.Join(parts, "; "), r.stepsFor(e)...)
+}
+
+func (r *letterRound) stepsFor(e *deadletter.Entry) problem.Steps {
+	correction := correctRow
+	switch use := r.plan.uses[e.Location]; {
+	case use == rowNeedsID:
+		return problem.Steps{r.step(problem.Publish, "to publish it as it is now, run", "")}
+	case !r.plan.mayGiveUp(e):
+		return r.againAfter("wait until that has ended")
+	case e.ID == "":
+		correction = "correct its topic, or insert its event again and give the old row up"
+	}
+
+	// The problem lists the steps that remove a cause before that of fix.
+	listed := r.problem.Steps
+	causes := max(slices.IndexFunc(listed, func(s problem.Step) bool { return s.Kind != problem.Fix })-1, 0)
+	return slices.Concat(listed[:causes], r.againAfter(correction),
+		problem.Steps{r.giveUpStep("to do without those that cannot be published, run")})
+}
+
+// namesOf names the rows of the first few dead letters.
+func namesOf(letters []*deadletter.Entry) string {
+	var names []string
+	for _, e := range letters[:min(len(letters), shownRows)] {
+		names = append(names, e.Row())
+	}
+	if len(letters) > shownRows {
+		names = append(names, `and more that "outbox-relay dead-letter list --all" shows`)
+	}
+	return strings.Join(names, ", ")
 }

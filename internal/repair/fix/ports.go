@@ -6,10 +6,10 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -36,6 +36,9 @@ type Source interface {
 	// CompareLeftovers is verify.Verifier.CompareLeftovers for a table, or for all. only may be nil. The caller
 	// closes the result.
 	CompareLeftovers(ctx context.Context, table router.TableName, only *outboxread.Named) (Comparison, error)
+	// DeleteReadBack deletes the rows that are due under a delayed delete and that Kafka has, if they are marked as
+	// failed or are named. nil names all. The relay stops looking for the records of such rows soon after they are due.
+	DeleteReadBack(ctx context.Context, also *outboxread.Named) (deleted int64, err error)
 	// PublishUpdated publishes the current values of a table's listed rows, and applies after_publish to them. whole
 	// is false if it has left some out.
 	PublishUpdated(ctx context.Context, table router.TableName) (published int64, whole bool, err error)
@@ -58,6 +61,8 @@ type Comparison interface {
 	CheckRepair() error
 	RepairKeys(ctx context.Context) (int, error)
 	Repair(ctx context.Context) (repaired int64, err error)
+	EachRepair(ctx context.Context, visit func(table, id string, rec *router.Record)) error
+	MarkRepaired(ctx context.Context, acked func(table, id string) bool) (marked int64, err error)
 	Markable() int64
 	MarkDelivered(ctx context.Context) (marked int64, err error)
 	Deletable() int64
@@ -69,11 +74,11 @@ type Comparison interface {
 
 // DeadLetters has the methods of a redrive.Queue.
 type DeadLetters interface {
-	List(ctx context.Context, visit func(*redrive.Entry) error) error
-	Redrive(ctx context.Context, report func(*redrive.Entry)) (redrive.Result, error)
+	List(ctx context.Context, visit func(*deadletter.Entry) error) error
+	Publish(ctx context.Context, plan deadletter.Plan) (deadletter.Result, error)
 	// MarkRedriven applies after_publish to the rows of the published dead letters. It warns of errors itself.
 	MarkRedriven(ctx context.Context) (rows int64)
-	Discard(ctx context.Context, s redrive.Selection, dryRun bool) ([]string, error)
+	End(ctx context.Context, s deadletter.Selection, as deadletter.State, dryRun bool) ([]string, error)
 	Close()
 }
 

@@ -1,14 +1,18 @@
 package fix
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 )
 
@@ -28,19 +32,123 @@ func Recount(ctx context.Context, r Relay, code problem.Code) {
 	}
 }
 
-// SettleListed takes the skipped and the changed rows off their lists, as far as commands have published them.
-func SettleListed(ctx context.Context, r Relay, s Source) {
-	c, err := s.Checkpoint(ctx)
+// Published describes what a command has just sent to the rules' topics.
+type Published struct {
+	Since time.Time // when it began
+	// Redriven is set if it has ended dead letters itself, so that their rows are not known here.
+	Redriven bool
+}
+
+// Settle follows any other command that has published rows. It ends the dead letters and the listed rows that Kafka now
+// has, marks or deletes those rows, and has the relay count again. It returns how many it has marked or deleted, also
+// with an error. It needs no Operator.
+func (j *Job) Settle(ctx context.Context, p Published) (changed int64, err error) {
+	defer Recount(ctx, j.Relay, problem.RowsPending)
+	defer Recount(ctx, j.Relay, problem.DeadLetters)
+
+	var rows []loss.Rows
+	if !p.Redriven {
+		_ = j.Source.WithLock(ctx, func() error { // a running fix ends them itself
+			rows = j.endLetters(ctx, p.Since)
+			return nil
+		})
+	}
+	rows = append(rows, j.endListed(ctx)...)
+
+	for _, some := range rows {
+		n, markErr := j.markDelivered(ctx, some)
+		changed, err = changed+n, cmp.Or(err, markErr)
+	}
+
+	named := outboxread.NewNamed(rows...)
+	if p.Redriven {
+		named = nil
+	}
+	deleted, deleteErr := j.Source.DeleteReadBack(ctx, named)
+	return changed + deleted, cmp.Or(err, deleteErr)
+}
+
+// settleOthers is the part of Settle that is left after a fixer, which marks and deletes by its own plan.
+func (in *incident) settleOthers(ctx context.Context, since time.Time) {
+	if in.problem.Code != problem.DeadLetters && len(in.endLetters(ctx, since)) > 0 {
+		Recount(ctx, in.Relay, problem.DeadLetters)
+	}
+	in.endListed(ctx)
+}
+
+func (j *Job) markDelivered(ctx context.Context, rows loss.Rows) (int64, error) {
+	q := namedRequest(rows)
+	q.Marks = true
+	r, err := j.Source.Compare(ctx, q)
 	if err != nil {
-		return
+		return 0, err
+	}
+	defer r.Close()
+	return r.MarkDelivered(ctx)
+}
+
+// endLetters stores as repaired the dead letters whose rows were published since some time, and returns those rows.
+func (j *Job) endLetters(ctx context.Context, since time.Time) []loss.Rows {
+	var ended []*deadletter.Entry
+	topics, _ := j.Source.DeadLetterTopics(ctx)
+	for _, topic := range topics {
+		q, err := j.Source.OpenDeadLetters(ctx, topic)
+		if err != nil {
+			continue
+		}
+
+		var s deadletter.Selection
+		for _, e := range j.deliveredLetters(ctx, q, since) {
+			s.Locations = append(s.Locations, e.Location)
+			ended = append(ended, e)
+		}
+		if len(s.Locations) > 0 {
+			_, _ = q.End(ctx, s, deadletter.Repaired, false)
+		}
+		q.Close()
+	}
+	return rowsOf(ended)
+}
+
+// deliveredLetters first reads only the new records. It reads the older ones for the rows that it has found, because
+// they show whether an id was used again.
+func (j *Job) deliveredLetters(ctx context.Context, q DeadLetters, since time.Time) []*deadletter.Entry {
+	list, err := listLetters(ctx, q, deadletter.State.ExcusesRow)
+	if err != nil {
+		return nil
+	}
+
+	for _, from := range []time.Time{since, {}} {
+		p := letterPlan{letterList: list}
+		err := p.find(ctx, j, list.first, from)
+		p.decide(false)
+		p.close()
+		if err != nil {
+			return nil
+		}
+		list.first = p.withUse(list.first, rowDelivered)
+	}
+	return list.first
+}
+
+// endListed takes the skipped and the changed rows off their lists, as far as commands have published them. It returns
+// those rows.
+func (j *Job) endListed(ctx context.Context) (rows []loss.Rows) {
+	c, err := j.Source.Checkpoint(ctx)
+	if err != nil {
+		return nil
 	}
 	for _, n := range listedIn(c) {
-		ids, err := publishedByCommand(ctx, s, &n, verify.Halted{})
+		ids, err := publishedByCommand(ctx, j.Source, &n, verify.Halted{})
 		if err != nil {
-			return
+			break
 		}
-		dismissRows(ctx, r, &n, ids)
+		if len(ids) > 0 {
+			rows = append(rows, n.Rows())
+		}
+		dismissRows(ctx, j.Relay, &n, ids)
 	}
+	return rows
 }
 
 func listedIn(c *checkpoint.Checkpoint) []updated.Notice {

@@ -14,6 +14,7 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/support/backoff"
@@ -37,12 +38,12 @@ var (
 type waiting struct {
 	count         int
 	unpublishable int
-	unreached     int // by redrive; only these park their keys
+	parks         bool // one of them
 	oldest        time.Time
-	reasons       []string      // each once, and at most maxReasons
-	first         []Entry       // at most shownLetters
-	largest       *Entry        // of those that were too large for their topics; may be nil
-	rows          []pendingRows // by partition; only for a whole topic
+	reasons       []string           // each once, and at most maxReasons
+	first         []deadletter.Entry // at most shownLetters
+	largest       *deadletter.Entry  // of those that were too large for their topics; may be nil
+	rows          []pendingRows      // by partition; only for a whole topic
 }
 
 func (w *waiting) add(more waiting) {
@@ -54,7 +55,7 @@ func (w *waiting) add(more waiting) {
 	}
 	w.count += more.count
 	w.unpublishable += more.unpublishable
-	w.unreached += more.unreached
+	w.parks = w.parks || more.parks
 	w.first = append(slices.Clip(w.first), more.first[:min(len(more.first), shownLetters-len(w.first))]...)
 
 	for _, reason := range more.reasons {
@@ -64,8 +65,8 @@ func (w *waiting) add(more waiting) {
 	}
 }
 
-func waitingOf(e *Entry) waiting {
-	w := waiting{count: 1, oldest: e.Time, reasons: []string{e.Reason}, first: []Entry{*e}}
+func waitingOf(e *deadletter.Entry) waiting {
+	w := waiting{count: 1, parks: e.Parks, oldest: e.Time, reasons: []string{e.Reason}, first: []deadletter.Entry{*e}}
 	if e.Unpublishable != nil {
 		w.unpublishable = 1
 	}
@@ -96,8 +97,10 @@ type Backlog struct {
 	// Topics returns the topics to measure. Run calls it until it succeeds, and again for a dead letter if there was none.
 	Topics func(context.Context) ([]string, error)
 	// Parks reports whether later rows of a key follow its dead letter to that topic.
-	Parks  func(topic string) bool
-	Logger *slog.Logger
+	Parks func(topic string) bool
+	// IDHeaders is that of deadletter.Options.
+	IDHeaders func(table string) []string
+	Logger    *slog.Logger
 
 	counting sync.Mutex   // keeps an older count from replacing a newer one
 	counted  atomic.Bool  // all topics, since Run began
@@ -275,27 +278,32 @@ func (b *Backlog) measure(ctx context.Context, tallies map[string]map[int32]*tal
 func (b *Backlog) count(ctx context.Context, topic string, partitions map[int32]*tally) (total waiting, err error) {
 	ctx, disconnect := context.WithCancel(ctx)
 	defer disconnect()
-	q := &Queue{o: Options{Relay: b.Relay, Topic: topic}, disconnect: disconnect}
-	if q.topic, err = kafka.OpenLetters(ctx, b.Kafka, topic, Group(b.Relay)); err != nil {
-		return total, err
-	}
-	defer q.Close()
-	places, err := q.topic.Places(ctx)
-	if err == nil {
-		err = q.parseDiscards(places)
-	}
+	letters, err := kafka.OpenLetters(ctx, b.Kafka, topic, deadletter.Group(b.Relay))
 	if err != nil {
 		return total, err
 	}
+	defer letters.Close()
+
+	places, err := letters.Places(ctx)
+	if err != nil {
+		return total, err
+	}
+	progress, err := deadletter.NewProgress(deadletter.Options{
+		Relay: b.Relay, Topic: topic, ParksKeys: b.Parks != nil && b.Parks(topic), IDHeaders: b.IDHeaders,
+	}, places)
+	if err != nil {
+		return total, err
+	}
+
 	for partition, place := range places {
 		t := cmp.Or(partitions[partition], &tally{})
 		partitions[partition] = t
 		unchanged := place == t.place
-		if err := b.update(ctx, q, partition, place, t); err != nil {
+		if err := b.update(ctx, letters, progress, partition, place, t); err != nil {
 			return total, err
 		}
 		if unchanged {
-			b.renew(ctx, q.topic, partition, t)
+			b.renew(ctx, letters, partition, t)
 		}
 		total.add(t.waiting)
 		total.rows = append(total.rows, pendingRows{first: slices.Clone(t.rows.first), counts: maps.Clone(t.rows.counts)})
@@ -304,16 +312,16 @@ func (b *Backlog) count(ctx context.Context, topic string, partitions map[int32]
 }
 
 // update brings the tally of a partition up to date. After an error it is unchanged.
-func (b *Backlog) update(ctx context.Context, q *Queue, partition int32, place kafka.Place, t *tally) error {
+func (b *Backlog) update(
+	ctx context.Context, letters *kafka.Letters, progress *deadletter.Progress,
+	partition int32, place kafka.Place, t *tally,
+) error {
 	var found waiting
 	var rows, seenBefore pendingRows
 	read := t.read
-	restarted, err := q.topic.Follow(ctx, partition, place, &read, func(message kafka.Letter) error {
-		if e, _ := q.classify(message); e != nil && e.State == Pending {
+	restarted, err := letters.Follow(ctx, partition, place, &read, func(message kafka.Letter) error {
+		if e := progress.Classify(message); e != nil && e.State.Waits() {
 			found.add(waitingOf(e))
-			if !message.Done {
-				found.unreached++
-			}
 			rows.add(e)
 			if t.rows.mayHave(e) {
 				seenBefore.add(e)

@@ -12,6 +12,7 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
@@ -68,7 +69,7 @@ func TestBacklogCountsOnlyWaitingDeadLetters(t *testing.T) {
 }
 
 func (f *fixture) letters() *kafka.Letters {
-	l, err := kafka.OpenLetters(f.t.Context(), f.o.Kafka, f.o.Topic, redrive.Group(f.o.Relay))
+	l, err := kafka.OpenLetters(f.t.Context(), f.o.Kafka, f.o.Topic, deadletter.Group(f.o.Relay))
 	f.must(err)
 	f.t.Cleanup(func() { l.Close() })
 	return l

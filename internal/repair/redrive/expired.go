@@ -6,6 +6,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/updated"
 )
@@ -32,7 +33,7 @@ type pendingRows struct {
 	newest time.Time
 }
 
-func (p *pendingRows) add(e *Entry) {
+func (p *pendingRows) add(e *deadletter.Entry) {
 	p.merge(pendingRows{
 		first: []letterRow{{e.Location.Offset, e.Table, e.ID}}, counts: map[string]int64{e.Table: 1},
 		last: e.Location.Offset, newest: e.Time,
@@ -54,7 +55,7 @@ func (p *pendingRows) merge(later pendingRows) {
 }
 
 // mayHave is false for a dead letter that came after them all. A re-created topic uses their offsets again.
-func (p *pendingRows) mayHave(e *Entry) bool {
+func (p *pendingRows) mayHave(e *deadletter.Entry) bool {
 	return e.Location.Offset <= p.last && !e.Time.After(p.newest)
 }
 

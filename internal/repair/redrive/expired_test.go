@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"testing"
 
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/relay"
 )
 
@@ -11,8 +12,9 @@ func TestEachExpiredDeadLetterIsCountedOnce(t *testing.T) {
 	t.Parallel()
 	between := func(from, to int) (p pendingRows) {
 		for i := from; i < to; i++ {
-			p.add(&Entry{
-				DeadLetterInfo: relay.DeadLetterInfo{Table: "db.t", ID: strconv.Itoa(i)}, Location: Location{Offset: int64(i)},
+			p.add(&deadletter.Entry{
+				DeadLetterInfo: relay.DeadLetterInfo{Table: "db.t", ID: strconv.Itoa(i)},
+				Location:       deadletter.Location{Offset: int64(i)},
 			})
 		}
 		return p

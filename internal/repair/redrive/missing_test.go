@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"outbox-relay/internal/repair/redrive"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -15,13 +15,13 @@ func TestAMissingTopicNeitherBlocksNorRepeatsOtherDeadLetters(t *testing.T) {
 	for _, f.target = range []string{missing, good, missing, good} {
 		f.append("p")
 	}
-	ignore := func(*redrive.Entry) {}
-	got, err := f.open().DryRun(t.Context(), ignore)
+	ignore := func(*deadletter.Entry) {}
+	got, err := f.open().Redrive(t.Context(), true, ignore)
 	if got.Published != 2 || err == nil {
 		t.Fatalf("the dry run: %+v, %v", got, err)
 	}
 	for _, want := range []int{2, 0} {
-		got, err = f.open().Redrive(t.Context(), ignore)
+		got, err = f.open().Redrive(t.Context(), false, ignore)
 		if got.Published != want || err == nil || !strings.Contains(err.Error(), missing) || f.states() != "p+p+" {
 			t.Fatalf("want %d published: %+v, %v, %s", want, got, err, f.states())
 		}
@@ -29,7 +29,7 @@ func TestAMissingTopicNeitherBlocksNorRepeatsOtherDeadLetters(t *testing.T) {
 
 	f.must(f.discard(2))
 	f.must(sandbox.SharedKafka(t).CreateTopic(t.Context(), missing, 1, 1, nil))
-	got, err = f.open().Redrive(t.Context(), ignore)
+	got, err = f.open().Redrive(t.Context(), false, ignore)
 	if got.Published != 1 || err != nil || f.states() != "++-+" {
 		t.Errorf("with the topic: %+v, %v, %s", got, err, f.states())
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
@@ -18,7 +19,7 @@ func (b *Backlog) Problems() (problems []problem.Problem) {
 	if known := b.known.Load(); known != nil {
 		for _, topic := range slices.Sorted(maps.Keys(*known)) {
 			if w := (*known)[topic]; w.count > 0 {
-				p := w.problem(topic, b.Parks != nil && b.Parks(topic))
+				p := w.problem(topic)
 				p.Steps = append(b.roomFor(w.largest), p.Steps...)
 				problems = append(problems, p)
 			}
@@ -35,7 +36,7 @@ func (b *Backlog) Problems() (problems []problem.Problem) {
 }
 
 // roomFor returns the step that lets a dead letter's own topic take it. e may be nil.
-func (b *Backlog) roomFor(e *Entry) problem.Steps {
+func (b *Backlog) roomFor(e *deadletter.Entry) problem.Steps {
 	const keyAndHeaders = 64 << 10
 	if e == nil {
 		return nil
@@ -44,30 +45,28 @@ func (b *Backlog) roomFor(e *Entry) problem.Steps {
 		b.Commands.AllowSize(e.Topic, int(e.Size)+keyAndHeaders))}
 }
 
-func (w *waiting) problem(topic string, parks bool) problem.Problem {
+func (w *waiting) problem(topic string) problem.Problem {
 	p := problem.Problem{
 		Code: problem.DeadLetters, Topic: topic, Since: w.oldest.UTC(), Rows: problem.Rows{Count: int64(w.count)},
 	}
 	var named []string
 	for _, e := range w.first {
-		name := e.Table
 		if e.ID != "" {
-			name += " id " + e.ID
 			p.Rows.FirstIDs = append(p.Rows.FirstIDs, e.ID)
 		}
-		named = append(named, fmt.Sprintf("%s (%s)", name, e.Reason))
+		named = append(named, e.Row())
 	}
 	if w.count > len(named) {
 		named = append(named, "...")
 	}
 	p.What = fmt.Sprintf("%s %s in topic %s: %s", quote.Count(w.count, "row"),
 		quote.Plural(w.count, "is a dead letter", "are dead letters"), topic, strings.Join(named, ", "))
-	if parks && w.unreached > 0 {
+	if w.parks {
 		p.Effects = []string{"later rows of their keys become dead letters too"}
 	}
 	command := func(verb string) string { return "outbox-relay dead-letter " + verb + " --topic " + quote.Shell(topic) }
 	p.Steps = problem.Steps{problem.Run(problem.Find, "to see the causes, run", command("list"))}
-	if w.unpublishable == 0 { // otherwise redrive would let later rows of a key overtake
+	if w.unpublishable == 0 { // only fix can publish the others
 		p.Steps = append(p.Steps, problem.Run(problem.Publish, "remove each cause, and then run", command("redrive")))
 		return p
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
@@ -41,7 +42,9 @@ func newFixtureOn(t *testing.T, k *sandbox.Kafka, kinds string) *fixture {
 	t.Helper()
 	topic := k.NewTopic(t, 1, nil)
 	f := &fixture{t: t, target: k.NewTopic(t, 1, nil)}
-	f.o = redrive.Options{Kafka: kafka.Options{Brokers: k.Addrs()}, Relay: topic, Topic: topic}
+	f.o = redrive.Options{
+		Kafka: kafka.Options{Brokers: k.Addrs()}, Options: deadletter.Options{Relay: topic, Topic: topic},
+	}
 	f.append(kinds)
 	return f
 }
@@ -93,20 +96,21 @@ func (f *fixture) open() *redrive.Queue {
 func (f *fixture) states() string {
 	f.t.Helper()
 	states := []byte(strings.Repeat(string(otherRelay), len(f.kinds)))
-	f.must(f.open().List(f.t.Context(), func(e *redrive.Entry) error {
+	f.must(f.open().List(f.t.Context(), func(e *deadletter.Entry) error {
 		at := e.Location.Offset
-		states[at] = [...]byte{redrive.Pending: f.kinds[at], redrive.Published: '+', redrive.Discarded: '-'}[e.State]
+		signs := [...]byte{deadletter.Waiting: f.kinds[at], deadletter.Redriven: '+', deadletter.GivenUp: '-'}
+		states[at] = signs[e.State]
 		return nil
 	}))
 	return string(states)
 }
 
 func (f *fixture) discard(offsets ...int) error {
-	s := redrive.Selection{Unpublishable: len(offsets) == 0}
+	s := deadletter.Selection{Unpublishable: len(offsets) == 0}
 	for _, offset := range offsets {
-		s.Locations = append(s.Locations, redrive.Location{Offset: int64(offset)})
+		s.Locations = append(s.Locations, deadletter.Location{Offset: int64(offset)})
 	}
-	_, err := f.open().Discard(f.t.Context(), s, false)
+	_, err := f.open().End(f.t.Context(), s, deadletter.GivenUp, false)
 	return err
 }
 
@@ -135,7 +139,7 @@ func TestStatesFollowAModelUnderRandomCommands(t *testing.T) {
 			f.must(f.discard())
 			want = strings.ReplaceAll(want, string(unpublishable), "-")
 		default:
-			got, err := f.open().Redrive(t.Context(), func(*redrive.Entry) {})
+			got, err := f.open().Redrive(t.Context(), false, func(*deadletter.Entry) {})
 			if err != nil || got.Published != strings.Count(want, "p") || got.Unpublishable != strings.Count(want, "u") {
 				t.Fatalf("step %d: redriving %s: %+v, %v", step, want, got, err)
 			}
@@ -191,7 +195,7 @@ func TestFailedDiscardChangesNothing(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, strings.Repeat("pu", 2000))
 	var tooMany []int
-	for i := range 2000 {
+	for i := 1; i < 2000; i++ { // the first one waits
 		tooMany = append(tooMany, 2*i)
 	}
 	for _, offsets := range [][]int{{0, 4000}, tooMany} {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"outbox-relay/internal/repair/redrive"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -15,7 +15,7 @@ func (f *fixture) coordinator() *sarama.Broker {
 	client, err := sarama.NewClient(f.o.Kafka.Brokers, nil)
 	f.must(err)
 	f.t.Cleanup(func() { _ = client.Close() })
-	broker, err := client.Coordinator(redrive.Group(f.o.Relay))
+	broker, err := client.Coordinator(deadletter.Group(f.o.Relay))
 	f.must(err)
 	return broker
 }
@@ -24,11 +24,11 @@ func (f *fixture) coordinator() *sarama.Broker {
 func (f *fixture) copyState(to *fixture) {
 	f.t.Helper()
 	stored, err := f.coordinator().FetchOffset(
-		sarama.NewOffsetFetchRequest(sarama.V2_5_0_0, redrive.Group(f.o.Relay), map[string][]int32{f.o.Topic: {0}}))
+		sarama.NewOffsetFetchRequest(sarama.V2_5_0_0, deadletter.Group(f.o.Relay), map[string][]int32{f.o.Topic: {0}}))
 	f.must(err)
 	place := stored.GetBlock(f.o.Topic, 0)
 	req := &sarama.OffsetCommitRequest{
-		Version: 6, ConsumerGroup: redrive.Group(to.o.Relay), ConsumerGroupGeneration: -1,
+		Version: 6, ConsumerGroup: deadletter.Group(to.o.Relay), ConsumerGroupGeneration: -1,
 	}
 	req.AddBlockWithLeaderEpoch(to.o.Topic, 0, place.Offset, -1, 0, place.Metadata)
 	_, err = to.coordinator().CommitOffset(req)
@@ -40,7 +40,7 @@ func TestStateOfOtherDeadLettersIsReported(t *testing.T) {
 	for want, change := range map[string]func(*fixture){
 		"p--": func(f *fixture) { f.must(f.discard(1, 2)) },
 		"+++": func(f *fixture) {
-			_, err := f.open().Redrive(f.t.Context(), func(*redrive.Entry) {})
+			_, err := f.open().Redrive(f.t.Context(), false, func(*deadletter.Entry) {})
 			f.must(err)
 		},
 	} {

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +13,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
@@ -66,7 +66,7 @@ func idOf(rec *router.Record) string {
 
 // letter is what matching needs of a dead letter.
 type letter struct {
-	at               Location
+	at               deadletter.Location
 	position, table  string
 	published, fresh bool  // fresh: by this Queue
 	passed           bool  // by the group's offset, which alone does not prove that it was published
@@ -125,17 +125,12 @@ type letters map[fingerprint][]letter
 
 func (q *Queue) letters(ctx context.Context) (letters, error) {
 	all := letters{}
-	err := q.topic.Read(ctx, kafka.Reading{All: true}, func(message kafka.Letter) error {
-		e, rec := q.classify(message)
-		if e == nil {
-			return nil
-		}
+	err := q.Read(ctx, kafka.Reading{All: true}, func(e *deadletter.Entry, message kafka.Letter) error {
 		l := letter{at: e.Location, position: e.Position, table: strings.ToLower(e.Table), timestamp: e.Timestamp}
-		l.passed = e.State == Published
-		l.spent = message.Offset < q.discards[message.Partition].Published.Spent
-		acked := q.acked[digestOf(message)]
-		l.published, l.fresh = acked != notAcked, acked == ackedNow
-		if rec != nil {
+		acked, spent := q.ProofOf(message)
+		l.passed, l.spent = e.State == deadletter.Redriven, spent
+		l.published, l.fresh = acked != deadletter.NotAcked, acked == deadletter.AckedNow
+		if rec, err := relay.Redrive(message.Record); err == nil {
 			l.headers, l.names = headersOf(rec), headerNames(rec)
 		}
 		identity := idOf(message.Record)
@@ -145,7 +140,7 @@ func (q *Queue) letters(ctx context.Context) (letters, error) {
 			}
 		}
 		l.anonymous = identity == ""
-		hashes := []string{cmp.Or(hashOf(message.Record.Value), e.Hash)}
+		hashes := []string{cmp.Or(deadletter.HashOf(message.Record.Value), e.Hash)}
 		if isCloudEvent(message.Record.Value) {
 			hashes = append(hashes, timelessHash(message.Record.Value))
 		}
@@ -256,7 +251,7 @@ func (q *Queue) markRows(ctx context.Context, o Outbox, matched map[string]bool)
 	result.Unmatched = len(unmatched)
 	result.Rows, err = o.Rows.MarkOrDelete(ctx, proven)
 	if err == nil && len(proven) > 0 && result.Rows == len(proven) {
-		err = q.spend(ctx, all, matched)
+		err = q.spend(all, matched)
 	}
 	return result, err
 }
@@ -336,7 +331,7 @@ func (r *rerouter) fingerprints(ctx context.Context, row *mark.FailedRow) (print
 		return nil, nil
 	}
 	_, _ = r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 2e9}, 0, &r.other)
-	hashes, identities := []string{hashOf(r.rec.Value)}, []string{"row " + string(row.Name), idOf(&r.rec)}
+	hashes, identities := []string{deadletter.HashOf(r.rec.Value)}, []string{"row " + string(row.Name), idOf(&r.rec)}
 	switch {
 	case !bytes.Equal(r.rec.Value, r.other.Value): // it holds the commit time, which is unknown too
 		if !isCloudEvent(r.rec.Value) || timelessHash(r.rec.Value) != timelessHash(r.other.Value) {
@@ -348,7 +343,7 @@ func (r *rerouter) fingerprints(ctx context.Context, row *mark.FailedRow) (print
 		if _, mismatch := errors.AsType[*router.Poison](err); err != nil && !mismatch {
 			return nil, err
 		}
-		hashes = append(hashes, hashOf(r.rec.Value))
+		hashes = append(hashes, deadletter.HashOf(r.rec.Value))
 		identities = append(identities, idOf(&r.rec))
 	}
 	for _, identity := range identities {
@@ -383,14 +378,32 @@ func isCloudEvent(value []byte) bool { return bytes.HasPrefix(value, []byte(`{"s
 func timelessHash(value []byte) string {
 	before, rest, _ := bytes.Cut(value, []byte(`,"time":"`))
 	_, after, _ := bytes.Cut(rest, []byte(`"`))
-	return "timeless " + hashOf(slices.Concat(before, after))
+	return "timeless " + deadletter.HashOf(slices.Concat(before, after))
 }
 
-// hashOf is like the header dead-letter-sha256.
-func hashOf(value []byte) string {
-	if value == nil {
-		return ""
+// spend stores how far the published dead letters have been matched to their rows. It stops at one that has not,
+// because the relay may have yet to mark its row as failed.
+func (q *Queue) spend(all letters, matched map[string]bool) error {
+	unspent := map[int32][]letter{}
+	for _, equal := range all {
+		for _, l := range equal {
+			if l.published && !l.spent {
+				unspent[l.at.Partition] = append(unspent[l.at.Partition], l)
+			}
+		}
 	}
-	sum := sha256.Sum256(value)
-	return hex.EncodeToString(sum[:])
+
+	for _, own := range unspent {
+		slices.SortFunc(own, func(a, b letter) int { return cmp.Compare(a.at.Offset, b.at.Offset) })
+		if i := slices.IndexFunc(own, func(l letter) bool { return !matched[l.position] }); i >= 0 {
+			own = own[:i]
+		}
+		if len(own) == 0 {
+			continue
+		}
+		if err := q.Spend(own[len(own)-1].at); err != nil {
+			return err
+		}
+	}
+	return nil
 }

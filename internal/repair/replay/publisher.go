@@ -18,9 +18,6 @@ import (
 	"outbox-relay/router"
 )
 
-// Header marks a record that was published again. Its value is the time at which the command began to publish.
-const Header = "outbox-relay-replay"
-
 // ackTimeout is how long Kafka may acknowledge nothing while records are waiting.
 const ackTimeout = 30 * time.Second
 
@@ -44,7 +41,7 @@ type Publisher struct {
 
 // StartPublisher returns a Publisher that runs until ctx ends or Close is called.
 func StartPublisher(ctx context.Context, o kafka.Options) (_ *Publisher, err error) {
-	p := &Publisher{mark: router.Header{Key: Header, Value: time.Now().UTC().AppendFormat(nil, time.RFC3339Nano)}}
+	p := &Publisher{mark: markAt(time.Now())}
 	p.sink, err = kafkasink.New(o, relay.SinkHooks{
 		Acked:    func(seqs []uint64) { p.acked.Add(int64(len(seqs))) },
 		Judge:    func(bad *relay.Poison, _ *router.Record) (*router.Record, bool) { return nil, p.skip(bad) },
@@ -114,16 +111,6 @@ func (p *Publisher) Publish(rec *router.Record) error {
 		p.sent++
 	}
 	return cmp.Or(context.Cause(p.ctx), err)
-}
-
-// withMark puts mark into headers, in place of that of an earlier replay.
-func withMark(headers []router.Header, mark router.Header) []router.Header {
-	headers = slices.DeleteFunc(headers, func(h router.Header) bool { return h.Key == Header })
-	at := len(headers)
-	if at > 0 && headers[at-1].Key == router.PositionHeader {
-		at-- // the position stays last
-	}
-	return slices.Insert(headers, at, mark)
 }
 
 // Drain waits until every record is acknowledged.

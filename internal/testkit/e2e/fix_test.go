@@ -428,7 +428,7 @@ func TestFixKeepsTheOrderOfAParkedKey(t *testing.T) {
 		return len(st.Problems) > 0 && strings.Contains(st.Problems[0].Steps[0].Command, "max.message.bytes=1048576")
 	})
 	id := s.listed(problem.DeadLetters).ID
-	s.fix(exitOpen, "later rows of its key wait", id, "--yes")
+	s.fix(exitOpen, "2 later ones wait", id, "--yes")
 	s.fix(exitOpen, "max.message.bytes=1048576", id, "--yes")
 	setLimit(t, s.kafka, s.topic, 1<<20)
 	s.fix(0, "is closed", id, "--yes")

@@ -34,7 +34,7 @@ func TestFixDoesNotTakeANewerRowForTheOneThatHadItsID(t *testing.T) {
 			polls: true, settings: letters, tooLarge: true, code: problem.DeadLetters, want: "acb",
 		},
 		"a dead letter without a record": {
-			settings: letters, cause: rowsOf("B"), code: problem.DeadLetters, says: "have taken their ids", want: "ac",
+			settings: letters, cause: rowsOf("B"), code: problem.DeadLetters, says: "has taken its id", want: "ac",
 		},
 		"a skipped row that the binlog has": {settings: skips, tooLarge: true, code: problem.RowsSkipped, want: "acb"},
 		"a skipped poison row": {

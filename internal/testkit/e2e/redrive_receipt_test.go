@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
@@ -57,11 +58,13 @@ func TestRedriveDeletesNoRowWhenTheTopicIsRefilledDuringItsRun(t *testing.T) {
 				File: args[slices.Index(args, "--config")+1], Sets: []string{"kafka.compression=lz4"},
 			})
 			sandbox.Require(t, err)
-			q, err := redrive.Open(ctx, redrive.Options{Kafka: setup.KafkaOptions(cfg), Relay: cfg.Name, Topic: topic})
+			q, err := redrive.Open(ctx, redrive.Options{
+				Kafka: setup.KafkaOptions(cfg), Options: deadletter.Options{Relay: cfg.Name, Topic: topic},
+			})
 			sandbox.Require(t, err)
 			defer q.Close()
 			round := func() {
-				_, err := q.Redrive(ctx, func(*redrive.Entry) {})
+				_, err := q.Redrive(ctx, false, func(*deadletter.Entry) {})
 				sandbox.Require(t, err)
 			}
 			round()

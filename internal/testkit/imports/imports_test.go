@@ -100,6 +100,7 @@ var rules = []rule{
 		"relay/httpd", "relay/preflight", "internal/app", "internal/repair/redrive", "internal/readback/outboxread",
 		"internal/repair/replay", "internal/readback/verify", "internal/report",
 		"internal/adopt/watch", "internal/repair/fix", "internal/problem/stored", "internal/app/*",
+		"internal/deadletter",
 	}},
 	{name: "internal/app/authtoken", imports: []string{
 		"config", "internal/kafka/conn", "internal/mysql/mysqlsession",
@@ -119,7 +120,9 @@ var rules = []rule{
 	{name: "internal/table/outbox", imports: []string{
 		"binlog", "binlog/*", "router", "internal/mysql/catalog", "internal/mysql/mysqlconn", "internal/mysql/primary",
 	}},
+	{name: "internal/deadletter", imports: []string{"router", "relay", "relay/kafka"}, pure: true},
 	{name: "internal/repair/redrive", imports: []string{
+		"internal/deadletter",
 		"binlog", "binlog/*", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/cleanup/mark",
 	}},
 	{name: "internal/cleanup/mark", imports: []string{
@@ -150,13 +153,13 @@ var rules = []rule{
 	}},
 	{name: "internal/readback/verify", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/support/extsort", "internal/kafka/kafkaread",
-		"internal/readback/outboxread", "internal/repair/redrive", "internal/repair/replay",
+		"internal/readback/outboxread", "internal/deadletter", "internal/repair/replay",
 		"internal/mysql/jsonpath", "internal/cleanup/mark", "internal/table/rulehistory", "internal/readback/sieve",
 		"internal/table/outbox", "snapshot",
 	}},
 	{name: "internal/repair/fix", imports: []string{
 		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/readback/outboxread",
-		"internal/repair/redrive", "internal/readback/verify", "internal/problem/stored",
+		"internal/deadletter", "internal/readback/verify", "internal/problem/stored",
 	}, pure: true},
 	{name: "internal/readback/audit", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/readback/outboxread", "internal/readback/verify",
@@ -246,7 +249,7 @@ func componentsAnd(layers ...string) []string {
 		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*", "config",
 		"internal/adopt/*", "internal/cleanup/*", "internal/kafka/*", "internal/mysql/*", "internal/problem/*",
 		"internal/readback/*", "internal/repair/*", "internal/report", "internal/support/*", "internal/table/*",
-		"internal/wiring", "internal/resume",
+		"internal/wiring", "internal/resume", "internal/deadletter",
 	}
 	for _, layer := range layers {
 		imports = append(imports, "internal/app/"+layer)

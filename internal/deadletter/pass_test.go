@@ -1,0 +1,179 @@
+package deadletter
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"outbox-relay/relay/kafka"
+	"outbox-relay/router"
+)
+
+// memory is a partition of dead letters, and the topics that they go to.
+//
+// Each dead letter is a word: its key, and then p for parked, u for unpublishable or r for refused. A + follows if its
+// row is corrected. The keys x to z have another topic. The value of each record is its dead letter's offset.
+type memory struct {
+	t       *testing.T
+	words   []string
+	parks   bool
+	place   kafka.Place
+	sent    []int
+	sends   int
+	downFor int // if positive, the offset at which Kafka fails
+}
+
+func (m *memory) Read(_ context.Context, _ kafka.Reading, receive func(kafka.Letter) error) error {
+	reasons := map[byte]string{'p': "parked", 'u': "invalid_headers", 'r': "too_large"}
+	for offset, word := range m.words {
+		rec := &router.Record{Key: []byte(word[:1]), Value: []byte(strconv.Itoa(offset)), Headers: []router.Header{
+			{Key: "dead-letter-reason", Value: []byte(reasons[word[1]])},
+			{Key: "dead-letter-topic", Value: strconv.AppendBool(nil, word[0] >= 'x')},
+		}}
+		if err := receive(kafka.Letter{Offset: int64(offset), Record: rec}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *memory) Places(context.Context) (map[int32]kafka.Place, error) {
+	return map[int32]kafka.Place{0: m.place}, nil
+}
+
+func (m *memory) Annotate(_ int32, offset int64, note string) error {
+	if len(note) > maxNote {
+		m.t.Fatalf("a note has %d bytes", len(note))
+	}
+	m.place = kafka.Place{Offset: offset, Note: note}
+	return nil
+}
+
+func (*memory) Prepare(context.Context, *router.Record) error { return nil }
+
+func (m *memory) Send(_ context.Context, records ...*router.Record) ([]*router.Record, error) {
+	m.sends++
+	for n, rec := range records {
+		offset, _ := strconv.Atoi(string(rec.Value))
+		switch own := rec.Key != nil; {
+		case m.downFor > 0 && offset == m.downFor:
+			return records[:n], io.ErrUnexpectedEOF
+		case own && m.words[offset][1] == 'r':
+			return records[:n], &RefusedError{io.EOF}
+		}
+		m.sent = append(m.sent, offset)
+	}
+	return records, nil
+}
+
+func (m *memory) open() *Queue {
+	q, err := Open(m.t.Context(), Options{Topic: "dead", ParksKeys: m.parks}, m)
+	if err != nil || len(q.Warnings()) > 0 {
+		m.t.Fatalf("the note %s does not open quietly: %v", m.place.Note, err)
+	}
+	return q
+}
+
+func (m *memory) fix(giveUp bool) error {
+	remedy := func(e *Entry) Remedy {
+		r := Remedy{GiveUp: giveUp}
+		if strings.HasSuffix(m.words[e.Location.Offset], "+") {
+			r.StandIn = &router.Record{Value: strconv.AppendInt(nil, e.Location.Offset, 10)}
+		}
+		return r
+	}
+	return m.open().NewPass(m, Plan{Remedy: remedy}).Run(m.t.Context(), kafka.Reading{All: true})
+}
+
+// states has . for waiting, = for redriven, + for repaired and - for given up.
+func (m *memory) states() string {
+	var states []byte
+	_ = m.open().List(m.t.Context(), func(e *Entry) error {
+		states = append(states, ".=+-"[e.State])
+		return nil
+	})
+	return string(states)
+}
+
+func TestEachDeadLetterGetsItsTurn(t *testing.T) {
+	for name, c := range map[string]struct {
+		letters, want   string
+		giveUp, noParks bool
+		downFor         int
+		offset          int64
+	}{
+		"corrected rows keep their places":   {letters: "au+ ap ar+ ap", want: "+=+=", offset: 4},
+		"a bad row holds back its key":       {letters: "au bu+ bp ap au+", want: ".+=.."},
+		"its key stays parked":               {letters: "bp au", want: "=.", offset: 1},
+		"without parking it holds nothing":   {letters: "au au+ ar+", noParks: true, want: ".++", offset: 3},
+		"but for the rows that were parked":  {letters: "au ap", noParks: true, want: "..", offset: 1},
+		"a refusal holds back its topic":     {letters: "ar bp xp cu+", want: "..=+"},
+		"only what fails is given up":        {letters: "ar ap au ar+ ar ap", giveUp: true, want: "-=-+-=", offset: 6},
+		"an outage is no reason to give up":  {letters: "ar ap ap ap", giveUp: true, downFor: 2, want: "-=..", offset: 2},
+		"nor is one during a row's stand-in": {letters: "ap au+", giveUp: true, downFor: 1, want: "=.", offset: 1},
+	} {
+		m := &memory{t: t, words: strings.Fields(c.letters), parks: !c.noParks, downFor: c.downFor}
+		err := m.fix(c.giveUp)
+		if got := m.states(); got != c.want || m.place.Offset != c.offset || (err != nil) != (c.downFor > 0) {
+			t.Errorf("%s: got %s, the offset %d and %v", name, got, m.place.Offset, err)
+		}
+		if published := strings.Count(c.want, "=") + strings.Count(c.want, "+"); len(m.sent) != published {
+			t.Errorf("%s: sent %v", name, m.sent)
+		}
+	}
+}
+
+func TestThousandsOfMixedFatesAreStoredAndSentInOrder(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	fates := map[string]string{"ap": "=", "au+": "+", "ar+": "+", "au": "-", "ar": "-"}
+	for _, kinds := range [][]string{{"ap", "au+"}, {"ap", "ar+"}, {"ap", "ap", "ap", "ap", "au+", "au", "ar+", "ar"}} {
+		m := &memory{t: t, parks: true, words: slices.Repeat([]string{"ap"}, 700)} // so that a refusal meets a whole batch
+		for range 10_000 {
+			m.words = append(m.words, kinds[random.IntN(len(kinds))])
+		}
+		var want strings.Builder
+		var sent []int
+		for offset, word := range m.words {
+			want.WriteString(fates[word])
+			if fates[word] != "-" {
+				sent = append(sent, offset)
+			}
+		}
+
+		if err := m.fix(true); err != nil || m.states() != want.String() || !slices.Equal(m.sent, sent) {
+			t.Errorf("%v: %d of %d were sent: %v", kinds, len(m.sent), len(sent), err)
+		}
+		if refused := slices.Contains(kinds, "ar+"); !refused && m.sends > batchLetters+len(sent)/batchLetters {
+			t.Errorf("%v: %d round trips without a refusal", kinds, m.sends)
+		}
+	}
+}
+
+// An older release knows only the offset and the single discards.
+func TestNoStateIsStoredThatARollbackWouldPublish(t *testing.T) {
+	m := &memory{t: t, words: append([]string{"xr"}, slices.Repeat([]string{"ar+"}, 2000)...)}
+	if err := m.fix(false); !errors.Is(err, ErrFull) {
+		t.Fatal(err)
+	}
+	stored := m.open().progress.places[0]
+	if repaired := strings.Count(m.states(), "+"); repaired == 0 || len(stored.Offsets) != repaired {
+		t.Errorf("%d are repaired, and the note is %s", repaired, m.place.Note)
+	}
+
+	if err := m.fix(true); err != nil || m.states() != "-"+strings.Repeat("+", 2000) || m.place.Offset != 2001 {
+		t.Errorf("once the first has ended: %+v, %v", m.place, err)
+	}
+}
+
+func TestADamagedNoteIsAnError(t *testing.T) {
+	for _, note := range []string{"{", `{"repaired":"?"}`, `{"repaired":"AAAA"}`, `{"discarded_runs":{"parked":7}}`} {
+		if _, err := NewProgress(Options{}, map[int32]kafka.Place{0: {Note: note}}); err == nil {
+			t.Errorf("%s was accepted", note)
+		}
+	}
+}

@@ -1,0 +1,59 @@
+package verify
+
+import (
+	"testing"
+	"time"
+
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/repair/replay"
+	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/router"
+)
+
+func TestWhichRecordIsThatOfACorrectedRow(t *testing.T) {
+	committed := time.Now()
+	for name, c := range map[string]struct {
+		position, id            string
+		after                   time.Duration
+		relayed, repaired, want bool
+	}{
+		"its key":                {position: "snapshot:app.o:7", want: true},
+		"its table and id":       {position: "snapshot:app.o:eu,7", id: "7", want: true},
+		"another id":             {position: "snapshot:app.o:70", id: "70"},
+		"another table":          {position: "snapshot:app.other:7", id: "7"},
+		"from the binlog":        {position: "3d70682c-0459-11f2-9440-02fc00000001:7", id: "7"},
+		"from a snapshot":        {position: "snapshot:app.o:7", relayed: true},
+		"before its commit":      {position: "snapshot:app.o:7", after: -time.Hour},
+		"an id alone":            {id: "7"},
+		"an id and a stored end": {id: "7", repaired: true, want: true},
+	} {
+		rec := &router.Record{Headers: []router.Header{{Key: "id", Value: []byte(c.id)}}}
+		if c.position != "" {
+			rec.Headers = append(rec.Headers, router.Header{Key: router.PositionHeader, Value: []byte(c.position + "#0")})
+		}
+		if !c.relayed {
+			rec = replay.Marked(rec, committed.Add(c.after))
+		}
+
+		rows := map[rowName]*badRow{{"app.o", "7"}: {entry{committed: committed.UnixMilli()}, c.repaired}}
+		if got := correctedBy(rec, rows, []string{"app.o"}, []string{"id"}) != nil; got != c.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
+func TestNoCorrectionIsSoughtForAnIDThatWasUsedAgain(t *testing.T) {
+	for otherTable, want := range map[int32]int{0: 0, 1: 1} {
+		r := (&Verifier{Rows: new(outboxread.Reader)}).newRun(Request{})
+		r.tables.add("a", &table{name: "a"})
+		r.tables.add("b", &table{name: "b"})
+		bad := entry{kind: kindBinlogRow, seq: 1, id: []byte("7")}
+		sandbox.Require(t, r.add(t.Context(), &bad))
+		sandbox.Require(t, r.add(t.Context(), &entry{kind: kindTableRow, seq: 2, id: bad.id, table: otherTable}))
+
+		j := joiner{run: r, ctx: t.Context(), badRows: []*badRow{{entry: bad}}}
+		if sought, err := j.unsoughtBadRows(); err != nil || len(sought) != want {
+			t.Errorf("with the id in table %d: %v, %v", otherTable, sought, err)
+		}
+	}
+}

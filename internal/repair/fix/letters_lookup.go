@@ -1,0 +1,134 @@
+package fix
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/router"
+)
+
+// This file gathers what the tables, the binlog and Kafka know of some dead letters. It changes nothing.
+
+// These bound the memory of one round of fix.
+const maxLookedUp, maxStandInBytes = 10_000, 32 << 20
+
+// letterList is the first dead letters of a topic in some states.
+type letterList struct {
+	first []*deadletter.Entry // at most maxLookedUp
+	count int                 // of all
+	// latest has, for each row of first, the last dead letter in any state with its id.
+	latest map[rowID]*deadletter.Entry
+}
+
+func listLetters(ctx context.Context, q DeadLetters, wanted func(deadletter.State) bool) (l letterList, err error) {
+	l.latest = map[rowID]*deadletter.Entry{}
+	err = q.List(ctx, func(e *deadletter.Entry) error {
+		id := rowOf(e)
+		if wanted(e.State) {
+			l.count++
+		}
+		if wanted(e.State) && len(l.first) < maxLookedUp {
+			l.first = append(l.first, e)
+			if l.latest[id] == nil {
+				l.latest[id] = e
+			}
+		}
+		if last := l.latest[id]; last != nil && !e.Time.Before(last.Time) {
+			l.latest[id] = e
+		}
+		return nil
+	})
+	return l, err
+}
+
+// rowsOf returns the rows of those dead letters that name theirs.
+func rowsOf(letters []*deadletter.Entry) (rows []loss.Rows) {
+	ids := map[string][]string{}
+	for _, e := range letters {
+		if e.ID != "" {
+			ids[e.Table] = append(ids[e.Table], loss.ID(e.ID))
+		}
+	}
+	for _, table := range slices.Sorted(maps.Keys(ids)) {
+		rows = append(rows, loss.Rows{Table: table, IDs: loss.NewIDs(ids[table]...)})
+	}
+	return rows
+}
+
+// requestFor compares the rows of dead letters as their tables have them now.
+func requestFor(letters []*deadletter.Entry) verify.Request {
+	q := namedRequest(rowsOf(letters)...)
+	q.PastDeadLetters, q.PastInserts = true, true
+	return q
+}
+
+// requestForDeleted compares their INSERTs. A dead letter usually has the time of its row's commit, or a later one.
+func requestForDeleted(letters []*deadletter.Entry) verify.Request {
+	byTime := func(a, b *deadletter.Entry) int { return a.Time.Compare(b.Time) }
+	q := requestFor(letters)
+	q.From = verify.FromBinlog
+	q.Since = slices.MinFunc(letters, byTime).Time.Add(-time.Hour)
+	q.Until = slices.MaxFunc(letters, byTime).Time.Add(time.Minute)
+	return q
+}
+
+// lookUp is the rows of some dead letters.
+type lookUp struct {
+	rows tableRows
+	// comparisons are that of the tables, and then that of the binlog for deleted rows, as far as they were needed.
+	comparisons []Comparison
+}
+
+func (l *lookUp) close() {
+	for _, c := range l.comparisons {
+		c.Close()
+	}
+}
+
+// find fills l. If since is set, it may miss the records from before then.
+func (l *lookUp) find(ctx context.Context, j *Job, letters []*deadletter.Entry, since time.Time) error {
+	l.rows = tableRows{}
+	for _, request := range []func([]*deadletter.Entry) verify.Request{requestFor, requestForDeleted} {
+		letters = slices.DeleteFunc(slices.Clone(letters), func(e *deadletter.Entry) bool {
+			forgotten := len(l.comparisons) > 0 && !e.State.Waits() // given up and deleted; not worth the binlog
+			return e.ID == "" || l.rows[rowOf(e)] != nil || forgotten
+		})
+		if len(letters) == 0 {
+			return nil
+		}
+
+		q := request(letters)
+		q.List, q.Marks, q.Visit, q.Halted.Since = verify.Statuses(), true, l.rows.addRecord, since
+		c, err := j.Source.Compare(ctx, q)
+		if err != nil {
+			return err
+		}
+		l.comparisons = append(l.comparisons, c)
+		if err := c.Each(ctx, l.rows.addFinding); err != nil || j.Config.Source.Polls() {
+			return err
+		}
+	}
+	return nil
+}
+
+// addStandIns builds the records of the rows that Kafka lacks.
+func (l *lookUp) addStandIns(ctx context.Context) error {
+	bytes := 0
+	for _, c := range l.comparisons {
+		err := c.EachRepair(ctx, func(table, id string, rec *router.Record) {
+			if bytes < maxStandInBytes {
+				l.rows.of(newRowID(table, id)).standIn = rec
+				bytes += len(rec.Value)
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,126 @@
+package fix
+
+import (
+	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/readback/verify"
+)
+
+// rowUse is what its row can do for a dead letter.
+type rowUse uint8
+
+const (
+	rowUnread    rowUse = iota // it is left to the next round, or has changed since its comparison
+	rowDelivered               // Kafka has it
+	rowStandsIn                // its record is sent if that of the dead letter cannot be
+	rowRepaired                // a repair must publish it, before the dead letters are planned again
+	rowNeedsID                 // Kafka has its id with other values, so it stands in only if the operator asks
+	rowHidden                  // it is too early to know whether Kafka has it
+
+	// With these, a dead letter whose own record fails can be given up.
+
+	rowUnsure  // only its id connects the dead letter with a delivered row
+	rowReused  // a newer row has its id
+	rowGone    // it is deleted, or the dead letter does not name it
+	rowUseless // it still has no record, or none that may be published
+)
+
+// useFor decides for one dead letter. latest is the last one with its id, and named is incident.named.
+func (r *tableRow) useFor(e, latest *deadletter.Entry, named, premature bool) rowUse {
+	if r == nil || r.findings == 0 {
+		return rowGone
+	}
+	f, identity := &r.finding, r.identityOf(e, latest)
+	// A repair does not overwrite a newer value in a compacted topic. A parked key has none.
+	needsGuard := f.Compacts && !e.Parks
+	needsRepair := needsGuard || identity == byIDAlone
+
+	switch {
+	case identity == otherRow:
+		return rowReused
+	case f.Status == verify.Delivered && identity == sameRow:
+		return rowDelivered
+	case f.Status == verify.Delivered:
+		return rowUnsure
+	case f.Status == verify.Unknown && premature:
+		return rowHidden
+	case !f.Repairable:
+		return rowUseless
+	case f.Status == verify.Different && !named:
+		return rowNeedsID
+	case needsRepair && e.Unpublishable != nil, r.findings > 1 && e.Unpublishable != nil:
+		return rowRepaired
+	case identity == byIDAlone, r.findings > 1:
+		return rowReused
+	case r.standIn == nil:
+		return rowUnread
+	}
+	return rowStandsIn
+}
+
+// letterPlan is what one round of fix can do for the waiting dead letters of a topic.
+type letterPlan struct {
+	letterList
+	lookUp
+
+	uses   map[deadletter.Location]rowUse // of first
+	giveUp bool
+	// postpones is set if Kafka may well have the rows that were not looked up, because it has others.
+	postpones bool
+}
+
+func (p *letterPlan) decide(named bool) {
+	premature := len(p.comparisons) > 0 && p.comparisons[0].Totals().Premature != ""
+	p.uses = map[deadletter.Location]rowUse{}
+	for _, e := range p.first {
+		p.uses[e.Location] = p.rows[rowOf(e)].useFor(e, p.latest[rowOf(e)], named, premature)
+	}
+	p.postpones = p.count > len(p.first) && len(p.withUse(p.first, rowDelivered)) > 0
+}
+
+func (p *letterPlan) withUse(letters []*deadletter.Entry, use rowUse) (found []*deadletter.Entry) {
+	for _, e := range letters {
+		if p.uses[e.Location] == use {
+			found = append(found, e)
+		}
+	}
+	return found
+}
+
+// mayGiveUp reports whether a pass has tried all that can be done for a dead letter. That is never so for one that has
+// arrived since the plan.
+func (p *letterPlan) mayGiveUp(e *deadletter.Entry) bool {
+	use := p.uses[e.Location]
+	return use == rowStandsIn || use == rowRepaired || use >= rowUnsure
+}
+
+// remedy implements deadletter.Plan.Remedy.
+func (p *letterPlan) remedy(e *deadletter.Entry) deadletter.Remedy {
+	use, planned := p.uses[e.Location]
+	r := deadletter.Remedy{
+		Delivered: use == rowDelivered, Postponed: p.postpones && !planned, GiveUp: p.giveUp && p.mayGiveUp(e),
+	}
+	if use == rowStandsIn {
+		r.StandIn = p.rows[rowOf(e)].standIn
+	}
+	return r
+}
+
+// whyNoRow says why its row does not end a dead letter, or "" if it was tried.
+func (p *letterPlan) whyNoRow(e *deadletter.Entry) string {
+	switch use := p.uses[e.Location]; {
+	case use == rowStandsIn:
+		return ""
+	case use == rowUnread:
+		return "its row is new or has just changed"
+	case use == rowNeedsID:
+		return "Kafka has its id with other values, as after an UPDATE or a reused id"
+	case use == rowReused, use == rowUnsure:
+		return "a newer row has taken its id"
+	case use == rowGone && e.ID == "":
+		return "it does not name its row, because its rule has no header with {id}"
+	case use == rowGone:
+		return "its row was not found"
+	}
+	f := p.rows[rowOf(e)].finding
+	return "its row is " + f.Status.Words() + ": " + f.Detail
+}

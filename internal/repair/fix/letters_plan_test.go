@@ -1,0 +1,92 @@
+package fix
+
+import (
+	"cmp"
+	"io"
+	"testing"
+
+	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/router"
+)
+
+func TestWhatARowProvesAboutADeadLetter(t *testing.T) {
+	const (
+		logged = "3e11fa47-71ca-11e1-9e33-c80aa9429562:23#0"
+		later  = "3e11fa47-71ca-11e1-9e33-c80aa9429562:90#0"
+		polled = "poll:app.o:7"
+	)
+	letter := func(position, hash, idempotencyKey string) *deadletter.Entry {
+		e := &deadletter.Entry{Key: "k", IdempotencyKey: idempotencyKey}
+		e.Position, e.Hash = position, hash
+		return e
+	}
+	// from is the position of a record that the relay has published, or empty for that of a repair.
+	inKafka := func(from, hash, idempotencyKey string) *tableRow {
+		f := verify.Finding{Status: verify.Delivered, Relayed: from != "", Origin: verify.OriginOf(from)}
+		return &tableRow{key: "k", valueHash: hash, idempotencyKey: idempotencyKey, finding: f, findings: 1}
+	}
+	for name, c := range map[string]struct {
+		letter, latest *deadletter.Entry
+		row            *tableRow
+		want           rowUse
+	}{
+		"no row":             {letter: letter(logged, "a", ""), want: rowGone},
+		"a repaired row":     {letter: letter(logged, "a", ""), row: inKafka("", "b", ""), want: rowDelivered},
+		"a rewind":           {letter: letter(logged, "a", ""), row: inKafka(logged, "b", ""), want: rowDelivered},
+		"a newer, equal row": {letter: letter(logged, "a", ""), row: inKafka(later, "a", ""), want: rowReused},
+		"another event":      {letter: letter(logged, "a", "x"), row: inKafka("", "a", "y"), want: rowReused},
+		"the same event":     {letter: letter(polled, "a", "x"), row: inKafka(polled, "b", "x"), want: rowDelivered},
+		"a row polled again": {letter: letter(polled, "a", ""), row: inKafka(polled, "a", ""), want: rowDelivered},
+
+		"a polled row with other values": {letter: letter(polled, "a", ""), row: inKafka(polled, "b", ""), want: rowUnsure},
+		"the repaired row of a later dead letter": {
+			letter: letter(logged, "a", ""), latest: letter(later, "a", ""), row: inKafka("", "a", ""), want: rowReused,
+		},
+		"the same in poll mode": {
+			letter: letter(polled, "a", ""), latest: letter(polled, "b", ""), row: inKafka("", "c", ""), want: rowUnsure,
+		},
+	} {
+		if got := c.row.useFor(c.letter, cmp.Or(c.latest, c.letter), true, false); got != c.want {
+			t.Errorf("%s: got %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestWhatIsDoneWithARowThatKafkaLacks(t *testing.T) {
+	missing := verify.Finding{Status: verify.Missing, Repairable: true}
+	different := verify.Finding{Status: verify.Different, Repairable: true}
+	compacted := verify.Finding{Status: verify.Missing, Repairable: true, Compacts: true}
+
+	for name, c := range map[string]struct {
+		finding                         verify.Finding
+		parks, named, premature, unread bool
+		want                            rowUse
+		mayGiveUp                       bool
+	}{
+		"corrected":               {finding: missing, want: rowStandsIn, mayGiveUp: true},
+		"beyond a round's memory": {finding: missing, unread: true, want: rowUnread},
+		"still bad":               {finding: verify.Finding{Status: verify.Missing}, want: rowUseless, mayGiveUp: true},
+		"other values":            {finding: different, want: rowNeedsID},
+		"other values, by name":   {finding: different, named: true, want: rowStandsIn, mayGiveUp: true},
+		"an open transaction":     {finding: verify.Finding{Status: verify.Unknown}, premature: true, want: rowHidden},
+		"compacted":               {finding: compacted, want: rowRepaired, mayGiveUp: true},
+		"compacted and parked":    {finding: compacted, parks: true, want: rowStandsIn, mayGiveUp: true},
+	} {
+		e := &deadletter.Entry{Unpublishable: io.EOF, Parks: c.parks}
+		row := &tableRow{finding: c.finding, findings: 1}
+		if !c.unread {
+			row.standIn = new(router.Record)
+		}
+
+		got := row.useFor(e, e, c.named, c.premature)
+		p := letterPlan{uses: map[deadletter.Location]rowUse{e.Location: got}, giveUp: true}
+		p.rows = tableRows{rowOf(e): row}
+		if r := p.remedy(e); got != c.want || r.GiveUp != c.mayGiveUp {
+			t.Errorf("%s: got %d and %+v", name, got, r)
+		}
+		if r := p.remedy(&deadletter.Entry{Location: deadletter.Location{Offset: 1}}); r != (deadletter.Remedy{}) {
+			t.Errorf("%s: one that has arrived since gets %+v", name, r)
+		}
+	}
+}

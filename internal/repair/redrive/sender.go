@@ -1,0 +1,194 @@
+package redrive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"outbox-relay/internal/deadletter"
+	"outbox-relay/relay"
+	"outbox-relay/relay/kafka"
+	"outbox-relay/relay/kafkasink"
+	"outbox-relay/router"
+)
+
+// ackTimeout bounds one wait for Kafka's acknowledgements.
+const ackTimeout = 2 * time.Minute
+
+var (
+	errNoTopic = errors.New("does not exist, or ACLs hide it")
+	errNoAck   = fmt.Errorf("the brokers did not acknowledge the dead letters within %v", ackTimeout)
+)
+
+// sender implements deadletter.Sender. It connects on demand.
+type sender struct {
+	o        *Options
+	dryRun   bool
+	existing []string // the sorted topics; nil if missing ones are created
+	warnings []string
+
+	sink *kafkasink.Sink // may be nil
+	stop func()          // returns once it has stopped
+
+	mu      sync.Mutex // guards the rest against the sink's callbacks
+	first   uint64     // the sequence number of records[0]
+	records []*router.Record
+	acked   []*router.Record
+	refusal error
+	abort   context.CancelCauseFunc // ends the present Send
+}
+
+func newSender(ctx context.Context, o *Options, dryRun bool) (s *sender, err error) {
+	s = &sender{o: o, dryRun: dryRun}
+	if create := o.Kafka.CreateTopics; !create.Enabled && !create.ByBroker {
+		s.existing, err = kafka.ListTopics(ctx, o.Kafka)
+	}
+	return s, err
+}
+
+// Prepare refuses a record for whose topic the sink would wait, and frames a value that its schema has rejected before.
+func (s *sender) Prepare(ctx context.Context, rec *router.Record) error {
+	_, exists := slices.BinarySearch(s.existing, rec.Topic)
+	switch {
+	case !exists && s.existing != nil:
+		return &deadletter.RefusedError{Err: fmt.Errorf("topic %s %w", rec.Topic, errNoTopic)}
+	case rec.Subject == "", s.dryRun: // framing may register a schema
+		return nil
+	case s.o.Encoder == nil:
+		return &deadletter.RefusedError{Err: errors.New("its value needs a schema, and no rule has one")}
+	}
+
+	err := s.o.Encoder.Encode(ctx, rec)
+	if errors.As(err, new(*router.Poison)) {
+		return &deadletter.RefusedError{Err: err}
+	}
+	return err
+}
+
+// Send implements deadletter.Sender. After ctx has ended it waits a few seconds for what it has sent.
+func (s *sender) Send(ctx context.Context, records ...*router.Record) (acked []*router.Record, _ error) {
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	defer time.AfterFunc(ackTimeout, func() { abort(errNoAck) }).Stop()
+
+	s.mu.Lock()
+	s.first += uint64(len(s.records))
+	s.records, s.acked, s.refusal, s.abort = records, nil, nil, abort
+	s.mu.Unlock()
+
+	if err := s.connect(ctx); err != nil {
+		return nil, err
+	}
+	if err := s.publish(ctx); err != nil || ctx.Err() != nil {
+		abort(err)
+		err = s.windUp(ctx)
+		return s.acked, err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.acked, s.refusal
+}
+
+// publish stops at a record that the sink itself refuses.
+func (s *sender) publish(ctx context.Context) error {
+	for i, rec := range s.records {
+		err := s.sink.Publish(ctx, rec, s.first+uint64(i))
+		if bad, refused := errors.AsType[*relay.Poison](err); refused {
+			s.judge(bad, rec)
+			break
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return s.sink.Drain(ctx)
+}
+
+// windUp ends the sink after a Send was aborted, and returns the cause.
+func (s *sender) windUp(aborted context.Context) error {
+	defer s.disconnect()
+	err := context.Cause(aborted)
+	wait := ackTimeout // the pass goes on after a refusal, so nothing may stay in flight
+	if !errors.As(err, new(*deadletter.RefusedError)) {
+		wait = stopTimeout
+		for _, stall := range s.sink.Stats().Stalled {
+			err = fmt.Errorf("%w; %s", err, stall)
+		}
+	}
+
+	last, done := context.WithTimeout(context.WithoutCancel(aborted), wait)
+	defer done()
+	if s.sink.Drain(last) != nil && wait == ackTimeout {
+		return errNoAck
+	}
+	return err
+}
+
+func (s *sender) connect(ctx context.Context) error {
+	if s.sink != nil {
+		return nil
+	}
+	sink, err := kafkasink.New(s.o.Kafka, relay.SinkHooks{
+		Acked: s.noteAcked, Judge: s.judge, Poisoned: func(bad *relay.Poison) { s.fail(refusalOf(bad)) },
+	})
+	if err != nil {
+		return err
+	}
+
+	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var done sync.WaitGroup
+	done.Go(func() { s.fail(sink.Run(running)) })
+	s.sink = sink
+	s.stop = func() {
+		cancel()
+		done.Wait()
+	}
+	return nil
+}
+
+func (s *sender) disconnect() {
+	if s.sink != nil {
+		s.warnings = s.sink.Stats().Warnings
+		s.stop()
+		s.sink = nil
+	}
+}
+
+func (s *sender) noteAcked(numbers []uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if dropped := s.refusal != nil && len(s.records) == 1; dropped {
+		return
+	}
+	for _, n := range numbers {
+		s.acked = append(s.acked, s.records[n-s.first])
+	}
+}
+
+// judge drops a refused record that is sent alone, so that the sink can go on. Any other halts its partition.
+func (s *sender) judge(bad *relay.Poison, _ *router.Record) (_ *router.Record, drop bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.refusal = refusalOf(bad)
+	return nil, len(s.records) == 1
+}
+
+func (s *sender) fail(cause error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.abort(cause)
+}
+
+func refusalOf(bad *relay.Poison) error {
+	if cause, ok := errors.AsType[*kafka.PoisonError](bad); ok {
+		return &deadletter.RefusedError{Err: cause}
+	}
+	return &deadletter.RefusedError{Err: bad}
+}
