@@ -1,0 +1,219 @@
+package verify_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/repair/fix"
+	"outbox-relay/relay"
+	"outbox-relay/relay/kafka"
+	"outbox-relay/router"
+)
+
+var errKilled = errors.New("the command was killed")
+
+// change precedes each change that a command makes.
+func (w *world) change() error {
+	if w.fuse == 0 {
+		return errKilled
+	}
+	w.fuse--
+	return nil
+}
+
+// These implement deadletter.Log and deadletter.Sender.
+
+func (w *world) Read(_ context.Context, _ kafka.Reading, receive func(kafka.Letter) error) error {
+	for _, l := range w.letters {
+		if err := receive(l); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *world) Places(context.Context) (map[int32]kafka.Place, error) {
+	return map[int32]kafka.Place{0: w.place}, nil
+}
+
+func (w *world) Annotate(_ int32, offset int64, note string) error {
+	err := w.change()
+	if err == nil {
+		w.place, w.decoded = kafka.Place{Offset: offset, Note: note}, nil
+	}
+	return err
+}
+
+func (*world) Prepare(context.Context, *router.Record) error { return nil }
+
+func (w *world) Send(_ context.Context, records ...*router.Record) ([]*router.Record, error) {
+	for n, rec := range records {
+		if err := w.change(); err != nil {
+			return records[:n], err
+		}
+		if !w.produce(rec) {
+			return records[:n], &deadletter.RefusedError{Err: &relay.Poison{Reason: kafka.ReasonTooLarge}}
+		}
+	}
+	return records, nil
+}
+
+func (w *world) letterOptions() deadletter.Options {
+	return deadletter.Options{
+		Topic: "dead", ParksKeys: w.policy == "park", IDHeaders: func(string) []string { return []string{"ce_id"} },
+	}
+}
+
+func (w *world) progress(context.Context, string) (_ *deadletter.Progress, err error) {
+	if w.decoded == nil {
+		w.decoded, err = deadletter.NewProgress(w.letterOptions(), map[int32]kafka.Place{0: w.place})
+	}
+	return w.decoded, err
+}
+
+// These implement fix.Relay.
+
+func (w *world) Status() (*relay.Status, error) {
+	st := &relay.Status{Role: relay.RoleActive, Ready: w.halt == nil, CaughtUp: true, Halt: w.halt}
+	st.Checkpoint.SavedAt = time.Now()
+	if w.passed > 0 {
+		st.Checkpoint.GTIDSet = fmt.Sprintf("%s:1-%d", lifeServer, w.passed)
+	}
+	for _, l := range w.stored.Losses {
+		st.PossibleLosses = append(st.PossibleLosses, relay.DescribeLoss(l, nil))
+	}
+
+	found := stored.Problems(&w.stored)
+	if w.halt != nil {
+		found = append(found, problem.Problem{Code: problem.PoisonRow, Subject: w.halt.Position, Blocks: true})
+	}
+	progress, err := w.progress(context.Background(), "")
+	for _, l := range w.letters {
+		if err == nil && progress.Classify(l).State.Waits() {
+			found = append(found, problem.Problem{Code: problem.DeadLetters, Topic: "dead"})
+			break
+		}
+	}
+	st.Problems = append([]problem.Problem{}, problem.List("", found)...)
+	return st, err
+}
+
+func (w *world) Skip(string) error {
+	err := w.change()
+	if err == nil {
+		w.rows[w.passed].skippedByHand = true
+		w.runRelay()
+	}
+	return err
+}
+
+func (w *world) Retry(string) error {
+	w.runRelay()
+	return nil
+}
+
+func (w *world) Dismiss(_ context.Context, id string) error {
+	err := w.change()
+	if err == nil {
+		stored.Dismiss(&w.stored, id)
+	}
+	return err
+}
+
+// lifeSource implements fix.Source, for a table without after_publish.
+type lifeSource struct {
+	fix.Source // nil
+
+	w *world
+}
+
+func (lifeSource) WithLock(_ context.Context, work func() error) error              { return work() }
+func (lifeSource) Executed(context.Context) (*gtid.Set, error)                      { return nil, nil }
+func (lifeSource) PassedPending(context.Context, time.Duration) ([]string, error)   { return nil, nil }
+func (lifeSource) DeleteReadBack(context.Context, *outboxread.Named) (int64, error) { return 0, nil }
+
+func (lifeSource) DeadLetterTopics(context.Context) ([]string, error) { return []string{"dead"}, nil }
+
+func (s lifeSource) Checkpoint(context.Context) (*checkpoint.Checkpoint, error) {
+	return new(s.w.stored), nil
+}
+
+func (s lifeSource) OpenDeadLetters(ctx context.Context, _ string) (fix.DeadLetters, error) {
+	q, err := deadletter.Open(ctx, s.w.letterOptions(), s.w)
+	return lifeLetters{q, s.w}, err
+}
+
+func (s lifeSource) Compare(ctx context.Context, q verify.Request) (fix.Comparison, error) {
+	w := s.w
+	o := verify.Offline{
+		Passed: w.passed, Topics: w.topics, MaxValue: w.limit, Losses: w.stored.Losses, SkippedByHand: map[string]bool{},
+	}
+	for _, row := range w.rows {
+		o.Binlog = append(o.Binlog, row.read(true))
+		if !row.deleted {
+			o.Table = append(o.Table, row.read(false))
+		}
+		o.SkippedByHand[row.id] = row.skippedByHand
+	}
+
+	report, err := o.Compare(ctx, &verify.Verifier{
+		Rows: w.reader, Progress: new(outboxread.Progress), IDHeaders: []string{"id", "ce_id"},
+		DeadLetterTopics: []string{"dead"}, DeadLetterProgress: w.progress,
+		SkipsPoison:   func(int) bool { return w.policy == "skip" },
+		HaltsOnPoison: func(int) bool { return w.policy == "halt" },
+	}, q)
+	return lifeComparison{report, w}, err
+}
+
+type lifeLetters struct {
+	*deadletter.Queue
+
+	w *world
+}
+
+func (lifeLetters) MarkRedriven(context.Context) int64 { return 0 }
+func (lifeLetters) Close()                             {}
+
+func (l lifeLetters) Publish(ctx context.Context, plan deadletter.Plan) (deadletter.Result, error) {
+	pass := l.NewPass(l.w, plan)
+	err := pass.Run(ctx, kafka.Reading{All: true})
+	return pass.Result, err
+}
+
+type lifeComparison struct {
+	*verify.Report
+
+	w *world
+}
+
+func (c lifeComparison) Totals() *verify.Report { return c.Report }
+
+func (c lifeComparison) Repair(ctx context.Context) (repaired int64, failed error) {
+	err := c.EachRepair(ctx, func(_, _ string, rec *router.Record) {
+		acked, err := c.w.Send(ctx, rec)
+		repaired += int64(len(acked))
+		if err != nil {
+			failed = err
+		}
+	})
+	return repaired, errors.Join(err, failed)
+}
+
+// These implement fix.Operator.
+
+func (w *world) Say(text string)                           { w.journal = append(w.journal, "    "+text) }
+func (*world) ShowProblem(problem.Problem)                 {}
+func (*world) ShowSteps(problem.Steps)                     {}
+func (*world) Agrees(context.Context) (bool, error)        { return true, nil }
+func (*world) Denies(context.Context, string, string) bool { return false }
+func (*world) ShowProgress(string) func()                  { return func() {} }
+func (*world) Report(fix.Result, error) error              { return nil }

@@ -1,0 +1,343 @@
+package verify_test
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/repair/fix"
+)
+
+var lives = flag.Uint64("lives", 2000, "how many sequences TestABadRowHasOneFate draws")
+
+// The router, the comparison, the states of the dead letters and fix are the real ones. The table, the broker and the
+// relay are those of life_world_test.go. The model is only what the operator has done, and what the topic has.
+func TestABadRowHasOneFate(t *testing.T) {
+	t.Parallel()
+	const parts = 8 // each reports its first failure
+	for part := range uint64(parts) {
+		t.Run(fmt.Sprint(part), func(t *testing.T) {
+			t.Parallel()
+			drawLives(t, part, parts)
+		})
+	}
+}
+
+func drawLives(t *testing.T, first, step uint64) {
+	synctest.Test(t, func(t *testing.T) {
+		for seed := first; seed < *lives; seed += step {
+			l := &life{t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 1))}
+			var err error
+			l.world, err = newWorld(draw(l, lifeRules...), draw(l, "halt", "skip", "dead_letter", "park", "park"))
+			l.require(err)
+			l.run()
+		}
+	})
+}
+
+// life is one sequence.
+type life struct {
+	*world
+
+	t      *testing.T
+	seed   uint64
+	random *rand.Rand
+	// unsettled is set from a kill until the next whole fix. A published row may still be listed meanwhile.
+	unsettled bool
+}
+
+func draw[T any](l *life, choices ...T) T { return choices[l.random.IntN(len(choices))] }
+
+func (l *life) note(format string, args ...any) {
+	l.journal = append(l.journal, fmt.Sprintf(format, args...))
+}
+
+func (l *life) expect(holds bool, format string, args ...any) {
+	if !holds {
+		l.t.Fatalf("seed %d, %s, %s:\n%s\n=> %s", l.seed, l.rule, l.policy, strings.Join(l.journal, "\n"),
+			fmt.Sprintf(format, args...))
+	}
+}
+
+func (l *life) require(err error) { l.expect(err == nil || errors.Is(err, errKilled), "%v", err) }
+
+func (l *life) run() {
+	for range 3 {
+		l.insert()
+	}
+	for range 10 {
+		time.Sleep(time.Minute)
+		before := len(l.journal)
+		draw(l, l.insert, l.correct, l.correct, l.correct, l.delete, l.delete, l.fixAll, l.fixAll, l.killedFix, l.giveUp,
+			l.redrive, l.replayOne, l.discard, l.loseTopic, l.raiseLimit)()
+		if len(l.journal) > before { // otherwise it has found nothing to do
+			l.checkReaders()
+		}
+	}
+
+	for rounds := 0; len(l.problems()) > 0; rounds++ {
+		l.expect(rounds < len(l.rows)+3, "the problems have no end: %v", l.problems())
+		l.fixAll()
+		l.giveUp()
+	}
+	l.checkReaders()
+}
+
+func (l *life) insert() {
+	c := draw(l, sound, sound, sound, nullKey, badTopic, badHeaders, large, large, huge)
+	row := &lifeRow{id: strconv.Itoa(len(l.rows) + 1), key: draw(l, "a", "a", "b"), inserted: c, now: c}
+	row.written, row.unordered = time.Now(), l.policy == "park" && (c == nullKey || c == badTopic)
+	l.note("insert row %s, key %s: %s", row.id, row.key, c)
+	l.rows = append(l.rows, row)
+	l.runRelay()
+}
+
+// correct leaves a row alone that can be published as it is, since that would be an edit of a sound row.
+func (l *life) correct() {
+	if row := draw(l, l.rows...); !row.deleted && !l.fits(row.now) {
+		l.note("correct row %s", row.id)
+		row.now = sound
+	}
+}
+
+func (l *life) delete() {
+	row := draw(l, l.rows...)
+	l.note("delete row %s", row.id)
+	row.deleted = true
+}
+
+// raiseLimit is the other way to remove that cause, so it is taken only while no such row is corrected.
+func (l *life) raiseLimit() {
+	if !slices.ContainsFunc(l.rows, func(r *lifeRow) bool { return r.inserted == large && r.now == sound }) {
+		l.note("raise the topic's limit")
+		l.limit = deadLimit
+		l.runRelay()
+	}
+}
+
+func (l *life) loseTopic() {
+	l.note("lose the topic")
+	l.topics["orders"] = nil
+	lost := loss.Loss{Reason: loss.KafkaTruncated, From: l.rows[0].written.Add(-time.Hour), Topics: []string{"orders"}}
+	l.stored.Losses = l.stored.Losses.Add(lost, time.Now())
+}
+
+func (l *life) job(q fix.Request) *fix.Job {
+	return &fix.Job{
+		Request: q, Config: new(config.Config), Relay: l.world, Source: lifeSource{w: l.world}, Operator: l.world,
+		Complete: strings.Clone,
+	}
+}
+
+func (l *life) problems() []problem.Problem {
+	st, err := l.Status()
+	l.require(err)
+	return st.Problems
+}
+
+func (l *life) fixEach() {
+	for _, p := range l.problems() {
+		l.note("fix %s", p.Code)
+		_, err := l.job(fix.Request{ID: p.ID}).Run(l.t.Context())
+		l.require(err)
+	}
+}
+
+func (l *life) fixAll() {
+	l.fixEach()
+	l.unsettled = false
+
+	var first *lifeRow
+	for _, row := range slices.Backward(l.rows) {
+		if e := l.letterOf(row); e != nil && e.State.Waits() {
+			first = row
+		}
+	}
+	l.expect(first == nil || !l.publishable(first), "fix has left %+v", first)
+}
+
+func (l *life) killedFix() {
+	l.fuse, l.unsettled = l.random.IntN(4), true
+	l.note("kill the next after %d changes", l.fuse)
+	l.fixEach()
+	l.fuse = -1
+}
+
+// giveUp agrees to do without the rows that a problem names. Of dead letters and of a loss, those are only the rows
+// that cannot be published.
+func (l *life) giveUp() {
+	problems := l.problems()
+	if len(problems) == 0 {
+		return
+	}
+	p := draw(l, problems...)
+	l.note("give up %s", p.Code)
+
+	for _, row := range l.rows {
+		e := l.letterOf(row)
+		named := map[problem.Code]bool{
+			problem.PoisonRow:    l.halt != nil && l.halt.ID == row.id,
+			problem.RowsSkipped:  l.listedAsSkipped(row),
+			problem.DeadLetters:  e != nil && e.State.Waits() && !l.publishable(row),
+			problem.PossibleLoss: row.first > 0 && row.deleted && row.inserted != sound,
+		}
+		if named[p.Code] && !l.inKafka(row) {
+			row.givenUp, row.unordered = true, true
+		}
+	}
+	_, err := l.job(fix.Request{ID: p.ID, GiveUp: true}).Run(l.t.Context())
+	l.require(err)
+}
+
+func (l *life) openLetters() fix.DeadLetters {
+	q, err := lifeSource{w: l.world}.OpenDeadLetters(l.t.Context(), "dead")
+	l.require(err)
+	return q
+}
+
+func (l *life) redrive() {
+	l.note("redrive")
+	_, err := l.openLetters().Publish(l.t.Context(), deadletter.Plan{})
+	l.require(err)
+}
+
+func (l *life) replayOne() {
+	row, began := draw(l, l.rows...), time.Now()
+	if row.deleted || l.isAnonymous(row) || !l.replay(row) {
+		return
+	}
+	l.note("replay row %s", row.id)
+	row.unordered = true
+	_, err := l.job(fix.Request{}).Settle(l.t.Context(), fix.Published{Since: began})
+	l.require(err)
+}
+
+func (l *life) discard() {
+	row := draw(l, l.rows...)
+	e := l.letterOf(row)
+	if e == nil || !e.State.Waits() || l.inKafka(row) {
+		return
+	}
+	l.note("discard row %s", row.id)
+	row.givenUp, row.unordered = true, true
+	s := deadletter.Selection{Locations: []deadletter.Location{e.Location}}
+	_, err := l.openLetters().End(l.t.Context(), s, deadletter.GivenUp, false)
+	l.require(err)
+}
+
+func (l *life) fits(c cause) bool { return c == sound || c == large && l.limit == deadLimit }
+
+// isAnonymous reports whether a row has a complete dead letter under a rule without an id. Nothing connects the two.
+func (l *life) isAnonymous(r *lifeRow) bool {
+	return l.rule == "no id" && (r.inserted == sound || r.inserted == large) && l.letterOf(r) != nil
+}
+
+func (l *life) publishable(r *lifeRow) bool {
+	inTable := !r.deleted && l.fits(r.now) && !l.isAnonymous(r)
+	return l.fits(r.inserted) || inTable
+}
+
+func (l *life) listedAsSkipped(r *lifeRow) bool {
+	n := l.stored.Skipped.Of(lifeTable)
+	return n != nil && n.IDs[r.id] > 0
+}
+
+// letterOf returns what dead-letter list shows of a row, or nil.
+func (l *life) letterOf(r *lifeRow) *deadletter.Entry {
+	for _, message := range l.letters {
+		if h := message.Record.Headers; string(h[len(h)-1].Value) == lifeServer+":"+r.id+"#0" {
+			progress, err := l.progress(l.t.Context(), "dead")
+			l.require(err)
+			return progress.Classify(message)
+		}
+	}
+	return nil
+}
+
+// statuses returns what verify says, or with an id what trace does.
+func (l *life) statuses(id string) map[string]verify.Status {
+	q := verify.Request{Selection: outboxread.Selection{ID: id}, From: verify.FromAuto, List: verify.Statuses()}
+	c, err := lifeSource{w: l.world}.Compare(l.t.Context(), q)
+	l.require(err)
+	defer c.Close()
+
+	found := map[string]verify.Status{}
+	l.require(c.Each(l.t.Context(), func(f verify.Finding) error {
+		found[f.ID] = f.Status
+		return nil
+	}))
+	l.expect(id != "" || len(found) == len(l.rows), "verify has found %v", found)
+	return found
+}
+
+func (l *life) checkReaders() {
+	verified := l.statuses("")
+	for n, row := range l.rows {
+		e, has, ahead := l.letterOf(row), l.inKafka(row), n >= l.passed
+		waits, lost := e != nil && e.State.Waits(), row.first > 0 && len(l.stored.Losses) > 0
+		listed := waits || lost || ahead || l.listedAsSkipped(row)
+		l.expect(has || listed || row.givenUp, "Kafka lacks row %s, which is neither listed nor given up", row.id)
+
+		excused := e != nil && e.State.ExcusesRow()
+		traced := l.statuses(row.id)
+		for command, status := range map[string]verify.Status{"verify": verified[row.id], "trace": traced[row.id]} {
+			const says = "%s calls row %s %s"
+			l.expect(ahead || has == (status == verify.Delivered), says, command, row.id, status)
+			if untraceable := l.isAnonymous(row) && row.now != row.inserted; !has && !untraceable {
+				l.expect(excused == (status == verify.DeadLettered), says, command, row.id, status)
+			}
+		}
+
+		if e != nil {
+			l.expect(excused || row.first > 0, "row %s is listed as published, but never was", row.id)
+			stale := excused && has && !l.unsettled && !l.isAnonymous(row)
+			l.expect(!stale, "Kafka has row %s, but its dead letter has the state %d", row.id, e.State)
+			l.checkRollback(e)
+		}
+	}
+	l.checkOrder()
+}
+
+// checkRollback reads the stored state as release 0.7.0 does.
+func (l *life) checkRollback(e *deadletter.Entry) {
+	var old struct {
+		Before    int64   `json:"unpublishable_before"`
+		Discarded []int64 `json:"discarded"`
+	}
+	l.require(json.Unmarshal([]byte(cmp.Or(l.place.Note, "{}")), &old))
+
+	at := e.Location.Offset
+	inBulk := e.Unpublishable != nil && at < old.Before
+	l.expect(e.State.Discarded() == (inBulk || slices.Contains(old.Discarded, at)), "a rollback changes %s", e)
+}
+
+func (l *life) checkOrder() {
+	if l.policy != "halt" && l.policy != "park" {
+		return
+	}
+	previous := map[string]*lifeRow{}
+	for _, row := range l.rows {
+		if row.unordered || l.isAnonymous(row) && row.now != row.inserted {
+			continue
+		}
+		if p := previous[row.key]; p != nil && row.first > 0 {
+			l.expect(p.first > 0 && p.first < row.first, "row %s has overtaken row %s", row.id, p.id)
+		}
+		previous[row.key] = row
+	}
+}

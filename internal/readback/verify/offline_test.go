@@ -1,0 +1,113 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/outboxread"
+)
+
+// Offline is all that a comparison would read from MySQL and Kafka. Each topic has one partition.
+type Offline struct {
+	Table, Binlog []*outboxread.Row
+	Passed        int // by the relay, of Binlog
+	SkippedByHand map[string]bool
+	Topics        map[string][]*sarama.ConsumerMessage
+	MaxValue      int // bytes that a topic takes
+	Losses        loss.List
+}
+
+// Compare is Verifier.Verify. With Request.ID it reads what a trace does.
+func (o *Offline) Compare(ctx context.Context, v *Verifier, q Request) (*Report, error) {
+	r := v.newRun(q)
+	defer r.entries.Close()
+	r.losses, r.filter = o.Losses, &rowFilter{words: make([]uint64, 64)}
+	r.described = func(name string) (t kafkaread.Topic, _ error) {
+		if _, exists := o.Topics[name]; exists {
+			t.Partitions = 1
+		}
+		return t, nil
+	}
+	r.searchTopics = func(_ context.Context, s topicSearch, visit func(*sarama.ConsumerMessage)) error {
+		for _, name := range slices.DeleteFunc(slices.Sorted(maps.Keys(o.Topics)), s.skips) {
+			for _, m := range o.Topics[name] {
+				visit(m)
+			}
+		}
+		return nil
+	}
+
+	if err := cmp.Or(o.addRows(ctx, r), r.pairRows(ctx), o.addRecords(ctx, r), o.addInFlight(ctx, r)); err != nil {
+		return nil, err
+	}
+	return r.join(ctx)
+}
+
+func (o *Offline) addRows(ctx context.Context, r *run) error {
+	q := &r.request
+	each := func(rows []*outboxread.Row, visit func(*outboxread.Row) error) (err error) {
+		for _, row := range rows {
+			if id := string(row.ID); q.Names(row) && cmp.Or(q.ID, id) == id {
+				err = cmp.Or(err, visit(row))
+			}
+		}
+		return err
+	}
+	r.again = Rows{
+		Binlog: func(_ context.Context, visit func(*outboxread.Row) error) error { return each(o.Binlog, visit) },
+		Tables: func(_ context.Context, _ outboxread.Scan, visit func(*outboxread.Row) error) error {
+			return each(o.Table, visit)
+		},
+	}
+	r.onRow = func(row *outboxread.Row, d *description) error {
+		// These two come from the history of the rules.
+		d.shape |= when(oversized, r.SkipsPoison(0) && len(d.rec.Value) > o.MaxValue)
+		d.history |= when(skippedByHand, o.SkippedByHand[string(row.ID)])
+		return nil
+	}
+	if q.From == FromAuto && q.ID == "" {
+		r.unpaired = newSorter("")
+	}
+
+	var err error
+	if q.From != FromBinlog {
+		err = each(o.Table, r.rowAdder(ctx))
+	}
+	if traced := q.ID != "" && r.rows > 0; r.readsBinlog() && !traced {
+		err = cmp.Or(err, each(o.Binlog, r.rowAdder(ctx)))
+	}
+	return err
+}
+
+func (o *Offline) addRecords(ctx context.Context, r *run) (err error) {
+	for _, name := range r.DeadLetterTopics {
+		t := &topic{name: name, deadLetters: true, Topic: kafkaread.Topic{Partitions: 1}}
+		r.topics.add(name, t)
+		r.loadProgress(ctx, t)
+	}
+	for n, t := range r.topics.list {
+		t.partitions = make([]partition, t.Partitions)
+		add := r.recordAdder(ctx, int32(n))
+		for _, m := range o.Topics[t.name] {
+			err = cmp.Or(err, add(m))
+		}
+	}
+	return err
+}
+
+func (o *Offline) addInFlight(ctx context.Context, r *run) (err error) {
+	var d description
+	for _, row := range o.Binlog[o.Passed:] {
+		r.noteAhead(row)
+		err = cmp.Or(err, r.describe(ctx, row, &d))
+		d.kind, d.origin, d.id = kindInFlight, d.position, nil
+		err = cmp.Or(err, r.add(ctx, &d.entry))
+	}
+	return err
+}
