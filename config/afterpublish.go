@@ -69,6 +69,7 @@ func (c *collector) afterPublish(l ruleList) {
 	tables := l.rules
 	firstRule := map[TableName]int{}
 	firstAction := -1
+	ignoresDelay := l.polls && c.changesNoRows
 	for i := range tables {
 		a, path := &tables[i].AfterPublish, l.at(i)+".after_publish"
 		given := *a != AfterPublish{}
@@ -91,13 +92,13 @@ func (c *collector) afterPublish(l ruleList) {
 		}
 		c.check(a.Retention == 0 || a.Action == ActionMark || a.Action == ActionDelete, path+".retention",
 			"set action to delete or mark", "has no effect without an action")
-		c.check(a.delay() == 0 || !l.polls, path+".retention", "set action to mark, or remove retention",
+		c.check(a.delay() == 0 || !l.polls || ignoresDelay, path+".retention", "set action to mark, or remove retention",
 			"cannot delay a delete in poll mode, which would publish the waiting rows again")
 		if a.Action == ActionMark || a.Action == ActionDelete {
 			if firstAction < 0 {
 				firstAction = i
 			}
-			c.check(a.delay() == tables[firstAction].AfterPublish.delay(), path,
+			c.check(a.delay() == tables[firstAction].AfterPublish.delay() || ignoresDelay, path,
 				"give both the action delete and the same retention, or use mark instead of the delayed delete",
 				"does not fit that of %s: a delayed delete applies to all tables of a source that have an action",
 				l.at(firstAction))

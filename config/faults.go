@@ -104,7 +104,8 @@ type collector struct {
 	env      map[string]string
 	warnings []Fault
 
-	withoutKafka bool // see Options
+	withoutKafka  bool // see Options
+	changesNoRows bool // likewise, with any checkpoint store
 }
 
 // full reports whether there are more errors than are shown.

@@ -40,7 +40,8 @@ type Options struct {
 	Check func(*Config) []Fault
 	// Warn receives what is accepted but probably not meant, also if Load fails; may be nil.
 	Warn func(Fault)
-	// WithoutKafka makes kafka.brokers optional, unless the checkpoint is stored in Kafka.
+	// WithoutKafka is for a run that publishes nothing. It makes kafka.brokers optional, unless the checkpoint is
+	// stored in Kafka. No row is marked or deleted then, so poll mode also accepts the after_publish of binlog mode.
 	WithoutKafka bool
 }
 
@@ -81,6 +82,7 @@ func load(o Options, only *regexp.Regexp) (*Config, error) {
 	if !c.unreadable() {
 		c.completeAddresses(cfg)
 		eachSection(cfg, c.stores)
+		c.changesNoRows = o.WithoutKafka
 		c.withoutKafka = o.WithoutKafka && cfg.Checkpoint.Store != StoreKafka
 		c.validate(cfg)
 		c.managed(cfg)

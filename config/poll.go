@@ -84,7 +84,7 @@ func (c *collector) tablePolling(l ruleList) {
 	firstRule := map[TableName]int{}
 	for i := range l.rules {
 		t, path := &l.rules[i], l.at(i)+".poll"
-		c.check(!l.polls || t.AfterPublish.Action != ActionNone, l.at(i)+".after_publish.action",
+		c.check(!l.polls || c.changesNoRows || t.AfterPublish.Action != ActionNone, l.at(i)+".after_publish.action",
 			"use mark or delete", "poll mode would publish the same rows for ever")
 		_, err := time.LoadLocation(t.Poll.TimeZone)
 		c.check(err == nil, path+".time_zone", "use a name such as UTC or Europe/Berlin",

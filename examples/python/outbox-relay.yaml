@@ -5,3 +5,4 @@ source:
 tables:
   - table: ${env:MYSQL_DATABASE}.outbox_events
     headers: [{name: "*", value: "{headers}"}]
+    after_publish: {action: delete, retention: 24h} # a dry run deletes nothing

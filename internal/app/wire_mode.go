@@ -19,7 +19,7 @@ import (
 // wireMode applies source.mode to options that are otherwise complete. own is the run's identity.
 func wireMode(o *relay.Options, cfg, own *config.Config, f setup.RunOptions) {
 	if cfg.Source.Polls() {
-		wirePolling(o, cfg)
+		wirePolling(o, cfg, f)
 	} else {
 		wireBinlog(o, own, f)
 		o.PeekCheckpoint = start.PeekCheckpoint(cfg, f)
@@ -75,10 +75,13 @@ func trickleSaveInterval(cfg *config.Config) time.Duration {
 }
 
 // wirePolling sets the options of poll mode. A run that only prints has no Options.AfterPublish.
-func wirePolling(o *relay.Options, cfg *config.Config) {
+func wirePolling(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 	log := o.Logger
 	options := setup.PollOptions(cfg, log)
 	options.ReadOnly = o.AfterPublish == nil
+	if f.DryRun {
+		options = options.ForDryRun()
+	}
 	if !options.ReadOnly {
 		options.Marked = o.AfterPublish.Metrics
 	}

@@ -44,6 +44,24 @@ type Options struct {
 	Grants trouble.Grants // may be nil
 }
 
+// ForDryRun returns read-only options that also take a table which cannot record an outcome. All its rows are pending.
+// Where a table has marks, they still count.
+func (o Options) ForDryRun() Options {
+	o.ReadOnly = true
+	o.Marking = slices.Clone(o.Marking)
+	for i := range o.Marking {
+		o.Marking[i].Policy.Action = outbox.Delete // the action that needs no column
+	}
+
+	configured := o.Settings
+	o.Settings = func(table binlog.TableName, foldCase bool) Settings {
+		s := configured(table, foldCase)
+		s.PassesOver = false // a read-only Poller returns no row twice
+		return s
+	}
+	return o
+}
+
 // Settings are those of one table. An empty column name means the usual one if the table has it, and "none" no column.
 type Settings struct {
 	AvailableAt, CreatedAt, LockedBy, LockedUntil string
