@@ -1,8 +1,10 @@
 package main
 
 import (
+	"net/http"
 	"os"
 	"testing"
+	"time"
 
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -32,4 +34,40 @@ func TestAChangedStoreRepeatsNoRow(t *testing.T) {
 	s.exits(1, "checkpoint", "show", s.store)
 	s.exits(0, "run", "--until-caught-up", start)
 	s.wantPublished("before", "meanwhile")
+}
+
+//tier:long
+func TestAStandbyWithANewStorePrintsTheMove(t *testing.T) {
+	t.Parallel()
+	s := newPrintSite(t, "mysql")
+	start := "--set=source.start=" + time.Now().UTC().Format(time.RFC3339)
+	s.awaitReadyz(s.start("run"), http.StatusOK, "active")
+
+	beside := &site{t: t, dir: s.dir, http: sandbox.ReserveAddr(t)}
+	unfit := beside.start("run", s.store, start, "--set=http.address="+beside.http)
+	beside.awaitReadyz(unfit, http.StatusServiceUnavailable, "checkpoint move --from checkpoint.store=file")
+
+	away, file := s.fromElsewhere()
+	away.http = sandbox.ReserveAddr(t)
+	away.start("run", file, s.store, start, "--set=http.address="+away.http, "--set=checkpoint.path="+away.checkpoint())
+	holds(t, away.awaitPage("/status", "a takeover would repeat rows"), []string{"outbox-relay checkpoint move"})
+
+	changed := s.write("changed.yaml", "name: "+relayName(t)+"\nhttp: {address: \""+s.http+"\"}\n"+
+		"checkpoint: {store: mysql}\n"+rules(sandbox.SharedMySQL(t).Addr(), sandbox.ReserveAddr(t), s.table, ""))
+	s.prints(1, "checkpoint move --from=checkpoint.store=file --config="+changed, "stop all its instances")
+}
+
+//tier:long
+func TestThePrintedMoveWorksForAnEntryOfSources(t *testing.T) {
+	t.Parallel()
+	s := newPrintSite(t, "mysql")
+	s.configure("", sourceEntry("a", sandbox.SharedMySQL(t).Addr()))
+	s.insert("once")
+	s.exits(0, "run", "--until-caught-up")
+
+	refusal := s.exits(78, "run", "--until-caught-up", s.store)
+	holds(t, refusal, []string{"--source " + relayName(t) + "-a"})
+	s.pasteAfter(refusal, beforeMove)
+	s.catchUp("--sink=kafka")
+	s.wantPublished("once")
 }

@@ -168,7 +168,7 @@ func (a *cli) run(f setup.RunOptions, timeout timeLimit, load func() (*config.Co
 	if err == nil && f.UntilCaughtUp && ctx.Err() != nil {
 		return errors.New("stopped by a signal, so some rows may not be published yet; run the command again")
 	}
-	return completeHint(err, f)
+	return err
 }
 
 // serve blocks until the server is closed.
@@ -176,6 +176,17 @@ func serve(server *httpd.Server, log *slog.Logger) {
 	if err := server.Serve(); err != nil && !errors.Is(err, http.ErrServerClosed) {
 		log.Error("the HTTP server failed", "err", err)
 	}
+}
+
+// advisingRunner gives the commands in a relay's error the flags of its source.
+type advisingRunner struct {
+	*app.Runner
+
+	flags setup.RunOptions
+}
+
+func (r advisingRunner) Run(ctx context.Context) error {
+	return completeHint(r.Runner.Run(ctx), r.flags)
 }
 
 // member creates the relay of one source. With several sources, one that fails is restarted while the others continue.
@@ -195,7 +206,7 @@ func member(
 	}
 	named := prometheus.WrapRegistererWith(prometheus.Labels{"source": one.Name}, reg)
 	named.MustRegister(buildInfo())
-	runner := reloader.Add(one, f, log)
+	runner := advisingRunner{reloader.Add(one, f, log), f}
 	m, err := fleet.New(fleet.Options{
 		Name: one.Name, Registerer: named, Logger: log,
 		Exit: !several || cfg.OnHalt == config.OnHaltExit || f.DryRun || f.UntilCaughtUp,
