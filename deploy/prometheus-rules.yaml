@@ -75,7 +75,8 @@ groups:
           group by (namespace, source) (outbox_relay_ready == 0
             and ignoring (role) outbox_relay_role{role="active"} == 1)
           unless group by (namespace, source) (outbox_relay_halted == 1)
-          unless group by (namespace, source) (outbox_relay_paused == 1)
+          unless group by (namespace, source) (outbox_relay_paused == 1
+            and ignoring (role) outbox_relay_role{role="active"} == 1)
           unless group by (namespace, source) (outbox_relay_stalled_topics > 0)
         for: 5m
         labels: {severity: page}
@@ -86,7 +87,8 @@ groups:
       - alert: OutboxRelayNotReady
         # A standby can notice an outage before the active instance, so this yields to a pending page too.
         expr: |
-          min by (namespace, source, instance) (outbox_relay_ready unless outbox_relay_paused == 1) == 0
+          min by (namespace, source, instance) (outbox_relay_ready unless (outbox_relay_paused == 1
+            and ignoring (role) outbox_relay_role{role="active"} == 1)) == 0
           unless on (namespace, source) ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
           unless on (namespace, source) ALERTS{alertname="OutboxRelayTopicStalled", alertstate="pending"}
         for: 5m
@@ -100,7 +102,7 @@ groups:
         for: 1h
         labels: {severity: page}
         annotations:
-          summary: "the relay {{ $labels.source }} has been paused for an hour"
+          summary: "the relay {{ $labels.source }} or its standby has been paused for an hour"
           runbook: docs/runbook.md#outboxrelaypaused
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypaused
       - alert: OutboxRelayReloadFailed
@@ -252,7 +254,8 @@ groups:
       - alert: OutboxRelayAuditBehind
         expr: |
           max by (namespace, source) (outbox_relay_audit_lag_seconds - 3 * outbox_relay_audit_delay_seconds) > 300
-          unless on (namespace, source) outbox_relay_paused == 1
+          unless on (namespace, source) (outbox_relay_paused == 1
+            and ignoring (role) outbox_relay_role{role="active"} == 1)
           unless on (namespace, source)
             ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"}
         for: 5m

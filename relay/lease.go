@@ -102,6 +102,14 @@ func (r *Relay) describeStandby(st *Status, lease LeaseState, list *findings) {
 		list.warn(st, problem.New(problem.StandbyUnfit, "the active instance does not use this standby's checkpoint store, "+
 			"so a takeover would repeat rows", sharingSteps...))
 	}
+
+	if !st.PausedSince.IsZero() {
+		list.add(problem.Problem{
+			Code: problem.Paused, Reason: "standby", Since: st.PausedSince,
+			What:  "this standby was paused at " + clock(st.PausedSince) + ", so it would publish nothing after a takeover",
+			Steps: problem.Steps{problem.Run(problem.Fix, "to end its pause, run here", "outbox-relay resume")},
+		})
+	}
 }
 
 const (

@@ -152,7 +152,8 @@ func (r *Relay) Resume(ctx context.Context) (string, error) {
 	case h != nil:
 		return "", fmt.Errorf("resume does not end a halt, and the relay is %w", h)
 	case !active:
-		return "this instance is not active: a pause stored in the checkpoint still applies if it takes over", nil
+		return "this instance is not active: it has no pause of its own now, " +
+			"but a pause stored in the checkpoint still applies if it takes over", nil
 	case unsaved:
 		return "", r.pauseError("resumed", "the save has not finished")
 	}

@@ -34,7 +34,9 @@ the checkpoint itself.
 
 Exit codes: 0 dismissed and stored, 1 refused or not stored yet, 64 usage, 78 configuration.`,
 		Args: oneArg("dismiss takes one argument: the ID that outbox-relay status shows"),
-		RunE: func(c *cobra.Command, args []string) error { return a.dismiss(c.Context(), args[0], source) },
+		RunE: func(c *cobra.Command, args []string) error {
+			return a.pointToActive(a.dismiss(c.Context(), args[0], source), source)
+		},
 	}
 	sourceFlag(c, &source, "status prints it if there are several")
 	return c

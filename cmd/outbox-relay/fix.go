@@ -63,7 +63,7 @@ Exit codes: 0 closed, 1 failed or refused, 7 a problem is still open, 64 usage, 
 			if f.request.NothingDeleted && f.request.ID == "" {
 				return usageError{errors.New("--nothing-deleted needs the ID of one problem")}
 			}
-			return f.run()
+			return a.pointToActive(f.run(), f.source)
 		},
 	}
 	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "accept the plans; this neither gives up rows nor answers a question")

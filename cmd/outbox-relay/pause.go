@@ -36,7 +36,8 @@ Exit codes: 0 done and stored, 1 not done yet, a standby, or no relay is running
 Safe to repeat.`,
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return a.withRelay(source, func(cfg *config.Config) error { return a.pauseOrResume(cfg, verb, source) })
+			err := a.withRelay(source, func(cfg *config.Config) error { return a.pauseOrResume(cfg, verb, source) })
+			return a.pointToActive(err, source)
 		},
 	}
 	sourceFlag(c, &source, "all if not given")

@@ -59,9 +59,9 @@ Exit codes: 0 the skip is stored, 1 refused or not stored yet, 64 usage, 78 conf
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
 			if f.topic != "" {
-				return a.skipTopic(f)
+				return a.pointToActive(a.skipTopic(f), f.source)
 			}
-			return a.skip(args[0], f)
+			return a.pointToActive(a.skip(args[0], f), f.source)
 		},
 	}
 	c.Flags().StringVar(&f.topic, "topic", "", "give up the waiting rows of this stalled topic")

@@ -86,20 +86,31 @@ func (a *cli) status(cfg *config.Config, source string, asJSON bool) error {
 	}
 	if asJSON {
 		_, err = a.out.Write(body)
-	}
-	for i := range v.Sources {
-		if !asJSON && i > 0 {
-			fmt.Fprintln(a.out)
-		}
-		if !asJSON && err == nil {
-			a.directToConfig(cfg, v.Sources[i].Problems)
-			err = printStatus(a.out, &v.Sources[i], time.Now())
-		}
+	} else {
+		err = a.printSources(cfg, v.Sources)
 	}
 	if err == nil && !ready {
 		return errReported
 	}
 	return err
+}
+
+func (a *cli) printSources(cfg *config.Config, sources []relay.Status) error {
+	for i, save := range lastSaves(cfg, sources) {
+		if i > 0 {
+			fmt.Fprintln(a.out)
+		}
+		a.directToConfig(cfg, sources[i].Problems)
+		if err := printStatus(a.out, &sources[i], time.Now()); err != nil {
+			return err
+		}
+		if save != "" {
+			var b strings.Builder
+			printMessage(labelled(&b, 0, 12), "active", save)
+			fmt.Fprint(a.out, b.String())
+		}
+	}
+	return nil
 }
 
 // only leaves the relay that --source names, or all if name is empty.

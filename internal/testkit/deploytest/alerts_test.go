@@ -111,7 +111,22 @@ func incidents() []incident {
 			change(alert, counter, "3x64 4x5", "3x59 stale 3x9"), // it rises, or one scrape failed
 		)
 	}
-	return append(all, incidentsOfRows()...)
+	return slices.Concat(all, incidentsOfRows(), incidentsOfAPausedStandby())
+}
+
+// incidentsOfAPausedStandby fire although the standby is paused, and are quiet if the active instance is.
+func incidentsOfAPausedStandby() []incident {
+	const recent = "0x20 1x49"
+	with := func(paused string, s series) series {
+		s[paused], s[active+`,pod="b"`] = recent, zero
+		return s
+	}
+	audit := func() series { return series{"audit_lag_seconds": "481x70", "audit_delay_seconds": "60x70"} }
+	return []incident{
+		{"NotPublishing", with(`paused pod="b"`, series{"ready": zero}), with("paused", series{"ready": zero})},
+		{"NotReady", with(`paused pod="b"`, series{`ready pod="b"`: zero}), with(`paused pod="b"`, series{})},
+		{"AuditBehind", with(`paused pod="b"`, audit()), with("paused", audit())},
+	}
 }
 
 // incidentsOfRows are quiet once their problem is closed, whatever the counters say.

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/checkpoint/filestore"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/relay"
+	"outbox-relay/relay/fleet"
+)
+
+// A command that reaches a standby names the instance that saved the checkpoint. It never calls that one: whoever can
+// write the checkpoint would then choose where the token goes.
+
+// lastSaveTimeout bounds the read, because these commands must also work without a server or its password.
+const lastSaveTimeout = 2 * time.Second
+
+// pointToActive adds to a command's failure where to run it, for each selected source for which this is a standby.
+func (a *cli) pointToActive(failure error, source string) error {
+	if exitCode(failure) != exitFailure || errors.Is(failure, errReported) || a.checked == nil {
+		return failure
+	}
+	running, _, err := fetchStatus(a.checked)
+	if err != nil || only(running, source) != nil {
+		return failure
+	}
+
+	for i, save := range lastSaves(a.checked, running.Sources) {
+		if save != "" {
+			failure = errors.Join(failure, fmt.Errorf("%s stands by here: %s", running.Sources[i].Name, save))
+		}
+	}
+	return failure
+}
+
+// lastSaves returns for each source a sentence that names its active instance, or "". It is not escaped.
+func lastSaves(cfg *config.Config, sources []relay.Status) []string {
+	ctx, cancel := context.WithTimeout(context.Background(), lastSaveTimeout)
+	defer cancel()
+	each, saves := cfg.Each(), make([]string, len(sources))
+	var wg sync.WaitGroup
+	for i, s := range sources {
+		if !standsBy(&s) {
+			continue
+		}
+		wg.Go(func() {
+			c, err := checkpointOf(ctx, each, &s)
+			// A command that edits the checkpoint leaves its own name, and no HOST/PID.
+			if err == nil && c.Instance != s.Instance && strings.Contains(c.Instance, "/") {
+				saves[i] = fmt.Sprintf("the checkpoint was last saved by %s, %s ago; run commands there",
+					c.Instance, ago(time.Now(), c.Time))
+			}
+		})
+	}
+	wg.Wait()
+	return saves
+}
+
+// standsBy reports whether another instance leads. A lone relay has the role of a standby too, until it can work.
+func standsBy(s *relay.Status) bool {
+	mayBeAlone := []relay.Cause{relay.CauseStarting, relay.CauseLock, relay.CauseFrozen, fleet.CauseFailed}
+	return s.Role == relay.RoleStandby && !s.LeaseHeld && !slices.Contains(mayBeAlone, s.Cause)
+}
+
+// checkpointOf reads the checkpoint that a running relay uses, if it is a file or one of the configurations has it.
+func checkpointOf(ctx context.Context, each []*config.Config, s *relay.Status) (*checkpoint.Checkpoint, error) {
+	if filepath.IsAbs(s.Checkpoint.Location) {
+		return filestore.Read(s.Checkpoint.Location, s.Name)
+	}
+	for _, one := range each {
+		if one.Name == s.Name && setup.AbsoluteLocation(one) == s.Checkpoint.Location {
+			return setup.ReadCheckpoint(ctx, one)
+		}
+	}
+	return nil, checkpoint.ErrNotFound
+}
