@@ -34,11 +34,15 @@ const (
 )
 
 var (
-	pendingDesc = tableDesc("outbox_relay_pending_rows", "Rows due to be marked or deleted; counted up to 100,000.")
+	pendingDesc = tableDesc("outbox_relay_pending_rows",
+		"Rows due to be marked or deleted; counted up to 100,000."+seeLag)
 	failedDesc  = tableDesc("outbox_relay_failed_rows", "Rows marked as failed; counted up to 100,000.")
 	unknownDesc = tableDesc("outbox_relay_unknown_rows", "Rows in no state that the relay knows; counted up to 100,000.")
-	oldestDesc  = tableDesc("outbox_relay_oldest_pending_seconds", "Age of the first due pending row; 0 without one.")
+	oldestDesc  = tableDesc("outbox_relay_oldest_pending_seconds",
+		"Age of the first due pending row; 0 without one."+seeLag)
 )
+
+const seeLag = " Under a delayed delete an outage does not raise it; see outbox_relay_lag_seconds."
 
 func tableDesc(name, help string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, []string{"table"}, nil)
