@@ -259,9 +259,9 @@ failover: ## Move the MySQL primary, planned and by kill -9 [PROMOTIONS=50 SEED=
 
 .PHONY: swarm
 swarm: MINUTES = 5
-swarm: need-servers ## Hunt for silent loss with random restores, purges and promotions, or for false alarms [ROUTINE=1 SEED=1 MINUTES=5 AUDIT=1 DELAYED=1 WORKERS=1 RUNS=1 PLAN='stop purge']
+swarm: need-servers ## Hunt for silent loss with random restores, purges and promotions, or for false alarms [ROUTINE=1 BAD_ROWS=1 SEED=1 MINUTES=5 AUDIT=1 DELAYED=1 WORKERS=1 RUNS=1 PLAN='stop purge']
 	$(GO) run ./internal/testkit/swarm -seed $(SEED) -minutes $(MINUTES) -audit=$(or $(AUDIT),0) \
-	  -delayed=$(or $(DELAYED),0) -routine=$(or $(ROUTINE),0) \
+	  -delayed=$(or $(DELAYED),0) -routine=$(or $(ROUTINE),0) -bad-rows=$(or $(BAD_ROWS),0) \
 	  -workers $(or $(WORKERS),1) -runs $(or $(RUNS),0) -plan '$(PLAN)'
 
 .PHONY: fidelity

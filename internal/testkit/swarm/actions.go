@@ -18,9 +18,10 @@ import (
 type kind int
 
 const (
-	harmless  kind = iota // it must cause no halt and no possible loss
-	holdsBack             // harmless, and the relay delivers nothing until the next settle
-	harmful               // it calls one of the run's harm methods
+	harmless     kind = iota // it must cause no halt and no possible loss
+	holdsBack                // harmless, and the relay delivers nothing until the next settle
+	harmful                  // it calls one of the run's harm methods
+	writesBadRow             // the next settle corrects the row or gives it up
 )
 
 // need is a set of servers that only some plans have.
@@ -63,7 +64,7 @@ func ifKnown(key string, do func(*run)) func(*run) {
 	}
 }
 
-var catalog = []action{
+var catalog = append([]action{
 	{name: "settle", do: (*run).settle},
 
 	{name: "stop", kind: holdsBack, weight: 4, do: func(r *run) { r.stop(r.instances...) }},
@@ -109,7 +110,7 @@ var catalog = []action{
 	{name: "replace-cluster", kind: harmful, weight: 3, do: replaceCluster},
 	{name: "empty-disk", kind: harmful, weight: 1, do: emptyDisk},
 	{name: "elect-unclean", kind: harmful, weight: 1, do: electUnclean, needs: threeBrokers},
-}
+}, badRowActions()...)
 
 func kill(r *run) {
 	for _, in := range r.instances {

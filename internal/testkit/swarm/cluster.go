@@ -26,6 +26,8 @@ type cluster struct {
 
 func (c *cluster) topic(table string) string { return c.name + "." + table }
 
+func (c *cluster) deadLetterTopic() string { return c.name + "-dead-letters" }
+
 func (c *cluster) checkpointTopic() string { return "outbox-relay." + c.name + ".checkpoint" }
 
 // setReachable opens or closes the relay's way to the brokers.
@@ -61,10 +63,14 @@ func (c *cluster) createTopic(table string) {
 			detail.ReplicaAssignment[p] = []int32{2, 3}
 		}
 	}
+	c.create(c.topic(table), detail)
+}
+
+func (c *cluster) create(topic string, detail *sarama.TopicDetail) {
 	c.admin(func(admin sarama.ClusterAdmin) error {
-		return ignore(admin.CreateTopic(c.topic(table), detail, false), sarama.ErrTopicAlreadyExists)
+		return ignore(admin.CreateTopic(topic, detail, false), sarama.ErrTopicAlreadyExists)
 	})
-	retry(c.ctx, func() error { return c.WaitInSync(c.ctx, c.topic(table)) })
+	retry(c.ctx, func() error { return c.WaitInSync(c.ctx, topic) })
 }
 
 // deleteTopics deletes the run's topics whose names contain part, and waits until they are gone.

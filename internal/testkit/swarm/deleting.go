@@ -23,8 +23,8 @@ func (r *run) checkLastCopies() {
 	r.faults = append(r.faults, r.deletedLastCopies(r.gone)...)
 }
 
-// awaitDeleting waits until the delivered rows are gone. The relay needs no command for that, unless it has lost its
-// checkpoint: the manual leaves the rows from before a first start to fix.
+// awaitDeleting waits until the delivered rows are gone or marked. The relay needs no command for that, unless it has
+// lost its checkpoint: the manual leaves the rows from before a first start to fix.
 func (r *run) awaitDeleting() {
 	r.readRecords()
 	var fixed time.Time

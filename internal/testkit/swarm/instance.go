@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -35,32 +36,47 @@ type status struct {
 	Checkpoint struct {
 		SavedAt time.Time `json:"saved_at"`
 	} `json:"checkpoint"`
-	Problems []struct {
-		Code   string `json:"code"`
-		Blocks bool   `json:"blocks_publishing"`
-		Steps  []struct {
-			Command string `json:"command"`
-		} `json:"steps"`
-	} `json:"problems"`
-	Losses []possibleLoss `json:"possible_losses"`
-	Audit  struct {
+	Problems []listedProblem `json:"problems"`
+	Losses   []possibleLoss  `json:"possible_losses"`
+	Audit    struct {
 		Since   time.Time `json:"since"`
 		Through time.Time `json:"through"`
 		Unknown int       `json:"unknown"`
 	} `json:"audit"`
 }
 
+type listedProblem struct {
+	ID     string `json:"id"`
+	Code   string `json:"code"`
+	What   string `json:"what"`
+	Blocks bool   `json:"blocks_publishing"`
+	Rows   struct {
+		FirstIDs []string `json:"first_ids"`
+	} `json:"rows"`
+	Steps []struct {
+		Command string `json:"command"`
+	} `json:"steps"`
+}
+
 // audited returns the commit time up to which the audit is done; zero if it does not run.
 func (st status) audited() time.Time { return cmp.Or(st.Audit.Through, st.Audit.Since) }
 
 // lists reports whether a problem has that code.
-func (st status) lists(code string) bool {
+func (st status) lists(code string) bool { return slices.Contains(st.codes(), code) }
+
+func (st status) codes() (codes []string) {
 	for _, p := range st.Problems {
-		if p.Code == code {
-			return true
-		}
+		codes = append(codes, p.Code)
 	}
-	return false
+	return codes
+}
+
+// problem returns the first with that code, or the zero value.
+func (st status) problem(code string) listedProblem {
+	if i := slices.Index(st.codes(), code); i >= 0 {
+		return st.Problems[i]
+	}
+	return listedProblem{}
 }
 
 // listedFix returns the fix command that a halt lists without --give-up, or "".
@@ -192,6 +208,9 @@ func (r *run) writeConfig() {
 		if r.plan.is("shape", "uuid") {
 			reader := map[string]string{"binlog": "snapshot", "poll": "poll"}[r.plan.setup["mode"]]
 			rule[reader] = section{"order_by": "created_at"}
+		}
+		if r.plan.hasBadRows() {
+			r.exposeToBadRows(rule)
 		}
 		rules = append(rules, rule)
 	}

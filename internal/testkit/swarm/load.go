@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -39,13 +40,14 @@ func createTable(table, shape string) string {
 type load struct {
 	sync.Mutex
 
-	ctx    context.Context
-	shape  string
-	db     *sql.DB
-	tables []string // that it writes to
-	rows   []row    // the ledger; a row's number is its index plus one
-	writes int
-	err    error // of the background writer
+	ctx        context.Context
+	shape      string
+	unfinished string // the SQL condition for the rows that the cleanup has left
+	db         *sql.DB
+	tables     []string // that it writes to
+	rows       []row    // the ledger; a row's number is its index plus one
+	writes     int
+	err        error // of the background writer
 }
 
 // connect moves the application to a server, or gives it new sessions on the same.
@@ -97,33 +99,62 @@ func (l *load) transact(db *sql.DB, rollBack bool) error {
 	for _, table := range l.tables {
 		var tuples []string
 		for k := l.writes % 2; k < keys; k += 2 {
-			r := row{lane: lane{table, fmt.Sprint("k", k)}, number: len(l.rows) + len(rows) + 1, began: time.Now()}
-			id := "NULL"
-			if l.shape == "uuid" {
-				id = fmt.Sprintf("'%016x'", rand.Uint64())
-			}
+			r := l.newRow(lane{table, fmt.Sprint("k", k)}, len(rows))
 			rows = append(rows, r)
-			tuples = append(tuples, fmt.Sprintf(`(%s, 'order', '%s', 'Placed', '{"n": %d}')`, id, r.key, r.number))
+			tuples = append(tuples, fmt.Sprintf(`(%s, '%s', '%s', 'Placed', '{"n": %d}')`, r.idValue(), table, r.key, r.number))
 		}
-		statements := []string{"INSERT INTO " + table + " (id, aggregate_type, aggregate_id, event_type, payload) " +
-			"VALUES " + strings.Join(tuples, ", ")}
-		if l.shape == "transient" {
-			statements = append(statements, "DELETE FROM "+table)
+
+		inserted, err := tx.ExecContext(l.ctx, "INSERT INTO "+table+
+			" (id, aggregate_type, aggregate_id, event_type, payload) VALUES "+strings.Join(tuples, ", "))
+		if err == nil {
+			err = takeIDs(rows[len(rows)-len(tuples):], inserted)
 		}
-		for _, s := range statements {
-			if _, err := tx.ExecContext(l.ctx, s); err != nil {
-				return fmt.Errorf("the application's write: %w", err)
-			}
+		if err == nil && l.shape == "transient" {
+			_, err = tx.ExecContext(l.ctx, "DELETE FROM "+table)
+		}
+		if err != nil {
+			return fmt.Errorf("the application's write: %w", err)
 		}
 	}
 	if !rollBack {
 		err = tx.Commit()
 	}
-	for _, r := range rows {
-		r.ended, r.rolledBack = time.Now(), rollBack
-		l.rows = append(l.rows, r)
+	l.enter(rows, rollBack)
+	return err
+}
+
+// newRow returns the next row of a transaction that has so many earlier ones. It has no id if the server assigns them.
+func (l *load) newRow(in lane, earlier int) row {
+	r := row{lane: in, number: len(l.rows) + earlier + 1, began: time.Now()}
+	if l.shape == "uuid" {
+		r.id = fmt.Sprintf("%016x", rand.Uint64())
+	}
+	return r
+}
+
+// idValue returns the SQL for the id in an INSERT.
+func (r row) idValue() string {
+	if r.id == "" {
+		return "NULL"
+	}
+	return "'" + r.id + "'"
+}
+
+// takeIDs gives the rows of one INSERT the ids that the server has assigned, if any.
+func takeIDs(rows []row, inserted sql.Result) error {
+	first, err := inserted.LastInsertId()
+	for i := range rows {
+		rows[i].id = cmp.Or(rows[i].id, fmt.Sprint(first+int64(i)))
 	}
 	return err
+}
+
+// enter adds the rows of a transaction that has ended to the ledger.
+func (l *load) enter(rows []row, rolledBack bool) {
+	for _, r := range rows {
+		r.ended, r.rolledBack = time.Now(), rolledBack
+		l.rows = append(l.rows, r)
+	}
 }
 
 // undo notes that the database has lost the rows after the first n.
@@ -140,8 +171,8 @@ func (l *load) finished() (numbers []int) {
 	}
 	var pending []int
 	for _, table := range l.tables {
-		const statement = "SELECT JSON_EXTRACT(payload, '$.n') FROM %s WHERE status IN ('PENDING', 'PROCESSING')"
-		for _, values := range get(selectAll(l.ctx, l.db, fmt.Sprintf(statement, table))) {
+		const statement = "SELECT JSON_EXTRACT(payload, '$.n') FROM %s WHERE %s"
+		for _, values := range get(selectAll(l.ctx, l.db, fmt.Sprintf(statement, table, l.unfinished))) {
 			var n int
 			get(fmt.Sscan(values[0].String, &n))
 			pending = append(pending, n)

@@ -8,6 +8,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -38,6 +39,7 @@ func runCampaign() (int, error) {
 	flag.IntVar(&c.workers, "workers", 1, "runs at a time, each with servers of its own")
 	audit := flag.Bool("audit", false, "turn the relay's audit on")
 	delayed := flag.Bool("delayed", false, "draw only plans with the delayed delete and the audit")
+	badRows := flag.Bool("bad-rows", false, "draw plans with bad rows, whose fate every command must report")
 	routine := flag.Bool("routine", false, "draw routine work, which must page nobody")
 	soak := flag.Bool("soak", false, "repeat routine work on one process for -minutes, and check that it does not grow")
 	minutes := flag.Float64("minutes", 5, "start no run after this time")
@@ -53,12 +55,18 @@ func runCampaign() (int, error) {
 		return exitUsage, err
 	}
 	*routine = *routine || slices.ContainsFunc(c.plans, func(p plan) bool { return p.routine })
+	if *routine && *badRows {
+		return exitUsage, errors.New("routine work has no bad rows: choose one of them")
+	}
 	if *shorten < 0 && !*routine {
 		*shorten = *minutes / 3
 	}
 	c.searching = time.Duration(*minutes * float64(time.Minute))
 	c.shortening = time.Duration(*shorten * float64(time.Minute))
 	c.draw = func(seed uint64) plan { return draw(seed, *audit, *delayed) }
+	if *badRows {
+		c.draw = func(seed uint64) plan { return drawBadRows(seed, *audit, *delayed) }
+	}
 
 	var b binaries
 	if b.current, err = sandbox.Relay(context.Background(), sandbox.Build{}); err != nil {

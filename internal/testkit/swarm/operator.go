@@ -28,6 +28,10 @@ func (r *run) settle() {
 		end()
 	}
 	r.atSettle = nil
+	if len(r.unresolved) > 0 && r.plan.is("poison", "dead_letter") {
+		r.endDeadLetters()
+	}
+
 	since, halts, exits := time.Now(), len(r.halts), r.starts()
 	var delivered, read time.Time
 	var missing int
@@ -56,6 +60,7 @@ func (r *run) settle() {
 		r.halts[i].until = cmp.Or(r.halts[i].until, time.Now())
 	}
 	r.settled, r.writer = since, writer.Pid()
+	r.unresolved = nil
 	r.rounds++
 	r.note("settled; audited through %s", clock(r.verified))
 	if r.db.replica != nil && r.db.replica.down {
@@ -120,6 +125,9 @@ func (r *run) await(what string, done func(*instance, status) (ok bool, progress
 			halted = 0
 		}
 		switch {
+		case halted >= haltPolls && r.plan.is("poison", "halt") && leading.lists("poison_row"):
+			r.endPoisonHalt(active, leading.problem("poison_row"))
+			halted, idle = 0, 0
 		case halted >= needlessPolls, halted >= haltPolls && (r.harmed(time.Now()) || !leading.Halt.Retrying):
 			if !r.follow(active, leading) {
 				break
@@ -177,7 +185,14 @@ func (r *run) giveUp(what string, st status) {
 	case st.Cause != "":
 		panic(fault{r.blame("never ready again (" + st.Cause + ")"), st.Reason})
 	}
-	panic(fault{r.blame("ready, but " + what + " never comes"), "the relay reports nothing"})
+
+	detail := "the relay reports nothing"
+	if in := r.active(); in != nil {
+		if listed := in.status(r.ctx).Problems; len(listed) > 0 {
+			detail = listed[0].What
+		}
+	}
+	panic(fault{r.blame("ready, but " + what + " never comes"), detail})
 }
 
 // blame adds the last harmful action to a kind of fault.
@@ -355,5 +370,6 @@ func (r *run) shell(in *instance, line string) (code int) {
 		r.note("$ %s: %v\n%s", line, err, out)
 		code, r.printed = cmd.ProcessState.ExitCode(), string(out)
 	})
+	must(r.ctx.Err())
 	return code
 }

@@ -30,9 +30,12 @@ type row struct {
 	lane
 
 	number       int
+	id           string // in its table
 	began, ended time.Time
 	rolledBack   bool
 	undone       bool // committed, and then lost by the database
+	ending       ending
+	overtaken    bool // its dead letter parks no key, so it may come after later rows
 }
 
 func (r row) exists() bool { return !r.rolledBack && !r.undone }
@@ -200,7 +203,7 @@ func (e *evidence) lostRows() (faults []fault) {
 	present, lost := e.present(), map[string][]row{}
 	for _, r := range e.rows {
 		covered := slices.ContainsFunc(e.losses, func(l possibleLoss) bool { return l.covers(r) })
-		if !r.exists() || !r.ended.Before(e.end) || present[r.number] {
+		if !r.exists() || r.ending == givenUp || !r.ended.Before(e.end) || present[r.number] {
 			continue
 		}
 		kind := e.explain(r)
@@ -276,11 +279,13 @@ func (e *evidence) wrongRecords() (faults []fault) {
 		switch first, known := partition[c.lane]; {
 		case r.rolledBack:
 			add("a row that was rolled back is published")
+		case r.ending == givenUp:
+			add("a row that was given up is published")
 		case known && first != c.partition:
 			add("a key is in two partitions")
 		case had[c.number] && !mayRepeat:
 			add("a row is repeated without a cause")
-		case had[c.number], c.number > newest[c.lane]:
+		case had[c.number], c.number > newest[c.lane], r.overtaken:
 		case !slices.ContainsFunc(e.harms, func(h *harm) bool { return h.reaches(r) }) &&
 			!slices.ContainsFunc(e.halts, func(h halt) bool { return r.within(h.since, h.until) }):
 			add("a key is out of order")

@@ -44,7 +44,7 @@ func (p plan) options() []option {
 	if p.routine {
 		return routineOptions
 	}
-	return options
+	return slices.Concat(options, badRowOptions)
 }
 
 func (p plan) is(option, value string) bool { return p.setup[option] == value }
@@ -106,7 +106,7 @@ func (p plan) check() error {
 			return fmt.Errorf("the action %s does not fit this set-up", step)
 		}
 	}
-	return nil
+	return p.checkBadRows()
 }
 
 func parsePlan(text string) (plan, error) {
@@ -151,6 +151,9 @@ func draw(seed uint64, audit, delayed bool) plan {
 		for _, o := range options {
 			p.setup[o.name] = o.values[random.IntN(len(o.values))]
 		}
+	}
+	for _, o := range badRowOptions {
+		p.setup[o.name] = o.values[0]
 	}
 	if p.setup["audit"] = "off"; audit || delayed {
 		p.setup["audit"] = "on"

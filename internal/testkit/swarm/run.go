@@ -60,6 +60,8 @@ type run struct {
 	atSettle []func()  // these end outages
 	backup   *backup
 	backedUp int // rows in the ledger at the backup
+
+	unresolved []row // bad rows that wait for the operator
 }
 
 // harnessFailure is the panic of must.
@@ -129,8 +131,12 @@ func execute(binary string, s *servers, p plan) (res result) {
 			r.checkLastCopies()
 		}
 		r.repair()
-		if p.delays() {
+		cleansBadRows := p.hasBadRows() && !p.is("after", "none")
+		if p.delays() || cleansBadRows {
 			r.awaitDeleting()
+		}
+		if p.hasBadRows() {
+			r.checkFates()
 		}
 	})
 	stopWriting()
@@ -173,6 +179,10 @@ func (r *run) setUp(binary string) {
 	r.db.exec("CREATE DATABASE app")
 	for _, table := range tables {
 		r.db.exec(createTable(table, p.setup["shape"]))
+	}
+	r.load.unfinished = "status IN ('PENDING', 'PROCESSING')"
+	if p.hasBadRows() {
+		r.setUpBadRows()
 	}
 	if p.is("history", "yes") {
 		r.db.rotate(5)
@@ -284,7 +294,8 @@ func (r *run) findCrashes() {
 				r.report(fault{"the relay crashes", strings.TrimSpace(line)})
 			}
 			// A halt may have ended by itself.
-			if m := haltLine.FindStringSubmatch(line); m != nil && !r.harmed(get(time.Parse(time.RFC3339, m[1]))) {
+			m := haltLine.FindStringSubmatch(line)
+			if m != nil && !r.haltsAtBadRow(line) && !r.harmed(get(time.Parse(time.RFC3339, m[1]))) {
 				r.report(fault{"harmless actions lead to a halt", strings.TrimSpace(line)})
 			}
 		}

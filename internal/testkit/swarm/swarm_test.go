@@ -56,6 +56,10 @@ func kindsOf(faults []fault) (kinds []string) {
 func TestEveryActionIsDrawnAndEveryPlanCanBeReplayed(t *testing.T) {
 	drawn := map[string]bool{}
 	for seed := range uint64(2000) {
+		draw := draw
+		if seed%5 == 0 {
+			draw = drawBadRows
+		}
 		p := draw(seed, seed%2 == 0, false)
 		again, err := parsePlan(p.String())
 		if err != nil || again.String() != draw(seed, seed%2 == 0, false).String() {
@@ -68,7 +72,10 @@ func TestEveryActionIsDrawnAndEveryPlanCanBeReplayed(t *testing.T) {
 	if len(drawn) != len(catalog) {
 		t.Errorf("only %v were drawn", drawn)
 	}
-	for _, text := range []string{"prge", "flavor=oracle", "mode=poll", "mode=poll after=delayed", "takeover"} {
+	for _, text := range []string{
+		"prge", "flavor=oracle", "mode=poll", "mode=poll after=delayed", "takeover",
+		"key-corrected", "columns=minimal", "poison=halt purge", "poison=halt shape=transient",
+	} {
 		if _, err := parsePlans("settle; " + text); err == nil {
 			t.Errorf("%q was accepted", text)
 		}
