@@ -57,7 +57,11 @@ func (t TLS) Config(host string) (*tls.Config, error) {
 		}
 	}
 	if t.Cert != "" {
-		pair, err := t.readPair()
+		pair, err := textfile.KeyPair(t.Cert, t.Key)
+		if errors.Is(err, textfile.ErrEncryptedKey) {
+			return nil, &valueError{t.Key + " is encrypted",
+				"decrypt it with openssl pkey, or name a PKCS#12 file as keystore, with keystore_password_file"}
+		}
 		if err != nil {
 			return nil, explainNotPEM(t.Cert, "keystore", fmt.Errorf("reading the client certificate: %w", err))
 		}
@@ -88,18 +92,6 @@ func (t TLS) Config(host string) (*tls.Config, error) {
 		c.InsecureSkipVerify = true
 	}
 	return c, nil
-}
-
-func (t TLS) readPair() (tls.Certificate, error) {
-	cert, err := textfile.Read(t.Cert)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	key, err := textfile.Read(t.Key)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	return tls.X509KeyPair(textfile.Decode(cert), textfile.Decode(key))
 }
 
 func verifyChain(s tls.ConnectionState, roots *x509.CertPool) error {

@@ -1,6 +1,13 @@
 package textfile
 
-import "crypto/tls"
+import (
+	"bytes"
+	"crypto/tls"
+	"errors"
+)
+
+// ErrEncryptedKey is the error for a PEM key that needs a passphrase.
+var ErrEncryptedKey = errors.New("the key is encrypted")
 
 // KeyPair is tls.LoadX509KeyPair with the size limit of Read.
 func KeyPair(certFile, keyFile string) (tls.Certificate, error) {
@@ -12,5 +19,10 @@ func KeyPair(certFile, keyFile string) (tls.Certificate, error) {
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	return tls.X509KeyPair(Decode(cert), Decode(key))
+
+	pair, err := tls.X509KeyPair(Decode(cert), Decode(key))
+	if err != nil && bytes.Contains(Decode(key), []byte("ENCRYPTED")) { // in the label, or in the header Proc-Type
+		err = ErrEncryptedKey
+	}
+	return pair, err
 }
