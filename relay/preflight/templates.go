@@ -56,8 +56,27 @@ func (k *cluster) patterns(ctx context.Context, uses []router.TopicUse, done, ro
 			}
 		}
 		k.pattern(label, probe, len(matching))
-		k.matchingTopics(ctx, label, fresh, prefixOf(u) == "")
+		if prefixOf(u) != "" {
+			k.matchingTopics(ctx, label, fresh, false)
+			continue
+		}
+
+		from := len(k.items)
+		used := k.withoutUnused(ctx, label, fresh)
+		k.matchingTopics(ctx, label, used, true)
+		if len(used) < len(fresh) { // a sample must not keep a standby from taking over
+			tolerate(k.items[from:])
+		}
 	}
+}
+
+// withoutUnused leaves out the topics that seem to be those of other teams, and says so.
+func (k *cluster) withoutUnused(ctx context.Context, label string, topics []string) []string {
+	unused := k.plan.unusedTopics(ctx, topics)
+	if len(unused) > 0 {
+		k.add(OK, label, "not checked: %s that no recent row names", quote.Count(len(unused), "topic"))
+	}
+	return slices.DeleteFunc(topics, func(name string) bool { return slices.Contains(unused, name) })
 }
 
 // patternAllowed checks the ACLs for a template, and reports whether any row could be published. ACLs for single topics

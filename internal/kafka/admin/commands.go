@@ -93,7 +93,8 @@ func (c Commands) Needed() []ACL {
 	return c.Needs()
 }
 
-// AllowTopic returns the command of "config grants" that gives the user an operation on a topic.
+// AllowTopic returns the command of "config grants" that gives the user an operation on a topic. In place of
+// every topic of the cluster, it names just that one.
 func (c Commands) AllowTopic(topic, operation string) string {
 	var best ACL
 	for _, a := range c.Needed() {
@@ -107,6 +108,9 @@ func (c Commands) AllowTopic(topic, operation string) string {
 		if !slices.Contains(best.Operations, operation) {
 			best.Operations = []string{operation}
 		}
+	}
+	if best.Name == AnyName && !c.IAM && !strings.HasSuffix(topic, ProbeSuffix) {
+		best.Name = topic
 	}
 	return c.Allow(best)
 }
