@@ -82,6 +82,11 @@ func (p *watchPrinter) print(ctx context.Context, r *watch.Report) error {
 			printEscaped(p.out, "")
 		}
 		printEscaped(p.out, watchSummary(r)...)
+		if c.Missing > 0 {
+			printEscaped(p.out, "", "Once the relay has taken this table over, publish lost rows by their ids:",
+				fmt.Sprintf("  outbox-relay verify --table %s --key %s --ids <ids> --strict --repair",
+					quote.Shell(p.watched.Name.String()), quote.Shell(p.namedBy())))
+		}
 	case p.counts == nil || *p.counts != c:
 		printEscaped(p.out, fmt.Sprintf("%s  %d delivered, %d missing, %d late, %d repeated, %d reordered, %d unknown",
 			time.Now().Format(time.RFC3339), c.Delivered, c.Missing, c.Late, c.Repeated, c.Reordered, c.Unknown))
