@@ -13,7 +13,9 @@ data:
       password_file: /run/secrets/outbox-relay/mysql
       start: snapshot
     tables:
-      - {table: shop.outbox_events, preset: outbox}
+      - table: shop.outbox_events
+        headers: [{name: "*", value: "{headers}"}]
+        after_publish: {action: delete, retention: 24h}   # deletes published rows after a day
     kafka:
       brokers: [kafka-bootstrap.kafka.svc:9092]
     checkpoint:

@@ -1,4 +1,4 @@
-# An active relay and a standby, with the checkpoint in MySQL. Rows are deleted a day after their commit.
+# An active relay and a standby, with the checkpoint in MySQL.
 replicas: 2
 existingSecrets: [orders-mysql]
 config:
@@ -10,7 +10,8 @@ config:
     start: snapshot
   tables:
     - table: shop.outbox_events
-      after_publish: {action: delete, retention: 24h}
+      headers: [{name: "*", value: "{headers}"}]
+      after_publish: {action: delete, retention: 24h}   # deletes published rows after a day
   kafka:
     brokers: [kafka-bootstrap.kafka.svc:9092]
   audit:

@@ -9,6 +9,8 @@ config:
     start: snapshot
   tables:
     - table: shop.outbox_events
+      headers: [{name: "*", value: "{headers}"}]
+      after_publish: {action: delete, retention: 24h}   # deletes published rows after a day
   kafka:
     brokers: [kafka-bootstrap.kafka.svc:9092]
   audit:

@@ -163,7 +163,6 @@ func TestOnKubernetes(t *testing.T) {
 	t.Run("extras", c.expectExtras)
 	t.Run("pair", func(t *testing.T) {
 		o := newOutbox(t)
-		must(t, o.servers[0].Exec(t.Context(), "GRANT UPDATE, DELETE ON "+o.table+" TO relay")) // the example deletes rows
 		c.install(t, "pair", 2, o, "mysql")
 		c.must(t, http.MethodGet, "/apis/policy/v1/namespaces/default/poddisruptionbudgets/pair-relay", "")
 	})
@@ -211,6 +210,7 @@ func (c *cluster) install(t *testing.T, example string, replicas int, o outbox, 
 		"name: orders", "name: "+o.name, "shop.outbox_events", o.table, "kafka-bootstrap.kafka.svc:9092", o.kafka.Addrs()[0])
 	for i, host := range hosts {
 		values = replace(t, values, host+".shop.svc:3306", o.servers[i].Addr())
+		must(t, o.servers[i].Exec(t.Context(), "GRANT UPDATE, DELETE ON "+o.table+" TO relay")) // the examples delete rows
 	}
 	r := release{c, example, write(t, t.TempDir()+"/values.yaml", values), t.TempDir()}
 	output(t, r.upgrade(t))

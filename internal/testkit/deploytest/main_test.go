@@ -136,7 +136,8 @@ func newOutboxOn(t *testing.T, kafka *sandbox.Kafka, moreServers ...*sandbox.MyS
 	}
 	for _, m := range o.servers {
 		must(t, m.Exec(t.Context(), "CREATE DATABASE "+name, "CREATE TABLE "+o.table+
-			" (id SERIAL PRIMARY KEY, aggregate_type TEXT, aggregate_id TEXT, event_type TEXT, payload JSON)"))
+			" (id SERIAL PRIMARY KEY, aggregate_type TEXT, aggregate_id TEXT, event_type TEXT, payload JSON,"+
+			" headers JSON INVISIBLE)")) // the examples read it, and the tests' INSERTs leave it out
 	}
 	must(t, o.kafka.CreateTopic(t.Context(), o.topic, 1, 0, nil))
 	return o
