@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -17,18 +16,20 @@ import (
 	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/preflight"
 )
 
 func (a *cli) checkCommand() *cobra.Command {
-	var asJSON bool
+	var asJSON, all bool
 	var source string
 	var topics []string
 	c := &cobra.Command{
 		Use:   "check",
 		Short: "Connect to everything and report what a run needs",
 		Long: `Check MySQL, Kafka and the local files, and report each requirement of a run with its remedy.
+On a terminal, the checks that passed are only counted; --all shows them.
+
+Once nothing fails, it ends with the lines that the file lacks of the recommended setup. They are no warnings.
 
 Before you replace another sender, name its topics with --topics. About 100 rows that it has recently sent are then
 paired with their records, and the rules must give the same topic, partition, key, value and headers. Each difference
@@ -44,16 +45,17 @@ Exit codes: 0 nothing failed, 1 something failed, 64 usage, 78 configuration.`,
 			if err := parseTopics(c, topics); err != nil {
 				return usageError{err}
 			}
-			return a.check(source, topics, asJSON)
+			return a.check(source, topics, asJSON, all)
 		},
 	}
 	c.Flags().StringSliceVar(&topics, "topics", nil, oldTopicsUsage)
 	c.Flags().BoolVar(&asJSON, "json", false, "print the report as JSON")
+	c.Flags().BoolVar(&all, "all", false, "show the checks that passed on a terminal too")
 	sourceFlag(c, &source, "all if not given")
 	return c
 }
 
-func (a *cli) check(source string, topics []string, asJSON bool) error {
+func (a *cli) check(source string, topics []string, asJSON, all bool) error {
 	cfg, asked, err := a.loadSources(source)
 	if err != nil {
 		return err
@@ -62,6 +64,7 @@ func (a *cli) check(source string, topics []string, asJSON bool) error {
 	defer stop()
 	var reports []checkReport
 	failed := false
+	recommended := check.Recommend(cfg, func(one *config.Config) setup.RunOptions { return a.adviceFor(cfg, one) })
 	overlaps, _ := app.CheckOverlaps(ctx, cfg.Each()) // check.Run reports a source that does not respond
 	for i, one := range asked {
 		report, err := check.Run(ctx, one, a.adviceFor(cfg, one))
@@ -74,10 +77,14 @@ func (a *cli) check(source string, topics []string, asJSON bool) error {
 			report.Items = append(report.Items, checkHTTP(cfg)...)
 		}
 		report.Items = append(report.Items, checkRunning(cfg, one.Name, a.adviceFor(cfg, one))...)
+		view := reportView{coloured: isColoured(a.out), narrow: isTerminal(a.out)}
+		if isTerminal(a.out) && !all {
+			view.foldable = len(report.Items) // the comparison below was asked for
+		}
 		if len(topics) > 0 {
 			report.Items = append(report.Items, a.checkOldSender(ctx, one, topics, !asJSON && isTerminal(a.out))...)
 		}
-		r := checkReport{one.Name, report.Count(preflight.Failed) == 0, report}
+		r := checkReport{Name: one.Name, OK: report.Count(preflight.Failed) == 0, Report: report}
 		failed = failed || !r.OK
 		switch {
 		case asJSON:
@@ -89,19 +96,25 @@ func (a *cli) check(source string, topics []string, asJSON bool) error {
 		if len(cfg.Sources) > 0 {
 			fmt.Fprintf(a.out, "%s\n\n", one.Name)
 		}
-		if err := printReport(a.out, report, isColoured(a.out)); err != nil {
+		if i == len(asked)-1 && !failed {
+			view.recommended = recommended
+		}
+		if err := printReport(a.out, report, view); err != nil {
 			return err
 		}
 	}
 	switch {
 	case asJSON && len(cfg.Sources) == 0:
+		reports[0].Recommended = recommended
 		err = writeJSON(a.out, reports[0])
 	case asJSON:
 		err = writeJSON(a.out, struct {
 			Name    string        `json:"name"`
 			OK      bool          `json:"ok"`
 			Sources []checkReport `json:"sources"`
-		}{cfg.Name, !failed, reports})
+
+			Recommended []check.Recommendation `json:"recommended,omitempty"`
+		}{cfg.Name, !failed, reports, recommended})
 	}
 	if err == nil && failed {
 		return errReported
@@ -136,6 +149,8 @@ type checkReport struct {
 	Name string `json:"name"`
 	OK   bool   `json:"ok"`
 	*preflight.Report
+	// Recommended is about the whole file, so one of several sources has none.
+	Recommended []check.Recommendation `json:"recommended,omitempty"`
 }
 
 func writeJSON(w io.Writer, v any) error {
@@ -143,61 +158,6 @@ func writeJSON(w io.Writer, v any) error {
 	e.SetEscapeHTML(false)
 	e.SetIndent("", "  ")
 	return e.Encode(v)
-}
-
-// colours of the states on a terminal.
-var colours = map[preflight.State]string{preflight.OK: "\x1b[32m", preflight.Warning: "\x1b[33m",
-	preflight.Failed: "\x1b[31m", preflight.Unknown: "\x1b[36m"}
-
-// printReport prints each item with what was found, and its fix below.
-func printReport(w io.Writer, r *preflight.Report, coloured bool) error {
-	width := 0
-	for _, item := range r.Items {
-		width = max(width, utf8.RuneCountInString(item.Name))
-	}
-	width = min(width, 40)
-	var b strings.Builder
-	line := labelled(&b, 11, 4)
-	area := ""
-	for _, item := range r.Items {
-		if item.Area != area {
-			area = item.Area
-			fmt.Fprintf(&b, "%s\n", quote.Terminal(area))
-		}
-		state := fmt.Sprintf("%-8s", item.State)
-		if coloured {
-			state = colours[item.State] + state + "\x1b[0m"
-		}
-		detail := []string{oneLine(item.Detail)}
-		if item.State != preflight.OK && item.Detail != "" {
-			detail = shortLines(detail[0])
-		}
-		fmt.Fprintf(&b, "  %s %-*s  %s\n", state, width, quote.Terminal(item.Name), quote.Terminal(detail[0]))
-		for _, more := range detail[1:] {
-			line("", "%s", more)
-		}
-		printRemedy(line, &item)
-	}
-	fmt.Fprintf(&b, "\n%d ok, %s, %d failed, %d unknown\n", r.Count(preflight.OK),
-		quote.Count(r.Count(preflight.Warning), "warning"), r.Count(preflight.Failed), r.Count(preflight.Unknown))
-	_, err := io.WriteString(w, b.String())
-	return err
-}
-
-// printRemedy prints each command of an item on a line of its own, below the text that leads up to it.
-func printRemedy(line lineFunc, item *preflight.Item) {
-	if len(item.Steps) == 0 {
-		printMessage(line, "fix", oneLine(item.Remedy), item.Commands...)
-	}
-	label := "fix"
-	for _, step := range item.Steps {
-		if step.Command == "" {
-			printMessage(line, label, oneLine(step.Text))
-		} else {
-			printMessage(line, label, oneLine(step.Text), step.Command)
-		}
-		label = ""
-	}
 }
 
 func oneLine(s string) string { return strings.ReplaceAll(s, "\n", "; ") }

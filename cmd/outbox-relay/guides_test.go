@@ -124,7 +124,8 @@ func followLocalGuide(t *testing.T, m *sandbox.MySQL, k *sandbox.Kafka) {
 	statements := codeBlocks(readPage(t, "docs/build/table.md"), "sql")
 	table, row := statements[0], statements[1]
 	steps := strings.Join(codeBlocks(readPage(t, "docs/build/testing.md"), "sh"), "")
-	out := followGuide(t, m, k, "outbox-relay schema\nmysql -u root shop <<'SQL'\n"+table+row+"SQL\n"+steps)
+	const create = "outbox-relay schema --minimal\noutbox-relay schema | mysql -u root shop\n" // polling needs a status
+	out := followGuide(t, m, k, create+"mysql -u root shop <<'SQL'\n"+row+"SQL\n"+steps)
 	holds(t, out, []string{
 		table, `{"topic":"outbox.event.order","key":"42",`, `["idempotency_key","order-42-placed"],["source","shop"]`,
 		"delivered      1\n",

@@ -7,6 +7,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -21,12 +22,17 @@ import (
 func (a *cli) initCommand() *cobra.Command {
 	var mysql, brokers, source string
 	var topics []string
+	var production bool
 	c := &cobra.Command{
 		Use:   "init DATABASE.TABLE...",
 		Short: "Print a configuration for existing outbox tables",
 		Long: `Inspect existing tables and print a configuration for them. The outbox tables of common frameworks are
 recognized; other rules are guessed from the column names. Polling or file positions are chosen if the server needs
 them.
+
+With --production it prints the recommended setup: the checkpoint in MySQL, the audit, no creation of topics, and rows
+DELETED a day after they were published. That cleanup is left out in poll mode, and if the table seems to have another
+sender. For a relay that already runs, keep its file, and add the lines that "outbox-relay check" prints.
 
 A pattern such as 'tenant_%.outbox' stays in the rule, and so covers later tables, if all its tables get the same rule.
 Otherwise, and for 'shop.%', init lists those that look like an outbox, and warns that later ones are not published.
@@ -47,6 +53,7 @@ shows the record that the newest row would become.
 Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is named, and the result is still printed),
 64 usage, 78 configuration.`,
 		Example: `  outbox-relay init shop.outbox --mysql mysql://relay@db1 --brokers k1:9092 > outbox-relay.yaml
+  outbox-relay init shop.outbox --production --mysql mysql://relay@db1 --brokers k1:9092 > outbox-relay.yaml
   outbox-relay init 'tenant_%.outbox' --mysql mysql://relay@db1 --set source.mode=poll
   outbox-relay init shop.outbox --mysql mysql://relay@db1 --brokers k1:9092 --topics 'orders.*' > outbox-relay.yaml`,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -67,7 +74,7 @@ Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is nam
 			h := &historyCommand{cli: a}
 			old := operate.OldSender{Topics: topics, Payloads: isTerminal(a.err), Progress: &h.progress}
 			propose := func() (operate.Proposed, error) {
-				return operate.Propose(c.Context(), base, tables, firstTerminal(a.out, a.err), old)
+				return operate.Propose(c.Context(), base, tables, firstTerminal(a.out, a.err), old, production)
 			}
 			var proposed operate.Proposed
 			if isTerminal(a.err) { // otherwise it may be mixed with the file
@@ -87,6 +94,7 @@ Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is nam
 	c.Flags().StringVar(&mysql, "mysql", "", "the server, as mysql://USER[:PASSWORD]@HOST[:PORT] or a DSN")
 	c.Flags().StringVar(&brokers, "brokers", "", "the Kafka brokers, with commas (default localhost:9092)")
 	c.Flags().StringSliceVar(&topics, "topics", nil, oldTopicsUsage)
+	c.Flags().BoolVar(&production, "production", false, "print the recommended setup, which deletes published rows")
 	sourceFlag(c, &source, "needed if --config has several")
 	return c
 }
@@ -95,20 +103,24 @@ Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is nam
 func (a *cli) explainProposal(p operate.Proposed) error {
 	comparison := &preflight.Report{Items: p.Comparison}
 	if len(p.Comparison) > 0 {
-		if err := printReport(a.err, comparison, isColoured(a.err)); err != nil {
+		if err := printReport(a.err, comparison, reportView{coloured: isColoured(a.err), narrow: true}); err != nil {
 			return err
 		}
 	}
 	for _, line := range p.Notices {
-		fmt.Fprintln(a.err, "warning:", quote.Terminal(line))
+		printWrapped(a.err, "warning: "+line)
 	}
 	for _, line := range p.Steps {
-		fmt.Fprintln(a.err, "not ready:", quote.Terminal(line))
+		printWrapped(a.err, "not ready: "+line)
 	}
 	if len(p.Steps)+comparison.Count(preflight.Failed) > 0 {
 		return errReported
 	}
 	return nil
+}
+
+func printWrapped(w io.Writer, text string) {
+	fmt.Fprintln(w, strings.Join(quote.Wrap(quote.Terminal(text), screenWidth-2), "\n  "))
 }
 
 // firstTerminal returns nil if all outputs go to files or pipes, where users' data must not end up.

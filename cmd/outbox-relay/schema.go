@@ -14,16 +14,18 @@ func (a *cli) tableSchemaCommand() *cobra.Command {
 	var minimal bool
 	c := &cobra.Command{
 		Use:   "schema",
-		Short: "Print the recommended CREATE TABLE for an outbox",
+		Short: "Print the CREATE TABLE for an outbox",
 		Long: `Print an outbox table that fits the outbox preset, after_publish and poll mode, on MySQL 5.7 or later and on
-MariaDB. --minimal leaves out the columns and the index that only marks and polling need. That suits
-after_publish: {action: delete, retention: 24h}, and makes each INSERT cheaper.
+MariaDB.
+
+Use --minimal unless you will mark rows or poll. It leaves out the columns and the index that only those need. That
+suits the cleanup of "init --production", under which a status would stay PENDING, and makes each INSERT cheaper.
 
 It reads no configuration and connects to nothing.
 
 Exit codes: 0 printed, 64 usage.`,
-		Example: `  outbox-relay schema | mysql shop
-  outbox-relay schema --table shop.events --minimal`,
+		Example: `  outbox-relay schema --minimal | mysql shop
+  outbox-relay schema --table shop.events`,
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
 			ddl, err := setup.OutboxDDL(table, minimal)
@@ -35,6 +37,6 @@ Exit codes: 0 printed, 64 usage.`,
 		},
 	}
 	c.Flags().StringVar(&table, "table", "outbox_events", "the table's name, or schema.table")
-	c.Flags().BoolVar(&minimal, "minimal", false, "leave out the columns and the index for marks and polling")
+	c.Flags().BoolVar(&minimal, "minimal", false, "recommended: leave out the columns and the index for marks and polling")
 	return c
 }

@@ -115,7 +115,7 @@ func TestInitAdoptsOnlyWhatTheRecordsProve(t *testing.T) {
 	})
 	out = propose(1)
 	wantCount(t, out, "topic: "+s.topic+"\n", 0)
-	holds(t, out, []string{"# Not ready: topic: ", "rows whose event_type is Paid have no recent record"})
+	holds(t, out, []string{"# Not ready: ", "failed   topic ", "rows whose event_type is Paid have no recent record"})
 
 	broker := sandbox.RunProxy(t, s.k.Addrs()[0])
 	holds(t, s.exits(0, s.initCommand("--brokers", broker.Addr())...), []string{"add --topics"})

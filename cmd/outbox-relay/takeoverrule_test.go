@@ -13,7 +13,7 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-// initWithoutEdit returns the file of init --topics, once check --topics has passed with it.
+// initWithoutEdit returns the unwrapped messages and the file of init --topics, once check --topics has passed.
 func (s *watchSite) initWithoutEdit() string {
 	s.t.Helper()
 	c := s.start(s.initCommand("--brokers", s.k.Addrs()[0], "--topics", s.topic+"*")...)
@@ -24,7 +24,7 @@ func (s *watchSite) initWithoutEdit() string {
 
 	s.useConfig(c.out.String())
 	s.exits(0, s.asRelay("check", "--topics", s.topic+"*")...)
-	return c.out.String()
+	return strings.ReplaceAll(c.err.String(), "\n  ", " ") + c.out.String()
 }
 
 func (e orderEvent) booked() time.Time {

@@ -84,7 +84,7 @@ func (p *plan) checkpoint(s *section) {
 	case errors.Is(err, checkpoint.ErrNotFound) && p.Polling != nil:
 		s.add(OK, "position", "none is needed in poll mode; %s will hold pauses and skips", place)
 	case errors.Is(err, checkpoint.ErrNotFound) && p.Start == "":
-		s.add(Failed, "position", "there is no checkpoint at %s and source.start is not set", place).
+		s.add(Failed, checks.Position, "there is no checkpoint at %s and source.start is not set", place).
 			advise(takeAlong, problem.Do("otherwise set source.start to latest, earliest, snapshot, a position or a time"))
 	case errors.Is(err, checkpoint.ErrNotFound) && p.CheckpointPath == "": // it stays behind in a move
 		s.add(OK, "position", "none yet at %s: the first run starts at %s", place, p.Start).advise(takeAlong)
@@ -92,11 +92,11 @@ func (p *plan) checkpoint(s *section) {
 		s.add(OK, "position", "none yet at %s: the first run starts at %s", place, p.Start)
 	case errors.As(err, &fault):
 		p.damaged = true
-		s.add(Failed, "position", "%v", err).with(storeEffect(err)).advise(fault.Advice()...)
+		s.add(Failed, checks.Position, "%v", err).with(storeEffect(err)).advise(fault.Advice()...)
 	default:
 		p.damaged = true
 		found := problem.From("", err)
-		s.add(Failed, "position", "%s", found.What).advise(found.Steps...)
+		s.add(Failed, checks.Position, "%s", found.What).advise(found.Steps...)
 	}
 }
 

@@ -75,7 +75,6 @@ func (p *Proposal) noteList(m *pattern, why string) {
 	what := fmt.Sprintf("Tables that match %s later are NOT published: add a rule for each.", m.name)
 	reason := fmt.Sprintf("The pattern became a list, because %s.", why)
 	p.Notices = append(p.Notices, what+" "+reason)
-	p.notes["tables"] = append(p.notes["tables"], what, reason)
 	others := m.others
 	if len(others) > maxListed {
 		others = append(others[:maxListed:maxListed], fmt.Sprintf("and %d more", len(others)-maxListed))
@@ -99,17 +98,17 @@ func (p *Proposal) writeRule(name router.TableName, tables ...*table) {
 		p.note(path, `"outbox-relay config grants" prints privileges that cover later tables.`)
 	}
 	var snapshot, omitted rowCount
+	earlier := len(p.Notices)
 	for _, t := range tables {
 		snapshot += t.snapshotRows
 		omitted += t.omittedRows
-		for _, note := range t.notes {
+		for _, note := range slices.Concat(t.notes, t.cleanupNotes) {
 			if !slices.Contains(p.notes[path], note) {
 				p.note(path, "%s", note)
 			}
 		}
 		for _, warning := range t.warnings {
-			if note := "Warning: " + warning + "."; !slices.Contains(p.notes[path], note) {
-				p.note(path, "%s", note)
+			if !slices.Contains(p.Notices[earlier:], warning) {
 				p.Notices = append(p.Notices, warning)
 			}
 		}
@@ -118,6 +117,7 @@ func (p *Proposal) writeRule(name router.TableName, tables ...*table) {
 		p.note(path, "The snapshot would now publish %s.", snapshot)
 	}
 	if omitted > 0 {
-		p.note(path, "Not published: %s from before init. No column shows whether a row was sent.", omitted)
+		p.Notices = append(p.Notices, fmt.Sprintf("%s of %s from before init will NOT be published. No column shows "+
+			"whether a row was sent; to publish them all, run init with --set source.start=snapshot", omitted, name))
 	}
 }

@@ -59,9 +59,8 @@ func TestAPatternStaysIfItsTablesShareARule(t *testing.T) {
 					t.Error(err)
 				}
 				wantLine(t, p.Notices, c.notice)
-				file, err := p.YAML()
-				if err != nil || strings.Contains(string(file), "later are NOT published") != (c.notice != "") {
-					t.Errorf("%v\n%s", err, file)
+				if c.notice != "" {
+					wantLine(t, p.Notices, "later are NOT published")
 				}
 			})
 		}

@@ -18,7 +18,7 @@ const (
 
 // choosePolling decides the order of the rows, and how published rows are told from the others.
 func (t *table) choosePolling() {
-	if len(t.all(isKey)) == 0 {
+	if !t.hasKey() {
 		t.ask("polling needs a primary key")
 	} else {
 		t.chooseOrder()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
@@ -15,6 +16,9 @@ import (
 
 const heading = `Written by "outbox-relay init". "outbox-relay config example" explains every key.
 Next: "outbox-relay check". If it replaces another sender, add --topics with that sender's topics.`
+
+// commentWidth leaves room for "# " within 120 columns.
+const commentWidth = 118
 
 // unlikeAny stands for the default of a setting that is always shown.
 const unlikeAny = "{"
@@ -34,12 +38,9 @@ func (p *Proposal) YAML() ([]byte, error) {
 		return nil, err
 	}
 	p.reduce(&doc, &usual, "")
-	doc.HeadComment = heading
-	for _, result := range p.comparison {
-		doc.HeadComment += "\nCompared with the old sender: " + quote.Terminal(result)
-	}
-	for _, todo := range slices.Concat(p.Steps, p.differences) {
-		doc.HeadComment += "\nNot ready: " + quote.Terminal(todo)
+	doc.HeadComment = strings.TrimSpace(heading + "\n" + p.comment(""))
+	if len(p.Steps) > 0 || p.Differs {
+		doc.HeadComment += "\nNot ready: init has printed what to settle first."
 	}
 	var b bytes.Buffer
 	encoder := yaml.NewEncoder(&b)
@@ -76,6 +77,9 @@ func (p *Proposal) reduce(n, usual *yaml.Node, path string) bool {
 	default:
 		differs := n.Value != usual.Value
 		n.Value = strings.ReplaceAll(n.Value, "${env:", "$${env:")
+		if d, err := time.ParseDuration(n.Value); err == nil && strings.HasSuffix(path, ".after_publish.retention") {
+			n.Value = quote.Duration(d)
+		}
 		if differs && strings.HasSuffix(path, "password") {
 			variable := strings.ToUpper(strings.NewReplacer("source.", "mysql_", ".", "_").Replace(path))
 			*n = yaml.Node{Kind: yaml.ScalarNode, Value: "${env:" + variable + "}", LineComment: "export this variable"}
@@ -100,8 +104,9 @@ func member(mapping *yaml.Node, key string) *yaml.Node {
 
 func (p *Proposal) comment(path string) string {
 	var lines []string
+	indent := 2 * strings.Count(path, ".")
 	for _, note := range p.notes[path] {
-		lines = append(lines, quote.Terminal(note))
+		lines = append(lines, quote.Wrap(quote.Terminal(note), commentWidth-indent)...)
 	}
 	return strings.Join(lines, "\n")
 }

@@ -32,10 +32,10 @@ type Proposal struct {
 	Steps []string
 	// Notices are warnings, such as that a pattern became a list, whose later tables are not published.
 	Notices []string
+	// Differs is set if the rules would not send what the old sender has sent.
+	Differs bool
 
-	notes       map[string][]string // by key path, such as source or tables.0
-	comparison  []string            // see NoteComparison
-	differences []string            // see NoteDifference
+	notes map[string][]string // by key path, such as source or tables.0; "" is the file
 
 	routes   Routes
 	tables   []*table
@@ -78,14 +78,6 @@ func Propose(
 	if err != nil {
 		return nil, err
 	}
-	if topics := &p.Config.Kafka.CreateTopics; !topics.Enabled && !topics.ByBroker {
-		topics.Enabled, topics.ReplicationFactor = true, -1
-		p.note("kafka.create_topics", "Creates any topic that a row names, even a misspelled one.")
-		p.note("kafka.create_topics",
-			"In production, create the topics yourself and remove this. -1 is the broker's default.")
-	}
-	p.Config.Audit.Enabled = true
-	p.note("audit", "Reads new rows back from Kafka, and names missing ones. It needs Read on the topics.")
 	for _, name := range names {
 		if name.IsPattern() {
 			err = p.addMatching(ctx, c, name)

@@ -156,9 +156,8 @@ func TestExistingRowsAreTakenOverOrNamed(t *testing.T) {
 		},
 		"a date":            {"id serial, sent_at time?", 0, position, "", `mark, columns: {published_at: "sent_at"}}`},
 		"an inverted flag":  {"id serial, is_pending int 1", 0, position, "", `{pending: "1", published: "0"`},
-		"without a key":     {"id int, status char NEW", 2, position, "2 rows unsent", "look pending"},
+		"without a key":     {"id int, status char NEW", 2, position, "2 rows unsent", "needs a primary key"},
 		"an unclear status": {"id serial, status char Y", 2, position, "does not show which were sent", "Guessed"},
-		"no status":         {"id serial", maxCounted, position, "", "Not published: at least 100000 rows"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			outbox := newTable("a.outbox", c.columns+", payload json")

@@ -32,6 +32,8 @@ type table struct {
 	warnings []string // what the user must know, although the rule works
 	isQueue  bool     // its framework deletes the rows that it has sent
 
+	cleanupNotes []string // for a rule without a cleanup
+
 	hasRecords bool           // the old sender's will be read
 	guesses    []guessed      // among notes and steps
 	proved     []config.Table // the rules that replace rule

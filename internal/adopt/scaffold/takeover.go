@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
+	"outbox-relay/internal/adopt/production"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
@@ -67,7 +69,7 @@ func (p *Proposal) takeOver(backlogs []backlog) {
 	waiting, selectable := false, true
 	for i, b := range backlogs {
 		waiting = waiting || b.known && b.rows > 0
-		selectable = selectable && (b.known || b.rows == 0) && len(p.tables[i].all(isKey)) > 0
+		selectable = selectable && (b.known || b.rows == 0) && p.tables[i].hasKey()
 	}
 	if waiting && selectable {
 		delete(p.notes, "source.start")
@@ -133,13 +135,25 @@ func (p *Proposal) applyBacklog(t *table, b backlog) {
 		t.note("Rows whose %s is %s are taken to be sent, because new ones have %s.",
 			b.status, b.assumed.Published, b.assumed.Pending)
 	}
-	t.note("Published rows stay. To delete them after a day, add after_publish: {%s}", b.delayedDelete())
+	t.cleanupNotes = b.cleanupNotes()
+	if !t.hasKey() {
+		t.cleanupNotes = []string{"Published rows stay. A cleanup or a snapshot first needs a primary key:", t.addKey()}
+	}
+}
+
+func (b *backlog) cleanupNotes() []string {
+	notes := []string{"Published rows stay. To delete them after a day, add", "after_publish: {" + b.delayedDelete() + "}"}
+	if b.status == "" { // a longer setting has a line of its own, so that it can be copied
+		notes = []string{strings.Join(notes, " ")}
+	}
 	if b.unsent != everyRow {
-		t.note("They look pending until then. If a worker may take over again, mark them instead: docs/run/cleanup.md")
+		notes = append(notes,
+			"They look pending until then. If a worker may take over again, mark them instead: docs/run/cleanup.md")
 	}
 	if b.marks != "" {
-		t.note("To mark them as the old sender did: %s", b.marks)
+		notes = append(notes, "To mark them as the old sender did, add", b.marks)
 	}
+	return notes
 }
 
 // toPublish selects the rows that are unsent when the relay starts. The old sender still runs, so it may claim rows or
@@ -157,7 +171,7 @@ func (b *backlog) toPublish() string {
 
 // delayedDelete returns its settings. They name a numeric status, because the relay recognizes only words.
 func (b *backlog) delayedDelete() string {
-	const usual = "action: delete, retention: 24h"
+	usual := "action: delete, retention: " + quote.Duration(production.Retention)
 	if b.status == "" {
 		return usual
 	}
@@ -229,15 +243,20 @@ func (t *table) count(ctx context.Context, c *mysqlconn.Conn, where string, m *r
 	return rowCount(n), err
 }
 
-// FindSender reports whether a table has rows that another sender seems to have published.
-func (p *Proposal) FindSender(ctx context.Context, c *mysqlconn.Conn) (bool, error) {
+// FindSender reports whether a table has rows that another sender seems to have published. allUnsent is the
+// user's word for the rows of a table without a status.
+func (p *Proposal) FindSender(ctx context.Context, c *mysqlconn.Conn, allUnsent bool) (bool, error) {
 	for _, t := range p.tables {
 		s := t.readSending()
 		marked, err := t.hasMarks(ctx, c, s.sent)
 		if err != nil {
 			return false, fmt.Errorf("table %s: %w", t.rule.Table, err)
 		}
-		if marked || s.unsent == "" && t.hasRows() {
+		unexplained := s.unsent == "" && t.hasRows()
+		if allUnsent && !s.unclear {
+			unexplained = false
+		}
+		if marked || unexplained {
 			return true, nil
 		}
 	}
@@ -249,9 +268,3 @@ func (p *Proposal) AdoptPartitioner(name string) {
 	p.Config.Kafka.Partitioner = name
 	p.note("kafka.partitioner", "It puts each key into the partition that the old sender has used.")
 }
-
-// NoteDifference records in the file what the rules would still send otherwise than the old sender.
-func (p *Proposal) NoteDifference(what string) { p.differences = append(p.differences, what) }
-
-// NoteComparison records the result of a comparison with the old sender's records.
-func (p *Proposal) NoteComparison(result string) { p.comparison = append(p.comparison, result) }

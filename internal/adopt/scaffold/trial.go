@@ -65,7 +65,7 @@ func (p *Proposal) Preview(ctx context.Context, c *mysqlconn.Conn) (comments str
 			return comments + "# No preview: " + quote.Terminal(err.Error()) + "\n"
 		}
 		for _, line := range lines {
-			comments += "# " + quote.Terminal(line) + "\n"
+			comments += "# " + strings.Join(quote.Wrap(quote.Terminal(line), commentWidth), "\n# ") + "\n"
 		}
 	}
 	return comments

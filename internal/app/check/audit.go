@@ -34,9 +34,9 @@ func checkAudit(ctx context.Context, cfg *config.Config, earlier []preflight.Ite
 	}
 	switch {
 	case err != nil && slices.ContainsFunc(earlier, failed): // that is the likely cause
-		return []preflight.Item{areaAudit.item(checks.New(checks.Unknown, "coverage", "", relay.Sentence(err)))}
+		return []preflight.Item{areaAudit.item(checks.New(checks.Unknown, checks.Coverage, "", relay.Sentence(err)))}
 	case err != nil:
-		return []preflight.Item{areaAudit.item(unreadable(cfg, "coverage", err))}
+		return []preflight.Item{areaAudit.item(unreadable(cfg, checks.Coverage, err))}
 	}
 
 	if slices.ContainsFunc(earlier, kafkaFailed) {

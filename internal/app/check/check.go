@@ -53,6 +53,7 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 	}
 	report.Items = slices.Concat(withStartWarning(report.Items, cfg),
 		checkBacklog(ctx, cfg), checkTracing(ctx, cfg), checkAudit(ctx, cfg, report.Items))
+	failOnce(report.Items, cfg)
 	f.CompleteItems(report.Items)
 	return report, nil
 }

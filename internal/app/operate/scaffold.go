@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
+	"outbox-relay/internal/adopt/production"
 	"outbox-relay/internal/adopt/scaffold"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -30,6 +31,7 @@ type Proposed struct {
 // receives comments that show a row of each table as a record. It contacts Kafka only if old has topics.
 func Propose(
 	ctx context.Context, base *config.Config, tables []binlog.TableName, preview io.Writer, old OldSender,
+	forProduction bool,
 ) (Proposed, error) {
 	progress := old.Progress
 	conn, err := dialFirst(ctx, base)
@@ -41,6 +43,10 @@ func Propose(
 	if err != nil {
 		return Proposed{}, err
 	}
+	chosen := production.ReadWritten(base).Has
+	if !forProduction {
+		p.ForTrial(chosen)
+	}
 	if s := p.Config.Source; !s.Polls() && s.Start == "" {
 		p.StartAt(presentPosition(ctx, &p.Config))
 		progress.Begin("counting unsent rows")
@@ -48,15 +54,22 @@ func Propose(
 			return Proposed{}, err
 		}
 	}
+
 	var comparison []preflight.Item
-	if len(old.Topics) > 0 {
-		comparison = old.adopt(ctx, p, base.Fault("kafka.partitioner", "", "").Origin != "")
-	} else if found, err := p.FindSender(ctx, conn); err != nil {
+	hasSender := len(old.Topics) > 0
+	allUnsent := forProduction && base.Source.Start == config.StartSnapshot
+	if hasSender {
+		comparison = old.adopt(ctx, p, chosen("kafka.partitioner"))
+	} else if hasSender, err = p.FindSender(ctx, conn, allUnsent); err != nil {
 		return Proposed{}, err
-	} else if found && len(p.Steps) == 0 { // the user runs init again after the steps
+	} else if hasSender && len(p.Steps) == 0 { // the user runs init again after the steps
 		p.Notices = append(p.Notices, "the rule is a guess, and another sender seems to publish this "+
 			"table; to compare the rule with its records, add --topics with its topics")
 	}
+	if forProduction {
+		p.ForProduction(chosen, hasSender)
+	}
+
 	if preview != nil {
 		fmt.Fprint(preview, p.Preview(ctx, conn))
 	}
@@ -82,18 +95,9 @@ func (s OldSender) adopt(ctx context.Context, p *scaffold.Proposal, ownPartition
 		}
 	}
 
-	for _, item := range (OldSender{}).items(c, err) { // without payloads
-		line := item.Name + ": " + item.Detail
-		if item.Remedy != "" {
-			line += "; " + item.Remedy
-		}
-		if item.State == preflight.Failed {
-			p.NoteDifference(line)
-		} else {
-			p.NoteComparison(line)
-		}
-	}
-	return s.items(c, err)
+	report := preflight.Report{Items: s.items(c, err)}
+	p.Differs = report.Count(preflight.Failed) > 0
+	return report.Items
 }
 
 // presentPosition has its own connection, because the kind of position is a setting of the login.

@@ -31,6 +31,10 @@ const (
 	Brokers = "brokers" // the cluster responds
 	Topics  = "topics"  // the topics could be looked at
 	Schema  = "schema"  // a rule's subject is in the registry
+
+	Position   = "position"    // the checkpoint can be read
+	Coverage   = "coverage"    // the audit can read the rows
+	CoverageOf = "coverage of" // which rows of one table it reads
 )
 
 // ID identifies a check. It does not depend on what was found, or on how that is displayed.

@@ -129,7 +129,7 @@ func Check(ctx context.Context, rows *outboxread.Reader) (results []checks.Resul
 		if key.column != "" {
 			walked++
 		}
-		r := checks.New(checks.OK, "coverage of", t.Name.String(), key.coverage(t.Name, rows).Coverage)
+		r := checks.New(checks.OK, checks.CoverageOf, t.Name.String(), key.coverage(t.Name, rows).Coverage)
 		if key.column == "" || rows.Replica {
 			r.State, r.Steps = checks.Warning, problem.Hint("see docs/run/audit.md")
 		}

@@ -5,10 +5,12 @@ package checklist
 import (
 	"fmt"
 	"time"
+
+	"outbox-relay/internal/adopt/production"
 )
 
 // Retention is the one on the page. Under it, all that a test does happens while its rows wait.
-const Retention = 24 * time.Hour
+const Retention = production.Retention
 
 const action = "delete"
 

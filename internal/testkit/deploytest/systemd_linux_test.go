@@ -75,14 +75,18 @@ func TestTheDebUnderSystemd(t *testing.T) {
 		return output(t, c.shell("trap 'journalctl -n 20 -u outbox-relay >&2' ERR\n"+script))
 	}
 	o := newOutbox(t)
-	_, manual, _ := strings.Cut(read(t, repository+"/docs/run/deploy.md"), "## systemd")
-	blocks := strings.Split(manual, "```") // the odd ones are code
+	firstBlock := func(page, heading string) string {
+		_, text, _ := strings.Cut(read(t, repository+"/docs/run/"+page), heading)
+		return strings.TrimPrefix(strings.Split(text, "```")[1], "sh")
+	}
 	brokers := o.kafka.Addrs()[0] + " --set http.address=" + sandbox.ReserveAddr(t)
-	run("dpkg -i 1.2.3.deb; echo relay > mysql.password")
-	run(replace(t, strings.TrimPrefix(blocks[1], "sh"), "shop.outbox_events", o.table, "db1", o.servers[0].Addr(),
-		"kafka1:9092", brokers))
+	const secret = "/etc/outbox-relay/mysql.secret"
+	run("dpkg -i 1.2.3.deb; (umask 077; echo relay > " + secret + ")")
+	run(fmt.Sprintf("outbox-relay init %s --mysql mysql://relay@%s --brokers %s --set source.password_file=%s > %s",
+		o.table, o.servers[0].Addr(), brokers, secret, serviceConfig))
+	run(firstBlock("checklist.md", "Run it as a service"))
 	o.expectRelayed(t)
-	run(strings.TrimPrefix(blocks[3], "sh"))
+	run(firstBlock("deploy.md", "## systemd"))
 	run("systemctl reload outbox-relay")
 
 	run("cp " + serviceConfig + " good.yaml; echo 'limits: {row: 2MiB}' >> " + serviceConfig)

@@ -121,7 +121,7 @@ func TestInitPreviewsTheNewestRow(t *testing.T) {
 	sandbox.Require(t, err)
 	var preview strings.Builder
 	_, err = operate.Propose(testContext(t), base, []binlog.TableName{{Schema: s.Database(), Name: "o"}}, &preview,
-		operate.OldSender{Progress: new(outboxread.Progress)})
+		operate.OldSender{Progress: new(outboxread.Progress)}, false)
 	sandbox.Require(t, err)
 	want := "#   topic: t\n#   key: 7\n#   value: a\\nb" + strings.Repeat("c", 77) + "...\n#   header id: 2\n"
 	if !strings.HasSuffix(preview.String(), want) {

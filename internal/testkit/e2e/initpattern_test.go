@@ -58,12 +58,9 @@ func TestInitWarnsWhenItListsThePatternsTables(t *testing.T) {
 	var stderr strings.Builder
 	cmd := exec.CommandContext(testContext(t), binary, "init", s.Database()+"_t%.outbox", "--mysql", s.url)
 	cmd.Env, cmd.Stderr = []string{"MYSQL_PASSWORD=relay"}, &stderr
-	config, err := cmd.Output()
-	sandbox.Require(t, err)
-	for _, out := range []string{string(config), stderr.String()} {
-		wantProposed(t, out, "_t%.outbox later are NOT published")
-		wantProposed(t, out, "_t2.outbox need different rules")
-	}
+	sandbox.Require(t, cmd.Run())
+	wantProposed(t, stderr.String(), "_t%.outbox later are NOT published")
+	wantProposed(t, stderr.String(), "_t2.outbox need different rules")
 }
 
 //tier:long

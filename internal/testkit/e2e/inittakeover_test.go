@@ -9,9 +9,12 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
+// unwrapped joins the lines of each of init's messages.
+func unwrapped(stderr string) string { return strings.ReplaceAll(stderr, "\n  ", " ") }
+
 func wantProposed(t *testing.T, out, want string) {
 	t.Helper()
-	if !strings.Contains(out, want) {
+	if !strings.Contains(out, want) && !strings.Contains(unwrapped(out), want) {
 		t.Errorf("want %q in\n%s", want, out)
 	}
 }
@@ -97,7 +100,7 @@ func TestInitNoticesSwappedUUIDs(t *testing.T) {
 	const id = "0123abcd-5678-49ef-8123-456789abcdef"
 	args := s.initTable(t, "o", "id SERIAL, aggregate_id BINARY(16), payload TEXT",
 		"payload='x', aggregate_id=UUID_TO_BIN('"+id+"', 1)")
-	file, question, _ := strings.Cut(s.run(t, 1, args...), "\nnot ready:")
+	file, question, _ := strings.Cut(s.run(t, 1, args...), "\nwarning:") // of the existing row
 	wantProposed(t, question, "uuid_swapped")
 	s.wantRecords(t, strings.Replace(file, "|uuid}", "|uuid_swapped}", 1), "o "+id+" x id=1")
 }

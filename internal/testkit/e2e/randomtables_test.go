@@ -271,6 +271,7 @@ kafka: {brokers: [%s], linger: %s}, checkpoint: {path: %s/checkpoint, interval: 
 		out = t.command(base, "init", t.field.database+"."+t.table.name)
 		sandbox.Require(t, yaml.Unmarshal([]byte(out.Stdout), &file))
 		if out.Code != 0 {
+			out.Stderr = unwrapped(out.Stderr)
 			t.wantCause(out, `not ready: table \S+`+t.table.name+`: .{20}`)
 		}
 		if file == nil {

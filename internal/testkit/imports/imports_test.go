@@ -178,7 +178,9 @@ var rules = []rule{
 		"binlog", "binlog/*", "router", "relay/kafka", "internal/readback/outboxread", "internal/repair/replay",
 		"internal/adopt/watch", "internal/mysql/jsonpath", "internal/support/timetext", "config",
 	}},
+	{name: "internal/adopt/production", imports: []string{"config"}},
 	{name: "internal/adopt/scaffold", imports: []string{
+		"internal/adopt/production",
 		"binlog", "binlog/*", "config", "router", "internal/table/outbox", "internal/mysql/mysqlsession",
 		"internal/table/rowscan",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",

@@ -1,0 +1,94 @@
+package scaffold
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"outbox-relay/config"
+)
+
+func chosen(keys ...string) func(string) bool {
+	return func(key string) bool { return slices.Contains(keys, key) }
+}
+
+func TestProductionDeletesOnlyWhereThatIsSafe(t *testing.T) {
+	const keyless = "id int, topic char, payload json"
+	for name, c := range map[string]struct {
+		mode, columns        string
+		hasSender, isQueue   bool
+		action, step, notice string
+	}{
+		"a new table":    {columns: statusOutbox, action: config.ActionDelete},
+		"another sender": {columns: statusOutbox, hasSender: true, notice: "no cleanup"},
+		"a queue":        {columns: statusOutbox, isQueue: true, notice: "no cleanup"},
+		"no primary key": {columns: keyless, step: "ALTER TABLE `a`.`second` ADD row_id BIGINT"},
+		"polling":        {mode: config.ModePoll, columns: statusOutbox, action: config.ActionMark},
+	} {
+		t.Run(name, func(t *testing.T) {
+			first, second := newTable("a.first", statusOutbox), newTable("a.second", c.columns)
+			p := propose(t, c.mode, "", first, second)
+			second.isQueue = c.isQueue
+			if c.mode != config.ModePoll {
+				p.takeOver([]backlog{counted(first, 0), counted(second, 0)})
+			}
+			p.ForProduction(chosen(), c.hasSender)
+
+			for _, rule := range p.Config.Tables {
+				if a := rule.AfterPublish; a.Action != c.action || (a.Retention > 0) != (c.action == config.ActionDelete) {
+					t.Errorf("%s has %+v", rule.Table, a)
+				}
+			}
+			wantLine(t, p.Steps, c.step)
+			wantLine(t, p.Notices, c.notice)
+			if file, _ := p.YAML(); strings.Contains(string(file), "Published rows stay") != (c.notice != "") {
+				t.Errorf("the comments do not fit the cleanup:\n%s", file)
+			}
+		})
+	}
+}
+
+func TestTheUsersSettingsStand(t *testing.T) {
+	p := propose(t, config.ModeBinlog, "", newTable("a.outbox", statusOutbox))
+	c := &p.Config
+	c.Checkpoint.Store, c.Source.Addresses = config.StoreFile, []string{"a:1", "b:1"}
+	own := chosen("audit.enabled", "kafka.create_topics.enabled", "checkpoint.store", "source.read_from")
+	p.ForTrial(own)
+	p.ForProduction(own, false)
+	if c.Audit.Enabled || c.Kafka.CreateTopics.Enabled || c.Checkpoint.Store != config.StoreFile ||
+		c.Source.ReadFrom != "" {
+		t.Errorf("%+v", c)
+	}
+
+	c.Kafka.CreateTopics.ReplicationFactor = 2
+	p.ForTrial(chosen("kafka.create_topics.replication_factor"))
+	if topics := c.Kafka.CreateTopics; !topics.Enabled || topics.ReplicationFactor != 2 {
+		t.Errorf("%+v", topics)
+	}
+}
+
+func TestOmittedRowsAreAWarning(t *testing.T) {
+	outbox := newTable("a.outbox", "id serial, payload json")
+	p := propose(t, config.ModeBinlog, "", outbox)
+	p.takeOver([]backlog{counted(outbox, maxCounted)})
+	wantLine(t, p.Notices, "at least 100000 rows of a.outbox from before init will NOT be published")
+	wantLine(t, p.Steps, "")
+}
+
+func TestCommentsFitTheScreenAndRepeatNoMessage(t *testing.T) {
+	outbox := newTable("a.outbox", statusOutbox)
+	p := propose(t, config.ModeBinlog, "", outbox)
+	outbox.note("%s", strings.Repeat("a ", 200))
+	outbox.warn("said elsewhere")
+	p.ask(outbox, "said elsewhere")
+	p.ForProduction(chosen(), false)
+
+	file, _ := p.YAML()
+	lines := strings.Split(string(file), "\n")
+	wantLine(t, lines, "# Not ready")
+	for _, line := range lines {
+		if len(line) > 120 || strings.Contains(line, "said elsewhere") {
+			t.Error(line)
+		}
+	}
+}

@@ -1,0 +1,49 @@
+package quote
+
+import (
+	"strings"
+	"time"
+)
+
+// Wrap breaks text into lines of at most width bytes, if possible after a sentence or a clause. A longer word, or a
+// longer text in double quotes or backquotes, stays whole.
+func Wrap(text string, width int) (lines []string) {
+	for len(text) > width {
+		end := breakAt(text, width)
+		if end == 0 {
+			break
+		}
+		lines = append(lines, text[:end])
+		text = text[end+1:]
+	}
+	return append(lines, text)
+}
+
+// breakAt returns the index of the best space for a line break, or 0.
+func breakAt(text string, width int) (best int) {
+	var opened rune
+	bestRank := -1
+	for i, r := range text {
+		switch {
+		case i > width && best > 0:
+			return best
+		case r == opened:
+			opened = 0
+		case opened != 0:
+		case r == '"', r == '`':
+			opened = r
+		case r == ' ' && i > 0:
+			rank := -1
+			if i > width/3 {
+				rank = strings.IndexByte(":,;.", text[i-1])
+			}
+			if rank >= bestRank {
+				best, bestRank = i, rank
+			}
+		}
+	}
+	return best
+}
+
+// Duration writes whole hours as a configuration would: 24h for 24h0m0s.
+func Duration(d time.Duration) string { return strings.Replace(d.String(), "h0m0s", "h", 1) }
