@@ -24,6 +24,7 @@ func (a *cli) configFlags(cfg *config.Config) (flags string, secret []string) {
 	for _, set := range a.sets {
 		switch key, value, _ := strings.Cut(set, "="); {
 		case secretSetting.MatchString(key), strings.Contains(value, ":") && secretSetting.MatchString(value),
+			strings.Contains(value, "://") && strings.Contains(value, "@"),
 			strings.HasSuffix(key, "address") && strings.Contains(value, "@"): // a URL or DSN with an account
 			secret = append(secret, key)
 		case key == "http.address" && strings.HasSuffix(value, ":0"): // a random port leads nowhere

@@ -174,3 +174,10 @@ func TestTheACLForOneTopicDoesNotOpenAll(t *testing.T) {
 	holds(t, commands.AllowTopic("orders", admin.Read), []string{"--topic orders"})
 	holds(t, commands.AllowTopic(admin.ProbeSuffix, admin.Write), []string{"--topic '*'"})
 }
+
+func TestAPrintedCommandHasNoAccountOfAURL(t *testing.T) {
+	t.Parallel()
+	a := &cli{sets: []string{"schema_registry.url=https://relay:hunter2@registry"}}
+	flags, _ := a.configFlags(config.Default())
+	wantCount(t, flags, "hunter2", 0)
+}
