@@ -19,6 +19,8 @@ type rowFilter struct {
 	rows  int        // in it
 	older [][]uint64 // the other layers
 	forms []entry
+
+	versions rowVersions // for the INSERTs in flight; nil without Request.PastInserts
 }
 
 func filterBits(layer []uint64, hash uint64) (word *uint64, mask uint64) {

@@ -189,7 +189,7 @@ func (j *joiner) joinContents() error {
 				g.recent++
 			}
 		}
-		if e.kind != kindRecord && e.ids.has(hasID) && (e.kind != kindInFlight || !j.request.PastInserts) {
+		if e.kind != kindRecord && e.ids.has(hasID) {
 			return j.addByID(e)
 		}
 		return nil

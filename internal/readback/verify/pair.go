@@ -137,13 +137,16 @@ func (p *pairing) merge(insert *entry) {
 	if p.window == nil {
 		p.mergePast(insert)
 	}
+
+	// The partial record of a poison INSERT can equal the whole one of its correction.
+	corrected := insert.shape.has(poison) && !row.shape.has(poison)
 	switch {
 	case p.window != nil: // the audit checks what was inserted, whatever became of it
 		insert.state |= row.state & dropped
 		row.copyFrom(insert)
 	case row.shape.has(ignored) && !insert.shape.has(ignored) && !p.polls(): // an update excuses only polling
 		row.copyFrom(insert)
-	case t.commitOrder && row.content == insert.content:
+	case t.commitOrder && row.content == insert.content && !corrected:
 		row.kind = kindBinlogRow
 		row.seq = insert.seq
 		row.millis = insert.millis

@@ -163,6 +163,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			r.request.Visit(r.tables.list[number].name, string(row.ID), &d.rec)
 		}
 		r.noteNamed(&d)
+		r.noteVersions(row, &d)
 		if r.onRow != nil {
 			if err := r.onRow(row, &d); err != nil {
 				return err
@@ -415,6 +416,9 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 		}
 		if d.shape.has(poison) && !slices.ContainsFunc(c.Skips, skipped) {
 			r.checkHalt(&d)
+		}
+		if !r.mayBeInFlight(row, &d.form) {
+			return nil
 		}
 		d.kind = kindInFlight
 		d.origin = d.position
