@@ -38,8 +38,9 @@ func (r *run) endPoisonHalt(in *instance, halt listedProblem) {
 
 	// fix may go on to the next halt, and leave that one open.
 	r.unresolved = slices.Delete(r.unresolved, i, i+1)
-	if code != 0 && len(r.unresolved) == 0 {
-		r.report(fault{fmt.Sprint("fix exits ", code, " at the last bad row"), r.printed})
+	atNextHalt := code == exitOpen && len(r.unresolved) > 0
+	if code != 0 && !atNextHalt {
+		r.report(fault{fmt.Sprint("fix exits ", code, " although the halted row is corrected or given up"), r.printed})
 	}
 }
 
