@@ -87,6 +87,11 @@ func (h *HaltError) Error() string {
 	if s.Retrying {
 		text = problem.Join(text, "the relay keeps retrying")
 	}
+	if h.Poison != nil && h.relay != nil && s.Command != "" { // fix needs a running relay
+		o := &h.relay.o
+		id := problem.List(o.Name, []problem.Problem{h.cause()})[0].ID
+		text = problem.Join(text, problem.GiveUpRow(id, o.advice).Line())
+	}
 	if s.Command != "" {
 		text = problem.Join(text, h.skipStep().Line())
 	}
@@ -177,6 +182,9 @@ func (h *HaltError) advised() problem.Problem {
 // skipStep returns the step with the command that ends the halt.
 func (h *HaltError) skipStep() problem.Step {
 	plan := planSkip(h)
+	if h.Poison != nil {
+		plan.effect += " and list it as skipped"
+	}
 	if h.Poison != nil && !h.noDeadLetter {
 		plan.effect += " (or, with --dead-letter, send it to poison.topic)"
 	}

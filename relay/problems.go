@@ -128,8 +128,9 @@ func (f *findings) countWaiting(x *StallStatus, polls bool) {
 		p.Effects = []string{fmt.Sprintf("%s %s, the oldest for %v",
 			quote.Count(t.Rows, "row"), quote.Plural(t.Rows, "waits", "wait"), wholeSeconds(t.OldestSeconds))}
 		if t.SkipCommand != "" {
-			p.Steps = append(slices.Clip(p.Steps), redirection(polls), problem.Run(problem.GiveUp,
-				"if the topic will never take them, drop its waiting rows (or add --dead-letter) with", t.SkipCommand).Restarting())
+			skip := problem.Run(problem.GiveUp, "if the topic will never take them, drop its waiting rows (or add "+
+				"--dead-letter), and then close the problem that lists them; begin with", t.SkipCommand)
+			p.Steps = append(slices.Clip(p.Steps), redirection(polls), skip.Restarting())
 		}
 	}
 }

@@ -33,11 +33,14 @@ func TestAPastedSkipOfAnOversizedRowReportsTheLostValue(t *testing.T) {
 	mysqlExec(t, sandbox.SharedMySQL(t), insert)
 	s.awaitReadyz(r, 503, "halted")
 	status := s.exits(1, "status")
-	for _, part := range []string{"halted at", s.table, "too_large", "--dead-letter", "outbox-relay skip"} {
+	for _, part := range []string{"halted at", s.table, "too_large", "--give-up"} {
 		wantCount(t, status, part, 1)
 	}
 	wantCount(t, status, "password", 0)
-	_, command, _ := strings.Cut(status, "\n             outbox-relay skip ")
+	_, reason := s.get("/readyz")
+	wantCount(t, reason, "password", 0)
+	wantCount(t, reason, "--dead-letter", 1)
+	_, command, _ := strings.Cut(reason, "outbox-relay skip ")
 	command, _, _ = strings.Cut("skip "+command, "\n")
 	holds(t, away.exits(0, append(strings.Fields(command), "--dead-letter")...), []string{"without its value"})
 	r.awaitLog(`WARN msg="the dead letter does not keep`)

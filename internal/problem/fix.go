@@ -27,9 +27,7 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 
 	switch skips := p.Steps.Has(GiveUp); {
 	case p.Code == PoisonRow && skips:
-		step := Run(GiveUp, "a skipped row stays listed and pages; to drop it and close this, run",
-			complete(command+" --give-up")).Restarting()
-		p.Steps = append(slices.Clip(p.Steps), step)
+		p.Steps = append(p.Steps.byHand(GiveUp), GiveUpRow(p.ID, complete))
 		if TopicCanHelp(p.Reason) {
 			p.Steps = slices.DeleteFunc(p.Steps, func(s Step) bool { return s == Reload })
 			p.Steps = p.Steps.beforeGivingUp(
@@ -63,6 +61,12 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 	return p
 }
 
+// GiveUpRow returns the step that ends the halt with that id without its poison row, and leaves no other problem.
+func GiveUpRow(id string, complete func(command string) string) Step {
+	command := complete("outbox-relay fix " + quote.Shell(id) + " --give-up")
+	return Run(GiveUp, "to drop only this row for good, run", command).Restarting()
+}
+
 // unreadReasons are those of the possible losses whose rows the relay could not read.
 var unreadReasons = []loss.Reason{loss.Purged, loss.BinlogReset, loss.OtherServer, loss.Unlogged}
 
@@ -84,7 +88,8 @@ func (p Problem) WithAnswer(complete func(command string) string) Problem {
 func (s Steps) byHand(kinds ...Kind) Steps {
 	s = slices.Clone(s)
 	for i := range s {
-		if slices.Contains(kinds, s[i].Kind) && !s[i].Restarts { // fix restarts no relay
+		fixCan := !s[i].Restarts || s[i].Kind == GiveUp // it can skip, but restarts no relay
+		if slices.Contains(kinds, s[i].Kind) && fixCan {
 			s[i].ByHand = true
 		}
 	}

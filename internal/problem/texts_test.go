@@ -84,8 +84,8 @@ func TestAScreenShowsOneWayOut(t *testing.T) {
 			[]string{"outbox-relay fix id", "dismiss"},
 		},
 		problem.PoisonRow: {
-			problem.Steps{run(problem.Fix, "change"), run(problem.GiveUp, "skip")},
-			[]string{"change", "skip"},
+			problem.Steps{run(problem.Fix, "change"), run(problem.GiveUp, "skip").Restarting()},
+			[]string{"change", "outbox-relay fix id --give-up"},
 		},
 	} {
 		p := problem.Problem{ID: "id", Code: code, Steps: c.steps}.WithFix(func(command string) string { return command })
