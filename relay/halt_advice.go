@@ -113,27 +113,39 @@ func (o *Options) missingTopic(ctx context.Context, p *Poison) string {
 	if p == nil || o.MissingPoisonTopic == nil {
 		return ""
 	}
-	rule := int(router.NoRule)
-	if routed, ok := errors.AsType[*router.Poison](p.Err); ok {
-		rule = routed.Rule
-	}
 	ctx, cancel := context.WithTimeout(ctx, topicTimeout)
 	defer cancel()
-	return o.MissingPoisonTopic(ctx, rule)
+	return o.MissingPoisonTopic(ctx, p.rule())
 }
 
-// checkDeadLetter refuses to send the halted row to a topic that does not exist, which would stall the relay.
-func (s *haltState) checkDeadLetter(ctx context.Context) error {
-	if h, _ := s.get(); h != nil {
-		if topic := s.o.missingTopic(ctx, h.Poison); topic != "" {
-			return missingDeadLetterTopic(topic)
-		}
+// rule returns the index of the row's rule, or router.NoRule if that is unknown.
+func (p *Poison) rule() int {
+	if routed, ok := errors.AsType[*router.Poison](p.Err); ok {
+		return routed.Rule
 	}
-	return nil
+	return int(router.NoRule)
 }
 
-func missingDeadLetterTopic(topic string) error {
-	return fmt.Errorf("nothing was skipped: the dead-letter topic %s (poison.topic) does not exist; "+
-		"create it, and run this command again; if ACLs hide it, add those that "+
-		"outbox-relay config grants --set poison.policy=dead_letter prints", topic)
+// checkDeadLetter refuses to send a row to a topic that cannot take it, which would stall the relay. warning continues
+// the outcome of the skip, if the dead letter could not be read. It may block for the network.
+func (o *Options) checkDeadLetter(ctx context.Context, p *Poison) (warning string, _ error) {
+	var grants problem.Steps
+	var unwritable bool
+	if o.Wiring.DeadLetterACLs != nil {
+		asking, cancel := context.WithTimeout(ctx, topicTimeout)
+		defer cancel()
+		grants, unwritable = o.Wiring.DeadLetterACLs(asking, p.rule())
+	}
+	if unwritable {
+		return "", problem.Wrap(errors.New("nothing was skipped: the relay may not write to poison.topic"), grants...)
+	}
+
+	if len(grants) > 0 {
+		warning = "; the relay lacks ACLs for dead letters, and cannot list or redrive them; " + grants.Line()
+	}
+	if topic := o.missingTopic(ctx, p); topic != "" {
+		return "", fmt.Errorf("nothing was skipped: the dead-letter topic %s (poison.topic) does not exist; "+
+			"create it, and run this command again%s", topic, warning)
+	}
+	return warning, nil
 }

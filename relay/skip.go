@@ -30,8 +30,10 @@ func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (str
 	if err := r.CanRestart(ctx); err != nil {
 		return "", fmt.Errorf("nothing was skipped: %w", err)
 	}
-	if deadLetter {
-		if err := r.halts.checkDeadLetter(ctx); err != nil {
+	var warning string
+	if h, _ := r.halts.get(); deadLetter && h != nil && h.Poison != nil {
+		var err error
+		if warning, err = r.o.checkDeadLetter(ctx, h.Poison); err != nil {
 			return "", err
 		}
 	}
@@ -48,7 +50,7 @@ func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (str
 	if req.err != nil {
 		return "", req.err
 	}
-	return fmt.Sprintf("skipped %s: the relay will %s", quote.Terminal(position), req.plan.effect), nil
+	return fmt.Sprintf("skipped %s: the relay will %s", quote.Terminal(position), req.plan.effect+warning), nil
 }
 
 // errSkipRequested restarts a halted session. The next one stores the skip together with its fencing token.

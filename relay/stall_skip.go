@@ -41,10 +41,12 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 	if err := r.CanRestart(ctx); err != nil {
 		return "", fmt.Errorf("nothing was skipped: %w", err)
 	}
+	var warning string
 	if deadLetter {
-		rule := s.stalls.ruleOf(topic)
-		if missing := r.o.missingTopic(ctx, &Poison{Err: &router.Poison{Rule: rule}}); missing != "" {
-			return "", missingDeadLetterTopic(missing)
+		var err error
+		row := &Poison{Err: &router.Poison{Rule: s.stalls.ruleOf(topic)}}
+		if warning, err = r.o.checkDeadLetter(ctx, row); err != nil {
+			return "", err
 		}
 	}
 	req := &topicSkipRequest{done: make(chan struct{})}
@@ -66,7 +68,7 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 	if req.err != nil {
 		return "", req.err
 	}
-	return quote.Terminal(req.outcome()), nil
+	return quote.Terminal(req.outcome() + warning), nil
 }
 
 // rowsToSkip returns the number of rows that wait for a topic, or why they cannot be skipped.

@@ -135,6 +135,9 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 	o.Wiring.Topics = &setup.ClusterOf(cfg).Topics
 	o.Wiring.Eras = func(c *checkpoint.Checkpoint) []cleanup.Era { return setup.Eras(cfg, c) }
 	o.MissingPoisonTopic = func(ctx context.Context, rule int) string { return setup.MissingPoisonTopic(ctx, cfg, rule) }
+	o.Wiring.DeadLetterACLs = func(ctx context.Context, rule int) (problem.Steps, bool) {
+		return setup.DeadLetterACLs(ctx, cfg, rule)
+	}
 	o.Omitted = func(ctx context.Context) *loss.Loss { return start.Omitted(ctx, cfg) }
 	wireMarking(o, cfg)
 	o.Isolation = isolation(cfg)

@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/updated"
 )
@@ -27,12 +28,17 @@ type Relay struct {
 	// PeekStore stands in for Options.PeekCheckpoint if source.start repeats the binlog. A standby then only warns of
 	// an empty store, and still takes over.
 	PeekStore func(context.Context) error
+	// DeadLetterACLs returns the steps that grant what a rule's dead letters are known to lack. unwritable is set if
+	// they cannot even be published. It blocks for the network.
+	DeadLetterACLs func(ctx context.Context, rule int) (grants problem.Steps, unwritable bool)
 }
 
 // Topics are the topics that a relay has written.
 type Topics interface {
 	// Names returns those whose names are known.
 	Names() []string
+	// Lacks reports whether a topic is known not to be among them.
+	Lacks(topic string) bool
 	Forget(topic string)
 }
 
