@@ -159,7 +159,7 @@ var table = []Traits{
 	{
 		Code: RowsFilled, Lack: LacksUpdates, KeepsRows: true, Fixable: true,
 		Advice:  Do("insert the current values as new rows, if consumers need them"),
-		fixText: "if it filled in placeholders, publish the current values with",
+		fixText: "if it filled in placeholders or erased data, publish the current values with",
 	},
 	{
 		Code: AuditUnknown, Title: "the audit cannot check some rows", Fixable: true,

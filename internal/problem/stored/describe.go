@@ -137,8 +137,8 @@ func ofFilled(n *updated.Notice) problem.Problem {
 		steps = append(steps, problem.Run(problem.Find, "to see the rows that differ, run",
 			"outbox-relay verify --from table --table "+quote.Shell(n.Table)))
 	}
-	steps = append(steps, problem.Run(problem.GiveUp,
-		"after an erasure or a backfill, set the rule's on_update to ignore, or run", dismissCommand(n.ID())))
+	steps = append(steps, problem.Run(problem.GiveUp, "to publish nothing, although action: delete then keeps "+
+		"the rows, set the rule's on_update to ignore, or run", dismissCommand(n.ID())))
 	return ofNotice(n, problem.RowsFilled, what, steps)
 }
 
