@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/backoff"
@@ -42,28 +43,53 @@ func (in *incident) fixHalt(ctx context.Context) error {
 	if in.problem.Code != problem.PoisonRow {
 		return nil
 	}
-	return in.unlistSkipped(ctx, before.Halt)
+	return in.unlistSkipped(ctx, before)
 }
 
-// unlistSkipped takes a row that was given up off the list of skipped rows.
-func (in *incident) unlistSkipped(ctx context.Context, halt *relay.HaltStatus) error {
-	for deadline := time.Now().Add(in.settling()); time.Now().Before(deadline); {
+// unlistSkipped takes a row that was given up off the list of skipped rows. The relay lists it only once it has met
+// the row again, and never if the row has become publishable. before is the status at the halt.
+func (in *incident) unlistSkipped(ctx context.Context, before *relay.Status) error {
+	defer in.Operator.ShowProgress(waitingForRelay)()
+	halt, id := before.Halt, loss.ID(before.Halt.ID)
+	mayBeListed := func(why string) error {
+		return staysOpen("the halt has ended, but its row may be listed as skipped: "+why,
+			in.statusStep("for the step that closes that, run"))
+	}
+
+	busy := time.Now() // when the relay last had work
+	for deadline := busy.Add(earlierRowsWait + in.settling()); time.Now().Before(deadline); {
 		c, err := in.Source.Checkpoint(ctx)
 		if err != nil {
-			return nil // it stays listed
+			return mayBeListed(err.Error())
 		}
-		switch n, id := c.Skipped.Of(halt.Table), loss.ID(halt.ID); {
+
+		switch n := c.Skipped.Of(halt.Table); {
 		case n == nil:
 		case n.IDs[id] > 0:
 			return in.Relay.Dismiss(ctx, n.RowID(id))
 		case n.Count() == 1 && n.Unlisted == 1 && !n.Since.Before(halt.Since): // it has no id
 			return in.Relay.Dismiss(ctx, n.ID())
+		case n.LastUnlisted == n.Last && !lists(before, n.ID()):
+			return mayBeListed("that list has not stored its id")
+		}
+
+		if !in.status.CaughtUp || in.status.Sink.InFlightRecords > 0 {
+			busy = time.Now()
+		}
+		ofRow := func(s checkpoint.Skip) bool { return s.Position == halt.Position }
+		passed := halt.GTID != "" && !slices.ContainsFunc(c.Skips, ofRow)
+		if passed || in.status.Checkpoint.SavedAt.Sub(busy) > in.settling() {
+			return nil
 		}
 		if err := in.refresh(ctx); err != nil {
 			return err
 		}
 	}
-	return nil
+	return mayBeListed("the relay has not passed it yet")
+}
+
+func lists(st *relay.Status, id string) bool {
+	return slices.ContainsFunc(st.Problems, func(p problem.Problem) bool { return p.ID == id })
 }
 
 // settling is how long the relay may take to store what it has just done.

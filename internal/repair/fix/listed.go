@@ -56,7 +56,10 @@ func (in *incident) notice(ctx context.Context, l listing) (*updated.Notice, err
 	return nil, nil
 }
 
-func (in *incident) fixSkipped(ctx context.Context) error { return in.fixListed(ctx, skippedRows) }
+func (in *incident) fixSkipped(ctx context.Context) error {
+	defer in.settleCorrected(ctx)
+	return in.fixListed(ctx, skippedRows)
+}
 
 func (in *incident) fixFilled(ctx context.Context) error { return in.fixListed(ctx, filledRows) }
 
@@ -68,6 +71,9 @@ func (in *incident) fixListed(ctx context.Context, l listing) error {
 	n, err := in.notice(ctx, l)
 	if n == nil {
 		return err
+	}
+	if !l.inserted && in.publishedUnlisted(ctx, n) {
+		return in.conclude(ctx, doubt{})
 	}
 	if !in.named() { // an earlier fix may have published them, and have been interrupted
 		if ids, _ := publishedByCommand(ctx, in.Source, n, verify.Halted{}); int64(len(ids)) < n.Count() {

@@ -42,7 +42,7 @@ func (in *incident) fixPoison(ctx context.Context) error {
 			if !first { // the relay has just tried it
 				break
 			}
-			err = in.retryRow(ctx, &halt)
+			err = c.retryRow(ctx, &halt)
 		}
 		if err == nil {
 			err = in.awaitBacklog(ctx)
@@ -53,7 +53,7 @@ func (in *incident) fixPoison(ctx context.Context) error {
 	}
 	switch p := in.halt(); {
 	case p.Code == problem.PoisonRow:
-		in.next = &sequel{p, "the relay has halted at another row, which cannot be published as it is"}
+		in.next = &sequel{p, c.whyHalted("the relay has halted at another row, which cannot be published as it is")}
 	case in.status.Halt != nil:
 		in.next = &sequel{p, "the relay has halted again"}
 	}
@@ -86,10 +86,20 @@ type corrections struct {
 	ids    map[string][]string // by table
 	agreed bool
 	halted verify.Halted // since the earliest of their commits
+	unread error         // of the comparison of the latest halt's row
+}
+
+// whyHalted returns why, unless the row may have been corrected after all.
+func (c *corrections) whyHalted(why string) string {
+	if c.unread == nil {
+		return why
+	}
+	return "the relay is halted at a row's inserted values, and the search for a correction failed: " + c.unread.Error()
 }
 
 // passCorrected ends a halt if its row was corrected, and reports whether it was.
 func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus) (bool, error) {
+	c.unread = nil
 	if halt.GTID == "" || halt.ID == "" { // a row from a table is read again, and one without an id cannot be found
 		return false, nil
 	}
@@ -98,6 +108,7 @@ func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus)
 	q.Halted.GTID = halt.GTID
 	r, err := c.compare(ctx, q)
 	if err != nil {
+		c.unread = err
 		return false, ctx.Err() // a retry needs none of the privileges of a comparison
 	}
 	defer r.Close()
@@ -157,6 +168,7 @@ func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint)
 	if err != nil || len(after.Skipped)+len(after.Filled) == 0 {
 		return nil // they stay listed
 	}
+	c.settleUnlisted(ctx, after)
 	done := c.Operator.ShowProgress("")
 	c.unlist(ctx, before, after)
 	done()
@@ -233,14 +245,14 @@ func requestOf(halt *relay.HaltStatus) verify.Request {
 }
 
 // retryRow returns nil once the relay has published the row of its halt.
-func (in *incident) retryRow(ctx context.Context, halt *relay.HaltStatus) error {
-	if err := in.agree(ctx, "try the row again, with the rules that the relay is running"); err != nil {
+func (c *corrections) retryRow(ctx context.Context, halt *relay.HaltStatus) error {
+	if err := c.agree(ctx, "try the row again, with the rules that the relay is running"); err != nil {
 		return err
 	}
-	if passed, err := in.retry(ctx, halt); err != nil || passed {
+	if passed, err := c.retry(ctx, halt); err != nil || passed {
 		return err
 	}
-	return staysOpen("the row still cannot be published", in.halt().Steps...)
+	return staysOpen(c.whyHalted("the row still cannot be published"), c.halt().Steps...)
 }
 
 // retry has the relay try the row of its halt again, and reports whether it has got past it.

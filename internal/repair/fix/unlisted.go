@@ -3,7 +3,9 @@ package fix
 import (
 	"context"
 	"fmt"
+	"time"
 
+	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/updated"
@@ -58,4 +60,60 @@ func (in *incident) undeliveredIDs(ctx context.Context, n *updated.Notice) (ids 
 		return nil
 	})
 	return ids, err
+}
+
+// correctionsWait is how long the relay may take to read and store the UPDATEs that were made before a run.
+const correctionsWait = 10 * time.Second
+
+// settleCorrected follows the publishing of skipped rows or dead letters. The UPDATE that has corrected them lists
+// them as changed, but only once the relay has read it. So call it before rows are taken off that list by their ids.
+func (in *incident) settleCorrected(ctx context.Context) {
+	if in.result.Published == 0 {
+		return
+	}
+
+	waiting, cancel := context.WithTimeout(ctx, correctionsWait)
+	defer cancel()
+	_ = in.awaitBacklog(waiting) // the next fix closes what is listed later
+	if c, err := in.Source.Checkpoint(ctx); err == nil {
+		in.settleUnlisted(ctx, c)
+	}
+}
+
+// settleUnlisted closes the lists of changed rows that lack ids, and that this run may have published.
+func (in *incident) settleUnlisted(ctx context.Context, c *checkpoint.Checkpoint) {
+	for _, n := range c.Filled {
+		if in.result.Published >= n.Unlisted && in.publishedUnlisted(ctx, &n) {
+			_ = in.Relay.Dismiss(ctx, n.ID())
+		}
+	}
+}
+
+// publishedUnlisted reports whether n has changed rows without ids, and commands have published all its rows. No row of
+// the table may differ from Kafka. That says nothing of a deleted row, so commands must also have published enough.
+func (in *incident) publishedUnlisted(ctx context.Context, n *updated.Notice) bool {
+	table, err := router.ParseTableName(n.Table)
+	if err != nil || n.Unlisted == 0 {
+		return false
+	}
+	r, err := in.compare(ctx, verify.Request{
+		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, List: []verify.Status{verify.Delivered},
+	})
+	if err != nil {
+		return false
+	}
+	defer r.Close()
+
+	var byCommands int64
+	err = r.Each(ctx, func(f verify.Finding) error {
+		if !f.Relayed {
+			byCommands++
+		}
+		return nil
+	})
+
+	t := r.Totals()
+	lacking := t.Counts[verify.Different] + t.Counts[verify.Missing] + t.Counts[verify.Unknown]
+	enough := max(byCommands, in.result.Published) >= n.Count() // the cleanup may have deleted this run's rows
+	return err == nil && len(t.Doubts) == 0 && lacking == 0 && enough
 }
