@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -59,6 +60,7 @@ type updatedRows struct {
 	problems *stored.Session
 	log      *slog.Logger
 	metrics  *metrics
+	pump     *pump        // only for add, which runs on its goroutine
 	logged   atomic.Int64 // Unix time of the last warning
 }
 
@@ -70,6 +72,10 @@ func (o *Options) ignoresUpdates(table string) bool {
 
 // add records the findings of a transaction, before any checkpoint can pass it.
 func (u *updatedRows) add(id gtid.GTID, all []updated.Finding) {
+	if r := u.pump.rereading; r != nil && r.replay.Seen(id) { // rows without a stored id would be counted twice
+		all = slices.DeleteFunc(all, func(f updated.Finding) bool { return f.Reason == updated.FilledLater })
+	}
+
 	u.problems.NoteUpdated(all...)
 	var found []updated.Finding
 	for _, f := range all {

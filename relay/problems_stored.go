@@ -38,7 +38,7 @@ func (r *Relay) describeStored(st *Status, found *findings) {
 	if c == nil {
 		return
 	}
-	found.add(stored.OfSession(c)...)
+	found.add(stored.OfSession(r.o.withoutCorrections(c, st))...)
 	for _, n := range c.Updated {
 		u := DescribeUpdated(&n, r.o.advice)
 		st.UpdatedRows = append(st.UpdatedRows, u)

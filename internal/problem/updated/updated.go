@@ -21,6 +21,7 @@ const (
 	MaxRows   = 1000
 	maxBytes  = 48 << 10 // of the ids
 	maxTables = 100
+	maxTopics = 8 // of one notice
 )
 
 // Reason says why an UPDATE looks like an event.
@@ -48,6 +49,7 @@ type Finding struct {
 	Key    []string // as in loss.Rows
 	ID     string   // a result of loss.ID, or empty
 	Rows   int64
+	Topic  string // of the record before the update; empty if it is unknown
 }
 
 // Notice is the updated rows of one table. Findings are numbered, so that a dismissal leaves the later ones.
@@ -61,6 +63,8 @@ type Notice struct {
 	// Unlisted counts the updates of rows that have no id, or for which there was no room.
 	Unlisted     int64 `json:"unlisted,omitempty"`
 	LastUnlisted int64 `json:"last_unlisted,omitempty"`
+	// Topics are those of all findings so far. It is nil if any is unknown, or if they are too many.
+	Topics []string `json:"topics,omitempty"`
 }
 
 const (
@@ -224,6 +228,7 @@ func (l List) WithAtMost(maxIDs int, found []Finding, now time.Time) List {
 
 // add reports whether it has listed a new id, for which it needs room.
 func (n *Notice) add(f Finding, room bool) bool {
+	n.addTopic(f.Topic)
 	n.Last++
 	if !slices.Contains(n.Reasons, f.Reason) {
 		n.Reasons = append(n.Reasons, f.Reason)
@@ -236,6 +241,17 @@ func (n *Notice) add(f Finding, room bool) bool {
 	}
 	n.IDs[f.ID] = n.Last
 	return !listed
+}
+
+func (n *Notice) addTopic(topic string) {
+	unknown := n.Last > 0 && n.Topics == nil
+	switch {
+	case unknown, slices.Contains(n.Topics, topic):
+	case topic == "", len(n.Topics) == maxTopics:
+		n.Topics = nil
+	default:
+		n.Topics = append(slices.Clip(n.Topics), topic)
+	}
 }
 
 // Without returns the list without the findings of an id, and whether it had any.

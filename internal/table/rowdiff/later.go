@@ -25,15 +25,16 @@ func (w *watch) filledLater(t *table, before, after []event.Cell) *updated.Findi
 	if !known || w.now.Sub(written) >= youngAge || w.d.sameRecord(t, before, complete(after, before)) {
 		return nil
 	}
-	if w.d.isPoison(t, before) { // Kafka has no placeholder, and the operator was told to correct the row
+
+	defer w.d.inserted.Release()
+	if w.d.route(t, before, &w.d.inserted) != "" { // Kafka has no placeholder, and the operator was told to correct it
 		return nil
 	}
-	return w.finding(t, updated.FilledLater, after)
-}
-
-func (d *Detector) isPoison(t *table, cells []event.Cell) bool {
-	defer d.inserted.Release()
-	return d.route(t, cells, &d.inserted) != ""
+	found := w.finding(t, updated.FilledLater, after)
+	if found != nil {
+		found.Topic = w.d.inserted.Topic
+	}
+	return found
 }
 
 // changesContent reports whether an update does more than a mark, which a record of the whole row would show too.

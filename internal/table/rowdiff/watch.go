@@ -19,6 +19,8 @@ const (
 	// cellSize and changeSize are their approximate overheads.
 	cellSize   = 32
 	changeSize = 160
+	// maxCountsByTopic bounds the counts of findings, since topics can come from rows.
+	maxCountsByTopic = 32
 )
 
 // watch implements binlog.UpdateWatch.
@@ -153,7 +155,12 @@ func (w *watch) note(f *updated.Finding) {
 	}
 	if len(w.found) >= updated.MaxRows {
 		counts := w.found[updated.MaxRows:]
-		i := slices.IndexFunc(counts, func(c updated.Finding) bool { return c.Table == f.Table && c.Reason == f.Reason })
+		if len(counts) >= maxCountsByTopic {
+			f.Topic = ""
+		}
+		i := slices.IndexFunc(counts, func(c updated.Finding) bool {
+			return c.Table == f.Table && c.Reason == f.Reason && c.Topic == f.Topic
+		})
 		if i >= 0 {
 			counts[i].Rows++
 			return

@@ -1,0 +1,67 @@
+package relay
+
+import (
+	"maps"
+	"slices"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/updated"
+)
+
+// An operator corrects an unpublished row with an UPDATE, which looks like a placeholder that is filled in. Such a row
+// is left to the problem that lists it as unpublished. It stays in Checkpoint.Filled, because its inserted values can
+// still reach Kafka: once a misspelled topic is created, the stall ends and the UPDATE is an edit of a delivered row.
+
+// withoutCorrections returns a copy of c for the list of problems. st must have its halt and its stall.
+func (o *Options) withoutCorrections(c *checkpoint.Checkpoint, st *Status) *checkpoint.Checkpoint {
+	shown := *c
+	shown.Filled = nil
+	for _, n := range c.Filled {
+		mayHaveRows := func(topic string) bool { return !o.listsAllRowsOf(topic, n.Table, c, st) }
+		if n.Topics != nil && !slices.ContainsFunc(n.Topics, mayHaveRows) {
+			continue
+		}
+
+		n.IDs = maps.Clone(n.IDs)
+		maps.DeleteFunc(n.IDs, func(id string, _ int64) bool { return o.listsRow(&n, id, c, st) })
+		if n.Count() > 0 {
+			shown.Filled = append(shown.Filled, n)
+		}
+	}
+	return &shown
+}
+
+// listsAllRowsOf reports whether a topic has never taken a record, and a problem lists rows that have waited for one.
+// That needs no ids, so it holds for any number of rows.
+func (o *Options) listsAllRowsOf(topic, table string, c *checkpoint.Checkpoint, st *Status) bool {
+	written := o.Wiring.Topics
+	if written == nil || c.TopicIDs != "" && !written.Lacks(topic) {
+		return false
+	}
+
+	if st.Stall != nil && slices.ContainsFunc(st.Stall.Topics, func(t StalledTopic) bool { return t.Topic == topic }) {
+		return true
+	}
+	if n := c.Skipped.Of(table); n != nil && slices.Contains(n.Reasons, reasonTopicSkipped) {
+		return true
+	}
+	return o.Wiring.DeadLetters != nil && slices.Contains(o.Wiring.DeadLetters.Reasons(), reasonTopicSkipped)
+}
+
+// listsRow reports whether the halt, the skipped rows or a waiting dead letter have the id of one of n's rows.
+func (o *Options) listsRow(n *updated.Notice, id string, c *checkpoint.Checkpoint, st *Status) bool {
+	if n.Key != nil { // they name rows by the column id, which need not be unique then
+		return false
+	}
+
+	if st.Halt != nil && st.Halt.Table == n.Table && loss.ID(st.Halt.ID) == id {
+		return true
+	}
+	if skipped := c.Skipped.Of(n.Table); skipped != nil && skipped.IDs[id] > 0 {
+		return true
+	}
+	letters := o.Wiring.DeadLetters
+	allNamed := letters != nil && !letters.MayWait(n.Table, "") // otherwise any row may have one
+	return allNamed && letters.MayWait(n.Table, loss.Values(id)[0])
+}

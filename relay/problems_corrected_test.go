@@ -1,0 +1,67 @@
+package relay
+
+import (
+	"slices"
+	"testing"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/wiring"
+)
+
+// namedLetters are waiting dead letters. Without ids, they are too many to name.
+type namedLetters struct {
+	wiring.DeadLetters
+
+	reason string
+	ids    []string
+}
+
+func (l namedLetters) Reasons() []string         { return []string{l.reason} }
+func (l namedLetters) MayWait(_, id string) bool { return l.ids == nil || slices.Contains(l.ids, id) }
+
+func TestOnlyCorrectionsAreLeftToOtherProblems(t *testing.T) {
+	t.Parallel()
+	stalled := func(topic string) Status { return Status{Stall: &StallStatus{Topics: []StalledTopic{{Topic: topic}}}} }
+	skipped := func(reason updated.Reason, id string) updated.List {
+		return updated.List{{Table: "t", Reasons: []updated.Reason{reason}, IDs: map[string]int64{id: 1}, Unlisted: 9000}}
+	}
+	typo, written, both := []string{"oder"}, []string{"order"}, []string{"oder", "order"}
+
+	for name, c := range map[string]struct {
+		topics  []string
+		status  Status
+		skipped updated.List
+		letters wiring.DeadLetters
+		want    int64
+	}{
+		"no other problem":          {topics: typo, want: 5000},
+		"a stall":                   {topics: typo, status: stalled("oder")},
+		"another stall":             {topics: typo, status: stalled("other"), want: 5000},
+		"a written topic stalls":    {topics: written, status: stalled("order"), want: 5000},
+		"unknown topics":            {status: stalled("oder"), want: 5000},
+		"a skipped topic":           {topics: typo, skipped: skipped(reasonTopicSkipped, "9")},
+		"an edit beside it":         {topics: both, skipped: skipped(reasonTopicSkipped, "9"), want: 5000},
+		"a topic's dead letters":    {topics: typo, letters: namedLetters{reason: reasonTopicSkipped}},
+		"a halt":                    {status: Status{Halt: &HaltStatus{Table: "t", ID: "1"}}, want: 4999},
+		"another table's halt":      {status: Status{Halt: &HaltStatus{Table: "u", ID: "1"}}, want: 5000},
+		"a skipped row":             {skipped: skipped("too_large", "1"), want: 4999},
+		"a dead letter":             {letters: namedLetters{ids: []string{"1"}}, want: 4999},
+		"dead letters without name": {topics: typo, letters: namedLetters{reason: "too_large"}, want: 5000},
+	} {
+		topics := new(conn.TopicIDs)
+		topics.Wrote("cluster", "order", "id")
+		o := Options{Wiring: wiring.Relay{Topics: topics, DeadLetters: c.letters}}
+		filled := updated.List{{Table: "t", IDs: map[string]int64{"1": 1, "2": 2}, Unlisted: 4998, Topics: c.topics}}
+		last := &checkpoint.Checkpoint{TopicIDs: topics.State(), Skipped: c.skipped, Filled: filled}
+
+		var got int64
+		for _, n := range o.withoutCorrections(last, &c.status).Filled {
+			got += n.Count()
+		}
+		if kept := last.Filled[0].Count(); got != c.want || kept != 5000 {
+			t.Errorf("%s: %d rows are shown, want %d; %d are kept", name, got, c.want, kept)
+		}
+	}
+}
