@@ -157,6 +157,8 @@ func (w *world) Checkpoint(context.Context) (*checkpoint.Checkpoint, error) {
 
 func (w *world) Executed(context.Context) (*gtid.Set, error) { return nil, errors.New("unknown") }
 
+func (w *world) DeadLetterTopics(context.Context) ([]string, error) { return nil, nil }
+
 func (w *world) PassedPending(context.Context, time.Duration) ([]string, error) {
 	return w.pending, nil
 }
