@@ -24,7 +24,8 @@ func (v *Verifier) recordsWithID(ctx context.Context, s outboxread.Selection) (f
 		return string(h.Value) == s.ID && slices.Contains(headers, string(h.Key))
 	}
 
-	err = v.readRuleTopics(ctx, topicSearch{since: s.Since, hint: "--since narrows that"}, func(m *sarama.ConsumerMessage) {
+	search := topicSearch{since: s.Since, hint: "--since narrows that"}
+	err = v.readRuleTopics(ctx, search, func(m *sarama.ConsumerMessage) {
 		if len(found) < maxTraced && slices.ContainsFunc(m.Headers, hasID) {
 			found = append(found, TracedRecord{Location: Location{m.Topic, m.Partition, m.Offset}})
 		}
