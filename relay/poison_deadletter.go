@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
@@ -94,11 +95,19 @@ func deadLetter(rec *router.Record, bad *Poison, topic, name string, now time.Ti
 	return out
 }
 
-// nameRow adds the id to a dead letter that only its row can end.
+// nameRow adds the id to a dead letter that only its row can end, unless a header has it already.
 func nameRow(letter *router.Record) {
-	if _, err := Redrive(letter); err == nil || len(letter.ID) == 0 || hasHeader(letter, headerID) {
+	hasID := func(h router.Header) bool {
+		names := h.Key == "id" || h.Key == headerID
+		return names && bytes.Equal(h.Value, letter.ID)
+	}
+	if len(letter.ID) == 0 || slices.ContainsFunc(letter.Headers, hasID) {
 		return
 	}
+	if _, err := Redrive(letter); err == nil {
+		return
+	}
+
 	id := router.Header{Key: headerID, Value: letter.ID}
 	letter.Headers = slices.Insert(slices.Clone(letter.Headers), len(letter.Headers)-1, id) // the position stays the last
 }

@@ -136,3 +136,27 @@ func TestARedrivenLetterHasTheHeadersOfItsRow(t *testing.T) {
 		}
 	}
 }
+
+// An older release would redrive the header too.
+func TestOnlyAnUnpublishableDeadLetterGetsTheIDOfItsRow(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		reason, idHeader string
+		want             bool
+	}{
+		{"null_key", "", true},
+		{"null_key", "of another column", true},
+		{"null_key", "7", false},
+		{"too_large", "", false},
+	} {
+		rec := &router.Record{Topic: "t", Value: []byte("v"), ID: []byte("7"), Partition: router.AnyPartition}
+		rec.Headers = []router.Header{{Key: "id", Value: []byte(c.idHeader)}}
+		letter := relay.DeadLetter(rec, &relay.Poison{Reason: c.reason, Position: "g#0"}, "dead", "orders", time.Now())
+
+		letter.ID = nil // as in Kafka
+		info, _ := relay.ReadDeadLetter(letter)
+		if last := letter.Headers[len(letter.Headers)-1]; (info.ID == "7") != c.want || last.Key != router.PositionHeader {
+			t.Errorf("%+v: got the headers %v", c, letter.Headers)
+		}
+	}
+}
