@@ -194,6 +194,8 @@ func (s *Scan) selectChunk(ctx context.Context, c *mysqlconn.Conn, p *Plan, q Qu
 	}
 	if len(s.buffer.rows) > 0 {
 		s.fits = s.buffer.capacity()
+	} else if s.fits < firstChunk { // or one large row would slow the way through rows that are gone
+		s.fits *= 2
 	}
 	rows.result, rows.buffer = &s.buffer, &s.buffer
 	return rows, cut || len(s.buffer.rows) == q.Limit, nil
