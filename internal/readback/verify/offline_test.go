@@ -106,6 +106,9 @@ func (o *Offline) addInFlight(ctx context.Context, r *run) (err error) {
 	for _, row := range o.Binlog[o.Passed:] {
 		r.noteAhead(row)
 		err = cmp.Or(err, r.describe(ctx, row, &d))
+		if !r.mayBeInFlight(row, &d.form) {
+			continue
+		}
 		d.kind, d.origin, d.id = kindInFlight, d.position, nil
 		err = cmp.Or(err, r.add(ctx, &d.entry))
 	}

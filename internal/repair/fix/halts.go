@@ -28,7 +28,12 @@ func (in *incident) fixHalt(ctx context.Context) error {
 	case !in.GiveUp:
 		return in.needsOperator()
 	}
-	if err := in.agree(ctx, "%s", in.status.Halt.Effect); err != nil {
+
+	plan := in.status.Halt.Effect
+	if problem.TopicCanHelp(in.status.Halt.PoisonReason) {
+		plan += "; " + repeatsOthers
+	}
+	if err := in.agree(ctx, "%s", plan); err != nil {
 		return err
 	}
 	before := in.status
@@ -66,9 +71,9 @@ func (in *incident) unlistSkipped(ctx context.Context, before *relay.Status) err
 		switch n := c.Skipped.Of(halt.Table); {
 		case n == nil:
 		case n.IDs[id] > 0:
-			return in.Relay.Dismiss(ctx, n.RowID(id))
+			return in.dismissBy(ctx, n.RowID(id), deadline)
 		case n.Count() == 1 && n.Unlisted == 1 && !n.Since.Before(halt.Since): // it has no id
-			return in.Relay.Dismiss(ctx, n.ID())
+			return in.dismissBy(ctx, n.ID(), deadline)
 		case n.LastUnlisted == n.Last && !lists(before, n.ID()):
 			return mayBeListed("that list has not stored its id")
 		}
@@ -86,6 +91,16 @@ func (in *incident) unlistSkipped(ctx context.Context, before *relay.Status) err
 		}
 	}
 	return mayBeListed("the relay has not passed it yet")
+}
+
+// dismissBy tries until a deadline, because the next bad row may make the relay start a new session just now.
+func (in *incident) dismissBy(ctx context.Context, id string, deadline time.Time) error {
+	for {
+		err := in.Relay.Dismiss(ctx, id)
+		if err == nil || time.Now().After(deadline) || backoff.Sleep(ctx, statusPause) != nil {
+			return err
+		}
+	}
 }
 
 func lists(st *relay.Status, id string) bool {

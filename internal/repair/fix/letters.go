@@ -24,6 +24,8 @@ func (in *incident) fixDeadLetters(ctx context.Context) error {
 			return err
 		}
 	}
+	defer in.settleCorrected(ctx)
+
 	var errs []error
 	for _, topic := range topics {
 		errs = append(errs, in.fixLettersOf(ctx, topic))

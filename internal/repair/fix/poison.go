@@ -22,6 +22,9 @@ import (
 // earlierRowsWait is how long Kafka may take for the rows before a halt.
 const earlierRowsWait = 30 * time.Second
 
+// repeatsOthers is the price of a new session after Kafka has refused a row.
+const repeatsOthers = "later rows that other partitions have taken are repeated"
+
 // fixPoison ends the halt, and the following ones at rows that were corrected too.
 func (in *incident) fixPoison(ctx context.Context) error {
 	before, err := in.Source.Checkpoint(ctx)
@@ -122,7 +125,7 @@ func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus)
 		plan := "publish the corrected row from its table, continue after its inserted values, " +
 			"and do the same for each later row that was corrected"
 		if problem.TopicCanHelp(halt.PoisonReason) {
-			plan += "; each time, later rows that other partitions have taken are repeated"
+			plan += "; each time, " + repeatsOthers
 		}
 		if err := c.agree(ctx, "%s", plan); err != nil {
 			return false, err
@@ -193,7 +196,7 @@ func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint)
 	return err
 }
 
-// unlist is SettleListed for the rows of this run's halts. The records of other rows may be much older.
+// unlist is endListed for the rows of this run's halts. The records of other rows may be much older.
 func (c *corrections) unlist(ctx context.Context, before, after *checkpoint.Checkpoint) {
 	for _, n := range listedIn(after) {
 		own := n

@@ -668,6 +668,7 @@ func republish(t *testing.T, l *lettersLoad) {
 			}
 		}
 	}()
+	output("discard", "--unpublishable") // their keys would wait for them
 	left := []int{strings.Count(output("list", "--json"), "\n")}
 	for i := range 20 {
 		c := command("redrive")
@@ -679,7 +680,6 @@ func republish(t *testing.T, l *lettersLoad) {
 		_ = c.Wait()
 		left = append(left, strings.Count(output("list", "--json"), "\n"))
 	}
-	output("discard", "--unpublishable")
 	output("redrive")
 	waitStatus(t, r, "no key is parked", func(s relay.Status) bool { return s.Sink.ParkedKeys == 0 && s.Ready })
 	close(stopWriting)

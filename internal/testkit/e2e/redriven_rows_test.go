@@ -188,7 +188,9 @@ func TestRowSetBackToPendingIsNotParkedBehindItself(t *testing.T) {
 	s.exec("UPDATE o SET v = IFNULL(v, '1'), status = 'PENDING' WHERE id <> 2") // the third must not overtake the second
 	s.await(waiting, "0")
 	s.expect(redrivenStatuses, "PUBLISHED FAILED FAILED")
-	s.redrive(1, "2 rows marked")
+	s.redrive(1, "3 dead letters wait for an earlier one")
+	expectCommand(t, s.relay, 0, "1 dead letter discarded", "dead-letter", "discard", "0:0")
+	s.redrive(0, "2 rows marked")
 	waitStatus(t, s.relay, "the key is released", func(st relay.Status) bool { return st.Sink.ParkedKeys == 0 })
 	s.expect(redrivenStatuses, "PUBLISHED PUBLISHED PUBLISHED")
 	if got := s.values(); got != "1233" {
