@@ -305,3 +305,27 @@ func TestAScanOutlivesChangesOfItsTable(t *testing.T) {
 		t.Errorf("after a column was dropped: %v", err)
 	}
 }
+
+func TestLargeRowsDoNotSlowTheWayThroughDeletedOnes(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, sandbox.SharedMySQL(t))
+	f.exec("CREATE TABLE t (id INT PRIMARY KEY, v INT, o INT, body MEDIUMTEXT)")
+	f.fill("t", 3000, "n, n, n, REPEAT('x', IF(n < 8, 900000, 1))")
+	s := f.scan("t", "o")
+	f.next(s)
+	f.exec("DELETE FROM t WHERE id < 2999")
+
+	before := f.selects()
+	f.expect(f.rest(s), "t")
+	if n := f.selects() - before; n > 200 {
+		t.Errorf("the rest took %d statements", n)
+	}
+}
+
+func (f *fixture) selects() int {
+	rows, err := f.conn.Rows(f.t.Context(), time.Minute, "SHOW SESSION STATUS LIKE 'Com_select'")
+	sandbox.Require(f.t, err)
+	n, err := strconv.Atoi(rows[0][1])
+	sandbox.Require(f.t, err)
+	return n
+}

@@ -76,7 +76,7 @@ func TestTheAdviceForAnErasedRowLeadsToItsDeletion(t *testing.T) {
 func TestThousandsOfCorrectedRowsAreListedOnce(t *testing.T) {
 	t.Parallel()
 	for code, flags := range map[problem.Code][]string{
-		problem.RowsSkipped: nil,
+		problem.RowsSkipped: nil, problem.DeadLetters: {"--dead-letter"},
 	} {
 		t.Run(string(code), func(t *testing.T) {
 			t.Parallel()
