@@ -41,7 +41,7 @@ source:
   # See docs/reference/checkpoints.md.
   # position: gtid
   # Where to start when there is no checkpoint: snapshot (existing rows first), earliest, a position, a time, or latest
-  # (which leaves out existing rows, also after a lost checkpoint). See docs/adopt/existing-table.md.
+  # (which leaves out existing rows, also after a lost checkpoint). See docs/run/starts.md.
   start: snapshot
   # Which servers to read: any, or primary (only a writable server).
   # read_from: any

@@ -8,7 +8,7 @@ import (
 	"outbox-relay/config"
 )
 
-// framework is a library with a fixed outbox table. docs/adopt/existing-table.md has the same rules.
+// framework is a library with a fixed outbox table. docs/adopt/frameworks.md has the same rules.
 type framework struct {
 	name    string
 	columns string // that identify it

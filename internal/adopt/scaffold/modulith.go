@@ -39,5 +39,5 @@ func (t *table) fillModulith() {
 	}
 	t.warn("Spring Modulith writes no row for an event without a listener, so switching externalization off loses events")
 	t.warn("in the deployment that does so, add an empty @ApplicationModuleListener(id = %q) for each event type; "+
-		"see docs/adopt/existing-table.md", relayListener)
+		"see docs/adopt/frameworks.md", relayListener)
 }

@@ -217,7 +217,7 @@ func (t *table) choose(polls bool) error {
 func (t *table) chooseRule() error {
 	blank, f := *t, t.framework()
 	if f != nil {
-		t.note("Recognized as %s; see docs/adopt/existing-table.md.", f.name)
+		t.note("Recognized as %s; see docs/adopt/frameworks.md.", f.name)
 		t.rule.Preset = config.PresetNone
 		f.fill(t)
 		if err := t.bindError(); err != nil {
