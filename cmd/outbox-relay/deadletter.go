@@ -266,19 +266,22 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 		verb = "would be published"
 	}
 	var reported []string
-	result, err := q.Redrive(ctx, d.dryRun, func(e *deadletter.Entry) {
+	var first error
+	result, err := q.Publish(ctx, deadletter.Plan{DryRun: d.dryRun, Report: func(e *deadletter.Entry, why error) {
 		if len(reported) < maxAdvisedDiscards {
 			reported = append(reported, e.Location.String())
 		}
-		fmt.Fprintf(d.out, "cannot publish %s: %s\n", e, quote.Terminal(e.Unpublishable.Error()))
-	})
-	fmt.Fprintf(d.out, "%s %s, %d cannot be published\n",
-		quote.Count(result.Published, "dead letter"), verb, result.Unpublishable)
+		first = cmp.Or(first, why)
+		fmt.Fprintf(d.out, "cannot publish %s: %s\n", e, quote.Terminal(why.Error()))
+	}})
+
+	failed := result.Unpublishable + result.Refused
+	fmt.Fprintf(d.out, "%s %s, %d cannot be published\n", quote.Count(result.Published, "dead letter"), verb, failed)
 	if result.Held > 0 {
 		fmt.Fprintf(d.out, "%s for an earlier one, to keep the order\n",
 			quote.Counted(result.Held, "dead letter waits", "dead letters wait"))
 	}
-	for _, warning := range result.Warnings {
+	for _, warning := range q.SinkWarnings {
 		fmt.Fprintln(d.err, "warning:", warning)
 	}
 	if !d.dryRun && ctx.Err() == nil && (err == nil || result.Published > 0) {
@@ -289,26 +292,16 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 			fmt.Fprintf(d.out, "%s marked as published or deleted\n", quote.Count(rows, "row"))
 		}
 	}
-	if rejected, ok := errors.AsType[*redrive.RejectedError](err); ok {
-		return fmt.Errorf("%w; correct its topic or its row, and run: %s; or give up this row with: %s %s",
-			err, d.commandLine("fix", q.cfg.Name), q.discard, rejected.Location)
+
+	fails := result.Refused > 0 || failed > 0 && !d.dryRun
+	if err != nil || !fails {
+		return err
 	}
-	if missing, ok := errors.AsType[*redrive.MissingTopicError](err); ok {
-		return fmt.Errorf("%w; create the topics and run redrive again, or give up %s with: %s %s",
-			err, quote.Count(len(missing.Locations), "row"), q.discard, strings.Join(missing.Locations, " "))
-	}
-	if err == nil && result.Unpublishable > 0 && !d.dryRun {
-		which := "their rows"
-		if len(reported) < result.Unpublishable {
-			which = fmt.Sprintf("the rows of the first %d", len(reported))
-		}
-		// Not --unpublishable, which would also give up those that arrive in the meantime.
-		return fmt.Errorf("%s cannot be published and %s pending; correct the rows or the rule, and run: %s; "+
-			"or insert %s again in place of the old ones, then run: %s %s",
-			quote.Count(result.Unpublishable, "dead letter"), quote.Plural(result.Unpublishable, "stays", "stay"),
-			d.commandLine("fix", q.cfg.Name), which, q.discard, strings.Join(reported, " "))
-	}
-	return err
+	// Not --unpublishable, which would also give up those that arrive in the meantime.
+	return fmt.Errorf("%s pending: %v; correct the rows, their rule or their topic, and run: %s; "+
+		"or give up %s with: %s %s",
+		quote.Counted(failed, "dead letter stays", "dead letters stay"), first, d.commandLine("fix", q.cfg.Name),
+		quote.Count(len(reported), "row"), q.discard, strings.Join(reported, " "))
 }
 
 // markRedriven only warns of errors, because the records are published.

@@ -25,32 +25,28 @@ type order struct {
 	lanes map[lane]bool
 }
 
-// stopError is an error of sending that says nothing about the dead letter, such as an outage.
-type stopError struct{ err error }
-
-func (e *stopError) Error() string { return e.err.Error() }
-
-// take returns the next state of a dead letter, and why it was not published.
-func (o *order) take(t *turn, send func(*router.Record) error) (_ State, why error) {
+// take gives a dead letter its turn, and returns its next state. why is set if it has failed, and nil if it was not
+// tried. err says nothing about the dead letter, like that of an outage.
+func (o *order) take(t *turn, send func(*router.Record) error) (state State, why, err error) {
 	own := lane{t.Location.Partition, t.Topic}
 	complete := t.Unpublishable == nil
 	heldByKey := o.keys[t.order] && (o.parks || t.Parked())
 	heldByLane := o.lanes[own] && complete
 
-	state, why := t.decide(heldByKey || heldByLane, send)
+	state, why, err = t.decide(heldByKey || heldByLane, send)
 	if state.Waits() {
 		o.keys[t.order] = t.order != orderKey{}
 		o.lanes[own] = o.lanes[own] || complete
 	}
-	return state, why
+	return state, why, err
 }
 
-func (t *turn) decide(held bool, send func(*router.Record) error) (_ State, why error) {
+func (t *turn) decide(held bool, send func(*router.Record) error) (_ State, why, err error) {
 	switch {
 	case t.Delivered:
-		return Repaired, nil
+		return Repaired, nil, nil
 	case t.Postponed, held && len(t.records) > 0:
-		return Waiting, ErrHeld
+		return Waiting, nil, nil
 	}
 
 	why = t.why
@@ -58,16 +54,16 @@ func (t *turn) decide(held bool, send func(*router.Record) error) (_ State, why 
 		why = send(rec)
 		switch {
 		case why == nil && rec == t.StandIn:
-			return Repaired, nil
+			return Repaired, nil, nil
 		case why == nil:
-			return Redriven, nil
+			return Redriven, nil, nil
 		case !isRefusal(why):
-			return Waiting, &stopError{why}
+			return Waiting, nil, why
 		}
 	}
 
 	if t.GiveUp {
-		return GivenUp, why
+		return GivenUp, why, nil
 	}
-	return Waiting, why
+	return Waiting, why, nil
 }

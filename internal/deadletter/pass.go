@@ -21,9 +21,6 @@ import (
 // A batch is saved at once, so it bounds the duplicates after a crash.
 const batchLetters, batchBytes = 500, 16 << 20
 
-// ErrHeld is why a dead letter stays that was not tried.
-var ErrHeld = errors.New("it waits for an earlier dead letter")
-
 // RefusedError is the error of a record that no retry can publish.
 type RefusedError struct{ Err error }
 
@@ -54,7 +51,7 @@ type Plan struct {
 	// DryRun sends and stores nothing, and assumes that Kafka takes each prepared record.
 	DryRun bool
 	Remedy func(*Entry) Remedy
-	// Report gets each dead letter that stays or is given up, with the reason.
+	// Report gets each dead letter that fails, given up or not, with the reason.
 	Report func(e *Entry, why error)
 	// Repaired gets the dead letters whose stand-ins Kafka has acknowledged, before that is stored.
 	Repaired func([]*Entry)
@@ -180,17 +177,20 @@ func (p *Pass) flush(ctx context.Context) (failed error) {
 	ended := map[int64]State{}
 	var repaired []*Entry
 	for _, t := range batch {
-		state, why := p.order.take(t, func(rec *router.Record) error {
+		state, why, err := p.order.take(t, func(rec *router.Record) error {
 			if failed != nil && !p.sent[rec] {
 				return failed
 			}
 			return p.send(ctx, rec)
 		})
-		if stop, stops := errors.AsType[*stopError](why); stops {
-			failed = stop.err
+		if err != nil {
+			failed = err
 			break
 		}
 
+		if state == Redriven {
+			delete(p.sent, t.records[0]) // only a stand-in can come again
+		}
 		t.State = state
 		p.count(t, why)
 		if !state.Waits() {
@@ -200,7 +200,6 @@ func (p *Pass) flush(ctx context.Context) (failed error) {
 			repaired = append(repaired, t.Entry)
 		}
 	}
-	p.forgetOwnRecords(batch)
 
 	if p.plan.DryRun {
 		return failed
@@ -215,7 +214,7 @@ func (p *Pass) flush(ctx context.Context) (failed error) {
 func (p *Pass) foresee(batch []*turn) (records []*router.Record) {
 	trial := order{parks: p.order.parks, keys: maps.Clone(p.order.keys), lanes: maps.Clone(p.order.lanes)}
 	for _, t := range batch {
-		_, _ = trial.take(t, func(rec *router.Record) error {
+		_, _, _ = trial.take(t, func(rec *router.Record) error {
 			if !slices.Contains(records, rec) {
 				records = append(records, rec)
 			}
@@ -240,15 +239,6 @@ func (p *Pass) send(ctx context.Context, records ...*router.Record) error {
 	return err
 }
 
-// forgetOwnRecords frees their memory. Only a stand-in can come again.
-func (p *Pass) forgetOwnRecords(batch []*turn) {
-	for _, t := range batch {
-		if len(t.records) > 0 && t.records[0] != t.StandIn {
-			delete(p.sent, t.records[0])
-		}
-	}
-}
-
 func (p *Pass) count(t *turn, why error) {
 	switch r := &p.Result; {
 	case t.State == Redriven:
@@ -259,7 +249,7 @@ func (p *Pass) count(t *turn, why error) {
 		r.StoodIn++
 	case t.State == GivenUp:
 		r.GivenUp++
-	case errors.Is(why, ErrHeld):
+	case why == nil:
 		r.Held++
 	case isRefusal(why):
 		r.Refused++

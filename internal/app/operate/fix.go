@@ -12,7 +12,6 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/history"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/fix"
@@ -149,9 +148,4 @@ type deadLetters struct {
 
 func (d deadLetters) MarkRedriven(ctx context.Context) int64 {
 	return d.source.MarkRedriven(ctx, d.Queue)
-}
-
-func (d deadLetters) Publish(ctx context.Context, plan deadletter.Plan) (deadletter.Result, error) {
-	result, err := d.Queue.Publish(ctx, plan)
-	return result.Result, err
 }

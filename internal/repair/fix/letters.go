@@ -202,7 +202,7 @@ func (r *letterRound) pass(ctx context.Context, dryRun bool) error {
 		switch {
 		case !e.State.Waits():
 			givenUp = append(givenUp, e)
-		case errors.Is(why, deadletter.ErrHeld), len(r.stuck) == maxLookedUp:
+		case len(r.stuck) == maxLookedUp:
 		case len(r.stuck) == 0:
 			r.stuck, r.why = []*deadletter.Entry{e}, why
 		default:

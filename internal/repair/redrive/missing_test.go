@@ -15,21 +15,22 @@ func TestAMissingTopicNeitherBlocksNorRepeatsOtherDeadLetters(t *testing.T) {
 	for _, f.target = range []string{missing, good, missing, good} {
 		f.append("p")
 	}
-	ignore := func(*deadletter.Entry) {}
-	got, err := f.open().Redrive(t.Context(), true, ignore)
-	if got.Published != 2 || err == nil {
+	var why string
+	plan := deadletter.Plan{Report: func(_ *deadletter.Entry, err error) { why = err.Error() }}
+	got, err := f.open().Publish(t.Context(), deadletter.Plan{DryRun: true})
+	if got.Published != 2 || got.Refused != 2 || err != nil {
 		t.Fatalf("the dry run: %+v, %v", got, err)
 	}
 	for _, want := range []int{2, 0} {
-		got, err = f.open().Redrive(t.Context(), false, ignore)
-		if got.Published != want || err == nil || !strings.Contains(err.Error(), missing) || f.states() != "p+p+" {
+		got, err = f.open().Publish(t.Context(), plan)
+		if got.Published != want || got.Refused != 2 || err != nil || !strings.Contains(why, missing) || f.states() != "p+p+" {
 			t.Fatalf("want %d published: %+v, %v, %s", want, got, err, f.states())
 		}
 	}
 
 	f.must(f.discard(2))
 	f.must(sandbox.SharedKafka(t).CreateTopic(t.Context(), missing, 1, 1, nil))
-	got, err = f.open().Redrive(t.Context(), false, ignore)
+	got, err = f.open().Publish(t.Context(), plan)
 	if got.Published != 1 || err != nil || f.states() != "++-+" {
 		t.Errorf("with the topic: %+v, %v, %s", got, err, f.states())
 	}

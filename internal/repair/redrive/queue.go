@@ -27,6 +27,8 @@ type Options struct {
 type Queue struct {
 	*deadletter.Queue
 
+	SinkWarnings []string // of the last Publish
+
 	o          Options
 	topic      *kafka.Letters
 	disconnect func()

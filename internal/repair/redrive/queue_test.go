@@ -139,7 +139,7 @@ func TestStatesFollowAModelUnderRandomCommands(t *testing.T) {
 			f.must(f.discard())
 			want = strings.ReplaceAll(want, string(unpublishable), "-")
 		default:
-			got, err := f.open().Redrive(t.Context(), false, func(*deadletter.Entry) {})
+			got, err := f.open().Publish(t.Context(), deadletter.Plan{})
 			if err != nil || got.Published != strings.Count(want, "p") || got.Unpublishable != strings.Count(want, "u") {
 				t.Fatalf("step %d: redriving %s: %+v, %v", step, want, got, err)
 			}

@@ -40,7 +40,7 @@ func TestStateOfOtherDeadLettersIsReported(t *testing.T) {
 	for want, change := range map[string]func(*fixture){
 		"p--": func(f *fixture) { f.must(f.discard(1, 2)) },
 		"+++": func(f *fixture) {
-			_, err := f.open().Redrive(f.t.Context(), false, func(*deadletter.Entry) {})
+			_, err := f.open().Publish(f.t.Context(), deadletter.Plan{})
 			f.must(err)
 		},
 	} {

@@ -18,10 +18,7 @@ import (
 // ackTimeout bounds one wait for Kafka's acknowledgements.
 const ackTimeout = 2 * time.Minute
 
-var (
-	errNoTopic = errors.New("does not exist, or ACLs hide it")
-	errNoAck   = fmt.Errorf("the brokers did not acknowledge the dead letters within %v", ackTimeout)
-)
+var errNoAck = fmt.Errorf("the brokers did not acknowledge the dead letters within %v", ackTimeout)
 
 // sender implements deadletter.Sender. It connects on demand.
 type sender struct {
@@ -54,7 +51,7 @@ func (s *sender) Prepare(ctx context.Context, rec *router.Record) error {
 	_, exists := slices.BinarySearch(s.existing, rec.Topic)
 	switch {
 	case !exists && s.existing != nil:
-		return &deadletter.RefusedError{Err: fmt.Errorf("topic %s %w", rec.Topic, errNoTopic)}
+		return &deadletter.RefusedError{Err: fmt.Errorf("topic %s does not exist, or ACLs hide it", rec.Topic)}
 	case rec.Subject == "", s.dryRun: // framing may register a schema
 		return nil
 	case s.o.Encoder == nil:

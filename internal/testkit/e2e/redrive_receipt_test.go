@@ -64,7 +64,7 @@ func TestRedriveDeletesNoRowWhenTheTopicIsRefilledDuringItsRun(t *testing.T) {
 			sandbox.Require(t, err)
 			defer q.Close()
 			round := func() {
-				_, err := q.Redrive(ctx, false, func(*deadletter.Entry) {})
+				_, err := q.Publish(ctx, deadletter.Plan{})
 				sandbox.Require(t, err)
 			}
 			round()
