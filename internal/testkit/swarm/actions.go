@@ -136,7 +136,7 @@ func pause(r *run) {
 }
 
 func cutMySQL(r *run) {
-	r.db.isolated, r.interrupted = true, true
+	r.db.isolated, r.interrupted, r.leaseAtStake = true, true, true
 	r.db.expose()
 	r.atSettle = append(r.atSettle, func() {
 		r.db.isolated = false

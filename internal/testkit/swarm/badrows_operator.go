@@ -31,6 +31,12 @@ func (r *run) endPoisonHalt(in *instance, halt listedProblem) {
 	code := r.fix(in, command, halt.Code)
 	r.interrupted = r.interrupted || warnsOfRepeats.MatchString(r.printed)
 
+	// An outage of MySQL can cost the lease while fix runs. The operator then starts again, as fix says, but only once.
+	if r.leaseAtStake && code != 0 && strings.Contains(r.printed, "run it again") {
+		r.leaseAtStake = false
+		return
+	}
+
 	// A rule can reject a row before Kafka refuses an earlier one. The halt then moves there, and may come back.
 	if slices.ContainsFunc(r.unresolved[:i], in.status(r.ctx).problem(halt.Code).names) {
 		return

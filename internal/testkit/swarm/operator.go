@@ -60,7 +60,7 @@ func (r *run) settle() {
 		r.halts[i].until = cmp.Or(r.halts[i].until, time.Now())
 	}
 	r.settled, r.writer = since, writer.Pid()
-	r.unresolved = nil
+	r.unresolved, r.leaseAtStake = nil, false
 	r.rounds++
 	r.note("settled; audited through %s", clock(r.verified))
 	if r.db.replica != nil && r.db.replica.down {
@@ -126,6 +126,11 @@ func (r *run) await(what string, done func(*instance, status) (ok bool, progress
 		}
 		switch {
 		case halted >= haltPolls && r.plan.is("poison", "halt") && leading.lists("poison_row"):
+			if leading.lists("paused") {
+				r.shell(active, "outbox-relay resume")
+				halted = 0
+				break
+			}
 			r.endPoisonHalt(active, leading.problem("poison_row"))
 			halted, idle = 0, 0
 		case halted >= needlessPolls, halted >= haltPolls && (r.harmed(time.Now()) || !leading.Halt.Retrying):
