@@ -50,6 +50,9 @@ func (in *incident) fixPoison(ctx context.Context) error {
 		if err == nil {
 			err = in.awaitBacklog(ctx)
 		}
+		if err == nil && corrected {
+			err = in.awaitSkipped(ctx, &halt)
+		}
 		if err != nil {
 			return err
 		}
@@ -61,6 +64,21 @@ func (in *incident) fixPoison(ctx context.Context) error {
 		in.next = &sequel{p, "the relay has halted again"}
 	}
 	return c.settle(ctx, before)
+}
+
+// awaitSkipped returns once the relay has met a skipped row again, or has halted. Only then does it list the row.
+func (in *incident) awaitSkipped(ctx context.Context, halt *relay.HaltStatus) error {
+	ofRow := func(s checkpoint.Skip) bool { return s.Position == halt.Position }
+	for deadline := time.Now().Add(earlierRowsWait); in.status.Halt == nil && time.Now().Before(deadline); {
+		c, err := in.Source.Checkpoint(ctx)
+		if err != nil || !slices.ContainsFunc(c.Skips, ofRow) {
+			return nil
+		}
+		if err := in.refresh(ctx); err != nil {
+			return err
+		}
+	}
+	return nil // if it is listed later, the next fix closes that
 }
 
 // awaitEarlierRows returns once Kafka has the rows before a halt that a rule has caused. If Kafka refuses one of them,

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/relay"
 )
@@ -69,4 +70,26 @@ func TestASlowBrokerCausesNoFalseOutcome(t *testing.T) {
 			})
 		})
 	}
+}
+
+// slowCorrection is a slowBroker whose comparisons succeed. Meanwhile the row's partition counts as stalled.
+type slowCorrection struct{ *slowBroker }
+
+func (s slowCorrection) Compare(ctx context.Context, q verify.Request) (Comparison, error) {
+	return s.world.Compare(ctx, q)
+}
+
+func TestACorrectedRowIsNotListedAfterASlowSkip(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{halts: []halt{poisonAt("1")}, rows: []verify.Finding{row("1", verify.Missing)}}
+		st, _ := w.Status()
+		w.warnings = []problem.Problem{{Code: problem.TopicStalled, Blocks: true}}
+		s := slowCorrection{&slowBroker{w, time.Now().Add(20 * time.Second), false}}
+		q := Request{ID: st.Problems[0].ID}
+		job := Job{Request: q, Config: &s.config, Relay: s, Source: s, Operator: s, Complete: strings.Clone}
+
+		if got, err := job.Run(t.Context()); err != nil || got.Remains || len(s.stored.Skipped) > 0 {
+			t.Errorf("%+v, %v; skipped: %v; it said:\n%s", got, err, s.stored.Skipped, &s.said)
+		}
+	})
 }
