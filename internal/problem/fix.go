@@ -58,6 +58,11 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 		step.Restarts = p.Code == BinlogPurged
 		p.Steps = slices.Concat(Steps{step}, p.Steps.byHand(traits.fixTakes...))
 	}
+
+	if p.Code == DeadLetters && hasOwn { // a discard would leave the refused and the parked ones
+		step := Run(GiveUp, "to do without those that cannot be published, run", complete(command+" --give-up"))
+		p.Steps = append(p.Steps.byHand(GiveUp), step)
+	}
 	return p
 }
 

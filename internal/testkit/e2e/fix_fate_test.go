@@ -56,8 +56,13 @@ func TestGivingUpADeadLetterKeepsTheSoundRowsOfItsKey(t *testing.T) {
 	t.Parallel()
 	s := newParkingSite(t)
 	s.exec(largeRow("b") + rowsOf("c") + largeRow("d") + rowsOf("e"))
-	s.fix(0, "is closed", s.awaitLetters(4), "--yes", "--give-up")
+	id := s.awaitLetters(4)
+	steps := s.listed(problem.DeadLetters).Steps.Shown()
+	s.fix(0, "is closed", id, "--yes", "--give-up")
 	s.expectEnd("ace")
+	if last := steps[len(steps)-1].Command; !strings.Contains(last, "fix "+id+" --give-up") {
+		t.Errorf("the last step of status was %s", last)
+	}
 	s.expectFates("discarded again discarded again")
 
 	s.exec("UPDATE plain_1 SET v = 'b' WHERE id = 3")
