@@ -12,7 +12,7 @@ type turn struct {
 }
 
 // lane is the complete dead letters of one partition and one original topic. One offset stores how far they are
-// redriven, so none may be sent after one that stays.
+// redriven, so none is redriven after one that stays. A few may pass it as repaired, which is stored for each.
 type lane struct {
 	partition int32
 	topic     string
@@ -23,6 +23,7 @@ type order struct {
 	parks bool // Options.ParksKeys
 	keys  map[orderKey]bool
 	lanes map[lane]bool
+	spare int // how many more may pass in their lanes
 }
 
 // take gives a dead letter its turn, and returns its next state. why is set if it has failed, and nil if it was not
@@ -31,9 +32,20 @@ func (o *order) take(t *turn, send func(*router.Record) error) (state State, why
 	own := lane{t.Location.Partition, t.Topic}
 	complete := t.Unpublishable == nil
 	heldByKey := o.keys[t.order] && (o.parks || t.Parked())
-	heldByLane := o.lanes[own] && complete
+	// A correction can move a row to a key that is parked.
+	heldByNewKey := o.parks && t.StandIn != nil && o.keys[orderKey{t.StandIn.Topic, string(t.StandIn.OrderingKey())}]
 
-	state, why, err = t.decide(heldByKey || heldByLane, send)
+	outOfLane := o.lanes[own] && complete
+	mayPass := t.StandIn != nil && !o.keys[t.order] && o.spare > 0
+	heldByLane := outOfLane && !mayPass
+
+	state, why, err = t.decide(heldByKey || heldByNewKey || heldByLane, send)
+	if outOfLane && !state.Waits() {
+		o.spare--
+	}
+	if outOfLane && state == Redriven {
+		state = Repaired
+	}
 	if state.Waits() {
 		o.keys[t.order] = t.order != orderKey{}
 		o.lanes[own] = o.lanes[own] || complete

@@ -21,6 +21,9 @@ import (
 // A batch is saved at once, so it bounds the duplicates after a crash.
 const batchLetters, batchBytes = 500, 16 << 20
 
+// maxPassing is how many dead letters the stored state surely has room for, while an earlier one waits.
+const maxPassing = 300
+
 // RefusedError is the error of a record that no retry can publish.
 type RefusedError struct{ Err error }
 
@@ -41,7 +44,7 @@ type Sender interface {
 // Remedy is what may be done for a dead letter, besides sending its own record. The zero value is nothing.
 type Remedy struct {
 	Delivered bool           // Kafka has its row already
-	Postponed bool           // it is not known yet whether Kafka has, so nothing is sent
+	Postponed bool           // nothing may be sent in this pass
 	StandIn   *router.Record // of its row; the copies of one dead letter share it, and it is sent once
 	GiveUp    bool           // if neither record can be published
 }
@@ -53,14 +56,14 @@ type Plan struct {
 	Remedy func(*Entry) Remedy
 	// Report gets each dead letter that fails, given up or not, with the reason.
 	Report func(e *Entry, why error)
-	// Repaired gets the dead letters whose stand-ins Kafka has acknowledged, before that is stored.
+	// Repaired gets the dead letters that this pass has published as repaired, before that is stored.
 	Repaired func([]*Entry)
 }
 
 // Result counts what has become of the waiting dead letters.
 type Result struct {
 	Published int // by their own records
-	StoodIn   int // by their stand-ins
+	StoodIn   int // as repaired, usually by their stand-ins
 	Delivered int // before the pass
 	GivenUp   int
 
@@ -92,9 +95,15 @@ type Pass struct {
 
 // NewPass sends nothing yet.
 func (q *Queue) NewPass(sender Sender, plan Plan) *Pass {
+	spare := maxPassing
+	for _, p := range q.progress.places {
+		passed, _ := slices.BinarySearch(p.Offsets, p.offset)
+		spare -= len(p.Offsets) - passed
+	}
+
 	return &Pass{
 		q: q, sender: sender, plan: plan, sent: map[*router.Record]bool{},
-		order: order{parks: q.progress.o.ParksKeys, keys: map[orderKey]bool{}, lanes: map[lane]bool{}},
+		order: order{parks: q.progress.o.ParksKeys, keys: map[orderKey]bool{}, lanes: map[lane]bool{}, spare: spare},
 	}
 }
 
@@ -212,7 +221,8 @@ func (p *Pass) flush(ctx context.Context) (failed error) {
 
 // foresee returns the records that a batch sends if Kafka refuses none.
 func (p *Pass) foresee(batch []*turn) (records []*router.Record) {
-	trial := order{parks: p.order.parks, keys: maps.Clone(p.order.keys), lanes: maps.Clone(p.order.lanes)}
+	trial := p.order
+	trial.keys, trial.lanes = maps.Clone(trial.keys), maps.Clone(trial.lanes)
 	for _, t := range batch {
 		_, _, _ = trial.take(t, func(rec *router.Record) error {
 			if !slices.Contains(records, rec) {

@@ -107,15 +107,16 @@ func TestEachDeadLetterGetsItsTurn(t *testing.T) {
 		downFor         int
 		offset          int64
 	}{
-		"corrected rows keep their places":   {letters: "au+ ap ar+ ap", want: "+=+=", offset: 4},
-		"a bad row holds back its key":       {letters: "au bu+ bp ap au+", want: ".+=.."},
-		"its key stays parked":               {letters: "bp au", want: "=.", offset: 1},
-		"without parking it holds nothing":   {letters: "au au+ ar+", noParks: true, want: ".++", offset: 3},
-		"but for the rows that were parked":  {letters: "au ap", noParks: true, want: "..", offset: 1},
-		"a refusal holds back its topic":     {letters: "ar bp xp cu+", want: "..=+"},
-		"only what fails is given up":        {letters: "ar ap au ar+ ar ap", giveUp: true, want: "-=-+-=", offset: 6},
-		"an outage is no reason to give up":  {letters: "ar ap ap ap", giveUp: true, downFor: 2, want: "-=..", offset: 2},
-		"nor is one during a row's stand-in": {letters: "ap au+", giveUp: true, downFor: 1, want: "=.", offset: 1},
+		"corrected rows keep their places":    {letters: "au+ ap ar+ ap", want: "+=+=", offset: 4},
+		"a bad row holds back its key":        {letters: "au bu+ bp ap au+", want: ".+=.."},
+		"its key stays parked":                {letters: "bp au", want: "=.", offset: 1},
+		"without parking it holds nothing":    {letters: "au au+ ar+", noParks: true, want: ".++", offset: 3},
+		"but for the rows that were parked":   {letters: "au ap", noParks: true, want: "..", offset: 1},
+		"a refusal holds back its topic":      {letters: "ar bp xp cu+", want: "..=+"},
+		"but no corrected row of another key": {letters: "ar br+ bp+ ar+", want: ".++."},
+		"only what fails is given up":         {letters: "ar ap au ar+ ar ap", giveUp: true, want: "-=-+-=", offset: 6},
+		"an outage is no reason to give up":   {letters: "ar ap ap ap", giveUp: true, downFor: 2, want: "-=..", offset: 2},
+		"nor is one during a row's stand-in":  {letters: "ap au+", giveUp: true, downFor: 1, want: "=.", offset: 1},
 	} {
 		m := &memory{t: t, words: strings.Fields(c.letters), parks: !c.noParks, downFor: c.downFor}
 		err := m.fix(c.giveUp)

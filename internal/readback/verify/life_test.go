@@ -101,7 +101,7 @@ func (l *life) run() {
 func (l *life) insert() {
 	c := draw(l, sound, sound, sound, nullKey, badTopic, badHeaders, large, large, huge)
 	row := &lifeRow{id: strconv.Itoa(len(l.rows) + 1), key: draw(l, "a", "a", "b"), inserted: c, now: c}
-	row.written, row.unordered = time.Now(), l.policy == "park" && (c == nullKey || c == badTopic)
+	row.written = time.Now()
 	l.note("insert row %s, key %s: %s", row.id, row.key, c)
 	l.rows = append(l.rows, row)
 	l.runRelay()
@@ -338,6 +338,9 @@ func (l *life) checkOrder() {
 		if p := previous[row.key]; p != nil && row.first > 0 {
 			l.expect(p.first > 0 && p.first < row.first, "row %s has overtaken row %s", row.id, p.id)
 		}
-		previous[row.key] = row
+		keyless := row.inserted == nullKey || row.inserted == badTopic
+		if l.policy == "halt" || !keyless { // such a row parks nothing
+			previous[row.key] = row
+		}
 	}
 }

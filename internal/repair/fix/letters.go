@@ -123,7 +123,9 @@ func (r *letterRound) execute(ctx context.Context) error {
 	}
 
 	unread := r.plan.count > len(r.plan.first) || len(r.plan.withUse(r.stuck, rowUnread)) > 0
-	if len(r.stuck) == 0 || unread && r.ended > 0 {
+	hasMore := unread || len(r.plan.withUse(r.plan.first, rowLater)) > 0
+	goesOn := hasMore && r.ended > 0
+	if len(r.stuck) == 0 || goesOn {
 		return nil
 	}
 	return r.staysStuck()

@@ -1,6 +1,8 @@
 package fix
 
 import (
+	"slices"
+
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/readback/verify"
 )
@@ -14,6 +16,7 @@ const (
 	rowStandsIn                // its record is sent if that of the dead letter cannot be
 	rowRepaired                // a repair must publish it, before the dead letters are planned again
 	rowNeedsID                 // Kafka has its id with other values, so it stands in only if the operator asks
+	rowLater                   // it stands in once the older dead letters of its new key have ended
 	rowHidden                  // it is too early to know whether Kafka has it
 
 	// With these, a dead letter whose own record fails can be given up.
@@ -75,6 +78,30 @@ func (p *letterPlan) decide(named bool) {
 		p.uses[e.Location] = p.rows[rowOf(e)].useFor(e, p.latest[rowOf(e)], named, premature)
 	}
 	p.postpones = p.count > len(p.first) && len(p.withUse(p.first, rowDelivered)) > 0
+	p.keepBehindOlder()
+}
+
+// keepBehindOlder finds the rows that were corrected to a parked key whose older dead letters are in a later partition.
+// A pass would reach those too late.
+func (p *letterPlan) keepBehindOlder() {
+	parking := map[[2]string]*deadletter.Entry{} // the first of each topic and key
+	for _, e := range slices.Backward(p.first) {
+		if e.Parks {
+			parking[[2]string{e.Topic, e.Key}] = e
+		}
+	}
+
+	for _, e := range p.withUse(p.first, rowStandsIn) {
+		rec := p.rows[rowOf(e)].standIn
+		first := parking[[2]string{rec.Topic, string(rec.Key)}]
+		if first == nil || first.Location.Partition <= e.Location.Partition {
+			continue
+		}
+		// One that has lost its value has the time at which it was written.
+		if !first.Time.After(e.Time) || !first.ValueKept {
+			p.uses[e.Location] = rowLater
+		}
+	}
 }
 
 func (p *letterPlan) withUse(letters []*deadletter.Entry, use rowUse) (found []*deadletter.Entry) {
@@ -96,8 +123,9 @@ func (p *letterPlan) mayGiveUp(e *deadletter.Entry) bool {
 // remedy implements deadletter.Plan.Remedy.
 func (p *letterPlan) remedy(e *deadletter.Entry) deadletter.Remedy {
 	use, planned := p.uses[e.Location]
+	unknown := p.postpones && !planned
 	r := deadletter.Remedy{
-		Delivered: use == rowDelivered, Postponed: p.postpones && !planned, GiveUp: p.giveUp && p.mayGiveUp(e),
+		Delivered: use == rowDelivered, Postponed: unknown || use == rowLater, GiveUp: p.giveUp && p.mayGiveUp(e),
 	}
 	if use == rowStandsIn {
 		r.StandIn = p.rows[rowOf(e)].standIn

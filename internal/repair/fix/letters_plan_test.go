@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"io"
 	"testing"
+	"time"
 
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/readback/verify"
@@ -87,6 +88,30 @@ func TestWhatIsDoneWithARowThatKafkaLacks(t *testing.T) {
 		}
 		if r := p.remedy(&deadletter.Entry{Location: deadletter.Location{Offset: 1}}); r != (deadletter.Remedy{}) {
 			t.Errorf("%s: one that has arrived since gets %+v", name, r)
+		}
+	}
+}
+
+func TestARowThatIsCorrectedToAParkedKeyFollowsItsOlderDeadLetters(t *testing.T) {
+	for name, c := range map[string]struct {
+		partition int32 // of the key's dead letters
+		after     time.Duration
+		want      bool
+	}{
+		"older, in a later partition": {2, -time.Second, true},
+		"newer":                       {2, time.Second, false},
+		"where the pass has been":     {0, -time.Second, false},
+	} {
+		keyless := &deadletter.Entry{Location: deadletter.Location{Partition: 1}, Time: time.Now()}
+		parked := &deadletter.Entry{Key: "k", Parks: true, ValueKept: true, Time: keyless.Time.Add(c.after)}
+		parked.Location.Partition = c.partition
+
+		p := letterPlan{uses: map[deadletter.Location]rowUse{keyless.Location: rowStandsIn}}
+		p.first = []*deadletter.Entry{keyless, parked}
+		p.rows = tableRows{rowOf(keyless): {standIn: &router.Record{Key: []byte("k")}}}
+		p.keepBehindOlder()
+		if got := p.remedy(keyless).Postponed; got != c.want {
+			t.Errorf("%s: got %t", name, got)
 		}
 	}
 }

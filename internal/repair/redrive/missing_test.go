@@ -23,7 +23,8 @@ func TestAMissingTopicNeitherBlocksNorRepeatsOtherDeadLetters(t *testing.T) {
 	}
 	for _, want := range []int{2, 0} {
 		got, err = f.open().Publish(t.Context(), plan)
-		if got.Published != want || got.Refused != 2 || err != nil || !strings.Contains(why, missing) || f.states() != "p+p+" {
+		named := got.Refused == 2 && strings.Contains(why, missing)
+		if got.Published != want || err != nil || !named || f.states() != "p+p+" {
 			t.Fatalf("want %d published: %+v, %v, %s", want, got, err, f.states())
 		}
 	}
