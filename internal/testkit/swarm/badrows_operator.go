@@ -32,13 +32,15 @@ func (r *run) endPoisonHalt(in *instance, halt listedProblem) {
 	r.interrupted = r.interrupted || warnsOfRepeats.MatchString(r.printed)
 
 	// An outage of MySQL can cost the lease while fix runs. The operator then starts again, as fix says, but only once.
-	if r.leaseAtStake && code != 0 && strings.Contains(r.printed, "run it again") {
+	after := in.status(r.ctx)
+	lostLease := after.Role != "active" || strings.Contains(r.printed, "run it again")
+	if r.leaseAtStake && code != 0 && lostLease {
 		r.leaseAtStake = false
 		return
 	}
 
 	// A rule can reject a row before Kafka refuses an earlier one. The halt then moves there, and may come back.
-	if slices.ContainsFunc(r.unresolved[:i], in.status(r.ctx).problem(halt.Code).names) {
+	if slices.ContainsFunc(r.unresolved[:i], after.problem(halt.Code).names) {
 		return
 	}
 
