@@ -23,12 +23,18 @@ type order struct {
 	parks bool // Options.ParksKeys
 	keys  map[orderKey]bool
 	lanes map[lane]bool
-	spare int // how many more may pass in their lanes
+	// stoodIn has the stand-ins that were sent. A row that failed twice needs nothing for its second dead letter.
+	stoodIn map[*router.Record]bool
+	spare   int // how many more may pass in their lanes
 }
 
 // take gives a dead letter its turn, and returns its next state. why is set if it has failed, and nil if it was not
 // tried. err says nothing about the dead letter, like that of an outage.
 func (o *order) take(t *turn, send func(*router.Record) error) (state State, why, err error) {
+	if o.stoodIn[t.StandIn] {
+		return Repaired, nil, nil
+	}
+
 	own := lane{t.Location.Partition, t.Topic}
 	complete := t.Unpublishable == nil
 	heldByKey := o.keys[t.order] && (o.parks || t.Parked())
@@ -40,6 +46,9 @@ func (o *order) take(t *turn, send func(*router.Record) error) (state State, why
 	heldByLane := outOfLane && !mayPass
 
 	state, why, err = t.decide(heldByKey || heldByNewKey || heldByLane, send)
+	if state == Repaired && t.StandIn != nil {
+		o.stoodIn[t.StandIn] = true
+	}
 	if outOfLane && !state.Waits() {
 		o.spare--
 	}

@@ -85,9 +85,9 @@ type Pass struct {
 	sender Sender
 	plan   Plan
 	order  order
-	batch  []*turn // of one partition
-	bytes  int     // of its values
-	sent   map[*router.Record]bool
+	batch  []*turn                 // of one partition
+	bytes  int                     // of its values
+	sent   map[*router.Record]bool // of its records
 	// inBulk is set while Kafka refuses nothing. Otherwise records are sent one by one, because a refusal leaves others
 	// acknowledged out of turn, which a later pass may repeat.
 	inBulk bool
@@ -103,7 +103,10 @@ func (q *Queue) NewPass(sender Sender, plan Plan) *Pass {
 
 	return &Pass{
 		q: q, sender: sender, plan: plan, sent: map[*router.Record]bool{},
-		order: order{parks: q.progress.o.ParksKeys, keys: map[orderKey]bool{}, lanes: map[lane]bool{}, spare: spare},
+		order: order{
+			parks: q.progress.o.ParksKeys, spare: spare,
+			keys: map[orderKey]bool{}, lanes: map[lane]bool{}, stoodIn: map[*router.Record]bool{},
+		},
 	}
 }
 
@@ -175,6 +178,7 @@ func (p *Pass) flush(ctx context.Context) (failed error) {
 		return nil
 	}
 
+	defer clear(p.sent)
 	inBulk := p.inBulk
 	p.inBulk = true
 	if inBulk {
@@ -197,9 +201,6 @@ func (p *Pass) flush(ctx context.Context) (failed error) {
 			break
 		}
 
-		if state == Redriven {
-			delete(p.sent, t.records[0]) // only a stand-in can come again
-		}
 		t.State = state
 		p.count(t, why)
 		if !state.Waits() {
@@ -222,19 +223,17 @@ func (p *Pass) flush(ctx context.Context) (failed error) {
 // foresee returns the records that a batch sends if Kafka refuses none.
 func (p *Pass) foresee(batch []*turn) (records []*router.Record) {
 	trial := p.order
-	trial.keys, trial.lanes = maps.Clone(trial.keys), maps.Clone(trial.lanes)
+	trial.keys, trial.lanes, trial.stoodIn = maps.Clone(trial.keys), maps.Clone(trial.lanes), maps.Clone(trial.stoodIn)
 	for _, t := range batch {
 		_, _, _ = trial.take(t, func(rec *router.Record) error {
-			if !slices.Contains(records, rec) {
-				records = append(records, rec)
-			}
+			records = append(records, rec)
 			return nil
 		})
 	}
 	return records
 }
 
-// send publishes those of some records that this pass has not.
+// send publishes those of some records that are not sent yet.
 func (p *Pass) send(ctx context.Context, records ...*router.Record) error {
 	records = slices.DeleteFunc(records, func(rec *router.Record) bool { return p.sent[rec] })
 	if len(records) == 0 || p.plan.DryRun {

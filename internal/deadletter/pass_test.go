@@ -178,3 +178,15 @@ func TestADamagedNoteIsAnError(t *testing.T) {
 		}
 	}
 }
+
+// A polled row that is corrected and set back to pending gets a second dead letter, behind its first.
+func TestARowWithTwoDeadLettersIsSentOnce(t *testing.T) {
+	m := &memory{t: t, parks: true, words: []string{"ar", "ap", "ap"}}
+	row := &router.Record{Value: []byte("0")}
+	remedy := func(e *Entry) Remedy { return Remedy{StandIn: []*router.Record{row, nil, row}[e.Location.Offset]} }
+
+	err := m.open().NewPass(m, Plan{Remedy: remedy}).Run(t.Context(), kafka.Reading{All: true})
+	if err != nil || m.states() != "+=+" || !slices.Equal(m.sent, []int{0, 1}) {
+		t.Errorf("sent %v, with the states %s: %v", m.sent, m.states(), err)
+	}
+}
