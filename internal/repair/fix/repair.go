@@ -148,6 +148,9 @@ func (in *incident) publish(ctx context.Context, r Comparison, first []verify.Fi
 	if err != nil {
 		return nil, err
 	}
+	if in.problem.Reason == string(loss.KafkaTruncated) && !r.Totals().BinlogSince.IsZero() {
+		in.say("Note: deleted rows return as they were inserted, with any values that were erased since.")
+	}
 	for _, f := range first {
 		in.say("%s id %s is %s", f.Table, f.ID, f.Status)
 	}

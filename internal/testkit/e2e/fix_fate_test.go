@@ -95,9 +95,12 @@ func TestARepairedDeadLetterIsLostWithItsTopic(t *testing.T) {
 	s.listed(problem.PossibleLoss)
 	s.await("SELECT status FROM plain_1 WHERE v = 'c'", "PUBLISHED")
 	// The server's binlog may be too young to close the loss.
-	_, err := s.relay.Command(testContext(t), "fix", "--yes")
+	out, err := s.relay.Command(testContext(t), "fix", "--yes")
 	sandbox.Require(t, err)
 	s.expectValues("cab")
+	if !strings.Contains(out.Stdout, "erased") {
+		t.Errorf("the plan does not say that erased values return: %s", out.Stdout)
+	}
 }
 
 func TestEveryCommandCallsARepairedAndDeletedRowDelivered(t *testing.T) {
@@ -166,4 +169,16 @@ func TestAParkedKeyKeepsItsOrderThroughManyDeadLetters(t *testing.T) {
 	}
 	s.await("SELECT COUNT(*) FROM plain_1 WHERE status <> 'PUBLISHED'", "1")
 	waitStatus(t, s.relay, "the key is released", func(st relay.Status) bool { return st.Sink.ParkedKeys == 0 })
+}
+
+func TestAnEditOfALargeDeliveredRowIsListed(t *testing.T) {
+	t.Parallel()
+	s := newFixSite(t, e2e.SiteOptions{}, false, marks)
+	s.exec("ALTER TABLE plain_1 MODIFY v MEDIUMTEXT; INSERT INTO plain_1 (k, v) VALUES ('k', REPEAT('b', 700000))")
+	s.await("SELECT status FROM plain_1 WHERE id = 3", "PUBLISHED")
+	s.audited()
+	noProblem(t, s.relay)
+
+	s.exec("UPDATE plain_1 SET v = 'b' WHERE id = 3")
+	s.fix(0, "Published 1 row", s.listed(problem.RowsFilled).ID, "--yes")
 }
