@@ -84,7 +84,7 @@ func lostCheckpoint(ctx context.Context, cfg *config.Config, s *binlog.Server, s
 		if own != nil {
 			evidence = fmt.Sprintf("topic %s has the row at %s", own.topic, own.position)
 		}
-		undecided = undecided || err != nil || len(records) > maxCandidates
+		undecided = undecided || err != nil
 	}
 	repeated := "the rows since source.start"
 	if snapshot {

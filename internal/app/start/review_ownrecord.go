@@ -3,6 +3,7 @@ package start
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
@@ -10,12 +11,9 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 )
 
-// maxCandidates is how many records are looked up in the binlog, each on a connection of its own.
-const maxCandidates = 5
-
 var errOwnRow = errors.New("the transaction has an outbox row")
 
-// ownRecord returns the first of some records whose transaction has a row of the configuration's tables. Another
+// ownRecord returns the newest of some records whose transaction has a row of the configuration's tables. Another
 // service's relay may publish to the same topics from the same server. The error is set if that could not be told of
 // every record.
 func ownRecord(
@@ -28,8 +26,17 @@ func ownRecord(
 	identity := history.Identity(cfg)
 	identity.Source.Addresses = []string{rows.Login.Address}
 	reader := history.WithBinlog(rows, *identity)
-	for i, r := range records[:min(len(records), maxCandidates)] {
-		if err := findRow(ctx, reader, executed, r.gtid); errors.Is(err, errOwnRow) {
+	return newestOwn(ctx, records, func(g gtid.GTID) error { return findRow(ctx, reader, executed, g) })
+}
+
+// newestOwn sorts the records, and looks up one after another until find returns errOwnRow or ctx ends.
+func newestOwn(ctx context.Context, records []lastRecord, find func(gtid.GTID) error) (own *lastRecord, failed error) {
+	slices.SortFunc(records, func(a, b lastRecord) int { return b.time.Compare(a.time) })
+	for i, r := range records {
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		if err := find(r.gtid); errors.Is(err, errOwnRow) {
 			return &records[i], nil
 		} else if err != nil {
 			failed = err
