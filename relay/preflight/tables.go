@@ -229,18 +229,18 @@ func (q *source) snapshot(ctx context.Context) {
 		return
 	}
 	for _, f := range found {
-		label := "snapshot of " + f.Table
+		id := checks.ID{Name: checks.SnapshotOf, Subject: f.Table}
 		var fault *snapshot.Fault
 		switch {
 		case errors.As(f.Err, &fault):
-			q.add(Failed, label, "it %s", fault.What).with(q.plan.snapshotEffect(f.Table)).do(fault.Advice)
+			q.addFor(id, Failed, "it %s", fault.What).with(q.plan.snapshotEffect(f.Table)).do(fault.Advice)
 		case !f.Exists: // the item of the table itself says so
 		case !f.Ordered:
-			q.add(Warning, label, "its rows are published in the order of %s, which is not AUTO_INCREMENT "+
+			q.addFor(id, Warning, "its rows are published in the order of %s, which is not AUTO_INCREMENT "+
 				"and may differ from commit order", strings.Join(f.Key, ", ")).
 				do("set snapshot.order_by to an indexed column that follows commit order")
 		default:
-			q.add(OK, label, "its rows are read in the order of %s", strings.Join(f.Key, ", "))
+			q.addFor(id, OK, "its rows are read in the order of %s", strings.Join(f.Key, ", "))
 		}
 	}
 }

@@ -25,8 +25,7 @@ func failOnce(items []preflight.Item, cfg *config.Config) {
 		usesSource := item.ID.Part == checks.Marking || item.ID.Is(checks.Other, checks.Coverage)
 		switch {
 		case item.State == preflight.OK:
-		case item.ID.Is(checks.Other, checks.CoverageOf) &&
-			has(preflight.Failed, checks.Source, checks.Table, item.ID.Subject):
+		case needsTable(item) && has(preflight.Failed, checks.Source, checks.Table, item.ID.Subject):
 			items[i] = notChecked(item, "the check of the table passes")
 		case item.State == preflight.Warning:
 		case noMySQL && usesSource, noMySQL && readsStore && storeOnSource:
@@ -35,6 +34,17 @@ func failOnce(items []preflight.Item, cfg *config.Config) {
 			items[i] = notChecked(item, "the checks of Kafka pass")
 		}
 	}
+}
+
+// needsTable reports whether an item may only repeat that its table cannot be read.
+func needsTable(i preflight.Item) bool {
+	switch {
+	case i.ID.Is(checks.Marking, checks.Table):
+		return i.State == preflight.Failed && i.Remedy == "" // one with a remedy has a cause of its own
+	case i.ID.Is(checks.Source, checks.SnapshotOf):
+		return i.State == preflight.Failed
+	}
+	return i.ID.Is(checks.Other, checks.CoverageOf)
 }
 
 func notChecked(i preflight.Item, until string) preflight.Item {

@@ -36,3 +36,26 @@ func TestTheCheckpointFailsOnlyForACauseOfItsOwn(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUnreadableTableFailsOnce(t *testing.T) {
+	failed := func(a area, name, table, remedy string) preflight.Item {
+		item := a.item(checks.New(checks.Failed, name, table, ""))
+		item.Remedy = remedy
+		return item
+	}
+	for name, c := range map[string]struct {
+		item preflight.Item
+		want preflight.State
+	}{
+		"its snapshot":  {failed(areaSource, checks.SnapshotOf, "a.o", "grant"), preflight.Unknown},
+		"its cleanup":   {failed(areaMarking, checks.Table, "a.o", ""), preflight.Unknown},
+		"another cause": {failed(areaMarking, checks.Table, "a.o", "add a key"), preflight.Failed},
+		"another table": {failed(areaSource, checks.SnapshotOf, "b.o", "grant"), preflight.Failed},
+	} {
+		items := []preflight.Item{failed(areaSource, checks.Table, "a.o", "grant"), c.item}
+		failOnce(items, new(config.Config))
+		if items[0].State != preflight.Failed || items[1].State != c.want {
+			t.Errorf("%s: %+v", name, items)
+		}
+	}
+}

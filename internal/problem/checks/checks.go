@@ -35,6 +35,7 @@ const (
 	Position   = "position"    // the checkpoint can be read
 	Coverage   = "coverage"    // the audit can read the rows
 	CoverageOf = "coverage of" // which rows of one table it reads
+	SnapshotOf = "snapshot of" // a snapshot can read one table
 )
 
 // ID identifies a check. It does not depend on what was found, or on how that is displayed.
