@@ -92,3 +92,18 @@ func TestCommentsFitTheScreenAndRepeatNoMessage(t *testing.T) {
 		}
 	}
 }
+
+func TestASnapshotOfSentRowsIsAWarning(t *testing.T) {
+	for _, c := range []struct{ mode, start, where, notice string }{
+		{config.ModeBinlog, config.StartSnapshot, "", "a.outbox AGAIN"},
+		{config.ModeBinlog, config.StartSnapshot, "status = 'NEW'", ""},
+		{config.ModeBinlog, config.StartLatest, "", ""},
+		{config.ModePoll, config.StartSnapshot, "", ""},
+	} {
+		outbox := newTable("a.outbox", statusOutbox)
+		p := propose(t, c.mode, "", outbox)
+		p.Config.Source.Start, outbox.rule.Snapshot.Where = c.start, c.where
+		p.warnOfRepeats(outbox)
+		wantLine(t, p.Notices, c.notice)
+	}
+}

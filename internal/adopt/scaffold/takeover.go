@@ -252,6 +252,9 @@ func (p *Proposal) FindSender(ctx context.Context, c *mysqlconn.Conn, allUnsent 
 		if err != nil {
 			return false, fmt.Errorf("table %s: %w", t.rule.Table, err)
 		}
+		if marked {
+			p.warnOfRepeats(t)
+		}
 		unexplained := s.unsent == "" && t.hasRows()
 		if allUnsent && !s.unclear {
 			unexplained = false
@@ -261,6 +264,14 @@ func (p *Proposal) FindSender(ctx context.Context, c *mysqlconn.Conn, allUnsent 
 		}
 	}
 	return false, nil
+}
+
+// warnOfRepeats adds a notice if the first start publishes all rows of a table that has sent ones.
+func (p *Proposal) warnOfRepeats(t *table) {
+	if s := p.Config.Source; !s.Polls() && s.Start == config.StartSnapshot && t.rule.Snapshot.Where == "" {
+		p.Notices = append(p.Notices, fmt.Sprintf("the snapshot will publish the rows of %s AGAIN that are marked as "+
+			"sent; to publish only unsent rows, run init without source.start", t.rule.Table))
+	}
 }
 
 // AdoptPartitioner sets the partitioner that the old sender's records prove.
