@@ -67,7 +67,9 @@ func (r *Relay) awaitFirstSave(ctx context.Context, peek func(context.Context) e
 		case !errors.Is(err, checkpoint.ErrNotFound), !r.o.Lease.State().Other:
 			emptySince = time.Now()
 		case time.Since(emptySince) > firstSaveWait:
-			overdue.Store(true)
+			if !overdue.Swap(true) {
+				r.log.Warn("the active instance does not save to this standby's checkpoint store; see outbox-relay status")
+			}
 		}
 		_ = backoff.Sleep(ctx, backoff.Delay(attempt, minRetry, r.o.Heartbeat))
 	}

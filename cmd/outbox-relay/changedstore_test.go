@@ -3,6 +3,7 @@ package main
 import (
 	"net/http"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,6 +11,13 @@ import (
 )
 
 const beforeMove = "stop all instances and run: "
+
+// pasteMove runs the first of a refusal's two commands.
+func (s *site) pasteMove(refusal string) {
+	s.t.Helper()
+	first, _, _ := strings.Cut(refusal, "; or, to start afresh")
+	s.pasteAfter(first, beforeMove)
+}
 
 func TestAChangedStoreRepeatsNoRow(t *testing.T) {
 	t.Parallel()
@@ -23,8 +31,9 @@ func TestAChangedStoreRepeatsNoRow(t *testing.T) {
 	holds(t, checked, []string{"outbox-relay checkpoint move --from checkpoint.store=file"})
 	wantCount(t, checked, "was lost or reset", 0)
 	holds(t, s.exits(78, "run", s.store, noStart), []string{beforeMove})
-	s.pasteAfter(s.exits(78, "run", "--until-caught-up", s.store, start), beforeMove)
+	s.pasteMove(s.exits(78, "run", "--until-caught-up", s.store, start))
 	s.catchUp(start)
+	holds(t, unwrapped(s.exits(0, "check", start)), []string{"checkpoint move --from checkpoint.store=mysql"})
 
 	// On the way back, the printed command must remove the old copy, and leave the new one.
 	sandbox.Require(t, os.Remove(s.checkpoint()))
@@ -49,8 +58,10 @@ func TestAStandbyWithANewStorePrintsTheMove(t *testing.T) {
 
 	away, file := s.fromElsewhere()
 	away.http = sandbox.ReserveAddr(t)
-	away.start("run", file, s.store, start, "--set=http.address="+away.http, "--set=checkpoint.path="+away.checkpoint())
+	apart := away.start("run", file, s.store, start, "--set=http.address="+away.http,
+		"--set=checkpoint.path="+away.checkpoint())
 	holds(t, away.awaitPage("/status", "a takeover would repeat rows"), []string{"outbox-relay checkpoint move"})
+	apart.awaitLog("does not save to this standby's checkpoint store")
 
 	changed := s.write("changed.yaml", "name: "+relayName(t)+"\nhttp: {address: \""+s.http+"\"}\n"+
 		"checkpoint: {store: mysql}\n"+rules(sandbox.SharedMySQL(t).Addr(), sandbox.ReserveAddr(t), s.table, ""))
@@ -67,7 +78,7 @@ func TestThePrintedMoveWorksForAnEntryOfSources(t *testing.T) {
 
 	refusal := s.exits(78, "run", "--until-caught-up", s.store)
 	holds(t, refusal, []string{"--source " + relayName(t) + "-a"})
-	s.pasteAfter(refusal, beforeMove)
+	s.pasteMove(refusal)
 	s.catchUp("--sink=kafka")
 	s.wantPublished("once")
 }

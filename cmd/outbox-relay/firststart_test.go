@@ -62,7 +62,7 @@ func TestAnotherStoreIsNotAFirstStart(t *testing.T) {
 			s.insert("backlog")
 			refusal := s.exits(78, "run", "--until-caught-up", s.store)
 			holds(t, s.exits(1, "check", s.store), []string{s.checkpoint(), "--set checkpoint.store=" + store})
-			s.pasteAfter(refusal, "stop all instances and run: ")
+			s.pasteMove(refusal)
 			wantCount(t, s.exits(0, "checkpoint", "show", s.store), "may be missing", 0)
 			s.catchUp("--sink=kafka")
 			s.wantPublished("backlog")

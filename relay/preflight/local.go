@@ -57,7 +57,7 @@ func (p *plan) file(s *section) {
 const setPosition = "outbox-relay checkpoint set <position>"
 
 var takeAlong = problem.Run(problem.Fix,
-	"if this relay has run before, as on another server or cluster, store its position with", setPosition)
+	"if this relay has run before, use checkpoint move where it ran, or store its position with", setPosition)
 
 func (p *plan) checkpoint(s *section) {
 	c, err := p.ReadCheckpoint()

@@ -35,6 +35,7 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 	}
 	if stored != nil {
 		report.Items = withMissingCopies(ctx, report.Items, cfg)
+		report.Items = withNewerCopy(ctx, report.Items, cfg, f, stored)
 	}
 	if passed(checks.Marking, checks.Table) {
 		report.Items = slices.Concat(report.Items, checkLeftovers(ctx, cfg), checkUnmatched(ctx, cfg, stored))

@@ -60,6 +60,20 @@ func withStartWarning(items []preflight.Item, cfg *config.Config) []preflight.It
 	})
 }
 
+// withNewerCopy adds a warning if the checkpoint is a file that a move has left behind.
+func withNewerCopy(
+	ctx context.Context, items []preflight.Item, cfg *config.Config, f setup.RunOptions, c *checkpoint.Checkpoint,
+) []preflight.Item {
+	if cfg.Checkpoint.Store != config.StoreFile || cfg.Source.Polls() {
+		return items
+	}
+	newer := start.FindNewer(ctx, cfg, f, c, start.OtherStoresTimeout)
+	if newer == nil {
+		return items
+	}
+	return withItem(items, areaCheckpoint.item(checks.New(checks.Warning, "other store", "", newer.What, newer.Steps...)))
+}
+
 // withReview adds a warning if the next start would list a lost checkpoint or a restored server. c may be nil.
 func withReview(
 	ctx context.Context, items []preflight.Item, cfg *config.Config, f setup.RunOptions, c *checkpoint.Checkpoint,

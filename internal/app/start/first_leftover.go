@@ -30,7 +30,7 @@ const (
 type Leftover struct {
 	Refuses bool
 	What    string
-	// Steps say how to give it up, and last how to continue from it.
+	// Steps say how to continue from it, and then how to give it up.
 	Steps problem.Steps
 }
 
@@ -62,15 +62,15 @@ func FindLeftover(ctx context.Context, cfg *config.Config, f setup.RunOptions, t
 
 	age := max(time.Since(c.Time), 0)
 	refuses := true
-	afresh := "to start afresh, remove it with"
+	afresh := "or, to start afresh, remove it with"
 	var effect string
 	switch {
 	case cfg.Source.Start == "":
 		effect = "source.start is not set"
-		afresh = "to start afresh, set source.start and remove it with"
+		afresh = "or, to start afresh, set source.start and remove it with"
 	case Skips(cfg):
 		effect = "source.start: " + cfg.Source.Start + " would skip the rows written since"
-		afresh = "to start afresh without those rows, remove it with"
+		afresh = "or, to start afresh without those rows, remove it with"
 	default:
 		effect = "a first start can repeat or miss rows"
 		refuses = age < recentSave
@@ -80,7 +80,21 @@ func FindLeftover(ctx context.Context, cfg *config.Config, f setup.RunOptions, t
 		Refuses: refuses,
 		What: fmt.Sprintf("this relay has a checkpoint in %s, saved %v ago, and %s",
 			setup.AbsoluteLocation(store), age.Round(time.Second), effect),
-		Steps: problem.Steps{problem.Run(problem.GiveUp, afresh, RemoveCommand(store, cfg)), moveStep(store, cfg, f)},
+		Steps: problem.Steps{moveStep(store, cfg, f), problem.Run(problem.GiveUp, afresh, RemoveCommand(store, cfg))},
+	}
+}
+
+// FindNewer returns a checkpoint of another store that was saved after own, as when own is a move's old copy, or nil.
+func FindNewer(
+	ctx context.Context, cfg *config.Config, f setup.RunOptions, own *checkpoint.Checkpoint, timeout time.Duration,
+) *problem.Problem {
+	store, c := NewestElsewhere(ctx, cfg, f, timeout)
+	if c == nil || store.Checkpoint.Store == cfg.Checkpoint.Store || !c.Time.After(own.Time) {
+		return nil
+	}
+	return &problem.Problem{
+		What:  "this relay has a newer checkpoint in " + setup.AbsoluteLocation(store) + ", so a start would repeat rows",
+		Steps: problem.Steps{moveStep(store, cfg, f)},
 	}
 }
 

@@ -59,8 +59,11 @@ func TestWhichStartsACheckpointInAnotherStoreRefuses(t *testing.T) {
 
 		got := ""
 		left := start.FindLeftover(t.Context(), cfg, c.run, time.Millisecond)
-		if left != nil && strings.Contains(left.Steps.Line(), "checkpoint move") {
+		if left != nil {
 			got = "warning"
+			if !strings.Contains(left.Steps[0].Command, "checkpoint move") {
+				t.Errorf("%s: the move must come first: %s", name, left.Steps.Line())
+			}
 		}
 		if start.CheckOtherStores(t.Context(), cfg, c.run, time.Millisecond) != nil {
 			got = "refusal"
@@ -76,5 +79,20 @@ func TestNoCommandIsPrintedThatWouldRemoveAnotherCheckpoint(t *testing.T) {
 	from, to := withoutServers(t, "checkpoint.table=app.earlier"), withoutServers(t, "checkpoint.store=kafka")
 	if command := start.RemoveCommand(from, to); command != "" {
 		t.Errorf("got %q", command)
+	}
+}
+
+func TestOnlyALaterSaveInAnotherStoreIsNewer(t *testing.T) {
+	t.Parallel()
+	cfg, saved := withoutServers(t), time.Now().Truncate(time.Second)
+	encoded, err := checkpoint.Marshal(&checkpoint.Checkpoint{Name: cfg.Name, GTIDSet: new(gtid.Set), Time: saved})
+	sandbox.Require(t, err)
+	sandbox.Require(t, os.WriteFile(cfg.Checkpoint.Path, encoded, 0o600))
+
+	for lead, want := range map[time.Duration]bool{-time.Second: true, 0: false, time.Second: false} {
+		own := &checkpoint.Checkpoint{Time: saved.Add(lead)}
+		if got := start.FindNewer(t.Context(), cfg, setup.RunOptions{}, own, time.Millisecond); (got != nil) != want {
+			t.Errorf("with a lead of %v: got %v", lead, got)
+		}
 	}
 }
