@@ -35,7 +35,11 @@ func (a *cli) pointToActive(failure error, source string) error {
 	}
 
 	for i, save := range lastSaves(a.checked, running.Sources) {
-		if save != "" {
+		switch {
+		case save == "":
+		case len(running.Sources) == 1:
+			failure = errors.Join(failure, errors.New(save))
+		default:
 			failure = errors.Join(failure, fmt.Errorf("%s stands by here: %s", running.Sources[i].Name, save))
 		}
 	}
