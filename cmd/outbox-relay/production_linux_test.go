@@ -196,6 +196,12 @@ func TestInitAndCheckSayWhatNeedsAction(t *testing.T) {
 	o.run("outbox-relay schema --minimal | mysql " + db)
 	o.insert(db)
 	mysqlExec(t, m, "UPDATE "+db+".outbox_events SET event_type = '"+ours+"'")
+	sent, user := m.NewDatabase(t), "u"+db[len(db)-8:]
+	o.run("outbox-relay schema | mysql " + sent)
+	o.insert(sent)
+	mysqlExec(t, m, "UPDATE "+sent+".outbox_events SET status = 'PUBLISHED', published_at = NOW()")
+	mysqlExec(t, m, "CREATE USER "+user+" IDENTIFIED BY 'relay'")
+	mysqlExec(t, m, "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO "+user)
 
 	for name, c := range map[string]struct{ script, want, unwanted string }{
 		"--set is kept": {
@@ -210,6 +216,13 @@ func TestInitAndCheckSayWhatNeedsAction(t *testing.T) {
 		},
 		"a wrong password": {recommended + "--set source.password=wrong", " 1 failed", "For production"},
 		"a missing table":  {recommended + "--set tables.0.table=" + db + ".misspelled", " 1 failed", "see docs/run/audit"},
+		"no grant": {
+			checking + "--set tables.0.after_publish.action=delete --set source.start=snapshot --set source.user=" + user,
+			" 1 failed", "For production",
+		},
+		"sent rows": {
+			strings.Replace(initial, db, sent, 1) + "--production --set source.start=snapshot", "AGAIN", "not ready",
+		},
 		"no broker": {
 			checking + "--set checkpoint.store=kafka --set kafka.brokers=" + sandbox.ReserveAddr(t),
 			" 1 failed", "For production",
