@@ -22,7 +22,7 @@ type tableRows map[rowID]*tableRow
 
 // tableRow is one of them. A nil one is absent.
 type tableRow struct {
-	key, valueHash, idempotencyKey string // of its record
+	topic, key, valueHash, idempotencyKey string // of its record
 
 	finding  verify.Finding
 	findings int // more than 1 if several rows share the id
@@ -39,7 +39,7 @@ func (t tableRows) of(id rowID) *tableRow {
 
 func (t tableRows) addRecord(table, id string, rec *router.Record) {
 	row := t.of(newRowID(table, id))
-	row.key, row.idempotencyKey = string(rec.Key), deadletter.IdempotencyKey(rec)
+	row.topic, row.key, row.idempotencyKey = rec.Topic, string(rec.Key), deadletter.IdempotencyKey(rec)
 	row.valueHash = deadletter.HashOf(rec.Value)
 }
 
@@ -67,9 +67,7 @@ const (
 
 // identityOf compares a dead letter with the row. latest is the last dead letter with that id.
 func (r *tableRow) identityOf(e, latest *deadletter.Entry) identity {
-	transaction, _, _ := strings.Cut(e.Position, "#")
-	_, err := gtid.Parse(transaction)
-	logged := err == nil // the position of a row that was read from its table is only its key
+	_, logged := transactionOf(e)
 	hasKeys := r.idempotencyKey != "" && e.IdempotencyKey != ""
 	switch {
 	case hasKeys && r.idempotencyKey == e.IdempotencyKey:
@@ -86,4 +84,11 @@ func (r *tableRow) identityOf(e, latest *deadletter.Entry) identity {
 		return sameRow
 	}
 	return byIDAlone
+}
+
+// transactionOf returns false for a row that was read from its table, whose position is only its key.
+func transactionOf(e *deadletter.Entry) (gtid.GTID, bool) {
+	text, _, _ := strings.Cut(e.Position, "#")
+	transaction, err := gtid.Parse(text)
+	return transaction, err == nil
 }

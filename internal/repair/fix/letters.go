@@ -79,7 +79,7 @@ type letterRound struct {
 	why   error               // of the first
 }
 
-// prepare makes the plan, and first repairs the few rows that cannot stand in.
+// prepare makes the plan, and first repairs the rows that cannot stand in.
 func (r *letterRound) prepare(ctx context.Context) error {
 	if err := r.makePlan(ctx); err != nil {
 		return err
@@ -88,9 +88,11 @@ func (r *letterRound) prepare(ctx context.Context) error {
 	if len(letters) == 0 {
 		return nil
 	}
-	if _, err := r.repair(ctx, requestFor(letters)); err != nil {
+	found, err := r.repair(ctx, requestFor(letters))
+	if err != nil {
 		return err
 	}
+	r.plan.unrepaired = found.why
 	return r.makePlan(ctx)
 }
 
@@ -144,8 +146,10 @@ func (r *letterRound) publishLetters(ctx context.Context) error {
 		parts = append(parts, "publish "+quote.Count(n, "dead letter")+" in order, after any newer rows that were not parked",
 			"where a record is incomplete or refused, take the row from its table")
 	}
-	if err := r.agree(ctx, "%s", strings.Join(parts, "; ")); err != nil {
-		return err
+	if agreed := r.last.Ended() == r.last.Delivered && len(r.result.Plan) > 0; !agreed {
+		if err := r.agree(ctx, "%s", strings.Join(parts, "; ")); err != nil {
+			return err
+		}
 	}
 
 	if r.last.Delivered > 0 {

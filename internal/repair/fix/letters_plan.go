@@ -16,7 +16,7 @@ const (
 	rowStandsIn                // its record is sent if that of the dead letter cannot be
 	rowRepaired                // a repair must publish it, before the dead letters are planned again
 	rowNeedsID                 // Kafka has its id with other values, so it stands in only if the operator asks
-	rowLater                   // it stands in once the older dead letters of its new key have ended
+	rowLater                   // it is repaired once the older dead letters of its new key have ended
 	rowHidden                  // it is too early to know whether Kafka has it
 
 	// With these, a dead letter whose own record fails can be given up.
@@ -35,7 +35,7 @@ func (r *tableRow) useFor(e, latest *deadletter.Entry, named, premature bool) ro
 	f, identity := &r.finding, r.identityOf(e, latest)
 	// A repair does not overwrite a newer value in a compacted topic. A parked key has none.
 	needsGuard := f.Compacts && !e.Parks
-	needsRepair := needsGuard || identity == byIDAlone
+	needsRepair := needsGuard || r.movedFrom(e) || identity == byIDAlone || r.findings > 1
 
 	switch {
 	case identity == otherRow:
@@ -50,7 +50,7 @@ func (r *tableRow) useFor(e, latest *deadletter.Entry, named, premature bool) ro
 		return rowUseless
 	case f.Status == verify.Different && !named:
 		return rowNeedsID
-	case needsRepair && e.Unpublishable != nil, r.findings > 1 && e.Unpublishable != nil:
+	case needsRepair && e.Unpublishable != nil:
 		return rowRepaired
 	case identity == byIDAlone, r.findings > 1:
 		return rowReused
@@ -60,6 +60,15 @@ func (r *tableRow) useFor(e, latest *deadletter.Entry, named, premature bool) ro
 	return rowStandsIn
 }
 
+// movedFrom reports whether a correction has given the row of an unpublishable dead letter another topic or key. The
+// place of that dead letter then says nothing about its order, which only the table knows.
+func (r *tableRow) movedFrom(e *deadletter.Entry) bool {
+	if r == nil || r.topic == "" || e.Unpublishable == nil {
+		return false
+	}
+	return r.topic != e.Topic || r.key != e.Key
+}
+
 // letterPlan is what one round of fix can do for the waiting dead letters of a topic.
 type letterPlan struct {
 	letterList
@@ -67,6 +76,8 @@ type letterPlan struct {
 
 	uses   map[deadletter.Location]rowUse // of first
 	giveUp bool
+	// unrepaired says why a repair has left rows out, or is empty.
+	unrepaired string
 	// postpones is set if Kafka may well have the rows that were not looked up, because it has others.
 	postpones bool
 }
@@ -81,27 +92,32 @@ func (p *letterPlan) decide(named bool) {
 	p.keepBehindOlder()
 }
 
-// keepBehindOlder finds the rows that were corrected to a parked key whose older dead letters are in a later partition.
-// A pass would reach those too late.
+// keepBehindOlder lets a row that was corrected to a parked key wait for the older dead letters of that key.
 func (p *letterPlan) keepBehindOlder() {
 	parking := map[[2]string]*deadletter.Entry{} // the first of each topic and key
 	for _, e := range slices.Backward(p.first) {
-		if e.Parks {
+		if e.Parks && !p.rows[rowOf(e)].movedFrom(e) {
 			parking[[2]string{e.Topic, e.Key}] = e
 		}
 	}
 
-	for _, e := range p.withUse(p.first, rowStandsIn) {
-		rec := p.rows[rowOf(e)].standIn
-		first := parking[[2]string{rec.Topic, string(rec.Key)}]
-		if first == nil || first.Location.Partition <= e.Location.Partition {
-			continue
-		}
-		// One that has lost its value has the time at which it was written.
-		if !first.Time.After(e.Time) || !first.ValueKept {
+	for _, e := range p.withUse(p.first, rowRepaired) {
+		row := p.rows[rowOf(e)]
+		first := parking[[2]string{row.topic, row.key}]
+		if first != nil && row.movedFrom(e) && mayPrecede(first, e) {
 			p.uses[e.Location] = rowLater
 		}
 	}
+}
+
+// mayPrecede reports whether the row of one dead letter may have been committed before that of another.
+func mayPrecede(a, b *deadletter.Entry) bool {
+	first, aLogged := transactionOf(a)
+	second, bLogged := transactionOf(b)
+	if aLogged && bLogged && first.UUID == second.UUID {
+		return first.Number <= second.Number
+	}
+	return !a.Time.After(b.Time) || !a.ValueKept // without its value, it has the time at which it was written
 }
 
 func (p *letterPlan) withUse(letters []*deadletter.Entry, use rowUse) (found []*deadletter.Entry) {
@@ -117,7 +133,8 @@ func (p *letterPlan) withUse(letters []*deadletter.Entry, use rowUse) (found []*
 // arrived since the plan.
 func (p *letterPlan) mayGiveUp(e *deadletter.Entry) bool {
 	use := p.uses[e.Location]
-	return use == rowStandsIn || use == rowRepaired || use >= rowUnsure
+	repairFailed := use == rowRepaired && p.unrepaired != ""
+	return use == rowStandsIn || repairFailed || use >= rowUnsure
 }
 
 // remedy implements deadletter.Plan.Remedy.
@@ -138,6 +155,8 @@ func (p *letterPlan) whyNoRow(e *deadletter.Entry) string {
 	switch use := p.uses[e.Location]; {
 	case use == rowStandsIn:
 		return ""
+	case use == rowRepaired:
+		return p.unrepaired
 	case use == rowUnread:
 		return "its row is new or has just changed"
 	case use == rowNeedsID:

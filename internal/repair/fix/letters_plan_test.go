@@ -71,7 +71,7 @@ func TestWhatIsDoneWithARowThatKafkaLacks(t *testing.T) {
 		"other values":            {finding: different, want: rowNeedsID},
 		"other values, by name":   {finding: different, named: true, want: rowStandsIn, mayGiveUp: true},
 		"an open transaction":     {finding: verify.Finding{Status: verify.Unknown}, premature: true, want: rowHidden},
-		"compacted":               {finding: compacted, want: rowRepaired, mayGiveUp: true},
+		"compacted":               {finding: compacted, want: rowRepaired},
 		"compacted and parked":    {finding: compacted, parks: true, want: rowStandsIn, mayGiveUp: true},
 	} {
 		e := &deadletter.Entry{Unpublishable: io.EOF, Parks: c.parks}
@@ -94,24 +94,26 @@ func TestWhatIsDoneWithARowThatKafkaLacks(t *testing.T) {
 
 func TestARowThatIsCorrectedToAParkedKeyFollowsItsOlderDeadLetters(t *testing.T) {
 	for name, c := range map[string]struct {
-		partition int32 // of the key's dead letters
-		after     time.Duration
-		want      bool
+		key   string // of a dead letter that comes later in the topic
+		after time.Duration
+		want  rowUse
 	}{
-		"older, in a later partition": {2, -time.Second, true},
-		"newer":                       {2, time.Second, false},
-		"where the pass has been":     {0, -time.Second, false},
+		"older":           {"k", -time.Second, rowLater},
+		"one transaction": {"k", 0, rowLater},
+		"newer":           {"k", time.Second, rowRepaired},
+		"another key":     {"other", -time.Second, rowRepaired},
 	} {
-		keyless := &deadletter.Entry{Location: deadletter.Location{Partition: 1}, Time: time.Now()}
-		parked := &deadletter.Entry{Key: "k", Parks: true, ValueKept: true, Time: keyless.Time.Add(c.after)}
-		parked.Location.Partition = c.partition
+		keyless := &deadletter.Entry{Time: time.Now(), Unpublishable: io.EOF}
+		parked := &deadletter.Entry{Key: c.key, Parks: true, ValueKept: true, Time: keyless.Time.Add(c.after)}
+		parked.ID, parked.Topic, parked.Location.Offset = "2", "t", 1
 
-		p := letterPlan{uses: map[deadletter.Location]rowUse{keyless.Location: rowStandsIn}}
-		p.first = []*deadletter.Entry{keyless, parked}
-		p.rows = tableRows{rowOf(keyless): {standIn: &router.Record{Key: []byte("k")}}}
-		p.keepBehindOlder()
-		if got := p.remedy(keyless).Postponed; got != c.want {
-			t.Errorf("%s: got %t", name, got)
+		var p letterPlan
+		p.first, p.latest = []*deadletter.Entry{keyless, parked}, map[rowID]*deadletter.Entry{rowOf(keyless): keyless}
+		missing := verify.Finding{Status: verify.Missing, Repairable: true}
+		p.rows = tableRows{rowOf(keyless): {topic: "t", key: "k", finding: missing, findings: 1}}
+		p.decide(true)
+		if got := p.uses[keyless.Location]; got != c.want {
+			t.Errorf("%s: got %d", name, got)
 		}
 	}
 }
