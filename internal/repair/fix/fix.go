@@ -66,6 +66,8 @@ type Job struct {
 	Operator Operator
 	// Complete adds the flags of the run to a printed command.
 	Complete func(command string) string
+
+	stoodIn map[rowID]bool // the rows that it has published for their dead letters
 }
 
 // Outcome sums up a Job.

@@ -24,6 +24,7 @@ func (in *incident) fixDeadLetters(ctx context.Context) error {
 			return err
 		}
 	}
+	in.stoodIn = map[rowID]bool{}
 	defer in.settleCorrected(ctx)
 
 	var errs []error
@@ -234,6 +235,7 @@ func (r *letterRound) pass(ctx context.Context, dryRun bool) error {
 	r.notePublished(int64(result.Published), "dead letter")
 	if result.Published > 0 && ctx.Err() == nil {
 		r.result.Marked += r.q.MarkRedriven(ctx)
+		r.warnOfSmallerRows(ctx)
 	}
 	if errors.Is(err, deadletter.ErrFull) && len(r.stuck) > 0 {
 		return r.staysStuck()
@@ -248,13 +250,40 @@ func (r *letterRound) pass(ctx context.Context, dryRun bool) error {
 	return err
 }
 
+// warnOfSmallerRows names the rows that were made smaller, although their topics have taken the inserted values after
+// all. The relay does not list the edits of such large rows.
+func (r *letterRound) warnOfSmallerRows(ctx context.Context) {
+	const ownTime = 16 // bytes by which a value can differ that holds its time
+	smaller := func(e *deadletter.Entry) bool {
+		standIn := r.plan.remedy(e).StandIn
+		return e.Reason == "too_large" && standIn != nil && int64(len(standIn.Value)+ownTime) < e.Size
+	}
+	if !slices.ContainsFunc(r.plan.first, smaller) {
+		return
+	}
+
+	var letters []*deadletter.Entry
+	_ = r.q.List(ctx, func(e *deadletter.Entry) error { // the next listing reports its error
+		if e.State == deadletter.Redriven && smaller(e) {
+			letters = append(letters, e)
+		}
+		return nil
+	})
+	for _, rows := range rowsOf(letters) {
+		r.say("Warning: Kafka has taken the inserted values of rows of %s that were made smaller since.", rows.Table)
+		r.Operator.ShowSteps(problem.Steps{
+			problem.Run(problem.Publish, "to publish them as they are now too, run", r.Complete(rows.RepairCommand())),
+		})
+	}
+}
+
 // markWait is how long an interrupted fix may take to mark the rows that it has published.
 const markWait = 2 * time.Second
 
 func (r *letterRound) markStandIns(ctx context.Context, letters []*deadletter.Entry) error {
 	acked := map[rowID]bool{}
 	for _, e := range letters {
-		acked[rowOf(e)] = true
+		acked[rowOf(e)], r.stoodIn[rowOf(e)] = true, true
 	}
 
 	lasting, cancel := context.WithCancel(context.WithoutCancel(ctx))

@@ -117,3 +117,11 @@ func TestARowThatIsCorrectedToAParkedKeyFollowsItsOlderDeadLetters(t *testing.T)
 		}
 	}
 }
+
+func TestADeletedRowLeavesTheListOnlyIfItHasStoodIn(t *testing.T) {
+	j := Job{Source: new(world), stoodIn: map[rowID]bool{{"app.o", "1"}: true}}
+	ids, err := j.publishedByCommand(t.Context(), &listOf("1", "2")[0], verify.Halted{})
+	if err != nil || len(ids) != 1 || ids[0] != "1" {
+		t.Errorf("got %v, %v", ids, err)
+	}
+}

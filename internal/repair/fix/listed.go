@@ -76,7 +76,7 @@ func (in *incident) fixListed(ctx context.Context, l listing) error {
 		return in.conclude(ctx, doubt{})
 	}
 	if !in.named() { // an earlier fix may have published them, and have been interrupted
-		if ids, _ := publishedByCommand(ctx, in.Source, n, verify.Halted{}); int64(len(ids)) < n.Count() {
+		if ids, _ := in.publishedByCommand(ctx, n, verify.Halted{}); int64(len(ids)) < n.Count() {
 			return in.needsID(l.needsID)
 		}
 		return in.conclude(ctx, doubt{})

@@ -227,7 +227,7 @@ func (c *corrections) unlist(ctx context.Context, before, after *checkpoint.Chec
 			}
 		}
 
-		ids, _ := publishedByCommand(ctx, c.Source, &own, c.halted)
+		ids, _ := c.publishedByCommand(ctx, &own, c.halted)
 		dismissRows(ctx, c.Relay, &n, ids)
 	}
 }

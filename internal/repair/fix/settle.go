@@ -139,7 +139,7 @@ func (j *Job) endListed(ctx context.Context) (rows []loss.Rows) {
 		return nil
 	}
 	for _, n := range listedIn(c) {
-		ids, err := publishedByCommand(ctx, j.Source, &n, verify.Halted{})
+		ids, err := j.publishedByCommand(ctx, &n, verify.Halted{})
 		if err != nil {
 			break
 		}
@@ -167,13 +167,13 @@ func dismissRows(ctx context.Context, r Relay, n *updated.Notice, ids []string) 
 }
 
 // publishedByCommand returns the listed rows whose current values a repair or a replay has published.
-func publishedByCommand(ctx context.Context, s Source, n *updated.Notice, h verify.Halted) (ids []string, _ error) {
+func (j *Job) publishedByCommand(ctx context.Context, n *updated.Notice, h verify.Halted) (ids []string, _ error) {
 	if len(n.IDs) == 0 {
 		return nil, nil
 	}
 	q := namedRequest(n.Rows())
 	q.List, q.Halted = verify.Statuses(), h
-	r, err := s.Compare(ctx, q)
+	r, err := j.Source.Compare(ctx, q)
 	if err != nil {
 		return nil, err
 	}
@@ -192,6 +192,12 @@ func publishedByCommand(ctx context.Context, s Source, n *updated.Notice, h veri
 	if err != nil {
 		return nil, err
 	}
+	for id := range n.IDs { // the cleanup may have been faster
+		if _, found := published[id]; !found && n.Key == nil {
+			published[id] = j.stoodIn[newRowID(n.Table, loss.Values(id)[0])]
+		}
+	}
+
 	// A finding spells a key of several columns otherwise than the list, so such rows end only together.
 	t := r.Totals()
 	whole := len(t.Doubts) == 0 && int64(all) == t.Rows

@@ -7,7 +7,6 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
 	"outbox-relay/internal/problem/updated"
-	"outbox-relay/router"
 )
 
 // youngAge is the age below which a changed record may be a placeholder. A change of an older row is taken for an
@@ -28,8 +27,7 @@ func (w *watch) filledLater(t *table, before, after []event.Cell) *updated.Findi
 	}
 
 	defer w.d.inserted.Release()
-	// Kafka has no placeholder of a poison row. A value that is merely not decoded here may well have been published.
-	if reason := w.d.route(t, before, &w.d.inserted); reason != "" && reason != router.ReasonRowTooLarge {
+	if w.d.route(t, before, &w.d.inserted) != "" { // Kafka has no placeholder, and the operator was told to correct it
 		return nil
 	}
 	found := w.finding(t, updated.FilledLater, after)

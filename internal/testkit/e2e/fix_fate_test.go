@@ -171,14 +171,12 @@ func TestAParkedKeyKeepsItsOrderThroughManyDeadLetters(t *testing.T) {
 	waitStatus(t, s.relay, "the key is released", func(st relay.Status) bool { return st.Sink.ParkedKeys == 0 })
 }
 
-func TestAnEditOfALargeDeliveredRowIsListed(t *testing.T) {
+func TestFixNamesASmallerRowWhoseDeadLetterFitsAfterAll(t *testing.T) {
 	t.Parallel()
-	s := newFixSite(t, e2e.SiteOptions{}, false, marks)
-	s.exec("ALTER TABLE plain_1 MODIFY v MEDIUMTEXT; INSERT INTO plain_1 (k, v) VALUES ('k', REPEAT('b', 700000))")
-	s.await("SELECT status FROM plain_1 WHERE id = 3", "PUBLISHED")
-	s.audited()
-	noProblem(t, s.relay)
-
+	s := newParkingSite(t)
+	s.exec(largeRow("b") + largeRow("c"))
+	id := s.awaitLetters(2)
 	s.exec("UPDATE plain_1 SET v = 'b' WHERE id = 3")
-	s.fix(0, "Published 1 row", s.listed(problem.RowsFilled).ID, "--yes")
+	setLimit(t, s.kafka, s.topic, 1<<20)
+	s.fix(0, "--ids 3 --from table --strict --repair", id, "--yes")
 }
