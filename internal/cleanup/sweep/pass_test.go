@@ -129,3 +129,18 @@ func TestOnlyAnUnfinishedRoundHurries(t *testing.T) {
 		}
 	}
 }
+
+// A table without a status cannot say that the row has failed, so it is compared while its dead letter waits.
+func TestARowIsComparedAgainOnceItsDeadLetterEnds(t *testing.T) {
+	t.Parallel()
+	for waits, want := range map[bool]int{true: 0, false: 1} {
+		var known table
+		known.probed(map[uint64]candidate{1: {due: true, pending: true, lettered: true}})
+		compare(&known, time.Now(), result{}, "1")
+
+		known.probed(map[uint64]candidate{1: {due: true, pending: true, compared: true, lettered: waits}})
+		if got := compare(&known, time.Now().Add(2*time.Hour), result{}, "1"); got != want {
+			t.Errorf("its dead letter waits: %t; compared %d rows", waits, got)
+		}
+	}
+}

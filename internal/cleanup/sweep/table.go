@@ -53,6 +53,7 @@ type candidate struct {
 	sent     bool      // see outboxread.Row.CalledSent
 	compared bool
 	idle     bool // see awaitsCommand
+	lettered bool // it may have a dead letter that waits
 }
 
 // probe reads the first rows that were written before a time.
@@ -73,6 +74,7 @@ func (t *table) probe(
 		c.due = c.due || row.Micros != 0 || presumed || c.seen.Before(before)
 		c.pending, c.sent = row.State != outboxread.Failed, row.CalledSent
 		c.idle = t.awaitsCommand(row)
+		c.lettered = t.isDeadLetter != nil && t.isDeadLetter(string(row.ID))
 		found[hash] = c
 		return nil
 	})
@@ -93,6 +95,12 @@ func hashOf(row *outboxread.Row) uint64 {
 
 // probed takes the result of a probe. It lowers the number of listed rows if some have gone.
 func (t *table) probed(found map[uint64]candidate) {
+	for hash, c := range found {
+		if was := t.rows[hash]; was.compared && was.lettered && !c.lettered { // a command may have published it
+			t.retryAt = time.Time{}
+		}
+	}
+
 	t.rows = found
 	var due, pending, sent int64
 	for _, c := range found {
