@@ -96,7 +96,8 @@ func (a *cli) status(cfg *config.Config, source string, asJSON bool) error {
 }
 
 func (a *cli) printSources(cfg *config.Config, sources []relay.Status) error {
-	for i, save := range lastSaves(cfg, sources) {
+	saves := lastSaves(cfg, sources)
+	for i := range sources {
 		if i > 0 {
 			fmt.Fprintln(a.out)
 		}
@@ -104,7 +105,7 @@ func (a *cli) printSources(cfg *config.Config, sources []relay.Status) error {
 		if err := printStatus(a.out, &sources[i], time.Now()); err != nil {
 			return err
 		}
-		if save != "" {
+		if save := saves[i]; save != "" {
 			var b strings.Builder
 			printMessage(labelled(&b, 0, 12), "active", save)
 			fmt.Fprint(a.out, b.String())

@@ -85,9 +85,9 @@ func TestFixPublishesARefusedDeadLetterThatWasMadeSmaller(t *testing.T) {
 func TestARepairedDeadLetterIsLostWithItsTopic(t *testing.T) {
 	t.Parallel()
 	s := newParkingSite(t)
-	s.exec(addPoison)
+	s.exec(fmt.Sprintf(plainRow, 1, noise[:12000])) // its correction keeps the topic and key of its dead letter
 	id := s.awaitLetters(1)
-	s.exec(correct)
+	s.exec("UPDATE plain_1 SET v = 'b' WHERE id = 3")
 	s.fix(0, "is closed", id, "--yes")
 
 	s.recreateTopic()
