@@ -53,7 +53,10 @@ func countRows(list []problem.Problem) (rows int64, exact bool) {
 		}
 	}
 
-	uncounted := slices.ContainsFunc(list, func(p problem.Problem) bool { return p.Blocks || mayLackRows(p) })
+	uncounted := slices.ContainsFunc(list, func(p problem.Problem) bool {
+		newLetters := p.Code == problem.DeadLetters && p.Since.IsZero() // only a count finds the oldest
+		return p.Blocks || mayLackRows(p) || newLetters
+	})
 	return max(updated, others), min(updated, others) == 0 && !uncounted
 }
 

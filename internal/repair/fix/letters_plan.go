@@ -168,6 +168,5 @@ func (p *letterPlan) whyNoRow(e *deadletter.Entry) string {
 	case use == rowGone:
 		return "its row was not found"
 	}
-	f := p.rows[rowOf(e)].finding
-	return "its row is " + f.Status.Words() + ": " + f.Detail
+	return "nor can its row be published: " + p.rows[rowOf(e)].finding.Detail
 }
