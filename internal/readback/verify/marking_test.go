@@ -110,5 +110,5 @@ func TestReplayPublishesRowsThatTheBinlogHasInPart(t *testing.T) {
 	s.run(0, "run", "--until-caught-up", "--set", "poison.policy=skip")
 	s.run(0, "replay", "--since", "2h", "--from", "table", "--yes")
 	s.equal("records", s.contents(s.topic), "a=1 a=2")
-	s.equal("statuses", s.statusList(), "FAILED,FAILED")
+	s.equal("statuses", s.statusList(), "PUBLISHED,PUBLISHED")
 }

@@ -71,7 +71,7 @@ func (f *fixture) append(kinds string) {
 			owner = "other"
 		}
 		records = append(records, &kgo.Record{
-			Topic: f.o.Topic, Value: fmt.Append(nil, len(f.kinds)+i),
+			Topic: f.o.Topic, Key: []byte("k"), Value: fmt.Append(nil, len(f.kinds)+i),
 			Headers: []kgo.RecordHeader{
 				{Key: "dead-letter-reason", Value: []byte(reason)},
 				{Key: "dead-letter-topic", Value: []byte(f.target)},

@@ -66,7 +66,7 @@ func TestTheGrantForAMisspelledTableSaysToCheckTheName(t *testing.T) {
 		"--set=source.start=snapshot")
 	sandbox.Require(t, err)
 	unwrapped := strings.Join(strings.Fields(out.Stdout), " ")
-	if !strings.Contains(unwrapped, "check its name in the configuration, or run GRANT SELECT") {
+	if !strings.Contains(unwrapped, "the name in the configuration, create the table, or grant access GRANT SELECT") {
 		t.Errorf("check says: %+v", out)
 	}
 }

@@ -76,6 +76,9 @@ func TestTheAuditIsNotAllClearBesideUndeliveredRows(t *testing.T) {
 				t.Errorf("%s is %v: %v", metric, n, err)
 			}
 			last, _, _ := strings.Cut(p.Steps[len(p.Steps)-1].Command, " --config ")
+			if code == problem.DeadLetters { // fix asks
+				last += " --yes"
+			}
 			s.command(s.relay, strings.Fields(last)[1:]...)
 			noProblem(t, s.relay)
 		})
