@@ -53,11 +53,11 @@ source:
   # on_divergence: halt
   # If a statement-format write may touch a watched schema: halt, or ignore (log it; its rows are not published).
   # on_statement_write: halt
-  # Tables or patterns that statement-format writes may target without a halt. See docs/build/table.md.
+  # Tables or patterns that statement-format writes may target without a halt. See docs/fix/halts.md.
   # allow_statement_writes: [ops.heartbeat]
   # If an XA branch commits whose rows the relay never read: halt or skip.
   # on_unknown_xa: halt
-  # Ends a columns_unknown halt, like run --assume-columns. See docs/build/table.md.
+  # Ends a columns_unknown halt, like run --assume-columns. See docs/fix/halts.md.
   # assume_columns: ["3e11fa47-71ca-11e1-9e33-c80aa9429562:7 app.events(id, kind, payload)"]
   # The relay reconnects after three heartbeats without data.
   # heartbeat: 5s
@@ -90,7 +90,7 @@ tables:
     preset: outbox
     # The table's own names for the preset's columns.
     # columns: {aggregate_id: aggregateId}
-    # Templates over columns, JSON paths and filters. They override the preset's. See docs/build/rules.md.
+    # Templates over columns, JSON paths and filters. They override the preset's. See docs/reference/templates.md.
     topic: "outbox.event.{aggregate_type}"
     key: "{aggregate_id}"
     value: "{payload}"
@@ -316,7 +316,7 @@ log:
   # text or json
   format: text
 
-# A span for each row whose trace is sampled. See docs/run/monitor.md.
+# A span for each row whose trace is sampled. See docs/run/tracing.md.
 # tracing:
 #   endpoint: http://collector:4318   # an OTLP/HTTP receiver
 #   enabled: true                     # the default with an endpoint; without one, the OTEL_ variables name it
