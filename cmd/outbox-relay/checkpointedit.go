@@ -99,7 +99,7 @@ Unpublished rows from before that start never will be published.` + editHelp,
 func (e *checkpointEdit) withFlags(c *cobra.Command) *cobra.Command {
 	c.Flags().BoolVar(&e.offline, "offline", false, "do not check the position or the leader lease on the source")
 	c.Flags().BoolVar(&e.dryRun, "dry-run", false, "show the effect and change nothing; works while a relay runs")
-	c.Flags().BoolVarP(&e.yes, "yes", "y", false, "do not ask for confirmation on a terminal")
+	yesFlag(c, &e.yes, "do not ask for confirmation on a terminal")
 	c.Flags().Var(&e.sink, "sink", "change only the checkpoint of kafka or of stdout runs (default both)")
 	sourceFlag(c, &e.source, "required if there are several")
 	return c

@@ -60,7 +60,7 @@ func (h *historyCommand) rangeFlags(c *cobra.Command) {
 	c.Flags().StringVar(&h.ids, "ids", "", "only the rows with these ids, such as 4,7..9")
 	c.Flags().StringVar(&h.key, "key", "",
 		"the columns of --ids, such as region/seq for eu/17, or COLUMN:$.PATH (default id)")
-	c.Flags().BoolVar(&h.yes, "yes", false, "publish without asking")
+	yesFlag(c, &h.yes, "publish without asking")
 }
 
 // parseSelection completes h.selection from the flags.

@@ -94,6 +94,11 @@ func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 	}
 }
 
+// yesFlag adds --yes and -y.
+func yesFlag(c *cobra.Command, yes *bool, usage string) {
+	c.Flags().BoolVarP(yes, "yes", "y", false, usage)
+}
+
 // noArgs refuses arguments.
 func noArgs(c *cobra.Command, args []string) error {
 	if len(args) > 0 {
