@@ -151,7 +151,7 @@ func (d *deadLetters) each(do func(context.Context, deadLetterQueue) error) erro
 				err = do(ctx, deadLetterQueue{q, one, cfg.Each(), relayClient{cfg, one}, topic, d.discardLine(one.Name, topic)})
 				q.Close()
 			}
-			errs = append(errs, err)
+			errs = append(errs, setup.WithDeadLetterACLs(ctx, one, topic, err))
 		}
 	}
 	return errors.Join(errs...)

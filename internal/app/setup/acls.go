@@ -10,12 +10,10 @@ import (
 )
 
 // KafkaACLs returns the ACLs that a configuration needs, and then the optional ones.
-func KafkaACLs(cfg *config.Config) []preflight.ACL { return aclsWith(cfg, DeadLetterTopics(cfg)) }
-
-func aclsWith(cfg *config.Config, deadLetterTopics []string) []preflight.ACL {
+func KafkaACLs(cfg *config.Config) []preflight.ACL {
 	acls := preflight.ACLs(preflight.Options{
 		Rules: Rules(cfg), Kafka: KafkaOptions(cfg), Audit: cfg.Audit.Enabled,
-		DeadLetterTopics: deadLetterTopics, CheckpointTopic: CheckpointTopic(cfg),
+		DeadLetterTopics: DeadLetterTopics(cfg), CheckpointTopic: CheckpointTopic(cfg),
 	}, RedriveGroup(cfg))
 	return append(acls, preflight.ACL(admin.ConsumerGroups()))
 }

@@ -123,5 +123,10 @@ func (a *Asker) GroupDenied(group string) bool {
 	return err == nil && resp.Err == sarama.ErrGroupAuthorizationFailed
 }
 
+// Lacked reports whether err is for the lack of an ACL on a topic or a group.
+func Lacked(err error) bool {
+	return errors.Is(err, sarama.ErrTopicAuthorizationFailed) || errors.Is(err, sarama.ErrGroupAuthorizationFailed)
+}
+
 // ClusterDenied reports whether err is for the lack of an ACL on the cluster.
 func ClusterDenied(err error) bool { return errors.Is(err, sarama.ErrClusterAuthorizationFailed) }

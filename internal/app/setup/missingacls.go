@@ -1,0 +1,75 @@
+package setup
+
+import (
+	"context"
+	"slices"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/permission"
+	"outbox-relay/internal/problem"
+)
+
+// PublishingACLs returns the steps that grant what publishing to some topics is known to lack.
+func PublishingACLs(ctx context.Context, cfg *config.Config, topics []string) problem.Steps {
+	grants, _ := missingACLs(ctx, cfg, topics, "")
+	return grants
+}
+
+// WithDeadLetterACLs returns err. If that is for the lack of an ACL, it adds the steps that grant all which the dead
+// letters of a topic are known to lack.
+func WithDeadLetterACLs(ctx context.Context, cfg *config.Config, topic string, err error) error {
+	if !permission.Lacked(err) {
+		return err
+	}
+	grants, _ := missingACLs(ctx, cfg, []string{topic}, RedriveGroup(cfg))
+	return problem.Wrap(err, grants...)
+}
+
+// missingACLs asks a broker about writing to topics, and about reading them in a group unless that is empty. After an
+// error, nothing is known to be denied.
+func missingACLs(
+	ctx context.Context, cfg *config.Config, topics []string, group string,
+) (problem.Steps, map[string]permission.Denied) {
+	asker, err := permission.Connect(ctx, KafkaConn(cfg))
+	if err != nil {
+		return nil, nil
+	}
+	defer asker.Close()
+	denied, _ := asker.Topics(topics)
+
+	var wanted, missing []admin.ACL
+	want := func(a admin.ACL, lacks bool) {
+		wanted = append(wanted, a)
+		if lacks {
+			missing = append(missing, a)
+		}
+	}
+	for _, topic := range topics {
+		a, lacks := admin.Publishing(topic), denied[topic].Has(admin.Write)
+		if group != "" {
+			a.Operations = append(a.Operations, admin.Read)
+			lacks = lacks || denied[topic].Has(admin.Read)
+		}
+		if create := cfg.Kafka.CreateTopics; create.Enabled || create.ByBroker {
+			a.Operations = append(a.Operations, admin.Create)
+			if !lacks && denied[topic].Has(admin.Create) && asker.CreationDenied(topic) {
+				existing, err := asker.Visible()
+				lacks = err == nil && !slices.Contains(existing, topic)
+			}
+		}
+		want(a, lacks)
+	}
+	if group != "" {
+		want(admin.ACL{Resource: admin.Group, Name: group, Operations: []string{admin.Read}}, asker.GroupDenied(group))
+	}
+
+	commands := KafkaCommands(cfg)
+	needed := slices.Concat(commands.Needed(), wanted)
+	commands.Needs = func() []admin.ACL { return needed } // with IAM, each command sets the whole policy
+	var grants problem.Steps
+	for _, a := range missing {
+		grants = append(grants, problem.Run(problem.Fix, "allow it to use the "+a.Resource+" with", commands.Allow(a)))
+	}
+	return slices.CompactFunc(grants, func(a, b problem.Step) bool { return a.Command == b.Command }), denied
+}
