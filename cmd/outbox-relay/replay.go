@@ -13,7 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/repair/replay"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
@@ -39,6 +41,7 @@ the table. If after_publish deletes rows, choose: --from binlog takes a --where 
 
 It counts the rows, asks, and then writes to Kafka. Without --updated it changes neither the checkpoint nor any row.
 It is safe while a relay runs. Consumers get duplicates, mixed with new records.
+It goes on after a row that cannot be sent. At the end it names all such rows, with the command that publishes them.
 
 --updated publishes the current values of the rows that status names as updated. It then applies after_publish to them,
 and removes the warning.
@@ -132,8 +135,9 @@ func (r *replaying) replay(ctx context.Context, source *history.History) error {
 	}
 	fmt.Fprintln(text, "records published:", shown.Published)
 	acknowledged := err == nil && !r.dryRun
-	if err == nil && shown.Poison > 0 && !r.dryRun {
-		err = fmt.Errorf("poison rows were left out (%d); all other rows are published", shown.Poison)
+	r.printUnsent(text, source, shown.Unsent)
+	if err == nil || errors.Is(err, replay.ErrRejected) {
+		err = r.unsentError(shown.Result)
 	}
 	if err == nil && shown.Incomplete && !r.dryRun {
 		err = errors.New("rows that may be in the range were left out, as the warnings say; all other rows are published")
@@ -150,6 +154,36 @@ func (r *replaying) replay(ctx context.Context, source *history.History) error {
 	return err
 }
 
+// unsentError returns the error of a replay that has reached its end, or nil. Poison rows do not fail a dry run.
+func (r *replaying) unsentError(result replay.Result) error {
+	switch {
+	case r.dryRun && result.Unroutable > 0:
+		return errors.New("the named rows would be left out")
+	case !r.dryRun && len(result.Unsent) > 0:
+		return errors.New("the named rows were left out; the rest of the replay is done")
+	}
+	return nil
+}
+
+func (r *replaying) printUnsent(w io.Writer, source *history.History, unsent []*replay.Unsent) {
+	advice := r.adviceFor(r.whole, source.Config())
+	for _, u := range unsent {
+		step := "correct the cause, and insert the rows again"
+		command := u.Command(r.request)
+		if r.updated { // only that marks the rows and ends their warning
+			command = "outbox-relay replay --updated --table " + quote.Shell(u.Table)
+		}
+		if command != "" {
+			step = "once the table's rows fit their rule and topic, run: " + advice.CompleteAdvice(command)
+		}
+		printEscaped(w,
+			fmt.Sprintf("cannot send %s of %s (%s): %s",
+				quote.Count(len(u.IDs), "row"), u.Table, u.Reason, loss.NewIDs(u.IDs...)),
+			"  first: "+u.Error,
+			"  "+step)
+	}
+}
+
 func printReplayPlan(w io.Writer, plan shownReplay) {
 	fmt.Fprintf(w, "records to publish, from the %s%s: %d\n", plan.From, plan.text(), plan.Records)
 	for _, topic := range slices.Sorted(maps.Keys(plan.Topics)) {
@@ -157,6 +191,10 @@ func printReplayPlan(w io.Writer, plan shownReplay) {
 	}
 	if plan.Ignored+plan.Poison > 0 {
 		fmt.Fprintf(w, "rows left out: %d ignored by the rules, %d poison\n", plan.Ignored, plan.Poison)
+	}
+	if plan.From == "binlog" {
+		fmt.Fprintln(w, "the binlog has rows as they were inserted, so erased values return; "+
+			"--from table sends the present ones")
 	}
 	for _, warning := range plan.Warnings {
 		printEscaped(w, "warning: "+warning)

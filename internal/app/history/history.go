@@ -2,7 +2,6 @@ package history
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"regexp"
 	"slices"
@@ -17,7 +16,6 @@ import (
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/internal/repair/replay"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
@@ -84,20 +82,6 @@ func (h *History) Own() config.Config { return *h.own }
 // Covers reports whether a selection includes a table of the rules.
 func (h *History) Covers(s outboxread.Selection) bool {
 	return slices.ContainsFunc(h.rows.Tables, func(t outboxread.Table) bool { return s.Covers(t.Name) })
-}
-
-// Replayer returns the replayer. topic is the operator's destination, or empty.
-func (h *History) Replayer(topic string) (*replay.Replayer, error) {
-	if what, taken := setup.Routes(h.cfg).Reserved[topic]; taken {
-		return nil, fmt.Errorf("topic %s holds the relay's %s; choose another --topic", topic, what)
-	}
-	return &replay.Replayer{
-		Rows: WithBinlog(h.rows, *h.own), Cluster: h.cluster, Kafka: setup.KafkaOptions(h.cfg), Progress: h.progress,
-		Polls: func(ctx context.Context) bool {
-			c, err := setup.ReadCheckpoint(ctx, h.cfg)
-			return err == nil && c.Polling
-		},
-	}, nil
 }
 
 // Verifier returns the verifier. sources are all those of the configuration.

@@ -26,6 +26,8 @@ const ackTimeout = 30 * time.Second
 type Publisher struct {
 	// SkipsRejected may be set before the first record.
 	SkipsRejected bool
+	// skipping, if set then too, sees each skipped record. Its calls may overlap.
+	skipping func(*relay.Poison, *router.Record)
 
 	ctx     context.Context
 	stop    context.CancelCauseFunc
@@ -44,7 +46,7 @@ func StartPublisher(ctx context.Context, o kafka.Options) (_ *Publisher, err err
 	p := &Publisher{mark: markAt(time.Now())}
 	p.sink, err = kafkasink.New(o, relay.SinkHooks{
 		Acked:    func(seqs []uint64) { p.acked.Add(int64(len(seqs))) },
-		Judge:    func(bad *relay.Poison, _ *router.Record) (*router.Record, bool) { return nil, p.skip(bad) },
+		Judge:    func(bad *relay.Poison, rec *router.Record) (*router.Record, bool) { return nil, p.skip(bad, rec) },
 		Poisoned: func(bad *relay.Poison) { p.stop(bad) },
 	})
 	if err != nil {
@@ -57,10 +59,13 @@ func StartPublisher(ctx context.Context, o kafka.Options) (_ *Publisher, err err
 }
 
 // skip reports whether a rejected record is left out.
-func (p *Publisher) skip(bad *relay.Poison) bool {
+func (p *Publisher) skip(bad *relay.Poison, rec *router.Record) bool {
 	if p.SkipsRejected {
 		p.first.CompareAndSwap(nil, bad)
 		p.skipped.Add(1)
+	}
+	if p.skipping != nil {
+		p.skipping(bad, rec)
 	}
 	return p.SkipsRejected
 }
@@ -103,7 +108,7 @@ func (p *Publisher) Publish(rec *router.Record) error {
 	marked := *rec
 	marked.Headers = p.headers
 	err := p.sink.Publish(p.ctx, &marked, uint64(p.sent+1))
-	if bad, ok := errors.AsType[*relay.Poison](err); ok && p.skip(bad) {
+	if bad, ok := errors.AsType[*relay.Poison](err); ok && p.skip(bad, rec) {
 		err = nil
 		p.acked.Add(1)
 	}

@@ -14,7 +14,9 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
@@ -50,7 +52,12 @@ type Replayer struct {
 	Kafka    kafka.Options
 	Progress *outboxread.Progress
 	Polls    func(context.Context) bool // whether the relay's checkpoint is that of poll mode
-	// Publishing, if not nil, sees each row that Run publishes, before Kafka has it.
+	// EarlierRules returns a reader with the rules that the relay had for a row of the binlog, or nil.
+	EarlierRules func(context.Context, *outboxread.Row) *outboxread.Reader
+	// MissingACLs returns the steps that grant what publishing to some topics is known to lack.
+	MissingACLs func(ctx context.Context, topics []string) problem.Steps
+	// Publishing, if not nil, sees each row that Run publishes, before Kafka has it. Kafka has them all only if Run
+	// returns no error.
 	Publishing func(*outboxread.Row)
 }
 
@@ -67,6 +74,10 @@ type Result struct {
 	Undated int64 `json:"undated"`
 	// Incomplete is set if rows that may be in the selection were left out; Warnings say why.
 	Incomplete bool `json:"incomplete"`
+	// Unroutable counts the rows whose topic does not exist, or whose columns fit no rules.
+	Unroutable int64 `json:"unroutable"`
+	// Unsent names the poison and unroutable rows, and those that Kafka has rejected.
+	Unsent []*Unsent `json:"unsent,omitempty"`
 }
 
 func (r *Result) warn(text string) {
@@ -80,21 +91,32 @@ func (r *Result) leaveOut(warning string) {
 	r.Incomplete = true
 }
 
-// Plan reads the rows and publishes nothing. It fails if a topic is absent and would not be created.
+// Plan reads the rows and publishes nothing. It fails if an ACL is missing, or a topic that the replay requires.
 func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 	r.Progress.Begin("counting rows")
 	q.Rate = 0
-	plan, err := r.each(ctx, q, func(*outboxread.Row, *router.Record) error { return nil })
+	s, err := newSelector(q, r.Rows.Binlog == nil)
+	if err != nil {
+		return Result{}, err
+	}
+	err = r.each(ctx, s, func(*outboxread.Row, *router.Record) error { return nil })
+	plan := s.result
+	plan.Unsent = s.unsent.list
 	if err == nil && plan.From == "binlog" {
 		if r.Polls(ctx) {
 			plan.warn(outboxread.NotAsPolled)
 		}
 		err = explainBinlog(r.checkReach(ctx, q, &plan))
 	}
-	if err != nil {
+	if err != nil || plan.Records == 0 {
 		return plan, err
 	}
-	for _, name := range slices.Sorted(maps.Keys(plan.Topics)) {
+
+	topics := slices.Sorted(maps.Keys(plan.Topics))
+	if grants := r.MissingACLs(ctx, topics); len(grants) > 0 {
+		return plan, problem.Wrap(errors.New("the Kafka user lacks ACLs, so nothing was published"), grants...)
+	}
+	for _, name := range topics {
 		t, err := r.Cluster.Describe(ctx, name)
 		if err := r.reviewTopic(&plan, name, t, err); err != nil {
 			return plan, err
@@ -110,8 +132,8 @@ func (r *Replayer) reviewTopic(plan *Result, name string, t kafkaread.Topic, err
 		return err
 	case err != nil:
 		plan.warn("cannot tell whether the topic is compacted: " + err.Error())
-	case t.Partitions == 0 && !r.Kafka.CreateTopics.Enabled && !r.Kafka.CreateTopics.ByBroker:
-		return fmt.Errorf("topic %s does not exist; create it, or set kafka.create_topics.enabled", name)
+	case t.Partitions == 0 && !r.createsTopics():
+		return errNoTopic(name)
 	case t.Compacted:
 		plan.warn("topic " + name + " is compacted: replayed rows replace newer values of their keys; " +
 			`"outbox-relay verify --repair" does not`)
@@ -119,16 +141,28 @@ func (r *Replayer) reviewTopic(plan *Result, name string, t kafkaread.Topic, err
 	return nil
 }
 
-// Run publishes the rows. The result is valid with an error too.
+// ErrRejected means that a replay has reached its end, but Kafka has rejected some of its records.
+var ErrRejected = errors.New("Kafka has rejected rows")
+
+// Run publishes the rows, and goes on after those that cannot be sent. The result is valid with an error too.
 func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 	r.Progress.Begin("publishing rows")
+	s, err := newSelector(q, r.Rows.Binlog == nil)
+	if err != nil {
+		return Result{}, err
+	}
 	p, err := StartPublisher(ctx, r.Kafka)
 	if err != nil {
 		return Result{}, err
 	}
+	p.SkipsRejected = true
+	p.skipping = func(bad *relay.Poison, rec *router.Record) {
+		s.unsent.add(rec.Table, rowName(rec.Trace), bad.Reason, bad)
+	}
+
 	// The burst makes up for timers that fire late.
 	limit := rate.NewLimiter(cmp.Or(rate.Limit(q.Rate), rate.Inf), max(q.Rate/100, 1))
-	result, err := r.each(ctx, q, func(row *outboxread.Row, rec *router.Record) error {
+	err = r.each(ctx, s, func(row *outboxread.Row, rec *router.Record) error {
 		if r.Publishing != nil {
 			r.Publishing(row)
 		}
@@ -138,33 +172,37 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 				return err
 			}
 		}
+		rec.Trace = []byte(nameOf(row))
 		return p.Publish(rec)
 	})
 	err = cmp.Or(err, p.Drain())
 	p.Close()
-	result.Published = p.Acked()
-	return result, err
+
+	s.result.Published, s.result.Unsent = p.Acked(), s.unsent.list
+	if rejected := p.Rejected(); err == nil && rejected != nil {
+		err = fmt.Errorf("%w: %w", ErrRejected, rejected)
+	}
+	return s.result, err
 }
 
-func (r *Replayer) each(
-	ctx context.Context, q Request, publish func(*outboxread.Row, *router.Record) error,
-) (Result, error) {
-	s, err := newSelector(q, r.Rows.Binlog == nil)
-	if err != nil {
-		return Result{}, err
-	}
+func (r *Replayer) each(ctx context.Context, s *selector, publish func(*outboxread.Row, *router.Record) error) error {
+	// Plan fails without the topic that the operator has named, and without any for rows that will then be marked.
+	requiresTopics := s.Topic != "" || s.OnlyTopic != "" || r.Publishing != nil
+	topics := map[string]error{}
 	var rec router.Record
-	err = r.read(ctx, s, func(row *outboxread.Row) error {
+	err := r.read(ctx, s, func(row *outboxread.Row) error {
 		r.Progress.Count()
-		routed, err := r.Rows.Record(ctx, row, &rec)
+		routed, err := r.record(ctx, s, row, &rec)
+		if routed && !requiresTopics {
+			err = r.checkTopic(ctx, rec.Topic, topics)
+		}
 		taken, err := s.take(row, &rec, routed, err)
 		if !taken {
 			return err
 		}
 		return publish(row, &rec)
 	})
-	mistake := s.finish()
-	return s.result, cmp.Or(err, mistake)
+	return cmp.Or(err, s.finish())
 }
 
 // checkReach fails if the tables have a history that the binlog lacks, although nothing was purged.

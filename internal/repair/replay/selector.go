@@ -15,7 +15,7 @@ import (
 
 const (
 	maxTopics       = 10_000
-	maxPoisonListed = 20
+	maxPoisonListed = 20 // with their whole errors
 )
 
 // selector decides which of the rows that one pass reads are published, and accounts for the others. It does no I/O.
@@ -24,6 +24,7 @@ type selector struct {
 
 	polls  bool // the source is in poll mode
 	result Result
+	unsent unsentRows
 
 	found      int64
 	deletes    bool                       // a table that was read may have lost selected rows
@@ -52,23 +53,30 @@ func newSelector(q Request, polls bool) (*selector, error) {
 func (s *selector) take(row *outboxread.Row, rec *router.Record, routed bool, err error) (bool, error) {
 	s.found++
 	result := &s.result
-	_, poison := errors.AsType[*router.Poison](err)
+	bad, poison := errors.AsType[*router.Poison](err)
+	unroutable, isUnroutable := errors.AsType[unroutableError](err)
+	topicUnknown := err != nil && rec.Topic == ""
 	switch {
-	case err != nil && !poison:
+	case err != nil && !poison && !isUnroutable:
 		return false, err
-	case s.OnlyTopic != "" && rec.Topic != s.OnlyTopic:
+	case s.OnlyTopic != "" && rec.Topic != s.OnlyTopic && !topicUnknown:
 		return false, nil
 	case poison:
+		s.unsent.add(rec.Table, nameOf(row), string(bad.Reason), err)
 		result.Poison++
 		if result.Poison <= maxPoisonListed {
 			result.warn("left out: " + err.Error())
 		}
 		return false, nil
-	case !routed:
+	case !routed && err == nil:
 		result.Ignored++
 		return false, nil
 	case s.polls && (row.State == outboxread.Unmarked || row.State == outboxread.Foreign):
 		result.warn("rows that the relay has not marked are left out, since they may be delayed or withdrawn")
+		return false, nil
+	case isUnroutable:
+		s.unsent.add(rec.Table, nameOf(row), unroutable.reason, err)
+		result.Unroutable++
 		return false, nil
 	case !row.Ordered:
 		result.warn("table " + rec.Table + " is read in key order, which is not commit order; set snapshot.order_by")

@@ -82,7 +82,8 @@ func TestWhichRowsArePublished(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := selectorOf(t, Request{OnlyTopic: c.only}, c.polls)
-			row := &outboxread.Row{State: c.state, Ordered: !c.unordered}
+			row := rowWith(1, "id")
+			row.State, row.Ordered = c.state, !c.unordered
 			taken, err := s.take(row, &router.Record{Topic: "a"}, !c.ignored && c.err == nil, c.err)
 			if err != nil || taken != c.taken || (s.result.Records == 1) != taken || (s.result.Ignored == 1) != c.ignored {
 				t.Errorf("taken %v, error %v, result %+v", taken, err, s.result)
@@ -103,7 +104,7 @@ func TestAnErrorThatIsNotPoisonEndsTheReplay(t *testing.T) {
 func TestAllPoisonIsCountedAndSomeIsListed(t *testing.T) {
 	s := selectorOf(t, Request{}, false)
 	for id := range 50 {
-		s.take(new(outboxread.Row), new(router.Record), false, &router.Poison{ID: fmt.Sprint(id)})
+		s.take(rowWith(id, "id"), new(router.Record), false, &router.Poison{ID: fmt.Sprint(id)})
 	}
 	if s.result.Poison != 50 || len(s.result.Warnings) != maxPoisonListed {
 		t.Errorf("%d counted, %d listed", s.result.Poison, len(s.result.Warnings))

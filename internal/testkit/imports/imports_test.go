@@ -149,7 +149,7 @@ var rules = []rule{
 	}},
 	{name: "internal/repair/replay", imports: []string{
 		"binlog", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/kafka/kafkaread",
-		"internal/readback/outboxread", "internal/table/outbox",
+		"internal/readback/outboxread", "internal/table/outbox", "internal/table/rowid",
 	}},
 	{name: "internal/readback/verify", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/support/extsort", "internal/kafka/kafkaread",

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/testkit/sandbox"
+)
+
+//tier:long
+func TestReplayAndDeadLetterListNameAllMissingACLsAtOnce(t *testing.T) {
+	t.Parallel()
+	m := sandbox.SharedMySQL(t)
+	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Authorizer: true, Listeners: map[string]sandbox.KafkaListener{
+		"LOGIN": {Mechanisms: []string{"PLAIN"}, Users: map[string]string{"relay": "relay"}},
+	}})
+	table, dead, copies := m.NewDatabase(t)+".o", k.NewTopic(t, 1, nil), k.NewTopic(t, 1, nil)
+	mysqlExec(t, m, "CREATE TABLE "+table+" "+outboxColumns,
+		"INSERT INTO "+table+" VALUES (1, 'a', 'k', 'Made', '{}'), (2, 'b', 'k', 'Made', '{}')")
+	s := newSite(t, fmt.Sprintf(`source: {address: %q, user: root, start: latest}
+kafka: {brokers: [%q], sasl: {mechanism: plain, user: relay, password: relay}}
+poison: {topic: %q}
+tables: [{table: %s, topic: "to.{aggregate_type}"}]
+`, m.Addr(), k.ListenerAddrs("LOGIN")[0], dead, table))
+	grant := func(topic string, operations ...sarama.AclOperation) {
+		for _, o := range operations {
+			sandbox.Require(t, k.Grant(sandbox.ACL{User: "relay", Resource: "topic", Name: topic, Operation: o}))
+		}
+	}
+	const publishing = "User:relay --operation Write --operation DescribeConfigs "
+
+	holds(t, s.exits(1, "replay", "--ids=1,2", "--dry-run"),
+		[]string{publishing + "--topic to.a", publishing + "--topic to.b"})
+	holds(t, s.exits(1, "replay", "--ids=1,2", "--yes", "--topic", copies), []string{publishing + "--topic " + copies})
+
+	// Only a topic that does not exist needs Create.
+	const creates = "--set=kafka.create_topics.enabled=true"
+	grant(copies, sarama.AclOperationWrite, sarama.AclOperationDescribeConfigs)
+	s.exits(0, "replay", "--ids=1,2", "--yes", "--topic", copies, creates)
+	grant("to.a", sarama.AclOperationWrite)
+	holds(t, s.exits(1, "replay", "--ids=1", "--dry-run", creates), []string{"--operation Create --topic to.a"})
+
+	const group = "User:relay --operation Read --group "
+	holds(t, s.exits(1, "dead-letter", "list"), []string{"--operation Read --topic " + dead, group})
+	grant(dead, sarama.AclOperationRead)
+	holds(t, s.exits(1, "dead-letter", "list"), []string{group})
+}
