@@ -124,4 +124,6 @@ type Checkpoint struct {
 	EarlyDeletes loss.EarlyDeletes
 	// HighestIDs show when MySQL 5.7 uses ids again. They may be nil.
 	HighestIDs HighestIDs
+	// TopicOffsets says how far some partitions of TopicIDs were written, in the relay's own encoding. It may be empty.
+	TopicOffsets string
 }

@@ -46,6 +46,7 @@ type envelope struct {
 
 	EarlyDeletes loss.EarlyDeletes `json:"early_deletes,omitempty"`
 	HighestIDs   HighestIDs        `json:"highest_ids,omitempty"`
+	TopicOffsets string            `json:"topic_offsets,omitempty"`
 }
 
 // content is the inner object.
@@ -83,6 +84,7 @@ type content struct {
 	TopicIDs       string            `json:"-"`
 	EarlyDeletes   loss.EarlyDeletes `json:"-"`
 	HighestIDs     HighestIDs        `json:"-"`
+	TopicOffsets   string            `json:"-"`
 }
 
 // Marshal encodes c as indented JSON for a store. Its error is an *Error with
@@ -109,7 +111,7 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 		LossRows: c.Losses.RowsByID(),
 		Updated:  c.Updated, Skipped: c.Skipped,
 		Filled: c.Filled, Incidents: c.Incidents, TopicIDs: c.TopicIDs, EarlyDeletes: c.EarlyDeletes,
-		HighestIDs: c.HighestIDs,
+		HighestIDs: c.HighestIDs, TopicOffsets: c.TopicOffsets,
 	}, "", "  ")
 	if err != nil {
 		return nil, invalid(err.Error())
@@ -207,6 +209,7 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 	c.Updated, c.Skipped = env.Updated, env.Skipped
 	c.Filled, c.Incidents, c.TopicIDs = env.Filled, env.Incidents, env.TopicIDs
 	c.EarlyDeletes, c.HighestIDs = env.EarlyDeletes, env.HighestIDs
+	c.TopicOffsets = env.TopicOffsets
 	return c, nil
 }
 

@@ -146,7 +146,7 @@ func (s *session) auditHooks(ruleHistory string) AuditHooks {
 		forgotten = skip.plan.remove
 	}
 	return AuditHooks{
-		Allowed: s.mayMark, Done: s.doneWith, Lost: s.lost, Save: save,
+		Allowed: s.mayMark, Done: s.doneWith, Lost: s.auditFound, Save: save,
 		RuleHistory:  ruleHistory,
 		Forgotten:    forgotten,
 		Servers:      s.knownServers,

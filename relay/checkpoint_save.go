@@ -141,6 +141,7 @@ func (s *saver) build(
 		}
 	}
 	retired := s.retired.list() // before the losses, which replace its entries
+	topics := s.topics()        // likewise
 	cluster := s.cluster.check()
 	// A binlog position moves with its first row, and that save takes the cluster along. Polling has no position.
 	force = force || s.o.OpenPoller != nil && cluster != s.history.storedCluster()
@@ -148,10 +149,9 @@ func (s *saver) build(
 	if s.auditState != nil {
 		audit = s.auditState() // after p for its skipped rows, and before the losses that it has found
 	}
-	losses, storedLosses := s.history.losses.lists()          // after p, so that it has every earlier loss
-	listed, changed := s.problems.Next(s.history.last.Load()) // likewise
-	topicIDs := s.topicIDs()
-	force = force || changed || topicIDs != s.history.storedTopicIDs()
+	losses, storedLosses := s.history.losses.lists()                       // after p, so that it has every earlier loss
+	listed, changed := s.problems.Next(s.history.last.Load())              // likewise
+	force = force || changed || topics.ids != s.history.storedTopics().ids // offsets alone are not worth a save
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
 		losses.Equal(storedLosses) && bytes.Equal(audit, s.audit)
 	force = force || s.uncertain || s.rules.Changed()
@@ -166,7 +166,7 @@ func (s *saver) build(
 		GTIDSet: p.Set, Begun: s.partial.after(p.Set), Skips: s.skips.after(p), TopicSkips: s.topicSkips.after(p),
 		Columns: columns, Servers: servers, Paused: paused, KafkaCluster: cluster, Audit: audit,
 		BinlogFile: s.saved.file, BinlogPosition: s.saved.pos, SourceUUID: s.saved.server, Last: s.saved.last,
-		Origin: s.origin, Retired: retired, TopicIDs: topicIDs,
+		Origin: s.origin, Retired: retired, TopicIDs: topics.ids, TopicOffsets: topics.offsets,
 	}
 	listed.Losses = losses
 	stored.Carry(listed, c)
@@ -189,21 +189,6 @@ func (s *saver) build(
 		}
 	}
 	return c, nil
-}
-
-// topicIDs returns the value of Checkpoint.TopicIDs.
-func (s *saver) topicIDs() string {
-	if s.o.TopicIDs == nil {
-		return ""
-	}
-	return s.o.TopicIDs.State()
-}
-
-func (h *history) storedTopicIDs() string {
-	if c := h.last.Load(); c != nil {
-		return c.TopicIDs
-	}
-	return ""
 }
 
 func (s *saver) ledgerChanged() bool {
@@ -295,7 +280,7 @@ func (s *saver) settle() {
 	defer cancel()
 	err := s.verifyToken(ctx)
 	s.dirty = s.dirty || s.ledgerChanged() || !s.saved.set.Equal(s.progress.tracker.Position().Set) ||
-		s.cluster.check() != s.history.storedCluster() || s.topicIDs() != s.history.storedTopicIDs()
+		s.cluster.check() != s.history.storedCluster() || s.topics() != s.history.storedTopics()
 	if err == nil && s.dirty {
 		ctx, cancel := context.WithTimeout(context.Background(), s.o.DrainTimeout)
 		defer cancel()

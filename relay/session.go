@@ -114,9 +114,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		store:    store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
 		token: c.FencingToken + 1, columns: c.Columns, servers: c.Servers, dirty: true, wanted: make(chan struct{}, 1),
 	}
-	if r.o.TopicIDs != nil {
-		r.o.TopicIDs.Load(c.TopicIDs)
-	}
+	r.loadTopics(c)
 	s.poison.dropped = s.saver.noteDropped
 	if letters := r.o.Wiring.DeadLetters; letters != nil {
 		letters.OnExpired(s.saver.problems.NoteSkipped)

@@ -254,7 +254,7 @@ func (s ModeSwitch) save(ctx context.Context, position *gtid.Set) error {
 	}
 	c := &checkpoint.Checkpoint{
 		Name: old.Name, Tables: old.Tables, GTIDSet: cmp.Or(position, new(gtid.Set)), Polling: position == nil,
-		Audit: audit.SwitchMode(old.Audit, position), TopicIDs: old.TopicIDs,
+		Audit: audit.SwitchMode(old.Audit, position), TopicIDs: old.TopicIDs, TopicOffsets: old.TopicOffsets,
 		FencingToken: old.FencingToken + 1, Instance: "switch-mode", Time: time.Now(), KafkaCluster: old.KafkaCluster,
 	}
 	stored.Carry(old, c)

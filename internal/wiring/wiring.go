@@ -40,6 +40,13 @@ type Topics interface {
 	// Lacks reports whether a topic is known not to be among them.
 	Lacks(topic string) bool
 	Forget(topic string)
+	// Offsets returns the value of Checkpoint.TopicOffsets, which LoadOffsets takes.
+	Offsets() string
+	LoadOffsets(state string)
+	// ForgetEnds drops all offsets, also those that only this process knows.
+	ForgetEnds()
+	// AwaitSurvey blocks until any topic that was re-created is reported, or until ctx ends.
+	AwaitSurvey(ctx context.Context)
 }
 
 // Recounter has problems that come from a periodic count.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/support/async"
 )
 
@@ -153,14 +154,14 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 	}
 	first, recreated := len(t.parts) == 0, t.id != "" && id != "" && t.id != id
 	if recreated {
-		p.recreated(t)
+		p.recreated(t, id)
 	}
 	if recreated && p.replacedSinceWritten(t, id) { // only an earlier process had written it
-		p.deleted(t.name)
+		p.deleted(t.name, id)
 	}
 	t.metaAt = now
 	t.absent = false
-	if !p.resize(t, int32(len(m.Partitions)), recreated) {
+	if !p.resize(t, id, int32(len(m.Partitions)), recreated) {
 		t.outdatedAt = now
 		p.scheduleRefresh(t, 0)
 		return
@@ -233,13 +234,13 @@ func (p *Publisher) loseCheckpointTopic(t *topic) {
 // resize applies a topic's partition count. The first count is adopted at once, and a higher one when all partitions
 // are empty. A lower one means that the topic was re-created. The waiting records of a re-created topic are distributed
 // again, unless a partition has halted. resize returns false if that has to wait for requests in flight.
-func (p *Publisher) resize(t *topic, n int32, recreated bool) bool {
+func (p *Publisher) resize(t *topic, id string, n int32, recreated bool) bool {
 	halted := slices.ContainsFunc(t.parts, func(part *partition) bool { return part.halted != nil })
 	switch have := int32(len(t.parts)); {
 	case have == 0:
 		p.adopt(t, n)
 	case !halted && (n < have || n > have && recreated):
-		return p.redistribute(t, n)
+		return p.redistribute(t, id, n)
 	case n > have:
 		if t.grown != n {
 			p.o.Logger.Info("topic has more partitions", "topic", t.name, "from", have, "to", n)
@@ -255,7 +256,9 @@ func (p *Publisher) resize(t *topic, n int32, recreated bool) bool {
 // adopt adds partitions until the topic has n.
 func (p *Publisher) adopt(t *topic, n int32) {
 	for i := int32(len(t.parts)); i < n; i++ {
-		t.parts = append(t.parts, &partition{topic: t, index: i, leader: unknownLeader, leaderEpoch: -1, pid: noProducer})
+		t.parts = append(t.parts, &partition{
+			topic: t, index: i, key: conn.KeyOf(t.name, i), leader: unknownLeader, leaderEpoch: -1, pid: noProducer,
+		})
 	}
 	if t.grown > 0 {
 		p.scheduleRefresh(t, 0) // to learn their leaders
@@ -272,11 +275,11 @@ func (p *Publisher) evict(t *topic) {
 
 // redistribute assigns the waiting records of a re-created topic to its n partitions, in the order in which they were
 // published. It returns false while a request is in flight, and in a transaction, which is aborted instead.
-func (p *Publisher) redistribute(t *topic, n int32) bool {
+func (p *Publisher) redistribute(t *topic, id string, n int32) bool {
 	if slices.ContainsFunc(t.parts, func(part *partition) bool { return part.inFlight != nil }) {
 		return false
 	}
-	p.recreated(t)
+	p.recreated(t, id)
 	if p.txn != nil {
 		return false
 	}

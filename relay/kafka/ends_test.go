@@ -17,11 +17,12 @@ func TestLossBetweenTwoPublishersIsNoticed(t *testing.T) {
 	for name, c := range map[string]struct {
 		happen func(*testing.T, *kfake.Cluster)
 		lost   bool
+		topics []string
 	}{
-		"nothing": {func(*testing.T, *kfake.Cluster) {}, false},
+		"nothing": {func(*testing.T, *kfake.Cluster) {}, false, nil},
 		"the topic is re-created": {func(t *testing.T, c *kfake.Cluster) {
 			mustDo(t, c.DeleteTopic("t"), c.CreateTopic("t", 1, nil))
-		}, true},
+		}, true, []string{"t"}},
 		"the offset goes back": {func(_ *testing.T, c *kfake.Cluster) {
 			c.ControlKey(kmsg.Produce.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
 				asked, resp := req.(*kmsg.ProduceRequest).Topics[0], req.ResponseKind().(*kmsg.ProduceResponse)
@@ -31,7 +32,7 @@ func TestLossBetweenTwoPublishersIsNoticed(t *testing.T) {
 				}
 				return resp, nil, true
 			})
-		}, true},
+		}, true, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -48,7 +49,7 @@ func TestLossBetweenTwoPublishersIsNoticed(t *testing.T) {
 			session("other").wantLoss("")
 			c.happen(t, cluster)
 			if c.lost {
-				session("t").wantLoss(loss.KafkaTruncated, "t")
+				session("t").wantLoss(loss.KafkaTruncated, c.topics...)
 			}
 			session("t").wantLoss("") // a loss is reported once
 		})

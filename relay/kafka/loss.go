@@ -17,9 +17,10 @@ import (
 // recentMetadata is how old a topic's metadata may be when the first record of a partition turns out to be at offset 0.
 const recentMetadata = time.Second
 
-// possibleLoss schedules a call of Options.Lost for when the lock is released.
-func (p *Publisher) possibleLoss(reason loss.Reason, detail string, topics ...string) {
-	p.losses = append(p.losses, loss.Loss{Reason: reason, Detail: detail, Topics: topics})
+// possibleLoss schedules a call of Options.Lost for when the lock is released. Call it before dropping the evidence.
+func (p *Publisher) possibleLoss(l loss.Loss) {
+	p.o.Cluster.Topics.Freeze()
+	p.losses = append(p.losses, l)
 }
 
 // releaseWithLosses is release for the rare case that there are losses to report.
@@ -29,6 +30,7 @@ func (p *Publisher) releaseWithLosses() []poisoned {
 	poisons := p.release()
 	for _, l := range losses {
 		p.o.Lost(l)
+		p.o.Cluster.Topics.Thaw()
 	}
 	return poisons
 }
@@ -36,14 +38,14 @@ func (p *Publisher) releaseWithLosses() []poisoned {
 // collectLosses notes the possible losses that the checkpoint store or an earlier publisher has found.
 func (p *Publisher) collectLosses() {
 	if from, to, moved := p.o.Cluster.TakeMove(); moved {
-		p.losses = append(p.losses, loss.OtherCluster(from, to))
+		p.possibleLoss(loss.OtherCluster(from, to))
 	}
 	if p.txn == nil {
 		return
 	}
 	if topics := txn.TakeLost(p.txn.coordinator); len(topics) > 0 {
-		p.possibleLoss(loss.KafkaMarker,
-			"a partition lost its leader during a commit, and the commit could not be repeated", topics...)
+		const detail = "a partition lost its leader during a commit, and the commit could not be repeated"
+		p.possibleLoss(loss.Loss{Reason: loss.KafkaMarker, Detail: detail, Topics: topics})
 	}
 }
 
@@ -77,23 +79,29 @@ func (p *Publisher) keepEnds() {
 		if p.moved || t.own || !t.acknowledged() {
 			continue
 		}
-		ends := conn.Ends{TopicID: t.id}
-		for _, part := range t.parts {
-			ends.Offsets = append(ends.Offsets, part.nextOffset)
+		ends := conn.Ends{TopicID: t.id, Offsets: make([]int64, len(t.parts))}
+		for i, part := range t.parts {
+			if !part.inDoubt {
+				ends.Offsets[i] = part.nextOffset
+			}
 		}
 		p.o.Cluster.KeepEnds(name, ends)
 	}
 }
 
-// takeEnds continues from the offsets of an earlier publisher, at a topic's first metadata.
+// takeEnds continues from the offsets of an earlier publisher or process, at a topic's first metadata.
 func (p *Publisher) takeEnds(t *topic) {
 	ends := p.o.Cluster.TakeEnds(t.name)
 	if ends.TopicID != "" && t.id != "" && ends.TopicID != t.id || p.replacedSinceWritten(t, t.id) {
-		p.deleted(t.name)
+		p.deleted(t.name, t.id)
 		return
 	}
-	for i := range min(len(ends.Offsets), len(t.parts)) {
-		t.parts[i].nextOffset = ends.Offsets[i]
+
+	for i, part := range t.parts {
+		part.nextOffset = p.o.Cluster.Topics.Bound(p.o.Cluster.ID(), part.key)
+		if i < len(ends.Offsets) {
+			part.nextOffset = max(part.nextOffset, ends.Offsets[i])
+		}
 	}
 }
 
@@ -107,27 +115,45 @@ func (t *topic) acknowledged() bool {
 	return slices.ContainsFunc(t.parts, func(part *partition) bool { return part.nextOffset > 0 })
 }
 
-// deleted notes that a topic's acknowledged records are gone with it.
-func (p *Publisher) deleted(topic string) {
-	p.o.Cluster.Topics.Forget(topic)
-	p.possibleLoss(loss.KafkaTruncated, fmt.Sprintf("topic %s was deleted and created again", topic), topic)
+// deleted notes that a topic's acknowledged records are gone with it. The new topic, which has that id, is watched at
+// once, because a repair fills it without this publisher.
+func (p *Publisher) deleted(topic, id string) {
+	detail := fmt.Sprintf("topic %s was deleted and created again", topic)
+	p.possibleLoss(loss.Loss{Reason: loss.KafkaTruncated, Detail: detail, Topics: []string{topic}})
+
+	cluster := p.o.Cluster
+	cluster.TakeEnds(topic) // they would show this loss again
+	cluster.Topics.Forget(topic)
+	cluster.Topics.Wrote(cluster.ID(), topic, id)
 }
 
-// truncated notes that a partition has lost acknowledged records.
+// truncated notes that a partition has lost acknowledged records. A broker does not lose one partition alone, so the
+// loss names no topic. No other partition may show the same loss again after its repair.
 func (p *Publisher) truncated(part *partition, evidence string) {
 	t := part.topic
 	part.nextOffset, part.gap = 0, false
 	if t.own { // an older checkpoint only repeats rows
 		return
 	}
+	if part.inDoubt {
+		return
+	}
+
 	detail := fmt.Sprintf("partition %d of topic %s lost acknowledged records (%s)", part.index, t.name, evidence)
-	p.possibleLoss(loss.KafkaTruncated, detail, t.name)
+	p.possibleLoss(loss.Loss{Reason: loss.KafkaTruncated, Detail: detail})
+
+	p.o.Cluster.Topics.ForgetEnds()
+	for _, written := range p.topics {
+		for _, other := range written.parts {
+			other.inDoubt = true // its offset stays, because it still shows a batch that has reached a re-created topic
+		}
+	}
 }
 
-// recreated notes that a topic was deleted, with all that it had, and created again.
-func (p *Publisher) recreated(t *topic) {
+// recreated notes that a topic was deleted, with all that it had, and created again with an id.
+func (p *Publisher) recreated(t *topic, id string) {
 	if t.acknowledged() && !t.own {
-		p.deleted(t.name)
+		p.deleted(t.name, id)
 	}
 	for _, part := range t.parts {
 		part.nextOffset = 0
@@ -172,6 +198,7 @@ func (p *Publisher) acceptOffset(part *partition, b *batch, offset int64) bool {
 	if unnoted && !t.own {
 		p.o.Cluster.Topics.Wrote(p.o.Cluster.ID(), t.name, t.id)
 	}
-	part.nextOffset = offset + int64(b.count)
+	part.nextOffset, part.inDoubt = offset+int64(b.count), false
+	p.o.Cluster.Topics.Reached(part.key, part.nextOffset)
 	return true
 }

@@ -162,7 +162,7 @@ func TestTruncatedPartitionIsAPossibleLoss(t *testing.T) {
 				if responses[len(responses)-1].offset == 5 { // right after the acknowledged records
 					h.wantLoss("")
 				} else {
-					h.wantLoss(loss.KafkaTruncated, "t")
+					h.wantLoss(loss.KafkaTruncated)
 				}
 			})
 		}
@@ -192,6 +192,11 @@ func TestRecreatedTopicDoesNotSplitAKey(t *testing.T) {
 				}
 				if slices.Sort(placed); len(slices.Compact(placed)) != 24 {
 					t.Errorf("only the records %v are in their keys' partitions", placed)
+				}
+				if version < 13 { // by name, an offset goes back before metadata shows why
+					h.mu.Lock()
+					h.losses = slices.DeleteFunc(h.losses, loss.OfAnyPartition)
+					h.mu.Unlock()
 				}
 				h.wantLoss(loss.KafkaTruncated, "t")
 			})

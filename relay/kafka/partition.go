@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"outbox-relay/internal/kafka/conn"
 )
 
 const (
@@ -64,6 +66,9 @@ type partition struct {
 	gap          bool  // the leader did not know the last acknowledged batch; the next offset or settleGaps decides
 	written      bool  // a broker has reported an offset
 	nextOffset   int64 // after the last acknowledged record; 0 if unknown
+	inDoubt      bool  // a truncation that was reported since then covers its records
+
+	key conn.PartitionKey // under which nextOffset is stored
 	// markerWait is set while a commit waits for the partition to have a leader.
 	markerWait bool
 

@@ -38,7 +38,7 @@ func (c *control) survey(ctx context.Context) {
 	if s.All || len(names) > 0 {
 		found, err = c.topicIDs(ctx, names)
 	}
-	if err != nil || !p.replaced(s.Compare(p.o.Cluster.ID(), found)) {
+	if err != nil || !p.replaced(s.Compare(p.o.Cluster.ID(), found), found) {
 		c.surveyAt, c.surveyFailed = time.Now().Add(surveyRetry), true
 		return
 	}
@@ -69,7 +69,7 @@ func (c *control) topicIDs(ctx context.Context, names []string) (map[string]stri
 
 // replaced reports the loss of topics that have another id now. It returns false if that is left to the refresh of one
 // that is in use, which has more to do.
-func (p *Publisher) replaced(names []string) (reported bool) {
+func (p *Publisher) replaced(names []string, ids map[string]string) (reported bool) {
 	p.mu.Lock()
 	defer p.unlock()
 	reported = true
@@ -78,7 +78,7 @@ func (p *Publisher) replaced(names []string) (reported bool) {
 			p.scheduleRefresh(t, 0)
 			reported = false
 		} else {
-			p.deleted(name)
+			p.deleted(name, ids[name])
 		}
 	}
 	return reported

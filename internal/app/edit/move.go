@@ -124,7 +124,7 @@ func (m *Move) Checkpoint() *checkpoint.Checkpoint {
 		Tables: old.Tables, SourceUUID: old.SourceUUID, Paused: old.Paused, Marking: old.Marking,
 		Servers:      binlog.ServersAfterMove(old.Servers, m.Server, m.To),
 		KafkaCluster: old.KafkaCluster, Origin: old.Origin, Retired: old.Retired,
-		Audit: old.Audit, TopicIDs: old.TopicIDs,
+		Audit: old.Audit, TopicIDs: old.TopicIDs, TopicOffsets: old.TopicOffsets,
 		FencingToken: old.FencingToken + 1, // an instance that was frozen during a save must not undo this
 	}
 	stored.Carry(old, c)

@@ -24,7 +24,6 @@ type Identity struct {
 	id     string
 	before string // the id before the moves that TakeMove has not returned yet
 	held   bool
-	ends   map[string]Ends // by topic
 }
 
 // Ends says how far a publisher has written a topic.
@@ -79,25 +78,27 @@ func (i *Identity) Move(id string) {
 	defer i.mu.Unlock()
 	i.before = cmp.Or(i.before, i.id)
 	i.id = id
-	i.ends = nil
+	i.Topics.ForgetEnds()
 }
 
 // KeepEnds stores a topic's ends for the next publisher in this cluster.
 func (i *Identity) KeepEnds(topic string, e Ends) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if i.ends == nil {
-		i.ends = map[string]Ends{}
+	t := &i.Topics
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.ends == nil {
+		t.ends = map[string]Ends{}
 	}
-	i.ends[topic] = e
+	t.ends[topic] = e
 }
 
 // TakeEnds returns, once, what KeepEnds has stored for a topic. The result is zero if there is nothing.
 func (i *Identity) TakeEnds(topic string) Ends {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	e := i.ends[topic]
-	delete(i.ends, topic)
+	t := &i.Topics
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e := t.ends[topic]
+	delete(t.ends, topic)
 	return e
 }
 

@@ -20,7 +20,12 @@ type TopicIDs struct {
 	cluster string
 	ids     map[string]string // by the topic's name; empty if the brokers report none
 	encoded string            // empty if it is outdated
+	ends    map[string]Ends   // by topic; they are not stored, and outlast Load
 
+	unreported               int // calls of Freeze without their Thaw
+	frozenIDs, frozenOffsets string
+
+	sampled
 	surveyed
 }
 
@@ -57,6 +62,7 @@ func (t *TopicIDs) Names() []string {
 // reset forgets all topics. cluster is a digest. mu must be held.
 func (t *TopicIDs) reset(cluster string) {
 	t.cluster, t.ids, t.encoded = cluster, map[string]string{}, ""
+	t.bounds = map[PartitionKey]bound{}
 	t.surveyed = surveyed{names: map[string]string{}, wanted: t.wanted}
 }
 
@@ -89,13 +95,39 @@ func (t *TopicIDs) Forget(topic string) {
 	delete(t.ids, digest(topic))
 	delete(t.names, digest(topic))
 	delete(t.absent, digest(topic))
+	maps.DeleteFunc(t.bounds, func(key PartitionKey, _ bound) bool { return key.topic == digest(topic) })
 	t.encoded = ""
+}
+
+// Freeze keeps the results of State and Offsets as they are until Thaw. A publisher drops the evidence of a loss before
+// it can report it, and no checkpoint may lack both.
+func (t *TopicIDs) Freeze() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.unreported == 0 {
+		t.frozenIDs, t.frozenOffsets = t.encodeIDs(), t.encodeOffsets()
+	}
+	t.unreported++
+}
+
+// Thaw ends one Freeze.
+func (t *TopicIDs) Thaw() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.unreported--
 }
 
 // State returns the argument of Load. It is empty if no topic is known.
 func (t *TopicIDs) State() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.unreported > 0 {
+		return t.frozenIDs
+	}
+	return t.encodeIDs()
+}
+
+func (t *TopicIDs) encodeIDs() string {
 	if t.encoded == "" && len(t.ids) > 0 {
 		fields := []string{t.cluster}
 		for _, topic := range slices.Sorted(maps.Keys(t.ids)) {

@@ -2,11 +2,13 @@ package conn
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 	"time"
 
 	"outbox-relay/internal/support/async"
+	"outbox-relay/internal/support/backoff"
 )
 
 // This file keeps what Kafka has lately said about the written topics. Whoever deletes rows needs that, because a topic
@@ -115,6 +117,18 @@ func (t *TopicIDs) Surveyed(since time.Time) (confirmed, lacks bool) {
 		lacks = lacks || missed.After(since)
 	}
 	return age <= surveyLife, lacks
+}
+
+// AwaitSurvey blocks until a new survey has reported its findings, or until ctx ends.
+func (t *TopicIDs) AwaitSurvey(ctx context.Context) {
+	asked := time.Now()
+	async.Notify(t.wakeUp())
+
+	for done := false; !done && backoff.Sleep(ctx, 10*time.Millisecond) == nil; {
+		t.mu.Lock()
+		done = !t.confirmed.Before(asked)
+		t.mu.Unlock()
+	}
 }
 
 // Confirmed is the first result of Surveyed. Released programs can reach it and AnyAbsent through Identity.

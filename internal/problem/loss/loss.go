@@ -260,6 +260,9 @@ func (l Loss) OfBinlogs() bool {
 	return l.Reason == Purged || l.Reason == BinlogReset || l.Reason == OtherServer
 }
 
+// OfAnyPartition reports whether l is a truncation that puts all topics in doubt.
+func OfAnyPartition(l Loss) bool { return l.Reason == KafkaTruncated && len(l.Topics) == 0 }
+
 // OfPublishedRows reports whether the doubt is about what Kafka has kept, and not about what the relay has read.
 func (l Loss) OfPublishedRows() bool {
 	return slices.Contains([]Reason{KafkaTruncated, KafkaCluster, KafkaMarker, Audit, Unaudited}, l.Reason)

@@ -91,6 +91,7 @@ const (
 	unbuilt                                 // it has no form for the rules of its time
 	maybeLeftOut                            // some of the rules that may be of its time leave it out
 	maybeElsewhere                          // some of them choose another topic
+	maybeRepaired                           // it has changed since its INSERT or is marked as published, as after fix
 )
 
 // recordFacts says where a record comes from. Its headers show the first four, and the join by content the others.

@@ -140,6 +140,7 @@ func (p *pairing) merge(insert *entry) {
 
 	// The partial record of a poison INSERT can equal the whole one of its correction.
 	corrected := insert.shape.has(poison) && !row.shape.has(poison)
+	repaired := corrected || row.content != insert.content || p.isMarked(row)
 	switch {
 	case p.window != nil: // the audit checks what was inserted, whatever became of it
 		insert.state |= row.state & dropped
@@ -159,5 +160,6 @@ func (p *pairing) merge(insert *entry) {
 		row.timing &^= doubtful | assumedZone
 	}
 	row.joined |= logged
+	row.history |= when(maybeRepaired, repaired)
 	row.inserted, row.committed = insert.inserted, insert.committed
 }

@@ -8,6 +8,7 @@ import (
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/outbox"
+	"outbox-relay/internal/table/rulehistory"
 )
 
 // A request for a possible loss reads more rows than the loss has, because a row's own time is a poor guide. This file
@@ -25,6 +26,7 @@ type lossScope struct {
 	reusedID bool // the row was committed after such a loss
 
 	elsewhere  bool // the loss is of other tables or topics
+	unwanted   bool // the loss is of any partition, and the row is not meant to be in Kafka; see isUnwanted
 	outside    bool // see outsideLoss
 	explained  bool // the row's absence may have another cause, such as retention
 	repeatable bool // it yields a record, which would replace no newer one
@@ -40,7 +42,7 @@ func (s lossScope) decide(found, status Status) (_ Status, counted bool) {
 		return status, !s.reusedID
 	case !mayLack:
 		return status, true
-	case s.elsewhere:
+	case s.elsewhere, s.unwanted:
 		return status, false
 	case status.needsRepair() && !s.explained:
 		return status, true
@@ -64,6 +66,7 @@ func (j *joiner) scopeOf(e *entry, found Status) lossScope {
 		s.reusedID = e.committed != 0 && l.EndedBefore(time.UnixMilli(e.committed).Add(-namedSlack))
 	case found != Delivered:
 		s.elsewhere = !namesTable(*l, j.tables.list[e.table].parsed) || !j.namesTopic(e)
+		s.unwanted = loss.OfAnyPartition(*l) && j.isUnwanted(e)
 		s.outside = j.outsideLoss(e)
 		s.explained = e.joined.has(explained)
 		s.repeatable = !e.shape.has(poison) && !j.topics.list[e.topic].Compacted
@@ -79,6 +82,27 @@ func (j *joiner) namesTopic(e *entry) bool {
 	topics := j.request.Loss.Topics
 	mayBeOther := e.history.has(maybeElsewhere) || e.loose.has(looseRoute)
 	return len(topics) == 0 || slices.Contains(topics, j.topics.list[e.topic].name) || mayBeOther
+}
+
+// isUnwanted reports whether a row's present values were never published to this cluster, or have gone with their
+// topic. A truncation is no reason to publish them.
+func (j *joiner) isUnwanted(e *entry) bool {
+	switch {
+	case j.topics.list[e.topic].isAbsent(), e.joined.has(edited):
+		return true
+	case e.shape.has(poison), e.state.has(dropped):
+		return true
+	case e.history.has(skippedByHand), e.shape.has(oversized):
+		return !e.history.has(maybeRepaired) && !j.isMarked(e)
+	case e.era == rulehistory.BeforeSnapshot:
+		return !j.ranBefore(e)
+	}
+	return e.era == rulehistory.BeforeStart || e.era == rulehistory.BeforeMove
+}
+
+// isMarked reports whether a row was read from its table, with the mark of a published one.
+func (r *run) isMarked(e *entry) bool {
+	return e.kind == kindTableRow && !e.state.has(unmarked|dropped|foreignStatus) && r.marksRows(e)
 }
 
 // outsideLoss reports whether a row without a record is known to be no part of the loss.
@@ -110,11 +134,11 @@ func (j *joiner) expiredBefore(e *entry, at time.Time) bool {
 }
 
 // marksRows reports whether the relay marks the rows of e's table.
-func (j *joiner) marksRows(e *entry) bool {
-	if j.Marking == nil {
+func (r *run) marksRows(e *entry) bool {
+	if r.Marking == nil {
 		return false
 	}
-	policy, _ := j.Marking.Rules.PolicyOf(binlog.TableName(j.tables.list[e.table].parsed), j.Rows.FoldCase)
+	policy, _ := r.Marking.Rules.PolicyOf(binlog.TableName(r.tables.list[e.table].parsed), r.Rows.FoldCase)
 	return policy.Action == outbox.Mark
 }
 

@@ -1,0 +1,180 @@
+package e2e_test
+
+import (
+	"maps"
+	"strings"
+	"testing"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/testkit/e2e"
+	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/relay"
+)
+
+// fixTruncation demands that a truncation is the only problem, and that one fix ends it.
+func (s *auditSite) fixTruncation(published string) {
+	s.t.Helper()
+	if p := onlyProblem(s.t, s.relay, problem.PossibleLoss); p.Reason != string(loss.KafkaTruncated) {
+		s.t.Fatalf("the problem is %+v", p)
+	}
+	expectCommand(s.t, s.relay, 0, published, "fix", "--yes")
+	noProblem(s.t, s.relay)
+}
+
+// createFragileTopics puts the site's topics on the brokers 2 and 3, and allows unclean elections.
+func (s *auditSite) createFragileTopics() {
+	for _, topic := range s.Topics() {
+		withKafkaAdmin(s.t, s.kafka, func(admin sarama.ClusterAdmin) error {
+			return admin.CreateTopic(topic, &sarama.TopicDetail{
+				NumPartitions: -1, ReplicationFactor: -1, ReplicaAssignment: map[int32][]int32{0: {2, 3}},
+				ConfigEntries: map[string]*string{
+					"min.insync.replicas": new("1"), "unclean.leader.election.enable": new("true"),
+				},
+			}, false)
+		})
+		sandbox.Require(s.t, s.kafka.WaitInSync(testContext(s.t), topic))
+	}
+}
+
+// One election takes the last two records of a busy and a quiet topic from each site, after the audit has read them.
+//
+//tier:slow
+func TestAnUncleanElectionAfterTheAuditTakesOneFix(t *testing.T) {
+	t.Parallel()
+	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Brokers: 3, JVMFlags: e2e.ChaosKafka.JVMFlags})
+	restart := func(s *auditSite) {
+		stop(s.t, s.relay)
+		s.run()
+	}
+	takeOver := func(s *auditSite) {
+		standby := start(s.t, s.Site, s.options)
+		waitStandby(s.t, standby)
+		s.relay.Kill()
+		s.relay = standby
+		waitActive(s.t, standby)
+	}
+	cases := map[string]*struct {
+		options e2e.SiteOptions
+		then    func(*auditSite)
+		site    *auditSite
+	}{
+		"the same process":              {then: func(*auditSite) {}},
+		"a restart":                     {then: restart},
+		"a takeover":                    {then: takeOver, options: e2e.SiteOptions{MySQLStore: true}},
+		"exactly-once":                  {then: func(*auditSite) {}, options: e2e.SiteOptions{ExactlyOnce: true}},
+		"a takeover under exactly-once": {then: takeOver, options: e2e.SiteOptions{ExactlyOnce: true}},
+	}
+	publish := func(busy, quiet []string) {
+		for _, c := range cases {
+			c.site.add("order", busy...)
+			c.site.add("payment", quiet...)
+		}
+		for _, c := range cases {
+			c.site.expectVerified(0)
+		}
+	}
+
+	for _, c := range cases {
+		c.options.Kafka, c.options.NoTopics = k, true
+		c.site = newDeletingSite(t, c.options, deleteLate)
+		c.site.createFragileTopics()
+		c.site.run()
+	}
+	publish([]string{"a1"}, []string{"q1"})
+	operateBroker(t, k.Broker(3).Stop)
+	publish([]string{"a2", "a3"}, []string{"q2", "q3"})
+
+	sandbox.Require(t, k.Broker(2).Kill())
+	operateBroker(t, k.Broker(3).Start)
+	for _, c := range cases {
+		for _, topic := range c.site.Topics() {
+			sandbox.Eventually(t, "broker 3 leads", func() bool {
+				leader, err := k.Leader(testContext(t), topic, 0)
+				return err == nil && leader == 3
+			})
+		}
+	}
+	operateBroker(t, k.Broker(2).Start)
+
+	for name, c := range cases {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := c.site
+			s.t = t
+			c.then(s)
+			s.add("order", "a4")
+			waitRelayed(t, s.Site, s.relay)
+			onlyLoss(t, s.relay, loss.KafkaTruncated)
+			s.expect(keptKeys, "a1,q1,a2,a3,q2,q3,a4")
+			s.fixTruncation("Published 4 rows")
+
+			s.add("payment", "q4") // it must not show the same loss again
+			s.expectVerified(0)
+			s.options.RuleConfig = ", after_publish: {" + deleteSoon + "}"
+			restart(s)
+			s.await(keptKeys, "")
+			noProblem(t, s.relay)
+
+			want := map[string]int{"a1": 1, "a2": 1, "a3": 1, "a4": 1, "q1": 1, "q2": 1, "q3": 1, "q4": 1}
+			if got, _ := deliveries(t, s.Site); !maps.Equal(got, want) {
+				t.Errorf("Kafka has %v", got)
+			}
+		})
+	}
+}
+
+func TestATopicThatFixHasRefilledIsStillWatched(t *testing.T) {
+	t.Parallel()
+	s := newDeletingSite(t, e2e.SiteOptions{}, deleteLate)
+	s.run()
+	s.add("order", "a", "b")
+	s.expectVerified(2)
+
+	for range 2 {
+		stop(t, s.relay)
+		s.recreateTopic()
+		s.run()
+		s.fixTruncation("Published 2 rows")
+	}
+}
+
+// The audit misses a row minutes before the next survey of the topics is due.
+func TestARecreatedTopicThatTheAuditMeetsFirstIsListedOnce(t *testing.T) {
+	t.Parallel()
+	s := newAuditSite(t, e2e.SiteOptions{}, false)
+	s.run()
+	s.add("order", "audited")
+	s.expectVerified(1)
+
+	s.recreateTopic()
+	s.addUnlogged("unaudited") // like one that has gone with the topic, but without a race against the audit
+	s.awaitAudit("misses the row", func(a *relay.AuditStatus) bool { return a.Missing == 1 })
+	s.fixTruncation("Published 2 rows")
+
+	s.add("order", "later")
+	s.audited()
+	noProblem(t, s.relay)
+}
+
+// Poll mode has no position whose save would take the offsets along.
+func TestOffsetsAreStoredAtAStopAndSurviveCheckpointSet(t *testing.T) {
+	t.Parallel()
+	s := newPollSite(t, e2e.SiteOptions{})
+	r := start(t, s.Site, e2e.RelayOptions{})
+	s.add("order", "a")
+	s.awaitAllPublished()
+	sandbox.Eventually(t, "the topic is stored", func() bool { return checkpointOf(t, r).TopicIDs != "" })
+	s.add("order", "b")
+	s.awaitAllPublished()
+	stop(t, r)
+
+	executed, err := s.Executed(t.Context())
+	sandbox.Require(t, err)
+	s.command(r, "checkpoint", "set", executed.String(), "--yes", "--set=source.mode=binlog")
+	if got := checkpointOf(t, r).TopicOffsets; !strings.HasSuffix(got, ":0=2") {
+		t.Errorf("the checkpoint has the offsets %q", got)
+	}
+}
