@@ -60,7 +60,7 @@ func Review(
 	case server.UUID.String() == c.SourceUUID:
 		return restoredServer(ctx, cfg, newUndone(server, c).sinceNewStart(ctx, cfg))
 	}
-	return restoredServer(ctx, cfg, newUndone(server, c))
+	return restoredServer(ctx, cfg, newUndone(server, c).onOtherServer())
 }
 
 // lostCheckpoint returns the problem of a first start at a position after which Kafka has rows already, or nil.

@@ -50,16 +50,8 @@ func lastStart(ctx context.Context, c *binlog.Conn) (time.Time, error) {
 // started since the checkpoint was saved. A record from before that start is undone if the server did not have its
 // transaction then.
 func (u *undone) sinceNewStart(ctx context.Context, cfg *config.Config) *undone {
-	on := func(work func(*binlog.Conn) error) error {
-		return setup.OnSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
-			if l.At() != u.server.Address {
-				return fmt.Errorf("it is not %s", u.server.Address)
-			}
-			return work(c)
-		})
-	}
 	var started, begun time.Time
-	err := on(func(c *binlog.Conn) (err error) {
+	err := u.onServer(ctx, cfg, func(c *binlog.Conn) (err error) {
 		// Loading a dump sets gtid_purged. After a mere reset, the tables still have what the binlog had.
 		if started, err = lastStart(ctx, c); err == nil && !u.server.Purged.IsEmpty() {
 			begun, err = c.OldestBinlogTime(ctx, u.server)
@@ -74,7 +66,7 @@ func (u *undone) sinceNewStart(ctx context.Context, cfg *config.Config) *undone 
 		return u
 	}
 	u.before = started.Add(-time.Second)
-	err = on(func(c *binlog.Conn) (err error) {
+	err = u.onServer(ctx, cfg, func(c *binlog.Conn) (err error) {
 		u.kept, err = c.PositionAt(ctx, u.server, started)
 		return err
 	})

@@ -36,6 +36,8 @@ type undone struct {
 	written conn.TopicIDs
 	// kept has the transactions that were not undone. It leaves out GTIDs that the server may have given to new ones.
 	kept *gtid.Set
+	// keepsAll is set if the server reuses no GTID, so that kept is all that it has executed.
+	keepsAll bool
 	// before, unless it is zero, is the time from which records are those of new transactions.
 	before time.Time
 
@@ -55,6 +57,12 @@ func newUndone(s *binlog.Server, c *checkpoint.Checkpoint) *undone {
 	for r := range c.GTIDSet.Ranges() { // after a move by dump and restore, the position has nothing of the old server
 		u.writers[r.UUID] = r.UUID == last.UUID || r.UUID.String() == c.SourceUUID
 	}
+	return u
+}
+
+// onOtherServer returns u for a server that has another server_uuid than the checkpoint.
+func (u *undone) onOtherServer() *undone {
+	u.keepsAll = true
 	return u
 }
 
@@ -86,6 +94,45 @@ func continuesAfterRestore(ctx context.Context, cfg *config.Config, c *checkpoin
 	return restored
 }
 
+// read adds the last records of each partition. Another instance may still be publishing, so only GTIDs that were read
+// after a record show that the server lacks its transaction.
+func (u *undone) read(ctx context.Context, cfg *config.Config, depth int64) error {
+	var doubtful []lastRecord
+	err := readLastRecords(ctx, cfg, depth, func(r lastRecord) {
+		if u.keepsAll && u.writers[r.gtid.UUID] && !u.kept.Contains(r.gtid) {
+			doubtful = append(doubtful, r)
+		} else {
+			u.add(r)
+		}
+	})
+	if len(doubtful) == 0 {
+		return err
+	}
+
+	// After an error the earlier GTIDs decide, since no later start would notice the restore.
+	_ = u.onServer(ctx, cfg, func(c *binlog.Conn) error {
+		now, err := c.Server(u.server.Address)
+		if err == nil && now.UUID == u.server.UUID {
+			u.kept = now.Executed
+		}
+		return err
+	})
+	for _, r := range doubtful {
+		u.add(r)
+	}
+	return err
+}
+
+// onServer calls work with a new connection to the address of u.server.
+func (u *undone) onServer(ctx context.Context, cfg *config.Config, work func(*binlog.Conn) error) error {
+	return setup.OnSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
+		if l.At() != u.server.Address {
+			return fmt.Errorf("it is not %s", u.server.Address)
+		}
+		return work(c)
+	})
+}
+
 func (u *undone) add(r lastRecord) {
 	if !u.writers[r.gtid.UUID] || r.templated && u.written.Lacks(r.topic) {
 		return
@@ -113,11 +160,11 @@ func restoredServer(ctx context.Context, cfg *config.Config, u *undone) *problem
 	if u == nil {
 		return nil
 	}
-	glance := readLastRecords(ctx, cfg, glanceDepth, u.add)
+	glance := u.read(ctx, cfg, glanceDepth)
 	if len(u.positions) == 0 {
 		return nil
 	}
-	whole := readLastRecords(ctx, cfg, undoneDepth, u.add) == nil && glance == nil
+	whole := u.read(ctx, cfg, undoneDepth) == nil && glance == nil
 	events := quote.Count(len(u.positions), "event")
 	if !whole || len(u.positions) >= undoneDepth {
 		events = "at least " + events
