@@ -82,7 +82,7 @@ func (m *Marker) advance(position *gtid.Set) {
 		position = c.span.Published
 	}
 	done, waiting := m.finished()
-	marked := gtid.Intersect(done, position)
+	marked := passedBy(position, done)
 	if !c.span.Marked.ContainsSet(marked) {
 		marked.AddSet(c.span.Marked)
 		columns, err := c.reader.Columns(marked)
@@ -93,7 +93,7 @@ func (m *Marker) advance(position *gtid.Set) {
 		m.ledger.Emptied.dropPassed(m.ledger.Spans[0].Marked)
 		m.dirty = true
 	}
-	if (c.span.Passed != nil || waiting != nil) && c.span.pass(gtid.Intersect(c.done, position), waiting) {
+	if (c.span.Passed != nil || waiting != nil) && c.span.pass(passedBy(position, c.done), waiting) {
 		m.dirty = true
 	}
 }
@@ -153,6 +153,11 @@ func (m *Marker) followOldest(ctx context.Context, skipGap bool) error {
 	}
 	_, waiting := m.finished()
 	m.restartFollower()
+	if f.span.skipAnonymous(err, m.ledger.open().Published) {
+		m.abandon(reasonPurged, "detail", "the server no longer sends the binlog from before gtid_mode=ON")
+		m.dirty = true
+		return nil
+	}
 	if err == nil && waiting != nil {
 		f.span.Passed, f.span.Waiting = f.span.Published, waiting
 		m.dirty = true
