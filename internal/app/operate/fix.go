@@ -29,6 +29,8 @@ type FixSource struct {
 	Progress *outboxread.Progress
 	// MarkRedriven is fix.DeadLetters.MarkRedriven.
 	MarkRedriven func(context.Context, *redrive.Queue) (rows int64)
+
+	start outboxread.LastPosition // a repair and its read-back compare the same rows
 }
 
 // FixSourceOf returns the source of h, for fix.Job.Settle.
@@ -52,7 +54,10 @@ func (s *FixSource) Compare(ctx context.Context, q verify.Request) (fix.Comparis
 	if err != nil {
 		return nil, err
 	}
-	r, err := h.Verifier(s.Sources).Verify(ctx, q)
+
+	v := h.Verifier(s.Sources)
+	s.start.ShareWith(v.Rows)
+	r, err := v.Verify(ctx, q)
 	if err != nil {
 		h.Close()
 		return nil, err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 )
 
@@ -174,7 +175,8 @@ func (r *run) floorOf(t *topic, p partition, within reach) int64 {
 
 // mayHaveOlder reports whether the rows can have records before the recent ones.
 func (r *run) mayHaveOlder(t *topic) bool {
-	return t.partlyRead() && (t.Compacted || r.haltMillis() == 0)
+	bounded := r.haltMillis() > 0 || r.auditMillis() > 0
+	return t.partlyRead() && (t.Compacted || !bounded)
 }
 
 // recentParts returns the offsets of reachRecent.
@@ -182,6 +184,8 @@ func (r *run) recentParts(ctx context.Context, topics []*topic) partitionRange {
 	millis := r.oldest - lookBack.Milliseconds()
 	if halt := r.haltMillis(); halt > 0 {
 		millis = halt - haltMargin.Milliseconds()
+	} else if audit := r.auditMillis(); audit > 0 {
+		millis = audit - lookBack.Milliseconds()
 	}
 
 	since := r.offsetsSince(ctx, partitionCounts(topics), millis)
@@ -201,6 +205,24 @@ func (r *run) haltMillis() int64 {
 		return min(millis, r.oldest)
 	}
 	return millis
+}
+
+// auditMillis returns the time from which fix looks for the rows that the audit has named, or 0 for any other request.
+//
+// The audit has looked for them already, and insists makes an absent one missing. So a bound that is too late costs a
+// duplicate, and never a row. A row's own time is not enough: at 12:00 UTC, a row from Tokyo may say 21:00, and its
+// repair at 12:05 would never be found.
+func (r *run) auditMillis() int64 {
+	l := r.request.Loss
+	if l == nil || !r.named || r.hasVagueRow {
+		return 0
+	}
+
+	hasOtherLoss := slices.ContainsFunc(r.losses, func(l loss.Loss) bool { return l.Reason != loss.Audit })
+	if hasOtherLoss || !loss.Divisible(*l) {
+		return 0
+	}
+	return max(min(r.oldest, l.From.UnixMilli(), r.began.UnixMilli()), 0)
 }
 
 // noteHalted takes a row that the relay has yet to pass.

@@ -12,6 +12,7 @@ import (
 // addRow adds a row to the comparison. identity is what it shares with its INSERT.
 func (r *run) addRow(ctx context.Context, e *entry, identity uint64) error {
 	r.filter.add(e)
+	r.hasVagueRow = r.hasVagueRow || !e.canBeProved()
 	if r.searches() {
 		r.seek(e)
 	}

@@ -180,6 +180,8 @@ type run struct {
 	incomplete        bool   // some selected rows could not be examined
 	notes             []string
 	doubts            []string // see Report.Doubts
+
+	hasVagueRow bool // no single record can settle one of the rows; see canBeProved
 }
 
 func (v *Verifier) newRun(q Request) *run {
