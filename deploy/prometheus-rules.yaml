@@ -1,13 +1,41 @@
 # Alerts for Prometheus (rule_files). A relay is identified by its name, the label source, and on Kubernetes also by
 # its namespace.
 #
-# A counter with labels first appears at 1, which increase() misses. "X > 0 unless X offset 10m" covers that.
+# A counter with labels first appears at 1, which increase() misses. "X > 0 unless X offset 10m" covers that. If
+# the scrape of ten minutes ago failed, X is compared with its last value before that.
 #
 # Tickets that subtract ALERTS yield to the page of an outage, and start over when it ends. Muting them would not do:
 # Alertmanager can send one between the page's end and its own. alertmanager.yaml mutes the other tickets of a page.
 groups:
   - name: outbox-relay
     rules:
+      # Gaps in the scrapes
+      #
+      # A failed scrape removes an instance's series, which would end its alerts and send them again afterwards. So
+      # each alert also selects itself in the second record. That has the firing alerts whose instance is not seen:
+      #
+      # 1. those of the active instance, until it or a successor responds, for up to ten minutes
+      # 2. those of stored problems, which only an active instance lists, for up to a day
+      # 3. those that name an instance, and the three that any instance can cause
+      #
+      # Keep both records before the alerts, in the same group.
+      - record: outbox_relay:unscraped
+        expr: last_over_time(outbox_relay_ready[10m]) unless outbox_relay_ready
+      - record: outbox_relay:held
+        expr: |
+          (
+            ALERTS{alertstate="firing", instance=""} and on (namespace, source) outbox_relay:unscraped
+            or ALERTS{alertstate="firing", alertname=~"OutboxRelay(PossibleLoss|PoisonRows|DeadLetters|ServerRestored)"}
+              and on (namespace, source) last_over_time(outbox_relay_ready[1d])
+          ) unless on (namespace, source) outbox_relay_role{role="active"} == 1
+          or ALERTS{alertstate="firing"} and on (namespace, source, instance) outbox_relay:unscraped
+          or ALERTS{alertstate="firing", alertname="OutboxRelayPaused"} and on (namespace, source)
+            (last_over_time(outbox_relay_paused[10m]) == 1 and outbox_relay:unscraped)
+          or ALERTS{alertstate="firing", alertname="OutboxRelaySeveralActive"} and on (namespace, source)
+            (last_over_time(outbox_relay_role{role="active"}[10m]) == 1 and ignoring (role) outbox_relay:unscraped)
+          or ALERTS{alertstate="firing", alertname="OutboxRelayProblem"} and on (namespace, source, code)
+            (last_over_time(outbox_relay_problems[10m]) > 0 and ignoring (code) outbox_relay:unscraped)
+
       # Down
       - alert: OutboxRelayDown
         expr: |
@@ -38,7 +66,11 @@ groups:
           runbook: docs/runbook.md#outboxrelayrestarting
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrestarting
       - alert: OutboxRelayNobodyActive
-        expr: sum by (namespace, source) (outbox_relay_role{role="active"}) == 0
+        # An active instance that does not respond gets two minutes in all, as it does without a standby.
+        expr: |
+          sum by (namespace, source) (outbox_relay_role{role="active"}) == 0
+          unless on (namespace, source) last_over_time(outbox_relay_role{role="active"}[1m]) == 1
+          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayNobodyActive"})
         for: 1m
         labels: {severity: page}
         annotations:
@@ -46,7 +78,10 @@ groups:
           runbook: docs/runbook.md#outboxrelaynobodyactive
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaynobodyactive
       - alert: OutboxRelaySeveralActive
-        expr: sum by (namespace, source) (outbox_relay_role{role="active"}) > 1
+        expr: |
+          sum by (namespace, source) (outbox_relay_role{role="active"}) > 1
+          or sum by (namespace, source) (last_over_time(outbox_relay_role{role="active"}[10m]))
+            and on (namespace, source) outbox_relay:held{alertname="OutboxRelaySeveralActive"}
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -57,6 +92,7 @@ groups:
         expr: |
           sum by (namespace, source) (outbox_relay_role{role="standby"}) == 0
           and avg_over_time((sum by (namespace, source) (outbox_relay_role{role="standby"}))[1d:5m]) > 0.25
+          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayStandbyLost"})
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -64,7 +100,9 @@ groups:
           runbook: docs/runbook.md#outboxrelaystandbylost
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaystandbylost
       - alert: OutboxRelayHalted
-        expr: max by (namespace, source, reason) (outbox_relay_halted) == 1
+        expr: |
+          max by (namespace, source, reason) (outbox_relay_halted) == 1
+          or max by (namespace, source, reason) (outbox_relay:held{alertname="OutboxRelayHalted"})
         labels: {severity: page}
         annotations:
           summary: "the relay {{ $labels.source }} is halted ({{ $labels.reason }})"
@@ -78,6 +116,7 @@ groups:
           unless group by (namespace, source) (outbox_relay_paused == 1
             and ignoring (role) outbox_relay_role{role="active"} == 1)
           unless group by (namespace, source) (outbox_relay_stalled_topics > 0)
+          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayNotPublishing"})
         for: 5m
         labels: {severity: page}
         annotations:
@@ -91,6 +130,7 @@ groups:
             and ignoring (role) outbox_relay_role{role="active"} == 1)) == 0
           unless on (namespace, source) ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
           unless on (namespace, source) ALERTS{alertname="OutboxRelayTopicStalled", alertstate="pending"}
+          or max by (namespace, source, instance) (outbox_relay:held{alertname="OutboxRelayNotReady"})
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -98,7 +138,9 @@ groups:
           runbook: docs/runbook.md#outboxrelaynotready
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaynotready
       - alert: OutboxRelayPaused
-        expr: max by (namespace, source) (outbox_relay_paused) == 1
+        expr: |
+          max by (namespace, source) (outbox_relay_paused) == 1
+          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayPaused"})
         for: 1h
         labels: {severity: page}
         annotations:
@@ -110,6 +152,7 @@ groups:
           group by (namespace, source, instance) (
             outbox_relay_ready and on (job, instance) outbox_relay_config_last_reload_successful == 0
           )
+          or max by (namespace, source, instance) (outbox_relay:held{alertname="OutboxRelayReloadFailed"})
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -126,6 +169,8 @@ groups:
           ) > 60
           unless on (namespace, source)
             ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"}
+          or max by (namespace, source) (last_over_time(outbox_relay_lag_seconds[10m]))
+            and on (namespace, source) outbox_relay:held{alertname="OutboxRelayBehind"}
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -140,6 +185,7 @@ groups:
             outbox_relay_halted{reason="poison"}
             unless on (namespace, source) outbox_relay_problems{code="topic_stalled"} > 0
           )
+          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayTopicStalled"})
         for: 5m
         labels: {severity: page}
         annotations:
@@ -159,7 +205,9 @@ groups:
           runbook: docs/runbook.md#outboxrelaytopicstalled
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytopicstalled
       - alert: OutboxRelayPurgeNear
-        expr: max by (namespace, source) (outbox_relay_purge_near) == 1
+        expr: |
+          max by (namespace, source) (outbox_relay_purge_near) == 1
+          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayPurgeNear"})
         labels: {severity: page}
         annotations:
           summary: "the source may soon purge binlogs that the relay {{ $labels.source }} still needs"
@@ -170,6 +218,8 @@ groups:
         expr: |
           max by (namespace, source) (outbox_relay_checkpoint_age_seconds) > 60
           unless on (namespace, source) ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
+          or max by (namespace, source) (last_over_time(outbox_relay_checkpoint_age_seconds[10m]))
+            and on (namespace, source) outbox_relay:held{alertname="OutboxRelayCheckpointStale"}
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -177,7 +227,10 @@ groups:
           runbook: docs/runbook.md#outboxrelaycheckpointstale
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaycheckpointstale
       - alert: OutboxRelayXAStuck
-        expr: max by (namespace, source) (outbox_relay_xa_oldest_age_seconds) > 3600
+        expr: |
+          max by (namespace, source) (outbox_relay_xa_oldest_age_seconds) > 3600
+          or max by (namespace, source) (last_over_time(outbox_relay_xa_oldest_age_seconds[10m]))
+            and on (namespace, source) outbox_relay:held{alertname="OutboxRelayXAStuck"}
         labels: {severity: ticket}
         annotations:
           summary: "the relay {{ $labels.source }} has waited {{ $value | humanizeDuration }} for an XA transaction"
@@ -194,6 +247,7 @@ groups:
           )
           unless on (namespace, source)
             ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"}
+          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayMarkingBehind"})
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -205,6 +259,7 @@ groups:
         expr: |
           max by (namespace, source, table) (outbox_relay_row_problems{code="rows_pending"})
           or max by (namespace, source, table) (outbox_relay_oldest_pending_seconds) > 3600
+          or max by (namespace, source, table) (outbox_relay:held{alertname="OutboxRelayRowsPending"})
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -212,7 +267,10 @@ groups:
           runbook: docs/runbook.md#outboxrelayrowspending
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowspending
       - alert: OutboxRelayUnknownRows
-        expr: max by (namespace, source, table) (outbox_relay_unknown_rows) > 0
+        expr: |
+          max by (namespace, source, table) (outbox_relay_unknown_rows) > 0
+          or max by (namespace, source, table) (last_over_time(outbox_relay_unknown_rows[10m]))
+            and on (namespace, source, table) outbox_relay:held{alertname="OutboxRelayUnknownRows"}
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -220,7 +278,10 @@ groups:
           runbook: docs/runbook.md#outboxrelayunknownrows
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayunknownrows
       - alert: OutboxRelayRetentionBehind
-        expr: max by (namespace, source, table) (outbox_relay_retention_lag_seconds) > 3600
+        expr: |
+          max by (namespace, source, table) (outbox_relay_retention_lag_seconds) > 3600
+          or max by (namespace, source, table) (last_over_time(outbox_relay_retention_lag_seconds[10m]))
+            and on (namespace, source, table) outbox_relay:held{alertname="OutboxRelayRetentionBehind"}
         for: 1h
         labels: {severity: ticket}
         annotations:
@@ -228,7 +289,11 @@ groups:
           runbook: docs/runbook.md#outboxrelayretentionbehind
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayretentionbehind
       - alert: OutboxRelayRetentionKeepsRows
-        expr: sum by (namespace, source, table) (outbox_relay_retention_kept_rows{reason!="unmatched"}) > 0
+        expr: |
+          sum by (namespace, source, table) (outbox_relay_retention_kept_rows{reason!="unmatched"}) > 0
+          or sum by (namespace, source, table)
+            (last_over_time(outbox_relay_retention_kept_rows{reason!="unmatched"}[10m]))
+            and on (namespace, source, table) outbox_relay:held{alertname="OutboxRelayRetentionKeepsRows"}
         for: 1h
         labels: {severity: ticket}
         annotations:
@@ -238,13 +303,12 @@ groups:
 
       # Dropping rows
       #
-      # These alerts follow the problems that status lists. Only the active instance knows those, so "or ... ALERTS"
-      # keeps an alert firing while there is none. A last "or on" serves older relays, which lack the first gauge.
+      # These alerts follow the problems that status lists. A last "or on" serves older relays, which lack the first
+      # gauge.
       - alert: OutboxRelayPossibleLoss
         expr: |
           max by (namespace, source, reason) (outbox_relay_row_problems{code="possible_loss"})
-          or max by (namespace, source, reason) (ALERTS{alertname="OutboxRelayPossibleLoss"})
-            and on (namespace, source) sum by (namespace, source) (outbox_relay_role{role="active"}) == 0
+          or max by (namespace, source, reason) (outbox_relay:held{alertname="OutboxRelayPossibleLoss"})
           or on (namespace, source) max by (namespace, source, reason) (outbox_relay_possible_losses) > 0
         labels: {severity: page}
         annotations:
@@ -258,6 +322,7 @@ groups:
             and ignoring (role) outbox_relay_role{role="active"} == 1)
           unless on (namespace, source)
             ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"}
+          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayAuditBehind"})
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -265,7 +330,10 @@ groups:
           runbook: docs/runbook.md#outboxrelayauditbehind
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayauditbehind
       - alert: OutboxRelayAuditUnknown
-        expr: max by (namespace, source) (outbox_relay_audit_unknown_rows) > 0
+        expr: |
+          max by (namespace, source) (outbox_relay_audit_unknown_rows) > 0
+          or max by (namespace, source) (last_over_time(outbox_relay_audit_unknown_rows[10m]))
+            and on (namespace, source) outbox_relay:held{alertname="OutboxRelayAuditUnknown"}
         labels: {severity: ticket}
         annotations:
           summary: "the audit of the relay {{ $labels.source }} could not check {{ $value }} rows"
@@ -274,8 +342,7 @@ groups:
       - alert: OutboxRelayPoisonRows
         expr: |
           max by (namespace, source, reason) (outbox_relay_row_problems{code="rows_skipped"})
-          or max by (namespace, source, reason) (ALERTS{alertname="OutboxRelayPoisonRows"})
-            and on (namespace, source) sum by (namespace, source) (outbox_relay_role{role="active"}) == 0
+          or max by (namespace, source, reason) (outbox_relay:held{alertname="OutboxRelayPoisonRows"})
           or on (namespace, source) max by (namespace, source) (outbox_relay_problems{code="rows_skipped"}) > 0
         for: 1m
         labels: {severity: page}
@@ -286,8 +353,7 @@ groups:
       - alert: OutboxRelayDeadLetters
         expr: |
           max by (namespace, source, reason) (outbox_relay_row_problems{code="dead_letters"})
-          or max by (namespace, source, reason) (ALERTS{alertname="OutboxRelayDeadLetters"})
-            and on (namespace, source) sum by (namespace, source) (outbox_relay_role{role="active"}) == 0
+          or max by (namespace, source, reason) (outbox_relay:held{alertname="OutboxRelayDeadLetters"})
           or on (namespace, source) max by (namespace, source) (outbox_relay_problems{code="dead_letters"}) > 0
         for: 1m
         labels: {severity: ticket}
@@ -296,7 +362,9 @@ groups:
           runbook: docs/runbook.md#outboxrelaydeadletters
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydeadletters
       - alert: OutboxRelayDeadLettersWaiting
-        expr: max by (namespace, source, topic) (outbox_relay_oldest_dead_letter_seconds) > 3600
+        expr: |
+          max by (namespace, source, topic) (outbox_relay_oldest_dead_letter_seconds) > 3600
+          or max by (namespace, source, topic) (outbox_relay:held{alertname="OutboxRelayDeadLettersWaiting"})
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -304,7 +372,10 @@ groups:
           runbook: docs/runbook.md#outboxrelaydeadletterswaiting
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydeadletterswaiting
       - alert: OutboxRelayRowsUpdated
-        expr: max by (namespace, source) (outbox_relay_updated_rows) > 0
+        expr: |
+          max by (namespace, source) (outbox_relay_updated_rows) > 0
+          or max by (namespace, source) (last_over_time(outbox_relay_updated_rows[10m]))
+            and on (namespace, source) outbox_relay:held{alertname="OutboxRelayRowsUpdated"}
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -312,7 +383,9 @@ groups:
           runbook: docs/runbook.md#outboxrelayrowsupdated
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowsupdated
       - alert: OutboxRelayTableRenamed
-        expr: max by (namespace, source) (outbox_relay_problems{code="table_renamed"}) > 0
+        expr: |
+          max by (namespace, source) (outbox_relay_problems{code="table_renamed"}) > 0
+          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayTableRenamed"})
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -320,7 +393,10 @@ groups:
           runbook: docs/runbook.md#outboxrelaytablerenamed
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytablerenamed
       - alert: OutboxRelayKeysParked
-        expr: max by (namespace, source) (outbox_relay_parked_keys) > 0
+        expr: |
+          max by (namespace, source) (outbox_relay_parked_keys) > 0
+          or max by (namespace, source) (last_over_time(outbox_relay_parked_keys[10m]))
+            and on (namespace, source) outbox_relay:held{alertname="OutboxRelayKeysParked"}
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -332,6 +408,8 @@ groups:
         expr: |
           max by (namespace, source, table) (outbox_relay_failed_rows) > 0
           and on (namespace, source) outbox_relay_problems{code=~"rows_skipped|dead_letters"} > 0
+          or max by (namespace, source, table) (last_over_time(outbox_relay_failed_rows[10m]))
+            and on (namespace, source, table) outbox_relay:held{alertname="OutboxRelayRowsFailed"}
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -342,10 +420,14 @@ groups:
         expr: |
           group by (namespace, source, reason) (
             increase(outbox_relay_skips_total[10m]) > 0
-            or (outbox_relay_skips_total > 0 unless outbox_relay_skips_total offset 10m)
+            or (outbox_relay_skips_total > 0 unless outbox_relay_skips_total offset 10m
+              unless (outbox_relay_skips_total
+                == last_over_time(outbox_relay_skips_total[1d] offset 10m)
+                unless on (job, instance) outbox_relay_ready offset 10m))
             or ALERTS{alertname="OutboxRelayHaltSkipped"}
           )
           and on (namespace, source) outbox_relay_problems{code=~"rows_skipped|dead_letters|possible_loss"} > 0
+          or max by (namespace, source, reason) (outbox_relay:held{alertname="OutboxRelayHaltSkipped"})
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -353,19 +435,27 @@ groups:
           runbook: docs/runbook.md#outboxrelayhaltskipped
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayhaltskipped
       - alert: OutboxRelayTransactionsDropped
-        # A possible loss has its own page. That leaves a failover in which MySQL lost what Kafka already has.
+        # A listed problem has its own page. That leaves a failover in which MySQL lost what Kafka already has.
         expr: |
           group by (namespace, source) (
             increase(outbox_relay_given_up_transactions_total[10m]) > 0
-            or (outbox_relay_given_up_transactions_total > 0 unless outbox_relay_given_up_transactions_total offset 10m)
+            or (outbox_relay_given_up_transactions_total > 0 unless outbox_relay_given_up_transactions_total offset 10m
+              unless (outbox_relay_given_up_transactions_total
+                == last_over_time(outbox_relay_given_up_transactions_total[1d] offset 10m)
+                unless on (job, instance) outbox_relay_ready offset 10m))
             or increase(outbox_relay_ignored_statement_writes_total[10m]) > 0
             or (outbox_relay_ignored_statement_writes_total > 0
-              unless outbox_relay_ignored_statement_writes_total offset 10m)
+              unless outbox_relay_ignored_statement_writes_total
+                <= last_over_time(outbox_relay_ignored_statement_writes_total[1d] offset 10m))
             or increase(outbox_relay_skipped_xa_commits_total[10m]) > 0
-            or (outbox_relay_skipped_xa_commits_total > 0 unless outbox_relay_skipped_xa_commits_total offset 10m)
+            or (outbox_relay_skipped_xa_commits_total > 0
+              unless outbox_relay_skipped_xa_commits_total
+                <= last_over_time(outbox_relay_skipped_xa_commits_total[1d] offset 10m))
           )
           unless on (namespace, source)
             max_over_time(outbox_relay_possible_losses{reason=~"purged|skipped|binlog_reset|other_server"}[15m]) > 0
+          unless on (namespace, source) max_over_time(outbox_relay_problems{code="server_restored"}[15m]) > 0
+          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayTransactionsDropped"})
         for: 1m
         labels: {severity: page}
         annotations:
@@ -381,12 +471,18 @@ groups:
               and on (namespace, source) outbox_relay_problems{code="rows_pending"} > 0
             or (
               increase(outbox_relay_mark_abandoned_total[10m]) > 0
-              or (outbox_relay_mark_abandoned_total > 0 unless outbox_relay_mark_abandoned_total offset 10m)
+              or (outbox_relay_mark_abandoned_total > 0 unless outbox_relay_mark_abandoned_total offset 10m
+                unless (outbox_relay_mark_abandoned_total
+                  == last_over_time(outbox_relay_mark_abandoned_total[1d] offset 10m)
+                  unless on (job, instance) outbox_relay_ready offset 10m))
             ) unless (
-              outbox_relay_mark_abandoned_total{reason!="refused"} and on (namespace, source)
-                (last_over_time(outbox_relay_oldest_pending_seconds[1h]) or outbox_relay_audit_delay_seconds)
+              last_over_time(outbox_relay_mark_abandoned_total{reason!="refused"}[10m]) and on (namespace, source) (
+                last_over_time(outbox_relay_oldest_pending_seconds[1h])
+                or last_over_time(outbox_relay_audit_delay_seconds[10m])
+              )
             )
           )
+          or max by (namespace, source, reason) (outbox_relay:held{alertname="OutboxRelayMarkingAbandoned"})
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -394,7 +490,9 @@ groups:
           runbook: docs/runbook.md#outboxrelaymarkingabandoned
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaymarkingabandoned
       - alert: OutboxRelaySourceWarning
-        expr: max by (namespace, source, check) (outbox_relay_source_warnings) > 0
+        expr: |
+          max by (namespace, source, check) (outbox_relay_source_warnings) > 0
+          or max by (namespace, source, check) (outbox_relay:held{alertname="OutboxRelaySourceWarning"})
         for: 5m
         labels: {severity: page}
         annotations:
@@ -402,12 +500,58 @@ groups:
           runbook: docs/runbook.md#outboxrelaysourcewarning
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaysourcewarning
       - alert: OutboxRelayRecordsNearExpiry
-        expr: max by (namespace, source) (outbox_relay_record_age_ratio) >= 0.5
+        expr: |
+          max by (namespace, source) (outbox_relay_record_age_ratio) >= 0.5
+          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayRecordsNearExpiry"})
         labels: {severity: page}
         annotations:
           summary: "records of the relay {{ $labels.source }} are near their topic's retention or timestamp limit"
           runbook: docs/runbook.md#outboxrelayrecordsnearexpiry
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrecordsnearexpiry
+      - alert: OutboxRelayServerRestored
+        # The same restore may have paged as a halt or a possible loss.
+        expr: |
+          max by (namespace, source) (outbox_relay_problems{code="server_restored"}) > 0
+          unless on (namespace, source)
+            ALERTS{alertname=~"OutboxRelay(Halted|PossibleLoss)", reason=~"diverged|binlog_reset"}
+          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayServerRestored"})
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "the server of the relay {{ $labels.source }} has lost published events, or reuses their ids"
+          runbook: docs/runbook.md#outboxrelayserverrestored
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayserverrestored
+
+      # Any other problem, also one that a newer relay lists. The first codes always have an alert above. The later ones
+      # have one for some of their causes, and yield to it.
+      - alert: OutboxRelayProblem
+        expr: |
+          max by (namespace, source, code) (
+            outbox_relay_problems{
+              code!~"halted|poison_row|binlog_purged|server_copied|paused|topic_stalled|only_copy|purge_near",
+              code!~"mysql_unavailable|kafka_unavailable|source_stale|publishing_stuck|checkpoint_failing",
+              code!~"possible_loss|dead_letters|rows_skipped|rows_updated|rows_pending",
+              code!~"server_restored|table_renamed|reload_failed"
+            } > 0
+            unless (outbox_relay_problems{code=~"source_failed|standby_unfit|table_failing"}
+              and on (namespace, source) ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing|NotReady)"})
+            unless (outbox_relay_problems{code=~"table_failing|marking_failing|retention_failing|audit_failing"}
+              and on (namespace, source) ALERTS{alertname=~"OutboxRelay(MarkingBehind|Retention.+|AuditBehind)"})
+            unless (outbox_relay_problems{code="audit_unknown"}
+              and on (namespace, source) ALERTS{alertname="OutboxRelayAuditUnknown"})
+            unless (outbox_relay_problems{code="source_warning"}
+              and on (namespace, source) ALERTS{alertname="OutboxRelaySourceWarning"})
+            unless (outbox_relay_problems{code="kafka_warning"}
+              and on (namespace, source) ALERTS{alertname="OutboxRelayRecordsNearExpiry"})
+          )
+          or max by (namespace, source, code) (outbox_relay:held{alertname="OutboxRelayProblem"})
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the relay {{ $labels.source }} lists the problem {{ $labels.code }}"
+          runbook: docs/runbook.md#outboxrelayproblem
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayproblem
+
       # Another relay, which "outbox-relay watch --follow" checks. This alert needs none of the others.
       - alert: OutboxRelayWatch
         expr: |
@@ -416,6 +560,9 @@ groups:
             or increase(outbox_relay_watch_reordered_rows_total[15m]) > 0
             or outbox_relay_watch_longest_wait_seconds > 900
             or outbox_relay_watch_check_age_seconds > 900
+            or ALERTS{alertname="OutboxRelayWatch", alertstate="firing"}
+              and on (namespace, table) last_over_time(outbox_relay_watch_check_age_seconds[10m])
+              unless on (namespace, table) outbox_relay_watch_check_age_seconds
           )
         for: 2m
         labels: {severity: page}

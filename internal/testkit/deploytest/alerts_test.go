@@ -111,7 +111,7 @@ func incidents() []incident {
 			change(alert, counter, "3x64 4x5", "3x59 stale 3x9"), // it rises, or one scrape failed
 		)
 	}
-	return slices.Concat(all, incidentsOfRows(), incidentsOfAPausedStandby())
+	return slices.Concat(all, incidentsOfRows(), incidentsOfAPausedStandby(), incidentsOfOtherProblems())
 }
 
 // incidentsOfAPausedStandby fire although the standby is paused, and are quiet if the active instance is.
@@ -190,6 +190,31 @@ func ruleTest(relays map[string]series, alerts, source string) tree {
 	}}
 }
 
+// together joins tests of ruleTest into one, in which each has relays of its own. That takes promtool a fraction of the
+// time. Their alerts must have a source.
+func together(tests []tree) tree {
+	var input, queries []tree
+	for i, test := range tests {
+		own := strings.NewReplacer(`"orders"`, fmt.Sprintf(`"orders%d"`, i), `"billing"`, fmt.Sprintf(`"billing%d"`, i),
+			"ALERTS{", fmt.Sprintf(`ALERTS{source=~"|orders%d|billing%[1]d", `, i))
+		renamed := func(items any, key string) []tree {
+			list, _ := items.([]tree)
+			for _, item := range list {
+				item[key] = own.Replace(item[key].(string))
+			}
+			return list
+		}
+
+		input = append(input, renamed(test["input_series"], "series")...)
+		for _, query := range renamed(test["promql_expr_test"], "expr") {
+			query["expr"] = fmt.Sprint(query["expr"], " # ", test["name"])
+			query["exp_samples"] = renamed(query["exp_samples"], "labels")
+			queries = append(queries, query)
+		}
+	}
+	return tree{"interval": "1m", "input_series": input, "promql_expr_test": queries}
+}
+
 func testRules(t *testing.T, rules string, tests ...tree) {
 	t.Helper()
 	promtool := sandbox.Program(t, "promtool")
@@ -201,7 +226,8 @@ func testRules(t *testing.T, rules string, tests ...tree) {
 
 func TestEachAlertFiresAndStaysQuiet(t *testing.T) {
 	t.Parallel()
-	tests, tested := []tree{ruleTest(nil, "NoMetrics", "")}, []string{"NoMetrics"}
+	var tests []tree
+	tested := []string{"NoMetrics"}
 	for _, c := range incidents() {
 		tested = append(tested, strings.Fields(c.alerts)...)
 		tests = append(tests,
@@ -209,7 +235,7 @@ func TestEachAlertFiresAndStaysQuiet(t *testing.T) {
 			ruleTest(map[string]series{"orders": c.quiet, "billing": nil}, "", ""))
 	}
 	tested = append(tested, "Watch") // it has no source, and a test of its own
-	testRules(t, deploy+"prometheus-rules.yaml", tests...)
+	testRules(t, deploy+"prometheus-rules.yaml", ruleTest(nil, "NoMetrics", ""), together(tests))
 
 	var file struct {
 		Groups []struct {
@@ -225,8 +251,11 @@ func TestEachAlertFiresAndStaysQuiet(t *testing.T) {
 	}
 	must(t, yaml.Unmarshal([]byte(read(t, deploy+"prometheus-rules.yaml")), &file))
 	runbook := read(t, repository+"/docs/runbook.md")
-	pages := strings.Fields("Down Halted Paused TopicStalled PossibleLoss PoisonRows SourceWarning")
+	pages := strings.Fields("Down Halted Paused TopicStalled PossibleLoss PoisonRows SourceWarning ServerRestored")
 	for _, r := range file.Groups[0].Rules {
+		if r.Alert == "" { // a recording rule
+			continue
+		}
 		if !slices.Contains(tested, strings.TrimPrefix(r.Alert, "OutboxRelay")) {
 			t.Errorf("%s has no incident", r.Alert)
 		}

@@ -4,7 +4,7 @@
 {{- end }}
 {{- /* Limit every selector to this release, so that releases do not repeat each other's alerts. */}}
 {{- $scoped := printf "${0}{job=%q}" (include "outbox-relay.scrapeJob" .) }}
-{{- $text := regexReplaceAll `\b(outbox_relay|process)_\w+` (.Files.Get "prometheus-rules.yaml") $scoped }}
+{{- $text := regexReplaceAll `\b(outbox_relay|process)[_:]\w+` (.Files.Get "prometheus-rules.yaml") $scoped }}
 {{- $text = replace `"}{` `", ` $text }}
 {{- with .Values.prometheusRule.runbookURL }}
   {{- $text = replace "file:///usr/share/doc/outbox-relay/runbook.md" . $text }}
@@ -20,7 +20,11 @@ spec:
     - name: outbox-relay
       rules:
         {{- range (first (fromYaml $text).groups).rules }}
-        {{- if not (has .alert $.Values.prometheusRule.disabled) }}
+        {{- if .record }}
+        {{- $_ := set . "record" (regexFind `^[\w:]+` .record) }}
+        {{- $_ := set . "labels" (dict "job" (include "outbox-relay.scrapeJob" $)) }}
+        {{- list . | toYaml | nindent 8 }}
+        {{- else if not (has .alert $.Values.prometheusRule.disabled) }}
         {{- $_ := set .labels "namespace" $.Release.Namespace }}
         {{- list . | toYaml | nindent 8 }}
         {{- end }}
